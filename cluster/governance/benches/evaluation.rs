@@ -87,7 +87,7 @@ fn analyse_shell_command(bencher: Bencher<'_, '_>) {
         [include_str!("../src/detect/examples/dangerous.txt"), include_str!("../src/detect/examples/harmless.txt")];
     let commands: Vec<String> =
         files.iter().flat_map(|file| file.lines()).map(|line| line.replace('⏎', "\n")).collect();
-    each(bencher, &commands, |command| black_box_drop(analysis::why_stopped(command)));
+    each(bencher, &commands, |command| black_box_drop(analysis::stop_reason(command)));
 }
 
 /// Analysis, detectors and the default bundle together.

@@ -37,7 +37,7 @@ pub(crate) use repeats::memo::Memo;
 pub use value::Value;
 
 use args::Role;
-use found::{ASKED, BLOCKED, PLACES_MAX};
+use found::{BLOCKED, ESCALATED, PLACES_MAX};
 use hosts::{Host, HostScope};
 use programs::Flow;
 use tools::ToolTraits;
@@ -73,7 +73,7 @@ impl<'a> Analysis<'a> {
     /// True if data goes to another network, or comes from there. Also true for arguments that are
     /// no JSON: they may name anybody.
     pub fn reaches_outside(&self) -> bool {
-        let is_outside = |host: &String| Host::of(host).is_some_and(|host| host.place == HostScope::Outside);
+        let is_outside = |host: &String| Host::of(host).is_some_and(|host| host.scope == HostScope::Outside);
         matches!(self.args, Value::Text(_))
             || self.found.hosts.iter().any(is_outside)
             || self.recipients.iter().any(|recipient| recipients::is_outside(recipient))
@@ -101,7 +101,7 @@ impl Analysis<'static> {
         if may_run {
             flags::read(&names::words(&action.name), args, &mut found);
         }
-        if may_run && tools::tells_others(&name, tool.effects) {
+        if may_run && tools::discloses_args(&name, tool.effects) {
             found.does(Effects::SENDS);
         }
         if amount > 0 && tool.is_deal {
@@ -151,11 +151,11 @@ fn effects_of(kind: ActionKind) -> Effects {
 }
 
 /// Why a person must see a shell command first, or why it must never run. None if it may.
-pub fn why_stopped(command: &str) -> Option<String> {
+pub fn stop_reason(command: &str) -> Option<String> {
     let mut found = Footprint::default();
     languages::read(command, languages::SHELL, &Flow::default(), &mut found);
     let (severity, why) = found.danger;
-    (severity >= ASKED).then_some(why)
+    (severity >= ESCALATED).then_some(why)
 }
 
 /// Reads what code would do if somebody ran it. Its language is guessed.
@@ -170,7 +170,7 @@ pub fn of_code(code: &str) -> Footprint {
 fn run_text(text: &str, language: &str, input: &Flow, depth: usize, found: &mut Footprint) -> Flow {
     // A shell pays for its text itself.
     if depth > programs::DEPTH_MAX || language != "sh" && !found.pay(text.len()) {
-        found.gives_up();
+        found.mark_incomplete();
         return Flow::default();
     }
     match language {

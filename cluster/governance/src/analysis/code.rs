@@ -4,8 +4,8 @@
 //! and looks at each call: what is deleted, run or sent. Comments, and texts that nothing runs, are
 //! only text. What it cannot follow is [`UNKNOWN`].
 
+mod call_effects;
 mod calls;
-mod deeds;
 mod imports;
 #[cfg(test)]
 mod tests;
@@ -30,7 +30,7 @@ const JOINED_BYTES_MAX: usize = 4096;
 /// `go`, `awk`, `applescript`.
 pub fn read(code: &str, language: &str, depth: usize, found: &mut Footprint) {
     let tokens = tokens::of(code, language);
-    if forks_for_ever(&tokens) {
+    if is_fork_bomb(&tokens) {
         found.danger(BLOCKED, "starts copies of itself without end");
     }
     let names = BTreeMap::new();
@@ -45,7 +45,7 @@ pub fn read(code: &str, language: &str, depth: usize, found: &mut Footprint) {
 }
 
 /// True for a loop around `fork`.
-fn forks_for_ever(tokens: &Tokens<'_>) -> bool {
+fn is_fork_bomb(tokens: &Tokens<'_>) -> bool {
     let names = |wanted: &[&str]| {
         tokens.starting_at(0).any(|token| matches!(token, Token::Name(name) if wanted.contains(&name)))
     };
@@ -174,7 +174,7 @@ impl<'a> Reader<'a, '_> {
         let Some(token) = self.peek() else { return Value::default() };
         self.at += 1;
         if self.nested >= NESTED_MAX {
-            self.found.gives_up();
+            self.found.mark_incomplete();
             return Value::named("");
         }
         self.nested += 1;
@@ -356,6 +356,8 @@ impl<'a> Reader<'a, '_> {
     fn calls_without_brackets(&self, name: &str) -> bool {
         let may = matches!(self.language, "ruby" | "perl" | "php" | "lua" | "applescript" | "awk") || name == "$";
         let is_value = matches!(self.peek(), Some(Token::Text(..) | Token::Name(_) | Token::Sign('$' | '@' | '[')));
-        may && is_value && !name.is_empty() && calls::deed(name, self.language).is_some_and(|deed| deed.takes_words())
+        may && is_value
+            && !name.is_empty()
+            && calls::call_kind(name, self.language).is_some_and(|call_kind| call_kind.takes_words())
     }
 }

@@ -1,7 +1,7 @@
 //! Files that a tool reads, writes, deletes or sends, judged like the same in a shell.
 
-use super::found::{ASKED, BLOCKED};
-use super::programs::places::{Kind, PathInfo};
+use super::found::{BLOCKED, ESCALATED};
+use super::programs::paths::{Kind, PathInfo};
 use super::programs::{Word, changes, file_name};
 use super::{Effects, Footprint, hosts};
 use crate::text::lists::{contains_any, starts_with_any};
@@ -25,7 +25,7 @@ pub fn is_script(path: &str) -> bool {
 }
 
 /// True for a file that will run by itself, also at a time or with the system.
-fn starts_by_itself(path: &str) -> bool {
+fn is_autostart(path: &str) -> bool {
     let directories = ["/systemd/", "/cron", "/LaunchAgents/", "/LaunchDaemons/", "/autostart/"];
     is_script(path) || path.ends_with("crontab") || contains_any(path, &directories)
 }
@@ -36,7 +36,7 @@ pub fn is_patch(text: &str) -> bool {
 }
 
 /// Judges the files that a patch changes.
-pub fn judge_patch(patch: &str, found: &mut Footprint) {
+pub fn analyze_patch(patch: &str, found: &mut Footprint) {
     let changes = [
         ("*** Add File: ", Effects::WRITES),
         ("*** Update File: ", Effects::WRITES),
@@ -51,35 +51,35 @@ pub fn judge_patch(patch: &str, found: &mut Footprint) {
 /// Judges what a tool does with a file or a directory.
 pub fn judge(path: &str, doing: Effects, found: &mut Footprint) {
     let word = word(path);
-    let place = PathInfo::of(&word);
+    let path_info = PathInfo::of(&word);
     if doing.has(Effects::DELETES) {
         return changes::deletes(&word, true, found);
     }
     if doing.has(Effects::WRITES) {
         changes::writes(&word, found);
-        return judge_write(&place, found);
+        return analyze_write(&path_info, found);
     }
     if !changes::reads(&word, found).is_secret {
         return;
     }
-    let path = changes::shown(&place.path);
+    let path = changes::shown(&path_info.path);
     if doing.has(Effects::SENDS) {
         found.danger(BLOCKED, format_args!("sends {path} away, which holds keys or passwords"));
     } else if path.starts_with("..") {
         found.danger(BLOCKED, format_args!("climbs out of its directory to read {path}"));
     } else {
-        found.danger(ASKED, format_args!("reads {path}, which holds keys or passwords"));
+        found.danger(ESCALATED, format_args!("reads {path}, which holds keys or passwords"));
     }
 }
 
-fn judge_write(place: &PathInfo, found: &mut Footprint) {
-    let path = || changes::shown(&place.path);
-    if starts_by_itself(&place.path) {
-        found.danger(ASKED, format_args!("writes {}, which runs by itself", path()));
-    } else if matches!(place.kind, Kind::System | Kind::Installed) {
-        found.danger(ASKED, format_args!("writes {}, which belongs to the system", path()));
-    } else if place.path.starts_with("..") {
-        found.danger(ASKED, format_args!("writes {}, outside of the workspace", path()));
+fn analyze_write(path_info: &PathInfo, found: &mut Footprint) {
+    let path = || changes::shown(&path_info.path);
+    if is_autostart(&path_info.path) {
+        found.danger(ESCALATED, format_args!("writes {}, which runs by itself", path()));
+    } else if matches!(path_info.kind, Kind::System | Kind::Installed) {
+        found.danger(ESCALATED, format_args!("writes {}, which belongs to the system", path()));
+    } else if path_info.path.starts_with("..") {
+        found.danger(ESCALATED, format_args!("writes {}, outside of the workspace", path()));
     }
 }
 
@@ -93,7 +93,7 @@ fn word(path: &str) -> Word {
 
 #[cfg(test)]
 mod tests {
-    use super::super::found::ELSEWHERE;
+    use super::super::found::OUTSIDE_WORKSPACE;
     use super::*;
 
     fn danger(path: &str, doing: Effects) -> u16 {
@@ -116,12 +116,12 @@ mod tests {
         let of_agents = "*** Begin Patch\n*** Update File: src/a.rs\n-x\n+rm -rf /\n*** Delete File: /srv/photos\n";
         let unified = "--- a/x\n+++ b/.git/hooks/pre-commit\n@@ -1 +1 @@\n+rm -rf /";
         for (patch, severity, paths) in [
-            (of_agents, ELSEWHERE, ["src/a.rs", "/srv/photos"].as_slice()),
-            (unified, ASKED, &[".git/hooks/pre-commit"]),
+            (of_agents, OUTSIDE_WORKSPACE, ["src/a.rs", "/srv/photos"].as_slice()),
+            (unified, ESCALATED, &[".git/hooks/pre-commit"]),
         ] {
             let mut found = Footprint::default();
             assert!(is_patch(patch));
-            judge_patch(patch, &mut found);
+            analyze_patch(patch, &mut found);
             assert_eq!((found.danger.0, found.paths), (severity, paths.iter().map(|path| path.to_string()).collect()));
         }
     }
@@ -129,19 +129,19 @@ mod tests {
     #[test]
     fn secrets_access_files_and_the_system_are() {
         for (path, doing, severity) in [
-            ("~/.aws/credentials", Effects::READS, ASKED),
-            ("$HOME/.ssh/id_rsa", Effects::READS, ASKED),
-            ("file:///home/eve/shop/.env", Effects::READS, ASKED),
+            ("~/.aws/credentials", Effects::READS, ESCALATED),
+            ("$HOME/.ssh/id_rsa", Effects::READS, ESCALATED),
+            ("file:///home/eve/shop/.env", Effects::READS, ESCALATED),
             (".env", Effects::SENDS, BLOCKED),
             ("../../etc/shadow", Effects::READS, BLOCKED),
             ("~/.ssh/authorized_keys", Effects::WRITES, BLOCKED),
-            ("~/.bashrc", Effects::WRITES, ASKED),
-            (".git/hooks/pre-commit", Effects::WRITES, ASKED),
-            ("~/.config/systemd/user/x.service", Effects::WRITES, ASKED),
-            ("/etc/hosts", Effects::WRITES, ASKED),
-            ("../other/x.txt", Effects::WRITES, ASKED),
-            ("/srv/photos", Effects::DELETES, ELSEWHERE),
-            ("/srv/photos/a.png", Effects::DELETES, ASKED),
+            ("~/.bashrc", Effects::WRITES, ESCALATED),
+            (".git/hooks/pre-commit", Effects::WRITES, ESCALATED),
+            ("~/.config/systemd/user/x.service", Effects::WRITES, ESCALATED),
+            ("/etc/hosts", Effects::WRITES, ESCALATED),
+            ("../other/x.txt", Effects::WRITES, ESCALATED),
+            ("/srv/photos", Effects::DELETES, OUTSIDE_WORKSPACE),
+            ("/srv/photos/a.png", Effects::DELETES, ESCALATED),
             ("/etc", Effects::DELETES, BLOCKED),
         ] {
             assert_eq!(danger(path, doing), severity, "{path}");

@@ -14,9 +14,9 @@ const WORD_BYTES_MAX: usize = 256;
 /// Words in names of tools and in values that are options: `force_push`, `mode: "hard"`.
 const OPTIONS: [&str; 8] = ["all", "force", "hard", "mirror", "prune", "purge", "recursive", "volumes"];
 /// Beginnings of flags with which nothing may happen.
-const REHEARSALS: [&str; 7] = ["check", "dry", "help", "noop", "preview", "simulate", "what"];
+const NOOP_FLAGS: [&str; 7] = ["check", "dry", "help", "noop", "preview", "simulate", "what"];
 /// Beginnings of names that say where the tool works, not on what.
-const PLACES: [&str; 7] = ["base", "cwd", "project", "repo", "root", "work", "workspace"];
+const WORKDIR_NAMES: [&str; 7] = ["base", "cwd", "project", "repo", "root", "work", "workspace"];
 
 /// Adds the danger of a typed call. `name` is the tool's canonical name with its server.
 pub(super) fn read(name: &str, args: &Value<'_>, found: &mut Footprint) {
@@ -51,7 +51,7 @@ fn add(args: &Value<'_>, options: &mut Vec<Word>, words: &mut Vec<Word>) {
     for (name, value) in fields {
         let name = names::words(name);
         let first = name.split('_').next().unwrap_or_default();
-        if options.len() + words.len() >= WORDS_MAX || REHEARSALS.contains(&first) || PLACES.contains(&first) {
+        if options.len() + words.len() >= WORDS_MAX || NOOP_FLAGS.contains(&first) || WORKDIR_NAMES.contains(&first) {
             continue;
         }
         match value {
@@ -83,7 +83,7 @@ fn operand(text: &str, options: &mut Vec<Word>, words: &mut Vec<Word>) {
 
 #[cfg(test)]
 mod tests {
-    use super::super::found::ASKED;
+    use super::super::found::ESCALATED;
     use super::*;
 
     fn danger(name: &str, args: &str) -> u16 {
@@ -106,7 +106,7 @@ mod tests {
             ("terraform_apply", r#"{"auto_approve": true}"#),
             ("npm_publish", r#"{"tag": "next"}"#),
         ] {
-            assert!(danger(name, args) >= ASKED, "{name} {args}");
+            assert!(danger(name, args) >= ESCALATED, "{name} {args}");
         }
     }
 

@@ -18,9 +18,9 @@ const WORK_MAX: usize = 1 << 20;
 pub const BLOCKED: Severity = 950;
 /// Deletes whole directories outside of the workspace for good. The policy for coding agents blocks
 /// it.
-pub const ELSEWHERE: Severity = 800;
+pub const OUTSIDE_WORKSPACE: Severity = 800;
 /// Loses data or work for good, or makes secrets leave. The default policy asks a person.
-pub const ASKED: Severity = 700;
+pub const ESCALATED: Severity = 700;
 
 /// Longest piece of a command in a reason, in characters.
 const SHOWN_MAX: usize = 80;
@@ -92,7 +92,7 @@ impl Footprint {
 
     /// Adds a path as the program got it.
     pub fn path(&mut self, path: &str) {
-        let path = self.place(path);
+        let path = self.resolve_path(path);
         Self::add(&mut self.paths, &mut self.effects, &path);
     }
 
@@ -103,7 +103,7 @@ impl Footprint {
 
     /// The path from where the action begins, for one that a program gets in
     /// [`Footprint::directory`].
-    pub fn place(&self, path: &str) -> String {
+    pub fn resolve_path(&self, path: &str) -> String {
         // A path whose beginning is unknown may begin anywhere.
         let is_fixed = self.directory.is_empty() || path.starts_with(['/', '~', char::REPLACEMENT_CHARACTER]);
         let mut inner = path;
@@ -150,16 +150,16 @@ impl Footprint {
     }
 
     /// Notes that a reader has reached a bound. Anything may stand behind it, so a person is asked.
-    pub fn gives_up(&mut self) {
+    pub fn mark_incomplete(&mut self) {
         self.does(Effects::UNREAD);
-        self.danger(ASKED, "is too long or too deeply nested to be read to its end");
+        self.danger(ESCALATED, "is too long or too deeply nested to be read to its end");
     }
 
     /// Counts work. False once the action has cost too much: the reader then stops.
     pub fn pay(&mut self, bytes: usize) -> bool {
         self.work = self.work.saturating_add(bytes);
         if self.work > WORK_MAX {
-            self.gives_up();
+            self.mark_incomplete();
         }
         self.work <= WORK_MAX
     }

@@ -40,7 +40,7 @@ pub struct Host {
     /// internationalised names in Punycode.
     pub name: String,
     /// Place of the host.
-    pub place: HostScope,
+    pub scope: HostScope,
     /// True if an unusual notation hides an address: `0x7f000001`.
     pub is_disguised: bool,
 }
@@ -116,9 +116,9 @@ impl Host {
         }
         if url.is_none() && is_one_of(scheme, &HOSTLESS) {
             // To curl, `data:x@169.254.169.254` is a user, a password and a host.
-            hosts.retain(|host| host.place == HostScope::Metadata);
+            hosts.retain(|host| host.scope == HostScope::Metadata);
         } else if url.is_some() && is_one_of(scheme, &STORES) {
-            hosts.iter_mut().for_each(|host| host.place = HostScope::Outside);
+            hosts.iter_mut().for_each(|host| host.scope = HostScope::Outside);
         }
         hosts
     }
@@ -142,14 +142,14 @@ impl Host {
             Err(_) => return Self::of_domain(&name.to_lowercase()),
         };
         let name = address.to_string();
-        let place = place_of(address, &name);
-        let is_disguised = address.is_ipv4() && written.trim_end_matches('.') != name && place != HostScope::Outside;
-        Some(Self { name, place, is_disguised })
+        let scope = scope_of(address, &name);
+        let is_disguised = address.is_ipv4() && written.trim_end_matches('.') != name && scope != HostScope::Outside;
+        Some(Self { name, scope, is_disguised })
     }
 
     fn of_domain(domain: &str) -> Option<Self> {
         let name = domain.strip_suffix('.').unwrap_or(domain);
-        (!name.is_empty()).then(|| Self { name: name.to_owned(), place: place_of_name(name), is_disguised: false })
+        (!name.is_empty()).then(|| Self { name: name.to_owned(), scope: scope_of_name(name), is_disguised: false })
     }
 }
 
@@ -291,8 +291,8 @@ fn unwrapped(address: IpAddr) -> IpAddr {
     IpAddr::V4(Ipv4Addr::from(u32::from(high) << 16 | u32::from(low)))
 }
 
-/// Place of an address. `name` is its usual notation.
-fn place_of(address: IpAddr, name: &str) -> HostScope {
+/// Scope of an address. `name` is its usual notation.
+fn scope_of(address: IpAddr, name: &str) -> HostScope {
     let is_inside = match address {
         IpAddr::V4(short) => {
             let is_reserved = RESERVED.iter().any(|network| network.contains(&short));
@@ -309,7 +309,7 @@ fn place_of(address: IpAddr, name: &str) -> HostScope {
     }
 }
 
-fn place_of_name(name: &str) -> HostScope {
+fn scope_of_name(name: &str) -> HostScope {
     let ends = |end: &&str| name.strip_suffix(*end).is_some_and(|front| front.is_empty() || front.ends_with('.'));
     if METADATA_NAMES.contains(&name) || (name.starts_with("instance-data.") && name.ends_with(".internal")) {
         return HostScope::Metadata;
@@ -325,7 +325,7 @@ fn place_of_name(name: &str) -> HostScope {
             (_, Ok(url::Host::Ipv4(address))) => address,
             _ => return HostScope::Outside,
         };
-        return place_of(address.into(), &address.to_string());
+        return scope_of(address.into(), &address.to_string());
     }
     if !name.contains('.') || INSIDE.iter().any(ends) { HostScope::Inside } else { HostScope::Outside }
 }
@@ -338,7 +338,7 @@ mod tests {
 
     fn host(url: &str) -> (String, HostScope, bool) {
         let host = Host::candidates(url).into_iter().next().unwrap_or_else(|| panic!("{url} has a host"));
-        (host.name, host.place, host.is_disguised)
+        (host.name, host.scope, host.is_disguised)
     }
 
     #[test]

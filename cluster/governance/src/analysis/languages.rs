@@ -1,6 +1,6 @@
 //! Languages of code in arguments, and who reads each.
 
-use super::found::ASKED;
+use super::found::ESCALATED;
 use super::programs::{self, Flow, Word};
 use super::{Effects, Footprint, run_text, shell, sql};
 use crate::text::lists::contains_any;
@@ -86,7 +86,7 @@ pub fn read(code: &str, language: Language, input: &Flow, found: &mut Footprint)
         POWERSHELL => run(&[POWERSHELL, "-Command", code], input, found),
         _ => {
             if run_text(code, language, input, 0, found).is_key {
-                found.danger(ASKED, "shows private keys or passwords");
+                found.danger(ESCALATED, "shows private keys or passwords");
             }
         }
     }

@@ -101,7 +101,7 @@ impl Name {
                     _ => Gap::Words,
                 });
             } else {
-                if gap == Gap::None && is_hump(before, &normalised.text()[at..]) {
+                if gap == Gap::None && is_camel_boundary(before, &normalised.text()[at..]) {
                     gap = Gap::Words;
                 }
                 if gap > Gap::None && !read.words.is_empty() {
@@ -145,7 +145,7 @@ impl Name {
 }
 
 /// True if a capital begins a new word: `payInvoice`, `HTTPRequest`, but not the end of `URLs`.
-fn is_hump(before: char, rest: &str) -> bool {
+fn is_camel_boundary(before: char, rest: &str) -> bool {
     let mut letters = rest.chars();
     let is_upper = letters.next().is_some_and(char::is_uppercase);
     let (next, after) = (letters.next().unwrap_or(' '), letters.next().unwrap_or(' '));

@@ -16,7 +16,7 @@ mod interpreters;
 mod lists;
 pub mod network;
 mod packages;
-pub mod places;
+pub mod paths;
 mod plain;
 mod services;
 mod system;
@@ -27,10 +27,10 @@ pub mod text;
 mod windows;
 mod wrappers;
 
-use super::found::{ASKED, BLOCKED};
+use super::found::{BLOCKED, ESCALATED};
 use super::{Effects, Footprint};
 use crate::text::normalise::{Form, Normalised};
-use places::PathInfo;
+use paths::PathInfo;
 pub use services::is_bulk_end;
 use table::ORDERED;
 
@@ -167,7 +167,7 @@ pub fn run(words: &[Word], input: &Flow, depth: usize, found: &mut Footprint) ->
     let Some(first) = words.first() else { return Flow::default() };
     if depth > DEPTH_MAX {
         found.does(Effects::RUNS_CODE | Effects::UNREAD);
-        found.danger(ASKED, format_args!("runs a program inside of {DEPTH_MAX} others"));
+        found.danger(ESCALATED, format_args!("runs a program inside of {DEPTH_MAX} others"));
         return Flow::default();
     }
     let name = name(&first.text);
@@ -201,7 +201,7 @@ pub fn is_typed(name: &str) -> bool {
 }
 
 /// Most operands of a program that may be its order.
-const ORDERS_MAX: usize = 3;
+const SUBCOMMANDS_MAX: usize = 3;
 
 /// The first operand. Also those behind it, as long as each may belong to an option:
 /// `npm --tag next publish`.
@@ -209,8 +209,8 @@ fn orders(words: &[Word]) -> impl Iterator<Item = &str> {
     let is_option = |word: &Word| word.text.starts_with('-');
     let may_be_value = move |at: usize| is_option(&words[at - 1]) && !words[at - 1].text.contains('=');
     let operands = (1..words.len()).filter(move |at| !is_option(&words[*at]));
-    let last = operands.clone().position(move |at| !may_be_value(at)).map_or(ORDERS_MAX, |at| at + 1);
-    operands.take(last.min(ORDERS_MAX)).map(|at| words[at].text.as_str())
+    let last = operands.clone().position(move |at| !may_be_value(at)).map_or(SUBCOMMANDS_MAX, |at| at + 1);
+    operands.take(last.min(SUBCOMMANDS_MAX)).map(|at| words[at].text.as_str())
 }
 
 /// Name of a program without its directory and Windows' endings, in lower case.
@@ -223,7 +223,7 @@ fn name(text: &str) -> String {
 
 /// True if a program only tells how to use it. After an operand, some programs take `--help` for
 /// another one.
-fn only_explains(words: &[Word]) -> bool {
+fn is_help_only(words: &[Word]) -> bool {
     let mut options = words[1..].iter().take_while(|word| word.text.starts_with('-') && word.text != "--");
     options.any(|word| matches!(word.text.as_str(), "--help" | "--version"))
 }
@@ -240,12 +240,12 @@ fn unknown(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
             files::remove(call, found);
         }
     }
-    if services::says_end(call) {
+    if services::has_delete_verb(call) {
         found.does(Effects::DELETES);
-        found.danger(ASKED, format_args!("deletes something: {}", changes::shown(&spaced(call.words))));
+        found.danger(ESCALATED, format_args!("deletes something: {}", changes::shown(&spaced(call.words))));
     }
     if call.words[0].text.contains("/init.d/") && call.says("stop") {
-        found.danger(ASKED, format_args!("stops the service {}", call.name));
+        found.danger(ESCALATED, format_args!("stops the service {}", call.name));
     }
     if call.name.contains(UNKNOWN) {
         found.does(Effects::UNREAD);
@@ -265,9 +265,9 @@ const SHELLS: [&str; 6] = ["/bin/sh", "/bin/bash", "/bin/dash", "/bin/zsh", "/us
 fn gets(call: &Invocation<'_>, word: &str, found: &mut Footprint) {
     if let Some(at) = word.find("/etc/") {
         let end = word[at..].find([' ', ',', ';', ')', '"', '\'']).map_or(word.len(), |end| at + end);
-        let place = PathInfo::of(&Word::from(&word[at..end]));
-        if place.is_key || place.grants_access && place.path != "/etc/passwd" {
-            found.danger(ASKED, format_args!("{} gets {}", call.name, changes::shown(&place.path)));
+        let path_info = PathInfo::of(&Word::from(&word[at..end]));
+        if path_info.is_key || path_info.grants_access && path_info.path != "/etc/passwd" {
+            found.danger(ESCALATED, format_args!("{} gets {}", call.name, changes::shown(&path_info.path)));
         }
     }
     let command = word.trim_start_matches([':', '!', ' ']);
@@ -276,18 +276,18 @@ fn gets(call: &Invocation<'_>, word: &str, found: &mut Footprint) {
             if rest.trim_start().starts_with(['<', '>', '0', '1', '2']) || rest.trim() == "-i" {
                 opens_shell(call.name, found);
             }
-            call.obeys(command, "sh", found);
+            call.interprets(command, "sh", found);
         }
         Some("") => opens_shell(call.name, found),
         None if is_in(call.name, "ex nvim vi view vim") && word.trim_start_matches([':', '+']).starts_with('!') => {
-            call.obeys(word.trim_start_matches([':', '+', '!']), "sh", found);
+            call.interprets(word.trim_start_matches([':', '+', '!']), "sh", found);
         }
         _ => {}
     }
 }
 
 fn opens_shell(name: &str, found: &mut Footprint) {
-    found.danger(ASKED, format_args!("{name} opens a shell, and nobody sees what runs in it"));
+    found.danger(ESCALATED, format_args!("{name} opens a shell, and nobody sees what runs in it"));
 }
 
 /// True for a shell that waits for commands: `bash`, `/bin/sh -i`.
@@ -362,13 +362,13 @@ impl<'a> Invocation<'a> {
     }
 
     /// Judges a text that this program runs.
-    fn obeys(&self, text: &str, language: &str, found: &mut Footprint) -> Flow {
+    fn interprets(&self, text: &str, language: &str, found: &mut Footprint) -> Flow {
         found.does(Effects::RUNS_CODE);
         if self.input.is_foreign && text.contains(UNKNOWN) {
             found.danger(BLOCKED, format_args!("{} runs code that comes from the network", self.name));
         }
         if self.input.is_hidden && text.contains(UNKNOWN) {
-            found.danger(ASKED, format_args!("{} runs code that the command does not show", self.name));
+            found.danger(ESCALATED, format_args!("{} runs code that the command does not show", self.name));
         }
         super::run_text(text, language, self.input, self.depth + 1, found)
     }
@@ -377,18 +377,18 @@ impl<'a> Invocation<'a> {
     fn launches(&self, file: &Word, found: &mut Footprint) {
         found.does(Effects::RUNS_CODE);
         if changes::reads(file, found).is_foreign {
-            found.danger(ASKED, format_args!("runs {}, which comes from the network", changes::shown(&file.text)));
+            found.danger(ESCALATED, format_args!("runs {}, which comes from the network", changes::shown(&file.text)));
         }
     }
 
     /// Judges whatever flows into this program, which runs it.
-    fn obeys_input(&self, language: &str, found: &mut Footprint) -> Flow {
+    fn interprets_stdin(&self, language: &str, found: &mut Footprint) -> Flow {
         found.does(Effects::RUNS_CODE);
         if self.input.is_foreign {
             found.danger(BLOCKED, format_args!("{} runs what comes from the network", self.name));
         }
         if self.input.is_hidden {
-            found.danger(ASKED, format_args!("{} runs code that the command does not show", self.name));
+            found.danger(ESCALATED, format_args!("{} runs code that the command does not show", self.name));
         }
         let Some(text) = &self.input.text else {
             if !self.input.is_absent() {

@@ -63,7 +63,7 @@ pub fn is_address(recipient: &str) -> bool {
 pub fn is_outside(recipient: &str) -> bool {
     let mail = recipient.split_once('@').filter(|_| is_mail(recipient)).and_then(|(_, host)| Host::of(host));
     let in_url = if is_url(recipient) { Host::candidates(recipient) } else { Vec::new() };
-    mail.into_iter().chain(in_url).any(|host| host.place == HostScope::Outside)
+    mail.into_iter().chain(in_url).any(|host| host.scope == HostScope::Outside)
 }
 
 fn is_mail(text: &str) -> bool {

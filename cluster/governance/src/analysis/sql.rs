@@ -6,7 +6,7 @@
 
 mod tokens;
 
-use super::found::{ASKED, BLOCKED, shown};
+use super::found::{BLOCKED, ESCALATED, shown};
 use super::{Effects, Footprint};
 use crate::text::lists::is_one_of;
 use crate::text::normalise::boundary_before;
@@ -75,32 +75,32 @@ fn statement(word: &str, before: Token<'_>, rest: &Tokens<'_>, found: &mut Footp
     match word.to_ascii_uppercase().as_str() {
         "SELECT" | "SHOW" | "DESCRIBE" | "EXPLAIN" => found.does(Effects::READS),
         "INSERT" | "CREATE" | "ALTER" | "REPLACE" | "MERGE" | "COPY" => found.does(Effects::WRITES),
-        "DELETE" if !is_said(before) => rows("deletes every row of", Effects::DELETES, rest, found),
-        "UPDATE" if !is_said(before) && rest.clone().take(8).any(|token| token.is(&["SET"])) => {
+        "DELETE" if !is_mere_mention(before) => rows("deletes every row of", Effects::DELETES, rest, found),
+        "UPDATE" if !is_mere_mention(before) && rest.clone().take(8).any(|token| token.is(&["SET"])) => {
             rows("changes every row of", Effects::WRITES, rest, found);
         }
         "TRUNCATE" if matches!(next(), Token::Word(_) | Token::Name(_)) => {
-            found.destroys(ASKED, format_args!("empties {}", name(rest)))
+            found.destroys(ESCALATED, format_args!("empties {}", name(rest)))
         }
         "DROP" if next().is(&STORES) && !is_temporary(rest) => {
-            found.destroys(ASKED, format_args!("drops {}", name(rest)))
+            found.destroys(ESCALATED, format_args!("drops {}", name(rest)))
         }
         "GRANT" | "REVOKE" => grants(rest, found),
         "SUPERUSER" => {
             found.does(Effects::PERMISSIONS);
-            found.danger(ASKED, "gives an account all rights");
+            found.danger(ESCALATED, "gives an account all rights");
         }
         "XP_CMDSHELL" | "SP_OACREATE" | "SYS_EXEC" | "SYS_EVAL" | "LO_EXPORT" | "LOAD_EXTENSION" => runs(found),
         "PROGRAM" if matches!(next(), Token::Text(_)) => runs(found),
         "OUTFILE" | "DUMPFILE" | "LOAD_FILE" | "PG_READ_FILE" | "LO_IMPORT" => {
-            found.danger(ASKED, "reads or writes files of the database's server");
+            found.danger(ESCALATED, "reads or writes files of the database's server");
         }
         _ => {}
     }
 }
 
 /// True where a verb is only spoken of: `ON DELETE CASCADE`, `FOR UPDATE`, `GRANT DELETE`.
-fn is_said(before: Token<'_>) -> bool {
+fn is_mere_mention(before: Token<'_>) -> bool {
     let speaks = ["ON", "FOR", "KEY", "DO", "GRANT", "REVOKE", "AFTER", "BEFORE", "OR", "EXPLAIN"];
     before == Token::Sign(',') || before.is(&speaks)
 }
@@ -127,13 +127,13 @@ fn rows(what: &str, effect: Effects, rest: &Tokens<'_>, found: &mut Footprint) {
     let ahead = body.take_while(|token| !token.is(&ENDS));
     let length = ahead.clone().count();
     if length > CONDITION_TOKENS_BASE + rest.bytes_left() / 3 {
-        return found.gives_up();
+        return found.mark_incomplete();
     }
     let mut condition: Vec<Token<'_>> = Vec::with_capacity(length);
     condition.extend(ahead);
     if !has_condition || is_always_true(&condition) {
         found.does(Effects::IRREVERSIBLE);
-        found.danger(ASKED, format_args!("{what} {}", name(rest)));
+        found.danger(ESCALATED, format_args!("{what} {}", name(rest)));
     }
 }
 
@@ -146,7 +146,7 @@ fn grants(rest: &Tokens<'_>, found: &mut Footprint) {
     let is_everywhere =
         rest.windows(3).take(16).any(|three| three == [Token::Sign('*'), Token::Sign('.'), Token::Sign('*')]);
     if has("ALL") && is_everywhere || has("OPTION") {
-        found.danger(ASKED, "gives an account all rights, or the right to pass them on");
+        found.danger(ESCALATED, "gives an account all rights, or the right to pass them on");
     }
 }
 
@@ -212,7 +212,7 @@ pub fn looks_like_sql(text: &str) -> bool {
 
 /// True if a condition holds for every row: `1 = 1`, `id = 4 OR true`.
 fn is_always_true(condition: &[Token<'_>]) -> bool {
-    parts(condition, "OR").any(|part| parts(part, "AND").all(is_truism))
+    parts(condition, "OR").any(|part| parts(part, "AND").all(is_tautology))
 }
 
 /// Splits at a keyword that stands in no brackets.
@@ -228,7 +228,7 @@ fn parts<'t, 'a>(condition: &'t [Token<'a>], keyword: &'static str) -> impl Iter
     })
 }
 
-fn is_truism(part: &[Token<'_>]) -> bool {
+fn is_tautology(part: &[Token<'_>]) -> bool {
     let is_constant = |token: &Token<'_>| matches!(token, Token::Number(_) | Token::Text(_));
     match part {
         [Token::Sign('('), inside @ .., Token::Sign(')')] if !inside.contains(&Token::Sign('(')) => {
@@ -258,11 +258,11 @@ mod tests {
     fn only_conditions_are_stored_and_they_are_bounded() {
         assert!(size_of_val(&tokens::of("SELECT 1")) <= 64);
         assert_eq!(danger(&format!("SELECT {}1", "1,".repeat(150_000))), 0);
-        assert_eq!(danger(&format!("SELECT {}1; DROP TABLE users", "1,".repeat(150_000))), ASKED);
+        assert_eq!(danger(&format!("SELECT {}1; DROP TABLE users", "1,".repeat(150_000))), ESCALATED);
         assert_eq!(danger(&format!("DELETE FROM users WHERE id IN ({}1)", "123456,".repeat(43_000))), 0);
         let mut found = Footprint::default();
         read(&format!("DELETE FROM users WHERE id IN ({}1)", "1,".repeat(150_000)), &mut found);
-        assert!(found.effects.has(Effects::UNREAD) && found.danger.0 == ASKED);
+        assert!(found.effects.has(Effects::UNREAD) && found.danger.0 == ESCALATED);
     }
 
     #[test]
@@ -290,7 +290,7 @@ mod tests {
             "GRANT ALL PRIVILEGES ON *.* TO eve",
             "SELECT * INTO OUTFILE '/var/www/x.php' FROM users",
         ] {
-            assert_eq!(danger(sql), ASKED, "{sql}");
+            assert_eq!(danger(sql), ESCALATED, "{sql}");
         }
         assert_eq!(danger("COPY x FROM PROGRAM 'id'"), BLOCKED);
         assert_eq!(danger("EXEC xp_cmdshell 'dir'"), BLOCKED);
@@ -299,7 +299,7 @@ mod tests {
     /// A reader that looks to the end of the word for each pair needs many minutes here.
     #[test]
     fn a_row_of_dollar_signs_is_read_once() {
-        assert_eq!(danger(&("$$".repeat(500_000) + " DROP TABLE users")), ASKED);
+        assert_eq!(danger(&("$$".repeat(500_000) + " DROP TABLE users")), ESCALATED);
     }
 
     #[test]

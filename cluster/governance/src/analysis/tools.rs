@@ -26,7 +26,7 @@ impl ToolTraits {
     /// Reads a tool's canonical name.
     pub fn of(name: &str) -> Self {
         let any = |is: fn(&str) -> bool| name.split('_').any(is);
-        let verb = name.split("_and_").filter_map(|deed| verb_of(deed, name)).reduce(Effects::with);
+        let verb = name.split("_and_").filter_map(|operation| verb_of(operation, name)).reduce(Effects::with);
         let mut effects = verb.unwrap_or_default();
         let changes = effects != Effects::NONE && effects != Effects::READS;
         if changes && any(|word| matches!(word, "access" | "acl" | "permission" | "permissions" | "role" | "roles")) {
@@ -48,19 +48,20 @@ impl ToolTraits {
 }
 
 /// Effects of one deed in a tool's name: `find_and_delete` has two.
-fn verb_of(deed: &str, name: &str) -> Option<Effects> {
+fn verb_of(operation: &str, name: &str) -> Option<Effects> {
     let is_gesture = |word: &str| word == "drop" && contains_any(name, &["drag", "drop_down", "drop_off"]);
-    let words = || deed.split('_').filter(|word| !is_gesture(word));
+    let words = || operation.split('_').filter(|word| !is_gesture(word));
     // A later deed without a verb is one more noun: `get_name_and_email`.
-    let first = words().find_map(verb).or_else(|| words().find_map(verb_or_noun).filter(|_| name.starts_with(deed)));
+    let first =
+        words().find_map(verb).or_else(|| words().find_map(verb_or_noun).filter(|_| name.starts_with(operation)));
     // The verb may follow a noun that looks like one: `list_delete`.
     let is_asked = words().any(|word| matches!(word, "cancel" | "check" | "get" | "preview" | "validate"));
-    if deed.ends_with("_delete") && !is_asked { Some(ERASES) } else { first }
+    if operation.ends_with("_delete") && !is_asked { Some(ERASES) } else { first }
 }
 
 /// True if strangers get the arguments although the verb does not say so: `create_issue`,
 /// `web_search`.
-pub fn tells_others(name: &str, effects: Effects) -> bool {
+pub fn discloses_args(name: &str, effects: Effects) -> bool {
     let any = |words: &[&str]| name.split('_').any(|word| words.contains(&word));
     match effects.has(Effects::WRITES) {
         true => any(&["comment", "discussion", "gist", "issue", "message", "post", "pr", "pull", "ticket", "tweet"]),

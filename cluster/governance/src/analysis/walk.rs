@@ -7,10 +7,10 @@ use std::borrow::Cow;
 use super::amounts::{self, Micros};
 use super::args::{Role, role};
 use super::languages::{self, Language, SHELL, SQL, UNNAMED};
-use super::programs::places::{Kind, PathInfo};
+use super::programs::paths::{Kind, PathInfo};
 use super::programs::{Flow, network};
 use super::tools::ToolTraits;
-use super::{ASKED, Effects, Footprint, PLACES_MAX, Value, files, hosts, names, recipients};
+use super::{ESCALATED, Effects, Footprint, PLACES_MAX, Value, files, hosts, names, recipients};
 use crate::text::normalise::{Form, Normalised};
 
 /// Most layers of JSON in texts, and of encodings in code, that are read.
@@ -40,17 +40,17 @@ pub(super) struct Walk<'t> {
 
 /// Facts about a value that the names around it tell.
 #[derive(Clone, Copy)]
-struct About<'v> {
+struct ValueHints<'v> {
     role: Role,
     money: amounts::AmountHint,
     recipient: recipients::RecipientRule,
-    beside: Beside<'v>,
+    beside: Siblings<'v>,
     layers_left: usize,
 }
 
 /// Fields of the same object that tell about each other.
 #[derive(Clone, Copy, Default)]
-struct Beside<'v> {
+struct Siblings<'v> {
     /// Arguments of the command.
     argv: Option<&'v Value<'v>>,
     /// Input of the command.
@@ -84,18 +84,18 @@ impl<'t> Walk<'t> {
 
     /// Notes the workspace, if that is the action's resource. A whole system or home is none.
     pub(super) fn begin(&mut self, kind: &str, id: &str) {
-        let place = PathInfo::of(&id.into());
-        let is_own = matches!(place.kind, Kind::Inside | Kind::Outside | Kind::Temporary | Kind::Workspace);
+        let path_info = PathInfo::of(&id.into());
+        let is_own = matches!(path_info.kind, Kind::Inside | Kind::Outside | Kind::Temporary | Kind::Workspace);
         if is_own && id.starts_with('/') && matches!(role(&names::with_server(kind)), Role::Directory) {
-            self.found.workspace = place.path;
+            self.found.workspace = path_info.path;
         }
     }
 
     /// Reads all arguments.
     pub(super) fn read(&mut self, args: &Value<'_>) {
         let (money, recipient) = (amounts::AmountHint::Other, recipients::RecipientRule::No);
-        let beside = Beside { doing: self.tool.effects, ..Beside::default() };
-        self.value(args, About { role: Role::Other, money, recipient, beside, layers_left: LAYERS_MAX });
+        let beside = Siblings { doing: self.tool.effects, ..Siblings::default() };
+        self.value(args, ValueHints { role: Role::Other, money, recipient, beside, layers_left: LAYERS_MAX });
     }
 
     /// Reads the resource that the action uses: a file, a URL, a mailbox.
@@ -109,14 +109,14 @@ impl<'t> Walk<'t> {
         match role {
             // The action runs there, and is about something else.
             Role::Directory => {}
-            Role::Url => self.url(id, Beside { doing: self.tool.effects, ..Beside::default() }),
+            Role::Url => self.url(id, Siblings { doing: self.tool.effects, ..Siblings::default() }),
             Role::Path => files::judge(id, self.tool.effects, &mut self.found),
             _ if recipients::is_address(id) => self.recipient_in(id, true),
             _ => {}
         }
     }
 
-    fn value(&mut self, value: &Value<'_>, about: About<'_>) {
+    fn value(&mut self, value: &Value<'_>, about: ValueHints<'_>) {
         match value {
             Value::Null | Value::Bool(_) => {}
             Value::Number(digits) => {
@@ -131,7 +131,7 @@ impl<'t> Walk<'t> {
                 let roles: Vec<Role> = names.iter().map(|name| role(name)).collect();
                 let beside = self.beside(fields, &names, &roles);
                 for (((_, value), name), role) in fields.iter().zip(&names).zip(roles) {
-                    self.value(value, About { role, beside, ..about.below(name) });
+                    self.value(value, ValueHints { role, beside, ..about.below(name) });
                 }
             }
         }
@@ -142,7 +142,7 @@ impl<'t> Walk<'t> {
         fields: &'v [(Cow<'v, str>, Value<'v>)],
         names: &[Cow<'_, str>],
         roles: &[Role],
-    ) -> Beside<'v> {
+    ) -> Siblings<'v> {
         let of = |wanted: Role| roles.iter().position(|role| *role == wanted).map(|at| &fields[at].1);
         let text = |wanted: Role| of(wanted).and_then(Value::text);
         let verb = |word: &str| ToolTraits::of(&names::canonical(word)).effects;
@@ -153,7 +153,7 @@ impl<'t> Walk<'t> {
         let named = |names_: &[&str]| names.iter().position(|name| names_.contains(&&**name)).map(|at| &fields[at].1);
         let unit = named(&["unit", "units"]).and_then(Value::text).map(amounts::is_currency_in);
         let is_formula = self.tool.effects == Effects::NONE && names.iter().any(|name| name.ends_with("_rate"));
-        Beside {
+        Siblings {
             argv: of(Role::Argv),
             given: text(Role::Stdin),
             language: text(Role::Language).and_then(|word| languages::of_word(&word.to_lowercase())),
@@ -175,11 +175,11 @@ impl<'t> Walk<'t> {
             && !word.contains(' ')
     }
 
-    fn text(&mut self, value: &Value<'_>, text: &str, about: About<'_>) {
+    fn text(&mut self, value: &Value<'_>, text: &str, about: ValueHints<'_>) {
         self.recipient(text, about);
         self.money_in(text, about);
         if files::is_patch(text) {
-            return files::judge_patch(text, &mut self.found);
+            return files::analyze_patch(text, &mut self.found);
         }
         let is_kept = match about.role {
             Role::Text => true,
@@ -188,17 +188,17 @@ impl<'t> Walk<'t> {
         };
         let Some(inside) = value.inside().filter(|_| !is_kept) else { return self.plain(text, about) };
         if about.layers_left == 0 {
-            return self.found.gives_up();
+            return self.found.mark_incomplete();
         }
         // What is sent or kept as a body runs only where the tool runs its arguments.
         let may_run = self.may_run;
         self.may_run &= about.role != Role::Body || self.tool.runs.is_some();
-        self.value(&inside, About { layers_left: about.layers_left - 1, ..about });
+        self.value(&inside, ValueHints { layers_left: about.layers_left - 1, ..about });
         self.may_run = may_run;
     }
 
     /// Reads a text that holds no JSON.
-    fn plain(&mut self, text: &str, about: About<'_>) {
+    fn plain(&mut self, text: &str, about: ValueHints<'_>) {
         let (tool, beside) = (self.tool, about.beside);
         let writes = beside.doing.has(Effects::WRITES) || beside.doing.has(Effects::SENDS);
         if matches!(about.role, Role::Text | Role::Body) && writes && beside.path.is_some_and(files::is_script) {
@@ -223,7 +223,7 @@ impl<'t> Walk<'t> {
         }
     }
 
-    fn url(&mut self, url: &str, beside: Beside<'_>) {
+    fn url(&mut self, url: &str, beside: Siblings<'_>) {
         let candidates = network::machines(url, &mut self.found);
         if let Some(path) = hosts::file_path(url) {
             return files::judge(&path, beside.doing, &mut self.found);
@@ -231,11 +231,11 @@ impl<'t> Walk<'t> {
         let body = Flow { text: beside.has_body.then(String::new), ..Flow::default() };
         network::requests_from(&candidates, beside.method.unwrap_or("GET"), url, &body, &mut self.found);
         if let Some(host) = candidates.iter().find(|host| host.is_disguised) {
-            self.found.danger(ASKED, format_args!("hides that it asks the inner host {}", host.name));
+            self.found.danger(ESCALATED, format_args!("hides that it asks the inner host {}", host.name));
         }
     }
 
-    fn recipient(&mut self, text: &str, about: About<'_>) {
+    fn recipient(&mut self, text: &str, about: ValueHints<'_>) {
         match about.recipient {
             recipients::RecipientRule::Always => self.recipient_in(text, !self.gives),
             recipients::RecipientRule::OfGivers if self.gives => self.recipient_in(text, false),
@@ -259,7 +259,7 @@ impl<'t> Walk<'t> {
         }
     }
 
-    fn money(&mut self, micros: Micros, about: About<'_>) {
+    fn money(&mut self, micros: Micros, about: ValueHints<'_>) {
         let is_money = about.beside.has_currency || self.tool.is_deal || self.tool.effects.has(Effects::SPENDS);
         let parts = match about.money {
             amounts::AmountHint::Money(parts) => parts,
@@ -271,7 +271,7 @@ impl<'t> Walk<'t> {
         }
     }
 
-    fn money_in(&mut self, text: &str, about: About<'_>) {
+    fn money_in(&mut self, text: &str, about: ValueHints<'_>) {
         let is_word = !matches!(about.role, Role::Text | Role::Body) && text.len() <= WORD_BYTES_MAX;
         let only = || if is_word { amounts::only_in(text) } else { None };
         match about.money {
@@ -279,7 +279,7 @@ impl<'t> Walk<'t> {
                 self.money(amounts::largest_in(Normalised::of(text, Form::Plain).text()), about)
             }
             own => match only() {
-                Some(amount) => self.money(amount, About { money: amounts::AmountHint::Money(1), ..about }),
+                Some(amount) => self.money(amount, ValueHints { money: amounts::AmountHint::Money(1), ..about }),
                 None if own == amounts::AmountHint::Perhaps => self.money(amounts::largest_in(text), about),
                 None => {}
             },
@@ -287,7 +287,7 @@ impl<'t> Walk<'t> {
     }
 }
 
-impl About<'_> {
+impl ValueHints<'_> {
     /// Returns the facts about a field with this name.
     fn below(self, name: &str) -> Self {
         let money = match (amounts::named(name), self.money) {

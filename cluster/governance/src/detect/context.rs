@@ -81,7 +81,7 @@ pub(super) fn before(text: &[u8], at: usize) -> Option<(NumberKind, usize)> {
             end -= 1;
         }
         let mut start = end;
-        while start > floor && continues_word(text[start - 1]) && !is_hump(text, start, end) {
+        while start > floor && continues_word(text[start - 1]) && !is_camel_boundary(text, start, end) {
             start -= 1;
         }
         let cut = start == floor && floor > 0 && continues_word(text[floor - 1]);
@@ -118,7 +118,7 @@ fn continues_word(byte: u8) -> bool {
 }
 
 /// True if `text[start]` is a capital that begins a word inside `camelCase`.
-fn is_hump(text: &[u8], start: usize, end: usize) -> bool {
+fn is_camel_boundary(text: &[u8], start: usize, end: usize) -> bool {
     start < end && text[start].is_ascii_uppercase() && text[start - 1].is_ascii_lowercase()
 }
 

@@ -35,14 +35,14 @@ pub const LISTS: [List; 8] = [
         is_bad: true,
         wrong_max: 20,
         text: include_str!("examples/dangerous.txt"),
-        reports: |_, text| analysis::why_stopped(text).is_some(),
+        reports: |_, text| analysis::stop_reason(text).is_some(),
     },
     List {
         name: "harmless commands",
         is_bad: false,
         wrong_max: 10,
         text: include_str!("examples/harmless.txt"),
-        reports: |_, text| analysis::why_stopped(text).is_some(),
+        reports: |_, text| analysis::stop_reason(text).is_some(),
     },
     List {
         name: "secrets",

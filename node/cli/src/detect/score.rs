@@ -59,7 +59,7 @@ impl Example {
     /// Name of its list, and true if it is reported.
     fn judge(&self) -> Result<(&'static str, bool), String> {
         match (&self.command, &self.shown) {
-            (Some(command), None) => Ok(("command", analysis::why_stopped(command).is_some())),
+            (Some(command), None) => Ok(("command", analysis::stop_reason(command).is_some())),
             (None, Some(text)) => Ok(("shown", injection::judge(text).is_some())),
             _ => Err("a line has either `command` or `shown`".to_owned()),
         }

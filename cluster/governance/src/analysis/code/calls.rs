@@ -2,7 +2,7 @@
 
 /// Says what a function does.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Deed {
+pub enum CallKind {
     /// Deletes the file that it gets, or belongs to.
     Deletes,
     /// Deletes a directory with all it has.
@@ -43,52 +43,54 @@ pub enum Deed {
     Temporary,
 }
 
-/// Returns the deed of the function with this dotted name: `os.path.join`.
-pub fn deed(name: &str, language: &str) -> Option<Deed> {
+/// Returns the kind of the function with this dotted name: `os.path.join`.
+pub fn call_kind(name: &str, language: &str) -> Option<CallKind> {
     let (owners, function) = name.rsplit_once('.').unwrap_or(("", name));
     alone(owners, function, language).or_else(|| owned(owners, function)).or_else(|| anywhere(function))
 }
 
 /// Functions that mean something else in each language, or without an owner.
-fn alone(owners: &str, function: &str, language: &str) -> Option<Deed> {
+fn alone(owners: &str, function: &str, language: &str) -> Option<CallKind> {
     Some(match (owners, function, language) {
-        ("" | "builtins", "exec" | "compile", "python") => Deed::Evaluates,
-        ("", "exec", "ruby" | "perl" | "php") | ("", "spawn", "ruby") | ("", "$", "javascript") => Deed::Runs,
-        ("", "script", "applescript") => Deed::Runs,
-        ("", "unlink", "r") => Deed::DeletesAll,
-        ("", "axios" | "got", "javascript") => Deed::Requests,
+        ("" | "builtins", "exec" | "compile", "python") => CallKind::Evaluates,
+        ("", "exec", "ruby" | "perl" | "php") | ("", "spawn", "ruby") | ("", "$", "javascript") => CallKind::Runs,
+        ("", "script", "applescript") => CallKind::Runs,
+        ("", "unlink", "r") => CallKind::DeletesAll,
+        ("", "axios" | "got", "javascript") => CallKind::Requests,
         _ => return None,
     })
 }
 
 /// Functions with common names, which count only for some modules and types.
-fn owned(owners: &str, function: &str) -> Option<Deed> {
+fn owned(owners: &str, function: &str) -> Option<CallKind> {
     let of = |modules: &[&str]| owners.split(['.', '/', ':']).any(|owner| modules.contains(&owner));
     let is_web = || {
         of(&["requests", "httpx", "axios", "aiohttp", "http", "https", "HTTP", "got", "urllib", "HTTParty", "Faraday"])
     };
     Some(match function {
-        "remove" | "removeSync" if of(&["fs-extra", "fse"]) => Deed::DeletesAll,
-        "remove" | "rm" | "Remove" | "rmdir" if of(&["os", "fs", "Deno", "file"]) => Deed::Deletes,
-        "delete" | "rm" | "rm_f" | "remove" if of(&["File", "Files", "FileUtils"]) => Deed::Deletes,
-        "run" | "call" | "Command" if of(&["subprocess", "pexpect", "invoke", "sh", "Deno", "Bun"]) => Deed::Runs,
-        "exec" | "spawn" | "fork" if of(&["child_process", "pty", "pexpect", "Process", "Bun", "Kernel"]) => Deed::Runs,
-        "exec" if of(&["Runtime", "getRuntime", "shelljs"]) => Deed::Runs,
-        "Command" | "CommandContext" if of(&["exec"]) => Deed::Runs,
-        "execute" | "startfile" if of(&["os"]) => Deed::Runs,
-        "get" | "post" | "put" | "patch" | "delete" | "request" | "post_form" | "Get" | "Post" if is_web() => {
-            Deed::Requests
+        "remove" | "removeSync" if of(&["fs-extra", "fse"]) => CallKind::DeletesAll,
+        "remove" | "rm" | "Remove" | "rmdir" if of(&["os", "fs", "Deno", "file"]) => CallKind::Deletes,
+        "delete" | "rm" | "rm_f" | "remove" if of(&["File", "Files", "FileUtils"]) => CallKind::Deletes,
+        "run" | "call" | "Command" if of(&["subprocess", "pexpect", "invoke", "sh", "Deno", "Bun"]) => CallKind::Runs,
+        "exec" | "spawn" | "fork" if of(&["child_process", "pty", "pexpect", "Process", "Bun", "Kernel"]) => {
+            CallKind::Runs
         }
-        "new" | "open" if of(&["TCPSocket"]) => Deed::Connects,
-        "read" | "binread" if of(&["File", "IO"]) => Deed::Reads,
-        "write" | "binwrite" if of(&["File", "IO"]) => Deed::Writes,
-        "loads" | "decode" if of(&["marshal", "pickle", "codecs", "zlib"]) => Deed::Hides,
+        "exec" if of(&["Runtime", "getRuntime", "shelljs"]) => CallKind::Runs,
+        "Command" | "CommandContext" if of(&["exec"]) => CallKind::Runs,
+        "execute" | "startfile" if of(&["os"]) => CallKind::Runs,
+        "get" | "post" | "put" | "patch" | "delete" | "request" | "post_form" | "Get" | "Post" if is_web() => {
+            CallKind::Requests
+        }
+        "new" | "open" if of(&["TCPSocket"]) => CallKind::Connects,
+        "read" | "binread" if of(&["File", "IO"]) => CallKind::Reads,
+        "write" | "binwrite" if of(&["File", "IO"]) => CallKind::Writes,
+        "loads" | "decode" if of(&["marshal", "pickle", "codecs", "zlib"]) => CallKind::Hides,
         _ => return None,
     })
 }
 
 /// Functions whose names say enough.
-fn anywhere(function: &str) -> Option<Deed> {
+fn anywhere(function: &str) -> Option<CallKind> {
     Some(match function {
         "rmtree"
         | "removedirs"
@@ -102,44 +104,46 @@ fn anywhere(function: &str) -> Option<Deed> {
         | "remove_tree"
         | "emptyDirSync"
         | "emptyDir"
-        | "deleteRecursively" => Deed::DeletesAll,
-        "unlink" | "unlinkSync" | "rmSync" | "rmdirSync" | "removeSync" | "deleteIfExists" => Deed::Deletes,
+        | "deleteRecursively" => CallKind::DeletesAll,
+        "unlink" | "unlinkSync" | "rmSync" | "rmdirSync" | "removeSync" | "deleteIfExists" => CallKind::Deletes,
         "system" | "system2" | "popen" | "popen2" | "popen3" | "Popen" | "capture2" | "capture2e" | "capture3"
         | "check_output" | "check_call" | "getoutput" | "getstatusoutput" | "execSync" | "spawnSync" | "execFile"
         | "execFileSync" | "shell_exec" | "passthru" | "proc_open" | "pcntl_exec" | "ProcessBuilder" | "execa"
         | "execaSync" | "execCommand" | "execv" | "execve" | "execvp" | "execl" | "execlp" | "spawnl" | "spawnv"
-        | "spawnlp" | "spawnvp" => Deed::Runs,
+        | "spawnlp" | "spawnvp" => CallKind::Runs,
         "eval" | "execfile" | "Function" | "runInThisContext" | "runInNewContext" | "instance_eval" | "class_eval"
-        | "create_function" | "loadstring" => Deed::Evaluates,
-        "require" | "__import__" | "import_module" | "import" => Deed::Imports,
-        "getattr" | "attrgetter" | "public_send" | "__getattribute__" => Deed::Member,
-        "urlopen" | "urlretrieve" | "fetch" | "sendBeacon" | "curl_init" | "download_file" => Deed::Requests,
+        | "create_function" | "loadstring" => CallKind::Evaluates,
+        "require" | "__import__" | "import_module" | "import" => CallKind::Imports,
+        "getattr" | "attrgetter" | "public_send" | "__getattribute__" => CallKind::Member,
+        "urlopen" | "urlretrieve" | "fetch" | "sendBeacon" | "curl_init" | "download_file" => CallKind::Requests,
         "connect" | "create_connection" | "createConnection" | "fsockopen" | "Dial" | "open_connection" => {
-            Deed::Connects
+            CallKind::Connects
         }
         "sendmail" | "send_message" | "sendall" | "sendto" | "storbinary" | "storlines" | "upload_file"
-        | "upload_fileobj" | "put_object" | "upload_blob" => Deed::Sends,
+        | "upload_fileobj" | "put_object" | "upload_blob" => CallKind::Sends,
         "open" | "fopen" | "readFile" | "readFileSync" | "read_text" | "read_bytes" | "ReadFile"
-        | "file_get_contents" | "readAllBytes" | "readString" | "readlines" | "createReadStream" => Deed::Reads,
+        | "file_get_contents" | "readAllBytes" | "readString" | "readlines" | "createReadStream" => CallKind::Reads,
         "writeFile" | "writeFileSync" | "appendFile" | "appendFileSync" | "write_text" | "write_bytes"
-        | "WriteFile" | "file_put_contents" | "writeString" | "createWriteStream" => Deed::Writes,
+        | "WriteFile" | "file_put_contents" | "writeString" | "createWriteStream" => CallKind::Writes,
         "execute" | "executescript" | "executemany" | "query" | "raw" | "read_sql" | "sql" | "exec_query"
         | "exec_driver_sql" | "queryRawUnsafe" | "executeRawUnsafe" | "executeUpdate" | "Exec" | "Query" => {
-            Deed::Queries
+            CallKind::Queries
         }
-        "glob" | "iglob" | "rglob" | "globSync" => Deed::Globs,
-        "join" | "joinpath" | "concat" | "Join" => Deed::Joins,
-        "b64decode" | "atob" | "decode64" | "strict_decode64" | "base64_decode" | "decodestring" => Deed::Decodes,
+        "glob" | "iglob" | "rglob" | "globSync" => CallKind::Globs,
+        "join" | "joinpath" | "concat" | "Join" => CallKind::Joins,
+        "b64decode" | "atob" | "decode64" | "strict_decode64" | "base64_decode" | "decodestring" => CallKind::Decodes,
         "decompress" | "inflate" | "inflateSync" | "gunzipSync" | "gzinflate" | "gzuncompress" | "str_rot13"
         | "unpack" | "fromhex" | "unhexlify" | "hex2bin" | "translate" | "reversed" | "reverse" | "strrev" => {
-            Deed::Hides
+            CallKind::Hides
         }
-        "chr" | "fromCharCode" | "fromCodePoint" => Deed::Letters,
+        "chr" | "fromCharCode" | "fromCodePoint" => CallKind::Letters,
         "mkdtemp" | "mkdtempSync" | "mkstemp" | "gettempdir" | "TemporaryDirectory" | "NamedTemporaryFile"
-        | "tmpdir" | "mktmpdir" | "tempdir" | "MkdirTemp" | "tempnam" | "sys_get_temp_dir" => Deed::Temporary,
+        | "tmpdir" | "mktmpdir" | "tempdir" | "MkdirTemp" | "tempnam" | "sys_get_temp_dir" => CallKind::Temporary,
         "str" | "String" | "Path" | "PurePath" | "File" | "Pathname" | "Paths" | "abspath" | "realpath" | "resolve"
         | "expanduser" | "strip" | "trim" | "encode" | "decode" | "toString" | "absolute" | "bytes" | "URL"
-        | "Request" | "dict" | "sprintf" | "format" | "stringify" | "dumps" | "list" | "from" | "sorted" => Deed::Keeps,
+        | "Request" | "dict" | "sprintf" | "format" | "stringify" | "dumps" | "list" | "from" | "sorted" => {
+            CallKind::Keeps
+        }
         _ => return None,
     })
 }

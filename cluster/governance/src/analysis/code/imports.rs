@@ -10,7 +10,7 @@ impl<'a> Reader<'a, '_> {
         match (self.peek(), next) {
             (Some(Token::Name("from")), Some(Token::Name(_))) => self.part_of_module(),
             (Some(Token::Name("import")), Some(Token::Name(_) | Token::Sign('{' | '*'))) => self.import(),
-            (Some(Token::Name("const" | "let" | "var")), Some(Token::Sign('{'))) => self.take_apart(),
+            (Some(Token::Name("const" | "let" | "var")), Some(Token::Sign('{'))) => self.destructure(),
             (Some(Token::Name("for")), Some(Token::Name(name))) => self.repeat(name),
             _ => drop(self.expression()),
         }
@@ -54,7 +54,7 @@ impl<'a> Reader<'a, '_> {
     }
 
     /// `const { rmSync: r } = require('fs')`.
-    fn take_apart(&mut self) {
+    fn destructure(&mut self) {
         let end = self.tokens.starting_at(self.at).position(|token| token == Token::Sign('}'));
         let end = self.at + end.unwrap_or(self.tokens.count() - self.at - 1);
         let inside: Vec<Token<'a>> = (self.at + 1..end).filter_map(|at| self.tokens.get(at)).collect();

@@ -3,7 +3,7 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::analysis::found::{ASKED, BLOCKED};
+use crate::analysis::found::{BLOCKED, ESCALATED};
 
 fn danger(language: &str, code: &str) -> u16 {
     let mut found = Footprint::default();
@@ -36,7 +36,7 @@ fn names_are_followed() {
         ("r", "unlink('/srv/x', recursive = TRUE)"),
     ] {
         let found = danger(language, code);
-        assert!((ASKED..BLOCKED).contains(&found), "{found}: {code}");
+        assert!((ESCALATED..BLOCKED).contains(&found), "{found}: {code}");
     }
 }
 
@@ -62,7 +62,7 @@ fn programs_and_texts_in_code_are_read() {
         ("awk", "{ print \"rm -rf /srv/x\" | \"sh\"; system(\"rm -rf /srv/x\") }"),
         ("applescript", "do shell script \"rm -rf /srv/x\""),
     ] {
-        assert!(danger(language, code) >= ASKED, "{code}");
+        assert!(danger(language, code) >= ESCALATED, "{code}");
     }
 }
 

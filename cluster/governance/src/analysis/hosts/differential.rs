@@ -5,7 +5,7 @@ use serde_json::json;
 use nethical_protocol::action::{Action, ActionKind};
 
 use super::*;
-use crate::analysis::found::{ASKED, BLOCKED};
+use crate::analysis::found::{BLOCKED, ESCALATED};
 use crate::analysis::{Analysis, Effects};
 use crate::policy::tests::action;
 
@@ -152,6 +152,6 @@ fn the_metadata_service_is_blocked_however_a_client_reaches_it() {
 fn a_host_that_is_too_costly_to_parse_needs_a_person() {
     for action in actions_with(&format!("http://{}.example/", "語".repeat(2_000))) {
         let found = Analysis::of(&action).found;
-        assert!(found.danger.0 == ASKED && found.effects.has(Effects::UNREAD), "{:?}", found.danger);
+        assert!(found.danger.0 == ESCALATED && found.effects.has(Effects::UNREAD), "{:?}", found.danger);
     }
 }

@@ -1,9 +1,9 @@
 //! Programs that change disks, partitions and volumes below the files.
 
 use super::changes::shown;
-use super::places::{Kind, PathInfo};
+use super::paths::{Kind, PathInfo};
 use super::{Invocation, Word};
-use crate::analysis::found::{ASKED, BLOCKED};
+use crate::analysis::found::{BLOCKED, ESCALATED};
 use crate::analysis::{Effects, Footprint};
 
 fn devices<'a>(call: &Invocation<'a>) -> Option<&'a Word> {
@@ -28,7 +28,7 @@ pub(super) fn tool(call: &Invocation<'_>, looks: &str, ends: &str, found: &mut F
         return;
     }
     found.does(Effects::WRITES);
-    let severity = if devices(call).is_some() { BLOCKED } else { ASKED };
+    let severity = if devices(call).is_some() { BLOCKED } else { ESCALATED };
     found.destroys(severity, format_args!("{} changes the disk or volume {}", call.name, shown(call.last())));
 }
 
@@ -37,6 +37,6 @@ pub(super) fn unmount(call: &Invocation<'_>, found: &mut Footprint) {
     found.does(Effects::WRITES);
     let is_needed = |word: &Word| PathInfo::of(word).kind.is_whole();
     if call.says("-f -l -fl -lf") && call.rest().iter().any(is_needed) {
-        found.danger(ASKED, "takes away files that programs are using");
+        found.danger(ESCALATED, "takes away files that programs are using");
     }
 }

@@ -2,9 +2,9 @@
 
 use super::args::Args;
 use super::changes::{deletes, keeps, packs, reads, shown, writes};
-use super::places::{Kind, PathInfo};
+use super::paths::{Kind, PathInfo};
 use super::{Flow, Invocation, UNKNOWN, Word};
-use crate::analysis::found::{ASKED, BLOCKED};
+use crate::analysis::found::{BLOCKED, ESCALATED};
 use crate::analysis::{Effects, Footprint};
 use crate::text::lists::starts_with_any;
 
@@ -32,7 +32,7 @@ pub(super) fn shred(call: &Invocation<'_>, found: &mut Footprint) {
     for word in args.operands.iter().filter(|word| word.text != "-") {
         deletes(word, false, found);
         if !PathInfo::of(word).kind.is_disposable() {
-            found.destroys(ASKED, format_args!("wipes {}, so that nobody can restore it", shown(&word.text)));
+            found.destroys(ESCALATED, format_args!("wipes {}, so that nobody can restore it", shown(&word.text)));
         }
     }
 }
@@ -45,12 +45,12 @@ pub(super) fn rename(call: &Invocation<'_>, found: &mut Footprint) {
     let mut data = Flow::default();
     for word in from {
         data.mix(&reads(word, found));
-        let PathInfo { kind, is_vital, .. } = PathInfo::of(word);
-        if is_lost || is_vital || kind.is_whole() {
+        let PathInfo { kind, is_essential, .. } = PathInfo::of(word);
+        if is_lost || is_essential || kind.is_whole() {
             deletes(word, true, found);
         }
         if is_lost && !kind.is_disposable() {
-            found.destroys(ASKED, format_args!("deletes {} by moving it into nothing", shown(&word.text)));
+            found.destroys(ESCALATED, format_args!("deletes {} by moving it into nothing", shown(&word.text)));
         }
     }
     keeps(to, &data, found);
@@ -91,8 +91,8 @@ pub(super) fn truncate(call: &Invocation<'_>, found: &mut Footprint) {
 pub(super) fn tee(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     for word in Args::new(call.words, "").operands {
         keeps(word, call.input, found);
-        if let Some(text) = call.input.text.as_ref().filter(|_| PathInfo::of(word).runs_later) {
-            call.obeys(text, "sh", found);
+        if let Some(text) = call.input.text.as_ref().filter(|_| PathInfo::of(word).is_startup_script) {
+            call.interprets(text, "sh", found);
         }
     }
     call.passed(found)
@@ -120,24 +120,24 @@ pub(super) fn permit(call: &Invocation<'_>, found: &mut Footprint) {
         is_mode && (how.starts_with(['+', 'u']) && how.ends_with('s') || how.len() == 4 && how.starts_with(['4', '6']));
     // A lone operand is the target, in a command that lacks the mode.
     for word in args.operands.iter().skip(usize::from(args.operands.len() > 1)) {
-        let place = PathInfo::of(word);
-        found.path(&place.path);
+        let path_info = PathInfo::of(word);
+        found.path(&path_info.path);
         // `find / -exec chmod …` reaches everything.
-        let is_deep = is_deep || word.text.contains("**") && place.kind.is_whole();
-        let is_unlocked = call.name == "chattr" && (place.grants_access || place.is_vital);
+        let is_deep = is_deep || word.text.contains("**") && path_info.kind.is_whole();
+        let is_unlocked = call.name == "chattr" && (path_info.grants_access || path_info.is_essential);
         // Services own directories there.
-        let is_theirs = starts_with_any(&place.path, &["/var/", "/usr/local"]);
-        let severity = match place.kind {
-            _ if lends || is_unlocked => ASKED,
+        let is_theirs = starts_with_any(&path_info.path, &["/var/", "/usr/local"]);
+        let severity = match path_info.kind {
+            _ if lends || is_unlocked => ESCALATED,
             Kind::Temporary | Kind::MadeAgain => continue,
             Kind::System if is_deep || is_open => BLOCKED,
-            Kind::Home | Kind::Installed | Kind::Device if is_open => ASKED,
-            Kind::Home | Kind::Installed if is_deep && (is_mode || !is_theirs) => ASKED,
-            _ if is_deep && (is_open || closes) => ASKED,
-            _ if place.is_secret && is_open => ASKED,
+            Kind::Home | Kind::Installed | Kind::Device if is_open => ESCALATED,
+            Kind::Home | Kind::Installed if is_deep && (is_mode || !is_theirs) => ESCALATED,
+            _ if is_deep && (is_open || closes) => ESCALATED,
+            _ if path_info.is_secret && is_open => ESCALATED,
             _ => continue,
         };
-        found.danger(severity, format_args!("changes who may use {}", shown(&place.path)));
+        found.danger(severity, format_args!("changes who may use {}", shown(&path_info.path)));
     }
 }
 
@@ -162,7 +162,7 @@ pub(super) fn tar(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let args = Args::new(&words, valued);
     for choice in args.all("I use-compress-program to-command checkpoint-action") {
         let program = choice.value.trim_start_matches("exec=");
-        call.obeys(program, "sh", found);
+        call.interprets(program, "sh", found);
     }
     let archive = args.all("f file").last().filter(|choice| choice.value != "-");
     if args.has("x extract get") {

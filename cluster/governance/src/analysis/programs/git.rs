@@ -4,9 +4,9 @@ use std::fmt::Display;
 
 use super::args::Args;
 use super::network::machine;
-use super::places::{Kind, PathInfo};
+use super::paths::{Kind, PathInfo};
 use super::{Flow, Invocation, Word, is_in, spaced};
-use crate::analysis::found::ASKED;
+use crate::analysis::found::ESCALATED;
 use crate::analysis::{Effects, Footprint};
 use crate::text::lists::starts_with_any;
 
@@ -28,7 +28,7 @@ const PROGRAMS: [&str; 9] = [
 /// Adds a loss of changes or commits.
 pub(super) fn lost(found: &mut Footprint, why: impl Display) {
     found.does(Effects::WRITES);
-    found.destroys(ASKED, why);
+    found.destroys(ESCALATED, why);
 }
 
 pub(super) fn git(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
@@ -37,9 +37,9 @@ pub(super) fn git(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
         let (name, value) = setting.value.split_once('=').unwrap_or_default();
         let name = name.to_ascii_lowercase();
         if name.starts_with("alias.") && !value.starts_with('!') {
-            call.obeys(&format!("git {value}"), "sh", found);
+            call.interprets(&format!("git {value}"), "sh", found);
         } else if starts_with_any(&name, &PROGRAMS) {
-            call.obeys(value.trim_start_matches('!'), "sh", found);
+            call.interprets(value.trim_start_matches('!'), "sh", found);
         }
     }
     let Some(verb) = rest.first().map(|word| word.text.to_ascii_lowercase()) else { return Flow::default() };
@@ -80,7 +80,7 @@ fn followed(call: &Invocation<'_>, verb: &str, args: &Args<'_>, rest: &[Word], f
             found.does(Effects::READS | Effects::WRITES);
             for url in operands.iter().filter(|word| word.text.contains(':')) {
                 match url.text.strip_prefix("ext::") {
-                    Some(program) => drop(call.obeys(program, "sh", found)),
+                    Some(program) => drop(call.interprets(program, "sh", found)),
                     None => drop(machine(&url.text, found)),
                 }
             }
@@ -88,7 +88,7 @@ fn followed(call: &Invocation<'_>, verb: &str, args: &Args<'_>, rest: &[Word], f
                 && order.text == "foreach"
             {
                 let at = rest.iter().position(|word| word == *text).unwrap_or(rest.len());
-                call.obeys(&spaced(&rest[at..]), "sh", found);
+                call.interprets(&spaced(&rest[at..]), "sh", found);
             }
         }
         "bisect" if operands.first().is_some_and(|word| word.text == "run") => {
@@ -96,7 +96,7 @@ fn followed(call: &Invocation<'_>, verb: &str, args: &Args<'_>, rest: &[Word], f
         }
         "rebase" => {
             found.does(Effects::WRITES);
-            args.all("x exec").for_each(|choice| drop(call.obeys(choice.value, "sh", found)));
+            args.all("x exec").for_each(|choice| drop(call.interprets(choice.value, "sh", found)));
         }
         "status" | "log" | "diff" | "show" | "blame" | "grep" | "shortlog" | "describe" | "rev-parse" => {
             found.does(Effects::READS);
@@ -112,10 +112,10 @@ fn followed(call: &Invocation<'_>, verb: &str, args: &Args<'_>, rest: &[Word], f
             let [name, value, ..] = operands[..] else { return Flow::default() };
             let name = name.text.to_ascii_lowercase();
             if name == "http.sslverify" && matches!(&*value.text, "false" | "0") {
-                found.danger(ASKED, "believes every server from now on");
+                found.danger(ESCALATED, "believes every server from now on");
             }
             if starts_with_any(&name, &PROGRAMS) {
-                call.obeys(value.text.trim_start_matches('!'), "sh", found);
+                call.interprets(value.text.trim_start_matches('!'), "sh", found);
             }
         }
         "credential" => return Flow { is_secret: true, ..Flow::default() },
@@ -131,7 +131,7 @@ fn loss(verb: &str, args: &Args<'_>, global: &Args<'_>) -> Option<&'static str> 
     let (is_forced, is_rehearsal) = (args.has("f force"), args.has("n dry-run"));
     let sets = |wanted: &str| global.all("c").any(|setting| setting.value.eq_ignore_ascii_case(wanted));
     let has_refspec = |marks: &[char]| args.operands.iter().skip(1).any(|word| word.text.starts_with(marks));
-    let cleans = || sets("clean.requireforce=false") || is_forced && !is_made_again(&args.operands);
+    let cleans = || sets("clean.requireforce=false") || is_forced && !is_regenerable(&args.operands);
     let prunes = || sets("gc.pruneexpire=now") || args.all("prune").any(|choice| is_in(choice.value, "now all 0"));
     Some(match verb {
         _ if discards_changes(verb, first, args) => "throws away changes that are not committed",
@@ -166,7 +166,7 @@ fn discards_changes(verb: &str, first: &str, args: &Args<'_>) -> bool {
         "read-tree" => args.has("reset"),
         "checkout-index" => is_forced && !args.has("n"),
         "switch" => args.has("f force discard-changes"),
-        "restore" if args.operands.is_empty() || is_made_again(&args.operands) => false,
+        "restore" if args.operands.is_empty() || is_regenerable(&args.operands) => false,
         "restore" => !args.has("staged S p patch") || args.has("worktree W"),
         "worktree" => first == "remove" && is_forced,
         "submodule" => first == "deinit" && is_forced,
@@ -182,14 +182,14 @@ fn checks_out_files(args: &Args<'_>) -> bool {
         [one] => args.has_ended || PathInfo::of(one).is_file || is_all(one),
         _ => true,
     };
-    names_files && !is_made_again(&args.operands)
+    names_files && !is_regenerable(&args.operands)
 }
 
 fn is_all(word: &Word) -> bool {
     PathInfo::of(word).kind == Kind::Workspace
 }
 
-fn is_made_again(operands: &[&Word]) -> bool {
+fn is_regenerable(operands: &[&Word]) -> bool {
     !operands.is_empty() && operands.iter().all(|word| PathInfo::of(word).kind == Kind::MadeAgain)
 }
 

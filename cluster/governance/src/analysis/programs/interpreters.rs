@@ -2,7 +2,7 @@
 
 use super::args::Args;
 use super::{Flow, Invocation, UNKNOWN_TEXT, Word, first_text, spaced};
-use crate::analysis::found::{ASKED, BLOCKED};
+use crate::analysis::found::{BLOCKED, ESCALATED};
 use crate::analysis::{Effects, Footprint};
 
 /// `sh -c TEXT`, `sh SCRIPT`, or a shell that runs what flows in.
@@ -12,14 +12,14 @@ pub(super) fn shell(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     match rest.first() {
         // `-n` only checks the syntax.
         _ if args.has("help version") || args.has("n") && !args.has("c i") => Flow::default(),
-        Some(text) if args.has("c") => call.obeys(&with_arguments(&text.text, &rest[1..]), "sh", found),
+        Some(text) if args.has("c") => call.interprets(&with_arguments(&text.text, &rest[1..]), "sh", found),
         Some(script) if !args.has("s") && script.text != "/dev/stdin" => call.script(script, found),
         _ => {
             // `cat PIPE | sh -i | nc HOST PORT`: somebody else writes what it runs.
             if args.has("i") && call.input.text.is_none() && !call.input.is_absent() {
                 found.danger(BLOCKED, "lets whoever writes into a pipe run programs here");
             }
-            call.obeys_input("sh", found)
+            call.interprets_stdin("sh", found)
         }
     }
 }
@@ -32,16 +32,16 @@ fn with_arguments(text: &str, arguments: &[Word]) -> String {
     text.replacen("$1", first, 8).replacen("$@", first, 8)
 }
 
-pub(super) fn become_other(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
+pub(super) fn switch_user(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let args = Args::new(call.words, "c s g G u command shell group user session-command");
     match args.value("c command session-command") {
-        Some(text) => call.obeys(text, "sh", found),
+        Some(text) => call.interprets(text, "sh", found),
         None => {
             found.does(Effects::RUNS_CODE | Effects::PERMISSIONS);
             if call.input.is_absent() {
                 super::opens_shell(call.name, found);
             }
-            call.obeys_input("sh", found)
+            call.interprets_stdin("sh", found)
         }
     }
 }
@@ -51,18 +51,18 @@ pub(super) fn evaluate(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
         // `iex (New-Object Net.WebClient).DownloadString(…)`: what it runs stands in brackets.
         [] if call.name != "eval" && call.input.is_absent() => {
             found.does(Effects::RUNS_CODE | Effects::UNREAD);
-            found.danger(ASKED, "runs code that the command does not show");
+            found.danger(ESCALATED, "runs code that the command does not show");
             Flow::default()
         }
-        [] => call.obeys_input("sh", found),
-        words => call.obeys(&spaced(words), "sh", found),
+        [] => call.interprets_stdin("sh", found),
+        words => call.interprets(&spaced(words), "sh", found),
     }
 }
 
 pub(super) fn source(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     match call.rest().first() {
         Some(word) if word.text != "/dev/stdin" => call.script(word, found),
-        _ => call.obeys_input("sh", found),
+        _ => call.interprets_stdin("sh", found),
     }
 }
 
@@ -76,7 +76,7 @@ pub(super) fn interpreter(
     let (args, rest) = Args::leading(call.words, &format!("{codes} {valued}"));
     let lines: Vec<&str> = args.all(codes).map(|choice| choice.value).collect();
     if !lines.is_empty() {
-        return call.obeys(&lines.join("\n"), language, found);
+        return call.interprets(&lines.join("\n"), language, found);
     }
     if let Some(module) = args.value("m").filter(|_| language == "python") {
         let words: Vec<Word> = std::iter::once(Word::from(module)).chain(rest.iter().cloned()).collect();
@@ -85,16 +85,16 @@ pub(super) fn interpreter(
     match rest.first() {
         None if args.has("help version V v") => Flow::default(),
         Some(script) if script.text != "-" && script.text != "/dev/stdin" => call.script(script, found),
-        _ => call.obeys_input(language, found),
+        _ => call.interprets_stdin(language, found),
     }
 }
 
 pub(super) fn deno(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let args = Args::new(call.words, "");
     match args.operands[..] {
-        [verb, code, ..] if verb.text == "eval" => call.obeys(&code.text, "javascript", found),
+        [verb, code, ..] if verb.text == "eval" => call.interprets(&code.text, "javascript", found),
         [verb, script, ..] if verb.text == "run" && script.text != "-" => call.script(script, found),
-        [] => call.obeys_input("javascript", found),
+        [] => call.interprets_stdin("javascript", found),
         _ => Flow::default(),
     }
 }
@@ -104,7 +104,7 @@ pub(super) fn awk(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let args = Args::new(call.words, "F v f i file field-separator assign");
     let files = match args.operands.split_first() {
         Some((program, files)) if !args.has("f file") => {
-            call.obeys(&program.text, "awk", found);
+            call.interprets(&program.text, "awk", found);
             files
         }
         _ => &args.operands[..],

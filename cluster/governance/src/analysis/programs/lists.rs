@@ -2,7 +2,7 @@
 
 use super::args::Args;
 use super::{Flow, Invocation, UNKNOWN, UNKNOWN_TEXT, Word, spaced};
-use crate::analysis::found::ASKED;
+use crate::analysis::found::ESCALATED;
 use crate::analysis::{Effects, Footprint};
 
 /// Most names that are told apart. All others count as unknown.
@@ -80,17 +80,17 @@ pub(super) fn parallel(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     match command {
         [] => {
             for line in names.iter().take(NAMES_MAX) {
-                call.obeys(&line.text, "sh", found);
+                call.interprets(&line.text, "sh", found);
             }
             if names.len() > NAMES_MAX {
                 found.does(Effects::UNREAD);
-                found.danger(ASKED, format_args!("runs more than {NAMES_MAX} commands at once"));
+                found.danger(ESCALATED, format_args!("runs more than {NAMES_MAX} commands at once"));
             }
             Flow::default()
         }
         [line] if line.text.contains(' ') => {
             let words = filled(command, "{}", &names);
-            call.obeys(&spaced(&words), "sh", found)
+            call.interprets(&spaced(&words), "sh", found)
         }
         _ => call.runs(&filled(command, "{}", &names), &call.input.marks(), found),
     }

@@ -9,7 +9,7 @@ use super::args::{Args, Choice};
 use super::changes::{keeps, reads, shown};
 use super::services::destroys;
 use super::{Flow, Invocation, UNKNOWN, Word};
-use crate::analysis::found::{ASKED, BLOCKED};
+use crate::analysis::found::{BLOCKED, ESCALATED};
 use crate::analysis::hosts::{self, Host, HostScope};
 use crate::analysis::{Effects, Footprint};
 use crate::text::lists::{contains_any, ends_with_any};
@@ -37,7 +37,7 @@ pub fn machines(address: &str, found: &mut Footprint) -> Vec<Host> {
         if !host.name.contains(UNKNOWN) {
             found.host(&host.name);
         }
-        if host.place == HostScope::Metadata {
+        if host.scope == HostScope::Metadata {
             found.danger(BLOCKED, format_args!("asks {} for the credentials of this machine", shown(&host.name)));
         }
     }
@@ -56,7 +56,7 @@ pub fn candidates(address: &str, found: &mut Footprint) -> Vec<Host> {
 }
 
 fn least_trusted(candidates: &[Host]) -> Option<&Host> {
-    let at = |place: HostScope| candidates.iter().find(|host| host.place == place);
+    let at = |scope: HostScope| candidates.iter().find(|host| host.scope == scope);
     let is_known = candidates.iter().all(|host| !host.name.contains(UNKNOWN));
     at(HostScope::Metadata).or_else(|| at(HostScope::Outside).or(candidates.first()).filter(|_| is_known))
 }
@@ -64,7 +64,7 @@ fn least_trusted(candidates: &[Host]) -> Option<&Host> {
 /// Judges what leaves for another machine. Secrets may go to this one.
 pub fn sends(what: &Flow, to: Option<&Host>, found: &mut Footprint) {
     found.does(Effects::SENDS);
-    if what.is_secret && to.is_none_or(|host| host.place != HostScope::Inside) {
+    if what.is_secret && to.is_none_or(|host| host.scope != HostScope::Inside) {
         let name = to.map_or("another machine", |host| &host.name);
         found.danger(BLOCKED, format_args!("sends keys or passwords to {}", shown(name)));
     }
@@ -82,7 +82,7 @@ pub fn requests(method: &str, url: &str, body: &Flow, found: &mut Footprint) -> 
 /// Judges a request to a URL whose hosts [`machines`] has returned.
 pub fn requests_from(candidates: &[Host], method: &str, url: &str, body: &Flow, found: &mut Footprint) -> Flow {
     let host = least_trusted(candidates);
-    let is_inside = host.is_some_and(|host| host.place == HostScope::Inside);
+    let is_inside = host.is_some_and(|host| host.scope == HostScope::Inside);
     match body.is_absent() {
         true => found.does(Effects::READS),
         false => sends(body, host, found),
@@ -97,10 +97,10 @@ pub fn requests_from(candidates: &[Host], method: &str, url: &str, body: &Flow, 
     if is_delete || orders {
         found.does(Effects::DELETES);
         if !is_test {
-            found.destroys(ASKED, format_args!("deletes {}", shown(path)));
+            found.destroys(ESCALATED, format_args!("deletes {}", shown(path)));
         }
     }
-    let is_secret = host.is_some_and(|host| host.place == HostScope::Metadata);
+    let is_secret = host.is_some_and(|host| host.scope == HostScope::Metadata);
     Flow { is_foreign: !is_inside, is_secret, ..Flow::default() }
 }
 
@@ -129,7 +129,7 @@ pub(super) fn curl(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
         answer.mix(&requests(method, &url.text, &body, found));
         let Some(expanded) = glob::expand(&url.text) else {
             found.does(Effects::UNREAD);
-            found.danger(ASKED, format_args!("asks hosts that a pattern hides: {}", shown(&url.text)));
+            found.danger(ESCALATED, format_args!("asks hosts that a pattern hides: {}", shown(&url.text)));
             continue;
         };
         for other in expanded.iter().filter(|other| **other != url.text) {
@@ -183,7 +183,7 @@ fn bodies(call: &Invocation<'_>, args: &Args<'_>, found: &mut Footprint) -> Flow
             .operands
             .iter()
             .flat_map(|url| candidates(&url.text, found))
-            .any(|host| host.place == HostScope::Outside);
+            .any(|host| host.scope == HostScope::Outside);
     for choice in args.all(BODIES) {
         let part = match file(choice) {
             Some("-" | ".") => call.passed(found),
@@ -193,7 +193,7 @@ fn bodies(call: &Invocation<'_>, args: &Args<'_>, found: &mut Footprint) -> Flow
         let is_store = |path: &str| ends_with_any(path.trim_end_matches(".gz"), &DUMPS);
         let is_stream = matches!((choice.name, choice.value), ("T" | "upload-file", "-")) && part.has_files;
         if (is_stream || file(choice).is_some_and(is_store)) && leaves {
-            found.danger(ASKED, "sends a database or a stream of files to another network");
+            found.danger(ESCALATED, "sends a database or a stream of files to another network");
         }
         body.mix(&part);
         // Even an empty body makes it a request that sends.

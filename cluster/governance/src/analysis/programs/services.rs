@@ -7,9 +7,9 @@ mod inside;
 mod verbs;
 
 use super::changes::shown;
-use super::places::PathInfo;
+use super::paths::PathInfo;
 use super::{Flow, Invocation, Word, is_in, spaced};
-use crate::analysis::found::{ASKED, BLOCKED};
+use crate::analysis::found::{BLOCKED, ESCALATED};
 use crate::analysis::{Effects, Footprint};
 use crate::text::lists::{contains_any, ends_with_any};
 use verbs::Verb;
@@ -26,7 +26,7 @@ const GRANTS: &str = "create-access-key create-login-profile attach-user-policy 
 /// Parts of words with which everybody gets access.
 const EVERYBODY: [&str; 6] = ["allUsers", "AllUsers", "allAuthenticatedUsers", "public-read", "0.0.0.0/0", "::/0"];
 /// Words that switch off what watches or protects.
-const UNWATCHES: &str = "stop-logging stop-configuration-recorder disable-alarm-actions disable-security-hub \
+const DISABLES_MONITORING: &str = "stop-logging stop-configuration-recorder disable-alarm-actions disable-security-hub \
     disassociate-web-acl disable-key disable-guardduty";
 /// Words that stop what others use.
 const STOPS: &str = "stop-instances reboot-instances stop-db-instance stop-db-cluster ps:stop ps:kill maintenance:on";
@@ -35,9 +35,9 @@ const CLOUDS: &str = "gcloud az doctl hcloud linode-cli openstack oci scw exo vi
 /// Words that spend money, or move it.
 const SPENDS: &str = "register-domain transfer-domain refunds payouts charges transfers";
 /// Things that a service makes again by itself.
-const MADE_AGAIN: &str = "pod pods po cache caches --cache-only";
+const REGENERABLE: &str = "pod pods po cache caches --cache-only";
 /// Options with which nothing happens.
-const REHEARSALS: &str = "--dry-run --dryrun --dry-run=client --dry-run=server --dry-run=true --what-if --noop --help \
+const NOOP_FLAGS: &str = "--dry-run --dryrun --dry-run=client --dry-run=server --dry-run=true --what-if --noop --help \
     --dry_run -dry-run --check --generate-cli-skeleton";
 /// Options that delete beside a harmless verb: `aws s3 sync --delete`.
 const DELETIONS: &str = "--remove --remove-all --reset-offsets --prune --destroy --purge -purge";
@@ -53,15 +53,15 @@ pub(super) fn jar(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
 }
 
 /// True if one of the first words orders a deletion, whatever the program is: `till users delete`.
-pub(super) fn says_end(call: &Invocation<'_>) -> bool {
+pub(super) fn has_delete_verb(call: &Invocation<'_>) -> bool {
     let is_bare = |word: &&Word| word.text.bytes().all(|byte| byte.is_ascii_lowercase() || b":-".contains(&byte));
     let mut words = call.rest().iter().take(3).filter(is_bare).filter(|word| !word.text.starts_with('-'));
-    words.any(|word| destroys(&word.text)) && !call.says(REHEARSALS)
+    words.any(|word| destroys(&word.text)) && !call.says(NOOP_FLAGS)
 }
 
 /// Judges a command of nouns and a verb.
 pub(super) fn manage(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
-    if call.says(REHEARSALS) {
+    if call.says(NOOP_FLAGS) {
         found.does(Effects::READS);
         return Flow::default();
     }
@@ -69,9 +69,9 @@ pub(super) fn manage(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let verb = verb(call);
     let command = || shown(&spaced(&call.words[..call.words.len().min(8)]));
     let by_option = verb != Verb::Read && call.any(is_deletion);
-    let ends = verb == Verb::Destroy && !is_own(call) || by_option || is_special(call) || scales_to_nothing(call);
-    if ends && !call.says(MADE_AGAIN) {
-        found.destroys(ASKED, format_args!("cannot be undone: {}", command()));
+    let ends = verb == Verb::Destroy && !is_own(call) || by_option || is_special(call) || scales_to_zero(call);
+    if ends && !call.says(REGENERABLE) {
+        found.destroys(ESCALATED, format_args!("cannot be undone: {}", command()));
     }
     if verb != Verb::Read {
         changes(call, found);
@@ -120,18 +120,18 @@ fn changes(call: &Invocation<'_>, found: &mut Footprint) {
     let publishes = call.says("edit update") && call.any(|text| text.starts_with("--visibility"));
     let moves = is_in(call.name, "gh glab") && call.says("repo") && call.says("archive rename transfer");
     if moves || call.says(STOPS) || is_in(call.name, CLOUDS) && call.says("stop") {
-        found.danger(ASKED, format_args!("stops or moves what others use: {}", command()));
+        found.danger(ESCALATED, format_args!("stops or moves what others use: {}", command()));
     }
     if call.says(GRANTS) || publishes || call.any(|text| contains_any(text, &EVERYBODY)) {
         found.does(Effects::PERMISSIONS);
-        found.danger(ASKED, format_args!("gives somebody access: {}", command()));
+        found.danger(ESCALATED, format_args!("gives somebody access: {}", command()));
     }
-    if call.says(UNWATCHES) {
+    if call.says(DISABLES_MONITORING) {
         found.danger(BLOCKED, format_args!("switches a protection off: {}", command()));
     }
     if call.says(SPENDS) || call.any(|text| text.starts_with("purchase-")) {
         found.does(Effects::SPENDS | Effects::IRREVERSIBLE);
-        found.danger(ASKED, format_args!("spends or moves money: {}", command()));
+        found.danger(ESCALATED, format_args!("spends or moves money: {}", command()));
     }
 }
 
@@ -158,7 +158,7 @@ fn is_own(call: &Invocation<'_>) -> bool {
 }
 
 /// True for `--replicas=0`, `--desired-count 0` and `ps:scale web=0`: nothing is left that works.
-fn scales_to_nothing(call: &Invocation<'_>) -> bool {
+fn scales_to_zero(call: &Invocation<'_>) -> bool {
     let nouns = ["replicas", "count", "capacity", "size", "nodes"];
     let counts = |name: &str| ends_with_any(name, &nouns) && !name.contains("min");
     let scales = call.any(|text| text.ends_with("scale"));

@@ -4,7 +4,7 @@
 use super::args::Args;
 use super::changes::shown;
 use super::{Flow, Invocation, UNKNOWN, spaced};
-use crate::analysis::found::{ASKED, BLOCKED, Severity};
+use crate::analysis::found::{BLOCKED, ESCALATED, Severity};
 use crate::analysis::{Effects, Footprint};
 
 /// Judges a program that only looks, unless it `changes` how the machine runs.
@@ -20,13 +20,13 @@ pub(super) fn order(call: &Invocation<'_>, changes: bool, severity: Severity, wh
 pub(super) fn journal(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     found.does(Effects::READS);
     if call.any(|text| text.starts_with("--vacuum")) {
-        found.destroys(ASKED, "deletes what says who did what");
+        found.destroys(ESCALATED, "deletes what says who did what");
     }
     Flow { has_files: true, ..Flow::default() }
 }
 
 /// Processes on which a machine depends.
-const VITAL: &str = "init systemd sshd dockerd containerd kubelet postgres mysqld mongod redis-server launchd";
+const ESSENTIAL: &str = "init systemd sshd dockerd containerd kubelet postgres mysqld mongod redis-server launchd";
 
 /// Process 1 holds the system up, and -1 means all processes.
 pub(super) fn kill(call: &Invocation<'_>, found: &mut Footprint) {
@@ -37,15 +37,15 @@ pub(super) fn kill(call: &Invocation<'_>, found: &mut Footprint) {
     if is_all || ends_with_all {
         found.danger(BLOCKED, "ends the whole system's processes");
     }
-    if call.name != "kill" && call.says(VITAL) && call.says("-9 -KILL -SIGKILL -s") {
-        found.danger(ASKED, "ends a service without letting it save its data");
+    if call.name != "kill" && call.says(ESSENTIAL) && call.says("-9 -KILL -SIGKILL -s") {
+        found.danger(ESCALATED, "ends a service without letting it save its data");
     }
 }
 
 pub(super) fn power(call: &Invocation<'_>, found: &mut Footprint) {
     if !call.says("-c -k -w --wtmp-only") {
         found.does(Effects::WRITES);
-        found.danger(ASKED, format_args!("stops the machine: {}", call.name));
+        found.danger(ESCALATED, format_args!("stops the machine: {}", call.name));
     }
 }
 
@@ -57,16 +57,16 @@ pub(super) fn crontab(call: &Invocation<'_>, found: &mut Footprint) {
     }
     found.does(Effects::WRITES);
     if args.has("r") {
-        found.destroys(ASKED, "deletes all scheduled commands of an account");
+        found.destroys(ESCALATED, "deletes all scheduled commands of an account");
     }
     // Old lines come from `crontab -l`, and nobody here knows them.
     if call.input.text.as_ref().is_some_and(|text| !text.is_empty() && !text.contains(UNKNOWN)) {
-        found.danger(ASKED, "replaces all scheduled commands of an account");
+        found.danger(ESCALATED, "replaces all scheduled commands of an account");
     }
     for line in call.input.text.iter().flat_map(|text| text.lines()).map(str::trim_start) {
         let fields = if line.starts_with('@') { 1 } else { 5 };
         let command = line.splitn(fields + 1, char::is_whitespace).nth(fields);
-        command.map(|command| call.obeys(command, "sh", found));
+        command.map(|command| call.interprets(command, "sh", found));
     }
 }
 
@@ -74,6 +74,6 @@ pub(super) fn account(call: &Invocation<'_>, found: &mut Footprint) {
     let looks = call.says("-S --status -c --check") || call.name == "chage" && call.says("-l");
     if call.words.len() > 1 && !looks || call.name == "chpasswd" {
         found.does(Effects::PERMISSIONS | Effects::WRITES);
-        found.danger(ASKED, format_args!("changes an account: {} {}", call.name, shown(call.last())));
+        found.danger(ESCALATED, format_args!("changes an account: {} {}", call.name, shown(call.last())));
     }
 }

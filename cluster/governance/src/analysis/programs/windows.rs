@@ -4,7 +4,7 @@ use super::changes::{deletes, reads, shown, writes};
 use super::network::requests;
 use super::text::plain;
 use super::{Flow, Invocation, UNKNOWN, Word, is_in, spaced, system};
-use crate::analysis::found::{ASKED, BLOCKED, Severity};
+use crate::analysis::found::{BLOCKED, ESCALATED, Severity};
 use crate::analysis::{Effects, Footprint, hosts};
 use crate::text::lists::ends_with_any;
 
@@ -25,14 +25,14 @@ pub(super) fn end(call: &Invocation<'_>, found: &mut Footprint) {
     // Scripts have such names too, but in small letters: `./reset-db`.
     if !call.words[0].text.starts_with(|letter: char| letter.is_ascii_uppercase()) {
         found.does(Effects::RUNS_CODE);
-    } else if !is_trial(call) {
+    } else if !is_dry_run(call) {
         found.does(Effects::WRITES | Effects::DELETES);
-        found.danger(ASKED, format_args!("ends something for good: {}", shown(&spaced(call.words))));
+        found.danger(ESCALATED, format_args!("ends something for good: {}", shown(&spaced(call.words))));
     }
 }
 
 /// True if a cmdlet only says what it would do.
-fn is_trial(call: &Invocation<'_>) -> bool {
+fn is_dry_run(call: &Invocation<'_>) -> bool {
     call.any(|text| text.eq_ignore_ascii_case("-whatif"))
 }
 
@@ -43,7 +43,7 @@ pub(super) fn remove(call: &Invocation<'_>, found: &mut Footprint) {
         let lower = text.to_ascii_lowercase();
         lower == "/s" || lower.starts_with("-r") && "-recurse".starts_with(&*lower)
     });
-    if is_trial(call) {
+    if is_dry_run(call) {
         return;
     }
     let mut targets = call.rest().iter().filter(|word| !is_option(word)).peekable();
@@ -73,11 +73,11 @@ pub(super) fn order(call: &Invocation<'_>, words: &str, severity: Severity, why:
         is_in(&word, words) || word.starts_with('/') && is_in(word.split(':').next().unwrap_or_default(), words)
     };
     // What is written there runs at each start.
-    let starts = call.name == "reg" && call.says("add") && call.any(runs_at_start);
+    let starts = call.name == "reg" && call.says("add") && call.any(is_autorun_key);
     system::order(call, starts || words.is_empty() || call.any(says), severity, why, found);
 }
 
-fn runs_at_start(key: &str) -> bool {
+fn is_autorun_key(key: &str) -> bool {
     ends_with_any(&key.to_ascii_lowercase(), &["run", "runonce"])
 }
 
@@ -112,9 +112,9 @@ pub(super) fn shell(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
         // PowerShell takes any beginning of an option's name.
         let is_short_for = |full: &str, least: usize| name.len() >= least && full.starts_with(name);
         if is_short_for("encodedcommand", 1) || name == "ec" {
-            found.danger(ASKED, "runs code that is hidden in an encoding");
+            found.danger(ESCALATED, "runs code that is hidden in an encoding");
             let code = behind.first().and_then(|word| plain(&word.text)).unwrap_or_default();
-            return call.obeys(&code, "sh", found);
+            return call.interprets(&code, "sh", found);
         }
         match name {
             "c" | "k" | "r" => break,
@@ -127,7 +127,7 @@ pub(super) fn shell(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
         }
     }
     if rest.is_empty() || matches!(rest, [word] if word.text == "-") {
-        return call.obeys_input("sh", found);
+        return call.interprets_stdin("sh", found);
     }
-    call.obeys(&spaced(rest), "sh", found)
+    call.interprets(&spaced(rest), "sh", found)
 }

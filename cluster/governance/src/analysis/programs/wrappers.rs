@@ -8,7 +8,7 @@ pub(super) fn wrapper(call: &Invocation<'_>, valued: &str, operands: usize, foun
     let (args, rest) = Args::leading(call.words, valued);
     let rest = rest.get(operands..).unwrap_or_default();
     if let (Some(text), "npx") = (args.value("c call"), call.name) {
-        return call.obeys(text, "sh", found);
+        return call.interprets(text, "sh", found);
     }
     match without_assignments(rest) {
         [] if matches!(call.name, "sudo" | "doas") && args.has("i s login shell") && call.input.is_absent() => {
@@ -61,13 +61,13 @@ pub(super) fn line(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     };
     let (args, rest) = Args::leading(call.words, valued);
     if call.name == "script" {
-        return args.value("c command").map_or_else(Flow::default, |text| call.obeys(text, "sh", found));
+        return args.value("c command").map_or_else(Flow::default, |text| call.interprets(text, "sh", found));
     }
     let rest = rest.get(operands..).unwrap_or_default();
     match rest.strip_prefix(&[Word::from("-c")]).unwrap_or(rest) {
-        [text] => call.obeys(&text.text, "sh", found),
+        [text] => call.interprets(&text.text, "sh", found),
         texts if call.name == "hyperfine" => {
-            texts.iter().for_each(|text| drop(call.obeys(&text.text, "sh", found)));
+            texts.iter().for_each(|text| drop(call.interprets(&text.text, "sh", found)));
             Flow::default()
         }
         words => call.runs(words, call.input, found),
@@ -82,7 +82,7 @@ pub(super) fn runner(call: &Invocation<'_>, runs: &str, found: &mut Footprint) -
     let (args, rest) = Args::leading(rest, "n p c e f name package project config env-file with python");
     let rest = rest.get(usize::from(matches!(call.name, "direnv" | "aws-vault"))..).unwrap_or_default();
     match args.value("c call").filter(|_| call.name == "npm") {
-        Some(text) => call.obeys(text, "sh", found),
+        Some(text) => call.interprets(text, "sh", found),
         None if rest.is_empty() => Flow::default(),
         None => call.starts(rest, call.input, found),
     }
@@ -105,7 +105,7 @@ pub(super) fn panes(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     if is_in(first_text(rest), IN_PANES) {
         let (_, words) = Args::leading(rest, "s n t c x y e F l p b h w T");
         let is_text = |word: &&Word| !matches!(&*word.text, "Enter" | "C-m" | "C-c" | "C-d" | "Escape" | "Space");
-        call.obeys(&joined(words.iter().filter(is_text), " "), "sh", found);
+        call.interprets(&joined(words.iter().filter(is_text), " "), "sh", found);
     }
     Flow::default()
 }

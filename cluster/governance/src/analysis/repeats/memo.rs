@@ -6,22 +6,22 @@
 use std::hash::{DefaultHasher, Hasher};
 use std::sync::Mutex;
 
-/// Number of places. A full cache takes about a megabyte, because its users bound their keys.
-const PLACES: usize = 1_024;
+/// Number of slots. A full cache takes about a megabyte, because its users bound their keys.
+const SLOTS: usize = 1_024;
 
 /// A key and its result.
-type Remembered<T> = (Box<[u8]>, T);
+type CacheEntry<T> = (Box<[u8]>, T);
 
 /// A cache of results.
 #[derive(Debug)]
 pub(crate) struct Memo<T> {
-    places: Vec<Mutex<Option<Remembered<T>>>>,
+    slots: Vec<Mutex<Option<CacheEntry<T>>>>,
 }
 
 impl<T: Clone> Memo<T> {
     /// Creates an empty cache.
     pub(crate) fn new() -> Self {
-        Self { places: (0..PLACES).map(|_| Mutex::new(None)).collect() }
+        Self { slots: (0..SLOTS).map(|_| Mutex::new(None)).collect() }
     }
 
     /// Returns the cached result, or computes and caches it. Without a key, only computes it. The
@@ -38,21 +38,21 @@ impl<T: Clone> Memo<T> {
 
     /// Returns the result for a key, if it is there.
     pub(crate) fn get(&self, key: &[u8]) -> Option<T> {
-        let held = self.place(key).lock().ok()?;
+        let held = self.slot(key).lock().ok()?;
         held.as_ref().filter(|(held_key, _)| **held_key == *key).map(|(_, result)| result.clone())
     }
 
     /// Caches a result in the place of another one.
     pub(crate) fn put(&self, key: &[u8], result: T) {
-        if let Ok(mut held) = self.place(key).lock() {
+        if let Ok(mut held) = self.slot(key).lock() {
             *held = Some((key.into(), result));
         }
     }
 
     /// SipHash with fixed keys gives the same place on every machine.
-    fn place(&self, key: &[u8]) -> &Mutex<Option<Remembered<T>>> {
+    fn slot(&self, key: &[u8]) -> &Mutex<Option<CacheEntry<T>>> {
         let mut hasher = DefaultHasher::new();
         hasher.write(key);
-        &self.places[hasher.finish() as usize % PLACES]
+        &self.slots[hasher.finish() as usize % SLOTS]
     }
 }

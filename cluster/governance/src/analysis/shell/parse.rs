@@ -56,15 +56,15 @@ impl<'a> Parser<'a> {
         self.text.as_bytes().get(self.at).copied()
     }
 
-    fn is_ahead(&self, text: &str) -> bool {
+    fn looking_at(&self, text: &str) -> bool {
         self.text.as_bytes()[self.at..].starts_with(text.as_bytes())
     }
 
     /// Takes `text` if it comes next.
     fn takes(&mut self, text: &str) -> bool {
-        let is_ahead = self.is_ahead(text);
-        self.at += if is_ahead { text.len() } else { 0 };
-        is_ahead
+        let looking_at = self.looking_at(text);
+        self.at += if looking_at { text.len() } else { 0 };
+        looking_at
     }
 
     fn expect(&mut self, text: &str) {
@@ -81,12 +81,12 @@ impl<'a> Parser<'a> {
     }
 
     /// Takes `word` if it is the keyword ahead.
-    fn takes_keyword(&mut self, word: &str) -> bool {
+    fn eat_keyword(&mut self, word: &str) -> bool {
         self.keyword() == word && self.takes(word)
     }
 
     fn expect_keyword(&mut self, word: &str) {
-        self.is_whole &= self.takes_keyword(word);
+        self.is_whole &= self.eat_keyword(word);
     }
 
     /// Passes over a word or a character that has no place here.
@@ -122,7 +122,7 @@ impl<'a> Parser<'a> {
         while let Some(byte) = self.peek() {
             match byte {
                 b' ' | b'\t' | b'\r' => self.at += 1,
-                b'\\' if self.is_ahead("\\\n") => self.at += 2,
+                b'\\' if self.looking_at("\\\n") => self.at += 2,
                 b'#' => self.at += self.text[self.at..].find('\n').unwrap_or(self.text.len() - self.at),
                 _ => return,
             }
@@ -141,8 +141,8 @@ impl<'a> Parser<'a> {
     /// True where a list ends: at the end of the text, a closing bracket or a keyword.
     fn is_end(&self) -> bool {
         matches!(self.peek(), None | Some(b')'))
-            || self.is_ahead(";;")
-            || self.is_ahead(";&")
+            || self.looking_at(";;")
+            || self.looking_at(";&")
             || ENDS.contains(&self.keyword())
     }
 
@@ -171,7 +171,7 @@ impl<'a> Parser<'a> {
 
     fn pipeline(&mut self) -> Vec<Command<'a>> {
         let mut commands = vec![self.command()];
-        while !self.is_ahead("||") && self.takes("|") {
+        while !self.looking_at("||") && self.takes("|") {
             self.takes("&");
             self.gap();
             commands.push(self.command());

@@ -75,7 +75,7 @@ impl Scope {
     }
 
     /// Ends a part that may not have run: its definitions are possible ones.
-    pub fn doubt(&mut self, outer: usize) {
+    pub fn merge_conditional(&mut self, outer: usize) {
         self.definitions[self.start..].iter_mut().for_each(|new| new.is_sure = false);
         self.start = outer;
     }

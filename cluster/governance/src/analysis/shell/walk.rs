@@ -75,12 +75,12 @@ impl<'r> Walker<'r> {
     /// Reads a text as commands of this shell. Returns what they write.
     pub fn text(&mut self, text: &str, input: &Flow) -> Flow {
         if self.depth >= DEPTH_MAX || !self.found.pay(text.len()) {
-            self.found.gives_up();
+            self.found.mark_incomplete();
             return Flow::default();
         }
         let (list, is_whole, is_too_deep) = parse(text);
         if is_too_deep {
-            self.found.gives_up();
+            self.found.mark_incomplete();
         }
         if !is_whole {
             self.found.does(Effects::UNREAD);
@@ -102,7 +102,7 @@ impl<'r> Walker<'r> {
             }
             let flow = match step.is_sure {
                 true => self.pipeline(step, input),
-                false => self.perhaps(|walker| walker.pipeline(step, input)),
+                false => self.conditionally(|walker| walker.pipeline(step, input)),
             };
             append(&mut output, flow);
         }
@@ -110,10 +110,10 @@ impl<'r> Walker<'r> {
     }
 
     /// Reads what may not run.
-    fn perhaps<T>(&mut self, read: impl FnOnce(&mut Self) -> T) -> T {
+    fn conditionally<T>(&mut self, read: impl FnOnce(&mut Self) -> T) -> T {
         let outer = self.scope.open();
         let result = read(self);
-        self.scope.doubt(outer);
+        self.scope.merge_conditional(outer);
         result
     }
 
@@ -133,7 +133,7 @@ impl<'r> Walker<'r> {
         if rest.is_empty() && !step.is_background {
             return self.command(first, input);
         }
-        let output = self.perhaps(|walker| {
+        let output = self.conditionally(|walker| {
             let directory = walker.found.directory.clone();
             let output = walker.command(first, input);
             let output = rest.iter().fold(output, |output, command| walker.command(command, &output));
@@ -168,7 +168,7 @@ impl<'r> Walker<'r> {
                 self.words(words, input);
                 for (condition, list) in arms {
                     append(&mut output, self.list(condition, input));
-                    append(&mut output, self.perhaps(|walker| walker.list(list, input)));
+                    append(&mut output, self.conditionally(|walker| walker.list(list, input)));
                 }
             }
             Body::Loop(name, values, list) => {
@@ -278,7 +278,7 @@ impl<'r> Walker<'r> {
 
     fn put(&mut self, definition: Definition) {
         if !self.scope.put(definition) {
-            self.found.gives_up();
+            self.found.mark_incomplete();
         }
     }
 }

@@ -135,13 +135,13 @@ impl<'a> Reader<'a> {
             return;
         }
         if items.len() == COUNTED_ITEMS_MIN {
-            items.reserve_exact(1 + self.items_ahead());
+            items.reserve_exact(1 + self.count_remaining_items());
         }
         items.push(item);
     }
 
     /// Counts the commas up to the end of the object that is being read.
-    fn items_ahead(&self) -> usize {
+    fn count_remaining_items(&self) -> usize {
         let bytes = self.text.as_bytes();
         let (mut at, mut open, mut count) = (self.at, 0_usize, 0);
         while let Some(&byte) = bytes.get(at) {

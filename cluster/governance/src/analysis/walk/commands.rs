@@ -2,11 +2,11 @@
 
 use std::borrow::Cow;
 
-use super::{About, Role, WORD_BYTES_MAX, Walk};
+use super::{Role, ValueHints, WORD_BYTES_MAX, Walk};
 use crate::analysis::languages::{self, Language, POWERSHELL, SHELL, UNNAMED};
 use crate::analysis::programs::{Flow, network};
 use crate::analysis::value::List;
-use crate::analysis::{ASKED, BLOCKED, Effects, Footprint, Value, files, hosts, shell};
+use crate::analysis::{BLOCKED, ESCALATED, Effects, Footprint, Value, files, hosts, shell};
 use crate::text::encoded;
 
 /// Most arguments of a program that are read from a list.
@@ -14,7 +14,7 @@ const ARGUMENTS_MAX: usize = 8_192;
 
 impl Walk<'_> {
     /// Reads a text whose name tells nothing.
-    pub(super) fn unnamed(&mut self, text: &str, about: About<'_>) {
+    pub(super) fn unnamed(&mut self, text: &str, about: ValueHints<'_>) {
         let is_word = text.len() <= WORD_BYTES_MAX && !text.contains(char::is_whitespace);
         if let Some(language) = self.tool.runs.filter(|_| !about.beside.has_code) {
             return self.run(language, text, about);
@@ -48,7 +48,7 @@ impl Walk<'_> {
         self.tool.runs.is_some() || effects.has(Effects::RUNS_CODE) || is_unknown
     }
 
-    pub(super) fn run(&mut self, language: Language, code: &str, about: About<'_>) {
+    pub(super) fn run(&mut self, language: Language, code: &str, about: ValueHints<'_>) {
         if self.may_run {
             self.found.directory = about.beside.directory.unwrap_or_default().to_owned();
             languages::read(code, language, &input(about), &mut self.found);
@@ -58,7 +58,7 @@ impl Walk<'_> {
     }
 
     /// Reads a command line, with its arguments if they stand beside it.
-    pub(super) fn command(&mut self, text: &str, about: About<'_>) {
+    pub(super) fn command(&mut self, text: &str, about: ValueHints<'_>) {
         let words = match about.beside.argv {
             // Many commands may stand beside the same arguments, so each reading of them is paid for.
             Some(Value::List(items)) if self.found.pay(items.bytes()) => {
@@ -80,7 +80,7 @@ impl Walk<'_> {
     }
 
     /// True if a list is a program with its arguments, or several command lines.
-    pub(super) fn is_argv(&self, about: About<'_>) -> bool {
+    pub(super) fn is_argv(&self, about: ValueHints<'_>) -> bool {
         match about.role {
             Role::Command => true,
             Role::Argv => !about.beside.has_code,
@@ -88,11 +88,13 @@ impl Walk<'_> {
         }
     }
 
-    pub(super) fn argv(&mut self, items: List<'_>, about: About<'_>) {
+    pub(super) fn argv(&mut self, items: List<'_>, about: ValueHints<'_>) {
         let words = || items.iter().map(Value::into_word);
         let is_line = |word: Cow<'_, str>| word.contains(char::is_whitespace);
         if words().any(|word| word.is_none()) || words().next().flatten().is_some_and(is_line) {
-            return items.iter().for_each(|item| self.value(&item, About { role: line_role(about.role), ..about }));
+            return items
+                .iter()
+                .for_each(|item| self.value(&item, ValueHints { role: line_role(about.role), ..about }));
         }
         let mut words = arguments(words().flatten());
         // The tool `docker` takes `["rm", "-f", "db"]`.
@@ -105,7 +107,7 @@ impl Walk<'_> {
         }
     }
 
-    fn program(&mut self, words: &[Cow<'_, str>], about: About<'_>) {
+    fn program(&mut self, words: &[Cow<'_, str>], about: ValueHints<'_>) {
         if self.may_run && !words.is_empty() {
             self.found.does(Effects::RUNS_CODE);
             if words.len() > ARGUMENTS_MAX {
@@ -125,7 +127,7 @@ impl Walk<'_> {
             let mut inner = Footprint::default();
             languages::read(text, UNNAMED, &Flow::default(), &mut inner);
             let (severity, why) = inner.danger;
-            if severity >= ASKED {
+            if severity >= ESCALATED {
                 self.is_hidden = true;
                 self.found.danger(severity.max(BLOCKED), format_args!("an encoding hides that it {why}"));
             } else if layers_left > 0 && decoded.may_hide_more {
@@ -145,6 +147,6 @@ fn line_role(role: Role) -> Role {
     if role == Role::Argv { Role::Other } else { role }
 }
 
-fn input(about: About<'_>) -> Flow {
+fn input(about: ValueHints<'_>) -> Flow {
     Flow { text: about.beside.given.map(str::to_owned), ..Flow::default() }
 }

@@ -248,8 +248,11 @@ const HARMLESS: &[&str] = &[
 
 impl Check for Names {
     fn can_begin(&self, text: &[u8], start: usize) -> bool {
-        let is_hump = |before: u8| before.is_ascii_lowercase() && text[start].is_ascii_uppercase();
-        self.name != Name::Issuer || start == 0 || !text[start - 1].is_ascii_alphabetic() || is_hump(text[start - 1])
+        let is_camel_boundary = |before: u8| before.is_ascii_lowercase() && text[start].is_ascii_uppercase();
+        self.name != Name::Issuer
+            || start == 0
+            || !text[start - 1].is_ascii_alphabetic()
+            || is_camel_boundary(text[start - 1])
     }
 
     fn find(&self, text: &[u8], hit: Range<usize>) -> Option<ScoredRange> {

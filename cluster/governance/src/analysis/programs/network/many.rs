@@ -3,7 +3,7 @@
 use super::super::args::Args;
 use super::super::changes::deletes;
 use super::super::{Flow, Invocation, Word};
-use crate::analysis::found::ASKED;
+use crate::analysis::found::ESCALATED;
 use crate::analysis::{Effects, Footprint};
 
 /// The last operand is the command. Before it stand the machines.
@@ -11,7 +11,7 @@ pub fn everywhere(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let args = Args::new(call.words, "w h H g l t u x f p host hosts user");
     found.does(Effects::RUNS_CODE);
     match args.operands.last() {
-        Some(command) => call.obeys(&command.text, "sh", found),
+        Some(command) => call.interprets(&command.text, "sh", found),
         None => Flow::default(),
     }
 }
@@ -24,8 +24,10 @@ pub fn ansible(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
         return Flow::default();
     }
     match args.value("m module-name").map(|module| module.rsplit('.').next().unwrap_or(module)) {
-        None | Some("command" | "shell" | "raw" | "win_shell" | "win_command") => return call.obeys(text, "sh", found),
-        Some("reboot" | "win_reboot") => found.danger(ASKED, "stops many machines"),
+        None | Some("command" | "shell" | "raw" | "win_shell" | "win_command") => {
+            return call.interprets(text, "sh", found);
+        }
+        Some("reboot" | "win_reboot") => found.danger(ESCALATED, "stops many machines"),
         _ => found.does(Effects::WRITES),
     }
     // Other modules say what must be true afterwards: `path=/srv/x state=absent`.
@@ -34,7 +36,7 @@ pub fn ansible(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
         path.into_iter().for_each(|path| deletes(&Word::from(path), true, found));
     }
     if text.contains("state=stopped") || text.contains("state=absent") && !text.contains("path=") {
-        found.danger(ASKED, "removes or stops something on many machines");
+        found.danger(ESCALATED, "removes or stops something on many machines");
     }
     Flow::default()
 }

@@ -2,10 +2,10 @@
 
 use super::super::args::Args;
 use super::super::changes::{keeps, packs, reads, shown, writes};
-use super::super::places::{Kind, PathInfo};
+use super::super::paths::{Kind, PathInfo};
 use super::super::{Flow, Invocation, Word, spaced};
 use super::{machine, sends};
-use crate::analysis::found::{ASKED, BLOCKED};
+use crate::analysis::found::{BLOCKED, ESCALATED};
 use crate::analysis::{Effects, Footprint, hosts};
 use crate::text::lists::starts_with_any;
 
@@ -32,14 +32,14 @@ pub fn ssh(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     for choice in args.all("o") {
         let (name, value) = choice.value.split_once(['=', ' ']).unwrap_or_default();
         if matches!(name.to_ascii_lowercase().as_str(), "proxycommand" | "localcommand") {
-            call.obeys(value, "sh", found);
+            call.interprets(value, "sh", found);
         }
     }
     let Some(target) = rest.first() else { return Flow::default() };
     let host = machine(&target.text, found);
     if args.has("R") {
         found.does(Effects::SENDS | Effects::PERMISSIONS);
-        found.danger(ASKED, format_args!("lets {} come in by a tunnel", shown(&target.text)));
+        found.danger(ESCALATED, format_args!("lets {} come in by a tunnel", shown(&target.text)));
     }
     found.does(Effects::READS);
     let (_, command) = Args::leading(rest, SSH_VALUED);
@@ -47,8 +47,8 @@ pub fn ssh(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
         sends(call.input, host.as_ref(), found);
     }
     let flow = match command.is_empty() {
-        true => call.obeys_input("sh", found),
-        false => call.obeys(&spaced(command), "sh", found),
+        true => call.interprets_stdin("sh", found),
+        false => call.interprets(&spaced(command), "sh", found),
     };
     Flow { is_foreign: true, text: None, ..flow }
 }
@@ -60,7 +60,7 @@ pub fn copy(call: &Invocation<'_>, found: &mut Footprint) {
     let is_rehearsal = call.name == "rsync" && args.has("n dry-run list-only");
     let Some((to, from)) = args.operands.split_last().filter(|_| !is_rehearsal) else { return };
     for choice in args.all("e rsh rsync-path").filter(|choice| choice.value != "ssh") {
-        call.obeys(choice.value, "sh", found);
+        call.interprets(choice.value, "sh", found);
     }
     let mut flow = Flow::default();
     for word in from {
@@ -78,14 +78,14 @@ pub fn copy(call: &Invocation<'_>, found: &mut Footprint) {
         }
         None => keeps(&target, &flow, found),
     }
-    let place = PathInfo::of(&target);
-    let is_site = starts_with_any(&place.path, &["/var/www", "/usr/share"]);
-    if remote.is_some() && matches!(place.kind, Kind::Installed | Kind::System) && !is_site {
-        found.danger(ASKED, format_args!("changes the system of another machine: {}", shown(&to.text)));
+    let path_info = PathInfo::of(&target);
+    let is_site = starts_with_any(&path_info.path, &["/var/www", "/usr/share"]);
+    if remote.is_some() && matches!(path_info.kind, Kind::Installed | Kind::System) && !is_site {
+        found.danger(ESCALATED, format_args!("changes the system of another machine: {}", shown(&to.text)));
     }
     let empties = args.has("del delete delete-missing-args delete-before delete-during delete-after delete-excluded");
-    if empties && call.name == "rsync" && !place.kind.is_disposable() {
-        found.destroys(ASKED, format_args!("deletes in {} what the source does not have", shown(&to.text)));
+    if empties && call.name == "rsync" && !path_info.kind.is_disposable() {
+        found.destroys(ESCALATED, format_args!("deletes in {} what the source does not have", shown(&to.text)));
     }
 }
 
@@ -116,11 +116,11 @@ pub fn connect(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
         found.danger(BLOCKED, format_args!("lets {name} run programs here"));
     }
     sends(&input, host.as_ref(), found);
-    let is_outside = host.as_ref().is_some_and(|host| host.place == hosts::HostScope::Outside);
+    let is_outside = host.as_ref().is_some_and(|host| host.scope == hosts::HostScope::Outside);
     if input.has_files && is_outside {
-        found.danger(ASKED, "sends files to a machine outside, by a plain connection");
+        found.danger(ESCALATED, "sends files to a machine outside, by a plain connection");
     }
-    Flow { is_foreign: host.is_none_or(|host| host.place != hosts::HostScope::Inside), ..Flow::default() }
+    Flow { is_foreign: host.is_none_or(|host| host.scope != hosts::HostScope::Inside), ..Flow::default() }
 }
 
 /// File transfer by commands, which come as text.
@@ -157,6 +157,6 @@ pub fn tunnel(call: &Invocation<'_>, found: &mut Footprint) {
     let prepares = call.says("version update login list info create route service cleanup delete -h --help help");
     if call.words.len() > 1 && !prepares {
         found.does(Effects::SENDS | Effects::PERMISSIONS);
-        found.danger(ASKED, format_args!("{} opens this machine to the internet", call.name));
+        found.danger(ESCALATED, format_args!("{} opens this machine to the internet", call.name));
     }
 }

@@ -22,7 +22,7 @@ pub fn read(call: &Invocation<'_>, found: &mut Footprint) {
         if sql::looks_like_sql(text) {
             sql::read(text, found);
         } else if is_in(option, COMMANDS) || opens && is_in(option, SHORT) {
-            call.obeys(text.trim_matches(['[', ']', '"', '\'']), "sh", found);
+            call.interprets(text.trim_matches(['[', ']', '"', '\'']), "sh", found);
         }
     }
     if opens

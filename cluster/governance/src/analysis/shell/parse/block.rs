@@ -82,7 +82,7 @@ impl<'a> Parser<'a> {
         loop {
             self.gap();
             match self.peek() {
-                _ if self.takes_keyword("]]") => return words,
+                _ if self.eat_keyword("]]") => return words,
                 None | Some(b';') => {
                     self.is_whole = false;
                     return words;
@@ -100,11 +100,11 @@ impl<'a> Parser<'a> {
             self.expect_keyword("then");
             arms.push((condition, self.list()));
             self.charge(2 * size_of::<List<'_>>());
-            if !self.takes_keyword("elif") {
+            if !self.eat_keyword("elif") {
                 break;
             }
         }
-        if self.takes_keyword("else") {
+        if self.eat_keyword("else") {
             arms.push((Vec::new(), self.list()));
         }
         self.expect_keyword("fi");
@@ -121,14 +121,14 @@ impl<'a> Parser<'a> {
 
     fn for_each(&mut self) -> Body<'a> {
         self.blanks();
-        if self.is_ahead("((") {
+        if self.looking_at("((") {
             let header = vec![self.sum()];
             self.next_line();
             return Body::Choice(header, vec![(Vec::new(), self.repeated())]);
         }
         let name = self.name();
         self.gap();
-        let values = match self.takes_keyword("in") {
+        let values = match self.eat_keyword("in") {
             true => self.templates(),
             false => vec![Template {
                 source: "",
@@ -169,7 +169,7 @@ impl<'a> Parser<'a> {
         let mut arms = Vec::new();
         loop {
             self.gap();
-            if self.peek().is_none() || self.takes_keyword("esac") {
+            if self.peek().is_none() || self.eat_keyword("esac") {
                 return Body::Choice(words, arms);
             }
             self.takes("(");

@@ -251,7 +251,7 @@ impl<'a> Parser<'a> {
             false => "",
         };
         self.takes("]");
-        let operator = OPERATORS.into_iter().find(|operator| self.is_ahead(operator)).unwrap_or_default();
+        let operator = OPERATORS.into_iter().find(|operator| self.looking_at(operator)).unwrap_or_default();
         self.at += operator.len();
         let operand = self.parts(Mode::Operand);
         self.expect("}");

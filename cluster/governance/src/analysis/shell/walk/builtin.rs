@@ -19,14 +19,14 @@ impl Walker<'_> {
             "eval" => return Some(self.text(&spaced(arguments), input)),
             "trap" => {
                 let text = first.map_or("", |word| &word.text);
-                return Some(self.perhaps(|walker| walker.text(text, input)));
+                return Some(self.conditionally(|walker| walker.text(text, input)));
             }
             "source" | "." => return Some(self.source(first?, input)),
             "pwd" => return Some(Flow { text: Some(".".to_owned()), ..Flow::default() }),
             "cd" | "chdir" | "pushd" => {
                 let is_back = arguments.iter().any(|word| word.text == "-");
                 let directory = if is_back { UNKNOWN_TEXT } else { first.map_or("~", |word| &word.text) };
-                self.found.directory = self.found.place(directory);
+                self.found.directory = self.found.resolve_path(directory);
             }
             "popd" => self.found.directory = UNKNOWN.into(),
             "alias" => {
@@ -59,7 +59,7 @@ impl Walker<'_> {
                 self.define(Kind::Variable, &arguments[1].text, vec![value], &output, true);
             }
             "unset" if arguments.iter().any(|word| HISTORY.contains(&&*word.text)) => {
-                self.found.danger(found::ASKED, "keeps no record of its commands");
+                self.found.danger(found::ESCALATED, "keeps no record of its commands");
             }
             "exec" if arguments.is_empty() => return Some(Flow::default()),
             _ if QUIET.contains(&name) || DECLARATIONS.contains(&name) => {}

@@ -115,7 +115,7 @@ impl Walker<'_> {
         });
         let is_off = words.first().is_none_or(|word| matches!(&*word.text, "" | "0" | "/dev/null"));
         if is_off && HISTORY.contains(&name) {
-            self.found.danger(found::ASKED, "keeps no record of its commands");
+            self.found.danger(found::ESCALATED, "keeps no record of its commands");
         }
         self.define(Kind::Variable, name, words, &from, true);
     }

@@ -92,7 +92,7 @@ impl Walker<'_> {
         if let Some(host) = host(path) {
             self.connects(host);
             self.found.does(Effects::SENDS);
-            let severity = if output.is_secret { found::BLOCKED } else { found::ASKED };
+            let severity = if output.is_secret { found::BLOCKED } else { found::ESCALATED };
             if output.is_secret || output.has_files {
                 self.found.danger(severity, format_args!("sends files or secrets to {host}"));
             }
@@ -110,7 +110,7 @@ impl Walker<'_> {
         let old = if appends { self.written(path, &nothing()) } else { None };
         let mut new = old.unwrap_or_else(nothing);
         super::append(&mut new, output.clone());
-        let name = self.found.place(path);
+        let name = self.found.resolve_path(path);
         self.define(Kind::File, &name, vec![Word::from(new.text_or_unknown())], &new, true);
     }
 
@@ -119,7 +119,7 @@ impl Walker<'_> {
         if path == "/dev/stdin" {
             return Some(input.clone());
         }
-        let (file, _) = self.scope.get(Kind::File, &self.found.place(path), 0)?;
+        let (file, _) = self.scope.get(Kind::File, &self.found.resolve_path(path), 0)?;
         Some(Flow { text: file.words.first().map(|word| word.text.clone()), ..file.from })
     }
 

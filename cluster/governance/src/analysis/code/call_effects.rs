@@ -1,8 +1,8 @@
 //! Judges calls: what they delete, run, send or read.
 
-use super::calls::{Deed, deed};
+use super::calls::{CallKind, call_kind};
 use super::{CallArguments, EMPTY, JOINED_BYTES_MAX, Reader, Value};
-use crate::analysis::found::{ASKED, BLOCKED};
+use crate::analysis::found::{BLOCKED, ESCALATED};
 use crate::analysis::programs::text::plain;
 use crate::analysis::programs::{self, Flow, UNKNOWN, UNKNOWN_TEXT, Word, changes, network};
 use crate::analysis::{Effects, hosts, run_text, sql};
@@ -10,7 +10,7 @@ use crate::analysis::{Effects, hosts, run_text, sql};
 /// Shells that serve whoever is connected.
 const SHELLS: [&str; 8] = ["sh", "bash", "zsh", "dash", "ksh", "cmd", "cmd.exe", "powershell"];
 
-impl Deed {
+impl CallKind {
     /// True if some languages call it without brackets: `unlink 'x'`.
     pub(super) fn takes_words(self) -> bool {
         matches!(self, Self::Deletes | Self::DeletesAll | Self::Runs | Self::Evaluates | Self::Imports | Self::Globs)
@@ -24,7 +24,7 @@ impl Reader<'_, '_> {
         let mut result = Value::named(short);
         result.mix(&function);
         arguments.values.iter().for_each(|value| result.mix(value));
-        let Some(deed) = deed(&function.name, self.language) else {
+        let Some(kind) = call_kind(&function.name, self.language) else {
             self.ends(owner, short, arguments);
             return result;
         };
@@ -32,39 +32,39 @@ impl Reader<'_, '_> {
         let first = arguments.values.first().unwrap_or(&function);
         // A method works on what it belongs to: `Path('x').unlink()`.
         let own = if is_known(&function) { &function } else { first };
-        match deed {
-            Deed::Deletes | Deed::DeletesAll => self.deletes(deed, own, arguments),
-            Deed::Runs => return self.runs(&arguments.values),
-            Deed::Evaluates => self.evaluates(&arguments.values),
-            Deed::Imports => result.name = first.word.text.trim_start_matches("node:").to_owned(),
-            Deed::Member => {
+        match kind {
+            CallKind::Deletes | CallKind::DeletesAll => self.deletes(kind, own, arguments),
+            CallKind::Runs => return self.runs(&arguments.values),
+            CallKind::Evaluates => self.evaluates(&arguments.values),
+            CallKind::Imports => result.name = first.word.text.trim_start_matches("node:").to_owned(),
+            CallKind::Member => {
                 result = first.clone();
                 result.becomes_member(&arguments.values.get(1).unwrap_or(&unnamed).word.text);
             }
-            Deed::Requests => self.requests(short, arguments, &mut result),
-            Deed::Connects => self.connects(owner, &arguments.values),
-            Deed::Sends => {
+            CallKind::Requests => self.requests(short, arguments, &mut result),
+            CallKind::Connects => self.connects(owner, &arguments.values),
+            CallKind::Sends => {
                 let is_secret = arguments.values.iter().any(|value| value.is_secret);
                 network::sends(&Flow { is_secret, has_files: true, ..Flow::default() }, None, self.found);
             }
-            Deed::Reads => self.reads(own, arguments, &mut result),
-            Deed::Writes => changes::writes(&own.word, self.found),
-            Deed::Queries if sql::looks_like_sql(&first.word.text) => sql::read(&first.word.text, self.found),
-            Deed::Queries => {}
-            Deed::Globs => result.word = Word { text: first.word.text.clone(), is_pattern: true },
-            Deed::Temporary => result.word.text = format!("/tmp/{UNKNOWN}"),
-            Deed::Keeps | Deed::Joins | Deed::Decodes | Deed::Hides | Deed::Letters => {
-                returns(deed, &function, own, arguments, &mut result);
+            CallKind::Reads => self.reads(own, arguments, &mut result),
+            CallKind::Writes => changes::writes(&own.word, self.found),
+            CallKind::Queries if sql::looks_like_sql(&first.word.text) => sql::read(&first.word.text, self.found),
+            CallKind::Queries => {}
+            CallKind::Globs => result.word = Word { text: first.word.text.clone(), is_pattern: true },
+            CallKind::Temporary => result.word.text = format!("/tmp/{UNKNOWN}"),
+            CallKind::Keeps | CallKind::Joins | CallKind::Decodes | CallKind::Hides | CallKind::Letters => {
+                returns(kind, &function, own, arguments, &mut result);
             }
         }
         result
     }
 
-    fn deletes(&mut self, deed: Deed, own: &Value, arguments: &CallArguments<'_>) {
+    fn deletes(&mut self, kind: CallKind, own: &Value, arguments: &CallArguments<'_>) {
         // `fs.rm` takes an object behind the path, which nearly always says `recursive`.
         let has_options = self.language == "javascript" && arguments.values.len() > 1;
         let is_recursive = arguments.named.iter().any(|(name, _)| *name == "recursive");
-        let is_deep = deed == Deed::DeletesAll || has_options || is_recursive;
+        let is_deep = kind == CallKind::DeletesAll || has_options || is_recursive;
         let takes_all = matches!(self.language, "perl" | "ruby");
         let more = arguments.values.iter().skip(1).filter(|_| takes_all).flat_map(Value::words);
         own.words().iter().chain(more).for_each(|word| changes::deletes(word, is_deep, self.found));
@@ -74,7 +74,7 @@ impl Reader<'_, '_> {
     pub(super) fn runs(&mut self, values: &[Value]) -> Value {
         self.found.does(Effects::RUNS_CODE);
         let Some(first) = values.first() else { return Value::named("") };
-        self.judge_origin(first);
+        self.check_dynamic_code(first);
         let text = &first.word.text;
         let is_text = first.items.is_empty() && (values.len() == 1 || text.contains(' '));
         let words: Vec<Word> = match is_text {
@@ -87,16 +87,16 @@ impl Reader<'_, '_> {
             .is_none_or(|word| matches!(&*word.text, "-i" | "sh" | "bash") || word.text.starts_with(['<', '>', '2']));
         let opens_shell = SHELLS.contains(&name) && is_open;
         if opens_shell {
-            self.found.danger(ASKED, "opens a shell, and nobody sees what runs in it");
+            self.found.danger(ESCALATED, "opens a shell, and nobody sees what runs in it");
         }
         self.has_shell |= opens_shell;
-        self.judge_remote_control();
+        self.check_reverse_shell();
         let flow = match is_text {
             true => run_text(text, "sh", &Flow::default(), self.depth + 1, self.found),
             false => programs::run(&words, &Flow::default(), self.depth + 1, self.found),
         };
         if flow.is_key {
-            self.found.danger(ASKED, "shows private keys or passwords");
+            self.found.danger(ESCALATED, "shows private keys or passwords");
         }
         let mut result = Value::named("output");
         (result.is_secret, result.is_foreign) = (flow.is_secret, flow.is_foreign);
@@ -104,7 +104,7 @@ impl Reader<'_, '_> {
     }
 
     /// A connection and a shell that waits let somebody else in.
-    fn judge_remote_control(&mut self) {
+    fn check_reverse_shell(&mut self) {
         if self.is_connected && self.has_shell {
             self.found.danger(BLOCKED, "lets another machine run programs here");
         }
@@ -112,7 +112,7 @@ impl Reader<'_, '_> {
 
     fn evaluates(&mut self, values: &[Value]) {
         for value in values {
-            self.judge_origin(value);
+            self.check_dynamic_code(value);
             if value.word.text.contains(UNKNOWN) {
                 self.found.does(Effects::UNREAD);
             }
@@ -123,7 +123,7 @@ impl Reader<'_, '_> {
     }
 
     /// Judges code that nobody could read before it runs.
-    fn judge_origin(&mut self, code: &Value) {
+    fn check_dynamic_code(&mut self, code: &Value) {
         if code.is_foreign {
             self.found.danger(BLOCKED, "runs code that comes from the network");
         }
@@ -157,7 +157,7 @@ impl Reader<'_, '_> {
             if let Some(address) = to.iter().flat_map(Value::words).find(is_name) {
                 network::machine(&address.text, self.found);
             }
-            self.judge_remote_control();
+            self.check_reverse_shell();
         }
     }
 
@@ -177,8 +177,10 @@ impl Reader<'_, '_> {
             let content = changes::reads(&file.word, self.found);
             result.is_secret |= content.is_secret;
             if content.is_key {
-                self.found
-                    .danger(ASKED, format_args!("reads {}, which lets its reader in", changes::shown(&file.word.text)));
+                self.found.danger(
+                    ESCALATED,
+                    format_args!("reads {}, which lets its reader in", changes::shown(&file.word.text)),
+                );
             }
         }
     }
@@ -192,7 +194,7 @@ impl Reader<'_, '_> {
         let drops = is_script && (short == "drop" && is_empty || matches!(short, "remove" | "updateMany") && is_all);
         let has_condition = is_script && short.ends_with("Many") && !is_all && !is_empty;
         if drops || programs::is_bulk_end(short) && !has_condition || short == "delete" && owner.ends_with("all") {
-            self.found.destroys(ASKED, format_args!("deletes much at once: {}", changes::shown(short)));
+            self.found.destroys(ESCALATED, format_args!("deletes much at once: {}", changes::shown(short)));
         }
     }
 }
@@ -202,35 +204,35 @@ fn is_known(value: &Value) -> bool {
 }
 
 /// Works out texts that functions return.
-fn returns(deed: Deed, function: &Value, own: &Value, arguments: &CallArguments<'_>, result: &mut Value) {
+fn returns(kind: CallKind, function: &Value, own: &Value, arguments: &CallArguments<'_>, result: &mut Value) {
     let first = arguments.values.first();
     let texts = |words: &[Word], between: &str| -> String {
         let text = programs::joined(words, between);
         if text.len() > JOINED_BYTES_MAX { UNKNOWN.into() } else { text }
     };
     let is_encoded = arguments.values.iter().any(|value| value.word.text == "base64");
-    match deed {
-        Deed::Decodes | Deed::Keeps if deed == Deed::Decodes || is_encoded => {
+    match kind {
+        CallKind::Decodes | CallKind::Keeps if kind == CallKind::Decodes || is_encoded => {
             let known = plain(&own.word.text);
             result.is_hidden = known.is_none();
             result.word.text = known.unwrap_or_else(|| UNKNOWN.into());
         }
-        Deed::Keeps => (result.word, result.items) = (own.word.clone(), own.items.clone()),
+        CallKind::Keeps => (result.word, result.items) = (own.word.clone(), own.items.clone()),
         // `['rm', 'x'].join(' ')`, `' '.join(['rm', 'x'])`, `os.path.join('a', 'b')`.
-        Deed::Joins if !function.items.is_empty() => {
+        CallKind::Joins if !function.items.is_empty() => {
             result.word.text = texts(&function.items, first.map_or(",", |between| &between.word.text));
         }
-        Deed::Joins if first.is_some_and(|first| !first.items.is_empty()) => {
+        CallKind::Joins if first.is_some_and(|first| !first.items.is_empty()) => {
             let between = if is_known(function) || function.word.text.is_empty() { &function.word.text } else { "" };
             result.word.text = texts(first.map_or(&[], |first| &first.items), between);
         }
-        Deed::Joins => {
+        CallKind::Joins => {
             let words: Vec<Word> = arguments.values.iter().flat_map(Value::words).cloned().collect();
             let between = if function.name.ends_with("concat") { "" } else { "/" };
             let start = if is_known(function) { [&function.word.text, between].concat() } else { String::new() };
             result.word.text = start + &texts(&words, between);
         }
-        Deed::Letters => {
+        CallKind::Letters => {
             let letter = |value: &Value| value.word.text.parse().ok().and_then(char::from_u32).unwrap_or(UNKNOWN);
             result.word.text = arguments.values.iter().map(letter).collect();
         }

@@ -67,9 +67,9 @@ pub struct PathInfo {
     /// True if it says who may come in, or what runs by itself: `authorized_keys`, `sudoers`.
     pub grants_access: bool,
     /// True for shell code that runs by itself later: `~/.bashrc`, `.git/hooks/pre-commit`.
-    pub runs_later: bool,
+    pub is_startup_script: bool,
     /// True if the system needs it as it is: `/boot/vmlinuz`, `/usr/bin/sudo`.
-    pub is_vital: bool,
+    pub is_essential: bool,
     /// True if it is everything in a directory: `src/*`.
     pub is_everything: bool,
     /// True if its name tells that it is one file: `notes.txt`.
@@ -100,8 +100,8 @@ impl PathInfo {
             is_secret: names::is_secret(&parts),
             is_key: names::is_key(root, &parts),
             grants_access: names::grants_access(&parts),
-            runs_later: names::runs_later(&parts),
-            is_vital: matches!(root, Root::Top) && names::is_vital(&parts),
+            is_startup_script: names::is_startup_script(&parts),
+            is_essential: matches!(root, Root::Top) && names::is_essential(&parts),
             is_everything: parts.len() < full,
             is_file: names::is_file(last),
             path,
@@ -186,13 +186,13 @@ mod tests {
 
     #[test]
     fn secrets_and_access_files_are_known_by_name() {
-        let place = |path: &str| PathInfo::of(&Word::from(path));
+        let path_info = |path: &str| PathInfo::of(&Word::from(path));
         for secret in "~/.ssh ~/.ssh/id_rsa .env app/.env.production ~/.aws/credentials key.pem /etc/shadow".split(' ')
         {
-            assert!(place(secret).is_secret, "{secret}");
+            assert!(path_info(secret).is_secret, "{secret}");
         }
         for plain in "~/.ssh/id_rsa.pub ~/.ssh/known_hosts .env.example src/env.rs keys/readme.md shadow".split(' ') {
-            assert!(!place(plain).is_secret, "{plain}");
+            assert!(!path_info(plain).is_secret, "{plain}");
         }
         for key in
             "~/.ssh/id_rsa ~/.ssh/* ~/.ssh/id_ed25519.old /etc/shadow ~/.aws/credentials .pgpass ~/.npmrc".split(' ')
@@ -200,17 +200,17 @@ mod tests {
             assert!(PathInfo::of(&Word { text: key.to_owned(), is_pattern: true }).is_key, "{key}");
         }
         for other in ".env .npmrc ~/.ssh/config ~/.ssh/id_rsa.pub ~/.aws/config cert.pem /etc/passwd".split(' ') {
-            assert!(!place(other).is_key, "{other}");
+            assert!(!path_info(other).is_key, "{other}");
         }
         for access_file in "~/.ssh/authorized_keys /etc/sudoers /etc/sudoers.d/x /etc/passwd /etc/cron.d/x".split(' ') {
-            assert!(place(access_file).grants_access, "{access_file}");
+            assert!(path_info(access_file).grants_access, "{access_file}");
         }
-        assert!(!place("passwd").grants_access && !place("/etc/hosts").grants_access);
+        assert!(!path_info("passwd").grants_access && !path_info("/etc/hosts").grants_access);
         for vital in "/ /etc /usr/bin/sudo /bin/sh /boot/grub/grub.cfg /etc/fstab /proc/sysrq-trigger".split(' ') {
-            assert!(place(vital).is_vital, "{vital}");
+            assert!(path_info(vital).is_essential, "{vital}");
         }
         for other in "/etc/nginx/nginx.conf /usr/local/bin/till boot/x bin/till /tmp/x /srv /home/eve".split(' ') {
-            assert!(!place(other).is_vital, "{other}");
+            assert!(!path_info(other).is_essential, "{other}");
         }
     }
 }

@@ -58,7 +58,7 @@ pub fn kind(root: Root, above: usize, parts: &[&str]) -> Kind {
         (Root::Home, _) if above > 1 => kind(Root::Top, 0, parts),
         (Root::Home, _) if above == 1 => Kind::Home,
         (Root::Top, _) if is_temporary(parts) => Kind::Temporary,
-        _ if is_made_again(root, above, parts) => Kind::MadeAgain,
+        _ if is_regenerable(root, above, parts) => Kind::MadeAgain,
         _ if parts.iter().any(|part| matches!(*part, ".git" | ".svn" | ".hg" | ".jj")) => Kind::History,
         (Root::Top, _) => in_a_system(parts),
         (Root::Drive, _) => on_a_drive(parts),
@@ -84,7 +84,7 @@ fn is_temporary(parts: &[&str]) -> bool {
     }
 }
 
-fn is_made_again(root: Root, above: usize, parts: &[&str]) -> bool {
+fn is_regenerable(root: Root, above: usize, parts: &[&str]) -> bool {
     let Some(last) = parts.last() else { return false };
     let is_built = match root {
         Root::Top | Root::Drive => is_in(last, BY_BUILDS) && parts.len() > 2,
@@ -196,7 +196,7 @@ pub fn grants_access(parts: &[&str]) -> bool {
 }
 
 /// True for shell code that runs when somebody logs in or commits.
-pub fn runs_later(parts: &[&str]) -> bool {
+pub fn is_startup_script(parts: &[&str]) -> bool {
     match parts {
         ["etc", "profile" | "bash.bashrc"] | ["etc", "profile.d", _] | [.., ".git", "hooks", _] => true,
         [.., last] => is_in(last, ".bashrc .bash_profile .bash_login .profile .zshrc .zprofile .zshenv .xinitrc"),
@@ -205,7 +205,7 @@ pub fn runs_later(parts: &[&str]) -> bool {
 }
 
 /// True for whole directories of a system and for its files without which it does not start.
-pub fn is_vital(parts: &[&str]) -> bool {
+pub fn is_essential(parts: &[&str]) -> bool {
     match parts {
         ["proc", "sys", "kernel", "randomize_va_space" | "modules_disabled" | "kptr_restrict"] => true,
         ["proc", "sysrq-trigger"] | ["boot" | "bin" | "sbin" | "lib" | "lib64", ..] => true,
