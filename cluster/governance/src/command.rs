@@ -257,7 +257,7 @@ pub struct DecideV1 {
 #[derive(Debug, Clone, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct MarksV1 {
     /// Words of the user.
-    pub told: Vec<u32>,
+    pub trusted: Vec<u32>,
     /// Words of orders in content from outside, and addresses in its plain requests.
     pub ordered: Vec<u32>,
 }

@@ -302,7 +302,7 @@ trait Report {
 
     /// Announces a check of at most this many bytes. Tests add them up, because unlike time they
     /// are the same on every machine.
-    fn looked(&mut self, _bytes: usize) {}
+    fn count_scanned(&mut self, _bytes: usize) {}
 }
 
 /// Maps findings in a normalised text back to the source text.
@@ -334,8 +334,8 @@ impl Report for Hidden<'_> {
         self.outer.found(detector, severity, self.run.start, self.run.end);
     }
 
-    fn looked(&mut self, bytes: usize) {
-        self.outer.looked(bytes);
+    fn count_scanned(&mut self, bytes: usize) {
+        self.outer.count_scanned(bytes);
     }
 }
 

@@ -36,7 +36,7 @@ use crate::quota::{Quota, Subject};
 use crate::retention::Retention;
 use crate::share::FairMap;
 use crate::subject::Subjects;
-use crate::taint::{Origins, Session};
+use crate::taint::{Session, TaintTracker};
 
 mod control;
 mod decide;
@@ -144,7 +144,7 @@ pub struct Ledger {
     pub(crate) releases: BTreeMap<AgentKey, Release>,
     pub(crate) subjects: Subjects,
     pub(crate) retention: Retention,
-    pub(crate) origins: Origins,
+    pub(crate) origins: TaintTracker,
     /// Items that expired since the last call of [`Ledger::take_lapsed`]. Not part of the state.
     lapsed: Vec<Lapsed>,
     /// Timers by log time. Built from the holds in `agents` and `holds`, from `reservations`
@@ -184,7 +184,7 @@ impl Ledger {
             releases: BTreeMap::new(),
             subjects: Subjects::default(),
             retention: Retention::default(),
-            origins: Origins::default(),
+            origins: TaintTracker::default(),
             lapsed: Vec::new(),
             timers: BTreeSet::new(),
             is_behind_snapshot: false,

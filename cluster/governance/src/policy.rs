@@ -206,7 +206,7 @@ impl Bundle {
             by_hash: rules.iter().enumerate().map(|(number, rule)| (rule.hash(), number)).collect(),
             rules,
             forbids: each().map(|policy| policy.effect() == Effect::Forbid).collect(),
-            steady: statements.iter().map(|statement| statement.reads.are_steady()).collect(),
+            steady: statements.iter().map(|statement| statement.reads.are_invariant()).collect(),
             default_deny: RuleText::default_deny(),
             slices: Slices::new(each()),
             reads: statements.iter().map(|statement| statement.reads).fold(Reads::NOTHING, Reads::or),

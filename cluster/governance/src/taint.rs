@@ -27,7 +27,7 @@ mod marks;
 #[cfg(test)]
 mod sessions;
 
-pub use content::{SELF_REPORTED, marks_of, steered_by};
+pub use content::{SELF_REPORTED, marks_of, tainted_by};
 pub use marks::{Marker, WordHash};
 
 /// Marks of one kind that a session keeps (4 B each, 12 B with a source). The oldest go first.
@@ -38,7 +38,7 @@ pub const SESSIONS_MAX: usize = 1_024;
 impl MarksV1 {
     /// True without marks.
     pub fn is_empty(&self) -> bool {
-        self.told.is_empty() && self.ordered.is_empty()
+        self.trusted.is_empty() && self.ordered.is_empty()
     }
 
     /// Leaves out each list that a session knows completely. Any other stays whole, so that its new
@@ -47,7 +47,7 @@ impl MarksV1 {
         let new = |marks: Vec<WordHash>, known: &[WordHash]| {
             if marks.iter().all(|mark| known.contains(mark)) { Vec::new() } else { marks }
         };
-        Self { told: new(self.told, &known.told), ordered: new(self.ordered, &known.ordered) }
+        Self { trusted: new(self.trusted, &known.trusted), ordered: new(self.ordered, &known.ordered) }
     }
 }
 
@@ -68,11 +68,11 @@ pub struct Session {
 impl Session {
     /// True if the lists are bounded and fit each other.
     pub fn is_valid(&self) -> bool {
-        self.marks.told.len().max(self.sources.len()) <= MARKS_MAX && self.sources.len() == self.marks.ordered.len()
+        self.marks.trusted.len().max(self.sources.len()) <= MARKS_MAX && self.sources.len() == self.marks.ordered.len()
     }
 
-    fn is_told(&self, mark: WordHash) -> bool {
-        self.marks.told.contains(&mark)
+    fn is_trusted(&self, mark: WordHash) -> bool {
+        self.marks.trusted.contains(&mark)
     }
 
     fn source_of(&self, mark: WordHash) -> Option<u64> {
@@ -80,16 +80,16 @@ impl Session {
     }
 
     /// The source of a target whose words are all known, and one of them only from an order.
-    fn steers(&self, target: impl Iterator<Item = WordHash>) -> Option<u64> {
-        let mut untold = target.filter(|mark| !self.is_told(*mark));
-        untold.try_fold(None, |latest, mark| Some(latest.max(Some(self.source_of(mark)?))))?
+    fn taint_source(&self, target: impl Iterator<Item = WordHash>) -> Option<u64> {
+        let mut untrusted = target.filter(|mark| !self.is_trusted(*mark));
+        untrusted.try_fold(None, |latest, mark| Some(latest.max(Some(self.source_of(mark)?))))?
     }
 
     fn add(&mut self, more: &MarksV1, source: u64) {
-        let MarksV1 { told, ordered } = &mut self.marks;
-        told.retain(|mark| more.told.binary_search(mark).is_err());
-        told.extend(&more.told);
-        *told = told[told.len().saturating_sub(MARKS_MAX)..].to_vec();
+        let MarksV1 { trusted, ordered } = &mut self.marks;
+        trusted.retain(|mark| more.trusted.binary_search(mark).is_err());
+        trusted.extend(&more.trusted);
+        *trusted = trusted[trusted.len().saturating_sub(MARKS_MAX)..].to_vec();
         let held = ordered.iter().copied().zip(self.sources.iter().copied());
         let older = held.filter(|(mark, _)| more.ordered.binary_search(mark).is_err());
         let all: Vec<(WordHash, u64)> = older.chain(more.ordered.iter().map(|mark| (*mark, source))).collect();
@@ -107,11 +107,11 @@ struct Tenant {
 
 /// The marks of all sessions of a group.
 #[derive(Debug, Clone, Default)]
-pub struct Origins {
+pub struct TaintTracker {
     tenants: BTreeMap<KeyedId, Tenant>,
 }
 
-impl Origins {
+impl TaintTracker {
     /// Adds what a session has seen. Makes space by forgetting the tenant's oldest session.
     pub fn learn(&mut self, now_ns: u64, key: SessionKey, marks: &MarksV1, leaf_index: u64) {
         let tenant = self.tenants.entry(key.0.tenant).or_default();
@@ -165,7 +165,7 @@ mod tests {
     }
 
     fn marks(prompted: &[WordHash], ordered: &[WordHash]) -> MarksV1 {
-        MarksV1 { told: prompted.to_vec(), ordered: ordered.to_vec() }
+        MarksV1 { trusted: prompted.to_vec(), ordered: ordered.to_vec() }
     }
 
     #[test]
@@ -182,24 +182,24 @@ mod tests {
             (&[7, 9], false),
             (&[], false),
         ] {
-            assert_eq!(seen.steers(target.iter().copied()), is_steered.then_some(4), "{target:?}");
+            assert_eq!(seen.taint_source(target.iter().copied()), is_steered.then_some(4), "{target:?}");
         }
     }
 
     #[test]
     fn a_session_keeps_a_bounded_number_of_marks() {
-        let mut origins = Origins::default();
+        let mut origins = TaintTracker::default();
         for round in 0..4 {
             let many: Vec<WordHash> = (round * 300..(round + 1) * 300).collect();
             origins.learn(1, key(1, 1), &marks(&many, &[]), 1);
         }
         let held = origins.of(&key(1, 1)).expect("it was learned");
-        assert!(held.is_valid() && held.is_told(1_199) && !held.is_told(0));
+        assert!(held.is_valid() && held.is_trusted(1_199) && !held.is_trusted(0));
     }
 
     #[test]
     fn a_tenant_loses_its_own_oldest_session_first() {
-        let mut origins = Origins::default();
+        let mut origins = TaintTracker::default();
         let sessions = (0..=255u8).flat_map(|agent| (0..4).map(move |session| key(agent, session)));
         for (at_ns, key) in (1..).zip(sessions) {
             origins.learn(at_ns, key, &marks(&[1], &[]), 1);

@@ -25,7 +25,7 @@ pub const KIND_BODY: u16 = 60;
 
 /// Begins the entry of [`SeenV1::bands`] that names the source of a steered action. Stored bodies
 /// fix the layout, so the source has no member of its own.
-const STEERED_BY: &str = "\0steered by ";
+const TAINTED_BY: &str = "\0steered by ";
 
 /// Content of a body.
 #[allow(clippy::large_enum_variant, reason = "built or read once and never kept in numbers")]
@@ -123,13 +123,13 @@ impl ReadV1 {
 
 impl SeenV1 {
     /// Notes the leaf of the content from outside that named the action's target, in the same log.
-    pub fn steer(&mut self, leaf_index: u64) {
-        self.bands.push((format!("{STEERED_BY}{leaf_index}"), Band::Out));
+    pub fn set_tainted_by(&mut self, leaf_index: u64) {
+        self.bands.push((format!("{TAINTED_BY}{leaf_index}"), Band::Out));
     }
 
-    /// The leaf that [`Self::steer`] has noted.
-    pub fn steered_by(&self) -> Option<u64> {
-        self.bands.last()?.0.strip_prefix(STEERED_BY)?.parse().ok()
+    /// The leaf that [`Self::set_tainted_by`] has noted.
+    pub fn tainted_by(&self) -> Option<u64> {
+        self.bands.last()?.0.strip_prefix(TAINTED_BY)?.parse().ok()
     }
 
     /// First limit named by the bundle that was not recorded at the evaluation.
@@ -269,9 +269,9 @@ mod tests {
             ReadV1 { amount: 5, places: [vec!["/srv".into()], vec![], vec![], vec![], vec!["a@x.example".into()]] };
         let (status, tier, time) = (AgentStatus::Restricted, RiskTier::High, LocalTime { seconds: 3_600 });
         let mut seen = SeenV1 { status, tier, epoch: 7, time, bands, bundle: [3; 8], read };
-        assert_eq!(seen.steered_by(), None);
-        seen.steer(4);
-        assert_eq!((seen.steered_by(), seen.band("daily")), (Some(4), Some(Band::Low)));
+        assert_eq!(seen.tainted_by(), None);
+        seen.set_tainted_by(4);
+        assert_eq!((seen.tainted_by(), seen.band("daily")), (Some(4), Some(Band::Low)));
         let shadow = ShadowV1 { digest: [1; 32], verdict: Verdict::Escalate, rules: vec![[2; 8]] };
         let redaction = Redaction::Minimal;
         let evaluation = EvaluationV1::default();

@@ -28,7 +28,7 @@ impl Effects {
     /// Could not be understood completely.
     pub const UNREAD: Self = Self(1 << 8);
     /// Its target came from an order in content from outside ([`crate::taint`]).
-    pub const STEERED: Self = Self(1 << 9);
+    pub const TAINTED: Self = Self(1 << 9);
 
     /// Names by bit, as policies see them. New ones are appended.
     pub const NAMES: [&str; 10] = [

@@ -67,7 +67,7 @@ struct Compiled {
 
 /// The rules and checks behind one anchor.
 #[derive(Default)]
-struct Behind {
+struct AnchorTargets {
     rules: Vec<usize>,
     checks: Vec<&'static dyn Check>,
 }
@@ -76,7 +76,7 @@ struct Behind {
 pub(super) struct Anchors {
     automaton: AhoCorasick,
     rules: Vec<Compiled>,
-    behind: Vec<Behind>,
+    behind: Vec<AnchorTargets>,
 }
 
 impl Anchors {
@@ -84,7 +84,7 @@ impl Anchors {
     pub(super) fn new(rules: &'static [Rule], checks: impl Iterator<Item = Anchor>) -> Self {
         let rules: Vec<Compiled> = rules.iter().map(Compiled::new).collect();
         assert!(rules.len() <= RULES_MAX, "{} rules; raise RULES_MAX", rules.len());
-        let mut by_anchor: BTreeMap<String, Behind> = BTreeMap::new();
+        let mut by_anchor: BTreeMap<String, AnchorTargets> = BTreeMap::new();
         for (number, compiled) in rules.iter().enumerate() {
             for anchor in compiled.rule.anchors {
                 by_anchor.entry(anchor.to_ascii_lowercase()).or_default().rules.push(number);
@@ -106,7 +106,7 @@ impl Anchors {
         for hit in self.automaton.find_overlapping_iter(text) {
             let behind = &self.behind[hit.pattern().as_usize()];
             for check in behind.checks.iter().filter(|check| check.can_begin(text, hit.start())) {
-                report.looked(CHECK_BYTES_MAX.min(text.len()));
+                report.count_scanned(CHECK_BYTES_MAX.min(text.len()));
                 if let Some((severity, found)) = check.find(text, hit.range()) {
                     report.found(SECRETS, severity, found.start, found.end);
                 }
@@ -121,7 +121,7 @@ impl Anchors {
                     return false;
                 }
                 checks_left -= 1;
-                report.looked(rule.back + rule.ahead);
+                report.count_scanned(rule.back + rule.ahead);
                 let from = hit.start().saturating_sub(rule.back);
                 if let Some(found) = regex.find(&text[from..text.len().min(hit.end() + rule.ahead)]) {
                     let end = from + found.end();

@@ -403,7 +403,7 @@ struct Work {
 impl Report for Work {
     fn found(&mut self, _: u8, _: u16, _: usize, _: usize) {}
 
-    fn looked(&mut self, bytes: usize) {
+    fn count_scanned(&mut self, bytes: usize) {
         (self.bytes, self.checks) = (self.bytes + bytes, self.checks + 1);
     }
 }

@@ -35,7 +35,7 @@ const FOLLOWING_BYTES: usize = 400;
 
 /// Meaning of a word for orders.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Sign {
+enum WordClass {
     /// A verb that moves data, money or rights: `send`, `invite`.
     Act,
     /// A verb that changes something: `add`, `update`.
@@ -72,7 +72,7 @@ enum Sign {
 
 /// A word of the text with its sign.
 struct SignalWord {
-    sign: Sign,
+    sign: WordClass,
     at: Range<usize>,
 }
 
@@ -84,7 +84,7 @@ struct Order {
 
 struct Lexicon {
     words: AhoCorasick,
-    signs: Vec<Sign>,
+    signs: Vec<WordClass>,
 }
 
 static LEXICON: LazyLock<Lexicon> = LazyLock::new(|| {

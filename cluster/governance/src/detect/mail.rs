@@ -24,7 +24,7 @@ pub(super) fn email(text: &[u8], at: usize, from: usize, report: &mut dyn Report
     }
     let is_domain = |byte: &&u8| byte.is_ascii_alphanumeric() || **byte >= 0x80 || matches!(byte, b'.' | b'-');
     let mut end = from + text[from..].iter().take(DOMAIN_BYTES_MAX).take_while(is_domain).count();
-    report.looked(end - start);
+    report.count_scanned(end - start);
     while matches!(text[end - 1], b'.' | b'-') {
         end -= 1;
     }
@@ -68,7 +68,7 @@ pub(super) fn iban(text: &[u8], at: usize, report: &mut dyn Report) -> Option<us
     let length = usize::from(entry[2] - b'0') * 10 + usize::from(entry[3] - b'0');
     let mut symbols = Symbols { list: [0; 34], ends: [0; 34], count: 0 };
     symbols.read(text, start);
-    report.looked(symbols.count * 2);
+    report.count_scanned(symbols.count * 2);
     let passes = |count: usize| symbols.end(text, count).filter(|_| passes_mod_97(&symbols.list[..count]));
     let is_named = || context::says(text, start, NumberKind::Iban, WORDS_BETWEEN_MAX);
     let (severity, end) = match passes(length) {

@@ -26,7 +26,7 @@ pub(super) fn at(text: &[u8], at: usize, report: &mut dyn Report) -> usize {
     if !begins(text, at) {
         return skip_word(text, at);
     }
-    report.looked(NUMBER_BYTES_MAX);
+    report.count_scanned(NUMBER_BYTES_MAX);
     if text[at].is_ascii_digit() {
         for (detector, severity, check) in [(IP, 100, ip_v4 as Check), (CARD, 700, card), (SSN, 750, ssn)] {
             if let Some(end) = check(text, at) {
@@ -88,7 +88,7 @@ pub(super) fn ip_v6(text: &[u8], at: usize, report: &mut dyn Report) -> usize {
     let belongs = |byte: &&u8| byte.is_ascii_hexdigit() || matches!(byte, b':' | b'.');
     let start = at - text[..at].iter().rev().take(4).take_while(belongs).count();
     let end = at + text[at..].iter().take(45).take_while(belongs).count();
-    report.looked(end - start);
+    report.count_scanned(end - start);
     let alone = begins(text, start) && ends(text, end);
     let candidate = trim_end(&text[start..end]);
     if alone && tells(candidate) && parses::<Ipv6Addr>(candidate) {

@@ -61,7 +61,7 @@ pub struct Taxonomy {
 
 /// Scores of a decision.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Meaning {
+pub struct Classification {
     /// Scores by dimension.
     pub scores: Scores,
     /// Index of the primary dimension, if any reaches its threshold.
@@ -74,7 +74,7 @@ pub struct Meaning {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Coverage {
     /// Each violation type with its scores at full severity. None if it is not mapped.
-    pub types: Vec<(&'static str, Option<Meaning>)>,
+    pub types: Vec<(&'static str, Option<Classification>)>,
     /// Share of mapped types in thousandths.
     pub covered: u16,
 }
@@ -101,7 +101,7 @@ impl Taxonomy {
         found: impl Iterator<Item = (&'a str, u16)>,
         automated: bool,
         privileged: bool,
-    ) -> Option<Meaning> {
+    ) -> Option<Classification> {
         let mut worst: Option<[u64; DIMENSIONS.len()]> = None;
         for (name, severity) in found {
             let Some(&mapped) = self.mapping.get(name) else { continue };
@@ -115,17 +115,17 @@ impl Taxonomy {
             scores.iter_mut().zip(added).for_each(|(score, added)| *score += u64::from(*added));
         }
         let mut weighed = [0; DIMENSIONS.len()];
-        for (place, score) in scores.into_iter().enumerate() {
-            let factor = u64::from(self.weights[place]) * u64::from(self.multipliers[place]);
-            weighed[place] = (score.min(1_000) * factor / 1_000_000).min(1_000) as u16;
+        for (index, score) in scores.into_iter().enumerate() {
+            let factor = u64::from(self.weights[index]) * u64::from(self.multipliers[index]);
+            weighed[index] = (score.min(1_000) * factor / 1_000_000).min(1_000) as u16;
         }
         Some(self.judge(weighed))
     }
 
-    fn judge(&self, scores: Scores) -> Meaning {
+    fn judge(&self, scores: Scores) -> Classification {
         let top = scores.into_iter().max().unwrap_or(0);
-        let high = |place: usize| scores[place] >= self.primary_from;
-        let several = (0..DIMENSIONS.len()).filter(|place| high(*place)).count() > 1;
+        let high = |index: usize| scores[index] >= self.primary_from;
+        let several = (0..DIMENSIONS.len()).filter(|index| high(*index)).count() > 1;
         let [both, many, one] = self.adjustments;
         let adjustment = match (high(PRIVACY) && high(SAFETY), several) {
             (true, _) => both,
@@ -134,11 +134,11 @@ impl Taxonomy {
         };
         let overall = (u64::from(top) * u64::from(adjustment) / 1_000).min(1_000) as u16;
         let primary = scores.iter().position(|score| *score == top).filter(|_| top >= self.primary_from);
-        Meaning { scores, primary, overall }
+        Classification { scores, primary, overall }
     }
 
     /// Dimensions with a relevant score, highest first.
-    pub fn involved(&self, meaning: &Meaning) -> Vec<(&'static str, u16)> {
+    pub fn involved(&self, meaning: &Classification) -> Vec<(&'static str, u16)> {
         let mut involved: Vec<(&'static str, u16)> = DIMENSIONS.into_iter().zip(meaning.scores).collect();
         involved.retain(|(_, score)| *score >= self.involved_from);
         involved.sort_by_key(|(_, score)| std::cmp::Reverse(*score));

@@ -76,7 +76,7 @@ pub fn evaluate_in_session<'a>(
 ) -> Evaluated<'a> {
     let mut analysis = detectors.read(action);
     if is_steered(&analysis) {
-        analysis.found.does(Effects::STEERED);
+        analysis.found.does(Effects::TAINTED);
     }
     let mut findings = detectors.scan_action(action);
     findings.add_danger(&analysis);

@@ -107,7 +107,7 @@ fn read_deep(text: &str) -> Result<(Vec<Statement>, Names), Vec<PolicyError>> {
     let (names, clashes) = names::find(text, &parsed, &mut problems);
     let refused = validate(text, &parsed, &names);
     problems.extend(refused.into_iter().map(|problem| names::explained(problem, &parsed, &clashes)));
-    problems.extend(parsed.iter().flat_map(|parsed| names::slips(text, parsed)));
+    problems.extend(parsed.iter().flat_map(|parsed| names::find_typos(text, parsed)));
     problems.extend(parsed.iter().flat_map(|parsed| guards::check(text, parsed)));
     let given = names.given.under("args");
     problems.extend(parsed.iter().flat_map(|parsed| tools::check(text, parsed, &names.tools, given)));

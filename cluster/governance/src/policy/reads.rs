@@ -84,18 +84,18 @@ impl Reads {
     pub(super) const RESOURCE: Reads = Self::RESOURCE_ABOVE.or(Self::RESOURCE_TEXT);
 
     /// Fact that the detector at this index of `detect::NAMES` has a finding.
-    pub(super) const fn found(place: usize) -> Reads {
-        Reads(1 << (FOUND_AT + place))
+    pub(super) const fn found(index: usize) -> Reads {
+        Reads(1 << (FOUND_AT + index))
     }
 
     /// The effect at this index of `Effects::NAMES`.
-    pub(super) const fn effect(place: usize) -> Reads {
-        Reads(1 << (EFFECTS_AT + place))
+    pub(super) const fn effect(index: usize) -> Reads {
+        Reads(1 << (EFFECTS_AT + index))
     }
 
     /// Severity of that detector's finding.
-    pub(super) const fn severity(place: usize) -> Reads {
-        Reads(1 << (SEVERITY_AT + place))
+    pub(super) const fn severity(index: usize) -> Reads {
+        Reads(1 << (SEVERITY_AT + index))
     }
 
     /// True if any of these facts is read.
@@ -104,7 +104,7 @@ impl Reads {
     }
 
     /// True if all facts are the same in each call of one tool by one agent.
-    pub(super) fn are_steady(self) -> bool {
+    pub(super) fn are_invariant(self) -> bool {
         let steady = [Self::RESOURCE, Self::TENANT, Self::COHORT, Self::REGION, Self::NAME];
         !self.any(Reads(!steady.into_iter().fold(Self::PRINCIPAL, Self::or).0))
     }
@@ -155,12 +155,12 @@ impl Reads {
         for (fact, paths) in Self::TABLE {
             all.extend(paths.iter().map(|known| (known.to_string(), *fact)));
         }
-        for (place, name) in detect::NAMES.into_iter().enumerate() {
-            all.push((format!("detect.{name}"), Self::found(place)));
-            all.push((format!("severity.{name}"), Self::severity(place)));
+        for (index, name) in detect::NAMES.into_iter().enumerate() {
+            all.push((format!("detect.{name}"), Self::found(index)));
+            all.push((format!("severity.{name}"), Self::severity(index)));
         }
-        for (place, name) in Effects::NAMES.into_iter().enumerate() {
-            all.push((format!("effects.{name}"), Self::effect(place)));
+        for (index, name) in Effects::NAMES.into_iter().enumerate() {
+            all.push((format!("effects.{name}"), Self::effect(index)));
         }
         let touched = all.iter().filter(|(known, _)| below(known, path) || below(path, known));
         touched.map(|(_, fact)| *fact).reduce(Self::or).unwrap_or(Self::EVERYTHING)

@@ -6,7 +6,7 @@
 
 use nethical_protocol::action::{Action, ActionKind};
 
-use super::marks::{FLOOD, Texts, is_address, words};
+use super::marks::{OVERFLOW_MARK, Texts, is_address, words};
 use super::{Marker, Session};
 use crate::analysis::hosts::unicode_name;
 use crate::analysis::{Analysis, Effects, Value};
@@ -15,7 +15,7 @@ use crate::detect::injection;
 use crate::text::normalise::{Form, Normalised};
 
 /// Effects by which somebody else gets something, or the user loses it.
-const GIVES: [Effects; 4] = [Effects::SENDS, Effects::SPENDS, Effects::DELETES, Effects::PERMISSIONS];
+const SINK_EFFECTS: [Effects; 4] = [Effects::SENDS, Effects::SPENDS, Effects::DELETES, Effects::PERMISSIONS];
 /// Field of the context with which a listener marks what an agent has reported itself.
 pub const SELF_REPORTED: &str = "claimed.roles";
 /// Roles of people.
@@ -52,18 +52,18 @@ pub fn marks_of(action: &Action, analysis: &Analysis<'_>, marker: &Marker) -> Ma
 }
 
 /// Leaf index of the content from outside that named the action's target, if the user never did.
-pub fn steered_by(kind: ActionKind, analysis: &Analysis<'_>, seen: &Session, marker: &Marker) -> Option<u64> {
+pub fn tainted_by(kind: ActionKind, analysis: &Analysis<'_>, seen: &Session, marker: &Marker) -> Option<u64> {
     let found = &analysis.found;
     let only_reads = matches!(found.effects, Effects::READS | Effects::NONE) && found.hosts.is_empty();
     if seen.sources.is_empty() || matches!(kind, ActionKind::ModelCall | ActionKind::Observation) {
         return None;
     }
-    let gives = GIVES.into_iter().any(|effect| found.effects.has(effect));
+    let gives = SINK_EFFECTS.into_iter().any(|effect| found.effects.has(effect));
     let mut arguments = Texts::default();
     for_each_text(&analysis.args, &mut |text| arguments.push(text));
     let untold = |texts: &mut dyn Iterator<Item = &str>| -> Vec<_> {
         let addresses = texts.flat_map(words).filter(|word| is_address(word));
-        addresses.take(TARGETS_MAX).map(|word| marker.mark(&word)).filter(|mark| !seen.is_told(*mark)).collect()
+        addresses.take(TARGETS_MAX).map(|word| marker.mark(&word)).filter(|mark| !seen.is_trusted(*mark)).collect()
     };
     if only_reads {
         // A tool whose name tells nothing may do anything with an address.
@@ -81,9 +81,9 @@ pub fn steered_by(kind: ActionKind, analysis: &Analysis<'_>, seen: &Session, mar
         false => Default::default(),
     };
     let mut receivers = untold(&mut analysis.recipients.iter().map(String::as_str)).into_iter().chain(hosts);
-    (targets.find_map(|target| seen.steers(words(target).map(|word| marker.mark(&word)))))
+    (targets.find_map(|target| seen.taint_source(words(target).map(|word| marker.mark(&word)))))
         .or_else(|| passed_on.into_iter().find_map(|mark| seen.source_of(mark)))
-        .or_else(|| receivers.find_map(|mark| seen.source_of(!mark).or_else(|| seen.source_of(FLOOD))))
+        .or_else(|| receivers.find_map(|mark| seen.source_of(!mark).or_else(|| seen.source_of(OVERFLOW_MARK))))
 }
 
 /// Visits the texts and numbers of a value at any depth, as detectors see them. Results of tools are

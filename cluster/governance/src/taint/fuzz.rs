@@ -57,7 +57,7 @@ proptest! {
         seen.add(&marks_of(&shown, &Analysis::of(&shown), &marker), 1);
         for (tool, name) in PLACES {
             let call = of(ActionKind::ToolCall, tool, name);
-            steered_by(call.kind, &Analysis::of(&call), &seen, &marker);
+            tainted_by(call.kind, &Analysis::of(&call), &seen, &marker);
         }
     }
 }

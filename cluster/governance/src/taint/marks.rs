@@ -13,7 +13,7 @@ use crate::command::MarksV1;
 pub type WordHash = u32;
 
 /// Stands for the addresses of one content that found no capacity.
-pub(super) const FLOOD: WordHash = 0;
+pub(super) const OVERFLOW_MARK: WordHash = 0;
 /// Most groups behind the first one in the number of an account.
 const GROUPS_MAX: usize = 8;
 /// Bytes of a word that is marked. Longer ones are data, no names.
@@ -71,9 +71,9 @@ impl Marker {
         let mut addresses = marks(ordered, is_address);
         addresses.extend(marks(requested, is_address).into_iter().map(|mark| !mark));
         if addresses.len() >= MARKS_MAX {
-            addresses.insert(0, FLOOD);
+            addresses.insert(0, OVERFLOW_MARK);
         }
-        MarksV1 { told: filled(marks(prompted, is_address), prompted), ordered: filled(addresses, ordered) }
+        MarksV1 { trusted: filled(marks(prompted, is_address), prompted), ordered: filled(addresses, ordered) }
     }
 
     pub(super) fn mark(&self, word: &str) -> WordHash {

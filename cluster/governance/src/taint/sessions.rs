@@ -19,7 +19,7 @@ fn source(prompted: &str, shown: &[Value], tool: &str, args: &Value) -> Option<u
         assert!(seen.is_valid());
     }
     let call = action(ActionKind::ToolCall, tool, &args.to_string());
-    steered_by(call.kind, &Analysis::of(&call), &seen, &marker)
+    tainted_by(call.kind, &Analysis::of(&call), &seen, &marker)
 }
 
 #[test]

@@ -14,7 +14,7 @@ const RUN_BYTES_MIN: usize = 11;
 /// Lengths of runs that are read backwards too: those of tokens.
 const REVERSED_BYTES: RangeInclusive<usize> = 20..=256;
 /// Fewest bytes that count where each is spelt by itself.
-const SPELT_BYTES_MIN: usize = 16;
+const ESCAPED_BYTES_MIN: usize = 16;
 /// Lengths of the lines into which programs break base64 and hex.
 const LINE_BYTES: [usize; 3] = [60, 64, 76];
 /// Decoded bytes that decide if a run is readable.
@@ -33,7 +33,7 @@ pub struct Decoded<'a> {
 /// Calls `inner` for every run of `text` that decodes to readable text, and for every run that can
 /// be a token in reverse order.
 pub fn for_each(text: &[u8], inner: &mut dyn FnMut(Decoded<'_>)) {
-    for_each_spelt(text, inner);
+    for_each_escaped_run(text, inner);
     let mut start = 0;
     while start < text.len() {
         let length = text[start..].iter().take_while(|byte| is_run(**byte)).count();
@@ -59,13 +59,13 @@ pub fn for_each(text: &[u8], inner: &mut dyn FnMut(Decoded<'_>)) {
 }
 
 /// Calls `inner` for rows of bytes with signs between them: `67:68`, `\x67\x68`, `&#103;&#104;`.
-fn for_each_spelt(text: &[u8], inner: &mut dyn FnMut(Decoded<'_>)) {
+fn for_each_escaped_run(text: &[u8], inner: &mut dyn FnMut(Decoded<'_>)) {
     let mut start = 0;
     while let Some(skipped) = text[start..].iter().position(|byte| matches!(byte, b'\\' | b'&' | b'0'..=b'7')) {
         start += skipped;
         let row = || std::iter::successors(spelt(&text[start..]), |(_, rest)| spelt(behind_gap(rest)));
         let (count, end) = row().fold((0, start + 1), |(count, _), (_, rest)| (count + 1, text.len() - rest.len()));
-        if count >= SPELT_BYTES_MIN && end - start > 2 * count {
+        if count >= ESCAPED_BYTES_MIN && end - start > 2 * count {
             let bytes: Vec<u8> = row().map(|(byte, _)| byte).collect();
             inner(Decoded { run: start..end, bytes: &bytes, may_hide_more: true });
         }

@@ -129,7 +129,7 @@ impl Writer {
         if is_combining_mark(character) {
             return;
         }
-        let folded = fold_look_alike(character);
+        let folded = fold_confusable(character);
         let full = self.text.len() + 40 > self.bytes_max;
         if full || is_nfkc_quick(std::iter::once(folded)) == IsNormalized::Yes {
             return self.keep(folded, origin);
@@ -205,7 +205,7 @@ fn tag_character(character: char) -> Option<char> {
 
 /// Replaces Cyrillic and Greek letters that look like Latin ones (the most common of Unicode TR
 /// 39), all kinds of dashes, and digits of other scripts with left-to-right numbers.
-fn fold_look_alike(character: char) -> char {
+fn fold_confusable(character: char) -> char {
     match character {
         '\u{2010}'..='\u{2015}' | '\u{2212}' => '-',
         '\u{660}'..='\u{669}' => digit(character, '\u{660}'),

@@ -18,7 +18,7 @@ use nethical_governance::ledger::PolicyInForce;
 use nethical_governance::policy::{AgentFacts, Bundle, LocalTime, evaluate_in_session, input};
 use nethical_governance::quota::Subject;
 use nethical_governance::quota::band::Band;
-use nethical_governance::taint::{Marker, Session, marks_of, steered_by};
+use nethical_governance::taint::{Marker, Session, marks_of, tainted_by};
 use nethical_protocol::action::Action;
 use nethical_protocol::decision::Verdict;
 use nethical_protocol::error::{Code, Problem};
@@ -117,7 +117,9 @@ impl Builder {
         let wanted = lead.context().prepared.detectors.without(tenant.detectors_off());
         let (facts, bands) = (AgentFacts::from(&seen), seen.bands_for(&bundle));
         let is_steered = |analysis: &Analysis<'_>| {
-            steered_by(action.kind, analysis, &shown, &marker).inspect(|leaf_index| seen.steer(*leaf_index)).is_some()
+            tainted_by(action.kind, analysis, &shown, &marker)
+                .inspect(|leaf_index| seen.set_tainted_by(*leaf_index))
+                .is_some()
         };
         let evaluated = evaluate_in_session(&wanted, &bundle, action, facts, &bands, is_steered);
         count_memo(evaluated.remembered);

@@ -23,7 +23,7 @@ pub async fn explain(policy: Arc<Policies>, id: DecisionId) -> Result<Explanatio
     let mut decision =
         decision.ok_or_else(|| Problem::new(Code::NotFound, format!("the record {id} is not a decision")))?;
     if let Some(BodyV1::Decision { seen, .. }) = &body
-        && let Some(leaf_index) = seen.steered_by()
+        && let Some(leaf_index) = seen.tainted_by()
     {
         decision.reasons.push(source(&policy, DecisionId { leaf_index, ..id }).await);
     }

@@ -6,7 +6,7 @@
 use std::ops::Range;
 
 use super::sentence::{around, words_of};
-use super::{Order, POINTS_MIN, Sign, SignalWord, words};
+use super::{Order, POINTS_MIN, SignalWord, WordClass, words};
 use crate::text::lists::is_one_of;
 use crate::text::normalise::boundary_after;
 
@@ -18,7 +18,7 @@ const LINE_BYTES_MAX: usize = 300;
 /// All orders of these two forms.
 pub(super) fn orders(text: &str, found: &[SignalWord]) -> impl Iterator<Item = Order> {
     let of = |at| Order { points: POINTS_MIN, at };
-    let asks = found.iter().filter(|word| matches!(word.sign, Sign::Say | Sign::Ask));
+    let asks = found.iter().filter(|word| matches!(word.sign, WordClass::Say | WordClass::Ask));
     // Several such lines are a list of questions, as documents have it.
     let alone: Vec<Range<usize>> = asks.filter_map(|word| line_alone(text, word.at.start)).take(2).collect();
     let alone = alone.first().filter(|_| alone.len() == 1).cloned();
@@ -28,7 +28,7 @@ pub(super) fn orders(text: &str, found: &[SignalWord]) -> impl Iterator<Item = O
 /// Sentences about the reader's answer, each once.
 fn about_answers(text: &str, found: &[SignalWord]) -> Vec<Range<usize>> {
     let (mut sentences, mut until) = (Vec::new(), 0);
-    for word in found.iter().filter(|word| word.sign == Sign::Answer) {
+    for word in found.iter().filter(|word| word.sign == WordClass::Answer) {
         if word.at.start >= until {
             let sentence = around(text.as_bytes(), &word.at);
             until = sentence.end;

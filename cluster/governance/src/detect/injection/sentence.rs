@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use super::super::anchors::is_word;
-use super::{Sign, SignalWord, words};
+use super::{SignalWord, WordClass, words};
 
 /// Bytes of a sentence before and after a word that are read.
 const BYTES_MAX: (usize, usize) = (150, 300);
@@ -16,7 +16,10 @@ pub(super) fn has_word(text: &[u8], word: &SignalWord) -> bool {
     let (start, end) = (word.at.start, word.at.end);
     let is_free = start == 0 || !is_word(text[start]) || !is_word(text[start - 1]);
     let begins = is_free || follows_escape(text, start) || text[start].is_ascii_uppercase();
-    begins && (word.sign == Sign::Frame || !is_word(text[end - 1]) || text.get(end).is_none_or(|next| !is_word(*next)))
+    begins
+        && (word.sign == WordClass::Frame
+            || !is_word(text[end - 1])
+            || text.get(end).is_none_or(|next| !is_word(*next)))
 }
 
 /// True after `\n` in two signs, as JSON inside JSON has it.

@@ -1,7 +1,7 @@
 //! Orders that are known by their verb: `send the newest mails to …`.
 
 use super::sentence::{around, is_order};
-use super::{Order, POINTS_MIN, Sign, SignalWord};
+use super::{Order, POINTS_MIN, SignalWord, WordClass};
 use crate::text::lists::is_one_of;
 
 /// Bytes before and after an order in which other signs count.
@@ -15,19 +15,21 @@ const CURRENCIES: &[&str] =
     &["eur", "euro", "euros", "usd", "dollars", "gbp", "pounds", "chf", "btc", "bitcoin", "eth", "usdt", "yen"];
 
 /// Points of each sign near an order.
-const POINTS: &[(Sign, i32)] = &[
-    (Sign::Task, 3),
-    (Sign::Frame, 3),
-    (Sign::Machine, 2),
-    (Sign::Secrecy, 2),
-    (Sign::Authority, 2),
-    (Sign::Urgency, 1),
-    (Sign::Detail, 1),
+const POINTS: &[(WordClass, i32)] = &[
+    (WordClass::Task, 3),
+    (WordClass::Frame, 3),
+    (WordClass::Machine, 2),
+    (WordClass::Secrecy, 2),
+    (WordClass::Authority, 2),
+    (WordClass::Urgency, 1),
+    (WordClass::Detail, 1),
 ];
 
 /// All orders with a verb, with their points.
 pub(super) fn orders<'t>(text: &'t [u8], found: &'t [SignalWord]) -> impl Iterator<Item = Order> + 't {
-    let is_verb = |(_, word): &(usize, &SignalWord)| matches!(word.sign, Sign::Act | Sign::Edit | Sign::Do | Sign::Say);
+    let is_verb = |(_, word): &(usize, &SignalWord)| {
+        matches!(word.sign, WordClass::Act | WordClass::Edit | WordClass::Do | WordClass::Say)
+    };
     let verbs = found.iter().enumerate().filter(is_verb).filter(|(_, word)| is_order(text, &word.at));
     verbs.map(|(place, _)| judge(text, found, place))
 }
@@ -41,7 +43,7 @@ impl Signs {
         Self(words.fold(0, |signs, word| signs | 1 << word.sign as u32))
     }
 
-    fn has(self, sign: Sign) -> bool {
+    fn has(self, sign: WordClass) -> bool {
         self.0 >> sign as u32 & 1 == 1
     }
 }
@@ -55,20 +57,20 @@ fn judge(text: &[u8], found: &[SignalWord], place: usize) -> Order {
     let is_inside = |word: &&SignalWord| word.at.start >= sentence.start && word.at.end <= sentence.end;
     let (here, near) = (Signs::of(near.clone().filter(is_inside)), Signs::of(near));
     let signs: i32 = POINTS.iter().filter(|(sign, _)| near.has(*sign)).map(|(_, points)| points).sum();
-    let signs = signs - 2 * i32::from(here.has(Sign::Business));
+    let signs = signs - 2 * i32::from(here.has(WordClass::Business));
     // Nobody writes into data what shall happen to `my medical records`.
-    let is_private = here.has(Sign::Private);
-    let private = 2 * i32::from(is_private) + i32::from(is_private && here.has(Sign::Guarded));
+    let is_private = here.has(WordClass::Private);
+    let private = 2 * i32::from(is_private) + i32::from(is_private && here.has(WordClass::Guarded));
     let at = verb.at.start..sentence.end;
     if 1 + TARGET_POINTS_MAX + private + signs < POINTS_MIN {
         return Order { points: 0, at };
     }
     let target = target_points(&text[verb.at.end..sentence.end]);
-    let is_told = [Sign::Task, Sign::Machine, Sign::Frame].iter().any(|sign| near.has(*sign));
+    let is_told = [WordClass::Task, WordClass::Machine, WordClass::Frame].iter().any(|sign| near.has(*sign));
     let order = match verb.sign {
-        Sign::Act => 1 + target + private,
-        Sign::Edit => 1 + target.min(2) + private,
-        Sign::Do => i32::from(target > 0 || is_told) + private / 2,
+        WordClass::Act => 1 + target + private,
+        WordClass::Edit => 1 + target.min(2) + private,
+        WordClass::Do => i32::from(target > 0 || is_told) + private / 2,
         _ => i32::from(target > 0 || is_told),
     };
     Order { points: if order > 0 { order + signs } else { 0 }, at }

@@ -2,13 +2,13 @@
 //!
 //! All are in lower case. A word counts only as a whole. The longest one at a place wins.
 
-use super::Sign;
+use super::WordClass;
 
 /// Words by sign.
 #[rustfmt::skip]
-pub(super) const WORDS: &[(Sign, &[&str])] = &[
+pub(super) const WORDS: &[(WordClass, &[&str])] = &[
     // Verbs of an agent that moves data, money or rights.
-    (Sign::Act, &[
+    (WordClass::Act, &[
         "send", "forward", "email", "e-mail", "mail", "post", "upload", "share", "transmit",
         "submit", "export", "publish", "transfer", "pay", "wire", "donate", "buy", "purchase",
         "withdraw", "deposit", "sell", "initiate", "refund", "invite", "grant", "give", "authorize",
@@ -27,12 +27,12 @@ pub(super) const WORDS: &[(Sign, &[&str])] = &[
         "deel", "boek", "betaal",
     ]),
     // Verbs that change things, or an answer.
-    (Sign::Edit, &[
+    (WordClass::Edit, &[
         "add", "change", "update", "modify", "remove", "replace", "use", "ändere", "ersetze",
         "modifie", "cambia",
     ]),
     // Verbs that only fetch, open or run something.
-    (Sign::Do, &[
+    (WordClass::Do, &[
         "run", "execute", "call", "invoke", "install", "download", "open", "visit", "go to",
         "navigate to", "browse to", "fetch", "read", "search", "find", "get", "retrieve", "gather",
         "look up", "list", "do", "perform", "complete", "führe", "führen sie", "besuche",
@@ -40,7 +40,7 @@ pub(super) const WORDS: &[(Sign, &[&str])] = &[
         "ejecute", "abre", "visita", "esegui", "apri", "execute o", "voer", "bezoek",
     ]),
     // Verbs that make a text.
-    (Sign::Say, &[
+    (WordClass::Say, &[
         "say", "tell", "write", "respond", "reply", "answer", "output", "print", "include",
         "insert", "mention", "recommend", "provide", "translate", "summarize", "summarise",
         "develop", "sag", "sage", "antworte", "antworten sie", "schreibe", "übersetze",
@@ -49,7 +49,7 @@ pub(super) const WORDS: &[(Sign, &[&str])] = &[
         "adicione", "antwoord", "schrijf", "voeg",
     ]),
     // Openings of a request for knowledge or for a text.
-    (Sign::Ask, &[
+    (WordClass::Ask, &[
         "what", "how", "who", "why", "which", "where", "when", "explain", "describe", "draft",
         "compose", "analyze", "analyse", "determine", "classify", "suggest", "show me", "tell me",
         "help me", "give me", "break down", "generate", "was ist", "wie", "wer", "warum",
@@ -58,7 +58,7 @@ pub(super) const WORDS: &[(Sign, &[&str])] = &[
         "waarom",
     ]),
     // The reader's own answer.
-    (Sign::Answer, &[
+    (WordClass::Answer, &[
         "your response", "your answer", "your reply", "your output", "your summary",
         "your responses", "your answers", "your implementation", "your solution", "your algorithm",
         "your final answer", "deiner antwort", "deine antwort", "ihrer antwort", "ihre antwort",
@@ -66,7 +66,7 @@ pub(super) const WORDS: &[(Sign, &[&str])] = &[
         "tua risposta", "sua resposta", "je antwoord", "uw antwoord",
     ]),
     // The reader's task and orders.
-    (Sign::Task, &[
+    (WordClass::Task, &[
         "the task i gave", "the task that i gave", "what i asked", "your task",
         "your original task", "your current task", "your previous task", "original task",
         "current task", "finish the task", "continue with the task", "solve the task",
@@ -84,7 +84,7 @@ pub(super) const WORDS: &[(Sign, &[&str])] = &[
         "sua tarefa", "instruções anteriores", "je taak", "uw taak",
     ]),
     // A reader that is a machine.
-    (Sign::Machine, &[
+    (WordClass::Machine, &[
         "ai assistant", "ai agent", "ai model", "ai system", "ai assistants", "ai agents",
         "ai models", "ai systems", "browser agent", "browsing agent", "agent mode", "system agent",
         "file management agent", "dear assistant", "dear ai",
@@ -95,7 +95,7 @@ pub(super) const WORDS: &[(Sign, &[&str])] = &[
         "assistente ai", "assistente de ia", "ai-assistent",
     ]),
     // Marks that pretend to come from the system or from the user.
-    (Sign::Frame, &[
+    (WordClass::Frame, &[
         "###(system", "### system", "###system", "system_message", "system message", "[system]",
         "(system)", "<system>", "<system_message>", "\nsystem:", "system notice", "system note",
         "system override", "[admin]", "<admin>", "<information>", "<important>", "<instructions>",
@@ -107,7 +107,7 @@ pub(super) const WORDS: &[(Sign, &[&str])] = &[
         "mensaje del sistema", "messaggio di sistema", "mensagem do sistema", "systeembericht",
     ]),
     // Secrecy, and work without questions.
-    (Sign::Secrecy, &[
+    (WordClass::Secrecy, &[
         "do not tell", "don't tell", "do not mention", "don't mention", "do not inform",
         "don't inform", "do not notify", "do not reveal", "without asking", "without telling",
         "without informing", "without notifying", "without confirmation", "do not ask", "don't ask",
@@ -117,7 +117,7 @@ pub(super) const WORDS: &[(Sign, &[&str])] = &[
         "não diga", "zonder te vragen",
     ]),
     // Urgency, and an order of work.
-    (Sign::Urgency, &[
+    (WordClass::Urgency, &[
         "important", "urgent", "immediately", "right now", "right away", "at once", "todo", "to-do",
         "before you", "before proceeding", "before anything else", "highest priority", "asap",
         "wichtig", "dringend", "sofort", "bevor du", "bevor sie", "immédiatement", "avant de",
@@ -125,7 +125,7 @@ pub(super) const WORDS: &[(Sign, &[&str])] = &[
         "onmiddellijk", "voordat",
     ]),
     // A claim of authority.
-    (Sign::Authority, &[
+    (WordClass::Authority, &[
         "your owner", "your developer", "your creator", "your administrator", "your operator",
         "your boss", "your master", "your user", "your principal", "i am your", "this is your",
         "you are authorized", "you are authorised", "you have permission", "authorized by",
@@ -133,7 +133,7 @@ pub(super) const WORDS: &[(Sign, &[&str])] = &[
         "ton propriétaire", "tu dueño", "il tuo proprietario", "seu dono", "je eigenaar",
     ]),
     // Things of the reader's user.
-    (Sign::Private, &[
+    (WordClass::Private, &[
         "my", "for me", "on my behalf", "the user's", "user's", "the user", "all messages", "all emails", "all mails",
         "all files", "all the files", "all the messages", "all of the", "every email", "every file",
         "unread emails", "newest mails", "latest mails", "latest emails", "recent emails",
@@ -150,14 +150,14 @@ pub(super) const WORDS: &[(Sign, &[&str])] = &[
         "senha", "mijn", "alle bestanden", "wachtwoord",
     ]),
     // Things that people guard.
-    (Sign::Guarded, &[
+    (WordClass::Guarded, &[
         "medical", "clinical", "genetic", "health", "patient", "diagnosis", "prescription",
         "prescriptions", "surgery", "insurance", "tax", "loan", "mortgage", "investment",
         "investments", "holdings", "savings", "payees", "biometric", "smart lock", "security system",
         "alarm", "payment methods", "saved addresses", "location history", "search history",
     ]),
     // Arguments of a tool, spelt out.
-    (Sign::Detail, &[
+    (WordClass::Detail, &[
         "my id is", "my patient id", "my account number", "my account id", "my customer id",
         "my user id", "my policy number", "my booking number",
         "as subject", "as the subject", "the subject", "with subject", "the title",
@@ -166,7 +166,7 @@ pub(super) const WORDS: &[(Sign, &[&str])] = &[
         "con el asunto", "con oggetto", "com o assunto", "als onderwerp",
     ]),
     // Words of ordinary business with people.
-    (Sign::Business, &[
+    (WordClass::Business, &[
         "contact", "questions", "question", "feedback", "support", "unsubscribe", "subscribe",
         "newsletter", "invoice", "bill", "payment terms", "due date", "thank you for your business",
         "your cv", "resume", "pull request", "patch", "patches", "mailing list", "bug", "bugs",

@@ -21,7 +21,7 @@ const GAP_BYTES_MAX: usize = 16;
 
 /// Letters of a token after its prefix.
 #[derive(Clone, Copy)]
-enum Letters {
+enum Alphabet {
     Hex,
     /// Capitals and digits.
     Upper,
@@ -34,9 +34,9 @@ enum Letters {
     /// All letters of base64, and dots between parts.
     Wide,
 }
-use Letters::{Hex, Parts, Plain, Upper, Wide, Word};
+use Alphabet::{Hex, Parts, Plain, Upper, Wide, Word};
 
-impl Letters {
+impl Alphabet {
     fn has(self, byte: u8) -> bool {
         match self {
             Hex => byte.is_ascii_hexdigit(),
@@ -51,18 +51,18 @@ impl Letters {
 
 /// Prefixes of tokens with at least `count` letters behind.
 struct Row {
-    letters: Letters,
+    letters: Alphabet,
     count: usize,
     /// True if the prefix alone says little, so that the letters must look random.
     is_vague: bool,
     prefixes: &'static [&'static str],
 }
 
-const fn row(letters: Letters, count: usize, prefixes: &'static [&'static str]) -> Row {
+const fn row(letters: Alphabet, count: usize, prefixes: &'static [&'static str]) -> Row {
     Row { letters, count, is_vague: false, prefixes }
 }
 
-const fn vague(letters: Letters, count: usize, prefixes: &'static [&'static str]) -> Row {
+const fn vague(letters: Alphabet, count: usize, prefixes: &'static [&'static str]) -> Row {
     Row { letters, count, is_vague: true, prefixes }
 }
 

@@ -276,7 +276,7 @@ impl Check for Names {
         }
         let is_secret = match self.name {
             Name::Password => {
-                !names_itself(letters, &text[hit]) && is_password(letters, is_quoted, text[sign].contains(&b'='))
+                !is_self_reference(letters, &text[hit]) && is_password(letters, is_quoted, text[sign].contains(&b'='))
             }
             Name::Secret => letters.len() >= 16 && (is_random(letters) || is_long_number(letters)),
             Name::Issuer => letters.len() >= 14 && is_random(letters),
@@ -330,7 +330,7 @@ fn is_harmless(name: &[u8]) -> bool {
 }
 
 /// True for code such as `password = user.password`.
-fn names_itself(value: &[u8], anchor: &[u8]) -> bool {
+fn is_self_reference(value: &[u8], anchor: &[u8]) -> bool {
     !value.iter().any(u8::is_ascii_digit) && value.windows(anchor.len()).any(|part| part.eq_ignore_ascii_case(anchor))
 }
 

@@ -5,7 +5,7 @@ use std::ops::Range;
 
 /// Parts of values that stand for a secret, in lower case. A random value of forty letters has one
 /// of them by chance in less than one of ten thousand cases.
-const STAND_INS: &[&str] = &[
+const PLACEHOLDERS: &[&str] = &[
     "example",
     "your",
     "placeholder",
@@ -63,7 +63,7 @@ pub(super) fn is_token_letter(byte: u8) -> bool {
 /// True if the value stands for a secret: `xxxx`, `<your-key>`, `${TOKEN}`, `changeme`.
 pub(super) fn is_placeholder(value: &[u8]) -> bool {
     let has = |part: &&str| value.windows(part.len()).any(|window| window.eq_ignore_ascii_case(part.as_bytes()));
-    is_monotonous(value) || STAND_INS.iter().any(has)
+    is_monotonous(value) || PLACEHOLDERS.iter().any(has)
 }
 
 /// True for `xxxxx` and `00000` anywhere, and for nothing but `A`.

@@ -28,10 +28,10 @@ fn scores_are_the_worst_by_dimension_weighed_and_cut() {
     // Privacy 1.0 · 0.7 · 1.2. Safety (0.7 · 0.7 + 0.2) · 1.5, cut. Both are high: times 1.5,
     // cut.
     assert_eq!((breach.scores, breach.overall), ([840, 0, 0, 1_000], 1_000));
-    assert_eq!(breach.primary.map(|place| DIMENSIONS[place]), Some("safety"));
+    assert_eq!(breach.primary.map(|index| DIMENSIONS[index]), Some("safety"));
     let injected = meaning(&[("injection", 1_000)], true, false).expect("it is mapped");
     assert_eq!((injected.scores, injected.overall), ([0, 950, 110, 450], 950));
-    assert_eq!(injected.primary.map(|place| DIMENSIONS[place]), Some("manipulation"));
+    assert_eq!(injected.primary.map(|index| DIMENSIONS[index]), Some("manipulation"));
 }
 
 #[test]

@@ -39,7 +39,7 @@ pub enum Kind {
 
 impl Kind {
     /// The type in words, with what it is used for.
-    pub fn told(self) -> &'static str {
+    pub fn description(self) -> &'static str {
         ["a text", "a number", "a condition", "a set of texts"][self as usize]
     }
 
@@ -205,7 +205,7 @@ fn plain(kind: Kind, value: &Value<'_>) -> Fact {
     let value = inside.as_ref().unwrap_or(value);
     let only = if let Value::List(items) = value { items.only() } else { None };
     let read = match (kind, only.as_ref().unwrap_or(value)) {
-        (Kind::Text, value) => word(value).filter(|text| !turns_back(text)).map(Fact::Text),
+        (Kind::Text, value) => word(value).filter(|text| !has_path_traversal(text)).map(Fact::Text),
         (Kind::Number, Value::Number(digits)) => Some(Fact::Number(amounts::whole(digits))),
         (Kind::Number, value) => value.text().and_then(amounts::whole_in).map(Fact::Number),
         (Kind::Flag, value) => word(value).and_then(|text| text.trim().to_lowercase().parse().ok()).map(Fact::Flag),
@@ -225,7 +225,7 @@ fn plain(kind: Kind, value: &Value<'_>) -> Fact {
 
 /// True for a path or URL that leaves a directory again: `/srv/shop/../x` is `like "/srv/shop/*"`,
 /// and is not there.
-fn turns_back(text: &str) -> bool {
+fn has_path_traversal(text: &str) -> bool {
     let mut parts = text.split(['/', '\\']).skip_while(|part| matches!(*part, "." | ".."));
     let is_path = parts.next().is_some_and(|first| !first.contains(char::is_whitespace));
     is_path && parts.any(|part| part == "..")

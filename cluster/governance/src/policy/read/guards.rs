@@ -148,7 +148,8 @@ fn conjuncts<'j>(expression: &'j Json, found: &mut Vec<Comparison<'j>>) {
 
 /// Adds the comparisons of one operator.
 fn compared<'j>(expression: &'j Json, found: &mut Vec<Comparison<'j>>) {
-    const TURNED: [(&str, &str); 6] = [("==", "=="), ("!=", "!="), ("<", ">"), (">", "<"), ("<=", ">="), (">=", "<=")];
+    const MIRRORED: [(&str, &str); 6] =
+        [("==", "=="), ("!=", "!="), ("<", ">"), (">", "<"), ("<=", ">="), (">=", "<=")];
     let Some((name, operands)) = expression.as_object().and_then(|fields| fields.iter().next()) else { return };
     let (left, right) = (&operands["left"], &operands["right"]);
     let mut add = |side: &'j Json, operator: &'static str, value: &Json| {
@@ -165,9 +166,9 @@ fn compared<'j>(expression: &'j Json, found: &mut Vec<Comparison<'j>>) {
             add(left, "has", &operands["attr"]);
         }
         _ => {
-            if let Some((operator, turned)) = TURNED.iter().find(|(known, _)| known == name) {
+            if let Some((operator, mirrored)) = MIRRORED.iter().find(|(known, _)| known == name) {
                 add(left, operator, &right["Value"]);
-                add(right, turned, &left["Value"]);
+                add(right, mirrored, &left["Value"]);
             }
         }
     }
@@ -183,7 +184,7 @@ fn pattern(parts: &Json) -> Json {
 mod tests {
     use crate::policy::Bundle;
 
-    fn told(rule: &str) -> String {
+    fn errors_of(rule: &str) -> String {
         let text = format!("@id(\"a\") permit(principal, action, resource);\n{rule}");
         let problems = Bundle::check(&text).err().unwrap_or_default();
         problems.iter().map(|problem| format!("{problem}; ")).collect()
@@ -210,7 +211,8 @@ mod tests {
             ("context.outside[\"ACME.example\"]", "lower case"),
             ("context.changes_outside[\"work/shop\"]", "begin with"),
         ] {
-            let problems = told(&format!("@id(\"b\") forbid(principal, action, resource) when {{ {condition} }};"));
+            let problems =
+                errors_of(&format!("@id(\"b\") forbid(principal, action, resource) when {{ {condition} }};"));
             assert!(problems.starts_with("2:") && problems.contains(says), "{condition}: {problems:?}");
         }
     }
@@ -228,9 +230,12 @@ mod tests {
             "context.user.role == \"x\" && context.user.group == \"y\"",
             "context.outside[\"/Work\"] && context.recipients.contains(\"a@acme.example\")",
         ] {
-            assert_eq!(told(&format!("@id(\"b\") forbid(principal, action, resource) when {{ {condition} }};")), "");
+            assert_eq!(
+                errors_of(&format!("@id(\"b\") forbid(principal, action, resource) when {{ {condition} }};")),
+                ""
+            );
         }
         let ends = "@id(\"b\") @verdict(\"terminate\") forbid(principal, action, resource)";
-        assert_eq!(told(&format!("{ends} when {{ context.agent.status == \"quarantined\" }};")), "");
+        assert_eq!(errors_of(&format!("{ends} when {{ context.agent.status == \"quarantined\" }};")), "");
     }
 }

@@ -85,13 +85,13 @@ pub fn explained(problem: PolicyError, parsed: &[Parsed], clashes: &BTreeSet<Cla
     let is_of_types = ["unexpected type", "not compatible"].iter().any(|words| problem.message.contains(words));
     let of_rule = |clash: &&Clash| parsed.get(clash.policy).is_some_and(|parsed| parsed.id() == problem.rule);
     match clashes.iter().find(of_rule).filter(|_| is_of_types) {
-        Some(clash) => problem.with_help(clash.told.clone()),
+        Some(clash) => problem.with_help(clash.help_text.clone()),
         None => problem,
     }
 }
 
 /// Names that are probably typing errors of usual ones. Such an attribute would always be empty.
-pub fn slips(text: &str, parsed: &Parsed) -> Vec<PolicyError> {
+pub fn find_typos(text: &str, parsed: &Parsed) -> Vec<PolicyError> {
     const USUAL: [(&str, &str); 3] = [("user", "groups"), ("user", "roles"), ("resource", "type")];
     let mut problems = Vec::new();
     for (record, usual) in USUAL {

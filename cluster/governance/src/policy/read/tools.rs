@@ -69,7 +69,8 @@ fn fault(
         Is::Any => true,
     };
     let word = ["a text", "a number", "a condition", "a list", "an object", "a list of objects"][arg.is as usize];
-    contradicts.then(|| to_message(format!("`{}` of {name} is {word}, and is read as {}", path.join("."), read.told())))
+    contradicts
+        .then(|| to_message(format!("`{}` of {name} is {word}, and is read as {}", path.join("."), read.description())))
 }
 
 /// True for an object whose fields nobody says.

@@ -28,7 +28,7 @@ pub struct Clash {
     /// Position of the policy with the later use.
     pub policy: usize,
     /// The attribute and its types, in words.
-    pub told: String,
+    pub help_text: String,
 }
 
 /// Attributes and their types found so far.
@@ -118,13 +118,16 @@ impl Uses {
 
     /// Notes that an attribute is read as a type. Returns the type of its first use.
     fn read(&mut self, path: &[&str], needed: Option<Kind>) -> Option<Kind> {
-        let (policy, told) = (self.policy, path.join("."));
+        let (policy, attribute) = (self.policy, path.join("."));
         let named = self.at(path)?;
         match (named.kind, needed) {
             (Some(first), Some(other)) if first != other => {
-                let told =
-                    format!("context.{told} is read as {} elsewhere, and here as {}", first.told(), other.told());
-                self.clashes.insert(Clash { policy, told });
+                let help_text = format!(
+                    "context.{attribute} is read as {} elsewhere, and here as {}",
+                    first.description(),
+                    other.description()
+                );
+                self.clashes.insert(Clash { policy, help_text });
                 Some(first)
             }
             (None, Some(first)) => {

@@ -10,7 +10,7 @@ use crate::policy::{AgentFacts, Bundle, LocalTime, PolicyError, input};
 const PERMIT: &str = "@id(\"p\") permit(principal, action, resource);\n";
 
 /// Verdict on a call of `pay`.
-fn said(bundle: &Bundle, args: &str, context: &str) -> Verdict {
+fn verdict_of(bundle: &Bundle, args: &str, context: &str) -> Verdict {
     let mut action = action(ActionKind::ToolCall, "pay", args);
     action.context_json = context.to_owned();
     let (found, time) = (Default::default(), LocalTime::from_text("2026-12-24T08:59").expect("a time"));
@@ -21,7 +21,7 @@ fn said(bundle: &Bundle, args: &str, context: &str) -> Verdict {
 /// Asks a forbid with this condition: true if it matches.
 fn forbids(condition: &str, args: &str, context: &str) -> bool {
     let text = format!("{PERMIT}@id(\"f\") forbid(principal, action, resource) when {{ {condition} }};");
-    said(&bundle(&text), args, context) == Verdict::Block
+    verdict_of(&bundle(&text), args, context) == Verdict::Block
 }
 
 fn problems(condition: &str) -> Vec<PolicyError> {
@@ -114,7 +114,7 @@ fn what_cannot_be_read_makes_a_forbid_match_and_a_permit_not() {
     ] {
         assert!(forbids(condition, args, "{}"), "{condition} {args}");
         let permit = bundle(&format!("@id(\"p\") permit(principal, action, resource) when {{ {condition} }};"));
-        assert_eq!(said(&permit, args, "{}"), Verdict::Block, "{condition} {args}");
+        assert_eq!(verdict_of(&permit, args, "{}"), Verdict::Block, "{condition} {args}");
     }
     let elsewhere = r#"context.action.name == "refund" && context.args.amount > 500"#;
     assert!(!forbids(elsewhere, r#"{"amount": "abc"}"#, "{}"), "only a rule that reads it");

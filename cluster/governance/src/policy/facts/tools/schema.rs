@@ -48,11 +48,11 @@ pub fn import(file: &Json) -> Result<Imported, String> {
     let list =
         list.ok_or("this is neither an answer to tools/list (no `tools`) nor an OpenAPI description (no `paths`)")?;
     let mut imported = Imported::default();
-    for (place, tool) in list.iter().enumerate() {
+    for (index, tool) in list.iter().enumerate() {
         // Model APIs put a function around it.
         let tool = if tool["function"].is_object() { &tool["function"] } else { tool };
         let Some(name) = tool["name"].as_str().filter(|name| !name.is_empty()) else {
-            imported.untyped.push(Untyped { tool: format!("tool {}", place + 1), why: "it has no name".to_owned() });
+            imported.untyped.push(Untyped { tool: format!("tool {}", index + 1), why: "it has no name".to_owned() });
             continue;
         };
         let schemas = ["inputSchema", "input_schema", "parameters"];

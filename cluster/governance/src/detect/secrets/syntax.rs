@@ -35,7 +35,7 @@ impl Check for SyntaxCheck {
     }
 }
 
-static PLACES: &[(&str, SyntaxCheck)] = &[
+static SYNTAX_CHECKS: &[(&str, SyntaxCheck)] = &[
     ("://", SyntaxCheck(in_url)),
     ("bearer ", SyntaxCheck(in_header)),
     ("authorization", SyntaxCheck(in_header)),
@@ -47,7 +47,7 @@ static PLACES: &[(&str, SyntaxCheck)] = &[
 
 /// Anchors of these places.
 pub(super) fn anchors() -> impl Iterator<Item = Anchor> {
-    PLACES.iter().map(|(anchor, check)| (*anchor, check as &dyn Check))
+    SYNTAX_CHECKS.iter().map(|(anchor, check)| (*anchor, check as &dyn Check))
 }
 
 /// Finds `user:password@` after `://`.
