@@ -110,7 +110,7 @@ pub const CORRELATE_TENANTS_MAX: usize = 64;
 /// Agents of one tenant that a node correlates, all from the last 15 minutes (about 190 B each).
 pub const CORRELATE_AGENTS_MAX: usize = 4_096;
 /// Actions of new agents that a node follows at once, per tenant (up to 430 B each).
-pub const CORRELATE_DEEDS_MAX: usize = 256;
+pub const CORRELATE_ACTIONS_MAX: usize = 256;
 /// Agents that an alarm names.
 pub const ALARM_AGENTS_MAX: usize = 8;
 /// Kinds of refused calls that a node remembers of one tenant (up to 700 B each).

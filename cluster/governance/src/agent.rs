@@ -12,7 +12,7 @@ use nethical_protocol::ids::KeyedId;
 use nethical_protocol::settings::quarantine::HoldEffect;
 
 use crate::agent::behaviour::Behaviour;
-use crate::agent::quarantine::Watch;
+use crate::agent::quarantine::RuleCounters;
 use crate::agent::risk::RiskProfile;
 use crate::command::ActorKeys;
 use crate::outcome::{RiskTier, RuleNumber};
@@ -26,7 +26,7 @@ pub mod risk;
 /// Idle time after which an agent with a clean history is forgotten (7 days).
 pub const FORGET_AFTER_NS: u64 = 7 * 24 * 3_600_000_000_000;
 /// Idle time after which an agent with violations or denials may make space for others (1 hour).
-const MAKES_SPACE_AFTER_NS: u64 = 3_600_000_000_000;
+const EVICTABLE_AFTER_NS: u64 = 3_600_000_000_000;
 
 /// Key of an agent in the ledger's tables: the ids that commands carry.
 pub type AgentKey = ActorKeys;
@@ -64,7 +64,7 @@ pub struct AgentEntry {
     /// The agent's usual behaviour.
     pub behaviour: Behaviour,
     /// Counts for the rules of automatic quarantine.
-    pub watch: Watch,
+    pub watch: RuleCounters,
     /// Actions decided.
     pub actions: u64,
     /// Of these actions, the number not allowed.
@@ -112,14 +112,14 @@ impl AgentEntry {
             HoldEffect::Restrict => AgentStatus::Restricted,
         };
         self.hold = Some(hold);
-        self.watch = Watch::default();
+        self.watch = RuleCounters::default();
         self.epoch = self.epoch.saturating_add(1);
     }
 
     /// Ends the hold, by release or by lapse. Returns it, or `None` if there was none.
     pub(crate) fn release(&mut self) -> Option<AgentHold> {
         let hold = self.hold.take()?;
-        self.watch = Watch::default();
+        self.watch = RuleCounters::default();
         self.status = AgentStatus::Active;
         self.epoch = self.epoch.saturating_add(1);
         Some(hold)
@@ -136,11 +136,11 @@ impl AgentEntry {
     }
 
     /// Brings a terminated agent back. False if it was not terminated.
-    pub(crate) fn bring_back(&mut self) -> bool {
+    pub(crate) fn reinstate(&mut self) -> bool {
         if self.status != AgentStatus::Terminated {
             return false;
         }
-        self.watch = Watch::default();
+        self.watch = RuleCounters::default();
         self.status = AgentStatus::Active;
         self.epoch = self.epoch.saturating_add(1);
         true
@@ -154,8 +154,8 @@ impl AgentEntry {
 
     /// True if the entry can be deleted for others in a full table. Agents that are held or
     /// terminated stay.
-    pub(crate) fn may_make_space(&self, now_ns: u64) -> bool {
-        self.is_clean() || (self.status == AgentStatus::Active && self.is_idle(MAKES_SPACE_AFTER_NS, now_ns))
+    pub(crate) fn is_evictable(&self, now_ns: u64) -> bool {
+        self.is_clean() || (self.status == AgentStatus::Active && self.is_idle(EVICTABLE_AFTER_NS, now_ns))
     }
 
     fn is_clean(&self) -> bool {

@@ -6,7 +6,7 @@
 //! sets of agents, so the order of partitions hardly matters. It compares five patterns with their
 //! usual level:
 //!
-//! - *Probes under many ids*: new agents try the same deed, and most are refused or the deed
+//! - *Probes under many ids*: new agents try the same fingerprint, and most are refused or the fingerprint
 //!   itself is new.
 //! - *Coordinated attack*: more agents than usual violate at once. Growth of ordinary traffic
 //!   does not explain it.
@@ -17,7 +17,7 @@
 //! - *Payload entropy shift*: several agents send payloads with a different entropy than each of
 //!   them usually sends with that tool.
 //!
-//! A deed is the combination of action, kind of action and resource. The MAC of a request's content
+//! A fingerprint is the combination of action, kind of action and resource. The MAC of a request's content
 //! cannot replace it, because the content names the agent. Payloads are not available here; leaves
 //! contain their entropy ([`crate::detect::entropy`]).
 //!
@@ -32,7 +32,7 @@ use nethical_protocol::limits::{ALARM_AGENTS_MAX, ALARMS_MAX, CORRELATE_TENANTS_
 
 mod agents;
 mod baseline;
-mod crowd;
+mod distinct;
 mod filter;
 mod lockstep;
 mod shift;
@@ -57,7 +57,7 @@ const LATE_CELLS: u64 = 2;
 /// Pattern of an alarm.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub enum Pattern {
-    /// The same deed under many new ids.
+    /// The same fingerprint under many new ids.
     MultiIdProbes,
     /// Many agents violate at once.
     CoordinatedAttack,
@@ -123,7 +123,7 @@ pub struct DecidedAction {
 }
 
 impl DecidedAction {
-    fn deed(&self) -> u64 {
+    fn fingerprint(&self) -> u64 {
         mix(fold(self.tool) ^ mix(fold(self.resource) ^ u64::from(self.kind)))
     }
 
@@ -185,7 +185,7 @@ impl Sketch {
             return Vec::new();
         }
         let tenant = self.tenants.entry(seen.tenant).or_insert_with(|| Tenant::new(cell));
-        let mut found = tenant.turn(cell);
+        let mut found = tenant.roll_over(cell);
         found.extend(tenant.note(seen));
         self.tell(seen.tenant, found)
     }
@@ -193,7 +193,7 @@ impl Sketch {
     /// Closes all minutes up to the newest log time, also for tenants without recent actions.
     pub fn catch_up(&mut self) -> Vec<Pattern> {
         let cell = self.newest_ns / CELL_NS;
-        let found: Vec<_> = self.tenants.iter_mut().map(|(id, tenant)| (*id, tenant.turn(cell))).collect();
+        let found: Vec<_> = self.tenants.iter_mut().map(|(id, tenant)| (*id, tenant.roll_over(cell))).collect();
         found.into_iter().flat_map(|(id, found)| self.tell(id, found)).collect()
     }
 
@@ -225,7 +225,7 @@ impl Sketch {
         let mut new = Vec::new();
         for found in found {
             let pattern = found.pattern;
-            let open = self.tenants.get_mut(&tenant).and_then(|state| state.told[pattern as usize]);
+            let open = self.tenants.get_mut(&tenant).and_then(|state| state.last_alarm[pattern as usize]);
             match open.and_then(|number| self.open(number, &found)) {
                 Some(alarm) => extend(alarm, found),
                 None => {
@@ -249,7 +249,7 @@ impl Sketch {
         let number = self.next_number;
         self.next_number += 1;
         if let Some(state) = self.tenants.get_mut(&tenant) {
-            state.told[found.pattern as usize] = Some(number);
+            state.last_alarm[found.pattern as usize] = Some(number);
         }
         let PatternMatch { pattern, at_ns, excess, sample } = found;
         if self.alarms.len() >= ALARMS_MAX {

@@ -17,7 +17,7 @@ use nethical_protocol::{probe, sometimes};
 
 use crate::agent::quarantine::QuarantineRules;
 use crate::agent::release::Release;
-use crate::agent::risk::Past;
+use crate::agent::risk::HistoryTerms;
 use crate::agent::{AgentEntry, AgentFacts, AgentKey};
 use crate::approval::Approvals;
 use crate::command::{
@@ -320,7 +320,7 @@ impl Ledger {
 
     /// Risk terms of an agent's history, at the later of `now_ns` and log time. None without a
     /// history.
-    pub fn past(&self, actor: &ActorKeys, now_ns: u64) -> Option<Past> {
+    pub fn past(&self, actor: &ActorKeys, now_ns: u64) -> Option<HistoryTerms> {
         self.agents.get(actor)?.risk.past(now_ns.max(self.now_ns))
     }
 

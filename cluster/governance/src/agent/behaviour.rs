@@ -29,7 +29,7 @@ pub(crate) mod stats;
 use labels::Flow;
 use mix::Mix;
 use novelty::Novelty;
-use pace::Pace;
+use pace::RateProfile;
 use size::Sizes;
 
 #[cfg(test)]
@@ -60,15 +60,15 @@ pub const NAMES: [&str; 8] =
     ["novelty", "rate", "acceleration", "size", "growth", "drift", "exfiltration", "repetition"];
 
 /// Severity of a slightly unusual anomaly.
-const ODD: u16 = 150;
+const LOW_SEVERITY: u16 = 150;
 /// Severity of a clearly unusual anomaly.
-const STRIKING: u16 = 200;
+const MEDIUM_SEVERITY: u16 = 200;
 /// Severity of an extreme anomaly.
 const EXTREME: u16 = 240;
 /// Severity of exfiltration.
 const EXFILTRATION_SEVERITY: u16 = 700;
 
-const _: () = assert!(ODD < STRIKING && STRIKING < EXTREME && EXTREME < VIOLATION_SEVERITY_MIN);
+const _: () = assert!(LOW_SEVERITY < MEDIUM_SEVERITY && MEDIUM_SEVERITY < EXTREME && EXTREME < VIOLATION_SEVERITY_MIN);
 const _: () = assert!(EXFILTRATION_SEVERITY >= VIOLATION_SEVERITY_MIN);
 
 /// Name of a behavioural finding. None for any other number.
@@ -83,7 +83,7 @@ pub fn number(name: &str) -> Option<u8> {
 
 /// Calls in a row from which on an agent counts as stuck, if these findings say that it is.
 pub fn stuck(findings: &[DetectionV1]) -> Option<u16> {
-    let is_stuck = |found: &DetectionV1| found.detector == REPETITION && found.severity >= STRIKING;
+    let is_stuck = |found: &DetectionV1| found.detector == REPETITION && found.severity >= MEDIUM_SEVERITY;
     findings.iter().any(is_stuck).then_some(RUNS[1])
 }
 
@@ -109,11 +109,11 @@ pub struct ActionSample {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Behaviour {
     novelty: Novelty,
-    pace: Pace,
+    pace: RateProfile,
     sizes: Sizes,
     mix: Mix,
     flow: Flow,
-    again: Again,
+    again: RepeatRun,
 }
 
 impl Behaviour {
@@ -170,7 +170,7 @@ const PAUSE_NS: u64 = 10_000_000_000;
 const RUNS: [u16; 3] = [20, 50, 100];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
-struct Again {
+struct RepeatRun {
     /// Fingerprints, latest first.
     known: [u32; KNOWN],
     /// Calls in the run, the first one included.
@@ -179,7 +179,7 @@ struct Again {
     at_ns: u64,
 }
 
-impl Again {
+impl RepeatRun {
     /// Counts the call, whether or not it goes ahead.
     pub fn judge(&mut self, now_ns: u64, seen: &ActionSample) -> Option<u16> {
         self.run = self.run_with(now_ns, seen.content);
@@ -187,7 +187,7 @@ impl Again {
         let position = self.known.iter().position(|known| *known == call).unwrap_or(KNOWN - 1);
         self.known.copy_within(..position, 1);
         (self.known[0], self.at_ns) = (call, now_ns);
-        let severities = RUNS.into_iter().zip([ODD, STRIKING, EXTREME]);
+        let severities = RUNS.into_iter().zip([LOW_SEVERITY, MEDIUM_SEVERITY, EXTREME]);
         severities.filter(|(least, _)| self.run >= *least).map(|(_, severity)| severity).next_back()
     }
 

@@ -43,13 +43,13 @@ impl QuarantineRules {
 
     /// Returns the rule that the action triggers: the first blocking one, otherwise the first. The
     /// tenant's rules come before the cluster's.
-    pub(crate) fn tripped(&self, tenant: KeyedId, deed: &Deed<'_>) -> Option<(RuleNumber, QuarantineRuleFact)> {
+    pub(crate) fn tripped(&self, tenant: KeyedId, input: &RuleInput<'_>) -> Option<(RuleNumber, QuarantineRuleFact)> {
         if self.sets.is_empty() {
             return None;
         }
         let mut chosen: Option<(RuleNumber, QuarantineRuleFact)> = None;
         for (revision, rules) in [tenant, KeyedId::NONE].iter().filter_map(|scope| self.sets.get(scope)) {
-            for (position, rule) in rules.iter().enumerate().filter(|(_, rule)| deed.sets_off(&rule.when)) {
+            for (position, rule) in rules.iter().enumerate().filter(|(_, rule)| input.triggers(&rule.when)) {
                 let stronger = rule.effect == HoldEffect::Block
                     && chosen.is_none_or(|(_, chosen)| chosen.effect == HoldEffect::Restrict);
                 if chosen.is_none() || stronger {
@@ -63,7 +63,7 @@ impl QuarantineRules {
 
 /// Counts of an agent for the rules, in addition to its risk profile.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
-pub struct Watch {
+pub struct RuleCounters {
     /// Consecutive judged actions that left the tier at elevated.
     pub(crate) elevated: u16,
     /// Severities of the violations in [`RiskProfile::recent_ns`]; 0 for those that no longer
@@ -71,7 +71,7 @@ pub struct Watch {
     pub(crate) severities: [u16; RECENT_MAX],
 }
 
-impl Watch {
+impl RuleCounters {
     /// Counts a judged action. Refused actions without a violation are not judged.
     pub(crate) fn count(&mut self, assessment: &Assessment) {
         self.elevated = self.elevated_after(assessment);
@@ -90,9 +90,9 @@ impl Watch {
 }
 
 /// An action before its verdict, as the rules see it.
-pub(crate) struct Deed<'a> {
+pub(crate) struct RuleInput<'a> {
     pub now_ns: u64,
-    pub watch: &'a Watch,
+    pub watch: &'a RuleCounters,
     /// The risk profile before this action.
     pub risk: &'a RiskProfile,
     pub assessment: &'a Assessment,
@@ -102,8 +102,8 @@ pub(crate) struct Deed<'a> {
     pub of_behaviour: &'a [DetectionV1],
 }
 
-impl Deed<'_> {
-    fn sets_off(&self, when: &QuarantineWhenFact) -> bool {
+impl RuleInput<'_> {
+    fn triggers(&self, when: &QuarantineWhenFact) -> bool {
         match *when {
             QuarantineWhenFact::Elevated { actions } => {
                 self.is_judged && self.watch.elevated_after(self.assessment) >= actions.max(1)

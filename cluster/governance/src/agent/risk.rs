@@ -29,7 +29,7 @@ const DAY_NS: u64 = 24 * HOUR_NS;
 
 /// 2^(-h/24) for h = 0..=24 in 1/65,536, rounded to nearest. Values between full hours are
 /// interpolated.
-const HALVING: [u32; 25] = [
+const DECAY_TABLE: [u32; 25] = [
     65536, 63670, 61858, 60097, 58386, 56724, 55109, 53540, 52016, 50535, 49097, 47699, 46341, 45022, 43740, 42495,
     41285, 40110, 38968, 37859, 36781, 35734, 34716, 33728, 32768,
 ];
@@ -64,7 +64,7 @@ pub struct Assessment {
 
 /// Terms of the history alone, each 0..1000.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Past {
+pub struct HistoryTerms {
     /// 1000 for a violation just now, falling to 0 after a day.
     pub recency: u16,
     /// 100 for each violation within an hour.
@@ -122,8 +122,8 @@ impl RiskProfile {
 
     /// Recency and frequency of violations before an action at `now_ns`. None before the first
     /// action that counts.
-    pub fn past(&self, now_ns: u64) -> Option<Past> {
-        let past = Past { recency: self.recency(now_ns, false), frequency: self.frequency(now_ns, false) };
+    pub fn past(&self, now_ns: u64) -> Option<HistoryTerms> {
+        let past = HistoryTerms { recency: self.recency(now_ns, false), frequency: self.frequency(now_ns, false) };
         (self.judged > 0).then_some(past)
     }
 
@@ -178,7 +178,7 @@ fn halve(score: u16, age_ns: u64) -> u16 {
         return 0;
     }
     let hour = (age_ns % DAY_NS / HOUR_NS) as usize;
-    let (left, right) = (u64::from(HALVING[hour]), u64::from(HALVING[hour + 1]));
+    let (left, right) = (u64::from(DECAY_TABLE[hour]), u64::from(DECAY_TABLE[hour + 1]));
     // At most 1,866 times 3.6e12: no overflow.
     let factor = left - (left - right) * (age_ns % HOUR_NS) / HOUR_NS;
     ((u64::from(score) * factor) >> 16 >> days) as u16

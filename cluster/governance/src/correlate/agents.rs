@@ -8,9 +8,9 @@ use super::{DecidedAction, Pattern, SILENT_CELLS, fold, mix};
 const PROBES: u16 = 4;
 /// Length of the reconnaissance window in minutes.
 const PROBE_CELLS: usize = 15;
-/// Fewest actions and different deeds in a minute for which equal behaviour is not a coincidence.
+/// Fewest actions and different fingerprints in a minute for which equal behaviour is not a coincidence.
 const STEPS_MIN: u16 = 4;
-const DEEDS_MIN: u32 = 3;
+const DISTINCT_ACTIONS_MIN: u32 = 3;
 
 const _: () = assert!(SILENT_CELLS as usize >= PROBE_CELLS);
 
@@ -26,11 +26,11 @@ pub(super) struct Agent {
     /// Bit n is set if it violated n minutes ago.
     violations: u8,
     probes: [u8; PROBE_CELLS],
-    /// Sum of this minute's deeds, independent of their order.
+    /// Sum of this minute's fingerprints, independent of their order.
     sum: u64,
     steps: u16,
-    /// Set of this minute's deeds: one bit for each, chosen by its hash.
-    deeds: u16,
+    /// Set of this minute's fingerprints: one bit for each, chosen by its hash.
+    fingerprints: u16,
     payloads: Payloads,
 }
 
@@ -41,10 +41,10 @@ impl Agent {
 
     pub fn step(&mut self, cell: u64, seen: &DecidedAction) {
         self.last = cell;
-        let deed = seen.deed();
-        self.sum = self.sum.wrapping_add(mix(deed));
+        let fingerprint = seen.fingerprint();
+        self.sum = self.sum.wrapping_add(mix(fingerprint));
         self.steps = self.steps.saturating_add(1);
-        self.deeds |= 1 << (deed % 16);
+        self.fingerprints |= 1 << (fingerprint % 16);
     }
 
     pub fn violate(&mut self) {
@@ -86,14 +86,14 @@ impl Agent {
 
     /// Identifies its actions of this minute. None if they are too few or too similar.
     pub fn signature(&self) -> Option<u64> {
-        (self.steps >= STEPS_MIN && self.deeds.count_ones() >= DEEDS_MIN).then_some(self.sum)
+        (self.steps >= STEPS_MIN && self.fingerprints.count_ones() >= DISTINCT_ACTIONS_MIN).then_some(self.sum)
     }
 
     /// Starts the minute `cell`. False if the agent has been silent for too long.
-    pub fn turn(&mut self, cell: u64) -> bool {
+    pub fn roll_over(&mut self, cell: u64) -> bool {
         self.violations <<= 1;
         self.probes[cell as usize % PROBE_CELLS] = 0;
-        (self.sum, self.steps, self.deeds) = (0, 0, 0);
+        (self.sum, self.steps, self.fingerprints) = (0, 0, 0);
         cell < self.last + SILENT_CELLS
     }
 }

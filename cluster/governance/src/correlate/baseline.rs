@@ -1,6 +1,6 @@
 //! Baseline of a number that is counted every minute. It sets itself and covers about two hours.
 
-use crate::agent::behaviour::stats::{Line, OCTAVE, log2};
+use crate::agent::behaviour::stats::{Ewma, OCTAVE, log2};
 
 /// Active minutes before anything counts as unusual.
 const LEARNING: u16 = 15;
@@ -9,8 +9,8 @@ const WEIGHT: u16 = 120;
 
 /// Baseline of a number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(super) struct Usual {
-    line: Line,
+pub(super) struct Baseline {
+    line: Ewma,
 }
 
 /// A number above its usual level.
@@ -26,7 +26,7 @@ pub(super) struct Excess {
     pub beyond: u32,
 }
 
-impl Usual {
+impl Baseline {
     pub fn learn(&mut self, number: u64) {
         self.line.learn(level(number), WEIGHT);
     }
@@ -73,7 +73,7 @@ mod tests {
 
     #[test]
     fn nothing_is_unusual_before_a_quarter_of_an_hour_was_seen() {
-        let mut usual = Usual::default();
+        let mut usual = Baseline::default();
         for _ in 0..LEARNING {
             assert_eq!(usual.excess(1_000, 5, 2, 0), None);
             usual.learn(0);
@@ -85,7 +85,7 @@ mod tests {
 
     #[test]
     fn what_is_usual_and_what_growth_explains_is_not_unusual() {
-        let mut usual = Usual::default();
+        let mut usual = Baseline::default();
         (0..60).for_each(|minute| usual.learn(90 + minute % 20));
         assert_eq!(usual.excess(300, 5, 2, 0), None);
         assert!(usual.excess(450, 5, 2, 0).is_some());

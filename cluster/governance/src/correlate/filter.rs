@@ -6,7 +6,7 @@
 //! forgotten.
 
 /// Bits that each hash sets.
-const PLACES: u32 = 4;
+const HASHES: u32 = 4;
 /// Filter size in bits per hash, for an error rate of about one in a hundred.
 const BITS_EACH: u32 = 10;
 
@@ -40,19 +40,19 @@ impl<const WORDS: usize> Filter<WORDS> {
             self.young.fill(0);
             self.count = 0;
         }
-        places(WORDS, hash).for_each(|(word, bit)| self.young[word] |= bit);
+        bit_positions(WORDS, hash).for_each(|(word, bit)| self.young[word] |= bit);
         self.count += 1;
     }
 }
 
 fn has(words: &[u64], hash: u64) -> bool {
-    places(words.len(), hash).all(|(word, bit)| words[word] & bit != 0)
+    bit_positions(words.len(), hash).all(|(word, bit)| words[word] & bit != 0)
 }
 
 /// Chooses bits by double hashing (Kirsch and Mitzenmacher, 2006).
-fn places(words: usize, hash: u64) -> impl Iterator<Item = (usize, u64)> {
+fn bit_positions(words: usize, hash: u64) -> impl Iterator<Item = (usize, u64)> {
     let (first, step) = (hash as u32, (hash >> 32) as u32 | 1);
-    (0..PLACES).map(move |position| {
+    (0..HASHES).map(move |position| {
         let at = first.wrapping_add(step.wrapping_mul(position)) as usize;
         (at >> 6 & (words - 1), 1 << (at & 63))
     })

@@ -9,7 +9,7 @@ use nethical_protocol::limits::ALARM_AGENTS_MAX;
 
 use super::filter::Filter;
 use super::{Pattern, mix};
-use crate::correlate::baseline::{Excess, Usual};
+use crate::correlate::baseline::{Baseline, Excess};
 
 /// Fewest agents in a cluster.
 const CLUSTER_MIN: u64 = 4;
@@ -44,7 +44,7 @@ pub(super) struct Lockstep {
     /// Signatures shared within the window, with their minutes, oldest first.
     shared: VecDeque<(u64, u64)>,
     suspects: VecDeque<Suspect>,
-    usual: Usual,
+    usual: Baseline,
 }
 
 impl Lockstep {

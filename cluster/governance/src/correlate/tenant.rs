@@ -4,14 +4,14 @@
 use std::collections::BTreeMap;
 
 use nethical_protocol::ids::KeyedId;
-use nethical_protocol::limits::{ALARM_AGENTS_MAX, CORRELATE_AGENTS_MAX, CORRELATE_DEEDS_MAX};
+use nethical_protocol::limits::{ALARM_AGENTS_MAX, CORRELATE_ACTIONS_MAX, CORRELATE_AGENTS_MAX};
 
 use super::agents::Agent;
 use super::filter::Filter;
 use super::lockstep::Lockstep;
 use super::waves::Waves;
 use super::{CELL_NS, DecidedAction, LATE_CELLS, Pattern, PatternMatch, SILENT_CELLS, fold};
-use crate::correlate::baseline::{Excess, Usual};
+use crate::correlate::baseline::{Baseline, Excess};
 
 /// Fewest agents for an alarm of each pattern, and octaves above the usual.
 const WAVE_MIN: u64 = 6;
@@ -32,7 +32,7 @@ pub(super) struct Tenant {
     /// The current minute.
     pub cell: u64,
     /// Numbers of the latest alarms, by pattern.
-    pub told: [Option<u64>; Pattern::ALL.len()],
+    pub last_alarm: [Option<u64>; Pattern::ALL.len()],
     /// Number of agents, slots and cells visited.
     pub work: u64,
     /// Minute after the last one in which agents were named, by pattern.
@@ -49,11 +49,11 @@ pub(super) struct Tenant {
     shifted: u64,
     /// Actions without a violation, in this minute and the ones before.
     calm: [u64; CALM_CELLS],
-    usual_wave: Usual,
-    usual_violators: Usual,
-    usual_probers: Usual,
-    usual_calm: Usual,
-    usual_shifted: Usual,
+    usual_wave: Baseline,
+    usual_violators: Baseline,
+    usual_probers: Baseline,
+    usual_calm: Baseline,
+    usual_shifted: Baseline,
 }
 
 impl Tenant {
@@ -152,7 +152,7 @@ impl Tenant {
     }
 
     /// Ends all minutes before `cell`.
-    pub fn turn(&mut self, cell: u64) -> Vec<PatternMatch> {
+    pub fn roll_over(&mut self, cell: u64) -> Vec<PatternMatch> {
         let mut found = Vec::new();
         // After a long silence the windows are empty.
         let passed = cell.saturating_sub(self.cell);
@@ -166,12 +166,12 @@ impl Tenant {
     /// Ends the current minute.
     fn close(&mut self) -> Option<PatternMatch> {
         let acted = self.agents.values().filter(|agent| agent.acted()).count() as u64;
-        self.work += (self.agents.len() + CORRELATE_DEEDS_MAX) as u64;
+        self.work += (self.agents.len() + CORRELATE_ACTIONS_MAX) as u64;
         let found = if acted > 0 { self.close_active(acted) } else { None };
         self.cell += 1;
         let (cell, gone) = (self.cell, &mut self.gone);
         self.agents.retain(|id, agent| {
-            let stays = agent.turn(cell);
+            let stays = agent.roll_over(cell);
             if !stays {
                 gone.insert(fold(*id));
             }
@@ -182,7 +182,7 @@ impl Tenant {
         self.shifted = self.agents.values().filter(|agent| agent.is_shifted(cell)).count() as u64;
         self.calm.rotate_right(1);
         self.calm[0] = 0;
-        self.waves.turn(cell);
+        self.waves.roll_over(cell);
         found
     }
 

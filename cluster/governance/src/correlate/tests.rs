@@ -249,7 +249,7 @@ fn work_does_not_grow_with_agents() {
     }
 }
 
-const CORRELATE_SLOTS: u64 = nethical_protocol::limits::CORRELATE_DEEDS_MAX as u64;
+const CORRELATE_SLOTS: u64 = nethical_protocol::limits::CORRELATE_ACTIONS_MAX as u64;
 
 #[test]
 fn which_partition_comes_first_matters_little() {

@@ -114,7 +114,7 @@ impl Ledger {
         let count = if is_full { count.max(SWEPT_IF_FULL) } else { count };
         let now_ns = self.now_ns;
         self.swept_to = self.agents.sweep(self.swept_to, count, |key, agent, tenants| {
-            agent.is_forgettable(now_ns) || (is_full && agent.may_make_space(now_ns) && tenants.gives(key.tenant))
+            agent.is_forgettable(now_ns) || (is_full && agent.is_evictable(now_ns) && tenants.gives(key.tenant))
         });
     }
 }

@@ -103,7 +103,7 @@ impl Ledger {
             return OutcomeV1::HoldChanged { status: agent.status, epoch: agent.epoch, missing };
         }
         let lifted = agent.release();
-        let is_back = agent.bring_back();
+        let is_back = agent.reinstate();
         if lifted.is_some() || is_back {
             agent.last_ns = now_ns;
         }

@@ -9,7 +9,7 @@ use nethical_protocol::decision::{AgentStatus, Verdict};
 use nethical_protocol::settings::quarantine::{HoldEffect, QuarantineRuleFact};
 
 use super::Ledger;
-use crate::agent::quarantine::Deed;
+use crate::agent::quarantine::RuleInput;
 use crate::agent::risk::Assessment;
 use crate::agent::{AgentEntry, AgentHold};
 use crate::command::{DecideV1, DetectionV1};
@@ -30,7 +30,7 @@ impl Ledger {
         findings: &[DetectionV1],
         verdict: Verdict,
     ) -> Option<Tripped> {
-        let deed = Deed {
+        let input = RuleInput {
             now_ns,
             watch: &agent.watch,
             risk: &agent.risk,
@@ -40,7 +40,7 @@ impl Ledger {
             of_behaviour: findings,
         };
         let ends = agent.status == AgentStatus::Terminated || verdict == Verdict::Terminate;
-        let tripped = self.quarantine.tripped(decide.actor.tenant, &deed).filter(|_| !ends)?;
+        let tripped = self.quarantine.tripped(decide.actor.tenant, &input).filter(|_| !ends)?;
         let is_stronger = match agent.hold {
             None => true,
             Some(hold) => hold.effect == HoldEffect::Restrict && tripped.1.effect == HoldEffect::Block,

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use parking_lot::Mutex;
 
-use nethical_governance::agent::risk::{Past, VIOLATION_SEVERITY_MIN, score_of};
+use nethical_governance::agent::risk::{HistoryTerms, VIOLATION_SEVERITY_MIN, score_of};
 use nethical_governance::command::{DetectionV1, EvaluationV1};
 use nethical_governance::outcome::DecidedV1;
 use nethical_governance::scores::tally::{Tally, Truth};
@@ -33,7 +33,7 @@ pub struct Foreseen {
     /// Score of the caller's model.
     pub model: Option<u16>,
     /// History of the agent.
-    pub past: Option<Past>,
+    pub past: Option<HistoryTerms>,
     context_risk: u16,
     found: ScoreFindings,
     refused: bool,
@@ -44,7 +44,7 @@ impl Foreseen {
     pub fn of(
         (tenant, blending): (KeyedId, ModelBlending),
         model: Option<u16>,
-        past: Option<Past>,
+        past: Option<HistoryTerms>,
         evaluation: &EvaluationV1,
     ) -> Self {
         let context_risk = context_risk(evaluation.privileged, evaluation.automated);
@@ -182,7 +182,7 @@ mod tests {
         let features = blocked.features(&odd);
         assert_eq!((features.violation_count, features.severity_max), (Some(1_000), Some(VIOLATION_SEVERITY_MIN)));
         assert_eq!((features.recency_score, features.score().confidence), (None, 480));
-        let known = Foreseen { past: Some(Past { recency: 1_000, frequency: 100 }), ..blocked };
+        let known = Foreseen { past: Some(HistoryTerms { recency: 1_000, frequency: 100 }), ..blocked };
         assert_eq!(known.features(&odd).score().confidence, 800);
     }
 

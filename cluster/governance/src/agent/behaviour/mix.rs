@@ -7,7 +7,7 @@
 //! so that a permanent change is reported only a few times.
 
 use super::stats::log2;
-use super::{ActionSample, EXTREME, ODD, STRIKING};
+use super::{ActionSample, EXTREME, LOW_SEVERITY, MEDIUM_SEVERITY};
 
 const BUCKETS: usize = 16;
 /// Actions in a window.
@@ -41,8 +41,8 @@ impl Mix {
         }
         match psi {
             CRITICAL.. => Some(EXTREME),
-            WARNING.. => Some(STRIKING),
-            DRIFT.. => Some(ODD),
+            WARNING.. => Some(MEDIUM_SEVERITY),
+            DRIFT.. => Some(LOW_SEVERITY),
             _ => None,
         }
     }

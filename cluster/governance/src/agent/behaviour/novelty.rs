@@ -6,7 +6,7 @@
 //! is a finding. A new pair may have the fingerprint of a known one, in one of a thousand cases. It
 //! is then missed.
 
-use super::{ActionSample, ODD};
+use super::{ActionSample, LOW_SEVERITY};
 
 const PAIRS: usize = 64;
 /// Actions learned before the first finding.
@@ -34,7 +34,7 @@ impl Default for Novelty {
 impl Novelty {
     pub fn judge(&self, seen: &ActionSample) -> Option<u16> {
         let usual = self.learned < LEARNING || self.share > RARE || self.pairs.contains(&fingerprint(seen));
-        (!usual).then_some(ODD)
+        (!usual).then_some(LOW_SEVERITY)
     }
 
     pub fn learn(&mut self, seen: &ActionSample) {

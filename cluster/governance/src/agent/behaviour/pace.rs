@@ -4,8 +4,8 @@
 //! Denied actions count for the current pace, but only actions that went ahead count as usual. A
 //! burst is reported once, and again each time that it has doubled.
 
-use super::stats::{Line, OCTAVE, log2};
-use super::{EXTREME, STRIKING};
+use super::stats::{Ewma, OCTAVE, log2};
+use super::{EXTREME, MEDIUM_SEVERITY};
 
 const WINDOW_NS: u64 = 10_000_000_000;
 /// Windows learned before the first finding.
@@ -15,7 +15,7 @@ const WEIGHT: u16 = 64;
 const BURST_MIN: u32 = 16;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
-pub(super) struct Pace {
+pub(super) struct RateProfile {
     /// Number of the current window since 1970.
     window: u64,
     /// Actions in the current window and the two before it.
@@ -23,37 +23,37 @@ pub(super) struct Pace {
     /// Actions of the current window that went ahead.
     learned: u32,
     /// Number of actions at the last report of a burst in this window; 0 for none.
-    told: u32,
+    reported: u32,
     /// True if acceleration was reported in this window.
-    growth_told: bool,
+    growth_reported: bool,
     /// Statistics of active windows: log2(1 + actions).
-    usual: Line,
+    usual: Ewma,
 }
 
-impl Pace {
+impl RateProfile {
     pub fn judge(&mut self, now_ns: u64) -> Option<u16> {
-        self.turn(now_ns / WINDOW_NS);
+        self.roll_over(now_ns / WINDOW_NS);
         self.seen[0] = self.seen[0].saturating_add(1);
         let above = self.above()?;
-        let is_told = self.told > 0 && self.seen[0] / 2 < self.told;
-        if is_told || above < self.usual.deviation().saturating_mul(4).max(2 * OCTAVE) {
+        let is_reported = self.reported > 0 && self.seen[0] / 2 < self.reported;
+        if is_reported || above < self.usual.deviation().saturating_mul(4).max(2 * OCTAVE) {
             return None;
         }
-        self.told = self.seen[0];
-        Some(if above >= 4 * OCTAVE { EXTREME } else { STRIKING })
+        self.reported = self.seen[0];
+        Some(if above >= 4 * OCTAVE { EXTREME } else { MEDIUM_SEVERITY })
     }
 
-    /// Checks for acceleration. Call it after [`Pace::judge`].
+    /// Checks for acceleration. Call it after [`RateProfile::judge`].
     pub fn judge_growth(&mut self) -> Option<u16> {
         let above = self.above()?;
         let [now, before, earlier] = self.seen.map(u64::from);
         let doubled_twice = earlier > 0 && before > 2 * earlier && now > 2 * before;
         let unusual = above >= self.usual.deviation().saturating_mul(2).max(OCTAVE);
-        if self.growth_told || !doubled_twice || !unusual {
+        if self.growth_reported || !doubled_twice || !unusual {
             return None;
         }
-        self.growth_told = true;
-        Some(STRIKING)
+        self.growth_reported = true;
+        Some(MEDIUM_SEVERITY)
     }
 
     pub fn learn(&mut self) {
@@ -67,7 +67,7 @@ impl Pace {
     }
 
     /// Moves to the current window and learns from the previous one.
-    fn turn(&mut self, window: u64) {
+    fn roll_over(&mut self, window: u64) {
         if window <= self.window {
             return;
         }
@@ -80,6 +80,6 @@ impl Pace {
             2 => [0, 0, now],
             _ => [0; 3],
         };
-        (self.window, self.learned, self.told, self.growth_told) = (window, 0, 0, false);
+        (self.window, self.learned, self.reported, self.growth_reported) = (window, 0, 0, false);
     }
 }

@@ -6,32 +6,32 @@
 
 use nethical_protocol::action::ActionKind;
 
-use super::stats::{Line, OCTAVE, log2};
-use super::{ActionSample, EXTREME, STRIKING};
+use super::stats::{Ewma, OCTAVE, log2};
+use super::{ActionSample, EXTREME, MEDIUM_SEVERITY};
 
 const KINDS: usize = ActionKind::ALL.len();
 /// Payloads learned before the first finding.
 const LEARNING: u16 = 64;
 const WEIGHT: u16 = 512;
 /// Thresholds in deviations: size of a sudden change, highest score, slack and bar of CUSUM.
-const LEAP: u32 = 4;
+const SPIKE: u32 = 4;
 const SCORE_MAX: i32 = 3;
 const SLACK: i32 = 3 * 256 / 4;
-const BAR: u16 = 12 * 256;
+const CUSUM_THRESHOLD: u16 = 12 * 256;
 /// Payloads up to this size are never a finding.
 const SMALL_BYTES: u32 = 1_024;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
-struct OfKind {
+struct KindStats {
     /// Statistics of log2(1 + bytes).
-    usual: Line,
+    usual: Ewma,
     /// CUSUM of the scores, 8 fractional bits.
     sum: u16,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub(super) struct Sizes {
-    by_kind: [OfKind; KINDS],
+    by_kind: [KindStats; KINDS],
 }
 
 impl Sizes {
@@ -41,20 +41,20 @@ impl Sizes {
             return None;
         }
         let above = of.usual.above(size(seen));
-        let leaps = above >= of.usual.deviation().saturating_mul(LEAP).max(2 * OCTAVE);
-        leaps.then_some(if above >= 6 * OCTAVE { EXTREME } else { STRIKING })
+        let leaps = above >= of.usual.deviation().saturating_mul(SPIKE).max(2 * OCTAVE);
+        leaps.then_some(if above >= 6 * OCTAVE { EXTREME } else { MEDIUM_SEVERITY })
     }
 
     pub fn judge_growth(&self, seen: &ActionSample) -> Option<u16> {
         let of = &self.by_kind[seen.kind as usize];
-        (of.usual.count >= LEARNING && of.next_sum(size(seen)) >= BAR).then_some(STRIKING)
+        (of.usual.count >= LEARNING && of.next_sum(size(seen)) >= CUSUM_THRESHOLD).then_some(MEDIUM_SEVERITY)
     }
 
     pub fn learn(&mut self, seen: &ActionSample) {
         let (of, size) = (&mut self.by_kind[seen.kind as usize], size(seen));
         if of.usual.count >= LEARNING {
             of.sum = of.next_sum(size);
-            if of.sum >= BAR {
+            if of.sum >= CUSUM_THRESHOLD {
                 (of.sum, of.usual.count) = (0, LEARNING);
             }
         }
@@ -62,7 +62,7 @@ impl Sizes {
     }
 }
 
-impl OfKind {
+impl KindStats {
     fn next_sum(&self, size: u32) -> u16 {
         (i32::from(self.sum) + self.usual.score(size, SCORE_MAX) - SLACK).clamp(0, i32::from(u16::MAX)) as u16
     }

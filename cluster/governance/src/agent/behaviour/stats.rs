@@ -24,7 +24,7 @@ pub(crate) const fn log2(x: u64) -> u32 {
 
 /// Exponentially weighted mean and variance. The first values have equal weights.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
-pub(crate) struct Line {
+pub(crate) struct Ewma {
     /// Number of values learned, up to the weight's limit.
     pub count: u16,
     /// Mean in octaves.
@@ -33,7 +33,7 @@ pub(crate) struct Line {
     variance: u32,
 }
 
-impl Line {
+impl Ewma {
     /// Distance of a value above the mean; 0 if it is below.
     pub fn above(&self, value: u32) -> u32 {
         value.saturating_sub(self.mean)
@@ -84,7 +84,7 @@ mod tests {
 
     #[test]
     fn mean_and_deviation_follow_a_model_with_all_values() {
-        let (mut line, mut values) = (Line::default(), Vec::new());
+        let (mut line, mut values) = (Ewma::default(), Vec::new());
         let mut rng = 7u64;
         for _ in 0..200 {
             rng = rng.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
@@ -103,7 +103,7 @@ mod tests {
         for state in [0, 1, u32::MAX / 2, u32::MAX] {
             for value in [0, 1, u32::MAX / 2, u32::MAX] {
                 for count in [0, 1, u16::MAX] {
-                    let mut line = Line { count, mean: state, variance: state };
+                    let mut line = Ewma { count, mean: state, variance: state };
                     line.score(value, 3);
                     line.above(value);
                     line.learn(value, 64);

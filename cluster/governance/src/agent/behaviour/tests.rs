@@ -264,7 +264,7 @@ proptest! {
     /// of the bar, both results are accepted.
     #[test]
     fn bursts_are_those_of_all_windows(counts in prop::collection::vec((0..60u64, 1..3u64), 30..80), burst in 0..800u64) {
-        let (mut pace, mut model, mut now_ns) = (Pace::default(), Vec::<u64>::new(), START_NS);
+        let (mut pace, mut model, mut now_ns) = (RateProfile::default(), Vec::<u64>::new(), START_NS);
         for (count, gap) in counts.into_iter().chain([(burst, 1)]) {
             now_ns += gap * 10_000_000_000;
             let usual = usual_of(&model);
@@ -330,7 +330,7 @@ fn an_agent_that_is_stuck_is_found_and_one_that_polls_or_makes_progress_is_not()
         }
         reports
     }
-    let stuck = [(20, ODD), (50, STRIKING), (100, EXTREME)];
+    let stuck = [(20, LOW_SEVERITY), (50, MEDIUM_SEVERITY), (100, EXTREME)];
     assert_eq!(found(1, [7].into_iter().cycle().take(150)), stuck);
     assert_eq!(found(9, [7].into_iter().cycle().take(150)), stuck);
     let in_turn = found(1, [7, 8, 9].into_iter().cycle().take(150));

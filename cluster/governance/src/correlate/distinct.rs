@@ -18,12 +18,12 @@ const LN_2: u64 = 45_426;
 
 /// A set of agents with count and sample.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(super) struct Crowd {
+pub(super) struct DistinctAgents {
     bits: [u64; WORDS],
     sample: Vec<KeyedId>,
 }
 
-impl Crowd {
+impl DistinctAgents {
     pub fn add(&mut self, agent: KeyedId) {
         let bit = fold(agent) % BITS;
         self.bits[(bit / 64) as usize] |= 1 << (bit % 64);
@@ -56,23 +56,23 @@ mod tests {
     use super::super::tests::id;
     use super::*;
 
-    fn crowd(agents: std::ops::Range<u64>) -> Crowd {
-        let mut crowd = Crowd::default();
-        agents.for_each(|agent| crowd.add(id(agent)));
-        crowd
+    fn distinct(agents: std::ops::Range<u64>) -> DistinctAgents {
+        let mut distinct = DistinctAgents::default();
+        agents.for_each(|agent| distinct.add(id(agent)));
+        distinct
     }
 
     #[test]
     fn the_number_is_right_to_a_sixth_up_to_a_thousand() {
         for size in [0, 1, 2, 7, 8, 12, 20, 50, 100, 300, 1_000] {
-            let counted = crowd(0..size).count();
+            let counted = distinct(0..size).count();
             assert!(counted.abs_diff(size) <= 1 + size / 6, "{size} counted as {counted}");
         }
     }
 
     #[test]
     fn neither_order_nor_repetition_matters() {
-        let (mut there, mut back) = (crowd(0..100), Crowd::default());
+        let (mut there, mut back) = (distinct(0..100), DistinctAgents::default());
         (0..100).rev().for_each(|agent| back.add(id(agent)));
         assert_eq!(there, back);
         (20..60).for_each(|agent| there.add(id(agent)));
