@@ -92,7 +92,7 @@ pub const LIMITS_MATCHING_MAX: usize = 16;
 pub const LEASES_MAX: usize = 65_536;
 /// Leases that one leader requests in advance at once (a task of a few KB each). Beyond it, the
 /// next action asks.
-pub const LEASES_ASKED_AHEAD_MAX: usize = 256;
+pub const LEASE_PREFETCHES_MAX: usize = 256;
 /// Consecutive denials of an action after which the leader may answer repeats from memory.
 pub const DENIALS_BEFORE_MEMORY: u32 = 8;
 /// Denials whose repeats one leader counts at once (about 60 B each). The leader records the counts

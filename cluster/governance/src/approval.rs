@@ -16,7 +16,7 @@ use nethical_protocol::limits::{
 };
 
 use crate::agent::AgentKey;
-use crate::command::{CommonV1, ReachV1};
+use crate::command::{ApprovalScopeV1, CommonV1};
 use crate::outcome::ApprovalState;
 use crate::share::{FairMap, TenantOwned};
 
@@ -75,7 +75,7 @@ impl TenantOwned<Approval> for ApprovalKey {
 
 /// Approvals of one agent.
 #[derive(Debug, Clone, Default)]
-struct OfAgent {
+struct AgentApprovals {
     pending: usize,
     /// Leaf indexes in order of opening.
     opened: BTreeSet<u64>,
@@ -86,7 +86,7 @@ struct OfAgent {
 pub struct Approvals {
     known: FairMap<ApprovalKey, Approval>,
     /// Index built from `known`.
-    by_agent: BTreeMap<AgentKey, OfAgent>,
+    by_agent: BTreeMap<AgentKey, AgentApprovals>,
 }
 
 impl Approvals {
@@ -130,7 +130,7 @@ impl Approvals {
     }
 
     /// Changes the state of an approval and returns the new version.
-    pub fn move_on(&mut self, key: &ApprovalKey, state: ApprovalState, leaf_index: u64) -> Option<Approval> {
+    pub fn transition(&mut self, key: &ApprovalKey, state: ApprovalState, leaf_index: u64) -> Option<Approval> {
         let known = self.known.get_mut(key)?;
         if known.state == ApprovalState::Pending
             && state != ApprovalState::Pending
@@ -147,7 +147,7 @@ impl Approvals {
     }
 
     /// Sets how far an approval reaches and when it expires.
-    pub fn widen(&mut self, key: &ApprovalKey, reach: &ReachV1, until_ns: u64) {
+    pub fn widen(&mut self, key: &ApprovalKey, reach: &ApprovalScopeV1, until_ns: u64) {
         if let Some(known) = self.known.get_mut(key) {
             known.uses_left = reach.uses.clamp(1, APPROVAL_USES_MAX);
             (known.common, known.until_ns) = (reach.common, until_ns);
@@ -155,11 +155,11 @@ impl Approvals {
     }
 
     /// Uses an approval for one action. It stays approved until its last use.
-    pub fn use_once(&mut self, key: &ApprovalKey, leaf_index: u64) {
+    pub fn consume(&mut self, key: &ApprovalKey, leaf_index: u64) {
         let Some(known) = self.known.get_mut(key) else { return };
         known.uses_left = known.uses_left.saturating_sub(1);
         if known.uses_left == 0 {
-            self.move_on(key, ApprovalState::Used, leaf_index);
+            self.transition(key, ApprovalState::Used, leaf_index);
         }
     }
 

@@ -12,7 +12,7 @@ use nethical_protocol::limits::{APPROVAL_ANY_MAX, REQUEST_AHEAD_MAX_MS};
 use nethical_protocol::probe;
 use nethical_protocol::settings::quarantine::HoldEffect;
 
-use crate::subject::{ColdPutV1, KeyUseV1, PunctureV1, RewrapV1, SealingV1, TurnV1};
+use crate::subject::{ColdPutV1, KeyUseV1, PunctureV1, RewrapV1, RotationV1, SealingV1};
 
 /// Version of the apply rules that this release writes. Older rules are kept as long as a log may
 /// contain their entries.
@@ -25,7 +25,7 @@ impl HeaderV1 {
             Self::Decide(decide) => Some(decide.actor.tenant),
             Self::SettleReservation(settle) => Some(settle.tenant),
             Self::NoteRepeats(repeats) => Some(repeats.actor.tenant),
-            Self::LeaseGrant(LeaseAskV1 { lease, .. })
+            Self::LeaseGrant(LeaseDemandV1 { lease, .. })
             | Self::LeaseTake(LeaseTakeV1 { lease, .. })
             | Self::LeaseReturn(lease) => Some(lease.tenant),
             Self::ApplyControl(_)
@@ -34,7 +34,7 @@ impl HeaderV1 {
             | Self::DecideApproval(_)
             | Self::Tick
             | Self::Puncture(_)
-            | Self::TurnRing(_)
+            | Self::RotateRing(_)
             | Self::Rewrap(_)
             | Self::SettleErasures(_)
             | Self::PutCold(_) => None,
@@ -90,7 +90,7 @@ pub enum HeaderV1 {
     Tick,
     /// Grant a share of a leased limit to another group. Sent to the limit's parent. Also records
     /// the units that the other group has returned.
-    LeaseGrant(LeaseAskV1),
+    LeaseGrant(LeaseDemandV1),
     /// Receive the parent's grant or refusal.
     LeaseTake(LeaseTakeV1),
     /// Return the unspent part of this group's share.
@@ -100,11 +100,11 @@ pub enum HeaderV1 {
     /// Record the number of repeated denials that were answered from memory.
     NoteRepeats(RepeatsV1),
     /// Answer an approval.
-    DecideApproval(WordV1),
+    DecideApproval(ApprovalDecisionV1),
     /// Take an erased subject out of the seeds.
     Puncture(PunctureV1),
     /// Use this key-encryption key for wrapping keys from now on. A quorum has the key.
-    TurnRing(TurnV1),
+    RotateRing(RotationV1),
     /// Replace subject keys that were wrapped under an older key-encryption key.
     Rewrap(RewrapV1),
     /// Record that no replica has these past key-encryption keys any more.
@@ -317,7 +317,7 @@ impl SettleV1 {
 #[derive(Debug, Clone, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct EvaluationV1 {
     /// Policy's verdict; `Allow` if no rule matched.
-    pub verdict: VerdictWord,
+    pub verdict: VerdictOrAllow,
     /// Rules behind the verdict: first 8 bytes of SHA-256 of each rule's id, sorted, at most
     /// `REASONS_MAX`.
     pub rules: Vec<[u8; 8]>,
@@ -335,9 +335,9 @@ pub struct EvaluationV1 {
 
 /// [`Verdict`] with the default `Allow`, for evaluations.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
-pub struct VerdictWord(pub Verdict);
+pub struct VerdictOrAllow(pub Verdict);
 
-impl Default for VerdictWord {
+impl Default for VerdictOrAllow {
     fn default() -> Self {
         Self(Verdict::Allow)
     }
@@ -443,7 +443,7 @@ impl CountersV1 {
 
 /// A child's request to the parent of a lease.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
-pub struct LeaseAskV1 {
+pub struct LeaseDemandV1 {
     /// The lease.
     pub lease: LeaseKey,
     /// The child's group.
@@ -467,10 +467,10 @@ pub struct LeaseAskV1 {
     pub is_critical: bool,
 }
 
-impl LeaseAskV1 {
+impl LeaseDemandV1 {
     /// Adds another action's need to the request. `need` becomes the smaller of both, because that
     /// is enough to help one of the actions.
-    pub fn join(&mut self, other: &LeaseAskV1) {
+    pub fn join(&mut self, other: &LeaseDemandV1) {
         self.need = self.need.min(other.need);
         self.waiting = self.waiting.saturating_add(other.waiting);
         self.want = self.want.max(other.want).max(self.waiting);
@@ -510,7 +510,7 @@ pub struct ReviewV1 {
     /// action need not name it.
     pub covered: Option<CoveredV1>,
     /// Policy's verdict after an approval: allow, or restrict if there are obligations.
-    pub lifted: VerdictWord,
+    pub lifted: VerdictOrAllow,
     /// Life of an approval that this decision opens, in seconds of log time.
     pub ttl_s: u32,
 }
@@ -535,7 +535,7 @@ pub struct CoveredV1 {
 
 /// Reach that a person's answer gives an approval.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
-pub struct ReachV1 {
+pub struct ApprovalScopeV1 {
     /// Number of actions that it may let through. 0 counts as 1.
     pub uses: u32,
     /// Seconds of log time until it expires. 0 keeps the time at which it expires anyway.
@@ -546,7 +546,7 @@ pub struct ReachV1 {
 
 /// A person's answer to an approval.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
-pub struct WordV1 {
+pub struct ApprovalDecisionV1 {
     /// Slot of the agent that asked.
     pub slot: Slot,
     /// Leaf index of the decision that escalated.
@@ -556,7 +556,7 @@ pub struct WordV1 {
     /// Keyed id of the approver.
     pub approver: KeyedId,
     /// Reach of the approval. Ignored for a denial.
-    pub reach: ReachV1,
+    pub reach: ApprovalScopeV1,
     /// SHA-256(salt ‖ plaintext body). The body contains the approver's name and reason.
     pub body_commitment: [u8; 32],
     /// The agent's key that sealed the body; none for an unsealed body.

@@ -75,7 +75,7 @@ pub struct Record {
 
 /// Executed requests of one tenant.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Memory {
+pub(crate) struct TenantRequests {
     /// Time of the latest request that was forgotten to make space.
     pub(crate) low_water_ms: u64,
     pub(crate) records: BTreeMap<KeyedId, Record>,
@@ -83,7 +83,7 @@ pub(crate) struct Memory {
     by_age: BTreeSet<(u64, KeyedId)>,
 }
 
-impl Memory {
+impl TenantRequests {
     /// Restores the memory of a snapshot.
     pub(crate) fn new(low_water_ms: u64, records: BTreeMap<KeyedId, Record>) -> Self {
         // Collecting sorts once. This is faster than 250,000 insertions.
@@ -105,7 +105,7 @@ impl Memory {
         old.is_none()
     }
 
-    fn forget_oldest(&mut self) {
+    fn evict_oldest(&mut self) {
         if let Some((_, id)) = self.by_age.pop_first() {
             self.records.remove(&id);
         }
@@ -118,7 +118,7 @@ pub struct Dedup {
     pub(crate) bounds: DedupBounds,
     /// Low-water time of all tenants, by the window alone.
     pub(crate) low_water_ms: u64,
-    pub(crate) tenants: BTreeMap<KeyedId, Memory>,
+    pub(crate) tenants: BTreeMap<KeyedId, TenantRequests>,
     /// Index of `tenants` by their oldest record.
     by_oldest: BTreeSet<(u64, KeyedId)>,
     /// Records by tenant. Follows from `tenants`.
@@ -169,11 +169,11 @@ impl Dedup {
         if self.change(tenant, |memory| memory.insert(request.id, record)) {
             self.shares.add(tenant);
         }
-        self.free_forgotten(tenant);
+        self.free_evicted(tenant);
         while self.shares.total() > self.bounds.entries_max {
             let giver = self.shares.giver(tenant);
             sometimes!(true, "a request was forgotten to make space");
-            self.forget_oldest(giver, true);
+            self.evict_oldest(giver, true);
         }
         always!(self.is_counted(tenant), "requests-and-ages-are-the-same", "tenant {tenant}");
     }
@@ -191,7 +191,7 @@ impl Dedup {
     }
 
     /// Restores the memories of a snapshot.
-    pub(crate) fn restore(&mut self, low_water_ms: u64, tenants: BTreeMap<KeyedId, Memory>) {
+    pub(crate) fn restore(&mut self, low_water_ms: u64, tenants: BTreeMap<KeyedId, TenantRequests>) {
         self.low_water_ms = low_water_ms;
         for (tenant, memory) in &tenants {
             self.by_oldest.extend(memory.oldest().map(|oldest_ms| (oldest_ms, *tenant)));
@@ -201,7 +201,7 @@ impl Dedup {
     }
 
     /// Changes a tenant's memory and keeps the index by age right.
-    fn change<T>(&mut self, tenant: KeyedId, change: impl FnOnce(&mut Memory) -> T) -> T {
+    fn change<T>(&mut self, tenant: KeyedId, change: impl FnOnce(&mut TenantRequests) -> T) -> T {
         let memory = self.tenants.entry(tenant).or_default();
         let before = memory.oldest();
         let changed = change(memory);
@@ -215,25 +215,25 @@ impl Dedup {
 
     /// Frees records that do not exist for readers any more: first of this tenant, then of the one
     /// with the oldest.
-    fn free_forgotten(&mut self, tenant: KeyedId) {
+    fn free_evicted(&mut self, tenant: KeyedId) {
         for _ in 0..FREED_PER_RECORD {
             let own = self.tenants.get(&tenant);
             let is_own = own.is_some_and(|own| own.oldest().is_some_and(|oldest_ms| oldest_ms <= own.low_water_ms));
             let Some((oldest_ms, oldest)) = self.by_oldest.first().copied() else { return };
             match is_own {
-                true => self.forget_oldest(tenant, false),
-                false if oldest_ms <= self.low_water_ms => self.forget_oldest(oldest, false),
+                true => self.evict_oldest(tenant, false),
+                false if oldest_ms <= self.low_water_ms => self.evict_oldest(oldest, false),
                 false => return,
             }
         }
     }
 
-    fn forget_oldest(&mut self, tenant: KeyedId, makes_space: bool) {
+    fn evict_oldest(&mut self, tenant: KeyedId, makes_space: bool) {
         self.change(tenant, |memory| {
             if makes_space {
                 memory.low_water_ms = memory.low_water_ms.max(memory.oldest().unwrap_or(0));
             }
-            memory.forget_oldest();
+            memory.evict_oldest();
         });
         self.shares.remove(tenant);
     }

@@ -31,7 +31,7 @@ use crate::quota::band::Band;
 use crate::quota::lease::Share;
 use crate::quota::reservation::Reservations;
 use crate::quota::table::Limit;
-use crate::quota::whole::{UsedV1, WholeV1};
+use crate::quota::whole::{TotalUsageV1, UsedV1};
 use crate::quota::{Quota, Subject};
 use crate::retention::Retention;
 use crate::share::FairMap;
@@ -56,8 +56,8 @@ mod sealing;
 use expire::Timer;
 use sealing::keys_outcome;
 
-pub use dry_run::decide_alone;
-pub use judge::Unfit;
+pub use dry_run::decide_standalone;
+pub use judge::Unjudgeable;
 pub use sealing::{person_id, subject_id};
 
 /// Leaf 0 of a new log records the opening of its era. The code that opens the log writes it.
@@ -92,16 +92,16 @@ pub struct Applied {
 
 /// An expired item. It needs a leaf although no command asked for it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Lapsed {
+pub struct ExpiredItem {
     /// Index of the leaf that must record it.
     pub leaf_index: u64,
     /// The item and its end.
-    pub what: LapsedV1,
+    pub what: ExpiredKindV1,
 }
 
 /// Kinds of items that need a leaf when they expire.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum LapsedV1 {
+pub enum ExpiredKindV1 {
     /// A reservation.
     Reservation(SettledV1),
     /// An approval.
@@ -145,8 +145,8 @@ pub struct Ledger {
     pub(crate) subjects: Subjects,
     pub(crate) retention: Retention,
     pub(crate) origins: TaintTracker,
-    /// Items that expired since the last call of [`Ledger::take_lapsed`]. Not part of the state.
-    lapsed: Vec<Lapsed>,
+    /// Items that expired since the last call of [`Ledger::take_expired`]. Not part of the state.
+    lapsed: Vec<ExpiredItem>,
     /// Timers by log time. Built from the holds in `agents` and `holds`, from `reservations`
     /// and from `approvals`, and bounded like them.
     timers: BTreeSet<(u64, Timer)>,
@@ -216,7 +216,7 @@ impl Ledger {
 
     /// Returns the items that expired since the last call, in order. Call it after every entry:
     /// their leaves come before those of the entry's commands.
-    pub fn take_lapsed(&mut self) -> Vec<Lapsed> {
+    pub fn take_expired(&mut self) -> Vec<ExpiredItem> {
         std::mem::take(&mut self.lapsed)
     }
 
@@ -230,14 +230,14 @@ impl Ledger {
             HeaderV1::PlaceHold(order) => self.add_hold(order),
             HeaderV1::LiftHold(order) => self.remove_hold(order),
             HeaderV1::Tick => self.tick(),
-            HeaderV1::LeaseGrant(ask) => self.grant_lease(ask),
+            HeaderV1::LeaseGrant(demand) => self.grant_lease(demand),
             HeaderV1::LeaseTake(take) => self.take_lease(take),
             HeaderV1::LeaseReturn(lease) => self.return_lease(lease),
             HeaderV1::SettleReservation(settle) => self.settle_reservation(settle),
-            HeaderV1::NoteRepeats(repeats) => self.note_repeats(repeats),
-            HeaderV1::DecideApproval(word) => self.decide_approval(word),
+            HeaderV1::NoteRepeats(repeats) => self.record_repeats(repeats),
+            HeaderV1::DecideApproval(response) => self.decide_approval(response),
             HeaderV1::Puncture(puncture) => keys_outcome(self.subjects.puncture(puncture)),
-            HeaderV1::TurnRing(turn) => keys_outcome(self.subjects.turn(turn, self.control_rev)),
+            HeaderV1::RotateRing(rotation) => keys_outcome(self.subjects.rotate(rotation, self.control_rev)),
             HeaderV1::Rewrap(rewrap) => keys_outcome(self.subjects.rewrap(rewrap)),
             HeaderV1::SettleErasures(past) => self.settle_erasures(past),
             HeaderV1::PutCold(put) => keys_outcome(self.subjects.put_cold(put, self.next_leaf)),
@@ -332,7 +332,7 @@ impl Ledger {
 
     /// Total use of a lease by all partitions. This group is the parent; `reported` holds the
     /// children's current counters. `None` for an unknown limit.
-    pub fn whole(&self, lease: &LeaseKey, reported: &[(u32, CountersV1)], now_ns: u64) -> Option<WholeV1> {
+    pub fn whole(&self, lease: &LeaseKey, reported: &[(u32, CountersV1)], now_ns: u64) -> Option<TotalUsageV1> {
         self.quota.whole(lease, reported, now_ns.max(self.now_ns))
     }
 

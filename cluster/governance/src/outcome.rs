@@ -4,7 +4,7 @@
 use nethical_protocol::decision::{AgentStatus, LimitMode, Verdict};
 use nethical_protocol::ids::{ControlRevision, KeyedId, LimitNumber, Slot};
 
-use crate::command::{CountersV1, DetectionV1, LeaseAskV1, LeaseKey};
+use crate::command::{CountersV1, DetectionV1, LeaseDemandV1, LeaseKey};
 use crate::subject::ErasedV1;
 
 /// The outcome of one command.
@@ -54,7 +54,7 @@ pub enum OutcomeV1 {
     /// leader must send these requests to the parents at once and then evaluate again. They are
     /// sorted by limit number, from one to `LIMITS_MATCHING_MAX`. No leaf, no charge. The group
     /// briefly holds back the shares that it already has.
-    LeaseShort(Vec<LeaseAskV1>),
+    LeaseShort(Vec<LeaseDemandV1>),
     /// The parent answered a request for a lease. No leaf.
     LeaseGranted {
         /// Begin and end of this lifetime of the child's share, see
@@ -154,7 +154,7 @@ pub struct DecidedV1 {
     pub findings: Vec<DetectionV1>,
     /// Shares of limits that never refuse. The leader should ask their parents about them in the
     /// background. At most `LIMITS_MATCHING_MAX`, by limit number. Not in the leaf.
-    pub ahead: Vec<AheadV1>,
+    pub ahead: Vec<LeasePrefetchV1>,
 }
 
 /// A reason as a number. The HTTP and QUIC APIs turn it into text.
@@ -413,7 +413,7 @@ impl ApprovalState {
 
 /// A share whose parent the leader should ask in the background.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
-pub struct AheadV1 {
+pub struct LeasePrefetchV1 {
     /// The lease.
     pub lease: LeaseKey,
     /// True if asked for an action that may use the reserved part of the limit.

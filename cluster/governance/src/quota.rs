@@ -154,7 +154,7 @@ impl Subject<'_> {
         Claim { cost, is_critical: self.is_critical, has_asked: self.has_asked }
     }
 
-    fn falls_under(&self, limit: &Limit) -> bool {
+    fn is_subject_to(&self, limit: &Limit) -> bool {
         let fits = |wanted: KeyedId, given: KeyedId| wanted.is_none() || wanted == given;
         let tools = &limit.fact.tools.ids;
         let is_named = |tool: &KeyedId| *tool == self.tool || self.also.contains(tool);
@@ -194,7 +194,7 @@ impl Quota {
         let mut items = Vec::with_capacity(4);
         for limit in self.limits.binding(subject.actor.tenant) {
             let Some(cost) = cost_of(costs, limit) else { continue };
-            if !subject.falls_under(limit) {
+            if !subject.is_subject_to(limit) {
                 continue;
             }
             let key = subject.counter(limit);
@@ -220,12 +220,12 @@ impl Quota {
             let fit = match mode {
                 LimitMode::Enforce => open.fit_of(&share, claim, now_ns),
                 LimitMode::Shadow | LimitMode::Soft if cost > 0 && self.leases.has_no_share(lease) => Fit::NoCounter,
-                LimitMode::Shadow | LimitMode::Soft => open.fit_ahead(&share, claim, now_ns),
+                LimitMode::Shadow | LimitMode::Soft => open.fit_with_overdraft(&share, claim, now_ns),
             };
             // Units that this group holds are certainly available, even if the parent's information
             // is old.
             let most = meter.scaled(meter.cap().saturating_sub(share.balance(now_ns)));
-            let used = share.used_by_all(meter, now_ns).min(most);
+            let used = share.total_used(meter, now_ns).min(most);
             (fit, used, meter.whole_in(used, now_ns))
         } else {
             let bucket = self.buckets.get(&key);
@@ -278,7 +278,7 @@ impl Quota {
     }
 
     /// State of the limits as [`Quota::settle`] would return it. Charges nothing.
-    pub fn foresee(&self, mut judgement: Judgement, goes_ahead: bool) -> Vec<QuotaV1> {
+    pub fn preview(&self, mut judgement: Judgement, goes_ahead: bool) -> Vec<QuotaV1> {
         let now_ns = judgement.now_ns;
         for item in judgement.items.iter_mut().filter(|item| goes_ahead && item.is_charged()) {
             self.charged(item, now_ns);
@@ -292,7 +292,7 @@ impl Quota {
         if let Some(lease) = item.lease {
             match item.mode {
                 LimitMode::Enforce => self.leases.spend(lease, item.cost, now_ns),
-                LimitMode::Shadow | LimitMode::Soft => self.leases.spend_ahead(lease, item.meter, item.cost, now_ns),
+                LimitMode::Shadow | LimitMode::Soft => self.leases.overdraw(lease, item.meter, item.cost, now_ns),
             }
         }
         let Some(charged) = charged else { return false };

@@ -77,7 +77,7 @@ pub struct SealingV1 {
 
 /// A new key-encryption key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
-pub struct TurnV1 {
+pub struct RotationV1 {
     /// Number of the key-encryption key.
     pub ring: u64,
     /// The group's first seed under this key-encryption key. None if the group has seeds.
@@ -125,7 +125,7 @@ pub(crate) struct Ring {
     /// Earlier key-encryption keys that must be destroyed and are not confirmed yet.
     pub(crate) past: Vec<u64>,
     /// Erasures up to this revision were made before the last change of the key-encryption key.
-    pub(crate) turned_rev: ControlRevision,
+    pub(crate) rotated_rev: ControlRevision,
     /// Erasures up to this revision are complete.
     pub(crate) done_rev: ControlRevision,
     /// Revision of the last erasure that removed a key here.
@@ -164,7 +164,7 @@ pub struct Subjects {
     pub(crate) cold: BTreeMap<u64, ColdFile>,
     /// Number of keys under another key-encryption key than the current one. Computed from
     /// `entries`.
-    pub(crate) unturned: usize,
+    pub(crate) unrotated: usize,
 }
 
 impl Subjects {
@@ -209,20 +209,20 @@ impl Subjects {
 
     /// True if the group needs a new key-encryption key: it has none, or a key was erased under the
     /// current one, and no seed gives it any more.
-    pub fn needs_turn(&self) -> bool {
-        let is_due = self.ring.current.is_none() || self.ring.erased_rev > self.ring.turned_rev;
+    pub fn needs_rotation(&self) -> bool {
+        let is_due = self.ring.current.is_none() || self.ring.erased_rev > self.ring.rotated_rev;
         is_due && self.ring.past.len() < RINGS_PAST_MAX && self.to_puncture().is_none()
     }
 
     /// True if key-encryption keys must be destroyed and no subject key is wrapped under them any
     /// more.
     pub fn may_settle(&self) -> bool {
-        self.unturned == 0 && !self.ring.past.is_empty()
+        self.unrotated == 0 && !self.ring.past.is_empty()
     }
 
     /// Up to `count` keys under earlier key-encryption keys, after this one.
-    pub fn unturned(&self, from: Option<KeyId>, count: usize) -> Vec<(KeyId, u32, WrappedV1)> {
-        if self.unturned == 0 {
+    pub fn unrotated(&self, from: Option<KeyId>, count: usize) -> Vec<(KeyId, u32, WrappedV1)> {
+        if self.unrotated == 0 {
             return Vec::new();
         }
         let behind = self
@@ -286,11 +286,11 @@ impl Subjects {
         let below = match self.entries.get_mut(&KeyId::Subject(subject)) {
             Some(entry) => {
                 let Some(key) = entry.key.take() else { return false };
-                self.unturned -= usize::from(Some(key.ring) != self.ring.current);
+                self.unrotated -= usize::from(Some(key.ring) != self.ring.current);
                 entry.generation = entry.generation.saturating_add(1);
                 entry.generation
             }
-            None if !self.seen.may_have(seed::leaf_of(subject.subject)) => return false,
+            None if !self.seen.may_contain(seed::leaf_of(subject.subject)) => return false,
             None => {
                 self.entries.insert(KeyId::Subject(subject), Entry { generation: 1, key: None });
                 1
@@ -311,7 +311,7 @@ impl Subjects {
         let is_current = beside.iter().all(|wrapped| Some(wrapped.ring) == self.ring.current);
         let Some((_, held)) = above.filter(|_| is_erased && is_whole && is_current) else { return false };
         self.entries.remove(&KeyId::Seed(*seed));
-        self.unturned -= usize::from(Some(held.wrapped.ring) != self.ring.current);
+        self.unrotated -= usize::from(Some(held.wrapped.ring) != self.ring.current);
         for (seed, wrapped) in seed.beside(held.leaf).zip(beside) {
             self.entries.insert(KeyId::Seed(seed), Entry { generation: 0, key: Some(*wrapped) });
         }
@@ -319,9 +319,9 @@ impl Subjects {
     }
 
     /// Changes to a new key-encryption key. The first one brings the group's first seed.
-    pub(crate) fn turn(&mut self, turn: &TurnV1, control_rev: ControlRevision) -> bool {
-        let TurnV1 { ring, root } = *turn;
-        if self.ring.current == Some(ring) || self.ring.past.contains(&ring) || !self.needs_turn() {
+    pub(crate) fn rotate(&mut self, rotation: &RotationV1, control_rev: ControlRevision) -> bool {
+        let RotationV1 { ring, root } = *rotation;
+        if self.ring.current == Some(ring) || self.ring.past.contains(&ring) || !self.needs_rotation() {
             return false;
         }
         if self.ring.current.is_none() {
@@ -330,8 +330,8 @@ impl Subjects {
         }
         self.ring.past.extend(self.ring.current);
         self.ring.current = Some(ring);
-        self.ring.turned_rev = control_rev;
-        self.count_unturned();
+        self.ring.rotated_rev = control_rev;
+        self.count_unrotated();
         true
     }
 
@@ -345,7 +345,7 @@ impl Subjects {
             };
             let Some(key) = entry.key.as_mut().filter(|key| Some(key.ring) != current) else { continue };
             *key = *wrapped;
-            self.unturned -= 1;
+            self.unrotated -= 1;
             changed = true;
         }
         changed
@@ -357,22 +357,22 @@ impl Subjects {
         if !self.may_settle() || past != self.ring.past {
             return None;
         }
-        let turned = self.ring.turned_rev;
-        let due = self.erasing.iter().take_while(|(at, _)| *at <= turned).count();
+        let rotated = self.ring.rotated_rev;
+        let due = self.erasing.iter().take_while(|(at, _)| *at <= rotated).count();
         let reported: Vec<ErasedV1> =
             self.erasing.drain(..due.min(ERASED_PER_LEAF)).map(|(_, erased)| erased).collect();
         if reported.len() == due {
-            self.ring.done_rev = turned;
+            self.ring.done_rev = rotated;
             self.ring.past.clear();
         }
         Some(reported)
     }
 
     /// Recounts after a restore.
-    pub(crate) fn count_unturned(&mut self) {
+    pub(crate) fn count_unrotated(&mut self) {
         let current = self.ring.current;
         let keys = self.entries.values().filter_map(|entry| entry.key);
-        self.unturned = keys.filter(|key| Some(key.ring) != current).count();
+        self.unrotated = keys.filter(|key| Some(key.ring) != current).count();
     }
 }
 

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use nethical_audit::leaf::{ApprovalLeaf, DecisionLeaf, LeafEvent, LeafV1};
 use nethical_audit_store::body::{BodyV1, WordsV1};
 use nethical_governance::approval::{Approval, ApprovalKey};
-use nethical_governance::command::{ActorKeys, CommonV1, HeaderV1, ReachV1, WordV1};
+use nethical_governance::command::{ActorKeys, ApprovalDecisionV1, ApprovalScopeV1, CommonV1, HeaderV1};
 use nethical_governance::outcome::{ApprovalState, OutcomeV1};
 use nethical_protocol::api::Reach;
 use nethical_protocol::error::{Code, Problem};
@@ -47,7 +47,7 @@ async fn word_here(
     let tenant = approvals.rules.view().tenant_of(escalated.tenant)?;
     let reach = match ask.approves {
         true => reach_of(approvals, &tenant, &escalated, ask).await?,
-        false => ReachV1::default(),
+        false => ApprovalScopeV1::default(),
     };
     let (word, sealed) = word_of(lead, &tenant, &escalated, ask, reach)?;
     let (entry, at) = replica.propose(lead, HeaderV1::DecideApproval(word), sealed, REQUEST_TIMEOUT).await?;
@@ -72,9 +72,10 @@ async fn reach_of(
     tenant: &Tenant,
     escalated: &DecisionLeaf,
     ask: &ReviewRequestV1,
-) -> Result<ReachV1, Problem> {
+) -> Result<ApprovalScopeV1, Problem> {
     let Reach { uses, ttl_s, for_session, any } = &ask.reach;
-    let exact = ReachV1 { uses: *uses, ttl_s: u32::try_from(*ttl_s).unwrap_or(u32::MAX), ..ReachV1::default() };
+    let exact =
+        ApprovalScopeV1 { uses: *uses, ttl_s: u32::try_from(*ttl_s).unwrap_or(u32::MAX), ..ApprovalScopeV1::default() };
     if !ask.reach.is_wide() {
         return Ok(exact);
     }
@@ -96,7 +97,7 @@ async fn reach_of(
     let mut open = [KeyedId::NONE; APPROVAL_ANY_MAX];
     open.iter_mut().zip(any).for_each(|(slot, name)| *slot = argument_id(tenant, name));
     let common = CommonV1 { digest: common_digest(tenant, &action, &open, &escalated.rules), any: open };
-    Ok(ReachV1 { common, ..exact })
+    Ok(ApprovalScopeV1 { common, ..exact })
 }
 
 /// Creates the command. Person and reason are in its encrypted body.
@@ -105,15 +106,15 @@ fn word_of(
     tenant: &Tenant,
     escalated: &DecisionLeaf,
     ask: &ReviewRequestV1,
-    reach: ReachV1,
-) -> Result<(WordV1, Vec<u8>), Problem> {
+    reach: ApprovalScopeV1,
+) -> Result<(ApprovalDecisionV1, Vec<u8>), Problem> {
     let widened = Some(ask.reach.clone()).filter(|widened| ask.approves && *widened != Reach::default());
     let (approver, reason) = (ask.approver.clone(), ask.reason.clone());
     let words = WordsV1 { approves: ask.approves, approver, reason, reach: widened };
     let plaintext = BodyV1::Word(words).to_bytes();
     let actor = ActorKeys { slot: Slot(escalated.slot), tenant: escalated.tenant, agent: escalated.agent };
     let sealed = BodyEncryptor::default().seal(lead, &actor, None, &plaintext)?;
-    let word = WordV1 {
+    let word = ApprovalDecisionV1 {
         slot: Slot(escalated.slot),
         decision: ask.approval.leaf_index,
         approves: ask.approves,

@@ -16,7 +16,7 @@ use nethical_audit_store::AuditStore;
 use nethical_audit_store::tail::{Record, Trail};
 use nethical_env::Fault;
 use nethical_governance::command::{CommandV1, EntryV1};
-use nethical_governance::ledger::{Applied, Lapsed, Ledger};
+use nethical_governance::ledger::{Applied, ExpiredItem, Ledger};
 use nethical_governance::outcome::OutcomeV1;
 use nethical_protocol::ids::{ControlRevision, LogId};
 use nethical_protocol::{always, probe};
@@ -140,7 +140,7 @@ impl PartitionMachine {
     }
 
     /// Creates the leaf of an expiry, which no command requested.
-    fn record_lapsed(&mut self, term: u64, control_before: ControlRevision, lapsed: &Lapsed) -> Result<(), Fault> {
+    fn record_lapsed(&mut self, term: u64, control_before: ControlRevision, lapsed: &ExpiredItem) -> Result<(), Fault> {
         let position = self.place(lapsed.leaf_index, term, control_before)?;
         let (record, _) = record_of(leaf::lapsed(position, &lapsed.what), Bytes::new());
         self.keep(&record);
@@ -181,7 +181,7 @@ impl Machine for PartitionMachine {
         // of the one before.
         let mut revision = revision_before;
         let applied = self.ledger.apply_entry(term, &entry).map_err(|error| Fault(error.to_string()))?;
-        for lapsed in self.ledger.take_lapsed() {
+        for lapsed in self.ledger.take_expired() {
             self.record_lapsed(term, revision, &lapsed)?;
         }
         let mut results = Vec::with_capacity(applied.len());

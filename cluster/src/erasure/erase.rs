@@ -20,7 +20,7 @@ use nethical_audit::keys::subject::{descend, ring_number};
 use nethical_env;
 use nethical_governance::command::HeaderV1;
 use nethical_governance::outcome::OutcomeV1;
-use nethical_governance::subject::{PunctureV1, RewrapV1, TurnV1, WrappedV1};
+use nethical_governance::subject::{PunctureV1, RewrapV1, RotationV1, WrappedV1};
 use nethical_protocol::api::{ErasureAwaits, ErasureView};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{ControlRevision, GroupId, NodeId};
@@ -82,19 +82,19 @@ async fn look(erasure: &Arc<Erasure>, replica: &Arc<PartitionReplica>) -> Result
     destroy(erasure, replica).await?;
     let Some(lead) = replica.lead() else { return Ok(supplied) };
     while puncture(erasure, replica, &lead).await? {}
-    let (needs_turn, unturned, past) = {
+    let (needs_rotation, unrotated, past) = {
         let machine = replica.machine.lock();
         let subjects = machine.ledger.subjects();
-        (subjects.needs_turn(), !subjects.unturned(None, 1).is_empty(), subjects.past().to_vec())
+        (subjects.needs_rotation(), !subjects.unrotated(None, 1).is_empty(), subjects.past().to_vec())
     };
-    if needs_turn {
+    if needs_rotation {
         if !cold_tier::clear(&erasure.storage, replica, &lead).await {
             // Files of the cold tier still contain erased bodies. A new key-encryption key now
             // would also preserve their keys.
             return Ok(Look::Rest);
         }
         turn(erasure, replica, &lead).await?;
-    } else if unturned {
+    } else if unrotated {
         rewrap(erasure, replica, &lead).await?;
     } else if !past.is_empty() {
         settle(erasure, replica, &lead, past).await?;
@@ -162,7 +162,7 @@ async fn puncture(erasure: &Erasure, replica: &PartitionReplica, lead: &LeaderSt
     };
     let (Some((subject, seed, held)), Some(ring)) = (due, ring) else { return Ok(false) };
     let (mut secret, mut beside) = (seal::open(&erasure.keys, group, &held.wrapped)?, Vec::new());
-    for turn in held.turns() {
+    for turn in held.path_bits() {
         beside.push(seal::wrap(&erasure.keys, group, ring, &descend(secret, [!turn].into_iter()))?);
         secret = descend(secret, [turn].into_iter());
     }
@@ -196,8 +196,8 @@ async fn turn(erasure: &Erasure, replica: &PartitionReplica, lead: &LeaderState)
         return Err(Problem::new(Code::NoQuorum, "too few nodes hold the new key-encryption key"));
     }
     nethical_env::pass(&*erasure.env.clock, "ring.held").await;
-    let turn = TurnV1 { ring: ring_number(&key), root: root(erasure, replica, ring_number(&key))? };
-    replica.propose(lead, HeaderV1::TurnRing(turn), Vec::new(), TIMEOUT).await?;
+    let turn = RotationV1 { ring: ring_number(&key), root: root(erasure, replica, ring_number(&key))? };
+    replica.propose(lead, HeaderV1::RotateRing(turn), Vec::new(), TIMEOUT).await?;
     Ok(())
 }
 
@@ -228,7 +228,7 @@ async fn rewrap(erasure: &Erasure, replica: &PartitionReplica, lead: &LeaderStat
         let (ring, old) = {
             let machine = replica.machine.lock();
             let subjects = machine.ledger.subjects();
-            (subjects.ring(), subjects.unturned(from, REWRAPPED_MAX))
+            (subjects.ring(), subjects.unrotated(from, REWRAPPED_MAX))
         };
         let (Some(ring), Some((last, ..))) = (ring, old.last()) else { return Ok(()) };
         from = Some(*last);

@@ -89,7 +89,7 @@ fn check_release(
     ask.spec.check_release()?;
     let machine = lead.machine().lock();
     // A repeat of an order whose first answer was lost must still return its record.
-    if machine.ledger.has_taken(order) {
+    if machine.ledger.has_executed(order) {
         return Ok(());
     }
     let (agent, release) = (machine.ledger.agent_view(&order.actor), machine.ledger.release_of(&order.actor));

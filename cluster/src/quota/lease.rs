@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use futures::future::join_all;
 
-use nethical_governance::command::{CountersV1, HeaderV1, LeaseAskV1, LeaseKey, LeaseTakeV1};
-use nethical_governance::outcome::{AheadV1, OutcomeV1};
+use nethical_governance::command::{CountersV1, HeaderV1, LeaseDemandV1, LeaseKey, LeaseTakeV1};
+use nethical_governance::outcome::{LeasePrefetchV1, OutcomeV1};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::sometimes;
@@ -49,7 +49,7 @@ const RETRY_MS: u64 = 500;
 /// # Errors
 /// `lease-unavailable` if no parent has refused, but one could not be asked in time. Nothing is
 /// then decided. A single refusal decides the action, whatever the other parents answer.
-pub async fn fetch_all(quota: &Arc<Quota>, lead: &Arc<LeaderState>, asks: Vec<LeaseAskV1>) -> Result<(), Problem> {
+pub async fn fetch_all(quota: &Arc<Quota>, lead: &Arc<LeaderState>, asks: Vec<LeaseDemandV1>) -> Result<(), Problem> {
     let fetched = join_all(asks.iter().map(|ask| fetch(quota, lead, *ask))).await;
     let refused = fetched.iter().filter(|fetched| matches!(fetched, Ok(LeaseOutcome::Refused))).count();
     sometimes!(asks.len() > 1 && refused == 0, "shares of several limits came in one round");
@@ -60,7 +60,7 @@ pub async fn fetch_all(quota: &Arc<Quota>, lead: &Arc<LeaderState>, asks: Vec<Le
     }
 }
 
-async fn fetch(quota: &Arc<Quota>, lead: &Arc<LeaderState>, ask: LeaseAskV1) -> Result<LeaseOutcome, Problem> {
+async fn fetch(quota: &Arc<Quota>, lead: &Arc<LeaderState>, ask: LeaseDemandV1) -> Result<LeaseOutcome, Problem> {
     let (mut receiver, is_first) = lead.fetches.join(&ask);
     if is_first {
         quota.env.scope.spawn(fetch_and_tell(quota.clone(), lead.clone(), place_of(&ask)));
@@ -71,9 +71,9 @@ async fn fetch(quota: &Arc<Quota>, lead: &Arc<LeaderState>, ask: LeaseAskV1) -> 
 
 /// Reports units that were counted before a grant, and requests more in the background. The answers
 /// go to the log. If one is lost, the next such action asks again.
-pub fn fetch_ahead(quota: &Arc<Quota>, lead: &Arc<LeaderState>, ahead: &[AheadV1]) {
+pub fn fetch_ahead(quota: &Arc<Quota>, lead: &Arc<LeaderState>, ahead: &[LeasePrefetchV1]) {
     for one in ahead {
-        let ask = lead.machine().lock().ledger.ask_ahead(one);
+        let ask = lead.machine().lock().ledger.prefetch_request(one);
         if let Some(ask) = ask.filter(|ask| lead.fetches.join_ahead(*ask)) {
             quota.env.scope.spawn(fetch_and_tell(quota.clone(), lead.clone(), place_of(&ask)));
         }
@@ -84,7 +84,7 @@ pub fn fetch_ahead(quota: &Arc<Quota>, lead: &Arc<LeaderState>, ahead: &[AheadV1
 async fn fetch_and_tell(quota: Arc<Quota>, lead: Arc<LeaderState>, lease_key: (LeaseKey, bool)) {
     while let Some(PendingLeaseRequest { mut ask, tell, is_ahead }) = lead.fetches.next(&lease_key) {
         if is_ahead {
-            tell_ahead(&quota, &lead, AheadV1 { lease: ask.lease, is_critical: ask.is_critical }).await;
+            tell_ahead(&quota, &lead, LeasePrefetchV1 { lease: ask.lease, is_critical: ask.is_critical }).await;
             continue;
         }
         // Updates the counters, because more may have been used or received since.
@@ -97,10 +97,10 @@ async fn fetch_and_tell(quota: Arc<Quota>, lead: Arc<LeaderState>, lease_key: (L
 
 /// Reports the units now owed. Repeats this once if the share was reset meanwhile, because only
 /// then the debt can be reported.
-async fn tell_ahead(quota: &Arc<Quota>, lead: &Arc<LeaderState>, ahead: AheadV1) {
+async fn tell_ahead(quota: &Arc<Quota>, lead: &Arc<LeaderState>, ahead: LeasePrefetchV1) {
     let now = || {
         let machine = lead.machine().lock();
-        (machine.ledger.ask_ahead(&ahead), machine.ledger.share(&ahead.lease).counters)
+        (machine.ledger.prefetch_request(&ahead), machine.ledger.share(&ahead.lease).counters)
     };
     let (Some(ask), _) = now() else { return };
     let fetched = fetch_once(quota, lead, ask).await;
@@ -115,7 +115,7 @@ async fn tell_ahead(quota: &Arc<Quota>, lead: &Arc<LeaderState>, ahead: AheadV1)
     }
 }
 
-async fn fetch_once(quota: &Arc<Quota>, lead: &LeaderState, ask: LeaseAskV1) -> Result<LeaseOutcome, Problem> {
+async fn fetch_once(quota: &Arc<Quota>, lead: &LeaderState, ask: LeaseDemandV1) -> Result<LeaseOutcome, Problem> {
     let bootstrap_record =
         quota.topology.bootstrap_record().ok_or_else(|| unavailable("this node has not joined its cluster yet"))?;
     let parent = meta::group_of(&bootstrap_record, ask.lease.slot);
@@ -153,7 +153,7 @@ async fn grant(
     quota: &Arc<Quota>,
     replica: &PartitionReplica,
     lead: &LeaderState,
-    ask: LeaseAskV1,
+    ask: LeaseDemandV1,
 ) -> Result<LeaseTakeV1, String> {
     let first = granted_in(replica, lead, ask).await?;
     if first.covers(&ask) {
@@ -192,12 +192,12 @@ async fn freed_by(
     quota: &Arc<Quota>,
     replica: &PartitionReplica,
     lead: &LeaderState,
-    (child, ask): (u32, LeaseAskV1),
+    (child, ask): (u32, LeaseDemandV1),
 ) -> Option<Answered> {
     let recall = RecallRequestV1 { group: GroupId(child), lease: ask.lease };
     let counters = ask_leader(&quota.replicas, recall.group, &recall, RECALL_TIMEOUT).await.ok()?;
     let (need, waiting, want, pinned, spends) = (0, 0, 0, 0, 0);
-    let noted = LeaseAskV1 { child, counters, need, waiting, want, pinned, spends, ..ask };
+    let noted = LeaseDemandV1 { child, counters, need, waiting, want, pinned, spends, ..ask };
     granted_in(replica, lead, noted).await.ok()
 }
 
@@ -213,18 +213,18 @@ struct Answered {
 
 impl Answered {
     /// Units that the child may use beyond those it knew of.
-    fn given(&self, ask: &LeaseAskV1) -> u64 {
+    fn given(&self, ask: &LeaseDemandV1) -> u64 {
         let known = if self.life_ns.0 == ask.counters.born_ns { ask.counters.granted } else { 0 };
         self.granted.saturating_sub(known)
     }
 
     /// True if the grant is enough for everything waiting at the child.
-    fn covers(&self, ask: &LeaseAskV1) -> bool {
+    fn covers(&self, ask: &LeaseDemandV1) -> bool {
         self.given(ask) >= ask.waiting
     }
 
     /// Request for the remaining need, as the child would send it after receiving this grant.
-    fn rest_of(&self, ask: &LeaseAskV1) -> LeaseAskV1 {
+    fn rest_of(&self, ask: &LeaseDemandV1) -> LeaseDemandV1 {
         let given = self.given(ask);
         if given == 0 {
             return *ask;
@@ -233,10 +233,10 @@ impl Answered {
         let reported = if born_ns == ask.counters.born_ns { ask.counters } else { CountersV1::default() };
         let waiting = ask.waiting.saturating_sub(given);
         let counters = CountersV1 { born_ns, granted: self.granted, ..reported };
-        LeaseAskV1 { counters, need: ask.need.min(waiting), waiting, want: waiting, ..*ask }
+        LeaseDemandV1 { counters, need: ask.need.min(waiting), waiting, want: waiting, ..*ask }
     }
 
-    fn take(&self, ask: &LeaseAskV1, refused: bool) -> LeaseTakeV1 {
+    fn take(&self, ask: &LeaseDemandV1, refused: bool) -> LeaseTakeV1 {
         let Self { life_ns, granted, wait_ns, used, .. } = *self;
         LeaseTakeV1 {
             lease: ask.lease,
@@ -254,7 +254,7 @@ impl Answered {
 }
 
 /// Passes one request through the parent's log.
-async fn granted_in(replica: &PartitionReplica, lead: &LeaderState, ask: LeaseAskV1) -> Result<Answered, String> {
+async fn granted_in(replica: &PartitionReplica, lead: &LeaderState, ask: LeaseDemandV1) -> Result<Answered, String> {
     let proposed = replica.propose(lead, HeaderV1::LeaseGrant(ask), Vec::new(), PROPOSE_TIMEOUT).await;
     let (entry, at) = proposed.map_err(|problem| problem.detail)?;
     match entry.results[at].outcome.clone() {

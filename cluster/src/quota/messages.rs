@@ -1,7 +1,7 @@
 //! Messages about usage, leases and settlements.
 
-use nethical_governance::command::{CountersV1, LeaseAskV1, LeaseKey, LeaseTakeV1};
-use nethical_governance::quota::whole::{UsedV1, WholeV1};
+use nethical_governance::command::{CountersV1, LeaseDemandV1, LeaseKey, LeaseTakeV1};
+use nethical_governance::quota::whole::{TotalUsageV1, UsedV1};
 use nethical_protocol::decision::{ActionOutcome, Settlement};
 use nethical_protocol::ids::{DecisionId, GroupId};
 
@@ -22,7 +22,7 @@ message! {
         /// Group of the lease's parent.
         pub group: GroupId,
         /// Requested share.
-        pub ask: LeaseAskV1,
+        pub ask: LeaseDemandV1,
     }
 
     /// Asks a child to return the units that it does not use.
@@ -73,5 +73,5 @@ leader_responses! {
     /// Counters of a group's shares, one per lease, in order.
     SharesResponseV1 = Vec<CountersV1>;
     /// Totals, one per lease, in order. `None` if the limit is not known here.
-    LeaseTotalsResponseV1 = Vec<Option<WholeV1>>;
+    LeaseTotalsResponseV1 = Vec<Option<TotalUsageV1>>;
 }

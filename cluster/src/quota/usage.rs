@@ -18,7 +18,7 @@ use nethical_env::timeout;
 use nethical_governance::command::{ActorKeys, CountersV1, LeaseKey};
 use nethical_governance::quota::Subject;
 use nethical_governance::quota::lease::Share;
-use nethical_governance::quota::whole::{UsedV1, WholeV1};
+use nethical_governance::quota::whole::{TotalUsageV1, UsedV1};
 use nethical_protocol::action::Action;
 use nethical_protocol::api::{LimitUsage, UsageQuery};
 use nethical_protocol::control::{KeyPart, LimitSpec};
@@ -69,10 +69,11 @@ pub async fn of(quota: Arc<Quota>, query: UsageQuery) -> Result<Vec<LimitUsage>,
     Ok(usage)
 }
 
-fn usage_of(known: &UsedV1, spec: &LimitSpec, wholes: &BTreeMap<LeaseKey, WholeV1>, silent: &[u32]) -> LimitUsage {
+fn usage_of(known: &UsedV1, spec: &LimitSpec, wholes: &BTreeMap<LeaseKey, TotalUsageV1>, silent: &[u32]) -> LimitUsage {
     let whole = known.lease.and_then(|lease| wholes.get(&lease));
     let UsedV1 { cap, used, reset_ns, .. } = *known;
-    let WholeV1 { used, unknown, reset_ns } = whole.copied().unwrap_or(WholeV1 { used, unknown: 0, reset_ns });
+    let TotalUsageV1 { used, unknown, reset_ns } =
+        whole.copied().unwrap_or(TotalUsageV1 { used, unknown: 0, reset_ns });
     LimitUsage {
         limit: spec.clone(),
         used,
@@ -124,7 +125,7 @@ type LeaseCounters = (LeaseKey, Vec<(u32, CountersV1)>);
 
 /// Total usage of leases over all partitions, from the parents that answer. Also returns the silent
 /// groups.
-async fn wholes(quota: &Arc<Quota>, leases: &[LeaseKey]) -> (BTreeMap<LeaseKey, WholeV1>, Vec<u32>) {
+async fn wholes(quota: &Arc<Quota>, leases: &[LeaseKey]) -> (BTreeMap<LeaseKey, TotalUsageV1>, Vec<u32>) {
     let ask = |group: GroupId| (group, SharesRequestV1 { group, leases: leases.to_vec() });
     let asks = quota.topology.partitions().map(ask).collect();
     let (shares, mut silent) = ask_leaders(&quota.replicas, asks, ASK_TIMEOUT).await;
@@ -150,7 +151,7 @@ async fn wholes(quota: &Arc<Quota>, leases: &[LeaseKey]) -> (BTreeMap<LeaseKey, 
 }
 
 /// Asks one parent, in as many messages as the counters of all partitions need.
-async fn whole(quota: &Arc<Quota>, mut ask: LeaseTotalsRequestV1) -> Option<Vec<(LeaseKey, WholeV1)>> {
+async fn whole(quota: &Arc<Quota>, mut ask: LeaseTotalsRequestV1) -> Option<Vec<(LeaseKey, TotalUsageV1)>> {
     let mut found = Vec::new();
     while !ask.told.is_empty() {
         let rest = ask.told.split_off(page_len(&ask.told, MESSAGE_PAGE_BYTES_MAX));

@@ -10,7 +10,7 @@ use futures::FutureExt;
 use futures::future::{BoxFuture, join_all};
 
 use nethical_env::timeout;
-use nethical_governance::ledger::Unfit;
+use nethical_governance::ledger::Unjudgeable;
 use nethical_protocol::action::Action;
 use nethical_protocol::decision::dry_run::{DryRunAnswer, DryRunResult};
 use nethical_protocol::error::{Code, Problem};
@@ -145,9 +145,9 @@ fn judge(router: &Router, lead: &LeaderState, action: &Action, now_ns: u64) -> R
                 dry_run.barred = bundle_of(&view, &foretold).is_some_and(|bundle| bundle.bars(action, &foretold.rules));
                 return Ok(dry_run);
             }
-            Err(Unfit::Stale(_)) => {}
-            Err(Unfit::UnknownTenant) => return Err(absent()),
-            Err(Unfit::AgentsFull) => return Err(agents_full()),
+            Err(Unjudgeable::Stale(_)) => {}
+            Err(Unjudgeable::UnknownTenant) => return Err(absent()),
+            Err(Unjudgeable::AgentsFull) => return Err(agents_full()),
         }
     }
     Err(Problem::new(Code::StaleEvaluation, "the agent changed while its action was evaluated").retry_after_ms(100))

@@ -187,7 +187,7 @@ fn halve(score: u16, age_ns: u64) -> u16 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::command::VerdictWord;
+    use crate::command::VerdictOrAllow;
 
     fn found(severity: u16) -> EvaluationV1 {
         EvaluationV1 { detections: vec![DetectionV1 { detector: 1, severity }], ..EvaluationV1::default() }
@@ -243,7 +243,7 @@ mod tests {
 
     #[test]
     fn blocked_by_policy_is_a_violation_and_escalated_is_not() {
-        let word = |verdict| EvaluationV1 { verdict: VerdictWord(verdict), ..EvaluationV1::default() };
+        let word = |verdict| EvaluationV1 { verdict: VerdictOrAllow(verdict), ..EvaluationV1::default() };
         let profile = RiskProfile::default();
         assert!(!profile.assess(1, &word(Verdict::Escalate), &[]).violates);
         assert_eq!(profile.assess(1, &word(Verdict::Block), &[]).terms[1], BLOCKED_SEVERITY);

@@ -26,13 +26,13 @@ impl Ledger {
             return OutcomeV1::NoEffect;
         }
         for revised in control.facts.iter().filter(|revised| revised.revision > current) {
-            self.take_fact(revised.revision, &revised.fact);
+            self.apply_fact(revised.revision, &revised.fact);
             self.control_rev = revised.revision;
         }
         OutcomeV1::ControlApplied { revision: self.control_rev }
     }
 
-    fn take_fact(&mut self, revision: ControlRevision, fact: &ControlFact) {
+    fn apply_fact(&mut self, revision: ControlRevision, fact: &ControlFact) {
         match fact {
             // A tenant's placement is fixed at creation. Moving its agents to other slots would
             // split counters.
@@ -68,7 +68,7 @@ impl Ledger {
             ControlFact::LegalHold(fact) => self.retention.hold(revision, *fact, self.now_ns),
             ControlFact::LegalHoldLifted(id) => self.retention.lift(*id, self.now_ns),
             ControlFact::Erase { tenant, subject } => self.erase_subject(*tenant, *subject, revision),
-            ControlFact::TenantEnded(tenant) => self.end_tenant(revision, *tenant),
+            ControlFact::TenantEnded(tenant) => self.delete_tenant(revision, *tenant),
             ControlFact::TenantErased { tenant, agents } => {
                 agents.iter().for_each(|agent| self.erase_subject(*tenant, *agent, revision));
             }
@@ -77,7 +77,7 @@ impl Ledger {
 
     /// Forgets a tenant with its agents. Nobody could release the held ones any more, so they would
     /// keep their places for ever.
-    fn end_tenant(&mut self, revision: ControlRevision, tenant: KeyedId) {
+    fn delete_tenant(&mut self, revision: ControlRevision, tenant: KeyedId) {
         self.tenants.remove(&tenant);
         self.quarantine.set(revision, QuarantineFact { tenant, rules: Vec::new() });
         let own: Vec<_> = self.agents.keys().filter(|key| key.tenant == tenant).copied().collect();

@@ -24,7 +24,7 @@ use nethical_protocol::{probe, sometimes};
 
 use super::Ledger;
 use super::expire::{SWEPT_PER_DECISION, Timer};
-use super::judge::{Ruling, held_of, subject_of};
+use super::judge::{Ruling, hold_target_of, subject_of};
 use crate::agent::AgentEntry;
 use crate::agent::release::Release;
 use crate::command::{DecideV1, RepeatsV1};
@@ -49,11 +49,11 @@ impl Ledger {
         let ruling = self.judge(self.now_ns, decide, before, judgement);
         // An action that is refused for another reason needs no share.
         if ruling.decided.verdict.is_allowed()
-            && let Some(short) = self.lease_short(&ruling.judgement, decide.is_critical)
+            && let Some(short) = self.lease_shortfall(&ruling.judgement, decide.is_critical)
         {
             return short;
         }
-        self.carry_out(decide, ruling)
+        self.execute(decide, ruling)
     }
 
     /// True if a hold stops the action. What looks like a repeat may then be another call
@@ -61,25 +61,25 @@ impl Ledger {
     fn is_held(&self, decide: &DecideV1) -> bool {
         let agent = self.agents.get(&decide.actor);
         let mut is_held = agent.is_some_and(|agent| !agent.status_verdict().is_allowed());
-        self.holds.matching(held_of(decide), |_, verdict| is_held |= !verdict.is_allowed());
+        self.holds.matching(hold_target_of(decide), |_, verdict| is_held |= !verdict.is_allowed());
         is_held
     }
 
     /// Makes a judged action a decision: stores its agent, charges the limits, and opens or uses
     /// its reservation and its approval.
-    fn carry_out(&mut self, decide: &DecideV1, ruling: Ruling) -> OutcomeV1 {
+    fn execute(&mut self, decide: &DecideV1, ruling: Ruling) -> OutcomeV1 {
         let Ruling { decided, agent, judgement, holds, review } = ruling;
         let goes_ahead = decided.verdict.is_allowed();
-        self.keep_agent(decide, agent, decided.verdict);
+        self.store_agent(decide, agent, decided.verdict);
         let ahead = match goes_ahead {
-            true => self.quota.asks_ahead(&judgement, decide.is_critical),
+            true => self.quota.prefetches_for(&judgement, decide.is_critical),
             false => Vec::new(),
         };
         let quota = self.quota.settle(judgement, goes_ahead);
         if goes_ahead && decide.reserves() {
             self.reserve(decide, holds);
         }
-        self.carry_review(decide, review, decided.verdict);
+        self.apply_review(decide, review, decided.verdict);
         self.take_keys(decide);
         self.sweep_agents(SWEPT_PER_DECISION);
         OutcomeV1::Decided(DecidedV1 { quota, ahead, ..decided })
@@ -87,7 +87,7 @@ impl Ledger {
 
     /// Stores the agent as the decision leaves it, with the timer of its hold and the marks
     /// of what it was shown.
-    fn keep_agent(&mut self, decide: &DecideV1, agent: AgentEntry, verdict: Verdict) {
+    fn store_agent(&mut self, decide: &DecideV1, agent: AgentEntry, verdict: Verdict) {
         let key = decide.actor;
         if !decide.marks.is_empty() {
             sometimes!(true, "an agent was shown content");
@@ -108,7 +108,7 @@ impl Ledger {
     }
 
     /// Counts repeats of a denial that were answered from memory as further denials of the agent.
-    pub(super) fn note_repeats(&mut self, repeats: &RepeatsV1) -> OutcomeV1 {
+    pub(super) fn record_repeats(&mut self, repeats: &RepeatsV1) -> OutcomeV1 {
         let Some(agent) = self.agents.get_mut(&repeats.actor) else { return OutcomeV1::NoEffect };
         if repeats.count == 0 {
             return OutcomeV1::NoEffect;

@@ -16,7 +16,7 @@ use sha2::{Digest, Sha256};
 use nethical_protocol::ids::KeyedId;
 
 use super::Ledger;
-use crate::dedup::Memory;
+use crate::dedup::TenantRequests;
 
 impl Ledger {
     /// Digest of the ledger. Equal on all replicas that have applied the same entries, with or
@@ -96,7 +96,7 @@ impl Encoder {
         self
     }
 
-    fn memory(&mut self, (tenant, memory): (&KeyedId, &Memory)) -> &mut Self {
+    fn memory(&mut self, (tenant, memory): (&KeyedId, &TenantRequests)) -> &mut Self {
         self.put(&(*tenant, memory.low_water_ms, table(memory.records.iter())))
     }
 }

@@ -14,19 +14,24 @@ use crate::outcome::DecidedV1;
 
 /// Log time of the action. Any time without expired items will do.
 const NOW_NS: u64 = 1_000_000_000_000;
-const SOMEBODY: KeyedId = KeyedId([1; 16]);
+const DUMMY_ID: KeyedId = KeyedId([1; 16]);
 const POLICY_REV: ControlRevision = ControlRevision(2);
 
 /// Decides an action of an agent with this status and risk score (0..1000). Judges it as replicas
 /// do.
-pub fn decide_alone(evaluation: EvaluationV1, kind: ActionKind, status: AgentStatus, score: u16) -> Option<DecidedV1> {
-    let actor = ActorKeys { slot: Slot(0), tenant: SOMEBODY, agent: SOMEBODY };
+pub fn decide_standalone(
+    evaluation: EvaluationV1,
+    kind: ActionKind,
+    status: AgentStatus,
+    score: u16,
+) -> Option<DecidedV1> {
+    let actor = ActorKeys { slot: Slot(0), tenant: DUMMY_ID, agent: DUMMY_ID };
     let risk = RiskProfile { score: score.min(1_000), at_ns: NOW_NS, ..RiskProfile::default() };
     let agent = AgentEntry { status, risk, ..AgentEntry::default() };
     let mut ledger = Ledger::new(0);
     ledger.control_rev = POLICY_REV;
     ledger.policy = Some(PolicyInForce { revision: POLICY_REV, digest: [0; 32], canary: None });
-    ledger.tenants.insert(SOMEBODY, Placement::Single);
+    ledger.tenants.insert(DUMMY_ID, Placement::Single);
     ledger.agents.insert(actor, agent);
     ledger.dry_run(NOW_NS, &command(evaluation, kind, actor, agent.version())).ok()
 }
@@ -34,7 +39,7 @@ pub fn decide_alone(evaluation: EvaluationV1, kind: ActionKind, status: AgentSta
 fn command(evaluation: EvaluationV1, kind: ActionKind, actor: ActorKeys, agent_version: [u8; 8]) -> DecideV1 {
     let issued_at_ms = NOW_NS / 1_000_000;
     DecideV1 {
-        request: RequestKey { id: SOMEBODY, content: [0; 8], issued_at_ms, client_chosen: false },
+        request: RequestKey { id: DUMMY_ID, content: [0; 8], issued_at_ms, client_chosen: false },
         actor,
         session: KeyedId::NONE,
         cohort: KeyedId::NONE,
@@ -54,7 +59,7 @@ fn command(evaluation: EvaluationV1, kind: ActionKind, actor: ActorKeys, agent_v
         body_commitment: [0; 32],
         region_in_cluster: KeyedId::NONE,
         model_score: None,
-        review: ReviewV1 { digest: SOMEBODY, ..ReviewV1::default() },
+        review: ReviewV1 { digest: DUMMY_ID, ..ReviewV1::default() },
         is_critical: false,
         has_asked: false,
         sealing: None,
@@ -67,13 +72,13 @@ mod tests {
     use nethical_protocol::decision::Verdict;
 
     use super::*;
-    use crate::command::VerdictWord;
+    use crate::command::VerdictOrAllow;
 
     #[test]
     fn status_and_risk_speak_beside_policy_as_they_do_in_a_cluster() {
         let verdict = |policy: Verdict, status: AgentStatus, score: u16| {
-            let evaluation = EvaluationV1 { verdict: VerdictWord(policy), ..EvaluationV1::default() };
-            decide_alone(evaluation, ActionKind::ToolCall, status, score).map(|decided| decided.verdict)
+            let evaluation = EvaluationV1 { verdict: VerdictOrAllow(policy), ..EvaluationV1::default() };
+            decide_standalone(evaluation, ActionKind::ToolCall, status, score).map(|decided| decided.verdict)
         };
         for (policy, status, score, is) in [
             (Verdict::Allow, AgentStatus::Active, 0, Verdict::Allow),

@@ -50,7 +50,7 @@ impl Ledger {
             sometimes!(matches!(timer, Timer::Reservation(_)), "a reservation expired");
             match timer {
                 Timer::Reservation(key) => self.expire_reservation(key),
-                Timer::Approval(key) => self.lapse_approval(key, due_ns),
+                Timer::Approval(key) => self.expire_approval(key, due_ns),
                 Timer::Agent(key) => {
                     self.releases.remove(&key);
                     if let Some(agent) = self.agents.get_mut(&key) {

@@ -25,7 +25,7 @@ use crate::scores::{Class, blend};
 
 /// Reason why an evaluated action cannot be judged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Unfit {
+pub enum Unjudgeable {
     /// The evaluation no longer matches the state and must be repeated.
     Stale(Stale),
     /// This group does not know the tenant yet.
@@ -34,12 +34,12 @@ pub enum Unfit {
     AgentsFull,
 }
 
-impl From<Unfit> for OutcomeV1 {
-    fn from(unfit: Unfit) -> Self {
+impl From<Unjudgeable> for OutcomeV1 {
+    fn from(unfit: Unjudgeable) -> Self {
         match unfit {
-            Unfit::Stale(stale) => Self::Stale(stale),
-            Unfit::UnknownTenant => Self::UnknownTenant,
-            Unfit::AgentsFull => Self::AgentsFull,
+            Unjudgeable::Stale(stale) => Self::Stale(stale),
+            Unjudgeable::UnknownTenant => Self::UnknownTenant,
+            Unjudgeable::AgentsFull => Self::AgentsFull,
         }
     }
 }
@@ -67,50 +67,50 @@ impl Ledger {
     ///
     /// # Errors
     /// As for a decision that is not executed.
-    pub fn dry_run(&self, now_ns: u64, decide: &DecideV1) -> Result<DecidedV1, Unfit> {
+    pub fn dry_run(&self, now_ns: u64, decide: &DecideV1) -> Result<DecidedV1, Unjudgeable> {
         let now_ns = now_ns.max(self.now_ns);
         let before = self.fitting(decide)?;
         let judgement = self.quota.judge(&subject_of(decide), &decide.costs, now_ns);
         let mut ruling = self.judge(now_ns, decide, before, judgement);
-        if ruling.decided.verdict.is_allowed() && ruling.judgement.shorts().next().is_some() {
-            ruling = self.judge(now_ns, decide, before, ruling.judgement.by_last_word());
+        if ruling.decided.verdict.is_allowed() && ruling.judgement.shortfalls().next().is_some() {
+            ruling = self.judge(now_ns, decide, before, ruling.judgement.by_last_report());
         }
         let Ruling { decided, judgement, .. } = ruling;
-        let quota = self.quota.foresee(judgement, decided.verdict.is_allowed());
+        let quota = self.quota.preview(judgement, decided.verdict.is_allowed());
         Ok(DecidedV1 { quota, ..decided })
     }
 
     /// The action's agent, if the evaluation matches the state.
-    pub(super) fn fitting(&self, decide: &DecideV1) -> Result<AgentEntry, Unfit> {
+    pub(super) fn fitting(&self, decide: &DecideV1) -> Result<AgentEntry, Unjudgeable> {
         let accepts_stale = probe::planted("stale-evaluation-accepted");
-        let Some(policy) = self.policy else { return Err(Unfit::Stale(Stale::NoPolicy)) };
+        let Some(policy) = self.policy else { return Err(Unjudgeable::Stale(Stale::NoPolicy)) };
         if policy.revision != decide.policy_rev && !accepts_stale {
             sometimes!(true, "the policy changed while an action was evaluated");
-            return Err(Unfit::Stale(Stale::Policy));
+            return Err(Unjudgeable::Stale(Stale::Policy));
         }
         // The revision determines the bundle for an agent. A proposer that used the other one is
         // stale too.
         let by_canary = policy.is_canary_for(decide.actor.agent);
         if by_canary != decide.by_canary && !accepts_stale {
-            return Err(Unfit::Stale(Stale::Policy));
+            return Err(Unjudgeable::Stale(Stale::Policy));
         }
         sometimes!(by_canary, "a canary decided");
         if !self.tenants.contains_key(&decide.actor.tenant) {
-            return Err(Unfit::UnknownTenant);
+            return Err(Unjudgeable::UnknownTenant);
         }
         if decide.patterns_rev < self.patterns_rev {
-            return Err(Unfit::Stale(Stale::Patterns));
+            return Err(Unjudgeable::Stale(Stale::Patterns));
         }
         let agent = self.agents.get(&decide.actor).copied();
         if agent.is_none() && !self.admits_agent(decide.actor.tenant) {
-            return Err(Unfit::AgentsFull);
+            return Err(Unjudgeable::AgentsFull);
         }
         let agent = agent.unwrap_or_default();
         if agent.version() != decide.agent_version && !accepts_stale {
             sometimes!(true, "the agent changed while its action was evaluated");
-            return Err(Unfit::Stale(Stale::Agent));
+            return Err(Unjudgeable::Stale(Stale::Agent));
         }
-        self.check_keys(decide).map_err(Unfit::Stale)?;
+        self.check_keys(decide).map_err(Unjudgeable::Stale)?;
         Ok(agent)
     }
 
@@ -122,7 +122,7 @@ impl Ledger {
 
     /// Judges an action that fits the state. `judgement` is that of the limits.
     pub(super) fn judge(&self, now_ns: u64, decide: &DecideV1, mut before: AgentEntry, judgement: Judgement) -> Ruling {
-        let findings = before.behaviour.judge(now_ns, &seen_of(decide));
+        let findings = before.behaviour.judge(now_ns, &sample_of(decide));
         let assessment = before.risk.assess(now_ns, &decide.evaluation, &findings);
         let holds = judgement.holds();
         let is_full = decide.reserves() && !self.may_reserve(decide, &holds);
@@ -132,15 +132,15 @@ impl Ledger {
         let (mut results, review_says) = self.check_results(decide, &before, risk, &judgement, review, is_full);
         results.extend(blended.and_then(|blended| blended.check_result()));
         results.extend(stuck(&findings).map(|calls| (Reverse(Verdict::Restrict), ReasonV1::Repetition(calls))));
-        let tripped = self.tripped(now_ns, decide, &before, &assessment, &findings, verdict_among(&results));
+        let tripped = self.tripped(now_ns, decide, &before, &assessment, &findings, most_severe_verdict(&results));
         if let Some((rule, fact)) = tripped {
             results.push((Reverse(verdict_of(fact.effect)), ReasonV1::AutomaticHold(rule)));
         }
-        let verdict = verdict_among(&results);
-        let review_says = review_says.filter(|_| review.is_told(verdict));
+        let verdict = most_severe_verdict(&results);
+        let review_says = review_says.filter(|_| review.is_reported(verdict));
         let last: Vec<ReasonV1> = blended.map(|blended| blended.reason).into_iter().chain(review_says).collect();
-        let reasons = reasons_among(results, tripped.map(|(rule, _)| rule), &last);
-        let agent = self.taught(now_ns, decide, before, &assessment, verdict, tripped);
+        let reasons = top_reasons(results, tripped.map(|(rule, _)| rule), &last);
+        let agent = self.updated_agent(now_ns, decide, before, &assessment, verdict, tripped);
         let decided = DecidedV1 {
             verdict,
             reasons,
@@ -181,7 +181,7 @@ impl Ledger {
             sometimes!(true, "a hold on an agent was enforced");
             say(verdict_of(hold.effect), hold.rule.map_or(ReasonV1::AgentHold, ReasonV1::AutomaticHold));
         }
-        self.holds.matching(held_of(decide), |id, verdict| {
+        self.holds.matching(hold_target_of(decide), |id, verdict| {
             sometimes!(true, "a hold on a tenant or the cluster was enforced");
             say(verdict, ReasonV1::Hold(id));
         });
@@ -200,7 +200,7 @@ impl Ledger {
 
     /// The agent after the decision: counts the action, teaches the profiles, and applies a hold or
     /// termination.
-    fn taught(
+    fn updated_agent(
         &self,
         now_ns: u64,
         decide: &DecideV1,
@@ -222,7 +222,7 @@ impl Ledger {
             agent.watch.count(assessment);
         }
         if verdict.is_allowed() {
-            agent.behaviour.learn(now_ns, &seen_of(decide));
+            agent.behaviour.learn(now_ns, &sample_of(decide));
         }
         if let Some(tripped) = tripped {
             // A tenant writes such rules, so their holds have a tenant's authority.
@@ -236,7 +236,7 @@ impl Ledger {
     }
 }
 
-pub(super) fn held_of(decide: &DecideV1) -> HoldTarget<'_> {
+pub(super) fn hold_target_of(decide: &DecideV1) -> HoldTarget<'_> {
     let DecideV1 { actor, cohort, tool, also, session, region_in_cluster, .. } = decide;
     HoldTarget {
         tenant: actor.tenant,
@@ -252,7 +252,7 @@ pub(super) fn held_of(decide: &DecideV1) -> HoldTarget<'_> {
 type CheckResult = (Reverse<Verdict>, ReasonV1);
 
 /// Returns the most severe verdict.
-fn verdict_among(results: &[CheckResult]) -> Verdict {
+fn most_severe_verdict(results: &[CheckResult]) -> Verdict {
     results.iter().map(|(Reverse(verdict), _)| *verdict).max().unwrap_or(Verdict::Allow)
 }
 
@@ -279,7 +279,7 @@ fn blended(decide: &DecideV1, assessment: &Assessment) -> Option<Blended> {
 
 /// Selects the most severe reasons. Always includes the rule of a hold that begins here, because
 /// the leaf must contain it. Reasons in `last` come at the end and are never cut.
-fn reasons_among(mut results: Vec<CheckResult>, begins: Option<RuleNumber>, last: &[ReasonV1]) -> Vec<ReasonV1> {
+fn top_reasons(mut results: Vec<CheckResult>, begins: Option<RuleNumber>, last: &[ReasonV1]) -> Vec<ReasonV1> {
     results.retain(|(_, reason)| !last.contains(reason));
     results.sort_unstable();
     let most = REASONS_MAX - last.len();
@@ -293,7 +293,7 @@ fn reasons_among(mut results: Vec<CheckResult>, begins: Option<RuleNumber>, last
 }
 
 /// The fields of the action for the agent's behaviour profile.
-pub(super) fn seen_of(decide: &DecideV1) -> ActionSample {
+pub(super) fn sample_of(decide: &DecideV1) -> ActionSample {
     ActionSample {
         kind: decide.kind,
         tool: decide.tool,

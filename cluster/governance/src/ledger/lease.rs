@@ -9,8 +9,8 @@ use nethical_protocol::limits::LIMITS_MATCHING_MAX;
 use nethical_protocol::sometimes;
 
 use super::Ledger;
-use crate::command::{LeaseAskV1, LeaseKey, LeaseTakeV1};
-use crate::outcome::{AheadV1, OutcomeV1};
+use crate::command::{LeaseDemandV1, LeaseKey, LeaseTakeV1};
+use crate::outcome::{LeasePrefetchV1, OutcomeV1};
 use crate::quota::judgement::Judgement;
 use crate::quota::lease::{Granted, PINNED_AFTER_NS, PINNED_NS, Share};
 use crate::quota::table::Limit;
@@ -24,65 +24,65 @@ impl Ledger {
     /// Builds the requests to the parents for all limits that an action lacks, by number. Holds
     /// back the units that it already has of earlier limits. `None` if it lacks none. If more than
     /// [`LIMITS_MATCHING_MAX`] are lacking, the rest waits for another round.
-    pub(super) fn lease_short(&mut self, judgement: &Judgement, is_critical: bool) -> Option<OutcomeV1> {
-        let shorts: Vec<(LeaseKey, u64, bool)> = judgement.shorts().take(LIMITS_MATCHING_MAX).collect();
-        let (first, ..) = *shorts.first()?;
+    pub(super) fn lease_shortfall(&mut self, judgement: &Judgement, is_critical: bool) -> Option<OutcomeV1> {
+        let shortfalls: Vec<(LeaseKey, u64, bool)> = judgement.shortfalls().take(LIMITS_MATCHING_MAX).collect();
+        let (first, ..) = *shortfalls.first()?;
         sometimes!(true, "a share of a limit was too small");
-        sometimes!(shorts.len() > 1, "shares of several limits were too small");
-        for (lease, cost) in judgement.had_before_short() {
+        sometimes!(shortfalls.len() > 1, "shares of several limits were too small");
+        for (lease, cost) in judgement.covered_before_shortfall() {
             self.quota.leases.pin(&lease, cost, self.now_ns);
         }
-        let asks = shorts.into_iter().map(|(lease, cost, is_spent)| {
-            let ask = self.ask_for(lease, cost, is_critical);
+        let demands = shortfalls.into_iter().map(|(lease, cost, is_spent)| {
+            let demand = self.lease_request(lease, cost, is_critical);
             let pinned_ns = if lease == first { PINNED_NS } else { PINNED_AFTER_NS };
-            LeaseAskV1 { pinned_ns, spends: if is_spent { cost } else { 0 }, ..ask }
+            LeaseDemandV1 { pinned_ns, spends: if is_spent { cost } else { 0 }, ..demand }
         });
-        Some(OutcomeV1::LeaseShort(asks.collect()))
+        Some(OutcomeV1::LeaseShort(demands.collect()))
     }
 
     /// Builds one request: the missing units, and those that the group will soon need.
-    fn ask_for(&self, lease: LeaseKey, need: u64, is_critical: bool) -> LeaseAskV1 {
+    fn lease_request(&self, lease: LeaseKey, need: u64, is_critical: bool) -> LeaseDemandV1 {
         let share = self.quota.leases.share(&lease);
         let cap = self.leased(&lease).map_or(0, |limit| limit.meter(self.now_ns).cap());
         let need = need.saturating_add(share.debt(self.now_ns));
-        let want = need.max(soon_needed(cap, &share, is_critical));
-        LeaseAskV1 { need, waiting: need, want, pinned: need, ..self.empty_ask(lease, &share, is_critical) }
+        let want = need.max(prefetch_units(cap, &share, is_critical));
+        LeaseDemandV1 { need, waiting: need, want, pinned: need, ..self.report_request(lease, &share, is_critical) }
     }
 
     /// Builds a request for no units. It reports the share's counters and gets the total use.
-    fn empty_ask(&self, lease: LeaseKey, share: &Share, is_critical: bool) -> LeaseAskV1 {
-        LeaseAskV1 { lease, child: self.group, counters: share.counters, is_critical, ..LeaseAskV1::default() }
+    fn report_request(&self, lease: LeaseKey, share: &Share, is_critical: bool) -> LeaseDemandV1 {
+        LeaseDemandV1 { lease, child: self.group, counters: share.counters, is_critical, ..LeaseDemandV1::default() }
     }
 
     /// Builds a request to a parent in advance, when no action waits. For a limit that never
     /// refuses, it asks for the debt and one more unit, because any grant helps. For other limits
     /// it asks only for the total use. `None` if it is no longer needed.
-    pub fn ask_ahead(&self, ahead: &AheadV1) -> Option<LeaseAskV1> {
-        let AheadV1 { lease, is_critical } = *ahead;
+    pub fn prefetch_request(&self, prefetch: &LeasePrefetchV1) -> Option<LeaseDemandV1> {
+        let LeasePrefetchV1 { lease, is_critical } = *prefetch;
         let limit = self.leased(&lease)?;
         let (share, now_ns, cap) = (self.quota.leases.share(&lease), self.now_ns, limit.meter(self.now_ns).cap());
-        let (owed, ask) = (share.debt(now_ns), self.empty_ask(lease, &share, is_critical));
+        let (owed, demand) = (share.debt(now_ns), self.report_request(lease, &share, is_critical));
         let has_enough = owed == 0 && share.balance(now_ns) > 0 && !share.is_tight(is_critical, now_ns);
         if has_enough || limit.fact.mode.is_enforce() {
-            return share.has_old_word(now_ns).then_some(ask);
+            return share.is_usage_stale(now_ns).then_some(demand);
         }
         let waiting = owed.saturating_add(1);
-        Some(LeaseAskV1 { need: 1, waiting, want: waiting.max(soon_needed(cap, &share, is_critical)), ..ask })
+        Some(LeaseDemandV1 { need: 1, waiting, want: waiting.max(prefetch_units(cap, &share, is_critical)), ..demand })
     }
 
     /// Parent's side: grants a share.
-    pub(super) fn grant_lease(&mut self, ask: &LeaseAskV1) -> OutcomeV1 {
-        let Some(meter) = self.leased(&ask.lease).map(|limit| limit.open_to(ask.is_critical, self.now_ns)) else {
+    pub(super) fn grant_lease(&mut self, demand: &LeaseDemandV1) -> OutcomeV1 {
+        let Some(meter) = self.leased(&demand.lease).map(|limit| limit.open_to(demand.is_critical, self.now_ns)) else {
             return OutcomeV1::NoEffect;
         };
-        self.quota.sweep_leases(&ask.lease, self.now_ns);
+        self.quota.sweep_leases(&demand.lease, self.now_ns);
         let granted = match meter.is_flow() {
-            true => self.quota.grant_flow(meter, ask, self.now_ns),
-            false => self.quota.leases.grant(ask, meter.cap()),
+            true => self.quota.grant_flow(meter, demand, self.now_ns),
+            false => self.quota.leases.grant(demand, meter.cap()),
         };
         let Some(Granted { life_ns, granted, freed, wait_ns, used }) = granted else { return OutcomeV1::NoEffect };
-        let held = self.quota.leases.held(&ask.lease, meter.is_flow());
-        let others = held.filter(|(child, account)| *child != ask.child && account.outstanding() > 0);
+        let held = self.quota.leases.held(&demand.lease, meter.is_flow());
+        let others = held.filter(|(child, account)| *child != demand.child && account.outstanding() > 0);
         let mut others: Vec<u32> = others.map(|(child, _)| child).collect();
         others.sort_unstable();
         others.dedup();
@@ -101,7 +101,7 @@ impl Ledger {
 
     /// Child's side: returns unspent units.
     pub(super) fn return_lease(&mut self, lease: &LeaseKey) -> OutcomeV1 {
-        let given = self.quota.leases.give_back(lease, self.now_ns);
+        let given = self.quota.leases.return_unused(lease, self.now_ns);
         given.map_or(OutcomeV1::NoEffect, |share| OutcomeV1::LeaseChanged(share.counters))
     }
 
@@ -120,6 +120,6 @@ impl Ledger {
 }
 
 /// Units that the group will soon need. The reserved part of a limit is granted only when needed.
-fn soon_needed(cap: u64, share: &Share, is_critical: bool) -> u64 {
+fn prefetch_units(cap: u64, share: &Share, is_critical: bool) -> u64 {
     if is_critical { 0 } else { (cap / PIECES).max(share.counters.spent / OF_SPENT) }
 }

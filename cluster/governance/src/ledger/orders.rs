@@ -129,7 +129,7 @@ impl Ledger {
     }
 
     /// True if this order was executed before.
-    pub fn has_taken(&self, order: &HoldCommandV1) -> bool {
+    pub fn has_executed(&self, order: &HoldCommandV1) -> bool {
         let answer = self.orders.answer(order.actor.tenant, &order.request, order.request.issued_at_ms);
         matches!(answer, Some(OutcomeV1::Duplicate { .. }))
     }

@@ -12,7 +12,7 @@
 use nethical_protocol::limits::LIMITS_MATCHING_MAX;
 
 use super::expire::Timer;
-use super::{Lapsed, LapsedV1, Ledger};
+use super::{ExpiredItem, ExpiredKindV1, Ledger};
 use crate::command::{DecideV1, SettleV1};
 use crate::outcome::{EndV1, OutcomeV1, SettledV1};
 use crate::quota::judgement::Hold;
@@ -64,7 +64,7 @@ impl Ledger {
         self.dedup.remember(tenant, &request, self.now_ms(), key.slot, leaf_index);
         let nothing = SettleV1::release((key.slot, reservation.agent.tenant), key.leaf_index, EXPIRED);
         let settled = self.end(key, &reservation, EndV1::Expired, &nothing);
-        self.lapsed.push(Lapsed { leaf_index, what: LapsedV1::Reservation(settled) });
+        self.lapsed.push(ExpiredItem { leaf_index, what: ExpiredKindV1::Reservation(settled) });
     }
 
     fn end(&mut self, key: ReservationKey, ended: &Reservation, end: EndV1, settle: &SettleV1) -> SettledV1 {

@@ -18,9 +18,9 @@ use nethical_protocol::limits::APPROVAL_TTL_S_MAX;
 use nethical_protocol::{probe, sometimes};
 
 use super::expire::Timer;
-use super::{Lapsed, LapsedV1, Ledger};
+use super::{ExpiredItem, ExpiredKindV1, Ledger};
 use crate::approval::{Approval, ApprovalKey};
-use crate::command::{ActorKeys, CommonV1, CoveredV1, DecideV1, ReachV1, WordV1};
+use crate::command::{ActorKeys, ApprovalDecisionV1, ApprovalScopeV1, CommonV1, CoveredV1, DecideV1};
 use crate::outcome::{ApprovalState, OutcomeV1, ReasonV1, ReviewedV1, Unapproved};
 
 const SECOND_NS: u64 = 1_000_000_000;
@@ -57,7 +57,7 @@ impl Review {
 
     /// True if the answer must mention the approval. It is not mentioned if it was neither opened
     /// nor used in the end.
-    pub(super) fn is_told(self, verdict: Verdict) -> bool {
+    pub(super) fn is_reported(self, verdict: Verdict) -> bool {
         match self {
             Self::Open(_) => verdict == Verdict::Escalate,
             Self::Approved(_) => verdict.is_allowed(),
@@ -130,7 +130,7 @@ impl Ledger {
     }
 
     /// Opens or uses the approval of a decision. The decision's leaf is the next one.
-    pub(super) fn carry_review(&mut self, decide: &DecideV1, review: Review, verdict: Verdict) {
+    pub(super) fn apply_review(&mut self, decide: &DecideV1, review: Review, verdict: Verdict) {
         let (at_ns, leaf_index) = (self.now_ns, self.next_leaf);
         match review {
             Review::Open(until_ns) if verdict == Verdict::Escalate => {
@@ -152,37 +152,37 @@ impl Ledger {
             }
             Review::Approved(key) if verdict.is_allowed() => {
                 sometimes!(true, "an approval was used");
-                self.approvals.use_once(&key, leaf_index);
+                self.approvals.consume(&key, leaf_index);
             }
             _ => {}
         }
     }
 
     /// Applies a person's answer to an approval.
-    pub(super) fn decide_approval(&mut self, word: &WordV1) -> OutcomeV1 {
-        let key = ApprovalKey { slot: word.slot, leaf_index: word.decision };
+    pub(super) fn decide_approval(&mut self, response: &ApprovalDecisionV1) -> OutcomeV1 {
+        let key = ApprovalKey { slot: response.slot, leaf_index: response.decision };
         let Some(known) = self.approvals.get(&key).copied() else { return OutcomeV1::NoApproval };
-        let state = if word.approves { ApprovalState::Approved } else { ApprovalState::Denied };
+        let state = if response.approves { ApprovalState::Approved } else { ApprovalState::Denied };
         if known.state == ApprovalState::Pending {
-            if let Err(stale) = self.use_agent_key(&known.agent, word.sealing.as_ref()) {
+            if let Err(stale) = self.use_agent_key(&known.agent, response.sealing.as_ref()) {
                 return OutcomeV1::Stale(stale);
             }
             let leaf_index = self.next_leaf;
-            if word.approves {
-                self.widen(key, &known, &word.reach);
+            if response.approves {
+                self.widen(key, &known, &response.reach);
             }
-            let Some(now) = self.approvals.move_on(&key, state, leaf_index) else { return OutcomeV1::NoApproval };
-            return OutcomeV1::Reviewed(reviewed(&key, &now, word.approver));
+            let Some(now) = self.approvals.transition(&key, state, leaf_index) else { return OutcomeV1::NoApproval };
+            return OutcomeV1::Reviewed(reviewed(&key, &now, response.approver));
         }
         // A denied approval never changes its state. All other states with an answer were approved.
         let was_approved = known.word_leaf != 0 && known.state != ApprovalState::Denied;
-        let same = known.word_leaf != 0 && was_approved == word.approves;
+        let same = known.word_leaf != 0 && was_approved == response.approves;
         let leaf_index = if known.word_leaf != 0 { known.word_leaf } else { known.end_leaf };
         if same { OutcomeV1::Duplicate { leaf_index } } else { OutcomeV1::Conflict { leaf_index } }
     }
 
     /// Lets an approval reach as far as its approver says.
-    fn widen(&mut self, key: ApprovalKey, known: &Approval, reach: &ReachV1) {
+    fn widen(&mut self, key: ApprovalKey, known: &Approval, reach: &ApprovalScopeV1) {
         sometimes!(!reach.common.digest.is_none(), "an approval was widened");
         let ttl_ns = u64::from(reach.ttl_s).min(APPROVAL_TTL_S_MAX).saturating_mul(SECOND_NS);
         let until_ns = if ttl_ns == 0 { known.until_ns } else { self.now_ns.saturating_add(ttl_ns) };
@@ -193,7 +193,7 @@ impl Ledger {
 
     /// Expires an approval, and forgets it later. Runs before the command that advanced the time.
     /// Adds a leaf if the state changes.
-    pub(super) fn lapse_approval(&mut self, key: ApprovalKey, due_ns: u64) {
+    pub(super) fn expire_approval(&mut self, key: ApprovalKey, due_ns: u64) {
         let Some(known) = self.approvals.get(&key).copied() else { return };
         if due_ns > known.until_ns {
             return self.approvals.forget(&key);
@@ -203,9 +203,9 @@ impl Ledger {
             sometimes!(true, "an approval expired");
             let leaf_index = self.next_leaf;
             self.next_leaf += 1;
-            let Some(now) = self.approvals.move_on(&key, ApprovalState::Expired, leaf_index) else { return };
-            let what = LapsedV1::Approval(reviewed(&key, &now, KeyedId::NONE));
-            self.lapsed.push(Lapsed { leaf_index, what });
+            let Some(now) = self.approvals.transition(&key, ApprovalState::Expired, leaf_index) else { return };
+            let what = ExpiredKindV1::Approval(reviewed(&key, &now, KeyedId::NONE));
+            self.lapsed.push(ExpiredItem { leaf_index, what });
         }
     }
 }

@@ -56,10 +56,10 @@ impl Ledger {
     pub(super) fn settle_erasures(&mut self, past: &[u64]) -> OutcomeV1 {
         match self.subjects.settle(past) {
             None => OutcomeV1::NoEffect,
-            Some(told) if told.is_empty() => OutcomeV1::KeysChanged,
-            Some(told) => {
+            Some(erased) if erased.is_empty() => OutcomeV1::KeysChanged,
+            Some(erased) => {
                 sometimes!(true, "an erasure was complete");
-                OutcomeV1::Erased(told)
+                OutcomeV1::Erased(erased)
             }
         }
     }

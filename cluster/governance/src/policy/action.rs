@@ -10,7 +10,7 @@ use nethical_protocol::decision::{AgentStatus, Verdict};
 
 use super::{Bundle, LocalTime, PolicyInput};
 use crate::analysis::{Analysis, Effects};
-use crate::command::{EvaluationV1, VerdictWord};
+use crate::command::{EvaluationV1, VerdictOrAllow};
 use crate::detect::content::facts_of;
 use crate::detect::{Detectors, Findings};
 use crate::outcome::RiskTier;
@@ -87,7 +87,7 @@ pub fn evaluate_in_session<'a>(
     let (result, remembered) = bundle.recall(&input(action, &analysis, &found, agent, bands));
     Evaluated {
         analysis,
-        evaluation: EvaluationV1 { verdict: VerdictWord(result.verdict), rules: result.rules, ..found },
+        evaluation: EvaluationV1 { verdict: VerdictOrAllow(result.verdict), rules: result.rules, ..found },
         obligations: result.obligations,
         reasons: result.reasons,
         remembered,

@@ -56,7 +56,7 @@ impl Quota {
     /// parent has refused and the share is too small, otherwise [`Band::Ok`].
     pub fn band(&self, number: LimitNumber, subject: &Subject<'_>, costs: &[CostV1], now_ns: u64) -> Band {
         let binds = self.limits.get(number).filter(|limit| limit.fact.tenant == subject.actor.tenant);
-        let Some(limit) = binds.filter(|limit| subject.falls_under(limit)) else { return Band::None };
+        let Some(limit) = binds.filter(|limit| subject.is_subject_to(limit)) else { return Band::None };
         let cost = cost_of(costs, limit).unwrap_or(0);
         let cost = if limit.is_leased { cost.max(1) } else { cost };
         let judged = self.judge_one(limit, subject.counter(limit), subject.claim(cost), now_ns);

@@ -30,7 +30,7 @@ impl Window {
 
     /// The window of people's calendar that a time is in. `clocks` are in order; without any, the
     /// calendar is UTC.
-    pub(super) fn of_people(window: CalendarWindow, clocks: &[ZoneOffset], now_ns: u64) -> Self {
+    pub(super) fn of_calendar(window: CalendarWindow, clocks: &[ZoneOffset], now_ns: u64) -> Self {
         let now_s = (i128::from(now_ns) / SECOND_NS) as i64;
         let ahead_s = clocks.iter().take_while(|clock| clock.from_s <= now_s).last().map_or(0, |clock| clock.ahead_s);
         let today = (now_s + i64::from(ahead_s)).div_euclid(DAY_S);
@@ -111,7 +111,7 @@ mod tests {
     const YEAR_S: i64 = 1_767_225_600;
 
     fn window(window: CalendarWindow, clocks: &[ZoneOffset], now_s: i64) -> (i64, i64) {
-        let found = Window::of_people(window, clocks, now_s as u64 * 1_000_000_000);
+        let found = Window::of_calendar(window, clocks, now_s as u64 * 1_000_000_000);
         let from_s = (found.from_ns / 1_000_000_000) as i64;
         (from_s, from_s + (found.length_ns / 1_000_000_000) as i64)
     }

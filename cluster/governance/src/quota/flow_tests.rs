@@ -10,7 +10,7 @@ use nethical_protocol::limits::CLOCK_ERROR_MS_MAX;
 use super::bucket::{GROUPS_APART_NS, Meter};
 use super::lease::{Leases, slot_of_lease};
 use super::{BucketKey, Quota};
-use crate::command::{CountersV1, LeaseAskV1, LeaseKey, LeaseTakeV1};
+use crate::command::{CountersV1, LeaseDemandV1, LeaseKey, LeaseTakeV1};
 use crate::quota::refill::LIFE_NS;
 
 const SECOND_NS: u64 = 1_000_000_000;
@@ -33,7 +33,7 @@ struct World {
     /// True time, and the error of each clock (the parent's last).
     now_ns: u64,
     ahead_ns: Vec<i64>,
-    asks: Vec<LeaseAskV1>,
+    asks: Vec<LeaseDemandV1>,
     takes: Vec<(usize, LeaseTakeV1)>,
     /// (log time of the child, units).
     spent: Vec<(u64, u64)>,
@@ -66,7 +66,7 @@ impl World {
     fn ask(&mut self, child: usize, need: u64, want: u64) {
         let counters = self.children[child].share(&self.lease).counters;
         let (lease, child, is_critical) = (self.lease, child as u32, false);
-        self.asks.push(LeaseAskV1 {
+        self.asks.push(LeaseDemandV1 {
             lease,
             child,
             counters,
@@ -127,7 +127,7 @@ impl World {
     /// Recalls a share: the child returns unused units and reports its spending.
     fn recall(&mut self, child: usize) {
         let now_ns = self.clock(child);
-        self.children[child].give_back(&self.lease, now_ns);
+        self.children[child].return_unused(&self.lease, now_ns);
         self.ask(child, 0, 0);
         self.hear(self.asks.len() - 1);
     }
@@ -200,11 +200,11 @@ fn run(kind: &LimitKind, ahead_ms: &[i64], steps: &[Step]) -> World {
             // are not available to the enforced one.
             Step::Owe(child, cost) => {
                 let (lease, now_ns) = (world.lease, world.clock(child));
-                world.children[child].spend_ahead(lease, world.meter, cost, now_ns);
+                world.children[child].overdraw(lease, world.meter, cost, now_ns);
             }
             Step::GiveBack(child) => {
                 let now_ns = world.clock(child);
-                world.children[child].give_back(&world.lease, now_ns);
+                world.children[child].return_unused(&world.lease, now_ns);
             }
             Step::Forget(child) => {
                 let (lease, now_ns) = (world.lease, world.clock(child));

@@ -81,7 +81,7 @@ impl Judged {
 impl Judgement {
     /// Decides leased limits whose share here is too small by what their parents last said about
     /// the whole limit. For questions, which ask no parent.
-    pub fn by_last_word(mut self) -> Self {
+    pub fn by_last_report(mut self) -> Self {
         for item in self.items.iter_mut().filter(|item| item.fit == Fit::Short) {
             item.fit = if report(item).remaining < item.cost { Fit::Exhausted } else { Fit::Available };
         }
@@ -120,14 +120,14 @@ impl Judgement {
 
     /// Leased limits with too small a share in this group, by number. Also returns the units
     /// needed, and true if the action spends them.
-    pub fn shorts(&self) -> impl Iterator<Item = (LeaseKey, u64, bool)> {
-        let shorts = self.items.iter().filter(|item| item.fit == Fit::Short);
-        shorts.filter_map(|item| Some((item.lease?, item.cost, item.takes_space())))
+    pub fn shortfalls(&self) -> impl Iterator<Item = (LeaseKey, u64, bool)> {
+        let shortfalls = self.items.iter().filter(|item| item.fit == Fit::Short);
+        shortfalls.filter_map(|item| Some((item.lease?, item.cost, item.takes_space())))
     }
 
     /// Leased limits with a large enough share, up to the first one that is too small, with the
     /// units needed. The action can hold them back while it waits for the others.
-    pub fn had_before_short(&self) -> impl Iterator<Item = (LeaseKey, u64)> {
+    pub fn covered_before_shortfall(&self) -> impl Iterator<Item = (LeaseKey, u64)> {
         let before = self.items.iter().take_while(|item| item.fit != Fit::Short);
         before.filter(|item| item.enforces() && item.cost > 0).filter_map(|item| Some((item.lease?, item.cost)))
     }

@@ -28,7 +28,7 @@ use nethical_protocol::{always, probe, sometimes};
 
 use super::bucket::{Fit, GROUPS_APART_NS, Meter};
 use super::{BucketKey, Claim};
-use crate::command::{CountersV1, LeaseAskV1, LeaseKey, LeaseTakeV1};
+use crate::command::{CountersV1, LeaseDemandV1, LeaseKey, LeaseTakeV1};
 use crate::share::{FairMap, TenantOwned};
 
 /// Time for which a child accepts the parent's refusal and does not ask again.
@@ -165,7 +165,7 @@ impl Account {
     }
 
     /// For a stock: records returned and spent units. Spent units can fall when reservations end.
-    pub(super) fn hear(&mut self, reported: &CountersV1) {
+    pub(super) fn apply_report(&mut self, reported: &CountersV1) {
         self.returned = self.returned.max(reported.returned.min(self.granted));
         self.used = reported.spent;
     }
@@ -221,30 +221,34 @@ impl Leases {
 
     /// Parent's side of a request for a stock. Records returned units, and grants from the rest of
     /// `cap`. `None` if this group has reached its bounds.
-    pub fn grant(&mut self, ask: &LeaseAskV1, cap: u64) -> Option<Granted> {
-        let account_key = (ask.lease, ask.child);
+    pub fn grant(&mut self, demand: &LeaseDemandV1, cap: u64) -> Option<Granted> {
+        let account_key = (demand.lease, demand.child);
         if self.is_full_for(&account_key) {
             return None;
         }
-        let others = self.held(&ask.lease, false).filter(|(child, _)| *child != ask.child);
-        let (elsewhere, used) = others.fold((0, ask.counters.spent), |(held, used): (u64, u64), (_, account)| {
+        let others = self.held(&demand.lease, false).filter(|(child, _)| *child != demand.child);
+        let (elsewhere, used) = others.fold((0, demand.counters.spent), |(held, used): (u64, u64), (_, account)| {
             (held.saturating_add(account.outstanding()), used.saturating_add(account.used))
         });
         let elsewhere = if probe::planted("lease-granted-twice") { 0 } else { elsewhere };
         let account = self.accounts.get_or_insert(account_key, Account { until_ns: u64::MAX, ..Account::default() });
-        let reported = ask.counters;
-        always!(reported.granted <= account.granted, "lease-granted-first", "{ask:?} and the parent knows {account:?}");
+        let reported = demand.counters;
+        always!(
+            reported.granted <= account.granted,
+            "lease-granted-first",
+            "{demand:?} and the parent knows {account:?}"
+        );
         let before = account.returned;
-        account.hear(&reported);
+        account.apply_report(&reported);
         // If the child has not seen the last grant yet, repeat it and add nothing.
         if reported.granted >= account.granted {
             let free = cap.saturating_sub(elsewhere).saturating_sub(account.outstanding());
-            let grant = granted_of(free, ask);
+            let grant = granted_of(free, demand);
             account.granted = account.granted.saturating_add(grant);
             sometimes!(grant > 0, "a lease was granted");
-            sometimes!(grant == 0 && ask.need > 0, "a parent had no lease left");
+            sometimes!(grant == 0 && demand.need > 0, "a parent had no lease left");
         }
-        account.used = reported.spent.saturating_add(ask.spends.min(account.idle()));
+        account.used = reported.spent.saturating_add(demand.spends.min(account.idle()));
         let (granted, freed) = (account.granted, account.returned - before);
         Some(Granted { life_ns: (0, u64::MAX), granted, freed, wait_ns: 0, used })
     }
@@ -309,7 +313,7 @@ impl Leases {
     }
 
     /// Child's side of a return: returns the units that are neither spent nor held back.
-    pub fn give_back(&mut self, lease: &LeaseKey, now_ns: u64) -> Option<Share> {
+    pub fn return_unused(&mut self, lease: &LeaseKey, now_ns: u64) -> Option<Share> {
         let share = self.shares.get_mut(lease)?;
         let idle = share.counters.balance().saturating_sub(share.kept(now_ns));
         sometimes!(idle > 0, "a lease was given back");
@@ -392,11 +396,11 @@ impl Meter {
 /// Units to grant from `free`. Grants all of `need` or nothing, then as much as possible for the
 /// other waiting actions. Of the units wanted beyond that, grants at most a quarter of the rest, so
 /// that one busy child does not empty the parent.
-pub(super) fn granted_of(free: u64, ask: &LeaseAskV1) -> u64 {
-    let Some(left) = free.checked_sub(ask.need).filter(|_| ask.need > 0) else { return 0 };
-    let waited_for = ask.waiting.saturating_sub(ask.need).min(left);
-    let granted = ask.need + waited_for;
-    granted + ask.want.saturating_sub(granted).min((left - waited_for) / 4)
+pub(super) fn granted_of(free: u64, demand: &LeaseDemandV1) -> u64 {
+    let Some(left) = free.checked_sub(demand.need).filter(|_| demand.need > 0) else { return 0 };
+    let waited_for = demand.waiting.saturating_sub(demand.need).min(left);
+    let granted = demand.need + waited_for;
+    granted + demand.want.saturating_sub(granted).min((left - waited_for) / 4)
 }
 
 /// The parent's last information about the whole limit.

@@ -14,9 +14,9 @@ const LEASE: LeaseKey = LeaseKey {
     window_ns: 0,
 };
 
-fn ask(child: u32, share: Share, need: u64, want: u64) -> LeaseAskV1 {
+fn ask(child: u32, share: Share, need: u64, want: u64) -> LeaseDemandV1 {
     let (lease, counters, waiting, spends, is_critical) = (LEASE, share.counters, need, need, false);
-    LeaseAskV1 { lease, child, counters, need, waiting, want, pinned: 0, pinned_ns: 0, spends, is_critical }
+    LeaseDemandV1 { lease, child, counters, need, waiting, want, pinned: 0, pinned_ns: 0, spends, is_critical }
 }
 
 fn take(granted: u64) -> LeaseTakeV1 {
@@ -66,17 +66,21 @@ fn all_who_wait_are_granted_what_there_is_and_the_least_need_decides() {
 fn what_is_kept_for_who_waits_is_not_given_back_and_only_for_a_while() {
     let mut child = Leases::default();
     child.take(&LeaseTakeV1 { pinned: 3, pinned_ns: 5, ..take(10) }, 100);
-    assert_eq!(child.give_back(&LEASE, 100).map(|share| share.balance(100)), Some(3));
+    assert_eq!(child.return_unused(&LEASE, 100).map(|share| share.balance(100)), Some(3));
     child.pin(&LEASE, 2, 100);
-    assert_eq!(child.give_back(&LEASE, 101).map(|share| share.balance(101)), Some(3), "a smaller need frees nothing");
+    assert_eq!(
+        child.return_unused(&LEASE, 101).map(|share| share.balance(101)),
+        Some(3),
+        "a smaller need frees nothing"
+    );
     child.unpin(&LEASE, 2);
-    assert_eq!(child.give_back(&LEASE, 102).map(|share| share.balance(102)), Some(1));
+    assert_eq!(child.return_unused(&LEASE, 102).map(|share| share.balance(102)), Some(1));
     child.spend(LEASE, 1, 103);
     child.take(&take(20), 104);
     let late_ns = 104 + PINNED_NS;
     child.pin(&LEASE, 4, 104);
     child.pin(&LeaseKey { window_ns: 1, ..LEASE }, 4, 104);
-    assert_eq!(child.give_back(&LEASE, late_ns).map(|share| share.balance(late_ns)), Some(0));
+    assert_eq!(child.return_unused(&LEASE, late_ns).map(|share| share.balance(late_ns)), Some(0));
     assert_eq!(child.shares.len(), 1, "nothing is kept of what there is none of");
 }
 
@@ -87,7 +91,7 @@ fn what_is_given_back_can_be_granted_to_another() {
     child.take(&take(account.granted), 0);
     child.spend(LEASE, 30, 0);
     assert_eq!(parent.grant(&ask(3, Share::default(), 1, 1), 100).expect("it fits").granted, 0);
-    let share = child.give_back(&LEASE, 0).expect("a share");
+    let share = child.return_unused(&LEASE, 0).expect("a share");
     assert_eq!((share.balance(0), share.counters.returned), (0, 70));
     parent.grant(&ask(2, share, 0, 0), 100);
     assert_eq!(parent.grant(&ask(3, Share::default(), 70, 70), 100).expect("it fits").granted, 70);
@@ -109,7 +113,7 @@ fn no_order_of_messages_lets_more_be_spent_than_the_cap() {
     };
     for _ in 0..2_000 {
         let (mut parent, mut children) = (Leases::default(), vec![Leases::default(); 3]);
-        let (mut asks, mut grants): (Vec<LeaseAskV1>, Vec<(usize, u64)>) = (Vec::new(), Vec::new());
+        let (mut asks, mut grants): (Vec<LeaseDemandV1>, Vec<(usize, u64)>) = (Vec::new(), Vec::new());
         let (mut spent, lifetime) = (0, Meter::Lifetime { cap: CAP });
         for _ in 0..60 {
             let at = roll(3) as usize;
@@ -125,9 +129,9 @@ fn no_order_of_messages_lets_more_be_spent_than_the_cap() {
                     let (child, granted) = grants[roll(grants.len() as u64) as usize];
                     children[child].take(&take(granted), 0);
                 }
-                3 => drop(children[at].give_back(&LEASE, 0)),
+                3 => drop(children[at].return_unused(&LEASE, 0)),
                 // A limit that never refuses is charged whatever is left.
-                4 => children[at].spend_ahead(LEASE, lifetime, roll(4), 0),
+                4 => children[at].overdraw(LEASE, lifetime, roll(4), 0),
                 _ => {
                     let cost = roll(6);
                     if cost <= share.balance(0) {

@@ -30,7 +30,7 @@ use super::judgement::Judgement;
 use super::lease::{Leases, ParentUsage, Share};
 use super::{Claim, Quota};
 use crate::command::{CountersV1, LeaseKey, LeaseTakeV1};
-use crate::outcome::AheadV1;
+use crate::outcome::LeasePrefetchV1;
 use crate::quota::refill::LIFE_NS;
 
 /// Duration of a parent's refusal without a known end.
@@ -76,7 +76,7 @@ impl Share {
     }
 
     /// Spends units, ahead of a grant if necessary. Void units of the share count as spent.
-    fn spend_ahead(&mut self, meter: Meter, cost: u64, now_ns: u64) {
+    fn overdraw(&mut self, meter: Meter, cost: u64, now_ns: u64) {
         let (balance, debt) = (self.balance(now_ns), self.debt(now_ns));
         if balance == 0 {
             let (held, before) = (self.counters.granted.saturating_sub(self.counters.returned), self.counters.spent);
@@ -106,21 +106,21 @@ impl Leases {
     /// Counters of an ended lifetime no longer apply. The share is forgotten here, so that late
     /// grants of that lifetime do not find counters that restarted: within a lifetime, spending
     /// never falls.
-    pub(super) fn spend_ahead(&mut self, lease: LeaseKey, meter: Meter, cost: u64, now_ns: u64) {
+    pub(super) fn overdraw(&mut self, lease: LeaseKey, meter: Meter, cost: u64, now_ns: u64) {
         let share = self.shares.get_or_insert(lease, Share::default());
         if share.is_past(now_ns) {
             self.forgotten_ns = self.forgotten_ns.max(share.counters.born_ns);
-            let used = meter.units(share.used_by_all(meter, now_ns));
+            let used = meter.units(share.total_used(meter, now_ns));
             (share.counters, share.until_ns) = (CountersV1::default(), 0);
             share.word = ParentUsage { used, spent: 0, at_ns: now_ns };
         }
-        share.spend_ahead(meter, cost, now_ns);
+        share.overdraw(meter, cost, now_ns);
     }
 }
 
 impl Meter {
     /// Like [`Meter::fit_of`], for a limit that never refuses. Never returns [`Fit::Short`].
-    pub fn fit_ahead(&self, share: &Share, claim: Claim, now_ns: u64) -> Fit {
+    pub fn fit_with_overdraft(&self, share: &Share, claim: Claim, now_ns: u64) -> Fit {
         let (cost, balance) = (claim.cost, share.balance(now_ns));
         if cost <= balance {
             return Fit::Available;
@@ -140,7 +140,7 @@ impl Quota {
     /// Shares about which the leader should ask after an allowed action, by limit number: those
     /// counted ahead of a grant, those refused earlier that can be asked about again, and those
     /// with old information about the whole limit.
-    pub fn asks_ahead(&self, judgement: &Judgement, is_critical: bool) -> Vec<AheadV1> {
+    pub fn prefetches_for(&self, judgement: &Judgement, is_critical: bool) -> Vec<LeasePrefetchV1> {
         let now_ns = judgement.now_ns;
         let counted = judgement.items.iter().filter(|item| item.cost > 0);
         let asked = counted.filter_map(|item| {
@@ -148,7 +148,7 @@ impl Quota {
             let owes_much = share.debt(now_ns) > item.meter.cap() / 2;
             let asks = match item.fit {
                 // A flow's share ends too soon for old information to matter.
-                Fit::Available => !item.meter.is_flow() && share.has_old_word(now_ns),
+                Fit::Available => !item.meter.is_flow() && share.is_usage_stale(now_ns),
                 Fit::Short => false,
                 Fit::Ahead => true,
                 Fit::After(_) | Fit::Never | Fit::Exhausted | Fit::NoCounter => {
@@ -157,7 +157,7 @@ impl Quota {
             };
             sometimes!(item.fit == Fit::Ahead, "an action was counted ahead of a grant");
             sometimes!(matches!(item.fit, Fit::After(_)), "a shared limit that refuses nobody was found full");
-            asks.then_some(AheadV1 { lease, is_critical })
+            asks.then_some(LeasePrefetchV1 { lease, is_critical })
         });
         asked.take(LIMITS_MATCHING_MAX).collect()
     }

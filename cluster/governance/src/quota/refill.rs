@@ -32,14 +32,14 @@ use super::bucket::{Bucket, GROUPS_APART_NS, Meter};
 use super::lease::{Account, Granted, Leases, granted_of};
 use super::rolling::Cells;
 use super::{BucketKey, Quota};
-use crate::command::{CountersV1, LeaseAskV1, LeaseKey};
+use crate::command::{CountersV1, LeaseDemandV1, LeaseKey};
 
 /// Time from the last grant to the end of a share's lifetime.
 pub const LIFE_NS: u64 = 10_000_000_000;
 
 /// Changes from a child's report, in units, before anything is granted.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct News {
+pub(super) struct ReportDelta {
     /// Units held by all children before, as known to the parent.
     held_before: u64,
     /// Held units that are void now.
@@ -54,7 +54,7 @@ pub(super) struct News {
     spent_by_ns: u64,
 }
 
-impl News {
+impl ReportDelta {
     fn held(&self) -> u64 {
         self.held_before.saturating_sub(self.void).saturating_sub(self.returned).saturating_sub(self.spent)
     }
@@ -63,29 +63,29 @@ impl News {
 impl Quota {
     /// Parent's side of a request for a flow. Records spent and returned units, and grants from the
     /// rest. `None` if this group has reached its bounds.
-    pub fn grant_flow(&mut self, meter: Meter, ask: &LeaseAskV1, now_ns: u64) -> Option<Granted> {
-        let counter = counter_of(&ask.lease);
-        let news = self.advance(meter, &ask.lease, Some((ask.child, ask.counters)), now_ns);
-        let used = meter.units(self.in_use(meter, &ask.lease, now_ns));
-        let (bucket, held) = (self.buckets.get(&counter), news.held());
+    pub fn grant_flow(&mut self, meter: Meter, demand: &LeaseDemandV1, now_ns: u64) -> Option<Granted> {
+        let counter = counter_of(&demand.lease);
+        let delta = self.advance(meter, &demand.lease, Some((demand.child, demand.counters)), now_ns);
+        let used = meter.units(self.in_use(meter, &demand.lease, now_ns));
+        let (bucket, held) = (self.buckets.get(&counter), delta.held());
         let free = meter.remaining(used_of(meter, bucket, held, now_ns));
         // Units taken over as debt need no grant.
-        let need = ask.need.saturating_sub(news.ahead).max(ask.need.min(1));
-        let waiting = ask.waiting.saturating_sub(news.ahead).max(need);
-        let ask = &LeaseAskV1 { need, waiting, ..*ask };
-        let wait_ns = if ask.need > free { wait_of(meter, bucket, held, ask.need, now_ns) } else { 0 };
-        let account_key = place_of(&self.leases, ask, now_ns);
+        let need = demand.need.saturating_sub(delta.ahead).max(demand.need.min(1));
+        let waiting = demand.waiting.saturating_sub(delta.ahead).max(need);
+        let demand = &LeaseDemandV1 { need, waiting, ..*demand };
+        let wait_ns = if demand.need > free { wait_of(meter, bucket, held, demand.need, now_ns) } else { 0 };
+        let account_key = account_key_of(&self.leases, demand, now_ns);
         let known = self.leases.accounts.get(&account_key).copied();
         // If the child has not seen the last grant yet, repeat it and add nothing. Exception: the
         // child had already spent those units.
-        let reported = ask.counters;
+        let reported = demand.counters;
         let heard = reported.granted.max(reported.spent.saturating_add(reported.returned));
         let is_heard = known.is_none_or(|known| heard >= known.granted);
-        let grant = if is_heard { granted_of(free, ask) } else { 0 };
+        let grant = if is_heard { granted_of(free, demand) } else { 0 };
         sometimes!(grant > 0, "a share of a flow was granted");
-        let freed = news.returned + news.spent;
+        let freed = delta.returned + delta.spent;
         // A child with debt needs a lifetime in which it can report it.
-        if grant == 0 && known.is_none() && (ask.need == 0 || reported.debt() == 0) {
+        if grant == 0 && known.is_none() && (demand.need == 0 || reported.debt() == 0) {
             return Some(Granted { life_ns: (0, 0), granted: 0, freed, wait_ns, used });
         }
         if self.leases.is_full_for(&account_key) {
@@ -93,8 +93,8 @@ impl Quota {
         }
         let account = self.leases.accounts.get_or_insert(account_key, Account::default());
         account.granted = account.granted.saturating_add(grant);
-        account.used = account.spent.saturating_add(ask.spends.min(account.outstanding()));
-        if ask.need > 0 {
+        account.used = account.spent.saturating_add(demand.spends.min(account.outstanding()));
+        if demand.need > 0 {
             account.until_ns = now_ns.saturating_add(LIFE_NS);
         }
         let (granted, until_ns) = (account.granted, account.until_ns);
@@ -114,41 +114,41 @@ impl Quota {
         lease: &LeaseKey,
         reported: Option<(u32, CountersV1)>,
         now_ns: u64,
-    ) -> News {
-        let mut news = News { spent_by_ns: now_ns, ..News::default() };
+    ) -> ReportDelta {
+        let mut delta = ReportDelta { spent_by_ns: now_ns, ..ReportDelta::default() };
         let first = LeaseKey { window_ns: 0, ..*lease };
         let range = (first, 0)..=(LeaseKey { window_ns: u64::MAX, ..first }, u32::MAX);
         let mut over = Vec::new();
         for ((life, child), account) in self.leases.accounts.range_mut(range) {
-            news.held_before = news.held_before.saturating_add(account.outstanding());
-            if is_over(account, now_ns) {
-                news.void = news.void.saturating_add(account.outstanding());
+            delta.held_before = delta.held_before.saturating_add(account.outstanding());
+            if is_expired(account, now_ns) {
+                delta.void = delta.void.saturating_add(account.outstanding());
                 over.push((*life, *child));
             } else if let Some((_, reported)) =
                 reported.filter(|(by, reported)| by == child && reported.born_ns == life.window_ns)
             {
-                note(account, &reported, &mut news, now_ns);
+                note(account, &reported, &mut delta, now_ns);
             }
         }
         for account_key in &over {
             self.leases.accounts.remove(account_key);
         }
-        sometimes!(news.void > 0, "a share of a flow was void unspent");
-        self.bring(meter, counter_of(lease), &news, now_ns);
-        news
+        sometimes!(delta.void > 0, "a share of a flow was void unspent");
+        self.apply_delta(meter, counter_of(lease), &delta, now_ns);
+        delta
     }
 
     /// Updates the counter from a report. Without news it stays as it is, because only a report
     /// determines its lower bound.
-    fn bring(&mut self, meter: Meter, counter: BucketKey, news: &News, now_ns: u64) {
-        if news.void == 0 && news.returned == 0 && news.spent == 0 && news.ahead == 0 {
+    fn apply_delta(&mut self, meter: Meter, counter: BucketKey, delta: &ReportDelta, now_ns: u64) {
+        if delta.void == 0 && delta.returned == 0 && delta.spent == 0 && delta.ahead == 0 {
             return;
         }
         let bucket = self.buckets.get(&counter);
         let brought = match meter {
-            Meter::Rate { .. } => level(meter, bucket, news, now_ns),
+            Meter::Rate { .. } => level(meter, bucket, delta, now_ns),
             Meter::Rolling { window_ns, .. } => {
-                let gone = news.spent.saturating_add(news.ahead).saturating_add(news.void);
+                let gone = delta.spent.saturating_add(delta.ahead).saturating_add(delta.void);
                 let cells = if let Some(Bucket::Rolling(cells)) = bucket { cells.clone() } else { Cells::default() };
                 if gone > 0 { Bucket::Rolling(cells.charged(gone, window_ns, now_ns)) } else { return }
             }
@@ -163,11 +163,11 @@ impl Quota {
         for lease in shares {
             let share = self.leases.share(&lease);
             let until_ns = share.until_ns.saturating_add(GROUPS_APART_NS).max(share.needed_until_ns());
-            let is_over = self.meter_of(&lease, now_ns).is_none_or(|meter| match meter.is_flow() {
+            let is_expired = self.meter_of(&lease, now_ns).is_none_or(|meter| match meter.is_flow() {
                 true => now_ns >= until_ns,
                 false => meter.is_past(lease.window_ns, now_ns),
             });
-            if is_over {
+            if is_expired {
                 self.leases.forget(&lease);
             }
         }
@@ -194,40 +194,40 @@ pub(super) fn counter_of(lease: &LeaseKey) -> BucketKey {
 
 /// Finds the account for a request: that of the named lifetime, or of a new one if it is over or
 /// unknown.
-fn place_of(leases: &Leases, ask: &LeaseAskV1, now_ns: u64) -> (LeaseKey, u32) {
-    let named = (LeaseKey { window_ns: ask.counters.born_ns, ..ask.lease }, ask.child);
-    let lives = leases.accounts.get(&named).is_some_and(|account| !is_over(account, now_ns));
-    if lives { named } else { (LeaseKey { window_ns: now_ns, ..ask.lease }, ask.child) }
+fn account_key_of(leases: &Leases, demand: &LeaseDemandV1, now_ns: u64) -> (LeaseKey, u32) {
+    let named = (LeaseKey { window_ns: demand.counters.born_ns, ..demand.lease }, demand.child);
+    let lives = leases.accounts.get(&named).is_some_and(|account| !is_expired(account, now_ns));
+    if lives { named } else { (LeaseKey { window_ns: now_ns, ..demand.lease }, demand.child) }
 }
 
-fn is_over(account: &Account, now_ns: u64) -> bool {
+fn is_expired(account: &Account, now_ns: u64) -> bool {
     now_ns >= account.until_ns.saturating_add(GROUPS_APART_NS)
 }
 
-fn note(account: &mut Account, reported: &CountersV1, news: &mut News, now_ns: u64) {
+fn note(account: &mut Account, reported: &CountersV1, delta: &mut ReportDelta, now_ns: u64) {
     let returned = account.returned.max(reported.returned.min(account.granted));
-    news.ahead = reported.spent.saturating_sub(account.granted.saturating_sub(reported.returned));
-    account.granted = account.granted.saturating_add(news.ahead);
+    delta.ahead = reported.spent.saturating_sub(account.granted.saturating_sub(reported.returned));
+    account.granted = account.granted.saturating_add(delta.ahead);
     let spent = account.spent.max(reported.spent.min(account.granted - returned));
     if spent > account.spent {
-        news.spent_by_ns = reported.spent_at_ns.saturating_add(GROUPS_APART_NS).min(now_ns);
+        delta.spent_by_ns = reported.spent_at_ns.saturating_add(GROUPS_APART_NS).min(now_ns);
     }
-    news.returned = returned - account.returned;
-    news.spent = (spent - account.spent).saturating_sub(news.ahead);
+    delta.returned = returned - account.returned;
+    delta.spent = (spent - account.spent).saturating_sub(delta.ahead);
     (account.returned, account.spent, account.used) = (returned, spent, spent);
 }
 
 /// Updates the counter of a rate: it leaks, but never below the units that children held.
-fn level(meter: Meter, bucket: Option<&Bucket>, news: &News, now_ns: u64) -> Bucket {
+fn level(meter: Meter, bucket: Option<&Bucket>, delta: &ReportDelta, now_ns: u64) -> Bucket {
     let (Meter::Rate { amount, period_ns, .. }, floor) = (meter, |units: u64| meter.scaled(units)) else {
         return Bucket::Lifetime { spent: u64::MAX };
     };
     let last_ns = if let Some(Bucket::Rate { at_ns, .. }) = bucket { *at_ns } else { 0 };
-    let spent_by_ns = news.spent_by_ns.clamp(last_ns.min(now_ns), now_ns);
-    let then = meter.used(bucket, spent_by_ns).max(floor(news.held_before)).saturating_add(floor(news.ahead));
+    let spent_by_ns = delta.spent_by_ns.clamp(last_ns.min(now_ns), now_ns);
+    let then = meter.used(bucket, spent_by_ns).max(floor(delta.held_before)).saturating_add(floor(delta.ahead));
     let leaked = u128::from(now_ns - spent_by_ns) * u128::from(amount);
-    let before = then.saturating_sub(leaked).max(floor(news.held_before.saturating_sub(news.spent)));
-    let after = before.saturating_sub(floor(news.returned)).max(floor(news.held()));
+    let before = then.saturating_sub(leaked).max(floor(delta.held_before.saturating_sub(delta.spent)));
+    let after = before.saturating_sub(floor(delta.returned)).max(floor(delta.held()));
     Bucket::Rate { at_ns: now_ns, level: after, period_ns }
 }
 

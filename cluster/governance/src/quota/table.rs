@@ -32,7 +32,7 @@ impl Limit {
     pub fn meter(&self, now_ns: u64) -> Meter {
         match (self.meter, self.fact.kind) {
             (Meter::Budget { cap, .. }, LimitKind::Calendar { window, .. }) => {
-                Meter::Budget { cap, window: Window::of_people(window, &self.fact.offsets, now_ns) }
+                Meter::Budget { cap, window: Window::of_calendar(window, &self.fact.offsets, now_ns) }
             }
             (meter, _) => meter,
         }

@@ -19,7 +19,7 @@ use crate::command::{CountersV1, LeaseKey};
 
 /// Age at which information about the whole limit is old (2 s). The next action that spends from
 /// the share then asks for it again.
-const WORD_NS: u64 = 2_000_000_000;
+const USAGE_STALE_AFTER_NS: u64 = 2_000_000_000;
 
 /// Usage of one limit for reports, as the agent's group knows it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
@@ -39,7 +39,7 @@ pub struct UsedV1 {
 
 /// Total use of a shared limit.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
-pub struct WholeV1 {
+pub struct TotalUsageV1 {
     /// Units charged. May exceed the cap.
     pub used: u64,
     /// Units held by partitions that did not report. They may be used or free.
@@ -51,14 +51,14 @@ pub struct WholeV1 {
 impl Share {
     /// True if the leader should ask the parent for the total use, although the share needs no
     /// units. False while a refusal applies, because an answer would end it.
-    pub fn has_old_word(&self, now_ns: u64) -> bool {
+    pub fn is_usage_stale(&self, now_ns: u64) -> bool {
         let is_refused = self.is_refused(true, now_ns) || self.is_tight(false, now_ns) || self.is_tight(true, now_ns);
-        !is_refused && now_ns.saturating_sub(self.word.at_ns) >= WORD_NS
+        !is_refused && now_ns.saturating_sub(self.word.at_ns) >= USAGE_STALE_AFTER_NS
     }
 
     /// Units used by all partitions together, in the meter's scale: the parent's last information
     /// plus the spending here since then.
-    pub fn used_by_all(&self, meter: Meter, now_ns: u64) -> u128 {
+    pub fn total_used(&self, meter: Meter, now_ns: u64) -> u128 {
         let (ParentUsage { used, spent: reported, at_ns }, counters) = (self.word, self.counters);
         let spent_at_ns = counters.spent_at_ns.max(at_ns);
         match meter {
@@ -100,7 +100,7 @@ impl Quota {
 
     /// Total use of a lease. This group is the parent; `reported` holds the children's current
     /// counters. `None` if this group does not know this version of the limit. Changes nothing.
-    pub fn whole(&self, lease: &LeaseKey, reported: &[(u32, CountersV1)], now_ns: u64) -> Option<WholeV1> {
+    pub fn whole(&self, lease: &LeaseKey, reported: &[(u32, CountersV1)], now_ns: u64) -> Option<TotalUsageV1> {
         let limit = self.limits.version(lease.limit, lease.born).filter(|limit| limit.is_leased)?;
         let (meter, mut scratch) = (limit.meter(now_ns), Self::default());
         let last = if meter.is_flow() { LeaseKey { window_ns: u64::MAX, ..*lease } } else { *lease };
@@ -110,24 +110,30 @@ impl Quota {
         self.buckets.get(&counter).map(|bucket| scratch.buckets.insert(counter, bucket.clone()));
         let mut ahead = 0u64;
         for (child, counters) in reported {
-            ahead = ahead.saturating_add(scratch.hear(meter, lease, (*child, *counters), now_ns));
+            ahead = ahead.saturating_add(scratch.apply_report(meter, lease, (*child, *counters), now_ns));
         }
         let used = scratch.in_use(meter, lease, now_ns).saturating_add(meter.scaled(ahead));
         let is_silent = |child: u32| reported.iter().all(|(by, _)| *by != child);
         let silent = scratch.leases.held(lease, meter.is_flow()).filter(|(child, _)| is_silent(*child));
         let unknown = silent.fold(0u64, |sum, (_, account)| sum.saturating_add(account.idle()));
-        Some(WholeV1 { used: meter.units(used), unknown, reset_ns: meter.whole_in(used, now_ns) })
+        Some(TotalUsageV1 { used: meter.units(used), unknown, reset_ns: meter.whole_in(used, now_ns) })
     }
 
     /// Records a child's report. Returns the spent units that belong to no account.
-    fn hear(&mut self, meter: Meter, lease: &LeaseKey, (child, reported): (u32, CountersV1), now_ns: u64) -> u64 {
+    fn apply_report(
+        &mut self,
+        meter: Meter,
+        lease: &LeaseKey,
+        (child, reported): (u32, CountersV1),
+        now_ns: u64,
+    ) -> u64 {
         if meter.is_flow() {
             self.advance(meter, lease, Some((child, reported)), now_ns);
             let life = LeaseKey { window_ns: reported.born_ns, ..*lease };
             return if self.leases.accounts.contains_key(&(life, child)) { 0 } else { reported.debt() };
         }
         match self.leases.accounts.get_mut(&(*lease, child)) {
-            Some(account) => account.hear(&reported),
+            Some(account) => account.apply_report(&reported),
             None => return reported.spent,
         }
         0
@@ -147,7 +153,7 @@ impl Quota {
         let key = Subject { cohort, ..*subject }.counter(limit);
         let (meter, lease) = (limit.meter(now_ns), limit.lease_at(key, now_ns));
         let used = match lease {
-            Some(lease) => self.leases.share(&lease).used_by_all(meter, now_ns),
+            Some(lease) => self.leases.share(&lease).total_used(meter, now_ns),
             None => meter.used(self.buckets.get(&key), now_ns),
         };
         let reset_ns = match lease {

@@ -4,7 +4,7 @@ use nethical_protocol::control::{KeyPart, LimitFact, LimitKind, Placement};
 use nethical_protocol::ids::{ControlRevision, KeyedId, LimitNumber};
 
 use super::*;
-use crate::command::LeaseAskV1;
+use crate::command::LeaseDemandV1;
 use crate::quota::lease::slot_of_lease;
 
 const SECOND_NS: u64 = 1_000_000_000;
@@ -24,7 +24,7 @@ fn parent(kind: LimitKind, now_ns: u64) -> (Quota, LeaseKey) {
 fn ask(quota: &mut Quota, lease: LeaseKey, child: u32, now_ns: u64) -> CountersV1 {
     let (counters, is_critical) = (CountersV1::default(), false);
     let (need, waiting, want, pinned, pinned_ns, spends) = (1, 1, 20, 1, 0, 1);
-    let ask = LeaseAskV1 { lease, child, counters, need, waiting, want, pinned, pinned_ns, spends, is_critical };
+    let ask = LeaseDemandV1 { lease, child, counters, need, waiting, want, pinned, pinned_ns, spends, is_critical };
     let meter = quota.limits.get(lease.limit).expect("a limit").meter(now_ns);
     let granted = match meter.is_flow() {
         true => quota.grant_flow(meter, &ask, now_ns),

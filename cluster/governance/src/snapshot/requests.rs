@@ -4,7 +4,7 @@ use nethical_protocol::ids::KeyedId;
 use nethical_protocol::probe;
 
 use super::{SnapshotError, contents, pairs};
-use crate::dedup::{Dedup, DedupBounds, Memory, Record};
+use crate::dedup::{Dedup, DedupBounds, Record, TenantRequests};
 
 /// A request with its id.
 type RecordV1 = (KeyedId, Record);
@@ -19,7 +19,7 @@ pub(super) struct RequestsV1 {
 }
 
 pub(super) fn record(dedup: &Dedup) -> RequestsV1 {
-    let of_tenant = |(tenant, memory): (&KeyedId, &Memory)| {
+    let of_tenant = |(tenant, memory): (&KeyedId, &TenantRequests)| {
         let kept = memory.records.iter().filter(|_| !probe::planted("requests-not-in-snapshot"));
         (*tenant, memory.low_water_ms, pairs(kept))
     };
@@ -39,7 +39,7 @@ pub(super) fn read(record: RequestsV1) -> Result<Dedup, SnapshotError> {
         return Err(contents("the remembered requests are out of order"));
     }
     let memory = |(tenant, low_water_ms, records): (KeyedId, u64, Vec<RecordV1>)| {
-        (tenant, Memory::new(low_water_ms, records.into_iter().collect()))
+        (tenant, TenantRequests::new(low_water_ms, records.into_iter().collect()))
     };
     let mut dedup = Dedup::new(DedupBounds { entries_max, window_ms });
     dedup.restore(low_water_ms, tenants.into_iter().map(memory).collect());

@@ -40,6 +40,6 @@ pub(super) fn read(record: SubjectsV1) -> Result<Subjects, SnapshotError> {
     let mut subjects = Subjects { entries: keys.into_iter().collect(), ring, erasing, ..Subjects::default() };
     subjects.seen = UsageBitmap(seen.into_iter().collect());
     subjects.cold = cold.into_iter().map(|file| (file.first, file)).collect();
-    subjects.count_unturned();
+    subjects.count_unrotated();
     Ok(subjects)
 }

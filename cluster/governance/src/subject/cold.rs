@@ -107,7 +107,7 @@ impl Subjects {
         }
         let gone = replaces.and_then(|replaced| self.entries.remove(&KeyId::Cold(replaced)));
         let was_unturned = gone.and_then(|entry| entry.key).is_some_and(|key| Some(key.ring) != self.ring.current);
-        self.unturned -= usize::from(was_unturned);
+        self.unrotated -= usize::from(was_unturned);
         self.entries.insert(KeyId::Cold(object), Entry { generation: 0, key: Some(key) });
         self.cold.insert(first, file);
         true
@@ -119,7 +119,7 @@ mod tests {
     use nethical_protocol::ids::KeyedId;
 
     use super::*;
-    use crate::subject::{KeyUseV1, PunctureV1, RewrapV1, SubjectId, TurnV1, WRAPPED_BYTES};
+    use crate::subject::{KeyUseV1, PunctureV1, RewrapV1, RotationV1, SubjectId, WRAPPED_BYTES};
 
     fn wrapped(ring: u64) -> WrappedV1 {
         WrappedV1 { ring, bytes: [ring as u8; WRAPPED_BYTES] }
@@ -140,7 +140,7 @@ mod tests {
 
     fn subjects() -> Subjects {
         let mut subjects = Subjects::default();
-        assert!(subjects.turn(&TurnV1 { ring: 7, root: Some(wrapped(7)) }, ControlRevision(1)));
+        assert!(subjects.rotate(&RotationV1 { ring: 7, root: Some(wrapped(7)) }, ControlRevision(1)));
         subjects
     }
 
@@ -186,11 +186,11 @@ mod tests {
         let file = subjects.cold_with(0).expect("it is cold");
         assert_eq!(subjects.erased_since(&file).count(), 0);
         let (subject, seed, held) = subjects.to_puncture().expect("a seed is above it");
-        let beside = held.turns().map(|_| wrapped(7)).collect();
+        let beside = held.path_bits().map(|_| wrapped(7)).collect();
         assert!(subjects.puncture(&PunctureV1 { subject, seed, beside }));
-        assert!(subjects.turn(&TurnV1 { ring: 8, root: None }, ControlRevision(5)));
-        let old = subjects.unturned(None, 100);
-        assert_eq!(old.len(), 1 + held.turns().count());
+        assert!(subjects.rotate(&RotationV1 { ring: 8, root: None }, ControlRevision(5)));
+        let old = subjects.unrotated(None, 100);
+        assert_eq!(old.len(), 1 + held.path_bits().count());
         let keys = old.into_iter().map(|(id, generation, _)| (id, generation, wrapped(8))).collect();
         assert!(subjects.rewrap(&RewrapV1 { keys }));
         assert_eq!(subjects.cold_at(0).map(|(_, key)| key), Some(wrapped(8)));

@@ -88,7 +88,7 @@ impl WrappedSecret {
 
     /// The turns from the secret down to the subject's key, false for the first child. None for an
     /// own key.
-    pub fn turns(&self) -> impl Iterator<Item = bool> + use<> {
+    pub fn path_bits(&self) -> impl Iterator<Item = bool> + use<> {
         let leaf = self.leaf;
         (self.depth..SEED_DEPTH).map(move |depth| leaf >> (SEED_DEPTH - 1 - depth) & 1 == 1)
     }
@@ -111,7 +111,7 @@ impl UsageBitmap {
         *self.0.entry(word).or_default() |= bit;
     }
 
-    pub(super) fn may_have(&self, leaf: u64) -> bool {
+    pub(super) fn may_contain(&self, leaf: u64) -> bool {
         let (word, bit) = Self::place(leaf);
         self.0.get(&word).is_some_and(|bits| bits & bit != 0)
     }
@@ -151,11 +151,11 @@ mod tests {
     fn the_turns_lead_to_the_leaf() {
         let leaf = 0b101 << (SEED_DEPTH - 3) | 1;
         let held = WrappedSecret { wrapped: WrappedV1 { ring: 0, bytes: [0; 60] }, leaf, depth: 0 };
-        let turns: Vec<bool> = held.turns().collect();
-        assert_eq!((turns.len(), &turns[..4]), (usize::from(SEED_DEPTH), &[true, false, true, false][..]));
-        assert_eq!(turns.last(), Some(&true));
+        let path_bits: Vec<bool> = held.path_bits().collect();
+        assert_eq!((path_bits.len(), &path_bits[..4]), (usize::from(SEED_DEPTH), &[true, false, true, false][..]));
+        assert_eq!(path_bits.last(), Some(&true));
         let below = WrappedSecret { depth: 2, ..held };
-        assert_eq!(below.turns().collect::<Vec<_>>(), turns[2..]);
-        assert_eq!(WrappedSecret::own(held.wrapped).turns().count(), 0);
+        assert_eq!(below.path_bits().collect::<Vec<_>>(), path_bits[2..]);
+        assert_eq!(WrappedSecret::own(held.wrapped).path_bits().count(), 0);
     }
 }

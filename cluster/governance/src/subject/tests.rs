@@ -23,9 +23,9 @@ fn held(generation: u32) -> KeyUseV1 {
     KeyUseV1 { generation, fresh: None }
 }
 
-fn turn(subjects: &mut Subjects, ring: u64, at: u64) -> bool {
+fn rotate(subjects: &mut Subjects, ring: u64, at: u64) -> bool {
     let root = subjects.ring().is_none().then(|| wrapped(ring, 0));
-    subjects.turn(&TurnV1 { ring, root }, ControlRevision(at))
+    subjects.rotate(&RotationV1 { ring, root }, ControlRevision(at))
 }
 
 fn erase(subjects: &mut Subjects, subject: u8, at: u64) -> bool {
@@ -35,14 +35,14 @@ fn erase(subjects: &mut Subjects, subject: u8, at: u64) -> bool {
 /// Takes one erased subject out of the seeds, as a leader does.
 fn puncture(subjects: &mut Subjects) -> bool {
     let (Some((subject, seed, held)), Some(ring)) = (subjects.to_puncture(), subjects.ring()) else { return false };
-    let beside = held.turns().map(|_| wrapped(ring, 9)).collect();
+    let beside = held.path_bits().map(|_| wrapped(ring, 9)).collect();
     assert!(subjects.puncture(&PunctureV1 { subject, seed, beside }));
     true
 }
 
 fn rewrap(subjects: &mut Subjects, count: usize) -> bool {
     let Some(ring) = subjects.ring() else { return false };
-    let keys = subjects.unturned(None, count).into_iter();
+    let keys = subjects.unrotated(None, count).into_iter();
     let keys = keys.map(|(id, generation, key)| (id, generation, WrappedV1 { ring, ..key })).collect();
     subjects.rewrap(&RewrapV1 { keys })
 }
@@ -50,7 +50,7 @@ fn rewrap(subjects: &mut Subjects, count: usize) -> bool {
 /// A group with a key-encryption key and subjects 0 to 39, who have records.
 fn forty() -> Subjects {
     let mut subjects = Subjects::default();
-    assert!(turn(&mut subjects, 1, 0));
+    assert!(rotate(&mut subjects, 1, 0));
     (0..40).for_each(|subject| subjects.take(id(subject), &held(0)));
     subjects
 }
@@ -59,8 +59,8 @@ fn forty() -> Subjects {
 fn a_subject_costs_nothing_until_it_is_erased_and_gets_its_own_key_afterwards() {
     let mut subjects = Subjects::default();
     assert!(!subjects.fits(&id(7), &held(0)), "there is no key-encryption key yet");
-    assert!(!subjects.turn(&TurnV1 { ring: 1, root: None }, ControlRevision(0)), "and no seed");
-    assert!(turn(&mut subjects, 1, 0) && !subjects.needs_turn() && !subjects.may_settle());
+    assert!(!subjects.rotate(&RotationV1 { ring: 1, root: None }, ControlRevision(0)), "and no seed");
+    assert!(rotate(&mut subjects, 1, 0) && !subjects.needs_rotation() && !subjects.may_settle());
     for subject in 0..=255 {
         assert!(subjects.fits(&id(subject), &held(0)) && !subjects.fits(&id(subject), &fresh(0, 1, 1)));
         subjects.take(id(subject), &held(0));
@@ -81,7 +81,7 @@ fn a_subject_costs_nothing_until_it_is_erased_and_gets_its_own_key_afterwards() 
 #[test]
 fn an_erasure_of_somebody_without_records_has_nothing_to_do() {
     let mut subjects = forty();
-    assert!(!erase(&mut subjects, 200, 5) && !subjects.needs_turn());
+    assert!(!erase(&mut subjects, 200, 5) && !subjects.needs_rotation());
     assert!(subjects.state(ControlRevision(5)).is_complete(ControlRevision(5)));
 }
 
@@ -89,13 +89,13 @@ fn an_erasure_of_somebody_without_records_has_nothing_to_do() {
 fn an_erasure_is_complete_once_survivors_are_wrapped_again_and_the_old_ring_key_is_gone() {
     let mut subjects = forty();
     (0..20).for_each(|subject| assert!(erase(&mut subjects, subject, 5 + u64::from(subject))));
-    assert!(subjects.settle(&[]).is_none() && !subjects.needs_turn() && !turn(&mut subjects, 2, 24));
+    assert!(subjects.settle(&[]).is_none() && !subjects.needs_rotation() && !rotate(&mut subjects, 2, 24));
     let mut punctured = 0;
     while puncture(&mut subjects) {
         punctured += 1;
     }
     assert_eq!(punctured, 20);
-    assert!(turn(&mut subjects, 2, 24) && !subjects.needs_turn());
+    assert!(rotate(&mut subjects, 2, 24) && !subjects.needs_rotation());
     assert!(
         !subjects.may_settle() && subjects.settle(&[1]).is_none(),
         "survivors are still under the old key-encryption key"
@@ -117,19 +117,19 @@ fn an_erasure_is_complete_once_survivors_are_wrapped_again_and_the_old_ring_key_
 #[test]
 fn a_later_erasure_waits_for_the_next_turn() {
     let mut subjects = forty();
-    assert!(erase(&mut subjects, 0, 5) && puncture(&mut subjects) && turn(&mut subjects, 2, 5));
+    assert!(erase(&mut subjects, 0, 5) && puncture(&mut subjects) && rotate(&mut subjects, 2, 5));
     assert!(erase(&mut subjects, 1, 6) && puncture(&mut subjects));
     while rewrap(&mut subjects, 100) {}
     assert_eq!(subjects.settle(&[1]).expect("due").len(), 1, "only what was erased before the turn");
     let state = subjects.state(ControlRevision(6));
-    assert!(!state.is_complete(ControlRevision(6)) && subjects.needs_turn());
+    assert!(!state.is_complete(ControlRevision(6)) && subjects.needs_rotation());
 }
 
 #[test]
 fn an_erasure_that_is_asked_for_again_is_not_complete_before_the_first_one() {
     let mut subjects = forty();
     assert!(erase(&mut subjects, 7, 5) && !erase(&mut subjects, 7, 6) && puncture(&mut subjects));
-    assert!(turn(&mut subjects, 2, 6));
+    assert!(rotate(&mut subjects, 2, 6));
     let state = subjects.state(ControlRevision(6));
     assert!(!state.is_complete(ControlRevision(5)) && !state.is_complete(ControlRevision(6)));
     while rewrap(&mut subjects, 100) {}
@@ -143,7 +143,7 @@ enum Step {
     Take(u8),
     Erase(u8),
     Puncture,
-    Turn,
+    Rotate,
     Rewrap(usize),
     Settle,
 }
@@ -153,7 +153,7 @@ fn step() -> impl Strategy<Value = Step> {
         4 => (0..6u8).prop_map(Step::Take),
         2 => (0..6u8).prop_map(Step::Erase),
         3 => Just(Step::Puncture),
-        2 => Just(Step::Turn),
+        2 => Just(Step::Rotate),
         3 => (1..90usize).prop_map(Step::Rewrap),
         3 => Just(Step::Settle),
     ]
@@ -184,7 +184,7 @@ proptest! {
                     erase(&mut subjects, subject, revision);
                 }
                 Step::Puncture => drop(puncture(&mut subjects)),
-                Step::Turn => ring += u64::from(turn(&mut subjects, ring + 1, revision)),
+                Step::Rotate => ring += u64::from(rotate(&mut subjects, ring + 1, revision)),
                 Step::Rewrap(count) => drop(rewrap(&mut subjects, count)),
                 Step::Settle => {
                     let past = subjects.past().to_vec();
@@ -208,8 +208,8 @@ proptest! {
                 }
             }
             let mut counted = subjects.clone();
-            counted.count_unturned();
-            prop_assert_eq!(counted.unturned, subjects.unturned);
+            counted.count_unrotated();
+            prop_assert_eq!(counted.unrotated, subjects.unrotated);
             prop_assert!(subjects.entries.values().filter_map(|entry| entry.key).all(|key| !destroyed.contains(&key.ring)));
         }
     }

@@ -6,9 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use proptest::prelude::*;
 
-use nethical_governance::command::{CostV1, CountersV1, HeaderV1, LeaseAskV1, LeaseKey, LeaseTakeV1};
+use nethical_governance::command::{CostV1, CountersV1, HeaderV1, LeaseDemandV1, LeaseKey, LeaseTakeV1};
 use nethical_governance::ledger::Ledger;
-use nethical_governance::outcome::{AheadV1, DecidedV1, OutcomeV1, QuotaV1};
+use nethical_governance::outcome::{DecidedV1, LeasePrefetchV1, OutcomeV1, QuotaV1};
 use nethical_governance::quota::lease::slot_of_lease;
 use nethical_protocol::control::{ControlFact, LimitFact, LimitKind, Placement, TenantFact};
 use nethical_protocol::decision::LimitMode;
@@ -37,8 +37,8 @@ fn in_mode(number: u32, kind: LimitKind, mode: LimitMode) -> LimitFact {
 /// A message that will arrive later.
 #[derive(Clone)]
 enum Message {
-    Ask(usize, LeaseAskV1),
-    Take(usize, LeaseAskV1, LeaseTakeV1),
+    Ask(usize, LeaseDemandV1),
+    Take(usize, LeaseDemandV1, LeaseTakeV1),
 }
 
 /// A parent, its children, and the messages between them. The requests follow
@@ -107,11 +107,11 @@ impl Cluster {
         }
     }
 
-    fn ask_of(&mut self, child: usize, lease: LeaseKey) -> Option<LeaseAskV1> {
-        self.children[child].ledger.ask_ahead(&AheadV1 { lease, is_critical: false })
+    fn ask_of(&mut self, child: usize, lease: LeaseKey) -> Option<LeaseDemandV1> {
+        self.children[child].ledger.prefetch_request(&LeasePrefetchV1 { lease, is_critical: false })
     }
 
-    fn ask_ahead(&mut self, child: usize, lease: LeaseKey, now_ns: u64) {
+    fn prefetch_request(&mut self, child: usize, lease: LeaseKey, now_ns: u64) {
         if let Some(ask) = self.ask_of(child, lease)
             && !self.is_cut
         {
@@ -120,7 +120,7 @@ impl Cluster {
         }
     }
 
-    fn take(&mut self, child: usize, ask: &LeaseAskV1, take: LeaseTakeV1, now_ns: u64) {
+    fn take(&mut self, child: usize, ask: &LeaseDemandV1, take: LeaseTakeV1, now_ns: u64) {
         self.children[child].now_ns = now_ns;
         self.children[child].apply(HeaderV1::LeaseTake(take));
         let lease = ask.lease;
@@ -128,13 +128,13 @@ impl Cluster {
         let reported = self.children[child].ledger.share(&lease).counters;
         let is_new_life = reported.born_ns != ask.counters.born_ns && reported.debt() > 0;
         if self.requested.remove(&(child, lease)) || is_new_life {
-            self.ask_ahead(child, lease, now_ns);
+            self.prefetch_request(child, lease, now_ns);
         }
     }
 
-    fn granted(&mut self, ask: LeaseAskV1, now_ns: u64) -> (LeaseTakeV1, u64, Vec<u32>) {
+    fn granted(&mut self, ask: LeaseDemandV1, now_ns: u64) -> (LeaseTakeV1, u64, Vec<u32>) {
         self.parent.now_ns = now_ns;
-        let LeaseAskV1 { lease, is_critical, pinned, pinned_ns, counters: CountersV1 { spent: told, .. }, .. } = ask;
+        let LeaseDemandV1 { lease, is_critical, pinned, pinned_ns, counters: CountersV1 { spent: told, .. }, .. } = ask;
         match self.parent.apply(HeaderV1::LeaseGrant(ask)).outcome {
             OutcomeV1::LeaseGranted { life_ns, granted, freed, wait_ns, others, used } => {
                 let refused = false;
@@ -158,7 +158,7 @@ impl Cluster {
 
     /// Answers like the parent's leader: grants, otherwise recalls units from other children and
     /// grants again, otherwise refuses.
-    fn answer(&mut self, child: usize, ask: &LeaseAskV1, now_ns: u64) -> LeaseTakeV1 {
+    fn answer(&mut self, child: usize, ask: &LeaseDemandV1, now_ns: u64) -> LeaseTakeV1 {
         let given = |take: &LeaseTakeV1| {
             take.granted.saturating_sub(if take.life_ns.0 == ask.counters.born_ns { ask.counters.granted } else { 0 })
         };
@@ -172,7 +172,7 @@ impl Cluster {
             self.children[other].apply(HeaderV1::LeaseReturn(ask.lease));
             let counters = self.children[other].ledger.share(&ask.lease).counters;
             let child = other as u32 + 3;
-            let noted = LeaseAskV1 { child, counters, need: 0, waiting: 0, want: 0, spends: 0, ..*ask };
+            let noted = LeaseDemandV1 { child, counters, need: 0, waiting: 0, want: 0, spends: 0, ..*ask };
             freed += self.granted(noted, now_ns).1;
         }
         let mut last = first;
@@ -184,7 +184,7 @@ impl Cluster {
                 _ => CountersV1 { born_ns: first.life_ns.0, granted: first.granted, ..known },
             };
             let waiting = ask.waiting.saturating_sub(had);
-            let rest = LeaseAskV1 { counters, need: ask.need.min(waiting), waiting, want: waiting, ..*ask };
+            let rest = LeaseDemandV1 { counters, need: ask.need.min(waiting), waiting, want: waiting, ..*ask };
             last = self.granted(rest, now_ns).0;
         }
         let refused = given(&last) < ask.waiting;
@@ -212,7 +212,7 @@ impl Cluster {
                         if self.under_way.contains(&(child, ahead.lease)) {
                             self.requested.insert((child, ahead.lease));
                         } else {
-                            self.ask_ahead(child, ahead.lease, now_ns);
+                            self.prefetch_request(child, ahead.lease, now_ns);
                         }
                     }
                     return decided;

@@ -1,7 +1,9 @@
 //! Tests of approvals against a simple model: a list of all requests with their agents, actions and
 //! answers.
 
-use nethical_governance::command::{CommonV1, CoveredV1, HeaderV1, ReachV1, VerdictWord, WordV1};
+use nethical_governance::command::{
+    ApprovalDecisionV1, ApprovalScopeV1, CommonV1, CoveredV1, HeaderV1, VerdictOrAllow,
+};
 use nethical_governance::outcome::{OutcomeV1, ReasonV1};
 use nethical_protocol::control::ControlFact;
 use nethical_protocol::decision::Verdict;
@@ -63,7 +65,7 @@ fn any_step() -> impl Strategy<Value = Step> {
 fn submit(bench: &mut Bench, asked: &mut Vec<Asked>, step: Step, named: Option<usize>) {
     let (_, what, agent, action, _, ttl_s) = step;
     let mut decide = bench.decision(AGENTS[agent]);
-    decide.evaluation.verdict = VerdictWord(Verdict::Escalate);
+    decide.evaluation.verdict = VerdictOrAllow(Verdict::Escalate);
     (decide.review.digest, decide.review.ttl_s) = (id(ACTIONS[action]), ttl_s);
     decide.review.named = named.map(|at| asked[at].leaf_index);
     // Sometimes a hold blocks the action.
@@ -140,7 +142,7 @@ fn a_widened_approval_counts_for_what_it_covers_until_its_uses_or_its_time_run_o
     let mut bench = Bench::ready();
     let escalated = |bench: &Bench, action: &str, covered: Option<CoveredV1>| {
         let mut decide = bench.decision("a");
-        decide.evaluation.verdict = VerdictWord(Verdict::Escalate);
+        decide.evaluation.verdict = VerdictOrAllow(Verdict::Escalate);
         (decide.review.digest, decide.review.covered, decide.review.ttl_s) = (id(action), covered, 10);
         decide
     };
@@ -148,8 +150,8 @@ fn a_widened_approval_counts_for_what_it_covers_until_its_uses_or_its_time_run_o
     let approval = bench.ledger.leaf_count();
     assert_eq!(bench.decide(first).verdict, Verdict::Escalate);
     let common = CommonV1 { digest: id("commit"), ..CommonV1::default() };
-    let reach = ReachV1 { uses: 3, ttl_s: 60, common };
-    bench.apply(HeaderV1::DecideApproval(WordV1 { reach, ..bench.word(approval, true, "ann") }));
+    let reach = ApprovalScopeV1 { uses: 3, ttl_s: 60, common };
+    bench.apply(HeaderV1::DecideApproval(ApprovalDecisionV1 { reach, ..bench.word(approval, true, "ann") }));
     let key = bench.decision("a").actor;
     assert_eq!(bench.ledger.widened(&key).collect::<Vec<_>>(), [(approval, common)]);
     assert_eq!(bench.ledger.widened(&bench.decision("b").actor).count(), 0, "it is another agent's");
@@ -168,7 +170,7 @@ fn a_widened_approval_counts_for_what_it_covers_until_its_uses_or_its_time_run_o
 
     let again = bench.ledger.leaf_count();
     assert_eq!(verdict(&mut bench, "commit: six", None), Verdict::Escalate);
-    bench.apply(HeaderV1::DecideApproval(WordV1 { reach, ..bench.word(again, true, "ann") }));
+    bench.apply(HeaderV1::DecideApproval(ApprovalDecisionV1 { reach, ..bench.word(again, true, "ann") }));
     bench.now_ns += 60 * SECOND_NS;
     let late = Some(CoveredV1 { approval: again, digest: id("commit") });
     assert_eq!(verdict(&mut bench, "commit: seven", late), Verdict::Escalate, "its time is over");

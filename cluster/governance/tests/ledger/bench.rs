@@ -1,8 +1,8 @@
 //! Test bench for a ledger: builds commands from plain names and applies each as one entry.
 
 use nethical_governance::command::{
-    APPLY_VERSION, ActorKeys, ApplyControlV1, CommandV1, CostV1, DecideV1, EntryV1, EvaluationV1, HeaderV1,
-    HoldCommandV1, ReachV1, RequestKey, ReviewV1, WordV1,
+    APPLY_VERSION, ActorKeys, ApplyControlV1, ApprovalDecisionV1, ApprovalScopeV1, CommandV1, CostV1, DecideV1,
+    EntryV1, EvaluationV1, HeaderV1, HoldCommandV1, RequestKey, ReviewV1,
 };
 use nethical_governance::ledger::{Applied, Ledger};
 use nethical_governance::outcome::{DecidedV1, OutcomeV1};
@@ -121,10 +121,10 @@ impl Bench {
     }
 
     /// A person's answer to an approval of tenant `t`.
-    pub fn word(&self, decision: u64, approves: bool, approver: &str) -> WordV1 {
+    pub fn word(&self, decision: u64, approves: bool, approver: &str) -> ApprovalDecisionV1 {
         let slot = actor("t", "a").slot;
-        let (approver, reach) = (id(approver), ReachV1::default());
-        WordV1 { slot, decision, approves, approver, reach, body_commitment: [0; 32], sealing: None }
+        let (approver, reach) = (id(approver), ApprovalScopeV1::default());
+        ApprovalDecisionV1 { slot, decision, approves, approver, reach, body_commitment: [0; 32], sealing: None }
     }
 
     pub fn order(&self, agent: &str, effect: HoldEffect, ttl_ns: u64) -> HoldCommandV1 {

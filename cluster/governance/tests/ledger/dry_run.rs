@@ -1,7 +1,7 @@
 //! Tests that a dry run says what the decision that follows says, and changes nothing.
 
-use nethical_governance::command::{DecideV1, HeaderV1, LeaseAskV1, LeaseTakeV1};
-use nethical_governance::ledger::{Ledger, Unfit};
+use nethical_governance::command::{DecideV1, HeaderV1, LeaseDemandV1, LeaseTakeV1};
+use nethical_governance::ledger::{Ledger, Unjudgeable};
 use nethical_governance::outcome::{DecidedV1, OutcomeV1, ReasonV1};
 use nethical_protocol::control::{ControlFact, LimitKind, Placement, TenantFact};
 use nethical_protocol::decision::Verdict;
@@ -18,8 +18,8 @@ fn ready(placement: Placement) -> Bench {
 }
 
 /// Gets a share from the lease's parent, which is the same group here.
-fn fetch(bench: &mut Bench, ask: LeaseAskV1) {
-    let LeaseAskV1 { lease, is_critical, pinned, pinned_ns, counters, .. } = ask;
+fn fetch(bench: &mut Bench, ask: LeaseDemandV1) {
+    let LeaseDemandV1 { lease, is_critical, pinned, pinned_ns, counters, .. } = ask;
     let OutcomeV1::LeaseGranted { life_ns, granted, wait_ns, used, .. } =
         bench.apply(HeaderV1::LeaseGrant(ask)).outcome
     else {
@@ -55,7 +55,7 @@ proptest! {
                 OutcomeV1::Decided(decided) => {
                     prop_assert_eq!(foretold, Ok(DecidedV1 { ahead: Vec::new(), ..decided }));
                 }
-                OutcomeV1::Stale(stale) => prop_assert_eq!(foretold, Err(Unfit::Stale(stale))),
+                OutcomeV1::Stale(stale) => prop_assert_eq!(foretold, Err(Unjudgeable::Stale(stale))),
                 OutcomeV1::LeaseShort(asks) => {
                     prop_assert!(foretold.is_ok());
                     asks.into_iter().for_each(|ask| fetch(&mut bench, ask));

@@ -9,12 +9,12 @@ use goldenscript::{Command, Context, Runner};
 use nethical_governance::agent::behaviour::label_bits;
 use nethical_governance::approval::{Approval, ApprovalKey};
 use nethical_governance::command::{
-    ActionFactsV1, CostV1, CountersV1, DecideV1, DetectionV1, HeaderV1, HoldCommandV1, LeaseAskV1, LeaseKey,
-    LeaseTakeV1, RequestKey, SettleV1, VerdictWord,
+    ActionFactsV1, CostV1, CountersV1, DecideV1, DetectionV1, HeaderV1, HoldCommandV1, LeaseDemandV1, LeaseKey,
+    LeaseTakeV1, RequestKey, SettleV1, VerdictOrAllow,
 };
 use nethical_governance::dedup::DedupBounds;
 use nethical_governance::hold::region_id;
-use nethical_governance::ledger::{Lapsed, Ledger};
+use nethical_governance::ledger::{ExpiredItem, Ledger};
 use nethical_governance::outcome::OutcomeV1;
 use nethical_governance::quota::lease::{PINNED_NS, slot_of_lease};
 use nethical_protocol::control::{ControlFact, Placement, TenantFact};
@@ -99,9 +99,9 @@ impl Script {
         let applied = self.bench.ledger.apply_entry(self.log_term, &entry).expect("our own apply version").remove(0);
         assert_eq!(twin.apply_entry(self.log_term, &entry).expect("our own apply version").remove(0), applied);
         assert_eq!(twin.digest(), self.bench.ledger.digest());
-        let lapsed = self.bench.ledger.take_lapsed();
-        assert_eq!(twin.take_lapsed(), lapsed);
-        let show_lapsed = |lapsed: &Lapsed| format!("leaf {}: {}", lapsed.leaf_index, show_what(&lapsed.what));
+        let lapsed = self.bench.ledger.take_expired();
+        assert_eq!(twin.take_expired(), lapsed);
+        let show_lapsed = |lapsed: &ExpiredItem| format!("leaf {}: {}", lapsed.leaf_index, show_what(&lapsed.what));
         lapsed.iter().map(show_lapsed).chain([show(&applied)]).collect()
     }
 
@@ -131,8 +131,18 @@ impl Script {
             "grant" => {
                 let (waiting, pinned) = (count("waiting")?.max(need), count("pinned")?);
                 let (pinned_ns, spends) = (0, need);
-                let ask =
-                    LeaseAskV1 { lease, child, counters, need, waiting, want, pinned, pinned_ns, spends, is_critical };
+                let ask = LeaseDemandV1 {
+                    lease,
+                    child,
+                    counters,
+                    need,
+                    waiting,
+                    want,
+                    pinned,
+                    pinned_ns,
+                    spends,
+                    is_critical,
+                };
                 HeaderV1::LeaseGrant(ask)
             }
             "take" => {
@@ -238,7 +248,7 @@ impl Script {
             decide.reserve_ttl_s = (nanoseconds(words.key("ttl").unwrap_or("60s"))? / SECOND_NS) as u32;
         }
         if let Some(word) = words.key("verdict") {
-            decide.evaluation.verdict = VerdictWord(Verdict::from_word(word).ok_or("verdict=")?);
+            decide.evaluation.verdict = VerdictOrAllow(Verdict::from_word(word).ok_or("verdict=")?);
         }
         if let Some(severity) = words.key("severity") {
             decide.evaluation.detections.push(DetectionV1 { detector: 1, severity: severity.parse()? });
@@ -264,7 +274,7 @@ impl Script {
         decide.has_asked = words.key("asked").is_some();
         decide.review.named = words.key("approval").map(str::parse).transpose()?;
         if let Some(word) = words.key("lifted") {
-            decide.review.lifted = VerdictWord(Verdict::from_word(word).ok_or("lifted=")?);
+            decide.review.lifted = VerdictOrAllow(Verdict::from_word(word).ok_or("lifted=")?);
         }
         if let Some(ttl) = words.key("asks") {
             decide.review.ttl_s = (nanoseconds(ttl)? / SECOND_NS) as u32;

@@ -3,9 +3,9 @@
 use std::fmt::Write as _;
 
 use nethical_governance::agent::AgentFacts;
-use nethical_governance::command::{CountersV1, LeaseAskV1};
+use nethical_governance::command::{CountersV1, LeaseDemandV1};
 use nethical_governance::detect;
-use nethical_governance::ledger::{Applied, LapsedV1};
+use nethical_governance::ledger::{Applied, ExpiredKindV1};
 use nethical_governance::outcome::{DecidedV1, OutcomeV1, QuotaV1, ReasonV1, ReviewedV1, RuleNumber, SettledV1};
 use nethical_governance::quota::whole::UsedV1;
 
@@ -30,7 +30,7 @@ pub fn show(applied: &Applied) -> String {
         OutcomeV1::NoEffect => "no effect".to_owned(),
         OutcomeV1::LeaseShort(asks) => {
             let asked = asks.iter().map(|ask| {
-                let LeaseAskV1 { lease, need, want, counters: reported, .. } = ask;
+                let LeaseDemandV1 { lease, need, want, counters: reported, .. } = ask;
                 format!("limit {}: needs {need}, wants {want}; {}", lease.limit, counters(reported))
             });
             format!("short of {}", asked.collect::<Vec<_>>().join(", and of "))
@@ -103,10 +103,10 @@ pub fn settled(settled: &SettledV1) -> String {
     text
 }
 
-pub fn show_what(what: &LapsedV1) -> String {
+pub fn show_what(what: &ExpiredKindV1) -> String {
     match what {
-        LapsedV1::Reservation(ended) => settled(ended),
-        LapsedV1::Approval(ended) => reviewed(ended),
+        ExpiredKindV1::Reservation(ended) => settled(ended),
+        ExpiredKindV1::Approval(ended) => reviewed(ended),
     }
 }
 

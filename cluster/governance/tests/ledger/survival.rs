@@ -197,7 +197,7 @@ proptest! {
         // The opening of the era, the tenant and the policy came first. Expiries fill the gaps
         // between the commands' leaves.
         let mut expected = 3;
-        let mut lapsed = bench.ledger.take_lapsed().into_iter().map(|lapsed| lapsed.leaf_index).peekable();
+        let mut lapsed = bench.ledger.take_expired().into_iter().map(|lapsed| lapsed.leaf_index).peekable();
         for applied in answers.iter().flatten() {
             while applied.leaf_index.is_some() && lapsed.next_if_eq(&expected).is_some() {
                 expected += 1;

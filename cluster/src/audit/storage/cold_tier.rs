@@ -144,7 +144,7 @@ pub async fn clear(storage: &AuditStorage, replica: &PartitionReplica, lead: &Le
 pub fn holds_erased(replica: &PartitionReplica) -> bool {
     let machine = replica.machine.lock();
     let subjects = machine.ledger.subjects();
-    subjects.needs_turn() && subjects.cold_files().any(|file| subjects.erased_since(file).next().is_some())
+    subjects.needs_rotation() && subjects.cold_files().any(|file| subjects.erased_since(file).next().is_some())
 }
 
 /// Files that the log names, according to the state applied here.

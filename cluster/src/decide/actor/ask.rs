@@ -6,7 +6,7 @@ use std::time::Duration;
 use ractor::ActorRef;
 use tokio::sync::oneshot;
 
-use nethical_governance::command::LeaseAskV1;
+use nethical_governance::command::LeaseDemandV1;
 use nethical_protocol::action::Action;
 use nethical_protocol::error::{Code, Problem};
 
@@ -22,7 +22,7 @@ pub enum Settled {
     Applied(Arc<AppliedEntry>, usize, String),
     /// The group's shares of leased limits are too small. The action is returned and must be
     /// submitted again.
-    Short(Box<(Vec<LeaseAskV1>, Arc<Tenant>, Action)>),
+    Short(Box<(Vec<LeaseDemandV1>, Arc<Tenant>, Action)>),
     /// The command was not applied.
     Problem(Problem),
     /// The command may have been applied.
@@ -57,7 +57,7 @@ impl Ask {
     }
 
     /// Returns the action to the caller, who must first get larger shares.
-    pub(crate) fn give_back(self, short: Vec<LeaseAskV1>) {
+    pub(crate) fn give_back(self, short: Vec<LeaseDemandV1>) {
         let Self { action, tenant, reply, permits, .. } = self;
         drop(permits);
         let _ = reply.send(Settled::Short(Box::new((short, tenant, action))));

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use nethical_audit_store::body::{BodyV1, ReadV1, SeenV1, ShadowV1};
 use nethical_governance::analysis::Analysis;
 use nethical_governance::command::{
-    ActorKeys, CommandV1, CommonV1, CostV1, CoveredV1, DecideV1, EvaluationV1, HeaderV1, ReviewV1, VerdictWord,
+    ActorKeys, CommandV1, CommonV1, CostV1, CoveredV1, DecideV1, EvaluationV1, HeaderV1, ReviewV1, VerdictOrAllow,
 };
 use nethical_governance::detect::{DETECTORS_VERSION, Detectors};
 use nethical_governance::hold::region_id;
@@ -123,7 +123,7 @@ impl Builder {
         };
         let evaluated = evaluate_in_session(&wanted, &bundle, action, facts, &bands, is_steered);
         count_memo(evaluated.remembered);
-        let (lifted, ttl_s) = (VerdictWord(evaluated.lifted), ttl(evaluated.approval_ttl_s));
+        let (lifted, ttl_s) = (VerdictOrAllow(evaluated.lifted), ttl(evaluated.approval_ttl_s));
         let marks = marks_of(action, &evaluated.analysis, &marker).without(&shown.marks);
         let (request, digest) = request_key(tenant, action);
         let named = named_in(lead.machine().lock().log(), action);

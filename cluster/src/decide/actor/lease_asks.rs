@@ -6,9 +6,9 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use nethical_governance::command::{LeaseAskV1, LeaseKey};
+use nethical_governance::command::{LeaseDemandV1, LeaseKey};
 use nethical_protocol::error::Problem;
-use nethical_protocol::limits::LEASES_ASKED_AHEAD_MAX;
+use nethical_protocol::limits::LEASE_PREFETCHES_MAX;
 
 /// Pause before asking again after all partitions reported that nothing is left. Otherwise each
 /// request at an exhausted limit would make all partitions write empty returns.
@@ -29,7 +29,7 @@ type Fetched = Option<Result<LeaseOutcome, Problem>>;
 /// A request that has not been sent yet. All actions that need the lease join it and receive its
 /// answer.
 pub(crate) struct PendingLeaseRequest {
-    pub(crate) ask: LeaseAskV1,
+    pub(crate) ask: LeaseDemandV1,
     pub(crate) tell: watch::Sender<Fetched>,
     /// True if no action waits for it. Its purpose is only to report usage and need early.
     pub(crate) is_ahead: bool,
@@ -47,14 +47,14 @@ pub struct Fetches {
 }
 
 /// Requests for critical actions are separate, because their reserve is not available to others.
-pub(crate) fn place_of(ask: &LeaseAskV1) -> (LeaseKey, bool) {
+pub(crate) fn place_of(ask: &LeaseDemandV1) -> (LeaseKey, bool) {
     (ask.lease, ask.is_critical)
 }
 
 impl Fetches {
     /// Joins the next request for a lease. Returns true if none was under way; the caller must then
     /// send it.
-    pub(crate) fn join(&self, ask: &LeaseAskV1) -> (watch::Receiver<Fetched>, bool) {
+    pub(crate) fn join(&self, ask: &LeaseDemandV1) -> (watch::Receiver<Fetched>, bool) {
         let mut under_way = self.under_way.lock();
         let is_first = !under_way.contains_key(&place_of(ask));
         let next = under_way.entry(place_of(ask)).or_default();
@@ -73,10 +73,10 @@ impl Fetches {
 
     /// Requests a lease in advance, without waiting. Returns true if the caller must send it, like
     /// [`Fetches::join`].
-    pub(crate) fn join_ahead(&self, ask: LeaseAskV1) -> bool {
+    pub(crate) fn join_ahead(&self, ask: LeaseDemandV1) -> bool {
         let mut under_way = self.under_way.lock();
         let is_first = !under_way.contains_key(&place_of(&ask));
-        if is_first && under_way.len() >= LEASES_ASKED_AHEAD_MAX {
+        if is_first && under_way.len() >= LEASE_PREFETCHES_MAX {
             return false;
         }
         let next = under_way.entry(place_of(&ask)).or_default();
@@ -94,11 +94,11 @@ impl Fetches {
         next
     }
 
-    pub(crate) fn is_drained(&self, ask: &LeaseAskV1, now: Duration) -> bool {
+    pub(crate) fn is_drained(&self, ask: &LeaseDemandV1, now: Duration) -> bool {
         self.drained.lock().get(&place_of(ask)).is_some_and(|at| now.saturating_sub(*at) < DRAINED)
     }
 
-    pub(crate) fn note_drained(&self, ask: &LeaseAskV1, now: Duration) {
+    pub(crate) fn note_drained(&self, ask: &LeaseDemandV1, now: Duration) {
         let mut drained = self.drained.lock();
         drained.retain(|_, at| now.saturating_sub(*at) < DRAINED);
         if drained.len() < DRAINED_MAX {

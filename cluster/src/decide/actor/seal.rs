@@ -134,7 +134,7 @@ pub fn wrap(keys: &Keys, group: GroupId, ring: u64, secret: &[u8; 32]) -> Result
 /// # Errors
 /// `not-ready` if the key-encryption key is not on this node.
 pub fn open_held(keys: &Keys, group: GroupId, held: &WrappedSecret) -> Result<[u8; 32], Problem> {
-    Ok(descend(open(keys, group, &held.wrapped)?, held.turns()))
+    Ok(descend(open(keys, group, &held.wrapped)?, held.path_bits()))
 }
 
 /// Decrypts a secret with a key-encryption key of this node.

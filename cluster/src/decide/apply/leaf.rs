@@ -8,7 +8,7 @@ use nethical_audit::leaf::{
     reason,
 };
 use nethical_governance::command::{ActorKeys, CommandV1, DecideV1, HeaderV1, HoldCommandV1, RepeatsV1};
-use nethical_governance::ledger::LapsedV1;
+use nethical_governance::ledger::ExpiredKindV1;
 use nethical_governance::outcome::{DecidedV1, OutcomeV1, QuotaV1, ReasonV1, ReviewedV1, SettledV1};
 use nethical_governance::subject::{ErasedV1, SubjectId};
 use nethical_protocol::ids::{ControlRevision, KeyedId, LogId};
@@ -57,11 +57,11 @@ pub fn leaf_of(position: LeafPosition, command: &CommandV1, outcome: &OutcomeV1)
 }
 
 /// Leaf of an expired reservation or approval.
-pub fn lapsed(position: LeafPosition, what: &LapsedV1) -> LeafV1 {
+pub fn lapsed(position: LeafPosition, what: &ExpiredKindV1) -> LeafV1 {
     let LeafPosition { log, leaf_index, now_ns, term, .. } = position;
     let event = match what {
-        LapsedV1::Reservation(settled) => ended(settled),
-        LapsedV1::Approval(now) => reviewed(now),
+        ExpiredKindV1::Reservation(settled) => ended(settled),
+        ExpiredKindV1::Approval(now) => reviewed(now),
     };
     let body_commitment = plain_commitment(&[]);
     LeafV1 { group: log.group.0, era: log.era, leaf_index, now_ns, term, body_commitment, event }

@@ -124,7 +124,7 @@ impl ScoreCounts {
 
 #[cfg(test)]
 mod tests {
-    use nethical_governance::command::VerdictWord;
+    use nethical_governance::command::VerdictOrAllow;
     use nethical_governance::outcome::RiskTier;
     use nethical_protocol::decision::AgentStatus;
     use nethical_protocol::ids::ControlRevision;
@@ -153,7 +153,7 @@ mod tests {
     }
 
     fn foreseen(blending: ModelBlending, model: Option<u16>, verdict: Verdict) -> Foreseen {
-        let evaluation = EvaluationV1 { verdict: VerdictWord(verdict), ..EvaluationV1::default() };
+        let evaluation = EvaluationV1 { verdict: VerdictOrAllow(verdict), ..EvaluationV1::default() };
         Foreseen::of((TENANT, blending), model, None, &evaluation)
     }
 

@@ -1,7 +1,7 @@
 //! Tests the replay of single decisions: same verdict, changed verdict and incomplete body.
 
 use nethical_audit_store::body::{ReadV1, SeenV1};
-use nethical_governance::command::{DetectionV1, EvaluationV1, VerdictWord};
+use nethical_governance::command::{DetectionV1, EvaluationV1, VerdictOrAllow};
 use nethical_governance::quota::band::Band;
 use nethical_protocol::action::Action;
 use nethical_protocol::control::Redaction;
@@ -55,7 +55,7 @@ fn recorded_as(
 }
 
 fn evaluation(verdict: Verdict, detections: Vec<DetectionV1>) -> EvaluationV1 {
-    EvaluationV1 { verdict: VerdictWord(verdict), detections, ..EvaluationV1::default() }
+    EvaluationV1 { verdict: VerdictOrAllow(verdict), detections, ..EvaluationV1::default() }
 }
 
 #[test]

@@ -14,7 +14,7 @@ use serde_json::Value;
 
 use nethical_client::request;
 use nethical_governance::detect::Detectors;
-use nethical_governance::ledger::decide_alone;
+use nethical_governance::ledger::decide_standalone;
 use nethical_governance::outcome::RiskTier;
 use nethical_governance::policy::{AgentFacts, Bundle, LocalTime, evaluate_action, rule_hash};
 use nethical_governance::quota::band::Band;
@@ -208,7 +208,7 @@ fn judge(detectors: &Detectors, bundle: &Bundle, case: &Ready) -> Option<Failure
     let bands: Vec<Band> = bundle.limits_named().iter().map(band).collect();
     let evaluation = evaluate_action(detectors, bundle, &case.action, seen, &bands).evaluation;
     let spoke = evaluation.rules.clone();
-    let decided = decide_alone(evaluation, case.action.kind, case.agent.status, case.agent.risk);
+    let decided = decide_standalone(evaluation, case.action.kind, case.agent.status, case.agent.risk);
     let got = decided.map_or(Verdict::Block, |decided| decided.verdict);
     let missing: Vec<String> = case.rules.iter().filter(|id| !spoke.contains(&rule_hash(id))).cloned().collect();
     if got == case.expect && missing.is_empty() {

@@ -54,9 +54,9 @@ pub fn unwrap_subject(ring_key: &[u8; KEY_BYTES], wrapped: &[u8; WRAPPED_SUBJECT
 /// Follows the turns from a secret in a group's tree of seeds down to another one: at each turn,
 /// the secret becomes SHA-256(label ‖ 0 or 1 ‖ secret). Nobody can go back up, or over to the other
 /// child. Without turns, returns the secret. Costs about 5 µs from the root to a subject.
-pub fn descend(seed: [u8; KEY_BYTES], turns: impl Iterator<Item = bool>) -> [u8; KEY_BYTES] {
-    turns.fold(seed, |secret, turn| {
-        Sha256::new_with_prefix(SEED_LABEL).chain_update([u8::from(turn)]).chain_update(secret).finalize().into()
+pub fn descend(seed: [u8; KEY_BYTES], path_bits: impl Iterator<Item = bool>) -> [u8; KEY_BYTES] {
+    path_bits.fold(seed, |secret, bit| {
+        Sha256::new_with_prefix(SEED_LABEL).chain_update([u8::from(bit)]).chain_update(secret).finalize().into()
     })
 }
 
@@ -119,7 +119,7 @@ mod tests {
 
     #[test]
     fn what_follows_from_a_seed_is_pinned_and_differs_by_the_way() {
-        let follow = |turns: &[bool]| descend([7; 32], turns.iter().copied());
+        let follow = |path_bits: &[bool]| descend([7; 32], path_bits.iter().copied());
         assert_eq!(follow(&[]), [7; 32]);
         assert_eq!(hex::encode(follow(&[true, false])), PINNED_SECRET);
         assert_eq!(descend(follow(&[true]), [false].into_iter()), follow(&[true, false]));
