@@ -77,7 +77,7 @@ async fn make_warm(stores: &[Arc<AuditStore>]) {
         // All written records are durable. This is set here because no segment writer runs.
         store.trail.release(store.stored().0);
         for first in store.closed_segments() {
-            store.tend(first, &Rule::default(), &rate_limit).await.expect("it moves");
+            store.maintain(first, &Rule::default(), &rate_limit).await.expect("it moves");
         }
     }
     let warm = Tiers::of(stores).warm;

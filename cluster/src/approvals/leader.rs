@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use nethical_audit::leaf::{ApprovalLeaf, DecisionLeaf, LeafEvent, LeafV1};
-use nethical_audit_store::body::{BodyV1, WordsV1};
+use nethical_audit_store::body::{ApprovalBodyV1, BodyV1};
 use nethical_governance::approval::{Approval, ApprovalKey};
 use nethical_governance::command::{ActorKeys, ApprovalDecisionV1, ApprovalScopeV1, CommonV1, HeaderV1};
 use nethical_governance::outcome::{ApprovalState, OutcomeV1};
@@ -110,7 +110,7 @@ fn word_of(
 ) -> Result<(ApprovalDecisionV1, Vec<u8>), Problem> {
     let widened = Some(ask.reach.clone()).filter(|widened| ask.approves && *widened != Reach::default());
     let (approver, reason) = (ask.approver.clone(), ask.reason.clone());
-    let words = WordsV1 { approves: ask.approves, approver, reason, reach: widened };
+    let words = ApprovalBodyV1 { approves: ask.approves, approver, reason, reach: widened };
     let plaintext = BodyV1::Word(words).to_bytes();
     let actor = ActorKeys { slot: Slot(escalated.slot), tenant: escalated.tenant, agent: escalated.agent };
     let sealed = BodyEncryptor::default().seal(lead, &actor, None, &plaintext)?;

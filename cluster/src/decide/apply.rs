@@ -26,7 +26,7 @@ use nethical_raft::types::Reply;
 pub mod leaf;
 pub mod proofs;
 
-pub use nethical_audit_store::append::Growth;
+pub use nethical_audit_store::append::LogAppender;
 pub use proofs::Proofs;
 
 /// Result for the proposer of an entry.
@@ -73,7 +73,7 @@ pub struct PartitionMachine {
     log: LogId,
     /// The ledger. Actors lock it only briefly.
     pub ledger: Ledger,
-    growth: Growth,
+    growth: LogAppender,
     /// Hashes of the leaves created so far by the current entry.
     made: Vec<[u8; 32]>,
     position: watch::Sender<(u64, u64)>,
@@ -84,7 +84,7 @@ impl PartitionMachine {
     /// match the segments already in `store`.
     pub fn new(store: Arc<AuditStore>) -> Result<Self, Fault> {
         let (position, log) = (watch::channel((0, 0)).0, store.log());
-        let (ledger, growth) = (Ledger::new(log.group.0), Growth::new(store));
+        let (ledger, growth) = (Ledger::new(log.group.0), LogAppender::new(store));
         let mut machine = Self { log, ledger, growth, made: Vec::new(), position };
         let (opened, _) = record_of(leaf::era_opened(log), Bytes::new());
         machine.keep(&opened);

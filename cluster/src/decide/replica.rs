@@ -182,7 +182,7 @@ impl PartitionReplica {
     /// then, or bodies of a quiet group have expired.
     fn due_ns(&self) -> u64 {
         let machine = self.machine.lock();
-        let quiet_until_ns = machine.ledger.now_ns().saturating_add(drop_rule::look_ns());
+        let quiet_until_ns = machine.ledger.now_ns().saturating_add(drop_rule::sweep_interval_ns());
         machine.ledger.next_due_ns().map_or(quiet_until_ns, |due_ns| due_ns.min(quiet_until_ns))
     }
 

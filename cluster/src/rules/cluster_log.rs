@@ -14,7 +14,7 @@ use nethical_audit::cluster::ClusterLeaf;
 use nethical_audit::signing_keys::Generations;
 use nethical_audit::tree::Hash;
 use nethical_audit_store::AuditStore;
-use nethical_audit_store::append::Growth;
+use nethical_audit_store::append::LogAppender;
 use nethical_audit_store::tail::Record;
 use nethical_env::Fault;
 use nethical_protocol::ids::LogId;
@@ -43,14 +43,14 @@ pub struct ClusterLogV1 {
 /// State of the cluster log.
 pub struct ClusterLog {
     cluster: String,
-    growth: Growth,
+    growth: LogAppender,
     newest: BTreeMap<LogId, Newest>,
 }
 
 impl ClusterLog {
     /// Creates a log without leaves. Its replay must match the segments already in `store`.
     pub fn new(cluster: &str, store: Arc<AuditStore>) -> Self {
-        Self { cluster: cluster.to_owned(), growth: Growth::new(store), newest: BTreeMap::new() }
+        Self { cluster: cluster.to_owned(), growth: LogAppender::new(store), newest: BTreeMap::new() }
     }
 
     /// Number of applied leaves, and their root.

@@ -10,7 +10,7 @@ use rand::seq::IndexedRandom;
 use rand::{Rng, RngExt};
 use serde_json::{Map, Value, json};
 
-use nethical_audit_store::body::{BodyV1, SeenV1};
+use nethical_audit_store::body::{BodyV1, PolicyFactsV1};
 use nethical_governance::command::EvaluationV1;
 use nethical_protocol::action::{Action, ActionKind, Cost};
 use nethical_protocol::control::Redaction;
@@ -138,7 +138,7 @@ impl Prose {
         let body = BodyV1::Decision {
             action: self.action(rng),
             evaluation: EvaluationV1::default(),
-            seen: SeenV1::default(),
+            seen: PolicyFactsV1::default(),
             shadow: None,
             detectors: 3,
             redaction: Redaction::None,

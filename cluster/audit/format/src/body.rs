@@ -16,7 +16,7 @@
 //! ```
 //! A plain body is form ‖ codec ‖ body. Zero bytes mean that there never was a body. Form 3
 //! A plain body is form ‖ codec ‖ body. An empty value means that there never was a body. Form
-//! 3 marks a body that was dropped or moved to the cold tier ([`mod@dropped`], [`mod@away`]).
+//! 3 marks a body that was dropped or moved to the cold tier ([`mod@dropped`], [`mod@offloaded`]).
 //! data key = HKDF(subject keys, "nethical body key 1" ‖ command id); salt = HKDF(subject keys,
 //! "nethical body salt 1" ‖ command id); commitment = SHA-256(salt ‖ body), for a plain body
 //! SHA-256(body). The codec names the compression ([`pack`]). It is outside the commitment, so that
@@ -32,12 +32,12 @@ use sha2::{Digest, Sha256};
 
 use nethical_protocol::ids::KeyedId;
 
-pub mod away;
 pub mod dropped;
+pub mod offloaded;
 pub mod pack;
 
-pub use away::{away_of, commitment_to, keys_needed};
-pub use dropped::{Dropped, Reason, away, drop_body, dropped, has_no_hash, stored_hash};
+pub use dropped::{Dropped, Reason, drop_body, dropped, has_no_hash, offloaded, stored_hash};
+pub use offloaded::{commitment_to, keys_needed, offloaded_of};
 pub use pack::DICTIONARY;
 
 use crate::field::{Field, put};

@@ -50,7 +50,7 @@ impl Resource {
             return Some(Self::Checkpoint);
         }
         let (kind, place) = path.strip_prefix("tile/")?.split_once('/')?;
-        let (index, width) = parse_place(place)?;
+        let (index, width) = parse_tile_index(place)?;
         let found = match kind {
             "entries" => Self::Entries { index, width },
             level => Self::Tile { level: parse_decimal(level)?.try_into().ok()?, index, width },
@@ -111,7 +111,7 @@ fn place(index: u64, width: u16) -> String {
     path
 }
 
-fn parse_place(text: &str) -> Option<(u64, u16)> {
+fn parse_tile_index(text: &str) -> Option<(u64, u16)> {
     let (number, width) = match text.split_once(".p/") {
         Some((number, width)) => {
             (number, parse_decimal(width)?.try_into().ok().filter(|width| (1..WIDTH).contains(width))?)

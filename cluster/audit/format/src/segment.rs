@@ -32,7 +32,7 @@ pub mod warm;
 pub mod writer;
 
 pub use bodies::{BodyRoots, may_be_bodies};
-pub use check::{Flaw, SegmentCheck, SegmentDefect, check_file};
+pub use check::{DefectKind, SegmentCheck, SegmentDefect, check_file};
 pub use footer::{SegmentFooter, footer_bytes};
 pub use index::{FrameSpan, SegmentIndex};
 pub use scan::{ScanEnd, SegmentScan};
@@ -49,7 +49,7 @@ pub const HEADER_BYTES: usize = 80;
 /// Bytes in front of each record's leaf: two lengths and a checksum.
 pub const RECORD_HEAD_BYTES: usize = 12;
 /// Bytes of a frame's end mark.
-pub const MARK_BYTES: usize = 24;
+pub const END_MARK_BYTES: usize = 24;
 /// Bytes of a stored body. The Raft entry that contains it has the same bound.
 pub const BODY_BYTES_MAX: usize = ENTRY_BYTES_MAX;
 /// Largest frame size that a header may specify. Protects readers of untrusted bytes from overflow.
@@ -83,7 +83,7 @@ impl SegmentRules {
         Self { segment_leaves: probe::knob("seal.leaves", released) as u32, ..Self::RELEASED }
     }
 
-    fn are_sound(&self) -> bool {
+    fn are_valid(&self) -> bool {
         let leaves = u64::from(self.segment_leaves);
         let leaves_fit = leaves > 0 && leaves.is_multiple_of(TILE_LEAVES) && leaves <= SEGMENT_LEAVES_MAX;
         leaves_fit && (1..=FRAME_RAW_BYTES_MAX).contains(&self.frame_raw_bytes)
@@ -203,7 +203,7 @@ impl SegmentMeta {
         }
         let meta = Self::read_fields(&mut reader).ok_or(SegmentError::Header)?;
         let place_fits = meta.first_index.is_multiple_of(TILE_LEAVES) && meta.first_index <= FIRST_INDEX_MAX;
-        let sound = meta.rules.are_sound() && place_fits;
+        let sound = meta.rules.are_valid() && place_fits;
         if sound && meta.encode() == *header { Ok(meta) } else { Err(SegmentError::Header) }
     }
 

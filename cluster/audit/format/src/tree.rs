@@ -51,7 +51,7 @@ pub fn verify_inclusion(leaf_hash: &Hash, index: u64, size: u64, proof: &[Hash],
         return false;
     }
     let mut hash = *leaf_hash;
-    let is_whole = climb(index, size - 1, proof, |sibling, is_left| {
+    let is_whole = fold_path(index, size - 1, proof, |sibling, is_left| {
         hash = if is_left { node_hash(sibling, &hash) } else { node_hash(&hash, sibling) };
     });
     is_whole && hash == *root
@@ -78,7 +78,7 @@ pub fn verify_consistency(old_size: u64, new_size: u64, proof: &[Hash], old_root
     // The path starts at the largest complete subtree that ends with the old tree.
     let level = old_size.trailing_zeros();
     let (mut old_hash, mut new_hash) = (first, first);
-    let is_whole = climb((old_size - 1) >> level, (new_size - 1) >> level, rest, |sibling, is_left| {
+    let is_whole = fold_path((old_size - 1) >> level, (new_size - 1) >> level, rest, |sibling, is_left| {
         if is_left {
             old_hash = node_hash(sibling, &old_hash);
             new_hash = node_hash(sibling, &new_hash);
@@ -92,7 +92,7 @@ pub fn verify_consistency(old_size: u64, new_size: u64, proof: &[Hash], old_root
 /// The loop of both verifications in RFC 9162. Follows a path up from `node`, in a level that ends
 /// with `last`, and tells `each` sibling and if it is on the left. True if the path ends at the
 /// root.
-fn climb(mut node: u64, mut last: u64, path: &[Hash], mut each: impl FnMut(&Hash, bool)) -> bool {
+fn fold_path(mut node: u64, mut last: u64, path: &[Hash], mut each: impl FnMut(&Hash, bool)) -> bool {
     for sibling in path {
         if last == 0 {
             return false;

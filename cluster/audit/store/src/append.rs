@@ -13,7 +13,7 @@ use crate::AuditStore;
 use crate::tail::Record;
 
 /// The growing end of a log.
-pub struct Growth {
+pub struct LogAppender {
     frontier: Frontier,
     store: Arc<AuditStore>,
     /// Size and root of the stored segments. The replayed tree must have the same root at that
@@ -21,7 +21,7 @@ pub struct Growth {
     stored: Option<(u64, Hash)>,
 }
 
-impl Growth {
+impl LogAppender {
     /// A log without leaves. Its replay must match the segments already in `store`.
     pub fn new(store: Arc<AuditStore>) -> Self {
         let stored = Some(store.stored()).filter(|(size, _)| *size > 0);

@@ -23,7 +23,7 @@ use nethical_protocol::json::Json;
 /// Frame kind of a body.
 pub const KIND_BODY: u16 = 60;
 
-/// Begins the entry of [`SeenV1::bands`] that names the source of a steered action. Stored bodies
+/// Begins the entry of [`PolicyFactsV1::bands`] that names the source of a steered action. Stored bodies
 /// fix the layout, so the source has no member of its own.
 const TAINTED_BY: &str = "\0steered by ";
 
@@ -38,7 +38,7 @@ pub enum BodyV1 {
         /// The evaluation of the action.
         evaluation: EvaluationV1,
         /// Facts that policy saw beside the action.
-        seen: SeenV1,
+        seen: PolicyFactsV1,
         /// Result of the shadow policy. `None` if there was none.
         shadow: Option<ShadowV1>,
         /// Version of the detectors that examined the action.
@@ -49,12 +49,12 @@ pub enum BodyV1 {
     /// A hold with its reason.
     Hold(HoldSpec),
     /// A person's decision on an approval.
-    Word(WordsV1),
+    Word(ApprovalBodyV1),
 }
 
 /// Decision on an approval, with the person and the reason.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
-pub struct WordsV1 {
+pub struct ApprovalBodyV1 {
     /// True to approve, false to deny.
     pub approves: bool,
     /// The person who decided.
@@ -69,7 +69,7 @@ pub struct WordsV1 {
 /// Facts that policy saw beside the action: the agent, its limits, the time, and what the action
 /// does. A replay uses the same, whatever later releases would read in the action.
 #[derive(Debug, Clone, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
-pub struct SeenV1 {
+pub struct PolicyFactsV1 {
     /// Status of the agent.
     pub status: AgentStatus,
     /// Risk tier of the agent.
@@ -84,19 +84,19 @@ pub struct SeenV1 {
     /// First bytes of the digest of the bundle that decided.
     pub bundle: [u8; 8],
     /// The reading of the action.
-    pub read: ReadV1,
+    pub read: AnalysisFactsV1,
 }
 
 /// The parts of a [`Analysis`] that policy can see. Its effects are in the evaluation.
 #[derive(Debug, Clone, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
-pub struct ReadV1 {
+pub struct AnalysisFactsV1 {
     /// Largest amount of money.
     pub amount: u64,
     /// Paths, changed paths, hosts, programs and recipients.
     pub places: [Vec<String>; 5],
 }
 
-impl ReadV1 {
+impl AnalysisFactsV1 {
     /// Keeps what policy sees of a reading.
     pub fn of(analysis: &Analysis<'_>) -> Self {
         let Footprint { paths, changed, hosts, programs, .. } = &analysis.found;
@@ -121,7 +121,7 @@ impl ReadV1 {
     }
 }
 
-impl SeenV1 {
+impl PolicyFactsV1 {
     /// Notes the leaf of the content from outside that named the action's target, in the same log.
     pub fn set_tainted_by(&mut self, leaf_index: u64) {
         self.bands.push((format!("{TAINTED_BY}{leaf_index}"), Band::Out));
@@ -147,8 +147,8 @@ impl SeenV1 {
     }
 }
 
-impl From<&SeenV1> for AgentFacts {
-    fn from(seen: &SeenV1) -> Self {
+impl From<&PolicyFactsV1> for AgentFacts {
+    fn from(seen: &PolicyFactsV1) -> Self {
         Self { status: seen.status, tier: seen.tier, epoch: seen.epoch, time: seen.time }
     }
 }
@@ -265,10 +265,12 @@ mod tests {
             ..Action::default()
         };
         let bands = vec![("daily".to_owned(), Band::Low)];
-        let read =
-            ReadV1 { amount: 5, places: [vec!["/srv".into()], vec![], vec![], vec![], vec!["a@x.example".into()]] };
+        let read = AnalysisFactsV1 {
+            amount: 5,
+            places: [vec!["/srv".into()], vec![], vec![], vec![], vec!["a@x.example".into()]],
+        };
         let (status, tier, time) = (AgentStatus::Restricted, RiskTier::High, LocalTime { seconds: 3_600 });
-        let mut seen = SeenV1 { status, tier, epoch: 7, time, bands, bundle: [3; 8], read };
+        let mut seen = PolicyFactsV1 { status, tier, epoch: 7, time, bands, bundle: [3; 8], read };
         assert_eq!(seen.tainted_by(), None);
         seen.set_tainted_by(4);
         assert_eq!((seen.tainted_by(), seen.band("daily")), (Some(4), Some(Band::Low)));

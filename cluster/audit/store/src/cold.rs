@@ -18,7 +18,7 @@ pub mod state;
 
 impl AuditStore {
     /// Warm segments with all bodies on this node whose newest leaf is older than `before_ns`.
-    pub fn warm_before(&self, before_ns: u64) -> Vec<Aged> {
+    pub fn warm_before(&self, before_ns: u64) -> Vec<SegmentAge> {
         let inner = self.inner.lock();
         let whole = self.warm_whole(&inner).filter_map(|segment| segment.aged());
         whole.filter(|segment| segment.last_ns < before_ns).collect()
@@ -42,12 +42,12 @@ impl AuditStore {
     /// First leaves of segments with bodies that only a cold file has.
     pub fn cold_segments(&self) -> BTreeSet<u64> {
         let inner = self.inner.lock();
-        let is_cold = |segment: &&Arc<Closed>| segment.warm.is_some_and(|warm| warm.away > 0);
+        let is_cold = |segment: &&Arc<Closed>| segment.warm.is_some_and(|warm| warm.offloaded > 0);
         inner.closed.iter().filter(is_cold).map(|segment| segment.first()).collect()
     }
 
     fn warm_whole<'a>(&self, inner: &'a Inner) -> impl Iterator<Item = &'a Arc<Closed>> {
-        self.undamaged(inner).filter(|segment| segment.warm.is_some_and(|warm| warm.away == 0))
+        self.undamaged(inner).filter(|segment| segment.warm.is_some_and(|warm| warm.offloaded == 0))
     }
 
     /// Rewrites a warm segment without the bodies at these places, counted from its first leaf. The
@@ -55,7 +55,7 @@ impl AuditStore {
     ///
     /// # Errors
     /// Fails if the file cannot be rewritten. The segment is then unchanged.
-    pub async fn send_away(
+    pub async fn offload(
         &self,
         first: u64,
         positions: &RoaringBitmap,
@@ -63,7 +63,7 @@ impl AuditStore {
         rate_limit: &RateLimit<'_>,
     ) -> io::Result<u64> {
         let Some(target) = self.target(first).filter(|target| target.seal.warm.is_some()) else { return Ok(0) };
-        let how = Rewrite { rule, away: Some(positions), rate_limit, others: None };
-        self.rewrite(&target, how).await.map(|moved| moved.away)
+        let how = Rewrite { rule, offloaded: Some(positions), rate_limit, others: None };
+        self.rewrite(&target, how).await.map(|moved| moved.offloaded)
     }
 }

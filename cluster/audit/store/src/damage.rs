@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::sync::atomic::Ordering;
 
-use nethical_audit::segment::{Flaw, SegmentDefect};
+use nethical_audit::segment::{DefectKind, SegmentDefect};
 use nethical_protocol::ids::LogId;
 
 use super::{AuditStore, Inner};
@@ -68,15 +68,15 @@ impl AuditStore {
     }
 
     /// Records the result of checking a closed segment. Replaces its earlier entry.
-    pub(super) fn note_fault(&self, segment_first: u64, fault: &SegmentDefect, why: &str) {
+    pub(super) fn record_defect(&self, segment_first: u64, fault: &SegmentDefect, why: &str) {
         let mut inner = self.inner.lock();
         let tried = inner.damages.remove(&segment_first).map(|old| old.tried).unwrap_or_default();
-        let is_forged = fault.flaw == Flaw::Content;
-        inner.note_damage(self.log, segment_first, fault.first..=fault.last, is_forged, why).tried = tried;
+        let is_forged = fault.flaw == DefectKind::Content;
+        inner.record_damage(self.log, segment_first, fault.first..=fault.last, is_forged, why).tried = tried;
     }
 
     /// Records that a leaf could not be read although it should be on disk.
-    pub(super) fn note_unreadable(&self, index: u64, why: &str) {
+    pub(super) fn record_unreadable(&self, index: u64, why: &str) {
         let durable = self.sealed.borrow().durable;
         let segment = {
             let inner = self.inner.lock();
@@ -86,17 +86,17 @@ impl AuditStore {
             }
         };
         if let Some(segment) = segment {
-            self.inner.lock().note_damage(self.log, segment, index..=index, false, why);
+            self.inner.lock().record_damage(self.log, segment, index..=index, false, why);
         }
     }
 
     /// Clears the damage of a segment.
-    pub(super) fn forget_damage(&self, segment_first: u64) {
+    pub(super) fn clear_damage(&self, segment_first: u64) {
         self.inner.lock().damages.remove(&segment_first);
     }
 
     /// Records why a segment could not be repaired.
-    pub(super) fn note_tried(&self, segment_first: u64, why: &str) {
+    pub(super) fn record_failed_repair(&self, segment_first: u64, why: &str) {
         if let Some(damage) = self.inner.lock().damages.get_mut(&segment_first) {
             why.clone_into(&mut damage.tried);
         }
@@ -105,7 +105,7 @@ impl AuditStore {
 
 impl Inner {
     /// Records damaged leaves of a segment, or widens its entry by them. Returns the entry.
-    pub(super) fn note_damage(
+    pub(super) fn record_damage(
         &mut self,
         log: LogId,
         segment_first: u64,

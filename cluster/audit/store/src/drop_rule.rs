@@ -21,12 +21,12 @@ use nethical_protocol::probe;
 use crate::expiry::facts_of;
 
 /// Interval in seconds of log time between checks for expired bodies.
-const LOOK_S: u64 = 24 * 3_600;
+const SWEEP_INTERVAL_S: u64 = 24 * 3_600;
 
 /// Interval between checks for expired bodies, in nanoseconds of log time. The log time of a quiet
 /// group must not stand still for longer, or its bodies would stay.
-pub fn look_ns() -> u64 {
-    probe::knob("retention.look-s", LOOK_S).saturating_mul(1_000_000_000).max(1)
+pub fn sweep_interval_ns() -> u64 {
+    probe::knob("retention.look-s", SWEEP_INTERVAL_S).saturating_mul(1_000_000_000).max(1)
 }
 
 /// Bodies that may be dropped, according to a replica's state at one moment.
@@ -61,7 +61,7 @@ impl Rule {
     /// Changes whenever the answers may change.
     pub fn stamp(&self) -> u64 {
         let gone: u64 = self.gone.values().map(|below| u64::from(*below)).sum();
-        gone.wrapping_add(self.retention.stamp()).wrapping_add(self.now_ns / look_ns())
+        gone.wrapping_add(self.retention.stamp()).wrapping_add(self.now_ns / sweep_interval_ns())
     }
 
     /// Reason for dropping a leaf's body, given the keys that it needs. `None` if the body must
@@ -78,7 +78,7 @@ impl Rule {
         match reason {
             Reason::Erased => sealed_for.is_some_and(|sealed_for| self.is_gone(leaf, sealed_for)),
             Reason::Expired => self.has_expired(leaf, sealed_for),
-            Reason::Away => self.is_cold(leaf.leaf_index),
+            Reason::Offloaded => self.is_cold(leaf.leaf_index),
         }
     }
 

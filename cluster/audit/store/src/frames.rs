@@ -9,11 +9,11 @@ use std::ops::Range;
 use bytes::Bytes;
 
 use nethical_audit::segment::warm::{WarmFrame, WarmLeaves, WarmSpan};
-use nethical_audit::segment::{FrameSpan, HEADER_BYTES, MARK_BYTES, RECORD_HEAD_BYTES};
+use nethical_audit::segment::{END_MARK_BYTES, FrameSpan, HEADER_BYTES, RECORD_HEAD_BYTES};
 use nethical_audit::tree::Hash;
 use nethical_env::File;
 
-use super::Places;
+use super::SegmentLayout;
 
 /// Maximum size of a warm frame that is read at once. Of a larger one, first the leaves and then
 /// the wanted bodies are read.
@@ -21,7 +21,7 @@ pub(super) const WHOLE_BYTES_MAX: u64 = 64 * 1024;
 
 /// Position of a frame.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct FramePlace {
+pub(super) struct FrameLocation {
     span: FrameSpan,
     /// Span and dictionary, if the segment is warm.
     warm: Option<(WarmSpan, Hash)>,
@@ -36,36 +36,36 @@ pub(super) enum Frame {
     Warm(WarmFrame<Bytes>),
 }
 
-impl Places {
+impl SegmentLayout {
     /// Bytes of leaves and bodies in a hot segment with this number of leaves.
     pub(super) fn hot_raw_bytes(&self, leaves: u64) -> u64 {
-        let marks = (MARK_BYTES * self.index.frames().len()) as u64;
+        let marks = (END_MARK_BYTES * self.index.frames().len()) as u64;
         let around = HEADER_BYTES as u64 + marks + leaves * RECORD_HEAD_BYTES as u64;
         self.index.frames_end().saturating_sub(around)
     }
 
     /// Frame that contains a leaf.
-    pub(super) fn frame_of(&self, leaf_index: u64) -> Option<FramePlace> {
-        self.place(self.index.frame_of(leaf_index)?)
+    pub(super) fn frame_of(&self, leaf_index: u64) -> Option<FrameLocation> {
+        self.location(self.index.frame_of(leaf_index)?)
     }
 
     /// Position of a frame from this segment's index.
-    pub(super) fn place(&self, span: FrameSpan) -> Option<FramePlace> {
-        let Some(warm) = &self.warm else { return Some(FramePlace::hot(span)) };
+    pub(super) fn location(&self, span: FrameSpan) -> Option<FrameLocation> {
+        let Some(warm) = &self.warm else { return Some(FrameLocation::hot(span)) };
         let frames = &warm.footer.frames;
         let at = frames.binary_search_by_key(&span.first_index, |frame| frame.first_index).ok()?;
-        Some(FramePlace { span, warm: Some((frames[at], warm.dictionary)) })
+        Some(FrameLocation { span, warm: Some((frames[at], warm.dictionary)) })
     }
 
     /// Frames that contain any of these leaves, in order.
-    pub(super) fn frames_over(&self, leaves: Range<u64>) -> impl Iterator<Item = FramePlace> + use<'_> {
+    pub(super) fn frames_over(&self, leaves: Range<u64>) -> impl Iterator<Item = FrameLocation> + use<'_> {
         let spans =
             self.index.spans().filter(move |(span, next)| span.first_index < leaves.end && *next > leaves.start);
-        spans.filter_map(|(span, _)| self.place(span))
+        spans.filter_map(|(span, _)| self.location(span))
     }
 }
 
-impl FramePlace {
+impl FrameLocation {
     /// Position in a hot segment, open or closed.
     pub(super) fn hot(span: FrameSpan) -> Self {
         Self { span, warm: None }

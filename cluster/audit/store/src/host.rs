@@ -65,7 +65,7 @@ pub trait Host: Replicas {
 
 /// Replicas that may be asked for records.
 #[derive(Clone)]
-pub(super) struct Others<'a> {
+pub(super) struct Peers<'a> {
     pub(super) replicas: &'a dyn Replicas,
     /// The nodes that have a replica of this log.
     pub(super) nodes: Vec<NodeId>,

@@ -47,7 +47,7 @@ pub mod tiles;
 pub mod warm;
 
 use damage::Damages;
-use frames::FramePlace;
+use frames::FrameLocation;
 use search::Searchable;
 pub use search::cache::IndexCache;
 
@@ -118,14 +118,14 @@ struct Closed {
     /// Seal of the warm file, if the segment was moved to the warm tier.
     warm: Option<WarmSeal>,
     /// Number of rewrites since the start. Distinguishes cached data of an older file.
-    turn: u64,
+    generation: u64,
     /// Positions in the file. `None` if the file is missing or its footer is unreadable.
-    places: Option<Arc<Places>>,
+    layout: Option<Arc<SegmentLayout>>,
 }
 
 /// A closed segment and its age.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Aged {
+pub struct SegmentAge {
     /// Index of the first leaf.
     pub first: u64,
     /// Index after the last leaf.
@@ -135,7 +135,7 @@ pub struct Aged {
 }
 
 /// Positions in a closed segment's file, read from its footer.
-struct Places {
+struct SegmentLayout {
     index: SegmentIndex,
     /// Start of the footer.
     footer_at: u64,
@@ -154,7 +154,7 @@ struct Warm {
     dictionary: Hash,
 }
 
-impl Places {
+impl SegmentLayout {
     /// Places of a closed hot segment.
     fn hot(footer: &SegmentFooter, first_index: u64, file_bytes: u64, search: Searchable) -> Self {
         let footer_at = footer.index.offset + u64::from(footer.index.length);
@@ -178,26 +178,26 @@ struct Open {
 }
 
 impl Closed {
-    fn new(seal: &SegmentSeal, places: Option<Places>) -> Self {
+    fn new(seal: &SegmentSeal, layout: Option<SegmentLayout>) -> Self {
         Self {
             meta: seal.meta,
             next: seal.next_index(),
             digest: seal.content_digest,
             bodies: seal.body_hashes.as_slice().into(),
             warm: seal.warm,
-            turn: 0,
-            places: places.map(Arc::new),
+            generation: 0,
+            layout: layout.map(Arc::new),
         }
     }
 
     /// Closes a full segment whose records were all written. Returns the bytes that follow them.
     fn close(writer: SegmentWriter) -> (Self, Vec<u8>) {
-        let (meta, next, at) = (*writer.meta(), writer.next_index(), writer.bytes_given());
+        let (meta, next, at) = (*writer.meta(), writer.next_index(), writer.bytes_written());
         let bodies: Arc<[Hash]> = writer.body_roots().into();
         let (ending, footer) = writer.close();
         let search = Searchable::of(footer.index, &ending);
-        let places = Some(Arc::new(Places::hot(&footer, meta.first_index, at + ending.len() as u64, search)));
-        (Self { meta, next, digest: footer.content_digest, bodies, warm: None, turn: 0, places }, ending)
+        let layout = Some(Arc::new(SegmentLayout::hot(&footer, meta.first_index, at + ending.len() as u64, search)));
+        (Self { meta, next, digest: footer.content_digest, bodies, warm: None, generation: 0, layout }, ending)
     }
 
     fn first(&self) -> u64 {
@@ -209,9 +209,9 @@ impl Closed {
     }
 
     /// Age of the segment, if its index is readable.
-    fn aged(&self) -> Option<Aged> {
-        let last_ns = self.places.as_ref()?.search.last_ns()?;
-        Some(Aged { first: self.first(), next: self.next, last_ns })
+    fn aged(&self) -> Option<SegmentAge> {
+        let last_ns = self.layout.as_ref()?.search.last_ns()?;
+        Some(SegmentAge { first: self.first(), next: self.next, last_ns })
     }
 }
 
@@ -386,11 +386,11 @@ impl AuditStore {
             Ok(file) => span.read(&*file, index..end).await,
             Err(error) => Err(error),
         };
-        let frame = frame.inspect_err(|error| self.note_unreadable(index, &error.to_string()))?;
+        let frame = frame.inspect_err(|error| self.record_unreadable(index, &error.to_string()))?;
         let records = frame.records(index).take_while(|(at, ..)| *at < end);
         let found: Vec<_> = records.map(|(_, leaf, body)| (leaf.to_vec(), body.into_owned())).collect();
         if found.is_empty() {
-            self.note_unreadable(index, "a record does not read");
+            self.record_unreadable(index, "a record does not read");
             return Err(damaged(&name, index));
         }
         Ok(found)
@@ -398,23 +398,23 @@ impl AuditStore {
 
     /// Opens the file that contains a leaf, and locates the leaf's frame. `None` if the leaf is not
     /// stored here.
-    async fn open_at(&self, index: u64) -> io::Result<Option<(String, io::Result<Arc<dyn File>>, FramePlace)>> {
+    async fn open_at(&self, index: u64) -> io::Result<Option<(String, io::Result<Arc<dyn File>>, FrameLocation)>> {
         let _held = self.files.read().await;
-        let Some((name, span)) = self.place_of(index)? else { return Ok(None) };
+        let Some((name, span)) = self.locate(index)? else { return Ok(None) };
         let file = self.disk.open(&self.path(&name), false).await;
         Ok(Some((name, file, span)))
     }
 
-    fn place_of(&self, index: u64) -> io::Result<Option<(String, FramePlace)>> {
+    fn locate(&self, index: u64) -> io::Result<Option<(String, FrameLocation)>> {
         let inner = self.inner.lock();
         if let Some(writer) = inner.writer_of(index) {
             let written = self.sealed.borrow().written;
             let span = writer.frame_of(index).filter(|_| index < written);
-            return Ok(span.map(|span| (writer.meta().file_name(), FramePlace::hot(span))));
+            return Ok(span.map(|span| (writer.meta().file_name(), FrameLocation::hot(span))));
         }
         let Some(segment) = inner.closed_with(index) else { return Ok(None) };
         let name = segment.file_name();
-        let frame_span = segment.places.as_ref().and_then(|places| places.frame_of(index));
+        let frame_span = segment.layout.as_ref().and_then(|layout| layout.frame_of(index));
         let frame_span = frame_span.ok_or_else(|| damaged(&name, index))?;
         Ok(Some((name, frame_span)))
     }

@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use nethical_audit::segment::warm::{WARM_HEADER_BYTES, check_warm};
-use nethical_audit::segment::{Damage as Bad, Flaw, HEADER_BYTES, ScanEnd, SegmentScan, WarmHeader};
+use nethical_audit::segment::{Damage as Bad, DefectKind, HEADER_BYTES, ScanEnd, SegmentScan, WarmHeader};
 use nethical_env;
 use nethical_protocol::sometimes;
 
@@ -119,34 +119,34 @@ impl Start<'_> {
             };
             match (self.seals.remove(&first), read) {
                 (None, None) => return Ok(()),
-                (None, Some((seal, places))) => self.push(&seal, Some(places)),
+                (None, Some((seal, layout))) => self.push(&seal, Some(layout)),
                 // The manifest records a move, but the warm file is missing. The original file
                 // still exists.
-                (Some(seal), Some((read, places))) if read == (SegmentSeal { warm: None, ..seal.clone() }) => {
-                    self.push(&read, Some(places));
+                (Some(seal), Some((read, layout))) if read == (SegmentSeal { warm: None, ..seal.clone() }) => {
+                    self.push(&read, Some(layout));
                 }
                 (Some(seal), read) => {
                     let warm = seal.warm.filter(|_| !self.files.contains_key(&first));
                     let seal = SegmentSeal { warm, ..seal };
                     // If file and seal differ, the scrubber finds out which leaves are lost.
-                    self.push_damaged(&seal, read.map(|(_, places)| places), self.files.contains_key(&first));
+                    self.push_damaged(&seal, read.map(|(_, layout)| layout), self.files.contains_key(&first));
                 }
             }
         }
     }
 
-    fn push(&mut self, seal: &SegmentSeal, places: Option<Places>) {
+    fn push(&mut self, seal: &SegmentSeal, layout: Option<SegmentLayout>) {
         seal.tile_hashes.iter().for_each(|tile| self.inner.tree.append_tile(*tile));
-        self.inner.closed.push(Arc::new(Closed::new(seal, places)));
+        self.inner.closed.push(Arc::new(Closed::new(seal, layout)));
     }
 
     /// Adds a segment whose file is missing or does not match its seal.
-    fn push_damaged(&mut self, seal: &SegmentSeal, places: Option<Places>, has_file: bool) {
+    fn push_damaged(&mut self, seal: &SegmentSeal, layout: Option<SegmentLayout>, has_file: bool) {
         sometimes!(true, "a start found a damaged audit segment");
-        self.push(seal, places);
-        let defect = seal.defect(Flaw::Bytes(Bad::Footer));
+        self.push(seal, layout);
+        let defect = seal.defect(DefectKind::Bytes(Bad::Footer));
         let why = if has_file { defect.flaw.to_string() } else { "the file is missing".to_owned() };
-        self.inner.note_damage(self.log, defect.first, defect.first..=defect.last, false, &why);
+        self.inner.record_damage(self.log, defect.first, defect.first..=defect.last, false, &why);
     }
 
     /// Header of this log's segment that begins with a leaf.
@@ -160,7 +160,11 @@ impl Start<'_> {
     /// A segment was synced before its successor or its seal was written, so in both cases its
     /// footer is reliable. The last segment may not have been synced: its footer may exist although
     /// frames are missing.
-    async fn read_closed(&self, first: u64, successor: Option<u64>) -> io::Result<Option<(SegmentSeal, Places)>> {
+    async fn read_closed(
+        &self,
+        first: u64,
+        successor: Option<u64>,
+    ) -> io::Result<Option<(SegmentSeal, SegmentLayout)>> {
         let path = self.path(first);
         let file = self.disk.open(&path, false).await?;
         file.settle().await?;
@@ -181,17 +185,17 @@ impl Start<'_> {
             },
         };
         let search = Searchable::read(self.disk, &path, footer.index).await?;
-        let places = Places { footer_at, ..Places::hot(&footer, first, file.len().await?, search) };
+        let layout = SegmentLayout { footer_at, ..SegmentLayout::hot(&footer, first, file.len().await?, search) };
         let seal = SegmentSeal::of(meta, &footer, bodies);
         let seal = seal.filter(|seal| successor.is_none_or(|successor| seal.next_index() <= successor));
-        Ok(seal.map(|seal| (seal, places)))
+        Ok(seal.map(|seal| (seal, layout)))
     }
 
     /// Adds a warm segment. Returns false if its file is useless and the original one must be used.
     async fn take_warm(&mut self, first: u64, successor: Option<u64>) -> io::Result<bool> {
         let path = format!("{}/{first:020}{WARM_ENDING}", self.dir);
         let is_beside = self.files.contains_key(&first);
-        if let Some((seal, places)) = self.read_warm(first, &path, successor).await? {
+        if let Some((seal, layout)) = self.read_warm(first, &path, successor).await? {
             if is_beside {
                 sometimes!(true, "a start finished a move to the warm tier");
                 tracing::info!(path, partition = %self.log.group, "a move to the warm tier is finished");
@@ -199,7 +203,7 @@ impl Start<'_> {
                 self.files.remove(&first);
             }
             self.seals.remove(&first);
-            self.push(&seal, Some(places));
+            self.push(&seal, Some(layout));
             return Ok(true);
         }
         if is_beside {
@@ -211,7 +215,7 @@ impl Start<'_> {
         // If the manifest does not record the move, a damaged segment is repaired in its earlier
         // form.
         let Some(mut seal) = self.seals.remove(&first) else { return Ok(false) };
-        let nothing = WarmSeal { digest: [0; 32], erased: 0, expired: 0, away: 0 };
+        let nothing = WarmSeal { digest: [0; 32], erased: 0, expired: 0, offloaded: 0 };
         seal.warm = Some(seal.warm.unwrap_or(nothing));
         self.push_damaged(&seal, None, true);
         Ok(true)
@@ -224,7 +228,7 @@ impl Start<'_> {
         first: u64,
         path: &str,
         successor: Option<u64>,
-    ) -> io::Result<Option<(SegmentSeal, Places)>> {
+    ) -> io::Result<Option<(SegmentSeal, SegmentLayout)>> {
         let file = self.disk.open(path, false).await?;
         file.settle().await?;
         let Ok(header) = WarmHeader::decode(&file.read_at(0, WARM_HEADER_BYTES).await?) else { return Ok(None) };
@@ -246,8 +250,8 @@ impl Start<'_> {
             }
         }
         let search = Searchable::read(self.disk, path, footer.index).await?;
-        let places = Places::warm(&header, footer, file.len().await?, search);
-        Ok(Some((seal, places)))
+        let layout = SegmentLayout::warm(&header, footer, file.len().await?, search);
+        Ok(Some((seal, layout)))
     }
 
     /// Continues the open segment or starts a new one. Sets later files aside.
@@ -257,7 +261,7 @@ impl Start<'_> {
             self.inner.open = self.resume(first, &name).await?;
         }
         for name in self.files.split_off(&first).into_values() {
-            self.set_aside(&name).await?;
+            self.quarantine_file(&name).await?;
         }
         if self.inner.open.is_none() {
             self.inner.open = Some(create(self.disk, self.cluster, self.log, first).await?);
@@ -284,7 +288,7 @@ impl Start<'_> {
                 tracing::warn!(name, "a segment without a header is removed");
                 self.remove(&path).await?;
             } else {
-                self.set_aside(name).await?;
+                self.quarantine_file(name).await?;
             }
             return Ok(None);
         };
@@ -295,7 +299,7 @@ impl Start<'_> {
         }
         let Some(writer) = scan.into_writer() else {
             // The segment is complete, but does not fit the files after it.
-            self.set_aside(name).await?;
+            self.quarantine_file(name).await?;
             return Ok(None);
         };
         if !has_header {
@@ -309,7 +313,7 @@ impl Start<'_> {
 
     /// Sets a file aside. After a segment without footer and seal, the order of later files is
     /// uncertain; other replicas have their content.
-    async fn set_aside(&self, name: &str) -> io::Result<()> {
+    async fn quarantine_file(&self, name: &str) -> io::Result<()> {
         tracing::error!(name, partition = %self.log.group, "a segment whose place in the tree is not known is set aside");
         let path = format!("{}/{name}", self.dir);
         self.disk.rename(&path, &format!("{path}.aside")).await?;

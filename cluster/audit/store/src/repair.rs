@@ -14,7 +14,7 @@ use nethical_env::read_all;
 use nethical_protocol::ids::NodeId;
 use nethical_protocol::{always, probe, sometimes};
 
-use super::host::{Others, Replicas};
+use super::host::{Peers, Replicas};
 use super::scrub::{RateLimit, Target, may_be_stored};
 use super::warm::Rewrite;
 use super::*;
@@ -38,9 +38,9 @@ impl AuditStore {
     ) -> Result<u64, String> {
         let is_forged = self.inner.lock().damages.get(&first).map(|damage| damage.is_forged);
         let (Some(is_forged), Some(target)) = (is_forged, self.target(first)) else { return Ok(0) };
-        let others = Others { replicas, nodes: replicas.nodes(self.log) };
+        let others = Peers { replicas, nodes: replicas.nodes(self.log) };
         // Rebuilds the file as a warm one from all readable records, local or not.
-        let how = Rewrite { rule, away: None, rate_limit, others: Some(&others) };
+        let how = Rewrite { rule, offloaded: None, rate_limit, others: Some(&others) };
         let after_repair = if target.seal.warm.is_some() {
             self.rewrite(&target, how).await.map(|moved| moved.fetched)
         } else {
@@ -59,11 +59,11 @@ impl AuditStore {
                 metrics::counter!(damage::REPAIRED_LEAVES_TOTAL).increment(*fetched);
                 let (group, segment) = (self.log.group, &target.path);
                 tracing::warn!(partition = %group, segment, fetched, "a damaged audit segment is whole again");
-                self.forget_damage(first);
+                self.clear_damage(first);
                 // Records of other replicas may have brought back a body that was dropped here.
                 self.moves.lock().swept.remove(&first);
             }
-            Err(why) => self.note_tried(first, why),
+            Err(why) => self.record_failed_repair(first, why),
         }
         after_repair
     }
@@ -72,7 +72,7 @@ impl AuditStore {
     /// the whole file.
     async fn try_peers(
         &self,
-        others: &Others<'_>,
+        others: &Peers<'_>,
         target: &Target,
         own: Option<&SegmentIndex>,
         rate_limit: &RateLimit<'_>,
@@ -81,13 +81,13 @@ impl AuditStore {
         // of other replicas.
         for kept in [own, None] {
             for turn in 0..others.nodes.len().max(1) {
-                let mut turned = others.clone();
-                turned.nodes.rotate_left(turn);
-                let (rebuilt, fetched) = self.rebuild(&turned, target, kept, rate_limit).await?;
+                let mut rotated = others.clone();
+                rotated.nodes.rotate_left(turn);
+                let (rebuilt, fetched) = self.rebuild(&rotated, target, kept, rate_limit).await?;
                 let fits = rebuilt.digest == target.seal.content_digest;
                 if fits || probe::planted("repair-believes-peers") {
                     always!(fits, "repaired-is-what-was-sealed", "{} of partition {}", target.path, self.log.group);
-                    self.put_in_place(target, rebuilt).await?;
+                    self.install_rebuilt(target, rebuilt).await?;
                     return Ok(fetched);
                 }
                 sometimes!(true, "a repair found that other bodies were encrypted");
@@ -101,8 +101,8 @@ impl AuditStore {
 
     /// Positions of the records that are still in a damaged hot file.
     async fn salvage(&self, target: &Target) -> Option<SegmentIndex> {
-        if let Some(places) = &target.segment.places {
-            return Some(places.index.clone());
+        if let Some(layout) = &target.segment.layout {
+            return Some(layout.index.clone());
         }
         let mut bytes = read_all(&*self.disk, &target.path).await.ok()?.to_vec();
         let header = target.seal.meta.encode();
@@ -116,7 +116,7 @@ impl AuditStore {
     /// replicas.
     async fn rebuild(
         &self,
-        others: &Others<'_>,
+        others: &Peers<'_>,
         target: &Target,
         own: Option<&SegmentIndex>,
         rate_limit: &RateLimit<'_>,
@@ -130,7 +130,7 @@ impl AuditStore {
         for root in &target.seal.tile_hashes {
             let (records, foreign) = self.tile_of(others, target, own, writer.next_index(), root).await?;
             fetched += foreign;
-            let (at, mut bytes) = (writer.bytes_given(), Vec::new());
+            let (at, mut bytes) = (writer.bytes_written(), Vec::new());
             for (leaf, body) in records.values() {
                 if writer.is_full() {
                     return Err(unfilled());
@@ -144,13 +144,13 @@ impl AuditStore {
         if !writer.is_full() {
             return Err(unfilled());
         }
-        let at = writer.bytes_given();
+        let at = writer.bytes_written();
         let (closed, ending) = Closed::close(writer);
         file.write_and_sync(at, Bytes::from(ending)).await?;
         Ok((closed, fetched))
     }
 
-    async fn put_in_place(&self, target: &Target, rebuilt: Closed) -> io::Result<()> {
+    async fn install_rebuilt(&self, target: &Target, rebuilt: Closed) -> io::Result<()> {
         {
             let _alone = self.files.write().await;
             if !self.inner.lock().is_current(&target.segment) {
@@ -161,7 +161,7 @@ impl AuditStore {
         self.disk.sync_dir(&dir_of(self.log)).await?;
         let mut inner = self.inner.lock();
         if let Some(held) = inner.closed_at(rebuilt.first()).cloned() {
-            inner.replace(Closed { turn: held.turn + 1, places: rebuilt.places, ..Closed::clone(&held) });
+            inner.replace(Closed { generation: held.generation + 1, layout: rebuilt.layout, ..Closed::clone(&held) });
         }
         Ok(())
     }
@@ -172,7 +172,7 @@ impl AuditStore {
         &self,
         target: &Target,
         rule: &Rule,
-        others: Option<&Others<'_>>,
+        others: Option<&Peers<'_>>,
         tile: usize,
     ) -> io::Result<(Records, u64)> {
         let seal = &target.seal;
@@ -180,8 +180,8 @@ impl AuditStore {
         let (Some(root), Some(bodies)) = (seal.tile_hashes.get(tile), seal.body_hashes.get(tile)) else {
             return Err(io::Error::other("the segment has no such tile"));
         };
-        let here = match &target.segment.places {
-            Some(places) => self.own_records(target, places, from).await,
+        let here = match &target.segment.layout {
+            Some(layout) => self.own_records(target, layout, from).await,
             None => Records::new(),
         };
         let fits = |records: &Records| {
@@ -202,7 +202,7 @@ impl AuditStore {
     /// records if they match the tile's root.
     async fn tile_of(
         &self,
-        others: &Others<'_>,
+        others: &Peers<'_>,
         target: &Target,
         own: Option<&SegmentIndex>,
         from: u64,
@@ -229,7 +229,7 @@ impl AuditStore {
     /// `fits` accepts the result. Also returns the number of fetched records.
     async fn complete(
         &self,
-        others: &Others<'_>,
+        others: &Peers<'_>,
         here: &Records,
         from: u64,
         fits: impl Fn(&Records) -> bool,
@@ -248,10 +248,10 @@ impl AuditStore {
     }
 
     /// Readable records of a tile in the file.
-    async fn own_records(&self, target: &Target, places: &Places, from: u64) -> Records {
+    async fn own_records(&self, target: &Target, layout: &SegmentLayout, from: u64) -> Records {
         let (mut found, end) = (Records::new(), from + TILE_LEAVES);
         let Ok(Some(file)) = self.open_closed(&target.segment).await else { return found };
-        for span in places.frames_over(from..end) {
+        for span in layout.frames_over(from..end) {
             let Ok(frame) = span.read(&*file, from..end).await else { continue };
             let records = frame.records(span.first_index().max(from)).take_while(|(index, ..)| *index < end);
             found.extend(records.map(|(index, leaf, body)| (index, (leaf.to_vec(), body.into_owned()))));

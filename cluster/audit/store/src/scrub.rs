@@ -9,7 +9,7 @@ use tokio::sync::Notify;
 use nethical_audit::body::dropped;
 use nethical_audit::leaf::LeafV1;
 use nethical_audit::segment::warm::{WARM_HEADER_BYTES, WarmCheck};
-use nethical_audit::segment::{Damage as Bad, Flaw, FrameSpan, HEADER_BYTES, SegmentCheck, SegmentDefect};
+use nethical_audit::segment::{Damage as Bad, DefectKind, FrameSpan, HEADER_BYTES, SegmentCheck, SegmentDefect};
 use nethical_env::Clock;
 use nethical_protocol::sometimes;
 
@@ -47,23 +47,23 @@ pub(super) struct Target {
 pub(super) async fn check_file(
     file: &dyn File,
     seal: &SegmentSeal,
-    places: &Places,
+    layout: &SegmentLayout,
     rule: &Rule,
     rate_limit: &RateLimit<'_>,
 ) -> (u64, Result<(), SegmentDefect>) {
-    let Some(warm) = &places.warm else {
+    let Some(warm) = &layout.warm else {
         let header = file.read_at(0, HEADER_BYTES).await.unwrap_or_default();
         let mut check = SegmentCheck::begin(seal, &header);
         let (bytes, behind) =
-            read_frames(file, places, rate_limit, |span, next, frame| check.frame(span, next, frame)).await;
+            read_frames(file, layout, rate_limit, |span, next, frame| check.frame(span, next, frame)).await;
         return (header.len() as u64 + bytes, check.finish(&behind));
     };
     let header = file.read_at(0, WARM_HEADER_BYTES).await.unwrap_or_default();
     let (mut check, mut unexplained) = (WarmCheck::begin(seal, &warm.footer, &header), None);
-    let read = read_frames(file, places, rate_limit, |span, next, frame| {
+    let read = read_frames(file, layout, rate_limit, |span, next, frame| {
         check.frame(span, next, frame, |index, leaf, stored| {
             if rule.is_current() && !may_be_stored(rule, leaf, stored) {
-                unexplained.get_or_insert(SegmentDefect { first: index, last: index, flaw: Flaw::Dropped });
+                unexplained.get_or_insert(SegmentDefect { first: index, last: index, flaw: DefectKind::Dropped });
             }
         });
     });
@@ -75,18 +75,18 @@ pub(super) async fn check_file(
 /// read, and the bytes after the last frame. Unreadable bytes are left out.
 async fn read_frames(
     file: &dyn File,
-    places: &Places,
+    layout: &SegmentLayout,
     rate_limit: &RateLimit<'_>,
     mut each: impl FnMut(&FrameSpan, u64, &[u8]),
 ) -> (u64, Bytes) {
     let mut bytes = 0;
-    for (span, next) in places.index.spans() {
+    for (span, next) in layout.index.spans() {
         let frame = file.read_at(span.offset, span.length as usize).await.unwrap_or_default();
         each(&span, next, &frame);
         bytes += frame.len() as u64;
         rate_limit.spend(frame.len()).await;
     }
-    let frames_end = places.index.frames_end();
+    let frames_end = layout.index.frames_end();
     let rest = file.len().await.unwrap_or_default().saturating_sub(frames_end);
     let behind = file.read_at(frames_end, rest.min(FOOTER_READ_MAX) as usize).await.unwrap_or_default();
     rate_limit.spend(behind.len()).await;
@@ -115,11 +115,13 @@ impl AuditStore {
         let target = self.target(first)?;
         let explained = |defect: SegmentDefect| (defect, defect.flaw.to_string());
         // Any read error counts as damage, because the data is lost.
-        let (bytes, found) = match (self.open_closed(&target.segment).await.transpose()?, &target.segment.places) {
-            (Err(error), _) => (0, Err((target.seal.defect(Flaw::Header), format!("the file does not open: {error}")))),
-            (Ok(_), None) => (0, Err(explained(target.seal.defect(Flaw::Bytes(Bad::Footer))))),
-            (Ok(file), Some(places)) => {
-                let (bytes, found) = check_file(&*file, &target.seal, places, rule, rate_limit).await;
+        let (bytes, found) = match (self.open_closed(&target.segment).await.transpose()?, &target.segment.layout) {
+            (Err(error), _) => {
+                (0, Err((target.seal.defect(DefectKind::Header), format!("the file does not open: {error}"))))
+            }
+            (Ok(_), None) => (0, Err(explained(target.seal.defect(DefectKind::Bytes(Bad::Footer))))),
+            (Ok(file), Some(layout)) => {
+                let (bytes, found) = check_file(&*file, &target.seal, layout, rule, rate_limit).await;
                 (bytes, found.map_err(explained))
             }
         };
@@ -128,10 +130,10 @@ impl AuditStore {
         }
         metrics::counter!(damage::SCRUBBED_BYTES_TOTAL).increment(bytes);
         match &found {
-            Ok(()) => self.forget_damage(first),
+            Ok(()) => self.clear_damage(first),
             Err((fault, why)) => {
                 sometimes!(true, "the scrubber found a damaged audit segment");
-                self.note_fault(first, fault, why);
+                self.record_defect(first, fault, why);
             }
         }
         Some((bytes, found.is_ok()))

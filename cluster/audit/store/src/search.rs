@@ -15,7 +15,7 @@ use roaring::RoaringBitmap;
 
 use nethical_audit::filter::Filter;
 use nethical_audit::segment::SegmentIndex;
-use nethical_audit::segment::footer::IndexPlace;
+use nethical_audit::segment::footer::IndexLocation;
 use nethical_audit::segment::search::{self, DamagedIndex, Dimension, HEAD_BYTES_MAX, IndexSection, SearchHead, Zone};
 use nethical_env::{Clock, Disk, File};
 use nethical_protocol::ids::KeyedId;
@@ -28,11 +28,11 @@ use crate::text::file::Texts;
 use crate::text::words::TextQuery;
 
 pub mod cache;
-mod look;
+mod candidates;
 mod rebuild;
 mod tenants;
 
-use look::{Files, look};
+use candidates::{Files, check_candidates};
 
 /// Number of damaged indexes that were rebuilt.
 pub const INDEXES_REBUILT: &str = "nethical_audit_indexes_rebuilt_total";
@@ -91,7 +91,7 @@ pub struct SearchResult {
 
 /// Data about a closed segment's index that is kept in memory.
 pub(super) struct Searchable {
-    place: IndexPlace,
+    location: IndexLocation,
     /// Head of the index. Empty if it is unreadable.
     head: OnceLock<SearchHead>,
     /// Tenants in the segment. Loaded on first use.
@@ -100,9 +100,9 @@ pub(super) struct Searchable {
 
 impl Searchable {
     /// Reads the head of an index from its bytes.
-    pub(super) fn of(place: IndexPlace, bytes: &[u8]) -> Self {
+    pub(super) fn of(location: IndexLocation, bytes: &[u8]) -> Self {
         let head = SearchHead::decode(bytes).map(OnceLock::from).unwrap_or_default();
-        Self { place, head, tenants: OnceLock::new() }
+        Self { location, head, tenants: OnceLock::new() }
     }
 
     /// Latest log time of the segment's leaves, if the head is readable.
@@ -111,15 +111,15 @@ impl Searchable {
     }
 
     /// Reads the head of an index from a file.
-    pub(super) async fn read(disk: &dyn Disk, path: &str, place: IndexPlace) -> io::Result<Self> {
-        let bytes = (place.length as usize).min(HEAD_BYTES_MAX);
-        let head = disk.open(path, false).await?.read_at(place.offset, bytes).await?;
-        Ok(Self::of(place, &head))
+    pub(super) async fn read(disk: &dyn Disk, path: &str, location: IndexLocation) -> io::Result<Self> {
+        let bytes = (location.length as usize).min(HEAD_BYTES_MAX);
+        let head = disk.open(path, false).await?.read_at(location.offset, bytes).await?;
+        Ok(Self::of(location, &head))
     }
 }
 
 /// Location of the next leaf to check.
-enum Stretch {
+enum LeafSource {
     /// In the tail. Contains the matches there.
     Tail(u64, Vec<Hit>),
     /// In the open segment. Contains the possible matches, ascending.
@@ -132,7 +132,7 @@ enum Stretch {
 
 /// Text search that narrows the candidates before any body is read.
 #[derive(Clone, Copy)]
-pub struct Look<'a> {
+pub struct TextFilter<'a> {
     /// The node's text indexes.
     pub texts: &'a Texts,
     /// Tenant of the bodies.
@@ -146,7 +146,7 @@ pub struct Look<'a> {
 /// A search in progress.
 struct Walk<'a> {
     search: &'a Search,
-    look: Option<Look<'a>>,
+    text_filter: Option<TextFilter<'a>>,
     /// Bytes of the text indexes used so far.
     text_bytes: usize,
     /// True after enough text indexes were used. The search then ends after the current segment.
@@ -177,28 +177,28 @@ impl AuditStore {
         &self,
         cache: &IndexCache,
         search: &Search,
-        look_for: Option<Look<'_>>,
+        text_search: Option<TextFilter<'_>>,
     ) -> io::Result<SearchResult> {
         let size = self.trail.end();
         if search.order == Order::Descending && search.from.is_some_and(|from| from > size) {
             return Err(late());
         }
-        let mut walk = Walk { look: look_for, ..Walk::begin(search, size) };
+        let mut walk = Walk { text_filter: text_search, ..Walk::begin(search, size) };
         while !walk.is_over() && !walk.has_asked {
             match self.stretch(&walk) {
-                Stretch::Tail(first, hits) => walk.take_tail(first, hits),
-                Stretch::Open(name, index, positions, first) => {
+                LeafSource::Tail(first, hits) => walk.take_tail(first, hits),
+                LeafSource::Open(name, index, positions, first) => {
                     if !positions.is_empty() {
                         let file = self.disk.open(&self.path(&name), false).await?;
                         let files = Files { name: &name, file: &*file, index: &index, at: None };
-                        look(&mut walk, &files, &positions, &[]).await?;
+                        check_candidates(&mut walk, &files, &positions, &[]).await?;
                     }
                     walk.pass(first, None);
                 }
-                Stretch::Closed(segment) => {
+                LeafSource::Closed(segment) => {
                     let name = segment.file_name();
                     // A segment whose footer is lost must be searched on another replica.
-                    let at = segment.places.clone().ok_or_else(|| damaged(&name, segment.first()))?;
+                    let at = segment.layout.clone().ok_or_else(|| damaged(&name, segment.first()))?;
                     if at.search.head.get().is_none_or(|head| head.admits(&search.filter)) {
                         // The segment was moved meanwhile. Look it up again.
                         let Some(file) = self.open_closed(&segment).await? else { continue };
@@ -206,18 +206,18 @@ impl AuditStore {
                             self.candidates(cache, &mut walk, &segment, &at.search, &*file).await?;
                         let positions = self.with_words(&mut walk, &segment, positions).await;
                         let files = Files { name: &name, file: &*file, index: &at.index, at: Some(&at) };
-                        look(&mut walk, &files, &positions, &zones).await?;
+                        check_candidates(&mut walk, &files, &positions, &zones).await?;
                     }
                     let zone = at.search.head.get().map(|head| head.zone);
                     walk.pass(if walk.is_ascending() { segment.next } else { segment.first() }, zone);
                 }
-                Stretch::Missing => return Err(late()),
+                LeafSource::Missing => return Err(late()),
             }
         }
         Ok(walk.found)
     }
 
-    fn stretch(&self, walk: &Walk<'_>) -> Stretch {
+    fn stretch(&self, walk: &Walk<'_>) -> LeafSource {
         let (index, filter) = (walk.next_index(), &walk.search.filter);
         if index >= self.trail.first() {
             let limit = walk.search.limit - walk.found.hits.len();
@@ -231,23 +231,23 @@ impl AuditStore {
                     leaf: record.bytes.to_vec(),
                     body: record.body.to_vec(),
                 };
-                return Stretch::Tail(first, records.iter().map(hit).collect());
+                return LeafSource::Tail(first, records.iter().map(hit).collect());
             }
         }
         let inner = self.inner.lock();
         if let Some(writer) = inner.writer_of(index) {
             let (first, written) = (writer.meta().first_index, self.sealed.borrow().written);
             if index >= written {
-                return Stretch::Missing;
+                return LeafSource::Missing;
             }
             let Range { start, end } = walk.left();
             let stretch = start.max(first)..end.min(written);
             let positions = (stretch.start - first) as usize..(stretch.end - first) as usize;
             let found = writer.rows().find(filter, positions).into_iter().map(|position| first + u64::from(position));
             let end = if walk.is_ascending() { written } else { first };
-            return Stretch::Open(writer.meta().file_name(), writer.index(), found.collect(), end);
+            return LeafSource::Open(writer.meta().file_name(), writer.index(), found.collect(), end);
         }
-        inner.closed_with(index).map_or(Stretch::Missing, |segment| Stretch::Closed(segment.clone()))
+        inner.closed_with(index).map_or(LeafSource::Missing, |segment| LeafSource::Closed(segment.clone()))
     }
 
     /// Possible matches in a closed segment that are not checked yet, ascending, and the zones of
@@ -274,7 +274,7 @@ impl AuditStore {
         for (number, part) in loaded.into_iter().enumerate() {
             match part {
                 Loaded::Postings(postings) => {
-                    positions &= search::places_of(&postings, &wanted[number].1)
+                    positions &= search::positions_of(&postings, &wanted[number].1)
                         .map_err(|_| damaged(&segment.file_name(), segment.first()))?;
                 }
                 Loaded::Zones(found) => zones = found,
@@ -285,21 +285,22 @@ impl AuditStore {
 
     /// Keeps the places that may have the words. Keeps all of them if no index can tell.
     async fn with_words(&self, walk: &mut Walk<'_>, segment: &Closed, mut positions: Vec<u64>) -> Vec<u64> {
-        let Some(look) = walk.look.filter(|_| !positions.is_empty()) else { return positions };
+        let Some(text_filter) = walk.text_filter.filter(|_| !positions.is_empty()) else { return positions };
         let key = (self.log, segment.first());
-        let covers = look.texts.covers(key);
-        let fits =
-            covers.as_ref().is_some_and(|covers| covers.next == segment.next && covers.tenants.contains(&look.tenant));
+        let covers = text_filter.texts.covers(key);
+        let fits = covers
+            .as_ref()
+            .is_some_and(|covers| covers.next == segment.next && covers.tenants.contains(&text_filter.tenant));
         if !fits {
             return positions;
         }
-        let found = match look.texts.load(key).await {
+        let found = match text_filter.texts.load(key).await {
             // An index that was replaced meanwhile may cover other tenants.
-            Ok(Some(index)) if look.texts.covers(key) == covers => {
-                let (clock, until) = look.until;
+            Ok(Some(index)) if text_filter.texts.covers(key) == covers => {
+                let (clock, until) = text_filter.until;
                 walk.text_bytes += index.bytes().len();
                 walk.has_asked = walk.text_bytes >= SEARCH_TEXT_BYTES_MAX || clock.now() >= until;
-                index.find(look.query).map_err(io::Error::other)
+                index.find(text_filter.query).map_err(io::Error::other)
             }
             other => other.map(|_| None),
         };
@@ -325,14 +326,14 @@ impl AuditStore {
         parts: Vec<IndexSection>,
         file: &dyn File,
     ) -> io::Result<Vec<Loaded>> {
-        let key = |part: IndexSection| (self.log, segment.first(), segment.turn, part);
+        let key = |part: IndexSection| (self.log, segment.first(), segment.generation, part);
         let mut loaded = Vec::with_capacity(parts.len());
         for part in &parts {
             let found = match cache.get(key(*part)) {
                 Some(found) => Ok(found),
                 None => read_part(file, searchable, *part).await?,
             };
-            let Ok(found) = found else { return self.remake(cache, segment, searchable, &parts, file).await };
+            let Ok(found) = found else { return self.rebuild_index(cache, segment, searchable, &parts, file).await };
             cache.put(key(*part), found.clone());
             loaded.push(found);
         }
@@ -340,7 +341,7 @@ impl AuditStore {
     }
 
     /// Rebuilds a damaged index in memory from the segment's leaves. The scrubber repairs the file.
-    async fn remake(
+    async fn rebuild_index(
         &self,
         cache: &IndexCache,
         segment: &Closed,
@@ -362,7 +363,7 @@ impl AuditStore {
             let span = head.span(*part);
             let bytes = index.get(span.offset as usize..).and_then(|rest| rest.get(..span.length as usize));
             let found = decode_part(&head, *part, bytes.ok_or_else(lost)?.to_vec()).map_err(|_| lost())?;
-            cache.put((self.log, segment.first(), segment.turn, *part), found.clone());
+            cache.put((self.log, segment.first(), segment.generation, *part), found.clone());
             loaded.push(found);
         }
         Ok(loaded)
@@ -383,8 +384,17 @@ impl<'a> Walk<'a> {
             Order::Descending => (search.from.unwrap_or(size).min(size), u64::MAX),
         };
         let found = SearchResult { reached, reached_ns, ..SearchResult::default() };
-        let mut walk =
-            Self { search, look: None, text_bytes: 0, has_asked: false, found, size, frames: 0, segments: 0, bytes: 0 };
+        let mut walk = Self {
+            search,
+            text_filter: None,
+            text_bytes: 0,
+            has_asked: false,
+            found,
+            size,
+            frames: 0,
+            segments: 0,
+            bytes: 0,
+        };
         walk.note_end();
         walk
     }
@@ -470,7 +480,7 @@ async fn read_part(
 ) -> io::Result<Result<Loaded, DamagedIndex>> {
     let Some(head) = searchable.head.get() else { return Ok(Err(DamagedIndex)) };
     let span = head.span(part);
-    let at = searchable.place.offset.saturating_add(span.offset);
+    let at = searchable.location.offset.saturating_add(span.offset);
     let bytes = file.read_at(at, span.length as usize).await?;
     Ok(decode_part(head, part, bytes.into()))
 }

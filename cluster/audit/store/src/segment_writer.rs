@@ -156,7 +156,7 @@ impl AuditStore {
         let mut inner = self.inner.lock();
         let inner = &mut *inner;
         let writer = &mut inner.open.as_mut().expect("there is always an open segment").writer;
-        let (at, before) = (writer.bytes_given(), writer.leaf_hashes().len());
+        let (at, before) = (writer.bytes_written(), writer.leaf_hashes().len());
         let mut bytes = writer.flush_frame().unwrap_or_default();
         let mut taken = 0;
         for (leaf, body) in records {

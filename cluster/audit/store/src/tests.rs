@@ -69,7 +69,7 @@ async fn a_segment_that_was_full_before_its_footer_was_written_is_closed_by_the_
 #[tokio::test]
 async fn leaves_that_a_snapshot_covers_count_only_once_they_are_synced() {
     let store = AuditStore::open(Arc::new(MemoryDisk::new()), "test", LOG).await.expect("it opens");
-    let mut growth = crate::append::Growth::new(store.clone());
+    let mut growth = crate::append::LogAppender::new(store.clone());
     let clock = nethical_env::clock::RealClock::new();
     store.write_pairs(&[(&[1; 8], &[2; 8])], &clock).await.expect("it is written");
     assert_eq!(store.durable_gap(), None, "the log can replay the leaf");

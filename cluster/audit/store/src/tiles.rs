@@ -11,7 +11,7 @@ use nethical_audit::tree::tiles::TileSource;
 use nethical_audit::tree::{Hash, TILE_LEAVES, TileTree, TreeError, leaf_hash, root_of};
 use nethical_env::File;
 
-use super::{AuditStore, Closed, Places, damaged};
+use super::{AuditStore, Closed, SegmentLayout, damaged};
 
 impl AuditStore {
     /// Bytes of a tile or bundle. `None` if the log is not that long, and for checkpoints, which
@@ -115,15 +115,15 @@ impl AuditStore {
             (segment.clone(), *root)
         };
         let name = segment.file_name();
-        let Some(places) = &segment.places else { return Err(damaged(&name, first)) };
+        let Some(layout) = &segment.layout else { return Err(damaged(&name, first)) };
         let file = self.disk.open(&self.path(&name), false).await?;
         drop(held);
-        let mut hashes = match places.warm {
-            None => stored_hashes(&*file, &segment, places, first).await?,
-            Some(_) => made_hashes(&*file, places, first..first + TILE_LEAVES).await.unwrap_or_default(),
+        let mut hashes = match layout.warm {
+            None => stored_hashes(&*file, &segment, layout, first).await?,
+            Some(_) => computed_hashes(&*file, layout, first..first + TILE_LEAVES).await.unwrap_or_default(),
         };
         if hashes.len() as u64 != TILE_LEAVES || root_of(&hashes) != root {
-            self.note_unreadable(first, "the footer does not read");
+            self.record_unreadable(first, "the footer does not read");
             return Err(damaged(&name, first));
         }
         hashes.truncate(width);
@@ -132,17 +132,17 @@ impl AuditStore {
 }
 
 /// Leaf hashes of a tile, read from a hot segment's footer.
-async fn stored_hashes(file: &dyn File, segment: &Closed, places: &Places, first: u64) -> io::Result<Vec<Hash>> {
+async fn stored_hashes(file: &dyn File, segment: &Closed, layout: &SegmentLayout, first: u64) -> io::Result<Vec<Hash>> {
     let inside = (first - segment.first()) / TILE_LEAVES;
-    let at = tile_offset(places.footer_at, places.index.frames().len(), inside);
+    let at = tile_offset(layout.footer_at, layout.index.frames().len(), inside);
     let bytes = file.read_at(at, TILE_LEAVES as usize * size_of::<Hash>()).await?;
     Ok(bytes.chunks_exact(size_of::<Hash>()).filter_map(|hash| hash.try_into().ok()).collect())
 }
 
 /// Leaf hashes of a warm segment, computed from its leaves.
-async fn made_hashes(file: &dyn File, places: &Places, leaves: Range<u64>) -> io::Result<Vec<Hash>> {
+async fn computed_hashes(file: &dyn File, layout: &SegmentLayout, leaves: Range<u64>) -> io::Result<Vec<Hash>> {
     let mut hashes = Vec::with_capacity(TILE_LEAVES as usize);
-    for span in places.frames_over(leaves.clone()) {
+    for span in layout.frames_over(leaves.clone()) {
         let read = span.leaves(file).await?;
         let wanted = leaves.start.max(span.first_index())..leaves.end.min(read.next_index());
         hashes.extend(wanted.filter_map(|index| read.get(index)).map(|(leaf, ..)| leaf_hash(leaf)));

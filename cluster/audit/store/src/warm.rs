@@ -14,7 +14,7 @@ use std::time::Duration;
 use roaring::RoaringBitmap;
 
 use nethical_audit::body::dropped::split;
-use nethical_audit::body::{Reason, away_of, drop_body, sealed_for};
+use nethical_audit::body::{Reason, drop_body, offloaded_of, sealed_for};
 use nethical_audit::leaf::LeafV1;
 use nethical_audit::segment::warm::{WARM_HEADER_BYTES, WarmCheck};
 use nethical_audit::segment::{SegmentDefect, WarmHeader, WarmWriter};
@@ -24,7 +24,7 @@ use nethical_protocol::api::TierView;
 use nethical_protocol::ids::GroupId;
 use nethical_protocol::{probe, sometimes};
 
-use super::host::Others;
+use super::host::Peers;
 use super::open::{BODIES_UNKNOWN, scanned};
 use super::scrub::{RateLimit, Target};
 use super::*;
@@ -61,11 +61,11 @@ pub(super) struct Rewrite<'a> {
     pub(super) rule: &'a Rule,
     /// Places of bodies, counted from the segment's first leaf, that a cold file has. They are
     /// removed here.
-    pub(super) away: Option<&'a RoaringBitmap>,
+    pub(super) offloaded: Option<&'a RoaringBitmap>,
     /// Limits the rate.
     pub(super) rate_limit: &'a RateLimit<'a>,
     /// Replicas that can replace unreadable records.
-    pub(super) others: Option<&'a Others<'a>>,
+    pub(super) others: Option<&'a Peers<'a>>,
 }
 
 /// Result of a move.
@@ -76,7 +76,7 @@ pub struct Moved {
     /// Number of dropped bodies.
     pub dropped: u64,
     /// Number of bodies that are now only in a cold file.
-    pub away: u64,
+    pub offloaded: u64,
 }
 
 /// State of the tiers of some logs. The caller fills in what only the node knows.
@@ -106,7 +106,7 @@ impl Tiers {
 impl AuditStore {
     /// Hot segments whose newest leaf is older than `before_ns`. Excludes damaged ones, which the
     /// scrubber repairs first.
-    pub fn hot_before(&self, before_ns: u64) -> Vec<Aged> {
+    pub fn hot_before(&self, before_ns: u64) -> Vec<SegmentAge> {
         let inner = self.inner.lock();
         let hot = self.undamaged(&inner).filter(|segment| segment.warm.is_none());
         hot.filter_map(|segment| segment.aged()).filter(|segment| segment.last_ns < before_ns).collect()
@@ -125,7 +125,7 @@ impl AuditStore {
     pub(super) fn undamaged<'a>(&self, inner: &'a Inner) -> impl Iterator<Item = &'a Arc<Closed>> {
         let durable = self.sealed.borrow().durable;
         let is_whole = move |segment: &&Arc<Closed>| {
-            segment.places.is_some() && segment.next <= durable && !inner.damages.contains_key(&segment.first())
+            segment.layout.is_some() && segment.next <= durable && !inner.damages.contains_key(&segment.first())
         };
         inner.closed.iter().filter(is_whole)
     }
@@ -134,7 +134,7 @@ impl AuditStore {
     ///
     /// # Errors
     /// Returns the reason as text. The segment is then unchanged.
-    pub async fn tend(&self, first: u64, rule: &Rule, rate_limit: &RateLimit<'_>) -> Result<Option<Moved>, String> {
+    pub async fn maintain(&self, first: u64, rule: &Rule, rate_limit: &RateLimit<'_>) -> Result<Option<Moved>, String> {
         let to_message = |error: io::Error| error.to_string();
         if self.moves.lock().unfinished.contains(&first) {
             self.finish_move(first, rate_limit.clock).await.map_err(to_message)?;
@@ -145,15 +145,17 @@ impl AuditStore {
             return Ok(None);
         }
         if target.seal.body_hashes.contains(&BODIES_UNKNOWN) {
-            self.learn_bodies(&target).await.map_err(to_message)?;
+            self.compute_body_roots(&target).await.map_err(to_message)?;
             return Ok(None);
         }
         // The entries that permit dropping bodies must be durable first.
         let durable = nethical_env::timeout(rate_limit.clock, BARRIER_TIMEOUT, self.barrier(self.trail.end())).await;
         durable.ok_or("the newest leaves are not in segments yet")?.map_err(to_message)?;
         self.moves.lock().under_way = Some(first);
-        let moved =
-            self.rewrite(&target, Rewrite { rule, away: None, rate_limit, others: None }).await.map_err(to_message);
+        let moved = self
+            .rewrite(&target, Rewrite { rule, offloaded: None, rate_limit, others: None })
+            .await
+            .map_err(to_message);
         let mut moves = self.moves.lock();
         moves.under_way = None;
         match &moved {
@@ -171,10 +173,10 @@ impl AuditStore {
     /// True if a warm segment has a body that may be dropped. Reads only its leaves and the heads
     /// of their bodies.
     async fn has_droppable(&self, target: &Target, rule: &Rule, rate_limit: &RateLimit<'_>) -> io::Result<bool> {
-        let (Some(places), Some(file)) = (&target.segment.places, self.open_closed(&target.segment).await?) else {
+        let (Some(layout), Some(file)) = (&target.segment.layout, self.open_closed(&target.segment).await?) else {
             return Ok(false);
         };
-        for span in places.frames_over(target.seal.meta.first_index..target.seal.next_index()) {
+        for span in layout.frames_over(target.seal.meta.first_index..target.seal.next_index()) {
             let leaves = span.leaves(&*file).await?;
             rate_limit.spend(span.bytes() / 4).await;
             let mut all = (span.first_index()..leaves.next_index()).filter_map(|index| leaves.get(index));
@@ -193,7 +195,7 @@ impl AuditStore {
     pub(super) async fn rewrite(&self, target: &Target, how: Rewrite<'_>) -> io::Result<Moved> {
         // Repairs and moves use the same temporary name.
         let _alone = self.rewriting.lock().await;
-        let (closed, moved) = match self.write_aside(target, how).await {
+        let (closed, moved) = match self.write_temp(target, how).await {
             Ok(written) => written,
             Err(why) => {
                 // Best effort: the next attempt or the next start removes it.
@@ -215,7 +217,7 @@ impl AuditStore {
 
     /// Writes the new file durably beside the old one, reads it again and checks it against the
     /// seal.
-    async fn write_aside(&self, target: &Target, how: Rewrite<'_>) -> io::Result<(Closed, Moved)> {
+    async fn write_temp(&self, target: &Target, how: Rewrite<'_>) -> io::Result<(Closed, Moved)> {
         let rate_limit = how.rate_limit;
         let path = format!("{}.tmp", self.warm_path(target));
         let file = self.disk.open(&path, true).await?;
@@ -226,36 +228,39 @@ impl AuditStore {
         for tile in 0..target.seal.tile_hashes.len() {
             let (records, fetched) = self.tile_to_move(target, how.rule, how.others, tile).await?;
             moved.fetched += fetched;
-            let (at, mut bytes) = (writer.bytes_given(), Vec::new());
+            let (at, mut bytes) = (writer.bytes_written(), Vec::new());
             for (index, (leaf, stored)) in &records {
                 let gone = how.goes((index - target.seal.meta.first_index) as u32, leaf, stored);
-                let is_away = gone.as_deref().is_some_and(|gone| away_of(gone).is_some());
-                moved.away += u64::from(is_away);
-                moved.dropped += u64::from(gone.is_some() && !is_away);
+                let is_offloaded = gone.as_deref().is_some_and(|gone| offloaded_of(gone).is_some());
+                moved.offloaded += u64::from(is_offloaded);
+                moved.dropped += u64::from(gone.is_some() && !is_offloaded);
                 bytes.extend(writer.push(leaf, gone.as_deref().unwrap_or(stored)).unwrap_or_default());
             }
             rate_limit.spend(records.values().map(|(leaf, stored)| leaf.len() + stored.len()).sum()).await;
             file.write_at(at, Bytes::from(bytes)).await?;
         }
-        let at = writer.bytes_given();
+        let at = writer.bytes_written();
         let (ending, footer) = writer.close();
         let file_bytes = at + ending.len() as u64;
         file.write_at(at, Bytes::from(ending)).await?;
         nethical_env::pass(rate_limit.clock, "warm.written").await;
         if !probe::planted("source-goes-before-its-copy-is-durable") {
             file.sync().await?;
-            self.verify_aside(target, &*file, &footer, rate_limit).await?;
+            self.verify_temp(target, &*file, &footer, rate_limit).await?;
         }
         nethical_env::pass(rate_limit.clock, "warm.verified").await;
         let search = Searchable::read(&*self.disk, &path, footer.index).await?;
         let header = WarmHeader::new(target.seal.meta, target.seal.content_digest);
         let warm = Some(WarmSeal::of(&footer));
-        let places = Some(Arc::new(Places::warm(&header, footer, file_bytes, search)));
-        Ok((Closed { warm, turn: target.segment.turn + 1, places, ..Closed::clone(&target.segment) }, moved))
+        let layout = Some(Arc::new(SegmentLayout::warm(&header, footer, file_bytes, search)));
+        Ok((
+            Closed { warm, generation: target.segment.generation + 1, layout, ..Closed::clone(&target.segment) },
+            moved,
+        ))
     }
 
     /// Reads the new file from disk and compares the roots of its leaves and bodies with the seal.
-    async fn verify_aside(
+    async fn verify_temp(
         &self,
         target: &Target,
         file: &dyn File,
@@ -324,7 +329,7 @@ impl AuditStore {
     }
 
     /// Computes the body roots of a hot segment whose seal was lost except for the footer.
-    async fn learn_bodies(&self, target: &Target) -> io::Result<()> {
+    async fn compute_body_roots(&self, target: &Target) -> io::Result<()> {
         let Some(file) = self.open_closed(&target.segment).await? else { return Ok(()) };
         let bytes = file.read_at(0, file.len().await? as usize).await?;
         let footer = SegmentFooter::decode_end(&bytes).ok();
@@ -354,15 +359,15 @@ impl AuditStore {
         for segment in &inner.closed {
             let sums = match segment.warm {
                 None => &mut tiers.hot,
-                Some(warm) if warm.away == 0 => &mut tiers.warm,
+                Some(warm) if warm.offloaded == 0 => &mut tiers.warm,
                 Some(_) => &mut tiers.cold,
             };
             sums.segments += 1;
             sums.leaves += segment.next - segment.first();
-            let Some(places) = &segment.places else { continue };
-            sums.file_bytes += places.file_bytes;
-            let Some(warm) = &places.warm else {
-                sums.raw_bytes += places.hot_raw_bytes(segment.next - segment.first());
+            let Some(layout) = &segment.layout else { continue };
+            sums.file_bytes += layout.file_bytes;
+            let Some(warm) = &layout.warm else {
+                sums.raw_bytes += layout.hot_raw_bytes(segment.next - segment.first());
                 continue;
             };
             let found = &warm.footer.sums;
@@ -382,14 +387,17 @@ impl Rewrite<'_> {
         let (head, rest) = split(stored);
         match may_drop(self.rule, leaf, head, !rest.is_empty()) {
             Some(reason) => drop_body(stored, reason),
-            None => self.away.filter(|away| away.contains(position)).and_then(|_| drop_body(stored, Reason::Away)),
+            None => self
+                .offloaded
+                .filter(|offloaded| offloaded.contains(position))
+                .and_then(|_| drop_body(stored, Reason::Offloaded)),
         }
     }
 }
 
 /// True if a warm segment lacks some bodies.
 fn has_dropped(closed: &Closed) -> bool {
-    closed.warm.is_some_and(|warm| warm.erased + warm.expired + warm.away > 0)
+    closed.warm.is_some_and(|warm| warm.erased + warm.expired + warm.offloaded > 0)
 }
 
 /// Reason for dropping a body, from its leaf and head. `None` if it must stay or does not exist.

@@ -98,7 +98,7 @@ fn without_body(stored: &[u8]) -> Opened {
     match body::dropped(stored).map(|dropped| dropped.reason) {
         Some(body::Reason::Erased) => Opened::Erased,
         Some(body::Reason::Expired) => Opened::Expired,
-        Some(body::Reason::Away) | None => Opened::None,
+        Some(body::Reason::Offloaded) | None => Opened::None,
     }
 }
 
@@ -156,7 +156,7 @@ async fn opened(
     match body::dropped(stored).map(|dropped| dropped.reason) {
         Some(body::Reason::Erased) => return Ok(OpenedBodyV1::Erased),
         Some(body::Reason::Expired) => return Ok(OpenedBodyV1::Expired),
-        Some(body::Reason::Away) | None => {}
+        Some(body::Reason::Offloaded) | None => {}
     }
     let sealed_for = body::keys_needed(stored).filter(|_| leaf.event.agent().is_some());
     let sealed_for = sealed_for.ok_or("the leaf names no agent under whose key a body could be sealed")?;
@@ -167,7 +167,7 @@ async fn opened(
         sometimes!(true, "a body had expired");
         return Ok(OpenedBodyV1::Expired);
     }
-    if let Some(gone) = body::away_of(stored) {
+    if let Some(gone) = body::offloaded_of(stored) {
         let plaintext = cold_body::body(reader, replica, leaf.leaf_index).await?;
         // Checks the keys again, because an erasure may have been acknowledged during the fetch.
         if !has_keys(replica, leaf, sealed_for) {

@@ -14,7 +14,7 @@ use futures::future::join_all;
 
 use nethical_audit::filter::{Filter, RISK_MAX};
 use nethical_audit::leaf::LeafV1;
-use nethical_audit_store::search::{Hit, Look, Order, Search, SearchResult};
+use nethical_audit_store::search::{Hit, Order, Search, SearchResult, TextFilter};
 use nethical_audit_store::text::words::TextQuery;
 use nethical_env::timeout;
 use nethical_governance::analysis::names;
@@ -288,7 +288,7 @@ async fn here(reader: &AuditReader, ask: &SearchRequestV1) -> Option<SearchResul
     let look = text.as_ref().zip(search.filter.tenant);
     let clock = &*reader.env.clock;
     let until = (clock, clock.now() + LOOK_TIMEOUT);
-    let look = look.map(|(query, tenant)| Look { texts: &reader.texts, tenant, query, until });
+    let look = look.map(|(query, tenant)| TextFilter { texts: &reader.texts, tenant, query, until });
     let found = replica.store.search_with(&reader.index_cache, &search, look);
     match timeout(&*reader.env.clock, SEARCH_TIMEOUT, found).await? {
         Ok(found) => Some(found),

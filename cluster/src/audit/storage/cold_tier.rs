@@ -22,9 +22,9 @@ use nethical_audit::body::dropped::split;
 use nethical_audit::body::{commitment_to, keys_needed, sealed_for};
 use nethical_audit::keys::subject::wrap_subject;
 use nethical_audit::leaf::LeafV1;
-use nethical_audit_store::Aged;
+use nethical_audit_store::SegmentAge;
 use nethical_audit_store::cold::file::{self, Body, Record};
-use nethical_audit_store::cold::state::Try;
+use nethical_audit_store::cold::state::ColdAttempt;
 use nethical_audit_store::drop_rule::Rule;
 use nethical_audit_store::scrub::RateLimit;
 use nethical_env::{self, Clock, Objects, heavy};
@@ -86,7 +86,7 @@ pub async fn pump(storage: Arc<AuditStorage>) {
             let tier = Tier { storage: &storage, replica: &replica, objects: &*objects };
             tier.drop_stored().await;
             let Some(lead) = replica.lead() else {
-                replica.cold.forget_led();
+                replica.cold.clear_leader_state();
                 continue;
             };
             tier.store_due(&lead).await;
@@ -110,7 +110,7 @@ async fn tend_promoted(storage: &AuditStorage) {
     };
     let named: Option<Vec<_>> = storage.replicas.partitions().iter().map(objects_of).collect();
     if let Some(named) = named.filter(|_| storage.replicas.starting.lock().is_empty()) {
-        storage.reader.promoted.tend(&named.into_iter().flatten().collect()).await;
+        storage.reader.promoted.maintain(&named.into_iter().flatten().collect()).await;
     }
 }
 
@@ -178,7 +178,7 @@ impl<'a> Tier<'a> {
         object_name(&self.storage.options.cluster, self.replica.store.log(), first, object)
     }
 
-    fn note(&self, tried: Try, came: &Result<(), Failure>) {
+    fn note(&self, tried: ColdAttempt, came: &Result<(), Failure>) {
         let came = came.as_ref().copied().map_err(ToString::to_string);
         self.replica.cold.note(self.replica.store.log(), tried, &came, self.clock().now(), every());
     }
@@ -187,16 +187,16 @@ impl<'a> Tier<'a> {
     /// longer the leader; that explains a failure.
     fn note_led(&self, lead: &LeaderState, first: u64, came: &Result<(), Failure>) -> bool {
         if lead.has_ended() {
-            self.replica.cold.forget_led();
+            self.replica.cold.clear_leader_state();
             return false;
         }
-        self.note(Try { first, is_led: true }, came);
+        self.note(ColdAttempt { first, is_led: true }, came);
         true
     }
 
     /// True while a segment pauses after a failed attempt.
     fn rests(&self, first: u64) -> bool {
-        self.replica.cold.rests(first, self.clock().now())
+        self.replica.cold.is_backing_off(first, self.clock().now())
     }
 
     /// True while a segment pauses, or if the last check with the current drop rule found no bodies
@@ -207,7 +207,7 @@ impl<'a> Tier<'a> {
 
     /// Stores segments that are old enough and not in any file yet.
     async fn store_due(&self, lead: &LeaderState) {
-        for Aged { first, next, .. } in self.old().await {
+        for SegmentAge { first, next, .. } in self.old().await {
             if file_with(self.replica, first).is_some() || self.rests_or_idles(first) {
                 continue;
             }
@@ -220,7 +220,7 @@ impl<'a> Tier<'a> {
 
     /// Warm segments that are old enough to move. None if this node does not know the tenants'
     /// settings as well as the group does.
-    async fn old(&self) -> Vec<Aged> {
+    async fn old(&self) -> Vec<SegmentAge> {
         let (storage, store) = (self.storage, &self.replica.store);
         let after_ms = probe::knob("cold.after-ms", storage.options.cold_after_s.saturating_mul(1_000));
         let (now_ns, heard) = {
@@ -296,7 +296,7 @@ impl<'a> Tier<'a> {
             return Err("what is erased, or the key-encryption key, changed meanwhile".into());
         }
         nethical_env::pass(self.clock(), "cold.noted").await;
-        self.replica.cold.note_flaw(first, Ok(()));
+        self.replica.cold.record_check(first, Ok(()));
         metrics::counter!(PUTS_TOTAL).increment(1);
         sometimes!(true, "a segment's bodies went to the object store");
         sometimes!(replaces.is_some(), "a cold file was rebuilt");
@@ -414,7 +414,7 @@ impl<'a> Tier<'a> {
                     came = Ok(());
                 }
             }
-            self.note(Try { first, is_led: false }, &came);
+            self.note(ColdAttempt { first, is_led: false }, &came);
             if came.is_err() && self.reach().await.is_err() {
                 return;
             }
@@ -442,7 +442,7 @@ impl<'a> Tier<'a> {
             return Ok(());
         }
         nethical_env::pass(self.clock(), "cold.checked").await;
-        self.replica.store.send_away(first, &positions, &rule, &rate_limit).await?;
+        self.replica.store.offload(first, &positions, &rule, &rate_limit).await?;
         nethical_env::pass(self.clock(), "cold.dropped").await;
         sometimes!(true, "a replica dropped bodies that a cold file has");
         Ok(())

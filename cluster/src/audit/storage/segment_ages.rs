@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 
 use nethical_audit::segment::search::key_of;
-use nethical_audit_store::{Aged, AuditStore};
+use nethical_audit_store::{AuditStore, SegmentAge};
 use nethical_protocol::settings::tiers::TierAges;
 use nethical_protocol::{probe, sometimes};
 
@@ -74,7 +74,13 @@ impl Ages {
     }
 
     /// Selects the segments that are due at a log time.
-    pub async fn due(&self, storage: &AuditStorage, store: &AuditStore, now_ns: u64, segments: Vec<Aged>) -> Vec<Aged> {
+    pub async fn due(
+        &self,
+        storage: &AuditStorage,
+        store: &AuditStore,
+        now_ns: u64,
+        segments: Vec<SegmentAge>,
+    ) -> Vec<SegmentAge> {
         let mut due = Vec::new();
         for segment in segments {
             let age_ns = match self.own.is_empty() {

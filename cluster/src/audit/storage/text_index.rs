@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use roaring::RoaringBitmap;
 
-use nethical_audit::body::{self, SealedFor, away_of, keys_needed};
+use nethical_audit::body::{self, SealedFor, keys_needed, offloaded_of};
 use nethical_audit::leaf::LeafV1;
 use nethical_audit::reader::Reader;
 use nethical_audit_store::body::BodyV1;
@@ -248,7 +248,7 @@ impl<'a> Tend<'a> {
             }
             return Err(format!("the keys of leaf {} are not known here yet", leaf.leaf_index).into());
         };
-        if away_of(stored).is_some() {
+        if offloaded_of(stored).is_some() {
             let Some(Record { body: Body::Clear { plaintext, .. }, .. }) = in_cold else {
                 return Err(format!("the cold file lacks the body of leaf {}", leaf.leaf_index).into());
             };

@@ -76,7 +76,7 @@ async fn look(storage: &AuditStorage, store: &AuditStore) -> bool {
     let rate_limit = RateLimit { clock: &*storage.env.clock, bytes_per_s: BYTES_PER_S };
     let rule = storage.replicas.drop_rule(store);
     for first in old.into_iter().chain(store.unswept(&rule)) {
-        match store.tend(first, &rule, &rate_limit).await {
+        match store.maintain(first, &rule, &rate_limit).await {
             Ok(Some(moved)) => {
                 tracing::info!(partition = %store.log().group, first, dropped = moved.dropped, "an audit segment is warm");
             }

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use nethical_audit_store::body::{BodyV1, ReadV1, SeenV1, ShadowV1};
+use nethical_audit_store::body::{AnalysisFactsV1, BodyV1, PolicyFactsV1, ShadowV1};
 use nethical_governance::analysis::Analysis;
 use nethical_governance::command::{
     ActorKeys, CommandV1, CommonV1, CostV1, CoveredV1, DecideV1, EvaluationV1, HeaderV1, ReviewV1, VerdictOrAllow,
@@ -58,7 +58,7 @@ pub struct Evaluated<'a> {
     /// Header of its command, without the encrypted body.
     pub decide: DecideV1,
     analysis: Analysis<'a>,
-    seen: SeenV1,
+    seen: PolicyFactsV1,
     policy: PolicyInForce,
     /// Bundle in the shadow of the deciding one.
     candidate: Option<Arc<Bundle>>,
@@ -113,7 +113,7 @@ impl Builder {
         let (agent_version, agent, shown) = agent_seen(lead, &actor, subject.session);
         let marker = Marker::new(self.id(tenant, "marks", "key"));
         let time = LocalTime::at(lead.context().env.clock.wall_ns(), tenant.time_zone());
-        let mut seen = SeenV1 { time, bands, bundle: bundle.id(), ..agent };
+        let mut seen = PolicyFactsV1 { time, bands, bundle: bundle.id(), ..agent };
         let wanted = lead.context().prepared.detectors.without(tenant.detectors_off());
         let (facts, bands) = (AgentFacts::from(&seen), seen.bands_for(&bundle));
         let is_steered = |analysis: &Analysis<'_>| {
@@ -227,11 +227,11 @@ impl Builder {
 
 /// The agent's version and state, and marks of what its session was shown, from the group's applied
 /// state.
-fn agent_seen(lead: &LeaderState, actor: &ActorKeys, session: KeyedId) -> ([u8; 8], SeenV1, Session) {
+fn agent_seen(lead: &LeaderState, actor: &ActorKeys, session: KeyedId) -> ([u8; 8], PolicyFactsV1, Session) {
     let machine = lead.machine().lock();
     let (ledger, facts) = (&machine.ledger, machine.ledger.agent_view(actor));
     let version = if buggify!("actor.stale-version") { [0; 8] } else { ledger.agent_version(actor) };
-    let seen = SeenV1 { status: facts.status, tier: facts.tier, epoch: facts.epoch, ..SeenV1::default() };
+    let seen = PolicyFactsV1 { status: facts.status, tier: facts.tier, epoch: facts.epoch, ..PolicyFactsV1::default() };
     (version, seen, ledger.shown(actor, session))
 }
 
@@ -313,15 +313,15 @@ fn sealed_words(
     tenant: &Tenant,
     (action, analysis): (&Action, Analysis<'_>),
     evaluation: &EvaluationV1,
-    seen: SeenV1,
+    seen: PolicyFactsV1,
     shadow: Option<ShadowV1>,
 ) -> Vec<u8> {
     let redaction = tenant.storage_redaction();
-    let read = ReadV1::of(&analysis);
+    let read = AnalysisFactsV1::of(&analysis);
     // The parsed arguments may be many times as large as the copies that are made next.
     drop(analysis);
     let (action, read) = redact::stored(detectors, redaction, action, read);
-    let (evaluation, seen) = (evaluation.clone(), SeenV1 { read, ..seen });
+    let (evaluation, seen) = (evaluation.clone(), PolicyFactsV1 { read, ..seen });
     BodyV1::Decision { action, evaluation, seen, shadow, detectors: DETECTORS_VERSION, redaction }.to_bytes()
 }
 

@@ -4,7 +4,7 @@
 //! result depends only on the arguments and the obligations. A repeated request with the same
 //! arguments therefore gets the same result.
 
-use nethical_audit_store::body::ReadV1;
+use nethical_audit_store::body::AnalysisFactsV1;
 use nethical_governance::detect::Detectors;
 use nethical_governance::detect::redact::{Mode, ModeName, Redactor, obligation};
 use nethical_governance::text::normalise::Form;
@@ -17,7 +17,12 @@ use crate::rules::view::Tenant;
 
 /// The action as it will be sealed, and what policy read in it, according to the tenant's storage
 /// policy. Names and ids of the actors stay, because the audit trail is about them.
-pub fn stored(detectors: &Detectors, policy: Redaction, action: &Action, read: ReadV1) -> (Action, ReadV1) {
+pub fn stored(
+    detectors: &Detectors,
+    policy: Redaction,
+    action: &Action,
+    read: AnalysisFactsV1,
+) -> (Action, AnalysisFactsV1) {
     if policy == Redaction::None {
         return (action.clone(), read);
     }
@@ -27,7 +32,7 @@ pub fn stored(detectors: &Detectors, policy: Redaction, action: &Action, read: R
     let context_json = cut(&action.context_json, Form::Json);
     let resource_id = cut(&action.resource_id, Form::Plain);
     let places = read.places.map(|places| places.iter().map(|place| cut(place, Form::Plain)).collect());
-    (Action { args_json, context_json, resource_id, ..action.clone() }, ReadV1 { places, ..read })
+    (Action { args_json, context_json, resource_id, ..action.clone() }, AnalysisFactsV1 { places, ..read })
 }
 
 /// Adds redacted arguments to the decision if the action may proceed and an obligation requires
@@ -103,7 +108,7 @@ mod tests {
             ..Action::default()
         };
         let detectors = Detectors::new();
-        let read = ReadV1 { amount: 12, places: [vec![], vec![], vec![], vec![], vec!["x@y.example".into()]] };
+        let read = AnalysisFactsV1 { amount: 12, places: [vec![], vec![], vec![], vec![], vec!["x@y.example".into()]] };
         let stored = |policy| stored(&detectors, policy, &action, read.clone());
         assert_eq!(stored(Redaction::None), (action.clone(), read.clone()));
         let (cut, kept) = stored(Redaction::Minimal);

@@ -1,6 +1,6 @@
 //! Tests the replay of single decisions: same verdict, changed verdict and incomplete body.
 
-use nethical_audit_store::body::{ReadV1, SeenV1};
+use nethical_audit_store::body::{AnalysisFactsV1, PolicyFactsV1};
 use nethical_governance::command::{DetectionV1, EvaluationV1, VerdictOrAllow};
 use nethical_governance::quota::band::Band;
 use nethical_protocol::action::Action;
@@ -34,14 +34,14 @@ fn action() -> Action {
 }
 
 /// Creates a recorded decision: the bytes of its leaf, and its opened body.
-fn recorded(evaluation: EvaluationV1, seen: SeenV1, now_ns: u64) -> (Vec<u8>, Opened) {
+fn recorded(evaluation: EvaluationV1, seen: PolicyFactsV1, now_ns: u64) -> (Vec<u8>, Opened) {
     recorded_as(action(), evaluation, seen, Redaction::None, now_ns)
 }
 
 fn recorded_as(
     action: Action,
     evaluation: EvaluationV1,
-    seen: SeenV1,
+    seen: PolicyFactsV1,
     redaction: Redaction,
     now_ns: u64,
 ) -> (Vec<u8>, Opened) {
@@ -61,15 +61,15 @@ fn evaluation(verdict: Verdict, detections: Vec<DetectionV1>) -> EvaluationV1 {
 #[test]
 fn recorded_inputs_decide_and_nothing_else_does() {
     let mut page = page();
-    let risky = SeenV1 { tier: nethical_governance::outcome::RiskTier::High, ..SeenV1::default() };
+    let risky = PolicyFactsV1 { tier: nethical_governance::outcome::RiskTier::High, ..PolicyFactsV1::default() };
     let secrets = nethical_governance::detect::SECRETS;
     let found = vec![DetectionV1 { detector: secrets, severity: 900 }];
     let cases = [
-        recorded(evaluation(Verdict::Allow, vec![]), SeenV1::default(), 1),
+        recorded(evaluation(Verdict::Allow, vec![]), PolicyFactsV1::default(), 1),
         recorded(evaluation(Verdict::Allow, vec![]), risky, 2),
         // The text contains no secret. The recorded detection counts, not a new one.
-        recorded(evaluation(Verdict::Allow, found), SeenV1::default(), 3),
-        recorded(evaluation(Verdict::Block, vec![]), SeenV1::default(), 4),
+        recorded(evaluation(Verdict::Allow, found), PolicyFactsV1::default(), 3),
+        recorded(evaluation(Verdict::Block, vec![]), PolicyFactsV1::default(), 4),
     ];
     assert!(cases.iter().all(|(leaf, opened)| page.see(leaf, opened, 10)));
     assert_eq!((page.out.decisions, page.out.same, page.out.lacking.len()), (4, 1, 0));
@@ -86,8 +86,11 @@ fn the_capacity_under_limits_is_what_was_seen_then_and_what_nobody_looked_at_is_
     let text = r#"@id("p") permit(principal, action, resource);
         @id("low") forbid(principal, action, resource) when { context.quota.daily == "low" };"#;
     page.bundle = Arc::new(Bundle::parse(text).expect("it parses"));
-    let seen = |band| SeenV1 { bands: vec![("daily".into(), band), ("hourly".into(), Band::Low)], ..SeenV1::default() };
-    for (at_ns, seen) in [(1, seen(Band::Ok)), (2, seen(Band::Low)), (3, SeenV1::default())] {
+    let seen = |band| PolicyFactsV1 {
+        bands: vec![("daily".into(), band), ("hourly".into(), Band::Low)],
+        ..PolicyFactsV1::default()
+    };
+    for (at_ns, seen) in [(1, seen(Band::Ok)), (2, seen(Band::Low)), (3, PolicyFactsV1::default())] {
         let (leaf, opened) = recorded(evaluation(Verdict::Allow, vec![]), seen, at_ns);
         assert!(page.see(&leaf, &opened, 10));
     }
@@ -99,7 +102,7 @@ fn the_capacity_under_limits_is_what_was_seen_then_and_what_nobody_looked_at_is_
 #[test]
 fn a_body_that_cannot_be_used_is_said_for_each_decision() {
     let mut page = page();
-    let (leaf, opened) = recorded(evaluation(Verdict::Block, vec![]), SeenV1::default(), 1);
+    let (leaf, opened) = recorded(evaluation(Verdict::Block, vec![]), PolicyFactsV1::default(), 1);
     let hold = BodyV1::Hold(nethical_protocol::control::HoldSpec::new(nethical_protocol::control::HoldScope::All));
     let late = Opened::Unavailable("late".to_owned());
     for opened in [Opened::None, Opened::Erased, Opened::Expired, late, Opened::Body(hold)] {
@@ -132,9 +135,10 @@ fn what_policy_read_stays_and_what_was_cut_is_said_unless_the_same_bundle_decide
     page.bundle = Arc::new(Bundle::parse(candidate).expect("the candidate parses"));
     let id = page.bundle.id();
     let mut see = |args: &str, amount, bundle, now_ns| {
-        let (allowed, read) = (evaluation(Verdict::Allow, vec![]), ReadV1 { amount, ..ReadV1::default() });
+        let (allowed, read) =
+            (evaluation(Verdict::Allow, vec![]), AnalysisFactsV1 { amount, ..AnalysisFactsV1::default() });
         let (seen, action) =
-            (SeenV1 { bundle, read, ..SeenV1::default() }, Action { args_json: args.into(), ..action() });
+            (PolicyFactsV1 { bundle, read, ..PolicyFactsV1::default() }, Action { args_json: args.into(), ..action() });
         let (leaf, opened) = recorded_as(action, allowed, seen, Redaction::Aggressive, now_ns);
         assert!(page.see(&leaf, &opened, u64::MAX));
         (page.out.same, page.out.flips.len(), page.out.lacking.len())

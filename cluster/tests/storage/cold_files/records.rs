@@ -9,7 +9,7 @@ use nethical_audit::keys::BodyKeys;
 use nethical_audit::leaf::{
     ApprovalLeaf, DecisionLeaf, ErasedLeaf, HoldLeaf, LeafEvent, LeafV1, QuotaLeaf, RepeatsLeaf, ReservationLeaf,
 };
-use nethical_audit_store::body::{BodyV1, SeenV1, ShadowV1, WordsV1};
+use nethical_audit_store::body::{ApprovalBodyV1, BodyV1, PolicyFactsV1, ShadowV1};
 use nethical_audit_store::cold::file::{Body, Record};
 use nethical_governance::command::{DetectionV1, EvaluationV1};
 use nethical_governance::quota::band::Band;
@@ -172,7 +172,7 @@ fn body_of(leaf: Option<&DecisionLeaf>, mut action: Action, seed: &[u8; 8], is_a
     evaluation.facts.bytes = u32::from(seed[0]);
     evaluation.facts.entropy = Some(seed[1]).filter(|found| found % 2 == 0);
     evaluation.detections = vec![DetectionV1 { detector: seed[2], severity: 1 }];
-    let mut seen = SeenV1 { bands: vec![("daily".to_owned(), Band::Low)], ..SeenV1::default() };
+    let mut seen = PolicyFactsV1 { bands: vec![("daily".to_owned(), Band::Low)], ..PolicyFactsV1::default() };
     seen.epoch = u64::from(seed[3]);
     if let Some(leaf) = leaf.filter(|_| is_alike) {
         evaluation.rules.clone_from(&leaf.rules);
@@ -196,10 +196,11 @@ fn any_head() -> impl Strategy<Value = Vec<u8>> {
 /// Plaintexts other than bodies of decisions.
 fn other_plaintext() -> impl Strategy<Value = Vec<u8>> {
     let words = any::<(bool, String, String)>().prop_map(|(approves, approver, reason)| {
-        BodyV1::Word(WordsV1 { approves, approver, reason, reach: None }).to_bytes()
+        BodyV1::Word(ApprovalBodyV1 { approves, approver, reason, reach: None }).to_bytes()
     });
-    let cut = any::<bool>()
-        .prop_map(|_| BodyV1::Word(WordsV1 { approves: true, approver: "a".into(), reason: "b".into(), reach: None }));
+    let cut = any::<bool>().prop_map(|_| {
+        BodyV1::Word(ApprovalBodyV1 { approves: true, approver: "a".into(), reason: "b".into(), reach: None })
+    });
     prop_oneof![
         words,
         vec(any::<u8>(), 0..60),

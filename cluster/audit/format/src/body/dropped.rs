@@ -4,7 +4,7 @@
 //! A stored body has a *head*, which names its keys, and a *rest*. Its stored hash is SHA-256(head
 //! ‖ SHA-256(rest)). The placeholder keeps the head and SHA-256(rest), so the stored hash stays
 //! the same. A segment's body roots therefore stay valid, and no placeholder can stand for another
-//! body. Exception: bodies in the cold tier have no hash ([`mod@super::away`]). This module does not
+//! body. Exception: bodies in the cold tier have no hash ([`mod@super::offloaded`]). This module does not
 //! decide which bodies to drop.
 
 use sha2::{Digest, Sha256};
@@ -27,12 +27,12 @@ pub enum Reason {
     /// Its retention time is over.
     Expired = 2,
     /// It is in the cold tier.
-    Away = 3,
+    Offloaded = 3,
 }
 
 impl Reason {
     fn of(byte: u8) -> Option<Self> {
-        [Self::Erased, Self::Expired, Self::Away].into_iter().find(|reason| *reason as u8 == byte)
+        [Self::Erased, Self::Expired, Self::Offloaded].into_iter().find(|reason| *reason as u8 == byte)
     }
 }
 
@@ -76,12 +76,12 @@ pub fn dropped(stored: &[u8]) -> Option<Dropped<'_>> {
 
 /// Builds the placeholder that replaces a body. None if there is no body to drop.
 pub fn drop_body(stored: &[u8], reason: Reason) -> Option<Vec<u8>> {
-    if reason == Reason::Away {
-        return away(stored);
+    if reason == Reason::Offloaded {
+        return offloaded(stored);
     }
     match dropped(stored) {
         // The body was in the cold tier and is now gone there too.
-        Some(gone) if gone.reason == Reason::Away => {
+        Some(gone) if gone.reason == Reason::Offloaded => {
             return Some(of_parts(reason, gone.bytes, &gone.rest_hash, gone.head));
         }
         Some(_) => return None,
@@ -126,9 +126,9 @@ pub fn stored_hash(stored: &[u8]) -> Hash {
 }
 
 /// Builds the placeholder for an encrypted body that a cold file holds. None for all other bodies.
-pub fn away(stored: &[u8]) -> Option<Vec<u8>> {
+pub fn offloaded(stored: &[u8]) -> Option<Vec<u8>> {
     let head = Head::read(stored)?;
-    Some(of_parts(Reason::Away, stored.len() as u32, &[0; 32], head.bytes))
+    Some(of_parts(Reason::Offloaded, stored.len() as u32, &[0; 32], head.bytes))
 }
 
 #[cfg(test)]

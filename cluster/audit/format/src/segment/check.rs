@@ -11,7 +11,7 @@ use crate::tree::{Hash, TILE_LEAVES, leaf_hash, root_of};
 
 /// Defect of a segment's file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum Flaw {
+pub enum DefectKind {
     /// The file does not start with the segment's header.
     #[error("the file does not begin with the segment's header")]
     Header,
@@ -37,7 +37,7 @@ pub struct SegmentDefect {
     /// Last affected leaf.
     pub last: u64,
     /// First defect found.
-    pub flaw: Flaw,
+    pub flaw: DefectKind,
 }
 
 /// Leaf hashes and defects found so far, in a hot or a warm file.
@@ -60,11 +60,11 @@ impl<'a> Findings<'a> {
     }
 
     /// Records that the leaves of a frame from `first` up to `next_index` could not be read.
-    pub(super) fn note_unread(&mut self, first: u64, next_index: u64, span: &FrameSpan, bytes: &[u8]) {
+    pub(super) fn record_unread(&mut self, first: u64, next_index: u64, span: &FrameSpan, bytes: &[u8]) {
         let leaves = next_index.min(self.seal.next_index()).saturating_sub(self.seal.meta.first_index);
         self.hashes.resize(leaves as usize, None);
         let damage = if (bytes.len() as u64) < span.length { Damage::Truncated } else { Damage::Checksum };
-        self.note(SegmentDefect { first, last: next_index - 1, flaw: Flaw::Bytes(damage) });
+        self.note(SegmentDefect { first, last: next_index - 1, flaw: DefectKind::Bytes(damage) });
     }
 
     /// Compares each tile whose leaves were all read with its root, and asks if its bodies fit.
@@ -75,11 +75,11 @@ impl<'a> Findings<'a> {
             let hashes = self.hashes.get(from..from + TILE_LEAVES as usize).unwrap_or_default();
             let Some(read) = hashes.iter().copied().collect::<Option<Vec<Hash>>>() else { continue };
             let flaw = if root_of(&read) != *root {
-                Flaw::Leaves
+                DefectKind::Leaves
             } else if self.fault.is_none() && !bodies_fit(tile) {
                 // Asked only without another defect: after an unreadable record, bodies are not at
                 // their positions.
-                Flaw::Content
+                DefectKind::Content
             } else {
                 continue;
             };
@@ -91,7 +91,7 @@ impl<'a> Findings<'a> {
 
 impl SegmentSeal {
     /// A defect that affects all leaves of the segment.
-    pub fn defect(&self, flaw: Flaw) -> SegmentDefect {
+    pub fn defect(&self, flaw: DefectKind) -> SegmentDefect {
         SegmentDefect { first: self.meta.first_index, last: self.next_index() - 1, flaw }
     }
 }
@@ -109,7 +109,7 @@ impl<'a> SegmentCheck<'a> {
         let (writer, wanted) = SegmentWriter::create(seal.meta);
         let mut findings = Findings::new(seal);
         if header != wanted {
-            findings.note(seal.defect(Flaw::Header));
+            findings.note(seal.defect(DefectKind::Header));
         }
         Self { writer: Some(writer), findings }
     }
@@ -127,9 +127,9 @@ impl<'a> SegmentCheck<'a> {
         }
         if reached < next_index {
             self.writer = None;
-            self.findings.note_unread(reached, next_index, span, bytes);
+            self.findings.record_unread(reached, next_index, span, bytes);
         } else if self.writer.is_some() && wanted != bytes {
-            let flaw = Flaw::Bytes(Damage::Mark);
+            let flaw = DefectKind::Bytes(Damage::Mark);
             self.findings.note(SegmentDefect { first: span.first_index, last: next_index - 1, flaw });
         }
     }
@@ -141,7 +141,7 @@ impl<'a> SegmentCheck<'a> {
     pub fn finish(self, behind: &[u8]) -> Result<(), SegmentDefect> {
         let Self { writer, mut findings } = self;
         let seal = findings.seal;
-        let in_footer = seal.defect(Flaw::Bytes(Damage::Footer));
+        let in_footer = seal.defect(DefectKind::Bytes(Damage::Footer));
         findings.check_tiles(|_| true);
         let Some(writer) = writer.filter(SegmentWriter::is_full) else {
             return Err(findings.fault.unwrap_or(in_footer));
@@ -153,7 +153,7 @@ impl<'a> SegmentCheck<'a> {
         // Report changed content only without another defect: every other defect has left the
         // records unchanged.
         if wanted.content_digest != seal.content_digest && findings.fault.is_none() {
-            findings.note(seal.defect(Flaw::Content));
+            findings.note(seal.defect(DefectKind::Content));
         }
         findings.fault.map_or(Ok(()), Err)
     }
@@ -164,7 +164,7 @@ impl<'a> SegmentCheck<'a> {
 /// # Errors
 /// As [`SegmentCheck::finish`]. Covers the whole segment if the footer is unreadable.
 pub fn check_file(seal: &SegmentSeal, bytes: &[u8]) -> Result<(), SegmentDefect> {
-    let footer = SegmentFooter::decode_end(bytes).map_err(|_| seal.defect(Flaw::Bytes(Damage::Footer)))?;
+    let footer = SegmentFooter::decode_end(bytes).map_err(|_| seal.defect(DefectKind::Bytes(Damage::Footer)))?;
     let index = SegmentIndex::from_footer(&footer, seal.meta.first_index);
     let mut check = SegmentCheck::begin(seal, part(bytes, 0, HEADER_BYTES as u64));
     for (span, next) in index.spans() {

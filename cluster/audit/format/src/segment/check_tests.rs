@@ -63,9 +63,9 @@ fn each_kind_of_byte_is_named_with_the_leaves_that_it_concerns() {
     let (second, behind) = index.spans().nth(1).expect("a second frame");
     let (whole, rest) = ((FIRST, FIRST + 255), (second.first_index, behind - 1));
     let at = second.offset as usize;
-    let bytes = |damage| Flaw::Bytes(damage);
+    let bytes = |damage| DefectKind::Bytes(damage);
     let cases = [
-        ("header", 20, Flaw::Header, whole),
+        ("header", 20, DefectKind::Header, whole),
         ("length of the leaf", at, bytes(Damage::Checksum), rest),
         ("length of the body", at + 4, bytes(Damage::Checksum), rest),
         ("checksum", at + 8, bytes(Damage::Checksum), rest),
@@ -93,9 +93,9 @@ fn a_file_whose_checksums_were_all_made_to_fit_is_found_by_the_tree_and_by_the_s
     let (other, other_seal, other_index) = closed(8);
     assert_eq!(examine(&other, &other_seal, &other_index), Ok(()));
     let fault = examine(&other, &seal, &other_index).expect_err("other bodies under the same leaves");
-    assert_eq!(fault, SegmentDefect { first: FIRST, last: FIRST + 255, flaw: Flaw::Content });
+    assert_eq!(fault, SegmentDefect { first: FIRST, last: FIRST + 255, flaw: DefectKind::Content });
     let tree = SegmentSeal { tile_hashes: vec![[1; 32]], ..other_seal };
     let fault = examine(&other, &tree, &other_index).expect_err("other leaves");
-    assert_eq!(fault.flaw, Flaw::Leaves);
+    assert_eq!(fault.flaw, DefectKind::Leaves);
     assert_ne!(file, other);
 }

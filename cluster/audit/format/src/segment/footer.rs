@@ -32,7 +32,7 @@ pub struct FrameStart {
 
 /// Position of the search index, and the newest dictionary for bodies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct IndexPlace {
+pub struct IndexLocation {
     /// Offset from the start of the file.
     pub offset: u64,
     /// Length in bytes.
@@ -42,7 +42,7 @@ pub struct IndexPlace {
 }
 
 layout!(FrameStart: offset, first_index);
-layout!(IndexPlace: offset, length, dictionary);
+layout!(IndexLocation: offset, length, dictionary);
 
 /// A footer's contents.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -50,7 +50,7 @@ pub struct SegmentFooter {
     /// SHA-256 over all bytes before the footer. Equal digests mean equal segments.
     pub content_digest: Hash,
     /// The search index.
-    pub index: IndexPlace,
+    pub index: IndexLocation,
     /// Frames in order.
     pub frames: Vec<FrameStart>,
     /// Hash of each leaf, in order.

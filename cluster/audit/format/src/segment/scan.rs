@@ -5,7 +5,9 @@
 //! from a torn tail. Damage in the last record looks like a torn tail.
 
 use super::state::State;
-use super::{Damage, HEADER_BYTES, MARK_BYTES, Record, SegmentError, SegmentMeta, SegmentWriter, read_record, search};
+use super::{
+    Damage, END_MARK_BYTES, HEADER_BYTES, Record, SegmentError, SegmentMeta, SegmentWriter, read_record, search,
+};
 use crate::tree;
 
 /// An iterator over a segment's records. [`SegmentScan::end`] tells the result afterwards.
@@ -108,11 +110,11 @@ impl<'a> SegmentScan<'a> {
     }
 
     /// Reads the end mark if one is due. False if the scan ended there.
-    fn take_due_mark(&mut self) -> bool {
-        let Some(due) = self.state.mark_due() else { return true };
-        match self.rest().first_chunk::<MARK_BYTES>() {
+    fn read_due_end_mark(&mut self) -> bool {
+        let Some(due) = self.state.end_mark_due() else { return true };
+        match self.rest().first_chunk::<END_MARK_BYTES>() {
             Some(mark) if *mark == due => {
-                self.state.take_mark(mark);
+                self.state.add_end_mark(mark);
                 return true;
             }
             Some(_) => self.stop_damaged(Damage::Mark),
@@ -124,7 +126,7 @@ impl<'a> SegmentScan<'a> {
 
     /// Compares the bytes after the last frame of a full segment with the expected index and
     /// footer.
-    fn take_ending(&mut self) {
+    fn check_ending(&mut self) {
         let ((index, footer), rest) = (self.state.ending(), self.rest());
         let footer = footer.encode();
         if rest.is_empty() {
@@ -147,11 +149,11 @@ impl<'a> Iterator for SegmentScan<'a> {
     type Item = Record<'a>;
 
     fn next(&mut self) -> Option<Record<'a>> {
-        if self.end.is_some() || !self.take_due_mark() {
+        if self.end.is_some() || !self.read_due_end_mark() {
             return None;
         }
         if self.state.is_full() {
-            self.take_ending();
+            self.check_ending();
             return None;
         }
         let rest = self.rest();

@@ -48,10 +48,10 @@ pub struct WarmSeal {
     /// Bodies dropped because they expired.
     pub expired: u32,
     /// Bodies that are in the cold tier.
-    pub away: u32,
+    pub offloaded: u32,
 }
 
-layout!(WarmSeal: digest, erased, expired, away);
+layout!(WarmSeal: digest, erased, expired, offloaded);
 
 impl WarmSeal {
     /// Encodes the record for the manifest. It follows the seal of the segment that starts at
@@ -152,7 +152,7 @@ mod tests {
             content_digest: [9; 32],
             tile_hashes: hashes(0),
             body_hashes: hashes(100),
-            warm: (first_index == 512).then_some(WarmSeal { digest: [4; 32], erased: 3, expired: 1, away: 7 }),
+            warm: (first_index == 512).then_some(WarmSeal { digest: [4; 32], erased: 3, expired: 1, offloaded: 7 }),
         }
     }
 

@@ -204,7 +204,7 @@ pub fn tenants(postings: &Postings) -> Option<Vec<u64>> {
 }
 
 /// Positions of the leaves that may have one of these keys.
-pub fn places_of(postings: &Postings, keys: &[u64]) -> Result<RoaringBitmap, DamagedIndex> {
+pub fn positions_of(postings: &Postings, keys: &[u64]) -> Result<RoaringBitmap, DamagedIndex> {
     let mut positions = RoaringBitmap::new();
     for key in keys {
         positions |= postings.find(*key).ok_or(DamagedIndex)?;

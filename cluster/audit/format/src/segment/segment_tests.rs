@@ -5,7 +5,7 @@ use proptest::prelude::*;
 
 use nethical_protocol::ids::GroupId;
 
-use super::footer::IndexPlace;
+use super::footer::IndexLocation;
 use super::*;
 use crate::tree;
 
@@ -36,7 +36,7 @@ fn write(meta: SegmentMeta, count: u64, flush: impl Fn(u64) -> bool) -> (Vec<u8>
         }
         if flush(index) {
             file.extend(writer.flush_frame().unwrap_or_default());
-            assert_eq!(writer.bytes_given(), file.len() as u64);
+            assert_eq!(writer.bytes_written(), file.len() as u64);
         }
     }
     file.extend(writer.flush_frame().unwrap_or_default());
@@ -89,7 +89,7 @@ fn released_rules_end_a_segment_after_64_mib() {
         bytes += writer.push(b"leaf", &body).map_or(0, |frame| frame.len() as u64);
     }
     assert_eq!(writer.next_index(), 768, "64 MiB are reached at 671 records, the next tile ends at 768");
-    assert_eq!(writer.bytes_given(), bytes);
+    assert_eq!(writer.bytes_written(), bytes);
 }
 
 #[test]
@@ -151,7 +151,7 @@ fn a_crash_at_any_byte_and_going_on_gives_the_same_closed_file() {
             continue;
         };
         file.truncate(valid);
-        assert_eq!((writer.bytes_given(), writer.next_index()), (valid as u64, next));
+        assert_eq!((writer.bytes_written(), writer.next_index()), (valid as u64, next));
         while !writer.is_full() {
             let (leaf, body) = record(writer.next_index());
             file.extend(writer.push(&leaf, &body).unwrap_or_default());
@@ -178,7 +178,7 @@ fn every_changed_byte_is_found_and_no_earlier_record_is_lost() {
             }
             let (records, end) = read(&bad);
             let ScanEnd::Damaged { damage, .. } = end else { panic!("byte {at}: {end:?}") };
-            if let Some(IndexPlace { offset, length, .. }) = place {
+            if let Some(IndexLocation { offset, length, .. }) = place {
                 let in_index = (offset..offset + u64::from(length)).contains(&(at as u64));
                 assert_eq!(in_index, damage == Damage::Index, "byte {at}: {damage:?}");
             }

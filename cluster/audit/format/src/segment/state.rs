@@ -7,16 +7,16 @@
 use sha2::{Digest, Sha256};
 
 use super::bodies::BodyRoots;
-use super::footer::{FrameStart, IndexPlace, SegmentFooter};
+use super::footer::{FrameStart, IndexLocation, SegmentFooter};
 use super::search::{self, Rows};
-use super::{HEADER_BYTES, MARK_BYTES, SegmentMeta};
+use super::{END_MARK_BYTES, HEADER_BYTES, SegmentMeta};
 use crate::body::DICTIONARY;
 use crate::field::{Field, put};
 use crate::tree::{Hash, TILE_LEAVES, root_of};
 
 /// First bytes of a frame's end mark. No record starts with them, because they would be an invalid
 /// leaf length.
-const MARK_MAGIC: [u8; 4] = *b"FREN";
+const END_MARK_MAGIC: [u8; 4] = *b"FREN";
 
 /// State of a segment so far. Takes 32 B per leaf, so at most 2 MiB for an open segment, plus its
 /// rows ([`Rows`]).
@@ -86,14 +86,14 @@ impl State {
     }
 
     /// Returns the next end mark, if one is due.
-    pub(super) fn mark_due(&self) -> Option<[u8; MARK_BYTES]> {
+    pub(super) fn end_mark_due(&self) -> Option<[u8; END_MARK_BYTES]> {
         let frame = &self.frame;
         let due = frame.count > 0 && (frame.raw_bytes >= self.meta.rules.frame_raw_bytes || self.is_full());
         due.then(|| self.mark())
     }
 
     /// Adds an end mark.
-    pub(super) fn take_mark(&mut self, mark: &[u8; MARK_BYTES]) {
+    pub(super) fn add_end_mark(&mut self, mark: &[u8; END_MARK_BYTES]) {
         self.frame = OpenFrame::default();
         self.take_bytes(mark);
     }
@@ -103,7 +103,7 @@ impl State {
         let index = search::encode(&self.rows, self.meta.first_index, &self.frames);
         let footer = SegmentFooter {
             content_digest: self.content.clone().chain_update(&index).finalize().into(),
-            index: IndexPlace { offset: self.bytes, length: index.len() as u32, dictionary: DICTIONARY },
+            index: IndexLocation { offset: self.bytes, length: index.len() as u32, dictionary: DICTIONARY },
             frames: self.frames.clone(),
             leaf_hashes: self.leaf_hashes.clone(),
             tile_hashes: self.leaf_hashes.chunks_exact(TILE_LEAVES as usize).map(root_of).collect(),
@@ -111,10 +111,10 @@ impl State {
         (index, footer)
     }
 
-    fn mark(&self) -> [u8; MARK_BYTES] {
+    fn mark(&self) -> [u8; END_MARK_BYTES] {
         let first_index = self.frames.last().map_or(self.meta.first_index, |frame| frame.first_index);
-        let mut out = Vec::with_capacity(MARK_BYTES);
-        put!(&mut out, MARK_MAGIC, self.frame.count, first_index, self.frame.raw_bytes);
+        let mut out = Vec::with_capacity(END_MARK_BYTES);
+        put!(&mut out, END_MARK_MAGIC, self.frame.count, first_index, self.frame.raw_bytes);
         let checksum = crc32c::crc32c_append(self.frame.checksum, &out);
         put!(&mut out, checksum);
         out.try_into().expect("the fields above take 24 bytes")

@@ -86,7 +86,7 @@ impl WarmHeader {
     }
 
     /// True if the bytes start a warm segment of any version.
-    pub fn is_in_front_of(bytes: &[u8]) -> bool {
+    pub fn has_magic(bytes: &[u8]) -> bool {
         bytes.starts_with(&MAGIC)
     }
 

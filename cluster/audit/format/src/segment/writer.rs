@@ -8,7 +8,7 @@ use super::{FrameSpan, HEADER_BYTES, SegmentFooter, SegmentIndex, SegmentMeta, p
 use crate::tree::{self, Hash, TILE_LEAVES};
 
 /// An open segment. Append every returned vector to the file, in order. Its offset is
-/// [`SegmentWriter::bytes_given`] before the call.
+/// [`SegmentWriter::bytes_written`] before the call.
 #[derive(Debug, Clone)]
 pub struct SegmentWriter {
     state: State,
@@ -19,7 +19,7 @@ pub struct SegmentWriter {
 impl SegmentWriter {
     /// Starts a new segment. Returns the writer and the header, which is the start of the file.
     pub fn create(meta: SegmentMeta) -> (Self, [u8; HEADER_BYTES]) {
-        assert!(meta.rules.are_sound(), "rules come from SegmentRules::RELEASED or from a simulation's own constant");
+        assert!(meta.rules.are_valid(), "rules come from SegmentRules::RELEASED or from a simulation's own constant");
         assert!(meta.first_index.is_multiple_of(TILE_LEAVES), "segments end at multiples of 256 leaves");
         (Self { state: State::new(meta), pending: Vec::new() }, meta.encode())
     }
@@ -27,7 +27,7 @@ impl SegmentWriter {
     /// Continues after a scan.
     pub(super) fn resume(state: State) -> Self {
         let mut writer = Self { state, pending: Vec::new() };
-        writer.end_frame_where_due();
+        writer.end_frame_if_due();
         writer
     }
 
@@ -38,7 +38,7 @@ impl SegmentWriter {
         let start = self.pending.len();
         put_record(&mut self.pending, leaf, body);
         self.state.take_record(&self.pending[start..], leaf, body, tree::leaf_hash(leaf));
-        if self.end_frame_where_due() { Some(std::mem::take(&mut self.pending)) } else { None }
+        if self.end_frame_if_due() { Some(std::mem::take(&mut self.pending)) } else { None }
     }
 
     /// Returns the bytes of an unfinished frame, so that they can be synced. Later bytes stay the
@@ -73,7 +73,7 @@ impl SegmentWriter {
     }
 
     /// Number of bytes returned so far, including the header. The next bytes go to this offset.
-    pub fn bytes_given(&self) -> u64 {
+    pub fn bytes_written(&self) -> u64 {
         self.state.bytes - self.pending.len() as u64
     }
 
@@ -94,23 +94,23 @@ impl SegmentWriter {
 
     /// Positions of all records returned so far.
     pub fn index(&self) -> SegmentIndex {
-        let given = self.bytes_given();
+        let given = self.bytes_written();
         let out = self.state.frames.partition_point(|frame| frame.offset < given);
         SegmentIndex::of(self.state.frames[..out].to_vec(), given, self.next_index())
     }
 
     /// The frame that contains a leaf, if its bytes were already returned.
     pub fn frame_of(&self, leaf_index: u64) -> Option<FrameSpan> {
-        let given = self.bytes_given();
+        let given = self.bytes_written();
         let frames = &self.state.frames;
         let out = frames.partition_point(|frame| frame.offset < given);
         frame_among(&frames[..out], given, self.next_index(), leaf_index)
     }
 
-    fn end_frame_where_due(&mut self) -> bool {
-        let Some(mark) = self.state.mark_due() else { return false };
+    fn end_frame_if_due(&mut self) -> bool {
+        let Some(mark) = self.state.end_mark_due() else { return false };
         self.pending.extend_from_slice(&mark);
-        self.state.take_mark(&mark);
+        self.state.add_end_mark(&mark);
         true
     }
 }

@@ -32,7 +32,7 @@ pub struct Claims {
 
 /// A false claim.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Unheld {
+pub struct FalseClaim {
     /// The claim.
     pub claim: Claim,
     /// Explanation for a person.
@@ -88,7 +88,7 @@ impl Claims {
     ///
     /// # Errors
     /// The first claim with a wrong root.
-    pub fn hold(&self, log: LogId, hashes: &[Hash]) -> Result<&[Claim], Unheld> {
+    pub fn hold(&self, log: LogId, hashes: &[Hash]) -> Result<&[Claim], FalseClaim> {
         let (mut tree, claims) = (Frontier::default(), self.of(log));
         for (at, claim) in claims.iter().enumerate() {
             let Some(next) = usize::try_from(claim.size).ok().and_then(|size| hashes.get(tree.size() as usize..size))
@@ -107,10 +107,10 @@ impl Claim {
     ///
     /// # Errors
     /// If the tree has another root.
-    pub fn check(&self, tree: &Frontier) -> Result<(), Unheld> {
+    pub fn check(&self, tree: &Frontier) -> Result<(), FalseClaim> {
         match tree.size() == self.size && tree.root() == self.root {
             true => Ok(()),
-            false => Err(Unheld {
+            false => Err(FalseClaim {
                 claim: *self,
                 reason: format!(
                     "leaf {} of the cluster log has another root of these {} leaves",

@@ -105,7 +105,7 @@ impl<'a> GroupCheck<'a> {
             return Err(self.bad(next, "the segment before has no footer, yet another one follows"));
         }
         self.segments.push((next, name.to_owned()));
-        if WarmHeader::is_in_front_of(bytes) {
+        if WarmHeader::has_magic(bytes) {
             return self.warm_segment(bytes);
         }
         let mut scan = SegmentScan::new(bytes).map_err(|error| self.bad(next, error))?;
@@ -191,7 +191,7 @@ impl<'a> GroupCheck<'a> {
             return self.append(hash);
         }
         let leaf = LeafV1::decode(record.leaf).map_err(|error| self.bad(at, error))?;
-        self.check_place(at, &leaf)?;
+        self.check_position(at, &leaf)?;
         self.note_request(at, &leaf);
         self.check_body(at, &leaf, record.body)?;
         self.append(hash)
@@ -208,7 +208,7 @@ impl<'a> GroupCheck<'a> {
         added.map_err(|reason| self.bad(record.leaf_index, reason))
     }
 
-    fn check_place(&self, at: u64, leaf: &LeafV1) -> Result<(), BadEntry> {
+    fn check_position(&self, at: u64, leaf: &LeafV1) -> Result<(), BadEntry> {
         if leaf.leaf_index != at {
             return Err(self.bad(at, format!("the leaf says that it is number {}", leaf.leaf_index)));
         }
@@ -243,7 +243,7 @@ impl<'a> GroupCheck<'a> {
                 // A missing erasure record is found at the end of the log.
                 body::Reason::Erased => self.report.bodies_dropped += 1,
                 body::Reason::Expired => self.report.bodies_expired += 1,
-                body::Reason::Away => self.report.bodies_away += 1,
+                body::Reason::Offloaded => self.report.bodies_away += 1,
             }
             return Ok(());
         }

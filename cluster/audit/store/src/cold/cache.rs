@@ -31,7 +31,7 @@ pub const BYTES: &str = "nethical_audit_promoted_bytes";
 /// Directory of the cache.
 const DIR: &str = "promoted";
 /// Maximum number of remembered fetches.
-const ASKED_MAX: NonZeroUsize = NonZeroUsize::new(4_096).expect("not zero");
+const RECENT_FETCHES_MAX: NonZeroUsize = NonZeroUsize::new(4_096).expect("not zero");
 
 /// An object and the number of its part.
 pub type PartKey = ([u8; 32], usize);
@@ -72,11 +72,11 @@ impl Promoted {
     /// Fails if the directory cannot be created.
     pub async fn open(disk: Arc<dyn Disk>, bytes_max: u64) -> io::Result<Self> {
         disk.create_dir(DIR).await?;
-        let (kept, asked) = (LruCache::unbounded(), LruCache::new(ASKED_MAX));
+        let (kept, asked) = (LruCache::unbounded(), LruCache::new(RECENT_FETCHES_MAX));
         let inner = Mutex::new(Inner { kept, bytes: 0, fresh: BTreeSet::new(), asked });
         let promoted = Self { disk, bytes_max, inner, writing: tokio::sync::Mutex::default() };
         for name in promoted.disk.list(DIR).await? {
-            if let Err(error) = promoted.take_in(&name).await {
+            if let Err(error) = promoted.adopt(&name).await {
                 tracing::warn!(name, %error, "a part of a cold file that was kept here is passed over");
             }
         }
@@ -84,7 +84,7 @@ impl Promoted {
         Ok(promoted)
     }
 
-    async fn take_in(&self, name: &str) -> io::Result<()> {
+    async fn adopt(&self, name: &str) -> io::Result<()> {
         let path = format!("{DIR}/{name}");
         let Some(key) = key_of(name) else { return self.disk.remove(&path).await };
         let length = self.disk.open(&path, false).await?.len().await?;
@@ -115,7 +115,7 @@ impl Promoted {
     pub async fn offer(&self, key: PartKey, fetched: &Fetched) {
         let bytes = pack(fetched);
         let length = bytes.len() as u64;
-        if length > self.bytes_max || !self.inner.lock().is_again(key) {
+        if length > self.bytes_max || !self.inner.lock().was_fetched_before(key) {
             return;
         }
         let _alone = self.writing.lock().await;
@@ -151,7 +151,7 @@ impl Promoted {
     }
 
     /// Removes parts of all other objects, and syncs the rest.
-    pub async fn tend(&self, objects: &BTreeSet<[u8; 32]>) {
+    pub async fn maintain(&self, objects: &BTreeSet<[u8; 32]>) {
         let _alone = self.writing.lock().await;
         let gone: Vec<PartKey> =
             self.inner.lock().kept.iter().map(|(key, _)| *key).filter(|key| !objects.contains(&key.0)).collect();
@@ -184,7 +184,7 @@ impl Promoted {
     /// Removes a part. If its file cannot be removed, the part is no longer used, and the next
     /// start tries again.
     async fn remove(&self, key: PartKey) {
-        self.inner.lock().drop_out(key);
+        self.inner.lock().evict(key);
         if let Err(error) = self.disk.remove(&path_of(key)).await {
             tracing::warn!(%error, "a part of a cold file could not be removed from this node's disk");
         }
@@ -193,12 +193,12 @@ impl Promoted {
 
 impl Inner {
     fn note(&mut self, key: PartKey, bytes: u64) {
-        self.drop_out(key);
+        self.evict(key);
         self.bytes += bytes;
         self.kept.put(key, bytes);
     }
 
-    fn drop_out(&mut self, key: PartKey) {
+    fn evict(&mut self, key: PartKey) {
         self.fresh.remove(&key);
         self.bytes -= self.kept.pop(&key).unwrap_or(0);
     }
@@ -209,12 +209,12 @@ impl Inner {
     }
 
     /// True if the part was fetched before. Otherwise remembers this fetch.
-    fn is_again(&mut self, key: PartKey) -> bool {
-        let is_again = self.asked.pop(&key).is_some();
-        if !is_again {
+    fn was_fetched_before(&mut self, key: PartKey) -> bool {
+        let was_fetched_before = self.asked.pop(&key).is_some();
+        if !was_fetched_before {
             self.asked.put(key, ());
         }
-        is_again
+        was_fetched_before
     }
 }
 
@@ -276,7 +276,7 @@ mod tests {
         assert_eq!(promoted.get(key(2)).await, None);
         let again = of_three(&disk).await;
         assert_eq!((again.sums(), again.get(key(4)).await), ((3, 300), Some(fetched(4))), "a start finds them");
-        again.tend(&BTreeSet::from([[3; 32], [9; 32]])).await;
+        again.maintain(&BTreeSet::from([[3; 32], [9; 32]])).await;
         assert_eq!((again.sums(), disk.list(DIR).await.expect("it lists").len()), ((1, 100), 1));
         let none = Promoted::open(disk.clone(), 0).await.expect("it opens");
         assert_eq!((none.sums(), disk.list(DIR).await.expect("it lists").len()), ((0, 0), 0), "none is wanted");

@@ -11,18 +11,18 @@ impl AuditStore {
     pub async fn tenants_in(&self, cache: &IndexCache, first: u64) -> io::Result<Option<Arc<[u64]>>> {
         let segment = self.inner.lock().closed_at(first).cloned();
         let Some(segment) = segment else { return Ok(None) };
-        let Some(places) = &segment.places else { return Ok(None) };
-        if let Some(known) = places.search.tenants.get() {
+        let Some(layout) = &segment.layout else { return Ok(None) };
+        if let Some(known) = layout.search.tenants.get() {
             return Ok(known.clone());
         }
         let Some(file) = self.open_closed(&segment).await? else { return Ok(None) };
         let parts = vec![IndexSection::Postings(Dimension::Tenant)];
-        let loaded = self.load(cache, &segment, &places.search, parts, &*file).await?;
+        let loaded = self.load(cache, &segment, &layout.search, parts, &*file).await?;
         let found = loaded.into_iter().find_map(|part| match part {
             Loaded::Postings(postings) => Some(search::tenants(&postings)),
             Loaded::Zones(_) => None,
         });
         let tenants = found.flatten().map(Arc::from);
-        Ok(places.search.tenants.get_or_init(|| tenants).clone())
+        Ok(layout.search.tenants.get_or_init(|| tenants).clone())
     }
 }

@@ -168,10 +168,10 @@ async fn a_search_finds_what_a_reader_of_every_leaf_finds() {
 async fn a_damaged_index_is_made_again_and_finds_the_same() {
     let name = format!("{}/{:020}.seg", dir_of(LOG), 256);
     let whole = nethical_env::read_all(&*rig().await.disk, &name).await.expect("it is there");
-    let place = SegmentFooter::decode_end(&whole).expect("closed").index;
-    for inside in [0, 40, u64::from(place.length) / 2, u64::from(place.length) - 1] {
+    let location = SegmentFooter::decode_end(&whole).expect("closed").index;
+    for inside in [0, 40, u64::from(location.length) / 2, u64::from(location.length) - 1] {
         let rig = rig().await;
-        let at = place.offset + inside;
+        let at = location.offset + inside;
         let file = rig.disk.open(&name, false).await.expect("it opens");
         let byte = file.read_at(at, 1).await.expect("it reads")[0];
         file.write_and_sync(at, Bytes::from(vec![byte ^ 0x40])).await.expect("it is damaged");

@@ -31,7 +31,7 @@ use crate::host::{Host, Offer};
 use crate::open::PART_ENDING;
 use crate::scrub::{RateLimit, check_file};
 use crate::search::Searchable;
-use crate::{AuditStore, Closed, Places, Sealed, create, dir_of, read_footer, read_warm_footer};
+use crate::{AuditStore, Closed, Sealed, SegmentLayout, create, dir_of, read_footer, read_warm_footer};
 
 /// Bytes of a part, except the last one of a file.
 const PART_BYTES: u64 = 1024 * 1024;
@@ -84,9 +84,9 @@ impl AuditStore {
     pub async fn offer(&self, first: u64, size: u64) -> io::Result<Option<Offer>> {
         let is_damaged = self.inner.lock().damages.contains_key(&first);
         let Some(target) = self.target(first).filter(|_| !is_damaged) else { return Ok(None) };
-        let (Some(places), next) = (&target.segment.places, target.seal.next_index()) else { return Ok(None) };
+        let (Some(layout), next) = (&target.segment.layout, target.seal.next_index()) else { return Ok(None) };
         let proof = if next <= size { self.prove_extension(next, size).await? } else { None };
-        let file_bytes = places.file_bytes;
+        let file_bytes = layout.file_bytes;
         Ok(proof.map(|proof| Offer { seal: target.seal.encode(), proof, file_bytes }))
     }
 
@@ -193,21 +193,25 @@ impl AuditStore {
         seal: &SegmentSeal,
         clock: &dyn Clock,
     ) -> io::Result<Option<Closed>> {
-        let Some(places) = self.places_in(file, path, seal).await?.filter(|places| is_sound(places, seal)) else {
+        let Some(layout) = self.layout_of(file, path, seal).await?.filter(|layout| is_valid_layout(layout, seal))
+        else {
             return Ok(None);
         };
         let rate_limit = RateLimit { clock, bytes_per_s: u64::MAX };
-        let (_, checked) = check_file(file, seal, &places, &Rule::default(), &rate_limit).await;
-        Ok(checked.is_ok().then(|| Closed::new(seal, Some(places))))
+        let (_, checked) = check_file(file, seal, &layout, &Rule::default(), &rate_limit).await;
+        Ok(checked.is_ok().then(|| Closed::new(seal, Some(layout))))
     }
 
     /// Positions in a copied file, from its footer.
-    async fn places_in(&self, file: &dyn File, path: &str, seal: &SegmentSeal) -> io::Result<Option<Places>> {
+    async fn layout_of(&self, file: &dyn File, path: &str, seal: &SegmentSeal) -> io::Result<Option<SegmentLayout>> {
         let file_bytes = file.len().await?;
         if seal.warm.is_none() {
             let Some((footer_at, footer)) = read_footer(&*self.disk, path).await? else { return Ok(None) };
             let search = Searchable::read(&*self.disk, path, footer.index).await?;
-            return Ok(Some(Places { footer_at, ..Places::hot(&footer, seal.meta.first_index, file_bytes, search) }));
+            return Ok(Some(SegmentLayout {
+                footer_at,
+                ..SegmentLayout::hot(&footer, seal.meta.first_index, file_bytes, search)
+            }));
         }
         let header = WarmHeader::decode(&file.read_at(0, WARM_HEADER_BYTES).await?);
         let (Ok(header), Some(footer)) = (header, read_warm_footer(file).await?) else { return Ok(None) };
@@ -215,7 +219,7 @@ impl AuditStore {
             return Ok(None);
         }
         let search = Searchable::read(&*self.disk, path, footer.index).await?;
-        Ok(Some(Places::warm(&header, footer, file_bytes, search)))
+        Ok(Some(SegmentLayout::warm(&header, footer, file_bytes, search)))
     }
 
     /// Puts a checked file in the place of the open segment, which is empty, and opens the next
@@ -257,13 +261,13 @@ impl AuditStore {
 
 /// True if the positions in a foreign footer are in order and within the segment. A check may then
 /// follow them.
-fn is_sound(places: &Places, seal: &SegmentSeal) -> bool {
-    let (frames, end) = (places.index.frames(), places.index.frames_end());
+fn is_valid_layout(layout: &SegmentLayout, seal: &SegmentSeal) -> bool {
+    let (frames, end) = (layout.index.frames(), layout.index.frames_end());
     let is_ordered =
         frames.windows(2).all(|pair| pair[0].offset < pair[1].offset && pair[0].first_index < pair[1].first_index);
     let begins = frames.first().is_some_and(|frame| frame.first_index == seal.meta.first_index);
     let ends = frames.last().is_some_and(|frame| frame.offset < end && frame.first_index < seal.next_index());
-    is_ordered && begins && ends && places.index.next_index() == seal.next_index() && end <= places.file_bytes
+    is_ordered && begins && ends && layout.index.next_index() == seal.next_index() && end <= layout.file_bytes
 }
 
 #[cfg(test)]

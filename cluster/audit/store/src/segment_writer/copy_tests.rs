@@ -15,7 +15,7 @@ use nethical_protocol::ids::{GroupId, LogId};
 use super::*;
 use crate::host::{Pair, Replicas};
 use crate::tail::Record;
-use crate::warm::tests::{furnished, gone, names, open, reads_as_written, tend};
+use crate::warm::tests::{furnished, gone, maintain, names, open, reads_as_written};
 
 const LOG: LogId = LogId { group: GroupId(7), era: 1 };
 const SOURCE: NodeId = NodeId(1);
@@ -113,7 +113,7 @@ async fn files(disk: &Arc<MemoryDisk>) -> BTreeMap<String, Bytes> {
 async fn closed_segments_come_as_files_whatever_their_form_and_the_rest_as_records() {
     let (there, here) = (furnished().await, Arc::new(MemoryDisk::new()));
     let source = open(&there).await;
-    assert!(tend(&source, 0, &gone()).await.expect("it is moved").expect("due").dropped > 0);
+    assert!(maintain(&source, 0, &gone()).await.expect("it is moved").expect("due").dropped > 0);
     let peer = Peer::new(source.clone());
     let store = newcomer(&here, source.stored()).await;
     store.fill_gap(&peer).await.expect("filled");

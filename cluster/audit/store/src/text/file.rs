@@ -101,7 +101,7 @@ impl Texts {
         let opened = Mutex::new(LruCache::unbounded());
         let texts = Self { disk, scope, heavy, at_rest, known, opened, states, files };
         for name in texts.disk.list(DIR).await? {
-            if let Err(error) = texts.take_in(&name).await {
+            if let Err(error) = texts.adopt(&name).await {
                 tracing::warn!(name, %error, "a text index cannot be read; it is made again where it can be removed");
                 texts.note_lost(key_of(name.strip_suffix(".tmp").unwrap_or(&name)));
             }
@@ -116,7 +116,7 @@ impl Texts {
         self.known.lock().extend(key.map(|key| (key, (nothing, 0))));
     }
 
-    async fn take_in(&self, name: &str) -> io::Result<()> {
+    async fn adopt(&self, name: &str) -> io::Result<()> {
         let path = format!("{DIR}/{name}");
         let Some(key) = key_of(name.strip_suffix(".tmp").unwrap_or(name)) else { return self.disk.remove(&path).await };
         let is_temporary = name.ends_with(".tmp");

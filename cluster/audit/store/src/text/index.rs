@@ -29,7 +29,7 @@ use super::words::TextQuery;
 /// Maximum number of words for a prefix. With more, the index is not used.
 const PREFIX_WORDS_MAX: usize = 4_096;
 /// Every 16th term is written in full.
-const WHOLE_EVERY: u32 = 16;
+const RESTART_INTERVAL: u32 = 16;
 /// Flag in the length of places: they are a roaring bitmap.
 const IS_ROARING: u16 = 1 << 15;
 /// First byte of a term, by kind.
@@ -133,7 +133,7 @@ impl Writer {
     }
 
     fn put(&mut self, term: &[u8], mut positions: RoaringBitmap) {
-        let shared = match self.count % WHOLE_EVERY {
+        let shared = match self.count % RESTART_INTERVAL {
             0 => 0,
             _ => term.iter().zip(&self.last).take_while(|(left, right)| left == right).count(),
         };
@@ -167,24 +167,24 @@ struct Terms<'a> {
 }
 
 impl<'a> Iterator for Terms<'a> {
-    type Item = (Vec<u8>, Places<'a>);
+    type Item = (Vec<u8>, EncodedPositions<'a>);
 
     fn next(&mut self) -> Option<Self::Item> {
         let (shared, own, length) = (self.rest.u8()?, self.rest.u8()?, self.rest.u16()?);
         let term = [self.last.get(..usize::from(shared))?, self.rest.take(usize::from(own))?].concat();
         let bytes = self.rest.take(usize::from(length & !IS_ROARING))?;
         self.last.clone_from(&term);
-        Some((term, Places { bytes, is_roaring: length & IS_ROARING != 0 }))
+        Some((term, EncodedPositions { bytes, is_roaring: length & IS_ROARING != 0 }))
     }
 }
 
 /// Encoded places of a term.
-struct Places<'a> {
+struct EncodedPositions<'a> {
     bytes: &'a [u8],
     is_roaring: bool,
 }
 
-impl Places<'_> {
+impl EncodedPositions<'_> {
     fn read(&self) -> Result<RoaringBitmap, IndexError> {
         let positions = match self.is_roaring {
             true => RoaringBitmap::deserialize_from(self.bytes).ok(),
@@ -279,13 +279,13 @@ impl TextIndex {
             narrow(self.with(WORD, word.as_bytes())?);
         }
         for prefix in &query.prefixes {
-            self.with_beginning(prefix)?.into_iter().for_each(&mut narrow);
+            self.with_prefix(prefix)?.into_iter().for_each(&mut narrow);
         }
         Ok(found)
     }
 
     /// Places of bodies with a word that has this prefix. `None` if too many words have it.
-    fn with_beginning(&self, prefix: &str) -> Result<Option<RoaringBitmap>, IndexError> {
+    fn with_prefix(&self, prefix: &str) -> Result<Option<RoaringBitmap>, IndexError> {
         let mut found = RoaringBitmap::new();
         for (count, (_, positions)) in self.beginning(&term_of(WORD, prefix.as_bytes())).enumerate() {
             if count == PREFIX_WORDS_MAX {
@@ -329,7 +329,7 @@ impl TextIndex {
     }
 
     /// Terms with this prefix.
-    fn beginning<'a>(&'a self, prefix: &'a [u8]) -> impl Iterator<Item = (Vec<u8>, Places<'a>)> {
+    fn beginning<'a>(&'a self, prefix: &'a [u8]) -> impl Iterator<Item = (Vec<u8>, EncodedPositions<'a>)> {
         let first = |at: u32| self.from(at).next().is_some_and(|(term, _)| term.as_slice() <= prefix);
         let before = self.whole.partition_point(|at| first(*at)).saturating_sub(1);
         let terms = self.from(self.whole.get(before).copied().unwrap_or(self.bytes.len() as u32));

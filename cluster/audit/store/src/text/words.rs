@@ -14,7 +14,7 @@ use unicode_normalization::char::is_combining_mark;
 use nethical_protocol::control::HoldSpec;
 use nethical_protocol::limits::{TEXT_QUERY_BYTES_MAX, TEXT_QUERY_WORDS_MAX};
 
-use crate::body::{BodyV1, WordsV1};
+use crate::body::{ApprovalBodyV1, BodyV1};
 
 /// Maximum length of a word. Longer runs, such as keys and blobs, are ignored.
 pub const WORD_BYTES_MAX: usize = 64;
@@ -139,7 +139,7 @@ fn plain(letter: char) -> String {
 fn values_of(body: &BodyV1) -> Vec<String> {
     match body {
         BodyV1::Hold(HoldSpec { reason, approver, .. }) => vec![reason.clone(), approver.clone()],
-        BodyV1::Word(WordsV1 { approver, reason, .. }) => vec![approver.clone(), reason.clone()],
+        BodyV1::Word(ApprovalBodyV1 { approver, reason, .. }) => vec![approver.clone(), reason.clone()],
         BodyV1::Decision { action, .. } => {
             let mut values = vec![action.name.clone(), action.resource_type.clone(), action.resource_id.clone()];
             for json in [&action.args_json, &action.context_json] {
@@ -169,7 +169,12 @@ mod tests {
     use super::*;
 
     fn word(reason: &str) -> BodyV1 {
-        BodyV1::Word(WordsV1 { approves: true, approver: "maria".to_owned(), reason: reason.to_owned(), reach: None })
+        BodyV1::Word(ApprovalBodyV1 {
+            approves: true,
+            approver: "maria".to_owned(),
+            reason: reason.to_owned(),
+            reach: None,
+        })
     }
 
     fn is_found(query: &str, reason: &str) -> bool {

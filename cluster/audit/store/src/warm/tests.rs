@@ -82,9 +82,9 @@ pub(crate) async fn names(disk: &MemoryDisk) -> Vec<String> {
     names.into_iter().filter(|name| name.contains("seg") || name.contains("warm")).collect()
 }
 
-pub(crate) async fn tend(store: &AuditStore, first: u64, rule: &Rule) -> Result<Option<Moved>, String> {
+pub(crate) async fn maintain(store: &AuditStore, first: u64, rule: &Rule) -> Result<Option<Moved>, String> {
     let clock = RealClock::new();
-    store.tend(first, rule, &RateLimit { clock: &clock, bytes_per_s: u64::MAX }).await
+    store.maintain(first, rule, &RateLimit { clock: &clock, bytes_per_s: u64::MAX }).await
 }
 
 /// Checks that all leaves and bodies read as written. Bodies of `GONE` may be dropped.
@@ -137,7 +137,7 @@ async fn old_segments_are_moved_and_all_readers_find_what_they_found() {
     let root = store.stored();
     reads_as_written(&store, 0).await;
     assert_eq!(hot_before(&store, 256), [0], "the newest leaf of the second is not from before 256 ns");
-    assert_eq!(tend(&store, 0, &Rule::default()).await, Ok(Some(Moved::default())));
+    assert_eq!(maintain(&store, 0, &Rule::default()).await, Ok(Some(Moved::default())));
     reads_as_written(&store, 0).await;
     assert_eq!(
         names(&disk).await,
@@ -159,11 +159,11 @@ async fn records_read_alike_from_frames_that_are_read_whole_and_from_those_whose
     let disk = furnished().await;
     let store = open(&disk).await;
     for first in [0, 256] {
-        assert_eq!(tend(&store, first, &Rule::default()).await, Ok(Some(Moved::default())));
+        assert_eq!(maintain(&store, first, &Rule::default()).await, Ok(Some(Moved::default())));
     }
     let longest = |first: u64| {
-        let places = store.inner.lock().closed_with(first).and_then(|segment| segment.places.clone()).expect("closed");
-        places.frames_over(first..first + 256).map(|span| span.bytes()).max().expect("a frame")
+        let layout = store.inner.lock().closed_with(first).and_then(|segment| segment.layout.clone()).expect("closed");
+        layout.frames_over(first..first + 256).map(|span| span.bytes()).max().expect("a frame")
     };
     assert!(longest(0) > frames::WHOLE_BYTES_MAX as usize && longest(256) < frames::WHOLE_BYTES_MAX as usize);
     reads_as_written(&store, 0).await;
@@ -176,14 +176,14 @@ async fn records_read_alike_from_frames_that_are_read_whole_and_from_those_whose
 async fn bodies_that_may_go_are_dropped_by_a_move_and_from_warm_segments_later() {
     let disk = furnished().await;
     let store = open(&disk).await;
-    assert_eq!(tend(&store, 0, &Rule::default()).await, Ok(Some(Moved::default())));
+    assert_eq!(maintain(&store, 0, &Rule::default()).await, Ok(Some(Moved::default())));
     let before = tiers_of(&store).warm.file_bytes;
     let rule = gone();
     assert_eq!((hot_before(&store, 10_000), store.unswept(&rule)), (vec![256], vec![0]));
-    assert_eq!(tend(&store, 0, &rule).await, Ok(Some(Moved { fetched: 0, dropped: 51, away: 0 })));
-    assert_eq!(tend(&store, 256, &rule).await, Ok(Some(Moved { fetched: 0, dropped: 51, away: 0 })));
+    assert_eq!(maintain(&store, 0, &rule).await, Ok(Some(Moved { fetched: 0, dropped: 51, offloaded: 0 })));
+    assert_eq!(maintain(&store, 256, &rule).await, Ok(Some(Moved { fetched: 0, dropped: 51, offloaded: 0 })));
     assert!(hot_before(&store, 10_000).is_empty() && store.unswept(&rule).is_empty());
-    assert_eq!(tend(&store, 0, &rule).await, Ok(None), "nothing is left to drop");
+    assert_eq!(maintain(&store, 0, &rule).await, Ok(None), "nothing is left to drop");
     reads_as_written(&store, 512).await;
     let warm = tiers_of(&store).warm;
     assert_eq!((warm.segments, warm.erased), (2, 102));
@@ -208,9 +208,9 @@ async fn a_start_behind_any_change_to_the_disk_finds_all_leaves_and_bodies_once(
     let images = Arc::new(Mutex::new(Vec::new()));
     let seen = images.clone();
     disk.watch(move |image| seen.lock().push(image));
-    assert!(tend(&store, 0, &Rule::default()).await.is_ok());
+    assert!(maintain(&store, 0, &Rule::default()).await.is_ok());
     let moved = images.lock().len();
-    assert!(tend(&store, 0, &gone()).await.is_ok());
+    assert!(maintain(&store, 0, &gone()).await.is_ok());
     disk.unwatch();
     let images = std::mem::take(&mut *images.lock());
     assert!(images.len() > moved + 4, "{} changes", images.len());
@@ -241,12 +241,12 @@ async fn a_full_disk_fails_a_move_and_loses_nothing() {
     let disk = furnished().await;
     let store = open(&disk).await;
     disk.set_bytes_max(Some(0));
-    let failed = tend(&store, 0, &Rule::default()).await;
+    let failed = maintain(&store, 0, &Rule::default()).await;
     assert!(failed.is_err(), "{failed:?}");
     assert_eq!(tiers_of(&store).failed.len(), 1);
     reads_as_written(&store, 0).await;
     disk.set_bytes_max(None);
-    assert_eq!(tend(&store, 0, &Rule::default()).await, Ok(Some(Moved::default())));
+    assert_eq!(maintain(&store, 0, &Rule::default()).await, Ok(Some(Moved::default())));
     assert!(tiers_of(&store).failed.is_empty());
     reads_as_written(&store, 0).await;
 }
@@ -255,7 +255,7 @@ async fn a_full_disk_fails_a_move_and_loses_nothing() {
 async fn rot_in_a_warm_segment_is_found_and_so_is_a_body_that_nothing_lets_go() {
     let disk = furnished().await;
     let store = open(&disk).await;
-    assert!(tend(&store, 0, &gone()).await.is_ok());
+    assert!(maintain(&store, 0, &gone()).await.is_ok());
     let clock = RealClock::new();
     let rate_limit = RateLimit { clock: &clock, bytes_per_s: u64::MAX };
     assert_eq!(store.scrub(0, &gone(), &rate_limit).await.map(|(_, whole)| whole), Some(true));

@@ -2,7 +2,7 @@
 //! them from bodies that are still on this node. If no replica has the bodies any more, the object
 //! store had the only copy, and the loss can only be reported.
 
-use nethical_audit_store::cold::state::Wrong;
+use nethical_audit_store::cold::state::ColdDefect;
 use nethical_governance::subject::ColdFile;
 use nethical_protocol::api::FsckDamage;
 use nethical_protocol::sometimes;
@@ -33,14 +33,14 @@ pub async fn inspect(storage: &AuditStorage) {
                     // The object's name is shown separately.
                     let named = format!("{}: ", tier.name(file.first, &file.object));
                     let why = why.strip_prefix(&named).unwrap_or(&why).to_owned();
-                    tier.after_repair(&lead, &file).await.map_err(|tried| Wrong { why, tried })
+                    tier.after_repair(&lead, &file).await.map_err(|tried| ColdDefect { why, tried })
                 }
             };
             if found.is_ok() {
                 // A file that is back needs no further pause.
                 tier.note_led(&lead, file.first, &Ok(()));
             }
-            replica.cold.note_flaw(file.first, found);
+            replica.cold.record_check(file.first, found);
         }
     }
 }
@@ -50,7 +50,7 @@ pub fn flaws(storage: &AuditStorage, replica: &PartitionReplica) -> Vec<FsckDama
     let (log, cluster) = (replica.store.log(), &storage.options.cluster);
     let found = replica.cold.flaws();
     let machine = replica.machine.lock();
-    let named = |(first, Wrong { why, tried }): (u64, Wrong)| {
+    let named = |(first, ColdDefect { why, tried }): (u64, ColdDefect)| {
         let (file, _) = machine.ledger.subjects().cold_at(first)?;
         let segment = object_name(cluster, log, first, &file.object);
         Some(FsckDamage { group: log.group.0, era: log.era, segment, first, last: file.next() - 1, why, tried })

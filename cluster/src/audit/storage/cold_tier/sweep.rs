@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use nethical_audit::body::{away_of, keys_needed};
+use nethical_audit::body::{keys_needed, offloaded_of};
 use nethical_audit::leaf::LeafV1;
 use nethical_audit_store::cold::file::Body;
 use nethical_env::ObjectError;
@@ -14,7 +14,7 @@ use nethical_protocol::sometimes;
 use crate::audit::Failure;
 use crate::audit::reader::cold_body::directory;
 use crate::audit::storage::AuditStorage;
-use crate::audit::storage::cold_tier::{TIMEOUT, Tier, Try, files_of};
+use crate::audit::storage::cold_tier::{ColdAttempt, TIMEOUT, Tier, files_of};
 use crate::decide::actor::term::LeaderState;
 use crate::decide::replica::PartitionReplica;
 
@@ -53,7 +53,7 @@ impl Tier<'_> {
     fn tell_lost(&self, file: &ColdFile, what: &str) {
         let (first, last) = (file.first, file.next() - 1);
         let why = format!("the object with the bodies of entries {first} to {last} {what}");
-        self.note(Try { first, is_led: true }, &Err(why.into()));
+        self.note(ColdAttempt { first, is_led: true }, &Err(why.into()));
     }
 }
 
@@ -81,7 +81,7 @@ impl Tier<'_> {
             let (index, may_read) = (leaf.leaf_index, self.may_read(&rule, &leaf, of));
             match &record.body {
                 Body::Clear { .. } if !may_read => return Err(format!("the body of leaf {index} is to be gone").into()),
-                Body::Stored(_) if may_read && away_of(stored).is_some() => {
+                Body::Stored(_) if may_read && offloaded_of(stored).is_some() => {
                     return Err(format!("the body of leaf {index} is nowhere").into());
                 }
                 _ => {}

@@ -20,7 +20,7 @@ use nethical_audit::segment::warm::check_warm;
 use nethical_audit::segment::{SegmentMeta, SegmentScan, SegmentSeal, WarmFooter, WarmHeader};
 use nethical_audit::signing_keys::Generations;
 use nethical_audit::tree::{Frontier, Hash};
-use nethical_audit::verify::cluster::{Claim, Claims, Unheld};
+use nethical_audit::verify::cluster::{Claim, Claims, FalseClaim};
 use nethical_audit::verify::{BadEntry, Checked, GroupLog, Verifier};
 use nethical_os::read_ahead::read_ahead;
 use nethical_protocol::ids::{GroupId, LogId};
@@ -99,7 +99,7 @@ fn hold_claims(logs: &mut BTreeMap<LogId, Longest>, report: &mut VerifyReport) {
                     report.covered += claims.of(log).len() as u64 - beyond;
                     report.beyond += beyond;
                 }
-                Err(Unheld { claim, reason }) => {
+                Err(FalseClaim { claim, reason }) => {
                     longest.bad = true;
                     report.blame_leaf(log, claim.size.saturating_sub(1), reason);
                 }
@@ -203,7 +203,7 @@ pub(crate) fn warm_seal(bytes: &[u8]) -> Option<SegmentSeal> {
 
 /// Reads the metadata in the header of a segment file.
 fn meta_of(bytes: &[u8]) -> Result<SegmentMeta, String> {
-    match WarmHeader::is_in_front_of(bytes) {
+    match WarmHeader::has_magic(bytes) {
         true => WarmHeader::decode(bytes).map(|header| header.meta).map_err(|error| error.to_string()),
         false => SegmentMeta::decode(bytes).map_err(|error| error.to_string()),
     }
@@ -211,7 +211,7 @@ fn meta_of(bytes: &[u8]) -> Result<SegmentMeta, String> {
 
 /// Reads the leaves of a file up to the first damage.
 fn leaves_of(bytes: Vec<u8>) -> Vec<Vec<u8>> {
-    if !WarmHeader::is_in_front_of(&bytes) {
+    if !WarmHeader::has_magic(&bytes) {
         let scan = SegmentScan::new(&bytes);
         return scan.map(|scan| scan.map(|record| record.leaf.to_vec()).collect()).unwrap_or_default();
     }
@@ -345,9 +345,12 @@ impl Longest {
     }
 
     /// Describes a statement that covers more leaves than any copy has.
-    fn cut(&self, claim: Claim) -> Unheld {
+    fn cut(&self, claim: Claim) -> FalseClaim {
         let (index, size, here) = (claim.index, claim.size, self.hashes.len());
-        Unheld { claim, reason: format!("leaf {index} of the cluster log covers {size} leaves, only {here} are here") }
+        FalseClaim {
+            claim,
+            reason: format!("leaf {index} of the cluster log covers {size} leaves, only {here} are here"),
+        }
     }
 }
 

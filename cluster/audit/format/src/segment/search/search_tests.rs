@@ -86,7 +86,7 @@ fn candidates(index: &[u8], filter: &Filter) -> Vec<u32> {
     positions.insert_range(0..head.leaves);
     for (dimension, keys) in wanted(filter) {
         let (span, postings) = bytes(IndexSection::Postings(dimension));
-        positions &= places_of(&span.postings(postings).expect("own postings"), &keys).expect("they read");
+        positions &= positions_of(&span.postings(postings).expect("own postings"), &keys).expect("they read");
     }
     positions.iter().filter(|position| zones[*position as usize / FRAME].admits(filter)).collect()
 }
@@ -187,7 +187,7 @@ fn a_dimension_with_a_key_for_every_leaf_takes_four_bytes_a_leaf_and_finds_them_
     let bytes = index[span.offset as usize..][..span.length as usize].to_vec();
     let postings = span.postings(bytes).expect("own postings");
     for (position, draw) in (0u32..).zip(&draws) {
-        let found = places_of(&postings, &[key_of(id(3, draw.2))]).expect("it reads");
+        let found = positions_of(&postings, &[key_of(id(3, draw.2))]).expect("it reads");
         assert!(found.contains(position) && found.len() < 4, "{found:?}");
     }
     let absent = (30_000..31_000u16).filter(|number| !postings.find(key_of(id(3, *number))).expect("reads").is_empty());

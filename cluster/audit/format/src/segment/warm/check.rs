@@ -12,7 +12,7 @@ use super::frame::{WarmFrame, WarmLeaves};
 use super::{WARM_HEADER_BYTES, WarmHeader, dictionary};
 use crate::segment::bodies::BodyRoots;
 use crate::segment::check::{Findings, part};
-use crate::segment::{Damage, Flaw, FrameSpan, SegmentDefect, SegmentSeal};
+use crate::segment::{Damage, DefectKind, FrameSpan, SegmentDefect, SegmentSeal};
 use crate::tree::{Hash, TILE_LEAVES, leaf_hash};
 
 /// Progress of a check.
@@ -31,7 +31,7 @@ impl<'a> WarmCheck<'a> {
         let dictionary = match WarmHeader::decode(header) {
             Ok(read) if (read.meta, read.hot_digest) == (seal.meta, seal.content_digest) => read.dictionary,
             _ => {
-                findings.note(seal.defect(Flaw::Header));
+                findings.note(seal.defect(DefectKind::Header));
                 dictionary::NEWEST
             }
         };
@@ -56,7 +56,7 @@ impl<'a> WarmCheck<'a> {
             }
         }
         if reached < next_index {
-            self.findings.note_unread(reached, next_index, span, bytes);
+            self.findings.record_unread(reached, next_index, span, bytes);
         }
     }
 
@@ -67,7 +67,7 @@ impl<'a> WarmCheck<'a> {
     pub fn finish(self, behind: &[u8]) -> Result<WarmSums, SegmentDefect> {
         let Self { footer, summary, bodies, mut findings, .. } = self;
         let seal = findings.seal;
-        let in_footer = seal.defect(Flaw::Bytes(Damage::Footer));
+        let in_footer = seal.defect(DefectKind::Bytes(Damage::Footer));
         if findings.hashes.len() != seal.tile_hashes.len() * TILE_LEAVES as usize {
             findings.note(in_footer);
         }
@@ -96,7 +96,7 @@ pub fn check_warm(
     bytes: &[u8],
     mut each: impl FnMut(u64, &[u8], &[u8]),
 ) -> Result<WarmSums, SegmentDefect> {
-    let footer = WarmFooter::decode_end(bytes).map_err(|_| seal.defect(Flaw::Bytes(Damage::Footer)))?;
+    let footer = WarmFooter::decode_end(bytes).map_err(|_| seal.defect(DefectKind::Bytes(Damage::Footer)))?;
     let index = footer.frame_index(seal.meta.first_index);
     let mut check = WarmCheck::begin(seal, &footer, part(bytes, 0, WARM_HEADER_BYTES as u64));
     for (span, next) in index.spans() {

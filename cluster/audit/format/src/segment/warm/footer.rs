@@ -8,7 +8,7 @@ use super::{WarmError, WarmHeader};
 use crate::body::{DICTIONARY, Reason, dropped};
 use crate::field::{Field, layout, put};
 use crate::reader::Reader;
-use crate::segment::footer::{END_BYTES, FrameStart, IndexPlace, is_intact, last_bytes, length_in, put_end};
+use crate::segment::footer::{END_BYTES, FrameStart, IndexLocation, is_intact, last_bytes, length_in, put_end};
 use crate::segment::search::{self, Rows};
 use crate::segment::{SegmentIndex, SegmentSeal, WarmSeal};
 use crate::tree::{Hash, TILE_LEAVES};
@@ -31,7 +31,7 @@ pub struct WarmSums {
     /// Bodies dropped because they expired.
     pub expired: u32,
     /// Bodies that are in the cold tier.
-    pub away: u32,
+    pub offloaded: u32,
     /// Bytes freed by these bodies.
     pub freed_bytes: u64,
     /// Bytes of the frames' compressed parts.
@@ -59,7 +59,7 @@ impl Summary {
             match dropped.reason {
                 Reason::Erased => sums.erased += 1,
                 Reason::Expired => sums.expired += 1,
-                Reason::Away => sums.away += 1,
+                Reason::Offloaded => sums.offloaded += 1,
             }
         }
     }
@@ -72,7 +72,7 @@ impl Summary {
             leaves: self.rows.len() as u32,
             sums: self.sums,
             content_digest: self.content.chain_update(&out).finalize().into(),
-            index: IndexPlace { offset, length: out.len() as u32, dictionary: DICTIONARY },
+            index: IndexLocation { offset, length: out.len() as u32, dictionary: DICTIONARY },
             frames,
             tile_hashes: seal.tile_hashes,
             body_hashes: seal.body_hashes,
@@ -95,7 +95,7 @@ pub struct WarmSpan {
     pub checksum: u32,
 }
 
-layout!(WarmSums: leaf_bytes, body_bytes, freed_bytes, packed_bytes, erased, expired, away);
+layout!(WarmSums: leaf_bytes, body_bytes, freed_bytes, packed_bytes, erased, expired, offloaded);
 layout!(WarmSpan: offset, first_index, packed_bytes, checksum);
 
 /// A footer's contents.
@@ -108,7 +108,7 @@ pub struct WarmFooter {
     /// SHA-256 over all bytes before the footer.
     pub content_digest: Hash,
     /// The search index.
-    pub index: IndexPlace,
+    pub index: IndexLocation,
     /// Frames in order.
     pub frames: Vec<WarmSpan>,
     /// Root of each 256 leaves, in order.
@@ -171,8 +171,8 @@ impl WarmFooter {
 impl WarmSeal {
     /// Takes the hashes from a warm file's footer.
     pub fn of(footer: &WarmFooter) -> Self {
-        let WarmSums { erased, expired, away, .. } = footer.sums;
-        Self { digest: footer.content_digest, erased, expired, away }
+        let WarmSums { erased, expired, offloaded, .. } = footer.sums;
+        Self { digest: footer.content_digest, erased, expired, offloaded }
     }
 }
 

@@ -78,13 +78,13 @@ impl FrameBuilder {
 pub struct WarmLeaves {
     raw: Vec<u8>,
     first_index: u64,
-    records: Vec<Placed>,
+    records: Vec<RecordOffsets>,
 }
 
 /// Positions of a record's parts: leaf and head in the decompressed bytes, the rest after the
 /// compressed part.
 #[derive(Debug, Clone)]
-struct Placed {
+struct RecordOffsets {
     leaf: Range<usize>,
     head: Range<usize>,
     rest: Range<u64>,
@@ -139,7 +139,7 @@ impl WarmLeaves {
     }
 }
 
-fn read_rows(raw: &[u8]) -> Option<Vec<Placed>> {
+fn read_rows(raw: &[u8]) -> Option<Vec<RecordOffsets>> {
     let mut reader = Reader::new(raw);
     let count = reader.u32()? as usize;
     let (leaves, heads) = (reader.list::<u16>(count)?, reader.take(count)?);
@@ -149,7 +149,7 @@ fn read_rows(raw: &[u8]) -> Option<Vec<Placed>> {
     let (mut rest_at, mut records) = (0u64, Vec::with_capacity(count));
     for (row, checksum) in checksums.into_iter().enumerate() {
         let (leaf, head, rest) = (usize::from(leaves[row]), usize::from(heads[row]), u64::from(rests[row]));
-        records.push(Placed {
+        records.push(RecordOffsets {
             leaf: leaf_at..leaf_at + leaf,
             head: head_at..head_at + head,
             rest: rest_at..rest_at + rest,

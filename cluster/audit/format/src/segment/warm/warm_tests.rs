@@ -8,7 +8,7 @@ use super::*;
 use crate::body::{Reason, SealedFor, command_id, drop_body, dropped, plain, seal};
 use crate::keys::BodyKeys;
 use crate::leaf::{DecisionLeaf, LeafEvent, LeafV1};
-use crate::segment::{Damage, Flaw, SegmentRules, SegmentSeal, SegmentWriter};
+use crate::segment::{Damage, DefectKind, SegmentRules, SegmentSeal, SegmentWriter};
 
 const FIRST: u64 = 512;
 
@@ -155,10 +155,10 @@ fn a_body_that_was_changed_with_all_checksums_made_to_fit_is_found_by_its_root()
     records[7].1 = plain(b"other facts!").0;
     let (file, _) = warm(&seal, &records, |_| false);
     let fault = read(&seal, &file).1.expect_err("another body");
-    assert_eq!((fault.first, fault.last, fault.flaw), (FIRST, FIRST + 255, Flaw::Content));
+    assert_eq!((fault.first, fault.last, fault.flaw), (FIRST, FIRST + 255, DefectKind::Content));
     records[300].0 = leaf(1);
     let (file, _) = warm(&seal, &records, |_| false);
-    assert_eq!(read(&seal, &file).1.expect_err("another leaf").flaw, Flaw::Content, "the first flaw is told");
+    assert_eq!(read(&seal, &file).1.expect_err("another leaf").flaw, DefectKind::Content, "the first flaw is told");
 }
 
 #[test]
@@ -186,6 +186,6 @@ proptest! {
         file.splice(at..(at + bytes.len()).min(file.len()), bytes);
         let cut = cut % file.len();
         let fault = read(&seal, &file[..cut]).1.expect_err("not what was sealed");
-        prop_assert!(fault.first >= FIRST && !matches!(fault.flaw, Flaw::Bytes(Damage::Index)));
+        prop_assert!(fault.first >= FIRST && !matches!(fault.flaw, DefectKind::Bytes(Damage::Index)));
     }
 }

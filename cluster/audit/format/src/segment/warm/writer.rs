@@ -59,7 +59,7 @@ impl WarmWriter {
     }
 
     /// Number of bytes returned so far, including the header. The next bytes go to this offset.
-    pub fn bytes_given(&self) -> u64 {
+    pub fn bytes_written(&self) -> u64 {
         self.bytes
     }
 

@@ -7,7 +7,7 @@ use std::ops::Range;
 
 use parquet::file::metadata::{ParquetMetaData, ParquetMetaDataReader, RowGroupMetaData};
 
-use super::modules::Opener;
+use super::modules::ModuleDecryptor;
 use super::schema::{COLUMNS, schema};
 use super::{
     ColdError, FIRST_INDEX_KEY, FOOTER_BYTES_MAX, GROUP_LEAVES, LAYOUT, LAYOUT_KEY, LEAVES_MAX, RAW_BYTES_MAX,
@@ -40,7 +40,7 @@ pub struct Footer {
     /// Start of each column, and the end of the last one, per row group.
     starts: Vec<[u64; COLUMNS.len() + 1]>,
     pub(super) metadata: ParquetMetaData,
-    pub(super) opener: Opener,
+    pub(super) opener: ModuleDecryptor,
 }
 
 /// Length of the footer, read from the end of a file (at least eight bytes). Returns the length of
@@ -76,7 +76,7 @@ pub fn footer(tail: &[u8], file_bytes: u64, key: &[u8; 32]) -> Result<Tail, Cold
 
 impl Footer {
     fn open(sealed: &[u8], footer_starts: u64, key: &[u8; 32]) -> Result<Self, ColdError> {
-        let (opener, metadata) = Opener::footer(key, sealed)?;
+        let (opener, metadata) = ModuleDecryptor::footer(key, sealed)?;
         let metadata = ParquetMetaDataReader::decode_metadata(&metadata).map_err(damaged)?;
         let named = |name: &str| {
             let pairs = metadata.file_metadata().key_value_metadata()?;

@@ -2,7 +2,7 @@
 //! their fields are equal.
 
 use super::leaf::ColumnMapping::{self, Field};
-use super::leaf::{give_all, take_all};
+use super::leaf::{decode_columns, encode_columns};
 use super::row::Row;
 use super::schema::Column;
 
@@ -16,8 +16,8 @@ const PERSON: &[ColumnMapping] = &[Field(Column::BodyPerson), Field(Column::Body
 /// head.
 pub(super) fn split<'a>(head: &'a [u8], row: &mut Row<'a>) -> Option<()> {
     let rest = match head.split_first()? {
-        (&OF_AGENT, rest) => take_all(AGENT, rest, row)?,
-        (&ABOUT_A_PERSON, rest) => take_all(PERSON, take_all(AGENT, rest, row)?, row)?,
+        (&OF_AGENT, rest) => decode_columns(AGENT, rest, row)?,
+        (&ABOUT_A_PERSON, rest) => decode_columns(PERSON, decode_columns(AGENT, rest, row)?, row)?,
         _ => return None,
     };
     rest.is_empty().then_some(())
@@ -27,9 +27,9 @@ pub(super) fn split<'a>(head: &'a [u8], row: &mut Row<'a>) -> Option<()> {
 pub(super) fn join(row: &Row<'_>) -> Option<Vec<u8>> {
     let has_person = row.bytes(Column::BodyPerson).is_some();
     let mut out = vec![if has_person { ABOUT_A_PERSON } else { OF_AGENT }];
-    give_all(AGENT, row, &mut out)?;
+    encode_columns(AGENT, row, &mut out)?;
     if has_person {
-        give_all(PERSON, row, &mut out)?;
+        encode_columns(PERSON, row, &mut out)?;
     }
     Some(out)
 }

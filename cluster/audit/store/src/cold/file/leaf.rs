@@ -106,12 +106,12 @@ pub(super) fn split<'a>(leaf: &'a [u8], row: &mut Row<'a>) -> Option<()> {
         return None;
     }
     put_int(row, Column::LeafKind, &[kind])?;
-    let rest = take_all(HEAD, rest, row)?;
-    take_all(event(u64::from(kind)), rest, row)?.is_empty().then_some(())
+    let rest = decode_columns(HEAD, rest, row)?;
+    decode_columns(event(u64::from(kind)), rest, row)?.is_empty().then_some(())
 }
 
 /// Puts the first bytes into these columns. Returns the remaining bytes.
-pub(super) fn take_all<'a>(parts: &[ColumnMapping], bytes: &'a [u8], row: &mut Row<'a>) -> Option<&'a [u8]> {
+pub(super) fn decode_columns<'a>(parts: &[ColumnMapping], bytes: &'a [u8], row: &mut Row<'a>) -> Option<&'a [u8]> {
     parts.iter().try_fold(bytes, |rest, part| take(*part, rest, row))
 }
 
@@ -151,13 +151,13 @@ pub(super) fn join(row: &Row<'_>) -> Option<Vec<u8>> {
     let kind = row.int(Column::LeafKind)?;
     let mut out = Vec::with_capacity(512);
     out.extend_from_slice(&[VERSION, u8::try_from(kind).ok()?]);
-    give_all(HEAD, row, &mut out)?;
-    give_all(event(kind), row, &mut out)?;
+    encode_columns(HEAD, row, &mut out)?;
+    encode_columns(event(kind), row, &mut out)?;
     Some(out)
 }
 
-/// Reverses [`take_all`].
-pub(super) fn give_all(parts: &[ColumnMapping], row: &Row<'_>, out: &mut Vec<u8>) -> Option<()> {
+/// Reverses [`decode_columns`].
+pub(super) fn encode_columns(parts: &[ColumnMapping], row: &Row<'_>, out: &mut Vec<u8>) -> Option<()> {
     parts.iter().try_for_each(|part| give(*part, row, out))
 }
 

@@ -35,12 +35,12 @@ const DICTIONARY_PAGE_HEADER: u8 = 5;
 
 /// Key and number of one file.
 #[derive(Debug, Clone)]
-pub(super) struct Opener {
+pub(super) struct ModuleDecryptor {
     key: LessSafeKey,
     file_number: [u8; FILE_NUMBER_BYTES],
 }
 
-impl Opener {
+impl ModuleDecryptor {
     /// Decrypts the footer. Returns the opener for the rest of the file, and the file's metadata.
     pub fn footer(key: &[u8; 32], sealed: &[u8]) -> Result<(Self, Vec<u8>), ColdError> {
         let unreadable = || damaged("its encryption is not as this release writes it");
@@ -64,12 +64,13 @@ impl Opener {
         while !rest.is_empty() {
             let kinds =
                 if is_dictionary { (DICTIONARY_PAGE_HEADER, DICTIONARY_PAGE) } else { (DATA_PAGE_HEADER, DATA_PAGE) };
-            let place = |kind: u8| module_place(kind, group as i16, column as i16, (!is_dictionary).then_some(page));
+            let aad_suffix = |kind: u8| module_aad(kind, group as i16, column as i16, (!is_dictionary).then_some(page));
             let (header, after) = cut(rest)?;
-            let header = self.open(header, &place(kinds.0)).ok_or_else(|| damaged("a page's header does not open"))?;
+            let header =
+                self.open(header, &aad_suffix(kinds.0)).ok_or_else(|| damaged("a page's header does not open"))?;
             let (sealed_page, after) = cut(after)?;
             check_header(&header, sealed_page.len() + LENGTH_BYTES)?;
-            let opened = self.open(sealed_page, &place(kinds.1)).ok_or_else(|| damaged("a page does not open"))?;
+            let opened = self.open(sealed_page, &aad_suffix(kinds.1)).ok_or_else(|| damaged("a page does not open"))?;
             plain.extend_from_slice(&header);
             plain.extend_from_slice(&opened);
             // The header's size includes these bytes. `Pages` removes them again.
@@ -81,9 +82,9 @@ impl Opener {
     }
 
     /// Decrypts a module without its length. `None` if authentication fails.
-    fn open(&self, module: &[u8], place: &[u8]) -> Option<Vec<u8>> {
+    fn open(&self, module: &[u8], aad_suffix: &[u8]) -> Option<Vec<u8>> {
         let (nonce, sealed) = module.split_first_chunk::<NONCE_LEN>()?;
-        let associated = [&self.file_number, place].concat();
+        let associated = [&self.file_number, aad_suffix].concat();
         let mut bytes = sealed.to_vec();
         let nonce = Nonce::assume_unique_for_key(*nonce);
         let length = self.key.open_in_place(nonce, Aad::from(associated), &mut bytes).ok()?.len();
@@ -94,14 +95,14 @@ impl Opener {
 
 /// Returns a module's associated data after the file's number: its type and position. A dictionary
 /// has no page number.
-fn module_place(kind: u8, group: i16, column: i16, page: Option<i16>) -> Vec<u8> {
-    let mut place = vec![kind];
-    place.extend_from_slice(&group.to_le_bytes());
-    place.extend_from_slice(&column.to_le_bytes());
+fn module_aad(kind: u8, group: i16, column: i16, page: Option<i16>) -> Vec<u8> {
+    let mut aad_suffix = vec![kind];
+    aad_suffix.extend_from_slice(&group.to_le_bytes());
+    aad_suffix.extend_from_slice(&column.to_le_bytes());
     if let Some(page) = page {
-        place.extend_from_slice(&page.to_le_bytes());
+        aad_suffix.extend_from_slice(&page.to_le_bytes());
     }
-    place
+    aad_suffix
 }
 
 /// Splits off the next module. Returns it without its length, and the remaining bytes.

@@ -11,8 +11,8 @@ use nethical_audit::segment::{FrameSpan, SegmentIndex};
 use nethical_env::File;
 
 use super::{Hit, Judged, Walk};
-use crate::frames::{Frame, FramePlace};
-use crate::{Places, damaged};
+use crate::frames::{Frame, FrameLocation};
+use crate::{SegmentLayout, damaged};
 
 /// Number of frames read at once. A hot frame has 64 KiB, a warm one about half.
 const FRAMES_AT_ONCE: usize = 16;
@@ -23,18 +23,23 @@ pub(super) struct Files<'a> {
     pub(super) file: &'a dyn File,
     pub(super) index: &'a SegmentIndex,
     /// Positions in a closed segment.
-    pub(super) at: Option<&'a Places>,
+    pub(super) at: Option<&'a SegmentLayout>,
 }
 
 impl Files<'_> {
-    fn place(&self, span: FrameSpan) -> Option<FramePlace> {
-        self.at.map_or_else(|| Some(FramePlace::hot(span)), |at| at.place(span))
+    fn location(&self, span: FrameSpan) -> Option<FrameLocation> {
+        self.at.map_or_else(|| Some(FrameLocation::hot(span)), |at| at.location(span))
     }
 }
 
 /// Reads the candidates frame by frame in the requested order, and keeps the matches. Skips frames
 /// whose zone rules out a match.
-pub(super) async fn look(walk: &mut Walk<'_>, files: &Files<'_>, positions: &[u64], zones: &[Zone]) -> io::Result<()> {
+pub(super) async fn check_candidates(
+    walk: &mut Walk<'_>,
+    files: &Files<'_>,
+    positions: &[u64],
+    zones: &[Zone],
+) -> io::Result<()> {
     let filter = &walk.search.filter;
     let mut frames = Frames { index: files.index, zones, filter, ascending: walk.is_ascending(), rest: positions };
     while !walk.is_over() {
@@ -48,7 +53,7 @@ pub(super) async fn look(walk: &mut Walk<'_>, files: &Files<'_>, positions: &[u6
         }
         let mut reads = Vec::with_capacity(batch.len());
         for (span, wanted) in &batch {
-            let (Some(frame_span), Some(first), Some(last)) = (files.place(*span), wanted.first(), wanted.last())
+            let (Some(frame_span), Some(first), Some(last)) = (files.location(*span), wanted.first(), wanted.last())
             else {
                 return Err(unplaced());
             };

@@ -1,7 +1,7 @@
 //! Placeholders for bodies that are in the cold tier, and the check of a body read from there.
 //!
 //! A cold file holds a body in the clear, under the file's own key. The record here keeps a
-//! placeholder, as for a dropped body ([`mod@super::dropped`]), with [`Reason::Away`]. It has neither
+//! placeholder, as for a dropped body ([`mod@super::dropped`]), with [`Reason::Offloaded`]. It has neither
 //! the sealed bytes nor their hash; zeros replace the hash. The leaf's commitment, salted by the
 //! subject's keys, still proves that a body from the cold tier is the right one. After an erasure
 //! this check is impossible. This module reads no cold files.
@@ -10,13 +10,13 @@ use super::{BodyError, Dropped, Head, Reason, SealedFor, dropped, sealed_commitm
 use crate::keys::BodyKeys;
 
 /// Reads the placeholder of a body in the cold tier. None for all other bodies.
-pub fn away_of(stored: &[u8]) -> Option<Dropped<'_>> {
-    dropped(stored).filter(|gone| gone.reason == Reason::Away)
+pub fn offloaded_of(stored: &[u8]) -> Option<Dropped<'_>> {
+    dropped(stored).filter(|gone| gone.reason == Reason::Offloaded)
 }
 
 /// Identifies the keys of an encrypted body that still exists, here or in the cold tier.
 pub fn keys_needed(stored: &[u8]) -> Option<SealedFor> {
-    sealed_for(stored).or_else(|| away_of(stored)?.sealed_for())
+    sealed_for(stored).or_else(|| offloaded_of(stored)?.sealed_for())
 }
 
 /// Computes the commitment to a plaintext body. `head` is the stored head of the encrypted body.
@@ -33,7 +33,7 @@ mod tests {
     use nethical_protocol::ids::KeyedId;
 
     use super::*;
-    use crate::body::{away, command_id, drop_body, open, seal};
+    use crate::body::{command_id, drop_body, offloaded, open, seal};
 
     #[test]
     fn a_body_that_is_elsewhere_names_its_keys_and_is_believed_by_its_leaf() {
@@ -42,14 +42,16 @@ mod tests {
         let of_person = SealedFor { generation: 7, person: Some((KeyedId([6; 16]), 3)) };
         for (keys, of) in [(agent, of_agent), (person, of_person)] {
             let (stored, commitment) = seal(&keys, of, &command_id(1, 2, 3), b"hello");
-            let elsewhere = away(&stored).expect("it is sealed");
-            let gone = away_of(&elsewhere).expect("it is away");
+            let elsewhere = offloaded(&stored).expect("it is sealed");
+            let gone = offloaded_of(&elsewhere).expect("it is away");
             assert_eq!((gone.sealed_for(), gone.bytes as usize), (Some(of), stored.len()));
             assert_eq!(commitment_to(&keys, gone.head(), b"hello"), Ok(commitment));
             assert_ne!(commitment_to(&keys, gone.head(), b"hallo"), Ok(commitment));
             assert!(open(&keys, &elsewhere).is_err());
-            assert!(sealed_for(&elsewhere).is_none() && away(&elsewhere).is_none() && away_of(&stored).is_none());
-            assert_eq!(drop_body(&stored, Reason::Away), Some(elsewhere.clone()));
+            assert!(
+                sealed_for(&elsewhere).is_none() && offloaded(&elsewhere).is_none() && offloaded_of(&stored).is_none()
+            );
+            assert_eq!(drop_body(&stored, Reason::Offloaded), Some(elsewhere.clone()));
             // An erasure or expiry replaces the reason `Away`.
             let erased = drop_body(&elsewhere, Reason::Erased).expect("it goes for good");
             let tombstone = dropped(&erased).expect("it is dropped");
@@ -57,8 +59,10 @@ mod tests {
                 (tombstone.reason, tombstone.bytes, tombstone.sealed_for()),
                 (Reason::Erased, gone.bytes, Some(of))
             );
-            assert!(drop_body(&erased, Reason::Away).is_none() && drop_body(&elsewhere, Reason::Away).is_none());
+            assert!(
+                drop_body(&erased, Reason::Offloaded).is_none() && drop_body(&elsewhere, Reason::Offloaded).is_none()
+            );
         }
-        assert!(away(&[]).is_none() && away(&crate::body::plain(b"facts").0).is_none());
+        assert!(offloaded(&[]).is_none() && offloaded(&crate::body::plain(b"facts").0).is_none());
     }
 }
