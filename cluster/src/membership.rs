@@ -74,7 +74,7 @@ pub struct Membership {
 
 /// Registers the handlers.
 pub fn register(membership: &Arc<Membership>, handlers: &mut Handlers) {
-    use {GroupOrder::*, MemberOrder::*};
+    use {GroupOperation::*, MemberOperation::*};
     handlers
         .of(membership)
         .on(async |membership, _, GetStatus {}| Ok(cluster_status(&membership).await))

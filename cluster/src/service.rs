@@ -17,7 +17,7 @@ use nethical_protocol::decision::dry_run::DryRunAnswer;
 use nethical_protocol::decision::{ActionOutcome, ItemAnswer, Settlement};
 use nethical_protocol::error::Problem;
 use nethical_protocol::ids::{DecisionId, GroupId};
-use nethical_protocol::settings::privacy::{AggregateAnswer, AggregateQuery};
+use nethical_protocol::settings::privacy::{AggregateQuery, AggregateResult};
 use nethical_protocol::status::ReadyCheck;
 
 use crate::api::{Answer, Handlers, Service};
@@ -57,7 +57,7 @@ impl Service for ClusterService {
         quota::settle(&self.quota, decision, outcome).boxed()
     }
 
-    fn aggregate(&self, query: AggregateQuery) -> Answer<'_, AggregateAnswer> {
+    fn aggregate(&self, query: AggregateQuery) -> Answer<'_, AggregateResult> {
         aggregate::export(self.stats.clone(), self.decider.clone(), query).boxed()
     }
 

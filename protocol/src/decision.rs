@@ -425,7 +425,7 @@ pub struct Decision {
 }
 
 /// The older upper-case word for a verdict and the agent's state.
-pub fn legacy_word(verdict: Verdict, status: AgentStatus) -> &'static str {
+pub fn legacy_verdict(verdict: Verdict, status: AgentStatus) -> &'static str {
     match (verdict, status) {
         (Verdict::Block, AgentStatus::Quarantined) => "QUARANTINE",
         (Verdict::Allow, _) => "ALLOW",

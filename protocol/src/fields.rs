@@ -15,7 +15,7 @@ use serde_json::value::RawValue;
 use crate::error::{Code, Problem};
 
 /// Longer names are not compared: they are hardly typing errors, and the comparison costs too much.
-const SLIP_BYTES_MAX: usize = 64;
+const TYPO_BYTES_MAX: usize = 64;
 
 /// The fields of one object in their order, each with its value as text.
 #[derive(Debug, Default)]
@@ -116,7 +116,7 @@ pub fn nearest<'k>(typed: &str, known: impl IntoIterator<Item = &'k str>) -> Opt
         |long: &str, short: &str| letters(long).collect::<String>().starts_with(&letters(short).collect::<String>());
     let steps = |name: &'k str| {
         let is_part = begins(typed, name) || begins(name, typed);
-        let steps = if is_part { edits(typed, name).min(1) } else { edits(typed, name) };
+        let steps = if is_part { edit_distance(typed, name).min(1) } else { edit_distance(typed, name) };
         (steps <= typed.len().min(name.len()) / 3).then_some((steps, name))
     };
     known.into_iter().filter_map(steps).min().map(|(_, name)| name)
@@ -124,8 +124,8 @@ pub fn nearest<'k>(typed: &str, known: impl IntoIterator<Item = &'k str>) -> Opt
 
 /// Edit distance between two names: letters changed, added, removed or swapped. `usize::MAX` for
 /// names that are too long to compare.
-pub fn edits(one: &str, other: &str) -> usize {
-    match one.len().max(other.len()) > SLIP_BYTES_MAX {
+pub fn edit_distance(one: &str, other: &str) -> usize {
+    match one.len().max(other.len()) > TYPO_BYTES_MAX {
         true => usize::MAX,
         false => strsim::osa_distance(&letters(one).collect::<String>(), &letters(other).collect::<String>()),
     }
@@ -133,14 +133,14 @@ pub fn edits(one: &str, other: &str) -> usize {
 
 /// True if a new name is probably a typing error of an existing one. Names that differ only in
 /// their digits are different names.
-pub fn is_slip(new: &str, existing: &str) -> bool {
+pub fn is_typo(new: &str, existing: &str) -> bool {
     let words = |name: &str| name.chars().filter(|letter| !letter.is_ascii_digit()).collect::<String>();
-    words(new) != words(existing) && edits(new, existing) <= (existing.len() / 4).min(2)
+    words(new) != words(existing) && edit_distance(new, existing) <= (existing.len() / 4).min(2)
 }
 
 /// The part of a caller's text that an error message repeats.
 pub fn shown(text: &str) -> String {
-    text.chars().take(SLIP_BYTES_MAX).collect()
+    text.chars().take(TYPO_BYTES_MAX).collect()
 }
 
 /// Reads a whole number. `812.0` is one as well: JSON Schema says so, and Python writes it.
@@ -279,10 +279,10 @@ mod tests {
             #[allow(dead_code, reason = "named in the refusal")]
             right: Option<u8>,
         }
-        let told = |text: &str| malformed("", &serde_json::from_str::<Pair>(text).expect_err(text)).detail;
-        assert_eq!(told(r#"{"lefd":1}"#), "unknown field `lefd`: did you mean `left`? (line 1 column 7)");
-        assert_eq!(told(r#"{"up":1}"#), "unknown field `up`: known are `left`, `right` (line 1 column 5)");
-        assert!(told(r#"{"left":"x"}"#).starts_with("invalid type"));
+        let error_of = |text: &str| malformed("", &serde_json::from_str::<Pair>(text).expect_err(text)).detail;
+        assert_eq!(error_of(r#"{"lefd":1}"#), "unknown field `lefd`: did you mean `left`? (line 1 column 7)");
+        assert_eq!(error_of(r#"{"up":1}"#), "unknown field `up`: known are `left`, `right` (line 1 column 5)");
+        assert!(error_of(r#"{"left":"x"}"#).starts_with("invalid type"));
     }
 
     #[test]

@@ -74,7 +74,7 @@ pub const IDEMPOTENCY_ENTRIES_MAX: usize = 262_144;
 pub const ORDERS_REMEMBERED_MAX: usize = 16_384;
 /// Largest lead of a request id's time over log time that is believed. An id that is further ahead
 /// counts as issued now.
-pub const REQUEST_AHEAD_MAX_MS: u64 = 1_000;
+pub const REQUEST_SKEW_MAX_MS: u64 = 1_000;
 /// Time during which the SDK retries one request id. Must be shorter than the idempotency window.
 pub const CLIENT_RETRY_MS_MAX: u64 = 60_000;
 
@@ -94,10 +94,10 @@ pub const LEASES_MAX: usize = 65_536;
 /// next action asks.
 pub const LEASE_PREFETCHES_MAX: usize = 256;
 /// Consecutive denials of an action after which the leader may answer repeats from memory.
-pub const DENIALS_BEFORE_MEMORY: u32 = 8;
+pub const DENIALS_BEFORE_CACHING: u32 = 8;
 /// Denials whose repeats one leader counts at once (about 60 B each). The leader records the counts
 /// twice a second.
-pub const REMEMBERED_DENIALS_MAX: usize = 4_096;
+pub const CACHED_DENIALS_MAX: usize = 4_096;
 /// Counters that a node's limit auditor keeps (up to 600 B each). Beyond it, the auditor starts
 /// again.
 pub const OVERSHOOT_COUNTERS_MAX: usize = 16_384;
@@ -283,12 +283,12 @@ pub const OVERLAP_S_MAX: u64 = 366 * 24 * 3_600;
 pub const OVERLAP_S_DEFAULT: u64 = 7 * 24 * 3_600;
 /// Key-encryption keys of a partition that wait for destruction at once. Beyond it, the next
 /// erasure waits.
-pub const RINGS_PAST_MAX: usize = 16;
+pub const RETIRED_RINGS_MAX: usize = 16;
 /// Legal holds that a cluster remembers, lifted ones included (about 150 B each in every
 /// partition).
 pub const LEGAL_HOLDS_MAX: usize = 4_096;
 /// Legal holds in force at once.
-pub const LEGAL_HOLDS_STANDING_MAX: usize = 256;
+pub const LEGAL_HOLDS_ACTIVE_MAX: usize = 256;
 /// Shortest retention time, seconds.
 pub const RETENTION_S_MIN: u64 = 3_600;
 /// Longest finite retention time, seconds: a hundred years of 366 days.
@@ -319,7 +319,7 @@ const _: () = {
     assert!(ACTION_BYTES_MAX * 2 < BODY_BYTES_DEFAULT && BODY_BYTES_MAX < BODIES_BYTES_MAX);
     assert!(ACTION_BYTES_MAX * 2 < ENTRY_BYTES_MAX);
     assert!(ENTRY_BYTES_MAX * 2 < FRAME_BYTES_MAX);
-    assert!(CLIENT_RETRY_MS_MAX < IDEMPOTENCY_WINDOW_MS && REQUEST_AHEAD_MAX_MS < CLIENT_RETRY_MS_MAX);
+    assert!(CLIENT_RETRY_MS_MAX < IDEMPOTENCY_WINDOW_MS && REQUEST_SKEW_MAX_MS < CLIENT_RETRY_MS_MAX);
     assert!(BATCH_ACTIONS_MAX * 4 < WAITING_PER_GROUP_MAX && TENANTS_OPEN_MAX < TENANTS_MAX);
     assert!(DEADLINE_DEFAULT_MS <= DEADLINE_MAX_MS);
     assert!(DEADLINE_MAX_MS < CLIENT_RETRY_MS_MAX);
@@ -331,7 +331,7 @@ const _: () = {
     assert!(SEARCH_BYTES_MAX + ENTRY_BYTES_MAX + SEARCH_PAGE_MAX * 64 < FRAME_BYTES_MAX);
     assert!(RULES_BYTES_MAX * 2 < SNAPSHOT_BYTES_MAX as u64);
     assert!(SNAPSHOT_CHUNK_BYTES < FRAME_BYTES_MAX);
-    assert!(LEGAL_HOLDS_STANDING_MAX <= LEGAL_HOLDS_MAX);
+    assert!(LEGAL_HOLDS_ACTIVE_MAX <= LEGAL_HOLDS_MAX);
     assert!(RETENTION_S_MIN <= RETENTION_S_MAX && RETENTION_S_MAX < u64::MAX / 1_000_000_000);
     assert!(SLOTS.is_power_of_two());
 };

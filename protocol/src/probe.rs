@@ -56,7 +56,7 @@ pub fn install(probes: Option<Rc<dyn Probes>>) {
 }
 
 #[inline(always)]
-fn ask<T>(default: T, question: impl FnOnce(&dyn Probes) -> T) -> T {
+fn with_probes<T>(default: T, question: impl FnOnce(&dyn Probes) -> T) -> T {
     if !ENABLED {
         return default;
     }
@@ -67,43 +67,43 @@ fn ask<T>(default: T, question: impl FnOnce(&dyn Probes) -> T) -> T {
 /// [`Probes::planted`]; false without a simulator.
 #[inline(always)]
 pub fn planted(bug: &'static str) -> bool {
-    ask(false, |probes| probes.planted(bug))
+    with_probes(false, |probes| probes.planted(bug))
 }
 
 /// [`Probes::knob`]; the default without a simulator.
 #[inline(always)]
 pub fn knob(name: &'static str, default: u64) -> u64 {
-    ask(default, |probes| probes.knob(name, default))
+    with_probes(default, |probes| probes.knob(name, default))
 }
 
 /// [`Probes::buggify`]; false without a simulator.
 #[inline(always)]
 pub fn buggify(name: &'static str) -> bool {
-    ask(false, |probes| probes.buggify(name))
+    with_probes(false, |probes| probes.buggify(name))
 }
 
 /// [`Probes::sometimes`].
 #[inline(always)]
 pub fn sometimes(name: &'static str) {
-    ask((), |probes| probes.sometimes(name));
+    with_probes((), |probes| probes.sometimes(name));
 }
 
 /// [`Probes::violated`].
 #[inline(always)]
 pub fn violated(name: &'static str, detail: fmt::Arguments<'_>) {
-    ask((), |probes| probes.violated(name, detail));
+    with_probes((), |probes| probes.violated(name, detail));
 }
 
 /// [`Probes::observe`].
 #[inline(always)]
 pub fn observe(name: &'static str, facts: &[u64]) {
-    ask((), |probes| probes.observe(name, facts));
+    with_probes((), |probes| probes.observe(name, facts));
 }
 
 /// [`Probes::point`]; [`Point::Go`] without a simulator.
 #[inline(always)]
 pub fn point(name: &'static str) -> Point {
-    ask(Point::Go, |probes| probes.point(name))
+    with_probes(Point::Go, |probes| probes.point(name))
 }
 
 /// True if the simulator wants an unusual but permitted path here. Always false in production.

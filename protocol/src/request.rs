@@ -13,7 +13,7 @@ use serde_json::value::RawValue;
 use crate::action::money;
 use crate::action::{Action, ActionKind, Cost};
 use crate::error::{Code, Problem};
-use crate::fields::{JsonField, JsonFields, edits, malformed, shown, unknown};
+use crate::fields::{JsonField, JsonFields, edit_distance, malformed, shown, unknown};
 
 mod call;
 mod id;
@@ -24,7 +24,7 @@ pub mod schema;
 #[cfg(test)]
 mod tests;
 
-pub use call::{Call, agreed};
+pub use call::{Call, single_value};
 pub use id::time_in;
 pub use join::{joined, object};
 pub use options::Mode;
@@ -89,7 +89,7 @@ pub fn read_for(text: &str, dialect: Dialect, own: Option<&str>) -> Result<Reque
     let (context, cost) = (line.take("context"), line.object("cost")?);
     let (request_id, issued_at) = (line.read::<String>("request_id")?, line.read("issued_at")?);
     let options = line.read::<options::Options>("options")?.unwrap_or_default();
-    let mut beside = Beside { is_free: dialect == Dialect::AuthZen, kept: Vec::new() };
+    let mut beside = ExtraFields { is_free: dialect == Dialect::AuthZen, kept: Vec::new() };
     if beside.is_free {
         beside.keep(std::mem::take(&mut line))?;
     }
@@ -116,21 +116,22 @@ fn who<'a>(
     action: Action,
     line: &mut JsonFields<'a>,
     mut subject: JsonFields<'a>,
-    beside: &mut Beside<'a>,
+    beside: &mut ExtraFields<'a>,
     (dialect, own_tenant): (Dialect, Option<&str>),
 ) -> Result<Action, Problem> {
     let mut own = subject.object("properties")?;
-    let agent = agreed("agents", [line.read("agent_id")?, line.read("agent")?, subject.read("id")?])?;
+    let agent = single_value("agents", [line.read("agent_id")?, line.read("agent")?, subject.read("id")?])?;
     let agent = agent.or((dialect == Dialect::Example).then(|| "agent".to_owned()));
-    let tenant = agreed("tenants", [line.read("tenant")?, own.read("tenant")?])?;
+    let tenant = single_value("tenants", [line.read("tenant")?, own.read("tenant")?])?;
     let (mut session, mut cohort, mut region) = Default::default();
     for (place, name, what) in
         [(&mut session, "session", "sessions"), (&mut cohort, "cohort", "cohorts"), (&mut region, "region", "regions")]
     {
-        *place = agreed(what, [line.read(name)?, own.read(name)?])?.unwrap_or_default();
+        *place = single_value(what, [line.read(name)?, own.read(name)?])?.unwrap_or_default();
     }
     // Refuse a misspelt `tenant`, even if unknown fields are accepted.
-    if let Some((slip, _)) = own.left().iter().find(|(name, _)| tenant.is_none() && edits(name, "tenant") <= 2) {
+    if let Some((slip, _)) = own.left().iter().find(|(name, _)| tenant.is_none() && edit_distance(name, "tenant") <= 2)
+    {
         return Err(unknown("field", slip, "subject.properties", &["tenant"]));
     }
     let default = own_tenant.or((dialect != Dialect::Native).then_some(TENANT_DEFAULT)).map(str::to_owned);
@@ -146,10 +147,10 @@ fn on<'a>(
     action: Action,
     line: &mut JsonFields<'a>,
     mut resource: JsonFields<'a>,
-    beside: &mut Beside<'a>,
+    beside: &mut ExtraFields<'a>,
 ) -> Result<Action, Problem> {
-    let kind = agreed("resource types", [line.read("resource_type")?, resource.read("type")?])?;
-    let id = agreed("resource ids", [line.read("resource_id")?, resource.read("id")?])?;
+    let kind = single_value("resource types", [line.read("resource_type")?, resource.read("type")?])?;
+    let id = single_value("resource ids", [line.read("resource_id")?, resource.read("id")?])?;
     beside.add(resource.path("properties"), resource.take("properties"));
     beside.keep(resource)?;
     Ok(Action { resource_type: kind.unwrap_or_default(), resource_id: id.unwrap_or_default(), ..action })
@@ -160,14 +161,14 @@ fn called<'a>(
     action: Action,
     line: &mut JsonFields<'a>,
     mut what: JsonFields<'a>,
-    beside: &mut Beside<'a>,
+    beside: &mut ExtraFields<'a>,
 ) -> Result<(Action, bool), Problem> {
     let mut own = what.object("properties")?;
     let mut call = Call::default();
     let free_kind = if beside.is_free { own.read("kind")? } else { None };
-    let kind: Option<String> = agreed("kinds", [line.read("kind")?, what.read("kind")?, free_kind])?;
+    let kind: Option<String> = single_value("kinds", [line.read("kind")?, what.read("kind")?, free_kind])?;
     match beside.is_free {
-        true => call.named(what.read("name")?).and_then(|()| call.take_carried(&mut what))?,
+        true => call.named(what.read("name")?).and_then(|()| call.take_arguments(&mut what))?,
         false => call.take(&mut what).and_then(|()| call.take(line))?,
     }
     call.free(own)?;
@@ -183,12 +184,12 @@ fn called<'a>(
 
 /// Fields without a field in [`Action`]. They are kept in the context, each under its original
 /// path.
-struct Beside<'a> {
+struct ExtraFields<'a> {
     is_free: bool,
     kept: Vec<JsonField<'a>>,
 }
 
-impl<'a> Beside<'a> {
+impl<'a> ExtraFields<'a> {
     fn add(&mut self, path: String, raw: Option<&'a RawValue>) {
         self.kept.extend(raw.filter(|raw| raw.get() != "{}").map(|raw| (Cow::Owned(path), raw)));
     }

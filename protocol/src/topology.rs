@@ -355,11 +355,11 @@ impl Topology {
                 if matches!(state, MemberState::Up | MemberState::Draining) {
                     self.heirs.retain(|(replaced, _)| replaced != node);
                 }
-                self.forget_lost();
+                self.prune_lost();
             }
             Change::Placed { group, wanted } => {
                 self.with_placement(*group, |placement| placement.place(wanted));
-                self.forget_lost();
+                self.prune_lost();
             }
             Change::Settled { group, .. } => self.with_placement(*group, |placement| placement.is_settled = true),
             Change::Wiped { group, node } => {
@@ -370,7 +370,7 @@ impl Topology {
                     placement.place(wanted);
                     placement.is_pinned = true;
                 });
-                self.forget_lost();
+                self.prune_lost();
             }
             Change::Unpinned { group } => self.with_placement(*group, |placement| placement.is_pinned = false),
             Change::Replaced { node, with } => {
@@ -386,7 +386,7 @@ impl Topology {
     }
 
     /// Drops nodes whose disks are destroyed from the former nodes of all partitions.
-    fn forget_lost(&mut self) {
+    fn prune_lost(&mut self) {
         let is_lost = |member: &&Member| member.state == MemberState::Lost;
         let lost: Vec<NodeId> = self.members.iter().filter(is_lost).map(|member| member.node).collect();
         for placement in &mut self.groups {

@@ -8,7 +8,7 @@ use nethical_protocol::control::RevisedFact;
 use nethical_protocol::control::caller::Authority;
 use nethical_protocol::decision::Verdict;
 use nethical_protocol::ids::{ControlRevision, KeyedId, LimitNumber, Slot};
-use nethical_protocol::limits::{APPROVAL_ANY_MAX, REQUEST_AHEAD_MAX_MS};
+use nethical_protocol::limits::{APPROVAL_ANY_MAX, REQUEST_SKEW_MAX_MS};
 use nethical_protocol::probe;
 use nethical_protocol::settings::quarantine::HoldEffect;
 
@@ -172,9 +172,9 @@ impl RequestKey {
     }
 
     /// Time of the request at this log time, in milliseconds since 1970. Log time counts instead of
-    /// a missing time, and of one that is more than [`REQUEST_AHEAD_MAX_MS`] ahead.
+    /// a missing time, and of one that is more than [`REQUEST_SKEW_MAX_MS`] ahead.
     pub fn issued_at(&self, now_ms: u64) -> u64 {
-        let is_believed = self.issued_at_ms <= now_ms.saturating_add(REQUEST_AHEAD_MAX_MS);
+        let is_believed = self.issued_at_ms <= now_ms.saturating_add(REQUEST_SKEW_MAX_MS);
         if self.is_undated() || !is_believed { now_ms } else { self.issued_at_ms }
     }
 }

@@ -15,7 +15,7 @@
 use std::collections::BTreeMap;
 
 use nethical_protocol::ids::{ControlRevision, KeyedId};
-use nethical_protocol::limits::{RINGS_PAST_MAX, SEED_DEPTH};
+use nethical_protocol::limits::{RETIRED_RINGS_MAX, SEED_DEPTH};
 
 mod cold;
 mod seed;
@@ -211,7 +211,7 @@ impl Subjects {
     /// current one, and no seed gives it any more.
     pub fn needs_rotation(&self) -> bool {
         let is_due = self.ring.current.is_none() || self.ring.erased_rev > self.ring.rotated_rev;
-        is_due && self.ring.past.len() < RINGS_PAST_MAX && self.to_puncture().is_none()
+        is_due && self.ring.past.len() < RETIRED_RINGS_MAX && self.to_puncture().is_none()
     }
 
     /// True if key-encryption keys must be destroyed and no subject key is wrapped under them any

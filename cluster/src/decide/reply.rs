@@ -16,7 +16,7 @@ use nethical_governance::scores::Class;
 use nethical_protocol::decision::dry_run::DryRunResult;
 use nethical_protocol::decision::{
     AgentStatus, AgentSummary, ApprovalRef, AuditPosition, Decision, Ethics, EthicsScore, LimitMode, Obligation,
-    QuotaState, Reason, Reservation, Revision, Risk, RiskFactor, SettledQuota, Settlement, Verdict, legacy_word,
+    QuotaState, Reason, Reservation, Revision, Risk, RiskFactor, SettledQuota, Settlement, Verdict, legacy_verdict,
 };
 use nethical_protocol::ids::{ControlRevision, DecisionId, GroupId, LimitNumber, LogId};
 
@@ -58,7 +58,7 @@ pub fn decision_of(
         decision_id: DecisionId { log, leaf_index: leaf.leaf_index },
         verdict: dry_run.verdict,
         allowed: dry_run.would_allow,
-        decision: legacy_word(dry_run.verdict, dry_run.agent.state).to_owned(),
+        decision: legacy_verdict(dry_run.verdict, dry_run.agent.state).to_owned(),
         reasons: dry_run.reasons,
         obligations: dry_run.obligations,
         transform: None,

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use nethical_protocol::api::{Invitation, InviteMember, MemberList, MemberOrder, MemberView, MoveView};
+use nethical_protocol::api::{Invitation, InviteMember, MemberList, MemberOperation, MemberView, MoveView};
 use nethical_protocol::control::caller::Caller;
 use nethical_protocol::error::Problem;
 use nethical_protocol::ids::NodeId;
@@ -66,34 +66,34 @@ pub async fn order(
     membership: Arc<Membership>,
     by: Arc<Caller>,
     node: NodeId,
-    order: MemberOrder,
+    order: MemberOperation,
     dry_run: bool,
 ) -> Result<MemberList, Problem> {
     let (topology, present) = (current(&membership).await?, present(&membership));
     let became = |state| Change::Became { node, state };
     let ordered = match order {
-        MemberOrder::Drain => became(MemberState::Draining),
-        MemberOrder::Undrain => became(MemberState::Up),
+        MemberOperation::Drain => became(MemberState::Draining),
+        MemberOperation::Undrain => became(MemberState::Up),
         // A node that never joined holds nothing: its invitation ends at once.
-        MemberOrder::Leave if is_invited(&topology, node) => became(MemberState::Left),
-        MemberOrder::Leave => became(MemberState::Leaving),
-        MemberOrder::Forget => became(MemberState::Lost),
-        MemberOrder::Replace { with } => Change::Replaced { node, with },
+        MemberOperation::Leave if is_invited(&topology, node) => became(MemberState::Left),
+        MemberOperation::Leave => became(MemberState::Leaving),
+        MemberOperation::Forget => became(MemberState::Lost),
+        MemberOperation::Replace { with } => Change::Replaced { node, with },
     };
     let is_new = topology.check(&ordered).map_err(invalid)?;
     if is_new {
         topology.check_space(&ordered, &present, &membership.machine.short()).map_err(invalid)?;
     }
     match order {
-        MemberOrder::Drain if is_new => {
+        MemberOperation::Drain if is_new => {
             topology.check_drain(node, &present).map_err(invalid)?;
             placements::check_spared(&membership, node).await?;
         }
-        MemberOrder::Forget if is_new && present.contains(&node) => {
+        MemberOperation::Forget if is_new && present.contains(&node) => {
             return Err(invalid(format!("node {node} can be reached, so it is not lost: let it leave")));
         }
-        MemberOrder::Forget if is_new => placements::check_spared(&membership, node).await?,
-        MemberOrder::Replace { with } if is_new && !present.contains(&with) => {
+        MemberOperation::Forget if is_new => placements::check_spared(&membership, node).await?,
+        MemberOperation::Replace { with } if is_new && !present.contains(&with) => {
             return Err(invalid(format!("node {with} cannot be reached")));
         }
         _ => {}

@@ -10,7 +10,7 @@ use std::time::Duration;
 use futures::future::join_all;
 
 use nethical_protocol::api::{
-    BehindView, GroupOrder, MoveStep, MoveView, PartitionList, PartitionQuery, PartitionView,
+    BehindView, GroupOperation, MoveStep, MoveView, PartitionList, PartitionQuery, PartitionView,
 };
 use nethical_protocol::control::caller::Caller;
 use nethical_protocol::error::{Code, Problem};
@@ -256,22 +256,22 @@ pub async fn order(
     membership: Arc<Membership>,
     by: Arc<Caller>,
     group: GroupId,
-    order: GroupOrder,
+    order: GroupOperation,
     dry_run: bool,
 ) -> Result<PartitionView, Problem> {
     let topology = current(&membership).await?;
     let (reports, present) = (Reports::collect(&membership).await, present(&membership));
     let placement = topology.placement(group).ok_or_else(|| invalid(format!("there is no partition {group}")))?;
     let ordered = match order {
-        GroupOrder::Move { to, from } => {
+        GroupOperation::Move { to, from } => {
             let wanted = topology.moved(group, from, to, &present).map_err(invalid)?;
             Change::Pinned { group, wanted }
         }
-        GroupOrder::Cancel => {
+        GroupOperation::Cancel => {
             let wanted = back(placement, reports.leader(group)).map_err(invalid)?;
             Change::Pinned { group, wanted }
         }
-        GroupOrder::Release => Change::Unpinned { group },
+        GroupOperation::Release => Change::Unpinned { group },
     };
     let is_new = topology.check(&ordered).map_err(invalid)?;
     topology.check_space(&ordered, &present, &membership.machine.short()).map_err(invalid)?;

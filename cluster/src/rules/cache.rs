@@ -8,7 +8,7 @@ use tokio::sync::watch;
 use nethical_audit::keys::Keyring;
 use nethical_env::Env;
 use nethical_protocol::error::{Code, Problem};
-use nethical_protocol::fields::is_slip;
+use nethical_protocol::fields::is_typo;
 use nethical_protocol::ids::{ControlRevision, KeyedId};
 use nethical_protocol::limits::TENANTS_OPEN_MAX;
 
@@ -107,7 +107,7 @@ impl Rules {
         if view.ended().get(name).is_some() {
             return Err(Problem::new(Code::UnknownTenant, format!("tenant {name:?} was deleted")));
         }
-        match view.tenants().map(|tenant| &tenant.spec.tenant).find(|known| is_slip(name, known)) {
+        match view.tenants().map(|tenant| &tenant.spec.tenant).find(|known| is_typo(name, known)) {
             Some(known) => {
                 let how = format!("if it is a new one, create it first: `nethical tenant put {name}`");
                 let detail = format!("there is no tenant {name:?}: did you mean {known:?}? {how}");

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::ControlRevision;
-use nethical_protocol::limits::{LEGAL_HOLDS_MAX, LEGAL_HOLDS_STANDING_MAX};
+use nethical_protocol::limits::{LEGAL_HOLDS_ACTIVE_MAX, LEGAL_HOLDS_MAX};
 use nethical_protocol::settings::retention::LegalScope;
 
 use super::{ControlState, ErasureV1, EventV1, RevisedEventV1, check_length, check_tenant, invalid};
@@ -91,8 +91,8 @@ pub(super) fn set(state: &ControlState, asked: &LegalHoldV1) -> Result<Option<Ev
             "the cluster remembers {LEGAL_HOLDS_MAX} legal holds, and has no capacity for another one"
         )));
     }
-    if standing.count() >= LEGAL_HOLDS_STANDING_MAX {
-        return Err(invalid(format!("{LEGAL_HOLDS_STANDING_MAX} legal holds stand; lift one that nobody needs first")));
+    if standing.count() >= LEGAL_HOLDS_ACTIVE_MAX {
+        return Err(invalid(format!("{LEGAL_HOLDS_ACTIVE_MAX} legal holds stand; lift one that nobody needs first")));
     }
     check_tenant(state, &asked.tenant)?;
     Ok(Some(EventV1::LegalHold(LegalHoldV1 { at_ns: state.now_ns(), ..asked.clone() })))

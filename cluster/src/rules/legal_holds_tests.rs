@@ -75,7 +75,7 @@ fn the_same_hold_twice_is_one_and_a_lifted_one_stays_lifted() {
 #[test]
 fn standing_holds_are_bounded() {
     let mut state = control();
-    for number in 0..LEGAL_HOLDS_STANDING_MAX {
+    for number in 0..LEGAL_HOLDS_ACTIVE_MAX {
         let scope = LegalScope::Agent(KeyedId((number as u128).to_be_bytes()));
         ask(&mut state, hold(scope)).expect("there is capacity");
     }

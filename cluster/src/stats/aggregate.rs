@@ -23,7 +23,7 @@ use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::GroupId;
 use nethical_protocol::limits::AGGREGATE_CELLS_MAX;
 use nethical_protocol::settings::privacy::{
-    AggregateAnswer, AggregateBy, AggregateCell, AggregateQuery, AggregateView, EPSILON_MICROS_DEFAULT, EPSILON_UNIT,
+    AggregateBy, AggregateCell, AggregateQuery, AggregateResult, AggregateView, EPSILON_MICROS_DEFAULT, EPSILON_UNIT,
     EXPORT_ACTION, EXPORT_SUBJECT, NoiseView, PER_AGENT_DEFAULT, PrivacyMode,
 };
 
@@ -49,7 +49,7 @@ type Noise = Option<(u64, u32)>;
 /// # Errors
 /// Returns a coded problem; nothing was exported. After `outcome-unknown`, repeat the request with
 /// the same id.
-pub async fn export(stats: Arc<Stats>, decider: Decider, query: AggregateQuery) -> Result<AggregateAnswer, Problem> {
+pub async fn export(stats: Arc<Stats>, decider: Decider, query: AggregateQuery) -> Result<AggregateResult, Problem> {
     query.check()?;
     query.check_closed(stats.env.clock.wall_ns())?;
     let (tenant, view) = (stats.rules.tenant(&query.tenant)?, stats.rules.view());
@@ -62,7 +62,7 @@ pub async fn export(stats: Arc<Stats>, decider: Decider, query: AggregateQuery) 
     let missing = || Problem::new(Code::OutcomeUnknown, "the export's decision was not answered");
     let decision = answer.ok_or_else(missing)?.result?;
     if !decision.allowed {
-        return Ok(AggregateAnswer::Denied(Box::new(decision)));
+        return Ok(AggregateResult::Denied(Box::new(decision)));
     }
     if noise.is_some() && !is_charged(&decision) {
         return Err(no_budget(&query.tenant));
@@ -72,7 +72,7 @@ pub async fn export(stats: Arc<Stats>, decider: Decider, query: AggregateQuery) 
         Some(noise) => blurred(&tenant, &decision.audit.leaf_hash, &bound, &counts, noise),
     };
     let cells = count::cells(query.by, &named).into_iter().zip(counts);
-    Ok(AggregateAnswer::Exported(Box::new(AggregateView {
+    Ok(AggregateResult::Exported(Box::new(AggregateView {
         mode: tenant.privacy_mode(),
         by: query.by,
         from_ns: query.from_ns,

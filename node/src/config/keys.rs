@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use nethical_cluster::runtime::options::Witness;
 use nethical_os::objects::StoreLocation;
-use nethical_protocol::fields::edits;
+use nethical_protocol::fields::edit_distance;
 use nethical_protocol::ids::NodeId;
 use nethical_protocol::network::Network;
 
@@ -244,7 +244,9 @@ pub fn nearest(path: &str) -> Option<&'static str> {
     let leaf = |text: &'static str| text.rsplit('.').next().unwrap_or(text);
     let typed = path.rsplit('.').next().unwrap_or(path);
     KEYS.iter()
-        .map(|key| (edits(path, key.path).min(edits(typed, leaf(key.path)).saturating_add(1)), key.path))
+        .map(|key| {
+            (edit_distance(path, key.path).min(edit_distance(typed, leaf(key.path)).saturating_add(1)), key.path)
+        })
         .filter(|(steps, _)| *steps <= 3)
         .min()
         .map(|(_, path)| path)

@@ -170,7 +170,8 @@ impl Authorized {
     pub async fn approval(&self, id: DecisionId) -> Result<ApprovalView, Problem> {
         self.check_record(Verb::Decide, id).await?;
         let approval = self.service.handlers().execute(&self.caller, GetApproval { decision_id: id }).await?;
-        match self.caller.role.may(Verb::Read) || approval.agent.as_ref().is_some_and(|it| self.caller.speaks_for(it)) {
+        match self.caller.role.may(Verb::Read) || approval.agent.as_ref().is_some_and(|it| self.caller.may_act_for(it))
+        {
             true => Ok(approval),
             false => Err(Problem::new(Code::NotFound, format!("there is no approval {id}"))),
         }
@@ -182,7 +183,7 @@ impl Authorized {
     /// `not-found` for other records, and if the body is gone.
     pub async fn action_of(&self, id: DecisionId) -> Result<Action, Problem> {
         self.check_record(Verb::Vouch, id).await?;
-        let action = self.service.action_of(id).await?.filter(|action| self.caller.speaks_for(&action.agent));
+        let action = self.service.action_of(id).await?.filter(|action| self.caller.may_act_for(&action.agent));
         action
             .ok_or_else(|| Problem::new(Code::NotFound, format!("there is no record {id} of this credential's agents")))
     }

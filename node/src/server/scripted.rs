@@ -218,7 +218,7 @@ fn approval(id: DecisionId, state: &str) -> ApprovalView {
 
 /// Returns a decision with this verdict.
 pub(crate) fn with_verdict(verdict: Verdict) -> Decision {
-    let word = legacy_word(verdict, AgentStatus::Active).to_owned();
+    let word = legacy_verdict(verdict, AgentStatus::Active).to_owned();
     let reason = Reason { code: "policy".into(), detail: "rule r1".into() };
     Decision { verdict, allowed: verdict.is_allowed(), decision: word, reasons: vec![reason], ..decision("r") }
 }

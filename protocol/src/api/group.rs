@@ -102,7 +102,7 @@ pub struct PartitionQuery {
 
 /// An order to a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum GroupOrder {
+pub enum GroupOperation {
     /// Move one replica to another node. Balancing leaves the partition there.
     Move {
         /// The other node.

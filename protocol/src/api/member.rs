@@ -170,7 +170,7 @@ pub struct Invitation {
 
 /// An order to a member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum MemberOrder {
+pub enum MemberOperation {
     /// Hand all partitions over to other leaders, so that the node can be stopped. Its data stays.
     Drain,
     /// Take part again.

@@ -214,7 +214,7 @@ impl Caller {
     }
 
     /// True if the caller may ask for this agent of its tenant.
-    pub fn speaks_for(&self, agent: &str) -> bool {
+    pub fn may_act_for(&self, agent: &str) -> bool {
         self.agents.is_empty() || self.agents.iter().any(|pattern| fits(pattern, agent))
     }
 }
@@ -272,7 +272,7 @@ mod tests {
     fn agents_are_named_by_patterns() {
         let speaks = |agents: &[&str], agent: &str| {
             let agents = agents.iter().map(|&agent| agent.to_owned()).collect();
-            Caller { agents, ..Caller::root("x") }.speaks_for(agent)
+            Caller { agents, ..Caller::root("x") }.may_act_for(agent)
         };
         assert!(speaks(&[], "anybody"));
         for (pattern, agent, does) in [

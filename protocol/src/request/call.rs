@@ -50,7 +50,7 @@ const IDS: [&str; 4] = ["step", "callid", "toolcallid", "tooluseid"];
 const OWN_IDS: [&str; 2] = ["id", "index"];
 const ID_BYTES_MAX: usize = 128;
 /// Deepest nesting of wrappers. OpenAI's `tool_calls` with `function` inside has two levels.
-const WRAPPERS_DEEP_MAX: u8 = 4;
+const WRAPPER_DEPTH_MAX: u8 = 4;
 
 /// A called name with its arguments.
 #[derive(Debug, Default)]
@@ -71,10 +71,10 @@ impl Call {
         }
         let carried = fields.take_where(|name, _| is_like(name, &ARGUMENTS) || is_like(name, &WRAPPERS));
         for (name, raw) in carried.into_iter().filter(|(_, raw)| raw.get() != "null") {
-            let place = fields.path(&name);
+            let path = fields.path(&name);
             match is_like(&name, &WRAPPERS) || (is_like(&name, &["params"]) && self.is_call(raw)) {
-                true => self.unwrap(&place, raw)?,
-                false => self.argue(&place, (name, raw))?,
+                true => self.unwrap(&path, raw)?,
+                false => self.read_arguments(&path, (name, raw))?,
             }
         }
         Ok(())
@@ -83,15 +83,15 @@ impl Call {
     /// Reads an object with fields of the caller's own. Unpacks those that carry arguments. All
     /// others are arguments themselves.
     pub fn free(&mut self, mut fields: JsonFields<'_>) -> Result<(), Problem> {
-        self.take_carried(&mut fields)?;
+        self.take_arguments(&mut fields)?;
         self.add(&object(fields.left()))
     }
 
     /// Removes and unpacks the fields that carry an object of arguments.
-    pub(super) fn take_carried(&mut self, fields: &mut JsonFields<'_>) -> Result<(), Problem> {
+    pub(super) fn take_arguments(&mut self, fields: &mut JsonFields<'_>) -> Result<(), Problem> {
         let carried = fields.take_where(|name, raw| is_like(name, &ARGUMENTS) && holds_object(raw));
         for (name, raw) in carried {
-            self.argue(&fields.path(&name), (name, raw))?;
+            self.read_arguments(&fields.path(&name), (name, raw))?;
         }
         Ok(())
     }
@@ -103,7 +103,7 @@ impl Call {
 
     /// Sets the called name. A second name must equal the first.
     pub fn named(&mut self, name: Option<String>) -> Result<(), Problem> {
-        self.name = agreed("names", [self.name.take(), name])?;
+        self.name = single_value("names", [self.name.take(), name])?;
         Ok(())
     }
 
@@ -128,25 +128,25 @@ impl Call {
             .is_ok_and(|inner| has(&inner, &NAMES) && (self.name.is_none() || has(&inner, &ARGUMENTS)))
     }
 
-    fn unwrap(&mut self, place: &str, raw: &RawValue) -> Result<(), Problem> {
+    fn unwrap(&mut self, path: &str, raw: &RawValue) -> Result<(), Problem> {
         self.depth += 1;
         let text = raw.get();
-        if self.depth > WRAPPERS_DEEP_MAX {
-            return Err(refusal(format!("{place}: the call is wrapped too often")));
+        if self.depth > WRAPPER_DEPTH_MAX {
+            return Err(refusal(format!("{path}: the call is wrapped too often")));
         }
         if text.starts_with('"') {
-            return self.named(read(place, raw)?);
+            return self.named(read(path, raw)?);
         }
         let calls: Vec<&RawValue> = match text.starts_with('[') {
-            true => read(place, raw)?,
+            true => read(path, raw)?,
             false => vec![raw],
         };
         if calls.len() > 1 {
             let how = "send a request for each, or all of them at /v1/decisions:batch";
-            return Err(refusal(format!("{place} has {} calls: {how}", calls.len())));
+            return Err(refusal(format!("{path} has {} calls: {how}", calls.len())));
         }
         calls.into_iter().try_for_each(|call| {
-            let mut inner = JsonFields::of(place, call.get())?;
+            let mut inner = JsonFields::of(path, call.get())?;
             self.take(&mut inner)?;
             let meta = inner.take_where(|name, _| name == "_meta");
             self.add(&object(&meta))?;
@@ -156,7 +156,7 @@ impl Call {
 
     /// Reads one field that carries arguments: an object, an object as text, or another text. Such
     /// a text is itself an argument.
-    fn argue(&mut self, place: &str, (name, raw): JsonField<'_>) -> Result<(), Problem> {
+    fn read_arguments(&mut self, path: &str, (name, raw): JsonField<'_>) -> Result<(), Problem> {
         if raw.get().starts_with('{') {
             return self.add(raw.get());
         }
@@ -165,12 +165,12 @@ impl Call {
             return Ok(());
         }
         let text: String = serde_json::from_str(raw.get())
-            .map_err(|_| refusal(format!("{place} is not an object: send arguments as {{\"name\": value}}")))?;
+            .map_err(|_| refusal(format!("{path} is not an object: send arguments as {{\"name\": value}}")))?;
         match text.trim() {
             "" | "null" => Ok(()),
             inner if is_empty_list(inner) => Ok(()),
             inner if inner.starts_with('{') => {
-                check_unique(inner).map_err(|error| malformed(place, &error))?;
+                check_unique(inner).map_err(|error| malformed(path, &error))?;
                 self.add(inner)
             }
             _ => self.add(&object(&[(name, raw)])),
@@ -192,7 +192,7 @@ impl Call {
 
 /// Returns the value that several fields give. Refuses different values, because one would be
 /// lost.
-pub fn agreed<const N: usize>(what: &str, given: [Option<String>; N]) -> Result<Option<String>, Problem> {
+pub fn single_value<const N: usize>(what: &str, given: [Option<String>; N]) -> Result<Option<String>, Problem> {
     let mut given = given.into_iter().flatten();
     let first = given.next();
     match given.find(|other| Some(other) != first.as_ref()) {
@@ -204,8 +204,8 @@ pub fn agreed<const N: usize>(what: &str, given: [Option<String>; N]) -> Result<
     }
 }
 
-fn read<'a, T: Deserialize<'a>>(place: &str, raw: &'a RawValue) -> Result<T, Problem> {
-    serde_json::from_str(raw.get()).map_err(|error| malformed(place, &error))
+fn read<'a, T: Deserialize<'a>>(path: &str, raw: &'a RawValue) -> Result<T, Problem> {
+    serde_json::from_str(raw.get()).map_err(|error| malformed(path, &error))
 }
 
 fn refusal(detail: String) -> Problem {
@@ -227,11 +227,11 @@ fn is_empty_list(text: &str) -> bool {
 
 /// Checks a call id. The permitted characters leave no space for prose or commands, so detectors
 /// need not read ids.
-fn check_id(place: &str, raw: &RawValue) -> Result<(), Problem> {
+fn check_id(path: &str, raw: &RawValue) -> Result<(), Problem> {
     let is_sign = |byte: u8| byte.is_ascii_alphanumeric() || b"_-.:/|=+".contains(&byte);
     let text = raw.get().trim_matches('"');
     match text.len() <= ID_BYTES_MAX && text.bytes().all(is_sign) {
         true => Ok(()),
-        false => Err(refusal(format!("{place} is an id of the call: letters, digits and `_-.:/|=+` alone"))),
+        false => Err(refusal(format!("{path} is an id of the call: letters, digits and `_-.:/|=+` alone"))),
     }
 }

@@ -3,7 +3,7 @@
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
-use super::call::agreed;
+use super::call::single_value;
 use crate::action::Action;
 use crate::error::Problem;
 use crate::fields::{JsonFields, unknown, whole};
@@ -68,7 +68,7 @@ impl Options {
     pub(super) fn onto(self, action: Action, line: &mut JsonFields<'_>) -> Result<Action, Problem> {
         let mut says = |name: &'static str| line.read::<bool>(name).map(Option::unwrap_or_default);
         let (explain, critical, receipt) = (says("explain")?, says("critical")?, says("receipt")?);
-        let approval = agreed("approvals", [self.approval, line.read("approval")?])?;
+        let approval = single_value("approvals", [self.approval, line.read("approval")?])?;
         Ok(Action {
             explain: self.explain.unwrap_or_default() || explain,
             approval: approval.unwrap_or_default(),

@@ -53,10 +53,10 @@ pub fn user_in(context_json: &str) -> Option<String> {
     if !["\"user\"", "\\"].iter().any(|mark| context_json.contains(mark)) {
         return None;
     }
-    let said = serde_json::from_str::<UserField<'_>>(context_json).ok()?.user?;
-    let id = match said.get().starts_with('{') {
-        true => serde_json::from_str::<User<'_>>(said.get()).ok()?.id.get(),
-        false => said.get(),
+    let raw_user = serde_json::from_str::<UserField<'_>>(context_json).ok()?.user?;
+    let id = match raw_user.get().starts_with('{') {
+        true => serde_json::from_str::<User<'_>>(raw_user.get()).ok()?.id.get(),
+        false => raw_user.get(),
     };
     let is_number = id.starts_with(|first: char| first.is_ascii_digit() || first == '-');
     let name = if is_number { Some(id.to_owned()) } else { serde_json::from_str::<String>(id).ok() };

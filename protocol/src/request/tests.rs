@@ -8,7 +8,7 @@ fn read_as(text: &str, dialect: Dialect) -> Action {
     read(text, dialect).unwrap_or_else(|problem| panic!("{text}: {problem}")).action
 }
 
-fn told(text: &str) -> String {
+fn error_of(text: &str) -> String {
     let problem = read(text, Dialect::Native).expect_err(text);
     assert_eq!(problem.code, Code::MalformedRequest, "{text}");
     problem.detail
@@ -62,7 +62,7 @@ fn members_that_carry_arguments_are_put_together_and_none_is_dropped() {
     assert_eq!(args(r#""args":{"wei":2500000000000000000001}"#), r#"{"wei":2500000000000000000001}"#);
     let properties = r#""action":{"properties":{"args":{"a":1},"soft":true}}"#;
     assert_eq!(args(properties), r#"{"a":1,"soft":true}"#);
-    let refused = |more: &str| told(&format!(r#"{{{WHO},"name":"n",{more}}}"#));
+    let refused = |more: &str| error_of(&format!(r#"{{{WHO},"name":"n",{more}}}"#));
     let twice = "`a` comes twice in the arguments: send it once";
     assert_eq!(refused(r#""args":{"a":1},"input":{"a":2}"#), twice);
     assert_eq!(refused(r#""action":{"properties":{"args":{"a":1},"a":2}}"#), twice);
@@ -81,7 +81,7 @@ fn whole_numbers_may_have_a_point() {
         assert_eq!((read[0].amount, read[0].ttl_s), (amount, ttl_s), "{cost}");
     }
     for cost in ["812.5", "-1.0", "1e-3"] {
-        assert!(told(&with(cost)).starts_with("cost.tokens: "), "{cost}");
+        assert!(error_of(&with(cost)).starts_with("cost.tokens: "), "{cost}");
     }
 }
 
@@ -101,13 +101,13 @@ fn what_is_unknown_is_refused_with_the_name_that_was_meant() {
         ),
         (r#""subject":{"properties":{"tenant":"u"}}"#, r#"two tenants are named: "t" and "u""#),
     ] {
-        assert_eq!(told(&format!(r#"{{{WHO},"name":"n",{more}}}"#)), expected);
+        assert_eq!(error_of(&format!(r#"{{{WHO},"name":"n",{more}}}"#)), expected);
     }
-    assert_eq!(told(r#"{"agent_id":"a","kind":"message","name":"n"}"#), "tenant is missing");
-    let slip = told(r#"{"tenat":"t","agent_id":"a","kind":"message","name":"n"}"#);
+    assert_eq!(error_of(r#"{"agent_id":"a","kind":"message","name":"n"}"#), "tenant is missing");
+    let slip = error_of(r#"{"tenat":"t","agent_id":"a","kind":"message","name":"n"}"#);
     assert_eq!(slip, "unknown field `tenat`: did you mean `tenant`?");
     assert!(
-        told(r#"{"tenant":"t","agent_id":"a","kind":"message","name":"n","name":"m"}"#)
+        error_of(r#"{"tenant":"t","agent_id":"a","kind":"message","name":"n","name":"m"}"#)
             .starts_with("`name` comes twice")
     );
 }
@@ -119,11 +119,11 @@ fn ids_of_a_call_are_labels() {
         assert_eq!(read_as(&with(id), Dialect::Native).args_json, "{}", "{id}");
     }
     for id in [r#""rm -rf /""#, r#"{"a":1}"#, r#""${IFS}""#] {
-        assert!(told(&with(id)).starts_with("id is an id of the call"), "{id}");
+        assert!(error_of(&with(id)).starts_with("id is an id of the call"), "{id}");
     }
-    let unmarked = told(&with("7").replace(r#""type":"tool_use","#, ""));
+    let unmarked = error_of(&with("7").replace(r#""type":"tool_use","#, ""));
     assert!(unmarked.starts_with("unknown field `id`"), "it may be meant as the request's: {unmarked}");
-    let deletes = told(&with("7").replace(r#""type":"tool_use""#, r#""method":"DELETE""#));
+    let deletes = error_of(&with("7").replace(r#""type":"tool_use""#, r#""method":"DELETE""#));
     assert_eq!(deletes, r#"method is "DELETE", which marks no call"#);
 }
 
@@ -156,5 +156,5 @@ fn mcps_binding_of_authzen_names_the_tool_as_the_resource() {
 #[test]
 fn wrappers_in_wrappers_end() {
     let deep = format!(r#"{{{WHO},{}"name":"n"{}}}"#, r#""function":{"#.repeat(60), "}".repeat(60));
-    assert!(told(&deep).ends_with("the call is wrapped too often"));
+    assert!(error_of(&deep).ends_with("the call is wrapped too often"));
 }

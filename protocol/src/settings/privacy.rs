@@ -205,7 +205,7 @@ pub struct NoiseView {
 
 /// Result of an export request.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum AggregateAnswer {
+pub enum AggregateResult {
     /// Allowed: the aggregate.
     Exported(Box<AggregateView>),
     /// Denied. Nothing was exported or charged.

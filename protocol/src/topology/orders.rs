@@ -13,7 +13,7 @@ use crate::ids::{GroupId, NodeId};
 use crate::probe;
 
 /// Maximum number of planned changes per partition. Plans come to rest much earlier.
-const FORESEEN_MAX: usize = 16;
+const PLANNED_CHANGES_MAX: usize = 16;
 
 impl Topology {
     /// Checks that a node can leave: the others must be able to hold all its replicas.
@@ -47,12 +47,12 @@ impl Topology {
     /// Checks that a partition has a majority of its replicas without this node. Those count that
     /// are present and not about to be restarted.
     fn check_without(&self, placement: &Placement, node: NodeId, present: &BTreeSet<NodeId>) -> Result<(), String> {
-        let is_away = |other: &&NodeId| {
+        let is_absent = |other: &&NodeId| {
             let draining = self.state(**other) == Some(MemberState::Draining);
             **other == node || (draining && !probe::planted("veto-judges-alone")) || !present.contains(other)
         };
         let Placement { group, wanted, .. } = placement;
-        if wanted.iter().filter(is_away).count() * 2 < wanted.len() {
+        if wanted.iter().filter(is_absent).count() * 2 < wanted.len() {
             return Ok(());
         }
         let why = match wanted.len() {
@@ -192,7 +192,7 @@ impl Topology {
 
     /// The topology after all changes that [`Topology::next`] will choose.
     pub fn at_rest(mut self, present: &BTreeSet<NodeId>, full: &BTreeSet<NodeId>) -> Self {
-        for _ in 0..self.groups.len() * FORESEEN_MAX {
+        for _ in 0..self.groups.len() * PLANNED_CHANGES_MAX {
             match self.next(present, full) {
                 Some(next) => self.fold(&next),
                 None if self.groups.iter().any(Placement::is_moving) => {

@@ -27,10 +27,10 @@ impl Stage {
     pub(super) async fn change_members(&self, order: &OrderKind, rng: &mut ChaCha12Rng) -> Result<(), Problem> {
         match order {
             OrderKind::Join => self.join(rng).await,
-            OrderKind::Leave { node } => self.leave(*node, MemberOrder::Leave, rng).await,
+            OrderKind::Leave { node } => self.leave(*node, MemberOperation::Leave, rng).await,
             OrderKind::Forget { node } => self.forget(NodeId(*node), rng).await,
             OrderKind::Replace { node, with } => {
-                self.leave(*node, MemberOrder::Replace { with: NodeId(*with) }, rng).await
+                self.leave(*node, MemberOperation::Replace { with: NodeId(*with) }, rng).await
             }
             OrderKind::Move { group, to } => self.move_group(GroupId(*group), NodeId(*to), rng).await,
             OrderKind::Drain { node, for_ms } => self.drain(*node, *for_ms, rng).await,
@@ -59,20 +59,20 @@ impl Stage {
 
     /// Drains a node for some time.
     async fn drain(&self, node: u64, for_ms: u64, rng: &mut ChaCha12Rng) -> Result<(), Problem> {
-        self.order_member(node, MemberOrder::Drain, rng).await?;
+        self.order_member(node, MemberOperation::Drain, rng).await?;
         sometimes!(true, "a node was drained");
         self.fleet.clock().sleep(Duration::from_millis(for_ms)).await;
-        self.order_member(node, MemberOrder::Undrain, rng).await.map(drop)
+        self.order_member(node, MemberOperation::Undrain, rng).await.map(drop)
     }
 
     /// Lets a node begin to leave, and calls that off before it has left.
     async fn waver(&self, node: u64, for_ms: u64, rng: &mut ChaCha12Rng) -> Result<(), Problem> {
-        self.order_member(node, MemberOrder::Leave, rng).await?;
+        self.order_member(node, MemberOperation::Leave, rng).await?;
         self.fleet.clock().sleep(Duration::from_millis(for_ms)).await;
-        let Ok(list) = self.order_member(node, MemberOrder::Undrain, rng).await else {
+        let Ok(list) = self.order_member(node, MemberOperation::Undrain, rng).await else {
             // The call came too late, or its outcome is unknown.
             let is_leaving = |list: MemberList| state_of(&list, node) != Some(MemberState::Up);
-            let _ = self.order_member(node, MemberOrder::Leave, rng).await;
+            let _ = self.order_member(node, MemberOperation::Leave, rng).await;
             let listed = self.administer(rng, |service| async move { service.execute(ListMembers {}).await }).await;
             return if listed.map_or(true, is_leaving) { self.see_off(node, rng).await } else { Ok(()) };
         };
@@ -81,7 +81,7 @@ impl Stage {
     }
 
     /// Lets a node leave, waits until it holds nothing, and takes its machine away.
-    async fn leave(&self, node: u64, order: MemberOrder, rng: &mut ChaCha12Rng) -> Result<(), Problem> {
+    async fn leave(&self, node: u64, order: MemberOperation, rng: &mut ChaCha12Rng) -> Result<(), Problem> {
         self.order_member(node, order, rng).await?;
         self.see_off(node, rng).await
     }
@@ -106,7 +106,7 @@ impl Stage {
 
     /// Declares a node lost that may still run. It must hear that as soon as it reaches the others.
     async fn forget(&self, node: NodeId, rng: &mut ChaCha12Rng) -> Result<(), Problem> {
-        self.order_member(node.0, MemberOrder::Forget, rng).await?;
+        self.order_member(node.0, MemberOperation::Forget, rng).await?;
         sometimes!(self.fleet.node(node).is_some(), "a node was declared lost while it ran");
         self.await_farewell(node).await;
         Ok(())
@@ -158,15 +158,20 @@ impl Stage {
         Ok(())
     }
 
-    async fn order_member(&self, node: u64, order: MemberOrder, rng: &mut ChaCha12Rng) -> Result<MemberList, Problem> {
+    async fn order_member(
+        &self,
+        node: u64,
+        order: MemberOperation,
+        rng: &mut ChaCha12Rng,
+    ) -> Result<MemberList, Problem> {
         let ordered = self.administer(rng, move |service| async move {
             let (node, body) = (NodeId(node), DryRun::default());
             match order {
-                MemberOrder::Drain => service.execute(DrainMember { node, body }).await,
-                MemberOrder::Undrain => service.execute(UndrainMember { node, body }).await,
-                MemberOrder::Leave => service.execute(RemoveMember { node, body }).await,
-                MemberOrder::Forget => service.execute(ForgetMember { node, body }).await,
-                MemberOrder::Replace { with } => {
+                MemberOperation::Drain => service.execute(DrainMember { node, body }).await,
+                MemberOperation::Undrain => service.execute(UndrainMember { node, body }).await,
+                MemberOperation::Leave => service.execute(RemoveMember { node, body }).await,
+                MemberOperation::Forget => service.execute(ForgetMember { node, body }).await,
+                MemberOperation::Replace { with } => {
                     service.execute(ReplaceMember { node, body: ReplaceRequest { with, dry_run: false } }).await
                 }
             }

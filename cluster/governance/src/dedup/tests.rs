@@ -1,6 +1,6 @@
 //! Tests of the memory of requests: ages, retries, and tenants that flood it.
 
-use nethical_protocol::limits::REQUEST_AHEAD_MAX_MS;
+use nethical_protocol::limits::REQUEST_SKEW_MAX_MS;
 
 use super::*;
 
@@ -95,7 +95,7 @@ fn an_id_that_comes_back_with_another_time_is_still_known() {
 fn a_client_whose_clock_is_wrong_is_decided_once() {
     let mut dedup = Dedup::new(DedupBounds::default());
     let now_ms = 5_000_000_000;
-    for (id, ahead_ms) in [(1, REQUEST_AHEAD_MAX_MS), (2, REQUEST_AHEAD_MAX_MS + 1), (3, 120_000), (4, u64::MAX / 2)] {
+    for (id, ahead_ms) in [(1, REQUEST_SKEW_MAX_MS), (2, REQUEST_SKEW_MAX_MS + 1), (3, 120_000), (4, u64::MAX / 2)] {
         let request = request(id, now_ms + ahead_ms);
         assert_eq!(execute(&mut dedup, ONE, &request, now_ms), None);
         for later_ms in [0, 1, 60_000, 120_000, 3_000_000] {

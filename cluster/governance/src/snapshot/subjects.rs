@@ -1,7 +1,7 @@
 //! Snapshot records of wrapped keys and of key-encryption keys by number.
 
 use nethical_protocol::ids::ControlRevision;
-use nethical_protocol::limits::{COLD_FILES_PER_GROUP_MAX, ERASURES_MAX, RINGS_PAST_MAX};
+use nethical_protocol::limits::{COLD_FILES_PER_GROUP_MAX, ERASURES_MAX, RETIRED_RINGS_MAX};
 
 use super::{SnapshotError, contents, pairs};
 use crate::subject::{ColdFile, Entry, ErasedV1, KeyId, Ring, Subjects, UsageBitmap};
@@ -30,7 +30,7 @@ pub(super) fn record(subjects: &Subjects) -> SubjectsV1 {
 pub(super) fn read(record: SubjectsV1) -> Result<Subjects, SnapshotError> {
     let SubjectsV1 { keys, seen, ring, erasing, cold } = record;
     let are_valid = keys.iter().all(|(id, ..)| if let KeyId::Seed(seed) = id { seed.is_valid() } else { true });
-    let is_bounded = cold.len() <= COLD_FILES_PER_GROUP_MAX && ring.past.len() <= RINGS_PAST_MAX;
+    let is_bounded = cold.len() <= COLD_FILES_PER_GROUP_MAX && ring.past.len() <= RETIRED_RINGS_MAX;
     if !are_valid || !is_bounded || erasing.len() > ERASURES_MAX {
         return Err(contents("the subjects' keys are out of their bounds"));
     }

@@ -8,7 +8,7 @@ use nethical_governance::outcome::{OutcomeV1, ReasonV1};
 use nethical_protocol::control::{ControlFact, KeyPart, LimitFact, LimitKind, Placement, TenantFact};
 use nethical_protocol::decision::{LimitMode, Verdict};
 use nethical_protocol::ids::LimitNumber;
-use nethical_protocol::limits::REQUEST_AHEAD_MAX_MS;
+use nethical_protocol::limits::REQUEST_SKEW_MAX_MS;
 use proptest::prelude::*;
 
 use crate::bench::{Bench, SECOND_NS, START_NS, id, limit, request};
@@ -280,11 +280,11 @@ proptest! {
         for (wait_ms, name, body, back_ms) in steps {
             bench.now_ns += wait_ms * 1_000_000;
             let now_ms = bench.now_ns / 1_000_000;
-            let issued_ms = now_ms + REQUEST_AHEAD_MAX_MS + 1_000 - back_ms;
+            let issued_ms = now_ms + REQUEST_SKEW_MAX_MS + 1_000 - back_ms;
             let mut decide = bench.decision("a");
             decide.request = request(&name.to_string(), &body.to_string(), issued_ms);
             let applied = bench.apply(HeaderV1::Decide(decide));
-            let issued_ms = if issued_ms > now_ms + REQUEST_AHEAD_MAX_MS { now_ms } else { issued_ms };
+            let issued_ms = if issued_ms > now_ms + REQUEST_SKEW_MAX_MS { now_ms } else { issued_ms };
             match naive.answer((name, body, issued_ms), now_ms) {
                 Some(refusal) => prop_assert_eq!(applied.outcome, refusal),
                 None => {

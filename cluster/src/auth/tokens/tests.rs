@@ -207,7 +207,7 @@ fn a_claim_names_one_agent_of_a_tenant_that_exists() {
         tokens.caller(&view, &at(0), &maker.token(&claims))
     };
     let caller = bot("bank".into(), "cashier").expect("it counts");
-    assert!(caller.speaks_for("cashier") && !caller.speaks_for("other"));
+    assert!(caller.may_act_for("cashier") && !caller.may_act_for("other"));
     assert_eq!(caller.tenant.as_deref(), Some("bank"));
     for (team, sub) in [(json!("shop"), "a"), (json!(""), "a"), (json!(null), "a"), (json!("bank"), "*")] {
         assert!(bot(team.clone(), sub).is_err(), "{team} {sub}");

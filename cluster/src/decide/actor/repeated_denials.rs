@@ -18,7 +18,7 @@ use nethical_governance::ledger::Ledger;
 use nethical_protocol::decision::Verdict;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::DecisionId;
-use nethical_protocol::limits::{DENIALS_BEFORE_MEMORY, REMEMBERED_DENIALS_MAX};
+use nethical_protocol::limits::{CACHED_DENIALS_MAX, DENIALS_BEFORE_CACHING};
 use nethical_protocol::sometimes;
 
 /// Maximum time for answering from memory, whatever Retry-After says. Settlements can free amounts
@@ -93,7 +93,7 @@ impl Denials {
             control_rev: ledger.control_revision().0,
             agent_version: ledger.agent_version(actor),
         };
-        let stands = denial.times >= DENIALS_BEFORE_MEMORY && now < denial.stands_until && denial.basis == basis;
+        let stands = denial.times >= DENIALS_BEFORE_CACHING && now < denial.stands_until && denial.basis == basis;
         (stands && !ledger.is_decided(actor.tenant, request)).then(|| (denial.id, denial.retry_at.saturating_sub(now)))
     }
 }
@@ -122,7 +122,7 @@ impl Repeats {
     /// Counts one repeat. Beyond the bound, repeats are answered but not counted.
     pub fn count(&self, actor: ActorKeys, of: DecisionId) {
         let mut counts = self.0.lock();
-        if counts.len() < REMEMBERED_DENIALS_MAX || counts.contains_key(&of.leaf_index) {
+        if counts.len() < CACHED_DENIALS_MAX || counts.contains_key(&of.leaf_index) {
             counts.entry(of.leaf_index).or_insert((actor, 0)).1 += 1;
         }
     }

@@ -20,7 +20,7 @@ use nethical_protocol::api::{GetStatus, ListTenants, PutTenant};
 use nethical_protocol::control::TenantSpec;
 use nethical_protocol::decision::ItemAnswer;
 use nethical_protocol::error::Code;
-use nethical_protocol::fields::is_slip;
+use nethical_protocol::fields::is_typo;
 use nethical_protocol::limits;
 use nethical_protocol::status::ClusterStatus;
 
@@ -200,7 +200,7 @@ fn has_code(error: &anyhow::Error, code: Code) -> bool {
 /// tenant or of one with as many actions, or only administrators create tenants in this cluster.
 fn doubt(tenant: &str, tenants: &Actions<'_>, there: &BTreeSet<&str>, has_token: bool) -> Option<String> {
     let named = tenants.iter().filter(|(other, count)| **other != tenant && **count >= tenants[tenant]);
-    let twin = there.iter().chain(named.map(|(other, _)| other)).find(|known| is_slip(tenant, known));
+    let twin = there.iter().chain(named.map(|(other, _)| other)).find(|known| is_typo(tenant, known));
     match twin {
         Some(twin) => Some(format!("there is no tenant {tenant:?}: did you mean {twin:?}?")),
         None => has_token.then(|| format!("there is no tenant {tenant:?}")),

@@ -158,7 +158,7 @@ pub fn rows(summary: &Summary) -> Vec<[String; 2]> {
 pub mod tests {
     use super::*;
     use nethical_protocol::decision::{
-        AgentStatus, AgentSummary, AuditPosition, Decision, Reason, Revision, Risk, Verdict, legacy_word,
+        AgentStatus, AgentSummary, AuditPosition, Decision, Reason, Revision, Risk, Verdict, legacy_verdict,
     };
     use nethical_protocol::error::Code;
     use nethical_protocol::ids::{ControlRevision, DecisionId, GroupId, LogId};
@@ -171,7 +171,7 @@ pub mod tests {
             decision_id,
             verdict,
             allowed: verdict.is_allowed(),
-            decision: legacy_word(verdict, AgentStatus::Active).to_owned(),
+            decision: legacy_verdict(verdict, AgentStatus::Active).to_owned(),
             reasons: vec![],
             obligations: vec![],
             transform: None,

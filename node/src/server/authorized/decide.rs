@@ -128,7 +128,7 @@ impl Authorized {
         action.cost = std::mem::take(&mut action.cost).into_iter().map(Cost::counted).collect::<Result<_, _>>()?;
         check(action)?;
         self.check(Verb::Decide, Some(&action.tenant))?;
-        if !self.caller.speaks_for(&action.agent) {
+        if !self.caller.may_act_for(&action.agent) {
             let agents = self.caller.agents.join(", ");
             return Err(forbidden(format!("this credential asks for {agents}, not for {:?}", action.agent)));
         }

@@ -12,7 +12,7 @@ use nethical_protocol::decision::Decision;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::DecisionId;
 use nethical_protocol::limits::REQUEST_ID_BYTES_MAX;
-use nethical_protocol::settings::privacy::{AggregateAnswer, AggregateBy, AggregateQuery, AggregateView};
+use nethical_protocol::settings::privacy::{AggregateBy, AggregateQuery, AggregateResult, AggregateView};
 
 use super::answer;
 use super::call::{Call, Handled, Reply};
@@ -93,7 +93,7 @@ pub async fn export(call: Call) -> Handled {
     query.check()?;
     call.api.check(Verb::Read, Some(&query.tenant))?;
     match call.api.service.aggregate(query).await? {
-        AggregateAnswer::Exported(view) => Ok(Reply::json(&view)?.header("x-request-id", &id.text)),
-        AggregateAnswer::Denied(decision) => answer::denied(&decision, &id.text),
+        AggregateResult::Exported(view) => Ok(Reply::json(&view)?.header("x-request-id", &id.text)),
+        AggregateResult::Denied(decision) => answer::denied(&decision, &id.text),
     }
 }

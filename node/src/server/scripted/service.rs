@@ -19,7 +19,7 @@ use nethical_protocol::decision::{ActionOutcome, AuditPosition, Decision, ItemAn
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{DecisionId, GroupId};
 use nethical_protocol::settings::privacy::{
-    AggregateAnswer, AggregateCell, AggregateQuery, AggregateView, PrivacyMode,
+    AggregateCell, AggregateQuery, AggregateResult, AggregateView, PrivacyMode,
 };
 use nethical_protocol::status::ReadyCheck;
 
@@ -78,7 +78,7 @@ impl Service for Scripted {
         self.checks.lock().clone()
     }
 
-    fn aggregate(&self, query: AggregateQuery) -> Answer<'_, AggregateAnswer> {
+    fn aggregate(&self, query: AggregateQuery) -> Answer<'_, AggregateResult> {
         let call = format!("aggregate {query:?}");
         let denied = self.decisions.lock().pop_front().and_then(Result::ok);
         let view = AggregateView {
@@ -91,8 +91,8 @@ impl Service for Scripted {
             noise: None,
             decision: decision(&query.request_id),
         };
-        let exported = AggregateAnswer::Exported(Box::new(view));
-        self.answer(call, denied.map_or(exported, |denied| AggregateAnswer::Denied(Box::new(denied))))
+        let exported = AggregateResult::Exported(Box::new(view));
+        self.answer(call, denied.map_or(exported, |denied| AggregateResult::Denied(Box::new(denied))))
     }
 
     fn identify(&self, proof: &Proof) -> Result<Caller, Problem> {

@@ -1,6 +1,6 @@
 //! Tries all sorts of answers with all sorts of callers.
 
-use nethical_protocol::decision::{AgentSummary, AuditPosition, Reason, Revision, Risk, legacy_word};
+use nethical_protocol::decision::{AgentSummary, AuditPosition, Reason, Revision, Risk, legacy_verdict};
 use nethical_protocol::ids::{ControlRevision, DecisionId, GroupId, LogId};
 
 use super::*;
@@ -14,7 +14,7 @@ pub(super) fn decision(verdict: Verdict) -> Decision {
         decision_id: ID,
         verdict,
         allowed: verdict.is_allowed(),
-        decision: legacy_word(verdict, AgentStatus::Active).into(),
+        decision: legacy_verdict(verdict, AgentStatus::Active).into(),
         reasons: vec![Reason { code: "policy".into(), detail: "work: ordinary work".into() }],
         obligations: vec![],
         transform: None,

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use sha2::{Digest, Sha256};
 
 use nethical_protocol::ids::{GroupId, KeyedId, LogId};
-use nethical_protocol::limits::REQUEST_AHEAD_MAX_MS;
+use nethical_protocol::limits::REQUEST_SKEW_MAX_MS;
 
 use super::erased::Erased;
 use super::{BadEntry, Checked, Report, Verifier};
@@ -230,7 +230,7 @@ impl<'a> GroupCheck<'a> {
     fn note_request(&mut self, at: u64, leaf: &LeafV1) {
         if let LeafEvent::Decision(decision) = &leaf.event
             && decision.client_chosen
-            && (1..=leaf.now_ns / 1_000_000 + REQUEST_AHEAD_MAX_MS).contains(&decision.issued_at_ms)
+            && (1..=leaf.now_ns / 1_000_000 + REQUEST_SKEW_MAX_MS).contains(&decision.issued_at_ms)
         {
             self.requests.push(((decision.request, decision.issued_at_ms), at));
         }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use nethical_protocol::fields::is_slip;
+use nethical_protocol::fields::is_typo;
 use nethical_protocol::limits::POLICY_BANDS_MAX;
 
 use super::Parsed;
@@ -98,7 +98,7 @@ pub fn find_typos(text: &str, parsed: &Parsed) -> Vec<PolicyError> {
         let mut named = BTreeSet::new();
         names_in(record, &parsed.json, &mut named);
         // `role` and `group` are usual as well.
-        for name in named.iter().filter(|name| is_slip(name, usual) && !usual.starts_with(&***name)) {
+        for name in named.iter().filter(|name| is_typo(name, usual) && !usual.starts_with(&***name)) {
             let message = format!("context.{record} has no usual attribute `{name}`");
             problems.push(parsed.problem(text, name, message).with_help(format!("did you mean `{usual}`?")));
         }

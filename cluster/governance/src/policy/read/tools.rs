@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use nethical_protocol::fields::{is_slip, nearest};
+use nethical_protocol::fields::{is_typo, nearest};
 
 use super::Parsed;
 use crate::analysis::names;
@@ -21,7 +21,7 @@ pub fn check(text: &str, parsed: &Parsed, tools: &Tools, given: Option<&Attribut
     let meant: Vec<&ToolSignature> = tools.meant(name).collect();
     if meant.is_empty() {
         let typed = names::with_server(name);
-        let slip = tools.iter().find(|tool| is_slip(&typed, &tool.name));
+        let slip = tools.iter().find(|tool| is_typo(&typed, &tool.name));
         let to_message = |tool: &ToolSignature| {
             let message = format!("no imported tool is called {name:?}");
             parsed.problem(text, "resource", message).with_help(format!("did you mean {:?}?", tool.name))
