@@ -135,7 +135,7 @@ async fn begin(
     let ring_keys = RingKeys::open(env.disk.clone(), scope.clone(), &keyring, options.node)
         .await
         .map_err(failed("the key-encryption keys"))?;
-    let parts = (env.disk.clone(), env.heavy.clone());
+    let parts = (env.disk.clone(), env.blocking_pool.clone());
     let texts = Texts::open(parts, scope.clone(), &keyring, options.node).await.map_err(failed("the text indexes"))?;
     let promoted =
         Promoted::open(env.disk.clone(), options.promoted_bytes).await.map_err(failed("parts of cold files"))?;

@@ -29,10 +29,10 @@ use nethical_env::clock::RealClock;
 use nethical_env::{Clock, Env, KeyringFile, Objects, Scope};
 use nethical_governance::policy::default_bundle_text;
 use nethical_os::disk::RealDisk;
-use nethical_os::http::HttpOutside;
+use nethical_os::http::RealHttpClient;
 use nethical_os::objects::StoreObjects;
 use nethical_os::presence::PresenceTable;
-use nethical_os::quic::{Ground, QuicOptions, QuicPeerTransport, find_twin};
+use nethical_os::quic::{NetworkStack, QuicOptions, QuicPeerTransport, find_duplicate};
 use nethical_os::sled::SledKv;
 use nethical_protocol::ids::NodeId;
 use nethical_protocol::ring::RingNode;
@@ -186,7 +186,7 @@ async fn serve_in(scope: &Scope, (disk, ballast): (RealDisk, Ballast), config: &
     tracing::info!(node = %config.node, region = %config.region, residency_domain = %config.residency_domain, http = %config.http_listen, quic = %config.quic_listen, "listeners are open");
     let (mut refusal, clock) = (handles.membership.refusal.subscribe(), handles.env.clock.clone());
     let ended = tokio::select! {
-        Some(words) = nethical_env::timeout(&*clock, TWIN_WAIT, transport.refused_as_twin()) => Err(twin(&words)),
+        Some(words) = nethical_env::timeout(&*clock, TWIN_WAIT, transport.refused_as_duplicate()) => Err(twin(&words)),
         asked = wait_for_signal() => asked.map(|()| Ended::Stopped),
         refusal = refusal.wait_for(Option::is_some) => match refusal.ok().and_then(|refusal| refusal.clone()) {
             Some(Refusal::StartAgain) => Ok(Ended::StartAgain),
@@ -210,7 +210,7 @@ async fn refuse_twin(config: &NodeConfig, disk: &RealDisk, identity: Identity) -
     let former = known.and_then(|known| Some(known.member(node)?.addresses.peer.clone()));
     let own = config.peers.iter().filter(|peer| peer.id == node).map(|peer| peer.peer.clone());
     let (names, clock): (Vec<String>, Arc<dyn Clock>) = (own.chain(former).collect(), Arc::new(RealClock::new()));
-    let found = find_twin(&clock, node, &names, (identity.chain, identity.key, identity.authorities)).await?;
+    let found = find_duplicate(&clock, node, &names, (identity.chain, identity.key, identity.authorities)).await?;
     found.map_or(Ok(()), |address| Err(twin(&format!("node {node} runs already at {address}"))))
 }
 
@@ -246,7 +246,7 @@ fn env(
     let quic = QuicOptions {
         node: config.node,
         cluster_id,
-        ground: Ground::listen(config.peer_listen)?,
+        ground: NetworkStack::listen(config.peer_listen)?,
         peers: config.peers.iter().map(|peer| (peer.id, peer.peer.clone())).collect(),
         certificate_chain: identity.chain,
         key: identity.key,
@@ -257,11 +257,11 @@ fn env(
     let kv = SledKv::open(&config.data_dir.join("sled"), "directory").context("the local index (it may be deleted)")?;
     let directory = Arc::new(PresenceTable::new(config.node, clock.clone()));
     let (disk, kv) = (Arc::new(disk), Arc::new(kv));
-    let outside = Arc::new(HttpOutside::new().context("the client for witnesses")?);
-    let heavy = Arc::new(nethical_os::disk::Aside::default());
+    let http = Arc::new(RealHttpClient::new().context("the client for witnesses")?);
+    let blocking_pool = Arc::new(nethical_os::disk::RealBlockingPool::default());
     let objects = objects(config, &clock)?;
     let (scope, seen) = (scope.clone(), transport.clone());
-    Ok((Env { clock, scope, transport, outside, disk, keyring, kv, directory, heavy, objects }, seen))
+    Ok((Env { clock, scope, transport, http, disk, keyring, kv, directory, blocking_pool, objects }, seen))
 }
 
 /// Opens the store of the cold tier. Its credentials come from the environment variables of its own

@@ -465,13 +465,13 @@ impl Fleet {
             clock: clock.clone(),
             scope: scope.clone(),
             transport,
-            outside: Arc::new(self.inner.witness.clone()),
+            http: Arc::new(self.inner.witness.clone()),
             disk: Arc::new(machine.disk.clone()),
             keyring: Arc::new(machine.keyring.clone()),
             kv: machine.kv.clone(),
             directory: Arc::new(PresenceTable::new(node, clock)),
             objects: Some(self.inner.objects.attach(node, scope.clone())),
-            heavy: Arc::new(nethical_env::AtOnce),
+            blocking_pool: Arc::new(nethical_env::InlinePool),
         };
         (env, scope)
     }

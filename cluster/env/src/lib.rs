@@ -32,7 +32,7 @@ pub struct Env {
     /// The other nodes.
     pub transport: Arc<dyn Transport>,
     /// Services outside the cluster.
-    pub outside: Arc<dyn HttpClient>,
+    pub http: Arc<dyn HttpClient>,
     /// This node's data directory.
     pub disk: Arc<dyn Disk>,
     /// Sealed file with this node's first keys. It is stored apart from the data.
@@ -42,7 +42,7 @@ pub struct Env {
     /// Presence of the other nodes.
     pub directory: Arc<dyn Directory>,
     /// Runs long computations.
-    pub heavy: Arc<dyn BlockingPool>,
+    pub blocking_pool: Arc<dyn BlockingPool>,
     /// The cluster's object store, if it has one. Without it no segment moves to the cold tier.
     pub objects: Option<Arc<dyn Objects>>,
 }
@@ -157,24 +157,24 @@ pub trait Service: Send + Sync {
 
 /// Answer of a service outside the cluster. Untrusted.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Posted {
+pub struct HttpResponse {
     /// HTTP status.
     pub status: u16,
-    /// The body, bounded by [`POSTED_BYTES_MAX`].
+    /// The body, bounded by [`HTTP_RESPONSE_BYTES_MAX`].
     pub body: Bytes,
 }
 
 /// Maximum bytes read of an outside answer.
-pub const POSTED_BYTES_MAX: usize = 64 * 1024;
+pub const HTTP_RESPONSE_BYTES_MAX: usize = 64 * 1024;
 
 /// Services outside the cluster, such as witnesses and issuers of tokens.
 pub trait HttpClient: Send + Sync {
     /// Reads a resource of a service that this machine trusts. Returns the reason if there is no
     /// answer within `deadline`.
-    fn get(&self, url: &str, deadline: Duration) -> BoxFuture<'static, Result<Posted, String>>;
+    fn get(&self, url: &str, deadline: Duration) -> BoxFuture<'static, Result<HttpResponse, String>>;
     /// Posts a text and returns the answer. Returns the reason if there is none within `deadline`;
     /// the text may have arrived all the same.
-    fn post(&self, url: &str, body: Bytes, deadline: Duration) -> BoxFuture<'static, Result<Posted, String>>;
+    fn post(&self, url: &str, body: Bytes, deadline: Duration) -> BoxFuture<'static, Result<HttpResponse, String>>;
 }
 
 /// A node's data directory. Paths are relative to it and use `/`.
@@ -243,9 +243,9 @@ pub trait BlockingPool: Send + Sync {
 }
 
 /// Runs the work at once, in the caller. For environments in which computing takes no time.
-pub struct AtOnce;
+pub struct InlinePool;
 
-impl BlockingPool for AtOnce {
+impl BlockingPool for InlinePool {
     fn run(&self, work: Box<dyn FnOnce() + Send>) -> BoxFuture<'static, ()> {
         work();
         Box::pin(std::future::ready(()))
@@ -253,12 +253,12 @@ impl BlockingPool for AtOnce {
 }
 
 /// Runs long work and returns its result. Returns `None` if the work ended without one.
-pub async fn heavy<T: Send + 'static>(
-    heavy: &dyn BlockingPool,
+pub async fn run_blocking<T: Send + 'static>(
+    blocking_pool: &dyn BlockingPool,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Option<T> {
     let (done, came) = tokio::sync::oneshot::channel();
-    heavy.run(Box::new(move || drop(done.send(work())))).await;
+    blocking_pool.run(Box::new(move || drop(done.send(work())))).await;
     came.await.ok()
 }
 
@@ -317,7 +317,7 @@ pub trait Directory: Send + Sync {
     /// Other nodes heard from since the start, with the time since then.
     fn silence(&self) -> BTreeMap<NodeId, Duration>;
     /// Records that a node was heard from.
-    fn heard(&self, node: NodeId, now: Duration);
+    fn record_contact(&self, node: NodeId, now: Duration);
 }
 
 /// Reads a whole file.
@@ -330,19 +330,19 @@ pub async fn read_all(disk: &dyn Disk, path: &str) -> io::Result<Bytes> {
 /// Replaces a file atomically: after a crash, either the old or the new bytes are there in full.
 /// Writes a second file, syncs it, renames it and syncs the directory.
 pub async fn replace(disk: &dyn Disk, dir: &str, name: &str, data: Bytes) -> io::Result<()> {
-    write_aside(disk, dir, name, data).await?;
-    put_in_place(disk, dir, name).await
+    write_temporary(disk, dir, name, data).await?;
+    rename_temporary(disk, dir, name).await
 }
 
 /// First half of [`replace`]: makes the new bytes durable in a second file.
-pub async fn write_aside(disk: &dyn Disk, dir: &str, name: &str, data: Bytes) -> io::Result<()> {
+pub async fn write_temporary(disk: &dyn Disk, dir: &str, name: &str, data: Bytes) -> io::Result<()> {
     let file = disk.open(&format!("{dir}/{name}.tmp"), true).await?;
     file.set_len(0).await?;
     file.write_and_sync(0, data).await
 }
 
 /// Second half of [`replace`]: renames the second file over the old one.
-pub async fn put_in_place(disk: &dyn Disk, dir: &str, name: &str) -> io::Result<()> {
+pub async fn rename_temporary(disk: &dyn Disk, dir: &str, name: &str) -> io::Result<()> {
     disk.rename(&format!("{dir}/{name}.tmp"), &format!("{dir}/{name}")).await?;
     disk.sync_dir(dir).await
 }

@@ -85,7 +85,7 @@ impl Scope {
     {
         let id = self.inner.next.fetch_add(1, Ordering::Relaxed);
         let work: Pin<Box<dyn Future<Output = F::Output> + Send>> = Box::pin(work);
-        let guard = Forget { scope: self.clone(), id };
+        let guard = TaskGuard { scope: self.clone(), id };
         // The entry is made first and filled only if it still exists. A task may end before its
         // handle is stored. A runtime that has shut down drops the task within this call, so no
         // lock may be held here.
@@ -152,12 +152,12 @@ impl Scope {
 }
 
 /// Removes a finished task from the scope's table.
-struct Forget {
+struct TaskGuard {
     scope: Scope,
     id: u64,
 }
 
-impl Drop for Forget {
+impl Drop for TaskGuard {
     fn drop(&mut self) {
         self.scope.inner.tasks.lock().remove(&self.id);
     }

@@ -98,13 +98,13 @@ impl RealDisk {
     }
 
     /// Runs `work` with a resolved path on a blocking thread.
-    fn hop<T: Send + 'static>(
+    fn unblock<T: Send + 'static>(
         &self,
         path: &str,
         work: impl FnOnce(PathBuf) -> io::Result<T> + Send + 'static,
     ) -> BoxFuture<'static, io::Result<T>> {
         let path = self.resolve(path);
-        Box::pin(hop(move || work(path?)))
+        Box::pin(unblock(move || work(path?)))
     }
 
     /// Resolves a path below the root. Refuses any path that could leave it.
@@ -125,17 +125,17 @@ pub struct DirectoryLock {
 }
 
 /// Runs long work on blocking threads, at most two jobs at a time.
-pub struct Aside {
+pub struct RealBlockingPool {
     permits: Arc<tokio::sync::Semaphore>,
 }
 
-impl Default for Aside {
+impl Default for RealBlockingPool {
     fn default() -> Self {
         Self { permits: Arc::new(tokio::sync::Semaphore::new(2)) }
     }
 }
 
-impl nethical_env::BlockingPool for Aside {
+impl nethical_env::BlockingPool for RealBlockingPool {
     fn run(&self, work: Box<dyn FnOnce() + Send>) -> BoxFuture<'static, ()> {
         let permits = self.permits.clone();
         Box::pin(async move {
@@ -150,7 +150,7 @@ impl nethical_env::BlockingPool for Aside {
 ///
 /// A runtime that is shutting down accepts no more work. This is not a disk failure, so no error is
 /// returned. The call never ends; its caller is dropped with the runtime.
-pub(super) async fn hop<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
+pub(super) async fn unblock<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
     match tokio::task::spawn_blocking(work).await {
         Ok(result) => result,
         Err(error) if error.is_cancelled() => std::future::pending().await,
@@ -204,7 +204,7 @@ fn list_files(path: &Path) -> io::Result<Vec<String>> {
 impl Disk for RealDisk {
     fn open(&self, path: &str, create: bool) -> BoxFuture<'static, io::Result<Arc<dyn File>>> {
         let reserve = self.reserve.clone();
-        self.hop(path, move |path| {
+        self.unblock(path, move |path| {
             let open = || fs::OpenOptions::new().read(true).write(true).create(create).mode(FILE_MODE).open(&path);
             let file = Arc::new(with_spare_capacity(&reserve, open)?);
             Ok(Arc::new(RealFile { file, reserve }) as Arc<dyn File>)
@@ -212,25 +212,25 @@ impl Disk for RealDisk {
     }
 
     fn list(&self, dir: &str) -> BoxFuture<'static, io::Result<Vec<String>>> {
-        self.hop(dir, |path| list_files(&path))
+        self.unblock(dir, |path| list_files(&path))
     }
 
     fn create_dir(&self, dir: &str) -> BoxFuture<'static, io::Result<()>> {
         let (root, reserve) = (self.root.clone(), self.reserve.clone());
-        self.hop(dir, move |path| with_spare_capacity(&reserve, || create_directories(&root, &path)))
+        self.unblock(dir, move |path| with_spare_capacity(&reserve, || create_directories(&root, &path)))
     }
 
     fn rename(&self, from: &str, to: &str) -> BoxFuture<'static, io::Result<()>> {
         let to = self.resolve(to);
-        self.hop(from, move |from| fs::rename(from, to?))
+        self.unblock(from, move |from| fs::rename(from, to?))
     }
 
     fn remove(&self, path: &str) -> BoxFuture<'static, io::Result<()>> {
-        self.hop(path, fs::remove_file)
+        self.unblock(path, fs::remove_file)
     }
 
     fn sync_dir(&self, dir: &str) -> BoxFuture<'static, io::Result<()>> {
-        self.hop(dir, |path| sync_directory(&path))
+        self.unblock(dir, |path| sync_directory(&path))
     }
 }
 
@@ -241,12 +241,12 @@ struct RealFile {
 }
 
 impl RealFile {
-    fn hop<T: Send + 'static>(
+    fn unblock<T: Send + 'static>(
         &self,
         work: impl FnOnce(&fs::File) -> io::Result<T> + Send + 'static,
     ) -> BoxFuture<'static, io::Result<T>> {
         let file = self.file.clone();
-        Box::pin(hop(move || work(&file)))
+        Box::pin(unblock(move || work(&file)))
     }
 }
 
@@ -270,24 +270,24 @@ fn read_fully(file: &fs::File, at: u64, length: usize) -> io::Result<Bytes> {
 
 impl File for RealFile {
     fn len(&self) -> BoxFuture<'static, io::Result<u64>> {
-        self.hop(|file| Ok(file.metadata()?.len()))
+        self.unblock(|file| Ok(file.metadata()?.len()))
     }
 
     fn read_at(&self, at: u64, length: usize) -> BoxFuture<'static, io::Result<Bytes>> {
-        self.hop(move |file| read_fully(file, at, length))
+        self.unblock(move |file| read_fully(file, at, length))
     }
 
     fn write_at(&self, at: u64, data: Bytes) -> BoxFuture<'static, io::Result<()>> {
         let reserve = self.reserve.clone();
-        self.hop(move |file| with_spare_capacity(&reserve, || file.write_all_at(&data, at)))
+        self.unblock(move |file| with_spare_capacity(&reserve, || file.write_all_at(&data, at)))
     }
 
     fn sync(&self) -> BoxFuture<'static, io::Result<()>> {
-        self.hop(fs::File::sync_data)
+        self.unblock(fs::File::sync_data)
     }
 
     fn settle(&self) -> BoxFuture<'static, io::Result<()>> {
-        self.hop(|file| {
+        self.unblock(|file| {
             file.sync_data()?;
             // A file system may ignore this advice. Those commonly used for databases follow it.
             rustix::fs::fadvise(file, 0, None, rustix::fs::Advice::DontNeed).map_err(io::Error::from)
@@ -296,7 +296,7 @@ impl File for RealFile {
 
     fn write_and_sync(&self, at: u64, data: Bytes) -> BoxFuture<'static, io::Result<()>> {
         let reserve = self.reserve.clone();
-        self.hop(move |file| {
+        self.unblock(move |file| {
             with_spare_capacity(&reserve, || file.write_all_at(&data, at))?;
             file.sync_data()
         })
@@ -304,7 +304,7 @@ impl File for RealFile {
 
     fn set_len(&self, length: u64) -> BoxFuture<'static, io::Result<()>> {
         let reserve = self.reserve.clone();
-        self.hop(move |file| with_spare_capacity(&reserve, || file.set_len(length)))
+        self.unblock(move |file| with_spare_capacity(&reserve, || file.set_len(length)))
     }
 }
 

@@ -10,20 +10,20 @@ use bytes::{Bytes, BytesMut};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 
-use nethical_env::{HttpClient, POSTED_BYTES_MAX, Posted};
+use nethical_env::{HTTP_RESPONSE_BYTES_MAX, HttpClient, HttpResponse};
 
 /// Maximum time for making a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Talks over HTTP.
-pub struct HttpOutside {
+pub struct RealHttpClient {
     client: reqwest::Client,
     /// Client for services that this machine trusts. Made when it is first needed, because reading
     /// the machine's certificates takes a while.
     trusting: OnceLock<Result<reqwest::Client, String>>,
 }
 
-impl HttpOutside {
+impl RealHttpClient {
     /// Creates a client. Sends nothing yet.
     ///
     /// # Errors
@@ -62,16 +62,16 @@ fn client(authorities: rustls::RootCertStore) -> Result<reqwest::Client, reqwest
 }
 
 /// Sends a request and reads a bounded answer.
-async fn answer(request: reqwest::RequestBuilder) -> Result<Posted, String> {
+async fn answer(request: reqwest::RequestBuilder) -> Result<HttpResponse, String> {
     let mut answer = request.send().await.map_err(|error| cause(&error))?;
     let (status, mut body) = (answer.status().as_u16(), BytesMut::new());
     while let Some(chunk) = answer.chunk().await.map_err(|error| cause(&error))? {
-        if body.len() + chunk.len() > POSTED_BYTES_MAX {
-            return Err(format!("the answer has more than {POSTED_BYTES_MAX} bytes"));
+        if body.len() + chunk.len() > HTTP_RESPONSE_BYTES_MAX {
+            return Err(format!("the answer has more than {HTTP_RESPONSE_BYTES_MAX} bytes"));
         }
         body.extend_from_slice(&chunk);
     }
-    Ok(Posted { status, body: body.freeze() })
+    Ok(HttpResponse { status, body: body.freeze() })
 }
 
 /// Returns a failure with its first cause, which says more than the outermost one.
@@ -80,15 +80,15 @@ fn cause(error: &reqwest::Error) -> String {
     causes.last().map_or_else(|| error.to_string(), |cause| format!("{error}: {cause}"))
 }
 
-impl HttpClient for HttpOutside {
-    fn get(&self, url: &str, deadline: Duration) -> BoxFuture<'static, Result<Posted, String>> {
+impl HttpClient for RealHttpClient {
+    fn get(&self, url: &str, deadline: Duration) -> BoxFuture<'static, Result<HttpResponse, String>> {
         match self.trusting.get_or_init(|| client(native_authorities()).map_err(|error| error.to_string())) {
             Ok(client) => answer(client.get(url).timeout(deadline).header("accept", "application/json")).boxed(),
             Err(why) => std::future::ready(Err(why.clone())).boxed(),
         }
     }
 
-    fn post(&self, url: &str, body: Bytes, deadline: Duration) -> BoxFuture<'static, Result<Posted, String>> {
+    fn post(&self, url: &str, body: Bytes, deadline: Duration) -> BoxFuture<'static, Result<HttpResponse, String>> {
         answer(self.client.post(url).timeout(deadline).header("content-type", "text/plain").body(body)).boxed()
     }
 }

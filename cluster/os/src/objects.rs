@@ -93,7 +93,7 @@ impl StoreObjects {
         Box::pin(async move {
             let in_turn = async {
                 let _turn = inner.calls.acquire().await.expect("nobody closes it");
-                inner.is_there().await?;
+                inner.check_exists().await?;
                 work.await
             };
             let in_time = timeout(inner.clock.as_ref(), max_wait, in_turn).await;
@@ -130,11 +130,11 @@ impl Objects for StoreObjects {
 impl Inner {
     /// Checks that the directory still exists. Otherwise all objects would seem missing, and the
     /// next put would create the directory again.
-    async fn is_there(&self) -> Result<(), ObjectError> {
+    async fn check_exists(&self) -> Result<(), ObjectError> {
         let Some(directory) = self.directory.clone() else { return Ok(()) };
         let message = format!("{} is not a directory any more", directory.display());
-        let is_there = disk::hop(move || Ok(directory.is_dir())).await;
-        if is_there.is_ok_and(|is_there| is_there) { Ok(()) } else { Err(unavailable(message)) }
+        let exists = disk::unblock(move || Ok(directory.is_dir())).await;
+        if exists.is_ok_and(|exists| exists) { Ok(()) } else { Err(unavailable(message)) }
     }
 
     /// Path of a named object within the store.
@@ -160,7 +160,7 @@ impl Inner {
         let wanted = GetOptions { range: Some(GetRange::Bounded(range.clone())), ..GetOptions::default() };
         let got = match self.store.get_opts(path, wanted).await {
             Ok(got) => got,
-            Err(error) => return self.nothing_behind_the_end(path, range.start, error).await,
+            Err(error) => return self.empty_if_past_end(path, range.start, error).await,
         };
         let (length, asked) = (got.range.end - got.range.start, range.end - range.start);
         if got.range.start != range.start || length > asked {
@@ -184,7 +184,7 @@ impl Inner {
 
     /// Returns no bytes if the range begins at or after the object's end. Stores refuse such a
     /// range, each with a different message.
-    async fn nothing_behind_the_end(&self, path: &Path, start: u64, error: Error) -> Result<Bytes, ObjectError> {
+    async fn empty_if_past_end(&self, path: &Path, start: u64, error: Error) -> Result<Bytes, ObjectError> {
         if let Error::Generic { .. } = &error
             && let Ok(found) = self.store.head(path).await
             && found.size <= start
@@ -229,7 +229,7 @@ impl Inner {
         else {
             return Ok(());
         };
-        match disk::hop(move || disk::sync_directory(file.parent().unwrap_or(&file))).await {
+        match disk::unblock(move || disk::sync_directory(file.parent().unwrap_or(&file))).await {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(unavailable(error.to_string())),
             _ => Ok(()),
         }

@@ -45,7 +45,7 @@ impl Directory for PresenceTable {
         others.map(|(node, at)| (*node, now.saturating_sub(*at))).collect()
     }
 
-    fn heard(&self, node: NodeId, now: Duration) {
+    fn record_contact(&self, node: NodeId, now: Duration) {
         let mut heard = self.heard.lock();
         let at = heard.entry(node).or_insert(now);
         *at = now.max(*at);
@@ -62,11 +62,11 @@ mod tests {
     async fn a_node_is_present_for_three_seconds_after_it_was_heard() {
         let clock = Arc::new(RealClock::new());
         let table = PresenceTable::new(NodeId(2), clock.clone());
-        table.heard(NodeId(3), clock.now());
-        table.heard(NodeId(1), clock.now());
+        table.record_contact(NodeId(3), clock.now());
+        table.record_contact(NodeId(1), clock.now());
         assert_eq!(table.present(), [NodeId(1), NodeId(2), NodeId(3)]);
         clock.sleep(Duration::from_secs(2)).await;
-        table.heard(NodeId(3), clock.now());
+        table.record_contact(NodeId(3), clock.now());
         clock.sleep(Duration::from_secs(2)).await;
         assert_eq!(table.present(), [NodeId(2), NodeId(3)], "node 1 was silent for four seconds");
         let silence = [(NodeId(1), 4), (NodeId(3), 2)].map(|(node, silent)| (node, Duration::from_secs(silent)));

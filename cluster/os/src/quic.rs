@@ -66,12 +66,12 @@ mod warnings;
 
 pub use addresses::{Resolution, Resolve};
 pub use counters::{TransportCounters, TransportCounts};
-pub use ground::Ground;
+pub use ground::NetworkStack;
 use local::Local;
 use peer::Peer;
 pub use queue::QueueBounds;
 pub use tls::node_of_certificate;
-pub use twin::find_twin;
+pub use twin::find_duplicate;
 
 /// Options of a transport.
 pub struct QuicOptions {
@@ -80,7 +80,7 @@ pub struct QuicOptions {
     /// Id of the cluster. Nodes of other clusters are refused, even with the same authority.
     pub cluster_id: [u8; 32],
     /// Socket at which peers reach this node, their resolver, and cryptography for handshakes.
-    pub ground: Ground,
+    pub ground: NetworkStack,
     /// First table of members and their names, as in [`Transport::set_members`].
     pub peers: BTreeMap<NodeId, String>,
     /// This node's certificate, followed by the certificates up to the authority. Must name
@@ -192,7 +192,7 @@ impl QuicPeerTransport {
     }
 
     /// Waits until a peer says that another process runs as this node. Returns its words.
-    pub async fn refused_as_twin(&self) -> String {
+    pub async fn refused_as_duplicate(&self) -> String {
         let mut twin = self.local.twin.subscribe();
         twin.wait_for(Option::is_some).await.ok().and_then(|words| words.clone()).unwrap_or_default()
     }
@@ -203,7 +203,7 @@ impl QuicPeerTransport {
     }
 
     /// Handles a call to this node itself: without network, in the same order.
-    fn call_self(&self, lane: Lane, kind: u16, body: Bytes, deadline: Duration) -> Answering {
+    fn call_self(&self, lane: Lane, kind: u16, body: Bytes, deadline: Duration) -> ResponseFuture {
         let to = self.local.node;
         let Some(service) = self.service.get() else {
             return refuse(to, "this node does not serve yet");
@@ -228,14 +228,14 @@ fn check_name(node: NodeId, chain: &[CertificateDer<'static>]) -> Result<(), Qui
     Err(QuicError::Certificates(format!("the node's own certificate does not name {name}")))
 }
 
-type Answering = BoxFuture<'static, Result<Bytes, TransportError>>;
+type ResponseFuture = BoxFuture<'static, Result<Bytes, TransportError>>;
 
-fn refuse(to: NodeId, why: impl Into<String>) -> Answering {
+fn refuse(to: NodeId, why: impl Into<String>) -> ResponseFuture {
     futures::future::ready(Err(TransportError::NotSent { to, why: why.into() })).boxed()
 }
 
 impl Transport for QuicPeerTransport {
-    fn call(&self, to: NodeId, lane: Lane, kind: u16, body: Bytes, deadline: Duration) -> Answering {
+    fn call(&self, to: NodeId, lane: Lane, kind: u16, body: Bytes, deadline: Duration) -> ResponseFuture {
         if body.len() > FRAME_BYTES_MAX {
             return refuse(to, format!("{} bytes; at most {FRAME_BYTES_MAX} fit a frame", body.len()));
         }

@@ -83,9 +83,9 @@ impl SnapshotStore {
         bytes.extend_from_slice(&Sha256::digest(found.snapshot.as_slice()));
         bytes.extend_from_slice(&found.snapshot);
         self.disk.create_dir("snap").await?;
-        nethical_env::write_aside(&*self.disk, "snap", &self.name(), Bytes::from(bytes)).await?;
+        nethical_env::write_temporary(&*self.disk, "snap", &self.name(), Bytes::from(bytes)).await?;
         nethical_env::pass(&*self.clock, "snapshot.rename").await;
-        nethical_env::put_in_place(&*self.disk, "snap", &self.name()).await?;
+        nethical_env::rename_temporary(&*self.disk, "snap", &self.name()).await?;
         *newest = found.meta.last_log_id;
         nethical_env::pass(&*self.clock, "snapshot.written").await;
         Ok(())
@@ -205,7 +205,7 @@ mod tests {
         let snapshot_store = SnapshotStore::new(disk.clone(), Arc::new(NoClock), GroupId(4), barrier);
         disk.create_dir("snap").await.expect("a directory");
         for name in ["4.snap", "14.snap"] {
-            nethical_env::write_aside(&*disk, "snap", name, Bytes::from_static(b"half")).await.expect("it fits");
+            nethical_env::write_temporary(&*disk, "snap", name, Bytes::from_static(b"half")).await.expect("it fits");
         }
         snapshot_store.forget().await.expect("it is gone");
         assert_eq!(disk.list("snap").await.expect("the directory"), ["14.snap.tmp"]);

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use hex::FromHex;
 
-use nethical_env::heavy;
+use nethical_env::run_blocking;
 use nethical_governance::agent::{AgentFacts, AgentKey};
 use nethical_protocol::api::{AgentList, AgentQuery, AgentSort, ListedAgent};
 use nethical_protocol::error::{Code, Problem};
@@ -89,7 +89,7 @@ impl AgentsRequestV1 {
         let (replica, _) = confirmed_lead(&agents.replicas, group, REQUEST_TIMEOUT).await?;
         let names = Names::new(agents.clone(), replica.clone());
         let next = move |after| replica.machine.lock().ledger.agents_after(after, AGENTS_READ);
-        let found = heavy(&*agents.env.heavy, move || first(&self, next, |key| names.of(key))).await;
+        let found = run_blocking(&*agents.env.blocking_pool, move || first(&self, next, |key| names.of(key))).await;
         let found = found.unwrap_or_default();
         if found.iter().any(|agent| agent.name.is_none()) {
             agents.observers.agent_names.lack(group);

@@ -13,7 +13,7 @@ use nethical_audit::body::{self, SealedFor};
 use nethical_audit::keys::BodyKeys;
 use nethical_audit::leaf::{LeafEvent, LeafV1};
 use nethical_audit_store::body::BodyV1;
-use nethical_env::heavy;
+use nethical_env::run_blocking;
 use nethical_governance::agent::AgentKey;
 use nethical_governance::subject::SubjectId;
 use nethical_protocol::control::HoldScope;
@@ -59,7 +59,7 @@ pub async fn write(agents: Arc<Agents>) {
 async fn keep_all(agents: &Arc<Agents>, noted: Vec<NameSighting>) {
     let here = agents.clone();
     let count = move || noted.iter().filter_map(|named| keep(&here, named)).count();
-    heavy(&*agents.env.heavy, count).await;
+    run_blocking(&*agents.env.blocking_pool, count).await;
 }
 
 /// Seals and stores a name. Does nothing if the agent has no key, or if the name is there.
@@ -170,7 +170,7 @@ pub async fn tend(agents: Arc<Agents>, replica: Arc<PartitionReplica>) {
 /// Reads missing names from the newest bodies of the trail.
 async fn fill(agents: &Arc<Agents>, replica: &Arc<PartitionReplica>) {
     let names = Names::new(agents.clone(), replica.clone());
-    let lacking = heavy(&*agents.env.heavy, move || names.lacking()).await;
+    let lacking = run_blocking(&*agents.env.blocking_pool, move || names.lacking()).await;
     let (mut lacking, mut end) = (lacking.unwrap_or_default(), replica.store.trail.end());
     let least = end.saturating_sub(LEAVES_MAX);
     while !lacking.is_empty() && end > least && replica.lead().is_some() {

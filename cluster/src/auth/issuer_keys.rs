@@ -56,8 +56,8 @@ fn is_due(known: &IssuerKeys, now: Duration) -> bool {
 }
 
 async fn ask(auth: Arc<Auth>, issuer: Arc<Declared>) {
-    let (clock, outside) = (&*auth.env.clock, &*auth.env.outside);
-    let answer = fetch(outside, &issuer).await;
+    let (clock, http) = (&*auth.env.clock, &*auth.env.http);
+    let answer = fetch(http, &issuer).await;
     let known = IssuerKeys { is_under_way: false, is_wanted: false, ..auth.tokens.known(&issuer) };
     let learnt = known.with_answer(answer, clock.now());
     if !learnt.why.is_empty() {
@@ -68,24 +68,24 @@ async fn ask(auth: Arc<Auth>, issuer: Arc<Declared>) {
 
 /// Returns an issuer's key set. Asks the issuer for its address, if the declaration does not have
 /// it.
-async fn fetch(outside: &dyn HttpClient, issuer: &Declared) -> Result<bytes::Bytes, String> {
+async fn fetch(http: &dyn HttpClient, issuer: &Declared) -> Result<bytes::Bytes, String> {
     let spec = &issuer.spec;
     if !spec.jwks_url.is_empty() {
-        return read(outside, &spec.jwks_url).await;
+        return read(http, &spec.jwks_url).await;
     }
     let place = format!("{}/.well-known/openid-configuration", spec.url.trim_end_matches('/'));
-    let text = read(outside, &place).await?;
+    let text = read(http, &place).await?;
     let about: Value = serde_json::from_slice(&text).map_err(|error| format!("{place} is not JSON: {error}"))?;
     if about["issuer"].as_str() != Some(spec.url.as_str()) {
         return Err(format!("{place} is about the issuer {}, not {:?}", about["issuer"], spec.url));
     }
     let keys = about["jwks_uri"].as_str().ok_or_else(|| format!("{place} has no jwks_uri"))?;
     let is_safe = keys.starts_with("https://") || spec.url.starts_with("http://");
-    if is_safe { read(outside, keys).await } else { Err(format!("the keys' address {keys:?} is not https://")) }
+    if is_safe { read(http, keys).await } else { Err(format!("the keys' address {keys:?} is not https://")) }
 }
 
-async fn read(outside: &dyn HttpClient, url: &str) -> Result<bytes::Bytes, String> {
-    let answer = outside.get(url, TIMEOUT).await?;
+async fn read(http: &dyn HttpClient, url: &str) -> Result<bytes::Bytes, String> {
+    let answer = http.get(url, TIMEOUT).await?;
     match answer.status {
         200 if answer.body.len() <= JWKS_BYTES_MAX => Ok(answer.body),
         200 => Err(format!("{url} has more than {JWKS_BYTES_MAX} bytes")),

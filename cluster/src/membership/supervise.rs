@@ -57,7 +57,7 @@ async fn probe_clock(membership: &Membership, peer: NodeId) -> bool {
     let Some(wall) = answer.first_chunk::<8>() else { return false };
     membership.machine.note_space(peer, answer.get(8).is_some_and(|is_short| *is_short != 0));
     membership.timekeeper.probed(peer, u64::from_le_bytes(*wall), sent, clock.now());
-    membership.env.directory.heard(peer, clock.now());
+    membership.env.directory.record_contact(peer, clock.now());
     true
 }
 

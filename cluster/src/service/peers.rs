@@ -29,7 +29,7 @@ impl Service for PeerService {
     fn handle(&self, from: NodeId, lane: Lane, kind: u16, body: Bytes) -> BoxFuture<'static, Bytes> {
         let (env, has_left) = (&self.replicas.env, self.replicas.topology.now().has_left(from));
         if !has_left {
-            env.directory.heard(from, env.clock.now());
+            env.directory.record_contact(from, env.clock.now());
         }
         let answer = match kind {
             _ if has_left && kind != StandingRequestV1::KIND => None,

@@ -17,7 +17,7 @@ use rcgen::{
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 
 use nethical_env::{Clock, Scope};
-use nethical_os::quic::{Ground, QueueBounds, QuicError, QuicOptions, QuicPeerTransport, Resolution};
+use nethical_os::quic::{NetworkStack, QueueBounds, QuicError, QuicOptions, QuicPeerTransport, Resolution};
 use nethical_protocol::ids::NodeId;
 
 use crate::engine::clock::{EPOCH_NS, SimClock};
@@ -88,7 +88,7 @@ impl QuicNetwork {
         let options = QuicOptions {
             node,
             cluster_id: CLUSTER_ID,
-            ground: Ground { socket, provider: provider::seeded(), resolve: Arc::new(no_names) },
+            ground: NetworkStack { socket, provider: provider::seeded(), resolve: Arc::new(no_names) },
             peers: self.nodes.keys().map(|node| (*node, address_of(*node).to_string())).collect(),
             certificate_chain: vec![own.certificate.clone()],
             key: PrivateKeyDer::Pkcs8(own.key.clone_key()),

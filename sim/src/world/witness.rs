@@ -16,7 +16,7 @@ use nethical_audit::note::{Signer, VerifierKey};
 use nethical_audit::tree::Hash;
 use nethical_audit::witness::{self, CosignedTree, Refusal, Submission};
 use nethical_cluster::runtime::options::Witness;
-use nethical_env::{Clock, HttpClient, Posted};
+use nethical_env::{Clock, HttpClient, HttpResponse};
 use nethical_protocol::ids::{GroupId, LogId};
 
 use crate::engine::clock::SimClock;
@@ -106,11 +106,11 @@ impl SimWitness {
 }
 
 impl HttpClient for SimWitness {
-    fn get(&self, url: &str, _: Duration) -> BoxFuture<'static, Result<Posted, String>> {
+    fn get(&self, url: &str, _: Duration) -> BoxFuture<'static, Result<HttpResponse, String>> {
         std::future::ready(Err(format!("nothing can be read at {url}"))).boxed()
     }
 
-    fn post(&self, _: &str, body: Bytes, deadline: Duration) -> BoxFuture<'static, Result<Posted, String>> {
+    fn post(&self, _: &str, body: Bytes, deadline: Duration) -> BoxFuture<'static, Result<HttpResponse, String>> {
         let witness = self.clone();
         async move {
             let (question_lost, answer_lost, late_ms) = witness.luck();
@@ -129,7 +129,7 @@ impl HttpClient for SimWitness {
                 Ok(line) => (200, line),
                 Err(refusal) => (refusal.status(), refusal.answer().1),
             };
-            Ok(Posted { status, body: Bytes::from(text) })
+            Ok(HttpResponse { status, body: Bytes::from(text) })
         }
         .boxed()
     }

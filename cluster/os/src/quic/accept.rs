@@ -12,7 +12,7 @@ use nethical_env::Service;
 use super::answer::Stream;
 use super::gates::Gates;
 use super::local::Local;
-use super::transport::{self, CLOSE_IDENTITY, CLOSE_TWIN, IDLE_TIMEOUT};
+use super::transport::{self, CLOSE_DUPLICATE, CLOSE_IDENTITY, IDLE_TIMEOUT};
 use super::warnings::Warnings;
 use super::{tls, twin};
 
@@ -89,12 +89,12 @@ impl PeerAcceptor {
             tracing::warn!(%address, "refusing a certificate that names no other node");
             return transport::close(&connection, CLOSE_IDENTITY, "the certificate names no other node");
         };
-        if let Some(first) = twin::living(&*self.local.clock, &self.local.members.elsewhere(from, address)).await {
+        if let Some(first) = twin::find_alive(&*self.local.clock, &self.local.members.elsewhere(from, address)).await {
             self.local.counters.refused();
             if self.strangers.is_due(from, self.local.clock.now()) {
                 tracing::warn!(node = %from, %address, %first, "refusing a second process of one node");
             }
-            return transport::close(&connection, CLOSE_TWIN, &format!("node {from} runs already at {first}"));
+            return transport::close(&connection, CLOSE_DUPLICATE, &format!("node {from} runs already at {first}"));
         }
         if !self.local.members.enter(from, &connection) {
             self.local.counters.refused();

@@ -17,7 +17,7 @@ use nethical_env::{Clock, Scope};
 /// Time that a dial waits for the resolver.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Interval at which a dial that has no answer yet checks that the name still leads there.
-const LOOK_AGAIN: Duration = Duration::from_millis(500);
+const RESOLVE_INTERVAL: Duration = Duration::from_millis(500);
 /// Maximum number of addresses of one name. Further ones are ignored.
 const ADDRESSES_MAX: usize = 16;
 
@@ -29,7 +29,7 @@ pub type Resolve = dyn Fn(&str) -> BoxFuture<'static, Resolution> + Send + Sync;
 pub type Resolution = io::Result<Vec<SocketAddr>>;
 
 /// Asks the operating system.
-pub(super) fn ask_system(name: &str) -> BoxFuture<'static, Resolution> {
+pub(super) fn system_resolve(name: &str) -> BoxFuture<'static, Resolution> {
     let name = name.to_owned();
     async move { Ok(tokio::net::lookup_host(name).await?.collect()) }.boxed()
 }
@@ -42,12 +42,12 @@ pub(super) struct Addresses {
     /// A name, and the resolver's answer to come. The question outlives the dial that asked it, so
     /// a slow resolver never has more than one of a dialer.
     asked: Option<(String, JoinHandle<Resolution>)>,
-    turns: Turns,
+    turns: AddressOrder,
 }
 
 impl Addresses {
     pub(super) fn new(scope: Scope, clock: Arc<dyn Clock>, resolve: Arc<Resolve>) -> Self {
-        Self { scope, clock, resolve, asked: None, turns: Turns::default() }
+        Self { scope, clock, resolve, asked: None, turns: AddressOrder::default() }
     }
 
     /// Address for the next dial to `host:port`. The error names it, and says why there is none.
@@ -66,7 +66,7 @@ impl Addresses {
             return std::future::pending().await;
         }
         loop {
-            self.clock.sleep(LOOK_AGAIN).await;
+            self.clock.sleep(RESOLVE_INTERVAL).await;
             if self.look_up(name).await.is_ok_and(|found| !found.contains(&address)) {
                 return;
             }
@@ -77,7 +77,7 @@ impl Addresses {
     /// still leads there. An answer from before the connection is too old to say so.
     pub(super) fn worked(&mut self, address: SocketAddr) {
         self.asked = None;
-        self.turns = Turns { worked: Some(address), tried: Vec::new() };
+        self.turns = AddressOrder { worked: Some(address), tried: Vec::new() };
     }
 
     async fn look_up(&mut self, name: &str) -> Result<Vec<SocketAddr>, String> {
@@ -93,14 +93,14 @@ impl Addresses {
 
 /// Order in which the addresses of a name are tried.
 #[derive(Default)]
-struct Turns {
+struct AddressOrder {
     /// Address of the last connection that lasted.
     worked: Option<SocketAddr>,
     /// Addresses dialled since then.
     tried: Vec<SocketAddr>,
 }
 
-impl Turns {
+impl AddressOrder {
     /// Chooses the address that worked last, then the others. After all of them, starts over.
     fn next(&mut self, mut found: Vec<SocketAddr>) -> Option<SocketAddr> {
         if let Some(at) = found.iter().position(|address| Some(*address) == self.worked) {
@@ -134,14 +134,14 @@ mod tests {
 
     #[test]
     fn addresses_take_turns_and_the_one_that_worked_comes_first() {
-        let mut turns = Turns::default();
-        let next = |turns: &mut Turns, found: &[u16]| turns.next(addresses(found)).map(|address| address.port());
+        let mut turns = AddressOrder::default();
+        let next = |turns: &mut AddressOrder, found: &[u16]| turns.next(addresses(found)).map(|address| address.port());
         assert_eq!(next(&mut turns, &[]), None);
         // The resolver may change the order from one answer to the next.
         for (found, port) in [([1, 2, 3], 1), ([2, 1, 3], 2), ([1, 2, 3], 3), ([1, 2, 3], 1)] {
             assert_eq!(next(&mut turns, &found), Some(port), "of {found:?}");
         }
-        turns = Turns { worked: Some(addresses(&[3])[0]), tried: Vec::new() };
+        turns = AddressOrder { worked: Some(addresses(&[3])[0]), tried: Vec::new() };
         assert_eq!([(); 4].map(|()| next(&mut turns, &[1, 2, 3])), [Some(3), Some(1), Some(2), Some(3)]);
         assert_eq!(next(&mut turns, &[9]), Some(9), "the peer moved");
     }
@@ -180,6 +180,6 @@ mod tests {
         let clock = Arc::new(RealClock::new());
         let mut moving = Addresses::new(Scope::new([1; 32]), clock.clone(), Arc::new(resolve));
         moving.moved_from(addresses(&[1])[0], "a.test:1").await;
-        assert!((3 * LOOK_AGAIN..4 * LOOK_AGAIN).contains(&clock.now()), "after {:?}", clock.now());
+        assert!((3 * RESOLVE_INTERVAL..4 * RESOLVE_INTERVAL).contains(&clock.now()), "after {:?}", clock.now());
     }
 }

@@ -27,7 +27,7 @@ const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// A connection that lasts this long counts as a success. A peer that refuses our certificate says
 /// so only after the handshake.
-const STEADY: Duration = Duration::from_secs(1);
+const STABLE_AFTER: Duration = Duration::from_secs(1);
 /// Delay before refusing a call to a peer that keeps failing.
 pub(super) const BREAKER_PAUSE: Duration = Duration::from_millis(10);
 
@@ -59,13 +59,13 @@ pub(super) struct Dialer {
 }
 
 /// Reason for having no connection.
-struct Setback {
-    kind: SetbackKind,
+struct DialError {
+    kind: DialErrorKind,
     why: String,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum SetbackKind {
+enum DialErrorKind {
     /// A connection broke. Queued calls wait for the next one.
     Broken,
     /// A dial failed, and with it the queued calls.
@@ -91,32 +91,32 @@ impl Dialer {
         let (mut failed, mut failed_in_a_row) = (0, 0u32);
         loop {
             let target = name.borrow_and_update().clone();
-            let setback = match self.dial(&target, &mut addresses).await {
+            let dial_error = match self.dial(&target, &mut addresses).await {
                 Ok((address, connection)) => {
                     self.local.counters.dialled();
                     let since = self.local.clock.now();
                     link.send_replace(Link::Up(connection.clone()));
-                    let setback = wait_until_broken(&connection, &mut name).await;
+                    let dial_error = wait_until_broken(&connection, &mut name).await;
                     if let Some(words) = connection.close_reason().as_ref().and_then(twin::refusal) {
                         self.local.twin.send_replace(Some(words));
                     }
-                    if self.local.clock.now().saturating_sub(since) >= STEADY {
+                    if self.local.clock.now().saturating_sub(since) >= STABLE_AFTER {
                         failed_in_a_row = 0;
                         addresses.worked(address);
                     } else {
                         failed_in_a_row = failed_in_a_row.saturating_add(1);
                     }
-                    setback
+                    dial_error
                 }
-                Err(setback) => {
+                Err(dial_error) => {
                     self.local.counters.dials_failed();
                     failed_in_a_row = failed_in_a_row.saturating_add(1);
-                    setback
+                    dial_error
                 }
             };
-            failed += u64::from(setback.kind != SetbackKind::Broken);
-            self.log(&target, &setback, failed_in_a_row);
-            link.send_replace(Link::Down { failed, failed_in_a_row, why: setback.why.into() });
+            failed += u64::from(dial_error.kind != DialErrorKind::Broken);
+            self.log(&target, &dial_error, failed_in_a_row);
+            link.send_replace(Link::Down { failed, failed_in_a_row, why: dial_error.why.into() });
             tokio::select! {
                 () = self.local.clock.sleep(pause(failed_in_a_row, &mut rng)) => {}
                 changed = name.changed() => if changed.is_err() { return },
@@ -127,8 +127,8 @@ impl Dialer {
         }
     }
 
-    async fn dial(&self, name: &str, addresses: &mut Addresses) -> Result<(SocketAddr, Connection), Setback> {
-        let address = addresses.next(name).await.map_err(|why| Setback { kind: SetbackKind::Hopeless, why })?;
+    async fn dial(&self, name: &str, addresses: &mut Addresses) -> Result<(SocketAddr, Connection), DialError> {
+        let address = addresses.next(name).await.map_err(|why| DialError { kind: DialErrorKind::Hopeless, why })?;
         let connected = tokio::select! {
             biased;
             connected = self.connect(address) => connected,
@@ -137,12 +137,13 @@ impl Dialer {
         connected.map(|connection| (address, connection))
     }
 
-    async fn connect(&self, address: SocketAddr) -> Result<Connection, Setback> {
+    async fn connect(&self, address: SocketAddr) -> Result<Connection, DialError> {
         let (client, name) = (self.local.client.read().clone(), tls::name_of_node(self.to));
         let connecting = self.local.endpoint.connect_with(client, address, &name).map_err(failed)?;
         let connected = nethical_env::timeout(&*self.local.clock, DIAL_TIMEOUT, connecting).await;
-        let connection =
-            connected.ok_or_else(|| failed("nobody answers"))?.map_err(|error| setback(&error, SetbackKind::Failed))?;
+        let connection = connected
+            .ok_or_else(|| failed("nobody answers"))?
+            .map_err(|error| dial_error(&error, DialErrorKind::Failed))?;
         match tls::node_of_connection(&connection) {
             Some(node) if node == self.to => Ok(connection),
             _ => {
@@ -153,31 +154,31 @@ impl Dialer {
     }
 
     /// Warns about what may need a person, and not about peers that are merely away.
-    fn log(&self, name: &str, Setback { kind, why }: &Setback, failed_in_a_row: u32) {
+    fn log(&self, name: &str, DialError { kind, why }: &DialError, failed_in_a_row: u32) {
         tracing::debug!(peer = %self.to, name, why, failed_in_a_row, "no connection to the peer");
-        if *kind == SetbackKind::Hopeless && self.warnings.is_due(self.to, self.local.clock.now()) {
+        if *kind == DialErrorKind::Hopeless && self.warnings.is_due(self.to, self.local.clock.now()) {
             tracing::warn!(peer = %self.to, name, why, "a peer cannot be found, or refuses this node");
         }
     }
 }
 
-fn failed(why: impl ToString) -> Setback {
-    Setback { kind: SetbackKind::Failed, why: why.to_string() }
+fn failed(why: impl ToString) -> DialError {
+    DialError { kind: DialErrorKind::Failed, why: why.to_string() }
 }
 
 /// Returns the setback of a connection's error. `otherwise` is for errors that are no refusal.
-fn setback(error: &ConnectionError, otherwise: SetbackKind) -> Setback {
-    let kind = if transport::is_refusal(error) { SetbackKind::Hopeless } else { otherwise };
-    Setback { kind, why: error.to_string() }
+fn dial_error(error: &ConnectionError, otherwise: DialErrorKind) -> DialError {
+    let kind = if transport::is_refusal(error) { DialErrorKind::Hopeless } else { otherwise };
+    DialError { kind, why: error.to_string() }
 }
 
 /// Returns the reason for the break. Closes the connection if the peer's name has changed.
-async fn wait_until_broken(connection: &Connection, name: &mut watch::Receiver<Arc<str>>) -> Setback {
+async fn wait_until_broken(connection: &Connection, name: &mut watch::Receiver<Arc<str>>) -> DialError {
     tokio::select! {
-        error = connection.closed() => setback(&error, SetbackKind::Broken),
+        error = connection.closed() => dial_error(&error, DialErrorKind::Broken),
         _ = name.changed() => {
             transport::close(connection, transport::CLOSE_MOVED, "the peer moved or left");
-            Setback { kind: SetbackKind::Broken, why: "the peer moved or left".into() }
+            DialError { kind: DialErrorKind::Broken, why: "the peer moved or left".into() }
         }
     }
 }

@@ -20,7 +20,7 @@ use super::addresses::{self, Resolve};
 const SOCKET_BUFFER_BYTES: usize = 4 * 1024 * 1024;
 
 /// A bound socket, a resolver and a cryptography provider.
-pub struct Ground {
+pub struct NetworkStack {
     /// Sends and receives datagrams.
     pub socket: Arc<dyn AsyncUdpSocket>,
     /// Ciphers, key exchange and randomness of handshakes.
@@ -29,7 +29,7 @@ pub struct Ground {
     pub resolve: Arc<Resolve>,
 }
 
-impl Ground {
+impl NetworkStack {
     /// Opens a socket of the operating system and uses ring. With port 0, the system chooses the
     /// port.
     pub fn listen(address: SocketAddr) -> Result<Self, QuicError> {
@@ -37,7 +37,7 @@ impl Ground {
             .and_then(|socket| TokioRuntime.wrap_udp_socket(socket))
             .map_err(|error| QuicError::Listen { address, error })?;
         let provider = Arc::new(rustls::crypto::ring::default_provider());
-        Ok(Self { socket, provider, resolve: Arc::new(addresses::ask_system) })
+        Ok(Self { socket, provider, resolve: Arc::new(addresses::system_resolve) })
     }
 }
 

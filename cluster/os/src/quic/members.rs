@@ -29,7 +29,7 @@ impl Members {
         let mut before = std::mem::take(&mut *members);
         members.extend(nodes.map(|node| (node, before.remove(&node).unwrap_or_default())));
         for (node, connections) in before {
-            connections.iter().for_each(|connection| turn_away(node, connection));
+            connections.iter().for_each(|connection| reject(node, connection));
         }
     }
 
@@ -37,7 +37,7 @@ impl Members {
     pub(super) fn enter(&self, node: NodeId, connection: &Connection) -> bool {
         let mut members = self.0.lock();
         let Some(connections) = members.get_mut(&node) else {
-            turn_away(node, connection);
+            reject(node, connection);
             return false;
         };
         connections.push(connection.clone());
@@ -61,6 +61,6 @@ impl Members {
     }
 }
 
-fn turn_away(node: NodeId, connection: &Connection) {
+fn reject(node: NodeId, connection: &Connection) {
     transport::close(connection, CLOSE_IDENTITY, &format!("node {node} is not a member of this cluster"));
 }

@@ -55,7 +55,7 @@ pub(super) const CLOSE_MOVED: VarInt = VarInt::from_u32(5);
 /// The caller belongs to another cluster.
 pub(super) const CLOSE_CLUSTER: VarInt = VarInt::from_u32(6);
 /// Another process calls under the same node's name, and still answers.
-pub(super) const CLOSE_TWIN: VarInt = VarInt::from_u32(7);
+pub(super) const CLOSE_DUPLICATE: VarInt = VarInt::from_u32(7);
 
 /// Closes a connection if it is still open. A closed one keeps its original reason.
 pub(super) fn close(connection: &Connection, code: VarInt, why: &str) {
@@ -69,7 +69,7 @@ pub(super) fn close(connection: &Connection, code: VarInt, why: &str) {
 pub(super) fn is_refusal(error: &ConnectionError) -> bool {
     match error {
         ConnectionError::ApplicationClosed(close) => {
-            [CLOSE_IDENTITY, CLOSE_CLUSTER, CLOSE_TWIN].contains(&close.error_code)
+            [CLOSE_IDENTITY, CLOSE_CLUSTER, CLOSE_DUPLICATE].contains(&close.error_code)
         }
         ConnectionError::ConnectionClosed(close) => is_of_tls(close.error_code),
         ConnectionError::TransportError(error) => is_of_tls(error.code),

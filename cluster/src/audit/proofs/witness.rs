@@ -119,7 +119,7 @@ async fn submit(
     let submission = Submission { old: *old, proof, checkpoint: shown(proofs, &store, &note) };
     let url = format!("{}/{ADD_CHECKPOINT}", witness.url);
     let body = Bytes::from(submission.encode());
-    let posted = proofs.env.outside.post(&url, body, TIMEOUT).await?;
+    let posted = proofs.env.http.post(&url, body, TIMEOUT).await?;
     match (posted.status, witness::size_of(&posted.body)) {
         (200, _) => {
             let line = witness::lines_of(&posted.body, &note.note, &witness.key);

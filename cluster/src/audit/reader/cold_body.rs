@@ -12,7 +12,7 @@ use bytes::Bytes;
 use nethical_audit_store::cold::cache::{Fetched, HITS_TOTAL};
 use nethical_audit_store::cold::file::{self, Body, Footer, Tail};
 use nethical_audit_store::cold::parts::BodyChunk;
-use nethical_env::{Objects, heavy};
+use nethical_env::{Objects, run_blocking};
 use nethical_governance::subject::{ColdFile, WrappedV1};
 use nethical_protocol::ids::LogId;
 use nethical_protocol::sometimes;
@@ -92,7 +92,7 @@ impl Wanted {
             Tail::Read(footer) if group < footer.groups() => footer.read_whole(group, &part).map(Some),
             _ => Ok(None),
         };
-        let records = heavy(&*reader.env.heavy, read).await.ok_or("reading it did not end")?;
+        let records = run_blocking(&*reader.env.blocking_pool, read).await.ok_or("reading it did not end")?;
         let records = records?.ok_or("its end does not read")?;
         let clear = |body: Body| if let Body::Clear { plaintext, .. } = body { Some(plaintext) } else { None };
         Ok(Arc::new(records.into_iter().map(|record| clear(record.body)).collect()))

@@ -27,7 +27,7 @@ use nethical_audit_store::cold::file::{self, Body, Record};
 use nethical_audit_store::cold::state::ColdAttempt;
 use nethical_audit_store::drop_rule::Rule;
 use nethical_audit_store::scrub::RateLimit;
-use nethical_env::{self, Clock, Objects, heavy};
+use nethical_env::{self, Clock, Objects, run_blocking};
 use nethical_governance::command::HeaderV1;
 use nethical_governance::outcome::OutcomeV1;
 use nethical_governance::subject::{ColdFile, ColdPutV1, WrappedV1};
@@ -267,7 +267,7 @@ impl<'a> Tier<'a> {
         let (leaves, mut key) = (records.len() as u32, [0; 32]);
         self.storage.env.scope.fill(&mut key);
         let bodies = records.iter().filter(|record| matches!(record.body, Body::Clear { .. })).count() as u32;
-        let encoded = heavy(&*self.storage.env.heavy, move || file::encode(first, &records, &key)).await;
+        let encoded = run_blocking(&*self.storage.env.blocking_pool, move || file::encode(first, &records, &key)).await;
         let bytes = Bytes::from(encoded.ok_or("packing it did not end")??);
         let object: [u8; 32] = Sha256::digest(&bytes).into();
         let name = self.name(first, &object);
@@ -393,7 +393,7 @@ impl<'a> Tier<'a> {
             let is_whole = records.len() == file.leaves as usize;
             if is_whole { Ok(records) } else { Err("the object has other leaves than the log says".into()) }
         };
-        let records = heavy(&*self.storage.env.heavy, work).await.ok_or("reading it did not end")?;
+        let records = run_blocking(&*self.storage.env.blocking_pool, work).await.ok_or("reading it did not end")?;
         Ok((file, records.map_err(|why| format!("{name}: {why}"))?))
     }
 

@@ -22,7 +22,7 @@ use nethical_audit_store::scrub::RateLimit;
 use nethical_audit_store::text::file::{Covers, FileKey, TextState, Texts};
 use nethical_audit_store::text::index::{Builder, Doc, TextIndex};
 use nethical_audit_store::text::words::words_in;
-use nethical_env::heavy;
+use nethical_env::run_blocking;
 use nethical_governance::subject::SubjectId;
 use nethical_protocol::ids::KeyedId;
 use nethical_protocol::{probe, sometimes};
@@ -206,7 +206,7 @@ impl<'a> Tend<'a> {
                         .map(|(leaf, of, plaintext)| (position, leaf, of, plaintext)),
                 );
             }
-            let added = heavy(&*self.storage.env.heavy, move || {
+            let added = run_blocking(&*self.storage.env.blocking_pool, move || {
                 builder.add(docs_of(opened)?)?;
                 Ok::<_, Failure>(builder)
             });
@@ -214,7 +214,7 @@ impl<'a> Tend<'a> {
             at += found.len() as u64;
             rate_limit.spend(found.iter().map(|(leaf, stored)| leaf.len() + stored.len()).sum()).await;
         }
-        let made = heavy(&*self.storage.env.heavy, move || builder.finish()).await;
+        let made = run_blocking(&*self.storage.env.blocking_pool, move || builder.finish()).await;
         let index = made.ok_or("indexing it did not end")??;
         let indexed = index.len() as u64;
         self.put(first, Covers { next, tenants }, index).await?;
@@ -352,7 +352,7 @@ impl<'a> Tend<'a> {
         index: Arc<TextIndex>,
         dead: RoaringBitmap,
     ) -> Result<(), Failure> {
-        let left = heavy(&*self.storage.env.heavy, move || index.without(&dead)).await;
+        let left = run_blocking(&*self.storage.env.blocking_pool, move || index.without(&dead)).await;
         let left = left.ok_or("rebuilding it did not end")??;
         self.put(first, covers, left).await
     }

@@ -25,7 +25,7 @@ use nethical_audit::keys::key_slot::{self, Kind};
 use nethical_audit::keys::{Keyring, TenantKeys};
 use nethical_audit::reader::Reader;
 use nethical_env;
-use nethical_env::{BlockingPool, Clock, Disk, Scope, heavy};
+use nethical_env::{BlockingPool, Clock, Disk, Scope, run_blocking};
 use nethical_protocol::ids::{ControlRevision, GroupId, KeyedId, LogId, NodeId};
 use nethical_protocol::sometimes;
 
@@ -182,7 +182,7 @@ impl Texts {
             return Ok(None);
         }
         let (bytes, at_rest) = (read?, self.at_rest);
-        let opened = heavy(&*self.heavy, move || open_all(&bytes, &at_rest)).await.flatten();
+        let opened = run_blocking(&*self.heavy, move || open_all(&bytes, &at_rest)).await.flatten();
         let Some(index) = opened.map(Arc::new) else {
             drop(held);
             tracing::warn!(path, "a text index does not read; it is removed, and made again");
@@ -219,10 +219,10 @@ impl Texts {
         self.scope.fill(&mut file_key);
         nonces.iter_mut().for_each(|nonce| self.scope.fill(nonce));
         let head = Head { key: file_key, covers: covers.clone(), length: 0 };
-        let sealed = heavy(&*self.heavy, move || seal_all(&head, nonces, &at_rest, key.1, &index)).await;
+        let sealed = run_blocking(&*self.heavy, move || seal_all(&head, nonces, &at_rest, key.1, &index)).await;
         let bytes = Bytes::from(sealed.ok_or_else(|| io::Error::other("packing a text index did not end"))?);
         let length = bytes.len() as u64;
-        nethical_env::write_aside(&*self.disk, DIR, &name, bytes).await?;
+        nethical_env::write_temporary(&*self.disk, DIR, &name, bytes).await?;
         nethical_env::pass(clock, "text.written").await;
         let _alone = self.files.write().await;
         self.forget(key);
@@ -230,7 +230,7 @@ impl Texts {
             self.overwrite(&format!("{DIR}/{name}")).await?;
         }
         nethical_env::pass(clock, "text.overwritten").await;
-        nethical_env::put_in_place(&*self.disk, DIR, &name).await?;
+        nethical_env::rename_temporary(&*self.disk, DIR, &name).await?;
         nethical_env::pass(clock, "text.placed").await;
         self.known.lock().insert(key, (covers, length));
         sometimes!(true, "a text index was written");

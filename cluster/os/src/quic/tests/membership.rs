@@ -30,7 +30,7 @@ fn options(authority: &Authority, node: u64) -> QuicOptions {
     QuicOptions {
         node: NodeId(node),
         cluster_id: CLUSTER_ID,
-        ground: Ground::listen((Ipv4Addr::LOCALHOST, 0).into()).expect("a free port"),
+        ground: NetworkStack::listen((Ipv4Addr::LOCALHOST, 0).into()).expect("a free port"),
         peers: BTreeMap::new(),
         certificate_chain,
         key,
@@ -77,7 +77,7 @@ async fn a_second_process_of_a_node_is_refused_while_the_first_one_answers() {
     assert!(one.call(2, Lane::Decide, b"x", LONG).await.is_ok());
     twin.transport.set_members(&BTreeMap::from([(NodeId(2), two.address.to_string())]));
     assert!(why_no_answer(&twin, 2).await.contains("runs already"));
-    assert_eq!(twin.transport.refused_as_twin().await, format!("node 1 runs already at {}", one.address));
+    assert_eq!(twin.transport.refused_as_duplicate().await, format!("node 1 runs already at {}", one.address));
     assert!(one.call(2, Lane::Decide, b"x", LONG).await.is_ok());
     drop(one);
     while twin.call(2, Lane::Decide, b"moved", LONG).await.is_err() {}
