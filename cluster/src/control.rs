@@ -17,7 +17,7 @@ use crate::control::rate_limits::RateLimits;
 use crate::replicas::LocalReplicas;
 use crate::rules::cache::Rules;
 use crate::rules::compiled::Prepared;
-use crate::runtime::log_time::Timekeeper;
+use crate::runtime::log_time::ClockMonitor;
 use crate::runtime::options::Options;
 use crate::runtime::rpc::{PendingResponse, Rpc, rpcs};
 use crate::runtime::topology::TopologyWatch;
@@ -39,7 +39,7 @@ pub struct ControlClient {
     pub topology: Arc<TopologyWatch>,
     pub keyring: Arc<Keyring>,
     pub prepared: Arc<Prepared>,
-    pub timekeeper: Arc<Timekeeper>,
+    pub clock_monitor: Arc<ClockMonitor>,
     pub rpc: Arc<Rpc>,
     pub rules: Arc<Rules>,
     pub replicas: Arc<LocalReplicas>,

@@ -9,7 +9,7 @@ use crate::decide::keys::Keys;
 use crate::decide::observers::Observers;
 use crate::rules::cache::Rules;
 use crate::rules::compiled::Prepared;
-use crate::runtime::log_time::{self, Timekeeper};
+use crate::runtime::log_time::{self, ClockMonitor};
 use crate::runtime::machine::Machine;
 use crate::runtime::options::Options;
 use crate::runtime::topology::TopologyWatch;
@@ -29,7 +29,7 @@ pub struct LeaderContext {
     pub options: Arc<Options>,
     pub topology: Arc<TopologyWatch>,
     pub prepared: Arc<Prepared>,
-    pub timekeeper: Arc<Timekeeper>,
+    pub clock_monitor: Arc<ClockMonitor>,
     pub machine: Arc<Machine>,
     pub rules: Arc<Rules>,
     pub keys: Arc<Keys>,
@@ -40,7 +40,7 @@ impl LeaderContext {
     /// Fails if a majority of the other nodes contradict this node's clock. Ids that a listener
     /// makes would then be refused as too old or from the future.
     pub fn check_clock(&self) -> Result<(), Problem> {
-        let Some(off_ms) = self.timekeeper.off_by_ms(&*self.env.clock, self.topology.size()) else { return Ok(()) };
+        let Some(off_ms) = self.clock_monitor.skew_ms(&*self.env.clock, self.topology.size()) else { return Ok(()) };
         Err(log_time::off(off_ms))
     }
 }

@@ -22,13 +22,13 @@ use crate::decide::observers::Observers;
 use crate::membership::join::Ready;
 use crate::membership::messages::{
     BootstrapRequestV1, HelloRequestV1, HelloResponseV1, JoinRequestV2, JoinResponseV2, KIND_PROBE, ReplicasRequestV1,
-    ReplicasResponseV1, StandingRequestV1,
+    ReplicasResponseV1, TopologyRequestV1,
 };
 use crate::membership::status::cluster_status;
 use crate::replicas::LocalReplicas;
 use crate::rules::cache::Rules;
 use crate::runtime::bootstrap::{self, BootstrapRecordV1, Refusal};
-use crate::runtime::log_time::Timekeeper;
+use crate::runtime::log_time::ClockMonitor;
 use crate::runtime::machine::Machine;
 use crate::runtime::options::Options;
 use crate::runtime::report::{NodeReportV1, ReportRequestV1};
@@ -54,7 +54,7 @@ pub struct Membership {
     pub options: Arc<Options>,
     pub topology: Arc<TopologyWatch>,
     pub keyring: Arc<Keyring>,
-    pub timekeeper: Arc<Timekeeper>,
+    pub clock_monitor: Arc<ClockMonitor>,
     pub machine: Arc<Machine>,
     pub rpc: Arc<Rpc>,
     pub rules: Arc<Rules>,
@@ -123,7 +123,7 @@ rpcs! {
     59: BootstrapRequestV1 => Option<BootstrapRecordV1>;
     109: JoinRequestV2 => JoinResponseV2;
     110: ReplicasRequestV1 => ReplicasResponseV1;
-    111: StandingRequestV1 => Option<Topology>;
+    111: TopologyRequestV1 => Option<Topology>;
 }
 
 fn handle_probe(membership: &Arc<Membership>, _: NodeId, _: &[u8]) -> PendingResponse {

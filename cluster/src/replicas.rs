@@ -38,15 +38,15 @@ pub struct LocalReplicas {
     /// Write-ahead log of the node.
     pub wal: Wal,
     /// Replica of the meta group, if this node has one.
-    pub meta: RwLock<Option<Plain<MetaMachine>>>,
+    pub meta: RwLock<Option<SystemReplica<MetaMachine>>>,
     /// Replica of the control group, if this node has one.
-    pub control: RwLock<Option<Plain<ControlMachine>>>,
+    pub control: RwLock<Option<SystemReplica<ControlMachine>>>,
     pub(crate) partitions: RwLock<BTreeMap<GroupId, Arc<PartitionReplica>>>,
     /// Audit logs with a copy on this node.
     pub(crate) audits: RwLock<BTreeMap<GroupId, Arc<AuditStore>>>,
     /// Last known leader of the control group.
     pub control_hint: Mutex<Option<NodeId>>,
-    pub(crate) attending: Mutex<BTreeSet<GroupId>>,
+    pub(crate) bootstrap_ready: Mutex<BTreeSet<GroupId>>,
     pub(crate) acknowledged: Mutex<BTreeMap<(GroupId, u64), u64>>,
     /// Replicas that are being started or replaced.
     pub starting: Mutex<BTreeMap<GroupId, String>>,
@@ -55,14 +55,14 @@ pub struct LocalReplicas {
 }
 
 /// Replica of a group that is not a partition.
-pub struct Plain<M> {
+pub struct SystemReplica<M> {
     /// Raft group of the replica.
     pub group: Group,
     /// State of the group.
     pub machine: Arc<Mutex<M>>,
 }
 
-impl<M> Clone for Plain<M> {
+impl<M> Clone for SystemReplica<M> {
     fn clone(&self) -> Self {
         Self { group: self.group.clone(), machine: self.machine.clone() }
     }
@@ -102,8 +102,8 @@ impl LocalReplicas {
     /// This node's replica of any group.
     pub fn replica(&self, group: GroupId) -> Option<Group> {
         match group {
-            GroupId::META => self.meta.read().as_ref().map(|plain| plain.group.clone()),
-            GroupId::CONTROL => self.control.read().as_ref().map(|plain| plain.group.clone()),
+            GroupId::META => self.meta.read().as_ref().map(|system| system.group.clone()),
+            GroupId::CONTROL => self.control.read().as_ref().map(|system| system.group.clone()),
             group => self.partition(group).map(|replica| replica.group.clone()),
         }
     }
@@ -128,17 +128,17 @@ impl LocalReplicas {
         if let Some(store) = self.audits.write().remove(&group) {
             store.retire();
         }
-        self.attending.lock().remove(&group);
+        self.bootstrap_ready.lock().remove(&group);
     }
 
     /// All replicas of this node, ordered by group.
     pub fn replicas(&self) -> Vec<Group> {
-        let plain = [GroupId::META, GroupId::CONTROL].into_iter().filter_map(|group| self.replica(group));
-        plain.chain(self.partitions().iter().map(|replica| replica.group.clone())).collect()
+        let system = [GroupId::META, GroupId::CONTROL].into_iter().filter_map(|group| self.replica(group));
+        system.chain(self.partitions().iter().map(|replica| replica.group.clone())).collect()
     }
 
     /// True if an agent's slot belongs to the group led in this term.
-    pub fn is_at_home(&self, lead: &LeaderState, tenant: &TenantSpec, agent: &str) -> bool {
+    pub fn owns_agent(&self, lead: &LeaderState, tenant: &TenantSpec, agent: &str) -> bool {
         let slot = slot_of(&tenant.tenant, agent, tenant.placement);
         self.topology
             .bootstrap_record()
@@ -146,13 +146,13 @@ impl LocalReplicas {
     }
 
     /// Records that this node's replica is ready to bootstrap a group.
-    pub fn attend(&self, group: GroupId) {
-        self.attending.lock().insert(group);
+    pub fn mark_bootstrap_ready(&self, group: GroupId) {
+        self.bootstrap_ready.lock().insert(group);
     }
 
     /// True if this node's replica is ready to bootstrap the group.
-    pub fn attends(&self, group: GroupId) -> bool {
-        self.attending.lock().contains(&group)
+    pub fn is_bootstrap_ready(&self, group: GroupId) -> bool {
+        self.bootstrap_ready.lock().contains(&group)
     }
 
     /// Records the indexes that replicas have acknowledged to this leader, as far as they are
@@ -185,7 +185,7 @@ impl LocalReplicas {
 
     /// True if this node should take no further entries of a group, because its disk is nearly
     /// full.
-    pub fn rests(&self, group: GroupId) -> bool {
-        self.machine.rests(self.options.node, || (self.topology.placed(group), self.env.directory.present()))
+    pub fn refuses_appends(&self, group: GroupId) -> bool {
+        self.machine.refuses_appends(self.options.node, || (self.topology.placed(group), self.env.directory.present()))
     }
 }

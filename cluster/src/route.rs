@@ -190,7 +190,7 @@ impl Decider {
         let someone = || self.router.topology.holders(group).into_iter().find(|node| *node != own);
         let hosted = self.router.topology.is_settled_here(group);
         let leader =
-            self.router.replicas.followed(group).or_else(|| if hosted { None } else { hinted().or_else(someone) });
+            self.router.replicas.known_leader(group).or_else(|| if hosted { None } else { hinted().or_else(someone) });
         leader.filter(|node| *node != own)
     }
 

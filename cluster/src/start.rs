@@ -40,10 +40,10 @@ use crate::decide::apply::PartitionMachine;
 use crate::decide::replica::PartitionReplica;
 use crate::decide::ring_keys::RingKeys;
 use crate::erasure::erase;
-use crate::membership::supervise::{self, Memory, round};
-use crate::membership::voters::Changing;
+use crate::membership::supervise::{self, RoundState, round};
+use crate::membership::voters::ReconfiguringGroups;
 use crate::membership::{rebalance, standing};
-use crate::replicas::Plain;
+use crate::replicas::SystemReplica;
 use crate::replicas::meta::MetaMachine;
 use crate::rules::ControlMachine;
 use crate::rules::cluster_log::ClusterLog;
@@ -66,7 +66,7 @@ const ROUND: Duration = Duration::from_millis(500);
 
 /// Maximum wait of a replica with an intact log for its peers' answers. After it, the replica
 /// starts without them.
-const WORD_TIMEOUT: Duration = Duration::from_secs(2);
+const SURVEY_TIMEOUT: Duration = Duration::from_secs(2);
 /// First era of every log.
 const FIRST_ERA: u32 = 1;
 
@@ -214,7 +214,7 @@ async fn open_log(env: &Env, identity: &mut Identity, on_fatal: OnFatal) -> Resu
     tracing::error!(rot = ?recovered.rot, lost_tail = recovered.lost_tail, "the log has lost acknowledged changes: all replicas here begin new lives");
     identity.lose_all();
     identity.save(&env.disk).await.map_err(|error| Fault(error.to_string()))?;
-    let options = WalOptions { start_over: true, ..options };
+    let options = WalOptions { reset: true, ..options };
     Wal::open(env.disk.clone(), env.scope.clone(), options).await.map_err(fault)
 }
 
@@ -268,16 +268,18 @@ impl Starter {
         log.observe_start(replica);
         match group {
             GroupId::META => {
-                let plain = self.plain(group, replica, log, MetaMachine::default(), no_barrier()).await?;
-                *self.handles.replicas.meta.write() = Some(plain.clone());
-                self.join_in(&plain.group).await
+                let system =
+                    self.start_system_replica(group, replica, log, MetaMachine::default(), no_barrier()).await?;
+                *self.handles.replicas.meta.write() = Some(system.clone());
+                self.bootstrap_or_join(&system.group).await
             }
             GroupId::CONTROL => {
                 let (store, barrier) = self.audit_store(group).await?;
                 let cluster_log = ClusterLog::new(&self.handles.options.cluster, store);
-                let plain = self.plain(group, replica, log, ControlMachine::new(cluster_log), barrier).await?;
-                *self.handles.replicas.control.write() = Some(plain.clone());
-                self.join_in(&plain.group).await
+                let system =
+                    self.start_system_replica(group, replica, log, ControlMachine::new(cluster_log), barrier).await?;
+                *self.handles.replicas.control.write() = Some(system.clone());
+                self.bootstrap_or_join(&system.group).await
             }
             _ => self.partition(group, replica, log).await,
         }
@@ -295,22 +297,23 @@ impl Starter {
         // Does not lock the identity while waiting, so that a silent peer does not delay one group
         // after another. Waits for all peers if possible, because a silent one may know of a later
         // incarnation.
-        let mut word = self.hear(group, |word, peers| word.answered == peers, Some(WORD_TIMEOUT)).await;
-        if known.is_none() && !word.bootstrapped {
-            word = self.hear(group, |word, peers| word.bootstrapped || word.answered == peers, None).await;
+        let mut survey = self.survey_peers(group, |survey, peers| survey.answered == peers, Some(SURVEY_TIMEOUT)).await;
+        if known.is_none() && !survey.bootstrapped {
+            survey =
+                self.survey_peers(group, |survey, peers| survey.bootstrapped || survey.answered == peers, None).await;
         }
         // A replica begins its incarnation only if the configuration matches the cluster, and after
         // the node has heard of all moves: otherwise it could use a number again.
-        if known.is_none() && word.bootstrapped {
+        if known.is_none() && survey.bootstrapped {
             self.handles.topology.bootstrapped().await;
             self.handles.topology.current().await;
         }
         let last = if was_lost { None } else { self.snapshot_store(group, no_barrier()).last_index(local).await? };
-        let is_lost = last.is_none_or(|last| word.acknowledged > last);
+        let is_lost = last.is_none_or(|last| survey.acknowledged > last);
         let begins = known.is_none() || is_lost;
-        if begins && word.bootstrapped && !word.is_confirmed {
+        if begins && survey.bootstrapped && !survey.is_confirmed {
             // Only a leader with a quorum knows all replicas that this node ever had.
-            word = self.hear(group, |word, _| word.is_confirmed, None).await;
+            survey = self.survey_peers(group, |survey, _| survey.is_confirmed, None).await;
         }
         let mut identity = self.identity.lock().await;
         match known {
@@ -324,7 +327,7 @@ impl Starter {
                 identity.save(&self.handles.env.disk).await?;
                 // A group that has moved away and returns has lost nothing.
                 if !was_lost || self.handles.topology.is_settled_here(group) {
-                    tracing::error!(partition = %group, acknowledged = word.acknowledged, found = ?last, "the replica has lost acknowledged log");
+                    tracing::error!(partition = %group, acknowledged = survey.acknowledged, found = ?last, "the replica has lost acknowledged log");
                 }
             }
             None => {}
@@ -335,7 +338,7 @@ impl Starter {
         self.forgotten.lock().insert(group);
         let topology = self.handles.topology.now();
         let before = topology.placement(group).map_or(0, Placement::incarnations_before);
-        let heard_of = word.replica.map_or(0, incarnation_of).max(before);
+        let heard_of = survey.replica.map_or(0, incarnation_of).max(before);
         let replica = identity.begin(group, heard_of);
         identity.save(&self.handles.env.disk).await?;
         Ok((replica, false))
@@ -359,17 +362,17 @@ impl Starter {
         Group::start(GroupParts { id, replica, timing, env, log, snapshot_store, machine }).await
     }
 
-    async fn plain<M: Machine>(
+    async fn start_system_replica<M: Machine>(
         &self,
         group: GroupId,
         replica: ReplicaId,
         log: LogStore,
         machine: M,
         barrier: SealBarrier,
-    ) -> Result<Plain<M>, Fault> {
+    ) -> Result<SystemReplica<M>, Fault> {
         let machine = Arc::new(Mutex::new(machine));
         let group = self.group_of(group, replica, log, machine.clone(), barrier).await?;
-        Ok(Plain { group, machine })
+        Ok(SystemReplica { group, machine })
     }
 
     async fn partition(self: &Arc<Self>, id: GroupId, replica: ReplicaId, log: LogStore) -> Result<(), Fault> {
@@ -383,7 +386,7 @@ impl Starter {
         self.handles.env.scope.spawn(erase::tend(self.handles.erasure.clone(), replica.clone()));
         self.handles.env.scope.spawn(names::tend(self.handles.agents.clone(), replica.clone()));
         self.handles.env.scope.spawn(replica.keep_house());
-        self.join_in(&group).await
+        self.bootstrap_or_join(&group).await
     }
 
     /// Opens a group's audit segments and starts their segment writer. Ends the segment writer of
@@ -412,8 +415,8 @@ fn no_barrier() -> SealBarrier {
 
 /// Runs the node's rounds until the node stops.
 async fn supervise_replicas(starter: Arc<Starter>) {
-    let mut memories: BTreeMap<GroupId, Memory> = BTreeMap::new();
-    let changing = Changing::default();
+    let mut memories: BTreeMap<GroupId, RoundState> = BTreeMap::new();
+    let changing = ReconfiguringGroups::default();
     loop {
         starter.handles.env.clock.sleep(ROUND).await;
         let mut handed_over = false;

@@ -17,15 +17,15 @@ use super::types::{
     Entry, EntryPayload, LogId, Membership, Payload, SnapshotMeta, StoredMembership, Types, Vote, log_id, term_of, vote,
 };
 
-/// Leader → follower: append entries. Answered by [`AppendAnswerV1`].
+/// Leader → follower: append entries. Answered by [`AppendResponseV1`].
 pub const KIND_APPEND: u16 = 16;
-/// Candidate → all: request a vote. Answered by [`VoteAnswerV1`].
+/// Candidate → all: request a vote. Answered by [`VoteResponseV1`].
 pub const KIND_VOTE: u16 = 17;
 /// Candidate → all: ask if the voter would grant a vote.
 pub const KIND_PRE_VOTE: u16 = 18;
 /// Leader → successor: start an election now.
 pub const KIND_TRANSFER: u16 = 19;
-/// Leader → follower: one chunk of a snapshot. Answered by [`ChunkAnswerV1`].
+/// Leader → follower: one chunk of a snapshot. Answered by [`ChunkResponseV1`].
 pub const KIND_SNAPSHOT: u16 = 20;
 
 /// The bytes are not a valid message of their kind.
@@ -104,7 +104,7 @@ pub struct AppendV1 {
 
 /// Answer to an append.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
-pub enum AppendAnswerV1 {
+pub enum AppendResponseV1 {
     /// Everything up to this position is durable.
     Matched(Option<LogIdV1>),
     /// The entry at this position differs or is missing.
@@ -117,7 +117,7 @@ pub enum AppendAnswerV1 {
 
 /// Body of [`KIND_VOTE`] and [`KIND_PRE_VOTE`].
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
-pub struct AskVoteV1 {
+pub struct VoteRequestV1 {
     /// The group.
     pub group: u32,
     /// Intended replica.
@@ -132,7 +132,7 @@ pub struct AskVoteV1 {
 
 /// Answer to a vote request.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
-pub enum VoteAnswerV1 {
+pub enum VoteResponseV1 {
     /// The voter's state after the request.
     Vote {
         /// Its vote.
@@ -182,7 +182,7 @@ pub struct ChunkV1 {
 
 /// Answer to a chunk.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
-pub enum ChunkAnswerV1 {
+pub enum ChunkResponseV1 {
     /// Continue at this offset. The receiver may have chunks from an earlier attempt.
     Continue(u64),
     /// Installed, or refused because of the given vote.
@@ -222,12 +222,12 @@ macro_rules! codec {
 
 codec!(
     AppendV1,
-    AppendAnswerV1,
-    AskVoteV1,
-    VoteAnswerV1,
+    AppendResponseV1,
+    VoteRequestV1,
+    VoteResponseV1,
     TransferV1,
     ChunkV1,
-    ChunkAnswerV1,
+    ChunkResponseV1,
     SnapshotMetaV1,
     MembershipV1,
     VoteV1,
@@ -361,7 +361,7 @@ pub fn decode_append(bytes: &Bytes) -> Result<(u32, u64, AppendEntriesRequest<Ty
 pub fn group_of(kind: u16, bytes: &[u8]) -> Option<u32> {
     let group = match kind {
         KIND_APPEND => rkyv::access::<ArchivedAppendV1, Error>(bytes).ok()?.group,
-        KIND_VOTE | KIND_PRE_VOTE => rkyv::access::<ArchivedAskVoteV1, Error>(bytes).ok()?.group,
+        KIND_VOTE | KIND_PRE_VOTE => rkyv::access::<ArchivedVoteRequestV1, Error>(bytes).ok()?.group,
         KIND_TRANSFER => rkyv::access::<ArchivedTransferV1, Error>(bytes).ok()?.group,
         KIND_SNAPSHOT => rkyv::access::<ArchivedChunkV1, Error>(bytes).ok()?.group,
         _ => return None,
@@ -372,41 +372,41 @@ pub fn group_of(kind: u16, bytes: &[u8]) -> Option<u32> {
 /// Answer to a message for a replica that does not exist here.
 pub fn absent(kind: u16) -> Bytes {
     match kind {
-        KIND_APPEND => AppendAnswerV1::Absent.to_bytes(),
-        KIND_SNAPSHOT => ChunkAnswerV1::Absent.to_bytes(),
-        _ => VoteAnswerV1::Absent.to_bytes(),
+        KIND_APPEND => AppendResponseV1::Absent.to_bytes(),
+        KIND_SNAPSHOT => ChunkResponseV1::Absent.to_bytes(),
+        _ => VoteResponseV1::Absent.to_bytes(),
     }
 }
 
 /// Converts the result of openraft's append pipeline for sending.
-pub fn answer_of_stream(result: StreamAppendResult<Types>) -> AppendAnswerV1 {
+pub fn answer_of_stream(result: StreamAppendResult<Types>) -> AppendResponseV1 {
     match result {
-        Ok(matched) => AppendAnswerV1::Matched(matched.map(Into::into)),
-        Err(StreamAppendError::Conflict(at)) => AppendAnswerV1::Conflict(at.into()),
-        Err(StreamAppendError::HigherVote(vote)) => AppendAnswerV1::HigherVote(vote.into()),
+        Ok(matched) => AppendResponseV1::Matched(matched.map(Into::into)),
+        Err(StreamAppendError::Conflict(at)) => AppendResponseV1::Conflict(at.into()),
+        Err(StreamAppendError::HigherVote(vote)) => AppendResponseV1::HigherVote(vote.into()),
     }
 }
 
 /// Reverses [`answer_of_stream`]. `None` if the replica is absent.
-pub fn stream_of_answer(answer: AppendAnswerV1) -> Option<StreamAppendResult<Types>> {
+pub fn stream_of_answer(answer: AppendResponseV1) -> Option<StreamAppendResult<Types>> {
     match answer {
-        AppendAnswerV1::Matched(matched) => Some(Ok(matched.map(Into::into))),
-        AppendAnswerV1::Conflict(at) => Some(Err(StreamAppendError::Conflict(at.into()))),
-        AppendAnswerV1::HigherVote(vote) => Some(Err(StreamAppendError::HigherVote(vote.into()))),
-        AppendAnswerV1::Absent => None,
+        AppendResponseV1::Matched(matched) => Some(Ok(matched.map(Into::into))),
+        AppendResponseV1::Conflict(at) => Some(Err(StreamAppendError::Conflict(at.into()))),
+        AppendResponseV1::HigherVote(vote) => Some(Err(StreamAppendError::HigherVote(vote.into()))),
+        AppendResponseV1::Absent => None,
     }
 }
 
 /// Converts the answer to a single append. `None` if the replica is absent.
-pub fn append_of_answer(answer: AppendAnswerV1, request_last: Option<LogId>) -> Option<AppendEntriesResponse<Types>> {
+pub fn append_of_answer(answer: AppendResponseV1, request_last: Option<LogId>) -> Option<AppendEntriesResponse<Types>> {
     match answer {
-        AppendAnswerV1::Matched(matched) if matched.map(LogId::from) == request_last => {
+        AppendResponseV1::Matched(matched) if matched.map(LogId::from) == request_last => {
             Some(AppendEntriesResponse::Success)
         }
-        AppendAnswerV1::Matched(matched) => Some(AppendEntriesResponse::PartialSuccess(matched.map(Into::into))),
-        AppendAnswerV1::Conflict(_) => Some(AppendEntriesResponse::Conflict),
-        AppendAnswerV1::HigherVote(vote) => Some(AppendEntriesResponse::HigherVote(vote.into())),
-        AppendAnswerV1::Absent => None,
+        AppendResponseV1::Matched(matched) => Some(AppendEntriesResponse::PartialSuccess(matched.map(Into::into))),
+        AppendResponseV1::Conflict(_) => Some(AppendEntriesResponse::Conflict),
+        AppendResponseV1::HigherVote(vote) => Some(AppendEntriesResponse::HigherVote(vote.into())),
+        AppendResponseV1::Absent => None,
     }
 }
 

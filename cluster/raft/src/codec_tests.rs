@@ -30,7 +30,7 @@ fn garbage_is_an_error_and_never_a_panic() {
     for length in 0..200usize {
         let bytes = Bytes::from((0..length).map(|n| (n * 37 + length) as u8).collect::<Vec<_>>());
         let _ = decode_append(&bytes);
-        let _ = AskVoteV1::from_bytes(&bytes);
+        let _ = VoteRequestV1::from_bytes(&bytes);
         let _ = ChunkV1::from_bytes(&bytes);
         assert!(decode_payload(9, bytes).is_err());
     }

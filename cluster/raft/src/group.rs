@@ -23,7 +23,7 @@ use nethical_protocol::ids::{GroupId, NodeId, ReplicaId};
 use nethical_protocol::limits::SNAPSHOT_BYTES_MAX;
 use nethical_protocol::probe;
 
-use super::codec::{self, AppendAnswerV1, AskVoteV1, ChunkAnswerV1, ChunkV1, TransferV1, VoteAnswerV1};
+use super::codec::{self, AppendResponseV1, ChunkResponseV1, ChunkV1, TransferV1, VoteRequestV1, VoteResponseV1};
 use super::leadership::follow_leadership;
 use super::log_store::LogStore;
 use super::machine::{Adapter, Machine};
@@ -35,7 +35,7 @@ pub use super::leadership::Leadership;
 
 /// openraft's handle to the task that runs one replica.
 type RaftHandle = Raft<Types, Adapter>;
-type AppendJob = (openraft::raft::AppendEntriesRequest<Types>, oneshot::Sender<AppendAnswerV1>);
+type AppendJob = (openraft::raft::AppendEntriesRequest<Types>, oneshot::Sender<AppendResponseV1>);
 
 /// Maximum number of queued appends from one peer.
 const APPEND_QUEUE_MAX: usize = 64;
@@ -96,7 +96,7 @@ pub struct Progress {
     /// True while two sets of voters must agree, because the membership is changing.
     pub is_joint: bool,
     /// True after a quorum has the last change of members. A leader's heartbeats do not prove this.
-    pub is_agreed: bool,
+    pub is_membership_committed: bool,
 }
 
 /// One replica of a group, for any [`Machine`]. Clones share it.
@@ -219,7 +219,7 @@ impl Group {
 
     /// Sets the first membership. Every initial replica calls this with the same members. Later
     /// calls change nothing.
-    pub async fn found(&self, members: BTreeMap<u64, NodeId>) -> Result<(), Fault> {
+    pub async fn bootstrap(&self, members: BTreeMap<u64, NodeId>) -> Result<(), Fault> {
         if self.inner.raft.is_initialized().await.map_err(|error| Fault(error.to_string()))? {
             return Ok(());
         }
@@ -264,10 +264,10 @@ impl Group {
     }
 
     /// Removes the log entries covered by the local snapshot, except the last `keep` and all after
-    /// `fed`. A follower that is slightly behind then needs no snapshot.
-    pub async fn purge(&self, keep: u64, fed: Option<u64>) {
+    /// `learners_matched`. A follower that is slightly behind then needs no snapshot.
+    pub async fn purge(&self, keep: u64, learners_matched: Option<u64>) {
         let covered = self.inner.raft.metrics().borrow_watched().snapshot.as_ref().map_or(0, |id| id.index);
-        let up_to = covered.saturating_sub(keep).min(fed.unwrap_or(u64::MAX));
+        let up_to = covered.saturating_sub(keep).min(learners_matched.unwrap_or(u64::MAX));
         if up_to > 0 {
             // Facts: group, last index to be purged.
             probe::observe("log.purging", &[u64::from(self.inner.id.0), up_to]);
@@ -278,15 +278,15 @@ impl Group {
 
     /// Last entry that all replicas without a vote on these nodes have. `None` if there are no such
     /// replicas, and unless this replica leads.
-    pub fn fed(&self, nodes: &[NodeId]) -> Option<u64> {
+    pub fn learners_matched(&self, nodes: &[NodeId]) -> Option<u64> {
         let metrics = self.inner.raft.metrics().borrow_watched().clone();
         let membership = metrics.membership_config.membership();
         let is_new = |replica: &u64| {
             membership.get_node(replica).is_some_and(|node| nodes.contains(node))
                 && !membership.voter_ids().any(|voter| voter == *replica)
         };
-        let fed = metrics.replication.iter().flatten().filter(|(replica, _)| is_new(replica));
-        fed.map(|(_, last)| last.as_ref().map_or(0, |id| id.index)).min()
+        let learners_matched = metrics.replication.iter().flatten().filter(|(replica, _)| is_new(replica));
+        learners_matched.map(|(_, last)| last.as_ref().map_or(0, |id| id.index)).min()
     }
 
     /// Transfers leadership to another replica.
@@ -334,13 +334,13 @@ impl Group {
             replicas: membership.nodes().map(|(replica, node)| (*replica, *node)).collect(),
             matched: matched.filter_map(|(replica, id)| id.as_ref().map(|id| (*replica, id.index))).collect(),
             is_joint: membership.get_joint_config().len() > 1,
-            is_agreed: metrics.committed_membership_config.log_id() == metrics.membership_config.log_id(),
+            is_membership_committed: metrics.committed_membership_config.log_id() == metrics.membership_config.log_id(),
         }
     }
 
     /// Time since a quorum last answered this leader. `None` on other replicas and before the first
     /// answer.
-    pub fn unanswered_for(&self) -> Option<Duration> {
+    pub fn since_quorum_ack(&self) -> Option<Duration> {
         let acked = self.inner.raft.metrics().borrow_watched().last_quorum_acked;
         acked.map(|at| at.elapsed())
     }
@@ -372,7 +372,7 @@ impl Group {
     fn on_append(&self, from: NodeId, lane: Lane, body: Bytes) -> BoxFuture<'static, Bytes> {
         let Ok((_, target, request)) = codec::decode_append(&body) else { return async { Bytes::new() }.boxed() };
         if target != self.inner.replica.0 {
-            return async { AppendAnswerV1::Absent.to_bytes() }.boxed();
+            return async { AppendResponseV1::Absent.to_bytes() }.boxed();
         }
         // Heartbeats have their own lane. An empty append on the log lane must keep its place. If
         // it overtook earlier entries, it would conflict at a position that the leader already
@@ -383,19 +383,19 @@ impl Group {
         let (done, answer) = oneshot::channel();
         if self.append_queue(from).try_send((request, done)).is_err() {
             self.inner.appends.lock().remove(&from);
-            return async { AppendAnswerV1::Absent.to_bytes() }.boxed();
+            return async { AppendResponseV1::Absent.to_bytes() }.boxed();
         }
-        async move { answer.await.unwrap_or(AppendAnswerV1::Absent).to_bytes() }.boxed()
+        async move { answer.await.unwrap_or(AppendResponseV1::Absent).to_bytes() }.boxed()
     }
 
     async fn on_heartbeat(self, request: openraft::raft::AppendEntriesRequest<Types>) -> Bytes {
         let prev = request.prev_log_id.map(Into::into);
         let answer = match self.inner.raft.append_entries(request).await {
-            Ok(AppendEntriesResponse::Success) => AppendAnswerV1::Matched(prev),
-            Ok(AppendEntriesResponse::PartialSuccess(matched)) => AppendAnswerV1::Matched(matched.map(Into::into)),
-            Ok(AppendEntriesResponse::Conflict) => prev.map_or(AppendAnswerV1::Absent, AppendAnswerV1::Conflict),
-            Ok(AppendEntriesResponse::HigherVote(vote)) => AppendAnswerV1::HigherVote(vote.into()),
-            Err(_) => AppendAnswerV1::Absent,
+            Ok(AppendEntriesResponse::Success) => AppendResponseV1::Matched(prev),
+            Ok(AppendEntriesResponse::PartialSuccess(matched)) => AppendResponseV1::Matched(matched.map(Into::into)),
+            Ok(AppendEntriesResponse::Conflict) => prev.map_or(AppendResponseV1::Absent, AppendResponseV1::Conflict),
+            Ok(AppendEntriesResponse::HigherVote(vote)) => AppendResponseV1::HigherVote(vote.into()),
+            Err(_) => AppendResponseV1::Absent,
         };
         answer.to_bytes()
     }
@@ -413,9 +413,9 @@ impl Group {
     }
 
     async fn on_vote(self, kind: u16, body: Bytes) -> Bytes {
-        let Ok(ask) = AskVoteV1::from_bytes(&body) else { return Bytes::new() };
+        let Ok(ask) = VoteRequestV1::from_bytes(&body) else { return Bytes::new() };
         if ask.target != self.inner.replica.0 {
-            return VoteAnswerV1::Absent.to_bytes();
+            return VoteResponseV1::Absent.to_bytes();
         }
         let request = VoteRequest {
             vote: ask.vote.into(),
@@ -427,9 +427,9 @@ impl Group {
             _ => self.inner.raft.vote(request).await,
         };
         let Ok(VoteResponse { vote, last_log_id, vote_granted }) = answer else {
-            return VoteAnswerV1::Absent.to_bytes();
+            return VoteResponseV1::Absent.to_bytes();
         };
-        VoteAnswerV1::Vote { vote: vote.into(), last: last_log_id.map(Into::into), granted: vote_granted }.to_bytes()
+        VoteResponseV1::Vote { vote: vote.into(), last: last_log_id.map(Into::into), granted: vote_granted }.to_bytes()
     }
 
     async fn on_transfer(self, body: Bytes) -> Bytes {
@@ -438,16 +438,16 @@ impl Group {
             let request = TransferLeaderRequest::new(from.into(), target, last.map(Into::into));
             let _ = self.inner.raft.handle_transfer_leader(request).await;
         }
-        VoteAnswerV1::Absent.to_bytes()
+        VoteResponseV1::Absent.to_bytes()
     }
 
     async fn on_chunk(self, body: Bytes) -> Bytes {
         let Ok(chunk) = ChunkV1::from_bytes(&body) else { return Bytes::new() };
         if chunk.target != self.inner.replica.0 || chunk.total > SNAPSHOT_BYTES_MAX as u64 {
-            return ChunkAnswerV1::Absent.to_bytes();
+            return ChunkResponseV1::Absent.to_bytes();
         }
         match self.take_chunk(&chunk) {
-            Step::Continue(next) => ChunkAnswerV1::Continue(next).to_bytes(),
+            Step::Continue(next) => ChunkResponseV1::Continue(next).to_bytes(),
             Step::Whole(data) => self.install(&chunk, data).await.to_bytes(),
         }
     }
@@ -472,12 +472,12 @@ impl Group {
         }
     }
 
-    async fn install(&self, chunk: &ChunkV1, data: Vec<u8>) -> ChunkAnswerV1 {
-        let Ok(meta) = SnapshotMeta::try_from(&chunk.meta) else { return ChunkAnswerV1::Absent };
+    async fn install(&self, chunk: &ChunkV1, data: Vec<u8>) -> ChunkResponseV1 {
+        let Ok(meta) = SnapshotMeta::try_from(&chunk.meta) else { return ChunkResponseV1::Absent };
         let snapshot = Snapshot { meta, snapshot: Arc::new(data) };
         match self.inner.raft.install_full_snapshot(Vote::from(chunk.vote), snapshot).await {
-            Ok(response) => ChunkAnswerV1::Done(response.vote.into()),
-            Err(_) => ChunkAnswerV1::Absent,
+            Ok(response) => ChunkResponseV1::Done(response.vote.into()),
+            Err(_) => ChunkResponseV1::Absent,
         }
     }
 }
@@ -490,7 +490,7 @@ enum Step {
 /// Passes one peer's appends through the core's pipeline and answers them in order. Ends at the
 /// first error; the sender then continues from the follower's position.
 async fn run_appends(raft: RaftHandle, jobs: mpsc::Receiver<AppendJob>) {
-    let (waiting_tx, mut waiting) = mpsc::channel::<oneshot::Sender<AppendAnswerV1>>(APPEND_QUEUE_MAX * 2);
+    let (waiting_tx, mut waiting) = mpsc::channel::<oneshot::Sender<AppendResponseV1>>(APPEND_QUEUE_MAX * 2);
     let requests = futures::stream::unfold((jobs, waiting_tx), |(mut jobs, waiting)| async move {
         let (request, done) = jobs.recv().await?;
         waiting.send(done).await.ok()?;

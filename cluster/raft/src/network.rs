@@ -27,7 +27,8 @@ use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::limits::SNAPSHOT_CHUNK_BYTES;
 
 use super::codec::{
-    self, AppendAnswerV1, AskVoteV1, ChunkAnswerV1, ChunkV1, CodecError, SnapshotMetaV1, TransferV1, VoteAnswerV1,
+    self, AppendResponseV1, ChunkResponseV1, ChunkV1, CodecError, SnapshotMetaV1, TransferV1, VoteRequestV1,
+    VoteResponseV1,
 };
 use super::types::{Snapshot, SnapshotData, Types, Vote};
 
@@ -94,13 +95,13 @@ impl Peer {
         self.transport.call(self.node, lane, kind, body, timeout).await.map_err(unreachable)
     }
 
-    async fn ask_vote(
+    async fn request_vote(
         &self,
         kind: u16,
         rpc: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        let ask = AskVoteV1 {
+        let ask = VoteRequestV1 {
             group: self.group,
             target: self.target,
             vote: rpc.vote.into(),
@@ -108,7 +109,7 @@ impl Peer {
             transfer: rpc.leadership_transfer,
         };
         let answer = self.ask(Lane::Pulse, kind, ask.to_bytes(), option.soft_ttl()).await?;
-        let VoteAnswerV1::Vote { vote, last, granted } = VoteAnswerV1::from_bytes(&answer)? else {
+        let VoteResponseV1::Vote { vote, last, granted } = VoteResponseV1::from_bytes(&answer)? else {
             return Err(absent());
         };
         Ok(VoteResponse { vote: vote.into(), last_log_id: last.map(Into::into), vote_granted: granted })
@@ -138,11 +139,11 @@ impl Peer {
                 data: body[offset as usize..end].to_vec(),
             };
             let answer = self.ask(Lane::Bulk, codec::KIND_SNAPSHOT, chunk.to_bytes(), timeout).await?;
-            let answer = ChunkAnswerV1::from_bytes(&answer).map_err(|error| NetworkError::new(&error))?;
+            let answer = ChunkResponseV1::from_bytes(&answer).map_err(|error| NetworkError::new(&error))?;
             match answer {
-                ChunkAnswerV1::Continue(next) if next <= body.len() as u64 => offset = next,
-                ChunkAnswerV1::Continue(_) | ChunkAnswerV1::Absent => return Err(absent().into()),
-                ChunkAnswerV1::Done(vote) => return Ok(SnapshotResponse { vote: vote.into() }),
+                ChunkResponseV1::Continue(next) if next <= body.len() as u64 => offset = next,
+                ChunkResponseV1::Continue(_) | ChunkResponseV1::Absent => return Err(absent().into()),
+                ChunkResponseV1::Done(vote) => return Ok(SnapshotResponse { vote: vote.into() }),
             }
         }
     }
@@ -159,7 +160,7 @@ impl RaftNetworkV2<Types> for Peer {
         let last = rpc.entries.last().map(|entry| entry.log_id).or(rpc.prev_log_id);
         let body = codec::encode_append(self.group, self.target, &rpc);
         let answer = self.ask(self.lane, codec::KIND_APPEND, body, option.soft_ttl()).await?;
-        codec::append_of_answer(AppendAnswerV1::from_bytes(&answer)?, last).ok_or_else(absent)
+        codec::append_of_answer(AppendResponseV1::from_bytes(&answer)?, last).ok_or_else(absent)
     }
 
     fn stream_append<'s, S>(
@@ -180,7 +181,7 @@ impl RaftNetworkV2<Types> for Peer {
             .buffered(APPENDS_IN_FLIGHT_MAX)
             .map(|answer| {
                 let answer = answer.map_err(unreachable)?;
-                codec::stream_of_answer(AppendAnswerV1::from_bytes(&answer)?).ok_or_else(absent)
+                codec::stream_of_answer(AppendResponseV1::from_bytes(&answer)?).ok_or_else(absent)
             });
         Box::pin(async move { Ok(answers.boxed()) })
     }
@@ -190,7 +191,7 @@ impl RaftNetworkV2<Types> for Peer {
         rpc: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        self.ask_vote(codec::KIND_VOTE, rpc, option).await
+        self.request_vote(codec::KIND_VOTE, rpc, option).await
     }
 
     async fn pre_vote(
@@ -198,7 +199,7 @@ impl RaftNetworkV2<Types> for Peer {
         rpc: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        self.ask_vote(codec::KIND_PRE_VOTE, rpc, option).await
+        self.request_vote(codec::KIND_PRE_VOTE, rpc, option).await
     }
 
     async fn full_snapshot(

@@ -22,7 +22,7 @@
 //!
 //! In the last two cases the log has lost acknowledged changes, possibly votes. It then answers
 //! reads but refuses every change. The caller records that *all* replicas of the node are lost and
-//! opens the log again with [`WalOptions::start_over`], which drops everything. Until then every
+//! opens the log again with [`WalOptions::reset`], which drops everything. Until then every
 //! start reports the same loss.
 //!
 //! # Limits
@@ -104,7 +104,7 @@ pub struct WalOptions {
     pub clock: Arc<dyn Clock>,
     /// Drops everything. For a log with rot or a lost tail, after the caller has recorded that its
     /// replicas are lost.
-    pub start_over: bool,
+    pub reset: bool,
 }
 
 impl WalOptions {
@@ -118,7 +118,7 @@ impl WalOptions {
             mark_every: probe::knob("wal.mark-every", 64),
             on_fatal,
             clock,
-            start_over: false,
+            reset: false,
         }
     }
 
@@ -267,7 +267,7 @@ impl Wal {
     /// durable before the entries that were queued earlier.
     pub fn save_committed(&self, group: GroupId, committed: Bytes) {
         match check_head(group, &committed) {
-            Ok(()) => self.shared.ride(group, committed),
+            Ok(()) => self.shared.set_lazy_commit(group, committed),
             Err(error) => tracing::error!(%error, "a position was not written"),
         }
     }

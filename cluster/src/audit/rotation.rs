@@ -40,11 +40,11 @@ use crate::audit::signing::{self, CheckpointSigner, in_force, own_public};
 use crate::control::ControlClient;
 use crate::control::change::{self, await_revision, commit};
 use crate::replicas::leaders::{confirmed_leader, control_here, control_leader};
-use crate::replicas::{LocalReplicas, Plain};
+use crate::replicas::{LocalReplicas, SystemReplica};
 use crate::rules::cache::Rules;
 use crate::rules::signing_keys::{ClusterKey, Signing, SigningAskV1};
 use crate::rules::{AskV1, ControlMachine};
-use crate::runtime::log_time::Timekeeper;
+use crate::runtime::log_time::ClockMonitor;
 use crate::runtime::options::Options;
 use crate::runtime::report::reports;
 use crate::runtime::rpc::{Rpc, rpcs};
@@ -65,7 +65,7 @@ pub struct KeyRotation {
     pub env: Env,
     pub options: Arc<Options>,
     pub topology: Arc<TopologyWatch>,
-    pub timekeeper: Arc<Timekeeper>,
+    pub clock_monitor: Arc<ClockMonitor>,
     pub rpc: Arc<Rpc>,
     pub rules: Arc<Rules>,
     pub replicas: Arc<LocalReplicas>,
@@ -252,7 +252,11 @@ async fn lead(rotation: &Arc<KeyRotation>) -> Result<Look, Problem> {
 }
 
 /// Creates a seed, stores it on enough nodes and makes the cluster use it.
-async fn turn(rotation: &Arc<KeyRotation>, control: &Plain<ControlMachine>, signing: &Signing) -> Result<(), Problem> {
+async fn turn(
+    rotation: &Arc<KeyRotation>,
+    control: &SystemReplica<ControlMachine>,
+    signing: &Signing,
+) -> Result<(), Problem> {
     let seeds = &rotation.signer.seeds;
     let (generation, term) = (signing.newest() + 1, control.group.leadership().borrow().term);
     let before = signing.keys().last().map(|key| key.generation.public).or_else(|| seeds.first());
@@ -297,11 +301,12 @@ fn new_seed(rotation: &KeyRotation) -> [u8; 32] {
 /// Ends an overlap whose time is over.
 async fn retire(
     rotation: &Arc<KeyRotation>,
-    control: &Plain<ControlMachine>,
+    control: &SystemReplica<ControlMachine>,
     old: &ClusterKey,
     log_ns: u64,
 ) -> Result<Look, Problem> {
-    let now_ns = rotation.timekeeper.base_ns(&*rotation.env.clock, rotation.topology.size()).unwrap_or(0).max(log_ns);
+    let now_ns =
+        rotation.clock_monitor.base_ns(&*rotation.env.clock, rotation.topology.size()).unwrap_or(0).max(log_ns);
     if old.retires_ns.is_none_or(|until_ns| now_ns < until_ns) {
         return Ok(Look::Rest);
     }
@@ -315,7 +320,7 @@ async fn retire(
 /// Asks every node for retired seeds. If none has any, records this in the log.
 async fn settle(
     rotation: &Arc<KeyRotation>,
-    control: &Plain<ControlMachine>,
+    control: &SystemReplica<ControlMachine>,
     retiring: &[ClusterKey],
 ) -> Result<(), Problem> {
     let past: Vec<Public> = retiring.iter().map(|key| key.generation.public).collect();
@@ -352,7 +357,7 @@ async fn held_here(rotation: &KeyRotation, past: &[Public], least: u32) -> Resul
 
 async fn propose(
     rotation: &Arc<KeyRotation>,
-    control: &Plain<ControlMachine>,
+    control: &SystemReplica<ControlMachine>,
     ask: SigningAskV1,
 ) -> Result<(), Problem> {
     change::propose_here(&rotation.control, control, "", AskV1::Signing(ask)).await.map(drop)

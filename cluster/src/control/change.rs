@@ -27,8 +27,8 @@ use nethical_protocol::topology::Topology;
 use crate::control::ControlClient;
 use crate::control::messages::{ChangeRequestV1, ChangeResponseV1, ChangeRulesV1, KIND_NUDGE};
 use crate::control::rate_limits::account_of;
-use crate::replicas::Plain;
-use crate::replicas::leaders::{CALL_TIMEOUT, confirmed_leader, control_leader, look_for_control};
+use crate::replicas::SystemReplica;
+use crate::replicas::leaders::{CALL_TIMEOUT, confirmed_leader, control_leader, update_control_hint};
 use crate::rules::compiled::Prepared;
 use crate::rules::ended::TenantEndedV1;
 use crate::rules::legal_holds::LegalHoldV1;
@@ -67,7 +67,7 @@ fn stamp(client: &ControlClient, change: &AskV1) -> Result<u64, Problem> {
         AskV1::PutCredential { ttl_s, replaces, .. } => *ttl_s > 0 || replaces.is_some(),
         _ => false,
     };
-    match client.timekeeper.base_ns(clock, nodes) {
+    match client.clock_monitor.base_ns(clock, nodes) {
         Err(problem) if lapses => Err(problem),
         stamp => Ok(stamp.unwrap_or(0)),
     }
@@ -77,7 +77,7 @@ fn stamp(client: &ControlClient, change: &AskV1) -> Result<u64, Problem> {
 /// `ACK_TIMEOUT` is over.
 pub(crate) async fn propose_here(
     client: &Arc<ControlClient>,
-    control: &Plain<ControlMachine>,
+    control: &SystemReplica<ControlMachine>,
     by: &str,
     change: AskV1,
 ) -> Result<ControlAck, Problem> {
@@ -96,7 +96,11 @@ pub(crate) async fn propose_here(
 
 /// Adds the parts that only the leader can provide: new keys, and the validation of a policy
 /// bundle.
-fn complete(client: &ControlClient, control: &Plain<ControlMachine>, ask: ChangeRulesV1) -> Result<AskV1, Problem> {
+fn complete(
+    client: &ControlClient,
+    control: &SystemReplica<ControlMachine>,
+    ask: ChangeRulesV1,
+) -> Result<AskV1, Problem> {
     let prepared = &client.prepared;
     Ok(match ask {
         ChangeRulesV1::Ask(ask) => {
@@ -149,7 +153,7 @@ fn check_policy(prepared: &Prepared, text: &str) -> Result<(), Problem> {
 
 /// Refuses a stored bundle that an older release accepted and this one does not. Apply checks that
 /// the bundle is stored.
-fn check_kept(prepared: &Prepared, control: &Plain<ControlMachine>, digest: &[u8; 32]) -> Result<(), Problem> {
+fn check_kept(prepared: &Prepared, control: &SystemReplica<ControlMachine>, digest: &[u8; 32]) -> Result<(), Problem> {
     let kept = Bundles::of(control.machine.lock().state.events()).get(digest).cloned();
     kept.map_or(Ok(()), |kept| check_policy(prepared, &kept.text))
 }
@@ -179,7 +183,7 @@ fn fresh_wrapped_key(client: &ControlClient) -> Result<Vec<u8>, Problem> {
 /// groups and nodes.
 async fn acknowledge(
     client: &Arc<ControlClient>,
-    control: &Plain<ControlMachine>,
+    control: &SystemReplica<ControlMachine>,
     revision: ControlRevision,
     awaited: Awaited,
 ) -> ControlAck {
@@ -202,7 +206,7 @@ async fn acknowledge(
 /// Groups and nodes that have not confirmed a change.
 fn missing(
     client: &ControlClient,
-    control: &Plain<ControlMachine>,
+    control: &SystemReplica<ControlMachine>,
     revision: ControlRevision,
     awaited: Awaited,
 ) -> (Vec<u32>, Vec<u64>) {
@@ -262,7 +266,7 @@ pub async fn change_by(
             Ok(ack) => return Ok(ack),
             Err(LeaderError::Problem(refusal)) => return Err(refusal),
             Err(LeaderError::NotLeader(hint)) => {
-                look_for_control(&client.replicas, asked, hint);
+                update_control_hint(&client.replicas, asked, hint);
                 problem = Problem::new(Code::NoQuorum, "the control group has no leader now").retry_after_ms(500);
             }
         }
@@ -288,7 +292,7 @@ async fn change_at(client: &ControlClient, leader: NodeId, ask: &ChangeRequestV1
         Some(Err(TransportError::Lost { why, .. })) => Err(Problem::new(Code::OutcomeUnknown, why).into()),
         Some(_) => Err(LeaderError::NotLeader(None)),
         None => {
-            look_for_control(&client.replicas, Some(leader), None);
+            update_control_hint(&client.replicas, Some(leader), None);
             Err(Problem::new(Code::OutcomeUnknown, "the control group's leader fell silent").into())
         }
     }

@@ -20,8 +20,8 @@ use crate::control::ControlClient;
 use crate::control::change::{change, propose_here};
 use crate::control::messages::{ChangeRulesV1, FetchRulesRequestV1, FetchRulesResponseV1};
 use crate::decide::replica::PartitionReplica;
-use crate::replicas::Plain;
-use crate::replicas::leaders::{CALL_TIMEOUT, confirmed_leader, control_leader, control_led_here, look_for_control};
+use crate::replicas::SystemReplica;
+use crate::replicas::leaders::{CALL_TIMEOUT, confirmed_leader, control_leader, control_led_here, update_control_hint};
 use crate::rules::{AskV1, ControlMachine};
 
 /// Interval between fetches without a notification.
@@ -109,7 +109,7 @@ async fn fetch_once(client: &Arc<ControlClient>) -> Option<bool> {
     };
     let asked = client.rpc.ask(leader, &ask, CALL_TIMEOUT);
     let Some(answer) = client.replicas.while_leading(GroupId::CONTROL, leader, asked).await.flatten() else {
-        look_for_control(&client.replicas, Some(leader), None);
+        update_control_hint(&client.replicas, Some(leader), None);
         return None;
     };
     match answer {
@@ -117,12 +117,12 @@ async fn fetch_once(client: &Arc<ControlClient>) -> Option<bool> {
             client.rules.contact.confirmed(sent, page.latest, led.into_iter());
             let taken = client.rules.take_in(&page).map_err(|error| tracing::error!(%error, "control events")).ok()?;
             if taken >= page.latest {
-                client.topology.hear(client.rules.view().topology());
+                client.topology.update_from_control(client.rules.view().topology());
             }
             Some(taken < page.latest)
         }
         FetchRulesResponseV1::NotLeader(hint) => {
-            look_for_control(&client.replicas, Some(leader), hint);
+            update_control_hint(&client.replicas, Some(leader), hint);
             clock.sleep(Duration::from_millis(50)).await;
             Some(true)
         }
@@ -200,7 +200,7 @@ pub async fn attend(client: Arc<ControlClient>) {
 /// one. Apply makes the final check: this leader's state may be behind its log, or an administrator
 /// may be faster.
 async fn give_first_policy(client: &Arc<ControlClient>) {
-    let lacks = |control: &Plain<ControlMachine>| !control.machine.lock().state.has_had_policy();
+    let lacks = |control: &SystemReplica<ControlMachine>| !control.machine.lock().state.has_had_policy();
     if !control_led_here(&client.replicas).is_some_and(|control| lacks(&control)) {
         return;
     }

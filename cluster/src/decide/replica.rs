@@ -95,7 +95,7 @@ impl PartitionReplica {
             let now = *leadership.borrow_and_update();
             self.end_unless(now);
             if now.here && self.lead().is_none() && self.begin(now.term).await.is_err() {
-                let wait = if self.give_up_if_off().await { HOUSEKEEPING } else { BEGIN_RETRY };
+                let wait = if self.step_down_if_skewed().await { HOUSEKEEPING } else { BEGIN_RETRY };
                 self.context.env.clock.sleep(wait).await;
                 continue;
             }
@@ -103,7 +103,7 @@ impl PartitionReplica {
                 *self.led_at.lock() = Some(self.context.env.clock.now());
             }
             if now.here {
-                self.give_up_if_off().await;
+                self.step_down_if_skewed().await;
             }
             if let Some(Err(_)) = timeout(&*self.context.env.clock, HOUSEKEEPING, leadership.changed()).await {
                 self.end_unless(Leadership::default());
@@ -116,14 +116,14 @@ impl PartitionReplica {
     /// Hands it to the voter with the longest log among those with a good clock. Otherwise nobody
     /// could decide: this leader must not stamp entries, and the others see no reason for an
     /// election.
-    async fn give_up_if_off(&self) -> bool {
+    async fn step_down_if_skewed(&self) -> bool {
         let (clock, nodes) = (&*self.context.env.clock, self.context.topology.size());
-        if !self.context.timekeeper.is_off(clock, nodes) {
+        if !self.context.clock_monitor.is_skewed(clock, nodes) {
             return false;
         }
         let progress = self.group.progress();
         let present = self.context.env.directory.present();
-        let may_lead = |node: &NodeId| present.contains(node) && self.context.timekeeper.trusts(*node, clock, nodes);
+        let may_lead = |node: &NodeId| present.contains(node) && self.context.clock_monitor.trusts(*node, clock, nodes);
         let fit = progress.voting.iter().filter(|(_, node)| **node != self.context.options.node && may_lead(node));
         let Some((successor, node)) = fit.max_by_key(|(replica, _)| progress.matched.get(replica)) else {
             tracing::error!(partition = %self.group.id(), "this node's clock is off, and there is nobody to lead in its place");

@@ -58,8 +58,8 @@ impl Health {
         let (replicas, mut led) = (membership.replicas.replicas(), BTreeMap::new());
         let (mut headless, mut thin, mut behind) = (0, 0, 0);
         for group in &replicas {
-            headless += u32::from(is_headless(membership, group, &present));
-            if !membership.replicas.is_heeded(group) {
+            headless += u32::from(is_leaderless(membership, group, &present));
+            if !membership.replicas.has_quorum(group) {
                 continue;
             }
             let progress = group.progress();
@@ -77,7 +77,7 @@ impl Health {
 
 /// True if this node's replica of a group knows no leader, or leads and may not decide. Replicas
 /// that the group has left behind do not count.
-fn is_headless(membership: &Membership, group: &Group, present: &BTreeSet<NodeId>) -> bool {
+fn is_leaderless(membership: &Membership, group: &Group, present: &BTreeSet<NodeId>) -> bool {
     let is_wanted = membership.topology.placed(group.id()).contains(&membership.options.node);
     let leadership = *group.leadership().borrow();
     let has_no_term = || membership.replicas.partition(group.id()).is_some_and(|replica| replica.lead().is_none());
@@ -85,7 +85,7 @@ fn is_headless(membership: &Membership, group: &Group, present: &BTreeSet<NodeId
     let is_gone = |leader: NodeId| leader != membership.options.node && !present.contains(&leader);
     is_wanted
         && (leadership.leader.is_none_or(is_gone)
-            || (leadership.here && (!membership.replicas.is_heeded(group) || has_no_term())))
+            || (leadership.here && (!membership.replicas.has_quorum(group) || has_no_term())))
 }
 
 /// Entries up to `last` that the slowest voter on another node lacks. Nodes that cannot be reached

@@ -60,14 +60,18 @@ impl HelloRequestV1 {
     /// Answers a peer with this node's knowledge of the peer's replica.
     pub(crate) async fn handle(self, membership: Arc<Membership>, _: NodeId) -> HelloResponseV1 {
         let group = self.group;
-        let attending = membership.replicas.attends(group);
+        let bootstrap_ready = membership.replicas.is_bootstrap_ready(group);
         // A replica that is still starting knows no members yet, but its log has them.
         let has_log = membership.replicas.wal.last(group).is_some() || membership.replicas.wal.purged(group).is_some();
         let Some(progress) = membership.replicas.replica(group).map(|replica| replica.progress()) else {
             // A group that has moved away was bootstrapped. Without this word, a node that lost its
             // disk would begin its first incarnation again.
             let has_moved = membership.topology.now().placement(group).is_some_and(|placement| placement.moves > 0);
-            return HelloResponseV1 { attending, bootstrapped: has_log || has_moved, ..HelloResponseV1::default() };
+            return HelloResponseV1 {
+                bootstrap_ready,
+                bootstrapped: has_log || has_moved,
+                ..HelloResponseV1::default()
+            };
         };
         let confirmed = membership.replicas.confirms(group).await;
         let progress = membership.replicas.replica(group).map_or(progress, |replica| replica.progress());
@@ -77,7 +81,7 @@ impl HelloRequestV1 {
         let voter = progress.voting.iter().filter(|(_, node)| **node == self.node).map(|(replica, _)| *replica).max();
         let acknowledged = replica.and_then(|replica| membership.replicas.acknowledged(group, replica, &progress));
         let bootstrapped = has_log || !progress.replicas.is_empty();
-        HelloResponseV1 { attending, bootstrapped, replica, acknowledged, voter, confirmed }
+        HelloResponseV1 { bootstrap_ready, bootstrapped, replica, acknowledged, voter, confirmed }
     }
 }
 

@@ -87,12 +87,12 @@ pub async fn order(
     match order {
         MemberOperation::Drain if is_new => {
             topology.check_drain(node, &present).map_err(invalid)?;
-            placements::check_spared(&membership, node).await?;
+            placements::check_quorum_without(&membership, node).await?;
         }
         MemberOperation::Forget if is_new && present.contains(&node) => {
             return Err(invalid(format!("node {node} can be reached, so it is not lost: let it leave")));
         }
-        MemberOperation::Forget if is_new => placements::check_spared(&membership, node).await?,
+        MemberOperation::Forget if is_new => placements::check_quorum_without(&membership, node).await?,
         MemberOperation::Replace { with } if is_new && !present.contains(&with) => {
             return Err(invalid(format!("node {with} cannot be reached")));
         }

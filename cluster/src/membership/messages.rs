@@ -21,7 +21,7 @@ message! {
     #[derive(Default)]
     struct HelloResponseV1 {
         /// True if the peer has a replica or is ready to bootstrap the group.
-        pub attending: bool,
+        pub bootstrap_ready: bool,
         /// True if the peer's replica has a membership.
         pub bootstrapped: bool,
         /// Latest replica of the asking node in that membership, including learners.
@@ -91,5 +91,5 @@ message! {
     struct BootstrapRequestV1 {}
 
     /// Asks if the sender is still a member.
-    struct StandingRequestV1 {}
+    struct TopologyRequestV1 {}
 }

@@ -30,7 +30,7 @@ use crate::rules::invalid;
 /// Time limit for a node's report.
 const TIMEOUT: Duration = Duration::from_secs(1);
 /// Number of entries that a healthy replica may lack, because they are on their way.
-const ON_THE_WAY: u64 = 64;
+const LAG_ENTRIES_MAX: u64 = 64;
 /// Report of a replica that takes no entries.
 const FULL: &str = "has a nearly full disk";
 
@@ -47,15 +47,15 @@ impl ReplicasRequestV1 {
 }
 
 fn report(membership: &Membership, group: &Group, starting: Option<String>) -> ReplicaV1 {
-    let (id, leads) = (group.id(), membership.replicas.is_heeded(group));
+    let (id, leads) = (group.id(), membership.replicas.has_quorum(group));
     let Progress { term, voting, replicas, matched, is_joint, .. } = group.progress();
     let last = group.log().last_index();
     // Ids rise with each incarnation, so the newest replica of a node comes last.
     let newest: BTreeMap<NodeId, u64> = replicas.iter().map(|(replica, node)| (*node, *replica)).collect();
     let lacks = |replica: u64| last.saturating_sub(matched.get(&replica).copied().unwrap_or(0));
     let others = newest.into_iter().filter(|(node, _)| leads && *node != membership.options.node);
-    let behind = others.map(|(node, replica)| (node, lacks(replica))).filter(|(_, entries)| *entries > ON_THE_WAY);
-    let waits = match membership.replicas.rests(id) {
+    let behind = others.map(|(node, replica)| (node, lacks(replica))).filter(|(_, entries)| *entries > LAG_ENTRIES_MAX);
+    let waits = match membership.replicas.refuses_appends(id) {
         true => FULL.to_owned(),
         false => starting.map(|waits| membership.lacks(id).unwrap_or(waits)).unwrap_or_default(),
     };
@@ -88,7 +88,7 @@ impl Reports {
 
     /// Checks that most of a group's voters work without a node. The wanted nodes do not tell that:
     /// one may not have its vote yet, or have lost its disk. A drained node may stop at any time.
-    fn check_spared(&self, placement: &Placement, node: NodeId, drained: &[NodeId]) -> Result<(), String> {
+    fn check_quorum_without(&self, placement: &Placement, node: NodeId, drained: &[NodeId]) -> Result<(), String> {
         let PartitionView { group, voters, wanted, behind, .. } = self.view(placement, &BTreeSet::new());
         let voters = if voters.is_empty() { wanted } else { voters };
         let fault = |voter: &NodeId| match self.of(group).find(|(of, _)| of == voter) {
@@ -185,11 +185,15 @@ pub(super) async fn current(membership: &Arc<Membership>) -> Result<Arc<Topology
 }
 
 /// Refuses to do without a node that a group needs for its quorum.
-pub(super) async fn check_spared(membership: &Arc<Membership>, node: NodeId) -> Result<(), Problem> {
+pub(super) async fn check_quorum_without(membership: &Arc<Membership>, node: NodeId) -> Result<(), Problem> {
     let (reports, topology) = (Reports::collect(membership).await, membership.topology.now());
     let is_drained = |member: &&Member| member.state == MemberState::Draining && !probe::planted("veto-judges-alone");
     let drained: Vec<NodeId> = topology.active().filter(is_drained).map(|member| member.node).collect();
-    topology.groups.iter().try_for_each(|placement| reports.check_spared(placement, node, &drained)).map_err(invalid)
+    topology
+        .groups
+        .iter()
+        .try_for_each(|placement| reports.check_quorum_without(placement, node, &drained))
+        .map_err(invalid)
 }
 
 /// Moves that a change would cause, for a dry run.
@@ -355,13 +359,13 @@ mod tests {
     fn a_node_is_spared_only_if_the_other_voters_work() {
         let voter = |node, waits| (node, replica(node == 1, &[1, 2, 3], waits));
         let moving = placement(&[1, 2, 4], &[3], false);
-        let spared = |reports_given, node| reports(reports_given).check_spared(&moving, NodeId(node), &[]);
+        let spared = |reports_given, node| reports(reports_given).check_quorum_without(&moving, NodeId(node), &[]);
         assert_eq!(spared(vec![voter(1, ""), voter(3, "")], 2), Ok(()));
         assert_eq!(spared(vec![voter(1, "")], 4), Ok(()), "it has no vote yet");
         assert!(spared(vec![voter(1, ""), voter(4, "")], 2).expect_err("3 votes").ends_with("node 3 is away"));
         assert!(spared(vec![voter(1, ""), voter(3, "is starting")], 2).expect_err("empty").ends_with("is starting"));
         assert!(spared(vec![], 2).is_err());
-        let second = reports(vec![voter(1, ""), voter(3, "")]).check_spared(&moving, NodeId(2), &[NodeId(3)]);
+        let second = reports(vec![voter(1, ""), voter(3, "")]).check_quorum_without(&moving, NodeId(2), &[NodeId(3)]);
         let leader = (1, ReplicaV1 { behind: vec![(NodeId(3), 149)], ..replica(true, &[1, 2, 3], "") });
         assert!(spared(vec![leader, voter(3, "")], 2).expect_err("it is stuck").ends_with("149 entries behind"));
         assert!(second.expect_err("3 still votes").ends_with("node 3 is drained"));

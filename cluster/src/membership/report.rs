@@ -37,7 +37,7 @@ impl ReportRequestV1 {
 
 fn group_report(membership: &Membership, group: &Group, leaves: u64) -> GroupReportV1 {
     let Progress { term, applied, voters, .. } = group.progress();
-    let (leads, voters) = (membership.replicas.is_heeded(group), voters.into_iter().map(|node| node.0).collect());
+    let (leads, voters) = (membership.replicas.has_quorum(group), voters.into_iter().map(|node| node.0).collect());
     let refuses = if leads { refusal(membership, group) } else { None };
     GroupReportV1 { group: group.id().0, leads, refuses, term, applied, leaves, voters }
 }

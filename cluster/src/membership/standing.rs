@@ -13,14 +13,14 @@ use nethical_protocol::sometimes;
 use nethical_protocol::topology::{MemberState, Topology};
 
 use crate::membership::Membership;
-use crate::membership::messages::StandingRequestV1;
+use crate::membership::messages::TopologyRequestV1;
 
 /// Interval between two looks, and time limit of a question.
 const ROUND: Duration = Duration::from_secs(1);
 /// Silence of the control group after which a node asks if it is still a member.
 const SILENT_MAX: Duration = Duration::from_secs(3);
 
-impl StandingRequestV1 {
+impl TopologyRequestV1 {
     /// Answers with the topology that this node knows. It may say that the asking node has left,
     /// or where the control group is now.
     pub(crate) async fn handle(self, membership: Arc<Membership>, _: NodeId) -> Option<Topology> {
@@ -41,7 +41,7 @@ pub async fn attend(membership: Arc<Membership>) {
             continue;
         }
         let peers = membership.topology.peers();
-        let answers = join_all(peers.iter().map(|peer| membership.rpc.call(*peer, &StandingRequestV1 {}, ROUND))).await;
+        let answers = join_all(peers.iter().map(|peer| membership.rpc.call(*peer, &TopologyRequestV1 {}, ROUND))).await;
         for response in answers.into_iter().filter_map(|answer| answer.ok().flatten().flatten()) {
             sometimes!(response.has_left(own), "a node heard that it has left");
             membership.topology.learn(&response);

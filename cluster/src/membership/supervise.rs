@@ -16,7 +16,7 @@ use nethical_raft::group::{Group, Progress};
 
 use crate::membership::Membership;
 use crate::membership::messages::{BootstrapRequestV1, KIND_PROBE};
-use crate::membership::voters::{self, Changing};
+use crate::membership::voters::{self, ReconfiguringGroups};
 use crate::runtime::bootstrap::{BootstrapRecordV1, Refusal};
 use crate::runtime::message::Message;
 
@@ -30,7 +30,7 @@ const CONTROL_REPLAY_ENTRIES: u64 = 256;
 /// Log segments that a group may pin for a new replica: 1 GiB.
 const HELD_SEGMENTS_MAX: u64 = 64;
 /// Minimum time for which a leader keeps a group before moving it to the preferred node.
-const HAND_OVER_AFTER: Duration = Duration::from_secs(3);
+const TRANSFER_AFTER: Duration = Duration::from_secs(3);
 /// Interval between two clock probes of a peer.
 const PROBE_EVERY: Duration = Duration::from_secs(1);
 /// Time limit for a quorum to confirm the leader of the meta group.
@@ -56,7 +56,7 @@ async fn probe_clock(membership: &Membership, peer: NodeId) -> bool {
     let answer = call.await.unwrap_or_default();
     let Some(wall) = answer.first_chunk::<8>() else { return false };
     membership.machine.note_space(peer, answer.get(8).is_some_and(|is_short| *is_short != 0));
-    membership.timekeeper.probed(peer, u64::from_le_bytes(*wall), sent, clock.now());
+    membership.clock_monitor.probed(peer, u64::from_le_bytes(*wall), sent, clock.now());
     membership.env.directory.record_contact(peer, clock.now());
     true
 }
@@ -106,14 +106,14 @@ pub async fn remember_bootstrap(membership: Arc<Membership>) {
 }
 
 async fn find_bootstrap(membership: &Membership) -> Option<BootstrapRecordV1> {
-    let Some(plain) = membership.replicas.meta.read().clone() else { return ask_bootstrap(membership).await };
-    let known = plain.machine.lock().bootstrap_record.clone();
-    if known.is_some() || !plain.group.leadership().borrow().here {
+    let Some(system) = membership.replicas.meta.read().clone() else { return ask_bootstrap(membership).await };
+    let known = system.machine.lock().bootstrap_record.clone();
+    if known.is_some() || !system.group.leadership().borrow().here {
         return known;
     }
-    let confirmed = timeout(&*membership.env.clock, CONFIRM_TIMEOUT, plain.group.confirm()).await;
-    let is_new = matches!(confirmed, Some(Ok(()))) && plain.machine.lock().bootstrap_record.is_none();
-    if is_new && let Ok(reply) = plain.group.propose(bootstrap_entry(membership)).await {
+    let confirmed = timeout(&*membership.env.clock, CONFIRM_TIMEOUT, system.group.confirm()).await;
+    let is_new = matches!(confirmed, Some(Ok(()))) && system.machine.lock().bootstrap_record.is_none();
+    if is_new && let Ok(reply) = system.group.propose(bootstrap_entry(membership)).await {
         let _ = reply.await;
     }
     None
@@ -131,7 +131,7 @@ async fn ask_bootstrap(membership: &Membership) -> Option<BootstrapRecordV1> {
 
 /// Notes on a group between rounds.
 #[derive(Default, Clone, Copy)]
-pub(crate) struct Memory {
+pub(crate) struct RoundState {
     snapshot_at: Option<Duration>,
     leads_since: Option<Duration>,
 }
@@ -139,8 +139,8 @@ pub(crate) struct Memory {
 pub(crate) async fn round(
     membership: &Arc<Membership>,
     group: &Group,
-    changing: &Changing,
-    memory: &mut Memory,
+    changing: &ReconfiguringGroups,
+    memory: &mut RoundState,
     handed_over: &mut bool,
 ) {
     let now = membership.env.clock.now();
@@ -152,7 +152,8 @@ pub(crate) async fn round(
     let every = Duration::from_millis(probe::knob("snapshot.every-ms", SNAPSHOT_EVERY_MS));
     let is_due = memory.snapshot_at.is_none_or(|at| now.saturating_sub(at) >= every);
     // Until a new replica has nearly everything, a snapshot would not make the log shorter.
-    let feeds = fed(membership, group).is_some_and(|fed| fed + KEPT_ENTRIES < group.log().last_index());
+    let feeds = learners_matched(membership, group)
+        .is_some_and(|learners_matched| learners_matched + KEPT_ENTRIES < group.log().last_index());
     if (is_wanted && is_due && !feeds) || (progress.applied > 0 && buggify!("snapshot.early")) {
         memory.snapshot_at = Some(now);
         group.snapshot().await;
@@ -160,21 +161,24 @@ pub(crate) async fn round(
     // Otherwise a group with few entries would keep its first ones forever, and with them every log
     // segment of the node.
     group
-        .purge(if pins { 0 } else { probe::knob("snapshot.keep-entries", KEPT_ENTRIES) }, fed(membership, group))
+        .purge(
+            if pins { 0 } else { probe::knob("snapshot.keep-entries", KEPT_ENTRIES) },
+            learners_matched(membership, group),
+        )
         .await;
     if !group.leadership().borrow().here {
         memory.leads_since = None;
         return;
     }
     voters::settle(membership, group, changing);
-    if let Some(silent_for) = membership.replicas.unheeded_for(group) {
-        return give_up_unanswered(membership, group, &progress, silent_for).await;
+    if let Some(silent_for) = membership.replicas.quorum_lost_for(group) {
+        return step_down_without_quorum(membership, group, &progress, silent_for).await;
     }
-    if membership.replicas.rests(group.id()) {
-        return give_up_full(membership, group, &progress).await;
+    if membership.replicas.refuses_appends(group.id()) {
+        return step_down_if_disk_full(membership, group, &progress).await;
     }
     let since = *memory.leads_since.get_or_insert(now);
-    if *handed_over || now.saturating_sub(since) < HAND_OVER_AFTER {
+    if *handed_over || now.saturating_sub(since) < TRANSFER_AFTER {
         return;
     }
     if let Some(successor) = successor(membership, group, &progress) {
@@ -196,15 +200,15 @@ fn needs_snapshot(group: GroupId, progress: &Progress, new_bytes: u64, pins: boo
 
 /// Last entry that all new replicas have which this leader reaches. Without the entries after it, a
 /// slow replica would need one snapshot after the other. `None` if the leader waits for none.
-fn fed(membership: &Membership, group: &Group) -> Option<u64> {
+fn learners_matched(membership: &Membership, group: &Group) -> Option<u64> {
     let may_wait = group.log().pinned_segments() < HELD_SEGMENTS_MAX && !probe::planted("purge-during-transfer");
-    group.fed(&membership.env.directory.present()).filter(|_| may_wait)
+    group.learners_matched(&membership.env.directory.present()).filter(|_| may_wait)
 }
 
 /// Gives up the leadership of a leader that hears no quorum. It can commit nothing, but its
 /// heartbeats may still reach the others and prevent an election. The transfer ends the heartbeats:
 /// either the successor is told, or an election begins.
-async fn give_up_unanswered(membership: &Membership, group: &Group, progress: &Progress, silent_for: Duration) {
+async fn step_down_without_quorum(membership: &Membership, group: &Group, progress: &Progress, silent_for: Duration) {
     let others = progress.voting.iter().filter(|(_, node)| **node != membership.options.node);
     let Some((successor, _)) = others.max_by_key(|(replica, _)| progress.matched.get(replica)) else { return };
     sometimes!(true, "a leader that no quorum answered gave its partition up");
@@ -213,7 +217,7 @@ async fn give_up_unanswered(membership: &Membership, group: &Group, progress: &P
 }
 
 /// Gives up the leadership of a leader whose disk is nearly full: it could only write on.
-async fn give_up_full(membership: &Membership, group: &Group, progress: &Progress) {
+async fn step_down_if_disk_full(membership: &Membership, group: &Group, progress: &Progress) {
     let (present, machine) = (membership.env.directory.present(), &membership.machine);
     let has_capacity = |(_, node): &(&u64, &NodeId)| present.contains(node) && !machine.is_short(**node);
     let others = progress.voting.iter().filter(has_capacity);
@@ -235,7 +239,7 @@ fn successor(membership: &Membership, group: &Group, progress: &Progress) -> Opt
         return None;
     }
     let (clock, nodes) = (&*membership.env.clock, membership.topology.size());
-    if !membership.timekeeper.trusts(preferred, clock, nodes) {
+    if !membership.clock_monitor.trusts(preferred, clock, nodes) {
         return None;
     }
     let (replica, _) = progress.voting.iter().find(|(_, node)| **node == preferred)?;

@@ -26,10 +26,10 @@ const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 const BEHIND_MAX: u64 = 256;
 
 /// Groups whose members are being changed.
-pub type Changing = Arc<Mutex<BTreeSet<GroupId>>>;
+pub type ReconfiguringGroups = Arc<Mutex<BTreeSet<GroupId>>>;
 
 /// Brings the members of a group that this node leads closer to the wanted ones, in the background.
-pub fn settle(membership: &Arc<Membership>, group: &Group, changing: &Changing) {
+pub fn settle(membership: &Arc<Membership>, group: &Group, changing: &ReconfiguringGroups) {
     if !changing.lock().insert(group.id()) {
         return;
     }
@@ -47,7 +47,7 @@ async fn step(membership: &Arc<Membership>, group: &Group) -> Result<(), Fault> 
     let (id, topology) = (group.id(), membership.topology.now());
     let Some(placement) = topology.placement(id) else { return Ok(()) };
     let progress = group.progress();
-    if !progress.is_agreed {
+    if !progress.is_membership_committed {
         return Ok(());
     }
     let wanted_voters = |progress: &Progress| {

@@ -13,7 +13,7 @@ use nethical_raft::group::Group;
 
 use crate::decide::actor::term::LeaderState;
 use crate::decide::replica::PartitionReplica;
-use crate::replicas::{LocalReplicas, Plain, meta};
+use crate::replicas::{LocalReplicas, SystemReplica, meta};
 use crate::rules::ControlMachine;
 use crate::runtime::rpc::{LeaderError, LeaderResponse, RpcRequest};
 
@@ -74,12 +74,12 @@ pub async fn confirmed_lead(
 pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// This node's replica of the control group, if there is one.
-pub(crate) fn control_here(replicas: &LocalReplicas) -> Option<Plain<ControlMachine>> {
+pub(crate) fn control_here(replicas: &LocalReplicas) -> Option<SystemReplica<ControlMachine>> {
     replicas.control.read().clone()
 }
 
 /// This node's replica of the control group, if it is the leader. No quorum has confirmed that.
-pub(crate) fn control_led_here(replicas: &LocalReplicas) -> Option<Plain<ControlMachine>> {
+pub(crate) fn control_led_here(replicas: &LocalReplicas) -> Option<SystemReplica<ControlMachine>> {
     control_here(replicas).filter(|control| control.group.leadership().borrow().here)
 }
 
@@ -92,7 +92,7 @@ pub(crate) fn control_leader(replicas: &LocalReplicas) -> Option<NodeId> {
     }
     let named = *replicas.control_hint.lock();
     named
-        .or_else(|| replicas.followed(GroupId::CONTROL))
+        .or_else(|| replicas.known_leader(GroupId::CONTROL))
         .filter(|node| *node != own)
         .or_else(|| candidates(replicas).next())
 }
@@ -101,11 +101,11 @@ pub(crate) fn control_leader(replicas: &LocalReplicas) -> Option<NodeId> {
 ///
 /// A replica that was removed follows a leader of the past for ever, so hints could lead in a
 /// circle. Now and then this node ignores them.
-pub(crate) fn look_for_control(replicas: &LocalReplicas, asked: Option<NodeId>, hint: Option<u64>) {
+pub(crate) fn update_control_hint(replicas: &LocalReplicas, asked: Option<NodeId>, hint: Option<u64>) {
     let mut rng = [0; 2];
     replicas.env.scope.fill(&mut rng);
     let hint = hint.map(NodeId).filter(|node| Some(*node) != asked && *node != replicas.options.node);
-    let hint = hint.or_else(|| replicas.followed(GroupId::CONTROL).filter(|node| Some(*node) != asked));
+    let hint = hint.or_else(|| replicas.known_leader(GroupId::CONTROL).filter(|node| Some(*node) != asked));
     let others: Vec<NodeId> = candidates(replicas).filter(|node| Some(*node) != asked).collect();
     let any = others.get(usize::from(rng[1]) % others.len().max(1)).copied();
     *replicas.control_hint.lock() = hint.filter(|_| rng[0] >= 64).or(any);
@@ -124,8 +124,8 @@ fn candidates(replicas: &LocalReplicas) -> impl Iterator<Item = NodeId> + use<> 
 }
 
 /// This node's replica of the control group, if a quorum has just confirmed it as leader.
-pub(crate) async fn confirmed_leader(replicas: &LocalReplicas) -> Result<Plain<ControlMachine>, Option<u64>> {
-    let hint = || replicas.followed(GroupId::CONTROL).map(|node| node.0);
+pub(crate) async fn confirmed_leader(replicas: &LocalReplicas) -> Result<SystemReplica<ControlMachine>, Option<u64>> {
+    let hint = || replicas.known_leader(GroupId::CONTROL).map(|node| node.0);
     let control = control_led_here(replicas).ok_or_else(hint)?;
     match timeout(&*replicas.env.clock, CALL_TIMEOUT, control.group.confirm()).await {
         Some(Ok(())) => Ok(control),
@@ -151,7 +151,7 @@ pub async fn ask_leader<T, Q: RpcRequest<Response = LeaderResponse<T>>>(
     // Asks one holder after the other as long as nobody names the leader.
     let mut holders = replicas.topology.holders(group).into_iter().cycle();
     while clock.now() < until {
-        let to = hint.take().or_else(|| replicas.followed(group)).or_else(|| holders.next()).unwrap_or(own);
+        let to = hint.take().or_else(|| replicas.known_leader(group)).or_else(|| holders.next()).unwrap_or(own);
         let asked = replicas.rpc.ask(to, question, until.saturating_sub(clock.now()));
         let answer = replicas.while_leading(group, to, asked).await.flatten();
         match answer {
@@ -205,8 +205,8 @@ impl LocalReplicas {
     fn is_replaced(&self, group: GroupId, leader: NodeId) -> bool {
         let Some(silent_for) = self.env.directory.silence().remove(&leader) else { return false };
         let election = Duration::from_millis(self.options.timing.election_max_ms) * SILENT_ELECTIONS;
-        match self.followed(group) {
-            Some(followed) => followed != leader && silent_for >= GRACE,
+        match self.known_leader(group) {
+            Some(known_leader) => known_leader != leader && silent_for >= GRACE,
             None => silent_for >= election.max(SILENT_MIN),
         }
     }
@@ -220,20 +220,20 @@ impl LocalReplicas {
 
     /// Time since a quorum last answered this leader. `None` if that is recent, on other replicas,
     /// and for a leader that is the only voter.
-    pub fn unheeded_for(&self, group: &Group) -> Option<Duration> {
+    pub fn quorum_lost_for(&self, group: &Group) -> Option<Duration> {
         let max_wait = Duration::from_millis(self.options.timing.election_max_ms) * SILENT_ELECTIONS;
-        let silent_for = group.unanswered_for().filter(|silent_for| *silent_for > max_wait)?;
+        let silent_for = group.since_quorum_ack().filter(|silent_for| *silent_for > max_wait)?;
         (group.progress().voting.len() > 1).then_some(silent_for)
     }
 
     /// True if this node leads a group and a quorum has answered it lately.
-    pub fn is_heeded(&self, group: &Group) -> bool {
-        group.leadership().borrow().here && self.unheeded_for(group).is_none()
+    pub fn has_quorum(&self, group: &Group) -> bool {
+        group.leadership().borrow().here && self.quorum_lost_for(group).is_none()
     }
 
     /// Leader that this node's replica of a group follows. `None` if the group is not wanted here:
     /// a replica that was removed may follow a leader of the past.
-    pub fn followed(&self, group: GroupId) -> Option<NodeId> {
+    pub fn known_leader(&self, group: GroupId) -> Option<NodeId> {
         let is_wanted = self.topology.placed(group).contains(&self.options.node);
         let replica = self.replica(group).filter(|_| is_wanted)?;
         let leadership = *replica.leadership().borrow();

@@ -85,7 +85,7 @@ pub fn decide_here(
                 danger: danger_of(&action),
             };
             let pending = match tenant {
-                Some(tenant) if !router.replicas.is_at_home(&lead, &tenant.spec, &action.agent) => {
+                Some(tenant) if !router.replicas.owns_agent(&lead, &tenant.spec, &action.agent) => {
                     let detail = "the action was routed by rules that have changed since";
                     Pending::Refused(Problem::new(Code::NotReady, detail).retry_after_ms(200))
                 }

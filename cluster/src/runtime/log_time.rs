@@ -28,7 +28,7 @@ const OFF_RETRY_MS: u64 = 5_000;
 
 /// Known clocks of the other nodes.
 #[derive(Default)]
-pub struct Timekeeper {
+pub struct ClockMonitor {
     probes: Mutex<BTreeMap<NodeId, Probe>>,
 }
 
@@ -39,7 +39,7 @@ struct Probe {
     at: Duration,
 }
 
-impl Timekeeper {
+impl ClockMonitor {
     /// Records a peer's wall clock. The probe was sent at `sent` and answered at `answered`, both
     /// monotonic.
     pub fn probed(&self, peer: NodeId, peer_wall_ns: u64, sent: Duration, answered: Duration) {
@@ -70,12 +70,12 @@ impl Timekeeper {
 
     /// True if this node's clock deviates from the median and a majority of all nodes contradict
     /// it. Fewer prove nothing: of two different clocks, either may be wrong.
-    pub fn is_off(&self, clock: &dyn Clock, cluster_nodes: usize) -> bool {
-        self.off_by_ms(clock, cluster_nodes).is_some()
+    pub fn is_skewed(&self, clock: &dyn Clock, cluster_nodes: usize) -> bool {
+        self.skew_ms(clock, cluster_nodes).is_some()
     }
 
-    /// Lead of the median over a clock that [`Timekeeper::is_off`], in milliseconds.
-    pub fn off_by_ms(&self, clock: &dyn Clock, cluster_nodes: usize) -> Option<i128> {
+    /// Lead of the median over a clock that [`ClockMonitor::is_skewed`], in milliseconds.
+    pub fn skew_ms(&self, clock: &dyn Clock, cluster_nodes: usize) -> Option<i128> {
         let walls = self.walls(clock, cluster_nodes);
         let against = walls.ahead_ns.values().filter(|ahead_ns| is_far(**ahead_ns)).count();
         let median_ns = walls.median_ns.filter(|median_ns| is_far(*median_ns))?;
@@ -92,7 +92,7 @@ impl Timekeeper {
             .is_some_and(|(ahead_ns, median_ns)| !is_far(median_ns - ahead_ns))
     }
 
-    fn walls(&self, clock: &dyn Clock, cluster_nodes: usize) -> Walls {
+    fn walls(&self, clock: &dyn Clock, cluster_nodes: usize) -> WallClocks {
         let (now, own_ns) = (clock.now(), clock.wall_ns());
         let ahead = |probe: &Probe| probe.origin_ns + now.as_nanos() as i128 - i128::from(own_ns);
         let probes = self.probes.lock();
@@ -101,12 +101,12 @@ impl Timekeeper {
         let mut all: Vec<i128> = ahead_ns.values().copied().chain([0]).collect();
         all.sort_unstable();
         let median_ns = (all.len() > cluster_nodes / 2).then(|| all[(all.len() - 1) / 2]);
-        Walls { own_ns, ahead_ns, median_ns }
+        WallClocks { own_ns, ahead_ns, median_ns }
     }
 }
 
 /// Known wall clocks at one moment.
-struct Walls {
+struct WallClocks {
     own_ns: u64,
     /// Lead of each peer's clock over our own.
     ahead_ns: BTreeMap<NodeId, i128>,
@@ -135,7 +135,7 @@ pub struct Stamp {
 
 impl Stamp {
     /// Begins a term. `last_ns` is the latest applied log time, `base_ns` comes from
-    /// [`Timekeeper::base_ns`].
+    /// [`ClockMonitor::base_ns`].
     pub fn begin(last_ns: u64, base_ns: u64, clock: &dyn Clock) -> Result<Self, Problem> {
         let ahead_ms = last_ns.saturating_sub(base_ns) / 1_000_000;
         if ahead_ms > CLOCK_ERROR_MS_MAX {
@@ -191,16 +191,16 @@ mod tests {
     #[test]
     fn a_wall_that_jumps_after_the_others_were_asked_is_not_believed() {
         const WALL_NS: u64 = 1_700_000_000_000_000_000;
-        let timekeeper = Timekeeper::default();
+        let clock_monitor = ClockMonitor::default();
         let (sent, answered) = (Duration::from_millis(900), Duration::from_millis(1_100));
         for peer in [2, 3] {
             // The answer took a tenth of a second to arrive.
-            timekeeper.probed(NodeId(peer), WALL_NS - 100_000_000, sent, answered);
+            clock_monitor.probed(NodeId(peer), WALL_NS - 100_000_000, sent, answered);
         }
         let later = Duration::from_millis(2_100);
         let true_ns = WALL_NS + 1_000_000_000;
-        assert_eq!(timekeeper.base_ns(&Still(later, true_ns), 3), Ok(true_ns));
-        let jumped = timekeeper.base_ns(&Still(later, true_ns + 60_000_000_000), 3);
+        assert_eq!(clock_monitor.base_ns(&Still(later, true_ns), 3), Ok(true_ns));
+        let jumped = clock_monitor.base_ns(&Still(later, true_ns + 60_000_000_000), 3);
         assert_eq!(jumped.expect_err("it is a minute ahead").code, Code::ClockUncertain);
     }
 
@@ -208,12 +208,12 @@ mod tests {
     fn a_wall_that_was_wrong_a_while_ago_does_not_vouch_for_one_that_is_wrong_now() {
         const WALL_NS: u64 = 1_700_000_000_000_000_000;
         const WRONG_NS: u64 = 40_000_000_000;
-        let timekeeper = Timekeeper::default();
+        let clock_monitor = ClockMonitor::default();
         let second = Duration::from_secs(1);
-        timekeeper.probed(NodeId(3), WALL_NS + WRONG_NS, second, second);
-        timekeeper.probed(NodeId(2), WALL_NS + 2_200_000_000, second * 16 / 5, second * 16 / 5);
+        clock_monitor.probed(NodeId(3), WALL_NS + WRONG_NS, second, second);
+        clock_monitor.probed(NodeId(2), WALL_NS + 2_200_000_000, second * 16 / 5, second * 16 / 5);
         let jumped = Still(second * 16 / 5, WALL_NS + 2_200_000_000 + WRONG_NS);
-        let problem = timekeeper.base_ns(&jumped, 3).expect_err("it is wrong");
+        let problem = clock_monitor.base_ns(&jumped, 3).expect_err("it is wrong");
         assert_eq!(problem.code, Code::ClockUncertain);
         assert!(problem.detail.contains(" ms ahead of the majority's"), "{problem}");
     }
@@ -221,22 +221,25 @@ mod tests {
     #[test]
     fn the_one_wall_that_is_off_is_told_from_those_that_are_not() {
         const WALL_NS: u64 = 1_700_000_000_000_000_000;
-        let timekeeper = Timekeeper::default();
+        let clock_monitor = ClockMonitor::default();
         let (sent, answered) = (Duration::from_millis(998), Duration::from_secs(1));
         let clock = Still(answered, WALL_NS);
-        assert!(!timekeeper.is_off(&clock, 3), "nobody else is known");
-        timekeeper.probed(NodeId(2), WALL_NS + 40_000_000, sent, answered);
-        timekeeper.probed(NodeId(3), WALL_NS + 900_000_000, sent, answered);
-        assert!(!timekeeper.is_off(&clock, 3));
-        assert!(timekeeper.trusts(NodeId(2), &clock, 3));
-        assert!(!timekeeper.trusts(NodeId(3), &clock, 3));
-        assert!(!timekeeper.trusts(NodeId(4), &clock, 3), "its wall is not known");
+        assert!(!clock_monitor.is_skewed(&clock, 3), "nobody else is known");
+        clock_monitor.probed(NodeId(2), WALL_NS + 40_000_000, sent, answered);
+        clock_monitor.probed(NodeId(3), WALL_NS + 900_000_000, sent, answered);
+        assert!(!clock_monitor.is_skewed(&clock, 3));
+        assert!(clock_monitor.trusts(NodeId(2), &clock, 3));
+        assert!(!clock_monitor.trusts(NodeId(3), &clock, 3));
+        assert!(!clock_monitor.trusts(NodeId(4), &clock, 3), "its wall is not known");
         let behind = Still(answered, WALL_NS - 5_000_000_000);
-        assert!(timekeeper.is_off(&behind, 3));
-        assert!(timekeeper.trusts(NodeId(2), &behind, 3), "whose own wall is off still knows who may lead");
-        let alone = Timekeeper::default();
+        assert!(clock_monitor.is_skewed(&behind, 3));
+        assert!(clock_monitor.trusts(NodeId(2), &behind, 3), "whose own wall is off still knows who may lead");
+        let alone = ClockMonitor::default();
         alone.probed(NodeId(2), WALL_NS - 900_000_000, sent, answered);
-        assert!(alone.base_ns(&clock, 3).is_err() && !alone.is_off(&clock, 3), "one of two walls is wrong, but which?");
+        assert!(
+            alone.base_ns(&clock, 3).is_err() && !alone.is_skewed(&clock, 3),
+            "one of two walls is wrong, but which?"
+        );
     }
 
     #[test]

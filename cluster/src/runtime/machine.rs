@@ -45,7 +45,7 @@ impl Machine {
 
     /// True if a node, this one, should take no further entries of a group. `of_group` returns the
     /// group's nodes, and those that can be reached.
-    pub fn rests(&self, node: NodeId, of_group: impl FnOnce() -> (Vec<NodeId>, Vec<NodeId>)) -> bool {
+    pub fn refuses_appends(&self, node: NodeId, of_group: impl FnOnce() -> (Vec<NodeId>, Vec<NodeId>)) -> bool {
         if self.is_full.load(Ordering::Relaxed) {
             return true;
         }
@@ -143,17 +143,18 @@ mod tests {
     #[test]
     fn a_node_without_capacity_rests_while_the_others_can_do_without_it() {
         let machine = Machine::default();
-        let rests = |present: &[u64]| {
-            machine.rests(NodeId(1), || (MEMBERS.to_vec(), present.iter().map(|node| NodeId(*node)).collect()))
+        let refuses_appends = |present: &[u64]| {
+            machine
+                .refuses_appends(NodeId(1), || (MEMBERS.to_vec(), present.iter().map(|node| NodeId(*node)).collect()))
         };
-        assert!(!rests(&[1, 2, 3]));
+        assert!(!refuses_appends(&[1, 2, 3]));
         machine.note_space(NodeId(1), true);
-        assert!(rests(&[1, 2, 3]));
-        assert!(!rests(&[1, 2]), "the others are no majority");
+        assert!(refuses_appends(&[1, 2, 3]));
+        assert!(!refuses_appends(&[1, 2]), "the others are no majority");
         machine.note_space(NodeId(3), true);
-        assert!(!rests(&[1, 2, 3]), "orders need a majority too");
+        assert!(!refuses_appends(&[1, 2, 3]), "orders need a majority too");
         machine.note_full(true);
-        assert!(rests(&[1, 2, 3]), "there is no space for anything");
+        assert!(refuses_appends(&[1, 2, 3]), "there is no space for anything");
     }
 
     #[test]

@@ -67,7 +67,7 @@ impl TopologyWatch {
 
     /// Uses the newest topology of the control group. `None` if it has not changed since
     /// bootstrap.
-    pub fn hear(&self, topology: Option<&Topology>) {
+    pub fn update_from_control(&self, topology: Option<&Topology>) {
         topology.into_iter().for_each(|topology| self.learn(topology));
         self.is_current.send_replace(true);
     }

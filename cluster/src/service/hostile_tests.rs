@@ -104,7 +104,7 @@ fn read_as_everything(bytes: &[u8]) {
     );
     let shared = Bytes::copy_from_slice(bytes);
     let _ = codec::decode_append(&shared);
-    let _ = codec::AskVoteV1::from_bytes(&shared);
+    let _ = codec::VoteRequestV1::from_bytes(&shared);
     let _ = codec::ChunkV1::from_bytes(&shared);
     let _ = nethical_protocol::frame::decode(bytes);
 }

@@ -13,7 +13,7 @@ use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_raft::codec;
 
 use crate::control::messages::KIND_NUDGE;
-use crate::membership::messages::StandingRequestV1;
+use crate::membership::messages::TopologyRequestV1;
 use crate::replicas::LocalReplicas;
 use crate::runtime::rpc::{RpcHandlers, RpcRequest};
 
@@ -32,7 +32,7 @@ impl Service for PeerService {
             env.directory.record_contact(from, env.clock.now());
         }
         let answer = match kind {
-            _ if has_left && kind != StandingRequestV1::KIND => None,
+            _ if has_left && kind != TopologyRequestV1::KIND => None,
             codec::KIND_APPEND..=codec::KIND_SNAPSHOT => self.raft(from, lane, kind, body),
             _ => self.handlers.dispatch(from, kind, &body),
         };
@@ -47,7 +47,7 @@ impl PeerService {
     fn raft(&self, from: NodeId, lane: Lane, kind: u16, body: Bytes) -> Option<BoxFuture<'static, Bytes>> {
         let group = GroupId(codec::group_of(kind, &body)?);
         let adds = lane != Lane::Pulse && matches!(kind, codec::KIND_APPEND | codec::KIND_SNAPSHOT);
-        if adds && self.replicas.rests(group) {
+        if adds && self.replicas.refuses_appends(group) {
             return Some(async move { codec::absent(kind) }.boxed());
         }
         Some(match self.replicas.replica(group) {

@@ -39,7 +39,7 @@ use crate::replicas::LocalReplicas;
 use crate::route::{self, Decider, Router};
 use crate::rules::cache::Rules;
 use crate::rules::compiled::Prepared;
-use crate::runtime::log_time::Timekeeper;
+use crate::runtime::log_time::ClockMonitor;
 use crate::runtime::machine::Machine;
 use crate::runtime::options::Options;
 use crate::runtime::rpc::{Rpc, RpcHandlers};
@@ -124,7 +124,7 @@ impl NodeHandles {
         let agent_names = AgentNames::new(env.kv.clone());
         let topology = Arc::new(TopologyWatch::new(topology, options.node, options.partitions));
         let (options, keyring) = (Arc::new(options), Arc::new(keyring));
-        let (timekeeper, machine) = (Arc::new(Timekeeper::default()), Arc::new(Machine::default()));
+        let (clock_monitor, machine) = (Arc::new(ClockMonitor::default()), Arc::new(Machine::default()));
         let (index_cache, copies) = (IndexCache::new(INDEX_CACHE_BYTES_MAX), Throttle::new(options.copy_bytes_per_s));
 
         features! {
@@ -133,17 +133,17 @@ impl NodeHandles {
             rules = Rules { uses: env, options, keyring, prepared; defaults: contact, view, loading, revision; }
             keys = Keys { uses: env, options; owns: ring_keys, process_random; defaults: sealed_bodies; }
             observers = Observers { owns: agent_names; defaults: shadow, scores, canary; }
-            context = LeaderContext { uses: env, options, topology, prepared, timekeeper, machine, rules, keys,
+            context = LeaderContext { uses: env, options, topology, prepared, clock_monitor, machine, rules, keys,
                 observers; }
             replicas = LocalReplicas { uses: env, options, topology, machine, rpc, rules; owns: wal; defaults: meta,
-                control, partitions, audits, control_hint, attending, acknowledged, starting, ending; }
-            control = ControlClient { uses: env, options, topology, keyring, prepared, timekeeper, rpc, rules,
+                control, partitions, audits, control_hint, bootstrap_ready, acknowledged, starting, ending; }
+            control = ControlClient { uses: env, options, topology, keyring, prepared, clock_monitor, rpc, rules,
                 replicas; defaults: asked_tenants, heard, rate_limits, tenants_wanted, nudged; }
             reader = AuditReader { uses: env, options, topology, prepared, rpc, rules, keys, replicas;
                 owns: index_cache, texts, promoted; defaults: cold_parts; }
             signer = CheckpointSigner { uses: options, rules; owns: seeds; defaults: cosigner; }
             proofs = Proofs { uses: env, options, topology, rpc, replicas, signer; defaults: gathered, witnessed; }
-            rotation = KeyRotation { uses: env, options, topology, timekeeper, rpc, rules, replicas, control, signer,
+            rotation = KeyRotation { uses: env, options, topology, clock_monitor, rpc, rules, replicas, control, signer,
                 proofs; defaults: signing_awaits; }
             segment_writer = SegmentWriterHost { uses: env, options, topology, rpc, replicas, signer;
                 owns: copies, on_fatal;
@@ -156,7 +156,7 @@ impl NodeHandles {
             approvals = Approvals { uses: topology, rules, replicas, reader; }
             auth = Auth { uses: env, rules, control; defaults: tokens; }
             holds = Holds { uses: env, options, topology, rules, replicas, control, reader; }
-            membership = Membership { uses: env, options, topology, keyring, timekeeper, machine, rpc, rules, keys,
+            membership = Membership { uses: env, options, topology, keyring, clock_monitor, machine, rpc, rules, keys,
                 observers, context, replicas, control, signer; owns: started; defaults: refusal, ready; }
             policy = Policies { uses: topology, prepared, rpc, rules, control, reader; }
             quota = Quota { uses: env, options, topology, rules, replicas, control, reader; }

@@ -29,7 +29,7 @@ const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) struct PeerSurvey {
     pub(super) answered: usize,
     pub(super) silent: Vec<NodeId>,
-    pub(super) attending: usize,
+    pub(super) bootstrap_ready: usize,
     pub(super) bootstrapped: bool,
     pub(super) replica: Option<u64>,
     pub(super) voter: Option<u64>,
@@ -41,7 +41,7 @@ pub(super) struct PeerSurvey {
 impl Starter {
     /// Collects the answers of the group's other nodes until `enough` is true, at most for
     /// `timeout`.
-    pub(super) async fn hear(
+    pub(super) async fn survey_peers(
         &self,
         group: GroupId,
         enough: impl Fn(&PeerSurvey, usize) -> bool,
@@ -49,28 +49,28 @@ impl Starter {
     ) -> PeerSurvey {
         let clock = &self.handles.env.clock;
         let own = self.handles.options.node;
-        let (begun, mut word) = (clock.now(), PeerSurvey::default());
+        let (begun, mut survey) = (clock.now(), PeerSurvey::default());
         loop {
             // The group may have moved since the last round.
             let peers: Vec<NodeId> =
                 self.handles.topology.holders(group).into_iter().filter(|node| *node != own).collect();
-            word = self.ask_once(group, &peers, word).await;
+            survey = self.survey_once(group, &peers, survey).await;
             let is_late = timeout.is_some_and(|timeout| clock.now().saturating_sub(begun) >= timeout);
-            if enough(&word, peers.len()) || is_late {
-                return word;
+            if enough(&survey, peers.len()) || is_late {
+                return survey;
             }
             if timeout.is_none() {
-                self.handles.replicas.starting.lock().insert(group, self.awaited(&word));
+                self.handles.replicas.starting.lock().insert(group, self.awaited(&survey));
             }
             clock.sleep(ASK_EVERY).await;
         }
     }
 
     /// Describes the reason why a group is still waiting.
-    fn awaited(&self, word: &PeerSurvey) -> String {
-        let silent: Vec<String> = word.silent.iter().map(|node| format!("node {node}")).collect();
+    fn awaited(&self, survey: &PeerSurvey) -> String {
+        let silent: Vec<String> = survey.silent.iter().map(|node| format!("node {node}")).collect();
         match silent.as_slice() {
-            [] if word.bootstrapped => "waits for its leader".to_owned(),
+            [] if survey.bootstrapped => "waits for its leader".to_owned(),
             [] if self.may_bootstrap() => "waits for all its nodes before it is bootstrapped".to_owned(),
             [] if self.handles.keyring.bootstrapped => "has lost its data, and must join its cluster again: set \
                 cluster.joined, and list the present members in [[peers]]"
@@ -81,24 +81,24 @@ impl Starter {
     }
 
     /// Asks all peers. What one of them said `before` still holds if it is silent now.
-    async fn ask_once(&self, group: GroupId, peers: &[NodeId], before: PeerSurvey) -> PeerSurvey {
+    async fn survey_once(&self, group: GroupId, peers: &[NodeId], before: PeerSurvey) -> PeerSurvey {
         let ask = HelloRequestV1 { group, node: self.handles.options.node };
         let calls = peers.iter().map(|peer| self.handles.rpc.call(*peer, &ask, ASK_TIMEOUT));
-        let mut word = PeerSurvey { answered: 0, silent: Vec::new(), attending: 0, ..before };
+        let mut survey = PeerSurvey { answered: 0, silent: Vec::new(), bootstrap_ready: 0, ..before };
         for (peer, answer) in peers.iter().zip(join_all(calls).await) {
             let Ok(Some(answer)) = answer else {
-                word.silent.push(*peer);
+                survey.silent.push(*peer);
                 continue;
             };
-            word.answered += 1;
-            word.attending += usize::from(answer.attending);
-            word.bootstrapped |= answer.bootstrapped;
-            word.is_confirmed |= answer.confirmed;
-            word.replica = word.replica.max(answer.replica);
-            word.voter = word.voter.max(answer.voter);
-            word.acknowledged = word.acknowledged.max(answer.acknowledged.unwrap_or(0));
+            survey.answered += 1;
+            survey.bootstrap_ready += usize::from(answer.bootstrap_ready);
+            survey.bootstrapped |= answer.bootstrapped;
+            survey.is_confirmed |= answer.confirmed;
+            survey.replica = survey.replica.max(answer.replica);
+            survey.voter = survey.voter.max(answer.voter);
+            survey.acknowledged = survey.acknowledged.max(answer.acknowledged.unwrap_or(0));
         }
-        word
+        survey
     }
 
     /// True if this node may bootstrap groups. It may not if its keyring remembers a bootstrap: the
@@ -109,19 +109,21 @@ impl Starter {
 
     /// Bootstraps the group if this is still to be done and all initial nodes are ready. A new
     /// replica asks to be added to an existing group.
-    pub(super) async fn join_in(&self, group: &Group) -> Result<(), Fault> {
+    pub(super) async fn bootstrap_or_join(&self, group: &Group) -> Result<(), Fault> {
         let id = group.id();
-        self.handles.replicas.attend(id);
+        self.handles.replicas.mark_bootstrap_ready(id);
         // After a crash, a replica may know a membership in which it has no vote.
         if group.progress().voting.contains_key(&group.replica().0) {
             return Ok(());
         }
         let may_bootstrap = self.may_bootstrap();
-        let enough = |word: &PeerSurvey, peers: usize| word.bootstrapped || (may_bootstrap && word.attending == peers);
-        let word = self.hear(id, enough, None).await;
-        if !word.bootstrapped {
+        let enough = |survey: &PeerSurvey, peers: usize| {
+            survey.bootstrapped || (may_bootstrap && survey.bootstrap_ready == peers)
+        };
+        let survey = self.survey_peers(id, enough, None).await;
+        if !survey.bootstrapped {
             let members = self.handles.topology.placed(id).into_iter().map(|node| (replica_id(node, 1).0, node));
-            return group.found(members.collect()).await;
+            return group.bootstrap(members.collect()).await;
         }
         // Peers answer from their own state, which may already have dropped this replica again.
         while !group.progress().voting.contains_key(&group.replica().0) {
@@ -133,7 +135,7 @@ impl Starter {
             }
             let wait = if self.is_ready_to_vote(group) { "waits for a vote" } else { "fetches its data" };
             self.handles.replicas.starting.lock().insert(id, wait.to_owned());
-            self.ask_to_join(group).await;
+            self.request_join(group).await;
             self.handles.env.clock.sleep(ASK_EVERY * 5).await;
         }
         Ok(())
@@ -152,11 +154,11 @@ impl Starter {
                 |group: &Group| group.is_running() && !self.handles.replicas.starting.lock().contains_key(&group.id());
             let groups: Vec<Group> =
                 moving.filter_map(|one| self.handles.replicas.replica(one.group)).filter(is_up).collect();
-            join_all(groups.iter().map(|group| self.ask_to_join(group))).await;
+            join_all(groups.iter().map(|group| self.request_join(group))).await;
         }
     }
 
-    async fn ask_to_join(&self, group: &Group) {
+    async fn request_join(&self, group: &Group) {
         let (id, own) = (group.id(), self.handles.options.node);
         // The position is read first: it must not include a snapshot that the report does not.
         let Progress { applied, applied_term, .. } = group.progress();

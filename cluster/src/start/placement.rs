@@ -20,9 +20,9 @@ use crate::start::callers::callers;
 use crate::start::{FIRST_ERA, Starter, no_barrier};
 
 /// Seconds for which a starting node tries one kind of addresses.
-const TURN_S: u64 = 4;
+const ADDRESS_SWITCH_S: u64 = 4;
 /// Interval after which unfinished steps are tried again.
-const AGAIN: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Starter {
     /// Starts replicas of all groups that this node should have and does not have yet.
@@ -61,7 +61,7 @@ impl Starter {
             let (env, is_current) = (&self.handles.env, self.handles.topology.is_current());
             // All addresses may have changed while this node was down. Tries those in its
             // configuration in turn with those that it knew.
-            let turn = env.clock.now().as_secs() / TURN_S % 2 == 1;
+            let turn = env.clock.now().as_secs() / ADDRESS_SWITCH_S % 2 == 1;
             let configured = now.epoch == 0 || (!is_current && turn);
             let configured = if configured { &self.handles.options.addresses[..] } else { &[] };
             env.transport.set_members(&callers(&now, configured));
@@ -80,7 +80,7 @@ impl Starter {
             if is_done && saved == now.epoch && is_current {
                 let _ = changed.await;
             } else {
-                let _ = timeout(&*self.handles.env.clock, AGAIN, changed).await;
+                let _ = timeout(&*self.handles.env.clock, RETRY_INTERVAL, changed).await;
             }
         }
     }

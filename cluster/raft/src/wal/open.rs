@@ -19,7 +19,7 @@ use super::{Recovered, RecoveredGroup, Wal, WalError, WalOptions};
 pub(super) async fn open(disk: Arc<dyn Disk>, scope: Scope, options: WalOptions) -> Result<(Wal, Recovered), WalError> {
     disk.create_dir(DIRECTORY).await?;
     let mut found = recover::recover(&*disk, options.segment_bytes).await?;
-    if options.start_over {
+    if options.reset {
         drop_everything(&mut found);
     }
     let recovered = describe(&found);
@@ -52,12 +52,12 @@ async fn start(
     shared: Arc<Shared>,
     wal: &Wal,
 ) -> Result<(), WalError> {
-    let (on_fatal, start_over) = (options.on_fatal.clone(), options.start_over);
+    let (on_fatal, reset) = (options.on_fatal.clone(), options.reset);
     let (mark, end) = (found.mark, found.end);
     // After a loss the marks may be unreadable. They are written again only after the new beginning
     // is durable. Otherwise a crash between the two steps would make the old log look intact.
     let wanted: Arc<Wanted> = Arc::default();
-    let early = if start_over { None } else { Some(Marker::open(&*disk, mark, 0, wanted.clone()).await?) };
+    let early = if reset { None } else { Some(Marker::open(&*disk, mark, 0, wanted.clone()).await?) };
     let writer = build(disk.clone(), scope.clone(), options, found, shared.clone(), wanted.clone());
     let hook: Weak<Shared> = Arc::downgrade(&shared);
     scope.on_kill(move || {

@@ -109,11 +109,11 @@ impl Closed {
 /// queued before it; a newer position replaces the latest one. The first is kept separately, so
 /// that a queue that never empties does not delay it forever.
 #[derive(Default)]
-struct Rider {
+struct LazyCommit {
     waiting: VecDeque<(u64, Bytes)>,
 }
 
-impl Rider {
+impl LazyCommit {
     fn set(&mut self, after: u64, value: Bytes) {
         if self.waiting.len() == 2 {
             self.waiting.pop_back();
@@ -148,7 +148,7 @@ pub(super) struct State {
     queued: u64,
     taken: u64,
     next_ticket: u64,
-    riders: BTreeMap<GroupId, Rider>,
+    lazy_commits: BTreeMap<GroupId, LazyCommit>,
     /// Change count and segment: the oldest segment needed after all changes up to that count are
     /// durable.
     floor: Option<(u64, u64)>,
@@ -158,7 +158,7 @@ pub(super) struct State {
 pub(super) struct Taken {
     pub(super) ops: Vec<Op>,
     /// Committed positions for this batch, by group.
-    pub(super) riders: Vec<(GroupId, Bytes)>,
+    pub(super) lazy_commits: Vec<(GroupId, Bytes)>,
     /// Oldest segment needed after this batch is durable, if known.
     pub(super) floor: Option<u64>,
     /// True if the batch does not fit into the current segment.
@@ -243,11 +243,11 @@ impl Shared {
     }
 
     /// Sets a committed position. It is written with the next batch but does not cause one.
-    pub(super) fn ride(&self, group: GroupId, committed: Bytes) {
+    pub(super) fn set_lazy_commit(&self, group: GroupId, committed: Bytes) {
         let mut state = self.state.lock();
         if state.closed.is_none() {
             let after = state.queued;
-            state.riders.entry(group).or_default().set(after, committed);
+            state.lazy_commits.entry(group).or_default().set(after, committed);
         }
     }
 
@@ -293,7 +293,7 @@ impl State {
             Change::Purge(up_to, _) => self.index.purge(op.group, *up_to),
             Change::Forget => {
                 self.index.forget(op.group);
-                self.riders.remove(&op.group);
+                self.lazy_commits.remove(&op.group);
             }
             Change::Append { .. } | Change::Vote(_) | Change::Flush => {}
         }
@@ -346,7 +346,7 @@ impl State {
         if !self.has_work() {
             return None;
         }
-        let rider_bytes: usize = self.riders.values().map(Rider::bytes).sum();
+        let rider_bytes: usize = self.lazy_commits.values().map(LazyCommit::bytes).sum();
         let first_bytes = self.queue.front().map_or(0, |op| op.change.bytes());
         let fits = |bytes: &usize| rider_bytes + first_bytes <= *bytes && !buggify!("wal.switch-early");
         let current_bytes = space.current_bytes.filter(fits);
@@ -364,16 +364,16 @@ impl State {
             self.taken += 1;
             ops.extend(self.queue.pop_front());
         }
-        let riders = self.take_riders();
-        Some(Taken { ops, riders, floor: self.take_floor(space.epoch), fresh: current_bytes.is_none() })
+        let lazy_commits = self.take_lazy_commits();
+        Some(Taken { ops, lazy_commits, floor: self.take_floor(space.epoch), fresh: current_bytes.is_none() })
     }
 
-    fn take_riders(&mut self) -> Vec<(GroupId, Bytes)> {
+    fn take_lazy_commits(&mut self) -> Vec<(GroupId, Bytes)> {
         let taken = self.taken;
-        let take = |(group, rider): (&GroupId, &mut Rider)| Some((*group, rider.take(taken)?));
-        let riders = self.riders.iter_mut().filter_map(take).collect();
-        self.riders.retain(|_, rider| !rider.waiting.is_empty());
-        riders
+        let take = |(group, rider): (&GroupId, &mut LazyCommit)| Some((*group, rider.take(taken)?));
+        let lazy_commits = self.lazy_commits.iter_mut().filter_map(take).collect();
+        self.lazy_commits.retain(|_, rider| !rider.waiting.is_empty());
+        lazy_commits
     }
 
     /// Oldest segment needed after the changes in this batch. The index already includes all queued

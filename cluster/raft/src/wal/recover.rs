@@ -67,7 +67,7 @@ pub(super) struct RecoveredLog {
     pub(super) end: Option<End>,
     pub(super) highest_epoch: u64,
     /// Epochs found in more than one file.
-    doubles: BTreeSet<u64>,
+    duplicates: BTreeSet<u64>,
     pub(super) next_number: u64,
     pub(super) mark: MarkState,
     pub(super) lost_tail: bool,
@@ -123,7 +123,7 @@ impl RecoveredLog {
             };
             self.highest_epoch = self.highest_epoch.max(head.epoch);
             if segments.insert(head.epoch, Segment { head, number, file, bytes, is_whole }).is_some() {
-                self.doubles.insert(head.epoch);
+                self.duplicates.insert(head.epoch);
             }
         }
         Ok(segments)
@@ -159,7 +159,7 @@ impl RecoveredLog {
             self.chain.push(segment);
         }
         self.chain.reverse();
-        if let Some(segment) = self.chain.iter().find(|segment| self.doubles.contains(&segment.head.epoch)) {
+        if let Some(segment) = self.chain.iter().find(|segment| self.duplicates.contains(&segment.head.epoch)) {
             self.rot = Some(format!("more than one file holds segment {}", segment.head.epoch));
         }
         self.free.extend(segments.into_values().map(Segment::into_file));

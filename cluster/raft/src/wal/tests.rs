@@ -308,7 +308,7 @@ async fn a_missing_segment_is_reported_until_the_log_is_started_over() {
             assert!(recovered.rot.is_none_or(|why| why.contains("missing")));
             assert_eq!(wal.save_vote(A, Bytes::new()).await.is_err(), is_used, "{path}");
         }
-        let over = WalOptions { start_over: true, ..small_options() };
+        let over = WalOptions { reset: true, ..small_options() };
         let first = scope();
         let (wal, recovered) = open(&disk, &first, over).await;
         assert_eq!(recovered, Recovered::default());
@@ -333,7 +333,7 @@ async fn a_crash_while_a_lost_log_is_started_over_is_never_silent() {
         let images = Arc::new(Mutex::new(Vec::new()));
         let seen = images.clone();
         disk.watch(move |image| seen.lock().push(image));
-        open(&disk, &scope(), WalOptions { start_over: true, ..small_options() }).await;
+        open(&disk, &scope(), WalOptions { reset: true, ..small_options() }).await;
         disk.unwatch();
         let crashes: Vec<_> = images.lock().drain(..).flat_map(|image| image.crashes()).collect();
         assert!(crashes.len() > 10);

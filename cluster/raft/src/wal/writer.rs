@@ -71,8 +71,8 @@ impl Writer {
                 self.shared.wake.notified().await;
                 continue;
             };
-            let Taken { ops, riders, floor, fresh } = taken;
-            let (ops, result) = self.commit(ops, riders, fresh).await;
+            let Taken { ops, lazy_commits, floor, fresh } = taken;
+            let (ops, result) = self.commit(ops, lazy_commits, fresh).await;
             if self.scope.is_dead() {
                 return;
             }
@@ -114,7 +114,7 @@ impl Writer {
     async fn commit(
         &mut self,
         ops: Vec<Op>,
-        riders: Vec<(GroupId, Bytes)>,
+        lazy_commits: Vec<(GroupId, Bytes)>,
         fresh: bool,
     ) -> (Vec<Op>, io::Result<Vec<Placed>>) {
         let mut head = None;
@@ -124,7 +124,7 @@ impl Writer {
                 Err(error) => return (ops, Err(error)),
             }
         }
-        let result = match self.encode(head, &ops, riders) {
+        let result = match self.encode(head, &ops, lazy_commits) {
             Ok(encoded) => self.write(encoded).await,
             Err(error) => Err(error),
         };
@@ -167,7 +167,12 @@ impl Writer {
         Ok(head)
     }
 
-    fn encode(&mut self, head: Option<SegmentHead>, ops: &[Op], riders: Vec<(GroupId, Bytes)>) -> io::Result<Encoded> {
+    fn encode(
+        &mut self,
+        head: Option<SegmentHead>,
+        ops: &[Op],
+        lazy_commits: Vec<(GroupId, Bytes)>,
+    ) -> io::Result<Encoded> {
         let current = self.current.as_ref().ok_or_else(|| io::Error::other("a batch needs a segment"))?;
         let (at, epoch, seed) = (current.end, current.epoch, current.seed);
         let size: usize = ops.iter().map(|op| op.change.bytes()).sum();
@@ -185,7 +190,7 @@ impl Writer {
             body.put_op(op);
             note(&mut self.heads, op);
         }
-        for (group, committed) in riders {
+        for (group, committed) in lazy_commits {
             body.put(Header { group: group.0, ..Header::of(Kind::Committed) }, &committed);
             self.heads.entry(group).or_default().committed = Some(committed);
         }

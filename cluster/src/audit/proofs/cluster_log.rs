@@ -24,7 +24,7 @@ use nethical_protocol::{probe, sometimes};
 use crate::audit::proofs::cover::{is_vouched, newest};
 use crate::audit::proofs::{Proofs, publish};
 use crate::audit::signing;
-use crate::replicas::Plain;
+use crate::replicas::SystemReplica;
 use crate::replicas::leaders::control_here;
 use crate::rules::{ControlEntryV1, ControlMachine};
 
@@ -69,7 +69,7 @@ fn every() -> Duration {
 
 /// True if a log with a copy on this node has grown a lot. Growth of other logs is only noticed in
 /// a round.
-fn has_grown(proofs: &Proofs, control: &Plain<ControlMachine>) -> bool {
+fn has_grown(proofs: &Proofs, control: &SystemReplica<ControlMachine>) -> bool {
     let grown = |store: Arc<AuditStore>| {
         let known = newest(control, store.log()).map_or(0, |newest| newest.size);
         store.trail.end() >= known.saturating_add(GROWN_LEAVES)
@@ -79,7 +79,7 @@ fn has_grown(proofs: &Proofs, control: &Plain<ControlMachine>) -> bool {
 
 /// One round: asks all logs that may have news, and proposes checkpoints that cover more than the
 /// cluster log.
-async fn round(proofs: &Arc<Proofs>, control: &Plain<ControlMachine>) -> Result<(), Problem> {
+async fn round(proofs: &Arc<Proofs>, control: &SystemReplica<ControlMachine>) -> Result<(), Problem> {
     let late = || Problem::new(Code::NoQuorum, "the control group did not answer in time");
     let clock = &*proofs.env.clock;
     timeout(clock, TIMEOUT, control.group.confirm()).await.and_then(Result::ok).ok_or_else(late)?;
@@ -107,7 +107,7 @@ async fn round(proofs: &Arc<Proofs>, control: &Plain<ControlMachine>) -> Result<
 }
 
 /// False if this node's own copy shows that the log has not grown since the last round.
-fn may_say_more(proofs: &Proofs, control: &Plain<ControlMachine>, group: GroupId) -> bool {
+fn may_say_more(proofs: &Proofs, control: &SystemReplica<ControlMachine>, group: GroupId) -> bool {
     let Some(store) = proofs.replicas.audit(group) else { return true };
     let size = store.trail.end();
     let is_known = newest(control, store.log()).is_some_and(|newest| newest.size == size);

@@ -8,7 +8,7 @@ use nethical_protocol::ids::{DecisionId, GroupId, LogId, NodeId};
 use crate::audit::proofs::messages::{CoverRequestV1, CoverV1};
 use crate::audit::proofs::{Proofs, checkpoint};
 use crate::control::leader_memory::lines;
-use crate::replicas::Plain;
+use crate::replicas::SystemReplica;
 use crate::replicas::leaders::{control_here, control_leader};
 use crate::rules::ControlMachine;
 use crate::rules::cluster_log::Newest;
@@ -21,7 +21,7 @@ pub(crate) fn is_vouched(proofs: &Proofs, group: GroupId, note: &str) -> bool {
     lines(note) > proofs.topology.placed(group).len() / 2
 }
 
-pub(crate) fn newest(control: &Plain<ControlMachine>, log: LogId) -> Option<Newest> {
+pub(crate) fn newest(control: &SystemReplica<ControlMachine>, log: LogId) -> Option<Newest> {
     control.machine.lock().log.newest(log)
 }
 

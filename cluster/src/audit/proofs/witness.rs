@@ -21,7 +21,7 @@ use nethical_protocol::{always, probe, sometimes};
 
 use crate::audit::proofs::{Proofs, checkpoint};
 use crate::audit::{Failure, signing};
-use crate::replicas::Plain;
+use crate::replicas::SystemReplica;
 use crate::replicas::leaders::control_here;
 use crate::rules::ControlMachine;
 use crate::runtime::options::Witness;
@@ -90,7 +90,7 @@ pub async fn attend(proofs: Arc<Proofs>, witness: Witness) {
 /// Makes one submission, if there is a checkpoint that the witness has not signed for this leader.
 async fn submit(
     proofs: &Arc<Proofs>,
-    control: &Plain<ControlMachine>,
+    control: &SystemReplica<ControlMachine>,
     witness: &Witness,
     old: &mut u64,
 ) -> Result<Outcome, Failure> {

@@ -65,7 +65,7 @@ impl LeaderState {
         term: u64,
     ) -> Result<Arc<Self>, Problem> {
         let clock = context.env.clock.clone();
-        let base = context.timekeeper.base_ns(&*clock, context.topology.size())?;
+        let base = context.clock_monitor.base_ns(&*clock, context.topology.size())?;
         let last_ns = machine.lock().ledger.now_ns();
         let stamp = Stamp::begin(last_ns, base, &*clock)?;
         let supervisor = supervisor::start(group.id())?;
