@@ -138,11 +138,11 @@ impl LocalReplicas {
     }
 
     /// True if an agent's slot belongs to the group led in this term.
-    pub fn owns_agent(&self, lead: &LeaderState, tenant: &TenantSpec, agent: &str) -> bool {
+    pub fn owns_agent(&self, leader_state: &LeaderState, tenant: &TenantSpec, agent: &str) -> bool {
         let slot = slot_of(&tenant.tenant, agent, tenant.placement);
         self.topology
             .bootstrap_record()
-            .is_some_and(|bootstrap_record| meta::group_of(&bootstrap_record, slot) == lead.group())
+            .is_some_and(|bootstrap_record| meta::group_of(&bootstrap_record, slot) == leader_state.group())
     }
 
     /// Records that this node's replica is ready to bootstrap a group.

@@ -164,8 +164,8 @@ impl Decider {
 
     /// Starts one attempt: on this node if it leads the group, otherwise at the known leader.
     pub fn attempt(&self, group: GroupId, actions: Vec<Action>, until: Duration) -> AttemptFuture {
-        if let Some(lead) = self.router.replicas.partition(group).and_then(|replica| replica.lead()) {
-            return decide_here(self.router.clone(), lead, actions, until);
+        if let Some(leader_state) = self.router.replicas.partition(group).and_then(|replica| replica.leader_state()) {
+            return decide_here(self.router.clone(), leader_state, actions, until);
         }
         match self.leader_of(group) {
             Some(leader) => self.forward_page(leader, group, actions, until),
@@ -387,8 +387,8 @@ fn handle_forward(router: &Arc<Router>, from: NodeId, body: &[u8]) -> PendingRes
     let replica = router.replicas.partition(group);
     observe_forwarded("forward.taken", group, from, &ask.actions);
     let span = spans::forwarded(ask.trace);
-    let attempt = match replica.as_ref().and_then(|replica| replica.lead()) {
-        Some(lead) => span.in_scope(|| decide_here(router, lead, ask.actions, until)),
+    let attempt = match replica.as_ref().and_then(|replica| replica.leader_state()) {
+        Some(leader_state) => span.in_scope(|| decide_here(router, leader_state, ask.actions, until)),
         None if probe::planted("forward-loop") => Decider::new(router).attempt(group, ask.actions, until),
         None => {
             let leader = replica.and_then(|replica| replica.group.leadership().borrow().leader);

@@ -385,7 +385,7 @@ impl Starter {
         self.handles.env.scope.spawn(replica.clone().follow());
         self.handles.env.scope.spawn(erase::tend(self.handles.erasure.clone(), replica.clone()));
         self.handles.env.scope.spawn(names::tend(self.handles.agents.clone(), replica.clone()));
-        self.handles.env.scope.spawn(replica.keep_house());
+        self.handles.env.scope.spawn(replica.run_housekeeping());
         self.bootstrap_or_join(&group).await
     }
 

@@ -273,7 +273,7 @@ impl Run {
         }
         for group in fleet.partitions() {
             let decides = living.iter().any(|(_, living)| {
-                let lead = living.handles.replicas.partition(group).and_then(|replica| replica.lead());
+                let lead = living.handles.replicas.partition(group).and_then(|replica| replica.leader_state());
                 lead.is_some_and(|lead| lead.check_may_decide().is_ok())
             });
             if !decides {

@@ -400,7 +400,7 @@ impl Fleet {
         }
         // Agents' actors are tasks of ractor, which no scope ends. A power loss would end them too.
         let partitions = living.map(|living| living.handles.replicas.partitions()).unwrap_or_default();
-        let leads: Vec<_> = partitions.iter().filter_map(|replica| replica.lead()).collect();
+        let leads: Vec<_> = partitions.iter().filter_map(|replica| replica.leader_state()).collect();
         if let Some(scope) = scope {
             scope.kill();
         }

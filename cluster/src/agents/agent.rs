@@ -9,18 +9,18 @@ use nethical_protocol::ids::{GroupId, NodeId};
 use crate::agents::Agents;
 use crate::agents::messages::{AgentRequestV1, AgentResponseV1};
 use crate::decide::actor::command::actor_keys;
-use crate::replicas::leaders::{confirmed_lead, group_of_agent};
+use crate::replicas::leaders::{confirmed_local_leader, group_of_agent};
 use crate::runtime::rpc::{LeaderError, REQUEST_TIMEOUT};
 
 impl AgentRequestV1 {
     /// Answers with an agent's state, if a quorum has confirmed this node as leader of its group.
     pub(crate) async fn handle(self, agents: Arc<Agents>, _: NodeId) -> AgentResponseV1 {
         let group = group_of_agent(&agents.replicas, &self.tenant, &self.agent)?;
-        let (_, lead) = confirmed_lead(&agents.replicas, group, REQUEST_TIMEOUT).await?;
+        let (_, leader_state) = confirmed_local_leader(&agents.replicas, group, REQUEST_TIMEOUT).await?;
         let view = agents.rules.view();
         let tenant = view.tenant(&self.tenant).ok_or(LeaderError::NotLeader(None))?;
         let actor = actor_keys(tenant, &self.agent);
-        Ok(lead.machine().lock().ledger.agent_view(&actor))
+        Ok(leader_state.machine().lock().ledger.agent_view(&actor))
     }
 }
 

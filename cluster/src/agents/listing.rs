@@ -22,7 +22,7 @@ use crate::agents::Agents;
 use crate::agents::agent::shown;
 use crate::agents::messages::{AgentPlaceV1, AgentsRequestV1, AgentsResponseV1, ListedAgentV1};
 use crate::agents::names::{AGENTS_READ, Names};
-use crate::replicas::leaders::{ask_leaders, confirmed_lead};
+use crate::replicas::leaders::{ask_leaders, confirmed_local_leader};
 use crate::runtime::rpc::REQUEST_TIMEOUT;
 
 /// Default page size.
@@ -86,7 +86,7 @@ impl AgentsRequestV1 {
     /// Answers with a group's first agents, if a quorum has confirmed this node as its leader.
     pub(crate) async fn handle(self, agents: Arc<Agents>, _: NodeId) -> AgentsResponseV1 {
         let group = self.group;
-        let (replica, _) = confirmed_lead(&agents.replicas, group, REQUEST_TIMEOUT).await?;
+        let (replica, _) = confirmed_local_leader(&agents.replicas, group, REQUEST_TIMEOUT).await?;
         let names = Names::new(agents.clone(), replica.clone());
         let next = move |after| replica.machine.lock().ledger.agents_after(after, AGENTS_READ);
         let found = run_blocking(&*agents.env.blocking_pool, move || first(&self, next, |key| names.of(key))).await;

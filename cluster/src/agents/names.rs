@@ -157,7 +157,7 @@ pub async fn tend(agents: Arc<Agents>, replica: Arc<PartitionReplica>) {
             forget(&agents, &replica);
             forgot = clock.now();
         }
-        let Some(term) = replica.lead().map(|lead| lead.term) else { continue };
+        let Some(term) = replica.leader_state().map(|leader_state| leader_state.term) else { continue };
         let is_new = filled != term;
         if is_new || (clock.now() >= next.0 && agents.observers.agent_names.take_lacking(replica.group.id())) {
             let wait = if is_new { FILL_AGAIN } else { next.1 };
@@ -173,7 +173,7 @@ async fn fill(agents: &Arc<Agents>, replica: &Arc<PartitionReplica>) {
     let lacking = run_blocking(&*agents.env.blocking_pool, move || names.lacking()).await;
     let (mut lacking, mut end) = (lacking.unwrap_or_default(), replica.store.trail.end());
     let least = end.saturating_sub(LEAVES_MAX);
-    while !lacking.is_empty() && end > least && replica.lead().is_some() {
+    while !lacking.is_empty() && end > least && replica.leader_state().is_some() {
         let first = end.saturating_sub(LEAVES_READ).max(least);
         let found = named_in(agents, replica, first..end, &lacking).await;
         lacking.retain(|key| !found.iter().any(|named| named.key == *key));

@@ -25,22 +25,22 @@ use crate::decide::actor::content::{argument_id, common_digest, request_key};
 use crate::decide::actor::seal::BodyEncryptor;
 use crate::decide::actor::term::LeaderState;
 use crate::decide::replica::PartitionReplica;
-use crate::replicas::leaders::{confirmed_lead, lead_of};
+use crate::replicas::leaders::{confirmed_local_leader, local_leader};
 use crate::rules::view::Tenant;
 use crate::runtime::rpc::REQUEST_TIMEOUT;
 
 impl ReviewRequestV1 {
     /// Records a person's decision, if this node leads the approval's group.
     pub(crate) async fn handle(self, approvals: Arc<Approvals>, _: NodeId) -> ReviewResponseV1 {
-        let (replica, lead) = lead_of(&approvals.replicas, self.approval.log.group)?;
-        Ok(word_here(&approvals, &replica, &lead, &self).await?)
+        let (replica, leader_state) = local_leader(&approvals.replicas, self.approval.log.group)?;
+        Ok(word_here(&approvals, &replica, &leader_state, &self).await?)
     }
 }
 
 async fn word_here(
     approvals: &Arc<Approvals>,
     replica: &PartitionReplica,
-    lead: &LeaderState,
+    leader_state: &LeaderState,
     ask: &ReviewRequestV1,
 ) -> Result<(Approval, bool), Problem> {
     let escalated = escalated_leaf(approvals, replica, ask.approval).await?;
@@ -49,8 +49,8 @@ async fn word_here(
         true => reach_of(approvals, &tenant, &escalated, ask).await?,
         false => ApprovalScopeV1::default(),
     };
-    let (word, sealed) = word_of(lead, &tenant, &escalated, ask, reach)?;
-    let (entry, at) = replica.propose(lead, HeaderV1::DecideApproval(word), sealed, REQUEST_TIMEOUT).await?;
+    let (word, sealed) = word_of(leader_state, &tenant, &escalated, ask, reach)?;
+    let (entry, at) = replica.propose(leader_state, HeaderV1::DecideApproval(word), sealed, REQUEST_TIMEOUT).await?;
     let replayed = match &entry.results[at].outcome {
         OutcomeV1::Reviewed(_) => false,
         OutcomeV1::Duplicate { .. } => true,
@@ -102,7 +102,7 @@ async fn reach_of(
 
 /// Creates the command. Person and reason are in its encrypted body.
 fn word_of(
-    lead: &LeaderState,
+    leader_state: &LeaderState,
     tenant: &Tenant,
     escalated: &DecisionLeaf,
     ask: &ReviewRequestV1,
@@ -113,7 +113,7 @@ fn word_of(
     let words = ApprovalBodyV1 { approves: ask.approves, approver, reason, reach: widened };
     let plaintext = BodyV1::Word(words).to_bytes();
     let actor = ActorKeys { slot: Slot(escalated.slot), tenant: escalated.tenant, agent: escalated.agent };
-    let sealed = BodyEncryptor::default().seal(lead, &actor, None, &plaintext)?;
+    let sealed = BodyEncryptor::default().seal(leader_state, &actor, None, &plaintext)?;
     let word = ApprovalDecisionV1 {
         slot: Slot(escalated.slot),
         decision: ask.approval.leaf_index,
@@ -168,7 +168,7 @@ pub fn no_approval(id: DecisionId) -> Problem {
 impl ApprovalsRequestV1 {
     /// Lists approvals, if a quorum has confirmed this node as leader of their group.
     pub(crate) async fn handle(self, approvals: Arc<Approvals>, _: NodeId) -> ApprovalsResponseV1 {
-        let (replica, _) = confirmed_lead(&approvals.replicas, self.group, REQUEST_TIMEOUT).await?;
+        let (replica, _) = confirmed_local_leader(&approvals.replicas, self.group, REQUEST_TIMEOUT).await?;
         let ended: BTreeSet<_> = approvals.rules.view().ended().all().map(|ending| ending.event.id).collect();
         let machine = replica.machine.lock();
         let fits = |(id, known): &(DecisionId, Approval)| {

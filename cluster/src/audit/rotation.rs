@@ -110,7 +110,7 @@ async fn look(rotation: &Arc<KeyRotation>) -> Result<Look, Problem> {
     // A node that cannot get a seed must still destroy old ones and act as leader.
     rotation.signer.seeds.publish(&signing.generations()).await.map_err(broken)?;
     destroy(rotation, signing).await?;
-    let led = lead(rotation).await?;
+    let led = run_as_leader(rotation).await?;
     Ok(if supplied? == Look::Again || led == Look::Again { Look::Again } else { Look::Rest })
 }
 
@@ -223,7 +223,7 @@ async fn destroy(rotation: &KeyRotation, signing: &Signing) -> Result<(), Proble
 }
 
 /// Work of the control group's leader. Does nothing on other nodes.
-async fn lead(rotation: &Arc<KeyRotation>) -> Result<Look, Problem> {
+async fn run_as_leader(rotation: &Arc<KeyRotation>) -> Result<Look, Problem> {
     let here = control_here(&rotation.replicas).filter(|control| control.group.leadership().borrow().here);
     let is_idle = |signing: &Signing| {
         signing.asked().is_none() && signing.overlapping().is_none() && signing.retiring().next().is_none()

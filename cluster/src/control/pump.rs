@@ -90,7 +90,7 @@ pub async fn pump(client: Arc<ControlClient>) {
 }
 
 fn applied_here(client: &ControlClient) -> Vec<(u32, u64)> {
-    let led = client.replicas.partitions().into_iter().filter(|replica| replica.lead().is_some());
+    let led = client.replicas.partitions().into_iter().filter(|replica| replica.leader_state().is_some());
     led.map(|replica| (replica.group.id().0, replica.machine.lock().ledger.control_revision().0)).collect()
 }
 
@@ -132,13 +132,14 @@ async fn fetch_once(client: &Arc<ControlClient>) -> Option<bool> {
 /// Writes facts into every partition that this node leads. Returns true if there were any or if
 /// some remain.
 async fn carry_all(client: &Arc<ControlClient>) -> bool {
-    let led: Vec<_> = client.replicas.partitions().into_iter().filter(|replica| replica.lead().is_some()).collect();
+    let led: Vec<_> =
+        client.replicas.partitions().into_iter().filter(|replica| replica.leader_state().is_some()).collect();
     let carried = led.iter().map(|replica| carry(client, replica));
     futures::future::join_all(carried).await.into_iter().any(|behind| behind)
 }
 
 async fn carry(client: &ControlClient, replica: &Arc<PartitionReplica>) -> bool {
-    let Some(lead) = replica.lead() else { return false };
+    let Some(leader_state) = replica.leader_state() else { return false };
     let view = client.rules.view();
     let from = replica.machine.lock().ledger.control_revision();
     if from >= view.revision() {
@@ -152,15 +153,15 @@ async fn carry(client: &ControlClient, replica: &Arc<PartitionReplica>) -> bool 
     let digests: Vec<[u8; 32]> = lines.map(|line| Sha256::digest(line).into()).collect();
     if digests.is_empty() || digests.len() as u64 != to_rev.0 - from.0 {
         // Compaction waits for every partition, so another leader has applied what is missing.
-        tracing::warn!(partition = %lead.group(), %from, "this leader is behind the compacted control history");
+        tracing::warn!(partition = %leader_state.group(), %from, "this leader is behind the compacted control history");
         return false;
     }
     let stamped = FactsV2 { facts: facts.clone(), digests };
     let bytes = rkyv::to_bytes::<Error>(&stamped).expect("encoding into memory cannot fail");
     let header = HeaderV1::ApplyControl(ApplyControlV1 { from_rev: from, to_rev, facts });
-    let applied = replica.propose(&lead, header, body::plain(&bytes).0, CALL_TIMEOUT).await;
+    let applied = replica.propose(&leader_state, header, body::plain(&bytes).0, CALL_TIMEOUT).await;
     if let Err(problem) = applied {
-        tracing::debug!(partition = %lead.group(), %problem, "control facts were not carried this time");
+        tracing::debug!(partition = %leader_state.group(), %problem, "control facts were not carried this time");
     }
     true
 }

@@ -45,7 +45,7 @@ pub struct AgentActor;
 
 /// State of an actor between messages. Apply never needs it.
 pub struct AgentState {
-    lead: Arc<LeaderState>,
+    leader_state: Arc<LeaderState>,
     denials: Arc<Denials>,
     builder: command::Builder,
     /// True once the directory has been told the agent's name.
@@ -60,10 +60,10 @@ impl Actor for AgentActor {
     async fn pre_start(
         &self,
         _myself: ActorRef<Envelope>,
-        lead: Arc<LeaderState>,
+        leader_state: Arc<LeaderState>,
     ) -> Result<AgentState, ActorProcessingErr> {
         let (denials, builder, is_named) = Default::default();
-        Ok(AgentState { lead, denials, builder, is_named })
+        Ok(AgentState { leader_state, denials, builder, is_named })
     }
 
     async fn handle(
@@ -85,18 +85,19 @@ impl AgentState {
         }
         let (request, _) = content::request_key(&ask.tenant, &ask.action);
         let actor = command::actor_keys(&ask.tenant, &ask.action.agent);
-        let found = self.denials.stands(&self.lead.machine().lock().ledger, &actor, &request, self.lead.now());
+        let found =
+            self.denials.stands(&self.leader_state.machine().lock().ledger, &actor, &request, self.leader_state.now());
         let (of, wait) = found?;
-        self.lead.repeats.count(actor, of);
+        self.leader_state.repeats.count(actor, of);
         Some(repeated_denials::problem(of, wait))
     }
 
     /// Returns the command of an ask, and the time at which its evaluation began.
     fn evaluate(&mut self, ask: &Ask) -> Result<(CommandV1, Observations, Duration), Problem> {
-        if self.lead.has_ended() {
+        if self.leader_state.has_ended() {
             return Err(Problem::new(Code::NotLeader, "leadership moved"));
         }
-        if self.lead.now() >= ask.deadline {
+        if self.leader_state.now() >= ask.deadline {
             return Err(Problem::new(
                 Code::DeadlineBeforeProposal,
                 "the deadline ran out before anything was proposed",
@@ -105,8 +106,8 @@ impl AgentState {
         if let Some(problem) = self.repeated(ask) {
             return Err(problem);
         }
-        let asked = self.lead.now();
-        let (command, counted) = self.builder.build(&self.lead, ask)?;
+        let asked = self.leader_state.now();
+        let (command, counted) = self.builder.build(&self.leader_state, ask)?;
         Ok((command, counted, asked))
     }
 
@@ -117,16 +118,17 @@ impl AgentState {
             Err(problem) => return ask.settle(Settled::Problem(problem)),
         };
         ask.span.propose(&ask.action.request_id);
-        let (lead, denials, is_named) = (self.lead.clone(), self.denials.clone(), self.is_named.clone());
+        let (leader_state, denials, is_named) =
+            (self.leader_state.clone(), self.denials.clone(), self.is_named.clone());
         // The ask travels with the proposal. If its evaluation was stale, it returns to this actor.
         let done = move |result: ProposalResult| {
-            note(&lead, counted, &result);
-            remember(&lead, &denials, asked, &result);
-            tell_name(&lead, &is_named, &ask.action.agent, &result);
-            land(&lead, myself, ask, result);
+            note(&leader_state, counted, &result);
+            remember(&leader_state, &denials, asked, &result);
+            tell_name(&leader_state, &is_named, &ask.action.agent, &result);
+            land(&leader_state, myself, ask, result);
         };
         let proposal = Proposal { command, done: Box::new(done) };
-        if let Err(refused) = self.lead.proposer().propose(proposal) {
+        if let Err(refused) = self.leader_state.proposer().propose(proposal) {
             let full = "the partition's queue is full";
             (refused.done)(Err(ProposeError::Refused(Problem::new(Code::Overloaded, full).retry_after_ms(200))));
         }
@@ -134,7 +136,7 @@ impl AgentState {
 }
 
 /// Remembers a denial, because the agent may ask for the same again.
-fn remember(lead: &LeaderState, denials: &Denials, asked: Duration, result: &ProposalResult) {
+fn remember(leader_state: &LeaderState, denials: &Denials, asked: Duration, result: &ProposalResult) {
     let Ok((entry, at)) = result else { return };
     let AppliedCommand { outcome: OutcomeV1::Decided(decided), record: Some(record) } = &entry.results[*at] else {
         return;
@@ -146,36 +148,36 @@ fn remember(lead: &LeaderState, denials: &Denials, asked: Duration, result: &Pro
     let DecisionLeaf { slot, tenant, agent, .. } = **decision;
     let actor = ActorKeys { slot: Slot(slot), tenant, agent };
     let (log, version) = {
-        let machine = lead.machine().lock();
+        let machine = leader_state.machine().lock();
         (machine.log(), machine.ledger.agent_version(&actor))
     };
     denials.note(&record.leaf, DecisionId { log, leaf_index: record.leaf.leaf_index }, version, asked);
 }
 
 /// Tells the directory the agent's name, once per actor. Never waits for it.
-fn tell_name(lead: &LeaderState, is_named: &AtomicBool, name: &str, result: &ProposalResult) {
+fn tell_name(leader_state: &LeaderState, is_named: &AtomicBool, name: &str, result: &ProposalResult) {
     let Ok((entry, at)) = result else { return };
     if let Some(record) = &entry.results[*at].record
         && !is_named.swap(true, Ordering::Relaxed)
     {
         NameSighting::of(&record.leaf, name.to_owned())
             .into_iter()
-            .for_each(|named| lead.context().observers.agent_names.note(named));
+            .for_each(|named| leader_state.context().observers.agent_names.note(named));
     }
 }
 
 /// Counts the verdicts of scorers, shadow and canary for a new decision. Ignores repeats.
-fn note(lead: &LeaderState, counted: Observations, result: &ProposalResult) {
+fn note(leader_state: &LeaderState, counted: Observations, result: &ProposalResult) {
     let Ok((entry, at)) = result else { return };
     if let OutcomeV1::Decided(decided) = &entry.results[*at].outcome {
-        counted.foreseen.iter().for_each(|foreseen| lead.context().observers.scores.note(foreseen, decided));
-        counted.shadow.into_iter().for_each(|pair| lead.context().observers.shadow.note(pair));
-        counted.canary.into_iter().for_each(|judged| lead.context().observers.canary.note(judged));
+        counted.foreseen.iter().for_each(|foreseen| leader_state.context().observers.scores.note(foreseen, decided));
+        counted.shadow.into_iter().for_each(|pair| leader_state.context().observers.shadow.note(pair));
+        counted.canary.into_iter().for_each(|judged| leader_state.context().observers.canary.note(judged));
     }
 }
 
 /// Answers an ask after its command was applied, or sends it round again.
-fn land(lead: &LeaderState, actor: ActorRef<Envelope>, mut ask: Ask, result: ProposalResult) {
+fn land(leader_state: &LeaderState, actor: ActorRef<Envelope>, mut ask: Ask, result: ProposalResult) {
     if let Ok((entry, at)) = &result
         && let OutcomeV1::LeaseShort(short) = &entry.results[*at].outcome
     {
@@ -186,7 +188,7 @@ fn land(lead: &LeaderState, actor: ActorRef<Envelope>, mut ask: Ask, result: Pro
             let args_json = std::mem::take(&mut ask.action.args_json);
             ask.settle(Settled::Applied(entry, at, args_json));
         }
-        Ok(_) if ask.stale < STALE_RETRIES_MAX && lead.now() < ask.deadline && !lead.has_ended() => {
+        Ok(_) if ask.stale < STALE_RETRIES_MAX && leader_state.now() < ask.deadline && !leader_state.has_ended() => {
             ask.stale += 1;
             sometimes!(true, "a stale evaluation was made again");
             metrics::counter!("nethical_stale_evaluations_total").increment(1);

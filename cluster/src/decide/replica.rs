@@ -38,10 +38,10 @@ pub struct PartitionReplica {
     /// Audit log of the partition.
     pub store: Arc<AuditStore>,
     context: Arc<LeaderContext>,
-    lead: RwLock<Option<Arc<LeaderState>>>,
+    leader_state: RwLock<Option<Arc<LeaderState>>>,
     retired: AtomicBool,
     /// Time at which the group last had a leader that may decide.
-    led_at: Mutex<Option<Duration>>,
+    had_leader_at: Mutex<Option<Duration>>,
     /// Notes on the cold tier.
     pub cold: ColdState,
     /// Nodes that may still hold key-encryption keys to be destroyed, as last reported to the
@@ -50,7 +50,7 @@ pub struct PartitionReplica {
 }
 
 impl PartitionReplica {
-    /// Creates a replica. [`PartitionReplica::follow`] and [`PartitionReplica::keep_house`] run its
+    /// Creates a replica. [`PartitionReplica::follow`] and [`PartitionReplica::run_housekeeping`] run its
     /// tasks.
     pub fn new(
         context: Arc<LeaderContext>,
@@ -58,27 +58,37 @@ impl PartitionReplica {
         machine: Arc<Mutex<PartitionMachine>>,
         store: Arc<AuditStore>,
     ) -> Arc<Self> {
-        let (lead, retired, ring_awaiting) = (RwLock::default(), AtomicBool::new(false), Mutex::default());
+        let (leader_state, retired, ring_awaiting) = (RwLock::default(), AtomicBool::new(false), Mutex::default());
         let cold = ColdState::default();
-        Arc::new(Self { group, machine, store, context, lead, retired, led_at: Mutex::default(), cold, ring_awaiting })
+        Arc::new(Self {
+            group,
+            machine,
+            store,
+            context,
+            leader_state,
+            retired,
+            had_leader_at: Mutex::default(),
+            cold,
+            ring_awaiting,
+        })
     }
 
     /// Current term of this replica as leader.
-    pub fn lead(&self) -> Option<Arc<LeaderState>> {
-        self.lead.read().clone().filter(|lead| !lead.has_ended())
+    pub fn leader_state(&self) -> Option<Arc<LeaderState>> {
+        self.leader_state.read().clone().filter(|leader_state| !leader_state.has_ended())
     }
 
     /// True if the group has a leader that may decide, or had one a moment ago. A hand-over must
     /// not take all of the group's nodes out of a load balancer.
-    pub fn is_led(&self) -> bool {
+    pub fn has_leader(&self) -> bool {
         let now = self.context.env.clock.now();
-        self.led_at.lock().is_some_and(|at| now.saturating_sub(at) < 3 * HOUSEKEEPING)
+        self.had_leader_at.lock().is_some_and(|at| now.saturating_sub(at) < 3 * HOUSEKEEPING)
     }
 
     /// Ends the tasks of this replica, before another one replaces it.
     pub fn retire(&self) {
         self.retired.store(true, Ordering::SeqCst);
-        self.end_unless(Leadership::default());
+        self.end_stale_term(Leadership::default());
         self.store.retire();
     }
 
@@ -93,20 +103,20 @@ impl PartitionReplica {
         let mut leadership = self.group.leadership();
         loop {
             let now = *leadership.borrow_and_update();
-            self.end_unless(now);
-            if now.here && self.lead().is_none() && self.begin(now.term).await.is_err() {
+            self.end_stale_term(now);
+            if now.here && self.leader_state().is_none() && self.begin(now.term).await.is_err() {
                 let wait = if self.step_down_if_skewed().await { HOUSEKEEPING } else { BEGIN_RETRY };
                 self.context.env.clock.sleep(wait).await;
                 continue;
             }
             if now.leader.is_some() {
-                *self.led_at.lock() = Some(self.context.env.clock.now());
+                *self.had_leader_at.lock() = Some(self.context.env.clock.now());
             }
             if now.here {
                 self.step_down_if_skewed().await;
             }
             if let Some(Err(_)) = timeout(&*self.context.env.clock, HOUSEKEEPING, leadership.changed()).await {
-                self.end_unless(Leadership::default());
+                self.end_stale_term(Leadership::default());
                 return;
             }
         }
@@ -131,16 +141,16 @@ impl PartitionReplica {
         };
         sometimes!(true, "a leader whose clock was off gave its partition up");
         tracing::error!(partition = %self.group.id(), %node, "this node's clock is off: it gives its partition up");
-        self.end_unless(Leadership::default());
+        self.end_stale_term(Leadership::default());
         self.group.transfer(ReplicaId(*successor)).await;
         true
     }
 
-    fn end_unless(&self, now: Leadership) {
-        let mut lead = self.lead.write();
-        if let Some(held) = lead.as_ref().filter(|held| !now.here || held.term != now.term) {
+    fn end_stale_term(&self, now: Leadership) {
+        let mut leader_state = self.leader_state.write();
+        if let Some(held) = leader_state.as_ref().filter(|held| !now.here || held.term != now.term) {
             held.end();
-            *lead = None;
+            *leader_state = None;
         }
     }
 
@@ -150,30 +160,31 @@ impl PartitionReplica {
         let confirmed = timeout(&*self.context.env.clock, CONFIRM_TIMEOUT, self.group.confirm()).await;
         confirmed.ok_or(())?.map_err(|_| ())?;
         nethical_env::pass(&*self.context.env.clock, "lead.begin").await;
-        let lead = LeaderState::begin(self.context.clone(), self.group.clone(), self.machine.clone(), term);
-        let lead = lead.map_err(|problem| tracing::warn!(partition = %self.group.id(), %problem, "cannot lead yet"))?;
-        *self.lead.write() = Some(lead);
+        let leader_state = LeaderState::begin(self.context.clone(), self.group.clone(), self.machine.clone(), term);
+        let leader_state = leader_state
+            .map_err(|problem| tracing::warn!(partition = %self.group.id(), %problem, "cannot lead yet"))?;
+        *self.leader_state.write() = Some(leader_state);
         self.context.rules.contact.wanted.notify_one();
         Ok(())
     }
 
     /// Stops idle actors, and advances log time if something is due. Runs until the node stops.
-    pub async fn keep_house(self: Arc<Self>) {
+    pub async fn run_housekeeping(self: Arc<Self>) {
         loop {
             self.context.env.clock.sleep(HOUSEKEEPING).await;
             if self.retired.load(Ordering::SeqCst) {
                 return;
             }
-            let Some(lead) = self.lead() else { continue };
-            if lead.passivate_idle() > 0 {
+            let Some(leader_state) = self.leader_state() else { continue };
+            if leader_state.passivate_idle() > 0 {
                 nethical_env::pass(&*self.context.env.clock, "actor.passivate").await;
             }
             // Proposes all at once. One after the other, the notes of many runaway agents would
             // delay log time for all others.
-            let repeats = lead.repeats.take().into_iter();
-            join_all(repeats.map(|repeats| self.propose(&lead, repeats, Vec::new(), HOUSEKEEPING))).await;
+            let repeats = leader_state.repeats.take().into_iter();
+            join_all(repeats.map(|repeats| self.propose(&leader_state, repeats, Vec::new(), HOUSEKEEPING))).await;
             if self.due_ns() <= self.context.env.clock.wall_ns() {
-                let _ = self.propose(&lead, HeaderV1::Tick, Vec::new(), HOUSEKEEPING).await;
+                let _ = self.propose(&leader_state, HeaderV1::Tick, Vec::new(), HOUSEKEEPING).await;
             }
         }
     }
@@ -190,12 +201,12 @@ impl PartitionReplica {
     /// permits meanwhile.
     pub async fn propose(
         &self,
-        lead: &LeaderState,
+        leader_state: &LeaderState,
         header: HeaderV1,
         body: Vec<u8>,
         wait: Duration,
     ) -> Result<(Arc<crate::decide::apply::AppliedEntry>, usize), Problem> {
-        let permit = header.tenant().map(|tenant| lead.waiting.enter(tenant)).transpose()?;
+        let permit = header.tenant().map(|tenant| leader_state.waiting.enter(tenant)).transpose()?;
         let (tx, rx) = tokio::sync::oneshot::channel();
         let proposal = Proposal {
             command: CommandV1 { header, body },
@@ -205,7 +216,7 @@ impl PartitionReplica {
             }),
         };
         let full = |_| Problem::new(Code::Overloaded, "the partition's queue is full").retry_after_ms(200);
-        lead.proposer().propose(proposal).map_err(full)?;
+        leader_state.proposer().propose(proposal).map_err(full)?;
         let unknown = || Problem::new(Code::OutcomeUnknown, "the partition did not answer in time");
         match timeout(&*self.context.env.clock, wait, rx).await {
             Some(Ok(Ok(applied))) => Ok(applied),

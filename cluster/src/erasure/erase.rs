@@ -80,24 +80,24 @@ fn ring_of(replica: &PartitionReplica) -> Option<u64> {
 async fn look(erasure: &Arc<Erasure>, replica: &Arc<PartitionReplica>) -> Result<Look, Problem> {
     let supplied = supply(erasure, replica).await?;
     destroy(erasure, replica).await?;
-    let Some(lead) = replica.lead() else { return Ok(supplied) };
-    while puncture(erasure, replica, &lead).await? {}
+    let Some(leader_state) = replica.leader_state() else { return Ok(supplied) };
+    while puncture(erasure, replica, &leader_state).await? {}
     let (needs_rotation, unrotated, past) = {
         let machine = replica.machine.lock();
         let subjects = machine.ledger.subjects();
         (subjects.needs_rotation(), !subjects.unrotated(None, 1).is_empty(), subjects.past().to_vec())
     };
     if needs_rotation {
-        if !cold_tier::clear(&erasure.storage, replica, &lead).await {
+        if !cold_tier::clear(&erasure.storage, replica, &leader_state).await {
             // Files of the cold tier still contain erased bodies. A new key-encryption key now
             // would also preserve their keys.
             return Ok(Look::Rest);
         }
-        turn(erasure, replica, &lead).await?;
+        turn(erasure, replica, &leader_state).await?;
     } else if unrotated {
-        rewrap(erasure, replica, &lead).await?;
+        rewrap(erasure, replica, &leader_state).await?;
     } else if !past.is_empty() {
-        settle(erasure, replica, &lead, past).await?;
+        settle(erasure, replica, &leader_state, past).await?;
     } else {
         replica.ring_awaiting.lock().clear();
         return Ok(supplied);
@@ -154,7 +154,7 @@ async fn destroy(erasure: &Erasure, replica: &PartitionReplica) -> Result<(), Pr
 }
 
 /// Takes the next erased subject out of the group's seeds. False if nothing has changed.
-async fn puncture(erasure: &Erasure, replica: &PartitionReplica, lead: &LeaderState) -> Result<bool, Problem> {
+async fn puncture(erasure: &Erasure, replica: &PartitionReplica, leader_state: &LeaderState) -> Result<bool, Problem> {
     let group = replica.group.id();
     let (due, ring) = {
         let machine = replica.machine.lock();
@@ -167,12 +167,12 @@ async fn puncture(erasure: &Erasure, replica: &PartitionReplica, lead: &LeaderSt
         secret = descend(secret, [turn].into_iter());
     }
     let puncture = PunctureV1 { subject, seed, beside };
-    let (entry, at) = replica.propose(lead, HeaderV1::Puncture(puncture), Vec::new(), TIMEOUT).await?;
+    let (entry, at) = replica.propose(leader_state, HeaderV1::Puncture(puncture), Vec::new(), TIMEOUT).await?;
     Ok(entry.results[at].outcome == OutcomeV1::KeysChanged)
 }
 
 /// Creates a key-encryption key, stores it on a quorum and makes the group use it.
-async fn turn(erasure: &Erasure, replica: &PartitionReplica, lead: &LeaderState) -> Result<(), Problem> {
+async fn turn(erasure: &Erasure, replica: &PartitionReplica, leader_state: &LeaderState) -> Result<(), Problem> {
     let group = replica.group.id();
     let order = order(erasure, replica)? + 1;
     // Reuses a key that reached too few nodes. Otherwise a leader without a quorum would keep
@@ -197,7 +197,7 @@ async fn turn(erasure: &Erasure, replica: &PartitionReplica, lead: &LeaderState)
     }
     nethical_env::pass(&*erasure.env.clock, "ring.held").await;
     let turn = RotationV1 { ring: ring_number(&key), root: root(erasure, replica, ring_number(&key))? };
-    replica.propose(lead, HeaderV1::RotateRing(turn), Vec::new(), TIMEOUT).await?;
+    replica.propose(leader_state, HeaderV1::RotateRing(turn), Vec::new(), TIMEOUT).await?;
     Ok(())
 }
 
@@ -221,7 +221,7 @@ fn order(erasure: &Erasure, replica: &PartitionReplica) -> Result<u64, Problem> 
 }
 
 /// Encrypts the remaining keys under the current key-encryption key.
-async fn rewrap(erasure: &Erasure, replica: &PartitionReplica, lead: &LeaderState) -> Result<(), Problem> {
+async fn rewrap(erasure: &Erasure, replica: &PartitionReplica, leader_state: &LeaderState) -> Result<(), Problem> {
     let group = replica.group.id();
     let mut from = None;
     loop {
@@ -237,7 +237,7 @@ async fn rewrap(erasure: &Erasure, replica: &PartitionReplica, lead: &LeaderStat
             let key = seal::open(&erasure.keys, group, wrapped)?;
             keys.push((*id, *generation, seal::wrap(&erasure.keys, group, ring, &key)?));
         }
-        replica.propose(lead, HeaderV1::Rewrap(RewrapV1 { keys }), Vec::new(), TIMEOUT).await?;
+        replica.propose(leader_state, HeaderV1::Rewrap(RewrapV1 { keys }), Vec::new(), TIMEOUT).await?;
         nethical_env::pass(&*erasure.env.clock, "ring.rewrapped").await;
     }
 }
@@ -247,7 +247,7 @@ async fn rewrap(erasure: &Erasure, replica: &PartitionReplica, lead: &LeaderStat
 async fn settle(
     erasure: &Erasure,
     replica: &PartitionReplica,
-    lead: &LeaderState,
+    leader_state: &LeaderState,
     past: Vec<u64>,
 ) -> Result<(), Problem> {
     let group = replica.group.id();
@@ -277,7 +277,7 @@ async fn settle(
         return Ok(());
     }
     nethical_env::pass(&*erasure.env.clock, "ring.destroyed").await;
-    replica.propose(lead, HeaderV1::SettleErasures(past), Vec::new(), TIMEOUT).await?;
+    replica.propose(leader_state, HeaderV1::SettleErasures(past), Vec::new(), TIMEOUT).await?;
     Ok(())
 }
 
@@ -358,7 +358,7 @@ fn may_have_words(erasure: &Erasure, group: GroupId, past: &[u64]) -> bool {
 
 impl ErasuresRequestV1 {
     pub(crate) async fn handle(self, erasure: Arc<Erasure>, _: NodeId) -> ErasuresResponseV1 {
-        let led = erasure.replicas.partitions().into_iter().filter(|replica| replica.lead().is_some());
+        let led = erasure.replicas.partitions().into_iter().filter(|replica| replica.leader_state().is_some());
         let of = |replica: Arc<PartitionReplica>| {
             let state = replica.machine.lock().ledger.erasure_state();
             GroupErasureV1 {

@@ -20,7 +20,7 @@ use crate::decide::actor::term::LeaderState;
 use crate::decide::replica::PartitionReplica;
 use crate::holds::Holds;
 use crate::holds::messages::{HoldAgentRequestV1, HoldAgentResponseV1};
-use crate::replicas::leaders::{confirmed_lead, group_of_agent, lead_of};
+use crate::replicas::leaders::{confirmed_local_leader, group_of_agent, local_leader};
 use crate::runtime::rpc::LeaderError;
 
 /// Time limit for an administrative proposal.
@@ -43,16 +43,16 @@ impl HoldAgentRequestV1 {
         let group = group_of_agent(&holds.replicas, &tenant_name, &agent)?;
         // Only a leader confirmed by a quorum can be sure that nothing is held.
         let found = if self.lift {
-            confirmed_lead(&holds.replicas, group, TIMEOUT).await
+            confirmed_local_leader(&holds.replicas, group, TIMEOUT).await
         } else {
-            lead_of(&holds.replicas, group)
+            local_leader(&holds.replicas, group)
         };
-        let (replica, lead) = found?;
+        let (replica, leader_state) = found?;
         let view = holds.rules.view();
         let tenant = view.tenant(&tenant_name).ok_or(LeaderError::NotLeader(None))?;
         let plaintext = BodyV1::Hold(self.spec.clone()).to_bytes();
         let actor = actor_keys(tenant, &agent);
-        let sealed = BodyEncryptor::default().seal(&lead, &actor, None, &plaintext)?;
+        let sealed = BodyEncryptor::default().seal(&leader_state, &actor, None, &plaintext)?;
         let request = RequestKey {
             id: tenant.keys.keyed_id("request", &self.request_id),
             content: tenant.keys.content_mac(&[agent.as_bytes(), &[u8::from(self.lift)]]),
@@ -72,22 +72,22 @@ impl HoldAgentRequestV1 {
             authority: self.spec.authority,
             control_rev: view.revision(),
         };
-        check_release(&lead, &order, &self, holds.env.clock.wall_ns())?;
+        check_release(&leader_state, &order, &self, holds.env.clock.wall_ns())?;
         let header = if self.lift { HeaderV1::LiftHold(order) } else { HeaderV1::PlaceHold(order) };
-        held(&holds, &replica, &lead, header, sealed.bytes).await
+        held(&holds, &replica, &leader_state, header, sealed.bytes).await
     }
 }
 
 /// Refuses orders that nobody could lift or whose approvers apply would ignore, releases of agents
 /// that are not held, and persons whose decision apply would not count.
 fn check_release(
-    lead: &LeaderState,
+    leader_state: &LeaderState,
     order: &HoldCommandV1,
     ask: &HoldAgentRequestV1,
     now_ns: u64,
 ) -> Result<(), Problem> {
     ask.spec.check_release()?;
-    let machine = lead.machine().lock();
+    let machine = leader_state.machine().lock();
     // A repeat of an order whose first answer was lost must still return its record.
     if machine.ledger.has_executed(order) {
         return Ok(());
@@ -132,11 +132,11 @@ fn check_approver(release: &Release, order: &HoldCommandV1, who: &str) -> Result
 async fn held(
     holds: &Holds,
     replica: &PartitionReplica,
-    lead: &LeaderState,
+    leader_state: &LeaderState,
     header: HeaderV1,
     sealed: Vec<u8>,
 ) -> HoldAgentResponseV1 {
-    let (entry, at) = replica.propose(lead, header, sealed, TIMEOUT).await?;
+    let (entry, at) = replica.propose(leader_state, header, sealed, TIMEOUT).await?;
     let log = replica.machine.lock().log();
     match &entry.results[at].outcome {
         OutcomeV1::HoldChanged { missing, .. } => {

@@ -24,7 +24,7 @@ use crate::control::change::change_by;
 use crate::holds::Holds;
 use crate::holds::messages::{HeldAgentV1, HeldAgentsRequestV1, HeldAgentsResponseV1, HeldAgentsV1};
 use crate::holds::seen::nearest;
-use crate::replicas::leaders::{ask_leaders, confirmed_lead};
+use crate::replicas::leaders::{ask_leaders, confirmed_local_leader};
 use crate::rules::AskV1;
 use crate::rules::view::{ControlView, HeldScope};
 use crate::runtime::rpc::REQUEST_TIMEOUT;
@@ -132,7 +132,7 @@ fn of_rule(id: ControlRevision, held: &HeldScope, awaiting: Vec<u32>) -> HeldVie
 impl HeldAgentsRequestV1 {
     /// Answers with a group's held agents, if a quorum has confirmed this node as its leader.
     pub(crate) async fn handle(self, holds: Arc<Holds>, _: NodeId) -> HeldAgentsResponseV1 {
-        let (replica, _) = confirmed_lead(&holds.replicas, self.group, REQUEST_TIMEOUT).await?;
+        let (replica, _) = confirmed_local_leader(&holds.replicas, self.group, REQUEST_TIMEOUT).await?;
         let machine = replica.machine.lock();
         let log = machine.log();
         let mut held: Vec<HeldAgentV1> = machine

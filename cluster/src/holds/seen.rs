@@ -30,7 +30,7 @@ use crate::audit::reader::{entry, query};
 use crate::control::pump;
 use crate::holds::Holds;
 use crate::holds::messages::{HasActedRequestV1, HasActedResponseV1};
-use crate::replicas::leaders::{ask_leader, confirmed_lead, group_of_agent};
+use crate::replicas::leaders::{ask_leader, confirmed_local_leader, group_of_agent};
 use crate::rules::tools::{canonical_id, is_pattern};
 use crate::rules::view::Tenant;
 
@@ -161,7 +161,7 @@ impl HasActedRequestV1 {
     pub(crate) async fn handle(self, holds: Arc<Holds>, _: NodeId) -> HasActedResponseV1 {
         let clock = &*holds.env.clock;
         let until = clock.now() + LOOK_TIMEOUT;
-        let (replica, _) = confirmed_lead(&holds.replicas, self.group, LOOK_TIMEOUT).await?;
+        let (replica, _) = confirmed_local_leader(&holds.replicas, self.group, LOOK_TIMEOUT).await?;
         for filter in self.any {
             let mut search = Search { filter, order: Order::Descending, from: None, limit: 1, bytes_max: 1 };
             loop {

@@ -80,7 +80,8 @@ impl Health {
 fn is_leaderless(membership: &Membership, group: &Group, present: &BTreeSet<NodeId>) -> bool {
     let is_wanted = membership.topology.placed(group.id()).contains(&membership.options.node);
     let leadership = *group.leadership().borrow();
-    let has_no_term = || membership.replicas.partition(group.id()).is_some_and(|replica| replica.lead().is_none());
+    let has_no_term =
+        || membership.replicas.partition(group.id()).is_some_and(|replica| replica.leader_state().is_none());
     // Without a majority there is no election, and a replica goes on following a dead leader.
     let is_gone = |leader: NodeId| leader != membership.options.node && !present.contains(&leader);
     is_wanted

@@ -89,7 +89,7 @@ impl Membership {
     }
 
     fn check_leaders(&self) -> Result<String, String> {
-        match self.settled_partitions().iter().find(|replica| !replica.is_led()) {
+        match self.settled_partitions().iter().find(|replica| !replica.has_leader()) {
             Some(replica) => Err(format!("partition {} has no leader that may decide", replica.group.id())),
             None => Ok("every partition here has one".to_owned()),
         }

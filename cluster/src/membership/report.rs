@@ -44,8 +44,8 @@ fn group_report(membership: &Membership, group: &Group, leaves: u64) -> GroupRep
 
 /// Returns the reason why this leader would refuse a decision now. Only partitions decide.
 fn refusal(membership: &Membership, group: &Group) -> Option<String> {
-    match membership.replicas.partition(group.id())?.lead() {
-        Some(lead) => lead.check_may_decide().err().map(|problem| problem.detail),
+    match membership.replicas.partition(group.id())?.leader_state() {
+        Some(leader_state) => leader_state.check_may_decide().err().map(|problem| problem.detail),
         None => Some("its leader has not begun to decide".to_owned()),
     }
 }

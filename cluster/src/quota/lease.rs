@@ -21,7 +21,7 @@ use crate::decide::actor::term::LeaderState;
 use crate::decide::replica::PartitionReplica;
 use crate::quota::Quota;
 use crate::quota::messages::{LeaseRequestV1, LeaseResponseV1, RecallRequestV1, RecallResponseV1};
-use crate::replicas::leaders::{ask_leader, lead_of};
+use crate::replicas::leaders::{ask_leader, local_leader};
 use crate::replicas::meta;
 use crate::runtime::rpc::LeaderError;
 
@@ -49,8 +49,12 @@ const RETRY_MS: u64 = 500;
 /// # Errors
 /// `lease-unavailable` if no parent has refused, but one could not be asked in time. Nothing is
 /// then decided. A single refusal decides the action, whatever the other parents answer.
-pub async fn fetch_all(quota: &Arc<Quota>, lead: &Arc<LeaderState>, asks: Vec<LeaseDemandV1>) -> Result<(), Problem> {
-    let fetched = join_all(asks.iter().map(|ask| fetch(quota, lead, *ask))).await;
+pub async fn fetch_all(
+    quota: &Arc<Quota>,
+    leader_state: &Arc<LeaderState>,
+    asks: Vec<LeaseDemandV1>,
+) -> Result<(), Problem> {
+    let fetched = join_all(asks.iter().map(|ask| fetch(quota, leader_state, *ask))).await;
     let refused = fetched.iter().filter(|fetched| matches!(fetched, Ok(LeaseOutcome::Refused))).count();
     sometimes!(asks.len() > 1 && refused == 0, "shares of several limits came in one round");
     sometimes!(refused > 1, "several parents refused in one round");
@@ -60,10 +64,14 @@ pub async fn fetch_all(quota: &Arc<Quota>, lead: &Arc<LeaderState>, asks: Vec<Le
     }
 }
 
-async fn fetch(quota: &Arc<Quota>, lead: &Arc<LeaderState>, ask: LeaseDemandV1) -> Result<LeaseOutcome, Problem> {
-    let (mut receiver, is_first) = lead.fetches.join(&ask);
+async fn fetch(
+    quota: &Arc<Quota>,
+    leader_state: &Arc<LeaderState>,
+    ask: LeaseDemandV1,
+) -> Result<LeaseOutcome, Problem> {
+    let (mut receiver, is_first) = leader_state.fetches.join(&ask);
     if is_first {
-        quota.env.scope.spawn(fetch_and_tell(quota.clone(), lead.clone(), place_of(&ask)));
+        quota.env.scope.spawn(fetch_and_tell(quota.clone(), leader_state.clone(), place_of(&ask)));
     }
     let answer = receiver.wait_for(Option::is_some).await.map(|fetched| fetched.clone());
     answer.ok().flatten().unwrap_or_else(|| Err(unavailable("this leader ended")))
@@ -71,25 +79,25 @@ async fn fetch(quota: &Arc<Quota>, lead: &Arc<LeaderState>, ask: LeaseDemandV1) 
 
 /// Reports units that were counted before a grant, and requests more in the background. The answers
 /// go to the log. If one is lost, the next such action asks again.
-pub fn fetch_ahead(quota: &Arc<Quota>, lead: &Arc<LeaderState>, ahead: &[LeasePrefetchV1]) {
+pub fn fetch_ahead(quota: &Arc<Quota>, leader_state: &Arc<LeaderState>, ahead: &[LeasePrefetchV1]) {
     for one in ahead {
-        let ask = lead.machine().lock().ledger.prefetch_request(one);
-        if let Some(ask) = ask.filter(|ask| lead.fetches.join_ahead(*ask)) {
-            quota.env.scope.spawn(fetch_and_tell(quota.clone(), lead.clone(), place_of(&ask)));
+        let ask = leader_state.machine().lock().ledger.prefetch_request(one);
+        if let Some(ask) = ask.filter(|ask| leader_state.fetches.join_ahead(*ask)) {
+            quota.env.scope.spawn(fetch_and_tell(quota.clone(), leader_state.clone(), place_of(&ask)));
         }
     }
 }
 
 /// Sends requests until there are no more.
-async fn fetch_and_tell(quota: Arc<Quota>, lead: Arc<LeaderState>, lease_key: (LeaseKey, bool)) {
-    while let Some(PendingLeaseRequest { mut ask, tell, is_ahead }) = lead.fetches.next(&lease_key) {
+async fn fetch_and_tell(quota: Arc<Quota>, leader_state: Arc<LeaderState>, lease_key: (LeaseKey, bool)) {
+    while let Some(PendingLeaseRequest { mut ask, tell, is_ahead }) = leader_state.fetches.next(&lease_key) {
         if is_ahead {
-            tell_ahead(&quota, &lead, LeasePrefetchV1 { lease: ask.lease, is_critical: ask.is_critical }).await;
+            tell_ahead(&quota, &leader_state, LeasePrefetchV1 { lease: ask.lease, is_critical: ask.is_critical }).await;
             continue;
         }
         // Updates the counters, because more may have been used or received since.
-        ask.counters = lead.machine().lock().ledger.share(&ask.lease).counters;
-        let fetched = fetch_once(&quota, &lead, ask).await;
+        ask.counters = leader_state.machine().lock().ledger.share(&ask.lease).counters;
+        let fetched = fetch_once(&quota, &leader_state, ask).await;
         sometimes!(fetched.is_err(), "a lease was not to be had");
         tell.send_replace(Some(fetched));
     }
@@ -97,13 +105,13 @@ async fn fetch_and_tell(quota: Arc<Quota>, lead: Arc<LeaderState>, lease_key: (L
 
 /// Reports the units now owed. Repeats this once if the share was reset meanwhile, because only
 /// then the debt can be reported.
-async fn tell_ahead(quota: &Arc<Quota>, lead: &Arc<LeaderState>, ahead: LeasePrefetchV1) {
+async fn tell_ahead(quota: &Arc<Quota>, leader_state: &Arc<LeaderState>, ahead: LeasePrefetchV1) {
     let now = || {
-        let machine = lead.machine().lock();
+        let machine = leader_state.machine().lock();
         (machine.ledger.prefetch_request(&ahead), machine.ledger.share(&ahead.lease).counters)
     };
     let (Some(ask), _) = now() else { return };
-    let fetched = fetch_once(quota, lead, ask).await;
+    let fetched = fetch_once(quota, leader_state, ask).await;
     sometimes!(fetched.is_err(), "a lease was not to be had");
     let (again, receiver) = now();
     if let (Ok(_), Some(again)) = (fetched, again)
@@ -111,11 +119,15 @@ async fn tell_ahead(quota: &Arc<Quota>, lead: &Arc<LeaderState>, ahead: LeasePre
         && receiver.debt() > 0
     {
         sometimes!(true, "a share's new life took over what was owed");
-        let _ = fetch_once(quota, lead, again).await;
+        let _ = fetch_once(quota, leader_state, again).await;
     }
 }
 
-async fn fetch_once(quota: &Arc<Quota>, lead: &LeaderState, ask: LeaseDemandV1) -> Result<LeaseOutcome, Problem> {
+async fn fetch_once(
+    quota: &Arc<Quota>,
+    leader_state: &LeaderState,
+    ask: LeaseDemandV1,
+) -> Result<LeaseOutcome, Problem> {
     let bootstrap_record =
         quota.topology.bootstrap_record().ok_or_else(|| unavailable("this node has not joined its cluster yet"))?;
     let parent = meta::group_of(&bootstrap_record, ask.lease.slot);
@@ -125,11 +137,16 @@ async fn fetch_once(quota: &Arc<Quota>, lead: &LeaderState, ask: LeaseDemandV1) 
     if take.lease != ask.lease {
         return Err(unavailable("the parent answered for another limit"));
     }
-    let replica =
-        quota.replicas.partition(lead.group()).ok_or_else(|| unavailable("the partition has no replica here"))?;
+    let replica = quota
+        .replicas
+        .partition(leader_state.group())
+        .ok_or_else(|| unavailable("the partition has no replica here"))?;
     let outcome = if take.refused { LeaseOutcome::Refused } else { LeaseOutcome::Granted };
     let take = HeaderV1::LeaseTake(take);
-    replica.propose(lead, take, Vec::new(), PROPOSE_TIMEOUT).await.map_err(|problem| unavailable(&problem.detail))?;
+    replica
+        .propose(leader_state, take, Vec::new(), PROPOSE_TIMEOUT)
+        .await
+        .map_err(|problem| unavailable(&problem.detail))?;
     Ok(outcome)
 }
 
@@ -142,8 +159,10 @@ pub fn unavailable(why: &str) -> Problem {
 impl LeaseRequestV1 {
     /// Answers a child's request, if this node leads the parent group.
     pub(crate) async fn handle(self, quota: Arc<Quota>, _: NodeId) -> LeaseResponseV1 {
-        let (replica, lead) = lead_of(&quota.replicas, self.group)?;
-        grant(&quota, &replica, &lead, self.ask).await.map_err(|why| Problem::new(Code::LeaseUnavailable, why).into())
+        let (replica, leader_state) = local_leader(&quota.replicas, self.group)?;
+        grant(&quota, &replica, &leader_state, self.ask)
+            .await
+            .map_err(|why| Problem::new(Code::LeaseUnavailable, why).into())
     }
 }
 
@@ -152,32 +171,32 @@ impl LeaseRequestV1 {
 async fn grant(
     quota: &Arc<Quota>,
     replica: &PartitionReplica,
-    lead: &LeaderState,
+    leader_state: &LeaderState,
     ask: LeaseDemandV1,
 ) -> Result<LeaseTakeV1, String> {
-    let first = granted_in(replica, lead, ask).await?;
+    let first = granted_in(replica, leader_state, ask).await?;
     if first.covers(&ask) {
         return Ok(first.take(&ask, false));
     }
     let now = quota.env.clock.now();
-    if lead.fetches.is_drained(&ask, now) {
+    if leader_state.fetches.is_drained(&ask, now) {
         sometimes!(true, "a lease was refused without another recall");
         return Ok(first.take(&ask, true));
     }
     let rest = first.rest_of(&ask);
-    let freed = join_all(first.others.iter().map(|child| freed_by(quota, replica, lead, (*child, rest)))).await;
+    let freed = join_all(first.others.iter().map(|child| freed_by(quota, replica, leader_state, (*child, rest)))).await;
     let everybody = freed.iter().all(Option::is_some);
     let came_back = freed.iter().flatten().any(|noted| noted.freed > 0);
     // The other groups have now reported their usage.
     let used = freed.iter().flatten().map(|noted| noted.used).max().unwrap_or(0);
-    let again = if came_back { granted_in(replica, lead, rest).await } else { Ok(first) };
+    let again = if came_back { granted_in(replica, leader_state, rest).await } else { Ok(first) };
     let again = again.map(|again| Answered { used: again.used.max(used), ..again });
     match again {
         Ok(again) if again.covers(&ask) => Ok(again.take(&ask, false)),
         // Only if every group has answered, it is certain that nothing is left.
         Ok(again) if everybody => {
             sometimes!(again.given(&ask) > 0, "a parent had less left than who waited needed");
-            lead.fetches.note_drained(&ask, now);
+            leader_state.fetches.note_drained(&ask, now);
             Ok(again.take(&ask, true))
         }
         Ok(again) if again.given(&ask) > 0 => Ok(again.take(&ask, false)),
@@ -191,14 +210,14 @@ async fn grant(
 async fn freed_by(
     quota: &Arc<Quota>,
     replica: &PartitionReplica,
-    lead: &LeaderState,
+    leader_state: &LeaderState,
     (child, ask): (u32, LeaseDemandV1),
 ) -> Option<Answered> {
     let recall = RecallRequestV1 { group: GroupId(child), lease: ask.lease };
     let counters = ask_leader(&quota.replicas, recall.group, &recall, RECALL_TIMEOUT).await.ok()?;
     let (need, waiting, want, pinned, spends) = (0, 0, 0, 0, 0);
     let noted = LeaseDemandV1 { child, counters, need, waiting, want, pinned, spends, ..ask };
-    granted_in(replica, lead, noted).await.ok()
+    granted_in(replica, leader_state, noted).await.ok()
 }
 
 /// Result of a request in the parent's log.
@@ -254,8 +273,12 @@ impl Answered {
 }
 
 /// Passes one request through the parent's log.
-async fn granted_in(replica: &PartitionReplica, lead: &LeaderState, ask: LeaseDemandV1) -> Result<Answered, String> {
-    let proposed = replica.propose(lead, HeaderV1::LeaseGrant(ask), Vec::new(), PROPOSE_TIMEOUT).await;
+async fn granted_in(
+    replica: &PartitionReplica,
+    leader_state: &LeaderState,
+    ask: LeaseDemandV1,
+) -> Result<Answered, String> {
+    let proposed = replica.propose(leader_state, HeaderV1::LeaseGrant(ask), Vec::new(), PROPOSE_TIMEOUT).await;
     let (entry, at) = proposed.map_err(|problem| problem.detail)?;
     match entry.results[at].outcome.clone() {
         OutcomeV1::LeaseGranted { life_ns, granted, freed, wait_ns, others, used } => {
@@ -268,28 +291,28 @@ async fn granted_in(replica: &PartitionReplica, lead: &LeaderState, ask: LeaseDe
 impl RecallRequestV1 {
     /// Answers a parent's recall, if this node leads the child group.
     pub(crate) async fn handle(self, quota: Arc<Quota>, _: NodeId) -> RecallResponseV1 {
-        let (replica, lead) = lead_of(&quota.replicas, self.group)?;
-        give_back(&replica, &lead, self.lease).await.ok_or(LeaderError::NotLeader(None))
+        let (replica, leader_state) = local_leader(&quota.replicas, self.group)?;
+        give_back(&replica, &leader_state, self.lease).await.ok_or(LeaderError::NotLeader(None))
     }
 }
 
 /// Returns unused units, and answers after this is in the log. A child without unused units answers
 /// at once. If waiting actions hold units, the child first waits until they have used or released
 /// them.
-async fn give_back(replica: &PartitionReplica, lead: &LeaderState, lease: LeaseKey) -> Option<CountersV1> {
-    let until = lead.now() + KEPT_TIMEOUT;
+async fn give_back(replica: &PartitionReplica, leader_state: &LeaderState, lease: LeaseKey) -> Option<CountersV1> {
+    let until = leader_state.now() + KEPT_TIMEOUT;
     loop {
-        let (share, clock) = (replica.machine.lock().ledger.share(&lease), &lead.context().env.clock);
+        let (share, clock) = (replica.machine.lock().ledger.share(&lease), &leader_state.context().env.clock);
         if share.counters.balance() == 0 {
             return Some(share.counters);
         }
-        if share.counters.balance() > share.kept(clock.wall_ns()) || lead.now() >= until {
+        if share.counters.balance() > share.kept(clock.wall_ns()) || leader_state.now() >= until {
             break;
         }
         sometimes!(true, "a recall waited for an action that kept a share");
         clock.sleep(KEPT_LOOK).await;
     }
-    let proposed = replica.propose(lead, HeaderV1::LeaseReturn(lease), Vec::new(), PROPOSE_TIMEOUT).await;
+    let proposed = replica.propose(leader_state, HeaderV1::LeaseReturn(lease), Vec::new(), PROPOSE_TIMEOUT).await;
     let (entry, at) = proposed.ok()?;
     match entry.results[at].outcome {
         OutcomeV1::LeaseChanged(counters) => Some(counters),

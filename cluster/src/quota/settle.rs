@@ -18,29 +18,30 @@ use crate::decide::replica::PartitionReplica;
 use crate::decide::reply::settlement_of;
 use crate::quota::Quota;
 use crate::quota::messages::{SettleRequestV1, SettleResponseV1};
-use crate::replicas::leaders::lead_of;
+use crate::replicas::leaders::local_leader;
 use crate::rules::view::Tenant;
 use crate::runtime::rpc::REQUEST_TIMEOUT;
 
 impl SettleRequestV1 {
     /// Settles a reservation, if this node leads the decision's group.
     pub(crate) async fn handle(self, quota: Arc<Quota>, _: NodeId) -> SettleResponseV1 {
-        let (replica, lead) = lead_of(&quota.replicas, self.decision.log.group)?;
-        Ok(settle_here(&quota, &replica, &lead, &self).await?)
+        let (replica, leader_state) = local_leader(&quota.replicas, self.decision.log.group)?;
+        Ok(settle_here(&quota, &replica, &leader_state, &self).await?)
     }
 }
 
 async fn settle_here(
     quota: &Quota,
     replica: &PartitionReplica,
-    lead: &LeaderState,
+    leader_state: &LeaderState,
     ask: &SettleRequestV1,
 ) -> Result<Settlement, Problem> {
     let decided = decision_leaf(quota, replica, ask.decision).await?;
     let view = quota.rules.view();
     let tenant = view.tenant_of(decided.tenant)?;
     let settle = settle_of(&tenant, &decided, ask)?;
-    let (entry, at) = replica.propose(lead, HeaderV1::SettleReservation(settle), Vec::new(), REQUEST_TIMEOUT).await?;
+    let (entry, at) =
+        replica.propose(leader_state, HeaderV1::SettleReservation(settle), Vec::new(), REQUEST_TIMEOUT).await?;
     let cluster = &quota.options.cluster;
     let (leaf, hash, replayed, same) = match &entry.results[at].outcome {
         OutcomeV1::Settled(_) => {

@@ -34,7 +34,7 @@ use crate::quota::Quota;
 use crate::quota::messages::{
     LeaseTotalsRequestV1, LeaseTotalsResponseV1, SharesRequestV1, SharesResponseV1, UsageRequestV1, UsageResponseV1,
 };
-use crate::replicas::leaders::{ask_leader, ask_leaders, confirmed_lead, group_of_agent};
+use crate::replicas::leaders::{ask_leader, ask_leaders, confirmed_local_leader, group_of_agent};
 use crate::replicas::meta;
 use crate::rules::tools::is_pattern;
 use crate::runtime::rpc::{LeaderError, REQUEST_TIMEOUT};
@@ -167,7 +167,7 @@ impl UsageRequestV1 {
     /// group.
     pub(crate) async fn handle(self, quota: Arc<Quota>, _: NodeId) -> UsageResponseV1 {
         let group = group_of_agent(&quota.replicas, &self.tenant, &self.agent)?;
-        let (replica, _) = confirmed_lead(&quota.replicas, group, REQUEST_TIMEOUT).await?;
+        let (replica, _) = confirmed_local_leader(&quota.replicas, group, REQUEST_TIMEOUT).await?;
         let view = quota.rules.view();
         let tenant = view.tenant(&self.tenant).ok_or(LeaderError::NotLeader(None))?;
         let actor = actor_keys(tenant, &self.agent);
@@ -199,7 +199,7 @@ async fn last_decision(quota: &Quota, replica: &PartitionReplica, actor: &ActorK
 impl SharesRequestV1 {
     /// Answers with a group's shares of leases, if a quorum has confirmed this node as its leader.
     pub(crate) async fn handle(self, quota: Arc<Quota>, _: NodeId) -> SharesResponseV1 {
-        let (replica, _) = confirmed_lead(&quota.replicas, self.group, ASK_TIMEOUT).await?;
+        let (replica, _) = confirmed_local_leader(&quota.replicas, self.group, ASK_TIMEOUT).await?;
         let (machine, now_ns) = (replica.machine.lock(), quota.env.clock.wall_ns());
         // Debts older than the allowed period are dropped, here as in the parent.
         let lives = |share: &Share| share.counters.debt() == share.debt(now_ns);
@@ -213,7 +213,7 @@ impl LeaseTotalsRequestV1 {
     /// Answers with the total usage of leases, if a quorum has confirmed this node as leader of
     /// their parent group.
     pub(crate) async fn handle(self, quota: Arc<Quota>, _: NodeId) -> LeaseTotalsResponseV1 {
-        let (replica, _) = confirmed_lead(&quota.replicas, self.group, ASK_TIMEOUT).await?;
+        let (replica, _) = confirmed_local_leader(&quota.replicas, self.group, ASK_TIMEOUT).await?;
         let (machine, now_ns) = (replica.machine.lock(), quota.env.clock.wall_ns());
         let wholes = self.told.iter().map(|(lease, reported)| machine.ledger.whole(lease, reported, now_ns));
         Ok(wholes.collect())

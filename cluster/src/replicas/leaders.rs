@@ -46,26 +46,26 @@ pub fn group_of_agent(replicas: &LocalReplicas, tenant: &str, agent: &str) -> Re
 }
 
 /// This node's term as leader of a group. The error names the node to ask instead.
-pub fn lead_of(
+pub fn local_leader(
     replicas: &LocalReplicas,
     group: GroupId,
 ) -> Result<(Arc<PartitionReplica>, Arc<LeaderState>), Option<u64>> {
     let replica = replicas.partition(group).ok_or(None)?;
     let leader = replica.group.leadership().borrow().leader.map(|node| node.0);
-    let lead = replica.lead().ok_or(leader)?;
-    Ok((replica, lead))
+    let leader_state = replica.leader_state().ok_or(leader)?;
+    Ok((replica, leader_state))
 }
 
-/// Like [`lead_of`], but also waits up to `max_wait` until a quorum confirms the leadership. The
+/// Like [`local_leader`], but also waits up to `max_wait` until a quorum confirms the leadership. The
 /// state read afterwards includes everything acknowledged before.
-pub async fn confirmed_lead(
+pub async fn confirmed_local_leader(
     replicas: &LocalReplicas,
     group: GroupId,
     max_wait: Duration,
 ) -> Result<(Arc<PartitionReplica>, Arc<LeaderState>), Option<u64>> {
-    let (replica, lead) = lead_of(replicas, group)?;
+    let (replica, leader_state) = local_leader(replicas, group)?;
     match timeout(&*replicas.env.clock, max_wait, replica.group.confirm()).await {
-        Some(Ok(())) => Ok((replica, lead)),
+        Some(Ok(())) => Ok((replica, leader_state)),
         _ => Err(None),
     }
 }

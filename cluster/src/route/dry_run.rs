@@ -22,7 +22,7 @@ use crate::decide::actor::command::Builder;
 use crate::decide::actor::term::LeaderState;
 use crate::decide::apply::leaf;
 use crate::decide::reply::{Words, bundle_of, dry_run_of};
-use crate::replicas::leaders::{ask_leader, confirmed_lead};
+use crate::replicas::leaders::{ask_leader, confirmed_local_leader};
 use crate::route::here::{agents_full, danger_of, tell_danger};
 use crate::route::messages::{DryRunRequestV1, DryRunResponseV1};
 use crate::route::{Decider, GroupBatch, Router};
@@ -84,22 +84,22 @@ impl DryRunRequestV1 {
     /// Judges the actions, if a quorum has confirmed this node as leader of their group.
     pub(crate) async fn handle(self, router: Arc<Router>, _: NodeId) -> DryRunResponseV1 {
         let max_wait = Duration::from_millis(self.deadline_ms).min(CONFIRM_TIMEOUT);
-        let (_, lead) = confirmed_lead(&router.replicas, GroupId(self.group), max_wait).await?;
-        lead.check_may_decide()?;
-        dry_run_here(&router, &lead, &self.actions).await
+        let (_, leader_state) = confirmed_local_leader(&router.replicas, GroupId(self.group), max_wait).await?;
+        leader_state.check_may_decide()?;
+        dry_run_here(&router, &leader_state, &self.actions).await
     }
 }
 
-async fn dry_run_here(router: &Router, lead: &LeaderState, actions: &[Action]) -> DryRunResponseV1 {
+async fn dry_run_here(router: &Router, leader_state: &LeaderState, actions: &[Action]) -> DryRunResponseV1 {
     let now_ns = router.env.clock.wall_ns();
-    if !has_expired(lead, now_ns).await {
+    if !has_expired(leader_state, now_ns).await {
         let detail = "the partition makes no progress, so expired entries still count there";
         return Err(Problem::new(Code::NoQuorum, detail).retry_after_ms(500).into());
     }
-    let permits: Vec<_> = actions.iter().map(|action| lead.dry_runs.enter(&action.tenant)).collect();
+    let permits: Vec<_> = actions.iter().map(|action| leader_state.dry_runs.enter(&action.tenant)).collect();
     let mut answers: Vec<DryRunAnswer> = Vec::with_capacity(actions.len());
     for (action, permit) in actions.iter().zip(&permits) {
-        let result = permit.as_ref().map_err(Clone::clone).and_then(|_| judge(router, lead, action, now_ns));
+        let result = permit.as_ref().map_err(Clone::clone).and_then(|_| judge(router, leader_state, action, now_ns));
         answers.push(DryRunAnswer { request_id: action.request_id.clone(), result });
         // Decisions on this node need not wait for a whole batch.
         tokio::task::yield_now().await;
@@ -111,9 +111,9 @@ async fn dry_run_here(router: &Router, lead: &LeaderState, actions: &[Action]) -
 
 /// Waits until everything that is due by now has expired. The leader writes a tick for that twice a
 /// second. False if that takes too long.
-async fn has_expired(lead: &LeaderState, now_ns: u64) -> bool {
-    let mut position = lead.machine().lock().position();
-    let is_due = || lead.machine().lock().ledger.next_due_ns().is_some_and(|due_ns| due_ns <= now_ns);
+async fn has_expired(leader_state: &LeaderState, now_ns: u64) -> bool {
+    let mut position = leader_state.machine().lock().position();
+    let is_due = || leader_state.machine().lock().ledger.next_due_ns().is_some_and(|due_ns| due_ns <= now_ns);
     let expired = async {
         while is_due() {
             if position.changed().await.is_err() {
@@ -122,19 +122,19 @@ async fn has_expired(lead: &LeaderState, now_ns: u64) -> bool {
         }
         true
     };
-    timeout(&*lead.context().env.clock, 2 * CONFIRM_TIMEOUT, expired).await.unwrap_or(false)
+    timeout(&*leader_state.context().env.clock, 2 * CONFIRM_TIMEOUT, expired).await.unwrap_or(false)
 }
 
 /// Judges one action. Evaluates it again if its agent or the rules change meanwhile.
-fn judge(router: &Router, lead: &LeaderState, action: &Action, now_ns: u64) -> Result<DryRunResult, Problem> {
+fn judge(router: &Router, leader_state: &LeaderState, action: &Action, now_ns: u64) -> Result<DryRunResult, Problem> {
     let view = router.rules.view();
     let absent = || Problem::new(Code::NotReady, "the tenant has not reached this partition yet").retry_after_ms(100);
     let tenant = view.tenant(&action.tenant).ok_or_else(absent)?;
     let action = &mut action.clone();
     tenant.resolve_alias(action);
     for _ in 0..=STALE_RETRIES_MAX {
-        let asked = Builder::default().evaluate(lead, tenant, action)?.decide;
-        let judged = lead.machine().lock().ledger.dry_run(now_ns, &asked);
+        let asked = Builder::default().evaluate(leader_state, tenant, action)?.decide;
+        let judged = leader_state.machine().lock().ledger.dry_run(now_ns, &asked);
         match judged {
             Ok(decided) => {
                 let (cluster, taxonomy) = (&router.options.cluster, &router.prepared.taxonomy);

@@ -63,11 +63,11 @@ enum Pending {
 /// in order.
 pub fn decide_here(
     router: Arc<Router>,
-    lead: Arc<LeaderState>,
+    leader_state: Arc<LeaderState>,
     actions: Vec<Action>,
     until: Duration,
 ) -> BoxFuture<'static, Attempt> {
-    if let Err(problem) = lead.check_may_decide() {
+    if let Err(problem) = leader_state.check_may_decide() {
         let leader = None;
         let answers = all(&actions, problem);
         return async move { Attempt { answers, leader } }.boxed();
@@ -85,13 +85,13 @@ pub fn decide_here(
                 danger: danger_of(&action),
             };
             let pending = match tenant {
-                Some(tenant) if !router.replicas.owns_agent(&lead, &tenant.spec, &action.agent) => {
+                Some(tenant) if !router.replicas.owns_agent(&leader_state, &tenant.spec, &action.agent) => {
                     let detail = "the action was routed by rules that have changed since";
                     Pending::Refused(Problem::new(Code::NotReady, detail).retry_after_ms(200))
                 }
-                Some(tenant) => {
-                    lead.submit(tenant.clone(), action, until, false).map_or_else(Pending::Refused, Pending::Waiting)
-                }
+                Some(tenant) => leader_state
+                    .submit(tenant.clone(), action, until, false)
+                    .map_or_else(Pending::Refused, Pending::Waiting),
                 None => {
                     router.control.ask_for_tenant(&action.tenant);
                     Pending::Refused(Problem::new(Code::NotReady, "the tenant is being created").retry_after_ms(100))
@@ -101,7 +101,7 @@ pub fn decide_here(
         })
         .collect();
     async move {
-        let answers = items.into_iter().map(|(asked, pending)| answer(&router, &lead, asked, pending, until));
+        let answers = items.into_iter().map(|(asked, pending)| answer(&router, &leader_state, asked, pending, until));
         Attempt { answers: join_all(answers).await, leader: None }
     }
     .boxed()
@@ -111,17 +111,17 @@ pub fn decide_here(
 /// futures of rare cases are boxed.
 async fn answer(
     router: &Arc<Router>,
-    lead: &Arc<LeaderState>,
+    leader_state: &Arc<LeaderState>,
     asked: ReplyContext,
     pending: Pending,
     until: Duration,
 ) -> ItemAnswer {
-    let result = match see_through(router, lead, pending, until).await {
+    let result = match see_through(router, leader_state, pending, until).await {
         Err(problem) => Err(problem),
         Ok(settled) => match settled {
             Some(Ok(Settled::Applied(entry, at, args_json))) => {
                 let _span = spans::reply(&asked.request_id);
-                applied(router, lead, &asked, (&entry, at), until).await.map(|mut decision| {
+                applied(router, leader_state, &asked, (&entry, at), until).await.map(|mut decision| {
                     // A repeat has the same arguments, and so gets the same transform.
                     if let Some(tenant) = &asked.tenant {
                         redact::oblige(&router.prepared.detectors, tenant, &args_json, &mut decision);
@@ -150,7 +150,7 @@ type Awaited = Option<Result<Settled, oneshot::error::RecvError>>;
 /// ones for all limits at once and submits the action again.
 async fn see_through(
     router: &Arc<Router>,
-    lead: &Arc<LeaderState>,
+    leader_state: &Arc<LeaderState>,
     pending: Pending,
     until: Duration,
 ) -> Result<Awaited, Problem> {
@@ -160,7 +160,7 @@ async fn see_through(
     };
     let mut rounds = 0;
     loop {
-        let left = until.saturating_sub(lead.now());
+        let left = until.saturating_sub(leader_state.now());
         let settled = timeout(&*router.env.clock, left, waiting).await;
         let Some(Ok(Settled::Short(mut short))) = settled else { return Ok(settled) };
         if rounds == LEASES_ASKED_MAX {
@@ -169,43 +169,44 @@ async fn see_through(
         rounds += 1;
         // The action stays in its box across the await, which keeps this future small.
         let asks = std::mem::take(&mut short.0);
-        let left = until.saturating_sub(lead.now());
-        let fetched = timeout(&*router.env.clock, left, lease::fetch_all(&router.quota, lead, asks).boxed()).await;
+        let left = until.saturating_sub(leader_state.now());
+        let fetched =
+            timeout(&*router.env.clock, left, lease::fetch_all(&router.quota, leader_state, asks).boxed()).await;
         fetched.unwrap_or_else(|| Err(lease::unavailable("the deadline ran out")))?;
         let (_, tenant, action) = *short;
-        waiting = lead.submit(tenant, action, until, true)?;
+        waiting = leader_state.submit(tenant, action, until, true)?;
     }
 }
 
 async fn applied(
     router: &Arc<Router>,
-    lead: &Arc<LeaderState>,
+    leader_state: &Arc<LeaderState>,
     asked: &ReplyContext,
     (entry, at): (&AppliedEntry, usize),
     until: Duration,
 ) -> Result<Decision, Problem> {
     nethical_env::pass(&*router.env.clock, "reply.before").await;
     // After the revocation bound, a verdict must not be returned (ARCHITECTURE 2).
-    if lead.check_contact().is_err() {
+    if leader_state.check_contact().is_err() {
         sometimes!(true, "a verdict was withheld because contact to the control group was lost");
         return Err(Problem::new(Code::OutcomeUnknown, "contact to the control group was lost while it was decided"));
     }
     let result = &entry.results[at];
     match &result.outcome {
         OutcomeV1::Decided(decided) => {
-            lease::fetch_ahead(&router.quota, lead, &decided.ahead);
+            lease::fetch_ahead(&router.quota, leader_state, &decided.ahead);
             let record = result.record.as_ref().expect("a decision makes a leaf");
             let mut decision = decision(router, asked, &record.leaf, &record.hash, false)?;
             if asked.wants_receipt {
-                decision.audit.receipt = receipt(router, lead, entry, record.leaf.leaf_index);
+                decision.audit.receipt = receipt(router, leader_state, entry, record.leaf.leaf_index);
             }
             Ok(decision)
         }
-        OutcomeV1::Duplicate { leaf_index } => repeated(router, lead, asked, *leaf_index, until).boxed().await,
+        OutcomeV1::Duplicate { leaf_index } => repeated(router, leader_state, asked, *leaf_index, until).boxed().await,
         OutcomeV1::Conflict { leaf_index } => {
             let detail = format!(
                 "this request id was used for another action, which is leaf {leaf_index} of partition {}",
-                lead.group()
+                leader_state.group()
             );
             Err(Problem::new(Code::RequestConflict, detail))
         }
@@ -224,15 +225,15 @@ async fn applied(
 /// Rebuilds the decision of a repeated request from its leaf.
 async fn repeated(
     router: &Arc<Router>,
-    lead: &Arc<LeaderState>,
+    leader_state: &Arc<LeaderState>,
     asked: &ReplyContext,
     leaf_index: u64,
     until: Duration,
 ) -> Result<Decision, Problem> {
-    let (leaf, hash) = router.reader.leaf(lead.group(), leaf_index).boxed().await?;
+    let (leaf, hash) = router.reader.leaf(leader_state.group(), leaf_index).boxed().await?;
     let mut decision = decision(router, asked, &leaf, &hash, true)?;
     if asked.wants_receipt {
-        let left = until.saturating_sub(lead.now());
+        let left = until.saturating_sub(leader_state.now());
         let found = publish::receipt(router.proofs.clone(), decision.decision_id).boxed();
         let found = timeout(&*router.env.clock, left, found).await;
         decision.audit.receipt = found.and_then(Result::ok).map(|view| view.receipt);
@@ -242,8 +243,8 @@ async fn repeated(
 
 /// Proof that a leaf is in a checkpoint of the tree that ends with its entry. `None` if this node
 /// may not sign. The proof is also available later, so a missing one does not delay the decision.
-fn receipt(router: &Router, lead: &LeaderState, entry: &AppliedEntry, leaf_index: u64) -> Option<String> {
-    let replica = router.replicas.partition(lead.group())?;
+fn receipt(router: &Router, leader_state: &LeaderState, entry: &AppliedEntry, leaf_index: u64) -> Option<String> {
+    let replica = router.replicas.partition(leader_state.group())?;
     let proof = entry.proofs.of(leaf_index, |size, root| signing::sign(&router.signer, &replica.store, size, root));
     sometimes!(proof.is_some(), "a decision was answered with its proof");
     proof

@@ -88,7 +88,7 @@ pub enum LeaderError {
     Problem(Problem),
 }
 
-/// Converts the error of `lead_of` and `confirmed_lead`, which names the node to ask.
+/// Converts the error of `local_leader` and `confirmed_local_leader`, which names the node to ask.
 impl From<Option<u64>> for LeaderError {
     fn from(hint: Option<u64>) -> Self {
         Self::NotLeader(hint)

@@ -18,7 +18,7 @@ use nethical_protocol::sometimes;
 
 use crate::control::change::change;
 use crate::decide::replica::PartitionReplica;
-use crate::replicas::leaders::{ask_leader, confirmed_lead, control_led_here};
+use crate::replicas::leaders::{ask_leader, confirmed_local_leader, control_led_here};
 use crate::rules::AskV1;
 use crate::rules::ended::{Ending, TenantErasedV1};
 use crate::runtime::message::message;
@@ -102,7 +102,7 @@ async fn give_up(tenants: &Arc<Tenants>, ending: &Ending, agents: Vec<KeyedId>, 
 impl AgentsLeftRequestV1 {
     /// Lists agents of an ended tenant whose keys still exist, if this node leads the group.
     pub(crate) async fn handle(self, tenants: Arc<Tenants>, _: NodeId) -> AgentsLeftResponseV1 {
-        let (replica, _) = confirmed_lead(&tenants.replicas, self.group, TIMEOUT).await?;
+        let (replica, _) = confirmed_local_leader(&tenants.replicas, self.group, TIMEOUT).await?;
         if replica.machine.lock().ledger.control_revision() < self.ended {
             return Err(not_yet());
         }

@@ -47,7 +47,8 @@ pub async fn keep_metrics(
     loop {
         tokio::time::sleep(METRICS_MAINTENANCE).await;
         let partitions = replicas.partitions();
-        let agents: usize = partitions.iter().filter_map(|replica| replica.lead()).map(|lead| lead.actor_count()).sum();
+        let agents: usize =
+            partitions.iter().filter_map(|replica| replica.leader_state()).map(|lead| lead.actor_count()).sum();
         metrics::gauge!("nethical_active_agents").set(agents as f64);
         let log = replicas.wal.stats();
         metrics::gauge!("nethical_log_live_segments").set(log.live_segments as f64);

@@ -99,7 +99,7 @@ async fn look_everywhere(fleet: &Fleet) -> (Vec<String>, BTreeSet<String>) {
         let handles = &living.handles;
         for replica in handles.replicas.partitions() {
             let (wrong, mut late) = look(handles, &replica.store).await;
-            if replica.lead().is_some() {
+            if replica.leader_state().is_some() {
                 late.extend(cold_tier::examine(&handles.storage, &replica).await);
             }
             all_wrong.extend(wrong.into_iter().map(|what| format!("node {node}: {what}")));

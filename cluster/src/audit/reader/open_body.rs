@@ -22,7 +22,7 @@ use crate::audit::reader::messages::{OpenBodiesRequestV1, OpenBodiesResponseV1, 
 use crate::audit::reader::subject_keys::{has_keys, keys_for};
 use crate::audit::reader::{AuditReader, cold_body};
 use crate::decide::replica::PartitionReplica;
-use crate::replicas::leaders::{ask_leader, confirmed_lead};
+use crate::replicas::leaders::{ask_leader, confirmed_local_leader};
 
 /// Maximum number of bodies in one request.
 const ASKED_MAX: usize = 256;
@@ -104,7 +104,8 @@ fn without_body(stored: &[u8]) -> Opened {
 
 impl OpenBodiesRequestV1 {
     pub(crate) async fn handle(self, reader: Arc<AuditReader>, _: NodeId) -> OpenBodiesResponseV1 {
-        let (replica, lead) = confirmed_lead(&reader.replicas, GroupId(self.group), CONFIRM_TIMEOUT).await?;
+        let (replica, leader_state) =
+            confirmed_local_leader(&reader.replicas, GroupId(self.group), CONFIRM_TIMEOUT).await?;
         let (mut bodies, mut bytes, mut has_passed) = (Vec::new(), 0, false);
         for index in self.indexes.iter().take(ASKED_MAX) {
             let response = match read(&reader, self.group, *index).await {
@@ -112,7 +113,7 @@ impl OpenBodiesRequestV1 {
                     if !has_passed && is_due(&reader, &replica, &leaf, &stored) {
                         has_passed = true;
                         // If this fails, log time stays unchanged.
-                        let _ = replica.propose(&lead, HeaderV1::Tick, Vec::new(), CONFIRM_TIMEOUT).await;
+                        let _ = replica.propose(&leader_state, HeaderV1::Tick, Vec::new(), CONFIRM_TIMEOUT).await;
                     }
                     opened(&reader, &replica, &leaf, &stored).await
                 }

@@ -85,14 +85,14 @@ pub async fn pump(storage: Arc<AuditStorage>) {
             let _alone = replica.cold.alone.lock().await;
             let tier = Tier { storage: &storage, replica: &replica, objects: &*objects };
             tier.drop_stored().await;
-            let Some(lead) = replica.lead() else {
+            let Some(leader_state) = replica.leader_state() else {
                 replica.cold.clear_leader_state();
                 continue;
             };
-            tier.store_due(&lead).await;
-            tier.renew_due(&lead).await;
+            tier.store_due(&leader_state).await;
+            tier.renew_due(&leader_state).await;
             if looks.is_multiple_of(SWEEP_LOOKS) {
-                tier.collect_garbage(&lead).await;
+                tier.collect_garbage(&leader_state).await;
             }
         }
         tend_promoted(&storage).await;
@@ -121,7 +121,7 @@ fn every() -> Duration {
 /// Replaces files with bodies of subjects that are being erased. Returns true if none is left. Only
 /// then may the group change its key-encryption key, because the change also encrypts the remaining
 /// files' keys again.
-pub async fn clear(storage: &AuditStorage, replica: &PartitionReplica, lead: &LeaderState) -> bool {
+pub async fn clear(storage: &AuditStorage, replica: &PartitionReplica, leader_state: &LeaderState) -> bool {
     let mut due = files_of(replica);
     due.retain(|file| replica.machine.lock().ledger.subjects().erased_since(file).next().is_some());
     if due.is_empty() || probe::planted("cold-file-kept") {
@@ -131,9 +131,9 @@ pub async fn clear(storage: &AuditStorage, replica: &PartitionReplica, lead: &Le
     let _alone = replica.cold.alone.lock().await;
     let (rule, mut is_clear) = (tier.rule(), true);
     for file in due {
-        let came = tier.renew_where_due(lead, &rule, &file).await;
+        let came = tier.renew_where_due(leader_state, &rule, &file).await;
         is_clear &= came.is_ok();
-        if !tier.note_led(lead, file.first, &came) {
+        if !tier.record_leader_result(leader_state, file.first, &came) {
             return false;
         }
     }
@@ -185,8 +185,8 @@ impl<'a> Tier<'a> {
 
     /// Records the result of work that only the leader does. Returns false if this replica is no
     /// longer the leader; that explains a failure.
-    fn note_led(&self, lead: &LeaderState, first: u64, came: &Result<(), Failure>) -> bool {
-        if lead.has_ended() {
+    fn record_leader_result(&self, leader_state: &LeaderState, first: u64, came: &Result<(), Failure>) -> bool {
+        if leader_state.has_ended() {
             self.replica.cold.clear_leader_state();
             return false;
         }
@@ -206,13 +206,14 @@ impl<'a> Tier<'a> {
     }
 
     /// Stores segments that are old enough and not in any file yet.
-    async fn store_due(&self, lead: &LeaderState) {
+    async fn store_due(&self, leader_state: &LeaderState) {
         for SegmentAge { first, next, .. } in self.old().await {
             if file_with(self.replica, first).is_some() || self.rests_or_idles(first) {
                 continue;
             }
-            let came = self.store(lead, first, next).await;
-            if !self.note_led(lead, first, &came) || (came.is_err() && self.reach().await.is_err()) {
+            let came = self.store(leader_state, first, next).await;
+            if !self.record_leader_result(leader_state, first, &came) || (came.is_err() && self.reach().await.is_err())
+            {
                 return;
             }
         }
@@ -235,7 +236,7 @@ impl<'a> Tier<'a> {
         ages.due(storage, store, now_ns, store.warm_before(now_ns.saturating_sub(ages.least_ns()))).await
     }
 
-    async fn store(&self, lead: &LeaderState, first: u64, next: u64) -> Result<(), Failure> {
+    async fn store(&self, leader_state: &LeaderState, first: u64, next: u64) -> Result<(), Failure> {
         let control_rev = self.control_rev();
         self.reach().await?;
         let records = self.own_records(first, next).await?;
@@ -244,7 +245,7 @@ impl<'a> Tier<'a> {
             self.replica.cold.idle.note(first, &self.rule());
             return Ok(());
         }
-        self.put(lead, first, records, control_rev, None).await
+        self.put(leader_state, first, records, control_rev, None).await
     }
 
     /// Checks that the store answers, before preparing a file that could not be stored.
@@ -258,7 +259,7 @@ impl<'a> Tier<'a> {
     /// Stores a file, reads it back and records it in the group's log.
     async fn put(
         &self,
-        lead: &LeaderState,
+        leader_state: &LeaderState,
         first: u64,
         records: Vec<Record>,
         control_rev: ControlRevision,
@@ -287,7 +288,7 @@ impl<'a> Tier<'a> {
         }
         let key = self.wrap(&key)?;
         let put = ColdPutV1 { first, leaves, object, bytes: length, bodies, key, control_rev, replaces };
-        let noted = self.replica.propose(lead, HeaderV1::PutCold(Box::new(put)), Vec::new(), TIMEOUT).await;
+        let noted = self.replica.propose(leader_state, HeaderV1::PutCold(Box::new(put)), Vec::new(), TIMEOUT).await;
         let (applied, at) = noted.map_err(|problem| problem.detail)?;
         if !matches!(applied.results.get(at).map(|result| &result.outcome), Some(OutcomeV1::KeysChanged)) {
             // No log names this object. If removing it fails, the garbage collection removes it
@@ -318,14 +319,16 @@ impl<'a> Tier<'a> {
     }
 
     /// Replaces files with bodies that nobody may read any more.
-    async fn renew_due(&self, lead: &LeaderState) {
+    async fn renew_due(&self, leader_state: &LeaderState) {
         let rule = self.rule();
         for file in files_of(self.replica) {
             if self.replica.cold.swept.is_checked(file.first, &rule) || self.rests(file.first) {
                 continue;
             }
-            let came = self.renew_where_due(lead, &rule, &file).await;
-            if !self.note_led(lead, file.first, &came) || (came.is_err() && self.reach().await.is_err()) {
+            let came = self.renew_where_due(leader_state, &rule, &file).await;
+            if !self.record_leader_result(leader_state, file.first, &came)
+                || (came.is_err() && self.reach().await.is_err())
+            {
                 return;
             }
             if came.is_ok() {
@@ -336,9 +339,9 @@ impl<'a> Tier<'a> {
 
     /// Replaces a file if it has more bodies than may be read now. When it was written, all its
     /// bodies were readable.
-    async fn renew_where_due(&self, lead: &LeaderState, rule: &Rule, file: &ColdFile) -> Result<(), Failure> {
+    async fn renew_where_due(&self, leader_state: &LeaderState, rule: &Rule, file: &ColdFile) -> Result<(), Failure> {
         match self.has_unreadable(rule, file).await? && !probe::planted("cold-file-kept") {
-            true => self.renew(lead, file).await,
+            true => self.renew(leader_state, file).await,
             false => Ok(()),
         }
     }
@@ -359,7 +362,7 @@ impl<'a> Tier<'a> {
     }
 
     /// Replaces a file by one without the bodies that nobody may read any more.
-    async fn renew(&self, lead: &LeaderState, file: &ColdFile) -> Result<(), Failure> {
+    async fn renew(&self, leader_state: &LeaderState, file: &ColdFile) -> Result<(), Failure> {
         let control_rev = self.control_rev();
         let (held, mut records) = self.fetch(file.first).await?;
         if held.object != file.object {
@@ -374,7 +377,7 @@ impl<'a> Tier<'a> {
                 record.body = Body::Stored(Vec::new());
             }
         }
-        self.put(lead, file.first, records, control_rev, Some(file.object)).await
+        self.put(leader_state, file.first, records, control_rev, Some(file.object)).await
     }
 
     /// Reads a whole file that the log names.
@@ -406,11 +409,11 @@ impl<'a> Tier<'a> {
                 continue;
             }
             let mut came = self.drop_own(first, next).await;
-            if let (Err(why), Some(lead), Some((file, _))) =
-                (&came, self.replica.lead(), file_with(self.replica, first))
+            if let (Err(why), Some(leader_state), Some((file, _))) =
+                (&came, self.replica.leader_state(), file_with(self.replica, first))
             {
                 tracing::warn!(partition = %self.replica.store.log().group, first, why = why.to_string(), "a cold file is not what it has to be");
-                if matches!(self.try_repair(&lead, &file).await, Ok(true)) {
+                if matches!(self.try_repair(&leader_state, &file).await, Ok(true)) {
                     came = Ok(());
                 }
             }

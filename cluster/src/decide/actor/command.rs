@@ -69,21 +69,22 @@ pub struct Evaluated<'a> {
 impl Builder {
     /// Builds the command for an ask, evaluated against the applied state. Also returns the counts
     /// to add after it is applied.
-    pub fn build(&mut self, lead: &LeaderState, ask: &Ask) -> Result<(CommandV1, Observations), Problem> {
+    pub fn build(&mut self, leader_state: &LeaderState, ask: &Ask) -> Result<(CommandV1, Observations), Problem> {
         let (action, tenant) = (&ask.action, &*ask.tenant);
         let Evaluated { mut decide, analysis, seen, policy, candidate, model, person } =
-            self.evaluate(lead, tenant, action)?;
+            self.evaluate(leader_state, tenant, action)?;
         let (evaluation, facts) = (&decide.evaluation, AgentFacts::from(&seen));
-        let foreseen = Some(foreseen(lead, tenant, &decide.actor, model, evaluation));
+        let foreseen = Some(foreseen(leader_state, tenant, &decide.actor, model, evaluation));
         let shadow = candidate.map(|named| {
             shadow_policy::cast(&named, &input(action, &analysis, evaluation, facts, &seen.bands_for(&named)))
         });
         let counted =
             Observations { foreseen, ..Observations::of(&policy, decide.by_canary, evaluation, shadow.as_ref()) };
-        let detectors = &lead.context().prepared.detectors;
+        let detectors = &leader_state.context().prepared.detectors;
         let plaintext = sealed_words(detectors, tenant, (action, analysis), evaluation, seen, shadow);
         let person = person.map(|name| self.id(tenant, "person", &name));
-        let Sealed { bytes, commitment, sealing } = self.encryptor.seal(lead, &decide.actor, person, &plaintext)?;
+        let Sealed { bytes, commitment, sealing } =
+            self.encryptor.seal(leader_state, &decide.actor, person, &plaintext)?;
         (decide.body_commitment, decide.sealing, decide.has_asked) = (commitment, Some(sealing), ask.has_asked);
         Ok((CommandV1 { header: HeaderV1::Decide(decide), body: bytes }, counted))
     }
@@ -91,30 +92,30 @@ impl Builder {
     /// Evaluates an action against the applied state. Seals and counts nothing.
     pub fn evaluate<'a>(
         &mut self,
-        lead: &LeaderState,
+        leader_state: &LeaderState,
         tenant: &Tenant,
         action: &'a Action,
     ) -> Result<Evaluated<'a>, Problem> {
         let model = score_in(&action.context_json)?;
         let person = person_in(&action.context_json)?;
         let actor = *self.agent.get_or_insert_with(|| actor_keys(tenant, &action.agent));
-        let (policy, bundle) = policy_in_force(lead, &actor)?;
+        let (policy, bundle) = policy_in_force(leader_state, &actor)?;
         let by_canary = policy.is_canary_for(actor.agent);
-        let (view, costs) = (lead.context().rules.view(), self.costs(tenant, action));
+        let (view, costs) = (leader_state.context().rules.view(), self.costs(tenant, action));
         let tool = self.tool(&view, tenant, &action.name);
-        let subject = self.subject(lead, tenant, action, (actor, &tool));
+        let subject = self.subject(leader_state, tenant, action, (actor, &tool));
         // A canary that is also the shadow would be compared with itself.
         let candidate = view.shadow().filter(|candidate| candidate.digest() != bundle.digest()).cloned();
         let capacity =
-            QuotaHeadroom { lead, view: &view, tenant: &tenant.spec.tenant, subject: &subject, costs: &costs };
+            QuotaHeadroom { leader_state, view: &view, tenant: &tenant.spec.tenant, subject: &subject, costs: &costs };
         // Includes the revision's other bundle, so that a replay can compare both.
         let other = view.bundle_at(policy.revision, !by_canary);
         let bands = capacity.under([Some(&bundle), other.as_ref(), candidate.as_ref()].into_iter().flatten());
-        let (agent_version, agent, shown) = agent_seen(lead, &actor, subject.session);
+        let (agent_version, agent, shown) = agent_seen(leader_state, &actor, subject.session);
         let marker = Marker::new(self.id(tenant, "marks", "key"));
-        let time = LocalTime::at(lead.context().env.clock.wall_ns(), tenant.time_zone());
+        let time = LocalTime::at(leader_state.context().env.clock.wall_ns(), tenant.time_zone());
         let mut seen = PolicyFactsV1 { time, bands, bundle: bundle.id(), ..agent };
-        let wanted = lead.context().prepared.detectors.without(tenant.detectors_off());
+        let wanted = leader_state.context().prepared.detectors.without(tenant.detectors_off());
         let (facts, bands) = (AgentFacts::from(&seen), seen.bands_for(&bundle));
         let is_steered = |analysis: &Analysis<'_>| {
             tainted_by(action.kind, analysis, &shown, &marker)
@@ -126,8 +127,8 @@ impl Builder {
         let (lifted, ttl_s) = (VerdictOrAllow(evaluated.lifted), ttl(evaluated.approval_ttl_s));
         let marks = marks_of(action, &evaluated.analysis, &marker).without(&shown.marks);
         let (request, digest) = request_key(tenant, action);
-        let named = named_in(lead.machine().lock().log(), action);
-        let covered = covering(lead, tenant, (&actor, named), action, &evaluated.evaluation);
+        let named = named_in(leader_state.machine().lock().log(), action);
+        let covered = covering(leader_state, tenant, (&actor, named), action, &evaluated.evaluation);
         let decide = DecideV1 {
             request,
             actor,
@@ -147,7 +148,7 @@ impl Builder {
             body_commitment: [0; 32],
             sealing: None,
             marks,
-            region_in_cluster: region_id(region_of(lead, action)),
+            region_in_cluster: region_id(region_of(leader_state, action)),
             model_score: tenant.model_blending().carried(model),
             is_critical: action.is_critical,
             has_asked: false,
@@ -161,7 +162,7 @@ impl Builder {
     /// Values that limits match and count by.
     fn subject<'t>(
         &mut self,
-        lead: &LeaderState,
+        leader_state: &LeaderState,
         tenant: &Tenant,
         action: &Action,
         (actor, tool): (ActorKeys, &'t ToolMatcher),
@@ -172,7 +173,7 @@ impl Builder {
             cohort: self.id(tenant, "cohort", &action.cohort),
             tool: tool.id,
             also: &tool.also,
-            region: self.id(tenant, "region", region_of(lead, action)),
+            region: self.id(tenant, "region", region_of(leader_state, action)),
             user: user_in(&action.context_json).map_or(KeyedId::NONE, |user| self.id(tenant, "user", &user)),
             is_critical: action.is_critical,
             has_asked: false,
@@ -227,8 +228,8 @@ impl Builder {
 
 /// The agent's version and state, and marks of what its session was shown, from the group's applied
 /// state.
-fn agent_seen(lead: &LeaderState, actor: &ActorKeys, session: KeyedId) -> ([u8; 8], PolicyFactsV1, Session) {
-    let machine = lead.machine().lock();
+fn agent_seen(leader_state: &LeaderState, actor: &ActorKeys, session: KeyedId) -> ([u8; 8], PolicyFactsV1, Session) {
+    let machine = leader_state.machine().lock();
     let (ledger, facts) = (&machine.ledger, machine.ledger.agent_view(actor));
     let version = if buggify!("actor.stale-version") { [0; 8] } else { ledger.agent_version(actor) };
     let seen = PolicyFactsV1 { status: facts.status, tier: facts.tier, epoch: facts.epoch, ..PolicyFactsV1::default() };
@@ -236,8 +237,8 @@ fn agent_seen(lead: &LeaderState, actor: &ActorKeys, session: KeyedId) -> ([u8; 
 }
 
 /// The region that an action names, or else the node's.
-fn region_of<'a>(lead: &'a LeaderState, action: &'a Action) -> &'a str {
-    if action.region.is_empty() { lead.context().options.region() } else { &action.region }
+fn region_of<'a>(leader_state: &'a LeaderState, action: &'a Action) -> &'a str {
+    if action.region.is_empty() { leader_state.context().options.region() } else { &action.region }
 }
 
 /// Data that a node counts after a decision is applied. Not part of the command.
@@ -262,21 +263,21 @@ impl Observations {
 
 /// Data for the scorers, used after the action is decided.
 fn foreseen(
-    lead: &LeaderState,
+    leader_state: &LeaderState,
     tenant: &Tenant,
     actor: &ActorKeys,
     model: Option<u16>,
     evaluation: &EvaluationV1,
 ) -> Foreseen {
-    let now_ns = lead.context().env.clock.wall_ns();
-    let past = lead.machine().lock().ledger.past(actor, now_ns);
+    let now_ns = leader_state.context().env.clock.wall_ns();
+    let past = leader_state.machine().lock().ledger.past(actor, now_ns);
     Foreseen::of((tenant.id, tenant.model_blending()), model, past, evaluation)
 }
 
 /// Finds the remaining capacity for an action: maps the names of the tenant's limits to the
 /// counters in the group's applied state.
 struct QuotaHeadroom<'a> {
-    lead: &'a LeaderState,
+    leader_state: &'a LeaderState,
     view: &'a ControlView,
     tenant: &'a str,
     subject: &'a Subject<'a>,
@@ -291,8 +292,8 @@ impl QuotaHeadroom<'_> {
         if named.is_empty() {
             return Vec::new();
         }
-        let now_ns = self.lead.context().env.clock.wall_ns();
-        let machine = self.lead.machine().lock();
+        let now_ns = self.leader_state.context().env.clock.wall_ns();
+        let machine = self.leader_state.machine().lock();
         let look = |number| machine.ledger.band(number, self.subject, self.costs, now_ns);
         let band = |limit: &str| self.view.limit_number(self.tenant, limit).map_or(Band::None, look);
         named.into_iter().map(|limit| (limit.clone(), band(limit))).collect()
@@ -333,11 +334,11 @@ pub fn actor_keys(tenant: &Tenant, agent: &str) -> ActorKeys {
 
 /// Active policy of the group, and the bundle that decides for this agent. Fails if the bundle is
 /// not on this node.
-fn policy_in_force(lead: &LeaderState, actor: &ActorKeys) -> Result<(PolicyInForce, Arc<Bundle>), Problem> {
-    let in_force = lead.machine().lock().ledger.policy();
+fn policy_in_force(leader_state: &LeaderState, actor: &ActorKeys) -> Result<(PolicyInForce, Arc<Bundle>), Problem> {
+    let in_force = leader_state.machine().lock().ledger.policy();
     let missing = |detail: &str| Problem::new(Code::NotReady, detail).retry_after_ms(200);
     let in_force = in_force.ok_or_else(|| missing("no policy is in force in this partition yet"))?;
-    let bundle = lead.context().rules.view().bundle_at(in_force.revision, in_force.is_canary_for(actor.agent));
+    let bundle = leader_state.context().rules.view().bundle_at(in_force.revision, in_force.is_canary_for(actor.agent));
     Ok((in_force, bundle.ok_or_else(|| missing("the bundle in force is not on this node yet"))?))
 }
 
@@ -350,7 +351,7 @@ fn named_in(log: LogId, action: &Action) -> Option<u64> {
 
 /// The widened approval that covers an escalated action: the named one, or else the newest.
 fn covering(
-    lead: &LeaderState,
+    leader_state: &LeaderState,
     tenant: &Tenant,
     (actor, named): (&ActorKeys, Option<u64>),
     action: &Action,
@@ -359,7 +360,7 @@ fn covering(
     if found.verdict.0 != Verdict::Escalate {
         return None;
     }
-    let widened: Vec<(u64, CommonV1)> = lead.machine().lock().ledger.widened(actor).collect();
+    let widened: Vec<(u64, CommonV1)> = leader_state.machine().lock().ledger.widened(actor).collect();
     let mut candidates = widened.into_iter().filter(|(approval, _)| named.is_none_or(|named| named == *approval));
     let covers = |common: &CommonV1| common_digest(tenant, action, &common.any, &found.rules) == common.digest;
     let (approval, common) = candidates.find(|(_, common)| covers(common))?;

@@ -54,26 +54,26 @@ impl BodyEncryptor {
     /// `not-ready` if the group's key-encryption key is not on this node yet.
     pub fn seal(
         &mut self,
-        lead: &LeaderState,
+        leader_state: &LeaderState,
         actor: &ActorKeys,
         person: Option<KeyedId>,
         plaintext: &[u8],
     ) -> Result<Sealed, Problem> {
-        let (agent_key, agent) = self.key_of(lead, subject_id(actor))?;
-        let of_person = |person| self.key_of(lead, person_id(actor, person));
+        let (agent_key, agent) = self.key_of(leader_state, subject_id(actor))?;
+        let of_person = |person| self.key_of(leader_state, person_id(actor, person));
         let person = person.map(of_person).transpose()?.zip(person).map(|(key, person)| (person, key));
         let keys = BodyKeys::new(&agent_key, person.as_ref().map(|(_, (key, _))| key));
         let about = person.as_ref().map(|(person, (_, used))| (*person, used.generation));
         let sealed_for = SealedFor { generation: agent.generation, person: about };
-        let (bytes, commitment) = body::seal(&keys, sealed_for, &lead.context().keys.command_id(), plaintext);
+        let (bytes, commitment) = body::seal(&keys, sealed_for, &leader_state.context().keys.command_id(), plaintext);
         let sealing = SealingV1 { agent, person: person.map(|(person, (_, used))| Box::new((person, used))) };
         Ok(Sealed { bytes, commitment, sealing })
     }
 
     /// Key of a subject, and its description for the command.
-    fn key_of(&mut self, lead: &LeaderState, id: SubjectId) -> Result<([u8; 32], KeyUseV1), Problem> {
+    fn key_of(&mut self, leader_state: &LeaderState, id: SubjectId) -> Result<([u8; 32], KeyUseV1), Problem> {
         let (generation, held, ring) = {
-            let machine = lead.machine().lock();
+            let machine = leader_state.machine().lock();
             let subjects = machine.ledger.subjects();
             let (generation, held) = subjects.key(&id);
             (generation, held, subjects.ring())
@@ -85,7 +85,7 @@ impl BodyEncryptor {
         let known = self.known.get(&id);
         if let Some(held) = held {
             let key = known.filter(|known| known.wrapped == held.wrapped).map(|known| known.key);
-            let key = key.map_or_else(|| open_held(&lead.context().keys, lead.group(), &held), Ok)?;
+            let key = key.map_or_else(|| open_held(&leader_state.context().keys, leader_state.group(), &held), Ok)?;
             self.remember(id, CachedKey { generation, wrapped: held.wrapped, key });
             return Ok((key, KeyUseV1 { generation, fresh: None }));
         }
@@ -97,7 +97,7 @@ impl BodyEncryptor {
         if let Some(known) = known.filter(|known| known.wrapped.ring == ring) {
             return Ok((known.key, KeyUseV1 { generation, fresh: Some(Box::new(known.wrapped)) }));
         }
-        let known = fresh(&lead.context().keys, lead.group(), ring, generation)?;
+        let known = fresh(&leader_state.context().keys, leader_state.group(), ring, generation)?;
         let key_use = (known.key, KeyUseV1 { generation, fresh: Some(Box::new(known.wrapped)) });
         self.remember(id, known);
         Ok(key_use)

@@ -20,7 +20,7 @@ use nethical_protocol::limits::{AGGREGATE_CLOSED_AFTER_MS, AGGREGATE_LEAVES_MAX}
 use nethical_protocol::settings::privacy::{AggregateBy, EXPORT_SUBJECT, OTHER_CELL};
 
 use crate::audit::reader::first_at;
-use crate::replicas::leaders::lead_of;
+use crate::replicas::leaders::local_leader;
 use crate::rules::tools::canonical_id;
 use crate::rules::view::Tenant;
 use crate::runtime::rpc::LeaderError;
@@ -152,7 +152,7 @@ fn wide(rule: [u8; 8]) -> [u8; 16] {
 impl CountRequestV1 {
     /// Answers with the counts, if this node leads the group.
     pub(crate) async fn handle(self, stats: Arc<Stats>, _: NodeId) -> CountResponseV1 {
-        lead_of(&stats.replicas, self.group)?;
+        local_leader(&stats.replicas, self.group)?;
         count_here(&stats, self.group, &self).await.map_err(LeaderError::Problem)
     }
 }

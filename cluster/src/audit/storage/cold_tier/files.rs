@@ -25,7 +25,7 @@ use crate::audit::storage::cold_tier::Tier;
 use crate::audit::storage::messages::{ColdFileV1, ColdFilesRequestV1, ColdFilesResponseV1};
 use crate::decide::actor::seal;
 use crate::decide::replica::PartitionReplica;
-use crate::replicas::leaders::{ask_leader, confirmed_lead};
+use crate::replicas::leaders::{ask_leader, confirmed_local_leader};
 use crate::runtime::rpc::LeaderError;
 
 /// Number of cold-file keys given out since the start.
@@ -89,7 +89,7 @@ pub async fn key(storage: Arc<AuditStorage>, group: GroupId, first: u64) -> Resu
 
 impl ColdFilesRequestV1 {
     pub(crate) async fn handle(self, storage: Arc<AuditStorage>, _: NodeId) -> ColdFilesResponseV1 {
-        let (replica, _) = confirmed_lead(&storage.replicas, GroupId(self.group), CONFIRM_TIMEOUT).await?;
+        let (replica, _) = confirmed_local_leader(&storage.replicas, GroupId(self.group), CONFIRM_TIMEOUT).await?;
         match self.with_key {
             true => key_here(&storage, &replica, self.from).await,
             false => files_here(&storage, &replica, &self),

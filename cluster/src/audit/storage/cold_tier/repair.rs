@@ -18,14 +18,14 @@ use crate::decide::replica::PartitionReplica;
 /// request, because it transfers the files completely.
 pub async fn inspect(storage: &AuditStorage) {
     for replica in storage.replicas.partitions() {
-        let (Ok(tier), Some(lead)) = (Tier::of(storage, &replica), replica.lead()) else { continue };
+        let (Ok(tier), Some(leader_state)) = (Tier::of(storage, &replica), replica.leader_state()) else { continue };
         for file in files_of(&replica) {
             let _alone = replica.cold.alone.lock().await;
-            if lead.has_ended() {
+            if leader_state.has_ended() {
                 break;
             }
             // Bodies that expired since the last check are no error.
-            let _ = tier.renew_where_due(&lead, &tier.rule(), &file).await;
+            let _ = tier.renew_where_due(&leader_state, &tier.rule(), &file).await;
             let Some((file, _)) = file_with(&replica, file.first) else { continue };
             let found = match tier.examine(&file).await.map_err(|why| why.to_string()) {
                 Ok(()) => Ok(()),
@@ -33,12 +33,12 @@ pub async fn inspect(storage: &AuditStorage) {
                     // The object's name is shown separately.
                     let named = format!("{}: ", tier.name(file.first, &file.object));
                     let why = why.strip_prefix(&named).unwrap_or(&why).to_owned();
-                    tier.after_repair(&lead, &file).await.map_err(|tried| ColdDefect { why, tried })
+                    tier.after_repair(&leader_state, &file).await.map_err(|tried| ColdDefect { why, tried })
                 }
             };
             if found.is_ok() {
                 // A file that is back needs no further pause.
-                tier.note_led(&lead, file.first, &Ok(()));
+                tier.record_leader_result(&leader_state, file.first, &Ok(()));
             }
             replica.cold.record_check(file.first, found);
         }
@@ -60,8 +60,8 @@ pub fn flaws(storage: &AuditStorage, replica: &PartitionReplica) -> Vec<FsckDama
 
 impl Tier<'_> {
     /// Repairs a file. The error contains the reason and advice.
-    async fn after_repair(&self, lead: &LeaderState, file: &ColdFile) -> Result<(), String> {
-        match self.try_repair(lead, file).await.map_err(|why| format!("{why}; ask again"))? {
+    async fn after_repair(&self, leader_state: &LeaderState, file: &ColdFile) -> Result<(), String> {
+        match self.try_repair(leader_state, file).await.map_err(|why| format!("{why}; ask again"))? {
             true => Ok(()),
             false => Err("its bodies are nowhere else: put the object back from a copy of the store".to_owned()),
         }
@@ -69,7 +69,7 @@ impl Tier<'_> {
 
     /// Replaces a lost or damaged file by a new one from the bodies on this node. Returns false if
     /// they are no longer here.
-    pub(super) async fn try_repair(&self, lead: &LeaderState, file: &ColdFile) -> Result<bool, Failure> {
+    pub(super) async fn try_repair(&self, leader_state: &LeaderState, file: &ColdFile) -> Result<bool, Failure> {
         self.reach().await?;
         let is_it = |first, next| (first, next) == (file.first, file.next());
         if self.replica.store.warm_among(is_it).is_empty() {
@@ -77,7 +77,7 @@ impl Tier<'_> {
         }
         let control_rev = self.control_rev();
         let records = self.own_records(file.first, file.next()).await?;
-        self.put(lead, file.first, records, control_rev, Some(file.object)).await?;
+        self.put(leader_state, file.first, records, control_rev, Some(file.object)).await?;
         sometimes!(true, "a cold file was rebuilt from bodies that were still here");
         Ok(true)
     }

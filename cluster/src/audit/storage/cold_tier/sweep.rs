@@ -23,10 +23,10 @@ impl Tier<'_> {
     /// Lists the objects first, then proposes an entry. After this entry is applied, no listed
     /// object can still be recorded: a record of this term would come before the entry, and one of
     /// an earlier term before this whole term. Reports files that are missing from the list.
-    pub(super) async fn collect_garbage(&self, lead: &LeaderState) {
+    pub(super) async fn collect_garbage(&self, leader_state: &LeaderState) {
         let dir = directory(&self.storage.options.cluster, self.replica.store.log());
         let Ok(listed) = self.objects.list(&dir).await else { return };
-        if self.replica.propose(lead, HeaderV1::Tick, Vec::new(), TIMEOUT).await.is_err() {
+        if self.replica.propose(leader_state, HeaderV1::Tick, Vec::new(), TIMEOUT).await.is_err() {
             return;
         }
         let files = files_of(self.replica).into_iter();
