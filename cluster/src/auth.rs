@@ -16,7 +16,7 @@ use crate::control::ControlClient;
 use crate::control::change::commit;
 use crate::rules::cache::Rules;
 use crate::rules::credentials::cascade::issuer_prefix;
-use crate::rules::{AskV1, blocklist};
+use crate::rules::{ControlCommandV1, blocklist};
 
 pub mod credentials;
 pub mod issuer_keys;
@@ -59,7 +59,8 @@ pub fn register(auth: &Arc<Auth>, handlers: &mut Handlers) {
                 Err(problem) if caller.tenant.is_some() => return Err(problem),
                 Err(_) => {}
             }
-            let ack = enforce(&auth, &caller, AskV1::RevokeCredential { id: id.clone(), keep_children }).await?;
+            let ack =
+                enforce(&auth, &caller, ControlCommandV1::RevokeCredential { id: id.clone(), keep_children }).await?;
             Ok(credentials::revocation(&auth, &id, ack))
         })
         .on(async |_, caller, GetCaller {}| Ok(WhoAmI::from(&*caller)))
@@ -71,11 +72,11 @@ pub fn register(auth: &Arc<Auth>, handlers: &mut Handlers) {
             }
             let spec = IssuerSpec { name, ..body };
             issuers::check(&spec)?;
-            enforce(&auth, &caller, AskV1::PutIssuer(spec)).await
+            enforce(&auth, &caller, ControlCommandV1::PutIssuer(spec)).await
         })
         .on(async |auth, caller, RemoveIssuer { name, query: RevokeSpec { keep_children } }| {
             let cause = issuer_prefix(&name);
-            let ack = enforce(&auth, &caller, AskV1::RemoveIssuer { name, keep_children }).await?;
+            let ack = enforce(&auth, &caller, ControlCommandV1::RemoveIssuer { name, keep_children }).await?;
             Ok(credentials::revocation(&auth, &cause, ack))
         });
     register_blocklist(auth, handlers);
@@ -87,10 +88,10 @@ fn register_blocklist(auth: &Arc<Auth>, handlers: &mut Handlers) {
         .on(async |auth, _, ListBlockedAddresses {}| Ok(auth.rules.view().blocklist().entries()))
         .on(async |auth, caller, BlockAddresses { body: BlockSpec { network, reason } }| {
             blocklist::check_proxies(&network, &auth.rules.options.proxies)?;
-            enforce(&auth, &caller, AskV1::Block { network, reason }).await
+            enforce(&auth, &caller, ControlCommandV1::Block { network, reason }).await
         })
         .on(|auth, caller, UnblockAddresses { query }| {
-            commit(auth.control.clone(), caller, AskV1::Unblock(query.network))
+            commit(auth.control.clone(), caller, ControlCommandV1::Unblock(query.network))
         });
 }
 
@@ -110,7 +111,7 @@ fn check_role(caller: &Caller, role: Role) -> Result<(), Problem> {
 
 /// Repeats a change that shuts callers out until it is acknowledged. A tenant's administrator could
 /// not: it no longer finds the credential.
-async fn enforce(auth: &Arc<Auth>, caller: &Arc<Caller>, change: AskV1) -> Result<ControlAck, Problem> {
+async fn enforce(auth: &Arc<Auth>, caller: &Arc<Caller>, change: ControlCommandV1) -> Result<ControlAck, Problem> {
     until_acknowledged(|| commit(auth.control.clone(), caller.clone(), change.clone())).await
 }
 

@@ -21,8 +21,8 @@ use crate::holds::messages::{
     HoldAgentResponseV1,
 };
 use crate::replicas::LocalReplicas;
-use crate::replicas::leaders::{ask_leader, group_of_agent};
-use crate::rules::AskV1;
+use crate::replicas::leaders::{call_leader, group_of_agent};
+use crate::rules::ControlCommandV1;
 use crate::rules::cache::Rules;
 use crate::rules::check::required_tenant;
 use crate::runtime::options::Options;
@@ -63,7 +63,7 @@ pub fn register(holds: &Arc<Holds>, handlers: &mut Handlers) {
         })
         .on(async |holds, caller, PutQuarantineRules { body }| {
             check_bytes("tenant", &body.tenant, NAME_BYTES_MAX)?;
-            commit(holds.control.clone(), caller, AskV1::PutQuarantine(body)).await
+            commit(holds.control.clone(), caller, ControlCommandV1::PutQuarantine(body)).await
         });
 }
 
@@ -89,7 +89,7 @@ async fn place(holds: Arc<Holds>, caller: Arc<Caller>, spec: HoldSpec) -> Result
     if let HoldScope::Agent { tenant, agent } = &spec.scope {
         return Ok(HoldView { remark, ..on_agent(&holds, (tenant, agent), &spec, false).await? });
     }
-    let ack = commit(holds.control.clone(), caller, AskV1::PlaceHold(spec.clone())).await?;
+    let ack = commit(holds.control.clone(), caller, ControlCommandV1::PlaceHold(spec.clone())).await?;
     Ok(HoldView { missing: missing(&holds, &spec), hold: spec, ack, decision_id: None, remark })
 }
 
@@ -121,16 +121,16 @@ async fn on_agent(
     let mut random = [0; 16];
     holds.env.scope.fill(&mut random);
     let issued_at_ms = holds.env.clock.wall_ns() / 1_000_000;
-    let ask = HoldAgentRequestV1 {
+    let request = HoldAgentRequestV1 {
         spec: spec.clone(),
         lift,
         request_id: format!("hold-{}", hex::encode(random)),
         issued_at_ms,
     };
-    let (decision_id, missing) = ask_leader(&holds.replicas, group, &ask, REQUEST_TIMEOUT).await?;
+    let (decision_id, missing) = call_leader(&holds.replicas, group, &request, REQUEST_TIMEOUT).await?;
     let ack =
         ControlAck { revision: ControlRevision(0), state: AckState::Acknowledged, awaiting: vec![], nodes: vec![] };
-    Ok(HoldView { hold: ask.spec, ack, missing, decision_id: Some(decision_id), remark: None })
+    Ok(HoldView { hold: request.spec, ack, missing, decision_id: Some(decision_id), remark: None })
 }
 
 /// Number of further persons needed to release a scope, as far as this node knows. 0 if one person

@@ -14,7 +14,7 @@ use crate::control::ControlClient;
 use crate::control::change::commit;
 use crate::control::messages::ChangeRulesV1;
 use crate::policy::replay::explain;
-use crate::rules::AskV1;
+use crate::rules::ControlCommandV1;
 use crate::rules::cache::Rules;
 use crate::rules::compiled::Prepared;
 use crate::runtime::report::reports;
@@ -46,12 +46,12 @@ pub fn register(policy: &Arc<Policies>, handlers: &mut Handlers) {
         .on(async |policy, by, PutPolicy { body }| {
             commit(policy.control.clone(), by, ChangeRulesV1::PutPolicy(bundle(body)?)).await
         })
-        .on(|policy, by, RollbackPolicy {}| commit(policy.control.clone(), by, AskV1::RollbackPolicy))
+        .on(|policy, by, RollbackPolicy {}| commit(policy.control.clone(), by, ControlCommandV1::RollbackPolicy))
         .on(async |policy, by, ShadowPolicy { body }| {
             commit(
                 policy.control.clone(),
                 by,
-                AskV1::ShadowPolicy { digest: body.digest.as_deref().map(parse).transpose()? },
+                ControlCommandV1::ShadowPolicy { digest: body.digest.as_deref().map(parse).transpose()? },
             )
             .await
         })
@@ -71,12 +71,12 @@ pub fn register(policy: &Arc<Policies>, handlers: &mut Handlers) {
         })
         .on(async |policy, _, GetStoredPolicy { digest }| bundles::kept(&policy.rules.view(), &parse(&digest)?))
         .on(async |policy, by, RemovePolicy { digest }| {
-            commit(policy.control.clone(), by, AskV1::RemoveBundle { digest: parse(&digest)? }).await
+            commit(policy.control.clone(), by, ControlCommandV1::RemoveBundle { digest: parse(&digest)? }).await
         })
         .on(async |policy, by, ActivatePolicy { digest, query }| {
             let change = match query.canary_percent {
-                None => AskV1::ActivateBundle { digest: parse(&digest)? },
-                Some(percent) => AskV1::CanaryBundle { digest: parse(&digest)?, percent },
+                None => ControlCommandV1::ActivateBundle { digest: parse(&digest)? },
+                Some(percent) => ControlCommandV1::CanaryBundle { digest: parse(&digest)?, percent },
             };
             commit(policy.control.clone(), by, change).await
         });

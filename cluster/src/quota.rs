@@ -19,8 +19,8 @@ use crate::quota::messages::{
 };
 use crate::quota::timezone::clocks_of;
 use crate::replicas::LocalReplicas;
-use crate::replicas::leaders::ask_leader;
-use crate::rules::AskV1;
+use crate::replicas::leaders::call_leader;
+use crate::rules::ControlCommandV1;
 use crate::rules::cache::Rules;
 use crate::runtime::options::Options;
 use crate::runtime::rpc::{REQUEST_TIMEOUT, rpcs};
@@ -55,10 +55,10 @@ pub fn register(quota: &Arc<Quota>, handlers: &mut Handlers) {
         .on(async |quota, by, PutLimit { body }| {
             let mut spec = body.spec()?;
             spec.offsets = clocks_of(&spec.timezone, quota.env.clock.wall_ns())?;
-            commit(quota.control.clone(), by, AskV1::PutLimit(spec)).await
+            commit(quota.control.clone(), by, ControlCommandV1::PutLimit(spec)).await
         })
         .on(|quota, by, RemoveLimit { tenant, id }| {
-            commit(quota.control.clone(), by, AskV1::RemoveLimit { tenant, id })
+            commit(quota.control.clone(), by, ControlCommandV1::RemoveLimit { tenant, id })
         })
         .on(async |quota, _, GetLimitUsage { query }| {
             check_name("agent", &query.agent)?;
@@ -72,7 +72,7 @@ pub async fn settle(quota: &Arc<Quota>, decision: DecisionId, outcome: ActionOut
     if !quota.topology.has_partition(group) {
         return Err(Problem::new(Code::NotFound, format!("there is no decision {decision}")));
     }
-    ask_leader(&quota.replicas, group, &SettleRequestV1 { decision, outcome }, REQUEST_TIMEOUT).await
+    call_leader(&quota.replicas, group, &SettleRequestV1 { decision, outcome }, REQUEST_TIMEOUT).await
 }
 
 rpcs! {

@@ -381,22 +381,22 @@ fn lost(id: &str) -> ItemAnswer {
 
 /// Starts deciding forwarded actions, in order, or refuses them. Never forwards them again.
 fn handle_forward(router: &Arc<Router>, from: NodeId, body: &[u8]) -> PendingResponse {
-    let ask = ForwardRequestV1::from_bytes(body).ok()?;
-    let (router, group) = (router.clone(), GroupId(ask.group));
-    let until = router.env.clock.now() + Duration::from_millis(ask.deadline_ms);
+    let request = ForwardRequestV1::from_bytes(body).ok()?;
+    let (router, group) = (router.clone(), GroupId(request.group));
+    let until = router.env.clock.now() + Duration::from_millis(request.deadline_ms);
     let replica = router.replicas.partition(group);
-    observe_forwarded("forward.taken", group, from, &ask.actions);
-    let span = spans::forwarded(ask.trace);
+    observe_forwarded("forward.taken", group, from, &request.actions);
+    let span = spans::forwarded(request.trace);
     let attempt = match replica.as_ref().and_then(|replica| replica.leader_state()) {
-        Some(leader_state) => span.in_scope(|| decide_here(router, leader_state, ask.actions, until)),
-        None if probe::planted("forward-loop") => Decider::new(router).attempt(group, ask.actions, until),
+        Some(leader_state) => span.in_scope(|| decide_here(router, leader_state, request.actions, until)),
+        None if probe::planted("forward-loop") => Decider::new(router).attempt(group, request.actions, until),
         None => {
             let leader = replica.and_then(|replica| replica.group.leadership().borrow().leader);
             let leader = leader.filter(|_| !buggify!("forward.no-hint"));
             sometimes!(true, "a forwarded decision came to a node that does not lead");
             let problem =
                 Problem::new(Code::NotLeader, format!("this node does not lead partition {group}")).retry_after_ms(100);
-            let answers = here::all(&ask.actions, problem);
+            let answers = here::all(&request.actions, problem);
             async move { Attempt { answers, leader } }.boxed()
         }
     };

@@ -6,7 +6,7 @@
 //! from the same events. Superseded events are dropped ([`compaction`]). Actions are not decided
 //! here.
 //!
-//! This file declares every change ([`AskV1`]) and every event ([`EventV1`]), with the properties
+//! This file declares every change ([`ControlCommandV1`]) and every event ([`EventV1`]), with the properties
 //! that differ between them. The checks and the state of each kind of rule are in a module below.
 
 use std::collections::BTreeMap;
@@ -19,7 +19,7 @@ use nethical_protocol::probe;
 use nethical_protocol::settings::quarantine::QuarantineSpec;
 use nethical_protocol::size::encoded_bytes;
 
-use crate::rules::signing_keys::{EventPosition, SigningAskV1, SigningEventV1};
+use crate::rules::signing_keys::{EventPosition, SigningCommandV1, SigningEventV1};
 use crate::rules::topology::TopologyChangeV1;
 
 pub mod blocklist;
@@ -47,7 +47,7 @@ pub use machine::ControlMachine;
 
 /// Requests to the control group.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
-pub enum AskV1 {
+pub enum ControlCommandV1 {
     /// Create a tenant.
     PutTenant {
         /// The tenant.
@@ -127,7 +127,7 @@ pub enum AskV1 {
         by: String,
     },
     /// Rotate or retire signing keys.
-    Signing(SigningAskV1),
+    Signing(SigningCommandV1),
     /// Change the members, or the nodes of a group. Contains the topology at bootstrap, which
     /// the first change records.
     Topology(TopologyChangeV1),
@@ -171,7 +171,7 @@ pub enum AskV1 {
     Unblock(String),
 }
 
-impl AskV1 {
+impl ControlCommandV1 {
     /// Checks the change against the current rules. Returns its event, or `None` if nothing has to
     /// change.
     fn event(&self, state: &ControlState, position: EventPosition) -> Result<Option<EventV1>, Problem> {
@@ -180,30 +180,30 @@ impl AskV1 {
             Self::PutTenant { spec, wrapped_key } => check::put_tenant(state, spec, wrapped_key),
             Self::PutLimit(spec) => check::limit::put(state, spec),
             Self::RemoveLimit { tenant, id } => check::limit::remove(state, tenant, id),
-            Self::PutPolicy { digest, text } => policies::ask::put(&bundles(), digest, text),
+            Self::PutPolicy { digest, text } => policies::commands::put(&bundles(), digest, text),
             Self::FirstPolicy { .. } if state.has_had_policy() => Ok(None),
-            Self::FirstPolicy { digest, text } => policies::ask::put(&bundles(), digest, text),
+            Self::FirstPolicy { digest, text } => policies::commands::put(&bundles(), digest, text),
             Self::PlaceHold(spec) => check::place_hold(state, spec),
             Self::LiftHold(spec) => check::lift_hold(state, spec),
-            Self::StoreBundle { digest, text } => policies::ask::store(&bundles(), digest, text),
-            Self::ActivateBundle { digest } => policies::ask::activate(&bundles(), digest),
-            Self::RollbackPolicy => policies::ask::rollback(&bundles()),
-            Self::RemoveBundle { digest } => policies::ask::remove(&bundles(), digest),
-            Self::ShadowPolicy { digest } => policies::ask::shadow(&bundles(), digest),
-            Self::CanaryBundle { digest, percent } => policies::ask::canary(&bundles(), digest, *percent),
+            Self::StoreBundle { digest, text } => policies::commands::store(&bundles(), digest, text),
+            Self::ActivateBundle { digest } => policies::commands::activate(&bundles(), digest),
+            Self::RollbackPolicy => policies::commands::rollback(&bundles()),
+            Self::RemoveBundle { digest } => policies::commands::remove(&bundles(), digest),
+            Self::ShadowPolicy { digest } => policies::commands::shadow(&bundles(), digest),
+            Self::CanaryBundle { digest, percent } => policies::commands::canary(&bundles(), digest, *percent),
             Self::PutQuarantine(spec) => quarantine::event_of(state, spec),
             Self::Erase(erasure) => check::erase(state, erasure),
             Self::SetLegalHold(hold) => legal_holds::set(state, hold),
             Self::LiftLegalHold { id, by } => legal_holds::lift(state, *id, by),
-            Self::Signing(ask) => signing_keys::event_of(state, ask, position),
-            Self::Topology(ask) => topology::event_of(state, ask),
+            Self::Signing(command) => signing_keys::event_of(state, command, position),
+            Self::Topology(command) => topology::event_of(state, command),
             Self::PutCredential { credential, ttl_s, replaces } => {
                 credentials::put(state, credential, *ttl_s, replaces.as_ref())
             }
             Self::RevokeCredential { id, .. } => credentials::revoke(state, id),
             Self::PutIssuer(spec) => credentials::issuers::put(state, spec),
             Self::RemoveIssuer { name, .. } => credentials::issuers::remove(state, name),
-            Self::EndTenant(ask) => check::ending::end(state, ask),
+            Self::EndTenant(command) => check::ending::end(state, command),
             Self::EraseTenant(part) => check::ending::erase(state, part),
             Self::Block { network, reason } => blocklist::add(state, network, reason),
             Self::Unblock(network) => blocklist::remove(state, network),
@@ -226,7 +226,7 @@ impl AskV1 {
                 | Self::CanaryBundle { .. }
                 | Self::PutQuarantine(_)
                 | Self::LiftLegalHold { .. }
-                | Self::Signing(SigningAskV1::Rotate { .. } | SigningAskV1::Cosigner { .. })
+                | Self::Signing(SigningCommandV1::Rotate { .. } | SigningCommandV1::Cosigner { .. })
                 | Self::PutCredential { .. }
                 | Self::RevokeCredential { .. }
                 | Self::PutIssuer(_)

@@ -36,7 +36,7 @@ fn tell(what: &str, mut times: Vec<Duration>, found: usize) {
     println!("{what:<52} median {:>8.3} ms, worst {:>8.3} ms, {found} found", milliseconds(median), milliseconds(most));
 }
 
-async fn ask(stores: &[Arc<AuditStore>], what: &str, cold: bool, filters: &[Filter], limit: usize) {
+async fn run_query(stores: &[Arc<AuditStore>], what: &str, cold: bool, filters: &[Filter], limit: usize) {
     let mut cache = IndexCache::new(INDEX_CACHE_BYTES_MAX);
     let (mut times, mut found) = (Vec::new(), 0);
     for filter in filters {
@@ -149,17 +149,17 @@ pub async fn measure(directory: &Path, logs: &[LogId], mut traffic: Traffic, rec
         .map(|number| Filter { verdict: Some(3), risk_min: Some(800), rule: rule(number), ..Filter::default() })
         .collect();
     for cold in [true, false] {
-        ask(&stores, "agent and half the time, 50 newest", cold, &often, 50).await;
-        ask(&stores, "a rare agent and half the time, 50 newest", cold, &seldom, 50).await;
-        ask(&stores, "an agent that there is not, all time", cold, &never, 50).await;
-        ask(&stores, "a session, all time", cold, &session, 50).await;
-        ask(&stores, "blocked, risk from 800, a rule, 50 newest", cold, &risky, 50).await;
+        run_query(&stores, "agent and half the time, 50 newest", cold, &often, 50).await;
+        run_query(&stores, "a rare agent and half the time, 50 newest", cold, &seldom, 50).await;
+        run_query(&stores, "an agent that there is not, all time", cold, &never, 50).await;
+        run_query(&stores, "a session, all time", cold, &session, 50).await;
+        run_query(&stores, "blocked, risk from 800, a rule, 50 newest", cold, &risky, 50).await;
     }
     read_some(&stores[0], &mut traffic, records, "one record by its decision id").await;
     make_warm(&stores).await;
     read_some(&stores[0], &mut traffic, records, "one record by its decision id, warm").await;
     // Moved segments are not in the page cache, so the first round reads the disk.
     for cold in [true, false] {
-        ask(&stores, "agent and half the time, 50 newest, warm", cold, &often, 50).await;
+        run_query(&stores, "agent and half the time, 50 newest, warm", cold, &often, 50).await;
     }
 }

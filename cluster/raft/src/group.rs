@@ -413,14 +413,14 @@ impl Group {
     }
 
     async fn on_vote(self, kind: u16, body: Bytes) -> Bytes {
-        let Ok(ask) = VoteRequestV1::from_bytes(&body) else { return Bytes::new() };
-        if ask.target != self.inner.replica.0 {
+        let Ok(message) = VoteRequestV1::from_bytes(&body) else { return Bytes::new() };
+        if message.target != self.inner.replica.0 {
             return VoteResponseV1::Absent.to_bytes();
         }
         let request = VoteRequest {
-            vote: ask.vote.into(),
-            last_log_id: ask.last.map(Into::into),
-            leadership_transfer: ask.transfer,
+            vote: message.vote.into(),
+            last_log_id: message.last.map(Into::into),
+            leadership_transfer: message.transfer,
         };
         let answer = match kind {
             codec::KIND_PRE_VOTE => self.inner.raft.pre_vote(request).await,

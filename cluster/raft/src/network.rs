@@ -91,7 +91,13 @@ fn absent() -> RPCError<Types> {
 }
 
 impl Peer {
-    async fn ask(&self, lane: Lane, kind: u16, body: Bytes, timeout: Duration) -> Result<Bytes, RPCError<Types>> {
+    async fn send_request(
+        &self,
+        lane: Lane,
+        kind: u16,
+        body: Bytes,
+        timeout: Duration,
+    ) -> Result<Bytes, RPCError<Types>> {
         self.transport.call(self.node, lane, kind, body, timeout).await.map_err(unreachable)
     }
 
@@ -101,14 +107,14 @@ impl Peer {
         rpc: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        let ask = VoteRequestV1 {
+        let request = VoteRequestV1 {
             group: self.group,
             target: self.target,
             vote: rpc.vote.into(),
             last: rpc.last_log_id.map(Into::into),
             transfer: rpc.leadership_transfer,
         };
-        let answer = self.ask(Lane::Pulse, kind, ask.to_bytes(), option.soft_ttl()).await?;
+        let answer = self.send_request(Lane::Pulse, kind, request.to_bytes(), option.soft_ttl()).await?;
         let VoteResponseV1::Vote { vote, last, granted } = VoteResponseV1::from_bytes(&answer)? else {
             return Err(absent());
         };
@@ -138,7 +144,7 @@ impl Peer {
                 offset,
                 data: body[offset as usize..end].to_vec(),
             };
-            let answer = self.ask(Lane::Bulk, codec::KIND_SNAPSHOT, chunk.to_bytes(), timeout).await?;
+            let answer = self.send_request(Lane::Bulk, codec::KIND_SNAPSHOT, chunk.to_bytes(), timeout).await?;
             let answer = ChunkResponseV1::from_bytes(&answer).map_err(|error| NetworkError::new(&error))?;
             match answer {
                 ChunkResponseV1::Continue(next) if next <= body.len() as u64 => offset = next,
@@ -159,7 +165,7 @@ impl RaftNetworkV2<Types> for Peer {
     ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
         let last = rpc.entries.last().map(|entry| entry.log_id).or(rpc.prev_log_id);
         let body = codec::encode_append(self.group, self.target, &rpc);
-        let answer = self.ask(self.lane, codec::KIND_APPEND, body, option.soft_ttl()).await?;
+        let answer = self.send_request(self.lane, codec::KIND_APPEND, body, option.soft_ttl()).await?;
         codec::append_of_answer(AppendResponseV1::from_bytes(&answer)?, last).ok_or_else(absent)
     }
 
@@ -223,7 +229,7 @@ impl RaftNetworkV2<Types> for Peer {
     ) -> Result<TransferLeaderResponse<Types>, RPCError<Types>> {
         let (from, last) = ((*req.from_leader()).into(), req.last_log_id().map(|id| (*id).into()));
         let body = TransferV1 { group: self.group, target: *req.to_node_id(), from, last }.to_bytes();
-        self.ask(Lane::Pulse, codec::KIND_TRANSFER, body, option.soft_ttl()).await?;
+        self.send_request(Lane::Pulse, codec::KIND_TRANSFER, body, option.soft_ttl()).await?;
         Ok(Ok(()))
     }
 }

@@ -44,7 +44,7 @@ pub async fn judge(admission: Arc<AdmissionState>, percent: u64, busy: impl Fn()
 }
 
 async fn crowds(admission: &Arc<AdmissionState>) -> Vec<CrowdV1> {
-    admission.rpc.ask_all(&CrowdRequestV1 {}, TIMEOUT).await.into_iter().filter_map(|(_, crowd)| crowd).collect()
+    admission.rpc.call_all(&CrowdRequestV1 {}, TIMEOUT).await.into_iter().filter_map(|(_, crowd)| crowd).collect()
 }
 
 fn report(before: &BTreeMap<Arc<str>, u64>, now: &BTreeMap<Arc<str>, u64>) {

@@ -22,13 +22,13 @@ use crate::agents::Agents;
 use crate::agents::agent::shown;
 use crate::agents::messages::{AgentPlaceV1, AgentsRequestV1, AgentsResponseV1, ListedAgentV1};
 use crate::agents::names::{AGENTS_READ, Names};
-use crate::replicas::leaders::{ask_leaders, confirmed_local_leader};
+use crate::replicas::leaders::{call_leaders, confirmed_local_leader};
 use crate::runtime::rpc::REQUEST_TIMEOUT;
 
 /// Default page size.
 const PAGE_DEFAULT: usize = 50;
 /// Time limit for a partition's leader.
-const ASK_TIMEOUT: Duration = Duration::from_secs(5);
+const RPC_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of agents in one answer (about 500 B each).
 pub(crate) const ANSWER_MAX: usize = 1_024;
 const _: () = assert!(AGENTS_PAGE_MAX < ANSWER_MAX);
@@ -40,9 +40,9 @@ pub async fn list(agents: Arc<Agents>, query: AgentQuery) -> Result<AgentList, P
     let tenant = agents.rules.tenant_filter(query.tenant.as_deref())?;
     let after = query.cursor.as_deref().map(|cursor| place_in(sort, cursor)).transpose()?;
     let count = limit as u64 + 1;
-    let ask =
+    let request =
         AgentsRequestV1 { group: GroupId::default(), tenant, state: query.state, only: Vec::new(), sort, after, count };
-    let (mut found, awaiting) = all(&agents, &ask, ASK_TIMEOUT).await;
+    let (mut found, awaiting) = all(&agents, &request, RPC_TIMEOUT).await;
     found.sort_unstable_by(|left, right| left.place.cmp(&right.place));
     let has_more = found.len() > limit;
     found.truncate(limit);
@@ -70,15 +70,17 @@ pub async fn names(agents: &Arc<Agents>, only: Vec<KeyedId>, timeout: Duration) 
         return BTreeMap::new();
     }
     let (sort, count) = (AgentSort::default(), only.len() as u64);
-    let ask = AgentsRequestV1 { group: GroupId::default(), tenant: None, state: None, only, sort, after: None, count };
-    let (found, _) = all(agents, &ask, timeout).await;
+    let request =
+        AgentsRequestV1 { group: GroupId::default(), tenant: None, state: None, only, sort, after: None, count };
+    let (found, _) = all(agents, &request, timeout).await;
     found.into_iter().filter_map(|agent| Some((agent.place.agent, agent.name?))).collect()
 }
 
 /// Answers of all partitions, and the partitions that did not answer.
-async fn all(agents: &Arc<Agents>, ask: &AgentsRequestV1, timeout: Duration) -> (Vec<ListedAgentV1>, Vec<u32>) {
-    let asks = agents.topology.partitions().map(|group| (group, AgentsRequestV1 { group, ..ask.clone() })).collect();
-    let (answers, awaiting) = ask_leaders(&agents.replicas, asks, timeout).await;
+async fn all(agents: &Arc<Agents>, request: &AgentsRequestV1, timeout: Duration) -> (Vec<ListedAgentV1>, Vec<u32>) {
+    let asks =
+        agents.topology.partitions().map(|group| (group, AgentsRequestV1 { group, ..request.clone() })).collect();
+    let (answers, awaiting) = call_leaders(&agents.replicas, asks, timeout).await;
     (answers.into_values().flatten().collect(), awaiting)
 }
 
@@ -100,19 +102,19 @@ impl AgentsRequestV1 {
 
 /// First agents in the order asked for. `next` returns the agents after a key, a few at a time.
 fn first(
-    ask: &AgentsRequestV1,
+    request: &AgentsRequestV1,
     next: impl Fn(Option<AgentKey>) -> Vec<(AgentKey, AgentFacts)>,
     name: impl Fn(&AgentKey) -> Option<String>,
 ) -> Vec<ListedAgentV1> {
-    let count = (ask.count as usize).min(ANSWER_MAX);
+    let count = (request.count as usize).min(ANSWER_MAX);
     let (mut first, mut from) = (BTreeMap::new(), None);
     loop {
         let read = next(from);
         let Some((last, _)) = read.last() else { break };
         from = Some(*last);
-        for (key, facts) in read.into_iter().filter(|(key, facts)| is_wanted(ask, key, facts)) {
-            let place = place_of(ask.sort, &key, &facts, &name);
-            if ask.after.as_ref().is_none_or(|after| place > *after) {
+        for (key, facts) in read.into_iter().filter(|(key, facts)| is_wanted(request, key, facts)) {
+            let place = place_of(request.sort, &key, &facts, &name);
+            if request.after.as_ref().is_none_or(|after| place > *after) {
                 first.insert(place, (key, facts));
             }
             if first.len() > count {
@@ -123,16 +125,16 @@ fn first(
     let listed = |(place, (key, facts)): (AgentPlaceV1, (AgentKey, AgentFacts))| ListedAgentV1 {
         place,
         name: name(&key),
-        group: ask.group,
+        group: request.group,
         facts,
     };
     first.into_iter().map(listed).collect()
 }
 
-fn is_wanted(ask: &AgentsRequestV1, key: &AgentKey, facts: &AgentFacts) -> bool {
-    ask.tenant.is_none_or(|tenant| tenant == key.tenant)
-        && ask.state.is_none_or(|state| state == facts.status)
-        && (ask.only.is_empty() || ask.only.contains(&key.agent))
+fn is_wanted(request: &AgentsRequestV1, key: &AgentKey, facts: &AgentFacts) -> bool {
+    request.tenant.is_none_or(|tenant| tenant == key.tenant)
+        && request.state.is_none_or(|state| state == facts.status)
+        && (request.only.is_empty() || request.only.contains(&key.agent))
 }
 
 fn place_of(
@@ -190,13 +192,13 @@ mod tests {
     }
 
     fn page(sort: AgentSort, after: Option<AgentPlaceV1>, count: u64) -> Vec<AgentPlaceV1> {
-        let ask =
+        let request =
             AgentsRequestV1 { group: GroupId(2), tenant: None, state: None, only: Vec::new(), sort, after, count };
         let next = |after: Option<AgentKey>| {
             agents().into_iter().filter(|(key, _)| Some(*key) > after).take(3).collect::<Vec<_>>()
         };
         let name = |key: &AgentKey| ["d", "c", "b"].get(usize::from(key.slot.0) - 1).map(|name| (*name).to_owned());
-        first(&ask, next, name).into_iter().map(|agent| agent.place).collect()
+        first(&request, next, name).into_iter().map(|agent| agent.place).collect()
     }
 
     #[test]

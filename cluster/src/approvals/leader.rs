@@ -41,28 +41,28 @@ async fn word_here(
     approvals: &Arc<Approvals>,
     replica: &PartitionReplica,
     leader_state: &LeaderState,
-    ask: &ReviewRequestV1,
+    request: &ReviewRequestV1,
 ) -> Result<(Approval, bool), Problem> {
-    let escalated = escalated_leaf(approvals, replica, ask.approval).await?;
+    let escalated = escalated_leaf(approvals, replica, request.approval).await?;
     let tenant = approvals.rules.view().tenant_of(escalated.tenant)?;
-    let reach = match ask.approves {
-        true => reach_of(approvals, &tenant, &escalated, ask).await?,
+    let reach = match request.approves {
+        true => reach_of(approvals, &tenant, &escalated, request).await?,
         false => ApprovalScopeV1::default(),
     };
-    let (word, sealed) = word_of(leader_state, &tenant, &escalated, ask, reach)?;
+    let (word, sealed) = word_of(leader_state, &tenant, &escalated, request, reach)?;
     let (entry, at) = replica.propose(leader_state, HeaderV1::DecideApproval(word), sealed, REQUEST_TIMEOUT).await?;
     let replayed = match &entry.results[at].outcome {
         OutcomeV1::Reviewed(_) => false,
         OutcomeV1::Duplicate { .. } => true,
         OutcomeV1::Conflict { leaf_index } => {
-            let (leaf, _) = approvals.reader.leaf(ask.approval.log.group, *leaf_index).await?;
+            let (leaf, _) = approvals.reader.leaf(request.approval.log.group, *leaf_index).await?;
             return Err(decided_otherwise(&leaf));
         }
         OutcomeV1::Stale(_) => return Err(Problem::new(Code::NotLeader, "leadership moved")),
-        _ => return Err(no_approval(ask.approval)),
+        _ => return Err(no_approval(request.approval)),
     };
-    let key = ApprovalKey { slot: Slot(escalated.slot), leaf_index: ask.approval.leaf_index };
-    let known = replica.machine.lock().ledger.approval(&key).ok_or_else(|| no_approval(ask.approval))?;
+    let key = ApprovalKey { slot: Slot(escalated.slot), leaf_index: request.approval.leaf_index };
+    let known = replica.machine.lock().ledger.approval(&key).ok_or_else(|| no_approval(request.approval))?;
     Ok((known, replayed))
 }
 
@@ -71,16 +71,16 @@ async fn reach_of(
     approvals: &Arc<Approvals>,
     tenant: &Tenant,
     escalated: &DecisionLeaf,
-    ask: &ReviewRequestV1,
+    request: &ReviewRequestV1,
 ) -> Result<ApprovalScopeV1, Problem> {
-    let Reach { uses, ttl_s, for_session, any } = &ask.reach;
+    let Reach { uses, ttl_s, for_session, any } = &request.reach;
     let exact =
         ApprovalScopeV1 { uses: *uses, ttl_s: u32::try_from(*ttl_s).unwrap_or(u32::MAX), ..ApprovalScopeV1::default() };
-    if !ask.reach.is_wide() {
+    if !request.reach.is_wide() {
         return Ok(exact);
     }
     let refuse = |why: &str| Problem::new(Code::InvalidControl, format!("this approval cannot be widened: {why}"));
-    let (_, body) = recorded(&approvals.reader, ask.approval).await?;
+    let (_, body) = recorded(&approvals.reader, request.approval).await?;
     let Some(BodyV1::Decision { action, .. }) = body else { return Err(refuse("its action cannot be read any more")) };
     if *for_session && action.session.is_empty() {
         return Err(refuse("the action names no session"));
@@ -105,20 +105,20 @@ fn word_of(
     leader_state: &LeaderState,
     tenant: &Tenant,
     escalated: &DecisionLeaf,
-    ask: &ReviewRequestV1,
+    request: &ReviewRequestV1,
     reach: ApprovalScopeV1,
 ) -> Result<(ApprovalDecisionV1, Vec<u8>), Problem> {
-    let widened = Some(ask.reach.clone()).filter(|widened| ask.approves && *widened != Reach::default());
-    let (approver, reason) = (ask.approver.clone(), ask.reason.clone());
-    let words = ApprovalBodyV1 { approves: ask.approves, approver, reason, reach: widened };
+    let widened = Some(request.reach.clone()).filter(|widened| request.approves && *widened != Reach::default());
+    let (approver, reason) = (request.approver.clone(), request.reason.clone());
+    let words = ApprovalBodyV1 { approves: request.approves, approver, reason, reach: widened };
     let plaintext = BodyV1::Word(words).to_bytes();
     let actor = ActorKeys { slot: Slot(escalated.slot), tenant: escalated.tenant, agent: escalated.agent };
     let sealed = BodyEncryptor::default().seal(leader_state, &actor, None, &plaintext)?;
     let word = ApprovalDecisionV1 {
         slot: Slot(escalated.slot),
-        decision: ask.approval.leaf_index,
-        approves: ask.approves,
-        approver: tenant.keys.keyed_id("approver", &ask.approver),
+        decision: request.approval.leaf_index,
+        approves: request.approves,
+        approver: tenant.keys.keyed_id("approver", &request.approver),
         reach,
         body_commitment: sealed.commitment,
         sealing: Some(sealed.sealing.agent),

@@ -19,7 +19,7 @@ use nethical_protocol::limits::{APPROVALS_PAGE_MAX, REASON_BYTES_MAX};
 use crate::approvals::messages::{ApprovalsRequestV1, ReviewRequestV1};
 use crate::approvals::{Approvals, leader};
 use crate::audit::reader::entry::recorded;
-use crate::replicas::leaders::{ask_leader, ask_leaders};
+use crate::replicas::leaders::{call_leader, call_leaders};
 
 /// Time limit for a partition's leader.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -36,7 +36,7 @@ pub async fn list(approvals: Arc<Approvals>, query: ApprovalQuery) -> Result<App
             Some(cursor.parse().map_err(|error| Problem::new(Code::MalformedRequest, format!("cursor: {error}")))?)
         }
     };
-    let ask = |group: GroupId| {
+    let request = |group: GroupId| {
         let after = after.filter(|id| id.log.group == group).map_or(0, |id| id.leaf_index);
         (group, ApprovalsRequestV1 { group, after, only: None, tenant, state, count: limit as u64 + 1 })
     };
@@ -44,9 +44,9 @@ pub async fn list(approvals: Arc<Approvals>, query: ApprovalQuery) -> Result<App
         .topology
         .partitions()
         .filter(|group| after.is_none_or(|id| *group >= id.log.group))
-        .map(ask)
+        .map(request)
         .collect();
-    let (answers, awaiting) = ask_leaders(&approvals.replicas, asks, TIMEOUT).await;
+    let (answers, awaiting) = call_leaders(&approvals.replicas, asks, TIMEOUT).await;
     let mut found = Vec::new();
     for (policy, page) in answers.into_values() {
         found.extend(page.into_iter().map(|(id, approval)| (id, policy, approval)));
@@ -65,8 +65,8 @@ pub async fn list(approvals: Arc<Approvals>, query: ApprovalQuery) -> Result<App
 pub async fn one(approvals: Arc<Approvals>, id: DecisionId) -> Result<ApprovalView, Problem> {
     check_group(&approvals, id)?;
     let (group, only) = (id.log.group, Some(id.leaf_index));
-    let ask = ApprovalsRequestV1 { group, after: 0, only, tenant: None, state: None, count: 1 };
-    let (policy, found) = ask_leader(&approvals.replicas, group, &ask, TIMEOUT).await?;
+    let request = ApprovalsRequestV1 { group, after: 0, only, tenant: None, state: None, count: 1 };
+    let (policy, found) = call_leader(&approvals.replicas, group, &request, TIMEOUT).await?;
     let (_, approval) = found.first().filter(|(found, _)| *found == id).ok_or_else(|| leader::no_approval(id))?;
     Ok(shown(&approvals, id, policy, approval).await)
 }
@@ -75,15 +75,15 @@ pub async fn one(approvals: Arc<Approvals>, id: DecisionId) -> Result<ApprovalVi
 pub async fn decide(
     approvals: Arc<Approvals>,
     caller: Arc<Caller>,
-    mut ask: ReviewRequestV1,
+    mut request: ReviewRequestV1,
 ) -> Result<ApprovalView, Problem> {
-    check_name("approver", &ask.approver)?;
-    check_bytes("reason", &ask.reason, REASON_BYTES_MAX)?;
-    ask.approver = caller.person("approver", ask.approver)?;
-    ask.reach.check()?;
-    let id = ask.approval;
+    check_name("approver", &request.approver)?;
+    check_bytes("reason", &request.reason, REASON_BYTES_MAX)?;
+    request.approver = caller.person("approver", request.approver)?;
+    request.reach.check()?;
+    let id = request.approval;
     check_group(&approvals, id)?;
-    let (approval, replayed) = ask_leader(&approvals.replicas, id.log.group, &ask, TIMEOUT).await?;
+    let (approval, replayed) = call_leader(&approvals.replicas, id.log.group, &request, TIMEOUT).await?;
     Ok(ApprovalView { replayed, ..shown(&approvals, id, approval.policy_rev, &approval).await })
 }
 

@@ -145,9 +145,9 @@ impl AuditReader {
         if last.as_ref().is_ok_and(is_enough) {
             return last;
         }
-        let ask = LeavesRequestV1 { group: group.0, from, count };
+        let request = LeavesRequestV1 { group: group.0, from, count };
         for node in self.topology.other_holders(group) {
-            match self.rpc.call(node, &ask, LEAVES_TIMEOUT).await {
+            match self.rpc.call(node, &request, LEAVES_TIMEOUT).await {
                 Ok(Some(Some(found))) if is_enough(&found) => return Ok(found),
                 Err(error) if last.is_err() => {
                     last = Err(Problem::new(Code::NoQuorum, error.to_string()).retry_after_ms(500));

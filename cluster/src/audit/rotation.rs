@@ -42,8 +42,8 @@ use crate::control::change::{self, await_revision, commit};
 use crate::replicas::leaders::{confirmed_leader, control_here, control_leader};
 use crate::replicas::{LocalReplicas, SystemReplica};
 use crate::rules::cache::Rules;
-use crate::rules::signing_keys::{ClusterKey, Signing, SigningAskV1};
-use crate::rules::{AskV1, ControlMachine};
+use crate::rules::signing_keys::{ClusterKey, Signing, SigningCommandV1};
+use crate::rules::{ControlCommandV1, ControlMachine};
 use crate::runtime::log_time::ClockMonitor;
 use crate::runtime::options::Options;
 use crate::runtime::report::reports;
@@ -144,8 +144,8 @@ impl SigningRole {
     /// The least part that a node needs to ask this. Only signers get seeds. Only the control
     /// group's leader gives out new ones and asks for retired ones. The rest has no secrets, and
     /// administrators may use any member's listener for it.
-    fn needed(ask: &SeedsRequestV1) -> Self {
-        match ask {
+    fn needed(request: &SeedsRequestV1) -> Self {
+        match request {
             SeedsRequestV1::Get { .. } => Self::Signer,
             SeedsRequestV1::Put(_) | SeedsRequestV1::Held { .. } => Self::Control,
             SeedsRequestV1::Awaited | SeedsRequestV1::TurnOwn { .. } => Self::Member,
@@ -273,8 +273,8 @@ async fn turn(
     };
     nethical_env::pass(&*rotation.env.clock, "seeds.made").await;
     let peers = signing_peers(rotation);
-    let (signing_nodes, ask) = (peers.len() + 1, SeedsRequestV1::Put(made));
-    let answers = join_all(peers.iter().map(|node| call(rotation, *node, &ask))).await;
+    let (signing_nodes, request) = (peers.len() + 1, SeedsRequestV1::Put(made));
+    let answers = join_all(peers.iter().map(|node| call(rotation, *node, &request))).await;
     let kept = peers.iter().zip(&answers).filter(|(_, answer)| **answer == Some(SeedsResponseV1::Kept));
     let mut holders: BTreeSet<NodeId> = kept.map(|(node, _)| *node).collect();
     holders.insert(rotation.options.node);
@@ -286,7 +286,7 @@ async fn turn(
     }
     nethical_env::pass(&*rotation.env.clock, "seeds.held").await;
     let public = public_of(&made.seed);
-    propose(rotation, control, SigningAskV1::Turn { generation, public, before, term }).await?;
+    propose(rotation, control, SigningCommandV1::Turn { generation, public, before, term }).await?;
     sometimes!(true, "the cluster turned to a new signing key");
     tracing::info!(generation, "the cluster has a new signing key");
     Ok(())
@@ -311,7 +311,7 @@ async fn retire(
         return Ok(Look::Rest);
     }
     let generation = old.generation.number;
-    propose(rotation, control, SigningAskV1::Retire { generation }).await?;
+    propose(rotation, control, SigningCommandV1::Retire { generation }).await?;
     sometimes!(true, "a signing key was retired");
     tracing::info!(generation, "a signing key of the cluster is retired");
     Ok(Look::Again)
@@ -326,8 +326,8 @@ async fn settle(
     let past: Vec<Public> = retiring.iter().map(|key| key.generation.public).collect();
     // Generations are retired in order.
     let least = retiring.iter().map(|key| key.generation.number + 1).max().unwrap_or(0);
-    let (peers, ask) = (rotation.topology.peers(), SeedsRequestV1::Held { past: past.clone(), least });
-    let answers = join_all(peers.iter().map(|node| call(rotation, *node, &ask))).await;
+    let (peers, request) = (rotation.topology.peers(), SeedsRequestV1::Held { past: past.clone(), least });
+    let answers = join_all(peers.iter().map(|node| call(rotation, *node, &request))).await;
     let none = Some(SeedsResponseV1::Held(Vec::new()));
     let mut awaits: Vec<NodeId> =
         peers.into_iter().zip(answers).filter(|(_, answer)| *answer != none).map(|(node, _)| node).collect();
@@ -341,7 +341,7 @@ async fn settle(
     }
     nethical_env::pass(&*rotation.env.clock, "seeds.settled").await;
     for key in retiring {
-        propose(rotation, control, SigningAskV1::Destroyed { generation: key.generation.number }).await?;
+        propose(rotation, control, SigningCommandV1::Destroyed { generation: key.generation.number }).await?;
     }
     Ok(())
 }
@@ -358,13 +358,13 @@ async fn held_here(rotation: &KeyRotation, past: &[Public], least: u32) -> Resul
 async fn propose(
     rotation: &Arc<KeyRotation>,
     control: &SystemReplica<ControlMachine>,
-    ask: SigningAskV1,
+    request: SigningCommandV1,
 ) -> Result<(), Problem> {
-    change::propose_here(&rotation.control, control, "", AskV1::Signing(ask)).await.map(drop)
+    change::propose_here(&rotation.control, control, "", ControlCommandV1::Signing(request)).await.map(drop)
 }
 
-async fn call(rotation: &KeyRotation, node: NodeId, ask: &SeedsRequestV1) -> Option<SeedsResponseV1> {
-    rotation.rpc.call(node, ask, TIMEOUT).await.ok()?.flatten()
+async fn call(rotation: &KeyRotation, node: NodeId, request: &SeedsRequestV1) -> Option<SeedsResponseV1> {
+    rotation.rpc.call(node, request, TIMEOUT).await.ok()?.flatten()
 }
 
 impl SeedsRequestV1 {
@@ -378,9 +378,9 @@ impl SeedsRequestV1 {
     }
 }
 
-async fn answer(rotation: &Arc<KeyRotation>, ask: SeedsRequestV1) -> Result<SeedsResponseV1, Problem> {
+async fn answer(rotation: &Arc<KeyRotation>, request: SeedsRequestV1) -> Result<SeedsResponseV1, Problem> {
     let seeds = &rotation.signer.seeds;
-    Ok(match ask {
+    Ok(match request {
         SeedsRequestV1::Put(seed) => {
             seeds.put(seed).await.map_err(broken)?;
             SeedsResponseV1::Kept
@@ -403,7 +403,7 @@ async fn answer(rotation: &Arc<KeyRotation>, ask: SeedsRequestV1) -> Result<Seed
 /// Nodes that the control group's leader waits for.
 pub async fn awaited(rotation: &KeyRotation) -> Vec<u64> {
     let Some(leader) = control_leader(&rotation.replicas) else { return Vec::new() };
-    match rotation.rpc.ask(leader, &SeedsRequestV1::Awaited, TIMEOUT).await.flatten() {
+    match rotation.rpc.call_any(leader, &SeedsRequestV1::Awaited, TIMEOUT).await.flatten() {
         Some(SeedsResponseV1::Awaited(nodes)) => nodes,
         _ => Vec::new(),
     }
@@ -456,8 +456,12 @@ async fn turn_own_here(rotation: &Arc<KeyRotation>, by: &str, reason: String) ->
         }
     };
     nethical_env::pass(&*rotation.env.clock, "seeds.own").await;
-    change::change_by(&rotation.control, by, AskV1::Signing(SigningAskV1::Cosigner { node, before, public, reason }))
-        .await
+    change::change_by(
+        &rotation.control,
+        by,
+        ControlCommandV1::Signing(SigningCommandV1::Cosigner { node, before, public, reason }),
+    )
+    .await
 }
 
 fn broken(error: std::io::Error) -> Problem {
@@ -488,7 +492,12 @@ async fn rotate_keys(
     let ack = match node {
         Some(node) => turn_own(&rotation, &caller.credential, NodeId(node), reason).await?,
         None => {
-            commit(rotation.control.clone(), caller, AskV1::Signing(SigningAskV1::Rotate { overlap_s, reason })).await?
+            commit(
+                rotation.control.clone(),
+                caller,
+                ControlCommandV1::Signing(SigningCommandV1::Rotate { overlap_s, reason }),
+            )
+            .await?
         }
     };
     await_revision(&rotation.control, ack.revision).await;
@@ -551,9 +560,9 @@ mod tests {
             (SeedsRequestV1::Awaited, vec![1, 2, 3, 4]),
             (SeedsRequestV1::TurnOwn { reason: String::new(), by: String::new() }, vec![1, 2, 3, 4]),
         ];
-        for (ask, entitled) in asks {
-            let may_ask = |node: &u64| part(*node) >= SigningRole::needed(&ask);
-            assert_eq!([1, 2, 3, 4, 99].into_iter().filter(may_ask).collect::<Vec<_>>(), entitled, "{ask:?}");
+        for (request, entitled) in asks {
+            let may_ask = |node: &u64| part(*node) >= SigningRole::needed(&request);
+            assert_eq!([1, 2, 3, 4, 99].into_iter().filter(may_ask).collect::<Vec<_>>(), entitled, "{request:?}");
         }
     }
 }

@@ -99,22 +99,22 @@ impl Replicas for SegmentWriterHost {
     }
 
     fn leaves(&self, node: NodeId, log: LogId, from: u64, count: u64) -> BoxFuture<'_, Vec<Pair>> {
-        let ask = LeavesRequestV1 { group: log.group.0, from, count };
-        fetch(self, node, ask).boxed()
+        let request = LeavesRequestV1 { group: log.group.0, from, count };
+        fetch(self, node, request).boxed()
     }
 
     fn records(&self, node: NodeId, log: LogId, from: u64, count: u64) -> BoxFuture<'_, Vec<Pair>> {
-        let ask = RecordsRequestV1 { group: log.group.0, era: log.era, from, count };
-        fetch(self, node, ask).boxed()
+        let request = RecordsRequestV1 { group: log.group.0, era: log.era, from, count };
+        fetch(self, node, request).boxed()
     }
 }
 
 async fn fetch<Q: RpcRequest<Response = Option<LeavesV1>>>(
     host: &SegmentWriterHost,
     node: NodeId,
-    ask: Q,
+    request: Q,
 ) -> Vec<Pair> {
-    let answer = host.rpc.call(node, &ask, TIMEOUT).await.ok().flatten().flatten();
+    let answer = host.rpc.call(node, &request, TIMEOUT).await.ok().flatten().flatten();
     answer.map(|found| found.records).unwrap_or_default()
 }
 
@@ -124,14 +124,14 @@ impl Host for SegmentWriterHost {
     }
 
     fn segment(&self, node: NodeId, log: LogId, first: u64, size: u64) -> BoxFuture<'_, Option<Offer>> {
-        let ask = SegmentRequestV1 { group: log.group.0, era: log.era, first, size };
-        async move { self.rpc.call(node, &ask, TIMEOUT).await.ok().flatten().flatten() }.boxed()
+        let request = SegmentRequestV1 { group: log.group.0, era: log.era, first, size };
+        async move { self.rpc.call(node, &request, TIMEOUT).await.ok().flatten().flatten() }.boxed()
     }
 
     fn part(&self, node: NodeId, log: LogId, first: u64, digest: Hash, at: u64) -> BoxFuture<'_, Option<Bytes>> {
-        let ask = SegmentPartRequestV1 { group: log.group.0, era: log.era, first, digest, at };
+        let request = SegmentPartRequestV1 { group: log.group.0, era: log.era, first, digest, at };
         let bytes = |part: SegmentPartResponseV1| Bytes::from(part.bytes);
-        async move { self.rpc.call(node, &ask, PART_TIMEOUT).await.ok().flatten().flatten().map(bytes) }.boxed()
+        async move { self.rpc.call(node, &request, PART_TIMEOUT).await.ok().flatten().flatten().map(bytes) }.boxed()
     }
 
     fn throttle(&self, bytes: usize) -> BoxFuture<'_, ()> {

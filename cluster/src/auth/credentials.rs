@@ -13,7 +13,7 @@ use nethical_protocol::error::{Code, Problem};
 use crate::auth::Auth;
 use crate::auth::tokens::{is_token, refused};
 use crate::control::change::{await_revision, change_by};
-use crate::rules::AskV1;
+use crate::rules::ControlCommandV1;
 use crate::rules::credentials::{caller_of, mark_of};
 
 pub mod issuers;
@@ -106,7 +106,7 @@ async fn put(
     let ack = change_by(
         &auth.control,
         &credential.by,
-        AskV1::PutCredential { credential: credential.clone(), ttl_s, replaces },
+        ControlCommandV1::PutCredential { credential: credential.clone(), ttl_s, replaces },
     )
     .await?;
     // The leader has set the credential's times, and this node may not have heard of them yet.

@@ -2,7 +2,7 @@
 //! cluster.
 //!
 //! Each node asks for itself. An issuer is asked every few minutes, and at once if a token names a
-//! key that it did not have; unknown keys cause one question in [`ASK_AGAIN`] at most. While the
+//! key that it did not have; unknown keys cause one question in [`REFRESH_INTERVAL_MIN`] at most. While the
 //! issuer does not answer, its last keys go on to count for a bounded time.
 
 use std::sync::Arc;
@@ -14,13 +14,13 @@ use nethical_env::{HttpClient, timeout};
 use nethical_protocol::limits::JWKS_BYTES_MAX;
 
 use crate::auth::Auth;
-use crate::auth::tokens::{ASK_AGAIN, IssuerKeys};
+use crate::auth::tokens::{IssuerKeys, REFRESH_INTERVAL_MIN};
 use crate::rules::credentials::issuers::Declared;
 
 /// Interval between checks for new declarations.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// Interval between questions to an issuer that answers.
-const ASK_EVERY: Duration = Duration::from_secs(300);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(300);
 /// Interval between questions to an issuer that was never reached.
 const ASK_FIRST: Duration = Duration::from_secs(2);
 /// Time limit of a question. Finding out the keys' address and reading them takes two.
@@ -38,7 +38,7 @@ pub async fn attend(auth: Arc<Auth>) {
                 // Noted before the answer, so that one question is under way at most, and a silent
                 // issuer delays no other one.
                 auth.tokens.learn(IssuerKeys { asked: Some(now), is_under_way: true, ..known });
-                auth.env.scope.spawn(ask(auth.clone(), issuer.clone()));
+                auth.env.scope.spawn(refresh(auth.clone(), issuer.clone()));
             }
         }
         let _ = timeout(&*auth.env.clock, LOOK_EVERY, auth.tokens.wanted.notified()).await;
@@ -48,14 +48,14 @@ pub async fn attend(auth: Arc<Auth>) {
 fn is_due(known: &IssuerKeys, now: Duration) -> bool {
     let pause = match known.fetched {
         None => ASK_FIRST,
-        Some(_) if !known.why.is_empty() => ASK_AGAIN,
-        Some(_) => ASK_EVERY,
+        Some(_) if !known.why.is_empty() => REFRESH_INTERVAL_MIN,
+        Some(_) => REFRESH_INTERVAL,
     };
     let is_old = known.asked.is_none_or(|asked| now.saturating_sub(asked) >= pause);
     !known.is_under_way && (known.is_wanted || is_old)
 }
 
-async fn ask(auth: Arc<Auth>, issuer: Arc<Declared>) {
+async fn refresh(auth: Arc<Auth>, issuer: Arc<Declared>) {
     let (clock, http) = (&*auth.env.clock, &*auth.env.http);
     let answer = fetch(http, &issuer).await;
     let known = IssuerKeys { is_under_way: false, is_wanted: false, ..auth.tokens.known(&issuer) };

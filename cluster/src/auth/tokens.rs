@@ -32,7 +32,7 @@ const TOKEN_BYTES_MAX: usize = 16 * 1024;
 /// checked again when they return.
 const SEEN_MAX: usize = 4_096;
 /// Minimum interval between two questions to an issuer because of keys that it did not have.
-pub const ASK_AGAIN: Duration = Duration::from_secs(10);
+pub const REFRESH_INTERVAL_MIN: Duration = Duration::from_secs(10);
 /// Maximum time for which keys count without a confirmation by their issuer.
 const KEPT_MAX: Duration = Duration::from_secs(24 * 3_600);
 /// Maximum time by which an issuer's clock may be ahead.
@@ -253,7 +253,8 @@ impl Tokens {
             Ok(_) => "its keys were not confirmed for a day".to_owned(),
             Err(why) => why,
         };
-        let has_looked = known.missed.is_some_and(|missed| now.saturating_sub(missed) < ASK_AGAIN) && !known.is_wanted;
+        let has_looked =
+            known.missed.is_some_and(|missed| now.saturating_sub(missed) < REFRESH_INTERVAL_MIN) && !known.is_wanted;
         if is_inline || (is_fresh && has_looked && known.why.is_empty()) {
             return Err(refused(format!("the token is not valid: issuer {name}: {lacks}")));
         }

@@ -34,7 +34,7 @@ use crate::rules::ended::TenantEndedV1;
 use crate::rules::legal_holds::LegalHoldV1;
 use crate::rules::policies::Bundles;
 use crate::rules::topology::{self, TopologyChangeV1};
-use crate::rules::{AskV1, Awaited, ChangeV1, Changed, ControlEntryV1, ControlMachine, ErasureV1};
+use crate::rules::{Awaited, ChangeV1, Changed, ControlCommandV1, ControlEntryV1, ControlMachine, ErasureV1};
 use crate::runtime::rpc::{LeaderError, REQUEST_TIMEOUT};
 
 /// Maximum wait for the acknowledgement. After it, the change is reported as pending.
@@ -60,11 +60,11 @@ impl ChangeRequestV1 {
 /// Timestamp of a change, from a clock confirmed by a quorum. With a wrong clock, a temporary
 /// hold could expire before it is acknowledged. Permanent changes need no time and get 0 if
 /// the clock is not reliable.
-fn stamp(client: &ControlClient, change: &AskV1) -> Result<u64, Problem> {
+fn stamp(client: &ControlClient, change: &ControlCommandV1) -> Result<u64, Problem> {
     let (clock, nodes) = (&*client.env.clock, client.topology.size());
     let lapses = match change {
-        AskV1::PlaceHold(spec) => spec.ttl_s > 0,
-        AskV1::PutCredential { ttl_s, replaces, .. } => *ttl_s > 0 || replaces.is_some(),
+        ControlCommandV1::PlaceHold(spec) => spec.ttl_s > 0,
+        ControlCommandV1::PutCredential { ttl_s, replaces, .. } => *ttl_s > 0 || replaces.is_some(),
         _ => false,
     };
     match client.clock_monitor.base_ns(clock, nodes) {
@@ -79,7 +79,7 @@ pub(crate) async fn propose_here(
     client: &Arc<ControlClient>,
     control: &SystemReplica<ControlMachine>,
     by: &str,
-    change: AskV1,
+    change: ControlCommandV1,
 ) -> Result<ControlAck, Problem> {
     let (now_ns, awaited) = (stamp(client, &change)?, change.awaited());
     let entry = ControlEntryV1::Change(ChangeV1 { now_ns, by: by.to_owned(), change });
@@ -99,48 +99,48 @@ pub(crate) async fn propose_here(
 fn complete(
     client: &ControlClient,
     control: &SystemReplica<ControlMachine>,
-    ask: ChangeRulesV1,
-) -> Result<AskV1, Problem> {
+    request: ChangeRulesV1,
+) -> Result<ControlCommandV1, Problem> {
     let prepared = &client.prepared;
-    Ok(match ask {
-        ChangeRulesV1::Ask(ask) => {
-            check_requestable(&ask)?;
-            if let AskV1::ActivateBundle { digest }
-            | AskV1::ShadowPolicy { digest: Some(digest) }
-            | AskV1::CanaryBundle { digest, .. } = &ask
+    Ok(match request {
+        ChangeRulesV1::Command(request) => {
+            check_requestable(&request)?;
+            if let ControlCommandV1::ActivateBundle { digest }
+            | ControlCommandV1::ShadowPolicy { digest: Some(digest) }
+            | ControlCommandV1::CanaryBundle { digest, .. } = &request
             {
                 check_kept(prepared, control, digest)?;
             }
-            ask
+            request
         }
-        ChangeRulesV1::PutTenant(spec) => AskV1::PutTenant { spec, wrapped_key: fresh_wrapped_key(client)? },
+        ChangeRulesV1::PutTenant(spec) => ControlCommandV1::PutTenant { spec, wrapped_key: fresh_wrapped_key(client)? },
         ChangeRulesV1::PutPolicy(text) => {
             check_policy(prepared, &text)?;
-            AskV1::PutPolicy { digest: Sha256::digest(&text).into(), text }
+            ControlCommandV1::PutPolicy { digest: Sha256::digest(&text).into(), text }
         }
         ChangeRulesV1::StoreBundle(text) => {
             check_policy(prepared, &text)?;
-            AskV1::StoreBundle { digest: Sha256::digest(&text).into(), text }
+            ControlCommandV1::StoreBundle { digest: Sha256::digest(&text).into(), text }
         }
-        ChangeRulesV1::Erase(spec) => AskV1::Erase(erasure_of(client, spec)?),
-        ChangeRulesV1::SetLegalHold(spec) => AskV1::SetLegalHold(hold_of(client, spec)?),
+        ChangeRulesV1::Erase(spec) => ControlCommandV1::Erase(erasure_of(client, spec)?),
+        ChangeRulesV1::SetLegalHold(spec) => ControlCommandV1::SetLegalHold(hold_of(client, spec)?),
         ChangeRulesV1::Topology(change) => {
             let bootstrapped = Some((*client.topology.now()).clone());
-            AskV1::Topology(TopologyChangeV1 { bootstrapped, change })
+            ControlCommandV1::Topology(TopologyChangeV1 { bootstrapped, change })
         }
         ChangeRulesV1::EndTenant { tenant, reason } => {
             let view = client.rules.view();
             let known = view.tenant(&tenant).map(|known| known.id);
             let known = known.or_else(|| view.ended().get(&tenant).map(|ending| ending.event.id));
             let id = known.ok_or_else(|| client.rules.no_tenant(&tenant))?;
-            AskV1::EndTenant(TenantEndedV1 { tenant, id, reason, at_ns: 0 })
+            ControlCommandV1::EndTenant(TenantEndedV1 { tenant, id, reason, at_ns: 0 })
         }
     })
 }
 
 /// Refuses a change that only the leader may make.
-fn check_requestable(ask: &AskV1) -> Result<(), Problem> {
-    if ask.is_requestable() { Ok(()) } else { Err(forbidden("only the control group's leader makes this change")) }
+fn check_requestable(request: &ControlCommandV1) -> Result<(), Problem> {
+    if request.is_requestable() { Ok(()) } else { Err(forbidden("only the control group's leader makes this change")) }
 }
 
 /// Refuses an invalid policy bundle before anything is proposed. The active bundle stays active.
@@ -249,8 +249,8 @@ pub async fn change_by(
     by: &str,
     change: impl Into<ChangeRulesV1>,
 ) -> Result<ControlAck, Problem> {
-    let ask = ChangeRequestV1 { by: by.to_owned(), change: change.into() };
-    check_size(&ask)?;
+    let request = ChangeRequestV1 { by: by.to_owned(), change: change.into() };
+    check_size(&request)?;
     let clock = client.env.clock.clone();
     let until = clock.now() + ACK_TIMEOUT + CALL_TIMEOUT;
     let mut problem =
@@ -258,8 +258,8 @@ pub async fn change_by(
     while clock.now() < until {
         let asked = control_leader(&client.replicas);
         let answer = match asked {
-            Some(leader) if leader == client.options.node => ask.clone().handle(client.clone(), leader).await,
-            Some(leader) => change_at(client, leader, &ask).await,
+            Some(leader) if leader == client.options.node => request.clone().handle(client.clone(), leader).await,
+            Some(leader) => change_at(client, leader, &request).await,
             None => Err(LeaderError::NotLeader(None)),
         };
         match answer {
@@ -276,8 +276,8 @@ pub async fn change_by(
 }
 
 /// Refuses a change that would not fit an entry of the control group's log, or a page of its rules.
-fn check_size(ask: &ChangeRequestV1) -> Result<(), Problem> {
-    let bytes = encoded_bytes(ask);
+fn check_size(request: &ChangeRequestV1) -> Result<(), Problem> {
+    let bytes = encoded_bytes(request);
     if bytes <= CHANGE_BYTES_MAX {
         return Ok(());
     }
@@ -285,8 +285,8 @@ fn check_size(ask: &ChangeRequestV1) -> Result<(), Problem> {
 }
 
 /// Sends a change to another node. Fails if its outcome is unknown.
-async fn change_at(client: &ControlClient, leader: NodeId, ask: &ChangeRequestV1) -> ChangeResponseV1 {
-    let asked = client.rpc.call(leader, ask, ACK_TIMEOUT + CALL_TIMEOUT);
+async fn change_at(client: &ControlClient, leader: NodeId, request: &ChangeRequestV1) -> ChangeResponseV1 {
+    let asked = client.rpc.call(leader, request, ACK_TIMEOUT + CALL_TIMEOUT);
     match client.replicas.while_leading(GroupId::CONTROL, leader, asked).await {
         Some(Ok(Some(answer))) => answer,
         Some(Err(TransportError::Lost { why, .. })) => Err(Problem::new(Code::OutcomeUnknown, why).into()),
@@ -337,7 +337,7 @@ mod tests {
 
     use super::*;
     use crate::control::leader_memory::Heard;
-    use crate::rules::signing_keys::SigningAskV1;
+    use crate::rules::signing_keys::SigningCommandV1;
 
     /// The node may have been cut off, and still admit callers by the rules of an earlier leader.
     #[test]
@@ -358,13 +358,22 @@ mod tests {
         let (digest, text, name) = ([0; 32], String::new, || "bank".to_owned());
         let id = nethical_protocol::ids::KeyedId::NONE;
         let scope = LegalScope::Tenant;
-        for ask in [
-            AskV1::PutTenant { spec: nethical_protocol::control::TenantSpec::named("bank"), wrapped_key: vec![1] },
-            AskV1::PutPolicy { digest, text: text() },
-            AskV1::FirstPolicy { digest, text: text() },
-            AskV1::StoreBundle { digest, text: text() },
-            AskV1::Erase(ErasureV1 { tenant: name(), subject: id, is_person: true, reason: text(), at_ns: 0 }),
-            AskV1::SetLegalHold(LegalHoldV1 {
+        for request in [
+            ControlCommandV1::PutTenant {
+                spec: nethical_protocol::control::TenantSpec::named("bank"),
+                wrapped_key: vec![1],
+            },
+            ControlCommandV1::PutPolicy { digest, text: text() },
+            ControlCommandV1::FirstPolicy { digest, text: text() },
+            ControlCommandV1::StoreBundle { digest, text: text() },
+            ControlCommandV1::Erase(ErasureV1 {
+                tenant: name(),
+                subject: id,
+                is_person: true,
+                reason: text(),
+                at_ns: 0,
+            }),
+            ControlCommandV1::SetLegalHold(LegalHoldV1 {
                 tenant: name(),
                 scope,
                 from_ns: 0,
@@ -373,21 +382,28 @@ mod tests {
                 by: text(),
                 at_ns: 0,
             }),
-            AskV1::Signing(SigningAskV1::Retire { generation: 1 }),
-            AskV1::Topology(TopologyChangeV1 { bootstrapped: None, change: Change::Unpinned { group: GroupId::META } }),
-            AskV1::EndTenant(TenantEndedV1 { tenant: name(), id, reason: text(), at_ns: 0 }),
+            ControlCommandV1::Signing(SigningCommandV1::Retire { generation: 1 }),
+            ControlCommandV1::Topology(TopologyChangeV1 {
+                bootstrapped: None,
+                change: Change::Unpinned { group: GroupId::META },
+            }),
+            ControlCommandV1::EndTenant(TenantEndedV1 { tenant: name(), id, reason: text(), at_ns: 0 }),
         ] {
-            assert_eq!(check_requestable(&ask).map_err(|problem| problem.code), Err(Code::Forbidden), "{ask:?}");
+            assert_eq!(
+                check_requestable(&request).map_err(|problem| problem.code),
+                Err(Code::Forbidden),
+                "{request:?}"
+            );
         }
-        assert_eq!(check_requestable(&AskV1::RollbackPolicy), Ok(()));
+        assert_eq!(check_requestable(&ControlCommandV1::RollbackPolicy), Ok(()));
     }
 
     #[test]
     fn a_change_that_would_not_fit_an_entry_is_refused() {
-        let ask =
+        let request =
             |bytes: usize| ChangeRequestV1 { by: String::new(), change: ChangeRulesV1::PutPolicy("x".repeat(bytes)) };
-        assert_eq!(check_size(&ask(nethical_protocol::limits::POLICY_BYTES_MAX)), Ok(()));
-        assert_eq!(check_size(&ask(ENTRY_BYTES_MAX)).map_err(|problem| problem.code), Err(Code::TooLarge));
+        assert_eq!(check_size(&request(nethical_protocol::limits::POLICY_BYTES_MAX)), Ok(()));
+        assert_eq!(check_size(&request(ENTRY_BYTES_MAX)).map_err(|problem| problem.code), Err(Code::TooLarge));
     }
 
     #[test]

@@ -4,7 +4,7 @@ use nethical_protocol::control::{ControlAck, EraseSpec, TenantSpec};
 use nethical_protocol::settings::retention::LegalHoldSpec;
 use nethical_protocol::topology::Change;
 
-use crate::rules::{AskV1, RulesPageV1};
+use crate::rules::{ControlCommandV1, RulesPageV1};
 use crate::runtime::message::message;
 use crate::runtime::rpc::leader_responses;
 
@@ -43,8 +43,8 @@ message! {
     /// A requested change of the cluster's rules. The leader completes all but the first variant.
     #[allow(clippy::large_enum_variant, reason = "administrators ask seldom")]
     enum ChangeRulesV1 {
-        /// A change to log as it is. The leader refuses it unless [`AskV1::is_requestable`].
-        Ask(AskV1),
+        /// A change to log as it is. The leader refuses it unless [`ControlCommandV1::is_requestable`].
+        Command(ControlCommandV1),
         /// Create a tenant.
         PutTenant(TenantSpec),
         /// Store and activate a policy bundle.
@@ -72,8 +72,8 @@ leader_responses! {
     ChangeResponseV1 = ControlAck;
 }
 
-impl From<AskV1> for ChangeRulesV1 {
-    fn from(ask: AskV1) -> Self {
-        Self::Ask(ask)
+impl From<ControlCommandV1> for ChangeRulesV1 {
+    fn from(command: ControlCommandV1) -> Self {
+        Self::Command(command)
     }
 }

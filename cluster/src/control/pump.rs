@@ -22,7 +22,7 @@ use crate::control::messages::{ChangeRulesV1, FetchRulesRequestV1, FetchRulesRes
 use crate::decide::replica::PartitionReplica;
 use crate::replicas::SystemReplica;
 use crate::replicas::leaders::{CALL_TIMEOUT, confirmed_leader, control_leader, control_led_here, update_control_hint};
-use crate::rules::{AskV1, ControlMachine};
+use crate::rules::{ControlCommandV1, ControlMachine};
 
 /// Interval between fetches without a notification.
 const FETCH_EVERY: Duration = Duration::from_secs(1);
@@ -101,13 +101,13 @@ async fn fetch_once(client: &Arc<ControlClient>) -> Option<bool> {
     let (after, known) = (client.rules.fetched_revision(), client.rules.view().revision());
     let applied = applied_here(client);
     let led: Vec<GroupId> = applied.iter().map(|(group, _)| GroupId(*group)).collect();
-    let ask = FetchRulesRequestV1 { node: client.options.node.0, after: after.0, known: known.0, applied };
+    let request = FetchRulesRequestV1 { node: client.options.node.0, after: after.0, known: known.0, applied };
     let sent = clock.now();
     let Some(leader) = control_leader(&client.replicas) else {
         clock.sleep(Duration::from_millis(50)).await;
         return Some(true);
     };
-    let asked = client.rpc.ask(leader, &ask, CALL_TIMEOUT);
+    let asked = client.rpc.call_any(leader, &request, CALL_TIMEOUT);
     let Some(answer) = client.replicas.while_leading(GroupId::CONTROL, leader, asked).await.flatten() else {
         update_control_hint(&client.replicas, Some(leader), None);
         return None;
@@ -212,7 +212,12 @@ async fn give_first_policy(client: &Arc<ControlClient>) {
     let Ok(control) = confirmed_leader(&client.replicas).await else { return };
     if lacks(&control) {
         // A proposal that fails is made again in the next round.
-        let _ =
-            propose_here(client, &control, "", AskV1::FirstPolicy { digest: Sha256::digest(&text).into(), text }).await;
+        let _ = propose_here(
+            client,
+            &control,
+            "",
+            ControlCommandV1::FirstPolicy { digest: Sha256::digest(&text).into(), text },
+        )
+        .await;
     }
 }

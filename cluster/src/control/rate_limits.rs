@@ -40,13 +40,13 @@ impl RateLimit {
 ///
 /// Holds have an account of their own and revocations have none, so that nobody uses up the
 /// means to stop it. A token's tenant is not known here: each of its bearers has an account.
-pub(crate) fn account_of(ask: &ChangeRequestV1, tenant: Option<&str>) -> Option<String> {
-    let ChangeRulesV1::Ask(change) = &ask.change else { return None };
+pub(crate) fn account_of(request: &ChangeRequestV1, tenant: Option<&str>) -> Option<String> {
+    let ChangeRulesV1::Command(change) = &request.change else { return None };
     let what = change.rate_limit_account()?;
     match tenant {
         Some("") => None,
         Some(tenant) => Some(format!("{what} of tenant {tenant:?}")),
-        None => ask.by.contains(':').then(|| format!("{what} of {}", ask.by)),
+        None => request.by.contains(':').then(|| format!("{what} of {}", request.by)),
     }
 }
 
@@ -77,7 +77,7 @@ mod tests {
     use nethical_protocol::control::{HoldScope, HoldSpec};
 
     use super::*;
-    use crate::rules::AskV1;
+    use crate::rules::ControlCommandV1;
 
     #[test]
     fn who_changes_rules_without_end_is_slowed_down_and_others_are_not() {
@@ -94,15 +94,15 @@ mod tests {
 
     #[test]
     fn tokens_are_slowed_down_too_and_nobody_uses_up_the_means_to_stop_it() {
-        let of = |by: &str, tenant, change: AskV1| {
+        let of = |by: &str, tenant, change: ControlCommandV1| {
             account_of(&ChangeRequestV1 { by: by.into(), change: change.into() }, tenant)
         };
-        let rule = || AskV1::RemoveLimit { tenant: "bank".into(), id: "x".into() };
+        let rule = || ControlCommandV1::RemoveLimit { tenant: "bank".into(), id: "x".into() };
         assert!(of("corp:1f", None, rule()).is_some() && of("a1", Some("bank"), rule()).is_some());
         assert!(of("admin-token", None, rule()).is_none() && of("a1", Some(""), rule()).is_none());
-        let hold = AskV1::PlaceHold(HoldSpec::new(HoldScope::Tenant { tenant: "bank".into() }));
+        let hold = ControlCommandV1::PlaceHold(HoldSpec::new(HoldScope::Tenant { tenant: "bank".into() }));
         assert_ne!(of("a1", Some("bank"), hold), of("a1", Some("bank"), rule()));
-        let revoke = AskV1::RevokeCredential { id: "a2".into(), keep_children: false };
+        let revoke = ControlCommandV1::RevokeCredential { id: "a2".into(), keep_children: false };
         assert_eq!(of("a1", Some("bank"), revoke), None);
     }
 }

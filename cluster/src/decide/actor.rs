@@ -19,7 +19,7 @@ use nethical_protocol::limits::STALE_RETRIES_MAX;
 use nethical_protocol::sometimes;
 use nethical_raft::group::ProposeError;
 
-use crate::decide::actor::ask::{Ask, Envelope, Settled};
+use crate::decide::actor::ask::{ActionRequest, Envelope, Settled};
 use crate::decide::actor::command::Observations;
 use crate::decide::actor::repeated_denials::Denials;
 use crate::decide::actor::term::LeaderState;
@@ -79,53 +79,53 @@ impl Actor for AgentActor {
 
 impl AgentState {
     /// Refusal from memory, if the action repeats a denial that is still valid.
-    fn repeated(&self, ask: &Ask) -> Option<Problem> {
+    fn repeated(&self, request: &ActionRequest) -> Option<Problem> {
         if self.denials.is_empty() {
             return None;
         }
-        let (request, _) = content::request_key(&ask.tenant, &ask.action);
-        let actor = command::actor_keys(&ask.tenant, &ask.action.agent);
+        let (key, _) = content::request_key(&request.tenant, &request.action);
+        let actor = command::actor_keys(&request.tenant, &request.action.agent);
         let found =
-            self.denials.stands(&self.leader_state.machine().lock().ledger, &actor, &request, self.leader_state.now());
+            self.denials.stands(&self.leader_state.machine().lock().ledger, &actor, &key, self.leader_state.now());
         let (of, wait) = found?;
         self.leader_state.repeats.count(actor, of);
         Some(repeated_denials::problem(of, wait))
     }
 
     /// Returns the command of an ask, and the time at which its evaluation began.
-    fn evaluate(&mut self, ask: &Ask) -> Result<(CommandV1, Observations, Duration), Problem> {
+    fn evaluate(&mut self, request: &ActionRequest) -> Result<(CommandV1, Observations, Duration), Problem> {
         if self.leader_state.has_ended() {
             return Err(Problem::new(Code::NotLeader, "leadership moved"));
         }
-        if self.leader_state.now() >= ask.deadline {
+        if self.leader_state.now() >= request.deadline {
             return Err(Problem::new(
                 Code::DeadlineBeforeProposal,
                 "the deadline ran out before anything was proposed",
             ));
         }
-        if let Some(problem) = self.repeated(ask) {
+        if let Some(problem) = self.repeated(request) {
             return Err(problem);
         }
         let asked = self.leader_state.now();
-        let (command, counted) = self.builder.build(&self.leader_state, ask)?;
+        let (command, counted) = self.builder.build(&self.leader_state, request)?;
         Ok((command, counted, asked))
     }
 
     fn decide(&mut self, myself: ActorRef<Envelope>, envelope: Envelope) {
-        let (mut ask, evaluated) = envelope.open(|ask| self.evaluate(ask));
+        let (mut request, evaluated) = envelope.open(|request| self.evaluate(request));
         let (command, counted, asked) = match evaluated {
             Ok(evaluated) => evaluated,
-            Err(problem) => return ask.settle(Settled::Problem(problem)),
+            Err(problem) => return request.settle(Settled::Problem(problem)),
         };
-        ask.span.propose(&ask.action.request_id);
+        request.span.propose(&request.action.request_id);
         let (leader_state, denials, is_named) =
             (self.leader_state.clone(), self.denials.clone(), self.is_named.clone());
         // The ask travels with the proposal. If its evaluation was stale, it returns to this actor.
         let done = move |result: ProposalResult| {
             note(&leader_state, counted, &result);
             remember(&leader_state, &denials, asked, &result);
-            tell_name(&leader_state, &is_named, &ask.action.agent, &result);
-            land(&leader_state, myself, ask, result);
+            tell_name(&leader_state, &is_named, &request.action.agent, &result);
+            land(&leader_state, myself, request, result);
         };
         let proposal = Proposal { command, done: Box::new(done) };
         if let Err(refused) = self.leader_state.proposer().propose(proposal) {
@@ -177,35 +177,39 @@ fn note(leader_state: &LeaderState, counted: Observations, result: &ProposalResu
 }
 
 /// Answers an ask after its command was applied, or sends it round again.
-fn land(leader_state: &LeaderState, actor: ActorRef<Envelope>, mut ask: Ask, result: ProposalResult) {
+fn land(leader_state: &LeaderState, actor: ActorRef<Envelope>, mut request: ActionRequest, result: ProposalResult) {
     if let Ok((entry, at)) = &result
         && let OutcomeV1::LeaseShort(short) = &entry.results[*at].outcome
     {
-        return ask.give_back(short.clone());
+        return request.give_back(short.clone());
     }
     match result {
         Ok((entry, at)) if !matches!(entry.results[at].outcome, OutcomeV1::Stale(_)) => {
-            let args_json = std::mem::take(&mut ask.action.args_json);
-            ask.settle(Settled::Applied(entry, at, args_json));
+            let args_json = std::mem::take(&mut request.action.args_json);
+            request.settle(Settled::Applied(entry, at, args_json));
         }
-        Ok(_) if ask.stale < STALE_RETRIES_MAX && leader_state.now() < ask.deadline && !leader_state.has_ended() => {
-            ask.stale += 1;
+        Ok(_)
+            if request.stale < STALE_RETRIES_MAX
+                && leader_state.now() < request.deadline
+                && !leader_state.has_ended() =>
+        {
+            request.stale += 1;
             sometimes!(true, "a stale evaluation was made again");
             metrics::counter!("nethical_stale_evaluations_total").increment(1);
-            ask.span.actor(&ask.action.request_id);
-            Envelope::send(ask, &actor);
+            request.span.actor(&request.action.request_id);
+            Envelope::send(request, &actor);
         }
         Ok(_) => {
             let detail = "the agent changed while its action was evaluated";
-            ask.settle(Settled::Problem(Problem::new(Code::StaleEvaluation, detail).retry_after_ms(100)));
+            request.settle(Settled::Problem(Problem::new(Code::StaleEvaluation, detail).retry_after_ms(100)));
         }
-        Err(ProposeError::Refused(problem)) => ask.settle(Settled::Problem(problem)),
+        Err(ProposeError::Refused(problem)) => request.settle(Settled::Problem(problem)),
         Err(ProposeError::NotLeader) => {
-            ask.settle(Settled::Problem(Problem::new(
+            request.settle(Settled::Problem(Problem::new(
                 Code::NotLeader,
                 "this node does not lead the agent's partition",
             )));
         }
-        Err(_) => ask.settle(Settled::Unknown),
+        Err(_) => request.settle(Settled::Unknown),
     }
 }

@@ -188,9 +188,9 @@ async fn turn(erasure: &Erasure, replica: &PartitionReplica, leader_state: &Lead
     };
     nethical_env::pass(&*erasure.env.clock, "ring.made").await;
     let (own, placed) = (erasure.options.node, erasure.topology.placed(group));
-    let ask = RingKeyRequestV1::Put { group: group.0, order, key };
+    let request = RingKeyRequestV1::Put { group: group.0, order, key };
     let others = placed.iter().filter(|node| **node != own);
-    let kept = join_all(others.map(|node| call(erasure, *node, &ask))).await;
+    let kept = join_all(others.map(|node| call(erasure, *node, &request))).await;
     let holders = 1 + kept.into_iter().filter(|answer| *answer == Some(RingKeyResponseV1::Kept)).count();
     if holders <= placed.len() / 2 {
         return Err(Problem::new(Code::NoQuorum, "too few nodes hold the new key-encryption key"));
@@ -259,9 +259,9 @@ async fn settle(
         erasure.topology.holders(group)
     };
     let asked: Vec<u64> = holders.iter().map(|node| node.0).collect();
-    let ask = RingKeyRequestV1::Held { group: group.0, past: past.clone(), least, asked: asked.clone() };
+    let request = RingKeyRequestV1::Held { group: group.0, past: past.clone(), least, asked: asked.clone() };
     let others: Vec<NodeId> = holders.into_iter().filter(|node| *node != own).collect();
-    let answers = join_all(others.iter().map(|node| call(erasure, *node, &ask))).await;
+    let answers = join_all(others.iter().map(|node| call(erasure, *node, &request))).await;
     let none = Some(RingKeyResponseV1::Held(Vec::new()));
     let mut awaiting: Vec<NodeId> =
         others.into_iter().zip(answers).filter(|(_, answer)| *answer != none).map(|(node, _)| node).collect();
@@ -288,8 +288,8 @@ fn covers(erasure: &Erasure, group: GroupId, asked: &[u64]) -> bool {
     erasure.topology.is_current() && erasure.topology.holders(group).iter().all(is_asked)
 }
 
-async fn call(erasure: &Erasure, node: NodeId, ask: &RingKeyRequestV1) -> Option<RingKeyResponseV1> {
-    erasure.rpc.call(node, ask, TIMEOUT).await.ok()?
+async fn call(erasure: &Erasure, node: NodeId, request: &RingKeyRequestV1) -> Option<RingKeyResponseV1> {
+    erasure.rpc.call(node, request, TIMEOUT).await.ok()?
 }
 
 impl RingKeyRequestV1 {
@@ -305,13 +305,13 @@ async fn answer(
     erasure: &Erasure,
     group: GroupId,
     from: NodeId,
-    ask: RingKeyRequestV1,
+    request: RingKeyRequestV1,
 ) -> Result<RingKeyResponseV1, Failure> {
     let (keys, holders) = (&erasure.keys.ring_keys, erasure.topology.holders(group));
     if !holders.contains(&from) {
         return Err(format!("node {from} keeps no replica of partition {group}").into());
     }
-    match ask {
+    match request {
         RingKeyRequestV1::Put { .. } if !holders.contains(&erasure.options.node) => {
             Err("the partition is not wanted here".into())
         }
@@ -377,7 +377,7 @@ pub type Reports = BTreeMap<u32, Option<GroupErasureV1>>;
 
 /// Asks the leaders of all partitions.
 pub async fn reports(erasure: &Erasure) -> Reports {
-    let answers = erasure.rpc.ask_all(&ErasuresRequestV1 {}, TIMEOUT).await;
+    let answers = erasure.rpc.call_all(&ErasuresRequestV1 {}, TIMEOUT).await;
     let reports = answers.into_iter().filter_map(|(_, reports)| reports).flat_map(|reports| reports.groups);
     let mut reports: BTreeMap<u32, GroupErasureV1> = reports.map(|report| (report.group, report)).collect();
     erasure.topology.partitions().map(|group| (group.0, reports.remove(&group.0))).collect()

@@ -14,7 +14,7 @@ use nethical_protocol::settings::retention::{LegalHoldSpec, LegalScope};
 use crate::control::change::{self, hold_of};
 use crate::control::messages::ChangeRulesV1;
 use crate::erasure::{Erasure, erase};
-use crate::rules::AskV1;
+use crate::rules::ControlCommandV1;
 use crate::rules::legal_holds::{LegalHoldLiftedV1, LegalHoldV1};
 use crate::rules::view::ControlView;
 use crate::runtime::problem::not_found;
@@ -43,7 +43,7 @@ pub async fn set(erasure: Arc<Erasure>, by: &str, spec: LegalHoldSpec) -> Result
 /// Lifts a legal hold. A repeat changes nothing.
 pub async fn lift(erasure: Arc<Erasure>, credential: &str, id: u64, by: String) -> Result<LegalHoldView, Problem> {
     let id = ControlRevision(id);
-    let ack = change::change_by(&erasure.control, credential, AskV1::LiftLegalHold { id, by }).await?;
+    let ack = change::change_by(&erasure.control, credential, ControlCommandV1::LiftLegalHold { id, by }).await?;
     heard(&erasure, ack.revision).await?;
     one(erasure, id).await
 }

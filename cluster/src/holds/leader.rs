@@ -83,25 +83,25 @@ impl HoldAgentRequestV1 {
 fn check_release(
     leader_state: &LeaderState,
     order: &HoldCommandV1,
-    ask: &HoldAgentRequestV1,
+    request: &HoldAgentRequestV1,
     now_ns: u64,
 ) -> Result<(), Problem> {
-    ask.spec.check_release()?;
+    request.spec.check_release()?;
     let machine = leader_state.machine().lock();
     // A repeat of an order whose first answer was lost must still return its record.
     if machine.ledger.has_executed(order) {
         return Ok(());
     }
     let (agent, release) = (machine.ledger.agent_view(&order.actor), machine.ledger.release_of(&order.actor));
-    if !ask.lift {
+    if !request.lift {
         // A hold that has lapsed stays in the ledger until the next entry.
         let has_lapsed = agent.hold.is_some_and(|hold| hold.until_ns != 0 && hold.until_ns <= now_ns);
         return release.filter(|_| !has_lapsed).map_or(Ok(()), |old| check_adopted(old, order));
     }
     if agent.hold.is_none() && agent.status != AgentStatus::Terminated {
-        return Err(Problem::new(Code::NotHeld, format!("{} is not held", ask.spec.scope)));
+        return Err(Problem::new(Code::NotHeld, format!("{} is not held", request.spec.scope)));
     }
-    release.map_or(Ok(()), |release| check_approver(release, order, &ask.spec.approver))
+    release.map_or(Ok(()), |release| check_approver(release, order, &request.spec.approver))
 }
 
 fn check_adopted(old: &Release, order: &HoldCommandV1) -> Result<(), Problem> {

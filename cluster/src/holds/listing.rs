@@ -24,15 +24,15 @@ use crate::control::change::change_by;
 use crate::holds::Holds;
 use crate::holds::messages::{HeldAgentV1, HeldAgentsRequestV1, HeldAgentsResponseV1, HeldAgentsV1};
 use crate::holds::seen::nearest;
-use crate::replicas::leaders::{ask_leaders, confirmed_local_leader};
-use crate::rules::AskV1;
+use crate::replicas::leaders::{call_leaders, confirmed_local_leader};
+use crate::rules::ControlCommandV1;
 use crate::rules::view::{ControlView, HeldScope};
 use crate::runtime::rpc::REQUEST_TIMEOUT;
 
 /// Default page size.
 const PAGE_DEFAULT: usize = 50;
 /// Time limit for a partition's leader.
-const ASK_TIMEOUT: Duration = Duration::from_secs(5);
+const RPC_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Start of a page: after an order from the cluster's rules, or after one on an agent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -66,10 +66,10 @@ pub async fn list(holds: Arc<Holds>, query: HoldQuery) -> Result<HoldList, Probl
     let (view, after) = (holds.rules.view(), After::parse(query.cursor.as_deref())?);
     let tenant = holds.rules.tenant_filter(query.tenant.as_deref())?;
     let count = limit as u64 + 1;
-    let ask =
+    let request =
         |group: GroupId| Some((group, HeldAgentsRequestV1 { group, after: after.in_group(group)?, tenant, count }));
-    let asks = holds.topology.partitions().filter_map(ask).collect();
-    let (responses, awaiting) = ask_leaders(&holds.replicas, asks, ASK_TIMEOUT).await;
+    let asks = holds.topology.partitions().filter_map(request).collect();
+    let (responses, awaiting) = call_leaders(&holds.replicas, asks, RPC_TIMEOUT).await;
     let mut page = match after {
         After::Revision(after) => of_rules(&holds, &view, after, &query, (&responses, &awaiting)),
         After::Record(_) => Vec::new(),
@@ -215,7 +215,7 @@ fn of_agent(held: &HeldAgentV1, tenant: String, since_ns: Option<u64>, body: Opt
 /// `not-held` if there was none.
 /// Returns the reason too if a hold remains that this caller may not lift.
 pub async fn lift_all(holds: &Arc<Holds>, by: &str, spec: &HoldSpec) -> Result<(ControlAck, Option<String>), Problem> {
-    let lift = || change_by(&holds.control, by, AskV1::LiftHold(spec.clone()));
+    let lift = || change_by(&holds.control, by, ControlCommandV1::LiftHold(spec.clone()));
     let mut ack = lift().await?;
     for _ in 0..HOLDS_MAX {
         match lift().await {

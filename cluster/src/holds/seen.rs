@@ -30,7 +30,7 @@ use crate::audit::reader::{entry, query};
 use crate::control::pump;
 use crate::holds::Holds;
 use crate::holds::messages::{HasActedRequestV1, HasActedResponseV1};
-use crate::replicas::leaders::{ask_leader, confirmed_local_leader, group_of_agent};
+use crate::replicas::leaders::{call_leader, confirmed_local_leader, group_of_agent};
 use crate::rules::tools::{canonical_id, is_pattern};
 use crate::rules::view::Tenant;
 
@@ -81,7 +81,7 @@ pub async fn check(holds: &Arc<Holds>, spec: &HoldSpec) -> Result<Option<String>
         _ => holds.topology.partitions().collect(),
     };
     let any: Vec<Filter> = filters(holds, scope, tenant.as_deref());
-    let asked: FuturesUnordered<_> = groups.into_iter().map(|group| ask(holds, group, any.clone())).collect();
+    let asked: FuturesUnordered<_> = groups.into_iter().map(|group| query_group(holds, group, any.clone())).collect();
     match first_word(asked).await {
         MatchResult::Seen => Ok(None),
         MatchResult::Never => nobody(holds, scope, tenant.as_deref()).await,
@@ -151,9 +151,9 @@ async fn first_word(mut asked: impl Stream<Item = (u32, Option<bool>)> + Unpin) 
     if unsure.is_empty() { MatchResult::Never } else { MatchResult::Unsure(unsure) }
 }
 
-async fn ask(holds: &Arc<Holds>, group: GroupId, any: Vec<Filter>) -> (u32, Option<bool>) {
-    let ask = HasActedRequestV1 { group, any };
-    (group.0, ask_leader(&holds.replicas, group, &ask, TIMEOUT).await.ok().flatten())
+async fn query_group(holds: &Arc<Holds>, group: GroupId, any: Vec<Filter>) -> (u32, Option<bool>) {
+    let request = HasActedRequestV1 { group, any };
+    (group.0, call_leader(&holds.replicas, group, &request, TIMEOUT).await.ok().flatten())
 }
 
 impl HasActedRequestV1 {

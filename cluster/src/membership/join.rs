@@ -40,13 +40,13 @@ impl Ready {
         current.map(|(replica, _)| *replica).filter(is_matched).collect()
     }
 
-    fn note(&self, ask: &JoinRequestV2) {
+    fn note(&self, request: &JoinRequestV2) {
         let mut all = self.0.lock();
-        let ready = all.entry(ask.group).or_default();
-        if ask.is_ready {
-            ready.insert(ask.replica, (ask.applied_term, ask.applied));
+        let ready = all.entry(request.group).or_default();
+        if request.is_ready {
+            ready.insert(request.replica, (request.applied_term, request.applied));
         } else {
-            ready.remove(&ask.replica);
+            ready.remove(&request.replica);
         }
     }
 

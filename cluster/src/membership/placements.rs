@@ -68,10 +68,10 @@ struct Reports(BTreeMap<NodeId, Vec<ReplicaV1>>);
 
 impl Reports {
     async fn collect(membership: &Arc<Membership>) -> Self {
-        let ask = |node| async move {
-            Some((node, membership.rpc.ask(node, &ReplicasRequestV1 {}, TIMEOUT).await?.replicas))
+        let request = |node| async move {
+            Some((node, membership.rpc.call_any(node, &ReplicasRequestV1 {}, TIMEOUT).await?.replicas))
         };
-        Self(join_all(present(membership).into_iter().map(ask)).await.into_iter().flatten().collect())
+        Self(join_all(present(membership).into_iter().map(request)).await.into_iter().flatten().collect())
     }
 
     fn of(&self, group: GroupId) -> impl Iterator<Item = (NodeId, &ReplicaV1)> {

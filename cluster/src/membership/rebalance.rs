@@ -18,7 +18,7 @@ use crate::membership::Membership;
 use crate::membership::placements::present;
 use crate::replicas::leaders::{confirmed_leader, control_led_here};
 use crate::rules::topology::TopologyChangeV1;
-use crate::rules::{self, AskV1};
+use crate::rules::{self, ControlCommandV1};
 
 /// Interval between two rounds.
 const ROUND: Duration = Duration::from_secs(1);
@@ -79,8 +79,8 @@ async fn step(membership: &Arc<Membership>, stale: Option<NodeId>) {
     let ended = stale.map(|node| Change::Became { node, state: MemberState::Left });
     let Some(next) = ended.or_else(|| topology.next(&present, &membership.machine.short())) else { return };
     tracing::info!(change = ?next, "the topology changes");
-    let ask = AskV1::Topology(TopologyChangeV1 { bootstrapped: Some(topology), change: next });
-    match propose_here(&membership.control, &control, "", ask).await {
+    let request = ControlCommandV1::Topology(TopologyChangeV1 { bootstrapped: Some(topology), change: next });
+    match propose_here(&membership.control, &control, "", request).await {
         Ok(_) => sometimes!(true, "a partition was placed on other nodes"),
         Err(problem) => tracing::debug!(%problem, "the topology changes later"),
     }

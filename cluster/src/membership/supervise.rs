@@ -121,7 +121,7 @@ async fn find_bootstrap(membership: &Membership) -> Option<BootstrapRecordV1> {
 
 async fn ask_bootstrap(membership: &Membership) -> Option<BootstrapRecordV1> {
     for peer in membership.topology.peers() {
-        let found = membership.rpc.ask(peer, &BootstrapRequestV1 {}, PROBE_TIMEOUT).await.flatten();
+        let found = membership.rpc.call_any(peer, &BootstrapRequestV1 {}, PROBE_TIMEOUT).await.flatten();
         if found.is_some() {
             return found;
         }

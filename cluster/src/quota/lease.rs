@@ -21,7 +21,7 @@ use crate::decide::actor::term::LeaderState;
 use crate::decide::replica::PartitionReplica;
 use crate::quota::Quota;
 use crate::quota::messages::{LeaseRequestV1, LeaseResponseV1, RecallRequestV1, RecallResponseV1};
-use crate::replicas::leaders::{ask_leader, local_leader};
+use crate::replicas::leaders::{call_leader, local_leader};
 use crate::replicas::meta;
 use crate::runtime::rpc::LeaderError;
 
@@ -54,7 +54,7 @@ pub async fn fetch_all(
     leader_state: &Arc<LeaderState>,
     asks: Vec<LeaseDemandV1>,
 ) -> Result<(), Problem> {
-    let fetched = join_all(asks.iter().map(|ask| fetch(quota, leader_state, *ask))).await;
+    let fetched = join_all(asks.iter().map(|request| fetch(quota, leader_state, *request))).await;
     let refused = fetched.iter().filter(|fetched| matches!(fetched, Ok(LeaseOutcome::Refused))).count();
     sometimes!(asks.len() > 1 && refused == 0, "shares of several limits came in one round");
     sometimes!(refused > 1, "several parents refused in one round");
@@ -67,11 +67,11 @@ pub async fn fetch_all(
 async fn fetch(
     quota: &Arc<Quota>,
     leader_state: &Arc<LeaderState>,
-    ask: LeaseDemandV1,
+    request: LeaseDemandV1,
 ) -> Result<LeaseOutcome, Problem> {
-    let (mut receiver, is_first) = leader_state.fetches.join(&ask);
+    let (mut receiver, is_first) = leader_state.fetches.join(&request);
     if is_first {
-        quota.env.scope.spawn(fetch_and_tell(quota.clone(), leader_state.clone(), place_of(&ask)));
+        quota.env.scope.spawn(fetch_and_tell(quota.clone(), leader_state.clone(), place_of(&request)));
     }
     let answer = receiver.wait_for(Option::is_some).await.map(|fetched| fetched.clone());
     answer.ok().flatten().unwrap_or_else(|| Err(unavailable("this leader ended")))
@@ -81,23 +81,28 @@ async fn fetch(
 /// go to the log. If one is lost, the next such action asks again.
 pub fn fetch_ahead(quota: &Arc<Quota>, leader_state: &Arc<LeaderState>, ahead: &[LeasePrefetchV1]) {
     for one in ahead {
-        let ask = leader_state.machine().lock().ledger.prefetch_request(one);
-        if let Some(ask) = ask.filter(|ask| leader_state.fetches.join_ahead(*ask)) {
-            quota.env.scope.spawn(fetch_and_tell(quota.clone(), leader_state.clone(), place_of(&ask)));
+        let request = leader_state.machine().lock().ledger.prefetch_request(one);
+        if let Some(request) = request.filter(|request| leader_state.fetches.join_ahead(*request)) {
+            quota.env.scope.spawn(fetch_and_tell(quota.clone(), leader_state.clone(), place_of(&request)));
         }
     }
 }
 
 /// Sends requests until there are no more.
 async fn fetch_and_tell(quota: Arc<Quota>, leader_state: Arc<LeaderState>, lease_key: (LeaseKey, bool)) {
-    while let Some(PendingLeaseRequest { mut ask, tell, is_ahead }) = leader_state.fetches.next(&lease_key) {
+    while let Some(PendingLeaseRequest { mut request, tell, is_ahead }) = leader_state.fetches.next(&lease_key) {
         if is_ahead {
-            tell_ahead(&quota, &leader_state, LeasePrefetchV1 { lease: ask.lease, is_critical: ask.is_critical }).await;
+            tell_ahead(
+                &quota,
+                &leader_state,
+                LeasePrefetchV1 { lease: request.lease, is_critical: request.is_critical },
+            )
+            .await;
             continue;
         }
         // Updates the counters, because more may have been used or received since.
-        ask.counters = leader_state.machine().lock().ledger.share(&ask.lease).counters;
-        let fetched = fetch_once(&quota, &leader_state, ask).await;
+        request.counters = leader_state.machine().lock().ledger.share(&request.lease).counters;
+        let fetched = fetch_once(&quota, &leader_state, request).await;
         sometimes!(fetched.is_err(), "a lease was not to be had");
         tell.send_replace(Some(fetched));
     }
@@ -110,12 +115,12 @@ async fn tell_ahead(quota: &Arc<Quota>, leader_state: &Arc<LeaderState>, ahead: 
         let machine = leader_state.machine().lock();
         (machine.ledger.prefetch_request(&ahead), machine.ledger.share(&ahead.lease).counters)
     };
-    let (Some(ask), _) = now() else { return };
-    let fetched = fetch_once(quota, leader_state, ask).await;
+    let (Some(request), _) = now() else { return };
+    let fetched = fetch_once(quota, leader_state, request).await;
     sometimes!(fetched.is_err(), "a lease was not to be had");
     let (again, receiver) = now();
     if let (Ok(_), Some(again)) = (fetched, again)
-        && receiver.born_ns != ask.counters.born_ns
+        && receiver.born_ns != request.counters.born_ns
         && receiver.debt() > 0
     {
         sometimes!(true, "a share's new life took over what was owed");
@@ -126,15 +131,15 @@ async fn tell_ahead(quota: &Arc<Quota>, leader_state: &Arc<LeaderState>, ahead: 
 async fn fetch_once(
     quota: &Arc<Quota>,
     leader_state: &LeaderState,
-    ask: LeaseDemandV1,
+    request: LeaseDemandV1,
 ) -> Result<LeaseOutcome, Problem> {
     let bootstrap_record =
         quota.topology.bootstrap_record().ok_or_else(|| unavailable("this node has not joined its cluster yet"))?;
-    let parent = meta::group_of(&bootstrap_record, ask.lease.slot);
-    let question = LeaseRequestV1 { group: parent, ask };
-    let take = ask_leader(&quota.replicas, parent, &question, PARENT_TIMEOUT).await;
+    let parent = meta::group_of(&bootstrap_record, request.lease.slot);
+    let message = LeaseRequestV1 { group: parent, request };
+    let take = call_leader(&quota.replicas, parent, &message, PARENT_TIMEOUT).await;
     let take = take.map_err(|problem| unavailable(&problem.detail))?;
-    if take.lease != ask.lease {
+    if take.lease != request.lease {
         return Err(unavailable("the parent answered for another limit"));
     }
     let replica = quota
@@ -160,7 +165,7 @@ impl LeaseRequestV1 {
     /// Answers a child's request, if this node leads the parent group.
     pub(crate) async fn handle(self, quota: Arc<Quota>, _: NodeId) -> LeaseResponseV1 {
         let (replica, leader_state) = local_leader(&quota.replicas, self.group)?;
-        grant(&quota, &replica, &leader_state, self.ask)
+        grant(&quota, &replica, &leader_state, self.request)
             .await
             .map_err(|why| Problem::new(Code::LeaseUnavailable, why).into())
     }
@@ -172,18 +177,18 @@ async fn grant(
     quota: &Arc<Quota>,
     replica: &PartitionReplica,
     leader_state: &LeaderState,
-    ask: LeaseDemandV1,
+    request: LeaseDemandV1,
 ) -> Result<LeaseTakeV1, String> {
-    let first = granted_in(replica, leader_state, ask).await?;
-    if first.covers(&ask) {
-        return Ok(first.take(&ask, false));
+    let first = granted_in(replica, leader_state, request).await?;
+    if first.covers(&request) {
+        return Ok(first.take(&request, false));
     }
     let now = quota.env.clock.now();
-    if leader_state.fetches.is_drained(&ask, now) {
+    if leader_state.fetches.is_drained(&request, now) {
         sometimes!(true, "a lease was refused without another recall");
-        return Ok(first.take(&ask, true));
+        return Ok(first.take(&request, true));
     }
-    let rest = first.rest_of(&ask);
+    let rest = first.rest_of(&request);
     let freed = join_all(first.others.iter().map(|child| freed_by(quota, replica, leader_state, (*child, rest)))).await;
     let everybody = freed.iter().all(Option::is_some);
     let came_back = freed.iter().flatten().any(|noted| noted.freed > 0);
@@ -192,14 +197,14 @@ async fn grant(
     let again = if came_back { granted_in(replica, leader_state, rest).await } else { Ok(first) };
     let again = again.map(|again| Answered { used: again.used.max(used), ..again });
     match again {
-        Ok(again) if again.covers(&ask) => Ok(again.take(&ask, false)),
+        Ok(again) if again.covers(&request) => Ok(again.take(&request, false)),
         // Only if every group has answered, it is certain that nothing is left.
         Ok(again) if everybody => {
-            sometimes!(again.given(&ask) > 0, "a parent had less left than who waited needed");
-            leader_state.fetches.note_drained(&ask, now);
-            Ok(again.take(&ask, true))
+            sometimes!(again.given(&request) > 0, "a parent had less left than who waited needed");
+            leader_state.fetches.note_drained(&request, now);
+            Ok(again.take(&request, true))
         }
-        Ok(again) if again.given(&ask) > 0 => Ok(again.take(&ask, false)),
+        Ok(again) if again.given(&request) > 0 => Ok(again.take(&request, false)),
         Ok(_) => Err("a partition that may hold some of the limit does not answer".to_owned()),
         Err(why) => Err(why),
     }
@@ -211,12 +216,12 @@ async fn freed_by(
     quota: &Arc<Quota>,
     replica: &PartitionReplica,
     leader_state: &LeaderState,
-    (child, ask): (u32, LeaseDemandV1),
+    (child, request): (u32, LeaseDemandV1),
 ) -> Option<Answered> {
-    let recall = RecallRequestV1 { group: GroupId(child), lease: ask.lease };
-    let counters = ask_leader(&quota.replicas, recall.group, &recall, RECALL_TIMEOUT).await.ok()?;
+    let recall = RecallRequestV1 { group: GroupId(child), lease: request.lease };
+    let counters = call_leader(&quota.replicas, recall.group, &recall, RECALL_TIMEOUT).await.ok()?;
     let (need, waiting, want, pinned, spends) = (0, 0, 0, 0, 0);
-    let noted = LeaseDemandV1 { child, counters, need, waiting, want, pinned, spends, ..ask };
+    let noted = LeaseDemandV1 { child, counters, need, waiting, want, pinned, spends, ..request };
     granted_in(replica, leader_state, noted).await.ok()
 }
 
@@ -232,42 +237,42 @@ struct Answered {
 
 impl Answered {
     /// Units that the child may use beyond those it knew of.
-    fn given(&self, ask: &LeaseDemandV1) -> u64 {
-        let known = if self.life_ns.0 == ask.counters.born_ns { ask.counters.granted } else { 0 };
+    fn given(&self, request: &LeaseDemandV1) -> u64 {
+        let known = if self.life_ns.0 == request.counters.born_ns { request.counters.granted } else { 0 };
         self.granted.saturating_sub(known)
     }
 
     /// True if the grant is enough for everything waiting at the child.
-    fn covers(&self, ask: &LeaseDemandV1) -> bool {
-        self.given(ask) >= ask.waiting
+    fn covers(&self, request: &LeaseDemandV1) -> bool {
+        self.given(request) >= request.waiting
     }
 
     /// Request for the remaining need, as the child would send it after receiving this grant.
-    fn rest_of(&self, ask: &LeaseDemandV1) -> LeaseDemandV1 {
-        let given = self.given(ask);
+    fn rest_of(&self, request: &LeaseDemandV1) -> LeaseDemandV1 {
+        let given = self.given(request);
         if given == 0 {
-            return *ask;
+            return *request;
         }
         let born_ns = self.life_ns.0;
-        let reported = if born_ns == ask.counters.born_ns { ask.counters } else { CountersV1::default() };
-        let waiting = ask.waiting.saturating_sub(given);
+        let reported = if born_ns == request.counters.born_ns { request.counters } else { CountersV1::default() };
+        let waiting = request.waiting.saturating_sub(given);
         let counters = CountersV1 { born_ns, granted: self.granted, ..reported };
-        LeaseDemandV1 { counters, need: ask.need.min(waiting), waiting, want: waiting, ..*ask }
+        LeaseDemandV1 { counters, need: request.need.min(waiting), waiting, want: waiting, ..*request }
     }
 
-    fn take(&self, ask: &LeaseDemandV1, refused: bool) -> LeaseTakeV1 {
+    fn take(&self, request: &LeaseDemandV1, refused: bool) -> LeaseTakeV1 {
         let Self { life_ns, granted, wait_ns, used, .. } = *self;
         LeaseTakeV1 {
-            lease: ask.lease,
+            lease: request.lease,
             life_ns,
             granted,
             refused,
             wait_ns,
-            is_critical: ask.is_critical,
-            pinned: ask.pinned,
-            pinned_ns: ask.pinned_ns,
+            is_critical: request.is_critical,
+            pinned: request.pinned,
+            pinned_ns: request.pinned_ns,
             used,
-            told: ask.counters.spent,
+            told: request.counters.spent,
         }
     }
 }
@@ -276,9 +281,9 @@ impl Answered {
 async fn granted_in(
     replica: &PartitionReplica,
     leader_state: &LeaderState,
-    ask: LeaseDemandV1,
+    request: LeaseDemandV1,
 ) -> Result<Answered, String> {
-    let proposed = replica.propose(leader_state, HeaderV1::LeaseGrant(ask), Vec::new(), PROPOSE_TIMEOUT).await;
+    let proposed = replica.propose(leader_state, HeaderV1::LeaseGrant(request), Vec::new(), PROPOSE_TIMEOUT).await;
     let (entry, at) = proposed.map_err(|problem| problem.detail)?;
     match entry.results[at].outcome.clone() {
         OutcomeV1::LeaseGranted { life_ns, granted, freed, wait_ns, others, used } => {

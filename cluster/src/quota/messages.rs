@@ -22,7 +22,7 @@ message! {
         /// Group of the lease's parent.
         pub group: GroupId,
         /// Requested share.
-        pub ask: LeaseDemandV1,
+        pub request: LeaseDemandV1,
     }
 
     /// Asks a child to return the units that it does not use.

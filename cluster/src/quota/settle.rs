@@ -34,12 +34,12 @@ async fn settle_here(
     quota: &Quota,
     replica: &PartitionReplica,
     leader_state: &LeaderState,
-    ask: &SettleRequestV1,
+    request: &SettleRequestV1,
 ) -> Result<Settlement, Problem> {
-    let decided = decision_leaf(quota, replica, ask.decision).await?;
+    let decided = decision_leaf(quota, replica, request.decision).await?;
     let view = quota.rules.view();
     let tenant = view.tenant_of(decided.tenant)?;
-    let settle = settle_of(&tenant, &decided, ask)?;
+    let settle = settle_of(&tenant, &decided, request)?;
     let (entry, at) =
         replica.propose(leader_state, HeaderV1::SettleReservation(settle), Vec::new(), REQUEST_TIMEOUT).await?;
     let cluster = &quota.options.cluster;
@@ -49,11 +49,11 @@ async fn settle_here(
             (LeafV1::clone(&record.leaf), record.hash, false, true)
         }
         OutcomeV1::Duplicate { leaf_index } | OutcomeV1::Conflict { leaf_index } => {
-            let (leaf, hash) = quota.reader.leaf(ask.decision.log.group, *leaf_index).await?;
+            let (leaf, hash) = quota.reader.leaf(request.decision.log.group, *leaf_index).await?;
             (leaf, hash, true, matches!(entry.results[at].outcome, OutcomeV1::Duplicate { .. }))
         }
         OutcomeV1::Stale(_) => return Err(Problem::new(Code::NotLeader, "leadership moved")),
-        _ => return Err(forgotten(ask.decision)),
+        _ => return Err(forgotten(request.decision)),
     };
     let LeafEvent::ReservationEnded(ended) = &leaf.event else {
         return Err(Problem::new(Code::Internal, format!("leaf {} is not a reservation's end", leaf.leaf_index)));
@@ -85,30 +85,30 @@ async fn decision_leaf(quota: &Quota, replica: &PartitionReplica, id: DecisionId
 }
 
 /// Creates the command. It contains units as keyed ids, and each must have been reserved.
-fn settle_of(tenant: &Tenant, decided: &DecisionLeaf, ask: &SettleRequestV1) -> Result<SettleV1, Problem> {
+fn settle_of(tenant: &Tenant, decided: &DecisionLeaf, request: &SettleRequestV1) -> Result<SettleV1, Problem> {
     let costs = decided.costs.iter().enumerate();
     let reserved: Vec<KeyedId> =
         costs.filter(|(at, _)| decided.reserved >> at & 1 == 1).map(|(_, (unit, _))| *unit).collect();
-    let used_costs: &[(String, u64)] = match &ask.outcome {
+    let used_costs: &[(String, u64)] = match &request.outcome {
         ActionOutcome::Used(used) => used,
         ActionOutcome::Released => &[],
     };
-    let is_release = ask.outcome == ActionOutcome::Released;
+    let is_release = request.outcome == ActionOutcome::Released;
     let mut used = Vec::with_capacity(used_costs.len());
     let mut text = Vec::new();
     for (name, amount) in used_costs {
         let unit = tenant.keys.keyed_id("unit", name);
         if !reserved.contains(&unit) {
-            let detail = format!("decision {} reserved no {name:?}", ask.decision);
+            let detail = format!("decision {} reserved no {name:?}", request.decision);
             return Err(Problem::new(Code::MalformedRequest, detail));
         }
         used.push((unit, *amount));
         text.extend_from_slice(&unit.0);
         text.extend_from_slice(&amount.to_le_bytes());
     }
-    let index = ask.decision.leaf_index.to_le_bytes();
+    let index = request.decision.leaf_index.to_le_bytes();
     let content = tenant.keys.content_mac(&[b"settle", &index, &[u8::from(is_release)], &text]);
-    let (slot, tenant, decision) = (Slot(decided.slot), decided.tenant, ask.decision.leaf_index);
+    let (slot, tenant, decision) = (Slot(decided.slot), decided.tenant, request.decision.leaf_index);
     Ok(SettleV1 { slot, tenant, decision, content, is_release, used })
 }
 
@@ -144,9 +144,9 @@ mod tests {
         let costs = ["requests", "tokens", "usd"].map(|unit| (tenant.keys.keyed_id("unit", unit), 5)).to_vec();
         let decided = DecisionLeaf { slot: 9, costs, reserved: 0b110, ..DecisionLeaf::default() };
         let log = LogId { group: GroupId(2), era: 1 };
-        let ask = SettleRequestV1 { decision: DecisionId { log, leaf_index: 42 }, outcome };
-        let travelled = SettleRequestV1::from_bytes(&ask.to_bytes()).expect("our own bytes");
-        assert_eq!(travelled, ask);
+        let request = SettleRequestV1 { decision: DecisionId { log, leaf_index: 42 }, outcome };
+        let travelled = SettleRequestV1::from_bytes(&request.to_bytes()).expect("our own bytes");
+        assert_eq!(travelled, request);
         settle_of(&tenant, &decided, &travelled)
     }
 

@@ -34,13 +34,13 @@ use crate::quota::Quota;
 use crate::quota::messages::{
     LeaseTotalsRequestV1, LeaseTotalsResponseV1, SharesRequestV1, SharesResponseV1, UsageRequestV1, UsageResponseV1,
 };
-use crate::replicas::leaders::{ask_leader, ask_leaders, confirmed_local_leader, group_of_agent};
+use crate::replicas::leaders::{call_leader, call_leaders, confirmed_local_leader, group_of_agent};
 use crate::replicas::meta;
 use crate::rules::tools::is_pattern;
 use crate::runtime::rpc::{LeaderError, REQUEST_TIMEOUT};
 
 /// Time limit for a partition's leader.
-const ASK_TIMEOUT: Duration = Duration::from_secs(2);
+const RPC_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time limit for finding the agent's last decision.
 const LOOK_TIMEOUT: Duration = Duration::from_secs(1);
 /// Kind byte of a decision leaf.
@@ -50,8 +50,8 @@ const DECISION: u8 = 1;
 pub async fn of(quota: Arc<Quota>, query: UsageQuery) -> Result<Vec<LimitUsage>, Problem> {
     let UsageQuery { tenant, agent, user } = query;
     let group = group_of_agent(&quota.replicas, &tenant, &agent)?;
-    let ask = UsageRequestV1 { tenant, agent, user };
-    let (limits, last) = ask_leader(&quota.replicas, group, &ask, REQUEST_TIMEOUT).await?;
+    let request = UsageRequestV1 { tenant, agent, user };
+    let (limits, last) = call_leader(&quota.replicas, group, &request, REQUEST_TIMEOUT).await?;
     let leases: Vec<LeaseKey> = limits.iter().filter_map(|limit| limit.lease).collect();
     let (wholes, silent) = if leases.is_empty() { Default::default() } else { wholes(&quota, &leases).await };
     let view = quota.rules.view();
@@ -64,7 +64,7 @@ pub async fn of(quota: Arc<Quota>, query: UsageQuery) -> Result<Vec<LimitUsage>,
         };
         usage
             .iter_mut()
-            .for_each(|usage| usage.counted = counted(&usage.limit, last.is_some(), action.as_ref(), &ask.user));
+            .for_each(|usage| usage.counted = counted(&usage.limit, last.is_some(), action.as_ref(), &request.user));
     }
     Ok(usage)
 }
@@ -126,9 +126,9 @@ type LeaseCounters = (LeaseKey, Vec<(u32, CountersV1)>);
 /// Total usage of leases over all partitions, from the parents that answer. Also returns the silent
 /// groups.
 async fn wholes(quota: &Arc<Quota>, leases: &[LeaseKey]) -> (BTreeMap<LeaseKey, TotalUsageV1>, Vec<u32>) {
-    let ask = |group: GroupId| (group, SharesRequestV1 { group, leases: leases.to_vec() });
-    let asks = quota.topology.partitions().map(ask).collect();
-    let (shares, mut silent) = ask_leaders(&quota.replicas, asks, ASK_TIMEOUT).await;
+    let request = |group: GroupId| (group, SharesRequestV1 { group, leases: leases.to_vec() });
+    let asks = quota.topology.partitions().map(request).collect();
+    let (shares, mut silent) = call_leaders(&quota.replicas, asks, RPC_TIMEOUT).await;
     let mut asks: BTreeMap<GroupId, Vec<LeaseCounters>> = BTreeMap::new();
     for (at, lease) in leases.iter().enumerate() {
         let told = shares.iter().filter_map(|(group, told)| Some((group.0, *told.get(at)?)));
@@ -151,13 +151,13 @@ async fn wholes(quota: &Arc<Quota>, leases: &[LeaseKey]) -> (BTreeMap<LeaseKey, 
 }
 
 /// Asks one parent, in as many messages as the counters of all partitions need.
-async fn whole(quota: &Arc<Quota>, mut ask: LeaseTotalsRequestV1) -> Option<Vec<(LeaseKey, TotalUsageV1)>> {
+async fn whole(quota: &Arc<Quota>, mut request: LeaseTotalsRequestV1) -> Option<Vec<(LeaseKey, TotalUsageV1)>> {
     let mut found = Vec::new();
-    while !ask.told.is_empty() {
-        let rest = ask.told.split_off(page_len(&ask.told, MESSAGE_PAGE_BYTES_MAX));
-        let wholes = ask_leader(&quota.replicas, ask.group, &ask, ASK_TIMEOUT).await.ok()?;
-        found.extend(ask.told.iter().zip(wholes).filter_map(|((lease, _), whole)| Some((*lease, whole?))));
-        ask.told = rest;
+    while !request.told.is_empty() {
+        let rest = request.told.split_off(page_len(&request.told, MESSAGE_PAGE_BYTES_MAX));
+        let wholes = call_leader(&quota.replicas, request.group, &request, RPC_TIMEOUT).await.ok()?;
+        found.extend(request.told.iter().zip(wholes).filter_map(|((lease, _), whole)| Some((*lease, whole?))));
+        request.told = rest;
     }
     Some(found)
 }
@@ -199,7 +199,7 @@ async fn last_decision(quota: &Quota, replica: &PartitionReplica, actor: &ActorK
 impl SharesRequestV1 {
     /// Answers with a group's shares of leases, if a quorum has confirmed this node as its leader.
     pub(crate) async fn handle(self, quota: Arc<Quota>, _: NodeId) -> SharesResponseV1 {
-        let (replica, _) = confirmed_local_leader(&quota.replicas, self.group, ASK_TIMEOUT).await?;
+        let (replica, _) = confirmed_local_leader(&quota.replicas, self.group, RPC_TIMEOUT).await?;
         let (machine, now_ns) = (replica.machine.lock(), quota.env.clock.wall_ns());
         // Debts older than the allowed period are dropped, here as in the parent.
         let lives = |share: &Share| share.counters.debt() == share.debt(now_ns);
@@ -213,7 +213,7 @@ impl LeaseTotalsRequestV1 {
     /// Answers with the total usage of leases, if a quorum has confirmed this node as leader of
     /// their parent group.
     pub(crate) async fn handle(self, quota: Arc<Quota>, _: NodeId) -> LeaseTotalsResponseV1 {
-        let (replica, _) = confirmed_local_leader(&quota.replicas, self.group, ASK_TIMEOUT).await?;
+        let (replica, _) = confirmed_local_leader(&quota.replicas, self.group, RPC_TIMEOUT).await?;
         let (machine, now_ns) = (replica.machine.lock(), quota.env.clock.wall_ns());
         let wholes = self.told.iter().map(|(lease, reported)| machine.ledger.whole(lease, reported, now_ns));
         Ok(wholes.collect())

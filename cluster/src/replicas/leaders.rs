@@ -139,10 +139,10 @@ pub(crate) async fn confirmed_leader(replicas: &LocalReplicas) -> Result<SystemR
 /// # Errors
 /// The leader's problem, or `no-quorum` if no leader answered in time. The question may then still
 /// have been processed.
-pub async fn ask_leader<T, Q: RpcRequest<Response = LeaderResponse<T>>>(
+pub async fn call_leader<T, Q: RpcRequest<Response = LeaderResponse<T>>>(
     replicas: &Arc<LocalReplicas>,
     group: GroupId,
-    question: &Q,
+    request: &Q,
     max_wait: Duration,
 ) -> Result<T, Problem> {
     let (clock, own) = (&replicas.env.clock, replicas.options.node);
@@ -152,7 +152,7 @@ pub async fn ask_leader<T, Q: RpcRequest<Response = LeaderResponse<T>>>(
     let mut holders = replicas.topology.holders(group).into_iter().cycle();
     while clock.now() < until {
         let to = hint.take().or_else(|| replicas.known_leader(group)).or_else(|| holders.next()).unwrap_or(own);
-        let asked = replicas.rpc.ask(to, question, until.saturating_sub(clock.now()));
+        let asked = replicas.rpc.call_any(to, request, until.saturating_sub(clock.now()));
         let answer = replicas.while_leading(group, to, asked).await.flatten();
         match answer {
             Some(Ok(value)) => return Ok(value),
@@ -167,15 +167,15 @@ pub async fn ask_leader<T, Q: RpcRequest<Response = LeaderResponse<T>>>(
 
 /// Asks the leaders of several groups at once (scatter-gather). Returns their answers, and the
 /// groups that gave none.
-pub async fn ask_leaders<T, Q: RpcRequest<Response = LeaderResponse<T>>>(
+pub async fn call_leaders<T, Q: RpcRequest<Response = LeaderResponse<T>>>(
     replicas: &Arc<LocalReplicas>,
-    questions: BTreeMap<GroupId, Q>,
+    requests: BTreeMap<GroupId, Q>,
     max_wait: Duration,
 ) -> (BTreeMap<GroupId, T>, Vec<u32>) {
-    let asked = questions.iter().map(|(group, question)| ask_leader(replicas, *group, question, max_wait));
+    let asked = requests.iter().map(|(group, request)| call_leader(replicas, *group, request, max_wait));
     let responses = join_all(asked).await;
     let (mut answers, mut awaiting) = (BTreeMap::new(), Vec::new());
-    for (group, response) in questions.into_keys().zip(responses) {
+    for (group, response) in requests.into_keys().zip(responses) {
         if let Ok(answer) = response {
             answers.insert(group, answer);
         } else {

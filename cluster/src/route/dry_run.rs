@@ -22,7 +22,7 @@ use crate::decide::actor::command::Builder;
 use crate::decide::actor::term::LeaderState;
 use crate::decide::apply::leaf;
 use crate::decide::reply::{Words, bundle_of, dry_run_of};
-use crate::replicas::leaders::{ask_leader, confirmed_local_leader};
+use crate::replicas::leaders::{call_leader, confirmed_local_leader};
 use crate::route::here::{agents_full, danger_of, tell_danger};
 use crate::route::messages::{DryRunRequestV1, DryRunResponseV1};
 use crate::route::{Decider, GroupBatch, Router};
@@ -40,7 +40,9 @@ impl Decider {
             let missing = || Err(Problem::new(Code::Internal, "the question was not answered"));
             let mut results: Vec<Result<DryRunResult, Problem>> = ids.iter().map(|_| missing()).collect();
             refused.into_iter().for_each(|(position, problem)| results[position] = Err(problem));
-            for (positions, answers) in join_all(parts.into_iter().map(|part| ask(&router, part, max_wait))).await {
+            for (positions, answers) in
+                join_all(parts.into_iter().map(|part| query_group(&router, part, max_wait))).await
+            {
                 positions.into_iter().zip(answers).for_each(|(position, answer)| results[position] = answer);
             }
             ids.into_iter().zip(results).map(|(request_id, result)| DryRunAnswer { request_id, result }).collect()
@@ -59,7 +61,7 @@ impl Decider {
 }
 
 /// Asks the leader of one group, in as many messages as the actions and their answers need.
-async fn ask(
+async fn query_group(
     router: &Arc<Router>,
     part: GroupBatch,
     max_wait: Duration,
@@ -70,8 +72,8 @@ async fn ask(
     while results.len() < actions.len() {
         let (open, left) = (&actions[results.len()..], until.saturating_sub(router.env.clock.now()));
         let page = open[..page_len(open, MESSAGE_PAGE_BYTES_MAX)].to_vec();
-        let question = DryRunRequestV1 { group: group.0, deadline_ms: left.as_millis() as u64, actions: page };
-        match ask_leader(&router.replicas, group, &question, left).await {
+        let request = DryRunRequestV1 { group: group.0, deadline_ms: left.as_millis() as u64, actions: page };
+        match call_leader(&router.replicas, group, &request, left).await {
             Ok(answers) if answers.is_empty() => break,
             Ok(answers) => results.extend(answers.into_iter().map(|answer| answer.result)),
             Err(problem) => results.resize(actions.len(), Err(problem)),

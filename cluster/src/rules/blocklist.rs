@@ -106,50 +106,51 @@ pub(super) fn remove(state: &ControlState, text: &str) -> Result<Option<EventV1>
 mod tests {
     use super::*;
     use crate::rules::signing_keys::EventPosition;
-    use crate::rules::{AskV1, ChangeV1, Changed};
+    use crate::rules::{ChangeV1, Changed, ControlCommandV1};
 
-    fn ask(state: &mut ControlState, change: AskV1) -> Result<u64, Code> {
+    fn submit(state: &mut ControlState, change: ControlCommandV1) -> Result<u64, Code> {
         match state.apply(&ChangeV1 { now_ns: 7, by: "a1".into(), change }, EventPosition::default()) {
             Changed::Revision(revision) | Changed::Unchanged(revision) => Ok(revision.0),
             Changed::Refused(problem) => Err(problem.code),
         }
     }
 
-    fn block(network: &str, reason: &str) -> AskV1 {
-        AskV1::Block { network: network.into(), reason: reason.into() }
+    fn block(network: &str, reason: &str) -> ControlCommandV1 {
+        ControlCommandV1::Block { network: network.into(), reason: reason.into() }
     }
 
     #[test]
     fn a_network_is_listed_once_however_it_is_written() {
         let mut state = ControlState::default();
-        assert_eq!(ask(&mut state, block("10.1.2.3/8", "scans")), Ok(1));
-        assert_eq!(ask(&mut state, block("::ffff:10.0.0.0/104", "scans")), Ok(1));
-        assert_eq!(ask(&mut state, block("10.0.0.0/8", "floods")), Ok(2));
+        assert_eq!(submit(&mut state, block("10.1.2.3/8", "scans")), Ok(1));
+        assert_eq!(submit(&mut state, block("::ffff:10.0.0.0/104", "scans")), Ok(1));
+        assert_eq!(submit(&mut state, block("10.0.0.0/8", "floods")), Ok(2));
         let entry =
             BlockedNetwork { network: "10.0.0.0/8".into(), reason: "floods".into(), by: "a1".into(), since_ns: 7 };
         assert_eq!(Blocklist::of(&state).entries(), [entry]);
-        assert_eq!(ask(&mut state, AskV1::Unblock("10.0.0.7".into())), Err(Code::NotFound));
-        assert_eq!(ask(&mut state, AskV1::Unblock("10.9.9.9/8".into())), Ok(3));
-        assert_eq!(ask(&mut state, AskV1::Unblock("10.0.0.0/8".into())), Err(Code::NotFound));
+        assert_eq!(submit(&mut state, ControlCommandV1::Unblock("10.0.0.7".into())), Err(Code::NotFound));
+        assert_eq!(submit(&mut state, ControlCommandV1::Unblock("10.9.9.9/8".into())), Ok(3));
+        assert_eq!(submit(&mut state, ControlCommandV1::Unblock("10.0.0.0/8".into())), Err(Code::NotFound));
     }
 
     #[test]
     fn the_list_and_its_entries_are_bounded() {
         let mut state = ControlState::default();
-        assert_eq!(ask(&mut state, block("example.org", "")), Err(Code::InvalidControl));
-        assert_eq!(ask(&mut state, block("10.0.0.7", &"r".repeat(NAME_BYTES_MAX + 1))), Err(Code::TooLarge));
+        assert_eq!(submit(&mut state, block("example.org", "")), Err(Code::InvalidControl));
+        assert_eq!(submit(&mut state, block("10.0.0.7", &"r".repeat(NAME_BYTES_MAX + 1))), Err(Code::TooLarge));
         for at in 0..NETWORKS_MAX {
-            ask(&mut state, block(&format!("10.0.{}.{}", at / 256, at % 256), "")).expect("it fits");
+            submit(&mut state, block(&format!("10.0.{}.{}", at / 256, at % 256), "")).expect("it fits");
         }
-        assert_eq!(ask(&mut state, block("11.0.0.0", "")), Err(Code::InvalidControl));
-        assert!(ask(&mut state, block("10.0.0.7", "another reason")).is_ok());
+        assert_eq!(submit(&mut state, block("11.0.0.0", "")), Err(Code::InvalidControl));
+        assert!(submit(&mut state, block("10.0.0.7", "another reason")).is_ok());
     }
 
     #[test]
     fn compaction_keeps_only_the_blocks_in_force() {
         let mut state = ControlState::default();
-        for change in [block("::1", "a"), block("::2", ""), block("::1", "b"), AskV1::Unblock("::2".into())] {
-            ask(&mut state, change).expect("it is valid");
+        for change in [block("::1", "a"), block("::2", ""), block("::1", "b"), ControlCommandV1::Unblock("::2".into())]
+        {
+            submit(&mut state, change).expect("it is valid");
         }
         let before = Blocklist::of(&state);
         state.compact(state.revision(), 0);
@@ -159,7 +160,7 @@ mod tests {
     #[test]
     fn addresses_of_a_blocked_network_are_refused_unless_they_are_proxies() {
         let mut state = ControlState::default();
-        ask(&mut state, block("10.0.0.0/8", "")).expect("it is valid");
+        submit(&mut state, block("10.0.0.0/8", "")).expect("it is valid");
         let (list, proxies) = (Blocklist::of(&state), Network::parse_list("10.0.0.1").expect("a network"));
         let passes = |address: &str| list.check(address.parse().expect("an address"), &proxies).is_ok();
         assert_eq!(["10.0.0.7", "::ffff:10.0.0.7", "10.0.0.1", "11.0.0.7"].map(passes), [false, false, true, true]);

@@ -6,7 +6,7 @@ use rkyv::rancor::Error;
 use nethical_protocol::error::Problem;
 use nethical_protocol::ids::ControlRevision;
 
-use super::AskV1;
+use super::ControlCommandV1;
 
 /// One entry of the control group's log. Frozen per version.
 #[allow(clippy::large_enum_variant, reason = "administrators ask seldom")]
@@ -41,7 +41,7 @@ pub struct ChangeV1 {
     /// Id of the credential that asks. Empty for the cluster itself.
     pub by: String,
     /// The requested change.
-    pub change: AskV1,
+    pub change: ControlCommandV1,
 }
 
 /// Result of a change. Equal on every replica.

@@ -9,15 +9,15 @@ use nethical_protocol::settings::model::ModelBlending;
 use nethical_protocol::settings::sla::SlaTargets;
 
 use super::super::signing_keys::EventPosition;
-use super::super::{AskV1, ChangeV1, Changed};
+use super::super::{ChangeV1, Changed, ControlCommandV1};
 use super::*;
 
-fn change(state: &mut ControlState, change: AskV1) -> Changed {
+fn change(state: &mut ControlState, change: ControlCommandV1) -> Changed {
     state.apply(&ChangeV1 { now_ns: 1_000, by: String::new(), change }, EventPosition::default())
 }
 
-fn tenant(name: &str, placement: Placement) -> AskV1 {
-    AskV1::PutTenant { spec: TenantSpec { placement, ..TenantSpec::named(name) }, wrapped_key: vec![1] }
+fn tenant(name: &str, placement: Placement) -> ControlCommandV1 {
+    ControlCommandV1::PutTenant { spec: TenantSpec { placement, ..TenantSpec::named(name) }, wrapped_key: vec![1] }
 }
 
 fn limit(tenant: &str, key: Vec<KeyPart>) -> LimitSpec {
@@ -28,8 +28,8 @@ fn limit(tenant: &str, key: Vec<KeyPart>) -> LimitSpec {
 #[test]
 fn the_first_policy_is_put_after_other_changes_too_and_never_replaces_one() {
     let mut state = ControlState::default();
-    let first = |text: &str| AskV1::FirstPolicy { digest: [1; 32], text: text.into() };
-    let put = |text: &str| AskV1::PutPolicy { digest: [2; 32], text: text.into() };
+    let first = |text: &str| ControlCommandV1::FirstPolicy { digest: [1; 32], text: text.into() };
+    let put = |text: &str| ControlCommandV1::PutPolicy { digest: [2; 32], text: text.into() };
     assert_eq!(change(&mut state, tenant("t", Placement::Spread)), Changed::Revision(ControlRevision(1)));
     assert_eq!(change(&mut state, first("a")), Changed::Revision(ControlRevision(2)));
     assert_eq!(change(&mut state, first("b")), Changed::Unchanged(ControlRevision(2)));
@@ -40,7 +40,7 @@ fn the_first_policy_is_put_after_other_changes_too_and_never_replaces_one() {
 #[test]
 fn a_tenants_settings_change_and_its_key_does_not() {
     let mut state = ControlState::default();
-    let put = |redaction, off: Option<&[&str]>| AskV1::PutTenant {
+    let put = |redaction, off: Option<&[&str]>| ControlCommandV1::PutTenant {
         spec: TenantSpec {
             storage_redaction: redaction,
             detectors_off: off.map(|names| names.iter().map(|name| (*name).to_owned()).collect()),
@@ -66,7 +66,7 @@ fn a_tenants_settings_change_and_its_key_does_not() {
 #[test]
 fn a_time_zone_is_one_of_the_world_and_stays() {
     let mut state = ControlState::default();
-    let put = |zone: Option<&str>| AskV1::PutTenant {
+    let put = |zone: Option<&str>| ControlCommandV1::PutTenant {
         spec: TenantSpec { time_zone: zone.map(str::to_owned), ..TenantSpec::named("t") },
         wrapped_key: vec![1],
     };
@@ -79,7 +79,7 @@ fn a_time_zone_is_one_of_the_world_and_stays() {
 #[test]
 fn model_blending_stays_until_another_setting_is_named() {
     let mut state = ControlState::default();
-    let put = |model_blending| AskV1::PutTenant {
+    let put = |model_blending| ControlCommandV1::PutTenant {
         spec: TenantSpec { model_blending, ..TenantSpec::named("t") },
         wrapped_key: vec![1],
     };
@@ -93,7 +93,8 @@ fn model_blending_stays_until_another_setting_is_named() {
 #[test]
 fn a_tenants_promise_is_checked_and_stays_until_another_is_named() {
     let mut state = ControlState::default();
-    let put = |sla| AskV1::PutTenant { spec: TenantSpec { sla, ..TenantSpec::named("t") }, wrapped_key: vec![1] };
+    let put =
+        |sla| ControlCommandV1::PutTenant { spec: TenantSpec { sla, ..TenantSpec::named("t") }, wrapped_key: vec![1] };
     let strict = SlaTargets { availability_ppm: 999_900, ..SlaTargets::default() };
     assert_eq!(change(&mut state, put(Some(strict))), Changed::Revision(ControlRevision(1)));
     assert_eq!(change(&mut state, put(None)), Changed::Unchanged(ControlRevision(1)));
@@ -109,14 +110,14 @@ fn a_limit_that_spans_partitions_can_be_shared_out_or_is_refused() {
     assert_eq!(change(&mut state, tenant("s", Placement::Spread)), Changed::Revision(ControlRevision(1)));
     assert_eq!(change(&mut state, tenant("one", Placement::Single)), Changed::Revision(ControlRevision(2)));
     let steep = |burst| LimitKind::Rate { amount: 60, period_s: 1, burst };
-    let put = |burst| AskV1::PutLimit(LimitSpec { kind: steep(burst), ..limit("s", vec![KeyPart::Tenant]) });
+    let put = |burst| ControlCommandV1::PutLimit(LimitSpec { kind: steep(burst), ..limit("s", vec![KeyPart::Tenant]) });
     let Changed::Refused(problem) = change(&mut state, put(60)) else { panic!("accepted") };
     assert_eq!(problem.code, Code::LimitNeedsLeases);
     assert!(problem.detail.ends_with("at least 61"), "{problem}");
-    let exact = AskV1::PutLimit(limit("one", vec![KeyPart::Tenant]));
+    let exact = ControlCommandV1::PutLimit(limit("one", vec![KeyPart::Tenant]));
     assert_eq!(change(&mut state, exact.clone()), Changed::Revision(ControlRevision(3)));
     assert_eq!(change(&mut state, exact), Changed::Unchanged(ControlRevision(3)), "the same again changes nothing");
-    let by_agent = AskV1::PutLimit(limit("s", vec![KeyPart::Tenant, KeyPart::Agent]));
+    let by_agent = ControlCommandV1::PutLimit(limit("s", vec![KeyPart::Tenant, KeyPart::Agent]));
     assert_eq!(change(&mut state, by_agent), Changed::Revision(ControlRevision(4)));
     let budget = LimitSpec {
         id: "shared".into(),
@@ -124,8 +125,8 @@ fn a_limit_that_spans_partitions_can_be_shared_out_or_is_refused() {
         ..limit("s", vec![KeyPart::Tenant])
     };
     let counted = LimitSpec { mode: LimitMode::Shadow, ..budget.clone() };
-    assert_eq!(change(&mut state, AskV1::PutLimit(counted)), Changed::Revision(ControlRevision(5)));
-    assert_eq!(change(&mut state, AskV1::PutLimit(budget)), Changed::Revision(ControlRevision(6)));
+    assert_eq!(change(&mut state, ControlCommandV1::PutLimit(counted)), Changed::Revision(ControlRevision(5)));
+    assert_eq!(change(&mut state, ControlCommandV1::PutLimit(budget)), Changed::Revision(ControlRevision(6)));
     assert_eq!(change(&mut state, put(61)), Changed::Revision(ControlRevision(7)));
 }
 
@@ -150,7 +151,7 @@ fn a_limit_that_refuses_nobody_is_shared_out_like_any_other() {
             let spec = LimitSpec { id: format!("{at}-{mode:?}"), kind, mode, ..limit(tenant, vec![key]) };
             revision += 1;
             assert_eq!(
-                change(&mut state, AskV1::PutLimit(spec)),
+                change(&mut state, ControlCommandV1::PutLimit(spec)),
                 Changed::Revision(ControlRevision(revision)),
                 "{kind:?}"
             );
@@ -160,7 +161,9 @@ fn a_limit_that_refuses_nobody_is_shared_out_like_any_other() {
     for mode in LimitMode::ALL {
         let kind = LimitKind::Rate { amount: 60, period_s: 1, burst: 60 };
         let spec = LimitSpec { id: "steep".into(), kind, mode, ..limit("s", vec![KeyPart::Tenant]) };
-        let Changed::Refused(problem) = change(&mut state, AskV1::PutLimit(spec)) else { panic!("accepted") };
+        let Changed::Refused(problem) = change(&mut state, ControlCommandV1::PutLimit(spec)) else {
+            panic!("accepted")
+        };
         assert_eq!(problem.code, Code::LimitNeedsLeases, "{mode:?}");
     }
 }
@@ -169,7 +172,7 @@ fn a_limit_that_refuses_nobody_is_shared_out_like_any_other() {
 fn amounts_and_windows_outside_their_bounds_are_refused_with_a_code() {
     let mut state = ControlState::default();
     change(&mut state, tenant("t", Placement::Single));
-    let mut put = |kind| change(&mut state, AskV1::PutLimit(LimitSpec { kind, ..limit("t", vec![]) }));
+    let mut put = |kind| change(&mut state, ControlCommandV1::PutLimit(LimitSpec { kind, ..limit("t", vec![]) }));
     for bad in [
         LimitKind::Lifetime { cap: 0 },
         LimitKind::Concurrency { cap: 0 },
@@ -192,10 +195,13 @@ fn a_guarded_order_needs_different_words_of_those_it_names_and_each_is_a_revisio
     let names: Vec<String> = ["ann", "ben", "cy"].map(str::to_owned).into();
     let order = HoldSpec { approvers: 2, approver_names: names, ..HoldSpec::new(scope) };
     let lift = |state: &mut ControlState, who: &str| {
-        change(state, AskV1::LiftHold(HoldSpec { approver: who.into(), ..HoldSpec::new(order.scope.clone()) }))
+        change(
+            state,
+            ControlCommandV1::LiftHold(HoldSpec { approver: who.into(), ..HoldSpec::new(order.scope.clone()) }),
+        )
     };
-    assert_eq!(change(&mut state, AskV1::PlaceHold(order.clone())), Changed::Revision(ControlRevision(1)));
-    assert_eq!(change(&mut state, AskV1::PlaceHold(order.clone())), Changed::Unchanged(ControlRevision(1)));
+    assert_eq!(change(&mut state, ControlCommandV1::PlaceHold(order.clone())), Changed::Revision(ControlRevision(1)));
+    assert_eq!(change(&mut state, ControlCommandV1::PlaceHold(order.clone())), Changed::Unchanged(ControlRevision(1)));
     for nobody in ["", "eve"] {
         assert!(matches!(lift(&mut state, nobody), Changed::Refused(_)), "{nobody:?}");
     }
@@ -205,7 +211,10 @@ fn a_guarded_order_needs_different_words_of_those_it_names_and_each_is_a_revisio
     assert!(matches!(&state.events()[2].event, EventV1::HoldLifted { approver, .. } if approver == "cy"));
     assert!(matches!(lift(&mut state, "ben"), Changed::Refused(_)), "nothing is held any more");
     let never = HoldSpec { approvers: 4, ..order.clone() };
-    assert!(matches!(change(&mut state, AskV1::PlaceHold(never)), Changed::Refused(_)), "three names, four words");
+    assert!(
+        matches!(change(&mut state, ControlCommandV1::PlaceHold(never)), Changed::Refused(_)),
+        "three names, four words"
+    );
 }
 
 const CLUSTER: Authority = Authority { is_cluster_wide: true, minted_at: ControlRevision(0) };
@@ -236,8 +245,8 @@ fn a_hold_is_lifted_only_by_those_whom_its_placer_trusts() {
     ] {
         let mut state = ControlState::default();
         change(&mut state, tenant("t", Placement::Single));
-        change(&mut state, AskV1::PlaceHold(hold(placer, &names, "")));
-        change(&mut state, AskV1::LiftHold(hold(lifter, &[], name)));
+        change(&mut state, ControlCommandV1::PlaceHold(hold(placer, &names, "")));
+        change(&mut state, ControlCommandV1::LiftHold(hold(lifter, &[], name)));
         assert_eq!(holds(&state).is_empty(), is_lifted, "{placer:?} {names:?} {lifter:?} {name}");
     }
 }
@@ -247,9 +256,9 @@ fn a_tenants_own_hold_does_not_stand_in_for_a_cluster_wide_one() {
     let mut state = ControlState::default();
     change(&mut state, tenant("t", Placement::Single));
     for authority in [of_tenant(0), CLUSTER] {
-        change(&mut state, AskV1::PlaceHold(hold(authority, &[], "")));
+        change(&mut state, ControlCommandV1::PlaceHold(hold(authority, &[], "")));
     }
-    let mut lift = || change(&mut state, AskV1::LiftHold(hold(of_tenant(0), &[], "eve")));
+    let mut lift = || change(&mut state, ControlCommandV1::LiftHold(hold(of_tenant(0), &[], "eve")));
     assert!(matches!(lift(), Changed::Revision(_)));
     assert!(matches!(lift(), Changed::Refused(problem) if problem.code == Code::Forbidden));
 }
@@ -258,12 +267,12 @@ fn a_tenants_own_hold_does_not_stand_in_for_a_cluster_wide_one() {
 fn a_replaced_limit_keeps_its_number_and_a_removed_one_never_comes_back_under_it() {
     let mut state = ControlState::default();
     change(&mut state, tenant("t", Placement::Single));
-    change(&mut state, AskV1::PutLimit(limit("t", vec![])));
+    change(&mut state, ControlCommandV1::PutLimit(limit("t", vec![])));
     let mut wider = limit("t", vec![]);
     wider.kind = LimitKind::Budget { cap: 5, window_s: 60 };
-    change(&mut state, AskV1::PutLimit(wider));
-    change(&mut state, AskV1::RemoveLimit { tenant: "t".into(), id: "l".into() });
-    change(&mut state, AskV1::PutLimit(limit("t", vec![])));
+    change(&mut state, ControlCommandV1::PutLimit(wider));
+    change(&mut state, ControlCommandV1::RemoveLimit { tenant: "t".into(), id: "l".into() });
+    change(&mut state, ControlCommandV1::PutLimit(limit("t", vec![])));
     let numbers: Vec<u32> = state
         .events()
         .iter()
@@ -291,13 +300,13 @@ fn names_in_limits_are_bounded_and_a_time_zone_needs_clocks() {
         (LimitSpec { timezone: "Asia/Tokyo".into(), ..limit() }, "without a window of the calendar"),
         (tokyo.clone(), "no time zone"),
     ] {
-        let Changed::Refused(problem) = change(&mut state, AskV1::PutLimit(bad)) else { panic!("{why}") };
+        let Changed::Refused(problem) = change(&mut state, ControlCommandV1::PutLimit(bad)) else { panic!("{why}") };
         assert!(problem.detail.contains(why), "{problem}");
     }
-    assert_eq!(change(&mut state, AskV1::PutLimit(month)), Changed::Revision(ControlRevision(2)));
+    assert_eq!(change(&mut state, ControlCommandV1::PutLimit(month)), Changed::Revision(ControlRevision(2)));
     let tokyo = LimitSpec { offsets: clocks, ..tokyo };
-    assert_eq!(change(&mut state, AskV1::PutLimit(tokyo.clone())), Changed::Revision(ControlRevision(3)));
-    assert_eq!(change(&mut state, AskV1::PutLimit(tokyo)), Changed::Unchanged(ControlRevision(3)));
+    assert_eq!(change(&mut state, ControlCommandV1::PutLimit(tokyo.clone())), Changed::Revision(ControlRevision(3)));
+    assert_eq!(change(&mut state, ControlCommandV1::PutLimit(tokyo)), Changed::Unchanged(ControlRevision(3)));
 }
 
 #[test]
@@ -306,16 +315,19 @@ fn a_tenant_has_a_bounded_number_of_patterns_in_limits_and_holds_together() {
     change(&mut state, tenant("t", Placement::Single));
     let hold = |tool: String| HoldSpec::new(HoldScope::Tool { tenant: "t".into(), tool });
     for at in 1..TOOL_PATTERNS_MAX {
-        assert!(matches!(change(&mut state, AskV1::PlaceHold(hold(format!("{at}*")))), Changed::Revision(_)));
+        assert!(matches!(
+            change(&mut state, ControlCommandV1::PlaceHold(hold(format!("{at}*")))),
+            Changed::Revision(_)
+        ));
     }
     let put = |tools: &[&str]| {
         let tools = tools.iter().map(|tool| (*tool).to_owned()).collect();
-        AskV1::PutLimit(LimitSpec { tools, ..limit("t", vec![]) })
+        ControlCommandV1::PutLimit(LimitSpec { tools, ..limit("t", vec![]) })
     };
     assert!(matches!(change(&mut state, put(&["a*", "b*"])), Changed::Refused(_)));
     assert!(matches!(change(&mut state, put(&["a*", "1*", "b"])), Changed::Revision(_)));
-    assert!(matches!(change(&mut state, AskV1::PlaceHold(hold("b*".into()))), Changed::Refused(_)));
-    assert!(matches!(change(&mut state, AskV1::PlaceHold(hold("a*".into()))), Changed::Revision(_)));
+    assert!(matches!(change(&mut state, ControlCommandV1::PlaceHold(hold("b*".into()))), Changed::Refused(_)));
+    assert!(matches!(change(&mut state, ControlCommandV1::PlaceHold(hold("a*".into()))), Changed::Revision(_)));
 }
 
 #[test]
@@ -325,12 +337,15 @@ fn a_tenant_that_places_holds_without_end_leaves_places_to_others() {
         change(&mut state, tenant(name, Placement::Spread));
     }
     let hold = |tenant: &str, cohort: u32| {
-        AskV1::PlaceHold(HoldSpec::new(HoldScope::Cohort { tenant: tenant.into(), cohort: format!("c{cohort}") }))
+        ControlCommandV1::PlaceHold(HoldSpec::new(HoldScope::Cohort {
+            tenant: tenant.into(),
+            cohort: format!("c{cohort}"),
+        }))
     };
     let placed = |changed: &Changed| matches!(changed, Changed::Revision(_));
     let flood = (0..).take_while(|cohort| placed(&change(&mut state, hold("greedy", *cohort)))).count();
     assert_eq!(flood, HOLDS_MAX / 2);
     assert!(placed(&change(&mut state, hold("modest", 0))));
-    assert!(placed(&change(&mut state, AskV1::PlaceHold(HoldSpec::new(HoldScope::All)))));
+    assert!(placed(&change(&mut state, ControlCommandV1::PlaceHold(HoldSpec::new(HoldScope::All)))));
     assert!(matches!(change(&mut state, hold("greedy", 0)), Changed::Unchanged(_)), "it is held already");
 }

@@ -18,65 +18,71 @@ use crate::rules::credentials::Credentials;
 use crate::rules::ended::TenantEndedV1;
 use crate::rules::signing_keys::EventPosition;
 use crate::rules::view::ControlView;
-use crate::rules::{AskV1, ChangeV1, Changed};
+use crate::rules::{ChangeV1, Changed, ControlCommandV1};
 
 const SECOND_NS: u64 = 1_000_000_000;
 
-fn ask(state: &mut ControlState, now_s: u64, change: AskV1) -> Changed {
+fn submit(state: &mut ControlState, now_s: u64, change: ControlCommandV1) -> Changed {
     state.apply(&ChangeV1 { now_ns: now_s * SECOND_NS, by: "a1".into(), change }, EventPosition::default())
 }
 
-fn tenant(name: &str, text_search: bool) -> AskV1 {
+fn tenant(name: &str, text_search: bool) -> ControlCommandV1 {
     let spec = TenantSpec { text_search: Some(text_search), ..TenantSpec::named(name) };
-    AskV1::PutTenant { spec, wrapped_key: wrap(&[7; 32], 1, [0; 12], &[9; 32]) }
+    ControlCommandV1::PutTenant { spec, wrapped_key: wrap(&[7; 32], 1, [0; 12], &[9; 32]) }
 }
 
 fn limit(tenant: &str, id: &str, cap: u64) -> LimitSpec {
     LimitSpec { key: vec![KeyPart::Agent], ..LimitSpec::new(tenant, id, LimitKind::Lifetime { cap }) }
 }
 
-fn credential(tenant: &str, id: String, ttl_s: u64, replaces: Option<(String, u64)>) -> AskV1 {
+fn credential(tenant: &str, id: String, ttl_s: u64, replaces: Option<(String, u64)>) -> ControlCommandV1 {
     let (name, tenant, agents, by) = ("ann".to_owned(), tenant.to_owned(), Vec::new(), String::new());
     let (role, mark) = (Role::Operator, CredentialMatch::Key([1; 32]));
     let credential =
         Credential { id, name, role, tenant, agents, mark, until_ns: 0, since_ns: 0, by, lineage: Default::default() };
-    AskV1::PutCredential { credential, ttl_s, replaces }
+    ControlCommandV1::PutCredential { credential, ttl_s, replaces }
 }
 
-fn created_by(creator: String, mut change: AskV1) -> AskV1 {
-    if let AskV1::PutCredential { credential, .. } = &mut change {
+fn created_by(creator: String, mut change: ControlCommandV1) -> ControlCommandV1 {
+    if let ControlCommandV1::PutCredential { credential, .. } = &mut change {
         credential.by = creator;
     }
     change
 }
 
 /// A change of one of few rules, so that changes often supersede each other.
-fn change(step: usize, kind: u8, pick: u8, known: &[String]) -> AskV1 {
+fn change(step: usize, kind: u8, pick: u8, known: &[String]) -> ControlCommandV1 {
     let (of, name) = (if pick < 6 { "bank" } else { "shop" }, format!("n{}", pick % 3));
     let hold = HoldSpec::new(HoldScope::Cohort { tenant: of.into(), cohort: name.clone() });
     let old = known.get(usize::from(pick) % known.len().max(1)).cloned().unwrap_or_default();
     match kind {
         0 => tenant(of, pick < 3),
-        1 | 2 => AskV1::PutLimit(limit(of, &name, step as u64 + 1)),
-        3 => AskV1::RemoveLimit { tenant: of.into(), id: name },
-        4 => AskV1::PlaceHold(HoldSpec { approvers: pick % 3, ttl_s: u64::from(pick % 2) * 900, ..hold }),
-        5 => AskV1::LiftHold(HoldSpec { approver: format!("p{}", step % 2), ..hold }),
+        1 | 2 => ControlCommandV1::PutLimit(limit(of, &name, step as u64 + 1)),
+        3 => ControlCommandV1::RemoveLimit { tenant: of.into(), id: name },
+        4 => ControlCommandV1::PlaceHold(HoldSpec { approvers: pick % 3, ttl_s: u64::from(pick % 2) * 900, ..hold }),
+        5 => ControlCommandV1::LiftHold(HoldSpec { approver: format!("p{}", step % 2), ..hold }),
         6 => created_by(old, credential(of, format!("k{step}"), 0, None)),
         7 => credential(of, format!("k{step}"), 0, Some((old, u64::from(pick) * 600))),
-        8 => AskV1::RevokeCredential { id: old, keep_children: step.is_multiple_of(2) },
+        8 => ControlCommandV1::RevokeCredential { id: old, keep_children: step.is_multiple_of(2) },
         9 => {
             let (url, audience) = (format!("https://{name}.example"), vec![step.to_string()]);
-            AskV1::PutIssuer(IssuerSpec { name, url, audience, ..IssuerSpec::default() })
+            ControlCommandV1::PutIssuer(IssuerSpec { name, url, audience, ..IssuerSpec::default() })
         }
-        10 => AskV1::RemoveIssuer { name, keep_children: false },
+        10 => ControlCommandV1::RemoveIssuer { name, keep_children: false },
         11 => {
             let when = QuarantineWhen::Elevated { actions: 3 };
             let rule = QuarantineRule { when, effect: Default::default(), ttl_s: 0 };
-            AskV1::PutQuarantine(QuarantineSpec { tenant: of.into(), rules: vec![rule; usize::from(pick % 3)] })
+            ControlCommandV1::PutQuarantine(QuarantineSpec {
+                tenant: of.into(),
+                rules: vec![rule; usize::from(pick % 3)],
+            })
         }
-        _ if pick == 7 => {
-            AskV1::EndTenant(TenantEndedV1 { tenant: of.into(), id: KeyedId::NONE, reason: String::new(), at_ns: 0 })
-        }
+        _ if pick == 7 => ControlCommandV1::EndTenant(TenantEndedV1 {
+            tenant: of.into(),
+            id: KeyedId::NONE,
+            reason: String::new(),
+            at_ns: 0,
+        }),
         _ => tenant(of, true),
     }
 }
@@ -115,7 +121,7 @@ proptest! {
         for (step, (kind, pick, lag, reader)) in steps.into_iter().enumerate() {
             let known: Vec<String> = Credentials::of(&whole).all().map(|held| held.id.clone()).collect();
             let (asked, now_s) = (change(step, kind, pick, &known), 300 * (step as u64 + 1));
-            let results = [ask(&mut whole, now_s, asked.clone()), ask(&mut state, now_s, asked)];
+            let results = [submit(&mut whole, now_s, asked.clone()), submit(&mut state, now_s, asked)];
             prop_assert_eq!(whole.revision(), state.revision(), "{:?}", results);
             if let Some(lag) = lag {
                 state.compact(ControlRevision(state.revision().0.saturating_sub(lag)), retained);
@@ -141,11 +147,11 @@ proptest! {
 #[test]
 fn pages_of_the_largest_limits_keep_their_bound_and_a_new_node_needs_only_the_last_limit() {
     let mut state = ControlState::default();
-    ask(&mut state, 1, tenant("bank", false));
+    submit(&mut state, 1, tenant("bank", false));
     let names: Vec<String> = (0..LIMIT_NAMES_MAX).map(|at| format!("{at:a<NAME_BYTES_MAX$}")).collect();
     for cap in 1..=150 {
         let spec = LimitSpec { tools: names.clone(), except: names.clone(), ..limit("bank", "one", cap) };
-        assert!(matches!(ask(&mut state, 1, AskV1::PutLimit(spec)), Changed::Revision(_)));
+        assert!(matches!(submit(&mut state, 1, ControlCommandV1::PutLimit(spec)), Changed::Revision(_)));
     }
     let page = state.page_after(ControlRevision(0), 1_000_000);
     assert!((950_000..1_000_100).contains(&encoded_bytes(&page)) && page.through < page.latest);
@@ -162,24 +168,27 @@ fn pages_of_the_largest_limits_keep_their_bound_and_a_new_node_needs_only_the_la
 #[test]
 fn at_the_bound_of_all_rules_only_what_adds_none_is_accepted() {
     let mut state = ControlState::default();
-    ask(&mut state, 1, tenant("bank", false));
-    ask(&mut state, 1, AskV1::PutLimit(limit("bank", "one", 1)));
+    submit(&mut state, 1, tenant("bank", false));
+    submit(&mut state, 1, ControlCommandV1::PutLimit(limit("bank", "one", 1)));
     state.bytes = RULES_BYTES_MAX;
-    assert!(matches!(ask(&mut state, 1, AskV1::PutLimit(limit("bank", "two", 1))), Changed::Refused(_)));
-    assert!(matches!(ask(&mut state, 1, AskV1::PlaceHold(HoldSpec::new(HoldScope::All))), Changed::Revision(_)));
-    let removal = AskV1::RemoveLimit { tenant: "bank".into(), id: "one".into() };
-    assert!(matches!(ask(&mut state, 1, removal), Changed::Revision(_)));
+    assert!(matches!(submit(&mut state, 1, ControlCommandV1::PutLimit(limit("bank", "two", 1))), Changed::Refused(_)));
+    assert!(matches!(
+        submit(&mut state, 1, ControlCommandV1::PlaceHold(HoldSpec::new(HoldScope::All))),
+        Changed::Revision(_)
+    ));
+    let removal = ControlCommandV1::RemoveLimit { tenant: "bank".into(), id: "one".into() };
+    assert!(matches!(submit(&mut state, 1, removal), Changed::Revision(_)));
     assert!(state.is_compaction_due(state.revision(), 256));
     state.compact(state.revision(), 0);
-    assert!(matches!(ask(&mut state, 1, AskV1::PutLimit(limit("bank", "two", 1))), Changed::Revision(_)));
+    assert!(matches!(submit(&mut state, 1, ControlCommandV1::PutLimit(limit("bank", "two", 1))), Changed::Revision(_)));
 }
 
 #[test]
 fn expired_credentials_do_not_pile_up() {
     let mut state = ControlState::default();
-    ask(&mut state, 1, tenant("bank", false));
+    submit(&mut state, 1, tenant("bank", false));
     for turn in 1..CREDENTIALS_PER_TENANT_MAX as u64 + 50 {
-        ask(&mut state, turn * 2, credential("bank", format!("k{turn}"), 1, None));
+        submit(&mut state, turn * 2, credential("bank", format!("k{turn}"), 1, None));
     }
     let held = Credentials::of(&state);
     assert_eq!((held.all().count(), held.get("k1")), (CREDENTIALS_PER_TENANT_MAX, None));
@@ -188,9 +197,12 @@ fn expired_credentials_do_not_pile_up() {
 #[test]
 fn a_tenant_at_its_bound_of_limits_can_change_them_and_add_none() {
     let mut state = ControlState::default();
-    ask(&mut state, 1, tenant("bank", false));
+    submit(&mut state, 1, tenant("bank", false));
     let mut put = |id: usize, cap: u64| {
-        matches!(ask(&mut state, 1, AskV1::PutLimit(limit("bank", &id.to_string(), cap))), Changed::Revision(_))
+        matches!(
+            submit(&mut state, 1, ControlCommandV1::PutLimit(limit("bank", &id.to_string(), cap))),
+            Changed::Revision(_)
+        )
     };
     let most = nethical_protocol::limits::LIMITS_PER_TENANT_MAX;
     assert_eq!((0..most + 2).filter(|id| put(*id, 1)).count(), most);

@@ -184,7 +184,7 @@ impl Bundles {
 }
 
 /// Events for requests about bundles. `None` if nothing has to change.
-pub(super) mod ask {
+pub(super) mod commands {
     use super::*;
     use nethical_protocol::limits::POLICY_BYTES_MAX;
 

@@ -2,7 +2,7 @@
 
 use nethical_protocol::control::ControlFact;
 
-use super::super::{AskV1, ChangeV1, Changed, ControlState};
+use super::super::{ChangeV1, Changed, ControlCommandV1, ControlState};
 use super::*;
 use crate::rules::signing_keys::EventPosition;
 
@@ -14,16 +14,16 @@ fn text(bytes: usize) -> String {
     "x".repeat(bytes)
 }
 
-fn ask(state: &mut ControlState, change: AskV1) -> Changed {
+fn submit(state: &mut ControlState, change: ControlCommandV1) -> Changed {
     state.apply(&ChangeV1 { now_ns: 1, by: String::new(), change }, EventPosition::default())
 }
 
-fn put(number: u8, bytes: usize) -> AskV1 {
-    AskV1::PutPolicy { digest: digest(number), text: text(bytes) }
+fn put(number: u8, bytes: usize) -> ControlCommandV1 {
+    ControlCommandV1::PutPolicy { digest: digest(number), text: text(bytes) }
 }
 
-fn store(number: u8, bytes: usize) -> AskV1 {
-    AskV1::StoreBundle { digest: digest(number), text: text(bytes) }
+fn store(number: u8, bytes: usize) -> ControlCommandV1 {
+    ControlCommandV1::StoreBundle { digest: digest(number), text: text(bytes) }
 }
 
 fn code(changed: Changed) -> Option<Code> {
@@ -47,51 +47,57 @@ fn revision(changed: Changed) -> u64 {
 #[test]
 fn storing_puts_nothing_in_force_and_activation_is_one_revision() {
     let mut state = ControlState::default();
-    assert_eq!(revision(ask(&mut state, put(1, 10))), 1);
-    assert_eq!(revision(ask(&mut state, store(2, 10))), 2);
-    assert_eq!(ask(&mut state, store(2, 10)), Changed::Unchanged(ControlRevision(2)));
+    assert_eq!(revision(submit(&mut state, put(1, 10))), 1);
+    assert_eq!(revision(submit(&mut state, store(2, 10))), 2);
+    assert_eq!(submit(&mut state, store(2, 10)), Changed::Unchanged(ControlRevision(2)));
     assert_eq!(bundles(&state).active(), Some(digest(1)));
-    assert_eq!(revision(ask(&mut state, AskV1::ActivateBundle { digest: digest(2) })), 3);
+    assert_eq!(revision(submit(&mut state, ControlCommandV1::ActivateBundle { digest: digest(2) })), 3);
     let now = bundles(&state);
     assert_eq!((now.active(), now.previous()), (Some(digest(2)), Some(digest(1))));
     assert_eq!(now.standing(&digest(2)), ("active", ControlRevision(3)));
     assert_eq!(now.standing(&digest(1)), ("previous", ControlRevision(1)));
-    assert_eq!(ask(&mut state, AskV1::ActivateBundle { digest: digest(2) }), Changed::Unchanged(ControlRevision(3)));
-    assert_eq!(code(ask(&mut state, AskV1::ActivateBundle { digest: digest(9) })), Some(Code::NotFound));
+    assert_eq!(
+        submit(&mut state, ControlCommandV1::ActivateBundle { digest: digest(2) }),
+        Changed::Unchanged(ControlRevision(3))
+    );
+    assert_eq!(code(submit(&mut state, ControlCommandV1::ActivateBundle { digest: digest(9) })), Some(Code::NotFound));
     // The event for a stored bundle contains only its digest.
-    assert_eq!(revision(ask(&mut state, put(1, 10))), 4);
+    assert_eq!(revision(submit(&mut state, put(1, 10))), 4);
     assert!(matches!(state.events()[3].event, EventV1::PolicyActivated { .. }));
 }
 
 #[test]
 fn rollback_goes_to_the_bundle_before_and_back_again() {
     let mut state = ControlState::default();
-    assert_eq!(code(ask(&mut state, AskV1::RollbackPolicy)), Some(Code::InvalidControl));
-    ask(&mut state, put(1, 10));
-    assert_eq!(code(ask(&mut state, AskV1::RollbackPolicy)), Some(Code::InvalidControl));
-    ask(&mut state, put(2, 10));
-    ask(&mut state, put(3, 10));
-    ask(&mut state, AskV1::RollbackPolicy);
+    assert_eq!(code(submit(&mut state, ControlCommandV1::RollbackPolicy)), Some(Code::InvalidControl));
+    submit(&mut state, put(1, 10));
+    assert_eq!(code(submit(&mut state, ControlCommandV1::RollbackPolicy)), Some(Code::InvalidControl));
+    submit(&mut state, put(2, 10));
+    submit(&mut state, put(3, 10));
+    submit(&mut state, ControlCommandV1::RollbackPolicy);
     assert_eq!((bundles(&state).active(), bundles(&state).previous()), (Some(digest(2)), Some(digest(3))));
-    ask(&mut state, AskV1::RollbackPolicy);
+    submit(&mut state, ControlCommandV1::RollbackPolicy);
     assert_eq!(bundles(&state).active(), Some(digest(3)));
 }
 
 #[test]
 fn the_store_is_bounded_in_number_and_candidates_never_give_way() {
     let mut state = ControlState::default();
-    ask(&mut state, put(200, 10));
+    submit(&mut state, put(200, 10));
     for number in 1..POLICY_BUNDLES_MAX as u8 {
-        assert_eq!(code(ask(&mut state, store(number, 10))), None);
+        assert_eq!(code(submit(&mut state, store(number, 10))), None);
     }
     let before = state.clone();
-    assert_eq!(code(ask(&mut state, store(100, 10))), Some(Code::PolicyStoreFull));
-    assert_eq!(code(ask(&mut state, put(100, 10))), Some(Code::PolicyStoreFull));
+    assert_eq!(code(submit(&mut state, store(100, 10))), Some(Code::PolicyStoreFull));
+    assert_eq!(code(submit(&mut state, put(100, 10))), Some(Code::PolicyStoreFull));
     assert_eq!(before, state, "a refusal changes nothing");
-    assert_eq!(code(ask(&mut state, AskV1::RemoveBundle { digest: digest(200) })), Some(Code::InvalidControl));
-    ask(&mut state, AskV1::RemoveBundle { digest: digest(1) });
-    assert_eq!(code(ask(&mut state, AskV1::ActivateBundle { digest: digest(1) })), Some(Code::NotFound));
-    assert_eq!(code(ask(&mut state, store(100, 10))), None);
+    assert_eq!(
+        code(submit(&mut state, ControlCommandV1::RemoveBundle { digest: digest(200) })),
+        Some(Code::InvalidControl)
+    );
+    submit(&mut state, ControlCommandV1::RemoveBundle { digest: digest(1) });
+    assert_eq!(code(submit(&mut state, ControlCommandV1::ActivateBundle { digest: digest(1) })), Some(Code::NotFound));
+    assert_eq!(code(submit(&mut state, store(100, 10))), None);
 }
 
 #[test]
@@ -99,81 +105,87 @@ fn bundles_that_were_in_force_give_way_to_newer_ones_and_their_texts_go_with_the
     let mut state = ControlState::default();
     let bytes = nethical_protocol::limits::POLICY_BYTES_MAX;
     for number in 1..=100 {
-        assert_eq!(code(ask(&mut state, put(number, bytes))), None, "bundle {number}");
+        assert_eq!(code(submit(&mut state, put(number, bytes))), None, "bundle {number}");
     }
     let held: usize = state.events().iter().map(|event| event.event.text().len()).sum();
     assert!(held <= POLICY_STORE_BYTES_MAX, "{held} bytes of texts in the history");
     let now = bundles(&state);
     assert_eq!((now.active(), now.previous()), (Some(digest(100)), Some(digest(99))));
-    assert_eq!(code(ask(&mut state, AskV1::RollbackPolicy)), None, "the one before is always kept");
+    assert_eq!(code(submit(&mut state, ControlCommandV1::RollbackPolicy)), None, "the one before is always kept");
     assert!(now.all().all(|(_, kept)| kept.text.len() == bytes), "no kept bundle has lost its text");
     let revisions: Vec<u64> = state.events().iter().map(|event| event.revision.0).collect();
     assert_eq!(revisions, (1..=revisions.len() as u64).collect::<Vec<_>>(), "revisions stay consecutive");
     // A removed bundle can be stored again.
-    assert_eq!(code(ask(&mut state, put(1, bytes))), None);
+    assert_eq!(code(submit(&mut state, put(1, bytes))), None);
     assert_eq!(bundles(&state).get(&digest(1)).map(|kept| kept.text.len()), Some(bytes));
 }
 
 #[test]
 fn a_shadow_is_another_bundle_and_ends_when_it_is_put_in_force() {
     let mut state = ControlState::default();
-    ask(&mut state, put(1, 10));
-    let shadow = |digest| AskV1::ShadowPolicy { digest };
-    assert_eq!(code(ask(&mut state, shadow(Some(digest(2))))), Some(Code::NotFound));
-    assert_eq!(code(ask(&mut state, shadow(Some(digest(1))))), Some(Code::InvalidControl));
-    ask(&mut state, store(2, 10));
-    assert_eq!(revision(ask(&mut state, shadow(Some(digest(2))))), 3);
-    assert_eq!(ask(&mut state, shadow(Some(digest(2)))), Changed::Unchanged(ControlRevision(3)));
+    submit(&mut state, put(1, 10));
+    let shadow = |digest| ControlCommandV1::ShadowPolicy { digest };
+    assert_eq!(code(submit(&mut state, shadow(Some(digest(2))))), Some(Code::NotFound));
+    assert_eq!(code(submit(&mut state, shadow(Some(digest(1))))), Some(Code::InvalidControl));
+    submit(&mut state, store(2, 10));
+    assert_eq!(revision(submit(&mut state, shadow(Some(digest(2))))), 3);
+    assert_eq!(submit(&mut state, shadow(Some(digest(2)))), Changed::Unchanged(ControlRevision(3)));
     assert_eq!(bundles(&state).standing(&digest(2)), ("shadow", ControlRevision(3)));
-    assert_eq!(code(ask(&mut state, AskV1::RemoveBundle { digest: digest(2) })), Some(Code::InvalidControl));
-    ask(&mut state, AskV1::ActivateBundle { digest: digest(2) });
+    assert_eq!(
+        code(submit(&mut state, ControlCommandV1::RemoveBundle { digest: digest(2) })),
+        Some(Code::InvalidControl)
+    );
+    submit(&mut state, ControlCommandV1::ActivateBundle { digest: digest(2) });
     assert_eq!(bundles(&state).shadow(), None);
-    assert_eq!(ask(&mut state, shadow(None)), Changed::Unchanged(ControlRevision(4)));
+    assert_eq!(submit(&mut state, shadow(None)), Changed::Unchanged(ControlRevision(4)));
 }
 
-fn canary(number: u8, percent: u8) -> AskV1 {
-    AskV1::CanaryBundle { digest: digest(number), percent }
+fn canary(number: u8, percent: u8) -> ControlCommandV1 {
+    ControlCommandV1::CanaryBundle { digest: digest(number), percent }
 }
 
 #[test]
 fn a_canary_stands_beside_the_bundle_in_force_until_it_is_promoted_ended_or_passed_over() {
     let mut state = ControlState::default();
-    ask(&mut state, store(1, 10));
-    assert_eq!(code(ask(&mut state, canary(1, 10))), Some(Code::InvalidControl), "beside nothing there is none");
-    ask(&mut state, AskV1::ActivateBundle { digest: digest(1) });
-    ask(&mut state, store(2, 10));
+    submit(&mut state, store(1, 10));
+    assert_eq!(code(submit(&mut state, canary(1, 10))), Some(Code::InvalidControl), "beside nothing there is none");
+    submit(&mut state, ControlCommandV1::ActivateBundle { digest: digest(1) });
+    submit(&mut state, store(2, 10));
     for (number, percent, refused) in [(1, 10, Code::InvalidControl), (9, 10, Code::NotFound)] {
-        assert_eq!(code(ask(&mut state, canary(number, percent))), Some(refused));
+        assert_eq!(code(submit(&mut state, canary(number, percent))), Some(refused));
     }
     for percent in [0, 101, 255] {
-        assert_eq!(code(ask(&mut state, canary(2, percent))), Some(Code::InvalidControl));
+        assert_eq!(code(submit(&mut state, canary(2, percent))), Some(Code::InvalidControl));
     }
-    assert_eq!(revision(ask(&mut state, canary(2, 10))), 4);
-    assert_eq!(ask(&mut state, canary(2, 10)), Changed::Unchanged(ControlRevision(4)));
-    assert_eq!(revision(ask(&mut state, canary(2, 50))), 5);
+    assert_eq!(revision(submit(&mut state, canary(2, 10))), 4);
+    assert_eq!(submit(&mut state, canary(2, 10)), Changed::Unchanged(ControlRevision(4)));
+    assert_eq!(revision(submit(&mut state, canary(2, 50))), 5);
     let now = bundles(&state);
     assert_eq!((now.active(), now.standing(&digest(2))), (Some(digest(1)), ("canary", ControlRevision(5))));
-    assert_eq!(code(ask(&mut state, AskV1::RemoveBundle { digest: digest(2) })), Some(Code::InvalidControl));
+    assert_eq!(
+        code(submit(&mut state, ControlCommandV1::RemoveBundle { digest: digest(2) })),
+        Some(Code::InvalidControl)
+    );
 
     // After a rollback the active bundle stays, and a second rollback has no earlier bundle to
     // activate.
-    assert_eq!(revision(ask(&mut state, AskV1::RollbackPolicy)), 6);
+    assert_eq!(revision(submit(&mut state, ControlCommandV1::RollbackPolicy)), 6);
     assert_eq!((bundles(&state).active(), bundles(&state).canary()), (Some(digest(1)), None));
-    assert_eq!(code(ask(&mut state, AskV1::RollbackPolicy)), Some(Code::InvalidControl));
+    assert_eq!(code(submit(&mut state, ControlCommandV1::RollbackPolicy)), Some(Code::InvalidControl));
 
     // After promoting the canary, a rollback activates the bundle that was active beside it.
-    ask(&mut state, canary(2, 100));
-    ask(&mut state, AskV1::ActivateBundle { digest: digest(2) });
+    submit(&mut state, canary(2, 100));
+    submit(&mut state, ControlCommandV1::ActivateBundle { digest: digest(2) });
     let now = bundles(&state);
     assert_eq!((now.active(), now.previous(), now.canary()), (Some(digest(2)), Some(digest(1)), None));
 
     // Activating any bundle applies to all agents and ends the canary, even if that bundle was
     // already active.
-    ask(&mut state, canary(1, 10));
-    assert_eq!(revision(ask(&mut state, AskV1::ActivateBundle { digest: digest(2) })), 10);
+    submit(&mut state, canary(1, 10));
+    assert_eq!(revision(submit(&mut state, ControlCommandV1::ActivateBundle { digest: digest(2) })), 10);
     assert_eq!((bundles(&state).active(), bundles(&state).canary()), (Some(digest(2)), None));
-    ask(&mut state, canary(1, 10));
-    assert_eq!(revision(ask(&mut state, put(3, 10))), 12);
+    submit(&mut state, canary(1, 10));
+    assert_eq!(revision(submit(&mut state, put(3, 10))), 12);
     assert_eq!((bundles(&state).active(), bundles(&state).canary()), (Some(digest(3)), None));
 }
 
@@ -181,11 +193,11 @@ fn a_canary_stands_beside_the_bundle_in_force_until_it_is_promoted_ended_or_pass
 fn a_node_knows_both_bundles_of_every_canary_revision_and_tells_partitions_of_each() {
     let mut state = ControlState::default();
     let ((first, first_text), (second, second_text)) = (real(1), real(2));
-    ask(&mut state, AskV1::PutPolicy { digest: first, text: first_text });
-    ask(&mut state, AskV1::StoreBundle { digest: second, text: second_text });
-    ask(&mut state, AskV1::CanaryBundle { digest: second, percent: 10 });
-    ask(&mut state, AskV1::CanaryBundle { digest: second, percent: 90 });
-    ask(&mut state, AskV1::RollbackPolicy);
+    submit(&mut state, ControlCommandV1::PutPolicy { digest: first, text: first_text });
+    submit(&mut state, ControlCommandV1::StoreBundle { digest: second, text: second_text });
+    submit(&mut state, ControlCommandV1::CanaryBundle { digest: second, percent: 10 });
+    submit(&mut state, ControlCommandV1::CanaryBundle { digest: second, percent: 90 });
+    submit(&mut state, ControlCommandV1::RollbackPolicy);
     let known = view(&state);
     let at = |revision, by_canary| known.bundle_at(ControlRevision(revision), by_canary).map(|bundle| bundle.digest());
     assert_eq!((at(1, false), at(1, true), at(2, false)), (Some(first), None, None));
@@ -198,7 +210,7 @@ fn a_node_knows_both_bundles_of_every_canary_revision_and_tells_partitions_of_ea
     assert_eq!(facts, [set(10), set(90), ControlFact::PolicyCanaryEnded]);
 
     // The canary's bundle was removed. A node that joins later still finds the active bundle.
-    ask(&mut state, AskV1::RemoveBundle { digest: second });
+    submit(&mut state, ControlCommandV1::RemoveBundle { digest: second });
     let late = view(&state);
     assert_eq!(late.bundle_at(ControlRevision(5), false).map(|bundle| bundle.digest()), Some(first));
     assert!(late.bundle_at(ControlRevision(4), true).is_none());
@@ -225,19 +237,19 @@ fn a_node_that_comes_late_knows_the_bundles_in_force_and_in_the_shadow_though_ol
     let mut state = ControlState::default();
     for number in 0..=POLICY_BUNDLES_MAX + 3 {
         let (digest, text) = real(number);
-        assert_eq!(code(ask(&mut state, AskV1::PutPolicy { digest, text })), None);
+        assert_eq!(code(submit(&mut state, ControlCommandV1::PutPolicy { digest, text })), None);
     }
     assert!(state.events()[0].event.text().is_empty(), "the oldest text has left the history");
     let (candidate, text) = real(1_000);
-    ask(&mut state, AskV1::StoreBundle { digest: candidate, text });
-    ask(&mut state, AskV1::ShadowPolicy { digest: Some(candidate) });
-    ask(&mut state, AskV1::RollbackPolicy);
+    submit(&mut state, ControlCommandV1::StoreBundle { digest: candidate, text });
+    submit(&mut state, ControlCommandV1::ShadowPolicy { digest: Some(candidate) });
+    submit(&mut state, ControlCommandV1::RollbackPolicy);
     let (known, in_force) = (view(&state), real(POLICY_BUNDLES_MAX + 2));
     let (revision, bundle) = known.policy().expect("a policy");
     assert_eq!((revision, bundle.digest(), known.policy_text()), (state.revision(), in_force.0, &*in_force.1));
     assert_eq!(known.shadow().map(|bundle| bundle.digest()), Some(candidate));
     assert_eq!(*known.store(), bundles(&state), "state and views fold alike");
-    ask(&mut state, AskV1::ActivateBundle { digest: candidate });
+    submit(&mut state, ControlCommandV1::ActivateBundle { digest: candidate });
     assert!(view(&state).shadow().is_none());
     assert_eq!(view(&state).facts_after(ControlRevision(0), usize::MAX).len() as u64, state.revision().0);
 }

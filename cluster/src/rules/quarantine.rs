@@ -118,13 +118,13 @@ mod tests {
     use nethical_protocol::ids::ControlRevision;
     use nethical_protocol::settings::quarantine::HoldEffect;
 
-    use super::super::{AskV1, ChangeV1, Changed};
+    use super::super::{ChangeV1, Changed, ControlCommandV1};
     use super::*;
     use crate::rules::signing_keys::EventPosition;
 
     fn put(state: &mut ControlState, tenant: &str, rules: &str) -> Changed {
         let rules = serde_json::from_str(rules).expect("rules");
-        let change = AskV1::PutQuarantine(QuarantineSpec { tenant: tenant.into(), rules });
+        let change = ControlCommandV1::PutQuarantine(QuarantineSpec { tenant: tenant.into(), rules });
         state.apply(&ChangeV1 { now_ns: 1, by: String::new(), change }, EventPosition::default())
     }
 
@@ -133,7 +133,11 @@ mod tests {
         let mut state = ControlState::default();
         let spec = TenantSpec::named("t");
         state.apply(
-            &ChangeV1 { now_ns: 1, by: String::new(), change: AskV1::PutTenant { spec, wrapped_key: vec![] } },
+            &ChangeV1 {
+                now_ns: 1,
+                by: String::new(),
+                change: ControlCommandV1::PutTenant { spec, wrapped_key: vec![] },
+            },
             EventPosition::default(),
         );
         let one = r#"[{"when": "elevated", "actions": 3, "effect": "restrict", "ttl_s": 60}]"#;

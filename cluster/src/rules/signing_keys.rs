@@ -73,7 +73,7 @@ pub enum SigningEventV1 {
 
 /// Requests about signing keys. Frozen per version.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
-pub enum SigningAskV1 {
+pub enum SigningCommandV1 {
     /// Rotate the cluster's key. During an overlap, `overlap_s` 0 ends the overlap.
     Rotate {
         /// Reason for the rotation.
@@ -277,13 +277,13 @@ impl Signing {
 /// Event for a request. `None` if nothing has to change.
 pub(super) fn event_of(
     state: &ControlState,
-    ask: &SigningAskV1,
+    command: &SigningCommandV1,
     position: EventPosition,
 ) -> Result<Option<EventV1>, Problem> {
     let (signing, at_ns) = (Signing::of(state.events()), state.now_ns());
-    let event = match ask {
-        SigningAskV1::Rotate { reason, overlap_s } => rotate(&signing, reason, *overlap_s, position, at_ns)?,
-        SigningAskV1::Turn { generation, public, before, term } => {
+    let event = match command {
+        SigningCommandV1::Rotate { reason, overlap_s } => rotate(&signing, reason, *overlap_s, position, at_ns)?,
+        SigningCommandV1::Turn { generation, public, before, term } => {
             let is_next = signing.asked.is_some() && *generation == signing.newest() + 1;
             if !is_next || *term != position.term {
                 return Ok(None);
@@ -291,18 +291,18 @@ pub(super) fn event_of(
             let (generation, public, before, leaf) = (*generation, *public, *before, position.leaves);
             Some(SigningEventV1::Turned { generation, public, before, leaf, at_ns })
         }
-        SigningAskV1::Retire { generation } => {
+        SigningCommandV1::Retire { generation } => {
             let is_over = |key: &&ClusterKey| {
                 key.generation.number == *generation && key.retires_ns.is_some_and(|until_ns| until_ns <= at_ns)
             };
             signing.overlapping().filter(is_over).map(|_| retired(*generation, position, at_ns))
         }
-        SigningAskV1::Destroyed { generation } => {
+        SigningCommandV1::Destroyed { generation } => {
             let is_it = |key: &ClusterKey| key.generation.number == *generation;
             let generation = *generation;
             signing.retiring().any(is_it).then_some(SigningEventV1::Destroyed { generation, at_ns })
         }
-        SigningAskV1::Cosigner { node, before, public, reason } => {
+        SigningCommandV1::Cosigner { node, before, public, reason } => {
             cosigner(&signing, *node, *before, *public, reason, at_ns)?
         }
     };

@@ -56,12 +56,12 @@ pub(super) fn fold(topology: &mut Option<Topology>, event: &EventV1) {
 ///
 /// # Errors
 /// Says why the change contradicts the topology.
-pub(super) fn event_of(state: &ControlState, ask: &TopologyChangeV1) -> Result<Option<EventV1>, Problem> {
+pub(super) fn event_of(state: &ControlState, request: &TopologyChangeV1) -> Result<Option<EventV1>, Problem> {
     let known = of(state.events());
-    let bootstrapped = if known.is_some() { None } else { ask.bootstrapped.clone() };
+    let bootstrapped = if known.is_some() { None } else { request.bootstrapped.clone() };
     let topology = known.or_else(|| bootstrapped.clone()).unwrap_or_default();
-    let is_new = topology.check(&ask.change).map_err(invalid)?;
-    let change = ask.change.clone();
+    let is_new = topology.check(&request.change).map_err(invalid)?;
+    let change = request.change.clone();
     Ok(is_new.then_some(EventV1::Topology(TopologyChangeV1 { bootstrapped, change })))
 }
 
@@ -73,7 +73,7 @@ mod tests {
 
     use super::*;
     use crate::rules::signing_keys::EventPosition;
-    use crate::rules::{AskV1, ChangeV1, Changed};
+    use crate::rules::{ChangeV1, Changed, ControlCommandV1};
 
     #[test]
     fn the_first_change_records_what_was_bootstrapped_and_later_ones_build_on_it() {
@@ -83,7 +83,7 @@ mod tests {
         let mut state = ControlState::default();
         let mut drain = |bootstrapped: Topology, node| {
             let change = Change::Became { node: NodeId(node), state: MemberState::Draining };
-            let change = AskV1::Topology(TopologyChangeV1 { bootstrapped: Some(bootstrapped), change });
+            let change = ControlCommandV1::Topology(TopologyChangeV1 { bootstrapped: Some(bootstrapped), change });
             state.apply(&ChangeV1 { now_ns: 1, by: String::new(), change }, EventPosition { term: 1, leaves: 0 })
         };
         assert!(matches!(drain(bootstrapped.clone(), 2), Changed::Revision(_)));

@@ -90,5 +90,5 @@ message! {
 
 /// Collects the reports of all nodes that answer.
 pub async fn reports(rpc: &Arc<Rpc>) -> Vec<NodeReportV1> {
-    rpc.ask_all(&ReportRequestV1 {}, REPORT_TIMEOUT).await.into_iter().filter_map(|(_, report)| report).collect()
+    rpc.call_all(&ReportRequestV1 {}, REPORT_TIMEOUT).await.into_iter().filter_map(|(_, report)| report).collect()
 }

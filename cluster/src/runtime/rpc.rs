@@ -157,30 +157,30 @@ impl Rpc {
     pub fn call<Q: RpcRequest>(
         &self,
         node: NodeId,
-        question: &Q,
+        request: &Q,
         timeout: Duration,
     ) -> impl Future<Output = Result<Option<Q::Response>, TransportError>> + Send + use<Q> {
-        let answer = self.env.transport.call(node, Q::LANE, Q::KIND, question.to_bytes(), timeout);
+        let answer = self.env.transport.call(node, Q::LANE, Q::KIND, request.to_bytes(), timeout);
         async move { Ok(Q::Response::from_bytes(&answer.await?).ok()) }
     }
 
     /// Asks any node. This node answers without the transport.
-    pub async fn ask<Q: RpcRequest>(&self, node: NodeId, question: &Q, timeout: Duration) -> Option<Q::Response> {
+    pub async fn call_any<Q: RpcRequest>(&self, node: NodeId, request: &Q, timeout: Duration) -> Option<Q::Response> {
         match node == self.options.node {
-            true => Some(question.clone().respond(local_feature::<Q>(&self.handlers)?, node).boxed().await),
-            false => self.call(node, question, timeout).await.ok().flatten(),
+            true => Some(request.clone().respond(local_feature::<Q>(&self.handlers)?, node).boxed().await),
+            false => self.call(node, request, timeout).await.ok().flatten(),
         }
     }
 
     /// Asks all nodes of the cluster. This node's answer comes first.
-    pub async fn ask_all<Q: RpcRequest>(&self, question: &Q, timeout: Duration) -> Vec<(NodeId, Option<Q::Response>)> {
+    pub async fn call_all<Q: RpcRequest>(&self, request: &Q, timeout: Duration) -> Vec<(NodeId, Option<Q::Response>)> {
         let own = self.options.node;
-        let mut answers = vec![(own, self.ask(own, question, timeout).await)];
+        let mut answers = vec![(own, self.call_any(own, request, timeout).await)];
         let asked = self
             .topology
             .peers()
             .into_iter()
-            .map(|peer| async move { (peer, self.ask(peer, question, timeout).await) });
+            .map(|peer| async move { (peer, self.call_any(peer, request, timeout).await) });
         answers.extend(join_all(asked).await);
         answers
     }
@@ -188,11 +188,11 @@ impl Rpc {
     /// Asks all nodes. Returns the answers by node id, and the nodes that gave none.
     pub async fn gather<Q: RpcRequest>(
         &self,
-        question: &Q,
+        request: &Q,
         timeout: Duration,
     ) -> (BTreeMap<u64, Q::Response>, Vec<u64>) {
         let (mut answers, mut awaiting) = (BTreeMap::new(), Vec::new());
-        for (node, answer) in self.ask_all(question, timeout).await {
+        for (node, answer) in self.call_all(request, timeout).await {
             if let Some(answer) = answer {
                 answers.insert(node.0, answer);
             } else {

@@ -29,7 +29,7 @@ use crate::quota::messages::{
     LeaseRequestV1, LeaseTotalsRequestV1, RecallRequestV1, SettleRequestV1, SharesRequestV1, UsageRequestV1,
 };
 use crate::route::messages::{DryRunRequestV1, ForwardRequestV1, ForwardResponseV1};
-use crate::rules::{AskV1, EventV1, RevisedEventV1, RulesPageV1};
+use crate::rules::{ControlCommandV1, EventV1, RevisedEventV1, RulesPageV1};
 use crate::runtime::bootstrap::BootstrapRecordV1;
 use crate::runtime::message::Message;
 use crate::runtime::report::ReportRequestV1;
@@ -71,13 +71,13 @@ fn samples() -> Vec<Vec<u8>> {
     let trace = Some(TraceParentV1 { trace_id: [1; 16], span_id: [2; 8] });
     let tenant = EventV1::Tenant { spec: TenantSpec::named("t"), wrapped_key: vec![1; 60] };
     let events = vec![RevisedEventV1 { revision: ControlRevision(1), by: "a1".into(), event: tenant }];
-    let hold = AskV1::PlaceHold(HoldSpec::new(HoldScope::Tenant { tenant: "t".into() }));
+    let hold = ControlCommandV1::PlaceHold(HoldSpec::new(HoldScope::Tenant { tenant: "t".into() }));
     let own = [
         ForwardRequestV1 { group: 2, epoch: 1, deadline_ms: 9, actions: actions.clone(), trace }.to_bytes(),
         ForwardResponseV1 { leader: Some(1), answers }.to_bytes(),
         FetchRulesRequestV1 { node: 1, after: 2, known: 2, applied: vec![(2, 3), (4, 5)] }.to_bytes(),
         FetchRulesResponseV1::Page(RulesPageV1 { events, ..RulesPageV1::default() }).to_bytes(),
-        ChangeRequestV1 { by: "a1".into(), change: ChangeRulesV1::Ask(hold) }.to_bytes(),
+        ChangeRequestV1 { by: "a1".into(), change: ChangeRulesV1::Command(hold) }.to_bytes(),
         BansV1 { bans: vec![BanV1 { address: 1, number: 2, left_ms: 3 }] }.to_bytes(),
     ];
     let of_clients = client::DecideV1 { deadline_ms: 9, actions }.to_bytes();

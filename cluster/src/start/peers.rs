@@ -16,9 +16,9 @@ use crate::runtime::identity::replica_id;
 use crate::start::Starter;
 
 /// Interval between two rounds of asking peers.
-const ASK_EVERY: Duration = Duration::from_millis(100);
+const SURVEY_INTERVAL: Duration = Duration::from_millis(100);
 /// Time limit for one question to a peer.
-const ASK_TIMEOUT: Duration = Duration::from_millis(800);
+const RPC_TIMEOUT: Duration = Duration::from_millis(800);
 /// Interval between two reminders to the leaders of moving groups.
 const REMIND_EVERY: Duration = Duration::from_secs(1);
 /// Time limit for the leader to add a replica.
@@ -62,7 +62,7 @@ impl Starter {
             if timeout.is_none() {
                 self.handles.replicas.starting.lock().insert(group, self.awaited(&survey));
             }
-            clock.sleep(ASK_EVERY).await;
+            clock.sleep(SURVEY_INTERVAL).await;
         }
     }
 
@@ -82,8 +82,8 @@ impl Starter {
 
     /// Asks all peers. What one of them said `before` still holds if it is silent now.
     async fn survey_once(&self, group: GroupId, peers: &[NodeId], before: PeerSurvey) -> PeerSurvey {
-        let ask = HelloRequestV1 { group, node: self.handles.options.node };
-        let calls = peers.iter().map(|peer| self.handles.rpc.call(*peer, &ask, ASK_TIMEOUT));
+        let request = HelloRequestV1 { group, node: self.handles.options.node };
+        let calls = peers.iter().map(|peer| self.handles.rpc.call(*peer, &request, RPC_TIMEOUT));
         let mut survey = PeerSurvey { answered: 0, silent: Vec::new(), bootstrap_ready: 0, ..before };
         for (peer, answer) in peers.iter().zip(join_all(calls).await) {
             let Ok(Some(answer)) = answer else {
@@ -136,7 +136,7 @@ impl Starter {
             let wait = if self.is_ready_to_vote(group) { "waits for a vote" } else { "fetches its data" };
             self.handles.replicas.starting.lock().insert(id, wait.to_owned());
             self.request_join(group).await;
-            self.handles.env.clock.sleep(ASK_EVERY * 5).await;
+            self.handles.env.clock.sleep(SURVEY_INTERVAL * 5).await;
         }
         Ok(())
     }
@@ -163,9 +163,9 @@ impl Starter {
         // The position is read first: it must not include a snapshot that the report does not.
         let Progress { applied, applied_term, .. } = group.progress();
         let is_ready = self.is_ready_to_vote(group);
-        let ask = JoinRequestV2 { group: id, replica: group.replica().0, is_ready, applied, applied_term };
+        let request = JoinRequestV2 { group: id, replica: group.replica().0, is_ready, applied, applied_term };
         for peer in self.handles.topology.holders(id).into_iter().filter(|node| *node != own) {
-            match self.handles.rpc.call(peer, &ask, JOIN_TIMEOUT).await {
+            match self.handles.rpc.call(peer, &request, JOIN_TIMEOUT).await {
                 Ok(Some(JoinResponseV2::Noted)) => {
                     sometimes!(is_ready, "a new replica was ready for a vote");
                     return;

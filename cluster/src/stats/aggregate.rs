@@ -27,7 +27,7 @@ use nethical_protocol::settings::privacy::{
     EXPORT_ACTION, EXPORT_SUBJECT, NoiseView, PER_AGENT_DEFAULT, PrivacyMode,
 };
 
-use crate::replicas::leaders::{ask_leader, group_of_agent};
+use crate::replicas::leaders::{call_leader, group_of_agent};
 use crate::route::Decider;
 use crate::rules::view::{ControlView, Tenant};
 use crate::stats::Stats;
@@ -159,7 +159,7 @@ async fn count(
         Placement::Single => vec![group_of_agent(&stats.replicas, &query.tenant, EXPORT_SUBJECT)?],
         Placement::Spread => stats.topology.partitions().collect(),
     };
-    let ask = |group: GroupId| CountRequestV1 {
+    let request = |group: GroupId| CountRequestV1 {
         group,
         tenant: query.tenant.clone(),
         by: query.by,
@@ -168,8 +168,8 @@ async fn count(
         to_ns: query.to_ns,
         per_agent_max: noise.map(|(_, most)| most),
     };
-    let asks: Vec<CountRequestV1> = groups.into_iter().map(ask).collect();
-    let asked = asks.iter().map(|ask| ask_leader(&stats.replicas, ask.group, ask, COUNT_TIMEOUT));
+    let asks: Vec<CountRequestV1> = groups.into_iter().map(request).collect();
+    let asked = asks.iter().map(|request| call_leader(&stats.replicas, request.group, request, COUNT_TIMEOUT));
     let mut sums = vec![0u64; count::cells(query.by, named).len()];
     for counts in join_all(asked).await {
         for (sum, count) in sums.iter_mut().zip(counts?) {

@@ -27,8 +27,8 @@ impl RefusalsRequestV1 {
 /// Refused calls of all nodes that answer, the newest first.
 pub async fn list(stats: Arc<Stats>, query: RefusalQuery) -> Result<RefusalList, Problem> {
     let count = query.limit.unwrap_or(COUNT_DEFAULT).clamp(1, REFUSALS_PAGE_MAX);
-    let ask = RefusalsRequestV1 { tenant: query.tenant, count: count as u64 };
-    let (answers, awaiting) = stats.rpc.gather(&ask, TIMEOUT).await;
+    let request = RefusalsRequestV1 { tenant: query.tenant, count: count as u64 };
+    let (answers, awaiting) = stats.rpc.gather(&request, TIMEOUT).await;
     let mut refusals = Vec::new();
     for (node, answer) in answers {
         for RefusalV1 { call, count, first_ns, last_ns } in answer.refusals {

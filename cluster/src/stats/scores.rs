@@ -46,8 +46,8 @@ impl ScoresRequestV1 {
 /// `unknown-tenant` if the cluster does not know the named tenant.
 pub async fn report(stats: Arc<Stats>, query: ScoreQuery) -> Result<ScoreReport, Problem> {
     let tenant = query.tenant.as_deref().map(|name| stats.rules.tenant(name)).transpose()?;
-    let ask = ScoresRequestV1 { tenant: tenant.as_ref().map(|tenant| tenant.id) };
-    let (answers, awaiting) = stats.rpc.gather(&ask, TIMEOUT).await;
+    let request = ScoresRequestV1 { tenant: tenant.as_ref().map(|tenant| tenant.id) };
+    let (answers, awaiting) = stats.rpc.gather(&request, TIMEOUT).await;
     let mut sums = SCORERS.map(|_| Tally::default());
     for counted in answers.values() {
         sums.iter_mut().zip(&counted.tallies).for_each(|(sum, tally)| sum.add(tally));

@@ -33,11 +33,11 @@ impl SlaRequestV1 {
 /// # Errors
 /// `unknown-tenant` if the named tenant is unknown to the cluster and in no counter.
 pub async fn list(stats: Arc<Stats>, query: SlaQuery) -> Result<SlaList, Problem> {
-    let ask = SlaRequestV1 { tenant: query.tenant.clone(), after: query.cursor.unwrap_or_default() };
+    let request = SlaRequestV1 { tenant: query.tenant.clone(), after: query.cursor.unwrap_or_default() };
     let own = stats.options.node;
     let (answers, awaiting) = match query.scope {
-        SlaScope::All => stats.rpc.gather(&ask, TIMEOUT).await,
-        _ => (BTreeMap::from([(own.0, ask.handle(stats.clone(), own).await)]), Vec::new()),
+        SlaScope::All => stats.rpc.gather(&request, TIMEOUT).await,
+        _ => (BTreeMap::from([(own.0, request.handle(stats.clone(), own).await)]), Vec::new()),
     };
     let (nodes, pages): (Vec<u64>, Vec<_>) = answers.into_iter().unzip();
     let (mut sums, more) = merge(&pages);

@@ -74,14 +74,14 @@ impl Monitor {
     }
 
     /// One page of tenants after a name, or a single tenant.
-    pub(crate) fn page(&self, now: Duration, ask: &SlaRequestV1) -> Vec<SlaCountsV1> {
-        if let Some(name) = &ask.tenant {
+    pub(crate) fn page(&self, now: Duration, request: &SlaRequestV1) -> Vec<SlaCountsV1> {
+        if let Some(name) = &request.tenant {
             let counted = self.0.lock().get(name).map(|tenant| tenant.counted(now));
             return counted.map(|counted| SlaCountsV1::new(name.clone(), &counted)).into_iter().collect();
         }
         let mut page: Vec<SlaCountsV1> = Vec::new();
         while page.len() < SLA_PAGE_MAX {
-            let after = page.last().map_or(ask.after.as_str(), |counts| counts.tenant.as_str());
+            let after = page.last().map_or(request.after.as_str(), |counts| counts.tenant.as_str());
             let Some((name, counted)) = self.next(now, after) else { break };
             page.push(SlaCountsV1::new(name, &counted));
         }

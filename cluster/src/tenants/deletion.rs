@@ -18,8 +18,8 @@ use nethical_protocol::sometimes;
 
 use crate::control::change::change;
 use crate::decide::replica::PartitionReplica;
-use crate::replicas::leaders::{ask_leader, confirmed_local_leader, control_led_here};
-use crate::rules::AskV1;
+use crate::replicas::leaders::{call_leader, confirmed_local_leader, control_led_here};
+use crate::rules::ControlCommandV1;
 use crate::rules::ended::{Ending, TenantErasedV1};
 use crate::runtime::message::message;
 use crate::runtime::rpc::{LeaderError, leader_responses};
@@ -77,8 +77,8 @@ async fn complete(tenants: &Arc<Tenants>, ending: &Ending) -> Result<(), Problem
     for group in partitions {
         let mut from = 0;
         loop {
-            let ask = AgentsLeftRequestV1 { group, tenant: ending.event.id, ended: ending.revision, from };
-            let (agents, reached, is_end) = ask_leader(&tenants.replicas, group, &ask, TIMEOUT).await?;
+            let request = AgentsLeftRequestV1 { group, tenant: ending.event.id, ended: ending.revision, from };
+            let (agents, reached, is_end) = call_leader(&tenants.replicas, group, &request, TIMEOUT).await?;
             for part in agents.chunks(AGENTS_MAX) {
                 give_up(tenants, ending, part.to_vec(), false).await?;
             }
@@ -96,7 +96,7 @@ async fn complete(tenants: &Arc<Tenants>, ending: &Ending) -> Result<(), Problem
 async fn give_up(tenants: &Arc<Tenants>, ending: &Ending, agents: Vec<KeyedId>, is_last: bool) -> Result<(), Problem> {
     let (tenant, id) = (ending.event.tenant.clone(), ending.event.id);
     let part = TenantErasedV1 { tenant, id, agents, is_last };
-    change(&tenants.control, AskV1::EraseTenant(part)).await.map(drop)
+    change(&tenants.control, ControlCommandV1::EraseTenant(part)).await.map(drop)
 }
 
 impl AgentsLeftRequestV1 {
@@ -115,9 +115,9 @@ fn not_yet() -> LeaderError {
     Problem::new(Code::NotReady, "a partition cannot tell yet which agents it has").into()
 }
 
-async fn left(tenants: &Tenants, replica: &PartitionReplica, ask: &AgentsLeftRequestV1) -> AgentsLeftResponseV1 {
-    let filter = Filter { tenant: Some(ask.tenant), ..Filter::default() };
-    let (from, order) = (Some(ask.from), Order::Ascending);
+async fn left(tenants: &Tenants, replica: &PartitionReplica, request: &AgentsLeftRequestV1) -> AgentsLeftResponseV1 {
+    let filter = Filter { tenant: Some(request.tenant), ..Filter::default() };
+    let (from, order) = (Some(request.from), Order::Ascending);
     let search = Search { filter, order, from, limit: RECORDS_MAX, bytes_max: BYTES_MAX };
     let Ok(found) = replica.store.search(&tenants.reader.index_cache, &search).await else {
         return Err(not_yet());
@@ -129,7 +129,7 @@ async fn left(tenants: &Tenants, replica: &PartitionReplica, ask: &AgentsLeftReq
     }
     let machine = replica.machine.lock();
     let has_key = |agent: &KeyedId| {
-        let id = SubjectId { tenant: ask.tenant, subject: *agent };
+        let id = SubjectId { tenant: request.tenant, subject: *agent };
         machine.ledger.subjects().key(&id).1.is_some()
     };
     let agents = agents.into_iter().filter(has_key).collect();

@@ -46,23 +46,23 @@ async fn play_script(driver: &Driver) {
     let (a, b) = (GroupId(0), GroupId(7));
     let latest = || driver.history.lock().latest().clone();
     let last = |group| latest().get(&group).map_or(0, |group| group.next()).saturating_sub(1);
-    driver.ask(Step::Vote(a, 1)).await;
+    driver.submit(Step::Vote(a, 1)).await;
     for round in 0..16 {
-        driver.ask(entries(&latest(), a, 2, round)).await;
+        driver.submit(entries(&latest(), a, 2, round)).await;
         driver.commit(a);
-        driver.ask(entries(&latest(), b, 1, round)).await;
+        driver.submit(entries(&latest(), b, 1, round)).await;
         driver.settle().await;
-        driver.ask(Step::Vote(b, round)).await;
-        driver.ask(Step::Truncate(a, Some(last(a) - 1))).await;
-        driver.ask(entries(&latest(), a, 1, round + 1)).await;
+        driver.submit(Step::Vote(b, round)).await;
+        driver.submit(Step::Truncate(a, Some(last(a) - 1))).await;
+        driver.submit(entries(&latest(), a, 1, round + 1)).await;
         driver.settle().await;
         match round % 3 {
-            0 => driver.ask(Step::Purge(a, last(a) - 1)).await,
-            1 => driver.ask(Step::Purge(b, last(b))).await,
-            _ => driver.ask(Step::Forget(b)).await,
+            0 => driver.submit(Step::Purge(a, last(a) - 1)).await,
+            1 => driver.submit(Step::Purge(b, last(b))).await,
+            _ => driver.submit(Step::Forget(b)).await,
         }
         driver.commit(a);
-        driver.ask(entries(&latest(), a, 3, round + 1)).await;
+        driver.submit(entries(&latest(), a, 3, round + 1)).await;
         driver.settle().await;
     }
 }
@@ -184,7 +184,7 @@ async fn live(driver: &Driver, clock: &RealClock, rng: &mut ChaCha12Rng, term: u
     while clock.now() < until {
         for _ in 0..rng.random_range(1..6) {
             let step = random_step(driver.history.lock().latest(), rng, term);
-            driver.ask(step).await;
+            driver.submit(step).await;
             if rng.random_ratio(1, 3) {
                 driver.commit(GroupId(rng.random_range(0..3)));
             }

@@ -163,7 +163,7 @@ impl Driver {
     }
 
     /// Requests a change without waiting until it is durable.
-    pub(super) async fn ask(&self, step: Step) {
+    pub(super) async fn submit(&self, step: Step) {
         let number = {
             let mut history = self.history.lock();
             history.push(&step);

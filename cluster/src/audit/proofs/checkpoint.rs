@@ -92,8 +92,8 @@ async fn announce(proofs: &Arc<Proofs>, store: &Arc<AuditStore>, at: Duration) -
     let log = store.log();
     let own = proofs.options.node;
     let others: Vec<_> = proofs.topology.placed(log.group).into_iter().filter(|node| *node != own).collect();
-    let ask = VouchRequestV1 { group: log.group.0, era: log.era, size, root };
-    let asked = others.iter().map(|node| proofs.rpc.call(*node, &ask, VOUCH_TIMEOUT));
+    let request = VouchRequestV1 { group: log.group.0, era: log.era, size, root };
+    let asked = others.iter().map(|node| proofs.rpc.call(*node, &request, VOUCH_TIMEOUT));
     let answers = join_all(asked).await.into_iter().flatten().flatten();
     let line = |answer| match answer {
         VouchResponseV1::Vouched(line) => Some(line),
@@ -119,27 +119,31 @@ impl VouchRequestV1 {
     }
 }
 
-async fn vouch_for(proofs: &Proofs, ask: &VouchRequestV1) -> Result<String, Failure> {
-    let store = proofs.replicas.audit(GroupId(ask.group)).ok_or("no replica here")?;
-    if store.log().era != ask.era {
+async fn vouch_for(proofs: &Proofs, request: &VouchRequestV1) -> Result<String, Failure> {
+    let store = proofs.replicas.audit(GroupId(request.group)).ok_or("no replica here")?;
+    if store.log().era != request.era {
         return Err("another era".into());
     }
     // Waits until the leaves are applied before asking the segment writer. Otherwise the segment
     // writer would hurry for a size that may never be reached.
     let held = async {
-        store.trail.reach(ask.size).await;
-        store.barrier(ask.size).await
+        store.trail.reach(request.size).await;
+        store.barrier(request.size).await
     };
     let held = timeout(&*proofs.env.clock, SYNC_TIMEOUT, held).await;
     held.ok_or("not durable here yet")??;
-    let root = store.root_at(ask.size).await?;
-    let is_ours = root == Some(ask.root);
-    always!(is_ours, "checkpoints-of-replicas-agree", "partition {} at {} leaves", ask.group, ask.size);
+    let root = store.root_at(request.size).await?;
+    let is_ours = root == Some(request.root);
+    always!(is_ours, "checkpoints-of-replicas-agree", "partition {} at {} leaves", request.group, request.size);
     if !is_ours {
-        tracing::error!(partition = ask.group, size = ask.size, "another replica's checkpoint does not fit this log");
+        tracing::error!(
+            partition = request.group,
+            size = request.size,
+            "another replica's checkpoint does not fit this log"
+        );
         return Err("another root".into());
     }
-    Ok(vouch(proofs, &store, ask.size, ask.root).ok_or("not whole here, or a greater tree is vouched for")?)
+    Ok(vouch(proofs, &store, request.size, request.root).ok_or("not whole here, or a greater tree is vouched for")?)
 }
 
 /// Signature of this replica, confirming that it holds these leaves durably and never vouched for

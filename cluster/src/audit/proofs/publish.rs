@@ -33,7 +33,7 @@ use crate::runtime::problem::not_found;
 const SEAL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Time limit for another node to return a resource.
-const ASK_TIMEOUT: Duration = Duration::from_secs(5);
+const RPC_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time limit for the control group's leader to return a checkpoint with witness signatures. After
 /// it, one without is shown.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -44,14 +44,14 @@ const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
 /// `not-found` if there is no such log or if it is not that long. `no-quorum` if no replica
 /// answered.
 pub async fn published(proofs: Arc<Proofs>, group: GroupId, resource: Resource) -> Result<Bytes, Problem> {
-    let ask = PublishedRequestV1::Resource { group: group.0, path: resource.path() };
+    let request = PublishedRequestV1::Resource { group: group.0, path: resource.path() };
     if group == GroupId::CONTROL
         && resource == Resource::Checkpoint
-        && let Some(note) = witnessed(&proofs, &ask).await
+        && let Some(note) = witnessed(&proofs, &request).await
     {
         return Ok(note);
     }
-    match anywhere(&proofs, group, ask).await? {
+    match anywhere(&proofs, group, request).await? {
         PublishedResponseV1::Found(bytes) => Ok(Bytes::from(bytes)),
         _ => Err(Problem::new(Code::NotFound, format!("the log of partition {group} has no {}", resource.path()))),
     }
@@ -72,12 +72,12 @@ pub async fn newest(proofs: Arc<Proofs>, group: GroupId) -> Result<String, Probl
 /// Checkpoint of the cluster log from the control group's leader, which has the witness signatures.
 /// `None` if there are no witnesses, if this node is the leader, or if the leader does not answer.
 /// Any replica has a checkpoint without them.
-async fn witnessed(proofs: &Proofs, ask: &PublishedRequestV1) -> Option<Bytes> {
+async fn witnessed(proofs: &Proofs, request: &PublishedRequestV1) -> Option<Bytes> {
     let leader = control_leader(&proofs.replicas).filter(|leader| *leader != proofs.options.node)?;
     if proofs.options.witnesses.is_empty() {
         return None;
     }
-    match proofs.rpc.call(leader, ask, LEADER_TIMEOUT).await {
+    match proofs.rpc.call(leader, request, LEADER_TIMEOUT).await {
         Ok(Some(PublishedResponseV1::Found(bytes))) => Some(Bytes::from(bytes)),
         _ => None,
     }
@@ -109,19 +109,19 @@ pub async fn receipt(proofs: Arc<Proofs>, id: DecisionId) -> Result<ReceiptView,
 async fn anywhere(
     proofs: &Arc<Proofs>,
     group: GroupId,
-    ask: PublishedRequestV1,
+    request: PublishedRequestV1,
 ) -> Result<PublishedResponseV1, Problem> {
     if !proofs.topology.has_audit(group) {
         return Err(not_found("log of partition", group));
     }
-    let mut last = here(proofs, &ask).await;
+    let mut last = here(proofs, &request).await;
     let is_had =
         |found: &PublishedResponseV1| !matches!(found, PublishedResponseV1::Absent | PublishedResponseV1::Problem(_));
     for node in proofs.topology.other_holders(group) {
         if is_had(&last) {
             break;
         }
-        match proofs.rpc.call(node, &ask, ASK_TIMEOUT).await {
+        match proofs.rpc.call(node, &request, RPC_TIMEOUT).await {
             Ok(Some(found)) if is_had(&found) => return Ok(found),
             Err(error) if last == PublishedResponseV1::Absent => {
                 last =
@@ -142,8 +142,8 @@ impl PublishedRequestV1 {
     }
 }
 
-async fn here(proofs: &Arc<Proofs>, ask: &PublishedRequestV1) -> PublishedResponseV1 {
-    let found = match ask {
+async fn here(proofs: &Arc<Proofs>, request: &PublishedRequestV1) -> PublishedResponseV1 {
+    let found = match request {
         PublishedRequestV1::Resource { group, path } => resource_here(proofs, GroupId(*group), path).await,
         PublishedRequestV1::Newest { group } => newest_here(proofs, GroupId(*group)).await,
         PublishedRequestV1::Receipt { id, against } => receipt_here(proofs, *id, against.as_deref()).await,

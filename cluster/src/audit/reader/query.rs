@@ -67,15 +67,15 @@ pub async fn entries(reader: Arc<AuditReader>, query: EntryQuery) -> Result<Entr
     }
     let groups = groups_of(&reader, query.group)?;
     let words = query.text.clone();
-    let ask = SearchRequestV1 { group: 0, filter, ascending, from: None, limit: limit as u32, bytes_max: 0, words };
-    let question = question_of(&ask, query.group);
+    let request = SearchRequestV1 { group: 0, filter, ascending, from: None, limit: limit as u32, bytes_max: 0, words };
+    let query_hash = query_hash_of(&request, query.group);
     let mut cursor = match &query.cursor {
-        None if query.from_end => end(&reader, &groups, ascending, question).await?,
-        None => Cursor { ascending, question, since_ns: 0, positions: BTreeMap::new() },
+        None if query.from_end => end(&reader, &groups, ascending, query_hash).await?,
+        None => Cursor { ascending, query_hash, since_ns: 0, positions: BTreeMap::new() },
         Some(text) => Cursor::parse(text)
             .ok_or_else(|| malformed("invalid cursor: send the cursor of the previous page unchanged"))?,
     };
-    if (cursor.ascending, cursor.question) != (ascending, question) {
+    if (cursor.ascending, cursor.query_hash) != (ascending, query_hash) {
         return Err(malformed(
             "the cursor belongs to another question: filters, partition and order must stay as they were",
         ));
@@ -84,12 +84,12 @@ pub async fn entries(reader: Arc<AuditReader>, query: EntryQuery) -> Result<Entr
         filter.from_ns = Some(filter.from_ns.map_or(cursor.since_ns, |from_ns| from_ns.max(cursor.since_ns)));
         filter.times().ok_or_else(|| malformed("what is asked for was over when it was first asked"))?;
     }
-    let ask = SearchRequestV1 { filter, bytes_max: bytes_of_each(&groups), ..ask };
+    let request = SearchRequestV1 { filter, bytes_max: bytes_of_each(&groups), ..request };
     let with_cursors = query.cursors && ascending;
     if let Some(text) = text {
-        return text::page(&reader, &view, Page { groups, ask, cursor, limit, with_cursors }, &text).await;
+        return text::page(&reader, &view, Page { groups, request, cursor, limit, with_cursors }, &text).await;
     }
-    let (answers, incomplete) = all(&reader, &groups, &ask, &cursor.positions).await;
+    let (answers, incomplete) = all(&reader, &groups, &request, &cursor.positions).await;
     let merged = merge::merge(ascending, limit, answers);
     let mut cursors = match with_cursors {
         true => cursor.behind_each(merged.hits.iter().map(|(group, hit)| (*group, hit.leaf_index))),
@@ -110,7 +110,7 @@ pub async fn entries(reader: Arc<AuditReader>, query: EntryQuery) -> Result<Entr
 /// Parameters of a page.
 struct Page {
     groups: Vec<GroupId>,
-    ask: SearchRequestV1,
+    request: SearchRequestV1,
     cursor: Cursor,
     limit: usize,
     with_cursors: bool,
@@ -124,7 +124,12 @@ fn found_of(group: u32, hit: Hit) -> Result<entry::StoredRecord, Problem> {
 
 /// Cursor after the newest entry of every group. A group that does not answer gets no position; its
 /// new entries appear when it answers again.
-async fn end(reader: &Arc<AuditReader>, groups: &[GroupId], ascending: bool, question: u32) -> Result<Cursor, Problem> {
+async fn end(
+    reader: &Arc<AuditReader>,
+    groups: &[GroupId],
+    ascending: bool,
+    query_hash: u32,
+) -> Result<Cursor, Problem> {
     if !ascending {
         return Err(malformed("from_end needs order=asc"));
     }
@@ -133,7 +138,7 @@ async fn end(reader: &Arc<AuditReader>, groups: &[GroupId], ascending: bool, que
     // If nothing was found, there is no entry from the reached position on.
     let behind = |found: SearchResult| found.hits.first().map_or(found.reached, |hit| hit.leaf_index.saturating_add(1));
     let positions = answers.into_iter().map(|(group, found)| (group, behind(found))).collect();
-    Ok(Cursor { ascending, question, since_ns, positions })
+    Ok(Cursor { ascending, query_hash, since_ns, positions })
 }
 
 /// Asks every group from its position on, several at a time. Returns the answers, and the groups
@@ -141,21 +146,24 @@ async fn end(reader: &Arc<AuditReader>, groups: &[GroupId], ascending: bool, que
 async fn all(
     reader: &AuditReader,
     groups: &[GroupId],
-    ask: &SearchRequestV1,
+    request: &SearchRequestV1,
     positions: &BTreeMap<u32, u64>,
 ) -> (BTreeMap<u32, SearchResult>, Vec<u32>) {
     let (mut answers, mut incomplete) = (BTreeMap::new(), Vec::new());
     for some in groups.chunks(GROUPS_AT_ONCE) {
-        let ask_of =
-            |group: &GroupId| SearchRequestV1 { group: group.0, from: positions.get(&group.0).copied(), ..ask.clone() };
+        let ask_of = |group: &GroupId| SearchRequestV1 {
+            group: group.0,
+            from: positions.get(&group.0).copied(),
+            ..request.clone()
+        };
         let asks: Vec<SearchRequestV1> = some.iter().map(ask_of).collect();
-        let found = join_all(asks.iter().map(|ask| anywhere(reader, ask))).await;
-        for (ask, found) in asks.iter().zip(found) {
+        let found = join_all(asks.iter().map(|request| anywhere(reader, request))).await;
+        for (request, found) in asks.iter().zip(found) {
             match found {
                 Some(found) => {
-                    answers.insert(ask.group, found);
+                    answers.insert(request.group, found);
                 }
-                None => incomplete.push(ask.group),
+                None => incomplete.push(request.group),
             }
         }
     }
@@ -170,8 +178,8 @@ async fn newest_of(
     limit: u32,
     bytes_max: u32,
 ) -> BTreeMap<u32, SearchResult> {
-    let ask = SearchRequestV1 { group: 0, filter, ascending: false, from: None, limit, bytes_max, words: None };
-    all(reader, groups, &ask, &BTreeMap::new()).await.0
+    let request = SearchRequestV1 { group: 0, filter, ascending: false, from: None, limit, bytes_max, words: None };
+    all(reader, groups, &request, &BTreeMap::new()).await.0
 }
 
 /// Bytes that each group may send for a page.
@@ -195,8 +203,8 @@ fn malformed(detail: impl Into<String>) -> Problem {
 }
 
 /// Checksum of a query. A cursor is valid only for the query for which it was created.
-fn question_of(ask: &SearchRequestV1, group: Option<u32>) -> u32 {
-    let asked = SearchRequestV1 { group: group.unwrap_or(0), limit: 0, ..ask.clone() };
+fn query_hash_of(request: &SearchRequestV1, group: Option<u32>) -> u32 {
+    let asked = SearchRequestV1 { group: group.unwrap_or(0), limit: 0, ..request.clone() };
     crc32c::crc32c(&asked.to_bytes())
 }
 
@@ -263,13 +271,13 @@ fn kind_of(word: &str) -> Result<u8, Problem> {
 
 /// Asks this node, then the other replicas, until one has the whole range. Replicas answer only
 /// from their own data, so no two ask each other in a loop. `None` if none answered.
-async fn anywhere(reader: &AuditReader, ask: &SearchRequestV1) -> Option<SearchResult> {
-    if let Some(found) = here(reader, ask).await {
+async fn anywhere(reader: &AuditReader, request: &SearchRequestV1) -> Option<SearchResult> {
+    if let Some(found) = here(reader, request).await {
         return Some(found);
     }
-    for node in reader.topology.other_holders(GroupId(ask.group)) {
-        if let Ok(Some(Some(found))) = reader.rpc.call(node, ask, SEARCH_TIMEOUT).await
-            && found.hits.len() <= ask.limit as usize
+    for node in reader.topology.other_holders(GroupId(request.group)) {
+        if let Ok(Some(Some(found))) = reader.rpc.call(node, request, SEARCH_TIMEOUT).await
+            && found.hits.len() <= request.limit as usize
         {
             return Some(found);
         }
@@ -278,13 +286,13 @@ async fn anywhere(reader: &AuditReader, ask: &SearchRequestV1) -> Option<SearchR
 }
 
 /// Searches this node's replica. `None` if there is none or if it is incomplete.
-async fn here(reader: &AuditReader, ask: &SearchRequestV1) -> Option<SearchResult> {
-    let replica = reader.replicas.partition(GroupId(ask.group))?;
-    let order = if ask.ascending { Order::Ascending } else { Order::Descending };
-    let limit = (ask.limit as usize).clamp(1, SEARCH_PAGE_MAX);
-    let bytes_max = (ask.bytes_max as usize).min(SEARCH_BYTES_MAX);
-    let search = Search { filter: ask.filter, order, from: ask.from, limit, bytes_max };
-    let text = ask.words.as_deref().and_then(|words| TextQuery::parse(words).ok());
+async fn here(reader: &AuditReader, request: &SearchRequestV1) -> Option<SearchResult> {
+    let replica = reader.replicas.partition(GroupId(request.group))?;
+    let order = if request.ascending { Order::Ascending } else { Order::Descending };
+    let limit = (request.limit as usize).clamp(1, SEARCH_PAGE_MAX);
+    let bytes_max = (request.bytes_max as usize).min(SEARCH_BYTES_MAX);
+    let search = Search { filter: request.filter, order, from: request.from, limit, bytes_max };
+    let text = request.words.as_deref().and_then(|words| TextQuery::parse(words).ok());
     let look = text.as_ref().zip(search.filter.tenant);
     let clock = &*reader.env.clock;
     let until = (clock, clock.now() + LOOK_TIMEOUT);
@@ -293,7 +301,7 @@ async fn here(reader: &AuditReader, ask: &SearchRequestV1) -> Option<SearchResul
     match timeout(&*reader.env.clock, SEARCH_TIMEOUT, found).await? {
         Ok(found) => Some(found),
         Err(error) => {
-            tracing::warn!(partition = ask.group, %error, "this replica cannot answer a question about its log");
+            tracing::warn!(partition = request.group, %error, "this replica cannot answer a question about its log");
             None
         }
     }

@@ -30,7 +30,7 @@ pub enum Settled {
 }
 
 /// One action on its way through an actor.
-pub struct Ask {
+pub struct ActionRequest {
     /// The action.
     pub action: Action,
     /// Tenant of the action.
@@ -49,7 +49,7 @@ pub struct Ask {
     pub span: StageSpan,
 }
 
-impl Ask {
+impl ActionRequest {
     /// Releases the ask's permits and answers the caller.
     pub fn settle(self, settled: Settled) {
         drop((self.permits, self.span));
@@ -67,7 +67,7 @@ impl Ask {
 /// The message of an agent's actor. It answers its ask if the actor stops or panics before it has
 /// evaluated it. No command of the ask has had an effect then, so the outcome is known.
 pub struct Envelope {
-    ask: Option<Ask>,
+    request: Option<ActionRequest>,
     is_open: bool,
 }
 
@@ -75,27 +75,27 @@ impl ractor::Message for Envelope {}
 
 impl Envelope {
     /// Puts an ask into an actor's mailbox, or refuses it if the actor has stopped.
-    pub fn send(ask: Ask, actor: &ActorRef<Self>) {
+    pub fn send(request: ActionRequest, actor: &ActorRef<Self>) {
         // The error holds the envelope, which answers when it is dropped.
-        let _ = actor.send_message(Self { ask: Some(ask), is_open: false });
+        let _ = actor.send_message(Self { request: Some(request), is_open: false });
     }
 
     /// Evaluates the ask and returns it. If `evaluate` panics, the ask fails with `internal`.
-    pub fn open<T>(mut self, evaluate: impl FnOnce(&Ask) -> T) -> (Ask, T) {
+    pub fn open<T>(mut self, evaluate: impl FnOnce(&ActionRequest) -> T) -> (ActionRequest, T) {
         self.is_open = true;
-        let evaluated = self.ask.as_ref().map(evaluate);
-        self.ask.take().zip(evaluated).expect("an envelope has its ask until it is opened")
+        let evaluated = self.request.as_ref().map(evaluate);
+        self.request.take().zip(evaluated).expect("an envelope has its ask until it is opened")
     }
 }
 
 impl Drop for Envelope {
     fn drop(&mut self) {
-        let Some(ask) = self.ask.take() else { return };
+        let Some(request) = self.request.take() else { return };
         let problem = match self.is_open {
             // Not retryable, because the same action would make the next actor panic too.
             true => Problem::new(Code::Internal, "the agent's actor panicked at this action; nothing was decided"),
             false => Problem::new(Code::Overloaded, "the agent's actor is starting over").retry_after_ms(50),
         };
-        ask.settle(Settled::Problem(problem));
+        request.settle(Settled::Problem(problem));
     }
 }

@@ -29,7 +29,7 @@ use nethical_protocol::settings::model::score_in;
 use nethical_protocol::slot::slot_of;
 use nethical_protocol::{buggify, probe};
 
-use crate::decide::actor::ask::Ask;
+use crate::decide::actor::ask::ActionRequest;
 use crate::decide::actor::content::{common_digest, request_key};
 use crate::decide::actor::redact;
 use crate::decide::actor::seal::{BodyEncryptor, Sealed};
@@ -69,8 +69,12 @@ pub struct Evaluated<'a> {
 impl Builder {
     /// Builds the command for an ask, evaluated against the applied state. Also returns the counts
     /// to add after it is applied.
-    pub fn build(&mut self, leader_state: &LeaderState, ask: &Ask) -> Result<(CommandV1, Observations), Problem> {
-        let (action, tenant) = (&ask.action, &*ask.tenant);
+    pub fn build(
+        &mut self,
+        leader_state: &LeaderState,
+        request: &ActionRequest,
+    ) -> Result<(CommandV1, Observations), Problem> {
+        let (action, tenant) = (&request.action, &*request.tenant);
         let Evaluated { mut decide, analysis, seen, policy, candidate, model, person } =
             self.evaluate(leader_state, tenant, action)?;
         let (evaluation, facts) = (&decide.evaluation, AgentFacts::from(&seen));
@@ -85,7 +89,7 @@ impl Builder {
         let person = person.map(|name| self.id(tenant, "person", &name));
         let Sealed { bytes, commitment, sealing } =
             self.encryptor.seal(leader_state, &decide.actor, person, &plaintext)?;
-        (decide.body_commitment, decide.sealing, decide.has_asked) = (commitment, Some(sealing), ask.has_asked);
+        (decide.body_commitment, decide.sealing, decide.has_asked) = (commitment, Some(sealing), request.has_asked);
         Ok((CommandV1 { header: HeaderV1::Decide(decide), body: bytes }, counted))
     }
 

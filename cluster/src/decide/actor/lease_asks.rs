@@ -29,7 +29,7 @@ type Fetched = Option<Result<LeaseOutcome, Problem>>;
 /// A request that has not been sent yet. All actions that need the lease join it and receive its
 /// answer.
 pub(crate) struct PendingLeaseRequest {
-    pub(crate) ask: LeaseDemandV1,
+    pub(crate) request: LeaseDemandV1,
     pub(crate) tell: watch::Sender<Fetched>,
     /// True if no action waits for it. Its purpose is only to report usage and need early.
     pub(crate) is_ahead: bool,
@@ -47,40 +47,40 @@ pub struct Fetches {
 }
 
 /// Requests for critical actions are separate, because their reserve is not available to others.
-pub(crate) fn place_of(ask: &LeaseDemandV1) -> (LeaseKey, bool) {
-    (ask.lease, ask.is_critical)
+pub(crate) fn place_of(request: &LeaseDemandV1) -> (LeaseKey, bool) {
+    (request.lease, request.is_critical)
 }
 
 impl Fetches {
     /// Joins the next request for a lease. Returns true if none was under way; the caller must then
     /// send it.
-    pub(crate) fn join(&self, ask: &LeaseDemandV1) -> (watch::Receiver<Fetched>, bool) {
+    pub(crate) fn join(&self, request: &LeaseDemandV1) -> (watch::Receiver<Fetched>, bool) {
         let mut under_way = self.under_way.lock();
-        let is_first = !under_way.contains_key(&place_of(ask));
-        let next = under_way.entry(place_of(ask)).or_default();
+        let is_first = !under_way.contains_key(&place_of(request));
+        let next = under_way.entry(place_of(request)).or_default();
         if let Some(pending) = next {
             if std::mem::take(&mut pending.is_ahead) {
-                pending.ask = *ask
+                pending.request = *request
             } else {
-                pending.ask.join(ask)
+                pending.request.join(request)
             }
             return (pending.tell.subscribe(), is_first);
         }
         let (tell, receiver) = watch::channel(None);
-        *next = Some(PendingLeaseRequest { ask: *ask, tell, is_ahead: false });
+        *next = Some(PendingLeaseRequest { request: *request, tell, is_ahead: false });
         (receiver, is_first)
     }
 
     /// Requests a lease in advance, without waiting. Returns true if the caller must send it, like
     /// [`Fetches::join`].
-    pub(crate) fn join_ahead(&self, ask: LeaseDemandV1) -> bool {
+    pub(crate) fn join_ahead(&self, request: LeaseDemandV1) -> bool {
         let mut under_way = self.under_way.lock();
-        let is_first = !under_way.contains_key(&place_of(&ask));
+        let is_first = !under_way.contains_key(&place_of(&request));
         if is_first && under_way.len() >= LEASE_PREFETCHES_MAX {
             return false;
         }
-        let next = under_way.entry(place_of(&ask)).or_default();
-        next.get_or_insert_with(|| PendingLeaseRequest { ask, tell: watch::channel(None).0, is_ahead: true });
+        let next = under_way.entry(place_of(&request)).or_default();
+        next.get_or_insert_with(|| PendingLeaseRequest { request, tell: watch::channel(None).0, is_ahead: true });
         is_first
     }
 
@@ -94,15 +94,15 @@ impl Fetches {
         next
     }
 
-    pub(crate) fn is_drained(&self, ask: &LeaseDemandV1, now: Duration) -> bool {
-        self.drained.lock().get(&place_of(ask)).is_some_and(|at| now.saturating_sub(*at) < DRAINED)
+    pub(crate) fn is_drained(&self, request: &LeaseDemandV1, now: Duration) -> bool {
+        self.drained.lock().get(&place_of(request)).is_some_and(|at| now.saturating_sub(*at) < DRAINED)
     }
 
-    pub(crate) fn note_drained(&self, ask: &LeaseDemandV1, now: Duration) {
+    pub(crate) fn note_drained(&self, request: &LeaseDemandV1, now: Duration) {
         let mut drained = self.drained.lock();
         drained.retain(|_, at| now.saturating_sub(*at) < DRAINED);
         if drained.len() < DRAINED_MAX {
-            drained.insert(place_of(ask), now);
+            drained.insert(place_of(request), now);
         }
     }
 }

@@ -65,7 +65,7 @@ mod tests {
     use nethical_protocol::ids::KeyedId;
 
     use super::*;
-    use crate::decide::actor::ask::Ask;
+    use crate::decide::actor::ask::ActionRequest;
     use crate::decide::actor::ask::Envelope;
     use crate::decide::actor::ask::Settled;
     use crate::decide::actor::waiting::Pending;
@@ -85,8 +85,8 @@ mod tests {
         }
 
         async fn handle(&self, _: ActorRef<Envelope>, sent: Envelope, (): &mut ()) -> Result<(), ActorProcessingErr> {
-            let (ask, ()) = sent.open(|ask| assert_ne!(ask.action.name, "poison"));
-            ask.settle(Settled::Unknown);
+            let (request, ()) = sent.open(|request| assert_ne!(request.action.name, "poison"));
+            request.settle(Settled::Unknown);
             Ok(())
         }
     }
@@ -116,8 +116,9 @@ mod tests {
         let permits = (Waiting::default().enter(tenant.id).expect("capacity"), pending.enter().expect("capacity"));
         let (action, tenant) = (Action { name: name.into(), ..Action::default() }, Arc::new(tenant));
         let ((reply, answer), span) = (oneshot::channel(), Default::default());
-        let ask = Ask { action, tenant, deadline: Duration::MAX, has_asked: false, stale: 0, reply, permits, span };
-        Envelope::send(ask, actor);
+        let request =
+            ActionRequest { action, tenant, deadline: Duration::MAX, has_asked: false, stale: 0, reply, permits, span };
+        Envelope::send(request, actor);
         answer
     }
 

@@ -23,7 +23,7 @@ use nethical_raft::group::Group;
 
 use crate::decide::LeaderContext;
 use crate::decide::actor::agents::{Active, AgentName, is_alive};
-use crate::decide::actor::ask::{Ask, Envelope, Settled};
+use crate::decide::actor::ask::{ActionRequest, Envelope, Settled};
 use crate::decide::actor::dry_runs::DryRuns;
 use crate::decide::actor::lease_asks::Fetches;
 use crate::decide::actor::repeated_denials::Repeats;
@@ -188,8 +188,8 @@ impl LeaderState {
         let permits = (self.waiting.enter(tenant.id)?, active.pending.enter()?);
         let (reply, answer) = oneshot::channel();
         let span = StageSpan::begin(&action.request_id);
-        let ask = Ask { action, tenant, deadline, has_asked, stale: 0, reply, permits, span };
-        Envelope::send(ask, &active.actor);
+        let request = ActionRequest { action, tenant, deadline, has_asked, stale: 0, reply, permits, span };
+        Envelope::send(request, &active.actor);
         Ok(answer)
     }
 

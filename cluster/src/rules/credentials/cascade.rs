@@ -13,7 +13,7 @@ use nethical_protocol::control::caller::forbidden;
 use nethical_protocol::error::Problem;
 
 use super::Credentials;
-use crate::rules::{AskV1, ChangeV1, ControlState, EventV1, invalid};
+use crate::rules::{ChangeV1, ControlCommandV1, ControlState, EventV1, invalid};
 
 /// Returns the text with which the ids of an issuer's callers begin.
 pub fn issuer_prefix(name: &str) -> String {
@@ -28,12 +28,13 @@ pub fn issuer_prefix(name: &str) -> String {
 /// would lose its own key by revoking the one that it has rotated.
 pub(in crate::rules) fn events(state: &ControlState, entry: &ChangeV1) -> Result<Vec<EventV1>, Problem> {
     let (cause, keep_children) = match &entry.change {
-        AskV1::RevokeCredential { id, keep_children } => (id.clone(), *keep_children),
-        AskV1::RemoveIssuer { name, keep_children } => (issuer_prefix(name), *keep_children),
+        ControlCommandV1::RevokeCredential { id, keep_children } => (id.clone(), *keep_children),
+        ControlCommandV1::RemoveIssuer { name, keep_children } => (issuer_prefix(name), *keep_children),
         _ => return Ok(Vec::new()),
     };
     let (credentials, by) = (Credentials::of(state), entry.by.as_str());
-    let is_bearer = |id: &str| matches!(entry.change, AskV1::RemoveIssuer { .. }) && id.starts_with(cause.as_str());
+    let is_bearer =
+        |id: &str| matches!(entry.change, ControlCommandV1::RemoveIssuer { .. }) && id.starts_with(cause.as_str());
     let mut roots = generations(&credentials, &cause);
     roots.extend(credentials.all().map(|held| held.lineage.parent.as_str()).filter(|parent| is_bearer(parent)));
     let subtree = with_descendants(&credentials, &roots);

@@ -3,7 +3,7 @@
 use nethical_protocol::control::{IssuerSpec, TenantSpec};
 use nethical_protocol::ids::ControlRevision;
 
-use super::super::{AskV1, ChangeV1, Changed};
+use super::super::{ChangeV1, Changed, ControlCommandV1};
 use super::*;
 use crate::rules::signing_keys::EventPosition;
 
@@ -27,17 +27,17 @@ fn credential(id: &str, role: Role, tenant: &str) -> Credential {
 fn initial_state() -> ControlState {
     let mut state = ControlState::default();
     let spec = TenantSpec::named("bank");
-    let change = AskV1::PutTenant { spec, wrapped_key: vec![] };
+    let change = ControlCommandV1::PutTenant { spec, wrapped_key: vec![] };
     state.apply(&ChangeV1 { now_ns: 1, by: String::new(), change }, EventPosition::default());
     state
 }
 
-fn ask(state: &mut ControlState, now_s: u64, change: AskV1) -> Changed {
+fn submit(state: &mut ControlState, now_s: u64, change: ControlCommandV1) -> Changed {
     state.apply(&ChangeV1 { now_ns: now_s * SECOND_NS, by: "x".into(), change }, EventPosition::default())
 }
 
 fn put(state: &mut ControlState, credential: Credential) -> Changed {
-    ask(state, 1, AskV1::PutCredential { credential, ttl_s: 0, replaces: None })
+    submit(state, 1, ControlCommandV1::PutCredential { credential, ttl_s: 0, replaces: None })
 }
 
 #[test]
@@ -50,7 +50,7 @@ fn a_key_proves_its_credential_until_it_is_revoked() {
         assert_eq!(held.proven(&Proof::Key(wrong.into())), None, "{wrong}");
     }
     let revoke = |state: &mut ControlState, id: &str| {
-        ask(state, 2, AskV1::RevokeCredential { id: id.into(), keep_children: false })
+        submit(state, 2, ControlCommandV1::RevokeCredential { id: id.into(), keep_children: false })
     };
     assert_eq!(revoke(&mut state, "a1"), Changed::Revision(ControlRevision(3)));
     assert_eq!(revoke(&mut state, "a1"), Changed::Unchanged(ControlRevision(3)), "a repeat is not a failure");
@@ -85,17 +85,17 @@ fn an_old_key_stays_for_the_overlap_and_no_longer_than_its_own_end() {
     put(&mut state, credential("a1", Role::Gateway, "bank"));
     let newer = Credential { mark: mark_of("nth_a2_11"), ..credential("a2", Role::Gateway, "bank") };
     let replaces = Some(("a1".to_owned(), 60));
-    let change = AskV1::PutCredential { credential: newer.clone(), ttl_s: 0, replaces };
-    assert!(matches!(ask(&mut state, 100, change), Changed::Revision(_)));
+    let change = ControlCommandV1::PutCredential { credential: newer.clone(), ttl_s: 0, replaces };
+    assert!(matches!(submit(&mut state, 100, change), Changed::Revision(_)));
     let held = Credentials::of(&state);
     let old = held.get("a1").expect("it is in its overlap");
     assert!(old.is_valid(159 * SECOND_NS) && !old.is_valid(160 * SECOND_NS));
-    let long = AskV1::PutCredential {
+    let long = ControlCommandV1::PutCredential {
         credential: Credential { id: "a3".into(), ..newer },
         ttl_s: 0,
         replaces: Some(("a1".to_owned(), 3_600)),
     };
-    ask(&mut state, 101, long);
+    submit(&mut state, 101, long);
     assert_eq!(Credentials::of(&state).get("a1").map(|old| old.until_ns), Some(160 * SECOND_NS));
 }
 
@@ -120,8 +120,8 @@ fn a_certificate_is_free_again_once_its_credential_has_ended() {
     for (id, now_s) in [("c1", 1), ("c2", 99)] {
         let credential =
             Credential { mark: CredentialMatch::Certificate("gate".into()), ..credential(id, Role::Gateway, "bank") };
-        let change = AskV1::PutCredential { credential, ttl_s: 9, replaces: None };
-        assert!(matches!(ask(&mut state, now_s, change), Changed::Revision(_)), "{id}");
+        let change = ControlCommandV1::PutCredential { credential, ttl_s: 9, replaces: None };
+        assert!(matches!(submit(&mut state, now_s, change), Changed::Revision(_)), "{id}");
     }
 }
 
@@ -129,39 +129,43 @@ fn a_certificate_is_free_again_once_its_credential_has_ended() {
 fn no_name_stands_for_somebody_else() {
     let mut state = initial_state();
     let (name, url, audience) = ("corp".into(), "https://a.example".into(), vec!["nethical".into()]);
-    ask(&mut state, 1, AskV1::PutIssuer(IssuerSpec { name, url, audience, ..IssuerSpec::default() }));
+    submit(&mut state, 1, ControlCommandV1::PutIssuer(IssuerSpec { name, url, audience, ..IssuerSpec::default() }));
     for (name, is_refused) in [("admin-token", true), ("corp:ann", true), ("night:ann", true), ("night-ann", false)] {
         let named = Credential { name: name.into(), ..credential("a", Role::Operator, "bank") };
         assert_eq!(matches!(put(&mut state, named), Changed::Refused(_)), is_refused, "{name}");
     }
-    let all = AskV1::PutTenant { spec: TenantSpec::named("*"), wrapped_key: vec![] };
-    assert!(matches!(ask(&mut state, 1, all), Changed::Refused(_)), "its administrator would limit all tenants");
+    let all = ControlCommandV1::PutTenant { spec: TenantSpec::named("*"), wrapped_key: vec![] };
+    assert!(matches!(submit(&mut state, 1, all), Changed::Refused(_)), "its administrator would limit all tenants");
 }
 
 /// Has the credential `by` create a key, in place of `old` if that is given.
 fn create(state: &mut ControlState, by: &str, id: &str, old: Option<&str>) -> Changed {
     let credential = Credential { by: by.into(), ..credential(id, Role::TenantAdmin, "bank") };
-    ask(state, 1, AskV1::PutCredential { credential, ttl_s: 0, replaces: old.map(|old| (old.to_owned(), 60)) })
+    submit(
+        state,
+        1,
+        ControlCommandV1::PutCredential { credential, ttl_s: 0, replaces: old.map(|old| (old.to_owned(), 60)) },
+    )
 }
 
 /// A cluster with the issuer `corp` and these keys, each after its creator.
 fn family(keys: &[(&str, &str)]) -> ControlState {
     let mut state = initial_state();
     let (name, url, audience) = ("corp".into(), "https://a.example".into(), vec!["nethical".into()]);
-    ask(&mut state, 1, AskV1::PutIssuer(IssuerSpec { name, url, audience, ..IssuerSpec::default() }));
+    submit(&mut state, 1, ControlCommandV1::PutIssuer(IssuerSpec { name, url, audience, ..IssuerSpec::default() }));
     for (by, id) in keys {
         assert!(matches!(create(&mut state, by, id, None), Changed::Revision(_)), "{id}");
     }
     state
 }
 
-fn is_accepted(state: &mut ControlState, by: &str, change: AskV1) -> bool {
+fn is_accepted(state: &mut ControlState, by: &str, change: ControlCommandV1) -> bool {
     let changed = state.apply(&ChangeV1 { now_ns: SECOND_NS, by: by.into(), change }, EventPosition::default());
     !matches!(changed, Changed::Refused(_))
 }
 
-fn revocation(id: &str, keep_children: bool) -> AskV1 {
-    AskV1::RevokeCredential { id: id.into(), keep_children }
+fn revocation(id: &str, keep_children: bool) -> ControlCommandV1 {
+    ControlCommandV1::RevokeCredential { id: id.into(), keep_children }
 }
 
 fn ids(state: &ControlState) -> Vec<String> {
@@ -186,7 +190,7 @@ fn a_revocation_takes_all_descendants_and_names_them_also_when_it_is_repeated() 
 #[test]
 fn an_issuer_takes_the_keys_that_its_tokens_created() {
     let keys = [("corp:1f", "a"), ("a", "b"), ("admin-token", "z")];
-    let removal = |keep_children| AskV1::RemoveIssuer { name: "corp".into(), keep_children };
+    let removal = |keep_children| ControlCommandV1::RemoveIssuer { name: "corp".into(), keep_children };
     let mut state = family(&keys);
     assert!(is_accepted(&mut state, "corp:2e", removal(false)));
     assert_eq!(ids(&state), ["z"]);
@@ -255,7 +259,7 @@ fn children_that_are_kept_stay_below_their_other_ancestors_after_compaction() {
         state.compact(state.revision(), retained);
         assert!(is_accepted(&mut state, "admin-token", revocation("a", false)));
         assert_eq!(ids(&state), ["e"]);
-        let removal = AskV1::RemoveIssuer { name: "corp".into(), keep_children: false };
+        let removal = ControlCommandV1::RemoveIssuer { name: "corp".into(), keep_children: false };
         assert!(is_accepted(&mut state, "admin-token", removal));
         assert!(ids(&state).is_empty());
     }
@@ -267,8 +271,8 @@ fn no_flood_of_keys_evicts_an_expired_key_that_has_descendants() {
     create(&mut state, "a", "a2", Some("a"));
     for turn in 0..CREDENTIALS_PER_TENANT_MAX as u64 {
         let credential = Credential { by: "b".into(), ..credential(&format!("k{turn}"), Role::Operator, "bank") };
-        let change = AskV1::PutCredential { credential, ttl_s: 1, replaces: None };
-        assert!(matches!(ask(&mut state, 100 + 2 * turn, change), Changed::Revision(_)));
+        let change = ControlCommandV1::PutCredential { credential, ttl_s: 1, replaces: None };
+        assert!(matches!(submit(&mut state, 100 + 2 * turn, change), Changed::Revision(_)));
     }
     assert_eq!(ids(&state).len(), CREDENTIALS_PER_TENANT_MAX);
     assert!(is_accepted(&mut state, "admin-token", revocation("a", false)));

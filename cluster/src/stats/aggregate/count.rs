@@ -157,15 +157,15 @@ impl CountRequestV1 {
     }
 }
 
-async fn count_here(stats: &Stats, group: GroupId, ask: &CountRequestV1) -> Result<Vec<u64>, Problem> {
+async fn count_here(stats: &Stats, group: GroupId, request: &CountRequestV1) -> Result<Vec<u64>, Problem> {
     let closed_ns = stats.env.clock.wall_ns().saturating_sub(AGGREGATE_CLOSED_AFTER_MS / 2 * 1_000_000);
-    if ask.to_ns > closed_ns {
+    if request.to_ns > closed_ns {
         return Err(Problem::new(Code::NotReady, "the window is not over by this node's clock").retry_after_ms(1_000));
     }
     let missing = || Problem::new(Code::NotReady, "the tenant has not reached this node yet").retry_after_ms(200);
-    let tenant = stats.rules.view().tenant(&ask.tenant).cloned().ok_or_else(missing)?;
-    let mut counter = Counter::new(&tenant, ask.by, &ask.cells, ask.per_agent_max);
-    let start = first_at(&stats.reader, group, ask.from_ns).await?;
+    let tenant = stats.rules.view().tenant(&request.tenant).cloned().ok_or_else(missing)?;
+    let mut counter = Counter::new(&tenant, request.by, &request.cells, request.per_agent_max);
+    let start = first_at(&stats.reader, group, request.from_ns).await?;
     let mut at = start;
     loop {
         // Reads only this replica: it leads the group, so no other replica has more.
@@ -174,7 +174,7 @@ async fn count_here(stats: &Stats, group: GroupId, ask: &CountRequestV1) -> Resu
         for (bytes, _) in &found.records {
             let broken = |_| Problem::new(Code::Internal, format!("leaf {at} of partition {group} does not read"));
             let leaf = LeafV1::decode(bytes).map_err(broken)?;
-            if leaf.now_ns >= ask.to_ns {
+            if leaf.now_ns >= request.to_ns {
                 return Ok(counter.counts());
             }
             if let LeafEvent::Decision(decided) = &leaf.event {

@@ -96,8 +96,8 @@ proptest! {
             note(&whole, "t", 1_000, decided, failed, us);
             note(&nodes[number], "t", 1_000, decided, failed, us);
         }
-        let (now, ask) = (Duration::from_secs(1_001), SlaRequestV1 { tenant: None, after: String::new() });
-        let sent: Vec<_> = nodes.iter().map(|node| node.page(now, &ask).to_bytes()).collect();
+        let (now, request) = (Duration::from_secs(1_001), SlaRequestV1 { tenant: None, after: String::new() });
+        let sent: Vec<_> = nodes.iter().map(|node| node.page(now, &request).to_bytes()).collect();
         let pages: Vec<_> = sent.iter().map(|bytes| Vec::<SlaCountsV1>::from_bytes(bytes).expect("it reads")).collect();
         let (sums, more) = merge(&pages);
         prop_assert!(!more);
@@ -181,8 +181,8 @@ fn pages_follow_each_other_through_all_names_of_all_nodes() {
     }
     let (mut after, mut seen) = (String::new(), Vec::new());
     loop {
-        let ask = SlaRequestV1 { tenant: None, after: after.clone() };
-        let pages: Vec<_> = nodes.iter().map(|node| node.page(Duration::from_secs(2), &ask)).collect();
+        let request = SlaRequestV1 { tenant: None, after: after.clone() };
+        let pages: Vec<_> = nodes.iter().map(|node| node.page(Duration::from_secs(2), &request)).collect();
         let (sums, more) = merge(&pages);
         assert!(sums.len() <= SLA_PAGE_MAX);
         seen.extend(sums.iter().map(|(name, sum)| (name.clone(), sum.windows[2].answered)));

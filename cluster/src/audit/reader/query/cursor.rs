@@ -24,7 +24,7 @@ pub(super) struct Cursor {
     /// True for oldest first.
     pub(super) ascending: bool,
     /// CRC-32C of the query.
-    pub(super) question: u32,
+    pub(super) query_hash: u32,
     /// Earliest wanted log time, in addition to the query's own limits. 0 means none.
     pub(super) since_ns: u64,
     /// Position of each group that has one.
@@ -36,7 +36,7 @@ impl Cursor {
     pub(super) fn to_text(&self) -> String {
         let version = if self.since_ns == 0 { VERSION } else { VERSION_SINCE };
         let mut bytes = vec![version, u8::from(self.ascending)];
-        bytes.extend_from_slice(&self.question.to_le_bytes());
+        bytes.extend_from_slice(&self.query_hash.to_le_bytes());
         if version == VERSION_SINCE {
             put(&mut bytes, self.since_ns);
         }
@@ -59,7 +59,7 @@ impl Cursor {
         if crc32c::crc32c(covered).to_le_bytes() != checksum {
             return None;
         }
-        let ([version, ascending, question @ ..], mut rest) = covered.split_first_chunk::<6>()?;
+        let ([version, ascending, query_hash @ ..], mut rest) = covered.split_first_chunk::<6>()?;
         let since_ns = match *version {
             VERSION => 0,
             VERSION_SINCE => take(&mut rest).filter(|since_ns| *since_ns > 0)?,
@@ -75,8 +75,8 @@ impl Cursor {
             let is_next = positions.last_key_value().is_none_or(|(last, _)| *last < group);
             positions.insert(group, take(&mut rest).filter(|_| is_next)?);
         }
-        let question = u32::from_le_bytes(*question);
-        rest.is_empty().then_some(Self { ascending: *ascending == 1, question, since_ns, positions })
+        let query_hash = u32::from_le_bytes(*query_hash);
+        rest.is_empty().then_some(Self { ascending: *ascending == 1, query_hash, since_ns, positions })
     }
 
     /// Cursors after each of the given entries, which are (group, leaf index) with the oldest
@@ -126,10 +126,10 @@ mod tests {
     proptest! {
         #[test]
         fn a_cursor_reads_back_as_given_and_a_changed_one_is_refused(
-            ascending: bool, question: u32, since_ns: u64, positions in prop::collection::btree_map(any::<u32>(), any::<u64>(), 0..40),
+            ascending: bool, query_hash: u32, since_ns: u64, positions in prop::collection::btree_map(any::<u32>(), any::<u64>(), 0..40),
             at in any::<prop::sample::Index>(),
         ) {
-            let cursor = Cursor { ascending, question, since_ns, positions };
+            let cursor = Cursor { ascending, query_hash, since_ns, positions };
             let text = cursor.to_text();
             prop_assert_eq!(Cursor::parse(&text), Some(cursor));
             let mut changed = text.into_bytes();
@@ -142,7 +142,7 @@ mod tests {
         fn the_cursor_behind_an_entry_is_where_it_was_asked_from_but_for_what_was_given(
             given in prop::collection::vec((2u32..6, 0u64..9), 1..20), before in prop::collection::btree_map(2u32..8, 0u64..9, 0..5),
         ) {
-            let begun = Cursor { ascending: true, question: 7, since_ns: 5, positions: before.clone() };
+            let begun = Cursor { ascending: true, query_hash: 7, since_ns: 5, positions: before.clone() };
             let cursors = begun.behind_each(given.iter().copied());
             let mut expected = before;
             for ((group, leaf_index), cursor) in given.iter().zip(&cursors) {

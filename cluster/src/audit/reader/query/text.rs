@@ -56,14 +56,14 @@ pub(super) async fn page(
     page: Page,
     text: &TextQuery,
 ) -> Result<EntryPage, Problem> {
-    let Page { groups, mut ask, mut cursor, limit, with_cursors } = page;
+    let Page { groups, mut request, mut cursor, limit, with_cursors } = page;
     let (mut found, mut cursors, mut whole, mut opened) = (Vec::new(), Vec::new(), EntryPage::default(), 0);
     let clock = reader.env.clock.clone();
     let until = clock.now() + TIMEOUT;
     for _ in 0..ROUNDS_MAX {
         let wanted = (TEXT_BODIES_MAX - opened).min(SEARCH_PAGE_MAX);
-        ask.limit = wanted as u32;
-        let (responses, incomplete) = all(reader, &groups, &ask, &cursor.positions).await;
+        request.limit = wanted as u32;
+        let (responses, incomplete) = all(reader, &groups, &request, &cursor.positions).await;
         whole.incomplete = incomplete;
         let candidates = merge::merge(cursor.ascending, wanted, responses.clone());
         let round = judge(reader, &candidates.hits, text, limit - found.len()).await?;

@@ -25,7 +25,7 @@ use crate::audit::storage::cold_tier::Tier;
 use crate::audit::storage::messages::{ColdFileV1, ColdFilesRequestV1, ColdFilesResponseV1};
 use crate::decide::actor::seal;
 use crate::decide::replica::PartitionReplica;
-use crate::replicas::leaders::{ask_leader, confirmed_local_leader};
+use crate::replicas::leaders::{call_leader, confirmed_local_leader};
 use crate::runtime::rpc::LeaderError;
 
 /// Number of cold-file keys given out since the start.
@@ -52,9 +52,9 @@ pub async fn list(storage: Arc<AuditStorage>, query: ColdQuery) -> Result<ColdLi
     }
     let limit = query.limit.unwrap_or(FILES_MAX).clamp(1, FILES_MAX);
     let asked = groups.iter().map(|group| {
-        let (storage, ask) =
+        let (storage, request) =
             (&storage, ColdFilesRequestV1 { group: group.0, from: query.from, limit, with_key: false });
-        async move { (group.0, ask_leader(&storage.replicas, *group, &ask, LIST_TIMEOUT).await) }
+        async move { (group.0, call_leader(&storage.replicas, *group, &request, LIST_TIMEOUT).await) }
     });
     let mut list = ColdList::default();
     for (group, found) in join_all(asked).await {
@@ -77,8 +77,8 @@ pub async fn key(storage: Arc<AuditStorage>, group: GroupId, first: u64) -> Resu
     if !storage.topology.has_partition(group) {
         return Err(Problem::new(Code::NotFound, format!("there is no partition {group}")));
     }
-    let ask = ColdFilesRequestV1 { group: group.0, from: first, limit: 1, with_key: true };
-    let (files, _) = ask_leader(&storage.replicas, group, &ask, KEY_TIMEOUT).await?;
+    let request = ColdFilesRequestV1 { group: group.0, from: first, limit: 1, with_key: true };
+    let (files, _) = call_leader(&storage.replicas, group, &request, KEY_TIMEOUT).await?;
     let none = || {
         let detail = format!("no file of the cold tier begins with entry {first} of partition {group}");
         Problem::new(Code::NotFound, detail)
@@ -97,11 +97,11 @@ impl ColdFilesRequestV1 {
     }
 }
 
-fn files_here(storage: &AuditStorage, replica: &PartitionReplica, ask: &ColdFilesRequestV1) -> ColdFilesResponseV1 {
-    let limit = ask.limit.clamp(1, FILES_MAX) as usize;
+fn files_here(storage: &AuditStorage, replica: &PartitionReplica, request: &ColdFilesRequestV1) -> ColdFilesResponseV1 {
+    let limit = request.limit.clamp(1, FILES_MAX) as usize;
     let files: Vec<ColdFile> = {
         let machine = replica.machine.lock();
-        let behind = machine.ledger.subjects().cold_files().filter(|file| file.next() > ask.from);
+        let behind = machine.ledger.subjects().cold_files().filter(|file| file.next() > request.from);
         behind.take(limit + 1).copied().collect()
     };
     let read = crate::audit::storage::cold_tier::flaws(storage, replica).into_iter().map(|flaw| (flaw.first, flaw.why));

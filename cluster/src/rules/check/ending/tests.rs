@@ -9,33 +9,33 @@ use nethical_protocol::settings::retention::LegalScope;
 use super::*;
 use crate::rules::legal_holds::LegalHoldV1;
 use crate::rules::signing_keys::EventPosition;
-use crate::rules::{AskV1, ChangeV1, Changed, RevisedEventV1, tenants};
+use crate::rules::{ChangeV1, Changed, ControlCommandV1, RevisedEventV1, tenants};
 
 const ID: KeyedId = KeyedId([7; 16]);
 
-fn ask(state: &mut ControlState, change: AskV1) -> Changed {
+fn submit(state: &mut ControlState, change: ControlCommandV1) -> Changed {
     state.apply(&ChangeV1 { now_ns: 1, by: String::new(), change }, EventPosition::default())
 }
 
 fn initial_state() -> ControlState {
     let mut state = ControlState::default();
     for tenant in ["bank", "shop"] {
-        ask(&mut state, AskV1::PutTenant { spec: TenantSpec::named(tenant), wrapped_key: vec![1] });
+        submit(&mut state, ControlCommandV1::PutTenant { spec: TenantSpec::named(tenant), wrapped_key: vec![1] });
         let scope = HoldScope::Tenant { tenant: tenant.into() };
-        ask(&mut state, AskV1::PlaceHold(HoldSpec::new(scope)));
+        submit(&mut state, ControlCommandV1::PlaceHold(HoldSpec::new(scope)));
         let (name, agents, by) = ("ann".to_owned(), Vec::new(), String::new());
         let (id, role, mark) = (tenant.to_owned(), Role::Operator, CredentialMatch::Key([tenant.len() as u8; 32]));
         let (until_ns, since_ns, lineage) = Default::default();
         let credential =
             Credential { id, name, role, tenant: tenant.into(), agents, mark, until_ns, since_ns, by, lineage };
-        ask(&mut state, AskV1::PutCredential { credential, ttl_s: 0, replaces: None });
+        submit(&mut state, ControlCommandV1::PutCredential { credential, ttl_s: 0, replaces: None });
     }
     state
 }
 
 fn end(state: &mut ControlState, tenant: &str) -> Changed {
     let (tenant, reason) = (tenant.to_owned(), String::new());
-    ask(state, AskV1::EndTenant(TenantEndedV1 { tenant, id: ID, reason, at_ns: 0 }))
+    submit(state, ControlCommandV1::EndTenant(TenantEndedV1 { tenant, id: ID, reason, at_ns: 0 }))
 }
 
 #[test]
@@ -58,8 +58,8 @@ fn everything_of_a_tenant_ends_with_it_and_nothing_of_others() {
 fn a_name_is_never_given_again() {
     let mut state = initial_state();
     end(&mut state, "bank");
-    let again = AskV1::PutTenant { spec: TenantSpec::named("bank"), wrapped_key: vec![2] };
-    assert!(matches!(ask(&mut state, again), Changed::Refused(problem) if problem.detail.contains("deleted")));
+    let again = ControlCommandV1::PutTenant { spec: TenantSpec::named("bank"), wrapped_key: vec![2] };
+    assert!(matches!(submit(&mut state, again), Changed::Refused(problem) if problem.detail.contains("deleted")));
 }
 
 #[test]
@@ -68,10 +68,12 @@ fn a_legal_hold_keeps_its_tenant() {
     let (tenant, scope) = ("bank".to_owned(), LegalScope::Agent(KeyedId([1; 16])));
     let (reason, by) = (String::new(), String::new());
     let hold = LegalHoldV1 { tenant, scope, from_ns: 0, to_ns: 0, reason, by, at_ns: 0 };
-    let Changed::Revision(id) = ask(&mut state, AskV1::SetLegalHold(hold)) else { panic!("the hold is set") };
+    let Changed::Revision(id) = submit(&mut state, ControlCommandV1::SetLegalHold(hold)) else {
+        panic!("the hold is set")
+    };
     assert!(matches!(end(&mut state, "bank"), Changed::Refused(problem) if problem.code == Code::LegalHold));
     assert!(matches!(end(&mut state, "shop"), Changed::Revision(_)), "it is another tenant's");
-    ask(&mut state, AskV1::LiftLegalHold { id, by: String::new() });
+    submit(&mut state, ControlCommandV1::LiftLegalHold { id, by: String::new() });
     assert!(matches!(end(&mut state, "bank"), Changed::Revision(_)));
 }
 
@@ -80,7 +82,7 @@ fn the_tenants_key_goes_with_the_last_of_its_agents() {
     let mut state = initial_state();
     let erase = |state: &mut ControlState, is_last: bool| {
         let (tenant, agents) = ("bank".to_owned(), vec![KeyedId([1; 16])]);
-        ask(state, AskV1::EraseTenant(TenantErasedV1 { tenant, id: ID, agents, is_last }))
+        submit(state, ControlCommandV1::EraseTenant(TenantErasedV1 { tenant, id: ID, agents, is_last }))
     };
     assert!(matches!(erase(&mut state, false), Changed::Refused(_)), "it has not ended");
     end(&mut state, "bank");

@@ -4,15 +4,15 @@ use nethical_protocol::control::TenantSpec;
 
 use super::*;
 use crate::rules::signing_keys::EventPosition;
-use crate::rules::{AskV1, ChangeV1, Changed};
+use crate::rules::{ChangeV1, Changed, ControlCommandV1};
 
-fn ask(state: &mut ControlState, change: AskV1) -> Changed {
+fn submit(state: &mut ControlState, change: ControlCommandV1) -> Changed {
     state.apply(&ChangeV1 { now_ns: 1, by: String::new(), change }, EventPosition::default())
 }
 
 fn initial_state() -> ControlState {
     let mut state = ControlState::default();
-    ask(&mut state, AskV1::PutTenant { spec: TenantSpec::named("bank"), wrapped_key: vec![] });
+    submit(&mut state, ControlCommandV1::PutTenant { spec: TenantSpec::named("bank"), wrapped_key: vec![] });
     state
 }
 
@@ -31,7 +31,7 @@ fn granting(role: Option<Role>, tenant: &str, agents: &[&str]) -> IssuerSpec {
 #[test]
 fn an_issuer_is_declared_changed_and_removed() {
     let mut state = initial_state();
-    let put = |state: &mut ControlState, spec: IssuerSpec| ask(state, AskV1::PutIssuer(spec));
+    let put = |state: &mut ControlState, spec: IssuerSpec| submit(state, ControlCommandV1::PutIssuer(spec));
     assert_eq!(put(&mut state, spec("corp", "https://a.example")), Changed::Revision(ControlRevision(2)));
     assert_eq!(put(&mut state, spec("corp", "https://a.example")), Changed::Unchanged(ControlRevision(2)));
     assert!(
@@ -41,7 +41,7 @@ fn an_issuer_is_declared_changed_and_removed() {
     assert_eq!(put(&mut state, spec("corp", "https://b.example")), Changed::Revision(ControlRevision(3)));
     assert!(Issuers::of(&state).of_url("https://a.example").is_none());
     let remove = |state: &mut ControlState, name: &str| {
-        ask(state, AskV1::RemoveIssuer { name: name.into(), keep_children: false })
+        submit(state, ControlCommandV1::RemoveIssuer { name: name.into(), keep_children: false })
     };
     assert_eq!(remove(&mut state, "corp"), Changed::Revision(ControlRevision(4)));
     assert_eq!(remove(&mut state, "corp"), Changed::Unchanged(ControlRevision(4)), "a repeat is not a failure");
