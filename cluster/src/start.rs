@@ -74,24 +74,24 @@ type Start = fn(Arc<NodeHandles>) -> BoxFuture<'static, ()>;
 
 /// The supervised background tasks, under the names that operators see.
 const MAINTENANCE: [(&str, Kind, Start); 18] = [
-    ("control-events", Kind::Writes, |handles| pump::pump(handles.control.clone()).boxed()),
+    ("control-events", Kind::Writes, |handles| pump::run(handles.control.clone()).boxed()),
     ("control-compaction", Kind::Talks, |handles| compact::run(handles.control.clone()).boxed()),
-    ("new-tenants", Kind::Talks, |handles| pump::attend(handles.control.clone()).boxed()),
+    ("new-tenants", Kind::Talks, |handles| pump::provision(handles.control.clone()).boxed()),
     ("clock-probes", Kind::Talks, |handles| supervise::probe_clocks(handles.membership.clone()).boxed()),
     ("bootstrap-record", Kind::Writes, |handles| supervise::learn_bootstrap(handles.membership.clone()).boxed()),
     ("bootstrap-marker", Kind::Writes, |handles| supervise::remember_bootstrap(handles.membership.clone()).boxed()),
     ("rebalance", Kind::Talks, |handles| rebalance::run(handles.membership.clone()).boxed()),
-    ("standing", Kind::Writes, |handles| standing::attend(handles.membership.clone()).boxed()),
+    ("standing", Kind::Writes, |handles| standing::run(handles.membership.clone()).boxed()),
     ("bans", Kind::Talks, |handles| gossip::share(handles.admission.clone()).boxed()),
-    ("scrub", Kind::Writes, |handles| scrub::pump(handles.storage.clone()).boxed()),
-    ("warm-tier", Kind::Writes, |handles| warm_tier::pump(handles.storage.clone()).boxed()),
-    ("cold-tier", Kind::Writes, |handles| cold_tier::pump(handles.storage.clone()).boxed()),
-    ("text-index", Kind::Writes, |handles| text_index::pump(handles.storage.clone()).boxed()),
+    ("scrub", Kind::Writes, |handles| scrub::run(handles.storage.clone()).boxed()),
+    ("warm-tier", Kind::Writes, |handles| warm_tier::run(handles.storage.clone()).boxed()),
+    ("cold-tier", Kind::Writes, |handles| cold_tier::run(handles.storage.clone()).boxed()),
+    ("text-index", Kind::Writes, |handles| text_index::run(handles.storage.clone()).boxed()),
     ("agent-names", Kind::Writes, |handles| names::write(handles.agents.clone()).boxed()),
     ("cluster-log", Kind::Talks, |handles| cluster_log::gather(handles.proofs.clone()).boxed()),
-    ("signing-keys", Kind::Writes, |handles| rotation::tend(handles.rotation.clone()).boxed()),
-    ("issuer-keys", Kind::Talks, |handles| issuer_keys::attend(handles.auth.clone()).boxed()),
-    ("ended-tenants", Kind::Talks, |handles| deletion::attend(handles.tenants.clone()).boxed()),
+    ("signing-keys", Kind::Writes, |handles| rotation::run(handles.rotation.clone()).boxed()),
+    ("issuer-keys", Kind::Talks, |handles| issuer_keys::run(handles.auth.clone()).boxed()),
+    ("ended-tenants", Kind::Talks, |handles| deletion::run(handles.tenants.clone()).boxed()),
 ];
 
 /// Starts and ends the replicas of a node.
@@ -167,7 +167,7 @@ async fn begin(
         spawn_task(&handles, name, kind, start);
     }
     for seat in handles.options.witnesses.clone() {
-        scope.spawn(witness::attend(handles.proofs.clone(), seat));
+        scope.spawn(witness::run(handles.proofs.clone(), seat));
     }
     scope.spawn(starter.clone().remind_leaders());
     spawn_task(&handles, "replicas", Kind::Writes, move |_| supervise_replicas(starter.clone()).boxed());
@@ -383,8 +383,8 @@ impl Starter {
         let replica = PartitionReplica::new(self.handles.context.clone(), group.clone(), machine, store);
         self.handles.replicas.put_partition(replica.clone());
         self.handles.env.scope.spawn(replica.clone().follow());
-        self.handles.env.scope.spawn(erase::tend(self.handles.erasure.clone(), replica.clone()));
-        self.handles.env.scope.spawn(names::tend(self.handles.agents.clone(), replica.clone()));
+        self.handles.env.scope.spawn(erase::run(self.handles.erasure.clone(), replica.clone()));
+        self.handles.env.scope.spawn(names::run(self.handles.agents.clone(), replica.clone()));
         self.handles.env.scope.spawn(replica.run_housekeeping());
         self.bootstrap_or_join(&group).await
     }

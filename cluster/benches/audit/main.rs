@@ -76,7 +76,7 @@ fn write_all(directory: &Path, records: u64) -> (Traffic, Written) {
     (logs.into_iter().next().expect("a log").0, sum)
 }
 
-fn tell(written: &Written) {
+fn print_report(written: &Written) {
     let each = |bytes: u64| bytes as f64 / written.records as f64;
     let raw = written.raw_body_bytes + written.leaf_bytes;
     println!(
@@ -108,11 +108,11 @@ fn main() {
     look_for_space(directory.path(), records);
     prove::tree_and_signatures(LOGS[0]);
     let (traffic, written) = write_all(directory.path(), records);
-    tell(&written);
+    print_report(&written);
     cold::measure(directory.path(), LOGS[0]);
     text::measure(directory.path(), LOGS[0]);
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
     let each = records / LOGS.len() as u64;
     runtime.expect("a runtime").block_on(questions::measure(directory.path(), &LOGS, traffic, each));
-    prove::tell(directory.path(), &LOGS, records);
+    prove::print_report(directory.path(), &LOGS, records);
 }

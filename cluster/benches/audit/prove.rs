@@ -79,7 +79,7 @@ fn verify_log(directory: &Path, log: LogId) -> Report {
 }
 
 /// Verifies all logs and prints the time. Stops at any inconsistency.
-pub fn tell(directory: &Path, logs: &[LogId], records: u64) {
+pub fn print_report(directory: &Path, logs: &[LogId], records: u64) {
     let begun = Instant::now();
     let reports = verify(directory, logs);
     let took = begun.elapsed().as_secs_f64();

@@ -30,7 +30,7 @@ fn milliseconds(duration: Duration) -> f64 {
     duration.as_secs_f64() * 1_000.0
 }
 
-fn tell(what: &str, mut times: Vec<Duration>, found: usize) {
+fn print_report(what: &str, mut times: Vec<Duration>, found: usize) {
     times.sort_unstable();
     let (median, most) = (times[times.len() / 2], times[times.len() - 1]);
     println!("{what:<52} median {:>8.3} ms, worst {:>8.3} ms, {found} found", milliseconds(median), milliseconds(most));
@@ -53,7 +53,7 @@ async fn run_query(stores: &[Arc<AuditStore>], what: &str, cold: bool, filters: 
             found += page.hits.len();
         }
     }
-    tell(&format!("{what}, {}", if cold { "no index in memory" } else { "indexes in memory" }), times, found);
+    print_report(&format!("{what}, {}", if cold { "no index in memory" } else { "indexes in memory" }), times, found);
 }
 
 async fn read_some(store: &AuditStore, traffic: &mut Traffic, records: u64, what: &str) {
@@ -65,7 +65,7 @@ async fn read_some(store: &AuditStore, traffic: &mut Traffic, records: u64, what
         times.push(started.elapsed());
         assert_eq!(found.len(), 1);
     }
-    tell(what, times, 1_000);
+    print_report(what, times, 1_000);
 }
 
 /// Moves all closed segments to the warm tier and prints their size.

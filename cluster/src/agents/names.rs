@@ -29,7 +29,7 @@ use crate::decide::replica::PartitionReplica;
 use crate::rules::view::Tenant;
 
 /// Interval between two looks at a replica.
-const LOOK_EVERY: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// Interval between the first two readings of the trail in one term. Doubles with each reading, as
 /// long as readers lack names.
 const FILL_AGAIN: Duration = Duration::from_secs(4);
@@ -147,11 +147,11 @@ impl Names {
 
 /// Fills the directory for a replica when it begins to lead, and when a reader lacked names. Runs
 /// until the replica is retired.
-pub async fn tend(agents: Arc<Agents>, replica: Arc<PartitionReplica>) {
+pub async fn run(agents: Arc<Agents>, replica: Arc<PartitionReplica>) {
     let clock = agents.env.clock.clone();
     let (mut filled, mut next, mut forgot) = (0, (Duration::ZERO, FILL_AGAIN), clock.now());
     while !replica.has_retired() {
-        clock.sleep(LOOK_EVERY).await;
+        clock.sleep(POLL_INTERVAL).await;
         let is_crowded = agents.observers.agent_names.stored(replica.group.id()) > AGENTS_PER_GROUP_MAX;
         if is_crowded || clock.now().saturating_sub(forgot) >= FORGET_EVERY {
             forget(&agents, &replica);

@@ -48,15 +48,15 @@ use crate::runtime::log_time::ClockMonitor;
 use crate::runtime::options::Options;
 use crate::runtime::report::reports;
 use crate::runtime::rpc::{Rpc, rpcs};
-use crate::runtime::tasks::Look;
+use crate::runtime::tasks::ReconcileResult;
 use crate::runtime::topology::TopologyWatch;
 
 pub mod messages;
 
 /// Interval between checks if nothing changes.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval between checks while something is awaited.
-const LOOK_AGAIN: Duration = Duration::from_millis(250);
+const REQUEUE_INTERVAL: Duration = Duration::from_millis(250);
 /// Time limit for another node.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -79,12 +79,12 @@ pub struct KeyRotation {
 
 /// Provides this node with seeds and destroys retired ones. While the node leads the control group,
 /// also rotates keys. Runs until the node stops.
-pub async fn tend(rotation: Arc<KeyRotation>) {
+pub async fn run(rotation: Arc<KeyRotation>) {
     let clock = rotation.env.clock.clone();
     let (mut changed, mut signed_by) = (rotation.rules.revision(), in_force(&rotation.signer));
     loop {
-        let look = look(&rotation).await;
-        if let Err(problem) = &look {
+        let result = reconcile(&rotation).await;
+        if let Err(problem) = &result {
             tracing::debug!(%problem, "signing keys are looked after later");
         }
         let by = in_force(&rotation.signer);
@@ -94,16 +94,16 @@ pub async fn tend(rotation: Arc<KeyRotation>) {
             rotation.proofs.witnessed.clear();
             signed_by = by;
         }
-        match look {
-            Ok(Look::Rest) => {
-                let _ = timeout(&*clock, LOOK_EVERY, changed.changed()).await;
+        match result {
+            Ok(ReconcileResult::Idle) => {
+                let _ = timeout(&*clock, POLL_INTERVAL, changed.changed()).await;
             }
-            _ => clock.sleep(LOOK_AGAIN).await,
+            _ => clock.sleep(REQUEUE_INTERVAL).await,
         }
     }
 }
 
-async fn look(rotation: &Arc<KeyRotation>) -> Result<Look, Problem> {
+async fn reconcile(rotation: &Arc<KeyRotation>) -> Result<ReconcileResult, Problem> {
     let view = rotation.rules.view();
     let signing = view.signing();
     let supplied = supply(rotation, signing).await;
@@ -111,7 +111,11 @@ async fn look(rotation: &Arc<KeyRotation>) -> Result<Look, Problem> {
     rotation.signer.seeds.publish(&signing.generations()).await.map_err(broken)?;
     destroy(rotation, signing).await?;
     let led = run_as_leader(rotation).await?;
-    Ok(if supplied? == Look::Again || led == Look::Again { Look::Again } else { Look::Rest })
+    Ok(if supplied? == ReconcileResult::Requeue || led == ReconcileResult::Requeue {
+        ReconcileResult::Requeue
+    } else {
+        ReconcileResult::Idle
+    })
 }
 
 /// A node's part in signing. Each one may ask for more than the one before.
@@ -169,16 +173,16 @@ fn signing_peers(rotation: &KeyRotation) -> Vec<NodeId> {
 }
 
 /// Fetches missing current seeds from other nodes.
-async fn supply(rotation: &KeyRotation, signing: &Signing) -> Result<Look, Problem> {
+async fn supply(rotation: &KeyRotation, signing: &Signing) -> Result<ReconcileResult, Problem> {
     if part_of(rotation, rotation.options.node) < SigningRole::Signer {
-        return Ok(Look::Rest);
+        return Ok(ReconcileResult::Idle);
     }
     let in_force = signing.keys().iter().map(|key| key.generation).filter(|generation| generation.is_in_force());
     let lacking: Vec<_> = in_force.filter(|known| rotation.signer.seeds.cluster(&known.public).is_none()).collect();
     for generation in &lacking {
         fetch(rotation, generation.number, generation.public).await?;
     }
-    Ok(if lacking.is_empty() { Look::Rest } else { Look::Again })
+    Ok(if lacking.is_empty() { ReconcileResult::Idle } else { ReconcileResult::Requeue })
 }
 
 async fn fetch(rotation: &KeyRotation, number: u32, public: Public) -> Result<(), Problem> {
@@ -223,14 +227,14 @@ async fn destroy(rotation: &KeyRotation, signing: &Signing) -> Result<(), Proble
 }
 
 /// Work of the control group's leader. Does nothing on other nodes.
-async fn run_as_leader(rotation: &Arc<KeyRotation>) -> Result<Look, Problem> {
+async fn run_as_leader(rotation: &Arc<KeyRotation>) -> Result<ReconcileResult, Problem> {
     let here = control_here(&rotation.replicas).filter(|control| control.group.leadership().borrow().here);
     let is_idle = |signing: &Signing| {
         signing.asked().is_none() && signing.overlapping().is_none() && signing.retiring().next().is_none()
     };
     let Some(here) = here.filter(|control| !is_idle(&Signing::of(control.machine.lock().state.events()))) else {
         rotation.signing_awaits.lock().clear();
-        return Ok(Look::Rest);
+        return Ok(ReconcileResult::Idle);
     };
     drop(here);
     let lost = |_| Problem::new(Code::NoQuorum, "no quorum confirms this control leader");
@@ -241,14 +245,14 @@ async fn run_as_leader(rotation: &Arc<KeyRotation>) -> Result<Look, Problem> {
     };
     if signing.asked().is_some() {
         turn(rotation, &control, &signing).await?;
-        return Ok(Look::Again);
+        return Ok(ReconcileResult::Requeue);
     }
     if let Some(old) = signing.overlapping() {
         return retire(rotation, &control, old, log_ns).await;
     }
     let retiring: Vec<ClusterKey> = signing.retiring().cloned().collect();
     settle(rotation, &control, &retiring).await?;
-    Ok(Look::Again)
+    Ok(ReconcileResult::Requeue)
 }
 
 /// Creates a seed, stores it on enough nodes and makes the cluster use it.
@@ -304,17 +308,17 @@ async fn retire(
     control: &SystemReplica<ControlMachine>,
     old: &ClusterKey,
     log_ns: u64,
-) -> Result<Look, Problem> {
+) -> Result<ReconcileResult, Problem> {
     let now_ns =
         rotation.clock_monitor.base_ns(&*rotation.env.clock, rotation.topology.size()).unwrap_or(0).max(log_ns);
     if old.retires_ns.is_none_or(|until_ns| now_ns < until_ns) {
-        return Ok(Look::Rest);
+        return Ok(ReconcileResult::Idle);
     }
     let generation = old.generation.number;
     propose(rotation, control, SigningCommandV1::Retire { generation }).await?;
     sometimes!(true, "a signing key was retired");
     tracing::info!(generation, "a signing key of the cluster is retired");
-    Ok(Look::Again)
+    Ok(ReconcileResult::Requeue)
 }
 
 /// Asks every node for retired seeds. If none has any, records this in the log.
@@ -336,7 +340,7 @@ async fn settle(
     *rotation.signing_awaits.lock() = awaits;
     if !is_settled {
         sometimes!(true, "a retired signing key waited for a node");
-        rotation.env.clock.sleep(LOOK_EVERY).await;
+        rotation.env.clock.sleep(POLL_INTERVAL).await;
         return Ok(());
     }
     nethical_env::pass(&*rotation.env.clock, "seeds.settled").await;

@@ -18,7 +18,7 @@ use crate::auth::tokens::{IssuerKeys, REFRESH_INTERVAL_MIN};
 use crate::rules::credentials::issuers::Declared;
 
 /// Interval between checks for new declarations.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval between questions to an issuer that answers.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(300);
 /// Interval between questions to an issuer that was never reached.
@@ -27,7 +27,7 @@ const ASK_FIRST: Duration = Duration::from_secs(2);
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Keeps the keys of all issuers up to date. Runs until the node stops.
-pub async fn attend(auth: Arc<Auth>) {
+pub async fn run(auth: Arc<Auth>) {
     loop {
         let (view, now) = (auth.rules.view(), auth.env.clock.now());
         auth.tokens.retain(&view);
@@ -41,7 +41,7 @@ pub async fn attend(auth: Arc<Auth>) {
                 auth.env.scope.spawn(refresh(auth.clone(), issuer.clone()));
             }
         }
-        let _ = timeout(&*auth.env.clock, LOOK_EVERY, auth.tokens.wanted.notified()).await;
+        let _ = timeout(&*auth.env.clock, POLL_INTERVAL, auth.tokens.wanted.notified()).await;
     }
 }
 

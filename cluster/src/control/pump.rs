@@ -67,7 +67,7 @@ pub async fn catch_up(client: &Arc<ControlClient>) -> bool {
 }
 
 /// Keeps this node's view and the partitions that it leads up to date. Runs until the node stops.
-pub async fn pump(client: Arc<ControlClient>) {
+pub async fn run(client: Arc<ControlClient>) {
     loop {
         let known = client.rules.view().revision();
         let more = fetch_once(&client).await;
@@ -184,7 +184,7 @@ impl FactsV2 {
 }
 
 /// Gives a new cluster its first policy, and creates requested tenants. Runs until the node stops.
-pub async fn attend(client: Arc<ControlClient>) {
+pub async fn provision(client: Arc<ControlClient>) {
     loop {
         give_first_policy(&client).await;
         for tenant in client.take_asked_tenants() {

@@ -38,12 +38,12 @@ use crate::erasure::messages::{
 };
 use crate::rules::ErasureV1;
 use crate::rules::ended::Ending;
-use crate::runtime::tasks::Look;
+use crate::runtime::tasks::ReconcileResult;
 
 /// Interval between checks of a group that needs nothing.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Interval between checks of a group that lacks its key-encryption key or has unfinished erasures.
-const LOOK_AGAIN: Duration = Duration::from_millis(50);
+const REQUEUE_INTERVAL: Duration = Duration::from_millis(50);
 /// Time limit for another node.
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum number of keys encrypted again in one command.
@@ -58,16 +58,17 @@ const VIEWS_MAX: usize = 1_000;
 
 /// Provides a replica with key-encryption keys, and completes erasures while it leads its group.
 /// Runs until the replica is retired.
-pub async fn tend(erasure: Arc<Erasure>, replica: Arc<PartitionReplica>) {
+pub async fn run(erasure: Arc<Erasure>, replica: Arc<PartitionReplica>) {
     let group = replica.group.id();
-    erasure.env.scope.spawn(text_index::keep_clean(erasure.storage.clone(), replica.clone()));
+    erasure.env.scope.spawn(text_index::run_purge(erasure.storage.clone(), replica.clone()));
     while !replica.has_retired() {
-        let look = look(&erasure, &replica).await;
-        if let Err(problem) = &look {
+        let result = reconcile(&erasure, &replica).await;
+        if let Err(problem) = &result {
             tracing::debug!(partition = %group, %problem, "key-encryption keys are looked after later");
         }
         let is_bootstrap = ring_of(&replica).is_none();
-        let wait = if is_bootstrap || look == Ok(Look::Again) { LOOK_AGAIN } else { LOOK_EVERY };
+        let wait =
+            if is_bootstrap || result == Ok(ReconcileResult::Requeue) { REQUEUE_INTERVAL } else { POLL_INTERVAL };
         erasure.env.clock.sleep(wait).await;
     }
 }
@@ -77,7 +78,7 @@ fn ring_of(replica: &PartitionReplica) -> Option<u64> {
     replica.machine.lock().ledger.subjects().ring()
 }
 
-async fn look(erasure: &Arc<Erasure>, replica: &Arc<PartitionReplica>) -> Result<Look, Problem> {
+async fn reconcile(erasure: &Arc<Erasure>, replica: &Arc<PartitionReplica>) -> Result<ReconcileResult, Problem> {
     let supplied = supply(erasure, replica).await?;
     destroy(erasure, replica).await?;
     let Some(leader_state) = replica.leader_state() else { return Ok(supplied) };
@@ -91,7 +92,7 @@ async fn look(erasure: &Arc<Erasure>, replica: &Arc<PartitionReplica>) -> Result
         if !cold_tier::clear(&erasure.storage, replica, &leader_state).await {
             // Files of the cold tier still contain erased bodies. A new key-encryption key now
             // would also preserve their keys.
-            return Ok(Look::Rest);
+            return Ok(ReconcileResult::Idle);
         }
         turn(erasure, replica, &leader_state).await?;
     } else if unrotated {
@@ -102,15 +103,15 @@ async fn look(erasure: &Arc<Erasure>, replica: &Arc<PartitionReplica>) -> Result
         replica.ring_awaiting.lock().clear();
         return Ok(supplied);
     }
-    Ok(Look::Again)
+    Ok(ReconcileResult::Requeue)
 }
 
 /// Fetches a missing current key-encryption key from another node and stores it before use.
-async fn supply(erasure: &Erasure, replica: &PartitionReplica) -> Result<Look, Problem> {
+async fn supply(erasure: &Erasure, replica: &PartitionReplica) -> Result<ReconcileResult, Problem> {
     let group = replica.group.id();
-    let Some(ring) = ring_of(replica) else { return Ok(Look::Rest) };
+    let Some(ring) = ring_of(replica) else { return Ok(ReconcileResult::Idle) };
     if erasure.keys.ring_keys.get(group, ring).is_some() {
-        return Ok(Look::Rest);
+        return Ok(ReconcileResult::Idle);
     }
     for node in erasure.topology.other_holders(group) {
         let answer = call(erasure, node, &RingKeyRequestV1::Get { group: group.0, ring }).await;
@@ -119,7 +120,7 @@ async fn supply(erasure: &Erasure, replica: &PartitionReplica) -> Result<Look, P
         {
             sometimes!(true, "a replica fetched a key-encryption key that it lacked");
             erasure.keys.ring_keys.put(RingKey { group: group.0, order, key }).await.map_err(broken)?;
-            return Ok(Look::Again);
+            return Ok(ReconcileResult::Requeue);
         }
     }
     Err(Problem::new(Code::NotReady, "no node that can be reached holds the partition's key-encryption key"))
@@ -273,7 +274,7 @@ async fn settle(
     *replica.ring_awaiting.lock() = awaiting;
     if !is_settled {
         sometimes!(true, "an erasure waited for a replica");
-        erasure.env.clock.sleep(LOOK_EVERY).await;
+        erasure.env.clock.sleep(POLL_INTERVAL).await;
         return Ok(());
     }
     nethical_env::pass(&*erasure.env.clock, "ring.destroyed").await;

@@ -22,7 +22,7 @@ use crate::runtime::problem::not_found;
 /// Maximum time until this node must have received the change.
 const HEARD_TIMEOUT: Duration = Duration::from_secs(2);
 /// Interval between two checks.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Maximum number of holds in one answer.
 const VIEWS_MAX: usize = 1_000;
 
@@ -93,7 +93,7 @@ pub(crate) async fn heard(erasure: &Erasure, revision: ControlRevision) -> Resul
             let detail = format!("control revision {revision} is on its way to this node; ask for the same again");
             return Err(Problem::new(Code::OutcomeUnknown, detail));
         }
-        clock.sleep(LOOK_EVERY).await;
+        clock.sleep(POLL_INTERVAL).await;
     }
 }
 

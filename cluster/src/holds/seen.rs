@@ -37,7 +37,7 @@ use crate::rules::view::Tenant;
 /// Maximum wait for partitions that do not answer.
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// Time limit for a leader's search.
-const LOOK_TIMEOUT: Duration = Duration::from_millis(1_500);
+const SCAN_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// Kind byte of a decision leaf.
 const DECISION: u8 = 1;
 /// Maximum number of decisions read to find similar names.
@@ -160,8 +160,8 @@ impl HasActedRequestV1 {
     /// Searches a group's log, newest first, if a quorum has confirmed this node as its leader.
     pub(crate) async fn handle(self, holds: Arc<Holds>, _: NodeId) -> HasActedResponseV1 {
         let clock = &*holds.env.clock;
-        let until = clock.now() + LOOK_TIMEOUT;
-        let (replica, _) = confirmed_local_leader(&holds.replicas, self.group, LOOK_TIMEOUT).await?;
+        let until = clock.now() + SCAN_TIMEOUT;
+        let (replica, _) = confirmed_local_leader(&holds.replicas, self.group, SCAN_TIMEOUT).await?;
         for filter in self.any {
             let mut search = Search { filter, order: Order::Descending, from: None, limit: 1, bytes_max: 1 };
             loop {

@@ -30,7 +30,7 @@ impl TopologyRequestV1 {
 
 /// Asks the others if this node is still a member, while it leaves and whenever the control group
 /// is silent. Runs until the node stops.
-pub async fn attend(membership: Arc<Membership>) {
+pub async fn run(membership: Arc<Membership>) {
     let (clock, own) = (membership.env.clock.clone(), membership.options.node);
     loop {
         clock.sleep(ROUND).await;

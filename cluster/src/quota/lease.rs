@@ -34,7 +34,7 @@ const RECALL_TIMEOUT: Duration = Duration::from_millis(900);
 /// else can get them.
 const KEPT_TIMEOUT: Duration = Duration::from_millis(400);
 /// Interval between two checks of units still in use.
-const KEPT_LOOK: Duration = Duration::from_millis(20);
+const KEPT_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Time limit for an entry in the group's own log.
 const PROPOSE_TIMEOUT: Duration = Duration::from_millis(1_000);
 
@@ -315,7 +315,7 @@ async fn give_back(replica: &PartitionReplica, leader_state: &LeaderState, lease
             break;
         }
         sometimes!(true, "a recall waited for an action that kept a share");
-        clock.sleep(KEPT_LOOK).await;
+        clock.sleep(KEPT_POLL_INTERVAL).await;
     }
     let proposed = replica.propose(leader_state, HeaderV1::LeaseReturn(lease), Vec::new(), PROPOSE_TIMEOUT).await;
     let (entry, at) = proposed.ok()?;

@@ -42,7 +42,7 @@ use crate::runtime::rpc::{LeaderError, REQUEST_TIMEOUT};
 /// Time limit for a partition's leader.
 const RPC_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time limit for finding the agent's last decision.
-const LOOK_TIMEOUT: Duration = Duration::from_secs(1);
+const SCAN_TIMEOUT: Duration = Duration::from_secs(1);
 /// Kind byte of a decision leaf.
 const DECISION: u8 = 1;
 
@@ -188,7 +188,7 @@ async fn last_decision(quota: &Quota, replica: &PartitionReplica, actor: &ActorK
     let filter = Filter { tenant, agent, kind, ..Filter::default() };
     let search = Search { filter, order: Order::Descending, from: None, limit: 1, bytes_max: 1 };
     let found = replica.store.search(&quota.reader.index_cache, &search);
-    let found = timeout(&*quota.env.clock, LOOK_TIMEOUT, found).await?.ok()?;
+    let found = timeout(&*quota.env.clock, SCAN_TIMEOUT, found).await?.ok()?;
     let hit = found.hits.first()?;
     match LeafV1::decode(&hit.leaf).ok()?.event {
         LeafEvent::Decision(decision) => Some((hit.leaf_index, *decision)),

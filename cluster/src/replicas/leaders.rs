@@ -30,7 +30,7 @@ const SILENT_ELECTIONS: u32 = 2;
 /// Time that a leader has for its answer before anybody looks whether it still leads.
 const GRACE: Duration = Duration::from_millis(500);
 /// Interval between such looks.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Silence of a node that means something without a common group. Probes come once a second.
 const SILENT_MIN: Duration = Duration::from_millis(1_500);
 
@@ -197,7 +197,7 @@ impl LocalReplicas {
             if self.is_replaced(group, leader) {
                 return None;
             }
-            wait = LOOK_EVERY;
+            wait = POLL_INTERVAL;
         }
     }
 

@@ -55,11 +55,11 @@ pub enum Kind {
 
 /// Result of a task's periodic check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Look {
+pub(crate) enum ReconcileResult {
     /// Nothing needs to be done.
-    Rest,
+    Idle,
     /// Something was done or is awaited.
-    Again,
+    Requeue,
 }
 
 struct Task {

@@ -26,7 +26,7 @@ use crate::runtime::rpc::{LeaderError, leader_responses};
 use crate::tenants::Tenants;
 
 /// Interval between two looks for ended tenants.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Time limit for a partition's leader.
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of records looked at for one answer.
@@ -57,9 +57,9 @@ leader_responses! {
 
 /// Completes the ends of tenants while this node leads the control group. Runs until the node
 /// stops.
-pub async fn attend(tenants: Arc<Tenants>) {
+pub async fn run(tenants: Arc<Tenants>) {
     loop {
-        tenants.env.clock.sleep(LOOK_EVERY).await;
+        tenants.env.clock.sleep(POLL_INTERVAL).await;
         if control_led_here(&tenants.replicas).is_none() {
             continue;
         }

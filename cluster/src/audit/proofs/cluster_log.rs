@@ -31,7 +31,7 @@ use crate::rules::{ControlEntryV1, ControlMachine};
 /// Interval between two rounds, in milliseconds.
 const EVERY_MS: u64 = 10_000;
 /// Interval between two checks for a due round.
-const LOOK: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Growth in leaves since its last recorded checkpoint at which a log does not wait for the next
 /// round.
 const GROWN_LEAVES: u64 = 4_096;
@@ -45,7 +45,7 @@ pub async fn gather(proofs: Arc<Proofs>) {
     let clock = proofs.env.clock.clone();
     let mut last: Option<Duration> = None;
     loop {
-        clock.sleep(LOOK.min(every())).await;
+        clock.sleep(POLL_INTERVAL.min(every())).await;
         let Some(control) = control_here(&proofs.replicas).filter(|control| control.group.leadership().borrow().here)
         else {
             proofs.gathered.clear();

@@ -32,7 +32,7 @@ pub const COSIGNED_TOTAL: &str = "nethical_witness_cosignatures_total";
 pub const CONFLICTS_TOTAL: &str = "nethical_witness_conflicts_total";
 
 /// Interval between checks for a new checkpoint.
-const LOOK: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Time limit for a witness, which syncs its disk before it answers.
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// Time limit for a quorum to confirm the leader.
@@ -52,15 +52,15 @@ enum Outcome {
 
 /// Sends new checkpoints to one witness while this node leads the control group. Runs until the
 /// node stops. At most one submission is under way.
-pub async fn attend(proofs: Arc<Proofs>, witness: Witness) {
+pub async fn run(proofs: Arc<Proofs>, witness: Witness) {
     let clock = proofs.env.clock.clone();
-    let (mut old, mut pause) = (0, LOOK);
+    let (mut old, mut pause) = (0, POLL_INTERVAL);
     loop {
         clock.sleep(pause).await;
         let Some(control) = control_here(&proofs.replicas).filter(|control| control.group.leadership().borrow().here)
         else {
             proofs.witnessed.clear();
-            pause = LOOK;
+            pause = POLL_INTERVAL;
             continue;
         };
         let mut outcome = submit(&proofs, &control, &witness, &mut old).await;
@@ -68,7 +68,7 @@ pub async fn attend(proofs: Arc<Proofs>, witness: Witness) {
             outcome = submit(&proofs, &control, &witness, &mut old).await;
         }
         pause = match outcome {
-            Ok(Outcome::Current) => LOOK,
+            Ok(Outcome::Current) => POLL_INTERVAL,
             Ok(Outcome::Taught) => pause.saturating_mul(2).min(PAUSE_MAX),
             Err(why) => {
                 sometimes!(true, "a witness did not answer");

@@ -43,7 +43,7 @@ const GROUPS_AT_ONCE: usize = 64;
 /// Time limit for a replica's part of a page.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum time for using text indexes. After it, the replica returns its current position.
-const LOOK_TIMEOUT: Duration = Duration::from_millis(1_500);
+const SCAN_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// Overlap for queries that start now. If a group does not answer at the start, its later entries
 /// include this much of the past. Clocks differ by less, so no new entry is missed.
 const NOW_SLACK: Duration = Duration::from_secs(60);
@@ -295,7 +295,7 @@ async fn here(reader: &AuditReader, request: &SearchRequestV1) -> Option<SearchR
     let text = request.words.as_deref().and_then(|words| TextQuery::parse(words).ok());
     let look = text.as_ref().zip(search.filter.tenant);
     let clock = &*reader.env.clock;
-    let until = (clock, clock.now() + LOOK_TIMEOUT);
+    let until = (clock, clock.now() + SCAN_TIMEOUT);
     let look = look.map(|(query, tenant)| TextFilter { texts: &reader.texts, tenant, query, until });
     let found = replica.store.search_with(&reader.index_cache, &search, look);
     match timeout(&*reader.env.clock, SEARCH_TIMEOUT, found).await? {

@@ -59,7 +59,7 @@ pub const PUTS_TOTAL: &str = "nethical_audit_cold_puts_total";
 /// Interval between two rounds, in milliseconds.
 const EVERY_MS: u64 = 60 * 1_000;
 /// Number of rounds between two searches for objects that the log does not name.
-const SWEEP_LOOKS: u32 = 6 * 60;
+const SWEEP_ROUNDS: u32 = 6 * 60;
 /// Maximum bytes read from segments per second.
 const BYTES_PER_S: u64 = 8 * 1024 * 1024;
 /// Time limit for the group to record a file.
@@ -74,7 +74,7 @@ pub(super) struct Tier<'a> {
 }
 
 /// Maintains the cold tier of this node's replicas. Runs until the node stops.
-pub async fn pump(storage: Arc<AuditStorage>) {
+pub async fn run(storage: Arc<AuditStorage>) {
     let clock = storage.env.clock.clone();
     let every = every();
     let Some(objects) = storage.env.objects.clone() else { return };
@@ -91,17 +91,17 @@ pub async fn pump(storage: Arc<AuditStorage>) {
             };
             tier.store_due(&leader_state).await;
             tier.renew_due(&leader_state).await;
-            if looks.is_multiple_of(SWEEP_LOOKS) {
+            if looks.is_multiple_of(SWEEP_ROUNDS) {
                 tier.collect_garbage(&leader_state).await;
             }
         }
-        tend_promoted(&storage).await;
+        evict_promoted(&storage).await;
         looks = looks.wrapping_add(1);
     }
 }
 
 /// Removes cached parts of files that no log on this node names any more.
-async fn tend_promoted(storage: &AuditStorage) {
+async fn evict_promoted(storage: &AuditStorage) {
     // Does nothing if a replica's applied state is older than its stored segments.
     let objects_of = |replica: &Arc<PartitionReplica>| -> Option<Vec<[u8; 32]>> {
         let (machine, stored) = (replica.machine.lock(), replica.store.stored().0);
@@ -195,20 +195,20 @@ impl<'a> Tier<'a> {
     }
 
     /// True while a segment pauses after a failed attempt.
-    fn rests(&self, first: u64) -> bool {
+    fn is_backing_off(&self, first: u64) -> bool {
         self.replica.cold.is_backing_off(first, self.clock().now())
     }
 
     /// True while a segment pauses, or if the last check with the current drop rule found no bodies
     /// to move.
-    fn rests_or_idles(&self, first: u64) -> bool {
-        self.replica.cold.idle.is_checked(first, &self.rule()) || self.rests(first)
+    fn is_backing_off_or_idle(&self, first: u64) -> bool {
+        self.replica.cold.idle.is_checked(first, &self.rule()) || self.is_backing_off(first)
     }
 
     /// Stores segments that are old enough and not in any file yet.
     async fn store_due(&self, leader_state: &LeaderState) {
         for SegmentAge { first, next, .. } in self.old().await {
-            if file_with(self.replica, first).is_some() || self.rests_or_idles(first) {
+            if file_with(self.replica, first).is_some() || self.is_backing_off_or_idle(first) {
                 continue;
             }
             let came = self.store(leader_state, first, next).await;
@@ -322,7 +322,7 @@ impl<'a> Tier<'a> {
     async fn renew_due(&self, leader_state: &LeaderState) {
         let rule = self.rule();
         for file in files_of(self.replica) {
-            if self.replica.cold.swept.is_checked(file.first, &rule) || self.rests(file.first) {
+            if self.replica.cold.swept.is_checked(file.first, &rule) || self.is_backing_off(file.first) {
                 continue;
             }
             let came = self.renew_where_due(leader_state, &rule, &file).await;
@@ -405,7 +405,7 @@ impl<'a> Tier<'a> {
     async fn drop_stored(&self) {
         let files: BTreeMap<u64, u64> = files_of(self.replica).iter().map(|file| (file.first, file.next())).collect();
         for (first, next) in self.replica.store.warm_among(|first, next| files.get(&first) == Some(&next)) {
-            if self.rests_or_idles(first) {
+            if self.is_backing_off_or_idle(first) {
                 continue;
             }
             let mut came = self.drop_own(first, next).await;

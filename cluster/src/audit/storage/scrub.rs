@@ -44,7 +44,7 @@ const DAMAGE_MAX: usize = 1_000;
 const RECORDS_BYTES_MAX: usize = 2 * 1024 * 1024;
 
 /// Runs the scrubber until the node stops.
-pub async fn pump(storage: Arc<AuditStorage>) {
+pub async fn run(storage: Arc<AuditStorage>) {
     let (clock, fsck) = (storage.env.clock.clone(), &storage.fsck);
     let every = Duration::from_millis(probe::knob("scrub.every-ms", EVERY_MS));
     let (mut due, mut repair_at) = (clock.now() + FIRST_AFTER.min(every), clock.now());

@@ -43,7 +43,7 @@ pub const BYTES: &str = "nethical_audit_text_bytes";
 /// Interval between two rounds, in milliseconds.
 const EVERY_MS: u64 = 30 * 1_000;
 /// Number of rounds for which a replica pauses after a failure.
-const REST_LOOKS: u32 = 10;
+const BACKOFF_ROUNDS: u32 = 10;
 /// Maximum bytes read from segments per second.
 const BYTES_PER_S: u64 = 8 * 1024 * 1024;
 /// Interval between checks for erased words.
@@ -52,7 +52,7 @@ const CLEAN_EVERY: Duration = Duration::from_millis(500);
 /// A body to be indexed: its place, its leaf, the keys that it needs and its plaintext.
 type Opened = (u32, LeafV1, SealedFor, Vec<u8>);
 
-struct Tend<'a> {
+struct Indexer<'a> {
     storage: &'a AuditStorage,
     replica: &'a PartitionReplica,
     texts: &'a Texts,
@@ -60,7 +60,7 @@ struct Tend<'a> {
 }
 
 /// Runs the maintenance until the node stops.
-pub async fn pump(storage: Arc<AuditStorage>) {
+pub async fn run(storage: Arc<AuditStorage>) {
     let clock = storage.env.clock.clone();
     let every = Duration::from_millis(probe::knob("text.every-ms", EVERY_MS));
     let mut resting = BTreeMap::new();
@@ -72,10 +72,10 @@ pub async fn pump(storage: Arc<AuditStorage>) {
                 *left -= 1;
                 continue;
             }
-            if let Err(why) = Tend::of(&storage, &replica).look().await {
+            if let Err(why) = Indexer::of(&storage, &replica).reconcile().await {
                 metrics::counter!(FAILED_TOTAL).increment(1);
                 tracing::warn!(partition = %replica.group.id(), %why, "a text index could not be made; it is tried again");
-                *left = REST_LOOKS;
+                *left = BACKOFF_ROUNDS;
             }
         }
         let texts = &storage.reader.texts;
@@ -92,7 +92,7 @@ pub async fn pump(storage: Arc<AuditStorage>) {
 }
 
 /// Keeps a replica's index files free of erased words until the replica is retired.
-pub async fn keep_clean(storage: Arc<AuditStorage>, replica: Arc<PartitionReplica>) {
+pub async fn run_purge(storage: Arc<AuditStorage>, replica: Arc<PartitionReplica>) {
     while !replica.has_retired() {
         if let Err(why) = purge(&storage, &replica).await {
             tracing::warn!(partition = %replica.group.id(), %why, "erased words are still in text indexes; it is tried again");
@@ -110,15 +110,15 @@ async fn purge(storage: &AuditStorage, replica: &PartitionReplica) -> Result<(),
     if is_clean(storage, replica) {
         return Ok(());
     }
-    let tend = Tend::of(storage, replica);
-    let _alone = tend.state.alone.lock().await;
+    let indexer = Indexer::of(storage, replica);
+    let _alone = indexer.state.alone.lock().await;
     let erased = replica.machine.lock().ledger.erasure_state().erased_rev;
     let log = replica.store.log();
-    tend.texts.discard_unknown(log).await?;
-    for first in tend.texts.of_log(log) {
-        tend.take_out_erased(first).await?;
+    indexer.texts.discard_unknown(log).await?;
+    for first in indexer.texts.of_log(log) {
+        indexer.remove_erased(first).await?;
     }
-    let mut clean = tend.state.clean.lock();
+    let mut clean = indexer.state.clean.lock();
     *clean = (*clean).max(Some(erased));
     Ok(())
 }
@@ -129,7 +129,7 @@ pub fn is_clean(storage: &AuditStorage, replica: &PartitionReplica) -> bool {
     *storage.reader.texts.state(replica.store.log()).clean.lock() >= Some(erased)
 }
 
-impl<'a> Tend<'a> {
+impl<'a> Indexer<'a> {
     fn of(storage: &'a AuditStorage, replica: &'a PartitionReplica) -> Self {
         let texts = &storage.reader.texts;
         Self { storage, replica, texts, state: texts.state(replica.store.log()) }
@@ -145,12 +145,12 @@ impl<'a> Tend<'a> {
 
     /// Does all due work for a replica's segments, first removals, then new indexes. A failure with
     /// one segment does not stop the others.
-    async fn look(&self) -> Result<(), Failure> {
+    async fn reconcile(&self) -> Result<(), Failure> {
         let (log, mut came) = (self.replica.store.log(), Ok(()));
         let segments = self.replica.store.whole_segments();
         for first in self.texts.of_log(log) {
             let next = segments.iter().find(|(known, _)| *known == first).map(|(_, next)| *next);
-            came = came.and(self.tidy(first, next).await);
+            came = came.and(self.prune(first, next).await);
         }
         for (first, next) in segments {
             came = came.and(self.make_where_wanted(first, next).await);
@@ -168,7 +168,7 @@ impl<'a> Tend<'a> {
 
     /// Removes an index that no tenant needs or that covers another range. Otherwise removes
     /// outdated words from it.
-    async fn tidy(&self, first: u64, next: Option<u64>) -> Result<(), Failure> {
+    async fn prune(&self, first: u64, next: Option<u64>) -> Result<(), Failure> {
         let _alone = self.state.alone.lock().await;
         let Some(wanted) = self.wanted() else { return Ok(()) };
         match self.texts.covers(self.key(first)) {
@@ -220,7 +220,7 @@ impl<'a> Tend<'a> {
         self.put(first, Covers { next, tenants }, index).await?;
         self.state.swept.note(first, &rule);
         // A subject may have been erased meanwhile.
-        self.take_out_erased(first).await?;
+        self.remove_erased(first).await?;
         metrics::counter!(INDEXED_TOTAL).increment(indexed);
         sometimes!(indexed > 0, "bodies of a segment were indexed");
         Ok(())
@@ -293,7 +293,7 @@ impl<'a> Tend<'a> {
                 let Some(position) = positions.next_if(|position| first + u64::from(*position) == index) else {
                     continue;
                 };
-                if !self.may_stay(rule, leaf, stored)? {
+                if !self.may_retain(rule, leaf, stored)? {
                     dead.insert(position);
                 }
             }
@@ -303,7 +303,7 @@ impl<'a> Tend<'a> {
         Ok(dead)
     }
 
-    fn may_stay(&self, rule: &Rule, leaf: &[u8], stored: &[u8]) -> Result<bool, Failure> {
+    fn may_retain(&self, rule: &Rule, leaf: &[u8], stored: &[u8]) -> Result<bool, Failure> {
         let Some(of) = keys_needed(stored) else { return Ok(false) };
         let leaf = LeafV1::decode(leaf)?;
         let is_kept = probe::planted("erased-words-kept");
@@ -320,13 +320,13 @@ impl<'a> Tend<'a> {
 
     /// Removes bodies whose keys are destroyed. If this fails, removes the whole index, which can
     /// be rebuilt.
-    async fn take_out_erased(&self, first: u64) -> Result<(), Failure> {
-        let Err(why) = self.try_take_out_erased(first).await else { return Ok(()) };
+    async fn remove_erased(&self, first: u64) -> Result<(), Failure> {
+        let Err(why) = self.try_remove_erased(first).await else { return Ok(()) };
         tracing::warn!(partition = %self.replica.group.id(), first, %why, "a text index is removed: erased words could not be taken out");
         Ok(self.texts.remove(self.key(first)).await?)
     }
 
-    async fn try_take_out_erased(&self, first: u64) -> Result<(), Failure> {
+    async fn try_remove_erased(&self, first: u64) -> Result<(), Failure> {
         let Some(covers) = self.texts.covers(self.key(first)) else { return Ok(()) };
         let Some(index) = self.texts.load(self.key(first)).await? else { return Ok(()) };
         let gone: Vec<Vec<u8>> = {

@@ -34,7 +34,7 @@ pub const TIER_SEGMENTS: &str = "nethical_audit_tier_segments";
 /// Interval between two rounds, in milliseconds.
 const EVERY_MS: u64 = 60 * 1_000;
 /// Number of rounds for which a log pauses after a failed move.
-const REST_LOOKS: u32 = 10;
+const BACKOFF_ROUNDS: u32 = 10;
 /// Maximum bytes read and written per second.
 const BYTES_PER_S: u64 = 8 * 1024 * 1024;
 /// Time limit for another node's answer.
@@ -48,11 +48,11 @@ fn interval() -> Duration {
 
 /// Longest pause between two rounds over a log, which is the one after a failed move.
 pub fn pause_max() -> Duration {
-    interval() * (REST_LOOKS + 1)
+    interval() * (BACKOFF_ROUNDS + 1)
 }
 
 /// Runs the moves until the node stops.
-pub async fn pump(storage: Arc<AuditStorage>) {
+pub async fn run(storage: Arc<AuditStorage>) {
     let clock = storage.env.clock.clone();
     let every = interval();
     let mut resting = std::collections::BTreeMap::new();
@@ -62,16 +62,16 @@ pub async fn pump(storage: Arc<AuditStorage>) {
             let left: &mut u32 = resting.entry(store.log()).or_default();
             if *left > 0 {
                 *left -= 1;
-            } else if !look(&storage, &store).await {
-                *left = REST_LOOKS;
+            } else if !reconcile(&storage, &store).await {
+                *left = BACKOFF_ROUNDS;
             }
         }
-        tell(&storage);
+        publish_metrics(&storage);
     }
 }
 
 /// Does all due work for a log. Returns false after a failure.
-async fn look(storage: &AuditStorage, store: &AuditStore) -> bool {
+async fn reconcile(storage: &AuditStorage, store: &AuditStore) -> bool {
     let Some(old) = old(storage, store).await else { return true };
     let rate_limit = RateLimit { clock: &*storage.env.clock, bytes_per_s: BYTES_PER_S };
     let rule = storage.replicas.drop_rule(store);
@@ -105,7 +105,7 @@ async fn old(storage: &AuditStorage, store: &AuditStore) -> Option<Vec<u64>> {
     Some(due.into_iter().map(|segment| segment.first).collect())
 }
 
-fn tell(storage: &AuditStorage) {
+fn publish_metrics(storage: &AuditStorage) {
     let Tiers { hot, warm, cold, .. } = Tiers::of(&storage.replicas.audits());
     for (tier, sums) in [("hot", hot), ("warm", warm), ("cold", cold)] {
         metrics::gauge!(TIER_BYTES, "tier" => tier).set(sums.file_bytes as f64);

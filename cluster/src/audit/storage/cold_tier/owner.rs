@@ -21,7 +21,7 @@ use nethical_protocol::sometimes;
 
 /// Time after which the owner is read again. Two clusters that write first at the same moment both
 /// take the store for theirs for at most that long.
-const BELIEVED_FOR: Duration = Duration::from_secs(60);
+const OWNER_TTL: Duration = Duration::from_secs(60);
 
 /// An object store that is used only while it is the own cluster's. Clones share it.
 #[derive(Clone)]
@@ -69,7 +69,7 @@ impl Inner {
     /// Fails if the store is another cluster's. A writer first takes over a store without an owner.
     async fn check(&self, writes: bool) -> Result<(), ObjectError> {
         let now = self.clock.now();
-        if self.confirmed.lock().is_some_and(|at| now.saturating_sub(at) < BELIEVED_FOR) {
+        if self.confirmed.lock().is_some_and(|at| now.saturating_sub(at) < OWNER_TTL) {
             return Ok(());
         }
         let mut owner = self.owner().await?;

@@ -21,7 +21,7 @@ impl Tier<'_> {
         while first + (records.len() as u64) < next {
             let from = first + records.len() as u64;
             for (leaf, stored) in read_batch(&self.replica.store, from, next).await? {
-                let body = self.in_the_clear(&rule, &leaf, &stored)?;
+                let body = self.plaintext_of(&rule, &leaf, &stored)?;
                 raw_bytes += (leaf.len() + stored.len()) as u64;
                 raw_bytes += if let Body::Clear { plaintext, .. } = &body { plaintext.len() as u64 } else { 0 };
                 records.push(Record { leaf, body });
@@ -35,7 +35,7 @@ impl Tier<'_> {
     }
 
     /// The decrypted body for a file, or nothing if nobody may read it.
-    fn in_the_clear(&self, rule: &Rule, leaf: &[u8], stored: &[u8]) -> Result<Body, Failure> {
+    fn plaintext_of(&self, rule: &Rule, leaf: &[u8], stored: &[u8]) -> Result<Body, Failure> {
         let nothing = || Ok(Body::Stored(Vec::new()));
         let Some(of) = sealed_for(stored) else { return nothing() };
         let leaf = LeafV1::decode(leaf)?;

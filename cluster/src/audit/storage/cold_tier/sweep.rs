@@ -33,7 +33,7 @@ impl Tier<'_> {
         let mut named: BTreeMap<_, _> = files.map(|file| (self.name(file.first, &file.object), file)).collect();
         for found in listed {
             match named.remove(&found.name) {
-                Some(file) if file.bytes != found.bytes => self.tell_lost(&file, "has another length"),
+                Some(file) if file.bytes != found.bytes => self.report_lost(&file, "has another length"),
                 Some(_) => {}
                 None => {
                     tracing::info!(object = found.name, "an object that no log names is removed");
@@ -45,12 +45,12 @@ impl Tier<'_> {
         // A file recorded after the listing is among these, but exists.
         for (name, file) in named {
             if self.objects.get(&name, 0..1).await == Err(ObjectError::Missing) {
-                self.tell_lost(&file, "is missing");
+                self.report_lost(&file, "is missing");
             }
         }
     }
 
-    fn tell_lost(&self, file: &ColdFile, what: &str) {
+    fn report_lost(&self, file: &ColdFile, what: &str) {
         let (first, last) = (file.first, file.next() - 1);
         let why = format!("the object with the bodies of entries {first} to {last} {what}");
         self.note(ColdAttempt { first, is_led: true }, &Err(why.into()));
