@@ -7,7 +7,7 @@ use nethical_protocol::api::*;
 
 use crate::api::Handlers;
 use crate::audit::proofs::messages::{
-    CoverRequestV1, CoverV1, PublishedRequestV1, PublishedResponseV1, VouchRequestV1, VouchResponseV1,
+    CosignRequestV1, CosignResponseV1, CoverRequestV1, CoverV1, PublishedRequestV1, PublishedResponseV1,
 };
 use crate::audit::signing::CheckpointSigner;
 use crate::control::leader_memory::{Gathered, Witnessed};
@@ -45,6 +45,6 @@ pub fn register(proofs: &Arc<Proofs>, handlers: &mut Handlers) {
 rpcs! {
     Proofs;
     75 on Bulk: PublishedRequestV1 => PublishedResponseV1;
-    76: VouchRequestV1 => VouchResponseV1;
+    76: CosignRequestV1 => CosignResponseV1;
     77 on Bulk: CoverRequestV1 => Option<CoverV1>;
 }

@@ -106,7 +106,7 @@ pub async fn run(rotation: Arc<KeyRotation>) {
 async fn reconcile(rotation: &Arc<KeyRotation>) -> Result<ReconcileResult, Problem> {
     let view = rotation.rules.view();
     let signing = view.signing();
-    let supplied = supply(rotation, signing).await;
+    let supplied = fetch_missing_seeds(rotation, signing).await;
     // A node that cannot get a seed must still destroy old ones and act as leader.
     rotation.signer.seeds.publish(&signing.generations()).await.map_err(broken)?;
     destroy(rotation, signing).await?;
@@ -157,7 +157,7 @@ impl SigningRole {
     }
 }
 
-fn part_of(rotation: &KeyRotation, node: NodeId) -> SigningRole {
+fn role_of(rotation: &KeyRotation, node: NodeId) -> SigningRole {
     let logs = audited(rotation).map(|group| (group, rotation.topology.holders(group)));
     SigningRole::of(node, &rotation.topology.now().ring(), logs)
 }
@@ -169,12 +169,12 @@ fn audited(rotation: &KeyRotation) -> impl Iterator<Item = GroupId> {
 
 /// All other nodes that sign.
 fn signing_peers(rotation: &KeyRotation) -> Vec<NodeId> {
-    rotation.topology.peers().into_iter().filter(|node| part_of(rotation, *node) >= SigningRole::Signer).collect()
+    rotation.topology.peers().into_iter().filter(|node| role_of(rotation, *node) >= SigningRole::Signer).collect()
 }
 
 /// Fetches missing current seeds from other nodes.
-async fn supply(rotation: &KeyRotation, signing: &Signing) -> Result<ReconcileResult, Problem> {
-    if part_of(rotation, rotation.options.node) < SigningRole::Signer {
+async fn fetch_missing_seeds(rotation: &KeyRotation, signing: &Signing) -> Result<ReconcileResult, Problem> {
+    if role_of(rotation, rotation.options.node) < SigningRole::Signer {
         return Ok(ReconcileResult::Idle);
     }
     let in_force = signing.keys().iter().map(|key| key.generation).filter(|generation| generation.is_in_force());
@@ -244,7 +244,7 @@ async fn run_as_leader(rotation: &Arc<KeyRotation>) -> Result<ReconcileResult, P
         (Signing::of(machine.state.events()), machine.state.now_ns())
     };
     if signing.asked().is_some() {
-        turn(rotation, &control, &signing).await?;
+        rotate_key(rotation, &control, &signing).await?;
         return Ok(ReconcileResult::Requeue);
     }
     if let Some(old) = signing.overlapping() {
@@ -256,7 +256,7 @@ async fn run_as_leader(rotation: &Arc<KeyRotation>) -> Result<ReconcileResult, P
 }
 
 /// Creates a seed, stores it on enough nodes and makes the cluster use it.
-async fn turn(
+async fn rotate_key(
     rotation: &Arc<KeyRotation>,
     control: &SystemReplica<ControlMachine>,
     signing: &Signing,
@@ -267,7 +267,7 @@ async fn turn(
     let before = before.ok_or_else(|| Problem::new(Code::NotReady, "this node has no signing key to rotate"))?;
     // Reuses a seed that reached too few nodes. Otherwise a leader without a quorum would keep
     // creating new ones.
-    let made = match seeds.made_in(generation, term) {
+    let made = match seeds.created_in(generation, term) {
         Some(made) => made,
         None => {
             let made = ClusterSeed { generation, term, seed: new_seed(rotation) };
@@ -374,7 +374,7 @@ async fn call(rotation: &KeyRotation, node: NodeId, request: &SeedsRequestV1) ->
 impl SeedsRequestV1 {
     /// Answers about seeds. A node that may not ask gets no answer.
     pub(crate) async fn handle(self, rotation: Arc<KeyRotation>, from: NodeId) -> Option<SeedsResponseV1> {
-        if part_of(&rotation, from) < SigningRole::needed(&self) {
+        if role_of(&rotation, from) < SigningRole::needed(&self) {
             tracing::warn!(node = %from, "a node asks about signing seeds that is not entitled to: it gets no answer");
             return None;
         }
@@ -400,7 +400,9 @@ async fn answer(rotation: &Arc<KeyRotation>, request: SeedsRequestV1) -> Result<
         SeedsRequestV1::Awaited => {
             SeedsResponseV1::Awaited(rotation.signing_awaits.lock().iter().map(|node| node.0).collect())
         }
-        SeedsRequestV1::TurnOwn { reason, by } => SeedsResponseV1::Turned(turn_own_here(rotation, &by, reason).await?),
+        SeedsRequestV1::TurnOwn { reason, by } => {
+            SeedsResponseV1::Turned(rotate_local_key(rotation, &by, reason).await?)
+        }
     })
 }
 
@@ -418,14 +420,14 @@ pub async fn awaited(rotation: &KeyRotation) -> Vec<u64> {
 /// # Errors
 /// `not-found` if there is no such node. Otherwise the problem reported by the node or the control
 /// group.
-pub async fn turn_own(
+pub async fn rotate_node_key(
     rotation: &Arc<KeyRotation>,
     by: &str,
     node: NodeId,
     reason: String,
 ) -> Result<ControlAck, Problem> {
     if node == rotation.options.node {
-        return turn_own_here(rotation, by, reason).await;
+        return rotate_local_key(rotation, by, reason).await;
     }
     if !rotation.topology.peers().contains(&node) {
         return Err(Problem::new(Code::NotFound, format!("there is no node {node}")));
@@ -443,7 +445,7 @@ pub async fn turn_own(
 
 /// Rotates this node's own key. The seed never leaves the node. It is used after the control group
 /// has recorded its public key.
-async fn turn_own_here(rotation: &Arc<KeyRotation>, by: &str, reason: String) -> Result<ControlAck, Problem> {
+async fn rotate_local_key(rotation: &Arc<KeyRotation>, by: &str, reason: String) -> Result<ControlAck, Problem> {
     let (seeds, node) = (&rotation.signer.seeds, rotation.options.node.0);
     rotation.rules.check_heard()?;
     let turned = rotation.rules.view().signing().cosigners().get(&node).map_or(1, Vec::len);
@@ -451,7 +453,7 @@ async fn turn_own_here(rotation: &Arc<KeyRotation>, by: &str, reason: String) ->
         own_public(&rotation.signer).ok_or_else(|| Problem::new(Code::NotReady, "this node has no cosigning key"))?;
     let generation = turned as u32 + 1;
     // Reuses a seed from before a crash or a failed request.
-    let public = match seeds.own_made(generation) {
+    let public = match seeds.own_seed(generation) {
         Some((public, _)) => public,
         None => {
             let seed = new_seed(rotation);
@@ -494,7 +496,7 @@ async fn rotate_keys(
 ) -> Result<VerifierKeys, Problem> {
     let (overlap_s, RotateSpec { node, reason, .. }) = (request.body.overlap_s(), request.body);
     let ack = match node {
-        Some(node) => turn_own(&rotation, &caller.credential, NodeId(node), reason).await?,
+        Some(node) => rotate_node_key(&rotation, &caller.credential, NodeId(node), reason).await?,
         None => {
             commit(
                 rotation.control.clone(),

@@ -143,7 +143,7 @@ impl Host for SegmentWriterHost {
     }
 
     fn wrote(&self, log: LogId, records: &[Arc<Record>]) {
-        add_up(self, log.group, records);
+        track_overshoot(self, log.group, records);
         let leaves = records.iter().filter_map(|record| record.leaf.as_deref());
         self.correlation.lock().note(log.group, leaves);
     }
@@ -178,7 +178,7 @@ impl SegmentPartRequestV1 {
 }
 
 /// Adds up the amounts allowed by limits. Any excess is a defect.
-fn add_up(host: &SegmentWriterHost, group: GroupId, records: &[Arc<Record>]) {
+fn track_overshoot(host: &SegmentWriterHost, group: GroupId, records: &[Arc<Record>]) {
     let Some(replica) = host.replicas.partition(group) else { return };
     let mut overshoot = host.overshoot.lock();
     let limit_of = |number| replica.machine.lock().ledger.limit(number).cloned();

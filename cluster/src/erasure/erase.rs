@@ -79,7 +79,7 @@ fn ring_of(replica: &PartitionReplica) -> Option<u64> {
 }
 
 async fn reconcile(erasure: &Arc<Erasure>, replica: &Arc<PartitionReplica>) -> Result<ReconcileResult, Problem> {
-    let supplied = supply(erasure, replica).await?;
+    let supplied = fetch_missing_key(erasure, replica).await?;
     destroy(erasure, replica).await?;
     let Some(leader_state) = replica.leader_state() else { return Ok(supplied) };
     while puncture(erasure, replica, &leader_state).await? {}
@@ -94,7 +94,7 @@ async fn reconcile(erasure: &Arc<Erasure>, replica: &Arc<PartitionReplica>) -> R
             // would also preserve their keys.
             return Ok(ReconcileResult::Idle);
         }
-        turn(erasure, replica, &leader_state).await?;
+        rotate_key(erasure, replica, &leader_state).await?;
     } else if unrotated {
         rewrap(erasure, replica, &leader_state).await?;
     } else if !past.is_empty() {
@@ -107,7 +107,7 @@ async fn reconcile(erasure: &Arc<Erasure>, replica: &Arc<PartitionReplica>) -> R
 }
 
 /// Fetches a missing current key-encryption key from another node and stores it before use.
-async fn supply(erasure: &Erasure, replica: &PartitionReplica) -> Result<ReconcileResult, Problem> {
+async fn fetch_missing_key(erasure: &Erasure, replica: &PartitionReplica) -> Result<ReconcileResult, Problem> {
     let group = replica.group.id();
     let Some(ring) = ring_of(replica) else { return Ok(ReconcileResult::Idle) };
     if erasure.keys.ring_keys.get(group, ring).is_some() {
@@ -173,7 +173,7 @@ async fn puncture(erasure: &Erasure, replica: &PartitionReplica, leader_state: &
 }
 
 /// Creates a key-encryption key, stores it on a quorum and makes the group use it.
-async fn turn(erasure: &Erasure, replica: &PartitionReplica, leader_state: &LeaderState) -> Result<(), Problem> {
+async fn rotate_key(erasure: &Erasure, replica: &PartitionReplica, leader_state: &LeaderState) -> Result<(), Problem> {
     let group = replica.group.id();
     let order = order(erasure, replica)? + 1;
     // Reuses a key that reached too few nodes. Otherwise a leader without a quorum would keep
@@ -333,7 +333,7 @@ async fn answer(
             if probe::planted("ring-key-kept") {
                 return Ok(RingKeyResponseV1::Held(Vec::new()));
             }
-            if may_have_words(erasure, group, &past) {
+            if may_index_erased_text(erasure, group, &past) {
                 return Err("text indexes here may still have words of whom was erased".into());
             }
             let left = keys.promise(group, &past, least).await?;
@@ -347,7 +347,7 @@ async fn answer(
 
 /// True if this node has text indexes of a group and no up-to-date replica confirms that they are
 /// free of erased words.
-fn may_have_words(erasure: &Erasure, group: GroupId, past: &[u64]) -> bool {
+fn may_index_erased_text(erasure: &Erasure, group: GroupId, past: &[u64]) -> bool {
     let Some(replica) = erasure.replicas.partition(group) else { return erasure.reader.texts.has_any(group) };
     let has_heard = {
         let machine = replica.machine.lock();

@@ -20,7 +20,7 @@ use crate::rules::view::ControlView;
 use crate::runtime::problem::not_found;
 
 /// Maximum time until this node must have received the change.
-const HEARD_TIMEOUT: Duration = Duration::from_secs(2);
+const REVISION_TIMEOUT: Duration = Duration::from_secs(2);
 /// Interval between two checks.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Maximum number of holds in one answer.
@@ -29,7 +29,7 @@ const VIEWS_MAX: usize = 1_000;
 /// Sets a legal hold. A repeat returns the existing one.
 pub async fn set(erasure: Arc<Erasure>, by: &str, spec: LegalHoldSpec) -> Result<LegalHoldView, Problem> {
     let ack = change::change_by(&erasure.control, by, ChangeRulesV1::SetLegalHold(spec.clone())).await?;
-    let view = heard(&erasure, ack.revision).await?;
+    let view = wait_for_revision(&erasure, ack.revision).await?;
     let asked = hold_of(&erasure.control, spec)?;
     let fresh = view.legal_holds().get(&ack.revision).map(|_| ack.revision);
     let same = || {
@@ -44,7 +44,7 @@ pub async fn set(erasure: Arc<Erasure>, by: &str, spec: LegalHoldSpec) -> Result
 pub async fn lift(erasure: Arc<Erasure>, credential: &str, id: u64, by: String) -> Result<LegalHoldView, Problem> {
     let id = ControlRevision(id);
     let ack = change::change_by(&erasure.control, credential, ControlCommandV1::LiftLegalHold { id, by }).await?;
-    heard(&erasure, ack.revision).await?;
+    wait_for_revision(&erasure, ack.revision).await?;
     one(erasure, id).await
 }
 
@@ -81,9 +81,12 @@ pub async fn retention(erasure: Arc<Erasure>, tenant: String) -> Result<Retentio
 }
 
 /// Waits until this node has received a revision, and returns its view.
-pub(crate) async fn heard(erasure: &Erasure, revision: ControlRevision) -> Result<Arc<ControlView>, Problem> {
+pub(crate) async fn wait_for_revision(
+    erasure: &Erasure,
+    revision: ControlRevision,
+) -> Result<Arc<ControlView>, Problem> {
     let clock = &erasure.env.clock;
-    let until = clock.now() + HEARD_TIMEOUT;
+    let until = clock.now() + REVISION_TIMEOUT;
     loop {
         let view = erasure.rules.view();
         if view.revision() >= revision {

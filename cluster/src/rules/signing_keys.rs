@@ -190,7 +190,7 @@ impl Signing {
                 self.asked = Some(PendingRotation { reason: reason.clone(), overlap_ns: *overlap_ns, at_ns: *at_ns });
             }
             SigningEventV1::Turned { generation, public, before, leaf, at_ns } => {
-                self.turn(*generation, *public, *before, *leaf, *at_ns);
+                self.apply_rotation(*generation, *public, *before, *leaf, *at_ns);
             }
             SigningEventV1::Retired { generation, leaf, at_ns } => {
                 if let Some(key) = self.key_mut(*generation) {
@@ -209,7 +209,7 @@ impl Signing {
         }
     }
 
-    fn turn(&mut self, number: u32, public: [u8; 32], before: [u8; 32], leaf: u64, at_ns: u64) {
+    fn apply_rotation(&mut self, number: u32, public: [u8; 32], before: [u8; 32], leaf: u64, at_ns: u64) {
         let key = |number, public, since_leaf, since_ns, reason| ClusterKey {
             generation: Generation { number, public, since_leaf, until_leaf: None },
             reason,

@@ -16,7 +16,7 @@ fn rotate(overlap_s: u64) -> SigningCommandV1 {
     SigningCommandV1::Rotate { reason: "yearly".into(), overlap_s }
 }
 
-fn turn(generation: u32, term: u64) -> SigningCommandV1 {
+fn rotation(generation: u32, term: u64) -> SigningCommandV1 {
     SigningCommandV1::Turn { generation, public: [generation as u8; 32], before: [generation as u8 - 1; 32], term }
 }
 
@@ -43,13 +43,13 @@ fn a_key_is_asked_for_turned_retired_and_destroyed_in_that_order() {
     let mut state = ControlState::default();
     assert!(known(&state).is_empty() && signing(&state).newest() == 1);
     assert_eq!(
-        submit(&mut state, 1, at(3, 4), turn(2, 3)),
+        submit(&mut state, 1, at(3, 4), rotation(2, 3)),
         Changed::Unchanged(state.revision()),
         "nobody asked for it"
     );
     assert!(is_new(&submit(&mut state, 10, at(3, 5), rotate(60))));
     assert!(!is_new(&submit(&mut state, 10, at(3, 5), rotate(60))), "one at a time");
-    assert!(is_new(&submit(&mut state, 12, at(3, 7), turn(2, 3))));
+    assert!(is_new(&submit(&mut state, 12, at(3, 7), rotation(2, 3))));
     assert_eq!(known(&state), [(1, 0, None), (2, 7, None)]);
     assert_eq!(signing(&state).overlapping().map(|old| old.retires_ns), Some(Some(72 * NANOS)));
     assert!(!is_new(&submit(&mut state, 71, at(3, 9), SigningCommandV1::Retire { generation: 1 })), "too early");
@@ -69,22 +69,22 @@ fn a_key_is_asked_for_turned_retired_and_destroyed_in_that_order() {
 fn a_seed_of_another_term_or_for_another_generation_never_comes_into_force() {
     let mut state = ControlState::default();
     submit(&mut state, 1, at(3, 0), rotate(60));
-    for (term, turned) in [(4, turn(2, 3)), (3, turn(3, 3)), (3, turn(1, 3))] {
+    for (term, turned) in [(4, rotation(2, 3)), (3, rotation(3, 3)), (3, rotation(1, 3))] {
         assert!(!is_new(&submit(&mut state, 2, at(term, 0), turned)));
     }
     assert!(signing(&state).asked().is_some());
-    assert!(is_new(&submit(&mut state, 2, at(5, 0), turn(2, 5))));
-    assert!(!is_new(&submit(&mut state, 2, at(5, 0), turn(2, 5))), "once");
+    assert!(is_new(&submit(&mut state, 2, at(5, 0), rotation(2, 5))));
+    assert!(!is_new(&submit(&mut state, 2, at(5, 0), rotation(2, 5))), "once");
 }
 
 #[test]
 fn a_leaked_key_is_retired_at_once_and_an_overlap_under_way_can_be_ended() {
     let mut state = ControlState::default();
     submit(&mut state, 1, at(1, 0), rotate(0));
-    submit(&mut state, 2, at(1, 0), turn(2, 1));
+    submit(&mut state, 2, at(1, 0), rotation(2, 1));
     assert!(is_new(&submit(&mut state, 2, at(1, 3), SigningCommandV1::Retire { generation: 1 })), "no overlap");
     submit(&mut state, 3, at(1, 3), rotate(1_000));
-    submit(&mut state, 3, at(1, 3), turn(3, 1));
+    submit(&mut state, 3, at(1, 3), rotation(3, 1));
     assert!(matches!(submit(&mut state, 4, at(1, 5), rotate(60)), Changed::Refused(_)), "two sign already");
     assert!(is_new(&submit(&mut state, 4, at(1, 5), rotate(0))));
     assert_eq!(known(&state), [(1, 0, Some(3)), (2, 0, Some(5)), (3, 3, None)]);

@@ -17,7 +17,7 @@ use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::{always, sometimes};
 
 use crate::audit::proofs::Proofs;
-use crate::audit::proofs::messages::{VouchRequestV1, VouchResponseV1};
+use crate::audit::proofs::messages::{CosignRequestV1, CosignResponseV1};
 use crate::audit::reader::entry::internal;
 use crate::audit::{Failure, signing};
 
@@ -25,13 +25,13 @@ use crate::audit::{Failure, signing};
 const RENEW: Duration = Duration::from_secs(1);
 
 /// Time limit for another replica to vouch. Later signatures are not in the note.
-const VOUCH_TIMEOUT: Duration = Duration::from_millis(1_500);
+const COSIGN_TIMEOUT: Duration = Duration::from_millis(1_500);
 
 /// Part of that time in which a replica may wait for its own disk.
 const SYNC_TIMEOUT: Duration = Duration::from_millis(1_000);
 
 /// Maximum wait for another caller that is already creating the note.
-const TURN_TIMEOUT: Duration = Duration::from_secs(3);
+const LOCK_TIMEOUT: Duration = Duration::from_secs(3);
 
 const NANOS: u64 = 1_000_000_000;
 
@@ -41,7 +41,7 @@ const NANOS: u64 = 1_000_000_000;
 /// # Errors
 /// `control-stale` if this node may not have heard that its keys are retired. Otherwise fails like
 /// [`announced`].
-pub async fn shown(proofs: &Arc<Proofs>, store: &Arc<AuditStore>, size: u64) -> Result<Announced, Problem> {
+pub async fn at_least(proofs: &Arc<Proofs>, store: &Arc<AuditStore>, size: u64) -> Result<Announced, Problem> {
     proofs.signer.rules.check_heard()?;
     let is_witnessed = store.log().group == GroupId::CONTROL;
     let (now, end) = (proofs.env.clock.now(), store.trail.end());
@@ -59,7 +59,7 @@ pub async fn shown(proofs: &Arc<Proofs>, store: &Arc<AuditStore>, size: u64) -> 
 /// # Errors
 /// `not-ready` if the node may not sign. `overloaded` if its disk is too slow.
 pub async fn announced(proofs: &Arc<Proofs>, store: &Arc<AuditStore>, size: u64) -> Result<Announced, Problem> {
-    let turn = timeout(&*proofs.env.clock, TURN_TIMEOUT, store.announced.lock()).await;
+    let turn = timeout(&*proofs.env.clock, LOCK_TIMEOUT, store.announced.lock()).await;
     let mut last = turn.ok_or_else(late)?;
     let now = proofs.env.clock.now();
     let applied = store.trail.end();
@@ -92,34 +92,34 @@ async fn announce(proofs: &Arc<Proofs>, store: &Arc<AuditStore>, at: Duration) -
     let log = store.log();
     let own = proofs.options.node;
     let others: Vec<_> = proofs.topology.placed(log.group).into_iter().filter(|node| *node != own).collect();
-    let request = VouchRequestV1 { group: log.group.0, era: log.era, size, root };
-    let asked = others.iter().map(|node| proofs.rpc.call(*node, &request, VOUCH_TIMEOUT));
+    let request = CosignRequestV1 { group: log.group.0, era: log.era, size, root };
+    let asked = others.iter().map(|node| proofs.rpc.call(*node, &request, COSIGN_TIMEOUT));
     let answers = join_all(asked).await.into_iter().flatten().flatten();
     let line = |answer| match answer {
-        VouchResponseV1::Vouched(line) => Some(line),
-        VouchResponseV1::Refused(why) => {
+        CosignResponseV1::Vouched(line) => Some(line),
+        CosignResponseV1::Refused(why) => {
             tracing::debug!(partition = %log.group, size, why, "a replica does not vouch for a checkpoint");
             None
         }
     };
     let lines: Vec<String> = answers.filter_map(line).collect();
-    note.extend(vouch(proofs, store, size, root));
+    note.extend(cosign(proofs, store, size, root));
     let is_whole = lines.len() == others.len();
     sometimes!(is_whole && !lines.is_empty(), "a checkpoint was vouched for by every replica");
     note.extend(lines);
     Ok(Announced { size, note, at, is_whole, signed_by: signers.by.clone() })
 }
 
-impl VouchRequestV1 {
+impl CosignRequestV1 {
     /// Vouches for another replica's checkpoint. Waits briefly for the disk.
-    pub(crate) async fn handle(self, proofs: Arc<Proofs>, _: NodeId) -> VouchResponseV1 {
-        vouch_for(&proofs, &self)
+    pub(crate) async fn handle(self, proofs: Arc<Proofs>, _: NodeId) -> CosignResponseV1 {
+        handle_cosign(&proofs, &self)
             .await
-            .map_or_else(|why| VouchResponseV1::Refused(why.to_string()), VouchResponseV1::Vouched)
+            .map_or_else(|why| CosignResponseV1::Refused(why.to_string()), CosignResponseV1::Vouched)
     }
 }
 
-async fn vouch_for(proofs: &Proofs, request: &VouchRequestV1) -> Result<String, Failure> {
+async fn handle_cosign(proofs: &Proofs, request: &CosignRequestV1) -> Result<String, Failure> {
     let store = proofs.replicas.audit(GroupId(request.group)).ok_or("no replica here")?;
     if store.log().era != request.era {
         return Err("another era".into());
@@ -143,13 +143,13 @@ async fn vouch_for(proofs: &Proofs, request: &VouchRequestV1) -> Result<String, 
         );
         return Err("another root".into());
     }
-    Ok(vouch(proofs, &store, request.size, request.root).ok_or("not whole here, or a greater tree is vouched for")?)
+    Ok(cosign(proofs, &store, request.size, request.root).ok_or("not whole here, or a greater tree is vouched for")?)
 }
 
 /// Signature of this replica, confirming that it holds these leaves durably and never vouched for
 /// more. The caller has checked that they are durable. This function checks that none is damaged
 /// and that the size has not decreased.
-fn vouch(proofs: &Proofs, store: &AuditStore, size: u64, root: Hash) -> Option<String> {
+fn cosign(proofs: &Proofs, store: &AuditStore, size: u64, root: Hash) -> Option<String> {
     let cosigner = signing::cosigner(&proofs.signer)?;
     if !store.is_whole(size) {
         sometimes!(true, "a node with damaged leaves did not vouch for them");

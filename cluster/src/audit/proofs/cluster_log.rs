@@ -21,7 +21,7 @@ use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{GroupId, LogId};
 use nethical_protocol::{probe, sometimes};
 
-use crate::audit::proofs::cover::{is_vouched, newest};
+use crate::audit::proofs::cover::{has_quorum_cosigned, newest};
 use crate::audit::proofs::{Proofs, publish};
 use crate::audit::signing;
 use crate::replicas::SystemReplica;
@@ -84,7 +84,7 @@ async fn round(proofs: &Arc<Proofs>, control: &SystemReplica<ControlMachine>) ->
     let clock = &*proofs.env.clock;
     timeout(clock, TIMEOUT, control.group.confirm()).await.and_then(Result::ok).ok_or_else(late)?;
     let asked: Vec<GroupId> =
-        proofs.topology.partitions().filter(|group| may_say_more(proofs, control, *group)).collect();
+        proofs.topology.partitions().filter(|group| may_have_grown(proofs, control, *group)).collect();
     let asks = futures::stream::iter(asked.into_iter().map(|group| fetch(proofs.clone(), group)));
     let mut found: Vec<(ClusterLeaf, String, String)> =
         asks.buffer_unordered(ASKED_AT_ONCE).filter_map(|found| async move { found }).collect().await;
@@ -107,11 +107,11 @@ async fn round(proofs: &Arc<Proofs>, control: &SystemReplica<ControlMachine>) ->
 }
 
 /// False if this node's own copy shows that the log has not grown since the last round.
-fn may_say_more(proofs: &Proofs, control: &SystemReplica<ControlMachine>, group: GroupId) -> bool {
+fn may_have_grown(proofs: &Proofs, control: &SystemReplica<ControlMachine>, group: GroupId) -> bool {
     let Some(store) = proofs.replicas.audit(group) else { return true };
     let size = store.trail.end();
     let is_known = newest(control, store.log()).is_some_and(|newest| newest.size == size);
-    !is_known || proofs.gathered.note(store.log(), size).is_none_or(|note| !is_vouched(proofs, group, &note))
+    !is_known || proofs.gathered.note(store.log(), size).is_none_or(|note| !has_quorum_cosigned(proofs, group, &note))
 }
 
 /// Published checkpoint of a log: parsed, as a leaf, and in its original form. `None` if there is

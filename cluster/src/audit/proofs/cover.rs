@@ -17,7 +17,7 @@ use crate::rules::cluster_log::Newest;
 const COVER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// True if enough replicas have vouched for the note that a quorum holds its leaves.
-pub(crate) fn is_vouched(proofs: &Proofs, group: GroupId, note: &str) -> bool {
+pub(crate) fn has_quorum_cosigned(proofs: &Proofs, group: GroupId, note: &str) -> bool {
     lines(note) > proofs.topology.placed(group).len() / 2
 }
 
@@ -40,8 +40,8 @@ impl CoverRequestV1 {
         let Newest { size, index } = newest(&control, log).filter(|newest| newest.size > self.leaf_index)?;
         // A receipt needs cosignatures of a quorum. A new leader has collected them after one
         // round.
-        let note = proofs.gathered.note(log, size).filter(|note| is_vouched(&proofs, log.group, note))?;
-        let shown = checkpoint::shown(&proofs, &store, index + 1).await.ok()?;
+        let note = proofs.gathered.note(log, size).filter(|note| has_quorum_cosigned(&proofs, log.group, note))?;
+        let shown = checkpoint::at_least(&proofs, &store, index + 1).await.ok()?;
         let (leaf, proof) = checkpoint::prove(&store, index, shown.size, shown.note).await.ok()??;
         Some(CoverV1 { note, leaf: String::from_utf8(leaf).ok()?, proof })
     }

@@ -67,7 +67,7 @@ message! {
     }
 
     /// Asks a replica to vouch for a checkpoint if it holds all its leaves durably.
-    struct VouchRequestV1 {
+    struct CosignRequestV1 {
         /// Group.
         pub group: u32,
         /// Era of the log.
@@ -79,7 +79,7 @@ message! {
     }
 
     /// Answer of a replica that was asked to vouch.
-    enum VouchResponseV1 {
+    enum CosignResponseV1 {
         /// Signature line for the checkpoint's note.
         Vouched(String),
         /// The replica does not vouch. Contains the reason.

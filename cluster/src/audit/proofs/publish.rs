@@ -21,7 +21,7 @@ use nethical_protocol::api::{ClusterProofView, ReceiptView};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{DecisionId, GroupId, NodeId};
 
-use crate::audit::proofs::checkpoint::{announced, late, prove, shown};
+use crate::audit::proofs::checkpoint::{announced, at_least, late, prove};
 use crate::audit::proofs::messages::{PublishedRequestV1, PublishedResponseV1};
 use crate::audit::proofs::{Proofs, cover};
 use crate::audit::reader::entry::internal;
@@ -51,7 +51,7 @@ pub async fn published(proofs: Arc<Proofs>, group: GroupId, resource: Resource) 
     {
         return Ok(note);
     }
-    match anywhere(&proofs, group, request).await? {
+    match from_any_replica(&proofs, group, request).await? {
         PublishedResponseV1::Found(bytes) => Ok(Bytes::from(bytes)),
         _ => Err(Problem::new(Code::NotFound, format!("the log of partition {group} has no {}", resource.path()))),
     }
@@ -62,7 +62,7 @@ pub async fn published(proofs: Arc<Proofs>, group: GroupId, resource: Resource) 
 /// # Errors
 /// Fails like [`published`].
 pub async fn newest(proofs: Arc<Proofs>, group: GroupId) -> Result<String, Problem> {
-    match anywhere(&proofs, group, PublishedRequestV1::Newest { group: group.0 }).await? {
+    match from_any_replica(&proofs, group, PublishedRequestV1::Newest { group: group.0 }).await? {
         PublishedResponseV1::Found(note) => Ok(String::from_utf8_lossy(&note).into_owned()),
         _ if group.is_partition() => Err(Problem::new(Code::NotReady, format!("partition {group} is starting"))),
         _ => Err(not_found("partition", group)),
@@ -95,7 +95,7 @@ pub async fn receipt(proofs: Arc<Proofs>, id: DecisionId) -> Result<ReceiptView,
     }
     let cover = cover::cover(&proofs, id).await;
     let against = cover.as_ref().map(|cover| cover.note.clone());
-    match anywhere(&proofs, id.log.group, PublishedRequestV1::Receipt { id, against }).await? {
+    match from_any_replica(&proofs, id.log.group, PublishedRequestV1::Receipt { id, against }).await? {
         PublishedResponseV1::Receipt { leaf, proof } => {
             let cluster = cover.map(|cover| ClusterProofView { leaf: cover.leaf, proof: cover.proof });
             Ok(ReceiptView { decision_id: id, leaf: STANDARD.encode(leaf), receipt: proof, cluster })
@@ -106,7 +106,7 @@ pub async fn receipt(proofs: Arc<Proofs>, id: DecisionId) -> Result<ReceiptView,
 
 /// Asks this node, then the other replicas, until one has the data. Replicas answer only from their
 /// own data, so no two ask each other in a loop.
-async fn anywhere(
+async fn from_any_replica(
     proofs: &Arc<Proofs>,
     group: GroupId,
     request: PublishedRequestV1,
@@ -154,7 +154,7 @@ async fn here(proofs: &Arc<Proofs>, request: &PublishedRequestV1) -> PublishedRe
 async fn resource_here(proofs: &Arc<Proofs>, group: GroupId, path: &str) -> Result<PublishedResponseV1, Problem> {
     let found = match proofs.replicas.audit(group).zip(Resource::parse(path)) {
         Some((store, Resource::Checkpoint)) if store.trail.end() > 0 => {
-            Some(shown(proofs, &store, 0).await?.note.into_bytes())
+            Some(at_least(proofs, &store, 0).await?.note.into_bytes())
         }
         Some((_, Resource::Checkpoint)) | None => None,
         Some((store, resource)) => store.resource(resource).await.map_err(internal)?,
@@ -172,7 +172,7 @@ async fn receipt_here(
         return Ok(PublishedResponseV1::Absent);
     };
     let (size, note) = match against {
-        Some(note) => match fitting(proofs, &store, note).await? {
+        Some(note) => match verified_size(proofs, &store, note).await? {
             Some(size) => (size, note.to_owned()),
             None => return Ok(PublishedResponseV1::Absent),
         },
@@ -184,7 +184,7 @@ async fn receipt_here(
 
 /// Size of a checkpoint recorded in the cluster log, after comparing it with this copy of the log.
 /// `None` if this copy is not that long.
-async fn fitting(proofs: &Proofs, store: &AuditStore, note: &str) -> Result<Option<u64>, Problem> {
+async fn verified_size(proofs: &Proofs, store: &AuditStore, note: &str) -> Result<Option<u64>, Problem> {
     let claimed = Checkpoint::parse_unverified(note).ok();
     let claimed = claimed.filter(|claimed| claimed.origin == store.log().origin(&proofs.options.cluster));
     let malformed = || Problem::new(Code::Internal, "the cluster log's checkpoint is of another log");

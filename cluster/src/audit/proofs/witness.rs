@@ -116,7 +116,7 @@ async fn submit(
     }
     let proof = store.prove_extension(*old, note.size).await?;
     let proof = proof.ok_or("the stored log is shorter than what was announced")?;
-    let submission = Submission { old: *old, proof, checkpoint: shown(proofs, &store, &note) };
+    let submission = Submission { old: *old, proof, checkpoint: checkpoint_to_submit(proofs, &store, &note) };
     let url = format!("{}/{ADD_CHECKPOINT}", witness.url);
     let body = Bytes::from(submission.encode());
     let posted = proofs.env.http.post(&url, body, TIMEOUT).await?;
@@ -147,7 +147,7 @@ async fn submit(
 
 /// Checkpoint to send to a witness. With the planted bug, it is one of a tree that nobody else
 /// sees.
-pub(crate) fn shown(proofs: &Proofs, store: &AuditStore, note: &Announced) -> String {
+pub(crate) fn checkpoint_to_submit(proofs: &Proofs, store: &AuditStore, note: &Announced) -> String {
     if !probe::planted("witness-shown-another-tree") {
         return note.note.clone();
     }

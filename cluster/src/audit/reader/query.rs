@@ -92,7 +92,7 @@ pub async fn entries(reader: Arc<AuditReader>, query: EntryQuery) -> Result<Entr
     let (answers, incomplete) = all(&reader, &groups, &request, &cursor.positions).await;
     let merged = merge::merge(ascending, limit, answers);
     let mut cursors = match with_cursors {
-        true => cursor.behind_each(merged.hits.iter().map(|(group, hit)| (*group, hit.leaf_index))),
+        true => cursor.after_each(merged.hits.iter().map(|(group, hit)| (*group, hit.leaf_index))),
         false => Vec::new(),
     };
     cursor.positions.extend(merged.positions);
@@ -102,7 +102,7 @@ pub async fn entries(reader: Arc<AuditReader>, query: EntryQuery) -> Result<Entr
     if let Some(last) = cursors.last_mut() {
         last.clone_from(&cursor);
     }
-    let found = merged.hits.into_iter().map(|(group, hit)| found_of(group, hit)).collect::<Result<_, _>>()?;
+    let found = merged.hits.into_iter().map(|(group, hit)| record_of_hit(group, hit)).collect::<Result<_, _>>()?;
     let entries = entry::entry_views(&reader, &view, found).await;
     Ok(EntryPage { entries, cursor, more: merged.more, incomplete, cursors })
 }
@@ -116,7 +116,7 @@ struct Page {
     with_cursors: bool,
 }
 
-fn found_of(group: u32, hit: Hit) -> Result<entry::StoredRecord, Problem> {
+fn record_of_hit(group: u32, hit: Hit) -> Result<entry::StoredRecord, Problem> {
     let broken = |error| Problem::new(Code::Internal, format!("leaf {} of partition {group}: {error}", hit.leaf_index));
     let leaf = LeafV1::decode(&hit.leaf).map_err(broken)?;
     Ok(entry::StoredRecord { leaf, bytes: hit.leaf, stored: hit.body })
@@ -157,7 +157,7 @@ async fn all(
             ..request.clone()
         };
         let asks: Vec<SearchRequestV1> = some.iter().map(ask_of).collect();
-        let found = join_all(asks.iter().map(|request| anywhere(reader, request))).await;
+        let found = join_all(asks.iter().map(|request| from_any_replica(reader, request))).await;
         for (request, found) in asks.iter().zip(found) {
             match found {
                 Some(found) => {
@@ -194,7 +194,7 @@ pub(crate) async fn newest(reader: &Arc<AuditReader>, filter: Filter, count: usi
     let answers = newest_of(reader, &groups, filter, limit, bytes_of_each(&groups)).await;
     answers
         .into_iter()
-        .flat_map(|(group, found)| found.hits.into_iter().filter_map(move |hit| found_of(group, hit).ok()))
+        .flat_map(|(group, found)| found.hits.into_iter().filter_map(move |hit| record_of_hit(group, hit).ok()))
         .collect()
 }
 
@@ -271,7 +271,7 @@ fn kind_of(word: &str) -> Result<u8, Problem> {
 
 /// Asks this node, then the other replicas, until one has the whole range. Replicas answer only
 /// from their own data, so no two ask each other in a loop. `None` if none answered.
-async fn anywhere(reader: &AuditReader, request: &SearchRequestV1) -> Option<SearchResult> {
+async fn from_any_replica(reader: &AuditReader, request: &SearchRequestV1) -> Option<SearchResult> {
     if let Some(found) = here(reader, request).await {
         return Some(found);
     }

@@ -128,13 +128,13 @@ impl SigningSeeds {
 
     /// Seed created for a generation in this term. A leader may have created it without using it
     /// yet.
-    pub fn made_in(&self, generation: u32, term: u64) -> Option<ClusterSeed> {
+    pub fn created_in(&self, generation: u32, term: u64) -> Option<ClusterSeed> {
         let held = self.held.read();
         held.cluster().map(|(_, held)| *held).find(|held| (held.generation, held.term) == (generation, term))
     }
 
     /// This node's own seed for a generation.
-    pub fn own_made(&self, generation: u32) -> Option<(Public, OwnSeed)> {
+    pub fn own_seed(&self, generation: u32) -> Option<(Public, OwnSeed)> {
         self.held.read().own().find(|(_, held)| held.generation == generation).copied()
     }
 

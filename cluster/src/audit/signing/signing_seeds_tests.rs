@@ -72,8 +72,8 @@ async fn a_later_leaders_seed_takes_the_place_of_an_earlier_ones_and_never_the_o
     seeds.put(seed(2, 5, 3)).await.expect("kept");
     assert!(seeds.put(seed(2, 4, 2)).await.is_err(), "an earlier leader's");
     seeds.put(seed(2, 5, 3)).await.expect("the same again");
-    assert_eq!(seeds.made_in(2, 5).map(|held| held.seed), Some([3; 32]));
-    assert_eq!((seeds.made_in(2, 4), seeds.cluster(&public(2))), (None, None), "nothing piles up");
+    assert_eq!(seeds.created_in(2, 5).map(|held| held.seed), Some([3; 32]));
+    assert_eq!((seeds.created_in(2, 4), seeds.cluster(&public(2))), (None, None), "nothing piles up");
     let again = open(&disk.reincarnate(), &file).await;
     assert_eq!(again.cluster(&public(3)), Some(seed(2, 5, 3)));
 }

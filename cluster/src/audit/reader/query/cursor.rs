@@ -82,7 +82,7 @@ impl Cursor {
     /// Cursors after each of the given entries, which are (group, leaf index) with the oldest
     /// first. A group without an entry so far keeps its position, so that none of its entries is
     /// skipped.
-    pub(super) fn behind_each(&self, entries: impl Iterator<Item = (u32, u64)>) -> Vec<String> {
+    pub(super) fn after_each(&self, entries: impl Iterator<Item = (u32, u64)>) -> Vec<String> {
         let mut at = self.clone();
         let mut step = |(group, leaf_index): (u32, u64)| {
             at.positions.insert(group, leaf_index.saturating_add(1));
@@ -143,7 +143,7 @@ mod tests {
             given in prop::collection::vec((2u32..6, 0u64..9), 1..20), before in prop::collection::btree_map(2u32..8, 0u64..9, 0..5),
         ) {
             let begun = Cursor { ascending: true, query_hash: 7, since_ns: 5, positions: before.clone() };
-            let cursors = begun.behind_each(given.iter().copied());
+            let cursors = begun.after_each(given.iter().copied());
             let mut expected = before;
             for ((group, leaf_index), cursor) in given.iter().zip(&cursors) {
                 expected.insert(*group, leaf_index + 1);

@@ -18,7 +18,7 @@ use nethical_protocol::sometimes;
 use crate::audit::reader::AuditReader;
 use crate::audit::reader::entry::{self, StoredRecord};
 use crate::audit::reader::open_body::Opened;
-use crate::audit::reader::query::{Page, all, found_of, malformed, merge};
+use crate::audit::reader::query::{Page, all, malformed, merge, record_of_hit};
 use crate::rules::view::ControlView;
 
 /// Number of bodies decrypted at once.
@@ -75,7 +75,7 @@ pub(super) async fn page(
         };
         opened += round.judged;
         if with_cursors {
-            let behind = cursor.behind_each(merged.hits.iter().map(|(group, hit)| (*group, hit.leaf_index)));
+            let behind = cursor.after_each(merged.hits.iter().map(|(group, hit)| (*group, hit.leaf_index)));
             cursors.extend(round.matching.iter().filter_map(|at| behind.get(*at).cloned()));
         }
         found.extend(round.found);
@@ -106,7 +106,8 @@ async fn judge(
 ) -> Result<Round, Problem> {
     let mut round = Round { judged: 0, matching: Vec::new(), found: Vec::new() };
     for some in hits.chunks(OPENED_AT_ONCE.min(limit.saturating_mul(2)).max(1)) {
-        let records = some.iter().map(|(group, hit)| found_of(*group, hit.clone())).collect::<Result<Vec<_>, _>>()?;
+        let records =
+            some.iter().map(|(group, hit)| record_of_hit(*group, hit.clone())).collect::<Result<Vec<_>, _>>()?;
         let opened = entry::open_all(reader, &records).await;
         for (record, opened) in records.into_iter().zip(opened) {
             if round.found.len() >= limit {

@@ -106,13 +106,19 @@ fn files_here(storage: &AuditStorage, replica: &PartitionReplica, request: &Cold
     };
     let read = crate::audit::storage::cold_tier::flaws(storage, replica).into_iter().map(|flaw| (flaw.first, flaw.why));
     let flaws: Vec<(u64, String)> = read.chain(replica.cold.failed()).collect();
-    let mut page: Vec<ColdFileV1> = files.iter().take(limit).map(|file| told(storage, replica, file, &flaws)).collect();
+    let mut page: Vec<ColdFileV1> =
+        files.iter().take(limit).map(|file| file_view(storage, replica, file, &flaws)).collect();
     page.truncate(page_len(&page, MESSAGE_PAGE_BYTES_MAX));
     let has_more = page.len() < files.len();
     Ok((page, has_more))
 }
 
-fn told(storage: &AuditStorage, replica: &PartitionReplica, file: &ColdFile, flaws: &[(u64, String)]) -> ColdFileV1 {
+fn file_view(
+    storage: &AuditStorage,
+    replica: &PartitionReplica,
+    file: &ColdFile,
+    flaws: &[(u64, String)],
+) -> ColdFileV1 {
     let ColdFile { first, leaves, bytes, bodies, object, .. } = *file;
     let name =
         crate::audit::reader::cold_body::object_name(&storage.options.cluster, replica.store.log(), first, &object);
@@ -138,6 +144,6 @@ async fn key_here(storage: &AuditStorage, replica: &PartitionReplica, first: u64
     let key = seal::open(&storage.keys, replica.group.id(), &wrapped).map_err(|problem| refused(problem.detail))?;
     metrics::counter!(KEYS_GIVEN_TOTAL).increment(1);
     tracing::warn!(partition = %replica.group.id(), first, "the key of a cold file was given out");
-    let file = told(storage, replica, &file, &[]);
+    let file = file_view(storage, replica, &file, &[]);
     Ok((vec![ColdFileV1 { key: key.to_vec(), ..file }], false))
 }
