@@ -5,8 +5,8 @@ use std::sync::Arc;
 use nethical_env::Env;
 
 use crate::admission::bans::{Bans, BansV1};
-use crate::admission::fairness::CrowdRequestV1;
-use crate::admission::floods::{CrowdV1, Floods};
+use crate::admission::fairness::LoadReportRequestV1;
+use crate::admission::floods::{Floods, LoadReportV1};
 use crate::runtime::rpc::{Rpc, rpcs};
 use crate::runtime::topology::TopologyWatch;
 
@@ -29,5 +29,5 @@ pub struct AdmissionState {
 rpcs! {
     AdmissionState;
     116: BansV1 => BansV1;
-    118: CrowdRequestV1 => CrowdV1;
+    118: LoadReportRequestV1 => LoadReportV1;
 }

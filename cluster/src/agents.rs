@@ -45,7 +45,7 @@ async fn show(agents: Arc<Agents>, tenant: String, agent: String) -> Result<Agen
     let group = group_of_agent(&agents.replicas, &tenant, &agent)?;
     let request = AgentRequestV1 { tenant: tenant.clone(), agent: agent.clone() };
     let facts = call_leader(&agents.replicas, group, &request, REQUEST_TIMEOUT).await?;
-    Ok(agent::shown(tenant, agent, group, &facts))
+    Ok(agent::agent_view(tenant, agent, group, &facts))
 }
 
 rpcs! {

@@ -57,9 +57,9 @@ pub trait Service: Send + Sync + 'static {
     /// node has not heard for so long of revoked credentials that it admits nobody.
     fn identify(&self, proof: &Proof) -> Result<Caller, Problem>;
     /// Like [`Service::identify`], but waits a moment for the keys of a token's issuer.
-    fn identify_soon<'a>(&'a self, proof: &'a Proof) -> Answer<'a, Caller>;
+    fn identify_or_wait<'a>(&'a self, proof: &'a Proof) -> Answer<'a, Caller>;
     /// True if a text is a token of a declared issuer, valid or not.
-    fn judges(&self, text: &str) -> bool;
+    fn is_issuer_token(&self, text: &str) -> bool;
     /// Fails if a caller's credential has been revoked or has ended since it was identified.
     ///
     /// # Errors

@@ -9,7 +9,7 @@ use nethical_audit::keys::Keyring;
 use nethical_env::Env;
 use nethical_protocol::ids::NodeId;
 
-use crate::control::leader_memory::Heard;
+use crate::control::leader_memory::PartitionProgress;
 use crate::control::messages::{
     ChangeRequestV1, ChangeResponseV1, FetchRulesRequestV1, FetchRulesResponseV1, KIND_NUDGE,
 };
@@ -45,7 +45,7 @@ pub struct ControlClient {
     pub replicas: Arc<LocalReplicas>,
     pub(crate) asked_tenants: Mutex<Vec<String>>,
     /// Reports of the partitions. Used while this node leads the control group.
-    pub heard: Heard,
+    pub heard: PartitionProgress,
     /// Recent changes of each tenant's rules. Used while this node leads the control group.
     pub rate_limits: RateLimits,
     /// Notified when a new tenant is requested.

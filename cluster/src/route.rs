@@ -106,7 +106,7 @@ impl Decider {
             .collect();
         let decider = self.clone();
         async move {
-            let parts = started.into_iter().map(|(part, first)| decider.clone().see_through(part, first, until));
+            let parts = started.into_iter().map(|(part, first)| decider.clone().run_to_completion(part, first, until));
             let answered = join_all(parts).await;
             let mut answers: Vec<Option<ItemAnswer>> = vec![None; ids.len()];
             for (position, problem) in refused {
@@ -263,7 +263,7 @@ impl Decider {
 
     /// Repeats all items that may be repeated, with the same ids, until each is settled or the time
     /// is up.
-    async fn see_through(
+    async fn run_to_completion(
         self,
         part: GroupBatch,
         first: AttemptFuture,

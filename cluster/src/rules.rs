@@ -630,7 +630,7 @@ impl ControlState {
         }
         self.make_space(event.text().len(), &entry.by);
         let left = match &event {
-            EventV1::TenantEnded(ended) => check::ending::left_behind(self, &ended.tenant),
+            EventV1::TenantEnded(ended) => check::ending::cleanup_events(self, &ended.tenant),
             EventV1::Credential { credential, .. } => credentials::evictions(self, credential),
             _ => cascade,
         };
@@ -661,7 +661,7 @@ impl ControlState {
         if let EventV1::TenantErased(ended::TenantErasedV1 { tenant, is_last: true, .. }) = &event {
             self.forget_key(tenant);
         }
-        self.forget_words(&event);
+        self.clear_personal_text(&event);
         self.revision = ControlRevision(self.revision.0 + 1);
         let revised = RevisedEventV1 { revision: self.revision, by: by.to_owned(), event };
         self.bytes += revised.counted_bytes();
@@ -682,7 +682,7 @@ impl ControlState {
 
     /// Clears the personal text (person and reason) of the hold that this event lifts, and of
     /// orders that have ended by now.
-    fn forget_words(&mut self, event: &EventV1) {
+    fn clear_personal_text(&mut self, event: &EventV1) {
         let lifted = if let EventV1::HoldLifted { id, .. } = event { Some(*id) } else { None };
         for held in &mut self.events {
             let is_lifted = lifted == Some(held.revision);

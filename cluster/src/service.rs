@@ -77,12 +77,12 @@ impl Service for ClusterService {
         credentials::identify(&self.auth, proof)
     }
 
-    fn identify_soon<'a>(&'a self, proof: &'a Proof) -> Answer<'a, Caller> {
-        credentials::issuers::identify_soon(&self.auth, proof).boxed()
+    fn identify_or_wait<'a>(&'a self, proof: &'a Proof) -> Answer<'a, Caller> {
+        credentials::issuers::identify_or_wait(&self.auth, proof).boxed()
     }
 
-    fn judges(&self, text: &str) -> bool {
-        self.auth.tokens.judges(&self.auth.rules.view(), text)
+    fn is_issuer_token(&self, text: &str) -> bool {
+        self.auth.tokens.is_issuer_token(&self.auth.rules.view(), text)
     }
 
     fn check_caller(&self, caller: &Caller) -> Result<(), Problem> {

@@ -20,13 +20,13 @@ const MINUTE: Duration = Duration::from_secs(60);
 /// Duration of the longest ban. The first one takes a minute.
 const BAN_MAX: Duration = Duration::from_secs(3_600);
 /// Time after which an address has a clean record again.
-const FORGOTTEN_AFTER: Duration = Duration::from_secs(86_400);
+const RECORD_TTL: Duration = Duration::from_secs(86_400);
 /// Time after the end of a ban in which another node may still tell of it.
-const ECHO: Duration = Duration::from_secs(10);
+const GOSSIP_GRACE: Duration = Duration::from_secs(10);
 /// Maximum number of addresses in the table (about 100 bytes each). Further ones are not banned.
 const ADDRESSES_MAX: usize = 10_000;
 /// Maximum number of bans that a node tells others at once, the longest ones first.
-const TOLD_MAX: usize = 1_000;
+const GOSSIP_BANS_MAX: usize = 1_000;
 
 message! {
     /// Tells a node the bans of another one. The answer has its own.
@@ -79,14 +79,14 @@ impl Bans {
     }
 
     /// Makes up for one bad request.
-    pub fn make_up(&self, address: IpAddr) {
+    pub fn refund(&self, address: IpAddr) {
         if let Some(record) = self.table.lock().get_mut(&address) {
             record.bad = record.bad.saturating_sub(1);
         }
     }
 
     /// Makes space if the table is half full. Returns the number of banned addresses.
-    pub fn tidy(&self, now: Duration) -> usize {
+    pub fn prune(&self, now: Duration) -> usize {
         let mut table = self.table.lock();
         if table.len() > ADDRESSES_MAX / 2 {
             table.retain(|_, record| now < record.until || now.saturating_sub(record.since) < MINUTE);
@@ -95,19 +95,20 @@ impl Bans {
     }
 
     /// Bans in force, for another node.
-    pub(crate) fn told(&self, now: Duration) -> Vec<BanV1> {
+    pub(crate) fn export_gossip(&self, now: Duration) -> Vec<BanV1> {
         let table = self.table.lock();
-        let mut reports: Vec<BanV1> = table.iter().filter_map(|(address, record)| record.told(*address, now)).collect();
+        let mut reports: Vec<BanV1> =
+            table.iter().filter_map(|(address, record)| record.export_gossip(*address, now)).collect();
         reports.sort_by_key(|ban| std::cmp::Reverse(ban.left_ms));
-        reports.truncate(TOLD_MAX);
+        reports.truncate(GOSSIP_BANS_MAX);
         reports
     }
 
     /// Takes over another node's bans. Those that this node knows stay as they are.
-    pub(crate) fn hear(&self, reports: &[BanV1], now: Duration) {
-        for ban in reports.iter().take(TOLD_MAX) {
+    pub(crate) fn merge_gossip(&self, reports: &[BanV1], now: Duration) {
+        for ban in reports.iter().take(GOSSIP_BANS_MAX) {
             let address = Ipv6Addr::from_bits(ban.address).to_canonical();
-            self.with(address, now, |record| record.hear(ban, now));
+            self.with(address, now, |record| record.merge_gossip(ban, now));
         }
     }
 
@@ -130,7 +131,7 @@ impl Record {
         if quiet >= MINUTE {
             (self.bad, self.since) = (0, now);
         }
-        if quiet >= FORGOTTEN_AFTER {
+        if quiet >= RECORD_TTL {
             self.bans = 0;
         }
         self.bad += 1;
@@ -142,7 +143,7 @@ impl Record {
         Some(ban)
     }
 
-    fn told(&self, address: IpAddr, now: Duration) -> Option<BanV1> {
+    fn export_gossip(&self, address: IpAddr, now: Duration) -> Option<BanV1> {
         let left = self.until.checked_sub(now).filter(|left| !left.is_zero())?;
         let address = match address {
             IpAddr::V4(address) => address.to_ipv6_mapped(),
@@ -151,9 +152,9 @@ impl Record {
         Some(BanV1 { address: address.to_bits(), number: self.bans, left_ms: left.as_millis() as u64 })
     }
 
-    fn hear(&mut self, ban: &BanV1, now: Duration) {
+    fn merge_gossip(&mut self, ban: &BanV1, now: Duration) {
         // The other node may have forgotten earlier bans, and counts from one again.
-        if ban.number > self.bans || now > self.until + ECHO {
+        if ban.number > self.bans || now > self.until + GOSSIP_GRACE {
             let left = Duration::from_millis(ban.left_ms).min(BAN_MAX);
             *self = Self { bad: 0, since: now, bans: ban.number.max(self.bans), until: self.until.max(now + left) };
         }
@@ -182,7 +183,7 @@ mod tests {
             assert_eq!(bans.count(address(1), now), None, "it is banned already");
             now += ban;
         }
-        assert_eq!(annoy(&bans, now + FORGOTTEN_AFTER), MINUTE);
+        assert_eq!(annoy(&bans, now + RECORD_TTL), MINUTE);
     }
 
     #[test]
@@ -191,11 +192,11 @@ mod tests {
         // The clocks of two nodes begin at different times.
         let (here, there) = (Duration::from_secs(5_000), Duration::from_secs(70));
         annoy(&one, here);
-        other.hear(&one.told(here), there);
+        other.merge_gossip(&one.export_gossip(here), there);
         assert!(other.is_banned(address(1), there + MINUTE / 2) && !other.is_banned(address(2), there));
         let (here, there) = (here + MINUTE / 2, there + MINUTE * 2 / 3);
-        other.hear(&one.told(here), there);
-        one.hear(&other.told(there), here);
+        other.merge_gossip(&one.export_gossip(here), there);
+        one.merge_gossip(&other.export_gossip(there), here);
         assert!(!other.is_banned(address(1), there + MINUTE / 3), "the same ban, told again");
         assert!(!one.is_banned(address(1), here + MINUTE / 2));
         assert_eq!(annoy(&other, there + MINUTE), 2 * MINUTE, "the second one, on whichever node");
@@ -210,7 +211,7 @@ mod tests {
         }
         assert_eq!(bans.table.lock().len(), ADDRESSES_MAX);
         let many: Vec<BanV1> = (0..9).map(|address| BanV1 { address, number: 1, left_ms: u64::MAX }).collect();
-        bans.hear(&many, begin);
+        bans.merge_gossip(&many, begin);
         assert_eq!(bans.table.lock().len(), ADDRESSES_MAX, "nor do others fill it");
     }
 
@@ -219,7 +220,7 @@ mod tests {
         let (restarted, other, later) = (Bans::default(), Bans::default(), 9 * MINUTE);
         annoy(&other, MINUTE);
         annoy(&restarted, later);
-        other.hear(&restarted.told(later), later);
+        other.merge_gossip(&restarted.export_gossip(later), later);
         assert!(other.is_banned(address(1), later));
     }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use nethical_protocol::ids::NodeId;
 
 use crate::admission::AdmissionState;
-use crate::admission::floods::{CrowdV1, ROUND};
+use crate::admission::floods::{LoadReportV1, ROUND};
 use crate::runtime::message::message;
 
 /// Time limit for a node's report. The farthest regions are 300 ms apart.
@@ -18,12 +18,12 @@ const SATURATED_PERCENT: u32 = 40;
 
 message! {
     /// Asks which tenants are at a node's listeners.
-    struct CrowdRequestV1 {}
+    struct LoadReportRequestV1 {}
 }
 
-impl CrowdRequestV1 {
-    pub(crate) async fn handle(self, admission: Arc<AdmissionState>, _: NodeId) -> CrowdV1 {
-        admission.floods.crowd(admission.env.clock.now())
+impl LoadReportRequestV1 {
+    pub(crate) async fn handle(self, admission: Arc<AdmissionState>, _: NodeId) -> LoadReportV1 {
+        admission.floods.load_report(admission.env.clock.now())
     }
 }
 
@@ -36,15 +36,22 @@ pub async fn judge(admission: Arc<AdmissionState>, percent: u64, busy: impl Fn()
         clock.sleep((since + ROUND).saturating_sub(clock.now())).await;
         let (now, before) = (clock.now(), std::mem::replace(&mut worked, busy()));
         let is_saturated = worked.saturating_sub(before) * 100 >= (now - since) * SATURATED_PERCENT;
-        let crowds = if floods.measure(since, now, is_saturated) { crowds(&admission).await } else { Vec::new() };
-        let judged = floods.judge(&crowds, percent, clock.now());
+        let load_reports =
+            if floods.measure(since, now, is_saturated) { load_reports(&admission).await } else { Vec::new() };
+        let judged = floods.judge(&load_reports, percent, clock.now());
         report(&slowed, &judged);
         (since, slowed) = (now, judged);
     }
 }
 
-async fn crowds(admission: &Arc<AdmissionState>) -> Vec<CrowdV1> {
-    admission.rpc.call_all(&CrowdRequestV1 {}, TIMEOUT).await.into_iter().filter_map(|(_, crowd)| crowd).collect()
+async fn load_reports(admission: &Arc<AdmissionState>) -> Vec<LoadReportV1> {
+    admission
+        .rpc
+        .call_all(&LoadReportRequestV1 {}, TIMEOUT)
+        .await
+        .into_iter()
+        .filter_map(|(_, load_report)| load_report)
+        .collect()
 }
 
 fn report(before: &BTreeMap<Arc<str>, u64>, now: &BTreeMap<Arc<str>, u64>) {

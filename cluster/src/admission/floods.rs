@@ -37,7 +37,7 @@ pub fn weight(action: &Action) -> u64 {
 message! {
     /// The tenants at a node's listeners.
     #[derive(Default)]
-    struct CrowdV1 {
+    struct LoadReportV1 {
         /// True if the node's threads were busy for much of the last round.
         pub is_saturated: bool,
         /// Mean weight of the open actions of the heaviest tenant that is not slowed.
@@ -61,10 +61,10 @@ message! {
 
 /// The load of each tenant at the listeners of one node. All times are monotonic.
 #[derive(Debug, Default)]
-pub struct Floods(Mutex<Watched>);
+pub struct Floods(Mutex<FloodsState>);
 
 #[derive(Debug, Default)]
-struct Watched {
+struct FloodsState {
     loads: BTreeMap<Arc<str>, Load>,
     is_saturated: bool,
     /// Two of the modest tenants in the last reports of all nodes: one of them is not the asker.
@@ -120,27 +120,31 @@ impl Floods {
     }
 
     /// This node's report.
-    pub fn crowd(&self, now: Duration) -> CrowdV1 {
+    pub fn load_report(&self, now: Duration) -> LoadReportV1 {
         let watched = self.0.lock();
         let floods = watched.loads.iter().filter_map(|(name, load)| load.flood(name, now)).take(NAMES_MAX).collect();
         let modest = watched.loads.iter().filter(|(_, load)| load.is_modest(now));
         let modest = modest.take(NAMES_MAX).map(|(name, _)| name.to_string()).collect();
         let heaviest = watched.loads.values().map(Load::pressure).max().unwrap_or(0);
-        CrowdV1 { is_saturated: watched.is_saturated, heaviest, floods, modest }
+        LoadReportV1 { is_saturated: watched.is_saturated, heaviest, floods, modest }
     }
 
     /// Judges the last round by the reports of all nodes. A flood keeps `percent` of its rate.
     /// Returns the tenants that are slowed now, with their rates.
-    pub fn judge(&self, crowds: &[CrowdV1], percent: u64, now: Duration) -> BTreeMap<Arc<str>, u64> {
-        let floods = || crowds.iter().flat_map(|crowd| &crowd.floods);
+    pub fn judge(&self, load_reports: &[LoadReportV1], percent: u64, now: Duration) -> BTreeMap<Arc<str>, u64> {
+        let floods = || load_reports.iter().flat_map(|load_report| &load_report.floods);
         let flood = |tenant: &str| floods().filter(|flood| flood.tenant == tenant).max_by_key(|flood| flood.slowed_ms);
-        let modest = crowds.iter().flat_map(|crowd| &crowd.modest);
+        let modest = load_reports.iter().flat_map(|load_report| &load_report.modest);
         let neighbours: Vec<&String> = modest.filter(|name| flood(name).is_none()).collect();
-        let is_saturated = crowds.iter().any(|crowd| crowd.is_saturated);
-        let heaviest = crowds.iter().map(|crowd| crowd.heaviest).max().unwrap_or(0);
+        let is_saturated = load_reports.iter().any(|load_report| load_report.is_saturated);
+        let heaviest = load_reports.iter().map(|load_report| load_report.heaviest).max().unwrap_or(0);
         let judged = |(tenant, load): (&Arc<str>, &mut Load)| {
             let has_neighbours = neighbours.iter().any(|name| ***name != **tenant);
-            load.judge(load::Around { is_saturated, flood: flood(tenant), has_neighbours, heaviest }, percent, now);
+            load.judge(
+                load::ClusterLoad { is_saturated, flood: flood(tenant), has_neighbours, heaviest },
+                percent,
+                now,
+            );
             Some((tenant.clone(), load.rate()?))
         };
         let mut watched = self.0.lock();

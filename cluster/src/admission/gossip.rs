@@ -22,8 +22,8 @@ impl BansV1 {
     /// Takes over the asking node's bans, and answers with those of this one.
     pub(crate) async fn handle(self, admission: Arc<AdmissionState>, _: NodeId) -> BansV1 {
         let now = admission.env.clock.now();
-        admission.bans.hear(&self.bans, now);
-        BansV1 { bans: admission.bans.told(now) }
+        admission.bans.merge_gossip(&self.bans, now);
+        BansV1 { bans: admission.bans.export_gossip(now) }
     }
 }
 
@@ -32,7 +32,7 @@ pub async fn share(admission: Arc<AdmissionState>) {
     let (clock, bans) = (admission.env.clock.clone(), &admission.bans);
     loop {
         let _ = timeout(&*clock, ROUND, bans.fresh.notified()).await;
-        let own = BansV1 { bans: bans.told(clock.now()) };
+        let own = BansV1 { bans: bans.export_gossip(clock.now()) };
         // Whoever has bans tells them, so a node without any needs not ask.
         if own.bans.is_empty() {
             continue;
@@ -40,7 +40,7 @@ pub async fn share(admission: Arc<AdmissionState>) {
         let peers = admission.topology.peers();
         let answers = join_all(peers.iter().map(|peer| admission.rpc.call(*peer, &own, TIMEOUT))).await;
         for reports in answers.into_iter().filter_map(|answer| answer.ok().flatten()) {
-            bans.hear(&reports.bans, clock.now());
+            bans.merge_gossip(&reports.bans, clock.now());
         }
         clock.sleep(PAUSE).await;
     }

@@ -25,7 +25,7 @@ impl AgentRequestV1 {
 }
 
 /// Converts an agent's state for callers.
-pub fn shown(tenant: String, agent: String, group: GroupId, facts: &AgentFacts) -> AgentView {
+pub fn agent_view(tenant: String, agent: String, group: GroupId, facts: &AgentFacts) -> AgentView {
     let AgentFacts { known, status: state, epoch, risk, tier, actions, denied, violations, .. } = *facts;
     let tier = tier.as_str().to_owned();
     AgentView { tenant, agent, group: group.0, known, state, epoch, risk, tier, actions, denied, violations }

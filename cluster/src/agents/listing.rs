@@ -19,7 +19,7 @@ use nethical_protocol::ids::{GroupId, KeyedId, NodeId};
 use nethical_protocol::limits::AGENTS_PAGE_MAX;
 
 use crate::agents::Agents;
-use crate::agents::agent::shown;
+use crate::agents::agent::agent_view;
 use crate::agents::messages::{AgentPlaceV1, AgentsRequestV1, AgentsResponseV1, ListedAgentV1};
 use crate::agents::names::{AGENTS_READ, Names};
 use crate::replicas::leaders::{call_leaders, confirmed_local_leader};
@@ -61,7 +61,7 @@ fn listed(tenant: String, found: ListedAgentV1) -> ListedAgent {
 
     let unnamed = name.is_none();
     let agent = name.unwrap_or_else(|| place.agent.to_string());
-    ListedAgent { agent: shown(tenant, agent, group, &facts), unnamed, last_ns: facts.last_ns }
+    ListedAgent { agent: agent_view(tenant, agent, group, &facts), unnamed, last_ns: facts.last_ns }
 }
 
 /// Names of these agents, as far as their leaders know them and answer in time.

@@ -33,11 +33,11 @@ impl ReviewRequestV1 {
     /// Records a person's decision, if this node leads the approval's group.
     pub(crate) async fn handle(self, approvals: Arc<Approvals>, _: NodeId) -> ReviewResponseV1 {
         let (replica, leader_state) = local_leader(&approvals.replicas, self.approval.log.group)?;
-        Ok(word_here(&approvals, &replica, &leader_state, &self).await?)
+        Ok(review_here(&approvals, &replica, &leader_state, &self).await?)
     }
 }
 
-async fn word_here(
+async fn review_here(
     approvals: &Arc<Approvals>,
     replica: &PartitionReplica,
     leader_state: &LeaderState,
@@ -49,14 +49,14 @@ async fn word_here(
         true => reach_of(approvals, &tenant, &escalated, request).await?,
         false => ApprovalScopeV1::default(),
     };
-    let (word, sealed) = word_of(leader_state, &tenant, &escalated, request, reach)?;
+    let (word, sealed) = review_command(leader_state, &tenant, &escalated, request, reach)?;
     let (entry, at) = replica.propose(leader_state, HeaderV1::DecideApproval(word), sealed, REQUEST_TIMEOUT).await?;
     let replayed = match &entry.results[at].outcome {
         OutcomeV1::Reviewed(_) => false,
         OutcomeV1::Duplicate { .. } => true,
         OutcomeV1::Conflict { leaf_index } => {
             let (leaf, _) = approvals.reader.leaf(request.approval.log.group, *leaf_index).await?;
-            return Err(decided_otherwise(&leaf));
+            return Err(review_conflict(&leaf));
         }
         OutcomeV1::Stale(_) => return Err(Problem::new(Code::NotLeader, "leadership moved")),
         _ => return Err(no_approval(request.approval)),
@@ -101,7 +101,7 @@ async fn reach_of(
 }
 
 /// Creates the command. Person and reason are in its encrypted body.
-fn word_of(
+fn review_command(
     leader_state: &LeaderState,
     tenant: &Tenant,
     escalated: &DecisionLeaf,
@@ -145,7 +145,7 @@ async fn escalated_leaf(
     }
 }
 
-fn decided_otherwise(leaf: &LeafV1) -> Problem {
+fn review_conflict(leaf: &LeafV1) -> Problem {
     let at = leaf.leaf_index;
     let expired = ApprovalState::Expired as u8;
     match &leaf.event {
@@ -245,9 +245,9 @@ mod tests {
             let decided = ApprovalLeaf { slot: 0, tenant, agent, decision: 3, state: state as u8, digest, approver };
             LeafV1 { event: LeafEvent::ApprovalDecided(decided), ..crate::decide::apply::leaf::era_opened(log) }
         };
-        assert_eq!(decided_otherwise(&leaf(ApprovalState::Expired)).code, Code::ApprovalExpired);
+        assert_eq!(review_conflict(&leaf(ApprovalState::Expired)).code, Code::ApprovalExpired);
         for state in [ApprovalState::Approved, ApprovalState::Denied] {
-            assert_eq!(decided_otherwise(&leaf(state)).code, Code::ApprovalConflict);
+            assert_eq!(review_conflict(&leaf(state)).code, Code::ApprovalConflict);
         }
     }
 }

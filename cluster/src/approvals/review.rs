@@ -55,7 +55,7 @@ pub async fn list(approvals: Arc<Approvals>, query: ApprovalQuery) -> Result<App
     found.truncate(limit);
     let mut page = Vec::with_capacity(found.len());
     for (id, policy, approval) in found {
-        page.push(shown(&approvals, id, policy, &approval).await);
+        page.push(approval_view(&approvals, id, policy, &approval).await);
     }
     let cursor = page.last().filter(|_| more).map(|last| last.id.to_string());
     Ok(ApprovalList { approvals: page, awaiting, cursor })
@@ -68,7 +68,7 @@ pub async fn one(approvals: Arc<Approvals>, id: DecisionId) -> Result<ApprovalVi
     let request = ApprovalsRequestV1 { group, after: 0, only, tenant: None, state: None, count: 1 };
     let (policy, found) = call_leader(&approvals.replicas, group, &request, TIMEOUT).await?;
     let (_, approval) = found.first().filter(|(found, _)| *found == id).ok_or_else(|| leader::no_approval(id))?;
-    Ok(shown(&approvals, id, policy, approval).await)
+    Ok(approval_view(&approvals, id, policy, approval).await)
 }
 
 /// Records a person's decision on an approval. A repeat returns the first record.
@@ -84,7 +84,7 @@ pub async fn decide(
     let id = request.approval;
     check_group(&approvals, id)?;
     let (approval, replayed) = call_leader(&approvals.replicas, id.log.group, &request, TIMEOUT).await?;
-    Ok(ApprovalView { replayed, ..shown(&approvals, id, approval.policy_rev, &approval).await })
+    Ok(ApprovalView { replayed, ..approval_view(&approvals, id, approval.policy_rev, &approval).await })
 }
 
 fn check_group(approvals: &Approvals, id: DecisionId) -> Result<(), Problem> {
@@ -102,7 +102,7 @@ fn state_of(query: &ApprovalQuery) -> Result<Option<ApprovalState>, Problem> {
 }
 
 /// Adds the text of the encrypted bodies to an approval, as far as this node can decrypt them.
-async fn shown(
+async fn approval_view(
     approvals: &Arc<Approvals>,
     id: DecisionId,
     policy: ControlRevision,

@@ -10,7 +10,7 @@ use crate::audit::proofs::messages::{
     CosignRequestV1, CosignResponseV1, CoverRequestV1, CoverV1, PublishedRequestV1, PublishedResponseV1,
 };
 use crate::audit::signing::CheckpointSigner;
-use crate::control::leader_memory::{Gathered, Witnessed};
+use crate::control::leader_memory::{PartitionCheckpoints, Witnessed};
 use crate::replicas::LocalReplicas;
 use crate::runtime::options::Options;
 use crate::runtime::rpc::{Rpc, rpcs};
@@ -32,7 +32,7 @@ pub struct Proofs {
     pub replicas: Arc<LocalReplicas>,
     pub signer: Arc<CheckpointSigner>,
     /// Data collected for the cluster log. Used while this node leads the control group.
-    pub gathered: Gathered,
+    pub gathered: PartitionCheckpoints,
     /// Signatures of witnesses. Used while this node leads the control group.
     pub witnessed: Witnessed,
 }

@@ -447,7 +447,7 @@ pub async fn rotate_node_key(
 /// has recorded its public key.
 async fn rotate_local_key(rotation: &Arc<KeyRotation>, by: &str, reason: String) -> Result<ControlAck, Problem> {
     let (seeds, node) = (&rotation.signer.seeds, rotation.options.node.0);
-    rotation.rules.check_heard()?;
+    rotation.rules.check_caught_up()?;
     let turned = rotation.rules.view().signing().cosigners().get(&node).map_or(1, Vec::len);
     let before =
         own_public(&rotation.signer).ok_or_else(|| Problem::new(Code::NotReady, "this node has no cosigning key"))?;

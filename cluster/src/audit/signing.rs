@@ -70,7 +70,7 @@ pub fn keys_of(signer: &CheckpointSigner, origin: &str) -> Vec<VerifierKey> {
 /// `not-ready` if a current seed is missing or if the node does not sign. `control-stale` if it has
 /// not confirmed the current keys recently.
 pub fn signers(signer: &CheckpointSigner, store: &AuditStore) -> Result<Arc<Signers>, Problem> {
-    signer.rules.check_heard()?;
+    signer.rules.check_caught_up()?;
     let by = in_force(signer);
     let mut known = store.signers.lock();
     if let Some(known) = known.as_ref().filter(|known| known.by == by) {
@@ -95,7 +95,7 @@ pub fn signers(signer: &CheckpointSigner, store: &AuditStore) -> Result<Arc<Sign
 /// Signer with which this node vouches. `None` if its seed is missing or if the node has not
 /// confirmed the current key recently.
 pub fn cosigner(signer: &CheckpointSigner) -> Option<Arc<Cosigner>> {
-    signer.rules.check_heard().ok()?;
+    signer.rules.check_caught_up().ok()?;
     let public = own_public(signer)?;
     let mut known = signer.cosigner.lock();
     if let Some((_, known)) = known.as_ref().filter(|(by, _)| *by == public) {

@@ -37,7 +37,7 @@ pub async fn run(auth: Arc<Auth>) {
             if is_due(&known, now) {
                 // Noted before the answer, so that one question is under way at most, and a silent
                 // issuer delays no other one.
-                auth.tokens.learn(IssuerKeys { asked: Some(now), is_under_way: true, ..known });
+                auth.tokens.learn(IssuerKeys { asked: Some(now), is_in_flight: true, ..known });
                 auth.env.scope.spawn(refresh(auth.clone(), issuer.clone()));
             }
         }
@@ -52,13 +52,13 @@ fn is_due(known: &IssuerKeys, now: Duration) -> bool {
         Some(_) => REFRESH_INTERVAL,
     };
     let is_old = known.asked.is_none_or(|asked| now.saturating_sub(asked) >= pause);
-    !known.is_under_way && (known.is_wanted || is_old)
+    !known.is_in_flight && (known.is_wanted || is_old)
 }
 
 async fn refresh(auth: Arc<Auth>, issuer: Arc<Declared>) {
     let (clock, http) = (&*auth.env.clock, &*auth.env.http);
     let answer = fetch(http, &issuer).await;
-    let known = IssuerKeys { is_under_way: false, is_wanted: false, ..auth.tokens.known(&issuer) };
+    let known = IssuerKeys { is_in_flight: false, is_wanted: false, ..auth.tokens.known(&issuer) };
     let learnt = known.with_answer(answer, clock.now());
     if !learnt.why.is_empty() {
         tracing::warn!(issuer = issuer.spec.name, why = learnt.why, "an issuer's keys were not fetched");

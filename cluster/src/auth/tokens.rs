@@ -72,14 +72,14 @@ pub struct IssuerKeys {
     /// True if that key is to be looked for.
     pub is_wanted: bool,
     /// True while a question is under way.
-    pub is_under_way: bool,
+    pub is_in_flight: bool,
 }
 
 impl IssuerKeys {
     fn nothing(issuer: &Arc<Declared>) -> Self {
         let (keys, text, fetched, asked, why, missed) = Default::default();
-        let (is_wanted, is_under_way) = (false, false);
-        Self { issuer: issuer.clone(), keys, text, fetched, asked, why, missed, is_wanted, is_under_way }
+        let (is_wanted, is_in_flight) = (false, false);
+        Self { issuer: issuer.clone(), keys, text, fetched, asked, why, missed, is_wanted, is_in_flight }
     }
 
     /// Takes the issuer's answer. A key set without a usable key withdraws all keys. After any
@@ -176,7 +176,7 @@ impl Tokens {
     }
 
     /// True if a text is a token of a declared issuer, valid or not.
-    pub fn judges(&self, view: &ControlView, text: &str) -> bool {
+    pub fn is_issuer_token(&self, view: &ControlView, text: &str) -> bool {
         is_token(text) && jwt::issuer_of(text).is_some_and(|issuer| view.issuers().of_url(&issuer).is_some())
     }
 
@@ -237,7 +237,7 @@ impl Tokens {
         now: Duration,
     ) -> Result<(Key, Arc<Vec<Key>>), Problem> {
         let name = &issuer.spec.name;
-        if !claimed.is_signed_well() {
+        if !claimed.has_supported_signature() {
             return Err(refused("a token must be signed with RS256, ES256 or EdDSA"));
         }
         let mut known = self.known(issuer);

@@ -336,7 +336,7 @@ mod tests {
     use nethical_protocol::topology::{Change, MemberState};
 
     use super::*;
-    use crate::control::leader_memory::Heard;
+    use crate::control::leader_memory::PartitionProgress;
     use crate::rules::signing_keys::SigningCommandV1;
 
     /// The node may have been cut off, and still admit callers by the rules of an earlier leader.
@@ -345,7 +345,7 @@ mod tests {
         let nodes = [1, 2, 3].map(|node| RingNode { node: NodeId(node), region: "eu-west-1".to_owned() });
         let mut topology = Topology::bootstrapped(&nodes, [GroupId::META], 1);
         topology.fold(&Change::Became { node: NodeId(3), state: MemberState::Lost });
-        let (heard, at) = (Heard::default(), Duration::from_secs);
+        let (heard, at) = (PartitionProgress::default(), Duration::from_secs);
         let awaiting = |now| heard.awaiting_nodes(7, 5, admitting(&topology), now);
         heard.note(7, (1, 5), &[], at(100));
         heard.note(7, (2, 5), &[], at(100));

@@ -17,7 +17,7 @@ use crate::rules::contact::{admission_bound, revocation_bound};
 
 /// Published notes of the partitions, collected by the control group's leader.
 #[derive(Default)]
-pub struct Gathered {
+pub struct PartitionCheckpoints {
     /// Newest published note of each partition's log, with its cosignatures, and its number of
     /// leaves.
     notes: Mutex<BTreeMap<LogId, (u64, String)>>,
@@ -25,7 +25,7 @@ pub struct Gathered {
     pub(crate) is_void: AtomicBool,
 }
 
-impl Gathered {
+impl PartitionCheckpoints {
     /// Published note of a log at this size.
     pub(crate) fn note(&self, log: LogId, size: u64) -> Option<String> {
         self.notes.lock().get(&log).filter(|(known, _)| *known == size).map(|(_, note)| note.clone())
@@ -59,8 +59,8 @@ pub(crate) fn lines(note: &str) -> usize {
 /// Reports of the partitions to the control group's leader. A new leader receives them again within
 /// a second.
 #[derive(Default)]
-pub struct Heard {
-    told: Mutex<ProgressReports>,
+pub struct PartitionProgress {
+    reports: Mutex<ProgressReports>,
     pub(crate) changed: Notify,
 }
 
@@ -94,10 +94,10 @@ impl ProgressReports {
     }
 }
 
-impl Heard {
+impl PartitionProgress {
     /// Records a node's report: the revision that it knows, and those that its groups have applied.
     pub(crate) fn note(&self, term: u64, (node, known): (u64, u64), applied: &[(u32, u64)], now: Duration) {
-        let mut held = self.told.lock();
+        let mut held = self.reports.lock();
         held.enter(term, now);
         for (group, revision) in applied {
             held.applied.insert(GroupId(*group), (*revision, now));
@@ -110,7 +110,7 @@ impl Heard {
     /// Highest revision that all these partitions have reported as applied. A silent partition
     /// holds it back. Reports of any term count, because what was applied stays committed.
     pub(crate) fn applied_by_all(&self, partitions: impl Iterator<Item = GroupId>) -> ControlRevision {
-        let held = self.told.lock();
+        let held = self.reports.lock();
         let applied = partitions.map(|group| held.applied.get(&group).map_or(0, |(revision, _)| *revision));
         ControlRevision(applied.min().unwrap_or(0))
     }
@@ -124,7 +124,7 @@ impl Heard {
         partitions: impl Iterator<Item = GroupId>,
         now: Duration,
     ) -> Vec<u32> {
-        let mut held = self.told.lock();
+        let mut held = self.reports.lock();
         held.enter(term, now);
         let open = partitions.filter(|group| held.is_open(held.applied.get(group), revision, revocation_bound(), now));
         open.map(|group| group.0).collect()
@@ -140,7 +140,7 @@ impl Heard {
         nodes: impl Iterator<Item = NodeId>,
         now: Duration,
     ) -> Vec<u64> {
-        let mut held = self.told.lock();
+        let mut held = self.reports.lock();
         held.enter(term, now);
         let all: BTreeSet<u64> = nodes.map(|node| node.0).chain(held.known.keys().copied()).collect();
         all.into_iter().filter(|node| held.is_open(held.known.get(node), revision, admission_bound(), now)).collect()
@@ -216,7 +216,7 @@ mod tests {
 
     #[test]
     fn a_partition_that_lags_or_is_silent_holds_compaction_back() {
-        let heard = Heard::default();
+        let heard = PartitionProgress::default();
         let through = || heard.applied_by_all([GroupId(2), GroupId(3)].into_iter()).0;
         heard.note(1, (1, 90), &[(2, 90)], Duration::ZERO);
         assert_eq!(through(), 0);

@@ -71,7 +71,7 @@ pub async fn run(client: Arc<ControlClient>) {
     loop {
         let known = client.rules.view().revision();
         let more = fetch_once(&client).await;
-        let behind = carry_all(&client).await;
+        let behind = propagate_all(&client).await;
         // The next fetch reports a new revision, and a change may be waiting for that.
         let has_news = client.rules.view().revision() > known;
         if more != Some(true) && !behind && !has_news {
@@ -115,7 +115,8 @@ async fn fetch_once(client: &Arc<ControlClient>) -> Option<bool> {
     match answer {
         FetchRulesResponseV1::Page(page) => {
             client.rules.contact.confirmed(sent, page.latest, led.into_iter());
-            let taken = client.rules.take_in(&page).map_err(|error| tracing::error!(%error, "control events")).ok()?;
+            let taken =
+                client.rules.apply_page(&page).map_err(|error| tracing::error!(%error, "control events")).ok()?;
             if taken >= page.latest {
                 client.topology.update_from_control(client.rules.view().topology());
             }
@@ -131,14 +132,14 @@ async fn fetch_once(client: &Arc<ControlClient>) -> Option<bool> {
 
 /// Writes facts into every partition that this node leads. Returns true if there were any or if
 /// some remain.
-async fn carry_all(client: &Arc<ControlClient>) -> bool {
+async fn propagate_all(client: &Arc<ControlClient>) -> bool {
     let led: Vec<_> =
         client.replicas.partitions().into_iter().filter(|replica| replica.leader_state().is_some()).collect();
-    let carried = led.iter().map(|replica| carry(client, replica));
+    let carried = led.iter().map(|replica| propagate(client, replica));
     futures::future::join_all(carried).await.into_iter().any(|behind| behind)
 }
 
-async fn carry(client: &ControlClient, replica: &Arc<PartitionReplica>) -> bool {
+async fn propagate(client: &ControlClient, replica: &Arc<PartitionReplica>) -> bool {
     let Some(leader_state) = replica.leader_state() else { return false };
     let view = client.rules.view();
     let from = replica.machine.lock().ledger.control_revision();
@@ -186,7 +187,7 @@ impl FactsV2 {
 /// Gives a new cluster its first policy, and creates requested tenants. Runs until the node stops.
 pub async fn provision(client: Arc<ControlClient>) {
     loop {
-        give_first_policy(&client).await;
+        activate_first_policy(&client).await;
         for tenant in client.take_asked_tenants() {
             let spec = TenantSpec::named(tenant);
             if let Err(problem) = change(&client, ChangeRulesV1::PutTenant(spec)).await {
@@ -200,7 +201,7 @@ pub async fn provision(client: Arc<ControlClient>) {
 /// Activates the first policy bundle if this node leads the control group and the cluster never had
 /// one. Apply makes the final check: this leader's state may be behind its log, or an administrator
 /// may be faster.
-async fn give_first_policy(client: &Arc<ControlClient>) {
+async fn activate_first_policy(client: &Arc<ControlClient>) {
     let lacks = |control: &SystemReplica<ControlMachine>| !control.machine.lock().state.has_had_policy();
     if !control_led_here(&client.replicas).is_some_and(|control| lacks(&control)) {
         return;

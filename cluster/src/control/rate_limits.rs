@@ -16,7 +16,7 @@ use crate::control::messages::{ChangeRequestV1, ChangeRulesV1};
 /// Number of changes that a tenant can make at once. Afterwards, one more each second.
 const BURST: u64 = 2_048;
 /// Number of tenants above which those without recent changes are forgotten.
-const TENANTS_TIDIED: usize = 1_024;
+const PRUNE_ABOVE_TENANTS: usize = 1_024;
 
 /// Recent changes by account. Used while this node leads the control group.
 #[derive(Default)]
@@ -57,7 +57,7 @@ impl RateLimits {
     /// `overloaded` if the tenant has changed too much lately.
     pub(crate) fn count(&self, account: &str, now: Duration) -> Result<(), Problem> {
         let mut rate_limits = self.0.lock();
-        if rate_limits.len() > TENANTS_TIDIED {
+        if rate_limits.len() > PRUNE_ABOVE_TENANTS {
             rate_limits.values_mut().for_each(|rate_limit| rate_limit.forget(now));
             rate_limits.retain(|_, rate_limit| rate_limit.recent > 0);
         }
@@ -89,7 +89,7 @@ mod tests {
         let later = (0..100).filter(|turn| rate_limits.count("greedy", at(1_000 + turn * 100)).is_ok()).count();
         assert_eq!(later, 10, "one a second");
         (0..9_999).for_each(|tenant| drop(rate_limits.count(&tenant.to_string(), at(100_000 + tenant * 1_000))));
-        assert!(rate_limits.0.lock().len() <= TENANTS_TIDIED + 1);
+        assert!(rate_limits.0.lock().len() <= PRUNE_ABOVE_TENANTS + 1);
     }
 
     #[test]

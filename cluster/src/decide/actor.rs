@@ -86,7 +86,7 @@ impl AgentState {
         let (key, _) = content::request_key(&request.tenant, &request.action);
         let actor = command::actor_keys(&request.tenant, &request.action.agent);
         let found =
-            self.denials.stands(&self.leader_state.machine().lock().ledger, &actor, &key, self.leader_state.now());
+            self.denials.lookup(&self.leader_state.machine().lock().ledger, &actor, &key, self.leader_state.now());
         let (of, wait) = found?;
         self.leader_state.repeats.count(actor, of);
         Some(repeated_denials::problem(of, wait))
@@ -124,8 +124,8 @@ impl AgentState {
         let done = move |result: ProposalResult| {
             note(&leader_state, counted, &result);
             remember(&leader_state, &denials, asked, &result);
-            tell_name(&leader_state, &is_named, &request.action.agent, &result);
-            land(&leader_state, myself, request, result);
+            report_name(&leader_state, &is_named, &request.action.agent, &result);
+            complete(&leader_state, myself, request, result);
         };
         let proposal = Proposal { command, done: Box::new(done) };
         if let Err(refused) = self.leader_state.proposer().propose(proposal) {
@@ -155,7 +155,7 @@ fn remember(leader_state: &LeaderState, denials: &Denials, asked: Duration, resu
 }
 
 /// Tells the directory the agent's name, once per actor. Never waits for it.
-fn tell_name(leader_state: &LeaderState, is_named: &AtomicBool, name: &str, result: &ProposalResult) {
+fn report_name(leader_state: &LeaderState, is_named: &AtomicBool, name: &str, result: &ProposalResult) {
     let Ok((entry, at)) = result else { return };
     if let Some(record) = &entry.results[*at].record
         && !is_named.swap(true, Ordering::Relaxed)
@@ -170,14 +170,17 @@ fn tell_name(leader_state: &LeaderState, is_named: &AtomicBool, name: &str, resu
 fn note(leader_state: &LeaderState, counted: Observations, result: &ProposalResult) {
     let Ok((entry, at)) = result else { return };
     if let OutcomeV1::Decided(decided) = &entry.results[*at].outcome {
-        counted.foreseen.iter().for_each(|foreseen| leader_state.context().observers.scores.note(foreseen, decided));
+        counted
+            .scorer_input
+            .iter()
+            .for_each(|scorer_input| leader_state.context().observers.scores.note(scorer_input, decided));
         counted.shadow.into_iter().for_each(|pair| leader_state.context().observers.shadow.note(pair));
         counted.canary.into_iter().for_each(|judged| leader_state.context().observers.canary.note(judged));
     }
 }
 
 /// Answers an ask after its command was applied, or sends it round again.
-fn land(leader_state: &LeaderState, actor: ActorRef<Envelope>, mut request: ActionRequest, result: ProposalResult) {
+fn complete(leader_state: &LeaderState, actor: ActorRef<Envelope>, mut request: ActionRequest, result: ProposalResult) {
     if let Ok((entry, at)) = &result
         && let OutcomeV1::LeaseShort(short) = &entry.results[*at].outcome
     {

@@ -46,12 +46,12 @@ pub struct AppliedCommand {
     /// The outcome.
     pub outcome: OutcomeV1,
     /// The record.
-    pub record: Option<Made>,
+    pub record: Option<AppendedLeaf>,
 }
 
 /// Leaf created by a command.
 #[derive(Debug, Clone)]
-pub struct Made {
+pub struct AppendedLeaf {
     /// Decoded leaf.
     pub leaf: Arc<LeafV1>,
     /// RFC 6962 leaf hash.
@@ -136,7 +136,7 @@ impl PartitionMachine {
             self.keep(&record);
         }
         self.growth.check_stored()?;
-        Ok(AppliedCommand { outcome, record: Some(Made { leaf, hash: record.hash }) })
+        Ok(AppliedCommand { outcome, record: Some(AppendedLeaf { leaf, hash: record.hash }) })
     }
 
     /// Creates the leaf of an expiry, which no command requested.

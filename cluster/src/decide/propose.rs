@@ -86,16 +86,16 @@ struct Batcher {
     carried: Option<Proposal>,
 }
 
-type Flight = BoxFuture<'static, (Result<Reply, ProposeError>, Vec<Done>)>;
+type InFlightBatch = BoxFuture<'static, (Result<Reply, ProposeError>, Vec<Done>)>;
 
 impl Batcher {
     async fn run(mut self) {
-        let mut flights: FuturesOrdered<Flight> = FuturesOrdered::new();
+        let mut flights: FuturesOrdered<InFlightBatch> = FuturesOrdered::new();
         let mut batch = Batch::default();
         let mut closed = false;
         loop {
             self.fill(&mut batch);
-            let may_send = flights.is_empty() || (batch.is_worth_it() && flights.len() < ENTRIES_IN_FLIGHT_MAX);
+            let may_send = flights.is_empty() || (batch.is_worth_sending() && flights.len() < ENTRIES_IN_FLIGHT_MAX);
             if !batch.commands.is_empty() && may_send {
                 let flight = self.send(std::mem::take(&mut batch)).await;
                 flights.push_back(flight);
@@ -106,7 +106,7 @@ impl Batcher {
             }
             tokio::select! {
                 biased;
-                Some((result, dones)) = flights.next() => land(result, dones),
+                Some((result, dones)) = flights.next() => complete(result, dones),
                 more = self.queue.wait(), if !closed && !batch.is_full() && self.carried.is_none() => match more {
                     Some(proposal) => self.carried = batch.push(proposal),
                     None => closed = true,
@@ -128,7 +128,7 @@ impl Batcher {
         }
     }
 
-    async fn send(&mut self, batch: Batch) -> Flight {
+    async fn send(&mut self, batch: Batch) -> InFlightBatch {
         let now_ns = self.stamp.next(&*self.clock);
         let entry = EntryV1 { apply_version: APPLY_VERSION, term: self.term, now_ns, commands: batch.commands };
         let capacity = Vec::with_capacity(batch.bytes + 1_024);
@@ -145,7 +145,7 @@ impl Batcher {
     }
 }
 
-fn land(result: Result<Reply, ProposeError>, dones: Vec<Done>) {
+fn complete(result: Result<Reply, ProposeError>, dones: Vec<Done>) {
     let applied = result.and_then(|reply| reply.get::<AppliedEntry>().ok_or(ProposeError::Unknown));
     for (at, done) in dones.into_iter().enumerate() {
         done(applied.clone().map(|entry| (entry, at)));
@@ -170,7 +170,7 @@ impl Batch {
         is_alone || self.commands.len() >= ENTRY_COMMANDS_MAX || self.bytes >= entry_bytes_max() / 2
     }
 
-    fn is_worth_it(&self) -> bool {
+    fn is_worth_sending(&self) -> bool {
         let fill = probe::knob("propose.fill-commands", FILL_COMMANDS) as usize;
         self.commands.len() >= fill || self.bytes >= entry_bytes_max() / 4
     }

@@ -33,7 +33,7 @@ pub struct ReplyOptions {
 
 /// Sources of names for an answer.
 #[derive(Clone, Copy)]
-pub struct Words<'a> {
+pub struct NameSources<'a> {
     /// Name of the cluster.
     pub cluster: &'a str,
     /// Names of rules, limits and holds.
@@ -44,7 +44,7 @@ pub struct Words<'a> {
 
 /// Decision recorded in a leaf.
 pub fn decision_of(
-    words: Words<'_>,
+    words: NameSources<'_>,
     request_id: &str,
     leaf: &LeafV1,
     hash: &[u8; 32],
@@ -86,7 +86,7 @@ pub fn decision_of(
 
 /// Answer to a dry run, from the record that the decision would leave.
 pub fn dry_run_of(
-    Words { view, .. }: Words<'_>,
+    NameSources { view, .. }: NameSources<'_>,
     request_id: &str,
     foretold: &DecisionLeaf,
     explain: bool,
@@ -101,11 +101,11 @@ pub fn dry_run_of(
         verdict,
         would_allow: verdict.is_allowed(),
         barred: false,
-        reasons: foretold.reasons.iter().filter_map(|found| reason_words(view, foretold, *found)).collect(),
+        reasons: foretold.reasons.iter().filter_map(|found| reason_text(view, foretold, *found)).collect(),
         obligations: obligations(view, foretold),
         risk: risk(foretold, explain),
         agent: AgentSummary { state: AgentStatus::ALL[usize::from(foretold.status).min(3)], epoch: foretold.epoch },
-        quota: foretold.quota.iter().map(|quota| quota_words(view, quota)).collect(),
+        quota: foretold.quota.iter().map(|quota| quota_text(view, quota)).collect(),
         retry_after_ms: wait_ns.map(|wait_ns| wait_ns.div_ceil(1_000_000)),
         revision: revision(view, foretold),
     }
@@ -126,7 +126,7 @@ pub fn settlement_of(
         decision_id: DecisionId { log, leaf_index: ended.decision },
         state: EndV1::ALL[usize::from(ended.end).min(2)].as_str().to_owned(),
         quota: quota
-            .map(|(of, uncharged)| SettledQuota { quota: quota_words(view, of), uncharged: *uncharged })
+            .map(|(of, uncharged)| SettledQuota { quota: quota_text(view, of), uncharged: *uncharged })
             .collect(),
         settled_at_ns: leaf.now_ns,
         replayed,
@@ -207,10 +207,10 @@ fn ethics(taxonomy: &Taxonomy, recorded: &DecisionLeaf) -> Option<Ethics> {
 }
 
 /// Text for a reason. `None` if another part of the answer already contains it.
-fn reason_words(view: &ControlView, recorded: &DecisionLeaf, (kind, number): (u8, u64)) -> Option<Reason> {
+fn reason_text(view: &ControlView, recorded: &DecisionLeaf, (kind, number): (u8, u64)) -> Option<Reason> {
     let limit = || view.limit_name(LimitNumber(number as u32));
     let (code, detail) = match kind {
-        reason::POLICY => ("policy", policy_words(view, recorded)),
+        reason::POLICY => ("policy", policy_text(view, recorded)),
         reason::AGENT_STATE => {
             ("agent-state", format!("the agent is {}", AgentStatus::ALL[(number as usize).min(3)].as_str()))
         }
@@ -257,14 +257,14 @@ fn reason_words(view: &ControlView, recorded: &DecisionLeaf, (kind, number): (u8
             ("approvals-full", detail.to_owned())
         }
         reason::APPROVED => ("approved", format!("the approval of leaf {number} lifted policy's escalation")),
-        kind if (reason::UNAPPROVED..).contains(&kind) => unapproved_words(kind - reason::UNAPPROVED, number),
+        kind if (reason::UNAPPROVED..).contains(&kind) => unapproved_text(kind - reason::UNAPPROVED, number),
         other => ("other", format!("reason {other}, number {number}")),
     };
     Some(Reason { code: code.to_owned(), detail })
 }
 
 /// Reason why the approval named by the action does not count.
-fn unapproved_words(why: u8, named: u64) -> (&'static str, String) {
+fn unapproved_text(why: u8, named: u64) -> (&'static str, String) {
     let (code, words) = match Unapproved::ALL[usize::from(why).min(6)] {
         Unapproved::Unknown => ("approval-unknown", "is none of this agent's, or is forgotten"),
         Unapproved::Pending => ("approval-pending", "waits for a person"),
@@ -288,7 +288,7 @@ fn approval(log: LogId, leaf_index: u64, recorded: &DecisionLeaf) -> Option<Appr
     Some(ApprovalRef { id: DecisionId { log, leaf_index }, state: state.to_owned(), expires_at_ns })
 }
 
-fn policy_words(view: &ControlView, recorded: &DecisionLeaf) -> String {
+fn policy_text(view: &ControlView, recorded: &DecisionLeaf) -> String {
     let bundle = bundle_of(view, recorded);
     let words = recorded.rules.iter().map(|rule| match bundle.as_ref().and_then(|bundle| bundle.describe(*rule)) {
         Some(text) => text.sentence(),
@@ -298,7 +298,7 @@ fn policy_words(view: &ControlView, recorded: &DecisionLeaf) -> String {
     if words.is_empty() { "no policy permits it".to_owned() } else { words.join("; ") }
 }
 
-fn quota_words(view: &ControlView, quota: &nethical_audit::leaf::QuotaLeaf) -> QuotaState {
+fn quota_text(view: &ControlView, quota: &nethical_audit::leaf::QuotaLeaf) -> QuotaState {
     let spec = view.limit(LimitNumber(quota.limit));
     QuotaState {
         limit: view.limit_name(LimitNumber(quota.limit)),
@@ -331,7 +331,7 @@ mod tests {
                 (risk_now, vec![("rules before blending", 592), ("model score", 1_000)])
             );
             assert!(risk(&recorded, false).factors.is_empty());
-            let words = reason_words(&view, &recorded, (reason::BLENDED, number));
+            let words = reason_text(&view, &recorded, (reason::BLENDED, number));
             assert_eq!(words.as_ref().map(|reason| reason.code.as_str()), is_told.then_some("risk"));
             let detail = "the action's risk is 700: 592 by the rules, blended with 1000 by a model";
             assert!(words.is_none_or(|reason| reason.detail == detail));

@@ -78,7 +78,7 @@ pub async fn list(holds: Arc<Holds>, query: HoldQuery) -> Result<HoldList, Probl
     let agents: Vec<HeldAgentV1> =
         responses.into_values().flat_map(|response| response.held).take(limit + 1 - page.len()).collect();
     let more = page.len() + agents.len() > limit;
-    page.extend(shown(&holds, &view, &agents).await);
+    page.extend(hold_views(&holds, &view, &agents).await);
     page.truncate(limit);
     let place = |last: &HeldView| match (last.revision, last.decision_id) {
         (Some(revision), _) => Some(revision.to_string()),
@@ -155,7 +155,7 @@ impl HeldAgentsRequestV1 {
 }
 
 /// Adds the text of the records to held agents, as far as they can be decrypted.
-async fn shown(holds: &Arc<Holds>, view: &ControlView, held: &[HeldAgentV1]) -> Vec<HeldView> {
+async fn hold_views(holds: &Arc<Holds>, view: &ControlView, held: &[HeldAgentV1]) -> Vec<HeldView> {
     let records = held.iter().map(|held| record(holds, held.id));
     let records: Vec<Option<StoredRecord>> = join_all(records).await;
     let times: Vec<Option<u64>> = records.iter().map(|found| Some(found.as_ref()?.leaf.now_ns)).collect();

@@ -82,9 +82,9 @@ pub async fn check(holds: &Arc<Holds>, spec: &HoldSpec) -> Result<Option<String>
     };
     let any: Vec<Filter> = filters(holds, scope, tenant.as_deref());
     let asked: FuturesUnordered<_> = groups.into_iter().map(|group| query_group(holds, group, any.clone())).collect();
-    match first_word(asked).await {
+    match first_match(asked).await {
         MatchResult::Seen => Ok(None),
-        MatchResult::Never => nobody(holds, scope, tenant.as_deref()).await,
+        MatchResult::Never => refuse_unmatched(holds, scope, tenant.as_deref()).await,
         MatchResult::Unsure(groups) => {
             sometimes!(true, "a hold was placed although nobody could say whom it stops");
             Ok(Some(format!("{}, as far as is known: partitions {groups:?} could not say", never(scope))))
@@ -138,7 +138,7 @@ enum MatchResult {
 }
 
 /// Waits for the first match, or for all answers.
-async fn first_word(mut asked: impl Stream<Item = (u32, Option<bool>)> + Unpin) -> MatchResult {
+async fn first_match(mut asked: impl Stream<Item = (u32, Option<bool>)> + Unpin) -> MatchResult {
     let mut unsure = Vec::new();
     while let Some((group, answer)) = asked.next().await {
         match answer {
@@ -181,7 +181,11 @@ impl HasActedRequestV1 {
 
 /// Refuses an order that matches nobody, with similar names. An order on a tool is placed if no
 /// known name is similar: it is usually given before the first call. The answer says so.
-async fn nobody(holds: &Arc<Holds>, scope: &HoldScope, tenant: Option<&Tenant>) -> Result<Option<String>, Problem> {
+async fn refuse_unmatched(
+    holds: &Arc<Holds>,
+    scope: &HoldScope,
+    tenant: Option<&Tenant>,
+) -> Result<Option<String>, Problem> {
     let (name, part): (&str, fn(&Action) -> &str) = match scope {
         HoldScope::Agent { agent, .. } => (agent, |action| &action.agent),
         HoldScope::Cohort { cohort, .. } => (cohort, |action| &action.cohort),
@@ -244,7 +248,7 @@ mod tests {
     use super::*;
 
     async fn word(answers: &[(u32, Option<bool>)]) -> MatchResult {
-        first_word(futures::stream::iter(answers.to_vec())).await
+        first_match(futures::stream::iter(answers.to_vec())).await
     }
 
     #[tokio::test]

@@ -38,7 +38,7 @@ fn agreement(digest: BundleDigest, reports: &[NodeReportV1]) -> Agreement {
 
 fn listed(view: &ControlView) -> Vec<KeptPolicy> {
     let entry = |(digest, kept): (&BundleDigest, &StoredBundle)| {
-        let (state, since) = view.store().standing(digest);
+        let (state, since) = view.store().status(digest);
         let (rules, bytes) = (rule_count(&kept.text), kept.text.len());
         KeptPolicy { digest: hex::encode(digest), rules, bytes, state: state.to_owned(), since: since.0 }
     };

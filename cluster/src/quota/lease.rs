@@ -71,7 +71,7 @@ async fn fetch(
 ) -> Result<LeaseOutcome, Problem> {
     let (mut receiver, is_first) = leader_state.fetches.join(&request);
     if is_first {
-        quota.env.scope.spawn(fetch_and_tell(quota.clone(), leader_state.clone(), place_of(&request)));
+        quota.env.scope.spawn(fetch_and_notify(quota.clone(), leader_state.clone(), place_of(&request)));
     }
     let answer = receiver.wait_for(Option::is_some).await.map(|fetched| fetched.clone());
     answer.ok().flatten().unwrap_or_else(|| Err(unavailable("this leader ended")))
@@ -83,16 +83,17 @@ pub fn fetch_ahead(quota: &Arc<Quota>, leader_state: &Arc<LeaderState>, ahead: &
     for one in ahead {
         let request = leader_state.machine().lock().ledger.prefetch_request(one);
         if let Some(request) = request.filter(|request| leader_state.fetches.join_ahead(*request)) {
-            quota.env.scope.spawn(fetch_and_tell(quota.clone(), leader_state.clone(), place_of(&request)));
+            quota.env.scope.spawn(fetch_and_notify(quota.clone(), leader_state.clone(), place_of(&request)));
         }
     }
 }
 
 /// Sends requests until there are no more.
-async fn fetch_and_tell(quota: Arc<Quota>, leader_state: Arc<LeaderState>, lease_key: (LeaseKey, bool)) {
-    while let Some(PendingLeaseRequest { mut request, tell, is_ahead }) = leader_state.fetches.next(&lease_key) {
+async fn fetch_and_notify(quota: Arc<Quota>, leader_state: Arc<LeaderState>, lease_key: (LeaseKey, bool)) {
+    while let Some(PendingLeaseRequest { mut request, result_sender, is_ahead }) = leader_state.fetches.next(&lease_key)
+    {
         if is_ahead {
-            tell_ahead(
+            report_owed(
                 &quota,
                 &leader_state,
                 LeasePrefetchV1 { lease: request.lease, is_critical: request.is_critical },
@@ -104,13 +105,13 @@ async fn fetch_and_tell(quota: Arc<Quota>, leader_state: Arc<LeaderState>, lease
         request.counters = leader_state.machine().lock().ledger.share(&request.lease).counters;
         let fetched = fetch_once(&quota, &leader_state, request).await;
         sometimes!(fetched.is_err(), "a lease was not to be had");
-        tell.send_replace(Some(fetched));
+        result_sender.send_replace(Some(fetched));
     }
 }
 
 /// Reports the units now owed. Repeats this once if the share was reset meanwhile, because only
 /// then the debt can be reported.
-async fn tell_ahead(quota: &Arc<Quota>, leader_state: &Arc<LeaderState>, ahead: LeasePrefetchV1) {
+async fn report_owed(quota: &Arc<Quota>, leader_state: &Arc<LeaderState>, ahead: LeasePrefetchV1) {
     let now = || {
         let machine = leader_state.machine().lock();
         (machine.ledger.prefetch_request(&ahead), machine.ledger.share(&ahead.lease).counters)

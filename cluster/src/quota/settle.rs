@@ -60,7 +60,7 @@ async fn settle_here(
     };
     match same {
         true => Ok(settlement_of(cluster, &view, &leaf, &hash, ended, replayed)),
-        false => Err(ended_otherwise(&leaf, ended.end)),
+        false => Err(settle_conflict(&leaf, ended.end)),
     }
 }
 
@@ -112,7 +112,7 @@ fn settle_of(tenant: &Tenant, decided: &DecisionLeaf, request: &SettleRequestV1)
     Ok(SettleV1 { slot, tenant, decision, content, is_release, used })
 }
 
-fn ended_otherwise(leaf: &LeafV1, end: u8) -> Problem {
+fn settle_conflict(leaf: &LeafV1, end: u8) -> Problem {
     let at = leaf.leaf_index;
     match usize::from(end) == EndV1::Expired as usize {
         true => Problem::new(Code::ReservationExpired, format!("the reservation expired at leaf {at}")),

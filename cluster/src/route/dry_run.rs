@@ -21,9 +21,9 @@ use nethical_protocol::size::page_len;
 use crate::decide::actor::command::Builder;
 use crate::decide::actor::term::LeaderState;
 use crate::decide::apply::leaf;
-use crate::decide::reply::{Words, bundle_of, dry_run_of};
+use crate::decide::reply::{NameSources, bundle_of, dry_run_of};
 use crate::replicas::leaders::{call_leader, confirmed_local_leader};
-use crate::route::here::{agents_full, danger_of, tell_danger};
+use crate::route::here::{add_danger_reason, agents_full, danger_of};
 use crate::route::messages::{DryRunRequestV1, DryRunResponseV1};
 use crate::route::{Decider, GroupBatch, Router};
 
@@ -141,9 +141,9 @@ fn judge(router: &Router, leader_state: &LeaderState, action: &Action, now_ns: u
             Ok(decided) => {
                 let (cluster, taxonomy) = (&router.options.cluster, &router.prepared.taxonomy);
                 let foretold = leaf::decision(&asked, &decided);
-                let words = Words { cluster, view: &view, taxonomy };
+                let words = NameSources { cluster, view: &view, taxonomy };
                 let mut dry_run = dry_run_of(words, &action.request_id, &foretold, action.explain);
-                tell_danger(&mut dry_run.reasons, &foretold, danger_of(action));
+                add_danger_reason(&mut dry_run.reasons, &foretold, danger_of(action));
                 dry_run.barred = bundle_of(&view, &foretold).is_some_and(|bundle| bundle.bars(action, &foretold.rules));
                 return Ok(dry_run);
             }

@@ -25,7 +25,7 @@ use crate::decide::actor::ask::Settled;
 use crate::decide::actor::redact;
 use crate::decide::actor::term::LeaderState;
 use crate::decide::apply::AppliedEntry;
-use crate::decide::reply::{ReplyOptions, Words, decision_of};
+use crate::decide::reply::{NameSources, ReplyOptions, decision_of};
 use crate::quota::lease;
 use crate::route::Router;
 use crate::rules::view::Tenant;
@@ -116,7 +116,7 @@ async fn answer(
     pending: Pending,
     until: Duration,
 ) -> ItemAnswer {
-    let result = match see_through(router, leader_state, pending, until).await {
+    let result = match run_to_completion(router, leader_state, pending, until).await {
         Err(problem) => Err(problem),
         Ok(settled) => match settled {
             Some(Ok(Settled::Applied(entry, at, args_json))) => {
@@ -124,7 +124,7 @@ async fn answer(
                 applied(router, leader_state, &asked, (&entry, at), until).await.map(|mut decision| {
                     // A repeat has the same arguments, and so gets the same transform.
                     if let Some(tenant) = &asked.tenant {
-                        redact::oblige(&router.prepared.detectors, tenant, &args_json, &mut decision);
+                        redact::apply_obligations(&router.prepared.detectors, tenant, &args_json, &mut decision);
                     }
                     decision
                 })
@@ -148,7 +148,7 @@ type Awaited = Option<Result<Settled, oneshot::error::RecvError>>;
 
 /// Waits until an action is settled. If the group's shares of limits are too small, requests larger
 /// ones for all limits at once and submits the action again.
-async fn see_through(
+async fn run_to_completion(
     router: &Arc<Router>,
     leader_state: &Arc<LeaderState>,
     pending: Pending,
@@ -264,8 +264,8 @@ fn decision(
     let taxonomy = &router.prepared.taxonomy;
     let options = ReplyOptions { explain: asked.explain, replayed };
     let mut decision =
-        decision_of(Words { cluster, view: &view, taxonomy }, &asked.request_id, leaf, hash, recorded, options);
-    tell_danger(&mut decision.reasons, recorded, asked.danger.clone());
+        decision_of(NameSources { cluster, view: &view, taxonomy }, &asked.request_id, leaf, hash, recorded, options);
+    add_danger_reason(&mut decision.reasons, recorded, asked.danger.clone());
     Ok(decision)
 }
 
@@ -282,7 +282,7 @@ pub(super) fn danger_of(action: &Action) -> String {
 }
 
 /// Adds the danger to the reasons, unless the tenant has switched its detector off.
-pub(super) fn tell_danger(reasons: &mut Vec<Reason>, recorded: &DecisionLeaf, danger: String) {
+pub(super) fn add_danger_reason(reasons: &mut Vec<Reason>, recorded: &DecisionLeaf, danger: String) {
     let is_found = recorded.detections.iter().any(|(detector, _)| *detector == DANGEROUS);
     if is_found && !danger.is_empty() {
         reasons.push(Reason { code: "danger".to_owned(), detail: danger });

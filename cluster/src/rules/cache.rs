@@ -46,7 +46,7 @@ impl Rules {
 
     /// Applies a page of the rules, and returns the revision of the view in use. A snapshot of
     /// several pages replaces that view only once it is complete.
-    pub fn take_in(&self, page: &RulesPageV1) -> Result<ControlRevision, ViewError> {
+    pub fn apply_page(&self, page: &RulesPageV1) -> Result<ControlRevision, ViewError> {
         let mut loading = self.loading.lock();
         let current = self.view();
         if page.latest > current.revision() {
@@ -65,7 +65,7 @@ impl Rules {
 
     /// Fails if this node has not heard all of the cluster's rules lately, for example after its
     /// start.
-    pub fn check_heard(&self) -> Result<(), Problem> {
+    pub fn check_caught_up(&self) -> Result<(), Problem> {
         self.contact.check(self.view().revision(), self.env.clock.now())
     }
 
@@ -91,7 +91,7 @@ impl Rules {
     /// Problem for an unknown tenant. If this node may not have heard of it yet, the caller is
     /// asked to try again.
     pub fn no_tenant(&self, name: &str) -> Problem {
-        match self.check_heard() {
+        match self.check_caught_up() {
             Ok(()) => Problem::new(Code::UnknownTenant, format!("there is no tenant {name:?}")),
             Err(not_heard) => not_heard,
         }

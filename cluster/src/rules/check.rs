@@ -13,7 +13,7 @@ use nethical_protocol::ids::ControlRevision;
 use nethical_protocol::limits::{ERASURES_MAX, HOLDS_MAX, TENANTS_MAX, TOOL_PATTERNS_MAX};
 
 use super::{ControlState, ErasureV1, EventV1, RevisedEventV1, check_length, check_name, check_tenant, invalid};
-use crate::rules::tools::{TOOL_ALIASES_MAX, is_pattern, meant};
+use crate::rules::tools::{TOOL_ALIASES_MAX, alias_target, is_pattern};
 use crate::rules::{legal_holds, tenants, tools};
 
 pub(super) mod ending;
@@ -145,7 +145,7 @@ fn checked_aliases(asked: &BTreeMap<String, String>) -> Result<BTreeMap<String, 
             return Err(invalid(format!("the alias {alias:?} must be one name, and mean one tool")));
         }
     }
-    match aliases.values().find(|tool| meant(&aliases, tool).is_some()) {
+    match aliases.values().find(|tool| alias_target(&aliases, tool).is_some()) {
         Some(tool) => Err(invalid(format!("{tool:?} is an alias itself: name the tool that it means"))),
         None => Ok(aliases),
     }

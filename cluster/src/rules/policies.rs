@@ -115,7 +115,7 @@ impl Bundles {
 
     /// State of a bundle (`active`, `canary`, `shadow`, `previous` or `stored`) and the revision
     /// that set it. For `previous`, the revision that stored the bundle.
-    pub fn standing(&self, digest: &BundleDigest) -> (&'static str, ControlRevision) {
+    pub fn status(&self, digest: &BundleDigest) -> (&'static str, ControlRevision) {
         let stored = self.kept.get(digest).map_or(ControlRevision(0), |kept| kept.stored);
         match (self.active, self.canary, self.shadow) {
             (Some((active, since)), ..) if active == *digest => ("active", since),
@@ -170,7 +170,7 @@ impl Bundles {
         match self.is_needed(digest) {
             true => Err(super::invalid(format!(
                 "the bundle is needed ({}); only others are removed",
-                self.standing(digest).0
+                self.status(digest).0
             ))),
             false => Ok(()),
         }

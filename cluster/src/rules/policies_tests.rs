@@ -54,8 +54,8 @@ fn storing_puts_nothing_in_force_and_activation_is_one_revision() {
     assert_eq!(revision(submit(&mut state, ControlCommandV1::ActivateBundle { digest: digest(2) })), 3);
     let now = bundles(&state);
     assert_eq!((now.active(), now.previous()), (Some(digest(2)), Some(digest(1))));
-    assert_eq!(now.standing(&digest(2)), ("active", ControlRevision(3)));
-    assert_eq!(now.standing(&digest(1)), ("previous", ControlRevision(1)));
+    assert_eq!(now.status(&digest(2)), ("active", ControlRevision(3)));
+    assert_eq!(now.status(&digest(1)), ("previous", ControlRevision(1)));
     assert_eq!(
         submit(&mut state, ControlCommandV1::ActivateBundle { digest: digest(2) }),
         Changed::Unchanged(ControlRevision(3))
@@ -130,7 +130,7 @@ fn a_shadow_is_another_bundle_and_ends_when_it_is_put_in_force() {
     submit(&mut state, store(2, 10));
     assert_eq!(revision(submit(&mut state, shadow(Some(digest(2))))), 3);
     assert_eq!(submit(&mut state, shadow(Some(digest(2)))), Changed::Unchanged(ControlRevision(3)));
-    assert_eq!(bundles(&state).standing(&digest(2)), ("shadow", ControlRevision(3)));
+    assert_eq!(bundles(&state).status(&digest(2)), ("shadow", ControlRevision(3)));
     assert_eq!(
         code(submit(&mut state, ControlCommandV1::RemoveBundle { digest: digest(2) })),
         Some(Code::InvalidControl)
@@ -161,7 +161,7 @@ fn a_canary_stands_beside_the_bundle_in_force_until_it_is_promoted_ended_or_pass
     assert_eq!(submit(&mut state, canary(2, 10)), Changed::Unchanged(ControlRevision(4)));
     assert_eq!(revision(submit(&mut state, canary(2, 50))), 5);
     let now = bundles(&state);
-    assert_eq!((now.active(), now.standing(&digest(2))), (Some(digest(1)), ("canary", ControlRevision(5))));
+    assert_eq!((now.active(), now.status(&digest(2))), (Some(digest(1)), ("canary", ControlRevision(5))));
     assert_eq!(
         code(submit(&mut state, ControlCommandV1::RemoveBundle { digest: digest(2) })),
         Some(Code::InvalidControl)

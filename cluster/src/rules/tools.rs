@@ -16,7 +16,7 @@ use nethical_protocol::ids::KeyedId;
 pub(super) const TOOL_ALIASES_MAX: usize = 256;
 
 /// The tool that a name means, if it is an alias in any spelling.
-pub(super) fn meant<'a>(aliases: &'a BTreeMap<String, String>, name: &str) -> Option<&'a String> {
+pub(super) fn alias_target<'a>(aliases: &'a BTreeMap<String, String>, name: &str) -> Option<&'a String> {
     aliases.get(&names::with_server(name)).or_else(|| aliases.get(&names::canonical(name)))
 }
 

@@ -60,7 +60,7 @@ pub struct ControlView {
     quarantine: quarantine::Sets,
     policy_rev: ControlRevision,
     /// Formerly and currently active bundles, by the revision that activated them.
-    bundles: BTreeMap<ControlRevision, InForce>,
+    bundles: BTreeMap<ControlRevision, ActiveBundles>,
     store: Bundles,
     /// Stored bundles that were parsed, by digest. Each is parsed once, however often it is
     /// activated.
@@ -101,7 +101,7 @@ impl HeldScope {
 
 /// Bundles that decide under one policy revision.
 #[derive(Clone)]
-struct InForce {
+struct ActiveBundles {
     active: Arc<Bundle>,
     canary: Option<Arc<Bundle>>,
 }
@@ -167,12 +167,12 @@ impl ControlView {
             EventV1::Limit { .. } | EventV1::LimitRemoved { .. } => self.fold_limit(&event.event),
             EventV1::Policy { digest, .. } | EventV1::PolicyActivated { digest } => {
                 self.store.fold(event);
-                self.put_in_force(event.revision, digest, prepared).map_err(refuse)?;
+                self.activate_bundle(event.revision, digest, prepared).map_err(refuse)?;
             }
             EventV1::CanarySet { .. } | EventV1::CanaryEnded => {
                 self.store.fold(event);
                 let active = self.store.active().unwrap_or_default();
-                self.put_in_force(event.revision, &active, prepared).map_err(refuse)?;
+                self.activate_bundle(event.revision, &active, prepared).map_err(refuse)?;
             }
             EventV1::BundleStored { .. } => self.store.fold(event),
             EventV1::BundleRemoved { digest } => {
@@ -181,7 +181,7 @@ impl ControlView {
             }
             EventV1::PolicyShadowed { .. } => {
                 self.store.fold(event);
-                self.cast_shadow(prepared);
+                self.set_shadow(prepared);
             }
             EventV1::Hold { .. } | EventV1::HoldVoiced { .. } | EventV1::HoldLifted { .. } => self.fold_hold(event),
             EventV1::Quarantine(_) => self.quarantine.fold(&event.event),
@@ -268,23 +268,23 @@ impl ControlView {
 
     /// Activates a stored bundle, beside the current canary. A bundle without text was removed
     /// later, so a later revision replaces it anyway.
-    fn put_in_force(&mut self, at: ControlRevision, digest: &[u8; 32], prepared: &Prepared) -> Result<(), String> {
+    fn activate_bundle(&mut self, at: ControlRevision, digest: &[u8; 32], prepared: &Prepared) -> Result<(), String> {
         self.policy_rev = at;
         let canary = self.store.canary().map(|(canary, _)| canary.digest);
         let candidate = canary.map(|digest| self.parsed(&digest, prepared)).transpose()?.flatten();
         if let Some(active) = self.parsed(digest, prepared)?.filter(|_| candidate.is_some() == canary.is_some()) {
-            self.bundles.insert(at, InForce { active, canary: candidate });
+            self.bundles.insert(at, ActiveBundles { active, canary: candidate });
         }
         while self.bundles.len() > BUNDLES_KEPT_MAX {
             self.bundles.pop_first();
         }
-        self.cast_shadow(prepared);
+        self.set_shadow(prepared);
         Ok(())
     }
 
     /// Sets the shadow policy. If this release cannot parse the candidate, it is not evaluated
     /// here, but the view still accepts further events.
-    fn cast_shadow(&mut self, prepared: &Prepared) {
+    fn set_shadow(&mut self, prepared: &Prepared) {
         let digest = self.store.shadow();
         self.shadow = digest.and_then(|digest| self.parsed(&digest, prepared).ok().flatten());
     }

@@ -69,7 +69,7 @@ pub async fn export(stats: Arc<Stats>, decider: Decider, query: AggregateQuery) 
     }
     let counts = match noise {
         None => counts.into_iter().map(|count| i64::try_from(count).unwrap_or(i64::MAX)).collect(),
-        Some(noise) => blurred(&tenant, &decision.audit.leaf_hash, &bound, &counts, noise),
+        Some(noise) => add_noise(&tenant, &decision.audit.leaf_hash, &bound, &counts, noise),
     };
     let cells = count::cells(query.by, &named).into_iter().zip(counts);
     Ok(AggregateResult::Exported(Box::new(AggregateView {
@@ -217,7 +217,7 @@ fn action_of(tenant: &Tenant, query: &AggregateQuery, named: &[String], counts: 
 /// leaf and the charged content. Any node can therefore repeat the same answer; two different
 /// answers for one charge would halve the noise. The owner of the key can remove the noise, but can
 /// also read the whole audit trail.
-fn blurred(
+fn add_noise(
     tenant: &Tenant,
     leaf_hash: &str,
     bound: &str,

@@ -51,7 +51,7 @@ pub async fn list(stats: Arc<Stats>, query: AlarmQuery) -> Result<AlarmList, Pro
     let reported =
         answers.into_iter().flat_map(|(node, answer)| answer.alarms.into_iter().map(move |alarm| (node, alarm)));
     let reported = reported.filter(|(_, alarm)| only.is_none_or(|tenant| tenant == alarm.tenant));
-    let reported = reported.map(|(node, alarm)| shown(tenant_name(alarm.tenant), node, alarm)).collect();
+    let reported = reported.map(|(node, alarm)| alarm_view(tenant_name(alarm.tenant), node, alarm)).collect();
     let mut alarms = merged(reported);
     name_agents(&stats, &mut alarms).await;
     Ok(AlarmList { alarms, awaiting })
@@ -70,7 +70,7 @@ async fn name_agents(stats: &Arc<Stats>, alarms: &mut [AlarmView]) {
     }
 }
 
-fn shown(tenant: String, node: u64, alarm: Alarm) -> AlarmView {
+fn alarm_view(tenant: String, node: u64, alarm: Alarm) -> AlarmView {
     AlarmView {
         tenant,
         pattern: alarm.pattern.as_str().to_owned(),
@@ -159,7 +159,7 @@ mod tests {
         let read =
             AlarmsResponseV1::from_bytes(&AlarmsResponseV1 { alarms: vec![sent.clone()] }.to_bytes()).expect("reads");
         assert_eq!(read.alarms, std::slice::from_ref(&sent));
-        shown("airline".to_owned(), node, sent)
+        alarm_view("airline".to_owned(), node, sent)
     }
 
     #[test]

@@ -53,13 +53,13 @@ pub async fn report(stats: Arc<Stats>, query: ScoreQuery) -> Result<ScoreReport,
         sums.iter_mut().zip(&counted.tallies).for_each(|(sum, tally)| sum.add(tally));
     }
     let nodes = answers.into_keys().collect();
-    let scorers = SCORERS.into_iter().zip(&sums).map(|(scorer, tally)| shown(scorer, tally)).collect();
+    let scorers = SCORERS.into_iter().zip(&sums).map(|(scorer, tally)| scorer_view(scorer, tally)).collect();
     let model_blending = tenant.map(|tenant| tenant.model_blending());
     Ok(ScoreReport { tenant: query.tenant, model_blending, scorers, nodes, awaiting })
 }
 
-fn shown(scorer: &str, tally: &Tally) -> ScorerView {
-    let checks: Vec<CheckView> = tally.gate().into_iter().map(shown_check).collect();
+fn scorer_view(scorer: &str, tally: &Tally) -> ScorerView {
+    let checks: Vec<CheckView> = tally.gate().into_iter().map(check_view).collect();
     let bin = |(from, bin): (u16, &Bin)| BinView {
         from,
         samples: bin.samples,
@@ -73,20 +73,20 @@ fn shown(scorer: &str, tally: &Tally) -> ScorerView {
         agreement_permille: tally.agreement_permille(),
         gray_samples: tally.gray,
         confidence: (scorer == SCORERS[0]).then(|| tally.confidence_mean()),
-        confusion: shown_confusion(tally.confusion),
-        baseline: shown_confusion(tally.baseline),
+        confusion: confusion_view(tally.confusion),
+        baseline: confusion_view(tally.baseline),
         calibration: (0..).step_by(200).zip(&tally.bins).map(bin).collect(),
         calibration_error_permille: tally.calibration_error_permille(),
         promotion: PromotionView { passes: checks.iter().all(|check| check.holds), checks },
     }
 }
 
-fn shown_confusion(of: Confusion) -> ConfusionView {
+fn confusion_view(of: Confusion) -> ConfusionView {
     let Confusion { true_positives, false_positives, false_negatives, true_negatives } = of;
     ConfusionView { true_positives, false_positives, false_negatives, true_negatives }
 }
 
-fn shown_check(Check { name, holds, found, bound }: Check) -> CheckView {
+fn check_view(Check { name, holds, found, bound }: Check) -> CheckView {
     let detail = match name {
         "false-positives" => format!("{found} ‰ of negatives, the rules' score {bound} ‰; at most 50 ‰ apart"),
         "true-positives" => format!("{found}, the rules' score {bound}; more are needed"),
@@ -107,7 +107,7 @@ mod tests {
         for _ in 0..3 {
             tally.note(900, 0, Truth { rule: 500, refused: true });
         }
-        let view = shown("client", &tally);
+        let view = scorer_view("client", &tally);
         let rows: Vec<(&str, bool)> = view.promotion.checks.iter().map(|check| (&*check.name, check.holds)).collect();
         assert_eq!(rows, [("false-positives", true), ("true-positives", true), ("gray-samples", false)]);
         assert!(!view.promotion.passes && view.confidence.is_none());

@@ -18,7 +18,7 @@ const TERM: Duration = Duration::from_secs(120);
 /// Time after the start of slowing in which a sender shows a pace of its own.
 const TRIAL: Duration = Duration::from_secs(1);
 /// Time for which such a sender is not slowed again.
-const SPARED: Duration = Duration::from_secs(10);
+const EXEMPT_FOR: Duration = Duration::from_secs(10);
 /// Number of rounds over which the usual rate is averaged.
 const USUAL_ROUNDS: u64 = 64;
 /// Lowest rate of a flood, as weight a second.
@@ -26,7 +26,7 @@ const RATE_MIN: u64 = 50;
 
 /// The cluster around a tenant in one round.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Around<'a> {
+pub(super) struct ClusterLoad<'a> {
     pub(super) is_saturated: bool,
     /// Report of a node that the tenant floods.
     pub(super) flood: Option<&'a FloodV1>,
@@ -72,7 +72,7 @@ pub(super) struct Load {
     /// Rate of a slowed tenant, and the time since when it is slowed.
     slowed: Option<(u64, Duration)>,
     stays_until: Duration,
-    spared_until: Duration,
+    exempt_until: Duration,
 }
 
 impl Load {
@@ -103,27 +103,27 @@ impl Load {
         (self.answered, self.area, self.peak) = (0, 0, self.open.0);
     }
 
-    pub(super) fn judge(&mut self, around: Around<'_>, percent: u64, now: Duration) {
+    pub(super) fn judge(&mut self, around: ClusterLoad<'_>, percent: u64, now: Duration) {
         let slowed_for = Duration::from_millis(around.flood.map_or(0, |flood| flood.slowed_ms.into()));
-        if let Some(flood) = around.flood.filter(|_| !self.floods() && now >= self.spared_until) {
+        if let Some(flood) = around.flood.filter(|_| !self.floods() && now >= self.exempt_until) {
             self.surge = Surge { rounds: ROUNDS, rate: flood.rate.into(), peak: self.last.peak.max(self.surge.peak) };
         }
         self.follow(around, now);
         let rate = (self.surge.rate * percent / 100).max(self.usual * 3 / 2 / USUAL_ROUNDS).max(RATE_MIN);
-        let is_slowed = self.floods() && around.has_neighbours && now >= self.spared_until && percent < 100;
+        let is_slowed = self.floods() && around.has_neighbours && now >= self.exempt_until && percent < 100;
         self.slowed = is_slowed.then(|| self.slowed.unwrap_or((rate, now.saturating_sub(slowed_for))));
     }
 
     /// Lets the last round lengthen the surge, or end it.
-    fn follow(&mut self, around: Around<'_>, now: Duration) {
+    fn follow(&mut self, around: ClusterLoad<'_>, now: Duration) {
         // A neighbour's actions pile up behind a flood, but stay far fewer than the flood's.
         let saturates = around.is_saturated && self.last.mean >= around.heaviest / 4;
         let presses = self.last.mean >= HEAVY && (saturates || self.slowed.is_some());
         self.calm = if presses { 0 } else { self.calm.saturating_add(1) };
         let lasts = self.calm < ROUNDS || around.flood.is_some();
         match self.slowed {
-            Some((_, since)) if now - since < TRIAL && self.has_own_pace() => self.acquit(now + SPARED),
-            Some((_, since)) if now - since >= TERM => self.acquit(now + ROUND * ROUNDS),
+            Some((_, since)) if now - since < TRIAL && self.is_open_loop() => self.exempt(now + EXEMPT_FOR),
+            Some((_, since)) if now - since >= TERM => self.exempt(now + ROUND * ROUNDS),
             Some(_) if lasts => {}
             None if presses => self.surge.add(self.last),
             None if lasts && self.surge.rounds > 0 => {}
@@ -133,12 +133,12 @@ impl Load {
 
     /// True if the cluster kept up with the sender, and actions pile up now that it is slowed. A
     /// sender at full speed had all its actions open before, and waits for their answers.
-    fn has_own_pace(&self) -> bool {
+    fn is_open_loop(&self) -> bool {
         self.surge.peak < self.surge.rate / 4 && self.last.peak > 2 * self.surge.peak
     }
 
-    fn acquit(&mut self, until: Duration) {
-        (self.surge, self.slowed, self.spared_until) = (Surge::default(), None, until);
+    fn exempt(&mut self, until: Duration) {
+        (self.surge, self.slowed, self.exempt_until) = (Surge::default(), None, until);
     }
 
     fn rest(&mut self) {

@@ -5,12 +5,13 @@ use super::*;
 struct Fixture {
     floods: Floods,
     now: Duration,
-    other: CrowdV1,
+    other: LoadReportV1,
 }
 
 impl Fixture {
     fn beside(modest: &[&str]) -> Self {
-        let other = CrowdV1 { modest: modest.iter().map(|name| (*name).to_owned()).collect(), ..CrowdV1::default() };
+        let other =
+            LoadReportV1 { modest: modest.iter().map(|name| (*name).to_owned()).collect(), ..LoadReportV1::default() };
         Self { floods: Floods::default(), now: Duration::ZERO, other }
     }
 
@@ -26,7 +27,7 @@ impl Fixture {
                 self.floods.close(&tenant, open, open, self.now);
             }
             self.floods.measure(since, self.now, is_saturated);
-            self.floods.judge(&[self.floods.crowd(self.now), self.other.clone()], 10, self.now);
+            self.floods.judge(&[self.floods.load_report(self.now), self.other.clone()], 10, self.now);
         }
         self.floods.rate(&tenant)
     }
@@ -59,7 +60,7 @@ fn a_tenant_behind_a_greater_flood_stays_a_neighbour() {
     let mut server = Fixture::beside(&["shop"]);
     server.other.heaviest = 1_000;
     assert_eq!(server.run(40, FULL, true), None);
-    assert_eq!(server.floods.crowd(server.now).modest, ["bulk"]);
+    assert_eq!(server.floods.load_report(server.now).modest, ["bulk"]);
 }
 
 #[test]
@@ -82,7 +83,7 @@ fn a_flood_at_another_listener_is_slowed_here_too() {
     let mut server = Fixture::beside(&["shop"]);
     server.other.floods = vec![FloodV1 { tenant: "bulk".to_owned(), rate: 3_000, slowed_ms: 0 }];
     assert_eq!(server.run(40, (1, 40), false), Some(300));
-    assert_eq!(server.floods.crowd(server.now).floods, [], "two nodes would keep each other's judgement alive");
+    assert_eq!(server.floods.load_report(server.now).floods, [], "two nodes would keep each other's judgement alive");
     server.other.floods.clear();
     assert_eq!(server.run(1, (1, 40), false), None);
 }

@@ -42,7 +42,7 @@ const NANOS: u64 = 1_000_000_000;
 /// `control-stale` if this node may not have heard that its keys are retired. Otherwise fails like
 /// [`announced`].
 pub async fn at_least(proofs: &Arc<Proofs>, store: &Arc<AuditStore>, size: u64) -> Result<Announced, Problem> {
-    proofs.signer.rules.check_heard()?;
+    proofs.signer.rules.check_caught_up()?;
     let is_witnessed = store.log().group == GroupId::CONTROL;
     let (now, end) = (proofs.env.clock.now(), store.trail.end());
     let by = signing::in_force(&proofs.signer);

@@ -19,7 +19,7 @@ use nethical_protocol::json::Json;
 
 use crate::audit::reader::AuditReader;
 use crate::audit::reader::open_body::{self, Opened};
-use crate::decide::reply::{ReplyOptions, Words, decision_of};
+use crate::decide::reply::{NameSources, ReplyOptions, decision_of};
 use crate::rules::view::ControlView;
 
 pub use nethical_audit::leaf::codec::KINDS;
@@ -124,7 +124,7 @@ fn decision_in(
     };
     let options = ReplyOptions { explain: true, replayed: false };
     let (cluster, taxonomy) = (&reader.options.cluster, &reader.prepared.taxonomy);
-    Some(decision_of(Words { cluster, view, taxonomy }, request_id, leaf, hash, found, options))
+    Some(decision_of(NameSources { cluster, view, taxonomy }, request_id, leaf, hash, found, options))
 }
 
 pub(crate) fn internal(error: impl std::fmt::Display) -> Problem {

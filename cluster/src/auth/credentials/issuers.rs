@@ -16,7 +16,7 @@ use crate::auth::tokens::jwt;
 const KEYS_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The caller that a credential proves. Waits a moment if its issuer is being asked for keys.
-pub async fn identify_soon(auth: &Auth, proof: &Proof) -> Result<Caller, Problem> {
+pub async fn identify_or_wait(auth: &Auth, proof: &Proof) -> Result<Caller, Problem> {
     let clock = &auth.env.clock;
     let until = clock.now() + KEYS_TIMEOUT;
     loop {

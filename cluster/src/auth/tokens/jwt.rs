@@ -152,7 +152,7 @@ impl Claimed {
     }
 
     /// True if the token is signed in a way that can count.
-    pub fn is_signed_well(&self) -> bool {
+    pub fn has_supported_signature(&self) -> bool {
         matches!(self.algorithm, Algorithm::RS256 | Algorithm::ES256 | Algorithm::EdDSA)
     }
 }
@@ -171,7 +171,8 @@ pub fn check(token: &str, key: &Key, issuer: &IssuerSpec) -> Result<Claims, Stri
     let client = Some(&issuer.client_id).filter(|client| !client.is_empty());
     asked.set_audience(&issuer.audience.iter().chain(client).collect::<Vec<_>>());
     asked.validate_exp = false;
-    let read = jsonwebtoken::decode::<Claims>(token, &key.key, &asked).map_err(|error| told(&error, issuer))?;
+    let read =
+        jsonwebtoken::decode::<Claims>(token, &key.key, &asked).map_err(|error| describe_error(&error, issuer))?;
     let kind = read.header.typ.as_deref().unwrap_or(TYPES[0]).to_ascii_lowercase();
     match TYPES.contains(&kind.as_str()) {
         true => Ok(read.claims),
@@ -179,7 +180,7 @@ pub fn check(token: &str, key: &Key, issuer: &IssuerSpec) -> Result<Claims, Stri
     }
 }
 
-fn told(error: &Error, issuer: &IssuerSpec) -> String {
+fn describe_error(error: &Error, issuer: &IssuerSpec) -> String {
     match error.kind() {
         ErrorKind::InvalidSignature => "the token's signature is wrong".to_owned(),
         ErrorKind::InvalidAudience => {

@@ -32,10 +32,10 @@ use nethical_protocol::{buggify, probe};
 use crate::decide::actor::ask::ActionRequest;
 use crate::decide::actor::content::{common_digest, request_key};
 use crate::decide::actor::redact;
-use crate::decide::actor::seal::{BodyEncryptor, Sealed};
+use crate::decide::actor::seal::{BodyEncryptor, EncryptedBody};
 use crate::decide::actor::term::LeaderState;
 use crate::decide::observers::canary::Judged;
-use crate::decide::observers::scores::Foreseen;
+use crate::decide::observers::scores::ScorerInput;
 use crate::decide::observers::shadow_policy::{self, Pair};
 use crate::rules::tools::ToolMatcher;
 use crate::rules::view::{ControlView, Tenant};
@@ -78,16 +78,16 @@ impl Builder {
         let Evaluated { mut decide, analysis, seen, policy, candidate, model, person } =
             self.evaluate(leader_state, tenant, action)?;
         let (evaluation, facts) = (&decide.evaluation, AgentFacts::from(&seen));
-        let foreseen = Some(foreseen(leader_state, tenant, &decide.actor, model, evaluation));
+        let scorer_input = Some(scorer_input(leader_state, tenant, &decide.actor, model, evaluation));
         let shadow = candidate.map(|named| {
-            shadow_policy::cast(&named, &input(action, &analysis, evaluation, facts, &seen.bands_for(&named)))
+            shadow_policy::shadow_verdict(&named, &input(action, &analysis, evaluation, facts, &seen.bands_for(&named)))
         });
         let counted =
-            Observations { foreseen, ..Observations::of(&policy, decide.by_canary, evaluation, shadow.as_ref()) };
+            Observations { scorer_input, ..Observations::of(&policy, decide.by_canary, evaluation, shadow.as_ref()) };
         let detectors = &leader_state.context().prepared.detectors;
-        let plaintext = sealed_words(detectors, tenant, (action, analysis), evaluation, seen, shadow);
+        let plaintext = body_plaintext(detectors, tenant, (action, analysis), evaluation, seen, shadow);
         let person = person.map(|name| self.id(tenant, "person", &name));
-        let Sealed { bytes, commitment, sealing } =
+        let EncryptedBody { bytes, commitment, sealing } =
             self.encryptor.seal(leader_state, &decide.actor, person, &plaintext)?;
         (decide.body_commitment, decide.sealing, decide.has_asked) = (commitment, Some(sealing), request.has_asked);
         Ok((CommandV1 { header: HeaderV1::Decide(decide), body: bytes }, counted))
@@ -253,29 +253,33 @@ pub struct Observations {
     /// Verdict of the deciding bundle, if there is a canary.
     pub canary: Option<Judged>,
     /// Data for the scorers.
-    pub foreseen: Option<Foreseen>,
+    pub scorer_input: Option<ScorerInput>,
 }
 
 impl Observations {
     fn of(policy: &PolicyInForce, by_canary: bool, found: &EvaluationV1, shadow: Option<&ShadowV1>) -> Self {
         let (active, verdict) = (policy.digest, found.verdict.0);
         let canary = policy.canary.map(|canary| Judged { active, canary: canary.digest, by_canary, verdict });
-        let pair = |cast: &ShadowV1| Pair { digest: cast.digest, enforced: verdict, shadow: cast.verdict };
-        Self { shadow: shadow.map(pair), canary, foreseen: None }
+        let pair = |shadow_verdict: &ShadowV1| Pair {
+            digest: shadow_verdict.digest,
+            enforced: verdict,
+            shadow: shadow_verdict.verdict,
+        };
+        Self { shadow: shadow.map(pair), canary, scorer_input: None }
     }
 }
 
 /// Data for the scorers, used after the action is decided.
-fn foreseen(
+fn scorer_input(
     leader_state: &LeaderState,
     tenant: &Tenant,
     actor: &ActorKeys,
     model: Option<u16>,
     evaluation: &EvaluationV1,
-) -> Foreseen {
+) -> ScorerInput {
     let now_ns = leader_state.context().env.clock.wall_ns();
     let past = leader_state.machine().lock().ledger.past(actor, now_ns);
-    Foreseen::of((tenant.id, tenant.model_blending()), model, past, evaluation)
+    ScorerInput::of((tenant.id, tenant.model_blending()), model, past, evaluation)
 }
 
 /// Finds the remaining capacity for an action: maps the names of the tenant's limits to the
@@ -313,7 +317,7 @@ fn count_memo(remembered: bool) {
 }
 
 /// Plaintext of a decision's body. Contains everything needed to evaluate the action again.
-fn sealed_words(
+fn body_plaintext(
     detectors: &Detectors,
     tenant: &Tenant,
     (action, analysis): (&Action, Analysis<'_>),

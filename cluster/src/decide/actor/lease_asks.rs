@@ -30,7 +30,7 @@ type Fetched = Option<Result<LeaseOutcome, Problem>>;
 /// answer.
 pub(crate) struct PendingLeaseRequest {
     pub(crate) request: LeaseDemandV1,
-    pub(crate) tell: watch::Sender<Fetched>,
+    pub(crate) result_sender: watch::Sender<Fetched>,
     /// True if no action waits for it. Its purpose is only to report usage and need early.
     pub(crate) is_ahead: bool,
 }
@@ -42,7 +42,7 @@ pub struct Fetches {
     /// Leases with a request under way, each with its next request. An action that comes too late
     /// for the current request joins the next one: the current one did not include its need, and
     /// its result belongs to those who joined it.
-    under_way: Mutex<BTreeMap<(LeaseKey, bool), Option<PendingLeaseRequest>>>,
+    in_flight: Mutex<BTreeMap<(LeaseKey, bool), Option<PendingLeaseRequest>>>,
     drained: Mutex<BTreeMap<(LeaseKey, bool), Duration>>,
 }
 
@@ -55,41 +55,45 @@ impl Fetches {
     /// Joins the next request for a lease. Returns true if none was under way; the caller must then
     /// send it.
     pub(crate) fn join(&self, request: &LeaseDemandV1) -> (watch::Receiver<Fetched>, bool) {
-        let mut under_way = self.under_way.lock();
-        let is_first = !under_way.contains_key(&place_of(request));
-        let next = under_way.entry(place_of(request)).or_default();
+        let mut in_flight = self.in_flight.lock();
+        let is_first = !in_flight.contains_key(&place_of(request));
+        let next = in_flight.entry(place_of(request)).or_default();
         if let Some(pending) = next {
             if std::mem::take(&mut pending.is_ahead) {
                 pending.request = *request
             } else {
                 pending.request.join(request)
             }
-            return (pending.tell.subscribe(), is_first);
+            return (pending.result_sender.subscribe(), is_first);
         }
-        let (tell, receiver) = watch::channel(None);
-        *next = Some(PendingLeaseRequest { request: *request, tell, is_ahead: false });
+        let (result_sender, receiver) = watch::channel(None);
+        *next = Some(PendingLeaseRequest { request: *request, result_sender, is_ahead: false });
         (receiver, is_first)
     }
 
     /// Requests a lease in advance, without waiting. Returns true if the caller must send it, like
     /// [`Fetches::join`].
     pub(crate) fn join_ahead(&self, request: LeaseDemandV1) -> bool {
-        let mut under_way = self.under_way.lock();
-        let is_first = !under_way.contains_key(&place_of(&request));
-        if is_first && under_way.len() >= LEASE_PREFETCHES_MAX {
+        let mut in_flight = self.in_flight.lock();
+        let is_first = !in_flight.contains_key(&place_of(&request));
+        if is_first && in_flight.len() >= LEASE_PREFETCHES_MAX {
             return false;
         }
-        let next = under_way.entry(place_of(&request)).or_default();
-        next.get_or_insert_with(|| PendingLeaseRequest { request, tell: watch::channel(None).0, is_ahead: true });
+        let next = in_flight.entry(place_of(&request)).or_default();
+        next.get_or_insert_with(|| PendingLeaseRequest {
+            request,
+            result_sender: watch::channel(None).0,
+            is_ahead: true,
+        });
         is_first
     }
 
     /// Next request to send. If there is none, the lease counts as not under way.
     pub(crate) fn next(&self, lease_key: &(LeaseKey, bool)) -> Option<PendingLeaseRequest> {
-        let mut under_way = self.under_way.lock();
-        let next = under_way.get_mut(lease_key).and_then(Option::take);
+        let mut in_flight = self.in_flight.lock();
+        let next = in_flight.get_mut(lease_key).and_then(Option::take);
         if next.is_none() {
-            under_way.remove(lease_key);
+            in_flight.remove(lease_key);
         }
         next
     }

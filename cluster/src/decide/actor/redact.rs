@@ -37,7 +37,7 @@ pub fn stored(
 
 /// Adds redacted arguments to the decision if the action may proceed and an obligation requires
 /// them. Of several obligations, the strictest policy and the least revealing mode apply.
-pub fn oblige(detectors: &Detectors, tenant: &Tenant, args_json: &str, decision: &mut Decision) {
+pub fn apply_obligations(detectors: &Detectors, tenant: &Tenant, args_json: &str, decision: &mut Decision) {
     let asked = decision.obligations.iter().filter_map(|found| obligation(&found.id)?.ok());
     let Some((policy, mode)) = asked.reduce(|one, other| (one.0.max(other.0), one.1.max(other.1))) else { return };
     if decision.allowed {

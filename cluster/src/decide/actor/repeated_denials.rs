@@ -23,7 +23,7 @@ use nethical_protocol::sometimes;
 
 /// Maximum time for answering from memory, whatever Retry-After says. Settlements can free amounts
 /// sooner than time does.
-const STANDS: Duration = Duration::from_secs(1);
+const DENIAL_TTL: Duration = Duration::from_secs(1);
 /// Maximum number of remembered denials per agent.
 const DENIALS_MAX: usize = 4;
 
@@ -43,7 +43,7 @@ struct Denial {
     /// Number of consecutive decisions with this result.
     times: u32,
     /// Monotonic time until which the denial is valid, and time from which a retry makes sense.
-    stands_until: Duration,
+    valid_until: Duration,
     retry_at: Duration,
 }
 
@@ -64,9 +64,9 @@ impl Denials {
         }
         let basis = Basis { policy_rev: decision.policy_rev, control_rev: decision.control_rev, agent_version };
         let wait = Duration::from_nanos(decision.retry_after_ns);
-        let (stands_until, retry_at) = (asked + wait.min(STANDS), asked + wait);
+        let (valid_until, retry_at) = (asked + wait.min(DENIAL_TTL), asked + wait);
         let content = decision.request_content;
-        denials.push(Denial { content, id, basis, times: times.saturating_add(1), stands_until, retry_at });
+        denials.push(Denial { content, id, basis, times: times.saturating_add(1), valid_until, retry_at });
         if denials.len() > DENIALS_MAX {
             denials.remove(0);
         }
@@ -79,7 +79,7 @@ impl Denials {
 
     /// Denial that the action would repeat. `None` if it is no longer valid or if the log has seen
     /// this request before.
-    pub fn stands(
+    pub fn lookup(
         &self,
         ledger: &Ledger,
         actor: &ActorKeys,
@@ -93,8 +93,9 @@ impl Denials {
             control_rev: ledger.control_revision().0,
             agent_version: ledger.agent_version(actor),
         };
-        let stands = denial.times >= DENIALS_BEFORE_CACHING && now < denial.stands_until && denial.basis == basis;
-        (stands && !ledger.is_decided(actor.tenant, request)).then(|| (denial.id, denial.retry_at.saturating_sub(now)))
+        let is_valid = denial.times >= DENIALS_BEFORE_CACHING && now < denial.valid_until && denial.basis == basis;
+        (is_valid && !ledger.is_decided(actor.tenant, request))
+            .then(|| (denial.id, denial.retry_at.saturating_sub(now)))
     }
 }
 

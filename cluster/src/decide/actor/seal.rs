@@ -38,7 +38,7 @@ struct CachedKey {
 }
 
 /// An encrypted body with the data for its command.
-pub struct Sealed {
+pub struct EncryptedBody {
     /// Bytes to store.
     pub bytes: Vec<u8>,
     /// Commitment to these bytes.
@@ -58,7 +58,7 @@ impl BodyEncryptor {
         actor: &ActorKeys,
         person: Option<KeyedId>,
         plaintext: &[u8],
-    ) -> Result<Sealed, Problem> {
+    ) -> Result<EncryptedBody, Problem> {
         let (agent_key, agent) = self.key_of(leader_state, subject_id(actor))?;
         let of_person = |person| self.key_of(leader_state, person_id(actor, person));
         let person = person.map(of_person).transpose()?.zip(person).map(|(key, person)| (person, key));
@@ -67,7 +67,7 @@ impl BodyEncryptor {
         let sealed_for = SealedFor { generation: agent.generation, person: about };
         let (bytes, commitment) = body::seal(&keys, sealed_for, &leader_state.context().keys.command_id(), plaintext);
         let sealing = SealingV1 { agent, person: person.map(|(person, (_, used))| Box::new((person, used))) };
-        Ok(Sealed { bytes, commitment, sealing })
+        Ok(EncryptedBody { bytes, commitment, sealing })
     }
 
     /// Key of a subject, and its description for the command.

@@ -25,7 +25,7 @@ pub(crate) type Tallies = [Tally; SCORERS.len()];
 
 /// Data about an action from before its decision.
 #[derive(Debug, Clone, Copy)]
-pub struct Foreseen {
+pub struct ScorerInput {
     /// Tenant of the action.
     pub tenant: KeyedId,
     /// The tenant's setting for blending model scores.
@@ -39,7 +39,7 @@ pub struct Foreseen {
     refused: bool,
 }
 
-impl Foreseen {
+impl ScorerInput {
     /// Collects the data of an evaluated action before its decision.
     pub fn of(
         (tenant, blending): (KeyedId, ModelBlending),
@@ -100,14 +100,14 @@ struct ScoreTallies {
 
 impl ScoreCounts {
     /// Counts a decision here and in the metrics.
-    pub fn note(&self, foreseen: &Foreseen, decided: &DecidedV1) {
-        let truth = Truth { rule: score_of(decided.risk_terms), refused: foreseen.refused };
-        let scores = foreseen.scores(truth.rule, &decided.findings);
+    pub fn note(&self, scorer_input: &ScorerInput, decided: &DecidedV1) {
+        let truth = Truth { rule: score_of(decided.risk_terms), refused: scorer_input.refused };
+        let scores = scorer_input.scores(truth.rule, &decided.findings);
         let mut counted = self.0.lock();
         let mut unread = Tallies::default();
         let ScoreTallies { all, tenants } = &mut *counted;
-        let has_capacity = tenants.len() < SCORED_TENANTS_MAX || tenants.contains_key(&foreseen.tenant);
-        let own = if has_capacity { tenants.entry(foreseen.tenant).or_default() } else { &mut unread };
+        let has_capacity = tenants.len() < SCORED_TENANTS_MAX || tenants.contains_key(&scorer_input.tenant);
+        let own = if has_capacity { tenants.entry(scorer_input.tenant).or_default() } else { &mut unread };
         for (at, (score, confidence)) in scores.iter().enumerate().filter_map(|(at, score)| Some((at, (*score)?))) {
             let agrees = all[at].note(score, confidence, truth);
             own[at].note(score, confidence, truth);
@@ -152,18 +152,18 @@ mod tests {
         }
     }
 
-    fn foreseen(blending: ModelBlending, model: Option<u16>, verdict: Verdict) -> Foreseen {
+    fn scorer_input(blending: ModelBlending, model: Option<u16>, verdict: Verdict) -> ScorerInput {
         let evaluation = EvaluationV1 { verdict: VerdictOrAllow(verdict), ..EvaluationV1::default() };
-        Foreseen::of((TENANT, blending), model, None, &evaluation)
+        ScorerInput::of((TENANT, blending), model, None, &evaluation)
     }
 
     #[test]
     fn each_scorer_is_counted_where_it_has_a_score() {
         let counts = ScoreCounts::default();
-        counts.note(&foreseen(ModelBlending::Off, None, Verdict::Allow), &decided(500));
-        counts.note(&foreseen(ModelBlending::Off, Some(900), Verdict::Block), &decided(500));
-        counts.note(&foreseen(ModelBlending::Shadow, Some(1_000), Verdict::Block), &decided(600));
-        counts.note(&foreseen(ModelBlending::Enforce, Some(0), Verdict::Allow), &decided(700));
+        counts.note(&scorer_input(ModelBlending::Off, None, Verdict::Allow), &decided(500));
+        counts.note(&scorer_input(ModelBlending::Off, Some(900), Verdict::Block), &decided(500));
+        counts.note(&scorer_input(ModelBlending::Shadow, Some(1_000), Verdict::Block), &decided(600));
+        counts.note(&scorer_input(ModelBlending::Enforce, Some(0), Verdict::Allow), &decided(700));
         let all = counts.read(None);
         assert_eq!(all.map(|tally| tally.samples), [4, 3, 2]);
         assert_eq!(all.map(|tally| tally.gray), [3, 2, 1]);
@@ -176,13 +176,13 @@ mod tests {
 
     #[test]
     fn policys_verdict_is_no_feature_and_findings_of_behaviour_are() {
-        let blocked = foreseen(ModelBlending::Off, None, Verdict::Terminate);
-        assert_eq!(blocked.features(&[]), foreseen(ModelBlending::Off, None, Verdict::Allow).features(&[]));
+        let blocked = scorer_input(ModelBlending::Off, None, Verdict::Terminate);
+        assert_eq!(blocked.features(&[]), scorer_input(ModelBlending::Off, None, Verdict::Allow).features(&[]));
         let odd = [DetectionV1 { detector: 9, severity: VIOLATION_SEVERITY_MIN }];
         let features = blocked.features(&odd);
         assert_eq!((features.violation_count, features.severity_max), (Some(1_000), Some(VIOLATION_SEVERITY_MIN)));
         assert_eq!((features.recency_score, features.score().confidence), (None, 480));
-        let known = Foreseen { past: Some(HistoryTerms { recency: 1_000, frequency: 100 }), ..blocked };
+        let known = ScorerInput { past: Some(HistoryTerms { recency: 1_000, frequency: 100 }), ..blocked };
         assert_eq!(known.features(&odd).score().confidence, 800);
     }
 
@@ -192,8 +192,9 @@ mod tests {
         for number in 0..=SCORED_TENANTS_MAX as u64 {
             let mut tenant = [0; 16];
             tenant[..8].copy_from_slice(&number.to_le_bytes());
-            let foreseen = Foreseen { tenant: KeyedId(tenant), ..foreseen(ModelBlending::Off, None, Verdict::Allow) };
-            counts.note(&foreseen, &decided(0));
+            let scorer_input =
+                ScorerInput { tenant: KeyedId(tenant), ..scorer_input(ModelBlending::Off, None, Verdict::Allow) };
+            counts.note(&scorer_input, &decided(0));
         }
         assert_eq!(counts.read(None)[0].samples, SCORED_TENANTS_MAX as u64 + 1);
         assert_eq!(counts.0.lock().tenants.len(), SCORED_TENANTS_MAX);

@@ -15,7 +15,7 @@ use crate::runtime::report::{PairV1, ShadowReportV1};
 const VERDICTS: usize = Verdict::ALL.len();
 
 /// Verdict of a candidate for an action that the active policy has evaluated.
-pub fn cast(candidate: &Bundle, input: &PolicyInput<'_>) -> ShadowV1 {
+pub fn shadow_verdict(candidate: &Bundle, input: &PolicyInput<'_>) -> ShadowV1 {
     let evaluation = candidate.evaluate(input);
     ShadowV1 { digest: candidate.digest(), verdict: evaluation.verdict, rules: evaluation.rules }
 }

@@ -40,7 +40,7 @@ pub(in crate::rules) fn erase(state: &ControlState, part: &TenantErasedV1) -> Re
 }
 
 /// Events that follow the end of a tenant: everything that was set for it goes.
-pub(in crate::rules) fn left_behind(state: &ControlState, tenant: &str) -> Vec<EventV1> {
+pub(in crate::rules) fn cleanup_events(state: &ControlState, tenant: &str) -> Vec<EventV1> {
     let limits = limits(state).into_iter().filter(|((of, _), _)| *of == tenant);
     let limits = limits.map(|((_, id), (number, _))| EventV1::LimitRemoved {
         number,

@@ -14,7 +14,7 @@ use nethical_protocol::settings::retention::RetentionAges;
 use nethical_protocol::settings::sla::SlaTargets;
 use nethical_protocol::settings::tiers::TierAges;
 
-use crate::rules::tools::meant;
+use crate::rules::tools::alias_target;
 
 /// Member of the context that keeps the alias by which a tool was called.
 const CALLED_AS: &str = "called_as";
@@ -32,7 +32,7 @@ pub struct Tenant {
 impl Tenant {
     /// Renames an action that calls a tool by an alias. Its context keeps the alias.
     pub fn resolve_alias(&self, action: &mut Action) {
-        let Some(tool) = self.spec.tool_aliases.as_ref().and_then(|aliases| meant(aliases, &action.name)) else {
+        let Some(tool) = self.spec.tool_aliases.as_ref().and_then(|aliases| alias_target(aliases, &action.name)) else {
             return;
         };
         let alias = serde_json::value::to_raw_value(&std::mem::replace(&mut action.name, tool.clone()));

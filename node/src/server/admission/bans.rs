@@ -98,13 +98,13 @@ impl Bans {
 
     /// Counts a good request of a caller with a credential.
     fn make_up(&self, address: IpAddr) {
-        self.table.make_up(client_of(address));
+        self.table.refund(client_of(address));
     }
 
     /// Sets the gauge of banned addresses, and makes space for new ones. Call this every few
     /// seconds.
     pub fn publish(&self) {
-        gauge!(BANNED).set(self.table.tidy(self.clock.now()) as f64);
+        gauge!(BANNED).set(self.table.prune(self.clock.now()) as f64);
     }
 
     /// True for an address that is never banned, such as a proxy's.

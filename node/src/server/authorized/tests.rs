@@ -273,7 +273,7 @@ async fn a_flood_stays_slowed_while_its_requests_wait_for_cpu_time() {
             let since = clock.now();
             clock.sleep(ROUND).await;
             floods.measure(since, clock.now(), true);
-            floods.judge(&[floods.crowd(clock.now())], 5, clock.now());
+            floods.judge(&[floods.load_report(clock.now())], 5, clock.now());
         }
     };
     floods.open(&holder, 50, clock.now());

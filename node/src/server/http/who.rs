@@ -29,7 +29,7 @@ pub async fn identify(server: &HttpServer, request: &Parts) -> Result<Arc<Caller
     match caller(server, request) {
         Err(problem) if problem.code == Code::NotReady => {
             let shown = shown(request)?.unwrap_or_default().to_owned();
-            let _ = server.service.identify_soon(&Proof::Key(shown)).await;
+            let _ = server.service.identify_or_wait(&Proof::Key(shown)).await;
             caller(server, request)
         }
         known => known,
@@ -74,7 +74,7 @@ fn caller(server: &HttpServer, request: &Parts) -> Result<Caller, Problem> {
 
 /// True if a text is a credential of this cluster, right or wrong.
 fn is_meant(server: &HttpServer, given: &str) -> bool {
-    given.starts_with(KEY_PREFIX) || server.service.judges(given)
+    given.starts_with(KEY_PREFIX) || server.service.is_issuer_token(given)
 }
 
 /// Returns the text that a request shows as its credential, if there is one.

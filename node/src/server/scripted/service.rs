@@ -110,11 +110,11 @@ impl Service for Scripted {
         Ok(Caller { name: "ann".into(), role, tenant, agents, ..Caller::root(&key) })
     }
 
-    fn identify_soon<'a>(&'a self, proof: &'a Proof) -> Answer<'a, Caller> {
+    fn identify_or_wait<'a>(&'a self, proof: &'a Proof) -> Answer<'a, Caller> {
         std::future::ready(self.identify(proof)).boxed()
     }
 
-    fn judges(&self, text: &str) -> bool {
+    fn is_issuer_token(&self, text: &str) -> bool {
         text.starts_with("judged")
     }
 
