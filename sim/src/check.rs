@@ -11,7 +11,7 @@ use nethical_protocol::control::RevisedFact;
 use nethical_protocol::ids::{DecisionId, GroupId, NodeId};
 
 use self::trail::{cluster_log, log_time, proofs, replicas, search, segments, signing, text, tiers};
-use crate::history::{History, Operation, Told};
+use crate::history::{DecisionResponse, History, Operation};
 use crate::plan::Plan;
 use crate::watch::Violation;
 
@@ -40,7 +40,7 @@ pub struct Entry {
     /// Id of the entry, and so its place.
     pub id: DecisionId,
     /// Request id and decision.
-    pub decision: Option<(String, Told)>,
+    pub decision: Option<(String, DecisionResponse)>,
     /// The reason why the body is not shown, if it is not.
     pub body_state: Option<String>,
 }
@@ -93,11 +93,11 @@ pub struct Findings<'a> {
     /// Bodies that were dropped by mistake, or kept by mistake.
     pub misplaced: Vec<String>,
     /// The results of replicas' searches in their own logs.
-    pub searches: Vec<search::Searched>,
+    pub searches: Vec<search::SearchResult>,
     /// The results of text searches on each node.
-    pub texts: Vec<text::Sought>,
+    pub texts: Vec<text::TextSearchResult>,
     /// Proofs from nodes, with the leaf hash that the client received.
-    pub proofs: Vec<proofs::Given>,
+    pub proofs: Vec<proofs::ProofResponse>,
     /// The verifier keys of all generations by group, as text.
     pub keys: BTreeMap<GroupId, Vec<String>>,
     /// The keys that cosign checkpoints.
@@ -107,7 +107,7 @@ pub struct Findings<'a> {
     /// Erasures that are still incomplete long after everything has healed.
     pub unfinished: Vec<String>,
     /// Retention times, and the times at which bodies were read.
-    pub kept: retention::Kept,
+    pub kept: retention::ReadTimes,
     /// The leaves of the cluster log by node.
     pub cluster: BTreeMap<NodeId, Vec<Vec<u8>>>,
     /// Size and root of each tree of the cluster log that the witness signed.
@@ -171,8 +171,8 @@ impl<'a> Findings<'a> {
     }
 
     /// Returns the recorded decisions by request id.
-    pub fn recorded(&self) -> BTreeMap<&str, Vec<&Told>> {
-        let mut recorded: BTreeMap<&str, Vec<&Told>> = BTreeMap::new();
+    pub fn recorded(&self) -> BTreeMap<&str, Vec<&DecisionResponse>> {
+        let mut recorded: BTreeMap<&str, Vec<&DecisionResponse>> = BTreeMap::new();
         for (request, response) in self.entries.iter().filter_map(|entry| entry.decision.as_ref()) {
             recorded.entry(request).or_default().push(response);
         }

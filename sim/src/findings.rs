@@ -18,10 +18,10 @@ use nethical_protocol::control::RevisedFact;
 use nethical_protocol::ids::{DecisionId, GroupId, KeyedId, NodeId};
 
 use crate::administrator::Execute;
-use crate::check::retention::Kept;
-use crate::check::trail::proofs::Given;
+use crate::check::retention::ReadTimes;
+use crate::check::trail::proofs::ProofResponse;
 use crate::check::{Entry, Findings, Log};
-use crate::history::{Operation, Told};
+use crate::history::{DecisionResponse, Operation};
 use crate::plan::Plan;
 use crate::trace::Field;
 use crate::workload::Stage;
@@ -48,7 +48,7 @@ pub async fn gather<'a>(plan: &'a Plan, stage: &Stage, rng: &mut ChaCha12Rng) ->
     let witnessed = fleet.witness().signed();
     let cluster = read_cluster_logs(fleet).await;
     let (mut logs, mut entries, mut log_keys) = (BTreeMap::new(), Vec::new(), BTreeMap::new());
-    let mut kept = Kept::default();
+    let mut kept = ReadTimes::default();
     for group in fleet.partitions() {
         let mut reader = None;
         for (node, living) in fleet.living() {
@@ -78,10 +78,11 @@ pub async fn gather<'a>(plan: &'a Plan, stage: &Stage, rng: &mut ChaCha12Rng) ->
         }
     }
     let operations = stage.history.operations();
-    let responses: Vec<Told> = operations.values().filter_map(|operation| operation.told.clone()).sample(rng, PROOFS);
+    let responses: Vec<DecisionResponse> =
+        operations.values().filter_map(|operation| operation.response.clone()).sample(rng, PROOFS);
     let mut proofs = Vec::new();
-    for responses in responses {
-        proofs.extend(ask_proof(fleet, responses).await);
+    for response in responses {
+        proofs.extend(request_proof(fleet, response).await);
     }
     let cosigners = keys::cosigners(fleet, plan.seed);
     let searches = searches::gather(fleet, &logs).await;
@@ -136,13 +137,13 @@ pub fn replicas_of(fleet: &Fleet, group: GroupId) -> Vec<(NodeId, (u64, u64))> {
     living.iter().filter_map(|(node, living)| Some((*node, position(&living.handles)?))).collect()
 }
 
-async fn ask_proof(fleet: &Fleet, told: Told) -> Option<Given> {
-    let (group, id) = (told.id.log.group, told.id);
+async fn request_proof(fleet: &Fleet, response: DecisionResponse) -> Option<ProofResponse> {
+    let (group, id) = (response.id.log.group, response.id);
     let holds = |living: &Living| living.handles.replicas.partition(group).is_some();
     let (node, living) = fleet.living().into_iter().find(|(_, living)| holds(living))?;
     let answer = living.service.execute(GetReceipt { decision_id: id }).await;
     let answer = answer.map(|view| (view.leaf, view.receipt)).map_err(|error| error.to_string());
-    Some(Given { id, told: told.leaf_hash, node, answer })
+    Some(ProofResponse { id, leaf_hash: response.leaf_hash, node, answer })
 }
 
 /// Reads one node's replica of a log. Returns `None` if the node has none.
@@ -214,7 +215,7 @@ async fn read_entries(service: &dyn Service, group: GroupId) -> Vec<Entry> {
 }
 
 fn entry_of(view: EntryView) -> Entry {
-    let decision = view.decision.as_ref().map(|decision| (decision.request_id.clone(), Told::of(decision)));
+    let decision = view.decision.as_ref().map(|decision| (decision.request_id.clone(), DecisionResponse::of(decision)));
     Entry { id: view.decision_id, decision, body_state: view.body_state }
 }
 

@@ -19,11 +19,11 @@ use crate::plan::tenants::{COINS, CREDITS};
 
 mod retention;
 
-pub use retention::LegallyHeld;
+pub use retention::LegalHoldRecord;
 
 /// The parts of a decision that must never change.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Told {
+pub struct DecisionResponse {
     /// Id of the decision, and so its place.
     pub id: DecisionId,
     /// The verdict.
@@ -34,7 +34,7 @@ pub struct Told {
     pub violated: Vec<String>,
 }
 
-impl Told {
+impl DecisionResponse {
     /// Creates the record of a decision.
     pub fn of(decision: &Decision) -> Self {
         let violated = decision.quota.iter().filter(|quota| quota.violated).map(|quota| quota.limit.clone());
@@ -73,7 +73,7 @@ pub struct Operation {
     /// Time of the first answer.
     pub answered: Option<Duration>,
     /// The first answer.
-    pub told: Option<Told>,
+    pub response: Option<DecisionResponse>,
     /// The refusal that ended the request without a decision.
     pub refused: Option<Code>,
     /// Number of attempts so far.
@@ -82,7 +82,7 @@ pub struct Operation {
 
 /// A client's report on a reservation.
 #[derive(Debug, Clone)]
-pub struct Said {
+pub struct SettleAttempt {
     /// The reported outcome.
     pub outcome: ActionOutcome,
     /// True if a node confirmed it as the final outcome.
@@ -112,15 +112,15 @@ pub struct History {
 struct Inner {
     operations: BTreeMap<String, Operation>,
     quarantines: Vec<Quarantine>,
-    settlements: BTreeMap<DecisionId, Vec<Said>>,
+    settlements: BTreeMap<DecisionId, Vec<SettleAttempt>>,
     orders: u64,
     failed_orders: u64,
     contradictions: Vec<String>,
     replays: u64,
-    words: Vec<(DecisionId, bool)>,
-    receipts: Vec<(Told, String)>,
+    resolutions: Vec<(DecisionId, bool)>,
+    receipts: Vec<(DecisionResponse, String)>,
     erased: BTreeSet<DecisionId>,
-    kept: retention::Kept,
+    kept: retention::RetentionHistory,
 }
 
 impl History {
@@ -139,7 +139,7 @@ impl History {
             tokens: action.cost.iter().find(|cost| cost.ttl_s > 0).map_or((0, 0), |cost| (cost.amount, cost.ttl_s)),
             invoked: now,
             answered: None,
-            told: None,
+            response: None,
             refused: None,
             attempts: 0,
         });
@@ -151,19 +151,19 @@ impl History {
 
     /// Records a decision. All decisions of one request must be equal.
     pub fn decided(&self, decision: &Decision, now: Duration) {
-        let told = Told::of(decision);
+        let response = DecisionResponse::of(decision);
         let mut inner = self.inner.lock();
         inner.replays += u64::from(decision.replayed);
-        inner.receipts.extend(decision.audit.receipt.clone().map(|receipt| (told.clone(), receipt)));
+        inner.receipts.extend(decision.audit.receipt.clone().map(|receipt| (response.clone(), receipt)));
         let Some(operation) = inner.operations.get_mut(&decision.request_id) else {
             let phantom = format!("{} was decided and nobody asked for it", decision.request_id);
             return inner.contradictions.push(phantom);
         };
-        match &operation.told {
-            None => (operation.told, operation.answered) = (Some(told), Some(now)),
-            Some(first) if *first == told => {}
+        match &operation.response {
+            None => (operation.response, operation.answered) = (Some(response), Some(now)),
+            Some(first) if *first == response => {}
             Some(first) => {
-                let contradiction = format!("{}: told {first:?}, then {told:?}", decision.request_id);
+                let contradiction = format!("{}: told {first:?}, then {response:?}", decision.request_id);
                 inner.contradictions.push(contradiction);
             }
         }
@@ -176,10 +176,10 @@ impl History {
     }
 
     /// Records the start of a report on a reservation. Returns the report's number.
-    pub fn said(&self, decision: DecisionId, outcome: ActionOutcome) -> usize {
+    pub fn settle_called(&self, decision: DecisionId, outcome: ActionOutcome) -> usize {
         let mut inner = self.inner.lock();
         let settlements = inner.settlements.entry(decision).or_default();
-        settlements.push(Said { outcome, settled: false });
+        settlements.push(SettleAttempt { outcome, settled: false });
         settlements.len() - 1
     }
 
@@ -195,37 +195,37 @@ impl History {
     }
 
     /// Returns all reports on reservations.
-    pub fn settlements(&self) -> BTreeMap<DecisionId, Vec<Said>> {
+    pub fn settlements(&self) -> BTreeMap<DecisionId, Vec<SettleAttempt>> {
         self.inner.lock().settlements.clone()
     }
 
     /// Returns true if a request has received its decision.
-    pub fn is_told(&self, request_id: &str) -> bool {
-        self.inner.lock().operations.get(request_id).is_some_and(|operation| operation.told.is_some())
+    pub fn is_answered(&self, request_id: &str) -> bool {
+        self.inner.lock().operations.get(request_id).is_some_and(|operation| operation.response.is_some())
     }
 
     /// Returns the approval that a request opened, if it was escalated.
     pub fn escalated(&self, request_id: &str) -> Option<DecisionId> {
         let inner = self.inner.lock();
-        let told = inner.operations.get(request_id)?.told.as_ref()?;
-        (told.verdict == Verdict::Escalate).then_some(told.id)
+        let response = inner.operations.get(request_id)?.response.as_ref()?;
+        (response.verdict == Verdict::Escalate).then_some(response.id)
     }
 
     /// Returns true if a request was allowed.
     pub fn is_allowed(&self, request_id: &str) -> bool {
         let inner = self.inner.lock();
-        let told = inner.operations.get(request_id).and_then(|operation| operation.told.as_ref());
-        told.is_some_and(|told| told.verdict.is_allowed())
+        let response = inner.operations.get(request_id).and_then(|operation| operation.response.as_ref());
+        response.is_some_and(|response| response.verdict.is_allowed())
     }
 
     /// Records the acknowledged decision of a person on an approval.
-    pub fn worded(&self, id: DecisionId, approves: bool) {
-        self.inner.lock().words.push((id, approves));
+    pub fn approval_resolved(&self, id: DecisionId, approves: bool) {
+        self.inner.lock().resolutions.push((id, approves));
     }
 
     /// Returns all acknowledged decisions of people.
-    pub fn words(&self) -> Vec<(DecisionId, bool)> {
-        self.inner.lock().words.clone()
+    pub fn resolutions(&self) -> Vec<(DecisionId, bool)> {
+        self.inner.lock().resolutions.clone()
     }
 
     /// Records an answer that contradicts its request.
@@ -272,9 +272,9 @@ impl History {
     }
 
     /// Records the erasure of an agent with these decisions. Returns the newly erased ones.
-    pub fn erased(&self, told: &[DecisionId]) -> Vec<DecisionId> {
+    pub fn erased(&self, decisions: &[DecisionId]) -> Vec<DecisionId> {
         let mut inner = self.inner.lock();
-        told.iter().copied().filter(|id| inner.erased.insert(*id)).collect()
+        decisions.iter().copied().filter(|id| inner.erased.insert(*id)).collect()
     }
 
     /// Returns all decisions whose agent was erased after the client had received them.
@@ -298,7 +298,7 @@ impl History {
     }
 
     /// Returns the proofs that came with decisions.
-    pub fn receipts(&self) -> Vec<(Told, String)> {
+    pub fn receipts(&self) -> Vec<(DecisionResponse, String)> {
         self.inner.lock().receipts.clone()
     }
 

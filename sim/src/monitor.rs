@@ -45,13 +45,13 @@ impl Monitor {
     /// Observes the nodes repeatedly, until it is stopped from outside.
     pub async fn watch(self, fleet: Fleet) {
         loop {
-            self.look(&fleet);
+            self.sample(&fleet);
             fleet.clock().sleep(EVERY).await;
         }
     }
 
     /// Observes the nodes once.
-    pub fn look(&self, fleet: &Fleet) {
+    pub fn sample(&self, fleet: &Fleet) {
         let mut inner = self.inner.lock();
         for (node, living) in fleet.living() {
             inner.note_topology(fleet, &living.handles.topology.now());

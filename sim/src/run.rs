@@ -24,7 +24,7 @@ use crate::engine::clock::SimClock;
 use crate::engine::rng;
 use crate::engine::runtimes::Incarnations;
 use crate::findings::{gather, lacking, replicas_of};
-use crate::history::{History, Told};
+use crate::history::{DecisionResponse, History};
 use crate::monitor::{Monitor, leaderships, members};
 use crate::nemesis::Nemesis;
 use crate::plan::Plan;
@@ -383,8 +383,9 @@ impl Run {
 
     fn report(&self, plan: &Plan, healed_after: Option<Duration>, findings: &Findings<'_>) -> Report {
         let operations = &findings.operations;
-        let decided: Vec<&Told> = operations.values().filter_map(|operation| operation.told.as_ref()).collect();
-        let open = operations.values().filter(|one| one.told.is_none() && one.refused.is_none());
+        let decided: Vec<&DecisionResponse> =
+            operations.values().filter_map(|operation| operation.response.as_ref()).collect();
+        let open = operations.values().filter(|one| one.response.is_none() && one.refused.is_none());
         let mut seen: BTreeMap<String, u64> =
             sometimes::seen(findings).into_iter().map(|(goal, count)| (goal.to_owned(), count)).collect();
         seen.extend(self.meddler.seen().into_iter().map(|(goal, count)| (goal.to_owned(), count)));

@@ -81,7 +81,7 @@ pub fn execute_here(plan: &Plan, keep: bool) -> anyhow::Result<Done> {
     });
     let running = running.context("making a thread")?;
     wait_while_it_moves(&watched, &ended, STILL).with_context(|| format!("{name} stands still"))?;
-    running.join().map_err(|panic| anyhow!("{name} panicked: {}", words_of(&*panic)))?
+    running.join().map_err(|panic| anyhow!("{name} panicked: {}", panic_message(&*panic)))?
 }
 
 /// Waits until the run's thread drops its end of `ended`.
@@ -103,7 +103,7 @@ fn wait_while_it_moves(trace: &Trace, ended: &mpsc::Receiver<()>, still: Duratio
 
 fn on_this_thread(plan: &Plan, trace: &Trace) -> anyhow::Result<Done> {
     let begun = cpu_ns();
-    hear_panics();
+    install_panic_hook();
     let runtime = runtime().context("making the runtime")?;
     let incarnations = (plan.runtime == Runtime::PerNode).then(Incarnations::default);
     let running = run(plan, trace.clone(), incarnations.clone());
@@ -128,7 +128,7 @@ thread_local! {
 }
 
 /// Records panics for the report instead of printing them.
-fn hear_panics() {
+fn install_panic_hook() {
     static HOOK: Once = Once::new();
     HOOK.call_once(|| {
         std::panic::set_hook(Box::new(|panic| {
@@ -145,7 +145,7 @@ fn cpu_ns() -> u64 {
     time.tv_sec as u64 * 1_000_000_000 + time.tv_nsec as u64
 }
 
-fn words_of(panic: &(dyn std::any::Any + Send)) -> String {
+fn panic_message(panic: &(dyn std::any::Any + Send)) -> String {
     let text = panic.downcast_ref::<&str>().map(|text| (*text).to_owned());
     text.or_else(|| panic.downcast_ref::<String>().cloned()).unwrap_or_else(|| "no words".to_owned())
 }

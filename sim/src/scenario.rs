@@ -83,7 +83,7 @@ pub const USUAL: Bounds =
 pub const LONG: Bounds = Bounds { healed_ms_max: 12_000, unanswered_max: u64::MAX, ..USUAL };
 
 /// The checks that detect a stopped group. Any other one means a wrong decision.
-const SAYS_STOPPED: [&str; 3] = ["liveness", "convergence", "restart"];
+const LIVENESS_CHECKS: [&str; 3] = ["liveness", "convergence", "restart"];
 /// Violations that a replica without its memory causes: it has no proofs, and only a leader
 /// decrypts bodies.
 const HAS_NOTHING: [(&str, &str); 3] =
@@ -129,7 +129,7 @@ impl Expected {
                 let says_stopped = |violation: &&Violation| {
                     let has_nothing =
                         |(check, what): &(&str, &str)| violation.check == *check && violation.what.contains(what);
-                    SAYS_STOPPED.contains(&violation.check) || HAS_NOTHING.iter().any(has_nothing)
+                    LIVENESS_CHECKS.contains(&violation.check) || HAS_NOTHING.iter().any(has_nothing)
                 };
                 report.violations.iter().filter(|violation| !says_stopped(violation)).map(words).collect()
             }

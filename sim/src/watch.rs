@@ -186,7 +186,7 @@ impl Watch {
     }
 }
 
-type Found = Option<(&'static str, String)>;
+type MaybeViolation = Option<(&'static str, String)>;
 
 impl Inner {
     fn replica(&mut self, node: NodeId, group: u64) -> &mut Replica {
@@ -194,14 +194,14 @@ impl Inner {
     }
 
     /// Checks that a node never goes back to a topology from before the one that it has saved.
-    fn topology_used(&self, node: NodeId, epoch: u64) -> Found {
+    fn topology_used(&self, node: NodeId, epoch: u64) -> MaybeViolation {
         let saved = self.topologies.get(&node).copied().unwrap_or(0);
         (epoch < saved).then(|| ("topology", format!("node {node} went back from topology {saved} to {epoch}")))
     }
 
     /// Checks that a durable vote still exists at the next start (dissertation, section 3.8). A new
     /// incarnation has voted in no term, and never has the number of one that had.
-    fn vote_loaded(&mut self, node: NodeId, group: u64, incarnation: u64, loaded: (u64, u64)) -> Found {
+    fn vote_loaded(&mut self, node: NodeId, group: u64, incarnation: u64, loaded: (u64, u64)) -> MaybeViolation {
         if loaded.0 == 0 && self.gone.contains(&(node, group, incarnation)) {
             let what = format!(
                 "node {node} partition {group}: replica {incarnation:x} has voted, lost its data and begins again"
@@ -227,7 +227,7 @@ impl Inner {
 
     /// Checks log matching: an index and a term identify one entry in all logs at all times (figure
     /// 3.2).
-    fn log_entry(&mut self, node: NodeId, position: (u64, u64, u64), checksum: u64) -> Found {
+    fn log_entry(&mut self, node: NodeId, position: (u64, u64, u64), checksum: u64) -> MaybeViolation {
         let (first, seen_on) = *self.log.entry(position).or_insert((checksum, node));
         let (group, term, index) = position;
         (first != checksum).then(|| {
@@ -239,7 +239,7 @@ impl Inner {
 
     /// Checks that requests are forwarded at most once (ARCHITECTURE.md 15): only a node that a
     /// client asked may forward its request.
-    fn forwarded(&mut self, node: NodeId, group: u64, to: u64, request: u64) -> Found {
+    fn forwarded(&mut self, node: NodeId, group: u64, to: u64, request: u64) -> MaybeViolation {
         let is_server = self.called.contains(&(node, request));
         (!is_server).then(|| {
             let what = format!(
@@ -250,14 +250,14 @@ impl Inner {
     }
 
     /// Checks election safety: a term has at most one leader (figure 3.2).
-    fn leader_begun(&mut self, node: NodeId, group: u64, term: u64) -> Found {
+    fn leader_begun(&mut self, node: NodeId, group: u64, term: u64) -> MaybeViolation {
         let first = *self.leaders.entry((group, term)).or_insert(node);
         (first != node)
             .then(|| ("one-leader", format!("term {term} of partition {group} has two leaders: {first} and {node}")))
     }
 
     /// Checks that entries that were reported as durable still exist at the next start.
-    fn log_loaded(&mut self, node: NodeId, group: u64, last: u64) -> Found {
+    fn log_loaded(&mut self, node: NodeId, group: u64, last: u64) -> MaybeViolation {
         let replica = self.replica(node, group);
         let flushed = std::mem::replace(&mut replica.flushed, last);
         (last < flushed).then(|| {
@@ -269,7 +269,7 @@ impl Inner {
     }
 
     /// Checks state machine safety, fencing and log time.
-    fn applied(&mut self, group: u64, index: u64, proposer: u64, entry: Entry, real: Duration) -> Found {
+    fn applied(&mut self, group: u64, index: u64, proposer: u64, entry: Entry, real: Duration) -> MaybeViolation {
         self.applied += 1;
         let Entry { term, now_ns, leaves, seen_on: node, .. } = entry;
         let place = format!("partition {group} entry {index} on node {node}");

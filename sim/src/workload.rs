@@ -168,7 +168,7 @@ impl Stage {
             }
             former = actions.first().cloned();
             if again && rng.random_ratio(1, 8) {
-                actions.iter_mut().filter(|action| self.history.is_told(&action.request_id)).for_each(change);
+                actions.iter_mut().filter(|action| self.history.is_answered(&action.request_id)).for_each(change);
             }
             for decision in self.settle(number, actions, &mut rng).await {
                 self.use_up(&decision, &mut rng).await;

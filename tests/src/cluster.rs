@@ -108,14 +108,14 @@ impl Cluster {
 
     /// Starts the cluster, possibly again, in the same directory. Waits until every node is ready.
     pub fn run_dev(&mut self) -> anyhow::Result<()> {
-        let (told, said) = (self.data.path().join("dev.out"), self.data.path().join("dev.err"));
+        let (out_path, err_path) = (self.data.path().join("dev.out"), self.data.path().join("dev.err"));
         let child = nethical()
             .args(["dev", "-o", "json", "--data"])
             .arg(self.data.path())
             .args(["--http-base", &self.http_base.to_string(), "--quic-base", &self.quic_base.to_string()])
             .args(&self.more)
-            .stdout(std::fs::File::create(&told)?)
-            .stderr(std::fs::File::create(&said)?)
+            .stdout(std::fs::File::create(&out_path)?)
+            .stderr(std::fs::File::create(&err_path)?)
             .spawn()?;
         self.dev = Some(child);
         for node in 1..=self.nodes() {
@@ -124,8 +124,8 @@ impl Cluster {
         // `nethical dev` prints the endpoints once the nodes are ready. If a node dies earlier, it
         // ends all of them.
         let begun = Instant::now();
-        while std::fs::metadata(&told)?.len() == 0 {
-            let words = std::fs::read_to_string(&said)?;
+        while std::fs::metadata(&out_path)?.len() == 0 {
+            let words = std::fs::read_to_string(&err_path)?;
             anyhow::ensure!(begun.elapsed() < READY_WAIT, "dev does not see its nodes ready: {words}");
             pause(Duration::from_millis(50));
         }

@@ -9,7 +9,7 @@ use nethical_client::{Decision, ItemAnswer};
 
 /// A client's answer to one request.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Told {
+pub struct ClientResponse {
     /// Request id that the client chose.
     pub request_id: String,
     /// Id of the decision, and so the place of its record.
@@ -20,7 +20,7 @@ pub struct Told {
     pub allowed: bool,
 }
 
-impl Told {
+impl ClientResponse {
     /// Creates the record of an answer; `None` if it is not a decision.
     pub fn of(answer: &ItemAnswer) -> Option<Self> {
         answer.result.as_ref().ok().map(Self::of_decision)
@@ -38,8 +38,8 @@ impl Told {
 }
 
 /// Checks that the trail holds every acknowledged decision under its id, with its hash.
-pub fn check_nothing_lost(told: &[Told], trail: &BTreeMap<String, String>) -> Result<(), String> {
-    for one in told {
+pub fn check_nothing_lost(responses: &[ClientResponse], trail: &BTreeMap<String, String>) -> Result<(), String> {
+    for one in responses {
         match trail.get(&one.decision_id) {
             None => {
                 return Err(format!(
@@ -58,10 +58,10 @@ pub fn check_nothing_lost(told: &[Told], trail: &BTreeMap<String, String>) -> Re
 
 /// Checks that no request was decided twice: each request has one decision id, and each decision id
 /// one request.
-pub fn check_nothing_repeated(told: &[Told]) -> Result<(), String> {
+pub fn check_nothing_repeated(responses: &[ClientResponse]) -> Result<(), String> {
     let mut by_request: BTreeMap<&str, &str> = BTreeMap::new();
     let mut requests: BTreeMap<&str, &str> = BTreeMap::new();
-    for one in told {
+    for one in responses {
         let known = by_request.insert(&one.request_id, &one.decision_id);
         if known.is_some_and(|known| known != one.decision_id) {
             return Err(format!("{} was decided twice", one.request_id));
@@ -75,8 +75,9 @@ pub fn check_nothing_repeated(told: &[Told]) -> Result<(), String> {
 }
 
 /// Checks that at most `cap` actions were admitted.
-pub fn check_limit(told: &[Told], cap: usize) -> Result<(), String> {
-    let admitted: BTreeSet<&str> = told.iter().filter(|one| one.allowed).map(|one| one.decision_id.as_str()).collect();
+pub fn check_limit(responses: &[ClientResponse], cap: usize) -> Result<(), String> {
+    let admitted: BTreeSet<&str> =
+        responses.iter().filter(|one| one.allowed).map(|one| one.decision_id.as_str()).collect();
     match admitted.len() > cap {
         true => Err(format!("{} were admitted; the limit is {cap}", admitted.len())),
         false => Ok(()),
@@ -87,9 +88,9 @@ pub fn check_limit(told: &[Told], cap: usize) -> Result<(), String> {
 mod tests {
     use super::*;
 
-    fn told() -> Vec<Told> {
+    fn responses() -> Vec<ClientResponse> {
         (0..3)
-            .map(|n| Told {
+            .map(|n| ClientResponse {
                 request_id: format!("r{n}"),
                 decision_id: format!("2.1.{n}"),
                 leaf_hash: format!("hash{n}"),
@@ -99,42 +100,42 @@ mod tests {
     }
 
     fn trail() -> BTreeMap<String, String> {
-        told().into_iter().map(|one| (one.decision_id, one.leaf_hash)).collect()
+        responses().into_iter().map(|one| (one.decision_id, one.leaf_hash)).collect()
     }
 
     #[test]
     fn an_honest_history_passes() {
-        assert_eq!(check_nothing_lost(&told(), &trail()), Ok(()));
-        assert_eq!(check_nothing_repeated(&told()), Ok(()));
-        assert_eq!(check_limit(&told(), 3), Ok(()));
+        assert_eq!(check_nothing_lost(&responses(), &trail()), Ok(()));
+        assert_eq!(check_nothing_repeated(&responses()), Ok(()));
+        assert_eq!(check_limit(&responses(), 3), Ok(()));
     }
 
     #[test]
     fn a_dropped_leaf_is_seen() {
         let mut trail = trail();
         trail.remove("2.1.1");
-        assert!(check_nothing_lost(&told(), &trail).is_err());
+        assert!(check_nothing_lost(&responses(), &trail).is_err());
     }
 
     #[test]
     fn an_altered_client_record_is_seen() {
-        let mut told = told();
-        told[2].leaf_hash = "other".to_owned();
-        assert!(check_nothing_lost(&told, &trail()).is_err());
+        let mut responses = responses();
+        responses[2].leaf_hash = "other".to_owned();
+        assert!(check_nothing_lost(&responses, &trail()).is_err());
     }
 
     #[test]
     fn a_repeated_decision_is_seen() {
-        let mut told = told();
-        told.push(Told { decision_id: "2.1.9".to_owned(), ..told[0].clone() });
-        assert!(check_nothing_repeated(&told).is_err());
-        let mut shared = super::tests::told();
+        let mut responses = responses();
+        responses.push(ClientResponse { decision_id: "2.1.9".to_owned(), ..responses[0].clone() });
+        assert!(check_nothing_repeated(&responses).is_err());
+        let mut shared = super::tests::responses();
         shared[1].decision_id = shared[0].decision_id.clone();
         assert!(check_nothing_repeated(&shared).is_err());
     }
 
     #[test]
     fn an_exceeded_limit_is_seen() {
-        assert!(check_limit(&told(), 2).is_err());
+        assert!(check_limit(&responses(), 2).is_err());
     }
 }

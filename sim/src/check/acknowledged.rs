@@ -8,12 +8,12 @@ pub fn check(findings: &Findings<'_>) -> Vec<String> {
     let recorded = findings.recorded();
     let responses = findings.operations.iter();
     let responses =
-        responses.filter_map(|(request, operation)| operation.told.as_ref().map(|responses| (request, responses)));
+        responses.filter_map(|(request, operation)| operation.response.as_ref().map(|response| (request, response)));
     responses
-        .filter_map(|(request, responses)| match recorded.get(request.as_str()).and_then(|found| found.first()) {
-            None => Some(format!("{request} was acknowledged as {} and is in no log", responses.id)),
-            Some(found) if *found != responses => {
-                Some(format!("{request} was told {responses:?}; its leaf says {found:?}"))
+        .filter_map(|(request, response)| match recorded.get(request.as_str()).and_then(|found| found.first()) {
+            None => Some(format!("{request} was acknowledged as {} and is in no log", response.id)),
+            Some(found) if *found != response => {
+                Some(format!("{request} was told {response:?}; its leaf says {found:?}"))
             }
             Some(_) => None,
         })

@@ -16,7 +16,7 @@ const DENIED: u8 = 2;
 const EXPIRED: u8 = 3;
 
 /// The state of an approval before some leaf of the log.
-struct Known<'a> {
+struct ApprovalRecord<'a> {
     opened: Recorded<'a>,
     until_ns: u64,
     /// The person's decision.
@@ -25,25 +25,30 @@ struct Known<'a> {
     is_used: bool,
 }
 
-type All<'a> = BTreeMap<u64, Known<'a>>;
+type Approvals<'a> = BTreeMap<u64, ApprovalRecord<'a>>;
 
 /// Finds approvals that counted by mistake, or were ignored by mistake.
 pub fn check(findings: &Findings<'_>) -> Vec<String> {
-    let (mut found, mut words) = (Vec::new(), BTreeMap::new());
+    let (mut found, mut resolutions) = (Vec::new(), BTreeMap::new());
     for (group, log) in findings.longest() {
-        found.extend(in_log(findings, group, log, &mut words));
+        found.extend(in_log(findings, group, log, &mut resolutions));
     }
-    for (id, approves) in findings.history.words() {
+    for (id, approves) in findings.history.resolutions() {
         let expected = if approves { APPROVED } else { DENIED };
-        if words.get(&id) != Some(&expected) {
-            found.push(format!("{id}: word {expected} was acknowledged, and the log has {:?}", words.get(&id)));
+        if resolutions.get(&id) != Some(&expected) {
+            found.push(format!("{id}: word {expected} was acknowledged, and the log has {:?}", resolutions.get(&id)));
         }
     }
     found
 }
 
-fn in_log(findings: &Findings<'_>, group: GroupId, log: &Log, words: &mut BTreeMap<DecisionId, u8>) -> Vec<String> {
-    let (mut all, mut found) = (All::new(), Vec::new());
+fn in_log(
+    findings: &Findings<'_>,
+    group: GroupId,
+    log: &Log,
+    resolutions: &mut BTreeMap<DecisionId, u8>,
+) -> Vec<String> {
+    let (mut all, mut found) = (Approvals::new(), Vec::new());
     let mut decisions = findings.decisions(log).peekable();
     for leaf in &log.leaves {
         let wrong = match &leaf.event {
@@ -54,9 +59,9 @@ fn in_log(findings: &Findings<'_>, group: GroupId, log: &Log, words: &mut BTreeM
             LeafEvent::ApprovalDecided(word) => {
                 let id = DecisionId { log: LogId { group, era: leaf.era }, leaf_index: word.decision };
                 if word.state != EXPIRED {
-                    words.insert(id, word.state);
+                    resolutions.insert(id, word.state);
                 }
-                hear(&mut all, word, leaf.now_ns)
+                apply_resolution(&mut all, word, leaf.now_ns)
             }
             _ => None,
         };
@@ -66,7 +71,7 @@ fn in_log(findings: &Findings<'_>, group: GroupId, log: &Log, words: &mut BTreeM
 }
 
 /// Applies a person's decision or an expiry.
-fn hear(all: &mut All<'_>, word: &ApprovalLeaf, now_ns: u64) -> Option<String> {
+fn apply_resolution(all: &mut Approvals<'_>, word: &ApprovalLeaf, now_ns: u64) -> Option<String> {
     let decision = word.decision;
     let Some(known) = all.get_mut(&decision) else {
         return Some(format!("a word on {decision}, which opened nothing"));
@@ -84,13 +89,13 @@ fn hear(all: &mut All<'_>, word: &ApprovalLeaf, now_ns: u64) -> Option<String> {
 }
 
 /// Applies a decision: the approval that it opens, or the one that it uses.
-fn judge<'a>(all: &mut All<'a>, recorded: Recorded<'a>) -> Option<String> {
+fn judge<'a>(all: &mut Approvals<'a>, recorded: Recorded<'a>) -> Option<String> {
     let decision = recorded.decision;
     let number = |kind: u8| decision.reasons.iter().find(|(found, _)| *found == kind).map(|(_, number)| *number);
     let is_allowed = decision.verdict <= Verdict::Restrict as u8;
     if let Some(until_ns) = number(reason::APPROVAL_OPENED) {
         let (word, is_expired, is_used) = (None, false, false);
-        all.insert(recorded.leaf.leaf_index, Known { opened: recorded, until_ns, word, is_expired, is_used });
+        all.insert(recorded.leaf.leaf_index, ApprovalRecord { opened: recorded, until_ns, word, is_expired, is_used });
     }
     let escalated = decision.policy_verdict == Verdict::Escalate as u8;
     match number(reason::APPROVED) {
@@ -100,7 +105,7 @@ fn judge<'a>(all: &mut All<'a>, recorded: Recorded<'a>) -> Option<String> {
         Some(named) => match all.get_mut(&named) {
             None => Some(format!("it uses approval {named}, which was never opened here")),
             Some(known) => {
-                let why = unfit(known, &recorded);
+                let why = why_invalid(known, &recorded);
                 known.is_used = true;
                 why.map(|why| format!("it uses approval {named}, which {why}"))
             }
@@ -109,7 +114,7 @@ fn judge<'a>(all: &mut All<'a>, recorded: Recorded<'a>) -> Option<String> {
 }
 
 /// Returns the reason why an approval must not count.
-fn unfit(known: &Known<'_>, recorded: &Recorded<'_>) -> Option<&'static str> {
+fn why_invalid(known: &ApprovalRecord<'_>, recorded: &Recorded<'_>) -> Option<&'static str> {
     let (opened, used) = (known.opened.decision, recorded.decision);
     let ids = |leaf: &nethical_audit::leaf::DecisionLeaf| {
         [leaf.tenant, leaf.agent, leaf.session, leaf.cohort, leaf.tool, leaf.region, leaf.resource]

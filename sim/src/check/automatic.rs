@@ -15,7 +15,7 @@ use crate::plan::OrderKind;
 const SECOND_NS: u64 = 1_000_000_000;
 
 /// A hold that a rule placed.
-struct Held {
+struct AutomaticHold {
     epoch: u64,
     since_ns: u64,
 }
@@ -31,7 +31,7 @@ pub fn check(findings: &Findings<'_>) -> Vec<String> {
 }
 
 fn in_log(log: &Log, shortest_ns: u64) -> Vec<String> {
-    let mut held: BTreeMap<(KeyedId, KeyedId), Held> = BTreeMap::new();
+    let mut held: BTreeMap<(KeyedId, KeyedId), AutomaticHold> = BTreeMap::new();
     let mut found = Vec::new();
     for leaf in &log.leaves {
         match &leaf.event {
@@ -53,9 +53,9 @@ fn in_log(log: &Log, shortest_ns: u64) -> Vec<String> {
 fn judge(
     leaf: &LeafV1,
     decision: &DecisionLeaf,
-    before: Option<Held>,
+    before: Option<AutomaticHold>,
     shortest_ns: u64,
-) -> (Option<Held>, Option<String>) {
+) -> (Option<AutomaticHold>, Option<String>) {
     let says_so = decision.reasons.iter().any(|(kind, _)| *kind == reason::AUTOMATIC_HOLD);
     let status = AgentStatus::ALL[usize::from(decision.status).min(3)];
     match before {
@@ -69,7 +69,7 @@ fn judge(
             (None, Some(format!("the hold of epoch {} ended before its time, and nobody lifted it", held.epoch)))
         }
         _ if says_so && status == AgentStatus::Quarantined => {
-            (Some(Held { epoch: decision.epoch, since_ns: leaf.now_ns }), None)
+            (Some(AutomaticHold { epoch: decision.epoch, since_ns: leaf.now_ns }), None)
         }
         _ if says_so => (None, Some(format!("a rule holds an agent that is {}", status.as_str()))),
         _ => (None, None),

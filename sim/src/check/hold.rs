@@ -42,7 +42,7 @@ fn in_real_time(findings: &Findings<'_>, quarantine: &Quarantine, all: &[Quarant
         .iter()
         .filter(|(_, operation)| is_held(&quarantine.agent, operation) && operation.invoked >= placed);
     held.filter_map(|(request, operation)| {
-        let (response, answered) = (operation.told.as_ref()?, operation.answered?);
+        let (response, answered) = (operation.response.as_ref()?, operation.answered?);
         let wrongly = response.verdict.is_allowed() && answered <= until;
         wrongly.then(|| format!("{request} of {} was allowed as {} during a hold", operation.agent, response.id))
     })

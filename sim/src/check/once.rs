@@ -9,7 +9,7 @@ pub fn check(findings: &Findings<'_>) -> Vec<String> {
     let recorded = findings.recorded();
     let twice = recorded.iter().filter(|(_, responses)| responses.len() > 1);
     found.extend(twice.map(|(request, responses)| {
-        let places: Vec<String> = responses.iter().map(|responses| responses.id.to_string()).collect();
+        let places: Vec<String> = responses.iter().map(|response| response.id.to_string()).collect();
         format!("{request} has {} leaves: {}", responses.len(), places.join(", "))
     }));
     found

@@ -18,40 +18,40 @@ use crate::plan::{OrderKind, WorkSpec};
 mod porcupine;
 
 /// Maximum number of concurrent requests of a history that is searched.
-const AT_ONCE_MAX: usize = 12;
+const CONCURRENT_MAX: usize = 12;
 /// Maximum number of states that one answer may leave open. A history with more has no result.
 const STATES_MAX: usize = 100_000;
 
 /// A client's request to the budget, with its answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Asked {
+struct BudgetOperation {
     called: Duration,
     /// `None` without an answer.
     answered: Option<Duration>,
     credits: u64,
     /// Part of the budget that is open to the request.
     cap: u64,
-    told: Told,
+    outcome: Outcome,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Told {
+enum Outcome {
     Allowed,
     OverBudget,
     RefusedOtherwise,
     Nothing,
 }
 
-impl Asked {
+impl BudgetOperation {
     /// Returns what is spent after the request. `None` if its answer contradicts what was spent.
     fn apply(&self, spent: u64) -> Option<u64> {
         let after = spent + self.credits;
         let fits = after <= self.cap;
-        match self.told {
-            Told::Allowed => fits.then_some(after),
-            Told::OverBudget => (!fits).then_some(spent),
-            Told::RefusedOtherwise => Some(spent),
-            Told::Nothing => Some(if fits { after } else { spent }),
+        match self.outcome {
+            Outcome::Allowed => fits.then_some(after),
+            Outcome::OverBudget => (!fits).then_some(spent),
+            Outcome::RefusedOtherwise => Some(spent),
+            Outcome::Nothing => Some(if fits { after } else { spent }),
         }
     }
 }
@@ -67,7 +67,7 @@ pub fn check(findings: &Findings<'_>) -> Vec<String> {
         return Vec::new();
     }
     let requests = findings.operations.values().filter(|request| request.tenant == SINGLE);
-    let history: Vec<Asked> = requests.map(|request| asked(request, work)).collect();
+    let history: Vec<BudgetOperation> = requests.map(|request| asked(request, work)).collect();
     let explained = is_explained(&history);
     #[cfg(feature = "porcupine")]
     if explained == Some(true) && porcupine::is_linearizable(&history) == Some(false) {
@@ -79,32 +79,32 @@ pub fn check(findings: &Findings<'_>) -> Vec<String> {
     }
 }
 
-fn asked(request: &Operation, work: &WorkSpec) -> Asked {
-    let told = match &request.told {
-        None => Told::Nothing,
-        Some(told) if told.verdict.is_allowed() => Told::Allowed,
-        Some(told) if told.violated.iter().any(|limit| limit == "purse") => Told::OverBudget,
-        Some(_) => Told::RefusedOtherwise,
+fn asked(request: &Operation, work: &WorkSpec) -> BudgetOperation {
+    let outcome = match &request.response {
+        None => Outcome::Nothing,
+        Some(response) if response.verdict.is_allowed() => Outcome::Allowed,
+        Some(response) if response.violated.iter().any(|limit| limit == "purse") => Outcome::OverBudget,
+        Some(_) => Outcome::RefusedOtherwise,
     };
     let kept = if request.is_critical { 0 } else { work.house.keep.min(work.purse - 1) };
-    Asked {
+    BudgetOperation {
         called: request.invoked,
-        answered: request.answered.filter(|_| told != Told::Nothing),
+        answered: request.answered.filter(|_| outcome != Outcome::Nothing),
         credits: request.credits,
         cap: work.purse - kept,
-        told,
+        outcome,
     }
 }
 
 /// Returns true if some order of the requests fits all answers, and false if none does. Returns
 /// `None` if too many requests were open at one time.
-fn is_explained(history: &[Asked]) -> Option<bool> {
+fn is_explained(history: &[BudgetOperation]) -> Option<bool> {
     // Calls come before answers of the same moment: they may have overlapped.
     let calls = history.iter().map(|asked| (asked.called, false, asked));
     let answers = history.iter().filter_map(|asked| Some((asked.answered?, true, asked)));
-    let mut moments: Vec<(Duration, bool, &Asked)> = calls.chain(answers).collect();
+    let mut moments: Vec<(Duration, bool, &BudgetOperation)> = calls.chain(answers).collect();
     moments.sort_by_key(|(at, is_answer, _)| (*at, *is_answer));
-    let mut open: [Option<&Asked>; AT_ONCE_MAX] = [None; AT_ONCE_MAX];
+    let mut open: [Option<&BudgetOperation>; CONCURRENT_MAX] = [None; CONCURRENT_MAX];
     let mut states = BTreeSet::from([(0, 0)]);
     for (_, is_answer, asked) in moments {
         if !is_answer {
@@ -123,7 +123,7 @@ fn is_explained(history: &[Asked]) -> Option<bool> {
 
 /// Returns the states in which the request at `position` has happened, and frees its bit. Applies
 /// other open requests before it, in every order. Returns `None` if there are too many states.
-fn happened(position: usize, open: &[Option<&Asked>], from: BTreeSet<State>) -> Option<BTreeSet<State>> {
+fn happened(position: usize, open: &[Option<&BudgetOperation>], from: BTreeSet<State>) -> Option<BTreeSet<State>> {
     let mut todo: Vec<State> = from.iter().copied().collect();
     let (mut seen, mut after) = (from, BTreeSet::new());
     while let Some((done, spent)) = todo.pop() {
@@ -145,14 +145,14 @@ fn happened(position: usize, open: &[Option<&Asked>], from: BTreeSet<State>) -> 
 mod tests {
     use super::*;
 
-    fn asked(called: u64, answered: Option<u64>, credits: u64, told: Told) -> Asked {
+    fn asked(called: u64, answered: Option<u64>, credits: u64, outcome: Outcome) -> BudgetOperation {
         let (called, answered) = (Duration::from_secs(called), answered.map(Duration::from_secs));
-        Asked { called, answered, credits, cap: 10, told }
+        BudgetOperation { called, answered, credits, cap: 10, outcome }
     }
 
     #[test]
     fn an_order_is_found_where_there_is_one() {
-        use Told::{Allowed, Nothing, OverBudget, RefusedOtherwise};
+        use Outcome::{Allowed, Nothing, OverBudget, RefusedOtherwise};
         let fits = [asked(0, Some(9), 6, Allowed), asked(1, Some(8), 6, OverBudget), asked(2, None, 4, Nothing)];
         assert_eq!(is_explained(&fits), Some(true));
         let refused_too_early = [asked(0, Some(1), 6, OverBudget), asked(2, Some(3), 6, Allowed)];
@@ -170,7 +170,7 @@ mod tests {
 
     #[test]
     fn a_history_with_too_many_open_requests_has_no_result() {
-        let all_open = vec![asked(0, None, 1, Told::Nothing); AT_ONCE_MAX + 1];
+        let all_open = vec![asked(0, None, 1, Outcome::Nothing); CONCURRENT_MAX + 1];
         assert_eq!(is_explained(&all_open[1..]), Some(true));
         assert_eq!(is_explained(&all_open), None);
     }

@@ -21,7 +21,7 @@ const COMMITTED: u8 = 0;
 const RELEASED: u8 = 1;
 
 /// A reservation in the log.
-struct Held {
+struct LoggedReservation {
     from_ns: u64,
     ttl_ns: u64,
     tokens: u64,
@@ -31,12 +31,12 @@ struct Held {
 /// Finds reservations that contradict the clients' calls or the limits.
 pub fn check(findings: &Findings<'_>) -> Vec<String> {
     let mut found = Vec::new();
-    let mut all: BTreeMap<(GroupId, u64), Held> = BTreeMap::new();
+    let mut all: BTreeMap<(GroupId, u64), LoggedReservation> = BTreeMap::new();
     for (group, log) in findings.longest() {
         gather(findings, group, log, &mut all, &mut found);
     }
-    let told = told(findings, &all);
-    found.extend(told);
+    let missing = check_acknowledged(findings, &all);
+    found.extend(missing);
     let shared = &findings.plan.work.shared;
     if let Some(cap) = shared.hall {
         found.extend(too_many(&all, cap));
@@ -52,13 +52,14 @@ fn gather(
     findings: &Findings<'_>,
     group: GroupId,
     log: &Log,
-    all: &mut BTreeMap<(GroupId, u64), Held>,
+    all: &mut BTreeMap<(GroupId, u64), LoggedReservation>,
     found: &mut Vec<String>,
 ) {
     for recorded in findings.decisions(log).filter(|recorded| recorded.decision.verdict < 2) {
         let Some(operation) = recorded.operation.filter(|operation| operation.tokens.0 > 0) else { continue };
         let (tokens, ttl_s) = operation.tokens;
-        let held = Held { from_ns: recorded.leaf.now_ns, ttl_ns: ttl_s * 1_000_000_000, tokens, end: None };
+        let held =
+            LoggedReservation { from_ns: recorded.leaf.now_ns, ttl_ns: ttl_s * 1_000_000_000, tokens, end: None };
         all.insert((group, recorded.leaf.leaf_index), held);
     }
     for leaf in &log.leaves {
@@ -85,7 +86,7 @@ fn judge(
     group: GroupId,
     (index, now_ns): (u64, u64),
     ended: &ReservationLeaf,
-    held: &Held,
+    held: &LoggedReservation,
 ) -> Option<String> {
     let place = format!("leaf {index} of partition {group}");
     let (reserved, used) = ended.costs.first().map_or((0, 0), |(_, reserved, used)| (*reserved, *used));
@@ -111,7 +112,7 @@ fn judge(
 }
 
 /// Checks that the logs hold all ends that clients were told of.
-fn told(findings: &Findings<'_>, all: &BTreeMap<(GroupId, u64), Held>) -> Vec<String> {
+fn check_acknowledged(findings: &Findings<'_>, all: &BTreeMap<(GroupId, u64), LoggedReservation>) -> Vec<String> {
     let mut found = Vec::new();
     for (id, settlement) in findings.history.settlements() {
         let end = all.get(&(id.log.group, id.leaf_index)).and_then(|held| held.end);
@@ -133,7 +134,7 @@ fn told(findings: &Findings<'_>, all: &BTreeMap<(GroupId, u64), Held>) -> Vec<St
 
 /// Checks that there were never more live reservations than allowed. Timestamps may differ by the
 /// clocks' tolerance.
-fn too_many(all: &BTreeMap<(GroupId, u64), Held>, cap: u64) -> Option<String> {
+fn too_many(all: &BTreeMap<(GroupId, u64), LoggedReservation>, cap: u64) -> Option<String> {
     let mut steps: Vec<(u64, i64)> = Vec::new();
     for held in all.values() {
         let (from_ns, until_ns) = (held.from_ns + APART_NS, held.end.map_or(u64::MAX, |(at_ns, ..)| at_ns - APART_NS));

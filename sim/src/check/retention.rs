@@ -15,7 +15,7 @@ use super::{Findings, Log};
 
 /// The times at which entries were read.
 #[derive(Debug, Clone, Default)]
-pub struct Kept {
+pub struct ReadTimes {
     /// Log time of each group before and after its entries were read.
     pub read_at: BTreeMap<GroupId, (u64, u64)>,
 }

@@ -26,21 +26,21 @@ pub const GOALS: [&str; 9] = [
 /// Counts how often a run reached each goal.
 pub fn seen(findings: &Findings<'_>) -> BTreeMap<&'static str, u64> {
     let responses: Vec<_> =
-        findings.entries.iter().filter_map(|entry| entry.decision.as_ref().map(|(_, responses)| responses)).collect();
+        findings.entries.iter().filter_map(|entry| entry.decision.as_ref().map(|(_, response)| response)).collect();
     let refused_by =
-        |limit: &str| responses.iter().filter(|responses| responses.violated.iter().any(|id| id == limit)).count();
+        |limit: &str| responses.iter().filter(|response| response.violated.iter().any(|id| id == limit)).count();
     let quarantines = findings.history.quarantines();
     let held: BTreeSet<&str> =
         quarantines.iter().filter(|one| one.placed.is_some()).map(|one| one.agent.as_str()).collect();
     let stopped = findings.operations.values().filter(|operation| {
         held.contains(operation.agent.as_str())
             && operation
-                .told
+                .response
                 .as_ref()
-                .is_some_and(|responses| !responses.verdict.is_allowed() && responses.violated.is_empty())
+                .is_some_and(|response| !response.verdict.is_allowed() && response.violated.is_empty())
     });
     let released = quarantines.iter().filter(|quarantine| quarantine.release_called.is_some());
-    let with = |verdict: Verdict| responses.iter().filter(move |responses| responses.verdict == verdict).count();
+    let with = |verdict: Verdict| responses.iter().filter(move |response| response.verdict == verdict).count();
     let counts = [
         refused_by("pace"),
         refused_by("purse"),

@@ -57,7 +57,7 @@ pub fn mutants(arguments: &MutantArguments) -> anyhow::Result<ExitCode> {
     let mut verdicts = Vec::new();
     for bug in bugs {
         bar.set_message(bug);
-        verdicts.push(look_for(bug, arguments, &clean)?);
+        verdicts.push(find_planted_bug(bug, arguments, &clean)?);
         bar.inc(1);
     }
     bar.finish_and_clear();
@@ -86,7 +86,7 @@ impl Clean {
     }
 }
 
-fn look_for(bug: &'static str, arguments: &MutantArguments, clean: &Clean) -> anyhow::Result<Verdict> {
+fn find_planted_bug(bug: &'static str, arguments: &MutantArguments, clean: &Clean) -> anyhow::Result<Verdict> {
     let begun = now();
     let (next, runs, is_found) = (AtomicU64::new(arguments.from), AtomicU64::new(0), AtomicBool::new(false));
     let found: Mutex<Option<(u64, String, String)>> = Mutex::new(None);

@@ -9,7 +9,7 @@ use nethical_cluster::start::handles::NodeHandles;
 use nethical_protocol::ids::{GroupId, NodeId};
 
 use crate::check::Log;
-use crate::check::trail::search::Searched;
+use crate::check::trail::search::SearchResult;
 use crate::world::Fleet;
 
 /// Number of leaves of each log to make filters from.
@@ -18,7 +18,7 @@ const SAMPLES: usize = 4;
 const BYTES_MAX: usize = 16 * 1024;
 
 /// Searches every replica's own log.
-pub async fn gather(fleet: &Fleet, logs: &BTreeMap<(GroupId, NodeId), Log>) -> Vec<Searched> {
+pub async fn gather(fleet: &Fleet, logs: &BTreeMap<(GroupId, NodeId), Log>) -> Vec<SearchResult> {
     let mut searches = Vec::new();
     for (node, living) in fleet.living() {
         for ((group, _), log) in logs.iter().filter(|((_, of), _)| *of == node) {
@@ -26,7 +26,7 @@ pub async fn gather(fleet: &Fleet, logs: &BTreeMap<(GroupId, NodeId), Log>) -> V
                 let ascending = number % 2 == 0;
                 let size = log.leaves.len() as u64;
                 let found = pages(&living.handles, *group, size, filter, ascending, number).await;
-                searches.push(Searched { group: *group, node, filter, ascending, found });
+                searches.push(SearchResult { group: *group, node, filter, ascending, found });
             }
         }
     }

@@ -80,7 +80,7 @@ pub async fn misplaced(fleet: &Fleet) -> Vec<String> {
     let mut left: Option<BTreeSet<String>> = None;
     // Short retention times move segments also in plans that leave the mover at its usual interval.
     for _ in 0..warm_tier::pause_max().as_secs() + MOVER_TIMEOUT_S {
-        let (wrong, late) = look_everywhere(fleet).await;
+        let (wrong, late) = check_placement(fleet).await;
         // Further bodies expire meanwhile.
         let still = left.map_or(late.clone(), |left| left.intersection(&late).cloned().collect());
         if still.is_empty() || !wrong.is_empty() {
@@ -93,12 +93,12 @@ pub async fn misplaced(fleet: &Fleet) -> Vec<String> {
 }
 
 /// Returns what is gone and should not be, and what is there and should be gone.
-async fn look_everywhere(fleet: &Fleet) -> (Vec<String>, BTreeSet<String>) {
+async fn check_placement(fleet: &Fleet) -> (Vec<String>, BTreeSet<String>) {
     let (mut all_wrong, mut all_late) = (Vec::new(), BTreeSet::new());
     for (node, living) in fleet.living() {
         let handles = &living.handles;
         for replica in handles.replicas.partitions() {
-            let (wrong, mut late) = look(handles, &replica.store).await;
+            let (wrong, mut late) = check_store(handles, &replica.store).await;
             if replica.leader_state().is_some() {
                 late.extend(cold_tier::examine(&handles.storage, &replica).await);
             }
@@ -109,7 +109,7 @@ async fn look_everywhere(fleet: &Fleet) -> (Vec<String>, BTreeSet<String>) {
     (all_wrong, all_late)
 }
 
-async fn look(handles: &NodeHandles, store: &AuditStore) -> (Vec<String>, Vec<String>) {
+async fn check_store(handles: &NodeHandles, store: &AuditStore) -> (Vec<String>, Vec<String>) {
     let (rule, group) = (handles.replicas.drop_rule(store), store.log().group);
     let (mut wrong, mut late) = (Vec::new(), Vec::new());
     let view = handles.rules.view();

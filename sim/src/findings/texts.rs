@@ -11,7 +11,7 @@ use nethical_protocol::api::*;
 use nethical_protocol::ids::{DecisionId, NodeId};
 
 use crate::administrator::Execute;
-use crate::check::trail::text::{Sought, Told};
+use crate::check::trail::text::{Hit, TextSearchResult};
 use crate::plan::tenants::SPREAD;
 use crate::workload::has_text_search;
 use crate::world::Fleet;
@@ -24,7 +24,7 @@ const PAGE: usize = 40;
 const PAGES_MAX: usize = 2_000;
 
 /// Searches on every node.
-pub async fn gather(fleet: &Fleet) -> Vec<Sought> {
+pub async fn gather(fleet: &Fleet) -> Vec<TextSearchResult> {
     let mut all = Vec::new();
     if !has_text_search() {
         return all;
@@ -32,8 +32,8 @@ pub async fn gather(fleet: &Fleet) -> Vec<Sought> {
     for (node, living) in fleet.living() {
         let Ok(before) = pages(&living.service, None, true).await else { continue };
         let mut answers = Vec::new();
-        for (number, text) in sought(&before).into_iter().enumerate() {
-            let found = pages(&living.service, Some(text.clone()), number % 2 == 0).await.map(told_of);
+        for (number, text) in search_terms(&before).into_iter().enumerate() {
+            let found = pages(&living.service, Some(text.clone()), number % 2 == 0).await.map(hits_of);
             answers.push((text, found));
         }
         // Bodies that expire meanwhile, or could not be opened before or after, may be found or
@@ -43,14 +43,14 @@ pub async fn gather(fleet: &Fleet) -> Vec<Sought> {
             let there = matching(&before, &text).intersection(&matching(&after, &text)).copied().collect();
             let mut may_be = matching(&before, &text);
             may_be.extend(matching(&after, &text));
-            all.push(Sought { node, text, there, may_be, found });
+            all.push(TextSearchResult { node, text, there, may_be, found });
         }
     }
     all
 }
 
 /// Returns frequent and rare words, beginnings of words, and one word that does not occur.
-fn sought(entries: &[EntryView]) -> Vec<String> {
+fn search_terms(entries: &[EntryView]) -> Vec<String> {
     let step = (entries.len() / WORDS).max(1);
     let words: Vec<String> =
         entries.iter().step_by(step).filter_map(|entry| words_of(entry).into_iter().next()).collect();
@@ -69,8 +69,8 @@ fn matching(entries: &[EntryView], text: &str) -> BTreeSet<DecisionId> {
 }
 
 /// Returns the entries found, and whether their bodies could be opened.
-fn told_of(entries: Vec<EntryView>) -> Vec<Told> {
-    entries.into_iter().map(|entry| Told { id: entry.decision_id, is_read: entry.body.is_some() }).collect()
+fn hits_of(entries: Vec<EntryView>) -> Vec<Hit> {
+    entries.into_iter().map(|entry| Hit { id: entry.decision_id, is_read: entry.body.is_some() }).collect()
 }
 
 fn words_of(entry: &EntryView) -> BTreeSet<String> {
@@ -123,7 +123,7 @@ async fn pages(service: &dyn Service, text: Option<String>, ascending: bool) -> 
 }
 
 /// Names the search in reports.
-impl std::fmt::Display for Sought {
+impl std::fmt::Display for TextSearchResult {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let NodeId(node) = self.node;
         write!(f, "{:?} on node {node}", self.text)

@@ -9,7 +9,7 @@ use super::History;
 
 /// A legal hold on an agent of the spread tenant.
 #[derive(Debug, Clone)]
-pub struct LegallyHeld {
+pub struct LegalHoldRecord {
     /// The held agent.
     pub agent: String,
     /// Time of the first call to set the hold.
@@ -23,8 +23,8 @@ pub struct LegallyHeld {
 }
 
 #[derive(Default)]
-pub(super) struct Kept {
-    holds: Vec<LegallyHeld>,
+pub(super) struct RetentionHistory {
+    holds: Vec<LegalHoldRecord>,
     expired: BTreeSet<DecisionId>,
 }
 
@@ -32,12 +32,12 @@ impl History {
     /// Records the first call to set a legal hold. Returns its number.
     pub fn legally_held(&self, agent: String, called: Duration) -> usize {
         let holds = &mut self.inner.lock().kept.holds;
-        holds.push(LegallyHeld { agent, called, stands: None, lift_called: None, lifted: None });
+        holds.push(LegalHoldRecord { agent, called, stands: None, lift_called: None, lifted: None });
         holds.len() - 1
     }
 
     /// Records that a legal hold was acknowledged.
-    pub fn legal_hold_stands(&self, number: usize, now: Duration) {
+    pub fn legal_hold_acknowledged(&self, number: usize, now: Duration) {
         self.change(number, |hold| hold.stands = Some(now));
     }
 
@@ -51,7 +51,7 @@ impl History {
         self.change(number, |hold| hold.lifted = Some(now));
     }
 
-    fn change(&self, number: usize, change: impl FnOnce(&mut LegallyHeld)) {
+    fn change(&self, number: usize, change: impl FnOnce(&mut LegalHoldRecord)) {
         if let Some(hold) = self.inner.lock().kept.holds.get_mut(number) {
             change(hold);
         }
@@ -59,7 +59,8 @@ impl History {
 
     /// Returns true if a legal hold on the agent was in force all the time from `begun` until now.
     pub fn is_legally_held(&self, agent: &str, begun: Duration) -> bool {
-        let held = |hold: &LegallyHeld| hold.stands.is_some_and(|stands| stands <= begun) && hold.lift_called.is_none();
+        let held =
+            |hold: &LegalHoldRecord| hold.stands.is_some_and(|stands| stands <= begun) && hold.lift_called.is_none();
         self.inner.lock().kept.holds.iter().any(|hold| hold.agent == agent && held(hold))
     }
 
@@ -83,11 +84,11 @@ impl History {
     /// Returns false if nobody ever asked for a legal hold on the decision's agent.
     pub fn was_ever_held(&self, id: DecisionId) -> bool {
         let inner = self.inner.lock();
-        let mut responses = inner
+        let mut matching = inner
             .operations
             .values()
-            .filter(|operation| operation.told.as_ref().is_some_and(|responses| responses.id == id));
-        let agent = responses.next().map(|operation| operation.agent.as_str());
+            .filter(|operation| operation.response.as_ref().is_some_and(|response| response.id == id));
+        let agent = matching.next().map(|operation| operation.agent.as_str());
         agent.is_none_or(|agent| inner.kept.holds.iter().any(|hold| hold.agent == agent))
     }
 }

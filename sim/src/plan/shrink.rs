@@ -23,7 +23,7 @@ pub fn shrink(plan: &Plan, mut fails: impl FnMut(&Plan) -> bool) -> Shrunk {
         fails(&plan.with_faults(faults.to_vec()))
     };
     // Try a shorter beginning first: faults after the failure have no part in it.
-    faults = shortest_beginning(faults, &mut still_fails);
+    faults = shortest_prefix(faults, &mut still_fails);
     let mut parts = 2;
     while !faults.is_empty() {
         let size = faults.len().div_ceil(parts);
@@ -45,7 +45,7 @@ pub fn shrink(plan: &Plan, mut fails: impl FnMut(&Plan) -> bool) -> Shrunk {
 }
 
 /// Finds the smallest number of first faults that still fail, by bisection.
-fn shortest_beginning(faults: Vec<Entry>, still_fails: &mut impl FnMut(&[Entry]) -> bool) -> Vec<Entry> {
+fn shortest_prefix(faults: Vec<Entry>, still_fails: &mut impl FnMut(&[Entry]) -> bool) -> Vec<Entry> {
     let (mut too_few, mut enough) = (0, faults.len());
     while enough - too_few > 1 {
         let middle = too_few + (enough - too_few) / 2;

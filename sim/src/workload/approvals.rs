@@ -156,6 +156,6 @@ impl Stage {
             let expected = if approves { "approved" } else { "denied" };
             self.history.contradicted(format!("{} was {expected} and is {}", view.id, view.state));
         }
-        self.history.worded(view.id, approves);
+        self.history.approval_resolved(view.id, approves);
     }
 }

@@ -31,12 +31,12 @@ const LOOK_EVERY: Duration = Duration::from_millis(25);
 
 /// Keys by id, each with its acknowledged state. Clones share them.
 #[derive(Clone, Default)]
-pub struct Callers(Arc<Mutex<BTreeMap<String, (Proof, Known)>>>);
+pub struct Callers(Arc<Mutex<BTreeMap<String, (Proof, KeyState)>>>);
 
 /// The acknowledged state of a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Known {
-    Given,
+enum KeyState {
+    Issued,
     Revoked,
 }
 
@@ -62,10 +62,10 @@ impl Callers {
 
 /// Returns what is wrong about a node's answer, if anything is. `refused` is absent if the node
 /// recognises the key.
-fn judge(known: Known, refused: Option<&Problem>) -> Option<&'static str> {
+fn judge(known: KeyState, refused: Option<&Problem>) -> Option<&'static str> {
     match (known, refused.map(|problem| problem.code)) {
-        (Known::Revoked, None) => Some("recognises the revoked key"),
-        (Known::Given, Some(Code::Unauthenticated)) => Some("does not know the key"),
+        (KeyState::Revoked, None) => Some("recognises the revoked key"),
+        (KeyState::Issued, Some(Code::Unauthenticated)) => Some("does not know the key"),
         _ => None,
     }
 }
@@ -81,7 +81,7 @@ impl Stage {
         self.note_key("key", made.as_ref().map(|made| made.credential.id.as_str()));
         let Ok(NewKey { key: Some(key), credential, .. }) = made else { return };
         let (id, proof) = (credential.id, Proof::Key(key));
-        self.callers.0.lock().insert(id.clone(), (proof.clone(), Known::Given));
+        self.callers.0.lock().insert(id.clone(), (proof.clone(), KeyState::Issued));
         self.fleet.clock().sleep(Duration::from_millis(for_ms)).await;
         self.callers.0.lock().remove(&id);
         let revoked = id.clone();
@@ -98,7 +98,7 @@ impl Stage {
         self.note_key("revocation", revoked.as_ref().map(|()| id.as_str()));
         if revoked.is_ok() {
             sometimes!(true, "a key was revoked");
-            self.callers.0.lock().insert(id, (proof, Known::Revoked));
+            self.callers.0.lock().insert(id, (proof, KeyState::Revoked));
         }
     }
 

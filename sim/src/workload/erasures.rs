@@ -33,7 +33,7 @@ const LOOKED_AT: usize = 100;
 impl Stage {
     /// Erases an agent, and follows the erasure until it is complete or the run ends.
     pub async fn erase(self, agent: String, rng: &mut ChaCha12Rng) {
-        let (responses, before, begun) = (self.told_of(&agent), self.ring_keys(), self.now());
+        let (decisions, before, begun) = (self.decisions_of(&agent), self.ring_keys(), self.now());
         let spec = EraseSpec { tenant: SPREAD.to_owned(), agent: agent.clone(), ..EraseSpec::default() };
         let asked = self.administer(rng, move |service| {
             let spec = spec.clone();
@@ -45,8 +45,8 @@ impl Stage {
         self.fleet.event(None, "erase", &[("what", Field::Text(&words))]);
         self.look_at_holds(&agent, begun, asked.as_ref());
         let Ok(view) = asked else { return };
-        let fresh = self.history.erased(&responses);
-        self.look_at(&agent, &responses).await;
+        let fresh = self.history.erased(&decisions);
+        self.look_at(&agent, &decisions).await;
         while let Err(why) = self.check_erased(view.id, rng).await {
             if self.now() - begun > ERASED_MAX {
                 let what = format!("{agent} is not erased after {} s: {why}", ERASED_MAX.as_secs());
@@ -79,10 +79,10 @@ impl Stage {
     }
 
     /// Returns the agent's decisions that clients have received so far.
-    fn told_of(&self, agent: &str) -> Vec<DecisionId> {
+    fn decisions_of(&self, agent: &str) -> Vec<DecisionId> {
         let operations = self.history.operations();
         let own = operations.values().filter(|operation| operation.tenant == SPREAD && operation.agent == agent);
-        own.filter_map(|operation| Some(operation.told.as_ref()?.id)).collect()
+        own.filter_map(|operation| Some(operation.response.as_ref()?.id)).collect()
     }
 
     /// Returns the key-encryption keys of each group, from any of its replicas.
@@ -98,14 +98,14 @@ impl Stage {
     }
 
     /// Reads the agent's decisions on every node. None may show the bodies of the earlier ones.
-    async fn look_at(&self, agent: &str, responses: &[DecisionId]) {
+    async fn look_at(&self, agent: &str, decisions: &[DecisionId]) {
         for (node, living) in self.fleet.living() {
             let (tenant, agent) = (Some(SPREAD.to_owned()), Some(agent.to_owned()));
             let query = EntryQuery { tenant, agent, limit: Some(LOOKED_AT), ..EntryQuery::default() };
             let service = living.service.clone();
             let asked = living.scope.spawn(async move { service.execute(ListEntries { query }).await });
             let Ok(Ok(page)) = asked.await else { continue };
-            let is_shown = |entry: &&EntryView| entry.body.is_some() && responses.contains(&entry.decision_id);
+            let is_shown = |entry: &&EntryView| entry.body.is_some() && decisions.contains(&entry.decision_id);
             if let Some(shown) = page.entries.iter().find(is_shown) {
                 let what = format!("node {node} shows {}, whose agent was erased", shown.decision_id);
                 self.fleet.watch().violated("erasure", what);

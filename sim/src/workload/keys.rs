@@ -27,16 +27,16 @@ use crate::world::{CLUSTER, Living};
 /// Interval between two looks at the published checkpoints.
 const LOOK_EVERY: Duration = Duration::from_millis(700);
 /// Maximum number of looks, and the number after a complete rotation.
-const LOOKS_MAX: usize = 60;
-const LOOKS_BEHIND: usize = 12;
+const POLLS_MAX: usize = 60;
+const POLLS_AFTER_ROTATION: usize = 12;
 /// Time after the revocation bound in which a checkpoint that was made earlier may still arrive.
-const ON_ITS_WAY: Duration = Duration::from_secs(4);
+const IN_FLIGHT_GRACE: Duration = Duration::from_secs(4);
 
 /// The cluster's keys, and the time since when each is known to be retired.
 #[derive(Default)]
-struct Seen(BTreeMap<[u8; 32], Option<Duration>>);
+struct KnownKeys(BTreeMap<[u8; 32], Option<Duration>>);
 
-impl Seen {
+impl KnownKeys {
     fn note(&mut self, generations: &Generations, now: Duration) {
         for Generation { public, until_leaf, .. } in &generations.0 {
             let retired = self.0.entry(*public).or_default();
@@ -46,7 +46,7 @@ impl Seen {
 
     /// Returns the violation of a published checkpoint, if there is one.
     fn judge(&self, origin: &str, note: &str, now: Duration) -> Option<String> {
-        let heard_by = |retired: Duration| retired + revocation_bound() + ON_ITS_WAY;
+        let heard_by = |retired: Duration| retired + revocation_bound() + IN_FLIGHT_GRACE;
         let keys = |may: &dyn Fn(&Option<Duration>) -> bool| {
             let publics = self.0.iter().filter(|(_, retired)| may(retired)).map(|(public, _)| *public);
             let known = publics.map(|public| Generation { number: 0, public, since_leaf: 0, until_leaf: None });
@@ -71,7 +71,7 @@ impl Stage {
     /// complete, and for some time after that.
     pub async fn rotate_keys(self, overlap_s: u64, node: u64, rng: &mut ChaCha12Rng) {
         let spec = RotateSpec { overlap_s: Some(overlap_s), node: (node > 0).then_some(node), ..RotateSpec::default() };
-        let mut seen = Seen::default();
+        let mut seen = KnownKeys::default();
         self.see_keys(&mut seen);
         let asked = self.administer(rng, move |service| {
             let spec = spec.clone();
@@ -82,11 +82,11 @@ impl Stage {
         let words = asked.as_ref().map_or_else(ToString::to_string, |_| format!("overlap {overlap_s} s, node {node}"));
         self.fleet.event(None, "keys", &[("what", Field::Text(&words))]);
         let mut behind = 0;
-        for at in 0..LOOKS_MAX {
+        for at in 0..POLLS_MAX {
             self.fleet.clock().sleep(LOOK_EVERY).await;
             self.look_at_signatures(&mut seen, at).await;
             behind = if self.is_turned() { behind + 1 } else { 0 };
-            if behind >= LOOKS_BEHIND {
+            if behind >= POLLS_AFTER_ROTATION {
                 break;
             }
         }
@@ -103,7 +103,7 @@ impl Stage {
     }
 
     /// Records the keys that running nodes know, and the control group's state.
-    fn see_keys(&self, seen: &mut Seen) {
+    fn see_keys(&self, seen: &mut KnownKeys) {
         let now = self.now();
         for (_, living) in self.fleet.living() {
             let handles = &living.handles;
@@ -126,7 +126,7 @@ impl Stage {
     }
 
     /// Reads the checkpoint of one log after the other from every node.
-    async fn look_at_signatures(&self, seen: &mut Seen, at: usize) {
+    async fn look_at_signatures(&self, seen: &mut KnownKeys, at: usize) {
         let groups: Vec<GroupId> = std::iter::once(GroupId::CONTROL).chain(self.fleet.partitions()).collect();
         let group = groups[at % groups.len()];
         let origin = LogId { group, era: 1 }.origin(CLUSTER);

@@ -136,12 +136,12 @@ impl Stage {
     /// Waits until a running node hears that it has left, and takes its machine away.
     async fn await_farewell(&self, node: NodeId) {
         let begun = self.now();
-        let is_told =
+        let is_notified =
             || self.fleet.node(node).is_some_and(|living| living.handles.membership.refusal.borrow().is_some());
-        while !is_told() && self.now() - begun < RETURN_MAX {
+        while !is_notified() && self.now() - begun < RETURN_MAX {
             self.fleet.clock().sleep(Duration::from_millis(500)).await;
         }
-        if !is_told() {
+        if !is_notified() {
             self.fleet.watch().violated("members", format!("node {node} has left, runs and hears nothing"));
         }
         self.fleet.take_away(node);

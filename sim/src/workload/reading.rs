@@ -50,7 +50,7 @@ impl Stage {
         let operations = self.history.operations();
         for entry in entries {
             let Some(request) = entry.decision.as_ref().map(|decision| &decision.request_id) else { continue };
-            let response = operations.get(request).and_then(|operation| operation.told.as_ref());
+            let response = operations.get(request).and_then(|operation| operation.response.as_ref());
             if let Some(response) = response.filter(|response| response.id != entry.decision_id) {
                 let what = format!("{} is shown with what was said in {}", entry.decision_id, response.id);
                 self.fleet.watch().violated("search", what);

@@ -64,7 +64,7 @@ impl Stage {
         let set = set.await;
         self.note_legal("legal-hold", &agent, &set);
         let Ok(view) = set else { return };
-        self.history.legal_hold_stands(number, self.now());
+        self.history.legal_hold_acknowledged(number, self.now());
         self.fleet.clock().sleep(Duration::from_millis(for_ms)).await;
         self.history.legal_hold_lift_called(number, self.now());
         let lifted = self.administer(rng, move |service| async move {

@@ -52,7 +52,7 @@ impl Stage {
     /// gives up.
     async fn tell(&self, decision: DecisionId, outcome: ActionOutcome, rng: &mut ChaCha12Rng) {
         let (begun, mut node) = (self.now(), self.any_node(rng));
-        let number = self.history.said(decision, outcome.clone());
+        let number = self.history.settle_called(decision, outcome.clone());
         while self.now().saturating_sub(begun) < TIMEOUT {
             let down = Err(Problem::new(Code::OutcomeUnknown, "the node is down"));
             let answer = match self.fleet.node(node) {

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use nethical_client::{Action, ActionKind, Client, Protocol};
 use nethical_tests::cluster::{Cluster, binary, nethical};
-use nethical_tests::history::{Told, check_limit, check_nothing_lost, check_nothing_repeated};
+use nethical_tests::history::{ClientResponse, check_limit, check_nothing_lost, check_nothing_repeated};
 use nethical_tests::{required_path, shared};
 
 fn action(tenant: &str, agent: &str, name: &str, text: &str) -> Action {
@@ -131,7 +131,7 @@ impl Load {
 }
 
 /// Sends actions through the given nodes until it is stopped. Returns all answers.
-async fn work(client: Client, worker: usize, load: Arc<Load>) -> Vec<Told> {
+async fn work(client: Client, worker: usize, load: Arc<Load>) -> Vec<ClientResponse> {
     let mut responses = Vec::new();
     for round in 0.. {
         if load.stop.load(Ordering::Relaxed) {
@@ -142,7 +142,7 @@ async fn work(client: Client, worker: usize, load: Arc<Load>) -> Vec<Told> {
             .collect();
         let answers = client.decide(actions).await;
         for answer in &answers {
-            match Told::of(answer) {
+            match ClientResponse::of(answer) {
                 Some(one) => responses.push(one),
                 None => panic!("an SDK retry across a failover must end in a decision: {answer:?}"),
             }
@@ -189,7 +189,7 @@ async fn all_nodes_killed_and_restarted_keep_all_state_even_without_the_local_in
     let mut cluster = Cluster::start().expect("a cluster");
     let client = cluster.client(Protocol::Http, &[1, 2, 3]).expect("a client");
     let answers = client.decide((0..100).map(|n| action("bank", &format!("a{}", n % 10), "pay", "x")).collect()).await;
-    let responses: Vec<Told> = answers.iter().filter_map(Told::of).collect();
+    let responses: Vec<ClientResponse> = answers.iter().filter_map(ClientResponse::of).collect();
     assert_eq!(responses.len(), 100);
     let limit = ["limit", "set", "bank", "few", "--budget", "3", "--window-s", "315360000", "--key", "agent"];
     assert_eq!(cluster.cli(1, &limit).expect("limit").0, 0);
@@ -211,11 +211,11 @@ async fn all_nodes_killed_and_restarted_keep_all_state_even_without_the_local_in
     let limits = cluster.get(1, "/v1/limits?tenant=bank").expect("limits");
     assert!(limits.to_string().contains("\"few\""), "{limits}");
     let client = cluster.client(Protocol::Http, &[2]).expect("a client");
-    let after: Vec<Told> = client
+    let after: Vec<ClientResponse> = client
         .decide((0..6).map(|_| action("bank", "a5", "pay", "x")).collect())
         .await
         .iter()
-        .filter_map(Told::of)
+        .filter_map(ClientResponse::of)
         .collect();
     assert_eq!(after.len(), 6);
     check_limit(&after, 3).expect("the limit holds after the restart");
@@ -230,12 +230,12 @@ async fn slow_a_node_that_lost_its_disk_comes_back_under_a_new_life_with_everyth
     let decide = |round: usize| {
         client.decide((0..120).map(|n| action("t", &format!("a{n}"), "search", &format!("{round}"))).collect())
     };
-    let mut responses: Vec<Told> = decide(1).await.iter().filter_map(Told::of).collect();
+    let mut responses: Vec<ClientResponse> = decide(1).await.iter().filter_map(ClientResponse::of).collect();
     cluster.kill(2).expect("kill -9");
     std::fs::remove_dir_all(cluster.dir(2).join("data")).expect("the disk is gone");
-    responses.extend(decide(2).await.iter().filter_map(Told::of));
+    responses.extend(decide(2).await.iter().filter_map(ClientResponse::of));
     cluster.restart(2).expect("the node joins again");
-    responses.extend(decide(3).await.iter().filter_map(Told::of));
+    responses.extend(decide(3).await.iter().filter_map(ClientResponse::of));
     assert_eq!(responses.len(), 360);
     check_nothing_repeated(&responses).expect("nothing repeated");
     catch_up(&cluster, 2, |trail| check_nothing_lost(&responses, trail)).expect("the new life has every leaf");
@@ -253,7 +253,7 @@ async fn an_exhausted_budget_never_admits_more_through_any_node() {
     for node in 1..=3 {
         let client = cluster.client(Protocol::Quic, &[node]).expect("a client");
         let answers = client.decide((0..30).map(|n| action("shop", &format!("a{n}"), "buy", "x")).collect()).await;
-        responses.extend(answers.iter().filter_map(Told::of));
+        responses.extend(answers.iter().filter_map(ClientResponse::of));
     }
     assert_eq!(responses.len(), 90);
     check_limit(&responses, 25).expect("zero over-admission");

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use porcupine_rs::{CheckResult, Model, Operation};
 
-use super::Asked;
+use super::BudgetOperation;
 
 /// Time limit of a search. A longer one has no result.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -19,22 +19,22 @@ struct Budget;
 
 impl Model for Budget {
     type State = u64;
-    type Op = Asked;
+    type Op = BudgetOperation;
     type Metadata = ();
 
     fn init() -> u64 {
         0
     }
 
-    fn step(spent: &u64, request: &Asked) -> (bool, u64) {
+    fn step(spent: &u64, request: &BudgetOperation) -> (bool, u64) {
         request.apply(*spent).map_or((false, *spent), |after| (true, after))
     }
 }
 
 /// Returns true if the history is linearizable, and `None` after the timeout.
-pub(super) fn is_linearizable(history: &[Asked]) -> Option<bool> {
+pub(super) fn is_linearizable(history: &[BudgetOperation]) -> Option<bool> {
     let ns = |time: Duration| time.as_nanos() as i64;
-    let operation = |request: &Asked| Operation::<Budget> {
+    let operation = |request: &BudgetOperation| Operation::<Budget> {
         client_id: None,
         call_time: ns(request.called),
         return_time: request.answered.map_or(i64::MAX, ns),
@@ -51,16 +51,19 @@ pub(super) fn is_linearizable(history: &[Asked]) -> Option<bool> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::Told;
+    use super::super::Outcome;
     use super::*;
 
     #[test]
     fn a_refusal_must_overlap_or_follow_the_request_that_explains_it() {
-        let request = |called: u64, answered: u64, told: Told| {
+        let request = |called: u64, answered: u64, outcome: Outcome| {
             let (called, answered) = (Duration::from_secs(called), Some(Duration::from_secs(answered)));
-            Asked { called, answered, credits: 6, cap: 10, told }
+            BudgetOperation { called, answered, credits: 6, cap: 10, outcome }
         };
-        assert_eq!(is_linearizable(&[request(0, 3, Told::OverBudget), request(2, 4, Told::Allowed)]), Some(true));
-        assert_eq!(is_linearizable(&[request(0, 1, Told::OverBudget), request(2, 4, Told::Allowed)]), Some(false));
+        assert_eq!(is_linearizable(&[request(0, 3, Outcome::OverBudget), request(2, 4, Outcome::Allowed)]), Some(true));
+        assert_eq!(
+            is_linearizable(&[request(0, 1, Outcome::OverBudget), request(2, 4, Outcome::Allowed)]),
+            Some(false)
+        );
     }
 }

@@ -15,7 +15,7 @@ use crate::world::CLUSTER;
 pub fn check(findings: &Findings<'_>) -> Vec<String> {
     let mut found = differ(findings);
     let Some(longest) = findings.cluster.values().max_by_key(|leaves| leaves.len()) else { return found };
-    found.extend(untrue(findings, longest));
+    found.extend(invalid_leaves(findings, longest));
     found.extend(split(findings, longest));
     found
 }
@@ -30,7 +30,7 @@ fn differ(findings: &Findings<'_>) -> Vec<String> {
 }
 
 /// Finds leaves that are no checkpoint, or one of another history.
-fn untrue(findings: &Findings<'_>, leaves: &[Vec<u8>]) -> Vec<String> {
+fn invalid_leaves(findings: &Findings<'_>, leaves: &[Vec<u8>]) -> Vec<String> {
     let mut claims = Claims::default();
     for (at, leaf) in leaves.iter().enumerate() {
         if let Err(why) = claims.add(CLUSTER, leaf, &[], &findings.signing.generations) {

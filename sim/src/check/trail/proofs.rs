@@ -13,11 +13,11 @@ use nethical_protocol::ids::{DecisionId, NodeId};
 use crate::check::{Findings, Log};
 
 /// A node's receipt, or its reason for giving none.
-pub struct Given {
+pub struct ProofResponse {
     /// The decision's id.
     pub id: DecisionId,
     /// The leaf hash that the client received.
-    pub told: String,
+    pub leaf_hash: String,
     /// The node that was asked.
     pub node: NodeId,
     /// The leaf in base64, and the receipt's text.
@@ -47,10 +47,10 @@ fn answered(findings: &Findings<'_>) -> impl Iterator<Item = String> {
     })
 }
 
-fn judge(findings: &Findings<'_>, given: &Given) -> Result<(), String> {
+fn judge(findings: &Findings<'_>, given: &ProofResponse) -> Result<(), String> {
     let (leaf, receipt) = given.answer.as_ref().map_err(Clone::clone)?;
     let leaf = STANDARD.decode(leaf).map_err(|error| format!("the leaf: {error}"))?;
-    let proof = proven(findings, &leaf, given.id, &given.told, receipt)?;
+    let proof = proven(findings, &leaf, given.id, &given.leaf_hash, receipt)?;
     let cosigners = findings.cosigners.iter().map(|vkey| parsed(vkey)).collect::<Result<Vec<_>, _>>()?;
     let note = Note::parse(&proof.checkpoint).map_err(|error| error.to_string())?;
     // After the loss of most disks, only the remaining replicas can cosign.

@@ -7,7 +7,7 @@ use nethical_protocol::ids::{GroupId, NodeId};
 use crate::check::{Findings, Log};
 
 /// The result of a search on one replica.
-pub struct Searched {
+pub struct SearchResult {
     /// Group of the log.
     pub group: GroupId,
     /// Node of the replica.
@@ -29,13 +29,13 @@ pub fn check(findings: &Findings<'_>) -> Vec<String> {
             // A damaged copy is refused explicitly; another replica answers.
             Err(why) => why.clone(),
         };
-        let Searched { group, node, filter, .. } = searched;
+        let SearchResult { group, node, filter, .. } = searched;
         Some(format!("partition {group} on node {node}, asked for {filter:?}: {why}"))
     });
     judged.collect()
 }
 
-fn differs(log: &Log, searched: &Searched, found: &[u64]) -> Option<String> {
+fn differs(log: &Log, searched: &SearchResult, found: &[u64]) -> Option<String> {
     let matching = log.leaves.iter().filter(|leaf| searched.filter.matches(leaf)).map(|leaf| leaf.leaf_index);
     let wanted: Vec<u64> = if searched.ascending { matching.collect() } else { matching.rev().collect() };
     let first =

@@ -8,7 +8,7 @@ use nethical_protocol::ids::{DecisionId, NodeId};
 use crate::check::Findings;
 
 /// The result of one text search on one node.
-pub struct Sought {
+pub struct TextSearchResult {
     /// The node that was asked.
     pub node: NodeId,
     /// The words.
@@ -18,11 +18,11 @@ pub struct Sought {
     /// Entries that contained the words before or after the search.
     pub may_be: BTreeSet<DecisionId>,
     /// Entries that were found, in order, or the error.
-    pub found: Result<Vec<Told>, String>,
+    pub found: Result<Vec<Hit>, String>,
 }
 
 /// An entry that was found.
-pub struct Told {
+pub struct Hit {
     /// The entry's id.
     pub id: DecisionId,
     /// False if its body could not be opened, so that nobody can tell whether it contains the
@@ -35,7 +35,7 @@ pub fn check(findings: &Findings<'_>) -> Vec<String> {
     findings.texts.iter().filter_map(|sought| Some(format!("{sought}: {}", differs(sought)?))).collect()
 }
 
-fn differs(sought: &Sought) -> Option<String> {
+fn differs(sought: &TextSearchResult) -> Option<String> {
     let (there, found) = match &sought.found {
         Ok(found) => (&sought.there, found),
         Err(why) => return Some(why.clone()),
