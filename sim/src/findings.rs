@@ -24,8 +24,8 @@ use crate::check::{Entry, Findings, Log};
 use crate::history::{DecisionResponse, Operation};
 use crate::plan::Plan;
 use crate::trace::Field;
-use crate::workload::Stage;
-use crate::world::{Fleet, Living};
+use crate::workload::Workload;
+use crate::world::{Fleet, RunningNode};
 
 mod keys;
 mod searches;
@@ -40,8 +40,8 @@ const ERASURE_TIMEOUT_S: usize = 60;
 const PROOFS: usize = 6;
 
 /// Reads everything from the running nodes.
-pub async fn gather<'a>(plan: &'a Plan, stage: &Stage, rng: &mut ChaCha12Rng) -> Findings<'a> {
-    let fleet = &stage.fleet;
+pub async fn gather<'a>(plan: &'a Plan, workload: &Workload, rng: &mut ChaCha12Rng) -> Findings<'a> {
+    let fleet = &workload.fleet;
     // Wait before reading: waiting adds leaves, and all copies must have the same age.
     let (unfinished, signing) = (unfinished(fleet).await, keys::gather(fleet).await);
     // Read statements about logs before the logs, which keep growing.
@@ -51,8 +51,8 @@ pub async fn gather<'a>(plan: &'a Plan, stage: &Stage, rng: &mut ChaCha12Rng) ->
     let mut kept = ReadTimes::default();
     for group in fleet.partitions() {
         let mut reader = None;
-        for (node, living) in fleet.living() {
-            let log = match read_log(&living.handles, group).await {
+        for (node, running) in fleet.running_nodes() {
+            let log = match read_log(&running.handles, group).await {
                 Ok(Some(log)) => log,
                 Ok(None) => continue,
                 Err(why) => {
@@ -68,7 +68,7 @@ pub async fn gather<'a>(plan: &'a Plan, stage: &Stage, rng: &mut ChaCha12Rng) ->
             ];
             fleet.event(Some(node), "log", &fields);
             logs.insert((group, node), log);
-            reader = Some(living.service);
+            reader = Some(running.service);
         }
         if let Some(service) = reader {
             let before_ns = log_time(fleet, group);
@@ -77,7 +77,7 @@ pub async fn gather<'a>(plan: &'a Plan, stage: &Stage, rng: &mut ChaCha12Rng) ->
             log_keys.insert(group, keys::of_log(&service, group).await);
         }
     }
-    let operations = stage.history.operations();
+    let operations = workload.history.operations();
     let responses: Vec<DecisionResponse> =
         operations.values().filter_map(|operation| operation.response.clone()).sample(rng, PROOFS);
     let mut proofs = Vec::new();
@@ -89,7 +89,7 @@ pub async fn gather<'a>(plan: &'a Plan, stage: &Stage, rng: &mut ChaCha12Rng) ->
     let texts = texts::gather(fleet).await;
     name_erased(fleet, &mut entries, &logs, &operations);
     let misplaced = segments::misplaced(fleet).await;
-    let (segments, history) = (segments::read(fleet).await, stage.history.clone());
+    let (segments, history) = (segments::read(fleet).await, workload.history.clone());
     Findings {
         plan,
         history,
@@ -113,16 +113,16 @@ pub async fn gather<'a>(plan: &'a Plan, stage: &Stage, rng: &mut ChaCha12Rng) ->
 
 /// Returns the latest log time of a group's replicas.
 fn log_time(fleet: &Fleet, group: GroupId) -> u64 {
-    let of = |living: &Living| Some(living.handles.replicas.partition(group)?.machine.lock().ledger.now_ns());
-    fleet.living().iter().filter_map(|(_, living)| of(living)).max().unwrap_or(0)
+    let of = |running: &RunningNode| Some(running.handles.replicas.partition(group)?.machine.lock().ledger.now_ns());
+    fleet.running_nodes().iter().filter_map(|(_, running)| of(running)).max().unwrap_or(0)
 }
 
 /// Returns the nodes whose audit log of a group has a gap, because a snapshot skipped leaves that
 /// they still have to fetch.
 pub fn lacking(fleet: &Fleet, group: GroupId) -> Vec<NodeId> {
     let mut found = Vec::new();
-    for (node, living) in fleet.living() {
-        let replica = living.handles.replicas.partition(group);
+    for (node, running) in fleet.running_nodes() {
+        let replica = running.handles.replicas.partition(group);
         if replica.is_some_and(|replica| replica.store.stored().0 < replica.store.trail.first()) {
             found.push(node);
         }
@@ -133,15 +133,15 @@ pub fn lacking(fleet: &Fleet, group: GroupId) -> Vec<NodeId> {
 /// Returns the last applied entry (term, index) of each replica of a group.
 pub fn replicas_of(fleet: &Fleet, group: GroupId) -> Vec<(NodeId, (u64, u64))> {
     let position = |handles: &NodeHandles| Some(*handles.replicas.partition(group)?.machine.lock().position().borrow());
-    let living = fleet.living();
-    living.iter().filter_map(|(node, living)| Some((*node, position(&living.handles)?))).collect()
+    let running = fleet.running_nodes();
+    running.iter().filter_map(|(node, running)| Some((*node, position(&running.handles)?))).collect()
 }
 
 async fn request_proof(fleet: &Fleet, response: DecisionResponse) -> Option<ProofResponse> {
     let (group, id) = (response.id.log.group, response.id);
-    let holds = |living: &Living| living.handles.replicas.partition(group).is_some();
-    let (node, living) = fleet.living().into_iter().find(|(_, living)| holds(living))?;
-    let answer = living.service.execute(GetReceipt { decision_id: id }).await;
+    let holds = |running: &RunningNode| running.handles.replicas.partition(group).is_some();
+    let (node, running) = fleet.running_nodes().into_iter().find(|(_, running)| holds(running))?;
+    let answer = running.service.execute(GetReceipt { decision_id: id }).await;
     let answer = answer.map(|view| (view.leaf, view.receipt)).map_err(|error| error.to_string());
     Some(ProofResponse { id, leaf_hash: response.leaf_hash, node, answer })
 }
@@ -184,8 +184,8 @@ async fn read_log(handles: &NodeHandles, group: GroupId) -> Result<Option<Log>, 
 /// Reads the cluster log of each node that keeps it.
 async fn read_cluster_logs(fleet: &Fleet) -> BTreeMap<NodeId, Vec<Vec<u8>>> {
     let mut found = BTreeMap::new();
-    for (node, living) in fleet.living() {
-        let Some(store) = living.handles.replicas.audit(GroupId::CONTROL) else { continue };
+    for (node, running) in fleet.running_nodes() {
+        let Some(store) = running.handles.replicas.audit(GroupId::CONTROL) else { continue };
         match store.read(0, store.trail.end()).await {
             Ok(records) => drop(found.insert(node, records.into_iter().map(|(leaf, _)| leaf).collect())),
             Err(why) => fleet.watch().violated("audit-reads", format!("the cluster log on node {node}: {why}")),
@@ -227,7 +227,7 @@ fn name_erased(
     logs: &BTreeMap<(GroupId, NodeId), Log>,
     operations: &BTreeMap<String, Operation>,
 ) {
-    let views = fleet.living().into_iter().map(|(_, living)| living.handles.rules.view());
+    let views = fleet.running_nodes().into_iter().map(|(_, running)| running.handles.rules.view());
     let Some(view) = views.max_by_key(|view| view.revision()) else { return };
     let keyed = |(request, operation): (&'_ String, &Operation)| {
         Some((view.tenant(&operation.tenant)?.keys.keyed_id("request", request), request.clone()))
@@ -254,8 +254,8 @@ fn keyed_request(logs: &BTreeMap<(GroupId, NodeId), Log>, id: &DecisionId) -> Op
 
 /// Finds erasures that are incomplete, although every node is running and they had time.
 async fn unfinished(fleet: &Fleet) -> Vec<String> {
-    let living = fleet.living();
-    let Some((_, reader)) = living.first().filter(|_| living.len() == fleet.nodes().len()) else { return Vec::new() };
+    let running = fleet.running_nodes();
+    let Some((_, reader)) = running.first().filter(|_| running.len() == fleet.nodes().len()) else { return Vec::new() };
     let mut left = Vec::new();
     for _ in 0..ERASURE_TIMEOUT_S {
         let views = reader.service.execute(ListErasures {}).await.unwrap_or_default();

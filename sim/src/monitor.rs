@@ -17,7 +17,7 @@ use nethical_raft::group::Leadership;
 use nethical_raft::machine::Machine;
 
 use crate::trace::Field;
-use crate::world::{Fleet, Living};
+use crate::world::{Fleet, RunningNode};
 
 pub mod members;
 
@@ -53,19 +53,19 @@ impl Monitor {
     /// Observes the nodes once.
     pub fn sample(&self, fleet: &Fleet) {
         let mut inner = self.inner.lock();
-        for (node, living) in fleet.living() {
-            inner.note_topology(fleet, &living.handles.topology.now());
-            for (group, leadership) in leaderships(&living) {
+        for (node, running) in fleet.running_nodes() {
+            inner.note_topology(fleet, &running.handles.topology.now());
+            for (group, leadership) in leaderships(&running) {
                 inner.note_leadership(fleet, node, group, leadership);
             }
-            let control = living.handles.replicas.control.read().clone();
+            let control = running.handles.replicas.control.read().clone();
             if let Some(plain) = control {
                 let (size, root) = plain.machine.lock().log.tree();
                 if inner.sizes.get(&(node, GroupId::CONTROL)) != Some(&size) {
                     inner.note_root(fleet, node, GroupId::CONTROL, size, root);
                 }
             }
-            for replica in living.handles.replicas.partitions() {
+            for replica in running.handles.replicas.partitions() {
                 let (group, machine) = (replica.group.id(), replica.machine.lock());
                 if inner.sizes.get(&(node, group)) != Some(&machine.leaves()) {
                     let (size, root) = machine.tree();
@@ -141,8 +141,8 @@ impl Inner {
 }
 
 /// Returns the leader of each group, as one node knows it.
-pub fn leaderships(living: &Living) -> Vec<(GroupId, Leadership)> {
-    let handles = &living.handles;
+pub fn leaderships(running: &RunningNode) -> Vec<(GroupId, Leadership)> {
+    let handles = &running.handles;
     let meta = handles.replicas.meta.read().as_ref().map(|plain| (GroupId::META, *plain.group.leadership().borrow()));
     let control =
         handles.replicas.control.read().as_ref().map(|plain| (GroupId::CONTROL, *plain.group.leadership().borrow()));

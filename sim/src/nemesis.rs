@@ -13,36 +13,36 @@ use nethical_protocol::sometimes;
 use crate::engine::rng;
 use crate::plan::Plan;
 use crate::plan::fault::{Entry, Fault};
-use crate::probes::Meddler;
+use crate::probes::SimProbes;
 use crate::trace::Field;
 use crate::world::links::Effect;
-use crate::world::objects::{Ailment, Harm as ObjectHarm};
-use crate::world::{Death, Fleet};
+use crate::world::objects::{ObjectDamage, StoreFault};
+use crate::world::{CrashKind, Fleet};
 
 /// First id of power losses at a place of the code, beyond the ids of faults.
 const STOPS_FROM: u32 = 1 << 30;
 /// Time after a machine's return in which a damaged file may still end its node.
-const ROT_SHOWS_FOR: Duration = Duration::from_secs(10);
+const CORRUPTION_GRACE: Duration = Duration::from_secs(10);
 
 /// Injects faults into a fleet. Clones share it.
 #[derive(Clone)]
 pub struct Nemesis {
     fleet: Fleet,
-    meddler: Meddler,
+    sim_probes: SimProbes,
     seed: u64,
 }
 
 impl Nemesis {
     /// Creates the nemesis of a run.
-    pub fn new(plan: &Plan, fleet: Fleet, meddler: Meddler) -> Self {
+    pub fn new(plan: &Plan, fleet: Fleet, sim_probes: SimProbes) -> Self {
         let stops = std::sync::atomic::AtomicU32::new(STOPS_FROM);
         let world = fleet.clone();
-        meddler.on_stop(move |node, dark_ms| {
+        sim_probes.on_stop(move |node, dark_ms| {
             let fault = stops.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
-            world.darken(node, fault, Death::Power);
-            world.after(Duration::from_millis(dark_ms), move |world| world.lighten(node, fault));
+            world.power_off(node, fault, CrashKind::Power);
+            world.after(Duration::from_millis(dark_ms), move |world| world.power_on(node, fault));
         });
-        Self { fleet, meddler, seed: plan.seed }
+        Self { fleet, sim_probes, seed: plan.seed }
     }
 
     /// Injects all faults. Returns after the last one has ended.
@@ -92,22 +92,28 @@ impl Nemesis {
             Fault::Reorder { jitter_ms } => link(&[], &[], Effect::Jitter(*jitter_ms)),
             Fault::Gray { from, to, delay_ms } => link(from, to, Effect::Delay(*delay_ms)),
             Fault::Bandwidth { from, to, bytes_per_s } => link(from, to, Effect::Bandwidth(*bytes_per_s)),
-            Fault::Power { nodes } => nodes.iter().for_each(|node| fleet.darken(NodeId(*node), id, Death::Power)),
-            Fault::Kill { node } => fleet.darken(NodeId(*node), id, Death::Process),
-            Fault::Wipe { node } => fleet.darken(NodeId(*node), id, Death::Wipe),
+            Fault::Power { nodes } => {
+                nodes.iter().for_each(|node| fleet.power_off(NodeId(*node), id, CrashKind::Power))
+            }
+            Fault::Kill { node } => fleet.power_off(NodeId(*node), id, CrashKind::Process),
+            Fault::Wipe { node } => fleet.power_off(NodeId(*node), id, CrashKind::Wipe),
             Fault::ForeignDisk { node } => {
-                fleet.ail(NodeId(*node), id);
-                fleet.darken(NodeId(*node), id, Death::Clean);
+                fleet.begin_fault(NodeId(*node), id);
+                fleet.power_off(NodeId(*node), id, CrashKind::Clean);
                 fleet.put_foreign_disk(NodeId(*node));
-                fleet.lighten(NodeId(*node), id);
+                fleet.power_on(NodeId(*node), id);
             }
-            Fault::Rot { node, file } => self.mangle(NodeId(*node), id, file, |disk, path, rng| disk.rot(path, rng)),
+            Fault::Rot { node, file } => {
+                self.damage_file(NodeId(*node), id, file, |disk, path, rng| disk.rot(path, rng))
+            }
             Fault::Misdirected { node, file } => {
-                self.mangle(NodeId(*node), id, file, |disk, path, rng| disk.misdirect(path, rng));
+                self.damage_file(NodeId(*node), id, file, |disk, path, rng| disk.misdirect(path, rng));
             }
-            Fault::Vanished { node, file } => self.mangle(NodeId(*node), id, file, |disk, path, _| disk.vanish(path)),
+            Fault::Vanished { node, file } => {
+                self.damage_file(NodeId(*node), id, file, |disk, path, _| disk.vanish(path))
+            }
             Fault::Truncated { node, file } => {
-                self.mangle(NodeId(*node), id, file, |disk, path, rng| disk.shorten(path, rng));
+                self.damage_file(NodeId(*node), id, file, |disk, path, rng| disk.shorten(path, rng));
             }
             Fault::ClockJump { node, by_ms } => fleet.machine_clock(NodeId(*node)).jump(*by_ms),
             Fault::ClockDrift { node, ppm } => fleet.machine_clock(NodeId(*node)).drift(*ppm),
@@ -116,25 +122,25 @@ impl Nemesis {
             }
             Fault::StalledDisk { node } => fleet.disk(NodeId(*node)).stall_syncs(true),
             Fault::FailingDisk { node } => {
-                fleet.ail(NodeId(*node), id);
+                fleet.begin_fault(NodeId(*node), id);
                 fleet.disk(NodeId(*node)).fail_syncs(true);
             }
             Fault::FullDisk { node } => {
-                fleet.ail(NodeId(*node), id);
+                fleet.begin_fault(NodeId(*node), id);
                 fleet.disk(NodeId(*node)).set_bytes_max(Some(0));
             }
             Fault::LyingDisk { nodes } => {
                 nodes.iter().for_each(|node| fleet.disk(NodeId(*node)).lie_about_syncs(true));
             }
-            Fault::AwayStore { nodes } => fleet.objects().ail(id, Ailment::Away(nodes.clone())),
+            Fault::AwayStore { nodes } => fleet.objects().begin_fault(id, StoreFault::Away(nodes.clone())),
             Fault::SlowStore { delay_ms } => {
-                fleet.objects().ail(id, Ailment::Slow(Duration::from_millis(*delay_ms)));
+                fleet.objects().begin_fault(id, StoreFault::Slow(Duration::from_millis(*delay_ms)));
             }
-            Fault::DoubtfulStore { permille } => fleet.objects().ail(id, Ailment::Doubtful(*permille)),
-            Fault::LostObject { part } => self.harm_object(id, part, ObjectHarm::Lost),
-            Fault::ChangedObject { part } => self.harm_object(id, part, ObjectHarm::Changed),
+            Fault::DoubtfulStore { permille } => fleet.objects().begin_fault(id, StoreFault::Doubtful(*permille)),
+            Fault::LostObject { part } => self.damage_object(id, part, ObjectDamage::Lost),
+            Fault::ChangedObject { part } => self.damage_object(id, part, ObjectDamage::Changed),
             Fault::StopAt { .. } | Fault::WaitAt { .. } | Fault::Buggify { .. } => {
-                self.meddler.begin(self.seed, id, entry.fault.clone());
+                self.sim_probes.begin(self.seed, id, entry.fault.clone());
             }
         }
     }
@@ -149,19 +155,19 @@ impl Nemesis {
             | Fault::Reorder { .. }
             | Fault::Gray { .. }
             | Fault::Bandwidth { .. } => fleet.links().end(id),
-            Fault::Power { nodes } => self.lighten_all(nodes, entry),
-            Fault::Kill { node } | Fault::Wipe { node } => fleet.lighten(NodeId(*node), id),
+            Fault::Power { nodes } => self.power_on_all(nodes, entry),
+            Fault::Kill { node } | Fault::Wipe { node } => fleet.power_on(NodeId(*node), id),
             Fault::ForeignDisk { node } => {
-                fleet.darken(NodeId(*node), id, Death::Clean);
+                fleet.power_off(NodeId(*node), id, CrashKind::Clean);
                 fleet.put_own_disk(NodeId(*node));
-                fleet.lighten(NodeId(*node), id);
+                fleet.power_on(NodeId(*node), id);
                 fleet.recover(NodeId(*node), id);
             }
             Fault::Rot { node, .. }
             | Fault::Misdirected { node, .. }
             | Fault::Vanished { node, .. }
             | Fault::Truncated { node, .. } => {
-                fleet.lighten(NodeId(*node), id);
+                fleet.power_on(NodeId(*node), id);
                 self.recover_later(NodeId(*node), id);
             }
             Fault::ClockJump { node, by_ms } => fleet.machine_clock(NodeId(*node)).jump(-by_ms),
@@ -178,34 +184,34 @@ impl Nemesis {
             }
             Fault::LyingDisk { nodes } => nodes.iter().for_each(|node| {
                 // Reveal the lie: power fails, and only truly synced data is left.
-                fleet.darken(NodeId(*node), id, Death::Clean);
+                fleet.power_off(NodeId(*node), id, CrashKind::Clean);
                 fleet.disk(NodeId(*node)).lie_about_syncs(false);
-                fleet.lighten(NodeId(*node), id);
+                fleet.power_on(NodeId(*node), id);
             }),
             Fault::AwayStore { .. } | Fault::SlowStore { .. } | Fault::DoubtfulStore { .. } => {
                 fleet.objects().recover(id)
             }
             // Only the cluster itself repairs this.
             Fault::LostObject { .. } | Fault::ChangedObject { .. } => {}
-            Fault::StopAt { .. } | Fault::WaitAt { .. } | Fault::Buggify { .. } => self.meddler.end(id),
+            Fault::StopAt { .. } | Fault::WaitAt { .. } | Fault::Buggify { .. } => self.sim_probes.end(id),
         }
     }
 
     /// Restarts the machines one after another, within a second after the fault.
-    fn lighten_all(&self, nodes: &[u64], entry: &Entry) {
+    fn power_on_all(&self, nodes: &[u64], entry: &Entry) {
         let mut rng = rng::fork(self.seed, &format!("fault {} end", entry.id));
         for node in nodes {
             let (id, node) = (entry.id, NodeId(*node));
             let late = Duration::from_millis(if nodes.len() > 1 { rng.random_range(0..800) } else { 0 });
-            self.fleet.after(late, move |fleet| fleet.lighten(node, id));
+            self.fleet.after(late, move |fleet| fleet.power_on(node, id));
         }
     }
 
     /// Powers a machine off, and damages one of its durable files meanwhile.
-    fn mangle(&self, node: NodeId, id: u32, kind: &str, harm: Harm) {
+    fn damage_file(&self, node: NodeId, id: u32, kind: &str, damage: FileDamage) {
         let fleet = &self.fleet;
-        fleet.ail(node, id);
-        fleet.darken(node, id, Death::Clean);
+        fleet.begin_fault(node, id);
+        fleet.power_off(node, id, CrashKind::Clean);
         let mut rng = rng::fork(self.seed, &format!("fault {id}"));
         let disk = fleet.disk(node);
         let files = files_of(&disk, kind);
@@ -213,7 +219,7 @@ impl Nemesis {
             return;
         }
         let path = &files[rng.random_range(0..files.len())];
-        let done = harm(&disk, path, &mut rng);
+        let done = damage(&disk, path, &mut rng);
         sometimes!(done, "a durable file was mangled");
         if done {
             fleet.event(Some(node), "mangled", &[("what", Field::Text(path))]);
@@ -222,9 +228,9 @@ impl Nemesis {
     }
 
     /// Loses or changes one object of the store.
-    fn harm_object(&self, id: u32, part: &str, harm: ObjectHarm) {
+    fn damage_object(&self, id: u32, part: &str, damage: ObjectDamage) {
         let mut rng = rng::fork(self.seed, &format!("fault {id}"));
-        let harmed = self.fleet.objects().harm(part, harm, &mut rng);
+        let harmed = self.fleet.objects().damage(part, damage, &mut rng);
         sometimes!(harmed.is_some(), "an object of the store was harmed");
         if let Some(name) = harmed {
             self.fleet.event(None, "harmed", &[("what", Field::Text(&name))]);
@@ -232,12 +238,12 @@ impl Nemesis {
     }
 
     fn recover_later(&self, node: NodeId, id: u32) {
-        self.fleet.after(ROT_SHOWS_FOR, move |fleet| fleet.recover(node, id));
+        self.fleet.after(CORRUPTION_GRACE, move |fleet| fleet.recover(node, id));
     }
 }
 
 /// Damages a file of a disk. Returns false if that is impossible.
-type Harm = fn(&MemoryDisk, &str, &mut ChaCha12Rng) -> bool;
+type FileDamage = fn(&MemoryDisk, &str, &mut ChaCha12Rng) -> bool;
 
 /// Returns the durable files of a kind. An audit segment is closed if its directory holds a later
 /// one.

@@ -21,16 +21,16 @@ use crate::engine::rng;
 use crate::plan::Plan;
 use crate::plan::fault::Fault;
 use crate::trace::{Field, Trace};
-use crate::watch::Watch;
+use crate::watch::Invariants;
 
 /// Powers a machine off at once, for a number of milliseconds.
-type Stopper = Box<dyn Fn(NodeId, u64) + Send + Sync>;
+type PowerOffHook = Box<dyn Fn(NodeId, u64) + Send + Sync>;
 /// Takes an observation from a node: its name and its facts.
-type Onlooker = Box<dyn Fn(NodeId, &str, &[u64]) + Send + Sync>;
+type ObserveHook = Box<dyn Fn(NodeId, &str, &[u64]) + Send + Sync>;
 
 /// The probes' answers in one run. Clones share them.
 #[derive(Clone)]
-pub struct Meddler {
+pub struct SimProbes {
     inner: Arc<Inner>,
 }
 
@@ -41,9 +41,9 @@ struct Inner {
     knobs: BTreeMap<String, u64>,
     active: Mutex<BTreeMap<u32, Active>>,
     seen: Mutex<BTreeMap<&'static str, u64>>,
-    watch: Watch,
-    stopper: Mutex<Option<Stopper>>,
-    onlooker: Mutex<Option<Onlooker>>,
+    watch: Invariants,
+    stopper: Mutex<Option<PowerOffHook>>,
+    onlooker: Mutex<Option<ObserveHook>>,
 }
 
 /// An active fault at a place of the code.
@@ -53,9 +53,9 @@ struct Active {
     passes: u32,
 }
 
-impl Meddler {
+impl SimProbes {
     /// Creates the answers that a plan asks for from the start.
-    pub fn new(plan: &Plan, clock: SimClock, trace: Trace, watch: Watch) -> Self {
+    pub fn new(plan: &Plan, clock: SimClock, trace: Trace, watch: Invariants) -> Self {
         let (planted, knobs) = (plan.planted.clone(), plan.knobs.clone());
         let (active, seen, stopper, onlooker) = Default::default();
         Self { inner: Arc::new(Inner { clock, trace, planted, knobs, active, seen, watch, stopper, onlooker }) }
@@ -111,7 +111,7 @@ fn current() -> Option<NodeId> {
     Scope::current().map(|scope| NodeId(scope.label())).filter(|node| node.0 != 0)
 }
 
-impl Probes for Meddler {
+impl Probes for SimProbes {
     fn planted(&self, bug: &'static str) -> bool {
         self.inner.planted.as_deref() == Some(bug)
     }

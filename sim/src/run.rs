@@ -28,12 +28,12 @@ use crate::history::{DecisionResponse, History};
 use crate::monitor::{Monitor, leaderships, members};
 use crate::nemesis::Nemesis;
 use crate::plan::Plan;
-use crate::probes::Meddler;
+use crate::probes::SimProbes;
 use crate::trace::{Field, Trace};
-use crate::watch::{Violation, Watch};
-use crate::workload::Stage;
+use crate::watch::{Invariants, Violation};
+use crate::workload::Workload;
 use crate::workload::callers::Callers;
-use crate::world::{Death, Fleet};
+use crate::world::{CrashKind, Fleet};
 
 /// Time between the end of the clients' work and the end of the run.
 const WORK_ENDS_BEFORE: Duration = Duration::from_secs(2);
@@ -96,24 +96,24 @@ pub struct Report {
 pub async fn run(plan: &Plan, trace: Trace, incarnations: Option<Incarnations>) -> Report {
     let tasks_before = tokio::runtime::Handle::current().metrics().num_alive_tasks();
     let clock = SimClock::begin();
-    let watch = Watch::new(clock.clone());
-    let meddler = Meddler::new(plan, clock.clone(), trace.clone(), watch.clone());
-    meddler.install();
+    let watch = Invariants::new(clock.clone());
+    let sim_probes = SimProbes::new(plan, clock.clone(), trace.clone(), watch.clone());
+    sim_probes.install();
     let fleet = Fleet::new(plan, clock, trace.clone(), watch, incarnations);
     let known = fleet.clone();
-    meddler.on_observe(move |node, name, facts| members::observe(&known, node, name, facts));
+    sim_probes.on_observe(move |node, name, facts| members::observe(&known, node, name, facts));
     let (work, history, callers) = (plan.work.clone(), History::default(), Callers::default());
-    let stage = Stage { fleet, work, history, callers, seed: plan.seed };
+    let workload = Workload { fleet, work, history, callers, seed: plan.seed };
     let run = Run {
-        nemesis: Nemesis::new(plan, stage.fleet.clone(), meddler.clone()),
-        meddler: meddler.clone(),
-        stage,
+        nemesis: Nemesis::new(plan, workload.fleet.clone(), sim_probes.clone()),
+        sim_probes: sim_probes.clone(),
+        workload,
         monitor: Monitor::default(),
         outside: Scope::new(rng::seed_of(plan.seed, "outside")),
         rng: rng::fork(plan.seed, "run"),
     };
     let mut report = run.through(plan).await;
-    meddler.remove();
+    sim_probes.remove();
     report.violations.extend(leaked(tasks_before).await);
     for violation in &report.violations {
         let what = [("check", Field::Text(violation.check)), ("what", Field::Text(&violation.what))];
@@ -140,9 +140,9 @@ async fn leaked(before: usize) -> Option<Violation> {
 const CLOCK: &str = "clock";
 
 struct Run {
-    stage: Stage,
+    workload: Workload,
     nemesis: Nemesis,
-    meddler: Meddler,
+    sim_probes: SimProbes,
     monitor: Monitor,
     /// Scope of the clients and the monitor, which run outside of the nodes.
     outside: Scope,
@@ -151,12 +151,12 @@ struct Run {
 
 impl Run {
     async fn through(mut self, plan: &Plan) -> Report {
-        let fleet = self.stage.fleet.clone();
-        self.introduce(plan);
+        let fleet = self.workload.fleet.clone();
+        self.trace_fleet(plan);
         fleet.nodes().into_iter().for_each(|node| fleet.start(node));
         let monitor = self.outside.spawn(self.monitor.clone().watch(fleet.clone()));
-        drop(self.outside.spawn(self.stage.callers.clone().watch(fleet.clone())));
-        if let Err(problem) = self.stage.furnish(&mut self.rng).await {
+        drop(self.outside.spawn(self.workload.callers.clone().watch(fleet.clone())));
+        if let Err(problem) = self.workload.set_up(&mut self.rng).await {
             self.violated("furnish", format!("tenants and limits were not made: {problem}"));
         }
         fleet.event(None, "furnished", &[]);
@@ -168,7 +168,7 @@ impl Run {
         self.check_new_decisions().await;
         self.check_convergence().await;
         self.check_segments_repair().await;
-        let findings = gather(plan, &self.stage, &mut self.rng).await;
+        let findings = gather(plan, &self.workload, &mut self.rng).await;
         let at_ms = self.now().as_millis() as u64;
         let found = findings.check(at_ms);
         self.check_restart(&findings).await;
@@ -181,14 +181,14 @@ impl Run {
     }
 
     /// Writes the first event: the machines and their regions.
-    fn introduce(&self, plan: &Plan) {
+    fn trace_fleet(&self, plan: &Plan) {
         let regions = plan.fleet.regions.join(",");
         let fields = [("regions", Field::Text(&regions)), ("length_ms", Field::Number(plan.length_ms))];
-        self.stage.fleet.event(None, "fleet", &fields);
+        self.workload.fleet.event(None, "fleet", &fields);
     }
 
     fn violated(&self, check: &'static str, what: String) {
-        self.stage.fleet.watch().violated(check, what);
+        self.workload.fleet.watch().violated(check, what);
     }
 
     /// Starts everybody who asks the cluster for something, by name.
@@ -197,16 +197,16 @@ impl Run {
         let mut tasks = Vec::new();
         let mut start = |who, task| tasks.push((who, task));
         for number in 0..work.clients {
-            start(format!("client {number}"), self.outside.spawn(self.stage.clone().client(number, until)));
+            start(format!("client {number}"), self.outside.spawn(self.workload.clone().client(number, until)));
         }
         for number in 0..work.approvals {
-            start(format!("asker {number}"), self.outside.spawn(self.stage.clone().asker(number, until)));
+            start(format!("asker {number}"), self.outside.spawn(self.workload.clone().asker(number, until)));
         }
         for number in 0..work.approvals.min(2) {
-            start(format!("approver {number}"), self.outside.spawn(self.stage.clone().approver(number, until)));
+            start(format!("approver {number}"), self.outside.spawn(self.workload.clone().approver(number, until)));
         }
         for (number, order) in work.orders.iter().enumerate() {
-            start(format!("{order:?}"), self.outside.spawn(self.stage.clone().order(number, order.clone())));
+            start(format!("{order:?}"), self.outside.spawn(self.workload.clone().order(number, order.clone())));
         }
         tasks
     }
@@ -216,22 +216,22 @@ impl Run {
     async fn work(&mut self, plan: &Plan) -> Option<Duration> {
         let tasks = self.start_clients(plan);
         self.nemesis.clone().run(&plan.faults).await;
-        self.stage.fleet.clock().reach(plan.healed_at()).await;
+        self.workload.fleet.clock().reach(plan.healed_at()).await;
         let healed_at = self.now();
         let led = self.until(|run| run.not_leading().is_empty()).await;
         let healed_after = led.then(|| self.now() - healed_at);
         for (who, task) in tasks {
             let left = (plan.length() + CLIENTS_MAX).saturating_sub(self.now());
-            if timeout(self.stage.fleet.clock(), left, task).await.is_none() {
+            if timeout(self.workload.fleet.clock(), left, task).await.is_none() {
                 self.violated("liveness", format!("{who} still waits {} s after the run", CLIENTS_MAX.as_secs()));
             }
         }
-        self.stage.fleet.clock().reach(plan.length()).await;
+        self.workload.fleet.clock().reach(plan.length()).await;
         healed_after
     }
 
     fn now(&self) -> Duration {
-        self.stage.fleet.clock().real()
+        self.workload.fleet.clock().real()
     }
 
     /// Waits until a condition holds. Returns false after the time limit.
@@ -241,7 +241,7 @@ impl Run {
             if self.now() - begun > CONVERGENCE_MAX {
                 return false;
             }
-            self.stage.fleet.clock().sleep(LOOK_EVERY).await;
+            self.workload.fleet.clock().sleep(LOOK_EVERY).await;
         }
         true
     }
@@ -249,31 +249,31 @@ impl Run {
     /// True if a node says that its clock is off. Faults of clocks may last to the end of a plan;
     /// such a node refuses, and clients ask others.
     fn has_wrong_clock(&self, node: NodeId) -> bool {
-        let living = self.stage.fleet.living();
-        let checks = living.iter().find(|(id, _)| *id == node).map(|(_, living)| living.handles.membership.ready());
+        let running = self.workload.fleet.running_nodes();
+        let checks = running.iter().find(|(id, _)| *id == node).map(|(_, running)| running.handles.membership.ready());
         checks.into_iter().flatten().any(|check| !check.ok && check.name == CLOCK)
     }
 
     /// Lists the nodes that are not ready, and the partitions without a leader that may decide. A
     /// wrong clock counts only if it leaves a partition without a leader.
     fn not_leading(&self) -> Vec<String> {
-        let fleet = &self.stage.fleet;
-        let living = fleet.living();
-        let mut why = fleet.troubles();
-        let down = fleet.nodes().len() - living.len();
+        let fleet = &self.workload.fleet;
+        let running = fleet.running_nodes();
+        let mut why = fleet.down_reasons();
+        let down = fleet.nodes().len() - running.len();
         if down > 0 {
             why.push(format!("{down} nodes are down"));
         }
-        for (node, living) in &living {
+        for (node, running) in &running {
             let unready =
-                living.handles.membership.ready().into_iter().filter(|check| !check.ok && check.name != CLOCK);
+                running.handles.membership.ready().into_iter().filter(|check| !check.ok && check.name != CLOCK);
             why.extend(unready.map(|check| format!("node {node}: {}: {}", check.name, check.detail)));
-            let leaderless = leaderships(living).into_iter().filter(|(_, leadership)| leadership.leader.is_none());
+            let leaderless = leaderships(running).into_iter().filter(|(_, leadership)| leadership.leader.is_none());
             why.extend(leaderless.map(|(group, _)| format!("node {node} knows no leader of partition {group}")));
         }
         for group in fleet.partitions() {
-            let decides = living.iter().any(|(_, living)| {
-                let lead = living.handles.replicas.partition(group).and_then(|replica| replica.leader_state());
+            let decides = running.iter().any(|(_, running)| {
+                let lead = running.handles.replicas.partition(group).and_then(|replica| replica.leader_state());
                 lead.is_some_and(|lead| lead.check_may_decide().is_ok())
             });
             if !decides {
@@ -286,14 +286,14 @@ impl Run {
     /// Checks that new decisions succeed through every node with one call, after healing.
     async fn check_new_decisions(&mut self) {
         let nodes: Vec<NodeId> =
-            self.stage.fleet.nodes().into_iter().filter(|node| !self.has_wrong_clock(*node)).collect();
+            self.workload.fleet.nodes().into_iter().filter(|node| !self.has_wrong_clock(*node)).collect();
         for node in nodes {
-            for (tenant, agents) in self.stage.agents() {
+            for (tenant, agents) in self.workload.agents() {
                 let actions: Vec<_> = (0..agents.min(6))
-                    .map(|agent| self.stage.action(tenant, &crate::workload::agent_name(agent), &mut self.rng))
+                    .map(|agent| self.workload.action(tenant, &crate::workload::agent_name(agent), &mut self.rng))
                     .collect();
                 let asked = actions.len();
-                let answers = self.stage.decide(u32::MAX, node, actions).await.unwrap_or_default();
+                let answers = self.workload.decide(u32::MAX, node, actions).await.unwrap_or_default();
                 let decided = answers.iter().filter(|answer| is_alive(answer)).count();
                 if decided < asked {
                     let why = answers.iter().find(|answer| !is_alive(answer)).map(|answer| &answer.result);
@@ -307,7 +307,7 @@ impl Run {
     /// Checks that all replicas reach the same position after healing, and have fetched the leaves
     /// that they skipped. Other checks compare their content.
     async fn check_convergence(&self) {
-        let fleet = self.stage.fleet.clone();
+        let fleet = self.workload.fleet.clone();
         let is_equal = |_: &Self| {
             fleet.partitions().all(|group| {
                 let positions = replicas_of(&fleet, group);
@@ -332,11 +332,11 @@ impl Run {
     /// Checks that all damage in closed audit segments is soon repaired, after healing.
     async fn check_segments_repair(&self) {
         let reports = |run: &Self| -> Vec<(NodeId, FsckNode)> {
-            let living = run.stage.fleet.living().into_iter();
-            living.map(|(node, living)| (node, scrub::report(&living.handles.storage))).collect()
+            let running = run.workload.fleet.running_nodes().into_iter();
+            running.map(|(node, running)| (node, scrub::report(&running.handles.storage))).collect()
         };
-        for (_, living) in self.stage.fleet.living() {
-            living.handles.storage.fsck.begin();
+        for (_, running) in self.workload.fleet.running_nodes() {
+            running.handles.storage.fsck.begin();
         }
         let is_whole = |node_report: &FsckNode| {
             node_report.done >= node_report.wanted && node_report.damage.is_empty() && node_report.gaps.is_empty()
@@ -353,15 +353,15 @@ impl Run {
 
     /// Powers all machines off at once, and checks that the durable data restores the same state.
     async fn check_restart(&mut self, findings: &Findings<'_>) {
-        let fleet = self.stage.fleet.clone();
-        fleet.nodes().into_iter().for_each(|node| fleet.darken(node, RESTART, Death::Clean));
-        fleet.nodes().into_iter().for_each(|node| fleet.lighten(node, RESTART));
+        let fleet = self.workload.fleet.clone();
+        fleet.nodes().into_iter().for_each(|node| fleet.power_off(node, RESTART, CrashKind::Clean));
+        fleet.nodes().into_iter().for_each(|node| fleet.power_on(node, RESTART));
         if !self.until(|run| run.not_leading().is_empty()).await {
             self.violated("restart", format!("after a restart of all: {}", self.not_leading().join("; ")));
             return;
         }
         for ((group, node), log) in &findings.logs {
-            let replica = fleet.node(*node).and_then(|living| living.handles.replicas.partition(*group));
+            let replica = fleet.node(*node).and_then(|running| running.handles.replicas.partition(*group));
             let Some(replica) = replica else {
                 self.violated("restart", format!("partition {group} is gone from node {node} after a restart"));
                 continue;
@@ -388,7 +388,7 @@ impl Run {
         let open = operations.values().filter(|one| one.response.is_none() && one.refused.is_none());
         let mut seen: BTreeMap<String, u64> =
             sometimes::seen(findings).into_iter().map(|(goal, count)| (goal.to_owned(), count)).collect();
-        seen.extend(self.meddler.seen().into_iter().map(|(goal, count)| (goal.to_owned(), count)));
+        seen.extend(self.sim_probes.seen().into_iter().map(|(goal, count)| (goal.to_owned(), count)));
         let leaves = |group: GroupId| findings.longest().get(&group).map_or(0, |log| log.leaves.len() as u64);
         Report {
             seed: plan.seed,
@@ -401,14 +401,14 @@ impl Run {
             decided: decided.len() as u64,
             allowed: decided.iter().filter(|response| response.verdict.is_allowed()).count() as u64,
             unanswered: open.count() as u64,
-            replays: self.stage.history.replays(),
-            orders: self.stage.history.orders(),
+            replays: self.workload.history.replays(),
+            orders: self.workload.history.orders(),
             leader_changes: self.monitor.leader_changes(),
-            leaves: self.stage.fleet.partitions().map(leaves).sum(),
+            leaves: self.workload.fleet.partitions().map(leaves).sum(),
             healed_after_ms: healed_after.map(|wait| wait.as_millis() as u64),
             is_void: (decided.len() as u64) < DECIDED_PER_S_MIN * plan.length_ms / 1_000,
             seen,
-            violations: self.stage.fleet.watch().violations(),
+            violations: self.workload.fleet.watch().violations(),
         }
     }
 }
@@ -416,8 +416,8 @@ impl Run {
 /// Lists the groups that still move, and nodes with an uneven share.
 fn unsettled(fleet: &Fleet) -> Vec<String> {
     let mut found = Vec::new();
-    for (node, living) in fleet.living() {
-        let topology = living.handles.topology.now();
+    for (node, running) in fleet.running_nodes() {
+        let topology = running.handles.topology.now();
         let open = topology.groups.iter().filter(|one| !one.is_settled || !one.former.is_empty());
         found.extend(open.map(|placement| format!("node {node} sees a move that does not end: {placement:?}")));
         let present = topology.active().map(|member| member.node).collect();

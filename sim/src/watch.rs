@@ -48,7 +48,7 @@ impl<'de> serde::Deserialize<'de> for Violation {
 
 /// All observations so far. Clones share them.
 #[derive(Clone)]
-pub struct Watch {
+pub struct Invariants {
     clock: SimClock,
     inner: Arc<Mutex<Inner>>,
 }
@@ -92,7 +92,7 @@ struct Entry {
     seen_on: NodeId,
 }
 
-impl Watch {
+impl Invariants {
     /// Creates a watch without observations.
     pub fn new(clock: SimClock) -> Self {
         Self { clock, inner: Arc::default() }
@@ -334,7 +334,7 @@ mod tests {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
         let guard = runtime.expect("a runtime");
         let _guard = guard.enter();
-        let watch = Watch::new(SimClock::begin());
+        let watch = Invariants::new(SimClock::begin());
         for (node, name, facts) in steps {
             match *name {
                 "forget" => watch.forget(*node),

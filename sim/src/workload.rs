@@ -56,7 +56,7 @@ const CLOCK_ERROR: Duration = Duration::from_millis(500);
 
 /// The environment of the clients and administrators.
 #[derive(Clone)]
-pub struct Stage {
+pub struct Workload {
     /// The nodes.
     pub fleet: Fleet,
     /// The work to do.
@@ -69,7 +69,7 @@ pub struct Stage {
     pub seed: u64,
 }
 
-impl Stage {
+impl Workload {
     fn now(&self) -> Duration {
         self.fleet.clock().real()
     }
@@ -94,9 +94,9 @@ impl Stage {
                 ],
             );
         }
-        let living = self.fleet.node(node)?;
-        let service = living.service.clone();
-        let answers = living.scope.spawn(async move { service.decide(actions, DEADLINE).await }).await.ok()?;
+        let running = self.fleet.node(node)?;
+        let service = running.service.clone();
+        let answers = running.scope.spawn(async move { service.decide(actions, DEADLINE).await }).await.ok()?;
         for answer in &answers {
             self.note(node, answer);
         }
@@ -138,7 +138,7 @@ impl Stage {
             if let Some(answers) = self.decide(client, node, open.clone()).await {
                 let decisions = answers.iter().filter_map(|answer| answer.result.as_ref().ok());
                 reserved.extend(decisions.filter(|decision| decision.reservation.is_some()).cloned());
-                let settled = |answer: &ItemAnswer| !answer.result.as_ref().is_err_and(may_try_again);
+                let settled = |answer: &ItemAnswer| !answer.result.as_ref().is_err_and(is_retryable);
                 open = open
                     .into_iter()
                     .zip(&answers)
@@ -171,7 +171,7 @@ impl Stage {
                 actions.iter_mut().filter(|action| self.history.is_answered(&action.request_id)).for_each(change);
             }
             for decision in self.settle(number, actions, &mut rng).await {
-                self.use_up(&decision, &mut rng).await;
+                self.work_and_settle(&decision, &mut rng).await;
             }
             self.fleet.clock().sleep(Duration::from_millis(rng.random_range(least..=most))).await;
         }
@@ -245,7 +245,7 @@ impl Stage {
     }
 
     /// Creates tenants and limits, and waits until all of them are in force everywhere.
-    pub async fn furnish(&self, rng: &mut ChaCha12Rng) -> Result<(), Problem> {
+    pub async fn set_up(&self, rng: &mut ChaCha12Rng) -> Result<(), Problem> {
         for (tenant, placement) in [(SPREAD, Placement::Spread), (SINGLE, Placement::Single)] {
             let model_blending = Some(if tenant == SINGLE { ModelBlending::Enforce } else { ModelBlending::Shadow });
             let text_search = (tenant == SPREAD && has_text_search()).then_some(true);
@@ -308,11 +308,11 @@ impl Stage {
         loop {
             let down = Err(Problem::new(Code::OutcomeUnknown, "the node is down"));
             let answer = match self.fleet.node(self.any_node(rng)) {
-                Some(living) => living.scope.spawn(call(living.service.clone())).await.unwrap_or(down),
+                Some(running) => running.scope.spawn(call(running.service.clone())).await.unwrap_or(down),
                 None => down,
             };
             match answer {
-                Err(problem) if may_try_again(&problem) && self.now().saturating_sub(begun) < ORDER_TIMEOUT => {
+                Err(problem) if is_retryable(&problem) && self.now().saturating_sub(begun) < ORDER_TIMEOUT => {
                     let words = problem.to_string();
                     self.fleet.event(None, "administer", &[("what", Field::Text(&words))]);
                     self.fleet.clock().sleep(Duration::from_millis(200)).await;
@@ -374,7 +374,7 @@ fn change(action: &mut Action) {
 }
 
 /// Returns true if a retry may have another result.
-fn may_try_again(problem: &Problem) -> bool {
+fn is_retryable(problem: &Problem) -> bool {
     matches!(problem.code.class(), Class::Retry | Class::Unknown | Class::Redirect)
         && problem.code != Code::RequestTooOld
 }

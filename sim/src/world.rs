@@ -27,7 +27,7 @@ use crate::engine::rng;
 use crate::engine::runtimes::Incarnations;
 use crate::plan::{FleetSpec, Net, Plan};
 use crate::trace::{Field, Trace};
-use crate::watch::Watch;
+use crate::watch::Invariants;
 use crate::world::keyring::SimKeyring;
 use crate::world::links::{Links, latencies};
 use crate::world::objects::SimStore;
@@ -57,7 +57,7 @@ const SPARE: u32 = u32::MAX - 2;
 
 /// The kinds of a node's death.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Death {
+pub enum CrashKind {
     /// The machine loses power, and a random part of the unsynced writes.
     Power,
     /// The machine loses power, and exactly the synced data is left.
@@ -79,7 +79,7 @@ struct Machine {
     kv: Arc<MemoryKv>,
     /// The scope of the running or starting node.
     scope: Option<Scope>,
-    node: Option<Living>,
+    node: Option<RunningNode>,
     /// Faults that keep the machine off.
     dark: BTreeSet<u32>,
     /// Disk faults that justify an end of the node.
@@ -91,7 +91,7 @@ struct Machine {
 
 /// A running node.
 #[derive(Clone)]
-pub struct Living {
+pub struct RunningNode {
     /// Scope of all the node's tasks.
     pub scope: Scope,
     /// The node's service.
@@ -115,7 +115,7 @@ struct Inner {
     network: Network,
     /// The QUIC network, if the plan uses it.
     quic: Option<QuicNetwork>,
-    watch: Watch,
+    watch: Invariants,
     /// The nodes' own runtimes, if they have them.
     incarnations: Option<Incarnations>,
     /// Shared by all nodes of a run, but not by all runs: a run must not depend on earlier ones.
@@ -132,7 +132,13 @@ struct Inner {
 
 impl Fleet {
     /// Creates the machines of a plan, all of them off.
-    pub fn new(plan: &Plan, clock: SimClock, trace: Trace, watch: Watch, incarnations: Option<Incarnations>) -> Self {
+    pub fn new(
+        plan: &Plan,
+        clock: SimClock,
+        trace: Trace,
+        watch: Invariants,
+        incarnations: Option<Incarnations>,
+    ) -> Self {
         let (seed, spec) = (plan.seed, plan.fleet.clone());
         let links = Links::new(clock.clone(), latencies(&spec));
         let network = Network::new(clock.clone(), trace.clone(), rng::fork(seed, "wire"), links.clone());
@@ -213,7 +219,7 @@ impl Fleet {
     }
 
     /// Returns the invariants that are checked at every step.
-    pub fn watch(&self) -> &Watch {
+    pub fn watch(&self) -> &Invariants {
         &self.inner.watch
     }
 
@@ -234,19 +240,19 @@ impl Fleet {
 
     /// Starts the machine of a node that was invited.
     pub fn admit(&self, node: NodeId) {
-        self.lighten(node, SPARE);
+        self.power_on(node, SPARE);
     }
 
     /// Powers a machine off for ever, because its node has left.
-    pub fn take_away(&self, node: NodeId) {
-        self.darken(node, GONE, Death::Clean);
+    pub fn decommission(&self, node: NodeId) {
+        self.power_off(node, GONE, CrashKind::Clean);
         self.inner.troubles.lock().remove(&node);
     }
 
     /// Starts the machine of a node that has left again, with an empty disk.
-    pub fn bring_back(&self, node: NodeId) {
-        self.darken(node, GONE, Death::Wipe);
-        self.lighten(node, GONE);
+    pub fn recommission(&self, node: NodeId) {
+        self.power_off(node, GONE, CrashKind::Wipe);
+        self.power_on(node, GONE);
     }
 
     /// Returns the partitions.
@@ -255,18 +261,18 @@ impl Fleet {
     }
 
     /// Returns a node if it is running.
-    pub fn node(&self, node: NodeId) -> Option<Living> {
+    pub fn node(&self, node: NodeId) -> Option<RunningNode> {
         self.inner.machines.lock().get(&node).and_then(|machine| machine.node.clone())
     }
 
     /// Returns all running nodes, in order.
-    pub fn living(&self) -> Vec<(NodeId, Living)> {
+    pub fn running_nodes(&self) -> Vec<(NodeId, RunningNode)> {
         let machines = self.inner.machines.lock();
-        machines.iter().filter_map(|(node, machine)| machine.node.clone().map(|living| (*node, living))).collect()
+        machines.iter().filter_map(|(node, machine)| machine.node.clone().map(|running| (*node, running))).collect()
     }
 
     /// Returns the reasons why nodes that should run do not.
-    pub fn troubles(&self) -> Vec<String> {
+    pub fn down_reasons(&self) -> Vec<String> {
         self.inner.troubles.lock().iter().map(|(node, trouble)| format!("node {node}: {trouble}")).collect()
     }
 
@@ -285,8 +291,8 @@ impl Fleet {
         self.with(node, |machine| machine.scope.clone())
     }
 
-    fn with<T>(&self, node: NodeId, look: impl FnOnce(&mut Machine) -> T) -> T {
-        look(self.inner.machines.lock().get_mut(&node).expect("plans are checked to name only machines of the fleet"))
+    fn with<T>(&self, node: NodeId, apply: impl FnOnce(&mut Machine) -> T) -> T {
+        apply(self.inner.machines.lock().get_mut(&node).expect("plans are checked to name only machines of the fleet"))
     }
 
     /// Runs `work` after some time, whatever nodes are running then.
@@ -299,13 +305,13 @@ impl Fleet {
     }
 
     /// Powers a machine off because of a fault.
-    pub fn darken(&self, node: NodeId, fault: u32, death: Death) {
+    pub fn power_off(&self, node: NodeId, fault: u32, crash_kind: CrashKind) {
         self.with(node, |machine| machine.dark.insert(fault));
-        self.end_node(node, death);
+        self.end_node(node, crash_kind);
     }
 
     /// Ends the fault. The machine starts unless another fault keeps it off.
-    pub fn lighten(&self, node: NodeId, fault: u32) {
+    pub fn power_on(&self, node: NodeId, fault: u32) {
         let may_start = self.with(node, |machine| machine.dark.remove(&fault) && machine.dark.is_empty());
         if may_start {
             self.start(node);
@@ -313,7 +319,7 @@ impl Fleet {
     }
 
     /// Starts a disk fault for which the node may end.
-    pub fn ail(&self, node: NodeId, fault: u32) {
+    pub fn begin_fault(&self, node: NodeId, fault: u32) {
         self.with(node, |machine| machine.ailing.insert(fault));
     }
 
@@ -338,7 +344,7 @@ impl Fleet {
             let (watched, notified) = (scope.clone(), fleet.clone());
             let on_fatal = Arc::new(move |error: &std::io::Error| {
                 if !watched.is_dead() {
-                    notified.ended_itself(node, &watched, &format!("its disk failed: {error}"));
+                    notified.on_node_exit(node, &watched, &format!("its disk failed: {error}"));
                 }
             });
             let starting = scope.spawn(start::start(
@@ -349,25 +355,25 @@ impl Fleet {
                 on_fatal,
             ));
             match starting.await {
-                Ok(Ok(handles)) => fleet.put(node, Living { scope, service: handles.service(|_| ()), handles }),
-                Ok(Err(fault)) => fleet.ended_itself(node, &scope, &format!("it does not start: {fault}")),
-                Err(_) => fleet.ended_itself(node, &scope, "it ended while it started"),
+                Ok(Ok(handles)) => fleet.put(node, RunningNode { scope, service: handles.service(|_| ()), handles }),
+                Ok(Err(fault)) => fleet.on_node_exit(node, &scope, &format!("it does not start: {fault}")),
+                Err(_) => fleet.on_node_exit(node, &scope, "it ended while it started"),
             }
         });
     }
 
-    fn put(&self, node: NodeId, living: Living) {
-        if living.scope.is_dead() {
+    fn put(&self, node: NodeId, running: RunningNode) {
+        if running.scope.is_dead() {
             return;
         }
-        self.with(node, |machine| machine.node = Some(living));
+        self.with(node, |machine| machine.node = Some(running));
         self.inner.troubles.lock().remove(&node);
         self.event(Some(node), "started", &[]);
     }
 
     /// Handles a node that ended although its machine has power: a violation unless its disk is the
     /// cause. Restarts the node.
-    fn ended_itself(&self, node: NodeId, scope: &Scope, why: &str) {
+    fn on_node_exit(&self, node: NodeId, scope: &Scope, why: &str) {
         if scope.is_dead() {
             return;
         }
@@ -378,28 +384,28 @@ impl Fleet {
         if self.with(node, |machine| machine.ailing.is_empty() && real > machine.forgiven_until) {
             self.inner.watch.violated("no-exit", format!("node {node} ended by itself: {why}"));
         }
-        self.after(Duration::ZERO, move |fleet| fleet.end_node(node, Death::Process));
+        self.after(Duration::ZERO, move |fleet| fleet.end_node(node, CrashKind::Process));
         self.after(RESTART_AFTER, move |fleet| fleet.start(node));
     }
 
     /// Ends a machine's node by this kind of death.
-    fn end_node(&self, node: NodeId, death: Death) {
+    fn end_node(&self, node: NodeId, crash_kind: CrashKind) {
         let was_running = self.with(node, |machine| machine.scope.is_some());
         if was_running {
-            self.event(Some(node), "crash", &[("death", Field::Text(death_name(death)))]);
+            self.event(Some(node), "crash", &[("death", Field::Text(death_name(crash_kind)))]);
         }
         self.inner.network.detach(node);
         self.inner.quic.iter().for_each(|quic| quic.detach(node));
         let mut machines = self.inner.machines.lock();
         let machine = machines.get_mut(&node).expect("looked up above");
-        let (living, scope) = (machine.node.take(), machine.scope.take());
-        self.strike(machine, death);
+        let (running, scope) = (machine.node.take(), machine.scope.take());
+        self.crash_disk(machine, crash_kind);
         drop(machines);
-        if death == Death::Wipe {
+        if crash_kind == CrashKind::Wipe {
             self.inner.watch.forget(node);
         }
         // Agents' actors are tasks of ractor, which no scope ends. A power loss would end them too.
-        let partitions = living.map(|living| living.handles.replicas.partitions()).unwrap_or_default();
+        let partitions = running.map(|running| running.handles.replicas.partitions()).unwrap_or_default();
         let leads: Vec<_> = partitions.iter().filter_map(|replica| replica.leader_state()).collect();
         if let Some(scope) = scope {
             scope.kill();
@@ -409,16 +415,16 @@ impl Fleet {
     }
 
     /// Applies the death to the disk.
-    fn strike(&self, machine: &mut Machine, death: Death) {
+    fn crash_disk(&self, machine: &mut Machine, crash_kind: CrashKind) {
         let mut rng = self.inner.crash_rng.lock();
-        match death {
-            Death::Power => {
+        match crash_kind {
+            CrashKind::Power => {
                 machine.disk.crash(&mut *rng);
                 machine.kv.crash(&mut *rng);
             }
-            Death::Clean => machine.disk.power_off(),
-            Death::Process => {}
-            Death::Wipe => {
+            CrashKind::Clean => machine.disk.power_off(),
+            CrashKind::Process => {}
+            CrashKind::Wipe => {
                 // Whoever still waits for the old disk is told that it is gone.
                 machine.disk.stall_syncs(false);
                 machine.disk.power_off();
@@ -433,7 +439,7 @@ impl Fleet {
     /// Ends the world, so that no task is left in the runtime.
     pub fn end(&self) {
         for node in self.nodes() {
-            self.end_node(node, Death::Clean);
+            self.end_node(node, CrashKind::Clean);
         }
         self.inner.quic.iter().for_each(QuicNetwork::end);
         self.inner.network.end();
@@ -492,11 +498,11 @@ fn set_latency(disk: &MemoryDisk, spec: &FleetSpec, clock: &SimClock, seed: u64)
     disk.set_latency(Arc::new(clock.clone()), DiskLatency { access: Duration::ZERO..Duration::ZERO, sync }, seed);
 }
 
-fn death_name(death: Death) -> &'static str {
-    match death {
-        Death::Power => "power",
-        Death::Clean => "clean",
-        Death::Process => "process",
-        Death::Wipe => "wipe",
+fn death_name(crash_kind: CrashKind) -> &'static str {
+    match crash_kind {
+        CrashKind::Power => "power",
+        CrashKind::Clean => "clean",
+        CrashKind::Process => "process",
+        CrashKind::Wipe => "wipe",
     }
 }

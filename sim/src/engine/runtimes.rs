@@ -58,7 +58,7 @@ pub struct Incarnations {
 
 #[derive(Default)]
 struct Inner {
-    living: BTreeMap<NodeId, Incarnation>,
+    running: BTreeMap<NodeId, Incarnation>,
     /// Runtimes of dead nodes. A runtime cannot be dropped inside another one.
     dead: Vec<Incarnation>,
 }
@@ -81,14 +81,14 @@ impl Incarnations {
         let done = aligned.during(work);
         drop(guard);
         self.end(node);
-        self.inner.lock().living.insert(node, Incarnation { runtime, aligned });
+        self.inner.lock().running.insert(node, Incarnation { runtime, aligned });
         Ok(done)
     }
 
     /// Ends a node's incarnation. Its runtime gets no more turns.
     pub fn end(&self, node: NodeId) {
         let mut inner = self.inner.lock();
-        if let Some(incarnation) = inner.living.remove(&node) {
+        if let Some(incarnation) = inner.running.remove(&node) {
             inner.dead.push(incarnation);
         }
     }
@@ -107,22 +107,22 @@ impl Incarnations {
                 }
             });
             if let Some(done) = done {
-                self.bury();
+                self.drop_dead_runtimes();
                 return done;
             }
             self.turn(tick);
-            self.bury();
+            self.drop_dead_runtimes();
         }
     }
 
     /// Lets every node run until `tick`.
     fn turn(&self, tick: Instant) {
-        let living = self.inner.lock().living.keys().copied().collect::<Vec<_>>();
-        for node in living {
+        let running = self.inner.lock().running.keys().copied().collect::<Vec<_>>();
+        for node in running {
             let Some((runtime, aligned)) = self
                 .inner
                 .lock()
-                .living
+                .running
                 .get(&node)
                 .map(|incarnation| (incarnation.runtime.clone(), incarnation.aligned))
             else {
@@ -134,7 +134,7 @@ impl Incarnations {
 
     /// Drops the runtimes of dead nodes, outside of any other runtime. Does not hold the lock,
     /// because tasks may end others.
-    fn bury(&self) {
+    fn drop_dead_runtimes(&self) {
         let dead = std::mem::take(&mut self.inner.lock().dead);
         drop(dead);
     }

@@ -21,8 +21,8 @@ const TIMEOUT_S: usize = 60;
 
 /// Waits for running rotations if all nodes are up, then reads all disks.
 pub async fn gather(fleet: &Fleet) -> Keys {
-    let living = fleet.living();
-    let Some((_, reader)) = living.first().filter(|_| living.len() == fleet.nodes().len()) else {
+    let running = fleet.running_nodes();
+    let Some((_, reader)) = running.first().filter(|_| running.len() == fleet.nodes().len()) else {
         return Keys::default();
     };
     let mut unfinished = Vec::new();
@@ -69,8 +69,8 @@ pub fn cosigners(fleet: &Fleet, seed: u64) -> Vec<String> {
         .ok()
     };
     let mut found: Vec<String> = gone.filter_map(first).map(|key| key.to_string()).collect();
-    for (_, living) in fleet.living() {
-        let handles = &living.handles;
+    for (_, running) in fleet.running_nodes() {
+        let handles = &running.handles;
         found.extend(nethical_cluster::audit::signing::vkey(&handles.signer));
         for (node, keys) in handles.rules.view().signing().cosigners() {
             let name = signing::own_name(&handles.signer, NodeId(*node));

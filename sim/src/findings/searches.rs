@@ -20,12 +20,12 @@ const BYTES_MAX: usize = 16 * 1024;
 /// Searches every replica's own log.
 pub async fn gather(fleet: &Fleet, logs: &BTreeMap<(GroupId, NodeId), Log>) -> Vec<SearchResult> {
     let mut searches = Vec::new();
-    for (node, living) in fleet.living() {
+    for (node, running) in fleet.running_nodes() {
         for ((group, _), log) in logs.iter().filter(|((_, of), _)| *of == node) {
             for (number, filter) in filters(log).into_iter().enumerate() {
                 let ascending = number % 2 == 0;
                 let size = log.leaves.len() as u64;
-                let found = pages(&living.handles, *group, size, filter, ascending, number).await;
+                let found = pages(&running.handles, *group, size, filter, ascending, number).await;
                 searches.push(SearchResult { group: *group, node, filter, ascending, found });
             }
         }

@@ -25,11 +25,11 @@ const MOVER_TIMEOUT_S: u64 = 30;
 /// Reads every closed segment on every node.
 pub async fn read(fleet: &Fleet) -> Segments {
     let mut found = Segments::new();
-    for (node, living) in fleet.living() {
-        for replica in living.handles.replicas.partitions() {
+    for (node, running) in fleet.running_nodes() {
+        for replica in running.handles.replicas.partitions() {
             let (store, log) = (&replica.store, replica.store.log());
             for first in store.closed_segments() {
-                let rule = living.handles.replicas.drop_rule(store);
+                let rule = running.handles.replicas.drop_rule(store);
                 let copy = copy_of(fleet, node, (store, &rule), first).await.map_err(|error| error.to_string());
                 found.entry((log.group, first)).or_default().insert(node, copy);
             }
@@ -95,8 +95,8 @@ pub async fn misplaced(fleet: &Fleet) -> Vec<String> {
 /// Returns what is gone and should not be, and what is there and should be gone.
 async fn check_placement(fleet: &Fleet) -> (Vec<String>, BTreeSet<String>) {
     let (mut all_wrong, mut all_late) = (Vec::new(), BTreeSet::new());
-    for (node, living) in fleet.living() {
-        let handles = &living.handles;
+    for (node, running) in fleet.running_nodes() {
+        let handles = &running.handles;
         for replica in handles.replicas.partitions() {
             let (wrong, mut late) = check_store(handles, &replica.store).await;
             if replica.leader_state().is_some() {

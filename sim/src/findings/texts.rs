@@ -29,16 +29,16 @@ pub async fn gather(fleet: &Fleet) -> Vec<TextSearchResult> {
     if !has_text_search() {
         return all;
     }
-    for (node, living) in fleet.living() {
-        let Ok(before) = pages(&living.service, None, true).await else { continue };
+    for (node, running) in fleet.running_nodes() {
+        let Ok(before) = pages(&running.service, None, true).await else { continue };
         let mut answers = Vec::new();
         for (number, text) in search_terms(&before).into_iter().enumerate() {
-            let found = pages(&living.service, Some(text.clone()), number % 2 == 0).await.map(hits_of);
+            let found = pages(&running.service, Some(text.clone()), number % 2 == 0).await.map(hits_of);
             answers.push((text, found));
         }
         // Bodies that expire meanwhile, or could not be opened before or after, may be found or
         // not.
-        let Ok(after) = pages(&living.service, None, true).await else { continue };
+        let Ok(after) = pages(&running.service, None, true).await else { continue };
         for (text, found) in answers {
             let there = matching(&before, &text).intersection(&matching(&after, &text)).copied().collect();
             let mut may_be = matching(&before, &text);

@@ -46,8 +46,8 @@ fn new_voter(fleet: &Fleet, group: GroupId, (replica, node): (u64, NodeId), last
 
 /// Checks that a leader keeps the entries that a new replica within its reach still needs.
 fn purged(fleet: &Fleet, group: GroupId, leader: NodeId, up_to: u64) -> Option<String> {
-    let living = fleet.node(leader)?;
-    let handles = &living.handles;
+    let running = fleet.node(leader)?;
+    let handles = &running.handles;
     let own = handles.replicas.replica(group).filter(|own| own.leadership().borrow().here)?;
     if own.log().pinned_segments() >= HELD_SEGMENTS_MAX {
         return None;

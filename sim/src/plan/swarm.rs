@@ -134,7 +134,7 @@ pub fn draw_within(seed: u64, seconds: u64, shape: &Shape) -> Plan {
     let mut work = draw_work(&mut rng, length_ms, shape);
     let mut knobs = limits::draw_knobs(&mut rng);
     let mut drawing =
-        Drawing { rng, victim: 0, late: 0, length_ms, regions: fleet.regions.clone(), faults: Vec::new() };
+        FaultGenerator { rng, victim: 0, late: 0, length_ms, regions: fleet.regions.clone(), faults: Vec::new() };
     (drawing.victim, drawing.late) = (drawing.node(), drawing.node());
     drawing.draw(shape.faults_per_10_s.unwrap_or(FAULTS_PER_10_S));
     let mut faults = drawing.finish();
@@ -221,7 +221,7 @@ fn draw_work(rng: &mut ChaCha12Rng, length_ms: u64, shape: &Shape) -> WorkSpec {
 }
 
 /// The state while faults are drawn.
-struct Drawing {
+struct FaultGenerator {
     rng: ChaCha12Rng,
     /// The only machine that may lose its memory.
     victim: u64,
@@ -232,7 +232,7 @@ struct Drawing {
     faults: Vec<(u64, u64, Fault)>,
 }
 
-impl Drawing {
+impl FaultGenerator {
     fn draw(&mut self, (least, most): (u64, u64)) {
         let on: Vec<(Kind, u32)> = KINDS.iter().copied().filter(|_| self.rng.random_bool(0.6)).collect();
         let on = if on.is_empty() { KINDS.to_vec() } else { on };

@@ -1,7 +1,7 @@
 //! Scenarios of approvals, while leaders die, messages arrive twice and approvals expire. Also of
 //! holds on sessions and regions, whose release needs two people.
 
-use super::draft::{Draft, stop};
+use super::draft::{PlanBuilder, stop};
 use super::{Bounds, Expected, LONG, Scenario, USUAL};
 use crate::plan::OrderKind;
 use crate::plan::fault::Fault;
@@ -19,7 +19,7 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &[USED],
         bounds: USUAL,
         build: |seed| {
-            asking(Draft::three(seed), 4, 3_600)
+            asking(PlanBuilder::three(seed), 4, 3_600)
                 .each(6, 8_000, 2_800, 700, |turn| Fault::Kill { node: turn % 3 + 1 })
                 .at(9_000, 12_000, stop(0, "apply.reply", 30, 500))
                 .done()
@@ -33,7 +33,7 @@ pub const SCENARIOS: &[Scenario] = &[
         bounds: LONG,
         build: |seed| {
             let all: Vec<u64> = (1..=5).collect();
-            asking(Draft::five(seed), 5, 3_600)
+            asking(PlanBuilder::five(seed), 5, 3_600)
                 .at(8_000, 16_000, Fault::Loss { from: all.clone(), to: all, permille: 80 })
                 .at(8_000, 16_000, Fault::Duplicate { permille: 300 })
                 .at(8_000, 16_000, Fault::Reorder { jitter_ms: 120 })
@@ -47,7 +47,7 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &[USED, EXPIRED],
         bounds: USUAL,
         build: |seed| {
-            let draft = asking(Draft::three(seed), 5, 3);
+            let draft = asking(PlanBuilder::three(seed), 5, 3);
             (0..3).fold(draft, |draft, turn| draft.alone(8_000 + turn * 5_000, 4_000, &[turn + 1])).done()
         },
     },
@@ -58,7 +58,7 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &[ENFORCED, "a quarantine was released"],
         bounds: Bounds { healed_ms_max: 3_000, ..USUAL },
         build: |seed| {
-            let draft = asking(Draft::three(seed), 4, 3_600)
+            let draft = asking(PlanBuilder::three(seed), 4, 3_600)
                 .order(8_500, OrderKind::HoldSession { for_ms: 5_000, approvers: 0 })
                 .order(15_500, OrderKind::HoldRegion { for_ms: 5_000, approvers: 0 });
             (0..3).fold(draft, |draft, turn| draft.alone(8_000 + turn * 5_000, 4_000, &[turn + 1])).done()
@@ -72,7 +72,7 @@ pub const SCENARIOS: &[Scenario] = &[
         bounds: LONG,
         build: |seed| {
             let all: Vec<u64> = (1..=5).collect();
-            asking(Draft::five(seed), 3, 3_600)
+            asking(PlanBuilder::five(seed), 3, 3_600)
                 .order(8_200, OrderKind::HoldSession { for_ms: 4_000, approvers: 2 })
                 .work(|work| work.clients = 12)
                 .order(9_000, OrderKind::Guarded { agent: 1, for_ms: 8_000 })
@@ -87,6 +87,6 @@ pub const SCENARIOS: &[Scenario] = &[
 ];
 
 /// Adds agents that need approvals, which expire after `ttl_s`.
-fn asking(draft: Draft, askers: u32, ttl_s: u64) -> Draft {
+fn asking(draft: PlanBuilder, askers: u32, ttl_s: u64) -> PlanBuilder {
     draft.work(|work| (work.approvals, work.pace) = (askers, (20, 40))).knob("approval.ttl-s", ttl_s)
 }

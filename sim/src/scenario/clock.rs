@@ -1,7 +1,7 @@
 //! Scenarios of wall clocks that jump or run at a wrong speed. Log time must increase, and budgets
 //! and holds must follow it.
 
-use super::draft::{Draft, quarantine};
+use super::draft::{PlanBuilder, quarantine};
 use super::{Bounds, Expected, LONG, Scenario, USUAL};
 use crate::plan::Plan;
 use crate::plan::fault::Fault;
@@ -20,7 +20,7 @@ fn kill(turn: u64) -> Fault {
 /// Puts each node's clock off in turn while its neighbour dies, and slows the third node's votes,
 /// so that it cannot win.
 fn off_to_lead(seed: u64, by_ms: i64) -> Plan {
-    Draft::three(seed)
+    PlanBuilder::three(seed)
         .each(3, 8_000, 6_000, 5_000, |turn| jump(turn + 1, by_ms))
         .each(3, 8_500, 6_000, 4_000, |turn| Fault::SlowDisk { node: (turn + 2) % 3 + 1, delay_ms: 300 })
         .each(3, 9_000, 6_000, 2_500, |turn| kill(turn + 1))
@@ -52,7 +52,7 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &["a node's clock was too far off to lead", OFF],
         bounds: LONG,
         build: |seed| {
-            Draft::three(seed)
+            PlanBuilder::three(seed)
                 .fleet(|fleet| fleet.wall_off_ms[1] = 5_000)
                 .each(3, 9_000, 5_000, 1_500, |turn| kill(turn * 2))
                 .done()
@@ -66,7 +66,7 @@ pub const SCENARIOS: &[Scenario] = &[
         bounds: USUAL,
         build: |seed| {
             let drift = |node, ppm| Fault::ClockDrift { node, ppm };
-            Draft::three(seed)
+            PlanBuilder::three(seed)
                 .at(7_000, 18_000, drift(1, 500))
                 .at(7_000, 18_000, drift(3, -500))
                 .each(3, 9_000, 5_000, 500, kill)
@@ -80,7 +80,7 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &[OFF],
         bounds: LONG,
         build: |seed| {
-            let draft = Draft::three(seed);
+            let draft = PlanBuilder::three(seed);
             let node = draft.leader(0);
             draft.at(8_000, 14_000, Fault::ClockDrift { node, ppm: 100_000 }).done()
         },
@@ -92,7 +92,7 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &["a hold on an agent was enforced", "a quarantine was released"],
         bounds: Bounds { healed_ms_max: 6_000, ..USUAL },
         build: |seed| {
-            let draft = (0..3).fold(Draft::three(seed), |draft, agent| {
+            let draft = (0..3).fold(PlanBuilder::three(seed), |draft, agent| {
                 draft.order(8_000 + u64::from(agent) * 3_000, quarantine(agent, 5_000))
             });
             draft.each(8, 8_000, 2_000, 1_200, |turn| jump(turn % 3 + 1, if turn % 2 == 0 { 500 } else { -500 })).done()

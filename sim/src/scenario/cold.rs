@@ -2,7 +2,7 @@
 //! are erased. Meanwhile machines lose power at every step, and the store is unreachable, slow,
 //! unreliable or loses objects.
 
-use super::draft::{Draft, stop};
+use super::draft::{PlanBuilder, stop};
 use super::{Expected, LONG, Scenario};
 use crate::plan::OrderKind;
 use crate::plan::fault::{Fault, PROMOTED};
@@ -29,7 +29,7 @@ pub const SCENARIOS: &[Scenario] = &[
         expected: Expected::Good,
         seen: &[STORED, DROPPED, READ],
         bounds: LONG,
-        build: |seed| stops(cooling(Draft::three(seed)), 9_000).done(),
+        build: |seed| stops(cooling(PlanBuilder::three(seed)), 9_000).done(),
     },
     Scenario {
         name: "erasures-reach-cold-files",
@@ -39,7 +39,7 @@ pub const SCENARIOS: &[Scenario] = &[
         bounds: LONG,
         build: |seed| {
             // With the next seed, a file has to be rebuilt.
-            let draft = stops(erasing(cooling(Draft::three(seed + 1))), 13_000);
+            let draft = stops(erasing(cooling(PlanBuilder::three(seed + 1))), 13_000);
             draft.order(25_000, OrderKind::Erase { agent: 4 }).done()
         },
     },
@@ -50,7 +50,7 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &[STORED, DROPPED, RENEWED, COMPLETE],
         bounds: LONG,
         build: |seed| {
-            let draft = erasing(cooling(Draft::three(seed)));
+            let draft = erasing(cooling(PlanBuilder::three(seed)));
             draft
                 .at(9_000, 4_000, Fault::away_store(&[]))
                 .at(14_500, 4_000, Fault::away_store(&[]))
@@ -66,7 +66,7 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &[STORED, DROPPED],
         bounds: LONG,
         build: |seed| {
-            let draft = erasing(cooling(Draft::three(seed)));
+            let draft = erasing(cooling(PlanBuilder::three(seed)));
             draft
                 .at(8_000, 5_000, Fault::slow_store(2_500))
                 .at(14_000, 9_000, Fault::DoubtfulStore { permille: 500 })
@@ -82,7 +82,7 @@ pub const SCENARIOS: &[Scenario] = &[
         build: |seed| {
             // All nodes check at the same times, every six seconds: the first file is stored at one
             // and dropped at the next.
-            let draft = cooling(Draft::three(seed)).knob("cold.every-ms", 6_000);
+            let draft = cooling(PlanBuilder::three(seed)).knob("cold.every-ms", 6_000);
             let is_even = seed.is_multiple_of(2);
             let harm = if is_even { Fault::changed_object("parquet") } else { Fault::lost_object("parquet") };
             draft.at(21_000, 300, harm).done()
@@ -96,7 +96,7 @@ pub const SCENARIOS: &[Scenario] = &[
         bounds: LONG,
         build: |seed| {
             let lose = |_| Fault::lost_object("parquet");
-            cooling(Draft::three(seed)).each(8, 22_000, 1_500, 500, lose).done()
+            cooling(PlanBuilder::three(seed)).each(8, 22_000, 1_500, 500, lose).done()
         },
     },
     Scenario {
@@ -107,7 +107,7 @@ pub const SCENARIOS: &[Scenario] = &[
         bounds: LONG,
         build: |seed| {
             let change = |_| Fault::changed_object("parquet");
-            cooling(Draft::three(seed)).each(12, 22_000, 1_200, 500, change).done()
+            cooling(PlanBuilder::three(seed)).each(12, 22_000, 1_200, 500, change).done()
         },
     },
     Scenario {
@@ -125,7 +125,7 @@ pub const SCENARIOS: &[Scenario] = &[
                     _ => Fault::Rot { node, file },
                 }
             };
-            reading(busy(cooling(Draft::three(seed)))).each(13, 14_000, 1_700, 400, harm).done()
+            reading(busy(cooling(PlanBuilder::three(seed)))).each(13, 14_000, 1_700, 400, harm).done()
         },
     },
     Scenario {
@@ -135,7 +135,7 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &[STORED, DROPPED, RENEWED, PROMOTED_ONE, HIT, COMPLETE],
         bounds: LONG,
         build: |seed| {
-            reading(cooling(Draft::three(seed)))
+            reading(cooling(PlanBuilder::three(seed)))
                 .order(14_000, OrderKind::Erase { agent: 0 })
                 .at(18_000, 11_000, Fault::away_store(&[]))
                 .order(30_000, OrderKind::Erase { agent: 1 })
@@ -149,37 +149,37 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &[STORED, DROPPED, STAYED],
         bounds: LONG,
         build: |seed| {
-            let draft = busy(cooling(Draft::three(seed))).work(|work| work.house.stays = true);
+            let draft = busy(cooling(PlanBuilder::three(seed))).work(|work| work.house.stays = true);
             draft.each(4, 12_000, 5_000, 1_500, |turn| Fault::Power { nodes: vec![turn % 3 + 1] }).done()
         },
     },
 ];
 
 /// Makes segments warm after three seconds, and cold after six.
-pub(super) fn cooling(draft: Draft) -> Draft {
+pub(super) fn cooling(draft: PlanBuilder) -> PlanBuilder {
     let knobs = [("warm.after-ms", 3_000), ("warm.every-ms", 400), ("cold.after-ms", 6_000), ("cold.every-ms", 500)];
     knobs.into_iter().fold(draft.seconds(40), |draft, (knob, value)| draft.knob(knob, value))
 }
 
 /// Adds enough work that all groups have segments that become cold.
-fn busy(draft: Draft) -> Draft {
+fn busy(draft: PlanBuilder) -> PlanBuilder {
     draft.work(|work| (work.pause_ms, work.pace) = ((10, 60), (12, 24)))
 }
 
 /// Reads the oldest entries as soon as the first bodies are cold. Nodes cache nothing of cold files
 /// in memory.
-fn reading(draft: Draft) -> Draft {
+fn reading(draft: PlanBuilder) -> PlanBuilder {
     draft.knob("cold.parts", 0).order(11_000, OrderKind::Read { for_ms: 24_000 })
 }
 
 /// Erases four agents, one after another.
-pub(super) fn erasing(draft: Draft) -> Draft {
+pub(super) fn erasing(draft: PlanBuilder) -> PlanBuilder {
     let at = [(12_000, 0), (15_000, 1), (18_000, 2), (21_000, 3)];
     at.into_iter().fold(draft, |draft, (at_ms, agent)| draft.order(at_ms, OrderKind::Erase { agent }))
 }
 
 /// Powers every node off the first time that it passes each place.
-fn stops(draft: Draft, from_ms: u64) -> Draft {
+fn stops(draft: PlanBuilder, from_ms: u64) -> PlanBuilder {
     let stops = (1..=3).flat_map(|node| PLACES.map(|place| stop(node, place, 1, 900)));
     stops.enumerate().fold(draft, |draft, (turn, stop)| draft.at(from_ms + turn as u64 * 700, 9_000, stop))
 }

@@ -4,7 +4,7 @@
 //! not mix, parents that are charged for a denied child, races at the end of a window, and a wrong
 //! Retry-After.
 
-use super::draft::{Draft, stop};
+use super::draft::{PlanBuilder, stop};
 use super::lease::reserving;
 use super::{Bounds, Expected, LONG, Scenario, USUAL};
 use crate::plan::fault::Fault;
@@ -22,7 +22,7 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &[BUDGET_OUT, "an entry held several commands"],
         bounds: USUAL,
         build: |seed| {
-            Draft::three(seed)
+            PlanBuilder::three(seed)
                 .work(|work| (work.clients, work.pause_ms, work.purse) = (40, (50, 400), 900))
                 .each(3, 9_000, 5_000, 700, |turn| Fault::Kill { node: turn + 1 })
                 .done()
@@ -35,7 +35,7 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &["a leased rate or rolling window had no capacity"],
         bounds: LONG,
         build: |seed| {
-            Draft::five(seed)
+            PlanBuilder::five(seed)
                 .work(busy)
                 .work(|work| work.shared.tide = Some((5, 12)))
                 .apart(12_000, 5_000, &[1, 2], &[3, 4, 5])
@@ -48,7 +48,9 @@ pub const SCENARIOS: &[Scenario] = &[
         expected: Expected::Good,
         seen: &["a request needed more than one attempt"],
         bounds: LONG,
-        build: |seed| Draft::five(seed).work(busy).at(10_000, 6_000, Fault::Power { nodes: vec![1, 2, 3] }).done(),
+        build: |seed| {
+            PlanBuilder::five(seed).work(busy).at(10_000, 6_000, Fault::Power { nodes: vec![1, 2, 3] }).done()
+        },
     },
     Scenario {
         name: "no-phantom-reservations",
@@ -57,7 +59,7 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &["a reservation expired", "a settlement was told again"],
         bounds: LONG,
         build: |seed| {
-            reserving(Draft::five(seed).seconds(44), Some(4), None)
+            reserving(PlanBuilder::five(seed).seconds(44), Some(4), None)
                 .each(6, 8_000, 3_100, 400, |turn| Fault::Kill { node: turn % 5 + 1 })
                 .at(9_000, 9_000, stop(0, "apply.reply", 30, 500))
                 .done()
@@ -70,7 +72,7 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &["a leased rate or rolling window had no capacity"],
         bounds: LONG,
         build: |seed| {
-            Draft::five(seed)
+            PlanBuilder::five(seed)
                 .work(busy)
                 .work(|work| work.shared.pond = Some((30, 3)))
                 .each(4, 8_000, 4_000, 500, |turn| Fault::Kill { node: turn % 5 + 1 })
@@ -128,7 +130,7 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &["a leased budget ran out", "a lease was granted"],
         bounds: LONG,
         build: |seed| {
-            Draft::five(seed)
+            PlanBuilder::five(seed)
                 .work(busy)
                 .work(|work| work.fleet = Some((12, 2)))
                 .at(8_000, 16_000, Fault::Duplicate { permille: 300 })
@@ -143,7 +145,7 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &[RATE_OUT],
         bounds: Bounds { healed_ms_max: 8_000, ..USUAL },
         build: |seed| {
-            Draft::three(seed)
+            PlanBuilder::three(seed)
                 .work(|work| (work.clients, work.pause_ms, work.pace, work.spread_agents) = (16, (20, 200), (2, 3), 4))
                 .each(3, 9_000, 5_000, 700, |turn| Fault::Kill { node: turn + 1 })
                 .done()
@@ -171,8 +173,8 @@ fn busy(work: &mut WorkSpec) {
 }
 
 /// Creates a busy single tenant with further limits beside its budget.
-fn house(seed: u64, change: impl FnOnce(&mut HouseSpec)) -> Draft {
-    Draft::three(seed)
+fn house(seed: u64, change: impl FnOnce(&mut HouseSpec)) -> PlanBuilder {
+    PlanBuilder::three(seed)
         .work(|work| (work.clients, work.pause_ms, work.purse) = (14, (20, 200), 900))
         .work(|work| change(&mut work.house))
 }

@@ -3,7 +3,7 @@
 
 use nethical_protocol::ids::GroupId;
 
-use super::draft::{Draft, buggify, quarantine, stop};
+use super::draft::{PlanBuilder, buggify, quarantine, stop};
 use super::{Bounds, Expected, LONG, Scenario, USUAL};
 use crate::plan::OrderKind;
 use crate::plan::fault::Fault;
@@ -13,7 +13,7 @@ const STRICT: OrderKind = OrderKind::Policy { strict: true };
 const LAX: OrderKind = OrderKind::Policy { strict: false };
 
 /// Quarantines four agents, one after another.
-fn drill(draft: Draft) -> Draft {
+fn drill(draft: PlanBuilder) -> PlanBuilder {
     (0..4).fold(draft, |draft, agent| draft.order(8_500 + u64::from(agent) * 3_000, quarantine(agent, 6_000)))
 }
 
@@ -32,8 +32,9 @@ pub const SCENARIOS: &[Scenario] = &[
         ],
         bounds: Bounds { healed_ms_max: 3_000, ..USUAL },
         build: |seed| {
-            let lend = |draft: Draft, turn: u64| draft.order(7_000 + turn * 1_500, OrderKind::Key { for_ms: 1_300 });
-            let draft = (0..9).fold(drill(Draft::three(seed)), lend);
+            let lend =
+                |draft: PlanBuilder, turn: u64| draft.order(7_000 + turn * 1_500, OrderKind::Key { for_ms: 1_300 });
+            let draft = (0..9).fold(drill(PlanBuilder::three(seed)), lend);
             (0..3).fold(draft, |draft, turn| draft.alone(8_000 + turn * 5_000, 4_000, &[turn + 1])).done()
         },
     },
@@ -44,7 +45,7 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &["a hold on an agent was enforced", "reply.before", "a quarantine was released"],
         bounds: USUAL,
         build: |seed| {
-            drill(Draft::three(seed))
+            drill(PlanBuilder::three(seed))
                 .each(4, 8_500, 3_500, 3_000, |turn| stop(0, "reply.before", turn as u32 * 2 + 1, 500))
                 .done()
         },
@@ -56,7 +57,7 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &["an agent was quarantined by a rule", "a hold on an agent was enforced"],
         bounds: USUAL,
         build: |seed| {
-            let draft = Draft::three(seed).order(8_000, OrderKind::Rules { count: 3, within_s: 20, ttl_s: 0 });
+            let draft = PlanBuilder::three(seed).order(8_000, OrderKind::Rules { count: 3, within_s: 20, ttl_s: 0 });
             let draft = draft.work(|work| work.suspicious_permille = 150);
             draft.each(4, 11_000, 3_500, 1_500, |turn| Fault::Power { nodes: vec![turn % 3 + 1] }).done()
         },
@@ -68,7 +69,7 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &["an agent was quarantined by a rule", "a hold lapsed"],
         bounds: Bounds { healed_ms_max: 3_000, ..USUAL },
         build: |seed| {
-            let draft = Draft::three(seed).order(8_000, OrderKind::Rules { count: 2, within_s: 20, ttl_s: 3 });
+            let draft = PlanBuilder::three(seed).order(8_000, OrderKind::Rules { count: 2, within_s: 20, ttl_s: 3 });
             let draft = draft.work(|work| work.suspicious_permille = 150);
             (0..3).fold(draft, |draft, turn| draft.alone(9_000 + turn * 5_000, 4_000, &[turn + 1])).done()
         },
@@ -80,7 +81,8 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &["a hold on an agent was enforced", "a leader's snapshot was installed"],
         bounds: USUAL,
         build: |seed| {
-            let draft = (0..6).fold(Draft::three(seed), |draft, agent| draft.order(9_000, quarantine(agent, 17_000)));
+            let draft =
+                (0..6).fold(PlanBuilder::three(seed), |draft, agent| draft.order(9_000, quarantine(agent, 17_000)));
             let draft = draft.knob("snapshot.keep-entries", 0).knob("snapshot.log-bytes", 8 * 1024);
             let dark = |nodes: &[u64]| Fault::Power { nodes: nodes.to_vec() };
             draft.at(8_000, 8_000, dark(&[1])).at(19_500, 2_500, dark(&[2])).at(23_500, 2_000, dark(&[3])).done()
@@ -93,7 +95,7 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &["the rate limit refused something", "the budget ran out"],
         bounds: Bounds { healed_ms_max: 3_000, ..USUAL },
         build: |seed| {
-            let draft = Draft::three(seed).order(9_000, PACE).order(13_000, OrderKind::Purse { cap: 200 });
+            let draft = PlanBuilder::three(seed).order(9_000, PACE).order(13_000, OrderKind::Purse { cap: 200 });
             let draft = draft.order(17_000, OrderKind::Pace { rate: 3, burst: 6 });
             (0..3).fold(draft, |draft, turn| draft.alone(8_000 + turn * 5_000, 4_000, &[turn + 1])).done()
         },
@@ -106,7 +108,8 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &["control events were compacted", "a key was revoked"],
         bounds: Bounds { healed_ms_max: 3_000, ..USUAL },
         build: |seed| {
-            let draft = Draft::three(seed).knob("control.compact-revisions", 1).knob("control.fetch-bytes", 1_024);
+            let draft =
+                PlanBuilder::three(seed).knob("control.compact-revisions", 1).knob("control.fetch-bytes", 1_024);
             let draft = (0..9).fold(draft.knob("control.retained-revisions", 2), |draft, turn: u64| {
                 let pace = if turn.is_multiple_of(2) { PACE } else { OrderKind::Pace { rate: 3, burst: 6 } };
                 draft.order(7_000 + turn * 1_500, OrderKind::Key { for_ms: 1_300 }).order(7_500 + turn * 1_500, pace)
@@ -121,7 +124,7 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &["something was blocked by policy", "the policy changed while an action was evaluated"],
         bounds: Bounds { healed_ms_max: 3_000, ..USUAL },
         build: |seed| {
-            let draft = (0..4).fold(Draft::three(seed), |draft, turn| {
+            let draft = (0..4).fold(PlanBuilder::three(seed), |draft, turn| {
                 draft.order(8_500 + turn * 4_000, STRICT).order(10_500 + turn * 4_000, LAX)
             });
             (0..3).fold(draft, |draft, turn| draft.alone(8_000 + turn * 5_000, 3_000, &[turn + 1])).done()
@@ -140,7 +143,7 @@ pub const SCENARIOS: &[Scenario] = &[
         bounds: Bounds { healed_ms_max: 3_000, ..USUAL },
         build: |seed| {
             let canary = |percent| OrderKind::Canary { percent };
-            let draft = Draft::three(seed).order(8_500, canary(33)).order(12_500, canary(66));
+            let draft = PlanBuilder::three(seed).order(8_500, canary(33)).order(12_500, canary(66));
             let draft = draft.order(16_500, canary(0)).order(19_500, canary(50));
             (0..3).fold(draft, |draft, turn| draft.alone(8_000 + turn * 5_000, 3_000, &[turn + 1])).done()
         },
@@ -152,7 +155,7 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &["a node had not reached the control group for too long"],
         bounds: LONG,
         build: |seed| {
-            let draft = Draft::five(seed).seconds(40);
+            let draft = PlanBuilder::five(seed).seconds(40);
             let control = draft.placed(GroupId::CONTROL);
             // Partitions with two other replicas continue without these two until the bound.
             draft
@@ -168,7 +171,7 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &["the rate limit refused something", "a request needed more than one attempt"],
         bounds: USUAL,
         build: |seed| {
-            let draft = Draft::five(seed);
+            let draft = PlanBuilder::five(seed);
             let control = draft.placed(GroupId::CONTROL);
             let draft = draft.order(8_100, PACE).order(12_100, STRICT).order(16_100, LAX).order(20_050, PACE);
             draft.each(4, 8_000, 4_000, 1_000, |turn| Fault::Kill { node: control[turn as usize % 2] }).done()
@@ -181,7 +184,7 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &["a request was forgotten to make space", "a request that may have been forgotten was refused"],
         bounds: Bounds { unanswered_max: u64::MAX, ..USUAL },
         build: |seed| {
-            let draft = Draft::three(seed).knob("dedup.entries", 40);
+            let draft = PlanBuilder::three(seed).knob("dedup.entries", 40);
             let draft = draft.work(|work| (work.clients, work.again_permille) = (12, 300));
             (0..3).fold(draft, |draft, turn| draft.alone(8_000 + turn * 5_000, 4_000, &[turn + 1])).done()
         },
@@ -193,7 +196,7 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &["a recorded outcome was answered again"],
         bounds: Bounds { unanswered_max: u64::MAX, ..USUAL },
         build: |seed| {
-            Draft::three(seed)
+            PlanBuilder::three(seed)
                 .knob("dedup.window-ms", 15_000)
                 .work(|work| (work.clients, work.again_permille, work.pause_ms) = (50, 500, (1_500, 6_000)))
                 .each(3, 10_000, 5_000, 600, |turn| Fault::Power { nodes: vec![turn + 1] })
@@ -207,7 +210,7 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &["a stale evaluation was made again", "the agent changed while its action was evaluated"],
         bounds: LONG,
         build: |seed| {
-            Draft::three(seed).at(8_000, 14_000, buggify("actor.stale-version", 500)).order(12_000, STRICT).done()
+            PlanBuilder::three(seed).at(8_000, 14_000, buggify("actor.stale-version", 500)).order(12_000, STRICT).done()
         },
     },
 ];

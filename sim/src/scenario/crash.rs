@@ -1,14 +1,14 @@
 //! Scenarios of machines that lose power at a chosen place of the code, to reveal writes in a wrong
 //! order.
 
-use super::draft::{Draft, stop};
+use super::draft::{PlanBuilder, stop};
 use super::{Bounds, Expected, LONG, Scenario, USUAL};
 use crate::plan::fault::Fault;
 
 /// Powers off the machine that first passes a place, three times. The calm in between lets it
 /// restart.
-fn stops(seed: u64, place: &str, dark_ms: u64) -> Draft {
-    Draft::three(seed).each(3, 8_000, 5_000, 4_000, |turn| stop(0, place, turn as u32 * 3 + 1, dark_ms))
+fn stops(seed: u64, place: &str, dark_ms: u64) -> PlanBuilder {
+    PlanBuilder::three(seed).each(3, 8_000, 5_000, 4_000, |turn| stop(0, place, turn as u32 * 3 + 1, dark_ms))
 }
 
 /// Does the same with frequent snapshots.
@@ -19,7 +19,7 @@ fn stops_at_snapshots(seed: u64, place: &str) -> crate::plan::Plan {
 /// Causes elections by cutting off each node in turn, while machines lose power.
 fn stops_at_votes(seed: u64, place: &str) -> crate::plan::Plan {
     let draft =
-        (0..4).fold(Draft::three(seed), |draft, turn| draft.alone(8_000 + turn * 4_000, 3_000, &[turn % 3 + 1]));
+        (0..4).fold(PlanBuilder::three(seed), |draft, turn| draft.alone(8_000 + turn * 4_000, 3_000, &[turn % 3 + 1]));
     draft.each(4, 8_000, 4_000, 3_900, |turn| stop(0, place, turn as u32 + 1, 20)).done()
 }
 
@@ -80,7 +80,7 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &["lead.begin"],
         bounds: Bounds { leader_changes: (8, u64::MAX), ..USUAL },
         build: |seed| {
-            let draft = Draft::three(seed).each(4, 8_000, 4_000, 300, |turn| Fault::Kill { node: turn % 3 + 1 });
+            let draft = PlanBuilder::three(seed).each(4, 8_000, 4_000, 300, |turn| Fault::Kill { node: turn % 3 + 1 });
             draft.each(4, 8_000, 4_000, 3_500, |_| stop(0, "lead.begin", 1, 400)).done()
         },
     },
@@ -115,7 +115,7 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &["snapshot.install", "a leader's snapshot was installed"],
         bounds: LONG,
         build: |seed| {
-            Draft::three(seed)
+            PlanBuilder::three(seed)
                 .knob("snapshot.keep-entries", 0)
                 .knob("snapshot.log-bytes", 16 * 1024)
                 .at(8_000, 8_000, Fault::Power { nodes: vec![3] })
@@ -131,7 +131,7 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &["seal.before", "seal.after", "an audit segment was closed"],
         bounds: USUAL,
         build: |seed| {
-            Draft::three(seed)
+            PlanBuilder::three(seed)
                 .each(3, 8_000, 6_000, 2_500, |turn| stop(0, "seal.before", turn as u32 + 1, 400))
                 .each(3, 11_000, 6_000, 2_500, |turn| stop(0, "seal.after", turn as u32 + 1, 400))
                 .done()
@@ -144,7 +144,7 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &["seal.ending", "an audit segment was closed"],
         bounds: USUAL,
         build: |seed| {
-            Draft::three(seed)
+            PlanBuilder::three(seed)
                 .each(3, 8_000, 6_000, 4_500, |turn| stop(turn % 3 + 1, "seal.ending", 1, 400))
                 .each(2, 12_600, 6_000, 1_300, |turn| stop(turn % 3 + 1, "seal.before", 1, 400))
                 .done()

@@ -1,6 +1,6 @@
 //! Scenarios of disks that corrupt data, lie about syncs, fill up, fail or become slow.
 
-use super::draft::{Draft, buggify};
+use super::draft::{PlanBuilder, buggify};
 use super::{Bounds, Expected, LONG, Scenario, USUAL};
 use crate::plan::fault::Fault;
 
@@ -33,7 +33,7 @@ pub const SCENARIOS: &[Scenario] = &[
         expected: Expected::Good,
         seen: &[MANGLED, "a start found rot in the log", "a lost replica was replaced under a new id"],
         bounds: LONG,
-        build: |seed| Draft::three(seed).each(7, 8_000, 2_600, 600, |_| rot(2, "wal")).done(),
+        build: |seed| PlanBuilder::three(seed).each(7, 8_000, 2_600, 600, |_| rot(2, "wal")).done(),
     },
     Scenario {
         name: "misdirected-write-in-the-log",
@@ -41,7 +41,7 @@ pub const SCENARIOS: &[Scenario] = &[
         expected: Expected::Good,
         seen: &[MANGLED, "a start found rot in the log"],
         bounds: LONG,
-        build: |seed| Draft::three(seed).each(7, 8_000, 2_600, 600, |_| misdirected(1, "wal")).done(),
+        build: |seed| PlanBuilder::three(seed).each(7, 8_000, 2_600, 600, |_| misdirected(1, "wal")).done(),
     },
     Scenario {
         name: "rot-in-the-audit-log",
@@ -49,7 +49,7 @@ pub const SCENARIOS: &[Scenario] = &[
         expected: Expected::Good,
         seen: &[MANGLED],
         bounds: LONG,
-        build: |seed| Draft::three(seed).each(6, 9_000, 2_700, 600, |_| rot(3, "audit")).done(),
+        build: |seed| PlanBuilder::three(seed).each(6, 9_000, 2_700, 600, |_| rot(3, "audit")).done(),
     },
     Scenario {
         name: "misdirected-write-in-the-audit",
@@ -57,7 +57,7 @@ pub const SCENARIOS: &[Scenario] = &[
         expected: Expected::Good,
         seen: &[MANGLED],
         bounds: LONG,
-        build: |seed| Draft::three(seed).each(11, 9_000, 1_700, 600, |_| misdirected(3, "audit")).done(),
+        build: |seed| PlanBuilder::three(seed).each(11, 9_000, 1_700, 600, |_| misdirected(3, "audit")).done(),
     },
     Scenario {
         name: "rot-in-a-closed-segment",
@@ -65,7 +65,7 @@ pub const SCENARIOS: &[Scenario] = &[
         expected: Expected::Good,
         seen: &[MANGLED, FOUND_BY_SCRUB, REPAIRED],
         bounds: LONG,
-        build: |seed| Draft::three(seed).each(6, 9_000, 2_700, 600, |_| rot(3, "segment")).done(),
+        build: |seed| PlanBuilder::three(seed).each(6, 9_000, 2_700, 600, |_| rot(3, "segment")).done(),
     },
     Scenario {
         name: "segments-vanish",
@@ -73,7 +73,7 @@ pub const SCENARIOS: &[Scenario] = &[
         expected: Expected::Good,
         seen: &[MANGLED, FOUND_AT_START, REPAIRED],
         bounds: LONG,
-        build: |seed| Draft::three(seed).each(6, 9_000, 2_700, 600, |_| vanished(2, "segment")).done(),
+        build: |seed| PlanBuilder::three(seed).each(6, 9_000, 2_700, 600, |_| vanished(2, "segment")).done(),
     },
     Scenario {
         name: "segments-end-early",
@@ -81,7 +81,9 @@ pub const SCENARIOS: &[Scenario] = &[
         expected: Expected::Good,
         seen: &[MANGLED, FOUND_AT_START, REPAIRED],
         bounds: LONG,
-        build: |seed| Draft::three(seed).each(6, 9_000, 2_700, 600, |turn| truncated(turn % 3 + 1, "segment")).done(),
+        build: |seed| {
+            PlanBuilder::three(seed).each(6, 9_000, 2_700, 600, |turn| truncated(turn % 3 + 1, "segment")).done()
+        },
     },
     Scenario {
         name: "audit-files-vanish",
@@ -89,7 +91,7 @@ pub const SCENARIOS: &[Scenario] = &[
         expected: Expected::Good,
         seen: &[MANGLED],
         bounds: LONG,
-        build: |seed| Draft::three(seed).each(6, 9_000, 2_700, 600, |_| vanished(1, "audit")).done(),
+        build: |seed| PlanBuilder::three(seed).each(6, 9_000, 2_700, 600, |_| vanished(1, "audit")).done(),
     },
     Scenario {
         name: "a-peer-repairs-with-other-bytes",
@@ -98,7 +100,7 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &[MANGLED, REPAIRED, "a repair refused another replica's leaves"],
         bounds: LONG,
         build: |seed| {
-            Draft::three(seed)
+            PlanBuilder::three(seed)
                 .at(8_000, 20_000, buggify("repair.other-bytes", 500))
                 .each(
                     6,
@@ -119,7 +121,9 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &["a node refused another cluster's disk"],
         bounds: LONG,
         build: |seed| {
-            Draft::three(seed).each(3, 8_000, 6_000, 3_000, |turn| Fault::ForeignDisk { node: turn % 3 + 1 }).done()
+            PlanBuilder::three(seed)
+                .each(3, 8_000, 6_000, 3_000, |turn| Fault::ForeignDisk { node: turn % 3 + 1 })
+                .done()
         },
     },
     Scenario {
@@ -128,7 +132,7 @@ pub const SCENARIOS: &[Scenario] = &[
         expected: Expected::Good,
         seen: &[MANGLED, "a replica had lost what it acknowledged", "a lost replica was replaced under a new id"],
         bounds: LONG,
-        build: |seed| Draft::three(seed).each(3, 9_000, 5_000, 700, |_| rot(1, "snapshot")).done(),
+        build: |seed| PlanBuilder::three(seed).each(3, 9_000, 5_000, 700, |_| rot(1, "snapshot")).done(),
     },
     Scenario {
         name: "disk-replaced",
@@ -137,7 +141,7 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &["a lost replica was replaced under a new id", "a leader's snapshot was installed"],
         bounds: LONG,
         build: |seed| {
-            Draft::three(seed).knob("snapshot.keep-entries", 0).at(10_000, 3_000, Fault::Wipe { node: 2 }).done()
+            PlanBuilder::three(seed).knob("snapshot.keep-entries", 0).at(10_000, 3_000, Fault::Wipe { node: 2 }).done()
         },
     },
     Scenario {
@@ -147,7 +151,10 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &["a lost replica was replaced under a new id"],
         bounds: LONG,
         build: |seed| {
-            Draft::three(seed).seconds(50).each(3, 8_000, 14_000, 1_000, |turn| Fault::Wipe { node: turn + 1 }).done()
+            PlanBuilder::three(seed)
+                .seconds(50)
+                .each(3, 8_000, 14_000, 1_000, |turn| Fault::Wipe { node: turn + 1 })
+                .done()
         },
     },
     Scenario {
@@ -157,7 +164,7 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &[],
         bounds: LONG,
         build: |seed| {
-            Draft::three(seed)
+            PlanBuilder::three(seed)
                 .at(12_000, 1_000, Fault::Wipe { node: 1 })
                 .at(12_000, 1_000, Fault::Wipe { node: 2 })
                 .done()
@@ -169,7 +176,7 @@ pub const SCENARIOS: &[Scenario] = &[
         expected: Expected::Good,
         seen: &["a replica had lost what it acknowledged", "a lost replica was replaced under a new id"],
         bounds: LONG,
-        build: |seed| Draft::three(seed).at(9_000, 6_000, Fault::LyingDisk { nodes: vec![1] }).done(),
+        build: |seed| PlanBuilder::three(seed).at(9_000, 6_000, Fault::LyingDisk { nodes: vec![1] }).done(),
     },
     Scenario {
         name: "lying-disks-everywhere",
@@ -177,7 +184,7 @@ pub const SCENARIOS: &[Scenario] = &[
         expected: Expected::Violation("acknowledged"),
         seen: &[],
         bounds: LONG,
-        build: |seed| Draft::three(seed).at(12_000, 6_000, Fault::LyingDisk { nodes: vec![1, 2, 3] }).done(),
+        build: |seed| PlanBuilder::three(seed).at(12_000, 6_000, Fault::LyingDisk { nodes: vec![1, 2, 3] }).done(),
     },
     Scenario {
         name: "disk-full",
@@ -185,7 +192,9 @@ pub const SCENARIOS: &[Scenario] = &[
         expected: Expected::Good,
         seen: &["a node ended by itself", "a request needed more than one attempt"],
         bounds: LONG,
-        build: |seed| Draft::three(seed).each(3, 8_000, 6_000, 3_000, |turn| Fault::FullDisk { node: turn + 1 }).done(),
+        build: |seed| {
+            PlanBuilder::three(seed).each(3, 8_000, 6_000, 3_000, |turn| Fault::FullDisk { node: turn + 1 }).done()
+        },
     },
     Scenario {
         name: "syncs-fail",
@@ -194,7 +203,7 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &["a node ended by itself", "a request needed more than one attempt"],
         bounds: LONG,
         build: |seed| {
-            Draft::three(seed).each(3, 8_000, 6_000, 1_500, |turn| Fault::FailingDisk { node: turn + 1 }).done()
+            PlanBuilder::three(seed).each(3, 8_000, 6_000, 1_500, |turn| Fault::FailingDisk { node: turn + 1 }).done()
         },
     },
     Scenario {
@@ -203,7 +212,7 @@ pub const SCENARIOS: &[Scenario] = &[
         expected: Expected::Good,
         seen: &[],
         bounds: Bounds { healed_ms_max: 3_000, ..USUAL },
-        build: |seed| Draft::three(seed).at(8_000, 14_000, Fault::SlowDisk { node: 1, delay_ms: 200 }).done(),
+        build: |seed| PlanBuilder::three(seed).at(8_000, 14_000, Fault::SlowDisk { node: 1, delay_ms: 200 }).done(),
     },
     Scenario {
         name: "stalled-disk",
@@ -211,7 +220,7 @@ pub const SCENARIOS: &[Scenario] = &[
         expected: Expected::Good,
         seen: &["a request needed more than one attempt"],
         bounds: Bounds { healed_ms_max: 6_000, ..USUAL },
-        build: |seed| Draft::three(seed).seconds(38).at(8_000, 20_000, Fault::StalledDisk { node: 2 }).done(),
+        build: |seed| PlanBuilder::three(seed).seconds(38).at(8_000, 20_000, Fault::StalledDisk { node: 2 }).done(),
     },
     Scenario {
         name: "stalled-disks-everywhere",
@@ -219,6 +228,8 @@ pub const SCENARIOS: &[Scenario] = &[
         expected: Expected::Good,
         seen: &["a request needed more than one attempt", "a decision's outcome was unknown"],
         bounds: Bounds { healed_ms_max: 6_000, ..USUAL },
-        build: |seed| Draft::three(seed).each(3, 10_000, 0, 4_000, |turn| Fault::StalledDisk { node: turn + 1 }).done(),
+        build: |seed| {
+            PlanBuilder::three(seed).each(3, 10_000, 0, 4_000, |turn| Fault::StalledDisk { node: turn + 1 }).done()
+        },
     },
 ];

@@ -24,12 +24,12 @@ const SHIFT_MS: u64 = 300;
 const REGIONS: [&str; 3] = ["us-east-1", "eu-west-1", "ap-south-1"];
 
 /// A plan under construction.
-pub struct Draft {
+pub struct PlanBuilder {
     plan: Plan,
     shift_ms: u64,
 }
 
-impl Draft {
+impl PlanBuilder {
     /// Creates a plan with three nodes in three regions. Every group is on every node.
     pub fn three(seed: u64) -> Self {
         Self::of(seed, 3, 3)
@@ -87,7 +87,7 @@ impl Draft {
     }
 
     /// Sets the one-way latency between regions in milliseconds, with suitable timeouts.
-    pub fn afar(self, latency_ms: u64) -> Self {
+    pub fn region_latency(self, latency_ms: u64) -> Self {
         self.fleet(|fleet| {
             fleet.latency_ms.iter_mut().flatten().filter(|ms| **ms == FAR_MS).for_each(|ms| *ms = latency_ms);
             (fleet.heartbeat_ms, fleet.election_ms) = (500, (1_500, 2_250));

@@ -1,7 +1,7 @@
 //! Scenarios of erasures while leaders lose power at every step, replicas are down and disks fill
 //! up.
 
-use super::draft::{Draft, stop};
+use super::draft::{PlanBuilder, stop};
 use super::{Expected, LONG, Scenario};
 use crate::plan::OrderKind;
 use crate::plan::fault::Fault;
@@ -20,7 +20,7 @@ pub const SCENARIOS: &[Scenario] = &[
         bounds: LONG,
         build: |seed| {
             let places = ["ring.made", "ring.held", "ring.rewrapped", "ring.destroyed"];
-            let draft = erasing(Draft::three(seed));
+            let draft = erasing(PlanBuilder::three(seed));
             let stops = (1..=3).flat_map(|node| places.map(|place| stop(node, place, 1, 900)));
             stops
                 .enumerate()
@@ -35,7 +35,7 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &[ERASED, COMPLETE, "an erasure waited for a replica"],
         bounds: LONG,
         build: |seed| {
-            let draft = erasing(Draft::three(seed));
+            let draft = erasing(PlanBuilder::three(seed));
             (0..3)
                 .fold(draft, |draft, turn| draft.at(7_600 + turn * 5_000, 3_500, Fault::Kill { node: turn + 1 }))
                 .done()
@@ -47,12 +47,12 @@ pub const SCENARIOS: &[Scenario] = &[
         expected: Expected::Good,
         seen: &[ERASED, COMPLETE, "a replica fetched a key-encryption key that it lacked"],
         bounds: LONG,
-        build: |seed| erasing(Draft::five(seed)).at(9_000, 3_000, Fault::Wipe { node: 2 }).done(),
+        build: |seed| erasing(PlanBuilder::five(seed)).at(9_000, 3_000, Fault::Wipe { node: 2 }).done(),
     },
 ];
 
 /// Erases three agents, one of them twice.
-fn erasing(draft: Draft) -> Draft {
+fn erasing(draft: PlanBuilder) -> PlanBuilder {
     let at = [(8_000, 0), (11_000, 1), (14_000, 0), (17_000, 2)];
     at.into_iter().fold(draft, |draft, (at_ms, agent)| draft.order(at_ms, OrderKind::Erase { agent }))
 }

@@ -1,6 +1,6 @@
 //! Scenarios of bad links: slow, lossy or narrow. Messages arrive late, twice or never.
 
-use super::draft::{Draft, cut};
+use super::draft::{PlanBuilder, cut};
 use super::{Bounds, Expected, LONG, Scenario, USUAL};
 use crate::plan::fault::Fault;
 
@@ -23,7 +23,7 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &[],
         bounds: Bounds { healed_ms_max: 3_000, ..USUAL },
         build: |seed| {
-            Draft::three(seed)
+            PlanBuilder::three(seed)
                 .at(8_000, 12_000, slow(&[3], &[1, 2], 228))
                 .at(8_000, 12_000, slow(&[1, 2], &[3], 228))
                 .done()
@@ -37,7 +37,7 @@ pub const SCENARIOS: &[Scenario] = &[
         bounds: Bounds { healed_ms_max: 4_000, ..USUAL },
         build: |seed| {
             let loss = Fault::Loss { from: ALL.to_vec(), to: ALL.to_vec(), permille: 300 };
-            Draft::three(seed)
+            PlanBuilder::three(seed)
                 .at(8_000, 10_000, loss)
                 .at(8_000, 10_000, Fault::Duplicate { permille: 100 })
                 .at(8_000, 10_000, Fault::Reorder { jitter_ms: 150 })
@@ -51,7 +51,7 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &["a snapshot was written"],
         bounds: Bounds { healed_ms_max: 3_000, ..USUAL },
         build: |seed| {
-            Draft::three(seed)
+            PlanBuilder::three(seed)
                 .at(8_000, 15_000, Fault::Duplicate { permille: 500 })
                 .at(8_000, 15_000, Fault::Reorder { jitter_ms: 80 })
                 .done()
@@ -65,7 +65,7 @@ pub const SCENARIOS: &[Scenario] = &[
         bounds: Bounds { healed_ms_max: 6_000, ..USUAL },
         build: |seed| {
             let of = |node: u64| [1, 2, 3].into_iter().filter(|other| *other != node).collect::<Vec<_>>();
-            Draft::three(seed).each(3, 8_000, 5_000, 4_000, |turn| slow(&[turn + 1], &of(turn + 1), 2_500)).done()
+            PlanBuilder::three(seed).each(3, 8_000, 5_000, 4_000, |turn| slow(&[turn + 1], &of(turn + 1), 2_500)).done()
         },
     },
     Scenario {
@@ -75,7 +75,7 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &["a request needed more than one attempt", "a conflicting end of a log was cut"],
         bounds: Bounds { healed_ms_max: 6_000, leader_changes: (7, u64::MAX), ..USUAL },
         build: |seed| {
-            let draft = Draft::three(seed);
+            let draft = PlanBuilder::three(seed);
             let (leader, next) = (draft.leader(0), draft.leader(1));
             let (others, rest) = (draft.others(&[leader]), draft.others(&[next]));
             draft
@@ -91,7 +91,7 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &["a recorded outcome was answered again", "a repeated request was recognised in apply"],
         bounds: Bounds { leader_changes: (8, u64::MAX), ..USUAL },
         build: |seed| {
-            Draft::three(seed)
+            PlanBuilder::three(seed)
                 .work(|work| work.again_permille = 500)
                 .each(5, 8_000, 3_500, 900, |turn| Fault::Power { nodes: vec![turn % 3 + 1] })
                 .done()
@@ -104,7 +104,7 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &["a leader's snapshot was installed"],
         bounds: LONG,
         build: |seed| {
-            Draft::three(seed)
+            PlanBuilder::three(seed)
                 .knob("snapshot.keep-entries", 0)
                 .knob("snapshot.log-bytes", 16 * 1024)
                 .at(8_000, 8_000, Fault::Power { nodes: vec![3] })
@@ -118,7 +118,7 @@ pub const SCENARIOS: &[Scenario] = &[
         expected: Expected::Good,
         seen: &["a request needed more than one attempt"],
         bounds: LONG,
-        build: |seed| Draft::three(seed).at(9_000, 8_000, narrow(40_000)).done(),
+        build: |seed| PlanBuilder::three(seed).at(9_000, 8_000, narrow(40_000)).done(),
     },
     Scenario {
         name: "snapshot-over-a-broken-link",
@@ -128,7 +128,7 @@ pub const SCENARIOS: &[Scenario] = &[
         bounds: LONG,
         build: |seed| {
             let flap = |from: &[u64], to: &[u64]| Fault::Flap { from: from.to_vec(), to: to.to_vec(), period_ms: 300 };
-            Draft::three(seed)
+            PlanBuilder::three(seed)
                 .knob("snapshot.keep-entries", 0)
                 .knob("snapshot.log-bytes", 16 * 1024)
                 .at(8_000, 10_000, super::draft::buggify("snapshot.small-chunk", 1_000))
@@ -145,7 +145,7 @@ pub const SCENARIOS: &[Scenario] = &[
         bounds: Bounds { healed_ms_max: 4_000, ..USUAL },
         build: |seed| {
             let lose = |from: u64, to: u64| Fault::Loss { from: vec![from], to: vec![to], permille: 600 };
-            Draft::three(seed)
+            PlanBuilder::three(seed)
                 .each(3, 8_000, 4_000, 3_500, |turn| lose(turn + 1, (turn + 1) % 3 + 1))
                 .each(2, 20_000, 2_000, 1_500, |turn| cut(&[turn + 1], &[3]))
                 .done()

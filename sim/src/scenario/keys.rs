@@ -3,7 +3,7 @@
 
 use nethical_protocol::ids::GroupId;
 
-use super::draft::{Draft, stop};
+use super::draft::{PlanBuilder, stop};
 use super::{Expected, LONG, Scenario};
 use crate::plan::OrderKind;
 use crate::plan::fault::Fault;
@@ -26,7 +26,7 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &[TURNED, BOTH, RETIRED, DESTROYED, "a node fetched a signing seed that it lacked"],
         bounds: LONG,
         build: |seed| {
-            let draft = turning(Draft::three(seed));
+            let draft = with_key_rotations(PlanBuilder::three(seed));
             let node = draft.placed(GroupId::CONTROL)[2];
             draft.at(7_000, 12_000, Fault::Kill { node }).done()
         },
@@ -38,7 +38,7 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &[TURNED, RETIRED, DESTROYED],
         bounds: LONG,
         build: |seed| {
-            let draft = turning(Draft::three(seed));
+            let draft = with_key_rotations(PlanBuilder::three(seed));
             let stops = (1..=3).flat_map(|node| PLACES.map(|place| stop(node, place, 1, 900)));
             stops
                 .enumerate()
@@ -53,7 +53,7 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &[TURNED, RETIRED, DESTROYED, "a node fetched a signing seed that it lacked"],
         bounds: LONG,
         build: |seed| {
-            let draft = turning(Draft::five(seed));
+            let draft = with_key_rotations(PlanBuilder::five(seed));
             let control = draft.placed(GroupId::CONTROL);
             let draft = draft.at(11_500, 3_000, Fault::Wipe { node: control[1] });
             draft.each(2, 8_200, 8_000, 2_500, |turn| Fault::Kill { node: control[turn as usize % 2 * 2] }).done()
@@ -62,7 +62,7 @@ pub const SCENARIOS: &[Scenario] = &[
 ];
 
 /// Rotates the cluster's key twice, the second time without overlap, and a node's key in between.
-fn turning(draft: Draft) -> Draft {
+fn with_key_rotations(draft: PlanBuilder) -> PlanBuilder {
     let turn = |overlap_s, node| OrderKind::RotateKeys { overlap_s, node };
     draft.order(8_000, turn(3, 0)).order(12_000, turn(0, 2)).order(18_000, turn(0, 0))
 }

@@ -2,7 +2,7 @@
 //! and messages are lost and duplicated, but never may more be allowed than the limit (checks
 //! `admission` and `reservation`).
 
-use super::draft::{Draft, stop};
+use super::draft::{PlanBuilder, stop};
 use super::{Bounds, Expected, LONG, Scenario, USUAL};
 use crate::plan::SharedSpec;
 use crate::plan::fault::Fault;
@@ -26,7 +26,7 @@ pub const SCENARIOS: &[Scenario] = &[
         expected: Expected::Good,
         seen: &[GRANTED, RETURNED, REFUSED, "the budget that all partitions share ran out"],
         bounds: Bounds { healed_ms_max: 3_000, ..USUAL },
-        build: |seed| shared(Draft::five(seed), 200, 5).done(),
+        build: |seed| shared(PlanBuilder::five(seed), 200, 5).done(),
     },
     Scenario {
         name: "shared-budget-of-one",
@@ -34,7 +34,7 @@ pub const SCENARIOS: &[Scenario] = &[
         expected: Expected::Good,
         seen: &[GRANTED, REFUSED],
         bounds: Bounds { healed_ms_max: 3_000, ..USUAL },
-        build: |seed| shared(Draft::five(seed), 1, 2).done(),
+        build: |seed| shared(PlanBuilder::five(seed), 1, 2).done(),
     },
     Scenario {
         name: "lease-parents-cut-off",
@@ -43,7 +43,7 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &[GRANTED, RETURNED, REFUSED, NOT_TO_BE_HAD],
         bounds: USUAL,
         build: |seed| {
-            let draft = shared(Draft::five(seed).seconds(44), 60, 6);
+            let draft = shared(PlanBuilder::five(seed).seconds(44), 60, 6);
             (0..5).fold(draft, |draft, turn| draft.alone(8_000 + turn * 5_000, 4_000, &[turn + 1])).done()
         },
     },
@@ -54,7 +54,7 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &[GRANTED, RETURNED, REFUSED],
         bounds: USUAL,
         build: |seed| {
-            shared(Draft::five(seed), 60, 6)
+            shared(PlanBuilder::five(seed), 60, 6)
                 .each(8, 8_000, 2_100, 300, |turn| Fault::Power { nodes: vec![turn % 5 + 1] })
                 .at(9_000, 12_000, stop(0, "apply.reply", 40, 500))
                 .done()
@@ -67,7 +67,7 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &[GRANTED, RETURNED, REFUSED],
         bounds: LONG,
         build: |seed| {
-            let draft = shared(Draft::five(seed), 60, 6);
+            let draft = shared(PlanBuilder::five(seed), 60, 6);
             let all: Vec<u64> = (1..=5).collect();
             draft
                 .at(8_000, 16_000, Fault::Loss { from: all.clone(), to: all, permille: 80 })
@@ -83,7 +83,7 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &[GRANTED, REFUSED],
         bounds: LONG,
         build: |seed| {
-            shared(Draft::five(seed), 30, 4)
+            shared(PlanBuilder::five(seed), 30, 4)
                 .each(6, 8_000, 2_700, 1_200, |turn| Fault::ClockJump {
                     node: 2,
                     by_ms: if turn % 2 == 0 { 9_000 } else { -9_000 },
@@ -97,7 +97,7 @@ pub const SCENARIOS: &[Scenario] = &[
         expected: Expected::Good,
         seen: &[FLOWED, NO_CAPACITY],
         bounds: Bounds { healed_ms_max: 3_000, ..USUAL },
-        build: |seed| flows(Draft::five(seed), Some((8, 16)), None).done(),
+        build: |seed| flows(PlanBuilder::five(seed), Some((8, 16)), None).done(),
     },
     Scenario {
         name: "shared-limits-that-refuse-nobody",
@@ -106,7 +106,7 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &[AHEAD, FULL],
         bounds: USUAL,
         build: |seed| {
-            let draft = flows(Draft::five(seed), None, None);
+            let draft = flows(PlanBuilder::five(seed), None, None);
             let draft = draft.work(|work| (work.shared.ghost, work.shared.tally) = (Some((6, 14)), Some((60, 5))));
             draft
                 .at(6_000, 5_000, Fault::Power { nodes: vec![1] })
@@ -121,7 +121,7 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &[FLOWED, NO_CAPACITY, VOID],
         bounds: LONG,
         build: |seed| {
-            flows(Draft::five(seed).seconds(48), Some((6, 14)), None)
+            flows(PlanBuilder::five(seed).seconds(48), Some((6, 14)), None)
                 .at(8_000, 15_000, Fault::Power { nodes: vec![1, 2] })
                 .at(27_000, 14_000, Fault::Power { nodes: vec![3, 4] })
                 .done()
@@ -135,7 +135,7 @@ pub const SCENARIOS: &[Scenario] = &[
         bounds: LONG,
         build: |seed| {
             let jump = |turn| if turn % 2 == 0 { 1_500 } else { -1_500 };
-            flows(Draft::five(seed), None, Some((40, 4)))
+            flows(PlanBuilder::five(seed), None, Some((40, 4)))
                 .each(4, 8_000, 4_100, 1_200, |turn| Fault::ClockJump { node: 2, by_ms: jump(turn) })
                 .each(5, 9_000, 3_900, 300, |turn| Fault::Power { nodes: vec![turn % 5 + 1] })
                 .done()
@@ -148,7 +148,7 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &[GRANTED, FLOWED, NO_CAPACITY, IN_ONE_ROUND],
         bounds: Bounds { healed_ms_max: 3_000, called_again_max: 0, ..USUAL },
         build: |seed| {
-            let draft = flows(Draft::three(seed).afar(55), Some((6, 14)), Some((30, 4)));
+            let draft = flows(PlanBuilder::three(seed).region_latency(55), Some((6, 14)), Some((30, 4)));
             draft
                 .work(|work| {
                     (work.clients, work.fleet, work.again_permille) = (2, Some((24, 4)), 0);
@@ -163,7 +163,7 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &[GRANTED, RETURNED, "a settlement was told again", "a settlement was refused"],
         bounds: LONG,
         build: |seed| {
-            reserving(Draft::five(seed), Some(5), Some(1_500))
+            reserving(PlanBuilder::five(seed), Some(5), Some(1_500))
                 .each(6, 8_000, 2_900, 300, |turn| Fault::Power { nodes: vec![turn % 5 + 1] })
                 .done()
         },
@@ -171,7 +171,7 @@ pub const SCENARIOS: &[Scenario] = &[
 ];
 
 /// Adds enough work to exhaust the budget.
-fn shared(draft: Draft, cap: u64, window_s: u64) -> Draft {
+fn shared(draft: PlanBuilder, cap: u64, window_s: u64) -> PlanBuilder {
     draft.work(|work| {
         (work.clients, work.pause_ms, work.pace) = (12, (20, 120), (20, 40));
         work.fleet = Some((cap, window_s));
@@ -179,7 +179,7 @@ fn shared(draft: Draft, cap: u64, window_s: u64) -> Draft {
 }
 
 /// Adds enough work that a rate or a rolling window never has capacity for all of it.
-fn flows(draft: Draft, tide: Option<(u64, u64)>, pond: Option<(u64, u64)>) -> Draft {
+fn flows(draft: PlanBuilder, tide: Option<(u64, u64)>, pond: Option<(u64, u64)>) -> PlanBuilder {
     draft.work(|work| {
         (work.clients, work.pause_ms, work.pace) = (12, (20, 120), (20, 40));
         work.shared = SharedSpec { tide, pond, ..SharedSpec::default() };
@@ -187,7 +187,7 @@ fn flows(draft: Draft, tide: Option<(u64, u64)>, pond: Option<(u64, u64)>) -> Dr
 }
 
 /// Lets half of all requests reserve tokens.
-pub fn reserving(draft: Draft, hall: Option<u64>, pot: Option<u64>) -> Draft {
+pub fn reserving(draft: PlanBuilder, hall: Option<u64>, pot: Option<u64>) -> PlanBuilder {
     draft.work(|work| {
         (work.clients, work.pause_ms, work.pace) = (12, (20, 120), (20, 40));
         work.shared = SharedSpec { hall, pot, reserve_permille: 500, ..SharedSpec::default() };

@@ -1,6 +1,6 @@
 //! Scenarios of unusual work, and of everything at once.
 
-use super::draft::{Draft, buggify, quarantine, wait};
+use super::draft::{PlanBuilder, buggify, quarantine, wait};
 use super::{Bounds, Expected, LONG, Scenario, USUAL};
 use crate::plan::fault::Fault;
 
@@ -13,7 +13,7 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &["the rate limit refused something", "an entry held several commands"],
         bounds: USUAL,
         build: |seed| {
-            Draft::three(seed)
+            PlanBuilder::three(seed)
                 .work(|work| (work.clients, work.spread_agents, work.single_agents) = (30, 1, 1))
                 .work(|work| work.pause_ms = (200, 600))
                 .each(3, 9_000, 5_000, 700, |turn| Fault::Kill { node: turn + 1 })
@@ -27,7 +27,7 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &["a request needed more than one attempt", "an entry held several commands"],
         bounds: Bounds { healed_ms_max: 5_000, ..USUAL },
         build: |seed| {
-            Draft::three(seed)
+            PlanBuilder::three(seed)
                 .work(|work| (work.clients, work.pause_ms) = (100, (600, 2_000)))
                 .apart(10_000, 6_000, &[1], &[2, 3])
                 .apart(10_000, 6_000, &[2], &[3])
@@ -41,7 +41,7 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &["an idle actor was passivated", "an entry held several commands"],
         bounds: USUAL,
         build: |seed| {
-            Draft::three(seed)
+            PlanBuilder::three(seed)
                 .knob("actor.idle-ms", 500)
                 .work(|work| (work.clients, work.pause_ms, work.batch_max) = (40, (8_000, 8_000), 20))
                 .each(4, 9_000, 4_000, 600, |turn| Fault::Power { nodes: vec![turn % 3 + 1] })
@@ -55,7 +55,7 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &["an idle actor was passivated", "actor.passivate-at-once"],
         bounds: USUAL,
         build: |seed| {
-            Draft::three(seed)
+            PlanBuilder::three(seed)
                 .at(8_000, 16_000, buggify("actor.passivate-at-once", 1_000))
                 .at(8_000, 16_000, wait("actor.passivate", 60))
                 .each(3, 10_000, 4_500, 3_000, |turn| Fault::Cut { from: vec![turn + 1], to: vec![(turn + 1) % 3 + 1] })
@@ -69,7 +69,7 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &["a log segment was used again", "wal.switch-early", "a snapshot was written"],
         bounds: USUAL,
         build: |seed| {
-            Draft::three(seed)
+            PlanBuilder::three(seed)
                 .knob("snapshot.log-bytes", 8 * 1024)
                 .knob("snapshot.keep-entries", 0)
                 .at(7_500, 17_000, buggify("wal.switch-early", 300))
@@ -84,7 +84,7 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &["leadership was handed over"],
         bounds: Bounds { leader_changes: (8, u64::MAX), ..USUAL },
         build: |seed| {
-            let draft = Draft::three(seed);
+            let draft = PlanBuilder::three(seed);
             let leaders = [draft.leader(0), draft.leader(1), draft.leader(2)];
             draft.each(3, 8_000, 6_000, 1_200, |turn| Fault::Kill { node: leaders[turn as usize] }).done()
         },
@@ -96,7 +96,10 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &["the segment writer lagged so far that the listener shed"],
         bounds: LONG,
         build: |seed| {
-            Draft::three(seed).knob("seal.lag-bytes", 8 * 1024).at(8_000, 10_000, wait("seal.before", 4_000)).done()
+            PlanBuilder::three(seed)
+                .knob("seal.lag-bytes", 8 * 1024)
+                .at(8_000, 10_000, wait("seal.before", 4_000))
+                .done()
         },
     },
     Scenario {
@@ -106,7 +109,7 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &["propose.one-command", "wal.batch-of-one"],
         bounds: USUAL,
         build: |seed| {
-            Draft::three(seed)
+            PlanBuilder::three(seed)
                 .work(|work| work.clients = 10)
                 .at(7_000, 18_000, buggify("propose.one-command", 1_000))
                 .at(7_000, 18_000, buggify("wal.batch-of-one", 1_000))
@@ -120,7 +123,7 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &["an entry held several commands", "a request needed more than one attempt"],
         bounds: LONG,
         build: |seed| {
-            let draft = Draft::three(seed).work(|work| (work.batch_max, work.pause_ms) = (100, (300, 900)));
+            let draft = PlanBuilder::three(seed).work(|work| (work.batch_max, work.pause_ms) = (100, (300, 900)));
             (0..3).fold(draft, |draft, turn| draft.alone(8_000 + turn * 5_000, 3_000, &[turn + 1])).done()
         },
     },
@@ -131,7 +134,7 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &["a request needed more than one attempt"],
         bounds: USUAL,
         build: |seed| {
-            Draft::five(seed)
+            PlanBuilder::five(seed)
                 .fleet(|fleet| fleet.partitions = 16)
                 .each(2, 9_000, 6_000, 3_000, |turn| Fault::Power { nodes: vec![turn + 1] })
                 .done()
@@ -144,8 +147,9 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &["a request needed more than one attempt", "a hold on an agent was enforced"],
         bounds: LONG,
         build: |seed| {
-            let held = |draft: Draft, agent| draft.order(8_500 + u64::from(agent) * 500, quarantine(agent, 14_000));
-            let draft = (0..4).fold(Draft::five(seed).seconds(40), held);
+            let held =
+                |draft: PlanBuilder, agent| draft.order(8_500 + u64::from(agent) * 500, quarantine(agent, 14_000));
+            let draft = (0..4).fold(PlanBuilder::five(seed).seconds(40), held);
             let all: Vec<u64> = (1..=5).collect();
             draft
                 .at(8_000, 18_000, Fault::Loss { from: all.clone(), to: all, permille: 60 })

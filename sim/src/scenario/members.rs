@@ -2,7 +2,7 @@
 
 use nethical_protocol::ids::GroupId;
 
-use super::draft::{Draft, buggify, cut, stop, wait};
+use super::draft::{PlanBuilder, buggify, cut, stop, wait};
 use super::{Bounds, Expected, LONG, Scenario, USUAL};
 use crate::plan::fault::Fault;
 use crate::plan::{OrderKind, Plan};
@@ -10,8 +10,8 @@ use crate::plan::{OrderKind, Plan};
 /// Longer, because several groups move one after the other.
 const MOVES: Bounds = LONG;
 
-fn joins(seed: u64, spares: usize) -> Draft {
-    let draft = Draft::five(seed).fleet(|fleet| fleet.spares = spares);
+fn joins(seed: u64, spares: usize) -> PlanBuilder {
+    let draft = PlanBuilder::five(seed).fleet(|fleet| fleet.spares = spares);
     (0..spares as u64).fold(draft, |draft, turn| draft.order(7_000 + turn * 500, OrderKind::Join))
 }
 
@@ -22,18 +22,19 @@ fn stops_in_moves(seed: u64, place: &str) -> Plan {
 
 /// A node leaves, and is off before it has deleted anything. Erasures must wait for its keys.
 fn leaves_late(seed: u64) -> Plan {
-    let draft = Draft::five(seed).fleet(|fleet| fleet.partitions = 1).order(8_000, OrderKind::Leave { node: 2 });
-    let erase = |draft: Draft, agent: u32| draft.order(9_500 + u64::from(agent) * 700, OrderKind::Erase { agent });
+    let draft = PlanBuilder::five(seed).fleet(|fleet| fleet.partitions = 1).order(8_000, OrderKind::Leave { node: 2 });
+    let erase =
+        |draft: PlanBuilder, agent: u32| draft.order(9_500 + u64::from(agent) * 700, OrderKind::Erase { agent });
     (0..5).fold(draft, erase).at(8_000, 8_000, stop(2, "leave.lost", 1, 9_000)).done()
 }
 
 /// A node is cut off and declared lost. Then the control group gets another leader, and keys are
 /// revoked that the lost node still knows.
 fn lives_on(seed: u64) -> Plan {
-    let draft = Draft::five(seed);
+    let draft = PlanBuilder::five(seed);
     let control = draft.placed(GroupId::CONTROL);
     let lost = draft.others(&control)[0];
-    let lend = |draft: Draft, turn: u64| draft.order(7_000, OrderKind::Key { for_ms: 6_600 + turn * 600 });
+    let lend = |draft: PlanBuilder, turn: u64| draft.order(7_000, OrderKind::Key { for_ms: 6_600 + turn * 600 });
     let draft = (0..5).fold(draft, lend).alone(8_500, 12_000, &[lost]);
     draft.order(12_500, OrderKind::Forget { node: lost }).at(13_000, 500, Fault::Kill { node: control[0] }).done()
 }
@@ -41,7 +42,7 @@ fn lives_on(seed: u64) -> Plan {
 /// Moves the only partition to a node that does not have it, after enough work that the node must
 /// copy whole segments.
 fn moves_by_hand(seed: u64) -> Plan {
-    let draft = Draft::five(seed).fleet(|fleet| fleet.partitions = 1).work(|work| work.pause_ms = (5, 100));
+    let draft = PlanBuilder::five(seed).fleet(|fleet| fleet.partitions = 1).work(|work| work.pause_ms = (5, 100));
     let group = GroupId(GroupId::FIRST_PARTITION);
     let (to, begun_ms) = (draft.others(&draft.placed(group))[0], 17_000);
     let install = Fault::WaitAt { node: to, place: "snapshot.install".to_owned(), permille: 1_000, wait_ms: 3_000 };
@@ -54,12 +55,12 @@ fn moves_by_hand(seed: u64) -> Plan {
 
 /// A node joins far away, so that joint changes take long. A fault strikes each node in turn.
 fn in_joint(seed: u64, fault: impl Fn(u64) -> Fault) -> Plan {
-    joins(seed, 1).afar(60).each(8, 9_000, 1_900, 1_700, |turn| fault(1 + (seed + turn) % 5)).done()
+    joins(seed, 1).region_latency(60).each(8, 9_000, 1_900, 1_700, |turn| fault(1 + (seed + turn) % 5)).done()
 }
 
 /// The only partition moves over a narrow link, while its leader makes snapshot after snapshot.
 fn learns_slowly(seed: u64) -> Plan {
-    let draft = Draft::five(seed).fleet(|fleet| fleet.partitions = 1).work(|work| work.pause_ms = (5, 100));
+    let draft = PlanBuilder::five(seed).fleet(|fleet| fleet.partitions = 1).work(|work| work.pause_ms = (5, 100));
     let group = GroupId(GroupId::FIRST_PARTITION);
     let (from, to) = (draft.placed(group), draft.others(&draft.placed(group))[0]);
     let narrow = Fault::Bandwidth { from, to: vec![to], bytes_per_s: 128 * 1024 };
@@ -68,11 +69,11 @@ fn learns_slowly(seed: u64) -> Plan {
 
 /// Each node is drained and restarted, the next one right after the last.
 fn rolls(seed: u64) -> Plan {
-    let restart = |draft: Draft, node: u64| {
+    let restart = |draft: PlanBuilder, node: u64| {
         let at_ms = 1_000 + node * 6_500;
         draft.order(at_ms, OrderKind::Drain { node, for_ms: 5_800 }).at(at_ms + 4_500, 500, Fault::Kill { node })
     };
-    (1..=3).fold(Draft::three(seed), restart).done()
+    (1..=3).fold(PlanBuilder::three(seed), restart).done()
 }
 
 /// The scenarios in their usual order.
@@ -96,7 +97,7 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &["a node was invited", "the voters of a partition were changed"],
         bounds: MOVES,
         build: |seed| {
-            let draft = Draft::three(seed).fleet(|fleet| fleet.spares = 2);
+            let draft = PlanBuilder::three(seed).fleet(|fleet| fleet.spares = 2);
             draft.order(7_000, OrderKind::Join).order(7_500, OrderKind::Join).done()
         },
     },
@@ -132,7 +133,7 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &["a node was drained"],
         bounds: MOVES,
         build: |seed| {
-            let draft = Draft::five(seed).order(7_000, OrderKind::Drain { node: 1, for_ms: 9_000 });
+            let draft = PlanBuilder::five(seed).order(7_000, OrderKind::Drain { node: 1, for_ms: 9_000 });
             draft.at(12_000, 2_000, Fault::Power { nodes: vec![1] }).done()
         },
     },
@@ -144,7 +145,7 @@ pub const SCENARIOS: &[Scenario] = &[
         bounds: MOVES,
         build: |seed| {
             let drain = |node, for_ms| OrderKind::Drain { node, for_ms };
-            let draft = Draft::three(seed).order(7_500, drain(1, 9_000)).order(9_000, drain(2, 3_000));
+            let draft = PlanBuilder::three(seed).order(7_500, drain(1, 9_000)).order(9_000, drain(2, 3_000));
             draft.order(10_000, OrderKind::Leave { node: 3 }).done()
         },
     },
@@ -211,7 +212,7 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &["a node left", "an order to a member was refused"],
         bounds: MOVES,
         build: |seed| {
-            let draft = Draft::five(seed).fleet(|fleet| fleet.spares = 1);
+            let draft = PlanBuilder::five(seed).fleet(|fleet| fleet.spares = 1);
             draft.order(8_000, OrderKind::Leave { node: 1 }).order(8_000, OrderKind::Leave { node: 4 }).done()
         },
     },
@@ -221,7 +222,7 @@ pub const SCENARIOS: &[Scenario] = &[
         expected: Expected::Good,
         seen: &["a leave was called off in the middle", "the voters of a partition were changed"],
         bounds: MOVES,
-        build: |seed| Draft::five(seed).order(8_000, OrderKind::Waver { node: 3, for_ms: 3_000 }).done(),
+        build: |seed| PlanBuilder::five(seed).order(8_000, OrderKind::Waver { node: 3, for_ms: 3_000 }).done(),
     },
     Scenario {
         name: "deaths-while-voters-change",
@@ -237,7 +238,7 @@ pub const SCENARIOS: &[Scenario] = &[
         expected: Expected::Good,
         seen: &["the voters of a partition were changed"],
         bounds: MOVES,
-        build: |seed| in_joint(seed, |node| cut(&Draft::five(seed).others(&[node]), &[node])),
+        build: |seed| in_joint(seed, |node| cut(&PlanBuilder::five(seed).others(&[node]), &[node])),
     },
     Scenario {
         name: "a-slow-learner",
@@ -269,6 +270,6 @@ pub const SCENARIOS: &[Scenario] = &[
         expected: Expected::Good,
         seen: &["leadership was handed over"],
         bounds: USUAL,
-        build: |seed| Draft::five(seed).at(8_000, 10_000, Fault::Power { nodes: vec![1, 4] }).done(),
+        build: |seed| PlanBuilder::five(seed).at(8_000, 10_000, Fault::Power { nodes: vec![1, 4] }).done(),
     },
 ];

@@ -1,7 +1,7 @@
 //! Scenarios of links that are cut: one-way, both ways, partially or repeatedly. `gray` has slow
 //! and lossy links.
 
-use super::draft::{Draft, buggify, cut};
+use super::draft::{PlanBuilder, buggify, cut};
 use super::{Bounds, Expected, LONG, Scenario, USUAL};
 use crate::plan::fault::Fault;
 
@@ -13,7 +13,7 @@ pub const SCENARIOS: &[Scenario] = &[
         expected: Expected::Good,
         seen: &["a snapshot was written", "an audit segment was closed", "an entry held several commands"],
         bounds: Bounds { healed_ms_max: 3_000, leader_changes: (5, 16), ..USUAL },
-        build: |seed| Draft::three(seed).done(),
+        build: |seed| PlanBuilder::three(seed).done(),
     },
     Scenario {
         name: "split-two-of-five",
@@ -21,7 +21,7 @@ pub const SCENARIOS: &[Scenario] = &[
         expected: Expected::Good,
         seen: &["a request needed more than one attempt"],
         bounds: Bounds { healed_ms_max: 3_000, ..USUAL },
-        build: |seed| Draft::five(seed).alone(9_000, 8_000, &[1, 2]).done(),
+        build: |seed| PlanBuilder::five(seed).alone(9_000, 8_000, &[1, 2]).done(),
     },
     Scenario {
         name: "leader-cut-off",
@@ -30,7 +30,7 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &["a request needed more than one attempt", "a decision's outcome was unknown"],
         bounds: Bounds { healed_ms_max: 3_000, leader_changes: (9, u64::MAX), ..USUAL },
         build: |seed| {
-            let draft = Draft::three(seed);
+            let draft = PlanBuilder::three(seed);
             let leaders = [draft.leader(0), draft.leader(1), draft.leader(2)];
             (0..3)
                 .zip(leaders)
@@ -46,7 +46,7 @@ pub const SCENARIOS: &[Scenario] = &[
         bounds: Bounds { healed_ms_max: 3_000, leader_changes: (9, u64::MAX), ..USUAL },
         build: |seed| {
             (0..5)
-                .fold(Draft::three(seed), |draft, turn| draft.alone(8_000 + turn * 4_000, 3_000, &[turn % 3 + 1]))
+                .fold(PlanBuilder::three(seed), |draft, turn| draft.alone(8_000 + turn * 4_000, 3_000, &[turn % 3 + 1]))
                 .done()
         },
     },
@@ -58,7 +58,7 @@ pub const SCENARIOS: &[Scenario] = &[
         bounds: Bounds { healed_ms_max: 3_000, leader_changes: (8, u64::MAX), ..USUAL },
         build: |seed| {
             let of = |node: u64| [1, 2, 3].into_iter().filter(|other| *other != node).collect::<Vec<_>>();
-            Draft::three(seed).each(3, 8_000, 6_000, 5_000, |turn| cut(&[turn + 1], &of(turn + 1))).done()
+            PlanBuilder::three(seed).each(3, 8_000, 6_000, 5_000, |turn| cut(&[turn + 1], &of(turn + 1))).done()
         },
     },
     Scenario {
@@ -69,7 +69,7 @@ pub const SCENARIOS: &[Scenario] = &[
         bounds: Bounds { healed_ms_max: 4_000, leader_changes: (8, u64::MAX), ..USUAL },
         build: |seed| {
             let of = |node: u64| [1, 2, 3].into_iter().filter(|other| *other != node).collect::<Vec<_>>();
-            Draft::three(seed).each(3, 8_000, 6_000, 5_000, |turn| cut(&of(turn + 1), &[turn + 1])).done()
+            PlanBuilder::three(seed).each(3, 8_000, 6_000, 5_000, |turn| cut(&of(turn + 1), &[turn + 1])).done()
         },
     },
     Scenario {
@@ -81,7 +81,7 @@ pub const SCENARIOS: &[Scenario] = &[
         build: |seed| {
             // The neighbours of node n are n - 1 and n + 1. Node n cannot reach the other two.
             let beyond = |node: u64| [(node + 1) % 5 + 1, (node + 2) % 5 + 1];
-            Draft::five(seed).each(5, 9_000, 0, 10_000, |turn| cut(&[turn + 1], &beyond(turn + 1))).done()
+            PlanBuilder::five(seed).each(5, 9_000, 0, 10_000, |turn| cut(&[turn + 1], &beyond(turn + 1))).done()
         },
     },
     Scenario {
@@ -90,7 +90,7 @@ pub const SCENARIOS: &[Scenario] = &[
         expected: Expected::Good,
         seen: &["a request needed more than one attempt"],
         bounds: Bounds { healed_ms_max: 3_000, ..USUAL },
-        build: |seed| Draft::three(seed).apart(9_000, 10_000, &[1], &[3]).done(),
+        build: |seed| PlanBuilder::three(seed).apart(9_000, 10_000, &[1], &[3]).done(),
     },
     Scenario {
         name: "flapping-link",
@@ -100,7 +100,10 @@ pub const SCENARIOS: &[Scenario] = &[
         bounds: Bounds { healed_ms_max: 4_000, leader_changes: (5, 60), ..USUAL },
         build: |seed| {
             let flap = |from: &[u64], to: &[u64]| Fault::Flap { from: from.to_vec(), to: to.to_vec(), period_ms: 200 };
-            Draft::three(seed).at(8_000, 12_000, flap(&[1], &[2, 3])).at(8_000, 12_000, flap(&[2, 3], &[1])).done()
+            PlanBuilder::three(seed)
+                .at(8_000, 12_000, flap(&[1], &[2, 3]))
+                .at(8_000, 12_000, flap(&[2, 3], &[1]))
+                .done()
         },
     },
     Scenario {
@@ -109,7 +112,7 @@ pub const SCENARIOS: &[Scenario] = &[
         expected: Expected::Good,
         seen: &["a request needed more than one attempt", "a node had not reached the control group for too long"],
         bounds: Bounds { healed_ms_max: 3_000, ..USUAL },
-        build: |seed| Draft::five(seed).alone(9_000, 12_000, &[1, 4]).done(),
+        build: |seed| PlanBuilder::five(seed).alone(9_000, 12_000, &[1, 4]).done(),
     },
     Scenario {
         name: "no-quorum-anywhere",
@@ -117,7 +120,9 @@ pub const SCENARIOS: &[Scenario] = &[
         expected: Expected::Good,
         seen: &["a request needed more than one attempt", "a decision's outcome was unknown"],
         bounds: Bounds { healed_ms_max: 4_000, ..USUAL },
-        build: |seed| Draft::three(seed).apart(9_000, 6_000, &[1], &[2, 3]).apart(9_000, 6_000, &[2], &[3]).done(),
+        build: |seed| {
+            PlanBuilder::three(seed).apart(9_000, 6_000, &[1], &[2, 3]).apart(9_000, 6_000, &[2], &[3]).done()
+        },
     },
     Scenario {
         name: "cuts-without-a-pause",
@@ -127,11 +132,11 @@ pub const SCENARIOS: &[Scenario] = &[
         bounds: Bounds { healed_ms_max: 4_000, ..USUAL },
         build: |seed| {
             let pair = |turn: u64| (turn * 2 % 5 + 1, (turn * 2 + turn / 5 + 1) % 5 + 1);
-            let cut_pair = |draft: Draft, turn: u64| {
+            let cut_pair = |draft: PlanBuilder, turn: u64| {
                 let (one, other) = pair(turn);
                 draft.apart(8_000 + turn * 1_800, 3_000, &[one], &[other])
             };
-            (0..9).fold(Draft::five(seed), cut_pair).done()
+            (0..9).fold(PlanBuilder::five(seed), cut_pair).done()
         },
     },
     Scenario {
@@ -141,7 +146,7 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &["a forwarded decision came to a node that does not lead", "forward.no-hint"],
         bounds: LONG,
         build: |seed| {
-            let draft = Draft::five(seed).at(8_000, 16_000, buggify("forward.no-hint", 1_000));
+            let draft = PlanBuilder::five(seed).at(8_000, 16_000, buggify("forward.no-hint", 1_000));
             let leaders = [draft.leader(0), draft.leader(1), draft.leader(2)];
             (0..3)
                 .zip(leaders)

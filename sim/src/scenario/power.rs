@@ -1,7 +1,7 @@
 //! Scenarios of killed processes and power losses at any moment. `crash` has those at chosen
 //! moments.
 
-use super::draft::{Draft, buggify, wait};
+use super::draft::{PlanBuilder, buggify, wait};
 use super::{Bounds, Expected, LONG, Scenario, USUAL};
 use crate::plan::fault::Fault;
 
@@ -17,7 +17,7 @@ pub const SCENARIOS: &[Scenario] = &[
         expected: Expected::Good,
         seen: &["a request needed more than one attempt"],
         bounds: Bounds { healed_ms_max: 4_000, leader_changes: (8, u64::MAX), ..USUAL },
-        build: |seed| Draft::three(seed).each(3, 8_000, 4_000, 800, |turn| Fault::Kill { node: turn + 1 }).done(),
+        build: |seed| PlanBuilder::three(seed).each(3, 8_000, 4_000, 800, |turn| Fault::Kill { node: turn + 1 }).done(),
     },
     Scenario {
         name: "rolling-power-loss",
@@ -25,7 +25,7 @@ pub const SCENARIOS: &[Scenario] = &[
         expected: Expected::Good,
         seen: &["a request needed more than one attempt"],
         bounds: Bounds { healed_ms_max: 4_000, leader_changes: (8, u64::MAX), ..USUAL },
-        build: |seed| Draft::five(seed).each(5, 8_000, 3_000, 1_000, |turn| power(&[turn + 1])).done(),
+        build: |seed| PlanBuilder::five(seed).each(5, 8_000, 3_000, 1_000, |turn| power(&[turn + 1])).done(),
     },
     Scenario {
         name: "torn-tails",
@@ -35,7 +35,7 @@ pub const SCENARIOS: &[Scenario] = &[
         bounds: LONG,
         build: |seed| {
             // The distance ensures that each time something was decided, and is being written.
-            Draft::three(seed)
+            PlanBuilder::three(seed)
                 .fleet(|fleet| fleet.sync_ms = (40, 120))
                 .seconds(50)
                 .each(7, 7_300, 5_500, 200, |_| power(&[1, 2, 3]))
@@ -48,7 +48,7 @@ pub const SCENARIOS: &[Scenario] = &[
         expected: Expected::Good,
         seen: &["a request needed more than one attempt"],
         bounds: Bounds { leader_changes: (15, u64::MAX), ..USUAL },
-        build: |seed| Draft::three(seed).each(3, 9_000, 6_000, 500, |_| power(&[1, 2, 3])).done(),
+        build: |seed| PlanBuilder::three(seed).each(3, 9_000, 6_000, 500, |_| power(&[1, 2, 3])).done(),
     },
     Scenario {
         name: "all-processes-killed",
@@ -57,7 +57,7 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &["a request needed more than one attempt"],
         bounds: Bounds { leader_changes: (10, u64::MAX), ..USUAL },
         build: |seed| {
-            let draft = Draft::three(seed).each(3, 9_000, 0, 400, |turn| Fault::Kill { node: turn + 1 });
+            let draft = PlanBuilder::three(seed).each(3, 9_000, 0, 400, |turn| Fault::Kill { node: turn + 1 });
             draft.each(3, 16_000, 0, 400, |turn| Fault::Kill { node: turn + 1 }).done()
         },
     },
@@ -68,11 +68,11 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &["a request needed more than one attempt"],
         bounds: Bounds { leader_changes: (8, u64::MAX), ..USUAL },
         build: |seed| {
-            let pair = |draft: Draft, turn: u64| {
+            let pair = |draft: PlanBuilder, turn: u64| {
                 let at_ms = 8_000 + turn * 2_700;
                 draft.at(at_ms, 20, power(&[turn % 3 + 1])).at(at_ms, 40, power(&[(turn + 1) % 3 + 1]))
             };
-            (0..6).fold(Draft::three(seed), pair).done()
+            (0..6).fold(PlanBuilder::three(seed), pair).done()
         },
     },
     Scenario {
@@ -82,7 +82,7 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &["a request needed more than one attempt"],
         bounds: Bounds { leader_changes: (8, u64::MAX), ..USUAL },
         build: |seed| {
-            Draft::three(seed)
+            PlanBuilder::three(seed)
                 .each(4, 8_000, 4_000, 2_000, |turn| power(&[turn % 3 + 1]))
                 .each(4, 9_900, 4_000, 1_500, |turn| power(&[(turn + 1) % 3 + 1]))
                 .done()
@@ -94,7 +94,7 @@ pub const SCENARIOS: &[Scenario] = &[
         expected: Expected::Good,
         seen: &["a request needed more than one attempt"],
         bounds: Bounds { healed_ms_max: 4_000, ..USUAL },
-        build: |seed| Draft::three(seed).each(12, 8_000, 1_100, 400, |_| Fault::Kill { node: 2 }).done(),
+        build: |seed| PlanBuilder::three(seed).each(12, 8_000, 1_100, 400, |_| Fault::Kill { node: 2 }).done(),
     },
     Scenario {
         name: "region-lost",
@@ -102,7 +102,7 @@ pub const SCENARIOS: &[Scenario] = &[
         expected: Expected::Good,
         seen: &["a request needed more than one attempt"],
         bounds: Bounds { healed_ms_max: 4_000, ..USUAL },
-        build: |seed| Draft::five(seed).at(8_000, 10_000, power(&[1, 4])).done(),
+        build: |seed| PlanBuilder::five(seed).at(8_000, 10_000, power(&[1, 4])).done(),
     },
     Scenario {
         name: "snapshot-after-a-long-outage",
@@ -115,7 +115,7 @@ pub const SCENARIOS: &[Scenario] = &[
         ],
         bounds: USUAL,
         build: |seed| {
-            Draft::three(seed)
+            PlanBuilder::three(seed)
                 .knob("snapshot.keep-entries", 0)
                 .knob("snapshot.log-bytes", 16 * 1024)
                 .at(8_000, 12_000, power(&[2]))
@@ -129,7 +129,7 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &["a decision's outcome was unknown", "a request needed more than one attempt"],
         bounds: Bounds { leader_changes: (8, u64::MAX), ..USUAL },
         build: |seed| {
-            Draft::three(seed)
+            PlanBuilder::three(seed)
                 .at(8_000, 15_000, wait("propose.before", 900))
                 .each(2, 9_000, 7_000, 300, |_| power(&[1, 2, 3]))
                 .alone(12_000, 3_000, &[1])
@@ -144,7 +144,7 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &["a leader's snapshot was installed"],
         bounds: LONG,
         build: |seed| {
-            Draft::three(seed)
+            PlanBuilder::three(seed)
                 .knob("snapshot.keep-entries", 0)
                 .knob("snapshot.log-bytes", 16 * 1024)
                 .at(8_000, 16_000, buggify("snapshot.small-chunk", 1_000))

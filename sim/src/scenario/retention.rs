@@ -1,6 +1,6 @@
 //! Scenarios of retention times and legal holds, while leaders die and clocks jump.
 
-use super::draft::{Draft, stop};
+use super::draft::{PlanBuilder, stop};
 use super::tier::PLACES;
 use super::{Expected, LONG, Scenario};
 use crate::plan::OrderKind;
@@ -71,9 +71,9 @@ pub const SCENARIOS: &[Scenario] = &[
 ];
 
 /// Keeps bodies for four seconds, and for much longer in the second half of the run.
-fn expiring(seed: u64) -> Draft {
+fn expiring(seed: u64) -> PlanBuilder {
     let keep = |routine_s, notable_s| OrderKind::Keep { routine_s, notable_s };
-    Draft::three(seed)
+    PlanBuilder::three(seed)
         .knob("retention.age-s-min", 1)
         .knob("retention.grace-s", 2)
         .order(7_000, keep(4, 6))

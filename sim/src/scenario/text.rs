@@ -2,7 +2,7 @@
 //! erased. Meanwhile machines lose power at every step, and indexes are damaged.
 
 use super::cold::{cooling, erasing};
-use super::draft::{Draft, stop};
+use super::draft::{PlanBuilder, stop};
 use super::{Expected, LONG, Scenario};
 use crate::plan::fault::{Fault, TEXT};
 
@@ -24,7 +24,7 @@ pub const SCENARIOS: &[Scenario] = &[
         expected: Expected::Good,
         seen: &[INDEXED, ASKED, FOUND, "a segment's bodies went to the object store"],
         bounds: LONG,
-        build: |seed| cooling(wordy(Draft::three(seed))).done(),
+        build: |seed| cooling(with_text_index(PlanBuilder::three(seed))).done(),
     },
     Scenario {
         name: "erased-words-leave-indexes",
@@ -32,7 +32,7 @@ pub const SCENARIOS: &[Scenario] = &[
         expected: Expected::Good,
         seen: &[INDEXED, ASKED, FOUND, TAKEN_OUT, COMPLETE],
         bounds: LONG,
-        build: |seed| stops(erasing(wordy(Draft::three(seed)))).done(),
+        build: |seed| stops(erasing(with_text_index(PlanBuilder::three(seed)))).done(),
     },
     Scenario {
         name: "text-indexes-rot",
@@ -48,7 +48,7 @@ pub const SCENARIOS: &[Scenario] = &[
                     _ => Fault::Vanished { node, file },
                 }
             };
-            erasing(wordy(Draft::three(seed))).each(6, 10_000, 2_700, 600, harm).done()
+            erasing(with_text_index(PlanBuilder::three(seed))).each(6, 10_000, 2_700, 600, harm).done()
         },
     },
     Scenario {
@@ -59,7 +59,7 @@ pub const SCENARIOS: &[Scenario] = &[
         bounds: LONG,
         build: |seed| {
             let rot = |_| Fault::Rot { node: 2, file: "wal".to_owned() };
-            wordy(Draft::three(seed)).knob("text.every-ms", 100).each(7, 10_000, 2_600, 600, rot).done()
+            with_text_index(PlanBuilder::three(seed)).knob("text.every-ms", 100).each(7, 10_000, 2_600, 600, rot).done()
         },
     },
     Scenario {
@@ -70,18 +70,18 @@ pub const SCENARIOS: &[Scenario] = &[
         bounds: LONG,
         build: |seed| {
             let gone = |turn: u64| Fault::Vanished { node: turn % 3 + 1, file: TEXT.to_owned() };
-            cooling(wordy(Draft::three(seed))).each(6, 20_000, 1_800, 600, gone).done()
+            cooling(with_text_index(PlanBuilder::three(seed))).each(6, 20_000, 1_800, 600, gone).done()
         },
     },
 ];
 
 /// Indexes words within a second after a segment ends.
-fn wordy(draft: Draft) -> Draft {
+fn with_text_index(draft: PlanBuilder) -> PlanBuilder {
     draft.seconds(36).knob("text.every-ms", 700)
 }
 
 /// Powers every node off the second time that it passes each place.
-fn stops(draft: Draft) -> Draft {
+fn stops(draft: PlanBuilder) -> PlanBuilder {
     let stops = (1..=3).flat_map(|node| PLACES.map(|place| stop(node, place, 2, 900)));
     stops.enumerate().fold(draft, |draft, (turn, stop)| draft.at(8_000 + turn as u64 * 900, 9_000, stop))
 }

@@ -1,7 +1,7 @@
 //! Scenarios of the warm tier: old audit segments move to it, and are rewritten without erased
 //! bodies. Meanwhile machines lose power at every step, disks fill up, and warm files are damaged.
 
-use super::draft::{Draft, stop};
+use super::draft::{PlanBuilder, stop};
 use super::{Expected, LONG, Scenario};
 use crate::plan::OrderKind;
 use crate::plan::fault::Fault;
@@ -22,7 +22,7 @@ pub const SCENARIOS: &[Scenario] = &[
         expected: Expected::Good,
         seen: &[MOVED, "a start finished a move to the warm tier"],
         bounds: LONG,
-        build: |seed| stops(warming(Draft::three(seed)), 7_500, 1).done(),
+        build: |seed| stops(warming(PlanBuilder::three(seed)), 7_500, 1).done(),
     },
     Scenario {
         name: "compaction-survives-every-step",
@@ -32,7 +32,7 @@ pub const SCENARIOS: &[Scenario] = &[
         bounds: LONG,
         build: |seed| {
             let at = [(12_000, 0), (15_000, 1), (18_000, 2), (20_000, 3)];
-            let draft = warming(Draft::three(seed)).knob("warm.after-ms", 1_500);
+            let draft = warming(PlanBuilder::three(seed)).knob("warm.after-ms", 1_500);
             let draft =
                 at.into_iter().fold(draft, |draft, (at_ms, agent)| draft.order(at_ms, OrderKind::Erase { agent }));
             stops(draft, 9_500, 3).done()
@@ -45,7 +45,7 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &[MOVED, "warm.finished"],
         bounds: LONG,
         build: |seed| {
-            let draft = warming(Draft::three(seed));
+            let draft = warming(PlanBuilder::three(seed));
             (1..=3)
                 .fold(draft, |draft, node| {
                     draft.at(7_500, 12_000, stop(node, "warm.finished", 1, 3_000)).at(
@@ -65,7 +65,7 @@ pub const SCENARIOS: &[Scenario] = &[
         bounds: LONG,
         build: |seed| {
             let full = |turn| Fault::FullDisk { node: turn + 1 };
-            warming(Draft::three(seed)).each(3, 9_000, 5_000, 3_000, full).done()
+            warming(PlanBuilder::three(seed)).each(3, 9_000, 5_000, 3_000, full).done()
         },
     },
     Scenario {
@@ -81,7 +81,7 @@ pub const SCENARIOS: &[Scenario] = &[
         bounds: LONG,
         build: |seed| {
             let rot = |_| Fault::Rot { node: 3, file: "warm".to_owned() };
-            warming(Draft::three(seed)).each(5, 12_000, 2_700, 600, rot).done()
+            warming(PlanBuilder::three(seed)).each(5, 12_000, 2_700, 600, rot).done()
         },
     },
     Scenario {
@@ -92,19 +92,19 @@ pub const SCENARIOS: &[Scenario] = &[
         bounds: LONG,
         build: |seed| {
             let gone = |turn| Fault::Vanished { node: turn % 3 + 1, file: "warm".to_owned() };
-            let draft = warming(Draft::three(seed)).order(9_000, OrderKind::Erase { agent: 1 });
+            let draft = warming(PlanBuilder::three(seed)).order(9_000, OrderKind::Erase { agent: 1 });
             draft.each(5, 12_000, 2_700, 600, gone).done()
         },
     },
 ];
 
 /// Moves segments to the warm tier after four seconds.
-fn warming(draft: Draft) -> Draft {
+fn warming(draft: PlanBuilder) -> PlanBuilder {
     draft.seconds(36).knob("warm.after-ms", 4_000).knob("warm.every-ms", 400)
 }
 
 /// Powers every node off the `nth` time that it passes each place.
-fn stops(draft: Draft, from_ms: u64, nth: u32) -> Draft {
+fn stops(draft: PlanBuilder, from_ms: u64, nth: u32) -> PlanBuilder {
     let stops = (1..=3).flat_map(|node| PLACES.map(|place| stop(node, place, nth, 900)));
     stops.enumerate().fold(draft, |draft, (turn, stop)| draft.at(from_ms + turn as u64 * 720, 10_000, stop))
 }

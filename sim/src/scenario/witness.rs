@@ -3,7 +3,7 @@
 
 use nethical_protocol::ids::GroupId;
 
-use super::draft::Draft;
+use super::draft::PlanBuilder;
 use super::{Expected, LONG, Scenario, USUAL};
 use crate::plan::fault::Fault;
 
@@ -18,7 +18,7 @@ pub const SCENARIOS: &[Scenario] = &[
         expected: Expected::Good,
         seen: &[GATHERED, SIGNED, "a witness did not answer"],
         bounds: USUAL,
-        build: |seed| Draft::three(seed).done(),
+        build: |seed| PlanBuilder::three(seed).done(),
     },
     Scenario {
         name: "witness-ahead-of-a-new-leader",
@@ -27,7 +27,7 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &[GATHERED, SIGNED, "a witness told the size that it had signed"],
         bounds: LONG,
         build: |seed| {
-            let draft = Draft::three(seed);
+            let draft = PlanBuilder::three(seed);
             let nodes = draft.placed(GroupId::CONTROL);
             draft.each(3, 9_000, 7_000, 3_000, |turn| Fault::Kill { node: nodes[turn as usize % 2] }).done()
         },

@@ -16,7 +16,7 @@ use nethical_protocol::api::*;
 use nethical_protocol::error::Code;
 use nethical_protocol::ids::DecisionId;
 
-use super::{Stage, agent_name, request_id};
+use super::{Workload, agent_name, request_id};
 use crate::administrator::Execute;
 use crate::engine::rng;
 use crate::plan::tenants::{SINGLE, SPREAD};
@@ -31,7 +31,7 @@ const FIRST: u32 = 1_000;
 /// Number of approvals requested at once, more than may be pending.
 const BURST: usize = 18;
 
-impl Stage {
+impl Workload {
     /// Simulates one agent's client, which asks for approvals and claims them.
     pub async fn asker(self, number: u32, until: Duration) {
         let mut rng = rng::fork(self.seed, &format!("asker {number}"));

@@ -19,7 +19,7 @@ use nethical_protocol::control::caller::Role;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::sometimes;
 
-use super::{Stage, in_force};
+use super::{Workload, in_force};
 use crate::administrator::Execute;
 use crate::plan::tenants::SPREAD;
 use crate::trace::Field;
@@ -47,8 +47,8 @@ impl Callers {
             fleet.clock().sleep(LOOK_EVERY).await;
             let keys = self.0.lock().clone();
             for (id, (proof, known)) in keys {
-                let wrong = fleet.living().into_iter().find_map(|(node, living)| {
-                    let why = judge(known, living.service.identify(&proof).err().as_ref())?;
+                let wrong = fleet.running_nodes().into_iter().find_map(|(node, running)| {
+                    let why = judge(known, running.service.identify(&proof).err().as_ref())?;
                     Some(format!("node {node} {why} {id}"))
                 });
                 if let Some(what) = wrong {
@@ -70,9 +70,9 @@ fn judge(known: KeyState, refused: Option<&Problem>) -> Option<&'static str> {
     }
 }
 
-impl Stage {
+impl Workload {
     /// Gives a program a key, and revokes it later.
-    pub async fn lend_key(self, for_ms: u64, rng: &mut ChaCha12Rng) {
+    pub async fn issue_and_revoke_key(self, for_ms: u64, rng: &mut ChaCha12Rng) {
         let made = self.administer(rng, |service| async move {
             let made = service.execute(CreateKey { body: spec() }).await?;
             in_force(made.ack.clone()).map(|()| made)

@@ -17,36 +17,36 @@ use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{DecisionId, GroupId, KeyedId, LogId, NodeId};
 use nethical_protocol::sometimes;
 
-use super::Stage;
+use super::Workload;
 use crate::administrator::Execute;
 use crate::plan::tenants::SPREAD;
 use crate::trace::Field;
-use crate::world::Living;
+use crate::world::RunningNode;
 
 /// Interval between two looks at an erasure.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// Longest time until an erasure is complete. No fault of a plan lasts as long.
 const ERASED_MAX: Duration = Duration::from_secs(300);
 /// Number of decisions that are read again on every node after the erasure.
-const LOOKED_AT: usize = 100;
+const ENTRIES_CHECKED: usize = 100;
 
-impl Stage {
+impl Workload {
     /// Erases an agent, and follows the erasure until it is complete or the run ends.
     pub async fn erase(self, agent: String, rng: &mut ChaCha12Rng) {
         let (decisions, before, begun) = (self.decisions_of(&agent), self.ring_keys(), self.now());
         let spec = EraseSpec { tenant: SPREAD.to_owned(), agent: agent.clone(), ..EraseSpec::default() };
         let asked = self.administer(rng, move |service| {
             let spec = spec.clone();
-            async move { service.execute(EraseSubject { body: spec }).await.and_then(is_heard) }
+            async move { service.execute(EraseSubject { body: spec }).await.and_then(require_propagated) }
         });
         let asked = asked.await;
         self.history.ordered(asked.is_ok());
         let words = asked.as_ref().map_or_else(ToString::to_string, |view| format!("{agent} as {}", view.id));
         self.fleet.event(None, "erase", &[("what", Field::Text(&words))]);
-        self.look_at_holds(&agent, begun, asked.as_ref());
+        self.check_legal_holds(&agent, begun, asked.as_ref());
         let Ok(view) = asked else { return };
         let fresh = self.history.erased(&decisions);
-        self.look_at(&agent, &decisions).await;
+        self.check_bodies_erased(&agent, &decisions).await;
         while let Err(why) = self.check_erased(view.id, rng).await {
             if self.now() - begun > ERASED_MAX {
                 let what = format!("{agent} is not erased after {} s: {why}", ERASED_MAX.as_secs());
@@ -56,13 +56,13 @@ impl Stage {
         }
         // Without new records since the previous erasure, there was no key to destroy.
         let groups: BTreeSet<GroupId> = fresh.iter().map(|id| id.log.group).collect();
-        self.look_at_disks(&groups, &before).await;
-        self.look_at_words(&agent, rng).await;
+        self.check_keys_erased(&groups, &before).await;
+        self.check_index_erased(&agent, rng).await;
     }
 
     /// Checks that an erasure is refused only if a legal hold may be in force, and accepted only if
     /// none is.
-    fn look_at_holds(&self, agent: &str, begun: Duration, asked: Result<&ErasureView, &Problem>) {
+    fn check_legal_holds(&self, agent: &str, begun: Duration, asked: Result<&ErasureView, &Problem>) {
         let what = match asked {
             Ok(view) if self.history.is_legally_held(agent, begun) => {
                 format!("{agent} was erased as {} under a legal hold", view.id)
@@ -88,8 +88,8 @@ impl Stage {
     /// Returns the key-encryption keys of each group, from any of its replicas.
     fn ring_keys(&self) -> BTreeMap<GroupId, BTreeSet<u64>> {
         let mut found: BTreeMap<GroupId, BTreeSet<u64>> = BTreeMap::new();
-        for (_, living) in self.fleet.living() {
-            for replica in living.handles.replicas.partitions() {
+        for (_, running) in self.fleet.running_nodes() {
+            for replica in running.handles.replicas.partitions() {
                 let machine = replica.machine.lock();
                 found.entry(replica.group.id()).or_default().extend(machine.ledger.subjects().ring());
             }
@@ -98,12 +98,12 @@ impl Stage {
     }
 
     /// Reads the agent's decisions on every node. None may show the bodies of the earlier ones.
-    async fn look_at(&self, agent: &str, decisions: &[DecisionId]) {
-        for (node, living) in self.fleet.living() {
+    async fn check_bodies_erased(&self, agent: &str, decisions: &[DecisionId]) {
+        for (node, running) in self.fleet.running_nodes() {
             let (tenant, agent) = (Some(SPREAD.to_owned()), Some(agent.to_owned()));
-            let query = EntryQuery { tenant, agent, limit: Some(LOOKED_AT), ..EntryQuery::default() };
-            let service = living.service.clone();
-            let asked = living.scope.spawn(async move { service.execute(ListEntries { query }).await });
+            let query = EntryQuery { tenant, agent, limit: Some(ENTRIES_CHECKED), ..EntryQuery::default() };
+            let service = running.service.clone();
+            let asked = running.scope.spawn(async move { service.execute(ListEntries { query }).await });
             let Ok(Ok(page)) = asked.await else { continue };
             let is_shown = |entry: &&EntryView| entry.body.is_some() && decisions.contains(&entry.decision_id);
             if let Some(shown) = page.entries.iter().find(is_shown) {
@@ -116,9 +116,9 @@ impl Stage {
     /// Asks any node whether an erasure is complete. Returns what it waits for, if it is not.
     async fn check_erased(&self, id: u64, rng: &mut ChaCha12Rng) -> Result<(), String> {
         let node = self.any_node(rng);
-        let Some(living) = self.fleet.node(node) else { return Err(format!("node {node} is down")) };
-        let service = living.service.clone();
-        let asked = living.scope.spawn(async move { service.execute(GetErasure { id }).await.map(|view| vec![view]) });
+        let Some(running) = self.fleet.node(node) else { return Err(format!("node {node} is down")) };
+        let service = running.service.clone();
+        let asked = running.scope.spawn(async move { service.execute(GetErasure { id }).await.map(|view| vec![view]) });
         let Ok(answer) = asked.await else { return Err(format!("node {node} stopped")) };
         match answer.map_err(|problem| problem.to_string())?.into_iter().next() {
             Some(view) if view.state == "erased" => Ok(()),
@@ -128,25 +128,25 @@ impl Stage {
 
     /// Checks that no disk, of a running machine or not, holds indexed words of the agent under an
     /// erased key. If another erasure of the same agent is in progress, that one checks instead.
-    async fn look_at_words(&self, agent: &str, rng: &mut ChaCha12Rng) {
-        let Some((_, living)) = self.fleet.living().into_iter().next() else { return };
-        let view = living.handles.rules.view();
+    async fn check_index_erased(&self, agent: &str, rng: &mut ChaCha12Rng) {
+        let Some((_, running)) = self.fleet.running_nodes().into_iter().next() else { return };
+        let view = running.handles.rules.view();
         let Some(id) = view.tenant(SPREAD).map(|tenant| tenant.keys.keyed_id("agent", agent)) else { return };
-        let before = self.words_kept(id).await;
+        let before = self.leftover_index_words(id).await;
         // Asks whichever node lives: a call to one that dies would never end.
         let listed = self.administer(rng, |service| async move { service.execute(ListErasures {}).await }).await;
         let Ok(views) = listed else { return };
         if before.is_empty() || views.iter().any(|view| view.subject == id.to_string() && view.state != "erased") {
             return;
         }
-        for (node, log, generation) in self.words_kept(id).await.intersection(&before) {
+        for (node, log, generation) in self.leftover_index_words(id).await.intersection(&before) {
             let what = format!("node {node} has words of {agent} in {log:?} under key {generation}, which is erased");
             self.fleet.watch().violated("erasure", what);
         }
     }
 
     /// Finds indexed words of an agent under an erased key.
-    async fn words_kept(&self, agent: KeyedId) -> BTreeSet<(NodeId, LogId, u32)> {
+    async fn leftover_index_words(&self, agent: KeyedId) -> BTreeSet<(NodeId, LogId, u32)> {
         let mut kept = BTreeSet::new();
         for node in self.fleet.nodes() {
             let disk = self.fleet.disk(node);
@@ -165,17 +165,17 @@ impl Stage {
 
     /// Returns the number of a subject's erasures, from the replica of its group that knows most.
     fn generation_of(&self, group: GroupId, id: &SubjectId) -> u32 {
-        let of = |living: &Living| {
-            let replica = living.handles.replicas.partition(group)?;
+        let of = |running: &RunningNode| {
+            let replica = running.handles.replicas.partition(group)?;
             let machine = replica.machine.lock();
             Some(machine.ledger.subjects().key(id).0)
         };
-        self.fleet.living().iter().filter_map(|(_, living)| of(living)).max().unwrap_or(0)
+        self.fleet.running_nodes().iter().filter_map(|(_, running)| of(running)).max().unwrap_or(0)
     }
 
     /// Checks that no disk, of a running machine or not, stores a key-encryption key that its group
     /// has replaced.
-    async fn look_at_disks(&self, groups: &BTreeSet<GroupId>, before: &BTreeMap<GroupId, BTreeSet<u64>>) {
+    async fn check_keys_erased(&self, groups: &BTreeSet<GroupId>, before: &BTreeMap<GroupId, BTreeSet<u64>>) {
         let now = self.ring_keys();
         let is_in = |of: &BTreeMap<GroupId, BTreeSet<u64>>, group: &GroupId, ring: &u64| {
             of.get(group).is_some_and(|rings| rings.contains(ring))
@@ -196,7 +196,7 @@ impl Stage {
 }
 
 /// Fails if some group may not have received the erasure yet.
-fn is_heard(view: ErasureView) -> Result<ErasureView, Problem> {
+fn require_propagated(view: ErasureView) -> Result<ErasureView, Problem> {
     match view.state.as_str() {
         "pending" => Err(Problem::new(Code::NoQuorum, "some partition has not heard of the erasure")),
         _ => Ok(view),

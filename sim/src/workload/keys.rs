@@ -19,10 +19,10 @@ use nethical_protocol::api::*;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{GroupId, LogId};
 
-use super::Stage;
+use super::Workload;
 use crate::administrator::Execute;
 use crate::trace::Field;
-use crate::world::{CLUSTER, Living};
+use crate::world::{CLUSTER, RunningNode};
 
 /// Interval between two looks at the published checkpoints.
 const LOOK_EVERY: Duration = Duration::from_millis(700);
@@ -66,16 +66,16 @@ impl KnownKeys {
     }
 }
 
-impl Stage {
+impl Workload {
     /// Rotates the cluster's key, or a node's own if `node` is not 0. Watches until the rotation is
     /// complete, and for some time after that.
     pub async fn rotate_keys(self, overlap_s: u64, node: u64, rng: &mut ChaCha12Rng) {
         let spec = RotateSpec { overlap_s: Some(overlap_s), node: (node > 0).then_some(node), ..RotateSpec::default() };
         let mut seen = KnownKeys::default();
-        self.see_keys(&mut seen);
+        self.record_keys(&mut seen);
         let asked = self.administer(rng, move |service| {
             let spec = spec.clone();
-            async move { service.execute(RotateKeys { body: spec }).await.or_else(is_asked) }
+            async move { service.execute(RotateKeys { body: spec }).await.or_else(accept_in_progress) }
         });
         let asked = asked.await;
         self.history.ordered(asked.is_ok());
@@ -84,8 +84,8 @@ impl Stage {
         let mut behind = 0;
         for at in 0..POLLS_MAX {
             self.fleet.clock().sleep(LOOK_EVERY).await;
-            self.look_at_signatures(&mut seen, at).await;
-            behind = if self.is_turned() { behind + 1 } else { 0 };
+            self.check_signatures(&mut seen, at).await;
+            behind = if self.is_rotated() { behind + 1 } else { 0 };
             if behind >= POLLS_AFTER_ROTATION {
                 break;
             }
@@ -93,9 +93,12 @@ impl Stage {
     }
 
     /// Returns true if all running replicas of the control group have completed all rotations.
-    fn is_turned(&self) -> bool {
-        let controls =
-            self.fleet.living().into_iter().filter_map(|(_, living)| living.handles.replicas.control.read().clone());
+    fn is_rotated(&self) -> bool {
+        let controls = self
+            .fleet
+            .running_nodes()
+            .into_iter()
+            .filter_map(|(_, running)| running.handles.replicas.control.read().clone());
         controls.into_iter().all(|control| {
             let signing = Signing::of(control.machine.lock().state.events());
             signing.asked().is_none() && signing.overlapping().is_none() && signing.retiring().next().is_none()
@@ -103,10 +106,10 @@ impl Stage {
     }
 
     /// Records the keys that running nodes know, and the control group's state.
-    fn see_keys(&self, seen: &mut KnownKeys) {
+    fn record_keys(&self, seen: &mut KnownKeys) {
         let now = self.now();
-        for (_, living) in self.fleet.living() {
-            let handles = &living.handles;
+        for (_, running) in self.fleet.running_nodes() {
+            let handles = &running.handles;
             seen.note(
                 &nethical_cluster::audit::signing::generations(&handles.signer, handles.rules.view().signing()),
                 now,
@@ -114,28 +117,28 @@ impl Stage {
             if let Some(control) = handles.replicas.control.read().clone() {
                 let generations = Signing::of(control.machine.lock().state.events()).generations();
                 seen.note(&generations, now);
-                self.tell_witness(&generations);
+                self.update_witness(&generations);
             }
         }
     }
 
     /// Gives the witness each new key, as its operators would.
-    fn tell_witness(&self, generations: &Generations) {
+    fn update_witness(&self, generations: &Generations) {
         let origin = LogId { group: GroupId::CONTROL, era: 1 }.origin(CLUSTER);
         self.fleet.witness().learn(generations.keys(&origin));
     }
 
     /// Reads the checkpoint of one log after the other from every node.
-    async fn look_at_signatures(&self, seen: &mut KnownKeys, at: usize) {
+    async fn check_signatures(&self, seen: &mut KnownKeys, at: usize) {
         let groups: Vec<GroupId> = std::iter::once(GroupId::CONTROL).chain(self.fleet.partitions()).collect();
         let group = groups[at % groups.len()];
         let origin = LogId { group, era: 1 }.origin(CLUSTER);
-        for (node, living) in self.fleet.living() {
-            let Living { scope, service, .. } = living;
+        for (node, running) in self.fleet.running_nodes() {
+            let RunningNode { scope, service, .. } = running;
             let asked = scope.spawn(async move { service.published(group, Resource::Checkpoint).await });
             let Ok(Ok(note)) = asked.await else { continue };
             // Include keys that came into force while the checkpoint was made.
-            self.see_keys(seen);
+            self.record_keys(seen);
             let note = String::from_utf8_lossy(&note).into_owned();
             if let Some(what) = seen.judge(&origin, &note, self.now()) {
                 self.fleet.watch().violated("signing", format!("node {node} shows a checkpoint: {what}"));
@@ -145,6 +148,6 @@ impl Stage {
 }
 
 /// Accepts the refusal of a rotation while another one, or its overlap, is in progress.
-fn is_asked(problem: Problem) -> Result<VerifierKeys, Problem> {
+fn accept_in_progress(problem: Problem) -> Result<VerifierKeys, Problem> {
     if problem.code == Code::InvalidControl { Ok(VerifierKeys::default()) } else { Err(problem) }
 }

@@ -13,7 +13,7 @@ use nethical_protocol::ids::{GroupId, LogId, NodeId};
 use nethical_protocol::sometimes;
 use nethical_protocol::topology::MemberState;
 
-use super::Stage;
+use super::Workload;
 use crate::administrator::Execute;
 use crate::plan::OrderKind;
 
@@ -22,7 +22,7 @@ const LEAVE_MAX: Duration = Duration::from_secs(90);
 /// Time in which a node that returns must hear that it has left. Faults may cut it off for a while.
 const RETURN_MAX: Duration = Duration::from_secs(60);
 
-impl Stage {
+impl Workload {
     /// Carries out an order that changes the fleet. Ignores all others.
     pub(super) async fn change_members(&self, order: &OrderKind, rng: &mut ChaCha12Rng) -> Result<(), Problem> {
         match order {
@@ -34,7 +34,7 @@ impl Stage {
             }
             OrderKind::Move { group, to } => self.move_group(GroupId(*group), NodeId(*to), rng).await,
             OrderKind::Drain { node, for_ms } => self.drain(*node, *for_ms, rng).await,
-            OrderKind::Waver { node, for_ms } => self.waver(*node, *for_ms, rng).await,
+            OrderKind::Waver { node, for_ms } => self.leave_and_cancel(*node, *for_ms, rng).await,
             _ => Ok(()),
         }
     }
@@ -66,7 +66,7 @@ impl Stage {
     }
 
     /// Lets a node begin to leave, and calls that off before it has left.
-    async fn waver(&self, node: u64, for_ms: u64, rng: &mut ChaCha12Rng) -> Result<(), Problem> {
+    async fn leave_and_cancel(&self, node: u64, for_ms: u64, rng: &mut ChaCha12Rng) -> Result<(), Problem> {
         self.order_member(node, MemberOperation::Leave, rng).await?;
         self.fleet.clock().sleep(Duration::from_millis(for_ms)).await;
         let Ok(list) = self.order_member(node, MemberOperation::Undrain, rng).await else {
@@ -74,7 +74,7 @@ impl Stage {
             let is_leaving = |list: MemberList| state_of(&list, node) != Some(MemberState::Up);
             let _ = self.order_member(node, MemberOperation::Leave, rng).await;
             let listed = self.administer(rng, |service| async move { service.execute(ListMembers {}).await }).await;
-            return if listed.map_or(true, is_leaving) { self.see_off(node, rng).await } else { Ok(()) };
+            return if listed.map_or(true, is_leaving) { self.remove_member(node, rng).await } else { Ok(()) };
         };
         sometimes!(!list.moves.is_empty(), "a leave was called off in the middle");
         Ok(())
@@ -83,10 +83,10 @@ impl Stage {
     /// Lets a node leave, waits until it holds nothing, and takes its machine away.
     async fn leave(&self, node: u64, order: MemberOperation, rng: &mut ChaCha12Rng) -> Result<(), Problem> {
         self.order_member(node, order, rng).await?;
-        self.see_off(node, rng).await
+        self.remove_member(node, rng).await
     }
 
-    async fn see_off(&self, node: u64, rng: &mut ChaCha12Rng) -> Result<(), Problem> {
+    async fn remove_member(&self, node: u64, rng: &mut ChaCha12Rng) -> Result<(), Problem> {
         let begun = self.now();
         while self.now() - begun < LEAVE_MAX {
             self.fleet.clock().sleep(Duration::from_millis(500)).await;
@@ -94,7 +94,7 @@ impl Stage {
             let state = listed.ok().and_then(|list| state_of(&list, node));
             if state == Some(MemberState::Left) {
                 sometimes!(true, "a node left");
-                self.fleet.take_away(NodeId(node));
+                self.fleet.decommission(NodeId(node));
                 self.check_empty(NodeId(node)).await;
                 self.check_return(NodeId(node)).await;
                 return Ok(());
@@ -108,7 +108,7 @@ impl Stage {
     async fn forget(&self, node: NodeId, rng: &mut ChaCha12Rng) -> Result<(), Problem> {
         self.order_member(node.0, MemberOperation::Forget, rng).await?;
         sometimes!(self.fleet.node(node).is_some(), "a node was declared lost while it ran");
-        self.await_farewell(node).await;
+        self.await_removal(node).await;
         Ok(())
     }
 
@@ -129,22 +129,22 @@ impl Stage {
 
     /// Starts a node that has left once more, on an empty disk. It must hear that it has left.
     async fn check_return(&self, node: NodeId) {
-        self.fleet.bring_back(node);
-        self.await_farewell(node).await;
+        self.fleet.recommission(node);
+        self.await_removal(node).await;
     }
 
     /// Waits until a running node hears that it has left, and takes its machine away.
-    async fn await_farewell(&self, node: NodeId) {
+    async fn await_removal(&self, node: NodeId) {
         let begun = self.now();
         let is_notified =
-            || self.fleet.node(node).is_some_and(|living| living.handles.membership.refusal.borrow().is_some());
+            || self.fleet.node(node).is_some_and(|running| running.handles.membership.refusal.borrow().is_some());
         while !is_notified() && self.now() - begun < RETURN_MAX {
             self.fleet.clock().sleep(Duration::from_millis(500)).await;
         }
         if !is_notified() {
             self.fleet.watch().violated("members", format!("node {node} has left, runs and hears nothing"));
         }
-        self.fleet.take_away(node);
+        self.fleet.decommission(node);
     }
 
     /// Moves a replica of a group by hand.

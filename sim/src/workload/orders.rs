@@ -13,7 +13,7 @@ use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::settings::quarantine::{HoldEffect, QuarantineRule, QuarantineSpec, QuarantineWhen};
 use nethical_protocol::sometimes;
 
-use super::{CLOCK_ERROR, Stage, agent_name, approvals, in_force};
+use super::{CLOCK_ERROR, Workload, agent_name, approvals, in_force};
 use crate::administrator::Execute;
 use crate::check::hold::seen_before;
 use crate::engine::rng;
@@ -21,7 +21,7 @@ use crate::plan::tenants::SPREAD;
 use crate::plan::{Order, OrderKind};
 use crate::trace::Field;
 
-impl Stage {
+impl Workload {
     /// Carries out an order at its time.
     pub async fn order(self, number: usize, order: Order) {
         let mut rng = rng::fork(self.seed, &format!("order {number}"));
@@ -52,12 +52,12 @@ impl Stage {
                 return self.hold(spec, format!("region {}", approvals::REGION), for_ms, &mut rng).await;
             }
             OrderKind::Erase { agent } => return self.erase(agent_name(agent), &mut rng).await,
-            OrderKind::Read { for_ms } => return self.read_on(for_ms, &mut rng).await,
+            OrderKind::Read { for_ms } => return self.read_repeatedly(for_ms, &mut rng).await,
             OrderKind::Keep { routine_s, notable_s } => return self.keep(routine_s, notable_s, &mut rng).await,
             OrderKind::LegalHold { agent, for_ms } => {
                 return self.legal_hold(agent_name(agent), for_ms, &mut rng).await;
             }
-            OrderKind::Key { for_ms } => return self.lend_key(for_ms, &mut rng).await,
+            OrderKind::Key { for_ms } => return self.issue_and_revoke_key(for_ms, &mut rng).await,
             OrderKind::RotateKeys { overlap_s, node } => return self.rotate_keys(overlap_s, node, &mut rng).await,
             order @ (OrderKind::Join
             | OrderKind::Leave { .. }

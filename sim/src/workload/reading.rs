@@ -7,7 +7,7 @@ use rand_chacha::ChaCha12Rng;
 
 use nethical_env::Clock;
 
-use super::Stage;
+use super::Workload;
 use nethical_protocol::api::*;
 
 use crate::administrator::Execute;
@@ -19,9 +19,9 @@ const PAGE: usize = 30;
 /// Number of pages before it starts again.
 const PAGES: u32 = 8;
 
-impl Stage {
+impl Workload {
     /// Reads the oldest entries repeatedly for `for_ms`, each page through any node.
-    pub async fn read_on(self, for_ms: u64, rng: &mut ChaCha12Rng) {
+    pub async fn read_repeatedly(self, for_ms: u64, rng: &mut ChaCha12Rng) {
         let until = self.fleet.clock().now() + Duration::from_millis(for_ms);
         let (mut cursor, mut pages) = (None, 0);
         while self.fleet.clock().now() < until {
@@ -33,11 +33,11 @@ impl Stage {
                 ..EntryQuery::default()
             };
             let node = self.any_node(rng);
-            let Some(living) = self.fleet.node(node) else { continue };
-            let service = living.service.clone();
-            let asked = living.scope.spawn(async move { service.execute(ListEntries { query }).await });
+            let Some(running) = self.fleet.node(node) else { continue };
+            let service = running.service.clone();
+            let asked = running.scope.spawn(async move { service.execute(ListEntries { query }).await });
             if let Ok(Ok(page)) = asked.await {
-                self.hold_against_told(&page.entries);
+                self.check_against_history(&page.entries);
                 pages += 1;
                 cursor = (page.more && pages % PAGES > 0).then_some(page.cursor);
             }
@@ -46,7 +46,7 @@ impl Stage {
 
     /// Checks that a body's request belongs to this entry: its client received this decision and no
     /// other.
-    fn hold_against_told(&self, entries: &[EntryView]) {
+    fn check_against_history(&self, entries: &[EntryView]) {
         let operations = self.history.operations();
         for entry in entries {
             let Some(request) = entry.decision.as_ref().map(|decision| &decision.request_id) else { continue };

@@ -11,7 +11,7 @@ use nethical_protocol::control::{Placement, TenantSpec};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::settings::retention::{Age, RetentionSpec};
 
-use super::{Stage, in_force};
+use super::{Workload, in_force};
 use crate::administrator::Execute;
 use crate::plan::tenants::SPREAD;
 use crate::trace::Field;
@@ -19,11 +19,11 @@ use crate::trace::Field;
 /// Interval between two looks at expired bodies.
 const LOOK_EVERY: Duration = Duration::from_millis(1_500);
 /// Number of looks after each change.
-const LOOKS: usize = 12;
+const POLLS: usize = 12;
 /// Number of entries in one look.
-const LOOKED_AT: usize = 200;
+const ENTRIES_CHECKED: usize = 200;
 
-impl Stage {
+impl Workload {
     /// Sets the retention times of the spread tenant's bodies, and watches them for some time.
     pub async fn keep(self, routine_s: u64, notable_s: u64, rng: &mut ChaCha12Rng) {
         let (routine, notable) = (Some(Age::seconds(routine_s)), Some(Age::seconds(notable_s)));
@@ -41,8 +41,8 @@ impl Stage {
         let what = format!("routine {routine_s} s, notable {notable_s} s");
         let words = put.map_or_else(|problem| format!("{what}: {problem}"), |()| what.clone());
         self.fleet.event(None, "keep", &[("what", Field::Text(&words))]);
-        for _ in 0..LOOKS {
-            self.look_for_expired(rng).await;
+        for _ in 0..POLLS {
+            self.check_expired(rng).await;
             self.fleet.clock().sleep(LOOK_EVERY).await;
         }
     }
@@ -59,7 +59,7 @@ impl Stage {
         };
         let set = self.administer(rng, move |service| {
             let spec = spec.clone();
-            async move { service.execute(SetLegalHold { body: spec }).await.and_then(is_heard) }
+            async move { service.execute(SetLegalHold { body: spec }).await.and_then(require_propagated) }
         });
         let set = set.await;
         self.note_legal("legal-hold", &agent, &set);
@@ -68,7 +68,7 @@ impl Stage {
         self.fleet.clock().sleep(Duration::from_millis(for_ms)).await;
         self.history.legal_hold_lift_called(number, self.now());
         let lifted = self.administer(rng, move |service| async move {
-            service.execute(LiftLegalHold { id: view.id, body: Default::default() }).await.and_then(is_heard)
+            service.execute(LiftLegalHold { id: view.id, body: Default::default() }).await.and_then(require_propagated)
         });
         let lifted = lifted.await;
         if lifted.is_ok() {
@@ -85,13 +85,13 @@ impl Stage {
 
     /// Reads entries from any node. Bodies that were expired must not be shown, unless their agent
     /// has got a hold too late.
-    async fn look_for_expired(&self, rng: &mut ChaCha12Rng) {
+    async fn check_expired(&self, rng: &mut ChaCha12Rng) {
         let node = self.any_node(rng);
-        let Some(living) = self.fleet.node(node) else { return };
+        let Some(running) = self.fleet.node(node) else { return };
         let (tenant, order) = (Some(SPREAD.to_owned()), Some("asc".to_owned()));
-        let query = EntryQuery { tenant, order, limit: Some(LOOKED_AT), ..EntryQuery::default() };
-        let (before, service) = (self.history.all_expired(), living.service.clone());
-        let asked = living.scope.spawn(async move { service.execute(ListEntries { query }).await });
+        let query = EntryQuery { tenant, order, limit: Some(ENTRIES_CHECKED), ..EntryQuery::default() };
+        let (before, service) = (self.history.all_expired(), running.service.clone());
+        let asked = running.scope.spawn(async move { service.execute(ListEntries { query }).await });
         let Ok(Ok(page)) = asked.await else { return };
         for entry in &page.entries {
             let id = entry.decision_id;
@@ -108,7 +108,7 @@ impl Stage {
 }
 
 /// Fails if some group has not received the hold yet.
-fn is_heard(view: LegalHoldView) -> Result<LegalHoldView, Problem> {
+fn require_propagated(view: LegalHoldView) -> Result<LegalHoldView, Problem> {
     match view.awaiting.as_slice() {
         [] => Ok(view),
         groups => Err(Problem::new(Code::NotReady, format!("partitions {groups:?} are awaited"))),

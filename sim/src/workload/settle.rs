@@ -13,7 +13,7 @@ use nethical_protocol::decision::{ActionOutcome, Decision};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::DecisionId;
 
-use super::{Stage, may_try_again};
+use super::{Workload, is_retryable};
 use crate::trace::Field;
 
 /// The unit of reservations.
@@ -26,9 +26,9 @@ pub fn reserve(rng: &mut ChaCha12Rng) -> Cost {
     Cost { unit: TOKENS.to_owned(), amount: rng.random_range(1..20), ttl_s: rng.random_range(1..9) }
 }
 
-impl Stage {
+impl Workload {
     /// Works for some time, and then settles the reservation, or does not.
-    pub async fn use_up(&self, decision: &Decision, rng: &mut ChaCha12Rng) {
+    pub async fn work_and_settle(&self, decision: &Decision, rng: &mut ChaCha12Rng) {
         let Some(reserved) = self.history.tokens(&decision.request_id) else { return };
         self.fleet.clock().sleep(Duration::from_millis(rng.random_range(20..500))).await;
         let used = |amount: u64| ActionOutcome::Used(vec![(TOKENS.to_owned(), amount)]);
@@ -38,27 +38,27 @@ impl Stage {
             4 => used(reserved + rng.random_range(1..10)),
             _ => used(rng.random_range(0..=reserved)),
         };
-        self.tell(decision.decision_id, outcome.clone(), rng).await;
+        self.report_outcome(decision.decision_id, outcome.clone(), rng).await;
         if rng.random_ratio(1, 6) {
-            self.tell(decision.decision_id, outcome.clone(), rng).await;
+            self.report_outcome(decision.decision_id, outcome.clone(), rng).await;
         }
         if rng.random_ratio(1, 8) {
             let other = if outcome == ActionOutcome::Released { used(0) } else { ActionOutcome::Released };
-            self.tell(decision.decision_id, other, rng).await;
+            self.report_outcome(decision.decision_id, other, rng).await;
         }
     }
 
     /// Reports an outcome to one node after another, until one gives a final answer or the client
     /// gives up.
-    async fn tell(&self, decision: DecisionId, outcome: ActionOutcome, rng: &mut ChaCha12Rng) {
+    async fn report_outcome(&self, decision: DecisionId, outcome: ActionOutcome, rng: &mut ChaCha12Rng) {
         let (begun, mut node) = (self.now(), self.any_node(rng));
         let number = self.history.settle_called(decision, outcome.clone());
         while self.now().saturating_sub(begun) < TIMEOUT {
             let down = Err(Problem::new(Code::OutcomeUnknown, "the node is down"));
             let answer = match self.fleet.node(node) {
-                Some(living) => {
-                    let (service, outcome) = (living.service.clone(), outcome.clone());
-                    let response = living.scope.spawn(async move { service.settle(decision, outcome).await });
+                Some(running) => {
+                    let (service, outcome) = (running.service.clone(), outcome.clone());
+                    let response = running.scope.spawn(async move { service.settle(decision, outcome).await });
                     response.await.unwrap_or(down)
                 }
                 None => down,
@@ -67,7 +67,7 @@ impl Stage {
             let id = decision.to_string();
             self.fleet.event(Some(node), "settled", &[("id", Field::Text(&id)), ("what", Field::Text(&words))]);
             match answer {
-                Err(problem) if may_try_again(&problem) => {}
+                Err(problem) if is_retryable(&problem) => {}
                 answer => return self.history.settled(decision, number, answer),
             }
             self.fleet.clock().sleep(Duration::from_millis(rng.random_range(30..300))).await;

@@ -30,7 +30,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The kinds of temporary faults of the store.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Ailment {
+pub enum StoreFault {
     /// Unreachable for these nodes; for all if empty.
     Away(Vec<u64>),
     /// Calls take this much longer.
@@ -41,7 +41,7 @@ pub enum Ailment {
 
 /// The kinds of damage to an object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Harm {
+pub enum ObjectDamage {
     /// The object is lost.
     Lost,
     /// One byte of the object is changed.
@@ -62,14 +62,14 @@ struct Inner {
 
 struct State {
     objects: BTreeMap<String, Bytes>,
-    ailments: BTreeMap<u32, Ailment>,
+    ailments: BTreeMap<u32, StoreFault>,
     rng: ChaCha12Rng,
 }
 
 /// The random numbers of a call. They are drawn in advance, so that the end of another call cannot
 /// change them.
 #[derive(Clone, Copy)]
-struct Luck {
+struct CallRandomness {
     /// Duration of the way there, and of the way back.
     half: Duration,
     /// True if the call arrives although its node dies.
@@ -91,8 +91,8 @@ impl SimStore {
     }
 
     /// Starts a fault.
-    pub fn ail(&self, fault: u32, ailment: Ailment) {
-        self.inner.state.lock().ailments.insert(fault, ailment);
+    pub fn begin_fault(&self, fault: u32, store_fault: StoreFault) {
+        self.inner.state.lock().ailments.insert(fault, store_fault);
     }
 
     /// Ends a fault.
@@ -102,10 +102,10 @@ impl SimStore {
 
     /// Damages one of the objects whose names contain `part`. Returns its name, or `None` if there
     /// is no suitable object.
-    pub fn harm(&self, part: &str, harm: Harm, rng: &mut ChaCha12Rng) -> Option<String> {
+    pub fn damage(&self, part: &str, damage: ObjectDamage, rng: &mut ChaCha12Rng) -> Option<String> {
         let mut state = self.inner.state.lock();
         let may = |(name, bytes): (&String, &Bytes)| {
-            let is_meant = name.contains(part) && (harm == Harm::Lost || !bytes.is_empty());
+            let is_meant = name.contains(part) && (damage == ObjectDamage::Lost || !bytes.is_empty());
             is_meant.then(|| name.clone())
         };
         let mut names: Vec<String> = state.objects.iter().filter_map(may).collect();
@@ -113,9 +113,9 @@ impl SimStore {
             return None;
         }
         let name = names.swap_remove(rng.random_range(0..names.len()));
-        match harm {
-            Harm::Lost => drop(state.objects.remove(&name)),
-            Harm::Changed => {
+        match damage {
+            ObjectDamage::Lost => drop(state.objects.remove(&name)),
+            ObjectDamage::Changed => {
                 let bytes = state.objects.get_mut(&name).expect("it was just found");
                 let mut changed = bytes.to_vec();
                 changed[rng.random_range(0..bytes.len())] ^= rng.random_range(1..=u8::MAX);
@@ -130,27 +130,31 @@ impl SimStore {
         self.inner.state.lock().objects.clone()
     }
 
-    fn luck(&self) -> Luck {
+    fn draw_randomness(&self) -> CallRandomness {
         let state = &mut *self.inner.state.lock();
-        let slow = state.ailments.values().map(|ailment| match ailment {
-            Ailment::Slow(delay) => *delay,
+        let slow = state.ailments.values().map(|store_fault| match store_fault {
+            StoreFault::Slow(delay) => *delay,
             _ => Duration::ZERO,
         });
         let slow = slow.max().unwrap_or_default();
         let latency = Duration::from_millis(state.rng.random_range(LATENCY_MS.0..LATENCY_MS.1)) + slow;
-        Luck { half: latency / 2, arrives: state.rng.random_bool(0.5), doubt: state.rng.random_range(0..1_000) }
+        CallRandomness {
+            half: latency / 2,
+            arrives: state.rng.random_bool(0.5),
+            doubt: state.rng.random_range(0..1_000),
+        }
     }
 
-    fn is_away(&self, node: NodeId) -> bool {
-        let away = |ailment: &Ailment| match ailment {
-            Ailment::Away(nodes) => nodes.is_empty() || nodes.contains(&node.0),
+    fn is_unavailable(&self, node: NodeId) -> bool {
+        let away = |store_fault: &StoreFault| match store_fault {
+            StoreFault::Away(nodes) => nodes.is_empty() || nodes.contains(&node.0),
             _ => false,
         };
         self.inner.state.lock().ailments.values().any(away)
     }
 
-    fn doubts(&self, luck: Luck) -> bool {
-        let doubts = |ailment: &Ailment| matches!(ailment, Ailment::Doubtful(permille) if luck.doubt < *permille);
+    fn is_indeterminate(&self, randomness: CallRandomness) -> bool {
+        let doubts = |one: &StoreFault| matches!(one, StoreFault::Doubtful(permille) if randomness.doubt < *permille);
         self.inner.state.lock().ailments.values().any(doubts)
     }
 
@@ -177,14 +181,14 @@ enum Change {
 
 /// A change on its way. If it is dropped before its arrival, its random numbers decide whether it
 /// still arrives.
-struct OnItsWay {
+struct InFlightChange {
     store: SimStore,
     node: NodeId,
     change: Option<Change>,
     arrives: bool,
 }
 
-impl OnItsWay {
+impl InFlightChange {
     fn arrive(&mut self) {
         if let Some(change) = self.change.take() {
             self.store.apply(self.node, &change);
@@ -192,7 +196,7 @@ impl OnItsWay {
     }
 }
 
-impl Drop for OnItsWay {
+impl Drop for InFlightChange {
     fn drop(&mut self) {
         if self.arrives {
             self.arrive();
@@ -213,21 +217,25 @@ fn away() -> ObjectError {
 
 impl Attached {
     /// Reads the objects at the time at which the request arrives.
-    fn look<T: Send + 'static>(
+    fn read_objects<T: Send + 'static>(
         &self,
-        look: impl FnOnce(&BTreeMap<String, Bytes>) -> Result<T, ObjectError> + Send + 'static,
+        read_objects: impl FnOnce(&BTreeMap<String, Bytes>) -> Result<T, ObjectError> + Send + 'static,
     ) -> BoxFuture<'static, Result<T, ObjectError>> {
         let (store, node, scope) = (self.store.clone(), self.node, self.scope.clone());
         Box::pin(async move {
             if scope.is_dead() {
                 return Err(away());
             }
-            let (luck, clock) = (store.luck(), store.inner.clock.clone());
+            let (randomness, clock) = (store.draw_randomness(), store.inner.clock.clone());
             let found = timeout(&clock, TIMEOUT, async {
-                clock.sleep(luck.half).await;
-                let found = if store.is_away(node) { Err(away()) } else { look(&store.inner.state.lock().objects) };
-                clock.sleep(luck.half).await;
-                if store.is_away(node) { Err(away()) } else { found }
+                clock.sleep(randomness.half).await;
+                let found = if store.is_unavailable(node) {
+                    Err(away())
+                } else {
+                    read_objects(&store.inner.state.lock().objects)
+                };
+                clock.sleep(randomness.half).await;
+                if store.is_unavailable(node) { Err(away()) } else { found }
             });
             found.await.unwrap_or_else(|| Err(away()))
         })
@@ -239,18 +247,18 @@ impl Attached {
             if scope.is_dead() {
                 return Err(away());
             }
-            let (luck, clock) = (store.luck(), store.inner.clock.clone());
+            let (randomness, clock) = (store.draw_randomness(), store.inner.clock.clone());
             let done = timeout(&clock, TIMEOUT, async {
-                let arrives = luck.arrives && !store.is_away(node);
-                let mut sent = OnItsWay { store: store.clone(), node, change: Some(change), arrives };
-                clock.sleep(luck.half).await;
-                if store.is_away(node) {
+                let arrives = randomness.arrives && !store.is_unavailable(node);
+                let mut sent = InFlightChange { store: store.clone(), node, change: Some(change), arrives };
+                clock.sleep(randomness.half).await;
+                if store.is_unavailable(node) {
                     sent.arrives = false;
                 } else {
                     sent.arrive();
                 }
-                clock.sleep(luck.half).await;
-                match sent.change.is_none() && !store.is_away(node) && !store.doubts(luck) {
+                clock.sleep(randomness.half).await;
+                match sent.change.is_none() && !store.is_unavailable(node) && !store.is_indeterminate(randomness) {
                     true => Ok(()),
                     false => Err(away()),
                 }
@@ -267,7 +275,7 @@ impl Objects for Attached {
 
     fn get(&self, name: &str, range: Range<u64>) -> BoxFuture<'static, Result<Bytes, ObjectError>> {
         let name = name.to_owned();
-        self.look(move |objects| {
+        self.read_objects(move |objects| {
             let bytes = objects.get(&name).ok_or(ObjectError::Missing)?;
             let end = range.end.min(bytes.len() as u64) as usize;
             Ok(bytes.slice((range.start as usize).min(end)..end))
@@ -279,7 +287,7 @@ impl Objects for Attached {
             "" => String::new(),
             directory => format!("{directory}/"),
         };
-        self.look(move |objects| {
+        self.read_objects(move |objects| {
             let inside = objects.iter().filter(|(name, _)| name.starts_with(&directory));
             Ok(inside.map(|(name, bytes)| ObjectInfo { name: name.clone(), bytes: bytes.len() as u64 }).collect())
         })
@@ -341,20 +349,20 @@ mod tests {
     async fn it_is_away_from_whom_a_fault_says_until_the_fault_is_over() {
         let (store, one) = store(2);
         let other = store.attach(NodeId(2), Scope::new([1; 32]));
-        store.ail(5, Ailment::Away(vec![1]));
+        store.begin_fault(5, StoreFault::Away(vec![1]));
         assert_eq!(one.put("a", Bytes::new()).await, Err(away()));
         other.put("b", Bytes::new()).await.unwrap();
         assert_eq!(one.list("").await, Err(away()));
         store.recover(5);
         assert_eq!(one.list("").await.unwrap().len(), 1);
-        store.ail(6, Ailment::Away(Vec::new()));
+        store.begin_fault(6, StoreFault::Away(Vec::new()));
         assert_eq!(other.get("b", 0..1).await, Err(away()));
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_slow_store_takes_its_time_and_timeout_ends() {
         let (store, objects) = store(3);
-        let slow = |seconds| store.ail(1, Ailment::Slow(Duration::from_secs(seconds)));
+        let slow = |seconds| store.begin_fault(1, StoreFault::Slow(Duration::from_secs(seconds)));
         slow(5);
         let begun = store.inner.clock.real();
         objects.put("a", Bytes::new()).await.unwrap();
@@ -368,7 +376,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_doubtful_store_does_what_it_does_not_acknowledge() {
         let (store, objects) = store(4);
-        store.ail(1, Ailment::Doubtful(1_000));
+        store.begin_fault(1, StoreFault::Doubtful(1_000));
         assert_eq!(objects.put("a", Bytes::from_static(b"x")).await, Err(away()));
         assert_eq!(objects.get("a", 0..1).await.unwrap(), "x");
         assert_eq!(objects.remove("a").await, Err(away()));
@@ -383,12 +391,12 @@ mod tests {
             objects.put(name, bytes).await.unwrap();
         }
         let mut rng = rng::fork(5, "fault 1");
-        assert_eq!(store.harm("empty", Harm::Changed, &mut rng), None);
-        assert_eq!(store.harm("nothing", Harm::Lost, &mut rng), None);
-        let changed = store.harm("seg", Harm::Changed, &mut rng).unwrap();
+        assert_eq!(store.damage("empty", ObjectDamage::Changed, &mut rng), None);
+        assert_eq!(store.damage("nothing", ObjectDamage::Lost, &mut rng), None);
+        let changed = store.damage("seg", ObjectDamage::Changed, &mut rng).unwrap();
         let after = store.all().remove(&changed).unwrap();
         assert_eq!(after.iter().zip(b"0123456789").filter(|(is, was)| is != was).count(), 1);
-        let lost = store.harm("seg", Harm::Lost, &mut rng).unwrap();
+        let lost = store.damage("seg", ObjectDamage::Lost, &mut rng).unwrap();
         assert!(!store.all().contains_key(&lost) && store.all().len() == 2);
     }
 

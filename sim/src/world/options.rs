@@ -38,7 +38,7 @@ impl Fleet {
             cold_after_s: 30 * 24 * 60 * 60,
             promoted_bytes: 512 * 1024,
             copy_bytes_per_s: 1024 * 1024,
-            witnesses: vec![self.inner.witness.told()],
+            witnesses: vec![self.inner.witness.config()],
             first_policy: default_bundle_text().to_owned(),
         }
     }

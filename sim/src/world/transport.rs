@@ -28,7 +28,7 @@ use crate::world::links::{Link, Links};
 /// Maximum number of messages on their way in one lane.
 const LANE_QUEUE_MAX: usize = 4_096;
 /// Silence of the other end after which a connection is given up.
-const SILENCE_MAX: Duration = Duration::from_secs(3);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Jitter of a healthy link, in percent of its latency.
 const JITTER_PERCENT: u64 = 15;
 /// Duration of a failed attempt to connect. An immediate error would let callers busy-loop.
@@ -51,7 +51,7 @@ struct Inner {
 
 struct State {
     rng: ChaCha12Rng,
-    ends: BTreeMap<NodeId, End>,
+    ends: BTreeMap<NodeId, Endpoint>,
     lanes: BTreeMap<(NodeId, NodeId, Lane), Carrier>,
     /// Time of a connection's last answer.
     heard: BTreeMap<(NodeId, NodeId), Duration>,
@@ -61,7 +61,7 @@ struct State {
 
 /// One node's end of the network.
 #[derive(Default)]
-struct End {
+struct Endpoint {
     incarnation: u64,
     scope: Option<Scope>,
     service: Option<Arc<dyn Service>>,
@@ -106,7 +106,7 @@ impl Network {
         let mut state = self.inner.state.lock();
         let end = state.ends.entry(node).or_default();
         let incarnation = end.incarnation + 1;
-        *end = End { incarnation, scope: Some(scope), ..End::default() };
+        *end = Endpoint { incarnation, scope: Some(scope), ..Endpoint::default() };
         state.heard.retain(|(from, _), _| *from != node);
         Arc::new(SimTransport { network: self.clone(), node, incarnation })
     }
@@ -115,7 +115,7 @@ impl Network {
     pub fn detach(&self, node: NodeId) {
         let mut state = self.inner.state.lock();
         let end = state.ends.entry(node).or_default();
-        *end = End { incarnation: end.incarnation + 1, ..End::default() };
+        *end = Endpoint { incarnation: end.incarnation + 1, ..Endpoint::default() };
     }
 
     /// Ends all transmissions.
@@ -152,13 +152,13 @@ impl Network {
             let silent_for = state.heard.get(&(path.from, to)).map(|heard| now.saturating_sub(*heard));
             return match silent_for {
                 // The sender cannot tell yet that the connection is broken.
-                Some(silent_for) if silent_for < SILENCE_MAX => Ok(answer),
+                Some(silent_for) if silent_for < IDLE_TIMEOUT => Ok(answer),
                 _ => Err("nobody answers there"),
             };
         };
         let latency = state.latency(path, &link, body.len(), now);
-        let is_lost = state.strikes(link.loss_permille);
-        let is_doubled = state.strikes(link.duplicate_permille);
+        let is_lost = state.happens(link.loss_permille);
+        let is_doubled = state.happens(link.duplicate_permille);
         let carrier = self.carrier(&mut state, path);
         let arrives = (now + latency).max(carrier.last_arrival);
         carrier.last_arrival = arrives;
@@ -242,7 +242,7 @@ impl Network {
                 return;
             }
             let latency = state.latency(back, &link, body.len(), self.inner.clock.real());
-            (latency, state.strikes(link.loss_permille))
+            (latency, state.happens(link.loss_permille))
         };
         let network = self.clone();
         self.inner.scope.spawn(async move {
@@ -309,7 +309,7 @@ impl State {
         members.is_none_or(|members| members.contains(&other))
     }
 
-    fn strikes(&mut self, permille: u32) -> bool {
+    fn happens(&mut self, permille: u32) -> bool {
         permille > 0 && self.rng.random_ratio(permille.min(1_000), 1_000)
     }
 
@@ -371,7 +371,7 @@ impl Transport for SimTransport {
             return self.call_self(lane, kind, body, deadline);
         }
         let (posted, clock) = (self.network.post(self, to, lane, kind, body), self.network.inner.clock.clone());
-        let timeout = deadline.min(SILENCE_MAX);
+        let timeout = deadline.min(IDLE_TIMEOUT);
         async move {
             let answer = match posted {
                 Ok(answer) => answer,

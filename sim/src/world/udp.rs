@@ -37,7 +37,7 @@ const INBOX_MAX: usize = 16_384;
 /// Maximum backlog of a link with limited bandwidth, as time. Further datagrams are lost.
 const BACKLOG_MAX: Duration = Duration::from_millis(250);
 /// Maximum random delay, in percent of a link's latency. It does not reorder datagrams.
-const LUCK_PERCENT: u64 = 15;
+const JITTER_PERCENT: u64 = 15;
 /// Maximum number of datagrams that quinn may send at once.
 const SEGMENTS_MAX: usize = 10;
 /// Port of every node.
@@ -266,8 +266,8 @@ impl State {
             leaves += Duration::from_secs_f64(bytes as f64 / bytes_per_s.max(1) as f64);
             way.free_at = leaves;
         }
-        let luck = self.rng.random_range(0..=(link.latency_ms * LUCK_PERCENT).div_ceil(100));
-        let arrives = (leaves + Duration::from_millis(link.latency_ms + luck)).max(way.last_arrival);
+        let extra_ms = self.rng.random_range(0..=(link.latency_ms * JITTER_PERCENT).div_ceil(100));
+        let arrives = (leaves + Duration::from_millis(link.latency_ms + extra_ms)).max(way.last_arrival);
         way.last_arrival = arrives;
         let double = self.happens(link.duplicate_permille).then(|| arrives + self.jitter(link));
         Ok([Some(arrives + self.jitter(link)), double])

@@ -26,7 +26,7 @@ use crate::world::CLUSTER;
 /// Requests of a thousand that never arrive, and answers of a thousand that are lost.
 const LOST_PERMILLE: u32 = 80;
 /// The witness is away in one of this many periods, and the length of a period in seconds.
-const AWAY_ONE_IN: u64 = 5;
+const OUTAGE_ONE_IN: u64 = 5;
 const STRETCH_S: u64 = 4;
 /// Maximum travel time of a request or an answer, in milliseconds.
 const LATE_MS_MAX: u64 = 900;
@@ -67,7 +67,7 @@ impl SimWitness {
     }
 
     /// Returns the witness's address and key for the nodes' configuration.
-    pub fn told(&self) -> Witness {
+    pub fn config(&self) -> Witness {
         Witness { url: "http://witness.simulated".to_owned(), key: self.inner.cosigner.verifier_key() }
     }
 
@@ -83,15 +83,15 @@ impl SimWitness {
         self.inner.state.lock().signed.clone()
     }
 
-    fn luck(&self) -> (bool, bool, u64) {
+    fn draw_randomness(&self) -> (bool, bool, u64) {
         let rng = &mut self.inner.state.lock().rng;
         let mut lost = || rng.random_range(0..1_000) < LOST_PERMILLE;
         let (question, answer) = (lost(), lost());
         (question, answer, rng.random_range(10..LATE_MS_MAX))
     }
 
-    fn is_away(&self) -> bool {
-        (self.inner.clock.now().as_secs() / STRETCH_S) % AWAY_ONE_IN == AWAY_ONE_IN - 1
+    fn is_unavailable(&self) -> bool {
+        (self.inner.clock.now().as_secs() / STRETCH_S) % OUTAGE_ONE_IN == OUTAGE_ONE_IN - 1
     }
 
     fn judge(&self, body: &[u8]) -> Result<String, Refusal> {
@@ -113,10 +113,10 @@ impl HttpClient for SimWitness {
     fn post(&self, _: &str, body: Bytes, deadline: Duration) -> BoxFuture<'static, Result<HttpResponse, String>> {
         let witness = self.clone();
         async move {
-            let (question_lost, answer_lost, late_ms) = witness.luck();
+            let (question_lost, answer_lost, late_ms) = witness.draw_randomness();
             let half = Duration::from_millis(late_ms / 2);
             witness.inner.clock.sleep(half).await;
-            if question_lost || witness.is_away() {
+            if question_lost || witness.is_unavailable() {
                 witness.inner.clock.sleep(deadline.saturating_sub(half)).await;
                 return Err("nobody answers".to_owned());
             }

@@ -76,7 +76,7 @@ impl Pair {
             }
         };
         let ((), heard) = tokio::join!(sending, self.heard());
-        let times = LATENCY_MS..=LATENCY_MS + LATENCY_MS * LUCK_PERCENT / 100 + jitter_ms;
+        let times = LATENCY_MS..=LATENCY_MS + LATENCY_MS * JITTER_PERCENT / 100 + jitter_ms;
         for (at, datagram) in &heard {
             let took = (*at - begun).as_millis() as u64 - u64::from(datagram[0]);
             assert!(times.contains(&took), "{took} ms");
