@@ -67,12 +67,12 @@ pub struct Answers {
 
 /// Latencies that are being collected.
 #[derive(Default)]
-struct Collected {
+struct Samples {
     latencies_ms: Vec<f32>,
     failed: u64,
 }
 
-impl Collected {
+impl Samples {
     fn add(&mut self, latency_ms: f64, is_failed: bool) {
         self.latencies_ms.push(latency_ms as f32);
         self.failed += u64::from(is_failed);
@@ -93,8 +93,8 @@ impl Collected {
 ///
 /// A request belongs to the last step that overlapped it, because it may have waited for that step.
 pub fn read(rows: impl Read, steps: &[Done]) -> anyhow::Result<Answers> {
-    let [mut all, mut calm, mut moving]: [Collected; 3] = Default::default();
-    let mut during: Vec<Collected> = steps.iter().map(|_| Collected::default()).collect();
+    let [mut all, mut calm, mut moving]: [Samples; 3] = Default::default();
+    let mut during: Vec<Samples> = steps.iter().map(|_| Samples::default()).collect();
     let mut points = Vec::new();
     for row in csv::Reader::from_reader(rows).deserialize() {
         let Row { timestamp, latency_ms, status } = row.context("reading the answers")?;
@@ -111,7 +111,7 @@ pub fn read(rows: impl Read, steps: &[Done]) -> anyhow::Result<Answers> {
         points.push((answered_ms, latency_ms as f32, is_failed));
     }
     let (from_ms, section_ms, curve) = curve(&points);
-    let steps = during.into_iter().map(Collected::finish).collect();
+    let steps = during.into_iter().map(Samples::finish).collect();
     Ok(Answers { all: all.finish(), calm: calm.finish(), moving: moving.finish(), steps, from_ms, section_ms, curve })
 }
 
@@ -173,7 +173,7 @@ mod tests {
 
     #[test]
     fn percentiles_are_those_of_the_nearest_rank() {
-        let mut collected = Collected::default();
+        let mut collected = Samples::default();
         (1..=200).rev().for_each(|latency| collected.add(f64::from(latency), false));
         let Period { p50_ms, p95_ms, p99_ms, worst_ms, .. } = collected.finish();
         assert_eq!((p50_ms, p95_ms, p99_ms, worst_ms), (100.0, 190.0, 198.0, 200.0));

@@ -49,7 +49,7 @@ impl Binary {
     }
 
     /// Lets all further processes know these names.
-    pub fn introduce(&mut self, names: Names) {
+    pub fn use_names(&mut self, names: Names) {
         self.names = Some(names);
     }
 
@@ -85,7 +85,7 @@ impl Binary {
     }
 
     /// Runs a command to its end, at most for the given time.
-    pub async fn ask(&self, server: &str, arguments: &[&str], within: Duration) -> anyhow::Result<Answer> {
+    pub async fn run_command(&self, server: &str, arguments: &[&str], within: Duration) -> anyhow::Result<Answer> {
         let command_line = || format!("nethical {}", arguments.join(" "));
         let output = self.client(server).args(arguments).args(["-o", "json"]).output();
         let output = tokio::time::timeout(within, output).await;
@@ -100,7 +100,7 @@ impl Binary {
 
 impl Answer {
     /// Returns the JSON of a command that succeeded.
-    pub fn good(self) -> anyhow::Result<Value> {
+    pub fn into_json(self) -> anyhow::Result<Value> {
         ensure!(self.code == 0, "{} (exit code {})", self.why, self.code);
         Ok(self.value)
     }

@@ -9,17 +9,17 @@ use serde::Serialize;
 use serde_json::Value;
 
 use crate::binary::Answer;
-use crate::fleet::{ASK_WAIT, Fleet};
+use crate::fleet::{COMMAND_WAIT, Fleet};
 use crate::load::TENANT;
 use crate::process::Process;
 use crate::steps::is_settled;
 
 /// Time in which the cluster must recover after the last step.
-pub const CALM_WAIT: Duration = Duration::from_secs(30);
+pub const RECOVERY_WAIT: Duration = Duration::from_secs(30);
 /// Time limit for a command that reads the whole audit trail.
 const READ_WAIT: Duration = Duration::from_secs(3_600);
 /// Interval between two looks at the cluster.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The result of a command that checks.
 #[derive(Debug, Clone, Default, Serialize)]
@@ -62,29 +62,29 @@ pub struct Recovery {
 pub async fn recovery(fleet: &mut Fleet) -> Recovery {
     let begun = Instant::now();
     loop {
-        let found = unrest(fleet).await;
+        let found = require_healthy(fleet).await;
         let elapsed = begun.elapsed();
         match found {
-            Ok(()) if elapsed <= CALM_WAIT => {
+            Ok(()) if elapsed <= RECOVERY_WAIT => {
                 return Recovery { seconds: Some(elapsed.as_secs_f64()), why: String::new() };
             }
             Ok(()) => return Recovery { seconds: None, why: format!("it took {:.1} s", elapsed.as_secs_f64()) },
-            Err(why) if elapsed > CALM_WAIT => return Recovery { seconds: None, why: format!("{why:#}") },
-            Err(_) => tokio::time::sleep(LOOK_EVERY).await,
+            Err(why) if elapsed > RECOVERY_WAIT => return Recovery { seconds: None, why: format!("{why:#}") },
+            Err(_) => tokio::time::sleep(POLL_INTERVAL).await,
         }
     }
 }
 
 /// Fails with the first thing that is not as it should be.
-async fn unrest(fleet: &mut Fleet) -> anyhow::Result<()> {
+async fn require_healthy(fleet: &mut Fleet) -> anyhow::Result<()> {
     let ids = fleet.ids();
     for id in &ids {
         let is_running = fleet.member(*id)?.process.as_mut().is_some_and(Process::is_running);
         anyhow::ensure!(is_running, "node {id} does not run");
     }
     for id in ids {
-        fleet.ask(id, &["status"], ASK_WAIT).await?.good()?;
-        let found = fleet.ask(id, &["node", "list"], ASK_WAIT).await?.good()?;
+        fleet.run_command(id, &["status"], COMMAND_WAIT).await?.into_json()?;
+        let found = fleet.run_command(id, &["node", "list"], COMMAND_WAIT).await?.into_json()?;
         anyhow::ensure!(is_settled(&found), "partitions are on their way to other nodes");
     }
     Ok(())
@@ -97,21 +97,21 @@ pub async fn journal(fleet: &mut Fleet, journal: &Path) -> Checked {
         Ok(asked) => asked,
         Err(error) => return Checked::of(Err(error)),
     };
-    Checked::of(fleet.ask(asked, &["audit", "compare", &journal], READ_WAIT).await)
+    Checked::of(fleet.run_command(asked, &["audit", "compare", &journal], READ_WAIT).await)
 }
 
 /// Gives the load's tenant a limit that all partitions share, and that no run reaches.
 pub async fn set_quota(fleet: &mut Fleet) -> anyhow::Result<()> {
     let asked = fleet.other_than(None)?;
-    fleet.ask(asked, &["tenant", "put", TENANT], ASK_WAIT).await?.good()?;
+    fleet.run_command(asked, &["tenant", "put", TENANT], COMMAND_WAIT).await?.into_json()?;
     let limit = ["limit", "set", TENANT, "all", "--lifetime", "1000000000000", "--key", "tenant"];
-    fleet.ask(asked, &limit, ASK_WAIT).await?.good().map(drop)
+    fleet.run_command(asked, &limit, COMMAND_WAIT).await?.into_json().map(drop)
 }
 
 /// Compares what that limit has counted with the allowed actions in the audit trail.
 pub async fn quota(fleet: &mut Fleet, journal: &Checked) -> Checked {
     let asked = fleet.other_than(None);
-    let usage = async { fleet.ask(asked?, &["limit", "usage", TENANT, "anybody"], ASK_WAIT).await };
+    let usage = async { fleet.run_command(asked?, &["limit", "usage", TENANT, "anybody"], COMMAND_WAIT).await };
     Checked::of(usage.await).counting(&journal.report["allowed"])
 }
 
@@ -120,5 +120,5 @@ pub async fn quota(fleet: &mut Fleet, journal: &Checked) -> Checked {
 pub async fn trail(fleet: &Fleet) -> Checked {
     let home = fleet.home();
     let verify = ["audit", "verify", "--data", &home.to_string_lossy()];
-    Checked::of(fleet.binary().ask("", &verify, READ_WAIT).await)
+    Checked::of(fleet.binary().run_command("", &verify, READ_WAIT).await)
 }

@@ -26,18 +26,18 @@ use crate::relay::Relay;
 
 mod addresses;
 
-use addresses::{Place, settled};
+use addresses::{NodeAddresses, with_addresses};
 
 /// Regions of the nodes, in turns.
 const REGIONS: [&str; 3] = ["us-east-1", "eu-west-1", "ap-south-1"];
 /// Time limit for a command that only asks.
-pub const ASK_WAIT: Duration = Duration::from_secs(15);
+pub const COMMAND_WAIT: Duration = Duration::from_secs(15);
 /// Time limit for a started node to become ready.
 pub const READY_WAIT: Duration = Duration::from_secs(90);
 /// Time for a node to stop before it is killed.
 const STOP_WAIT: Duration = Duration::from_secs(10);
 /// Interval between two looks at a node.
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The cluster. Dropping it kills its processes.
 pub struct Fleet {
@@ -73,16 +73,16 @@ impl Fleet {
     }
 
     /// Bootstraps the cluster, starts its nodes and waits until all are ready.
-    pub async fn found(&mut self, plan: &Plan) -> anyhow::Result<()> {
+    pub async fn bootstrap(&mut self, plan: &Plan) -> anyhow::Result<()> {
         let home = self.home();
         let (nodes, partitions, regions) = (plan.nodes.to_string(), plan.partitions.to_string(), REGIONS.join(","));
         let shape = ["--nodes", &nodes, "--partitions", &partitions, "--region", &regions, "--host", "127.0.0.1"];
         let init = [&["init", path(&home)?, "--name", "chaos"], &shape[..]].concat();
-        self.binary.ask("", &init, ASK_WAIT).await?.good().context("bootstrapping the cluster")?;
+        self.binary.run_command("", &init, COMMAND_WAIT).await?.into_json().context("bootstrapping the cluster")?;
         self.binary.authorise(&read(&home.join("admin-token"))?);
         if plan.needs_names() {
             let names = Names::create(self.directory.join("hosts"), &self.address())?;
-            self.binary.introduce(names.clone());
+            self.binary.use_names(names.clone());
             self.names = Some(names);
         }
         let mut places = BTreeMap::new();
@@ -97,13 +97,13 @@ impl Fleet {
                 None => listen.clone(),
             };
             relay.iter().for_each(|relay| known_as[2] = relay.address().to_string());
-            places.insert(id, Place { listen: listen.clone(), known_as: known_as.clone() });
+            places.insert(id, NodeAddresses { listen: listen.clone(), known_as: known_as.clone() });
             let config = home.join(format!("node-{id}/config.toml"));
             let (region, [http, ..]) = (region_of(id), known_as);
             self.members.insert(id, Member { http, region, config, listen, process: None, relay });
         }
         for (id, member) in &self.members {
-            let config = settled(&read(&member.config)?, *id, &places)?;
+            let config = with_addresses(&read(&member.config)?, *id, &places)?;
             std::fs::write(&member.config, config).context("writing a node's configuration")?;
         }
         for id in 1..=plan.nodes {
@@ -166,7 +166,7 @@ impl Fleet {
     /// Gives all nodes another address with their next start.
     pub fn move_all(&mut self) -> anyhow::Result<()> {
         self.moves = self.moves.checked_add(1).filter(|moves| *moves < 250).context("no address is left")?;
-        self.names.as_ref().context("the nodes have no names")?.lead_to(&self.address())
+        self.names.as_ref().context("the nodes have no names")?.resolve_to(&self.address())
     }
 
     /// Returns the nodes in the region of a node.
@@ -180,9 +180,9 @@ impl Fleet {
     }
 
     /// Sends a command to the node.
-    pub async fn ask(&self, id: u64, arguments: &[&str], within: Duration) -> anyhow::Result<Answer> {
+    pub async fn run_command(&self, id: u64, arguments: &[&str], within: Duration) -> anyhow::Result<Answer> {
         let member = self.members.get(&id).with_context(|| format!("there is no node {id}"))?;
-        self.binary.ask(&format!("http://{}", member.http), arguments, within).await
+        self.binary.run_command(&format!("http://{}", member.http), arguments, within).await
     }
 
     /// Returns a running node that is not the given one.
@@ -199,7 +199,7 @@ impl Fleet {
         loop {
             let is_running = self.process(id)?.is_running();
             ensure!(is_running, "node {id} ended before it was ready: {}", last_line(&self.log(id)));
-            let status = self.ask(id, &["status"], ASK_WAIT).await;
+            let status = self.run_command(id, &["status"], COMMAND_WAIT).await;
             if status.is_ok_and(|status| is_ready(&status.value, id)) {
                 return Ok(begun.elapsed());
             }
@@ -209,13 +209,13 @@ impl Fleet {
                 "node {id} is not ready after {wait_s} s: {}",
                 last_line(&self.log(id))
             );
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
     /// Waits for nodes that were started again just now. Returns the time until all were ready, or
     /// the reason why one is not.
-    pub async fn back(&mut self, ids: &[u64]) -> Result<f64, String> {
+    pub async fn wait_for_restart(&mut self, ids: &[u64]) -> Result<f64, String> {
         let begun = Instant::now();
         for id in ids {
             self.wait_ready(*id).await.map_err(|error| format!("{error:#}"))?;
@@ -237,7 +237,7 @@ impl Fleet {
         let place = ["--region", &region, "--host", "127.0.0.1", "--http-port", http, "--quic-port", quic];
         let files = ["--peer-port", peer, "--cluster", path(&home)?, "--out", path(&file)?];
         let invite = [&["node", "invite"], &place[..], &files[..]].concat();
-        let invited = self.ask(asked, &invite, ASK_WAIT).await?.good()?;
+        let invited = self.run_command(asked, &invite, COMMAND_WAIT).await?.into_json()?;
         let id = invited["id"].as_u64().context("an invitation has an id")?;
         let dir = home.join(format!("node-{id}"));
         let mut command = self.binary.node();

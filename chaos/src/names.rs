@@ -22,11 +22,11 @@ impl Names {
     /// Creates the hosts file. All names lead to this address.
     pub fn create(hosts: PathBuf, address: &str) -> anyhow::Result<Self> {
         let names = Self(hosts);
-        names.lead_to(address).map(|()| names)
+        names.resolve_to(address).map(|()| names)
     }
 
     /// Lets all names lead to another address from now on, also for running programs.
-    pub fn lead_to(&self, address: &str) -> anyhow::Result<()> {
+    pub fn resolve_to(&self, address: &str) -> anyhow::Result<()> {
         let names: Vec<String> = (1..=NODES_MAX).map(Self::of).collect();
         let text = format!("127.0.0.1 localhost\n{address} {}\n", names.join(" "));
         std::fs::write(&self.0, text).with_context(|| format!("writing {}", self.0.display()))
@@ -55,7 +55,7 @@ mod tests {
         let directory = tempfile::tempdir().expect("a directory");
         let hosts = directory.path().join("hosts");
         let names = Names::create(hosts.clone(), "127.0.0.1").expect("written");
-        names.lead_to("127.0.0.2").expect("written");
+        names.resolve_to("127.0.0.2").expect("written");
         let text = std::fs::read_to_string(hosts).expect("there");
         assert!(text.contains("\n127.0.0.2 node-1.chaos node-2.chaos "), "{text}");
     }

@@ -15,7 +15,7 @@ mod chart;
 
 /// The page without its contents, and the places for title and contents.
 const PAGE: &str = include_str!("page/page.html");
-const PLACES: [&str; 2] = ["@@TITLE@@", "@@CONTENTS@@"];
+const PLACEHOLDERS: [&str; 2] = ["@@TITLE@@", "@@CONTENTS@@"];
 
 /// Writes `PATH.json` and `PATH.html`. Returns the path of the page.
 pub fn write(report: &Report, path: &Path) -> anyhow::Result<PathBuf> {
@@ -46,8 +46,8 @@ fn render(report: &Report) -> String {
         chart::draw(&report.findings.answers, &report.findings.steps),
         steps(report),
     ];
-    let (head, rest) = PAGE.split_once(PLACES[0]).unwrap_or((PAGE, ""));
-    let (middle, tail) = rest.split_once(PLACES[1]).unwrap_or((rest, ""));
+    let (head, rest) = PAGE.split_once(PLACEHOLDERS[0]).unwrap_or((PAGE, ""));
+    let (middle, tail) = rest.split_once(PLACEHOLDERS[1]).unwrap_or((rest, ""));
     [head, &title, middle, &contents.concat(), tail].concat()
 }
 

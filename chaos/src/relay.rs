@@ -71,7 +71,7 @@ pub struct Relay {
 
 /// Faults that last until their caller ends them.
 #[derive(Clone, Copy, Default)]
-struct Held {
+struct ActiveFaults {
     /// Cuts by direction.
     cut: [bool; 2],
     /// Additional delay in each direction.
@@ -84,7 +84,7 @@ struct Shared {
     listener: UdpSocket,
     target: SocketAddr,
     /// Faults by hand, in addition to those of the link.
-    held: watch::Sender<Held>,
+    held: watch::Sender<ActiveFaults>,
     counts: watch::Sender<[Counts; 2]>,
 }
 
@@ -103,7 +103,7 @@ impl Relay {
         let at = |source| RelayError::Socket { address: listen, source };
         let listener = UdpSocket::bind(listen).await.map_err(at)?;
         let address = listener.local_addr().map_err(at)?;
-        let (held, counts) = (watch::Sender::new(Held::default()), watch::Sender::new([Counts::default(); 2]));
+        let (held, counts) = (watch::Sender::new(ActiveFaults::default()), watch::Sender::new([Counts::default(); 2]));
         let shared = Arc::new(Shared { link, started: Instant::now(), listener, target, held, counts });
         let mut tasks = JoinSet::new();
         tasks.spawn(listen_on(shared.clone()));
@@ -148,7 +148,7 @@ impl Shared {
 
 /// The session of one sender. Dropping it ends its tasks.
 struct Session {
-    way_in: Way,
+    way_in: Pipe,
     last_used: u64,
     _tasks: JoinSet<()>,
 }
@@ -189,14 +189,14 @@ async fn open(shared: &Arc<Shared>, sender: SocketAddr, session: u64) -> io::Res
     upstream.connect(shared.target).await?;
     let mut tasks = JoinSet::new();
     let exit = Exit::Target(upstream.clone());
-    let way_in = Way::open(shared, Direction::ToTarget, session, exit, &mut tasks);
-    let way_back = Way::open(shared, Direction::FromTarget, session, Exit::Sender(sender), &mut tasks);
+    let way_in = Pipe::open(shared, Direction::ToTarget, session, exit, &mut tasks);
+    let way_back = Pipe::open(shared, Direction::FromTarget, session, Exit::Sender(sender), &mut tasks);
     tasks.spawn(answer_from(upstream, way_back));
     Ok(Session { way_in, last_used: 0, _tasks: tasks })
 }
 
 /// Receives the target's answers to one sender.
-async fn answer_from(upstream: Arc<UdpSocket>, mut way_back: Way) {
+async fn answer_from(upstream: Arc<UdpSocket>, mut way_back: Pipe) {
     let mut buffer = vec![0; DATAGRAM_BYTES_MAX];
     loop {
         match upstream.recv(&mut buffer).await {
@@ -209,18 +209,18 @@ async fn answer_from(upstream: Arc<UdpSocket>, mut way_back: Way) {
 }
 
 /// One direction of one session. It decides on each datagram and hands it to the delay line.
-struct Way {
+struct Pipe {
     shared: Arc<Shared>,
     direction: Direction,
     session: u64,
     position: u64,
-    line: mpsc::Sender<Parcel>,
+    line: mpsc::Sender<DelayedDatagram>,
 }
 
 /// A datagram in flight: due time, position and bytes.
-type Parcel = (Instant, u64, Vec<u8>);
+type DelayedDatagram = (Instant, u64, Vec<u8>);
 
-impl Way {
+impl Pipe {
     fn open(shared: &Arc<Shared>, direction: Direction, session: u64, exit: Exit, tasks: &mut JoinSet<()>) -> Self {
         let (line, parcels) = mpsc::channel(IN_FLIGHT_MAX);
         tasks.spawn(deliver(shared.clone(), direction, parcels, exit));
@@ -256,8 +256,8 @@ enum Exit {
 
 /// Holds datagrams until they are due, the earliest first. Both the heap and the channel in front
 /// of it are bounded.
-async fn deliver(shared: Arc<Shared>, direction: Direction, mut parcels: mpsc::Receiver<Parcel>, exit: Exit) {
-    let mut waiting: BinaryHeap<Reverse<Parcel>> = BinaryHeap::new();
+async fn deliver(shared: Arc<Shared>, direction: Direction, mut parcels: mpsc::Receiver<DelayedDatagram>, exit: Exit) {
+    let mut waiting: BinaryHeap<Reverse<DelayedDatagram>> = BinaryHeap::new();
     loop {
         let due = waiting.peek().map(|Reverse((due, ..))| *due);
         tokio::select! {

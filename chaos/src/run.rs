@@ -44,7 +44,7 @@ pub async fn run(options: Options, interrupted: impl Future<Output = ()>) -> any
     }
     let (mut fleet, from_ms) = (Fleet::new(binary, directory.path()), now_ms());
     let found = tokio::select! {
-        found = disturb(&mut fleet, &options, directory.path()) => found,
+        found = run_plan(&mut fleet, &options, directory.path()) => found,
         () = interrupted => Err(anyhow!("interrupted")),
     };
     fleet.stop().await;
@@ -55,10 +55,10 @@ pub async fn run(options: Options, interrupted: impl Future<Output = ()>) -> any
 }
 
 /// Returns all findings that need a running cluster.
-async fn disturb(fleet: &mut Fleet, options: &Options, directory: &Path) -> anyhow::Result<Findings> {
+async fn run_plan(fleet: &mut Fleet, options: &Options, directory: &Path) -> anyhow::Result<Findings> {
     let Options { plan, length, .. } = options;
     eprintln!("{}: {}", plan.name, plan.about);
-    fleet.found(plan).await?;
+    fleet.bootstrap(plan).await?;
     check::set_quota(fleet).await.context("setting a limit")?;
     eprintln!("{} nodes are ready; {} actions a second for {} s", plan.nodes, plan.load.rps, length.as_secs());
     let load = Load::start(fleet, &plan.load, *length, directory)?;

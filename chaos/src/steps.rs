@@ -9,7 +9,7 @@ use anyhow::Context;
 use serde::Serialize;
 use serde_json::Value;
 
-use crate::fleet::{ASK_WAIT, Fleet};
+use crate::fleet::{COMMAND_WAIT, Fleet};
 use crate::plan::{Deed, Step};
 
 mod faults;
@@ -17,7 +17,7 @@ mod members;
 mod strike;
 
 pub use members::is_settled;
-use strike::Strike;
+use strike::TimedKill;
 
 /// A step that is over.
 #[derive(Debug, Clone, Serialize)]
@@ -92,7 +92,7 @@ async fn choose(fleet: &mut Fleet, step: &Step) -> anyhow::Result<Option<u64>> {
         (None, Deed::Leave | Deed::Replace) => Ok(fleet.ids().last().copied()),
         (None, _) => {
             let asked = fleet.other_than(None)?;
-            let status = fleet.ask(asked, &["status"], ASK_WAIT).await?;
+            let status = fleet.run_command(asked, &["status"], COMMAND_WAIT).await?;
             busiest(&status.value).with_context(|| format!("no node leads a partition: {}", status.why)).map(Some)
         }
     }
@@ -114,7 +114,7 @@ fn busiest(status: &Value) -> Option<u64> {
 /// Does the deed. Returns the proof of its effect.
 async fn act(fleet: &mut Fleet, step: &Step, node: Option<u64>) -> anyhow::Result<Effect> {
     let (id, lasts) = (node.unwrap_or_default(), Duration::from_secs(step.for_s));
-    let strike = step.kill.map(|part| Strike::new(part, step.during, lasts));
+    let strike = step.kill.map(|part| TimedKill::new(part, step.during, lasts));
     match step.deed {
         Deed::Join => members::join(fleet, strike).await,
         Deed::Leave => members::leave(fleet, id, strike).await,

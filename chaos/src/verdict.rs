@@ -3,7 +3,7 @@
 use serde::Serialize;
 
 use crate::answers::{Answers, Period};
-use crate::check::{CALM_WAIT, Checked, Recovery};
+use crate::check::{Checked, RECOVERY_WAIT, Recovery};
 use crate::load::Achieved;
 use crate::plan::{Goals, Plan};
 use crate::steps::Done;
@@ -84,10 +84,10 @@ fn broken(goals: &Goals, rps: u64, findings: &Findings) -> Vec<String> {
         broken.push(format!("the audit trail does not verify on every node: {}", trail.why));
     }
     if recovery.seconds.is_none() {
-        let wait_s = CALM_WAIT.as_secs();
+        let wait_s = RECOVERY_WAIT.as_secs();
         broken.push(format!("the cluster did not recover within {wait_s} s after the last step: {}", recovery.why));
     }
-    let most_s = goals.back_s_max.unwrap_or(CALM_WAIT.as_secs_f64());
+    let most_s = goals.back_s_max.unwrap_or(RECOVERY_WAIT.as_secs_f64());
     let late = findings.steps.iter().filter_map(|step| Some((step, step.back_s.filter(|back_s| *back_s > most_s)?)));
     broken.extend(late.map(|(step, back_s)| {
         format!("{}: all was as before {back_s:.1} s after the start; at most {most_s} s may pass", step.deed.as_str())

@@ -25,7 +25,7 @@ use crate::server::{listen, quic, tls};
 use crate::telemetry::metrics::SECONDS_LEFT;
 
 /// Interval between two looks at the files.
-const LOOK_EVERY: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_secs(10);
 /// Time before the end of a certificate from which on the log warns of it, once a day.
 const WARN_S: i64 = 14 * DAY_S;
 const DAY_S: i64 = 86_400;
@@ -141,7 +141,7 @@ pub async fn keep(config: NodeConfig, mut files: Files, shown: Shown, report: im
     let mut warning = ExpiryWarning::default();
     loop {
         report(warning.announce(&files));
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         match Files::read(&config) {
             Ok(new) if new == files => {}
             Ok(new) => match new.check(&files).and_then(|()| shown.renew(&new)) {

@@ -15,7 +15,7 @@ use nethical_protocol::ids::NodeId;
 use nethical_protocol::topology::MemberState;
 
 /// Interval between two looks at the node's state.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Waits until the cluster can be asked, and ends the node's drain. A node that leaves goes on
 /// leaving.
@@ -32,7 +32,7 @@ pub async fn until_up(service: Arc<dyn Service>, node: NodeId) {
             },
             None => {}
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 

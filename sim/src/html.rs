@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 const PAGE: &str = include_str!("html/timeline.html");
 const SCRIPT: &str = include_str!("html/timeline.js");
 /// Placeholders for the data and for the script.
-const PLACES: [&str; 2] = ["@@RUN@@", "@@SCRIPT@@"];
+const PLACEHOLDERS: [&str; 2] = ["@@RUN@@", "@@SCRIPT@@"];
 /// Maximum size of a page, in bytes.
 const PAGE_MAX: usize = 5_000_000;
 /// Messages are kept within this distance of a violation, in seconds.
@@ -53,8 +53,8 @@ struct Unit {
 
 /// Renders the page of a run.
 pub fn page(run: &Page<'_>) -> String {
-    let (head, tail) = PAGE.split_once(PLACES[0]).unwrap_or((PAGE, ""));
-    let (middle, tail) = tail.split_once(PLACES[1]).unwrap_or((tail, ""));
+    let (head, tail) = PAGE.split_once(PLACEHOLDERS[0]).unwrap_or((PAGE, ""));
+    let (middle, tail) = tail.split_once(PLACEHOLDERS[1]).unwrap_or((tail, ""));
     let listed = run.violations.iter().take(LISTED_MAX.0);
     let listed: Vec<String> = listed.map(|what| what.chars().take(LISTED_MAX.1).collect()).collect();
     let mut fields = json!({

@@ -42,7 +42,7 @@ const CLIENTS_MAX: Duration = Duration::from_secs(360);
 /// Time limit after the run for all groups to have leaders and for all replicas to become equal.
 const CONVERGENCE_MAX: Duration = Duration::from_secs(30);
 /// Interval between two checks of an awaited condition.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Minimum number of decisions a second. A run with fewer is void, because it shows too little.
 const DECIDED_PER_S_MIN: u64 = 3;
 /// Fault id of the restart of the whole fleet.
@@ -241,7 +241,7 @@ impl Run {
             if self.now() - begun > CONVERGENCE_MAX {
                 return false;
             }
-            self.workload.fleet.clock().sleep(LOOK_EVERY).await;
+            self.workload.fleet.clock().sleep(POLL_INTERVAL).await;
         }
         true
     }

@@ -14,7 +14,7 @@ use serde_json::Value;
 
 use nethical_client::{Client, Protocol};
 
-use crate::turn::Turn;
+use crate::turn::ClusterPermit;
 
 /// Time limit for a cluster to become ready on a busy machine.
 const READY_WAIT: Duration = Duration::from_secs(90);
@@ -76,7 +76,7 @@ pub struct Cluster {
     /// Further arguments of `nethical dev`.
     more: Vec<String>,
     /// `None` for the cluster that tests share. Dropped last.
-    _turn: Option<Turn>,
+    _turn: Option<ClusterPermit>,
 }
 
 impl Cluster {
@@ -88,7 +88,7 @@ impl Cluster {
     /// Like [`Cluster::start`], with further arguments. They may name the given port, which the
     /// cluster leaves free.
     pub fn start_with(more: impl FnOnce(u16) -> Vec<String>) -> anyhow::Result<Self> {
-        Self::start_in(Some(Turn::take()), more)
+        Self::start_in(Some(ClusterPermit::take()), more)
     }
 
     /// Starts a cluster without waiting for a turn.
@@ -96,7 +96,7 @@ impl Cluster {
         Self::start_in(None, |_| Vec::new())
     }
 
-    fn start_in(turn: Option<Turn>, more: impl FnOnce(u16) -> Vec<String>) -> anyhow::Result<Self> {
+    fn start_in(turn: Option<ClusterPermit>, more: impl FnOnce(u16) -> Vec<String>) -> anyhow::Result<Self> {
         let data = tempfile::tempdir()?;
         let base = free_base()?;
         let more = more(base + SPARE_PORT);

@@ -9,9 +9,9 @@ static FREE: Mutex<usize> = Mutex::new(CLUSTERS_MAX);
 static FREED: Condvar = Condvar::new();
 
 /// The permission to run a cluster, returned when it is dropped.
-pub struct Turn(());
+pub struct ClusterPermit(());
 
-impl Turn {
+impl ClusterPermit {
     /// Waits for a free permission.
     pub fn take() -> Self {
         let free = FREE.lock().unwrap_or_else(PoisonError::into_inner);
@@ -21,7 +21,7 @@ impl Turn {
     }
 }
 
-impl Drop for Turn {
+impl Drop for ClusterPermit {
     fn drop(&mut self) {
         *FREE.lock().unwrap_or_else(PoisonError::into_inner) += 1;
         FREED.notify_one();

@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 
 use anyhow::Context;
 
-/// Names of a node's addresses in its configuration, in the order of [`Place`].
+/// Names of a node's addresses in its configuration, in the order of [`NodeAddresses`].
 const NAMES: [&str; 3] = ["http", "quic", "peer"];
 
 /// Addresses of an initial node: of the HTTP listener, the QUIC listener, and the endpoint for
 /// other nodes.
-pub struct Place {
+pub struct NodeAddresses {
     /// `ip:port` on which it listens.
     pub listen: [String; 3],
     /// `host:port` by which others reach it.
@@ -18,7 +18,7 @@ pub struct Place {
 }
 
 /// Returns a node's configuration with the addresses of all nodes.
-pub fn settled(config: &str, own: u64, places: &BTreeMap<u64, Place>) -> anyhow::Result<String> {
+pub fn with_addresses(config: &str, own: u64, places: &BTreeMap<u64, NodeAddresses>) -> anyhow::Result<String> {
     let mut config: toml::Table = config.parse().context("a node's configuration")?;
     config.insert("listen".to_owned(), table(&places[&own].listen).into());
     let peers = config.get_mut("peers").and_then(toml::Value::as_array_mut).context("a list of members")?;
@@ -42,13 +42,13 @@ mod tests {
     fn a_node_listens_behind_the_address_by_which_the_others_know_it() {
         let place = |id: u64| {
             let at = |port: u64| format!("127.0.0.1:{}", port + id);
-            (id, Place { listen: [1_000, 2_000, 3_000].map(at), known_as: [1_000, 2_000, 4_000].map(at) })
+            (id, NodeAddresses { listen: [1_000, 2_000, 3_000].map(at), known_as: [1_000, 2_000, 4_000].map(at) })
         };
         let places = BTreeMap::from([place(1), place(2)]);
         let peer =
             |id| format!("[[peers]]\nid = {id}\nregion = \"eu-west-1\"\npeer = \"a:1\"\nhttp = \"\"\nquic = \"\"\n");
         let config = format!("[node]\nid = 2\n[listen]\nhttp = \"a:1\"\n{}{}", peer(1), peer(2));
-        let config: toml::Table = settled(&config, 2, &places).expect("sound").parse().expect("TOML");
+        let config: toml::Table = with_addresses(&config, 2, &places).expect("sound").parse().expect("TOML");
         let found = |path: [&str; 2]| config[path[0]][path[1]].as_str().map(str::to_owned);
         assert_eq!(found(["listen", "peer"]).as_deref(), Some("127.0.0.1:3002"));
         assert_eq!(found(["listen", "http"]).as_deref(), Some("127.0.0.1:1002"));

@@ -23,7 +23,7 @@ pub async fn kill(fleet: &mut Fleet, ids: &[u64], lasts: Duration) -> anyhow::Re
         fleet.process(*id)?.signal(Signal::KILL)?;
     }
     for id in ids {
-        died(fleet, *id).await?;
+        wait_for_exit(fleet, *id).await?;
     }
     tokio::time::sleep(lasts).await;
     let description = format!("{} ended by signal 9", named(ids));
@@ -31,7 +31,7 @@ pub async fn kill(fleet: &mut Fleet, ids: &[u64], lasts: Duration) -> anyhow::Re
 }
 
 /// Waits for the end of a process that was killed.
-pub async fn died(fleet: &mut Fleet, id: u64) -> anyhow::Result<()> {
+pub async fn wait_for_exit(fleet: &mut Fleet, id: u64) -> anyhow::Result<()> {
     let status = fleet.process(id)?.end(SIGNAL_WAIT).await.context("the process still runs")?;
     // A node that had crashed before stays down, so that the last check finds it.
     ensure!(status.signal() == Some(Signal::KILL.as_raw()), "node {id} had ended by itself: {status}");
@@ -43,12 +43,12 @@ async fn start(fleet: &mut Fleet, ids: &[u64], description: String) -> anyhow::R
     for id in ids {
         fleet.start(*id)?;
     }
-    Ok(back(fleet, ids, description).await)
+    Ok(wait_for_restart(fleet, ids, description).await)
 }
 
 /// Waits until nodes that were started just now are ready. Adds this to what was seen.
-pub async fn back(fleet: &mut Fleet, ids: &[u64], description: String) -> Effect {
-    match fleet.back(ids).await {
+pub async fn wait_for_restart(fleet: &mut Fleet, ids: &[u64], description: String) -> Effect {
+    match fleet.wait_for_restart(ids).await {
         Ok(back_s) => {
             Effect { told: format!("{description}, ready {back_s:.1} s after the start"), back_s: Some(back_s) }
         }

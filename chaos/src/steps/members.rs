@@ -7,8 +7,8 @@ use anyhow::{Context, bail, ensure};
 use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::fleet::{ASK_WAIT, Fleet};
-use crate::steps::strike::Strike;
+use crate::fleet::{COMMAND_WAIT, Fleet};
+use crate::steps::strike::TimedKill;
 use crate::steps::{Effect, faults};
 
 /// Time limit for a join or leave to move all replicas.
@@ -18,37 +18,41 @@ const DRAIN_WAIT: Duration = Duration::from_secs(60);
 /// Time limit for a node to end after it has left, or was asked to.
 const END_WAIT: Duration = Duration::from_secs(30);
 /// Interval between two looks at the cluster.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The same while a kill waits for a step of a move. Steps are short.
-const AIM_EVERY: Duration = Duration::from_millis(20);
+const FAST_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Exit code of a node that has left.
 const LEFT: i32 = 3;
 
 /// Lets a new node join, and waits until it has its share of the groups.
-pub async fn join(fleet: &mut Fleet, strike: Option<Strike>) -> anyhow::Result<Effect> {
+pub async fn join(fleet: &mut Fleet, strike: Option<TimedKill>) -> anyhow::Result<Effect> {
     let (begun, id) = (Instant::now(), fleet.join(None).await?);
     let replicas = |found: &Value| member(found, id)["replicas"].as_u64().unwrap_or(0);
     let is_done = |found: &Value| member(found, id)["state"] == "up" && replicas(found) > 0 && is_settled(found);
     let (found, strike) = follow(fleet, id, strike, is_done).await?;
     let (replicas, took_s) = (replicas(&found), begun.elapsed().as_secs());
-    struck(strike, format!("node {id} joined and has {replicas} replicas after {took_s} s"))
+    with_kill(strike, format!("node {id} joined and has {replicas} replicas after {took_s} s"))
 }
 
 /// Looks at the cluster until a change of its members is complete. Returns the last look.
 async fn follow(
     fleet: &mut Fleet,
     id: u64,
-    mut strike: Option<Strike>,
+    mut strike: Option<TimedKill>,
     is_done: impl Fn(&Value) -> bool,
-) -> anyhow::Result<(Value, Option<Strike>)> {
+) -> anyhow::Result<(Value, Option<TimedKill>)> {
     let begun = Instant::now();
     loop {
         let asked = fleet.other_than(Some(id))?;
-        let found = fleet.ask(asked, &["node", "list"], ASK_WAIT).await.map(|answer| answer.value).unwrap_or_default();
+        let found = fleet
+            .run_command(asked, &["node", "list"], COMMAND_WAIT)
+            .await
+            .map(|answer| answer.value)
+            .unwrap_or_default();
         if let Some(strike) = &mut strike {
-            strike.look(fleet, asked, &found).await?;
+            strike.poll(fleet, asked, &found).await?;
         }
-        if is_done(&found) && !strike.as_ref().is_some_and(Strike::is_open) {
+        if is_done(&found) && !strike.as_ref().is_some_and(TimedKill::is_open) {
             return Ok((found, strike));
         }
         ensure!(
@@ -56,15 +60,15 @@ async fn follow(
             "node {id}: partitions are still on their way after {} s",
             MOVE_WAIT.as_secs()
         );
-        let is_aiming = strike.as_ref().is_some_and(Strike::is_aiming);
-        tokio::time::sleep(if is_aiming { AIM_EVERY } else { LOOK_EVERY }).await;
+        let is_aiming = strike.as_ref().is_some_and(TimedKill::is_aiming);
+        tokio::time::sleep(if is_aiming { FAST_POLL_INTERVAL } else { POLL_INTERVAL }).await;
     }
 }
 
 /// Returns the effect with what was seen of a node that was killed meanwhile.
-fn struck(strike: Option<Strike>, description: String) -> anyhow::Result<Effect> {
+fn with_kill(strike: Option<TimedKill>, description: String) -> anyhow::Result<Effect> {
     let Some(strike) = strike else { return Ok(Effect::of(description)) };
-    let (seen, back_s) = strike.over().context("the move ended before a node was killed")?;
+    let (seen, back_s) = strike.outcome().context("the move ended before a node was killed")?;
     Ok(Effect { told: format!("{description}; {seen}"), back_s: Some(back_s) })
 }
 
@@ -80,12 +84,12 @@ pub fn is_settled(found: &Value) -> bool {
 }
 
 /// Lets a node leave for ever.
-pub async fn leave(fleet: &mut Fleet, id: u64, strike: Option<Strike>) -> anyhow::Result<Effect> {
+pub async fn leave(fleet: &mut Fleet, id: u64, strike: Option<TimedKill>) -> anyhow::Result<Effect> {
     remove(fleet, id, &["node", "leave", &id.to_string()], strike).await
 }
 
 /// Lets a new node join in the region of an old one, and take its replicas.
-pub async fn replace(fleet: &mut Fleet, id: u64, strike: Option<Strike>) -> anyhow::Result<Effect> {
+pub async fn replace(fleet: &mut Fleet, id: u64, strike: Option<TimedKill>) -> anyhow::Result<Effect> {
     let new = fleet.join(Some(id)).await?;
     follow(fleet, new, None, |found| member(found, new)["state"] == "up").await?;
     let effect = remove(fleet, id, &["node", "replace", &id.to_string(), "--with", &new.to_string()], strike).await?;
@@ -93,25 +97,26 @@ pub async fn replace(fleet: &mut Fleet, id: u64, strike: Option<Strike>) -> anyh
 }
 
 /// Gives an order that ends a node's membership, and waits for the end of its process.
-async fn remove(fleet: &mut Fleet, id: u64, order: &[&str], strike: Option<Strike>) -> anyhow::Result<Effect> {
+async fn remove(fleet: &mut Fleet, id: u64, order: &[&str], strike: Option<TimedKill>) -> anyhow::Result<Effect> {
     let (begun, asked) = (Instant::now(), fleet.other_than(Some(id))?);
-    fleet.ask(asked, order, ASK_WAIT).await?.good()?;
+    fleet.run_command(asked, order, COMMAND_WAIT).await?.into_json()?;
     let (_, strike) = follow(fleet, id, strike, |found| member(found, id)["state"] == "left").await?;
     let end = fleet.process(id)?.end(END_WAIT).await;
     let code = end.and_then(|status| status.code());
     ensure!(code == Some(LEFT), "node {id} has left, and its process ended with {code:?} instead of {LEFT}");
     fleet.remove(id);
-    struck(strike, format!("node {id} left after {} s, and its process ended", begun.elapsed().as_secs()))
+    with_kill(strike, format!("node {id} left after {} s, and its process ended", begun.elapsed().as_secs()))
 }
 
 /// Drains a node, restarts it and undrains it, as in an upgrade.
 pub async fn restart(fleet: &mut Fleet, id: u64) -> anyhow::Result<Effect> {
     let (begun, asked, node) = (Instant::now(), fleet.other_than(Some(id))?, id.to_string());
     loop {
-        let drained = fleet.ask(asked, &["node", "drain", &node, "--wait=1m"], ASK_WAIT + DRAIN_WAIT).await?;
+        let drained =
+            fleet.run_command(asked, &["node", "drain", &node, "--wait=1m"], COMMAND_WAIT + DRAIN_WAIT).await?;
         match drained.code {
             0 => break,
-            3 if begun.elapsed() < DRAIN_WAIT => tokio::time::sleep(LOOK_EVERY).await,
+            3 if begun.elapsed() < DRAIN_WAIT => tokio::time::sleep(POLL_INTERVAL).await,
             _ => bail!("node {id} cannot be drained: {}", drained.why),
         }
     }
@@ -121,7 +126,7 @@ pub async fn restart(fleet: &mut Fleet, id: u64) -> anyhow::Result<Effect> {
     // A node that has crashed stays down, so that the last check finds it.
     ensure!(end.is_some_and(|status| status.success()), "node {id} did not stop in order: {end:?}");
     fleet.start(id)?;
-    let effect = faults::back(fleet, &[id], format!("node {id} was drained and stopped")).await;
-    fleet.ask(asked, &["node", "undrain", &node], ASK_WAIT).await?.good().context("undraining")?;
+    let effect = faults::wait_for_restart(fleet, &[id], format!("node {id} was drained and stopped")).await;
+    fleet.run_command(asked, &["node", "undrain", &node], COMMAND_WAIT).await?.into_json().context("undraining")?;
     Ok(effect)
 }

@@ -8,7 +8,7 @@ use rustix::process::Signal;
 use serde_json::{Value, json};
 
 use super::{faults, leader};
-use crate::fleet::{ASK_WAIT, Fleet};
+use crate::fleet::{COMMAND_WAIT, Fleet};
 use crate::plan::{Part, Stage};
 
 /// Latest moment after the first move was seen. One move takes about as long, so each of its steps
@@ -18,7 +18,7 @@ const LATEST: Duration = Duration::from_secs(3);
 const CONTROL: u64 = 1;
 
 /// A node that is to be killed, or was.
-pub struct Strike {
+pub struct TimedKill {
     part: Part,
     during: Option<Stage>,
     /// Leaders and voters at the first look, and at the last one.
@@ -36,7 +36,7 @@ enum State {
     Back(u64, Instant),
 }
 
-impl Strike {
+impl TimedKill {
     /// Creates a strike at the node with this part, which is down for some time. It comes as soon
     /// as a move is seen in the step `during`, or else at a random moment.
     pub fn new(part: Part, during: Option<Stage>, lasts: Duration) -> Self {
@@ -44,7 +44,7 @@ impl Strike {
     }
 
     /// Does what is due. `found` is the present answer of `node list`.
-    pub async fn look(&mut self, fleet: &mut Fleet, asked: u64, found: &Value) -> anyhow::Result<()> {
+    pub async fn poll(&mut self, fleet: &mut Fleet, asked: u64, found: &Value) -> anyhow::Result<()> {
         let begun = found["moves"].as_array().into_iter().flatten().filter(|one| one["step"] != "planned");
         let fitting = begun.filter(|one| self.during.is_none_or(|during| one["step"] == json!(during)));
         let (now, moves) = (Instant::now(), fitting.collect::<Vec<_>>());
@@ -57,7 +57,7 @@ impl Strike {
                 let found = moves.iter().find_map(|one| victim(self.part, one, status?));
                 let Some(id) = found else { return self.survey(fleet, asked).await };
                 fleet.process(id)?.signal(Signal::KILL)?;
-                faults::died(fleet, id).await?;
+                faults::wait_for_exit(fleet, id).await?;
                 self.state = State::Down(id, now + self.lasts);
             }
             State::Waits(_) => self.survey(fleet, asked).await?,
@@ -71,7 +71,7 @@ impl Strike {
     }
 
     async fn survey(&mut self, fleet: &Fleet, asked: u64) -> anyhow::Result<()> {
-        let status = fleet.ask(asked, &["status"], ASK_WAIT).await?.value;
+        let status = fleet.run_command(asked, &["status"], COMMAND_WAIT).await?.value;
         let first = self.statuses.take().map_or_else(|| status.clone(), |(first, _)| first);
         self.statuses = Some((first, status));
         Ok(())
@@ -88,7 +88,7 @@ impl Strike {
     }
 
     /// Returns what was seen, and the seconds since the node was started again, if it was.
-    pub fn over(&self) -> Option<(String, f64)> {
+    pub fn outcome(&self) -> Option<(String, f64)> {
         let State::Back(id, at) = self.state else { return None };
         let back_s = at.elapsed().as_secs_f64();
         Some((format!("node {id} was killed meanwhile, and all was done {back_s:.1} s after its return"), back_s))

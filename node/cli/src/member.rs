@@ -33,7 +33,7 @@ mod watch;
 use servers::ServerPool;
 
 /// Interval between two looks at a change.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Time in which an order is sent again while the cluster elects a leader.
 const ELECTION_WAIT: Duration = Duration::from_secs(10);
 
@@ -263,7 +263,7 @@ pub async fn send<O: Operation>(admin: &Admin, operation: O) -> anyhow::Result<O
     loop {
         match admin.prepare(&operation).raw().await? {
             (200..300, text) => return Ok(serde_json::from_str(&text)?),
-            (503, _) if Instant::now() < end => tokio::time::sleep(LOOK_EVERY).await,
+            (503, _) if Instant::now() < end => tokio::time::sleep(POLL_INTERVAL).await,
             (status, text) => return Err(refused(status, &text)),
         }
     }

@@ -37,7 +37,7 @@ pub struct DevCommandArgs {
 }
 
 /// Interval between two looks at the nodes' processes.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Serialize)]
 struct Report<'c> {
@@ -83,7 +83,7 @@ async fn attend(cluster: &mut DevCluster, format: Format) -> anyhow::Result<()> 
     loop {
         tokio::select! {
             caller = desk.next() => desk::serve(caller, cluster).await,
-            () = tokio::time::sleep(LOOK_EVERY) => {}
+            () = tokio::time::sleep(POLL_INTERVAL) => {}
         }
         for (id, end) in cluster.ended() {
             let log = cluster.place(id)?.log();

@@ -188,12 +188,12 @@ impl MemoryDisk {
 
     /// Waits for the duration of a sync. A stalled sync checks every 25 ms whether it may end.
     async fn wait_for_sync(&self) {
-        const LOOK_EVERY: Duration = Duration::from_millis(25);
+        const POLL_INTERVAL: Duration = Duration::from_millis(25);
         self.wait(|latency| latency.sync.clone()).await;
         loop {
             let (delay, clock) = {
                 let mut inner = self.inner.lock();
-                let delay = if inner.stalled { LOOK_EVERY } else { inner.sync_delay };
+                let delay = if inner.stalled { POLL_INTERVAL } else { inner.sync_delay };
                 (delay, inner.timing.as_mut().map(|(clock, _, _)| clock.clone()))
             };
             let Some(clock) = clock.filter(|_| !delay.is_zero()) else { return };

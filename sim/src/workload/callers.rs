@@ -27,7 +27,7 @@ use crate::world::Fleet;
 
 /// Interval between two looks at all nodes. Shorter than most ways between two nodes, because a
 /// node that returns may lack some changes only until the next answer.
-const LOOK_EVERY: Duration = Duration::from_millis(25);
+const POLL_INTERVAL: Duration = Duration::from_millis(25);
 
 /// Keys by id, each with its acknowledged state. Clones share them.
 #[derive(Clone, Default)]
@@ -44,7 +44,7 @@ impl Callers {
     /// Asks every running node about every key, until it is stopped from outside.
     pub async fn watch(self, fleet: Fleet) {
         loop {
-            fleet.clock().sleep(LOOK_EVERY).await;
+            fleet.clock().sleep(POLL_INTERVAL).await;
             let keys = self.0.lock().clone();
             for (id, (proof, known)) in keys {
                 let wrong = fleet.running_nodes().into_iter().find_map(|(node, running)| {

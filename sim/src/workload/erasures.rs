@@ -24,7 +24,7 @@ use crate::trace::Field;
 use crate::world::RunningNode;
 
 /// Interval between two looks at an erasure.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Longest time until an erasure is complete. No fault of a plan lasts as long.
 const ERASED_MAX: Duration = Duration::from_secs(300);
 /// Number of decisions that are read again on every node after the erasure.
@@ -52,7 +52,7 @@ impl Workload {
                 let what = format!("{agent} is not erased after {} s: {why}", ERASED_MAX.as_secs());
                 return self.fleet.watch().violated("erasure", what);
             }
-            self.fleet.clock().sleep(LOOK_EVERY).await;
+            self.fleet.clock().sleep(POLL_INTERVAL).await;
         }
         // Without new records since the previous erasure, there was no key to destroy.
         let groups: BTreeSet<GroupId> = fresh.iter().map(|id| id.log.group).collect();

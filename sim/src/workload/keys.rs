@@ -25,7 +25,7 @@ use crate::trace::Field;
 use crate::world::{CLUSTER, RunningNode};
 
 /// Interval between two looks at the published checkpoints.
-const LOOK_EVERY: Duration = Duration::from_millis(700);
+const POLL_INTERVAL: Duration = Duration::from_millis(700);
 /// Maximum number of looks, and the number after a complete rotation.
 const POLLS_MAX: usize = 60;
 const POLLS_AFTER_ROTATION: usize = 12;
@@ -83,7 +83,7 @@ impl Workload {
         self.fleet.event(None, "keys", &[("what", Field::Text(&words))]);
         let mut behind = 0;
         for at in 0..POLLS_MAX {
-            self.fleet.clock().sleep(LOOK_EVERY).await;
+            self.fleet.clock().sleep(POLL_INTERVAL).await;
             self.check_signatures(&mut seen, at).await;
             behind = if self.is_rotated() { behind + 1 } else { 0 };
             if behind >= POLLS_AFTER_ROTATION {

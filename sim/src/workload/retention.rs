@@ -17,7 +17,7 @@ use crate::plan::tenants::SPREAD;
 use crate::trace::Field;
 
 /// Interval between two looks at expired bodies.
-const LOOK_EVERY: Duration = Duration::from_millis(1_500);
+const POLL_INTERVAL: Duration = Duration::from_millis(1_500);
 /// Number of looks after each change.
 const POLLS: usize = 12;
 /// Number of entries in one look.
@@ -43,7 +43,7 @@ impl Workload {
         self.fleet.event(None, "keep", &[("what", Field::Text(&words))]);
         for _ in 0..POLLS {
             self.check_expired(rng).await;
-            self.fleet.clock().sleep(LOOK_EVERY).await;
+            self.fleet.clock().sleep(POLL_INTERVAL).await;
         }
     }
 

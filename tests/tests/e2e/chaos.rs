@@ -9,12 +9,12 @@ use nethical_chaos::plans;
 use nethical_chaos::run::{Options, run};
 use nethical_chaos::verdict::Verdict;
 use nethical_tests::cluster::{Cluster, binary, nethical, pause};
-use nethical_tests::turn::Turn;
+use nethical_tests::turn::ClusterPermit;
 
 #[tokio::test]
 #[ignore = "slow: runs a chaos plan"]
 async fn slow_a_leader_is_killed_under_load_and_no_decision_is_lost() {
-    let _turn = Turn::take();
+    let _turn = ClusterPermit::take();
     let mut plan = plans::find("kill-leaders").expect("a built-in plan");
     // Tests share a busy machine, and are about what is lost, not about speed.
     plan.load.rps = 50;

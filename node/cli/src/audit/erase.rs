@@ -15,7 +15,7 @@ use crate::output::{self, Exit, Format, stop};
 use crate::when;
 
 /// Interval between two looks at an erasure.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Args)]
 #[command(group(clap::ArgGroup::new("subject").args(["agent", "person"]).required(true)))]
@@ -64,7 +64,7 @@ pub async fn follow(client: &Admin, mut view: ErasureView, wait_s: u64, format: 
     let until = Instant::now() + Duration::from_secs(wait_s);
     while view.state != "erased" && Instant::now() < until {
         spinner.set_message(progress(&view));
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         view = client.call(GetErasure { id: view.id }).await?;
     }
     spinner.finish_and_clear();

@@ -20,7 +20,7 @@ use crate::when;
 pub mod files;
 
 /// Interval between two looks at a pass.
-const LOOK_EVERY: Duration = Duration::from_millis(300);
+const POLL_INTERVAL: Duration = Duration::from_millis(300);
 /// The text below `nethical audit fsck --help`.
 pub const EXAMPLES: &str = "Asks all nodes to read their closed segments and cold files now, and waits for the end. Nodes \
     also do this by themselves every six hours. They repair damage from other replicas.\n\n\
@@ -71,7 +71,7 @@ async fn passed(admin: &Admin, wait: Duration) -> anyhow::Result<FsckList> {
     let wanted: BTreeMap<u64, u64> = asked.nodes.iter().map(|node| (node.node, node.wanted)).collect();
     let segments = asked.nodes.iter().map(|node| node.segments).sum();
     let bar = output::bar(segments, "reading segments");
-    for _ in 0..wait.as_millis() / LOOK_EVERY.as_millis() {
+    for _ in 0..wait.as_millis() / POLL_INTERVAL.as_millis() {
         let found = admin.call(GetFsck {}).await?;
         let has_ended = |node: &FsckNode| wanted.get(&node.node).is_none_or(|pass| node.done >= *pass);
         // A node that restarted has forgotten the request. Its answer holds its present results.
@@ -83,7 +83,7 @@ async fn passed(admin: &Admin, wait: Duration) -> anyhow::Result<FsckList> {
         bar.set_position(
             found.nodes.iter().filter(|node| node.begun > node.done || has_ended(node)).map(|n| n.read).sum(),
         );
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     bar.finish_and_clear();
     Err(stop(Exit::Unknown, "the pass has not ended yet; `nethical audit fsck --status` says how far it is"))

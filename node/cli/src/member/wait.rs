@@ -33,7 +33,7 @@ pub async fn until<O: Operation + Clone>(
             output::remark(&format!("waiting: {why}"));
             description = why;
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 

@@ -18,7 +18,7 @@ use crate::dev::child::readiness;
 use crate::dev::desk::{Done, Order, ask};
 
 /// Interval between two looks at a node.
-const LOOK_EVERY: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Grow or shrink a running cluster.
 #[derive(Debug, Subcommand)]
@@ -88,7 +88,7 @@ async fn until_ready(done: &Done, wait: Duration) -> anyhow::Result<()> {
             return Err(stop(Exit::Unhealthy, message));
         }
         spinner.set_message(format!("waiting for node {}: {why}", done.place.id));
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     spinner.finish_and_clear();
     Ok(())

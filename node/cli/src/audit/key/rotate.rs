@@ -14,7 +14,7 @@ use crate::when;
 /// Time limit for the answer: a node stores its new key before it asks the control group.
 const ASK_TIMEOUT: Duration = Duration::from_secs(12);
 /// Interval between two looks at the keys.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The text below `nethical audit key rotate --help`.
 pub const EXAMPLES: &str = "Without --node, rotates the cluster's key. Every node gets a new key. Both keys then sign each \
@@ -61,7 +61,7 @@ pub async fn run(args: RotateArgs, format: Format) -> anyhow::Result<()> {
     let until = Instant::now() + Duration::from_secs(args.wait);
     while let Some(open) = open(&keys, args.now).filter(|_| Instant::now() < until) {
         spinner.set_message(super::pending(open).unwrap_or_default());
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         keys = client.call(GetVerifierKeys {}).await?;
     }
     spinner.finish_and_clear();
