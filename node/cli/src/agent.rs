@@ -129,7 +129,7 @@ async fn list(endpoint: &EndpointArgs, query: AgentQuery, format: Format) -> any
     let found = endpoint.call(ListAgents { query }).await?;
     let header = ["TENANT", "AGENT", "STATE", "RISK", "ACTIONS", "DENIED", "LAST"];
     format.list(&found, &header, found.agents.iter().map(row), "no agents")?;
-    output::remark_cursor(found.cursor.as_ref().map(|cursor| format!("'{cursor}'")).as_deref(), format);
+    output::print_next_page_hint(found.cursor.as_ref().map(|cursor| format!("'{cursor}'")).as_deref(), format);
     output::require_answers("partitions", &found.awaiting, "their agents are missing")
 }
 
@@ -161,7 +161,7 @@ async fn show(args: AgentArgs, format: Format) -> anyhow::Result<()> {
 fn report(view: &HoldView, what: &str, format: Format) -> anyhow::Result<()> {
     let record = view.decision_id.map_or(String::new(), |id| format!(", recorded as {id}"));
     format.line(view, &format!("{what}: {}{record}", state_of(&view.ack)))?;
-    tell_remark(view);
+    print_remark(view);
     require_acknowledged(&view.ack)
 }
 
@@ -171,7 +171,7 @@ pub fn state_of(ack: &ControlAck) -> &'static str {
 }
 
 /// Prints the node's remark on a hold that was placed, if it has one.
-pub fn tell_remark(view: &HoldView) {
+pub fn print_remark(view: &HoldView) {
     if let Some(remark) = &view.remark {
         output::remark(&format!("it was placed, and may stop nobody: {remark}"));
     }

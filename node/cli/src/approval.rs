@@ -107,7 +107,7 @@ async fn list(args: ListArgs, format: Format) -> anyhow::Result<()> {
     let found = endpoint.call(ListApprovals { query }).await?;
     let header = ["ID", "STATE", "TENANT", "AGENT", "ACTION", "EXPIRES", "WHY"];
     format.list(&found, &header, found.approvals.iter().map(row), "nothing waits")?;
-    output::remark_cursor(found.cursor.as_deref(), format);
+    output::print_next_page_hint(found.cursor.as_deref(), format);
     output::require_answers("partitions", &found.awaiting, "what waits there is missing")
 }
 
@@ -134,7 +134,7 @@ fn row(view: &ApprovalView) -> [String; 7] {
     ]
 }
 
-fn reach_in_words(reach: &Reach) -> String {
+fn describe_reach(reach: &Reach) -> String {
     let what = match (reach.for_session, reach.any.as_slice()) {
         (true, _) => "calls of this tool in this session".to_owned(),
         (false, []) => "calls like this one".to_owned(),
@@ -160,7 +160,7 @@ fn show(view: &ApprovalView, format: Format) -> anyhow::Result<()> {
         }
     }
     if let Some(reach) = &view.reach {
-        table.add_row(row!["covers", reach_in_words(reach)]);
+        table.add_row(row!["covers", describe_reach(reach)]);
     }
     for (name, id) in [("decided in", view.decided_in), ("ended in", view.ended_in)] {
         if let Some(id) = id {
@@ -186,7 +186,7 @@ fn report(view: &ApprovalView, past: &str, format: Format) -> anyhow::Result<()>
     let by = view.approver.as_deref().map_or(String::new(), |name| format!(" by {name}"));
     output::print_line(&format!("{}: {past}{before}{by}{record}", view.id))?;
     if let Some(reach) = &view.reach {
-        output::remark(&format!("it covers {}", reach_in_words(reach)));
+        output::remark(&format!("it covers {}", describe_reach(reach)));
     }
     if view.void {
         output::remark("the policy has changed since it was opened: the action will not be let through");

@@ -6,7 +6,7 @@ use clap::{Args, Subcommand};
 use nethical_protocol::api::{HeldView, HoldQuery, HoldView, LiftHold, ListHolds, PlaceHold};
 use nethical_protocol::control::{HoldScope, HoldSpec};
 
-use super::agent::{HoldArgs, require_lifted, state_of, tell_remark};
+use super::agent::{HoldArgs, print_remark, require_lifted, state_of};
 use crate::connect::endpoint::{EndpointArgs, PageArgs};
 use crate::output::{self, Exit, Format, require_acknowledged, stop};
 use crate::when::time;
@@ -91,7 +91,7 @@ pub async fn run(command: HoldCommand, format: Format) -> anyhow::Result<()> {
             };
             let view = endpoint.call(PlaceHold { body }).await?;
             print(&view, "placed", format)?;
-            tell_remark(&view);
+            print_remark(&view);
             require_acknowledged(&view.ack)
         }
         HoldCommand::Lift { scope, approver, endpoint } => {
@@ -110,7 +110,7 @@ async fn list(args: PageArgs, format: Format) -> anyhow::Result<()> {
     let found = args.endpoint.call(ListHolds { query }).await?;
     let header = ["HELD", "EFFECT", "SINCE", "UNTIL", "BY", "WHY", "ENFORCED"];
     format.list(&found, &header, found.holds.iter().map(row), "nothing is held")?;
-    output::remark_cursor(found.cursor.as_deref(), format);
+    output::print_next_page_hint(found.cursor.as_deref(), format);
     output::require_answers("partitions", &found.awaiting, "the agents that they hold are missing")
 }
 

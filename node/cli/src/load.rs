@@ -119,7 +119,7 @@ pub struct Plan {
 
 /// The files that record every action.
 #[derive(Debug, Default)]
-pub struct Notes {
+pub struct LoadFiles {
     /// The client's journal.
     pub journal: Option<Journal>,
     /// The CSV rows.
@@ -144,7 +144,7 @@ pub struct LoadReport {
 
 /// The results of a plan.
 #[derive(Debug)]
-pub struct Driven {
+pub struct LoadResult {
     /// Counts of answers, and their latency.
     pub summary: Summary,
     /// Time from the end of the warm-up to the last answer.
@@ -166,14 +166,14 @@ pub struct ScheduleDelays {
 struct Run {
     decider: Arc<dyn Decider>,
     plan: Plan,
-    notes: Arc<Notes>,
+    notes: Arc<LoadFiles>,
     /// Shared by all requests, because a histogram takes 200 KiB.
     tally: Mutex<Tally>,
 }
 
 /// Sends the plan and counts the answers. Ends after warm-up and measurement, once no request is in
 /// flight.
-pub async fn drive(decider: Arc<dyn Decider>, plan: Plan, notes: Arc<Notes>) -> anyhow::Result<Driven> {
+pub async fn drive(decider: Arc<dyn Decider>, plan: Plan, notes: Arc<LoadFiles>) -> anyhow::Result<LoadResult> {
     let bar = output::bar((plan.warmup + plan.duration).as_secs(), "load (seconds)");
     let permits = Arc::new(Semaphore::new(plan.in_flight));
     let started = Instant::now();
@@ -214,7 +214,7 @@ pub async fn drive(decider: Arc<dyn Decider>, plan: Plan, notes: Arc<Notes>) -> 
     bar.finish_and_clear();
     let elapsed = counted_from.elapsed().max(run.plan.duration);
     let summary = std::mem::take(&mut *run.tally.lock()).finish();
-    Ok(Driven { summary, elapsed, schedule: kept })
+    Ok(LoadResult { summary, elapsed, schedule: kept })
 }
 
 /// Reports each request's time once it has come. A thread of its own sleeps in between, because
@@ -251,7 +251,7 @@ impl Run {
         let answers = decider.decide(actions).await;
         let latency = intended.elapsed();
         if let Some(journal) = &notes.journal {
-            journal.came_back(&answers)?;
+            journal.record_answers(&answers)?;
         }
         if is_counted {
             let mut tally = tally.lock();
@@ -283,8 +283,8 @@ fn missed(latency: &Latency, target_rps: f64, achieved_rps: f64, error_rate: f64
     missed
 }
 
-fn report(driven: Driven, target_rps: f64) -> LoadReport {
-    let Driven { summary, elapsed, schedule } = driven;
+fn report(driven: LoadResult, target_rps: f64) -> LoadReport {
+    let LoadResult { summary, elapsed, schedule } = driven;
     let achieved_rps = summary.submitted as f64 / elapsed.as_secs_f64();
     let error_rate = summary.failed as f64 / (summary.submitted.max(1)) as f64;
     let mut missed = missed(&summary.latency_ms, target_rps, achieved_rps, error_rate);
@@ -306,7 +306,7 @@ fn report(driven: Driven, target_rps: f64) -> LoadReport {
 
 /// Runs the command.
 pub async fn run(args: LoadArgs, format: Format) -> anyhow::Result<()> {
-    let notes = Notes {
+    let notes = LoadFiles {
         journal: args.journal.as_deref().map(Journal::create).transpose()?,
         rows: args.output.as_deref().map(Rows::create).transpose()?,
     };
@@ -331,7 +331,7 @@ pub async fn run(args: LoadArgs, format: Format) -> anyhow::Result<()> {
     }
     let report = report(driven, args.rps);
     format.print(&report, || print(&report))?;
-    if let Some(hint) = held_back(&report, in_flight) {
+    if let Some(hint) = bottleneck_advice(&report, in_flight) {
         output::remark(&hint);
     }
     ensure!(report.pass, "FAIL: {}", report.missed.join("; "));
@@ -360,7 +360,7 @@ fn allow_connections() -> anyhow::Result<()> {
 }
 
 /// Returns advice if the load generator, and not the cluster, was the bottleneck.
-fn held_back(report: &LoadReport, in_flight: u64) -> Option<String> {
+fn bottleneck_advice(report: &LoadReport, in_flight: u64) -> Option<String> {
     let ScheduleDelays { waited_for_place, sent_late } = report.schedule;
     let is_much = |requests: u64| requests * 100 > report.summary.submitted;
     if is_much(waited_for_place) {

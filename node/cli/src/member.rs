@@ -20,7 +20,7 @@ use nethical_protocol::topology::MemberState;
 
 use crate::connect::endpoint::EndpointArgs;
 use crate::connect::http::{Admin, refusal};
-use crate::output::{self, Exit, Format, Stop, numbers, stop};
+use crate::output::{self, Exit, ExitError, Format, numbers, stop};
 use crate::when;
 
 pub mod partition;
@@ -210,7 +210,7 @@ async fn order<O: Operation<Response = MemberList>>(
     if format == Format::Json {
         return output::print_json(&found);
     }
-    output::print_line(&told(&found, node, verb, args.dry_run, wait.is_some()))?;
+    output::print_line(&describe_change(&found, node, verb, args.dry_run, wait.is_some()))?;
     if args.dry_run && !found.moves.is_empty() { print_moves(&found.moves) } else { Ok(()) }
 }
 
@@ -223,7 +223,7 @@ fn emptied_region(found: &MemberList, node: NodeId) -> Option<&str> {
 }
 
 /// Returns the sentence about an order that was accepted.
-fn told(found: &MemberList, node: NodeId, verb: &str, dry_run: bool, waited: bool) -> String {
+fn describe_change(found: &MemberList, node: NodeId, verb: &str, dry_run: bool, waited: bool) -> String {
     let state = found.members.iter().find(|view| view.member.node == node).map(|view| view.member.state);
     match (dry_run, state) {
         (true, _) if found.moves.is_empty() => format!("node {node}: {verb} would be accepted; nothing has changed"),
@@ -246,7 +246,7 @@ pub async fn until_left(admin: Admin, node: NodeId, wait: Duration) -> anyhow::R
     let found = admin.call(ListMembers {}).await?;
     let servers = ServerPool::new(admin, &found);
     let found = wait::until_left(servers, node, found.epoch, Instant::now() + wait).await?;
-    Ok(told(&found, node, "leave", false, true))
+    Ok(describe_change(&found, node, "leave", false, true))
 }
 
 /// Sends an order or an invitation. Sends it again after a 503, which says that nothing happened:
@@ -281,7 +281,7 @@ fn refused(status: u16, text: &str) -> anyhow::Error {
     match (problem["code"].as_str(), problem["detail"].as_str()) {
         (Some(code), Some(detail)) if code == Code::InvalidControl.as_str() => {
             let (message, code) = (detail.to_owned(), Some(code.to_owned()));
-            Stop { exit: Exit::Refused, message, code, retry_after_ms: None }.into()
+            ExitError { exit: Exit::Refused, message, code, retry_after_ms: None }.into()
         }
         _ => refusal(status, text),
     }

@@ -94,7 +94,7 @@ impl Exit {
 /// An error with an exit code. Other errors exit with 1.
 #[derive(Debug, thiserror::Error)]
 #[error("{message}")]
-pub struct Stop {
+pub struct ExitError {
     /// The exit code.
     pub exit: Exit,
     /// Description of the failure, and advice.
@@ -118,7 +118,7 @@ struct Failure<'a> {
 
 /// Returns an error that ends the command with the given exit code.
 pub fn stop(exit: Exit, message: impl Into<String>) -> anyhow::Error {
-    Stop { exit, message: message.into(), code: None, retry_after_ms: None }.into()
+    ExitError { exit, message: message.into(), code: None, retry_after_ms: None }.into()
 }
 
 /// Returns the error for a file that cannot be read, with its cause and advice.
@@ -136,7 +136,7 @@ pub fn unreadable(path: &Path, error: &io::Error) -> anyhow::Error {
 /// Formats a failure for standard error: a sentence, or one JSON document.
 pub fn failure(error: &anyhow::Error, format: Format) -> String {
     let message = format!("{error:#}");
-    let stop = error.chain().find_map(|cause| cause.downcast_ref::<Stop>());
+    let stop = error.chain().find_map(|cause| cause.downcast_ref::<ExitError>());
     let (code, retry_after_ms) =
         (stop.and_then(|stop| stop.code.as_deref()), stop.and_then(|stop| stop.retry_after_ms));
     let json =
@@ -149,7 +149,7 @@ pub fn failure(error: &anyhow::Error, format: Format) -> String {
 
 /// Returns the exit code of an error, which may be anywhere in its chain.
 pub fn exit_code(error: &anyhow::Error) -> u8 {
-    error.chain().find_map(|cause| cause.downcast_ref::<Stop>()).map_or(Exit::Failed, |stop| stop.exit) as u8
+    error.chain().find_map(|cause| cause.downcast_ref::<ExitError>()).map_or(Exit::Failed, |stop| stop.exit) as u8
 }
 
 /// Prints one JSON document. A closed pipe is not an error: the reader has seen enough.
@@ -160,14 +160,14 @@ pub fn print_json(value: &impl serde::Serialize) -> anyhow::Result<()> {
 
 /// Prints text and a line end to standard output.
 pub fn print_line(text: &str) -> anyhow::Result<()> {
-    tell_line(text).map(drop)
+    try_print_line(text).map(drop)
 }
 
 /// Like [`print_line`], but returns false if the output is closed.
-pub fn tell_line(text: &str) -> anyhow::Result<bool> {
+pub fn try_print_line(text: &str) -> anyhow::Result<bool> {
     let mut out = std::io::stdout().lock();
     // Files and pipes get the bytes as they are.
-    let text = if out.is_terminal() { Cow::Owned(harmless_lines(text)) } else { Cow::Borrowed(text) };
+    let text = if out.is_terminal() { Cow::Owned(sanitize_lines(text)) } else { Cow::Borrowed(text) };
     match writeln!(out, "{text}").and_then(|()| out.flush()) {
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(false),
         result => Ok(result.map(|()| true)?),
@@ -182,7 +182,7 @@ pub fn width() -> Option<usize> {
 /// Prints a remark to standard error.
 pub fn remark(text: &str) {
     // Ignore a closed standard error.
-    let _ = writeln!(std::io::stderr().lock(), "{}", harmless_lines(text));
+    let _ = writeln!(std::io::stderr().lock(), "{}", sanitize_lines(text));
 }
 
 /// Formats ids for a cell of a table: separated by spaces, or a dash for none.
@@ -223,7 +223,7 @@ pub fn print_table(table: &Table, when_empty: &str) -> anyhow::Result<()> {
 
 /// Returns a table of which no cell can look like a row of its own.
 fn one_line_a_cell(from: &Table) -> Table {
-    let clean = |row: &Row| row.cell_iter().map(|cell| harmless(&cell.content())).collect::<Vec<_>>();
+    let clean = |row: &Row| row.cell_iter().map(|cell| sanitize(&cell.content())).collect::<Vec<_>>();
     let mut table = table(&[]);
     if let Some(header) = from.header() {
         table.set_header(clean(header));
@@ -249,7 +249,7 @@ fn fitted(table: &Table, width: Option<usize>) -> String {
         Some(width) => folded(table, &whole, words.last().copied().unwrap_or(0), width),
         None => table.trim_fmt(),
     };
-    harmless_lines(&text)
+    sanitize_lines(&text)
 }
 
 fn one_word_a_line(table: &Table) -> Table {
@@ -301,14 +301,14 @@ fn letters(text: &str) -> usize {
 
 /// Replaces control characters, line ends and those that turn the direction of text. Names come
 /// from the builders of agents, and must not control the terminal.
-pub fn harmless(text: &str) -> String {
+pub fn sanitize(text: &str) -> String {
     let turns = |letter| matches!(letter, '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
     text.chars().map(|letter| if letter.is_control() || turns(letter) { '\u{fffd}' } else { letter }).collect()
 }
 
-/// Like [`harmless`], but keeps line ends and tabs, for texts whose lines are ours.
-fn harmless_lines(text: &str) -> String {
-    let line = |line: &str| line.split('\t').map(harmless).join("\t");
+/// Like [`sanitize`], but keeps line ends and tabs, for texts whose lines are ours.
+fn sanitize_lines(text: &str) -> String {
+    let line = |line: &str| line.split('\t').map(sanitize).join("\t");
     text.split('\n').map(line).join("\n")
 }
 
@@ -338,7 +338,7 @@ pub fn require_answers(kind: &str, awaiting: &[impl std::fmt::Debug], effect: &s
 }
 
 /// Tells people how to get the next page, if there is one.
-pub fn remark_cursor(cursor: Option<&str>, format: Format) {
+pub fn print_next_page_hint(cursor: Option<&str>, format: Format) {
     if let (Some(cursor), Format::Table) = (cursor, format) {
         remark(&format!("there are more: --cursor {cursor}"));
     }
@@ -392,7 +392,7 @@ mod tests {
         let text = fitted(&one_line_a_cell(&table), Some(80));
         assert_eq!(text.lines().count(), 2, "{text}");
         assert!(text.contains("bot\u{fffd}[2K\u{fffd}admin  allow  block\u{fffd}"), "{text}");
-        assert_eq!(harmless_lines("a\tb\r\nc\u{9b}"), "a\tb\u{fffd}\nc\u{fffd}");
+        assert_eq!(sanitize_lines("a\tb\r\nc\u{9b}"), "a\tb\u{fffd}\nc\u{fffd}");
     }
 
     #[test]

@@ -86,7 +86,7 @@ pub async fn list(endpoint: EndpointArgs, format: Format) -> anyhow::Result<()> 
         for (position, rule) in (1..).zip(&set.rules) {
             let effect = rule.effect.as_str();
             let ttl = if rule.ttl_s == 0 { "never".to_owned() } else { format!("{} s", rule.ttl_s) };
-            rows.push(row![tenant, position, words(&rule.when), effect, ttl]);
+            rows.push(row![tenant, position, describe_condition(&rule.when), effect, ttl]);
         }
     }
     format.list(
@@ -97,7 +97,7 @@ pub async fn list(endpoint: EndpointArgs, format: Format) -> anyhow::Result<()> 
     )
 }
 
-fn words(when: &QuarantineWhen) -> String {
+fn describe_condition(when: &QuarantineWhen) -> String {
     match when {
         QuarantineWhen::Elevated { actions } => format!("{actions} actions in a row elevated"),
         QuarantineWhen::Violations { count, severity, within_s } => {

@@ -99,7 +99,7 @@ fn claim(actions: &mut [Numbered], approval: &str) -> anyhow::Result<()> {
 }
 
 /// Distributes the actions over lanes. All actions of an agent stay in one lane, in order.
-fn deal(actions: Vec<Numbered>, lanes: usize) -> Vec<Vec<Numbered>> {
+fn split_into_lanes(actions: Vec<Numbered>, lanes: usize) -> Vec<Vec<Numbered>> {
     let mut lane_of: BTreeMap<(String, String), usize> = BTreeMap::new();
     let mut dealt = vec![Vec::new(); lanes];
     for (line, action) in actions {
@@ -142,7 +142,7 @@ pub async fn send_all(
 ) -> anyhow::Result<Summary> {
     let bar = output::bar(actions.len() as u64, "submitting");
     let (mut tasks, tally) = (JoinSet::new(), Arc::new(Mutex::new(Tally::default())));
-    for lane in deal(actions, lanes) {
+    for lane in split_into_lanes(actions, lanes) {
         let (decider, tally, bar) = (decider.clone(), tally.clone(), bar.clone());
         tasks.spawn(async move { send_lane(&*decider, lane, batch, &tally, &bar).await });
     }

@@ -21,7 +21,7 @@ const TYPED_NS_MIN: u64 = 10_000_000_000_000_000;
 
 /// A point in time that a person typed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Moment {
+pub struct TimeArg {
     /// The text as typed.
     pub text: String,
     /// Nanoseconds since 1970.
@@ -30,7 +30,7 @@ pub struct Moment {
     pub moves: bool,
 }
 
-impl FromStr for Moment {
+impl FromStr for TimeArg {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
@@ -101,7 +101,7 @@ pub fn time(at_ns: u64) -> String {
 mod tests {
     use super::*;
 
-    fn moment(text: &str) -> Moment {
+    fn moment(text: &str) -> TimeArg {
         text.parse().unwrap_or_else(|error| panic!("{text}: {error}"))
     }
 
@@ -142,7 +142,7 @@ mod tests {
             "2026-12-11T10:00[Asia/Tokyo]",
             "11.12.2026",
         ] {
-            let error = text.parse::<Moment>().expect_err(text);
+            let error = text.parse::<TimeArg>().expect_err(text);
             assert!(
                 error.contains("7d") && error.contains("2026-12-11T10:00") && error.contains("yesterday"),
                 "{error}"

@@ -13,7 +13,7 @@ use nethical_cli::audit::{compare, recorded};
 use nethical_cli::connect::sender::Decider;
 use nethical_cli::load::actions::{Generator, stamp};
 use nethical_cli::load::latency::Summary;
-use nethical_cli::load::{Driven, Notes, Plan, drive};
+use nethical_cli::load::{LoadFiles, LoadResult, Plan, drive};
 use nethical_cli::output::Format;
 use nethical_protocol::action::Action;
 use nethical_protocol::api::GetStatus;
@@ -155,7 +155,7 @@ impl Demo<'_> {
         };
         // The load ends after its last request; every successful path below waits for it.
         let mut load = tokio::task::JoinSet::new();
-        load.spawn(drive(self.quic.clone(), plan, Arc::new(Notes::default())));
+        load.spawn(drive(self.quic.clone(), plan, Arc::new(LoadFiles::default())));
         tokio::time::sleep(BEFORE_KILL).await;
         let (victim, led) = self.busiest_leader().await?;
         self.cluster.kill_node(victim).await?;
@@ -165,7 +165,7 @@ impl Demo<'_> {
         self.cluster.start_node(victim)?;
         self.cluster.wait_ready(&[victim], |_| {}).await.context("the killed node's return")?;
         let back_ms = killed.elapsed().saturating_sub(AWAY).as_millis();
-        let Driven { summary, .. } =
+        let LoadResult { summary, .. } =
             load.join_next().await.context("the load was started above")?.context("the load ended early")??;
         let mut broken = Vec::new();
         if allowed(&suspect_while_down) > 0 {

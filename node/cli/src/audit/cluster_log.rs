@@ -19,7 +19,7 @@ const NOT_FOUND: u16 = 404;
 
 /// The part of a log that was read so far.
 #[derive(Default)]
-struct Reading {
+struct ReadProgress {
     tree: Frontier,
     claims: Claims,
     era: u32,
@@ -33,7 +33,7 @@ pub async fn verify(admin: &Admin, cluster: &str, keys: &LogKeys, report: &mut V
         return Ok(Claims::default());
     }
     let note = ask().text().await?;
-    let mut reading = Reading { era: 1, ..Reading::default() };
+    let mut reading = ReadProgress { era: 1, ..ReadProgress::default() };
     let fault = read(admin, cluster, keys, &note, &mut reading).await?;
     let claims = if fault.is_none() { reading.claims } else { Claims::default() };
     report.add_fetched(
@@ -51,7 +51,7 @@ async fn read(
     cluster: &str,
     keys: &LogKeys,
     note: &str,
-    reading: &mut Reading,
+    reading: &mut ReadProgress,
 ) -> anyhow::Result<Option<String>> {
     let checkpoint = match keys.open(note) {
         Ok(checkpoint) => checkpoint,

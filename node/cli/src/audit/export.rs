@@ -21,7 +21,7 @@ pub mod columns;
 
 use lines::Lines;
 use parts::Parts;
-use place::{ExportProgress, MEANT, Question};
+use place::{ExportProgress, ExportQuery, MEANT};
 #[cfg(test)]
 mod entries;
 pub mod lines;
@@ -106,7 +106,7 @@ pub async fn run(mut args: ExportArgs, format: Format) -> anyhow::Result<()> {
     spinner.finish_and_clear();
     let is_read = all?;
     kept?;
-    if is_read { tell(sink.place(), before, format) } else { Ok(()) }
+    if is_read { print_summary(sink.place(), before, format) } else { Ok(()) }
 }
 
 /// Writes page after page. Returns false if the output is closed.
@@ -125,7 +125,7 @@ async fn write_all(pages: &mut Pages, sink: &mut Sink, spinner: &ProgressBar) ->
     }
 }
 
-fn tell(place: &ExportProgress, before: u64, format: Format) -> anyhow::Result<()> {
+fn print_summary(place: &ExportProgress, before: u64, format: Format) -> anyhow::Result<()> {
     let cursor = place.cursor.as_deref().unwrap_or_default();
     let ExportProgress { entries, bytes, parts, .. } = *place;
     match format {
@@ -138,7 +138,7 @@ fn tell(place: &ExportProgress, before: u64, format: Format) -> anyhow::Result<(
     Ok(())
 }
 
-fn question_of(args: &ExportArgs) -> Question {
+fn query_of(args: &ExportArgs) -> ExportQuery {
     let form = args.lines.to_possible_value().expect("no form is hidden").get_name().to_owned();
     let mut question = args.filter.query();
     question.push(("lines".to_owned(), form));
@@ -151,7 +151,7 @@ fn question_of(args: &ExportArgs) -> Question {
 }
 
 /// Resolves relative times such as `7d` as the first run did, because the cursor is bound to them.
-fn take_times(filter: &mut FilterArgs, question: &Question) {
+fn take_times(filter: &mut FilterArgs, question: &ExportQuery) {
     for (name, time) in filter.times() {
         let meant = question.iter().find(|(key, _)| key.strip_suffix(MEANT) == Some(name));
         time.at_ns = meant.and_then(|(_, at_ns)| at_ns.parse().ok()).unwrap_or(time.at_ns);
@@ -160,7 +160,7 @@ fn take_times(filter: &mut FilterArgs, question: &Question) {
 
 impl Sink {
     fn open(args: &ExportArgs, cluster: String) -> anyhow::Result<Self> {
-        let (question, form) = (question_of(args), args.lines);
+        let (question, form) = (query_of(args), args.lines);
         if form == Form::Parquet {
             let dir = args.out.as_deref().unwrap_or(Path::new("."));
             return Parts::open(dir, question).map(Self::Parts);
@@ -231,14 +231,13 @@ mod tests {
         let dir = tempfile::tempdir().expect("a directory");
         let (file, of) = (dir.path().join("trail.place"), dir.path().join("trail"));
         let first = Line::parse_from(["x", "--from", "7d"]).export;
-        ExportProgress { question: question_of(&first), ..ExportProgress::default() }.keep(&file).expect("kept");
+        ExportProgress { question: query_of(&first), ..ExportProgress::default() }.save(&file).expect("kept");
         let mut later = Line::parse_from(["x", "--from", "7d"]).export;
         assert_ne!(later.filter.query(), first.filter.query(), "the clock goes on");
-        let place =
-            ExportProgress::read(&file, &of, &question_of(&later)).expect("the same question").expect("a place");
+        let place = ExportProgress::read(&file, &of, &query_of(&later)).expect("the same question").expect("a place");
         take_times(&mut later.filter, &place.question);
         assert_eq!(later.filter.query(), first.filter.query());
         let other = Line::parse_from(["x", "--from", "8d"]).export;
-        assert!(ExportProgress::read(&file, &of, &question_of(&other)).is_err());
+        assert!(ExportProgress::read(&file, &of, &query_of(&other)).is_err());
     }
 }

@@ -12,7 +12,7 @@ use nethical_protocol::time::rfc3339;
 
 use super::{EndpointArgs, time};
 use crate::output::{self, Exit, Format, stop};
-use crate::when::Moment;
+use crate::when::TimeArg;
 
 /// Keep records under a legal hold regardless of their age, and lift such holds.
 #[derive(Debug, Subcommand)]
@@ -35,10 +35,10 @@ pub enum LegalHoldCommand {
         person: Option<String>,
         /// Hold only records from this log time on: 7d (ago), 2026-01-31, 2026-01-31T09:00, yesterday.
         #[arg(long, alias = "since", value_name = "TIME", allow_hyphen_values = true)]
-        from: Option<Moment>,
+        from: Option<TimeArg>,
         /// Hold only records before this log time, in the same formats.
         #[arg(long, alias = "until", value_name = "TIME", allow_hyphen_values = true)]
-        to: Option<Moment>,
+        to: Option<TimeArg>,
         /// Reason for the hold, for the record. It is stored unencrypted, so name no person in it.
         #[arg(long, default_value = "")]
         reason: String,
@@ -138,7 +138,15 @@ fn print(found: &[LegalHoldView]) -> anyhow::Result<()> {
     let rows = found.iter().map(|view| {
         let subject = view.subject.as_ref().map(|subject| format!(" {subject:.16}"));
         let scope = format!("{}{}", view.scope, subject.unwrap_or_default());
-        row![view.id, view.tenant, scope, range(view), said(view.set_at_ns, &view.set_by), state(view), view.reason]
+        row![
+            view.id,
+            view.tenant,
+            scope,
+            range(view),
+            when_and_by(view.set_at_ns, &view.set_by),
+            state(view),
+            view.reason
+        ]
     });
     output::print_rows(
         &["ID", "TENANT", "SCOPE", "RECORDS", "SET", "STATE", "REASON"],
@@ -148,7 +156,7 @@ fn print(found: &[LegalHoldView]) -> anyhow::Result<()> {
 }
 
 fn state(view: &LegalHoldView) -> String {
-    let lifted = view.lifted_at_ns.map(|at_ns| said(at_ns, view.lifted_by.as_deref().unwrap_or_default()));
+    let lifted = view.lifted_at_ns.map(|at_ns| when_and_by(at_ns, view.lifted_by.as_deref().unwrap_or_default()));
     let state = lifted.map_or_else(|| "stands".to_owned(), |lifted| format!("lifted {lifted}"));
     match view.awaiting.as_slice() {
         [] => state,
@@ -156,7 +164,7 @@ fn state(view: &LegalHoldView) -> String {
     }
 }
 
-fn said(at_ns: u64, by: &str) -> String {
+fn when_and_by(at_ns: u64, by: &str) -> String {
     let by = if by.is_empty() { String::new() } else { format!(" by {by}") };
     format!("{}{by}", time(at_ns))
 }

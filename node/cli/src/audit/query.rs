@@ -10,7 +10,7 @@ use nethical_protocol::time::rfc3339;
 use super::{EndpointArgs, time};
 use crate::connect::http::Admin;
 use crate::output::{self, Exit, Format, or_dash, stop};
-use crate::when::Moment;
+use crate::when::TimeArg;
 
 /// Maximum number of entries that `--all` holds in memory; `audit export` streams any number.
 const ALL_MAX: usize = 100_000;
@@ -37,10 +37,10 @@ pub struct FilterArgs {
     tool: Option<String>,
     /// Select entries from this log time on: 7d (ago), 2026-01-31, 2026-01-31T09:00, yesterday.
     #[arg(long, alias = "since", value_name = "TIME", allow_hyphen_values = true)]
-    from: Option<Moment>,
+    from: Option<TimeArg>,
     /// Select entries before this log time, in the same formats.
     #[arg(long, alias = "until", value_name = "TIME", allow_hyphen_values = true)]
-    to: Option<Moment>,
+    to: Option<TimeArg>,
     /// Select only this verdict: allow, restrict, escalate, block or terminate.
     #[arg(long)]
     verdict: Option<String>,
@@ -116,14 +116,14 @@ impl FilterArgs {
     }
 
     /// Lists the times that were given, by the name of their flag.
-    pub fn times(&mut self) -> impl Iterator<Item = (&'static str, &mut Moment)> {
+    pub fn times(&mut self) -> impl Iterator<Item = (&'static str, &mut TimeArg)> {
         let times = [("from", &mut self.from), ("to", &mut self.to)];
         times.into_iter().filter_map(|(name, time)| Some((name, time.as_mut()?)))
     }
 
     /// Returns the flags that continue the query after a cursor. Relative times such as `7d` become
     /// absolute ones, because the cursor is bound to them.
-    pub fn going_on(mut self, cursor: &str) -> String {
+    pub fn continuation_flags(mut self, cursor: &str) -> String {
         let moving = self.times().filter(|(_, time)| time.moves);
         let times: String = moving.map(|(name, time)| format!("--{name} {} ", rfc3339(time.at_ns))).collect();
         format!("{times}--cursor {cursor}")
@@ -196,7 +196,7 @@ pub fn complete(page: &EntryPage) -> anyhow::Result<()> {
 fn print(page: &EntryPage, filter: FilterArgs) -> anyhow::Result<()> {
     output::print_rows(&COLUMNS, page.entries.iter().map(cells), "no entries")?;
     if page.more {
-        output::remark(&format!("more: {}", filter.going_on(&page.cursor)));
+        output::remark(&format!("more: {}", filter.continuation_flags(&page.cursor)));
     }
     Ok(())
 }
@@ -252,9 +252,9 @@ mod tests {
     #[test]
     fn a_cursor_is_gone_on_with_at_the_times_that_were_asked() {
         let filter = |from| Line::parse_from(["x", "--from", from]).filter;
-        assert_eq!(filter("2026-12-11").going_on("c"), "--cursor c");
+        assert_eq!(filter("2026-12-11").continuation_flags("c"), "--cursor c");
         let week = filter("7d");
-        let (asked, continued) = (week.query(), week.going_on("c"));
+        let (asked, continued) = (week.query(), week.continuation_flags("c"));
         let again = filter(continued.split(' ').nth(1).expect("a time")).query();
         assert_eq!((asked, continued.ends_with(" --cursor c")), (again, true), "{continued}");
     }

@@ -15,7 +15,7 @@ use sse_stream::Sse;
 
 use super::EndpointArgs;
 use super::query::FilterArgs;
-use crate::connect::http::{self, Admin, Unopened};
+use crate::connect::http::{self, Admin, OpenError};
 use crate::output::{self, Format};
 
 mod line;
@@ -33,7 +33,7 @@ pub const EXAMPLES: &str = "Starts now. --from starts earlier, --cursor where an
     nethical audit tail --cursor AgHgd9NRq8KMyO28mvUYDAIDAwME...";
 
 /// Longest silence of a healthy connection. A node sends a sign of life at least every 15 s.
-const QUIET_MAX: Duration = Duration::from_secs(45);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(45);
 /// Wait before the first attempt to reopen a lost connection. Each further wait is twice as long,
 /// up to [`WAIT_MAX`].
 const WAIT_MIN: Duration = Duration::from_millis(250);
@@ -79,7 +79,7 @@ pub async fn run(args: TailArgs, format: Format) -> anyhow::Result<()> {
         interrupted = tokio::signal::ctrl_c() => interrupted.context("waiting for Ctrl-C"),
     };
     if let Some(cursor) = &tail.cursor {
-        output::remark(&format!("to go on, with the same filters: {}", args.filter.going_on(cursor)));
+        output::remark(&format!("to go on, with the same filters: {}", args.filter.continuation_flags(cursor)));
     }
     ended
 }
@@ -97,8 +97,8 @@ impl Tail {
                         Ended::Lost(why) => why,
                     }
                 }
-                Err(Unopened { error, is_permanent }) if is_permanent || !has_begun => return Err(error),
-                Err(Unopened { error, .. }) => format!("{error:#}"),
+                Err(OpenError { error, is_permanent }) if is_permanent || !has_begun => return Err(error),
+                Err(OpenError { error, .. }) => format!("{error:#}"),
             };
             output::remark(&format!("{why}; trying again in {} ms", wait.as_millis()));
             tokio::time::sleep(wait).await;
@@ -106,7 +106,7 @@ impl Tail {
         }
     }
 
-    async fn open(&self) -> Result<Response, Unopened> {
+    async fn open(&self) -> Result<Response, OpenError> {
         let query: Vec<_> = self.query.iter().map(|(name, value)| (name.as_str(), value.clone())).collect();
         let request = self.admin.request(Method::GET, &["v1", "audit", "tail"], &query);
         match &self.cursor {
@@ -124,12 +124,12 @@ impl Tail {
         });
         let mut events = pin!(sse::events(body));
         loop {
-            let message = match tokio::time::timeout(QUIET_MAX, events.next()).await {
+            let message = match tokio::time::timeout(IDLE_TIMEOUT, events.next()).await {
                 Ok(Some(Ok(message))) => message,
                 Ok(Some(Err(error @ ReadError::Lost(_)))) => return Ok(Ended::Lost(error.to_string())),
                 Ok(Some(Err(error))) => return Err(error.into()),
                 Ok(None) => return Ok(Ended::Lost("the node has ended the tail".to_owned())),
-                Err(_) => return Ok(Ended::Lost(format!("nothing was heard for {} s", QUIET_MAX.as_secs()))),
+                Err(_) => return Ok(Ended::Lost(format!("nothing was heard for {} s", IDLE_TIMEOUT.as_secs()))),
             };
             if let Some(ended) = self.take(message)? {
                 return Ok(ended);

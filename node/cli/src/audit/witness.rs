@@ -28,7 +28,7 @@ use crate::when::now_ns;
 pub mod desk;
 pub mod directory;
 
-use desk::{Desk, DeskError};
+use desk::{CosignError, WitnessState};
 use directory::WitnessDirectory;
 
 /// Maximum number of connections at once.
@@ -66,7 +66,7 @@ pub async fn run(args: WitnessArgs) -> anyhow::Result<()> {
         return Ok(());
     }
     let keys = args.log.iter().map(|vkey| log_key(vkey)).collect::<anyhow::Result<Vec<_>>>()?;
-    let desk = Arc::new(Desk::open(directory, cosigner, keys)?);
+    let desk = Arc::new(WitnessState::open(directory, cosigner, keys)?);
     let listener = TcpListener::bind(args.listen).await.with_context(|| format!("listening on {}", args.listen))?;
     output::remark(&format!("witness on http://{}", listener.local_addr()?));
     let (failed, mut failure) = mpsc::channel::<String>(1);
@@ -86,7 +86,7 @@ fn log_key(vkey: &str) -> anyhow::Result<VerifierKey> {
     }
 }
 
-async fn answer(request: Request<Incoming>, desk: Arc<Desk>, failed: mpsc::Sender<String>) -> Response {
+async fn answer(request: Request<Incoming>, desk: Arc<WitnessState>, failed: mpsc::Sender<String>) -> Response {
     if request.uri().path().strip_prefix('/') != Some(ADD_CHECKPOINT) {
         return respond(StatusCode::NOT_FOUND, "text/plain", "there is nothing at this path\n");
     }
@@ -101,13 +101,13 @@ async fn answer(request: Request<Incoming>, desk: Arc<Desk>, failed: mpsc::Sende
     let judged = tokio::task::spawn_blocking(move || desk.add_checkpoint(&body, at_s)).await;
     match judged {
         Ok(Ok(line)) => respond(StatusCode::OK, "text/plain; charset=utf-8", line),
-        Ok(Err(DeskError::Refused(refusal))) => {
+        Ok(Err(CosignError::Refused(refusal))) => {
             output::remark(&format!("refused: {refusal}"));
             let (kind, text) = refusal.answer();
             respond(StatusCode::from_u16(refusal.status()).unwrap_or(StatusCode::BAD_REQUEST), kind, text)
         }
         // End the process: a checkpoint that may not be durable must never be signed.
-        Ok(Err(DeskError::Disk(error))) => broken(&failed, error.to_string()),
+        Ok(Err(CosignError::Disk(error))) => broken(&failed, error.to_string()),
         Err(error) => broken(&failed, error.to_string()),
     }
 }

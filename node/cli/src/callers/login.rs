@@ -46,7 +46,7 @@ pub async fn login(args: LoginArgs, format: Format) -> anyhow::Result<()> {
     let known = admin.with_token(&login.token);
     // A token that the cluster refuses is not kept.
     let me = known.call(GetCaller {}).await?;
-    let kept = session::keep(Login { servers: servers(&known).await, ..login })?;
+    let kept = session::save(Login { servers: servers(&known).await, ..login })?;
     remark(&format!("logged in; the token is in {}", kept.display()));
     format.line(&me, &shown(&me))
 }
@@ -81,7 +81,7 @@ pub async fn logout(endpoint: EndpointArgs, format: Format) -> anyhow::Result<()
         return Err(stop(Exit::Nobody, format!("nobody is logged in at {server}")));
     };
     if let Some(refresh) = &login.refresh {
-        let given_back = async { Provider::discover(&login.issuer, &login.client_id).await?.give_back(refresh).await };
+        let given_back = async { Provider::discover(&login.issuer, &login.client_id).await?.revoke(refresh).await };
         match given_back.await {
             Ok(true) => {}
             Ok(false) => remark("the issuer takes no tokens back; the login ends there by itself"),

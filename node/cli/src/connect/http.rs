@@ -19,7 +19,7 @@ use nethical_protocol::error::{Class, Code};
 
 use crate::connect::certificates::{in_file, trusted};
 use crate::connect::session;
-use crate::output::{Exit, Stop, stop};
+use crate::output::{Exit, ExitError, stop};
 
 /// Time limit of a request. A control change waits for every partition; this is a little more than
 /// the server's longest deadline.
@@ -162,7 +162,7 @@ impl Admin {
 
 /// The reason why a stream did not open.
 #[derive(Debug)]
-pub struct Unopened {
+pub struct OpenError {
     /// The failure, or the node's refusal.
     pub error: anyhow::Error,
     /// True if the node refused with a status of 4xx: asking again would not help.
@@ -219,19 +219,19 @@ impl Request {
 
     /// Sends the request. Returns a success, whose body is read as it arrives. The caller limits
     /// the silence within it.
-    pub async fn open(self) -> Result<Response, Unopened> {
+    pub async fn open(self) -> Result<Response, OpenError> {
         let address = self.address.clone();
         let error = match tokio::time::timeout(REQUEST_WAIT, self.within(STREAM_WAIT).send()).await {
             Ok(Ok(answer)) if answer.status().is_success() => return Ok(answer),
             Ok(Ok(answer)) => {
                 let status = answer.status();
                 let error = refusal(status.as_u16(), &answer.text().await.unwrap_or_default());
-                return Err(Unopened { error, is_permanent: status.is_client_error() });
+                return Err(OpenError { error, is_permanent: status.is_client_error() });
             }
             Ok(Err(error)) => unreachable(&address, &error),
             Err(_) => anyhow::anyhow!("{address} did not answer in time"),
         };
-        Err(Unopened { error, is_permanent: false })
+        Err(OpenError { error, is_permanent: false })
     }
 
     /// Sends the request. Returns the bytes of a success; a problem becomes an error with its exit
@@ -337,7 +337,7 @@ pub fn refusal(status: u16, text: &str) -> anyhow::Error {
     let end = if what.ends_with(['.', '!', '?']) { "" } else { "." };
     let message = format!("{named}: {what}{end}{advice}{wait}");
     let code = Some(problem.code).filter(|code| !code.is_empty());
-    Stop { exit, message, code, retry_after_ms: problem.retry_after_ms }.into()
+    ExitError { exit, message, code, retry_after_ms: problem.retry_after_ms }.into()
 }
 
 fn short(text: &str) -> String {

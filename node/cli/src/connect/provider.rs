@@ -66,7 +66,7 @@ pub struct About {
 
 impl About {
     /// Returns all addresses to which something is sent.
-    fn places(&self) -> impl Iterator<Item = &String> {
+    fn endpoints(&self) -> impl Iterator<Item = &String> {
         let named = [&self.authorization_endpoint, &self.device_authorization_endpoint, &self.revocation_endpoint];
         named.into_iter().flatten().chain([&self.token_endpoint])
     }
@@ -93,7 +93,7 @@ impl Provider {
         ensure!(answer.status().is_success(), "{place} answers with status {}", answer.status().as_u16());
         let about: About = answer.json().await.with_context(|| format!("{place} does not describe an issuer"))?;
         ensure!(about.issuer == url, "{place} is about the issuer {:?}, not {url:?}", about.issuer);
-        let is_safe = about.places().all(|place| place.starts_with("https://") || url.starts_with("http://"));
+        let is_safe = about.endpoints().all(|place| place.starts_with("https://") || url.starts_with("http://"));
         ensure!(is_safe, "{place} names addresses that are not https://");
         Ok(Self { about, client_id: client_id.to_owned(), http })
     }
@@ -122,7 +122,7 @@ impl Provider {
 
     /// Gives a token back, so that nobody can renew it any more. Returns false if the provider
     /// takes none.
-    pub async fn give_back(&self, refresh: &str) -> anyhow::Result<bool> {
+    pub async fn revoke(&self, refresh: &str) -> anyhow::Result<bool> {
         let Some(place) = &self.about.revocation_endpoint else { return Ok(false) };
         let mut form: reqwest::Url = place.parse().context("the issuer's address for revocations")?;
         let fields = [("token", refresh), ("token_type_hint", "refresh_token"), ("client_id", self.client_id.as_str())];

@@ -27,7 +27,7 @@ use nethical_protocol::status::ClusterStatus;
 use crate::connect::certificates;
 use crate::connect::http::Admin;
 use crate::connect::session;
-use crate::output::{self, Exit, Stop, remark, stop};
+use crate::output::{self, Exit, ExitError, remark, stop};
 
 /// The server name in every node's certificate (certs.rs).
 const SERVER_NAME: &str = "localhost";
@@ -117,7 +117,8 @@ impl TargetArgs {
         };
         let there: BTreeSet<&str> = there.iter().map(|spec| spec.tenant.as_str()).collect();
         let missing: Vec<&str> = tenants.keys().copied().filter(|tenant| !there.contains(tenant)).collect();
-        let doubts = missing.iter().filter_map(|tenant| doubt(tenant, tenants, &there, self.token.is_some())).join(" ");
+        let doubts =
+            missing.iter().filter_map(|tenant| suspected_typo(tenant, tenants, &there, self.token.is_some())).join(" ");
         if !all && !doubts.is_empty() {
             return Err(stop(Exit::Usage, format!("{doubts} (--create-tenants creates it)")));
         }
@@ -144,7 +145,7 @@ impl TargetArgs {
                 clients.extend(self.clients().await?);
             }
         }
-        Ok(Arc::new(Turns { clients, next: AtomicUsize::new(0) }))
+        Ok(Arc::new(RoundRobin { clients, next: AtomicUsize::new(0) }))
     }
 
     /// Returns one client for each endpoint, at least one. Each prefers its endpoint and falls back
@@ -193,12 +194,12 @@ impl TargetArgs {
 }
 
 fn has_code(error: &anyhow::Error, code: Code) -> bool {
-    error.downcast_ref::<Stop>().is_some_and(|stop| stop.code.as_deref() == Some(code.as_str()))
+    error.downcast_ref::<ExitError>().is_some_and(|stop| stop.code.as_deref() == Some(code.as_str()))
 }
 
 /// Returns the reason not to create a missing tenant: its name is close to that of an existing
 /// tenant or of one with as many actions, or only administrators create tenants in this cluster.
-fn doubt(tenant: &str, tenants: &Actions<'_>, there: &BTreeSet<&str>, has_token: bool) -> Option<String> {
+fn suspected_typo(tenant: &str, tenants: &Actions<'_>, there: &BTreeSet<&str>, has_token: bool) -> Option<String> {
     let named = tenants.iter().filter(|(other, count)| **other != tenant && **count >= tenants[tenant]);
     let twin = there.iter().chain(named.map(|(other, _)| other)).find(|known| is_typo(tenant, known));
     match twin {
@@ -216,12 +217,12 @@ async fn resolve(server: &str) -> anyhow::Result<String> {
 }
 
 /// Distributes calls over one client for each endpoint, in turns.
-struct Turns {
+struct RoundRobin {
     clients: Vec<Client>,
     next: AtomicUsize,
 }
 
-impl Decider for Turns {
+impl Decider for RoundRobin {
     fn decide(&self, actions: Vec<Action>) -> BoxFuture<'_, Vec<ItemAnswer>> {
         let turn = self.next.fetch_add(1, Ordering::Relaxed) % self.clients.len();
         Box::pin(self.clients[turn].decide(actions))
@@ -264,12 +265,15 @@ mod tests {
         let file = BTreeMap::from([("airline", 9), ("arline", 1), ("shop", 3), ("team-1", 1), ("team-2", 1)]);
         let doubts = |there: &[&str], has_token| {
             let there = there.iter().copied().collect();
-            file.keys().filter(|tenant| doubt(tenant, &file, &there, has_token).is_some()).copied().collect::<Vec<_>>()
+            file.keys()
+                .filter(|tenant| suspected_typo(tenant, &file, &there, has_token).is_some())
+                .copied()
+                .collect::<Vec<_>>()
         };
         assert_eq!(doubts(&[], false), ["arline"], "the file itself tells");
         assert_eq!(doubts(&["shops"], false), ["arline", "shop"]);
         assert_eq!(doubts(&[], true).len(), 5, "administrators create tenants by name");
-        let message = doubt("arline", &file, &BTreeSet::from(["airline"]), false).expect("a slip");
+        let message = suspected_typo("arline", &file, &BTreeSet::from(["airline"]), false).expect("a slip");
         assert_eq!(message, "there is no tenant \"arline\": did you mean \"airline\"?");
     }
 

@@ -56,7 +56,7 @@ impl Login {
         claims["exp"].as_f64().map_or(0, |end| end as u64)
     }
 
-    fn lasts(&self, for_s: u64) -> bool {
+    fn is_valid_for(&self, for_s: u64) -> bool {
         now_ns() / 1_000_000_000 + for_s < self.ends_s()
     }
 
@@ -101,7 +101,7 @@ fn lock() -> anyhow::Result<File> {
 }
 
 /// Keeps a login, in place of earlier ones at the same nodes. Returns the file.
-pub fn keep(login: Login) -> anyhow::Result<PathBuf> {
+pub fn save(login: Login) -> anyhow::Result<PathBuf> {
     let _lock = lock()?;
     change(|logins| {
         for other in logins.iter_mut() {
@@ -132,12 +132,12 @@ pub async fn token_for(server: &str) -> Option<String> {
             return None;
         }
     };
-    if found.lasts(EARLY_S) {
+    if found.is_valid_for(EARLY_S) {
         return Some(found.token);
     }
     match renewed(server).await {
         Ok(token) => Some(token),
-        Err(_) if found.lasts(0) => Some(found.token),
+        Err(_) if found.is_valid_for(0) => Some(found.token),
         Err(error) => {
             remark(&format!("your login at {server} has ended ({error:#}); log in again with `nethical login`"));
             None
@@ -148,7 +148,7 @@ pub async fn token_for(server: &str) -> Option<String> {
 async fn renewed(server: &str) -> anyhow::Result<String> {
     let _lock = tokio::task::spawn_blocking(lock).await??;
     let old = load()?.into_iter().find(|login| login.is_at(server)).context("it was ended by another command")?;
-    if old.lasts(EARLY_S) {
+    if old.is_valid_for(EARLY_S) {
         return Ok(old.token);
     }
     let refresh = old.refresh.as_ref().context("its issuer does not renew it")?;

@@ -16,7 +16,7 @@ use crate::output::{self, Exit, Format, print_line, remark, stop, unreadable};
 mod coder;
 mod settings;
 
-use coder::{Coder, Hook};
+use coder::{CodingAgent, Hook};
 
 /// Let a coding agent ask before it runs a tool.
 #[derive(Debug, Subcommand)]
@@ -33,7 +33,7 @@ pub enum HookCommand {
     Uninstall {
         /// The coding agent.
         #[arg(value_enum, value_name = "CODER")]
-        coder: Coder,
+        coder: CodingAgent,
         #[command(flatten)]
         place: PlaceArgs,
     },
@@ -49,7 +49,7 @@ pub enum HookCommand {
 pub struct InstallArgs {
     /// The coding agent.
     #[arg(value_enum, value_name = "CODER")]
-    coder: Coder,
+    coder: CodingAgent,
     #[command(flatten)]
     who: WhoArgs,
     /// Nobody sits in front of the agent: a call that needs a person ends the run, which can be
@@ -72,7 +72,7 @@ pub struct InstallArgs {
 pub struct TestArgs {
     /// The coding agent.
     #[arg(value_enum, value_name = "CODER")]
-    coder: Coder,
+    coder: CodingAgent,
     /// Shell command to ask about.
     #[arg(long, default_value = "echo hello", value_name = "TEXT")]
     command: String,
@@ -137,7 +137,7 @@ pub async fn run(command: HookCommand, format: Format) -> anyhow::Result<()> {
 
 /// Returns the address of the hook, with everything that the agent does not say itself.
 fn url(args: &InstallArgs) -> anyhow::Result<String> {
-    if args.headless && args.coder != Coder::ClaudeCode {
+    if args.headless && args.coder != CodingAgent::ClaudeCode {
         return Err(stop(Exit::Usage, "--headless is for claude-code: the others cannot be resumed at a tool call"));
     }
     let is_name = |name: &String| name.chars().all(|letter| letter.is_ascii_alphanumeric() || letter == '_');
@@ -158,7 +158,7 @@ fn url(args: &InstallArgs) -> anyhow::Result<String> {
 }
 
 /// Adds or removes the hook, and shows the change.
-fn change(coder: Coder, place: &PlaceArgs, hook: Option<&Hook>, format: Format) -> anyhow::Result<()> {
+fn change(coder: CodingAgent, place: &PlaceArgs, hook: Option<&Hook>, format: Format) -> anyhow::Result<()> {
     let path = place.settings.clone().map_or_else(|| coder.settings(), Ok)?;
     let old = match std::fs::read_to_string(&path) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => None,
@@ -216,7 +216,7 @@ async fn test(args: &TestArgs, format: Format) -> anyhow::Result<()> {
         .ok()
         .filter(|_| status == 200)
         .with_context(|| format!("the hook fails with status {status}: {text}"))?;
-    format.line(&answer, &format!("{}: {}", args.command, coder::told(&answer)))
+    format.line(&answer, &format!("{}: {}", args.command, coder::describe_answer(&answer)))
 }
 
 #[cfg(test)]

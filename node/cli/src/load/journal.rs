@@ -100,7 +100,7 @@ impl Journal {
     }
 
     /// Records the answers to actions.
-    pub fn came_back(&self, answers: &[ItemAnswer]) -> anyhow::Result<()> {
+    pub fn record_answers(&self, answers: &[ItemAnswer]) -> anyhow::Result<()> {
         self.write(answers.iter().map(record_of))
     }
 
@@ -156,7 +156,7 @@ mod tests {
         stamp(&mut action);
         journal.sending(std::slice::from_ref(&action)).expect("written");
         let answers = [decided(&action.request_id, 4, Verdict::Block), failed("other", Code::OutcomeUnknown)];
-        journal.came_back(&answers).expect("written");
+        journal.record_answers(&answers).expect("written");
         let mut file = std::fs::OpenOptions::new().append(true).open(&path).expect("there");
         file.write_all(b"{\"event\":\"se").expect("written");
         let records = read(&path).expect("readable");

@@ -55,13 +55,13 @@ async fn an_open_loop_counts_the_wait_of_its_own_schedule() {
     let driven = drive(slow(20, 0), plan(200.0, 1, 1, 400), Arc::default()).await.expect("driven");
     let latency = driven.summary.latency_ms;
     assert!(latency.max > 100.0, "the queueing before sending is hidden: {latency:?}");
-    let hint = held_back(&report(driven, 200.0), 1).expect("the load was the limit");
+    let hint = bottleneck_advice(&report(driven, 200.0), 1).expect("the load was the limit");
     assert!(hint.contains("raise --in-flight"), "{hint}");
 }
 
 #[tokio::test]
 async fn the_rate_counts_actions_and_not_requests() {
-    let Driven { summary, .. } = drive(slow(0, 0), plan(500.0, 10, 64, 500), Arc::default()).await.expect("driven");
+    let LoadResult { summary, .. } = drive(slow(0, 0), plan(500.0, 10, 64, 500), Arc::default()).await.expect("driven");
     assert_eq!(summary.submitted, 250);
     assert_eq!(summary.verdicts["restrict"], 250);
 }
@@ -70,8 +70,10 @@ async fn the_rate_counts_actions_and_not_requests() {
 async fn failures_are_counted_and_noted_in_journal_and_rows() {
     let dir = tempfile::tempdir().expect("temporary directory");
     let (journal, csv) = (dir.path().join("journal"), dir.path().join("rows.csv"));
-    let notes =
-        Notes { journal: Some(Journal::create(&journal).expect("new")), rows: Some(Rows::create(&csv).expect("new")) };
+    let notes = LoadFiles {
+        journal: Some(Journal::create(&journal).expect("new")),
+        rows: Some(Rows::create(&csv).expect("new")),
+    };
     let notes = Arc::new(notes);
     let driven = drive(slow(0, 4), plan(100.0, 1, 8, 200), notes.clone()).await.expect("driven");
     notes.rows.as_ref().expect("given").finish().expect("written");

@@ -133,7 +133,7 @@ async fn order<O: Operation<Response = PartitionView>>(
         let found = wait::until(servers, list_groups, until, |found| moves(found, group)).await?;
         view = found.groups.into_iter().find(|one| one.group == group).unwrap_or(view);
     }
-    format.line(&view, &told(&view))
+    format.line(&view, &describe_partition(&view))
 }
 
 /// Returns the reason why a partition has not moved yet.
@@ -143,7 +143,7 @@ fn moves(found: &PartitionList, group: GroupId) -> Option<String> {
 }
 
 /// Returns the sentence about a partition after an order.
-fn told(view: &PartitionView) -> String {
+fn describe_partition(view: &PartitionView) -> String {
     let PartitionView { group, wanted, pinned, moving, .. } = view;
     let stays = if *pinned { ", and balancing leaves it there" } else { "" };
     match moving {
@@ -177,10 +177,10 @@ mod tests {
     #[test]
     fn an_order_is_told_in_one_sentence() {
         let planned = "partition 7 would leave node 3 and be on nodes 1 2 4; nothing has changed";
-        assert_eq!(told(&view(Some(MoveStep::Planned), false)), planned);
+        assert_eq!(describe_partition(&view(Some(MoveStep::Planned), false)), planned);
         let moving = "partition 7 moves to nodes 1 2 4, and balancing leaves it there. node 4 fetches the log";
-        assert_eq!(told(&view(Some(MoveStep::Copy), true)), moving);
-        assert_eq!(told(&view(None, false)), "partition 7 is on nodes 1 2 4");
+        assert_eq!(describe_partition(&view(Some(MoveStep::Copy), true)), moving);
+        assert_eq!(describe_partition(&view(None, false)), "partition 7 is on nodes 1 2 4");
     }
 
     #[test]

@@ -29,12 +29,12 @@ pub async fn run(RebalanceCommand::Status { wait, endpoint }: RebalanceCommand, 
     let groups = match wait.map(|wait_s| Instant::now() + Duration::from_secs(wait_s)) {
         None => admin.call(list_groups).await?,
         Some(end) => {
-            found = wait::until(ServerPool::new(admin, &found), ListMembers {}, end, unmoved).await?;
+            found = wait::until(ServerPool::new(admin, &found), ListMembers {}, end, pending_move).await?;
             let servers = ServerPool::new(endpoint.connect()?, &found);
-            wait::until(servers, list_groups, end, |groups| unled(groups, &found)).await?
+            wait::until(servers, list_groups, end, |groups| pending_leader(groups, &found)).await?
         }
     };
-    let why = unmoved(&found).or_else(|| unled(&groups, &found));
+    let why = pending_move(&found).or_else(|| pending_leader(&groups, &found));
     format.print(&json!({ "balanced": why.is_none(), "waits": why, "moves": found.moves }), || {
         print_shares(&found, &groups)
     })?;
@@ -59,7 +59,7 @@ fn print_shares(found: &MemberList, groups: &PartitionList) -> anyhow::Result<()
 }
 
 /// Returns the reason why replicas are not in their places yet. Old copies on dead nodes are none.
-fn unmoved(found: &MemberList) -> Option<String> {
+fn pending_move(found: &MemberList) -> Option<String> {
     if let Some(view) = found.members.iter().find(|view| view.member.state == MemberState::Invited) {
         return Some(format!(
             "node {0} has not joined; `nethical node leave {0}` ends its invitation",
@@ -73,7 +73,7 @@ fn unmoved(found: &MemberList) -> Option<String> {
 }
 
 /// Names a partition that its preferred node does not lead yet.
-fn unled(groups: &PartitionList, found: &MemberList) -> Option<String> {
+fn pending_leader(groups: &PartitionList, found: &MemberList) -> Option<String> {
     let is_up = |node: &&NodeId| {
         found.members.iter().any(|view| view.member.node == **node && view.member.state == MemberState::Up)
     };

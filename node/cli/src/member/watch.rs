@@ -35,7 +35,7 @@ pub async fn run(endpoint: &EndpointArgs, format: Format) -> anyhow::Result<()> 
     output::remark(&format!("watching {} members; Ctrl-C ends this", members.members.len()));
     let (mut before, mut is_silent) = (None, false);
     loop {
-        let events = match look(&mut servers).await {
+        let events = match fetch_view(&mut servers).await {
             Ok(now) => {
                 is_silent = false;
                 let events = before.as_ref().map(|before| events(before, &now)).unwrap_or_default();
@@ -52,9 +52,9 @@ pub async fn run(endpoint: &EndpointArgs, format: Format) -> anyhow::Result<()> 
         for event in &events {
             let line = match format {
                 Format::Json => json!({ "at": at, "what": event.what, "event": event.event }).to_string(),
-                Format::Table => output::harmless(&format!("{at}  {} {}", event.what, event.event)),
+                Format::Table => output::sanitize(&format!("{at}  {} {}", event.what, event.event)),
             };
-            if !output::tell_line(&line)? {
+            if !output::try_print_line(&line)? {
                 return Ok(());
             }
         }
@@ -62,7 +62,7 @@ pub async fn run(endpoint: &EndpointArgs, format: Format) -> anyhow::Result<()> 
     }
 }
 
-async fn look(servers: &mut ServerPool) -> anyhow::Result<ClusterView> {
+async fn fetch_view(servers: &mut ServerPool) -> anyhow::Result<ClusterView> {
     Ok(ClusterView {
         members: servers.call(ListMembers {}).await?,
         status: servers.call(GetStatus {}).await?,
@@ -134,13 +134,13 @@ fn moves(before: &[MoveView], now: &[MoveView]) -> Vec<Event> {
     for (group, one) in &now {
         let known = before.get(group);
         let step = one.step.as_str();
-        let told = match known {
+        let description = match known {
             Some(old) if old.to == one.to && old.step == one.step => continue,
             Some(old) if old.to == one.to => format!("has reached the step `{step}`: {}", one.waits),
             _ if one.from.is_empty() => format!("grows to nodes {}: {}", numbers(&one.to), one.waits),
             _ => format!("moves from node {} to nodes {}: {}", numbers(&one.from), numbers(&one.to), one.waits),
         };
-        found.push(event(format!("partition {group}"), told));
+        found.push(event(format!("partition {group}"), description));
     }
     let ended = before.iter().filter(|(group, _)| !now.contains_key(group));
     found.extend(
@@ -197,7 +197,7 @@ mod tests {
         }
     }
 
-    fn told(before: &ClusterView, now: &ClusterView) -> Vec<String> {
+    fn event_lines(before: &ClusterView, now: &ClusterView) -> Vec<String> {
         events(before, now).into_iter().map(|event| format!("{} {}", event.what, event.event)).collect()
     }
 
@@ -205,10 +205,13 @@ mod tests {
     fn joins_restarts_failures_and_moves_are_told_once() {
         use MemberState::{Draining, Invited, Up};
         let calm = seen(&[(1, Up, Some(5)), (2, Up, Some(5))], None);
-        assert!(told(&calm, &calm).is_empty());
+        assert!(event_lines(&calm, &calm).is_empty());
         let invited = seen(&[(1, Up, Some(9)), (2, Draining, None), (3, Invited, None)], None);
         let first = ["node 2 is drained: it leads no partition, and can be stopped soon", "node 3 is invited"];
-        assert_eq!(told(&calm, &invited), [&first[..], &["node 1 has restarted", "node 2 does not answer"]].concat());
+        assert_eq!(
+            event_lines(&calm, &invited),
+            [&first[..], &["node 1 has restarted", "node 2 does not answer"]].concat()
+        );
         let joined = seen(&[(1, Up, Some(9)), (2, Up, Some(7)), (3, Up, Some(8))], Some(MoveStep::Copy));
         let then = [
             "node 2 takes part again",
@@ -216,7 +219,7 @@ mod tests {
             "node 2 answers again",
             "partition 5 moves from node 3 to nodes 1 4: soon",
         ];
-        assert_eq!(told(&invited, &joined), then);
+        assert_eq!(event_lines(&invited, &joined), then);
         let later = seen(&[], Some(MoveStep::Vote));
         assert_eq!(moves(&joined.members.moves, &later.members.moves)[0].event, "has reached the step `vote`: soon");
         assert_eq!(moves(&later.members.moves, &[])[0].event, "is on nodes 1 4");

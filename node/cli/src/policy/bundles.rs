@@ -148,12 +148,12 @@ pub async fn show(args: ShowArgs, format: Format) -> anyhow::Result<()> {
         return output::print_json(&view);
     }
     output::remark(&format!("revision {}, {} rules, SHA-256 {}", view.revision, view.policies, view.digest));
-    view.canary.as_ref().into_iter().for_each(remark_on);
+    view.canary.as_ref().into_iter().for_each(print_canary);
     output::print_line(view.text.trim_end())
 }
 
 /// Prints the canary to standard error. Only the bundle's text goes to standard output.
-fn remark_on(canary: &CanaryView) {
+fn print_canary(canary: &CanaryView) {
     let CanaryView { digest, percent, since, by_active, by_canary } = canary;
     output::remark(&format!("canary {} decides for {percent} % of agents (revision {since})", short(digest)));
     output::remark(&format!("  in force: {}", mix(by_active)));

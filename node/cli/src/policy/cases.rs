@@ -80,7 +80,7 @@ struct Agent {
 }
 
 /// A case that is ready to be decided.
-struct Ready {
+struct PreparedCase {
     name: String,
     expect: Verdict,
     rules: Vec<String>,
@@ -150,7 +150,7 @@ fn print(report: &Report) -> anyhow::Result<()> {
 }
 
 /// Reads all cases of a file. The error names the first unreadable one.
-fn read(text: &str, is_toml: bool) -> Result<Vec<Ready>, String> {
+fn read(text: &str, is_toml: bool) -> Result<Vec<PreparedCase>, String> {
     let numbered: Vec<(String, Value)> = if is_toml {
         let mut file: Value = toml::from_str(text).map_err(|error| error.to_string())?;
         let Some(Value::Array(cases)) = file.get_mut("case").map(Value::take) else {
@@ -172,7 +172,7 @@ fn read(text: &str, is_toml: bool) -> Result<Vec<Ready>, String> {
     numbered.into_iter().map(|(place, case)| ready(&place, case).map_err(|why| format!("{place}: {why}"))).collect()
 }
 
-fn ready(place: &str, case: Value) -> Result<Ready, String> {
+fn ready(place: &str, case: Value) -> Result<PreparedCase, String> {
     let case: Case = serde_json::from_value(case).map_err(|error| malformed("", &error).detail)?;
     let words = "expect is allow, restrict, escalate, block or terminate";
     let expect = Verdict::from_word(&case.expect).ok_or_else(|| format!("{words}, not {:?}", case.expect))?;
@@ -188,7 +188,15 @@ fn ready(place: &str, case: Value) -> Result<Ready, String> {
         |text: String| LocalTime::from_text(&text).ok_or_else(|| format!("time is 2026-12-24T09:30, not {text:?}"));
     let time = case.time.map(parse_time).transpose()?;
     let name = if case.name.is_empty() { place.to_owned() } else { case.name };
-    Ok(Ready { name, expect, rules: case.rules, agent: case.agent, quota, time, action: action_of(&case.request)? })
+    Ok(PreparedCase {
+        name,
+        expect,
+        rules: case.rules,
+        agent: case.agent,
+        quota,
+        time,
+        action: action_of(&case.request)?,
+    })
 }
 
 /// Decodes and checks an action as the HTTP listener does. The agent and the tenant may be omitted.
@@ -201,7 +209,7 @@ fn action_of(request: &Value) -> Result<Action, String> {
 }
 
 /// Decides a case. Returns `None` if it passed.
-fn judge(detectors: &Detectors, bundle: &Bundle, case: &Ready) -> Option<Failure> {
+fn judge(detectors: &Detectors, bundle: &Bundle, case: &PreparedCase) -> Option<Failure> {
     let (status, tier) = (case.agent.status, RiskTier::of(case.agent.risk));
     let seen = AgentFacts { status, tier, epoch: 0, time: case.time.unwrap_or_default() };
     let band = |limit: &String| case.quota.get(limit).copied().unwrap_or_default();

@@ -21,11 +21,11 @@ pub struct ExplainArgs {
 /// Asks the cluster for the reasons, and prints them.
 pub async fn run(args: ExplainArgs, format: Format) -> anyhow::Result<()> {
     let found = args.endpoint.call(ExplainDecision { decision_id: args.id }).await?;
-    format.line(&found, &told(&found))
+    format.line(&found, &render(&found))
 }
 
 /// The explanation as lines of text.
-fn told(found: &Explanation) -> String {
+fn render(found: &Explanation) -> String {
     let decision = &found.decision;
     let word = |name: &str| found.action.as_ref().and_then(|action| action[name].as_str()).unwrap_or("?").to_owned();
     let verdict = decision.verdict.as_str();
@@ -45,7 +45,7 @@ fn told(found: &Explanation) -> String {
         lines.push(String::new());
         lines.extend(rule_lines(rule));
     }
-    lines.iter().map(|line| output::harmless(line)).join("\n")
+    lines.iter().map(|line| output::sanitize(line)).join("\n")
 }
 
 fn rule_lines(rule: &ExplainedRule) -> Vec<String> {

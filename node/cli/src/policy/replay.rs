@@ -14,7 +14,7 @@ use nethical_protocol::api::{Flip, GetStatus, Lacking, ReplayPage, ReplayPolicy,
 use super::validate;
 use crate::connect::endpoint::EndpointArgs;
 use crate::output::{self, Exit, Format, stop};
-use crate::when::{Moment, now_ns};
+use crate::when::{TimeArg, now_ns};
 
 /// The text below `nethical policy replay --help`.
 pub const HELP: &str = "Compares verdicts by policy. It does not replay holds, limits and risk.\n\n\
@@ -30,10 +30,10 @@ pub struct ReplayArgs {
     /// Replay decisions from this time on: 24h (ago), 2026-01-31, 2026-01-31T09:00, yesterday; all
     /// if omitted.
     #[arg(long, alias = "since", value_name = "TIME", allow_hyphen_values = true)]
-    from: Option<Moment>,
+    from: Option<TimeArg>,
     /// Replay decisions up to this time, in the same formats; up to now if omitted.
     #[arg(long, alias = "until", value_name = "TIME", allow_hyphen_values = true)]
-    to: Option<Moment>,
+    to: Option<TimeArg>,
     #[command(flatten)]
     endpoint: EndpointArgs,
 }

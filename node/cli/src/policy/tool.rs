@@ -102,7 +102,7 @@ async fn import_file(args: ImportArgs, format: Format) -> anyhow::Result<()> {
         tools.put(tool);
     }
     let after = tools.put_into(&before);
-    Bundle::check(&after).map_err(|problems| unfit(&problems))?;
+    Bundle::check(&after).map_err(|problems| type_error(&problems))?;
     let bundle = store(args.bundle.as_deref(), &args.endpoint, after).await?;
     let report = Report { imported, untyped, bundle };
     print(&report, args.bundle.is_some(), format)?;
@@ -129,11 +129,11 @@ async fn text(file: Option<&Path>, endpoint: &EndpointArgs) -> anyhow::Result<St
 }
 
 fn declared(text: &str) -> anyhow::Result<Tools> {
-    Tools::of(text).map_err(|problems| unfit(&problems))
+    Tools::of(text).map_err(|problems| type_error(&problems))
 }
 
 /// The error for a bundle that does not fit the types of its tools.
-fn unfit(problems: &[PolicyError]) -> anyhow::Error {
+fn type_error(problems: &[PolicyError]) -> anyhow::Error {
     let messages = problems.iter().map(|problem| format!("  {problem}")).join("\n");
     stop(Exit::Failed, format!("with these types the bundle has problems, so nothing was changed:\n{messages}"))
 }

@@ -14,7 +14,7 @@ use nethical_protocol::time::rfc3339;
 
 use crate::connect::endpoint::EndpointArgs;
 use crate::output::{self, Exit, Format, exit_code, stop};
-use crate::when::{Moment, now_ns};
+use crate::when::{TimeArg, now_ns};
 use crate::{fixed_point, one_of};
 
 /// Assumed difference between this machine's clock and a node's.
@@ -45,11 +45,11 @@ pub struct AggregateArgs {
     cells: Vec<String>,
     /// Count decisions from this log time on: 7d (ago), 2026-01-31, 2026-01-31T09:00, yesterday.
     #[arg(long, alias = "from", value_name = "TIME", allow_hyphen_values = true)]
-    since: Moment,
+    since: TimeArg,
     /// Count decisions before this log time, in the same formats; 11 seconds ago if omitted,
     /// because the window must be over.
     #[arg(long, alias = "to", value_name = "TIME", allow_hyphen_values = true)]
-    until: Option<Moment>,
+    until: Option<TimeArg>,
     /// Privacy cost of the export, for a tenant in mode differential; 0.5 if omitted. A higher cost
     /// means less noise.
     #[arg(long, value_name = "EPSILON", value_parser = micros)]
@@ -202,6 +202,6 @@ mod tests {
     fn asking_again_names_the_same_window() {
         let shown = window(1_000_000_001, 2_000_000_000);
         assert_eq!(shown, "--since 1970-01-01T00:00:01.000000001Z --until 1970-01-01T00:00:02Z");
-        assert_eq!("1970-01-01T00:00:01.000000001Z".parse().map(|since: Moment| since.at_ns), Ok(1_000_000_001));
+        assert_eq!("1970-01-01T00:00:01.000000001Z".parse().map(|since: TimeArg| since.at_ns), Ok(1_000_000_001));
     }
 }

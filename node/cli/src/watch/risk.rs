@@ -57,13 +57,13 @@ fn row(of: &ScorerView) -> [String; 8] {
         of.samples,
         some(of.agreement_permille),
         of.gray_samples,
-        four(&of.confusion),
-        four(&of.baseline),
+        confusion_counts(&of.confusion),
+        confusion_counts(&of.baseline),
         some(of.calibration_error_permille),
         if of.promotion.passes { "pass" } else { "FAIL" }
     ]
 }
 
-fn four(of: &ConfusionView) -> String {
+fn confusion_counts(of: &ConfusionView) -> String {
     format!("{}/{}/{}/{}", of.true_positives, of.false_positives, of.false_negatives, of.true_negatives)
 }

@@ -39,7 +39,7 @@ struct StatusOutput<'a> {
 
 /// Runs the command.
 pub async fn run(endpoint: EndpointArgs, format: Format) -> anyhow::Result<()> {
-    let first = ask(&endpoint).await?;
+    let first = fetch_status(&endpoint).await?;
     let client = endpoint.connect()?;
     let status = widest(first, &client).await;
     let mut verdict = verdict::of(&status);
@@ -55,10 +55,10 @@ pub async fn run(endpoint: EndpointArgs, format: Format) -> anyhow::Result<()> {
 }
 
 /// Asks the listed listeners in turn, until one answers.
-async fn ask(endpoint: &EndpointArgs) -> anyhow::Result<ClusterStatus> {
+async fn fetch_status(endpoint: &EndpointArgs) -> anyhow::Result<ClusterStatus> {
     let mut tried = Vec::new();
     for server in endpoint.servers()? {
-        match look(&server).await {
+        match probe(&server).await {
             Ok((200, text)) => return http::parsed(&text),
             Ok((status, text)) => return Err(http::refusal(status, &text)),
             Err(error) => tried.push((server.address(), http::cause(&error))),
@@ -69,7 +69,7 @@ async fn ask(endpoint: &EndpointArgs) -> anyhow::Result<ClusterStatus> {
     Err(stop(Exit::Failed, [sentence].into_iter().chain(details).chain(next).join("\n")))
 }
 
-async fn look(server: &Admin) -> reqwest::Result<(u16, String)> {
+async fn probe(server: &Admin) -> reqwest::Result<(u16, String)> {
     server.prepare(&GetStatus {}).within(TIMEOUT).answer().await
 }
 
@@ -81,7 +81,7 @@ async fn widest(first: ClusterStatus, server: &Admin) -> ClusterStatus {
     }
     let gone = first.nodes.iter().filter(|node| !node.answers() && !node.http.is_empty());
     let servers: Vec<Admin> = gone.map(|node| server.of_other(&node.http)).collect();
-    let answers = join_all(servers.iter().map(look)).await;
+    let answers = join_all(servers.iter().map(probe)).await;
     let others = answers.into_iter().flatten().filter_map(|(_, text)| http::parsed(&text).ok());
     // Of equals, the last one wins.
     others.chain([first]).max_by_key(decided).unwrap_or_default()
@@ -96,7 +96,7 @@ fn print(verdict: &Verdict, status: &ClusterStatus) -> anyhow::Result<()> {
     let next = verdict.next.as_ref().map(|next| format!("next: {next}"));
     let details = verdict.details.iter().map(|detail| format!("- {detail}"));
     for line in [verdict.sentence.clone()].into_iter().chain(next).chain(details) {
-        let line = output::harmless(&line);
+        let line = output::sanitize(&line);
         output::print_line(&output::width().map_or(line.clone(), |width| output::wrapped(&line, width)))?;
     }
     output::print_line("")?;

@@ -13,7 +13,7 @@ use serde_json::json;
 
 use nethical_protocol::api::EntryView;
 
-use super::place::{ExportProgress, Question, unwritten};
+use super::place::{ExportProgress, ExportQuery, write_error};
 use super::{Form, ocsf};
 use crate::files::with_suffix;
 use crate::output::{Exit, stop};
@@ -37,12 +37,12 @@ impl Lines {
     /// # Errors
     /// If the path is a directory, the file belongs to another program or to another query, or the
     /// file is shorter than its place says.
-    pub fn open(path: &Path, question: Question) -> anyhow::Result<(Self, ExportProgress)> {
+    pub fn open(path: &Path, question: ExportQuery) -> anyhow::Result<(Self, ExportProgress)> {
         let refuse = |why: &str| Err(stop(Exit::Refused, format!("{} {why}", path.display())));
         if path.is_dir() {
             return refuse("is a directory, and lines go to a file; name a file, or ask for --lines parquet");
         }
-        let place = match ExportProgress::read(&place_file(path), path, &question)? {
+        let place = match ExportProgress::read(&progress_file(path), path, &question)? {
             None if path.exists() => {
                 return refuse("is not an export that can be continued; name another file, or remove it");
             }
@@ -51,7 +51,7 @@ impl Lines {
                 // Keep the place first, so that a file whose first page fails is still known as an
                 // export.
                 let place = ExportProgress { question, ..ExportProgress::default() };
-                place.keep(&place_file(path))?;
+                place.save(&progress_file(path))?;
                 place
             }
         };
@@ -77,15 +77,15 @@ impl Lines {
             }
             Self::File { file, path } => {
                 let written = file.write_all(lines.as_bytes()).and_then(|()| file.sync_data());
-                written.with_context(|| unwritten(path))?;
-                place.keep(&place_file(path))?;
+                written.with_context(|| write_error(path))?;
+                place.save(&progress_file(path))?;
                 Ok(true)
             }
         }
     }
 }
 
-fn place_file(path: &Path) -> PathBuf {
+fn progress_file(path: &Path) -> PathBuf {
     with_suffix(path, ".place")
 }
 
@@ -147,7 +147,7 @@ mod tests {
         assert!(Lines::open(&path, Vec::new()).is_err(), "another question");
         fs::write(&path, "short").expect("written");
         assert!(Lines::open(&path, question.clone()).is_err(), "something is missing");
-        fs::remove_file(place_file(&path)).expect("removed");
+        fs::remove_file(progress_file(&path)).expect("removed");
         assert!(Lines::open(&path, question.clone()).is_err(), "nobody's file is written over");
         assert!(Lines::open(dir.path(), question).is_err(), "a directory is not a file");
     }
@@ -156,10 +156,10 @@ mod tests {
     fn a_file_whose_first_page_did_not_get_through_is_gone_on_with() {
         let dir = tempfile::tempdir().expect("a directory");
         let path = dir.path().join("trail.ndjson");
-        let (sink, place) = Lines::open(&path, Question::new()).expect("a new file");
+        let (sink, place) = Lines::open(&path, ExportQuery::new()).expect("a new file");
         let Lines::File { mut file, .. } = sink else { panic!("a file") };
         file.write_all(b"half a pa").expect("then the disk was full");
-        let (mut sink, again) = Lines::open(&path, Question::new()).expect("the same file");
+        let (mut sink, again) = Lines::open(&path, ExportQuery::new()).expect("the same file");
         assert_eq!(again, place);
         assert!(sink.take("first\n", &ExportProgress { bytes: 6, entries: 1, ..again }).expect("written"));
         assert_eq!(fs::read_to_string(&path).expect("it reads"), "first\n");

@@ -14,7 +14,7 @@ use anyhow::Context;
 use nethical_protocol::api::EntryView;
 
 use super::columns::Columns;
-use super::place::{ExportProgress, Question, put, unwritten};
+use super::place::{ExportProgress, ExportQuery, put, write_error};
 use crate::output::{Exit, stop};
 
 /// Rows of a part.
@@ -23,7 +23,7 @@ const PART_ROWS: u64 = 50_000;
 /// compresses a part.
 const PART_RAW_BYTES: usize = 64 * 1024 * 1024;
 /// Name of the place file in the directory.
-const PLACE: &str = "export.place";
+const PROGRESS_FILE: &str = "export.place";
 
 /// A directory of parts that is being written.
 pub struct Parts {
@@ -41,13 +41,13 @@ impl Parts {
     /// # Errors
     /// If `dir` is a file, or the directory holds files of another program, an export of another
     /// query, or fewer parts than were written.
-    pub fn open(dir: &Path, question: Question) -> anyhow::Result<Self> {
+    pub fn open(dir: &Path, question: ExportQuery) -> anyhow::Result<Self> {
         let refuse = |why: &str| Err(stop(Exit::Refused, format!("{} {why}", dir.display())));
         if dir.exists() && !dir.is_dir() {
             return refuse("is not a directory, and Parquet is written as a directory of parts; name another place");
         }
-        fs::create_dir_all(dir).with_context(|| unwritten(dir))?;
-        let kept = match ExportProgress::read(&dir.join(PLACE), dir, &question)? {
+        fs::create_dir_all(dir).with_context(|| write_error(dir))?;
+        let kept = match ExportProgress::read(&dir.join(PROGRESS_FILE), dir, &question)? {
             Some(kept) => kept,
             None if is_foreign(dir)? => {
                 return refuse(
@@ -56,7 +56,7 @@ impl Parts {
             }
             None => {
                 let place = ExportProgress { question, parts: Some(0), ..ExportProgress::default() };
-                place.keep(&dir.join(PLACE))?;
+                place.save(&dir.join(PROGRESS_FILE))?;
                 place
             }
         };
@@ -108,7 +108,7 @@ impl Parts {
             next.bytes += bytes.len() as u64;
             next.entries += self.waiting.rows;
         }
-        next.keep(&self.dir.join(PLACE))?;
+        next.save(&self.dir.join(PROGRESS_FILE))?;
         (self.kept, self.waiting) = (next, Columns::default());
         Ok(())
     }
@@ -131,7 +131,7 @@ mod tests {
     use super::super::entries;
     use super::*;
 
-    fn question() -> Question {
+    fn question() -> ExportQuery {
         vec![("lines".to_owned(), "parquet".to_owned())]
     }
 
@@ -153,9 +153,9 @@ mod tests {
         assert_eq!((rows(&dir), parts.kept.entries, parts.entries()), (vec![], 0, entries::all().len() as u64));
         parts.write().expect("a part");
         parts.take(&[entries::control()], "c2").expect("taken");
-        let before = fs::read(dir.join(PLACE)).expect("a place");
+        let before = fs::read(dir.join(PROGRESS_FILE)).expect("a place");
         parts.write().expect("a part");
-        fs::write(dir.join(PLACE), before).expect("the power went before the place was kept");
+        fs::write(dir.join(PROGRESS_FILE), before).expect("the power went before the place was kept");
         let mut parts = Parts::open(&dir, question()).expect("the same directory");
         assert_eq!((parts.kept.cursor.as_deref(), parts.kept.parts), (Some("c1"), Some(1)));
         parts.take(&[entries::control(), entries::control()], "c3").expect("taken");

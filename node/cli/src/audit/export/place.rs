@@ -15,13 +15,13 @@ use crate::files::replace_durably;
 use crate::output::{Exit, stop};
 
 /// The query and the format of the entries, as pairs of name and value.
-pub type Question = Vec<(String, String)>;
+pub type ExportQuery = Vec<(String, String)>;
 
 /// Suffix of names that hold the resolved times of a first run, such as that of `7d`. They are not
 /// part of the query.
 pub const MEANT: &str = "_ns";
 
-fn asked(question: &Question) -> Vec<&(String, String)> {
+fn asked(question: &ExportQuery) -> Vec<&(String, String)> {
     question.iter().filter(|(name, _)| !name.ends_with(MEANT)).collect()
 }
 
@@ -29,7 +29,7 @@ fn asked(question: &Question) -> Vec<&(String, String)> {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExportProgress {
     /// The query, and the format of the entries.
-    pub question: Question,
+    pub question: ExportQuery,
     /// The cursor after the last page written.
     pub cursor: Option<String>,
     /// Bytes written up to the cursor, over all parts.
@@ -47,7 +47,7 @@ impl ExportProgress {
     /// # Errors
     /// If the file does not parse, or belongs to another query. `of` names the export in the
     /// message.
-    pub fn read(file: &Path, of: &Path, question: &Question) -> anyhow::Result<Option<Self>> {
+    pub fn read(file: &Path, of: &Path, question: &ExportQuery) -> anyhow::Result<Option<Self>> {
         let bytes = match fs::read(file) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
             read => read.with_context(|| format!("reading {}", file.display()))?,
@@ -66,18 +66,18 @@ impl ExportProgress {
     }
 
     /// Replaces `file` with this place, durably.
-    pub fn keep(&self, file: &Path) -> anyhow::Result<()> {
+    pub fn save(&self, file: &Path) -> anyhow::Result<()> {
         put(file, &serde_json::to_vec(self)?)
     }
 }
 
 /// Writes a file atomically: writes a temporary file, syncs it and renames it.
 pub fn put(path: &Path, bytes: &[u8]) -> anyhow::Result<()> {
-    replace_durably(path, bytes, 0o666).with_context(|| unwritten(path))
+    replace_durably(path, bytes, 0o666).with_context(|| write_error(path))
 }
 
 /// Explains a failed write: nothing recorded is lost, and the same command continues the export.
-pub fn unwritten(path: &Path) -> String {
+pub fn write_error(path: &Path) -> String {
     let hint = "once it can be written (is there space?), run the same command again: it goes on where it ended";
     format!("writing {}; {hint}", path.display())
 }
@@ -94,7 +94,7 @@ mod tests {
         assert_eq!(ExportProgress::read(&file, &of, &question).expect("no file"), None);
         let place =
             ExportProgress { question: question.clone(), cursor: Some("c".into()), bytes: 7, entries: 1, parts: None };
-        place.keep(&file).expect("kept");
+        place.save(&file).expect("kept");
         assert_eq!(ExportProgress::read(&file, &of, &question).expect("it reads"), Some(place));
         let error = ExportProgress::read(&file, &of, &Vec::new()).expect_err("another question").to_string();
         assert!(error.contains("ask the same (lines=ndjson)"), "{error}");

@@ -12,7 +12,7 @@ use crate::output::{self, Exit, Format, stop};
 use crate::when;
 
 /// Time limit for the answer: a node stores its new key before it asks the control group.
-const ASK_TIMEOUT: Duration = Duration::from_secs(12);
+const ROTATE_TIMEOUT: Duration = Duration::from_secs(12);
 /// Interval between two looks at the keys.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -56,7 +56,7 @@ pub async fn run(args: RotateArgs, format: Format) -> anyhow::Result<()> {
     let body = RotateSpec { reason: args.reason, overlap_s, node: args.node };
     let client = args.endpoint.connect()?;
     let asked = client.prepare(&RotateKeys { body });
-    let mut keys: VerifierKeys = asked.within(ASK_TIMEOUT).json().await?;
+    let mut keys: VerifierKeys = asked.within(ROTATE_TIMEOUT).json().await?;
     let spinner = output::spinner("");
     let until = Instant::now() + Duration::from_secs(args.wait);
     while let Some(open) = open(&keys, args.now).filter(|_| Instant::now() < until) {

@@ -25,15 +25,15 @@ impl Printer {
     /// Prints an entry, given as JSON. Returns false if the output is closed.
     pub fn print(&mut self, data: &str) -> anyhow::Result<bool> {
         if self.format == Format::Json {
-            return output::tell_line(data);
+            return output::try_print_line(data);
         }
         let entry: EntryView = serde_json::from_str(data).context("the node sent an entry of another shape")?;
         if !std::mem::replace(&mut self.has_header, true) {
             let header = self.line(COLUMNS.map(str::to_owned));
-            output::tell_line(&header)?;
+            output::try_print_line(&header)?;
         }
         let line = self.line(cells(&entry));
-        output::tell_line(&line)
+        output::try_print_line(&line)
     }
 
     fn line(&mut self, cells: [String; COLUMNS.len()]) -> String {
@@ -42,7 +42,7 @@ impl Printer {
             *column = cell.chars().count().max(*column);
             line.push_str(&format!("{cell:<column$}  ", column = *column));
         }
-        let line = output::harmless(line.trim_end());
+        let line = output::sanitize(line.trim_end());
         match self.width {
             Some(width) => output::wrapped(&line, width),
             None => line,

@@ -15,7 +15,7 @@ use super::directory::WitnessDirectory;
 
 /// The reasons for refusing a signature.
 #[derive(Debug, thiserror::Error)]
-pub enum DeskError {
+pub enum CosignError {
     /// The specification requires the refusal.
     #[error(transparent)]
     Refused(#[from] Refusal),
@@ -25,7 +25,7 @@ pub enum DeskError {
 }
 
 /// The state of a witness.
-pub struct Desk {
+pub struct WitnessState {
     directory: WitnessDirectory,
     cosigner: Cosigner,
     keys: Vec<VerifierKey>,
@@ -33,7 +33,7 @@ pub struct Desk {
     seen: BTreeMap<String, Mutex<CosignedTree>>,
 }
 
-impl Desk {
+impl WitnessState {
     /// Opens the state of a witness for the logs of `keys`.
     ///
     /// # Errors
@@ -49,8 +49,8 @@ impl Desk {
     /// Returns the signature line for a submission. Blocks on the disk.
     ///
     /// # Errors
-    /// [`DeskError`].
-    pub fn add_checkpoint(&self, body: &[u8], at_s: u64) -> Result<String, DeskError> {
+    /// [`CosignError`].
+    pub fn add_checkpoint(&self, body: &[u8], at_s: u64) -> Result<String, CosignError> {
         let Self { directory, cosigner, keys, seen } = self;
         let submission = Submission::parse(body)?;
         let checkpoint = witness::trusted(&submission, keys)?;
@@ -59,7 +59,7 @@ impl Desk {
         match witness::judge(&submission, &checkpoint, *seen) {
             Ok(next) => {
                 if next != *seen {
-                    directory.keep(&checkpoint.origin, &submission.checkpoint)?;
+                    directory.save(&checkpoint.origin, &submission.checkpoint)?;
                 }
                 *seen = next;
                 Ok(cosigner.cosign(&checkpoint.text(), at_s))

@@ -79,7 +79,7 @@ impl WitnessDirectory {
     ///
     /// # Errors
     /// If the checkpoint may not be durable. The witness must then sign nothing more.
-    pub fn keep(&self, origin: &str, note: &str) -> io::Result<()> {
+    pub fn save(&self, origin: &str, note: &str) -> io::Result<()> {
         self.replace(&name_of(origin), note.as_bytes())
     }
 

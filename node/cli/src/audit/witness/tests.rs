@@ -11,10 +11,10 @@ fn signer() -> Signer {
     Signer::from_seed("demo/cluster/1", &[7; 32]).expect("a good name")
 }
 
-fn desk(dir: &std::path::Path) -> Desk {
+fn desk(dir: &std::path::Path) -> WitnessState {
     let directory = WitnessDirectory::open(dir).expect("free");
     let cosigner = directory.cosigner(None).expect("a key");
-    Desk::open(directory, cosigner, vec![signer().verifier_key()]).expect("it reads")
+    WitnessState::open(directory, cosigner, vec![signer().verifier_key()]).expect("it reads")
 }
 
 fn submission(leaves: u8, changed: Option<u8>, old: u64) -> Vec<u8> {
@@ -25,11 +25,11 @@ fn submission(leaves: u8, changed: Option<u8>, old: u64) -> Vec<u8> {
     Submission { old, proof, checkpoint: checkpoint.sign(&signer()) }.encode().into_bytes()
 }
 
-fn status(result: Result<String, DeskError>) -> u16 {
+fn status(result: Result<String, CosignError>) -> u16 {
     match result {
         Ok(_) => 200,
-        Err(DeskError::Refused(refusal)) => refusal.status(),
-        Err(DeskError::Disk(error)) => panic!("{error}"),
+        Err(CosignError::Refused(refusal)) => refusal.status(),
+        Err(CosignError::Disk(error)) => panic!("{error}"),
     }
 }
 
@@ -69,7 +69,8 @@ fn a_witness_that_is_started_with_another_key_of_a_log_goes_on_where_it_was() {
     assert_eq!(status(desk(dir.path()).add_checkpoint(&by_turned(9, 5), 9)), 403, "a key that it does not know");
     let directory = WitnessDirectory::open(dir.path()).expect("free");
     let cosigner = directory.cosigner(None).expect("a key");
-    let both = Desk::open(directory, cosigner, vec![signer().verifier_key(), turned.verifier_key()]).expect("it reads");
+    let both = WitnessState::open(directory, cosigner, vec![signer().verifier_key(), turned.verifier_key()])
+        .expect("it reads");
     assert_eq!(status(both.add_checkpoint(&by_turned(9, 0), 9)), 409, "its memory is of the log, not of a key");
     assert_eq!(status(both.add_checkpoint(&by_turned(9, 5), 9)), 200);
     assert_eq!(status(both.add_checkpoint(&submission(12, None, 9), 9)), 200);
@@ -93,7 +94,7 @@ fn a_directory_has_one_witness_one_name_and_no_memory_that_does_not_read() {
     }
     let directory = WitnessDirectory::open(dir.path()).expect("free");
     let cosigner = directory.cosigner(None).expect("kept");
-    assert!(Desk::open(directory, cosigner, vec![signer().verifier_key()]).is_err());
+    assert!(WitnessState::open(directory, cosigner, vec![signer().verifier_key()]).is_err());
 }
 
 #[test]

@@ -41,11 +41,11 @@ pub fn open(page: &str) {
 }
 
 /// A port on loopback to which the issuer sends the browser back.
-pub struct Answers {
+pub struct RedirectListener {
     listener: TcpListener,
 }
 
-impl Answers {
+impl RedirectListener {
     /// Opens the port.
     pub async fn listen() -> anyhow::Result<Self> {
         let listener = TcpListener::bind(("127.0.0.1", 0)).await.context("opening a port for the browser")?;

@@ -7,7 +7,7 @@ use oauth2::{
     StandardDeviceAuthorizationResponse,
 };
 
-use super::browser::{Answers, open};
+use super::browser::{RedirectListener, open};
 use crate::connect::provider::{About, Provider, Tokens, failure};
 use crate::output::remark;
 
@@ -51,7 +51,7 @@ pub async fn by_device(provider: &Provider, wanted: &[String]) -> anyhow::Result
 pub async fn by_browser(provider: &Provider, wanted: &[String]) -> anyhow::Result<Tokens> {
     let about = &provider.about;
     let place = about.authorization_endpoint.clone().context("the issuer has no page for logins; try --device")?;
-    let answers = Answers::listen().await?;
+    let answers = RedirectListener::listen().await?;
     let client = provider.oauth()?.set_auth_uri(AuthUrl::new(place)?);
     let client = client.set_redirect_uri(RedirectUrl::new(answers.address()?)?);
     let (challenge, verifier) = PkceCodeChallenge::new_random_sha256();

@@ -12,7 +12,7 @@ const WAIT_S: u64 = 10;
 
 /// A coding agent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum Coder {
+pub enum CodingAgent {
     ClaudeCode,
     Codex,
     Copilot,
@@ -29,7 +29,7 @@ pub struct Hook {
     pub key_variable: Option<String>,
 }
 
-impl Coder {
+impl CodingAgent {
     /// Returns the last part of the hook's path.
     pub fn route(self) -> &'static str {
         match self {
@@ -129,7 +129,7 @@ fn http(hook: &Hook, asks: bool) -> Value {
 }
 
 /// Says what an agent does after an answer.
-pub fn told(answer: &Value) -> String {
+pub fn describe_answer(answer: &Value) -> String {
     let inner = answer.get("hookSpecificOutput").unwrap_or(answer);
     let text = |name: &str| inner[name].as_str().or(answer[name].as_str());
     let reason = text("permissionDecisionReason").or(text("reason")).unwrap_or_default();

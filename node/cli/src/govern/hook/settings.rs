@@ -49,7 +49,7 @@ fn strip(entries: &CstArray, path: &str) -> bool {
         let inner = entry.as_object().and_then(|entry| entry.array_value("hooks"));
         let (is_ours, is_empty) = match inner {
             Some(inner) => (strip(&inner, path), inner.elements().is_empty()),
-            None => (asks_at(&entry, path), true),
+            None => (has_url_path(&entry, path), true),
         };
         found |= is_ours;
         if is_ours && is_empty {
@@ -61,7 +61,7 @@ fn strip(entries: &CstArray, path: &str) -> bool {
 
 /// True if an entry has an address with this path. A script in a directory `hooks` is somebody
 /// else's.
-fn asks_at(entry: &CstNode, path: &str) -> bool {
+fn has_url_path(entry: &CstNode, path: &str) -> bool {
     let texts = entry.to_serde_value().unwrap_or_default().to_string();
     let mut addresses = texts.split([' ', '"', '\'', '\\']).filter_map(|word| word.parse::<Url>().ok());
     addresses.any(|url| url.has_host() && url.path() == path)

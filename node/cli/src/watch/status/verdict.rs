@@ -132,11 +132,16 @@ impl<'a> Triage<'a> {
             1 => Some("1 partition is on its way to other nodes".to_owned()),
             moves => Some(format!("{moves} partitions are on their way to other nodes")),
         };
-        gone.chain(unready).chain(self.standstills()).chain(self.thin()).chain(states).chain(moves).collect()
+        gone.chain(unready)
+            .chain(self.unavailable_partitions())
+            .chain(self.under_replicated())
+            .chain(states)
+            .chain(moves)
+            .collect()
     }
 
     /// Partitions that do not work, together with others that have the same reason.
-    fn standstills(&self) -> Vec<String> {
+    fn unavailable_partitions(&self) -> Vec<String> {
         let mut reasons: Vec<(&str, Vec<String>)> = Vec::new();
         for group in self.headless.iter().chain(&self.standing) {
             let why = group.refuses.as_deref().filter(|_| group.leader.is_some()).unwrap_or("no leader");
@@ -153,7 +158,7 @@ impl<'a> Triage<'a> {
     }
 
     /// Says how many partitions have fewer copies than they should, and how to get more.
-    fn thin(&self) -> Option<String> {
+    fn under_replicated(&self) -> Option<String> {
         let copies = self.status.copies as usize;
         let thin = || self.status.groups.iter().filter(|group| group.reached.len() < copies);
         let fewest = thin().map(|group| group.reached.len()).min()?;
