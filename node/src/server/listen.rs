@@ -168,13 +168,13 @@ impl Host {
         };
         let builder = bounded(&self.scope, self.options.header_wait);
         let served = match begun {
-            Ok(Ok(Begun::Clear(stream))) => self.talk(stream, builder, peer, (&permit, Vec::new())).await,
-            Ok(Ok(Begun::Tls(stream))) => {
+            Ok(Ok(Accepted::Clear(stream))) => self.serve_requests(stream, builder, peer, (&permit, Vec::new())).await,
+            Ok(Ok(Accepted::Tls(stream))) => {
                 let session = stream.get_ref().1;
                 let names = names_in(session.peer_certificates().unwrap_or_default());
                 let speaks_http2 = session.alpn_protocol() == Some(PROTOCOLS[0]);
                 let builder = if speaks_http2 { builder.http2_only() } else { builder.http1_only() };
-                self.talk(*stream, builder, peer, (&permit, names)).await
+                self.serve_requests(*stream, builder, peer, (&permit, names)).await
             }
             _ => return,
         };
@@ -187,28 +187,32 @@ impl Host {
     }
 
     /// Waits for the client's first bytes, and agrees on keys if the listener has TLS.
-    async fn begin(&self, mut stream: TcpStream) -> std::io::Result<Begun> {
+    async fn begin(&self, mut stream: TcpStream) -> std::io::Result<Accepted> {
         let _ = stream.set_nodelay(true);
         let write_wait = self.options.write_wait;
         let Some(tls) = &self.options.tls else {
-            let speaks = speaks(&stream).await?;
-            return if speaks { Ok(Begun::Clear(with_write_timeout(stream, write_wait))) } else { Ok(Begun::Over) };
+            let sniff_protocol = sniff_protocol(&stream).await?;
+            return if sniff_protocol {
+                Ok(Accepted::Clear(with_write_timeout(stream, write_wait)))
+            } else {
+                Ok(Accepted::Over)
+            };
         };
         let mut first = [0];
         if stream.peek(&mut first).await? == 1 && first[0] != TLS_HANDSHAKE {
             // What is left unread would cut the answer off.
             let _ = stream.try_read(&mut [0; 4_096]);
             stream.write_all(SPEAK_TLS).await?;
-            return Ok(Begun::Over);
+            return Ok(Accepted::Over);
         }
         let config = tls.borrow().clone();
         let stream = TlsAcceptor::from(config).accept(with_write_timeout(stream, write_wait)).await?;
-        Ok(Begun::Tls(Box::new(stream)))
+        Ok(Accepted::Tls(Box::new(stream)))
     }
 
     /// Answers requests until the client leaves, rests for too long or has to go, or the node
     /// stops.
-    async fn talk(
+    async fn serve_requests(
         self,
         stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
         builder: auto::Builder<InScope>,
@@ -225,7 +229,7 @@ impl Host {
         let over = async {
             tokio::select! {
                 () = stopped(&mut stop) => options.drain_wait,
-                () = rested(permit, options.idle_wait) => options.header_wait,
+                () = wait_until_idle(permit, options.idle_wait) => options.header_wait,
             }
         };
         let wait = tokio::select! {
@@ -248,7 +252,7 @@ fn with_write_timeout<T: AsyncWrite>(stream: T, wait: Duration) -> WriteLimited<
 }
 
 /// The beginning of a connection.
-enum Begun {
+enum Accepted {
     Clear(WriteLimited<TcpStream>),
     Tls(Box<tokio_rustls::server::TlsStream<WriteLimited<TcpStream>>>),
     /// The client has left, or was told to speak TLS.
@@ -273,7 +277,7 @@ fn bounded(scope: &Scope, header_wait: Duration) -> auto::Builder<InScope> {
 
 /// Completes once a connection has rested between two looks.
 #[allow(clippy::disallowed_methods, reason = "the node's outermost layer waits for a client's next request")]
-async fn rested(permit: &ConnectionPermit, wait: Duration) {
+async fn wait_until_idle(permit: &ConnectionPermit, wait: Duration) {
     let mut seen = None;
     loop {
         tokio::time::sleep(wait).await;
@@ -288,7 +292,7 @@ async fn rested(permit: &ConnectionPermit, wait: Duration) {
 /// Waits for the first bytes, which show the protocol. This limits the time of a client that sends
 /// none, or only part of HTTP/2's preface; hyper's own detection has no time limit.
 #[allow(clippy::disallowed_methods, reason = "the node's outermost layer waits for a client's next bytes")]
-async fn speaks(stream: &TcpStream) -> std::io::Result<bool> {
+async fn sniff_protocol(stream: &TcpStream) -> std::io::Result<bool> {
     let mut first = [0; HTTP2_PREFACE.len()];
     loop {
         let count = stream.peek(&mut first).await?;

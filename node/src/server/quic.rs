@@ -44,9 +44,9 @@ mod tests;
 const STREAMS_PER_CONNECTION_MAX: u32 = 8;
 /// Maximum total size of unanswered frames of clients without a credential. They only need to show
 /// one.
-const STRANGERS_BYTES_MAX: usize = 4 * frames::BYTES_IN_FLIGHT_MIN;
+const UNAUTHENTICATED_BYTES_MAX: usize = 4 * frames::BYTES_IN_FLIGHT_MIN;
 /// Bytes that a client without a credential may send ahead of what the listener has read.
-const STRANGERS_WINDOW: VarInt = VarInt::from_u32(64 * 1024);
+const UNAUTHENTICATED_WINDOW: VarInt = VarInt::from_u32(64 * 1024);
 /// The same for a caller: more than all its streams hold.
 const CALLERS_WINDOW: VarInt = VarInt::from_u32(16 * 1024 * 1024);
 /// Time limit for the handshake, from the client's first packet.
@@ -56,7 +56,7 @@ const IDLE_WAIT: Duration = Duration::from_secs(60);
 /// Size of the socket's buffers in each direction. The kernel only uses memory for what they hold.
 const SOCKET_BUFFER_BYTES: usize = 4 * 1024 * 1024;
 /// Interval in which a client must send or get something on a stream, or its connection rests.
-const REST_AFTER: Duration = Duration::from_secs(1);
+const IDLE_AFTER: Duration = Duration::from_secs(1);
 /// Time for unanswered frames to be answered when the node stops.
 const DRAIN_WAIT: Duration = Duration::from_secs(10);
 /// Close code of an orderly end.
@@ -72,7 +72,7 @@ struct QuicServer {
     /// The caller before a stream has shown a key.
     first: Arc<Caller>,
     /// Bytes of the unanswered frames of clients without a credential.
-    strangers_bytes: Arc<FairShare>,
+    unauthenticated_bytes: Arc<FairShare>,
     scope: Scope,
     stop: Stop,
 }
@@ -81,7 +81,8 @@ impl QuicServer {
     /// Returns what a stream of a caller uses.
     fn user(&self, caller: Arc<Caller>, connection: &Connection) -> frames::User {
         let address = connection.remote_address().ip();
-        let budget = if caller.role == Role::Public { &self.strangers_bytes } else { &self.admission.request_bytes };
+        let budget =
+            if caller.role == Role::Public { &self.unauthenticated_bytes } else { &self.admission.request_bytes };
         let (budget, holder) = (budget.clone(), holder_of(&caller, Some(address)));
         let origin = Origin { listener: "quic", route: ("", ""), address };
         frames::User { api: Authorized::new(&self.service, &self.admission, caller, origin), budget, holder }
@@ -128,7 +129,7 @@ pub fn configured(identity: &Identity) -> anyhow::Result<quinn::ServerConfig> {
     transport
         .max_concurrent_bidi_streams(STREAMS_PER_CONNECTION_MAX.into())
         .max_concurrent_uni_streams(0u32.into())
-        .receive_window(STRANGERS_WINDOW)
+        .receive_window(UNAUTHENTICATED_WINDOW)
         .datagram_receive_buffer_size(None)
         .max_idle_timeout(Some(IDLE_WAIT.try_into().context("idle time")?));
     config.transport_config(Arc::new(transport));
@@ -156,8 +157,9 @@ pub async fn serve(
     mut stop: Stop,
 ) {
     let permits = ConnectionTable::new("quic", CONNECTIONS_MAX);
-    let (first, strangers_bytes) = (Arc::new(Caller::public()), FairShare::new(STRANGERS_BYTES_MAX));
-    let server = QuicServer { service, admission, first, strangers_bytes, scope: scope.clone(), stop: stop.clone() };
+    let (first, unauthenticated_bytes) = (Arc::new(Caller::public()), FairShare::new(UNAUTHENTICATED_BYTES_MAX));
+    let server =
+        QuicServer { service, admission, first, unauthenticated_bytes, scope: scope.clone(), stop: stop.clone() };
     loop {
         let incoming = tokio::select! {
             biased;
@@ -210,7 +212,7 @@ async fn handshake(server: QuicServer, incoming: Incoming, permit: Arc<Connectio
     tokio::select! {
         () = run(server, &client) => {}
         () = permit.taken() => return connection.close(CLOSED_FOR_OTHERS, b"others need the permit"),
-        () = attend(&client, &bans) => return connection.close(CLOSED_FOR_OTHERS, b"too many errors"),
+        () = watch_activity(&client, &bans) => return connection.close(CLOSED_FOR_OTHERS, b"too many errors"),
     }
     // A stream closes the connection of a client that breaks the framing.
     if matches!(connection.close_reason(), Some(ConnectionError::LocallyClosed)) && !*stop.borrow() {
@@ -241,14 +243,14 @@ fn first_caller(server: &QuicServer, connection: &Connection) -> Result<Caller, 
 /// Lets a connection work while something moves on its streams. Returns if its address is banned,
 /// and it has had time to show a credential that passes.
 #[allow(clippy::disallowed_methods, reason = "the node's outermost layer looks at a connection from time to time")]
-async fn attend(Client { connection, permit, passes }: &Client, bans: &Bans) {
+async fn watch_activity(Client { connection, permit, passes }: &Client, bans: &Bans) {
     let mut seen = None;
     while seen.is_none() || passes.load(Ordering::Relaxed) || !bans.is_banned(connection.remote_address().ip()) {
         let stats = connection.stats();
         let moved = Some(stats.frame_rx.stream + stats.frame_tx.stream);
         let _work = (moved != seen).then(|| permit.work());
         seen = moved;
-        tokio::time::sleep(REST_AFTER).await;
+        tokio::time::sleep(IDLE_AFTER).await;
     }
 }
 

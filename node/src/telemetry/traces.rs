@@ -30,7 +30,7 @@ use tracing_subscriber::filter::filter_fn;
 use tracing_subscriber::{Layer, Registry};
 
 use nethical_cli::connect::certificates::of_machine;
-use nethical_client::tls::trusting;
+use nethical_client::tls::config_with_roots;
 use nethical_cluster::runtime::spans::{self, TARGET};
 use nethical_protocol::action::{Action, ActionKind};
 use nethical_protocol::decision::ItemAnswer;
@@ -173,7 +173,7 @@ struct Sender {
 
 impl Sender {
     fn new() -> anyhow::Result<Self> {
-        let tls = trusting(&of_machine(), None).map_err(anyhow::Error::msg)?;
+        let tls = config_with_roots(&of_machine(), None).map_err(anyhow::Error::msg)?;
         let client = reqwest::Client::builder().tls_backend_preconfigured(tls).timeout(TIMEOUT).build()?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         Ok(Self { client, runtime, fails: AtomicBool::new(false) })

@@ -19,14 +19,14 @@ use nethical_protocol::ids::DecisionId;
 
 use crate::error::ClientError;
 use crate::retry::{Attempt, SettleAttempt, Transport};
-use crate::tls::trusting;
+use crate::tls::config_with_roots;
 
 /// Time limit for connecting; then the next node is tried.
 const CONNECT_WAIT: Duration = Duration::from_secs(2);
 /// Maximum size of an answer. A thousand decisions with all their reasons are far smaller.
 const ANSWER_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// Maximum time that is reserved of a deadline for the network.
-const WAY_WAIT_MAX: Duration = Duration::from_millis(100);
+const NETWORK_MARGIN_MAX: Duration = Duration::from_millis(100);
 /// Remedies for connections that fail, by a word of the cause.
 const ADVICE: [(&str, &str); 3] = [
     ("refused", "start the node (`nethical dev`), or correct the port"),
@@ -144,7 +144,7 @@ impl HttpTransport {
     /// Creates a client for a base address such as `http://127.0.0.1:8101`. With `https://`, the
     /// listener's certificate must be signed by one of the authorities. `key` is the caller's key.
     pub fn new(base: &str, authorities: &[CertificateDer<'static>], key: Option<&str>) -> Result<Self, ClientError> {
-        let tls = trusting(authorities, None).map_err(ClientError::NotSent)?;
+        let tls = config_with_roots(authorities, None).map_err(ClientError::NotSent)?;
         let client = reqwest::Client::builder()
             .tls_backend_preconfigured(tls)
             .http1_only()
@@ -264,7 +264,7 @@ fn answers(actions: &[Action], bytes: &[u8]) -> Result<Vec<ItemAnswer>, ClientEr
 }
 
 fn request_body(actions: &[Action], deadline: Duration) -> Result<Vec<u8>, ClientError> {
-    let node_wait = deadline - WAY_WAIT_MAX.min(deadline / 4);
+    let node_wait = deadline - NETWORK_MARGIN_MAX.min(deadline / 4);
     let actions = actions.iter().map(action_json).collect::<Result<Vec<_>, _>>();
     let request = actions.map(|actions| BatchRequest {
         actions,

@@ -141,7 +141,7 @@ impl QuicTransport {
             return Err(ClientError::Refused(Problem::new(Code::TooLarge, detail)));
         }
         let until = Instant::now() + deadline;
-        let (_place, stream) = self.place_until(until, stream_key(&actions)).await?;
+        let (_place, stream) = self.acquire_until(until, stream_key(&actions)).await?;
         let expected = actions.len();
         let body = DecideV1 { deadline_ms: deadline_of_node_ms(until - Instant::now()), actions }.to_bytes();
         let reply = stream.call(KIND_DECIDE, bounded("batch", body)?, until).await?;
@@ -160,7 +160,7 @@ impl QuicTransport {
         deadline: Duration,
     ) -> Result<Settlement, ClientError> {
         let until = Instant::now() + deadline;
-        let (_place, stream) = self.place_until(until, decision.leaf_index).await?;
+        let (_place, stream) = self.acquire_until(until, decision.leaf_index).await?;
         let deadline_ms = deadline_of_node_ms(until - Instant::now());
         let body = SettleV1 { deadline_ms, decision, outcome }.to_bytes();
         let reply = stream.call(KIND_SETTLE, bounded("outcome", body)?, until).await?;
@@ -168,7 +168,7 @@ impl QuicTransport {
     }
 
     /// Returns a permit for a call, and a stream.
-    async fn place_until(&self, until: Instant, key: u64) -> Result<(SemaphorePermit<'_>, Stream), ClientError> {
+    async fn acquire_until(&self, until: Instant, key: u64) -> Result<(SemaphorePermit<'_>, Stream), ClientError> {
         let in_time = timeout_at(until, async {
             let permit = self.permits.acquire().await.expect("the semaphore is never closed");
             Ok((permit, self.stream_for(key).await?))

@@ -106,7 +106,7 @@ impl ServerPool {
             let outcome = self.servers[number].decide(asked, left.min(self.policy.attempt)).await;
             let wait = take(outcome, &mut open, &mut answers);
             if open.is_empty() {
-                self.earn();
+                self.deposit();
                 break;
             }
             self.favourite.store(number + 1, Ordering::Relaxed);
@@ -137,7 +137,7 @@ impl ServerPool {
         asked.map_or(paced, |asked| paced.max(asked + jittered(asked / 10)))
     }
 
-    fn earn(&self) {
+    fn deposit(&self) {
         if self.budget.load(Ordering::Relaxed) < BUDGET_MAX {
             self.budget.fetch_add(1, Ordering::Relaxed);
         }

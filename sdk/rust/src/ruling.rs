@@ -21,7 +21,7 @@ const REASONS_SHOWN_MAX: usize = 3;
 
 /// The abilities of an enforcement point. By default it can only let an action pass or stop it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Can {
+pub struct Capabilities {
     /// Obligations that it fulfils, such as `sandbox`.
     pub obligations: Vec<String>,
     /// True if it can replace the action's arguments.
@@ -52,21 +52,21 @@ pub enum Ruling {
 
 impl Ruling {
     /// True if the action may pass.
-    pub fn goes(&self) -> bool {
+    pub fn allows(&self) -> bool {
         matches!(self, Self::Go | Self::GoWith(_))
     }
 }
 
 /// Returns the ruling on an answer, and a text about it for a model or a person. The text has the
 /// decision's id.
-pub fn rule(answer: &ItemAnswer, can: &Can) -> (Ruling, String) {
+pub fn rule(answer: &ItemAnswer, can: &Capabilities) -> (Ruling, String) {
     match &answer.result {
         Ok(decision) => decided(decision, can),
         Err(problem) => undecided(problem, &answer.request_id),
     }
 }
 
-fn decided(decision: &Decision, can: &Can) -> (Ruling, String) {
+fn decided(decision: &Decision, can: &Capabilities) -> (Ruling, String) {
     let (id, why) = (decision.decision_id, reasons(decision));
     let refusal = Ruling::No { retry_after_ms: decision.retry_after_ms };
     let is_over = decision.agent.state == AgentStatus::Terminated;
@@ -77,7 +77,7 @@ fn decided(decision: &Decision, can: &Can) -> (Ruling, String) {
             Err(lack) => (refusal, unable(&lack, &why, id)),
         },
         // A yes lifts no condition. Nobody is asked for one that cannot help this caller.
-        (Verdict::Escalate, Some(approval)) => match (lacking(decision, can), can.wait) {
+        (Verdict::Escalate, Some(approval)) => match (unmet_obligations(decision, can), can.wait) {
             (Some(lack), _) => (refusal, unable(&lack, &why, id)),
             (None, true) => {
                 let text = format!("A person must approve this first{why} (approval {}).", approval.id);
@@ -98,27 +98,28 @@ fn waiting(decision: &Decision) -> Option<&ApprovalRef> {
 }
 
 /// Returns the way in which an allowed action passes, or the condition that the caller cannot meet.
-fn granted(decision: &Decision, can: &Can) -> Result<Ruling, String> {
+fn granted(decision: &Decision, can: &Capabilities) -> Result<Ruling, String> {
     // A node that does not have the rules any more cannot name their obligations.
     if decision.verdict == Verdict::Restrict && decision.revision.bundle.is_empty() {
         return Err("the conditions of this decision are not known any more".to_owned());
     }
-    match lacking(decision, can) {
+    match unmet_obligations(decision, can) {
         Some(lack) => Err(lack),
         None => decision.transform.as_ref().map_or(Ok(Ruling::Go), |transform| replaced(transform, can)),
     }
 }
 
 /// Returns the obligations that nobody fulfils, in words.
-fn lacking(decision: &Decision, can: &Can) -> Option<String> {
+fn unmet_obligations(decision: &Decision, can: &Capabilities) -> Option<String> {
     let ids = decision.obligations.iter().map(|duty| duty.id.as_str());
-    let lacking: Vec<&str> = ids.filter(|id| !redacts(id) && !is_met(id, can)).collect();
-    (!lacking.is_empty()).then(|| format!("this needs {}, which this caller does not do", lacking.join(" and ")))
+    let unmet_obligations: Vec<&str> = ids.filter(|id| !redacts(id) && !is_met(id, can)).collect();
+    (!unmet_obligations.is_empty())
+        .then(|| format!("this needs {}, which this caller does not do", unmet_obligations.join(" and ")))
 }
 
 /// True if an enforcement point with these abilities fulfils all obligations. This is for dry runs
-/// and escalations, which have no `transform` yet: a redaction then needs [`Can::transform`].
-pub fn fulfils(obligations: &[Obligation], can: &Can) -> bool {
+/// and escalations, which have no `transform` yet: a redaction then needs [`Capabilities::transform`].
+pub fn fulfils(obligations: &[Obligation], can: &Capabilities) -> bool {
     obligations.iter().all(|duty| match duty.id.as_str() {
         id if redacts(id) => can.transform,
         id => is_met(id, can),
@@ -126,7 +127,7 @@ pub fn fulfils(obligations: &[Obligation], can: &Can) -> bool {
 }
 
 /// True if the cluster or the enforcement point fulfils this obligation.
-fn is_met(id: &str, can: &Can) -> bool {
+fn is_met(id: &str, can: &Capabilities) -> bool {
     FULFILLED.contains(&id) || can.obligations.iter().any(|own| own == id)
 }
 
@@ -139,7 +140,7 @@ fn redacts(id: &str) -> bool {
     id == "redact" || id.starts_with("redact:")
 }
 
-fn replaced(transform: &Transform, can: &Can) -> Result<Ruling, String> {
+fn replaced(transform: &Transform, can: &Capabilities) -> Result<Ruling, String> {
     let is_known = transform.path == "args" && check_object("args", &transform.value).is_ok();
     match can.transform && is_known {
         true => Ok(Ruling::GoWith(transform.value.clone())),

@@ -11,7 +11,7 @@ use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 ///
 /// # Errors
 /// Returns the reason why a certificate or key cannot be used.
-pub fn trusting(
+pub fn config_with_roots(
     authorities: &[CertificateDer<'static>],
     own: Option<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>)>,
 ) -> Result<ClientConfig, String> {

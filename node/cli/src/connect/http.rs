@@ -13,7 +13,7 @@ use reqwest::{Method, RequestBuilder, Response, Url};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use nethical_client::tls::trusting;
+use nethical_client::tls::config_with_roots;
 use nethical_protocol::api::{BodyKind, ListTenants, Operation, RequestParts, Route};
 use nethical_protocol::error::{Class, Code};
 
@@ -54,7 +54,7 @@ impl Admin {
             return Err(stop(Exit::Usage, format!("{endpoint:?}: write http://host:port or https://host:port")));
         }
         let authorities = if base.scheme() == "https" { ca.map_or_else(trusted, in_file)? } else { Vec::new() };
-        let tls = trusting(&authorities, None).map_err(|why| stop(Exit::Usage, why))?;
+        let tls = config_with_roots(&authorities, None).map_err(|why| stop(Exit::Usage, why))?;
         let client = reqwest::Client::builder()
             .tls_backend_preconfigured(tls)
             .connect_timeout(CONNECT_WAIT)

@@ -13,7 +13,7 @@ use oauth2::{
 };
 use serde::{Deserialize, Serialize};
 
-use nethical_client::tls::trusting;
+use nethical_client::tls::config_with_roots;
 
 use crate::connect::certificates::of_machine;
 use crate::output::{Exit, stop};
@@ -84,7 +84,7 @@ pub struct Provider {
 impl Provider {
     /// Asks the provider at an issuer's address about itself.
     pub async fn discover(url: &str, client_id: &str) -> anyhow::Result<Self> {
-        let tls = trusting(&of_machine(), None).map_err(|why| stop(Exit::Usage, why))?;
+        let tls = config_with_roots(&of_machine(), None).map_err(|why| stop(Exit::Usage, why))?;
         let http = reqwest::Client::builder().tls_backend_preconfigured(tls).timeout(WAIT);
         // A provider that sends its clients elsewhere could be sent to a stranger.
         let http = http.redirect(reqwest::redirect::Policy::none()).build().context("making the HTTP client")?;

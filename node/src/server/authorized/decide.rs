@@ -138,9 +138,9 @@ impl Authorized {
     /// Passes actions to the cluster at their tenant's rate. Returns one answer for each, even if the
     /// cluster fails.
     async fn pass(&self, tenant: &str, mode: Mode, own: &mut SubBatch, deadline: Duration) -> Vec<Answer> {
-        let ask = |actions, left| self.ask(mode, actions, left);
+        let call_service = |actions, left| self.call_service(mode, actions, left);
         let actions = (std::mem::take(&mut own.actions), mode, deadline);
-        let passed = self.admission.rates.pass((holder_for(tenant), &self.caller.credential), actions, &ask);
+        let passed = self.admission.rates.pass((holder_for(tenant), &self.caller.credential), actions, &call_service);
         let detail = match tokio::time::timeout(deadline + DEADLINE_GRACE, passed).await {
             Ok(answers) if answers.len() == own.slots.len() => return answers,
             Ok(_) => "answers are missing in the batch",
@@ -152,7 +152,7 @@ impl Authorized {
     }
 
     /// Asks the cluster, unless the credential was revoked while the actions waited.
-    fn ask(&self, mode: Mode, actions: Vec<Action>, deadline: Duration) -> BoxFuture<'_, Vec<Answer>> {
+    fn call_service(&self, mode: Mode, actions: Vec<Action>, deadline: Duration) -> BoxFuture<'_, Vec<Answer>> {
         // Actions that are shed before this point earn no allowance of CPU time.
         self.weight.passed.fetch_add(actions.iter().map(weight).sum::<u64>() as u32, Ordering::Relaxed);
         match (self.service.check_admitted(&self.caller), mode) {

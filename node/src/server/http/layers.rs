@@ -55,7 +55,7 @@ const fn header(name: &'static str, value: &'static str) -> (HeaderName, HeaderV
 }
 
 /// Wraps a route's handler in all layers.
-pub fn around(handler: MethodRouter, server: &Arc<HttpServer>, route: &'static Route) -> MethodRouter {
+pub fn with_middleware(handler: MethodRouter, server: &Arc<HttpServer>, route: &'static Route) -> MethodRouter {
     let routed = Routed::new(server.clone(), route);
     let worth_it = DefaultPredicate::new().and(SizeAbove::new(COMPRESSED_BYTES_MIN));
     let compression = CompressionLayer::new().quality(CompressionLevel::Fastest).compress_when(worth_it);
@@ -65,7 +65,7 @@ pub fn around(handler: MethodRouter, server: &Arc<HttpServer>, route: &'static R
 }
 
 /// Turns a handler's result into a response, for the layers around it.
-pub fn lift(handled: Handled) -> Response {
+pub fn to_response(handled: Handled) -> Response {
     handled.map_or_else(|problem| axum::Extension(problem).into_response(), IntoResponse::into_response)
 }
 
@@ -180,7 +180,7 @@ async fn read(State(routed): State<Arc<Routed>>, request: Request, next: Next) -
         parts.extensions.insert(admitted);
         Ok(next.run(Request::from_parts(parts, Body::empty())).await)
     };
-    answered.await.unwrap_or_else(|problem| lift(Err(problem)))
+    answered.await.unwrap_or_else(|problem| to_response(Err(problem)))
 }
 
 fn check_head(headers: &axum::http::HeaderMap, bytes_max: usize) -> Result<(), Problem> {

@@ -13,7 +13,7 @@ const PATH_BYTES_MAX: usize = 256;
 
 /// Returns the problem of a request that none of the known routes takes.
 pub fn problem(given: &str, known: &[Route]) -> Problem {
-    match known.iter().any(|route| leads_to(route.path, given)) {
+    match known.iter().any(|route| matches_route(route.path, given)) {
         true => method(given, known.iter().map(|route| (route.method, route.path))),
         false => path(given, known.iter().map(|route| route.path).filter(|_| given.len() <= PATH_BYTES_MAX)),
     }
@@ -31,12 +31,12 @@ fn path<'p>(given: &str, known: impl Iterator<Item = &'p str>) -> Problem {
 /// Returns the problem of a path that takes other methods. `known` are all methods with their
 /// paths.
 fn method<'p>(given: &str, known: impl Iterator<Item = (&'p str, &'p str)>) -> Problem {
-    let taken: Vec<&str> = known.filter(|(_, path)| leads_to(path, given)).map(|(method, _)| method).collect();
+    let taken: Vec<&str> = known.filter(|(_, path)| matches_route(path, given)).map(|(method, _)| method).collect();
     Problem::new(Code::MethodNotAllowed, format!("{} takes {}", shown(given), taken.join(" and ")))
 }
 
 /// True if a path fits a route's, whose parameters are in braces.
-fn leads_to(route: &str, path: &str) -> bool {
+fn matches_route(route: &str, path: &str) -> bool {
     let mut given = path.split('/');
     let fits = route.split('/').all(|part| match given.next() {
         Some(given) => (part.starts_with('{') && !given.is_empty()) || part == given,

@@ -67,13 +67,14 @@ pub fn router(server: &Arc<HttpServer>, is_wanted: fn(&Route) -> bool) -> Router
     let mut router = Router::new();
     for Endpoint { route, handler } in ALL.iter().filter(|endpoint| is_wanted(&endpoint.route)) {
         let method = route.method.parse::<Method>().ok().and_then(|method| MethodFilter::try_from(method).ok());
-        let handler =
-            on(method.expect("routes have ordinary methods"), async move |call| layers::lift(handler(call).await));
-        router = router.route(route.path, layers::around(handler, server, route));
+        let handler = on(method.expect("routes have ordinary methods"), async move |call| {
+            layers::to_response(handler(call).await)
+        });
+        router = router.route(route.path, layers::with_middleware(handler, server, route));
     }
     let known: Arc<[Route]> = all().into_iter().filter(is_wanted).collect();
-    let fallback = any(async move |call: Call| layers::lift(Err(lost::problem(call.uri.path(), &known))));
-    let fallback = layers::around(fallback, server, &lost::ROUTE);
+    let fallback = any(async move |call: Call| layers::to_response(Err(lost::problem(call.uri.path(), &known))));
+    let fallback = layers::with_middleware(fallback, server, &lost::ROUTE);
     let wrong_method = fallback.clone();
     let router =
         router.fallback_service(fallback).method_not_allowed_fallback(async move |request: axum::extract::Request| {

@@ -167,7 +167,7 @@ fn parse(bytes: &[u8]) -> Option<Response> {
 
 /// Returns a client that speaks HTTP/2 with prior knowledge.
 fn http2_client() -> reqwest::Client {
-    let tls = nethical_client::tls::trusting(&[], None).expect("a configuration");
+    let tls = nethical_client::tls::config_with_roots(&[], None).expect("a configuration");
     reqwest::Client::builder()
         .tls_backend_preconfigured(tls)
         .no_proxy()

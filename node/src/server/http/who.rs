@@ -28,8 +28,8 @@ const PROXIED: [&str; 2] = ["x-original-uri", "x-forwarded-uri"];
 pub async fn identify(server: &HttpServer, request: &Parts) -> Result<Arc<Caller>, Problem> {
     match caller(server, request) {
         Err(problem) if problem.code == Code::NotReady => {
-            let shown = shown(request)?.unwrap_or_default().to_owned();
-            let _ = server.service.identify_or_wait(&Proof::Key(shown)).await;
+            let presented = presented(request)?.unwrap_or_default().to_owned();
+            let _ = server.service.identify_or_wait(&Proof::Key(presented)).await;
             caller(server, request)
         }
         known => known,
@@ -56,7 +56,7 @@ pub fn check_verb(server: &HttpServer, request: &Parts, caller: &Caller, verb: O
 fn caller(server: &HttpServer, request: &Parts) -> Result<Caller, Problem> {
     check_origin(request)?;
     let admin_token = server.admission.settings.admin_token.as_deref();
-    let Some(given) = shown(request)? else {
+    let Some(given) = presented(request)? else {
         let names = request.extensions.get::<Link>().map_or(&[][..], |link| &link.names[..]);
         if !names.is_empty() {
             return server.service.identify(&Proof::Certificate(names.to_vec()));
@@ -65,7 +65,7 @@ fn caller(server: &HttpServer, request: &Parts) -> Result<Caller, Problem> {
     };
     match token::caller_of(&server.service, admin_token, given) {
         // Some clients always send a text. On a development cluster, one that is not a key is none.
-        Err(_) if admin_token.is_none() && !given.is_empty() && !is_meant(server, given) => {
+        Err(_) if admin_token.is_none() && !given.is_empty() && !looks_like_credential(server, given) => {
             Ok(by_address(admin_token, request))
         }
         found => found,
@@ -73,7 +73,7 @@ fn caller(server: &HttpServer, request: &Parts) -> Result<Caller, Problem> {
 }
 
 /// True if a text is a credential of this cluster, right or wrong.
-fn is_meant(server: &HttpServer, given: &str) -> bool {
+fn looks_like_credential(server: &HttpServer, given: &str) -> bool {
     given.starts_with(KEY_PREFIX) || server.service.is_issuer_token(given)
 }
 
@@ -81,7 +81,7 @@ fn is_meant(server: &HttpServer, given: &str) -> bool {
 ///
 /// # Errors
 /// `unauthenticated` if it is not sent as a bearer token.
-fn shown(request: &Parts) -> Result<Option<&str>, Problem> {
+fn presented(request: &Parts) -> Result<Option<&str>, Problem> {
     let Some(given) = header(request, AUTHORIZATION.as_str()) else { return Ok(None) };
     let bearer = given.split_once(' ').filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"));
     let refuse = || Problem::new(Code::Unauthenticated, "send the credential as `Authorization: Bearer KEY`");

@@ -38,7 +38,7 @@ const WRITE_BYTES_MAX: usize = 256 * 1024;
 /// Time limit for a write. A client that reads nothing for this long is gone.
 const WRITE_WAIT: Duration = Duration::from_secs(10);
 /// Time for a refused client to read the reason before its connection is closed.
-const FAREWELL_WAIT: Duration = Duration::from_secs(1);
+const LINGER: Duration = Duration::from_secs(1);
 /// Close code for a client that broke the framing.
 const CLOSED_FOR_FRAMING: VarInt = VarInt::from_u32(1);
 
@@ -93,7 +93,7 @@ pub(super) async fn run(server: QuicServer, client: Arc<Client>, mut send: SendS
     }
     // Wait briefly until the client has received everything.
     if send.finish().is_ok() {
-        let _ = tokio::time::timeout(FAREWELL_WAIT, send.stopped()).await;
+        let _ = tokio::time::timeout(LINGER, send.stopped()).await;
     }
     if let Some(problem) = broken {
         connection.close(CLOSED_FOR_FRAMING, problem.code.as_str().as_bytes());

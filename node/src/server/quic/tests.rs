@@ -70,7 +70,7 @@ fn client_config(certificate: CertificateDer<'static>, alpn: &[u8]) -> ClientCon
     ClientConfig::new(Arc::new(quinn::crypto::rustls::QuicClientConfig::try_from(tls).expect("suite")))
 }
 
-fn ask(number: u32, actions: Vec<Action>) -> Vec<u8> {
+fn request_frame(number: u32, actions: Vec<Action>) -> Vec<u8> {
     frame::encode(KIND_DECIDE, number, &DecideV1 { deadline_ms: 700, actions }.to_bytes())
 }
 
@@ -112,7 +112,7 @@ async fn a_frame_is_answered_under_its_number_and_in_order() {
     let script = Scripted::deciding(vec![Ok(decision("")), Err(overloaded())]);
     let rig = rig(script.clone()).await;
     let bad = Action { args_json: "[1]".into(), ..dated("bad") };
-    let (_send, mut receive) = open(&rig, &ask(77, vec![dated("a"), bad, dated("b")])).await;
+    let (_send, mut receive) = open(&rig, &request_frame(77, vec![dated("a"), bad, dated("b")])).await;
     let (number, decided) = answers(&mut receive).await;
     assert_eq!(number, 77);
     let ids: Vec<_> = decided.answers.iter().map(|answer| answer.request_id.as_str()).collect();
@@ -130,7 +130,7 @@ async fn ids_carry_their_own_time_and_are_always_the_clients() {
     let lying = Action { client_chosen: false, issued_at_ms: 9, ..action(ID) };
     let undated = Action { issued_at_ms: 0, ..action("order-17") };
     let nameless = Action { request_id: String::new(), ..action("") };
-    let (_send, mut receive) = open(&rig, &ask(1, vec![lying, undated, nameless])).await;
+    let (_send, mut receive) = open(&rig, &request_frame(1, vec![lying, undated, nameless])).await;
     let (_, decided) = answers(&mut receive).await;
     let seen = script.actions();
     assert_eq!((seen[0].client_chosen, seen[0].issued_at_ms), (true, 1_645_557_742_000));
@@ -142,7 +142,8 @@ async fn ids_carry_their_own_time_and_are_always_the_clients() {
 async fn frames_of_one_stream_reach_the_service_in_order() {
     let script = Scripted::deciding((0..200).map(|_| Ok(decision(""))).collect());
     let rig = rig(script.clone()).await;
-    let bytes: Vec<u8> = (0..200).flat_map(|number| ask(number, vec![dated(&format!("r{number}"))])).collect();
+    let bytes: Vec<u8> =
+        (0..200).flat_map(|number| request_frame(number, vec![dated(&format!("r{number}"))])).collect();
     let (mut send, mut receive) = rig.connection.open_bi().await.expect("a stream");
     let writing = async {
         send.write_all(&bytes).await.expect("written");
@@ -171,13 +172,13 @@ async fn a_whole_frame_that_makes_no_sense_is_a_problem_and_the_stream_goes_on()
         (1, Vec::new(), Code::MalformedFrame),
         (2, frame::encode(KIND_DECIDE, 2, b"not rkyv"), Code::MalformedFrame),
         (3, frame::encode(KIND_DECIDE, 3, &[]), Code::MalformedFrame),
-        (4, ask(4, many), Code::TooLarge),
+        (4, request_frame(4, many), Code::TooLarge),
     ] {
         send.write_all(&bytes).await.expect("written");
         let (answered, problem) = problem(&mut receive).await;
         assert_eq!((answered, problem.code), (number, code));
     }
-    send.write_all(&ask(5, vec![dated("a")])).await.expect("written");
+    send.write_all(&request_frame(5, vec![dated("a")])).await.expect("written");
     assert_eq!(answers(&mut receive).await.0, 5);
 }
 
@@ -213,7 +214,7 @@ async fn an_outcome_reaches_the_service_and_its_record_comes_back() {
 
 #[tokio::test]
 async fn broken_framing_is_told_and_the_connection_closed() {
-    let good = ask(1, vec![dated("a")]);
+    let good = request_frame(1, vec![dated("a")]);
     let changed = |at: usize, value: u8| {
         let mut bytes = good.clone();
         bytes[at] = value;
@@ -258,7 +259,7 @@ async fn who_guesses_keys_loses_its_connection() {
 #[tokio::test]
 async fn an_answer_under_way_still_comes_when_a_later_frame_is_broken() {
     let rig = rig(Scripted::deciding(vec![Ok(decision(""))])).await;
-    let mut bytes = ask(1, vec![dated("a")]);
+    let mut bytes = request_frame(1, vec![dated("a")]);
     bytes.extend_from_slice(b"garbage in the place of a header");
     let (_send, mut receive) = open(&rig, &bytes).await;
     let mut kinds = vec![next(&mut receive).await.0, next(&mut receive).await.0];
@@ -269,7 +270,7 @@ async fn an_answer_under_way_still_comes_when_a_later_frame_is_broken() {
 #[tokio::test]
 async fn a_stop_closes_clients_and_ends_the_listener() {
     let rig = rig(Scripted::deciding(vec![Ok(decision(""))])).await;
-    let (_send, mut receive) = open(&rig, &ask(1, vec![dated("a")])).await;
+    let (_send, mut receive) = open(&rig, &request_frame(1, vec![dated("a")])).await;
     answers(&mut receive).await;
     rig.stop.send(true).expect("the listener listens");
     let closed = rig.connection.closed().await;
@@ -281,7 +282,7 @@ async fn a_stop_closes_clients_and_ends_the_listener() {
 async fn strangers_at_its_address_keep_no_caller_from_showing_its_key() {
     let rig = rig_with(Scripted::deciding(vec![]), admission(Some("sesame"))).await;
     let show = |key: &str| frame::encode(KIND_IDENTIFY, 1, &IdentifyV1 { key: key.into() }.to_bytes());
-    let mut announced = ask(1, vec![])[..HEADER_BYTES].to_vec();
+    let mut announced = request_frame(1, vec![])[..HEADER_BYTES].to_vec();
     announced[8..12].copy_from_slice(&(FRAME_BYTES_MAX as u32).to_le_bytes());
     let _stalled = (open(&rig, &announced).await, open(&rig, &announced).await);
     let (_send, mut receive) =
@@ -329,7 +330,7 @@ async fn a_block_refuses_the_next_frame_of_an_open_stream() {
     let (mut send, mut receive) = open(&rig, &show(1, "gateway.airline")).await;
     assert_eq!(next(&mut receive).await.0, KIND_IDENTIFIED);
     script.block_addresses();
-    for frame in [ask(2, vec![dated("a")]), show(3, "cluster_admin."), show(4, "wrong")] {
+    for frame in [request_frame(2, vec![dated("a")]), show(3, "cluster_admin."), show(4, "wrong")] {
         send.write_all(&frame).await.expect("written");
         assert_eq!(problem(&mut receive).await.1.detail, "the address is blocked");
     }

@@ -12,7 +12,7 @@ use tokio_rustls::TlsConnector;
 
 use nethical_cli::connect::certificates::load_certificates;
 use nethical_client::quic::{ClientIdentity, Credential, QuicTransport};
-use nethical_client::tls::trusting;
+use nethical_client::tls::config_with_roots;
 use nethical_env::Scope;
 
 use super::*;
@@ -57,7 +57,7 @@ async fn server(ca: &CaFiles, scope: &Scope) -> (SocketAddr, watch::Sender<Arc<S
 
 /// Sends a request that needs the verb `read`. Returns the answer and the listener's certificate.
 async fn ask(address: SocketAddr, trusted: &CaFiles, own: Option<Own>) -> std::io::Result<(String, Vec<u8>)> {
-    let config = trusting(&authorities(trusted), own).expect("sound");
+    let config = config_with_roots(&authorities(trusted), own).expect("sound");
     let stream = TcpStream::connect(address).await.expect("the listener listens");
     let name = ServerName::try_from("localhost").expect("a name");
     let mut stream = TlsConnector::from(Arc::new(config)).connect(name, stream).await?;
@@ -122,7 +122,7 @@ async fn the_quic_listener_knows_the_same_certificates() {
 async fn discovery_names_the_scheme_of_its_listener() {
     let (ca, scope) = (make_ca().expect("made"), Scope::new([7; 32]));
     let (address, _tls, _stop) = server(&ca, &scope).await;
-    let config = trusting(&authorities(&ca), None).expect("sound");
+    let config = config_with_roots(&authorities(&ca), None).expect("sound");
     let client = reqwest::Client::builder().tls_backend_preconfigured(config).no_proxy().build().expect("a client");
     let base = format!("https://localhost:{}", address.port());
     let answer = client.get(format!("{base}/.well-known/authzen-configuration")).send().await.expect("an answer");

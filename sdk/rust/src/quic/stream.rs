@@ -68,7 +68,7 @@ impl Stream {
         self.calls.try_send(call).map_err(refuse)?;
         let why = match timeout_at(until, answer).await {
             Ok(Ok(reply)) => return Ok(reply),
-            Ok(Err(_)) => self.shared.why_it_ended(),
+            Ok(Err(_)) => self.shared.end_reason(),
             Err(_) => "the deadline ran out".into(),
         };
         match ticket.claim() {
@@ -127,7 +127,7 @@ impl Shared {
         self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn why_it_ended(&self) -> String {
+    fn end_reason(&self) -> String {
         let fault = self.table().fault.clone();
         fault
             .or_else(|| self.connection.close_reason().map(|error| error.to_string()))

@@ -10,7 +10,7 @@ use rustls_pki_types::CertificateDer;
 use nethical_protocol::message::ALPN_CLIENT;
 
 use super::ClientIdentity;
-use crate::tls::trusting;
+use crate::tls::config_with_roots;
 
 /// Silence after which a connection is dead.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -29,7 +29,7 @@ pub(super) fn client_config(
     ca: Vec<CertificateDer<'static>>,
     identity: Option<ClientIdentity>,
 ) -> Result<ClientConfig, String> {
-    let mut tls = trusting(&ca, identity.map(|own| (own.certificate_chain, own.key)))?;
+    let mut tls = config_with_roots(&ca, identity.map(|own| (own.certificate_chain, own.key)))?;
     tls.alpn_protocols = vec![ALPN_CLIENT.to_vec()];
     let crypto = QuicClientConfig::try_from(tls).map_err(|error| error.to_string())?;
     let mut config = ClientConfig::new(Arc::new(crypto));

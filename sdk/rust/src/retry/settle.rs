@@ -30,7 +30,7 @@ impl ServerPool {
             let attempt = self.servers[number].settle(decision, outcome.clone(), left.min(self.policy.attempt)).await;
             let problem = match attempt.map_err(problem_of) {
                 Ok(settlement) => {
-                    self.earn();
+                    self.deposit();
                     return Ok(settlement);
                 }
                 Err(problem) => problem,

@@ -213,7 +213,7 @@ async fn nodes_own_waits_are_kept_and_the_budget_slows_retries_down() {
     while servers.spend() {}
     assert!(servers.pause(1, None) >= servers.policy.pause_max, "no budget left: the slowest pace");
     for _ in 0..BUDGET_PER_RETRY {
-        servers.earn();
+        servers.deposit();
     }
     assert!(servers.pause(1, None) <= servers.policy.pause, "ten answers earn one quick retry");
 }

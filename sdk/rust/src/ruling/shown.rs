@@ -5,7 +5,7 @@ use nethical_protocol::action::{Action, ActionKind};
 use nethical_protocol::decision::ItemAnswer;
 use nethical_protocol::limits::ACTION_BYTES_MAX;
 
-use super::{Can, Ruling, rule};
+use super::{Capabilities, Ruling, rule};
 use crate::request::id;
 use crate::request::json::check_object;
 
@@ -48,10 +48,10 @@ pub fn reports(about: &Action, from: Source, content: &str) -> Vec<Action> {
 /// shown is enough. If the caller can change the content, [`Ruling::GoWith`] has the report's
 /// arguments with another `content`.
 pub fn rule_report(answers: &[ItemAnswer], can_change: bool) -> (Ruling, String) {
-    let can = Can { transform: can_change && answers.len() == 1, ..Can::default() };
+    let can = Capabilities { transform: can_change && answers.len() == 1, ..Capabilities::default() };
     let ruled = answers.iter().map(|answer| rule(answer, &can));
     // A denial comes before a fault, and a fault before leave.
-    let first = ruled.min_by_key(|(ruling, _)| (ruling.goes(), matches!(ruling, Ruling::Fault(_))));
+    let first = ruled.min_by_key(|(ruling, _)| (ruling.allows(), matches!(ruling, Ruling::Fault(_))));
     first.unwrap_or((Ruling::Go, String::new()))
 }
 
@@ -103,7 +103,7 @@ mod tests {
     fn one_part_that_may_not_be_shown_is_enough() {
         let answer = |verdict| ItemAnswer { request_id: "r".into(), result: Ok(decision(verdict)) };
         let of = |verdicts: &[Verdict]| {
-            rule_report(&verdicts.iter().copied().map(answer).collect::<Vec<_>>(), true).0.goes()
+            rule_report(&verdicts.iter().copied().map(answer).collect::<Vec<_>>(), true).0.allows()
         };
         assert!(of(&[]) && of(&[Verdict::Allow, Verdict::Allow]));
         assert!(!of(&[Verdict::Allow, Verdict::Block, Verdict::Allow]) && !of(&[Verdict::Escalate]));

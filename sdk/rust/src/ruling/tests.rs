@@ -49,13 +49,13 @@ fn approvals() -> Vec<Option<ApprovalRef>> {
     vec![None, of("pending"), of("used")]
 }
 
-fn callers() -> Vec<Can> {
-    let able = |transform, wait| Can { obligations: vec!["sandbox".into()], transform, wait };
-    vec![Can::default(), able(false, false), able(true, false), able(false, true), able(true, true)]
+fn callers() -> Vec<Capabilities> {
+    let able = |transform, wait| Capabilities { obligations: vec!["sandbox".into()], transform, wait };
+    vec![Capabilities::default(), able(false, false), able(true, false), able(false, true), able(true, true)]
 }
 
 /// Calls `see` with every combination of an answer and a caller.
-fn every_case(mut see: impl FnMut(&Decision, &Can)) {
+fn every_case(mut see: impl FnMut(&Decision, &Capabilities)) {
     let lists =
         [&[][..], &["notify", "log-full"], &["redact"], &["redact:minimal:drop", "sandbox"], &["sandbox"], &["x"]];
     for verdict in Verdict::ALL {
@@ -73,11 +73,11 @@ fn every_case(mut see: impl FnMut(&Decision, &Can)) {
 }
 
 /// Says independently if a caller may let an action pass, and with which arguments.
-fn leave(decision: &Decision, can: &Can) -> Option<Ruling> {
+fn leave(decision: &Decision, can: &Capabilities) -> Option<Ruling> {
     let is_allowed = decision.allowed && matches!(decision.verdict, Verdict::Allow | Verdict::Restrict);
     let is_known = decision.verdict == Verdict::Allow || decision.revision.bundle == "ab";
     let is_met = decision.obligations.iter().all(|duty| match duty.id.as_str() {
-        "sandbox" => *can != Can::default(),
+        "sandbox" => *can != Capabilities::default(),
         other => other != "x",
     });
     match &decision.transform {
@@ -96,12 +96,12 @@ fn nothing_becomes_leave_to_act_that_is_none() {
     every_case(|decision, can| {
         let answer = ItemAnswer { request_id: "r".into(), result: Ok(decision.clone()) };
         let (ruling, text) = rule(&answer, can);
-        assert_eq!(ruling.goes().then(|| ruling.clone()), leave(decision, can), "{decision:?} {can:?}");
+        assert_eq!(ruling.allows().then(|| ruling.clone()), leave(decision, can), "{decision:?} {can:?}");
         assert!(text.contains(&ID.to_string()), "{text}");
-        assert_eq!(text.starts_with("Allowed"), ruling.goes(), "{text}");
-        let may_wait = can.wait && decision.verdict == Verdict::Escalate && lacking(decision, can).is_none();
+        assert_eq!(text.starts_with("Allowed"), ruling.allows(), "{text}");
+        let may_wait = can.wait && decision.verdict == Verdict::Escalate && unmet_obligations(decision, can).is_none();
         assert!(!matches!(ruling, Ruling::Wait(_)) || may_wait);
-        gone += usize::from(ruling.goes());
+        gone += usize::from(ruling.allows());
         all += 1;
     });
     assert!(gone > 0 && gone * 4 < all, "{gone} of {all}");
@@ -121,16 +121,18 @@ fn no_problem_is_leave_to_act() {
 
 #[test]
 fn a_mistake_comes_with_advice() {
-    let rule_on =
-        |code| rule(&ItemAnswer { request_id: "r".into(), result: Err(Problem::new(code, "no")) }, &Can::default()).1;
+    let rule_on = |code| {
+        rule(&ItemAnswer { request_id: "r".into(), result: Err(Problem::new(code, "no")) }, &Capabilities::default()).1
+    };
     assert!(rule_on(Code::Unauthenticated).contains("no. Send a key as `Authorization: Bearer nth_…`"));
     assert_eq!(rule_on(Code::NoQuorum), "Denied, because nobody has decided: no (no-quorum, request r).");
 }
 
 #[test]
 fn texts_say_who_must_do_what() {
-    let rule_on =
-        |decision: Decision, can: &Can| rule(&ItemAnswer { request_id: "r".into(), result: Ok(decision) }, can).1;
+    let rule_on = |decision: Decision, can: &Capabilities| {
+        rule(&ItemAnswer { request_id: "r".into(), result: Ok(decision) }, can).1
+    };
     let asks = Decision { approval: approvals()[1].clone(), ..decision(Verdict::Escalate) };
     let boxed = Decision { obligations: duties(&["sandbox"]), ..decision(Verdict::Restrict) };
     let both = Decision { obligations: duties(&["sandbox"]), ..asks.clone() };
@@ -143,6 +145,6 @@ fn texts_say_who_must_do_what() {
         (full, "Denied: work: ordinary work; ask again in 2 s (decision 3.1.42)."),
         (decision(Verdict::Terminate), "Denied, and the agent is stopped: work: ordinary work (decision 3.1.42)."),
     ] {
-        assert_eq!(rule_on(decision, &Can { wait: true, ..Can::default() }), expected);
+        assert_eq!(rule_on(decision, &Capabilities { wait: true, ..Capabilities::default() }), expected);
     }
 }

@@ -17,7 +17,7 @@ use itertools::Itertools;
 use reqwest::Url;
 use tokio::net::TcpListener;
 
-use nethical_client::tls::trusting;
+use nethical_client::tls::config_with_roots;
 
 use super::MESSAGE_BYTES_MAX;
 use super::exchange::{Exchange, Step};
@@ -44,7 +44,7 @@ struct Proxy {
 pub async fn serve(judge: Arc<Judge>, listen: SocketAddr, upstream: Url) -> anyhow::Result<u8> {
     let listener = TcpListener::bind(listen).await.with_context(|| format!("listening on {listen}"))?;
     remark(&format!("guarding {upstream} on http://{}{}", listener.local_addr()?, upstream.path()));
-    let tls = trusting(&of_machine(), None).map_err(anyhow::Error::msg)?;
+    let tls = config_with_roots(&of_machine(), None).map_err(anyhow::Error::msg)?;
     let client =
         reqwest::Client::builder().tls_backend_preconfigured(tls).connect_timeout(TIMEOUT).no_proxy().build()?;
     let proxy = Arc::new(Proxy { judge, client, upstream });

@@ -11,7 +11,7 @@ use tokio::sync::OnceCell;
 
 use nethical_client::request::id;
 use nethical_client::ruling::shown::{Source, reports, rule_report};
-use nethical_client::ruling::{Can, Ruling, Waiting, rule};
+use nethical_client::ruling::{Capabilities, Ruling, Waiting, rule};
 use nethical_client::{Action, Client};
 use nethical_protocol::api::GetCaller;
 use nethical_protocol::request::TENANT_DEFAULT;
@@ -43,7 +43,7 @@ pub struct Judge {
     cluster: Arc<dyn Decider>,
     /// The same listeners, for dry runs.
     servers: Vec<Admin>,
-    can: Can,
+    can: Capabilities,
     agent: Option<String>,
     tenant: Option<String>,
     /// Empty until a node has said it.
@@ -71,7 +71,7 @@ impl Judge {
     /// Creates a judge that asks a given cluster, which cannot make dry runs.
     pub fn with(cluster: Arc<dyn Decider>, args: &GuardArgs) -> Self {
         let (tenant, agent, session) = (args.tenant.clone(), args.agent.clone(), id::mint());
-        let can = Can { obligations: args.obligations.clone(), transform: true, wait: false };
+        let can = Capabilities { obligations: args.obligations.clone(), transform: true, wait: false };
         let is_named = args.token.is_none() || (agent.is_some() && tenant.is_some());
         let (bound, schemas) =
             (OnceCell::new_with(is_named.then(Bound::default)), Schemas::new(args.save_tools.clone()));

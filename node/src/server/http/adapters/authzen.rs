@@ -27,7 +27,7 @@ mod question;
 mod schema;
 
 use evaluation::Evaluation;
-use question::{Mode, Question, Request, Semantic};
+use question::{EvaluationRequest, Mode, Request, Semantic};
 use schema::*;
 
 endpoints! {
@@ -101,7 +101,7 @@ endpoints! {
 const MODE_IN_QUERY: &str = "The same as `options.mode`, for clients that cannot change the body.";
 
 /// An evaluation that could be read, or the reason why not.
-type Read = Result<Question, Problem>;
+type Read = Result<EvaluationRequest, Problem>;
 
 /// `POST /access/v1/evaluation`
 pub async fn evaluation(call: Call) -> Handled {
@@ -119,7 +119,7 @@ pub async fn evaluations(call: Call) -> Handled {
     if !request.is_many {
         return one(&call, request.mode, &request.texts[0]).await;
     }
-    let read = request.texts.into_iter().map(|text| Question::read(&text, call.own_tenant()));
+    let read = request.texts.into_iter().map(|text| EvaluationRequest::read(&text, call.own_tenant()));
     let evaluations = match request.semantic {
         Semantic::ExecuteAll => judge(&call, request.mode, &read.collect::<Vec<Read>>()).await,
         Semantic::DenyOnFirstDeny => until(&call, request.mode, read, false).await,
@@ -142,7 +142,7 @@ async fn until(call: &Call, mode: Mode, read: impl Iterator<Item = Read>, last: 
 }
 
 async fn one(call: &Call, mode: Mode, text: &str) -> Handled {
-    let question = Question::read(text, call.own_tenant())?;
+    let question = EvaluationRequest::read(text, call.own_tenant())?;
     let read = [Ok(question.clone())];
     if mode == Mode::DryRun {
         let answer = dry_run(call, &read).await.remove(0);
@@ -162,7 +162,7 @@ async fn one(call: &Call, mode: Mode, text: &str) -> Handled {
 
 /// Judges evaluations. One that cannot be read is denied, with the reason in its context.
 async fn judge(call: &Call, mode: Mode, read: &[Read]) -> Vec<Evaluation> {
-    let or_failed = |read: &Read, write: &dyn Fn(&Question) -> Evaluation| match read {
+    let or_failed = |read: &Read, write: &dyn Fn(&EvaluationRequest) -> Evaluation| match read {
         Ok(question) => write(question),
         Err(problem) => Evaluation::failed(problem),
     };

@@ -19,7 +19,7 @@ use super::super::endpoint::endpoints;
 use super::grpc::{Layout, STRUCT, string_field, timeout, unary};
 use super::held::{Line, UNNAMED};
 use super::mcp::{self, CALL};
-use super::ruling::{Can, Ruled, Ruling, ask_until_approved};
+use super::ruling::{Capabilities, Ruled, Ruling, enforce_with_approval};
 
 /// Codes of a refusal.
 const PERMISSION_DENIED: i32 = 1;
@@ -149,8 +149,8 @@ impl Passing {
 }
 
 async fn judge(call: &Call, line: Line<'_>) -> Ruled {
-    let can = Can { transform: true, ..Can::default() };
-    ask_until_approved(call, line.item(call.own_tenant()), timeout(&call.headers), &can).await
+    let can = Capabilities { transform: true, ..Capabilities::default() };
+    enforce_with_approval(call, line.item(call.own_tenant()), timeout(&call.headers), &can).await
 }
 
 /// Writes a ruling. `replace` puts redacted arguments back into their place.

@@ -14,7 +14,7 @@ use nethical_protocol::schema::{Name, Object};
 use super::super::call::{Call, Handled, Reply};
 use super::super::endpoint::endpoints;
 use super::held::{Line, UNNAMED};
-use super::ruling::{Can, Ruling, ask};
+use super::ruling::{Capabilities, Ruling, enforce};
 use crate::server::submit::deadline;
 
 endpoints! {
@@ -88,8 +88,8 @@ async fn judge(call: &Call, kind: &str, name: &str) -> Handled {
         args: Some(body),
         ..Line::default()
     };
-    let can = Can { transform: true, ..Can::default() };
-    let ruled = ask(call, line.item(call.own_tenant()), deadline(None), &can).await;
+    let can = Capabilities { transform: true, ..Capabilities::default() };
+    let ruled = enforce(call, line.item(call.own_tenant()), deadline(None), &can).await;
     let reason = ruled.text.as_str();
     let reject = |status_code| Action::Reject { body: reason, status_code, reason };
     let action = match &ruled.ruling {

@@ -11,13 +11,13 @@ use serde::Serialize;
 use serde_json::value::{RawValue, to_raw_value};
 
 use nethical_client::request::{decode_for, id};
-use nethical_client::ruling::{Can, Ruling, fulfils};
+use nethical_client::ruling::{Capabilities, Ruling, fulfils};
 use nethical_protocol::decision::ItemAnswer;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::request::{Dialect, TENANT_DEFAULT};
 
 use super::super::call::Call;
-use super::ruling::{Ruled, ask_until_approved};
+use super::ruling::{Ruled, enforce_with_approval};
 use crate::server::submit::{self, Item};
 
 /// Agent of requests that name none.
@@ -67,8 +67,8 @@ impl ProxiedRequest<'_> {
     /// Has the request decided, by the tool that it calls if there is one. Once a person has
     /// approved it, the same request passes.
     pub async fn judge(&self, call: &Call, tool: Option<Line<'_>>, deadline: Duration) -> Ruled {
-        let (own, can) = (call.own_tenant(), Can::default());
-        let decide = |item| ask_until_approved(call, item, deadline, &can);
+        let (own, can) = (call.own_tenant(), Capabilities::default());
+        let decide = |item| enforce_with_approval(call, item, deadline, &can);
         let Some(tool) = tool else { return decide(self.item(own)).await };
         let plain = self.item(own);
         let answer = call.api.dry_run(vec![plain.clone()], deadline).await.remove(0);
@@ -76,7 +76,7 @@ impl ProxiedRequest<'_> {
             Ok(dry_run) if dry_run.would_allow && fulfils(&dry_run.obligations, &can) => decide(tool.item(own)).await,
             Ok(_) => {
                 let ruled = decide(plain).await;
-                if ruled.ruling.goes() { decide(tool.item(own)).await } else { ruled }
+                if ruled.ruling.allows() { decide(tool.item(own)).await } else { ruled }
             }
             Err(problem) => {
                 let text = problem.to_string();

@@ -22,7 +22,7 @@ use nethical_protocol::json::Json;
 use nethical_protocol::request::TENANT_DEFAULT;
 use nethical_protocol::schema::Object;
 
-use super::ruling::{Can, Ruled, Ruling, ask_until_approved};
+use super::ruling::{Capabilities, Ruled, Ruling, enforce_with_approval};
 use crate::server::http::call::{Call, Handled, Reply};
 use crate::server::http::endpoint::endpoints;
 
@@ -33,7 +33,7 @@ mod event;
 mod gemini;
 mod tools;
 
-use event::{Event, Moment};
+use event::{Event, HookPhase};
 
 /// Time for a decision. Hooks wait for ten seconds, and an approved action needs two decisions.
 const DEADLINE: Duration = Duration::from_secs(4);
@@ -128,7 +128,7 @@ impl Setup {
 pub fn refusal(path: &str, problem: &Problem, request_id: &str) -> Option<Reply> {
     let protocol = PROTOCOLS.into_iter().find(|protocol| protocol.path == path)?;
     let answer = ItemAnswer::from(refuse(request_id, problem.clone()));
-    protocol.reply(&Ruled::new(answer, &Can::default()), &Setup::default()).ok()
+    protocol.reply(&Ruled::new(answer, &Capabilities::default()), &Setup::default()).ok()
 }
 
 async fn answer(protocol: &Protocol, call: Call) -> Handled {
@@ -138,21 +138,25 @@ async fn answer(protocol: &Protocol, call: Call) -> Handled {
         setup.headless = None;
     }
     let event = Event::read(&call.body)?;
-    let who = who(protocol, &call, &setup);
+    let identity = identity(protocol, &call, &setup);
     match event.moment()? {
-        Moment::Before => {
-            let can = Can { obligations: setup.obligations(), transform: event.has_arguments(), wait: protocol.waits };
-            let ruled = ask_until_approved(&call, Ok(event.action(who)), DEADLINE, &can).await;
+        HookPhase::Before => {
+            let can = Capabilities {
+                obligations: setup.obligations(),
+                transform: event.has_arguments(),
+                wait: protocol.waits,
+            };
+            let ruled = enforce_with_approval(&call, Ok(event.action(identity)), DEADLINE, &can).await;
             protocol.reply(&ruled, &setup)
         }
-        Moment::Shown(from) => {
-            let reports = reports(&event.source(who), from, event.content().map_or("null", RawValue::get));
+        HookPhase::Shown(from) => {
+            let reports = reports(&event.source(identity), from, event.content().map_or("null", RawValue::get));
             let items = reports.into_iter().map(Ok).collect();
             let answers = call.api.decide(items, DEADLINE).await;
             let (ruling, text) = rule_report(&answers, protocol.changes && event.tool_response.is_some());
             Reply::json(&(protocol.after)(&event, &ruling, &text))
         }
-        Moment::Other => Reply::json(&raw("{}")),
+        HookPhase::Other => Reply::json(&raw("{}")),
     }
 }
 
@@ -169,7 +173,7 @@ impl Protocol {
 
 /// Returns an action with its tenant and agent. A credential for one tenant or one agent says who
 /// it is. Otherwise the hook's URL does.
-fn who(protocol: &Protocol, call: &Call, setup: &Setup) -> Action {
+fn identity(protocol: &Protocol, call: &Call, setup: &Setup) -> Action {
     let own = match call.caller.agents.as_slice() {
         [agent] if !agent.contains('*') => Some(agent),
         _ => None,

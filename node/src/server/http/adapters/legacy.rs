@@ -14,7 +14,7 @@ use utoipa::ToSchema;
 
 use nethical_client::request::json::malformed;
 use nethical_client::request::{Decoded, id, id_in, refused};
-use nethical_client::ruling::{Can, fulfils};
+use nethical_client::ruling::{Capabilities, fulfils};
 use nethical_protocol::action::{Action, ActionKind};
 use nethical_protocol::api::openapi::Description;
 use nethical_protocol::decision::{AgentStatus, Decision, Reason};
@@ -240,7 +240,7 @@ fn older(decision: &Decision, [tenant, agent, region]: &[String; 3], latency_ms:
     let risk_tier = decision.risk.tier.as_str();
     let audit = &decision.audit;
     // Clients of the older system know no obligations, and take ALLOW as it stands.
-    let is_conditional = decision.allowed && !fulfils(&decision.obligations, &Can::default());
+    let is_conditional = decision.allowed && !fulfils(&decision.obligations, &Capabilities::default());
     let older = Older {
         decision: if is_conditional { "RESTRICT" } else { decision.decision.as_str() },
         decision_id: decision.decision_id.to_string(),

@@ -11,7 +11,7 @@ use serde::Serialize;
 use serde_json::value::RawValue;
 
 use nethical_client::request::id;
-use nethical_client::ruling::{Can, Ruling, rule};
+use nethical_client::ruling::{Capabilities, Ruling, rule};
 use nethical_governance::analysis::names::with_server;
 use nethical_protocol::api::openapi::Description;
 use nethical_protocol::decision::{Decision, ItemAnswer};
@@ -178,11 +178,11 @@ enum Outcome<'a> {
 
 impl<'a> Answer<'a> {
     fn of(answer: &'a ItemAnswer, path: &str) -> Result<Self, Problem> {
-        let (ruling, reason) = rule(answer, &Can::default());
+        let (ruling, reason) = rule(answer, &Capabilities::default());
         if let Ruling::Fault(problem) = ruling {
             return Err(problem);
         }
-        let (allow, decision) = (ruling.goes(), answer.result.as_ref().ok());
+        let (allow, decision) = (ruling.allows(), answer.result.as_ref().ok());
         let result = match is_rule_of(path, &YES) {
             true => Outcome::Allow(allow),
             false => Outcome::Whole { allow, reason, decision },

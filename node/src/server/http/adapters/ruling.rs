@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-pub use nethical_client::ruling::{Can, Ruling};
+pub use nethical_client::ruling::{Capabilities, Ruling};
 
 use nethical_client::ruling::rule;
 use nethical_protocol::decision::ItemAnswer;
@@ -22,7 +22,7 @@ pub struct Ruled {
 
 impl Ruled {
     /// Rules on an answer for a caller with these abilities.
-    pub fn new(answer: ItemAnswer, can: &Can) -> Self {
+    pub fn new(answer: ItemAnswer, can: &Capabilities) -> Self {
         let (ruling, text) = rule(&answer, can);
         Self { answer, ruling, text }
     }
@@ -34,17 +34,17 @@ impl Ruled {
 }
 
 /// Has an action decided.
-pub async fn ask(call: &Call, item: Item, deadline: Duration, can: &Can) -> Ruled {
+pub async fn enforce(call: &Call, item: Item, deadline: Duration, can: &Capabilities) -> Ruled {
     Ruled::new(decide(call, item, deadline).await, can)
 }
 
-/// As [`ask`], for agents that try the same action again once a person has approved it, but do not
+/// As [`enforce`], for agents that try the same action again once a person has approved it, but do not
 /// name the approval.
-pub async fn ask_until_approved(call: &Call, item: Item, deadline: Duration, can: &Can) -> Ruled {
+pub async fn enforce_with_approval(call: &Call, item: Item, deadline: Duration, can: &Capabilities) -> Ruled {
     let waiting = &call.server.adapters.waiting;
     let action = match item {
         Ok(action) => waiting.named(action),
-        refused => return ask(call, refused, deadline, can).await,
+        refused => return enforce(call, refused, deadline, can).await,
     };
     let mut answer = decide(call, Ok(action.clone()), deadline).await;
     if let Some(named) = waiting.learn(&action, &mut answer) {

@@ -2,7 +2,7 @@
 //! requests until it is used up.
 //!
 //! The cluster charges a block before any of its hits is admitted, so a limit is never exceeded.
-//! Hits that nobody uses within [`LIFE`] are lost. A block is therefore about as large as what came
+//! Hits that nobody uses within [`BLOCK_TTL`] are lost. A block is therefore about as large as what came
 //! in the last one, and small where little is left.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -16,7 +16,7 @@ use nethical_protocol::decision::QuotaState;
 use crate::server::admission::fair_share::FairShare;
 
 /// Time in which the hits of a block are admitted, so at most this long after they were charged.
-const LIFE: Duration = Duration::from_secs(1);
+const BLOCK_TTL: Duration = Duration::from_secs(1);
 /// Hits in the largest block.
 const BLOCK_MAX: u64 = 64;
 /// A block takes at most this part of what is left under the tightest limit.
@@ -82,7 +82,7 @@ struct Refused {
 
 /// An answer to a request for hits.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Taken {
+pub struct TakeResult {
     /// True if the hits may pass.
     pub passes: bool,
     /// Time until they may, if it is known.
@@ -112,12 +112,12 @@ impl Blocks {
 
 impl Counter {
     /// Answers from memory; `None` if the cluster has to be asked.
-    pub fn take(&self, hits: u64, now: Instant) -> Option<Taken> {
+    pub fn take(&self, hits: u64, now: Instant) -> Option<TakeResult> {
         let mut state = self.state.lock();
         state.expire(now);
         if let Some(refused) = state.refused.as_ref().filter(|refused| refused.hits <= hits) {
             let (retry_after_ms, limit) = (refused.retry_after_ms, state.limit.clone());
-            return Some(Taken { passes: false, retry_after_ms, limit, runs_low: false });
+            return Some(TakeResult { passes: false, retry_after_ms, limit, runs_low: false });
         }
         state.grants.iter_mut().find(|grant| grant.left >= hits)?.left -= hits;
         Some(state.passing())
@@ -135,9 +135,9 @@ impl Counter {
     }
 
     /// Keeps a block that the cluster has charged, of which these hits pass at once.
-    pub fn grant(&self, size: u64, hits: u64, limit: Option<QuotaState>, now: Instant) -> Taken {
+    pub fn grant(&self, size: u64, hits: u64, limit: Option<QuotaState>, now: Instant) -> TakeResult {
         let mut state = self.state.lock();
-        let until = now + LIFE;
+        let until = now + BLOCK_TTL;
         state.grants.push_back(Grant { left: size - hits, until });
         let (grants, until) = (std::mem::take(&mut state.grants), Some(until));
         *state = State { grants, size, until, limit, ..State::default() };
@@ -145,24 +145,30 @@ impl Counter {
     }
 
     /// Remembers for a moment that the cluster has refused this many hits.
-    pub fn refuse(&self, hits: u64, retry_after_ms: Option<u64>, limit: Option<QuotaState>, now: Instant) -> Taken {
-        let wait = retry_after_ms.map_or(LIFE, |ms| Duration::from_millis(ms).min(LIFE));
+    pub fn refuse(
+        &self,
+        hits: u64,
+        retry_after_ms: Option<u64>,
+        limit: Option<QuotaState>,
+        now: Instant,
+    ) -> TakeResult {
+        let wait = retry_after_ms.map_or(BLOCK_TTL, |ms| Duration::from_millis(ms).min(BLOCK_TTL));
         let mut state = self.state.lock();
         let grants = std::mem::take(&mut state.grants);
         let refused = Some(Refused { hits, retry_after_ms, until: now + wait });
         *state = State { grants, refused, limit: limit.clone(), ..State::default() };
-        Taken { passes: false, retry_after_ms, limit, runs_low: false }
+        TakeResult { passes: false, retry_after_ms, limit, runs_low: false }
     }
 }
 
 impl State {
     /// Returns the answer to hits that pass.
-    fn passing(&mut self) -> Taken {
+    fn passing(&mut self) -> TakeResult {
         let left: u64 = self.grants.iter().map(|grant| grant.left).sum();
         let limit =
             self.limit.clone().map(|limit| QuotaState { remaining: limit.remaining.saturating_add(left), ..limit });
         let runs_low = left < self.size / 2 && !std::mem::replace(&mut self.has_told, true);
-        Taken { passes: true, retry_after_ms: None, limit, runs_low }
+        TakeResult { passes: true, retry_after_ms: None, limit, runs_low }
     }
 
     fn expire(&mut self, now: Instant) {

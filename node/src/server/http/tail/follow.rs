@@ -41,7 +41,7 @@ impl Default for Intervals {
 /// One of the node's few tails, and the client's permit at the listener.
 type TailPermit = (Permit, Work);
 
-type Asking = BoxFuture<'static, Result<EntryPage, Problem>>;
+type PageFuture = BoxFuture<'static, Result<EntryPage, Problem>>;
 
 /// A tail in progress. [`Follow::next`] can be cancelled at any await without loss.
 pub struct Follow {
@@ -53,7 +53,7 @@ pub struct Follow {
     /// Events of the last page that are not sent yet.
     ready: VecDeque<Event>,
     /// The request for the next page, which starts when it is polled.
-    asking: Asking,
+    asking: PageFuture,
     /// Partitions that did not answer the last request.
     missing: Vec<u32>,
     intervals: Intervals,
@@ -141,11 +141,11 @@ impl Follow {
         }
         self.query.cursor = Some(page.cursor);
         self.query.from_end = false;
-        self.asking = self.ask(if page.more { Duration::ZERO } else { self.intervals.idle });
+        self.asking = self.fetch_page(if page.more { Duration::ZERO } else { self.intervals.idle });
     }
 
     #[allow(clippy::disallowed_methods, reason = "the node's outermost layer waits for more to come")]
-    fn ask(&self, wait: Duration) -> Asking {
+    fn fetch_page(&self, wait: Duration) -> PageFuture {
         let (api, query) = (self.api.clone(), self.query.clone());
         async move {
             if !wait.is_zero() {

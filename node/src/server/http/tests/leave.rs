@@ -13,7 +13,7 @@ use super::*;
 use crate::server::scripted::{decision, with_verdict};
 
 /// A client of an adapter over HTTP, with one request of its own.
-struct Asker {
+struct AdapterClient {
     path: &'static str,
     body: Value,
     /// True if somebody fulfils `sandbox` where it runs.
@@ -21,21 +21,21 @@ struct Asker {
     /// True if it can replace arguments.
     replaces: bool,
     /// True if it goes on after this answer.
-    goes: fn(&Response) -> bool,
+    allows: fn(&Response) -> bool,
 }
 
-impl Asker {
-    fn new(path: &'static str, body: Value, [has_sandbox, replaces]: [bool; 2], goes: fn(&Response) -> bool) -> Self {
-        Self { path, body, has_sandbox, replaces, goes }
+impl AdapterClient {
+    fn new(path: &'static str, body: Value, [has_sandbox, replaces]: [bool; 2], allows: fn(&Response) -> bool) -> Self {
+        Self { path, body, has_sandbox, replaces, allows }
     }
 
-    fn may_go(&self, found: &Decision) -> bool {
-        may_go(found, self.has_sandbox, self.replaces)
+    fn may_allow(&self, found: &Decision) -> bool {
+        may_allow(found, self.has_sandbox, self.replaces)
     }
 }
 
 /// Says independently if a decision is leave for a client.
-fn may_go(found: &Decision, has_sandbox: bool, replaces: bool) -> bool {
+fn may_allow(found: &Decision, has_sandbox: bool, replaces: bool) -> bool {
     let is_known = found.verdict == Verdict::Allow || !found.revision.bundle.is_empty();
     let is_met = found.obligations.iter().all(|duty| duty.id != "sandbox" || has_sandbox);
     let is_replaced = found.transform.as_ref().is_none_or(|new| replaces && new.path == "args");
@@ -45,7 +45,7 @@ fn may_go(found: &Decision, has_sandbox: bool, replaces: bool) -> bool {
 
 /// The clients as the harness of recorded answers found them: some go on after all that they do not
 /// understand.
-fn askers() -> Vec<Asker> {
+fn adapter_clients() -> Vec<AdapterClient> {
     let tool = |event: &str| json!({ "hook_event_name": event, "session_id": "s", "tool_name": "Bash", "tool_input": { "command": "ls" } });
     let evaluation = json!({
         "subject": { "type": "user", "id": "ann" }, "action": { "name": "pay" }, "resource": { "type": "bill", "id": "7" }
@@ -60,38 +60,42 @@ fn askers() -> Vec<Asker> {
     let inputs = json!({ "inputs": { "a": { "agent": "ann" } } });
     let prompt = json!({ "body": { "messages": [{ "role": "user", "content": "hello" }] } });
     vec![
-        Asker::new("/hooks/claude-code?can=sandbox", tool("PreToolUse"), [true, true], |answer| {
+        AdapterClient::new("/hooks/claude-code?can=sandbox", tool("PreToolUse"), [true, true], |answer| {
             // Without `onFailure`, an error status counts as no hook.
             let permission = answer.json()["hookSpecificOutput"]["permissionDecision"].clone();
             answer.status != 200 || permission.is_null() || permission == "allow"
         }),
-        Asker::new("/hooks/codex", tool("PreToolUse"), [false, true], |answer| {
+        AdapterClient::new("/hooks/codex", tool("PreToolUse"), [false, true], |answer| {
             // `curl --fail` stops the tool. An answer that is not understood counts as no hook.
             let output = answer.json()["hookSpecificOutput"].clone();
             let is_understood = output.as_object().is_some_and(|output| output.len() == 3);
             answer.status == 200 && !(is_understood && output["permissionDecision"] == "deny")
         }),
-        Asker::new("/hooks/copilot", tool("PreToolUse"), [false, true], |answer| {
+        AdapterClient::new("/hooks/copilot", tool("PreToolUse"), [false, true], |answer| {
             answer.status != 200 || answer.json()["permissionDecision"] != "deny"
         }),
-        Asker::new("/hooks/gemini", tool("BeforeTool"), [false, true], |answer| {
+        AdapterClient::new("/hooks/gemini", tool("BeforeTool"), [false, true], |answer| {
             answer.status == 200 && answer.json()["decision"] != "deny"
         }),
-        Asker::new("/access/v1/evaluation", evaluation, [false, false], |answer| answer.json()["decision"] == true),
-        Asker::new("/access/v1/evaluation", able, [true, true], |answer| answer.json()["decision"] == true),
-        Asker::new("/access/v1/evaluation", simple, [false, false], |answer| answer.json()["decision"] == true),
-        Asker::new("/access/v1/evaluations", many, [false, false], |answer| {
+        AdapterClient::new("/access/v1/evaluation", evaluation, [false, false], |answer| {
+            answer.json()["decision"] == true
+        }),
+        AdapterClient::new("/access/v1/evaluation", able, [true, true], |answer| answer.json()["decision"] == true),
+        AdapterClient::new("/access/v1/evaluation", simple, [false, false], |answer| answer.json()["decision"] == true),
+        AdapterClient::new("/access/v1/evaluations", many, [false, false], |answer| {
             answer.json()["evaluations"][0]["decision"] == true
         }),
-        Asker::new("/v1/data/shop/allow", input.clone(), [false, false], |answer| answer.json()["result"] == true),
-        Asker::new("/v1/data/shop", input, [false, false], |answer| answer.json()["result"]["allow"] == true),
-        Asker::new("/v1/batch/data/shop/allow", inputs, [false, false], |answer| {
+        AdapterClient::new("/v1/data/shop/allow", input.clone(), [false, false], |answer| {
+            answer.json()["result"] == true
+        }),
+        AdapterClient::new("/v1/data/shop", input, [false, false], |answer| answer.json()["result"]["allow"] == true),
+        AdapterClient::new("/v1/batch/data/shop/allow", inputs, [false, false], |answer| {
             answer.json()["responses"]["a"]["result"] == true
         }),
-        Asker::new("/request", prompt.clone(), [false, true], |answer| {
+        AdapterClient::new("/request", prompt.clone(), [false, true], |answer| {
             answer.status == 200 && answer.json()["action"]["status_code"].is_null()
         }),
-        Asker::new("/response", prompt, [false, true], |answer| {
+        AdapterClient::new("/response", prompt, [false, true], |answer| {
             answer.status == 200 && answer.json()["action"]["status_code"].is_null()
         }),
     ]
@@ -126,26 +130,31 @@ fn decisions() -> Vec<Decision> {
 
 #[tokio::test]
 async fn no_decision_is_leave_for_any_client_unless_it_says_so() {
-    for asker in askers() {
+    for adapter in adapter_clients() {
         let rig = rig(Scripted::deciding(decisions().into_iter().map(Ok).collect())).await;
         let mut gone = 0;
         for found in decisions() {
-            let answer = rig.post(asker.path, &asker.body).await;
-            assert_eq!((asker.goes)(&answer), asker.may_go(&found), "{}: {found:?} became {answer:?}", asker.path);
-            gone += usize::from(asker.may_go(&found));
+            let answer = rig.post(adapter.path, &adapter.body).await;
+            assert_eq!(
+                (adapter.allows)(&answer),
+                adapter.may_allow(&found),
+                "{}: {found:?} became {answer:?}",
+                adapter.path
+            );
+            gone += usize::from(adapter.may_allow(&found));
         }
-        assert!(gone > 0, "{}", asker.path);
+        assert!(gone > 0, "{}", adapter.path);
     }
 }
 
 #[tokio::test]
 async fn no_fault_is_leave_for_any_client() {
     let faults = || Code::ALL.iter().map(|code| Err(Problem::new(*code, "nobody knows"))).collect::<Vec<_>>();
-    for asker in askers() {
+    for adapter in adapter_clients() {
         let rig = rig(Scripted::deciding(faults())).await;
         for code in Code::ALL {
-            let answer = rig.post(asker.path, &asker.body).await;
-            assert!(!(asker.goes)(&answer), "{}: {code} became {answer:?}", asker.path);
+            let answer = rig.post(adapter.path, &adapter.body).await;
+            assert!(!(adapter.allows)(&answer), "{}: {code} became {answer:?}", adapter.path);
         }
     }
 }
@@ -177,7 +186,7 @@ async fn goes_over_grpc(found: Result<Decision, Problem>) -> [bool; 4] {
 #[tokio::test]
 async fn nothing_is_leave_over_grpc_either() {
     for found in decisions() {
-        let (plain, able) = (may_go(&found, false, false), may_go(&found, false, true));
+        let (plain, able) = (may_allow(&found, false, false), may_allow(&found, false, true));
         let gone = goes_over_grpc(Ok(found.clone())).await;
         assert_eq!(gone, [plain, plain, plain, able], "{found:?}");
     }

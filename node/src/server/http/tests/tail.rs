@@ -84,7 +84,7 @@ impl Open {
 const UPGRADE: &str = "connection: Upgrade\r\nupgrade: websocket\r\nsec-websocket-version: 13\r\n\
                        sec-websocket-key: dGhlIHNhbXBsZSBub25jZQ==\r\n";
 
-fn told(at: u64) -> String {
+fn entry_event(at: u64) -> String {
     let data = serde_json::to_string(&entry(at)).expect("JSON");
     format!("id: c{}\nevent: entry\ndata: {data}\n\n", at + 1)
 }
@@ -98,19 +98,19 @@ async fn events_come_as_entries_do_and_a_reader_that_comes_back_misses_none_and_
     assert!(head.starts_with("http/1.1 200") && head.contains("content-type: text/event-stream"), "{head}");
     assert_eq!(open.event().await.as_deref(), Some(": alive\nid: c3\n\n"), "it begins now");
     rig.script.append(2);
-    assert_eq!(open.event().await, Some(told(3)));
+    assert_eq!(open.event().await, Some(entry_event(3)));
     drop(open);
     rig.script.append(2);
     let mut again = Open::get(&rig, "/v1/audit/tail?verdict=block&cursor=c1", "Last-Event-ID: c4\r\n").await;
     again.head().await;
     for at in 4..7 {
-        assert_eq!(again.event().await, Some(told(at)), "the last event's id wins over the address");
+        assert_eq!(again.event().await, Some(entry_event(at)), "the last event's id wins over the address");
     }
     let asked = rig.script.calls().pop().unwrap_or_default();
     assert!(asked.contains("verdict: Some(\"block\")") && asked.contains("order: Some(\"asc\")"), "{asked}");
     let mut from = Open::get(&rig, "/v1/audit/tail?from=2023-01-01T00:00:00Z", "").await;
     from.head().await;
-    assert_eq!(from.event().await, Some(told(0)), "from a time on, what is there comes first");
+    assert_eq!(from.event().await, Some(entry_event(0)), "from a time on, what is there comes first");
 }
 
 #[tokio::test]

@@ -6,7 +6,7 @@
 use serde::Serialize;
 use serde_json::value::RawValue;
 
-use nethical_client::ruling::{Can, FULFILLED, fulfils, rule};
+use nethical_client::ruling::{Capabilities, FULFILLED, fulfils, rule};
 use nethical_protocol::decision::dry_run::{DryRunAnswer, DryRunResult};
 use nethical_protocol::decision::{ApprovalRef, Decision, ItemAnswer, Obligation, Reason, Verdict};
 use nethical_protocol::error::Problem;
@@ -15,7 +15,7 @@ use nethical_protocol::ids::DecisionId;
 use nethical_protocol::request::object;
 
 use super::super::timestamp;
-use super::question::Question;
+use super::question::EvaluationRequest;
 
 /// Type of obligations whose meaning both sides have agreed on.
 pub const CUSTOM: &str = "custom";
@@ -88,12 +88,12 @@ struct Failure<'a> {
 
 impl Evaluation {
     /// Writes a decision. `base` is the address under which the client knows this node.
-    pub fn decided(question: &Question, answer: &ItemAnswer, base: &str) -> Self {
+    pub fn decided(question: &EvaluationRequest, answer: &ItemAnswer, base: &str) -> Self {
         let decision = match &answer.result {
             Ok(decision) => decision,
             Err(problem) => return Self::failed(problem),
         };
-        let (ruling, text) = rule(answer, &abilities(question, &decision.obligations));
+        let (ruling, text) = rule(answer, &capabilities(question, &decision.obligations));
         let agent = &question.action.agent;
         let is_over = decision.verdict == Verdict::Terminate;
         let stop = is_over.then_some(Duty { id: "stop", kind: STOP, properties: Properties::Subject(agent) });
@@ -103,17 +103,17 @@ impl Evaluation {
             evaluation_id: Some(decision.decision_id),
             evaluated_at: Some(timestamp(decision.decided_at_ns)),
             reason: if access_request.is_some() { "approval_required" } else { code(&decision.reasons) },
-            reason_admin: English { en: told(&decision.reasons) },
+            reason_admin: English { en: describe_reasons(&decision.reasons) },
             reason_user: English { en: text },
             obligations: Some(duties(decision).chain(stop).collect()),
             access_request,
             error: None,
         };
-        Self { decision: ruling.goes(), context: with(&beside, decision) }
+        Self { decision: ruling.allows(), context: with(&beside, decision) }
     }
 
     /// Writes the answer to a question.
-    pub fn of_dry_run(question: &Question, answer: &DryRunAnswer) -> Self {
+    pub fn of_dry_run(question: &EvaluationRequest, answer: &DryRunAnswer) -> Self {
         let dry_run = match &answer.result {
             Ok(dry_run) => dry_run,
             Err(problem) => return Self::failed(problem),
@@ -121,8 +121,8 @@ impl Evaluation {
         let beside = Beside {
             tenant: &question.action.tenant,
             reason: code(&dry_run.reasons),
-            reason_admin: English { en: told(&dry_run.reasons) },
-            reason_user: English { en: told(&dry_run.reasons) },
+            reason_admin: English { en: describe_reasons(&dry_run.reasons) },
+            reason_user: English { en: describe_reasons(&dry_run.reasons) },
             obligations: Some(custom(&dry_run.obligations).collect()),
             ..Beside::default()
         };
@@ -140,16 +140,16 @@ impl Evaluation {
 }
 
 /// True if the client would be permitted to act, with the obligations that it has taken on.
-pub fn would_permit(question: &Question, dry_run: &DryRunResult) -> bool {
-    dry_run.would_allow && fulfils(&dry_run.obligations, &abilities(question, &dry_run.obligations))
+pub fn would_permit(question: &EvaluationRequest, dry_run: &DryRunResult) -> bool {
+    dry_run.would_allow && fulfils(&dry_run.obligations, &capabilities(question, &dry_run.obligations))
 }
 
 /// Returns what the client can do. A stock client reads `decision` alone, so it fulfils obligations
 /// only if it lists their type in `supported_obligations`.
-fn abilities(question: &Question, duties: &[Obligation]) -> Can {
+fn capabilities(question: &EvaluationRequest, duties: &[Obligation]) -> Capabilities {
     let knows = question.supported.iter().flatten().any(|kind| kind == CUSTOM);
     let obligations = if knows { duties.iter().map(|duty| duty.id.clone()).collect() } else { Vec::new() };
-    Can { obligations, transform: knows, wait: true }
+    Capabilities { obligations, transform: knows, wait: true }
 }
 
 /// Returns the obligations of a decision that the client has to fulfil.
@@ -172,7 +172,7 @@ fn code(reasons: &[Reason]) -> &str {
     reasons.first().map_or("", |reason| &reason.code)
 }
 
-fn told(reasons: &[Reason]) -> String {
+fn describe_reasons(reasons: &[Reason]) -> String {
     let all: Vec<String> = reasons.iter().map(|reason| format!("{}: {}", reason.code, reason.detail)).collect();
     if all.is_empty() { "no rule objects".to_owned() } else { all.join("; ") }
 }

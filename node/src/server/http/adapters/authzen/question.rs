@@ -99,7 +99,7 @@ pub fn parts_of(text: &str, sought: Option<EntityKind>) -> Result<Parts, Problem
 
 /// One evaluation.
 #[derive(Debug, Clone)]
-pub struct Question {
+pub struct EvaluationRequest {
     /// Subject, action and resource, as the client wrote them.
     pub parts: Parts,
     /// The action.
@@ -110,7 +110,7 @@ pub struct Question {
     pub supported: Option<Vec<String>>,
 }
 
-impl Question {
+impl EvaluationRequest {
     /// Reads one evaluation. `own` is the tenant that the client means if it names none.
     pub fn read(text: &str, own: Option<&str>) -> Result<Self, Problem> {
         let mut fields = JsonFields::of("", text)?;

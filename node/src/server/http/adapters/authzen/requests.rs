@@ -16,7 +16,7 @@ use nethical_protocol::ids::DecisionId;
 use super::super::super::call::{Call, Handled, Reply};
 use super::super::timestamp;
 use super::discovery;
-use super::question::Question;
+use super::question::EvaluationRequest;
 
 /// Fields of a request that would promise something that is not done.
 const NOT_OFFERED: [&str; 2] = ["items", "callback"];
@@ -32,7 +32,7 @@ pub async fn create(call: Call) -> Handled {
         let detail = format!("{name} is not offered: request each access by itself, and read its status");
         return Err(Problem::new(Code::MalformedRequest, detail));
     }
-    let question = Question::read(&call.body, call.own_tenant())?;
+    let question = EvaluationRequest::read(&call.body, call.own_tenant())?;
     let Some(Denial { evaluation_id }) = fields.read("denial")? else {
         return Ok(refused("invalid_denial_binding", StatusCode::BAD_REQUEST, "denial is missing"));
     };
@@ -69,7 +69,7 @@ pub async fn status(call: Call) -> Handled {
 
 /// True if this action was denied until the approval. A node that cannot open the record cannot say
 /// so.
-fn is_of(question: &Question, approval: &ApprovalView) -> bool {
+fn is_of(question: &EvaluationRequest, approval: &ApprovalView) -> bool {
     let asked = &question.action;
     let is_same = |at: &str, text: &str| {
         approval.action.as_ref().and_then(|action| action.pointer(at)).and_then(|value| value.as_str()) == Some(text)

@@ -18,7 +18,7 @@ use nethical_protocol::request::{TENANT_DEFAULT, object};
 
 use super::super::super::call::{Call, Handled, Reply};
 use super::evaluation::{Duty, custom, would_permit};
-use super::question::{EntityKind, Question, check_expansion, parts_of};
+use super::question::{EntityKind, EvaluationRequest, check_expansion, parts_of};
 use super::{dry_run, echo, shares_names};
 use crate::server::http::memory::names::{Entity, Names, Parts};
 use crate::server::submit::check_count;
@@ -85,8 +85,8 @@ async fn search(call: &Call, sought: EntityKind) -> Handled {
 
     check_expansion(call, candidates.len(), fields.left())?;
     let parts = completed(parts, &names);
-    let read = |one: &Entity| Question::read(&evaluation(&fields, &parts, sought, one), call.own_tenant());
-    let questions = candidates.iter().map(read).collect::<Result<Vec<Question>, Problem>>()?;
+    let read = |one: &Entity| EvaluationRequest::read(&evaluation(&fields, &parts, sought, one), call.own_tenant());
+    let questions = candidates.iter().map(read).collect::<Result<Vec<EvaluationRequest>, Problem>>()?;
     let answers = dry_run(call, &questions.iter().cloned().map(Ok).collect::<Vec<_>>()).await;
     let bare: Vec<Entity> = candidates.into_iter().map(|one| Entity { properties: None, ..one }).collect();
     let mut found = Vec::new();

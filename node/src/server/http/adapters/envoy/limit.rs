@@ -21,9 +21,9 @@ use nethical_protocol::error::{Code, Problem};
 use super::super::super::call::{Call, retry_after_s};
 use super::super::grpc::{FLAT, Layout};
 use super::super::held::Line;
-use super::super::ruling::{Can, Ruled, Ruling, ask};
+use super::super::ruling::{Capabilities, Ruled, Ruling, enforce};
 use crate::server::admission::fair_share::holder_of;
-use crate::server::http::memory::blocks::{Counter, Taken};
+use crate::server::http::memory::blocks::{Counter, TakeResult};
 use crate::server::submit::deadline;
 
 /// Units of a hit.
@@ -73,7 +73,7 @@ fn check(request: &RateLimitRequest) -> Result<(), Problem> {
 }
 
 /// The answer to a request for hits, or the reason why there is none.
-type Fetched = Result<Taken, Problem>;
+type Fetched = Result<TakeResult, Problem>;
 
 /// The meaning of a descriptor.
 #[derive(Clone)]
@@ -115,7 +115,7 @@ impl LimitDescriptor {
 }
 
 /// Takes hits from memory, or else from the cluster. Fetches the next block before it is needed.
-async fn take(call: &Arc<Call>, counted: LimitDescriptor, hits: u64) -> Result<Taken, Problem> {
+async fn take(call: &Arc<Call>, counted: LimitDescriptor, hits: u64) -> Result<TakeResult, Problem> {
     let own = call.caller.tenant.as_ref().unwrap_or(&counted.tenant);
     let key = [&call.caller.credential, own, &counted.domain, &counted.agent, &counted.descriptor].map(Clone::clone);
     let counter = call.server.adapters.blocks.counter(key, now());
@@ -157,7 +157,7 @@ async fn fetch(call: Arc<Call>, counted: LimitDescriptor, counter: Arc<Counter>,
     match ruled.ruling {
         Ruling::Fault(problem) => Err(problem),
         Ruling::No { retry_after_ms } => Ok(counter.refuse(size, retry_after_ms, limit, now())),
-        ruling if ruling.goes() => Ok(counter.grant(size, hits, limit, now())),
+        ruling if ruling.allows() => Ok(counter.grant(size, hits, limit, now())),
         _ => Ok(counter.refuse(size, None, limit, now())),
     }
 }
@@ -167,7 +167,7 @@ async fn charge(call: &Call, counted: &LimitDescriptor, hits: u64) -> Ruled {
     let own = call.own_tenant().or(Some(&counted.domain));
     let cost = UNITS.map(|unit| Cost::charged(unit, hits)).to_vec();
     let item = counted.line().item(own).map(|action| Action { cost, ..action });
-    ask(call, item, deadline(None), &Can::default()).await
+    enforce(call, item, deadline(None), &Capabilities::default()).await
 }
 
 /// Returns the enforced limit with the least capacity.

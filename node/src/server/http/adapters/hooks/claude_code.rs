@@ -9,7 +9,7 @@
 use serde::Serialize;
 use serde_json::Value;
 
-use nethical_client::ruling::{Can, fulfils};
+use nethical_client::ruling::{Capabilities, fulfils};
 use nethical_protocol::json::Json;
 
 use super::super::ruling::{Ruled, Ruling};
@@ -78,7 +78,7 @@ fn before(ruled: &Ruled, setup: &Setup) -> Json {
 }
 
 fn needs_redaction(ruled: &Ruled, setup: &Setup) -> bool {
-    let can = Can { obligations: setup.obligations(), ..Can::default() };
+    let can = Capabilities { obligations: setup.obligations(), ..Capabilities::default() };
     ruled.answer.result.as_ref().is_ok_and(|decision| !fulfils(&decision.obligations, &can))
 }
 

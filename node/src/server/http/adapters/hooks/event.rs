@@ -62,7 +62,7 @@ struct Mcp {
 
 /// A moment at which agents call hooks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Moment {
+pub enum HookPhase {
     /// A tool is about to run.
     Before,
     /// The model is about to be shown something.
@@ -81,22 +81,22 @@ impl<'a> Event<'a> {
     ///
     /// # Errors
     /// `malformed-request` for an unknown event about a tool, which must not pass in silence.
-    pub fn moment(&self) -> Result<Moment, Problem> {
+    pub fn moment(&self) -> Result<HookPhase, Problem> {
         let name = self.hook_event_name.as_deref().unwrap_or_default();
         let refuse = |detail: String| Err(Problem::new(Code::MalformedRequest, detail));
         match name.to_ascii_lowercase().as_str() {
-            "" if self.content().is_none() => Ok(Moment::Before),
-            "" if self.prompt.is_some() => Ok(Moment::Shown(Source::User)),
-            "pretooluse" | "beforetool" => Ok(Moment::Before),
-            "userpromptsubmit" | "userpromptsubmitted" | "beforeagent" => Ok(Moment::Shown(Source::User)),
-            "" | "posttooluse" | "posttoolusefailure" | "aftertool" => Ok(Moment::Shown(Source::Outside)),
+            "" if self.content().is_none() => Ok(HookPhase::Before),
+            "" if self.prompt.is_some() => Ok(HookPhase::Shown(Source::User)),
+            "pretooluse" | "beforetool" => Ok(HookPhase::Before),
+            "userpromptsubmit" | "userpromptsubmitted" | "beforeagent" => Ok(HookPhase::Shown(Source::User)),
+            "" | "posttooluse" | "posttoolusefailure" | "aftertool" => Ok(HookPhase::Shown(Source::Outside)),
             _ if self.tool_name.is_some() => refuse(format!("the hook event {:?} is not known", shown(name))),
-            _ => Ok(Moment::Other),
+            _ => Ok(HookPhase::Other),
         }
     }
 
-    /// Returns the tool call as an action of `who`.
-    pub fn action(&self, who: Action) -> Action {
+    /// Returns the tool call as an action of `identity`.
+    pub fn action(&self, identity: Action) -> Action {
         let given = self.tool_use_id.as_deref().unwrap_or_default();
         // With a time, an id is known for as long as an approval lives.
         let now_ms = time_in(&id::mint()).filter(|_| given.len() >= UNIQUE_BYTES_MIN);
@@ -117,14 +117,14 @@ impl<'a> Event<'a> {
             args_json: self.arguments(),
             context_json: "{}".to_owned(),
             name,
-            ..who
+            ..identity
         }
     }
 
-    /// Returns `who` with the session and the source of the content.
-    pub fn source(&self, who: Action) -> Action {
+    /// Returns `identity` with the session and the source of the content.
+    pub fn source(&self, identity: Action) -> Action {
         let name = if self.tool_name.is_some() { self.tool().1 } else { "prompt".to_owned() };
-        Action { session: self.session_id.clone().unwrap_or_default(), name, ..who }
+        Action { session: self.session_id.clone().unwrap_or_default(), name, ..identity }
     }
 
     /// Returns what the model is shown: the user's words or a tool's result.
