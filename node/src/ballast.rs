@@ -39,7 +39,7 @@ impl Ballast {
     }
 
     /// True if nothing is left of the file, and little of the disk.
-    pub fn is_used_up(&self) -> bool {
+    pub fn is_exhausted(&self) -> bool {
         self.is_full
     }
 
@@ -59,14 +59,14 @@ impl Ballast {
     ///
     /// # Errors
     /// Errors of the disk.
-    pub fn look(&mut self) -> io::Result<bool> {
+    pub fn refresh(&mut self) -> io::Result<bool> {
         let (free, left) = (self.free()?, self.left());
         self.is_short = is_short(free, self.bytes, self.is_short);
         self.is_full = left == 0 && free < self.bytes / 4;
         gauge!(FREE_BYTES).set(free as f64);
         gauge!(SHORT).set(f64::from(u8::from(self.is_short)));
         if left < self.bytes && free >= self.bytes.saturating_mul(6) && !self.is_refused {
-            self.put_back()?;
+            self.restore()?;
         }
         Ok(self.is_short)
     }
@@ -81,7 +81,7 @@ impl Ballast {
         std::fs::metadata(&self.path).map_or(0, |file| file.len())
     }
 
-    fn put_back(&mut self) -> io::Result<()> {
+    fn restore(&mut self) -> io::Result<()> {
         let file = OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(&self.path)?;
         if let Err(error) = fallocate(&file, FallocateFlags::empty(), 0, self.bytes) {
             // Somebody else has taken the space since. The next look tries again.
@@ -117,13 +117,13 @@ mod tests {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let mut ballast = Ballast::new(directory.path(), 4_096);
         ballast.make_space().expect("a disk");
-        assert!(!ballast.look().expect("a disk"));
+        assert!(!ballast.refresh().expect("a disk"));
         assert!(ballast.is_refused || ballast.left() == 4_096);
         ballast.bytes = u64::MAX / 8;
-        assert!(ballast.look().expect("a disk"), "no disk has so much space");
-        assert!(ballast.is_refused || !ballast.is_used_up());
+        assert!(ballast.refresh().expect("a disk"), "no disk has so much space");
+        assert!(ballast.is_refused || !ballast.is_exhausted());
         ballast.make_space().expect("a disk");
         assert_eq!(ballast.left(), 0, "it was given up");
-        assert!(ballast.look().expect("a disk") && ballast.is_used_up());
+        assert!(ballast.refresh().expect("a disk") && ballast.is_exhausted());
     }
 }

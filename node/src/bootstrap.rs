@@ -47,8 +47,8 @@ pub fn provision(dir: &Path, head: &str, shared: &Settings, nodes: &[PeerConfig]
             continue;
         }
         files::make(own.join("data"))?;
-        keys::keep_certificate(&own, &authority, node)?;
-        keys::keep_keyring(&own, &cluster_keys)?;
+        keys::ensure_certificate(&own, &authority, node)?;
+        keys::ensure_keyring(&own, &cluster_keys)?;
         settings::write(&own, head, node, shared, nodes)?;
     }
     Ok(())

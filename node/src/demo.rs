@@ -25,12 +25,12 @@ use crate::dev::{DevCluster, DevOptions};
 mod ledger;
 mod steps;
 
-use ledger::{Ledger, Noting};
+use ledger::{Ledger, RecordingDecider};
 
 const NODES: u64 = 3;
 const TENANT: &str = "demo";
 /// Number of agents that send the ordinary actions.
-const CROWD_AGENTS: u64 = 50;
+const LOAD_AGENTS: u64 = 50;
 /// Agents that are quarantined, and that exhaust their quota.
 const SUSPECT: &str = "suspect";
 const SPENDER: &str = "spender";
@@ -124,7 +124,7 @@ async fn in_directory(args: &DemoArgs, format: Format, dir: PathBuf) -> anyhow::
         ready_timeout_s: READY_TIMEOUT_S,
     };
     let mut cluster = DevCluster::start(options).await?;
-    let played = play(&mut cluster, args.actions, format).await;
+    let played = run_steps(&mut cluster, args.actions, format).await;
     cluster.stop().await?;
     let mut steps = played?;
     steps.push(steps::verify_files(&dir, format)?);
@@ -132,7 +132,7 @@ async fn in_directory(args: &DemoArgs, format: Format, dir: PathBuf) -> anyhow::
 }
 
 /// Runs all steps that need the cluster.
-async fn play(cluster: &mut DevCluster, actions: u64, format: Format) -> anyhow::Result<Vec<Step>> {
+async fn run_steps(cluster: &mut DevCluster, actions: u64, format: Format) -> anyhow::Result<Vec<Step>> {
     let started = Instant::now();
     cluster.wait_all_ready().await?;
     let ledger = Arc::new(Ledger::new());
@@ -140,9 +140,9 @@ async fn play(cluster: &mut DevCluster, actions: u64, format: Format) -> anyhow:
     let quic = connect(cluster, Protocol::Quic, &ledger).await?;
     let mut demo = Demo { format, cluster, ledger, http, quic, actions, steps: Vec::new() };
     let ready_ms = started.elapsed().as_millis();
-    demo.tell("cluster", format!("{NODES} nodes in {NODES} regions are ready after {ready_ms} ms"), Vec::new())?;
+    demo.report_step("cluster", format!("{NODES} nodes in {NODES} regions are ready after {ready_ms} ms"), Vec::new())?;
     demo.set_up().await?;
-    demo.crowd().await?;
+    demo.background_load().await?;
     let quarantined_ns = demo.quarantine().await?;
     demo.quota().await?;
     demo.kill_under_load().await?;
@@ -164,12 +164,12 @@ async fn connect(cluster: &DevCluster, protocol: Protocol, ledger: &Arc<Ledger>)
         batch: 1,
     };
     let inner = target.connect().await.context("connecting to the cluster's listeners")?;
-    Ok(Arc::new(Noting { ledger: ledger.clone(), inner }))
+    Ok(Arc::new(RecordingDecider { ledger: ledger.clone(), inner }))
 }
 
 impl Demo<'_> {
     /// Reports a finished step.
-    fn tell(&mut self, name: &'static str, detail: String, broken: Vec<String>) -> anyhow::Result<()> {
+    fn report_step(&mut self, name: &'static str, detail: String, broken: Vec<String>) -> anyhow::Result<()> {
         self.steps.push(Step { name, detail, broken }.printed(self.format)?);
         Ok(())
     }

@@ -190,7 +190,7 @@ impl DevCluster {
             places.push(options.place(*id, region.clone())?);
         }
         places.retain(|place| !shape.left.contains(&place.id));
-        directory.refuse_living_nodes()?;
+        directory.refuse_running_nodes()?;
         directory::refuse_busy_ports(&places)?;
         provision::provision(&directory, &options, &initial_members, &places)?;
         let mut cluster = Self { options, directory, shape, places: BTreeMap::new(), running: BTreeMap::new() };
@@ -298,7 +298,7 @@ impl DevCluster {
 
     /// Asks all nodes to stop, and kills those that still run after five seconds.
     pub async fn stop(self) -> anyhow::Result<()> {
-        self.running.values().for_each(NodeProcess::ask_to_stop);
+        self.running.values().for_each(NodeProcess::terminate);
         let deadline = Instant::now() + STOP_WAIT;
         for process in self.running.into_values() {
             process.stopped_by(deadline).await?;

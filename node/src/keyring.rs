@@ -58,7 +58,7 @@ impl SealedKeyring {
 
     /// Like [`SealedKeyring::rewrite`], on a thread that may wait for the disk. Two changes at once
     /// take turns, so that neither is lost.
-    fn rewrite_aside(&self, change: impl FnOnce(&mut Keyring) + Send + 'static) -> BoxFuture<'static, io::Result<()>> {
+    fn rewrite_async(&self, change: impl FnOnce(&mut Keyring) + Send + 'static) -> BoxFuture<'static, io::Result<()>> {
         let file = self.clone();
         let rewrite = move || {
             let _turn = file.turn.lock();
@@ -109,14 +109,14 @@ impl SealedKeyring {
 
 impl KeyringFile for SealedKeyring {
     fn drop_seed(&self, seed: KeyringSeed) -> BoxFuture<'static, io::Result<()>> {
-        self.rewrite_aside(move |keyring| match seed {
+        self.rewrite_async(move |keyring| match seed {
             KeyringSeed::Cluster => keyring.signing_seed = None,
             KeyringSeed::Own => keyring.cosigning_seed = None,
         })
     }
 
     fn mark_bootstrapped(&self) -> BoxFuture<'static, io::Result<()>> {
-        self.rewrite_aside(|keyring| keyring.bootstrapped = true)
+        self.rewrite_async(|keyring| keyring.bootstrapped = true)
     }
 }
 

@@ -112,7 +112,7 @@ pub fn http_tls(files: &Files) -> anyhow::Result<Arc<rustls::ServerConfig>> {
 }
 
 /// Everything in a node that shows a certificate.
-pub struct Shown {
+pub struct TlsEndpoints {
     /// Connections to and from other nodes.
     pub transport: Arc<QuicPeerTransport>,
     /// The QUIC listener.
@@ -121,7 +121,7 @@ pub struct Shown {
     pub http: Option<watch::Sender<Arc<rustls::ServerConfig>>>,
 }
 
-impl Shown {
+impl TlsEndpoints {
     fn renew(&self, files: &Files) -> anyhow::Result<()> {
         // Make all of them before any is used.
         let (peer, quic) = (files.peer()?, quic::configured(&files.quic()?)?);
@@ -137,7 +137,7 @@ impl Shown {
 
 /// Looks at the files until the node stops. Reports the end of the node's own certificate, in
 /// seconds since 1970.
-pub async fn keep(config: NodeConfig, mut files: Files, shown: Shown, report: impl Fn(i64)) {
+pub async fn watch_files(config: NodeConfig, mut files: Files, shown: TlsEndpoints, report: impl Fn(i64)) {
     let mut warning = ExpiryWarning::default();
     loop {
         report(warning.announce(&files));

@@ -132,7 +132,7 @@ async fn serve(config: &NodeConfig) -> anyhow::Result<Ended> {
     let disk = disk.with_reserve(ballast::FILE);
     let _lock = disk.lock().map_err(|error| unlocked(&data.to_string(), error))?;
     let mut ballast = Ballast::new(&config.data_dir, config.ballast_bytes);
-    ballast.make_space().and_then(|()| ballast.look()).with_context(|| format!("looking at the disk of {data}"))?;
+    ballast.make_space().and_then(|()| ballast.refresh()).with_context(|| format!("looking at the disk of {data}"))?;
     let ended = serve_in(&scope, (disk, ballast), config).await;
     // Stop the remaining tasks in any case, before the runtime ends.
     scope.kill();
@@ -172,8 +172,8 @@ async fn serve_in(scope: &Scope, (disk, ballast): (RealDisk, Ballast), config: &
     let bans = listeners::bans(config, &handles);
     let listeners =
         listeners::open(config, scope, listener, &handles, (stop, &bans), (files, transport.clone())).await?;
-    scope.spawn(maintenance::keep_space(ballast, handles.machine.clone(), config.node));
-    scope.spawn(maintenance::keep_metrics(
+    scope.spawn(maintenance::watch_disk_space(ballast, handles.machine.clone(), config.node));
+    scope.spawn(maintenance::update_metrics(
         handles.replicas.clone(),
         handles.stats.clone(),
         handles.membership.clone(),

@@ -26,7 +26,7 @@ const HINT: &str = "name the directory that `nethical init` or `nethical dev` ha
 pub const INVITED: &str = "invited";
 
 /// The directory of a cluster.
-pub struct Home {
+pub struct ClusterDirectory {
     /// The directory.
     pub dir: PathBuf,
     /// Issues the nodes' certificates.
@@ -37,7 +37,7 @@ pub struct Home {
     pub shared: Settings,
 }
 
-impl Home {
+impl ClusterDirectory {
     /// Opens all directories of clusters in the present directory.
     ///
     /// # Errors

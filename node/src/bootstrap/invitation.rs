@@ -9,7 +9,7 @@ use nethical_protocol::ids::NodeId;
 use nethical_protocol::topology::{Addresses, Member};
 
 use super::files::random;
-use super::home::Home;
+use super::home::ClusterDirectory;
 use super::settings::Settings;
 use super::{host, keys};
 use crate::config::PeerConfig;
@@ -54,8 +54,8 @@ pub struct JoinFile {
 
 impl JoinFile {
     /// Makes certificate and keyring for an invited node.
-    pub fn new(home: &Home, invited: Invitation, host: String, ports: Ports) -> anyhow::Result<Self> {
-        let node = place(invited.node, &invited.region, &host, ports);
+    pub fn new(home: &ClusterDirectory, invited: Invitation, host: String, ports: Ports) -> anyhow::Result<Self> {
+        let node = peer_config(invited.node, &invited.region, &host, ports);
         let (cert, key) = keys::issue(&home.authority, &node)?;
         let sealed = keys::seal(&home.cluster_keys, random()?)?;
         Ok(Self {
@@ -75,7 +75,7 @@ impl JoinFile {
 
     /// Returns the new node as a member.
     pub fn node(&self) -> PeerConfig {
-        place(self.id, &self.region, &self.host, self.ports)
+        peer_config(self.id, &self.region, &self.host, self.ports)
     }
 
     /// Returns the new node and all members whose addresses are known, ordered by id.
@@ -95,7 +95,7 @@ impl JoinFile {
     }
 }
 
-fn place(id: NodeId, region: &str, host: &str, ports: Ports) -> PeerConfig {
+fn peer_config(id: NodeId, region: &str, host: &str, ports: Ports) -> PeerConfig {
     let [peer, http, quic] = [ports.peer, ports.http, ports.quic].map(|port| host::with_port(host, port));
     PeerConfig { id, region: region.to_owned(), peer, http, quic }
 }

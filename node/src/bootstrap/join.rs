@@ -52,7 +52,7 @@ mod tests {
     use nethical_protocol::topology::{Addresses, Member, MemberState};
 
     use super::*;
-    use crate::bootstrap::home::Home;
+    use crate::bootstrap::home::ClusterDirectory;
     use crate::bootstrap::invitation::ports;
     use crate::bootstrap::plan::Plan;
     use crate::config::{Layers, PeerConfig};
@@ -77,7 +77,7 @@ mod tests {
             no_tls: false,
         };
         let initial_members = plan.bootstrap(&dir.path().join("zoo")).expect("bootstrapped").1;
-        let home = Home::open(&dir.path().join("zoo")).expect("a whole directory");
+        let home = ClusterDirectory::open(&dir.path().join("zoo")).expect("a whole directory");
         let members: Vec<Member> = initial_members.iter().map(member).collect();
         let invited = Invitation { cluster: "zoo".into(), node: NodeId(3), region: "eu-west-1".into(), members };
         let ports = ports(invited.node, "n3.example.org", &invited.members).expect("free ports");

@@ -55,7 +55,7 @@ pub fn hosts(node: &PeerConfig) -> Vec<String> {
 }
 
 /// Issues a node's certificate if its directory has none yet, and copies the authority's.
-pub fn keep_certificate(dir: &Path, authority: &CaFiles, node: &PeerConfig) -> anyhow::Result<()> {
+pub fn ensure_certificate(dir: &Path, authority: &CaFiles, node: &PeerConfig) -> anyhow::Result<()> {
     replace(&dir.join("ca.pem"), authority.cert_pem.as_bytes())?;
     let (cert_path, key_path) = (dir.join("cert.pem"), dir.join("key.pem"));
     if cert_path.exists() && key_path.exists() {
@@ -104,7 +104,7 @@ pub fn seal(cluster_keys: &Keyring, kek: [u8; KEY_BYTES]) -> anyhow::Result<Seal
 }
 
 /// Writes the keyring, sealed with the node's own key, if the node has none.
-pub fn keep_keyring(dir: &Path, cluster_keys: &Keyring) -> anyhow::Result<()> {
+pub fn ensure_keyring(dir: &Path, cluster_keys: &Keyring) -> anyhow::Result<()> {
     let (keyring_path, kek_path) = (dir.join("keyring"), dir.join("kek"));
     let kek = match std::fs::read_to_string(&kek_path) {
         Ok(kek) => parse_kek(&kek).with_context(|| format!("{} is damaged", kek_path.display()))?,

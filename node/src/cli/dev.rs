@@ -10,7 +10,7 @@ use serde::Serialize;
 
 use nethical_cli::output::{self, Format};
 
-use crate::dev::desk::{self, Desk};
+use crate::dev::desk::{self, ControlSocket};
 use crate::dev::{DevCluster, DevOptions, NodePlace};
 use crate::run::wait_for_signal;
 
@@ -67,7 +67,7 @@ pub async fn run(args: DevCommandArgs, format: Format) -> anyhow::Result<()> {
 async fn run_cluster(options: DevOptions, format: Format) -> anyhow::Result<()> {
     let mut cluster = DevCluster::start(options).await?;
     let ended = tokio::select! {
-        failed = attend(&mut cluster, format) => failed,
+        failed = supervise(&mut cluster, format) => failed,
         asked = wait_for_signal() => asked.map(|()| output::remark("stopping")),
     };
     cluster.stop().await?;
@@ -76,9 +76,9 @@ async fn run_cluster(options: DevOptions, format: Format) -> anyhow::Result<()> 
 
 /// Waits until the cluster is ready, then takes orders and tells of nodes that end. Runs until it
 /// fails or is cancelled.
-async fn attend(cluster: &mut DevCluster, format: Format) -> anyhow::Result<()> {
+async fn supervise(cluster: &mut DevCluster, format: Format) -> anyhow::Result<()> {
     cluster.wait_all_ready().await?;
-    let desk = Desk::open(cluster.data())?;
+    let desk = ControlSocket::open(cluster.data())?;
     report(cluster, format)?;
     loop {
         tokio::select! {

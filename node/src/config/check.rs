@@ -85,7 +85,7 @@ fn is_endpoint(text: &str) -> bool {
 fn contradictions(config: &NodeConfig, effective: &[Setting], problems: &mut Vec<ConfigProblem>) {
     // Missing and invalid settings are already reported. Contradictions with their substitutes are
     // noise.
-    let mut complain = |severity, path: &str, message: &str| {
+    let mut add_problem = |severity, path: &str, message: &str| {
         if let Some(setting) = find_valid(effective, path) {
             problems.push(ConfigProblem::at(severity, &setting.origin, message));
         }
@@ -93,11 +93,11 @@ fn contradictions(config: &NodeConfig, effective: &[Setting], problems: &mut Vec
     match config.peers.iter().find(|peer| peer.id == config.node) {
         None => {
             let message = format!("[[peers]] lists every member, this one included; node {} is not there", config.node);
-            complain(Severity::Error, "node.id", &message);
+            add_problem(Severity::Error, "node.id", &message);
         }
         Some(own) if own.region != config.region => {
             let message = format!("node.region is {}, its [[peers]] entry says {}", config.region, own.region);
-            complain(Severity::Error, "node.region", &message);
+            add_problem(Severity::Error, "node.region", &message);
         }
         Some(_) => {}
     }
@@ -105,41 +105,41 @@ fn contradictions(config: &NodeConfig, effective: &[Setting], problems: &mut Vec
         let allowed = config.residency.regions.join(", ");
         let message =
             format!("{} keeps data in {allowed}; member {} stands in {}", config.residency.name, peer.id, peer.region);
-        complain(Severity::Refusal, "cluster.residency", &message);
+        add_problem(Severity::Refusal, "cluster.residency", &message);
     }
     if config.replicas.is_multiple_of(2) {
         let message = "an even number of voters survives no more losses than one fewer would";
-        complain(Severity::Warning, "cluster.replicas", message);
+        add_problem(Severity::Warning, "cluster.replicas", message);
     }
     if config.joined && config.bootstrap {
         let message = "a node that joins a cluster must not bootstrap one: set cluster.bootstrap to false";
-        complain(Severity::Error, "cluster.joined", message);
+        add_problem(Severity::Error, "cluster.joined", message);
     }
     if config.election_min_ms >= config.election_max_ms {
-        complain(Severity::Error, "raft.election_min_ms", "election_min_ms must be below election_max_ms");
+        add_problem(Severity::Error, "raft.election_min_ms", "election_min_ms must be below election_max_ms");
     }
     // An election takes the old leader's lease and a timeout. A heartbeat and a fetch come on top.
     if u128::from(2 * config.election_max_ms + config.heartbeat_ms + 1_500) > admission_bound().as_millis() {
         let message = "elections take so long that all nodes may refuse keys and tokens after a leader's death";
-        complain(Severity::Warning, "raft.election_max_ms", message);
+        add_problem(Severity::Warning, "raft.election_max_ms", message);
     }
     if config.heartbeat_ms * 2 > config.election_min_ms {
         let message = "at least two heartbeats must fit into election_min_ms, or healthy leaders are voted out";
-        complain(Severity::Error, "raft.heartbeat_ms", message);
+        add_problem(Severity::Error, "raft.heartbeat_ms", message);
     }
     if config.cold.is_some() && config.cold_after_s > 0 && config.warm_after_s == 0 {
         let message = "only warm segments become cold, and audit.warm_after_s is 0: nothing is ever moved there";
-        complain(Severity::Warning, "audit.cold_url", message);
+        add_problem(Severity::Warning, "audit.cold_url", message);
     }
     if config.quic_listen == config.peer_listen {
-        complain(Severity::Error, "listen.peer", "listen.quic and listen.peer are the same address");
+        add_problem(Severity::Error, "listen.peer", "listen.quic and listen.peer are the same address");
     }
     if config.has_http_tls && find(effective, "tls.http_cert").is_some() != find(effective, "tls.http_key").is_some() {
-        complain(Severity::Error, "tls.http", "set both tls.http_cert and tls.http_key, or neither");
+        add_problem(Severity::Error, "tls.http", "set both tls.http_cert and tls.http_key, or neither");
     }
     // The environment of a service may have the token that its file lacks.
     for (path, message) in open_listener(config).into_iter().chain(exposed_credentials(config)) {
-        complain(Severity::Warning, path, &message);
+        add_problem(Severity::Warning, path, &message);
     }
 }
 

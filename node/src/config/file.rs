@@ -54,7 +54,7 @@ pub fn read(path: &str, text: &str) -> Content {
     let (table, errors) = DeTable::parse_recoverable(text);
     for error in errors {
         let at = error.span().map_or(0, |span| span.start);
-        reader.complain(at, format!("not valid TOML: {}", error.message()));
+        reader.add_problem(at, format!("not valid TOML: {}", error.message()));
     }
     reader.table("", table.get_ref());
     reader.content
@@ -72,7 +72,7 @@ impl Reader<'_> {
         Origin { place: self.path.to_owned(), line: Some(line) }
     }
 
-    fn complain(&mut self, at: usize, message: impl Into<String>) {
+    fn add_problem(&mut self, at: usize, message: impl Into<String>) {
         let origin = self.origin(at);
         self.content.problems.push(ConfigProblem::at(Severity::Error, &origin, message));
     }
@@ -91,7 +91,7 @@ impl Reader<'_> {
                 DeValue::Table(inner) if prefix.is_empty() && path != "peers" => self.table(&path, inner),
                 found => match keys::key(&path) {
                     Some(key) => self.setting(key, at, found),
-                    None => self.complain(at, unknown(&path)),
+                    None => self.add_problem(at, unknown(&path)),
                 },
             }
         }
@@ -104,10 +104,10 @@ impl Reader<'_> {
             _ => "string",
         };
         if found.type_str() != wanted {
-            return self.complain(at, format!("{} must be a TOML {wanted}, not {}", key.path, found.type_str()));
+            return self.add_problem(at, format!("{} must be a TOML {wanted}, not {}", key.path, found.type_str()));
         }
         let Some(value) = scalar(found) else {
-            return self.complain(at, format!("{} is not written in decimal", key.path));
+            return self.add_problem(at, format!("{} is not written in decimal", key.path));
         };
         let origin = self.origin(at);
         self.content.settings.push(Setting { key, value, origin });
@@ -116,7 +116,7 @@ impl Reader<'_> {
     fn peer(&mut self, entry: &Spanned<DeValue<'_>>) {
         let at = entry.span().start;
         let DeValue::Table(table) = entry.get_ref() else {
-            return self.complain(at, "each entry of peers must be a table: [[peers]]");
+            return self.add_problem(at, "each entry of peers must be a table: [[peers]]");
         };
         let mut fields = Vec::new();
         for (name, value) in table {
@@ -124,12 +124,12 @@ impl Reader<'_> {
             let (name, wanted) = (name.get_ref().as_ref(), if name.get_ref() == "id" { "integer" } else { "string" });
             match scalar(value.get_ref()) {
                 _ if !PEER_FIELDS.contains(&name) => {
-                    self.complain(at, format!("a member has no field {name}; it has {}", PEER_FIELDS.join(", ")));
+                    self.add_problem(at, format!("a member has no field {name}; it has {}", PEER_FIELDS.join(", ")));
                 }
                 Some(text) if value.get_ref().type_str() == wanted => {
                     fields.push((name.to_owned(), text, self.origin(at)));
                 }
-                _ => self.complain(at, format!("{name} must be a TOML {wanted}")),
+                _ => self.add_problem(at, format!("{name} must be a TOML {wanted}")),
             }
         }
         let origin = self.origin(at);

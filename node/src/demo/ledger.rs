@@ -14,18 +14,18 @@ use nethical_cli::load::journal::DecisionRecord;
 use nethical_protocol::action::Action;
 use nethical_protocol::decision::{ItemAnswer, Verdict};
 
-/// All actions that were submitted through [`Noting`].
+/// All actions that were submitted through [`RecordingDecider`].
 #[derive(Debug)]
 pub struct Ledger {
     started: Instant,
-    notes: Mutex<BTreeMap<String, Note>>,
+    notes: Mutex<BTreeMap<String, Submission>>,
 }
 
 #[derive(Debug, Clone)]
-struct Note {
+struct Submission {
     agent: String,
     submitted_ns: u64,
-    told: Option<DecisionRecord>,
+    received: Option<DecisionRecord>,
 }
 
 impl Ledger {
@@ -40,8 +40,8 @@ impl Ledger {
     }
 
     /// Returns all decisions that were received.
-    pub fn told(&self) -> Vec<DecisionRecord> {
-        self.notes.lock().values().filter_map(|note| note.told.clone()).collect()
+    pub fn received(&self) -> Vec<DecisionRecord> {
+        self.notes.lock().values().filter_map(|note| note.received.clone()).collect()
     }
 
     /// Returns the request ids of one agent.
@@ -60,34 +60,35 @@ impl Ledger {
         own.map(|(request_id, note)| Attempt {
             request_id: request_id.clone(),
             submitted_ns: note.submitted_ns,
-            verdict: recorded.get(request_id.as_str()).copied().or(note.told.as_ref().map(|told| told.verdict)),
+            verdict: recorded
+                .get(request_id.as_str())
+                .copied()
+                .or(note.received.as_ref().map(|received| received.verdict)),
         })
         .collect()
     }
 }
 
 /// A decider that records all actions and answers in the ledger.
-pub struct Noting {
+pub struct RecordingDecider {
     /// Ledger to record in.
     pub ledger: Arc<Ledger>,
     /// Decider that is asked.
     pub inner: Arc<dyn Decider>,
 }
 
-impl Decider for Noting {
+impl Decider for RecordingDecider {
     fn decide(&self, actions: Vec<Action>) -> BoxFuture<'_, Vec<ItemAnswer>> {
         let submitted_ns = self.ledger.now_ns();
-        self.ledger.notes.lock().extend(
-            actions.iter().map(|action| {
-                (action.request_id.clone(), Note { agent: action.agent.clone(), submitted_ns, told: None })
-            }),
-        );
+        self.ledger.notes.lock().extend(actions.iter().map(|action| {
+            (action.request_id.clone(), Submission { agent: action.agent.clone(), submitted_ns, received: None })
+        }));
         Box::pin(async move {
             let answers = self.inner.decide(actions).await;
             let mut notes = self.ledger.notes.lock();
             for answer in &answers {
                 let (Ok(decision), Some(note)) = (&answer.result, notes.get_mut(&answer.request_id)) else { continue };
-                note.told = Some(DecisionRecord::of(&answer.request_id, decision));
+                note.received = Some(DecisionRecord::of(&answer.request_id, decision));
             }
             answers
         })
@@ -128,14 +129,14 @@ mod tests {
     #[tokio::test]
     async fn what_passes_is_noted_and_records_outweigh_silence() {
         let ledger = Arc::new(Ledger::new());
-        let noting = Noting { ledger: ledger.clone(), inner: Arc::new(EverySecond) };
+        let noting = RecordingDecider { ledger: ledger.clone(), inner: Arc::new(EverySecond) };
         let generator = Generator::new(1, 1);
         let mut actions: Vec<Action> = (0..4).map(|sequence| generator.action("t", sequence)).collect();
         actions.iter_mut().for_each(stamp);
         let agent = actions[0].agent.clone();
         let silent = actions[1].request_id.clone();
         noting.decide(actions).await;
-        assert_eq!((ledger.told().len(), ledger.requests_of(&agent).len()), (2, 4));
+        assert_eq!((ledger.received().len(), ledger.requests_of(&agent).len()), (2, 4));
         let record = DecisionRecord {
             request_id: silent.clone(),
             decision_id: "2.1.7".into(),
@@ -162,9 +163,9 @@ mod tests {
     #[tokio::test]
     async fn a_swapped_answer_is_noted_under_the_clients_own_request_id() {
         let ledger = Arc::new(Ledger::new());
-        let noting = Noting { ledger: ledger.clone(), inner: Arc::new(Swapping) };
+        let noting = RecordingDecider { ledger: ledger.clone(), inner: Arc::new(Swapping) };
         let action = Action { request_id: "mine".to_owned(), ..Generator::new(1, 1).action("t", 0) };
         noting.decide(vec![action]).await;
-        assert_eq!(ledger.told()[0].request_id, "mine");
+        assert_eq!(ledger.received()[0].request_id, "mine");
     }
 }

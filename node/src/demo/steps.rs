@@ -19,10 +19,10 @@ use nethical_protocol::action::Action;
 use nethical_protocol::api::GetStatus;
 use nethical_protocol::decision::{ItemAnswer, Verdict};
 
-use super::{CROWD_AGENTS, Demo, NODES, SPENDER, SPENDER_CAP, SUSPECT, Step, TENANT};
+use super::{Demo, LOAD_AGENTS, NODES, SPENDER, SPENDER_CAP, SUSPECT, Step, TENANT};
 
 /// Number of ordinary requests in flight.
-const CROWD_IN_FLIGHT: usize = 8;
+const LOAD_IN_FLIGHT: usize = 8;
 /// Number of the suspect's actions before its quarantine, and after it, over both listeners.
 const SUSPECT_ACTIONS: u64 = 20;
 /// Load during which the leader is killed.
@@ -32,7 +32,7 @@ const KILL_LOAD: Duration = Duration::from_secs(14);
 const BEFORE_KILL: Duration = Duration::from_secs(2);
 const AWAY: Duration = Duration::from_secs(4);
 /// First sequence numbers of the generator, so that no two steps send the same actions.
-const CROWD_FIRST: u64 = 0;
+const LOAD_FIRST: u64 = 0;
 const SUSPECT_FIRST: u64 = 10_000_000;
 const SPENDER_FIRST: u64 = 20_000_000;
 const KILL_FIRST: u64 = 30_000_000;
@@ -69,15 +69,15 @@ impl Demo<'_> {
     }
 
     /// Sends ordinary actions, half of them over each listener.
-    pub(super) async fn crowd(&mut self) -> anyhow::Result<()> {
+    pub(super) async fn background_load(&mut self) -> anyhow::Result<()> {
         for (name, decider, half) in [("http listener", self.http.clone(), 0), ("quic listener", self.quic.clone(), 1)]
         {
-            let generator = Generator::new(7, CROWD_AGENTS);
-            let (first, count) = (CROWD_FIRST + half * self.actions, self.actions / 2);
+            let generator = Generator::new(7, LOAD_AGENTS);
+            let (first, count) = (LOAD_FIRST + half * self.actions, self.actions / 2);
             let actions =
                 (first..first + count).map(|sequence| (sequence, generator.action(TENANT, sequence))).collect();
             let started = Instant::now();
-            let summary = nethical_cli::submit::send_all(decider, actions, 16, CROWD_IN_FLIGHT).await?;
+            let summary = nethical_cli::submit::send_all(decider, actions, 16, LOAD_IN_FLIGHT).await?;
             let rate = summary.submitted as f64 / started.elapsed().as_secs_f64();
             let mut broken = Vec::new();
             if summary.failed > 0 {
@@ -93,7 +93,7 @@ impl Demo<'_> {
                 summary.latency_ms.p50,
                 summary.latency_ms.p99
             );
-            self.tell(name, detail, broken)?;
+            self.report_step(name, detail, broken)?;
         }
         Ok(())
     }
@@ -117,7 +117,7 @@ impl Demo<'_> {
         if allowed(&before) == 0 {
             broken.push("the agent was not allowed anything before its quarantine: nothing is shown".to_owned());
         }
-        self.tell("quarantine", detail, broken)?;
+        self.report_step("quarantine", detail, broken)?;
         Ok(acknowledged_ns)
     }
 
@@ -138,13 +138,17 @@ impl Demo<'_> {
         }
         let retry = answers.iter().filter_map(|answer| answer.result.as_ref().ok()?.retry_after_ms).next();
         let retry = if retry.is_some() { ", the refusals say when to come back" } else { "" };
-        self.tell("quota", format!("{tries} tries, {admitted} admitted under a limit of {SPENDER_CAP}{retry}"), broken)
+        self.report_step(
+            "quota",
+            format!("{tries} tries, {admitted} admitted under a limit of {SPENDER_CAP}{retry}"),
+            broken,
+        )
     }
 
     /// Kills (`kill -9`) the node that leads most partitions while actions arrive, and restarts it.
     pub(super) async fn kill_under_load(&mut self) -> anyhow::Result<()> {
         let plan = Plan {
-            generator: Generator::new(11, CROWD_AGENTS),
+            generator: Generator::new(11, LOAD_AGENTS),
             tenant: TENANT.to_owned(),
             rps: KILL_RPS,
             batch: 1,
@@ -182,7 +186,7 @@ impl Demo<'_> {
             summary.unknown,
             summary.latency_ms.max
         );
-        self.tell("leader killed", detail, broken)
+        self.report_step("leader killed", detail, broken)
     }
 
     /// Returns the node that leads most partitions, and their number.
@@ -198,20 +202,20 @@ impl Demo<'_> {
     /// Compares the client's ledger with the audit trail, read through a node.
     pub(super) async fn compare_with_audit(&mut self, quarantined_ns: u64) -> anyhow::Result<()> {
         let recorded = compare::recorded(&self.admin(3)?).await.context("reading the audit trail")?;
-        let told = self.ledger.told();
-        let detail = format!("{} acknowledged decisions among {} recorded ones", told.len(), recorded.len());
-        self.tell("exactly once", detail, recorded::told_decisions_are_recorded_once(&told, &recorded))?;
+        let received = self.ledger.received();
+        let detail = format!("{} acknowledged decisions among {} recorded ones", received.len(), recorded.len());
+        self.report_step("exactly once", detail, recorded::told_decisions_are_recorded_once(&received, &recorded))?;
 
         let attempts = self.ledger.attempts_of(SUSPECT, &recorded);
         let after = attempts.iter().filter(|attempt| attempt.submitted_ns > quarantined_ns).count();
         let detail = format!("{after} actions of {SUSPECT} after the acknowledgement, across the crash: none allowed");
-        self.tell("revocation", detail, recorded::none_is_allowed_after(quarantined_ns, &attempts))?;
+        self.report_step("revocation", detail, recorded::none_is_allowed_after(quarantined_ns, &attempts))?;
 
         let spent = self.ledger.requests_of(SPENDER);
         let own = recorded.iter().filter(|record| spent.contains(&record.request_id));
         let admitted = own.filter(|record| record.verdict <= Verdict::Restrict).count();
         let detail = format!("{admitted} admitted by the record, {SPENDER_CAP} allowed by the limit");
-        self.tell("admission", detail, recorded::admissions_stay_within(SPENDER_CAP, &spent, &recorded))
+        self.report_step("admission", detail, recorded::admissions_stay_within(SPENDER_CAP, &spent, &recorded))
     }
 }
 

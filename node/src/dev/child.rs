@@ -84,7 +84,7 @@ impl NodeProcess {
 
     /// Sends SIGTERM. Does nothing if the process has ended, because its id may belong to another
     /// one by now.
-    pub fn ask_to_stop(&self) {
+    pub fn terminate(&self) {
         let pid = self.pid().and_then(|pid| Pid::from_raw(i32::try_from(pid).ok()?));
         if let Some(pid) = pid {
             // The only possible error is that the process has just ended, as intended.
@@ -186,10 +186,10 @@ mod tests {
             tokio::task::yield_now().await;
         }
         let pid = stubborn.pid().expect("running");
-        obedient.ask_to_stop();
+        obedient.terminate();
         obedient.stopped_by(Instant::now() + Duration::from_secs(20)).await.expect("stopped");
         assert!(log_tail(&place).contains("bye"));
-        stubborn.ask_to_stop();
+        stubborn.terminate();
         stubborn.stopped_by(Instant::now()).await.expect("killed");
         assert!(!std::path::Path::new(&format!("/proc/{pid}")).exists());
     }

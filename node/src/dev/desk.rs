@@ -21,8 +21,8 @@ use super::{DevCluster, NodePlace};
 
 const SOCKET: &str = "dev.sock";
 /// Maximum bytes of an order, and time in which it must arrive.
-const ORDER_BYTES_MAX: u64 = 4 * 1024;
-const ORDER_WAIT: Duration = Duration::from_secs(1);
+const COMMAND_BYTES_MAX: u64 = 4 * 1024;
+const COMMAND_WAIT: Duration = Duration::from_secs(1);
 
 /// An order to a running cluster.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -48,12 +48,12 @@ type Answer = Result<Done, (u8, String)>;
 
 /// The socket of a running cluster.
 #[derive(Debug)]
-pub struct Desk {
+pub struct ControlSocket {
     listener: UnixListener,
     path: PathBuf,
 }
 
-impl Desk {
+impl ControlSocket {
     /// Opens the socket in a directory that this process has locked.
     pub fn open(dir: &Path) -> anyhow::Result<Self> {
         let path = dir.join(SOCKET);
@@ -69,13 +69,13 @@ impl Desk {
         loop {
             match self.listener.accept().await {
                 Ok((stream, _)) => return stream,
-                Err(_) => tokio::time::sleep(ORDER_WAIT).await,
+                Err(_) => tokio::time::sleep(COMMAND_WAIT).await,
             }
         }
     }
 }
 
-impl Drop for Desk {
+impl Drop for ControlSocket {
     fn drop(&mut self) {
         let _ = std::fs::remove_file(&self.path);
     }
@@ -85,8 +85,8 @@ impl Drop for Desk {
 pub async fn serve(stream: UnixStream, cluster: &mut DevCluster) {
     let (read, mut write) = stream.into_split();
     let mut line = String::new();
-    let mut lines = BufReader::new(read.take(ORDER_BYTES_MAX));
-    let arrived = tokio::time::timeout(ORDER_WAIT, lines.read_line(&mut line)).await;
+    let mut lines = BufReader::new(read.take(COMMAND_BYTES_MAX));
+    let arrived = tokio::time::timeout(COMMAND_WAIT, lines.read_line(&mut line)).await;
     let outcome = match (arrived, serde_json::from_str(&line)) {
         (Ok(Ok(_)), Ok(Order::Add(region))) => cluster.add_node(region).await,
         (Ok(Ok(_)), Ok(Order::Remove(node))) => cluster.remove_node(node).await,
@@ -102,7 +102,7 @@ pub async fn serve(stream: UnixStream, cluster: &mut DevCluster) {
 ///
 /// # Errors
 /// Fails if none runs there, and with the cluster's own words and exit code if it refuses.
-pub async fn ask(dir: &Path, order: &Order) -> anyhow::Result<Done> {
+pub async fn send_command(dir: &Path, order: &Order) -> anyhow::Result<Done> {
     let nobody = |_| {
         let hint = "start it with `nethical dev`, or name its directory with --data";
         stop(Exit::Failed, format!("no cluster of `nethical dev` runs in {}; {hint}", dir.display()))
@@ -139,9 +139,9 @@ mod tests {
         let dir = tempfile::tempdir().expect("temporary directory");
         let deep = dir.path().join("d".repeat(120));
         std::fs::create_dir(&deep).expect("made");
-        let error = ask(&deep, &Order::Remove(1)).await.expect_err("nobody is there");
+        let error = send_command(&deep, &Order::Remove(1)).await.expect_err("nobody is there");
         assert!(error.to_string().contains("--data"), "{error}");
-        let desk = Desk::open(&deep).expect("a socket");
+        let desk = ControlSocket::open(&deep).expect("a socket");
         let answered = async {
             let mut stream = desk.next().await;
             let mut line = [0; 64];
@@ -150,7 +150,7 @@ mod tests {
             let refused = serde_json::to_string(&Answer::Err((3, "no".into()))).expect("JSON");
             stream.write_all(refused.as_bytes()).await.expect("answered");
         };
-        let (asked, ()) = tokio::join!(ask(&deep, &Order::Remove(7)), answered);
+        let (asked, ()) = tokio::join!(send_command(&deep, &Order::Remove(7)), answered);
         let error = asked.expect_err("refused");
         assert_eq!((exit_code(&error), error.to_string().as_str()), (3, "no"));
         drop(desk);

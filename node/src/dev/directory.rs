@@ -56,7 +56,7 @@ impl DevDirectory {
 
     /// Fails if a node of an earlier parent still runs: a second node on the same data would
     /// destroy it.
-    pub fn refuse_living_nodes(&self) -> anyhow::Result<()> {
+    pub fn refuse_running_nodes(&self) -> anyhow::Result<()> {
         for dir in home::nodes(&self.dir)? {
             let pid = std::fs::read_to_string(dir.join("pid")).unwrap_or_default();
             if let Ok(pid) = pid.trim().parse()
@@ -125,7 +125,7 @@ mod tests {
         std::fs::create_dir_all(&node).expect("made");
         // The process is alive, but not from this directory: its id was reused.
         std::fs::write(node.join("pid"), std::process::id().to_string()).expect("written");
-        directory.refuse_living_nodes().expect("somebody else's process");
+        directory.refuse_running_nodes().expect("somebody else's process");
         let mut command = std::process::Command::new("sh");
         command.arg("-c").arg("echo here; while :; do sleep 0.02; done").arg(node.join("config.toml"));
         let mut child = command.stdout(std::process::Stdio::piped()).spawn().expect("sh");
@@ -133,11 +133,11 @@ mod tests {
         let mut word = [0; 4];
         child.stdout.take().expect("piped").read_exact(&mut word).expect("a word");
         std::fs::write(node.join("pid"), child.id().to_string()).expect("written");
-        let refused = directory.refuse_living_nodes();
+        let refused = directory.refuse_running_nodes();
         child.kill().expect("killed");
         child.wait().expect("gone");
         assert_eq!(nethical_cli::output::exit_code(&refused.expect_err("it lives")), Exit::Refused as u8);
-        directory.refuse_living_nodes().expect("gone");
+        directory.refuse_running_nodes().expect("gone");
     }
 
     #[test]

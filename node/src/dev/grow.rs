@@ -11,14 +11,14 @@ use nethical_protocol::topology::MemberState;
 
 use super::desk::Done;
 use super::{DevCluster, NodePlace, directory, region_of};
-use crate::bootstrap::home::Home;
+use crate::bootstrap::home::ClusterDirectory;
 use crate::bootstrap::invitation::{JoinFile, Ports};
 use crate::bootstrap::{host, join};
 
 /// Setting that gives the nodes' admin token.
 const TOKEN: &str = "listener.admin_token=";
 /// Time limit for a look at the members. The other nodes may hang.
-const LOOK_WAIT: Duration = Duration::from_secs(3);
+const LIST_WAIT: Duration = Duration::from_secs(3);
 
 impl DevCluster {
     /// Invites a new node, makes its directory and starts it. It is not ready yet.
@@ -32,7 +32,12 @@ impl DevCluster {
         directory::refuse_busy_ports(&[self.options.place(next, region.clone())?])?;
         let invited = member::send(&admin, InviteMember { body: InviteSpec { region } }).await?;
         let place = self.options.place(invited.node.0, invited.region.clone())?;
-        let file = JoinFile::new(&Home::open(self.directory.dir())?, invited, "127.0.0.1".to_owned(), ports(&place))?;
+        let file = JoinFile::new(
+            &ClusterDirectory::open(self.directory.dir())?,
+            invited,
+            "127.0.0.1".to_owned(),
+            ports(&place),
+        )?;
         join::write(&place.dir, &file)?;
         self.shape.joined.insert(place.id, place.region.clone());
         self.shape.save(self.directory.dir())?;
@@ -67,7 +72,7 @@ impl DevCluster {
         let token = self.options.settings.iter().find_map(|setting| setting.strip_prefix(TOKEN));
         for place in self.places().filter(|place| Some(place.id) != except) {
             let admin = place.admin(token.map(str::to_owned))?;
-            let asked = admin.prepare(&ListMembers {}).within(LOOK_WAIT);
+            let asked = admin.prepare(&ListMembers {}).within(LIST_WAIT);
             if let Ok(found) = asked.json::<MemberList>().await
                 && matches!(state_of(&found, place.id), Some(MemberState::Up | MemberState::Draining))
             {

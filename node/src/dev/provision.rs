@@ -16,7 +16,7 @@ use nethical_cli::output::{Exit, stop};
 use super::directory::DevDirectory;
 use super::{DevOptions, NodePlace};
 use crate::bootstrap::files::replace;
-use crate::bootstrap::home::Home;
+use crate::bootstrap::home::ClusterDirectory;
 use crate::bootstrap::settings::{self, Settings};
 use crate::bootstrap::{self, REPLICAS};
 use crate::config::PeerConfig;
@@ -92,7 +92,7 @@ pub fn provision(
     if initial_members == present {
         return Ok(());
     }
-    let shared = settings::joined(Home::open(directory.dir())?.shared);
+    let shared = settings::joined(ClusterDirectory::open(directory.dir())?.shared);
     let all: Vec<PeerConfig> = present.iter().map(NodePlace::member).collect();
     present.iter().try_for_each(|place| settings::write(&place.dir, HEAD, &place.member(), &shared, &all))
 }

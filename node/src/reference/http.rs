@@ -159,7 +159,7 @@ fn fields(schema: &Value) -> Vec<Vec<String>> {
 fn collect(place: &str, schema: &Value, rows: &mut Vec<Vec<String>>) {
     for (name, field) in sorted(&schema["properties"], &schema["required"]) {
         let is_required = is_required(&schema["required"], name);
-        let (star, kind) = if is_required { ("*", kind(field)) } else { ("", without_nothing(&kind(field))) };
+        let (star, kind) = if is_required { ("*", kind(field)) } else { ("", without_null(&kind(field))) };
         let path = format!("{place}{name}");
         // An `Option` of a component has its description beside the reference.
         let described = if field["description"].is_null() { &field["oneOf"][0] } else { field };
@@ -173,7 +173,7 @@ fn collect(place: &str, schema: &Value, rows: &mut Vec<Vec<String>>) {
 }
 
 /// Leaves null out. A field that may be absent does not need it.
-fn without_nothing(kind: &str) -> String {
+fn without_null(kind: &str) -> String {
     kind.replace(" or null", "")
 }
 

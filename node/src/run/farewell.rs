@@ -23,13 +23,13 @@ pub fn clear(config: &NodeConfig) -> anyhow::Result<()> {
     let data = &config.data_dir;
     std::fs::File::create(data.join(LEFT)).and_then(|_| std::fs::File::open(data)?.sync_all())?;
     for directory in DIRECTORIES {
-        gone(&data.join(directory), |path| std::fs::remove_dir_all(path))?;
+        remove_if_exists(&data.join(directory), |path| std::fs::remove_dir_all(path))?;
     }
-    gone(&data.join(ballast::FILE), |path| std::fs::remove_file(path))?;
-    gone(&config.keyring_path, shred)
+    remove_if_exists(&data.join(ballast::FILE), |path| std::fs::remove_file(path))?;
+    remove_if_exists(&config.keyring_path, shred)
 }
 
-fn gone(path: &Path, remove: impl Fn(&Path) -> io::Result<()>) -> anyhow::Result<()> {
+fn remove_if_exists(path: &Path, remove: impl Fn(&Path) -> io::Result<()>) -> anyhow::Result<()> {
     match remove(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
         removed => removed.with_context(|| format!("{} is still there: delete it", path.display())),

@@ -102,10 +102,10 @@ pub async fn open(
             listen::serve(listener, routes::router(&http, routes::is_monitoring), options, scope.clone(), stop.clone());
         listeners.push(scope.spawn(serving));
     }
-    let shown = renewal::Shown { transport, quic: endpoint.clone(), http: tls };
+    let shown = renewal::TlsEndpoints { transport, quic: endpoint.clone(), http: tls };
     let machine = handles.machine.clone();
     let note = move |ends_s| machine.note_certificate(ends_s);
-    scope.spawn(renewal::keep(config.clone(), files, shown, note));
+    scope.spawn(renewal::watch_files(config.clone(), files, shown, note));
     listeners.push(scope.spawn(quic::serve(endpoint, service, admission, scope.clone(), stop)));
     Ok(listeners)
 }

@@ -19,25 +19,25 @@ use crate::telemetry;
 /// Interval between two rounds of metrics maintenance.
 const METRICS_MAINTENANCE: Duration = Duration::from_secs(5);
 /// Interval between two looks at the free space of the disk.
-const LOOK_AT_DISK: Duration = Duration::from_secs(1);
+const DISK_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Looks at the free space of the disk until the node stops, and tells the cluster if it is nearly
 /// full.
-pub async fn keep_space(mut ballast: Ballast, machine: Arc<Machine>, node: NodeId) {
+pub async fn watch_disk_space(mut ballast: Ballast, machine: Arc<Machine>, node: NodeId) {
     loop {
-        match ballast.look() {
+        match ballast.refresh() {
             Ok(is_short) => {
                 machine.note_space(node, is_short);
-                machine.note_full(ballast.is_used_up());
+                machine.note_full(ballast.is_exhausted());
             }
             Err(error) => tracing::warn!(%error, "the free space of the disk is not known"),
         }
-        tokio::time::sleep(LOOK_AT_DISK).await;
+        tokio::time::sleep(DISK_POLL_INTERVAL).await;
     }
 }
 
 /// Sets metrics that nobody else updates, until the node stops.
-pub async fn keep_metrics(
+pub async fn update_metrics(
     replicas: Arc<LocalReplicas>,
     stats: Arc<Stats>,
     membership: Arc<Membership>,

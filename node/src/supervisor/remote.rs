@@ -97,7 +97,7 @@ async fn run(supervisor: TaskSupervisor, tunnels: Arc<Tunnels>) -> Result<(), Ac
             server.cast(NodeServerMessage::ConnectionOpenedExternal { stream: Box::new(Stream(stream)), is_server });
     };
     tokio::select! {
-        () = tunnels.keep(supervision, Arc::new(opened)) => {}
+        () = tunnels.maintain(supervision, Arc::new(opened)) => {}
         _ = running => {}
     }
     Err("an actor of ractor_cluster has stopped".into())

@@ -28,7 +28,7 @@ const PART_BYTES: usize = 16 * 1024;
 /// Maximum number of parts that wait for their reader. One more ends the tunnel.
 const PARTS_MAX: usize = 64;
 /// Interval between two attempts to open a tunnel, and between two signs of life in an idle one.
-const PULSE: Duration = Duration::from_secs(1);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 /// Time limit for a call.
 const TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -47,12 +47,12 @@ impl Tunnels {
     /// Returns an `Env` whose transport passes the calls of tunnels to them.
     pub fn through(env: Env) -> (Env, Arc<Self>) {
         let tunnels = Arc::new(Self::default());
-        (Env { transport: Arc::new(Beside(env.transport, tunnels.clone())), ..env }, tunnels)
+        (Env { transport: Arc::new(WithTunnels(env.transport, tunnels.clone())), ..env }, tunnels)
     }
 
     /// Keeps a tunnel open to each member, and to nobody else. Never returns. The tunnels of an
     /// earlier call are closed.
-    pub async fn keep(&self, supervision: Arc<Supervision>, opened: Opened) {
+    pub async fn maintain(&self, supervision: Arc<Supervision>, opened: Opened) {
         *self.user.lock() = Some((supervision.clone(), opened));
         self.open.lock().clear();
         loop {
@@ -64,7 +64,7 @@ impl Tunnels {
                 supervision.env.scope.fill(&mut number);
                 self.begin(peer, number, false);
             }
-            supervision.env.clock.sleep(PULSE).await;
+            supervision.env.clock.sleep(HEARTBEAT_INTERVAL).await;
         }
     }
 
@@ -109,7 +109,7 @@ impl Tunnels {
 async fn send(env: &Env, (peer, number): (NodeId, Number), mut opens: bool, mut read: ReadHalf<DuplexStream>) {
     let mut part = vec![0; PART_BYTES];
     loop {
-        let length = match timeout(&*env.clock, PULSE, read.read(&mut part)).await {
+        let length = match timeout(&*env.clock, HEARTBEAT_INTERVAL, read.read(&mut part)).await {
             Some(Ok(0) | Err(_)) => return,
             Some(Ok(length)) => length,
             None => 0,
@@ -127,9 +127,9 @@ async fn send(env: &Env, (peer, number): (NodeId, Number), mut opens: bool, mut 
 }
 
 /// A transport or its service, with tunnels beside it.
-struct Beside<T: ?Sized>(Arc<T>, Arc<Tunnels>);
+struct WithTunnels<T: ?Sized>(Arc<T>, Arc<Tunnels>);
 
-impl Transport for Beside<dyn Transport> {
+impl Transport for WithTunnels<dyn Transport> {
     fn call(
         &self,
         to: NodeId,
@@ -142,7 +142,7 @@ impl Transport for Beside<dyn Transport> {
     }
 
     fn serve(&self, service: Arc<dyn Service>) {
-        self.0.serve(Arc::new(Beside(service, self.1.clone())));
+        self.0.serve(Arc::new(WithTunnels(service, self.1.clone())));
     }
 
     fn set_members(&self, members: &BTreeMap<NodeId, String>) {
@@ -150,7 +150,7 @@ impl Transport for Beside<dyn Transport> {
     }
 }
 
-impl Service for Beside<dyn Service> {
+impl Service for WithTunnels<dyn Service> {
     fn handle(&self, from: NodeId, lane: Lane, kind: u16, body: Bytes) -> BoxFuture<'static, Bytes> {
         match kind {
             KIND => std::future::ready(self.1.take(from, &body).map_or_else(Bytes::new, |()| TAKEN.into())).boxed(),

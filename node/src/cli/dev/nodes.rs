@@ -15,7 +15,7 @@ use nethical_protocol::ids::NodeId;
 
 use crate::config::region::REGIONS;
 use crate::dev::child::readiness;
-use crate::dev::desk::{Done, Order, ask};
+use crate::dev::desk::{Done, Order, send_command};
 
 /// Interval between two looks at a node.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -66,14 +66,14 @@ pub struct ClusterArgs {
 pub async fn run(command: DevCommand, format: Format) -> anyhow::Result<()> {
     match command {
         DevCommand::AddNode { region, of } => {
-            let done = ask(&of.data, &Order::Add(region)).await?;
+            let done = send_command(&of.data, &Order::Add(region)).await?;
             until_ready(&done, Duration::from_secs(of.wait)).await?;
             let place = &done.place;
             let (id, region, http) = (place.id, &place.region, place.url());
             format.line(&done.place, &format!("node {id} is ready: {region}, {http}, log in {}", place.dir.display()))
         }
         DevCommand::RemoveNode { id, of } => {
-            let done = ask(&of.data, &Order::Remove(id)).await?;
+            let done = send_command(&of.data, &Order::Remove(id)).await?;
             let admin = done.place.admin(of.token)?.of_other(&done.server);
             format.line(&done.place, &member::until_left(admin, NodeId(id), Duration::from_secs(of.wait)).await?)
         }

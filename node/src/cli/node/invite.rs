@@ -12,7 +12,7 @@ use nethical_protocol::api::{InviteMember, InviteSpec, ListMembers, MemberList};
 use nethical_protocol::topology::MemberState;
 
 use crate::bootstrap::files::{make, replace};
-use crate::bootstrap::home::{Home, INVITED};
+use crate::bootstrap::home::{ClusterDirectory, INVITED};
 use crate::bootstrap::host;
 use crate::bootstrap::invitation::{JoinFile, Ports, ports};
 
@@ -58,7 +58,8 @@ pub struct InviteArgs {
 
 /// Runs the command.
 pub async fn run(args: InviteArgs, format: Format) -> anyhow::Result<()> {
-    let homes = args.cluster.as_deref().map_or_else(Home::nearby, |dir| Ok(vec![Home::open(dir)?]))?;
+    let homes =
+        args.cluster.as_deref().map_or_else(ClusterDirectory::nearby, |dir| Ok(vec![ClusterDirectory::open(dir)?]))?;
     refuse_existing(args.out.as_ref())?;
     let admin = args.endpoint.connect()?;
     // Check everything first: an id is never used again.

@@ -35,12 +35,12 @@ struct OfResource {
 #[derive(Clone, PartialEq, Message)]
 struct OfScope {
     #[prost(message, repeated, tag = "2")]
-    spans: Vec<Told>,
+    spans: Vec<ExportedSpan>,
 }
 
 /// A span.
 #[derive(Clone, PartialEq, Message)]
-struct Told {
+struct ExportedSpan {
     #[prost(bytes = "vec", tag = "1")]
     trace_id: Vec<u8>,
     #[prost(bytes = "vec", tag = "2")]
@@ -67,7 +67,7 @@ struct Text {
     text: String,
 }
 
-impl Told {
+impl ExportedSpan {
     fn attribute(&self, key: &str) -> Option<&str> {
         let found = self.attributes.iter().find(|attribute| attribute.key == key)?;
         found.value.as_ref().map(|value| value.text.as_str())
@@ -98,7 +98,7 @@ fn body(stream: &mut TcpStream) -> Vec<u8> {
     }
 }
 
-fn working() -> (String, Receiver<Told>) {
+fn working() -> (String, Receiver<ExportedSpan>) {
     let (sender, spans) = channel();
     let url = collector(move |mut stream| {
         let export = Export::decode(&*body(&mut stream)).expect("an export");
@@ -156,7 +156,7 @@ fn a_collector_gets_each_decision_below_the_callers_span() {
     decide(Some(parent.clone()), &[action("a"), action("b")]);
     decide(None, &[action("a")]);
     traces.provider.force_flush().expect("the collector answers");
-    let exported: Vec<Told> = spans.try_iter().collect();
+    let exported: Vec<ExportedSpan> = spans.try_iter().collect();
     let [allowed, failed, request, _, alone] = exported.as_slice() else { panic!("{exported:?}") };
     assert_eq!(
         (hex::encode(&request.trace_id), hex::encode(&request.parent_span_id)),
