@@ -14,10 +14,10 @@ use crate::plan::{Deed, Step};
 
 mod faults;
 mod members;
-mod strike;
+mod timed_kill;
 
 pub use members::is_settled;
-use strike::TimedKill;
+use timed_kill::TimedKill;
 
 /// A step that is over.
 #[derive(Debug, Clone, Serialize)]
@@ -114,11 +114,11 @@ fn busiest(status: &Value) -> Option<u64> {
 /// Does the deed. Returns the proof of its effect.
 async fn act(fleet: &mut Fleet, step: &Step, node: Option<u64>) -> anyhow::Result<Effect> {
     let (id, lasts) = (node.unwrap_or_default(), Duration::from_secs(step.for_s));
-    let strike = step.kill.map(|part| TimedKill::new(part, step.during, lasts));
+    let timed_kill = step.kill.map(|part| TimedKill::new(part, step.during, lasts));
     match step.deed {
-        Deed::Join => members::join(fleet, strike).await,
-        Deed::Leave => members::leave(fleet, id, strike).await,
-        Deed::Replace => members::replace(fleet, id, strike).await,
+        Deed::Join => members::join(fleet, timed_kill).await,
+        Deed::Leave => members::leave(fleet, id, timed_kill).await,
+        Deed::Replace => members::replace(fleet, id, timed_kill).await,
         Deed::Restart => members::restart(fleet, id).await,
         Deed::Kill => faults::kill(fleet, &[id], lasts).await,
         Deed::KillRegion => {

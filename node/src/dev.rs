@@ -29,7 +29,7 @@ use crate::config::PeerConfig;
 use crate::config::region::REGIONS;
 
 pub mod child;
-pub mod desk;
+pub mod control_socket;
 pub mod directory;
 mod grow;
 pub mod provision;

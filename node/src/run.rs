@@ -50,7 +50,7 @@ use crate::supervisor::tunnel::Tunnels;
 use crate::supervisor::{TaskSupervisor, remote};
 use crate::{renewal, telemetry, undrain};
 
-mod farewell;
+mod decommission;
 mod listeners;
 mod maintenance;
 
@@ -95,7 +95,7 @@ pub fn run_node(config: NodeConfig, again: &[OsString]) -> anyhow::Result<()> {
             }
         }
     }
-    let rest = farewell::clear(&config).err().map(|error| format!("; {error:#}")).unwrap_or_default();
+    let rest = decommission::clear(&config).err().map(|error| format!("; {error:#}")).unwrap_or_default();
     Err(stop(Exit::Refused, format!("{}{rest}", Refusal::Left)))
 }
 

@@ -8,7 +8,7 @@ use rustix::process::Signal;
 use serde_json::Value;
 
 use crate::fleet::{COMMAND_WAIT, Fleet};
-use crate::steps::strike::TimedKill;
+use crate::steps::timed_kill::TimedKill;
 use crate::steps::{Effect, faults};
 
 /// Time limit for a join or leave to move all replicas.
@@ -25,20 +25,20 @@ const FAST_POLL_INTERVAL: Duration = Duration::from_millis(20);
 const LEFT: i32 = 3;
 
 /// Lets a new node join, and waits until it has its share of the groups.
-pub async fn join(fleet: &mut Fleet, strike: Option<TimedKill>) -> anyhow::Result<Effect> {
+pub async fn join(fleet: &mut Fleet, timed_kill: Option<TimedKill>) -> anyhow::Result<Effect> {
     let (begun, id) = (Instant::now(), fleet.join(None).await?);
     let replicas = |found: &Value| member(found, id)["replicas"].as_u64().unwrap_or(0);
     let is_done = |found: &Value| member(found, id)["state"] == "up" && replicas(found) > 0 && is_settled(found);
-    let (found, strike) = follow(fleet, id, strike, is_done).await?;
+    let (found, timed_kill) = follow(fleet, id, timed_kill, is_done).await?;
     let (replicas, took_s) = (replicas(&found), begun.elapsed().as_secs());
-    with_kill(strike, format!("node {id} joined and has {replicas} replicas after {took_s} s"))
+    with_kill(timed_kill, format!("node {id} joined and has {replicas} replicas after {took_s} s"))
 }
 
 /// Looks at the cluster until a change of its members is complete. Returns the last look.
 async fn follow(
     fleet: &mut Fleet,
     id: u64,
-    mut strike: Option<TimedKill>,
+    mut timed_kill: Option<TimedKill>,
     is_done: impl Fn(&Value) -> bool,
 ) -> anyhow::Result<(Value, Option<TimedKill>)> {
     let begun = Instant::now();
@@ -49,26 +49,26 @@ async fn follow(
             .await
             .map(|answer| answer.value)
             .unwrap_or_default();
-        if let Some(strike) = &mut strike {
-            strike.poll(fleet, asked, &found).await?;
+        if let Some(timed_kill) = &mut timed_kill {
+            timed_kill.poll(fleet, asked, &found).await?;
         }
-        if is_done(&found) && !strike.as_ref().is_some_and(TimedKill::is_open) {
-            return Ok((found, strike));
+        if is_done(&found) && !timed_kill.as_ref().is_some_and(TimedKill::is_open) {
+            return Ok((found, timed_kill));
         }
         ensure!(
             begun.elapsed() < MOVE_WAIT,
             "node {id}: partitions are still on their way after {} s",
             MOVE_WAIT.as_secs()
         );
-        let is_aiming = strike.as_ref().is_some_and(TimedKill::is_aiming);
+        let is_aiming = timed_kill.as_ref().is_some_and(TimedKill::is_aiming);
         tokio::time::sleep(if is_aiming { FAST_POLL_INTERVAL } else { POLL_INTERVAL }).await;
     }
 }
 
 /// Returns the effect with what was seen of a node that was killed meanwhile.
-fn with_kill(strike: Option<TimedKill>, description: String) -> anyhow::Result<Effect> {
-    let Some(strike) = strike else { return Ok(Effect::of(description)) };
-    let (seen, back_s) = strike.outcome().context("the move ended before a node was killed")?;
+fn with_kill(timed_kill: Option<TimedKill>, description: String) -> anyhow::Result<Effect> {
+    let Some(timed_kill) = timed_kill else { return Ok(Effect::of(description)) };
+    let (seen, back_s) = timed_kill.outcome().context("the move ended before a node was killed")?;
     Ok(Effect { told: format!("{description}; {seen}"), back_s: Some(back_s) })
 }
 
@@ -84,28 +84,29 @@ pub fn is_settled(found: &Value) -> bool {
 }
 
 /// Lets a node leave for ever.
-pub async fn leave(fleet: &mut Fleet, id: u64, strike: Option<TimedKill>) -> anyhow::Result<Effect> {
-    remove(fleet, id, &["node", "leave", &id.to_string()], strike).await
+pub async fn leave(fleet: &mut Fleet, id: u64, timed_kill: Option<TimedKill>) -> anyhow::Result<Effect> {
+    remove(fleet, id, &["node", "leave", &id.to_string()], timed_kill).await
 }
 
 /// Lets a new node join in the region of an old one, and take its replicas.
-pub async fn replace(fleet: &mut Fleet, id: u64, strike: Option<TimedKill>) -> anyhow::Result<Effect> {
+pub async fn replace(fleet: &mut Fleet, id: u64, timed_kill: Option<TimedKill>) -> anyhow::Result<Effect> {
     let new = fleet.join(Some(id)).await?;
     follow(fleet, new, None, |found| member(found, new)["state"] == "up").await?;
-    let effect = remove(fleet, id, &["node", "replace", &id.to_string(), "--with", &new.to_string()], strike).await?;
+    let effect =
+        remove(fleet, id, &["node", "replace", &id.to_string(), "--with", &new.to_string()], timed_kill).await?;
     Ok(Effect { told: format!("node {new} joined; {}", effect.told), ..effect })
 }
 
 /// Gives an order that ends a node's membership, and waits for the end of its process.
-async fn remove(fleet: &mut Fleet, id: u64, order: &[&str], strike: Option<TimedKill>) -> anyhow::Result<Effect> {
+async fn remove(fleet: &mut Fleet, id: u64, order: &[&str], timed_kill: Option<TimedKill>) -> anyhow::Result<Effect> {
     let (begun, asked) = (Instant::now(), fleet.other_than(Some(id))?);
     fleet.run_command(asked, order, COMMAND_WAIT).await?.into_json()?;
-    let (_, strike) = follow(fleet, id, strike, |found| member(found, id)["state"] == "left").await?;
+    let (_, timed_kill) = follow(fleet, id, timed_kill, |found| member(found, id)["state"] == "left").await?;
     let end = fleet.process(id)?.end(END_WAIT).await;
     let code = end.and_then(|status| status.code());
     ensure!(code == Some(LEFT), "node {id} has left, and its process ended with {code:?} instead of {LEFT}");
     fleet.remove(id);
-    with_kill(strike, format!("node {id} left after {} s, and its process ended", begun.elapsed().as_secs()))
+    with_kill(timed_kill, format!("node {id} left after {} s, and its process ended", begun.elapsed().as_secs()))
 }
 
 /// Drains a node, restarts it and undrains it, as in an upgrade.

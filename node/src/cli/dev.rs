@@ -10,7 +10,7 @@ use serde::Serialize;
 
 use nethical_cli::output::{self, Format};
 
-use crate::dev::desk::{self, ControlSocket};
+use crate::dev::control_socket::{self, ControlSocket};
 use crate::dev::{DevCluster, DevOptions, NodePlace};
 use crate::run::wait_for_signal;
 
@@ -78,11 +78,11 @@ async fn run_cluster(options: DevOptions, format: Format) -> anyhow::Result<()> 
 /// fails or is cancelled.
 async fn supervise(cluster: &mut DevCluster, format: Format) -> anyhow::Result<()> {
     cluster.wait_all_ready().await?;
-    let desk = ControlSocket::open(cluster.data())?;
+    let socket = ControlSocket::open(cluster.data())?;
     report(cluster, format)?;
     loop {
         tokio::select! {
-            caller = desk.next() => desk::serve(caller, cluster).await,
+            caller = socket.next() => control_socket::serve(caller, cluster).await,
             () = tokio::time::sleep(POLL_INTERVAL) => {}
         }
         for (id, end) in cluster.ended() {

@@ -9,7 +9,7 @@ use nethical_protocol::api::{DryRun, InviteMember, InviteSpec, ListMembers, Memb
 use nethical_protocol::ids::NodeId;
 use nethical_protocol::topology::MemberState;
 
-use super::desk::Done;
+use super::control_socket::Done;
 use super::{DevCluster, NodePlace, directory, region_of};
 use crate::bootstrap::home::ClusterDirectory;
 use crate::bootstrap::invitation::{JoinFile, Ports};

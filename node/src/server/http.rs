@@ -7,20 +7,20 @@ mod adapters;
 mod aggregates;
 mod answer;
 mod audit;
+mod authentication;
 mod call;
 mod decide;
 mod described;
 mod endpoint;
 mod health;
 mod layers;
-mod lost;
 mod memory;
+mod not_found;
 pub mod openapi;
 mod problem;
 pub mod routes;
 mod state;
 mod tail;
-mod who;
 
 #[cfg(test)]
 mod tests;

@@ -21,13 +21,13 @@ pub mod columns;
 
 use lines::Lines;
 use parts::Parts;
-use place::{ExportProgress, ExportQuery, MEANT};
+use progress::{ExportProgress, ExportQuery, MEANT};
 #[cfg(test)]
 mod entries;
 pub mod lines;
 pub mod ocsf;
 pub mod parts;
-pub mod place;
+pub mod progress;
 
 /// Number of entries of a page.
 const PAGE: usize = 500;
@@ -87,7 +87,7 @@ struct Summary<'a> {
 
 /// The destination of entries, and the progress so far.
 enum Sink {
-    Lines { lines: Lines, place: ExportProgress, form: Form, cluster: String },
+    Lines { lines: Lines, progress: ExportProgress, form: Form, cluster: String },
     Parts(Parts),
 }
 
@@ -96,8 +96,8 @@ pub async fn run(mut args: ExportArgs, format: Format) -> anyhow::Result<()> {
     let admin = args.endpoint.connect()?;
     let cluster = admin.call(GetVerifierKeys {}).await?.cluster;
     let mut sink = Sink::open(&args, cluster)?;
-    take_times(&mut args.filter, &sink.place().question);
-    let (before, cursor) = (sink.entries(), sink.place().cursor.clone());
+    take_times(&mut args.filter, &sink.progress().question);
+    let (before, cursor) = (sink.entries(), sink.progress().cursor.clone());
     let mut pages = Pages::new(admin, &args.filter, "asc", PAGE, cursor);
     let spinner = output::spinner("exporting");
     let all = write_all(&mut pages, &mut sink, &spinner).await;
@@ -106,7 +106,7 @@ pub async fn run(mut args: ExportArgs, format: Format) -> anyhow::Result<()> {
     spinner.finish_and_clear();
     let is_read = all?;
     kept?;
-    if is_read { print_summary(sink.place(), before, format) } else { Ok(()) }
+    if is_read { print_summary(sink.progress(), before, format) } else { Ok(()) }
 }
 
 /// Writes page after page. Returns false if the output is closed.
@@ -125,9 +125,9 @@ async fn write_all(pages: &mut Pages, sink: &mut Sink, spinner: &ProgressBar) ->
     }
 }
 
-fn print_summary(place: &ExportProgress, before: u64, format: Format) -> anyhow::Result<()> {
-    let cursor = place.cursor.as_deref().unwrap_or_default();
-    let ExportProgress { entries, bytes, parts, .. } = *place;
+fn print_summary(progress: &ExportProgress, before: u64, format: Format) -> anyhow::Result<()> {
+    let cursor = progress.cursor.as_deref().unwrap_or_default();
+    let ExportProgress { entries, bytes, parts, .. } = *progress;
     match format {
         Format::Json => output::remark(&serde_json::to_string(&Summary { entries, bytes, parts, cursor })?),
         Format::Table => {
@@ -165,29 +165,29 @@ impl Sink {
             let dir = args.out.as_deref().unwrap_or(Path::new("."));
             return Parts::open(dir, question).map(Self::Parts);
         }
-        let (lines, place) = match &args.out {
+        let (lines, progress) = match &args.out {
             Some(path) => Lines::open(path, question)?,
             None => {
                 (Lines::Standard, ExportProgress { question, cursor: args.cursor.clone(), ..ExportProgress::default() })
             }
         };
-        Ok(Self::Lines { lines, place, form, cluster })
+        Ok(Self::Lines { lines, progress, form, cluster })
     }
 
     /// Takes a page. Returns false if the output is closed.
     fn take(&mut self, page: &EntryPage) -> anyhow::Result<bool> {
         match self {
             Self::Parts(parts) => parts.take(&page.entries, &page.cursor).map(|()| true),
-            Self::Lines { lines, place, form, cluster } => {
+            Self::Lines { lines, progress, form, cluster } => {
                 let mut text = String::new();
                 for entry in &page.entries {
                     text.push_str(&lines::line(entry, *form, cluster)?);
                     text.push('\n');
                 }
-                place.cursor = Some(page.cursor.clone());
-                place.bytes += text.len() as u64;
-                place.entries += page.entries.len() as u64;
-                lines.take(&text, place)
+                progress.cursor = Some(page.cursor.clone());
+                progress.bytes += text.len() as u64;
+                progress.entries += page.entries.len() as u64;
+                lines.take(&text, progress)
             }
         }
     }
@@ -203,14 +203,14 @@ impl Sink {
     fn entries(&self) -> u64 {
         match self {
             Self::Parts(parts) => parts.entries(),
-            Self::Lines { place, .. } => place.entries,
+            Self::Lines { progress, .. } => progress.entries,
         }
     }
 
-    fn place(&self) -> &ExportProgress {
+    fn progress(&self) -> &ExportProgress {
         match self {
             Self::Parts(parts) => &parts.kept,
-            Self::Lines { place, .. } => place,
+            Self::Lines { progress, .. } => progress,
         }
     }
 }
@@ -234,8 +234,9 @@ mod tests {
         ExportProgress { question: query_of(&first), ..ExportProgress::default() }.save(&file).expect("kept");
         let mut later = Line::parse_from(["x", "--from", "7d"]).export;
         assert_ne!(later.filter.query(), first.filter.query(), "the clock goes on");
-        let place = ExportProgress::read(&file, &of, &query_of(&later)).expect("the same question").expect("a place");
-        take_times(&mut later.filter, &place.question);
+        let progress =
+            ExportProgress::read(&file, &of, &query_of(&later)).expect("the same question").expect("a place");
+        take_times(&mut later.filter, &progress.question);
         assert_eq!(later.filter.query(), first.filter.query());
         let other = Line::parse_from(["x", "--from", "8d"]).export;
         assert!(ExportProgress::read(&file, &of, &query_of(&other)).is_err());

@@ -25,11 +25,11 @@ use crate::output::{self, Exit, stop};
 use crate::serve::{Response, respond, serve};
 use crate::when::now_ns;
 
-pub mod desk;
 pub mod directory;
+pub mod state;
 
-use desk::{CosignError, WitnessState};
 use directory::WitnessDirectory;
+use state::{CosignError, WitnessState};
 
 /// Maximum number of connections at once.
 const CONNECTIONS_MAX: usize = 64;
@@ -66,11 +66,11 @@ pub async fn run(args: WitnessArgs) -> anyhow::Result<()> {
         return Ok(());
     }
     let keys = args.log.iter().map(|vkey| log_key(vkey)).collect::<anyhow::Result<Vec<_>>>()?;
-    let desk = Arc::new(WitnessState::open(directory, cosigner, keys)?);
+    let state = Arc::new(WitnessState::open(directory, cosigner, keys)?);
     let listener = TcpListener::bind(args.listen).await.with_context(|| format!("listening on {}", args.listen))?;
     output::remark(&format!("witness on http://{}", listener.local_addr()?));
     let (failed, mut failure) = mpsc::channel::<String>(1);
-    let served = serve(listener, CONNECTIONS_MAX, move |request| answer(request, desk.clone(), failed.clone()));
+    let served = serve(listener, CONNECTIONS_MAX, move |request| answer(request, state.clone(), failed.clone()));
     tokio::select! {
         biased;
         Some(why) = failure.recv() => Err(stop(Exit::Failed, why)),
@@ -86,7 +86,7 @@ fn log_key(vkey: &str) -> anyhow::Result<VerifierKey> {
     }
 }
 
-async fn answer(request: Request<Incoming>, desk: Arc<WitnessState>, failed: mpsc::Sender<String>) -> Response {
+async fn answer(request: Request<Incoming>, state: Arc<WitnessState>, failed: mpsc::Sender<String>) -> Response {
     if request.uri().path().strip_prefix('/') != Some(ADD_CHECKPOINT) {
         return respond(StatusCode::NOT_FOUND, "text/plain", "there is nothing at this path\n");
     }
@@ -98,7 +98,7 @@ async fn answer(request: Request<Incoming>, desk: Arc<WitnessState>, failed: mps
         return respond(StatusCode::BAD_REQUEST, "text/plain", "the body is too long, or too slow\n");
     };
     let (body, at_s) = (body.to_bytes(), now_ns() / 1_000_000_000);
-    let judged = tokio::task::spawn_blocking(move || desk.add_checkpoint(&body, at_s)).await;
+    let judged = tokio::task::spawn_blocking(move || state.add_checkpoint(&body, at_s)).await;
     match judged {
         Ok(Ok(line)) => respond(StatusCode::OK, "text/plain; charset=utf-8", line),
         Ok(Err(CosignError::Refused(refusal))) => {

@@ -15,7 +15,7 @@ use nethical_protocol::ids::NodeId;
 
 use crate::config::region::REGIONS;
 use crate::dev::child::readiness;
-use crate::dev::desk::{Done, Order, send_command};
+use crate::dev::control_socket::{Done, Order, send_command};
 
 /// Interval between two looks at a node.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);

@@ -18,8 +18,8 @@ pub mod legacy;
 pub mod opa;
 
 mod grpc;
-mod held;
 mod mcp;
+mod proxied;
 mod ruling;
 
 /// Returns the reply to a request that failed, for clients that would go on after a problem

@@ -30,7 +30,7 @@ use nethical_protocol::limits::{BODY_BYTES_MAX, POLICY_BYTES_MAX};
 
 use super::call::{Admitted, Handled, Routed, correlation_of};
 use super::state::HttpServer;
-use super::{adapters, health, problem, who};
+use super::{adapters, authentication, health, problem};
 use crate::server::admission::fair_share::{Permit, holder_of};
 use crate::server::authorized::{Authorized, Origin};
 use crate::server::listen::Link;
@@ -81,7 +81,7 @@ async fn admit(State(routed): State<Arc<Routed>>, request: Request, next: Next) 
     let link = request.extensions.get::<Link>().cloned().expect("the listener attaches the connection");
     let (address, shows_credential) = (link.address.ip(), request.headers.contains_key(AUTHORIZATION));
     let (correlation, is_probe) = (correlation_of(&request.headers), health::is_probe(route));
-    let mut identified = who::identify(server, &request).await;
+    let mut identified = authentication::identify(server, &request).await;
     // A wrong credential counts at once. Its sender may leave early, or be refused as overloaded.
     if let (Err(problem), false) = (&identified, link.is_banned) {
         server.admission.bans.judge(address, shows_credential, Err(problem.code));
@@ -99,7 +99,7 @@ async fn admit(State(routed): State<Arc<Routed>>, request: Request, next: Next) 
     link.permit.belongs_to(&caller);
     let origin = Origin { listener: "http", route: (route.method, route.path), address };
     let api = Authorized::new(&server.service, &server.admission, caller, origin);
-    let permitted = identified.and_then(|caller| who::check_verb(server, &request, &caller, route.verb));
+    let permitted = identified.and_then(|caller| authentication::check_verb(server, &request, &caller, route.verb));
     let admitted =
         Admitted { routed: routed.clone(), api: api.clone(), correlation: correlation.clone(), body: vec![] };
     request.extensions.insert(admitted);

@@ -13,7 +13,7 @@ use super::adapters::{authzen, envoy, ext_mcp, forward, guardrail, hooks, legacy
 use super::call::{Call, Handled, Reply};
 use super::endpoint::{Endpoint, endpoints};
 use super::state::HttpServer;
-use super::{aggregates, audit, decide, health, layers, lost, openapi, tail};
+use super::{aggregates, audit, decide, health, layers, not_found, openapi, tail};
 
 endpoints! {
     "health";
@@ -73,8 +73,8 @@ pub fn router(server: &Arc<HttpServer>, is_wanted: fn(&Route) -> bool) -> Router
         router = router.route(route.path, layers::with_middleware(handler, server, route));
     }
     let known: Arc<[Route]> = all().into_iter().filter(is_wanted).collect();
-    let fallback = any(async move |call: Call| layers::to_response(Err(lost::problem(call.uri.path(), &known))));
-    let fallback = layers::with_middleware(fallback, server, &lost::ROUTE);
+    let fallback = any(async move |call: Call| layers::to_response(Err(not_found::problem(call.uri.path(), &known))));
+    let fallback = layers::with_middleware(fallback, server, &not_found::ROUTE);
     let wrong_method = fallback.clone();
     let router =
         router.fallback_service(fallback).method_not_allowed_fallback(async move |request: axum::extract::Request| {

@@ -13,7 +13,7 @@ use serde_json::json;
 
 use nethical_protocol::api::EntryView;
 
-use super::place::{ExportProgress, ExportQuery, write_error};
+use super::progress::{ExportProgress, ExportQuery, write_error};
 use super::{Form, ocsf};
 use crate::files::with_suffix;
 use crate::output::{Exit, stop};
@@ -42,7 +42,7 @@ impl Lines {
         if path.is_dir() {
             return refuse("is a directory, and lines go to a file; name a file, or ask for --lines parquet");
         }
-        let place = match ExportProgress::read(&progress_file(path), path, &question)? {
+        let progress = match ExportProgress::read(&progress_file(path), path, &question)? {
             None if path.exists() => {
                 return refuse("is not an export that can be continued; name another file, or remove it");
             }
@@ -50,23 +50,23 @@ impl Lines {
             None => {
                 // Keep the place first, so that a file whose first page fails is still known as an
                 // export.
-                let place = ExportProgress { question, ..ExportProgress::default() };
-                place.save(&progress_file(path))?;
-                place
+                let progress = ExportProgress { question, ..ExportProgress::default() };
+                progress.save(&progress_file(path))?;
+                progress
             }
         };
         let open = OpenOptions::new().create(true).truncate(false).write(true).read(true).open(path);
         let mut file = open.with_context(|| format!("opening {}; can this directory be written?", path.display()))?;
-        if file.metadata()?.len() < place.bytes {
+        if file.metadata()?.len() < progress.bytes {
             return refuse("is shorter than its place file says; bring it back, or name another file");
         }
-        file.set_len(place.bytes)?;
+        file.set_len(progress.bytes)?;
         file.seek(SeekFrom::End(0))?;
-        Ok((Self::File { file, path: path.to_owned() }, place))
+        Ok((Self::File { file, path: path.to_owned() }, progress))
     }
 
     /// Writes a page of lines and records the place. Returns false if the output is closed.
-    pub fn take(&mut self, lines: &str, place: &ExportProgress) -> anyhow::Result<bool> {
+    pub fn take(&mut self, lines: &str, progress: &ExportProgress) -> anyhow::Result<bool> {
         match self {
             Self::Standard => {
                 let mut out = std::io::stdout().lock();
@@ -78,7 +78,7 @@ impl Lines {
             Self::File { file, path } => {
                 let written = file.write_all(lines.as_bytes()).and_then(|()| file.sync_data());
                 written.with_context(|| write_error(path))?;
-                place.save(&progress_file(path))?;
+                progress.save(&progress_file(path))?;
                 Ok(true)
             }
         }
@@ -135,8 +135,8 @@ mod tests {
         let dir = tempfile::tempdir().expect("a directory");
         let path = dir.path().join("trail.ndjson");
         let question = vec![("lines".to_owned(), "ndjson".to_owned())];
-        let (mut sink, place) = Lines::open(&path, question.clone()).expect("a new file");
-        let page = ExportProgress { cursor: Some("c1".into()), bytes: 6, entries: 1, ..place };
+        let (mut sink, progress) = Lines::open(&path, question.clone()).expect("a new file");
+        let page = ExportProgress { cursor: Some("c1".into()), bytes: 6, entries: 1, ..progress };
         assert!(sink.take("first\n", &page).expect("written"));
         let Lines::File { file, .. } = &mut sink else { panic!("a file") };
         file.write_all(b"half a pa").expect("then the power went");
@@ -156,11 +156,11 @@ mod tests {
     fn a_file_whose_first_page_did_not_get_through_is_gone_on_with() {
         let dir = tempfile::tempdir().expect("a directory");
         let path = dir.path().join("trail.ndjson");
-        let (sink, place) = Lines::open(&path, ExportQuery::new()).expect("a new file");
+        let (sink, progress) = Lines::open(&path, ExportQuery::new()).expect("a new file");
         let Lines::File { mut file, .. } = sink else { panic!("a file") };
         file.write_all(b"half a pa").expect("then the disk was full");
         let (mut sink, again) = Lines::open(&path, ExportQuery::new()).expect("the same file");
-        assert_eq!(again, place);
+        assert_eq!(again, progress);
         assert!(sink.take("first\n", &ExportProgress { bytes: 6, entries: 1, ..again }).expect("written"));
         assert_eq!(fs::read_to_string(&path).expect("it reads"), "first\n");
     }

@@ -14,7 +14,7 @@ use anyhow::Context;
 use nethical_protocol::api::EntryView;
 
 use super::columns::Columns;
-use super::place::{ExportProgress, ExportQuery, put, write_error};
+use super::progress::{ExportProgress, ExportQuery, put, write_error};
 use crate::output::{Exit, stop};
 
 /// Rows of a part.
@@ -55,9 +55,9 @@ impl Parts {
                 );
             }
             None => {
-                let place = ExportProgress { question, parts: Some(0), ..ExportProgress::default() };
-                place.save(&dir.join(PROGRESS_FILE))?;
-                place
+                let progress = ExportProgress { question, parts: Some(0), ..ExportProgress::default() };
+                progress.save(&dir.join(PROGRESS_FILE))?;
+                progress
             }
         };
         let sizes = (0..kept.parts.unwrap_or(0)).map(|number| fs::metadata(part(dir, number)).map(|meta| meta.len()));

@@ -11,7 +11,7 @@ fn signer() -> Signer {
     Signer::from_seed("demo/cluster/1", &[7; 32]).expect("a good name")
 }
 
-fn desk(dir: &std::path::Path) -> WitnessState {
+fn state(dir: &std::path::Path) -> WitnessState {
     let directory = WitnessDirectory::open(dir).expect("free");
     let cosigner = directory.cosigner(None).expect("a key");
     WitnessState::open(directory, cosigner, vec![signer().verifier_key()]).expect("it reads")
@@ -38,35 +38,35 @@ fn a_witness_goes_on_where_it_was_and_signs_no_other_history() {
     let dir = tempfile::tempdir().expect("a directory");
     let key =
         WitnessDirectory::open(dir.path()).expect("free").cosigner(Some("w.example/1")).expect("a key").verifier_key();
-    let line = desk(dir.path()).add_checkpoint(&submission(5, None, 0), 9).expect("new");
+    let line = state(dir.path()).add_checkpoint(&submission(5, None, 0), 9).expect("new");
     let text = String::from_utf8(submission(5, None, 0)).expect("text").replacen("old 0\n\n", "", 1);
     let note = Note::parse(&(text + &line)).expect("a note");
     assert_eq!(note.cosigned_by(std::slice::from_ref(&key)), [(&key, 9)]);
     // Each desk below simulates a restarted process.
-    assert_eq!(status(desk(dir.path()).add_checkpoint(&submission(9, None, 0), 9)), 409);
-    assert_eq!(status(desk(dir.path()).add_checkpoint(&submission(9, Some(2), 5), 9)), 422);
+    assert_eq!(status(state(dir.path()).add_checkpoint(&submission(9, None, 0), 9)), 409);
+    assert_eq!(status(state(dir.path()).add_checkpoint(&submission(9, Some(2), 5), 9)), 422);
     assert!(
         std::fs::read_dir(dir.path())
             .expect("it reads")
             .any(|entry| { entry.is_ok_and(|entry| entry.file_name().to_string_lossy().ends_with(".conflict")) })
     );
-    assert_eq!(status(desk(dir.path()).add_checkpoint(&submission(5, Some(2), 5), 9)), 409);
-    assert_eq!(status(desk(dir.path()).add_checkpoint(&submission(9, None, 5), 9)), 200);
-    assert_eq!(status(desk(dir.path()).add_checkpoint(&submission(9, None, 9), 9)), 200);
-    assert_eq!(status(desk(dir.path()).add_checkpoint(&submission(5, None, 5), 9)), 409);
+    assert_eq!(status(state(dir.path()).add_checkpoint(&submission(5, Some(2), 5), 9)), 409);
+    assert_eq!(status(state(dir.path()).add_checkpoint(&submission(9, None, 5), 9)), 200);
+    assert_eq!(status(state(dir.path()).add_checkpoint(&submission(9, None, 9), 9)), 200);
+    assert_eq!(status(state(dir.path()).add_checkpoint(&submission(5, None, 5), 9)), 409);
 }
 
 #[test]
 fn a_witness_that_is_started_with_another_key_of_a_log_goes_on_where_it_was() {
     let dir = tempfile::tempdir().expect("a directory");
-    assert_eq!(status(desk(dir.path()).add_checkpoint(&submission(5, None, 0), 9)), 200);
+    assert_eq!(status(state(dir.path()).add_checkpoint(&submission(5, None, 0), 9)), 200);
     let turned = Signer::from_seed("demo/cluster/1", &[8; 32]).expect("a good name");
     let by_turned = |leaves, old| {
         let body = Submission::parse(&submission(leaves, None, old)).expect("own submission");
         let checkpoint = Checkpoint::parse_unverified(&body.checkpoint).expect("own checkpoint").sign(&turned);
         Submission { checkpoint, ..body }.encode().into_bytes()
     };
-    assert_eq!(status(desk(dir.path()).add_checkpoint(&by_turned(9, 5), 9)), 403, "a key that it does not know");
+    assert_eq!(status(state(dir.path()).add_checkpoint(&by_turned(9, 5), 9)), 403, "a key that it does not know");
     let directory = WitnessDirectory::open(dir.path()).expect("free");
     let cosigner = directory.cosigner(None).expect("a key");
     let both = WitnessState::open(directory, cosigner, vec![signer().verifier_key(), turned.verifier_key()])
@@ -86,7 +86,7 @@ fn a_directory_has_one_witness_one_name_and_no_memory_that_does_not_read() {
     assert_eq!(name(&directory, None).expect("made"), "nethical-witness");
     assert!(name(&directory, Some("another")).is_err() && WitnessDirectory::open(dir.path()).is_err());
     drop(directory);
-    desk(dir.path()).add_checkpoint(&submission(5, None, 0), 9).expect("new");
+    state(dir.path()).add_checkpoint(&submission(5, None, 0), 9).expect("new");
     for entry in std::fs::read_dir(dir.path()).expect("it reads").flatten() {
         if entry.file_name().to_string_lossy().starts_with("log-") {
             std::fs::write(entry.path(), "rot").expect("written");

@@ -17,8 +17,8 @@ use nethical_protocol::request::object;
 use super::super::call::Call;
 use super::super::endpoint::endpoints;
 use super::grpc::{Layout, STRUCT, string_field, timeout, unary};
-use super::held::{Line, UNNAMED};
 use super::mcp::{self, CALL};
+use super::proxied::{Line, UNNAMED};
 use super::ruling::{Capabilities, Ruled, Ruling, enforce_with_approval};
 
 /// Codes of a refusal.

@@ -13,7 +13,7 @@ use nethical_protocol::request::missing;
 
 use super::super::call::{Call, Handled, Reply};
 use super::super::endpoint::endpoints;
-use super::held::{Line, ProxiedRequest, UNNAMED};
+use super::proxied::{Line, ProxiedRequest, UNNAMED};
 use super::ruling::Ruling;
 use crate::server::submit::deadline;
 
@@ -75,8 +75,8 @@ pub async fn auth(call: Call) -> Handled {
     let id = format!("{host}/{}", tool.unwrap_or_default());
     let (kind, resource_type, resource_id) = ("tool_call", "mcp_tool", id.as_str());
     let tool = tool.map(|name| Line { kind, name, resource_type, resource_id, ..from });
-    let held = ProxiedRequest { method, host: &host, target, from };
-    let ruled = held.judge(&call, tool, deadline(None)).await;
+    let proxied = ProxiedRequest { method, host: &host, target, from };
+    let ruled = proxied.judge(&call, tool, deadline(None)).await;
     let decision = ruled.decision_id();
     let is_nginx = call.headers.contains_key(TARGET[0]);
     let (status, wait_ms) = match ruled.ruling {

@@ -13,7 +13,7 @@ use nethical_protocol::schema::{Name, Object};
 
 use super::super::call::{Call, Handled, Reply};
 use super::super::endpoint::endpoints;
-use super::held::{Line, UNNAMED};
+use super::proxied::{Line, UNNAMED};
 use super::ruling::{Capabilities, Ruling, enforce};
 use crate::server::submit::deadline;
 

@@ -9,7 +9,7 @@ use serde_json::value::RawValue;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::fields::JsonFields;
 
-use super::held::Line;
+use super::proxied::Line;
 
 /// Methods that neither do nor read anything but the protocol itself.
 const PLUMBING: [&str; 9] = [

@@ -23,7 +23,7 @@ use nethical_protocol::schema::{Name, Object};
 
 use super::super::call::{Call, Handled, Reply};
 use super::super::endpoint::endpoints;
-use super::held::{Line, UNNAMED};
+use super::proxied::{Line, UNNAMED};
 use crate::server::submit::{self, Item, refuse};
 
 /// The rule whose result is a boolean.

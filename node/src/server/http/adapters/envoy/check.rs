@@ -19,8 +19,8 @@ use nethical_protocol::error::{Class, Code, Problem};
 
 use super::super::super::call::{Call, retry_after_s};
 use super::super::grpc::{FLAT, Layout, STRUCT, string_field, timeout};
-use super::super::held::{Line, ProxiedRequest, UNNAMED};
 use super::super::mcp;
+use super::super::proxied::{Line, ProxiedRequest, UNNAMED};
 use super::super::ruling::{Ruled, Ruling};
 
 /// Metadata of Envoy's filter that verifies tokens.
@@ -70,10 +70,10 @@ pub async fn check(call: Call, request: CheckRequest) -> Result<CheckResponse, P
         approval: header(http, "x-nethical-approval"),
         ..Line::default()
     };
-    let held = ProxiedRequest { method: &http.method, host: &http.host, target: &http.path, from };
+    let proxied = ProxiedRequest { method: &http.method, host: &http.host, target: &http.path, from };
     let deadline = timeout(&call.headers).mul_f64(SHARE_USED);
     let line = tool.as_ref().map(|tool| tool.on(from));
-    let ruled = held.judge(&call, line, deadline).await;
+    let ruled = proxied.judge(&call, line, deadline).await;
     Ok(answer(&ruled, tool.as_ref()))
 }
 

@@ -20,7 +20,7 @@ use nethical_protocol::error::{Code, Problem};
 
 use super::super::super::call::{Call, retry_after_s};
 use super::super::grpc::{FLAT, Layout};
-use super::super::held::Line;
+use super::super::proxied::Line;
 use super::super::ruling::{Capabilities, Ruled, Ruling, enforce};
 use crate::server::admission::fair_share::holder_of;
 use crate::server::http::memory::blocks::{Counter, TakeResult};

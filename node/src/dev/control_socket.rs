@@ -141,9 +141,9 @@ mod tests {
         std::fs::create_dir(&deep).expect("made");
         let error = send_command(&deep, &Order::Remove(1)).await.expect_err("nobody is there");
         assert!(error.to_string().contains("--data"), "{error}");
-        let desk = ControlSocket::open(&deep).expect("a socket");
+        let control = ControlSocket::open(&deep).expect("a socket");
         let answered = async {
-            let mut stream = desk.next().await;
+            let mut stream = control.next().await;
             let mut line = [0; 64];
             let length = stream.read(&mut line).await.expect("an order");
             assert_eq!(serde_json::from_slice::<Order>(&line[..length]).expect("JSON"), Order::Remove(7));
@@ -153,7 +153,7 @@ mod tests {
         let (asked, ()) = tokio::join!(send_command(&deep, &Order::Remove(7)), answered);
         let error = asked.expect_err("refused");
         assert_eq!((exit_code(&error), error.to_string().as_str()), (3, "no"));
-        drop(desk);
+        drop(control);
         assert_eq!(std::fs::read_dir(&deep).expect("a directory").count(), 0, "the socket is gone");
     }
 }

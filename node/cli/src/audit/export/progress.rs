@@ -53,16 +53,16 @@ impl ExportProgress {
             read => read.with_context(|| format!("reading {}", file.display()))?,
         };
         let (file, of) = (file.display(), of.display());
-        let Ok(place) = serde_json::from_slice::<Self>(&bytes) else {
+        let Ok(progress) = serde_json::from_slice::<Self>(&bytes) else {
             let hint = "name another place for a new export, or remove both and run it again from the start";
             return Err(stop(Exit::Refused, format!("{file} does not say how far {of} has come; {hint}")));
         };
-        if asked(&place.question) != asked(question) {
-            let asked = asked(&place.question).into_iter().map(|(name, value)| format!("{name}={value}")).join(" ");
+        if asked(&progress.question) != asked(question) {
+            let asked = asked(&progress.question).into_iter().map(|(name, value)| format!("{name}={value}")).join(" ");
             let hint = format!("ask the same ({asked}), or name another place");
             return Err(stop(Exit::Refused, format!("{of} is the export of another question; {hint}")));
         }
-        Ok(Some(place))
+        Ok(Some(progress))
     }
 
     /// Replaces `file` with this place, durably.
@@ -92,10 +92,10 @@ mod tests {
         let (file, of) = (dir.path().join("trail.place"), dir.path().join("trail"));
         let question = vec![("lines".to_owned(), "ndjson".to_owned())];
         assert_eq!(ExportProgress::read(&file, &of, &question).expect("no file"), None);
-        let place =
+        let progress =
             ExportProgress { question: question.clone(), cursor: Some("c".into()), bytes: 7, entries: 1, parts: None };
-        place.save(&file).expect("kept");
-        assert_eq!(ExportProgress::read(&file, &of, &question).expect("it reads"), Some(place));
+        progress.save(&file).expect("kept");
+        assert_eq!(ExportProgress::read(&file, &of, &question).expect("it reads"), Some(progress));
         let error = ExportProgress::read(&file, &of, &Vec::new()).expect_err("another question").to_string();
         assert!(error.contains("ask the same (lines=ndjson)"), "{error}");
         fs::write(&file, "not a place").expect("written");
