@@ -26,8 +26,8 @@ pub mod change;
 pub mod compact;
 pub mod leader_memory;
 pub mod messages;
-pub mod pump;
 pub mod rate_limits;
+pub mod sync;
 
 /// Maximum number of tenants waiting to be created.
 const TENANTS_ASKED_MAX: usize = 256;

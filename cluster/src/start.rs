@@ -35,14 +35,14 @@ use crate::audit::signing::signing_seeds::SigningSeeds;
 use crate::audit::storage::cold_tier::owner::OwnObjects;
 use crate::audit::storage::{cold_tier, scrub, text_index, warm_tier};
 use crate::auth::issuer_keys;
-use crate::control::{compact, pump};
+use crate::control::{compact, sync};
 use crate::decide::apply::PartitionMachine;
 use crate::decide::replica::PartitionReplica;
 use crate::decide::ring_keys::RingKeys;
 use crate::erasure::erase;
 use crate::membership::supervise::{self, RoundState, round};
 use crate::membership::voters::ReconfiguringGroups;
-use crate::membership::{rebalance, standing};
+use crate::membership::{rebalance, removal};
 use crate::replicas::SystemReplica;
 use crate::replicas::meta::MetaMachine;
 use crate::rules::ControlMachine;
@@ -74,14 +74,14 @@ type Start = fn(Arc<NodeHandles>) -> BoxFuture<'static, ()>;
 
 /// The supervised background tasks, under the names that operators see.
 const MAINTENANCE: [(&str, Kind, Start); 18] = [
-    ("control-events", Kind::Writes, |handles| pump::run(handles.control.clone()).boxed()),
+    ("control-events", Kind::Writes, |handles| sync::run(handles.control.clone()).boxed()),
     ("control-compaction", Kind::Talks, |handles| compact::run(handles.control.clone()).boxed()),
-    ("new-tenants", Kind::Talks, |handles| pump::provision(handles.control.clone()).boxed()),
+    ("new-tenants", Kind::Talks, |handles| sync::provision(handles.control.clone()).boxed()),
     ("clock-probes", Kind::Talks, |handles| supervise::probe_clocks(handles.membership.clone()).boxed()),
     ("bootstrap-record", Kind::Writes, |handles| supervise::learn_bootstrap(handles.membership.clone()).boxed()),
     ("bootstrap-marker", Kind::Writes, |handles| supervise::remember_bootstrap(handles.membership.clone()).boxed()),
     ("rebalance", Kind::Talks, |handles| rebalance::run(handles.membership.clone()).boxed()),
-    ("standing", Kind::Writes, |handles| standing::run(handles.membership.clone()).boxed()),
+    ("standing", Kind::Writes, |handles| removal::run(handles.membership.clone()).boxed()),
     ("bans", Kind::Talks, |handles| gossip::share(handles.admission.clone()).boxed()),
     ("scrub", Kind::Writes, |handles| scrub::run(handles.storage.clone()).boxed()),
     ("warm-tier", Kind::Writes, |handles| warm_tier::run(handles.storage.clone()).boxed()),

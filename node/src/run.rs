@@ -246,7 +246,7 @@ fn env(
     let quic = QuicOptions {
         node: config.node,
         cluster_id,
-        ground: NetworkStack::listen(config.peer_listen)?,
+        stack: NetworkStack::listen(config.peer_listen)?,
         peers: config.peers.iter().map(|peer| (peer.id, peer.peer.clone())).collect(),
         certificate_chain: identity.chain,
         key: identity.key,

@@ -49,9 +49,9 @@ mod addresses;
 mod answer;
 mod counters;
 mod dial;
+mod duplicate;
 mod framing;
 mod gates;
-mod ground;
 mod hello;
 mod lane;
 mod local;
@@ -59,19 +59,19 @@ mod members;
 mod peer;
 mod queue;
 mod runtime;
+mod stack;
 mod tls;
 mod transport;
-mod twin;
 mod warnings;
 
 pub use addresses::{Resolution, Resolve};
 pub use counters::{TransportCounters, TransportCounts};
-pub use ground::NetworkStack;
+pub use duplicate::find_duplicate;
 use local::Local;
 use peer::Peer;
 pub use queue::QueueBounds;
+pub use stack::NetworkStack;
 pub use tls::node_of_certificate;
-pub use twin::find_duplicate;
 
 /// Options of a transport.
 pub struct QuicOptions {
@@ -80,7 +80,7 @@ pub struct QuicOptions {
     /// Id of the cluster. Nodes of other clusters are refused, even with the same authority.
     pub cluster_id: [u8; 32],
     /// Socket at which peers reach this node, their resolver, and cryptography for handshakes.
-    pub ground: NetworkStack,
+    pub stack: NetworkStack,
     /// First table of members and their names, as in [`Transport::set_members`].
     pub peers: BTreeMap<NodeId, String>,
     /// This node's certificate, followed by the certificates up to the authority. Must name
@@ -126,12 +126,11 @@ impl QuicPeerTransport {
     /// Takes over the socket and starts dialling the peers. Incoming connections wait until
     /// [`Transport::serve`].
     pub fn bind(scope: Scope, clock: Arc<dyn Clock>, options: QuicOptions) -> Result<Arc<Self>, QuicError> {
-        let QuicOptions { node, cluster_id, ground, peers, certificate_chain, key, ca, queue } = options;
+        let QuicOptions { node, cluster_id, stack, peers, certificate_chain, key, ca, queue } = options;
         check_name(node, &certificate_chain)?;
         let secret = transport::reset_secret(&key);
-        let both = tls::configs(&clock, ground.provider.clone(), certificate_chain, key, ca)?;
-        let (endpoint, client) =
-            transport::endpoint(&scope, ground.socket, &secret, both).map_err(QuicError::Socket)?;
+        let both = tls::configs(&clock, stack.provider.clone(), certificate_chain, key, ca)?;
+        let (endpoint, client) = transport::endpoint(&scope, stack.socket, &secret, both).map_err(QuicError::Socket)?;
         let local = Arc::new(Local {
             node,
             cluster_id,
@@ -139,14 +138,14 @@ impl QuicPeerTransport {
             clock,
             endpoint,
             client: RwLock::new(client),
-            resolve: ground.resolve,
+            resolve: stack.resolve,
             members: Default::default(),
             counters: TransportCounters::default(),
-            twin: watch::Sender::default(),
+            duplicate: watch::Sender::default(),
         });
         let transport = Arc::new(Self {
             local,
-            provider: ground.provider,
+            provider: stack.provider,
             bounds: queue,
             peers: RwLock::default(),
             service: OnceLock::new(),
@@ -193,8 +192,8 @@ impl QuicPeerTransport {
 
     /// Waits until a peer says that another process runs as this node. Returns its words.
     pub async fn refused_as_duplicate(&self) -> String {
-        let mut twin = self.local.twin.subscribe();
-        twin.wait_for(Option::is_some).await.ok().and_then(|words| words.clone()).unwrap_or_default()
+        let mut duplicate = self.local.duplicate.subscribe();
+        duplicate.wait_for(Option::is_some).await.ok().and_then(|words| words.clone()).unwrap_or_default()
     }
 
     fn start_peer(&self, node: NodeId, name: &str) -> Arc<Peer> {

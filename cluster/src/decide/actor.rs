@@ -19,22 +19,22 @@ use nethical_protocol::limits::STALE_RETRIES_MAX;
 use nethical_protocol::sometimes;
 use nethical_raft::group::ProposeError;
 
-use crate::decide::actor::ask::{ActionRequest, Envelope, Settled};
 use crate::decide::actor::command::Observations;
 use crate::decide::actor::repeated_denials::Denials;
+use crate::decide::actor::request::{ActionRequest, Envelope, Settled};
 use crate::decide::actor::term::LeaderState;
 use crate::decide::apply::AppliedCommand;
 use crate::decide::observers::agent_names::NameSighting;
 use crate::decide::propose::{Proposal, ProposalResult};
 
 pub mod agents;
-pub mod ask;
 pub mod command;
 pub mod content;
 pub mod dry_runs;
-pub mod lease_asks;
+pub mod lease_requests;
 pub mod redact;
 pub mod repeated_denials;
+pub mod request;
 pub mod seal;
 pub mod supervisor;
 pub mod term;

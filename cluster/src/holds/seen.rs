@@ -27,7 +27,7 @@ use nethical_protocol::sometimes;
 
 use crate::audit::reader::open_body::Opened;
 use crate::audit::reader::{entry, query};
-use crate::control::pump;
+use crate::control::sync;
 use crate::holds::Holds;
 use crate::holds::messages::{HasActedRequestV1, HasActedResponseV1};
 use crate::replicas::leaders::{call_leader, confirmed_local_leader, group_of_agent};
@@ -60,7 +60,7 @@ pub async fn check(holds: &Arc<Holds>, spec: &HoldSpec) -> Result<Option<String>
     let tenant = match scope.tenant() {
         Some(name) => Some(tenant_of(holds, name).await?),
         // The search covers the tenants that this node knows. After a start, it may know none.
-        None if !pump::catch_up(&holds.control).await => {
+        None if !sync::catch_up(&holds.control).await => {
             let why = "this node could not ask the control group for all tenants";
             return Ok(Some(format!("{}, as far as is known: {why}", never(scope))));
         }
@@ -97,7 +97,7 @@ async fn tenant_of(holds: &Arc<Holds>, name: &str) -> Result<Arc<Tenant>, Proble
     if let Some(tenant) = holds.rules.view().tenant(name) {
         return Ok(tenant.clone());
     }
-    if !pump::catch_up(&holds.control).await {
+    if !sync::catch_up(&holds.control).await {
         let detail = format!("this node knows no tenant `{}`, and cannot ask the control group", name.escape_debug());
         return Err(Problem::new(Code::ControlStale, detail).retry_after_ms(500));
     }

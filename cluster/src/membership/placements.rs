@@ -21,7 +21,7 @@ use nethical_raft::group::{Group, Progress};
 
 use crate::control::change::change_by;
 use crate::control::messages::ChangeRulesV1;
-use crate::control::pump;
+use crate::control::sync;
 use crate::membership::Membership;
 use crate::membership::messages::{ReplicaV1, ReplicasRequestV1, ReplicasResponseV1};
 use crate::replicas::leaders::group_of_agent;
@@ -178,7 +178,7 @@ pub(super) fn present(membership: &Membership) -> BTreeSet<NodeId> {
 /// Newest topology, as confirmed by the control group.
 pub(super) async fn current(membership: &Arc<Membership>) -> Result<Arc<Topology>, Problem> {
     // Orders often follow the death of a node. Two attempts outlast an election.
-    match pump::catch_up(&membership.control).await || pump::catch_up(&membership.control).await {
+    match sync::catch_up(&membership.control).await || sync::catch_up(&membership.control).await {
         true => Ok(membership.topology.now()),
         false => Err(Problem::new(Code::NoQuorum, "the control group cannot be asked").retry_after_ms(500)),
     }

@@ -16,7 +16,7 @@ use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::sometimes;
 
-use crate::decide::actor::lease_asks::{LeaseOutcome, PendingLeaseRequest, place_of};
+use crate::decide::actor::lease_requests::{LeaseOutcome, PendingLeaseRequest, place_of};
 use crate::decide::actor::term::LeaderState;
 use crate::decide::replica::PartitionReplica;
 use crate::quota::Quota;

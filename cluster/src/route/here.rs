@@ -21,8 +21,8 @@ use nethical_protocol::sometimes;
 
 use crate::audit::proofs::publish;
 use crate::audit::signing;
-use crate::decide::actor::ask::Settled;
 use crate::decide::actor::redact;
+use crate::decide::actor::request::Settled;
 use crate::decide::actor::term::LeaderState;
 use crate::decide::apply::AppliedEntry;
 use crate::decide::reply::{NameSources, ReplyOptions, decision_of};

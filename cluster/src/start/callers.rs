@@ -9,7 +9,7 @@ use nethical_protocol::topology::{Addresses, Member, Topology};
 /// reports. Members in `configured` count too, with these addresses.
 ///
 /// Nodes that have left may call for ever, because they may return at any time and must hear of it
-/// ([`crate::membership::standing`]). Their endpoints are empty: nobody calls them.
+/// ([`crate::membership::removal`]). Their endpoints are empty: nobody calls them.
 pub fn callers(topology: &Topology, configured: &[(NodeId, Addresses)]) -> BTreeMap<NodeId, String> {
     let endpoint = |member: &Member| match topology.has_left(member.node) {
         true => String::new(),

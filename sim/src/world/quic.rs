@@ -88,7 +88,7 @@ impl QuicNetwork {
         let options = QuicOptions {
             node,
             cluster_id: CLUSTER_ID,
-            ground: NetworkStack { socket, provider: provider::seeded(), resolve: Arc::new(no_names) },
+            stack: NetworkStack { socket, provider: provider::seeded(), resolve: Arc::new(no_names) },
             peers: self.nodes.keys().map(|node| (*node, address_of(*node).to_string())).collect(),
             certificate_chain: vec![own.certificate.clone()],
             key: PrivateKeyDer::Pkcs8(own.key.clone_key()),

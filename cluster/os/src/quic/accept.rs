@@ -14,7 +14,7 @@ use super::gates::Gates;
 use super::local::Local;
 use super::transport::{self, CLOSE_DUPLICATE, CLOSE_IDENTITY, IDLE_TIMEOUT};
 use super::warnings::Warnings;
-use super::{tls, twin};
+use super::{duplicate, tls};
 
 /// Maximum number of simultaneous handshakes (about 1 ms of CPU and 50 KB each). Further ones are
 /// refused.
@@ -89,7 +89,9 @@ impl PeerAcceptor {
             tracing::warn!(%address, "refusing a certificate that names no other node");
             return transport::close(&connection, CLOSE_IDENTITY, "the certificate names no other node");
         };
-        if let Some(first) = twin::find_alive(&*self.local.clock, &self.local.members.elsewhere(from, address)).await {
+        if let Some(first) =
+            duplicate::find_alive(&*self.local.clock, &self.local.members.elsewhere(from, address)).await
+        {
             self.local.counters.refused();
             if self.strangers.is_due(from, self.local.clock.now()) {
                 tracing::warn!(node = %from, %address, %first, "refusing a second process of one node");

@@ -17,7 +17,7 @@ use nethical_protocol::ids::NodeId;
 use super::addresses::Addresses;
 use super::local::Local;
 use super::warnings::Warnings;
-use super::{tls, transport, twin};
+use super::{duplicate, tls, transport};
 
 /// Time limit of a dial. Leaves time for three first packets.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(2);
@@ -97,8 +97,8 @@ impl Dialer {
                     let since = self.local.clock.now();
                     link.send_replace(Link::Up(connection.clone()));
                     let dial_error = wait_until_broken(&connection, &mut name).await;
-                    if let Some(words) = connection.close_reason().as_ref().and_then(twin::refusal) {
-                        self.local.twin.send_replace(Some(words));
+                    if let Some(words) = connection.close_reason().as_ref().and_then(duplicate::refusal) {
+                        self.local.duplicate.send_replace(Some(words));
                     }
                     if self.local.clock.now().saturating_sub(since) >= STABLE_AFTER {
                         failed_in_a_row = 0;

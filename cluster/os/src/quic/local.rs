@@ -27,5 +27,5 @@ pub(super) struct Local {
     pub(super) members: Members,
     pub(super) counters: TransportCounters,
     /// Receives the words of a peer that knows another process as this node.
-    pub(super) twin: watch::Sender<Option<String>>,
+    pub(super) duplicate: watch::Sender<Option<String>>,
 }

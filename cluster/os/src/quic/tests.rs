@@ -69,7 +69,7 @@ impl Node {
         Self::with(QuicOptions {
             node: NodeId(node),
             cluster_id: CLUSTER_ID,
-            ground: NetworkStack::listen(listen)?,
+            stack: NetworkStack::listen(listen)?,
             peers: BTreeMap::new(),
             certificate_chain,
             key,
@@ -298,9 +298,9 @@ fn raw_end(authority: &Authority, name: &str) -> Result<(Endpoint, ClientConfig)
     let clock: Arc<dyn Clock> = Arc::new(RealClock::new());
     let ca = vec![authority.certificate.clone()];
     let listen = "127.0.0.1:0".parse().expect("an address");
-    let ground = NetworkStack::listen(listen).map_err(|error| error.to_string())?;
-    let both = tls::configs(&clock, ground.provider, chain, key, ca).map_err(|error| error.to_string())?;
-    transport::endpoint(&scope, ground.socket, &secret, both).map_err(|error| error.to_string())
+    let stack = NetworkStack::listen(listen).map_err(|error| error.to_string())?;
+    let both = tls::configs(&clock, stack.provider, chain, key, ca).map_err(|error| error.to_string())?;
+    transport::endpoint(&scope, stack.socket, &secret, both).map_err(|error| error.to_string())
 }
 
 fn closed_with(error: quinn::ConnectionError) -> Option<quinn::VarInt> {

@@ -7,7 +7,7 @@ use ractor::ActorRef;
 use nethical_governance::share::TenantOwned;
 use nethical_protocol::ids::KeyedId;
 
-use crate::decide::actor::ask::Envelope;
+use crate::decide::actor::request::Envelope;
 use crate::decide::actor::waiting::Pending;
 
 /// Tenant and name of an agent.

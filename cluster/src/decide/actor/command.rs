@@ -29,9 +29,9 @@ use nethical_protocol::settings::model::score_in;
 use nethical_protocol::slot::slot_of;
 use nethical_protocol::{buggify, probe};
 
-use crate::decide::actor::ask::ActionRequest;
 use crate::decide::actor::content::{common_digest, request_key};
 use crate::decide::actor::redact;
+use crate::decide::actor::request::ActionRequest;
 use crate::decide::actor::seal::{BodyEncryptor, EncryptedBody};
 use crate::decide::actor::term::LeaderState;
 use crate::decide::observers::canary::Judged;

@@ -2,7 +2,7 @@
 //!
 //! It counts and logs an actor's panic, which affects no other actor (one-for-one supervision, as
 //! in Erlang/OTP). It starts no replacement: an actor keeps nothing that the log does not have, so
-//! the agent's next action starts a new one. [`Envelope`](super::ask::Envelope) answers the actions
+//! the agent's next action starts a new one. [`Envelope`](super::request::Envelope) answers the actions
 //! that the failed actor held.
 
 use ractor::{Actor, ActorCell, ActorProcessingErr, ActorRef, ActorRuntime, SupervisionEvent};
@@ -65,9 +65,9 @@ mod tests {
     use nethical_protocol::ids::KeyedId;
 
     use super::*;
-    use crate::decide::actor::ask::ActionRequest;
-    use crate::decide::actor::ask::Envelope;
-    use crate::decide::actor::ask::Settled;
+    use crate::decide::actor::request::ActionRequest;
+    use crate::decide::actor::request::Envelope;
+    use crate::decide::actor::request::Settled;
     use crate::decide::actor::waiting::Pending;
     use crate::decide::actor::waiting::Waiting;
     use crate::rules::view::Tenant;

@@ -23,10 +23,10 @@ use nethical_raft::group::Group;
 
 use crate::decide::LeaderContext;
 use crate::decide::actor::agents::{Active, AgentName, is_alive};
-use crate::decide::actor::ask::{ActionRequest, Envelope, Settled};
 use crate::decide::actor::dry_runs::DryRuns;
-use crate::decide::actor::lease_asks::Fetches;
+use crate::decide::actor::lease_requests::Fetches;
 use crate::decide::actor::repeated_denials::Repeats;
+use crate::decide::actor::request::{ActionRequest, Envelope, Settled};
 use crate::decide::actor::waiting::{Pending, Waiting};
 use crate::decide::actor::{AgentActor, supervisor};
 use crate::decide::apply::PartitionMachine;

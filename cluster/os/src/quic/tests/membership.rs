@@ -30,7 +30,7 @@ fn options(authority: &Authority, node: u64) -> QuicOptions {
     QuicOptions {
         node: NodeId(node),
         cluster_id: CLUSTER_ID,
-        ground: NetworkStack::listen((Ipv4Addr::LOCALHOST, 0).into()).expect("a free port"),
+        stack: NetworkStack::listen((Ipv4Addr::LOCALHOST, 0).into()).expect("a free port"),
         peers: BTreeMap::new(),
         certificate_chain,
         key,
@@ -42,7 +42,7 @@ fn options(authority: &Authority, node: u64) -> QuicOptions {
 /// Starts node 1, which knows node 2 by a name.
 fn start_with_names(authority: &Authority, names: &Names) -> Node {
     let mut options = options(authority, 1);
-    options.ground.resolve = names.resolver();
+    options.stack.resolve = names.resolver();
     options.peers = BTreeMap::from([(NodeId(2), "two.test:9100".to_owned())]);
     Node::with(options).expect("good certificates")
 }
@@ -71,16 +71,16 @@ async fn a_stranger_with_a_good_certificate_is_refused_by_name() {
 #[tokio::test]
 async fn a_second_process_of_a_node_is_refused_while_the_first_one_answers() {
     let authority = Authority::new();
-    let (one, two, twin) = (Node::start(&authority, 1), Node::start(&authority, 2), Node::start(&authority, 1));
+    let (one, two, duplicate) = (Node::start(&authority, 1), Node::start(&authority, 2), Node::start(&authority, 1));
     let _heard = Echo::serve(&two);
     introduce(&[&one, &two], &[]);
     assert!(one.call(2, Lane::Decide, b"x", LONG).await.is_ok());
-    twin.transport.set_members(&BTreeMap::from([(NodeId(2), two.address.to_string())]));
-    assert!(why_no_answer(&twin, 2).await.contains("runs already"));
-    assert_eq!(twin.transport.refused_as_duplicate().await, format!("node 1 runs already at {}", one.address));
+    duplicate.transport.set_members(&BTreeMap::from([(NodeId(2), two.address.to_string())]));
+    assert!(why_no_answer(&duplicate, 2).await.contains("runs already"));
+    assert_eq!(duplicate.transport.refused_as_duplicate().await, format!("node 1 runs already at {}", one.address));
     assert!(one.call(2, Lane::Decide, b"x", LONG).await.is_ok());
     drop(one);
-    while twin.call(2, Lane::Decide, b"moved", LONG).await.is_err() {}
+    while duplicate.call(2, Lane::Decide, b"moved", LONG).await.is_err() {}
 }
 
 #[tokio::test]
