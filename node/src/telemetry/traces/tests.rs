@@ -102,9 +102,10 @@ fn working() -> (String, Receiver<ExportedSpan>) {
     let (sender, spans) = channel();
     let url = collector(move |mut stream| {
         let export = Export::decode(&*body(&mut stream)).expect("an export");
-        stream.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\nconnection: close\r\n\r\n").expect("an answer");
         let scopes = export.resources.into_iter().flat_map(|resource| resource.scopes);
         scopes.flat_map(|scope| scope.spans).for_each(|span| sender.send(span).expect("the test waits"));
+        // The answer ends the test's flush, so it comes last.
+        stream.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\nconnection: close\r\n\r\n").expect("an answer");
     });
     (url, spans)
 }
