@@ -41,6 +41,8 @@ FLOODS = [
 QUIET_PER_SECOND, MEASURED_S = 100, 6
 # Time that nodes get to recognise a flood.
 ONSET_S = 3
+# Largest ratio of p99 to median without a flood.
+QUIET_SPREAD_MAX = 5
 PORT = 23_400
 
 
@@ -107,6 +109,8 @@ def main(binary, wanted=""):
         measure(ONSET_S)
         median, alone, _ = measure(2 * MEASURED_S)
         print(f"{'alone':42} median {median:5.1f} ms, p99 {alone:6.1f} ms", flush=True)
+        if alone > QUIET_SPREAD_MAX * median:
+            sys.exit("The machine is not quiet: beside this p99, any flood would pass.")
         for number, (name, count, rate) in enumerate(it for it in FLOODS if wanted in it[0]):
             shape = SHAPES[name]
             own = cluster.create_tenant(f"t{number}", shape.role)
