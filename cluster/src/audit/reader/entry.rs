@@ -2,15 +2,18 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use futures::future::join_all;
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
 use serde_json::json;
 
 use nethical_audit::leaf::{LeafEvent, LeafV1};
 use nethical_audit::tree::leaf_hash;
 use nethical_audit_store::body::BodyV1;
+use nethical_env::timeout;
 use nethical_protocol::api::{EntryView, RawLeaves};
 use nethical_protocol::decision::Decision;
 use nethical_protocol::error::{Code, Problem};
@@ -21,6 +24,9 @@ use crate::audit::reader::AuditReader;
 use crate::audit::reader::open_body::{self, Opened};
 use crate::decide::reply::{NameSources, ReplyOptions, decision_of};
 use crate::rules::view::ControlView;
+
+/// Time after which the next group is asked for its bodies although the last one has not answered.
+const STAGGER: Duration = Duration::from_millis(100);
 
 pub use nethical_audit::leaf::codec::KINDS;
 
@@ -63,7 +69,6 @@ pub async fn entry_views(reader: &Arc<AuditReader>, view: &ControlView, found: V
 pub async fn open_all(reader: &Arc<AuditReader>, found: &[StoredRecord]) -> Vec<Opened> {
     let mut by_group: BTreeMap<GroupId, Vec<usize>> = BTreeMap::new();
     (0..found.len()).for_each(|at| by_group.entry(GroupId(found[at].leaf.group)).or_default().push(at));
-    // All groups are asked at once, so that those without a leader share one time limit.
     let asked = by_group.into_iter().map(|(group, mut positions)| async move {
         positions.sort_by_key(|at| found[*at].leaf.leaf_index);
         let records: Vec<(u64, &[u8])> =
@@ -71,7 +76,16 @@ pub async fn open_all(reader: &Arc<AuditReader>, found: &[StoredRecord]) -> Vec<
         let opened = open_body::open(reader, group, &records).await;
         positions.into_iter().zip(opened)
     });
-    let all: BTreeMap<usize, Opened> = join_all(asked).await.into_iter().flatten().collect();
+    // Groups take turns, so that one page does not occupy all cores. A slow group does not hold up
+    // the next one, so that groups without a leader do not add up their time limits.
+    let (mut pending, mut all) = (FuturesUnordered::new(), BTreeMap::new());
+    for next in asked {
+        pending.push(next);
+        all.extend(timeout(&*reader.env.clock, STAGGER, pending.next()).await.flatten().into_iter().flatten());
+    }
+    while let Some(opened) = pending.next().await {
+        all.extend(opened);
+    }
     all.into_values().collect()
 }
 
