@@ -165,6 +165,26 @@ pub const SCENARIOS: &[Scenario] = &[
         },
     },
     Scenario {
+        name: "a-hold-while-a-partition-is-silent",
+        what: "A tenant is held while a partition has no quorum; its next leader applies the hold before it decides.",
+        expected: Expected::Good,
+        seen: &["a hold on a tenant or the cluster was enforced"],
+        bounds: LONG,
+        build: |seed| {
+            // Clients pause for long, so that some first ask after the hold was acknowledged.
+            let draft = PlanBuilder::five(seed).seconds(30).work(|work| {
+                (work.clients, work.pause_ms) = (100, (1_000, 12_000));
+            });
+            // The remaining replica's node keeps its contact with the control group.
+            let mut nodes = draft.placed(GroupId(GroupId::FIRST_PARTITION));
+            nodes.sort_unstable();
+            draft
+                .order(20_500, OrderKind::Stop { for_ms: 9_000, lapses: false })
+                .at(8_000, 16_000, Fault::Power { nodes: nodes.split_off(1) })
+                .done()
+        },
+    },
+    Scenario {
         name: "control-leader-dies",
         what: "The leader of the control group dies again and again as rules change.",
         expected: Expected::Good,
