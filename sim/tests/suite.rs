@@ -98,7 +98,7 @@ fn slow_planted_bugs_that_seeds_seldom_show_are_found_by_scenarios() {
         ("vote-without-log", "a-group-is-moved-by-hand", "new-voter"),
         ("former-holders-not-asked", "a-node-leaves", "remembers key-encryption key"),
         ("revocation-counts-partitions", "quarantine-during-a-split", "callers: node"),
-        ("contact-of-the-node-counts", "a-hold-while-a-partition-is-silent", "during a hold"),
+        ("contact-of-the-node-counts", "a-hold-on-a-silent-partition", "during a hold"),
         ("veto-judges-alone", "orders-that-would-stop-groups", "are drained at the same time"),
     ] {
         // Some of these bugs need a race, which not every seed of their scenario wins.

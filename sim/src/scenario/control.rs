@@ -165,7 +165,7 @@ pub const SCENARIOS: &[Scenario] = &[
         },
     },
     Scenario {
-        name: "a-hold-while-a-partition-is-silent",
+        name: "a-hold-on-a-silent-partition",
         what: "A tenant is held while a partition has no quorum; its next leader applies the hold before it decides.",
         expected: Expected::Good,
         seen: &["a hold on a tenant or the cluster was enforced"],
