@@ -41,7 +41,7 @@ word_enum! {
     pub enum Placement {
         /// All agents in one partition. Every limit is exact. One partition bounds the throughput.
         Single = "single",
-        /// Agents over all partitions. A limit without the agent in its key is leased to the
+        /// Agents over all partitions of their homes. A limit without the agent in its key is leased to the
         /// partitions.
         #[default]
         Spread = "spread",
@@ -87,6 +87,12 @@ pub struct TenantSpec {
     /// Placement of its agents. Fixed at creation.
     #[serde(default)]
     pub placement: Placement,
+    /// Home of its agents. Fixed at creation. Default: the home in the region of the node that is
+    /// asked.
+    pub home: Option<String>,
+    /// Other homes for agents whose names fit a pattern. The first rule that fits counts. Default:
+    /// none.
+    pub agent_homes: Option<Vec<AgentHome>>,
     /// Redaction of actions before they are sealed. Default: none.
     pub storage_redaction: Option<Redaction>,
     /// Names of detectors that are off for this tenant. Default: none.
@@ -115,6 +121,33 @@ impl TenantSpec {
     pub fn named(tenant: impl Into<String>) -> Self {
         Self { tenant: tenant.into(), ..Self::default() }
     }
+
+    /// Name of the tenant's own home.
+    pub fn own_home(&self) -> &str {
+        self.home.as_deref().unwrap_or_default()
+    }
+
+    /// Name of an agent's home.
+    pub fn home_of(&self, agent: &str) -> &str {
+        let rule = self.agent_homes.iter().flatten().find(|rule| caller::fits(&rule.agents, agent));
+        rule.map_or(self.own_home(), |rule| &rule.home)
+    }
+
+    /// Names of all homes in which the tenant may have agents.
+    pub fn homes(&self) -> BTreeSet<&str> {
+        self.agent_homes.iter().flatten().map(|rule| rule.home.as_str()).chain([self.own_home()]).collect()
+    }
+}
+
+/// Gives some agents of a tenant a home of their own.
+#[derive(
+    Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, ToSchema,
+)]
+pub struct AgentHome {
+    /// Pattern of the agents' names, in which `*` stands for any text.
+    pub agents: String,
+    /// Name of their home.
+    pub home: String,
 }
 
 /// Scope of a hold.

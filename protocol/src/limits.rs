@@ -3,8 +3,12 @@
 //!
 //! Configurable bounds have their defaults here. Nothing here is computed at run time.
 
-/// Slots per cluster. Fixed for ever: an agent's slot depends only on its name.
+/// Slots per home. Fixed for ever: an agent's slot depends only on its name.
 pub const SLOTS: u16 = 4096;
+/// Homes per cluster. Each has a slot table of 16 KB, and the first ones must fit one log entry.
+pub const HOMES_MAX: usize = 32;
+/// Partitions per cluster. Each costs about 2 MB a replica, and its own heartbeats.
+pub const PARTITIONS_MAX: usize = 1_024;
 /// Points of each node on the hash ring. 256 points give a max/avg load of 1.06 and cost 45 KB at
 /// eleven nodes.
 pub const RING_POINTS_PER_NODE: u32 = 256;

@@ -1,9 +1,7 @@
-//! Placement by consistent hashing: slots to partitions, partitions to nodes, with replicas in
-//! different regions.
+//! Consistent hashing: slots to the first partitions of a home, and groups to nodes.
 //!
-//! `hashring` finds the point. This module walks on from it and skips regions already taken. Points
-//! are hashed from raw bytes under fixed SipHash keys and inserted in sorted order. Golden tests
-//! pin the result: two nodes that disagree would route the same agent to different partitions.
+//! Points are hashed from raw bytes under fixed SipHash keys and inserted in sorted order, so every
+//! node computes the same ring.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{Hash, Hasher};
@@ -20,6 +18,20 @@ pub struct RingNode {
     pub node: NodeId,
     /// Its region.
     pub region: String,
+    /// Its availability zone. Empty if unknown.
+    pub zone: String,
+}
+
+impl RingNode {
+    /// A node whose zone is unknown.
+    pub fn in_region(node: NodeId, region: &str) -> Self {
+        Self { node, region: region.to_owned(), zone: String::new() }
+    }
+
+    /// Its region, and its zone if that is known, as in `eu-west-1/a`.
+    pub fn place(&self) -> String {
+        if self.zone.is_empty() { self.region.clone() } else { format!("{}/{}", self.region, self.zone) }
+    }
 }
 
 /// One point of a node. Hashes as exactly 16 raw bytes.
@@ -73,60 +85,43 @@ fn walk(ring: &HashRing<Point>, count: usize, key: &[u8]) -> Vec<u64> {
     Vec::new()
 }
 
-/// Fills a new cluster's slot table: 4,096 slots over partitions, by consistent hashing.
-///
-/// `partitions` is the number of partitions, numbered from [`GroupId::FIRST_PARTITION`]. Used only
-/// once, when the cluster is created. Later the table is replicated state with an epoch, and only
-/// slot moves change it.
-pub fn fill_slots(partitions: u32) -> Vec<GroupId> {
-    let ring = ring_of((0..partitions).map(|n| u64::from(GroupId::FIRST_PARTITION + n)));
+/// Fills the slot table of a home at bootstrap: 4,096 slots over at least one partition. Later the
+/// table is replicated state, and only handoffs change it.
+pub fn fill_slots(partitions: &[GroupId]) -> Vec<GroupId> {
+    let ring = ring_of(partitions.iter().map(|group| u64::from(group.0)));
     (0..SLOTS)
         .map(|slot| {
             let mut key = *b"slot00";
             key[4..].copy_from_slice(&Slot(slot).0.to_le_bytes());
-            let point = ring.get(&Raw(&key)).expect("a cluster has at least one partition");
+            let point = ring.get(&Raw(&key)).expect("a home has at least one partition");
             GroupId(point.owner as u32)
         })
         .collect()
 }
 
-/// Chooses the nodes of each partition's replicas. Walks clockwise and takes each region once
-/// before it repeats any.
-pub fn place_groups(
+/// All nodes in clockwise order from each group's point: its preference list, as in Dynamo
+/// (DeCandia et al., SOSP 2007, section 4.3).
+pub fn preference_lists(
     groups: impl IntoIterator<Item = GroupId>,
-    nodes: &[RingNode],
-    replicas: usize,
+    nodes: impl IntoIterator<Item = NodeId>,
 ) -> BTreeMap<GroupId, Vec<NodeId>> {
-    let ring = ring_of(nodes.iter().map(|node| node.node.0));
-    groups.into_iter().map(|group| (group, place_on(&ring, group, nodes, replicas))).collect()
-}
-
-fn place_on(ring: &HashRing<Point>, group: GroupId, nodes: &[RingNode], replicas: usize) -> Vec<NodeId> {
-    let mut key = *b"group0000";
-    key[5..].copy_from_slice(&group.0.to_le_bytes());
-    let order = walk(ring, nodes.len(), &key);
-    let region_of = |id: u64| nodes.iter().find(|node| node.node.0 == id).map(|node| node.region.as_str());
-    let mut regions = BTreeSet::new();
-    let (first_of_region, others): (Vec<u64>, Vec<u64>) =
-        order.into_iter().partition(|id| regions.insert(region_of(*id)));
-    first_of_region.into_iter().chain(others).take(replicas).map(NodeId).collect()
+    let nodes: Vec<u64> = nodes.into_iter().map(|node| node.0).collect();
+    let ring = ring_of(nodes.iter().copied());
+    let list_of = |group: GroupId| {
+        let mut key = *b"group0000";
+        key[5..].copy_from_slice(&group.0.to_le_bytes());
+        walk(&ring, nodes.len(), &key).into_iter().map(NodeId).collect()
+    };
+    groups.into_iter().map(|group| (group, list_of(group))).collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn place_group(group: GroupId, nodes: &[RingNode], replicas: usize) -> Vec<NodeId> {
-        place_groups([group], nodes, replicas).remove(&group).expect("placed")
-    }
-
-    fn nodes(count: u64, regions: u64) -> Vec<RingNode> {
-        (1..=count).map(|n| RingNode { node: NodeId(n), region: format!("region-{}", n % regions) }).collect()
-    }
-
     #[test]
     fn the_first_slot_table_is_pinned_for_ever() {
-        let table = fill_slots(12);
+        let table = fill_slots(&(2..14).map(GroupId).collect::<Vec<_>>());
         let start: Vec<u32> = table[..16].iter().map(|group| group.0).collect();
         assert_eq!(start, PINNED_SLOTS);
         let mut counts = std::collections::BTreeMap::new();
@@ -140,24 +135,10 @@ mod tests {
     const PINNED_SLOTS: [u32; 16] = [12, 13, 5, 5, 10, 2, 6, 3, 8, 13, 4, 10, 6, 2, 7, 9];
 
     #[test]
-    fn replicas_stand_in_different_regions_while_there_are_any() {
-        for group in 0..60 {
-            let placed = place_group(GroupId(group), &nodes(9, 3), 3);
-            let regions: BTreeSet<u64> = placed.iter().map(|node| node.0 % 3).collect();
-            assert_eq!((placed.len(), regions.len()), (3, 3), "partition {group}");
-        }
-        let together = place_groups((0..60).map(GroupId), &nodes(9, 3), 3);
-        assert!((0..60).all(|group| together[&GroupId(group)] == place_group(GroupId(group), &nodes(9, 3), 3)));
-        assert_eq!(place_group(GroupId(5), &nodes(3, 1), 3).len(), 3, "one region still gives three replicas");
-        assert_eq!(place_group(GroupId(5), &nodes(2, 2), 3).len(), 2, "never a node twice");
-    }
-
-    #[test]
     fn an_eleventh_node_moves_about_an_eleventh() {
-        let (before, after) = (nodes(10, 10), nodes(11, 11));
-        let moved = (0..2_000)
-            .filter(|group| place_group(GroupId(*group), &before, 1) != place_group(GroupId(*group), &after, 1))
-            .count();
+        let [before, after] = [10, 11].map(|nodes| preference_lists((0..2_000).map(GroupId), (1..=nodes).map(NodeId)));
+        assert!(after.values().all(|list| list.len() == 11));
+        let moved = before.iter().filter(|(group, list)| list[0] != after[group][0]).count();
         assert!((120..260).contains(&moved), "{moved} of 2,000 moved; 182 are ideal");
     }
 }

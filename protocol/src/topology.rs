@@ -1,4 +1,5 @@
-//! Topology of a cluster: its members, and the nodes that hold the replicas of each partition.
+//! Topology of a cluster: its members, its [`home`]s, and the nodes that hold the replicas of each
+//! partition.
 //!
 //! The control group replicates [`Change`]s, and every node folds them into the same topology. It
 //! says which nodes are *wanted* for a partition, and which may still hold its data. The
@@ -12,14 +13,20 @@
 //!
 //! Administrators order changes too. [`orders`] says why some of them are refused.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::ids::{GroupId, NodeId};
+use crate::ids::{GroupId, NodeId, Slot};
 use crate::ring::RingNode;
+use home::{Handoff, Home, HomeSpec, check_place_name};
 
+mod diversity;
+pub mod home;
 pub mod orders;
 pub mod plan;
+pub mod survival;
 
 /// Replica numbers that one placement of a partition may use on a node: one for each lost disk. A
 /// node that returns to a partition continues above all numbers that it used there before.
@@ -85,17 +92,38 @@ pub struct Member {
     pub node: NodeId,
     /// Its region.
     pub region: String,
+    /// Its availability zone. Empty if unknown.
+    pub zone: String,
     /// Its state: `draining` leads no partition, `leaving` hands its replicas over.
     pub state: MemberState,
+    /// True if it has not answered for so long that other nodes take its replicas.
+    #[serde(rename = "silent")]
+    pub is_silent: bool,
     /// Its addresses.
     pub addresses: Addresses,
 }
+
+impl Member {
+    /// A member whose addresses are not known yet.
+    pub fn new(node: &RingNode, state: MemberState) -> Self {
+        let RingNode { node, region, zone } = node.clone();
+        Self { node, region, zone, state, is_silent: false, addresses: Addresses::default() }
+    }
+}
+
+/// Round trips in milliseconds from each region to the others, as its own nodes have measured them.
+pub type RoundTrips = BTreeMap<String, BTreeMap<String, u32>>;
 
 /// Nodes of one partition.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Placement {
     /// The partition.
     pub group: GroupId,
+    /// Name of its home. Empty for the meta and control groups.
+    pub home: String,
+    /// False while a partition that was added to a running cluster is being set up. It has no
+    /// agents then, and does not move.
+    pub is_open: bool,
     /// Nodes that should hold a replica, the preferred leader first.
     pub wanted: Vec<NodeId>,
     /// True after a quorum has confirmed that exactly the wanted nodes are members.
@@ -110,6 +138,12 @@ pub struct Placement {
 }
 
 impl Placement {
+    /// Placement of a group that its nodes have yet to bootstrap.
+    pub fn new(group: GroupId, home: &str, wanted: Vec<NodeId>) -> Self {
+        let (home, former) = (home.to_owned(), Vec::new());
+        Self { group, home, is_open: false, wanted, is_settled: false, former, moves: 0, is_pinned: false }
+    }
+
     /// All nodes that may hold data or keys of the partition, the wanted ones first.
     pub fn holders(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.wanted.iter().chain(&self.former).copied()
@@ -124,7 +158,7 @@ impl Placement {
     /// True until the partition is on exactly the wanted nodes, and all others have deleted its
     /// data.
     pub fn is_moving(&self) -> bool {
-        !self.is_settled || !self.former.is_empty()
+        !self.is_open || !self.is_settled || !self.former.is_empty()
     }
 
     /// Highest replica number that a node may have used before this placement.
@@ -150,6 +184,12 @@ pub struct Topology {
     pub groups: Vec<Placement>,
     /// Nodes that are being replaced, each with the one that gets its replicas.
     pub heirs: Vec<(NodeId, NodeId)>,
+    /// Homes in the order of their creation. None is ever removed.
+    pub homes: Vec<Home>,
+    /// Id for the next new partition. Ids are never used twice.
+    pub next_group: GroupId,
+    /// Distances between regions.
+    pub round_trips: RoundTrips,
 }
 
 /// A change of the topology.
@@ -211,12 +251,73 @@ pub enum Change {
         /// The one that replaces it.
         with: NodeId,
     },
+    /// A member has not answered for long, or answers again.
+    Silent {
+        /// The node.
+        node: NodeId,
+        /// False if it answers again.
+        is_silent: bool,
+    },
+    /// A node has measured the round trips from its region to others.
+    Measured {
+        /// The node.
+        node: NodeId,
+        /// Milliseconds by region.
+        round_trips_ms: BTreeMap<String, u32>,
+    },
+    /// There is a new home, which has no partition yet.
+    HomeCreated(HomeSpec),
+    /// A home has other settings. This is the only way to widen a residency.
+    HomeChanged(HomeSpec),
+    /// A home gets a partition. Its id must be [`Topology::next_group`].
+    PartitionAdded {
+        /// The partition.
+        group: GroupId,
+        /// Name of the home.
+        home: String,
+        /// The nodes that bootstrap it, with the preferred leader first.
+        wanted: Vec<NodeId>,
+    },
+    /// A new partition is settled and has loaded the cluster's rules.
+    PartitionOpened {
+        /// The partition.
+        group: GroupId,
+    },
+    /// A new partition is given up before it opens, because one of its nodes is gone.
+    PartitionDropped {
+        /// The partition.
+        group: GroupId,
+    },
+    /// A partition should hand slots to another one.
+    HandoffBegun(Handoff),
+    /// The receiver of a handoff has the state of these slots, and owns them from now on.
+    HandoffEnded {
+        /// Id of the handoff.
+        id: u64,
+        /// The offered slots that have moved.
+        moved: Vec<Slot>,
+    },
 }
 
 impl Topology {
     /// A member by id.
     pub fn member(&self, node: NodeId) -> Option<&Member> {
-        self.members.iter().find(|member| member.node == node)
+        let at = self.members.binary_search_by_key(&node, |member| member.node);
+        at.ok().map(|at| &self.members[at])
+    }
+
+    fn is_silent(&self, node: NodeId) -> bool {
+        self.member(node).is_some_and(|member| member.is_silent)
+    }
+
+    /// Members that take part and are not leaving.
+    fn staying(&self) -> impl Iterator<Item = &Member> {
+        self.active().filter(|member| !member.state.is_departing())
+    }
+
+    /// Round trip in milliseconds as measured from one region to another.
+    pub fn round_trip_ms(&self, from: &str, to: &str) -> Option<u32> {
+        self.round_trips.get(from)?.get(to).copied()
     }
 
     /// State of a member. `None` if the node is unknown.
@@ -267,7 +368,8 @@ impl Topology {
 
     /// Nodes and regions of the active members.
     pub fn ring(&self) -> Vec<RingNode> {
-        self.active().map(|member| RingNode { node: member.node, region: member.region.clone() }).collect()
+        let node = |one: &Member| RingNode { node: one.node, region: one.region.clone(), zone: one.zone.clone() };
+        self.active().map(node).collect()
     }
 
     /// Checks a change against this topology. Returns false if it would change nothing.
@@ -279,7 +381,10 @@ impl Topology {
             Change::Invited(member) if member.node != self.next_node() || member.state != MemberState::Invited => {
                 Err(format!("the next new member is node {}, not node {}", self.next_node(), member.node))
             }
-            Change::Invited(_) => Ok(true),
+            Change::Invited(Member { region, zone, .. }) => {
+                check_place_name("region", region)?;
+                if zone.is_empty() { Ok(true) } else { check_place_name("zone", zone).map(|()| true) }
+            }
             Change::Announced { node, addresses } => match self.expect_member(*node)? {
                 Member { state: MemberState::Left, .. } => Err(format!("node {node} has left the cluster")),
                 member => Ok(member.state == MemberState::Invited || member.addresses != *addresses),
@@ -294,6 +399,30 @@ impl Topology {
             Change::Pinned { group, wanted } => self.check_pinned(self.expect_placement(*group)?, wanted),
             Change::Unpinned { group } => Ok(self.expect_placement(*group)?.is_pinned),
             Change::Replaced { node, with } => self.check_replaced(*node, *with),
+            Change::Silent { node, is_silent } => Ok(self.expect_member(*node)?.is_silent != *is_silent),
+            Change::Measured { node, round_trips_ms } => {
+                let from = &self.expect_member(*node)?.region;
+                Ok(round_trips_ms.iter().any(|(to, ms)| self.round_trip_ms(from, to) != Some(*ms)))
+            }
+            Change::HomeCreated(spec) => self.check_home_created(spec),
+            Change::HomeChanged(spec) => self.check_home_changed(spec),
+            Change::PartitionAdded { group, .. } if *group != self.next_group => {
+                Err(format!("the next new partition is {}, not {group}", self.next_group))
+            }
+            Change::PartitionAdded { group, home, wanted } => {
+                self.expect_home(home)?;
+                self.check_placed(&Placement { is_open: true, ..Placement::new(*group, home, Vec::new()) }, wanted)
+            }
+            Change::PartitionOpened { group } => match self.expect_placement(*group)? {
+                Placement { is_open: false, is_settled: false, .. } => Err(format!("partition {group} is not settled")),
+                placement => Ok(!placement.is_open),
+            },
+            Change::PartitionDropped { group } => match self.placement(*group) {
+                Some(placement) if placement.is_open => Err(format!("partition {group} is open")),
+                placement => Ok(placement.is_some()),
+            },
+            Change::HandoffBegun(handoff) => self.check_handoff_begun(handoff),
+            Change::HandoffEnded { id, moved } => self.check_handoff_ended(*id, moved),
         }
     }
 
@@ -304,6 +433,15 @@ impl Topology {
         let may_hold = |node: &NodeId| placement.wanted.contains(node) || self.state(*node) == Some(MemberState::Up);
         if wanted.is_empty() || twice || !wanted.iter().all(may_hold) {
             return Err(format!("partition {group} cannot be on nodes {wanted:?}"));
+        }
+        if let Some(node) = wanted.iter().find(|node| !self.may_hold(&placement.home, **node)) {
+            let (home, region) = (&placement.home, self.region(*node));
+            return Err(format!(
+                "node {node} is in {region}, outside the residency of home {home} with partition {group}"
+            ));
+        }
+        if !placement.is_open {
+            return Err(format!("partition {group} is being set up, and cannot move yet"));
         }
         if placement.moves >= MOVES_MAX && !placement.has_exactly(wanted) {
             return Err(format!("partition {group} has moved {MOVES_MAX} times, and cannot move again"));
@@ -344,12 +482,7 @@ impl Topology {
         self.epoch += 1;
         match change {
             Change::Invited(member) => self.members.push(member.clone()),
-            Change::Announced { node, addresses } => self.with_member(*node, |member| {
-                member.addresses = addresses.clone();
-                if member.state == MemberState::Invited {
-                    member.state = MemberState::Up;
-                }
-            }),
+            Change::Announced { node, addresses } => self.announce(*node, addresses),
             Change::Became { node, state } => {
                 self.with_member(*node, |member| member.state = *state);
                 if matches!(state, MemberState::Up | MemberState::Draining) {
@@ -382,6 +515,37 @@ impl Topology {
                     }
                 });
             }
+            Change::Silent { node, is_silent } => self.with_member(*node, |member| member.is_silent = *is_silent),
+            Change::Measured { node, round_trips_ms } => {
+                self.round_trips.entry(self.region(*node).to_owned()).or_default().extend(round_trips_ms.clone());
+            }
+            Change::HomeCreated(spec) => {
+                let (spec, slots, first_partitions) = (spec.clone(), Vec::new(), Vec::new());
+                self.homes.push(Home { spec, slots, first_partitions, grows: true, handoff: None });
+            }
+            Change::HomeChanged(spec) => {
+                self.homes
+                    .iter_mut()
+                    .filter(|home| home.spec.name == spec.name)
+                    .for_each(|home| home.spec = spec.clone());
+            }
+            Change::PartitionAdded { group, home, wanted } => {
+                self.groups.push(Placement::new(*group, home, wanted.clone()));
+                self.next_group = GroupId(group.0 + 1);
+            }
+            Change::PartitionOpened { group } => self.open_partition(*group),
+            Change::PartitionDropped { group } => self.groups.retain(|placement| placement.group != *group),
+            Change::HandoffBegun(handoff) => self.begin_handoff(handoff),
+            Change::HandoffEnded { id, moved } => self.end_handoff(*id, moved),
+        }
+    }
+
+    /// Notes a member's addresses. An invited node joins with this, and the homes may then grow.
+    fn announce(&mut self, node: NodeId, addresses: &Addresses) {
+        self.with_member(node, |member| member.addresses = addresses.clone());
+        if self.state(node) == Some(MemberState::Invited) {
+            self.with_member(node, |member| member.state = MemberState::Up);
+            self.homes.iter_mut().for_each(|home| home.grows = true);
         }
     }
 

@@ -153,6 +153,9 @@ pub struct MemberList {
 pub struct InviteSpec {
     /// Region of the new node.
     pub region: String,
+    /// Its availability zone.
+    #[serde(default)]
+    pub zone: String,
 }
 
 /// Everything that a new node must know to join, except its keys.

@@ -13,7 +13,7 @@ use crate::ids::{GroupId, NodeId};
 use crate::probe;
 
 /// Maximum number of planned changes per partition. Plans come to rest much earlier.
-const PLANNED_CHANGES_MAX: usize = 16;
+const PLANNED_CHANGES_MAX: usize = 32;
 
 impl Topology {
     /// Checks that a node can leave: the others must be able to hold all its replicas.
@@ -21,17 +21,25 @@ impl Topology {
     /// # Errors
     /// Names the first partition that would lack a replica, and says what would help.
     pub fn check_leave(&self, node: NodeId) -> Result<(), String> {
-        let others = match probe::planted("veto-judges-alone") {
-            true => self.active().filter(|member| member.node != node).count(),
-            false => self.hosts().filter(|host| *host != node).count(),
+        let others: Vec<NodeId> = match probe::planted("veto-judges-alone") {
+            true => self.active().map(|member| member.node).filter(|other| *other != node).collect(),
+            false => self.hosts().filter(|other| *other != node).collect(),
         };
-        match self.groups.iter().find(|placement| placement.wanted.len() > others) {
-            Some(Placement { group, wanted, .. }) => Err(format!(
-                "without node {node}, partition {group} would have {others} of {} replicas: add a node first",
-                wanted.len()
-            )),
-            None => Ok(()),
+        for Placement { group, home, wanted, .. } in &self.groups {
+            // The meta and control groups go back to as many voters as partitions have.
+            let needed = wanted.len().min(self.replicas as usize);
+            let left = others.iter().filter(|other| self.may_hold(home, **other)).count();
+            if left < needed && self.may_hold(home, node) {
+                let residency = self.spec_of(home).map(|spec| spec.residency.join(" or ")).unwrap_or_default();
+                let place = if residency.is_empty() { residency } else { format!(" in {residency}") };
+                return Err(format!(
+                    "without node {node}, partition {group} would have {left} of {needed} replicas: add a node{place} first"
+                ));
+            }
         }
+        let mut met = self.homes.iter().filter(|home| self.check_survival_goal(&home.spec, None).is_ok());
+        let kept = met.try_for_each(|home| self.check_survival_goal(&home.spec, Some(node)));
+        kept.map_err(|why| format!("without node {node}, {why}; add a node first"))
     }
 
     /// Checks that a node can be drained: every partition needs a majority of its replicas without
@@ -64,7 +72,7 @@ impl Topology {
 
     /// Nodes of a partition after an administrator has moved one of its replicas to `to`. Without
     /// `from`, the replica moves that is away, or else the one on the fullest node, as long as this
-    /// keeps the partition in as many regions.
+    /// keeps the partition in as many regions and zones.
     ///
     /// # Errors
     /// Says why the replica cannot move.
@@ -89,8 +97,8 @@ impl Topology {
         }
         let after = |from: NodeId| with_swapped(wanted, from, to);
         let rank = |from: &NodeId| {
-            let regions = self.regions_of(&after(*from));
-            (!present.contains(from), regions, self.load(*from), Reverse(*from))
+            let penalty = self.penalty(&placement.home, &after(*from));
+            (!present.contains(from), Reverse(penalty), self.load(*from), Reverse(*from))
         };
         let from = from.or_else(|| wanted.iter().copied().max_by_key(rank)).unwrap_or(to);
         self.check_pinned(placement, &after(from))?;
@@ -124,8 +132,8 @@ impl Topology {
                     "{moving} partitions are moving, which is the most at a time: wait for one of them"
                 ));
             }
-            if self.regions_of(wanted) < self.regions_of(&placement.wanted) {
-                return Err(format!("on nodes {}, partition {group} would be in fewer regions", listed(wanted)));
+            if let Some(harm) = self.harm(placement, wanted) {
+                return Err(format!("on nodes {}, partition {group} would {harm}", listed(wanted)));
             }
         }
         if wanted.len() < placement.wanted.len() {
@@ -151,13 +159,13 @@ impl Topology {
         self.check_host(with)?;
         self.check_leave(node)?;
         let moves = |one: &&Placement| one.wanted.contains(&node) && !one.wanted.contains(&with);
-        let thins =
-            |one: &&Placement| self.regions_of(&with_swapped(&one.wanted, node, with)) < self.regions_of(&one.wanted);
-        if let Some(Placement { group, .. }) = self.groups.iter().filter(moves).find(thins) {
-            let region = self.region(node);
-            return Err(format!(
-                "with node {with} in place of node {node}, partition {group} would be in fewer regions: add a node in {region}"
-            ));
+        for placement in self.groups.iter().filter(moves) {
+            if let Some(harm) = self.harm(placement, &with_swapped(&placement.wanted, node, with)) {
+                let (group, region) = (placement.group, self.region(node));
+                return Err(format!(
+                    "with node {with} in place of node {node}, partition {group} would {harm}: add a node in {region}"
+                ));
+            }
         }
         Ok(true)
     }
@@ -170,9 +178,14 @@ impl Topology {
         }
     }
 
-    /// Number of regions in which a partition would be on these nodes.
-    fn regions_of(&self, nodes: &[NodeId]) -> usize {
-        nodes.iter().map(|node| self.region(*node)).collect::<BTreeSet<&str>>().len()
+    /// Says how a partition would be worse off on these nodes. Distance does not count.
+    fn harm(&self, placement: &Placement, wanted: &[NodeId]) -> Option<String> {
+        let home = &placement.home;
+        if !wanted.iter().all(|node| self.may_hold(home, *node)) {
+            return Some(format!("leave the residency of home {home}"));
+        }
+        let is_worse = self.penalty(home, wanted).is_less_diverse_than(self.penalty(home, &placement.wanted));
+        is_worse.then(|| "be in fewer regions or zones, or leave its home's region".to_owned())
     }
 
     /// Partitions that move because of a change, each with its nodes after the last move. Assumes
@@ -185,23 +198,41 @@ impl Topology {
     ) -> BTreeMap<GroupId, Vec<NodeId>> {
         let mut later = self.clone();
         later.fold(change);
-        let both = later.at_rest(present, full).groups.into_iter().zip(&self.groups);
-        let moved = both.filter(|(after, before)| !before.has_exactly(&after.wanted));
-        moved.map(|(after, _)| (after.group, after.wanted)).collect()
+        let has_moved =
+            |after: &Placement| self.placement(after.group).is_some_and(|one| !one.has_exactly(&after.wanted));
+        let moved = later.at_rest(present, full).groups.into_iter().filter(has_moved);
+        moved.map(|after| (after.group, after.wanted)).collect()
     }
 
     /// The topology after all changes that [`Topology::next`] will choose.
     pub fn at_rest(mut self, present: &BTreeSet<NodeId>, full: &BTreeSet<NodeId>) -> Self {
-        for _ in 0..self.groups.len() * PLANNED_CHANGES_MAX {
+        for _ in 0..(self.groups.len() + self.members.len() + self.homes.len()) * PLANNED_CHANGES_MAX {
             match self.next(present, full) {
                 Some(next) => self.fold(&next),
-                None if self.groups.iter().any(Placement::is_moving) => {
-                    self.groups.iter_mut().for_each(Placement::complete);
-                }
+                None if self.is_changing() => self.complete(),
                 None => break,
             }
         }
         self
+    }
+
+    /// True while a partition moves or is set up, or slots are handed over.
+    pub fn is_changing(&self) -> bool {
+        self.groups.iter().any(Placement::is_moving) || self.handoffs().next().is_some()
+    }
+
+    /// Completes at once whatever is under way.
+    fn complete(&mut self) {
+        for handoff in self.handoffs().cloned().collect::<Vec<_>>() {
+            self.end_handoff(handoff.id, &handoff.slots);
+        }
+        for at in 0..self.groups.len() {
+            self.groups[at].is_settled = true;
+            self.groups[at].former.clear();
+            if !self.groups[at].is_open {
+                self.open_partition(self.groups[at].group);
+            }
+        }
     }
 
     /// Checks that an order needs only nodes that are `present` and whose disks are not `full`.
@@ -222,7 +253,9 @@ impl Topology {
                 }
                 Change::Replaced { node, with } if placement.wanted.contains(node) && is_new(with) => vec![*with],
                 Change::Became { node, state: MemberState::Leaving } if placement.wanted.contains(node) => {
-                    self.hosts().filter(|host| !placement.wanted.contains(host)).collect()
+                    let is_free =
+                        |host: &NodeId| !placement.wanted.contains(host) && self.may_hold(&placement.home, *host);
+                    self.hosts().filter(is_free).collect()
                 }
                 _ => Vec::new(),
             }
@@ -239,14 +272,6 @@ impl Topology {
             )),
             None => Ok(()),
         }
-    }
-}
-
-impl Placement {
-    /// Completes a move at once.
-    fn complete(&mut self) {
-        self.is_settled = true;
-        self.former.clear();
     }
 }
 

@@ -1,49 +1,114 @@
 //! Chooses where partitions are placed: at bootstrap, and one change at a time afterwards.
 //!
 //! Pure functions, so that every node, the simulator and `--dry-run` get the same result. The ring
-//! gives the first table and breaks ties. Later, as few replicas move as possible: from the fullest
-//! node to the emptiest one, only while they differ by two or more. So a new node gets its share,
-//! nothing moves between the others, and a balanced cluster stays as it is. Regions come before
-//! shares: a partition with two replicas in one region gives one of them to a region that has none.
+//! gives the first placement. From there on this is a local search with these aims, in this order:
+//!
+//! 1. Every group has its number of voters, on members that stay and answer.
+//! 2. A home has a partition for each node of its region, and each has its share of the slots.
+//! 3. Voters are diverse and near (`diversity`).
+//! 4. The nodes of a home's region lead equally many of its partitions.
+//! 5. Nodes hold equally many replicas.
+//!
+//! No change harms an earlier aim, so the search ends, and a balanced cluster stays as it is.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Addresses, Change, MOVES_MAX, Member, MemberState, Placement, Topology};
-use crate::ids::{GroupId, NodeId};
-use crate::ring::{RingNode, place_groups};
+use super::diversity::voters_max;
+use super::home::{Handoff, Home, HomeSpec};
+use super::{Change, MOVES_MAX, Member, MemberState, Placement, RoundTrips, Topology};
+use crate::ids::{GroupId, NodeId, Slot};
+use crate::limits::{HOMES_MAX, PARTITIONS_MAX, SLOTS};
+use crate::ring::{RingNode, fill_slots, preference_lists};
 
 /// Maximum number of partitions that move at the same time.
 pub const MOVING_MAX: usize = 2;
+/// Maximum number of slots in one handoff. Their agents wait while it lasts.
+const HANDOFF_SLOTS_MAX: usize = 256;
 
 impl Topology {
-    /// Topology of a new cluster. Its partitions are settled, because the initial members are
-    /// exactly these.
-    pub fn bootstrapped(nodes: &[RingNode], groups: impl IntoIterator<Item = GroupId>, replicas: usize) -> Self {
-        let member = |node: &RingNode| Member {
-            node: node.node,
-            region: node.region.clone(),
-            state: MemberState::Up,
-            addresses: Addresses::default(),
-        };
-        let placement = |(group, wanted): (GroupId, Vec<NodeId>)| Placement {
-            group,
-            wanted,
-            is_settled: true,
-            former: Vec::new(),
-            moves: 0,
-            is_pinned: false,
-        };
-        let groups =
-            place_groups(groups, nodes, voters_max(nodes.len(), replicas)).into_iter().map(placement).collect();
-        let mut members: Vec<Member> = nodes.iter().map(member).collect();
+    /// Topology of a new cluster before it has homes: its members, the meta group and the control
+    /// group. Every initial member computes the same one from its configuration.
+    pub fn initial(nodes: &[RingNode], replicas: usize) -> Self {
+        let mut members: Vec<Member> = nodes.iter().map(|node| Member::new(node, MemberState::Up)).collect();
         members.sort_by_key(|member| member.node);
-        let mut bootstrapped = Self { replicas: replicas as u32, members, groups, ..Self::default() };
-        let all = bootstrapped.hosts().collect();
-        while let Some(Change::Placed { group, wanted }) = bootstrapped.balance(&all) {
-            bootstrapped.with_placement(group, |placement| placement.wanted.clone_from(&wanted));
+        let mut initial = Self { replicas: replicas as u32, members, ..Self::default() };
+        initial.bootstrap_groups("", 2);
+        initial
+    }
+
+    /// Adds the first homes to an [initial](Self::initial) topology. The homes share `partitions`
+    /// in proportion to their nodes, and each gets at least one. `None` gives each node one.
+    ///
+    /// # Errors
+    /// Names a home whose settings the members cannot meet.
+    pub fn with_homes(
+        mut self,
+        homes: &[HomeSpec],
+        partitions: Option<u32>,
+        round_trips: RoundTrips,
+    ) -> Result<Self, String> {
+        if homes.len() > HOMES_MAX {
+            return Err(format!("{} regions would each get a home; a cluster has at most {HOMES_MAX}", homes.len()));
         }
-        bootstrapped
+        homes.iter().try_for_each(|spec| self.check_home_settings(spec))?;
+        self.round_trips = round_trips;
+        let nodes: Vec<usize> = homes.iter().map(|spec| self.leaders_of(spec).len()).collect();
+        let counts = match partitions {
+            Some(total) => apportion(total as usize, &nodes),
+            None => homes.iter().map(|spec| self.partitions_wanted(spec)).collect(),
+        };
+        for (spec, count) in homes.iter().zip(counts) {
+            let first_partitions: Vec<GroupId> = (self.next_group.0..).take(count).map(GroupId).collect();
+            let slots = fill_slots(&first_partitions);
+            self.homes.push(Home { spec: spec.clone(), slots, first_partitions, grows: false, handoff: None });
+            self.bootstrap_groups(&spec.name, count);
+        }
+        let all = self.hosts().collect();
+        // The meta and control groups are running by now.
+        self.groups.iter_mut().for_each(|placement| placement.is_pinned = placement.home.is_empty());
+        while let Some(Change::Placed { group, wanted }) = self.balanced(&all) {
+            self.with_placement(group, |placement| placement.wanted.clone_from(&wanted));
+        }
+        self.groups.iter_mut().for_each(|placement| placement.is_pinned = false);
+        Ok(self)
+    }
+
+    /// Adds groups that are settled, because the initial members bootstrap them.
+    fn bootstrap_groups(&mut self, home: &str, count: usize) {
+        let groups = (self.next_group.0..).take(count).map(GroupId);
+        for (group, order) in preference_lists(groups, self.hosts()) {
+            let wanted = self.first_voters(home, Vec::new(), &order);
+            self.groups.push(Placement { is_settled: true, is_open: true, ..Placement::new(group, home, wanted) });
+            self.next_group = GroupId(group.0 + 1);
+        }
+    }
+
+    /// Voters of a new group: `voters`, and the best of the candidates.
+    fn first_voters(&self, home: &str, mut voters: Vec<NodeId>, candidates: &[NodeId]) -> Vec<NodeId> {
+        let mut allowed: Vec<NodeId> = candidates.iter().copied().filter(|node| self.may_hold(home, *node)).collect();
+        let count = voters_max(allowed.len(), self.voters_wanted(home));
+        if self.is_single_for_now(count) {
+            // One node holds all votes, so that the death of the other one stops nothing.
+            allowed.sort_unstable();
+            allowed.truncate(if self.staying().count() < 3 { 1 } else { allowed.len() });
+            voters.clear();
+        }
+        self.add_voters(home, &mut voters, &allowed, count);
+        voters
+    }
+
+    /// True for a group that has a single voter only because nodes are missing. It gains nothing
+    /// from moving.
+    fn is_single_for_now(&self, voters: usize) -> bool {
+        voters == 1 && self.replicas >= 3
+    }
+
+    /// Number of partitions that a home should have: one for each node that can lead one.
+    fn partitions_wanted(&self, spec: &HomeSpec) -> usize {
+        let allowed = self.staying().filter(|member| spec.allows(&member.region)).count();
+        let is_single = self.is_single_for_now(voters_max(allowed, self.replicas as usize));
+        if is_single { 1 } else { self.leaders_of(spec).len() }
     }
 
     /// Returns the next change towards the wanted state. Replicas move only to nodes that are
@@ -51,51 +116,66 @@ impl Topology {
     /// [`MOVING_MAX`] partitions are moving already.
     pub fn next(&self, present: &BTreeSet<NodeId>, full: &BTreeSet<NodeId>) -> Option<Change> {
         let takers = &self.hosts().filter(|node| present.contains(node) && !full.contains(node)).collect();
-        let is_lost = |node: &NodeId| match self.state(*node) {
-            Some(MemberState::Leaving) => !present.contains(node),
-            state => state == Some(MemberState::Lost),
-        };
-        let mut stuck =
-            self.groups.iter().filter(|placement| !placement.is_settled && placement.wanted.iter().any(is_lost));
         // A move to a dead node never ends. It goes elsewhere, however many partitions are moving.
-        if let Some(elsewhere) = stuck.find_map(|placement| self.repaired(placement, takers)) {
-            return Some(elsewhere);
-        }
-        if self.unsettled_count() >= MOVING_MAX {
-            return None;
+        let urgent = self.unstuck(present, takers);
+        if urgent.is_some() || self.unsettled_count() >= MOVING_MAX {
+            return urgent;
         }
         // A partition without a quorum would keep its place among the moving ones from all others.
         let reachable = |placement: &&Placement| {
             let there = placement.wanted.iter().filter(|node| present.contains(node)).count();
-            placement.is_settled && placement.moves < MOVES_MAX && there * 2 > placement.wanted.len()
+            placement.may_move() && there * 2 > placement.wanted.len()
         };
-        let repaired =
-            self.groups.iter().rev().filter(reachable).find_map(|placement| self.repaired(placement, takers));
-        repaired.or_else(|| self.emptied()).or_else(|| {
-            let is_calm =
-                self.groups.iter().all(|placement| placement.wanted.iter().all(|node| present.contains(node)));
-            // Single copies gain nothing from moving: more nodes will come.
-            let awaits_nodes = self.groups.iter().any(|one| one.wanted.len() < 3 && self.replicas >= 3);
-            if is_calm && !awaits_nodes { self.spread(takers).or_else(|| self.balance(takers)) } else { None }
+        let mut movable = self.groups.iter().rev().filter(reachable);
+        let repaired = movable.find_map(|placement| self.repaired(placement, present, takers));
+        repaired.or_else(|| self.emptied()).or_else(|| self.grown(present, takers)).or_else(|| {
+            // A node that was only just missed may be restarting.
+            let is_missed = |node: &NodeId| !present.contains(node) && !self.is_silent(*node);
+            let is_calm = !self.groups.iter().any(|placement| placement.wanted.iter().any(is_missed));
+            if is_calm { self.balanced(takers) } else { None }
         })
     }
 
-    /// Placement of a partition after nodes that leave are replaced and missing replicas are added.
-    /// `None` if nothing can be repaired.
-    fn repaired(&self, placement: &Placement, takers: &BTreeSet<NodeId>) -> Option<Change> {
+    /// A change for a group that waits for a node which will not come.
+    fn unstuck(&self, present: &BTreeSet<NodeId>, takers: &BTreeSet<NodeId>) -> Option<Change> {
+        let is_lost = |node: &NodeId| match self.state(*node) {
+            Some(MemberState::Leaving) => !present.contains(node),
+            state => state == Some(MemberState::Lost) || self.is_silent(*node),
+        };
+        let mut stuck = self.groups.iter().filter(|one| !one.may_move() && one.wanted.iter().any(is_lost));
+        stuck.find_map(|placement| match placement.is_open {
+            true if placement.is_settled => None,
+            true => self.repaired(placement, present, takers),
+            false => Some(Change::PartitionDropped { group: placement.group }),
+        })
+    }
+
+    /// Placement of a group after nodes that leave or stay silent are replaced, and it has got its
+    /// number of voters. `None` if nothing can be repaired.
+    fn repaired(&self, placement: &Placement, present: &BTreeSet<NodeId>, takers: &BTreeSet<NodeId>) -> Option<Change> {
+        let home = &placement.home;
         let stays = |node: &NodeId| self.state(*node).is_some_and(|state| !state.is_departing());
-        let mut wanted: Vec<NodeId> = placement.wanted.iter().copied().filter(stays).collect();
-        let mut free: Vec<NodeId> = takers.iter().copied().filter(|node| !wanted.contains(node)).collect();
-        let goal = voters_max(wanted.len() + free.len(), self.replicas as usize).max(placement.wanted.len());
+        let (silent, mut wanted): (Vec<NodeId>, Vec<NodeId>) =
+            placement.wanted.iter().copied().filter(stays).partition(|node| self.is_silent(*node));
+        let is_free = |node: &NodeId| !wanted.contains(node) && self.may_hold(home, *node);
+        let mut free: Vec<NodeId> = takers.iter().copied().filter(is_free).collect();
         let is_heir =
             |node| self.heirs.iter().any(|(replaced, with)| *with == node && placement.wanted.contains(replaced));
-        while wanted.len() < goal {
-            let rank = |node: &NodeId| (self.repeats(&wanted, *node), !is_heir(*node), self.load(*node), *node);
-            let best = free.iter().copied().min_by_key(rank)?;
-            free.retain(|node| *node != best);
-            wanted.push(best);
+        let most = self.voters_wanted(home);
+        let goal = voters_max(wanted.len() + free.len(), most).max(placement.wanted.len().min(most));
+        if wanted.len() == goal && goal == placement.wanted.len() {
+            return None;
         }
-        (wanted != placement.wanted).then_some(Change::Placed { group: placement.group, wanted })
+        free.sort_by_cached_key(|node| (!is_heir(*node), self.load(*node)));
+        self.add_voters(home, &mut wanted, &free, goal);
+        // Without a replacement, a silent node keeps its replica.
+        self.add_voters(home, &mut wanted, &silent, goal);
+        while wanted.len() > goal {
+            let rank = |node: &NodeId| (present.contains(node), self.penalty(home, &without(&wanted, *node)));
+            wanted = without(&wanted, wanted.iter().copied().rev().min_by_key(rank)?);
+        }
+        let is_new = wanted.len() == goal && !placement.has_exactly(&wanted);
+        is_new.then(|| self.placed(placement, wanted))
     }
 
     /// Ends the membership of a node that leaves and holds nothing any more.
@@ -104,85 +184,73 @@ impl Topology {
         Some(Change::Became { node: empty.node, state: MemberState::Left })
     }
 
-    /// A move that brings a partition into one more region, from its fullest node to the emptiest
-    /// one.
-    fn spread(&self, takers: &BTreeSet<NodeId>) -> Option<Change> {
-        self.groups.iter().find_map(|placement| {
-            let crowded = placement.wanted.iter().filter(|node| self.repeats(&placement.wanted, **node) > 1);
-            let from = *crowded.max_by_key(|node| self.load(**node))?;
-            let elsewhere = takers.iter().filter(|node| self.repeats(&placement.wanted, **node) == 0);
-            let to = *elsewhere.min_by_key(|node| self.load(**node))?;
-            self.may_swap(placement, from, to).then(|| placement.swapped(from, to))
-        })
+    /// The next step of a home's growth: slots for a partition that has too few, or a partition for
+    /// a node that leads none.
+    fn grown(&self, present: &BTreeSet<NodeId>, takers: &BTreeSet<NodeId>) -> Option<Change> {
+        let mut growing = self.homes.iter().filter(|home| home.grows);
+        growing.find_map(|home| self.handoff(home, present).or_else(|| self.added(&home.spec, takers)))
     }
 
-    /// The one move that balances the cluster best, first of replicas and then of preferred
-    /// leaders.
-    fn balance(&self, takers: &BTreeSet<NodeId>) -> Option<Change> {
-        let loads: BTreeMap<NodeId, usize> = self.hosts().map(|node| (node, self.load(node))).collect();
-        let move_replica = |(from, to)| {
-            let placement = self.groups.iter().find(|placement| self.may_swap(placement, from, to))?;
-            Some(placement.swapped(from, to))
-        };
-        uneven(&loads).filter(|(_, to)| takers.contains(to)).find_map(move_replica).or_else(|| self.balance_leaders())
+    /// Offers slots of a home's largest partition to the smallest of those that were added.
+    fn handoff(&self, home: &Home, present: &BTreeSet<NodeId>) -> Option<Change> {
+        let mut counts = self.slot_counts(home);
+        let share = usize::from(SLOTS).checked_div(counts.len()).filter(|_| home.handoff.is_none())?;
+        let is_whole = |one: &Placement| one.wanted.iter().all(|node| present.contains(node));
+        counts.retain(|group, _| self.placement(*group).is_some_and(is_whole));
+        let (from, most) = counts.iter().max_by_key(|(_, count)| **count)?;
+        let added = counts.iter().filter(|(group, _)| !home.first_partitions.contains(group));
+        let (to, least) = added.min_by_key(|(_, count)| **count).filter(|(_, count)| **count * 10 < share * 9)?;
+        let count = (share - least).min((most - least) / 2).min(HANDOFF_SLOTS_MAX);
+        // Each offer begins elsewhere, so that slots which cannot move are not offered for ever.
+        let mut slots: Vec<Slot> = home.slots_of(*from).collect();
+        slots.rotate_left((self.epoch as usize * HANDOFF_SLOTS_MAX).checked_rem(*most)?);
+        slots.truncate(count);
+        slots.sort_unstable();
+        (count > 0).then_some(Change::HandoffBegun(Handoff { id: self.epoch, from: *from, to: *to, slots }))
     }
 
-    /// Passes one leadership on towards a node that leads at least two partitions fewer. If the two
-    /// nodes share no partition, it takes the shortest way over others, one change at a time.
-    fn balance_leaders(&self) -> Option<Change> {
-        let leads: BTreeMap<NodeId, usize> = self.hosts().map(|node| (node, self.led_by(node).count())).collect();
-        let hand_over = |(from, to)| {
-            let placement = self.led_by(from).find(|placement| placement.wanted.contains(&to))?;
-            let mut wanted = placement.wanted.clone();
-            wanted.swap(0, placement.wanted.iter().position(|node| *node == to)?);
-            Some(Change::Placed { group: placement.group, wanted })
-        };
-        uneven(&leads).find_map(hand_over).or_else(|| {
-            let busy: BTreeSet<NodeId> = uneven(&leads).map(|(from, _)| from).collect();
-            let ((_, next), from) = busy.into_iter().filter_map(|from| Some((self.way(from, &leads)?, from))).min()?;
-            hand_over((from, next))
-        })
-    }
-
-    /// Length and first node of the shortest chain of hand-overs that ends at a node with at least
-    /// two leaderships fewer than `from`.
-    fn way(&self, from: NodeId, leads: &BTreeMap<NodeId, usize>) -> Option<(usize, NodeId)> {
-        let (mut seen, mut queue) = (BTreeSet::from([from]), VecDeque::from([(from, 0, None)]));
-        while let Some((node, length, first)) = queue.pop_front() {
-            if leads[&node] + 2 <= leads[&from] {
-                return Some((length, first?));
-            }
-            let followers = self.led_by(node).flat_map(|placement| placement.wanted.iter().copied());
-            let new = followers.filter(|next| leads.contains_key(next) && seen.insert(*next));
-            queue.extend(new.map(|next| (next, length + 1, first.or(Some(next)))));
+    /// Adds a partition to a home that has fewer than its region has nodes.
+    fn added(&self, spec: &HomeSpec, takers: &BTreeSet<NodeId>) -> Option<Change> {
+        let own: Vec<&Placement> = self.groups.iter().filter(|one| one.home == spec.name).collect();
+        let has_capacity = self.groups.iter().filter(|one| one.group.is_partition()).count() < PARTITIONS_MAX;
+        if own.len() >= self.partitions_wanted(spec) || own.iter().any(|one| !one.is_open) || !has_capacity {
+            return None;
         }
-        None
+        let is_idle = |node: &NodeId| takers.contains(node) && own.iter().all(|one| one.wanted[0] != *node);
+        let leader = self.leaders_of(spec).into_iter().find(is_idle)?;
+        let mut candidates: Vec<NodeId> = takers.iter().copied().collect();
+        candidates.sort_by_cached_key(|node| self.load(*node));
+        let wanted = self.first_voters(&spec.name, vec![leader], &candidates);
+        // It waits for nodes that are away, rather than begin with fewer copies than it could have.
+        let allowed = self.staying().filter(|member| spec.allows(&member.region) && !member.is_silent).count();
+        (wanted.len() >= voters_max(allowed, self.replicas as usize)).then(|| Change::PartitionAdded {
+            group: self.next_group,
+            home: spec.name.clone(),
+            wanted,
+        })
     }
 
-    /// Partitions whose preferred leader is this node.
-    fn led_by(&self, node: NodeId) -> impl Iterator<Item = &Placement> {
-        self.groups.iter().filter(move |placement| placement.wanted.first() == Some(&node))
+    /// One change towards better voters, even leaders or even replicas.
+    fn balanced(&self, takers: &BTreeSet<NodeId>) -> Option<Change> {
+        let loads: BTreeMap<NodeId, usize> = self.hosts().map(|node| (node, self.load(node))).collect();
+        let balancer = Balancer { topology: self, takers, loads };
+        let improved = self.groups.iter().find_map(|placement| balancer.improve(placement));
+        let leaders = || self.homes.iter().find_map(|home| balancer.balance_leaders(&home.spec));
+        improved.or_else(leaders).or_else(|| balancer.balance_replicas())
     }
 
-    /// True if a replica can move without bringing more replicas of its partition into one region.
-    fn may_swap(&self, placement: &Placement, from: NodeId, to: NodeId) -> bool {
-        let others: Vec<NodeId> = placement.wanted.iter().copied().filter(|node| *node != from).collect();
-        placement.is_settled
-            && !placement.is_pinned
-            && placement.moves < MOVES_MAX
-            && others.len() < placement.wanted.len()
-            && !others.contains(&to)
-            && self.repeats(&others, to) <= self.repeats(&others, from)
-    }
-
-    /// Number of these nodes in the same region as another one.
-    fn repeats(&self, nodes: &[NodeId], other: NodeId) -> usize {
-        nodes.iter().filter(|node| self.region(**node) == self.region(other)).count()
+    /// The change that places a group on these nodes, with one of its home's region first.
+    fn placed(&self, placement: &Placement, mut wanted: Vec<NodeId>) -> Change {
+        let region = self.spec_of(&placement.home).map(|spec| spec.region.as_str());
+        let leader = wanted.iter().position(|node| Some(self.region(*node)) == region);
+        wanted.swap(0, leader.unwrap_or(0));
+        Change::Placed { group: placement.group, wanted }
     }
 
     /// Members that may get new replicas.
     pub(super) fn hosts(&self) -> impl Iterator<Item = NodeId> + '_ {
-        self.members.iter().filter(|member| member.state == MemberState::Up).map(|member| member.node)
+        let is_host = |member: &&Member| member.state == MemberState::Up && !member.is_silent;
+        self.members.iter().filter(is_host).map(|member| member.node)
     }
 
     /// Number of partitions wanted on a node.
@@ -191,10 +259,78 @@ impl Topology {
     }
 }
 
+/// Looks for a change that makes a complete placement better.
+struct Balancer<'a> {
+    topology: &'a Topology,
+    /// Nodes that can take replicas now.
+    takers: &'a BTreeSet<NodeId>,
+    /// Number of replicas on each node that may get new ones.
+    loads: BTreeMap<NodeId, usize>,
+}
+
+impl Balancer<'_> {
+    /// The change that makes a group's voters most diverse and near, or gives it a leader at home.
+    fn improve(&self, placement: &Placement) -> Option<Change> {
+        let Self { topology, takers, loads } = self;
+        let now = topology.penalty(&placement.home, &placement.wanted);
+        let swaps = placement.wanted.iter().flat_map(|from| takers.iter().map(|to| (*from, *to)));
+        let rated = swaps.filter_map(|(from, to)| {
+            let wanted = self.swapped(placement, from, to)?;
+            let penalty = topology.penalty(&placement.home, &wanted);
+            (penalty < now).then(|| ((penalty, loads.get(&to), Reverse(loads.get(&from))), wanted))
+        });
+        let wanted = rated.min().map_or_else(|| placement.wanted.clone(), |(_, wanted)| wanted);
+        let change = topology.placed(placement, wanted);
+        matches!(&change, Change::Placed { wanted, .. } if placement.is_open && *wanted != placement.wanted)
+            .then_some(change)
+    }
+
+    /// Passes one leadership on to a node that leads at least two of the home's partitions fewer. A
+    /// replica moves for that only if the two nodes share no partition.
+    fn balance_leaders(&self, spec: &HomeSpec) -> Option<Change> {
+        let groups = &self.topology.groups;
+        let led_by = |node: NodeId| groups.iter().filter(move |one| one.home == spec.name && one.wanted[0] == node);
+        let leaders = self.topology.leaders_of(spec).into_iter().filter(|node| self.loads.contains_key(node));
+        let leads: BTreeMap<NodeId, usize> = leaders.map(|node| (node, led_by(node).count())).collect();
+        uneven(&leads).find_map(|(from, to)| {
+            let shared = led_by(from).find(|one| one.is_open && one.wanted.contains(&to));
+            let (placement, mut wanted) = shared.map(|one| (one, one.wanted.clone())).or_else(|| {
+                let swaps = led_by(from).flat_map(|one| one.wanted.iter().map(move |old| (one, *old)));
+                let swaps = swaps.filter_map(|(one, old)| Some((one, old, self.swapped(one, old, to)?)));
+                swaps.max_by_key(|(_, old, _)| self.loads.get(old)).map(|(one, _, wanted)| (one, wanted))
+            })?;
+            let at = wanted.iter().position(|node| *node == to)?;
+            wanted.swap(0, at);
+            Some(Change::Placed { group: placement.group, wanted })
+        })
+    }
+
+    /// Moves a follower from a node to one that has at least two replicas fewer.
+    fn balance_replicas(&self) -> Option<Change> {
+        uneven(&self.loads).find_map(|(from, to)| {
+            let mut followed = self.topology.groups.iter().filter(|one| one.wanted[1..].contains(&from));
+            followed.find_map(|one| Some(Change::Placed { group: one.group, wanted: self.swapped(one, from, to)? }))
+        })
+    }
+
+    /// Nodes of a group after a replica has moved. `None` if it may not, or if that makes the
+    /// voters worse.
+    fn swapped(&self, placement: &Placement, from: NodeId, to: NodeId) -> Option<Vec<NodeId>> {
+        let (topology, home) = (self.topology, &placement.home);
+        let may_move = placement.may_move()
+            && !placement.is_pinned
+            && !topology.is_single_for_now(placement.wanted.len())
+            && !placement.wanted.iter().any(|node| topology.is_silent(*node));
+        let may_take = self.takers.contains(&to) && !placement.wanted.contains(&to) && topology.may_hold(home, to);
+        let wanted = (may_move && may_take).then(|| with_swapped(&placement.wanted, from, to))?;
+        (topology.penalty(home, &wanted) <= topology.penalty(home, &placement.wanted)).then_some(wanted)
+    }
+}
+
 impl Placement {
-    /// The change that moves one replica.
-    fn swapped(&self, from: NodeId, to: NodeId) -> Change {
-        Change::Placed { group: self.group, wanted: with_swapped(&self.wanted, from, to) }
+    /// True if a move of the partition may begin.
+    fn may_move(&self) -> bool {
+        self.is_open && self.is_settled && self.moves < MOVES_MAX
     }
 }
 
@@ -203,15 +339,24 @@ pub(super) fn with_swapped(nodes: &[NodeId], from: NodeId, to: NodeId) -> Vec<No
     nodes.iter().map(|node| if *node == from { to } else { *node }).collect()
 }
 
-/// Number of voters that a partition can have on this number of nodes: an odd number, because an
-/// even one survives no more failures than the odd one below it.
-fn voters_max(nodes: usize, replicas: usize) -> usize {
-    let most = nodes.min(replicas).max(1);
-    if most < replicas && most.is_multiple_of(2) { most - 1 } else { most }
+fn without(nodes: &[NodeId], node: NodeId) -> Vec<NodeId> {
+    nodes.iter().copied().filter(|other| *other != node).collect()
+}
+
+/// Shares out `total` in proportion to weights, and gives each at least one (Adams's method).
+fn apportion(total: usize, weights: &[usize]) -> Vec<usize> {
+    let mut counts = vec![1; weights.len()];
+    for _ in weights.len()..total {
+        let by_need =
+            |one: &usize, other: &usize| (counts[*one] * weights[*other]).cmp(&(counts[*other] * weights[*one]));
+        let Some(neediest) = (0..weights.len()).min_by(by_need) else { break };
+        counts[neediest] += 1;
+    }
+    counts
 }
 
 /// Pairs of nodes whose numbers differ by two or more, the widest difference first.
-fn uneven(numbers: &BTreeMap<NodeId, usize>) -> impl Iterator<Item = (NodeId, NodeId)> {
+fn uneven(numbers: &BTreeMap<NodeId, usize>) -> impl Iterator<Item = (NodeId, NodeId)> + use<> {
     let mut pairs = Vec::new();
     for (from, most) in numbers {
         let lower = numbers.iter().filter(|(_, least)| *least + 2 <= *most);

@@ -4,15 +4,26 @@ use std::collections::BTreeSet;
 
 use super::*;
 
+mod homes;
+
 /// No disk is full.
 const NONE: &BTreeSet<NodeId> = &BTreeSet::new();
 
 fn nodes(count: u64, regions: u64) -> Vec<RingNode> {
-    (1..=count).map(|n| RingNode { node: NodeId(n), region: format!("region-{}", n % regions) }).collect()
+    (1..=count).map(|n| RingNode::in_region(NodeId(n), &format!("region-{}", n % regions))).collect()
 }
 
+/// A cluster with one home that has no region, so that its leaders may be anywhere.
 fn bootstrapped(count: u64, regions: u64, partitions: u32) -> Topology {
-    Topology::bootstrapped(&nodes(count, regions), (0..partitions + 2).map(GroupId), 3)
+    let home = HomeSpec { name: "all".to_owned(), ..HomeSpec::default() };
+    Topology::initial(&nodes(count, regions), 3)
+        .with_homes(&[home], Some(partitions), RoundTrips::new())
+        .expect("valid")
+}
+
+fn node_in(node: NodeId, place: &str) -> RingNode {
+    let (region, zone) = place.split_once('/').unwrap_or((place, ""));
+    RingNode { node, region: region.to_owned(), zone: zone.to_owned() }
 }
 
 fn make(topology: &mut Topology, change: &Change) {
@@ -20,10 +31,10 @@ fn make(topology: &mut Topology, change: &Change) {
     topology.fold(change);
 }
 
-fn join(topology: &mut Topology, region: &str) -> NodeId {
+/// Lets a node join in a place, which is `REGION` or `REGION/ZONE`.
+fn join(topology: &mut Topology, place: &str) -> NodeId {
     let node = topology.next_node();
-    let (region, addresses) = (region.to_owned(), Addresses::default());
-    make(topology, &Change::Invited(Member { node, region, state: MemberState::Invited, addresses }));
+    make(topology, &Change::Invited(Member::new(&node_in(node, place), MemberState::Invited)));
     let addresses = Addresses { peer: format!("n{node}:9100"), ..Addresses::default() };
     make(topology, &Change::Announced { node, addresses });
     node
@@ -32,7 +43,7 @@ fn join(topology: &mut Topology, region: &str) -> NodeId {
 /// Lets everything happen that the topology wants. Returns the number of replicas that moved, and
 /// the nodes that received them.
 fn settle(topology: &mut Topology) -> (usize, BTreeSet<NodeId>) {
-    let present: BTreeSet<NodeId> = topology.active().map(|member| member.node).collect();
+    let present: BTreeSet<NodeId> = topology.active().filter(|one| !one.is_silent).map(|one| one.node).collect();
     let (mut moved, mut receivers) = (0, BTreeSet::new());
     for _ in 0..10_000 {
         if let Some(change) = topology.next(&present, NONE) {
@@ -45,11 +56,19 @@ fn settle(topology: &mut Topology) -> (usize, BTreeSet<NodeId>) {
             make(topology, &change);
             continue;
         }
-        let Some(open) = topology.groups.iter().find(|one| !one.is_settled || !one.former.is_empty()).cloned() else {
+        let handoff = topology.handoffs().next().cloned();
+        if let Some(Handoff { id, slots, .. }) = handoff {
+            make(topology, &Change::HandoffEnded { id, moved: slots });
+            continue;
+        }
+        let Some(open) = topology.groups.iter().find(|one| one.is_moving()).cloned() else {
             return (moved, receivers);
         };
         if !open.is_settled {
             make(topology, &Change::Settled { group: open.group, nodes: open.wanted.clone() });
+        }
+        if !open.is_open {
+            make(topology, &Change::PartitionOpened { group: open.group });
         }
         for node in open.former {
             make(topology, &Change::Wiped { group: open.group, node });
@@ -64,7 +83,7 @@ fn spread(topology: &Topology, number: impl Fn(NodeId) -> usize) -> usize {
 }
 
 fn leads(topology: &Topology, node: NodeId) -> usize {
-    topology.groups.iter().filter(|placement| placement.wanted[0] == node).count()
+    topology.groups.iter().filter(|placement| placement.group.is_partition() && placement.wanted[0] == node).count()
 }
 
 #[test]
