@@ -22,8 +22,9 @@ use crate::decide::observers::Observers;
 use crate::membership::join::Ready;
 use crate::membership::messages::{
     BootstrapRequestV1, HelloRequestV1, HelloResponseV1, JoinRequestV2, JoinResponseV2, KIND_PROBE, ReplicasRequestV1,
-    ReplicasResponseV1, TopologyRequestV1,
+    ReplicasResponseV1, SettingsRequestV1, SettingsResponseV1, TopologyRequestV1,
 };
+use crate::membership::round_trips::RoundTripMonitor;
 use crate::membership::status::cluster_status;
 use crate::replicas::LocalReplicas;
 use crate::rules::cache::Rules;
@@ -35,6 +36,8 @@ use crate::runtime::report::{NodeReportV1, ReportRequestV1};
 use crate::runtime::rpc::{PendingResponse, Rpc, rpcs};
 use crate::runtime::topology::TopologyWatch;
 
+pub mod clock_probes;
+mod first_homes;
 pub mod health;
 pub mod join;
 pub mod members;
@@ -44,6 +47,7 @@ pub mod readiness;
 pub mod rebalance;
 pub mod removal;
 pub mod report;
+pub mod round_trips;
 pub mod status;
 pub mod supervise;
 pub mod voters;
@@ -68,6 +72,8 @@ pub struct Membership {
     pub refusal: watch::Sender<Option<Refusal>>,
     /// Replicas that are ready for a vote. Used while this node leads their groups.
     pub ready: Ready,
+    /// Round trips to the other nodes.
+    pub round_trips: RoundTripMonitor,
     /// Start of this node: monotonic time, and nanoseconds since 1970.
     pub started: (Duration, u64),
 }
@@ -108,9 +114,6 @@ impl Membership {
         differences.extend(bootstrap::other_bootstrap(&record, keyring));
         bootstrap::refuse(&differences)?;
         bootstrap::save(&self.env.disk, &record).await?;
-        if record.partitions != options.partitions {
-            return Err(Refusal::StartAgain);
-        }
         self.topology.set_bootstrap_record(record, options);
         Ok(())
     }
@@ -124,6 +127,7 @@ rpcs! {
     109: JoinRequestV2 => JoinResponseV2;
     110: ReplicasRequestV1 => ReplicasResponseV1;
     111: TopologyRequestV1 => Option<Topology>;
+    130: SettingsRequestV1 => SettingsResponseV1;
 }
 
 fn handle_probe(membership: &Arc<Membership>, _: NodeId, _: &[u8]) -> PendingResponse {

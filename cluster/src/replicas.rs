@@ -10,7 +10,6 @@ use nethical_audit_store::drop_rule::Rule;
 use nethical_env::Env;
 use nethical_protocol::control::TenantSpec;
 use nethical_protocol::ids::{GroupId, NodeId};
-use nethical_protocol::slot::slot_of;
 use nethical_raft::group::{Group, Progress};
 use nethical_raft::wal::Wal;
 
@@ -139,10 +138,7 @@ impl LocalReplicas {
 
     /// True if an agent's slot belongs to the group led in this term.
     pub fn owns_agent(&self, leader_state: &LeaderState, tenant: &TenantSpec, agent: &str) -> bool {
-        let slot = slot_of(&tenant.tenant, agent, tenant.placement);
-        self.topology
-            .bootstrap_record()
-            .is_some_and(|bootstrap_record| meta::group_of(&bootstrap_record, slot) == leader_state.group())
+        self.topology.now().partition_of_agent(tenant, agent) == Some(leader_state.group())
     }
 
     /// Records that this node's replica is ready to bootstrap a group.

@@ -17,13 +17,11 @@ use tracing::Instrument as _;
 
 use nethical_env::{Env, Lane, TransportError};
 use nethical_protocol::action::Action;
-use nethical_protocol::control::Placement;
 use nethical_protocol::decision::ItemAnswer;
 use nethical_protocol::error::{Class, Code, Problem};
 use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::limits::{FRAME_BYTES_MAX, MESSAGE_PAGE_BYTES_MAX};
 use nethical_protocol::size::page_len;
-use nethical_protocol::slot::slot_of;
 use nethical_protocol::{buggify, probe, sometimes};
 
 use crate::audit::proofs::Proofs;
@@ -32,7 +30,8 @@ use crate::audit::signing::CheckpointSigner;
 use crate::control::ControlClient;
 use crate::decide::LeaderContext;
 use crate::quota::Quota;
-use crate::replicas::{LocalReplicas, meta};
+use crate::replicas::LocalReplicas;
+use crate::replicas::leaders::unknown_home;
 use crate::route::here::{Attempt, decide_here};
 use crate::route::messages::{DryRunRequestV1, DryRunResponseV1, ForwardRequestV1, ForwardResponseV1, KIND_FORWARD};
 use crate::rules::cache::Rules;
@@ -84,6 +83,24 @@ struct GroupBatch {
     actions: Vec<Action>,
 }
 
+/// A batch by destination. Each action keeps its position in the batch.
+#[derive(Default)]
+struct Split {
+    parts: Vec<GroupBatch>,
+    /// Actions of tenants that are being created, and so have no home yet.
+    waiting: Vec<(usize, Action)>,
+    /// Actions that cannot be routed.
+    refused: Vec<(usize, Problem)>,
+}
+
+/// Actions that are repeated together.
+struct Part {
+    /// Group of their first attempt.
+    group: Option<GroupId>,
+    positions: Vec<usize>,
+    actions: Vec<Action>,
+}
+
 impl Decider {
     /// Creates the router for a core.
     pub fn new(router: Arc<Router>) -> Self {
@@ -95,15 +112,17 @@ impl Decider {
         let until = self.router.env.clock.now() + deadline;
         let span = spans::route();
         let ids: Vec<String> = actions.iter().map(|action| action.request_id.clone()).collect();
-        let may_appear = |tenant: &str| self.router.rules.may_appear(tenant);
-        let (parts, refused) = self.split(actions, may_appear);
-        let started: Vec<_> = parts
-            .into_iter()
-            .map(|part| {
-                let first = span.in_scope(|| self.attempt(part.group, part.actions.clone(), until));
-                (part, first)
-            })
-            .collect();
+        let Split { parts, waiting, refused } = self.split(actions, |tenant| self.request_tenant(tenant));
+        let begin = |GroupBatch { group, positions, actions }| {
+            let first = span.in_scope(|| self.attempt(group, actions.clone(), until));
+            (Part { group: Some(group), positions, actions }, first)
+        };
+        let mut started: Vec<_> = parts.into_iter().map(begin).collect();
+        if !waiting.is_empty() {
+            let (positions, actions): (Vec<usize>, Vec<Action>) = waiting.into_iter().unzip();
+            let first = Attempt { answers: here::all(&actions, tenant_pending()), leader: None };
+            started.push((Part { group: None, positions, actions }, async move { first }.boxed()));
+        }
         let decider = self.clone();
         async move {
             let parts = started.into_iter().map(|(part, first)| decider.clone().run_to_completion(part, first, until));
@@ -124,42 +143,54 @@ impl Decider {
         .boxed()
     }
 
-    /// Groups actions by partition. Returns a problem for each position that cannot be routed.
-    /// `may_appear` checks that an unknown tenant may be created.
-    fn split(
-        &self,
-        actions: Vec<Action>,
-        may_appear: impl Fn(&str) -> Result<(), Problem>,
-    ) -> (Vec<GroupBatch>, Vec<(usize, Problem)>) {
-        let mut parts: BTreeMap<GroupId, GroupBatch> = BTreeMap::new();
-        let mut refused = Vec::new();
-        let Some(bootstrap_record) = self.router.topology.bootstrap_record() else {
-            let problem = Problem::new(Code::NotReady, "this node has not joined its cluster yet").retry_after_ms(500);
-            return (Vec::new(), (0..actions.len()).map(|position| (position, problem.clone())).collect());
+    /// Has an unknown tenant created near this node, if it may be.
+    fn request_tenant(&self, tenant: &str) -> Result<(), Problem> {
+        self.router.rules.may_appear(tenant).map(|()| self.router.control.ask_for_tenant(tenant))
+    }
+
+    /// Groups actions by partition. `may_appear` checks that an unknown tenant is being created.
+    fn split(&self, actions: Vec<Action>, may_appear: impl Fn(&str) -> Result<(), Problem>) -> Split {
+        let (view, topology, mut split) = (self.router.rules.view(), self.router.topology.now(), Split::default());
+        let is_ready = match topology.homes.is_empty() {
+            true => Err(Problem::new(Code::NotReady, "this node has not joined its cluster yet").retry_after_ms(500)),
+            false => self.router.context.check_clock(),
         };
-        if let Err(problem) = self.router.context.check_clock() {
-            return (Vec::new(), (0..actions.len()).map(|position| (position, problem.clone())).collect());
-        }
-        let view = self.router.rules.view();
+        let mut parts: BTreeMap<GroupId, GroupBatch> = BTreeMap::new();
         for (position, action) in actions.into_iter().enumerate() {
-            let placement = match view.tenant(&action.tenant) {
-                Some(tenant) => tenant.spec.placement,
-                None => match may_appear(&action.tenant) {
-                    // The tenant will be created soon. New tenants are spread over partitions.
-                    Ok(()) => Placement::Spread,
-                    Err(problem) => {
-                        refused.push((position, problem));
-                        continue;
-                    }
-                },
-            };
-            let group = meta::group_of(&bootstrap_record, slot_of(&action.tenant, &action.agent, placement));
-            let part =
-                parts.entry(group).or_insert_with(|| GroupBatch { group, positions: Vec::new(), actions: Vec::new() });
-            part.positions.push(position);
-            part.actions.push(action);
+            let located = is_ready.clone().and_then(|()| match view.tenant(&action.tenant) {
+                Some(tenant) => {
+                    topology.partition_of_agent(&tenant.spec, &action.agent).ok_or_else(unknown_home).map(Some)
+                }
+                None => may_appear(&action.tenant).map(|()| None),
+            });
+            match located {
+                Ok(Some(group)) => {
+                    let empty = || GroupBatch { group, positions: Vec::new(), actions: Vec::new() };
+                    let part = parts.entry(group).or_insert_with(empty);
+                    part.positions.push(position);
+                    part.actions.push(action);
+                }
+                Ok(None) => split.waiting.push((position, action)),
+                Err(problem) => split.refused.push((position, problem)),
+            }
         }
-        (parts.into_values().collect(), refused)
+        Split { parts: parts.into_values().collect(), ..split }
+    }
+
+    /// Repeats actions. They are routed again, because their tenant may have been created since, or
+    /// their slots handed to other partitions.
+    async fn attempt_again(&self, actions: Vec<Action>, until: Duration) -> Attempt {
+        let mut answers = here::all(&actions, tenant_pending());
+        let Split { parts, refused, .. } = self.split(actions, |tenant| self.request_tenant(tenant));
+        refused.into_iter().for_each(|(position, problem)| answers[position].result = Err(problem));
+        let attempts = parts.into_iter().map(|GroupBatch { group, positions, actions }| {
+            self.attempt(group, actions, until).map(move |attempt| (group, positions, attempt))
+        });
+        for (group, positions, attempt) in join_all(attempts).await {
+            self.note_leader(group, &attempt);
+            positions.into_iter().zip(attempt.answers).for_each(|(position, answer)| answers[position] = answer);
+        }
+        Attempt { answers, leader: None }
     }
 
     /// Starts one attempt: on this node if it leads the group, otherwise at the known leader.
@@ -196,7 +227,11 @@ impl Decider {
 
     /// Notes the leader named by the last answer. If it names none, the next holder of the group is
     /// asked: the known leader may be gone for ever.
-    fn note_leader(&self, group: GroupId, named: Option<NodeId>) {
+    fn note_leader(&self, group: GroupId, attempt: &Attempt) {
+        let named = attempt.leader;
+        if named.is_none() && !attempt.answers.iter().any(is_unreached) {
+            return;
+        }
         let asked = self.leader_of(group);
         let own = self.router.options.node;
         let holders: Vec<NodeId> =
@@ -223,11 +258,10 @@ impl Decider {
     fn forward(&self, to: NodeId, group: GroupId, actions: Vec<Action>, until: Duration) -> AttemptFuture {
         let left = until.saturating_sub(self.router.env.clock.now());
         let inner = left.saturating_sub(HOP_MARGIN);
-        let epoch = self.router.topology.bootstrap_record().map_or(0, |bootstrap_record| bootstrap_record.epoch);
         let ids: Vec<String> = actions.iter().map(|action| action.request_id.clone()).collect();
         observe_forwarded("forward.sent", group, to, &actions);
         let (span, trace) = spans::forward(to, group);
-        let message = ForwardRequestV1 { group: group.0, epoch, deadline_ms: inner.as_millis() as u64, actions, trace };
+        let message = ForwardRequestV1 { group: group.0, deadline_ms: inner.as_millis() as u64, actions, trace };
         let call = self.router.env.transport.call(to, Lane::Decide, KIND_FORWARD, message.to_bytes(), left);
         let router = self.router.clone();
         async move {
@@ -265,31 +299,30 @@ impl Decider {
     /// is up.
     async fn run_to_completion(
         self,
-        part: GroupBatch,
+        part: Part,
         first: AttemptFuture,
         until: Duration,
     ) -> (Vec<usize>, Vec<ItemAnswer>) {
         let mut answers: Vec<Option<ItemAnswer>> = Vec::new();
         let mut open: Vec<usize> = (0..part.actions.len()).collect();
         let mut was_unknown = vec![false; part.actions.len()];
-        let mut attempt = first;
+        let mut done = first.await;
+        part.group.into_iter().for_each(|group| self.note_leader(group, &done));
+        // Answers are large, so they take no memory while the first attempt is under way.
+        answers.resize(part.actions.len(), None);
         for round in 0usize.. {
-            let done = attempt.await;
-            // Answers are large, so they take no memory while the first attempt is under way.
-            answers.resize(part.actions.len(), None);
-            if done.leader.is_some() || done.answers.iter().any(is_unreached) {
-                self.note_leader(part.group, done.leader);
-            }
             for (at, answer) in std::mem::take(&mut open).into_iter().zip(done.answers) {
                 let class = answer.result.as_ref().err().map(|problem| problem.code.class());
                 was_unknown[at] |= class == Some(Class::Unknown) && !is_final(&answer);
                 let settles_nothing = was_unknown[at] && is_from_memory(&answer);
                 if matches!(class, Some(Class::Retry | Class::Unknown)) && !is_final(&answer) || settles_nothing {
                     open.push(at);
-                } else if answer.result.is_ok() && buggify!("decide.repeat-answered") {
+                } else if let Some(group) =
+                    part.group.filter(|_| answer.result.is_ok() && buggify!("decide.repeat-answered"))
+                {
                     // Simulates a network or client that repeats a request without waiting for the
                     // answer.
-                    let repeated = self.attempt(part.group, vec![part.actions[at].clone()], until);
+                    let repeated = self.attempt(group, vec![part.actions[at].clone()], until);
                     self.router.env.scope.spawn(repeated);
                 }
                 answers[at] = Some(answer);
@@ -300,12 +333,16 @@ impl Decider {
             }
             self.router.env.clock.sleep(pause).await;
             let again = open.iter().map(|at| part.actions[*at].clone()).collect();
-            attempt = self.attempt(part.group, again, until);
+            done = self.attempt_again(again, until).boxed().await;
         }
         let ids = part.actions.iter().map(|action| &action.request_id);
         let settled = answers.into_iter().zip(ids).zip(was_unknown);
         (part.positions, settled.map(|((answer, id), unknown)| settle(answer, id, unknown)).collect())
     }
+}
+
+fn tenant_pending() -> Problem {
+    Problem::new(Code::NotReady, "the tenant is being created").retry_after_ms(100)
 }
 
 /// Removes the actions that do not fit one message, and returns a retryable refusal for each.

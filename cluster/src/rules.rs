@@ -33,6 +33,7 @@ pub mod contact;
 pub mod credentials;
 pub mod ended;
 mod facts;
+pub mod homes;
 pub mod legal_holds;
 mod machine;
 pub mod policies;

@@ -42,7 +42,7 @@ use crate::decide::ring_keys::RingKeys;
 use crate::erasure::erase;
 use crate::membership::supervise::{self, RoundState, round};
 use crate::membership::voters::ReconfiguringGroups;
-use crate::membership::{rebalance, removal};
+use crate::membership::{clock_probes, rebalance, removal};
 use crate::replicas::SystemReplica;
 use crate::replicas::meta::MetaMachine;
 use crate::rules::ControlMachine;
@@ -77,7 +77,7 @@ const MAINTENANCE: [(&str, Kind, Start); 18] = [
     ("control-events", Kind::Writes, |handles| sync::run(handles.control.clone()).boxed()),
     ("control-compaction", Kind::Talks, |handles| compact::run(handles.control.clone()).boxed()),
     ("new-tenants", Kind::Talks, |handles| sync::provision(handles.control.clone()).boxed()),
-    ("clock-probes", Kind::Talks, |handles| supervise::probe_clocks(handles.membership.clone()).boxed()),
+    ("clock-probes", Kind::Talks, |handles| clock_probes::run(handles.membership.clone()).boxed()),
     ("bootstrap-record", Kind::Writes, |handles| supervise::learn_bootstrap(handles.membership.clone()).boxed()),
     ("bootstrap-marker", Kind::Writes, |handles| supervise::remember_bootstrap(handles.membership.clone()).boxed()),
     ("rebalance", Kind::Talks, |handles| rebalance::run(handles.membership.clone()).boxed()),
@@ -117,13 +117,13 @@ pub fn start(
 
 async fn begin(
     (mut env, prepared): (Env, Arc<Prepared>),
-    mut options: Options,
+    options: Options,
     mut keyring: Keyring,
     on_fatal: OnFatal,
 ) -> Result<Arc<NodeHandles>, Fault> {
     let scope = env.scope.clone();
     let refused = |refusal: bootstrap::Refusal| Fault(refusal.to_string());
-    let bootstrap_record = bootstrap::fit(&*env.disk, &mut options).await.map_err(refused)?;
+    let bootstrap_record = bootstrap::fit(&*env.disk, &options).await.map_err(refused)?;
     // Another cluster's log must not be opened, and no peer may hear of it.
     bootstrap::check_cluster(&*env.disk, &keyring).await.map_err(refused)?;
     let topology = first_topology(&env, bootstrap_record.as_ref(), &options).await.map_err(failed("the topology"))?;

@@ -5,10 +5,7 @@
 //! acknowledged.
 #![allow(clippy::disallowed_methods, reason = "the outermost layer reads files and owns the runtime")]
 
-use std::ffi::OsString;
 use std::io::ErrorKind;
-use std::os::unix::process::CommandExt;
-use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -37,6 +34,7 @@ use nethical_os::sled::SledKv;
 use nethical_protocol::ids::NodeId;
 use nethical_protocol::ring::RingNode;
 use nethical_protocol::topology::Addresses;
+use nethical_protocol::topology::home::HomeSpec;
 use nethical_raft::group::Timing;
 
 use crate::ballast::{self, Ballast};
@@ -60,9 +58,8 @@ const SEAL_WAIT: Duration = Duration::from_secs(5);
 /// it is the older one, and stays.
 const TWIN_WAIT: Duration = Duration::from_secs(15);
 
-/// Runs a node until it is told to stop by SIGINT or SIGTERM. `again` has the arguments with which
-/// this program runs the same node.
-pub fn run_node(config: NodeConfig, again: &[OsString]) -> anyhow::Result<()> {
+/// Runs a node until it is told to stop by SIGINT or SIGTERM.
+pub fn run_node(config: NodeConfig) -> anyhow::Result<()> {
     let exporter = config.otlp_url.as_ref().map(|url| telemetry::traces::start(url, config.node.0));
     telemetry::start_logging(
         config.log_format,
@@ -81,12 +78,6 @@ pub fn run_node(config: NodeConfig, again: &[OsString]) -> anyhow::Result<()> {
             .build()
             .context("starting the runtime")?;
         match runtime.block_on(serve(&config)) {
-            Ok(Ended::StartAgain) => {
-                // Waits for pending disk writes. Only a new program is free of the node's sockets
-                // and locks, because its parts refer to each other.
-                drop(runtime);
-                return Err(Command::new(std::env::current_exe()?).args(again).exec()).context("starting again");
-            }
             Ok(Ended::Left) => {}
             ended => {
                 runtime.shutdown_timeout(Duration::from_secs(1));
@@ -105,9 +96,6 @@ enum Ended {
     Stopped,
     /// The node has left its cluster, and holds no partition any more.
     Left,
-    /// The node has learned its cluster's number of partitions, which differs from the one
-    /// that it was started with.
-    StartAgain,
 }
 
 /// Returns the log filter. Two libraries warn again and again about each unreachable peer, which
@@ -151,9 +139,9 @@ fn unlocked(data: &str, error: std::io::Error) -> anyhow::Error {
 }
 
 async fn serve_in(scope: &Scope, (disk, ballast): (RealDisk, Ballast), config: &NodeConfig) -> anyhow::Result<Ended> {
-    let mut options = options(config);
+    let options = options(config);
     // Check this before keys and certificates, which would report a wrong name or id less clearly.
-    bootstrap::fit(&disk, &mut options).await.map_err(refused)?;
+    bootstrap::fit(&disk, &options).await.map_err(refused)?;
     let listener = TcpListener::bind(config.http_listen)
         .await
         .with_context(|| format!("HTTP listener on {}", config.http_listen))?;
@@ -189,7 +177,6 @@ async fn serve_in(scope: &Scope, (disk, ballast): (RealDisk, Ballast), config: &
         Some(words) = nethical_env::timeout(&*clock, TWIN_WAIT, transport.refused_as_duplicate()) => Err(twin(&words)),
         asked = wait_for_signal() => asked.map(|()| Ended::Stopped),
         refusal = refusal.wait_for(Option::is_some) => match refusal.ok().and_then(|refusal| refusal.clone()) {
-            Some(Refusal::StartAgain) => Ok(Ended::StartAgain),
             Some(Refusal::Left) => Ok(Ended::Left),
             Some(refusal) => Err(refused(refusal)),
             None => Ok(Ended::Stopped),
@@ -282,8 +269,7 @@ fn prepared(config: &NodeConfig) -> anyhow::Result<Prepared> {
 }
 
 fn options(config: &NodeConfig) -> Options {
-    let mut nodes: Vec<RingNode> =
-        config.peers.iter().map(|peer| RingNode { node: peer.id, region: peer.region.clone() }).collect();
+    let mut nodes: Vec<RingNode> = config.peers.iter().map(|peer| RingNode::in_region(peer.id, &peer.region)).collect();
     nodes.sort();
     Options {
         cluster: config.cluster.clone(),
@@ -292,8 +278,9 @@ fn options(config: &NodeConfig) -> Options {
         nodes,
         addresses: config.peers.iter().map(addresses).collect(),
         joins: config.joined,
-        partitions: config.partitions,
-        partitions_left_out: config.partitions_left_out,
+        partitions: (!config.partitions_left_out).then_some(config.partitions),
+        home: HomeSpec::of_region(&config.region),
+        replace_after_s: 300,
         replicas: config.replicas as usize,
         timing: Timing {
             heartbeat_ms: config.heartbeat_ms,
@@ -303,7 +290,6 @@ fn options(config: &NodeConfig) -> Options {
         bootstrap: config.bootstrap,
         open_tenants: config.admin_token.is_none(),
         proxies: config.proxies.clone(),
-        allowed_regions: Some(config.residency.regions),
         warm_after_s: config.warm_after_s,
         cold_after_s: config.cold_after_s,
         promoted_bytes: config.promoted_bytes,

@@ -57,7 +57,14 @@ mod tests {
     use super::*;
 
     fn one(state: MemberState) -> Result<MemberList, Problem> {
-        let member = Member { node: NodeId(2), region: "eu-west-1".into(), state, addresses: Addresses::default() };
+        let member = Member {
+            node: NodeId(2),
+            region: "eu-west-1".into(),
+            zone: String::new(),
+            is_silent: false,
+            state,
+            addresses: Addresses::default(),
+        };
         let view = MemberView { member, present: true, replicas: 4, leaving: vec![] };
         Ok(MemberList { cluster_id: String::new(), epoch: 1, members: vec![view], moves: vec![] })
     }

@@ -539,8 +539,7 @@ mod tests {
 
     #[test]
     fn only_nodes_that_sign_get_seeds_and_a_certificate_alone_gets_nothing() {
-        let members: Vec<RingNode> =
-            (1..=4).map(|node| RingNode { node: NodeId(node), region: "eu-west-1".to_owned() }).collect();
+        let members: Vec<RingNode> = (1..=4).map(|node| RingNode::in_region(NodeId(node), "eu-west-1")).collect();
         let part = |node| {
             let logs = [(GroupId::CONTROL, [1, 2]), (GroupId(GroupId::FIRST_PARTITION), [2, 3])];
             SigningRole::of(

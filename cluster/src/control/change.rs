@@ -31,6 +31,7 @@ use crate::replicas::SystemReplica;
 use crate::replicas::leaders::{CALL_TIMEOUT, confirmed_leader, control_leader, update_control_hint};
 use crate::rules::compiled::Prepared;
 use crate::rules::ended::TenantEndedV1;
+use crate::rules::homes;
 use crate::rules::legal_holds::LegalHoldV1;
 use crate::rules::policies::Bundles;
 use crate::rules::topology::{self, TopologyChangeV1};
@@ -45,14 +46,16 @@ const CHANGE_BYTES_MAX: usize = ENTRY_BYTES_MAX - 4_096;
 
 impl ChangeRequestV1 {
     /// Makes a change of the rules, if this node leads the control group.
-    pub(crate) async fn handle(self, client: Arc<ControlClient>, _: NodeId) -> ChangeResponseV1 {
+    pub(crate) async fn handle(self, client: Arc<ControlClient>, from: NodeId) -> ChangeResponseV1 {
         let control = confirmed_leader(&client.replicas).await?;
+        // Without the record, this leader does not know which partitions must apply the change.
+        client.topology.bootstrap_record().ok_or(LeaderError::NotLeader(None))?;
         let view = client.rules.view();
         let tenant = view.credentials().get(&self.by).map(|asking| asking.tenant.as_str());
         if let Some(account) = account_of(&self, tenant) {
             client.rate_limits.count(&account, client.env.clock.now())?;
         }
-        let change = complete(&client, &control, self.change)?;
+        let change = complete(&client, &control, self.change, from)?;
         Ok(propose_here(&client, &control, &self.by, change).await?)
     }
 }
@@ -100,6 +103,7 @@ fn complete(
     client: &ControlClient,
     control: &SystemReplica<ControlMachine>,
     request: ChangeRulesV1,
+    from: NodeId,
 ) -> Result<ControlCommandV1, Problem> {
     let prepared = &client.prepared;
     Ok(match request {
@@ -113,7 +117,11 @@ fn complete(
             }
             request
         }
-        ChangeRulesV1::PutTenant(spec) => ControlCommandV1::PutTenant { spec, wrapped_key: fresh_wrapped_key(client)? },
+        ChangeRulesV1::PutTenant(mut spec) => {
+            let (topology, machine) = (topology_of(client, control), control.machine.lock());
+            homes::complete(&mut spec, &machine.state, &topology, from)?;
+            ControlCommandV1::PutTenant { spec, wrapped_key: fresh_wrapped_key(client)? }
+        }
         ChangeRulesV1::PutPolicy(text) => {
             check_policy(prepared, &text)?;
             ControlCommandV1::PutPolicy { digest: Sha256::digest(&text).into(), text }
@@ -212,17 +220,24 @@ fn missing(
 ) -> (Vec<u32>, Vec<u64>) {
     let (term, now) = (control.group.leadership().borrow().term, client.env.clock.now());
     let (mut groups, mut nodes) = (Vec::new(), Vec::new());
+    if awaited == Awaited::Nobody {
+        return (groups, nodes);
+    }
+    let topology = topology_of(client, control);
     if matches!(awaited, Awaited::Partitions | Awaited::Everybody) {
-        let partitions = client.topology.partitions();
-        groups = client.heard.awaiting(term, revision.0, partitions, now);
+        groups = client.heard.awaiting(term, revision.0, topology.partitions(), now);
     }
     if matches!(awaited, Awaited::Nodes | Awaited::Everybody) {
-        // This node's own copy may not have a member yet that has just joined.
-        let known = topology::of(control.machine.lock().state.events());
-        let topology = known.unwrap_or_else(|| (*client.topology.now()).clone());
         nodes = client.heard.awaiting_nodes(term, revision.0, admitting(&topology), now);
     }
     (groups, nodes)
+}
+
+/// Topology by the control group's own state. This node's copy may lack a member that has just
+/// joined, or a partition that has just opened.
+pub(crate) fn topology_of(client: &ControlClient, control: &SystemReplica<ControlMachine>) -> Topology {
+    let known = topology::of(control.machine.lock().state.events());
+    known.unwrap_or_else(|| (*client.topology.now()).clone())
 }
 
 /// Nodes that may admit callers: also those that have left, because they may not know it yet.
@@ -342,8 +357,8 @@ mod tests {
     /// The node may have been cut off, and still admit callers by the rules of an earlier leader.
     #[test]
     fn a_new_leader_waits_for_a_lost_node_until_it_admits_nobody() {
-        let nodes = [1, 2, 3].map(|node| RingNode { node: NodeId(node), region: "eu-west-1".to_owned() });
-        let mut topology = Topology::bootstrapped(&nodes, [GroupId::META], 1);
+        let nodes = [1, 2, 3].map(|node| RingNode::in_region(NodeId(node), "eu-west-1"));
+        let mut topology = Topology::initial(&nodes, 1);
         topology.fold(&Change::Became { node: NodeId(3), state: MemberState::Lost });
         let (heard, at) = (PartitionProgress::default(), Duration::from_secs);
         let awaiting = |now| heard.awaiting_nodes(7, 5, admitting(&topology), now);

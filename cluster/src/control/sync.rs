@@ -189,8 +189,11 @@ pub async fn provision(client: Arc<ControlClient>) {
     loop {
         activate_first_policy(&client).await;
         for tenant in client.take_asked_tenants() {
-            let spec = TenantSpec::named(tenant);
-            if let Err(problem) = change(&client, ChangeRulesV1::PutTenant(spec)).await {
+            let created = change(&client, ChangeRulesV1::PutTenant(TenantSpec::named(&tenant))).await;
+            // A node in another region may have been faster.
+            if let Err(problem) = created
+                && !(catch_up(&client).await && client.rules.view().tenant(&tenant).is_some())
+            {
                 tracing::warn!(%problem, "a tenant was not created");
             }
         }

@@ -5,11 +5,12 @@
 
 use std::sync::Arc;
 
-use nethical_protocol::api::{Invitation, InviteMember, MemberList, MemberOperation, MemberView, MoveView};
+use nethical_protocol::api::{Invitation, InviteMember, InviteSpec, MemberList, MemberOperation, MemberView, MoveView};
 use nethical_protocol::control::caller::Caller;
 use nethical_protocol::error::Problem;
 use nethical_protocol::ids::NodeId;
-use nethical_protocol::topology::{Addresses, Change, Member, MemberState, Topology};
+use nethical_protocol::ring::RingNode;
+use nethical_protocol::topology::{Change, Member, MemberState, Topology};
 
 use crate::control::change::change_by;
 use crate::control::messages::ChangeRulesV1;
@@ -36,21 +37,16 @@ fn listed(membership: &Membership, moves: Vec<MoveView>) -> MemberList {
     MemberList { cluster_id, epoch: topology.epoch, members: topology.members.iter().map(view).collect(), moves }
 }
 
-/// Reserves an id for a new node and lets it join, unless the cluster's data may not be in its
-/// region.
+/// Reserves an id for a new node and lets it join.
 pub async fn invite(
     membership: Arc<Membership>,
     by: Arc<Caller>,
     request: InviteMember,
 ) -> Result<Invitation, Problem> {
-    let region = request.body.region;
-    if let Some(allowed) = membership.options.allowed_regions.filter(|allowed| !allowed.contains(&region.as_str())) {
-        let regions = allowed.join(", ");
-        return Err(invalid(format!("no member may be in region {region:?}: this cluster's regions are {regions}")));
-    }
+    let InviteSpec { region, zone } = request.body;
     let topology = current(&membership).await?;
     let node = topology.next_node();
-    let invited = Member { node, region: region.clone(), state: MemberState::Invited, addresses: Addresses::default() };
+    let invited = Member::new(&RingNode { node, region: region.clone(), zone }, MemberState::Invited);
     change_by(&membership.control, &by.credential, ChangeRulesV1::Topology(Change::Invited(invited))).await?;
     let members = topology.active().cloned().collect();
     Ok(Invitation { cluster: membership.options.cluster.clone(), node, region, members })

@@ -1,6 +1,9 @@
 //! Messages about replicas and members.
 
+use std::collections::BTreeMap;
+
 use nethical_protocol::ids::{GroupId, NodeId};
+use nethical_protocol::topology::home::HomeSpec;
 
 use crate::runtime::message::message;
 
@@ -89,6 +92,17 @@ message! {
 
     /// Asks for the bootstrap record.
     struct BootstrapRequestV1 {}
+
+    /// Asks an initial member for what the bootstrap record needs of it.
+    struct SettingsRequestV1 {}
+
+    /// What an initial member contributes to the bootstrap record.
+    struct SettingsResponseV1 {
+        /// Settings of its region's home.
+        pub home: HomeSpec,
+        /// Milliseconds to the other regions.
+        pub round_trips_ms: BTreeMap<String, u32>,
+    }
 
     /// Asks if the sender is still a member.
     struct TopologyRequestV1 {}

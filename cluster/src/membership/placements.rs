@@ -224,7 +224,8 @@ pub(super) fn queued(membership: &Membership) -> Vec<MoveView> {
         };
         plan(before, after.wanted, waits)
     };
-    let both = topology.groups.iter().zip(Topology::clone(&topology).at_rest(&all, &BTreeSet::new()).groups);
+    let at_rest = Topology::clone(&topology).at_rest(&all, &BTreeSet::new()).groups.into_iter();
+    let both = at_rest.filter_map(|after| Some((topology.placement(after.group)?, after)));
     both.filter(|(before, after)| !before.is_moving() && before.wanted != after.wanted).map(queued).collect()
 }
 
@@ -315,7 +316,7 @@ mod tests {
     fn placement(wanted: &[u64], former: &[u64], is_settled: bool) -> Placement {
         let nodes = |nodes: &[u64]| nodes.iter().copied().map(NodeId).collect();
         let (wanted, former) = (nodes(wanted), nodes(former));
-        Placement { group: GROUP, wanted, is_settled, former, moves: 1, is_pinned: false }
+        Placement { is_open: true, is_settled, former, moves: 1, ..Placement::new(GROUP, "a", wanted) }
     }
 
     fn replica(leads: bool, voters: &[u64], waits: &str) -> ReplicaV1 {

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use nethical_protocol::ids::GroupId;
 use nethical_protocol::status::ReadyCheck;
 use nethical_protocol::topology::MemberState;
 
@@ -48,13 +49,18 @@ impl Membership {
         let (peers, present) = (self.topology.peers(), self.env.directory.present());
         match self.topology.bootstrap_record() {
             Some(_) if matches!(state, None | Some(MemberState::Invited)) => Err("this node is joining".to_owned()),
-            Some(bootstrap_record) => Ok(format!("epoch {}", bootstrap_record.epoch)),
+            Some(_) => Ok(format!("epoch {}", self.topology.now().epoch)),
             None if !peers.is_empty() && !peers.iter().any(|peer| present.contains(peer)) => {
                 Err("the cluster's bootstrap record is not known yet, and no node in [[peers]] answers. If they have \
                     left, list the present members there, and set cluster.joined"
                     .to_owned())
             }
-            None => Err("the cluster's bootstrap record is not known yet".to_owned()),
+            None => Err(match peers.iter().find(|peer| !present.contains(peer)) {
+                Some(absent) => {
+                    format!("the cluster's bootstrap record is not known yet, and node {absent} does not answer")
+                }
+                None => "the cluster's bootstrap record is not known yet".to_owned(),
+            }),
         }
     }
 
@@ -80,6 +86,11 @@ impl Membership {
             self.replicas.starting.lock().iter().find(|(group, _)| self.topology.is_settled_here(**group))
         {
             return Err(format!("partition {group} {why}"));
+        }
+        let is_missing =
+            |group: &GroupId| self.topology.is_settled_here(*group) && self.replicas.replica(*group).is_none();
+        if let Some(group) = self.topology.partitions().find(is_missing) {
+            return Err(format!("partition {group} is starting"));
         }
         let stopped = self.settled_partitions().into_iter().find(|replica| !replica.group.is_running());
         match stopped {

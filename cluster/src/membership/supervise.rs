@@ -1,22 +1,21 @@
-//! Background tasks of a node: compares clocks, fetches the bootstrap record, starts snapshots,
+//! Background tasks of a node: fetches the bootstrap record, starts snapshots,
 //! restarts stopped replicas and moves leadership to the preferred node.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::future::join_all;
 
-use nethical_env::{Lane, timeout};
+use nethical_env::timeout;
 use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::limits::{SNAPSHOT_LOG_BYTES, WAL_PINNED_SEGMENTS_MAX};
-use nethical_protocol::topology::MemberState;
+use nethical_protocol::topology::{MemberState, Topology};
 use nethical_protocol::{buggify, probe, sometimes};
 use nethical_raft::group::{Group, Progress};
 
-use crate::membership::Membership;
-use crate::membership::messages::{BootstrapRequestV1, KIND_PROBE};
+use crate::membership::messages::BootstrapRequestV1;
 use crate::membership::voters::{self, ReconfiguringGroups};
+use crate::membership::{Membership, first_homes};
 use crate::runtime::bootstrap::{BootstrapRecordV1, Refusal};
 use crate::runtime::message::Message;
 
@@ -31,35 +30,10 @@ const CONTROL_REPLAY_ENTRIES: u64 = 256;
 const HELD_SEGMENTS_MAX: u64 = 64;
 /// Minimum time for which a leader keeps a group before moving it to the preferred node.
 const TRANSFER_AFTER: Duration = Duration::from_secs(3);
-/// Interval between two clock probes of a peer.
-const PROBE_EVERY: Duration = Duration::from_secs(1);
 /// Time limit for a quorum to confirm the leader of the meta group.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
-const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
-
-/// Asks all peers for their wall clocks at once, and if their disks are nearly full. Asks again
-/// soon if one did not answer. Runs until the node stops.
-pub async fn probe_clocks(membership: Arc<Membership>) {
-    let clock = membership.env.clock.clone();
-    loop {
-        let peers = membership.topology.peers();
-        let answered = join_all(peers.iter().map(|peer| probe_clock(&membership, *peer))).await;
-        let all = answered.into_iter().all(|answered| answered);
-        clock.sleep(if all { PROBE_EVERY } else { PROBE_EVERY / 10 }).await;
-    }
-}
-
-/// Probes one peer. Returns false if it did not answer.
-async fn probe_clock(membership: &Membership, peer: NodeId) -> bool {
-    let (clock, sent) = (&membership.env.clock, membership.env.clock.now());
-    let call = membership.env.transport.call(peer, Lane::Pulse, KIND_PROBE, Bytes::new(), PROBE_TIMEOUT);
-    let answer = call.await.unwrap_or_default();
-    let Some(wall) = answer.first_chunk::<8>() else { return false };
-    membership.machine.note_space(peer, answer.get(8).is_some_and(|is_short| *is_short != 0));
-    membership.clock_monitor.probed(peer, u64::from_le_bytes(*wall), sent, clock.now());
-    membership.env.directory.record_contact(peer, clock.now());
-    true
-}
+/// Time limit for a peer to send the bootstrap record.
+const RECORD_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Fetches the bootstrap record from the meta group on this node or from a peer. The leader of the
 /// meta group writes it. Ends when the record is known or contradicts the configuration.
@@ -72,6 +46,9 @@ pub async fn learn_bootstrap(membership: Arc<Membership>) {
         {
             told_at = clock.now();
             tracing::warn!("{why}");
+        }
+        if let Err(refusal) = write_bootstrap(&membership).await {
+            return drop(membership.refusal.send_replace(Some(refusal)));
         }
         if let Some(record) = find_bootstrap(&membership).await {
             match membership.learn(record).await {
@@ -95,7 +72,11 @@ pub async fn remember_bootstrap(membership: Arc<Membership>) {
         return;
     }
     // A node with the mark creates no group, so its own groups must be durable first.
-    let has_started = || membership.replicas.starting.lock().is_empty();
+    let has_started = || {
+        let is_missing =
+            |group| membership.topology.is_settled_here(group) && membership.replicas.replica(group).is_none();
+        !membership.topology.groups().any(is_missing) && membership.replicas.starting.lock().is_empty()
+    };
     while !has_started() || membership.replicas.wal.flush().await.is_err() {
         membership.env.clock.sleep(Duration::from_millis(20)).await;
     }
@@ -107,21 +88,27 @@ pub async fn remember_bootstrap(membership: Arc<Membership>) {
 
 async fn find_bootstrap(membership: &Membership) -> Option<BootstrapRecordV1> {
     let Some(system) = membership.replicas.meta.read().clone() else { return ask_bootstrap(membership).await };
-    let known = system.machine.lock().bootstrap_record.clone();
-    if known.is_some() || !system.group.leadership().borrow().here {
-        return known;
-    }
+    system.machine.lock().bootstrap_record.clone()
+}
+
+/// Proposes the bootstrap record, if this node leads the meta group and there is none yet.
+async fn write_bootstrap(membership: &Membership) -> Result<(), Refusal> {
+    let system = membership.replicas.meta.read().clone();
+    let Some(system) = system.filter(|system| system.group.leadership().borrow().here) else { return Ok(()) };
     let confirmed = timeout(&*membership.env.clock, CONFIRM_TIMEOUT, system.group.confirm()).await;
     let is_new = matches!(confirmed, Some(Ok(()))) && system.machine.lock().bootstrap_record.is_none();
-    if is_new && let Ok(reply) = system.group.propose(bootstrap_entry(membership)).await {
+    if is_new
+        && let Some(topology) = first_homes::plan(membership).await?
+        && let Ok(reply) = system.group.propose(bootstrap_entry(membership, topology)).await
+    {
         let _ = reply.await;
     }
-    None
+    Ok(())
 }
 
 async fn ask_bootstrap(membership: &Membership) -> Option<BootstrapRecordV1> {
     for peer in membership.topology.peers() {
-        let found = membership.rpc.call_any(peer, &BootstrapRequestV1 {}, PROBE_TIMEOUT).await.flatten();
+        let found = membership.rpc.call_any(peer, &BootstrapRequestV1 {}, RECORD_TIMEOUT).await.flatten();
         if found.is_some() {
             return found;
         }
@@ -230,9 +217,15 @@ async fn step_down_if_disk_full(membership: &Membership, group: &Group, progress
 /// and has a reliable clock.
 fn successor(membership: &Membership, group: &Group, progress: &Progress) -> Option<u64> {
     let topology = membership.topology.now();
+    let present = membership.env.directory.present();
     let is_up = |node: &&NodeId| topology.member(**node).is_some_and(|member| member.state == MemberState::Up);
-    let preferred = topology.placement(group.id())?.wanted.iter().find(is_up).copied()?;
-    if preferred == membership.options.node || !membership.env.directory.present().contains(&preferred) {
+    let is_there = |node: &&NodeId| **node == membership.options.node || present.contains(node);
+    let mut wanted = topology.placement(group.id())?.wanted.iter().filter(is_up);
+    // In place of an absent one, any node of the home's region is preferred.
+    let region = topology.home_of(group.id()).map(|home| home.spec.region.as_str());
+    let first = wanted.next().filter(is_there);
+    let preferred = *first.or_else(|| wanted.filter(is_there).find(|node| Some(topology.region(**node)) == region))?;
+    if preferred == membership.options.node {
         return None;
     }
     if membership.machine.is_short(preferred) {
@@ -247,9 +240,9 @@ fn successor(membership: &Membership, group: &Group, progress: &Progress) -> Opt
 }
 
 /// Bootstrap record from this node's configuration, encoded as an entry.
-fn bootstrap_entry(membership: &Membership) -> Bytes {
+fn bootstrap_entry(membership: &Membership, topology: Topology) -> Bytes {
     let public_key = membership.signer.seeds.first().unwrap_or_default();
-    BootstrapRecordV1::of(&membership.options, public_key, membership.keyring.cluster_id).to_bytes()
+    BootstrapRecordV1::of(&membership.options, topology, public_key, membership.keyring.cluster_id).to_bytes()
 }
 
 #[cfg(test)]

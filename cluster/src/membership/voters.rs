@@ -158,7 +158,7 @@ mod tests {
 
     fn placement(wanted: &[u64]) -> Placement {
         let wanted = wanted.iter().copied().map(NodeId).collect();
-        Placement { group: GroupId(2), wanted, is_settled: false, former: Vec::new(), moves: 0, is_pinned: false }
+        Placement::new(GroupId(2), "a", wanted)
     }
 
     /// A leader's view: replicas as (id, node), the voters among them, and all with the whole log.

@@ -22,7 +22,6 @@ use crate::decide::replica::PartitionReplica;
 use crate::quota::Quota;
 use crate::quota::messages::{LeaseRequestV1, LeaseResponseV1, RecallRequestV1, RecallResponseV1};
 use crate::replicas::leaders::{call_leader, local_leader};
-use crate::replicas::meta;
 use crate::runtime::rpc::LeaderError;
 
 /// Maximum wait of a child for its parent.
@@ -134,9 +133,7 @@ async fn fetch_once(
     leader_state: &LeaderState,
     request: LeaseDemandV1,
 ) -> Result<LeaseOutcome, Problem> {
-    let bootstrap_record =
-        quota.topology.bootstrap_record().ok_or_else(|| unavailable("this node has not joined its cluster yet"))?;
-    let parent = meta::group_of(&bootstrap_record, request.lease.slot);
+    let parent = parent_of(quota, &request.lease).ok_or_else(|| unavailable("its tenant is unknown here"))?;
     let message = LeaseRequestV1 { group: parent, request };
     let take = call_leader(&quota.replicas, parent, &message, PARENT_TIMEOUT).await;
     let take = take.map_err(|problem| unavailable(&problem.detail))?;
@@ -154,6 +151,17 @@ async fn fetch_once(
         .await
         .map_err(|problem| unavailable(&problem.detail))?;
     Ok(outcome)
+}
+
+/// Parent of a lease: a partition of its tenant's own home. A counter for all tenants is in the
+/// cluster's first home.
+pub(super) fn parent_of(quota: &Quota, lease: &LeaseKey) -> Option<GroupId> {
+    let topology = quota.topology.now();
+    let home = match lease.tenant.is_none() {
+        true => topology.homes.first(),
+        false => topology.home(quota.rules.view().tenant_of(lease.tenant).ok()?.spec.own_home()),
+    };
+    home?.lease_parent(lease.slot)
 }
 
 /// Problem for a used-up share that cannot be enlarged now. Nothing was decided.

@@ -35,7 +35,6 @@ use crate::quota::messages::{
     LeaseTotalsRequestV1, LeaseTotalsResponseV1, SharesRequestV1, SharesResponseV1, UsageRequestV1, UsageResponseV1,
 };
 use crate::replicas::leaders::{call_leader, call_leaders, confirmed_local_leader, group_of_agent};
-use crate::replicas::meta;
 use crate::rules::tools::is_pattern;
 use crate::runtime::rpc::{LeaderError, REQUEST_TIMEOUT};
 
@@ -132,8 +131,8 @@ async fn wholes(quota: &Arc<Quota>, leases: &[LeaseKey]) -> (BTreeMap<LeaseKey, 
     let mut asks: BTreeMap<GroupId, Vec<LeaseCounters>> = BTreeMap::new();
     for (at, lease) in leases.iter().enumerate() {
         let told = shares.iter().filter_map(|(group, told)| Some((group.0, *told.get(at)?)));
-        let Some(bootstrap_record) = quota.topology.bootstrap_record() else { break };
-        asks.entry(meta::group_of(&bootstrap_record, lease.slot)).or_default().push((*lease, told.collect()));
+        let Some(parent) = super::lease::parent_of(quota, lease) else { continue };
+        asks.entry(parent).or_default().push((*lease, told.collect()));
     }
     let parents: Vec<GroupId> = asks.keys().copied().collect();
     let answers =

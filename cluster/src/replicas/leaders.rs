@@ -13,7 +13,7 @@ use nethical_raft::group::Group;
 
 use crate::decide::actor::term::LeaderState;
 use crate::decide::replica::PartitionReplica;
-use crate::replicas::{LocalReplicas, SystemReplica, meta};
+use crate::replicas::{LocalReplicas, SystemReplica};
 use crate::rules::ControlMachine;
 use crate::runtime::rpc::{LeaderError, LeaderResponse, RpcRequest};
 
@@ -37,12 +37,12 @@ const SILENT_MIN: Duration = Duration::from_millis(1_500);
 /// Group of an agent. The tenant must exist.
 pub fn group_of_agent(replicas: &LocalReplicas, tenant: &str, agent: &str) -> Result<GroupId, Problem> {
     let tenant = replicas.rules.tenant(tenant)?;
-    let bootstrap_record = replicas
-        .topology
-        .bootstrap_record()
-        .ok_or_else(|| Problem::new(Code::NotReady, "this node has not joined its cluster yet").retry_after_ms(500))?;
-    let slot = nethical_protocol::slot::slot_of(&tenant.spec.tenant, agent, tenant.spec.placement);
-    Ok(meta::group_of(&bootstrap_record, slot))
+    replicas.topology.now().partition_of_agent(&tenant.spec, agent).ok_or_else(unknown_home)
+}
+
+/// Problem for an agent whose home this node has not heard of yet.
+pub fn unknown_home() -> Problem {
+    Problem::new(Code::NotReady, "this node does not know the partitions of the agent's home yet").retry_after_ms(200)
 }
 
 /// This node's term as leader of a group. The error names the node to ask instead.

@@ -1,10 +1,9 @@
-//! The meta group. It holds only the bootstrap record with its slot table
+//! The meta group. It holds only the bootstrap record
 //! ([`crate::runtime::bootstrap`]), never tenant data.
 
 use bytes::Bytes;
 
 use nethical_env::Fault;
-use nethical_protocol::ids::GroupId;
 use nethical_raft::machine::Machine;
 use nethical_raft::types::Reply;
 
@@ -41,9 +40,4 @@ impl Machine for MetaMachine {
 
 fn unreadable(error: rkyv::rancor::Error) -> Fault {
     Fault(format!("a bootstrap record: {error}"))
-}
-
-/// Group of a slot.
-pub fn group_of(record: &BootstrapRecordV1, slot: nethical_protocol::ids::Slot) -> GroupId {
-    record.slots[usize::from(slot.0)]
 }

@@ -25,7 +25,7 @@ use crate::decide::reply::{NameSources, bundle_of, dry_run_of};
 use crate::replicas::leaders::{call_leader, confirmed_local_leader};
 use crate::route::here::{add_danger_reason, agents_full, danger_of};
 use crate::route::messages::{DryRunRequestV1, DryRunResponseV1};
-use crate::route::{Decider, GroupBatch, Router};
+use crate::route::{Decider, GroupBatch, Router, Split};
 
 /// Longest wait for a quorum to confirm the leader.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(1);
@@ -34,7 +34,7 @@ impl Decider {
     /// Judges a batch without deciding it. Returns one answer for each action, in order.
     pub fn dry_run(&self, actions: Vec<Action>, max_wait: Duration) -> BoxFuture<'static, Vec<DryRunAnswer>> {
         let ids: Vec<String> = actions.iter().map(|action| action.request_id.clone()).collect();
-        let (parts, refused) = self.split(actions, |tenant| Err(self.unknown(tenant)));
+        let Split { parts, refused, .. } = self.split(actions, |tenant| Err(self.unknown(tenant)));
         let router = self.router.clone();
         async move {
             let missing = || Err(Problem::new(Code::Internal, "the question was not answered"));

@@ -93,8 +93,8 @@ pub fn decide_here(
                     .submit(tenant.clone(), action, until, false)
                     .map_or_else(Pending::Refused, Pending::Waiting),
                 None => {
-                    router.control.ask_for_tenant(&action.tenant);
-                    Pending::Refused(Problem::new(Code::NotReady, "the tenant is being created").retry_after_ms(100))
+                    let detail = "the tenant has not reached the partition's leader yet";
+                    Pending::Refused(Problem::new(Code::NotReady, detail).retry_after_ms(100))
                 }
             };
             (asked, pending)

@@ -16,8 +16,6 @@ message! {
     struct ForwardRequestV1 {
         /// Group to which the sender routed the actions.
         pub group: u32,
-        /// Epoch of the slot table used for routing.
-        pub epoch: u64,
         /// Time in milliseconds that the sender waits.
         pub deadline_ms: u64,
         /// Actions in order.

@@ -14,7 +14,7 @@ use nethical_protocol::limits::{ERASURES_MAX, HOLDS_MAX, TENANTS_MAX, TOOL_PATTE
 
 use super::{ControlState, ErasureV1, EventV1, RevisedEventV1, check_length, check_name, check_tenant, invalid};
 use crate::rules::tools::{TOOL_ALIASES_MAX, alias_target, is_pattern};
-use crate::rules::{legal_holds, tenants, tools};
+use crate::rules::{homes, legal_holds, tenants, tools};
 
 pub(super) mod ending;
 pub(super) mod limit;
@@ -97,7 +97,9 @@ pub(super) fn put_tenant(
     spec.sla.map_or(Ok(()), |targets| targets.check())?;
     spec.retention.map_or(Ok(()), |retention| retention.check())?;
     spec.tier_ages.map_or(Ok(()), |ages| ages.check())?;
-    match last_tenant_event(state, &spec.tenant) {
+    let last = last_tenant_event(state, &spec.tenant);
+    homes::merge(&mut spec, last.map(|(old, _)| old))?;
+    match last {
         Some((old, _)) if old.placement != spec.placement => {
             Err(invalid(format!("tenant {} exists with another placement, which is fixed at creation", spec.tenant)))
         }

@@ -6,6 +6,7 @@
 
 use nethical_protocol::error::Problem;
 use nethical_protocol::ids::NodeId;
+use nethical_protocol::topology::home::{Handoff, HomeSpec};
 use nethical_protocol::topology::{Change, Topology};
 
 use super::{ControlState, EventV1, RevisedEventV1, invalid};
@@ -23,6 +24,10 @@ impl TopologyChangeV1 {
     /// Describes the change for readers of the audit trail.
     pub(super) fn describe(&self) -> String {
         let list = |nodes: &[NodeId]| nodes.iter().map(NodeId::to_string).collect::<Vec<_>>().join(", ");
+        let residency = |spec: &HomeSpec| match spec.residency.is_empty() {
+            true => "without a residency".to_owned(),
+            false => format!("with the residency {}", spec.residency.join(", ")),
+        };
         match &self.change {
             Change::Invited(member) => format!("node {} invited to {}", member.node, member.region),
             Change::Announced { node, .. } => format!("addresses of node {node} set"),
@@ -33,6 +38,20 @@ impl TopologyChangeV1 {
             Change::Pinned { group, wanted } => format!("partition {group} pinned to nodes {}", list(wanted)),
             Change::Unpinned { group } => format!("partition {group} unpinned"),
             Change::Replaced { node, with } => format!("node {node} to be replaced by node {with}"),
+            Change::Silent { node, is_silent: true } => format!("node {node} fell silent"),
+            Change::Silent { node, is_silent: false } => format!("node {node} answers again"),
+            Change::Measured { node, .. } => format!("round trips from node {node} measured"),
+            Change::HomeCreated(spec) => format!("home {} created in {} {}", spec.name, spec.region, residency(spec)),
+            Change::HomeChanged(spec) => format!("home {} changed {}", spec.name, residency(spec)),
+            Change::PartitionAdded { group, home, wanted } => {
+                format!("partition {group} added to home {home} on nodes {}", list(wanted))
+            }
+            Change::PartitionOpened { group } => format!("partition {group} opened"),
+            Change::PartitionDropped { group } => format!("partition {group} given up before it opened"),
+            Change::HandoffBegun(Handoff { id, from, to, slots }) => {
+                format!("handoff {id} of {} slots from partition {from} to partition {to} begun", slots.len())
+            }
+            Change::HandoffEnded { id, moved } => format!("handoff {id} ended with {} slots moved", moved.len()),
         }
     }
 }
@@ -67,7 +86,6 @@ pub(super) fn event_of(state: &ControlState, request: &TopologyChangeV1) -> Resu
 
 #[cfg(test)]
 mod tests {
-    use nethical_protocol::ids::GroupId;
     use nethical_protocol::ring::RingNode;
     use nethical_protocol::topology::MemberState;
 
@@ -77,9 +95,8 @@ mod tests {
 
     #[test]
     fn the_first_change_records_what_was_bootstrapped_and_later_ones_build_on_it() {
-        let nodes: Vec<RingNode> =
-            (1..=4).map(|node| RingNode { node: NodeId(node), region: "eu-west-1".to_owned() }).collect();
-        let bootstrapped = Topology::bootstrapped(&nodes, (0..5).map(GroupId), 3);
+        let nodes: Vec<RingNode> = (1..=3).map(|node| RingNode::in_region(NodeId(node), "eu-west-1")).collect();
+        let bootstrapped = Topology::initial(&nodes, 3);
         let mut state = ControlState::default();
         let mut drain = |bootstrapped: Topology, node| {
             let change = Change::Became { node: NodeId(node), state: MemberState::Draining };

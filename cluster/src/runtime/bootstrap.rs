@@ -11,9 +11,10 @@ use std::sync::Arc;
 
 use nethical_audit::keys::Keyring;
 use nethical_env::Disk;
-use nethical_protocol::ids::GroupId;
-use nethical_protocol::ring::fill_slots;
+use nethical_protocol::ids::NodeId;
+use nethical_protocol::ring::RingNode;
 use nethical_protocol::sometimes;
+use nethical_protocol::topology::Topology;
 
 use crate::runtime::identity::{Identity, another_cluster, short};
 use crate::runtime::message::message;
@@ -27,36 +28,20 @@ message! {
     struct BootstrapRecordV1 {
         /// Name of the cluster.
         pub cluster: String,
-        /// Number of partitions.
-        pub partitions: u32,
-        /// Epoch of the slot table.
-        pub epoch: u64,
-        /// Group of each slot.
-        pub slots: Vec<GroupId>,
-        /// (node, region) of each initial member.
-        pub nodes: Vec<(u64, String)>,
+        /// The first members, homes and placements.
+        pub topology: Topology,
         /// Public half of the cluster's signing key.
         pub public_key: [u8; 32],
-        /// Number of voters per group.
-        pub replicas: u32,
         /// Id of the cluster.
         pub cluster_id: [u8; 32],
     }
 }
 
 impl BootstrapRecordV1 {
-    /// Creates the record from a node's options.
-    pub fn of(options: &Options, public_key: [u8; 32], cluster_id: [u8; 32]) -> Self {
-        Self {
-            cluster: options.cluster.clone(),
-            partitions: options.partitions,
-            epoch: 1,
-            slots: fill_slots(options.partitions),
-            nodes: options.nodes.iter().map(|node| (node.node.0, node.region.clone())).collect(),
-            public_key,
-            replicas: options.replicas as u32,
-            cluster_id,
-        }
+    /// Creates the record from a node's options and the planned topology.
+    pub fn of(options: &Options, mut topology: Topology, public_key: [u8; 32], cluster_id: [u8; 32]) -> Self {
+        topology.members.iter_mut().for_each(|member| member.addresses = Default::default());
+        Self { cluster: options.cluster.clone(), topology, public_key, cluster_id }
     }
 }
 
@@ -67,10 +52,6 @@ pub enum Refusal {
     /// solution.
     #[error("{0}")]
     Differs(String),
-    /// The configuration leaves the number of partitions open, and the node has just learned it. It
-    /// must be started again.
-    #[error("the node starts again with the number of partitions that its cluster has")]
-    StartAgain,
     /// The node has left its cluster.
     #[error("this node has left its cluster, and its id is never used again")]
     Left,
@@ -92,9 +73,7 @@ impl From<io::Error> for Refusal {
 
 /// Compares a node's options with its data directory. Returns the bootstrap record if the directory
 /// has a copy.
-///
-/// If the configuration leaves the number of partitions open, it is taken from the record.
-pub async fn fit(disk: &dyn Disk, options: &mut Options) -> Result<Option<BootstrapRecordV1>, Refusal> {
+pub async fn fit(disk: &dyn Disk, options: &Options) -> Result<Option<BootstrapRecordV1>, Refusal> {
     let record = read(disk).await?;
     let mut differences = record.as_ref().map(|record| differences(record, options)).unwrap_or_default();
     if let Some(Identity { node, cluster, .. }) = Identity::read(disk).await? {
@@ -108,9 +87,6 @@ pub async fn fit(disk: &dyn Disk, options: &mut Options) -> Result<Option<Bootst
         }
     }
     refuse(&differences)?;
-    if let Some(record) = record.as_ref().filter(|_| options.partitions_left_out) {
-        options.partitions = record.partitions;
-    }
     Ok(record)
 }
 
@@ -137,26 +113,24 @@ pub fn differences(record: &BootstrapRecordV1, options: &Options) -> Vec<String>
     if record.cluster != options.cluster {
         found.push(changed("cluster.name", &options.cluster, &record.cluster));
     }
-    if record.partitions != options.partitions && !options.partitions_left_out {
-        found.push(changed("cluster.partitions", options.partitions, record.partitions));
-    }
     if options.joins {
         // This node lists the members of the time when it was invited.
         return found;
     }
-    if record.replicas != options.replicas as u32 {
-        found.push(changed("cluster.replicas", options.replicas, record.replicas));
+    if record.topology.replicas != options.replicas as u32 {
+        found.push(changed("cluster.replicas", options.replicas, record.topology.replicas));
     }
-    let initial_members: BTreeMap<u64, &str> =
-        record.nodes.iter().map(|(node, region)| (*node, region.as_str())).collect();
-    let members: BTreeMap<u64, &str> = options.nodes.iter().map(|node| (node.node.0, node.region.as_str())).collect();
+    let places = |nodes: &[RingNode]| -> BTreeMap<NodeId, String> {
+        nodes.iter().map(|node| (node.node, node.place())).collect()
+    };
+    let (initial_members, members) = (places(&record.topology.ring()), places(&options.nodes));
     for (node, region) in &members {
         match initial_members.get(node) {
             None => found.push(format!(
                 "node {node} ({region}) is in the configuration, but was not there when the cluster was bootstrapped"
             )),
             Some(former) if former != region => {
-                found.push(changed(&format!("the region of node {node}"), region, former));
+                found.push(changed(&format!("the place of node {node}"), region, former));
             }
             Some(_) => {}
         }

@@ -13,7 +13,7 @@ use crate::runtime::options::Options;
 const REGIONS: [&str; 6] = ["us-east-1", "eu-west-1", "ap-south-1", "us-west-2", "ca-central-1", "sa-east-1"];
 
 fn node(id: u64) -> RingNode {
-    RingNode { node: NodeId(id), region: REGIONS[id as usize - 1].to_owned() }
+    RingNode::in_region(NodeId(id), REGIONS[id as usize - 1])
 }
 
 fn options(nodes: impl IntoIterator<Item = u64>) -> Options {
@@ -24,14 +24,14 @@ fn options(nodes: impl IntoIterator<Item = u64>) -> Options {
         nodes: nodes.into_iter().map(node).collect(),
         addresses: Vec::new(),
         joins: false,
-        partitions: 12,
-        partitions_left_out: false,
+        partitions: None,
+        home: Default::default(),
+        replace_after_s: 0,
         replicas: 3,
         timing: Timing::default(),
         bootstrap: true,
         open_tenants: false,
         proxies: Vec::new(),
-        allowed_regions: None,
         warm_after_s: 0,
         cold_after_s: 0,
         promoted_bytes: 0,
@@ -42,7 +42,7 @@ fn options(nodes: impl IntoIterator<Item = u64>) -> Options {
 }
 
 fn record() -> BootstrapRecordV1 {
-    BootstrapRecordV1::of(&options(1..=3), [7; 32], [1; 32])
+    BootstrapRecordV1::of(&options(1..=3), Topology::initial(&options(1..=3).nodes, 3), [7; 32], [1; 32])
 }
 
 fn keyring(cluster_id: u8) -> Keyring {
@@ -59,8 +59,8 @@ async fn directory() -> Arc<dyn Disk> {
     disk
 }
 
-async fn told(mut options: Options) -> String {
-    match fit(&*directory().await, &mut options).await {
+async fn told(options: Options) -> String {
+    match fit(&*directory().await, &options).await {
         Ok(_) => String::new(),
         Err(refusal) => refusal.to_string(),
     }
@@ -85,11 +85,11 @@ async fn every_difference_is_refused_and_named() {
         ),
         (
             other(|options| options.nodes[1].region = "eu-central-1".to_owned()),
-            "the region of node 2 is eu-central-1 in the configuration, but was eu-west-1 when the cluster was bootstrapped",
+            "the place of node 2 is eu-central-1 in the configuration, but was eu-west-1 when the cluster was bootstrapped",
         ),
         (
-            other(|options| options.partitions = 48),
-            "cluster.partitions is 48 in the configuration, but was 12 when the cluster was bootstrapped",
+            other(|options| options.nodes[0].zone = "a".to_owned()),
+            "the place of node 1 is us-east-1/a in the configuration, but was us-east-1 when the cluster was bootstrapped",
         ),
         (
             other(|options| options.replicas = 1),
@@ -127,19 +127,12 @@ async fn all_differences_are_told_at_once() {
 }
 
 #[tokio::test]
-async fn a_cluster_keeps_its_partitions_where_the_configuration_leaves_them_out() {
-    let mut options = Options { partitions: 48, partitions_left_out: true, ..options(1..=3) };
-    let known = fit(&*directory().await, &mut options).await.unwrap();
-    assert_eq!((known, options.partitions), (Some(record()), 12));
-}
-
-#[tokio::test]
 async fn a_directory_from_before_the_copy_still_knows_whose_it_is() {
     let disk = directory().await;
     disk.remove("state/bootstrap").await.unwrap();
-    assert_eq!(fit(&*disk, &mut options(1..=4)).await, Ok(None), "the node learns the record when it runs");
-    let mut renamed = Options { cluster: "farm".to_owned(), node: NodeId(2), ..options(1..=3) };
-    let told = fit(&*disk, &mut renamed).await.unwrap_err().to_string();
+    assert_eq!(fit(&*disk, &options(1..=4)).await, Ok(None), "the node learns the record when it runs");
+    let renamed = Options { cluster: "farm".to_owned(), node: NodeId(2), ..options(1..=3) };
+    let told = fit(&*disk, &renamed).await.unwrap_err().to_string();
     assert!(told.contains("node 1's") && told.contains("was zoo"), "{told}");
 }
 
@@ -152,7 +145,7 @@ async fn a_damaged_copy_counts_as_none() {
         let mut bad = bytes.to_vec();
         bad[at] ^= 1;
         file.write_at(0, Bytes::from(bad)).await.unwrap();
-        assert_eq!(fit(&*disk, &mut options(1..=3)).await, Ok(None), "byte {at}");
+        assert_eq!(fit(&*disk, &options(1..=3)).await, Ok(None), "byte {at}");
     }
 }
 

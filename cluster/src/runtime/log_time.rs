@@ -14,6 +14,7 @@ use nethical_env::Clock;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::NodeId;
 use nethical_protocol::limits::CLOCK_ERROR_MS_MAX;
+use nethical_protocol::topology::survival::has_clock_quorum;
 use nethical_protocol::{probe, sometimes};
 
 /// Maximum adjustment towards the wall clock, in parts per million of elapsed time.
@@ -100,7 +101,7 @@ impl ClockMonitor {
         let ahead_ns: BTreeMap<NodeId, i128> = fresh.map(|(node, probe)| (*node, ahead(probe))).collect();
         let mut all: Vec<i128> = ahead_ns.values().copied().chain([0]).collect();
         all.sort_unstable();
-        let median_ns = (all.len() > cluster_nodes / 2).then(|| all[(all.len() - 1) / 2]);
+        let median_ns = has_clock_quorum(all.len(), cluster_nodes).then(|| all[(all.len() - 1) / 2]);
         WallClocks { own_ns, ahead_ns, median_ns }
     }
 }

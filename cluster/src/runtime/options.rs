@@ -5,6 +5,7 @@ use nethical_protocol::ids::NodeId;
 use nethical_protocol::network::Network;
 use nethical_protocol::ring::RingNode;
 use nethical_protocol::topology::Addresses;
+use nethical_protocol::topology::home::HomeSpec;
 use nethical_raft::group::Timing;
 
 /// Options of a node in a cluster.
@@ -24,11 +25,12 @@ pub struct Options {
     /// True if this node was invited into an existing cluster. `nodes` then has the members of that
     /// time, which may differ from the initial ones.
     pub joins: bool,
-    /// Number of partitions in the cluster.
-    pub partitions: u32,
-    /// True if the configuration does not set the number of partitions. An existing cluster then
-    /// keeps its number.
-    pub partitions_left_out: bool,
+    /// Number of partitions at bootstrap, over all homes. `None` for one for each node.
+    pub partitions: Option<u32>,
+    /// Settings with which this node's region gets its home, if it has none yet.
+    pub home: HomeSpec,
+    /// Seconds of silence after which other nodes take a member's replicas. 0 means never.
+    pub replace_after_s: u64,
     /// Number of replicas per group.
     pub replicas: usize,
     /// Raft timers.
@@ -39,8 +41,6 @@ pub struct Options {
     pub open_tenants: bool,
     /// Proxies in front of the listeners. All their clients have one address.
     pub proxies: Vec<Network>,
-    /// Regions in which members may be; `None` for any.
-    pub allowed_regions: Option<&'static [&'static str]>,
     /// Age in seconds of a segment's newest leaf at which the segment moves to the warm tier. 0
     /// means never.
     pub warm_after_s: u64,
@@ -103,10 +103,14 @@ impl Witness {
 }
 
 impl Options {
+    /// This node with its region and zone, as configured.
+    pub fn own(&self) -> Option<&RingNode> {
+        self.nodes.iter().find(|node| node.node == self.node)
+    }
+
     /// Region of this node.
     pub fn region(&self) -> &str {
-        let own = |node: &&RingNode| node.node == self.node;
-        self.nodes.iter().find(own).map_or("", |node| node.region.as_str())
+        self.own().map_or("", |node| node.region.as_str())
     }
 }
 

@@ -10,7 +10,6 @@ use tokio::sync::watch;
 use nethical_env::Disk;
 use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::probe;
-use nethical_protocol::ring::RingNode;
 use nethical_protocol::topology::Topology;
 
 use crate::runtime::bootstrap::BootstrapRecordV1;
@@ -28,19 +27,17 @@ pub struct TopologyWatch {
     is_current: watch::Sender<bool>,
     bootstrap_record: watch::Sender<Option<Arc<BootstrapRecordV1>>>,
     own: NodeId,
-    partitions: u32,
 }
 
 impl TopologyWatch {
     /// Starts with this topology.
-    pub fn new(topology: Topology, own: NodeId, partitions: u32) -> Self {
+    pub fn new(topology: Topology, own: NodeId) -> Self {
         probe::observe("topology.used", &[topology.epoch]);
         Self {
             topology: watch::Sender::new(Arc::new(topology)),
             is_current: watch::Sender::new(false),
             bootstrap_record: watch::Sender::new(None),
             own,
-            partitions,
         }
     }
 
@@ -75,7 +72,7 @@ impl TopologyWatch {
     /// Uses a topology if it is newer. The one of the bootstrap is also newer than an unknown one.
     pub fn learn(&self, topology: &Topology) {
         self.topology.send_if_modified(|known| {
-            let is_first = known.groups.is_empty() && !topology.groups.is_empty();
+            let is_first = known.homes.is_empty() && !topology.homes.is_empty();
             let is_newer = is_first || topology.epoch > known.epoch || probe::planted("stale-topology-wins");
             if is_newer {
                 probe::observe("topology.used", &[topology.epoch]);
@@ -86,24 +83,19 @@ impl TopologyWatch {
     }
 }
 
-/// All groups of a cluster with this number of partitions.
-pub fn groups_of(partitions: u32) -> impl Iterator<Item = GroupId> + use<> {
-    (0..GroupId::FIRST_PARTITION + partitions).map(GroupId)
-}
-
 /// Topology at bootstrap, as recorded.
 pub fn of_bootstrap(record: &BootstrapRecordV1, options: &Options) -> Topology {
-    let node = |(node, region): &(u64, String)| RingNode { node: NodeId(*node), region: region.clone() };
-    let nodes: Vec<RingNode> = record.nodes.iter().map(node).collect();
-
-    with_addresses(Topology::bootstrapped(&nodes, groups_of(record.partitions), record.replicas as usize), options)
+    with_addresses(record.topology.clone(), options)
 }
 
-/// Topology with which a node starts, before it hears of a newer one. A node that joins an existing
-/// cluster knows only its members until it has the bootstrap record.
+/// Topology with which a node starts, before it has the bootstrap record. It has no partitions. A
+/// node that joins an existing cluster knows only its members.
 pub fn of_options(options: &Options) -> Topology {
-    let groups = if options.joins { 0..0 } else { 0..GroupId::FIRST_PARTITION + options.partitions };
-    with_addresses(Topology::bootstrapped(&options.nodes, groups.map(GroupId), options.replicas), options)
+    let mut topology = Topology::initial(&options.nodes, options.replicas);
+    if options.joins {
+        topology.groups.clear();
+    }
+    with_addresses(topology, options)
 }
 
 fn with_addresses(mut topology: Topology, options: &Options) -> Topology {
@@ -148,22 +140,22 @@ impl TopologyWatch {
 
     /// True for groups with an audit log: the partitions and the control group.
     pub fn has_audit(&self, group: GroupId) -> bool {
-        group != GroupId::META && self.groups().any(|known| known == group)
+        group == GroupId::CONTROL || self.has_partition(group)
     }
 
-    /// All groups of the cluster.
+    /// The meta group, the control group and the open partitions.
     pub fn groups(&self) -> impl Iterator<Item = GroupId> + use<> {
-        groups_of(self.partitions)
+        [GroupId::META, GroupId::CONTROL].into_iter().chain(self.partitions())
     }
 
-    /// The groups that are partitions.
+    /// The open partitions. Empty until the bootstrap record is known.
     pub fn partitions(&self) -> impl Iterator<Item = GroupId> + use<> {
-        self.groups().filter(|group| group.is_partition())
+        self.now().partitions().collect::<Vec<_>>().into_iter()
     }
 
-    /// True if the cluster has this partition.
+    /// True if the cluster has this partition, and it is open.
     pub fn has_partition(&self, group: GroupId) -> bool {
-        self.partitions().any(|known| known == group)
+        group.is_partition() && self.now().placement(group).is_some_and(|placement| placement.is_open)
     }
 
     /// Nodes that should have a replica of a group, with the preferred leader first.
@@ -193,7 +185,9 @@ impl TopologyWatch {
     /// come and go.
     pub fn is_settled_here(&self, group: GroupId) -> bool {
         let (topology, own) = (self.now(), self.own);
-        topology.placement(group).is_some_and(|placement| placement.is_settled && placement.wanted.contains(&own))
+        topology
+            .placement(group)
+            .is_some_and(|placement| placement.is_open && placement.is_settled && placement.wanted.contains(&own))
     }
 
     /// Number of nodes whose clocks count: a leader needs a majority of them.
@@ -207,13 +201,15 @@ mod tests {
     use bytes::Bytes;
 
     use nethical_fakes::MemoryDisk;
+    use nethical_protocol::ring::RingNode;
+    use nethical_protocol::topology::home::HomeSpec;
 
     use super::*;
     use crate::runtime::state_file::DIR;
 
     fn topology(epoch: u64, partitions: u32) -> Topology {
-        let node = RingNode { node: NodeId(1), region: "eu-west-1".to_owned() };
-        Topology { epoch, ..Topology::bootstrapped(&[node], groups_of(partitions), 3) }
+        let initial = Topology { epoch, ..Topology::initial(&[RingNode::in_region(NodeId(1), "a")], 3) };
+        initial.with_homes(&[HomeSpec::of_region("a")], Some(partitions), Default::default()).expect("a valid home")
     }
 
     #[tokio::test]
@@ -228,7 +224,7 @@ mod tests {
 
     #[test]
     fn an_older_topology_is_never_used_again() {
-        let known = TopologyWatch::new(Topology { groups: Vec::new(), ..topology(0, 1) }, NodeId(1), 1);
+        let known = TopologyWatch::new(Topology::default(), NodeId(1));
         for (offered, expected) in [((0, 1), 0), ((5, 1), 5), ((4, 1), 5), ((5, 2), 5)] {
             known.learn(&topology(offered.0, offered.1));
             assert_eq!((known.now().epoch, known.now().groups.len()), (expected, 3));

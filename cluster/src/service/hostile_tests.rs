@@ -73,7 +73,7 @@ fn samples() -> Vec<Vec<u8>> {
     let events = vec![RevisedEventV1 { revision: ControlRevision(1), by: "a1".into(), event: tenant }];
     let hold = ControlCommandV1::PlaceHold(HoldSpec::new(HoldScope::Tenant { tenant: "t".into() }));
     let own = [
-        ForwardRequestV1 { group: 2, epoch: 1, deadline_ms: 9, actions: actions.clone(), trace }.to_bytes(),
+        ForwardRequestV1 { group: 2, deadline_ms: 9, actions: actions.clone(), trace }.to_bytes(),
         ForwardResponseV1 { leader: Some(1), answers }.to_bytes(),
         FetchRulesRequestV1 { node: 1, after: 2, known: 2, applied: vec![(2, 3), (4, 5)] }.to_bytes(),
         FetchRulesResponseV1::Page(RulesPageV1 { events, ..RulesPageV1::default() }).to_bytes(),

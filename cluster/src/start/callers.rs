@@ -24,7 +24,6 @@ pub fn callers(topology: &Topology, configured: &[(NodeId, Addresses)]) -> BTree
 
 #[cfg(test)]
 mod tests {
-    use nethical_protocol::ids::GroupId;
     use nethical_protocol::ring::RingNode;
     use nethical_protocol::topology::{Change, MemberState};
 
@@ -35,8 +34,8 @@ mod tests {
     }
 
     fn told(changes: &[Change], configured: &[(NodeId, Addresses)]) -> Vec<(u64, String)> {
-        let nodes = [1, 2].map(|node| RingNode { node: NodeId(node), region: "eu-west-1".to_owned() });
-        let mut topology = Topology::bootstrapped(&nodes, [GroupId::META], 1);
+        let nodes = [1, 2].map(|node| RingNode::in_region(NodeId(node), "eu-west-1"));
+        let mut topology = Topology::initial(&nodes, 1);
         let announced = [1, 2].map(|node| Change::Announced { node: NodeId(node), addresses: named(node) });
         announced.iter().chain(changes).for_each(|change| topology.fold(change));
         callers(&topology, configured).into_iter().map(|(node, endpoint)| (node.0, endpoint)).collect()
@@ -54,8 +53,7 @@ mod tests {
 
     #[test]
     fn an_invited_node_may_call_before_its_address_is_known() {
-        let (state, region) = (MemberState::Invited, "eu-west-1".to_owned());
-        let invited = Member { node: NodeId(3), region, state, addresses: Addresses::default() };
+        let invited = Member::new(&RingNode::in_region(NodeId(3), "eu-west-1"), MemberState::Invited);
         assert_eq!(told(&[Change::Invited(invited)], &[])[2], (3, String::new()));
     }
 

@@ -122,7 +122,7 @@ impl NodeHandles {
         env.scope.fill(&mut random);
         let (process_random, started) = (u64::from_le_bytes(random), (env.clock.now(), env.clock.wall_ns()));
         let agent_names = AgentNames::new(env.kv.clone());
-        let topology = Arc::new(TopologyWatch::new(topology, options.node, options.partitions));
+        let topology = Arc::new(TopologyWatch::new(topology, options.node));
         let (options, keyring) = (Arc::new(options), Arc::new(keyring));
         let (clock_monitor, machine) = (Arc::new(ClockMonitor::default()), Arc::new(Machine::default()));
         let (index_cache, copies) = (IndexCache::new(INDEX_CACHE_BYTES_MAX), Throttle::new(options.copy_bytes_per_s));
@@ -157,7 +157,7 @@ impl NodeHandles {
             auth = Auth { uses: env, rules, control; defaults: tokens; }
             holds = Holds { uses: env, options, topology, rules, replicas, control, reader; }
             membership = Membership { uses: env, options, topology, keyring, clock_monitor, machine, rpc, rules, keys,
-                observers, context, replicas, control, signer; owns: started; defaults: refusal, ready; }
+                observers, context, replicas, control, signer; owns: started; defaults: round_trips, refusal, ready; }
             policy = Policies { uses: topology, prepared, rpc, rules, control, reader; }
             quota = Quota { uses: env, options, topology, rules, replicas, control, reader; }
             tenants = Tenants { uses: env, topology, rules, replicas, control, reader; }

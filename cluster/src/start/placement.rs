@@ -9,12 +9,14 @@ use std::time::Duration;
 
 use nethical_env::timeout;
 use nethical_protocol::ids::{GroupId, LogId};
+use nethical_protocol::ring::RingNode;
 use nethical_protocol::topology::{Change, Placement, Topology};
 use nethical_protocol::{probe, sometimes};
 
 use crate::control::change::change;
 use crate::control::messages::ChangeRulesV1;
 use crate::runtime::bootstrap::Refusal;
+use crate::runtime::options::Options;
 use crate::runtime::topology;
 use crate::start::callers::callers;
 use crate::start::{FIRST_ERA, Starter, no_barrier};
@@ -23,6 +25,17 @@ use crate::start::{FIRST_ERA, Starter, no_barrier};
 const ADDRESS_SWITCH_S: u64 = 4;
 /// Interval after which unfinished steps are tried again.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Describes the difference if a node is configured for another region or zone than it joined in.
+fn changed_place(options: &Options, topology: &Topology) -> Option<String> {
+    let configured = options.own()?;
+    let known = topology.member(options.node)?;
+    let known = RingNode { node: known.node, region: known.region.clone(), zone: known.zone.clone() };
+    (known != *configured).then(|| {
+        let (configured, known) = (configured.place(), known.place());
+        format!("this node is in {configured} by its configuration, but joined in {known}: invite a new node there")
+    })
+}
 
 impl Starter {
     /// Starts replicas of all groups that this node should have and does not have yet.
@@ -68,9 +81,7 @@ impl Starter {
             if now.has_left(self.handles.options.node) {
                 return self.end_membership().await;
             }
-            let (told, known) = (self.handles.options.region(), now.region(self.handles.options.node));
-            if !known.is_empty() && !told.is_empty() && told != known {
-                let why = format!("node.region is {told} in the configuration, but this node joined in {known}");
+            if let Some(why) = changed_place(&self.handles.options, &now) {
                 return drop(self.handles.membership.refusal.send_replace(Some(Refusal::Differs(why))));
             }
             self.start_placed();

@@ -17,7 +17,7 @@ use rand::SeedableRng;
 use rand_chacha::ChaCha12Rng;
 
 use nethical_protocol::action::{Action, ActionKind, Cost};
-use nethical_protocol::control::{KeyPart, LimitKind, LimitSpec, Placement};
+use nethical_protocol::control::{KeyPart, LimitKind, LimitSpec};
 use nethical_protocol::decision::{Decision, LimitMode};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::GroupId;
@@ -27,7 +27,7 @@ use nethical_protocol::settings::privacy::{
     EXPORT_ACTION, EXPORT_SUBJECT, NoiseView, PER_AGENT_DEFAULT, PrivacyMode,
 };
 
-use crate::replicas::leaders::{call_leader, group_of_agent};
+use crate::replicas::leaders::call_leader;
 use crate::route::Decider;
 use crate::rules::view::{ControlView, Tenant};
 use crate::stats::Stats;
@@ -155,10 +155,7 @@ async fn count(
     named: &[String],
     noise: Noise,
 ) -> Result<Vec<u64>, Problem> {
-    let groups: Vec<GroupId> = match tenant.spec.placement {
-        Placement::Single => vec![group_of_agent(&stats.replicas, &query.tenant, EXPORT_SUBJECT)?],
-        Placement::Spread => stats.topology.partitions().collect(),
-    };
+    let groups = stats.topology.now().partitions_of_tenant(&tenant.spec);
     let request = |group: GroupId| CountRequestV1 {
         group,
         tenant: query.tenant.clone(),

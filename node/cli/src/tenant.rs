@@ -151,6 +151,8 @@ async fn put(args: PutArgs, format: Format) -> anyhow::Result<()> {
     let body = TenantSpec {
         tenant: args.tenant.clone(),
         placement: args.placement,
+        home: None,
+        agent_homes: None,
         storage_redaction: args.storage_redaction,
         detectors_off: args.detectors_off.as_ref().map(names),
         sla: args.sla,

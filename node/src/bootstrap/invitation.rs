@@ -133,7 +133,14 @@ mod tests {
     fn member(node: u64, host: &str, ports: [u16; 3]) -> Member {
         let [http, quic, peer] = ports.map(|port| host::with_port(host, port));
         let addresses = Addresses { peer, http, quic };
-        Member { node: NodeId(node), region: "eu-west-1".into(), state: MemberState::Up, addresses }
+        Member {
+            node: NodeId(node),
+            region: "eu-west-1".into(),
+            zone: String::new(),
+            is_silent: false,
+            state: MemberState::Up,
+            addresses,
+        }
     }
 
     #[test]

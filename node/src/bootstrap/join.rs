@@ -59,7 +59,14 @@ mod tests {
 
     fn member(node: &PeerConfig) -> Member {
         let PeerConfig { id, region, peer, http, quic } = node.clone();
-        Member { node: id, region, state: MemberState::Up, addresses: Addresses { peer, http, quic } }
+        Member {
+            node: id,
+            region,
+            zone: String::new(),
+            is_silent: false,
+            state: MemberState::Up,
+            addresses: Addresses { peer, http, quic },
+        }
     }
 
     #[test]

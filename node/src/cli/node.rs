@@ -4,7 +4,6 @@
 //! node.
 #![allow(clippy::disallowed_methods, reason = "only the node's outermost layer reads the environment")]
 
-use std::ffi::OsString;
 use std::path::PathBuf;
 
 use anyhow::Context;
@@ -142,7 +141,7 @@ impl NodeArgs {
 /// Runs the command.
 pub fn run(args: NodeCommandArgs, format: Format) -> anyhow::Result<()> {
     match args.command {
-        None => run_node(args.run, std::env::args_os().skip(1).collect()),
+        None => run_node(args.run),
         Some(NodeCommand::Join(args)) => join::prepare(&args)?.map_or(Ok(()), run_joined),
         Some(NodeCommand::Invite(args)) => block_on(invite::run(args, format)),
         Some(NodeCommand::RenewCertificate(args)) => renew::run(&args, format),
@@ -152,12 +151,11 @@ pub fn run(args: NodeCommandArgs, format: Format) -> anyhow::Result<()> {
 
 /// Runs a node whose directory was just made.
 fn run_joined(config: PathBuf) -> anyhow::Result<()> {
-    let again = vec!["node".into(), "--config".into(), config.clone().into()];
-    run_node(NodeArgs { config: Some(config), ..NodeArgs::default() }, again)
+    run_node(NodeArgs { config: Some(config), ..NodeArgs::default() })
 }
 
 /// Runs a node. Returns once it has stopped.
-fn run_node(args: NodeArgs, again: Vec<OsString>) -> anyhow::Result<()> {
+fn run_node(args: NodeArgs) -> anyhow::Result<()> {
     if args.die_with_parent {
         set_parent_process_death_signal(Some(Signal::TERM)).context("asking to end with the parent")?;
     }
@@ -172,7 +170,7 @@ fn run_node(args: NodeArgs, again: Vec<OsString>) -> anyhow::Result<()> {
         }
         (_, Some(config)) => match open_listener(&config) {
             Some((_, message)) => Err(stop(Exit::Refused, format!("the node does not start: {message}"))),
-            None => crate::run::run_node(config, &again),
+            None => crate::run::run_node(config),
         },
         (_, None) => {
             Err(stop(Exit::Usage, "the node does not start: correct the configuration (`nethical config check FILE`)"))

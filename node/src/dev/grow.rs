@@ -30,7 +30,7 @@ impl DevCluster {
         let region = region.unwrap_or_else(|| region_of(next));
         // An id is never used again, so everything is checked first.
         directory::refuse_busy_ports(&[self.options.place(next, region.clone())?])?;
-        let invited = member::send(&admin, InviteMember { body: InviteSpec { region } }).await?;
+        let invited = member::send(&admin, InviteMember { body: InviteSpec { region, zone: String::new() } }).await?;
         let place = self.options.place(invited.node.0, invited.region.clone())?;
         let file = JoinFile::new(
             &ClusterDirectory::open(self.directory.dir())?,

@@ -4,9 +4,10 @@ use std::collections::BTreeSet;
 
 use anyhow::ensure;
 
-use nethical_protocol::ids::{GroupId, NodeId};
+use nethical_protocol::ids::NodeId;
 use nethical_protocol::ring::RingNode;
 use nethical_protocol::topology::Topology;
+use nethical_protocol::topology::home::HomeSpec;
 
 use super::FleetSpec;
 
@@ -19,13 +20,18 @@ impl FleetSpec {
     /// Nodes and regions at bootstrap.
     pub fn initial_members(&self) -> Vec<RingNode> {
         let nodes = (1..).zip(&self.regions).take(self.regions.len() - self.spares);
-        nodes.map(|(node, region)| RingNode { node: NodeId(node), region: region.clone() }).collect()
+        nodes.map(|(node, region)| RingNode::in_region(NodeId(node), region)).collect()
     }
 
     /// Topology at bootstrap.
     pub fn bootstrapped(&self) -> Topology {
-        let groups = 0..GroupId::FIRST_PARTITION + self.partitions;
-        Topology::bootstrapped(&self.initial_members(), groups.map(GroupId), self.replicas)
+        let initial = Topology::initial(&self.initial_members(), self.replicas);
+        initial.with_homes(&[self.home()], Some(self.partitions), Default::default()).expect("it has no demands")
+    }
+
+    /// The one home of the fleet. It has no region, so its leaders are on all nodes.
+    pub fn home(&self) -> HomeSpec {
+        HomeSpec { name: "all".to_owned(), ..HomeSpec::default() }
     }
 
     pub(super) fn check(&self) -> anyhow::Result<()> {

@@ -45,7 +45,7 @@ impl Workload {
         let known = self.administer(rng, |service| async move { service.execute(ListMembers {}).await }).await?;
         let Some(region) = regions.get(known.members.len()).cloned() else { return Ok(()) };
         let invited = self.administer(rng, move |service| {
-            let spec = InviteSpec { region: region.clone() };
+            let spec = InviteSpec { region: region.clone(), zone: String::new() };
             async move { service.execute(InviteMember { body: spec }).await }
         });
         let invitation = invited.await?;

@@ -15,7 +15,7 @@ impl Fleet {
         let mut nodes = spec.initial_members();
         let joins = nodes.iter().all(|initial_member| initial_member.node != node);
         if joins {
-            nodes.push(RingNode { node, region: self.with(node, |machine| machine.region.clone()) });
+            nodes.push(self.with(node, |machine| RingNode::in_region(node, &machine.region)));
         }
         let (election_min_ms, election_max_ms) = spec.election_ms;
         Options {
@@ -26,13 +26,13 @@ impl Fleet {
             addresses: nodes.iter().map(|node| (node.node, addresses_of(node.node))).collect(),
             nodes,
             joins,
-            partitions: spec.partitions,
-            partitions_left_out: false,
+            partitions: Some(spec.partitions),
+            home: spec.home(),
+            replace_after_s: 0,
             replicas: spec.replicas,
             timing: Timing { heartbeat_ms: spec.heartbeat_ms, election_min_ms, election_max_ms },
             open_tenants: false,
             proxies: Vec::new(),
-            allowed_regions: None,
             // Plans shorten these.
             warm_after_s: 7 * 24 * 60 * 60,
             cold_after_s: 30 * 24 * 60 * 60,

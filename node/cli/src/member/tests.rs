@@ -7,7 +7,14 @@ use super::*;
 use crate::output::exit_code;
 
 fn view(node: u64, state: MemberState, present: bool) -> MemberView {
-    let member = Member { node: NodeId(node), region: "eu-west-1".into(), state, addresses: Addresses::default() };
+    let member = Member {
+        node: NodeId(node),
+        region: "eu-west-1".into(),
+        zone: String::new(),
+        is_silent: false,
+        state,
+        addresses: Addresses::default(),
+    };
     MemberView { member, present, replicas: 3, leaving: vec![GroupId(7)] }
 }
 

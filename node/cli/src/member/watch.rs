@@ -159,6 +159,8 @@ mod tests {
     fn seen(nodes: &[(u64, MemberState, Option<u64>)], step: Option<MoveStep>) -> ClusterView {
         let view = |(node, state, _): &(u64, MemberState, Option<u64>)| MemberView {
             member: Member {
+                zone: String::new(),
+                is_silent: false,
                 node: NodeId(*node),
                 region: "eu-west-1".into(),
                 state: *state,

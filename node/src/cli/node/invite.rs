@@ -73,7 +73,8 @@ pub async fn run(args: InviteArgs, format: Format) -> anyhow::Result<()> {
     refuse_taken(&found, &host, [args.http_port, args.quic_port, args.peer_port])?;
     let trial = args.out.clone().unwrap_or_else(|| format!("{}.join", std::process::id()).into());
     replace(&trial, b"").and_then(|()| Ok(std::fs::remove_file(&trial)?))?;
-    let invited = member::send(&admin, InviteMember { body: InviteSpec { region: args.region } }).await?;
+    let invited =
+        member::send(&admin, InviteMember { body: InviteSpec { region: args.region, zone: String::new() } }).await?;
 
     let ports = match (args.http_port, args.quic_port, args.peer_port) {
         (Some(http), Some(quic), Some(peer)) => Ports { http, quic, peer },
@@ -157,7 +158,14 @@ mod tests {
     fn members(hosts: &[&str]) -> MemberList {
         let view = |host: &&str| {
             let addresses = Addresses { peer: format!("{host}:9100"), ..Addresses::default() };
-            let member = Member { node: NodeId(1), region: "eu-west-1".into(), state: MemberState::Up, addresses };
+            let member = Member {
+                node: NodeId(1),
+                region: "eu-west-1".into(),
+                zone: String::new(),
+                is_silent: false,
+                state: MemberState::Up,
+                addresses,
+            };
             MemberView { member, present: true, replicas: 0, leaving: vec![] }
         };
         MemberList { cluster_id: String::new(), epoch: 0, members: hosts.iter().map(view).collect(), moves: vec![] }

@@ -1,0 +1,45 @@
+//! Probes every peer once a second: for its wall clock, its free space, and the round trip to it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::join_all;
+
+use nethical_env::Lane;
+use nethical_protocol::ids::NodeId;
+
+use crate::membership::Membership;
+use crate::membership::messages::KIND_PROBE;
+
+/// Interval between two probes of a peer.
+const PROBE_EVERY: Duration = Duration::from_secs(1);
+/// Time limit for a probe. Half of it bounds the error of a peer's clock as known here.
+const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// Probes all peers at once, and again soon if one did not answer. Runs until the node stops.
+pub async fn run(membership: Arc<Membership>) {
+    loop {
+        let all = probe_all(&membership).await;
+        membership.env.clock.sleep(if all { PROBE_EVERY } else { PROBE_EVERY / 10 }).await;
+    }
+}
+
+/// Probes all peers once. Returns false if one did not answer.
+pub(super) async fn probe_all(membership: &Membership) -> bool {
+    let peers = membership.topology.peers();
+    join_all(peers.iter().map(|peer| probe_clock(membership, *peer))).await.into_iter().all(|answered| answered)
+}
+
+/// Probes one peer. Returns false if it did not answer.
+async fn probe_clock(membership: &Membership, peer: NodeId) -> bool {
+    let (clock, sent) = (&membership.env.clock, membership.env.clock.now());
+    let call = membership.env.transport.call(peer, Lane::Pulse, KIND_PROBE, Bytes::new(), PROBE_TIMEOUT);
+    let answer = call.await.unwrap_or_default();
+    let Some(wall) = answer.first_chunk::<8>() else { return false };
+    membership.machine.note_space(peer, answer.get(8).is_some_and(|is_short| *is_short != 0));
+    membership.clock_monitor.probed(peer, u64::from_le_bytes(*wall), sent, clock.now());
+    membership.round_trips.record(peer, clock.now().saturating_sub(sent));
+    membership.env.directory.record_contact(peer, clock.now());
+    true
+}

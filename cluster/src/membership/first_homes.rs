@@ -1,0 +1,95 @@
+//! Plans the first topology of a cluster, on the leader of the meta group.
+//!
+//! Each initial member knows the settings of its own region's home only, and its own distances. The
+//! leader asks all of them before any partition exists, so no record is ever outside its residency.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+
+use nethical_protocol::ids::NodeId;
+use nethical_protocol::topology::home::HomeSpec;
+use nethical_protocol::topology::{RoundTrips, Topology};
+
+use crate::membership::Membership;
+use crate::membership::clock_probes::probe_all;
+use crate::membership::messages::{SettingsRequestV1, SettingsResponseV1};
+use crate::membership::round_trips::SAMPLES_MIN;
+use crate::runtime::bootstrap::Refusal;
+use crate::runtime::topology;
+
+/// Time limit for a member's answer, which includes its probes.
+const TIMEOUT: Duration = Duration::from_secs(3);
+
+impl SettingsRequestV1 {
+    pub(crate) async fn handle(self, membership: Arc<Membership>, _: NodeId) -> SettingsResponseV1 {
+        for _ in 0..SAMPLES_MIN {
+            probe_all(&membership).await;
+        }
+        let round_trips_ms = membership.round_trips.by_region(&membership.topology.now(), membership.options.node);
+        SettingsResponseV1 { home: membership.options.home.clone(), round_trips_ms }
+    }
+}
+
+/// Plans the topology of the bootstrap record. `None` while an initial member does not answer.
+///
+/// # Errors
+/// The members' settings contradict each other, or cannot be met.
+pub(super) async fn plan(membership: &Membership) -> Result<Option<Topology>, Refusal> {
+    let initial = topology::of_options(&membership.options);
+    let asked = initial.members.iter().map(|member| async {
+        Some((member.node, membership.rpc.call_any(member.node, &SettingsRequestV1 {}, TIMEOUT).await?))
+    });
+    let Some(answers) = join_all(asked).await.into_iter().collect() else { return Ok(None) };
+    let refused = |why| Refusal::Differs(format!("the cluster cannot be bootstrapped: {why}"));
+    combine(initial, answers, membership.options.partitions).map(Some).map_err(refused)
+}
+
+fn combine(
+    initial: Topology,
+    answers: BTreeMap<NodeId, SettingsResponseV1>,
+    partitions: Option<u32>,
+) -> Result<Topology, String> {
+    let (mut homes, mut round_trips) = (Vec::<(NodeId, HomeSpec)>::new(), RoundTrips::new());
+    for (node, SettingsResponseV1 { home, round_trips_ms }) in answers {
+        round_trips.entry(initial.region(node).to_owned()).or_insert(round_trips_ms);
+        match homes.iter().find(|(_, known)| known.name == home.name) {
+            Some((first, known)) if *known != home => {
+                return Err(format!("nodes {first} and {node} have different settings for home {}", home.name));
+            }
+            Some(_) => {}
+            None => homes.push((node, home)),
+        }
+    }
+    let homes: Vec<HomeSpec> = homes.into_iter().map(|(_, home)| home).collect();
+    initial.with_homes(&homes, partitions, round_trips)
+}
+
+#[cfg(test)]
+mod tests {
+    use nethical_protocol::ring::RingNode;
+
+    use super::*;
+
+    #[test]
+    fn the_nodes_of_a_region_must_agree_on_its_home() {
+        let nodes = [(1, "a"), (2, "b"), (3, "b")].map(|(node, region)| RingNode::in_region(NodeId(node), region));
+        let combined = |resident: &[u64]| {
+            let answer = |one: &RingNode| {
+                let residency = resident.contains(&one.node.0).then(|| one.region.clone()).into_iter().collect();
+                let home = HomeSpec { residency, ..HomeSpec::of_region(&one.region) };
+                (one.node, SettingsResponseV1 { home, round_trips_ms: BTreeMap::new() })
+            };
+            combine(Topology::initial(&nodes, 3), nodes.iter().map(answer).collect(), None)
+        };
+        assert_eq!(combined(&[3]), Err("nodes 2 and 3 have different settings for home b".to_owned()));
+        let topology = combined(&[2, 3]).expect("they agree");
+        let of_b = topology.groups.iter().filter(|placement| placement.home == "b");
+        assert_eq!(
+            of_b.flat_map(|placement| &placement.wanted).map(|node| topology.region(*node)).collect::<Vec<_>>(),
+            ["b"]
+        );
+    }
+}
