@@ -1,0 +1,179 @@
+//! Homes keep their leaders near, their voters diverse and their records within their residency.
+
+use super::*;
+use crate::topology::home::SurvivalGoal;
+
+const ZONES: [&str; 3] = ["eu/a", "eu/b", "eu/c"];
+
+/// Bootstraps nodes in these places. Each region gets a home, with `settings` applied.
+fn cluster(places: &[&str], settings: impl Fn(HomeSpec) -> HomeSpec) -> Result<Topology, String> {
+    let nodes: Vec<RingNode> = (1..).zip(places).map(|(node, place)| node_in(NodeId(node), place)).collect();
+    let regions: BTreeSet<&str> = nodes.iter().map(|node| node.region.as_str()).collect();
+    let homes: Vec<HomeSpec> = regions.iter().map(|region| settings(HomeSpec::of_region(region))).collect();
+    // The regions stand on a line, 30 ms apart.
+    let from = |at: u32| (0..).zip(&regions).map(|(to, name)| ((*name).to_owned(), 30 * at.abs_diff(to))).collect();
+    let round_trips = (0..).zip(&regions).map(|(at, name)| ((*name).to_owned(), from(at))).collect();
+    Topology::initial(&nodes, 3).with_homes(&homes, None, round_trips)
+}
+
+fn default_cluster(places: &[&str]) -> Topology {
+    cluster(places, |spec| spec).expect("defaults can be met")
+}
+
+fn resident(regions: &[&str]) -> impl Fn(HomeSpec) -> HomeSpec {
+    move |spec| match regions.contains(&spec.region.as_str()) {
+        true => HomeSpec { residency: regions.iter().map(ToString::to_string).collect(), ..spec },
+        false => spec,
+    }
+}
+
+/// Regions of the voters of each partition of a home, the leader's first.
+fn regions_of<'a>(topology: &'a Topology, home: &'a str) -> Vec<Vec<&'a str>> {
+    let of = |group| {
+        let mut regions: Vec<&str> = wanted(topology, group).into_iter().map(|node| topology.region(node)).collect();
+        regions[1..].sort_unstable();
+        regions
+    };
+    topology.partitions_of(home).map(of).collect()
+}
+
+#[test]
+fn a_home_leads_from_its_region_and_votes_in_the_nearest_ones() {
+    let mut topology = default_cluster(&["a", "b", "c", "d", "e", "f", "g", "h", "i", "j"]);
+    assert_eq!(regions_of(&topology, "a"), [["a", "b", "c"]]);
+    assert_eq!(regions_of(&topology, "e"), [["e", "d", "f"]]);
+    assert_eq!(wanted(&topology, GroupId::CONTROL).len(), 5);
+    assert_eq!(topology.survival(None).to_string(), "survives any one region");
+    settle(&mut topology);
+    make(&mut topology, &Change::Measured { node: NodeId(1), round_trips_ms: [("j".to_owned(), 5)].into() });
+    settle(&mut topology);
+    assert_eq!(regions_of(&topology, "a"), [["a", "b", "j"]]);
+}
+
+#[test]
+fn a_home_that_survives_a_zone_stays_in_its_region() {
+    let zonal = |spec: HomeSpec| HomeSpec { survive: (spec.region == "eu").then_some(SurvivalGoal::Zone), ..spec };
+    let topology = cluster(&["eu/a", "eu/b", "eu/c", "us/a", "us/b", "ap/a", "ap/b"], zonal).expect("three zones");
+    assert_eq!(regions_of(&topology, "eu"), [["eu"; 3]; 3]);
+    assert_eq!(topology.survival(Some("eu")).to_string(), "survives any one zone; does not survive eu");
+    assert_eq!(topology.survival(Some("us")).to_string(), "survives any one region");
+    let refused = topology.check_leave(NodeId(1)).expect_err("two zones would be left");
+    assert!(refused.contains("home eu cannot survive the loss of a zone"), "{refused}");
+    let refused = cluster(&["eu/a", "eu/b", "eu/b"], zonal).expect_err("two zones");
+    assert!(refused.ends_with("takes nodes in 3 zones of eu, and it may use 2"), "{refused}");
+}
+
+#[test]
+fn the_survival_line_names_the_smallest_failure_that_stops_agents() {
+    for (places, line) in [
+        (&["eu/a", "eu/b", "eu/c", "eu/a", "eu/b", "eu/c"][..], "survives any one zone; does not survive eu"),
+        (&["eu/a", "eu/a", "eu/b"], "survives any one node; does not survive zone a of eu"),
+        (&["eu", "eu", "us"], "survives any one node; does not survive eu"),
+        (&["eu", "us"], "does not survive node 1"),
+        // The other two regions have no majority of the clocks.
+        (&["eu", "eu", "eu", "us", "ap"], "survives any one node; does not survive eu"),
+    ] {
+        assert_eq!(default_cluster(places).survival(None).to_string(), line, "{places:?}");
+    }
+}
+
+#[test]
+fn the_control_group_has_five_voters_from_five_nodes_on_unless_three_survive_more() {
+    let mut topology = default_cluster(&ZONES);
+    let mut voters = Vec::new();
+    for place in ["eu/a", "eu/b"] {
+        join(&mut topology, place);
+        settle(&mut topology);
+        voters.push(wanted(&topology, GroupId::CONTROL).len());
+    }
+    make(&mut topology, &Change::Became { node: NodeId(1), state: MemberState::Leaving });
+    settle(&mut topology);
+    voters.push(wanted(&topology, GroupId::CONTROL).len());
+    assert_eq!(voters, [3, 5, 3]);
+    assert_eq!(wanted(&default_cluster(&["a", "a", "a", "b", "c"]), GroupId::CONTROL).len(), 3);
+}
+
+#[test]
+fn a_cluster_grows_to_twenty_nodes_that_each_lead_a_share_of_the_slots() {
+    for is_at_once in [false, true] {
+        let mut topology = default_cluster(&ZONES);
+        let parents = topology.homes[0].first_partitions.clone();
+        for turn in 3..20 {
+            join(&mut topology, ZONES[turn % 3]);
+            if !is_at_once || turn == 19 {
+                settle(&mut topology);
+            }
+        }
+        assert!(topology.active().all(|member| leads(&topology, member.node) == 1), "{topology:?}");
+        let counts = topology.slot_counts(&topology.homes[0]);
+        assert!(counts.values().all(|count| (150..=450).contains(count)), "{counts:?}");
+        assert_eq!(topology.homes[0].first_partitions, parents);
+        assert_eq!(topology.survival(None).to_string(), "survives any one zone; does not survive eu");
+    }
+}
+
+#[test]
+fn a_silent_node_is_replaced_only_where_there_is_capacity() {
+    let silent = |is_silent| Change::Silent { node: NodeId(1), is_silent };
+    let mut topology = default_cluster(&ZONES);
+    make(&mut topology, &silent(true));
+    assert_eq!(settle(&mut topology).0, 0);
+    assert_eq!(topology.survival(None).to_string(), "does not survive node 2, node 3");
+    join(&mut topology, "eu/a");
+    settle(&mut topology);
+    assert_eq!(topology.load(NodeId(1)), 0);
+    make(&mut topology, &silent(false));
+    settle(&mut topology);
+    assert_eq!(leads(&topology, NodeId(1)), 1);
+}
+
+#[test]
+fn no_replica_leaves_its_residency_until_an_order_widens_it() {
+    let mut topology = cluster(&["de", "ie", "ie", "us", "ap"], resident(&["de", "ie"])).expect("valid");
+    assert_eq!(regions_of(&topology, "de"), [["de", "ie", "ie"]]);
+    let group = topology.partitions_of("de").next().expect("a partition");
+    let refused = topology.moved(group, None, NodeId(4), &all(&topology)).expect_err("it is abroad");
+    assert!(refused.contains("leave the residency of home de"), "{refused}");
+    assert!(topology.check(&Change::Placed { group, wanted: [1, 2, 4].map(NodeId).into() }).is_err());
+    assert!(topology.check_leave(NodeId(2)).expect_err("no spare").ends_with("add a node in de or ie first"));
+    make(&mut topology, &Change::Silent { node: NodeId(2), is_silent: true });
+    settle(&mut topology);
+    assert_eq!(regions_of(&topology, "de"), [["de", "ie", "ie"]]);
+    make(&mut topology, &Change::Silent { node: NodeId(2), is_silent: false });
+
+    let changed = |regions: &[&str]| Change::HomeChanged(resident(regions)(HomeSpec::of_region("de")));
+    assert!(topology.check(&changed(&["de"])).expect_err("narrower").contains("can only be widened"));
+    make(&mut topology, &changed(&["de", "ie", "us"]));
+    settle(&mut topology);
+    assert_eq!(regions_of(&topology, "de"), [["de", "ie", "us"]]);
+}
+
+#[test]
+fn a_home_that_cannot_be_placed_is_refused_in_words() {
+    let topology = default_cluster(&["a", "b", "c"]);
+    let home = |region: &str| HomeSpec { name: "new".to_owned(), ..HomeSpec::of_region(region) };
+    let in_two = HomeSpec { survive: Some(SurvivalGoal::Region), ..resident(&["a", "b"])(home("a")) };
+    for (spec, words) in [
+        (home("x"), "region x has no nodes; the cluster has nodes in a, b, c"),
+        (HomeSpec { residency: vec!["b".to_owned()], ..home("a") }, "its residency allows only b"),
+        (in_two, "takes nodes in 3 regions, and it may use 2"),
+        (HomeSpec { name: "b".to_owned(), ..home("a") }, "home b exists with other settings"),
+        (HomeSpec { name: "a b".to_owned(), ..home("a") }, "is not the name of a home"),
+    ] {
+        let refused = topology.check(&Change::HomeCreated(spec)).expect_err(words);
+        assert!(refused.contains(words), "{refused}");
+    }
+}
+
+#[test]
+fn a_new_partition_that_loses_a_node_begins_again_under_another_id() {
+    let mut topology = default_cluster(&["a", "b", "c", "d"]);
+    make(&mut topology, &Change::HomeCreated(HomeSpec { name: "new".to_owned(), ..HomeSpec::of_region("a") }));
+    let (first, added) = (topology.next_group, topology.next(&all(&topology), NONE).expect("it has no partition"));
+    make(&mut topology, &added);
+    make(&mut topology, &Change::Silent { node: NodeId(2), is_silent: true });
+    settle(&mut topology);
+    assert_eq!(topology.placement(first), None);
+    assert_eq!(regions_of(&topology, "new"), [["a", "c", "d"]]);
+    assert_eq!(topology.home("new").and_then(|home| home.partition_of(Slot(7))), Some(GroupId(first.0 + 1)));
+}
