@@ -22,7 +22,7 @@ use nethical_protocol::api::{GetCaller, WhoAmI};
 use nethical_protocol::control::caller::Role;
 
 use crate::connect::sender::{Decider, TargetArgs};
-use crate::load::actions::{Generator, stamp};
+use crate::load::actions::{AGENT_PREFIX, Generator, stamp};
 use crate::output::{self, Format};
 
 pub mod actions;
@@ -61,6 +61,9 @@ pub struct LoadArgs {
     /// Number of agents.
     #[arg(long, default_value_t = 100, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=10_000_000))]
     agents: u64,
+    /// Beginning of the agents' names. A number follows it.
+    #[arg(long, default_value = AGENT_PREFIX, value_name = "TEXT")]
+    agent_prefix: String,
     /// Actions a second over all agents; 0 sends as fast as possible.
     #[arg(long, default_value_t = 50.0, value_name = "R", value_parser = rate)]
     rps: f64,
@@ -72,6 +75,10 @@ pub struct LoadArgs {
     warmup: u64,
     #[command(flatten)]
     target: TargetArgs,
+    /// Ask the first endpoint that answers, instead of all in turns. Every 2 seconds, new
+    /// connections begin with the first one again.
+    #[arg(long)]
+    in_order: bool,
     /// Maximum number of requests in flight. Further requests wait, and the wait counts as latency
     /// [default: 1024, or 256 with --rps 0].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=65_536))]
@@ -313,9 +320,12 @@ pub async fn run(args: LoadArgs, format: Format) -> anyhow::Result<()> {
     let tenant = prepare_tenant(&args).await?;
     let in_flight = args.in_flight.unwrap_or(if args.rps > 0.0 { IN_FLIGHT_OPEN } else { IN_FLIGHT_CLOSED });
     allow_connections()?;
-    let decider = args.target.connect_for(in_flight as usize).await?;
+    let decider = match args.in_order {
+        true => args.target.connect_in_order().await?,
+        false => args.target.connect_for(in_flight as usize).await?,
+    };
     let plan = Plan {
-        generator: Generator::new(args.seed, args.agents),
+        generator: Generator::new(args.seed, args.agents).with_agent_prefix(args.agent_prefix),
         tenant,
         rps: args.rps,
         batch: args.target.batch,

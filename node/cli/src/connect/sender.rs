@@ -8,13 +8,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use clap::{Args, ValueEnum};
 use futures::future::BoxFuture;
 use itertools::Itertools;
+use parking_lot::Mutex;
 
-use nethical_client::Client;
+use nethical_client::{Builder, Client};
 use nethical_protocol::action::Action;
 use nethical_protocol::api::{GetStatus, ListTenants, PutTenant};
 use nethical_protocol::control::TenantSpec;
@@ -35,6 +37,9 @@ const SERVER_NAME: &str = "localhost";
 /// Number of requests in flight for each QUIC connection. A node accepts 64 frames at a time on
 /// each of its four streams, and agents are not spread evenly over the streams.
 const QUIC_IN_FLIGHT: usize = 128;
+
+/// Interval at which [`InOrder`] returns to the first endpoint.
+const RETURN_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Decides actions.
 pub trait Decider: Send + Sync + 'static {
@@ -148,14 +153,33 @@ impl TargetArgs {
         Ok(Arc::new(RoundRobin { clients, next: AtomicUsize::new(0) }))
     }
 
+    /// Like [`Self::connect`], but sends all requests to the first endpoint that answers.
+    pub async fn connect_in_order(&self) -> anyhow::Result<Arc<dyn Decider>> {
+        let (builder, endpoints) = self.builder().await?;
+        let builder = builder.endpoints(endpoints);
+        let current = Mutex::new((Instant::now(), Arc::new(build(builder.clone())?)));
+        Ok(Arc::new(InOrder { builder, current }))
+    }
+
     /// Returns one client for each endpoint, at least one. Each prefers its endpoint and falls back
     /// to the others.
     pub async fn clients(&self) -> anyhow::Result<Vec<Client>> {
+        let (builder, endpoints) = self.builder().await?;
+        let turns = (0..endpoints.len()).map(|first| {
+            let mut turned = endpoints.clone();
+            turned.rotate_left(first);
+            build(builder.clone().endpoints(turned))
+        });
+        turns.collect()
+    }
+
+    /// Returns the settings of a client, and the endpoints for its protocol.
+    async fn builder(&self) -> anyhow::Result<(Builder, Vec<String>)> {
         let token = match (&self.token, self.admin()?) {
             (None, Some(admin)) => Box::pin(session::token_for(&admin.origin())).await,
             (given, _) => given.clone(),
         };
-        let mut builder = token.into_iter().fold(Client::builder(), nethical_client::Builder::key);
+        let mut builder = token.into_iter().fold(Client::builder(), Builder::key);
         let is_quic = self.protocol() == Protocol::Quic;
         if is_quic || self.endpoint.iter().any(|endpoint| endpoint.starts_with("https://")) {
             builder = builder.authority(SERVER_NAME, certificates::load_certificates(&read_ca(&self.ca)?)?);
@@ -165,13 +189,7 @@ impl TargetArgs {
             builder = builder.protocol(nethical_client::Protocol::Quic);
             endpoints = self.quic_servers().await?;
         }
-        let turns = (0..endpoints.len()).map(|first| {
-            let mut turned = endpoints.clone();
-            turned.rotate_left(first);
-            let built = builder.clone().endpoints(turned).build();
-            built.map_err(|error| stop(Exit::Usage, format!("{error}; write http://host:port or quic://host:port")))
-        });
-        turns.collect()
+        Ok((builder, endpoints))
     }
 
     /// Returns the QUIC listeners of the endpoints: `quic://` ones as given, for `http://` ones the
@@ -191,6 +209,10 @@ impl TargetArgs {
         }
         Ok(servers)
     }
+}
+
+fn build(builder: Builder) -> anyhow::Result<Client> {
+    builder.build().map_err(|error| stop(Exit::Usage, format!("{error}; write http://host:port or quic://host:port")))
 }
 
 fn has_code(error: &anyhow::Error, code: Code) -> bool {
@@ -226,6 +248,27 @@ impl Decider for RoundRobin {
     fn decide(&self, actions: Vec<Action>) -> BoxFuture<'_, Vec<ItemAnswer>> {
         let turn = self.next.fetch_add(1, Ordering::Relaxed) % self.clients.len();
         Box::pin(self.clients[turn].decide(actions))
+    }
+}
+
+/// Asks the first endpoint that answers. A client of the SDK stays with the endpoint that answered
+/// last, also after the first one has come back, so it is replaced at intervals.
+struct InOrder {
+    builder: Builder,
+    /// The client in use, and the time when it was made.
+    current: Mutex<(Instant, Arc<Client>)>,
+}
+
+impl Decider for InOrder {
+    fn decide(&self, actions: Vec<Action>) -> BoxFuture<'_, Vec<ItemAnswer>> {
+        let mut current = self.current.lock();
+        if current.0.elapsed() >= RETURN_INTERVAL
+            && let Ok(client) = self.builder.clone().build()
+        {
+            *current = (Instant::now(), Arc::new(client));
+        }
+        let client = current.1.clone();
+        Box::pin(async move { Client::decide(&client, actions).await })
     }
 }
 

@@ -13,6 +13,8 @@ use nethical_protocol::action::{Action, ActionKind, Cost};
 
 /// Number of different templates.
 pub const TEMPLATES: u64 = (TOOLS.len() * OPENINGS.len()) as u64;
+/// Default beginning of the agents' names.
+pub const AGENT_PREFIX: &str = "load-agent-";
 /// Minimum length of an action's free text, in bytes.
 const TEXT_BYTES: usize = 260;
 
@@ -210,22 +212,28 @@ const WORDS: [&str; 96] = [
     "upgrade offer",
 ];
 
-/// Generates actions. Cheap to copy; its only state is its seed and the number of agents.
-#[derive(Debug, Clone, Copy)]
+/// Generates actions. Its only state is its seed and the names of its agents.
+#[derive(Debug, Clone)]
 pub struct Generator {
     seed: u64,
     agents: u64,
+    agent_prefix: String,
 }
 
 impl Generator {
     /// Creates a generator for `agents` agents (at least one).
     pub fn new(seed: u64, agents: u64) -> Self {
-        Self { seed, agents: agents.max(1) }
+        Self { seed, agents: agents.max(1), agent_prefix: AGENT_PREFIX.to_owned() }
+    }
+
+    /// Lets the agents' names begin with `agent_prefix`. Their numbers follow it.
+    pub fn with_agent_prefix(self, agent_prefix: String) -> Self {
+        Self { agent_prefix, ..self }
     }
 
     /// Returns the agent of the `sequence`-th action.
     pub fn agent(&self, sequence: u64) -> String {
-        format!("load-agent-{:05}", sequence % self.agents)
+        format!("{}{:05}", self.agent_prefix, sequence % self.agents)
     }
 
     /// Returns the `sequence`-th action of a tenant, without a request id: the sender adds it.
@@ -350,6 +358,12 @@ mod tests {
             total += action.text_bytes();
         }
         assert!((400..800).contains(&(total / 1_000)), "{} bytes on average", total / 1_000);
+    }
+
+    #[test]
+    fn agents_are_named_by_prefix_and_number() {
+        assert_eq!(Generator::new(1, 10).agent(12), "load-agent-00002");
+        assert_eq!(Generator::new(1, 10).with_agent_prefix("eu-".to_owned()).action("t", 12).agent, "eu-00002");
     }
 
     #[test]
