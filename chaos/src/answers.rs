@@ -89,14 +89,15 @@ impl Samples {
     }
 }
 
-/// Reads all rows, and sorts them by the steps. The steps must be in the order of time.
+/// Reads the rows of some clients, and sorts them by the steps. The steps must be in the order of
+/// time.
 ///
 /// A request belongs to the last step that overlapped it, because it may have waited for that step.
-pub fn read(rows: impl Read, steps: &[Done]) -> anyhow::Result<Answers> {
+pub fn read(files: Vec<impl Read>, steps: &[Done]) -> anyhow::Result<Answers> {
     let [mut all, mut calm, mut moving]: [Samples; 3] = Default::default();
     let mut during: Vec<Samples> = steps.iter().map(|_| Samples::default()).collect();
     let mut points = Vec::new();
-    for row in csv::Reader::from_reader(rows).deserialize() {
+    for row in files.into_iter().flat_map(|file| csv::Reader::from_reader(file).into_deserialize::<Row>()) {
         let Row { timestamp, latency_ms, status } = row.context("reading the answers")?;
         let answered: jiff::Timestamp = timestamp.parse().context("reading the time of an answer")?;
         let (answered_ms, is_failed) = (answered.as_millisecond(), status != "success");
@@ -150,13 +151,11 @@ mod tests {
 
     #[test]
     fn a_request_belongs_to_the_step_that_it_may_have_waited_for() {
-        let answers = rows(&[
-            ("05.0", "4.000", "success"),
-            ("12.5", "2000.000", "success"),
-            ("16.0", "3000.000", "error"),
-            ("19.9", "5.000", "success"),
-        ]);
-        let answers = read(answers.as_bytes(), &[step(12, 14), step(30, 31)]).expect("good rows");
+        let answers =
+            rows(&[("05.0", "4.000", "success"), ("12.5", "2000.000", "success"), ("16.0", "3000.000", "error")]);
+        let other = rows(&[("19.9", "5.000", "success")]);
+        let answers =
+            read(vec![answers.as_bytes(), other.as_bytes()], &[step(12, 14), step(30, 31)]).expect("good rows");
         assert_eq!((answers.all.requests, answers.calm.requests), (4, 2));
         assert_eq!((answers.steps[0].requests, answers.steps[0].failed, answers.steps[1].requests), (2, 1, 0));
         assert_eq!((answers.all.p50_ms, answers.all.worst_ms, answers.calm.worst_ms), (5.0, 3_000.0, 5.0));
@@ -166,7 +165,7 @@ mod tests {
 
     #[test]
     fn no_answers_are_no_error() {
-        let answers = read(rows(&[]).as_bytes(), &[]).expect("a header is enough");
+        let answers = read(vec![rows(&[]).as_bytes()], &[]).expect("a header is enough");
         assert_eq!(answers.all, Period::default());
         assert!(answers.curve.is_empty());
     }

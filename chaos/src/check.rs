@@ -2,9 +2,13 @@
 //! agrees with the client's journal, and that a limit has counted every allowed action once.
 #![allow(clippy::disallowed_methods, reason = "waits for real processes")]
 
+use std::collections::BTreeSet;
+use std::fs::File;
+use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use anyhow::Context;
 use serde::Serialize;
 use serde_json::Value;
 
@@ -12,7 +16,7 @@ use crate::binary::Answer;
 use crate::fleet::{COMMAND_WAIT, Fleet};
 use crate::load::TENANT;
 use crate::process::Process;
-use crate::steps::is_settled;
+use crate::steps::{is_settled, leader};
 
 /// Time in which the cluster must recover after the last step.
 pub const RECOVERY_WAIT: Duration = Duration::from_secs(30);
@@ -103,7 +107,6 @@ pub async fn journal(fleet: &mut Fleet, journal: &Path) -> Checked {
 /// Gives the load's tenant a limit that all partitions share, and that no run reaches.
 pub async fn set_quota(fleet: &mut Fleet) -> anyhow::Result<()> {
     let asked = fleet.other_than(None)?;
-    fleet.run_command(asked, &["tenant", "put", TENANT], COMMAND_WAIT).await?.into_json()?;
     let limit = ["limit", "set", TENANT, "all", "--lifetime", "1000000000000", "--key", "tenant"];
     fleet.run_command(asked, &limit, COMMAND_WAIT).await?.into_json().map(drop)
 }
@@ -115,10 +118,43 @@ pub async fn quota(fleet: &mut Fleet, journal: &Checked) -> Checked {
     Checked::of(usage.await).counting(&journal.report["allowed"])
 }
 
+/// Returns the nodes that lead no partition of which the journal has a decision.
+pub async fn idle_nodes(fleet: &mut Fleet, journal: &Path) -> anyhow::Result<Vec<u64>> {
+    let deciding = deciding_partitions(BufReader::new(File::open(journal).context("opening the journal")?))?;
+    let asked = fleet.other_than(None)?;
+    let status = fleet.run_command(asked, &["status"], COMMAND_WAIT).await?.value;
+    let leaders: BTreeSet<u64> = deciding.into_iter().filter_map(|partition| leader(&status, partition)).collect();
+    Ok(fleet.ids().into_iter().filter(|id| !leaders.contains(id)).collect())
+}
+
+/// Returns the partitions of the decisions in a journal. A decision's id begins with its partition.
+fn deciding_partitions(journal: impl BufRead) -> anyhow::Result<BTreeSet<u64>> {
+    let mut partitions = BTreeSet::new();
+    for line in journal.lines() {
+        let record: Value = serde_json::from_str(&line?).context("reading the journal")?;
+        if let Some((partition, _)) = record["decision_id"].as_str().and_then(|id| id.split_once('.')) {
+            partitions.insert(partition.parse().context("reading the id of a decision")?);
+        }
+    }
+    Ok(partitions)
+}
+
 /// Verifies the audit trail in the files of every node. The nodes should be stopped, so that all
 /// copies are complete.
 pub async fn trail(fleet: &Fleet) -> Checked {
     let home = fleet.home();
     let verify = ["audit", "verify", "--data", &home.to_string_lossy()];
     Checked::of(fleet.binary().run_command("", &verify, READ_WAIT).await)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_answer_shows_that_a_partition_has_decided() {
+        let journal = r#"{"event":"sent","request_id":"3.1.0"}
+            {"event":"answered","request_id":"a","decision_id":"17.1.4"}"#;
+        assert_eq!(deciding_partitions(journal.as_bytes()).expect("a good journal"), BTreeSet::from([17]));
+    }
 }

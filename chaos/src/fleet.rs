@@ -19,7 +19,7 @@ use serde_json::Value;
 use crate::binary::{Answer, Binary};
 use crate::link::Link;
 use crate::names::Names;
-use crate::plan::Plan;
+use crate::plan::{Location, Plan};
 use crate::ports::Ports;
 use crate::process::Process;
 use crate::relay::Relay;
@@ -28,8 +28,6 @@ mod addresses;
 
 use addresses::{NodeAddresses, with_addresses};
 
-/// Regions of the nodes, in turns.
-const REGIONS: [&str; 3] = ["us-east-1", "eu-west-1", "ap-south-1"];
 /// Time limit for a command that only asks.
 pub const COMMAND_WAIT: Duration = Duration::from_secs(15);
 /// Time limit for a started node to become ready.
@@ -42,6 +40,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The cluster. Dropping it kills its processes.
 pub struct Fleet {
     binary: Binary,
+    plan: Plan,
     directory: PathBuf,
     ports: Ports,
     members: BTreeMap<u64, Member>,
@@ -55,7 +54,7 @@ pub struct Fleet {
 pub struct Member {
     /// `host:port` of the HTTP listener.
     http: String,
-    region: String,
+    location: Location,
     config: PathBuf,
     /// Addresses at which it listens for HTTP, QUIC and other nodes, before all addresses change.
     listen: [String; 3],
@@ -67,29 +66,30 @@ pub struct Member {
 
 impl Fleet {
     /// Returns a cluster without nodes. The directory must exist.
-    pub fn new(binary: Binary, directory: &Path) -> Self {
+    pub fn new(binary: Binary, plan: Plan, directory: &Path) -> Self {
         let (ports, members) = (Ports::begin(), BTreeMap::new());
-        Self { binary, directory: directory.to_owned(), ports, members, names: None, moves: 0 }
+        Self { binary, plan, directory: directory.to_owned(), ports, members, names: None, moves: 0 }
     }
 
     /// Bootstraps the cluster, starts its nodes and waits until all are ready.
-    pub async fn bootstrap(&mut self, plan: &Plan) -> anyhow::Result<()> {
+    pub async fn bootstrap(&mut self) -> anyhow::Result<()> {
         let home = self.home();
-        let (nodes, partitions, regions) = (plan.nodes.to_string(), plan.partitions.to_string(), REGIONS.join(","));
-        let shape = ["--nodes", &nodes, "--partitions", &partitions, "--region", &regions, "--host", "127.0.0.1"];
-        let init = [&["init", path(&home)?, "--name", "chaos"], &shape[..]].concat();
-        self.binary.run_command("", &init, COMMAND_WAIT).await?.into_json().context("bootstrapping the cluster")?;
+        self.init().await.context("bootstrapping the cluster")?;
         self.binary.authorise(&read(&home.join("admin-token"))?);
-        if plan.needs_names() {
+        if self.plan.needs_names() {
             let names = Names::create(self.directory.join("hosts"), &self.address())?;
             self.binary.use_names(names.clone());
             self.names = Some(names);
         }
+        let mut listens = Vec::new();
+        for _ in 0..self.plan.nodes {
+            listens.push([self.ports.free()?, self.ports.free()?, self.ports.free()?]);
+        }
         let mut places = BTreeMap::new();
-        for id in 1..=plan.nodes {
-            let listen = [self.ports.free()?, self.ports.free()?, self.ports.free()?];
-            let relay = match plan.needs_relays() {
-                true => Some(Relay::start("127.0.0.1:0".parse()?, listen[2].parse()?, Link::default()).await?),
+        for (index, listen) in listens.iter().cloned().enumerate() {
+            let id = index as u64 + 1;
+            let relay = match self.plan.needs_relays() {
+                true => Some(self.relay(index, &listens).await?),
                 false => None,
             };
             let mut known_as = match &self.names {
@@ -99,20 +99,59 @@ impl Fleet {
             relay.iter().for_each(|relay| known_as[2] = relay.address().to_string());
             places.insert(id, NodeAddresses { listen: listen.clone(), known_as: known_as.clone() });
             let config = home.join(format!("node-{id}/config.toml"));
-            let (region, [http, ..]) = (region_of(id), known_as);
-            self.members.insert(id, Member { http, region, config, listen, process: None, relay });
+            let (location, [http, ..]) = (self.plan.location(index), known_as);
+            self.members.insert(id, Member { http, location, config, listen, process: None, relay });
         }
         for (id, member) in &self.members {
             let config = with_addresses(&read(&member.config)?, *id, &places)?;
             std::fs::write(&member.config, config).context("writing a node's configuration")?;
         }
-        for id in 1..=plan.nodes {
+        for id in self.ids() {
             self.start(id)?;
         }
-        for id in 1..=plan.nodes {
+        for id in self.ids() {
             self.wait_ready(id).await?;
         }
         Ok(())
+    }
+
+    /// Makes the files of the initial nodes.
+    async fn init(&self) -> anyhow::Result<()> {
+        let (plan, home) = (&self.plan, self.home());
+        let locations = (0..plan.nodes as usize).map(|index| plan.location(index));
+        let (regions, zones): (Vec<_>, Vec<_>) = locations.map(|Location { region, zone }| (region, zone)).unzip();
+        let (regions, zones) = (regions.join(","), zones.join(","));
+        let (nodes, partitions) = (plan.nodes.to_string(), plan.partitions.to_string());
+        let mut init = vec!["init", path(&home)?, "--name", "chaos", "--host", "127.0.0.1"];
+        init.extend(["--nodes", &nodes, "--partitions", &partitions, "--region", &regions, "--zone", &zones]);
+        init.extend(plan.survive.iter().flat_map(|survive| ["--survive", survive.as_str()]));
+        self.binary.run_command("", &init, COMMAND_WAIT).await?.into_json().map(drop)
+    }
+
+    /// Starts the relay in front of the initial node at `index`. A node calls others from the
+    /// address on which it listens for them, and so the relay knows how far away each caller is.
+    async fn relay(&self, index: usize, listens: &[[String; 3]]) -> anyhow::Result<Relay> {
+        let (own, mut link) = (self.plan.location(index), Link::default());
+        for (other, [.., peer]) in listens.iter().enumerate() {
+            let other = self.plan.location(other);
+            if let Some(round_trip) = self.plan.regions.round_trip(&other.region, &own.region) {
+                link.round_trips.insert(peer.parse()?, if other == own { Duration::ZERO } else { round_trip });
+            }
+        }
+        Ok(Relay::start("127.0.0.1:0".parse()?, listens[index][2].parse()?, link).await?)
+    }
+
+    /// Returns the nodes whose relays have seen no call from a node with a round trip, although the
+    /// plan has a table of them.
+    pub fn without_distance(&self) -> Vec<u64> {
+        let has_seen = |relay: &Relay| relay.counts().borrow().iter().any(|count| count.distant > 0);
+        let without = self.members.iter().filter(|(_, member)| !member.relay.as_ref().is_some_and(has_seen));
+        if self.plan.regions.have_round_trips() { without.map(|(id, _)| *id).collect() } else { Vec::new() }
+    }
+
+    /// Returns the plan of the cluster.
+    pub fn plan(&self) -> &Plan {
+        &self.plan
     }
 
     /// Returns the directory with the data of all nodes.
@@ -130,9 +169,15 @@ impl Fleet {
         self.members.keys().copied().collect()
     }
 
-    /// Returns the HTTP listeners of all nodes, separated by commas.
-    pub fn servers(&self) -> String {
-        self.members.values().map(|member| format!("http://{}", member.http)).collect::<Vec<_>>().join(",")
+    /// Returns the HTTP listeners of all nodes, separated by commas: those in the region first, and
+    /// then the nearest.
+    pub fn servers(&self, region: &str) -> String {
+        let mut members: Vec<&Member> = self.members.values().collect();
+        members.sort_by_key(|member| {
+            let other = &member.location.region;
+            (other != region, self.plan.regions.round_trip(region, other))
+        });
+        members.iter().map(|member| format!("http://{}", member.http)).collect::<Vec<_>>().join(",")
     }
 
     /// Returns a node.
@@ -169,10 +214,10 @@ impl Fleet {
         self.names.as_ref().context("the nodes have no names")?.resolve_to(&self.address())
     }
 
-    /// Returns the nodes in the region of a node.
-    pub fn neighbours(&mut self, id: u64) -> anyhow::Result<Vec<u64>> {
-        let region = self.member(id)?.region.clone();
-        Ok(self.members.iter().filter(|(_, member)| member.region == region).map(|(id, _)| *id).collect())
+    /// Returns the nodes that have the same region or zone as a node, whichever `domain` selects.
+    pub fn neighbours(&mut self, id: u64, domain: fn(&Location) -> &String) -> anyhow::Result<Vec<u64>> {
+        let own = domain(&self.member(id)?.location).clone();
+        Ok(self.members.iter().filter(|(_, member)| *domain(&member.location) == own).map(|(id, _)| *id).collect())
     }
 
     fn log(&self, id: u64) -> PathBuf {
@@ -223,20 +268,21 @@ impl Fleet {
         Ok(begun.elapsed().as_secs_f64())
     }
 
-    /// Invites a new node, in the region of `beside` or the next in turn, and starts it. Returns
+    /// Invites a new node, in the zone of `beside` or the next in turn, and starts it. Returns
     /// its id.
     pub async fn join(&mut self, beside: Option<u64>) -> anyhow::Result<u64> {
         let ports = [self.ports.free()?, self.ports.free()?, self.ports.free()?];
         let [http, quic, peer] = ports.each_ref().map(|address| address.rsplit(':').next().unwrap_or_default());
         let file = self.directory.join(format!("invitation-{http}"));
-        let region = match beside {
-            Some(id) => self.member(id)?.region.clone(),
-            None => region_of(self.members.len() as u64 + 1),
+        let location = match beside {
+            Some(id) => self.member(id)?.location.clone(),
+            None => self.plan.location(self.members.len()),
         };
         let (home, asked) = (self.home(), self.other_than(None)?);
-        let place = ["--region", &region, "--host", "127.0.0.1", "--http-port", http, "--quic-port", quic];
-        let files = ["--peer-port", peer, "--cluster", path(&home)?, "--out", path(&file)?];
-        let invite = [&["node", "invite"], &place[..], &files[..]].concat();
+        let place = ["--region", &location.region, "--zone", &location.zone, "--host", "127.0.0.1"];
+        let listen = ["--http-port", http, "--quic-port", quic, "--peer-port", peer];
+        let files = ["--cluster", path(&home)?, "--out", path(&file)?];
+        let invite = [&["node", "invite"], &place[..], &listen[..], &files[..]].concat();
         let invited = self.run_command(asked, &invite, COMMAND_WAIT).await?.into_json()?;
         let id = invited["id"].as_u64().context("an invitation has an id")?;
         let dir = home.join(format!("node-{id}"));
@@ -244,7 +290,7 @@ impl Fleet {
         command.arg("join").arg(&file).arg("--data").arg(&dir);
         let process = Some(Process::start(command, &self.log(id))?);
         let (http, config) = (ports[0].clone(), dir.join("config.toml"));
-        self.members.insert(id, Member { http, region, config, listen: ports, process, relay: None });
+        self.members.insert(id, Member { http, location, config, listen: ports, process, relay: None });
         Ok(id)
     }
 
@@ -261,11 +307,6 @@ impl Fleet {
             }
         }
     }
-}
-
-/// Returns the region of the node that comes at this place.
-fn region_of(place: u64) -> String {
-    REGIONS[(place as usize - 1) % REGIONS.len()].to_owned()
 }
 
 /// Returns an address with another host and the same port.

@@ -8,6 +8,8 @@ pub mod answers;
 pub mod binary;
 pub mod check;
 pub mod fleet;
+pub mod goals;
+pub mod homes;
 pub mod link;
 pub mod load;
 pub mod names;

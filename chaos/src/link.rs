@@ -3,6 +3,8 @@
 //! The delivery depends only on (seed, direction, session, position). Two relays with the same seed
 //! therefore lose the same datagrams, regardless of timing. Delays and cuts are given as durations.
 
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::str::FromStr;
 use std::time::Duration;
 
@@ -71,6 +73,8 @@ pub struct Link {
     pub seed: u64,
     /// Minimum delay in each direction.
     pub latency: Duration,
+    /// Round trips between some senders and the target. Half of it is added in each direction.
+    pub round_trips: BTreeMap<SocketAddr, Duration>,
     /// Maximum additional delay, drawn for each datagram. Datagrams can overtake each other within
     /// it.
     pub jitter: Duration,

@@ -1,7 +1,8 @@
-//! Runs `nethical load` beside the faults. It writes the client's journal, and a row for each
-//! answer.
+//! Runs a `nethical load` for each region beside the faults. Each writes a journal, and a row for
+//! each answer.
 #![allow(clippy::disallowed_methods, reason = "the outermost layer of a tool that starts processes")]
 
+use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
@@ -11,18 +12,17 @@ use serde::{Deserialize, Serialize};
 use tokio::process::Child;
 
 use crate::fleet::Fleet;
-use crate::plan::Rate;
 
 /// Tenant of all actions.
 pub const TENANT: &str = "load-test";
 /// Time after the end of the load in which its last answers must come.
 const LAST_ANSWERS: Duration = Duration::from_secs(90);
 
-/// A running load. Dropping it kills it.
+/// The running load of one region. Dropping it kills it.
 pub struct Load {
     process: Child,
     length: Duration,
-    directory: PathBuf,
+    log: PathBuf,
 }
 
 /// The load generator's own figures.
@@ -35,15 +35,21 @@ pub struct Achieved {
 }
 
 impl Load {
-    /// Starts the load on all nodes.
-    pub fn start(fleet: &Fleet, rate: &Rate, length: Duration, directory: &Path) -> anyhow::Result<Self> {
-        let (rps, agents, seconds) = (rate.rps.to_string(), rate.agents.to_string(), length.as_secs().to_string());
-        let mut command = fleet.binary().client(&fleet.servers());
-        command.args(["load", "--rps", &rps, "--agents", &agents, "--duration", &seconds, "-o", "json"]);
-        command.args(["--tenant", TENANT, "--journal"]).arg(journal(directory)).arg("--output").arg(rows(directory));
-        let errors = std::fs::File::create(directory.join("load.log")).context("making the load's log")?;
+    /// Starts a region's share of the load. With several regions it asks the nearest node that
+    /// answers, and else all nodes in turns. Different seeds give different actions.
+    pub fn start(fleet: &Fleet, region: &str, seed: u64, length: Duration, directory: &Path) -> anyhow::Result<Self> {
+        let (plan, prefix) = (fleet.plan(), agent_prefix(region));
+        let agents = plan.load.agents.div_ceil(plan.regions.names().len() as u64).to_string();
+        let (rps, seconds, seed) = (plan.region_rps().to_string(), length.as_secs().to_string(), seed.to_string());
+        let mut command = fleet.binary().client(&fleet.servers(region));
+        command.args(["load", "--rps", &rps, "--duration", &seconds, "--seed", &seed, "-o", "json"]);
+        command.args(["--tenant", TENANT, "--agents", &agents, "--agent-prefix", &prefix]);
+        command.args(plan.regions.are_several().then_some("--in-order"));
+        command.arg("--journal").arg(journal(directory, region)).arg("--output").arg(rows(directory, region));
+        let log = directory.join(format!("load-{region}.log"));
+        let errors = File::create(&log).context("making the load's log")?;
         let process = command.stdout(Stdio::piped()).stderr(errors).process_group(0).spawn();
-        Ok(Self { process: process.context("starting the load")?, length, directory: directory.to_owned() })
+        Ok(Self { process: process.context("starting the load")?, length, log })
     }
 
     /// Waits for the end of the load.
@@ -54,18 +60,33 @@ impl Load {
         let output = tokio::time::timeout(self.length + LAST_ANSWERS, self.process.wait_with_output()).await;
         let output = output.context("the load does not end")??;
         serde_json::from_slice(&output.stdout).with_context(|| {
-            let words = std::fs::read_to_string(self.directory.join("load.log")).unwrap_or_default();
+            let words = std::fs::read_to_string(&self.log).unwrap_or_default();
             format!("the load ended without a report ({}): {}", output.status, words.trim())
         })
     }
 }
 
-/// Returns the path of the client's journal.
-pub fn journal(directory: &Path) -> PathBuf {
-    directory.join("journal")
+/// Returns the beginning of the names of a region's agents. No region's name has a dot, so it is
+/// not the beginning of another region's.
+pub fn agent_prefix(region: &str) -> String {
+    format!("{region}.agent-")
 }
 
-/// Returns the path of the rows, one for each answer.
-pub fn rows(directory: &Path) -> PathBuf {
-    directory.join("answers.csv")
+/// Joins the journals of all regions into one file. Returns its path.
+pub fn join_journals(directory: &Path, regions: &[&str]) -> std::io::Result<PathBuf> {
+    let path = directory.join("journal");
+    let mut joined = File::create(&path)?;
+    for region in regions {
+        std::io::copy(&mut File::open(journal(directory, region))?, &mut joined)?;
+    }
+    Ok(path)
+}
+
+fn journal(directory: &Path, region: &str) -> PathBuf {
+    directory.join(format!("journal-{region}"))
+}
+
+/// Returns the path of a region's rows, one for each answer.
+pub fn rows(directory: &Path, region: &str) -> PathBuf {
+    directory.join(format!("answers-{region}.csv"))
 }

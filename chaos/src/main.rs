@@ -33,7 +33,7 @@ enum Command {
         than planned.\n\nExamples:\n  nethical-chaos run --plan kill-leaders --minutes 5\n  \
         nethical-chaos run --plan my-plan.toml --binary target/release/nethical --report out/today"
     )]
-    Run(RunArgs),
+    Run(Box<RunArgs>),
     /// List the built-in plans, or print one as a beginning for your own.
     Plans(PlansArgs),
     /// Relay UDP between two loopback addresses, with delay, losses and one-way cuts.
@@ -109,7 +109,7 @@ fn minutes(text: &str) -> Result<Duration, String> {
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> ExitCode {
     let result = match Cli::parse().command {
-        Command::Run(args) => test(args).await,
+        Command::Run(args) => test(*args).await,
         Command::Plans(args) => show(args.name.as_deref()),
         Command::Relay(args) => relay(args).await,
     };
@@ -132,7 +132,7 @@ async fn test(args: RunArgs) -> anyhow::Result<ExitCode> {
     let report = run(Options { plan, length, binary, keep }, interrupted).await?;
     let html = page::write(&report, &path)?;
     report.reasons.iter().for_each(|reason| eprintln!("- {reason}"));
-    println!("{}\nreport: {}", report.summary(), html.display());
+    println!("{}\n{}\nreport: {}", report.tables(), report.summary(), html.display());
     Ok(ExitCode::from(report.verdict.exit_code()))
 }
 
@@ -154,6 +154,7 @@ async fn relay(args: RelayArgs) -> anyhow::Result<ExitCode> {
         jitter: Duration::from_millis(args.jitter_ms),
         loss_percent: args.loss_percent,
         cuts: args.cut,
+        ..Link::default()
     };
     let relay = Relay::start(args.listen, args.target, link).await?;
     eprintln!("relaying {} -> {} for {} s, seed {}", relay.address(), args.target, args.seconds, args.seed);

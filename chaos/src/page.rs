@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 use anyhow::Context;
 use serde_json::Value;
 
-use crate::answers::Period;
-use crate::report::Report;
+use crate::goals::Status;
+use crate::report::{FIGURES, Report, Table, cells, figures};
 
 mod chart;
 
@@ -43,8 +43,10 @@ fn render(report: &Report) -> String {
         ),
         format!("<p>{}</p>\n<ul>\n{reasons}</ul>\n", escaped(&report.plan.about)),
         facts(report),
+        table("Regions", "regions", &report.region_table()),
+        table("Goals", "goals", &report.goal_table()),
         chart::draw(&report.findings.answers, &report.findings.steps),
-        steps(report),
+        table("Steps", "steps", &steps(report)),
     ];
     let (head, rest) = PAGE.split_once(PLACEHOLDERS[0]).unwrap_or((PAGE, ""));
     let (middle, tail) = rest.split_once(PLACEHOLDERS[1]).unwrap_or((rest, ""));
@@ -65,11 +67,13 @@ fn facts(report: &Report) -> String {
     let (journal, trail) = (&findings.journal.report, &findings.trail.report);
     let wrong = journal["broken"].as_array().map_or("?".to_owned(), |broken| broken.len().to_string());
     let recovery = findings.recovery.seconds.map_or("none".to_owned(), |seconds| format!("{seconds:.1} s"));
+    let achieved_rps: f64 = findings.regions.iter().map(|region| region.load.achieved_rps).sum();
+    let sent_late: u64 = findings.regions.iter().map(|region| region.load.sent_late).sum();
     let facts = [
         ("Start", begun),
-        ("Load", format!("{} s, {} actions/s, {} agents", report.length_s, plan.load.rps, plan.load.agents)),
-        ("Achieved", format!("{:.1} actions/s, {} sent late", findings.load.achieved_rps, findings.load.sent_late)),
-        ("Cluster", format!("{} nodes, {} partitions", plan.nodes, plan.partitions)),
+        ("Load", format!("{} s, {} actions/s, {} agents", findings.length_s, plan.load.rps, plan.load.agents)),
+        ("Achieved", format!("{achieved_rps:.1} actions/s, {sent_late} sent late")),
+        ("Cluster at the start", format!("{} nodes, {} partitions", plan.nodes, plan.partitions)),
         ("Steps with effect", format!("{} of {}", report.effects(), findings.steps.len())),
         ("Recovery after the last step", recovery),
         ("Decisions that clients were told", number(journal, "told")),
@@ -83,24 +87,35 @@ fn facts(report: &Report) -> String {
     format!("<dl>\n{}</dl>\n", facts.collect::<String>())
 }
 
-fn steps(report: &Report) -> String {
+fn steps(report: &Report) -> Table {
     let (answers, steps) = (&report.findings.answers, &report.findings.steps);
-    let mut rows = row(["", "whole run", "", ""], &answers.all) + &row(["", "calm times", "", ""], &answers.calm);
+    let mut rows = vec![
+        cells(&[&["Time", "Step", "Effect", "Seen"], &FIGURES[..]].concat()),
+        [cells(&["", "whole run", "", ""]), figures(&answers.all)].concat(),
+        [cells(&["", "calm times", "", ""]), figures(&answers.calm)].concat(),
+    ];
     for (step, period) in steps.iter().zip(&answers.steps) {
         let at = format!("{:.0} s", (step.from_ms - answers.from_ms) as f64 / 1_000.0);
         let effect = if step.took_effect { "yes" } else { "NO" };
-        rows.push_str(&row([&at, step.deed.as_str(), effect, &step.told], period));
+        rows.push([cells(&[&at, step.deed.as_str(), effect, &step.told]), figures(period)].concat());
     }
-    let names = ["Time", "Step", "Effect", "Seen", "Requests", "Failed", "p50 ms", "p99 ms", "Longest wait ms"];
-    let head: String = names.iter().map(|name| format!("<th>{name}</th>")).collect();
-    format!("<table>\n<tr>{head}</tr>\n{rows}</table>\n")
+    rows
 }
 
-fn row(words: [&str; 4], period: &Period) -> String {
-    let words: String = words.iter().map(|word| format!("<td>{}</td>", escaped(word))).collect();
-    let Period { requests, failed, p50_ms, p99_ms, worst_ms, .. } = period;
-    let counts = format!("<td>{requests}</td><td>{failed}</td>");
-    format!("<tr>{words}{counts}<td>{p50_ms:.1}</td><td>{p99_ms:.1}</td><td>{worst_ms:.0}</td></tr>\n")
+/// Renders a table below its title. Rows of goals that are not met stand out.
+fn table(title: &str, class: &str, table: &[Vec<String>]) -> String {
+    let rows = table.iter().enumerate().map(|(index, row)| {
+        let has = |status: Status| row.iter().any(|cell| cell == status.as_str());
+        let class = match (has(Status::Missed), has(Status::NotTested)) {
+            (true, _) => " class=\"missed\"",
+            (_, true) => " class=\"untested\"",
+            _ => "",
+        };
+        let tag = if index == 0 { "th" } else { "td" };
+        let cells: String = row.iter().map(|cell| format!("<{tag}>{}</{tag}>", escaped(cell))).collect();
+        format!("<tr{class}>{cells}</tr>\n")
+    });
+    format!("<h2>{title}</h2>\n<table class=\"{class}\">\n{}</table>\n", rows.collect::<String>())
 }
 
 #[cfg(test)]
@@ -108,11 +123,12 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::answers::{Answers, Section};
+    use crate::answers::{Answers, Period, Section};
+    use crate::goals::{Findings, RegionFindings, evaluate};
     use crate::plan::Deed;
     use crate::plans;
     use crate::steps::Done;
-    use crate::verdict::{Findings, Verdict};
+    use crate::verdict::Verdict;
 
     fn report() -> Report {
         let told = "</td><script>alert(1)</script>".to_owned();
@@ -121,14 +137,11 @@ mod tests {
         let period = Period { requests: 77, worst_ms: 2_345.0, ..Period::default() };
         let curve = vec![Section { worst_ms: 10.0, failed: 0 }, Section { worst_ms: 2_345.0, failed: 1 }];
         let answers = Answers { steps: vec![period], section_ms: 5_000, curve, ..Answers::default() };
-        Report {
-            verdict: Verdict::Violated,
-            reasons: vec!["1 < 2".to_owned()],
-            from_ms: 0,
-            length_s: 10,
-            plan: plans::find("kill-leaders").expect("a built-in plan"),
-            findings: Findings { steps: vec![step], answers, ..Findings::default() },
-        }
+        let regions = vec![RegionFindings { name: "eu".to_owned(), ..RegionFindings::default() }];
+        let findings = Findings { steps: vec![step], answers, regions, ..Findings::default() };
+        let plan = plans::find("kill-leaders").expect("a built-in plan");
+        let (reasons, goals) = (vec!["1 < 2".to_owned()], evaluate(&plan, &findings));
+        Report { verdict: Verdict::Violated, reasons, goals, from_ms: 0, plan, findings }
     }
 
     #[test]
@@ -136,6 +149,9 @@ mod tests {
         let page = render(&report());
         assert!(page.starts_with("<!doctype html>") && page.trim_end().ends_with("</html>"));
         for shown in ["kill-leaders: VIOLATED", "1 &lt; 2", "&lt;script&gt;", "<td>77</td>", "2345", "1 of 1"] {
+            assert!(page.contains(shown), "{shown}");
+        }
+        for shown in ["<th>p95 ms</th>", "<td>eu</td><td>calm times</td>", "not tested", "<tr class=\"missed\">"] {
             assert!(page.contains(shown), "{shown}");
         }
         assert!(!page.contains("<script") && !page.contains("@@"));
@@ -149,5 +165,6 @@ mod tests {
         let json = std::fs::read(directory.path().join("run.1.json")).expect("there");
         let json: Value = serde_json::from_slice(&json).expect("JSON");
         assert_eq!((&json["verdict"], &json["steps"][0]["deed"]), (&json!("violated"), &json!("kill")));
+        assert_eq!((&json["regions"][0]["name"], &json["goals"][0]["status"]), (&json!("eu"), &json!("not-tested")));
     }
 }

@@ -7,8 +7,10 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+mod regions;
 mod step;
 
+pub use regions::{Location, Region, Regions, Survive};
 pub use step::{Deed, Part, Stage, Step};
 
 /// Maximum number of steps of a plan.
@@ -29,7 +31,16 @@ pub struct Plan {
     /// Number of initial nodes.
     #[serde(default = "three")]
     pub nodes: u64,
-    /// Number of partitions.
+    /// Regions, which the nodes take in turns. Each has a home, and a client whose agents are at
+    /// home there.
+    #[serde(default)]
+    pub regions: Regions,
+    /// Number of zones in each region.
+    #[serde(default = "three")]
+    pub zones: u64,
+    /// The failure that the homes survive; the cluster's default if absent.
+    pub survive: Option<Survive>,
+    /// Number of initial partitions, in all homes together.
     #[serde(default = "twelve")]
     pub partitions: u32,
     /// Length of a round, in seconds.
@@ -44,7 +55,7 @@ pub struct Plan {
     pub steps: Vec<Step>,
 }
 
-/// The load of a plan.
+/// The load of a plan. The regions have equal shares of it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Rate {
@@ -54,7 +65,7 @@ pub struct Rate {
     pub agents: u64,
 }
 
-/// Bounds over the whole run, as clients see it. An absent one is not checked.
+/// The goals of a run. Bounds hold for the client of each region. An absent one is not checked.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Goals {
@@ -63,9 +74,9 @@ pub struct Goals {
     pub failed_percent_max: f64,
     /// Longest wait for an answer, in milliseconds.
     pub worst_ms_max: Option<f64>,
-    /// 95th percentile of the latency, in milliseconds.
+    /// 95th percentile of the latency in calm times, in milliseconds.
     pub p95_ms_max: Option<f64>,
-    /// 99th percentile of the latency, in milliseconds.
+    /// 99th percentile of the latency in calm times, in milliseconds.
     pub p99_ms_max: Option<f64>,
     /// 99th percentile while groups move, as a multiple of that in calm times.
     pub p99_in_moves_times_max: Option<f64>,
@@ -74,6 +85,29 @@ pub struct Goals {
     pub back_s_max: Option<f64>,
     /// Percentage by which the rate may miss its target.
     pub rate_off_percent_max: Option<f64>,
+    /// True if every node must, at the end, lead a partition that has decided something.
+    #[serde(default)]
+    pub all_nodes_decide: bool,
+    /// Sizes of load at which the bounds must hold. A smaller run does not test them.
+    #[serde(default)]
+    pub capacity: Vec<Capacity>,
+    /// Goals in words that no run measures. Reports list them as not tested.
+    #[serde(default)]
+    pub unmeasured: Vec<String>,
+}
+
+/// The least size of a run, over all regions. A number that is absent or 0 demands nothing.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Capacity {
+    /// Actions a second.
+    pub rps: u64,
+    /// Number of agents that ask.
+    pub agents: u64,
+    /// Number of actions.
+    pub actions: u64,
+    /// Length of the load, in seconds.
+    pub for_s: u64,
 }
 
 fn three() -> u64 {
@@ -100,11 +134,15 @@ impl Plan {
             false => Err(format!("{what} is {value}, and must be from {from} to {to}")),
         };
         within("nodes", self.nodes, 1, NODES_MAX)?;
-        within("partitions", self.partitions.into(), 1, 1_024)?;
+        let regions = self.regions.names().len() as u64;
+        within("the number of regions", regions, 1, self.nodes)?;
+        within("zones", self.zones, 1, NODES_MAX)?;
+        within("partitions", self.partitions.into(), regions, 1_024)?;
         within("round_s", self.round_s, 1, SECONDS_MAX)?;
         within("load.rps", self.load.rps, 1, 1_000_000)?;
-        within("load.agents", self.load.agents, 1, 10_000_000)?;
+        within("load.agents", self.load.agents, regions, 10_000_000)?;
         within("the number of steps", self.steps.len() as u64, 0, STEPS_MAX as u64)?;
+        self.regions.check()?;
         let mut free_from_s = 0;
         for step in &self.steps {
             let place = format!("the step at {} s", step.at_s);
@@ -120,7 +158,13 @@ impl Plan {
         }
         let adds_nodes = self.steps.iter().any(|step| matches!(step.deed, Deed::Join | Deed::Replace));
         if self.needs_names() && (self.needs_relays() || adds_nodes) {
-            return Err("new-addresses goes with neither cut, slow, replace nor join".to_owned());
+            return Err("new-addresses goes with neither round trips, cut, slow, replace nor join".to_owned());
+        }
+        if self.regions.have_round_trips() && adds_nodes {
+            return Err("round trips go with neither replace nor join: a new node has no relay".to_owned());
+        }
+        if !self.regions.are_several() && self.steps.iter().any(|step| step.deed == Deed::KillRegion) {
+            return Err("kill-region needs several regions".to_owned());
         }
         Ok(())
     }
@@ -135,9 +179,19 @@ impl Plan {
         fitting.map(|(start, step)| (Duration::from_secs(start + step.at_s), step)).collect()
     }
 
+    /// Returns the location of the node at `index`, from 0.
+    pub fn location(&self, index: usize) -> Location {
+        self.regions.location(index, self.zones as usize)
+    }
+
+    /// Returns the actions a second of each region's client.
+    pub fn region_rps(&self) -> f64 {
+        self.load.rps as f64 / self.regions.names().len() as f64
+    }
+
     /// Returns true if the nodes need relays between them.
     pub fn needs_relays(&self) -> bool {
-        self.steps.iter().any(|step| step.deed.is_on_link())
+        self.regions.have_round_trips() || self.steps.iter().any(|step| step.deed.is_on_link())
     }
 
     /// Returns true if the nodes need names, because their addresses change.
@@ -175,6 +229,9 @@ mod tests {
             ("[[step]]\nat_s = 3\ndo = \"freeze\"\nkill = \"source\"\n", "only join, leave and replace"),
             ("[[step]]\nat_s = 3\ndo = \"join\"\nduring = \"copy\"\n", "add kill"),
             ("[[step]]\nat_s = 3\ndo = \"join\"\n[[step]]\nat_s = 9\ndo = \"new-addresses\"\n", "nor join"),
+            ("[[step]]\nat_s = 3\ndo = \"kill-region\"\n", "several regions"),
+            ("nodes = 1\nregions = [{ name = \"a\" }, { name = \"b\" }]\n", "the number of regions is 2"),
+            ("regions = [{ name = \"a\", round_trips_ms = [1] }]\n[[step]]\nat_s = 3\ndo = \"join\"\n", "no relay"),
             ("[[step]]\nat_s = 18\ndo = \"kill\"\n", "after the round"),
             (
                 "[[step]]\nat_s = 3\ndo = \"kill\"\n[[step]]\nat_s = 7\ndo = \"kill\"\n",

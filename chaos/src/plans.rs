@@ -3,7 +3,7 @@
 use crate::plan::Plan;
 
 /// The built-in plans.
-const PLANS: [&str; 15] = [
+const PLANS: [&str; 19] = [
     include_str!("../plans/rolling-restart.toml"),
     include_str!("../plans/join-and-leave.toml"),
     include_str!("../plans/kill-leaders.toml"),
@@ -19,6 +19,10 @@ const PLANS: [&str; 15] = [
     include_str!("../plans/new-addresses.toml"),
     include_str!("../plans/kills-in-moves.toml"),
     include_str!("../plans/replace.toml"),
+    include_str!("../plans/grow.toml"),
+    include_str!("../plans/three-regions.toml"),
+    include_str!("../plans/survive-zone.toml"),
+    include_str!("../plans/ten-regions.toml"),
 ];
 
 /// Returns all built-in plans with their texts.

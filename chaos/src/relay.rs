@@ -54,6 +54,8 @@ pub struct Counts {
     pub taken: u64,
     /// Forwarded.
     pub passed: u64,
+    /// Received in the session of a sender that has a round trip of its own.
+    pub distant: u64,
     /// Lost at random.
     pub lost: u64,
     /// Lost in a cut.
@@ -189,8 +191,9 @@ async fn open(shared: &Arc<Shared>, sender: SocketAddr, session: u64) -> io::Res
     upstream.connect(shared.target).await?;
     let mut tasks = JoinSet::new();
     let exit = Exit::Target(upstream.clone());
-    let way_in = Pipe::open(shared, Direction::ToTarget, session, exit, &mut tasks);
-    let way_back = Pipe::open(shared, Direction::FromTarget, session, Exit::Sender(sender), &mut tasks);
+    let distance = shared.link.round_trips.get(&sender).map(|round_trip| *round_trip / 2);
+    let way_in = Pipe::open(shared, Direction::ToTarget, session, distance, exit, &mut tasks);
+    let way_back = Pipe::open(shared, Direction::FromTarget, session, distance, Exit::Sender(sender), &mut tasks);
     tasks.spawn(answer_from(upstream, way_back));
     Ok(Session { way_in, last_used: 0, _tasks: tasks })
 }
@@ -213,6 +216,8 @@ struct Pipe {
     shared: Arc<Shared>,
     direction: Direction,
     session: u64,
+    /// Half of the sender's round trip, if it has one.
+    distance: Option<Duration>,
     position: u64,
     line: mpsc::Sender<DelayedDatagram>,
 }
@@ -221,10 +226,17 @@ struct Pipe {
 type DelayedDatagram = (Instant, u64, Vec<u8>);
 
 impl Pipe {
-    fn open(shared: &Arc<Shared>, direction: Direction, session: u64, exit: Exit, tasks: &mut JoinSet<()>) -> Self {
+    fn open(
+        shared: &Arc<Shared>,
+        direction: Direction,
+        session: u64,
+        distance: Option<Duration>,
+        exit: Exit,
+        tasks: &mut JoinSet<()>,
+    ) -> Self {
         let (line, parcels) = mpsc::channel(IN_FLIGHT_MAX);
         tasks.spawn(deliver(shared.clone(), direction, parcels, exit));
-        Self { shared: shared.clone(), direction, session, position: 0, line }
+        Self { shared: shared.clone(), direction, session, distance, position: 0, line }
     }
 
     fn take(&mut self, datagram: &[u8]) {
@@ -234,13 +246,14 @@ impl Pipe {
         let is_cut = self.shared.is_cut(self.direction);
         let is_full = match delivery {
             Delivery::After(delay) if !is_cut => {
-                let delay = delay + self.shared.held.borrow().delay;
+                let delay = delay + self.distance.unwrap_or_default() + self.shared.held.borrow().delay;
                 self.line.try_send((Instant::now() + delay, position, datagram.to_vec())).is_err()
             }
             _ => false,
         };
         self.shared.count(self.direction, |counts| {
             counts.taken += 1;
+            counts.distant += u64::from(self.distance.is_some());
             counts.cut += u64::from(is_cut);
             counts.lost += u64::from(!is_cut && delivery == Delivery::Lost);
             counts.overflowed += u64::from(is_full);

@@ -1,9 +1,17 @@
-//! The report of a run as data.
+//! The report of a run as data, and as text for a terminal.
 
 use serde::Serialize;
 
+use crate::answers::Period;
+use crate::goals::{Findings, Outcome, Status};
 use crate::plan::Plan;
-use crate::verdict::{Findings, Verdict};
+use crate::verdict::Verdict;
+
+/// Headings of the [`figures`] of a period.
+pub const FIGURES: [&str; 6] = ["Requests", "Failed", "p50 ms", "p95 ms", "p99 ms", "Longest wait ms"];
+
+/// Rows of cells. The first row has the headings.
+pub type Table = Vec<Vec<String>>;
 
 /// All about a run.
 #[derive(Debug, Clone, Serialize)]
@@ -12,10 +20,10 @@ pub struct Report {
     pub verdict: Verdict,
     /// Its reasons; empty for a good run.
     pub reasons: Vec<String>,
+    /// Each goal beside its result.
+    pub goals: Vec<Outcome>,
     /// Start of the run, in milliseconds since 1970.
     pub from_ms: i64,
-    /// Length of the load, in seconds.
-    pub length_s: u64,
     /// The plan.
     pub plan: Plan,
     /// All that the run has shown.
@@ -29,13 +37,75 @@ impl Report {
         self.findings.steps.iter().filter(|step| step.took_effect).count()
     }
 
+    /// Returns what the client of each region has seen.
+    pub fn region_table(&self) -> Table {
+        let mut rows = vec![cells(&[&["Region", "Period"], &FIGURES[..]].concat())];
+        for region in &self.findings.regions {
+            rows.push([cells(&[&region.name, "whole run"]), figures(&region.answers.all)].concat());
+            if !self.findings.steps.is_empty() {
+                rows.push([cells(&[&region.name, "calm times"]), figures(&region.answers.calm)].concat());
+            }
+        }
+        rows
+    }
+
+    /// Returns each goal beside its result.
+    pub fn goal_table(&self) -> Table {
+        let rows = self.goals.iter().map(|Outcome { region, goal, result, status }| {
+            cells(&[region.as_deref().unwrap_or("all"), status.as_str(), goal, result])
+        });
+        [cells(&["Region", "Status", "Goal", "Result"])].into_iter().chain(rows).collect()
+    }
+
+    /// Returns the tables of regions and of goals as text.
+    pub fn tables(&self) -> String {
+        format!("{}\n{}", aligned(&self.region_table()), aligned(&self.goal_table()))
+    }
+
     /// Returns the result in one line.
     pub fn summary(&self) -> String {
         let (verdict, effects, steps) = (self.verdict.as_str(), self.effects(), self.findings.steps.len());
         let all = &self.findings.answers.all;
+        let count = |status: Status| self.goals.iter().filter(|goal| goal.status == status).count();
+        let [met, missed, untested] = [Status::Met, Status::Missed, Status::NotTested].map(count);
         format!(
-            "{verdict}: {effects} of {steps} steps took effect; {} requests, {} failed, p99 {:.0} ms, longest wait {:.0} ms",
+            "{verdict}: {effects} of {steps} steps took effect; {met} goals met, {missed} missed, \
+             {untested} not tested; {} requests, {} failed, p99 {:.0} ms, longest wait {:.0} ms",
             all.requests, all.failed, all.p99_ms, all.worst_ms
         )
+    }
+}
+
+/// Returns the cells of a row.
+pub fn cells(texts: &[&str]) -> Vec<String> {
+    texts.iter().map(|text| (*text).to_owned()).collect()
+}
+
+/// Returns the cells of a period, in the order of [`FIGURES`].
+pub fn figures(Period { requests, failed, p50_ms, p95_ms, p99_ms, worst_ms }: &Period) -> Vec<String> {
+    let latencies = [p50_ms, p95_ms, p99_ms, worst_ms].map(|latency_ms| format!("{latency_ms:.1}"));
+    [requests.to_string(), failed.to_string()].into_iter().chain(latencies).collect()
+}
+
+/// Returns a table as lines with aligned columns.
+fn aligned(table: &[Vec<String>]) -> String {
+    let width = |column: usize| table.iter().filter_map(|row| row.get(column)).map(String::len).max().unwrap_or(0);
+    let mut text = String::new();
+    for row in table {
+        let padded: Vec<String> =
+            row.iter().enumerate().map(|(at, cell)| format!("{cell:<wide$}", wide = width(at))).collect();
+        text.push_str(padded.join("  ").trim_end());
+        text.push('\n');
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn columns_are_as_wide_as_their_longest_cell() {
+        assert_eq!(aligned(&[cells(&["a", "b"]), cells(&["long", "longer"])]), "a     b\nlong  longer\n");
     }
 }

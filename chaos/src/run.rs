@@ -6,17 +6,19 @@ use std::io::BufReader;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, anyhow};
+use anyhow::{Context, anyhow, ensure};
 
-use crate::answers;
+use crate::answers::{self, Answers};
 use crate::binary::Binary;
 use crate::check::{self, Checked};
 use crate::fleet::Fleet;
+use crate::goals::{self, Findings, RegionFindings};
+use crate::homes;
 use crate::load::{self, Load};
-use crate::plan::Plan;
+use crate::plan::{Plan, Step};
 use crate::report::Report;
 use crate::steps::{Done, now_ms, perform};
-use crate::verdict::{Findings, judge};
+use crate::verdict::judge;
 
 /// The options of a run.
 #[derive(Debug, Clone)]
@@ -42,7 +44,7 @@ pub async fn run(options: Options, interrupted: impl Future<Output = ()>) -> any
     if options.keep {
         eprintln!("logs, data and the journal stay in {}", directory.path().display());
     }
-    let (mut fleet, from_ms) = (Fleet::new(binary, directory.path()), now_ms());
+    let (mut fleet, from_ms) = (Fleet::new(binary, options.plan.clone(), directory.path()), now_ms());
     let found = tokio::select! {
         found = run_plan(&mut fleet, &options, directory.path()) => found,
         () = interrupted => Err(anyhow!("interrupted")),
@@ -50,37 +52,81 @@ pub async fn run(options: Options, interrupted: impl Future<Output = ()>) -> any
     fleet.stop().await;
     let mut findings = found?;
     findings.trail = check::trail(&fleet).await;
-    let (verdict, reasons) = judge(&options.plan, &findings);
-    Ok(Report { verdict, reasons, from_ms, length_s: options.length.as_secs(), plan: options.plan, findings })
+    let goals = goals::evaluate(&options.plan, &findings);
+    let (verdict, reasons) = judge(&options.plan, &findings, &goals);
+    Ok(Report { verdict, reasons, goals, from_ms, plan: options.plan, findings })
 }
 
 /// Returns all findings that need a running cluster.
 async fn run_plan(fleet: &mut Fleet, options: &Options, directory: &Path) -> anyhow::Result<Findings> {
     let Options { plan, length, .. } = options;
     eprintln!("{}: {}", plan.name, plan.about);
-    fleet.bootstrap(plan).await?;
-    check::set_quota(fleet).await.context("setting a limit")?;
+    prepare(fleet).await?;
     eprintln!("{} nodes are ready; {} actions a second for {} s", plan.nodes, plan.load.rps, length.as_secs());
-    let load = Load::start(fleet, &plan.load, *length, directory)?;
+    let (names, mut loads) = (plan.regions.names(), Vec::new());
+    for (seed, region) in (1..).zip(&names) {
+        loads.push(Load::start(fleet, region, seed, *length, directory)?);
+    }
     let (begun, mut steps) = (Instant::now(), Vec::new());
     for (at, step) in plan.schedule(*length) {
         tokio::time::sleep(at.saturating_sub(begun.elapsed())).await;
         let from_s = begun.elapsed().as_secs();
-        let done = if begun.elapsed() < *length { perform(fleet, step).await } else { Done::missed(step) };
+        let done = if begun.elapsed() < *length { take_step(fleet, step).await } else { Done::missed(step) };
         let word = if done.took_effect { "done" } else { "NO EFFECT" };
         eprintln!("{from_s:>5} s  {}: {word}: {}", done.deed.as_str(), done.told);
         steps.push(done);
     }
     let mut recovery = check::recovery(fleet).await;
-    let load = load.finish().await?;
+    let mut regions = Vec::new();
+    for (name, load) in names.iter().copied().zip(loads) {
+        let load = load.finish().await?;
+        regions.push(RegionFindings {
+            name: name.to_owned(),
+            answers: read_answers(directory, &[name], &steps)?,
+            load,
+        });
+    }
     // A node may have failed since, or there was no step before.
     let later = check::recovery(fleet).await;
     if later.seconds.is_none() {
         recovery = later;
     }
-    let rows = File::open(load::rows(directory)).context("opening the answers")?;
-    let answers = answers::read(BufReader::new(rows), &steps)?;
-    let journal = check::journal(fleet, &load::journal(directory)).await;
+    let answers = read_answers(directory, &names, &steps)?;
+    let joined = load::join_journals(directory, &names).context("joining the journals")?;
+    let idle_nodes = if plan.goals.all_nodes_decide { Some(check::idle_nodes(fleet, &joined).await?) } else { None };
+    let journal = check::journal(fleet, &joined).await;
     let quota = check::quota(fleet, &journal).await;
-    Ok(Findings { steps, recovery, answers, load, journal, quota, trail: Checked::default() })
+    let (length_s, trail) = (length.as_secs(), Checked::default());
+    Ok(Findings { length_s, steps, recovery, answers, regions, idle_nodes, journal, quota, trail })
+}
+
+/// Bootstraps the cluster, and makes it ready for the load.
+async fn prepare(fleet: &mut Fleet) -> anyhow::Result<()> {
+    fleet.bootstrap().await?;
+    homes::wait_for_leaders(fleet).await?;
+    homes::create_tenant(fleet).await.context("creating the tenant")?;
+    check::set_quota(fleet).await.context("setting a limit")?;
+    let near = fleet.without_distance();
+    ensure!(near.is_empty(), "the round trips have no effect on calls to the nodes {near:?}");
+    Ok(())
+}
+
+/// Carries out a step. With several regions, nodes that were down are back only when all homes are
+/// led from their regions again.
+async fn take_step(fleet: &mut Fleet, step: &Step) -> Done {
+    let mut done = perform(fleet, step).await;
+    if let Some(back_s) = done.back_s.filter(|_| fleet.plan().regions.are_several()) {
+        let (begun, found) = (Instant::now(), homes::wait_for_leaders(fleet).await);
+        let back_s = back_s + begun.elapsed().as_secs_f64();
+        let seen = found.map_or_else(|why| format!("{why:#}"), |()| "all leaders are at home".to_owned());
+        let told = format!("{}; {seen} after {back_s:.1} s", done.told);
+        done = Done { told, back_s: Some(back_s), until_ms: now_ms(), ..done };
+    }
+    done
+}
+
+/// Reads the answers to the clients of these regions.
+fn read_answers(directory: &Path, regions: &[&str], steps: &[Done]) -> anyhow::Result<Answers> {
+    let files = regions.iter().map(|region| File::open(load::rows(directory, region)).map(BufReader::new));
+    answers::read(files.collect::<Result<Vec<_>, _>>().context("opening the answers")?, steps)
 }

@@ -99,7 +99,7 @@ async fn choose(fleet: &mut Fleet, step: &Step) -> anyhow::Result<Option<u64>> {
 }
 
 /// Returns the leader of a group.
-fn leader(status: &Value, group: u64) -> Option<u64> {
+pub fn leader(status: &Value, group: u64) -> Option<u64> {
     let found = status["partitions"].as_array()?.iter().find(|found| found["id"] == group)?;
     found["leader"].as_u64()
 }
@@ -122,8 +122,12 @@ async fn act(fleet: &mut Fleet, step: &Step, node: Option<u64>) -> anyhow::Resul
         Deed::Restart => members::restart(fleet, id).await,
         Deed::Kill => faults::kill(fleet, &[id], lasts).await,
         Deed::KillRegion => {
-            let region = fleet.neighbours(id)?;
+            let region = fleet.neighbours(id, |location| &location.region)?;
             faults::kill(fleet, &region, lasts).await
+        }
+        Deed::KillZone => {
+            let zone = fleet.neighbours(id, |location| &location.zone)?;
+            faults::kill(fleet, &zone, lasts).await
         }
         Deed::NewAddresses => faults::new_addresses(fleet).await,
         Deed::Freeze => faults::freeze(fleet, id, lasts).await.map(Effect::of),

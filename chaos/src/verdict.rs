@@ -2,11 +2,8 @@
 
 use serde::Serialize;
 
-use crate::answers::{Answers, Period};
-use crate::check::{Checked, RECOVERY_WAIT, Recovery};
-use crate::load::Achieved;
-use crate::plan::{Goals, Plan};
-use crate::steps::Done;
+use crate::goals::{Findings, Outcome, Status};
+use crate::plan::Plan;
 
 /// The result of a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
@@ -40,28 +37,10 @@ impl Verdict {
     }
 }
 
-/// All that a run has shown.
-#[derive(Debug, Clone, Default, Serialize)]
-pub struct Findings {
-    /// The steps, in the order of time.
-    pub steps: Vec<Done>,
-    /// Recovery after the last step.
-    pub recovery: Recovery,
-    /// The clients' view.
-    pub answers: Answers,
-    /// The load generator's figures.
-    pub load: Achieved,
-    /// Comparison of the client's journal with the audit trail.
-    pub journal: Checked,
-    /// Comparison of a limit's count with the audit trail.
-    pub quota: Checked,
-    /// Verification of the audit trail on every node.
-    pub trail: Checked,
-}
-
-/// Returns the verdict and its reasons.
-pub fn judge(plan: &Plan, findings: &Findings) -> (Verdict, Vec<String>) {
-    let broken = broken(&plan.goals, plan.load.rps, findings);
+/// Returns the verdict and its reasons. A goal that is missed in any region breaks a promise.
+pub fn judge(plan: &Plan, findings: &Findings, outcomes: &[Outcome]) -> (Verdict, Vec<String>) {
+    let missed = outcomes.iter().filter(|outcome| outcome.status == Status::Missed);
+    let broken: Vec<String> = missed.map(reason).collect();
     if !broken.is_empty() {
         return (Verdict::Violated, broken);
     }
@@ -70,48 +49,9 @@ pub fn judge(plan: &Plan, findings: &Findings) -> (Verdict, Vec<String>) {
     (verdict, missing)
 }
 
-/// Lists the promises that were broken.
-fn broken(goals: &Goals, rps: u64, findings: &Findings) -> Vec<String> {
-    let Findings { recovery, answers: Answers { all, calm, moving, .. }, load, journal, quota, trail, .. } = findings;
-    let mut broken = Vec::new();
-    if !journal.is_good {
-        broken.push(format!("the client's journal and the audit trail disagree: {}", journal.why));
-    }
-    if !quota.is_good {
-        broken.push(format!("the quota is not exact: {}", quota.why));
-    }
-    if !trail.is_good {
-        broken.push(format!("the audit trail does not verify on every node: {}", trail.why));
-    }
-    if recovery.seconds.is_none() {
-        let wait_s = RECOVERY_WAIT.as_secs();
-        broken.push(format!("the cluster did not recover within {wait_s} s after the last step: {}", recovery.why));
-    }
-    let most_s = goals.back_s_max.unwrap_or(RECOVERY_WAIT.as_secs_f64());
-    let late = findings.steps.iter().filter_map(|step| Some((step, step.back_s.filter(|back_s| *back_s > most_s)?)));
-    broken.extend(late.map(|(step, back_s)| {
-        format!("{}: all was as before {back_s:.1} s after the start; at most {most_s} s may pass", step.deed.as_str())
-    }));
-    let failed_percent = all.failed as f64 * 100.0 / all.requests.max(1) as f64;
-    if failed_percent > goals.failed_percent_max {
-        let (failed, requests, most) = (all.failed, all.requests, goals.failed_percent_max);
-        broken.push(format!("{failed} of {requests} requests ended without a decision; at most {most} % may"));
-    }
-    let Period { p95_ms, p99_ms, worst_ms, .. } = *all;
-    let latencies = [
-        ("p95", p95_ms, goals.p95_ms_max),
-        ("p99", p99_ms, goals.p99_ms_max),
-        ("p99 while partitions move", moving.p99_ms, goals.p99_in_moves_times_max.map(|times| times * calm.p99_ms)),
-        ("longest wait", worst_ms, goals.worst_ms_max),
-    ];
-    let slow =
-        latencies.into_iter().filter_map(|(name, found, most)| Some((name, found, most.filter(|most| found > *most)?)));
-    broken.extend(slow.map(|(name, found, most)| format!("{name}: {found:.1} ms; at most {most:.1} ms")));
-    let (achieved, target) = (load.achieved_rps, rps as f64);
-    if goals.rate_off_percent_max.is_some_and(|most| (achieved - target).abs() * 100.0 > target * most) {
-        broken.push(format!("{achieved:.1} actions a second were answered instead of {target}"));
-    }
-    broken
+fn reason(Outcome { region, goal, result, .. }: &Outcome) -> String {
+    let place = region.as_ref().map_or_else(String::new, |region| format!(" in {region}"));
+    format!("missed{place}: {goal}: {result}")
 }
 
 /// Lists what was planned and not tested.
@@ -122,6 +62,9 @@ fn missing(plan: &Plan, findings: &Findings) -> Vec<String> {
     if !plan.steps.is_empty() && findings.steps.is_empty() {
         missing.push("no step fits into the run: give it more --minutes".to_owned());
     }
+    if !plan.goals.capacity.is_empty() && findings.length_s < plan.round_s {
+        missing.push(format!("the run was shortened to {} of {} s", findings.length_s, plan.round_s));
+    }
     if findings.answers.all.requests == findings.answers.all.failed {
         missing.push("no request was decided".to_owned());
     }
@@ -131,8 +74,13 @@ fn missing(plan: &Plan, findings: &Findings) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::answers::{Answers, Period};
+    use crate::check::{Checked, Recovery};
+    use crate::goals::{RegionFindings, evaluate};
+    use crate::load::Achieved;
     use crate::plan::Deed;
     use crate::plans;
+    use crate::steps::Done;
 
     fn done(took_effect: bool) -> Done {
         let (told, back_s) = ("it went on".to_owned(), Some(3.0));
@@ -142,11 +90,17 @@ mod tests {
     fn findings(effects: &[bool]) -> Findings {
         let good = Checked { is_good: true, ..Checked::default() };
         let all = Period { requests: 1_000, p99_ms: 20.0, worst_ms: 900.0, ..Period::default() };
+        let answers = Answers { calm: all.clone(), all, ..Answers::default() };
+        let load = Achieved { achieved_rps: 33.3, sent_late: 0 };
+        let region =
+            |name: &str| RegionFindings { name: name.to_owned(), answers: answers.clone(), load: load.clone() };
         Findings {
+            length_s: 120,
             steps: effects.iter().copied().map(done).collect(),
             recovery: Recovery { seconds: Some(1.0), why: String::new() },
-            answers: Answers { all, ..Answers::default() },
-            load: Achieved { achieved_rps: 100.0, sent_late: 0 },
+            regions: vec![region("us"), region("eu")],
+            answers,
+            idle_nodes: None,
             journal: good.clone(),
             quota: good.clone(),
             trail: good,
@@ -154,9 +108,25 @@ mod tests {
     }
 
     fn judged(findings: &Findings) -> (Verdict, String) {
-        let plan = plans::find("kill-leaders").expect("a built-in plan");
-        let (verdict, reasons) = judge(&plan, findings);
+        let plan = plans::find("three-regions").expect("a built-in plan");
+        let (verdict, reasons) = judge(&plan, findings, &evaluate(&plan, findings));
         (verdict, reasons.join("; "))
+    }
+
+    #[test]
+    fn a_goal_that_the_run_has_not_exercised_is_never_met() {
+        let plan = plans::find("three-regions").expect("a built-in plan");
+        let status = |found: &Findings, goal: &str| {
+            evaluate(&plan, found).iter().find(|outcome| outcome.goal.contains(goal)).expect("a goal").status
+        };
+        let (hour, mut found) = ("100 actions/s, 3600 s", findings(&[true]));
+        assert_eq!([hour, "longest wait"].map(|goal| status(&found, goal)), [Status::NotTested, Status::Met]);
+        assert_eq!(status(&findings(&[false]), "longest wait"), Status::NotTested, "no region was lost");
+        found.length_s = 3_600;
+        let statuses = [hour, "500 actions/s", "CPU"].map(|goal| status(&found, goal));
+        assert_eq!(statuses, [Status::Met, Status::NotTested, Status::NotTested]);
+        found.regions[1].answers.calm.p95_ms = 201.0;
+        assert_eq!([hour, "500 actions/s"].map(|goal| status(&found, goal)), [Status::Missed, Status::NotTested]);
     }
 
     #[test]
@@ -165,6 +135,7 @@ mod tests {
         let (verdict, why) = judged(&findings(&[true, false]));
         assert_eq!((verdict.exit_code(), why.as_str()), (10, "kill had no effect: it went on"));
         assert_eq!(judged(&findings(&[])).0, Verdict::Void, "nothing was done");
+        assert_eq!(judged(&Findings { length_s: 60, ..findings(&[true]) }).0, Verdict::Void, "it was shortened");
         let mut silent = findings(&[true]);
         silent.answers.all.requests = 0;
         assert_eq!(judged(&silent).0, Verdict::Void, "nobody asked");
@@ -173,14 +144,17 @@ mod tests {
     #[test]
     fn a_broken_promise_counts_even_if_a_step_had_no_effect() {
         type Break = (fn(&mut Findings), &'static str);
-        let breaks: [Break; 7] = [
+        let breaks: [Break; 10] = [
             (|found| found.steps[0].back_s = Some(31.0), "31.0 s after the start"),
             (|found| found.journal.is_good = false, "journal"),
             (|found| found.quota.is_good = false, "quota"),
-            (|found| found.trail.is_good = false, "verify"),
+            (|found| found.trail.is_good = false, "verifies"),
             (|found| found.recovery.seconds = None, "recover"),
-            (|found| found.answers.all.failed = 1, "1 of 1000 requests"),
-            (|found| found.answers.all.worst_ms = 20_000.0, "longest wait"),
+            (|found| found.idle_nodes = Some(vec![19]), "nodes [19]"),
+            (|found| found.regions[0].answers.all.failed = 2, "2 of 1000 requests"),
+            (|found| found.regions[0].answers.all.worst_ms = 5_001.0, "longest wait"),
+            (|found| found.regions[1].answers.calm.p95_ms = 201.0, "in eu: p95"),
+            (|found| found.regions[1].load.achieved_rps = 30.0, "30.0 actions/s"),
         ];
         for (break_it, reason) in breaks {
             let mut found = findings(&[false]);

@@ -140,6 +140,23 @@ async fn a_link_is_slowed_down_while_it_is_in_use_and_recovers() {
 }
 
 #[tokio::test]
+#[allow(clippy::disallowed_methods, reason = "a delay is what is tested; only its lower bound is")]
+async fn each_sender_has_its_own_round_trip() {
+    let (far, near, round_trip) = (socket().await, socket().await, Duration::from_millis(600));
+    let round_trips = [(far.local_addr().expect("bound"), round_trip)].into();
+    let (target, relay) = link(Link { round_trips, ..Link::default() }).await;
+    let started = tokio::time::Instant::now();
+    far.send_to(b"far", relay.address()).await.expect("sent");
+    near.send_to(b"near", relay.address()).await.expect("sent");
+    assert_eq!(next(&target).await.0, b"near", "it overtakes the other");
+    let (_, from) = next(&target).await;
+    target.send_to(b"answer", from).await.expect("sent");
+    assert_eq!(next(&far).await.0, b"answer");
+    assert!(started.elapsed() >= round_trip);
+    assert_eq!(relay.counts().borrow().map(|count| count.distant), [1, 1]);
+}
+
+#[tokio::test]
 async fn more_senders_than_sessions_still_get_through() {
     let (target, relay) = link(Link::default()).await;
     for number in 0..SESSIONS_MAX as u8 + 5 {

@@ -8,6 +8,8 @@ use crate::steps::Done;
 /// Size of the drawing, in its own units.
 const WIDTH: f64 = 1_000.0;
 const HEIGHT: f64 = 200.0;
+/// Width of the margin on the left, which holds the labels of the axis.
+const MARGIN: f64 = 50.0;
 /// Exponents of the lowest and the highest wait, in milliseconds: 1 ms to 100 s.
 const DECADES: f64 = 5.0;
 
@@ -28,7 +30,7 @@ pub fn draw(answers: &Answers, steps: &[Done]) -> String {
         let label = ["10 ms", "100 ms", "1 s", "10 s"][decade as usize - 1];
         add(
             &mut marks,
-            format_args!("<path d=\"M0 {y:.1}H{WIDTH}\"/><text x=\"4\" y=\"{:.1}\">{label}</text>\n", y - 3.0),
+            format_args!("<path d=\"M0 {y:.1}H{WIDTH}\"/><text x=\"-4\" y=\"{:.1}\">{label}</text>\n", y + 3.0),
         );
     }
     let width = WIDTH / answers.curve.len() as f64;
@@ -37,9 +39,9 @@ pub fn draw(answers: &Answers, steps: &[Done]) -> String {
         let class = if section.failed > 0 { "failed" } else { "wait" };
         rectangle(&mut marks, class, [index as f64 * width, top, width * 0.8, HEIGHT - top]);
     }
-    let seconds = length_ms / 1_000.0;
+    let (seconds, whole) = (length_ms / 1_000.0, MARGIN + WIDTH);
     format!(
-        "<h2>Longest wait for an answer</h2>\n<svg viewBox=\"0 0 {WIDTH} {HEIGHT}\">\n{marks}</svg>\n\
+        "<h2>Longest wait for an answer</h2>\n<svg viewBox=\"-{MARGIN} 0 {whole} {HEIGHT}\">\n{marks}</svg>\n\
          <p>{seconds:.0} s from left to right. Steps are shaded with their recovery. Red: requests failed.</p>\n"
     )
 }

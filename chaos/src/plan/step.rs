@@ -68,12 +68,14 @@ pub enum Deed {
     Join,
     /// Let the node leave for ever.
     Leave,
-    /// Let a new node join in the region of the node, and take its place.
+    /// Let a new node join in the zone of the node, and take its place.
     Replace,
     /// Kill the process (`kill -9`), and start it again afterwards.
     Kill,
     /// The same to all nodes in the region of the node at once.
     KillRegion,
+    /// The same to all nodes in its zone.
+    KillZone,
     /// Stop all nodes, and start them under other addresses. Their names and files stay the same.
     NewAddresses,
     /// Stop the process (SIGSTOP), and let it continue afterwards.
@@ -100,6 +102,7 @@ impl Deed {
             Deed::Replace => "replace",
             Deed::Kill => "kill",
             Deed::KillRegion => "kill-region",
+            Deed::KillZone => "kill-zone",
             Deed::NewAddresses => "new-addresses",
             Deed::Freeze => "freeze",
             Deed::Cut => "cut",

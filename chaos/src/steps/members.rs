@@ -88,7 +88,7 @@ pub async fn leave(fleet: &mut Fleet, id: u64, timed_kill: Option<TimedKill>) ->
     remove(fleet, id, &["node", "leave", &id.to_string()], timed_kill).await
 }
 
-/// Lets a new node join in the region of an old one, and take its replicas.
+/// Lets a new node join in the zone of an old one, and take its replicas.
 pub async fn replace(fleet: &mut Fleet, id: u64, timed_kill: Option<TimedKill>) -> anyhow::Result<Effect> {
     let new = fleet.join(Some(id)).await?;
     follow(fleet, new, None, |found| member(found, new)["state"] == "up").await?;

@@ -1,10 +1,11 @@
-//! Tests real processes under attack: a plan of the chaos suite, and one tenant's flood.
+//! Tests real processes under attack: plans of the chaos suite, and one tenant's flood.
 
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use serde_json::json;
 
+use nethical_chaos::goals::Status;
 use nethical_chaos::plans;
 use nethical_chaos::run::{Options, run};
 use nethical_chaos::verdict::Verdict;
@@ -24,6 +25,27 @@ async fn slow_a_leader_is_killed_under_load_and_no_decision_is_lost() {
     assert_eq!(report.verdict, Verdict::Good, "{}: {:?}", report.summary(), report.reasons);
     assert_eq!(report.effects(), 1);
     assert!(report.findings.journal.report["told"].as_u64() > Some(500), "{}", report.findings.journal.report);
+}
+
+#[tokio::test]
+#[ignore = "slow: runs a chaos plan"]
+async fn slow_three_distant_regions_lose_one_and_no_decision() {
+    let _turn = ClusterPermit::take();
+    let mut plan = plans::find("three-regions").expect("a built-in plan");
+    // The machine is busy, so only a lower bound of the latency is checked.
+    (plan.round_s, plan.load.rps, plan.steps[0].at_s, plan.steps[0].for_s) = (15, 30, 4, 5);
+    let goals = &mut plan.goals;
+    (goals.p95_ms_max, goals.p99_ms_max, goals.worst_ms_max, goals.rate_off_percent_max) = (None, None, None, None);
+    let (length, binary) = (Duration::from_secs(plan.round_s), Some(binary().to_owned()));
+    let report = run(Options { plan, length, binary, keep: false }, std::future::pending()).await.expect("a verdict");
+    let tables = report.tables();
+    assert_eq!((report.verdict, report.effects()), (Verdict::Good, 1), "{:?}\n{tables}", report.reasons);
+    assert_eq!(report.findings.regions.len(), 3);
+    for (region, nearest_ms) in report.findings.regions.iter().zip([70.0, 70.0, 120.0]) {
+        assert!(region.answers.all.p50_ms >= nearest_ms, "a quorum needs another region:\n{tables}");
+    }
+    let hour = report.goals.iter().find(|outcome| outcome.goal.contains("3600 s")).expect("a goal of an hour");
+    assert_eq!(hour.status, Status::NotTested);
 }
 
 /// Repeats `step` until the log of node 1 has these words. Returns false after 30 seconds.

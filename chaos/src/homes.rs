@@ -1,0 +1,80 @@
+//! Gives the agents of each region their home, and waits until each home is led from its region.
+#![allow(clippy::disallowed_methods, reason = "waits for real processes")]
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, ensure};
+use serde_json::Value;
+
+use crate::fleet::{COMMAND_WAIT, Fleet, READY_WAIT};
+use crate::load::{TENANT, agent_prefix};
+use crate::steps::leader;
+
+/// Interval between two looks at the leaders.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Creates the load's tenant. The agents of each region's client are at home in that region.
+pub async fn create_tenant(fleet: &mut Fleet) -> anyhow::Result<()> {
+    let asked = fleet.other_than(None)?;
+    let regions = fleet.plan().regions.names();
+    let patterns: Vec<String> = regions[1..].iter().map(|home| format!("{}*={home}", agent_prefix(home))).collect();
+    let mut put = vec!["tenant", "put", TENANT, "--home", regions[0]];
+    put.extend(patterns.iter().flat_map(|pattern| ["--agent-home", pattern.as_str()]));
+    fleet.run_command(asked, &put, COMMAND_WAIT).await?.into_json().map(drop)
+}
+
+/// Waits until every partition is led by a node in the region of its home.
+///
+/// # Errors
+/// Names a partition that is not after [`READY_WAIT`].
+pub async fn wait_for_leaders(fleet: &mut Fleet) -> anyhow::Result<()> {
+    let begun = Instant::now();
+    loop {
+        let found = async {
+            let asked = fleet.other_than(None)?;
+            let homes = fleet.run_command(asked, &["home", "list"], COMMAND_WAIT).await?.into_json()?;
+            require_at_home(&homes, &fleet.run_command(asked, &["status"], COMMAND_WAIT).await?.value)
+        };
+        match found.await {
+            Err(_) if begun.elapsed() < READY_WAIT => tokio::time::sleep(POLL_INTERVAL).await,
+            found => return found,
+        }
+    }
+}
+
+/// Fails with the first partition in the output of `home list` that is not led from its region.
+fn require_at_home(homes: &Value, status: &Value) -> anyhow::Result<()> {
+    let nodes = status["nodes"].as_array().context("the status has no nodes")?;
+    for home in homes["homes"].as_array().context("there is no list of homes")? {
+        let region = &home["region"];
+        for partition in home["partitions"].as_array().context("a home has no list of partitions")? {
+            let led_by = partition.as_u64().and_then(|partition| leader(status, partition));
+            let node = led_by.and_then(|id| nodes.iter().find(|node| node["id"] == id));
+            ensure!(
+                node.is_some_and(|node| node["region"] == *region),
+                "partition {partition} is not led from {region}"
+            );
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_partition_that_is_led_from_elsewhere_or_not_at_all_is_named() {
+        let homes = json!({ "homes": [{ "region": "eu", "partitions": [7] }] });
+        let nodes = json!([{ "id": 1, "region": "us" }, { "id": 2, "region": "eu" }]);
+        let led_by = |leader: Option<u64>| {
+            let status = json!({ "nodes": nodes, "partitions": [{ "id": 7, "leader": leader }] });
+            require_at_home(&homes, &status).map_err(|error| error.to_string())
+        };
+        assert_eq!(led_by(Some(2)), Ok(()));
+        assert_eq!(led_by(Some(1)), Err("partition 7 is not led from \"eu\"".to_owned()));
+        assert!(led_by(None).is_err());
+    }
+}
