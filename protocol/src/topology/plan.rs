@@ -7,7 +7,7 @@
 //! 2. A home has a partition for each node of its region, and each has its share of the slots.
 //! 3. Voters are diverse and near (`diversity`).
 //! 4. The nodes of a home's region lead equally many of its partitions.
-//! 5. Nodes hold equally many replicas.
+//! 5. Nodes hold equally many replicas of partitions.
 //!
 //! No change harms an earlier aim, so the search ends, and a balanced cluster stays as it is.
 
@@ -65,12 +65,9 @@ impl Topology {
             self.bootstrap_groups(&spec.name, count);
         }
         let all = self.hosts().collect();
-        // The meta and control groups are running by now.
-        self.groups.iter_mut().for_each(|placement| placement.is_pinned = placement.home.is_empty());
         while let Some(Change::Placed { group, wanted }) = self.balanced(&all) {
             self.with_placement(group, |placement| placement.wanted.clone_from(&wanted));
         }
-        self.groups.iter_mut().for_each(|placement| placement.is_pinned = false);
         Ok(self)
     }
 
@@ -199,8 +196,10 @@ impl Topology {
         counts.retain(|group, _| self.placement(*group).is_some_and(is_whole));
         let (from, most) = counts.iter().max_by_key(|(_, count)| **count)?;
         let added = counts.iter().filter(|(group, _)| !home.first_partitions.contains(group));
-        let (to, least) = added.min_by_key(|(_, count)| **count).filter(|(_, count)| **count * 10 < share * 9)?;
-        let count = (share - least).min((most - least) / 2).min(HANDOFF_SLOTS_MAX);
+        // A partition may stay a tenth below its share, which saves many small handoffs.
+        let enough = share * 9 / 10;
+        let (to, least) = added.min_by_key(|(_, count)| **count).filter(|(_, count)| **count < enough)?;
+        let count = (share - least).min(most.saturating_sub(enough)).min(HANDOFF_SLOTS_MAX);
         // Each offer begins elsewhere, so that slots which cannot move are not offered for ever.
         let mut slots: Vec<Slot> = home.slots_of(*from).collect();
         slots.rotate_left((self.epoch as usize * HANDOFF_SLOTS_MAX).checked_rem(*most)?);
@@ -232,7 +231,7 @@ impl Topology {
 
     /// One change towards better voters, even leaders or even replicas.
     fn balanced(&self, takers: &BTreeSet<NodeId>) -> Option<Change> {
-        let loads: BTreeMap<NodeId, usize> = self.hosts().map(|node| (node, self.load(node))).collect();
+        let loads: BTreeMap<NodeId, usize> = self.hosts().map(|node| (node, self.partition_load(node))).collect();
         let balancer = Balancer { topology: self, takers, loads };
         let improved = self.groups.iter().find_map(|placement| balancer.improve(placement));
         let leaders = || self.homes.iter().find_map(|home| balancer.balance_leaders(&home.spec));
@@ -253,7 +252,12 @@ impl Topology {
         self.members.iter().filter(is_host).map(|member| member.node)
     }
 
-    /// Number of partitions wanted on a node.
+    /// Number of partitions wanted on a node. The meta and control groups cost next to nothing.
+    pub(super) fn partition_load(&self, node: NodeId) -> usize {
+        self.groups.iter().filter(|one| one.group.is_partition() && one.wanted.contains(&node)).count()
+    }
+
+    /// Number of Raft groups wanted on a node.
     pub fn load(&self, node: NodeId) -> usize {
         self.groups.iter().filter(|placement| placement.wanted.contains(&node)).count()
     }
@@ -264,7 +268,7 @@ struct Balancer<'a> {
     topology: &'a Topology,
     /// Nodes that can take replicas now.
     takers: &'a BTreeSet<NodeId>,
-    /// Number of replicas on each node that may get new ones.
+    /// Number of partitions on each node that may get new ones.
     loads: BTreeMap<NodeId, usize>,
 }
 
@@ -308,7 +312,8 @@ impl Balancer<'_> {
     /// Moves a follower from a node to one that has at least two replicas fewer.
     fn balance_replicas(&self) -> Option<Change> {
         uneven(&self.loads).find_map(|(from, to)| {
-            let mut followed = self.topology.groups.iter().filter(|one| one.wanted[1..].contains(&from));
+            let mut followed =
+                self.topology.groups.iter().filter(|one| one.group.is_partition() && one.wanted[1..].contains(&from));
             followed.find_map(|one| Some(Change::Placed { group: one.group, wanted: self.swapped(one, from, to)? }))
         })
     }

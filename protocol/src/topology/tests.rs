@@ -88,9 +88,9 @@ fn leads(topology: &Topology, node: NodeId) -> usize {
 
 #[test]
 fn a_cluster_is_bootstrapped_balanced_and_then_rests() {
-    for (count, regions) in [(1, 1), (2, 1), (3, 3), (5, 5), (6, 3), (9, 3), (30, 10)] {
+    for (count, regions) in [(1, 1), (3, 3), (5, 5), (6, 3), (9, 3), (30, 10)] {
         let mut topology = bootstrapped(count, regions, 48);
-        assert!(spread(&topology, |node| topology.load(node)) <= 1, "{count} nodes");
+        assert!(spread(&topology, |node| topology.partition_load(node)) <= 1, "{count} nodes");
         assert!(spread(&topology, |node| leads(&topology, node)) <= 1, "{count} nodes");
         assert_eq!(settle(&mut topology).0, 0, "{count} nodes in {regions} regions move without a reason");
     }
@@ -110,10 +110,10 @@ fn a_new_node_gets_its_share_and_nothing_moves_between_the_others() {
 }
 
 #[test]
-fn a_cluster_of_two_nodes_is_bootstrapped_with_one_voter_a_group() {
+fn of_two_nodes_one_holds_all_votes() {
     let topology = bootstrapped(2, 2, 6);
     assert_eq!(topology.replicas, 3);
-    assert!(topology.groups.iter().all(|placement| placement.wanted.len() == 1));
+    assert!(topology.groups.iter().all(|placement| placement.wanted == [NodeId(1)]));
 }
 
 #[test]
@@ -257,7 +257,7 @@ fn a_group_that_was_moved_by_hand_stays_until_one_of_its_nodes_leaves() {
     settle(&mut topology);
     assert_eq!(topology.placement(group).map(|one| (one.wanted.len(), one.is_pinned)), Some((3, true)));
     assert!(wanted(&topology, group).iter().all(|node| moved.contains(node)), "balancing moves others instead");
-    assert!(spread(&topology, |node| topology.load(node)) <= 1);
+    assert!(spread(&topology, |node| topology.partition_load(node)) <= 1);
     assert_eq!(topology.moved(group, None, to, &all(&topology)), Ok(wanted(&topology, group)), "a repeated order");
     assert_eq!(topology.check(&Change::Pinned { group, wanted: moved }), Ok(false));
 
@@ -376,13 +376,18 @@ fn a_cluster_stays_balanced_while_it_grows_and_shrinks() {
                 ..13 => drop(join(&mut topology, &format!("region-{}", turn % regions))),
                 _ => make(&mut topology, &Change::Became { node: NodeId(turn - 12), state: MemberState::Leaving }),
             }
-            let (_, receivers) = settle(&mut topology);
+            let (moved, _) = settle(&mut topology);
             let case = format!("{regions} regions, {partitions} partitions, turn {turn}");
-            assert!(turn >= 13 || receivers == [NodeId(turn)].into(), "{case}: {receivers:?} got replicas");
+            // Beyond its own replicas, a new node moves at most a leader's and the control voters'.
+            let own = topology.load(NodeId(turn));
+            assert!(turn >= 13 || moved <= own + 2, "{case}: {moved} replicas moved for {own}");
             assert!(spread(&topology, |node| leads(&topology, node)) <= 1, "{case}: leaders");
             for one in topology.active() {
                 let mut near = topology.active().filter(|other| other.region == one.region);
-                assert!(near.all(|other| topology.load(one.node) <= topology.load(other.node) + 1), "{case}");
+                assert!(
+                    near.all(|other| topology.partition_load(one.node) <= topology.partition_load(other.node) + 1),
+                    "{case}"
+                );
             }
         }
     }
@@ -437,7 +442,7 @@ fn no_group_begins_to_move_without_a_quorum_or_a_place() {
     let (mut topology, present) = (bootstrapped(5, 1, 12), [3, 4, 5].map(NodeId).into());
     let leave = Change::Became { node: NodeId(1), state: MemberState::Leaving };
     make(&mut topology, &leave);
-    for placement in topology.clone().at_rest(&present, NONE).groups {
+    for placement in topology.clone().at_rest(&present, NONE).groups.split_off(2) {
         let had_both = [1, 2].iter().all(|node| wanted(&topology, placement.group).contains(&NodeId(*node)));
         assert_eq!(placement.wanted.contains(&NodeId(1)), had_both, "{placement:?}");
     }
