@@ -1,5 +1,5 @@
-//! The keyring's file: a node opens it at its start, and rewrites it without a seed that is
-//! retired.
+//! The keyring's file: a node opens it at its start, and rewrites it with what it makes or learns
+//! later, or without a seed that is retired.
 //!
 //! The file holds the cluster's key-encryption key, without which no record can be decrypted, so a
 //! rewrite must never lose it. The old file must not stay readable either: its bytes are
@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 
 use nethical_audit::keys::{KEY_BYTES, Keyring};
 use nethical_cli::files::replace_durably;
-use nethical_env::{KeyringFile, KeyringSeed};
+use nethical_env::KeyringFile;
 
 use crate::bootstrap::files::{random, shred};
 
@@ -108,11 +108,8 @@ impl SealedKeyring {
 }
 
 impl KeyringFile for SealedKeyring {
-    fn drop_seed(&self, seed: KeyringSeed) -> BoxFuture<'static, io::Result<()>> {
-        self.rewrite_async(move |keyring| match seed {
-            KeyringSeed::Cluster => keyring.signing_seed = None,
-            KeyringSeed::Own => keyring.cosigning_seed = None,
-        })
+    fn set_cosigning_seed(&self, seed: Option<[u8; 32]>) -> BoxFuture<'static, io::Result<()>> {
+        self.rewrite_async(move |keyring| keyring.cosigning_seed = seed)
     }
 
     fn mark_bootstrapped(&self) -> BoxFuture<'static, io::Result<()>> {
@@ -127,16 +124,9 @@ mod tests {
     const KEK: [u8; 32] = [7; 32];
 
     fn keyring() -> Keyring {
-        let (signing_seed, cosigning_seed) = (Some([2; 32]), Some([3; 32]));
+        let cosigning_seed = Some([3; 32]);
         let (cluster, cluster_id) = ("demo".into(), [5; 32]);
-        Keyring {
-            cluster,
-            cluster_id,
-            ring_keys: [(1, [1; 32])].into(),
-            signing_seed,
-            cosigning_seed,
-            bootstrapped: false,
-        }
+        Keyring { cluster, cluster_id, ring_keys: [(1, [1; 32])].into(), cosigning_seed, bootstrapped: false }
     }
 
     fn placed(dir: &Path) -> SealedKeyring {
@@ -151,11 +141,8 @@ mod tests {
         let file = placed(dir.path());
         // Open another handle, to see the old bytes being overwritten.
         let old = std::fs::File::open(&file.path).expect("there");
-        file.rewrite(|keyring| keyring.signing_seed = None).expect("written");
-        assert_eq!(file.open().expect("whole"), Keyring { signing_seed: None, ..keyring() });
         file.rewrite(|keyring| keyring.cosigning_seed = None).expect("written");
-        let neither = Keyring { signing_seed: None, cosigning_seed: None, ..keyring() };
-        assert_eq!(file.open().expect("whole"), neither);
+        assert_eq!(file.open().expect("whole"), Keyring { cosigning_seed: None, ..keyring() });
         let bytes = io::read_to_string(old).expect("overwritten with zeros");
         assert!(!bytes.is_empty() && bytes.bytes().all(|byte| byte == 0));
         let names = std::fs::read_dir(dir.path()).expect("a directory").count();
@@ -173,7 +160,7 @@ mod tests {
         // Simulate a crash after the rename: the old file still has to be overwritten.
         std::fs::hard_link(&file.path, file.beside("old")).expect("linked");
         let old = std::fs::File::open(&file.path).expect("there");
-        let next = Keyring { signing_seed: None, ..keyring() };
+        let next = Keyring { cosigning_seed: None, ..keyring() };
         std::fs::write(file.beside("tmp"), next.encode_sealed(&KEK, [6; 12])).expect("written");
         std::fs::rename(file.beside("tmp"), &file.path).expect("renamed");
         assert_eq!(file.open().expect("whole"), next);

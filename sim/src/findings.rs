@@ -84,7 +84,7 @@ pub async fn gather<'a>(plan: &'a Plan, workload: &Workload, rng: &mut ChaCha12R
     for response in responses {
         proofs.extend(request_proof(fleet, response).await);
     }
-    let cosigners = keys::cosigners(fleet, plan.seed);
+    let cosigners = keys::cosigners(fleet);
     let searches = searches::gather(fleet, &logs).await;
     let texts = texts::gather(fleet).await;
     name_erased(fleet, &mut entries, &logs, &operations);

@@ -154,7 +154,7 @@ impl Fleet {
                 node,
                 Machine {
                     region: region.clone(),
-                    keyring: SimKeyring::new(seed, node, clock.clone()),
+                    keyring: SimKeyring::new(seed, clock.clone()),
                     clock,
                     disk,
                     own_disk: None,
@@ -366,6 +366,7 @@ impl Fleet {
         if running.scope.is_dead() {
             return;
         }
+        running.scope.spawn(self.inner.witness.clone().learn_first_key(running.handles.rules.clone()));
         self.with(node, |machine| machine.node = Some(running));
         self.inner.troubles.lock().remove(&node);
         self.event(Some(node), "started", &[]);
@@ -485,6 +486,11 @@ impl Fleet {
     /// Returns the keyring in a node's file.
     pub fn keyring(&self, node: NodeId) -> Keyring {
         self.with(node, |machine| machine.keyring.read())
+    }
+
+    /// Returns all cosigning seeds that a node's keyring ever had.
+    pub fn cosigning_seeds(&self, node: NodeId) -> Vec<[u8; 32]> {
+        self.with(node, |machine| machine.keyring.cosigning_seeds())
     }
 
     /// Adds an event to the trace with the present time.

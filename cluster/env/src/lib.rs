@@ -218,20 +218,12 @@ pub trait File: Send + Sync {
     fn set_len(&self, length: u64) -> BoxFuture<'static, io::Result<()>>;
 }
 
-/// A seed that the keyring's file may hold.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum KeyringSeed {
-    /// Seed of the cluster's first signing key.
-    Cluster,
-    /// Seed of this node's own first key.
-    Own,
-}
-
 /// The keyring's file.
 pub trait KeyringFile: Send + Sync {
-    /// Rewrites the file without a seed. On return the new file is durable and the old one is
-    /// overwritten. After a crash at any point, one of the two is intact.
-    fn drop_seed(&self, seed: KeyringSeed) -> BoxFuture<'static, io::Result<()>>;
+    /// Rewrites the file with this seed of the node's own first key, or without one. On return the
+    /// new file is durable and the old one is overwritten. After a crash at any point, one of the
+    /// two is intact.
+    fn set_cosigning_seed(&self, seed: Option<[u8; 32]>) -> BoxFuture<'static, io::Result<()>>;
     /// Rewrites the file with the note that the cluster is bootstrapped, equally safely.
     fn mark_bootstrapped(&self) -> BoxFuture<'static, io::Result<()>>;
 }

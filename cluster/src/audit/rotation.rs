@@ -1,5 +1,5 @@
 //! Manages the keys with which this node signs and vouches, and rotates them while the node runs
-//! (ARCHITECTURE 10).
+//! (ARCHITECTURE 10). The cluster's first key is made like every later one, but unasked.
 //!
 //! The log records which keys are current ([`crate::rules::signing_keys`]). This task implements it
 //! in small steps. It may stop after any step; the next leader of the control group continues from
@@ -57,6 +57,8 @@ pub mod messages;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval between checks while something is awaited.
 const REQUEUE_INTERVAL: Duration = Duration::from_millis(250);
+/// Interval between checks until the first key is known. The node is not ready before that.
+const FIRST_KEY_INTERVAL: Duration = Duration::from_millis(50);
 /// Time limit for another node.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -95,6 +97,7 @@ pub async fn run(rotation: Arc<KeyRotation>) {
             signed_by = by;
         }
         match result {
+            _ if !rotation.signer.seeds.has_published() => clock.sleep(FIRST_KEY_INTERVAL).await,
             Ok(ReconcileResult::Idle) => {
                 let _ = timeout(&*clock, POLL_INTERVAL, changed.changed()).await;
             }
@@ -108,7 +111,10 @@ async fn reconcile(rotation: &Arc<KeyRotation>) -> Result<ReconcileResult, Probl
     let signing = view.signing();
     let supplied = fetch_missing_seeds(rotation, signing).await;
     // A node that cannot get a seed must still destroy old ones and act as leader.
-    rotation.signer.seeds.publish(&signing.generations()).await.map_err(broken)?;
+    // The view is empty after a start, until the control group has answered.
+    if !signing.keys().is_empty() {
+        rotation.signer.seeds.publish(&signing.generations()).await.map_err(broken)?;
+    }
     destroy(rotation, signing).await?;
     let led = run_as_leader(rotation).await?;
     Ok(if supplied? == ReconcileResult::Requeue || led == ReconcileResult::Requeue {
@@ -230,7 +236,7 @@ async fn destroy(rotation: &KeyRotation, signing: &Signing) -> Result<(), Proble
 async fn run_as_leader(rotation: &Arc<KeyRotation>) -> Result<ReconcileResult, Problem> {
     let here = control_here(&rotation.replicas).filter(|control| control.group.leadership().borrow().here);
     let is_idle = |signing: &Signing| {
-        signing.asked().is_none() && signing.overlapping().is_none() && signing.retiring().next().is_none()
+        !signing.needs_key() && signing.overlapping().is_none() && signing.retiring().next().is_none()
     };
     let Some(here) = here.filter(|control| !is_idle(&Signing::of(control.machine.lock().state.events()))) else {
         rotation.signing_awaits.lock().clear();
@@ -243,7 +249,7 @@ async fn run_as_leader(rotation: &Arc<KeyRotation>) -> Result<ReconcileResult, P
         let machine = control.machine.lock();
         (Signing::of(machine.state.events()), machine.state.now_ns())
     };
-    if signing.asked().is_some() {
+    if signing.needs_key() {
         rotate_key(rotation, &control, &signing).await?;
         return Ok(ReconcileResult::Requeue);
     }
@@ -263,8 +269,6 @@ async fn rotate_key(
 ) -> Result<(), Problem> {
     let seeds = &rotation.signer.seeds;
     let (generation, term) = (signing.newest() + 1, control.group.leadership().borrow().term);
-    let before = signing.keys().last().map(|key| key.generation.public).or_else(|| seeds.first());
-    let before = before.ok_or_else(|| Problem::new(Code::NotReady, "this node has no signing key to rotate"))?;
     // Reuses a seed that reached too few nodes. Otherwise a leader without a quorum would keep
     // creating new ones.
     let made = match seeds.created_in(generation, term) {
@@ -290,8 +294,8 @@ async fn rotate_key(
     }
     nethical_env::pass(&*rotation.env.clock, "seeds.held").await;
     let public = public_of(&made.seed);
-    propose(rotation, control, SigningCommandV1::Turn { generation, public, before, term }).await?;
-    sometimes!(true, "the cluster turned to a new signing key");
+    propose(rotation, control, SigningCommandV1::Turn { generation, public, term }).await?;
+    sometimes!(generation > 1, "the cluster turned to a new signing key");
     tracing::info!(generation, "the cluster has a new signing key");
     Ok(())
 }
@@ -514,7 +518,7 @@ async fn rotate_keys(
 /// keys of those nodes that ever rotated theirs.
 fn known_keys(rotation: &KeyRotation, awaits: &[u64]) -> Result<VerifierKeys, Problem> {
     let (cluster, view) = (rotation.options.cluster.clone(), rotation.rules.view());
-    let newest = signing::generations(&rotation.signer, view.signing()).0.pop();
+    let newest = view.signing().generations().0.pop();
     let newest = newest.ok_or_else(signing::no_key)?;
     let origin = |group: GroupId| LogId { group, era: 1 }.origin(&cluster);
     let vkey = |group| newest.key(&origin(group)).map(|key| key.to_string()).map_err(internal);

@@ -17,7 +17,6 @@ use nethical_protocol::sometimes;
 
 use crate::audit::signing::signing_seeds::SigningSeeds;
 use crate::rules::cache::Rules;
-use crate::rules::signing_keys::Signing;
 use crate::runtime::options::Options;
 
 pub mod keys;
@@ -42,20 +41,9 @@ pub fn vkey(signer: &CheckpointSigner) -> Option<String> {
 /// Current public keys of the cluster, newest first, as far as this node knows.
 pub fn in_force(signer: &CheckpointSigner) -> Vec<Public> {
     let view = signer.rules.view();
-    let Generations(generations) = generations(signer, view.signing());
+    let Generations(generations) = view.signing().generations();
     let in_force = generations.iter().rev().filter(|generation| generation.is_in_force());
     in_force.map(|generation| generation.public).collect()
-}
-
-/// All generations of the cluster's key. Before the first rotation, the one from the keyring.
-pub fn generations(signer: &CheckpointSigner, signing: &Signing) -> Generations {
-    let known = signing.generations();
-    if !known.0.is_empty() {
-        return known;
-    }
-    let first =
-        |public| nethical_audit::signing_keys::Generation { number: 1, public, since_leaf: 0, until_leaf: None };
-    Generations(signer.seeds.first().map(first).into_iter().collect())
 }
 
 /// Current verifier keys of a log, newest first.
@@ -137,7 +125,7 @@ pub fn sign_with(
     Checkpoint { origin, size, root }.sign_by(&signers.signers).ok_or_else(no_key)
 }
 
-/// This node has no seed of the cluster's key.
+/// This node has not heard of the cluster's first key.
 pub(crate) fn no_key() -> Problem {
-    Problem::new(Code::NotReady, "this node has no signing key")
+    Problem::new(Code::NotReady, "this node does not know the cluster's signing key yet")
 }

@@ -34,6 +34,7 @@ impl Membership {
             check("leaders", self.check_leaders()),
             check("control", admits.map(|_| "reached".to_owned()).map_err(|problem| problem.detail)),
             check("policy", self.check_policy()),
+            check("signing-key", self.check_signing_key()),
             check("segment-writer", self.check_segment_writer()),
         ];
         // Connections outlive a certificate. A node that still decides stays ready.
@@ -114,6 +115,15 @@ impl Membership {
                 Some((revision, _)) => Ok(format!("revision {revision} is in force")),
                 None => Err("this node has no policy bundle yet".to_owned()),
             },
+        }
+    }
+
+    /// Waits for the cluster's first key only, so that a new cluster gives receipts as soon as it is
+    /// ready. A node has tried to fetch the seed by then. Later keys never make it unready.
+    fn check_signing_key(&self) -> Result<String, String> {
+        match self.signer.seeds.has_published() {
+            true => Ok("is known".to_owned()),
+            false => Err("this node has not heard of the cluster's first signing key yet".to_owned()),
         }
     }
 

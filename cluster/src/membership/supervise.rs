@@ -241,8 +241,7 @@ fn successor(membership: &Membership, group: &Group, progress: &Progress) -> Opt
 
 /// Bootstrap record from this node's configuration, encoded as an entry.
 fn bootstrap_entry(membership: &Membership, topology: Topology) -> Bytes {
-    let public_key = membership.signer.seeds.first().unwrap_or_default();
-    BootstrapRecordV1::of(&membership.options, topology, public_key, membership.keyring.cluster_id).to_bytes()
+    BootstrapRecordV1::of(&membership.options, topology, membership.keyring.cluster_id).to_bytes()
 }
 
 #[cfg(test)]

@@ -2,8 +2,8 @@
 //! cluster log, and each node's own keys for vouching. Contains only public keys.
 //!
 //! Built from events and equal on every node. A rotation is requested, prepared by the leader and
-//! then committed. The end of an overlap and the destruction of a seed are separate events. Seeds
-//! are stored elsewhere ([`crate::audit::signing::signing_seeds`]).
+//! then committed. The first key needs no request. The end of an overlap and the destruction of a
+//! seed are separate events. Seeds are stored elsewhere ([`crate::audit::signing::signing_seeds`]).
 
 use std::collections::BTreeMap;
 
@@ -27,14 +27,12 @@ pub enum SigningEventV1 {
         /// Log time of the request.
         at_ns: u64,
     },
-    /// The cluster has a new key. From now on, both keys sign.
+    /// The cluster has a new key. From now on, it signs beside the previous one, if there is any.
     Turned {
         /// Generation of the new key.
         generation: u32,
         /// New public key.
         public: [u8; 32],
-        /// Previous public key.
-        before: [u8; 32],
         /// Number of leaves in the cluster log at the rotation.
         leaf: u64,
         /// Log time of the rotation.
@@ -87,8 +85,6 @@ pub enum SigningCommandV1 {
         generation: u32,
         /// New public key.
         public: [u8; 32],
-        /// Previous public key.
-        before: [u8; 32],
         /// Term in which the key was created. In another term, a different leader may have created
         /// another key.
         term: u64,
@@ -132,7 +128,7 @@ pub struct ClusterKey {
     pub generation: Generation,
     /// Reason for the key. Empty for the first one.
     pub reason: String,
-    /// Time of first use. 0 for the first key.
+    /// Time of first use.
     pub since_ns: u64,
     /// Planned time of retirement, while a newer key signs beside this one.
     pub retires_ns: Option<u64>,
@@ -189,8 +185,8 @@ impl Signing {
             SigningEventV1::Asked { reason, overlap_ns, at_ns } => {
                 self.asked = Some(PendingRotation { reason: reason.clone(), overlap_ns: *overlap_ns, at_ns: *at_ns });
             }
-            SigningEventV1::Turned { generation, public, before, leaf, at_ns } => {
-                self.apply_rotation(*generation, *public, *before, *leaf, *at_ns);
+            SigningEventV1::Turned { generation, public, leaf, at_ns } => {
+                self.apply_rotation(*generation, *public, *leaf, *at_ns);
             }
             SigningEventV1::Retired { generation, leaf, at_ns } => {
                 if let Some(key) = self.key_mut(*generation) {
@@ -209,30 +205,27 @@ impl Signing {
         }
     }
 
-    fn apply_rotation(&mut self, number: u32, public: [u8; 32], before: [u8; 32], leaf: u64, at_ns: u64) {
-        let key = |number, public, since_leaf, since_ns, reason| ClusterKey {
-            generation: Generation { number, public, since_leaf, until_leaf: None },
-            reason,
-            since_ns,
+    fn apply_rotation(&mut self, number: u32, public: [u8; 32], leaf: u64, at_ns: u64) {
+        // A request from before the first key is for the second one.
+        let asked = self.asked.take_if(|_| !self.keys.is_empty());
+        let retires_ns = at_ns.saturating_add(asked.as_ref().map_or(0, |asked| asked.overlap_ns));
+        self.keys.last_mut().into_iter().for_each(|old| old.retires_ns = Some(retires_ns));
+        self.keys.push(ClusterKey {
+            generation: Generation { number, public, since_leaf: leaf, until_leaf: None },
+            reason: asked.map(|asked| asked.reason).unwrap_or_default(),
+            since_ns: at_ns,
             retires_ns: None,
             retired_ns: None,
             is_destroyed: false,
-        };
-        let asked = self.asked.take();
-        if self.keys.is_empty() {
-            self.keys.push(key(1, before, 0, 0, String::new()));
-        }
-        let retires_ns = at_ns.saturating_add(asked.as_ref().map_or(0, |asked| asked.overlap_ns));
-        self.keys.last_mut().into_iter().for_each(|old| old.retires_ns = Some(retires_ns));
-        self.keys.push(key(number, public, leaf, at_ns, asked.map(|asked| asked.reason).unwrap_or_default()));
+        });
     }
 
     fn key_mut(&mut self, generation: u32) -> Option<&mut ClusterKey> {
         self.keys.iter_mut().find(|key| key.generation.number == generation)
     }
 
-    /// All generations of the cluster's key, oldest first. Empty before the first rotation; then
-    /// only the keyring's key exists.
+    /// All generations of the cluster's key, oldest first. Empty until the control group's first
+    /// leader has made one.
     pub fn keys(&self) -> &[ClusterKey] {
         &self.keys
     }
@@ -247,9 +240,14 @@ impl Signing {
         self.asked.as_ref()
     }
 
-    /// Number of the newest generation.
+    /// True if the leader must make a key: the cluster has none yet, or a rotation was requested.
+    pub fn needs_key(&self) -> bool {
+        self.keys.is_empty() || self.asked.is_some()
+    }
+
+    /// Number of the newest generation. 0 before the first one.
     pub fn newest(&self) -> u32 {
-        self.keys.last().map_or(1, |key| key.generation.number)
+        self.keys.last().map_or(0, |key| key.generation.number)
     }
 
     /// Older generation that still signs beside the newest one.
@@ -283,13 +281,13 @@ pub(super) fn event_of(
     let (signing, at_ns) = (Signing::of(state.events()), state.now_ns());
     let event = match command {
         SigningCommandV1::Rotate { reason, overlap_s } => rotate(&signing, reason, *overlap_s, position, at_ns)?,
-        SigningCommandV1::Turn { generation, public, before, term } => {
-            let is_next = signing.asked.is_some() && *generation == signing.newest() + 1;
+        SigningCommandV1::Turn { generation, public, term } => {
+            let is_next = signing.needs_key() && *generation == signing.newest() + 1;
             if !is_next || *term != position.term {
                 return Ok(None);
             }
-            let (generation, public, before, leaf) = (*generation, *public, *before, position.leaves);
-            Some(SigningEventV1::Turned { generation, public, before, leaf, at_ns })
+            let (generation, public, leaf) = (*generation, *public, position.leaves);
+            Some(SigningEventV1::Turned { generation, public, leaf, at_ns })
         }
         SigningCommandV1::Retire { generation } => {
             let is_over = |key: &&ClusterKey| {
@@ -337,7 +335,7 @@ fn rotate(
             ))),
         };
     }
-    if signing.keys.len().max(1) >= GENERATIONS_MAX {
+    if signing.keys.len() >= GENERATIONS_MAX {
         return Err(invalid(format!(
             "the cluster has had {GENERATIONS_MAX} signing keys, and has no capacity for another one"
         )));

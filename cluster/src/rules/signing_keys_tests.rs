@@ -17,7 +17,7 @@ fn rotate(overlap_s: u64) -> SigningCommandV1 {
 }
 
 fn rotation(generation: u32, term: u64) -> SigningCommandV1 {
-    SigningCommandV1::Turn { generation, public: [generation as u8; 32], before: [generation as u8 - 1; 32], term }
+    SigningCommandV1::Turn { generation, public: [generation as u8; 32], term }
 }
 
 fn at(term: u64, leaves: u64) -> EventPosition {
@@ -38,10 +38,28 @@ fn known(state: &ControlState) -> Vec<(u32, u64, Option<u64>)> {
     generations.map(|known| (known.number, known.since_leaf, known.until_leaf)).collect()
 }
 
+fn with_first_key() -> ControlState {
+    let mut state = ControlState::default();
+    assert!(is_new(&submit(&mut state, 0, at(1, 0), rotation(1, 1))));
+    state
+}
+
+#[test]
+fn the_first_key_needs_no_request_and_is_made_once() {
+    assert!(Signing::default().needs_key() && !signing(&with_first_key()).needs_key());
+    let mut state = ControlState::default();
+    assert!(!is_new(&submit(&mut state, 1, at(2, 0), rotation(1, 1))), "an earlier leader's");
+    assert!(is_new(&submit(&mut state, 1, at(2, 0), rotate(60))));
+    assert!(!is_new(&submit(&mut state, 1, at(2, 0), rotation(2, 2))), "the first one comes first");
+    assert!(is_new(&submit(&mut state, 1, at(2, 0), rotation(1, 2))));
+    assert!(!is_new(&submit(&mut state, 1, at(3, 0), rotation(1, 3))), "a later leader's");
+    assert_eq!(known(&state), [(1, 0, None)]);
+    assert!(signing(&state).asked().is_some(), "the early request is for the second key");
+}
+
 #[test]
 fn a_key_is_asked_for_turned_retired_and_destroyed_in_that_order() {
-    let mut state = ControlState::default();
-    assert!(known(&state).is_empty() && signing(&state).newest() == 1);
+    let mut state = with_first_key();
     assert_eq!(
         submit(&mut state, 1, at(3, 4), rotation(2, 3)),
         Changed::Unchanged(state.revision()),
@@ -67,7 +85,7 @@ fn a_key_is_asked_for_turned_retired_and_destroyed_in_that_order() {
 
 #[test]
 fn a_seed_of_another_term_or_for_another_generation_never_comes_into_force() {
-    let mut state = ControlState::default();
+    let mut state = with_first_key();
     submit(&mut state, 1, at(3, 0), rotate(60));
     for (term, turned) in [(4, rotation(2, 3)), (3, rotation(3, 3)), (3, rotation(1, 3))] {
         assert!(!is_new(&submit(&mut state, 2, at(term, 0), turned)));
@@ -79,7 +97,7 @@ fn a_seed_of_another_term_or_for_another_generation_never_comes_into_force() {
 
 #[test]
 fn a_leaked_key_is_retired_at_once_and_an_overlap_under_way_can_be_ended() {
-    let mut state = ControlState::default();
+    let mut state = with_first_key();
     submit(&mut state, 1, at(1, 0), rotate(0));
     submit(&mut state, 2, at(1, 0), rotation(2, 1));
     assert!(is_new(&submit(&mut state, 2, at(1, 3), SigningCommandV1::Retire { generation: 1 })), "no overlap");
@@ -95,7 +113,7 @@ fn a_leaked_key_is_retired_at_once_and_an_overlap_under_way_can_be_ended() {
 
 #[test]
 fn all_keys_of_a_node_stay_known_and_only_the_newest_can_be_followed() {
-    let mut state = ControlState::default();
+    let mut state = with_first_key();
     let cosigner = |before: u8, public: u8| SigningCommandV1::Cosigner {
         node: 2,
         before: [before; 32],

@@ -30,8 +30,6 @@ message! {
         pub cluster: String,
         /// The first members, homes and placements.
         pub topology: Topology,
-        /// Public half of the cluster's signing key.
-        pub public_key: [u8; 32],
         /// Id of the cluster.
         pub cluster_id: [u8; 32],
     }
@@ -39,9 +37,9 @@ message! {
 
 impl BootstrapRecordV1 {
     /// Creates the record from a node's options and the planned topology.
-    pub fn of(options: &Options, mut topology: Topology, public_key: [u8; 32], cluster_id: [u8; 32]) -> Self {
+    pub fn of(options: &Options, mut topology: Topology, cluster_id: [u8; 32]) -> Self {
         topology.members.iter_mut().for_each(|member| member.addresses = Default::default());
-        Self { cluster: options.cluster.clone(), topology, public_key, cluster_id }
+        Self { cluster: options.cluster.clone(), topology, cluster_id }
     }
 }
 

@@ -42,7 +42,7 @@ fn options(nodes: impl IntoIterator<Item = u64>) -> Options {
 }
 
 fn record() -> BootstrapRecordV1 {
-    BootstrapRecordV1::of(&options(1..=3), Topology::initial(&options(1..=3).nodes, 3), [7; 32], [1; 32])
+    BootstrapRecordV1::of(&options(1..=3), Topology::initial(&options(1..=3).nodes, 3), [1; 32])
 }
 
 fn keyring(cluster_id: u8) -> Keyring {

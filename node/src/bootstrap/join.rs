@@ -84,7 +84,8 @@ mod tests {
             no_tls: false,
         };
         let initial_members = plan.bootstrap(&dir.path().join("zoo")).expect("bootstrapped").1;
-        let home = ClusterDirectory::open(&dir.path().join("zoo")).expect("a whole directory");
+        let mut home = ClusterDirectory::open(&dir.path().join("zoo")).expect("a whole directory");
+        home.cluster_keys.cosigning_seed = Some([1; 32]);
         let members: Vec<Member> = initial_members.iter().map(member).collect();
         let invited = Invitation { cluster: "zoo".into(), node: NodeId(3), region: "eu-west-1".into(), members };
         let ports = ports(invited.node, "n3.example.org", &invited.members).expect("free ports");
@@ -106,7 +107,7 @@ mod tests {
         assert_eq!(config.http_listen.to_string(), "0.0.0.0:8000");
         assert!(config.has_http_tls && home.authority.aliases == plan.aliases, "as the first nodes");
         let own = keys::read_keyring(&directory).expect("it opens").expect("there");
-        assert!(own.ring_keys == home.cluster_keys.ring_keys && own.cosigning_seed != home.cluster_keys.cosigning_seed);
+        assert!(own.ring_keys == home.cluster_keys.ring_keys && own.cosigning_seed.is_none());
 
         let error = write(&directory, &file).expect_err("the directory is in use");
         assert_eq!(exit_code(&error), Exit::Refused as u8);

@@ -1,7 +1,7 @@
 //! Makes authorities, certificates and keyrings, and keeps those that are there.
 //!
-//! The cluster's keys are stored only in the nodes' sealed keyrings. Each keyring has a
-//! key-encryption key and a cosigning seed of its own.
+//! The cluster's key-encryption key is stored only in the nodes' keyrings, each of which is sealed
+//! under a key of its own. No signing seed is made here: running nodes make them.
 #![allow(clippy::disallowed_methods, reason = "these files are made before a node runs with them")]
 
 use std::collections::BTreeMap;
@@ -85,8 +85,8 @@ pub fn cluster_keys(first: &Path, cluster: &str) -> anyhow::Result<Keyring> {
         return Ok(kept);
     }
     let (cluster, cluster_id) = (cluster.to_owned(), random()?);
-    let (ring_keys, signing_seed) = (BTreeMap::from([(RING_KEY_FIRST, random()?)]), Some(random()?));
-    Ok(Keyring { cluster, cluster_id, ring_keys, signing_seed, cosigning_seed: None, bootstrapped: false })
+    let ring_keys = BTreeMap::from([(RING_KEY_FIRST, random()?)]);
+    Ok(Keyring { cluster, cluster_id, ring_keys, cosigning_seed: None, bootstrapped: false })
 }
 
 /// A keyring, sealed for one node.
@@ -97,9 +97,9 @@ pub struct Sealed {
     pub kek: [u8; KEY_BYTES],
 }
 
-/// Seals the cluster's keys for a node, with a new cosigning seed.
+/// Seals the cluster's keys for a node, without the cosigning seed of the node that had them.
 pub fn seal(cluster_keys: &Keyring, kek: [u8; KEY_BYTES]) -> anyhow::Result<Sealed> {
-    let own = Keyring { cosigning_seed: Some(random()?), ..cluster_keys.clone() };
+    let own = Keyring { cosigning_seed: None, ..cluster_keys.clone() };
     Ok(Sealed { keyring: own.encode_sealed(&kek, random()?), kek })
 }
 

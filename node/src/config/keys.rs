@@ -175,7 +175,7 @@ declare_settings! {
     client_ca_path: Option<PathBuf> = "tls.client_ca", Path, OPTIONAL,
         "An authority of clients' certificates, PEM, beside tls.ca; absent for none.";
     keyring_path: PathBuf = "keys.keyring", Path, REQUIRED,
-        "Key-encryption and signing keys, encrypted. Back it up apart from the data.";
+        "Key-encryption keys, encrypted. The node rewrites it. Back it up apart from the data.";
     kek_path: PathBuf = "keys.kek", Path, REQUIRED,
         "64 hex digits: the key under which the keyring is encrypted. Keep it apart from the keyring.";
     taxonomy_path: Option<PathBuf> = "taxonomy.file", Path, OPTIONAL,

@@ -114,8 +114,6 @@ fn shared(options: &DevOptions) -> Settings {
 
 #[cfg(test)]
 mod tests {
-    use nethical_audit::keys::Keyring;
-
     use super::*;
     use crate::bootstrap::keys::read_keyring;
     use crate::config::Layers;
@@ -145,7 +143,6 @@ mod tests {
         let before = cluster_keys();
         provision(&directory, &options, &places, &places).expect("again");
         assert!(cluster_keys() == before, "a restart made new keys: old data would be unreadable");
-        let mut seeds = std::collections::BTreeSet::new();
         for place in &places {
             let node = directory.dir().join(format!("node-{}", place.id));
             let loaded = Layers { config: Some(node.join("config.toml")), ..Layers::default() }.load();
@@ -157,9 +154,7 @@ mod tests {
             }
             assert_eq!((&config.keyring_path, &config.kek_path), (&node.join("keyring"), &node.join("kek")));
             let keyring = read_keyring(&node).expect("it opens").expect("there");
-            assert!(seeds.insert(keyring.cosigning_seed.expect("each vouches")), "two nodes vouch by one key");
-            let cluster_keys = |keyring: Keyring| Keyring { cosigning_seed: None, ..keyring };
-            assert!(cluster_keys(keyring) == cluster_keys(before.clone()), "all nodes share the cluster's keys");
+            assert!(keyring == before && keyring.cosigning_seed.is_none(), "all share the keys, and none has a seed");
         }
     }
 

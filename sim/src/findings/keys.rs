@@ -13,7 +13,6 @@ use nethical_protocol::ids::{GroupId, LogId, NodeId};
 
 use crate::administrator::Execute;
 use crate::check::trail::signing::Keys;
-use crate::world::keyring::first_cosigning_seed;
 use crate::world::{CLUSTER, Fleet};
 
 /// Time limit for a rotation after everything has healed, in seconds.
@@ -58,17 +57,14 @@ pub async fn of_log(service: &dyn Service, group: GroupId) -> Vec<String> {
 
 /// Returns the keys with which nodes cosign now, and did earlier. Nobody lists those of nodes that
 /// have left, so an auditor has kept them.
-pub fn cosigners(fleet: &Fleet, seed: u64) -> Vec<String> {
+pub fn cosigners(fleet: &Fleet) -> Vec<String> {
     let gone = (1..=fleet.spec().regions.len() as u64).map(NodeId).filter(|node| !fleet.nodes().contains(node));
     let first = |node| {
-        VerifierKey::new(
-            &format!("{CLUSTER}/n/{node}"),
-            KeyKind::Cosigner,
-            public_of(&first_cosigning_seed(seed, node)),
-        )
-        .ok()
+        let key =
+            move |seed| VerifierKey::new(&format!("{CLUSTER}/n/{node}"), KeyKind::Cosigner, public_of(&seed)).ok();
+        fleet.cosigning_seeds(node).into_iter().filter_map(key)
     };
-    let mut found: Vec<String> = gone.filter_map(first).map(|key| key.to_string()).collect();
+    let mut found: Vec<String> = gone.flat_map(first).map(|key| key.to_string()).collect();
     for (_, running) in fleet.running_nodes() {
         let handles = &running.handles;
         found.extend(nethical_cluster::audit::signing::vkey(&handles.signer));

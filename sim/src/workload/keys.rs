@@ -110,10 +110,7 @@ impl Workload {
         let now = self.now();
         for (_, running) in self.fleet.running_nodes() {
             let handles = &running.handles;
-            seen.note(
-                &nethical_cluster::audit::signing::generations(&handles.signer, handles.rules.view().signing()),
-                now,
-            );
+            seen.note(&handles.rules.view().signing().generations(), now);
             if let Some(control) = handles.replicas.control.read().clone() {
                 let generations = Signing::of(control.machine.lock().state.events()).generations();
                 seen.note(&generations, now);

@@ -11,10 +11,11 @@ use parking_lot::Mutex;
 use rand::RngExt;
 use rand_chacha::ChaCha12Rng;
 
+use nethical_audit::note::VerifierKey;
 use nethical_audit::note::cosign::Cosigner;
-use nethical_audit::note::{Signer, VerifierKey};
 use nethical_audit::tree::Hash;
 use nethical_audit::witness::{self, CosignedTree, Refusal, Submission};
+use nethical_cluster::rules::cache::Rules;
 use nethical_cluster::runtime::options::Witness;
 use nethical_env::{Clock, HttpClient, HttpResponse};
 use nethical_protocol::ids::{GroupId, LogId};
@@ -54,11 +55,9 @@ struct State {
 impl SimWitness {
     /// Creates a witness without signatures, for the run with this seed.
     pub fn new(seed: u64, clock: SimClock) -> Self {
-        let origin = LogId { group: GroupId::CONTROL, era: 1 }.origin(CLUSTER);
-        let log = Signer::from_seed(&origin, &rng::seed_of(seed, "signing seed")).expect("a good name").verifier_key();
         let cosigner = Cosigner::from_seed("witness.simulated/1", &rng::seed_of(seed, "witness")).expect("a good name");
         let state = State {
-            keys: vec![log],
+            keys: Vec::new(),
             rng: rng::fork(seed, "witness"),
             seen: CosignedTree::nothing(),
             signed: Vec::new(),
@@ -76,6 +75,15 @@ impl SimWitness {
         let mut state = self.inner.state.lock();
         let new = keys.into_iter().filter(|key| !state.keys.contains(key)).collect::<Vec<_>>();
         state.keys.extend(new);
+    }
+
+    /// Waits until a node knows the cluster's first key, and trusts it, as operators would set the
+    /// witness up.
+    pub async fn learn_first_key(self, rules: Arc<Rules>) {
+        // The sender lives as long as `rules`.
+        let _ = rules.revision().wait_for(|_| !rules.view().signing().keys().is_empty()).await;
+        let origin = LogId { group: GroupId::CONTROL, era: 1 }.origin(CLUSTER);
+        self.learn(rules.view().signing().generations().keys(&origin));
     }
 
     /// Returns size and root of every signed tree, in order.

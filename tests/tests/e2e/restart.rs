@@ -136,7 +136,7 @@ fn a_node_that_crashes_during_its_first_start_creates_its_remaining_groups() {
     };
     // The node is killed at the moment when it notes in its keyring that the cluster exists.
     let keyring = || std::fs::read(cluster.dir(1).join("keyring")).ok();
-    wait_until(&|| cluster.pid(1).is_ok());
+    wait_until(&|| cluster.pid(1).is_ok() && cluster.dir(1).join("data/state/identity").exists());
     let unmarked = keyring();
     let is_marked = wait_until(&|| keyring() != unmarked);
     let killed = cluster.kill(1);

@@ -6,13 +6,9 @@ use nethical_protocol::api::{ClusterKeyView, CosignerKeyView};
 
 use crate::rules::signing_keys::{ClusterKey, CosignerKey, Signing};
 
-/// Lists all generations of the cluster's signing key. Before the first rotation, `newest` is the
-/// only one.
+/// Lists all generations of the cluster's signing key, and a requested one after `newest`.
 pub(crate) fn cluster_keys(signing: &Signing, newest: &Generation, awaits: &[u64]) -> Vec<ClusterKeyView> {
     let mut views: Vec<_> = signing.keys().iter().map(|key| cluster_key(key, signing.newest(), awaits)).collect();
-    if views.is_empty() {
-        views.push(bare(*newest, "current"));
-    }
     if let Some(asked) = signing.asked() {
         let next = Generation { number: signing.newest() + 1, ..*newest };
         let turning = bare(next, "turning");

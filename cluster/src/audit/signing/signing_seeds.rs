@@ -1,9 +1,10 @@
 //! Seeds of the keys with which this node signs and vouches. A seed is durable before it is used,
 //! and gone from the disk before its destruction is reported.
 //!
-//! The first seeds come from the keyring, whose file is rewritten without them after they are
-//! retired. Later seeds are in two slots ([`crate::runtime::key_file`]). The control group decides
-//! which of them sign ([`crate::rules::signing_keys`]).
+//! All seeds are made by running nodes, so two clusters from one directory of `nethical init` share
+//! none. They are in two slots ([`crate::runtime::key_file`]). Only the first seed of the node's own
+//! key is in the keyring, where it outlives the loss of the data directory. The control group
+//! decides which seeds sign ([`crate::rules::signing_keys`]).
 
 use std::io;
 use std::sync::Arc;
@@ -15,11 +16,11 @@ use nethical_audit::keys::{KEY_BYTES, Keyring};
 use nethical_audit::note::Signer;
 use nethical_audit::signing_keys::Generations;
 use nethical_audit_store::checkpoint::Public;
-use nethical_env::{Disk, KeyringFile, KeyringSeed, Scope};
+use nethical_env::{Disk, KeyringFile, Scope};
 
 use crate::runtime::key_file::Slots;
 
-/// Generation of the seeds in the keyring.
+/// Generation of the seed in the keyring.
 const FIRST: u32 = 1;
 
 /// All seeds of this node.
@@ -33,8 +34,7 @@ pub struct SigningSeeds {
 
 #[derive(Clone, Default)]
 struct SeedFileState {
-    /// Seeds from the keyring, with their public keys.
-    first: Option<(Public, ClusterSeed)>,
+    /// The seed from the keyring, with its public key.
     first_own: Option<(Public, OwnSeed)>,
     cluster: Vec<(Public, ClusterSeed)>,
     own: Vec<(Public, OwnSeed)>,
@@ -57,7 +57,7 @@ impl SeedFileState {
     }
 
     fn cluster(&self) -> impl Iterator<Item = &(Public, ClusterSeed)> {
-        self.first.iter().chain(&self.cluster)
+        self.cluster.iter()
     }
 
     fn own(&self) -> impl Iterator<Item = &(Public, OwnSeed)> {
@@ -72,11 +72,12 @@ pub fn public_of(seed: &[u8; KEY_BYTES]) -> Public {
 }
 
 impl SigningSeeds {
-    /// Opens the file with the newest valid slot, if there is one. Takes the first seeds out of the
-    /// keyring.
+    /// Opens the file with the newest valid slot, if there is one. Takes the node's first seed out
+    /// of the keyring. A node without any seed of its own makes one.
     ///
     /// # Errors
-    /// Fails if the disk fails or if the keyring has no key for encrypting the file.
+    /// Fails if the disk fails, if the keyring has no key for encrypting the file, or if it cannot
+    /// be rewritten with a new seed.
     pub async fn open(
         disk: Arc<dyn Disk>,
         scope: Scope,
@@ -91,10 +92,14 @@ impl SigningSeeds {
         let (contents, sequence) = whole.into_iter().max_by_key(|(_, sequence)| *sequence).unwrap_or_default();
         let mut held = SeedFileState::default();
         held.take(Seeds::decode(&contents).unwrap_or_default());
-        held.first = keyring
-            .signing_seed
-            .take()
-            .map(|seed| (public_of(&seed), ClusterSeed { generation: FIRST, term: 0, seed }));
+        if keyring.cosigning_seed.is_none() && held.own.is_empty() {
+            let mut seed = [0; KEY_BYTES];
+            slots.scope.fill(&mut seed);
+            let unwritable =
+                |error| io::Error::other(format!("this node must be able to rewrite its keyring: {error}"));
+            file.set_cosigning_seed(Some(seed)).await.map_err(unwritable)?;
+            keyring.cosigning_seed = Some(seed);
+        }
         held.first_own =
             keyring.cosigning_seed.take().map(|seed| (public_of(&seed), OwnSeed { generation: FIRST, seed }));
         let seeds = Self { slots, file, held: RwLock::new(held), writing: tokio::sync::Mutex::new(sequence) };
@@ -106,9 +111,9 @@ impl SigningSeeds {
         Ok(seeds)
     }
 
-    /// Public key of the cluster's first seed, if it is on this node.
-    pub fn first(&self) -> Option<Public> {
-        self.held.read().first.map(|(public, _)| public)
+    /// True once this node has recorded a generation of the cluster's key ([`Self::publish`]).
+    pub fn has_published(&self) -> bool {
+        !self.held.read().published.0.is_empty()
     }
 
     /// Public key of this node's own first seed, if it is still stored.
@@ -211,10 +216,10 @@ impl SigningSeeds {
     ) -> io::Result<bool> {
         let cluster_goes = |(public, held): &(Public, ClusterSeed)| cluster_goes(held.generation, public);
         let own_goes = |(public, held): &(Public, OwnSeed)| own_goes(held.generation, public);
-        let (first, first_own, others) = {
+        let (first_own, others) = {
             let held = self.held.read();
             let others = held.cluster.iter().any(cluster_goes) || held.own.iter().any(own_goes);
-            (held.first.as_ref().is_some_and(cluster_goes), held.first_own.as_ref().is_some_and(own_goes), others)
+            (held.first_own.as_ref().is_some_and(own_goes), others)
         };
         if others {
             self.change(|held| {
@@ -224,15 +229,11 @@ impl SigningSeeds {
             })
             .await?;
         }
-        if first {
-            self.file.drop_seed(KeyringSeed::Cluster).await?;
-            self.held.write().first = None;
-        }
         if first_own {
-            self.file.drop_seed(KeyringSeed::Own).await?;
+            self.file.set_cosigning_seed(None).await?;
             self.held.write().first_own = None;
         }
-        Ok(first || first_own || others)
+        Ok(first_own || others)
     }
 
     /// Lists which of these cluster seeds are still stored. If none is, promises to accept no
@@ -261,8 +262,7 @@ impl SigningSeeds {
         let at_rest = at_rest(keyring).ok_or_else(|| io::Error::other("the keyring has no key-encryption key"))?;
         let whole = Slots::read(disk, KIND, &at_rest, DIR, SLOTS).await?;
         let seeds = whole.into_iter().filter_map(|(contents, _)| Seeds::decode(&contents));
-        let in_slots = seeds.flat_map(|seeds| seeds.cluster).map(|held| public_of(&held.seed));
-        Ok(in_slots.chain(keyring.signing_seed.as_ref().map(public_of)).collect())
+        Ok(seeds.flat_map(|seeds| seeds.cluster).map(|held| public_of(&held.seed)).collect())
     }
 
     /// Changes the stored seeds. The change takes effect after both slots are written.
@@ -275,8 +275,8 @@ impl SigningSeeds {
         *sequence += 1;
         self.slots.write(*sequence, &next.contents()).await?;
         let mut held = self.held.write();
-        // Seeds from the keyring are changed separately.
-        (next.first, next.first_own) = (held.first, held.first_own);
+        // The seed from the keyring is changed separately.
+        next.first_own = held.first_own;
         *held = next;
         Ok(())
     }

@@ -10,17 +10,13 @@ use nethical_fakes::{DiskImage, MemoryDisk};
 
 use super::*;
 
-/// A keyring file with only its seeds.
+/// A keyring file with only its seed.
 #[derive(Clone)]
 struct File(Arc<Mutex<Keyring>>);
 
 impl KeyringFile for File {
-    fn drop_seed(&self, seed: KeyringSeed) -> BoxFuture<'static, io::Result<()>> {
-        let mut held = self.0.lock();
-        match seed {
-            KeyringSeed::Cluster => held.signing_seed = None,
-            KeyringSeed::Own => held.cosigning_seed = None,
-        }
+    fn set_cosigning_seed(&self, seed: Option<[u8; 32]>) -> BoxFuture<'static, io::Result<()>> {
+        self.0.lock().cosigning_seed = seed;
         async { Ok(()) }.boxed()
     }
 
@@ -31,8 +27,7 @@ impl KeyringFile for File {
 }
 
 fn keyring() -> Keyring {
-    let (signing_seed, cosigning_seed) = (Some([1; 32]), Some([11; 32]));
-    Keyring { ring_keys: [(1, [7; 32])].into(), signing_seed, cosigning_seed, ..Keyring::default() }
+    Keyring { ring_keys: [(1, [7; 32])].into(), cosigning_seed: Some([11; 32]), ..Keyring::default() }
 }
 
 async fn open(disk: &MemoryDisk, file: &File) -> SigningSeeds {
@@ -55,13 +50,13 @@ fn public(byte: u8) -> Public {
 }
 
 #[tokio::test]
-async fn a_cluster_that_never_turned_its_key_writes_nothing_and_signs_by_the_keyring() {
-    let (disk, file) = (MemoryDisk::new(), File(Arc::new(Mutex::new(keyring()))));
-    let seeds = open(&disk, &file).await;
-    assert_eq!((seeds.first(), seeds.first_own()), (Some(public(1)), Some(public(11))));
-    assert_eq!(seeds.cluster(&public(1)).map(|held| held.generation), Some(1));
-    assert!(disk.list(DIR).await.expect("a directory").is_empty());
-    assert_eq!(SigningSeeds::remembered(&disk, &keyring()).await.expect("it reads"), [public(1)]);
+async fn a_node_makes_its_own_first_seed_once_and_keeps_it_when_its_disk_is_lost() {
+    let (disk, file) = (MemoryDisk::new(), File(Arc::new(Mutex::new(Keyring { cosigning_seed: None, ..keyring() }))));
+    let made = open(&disk, &file).await.first_own().expect("a new seed");
+    assert_eq!(file.0.lock().cosigning_seed.as_ref().map(public_of), Some(made));
+    assert!(remembered(&disk, &file).await.is_empty(), "only the control leader makes a seed of the cluster");
+    file.0.lock().cosigning_seed = Some([11; 32]);
+    assert_eq!(open(&MemoryDisk::new(), &file).await.first_own(), Some(public(11)));
 }
 
 #[tokio::test]
@@ -90,7 +85,8 @@ async fn what_is_destroyed_is_in_no_slot_and_not_in_the_keyring_file() {
     assert!(gone && !seeds.destroy(|number, _| number < 3, |number, _| number < 2).await.expect("nothing left"));
     let left = remembered(&disk, &file).await;
     assert_eq!(left, [public(3), public(3)], "one in each slot");
-    assert_eq!((seeds.first(), seeds.first_own(), seeds.own(&public(12)).is_some()), (None, None, true));
+    assert_eq!((seeds.first_own(), seeds.own(&public(12)).is_some()), (None, true));
+    assert_eq!(open(&disk.reincarnate(), &file).await.first_own(), None, "a start makes no first seed again");
     assert_eq!(file.0.lock().cosigning_seed, None);
 }
 
@@ -136,6 +132,7 @@ async fn a_power_loss_at_any_step_loses_nothing_that_was_kept_and_the_next_start
 async fn who_says_that_it_has_no_retired_seed_takes_none_that_was_on_its_way() {
     let (disk, file) = (MemoryDisk::new(), File(Arc::new(Mutex::new(keyring()))));
     let seeds = open(&disk, &file).await;
+    seeds.put(seed(1, 1, 1)).await.expect("kept");
     seeds.put(seed(2, 4, 2)).await.expect("kept");
     assert_eq!(seeds.promise(&[public(1), public(2)], 3).await.expect("it answers"), [public(1), public(2)]);
     seeds.destroy(|number, _| number < 3, |_, _| false).await.expect("destroyed");

@@ -57,7 +57,7 @@ spec:
           labelSelector:
             matchLabels: {{- include "nethical.selector" . | nindent 14 }}
       initContainers:
-        # A node rewrites its keyring when keys are rotated, so it needs a copy of its own.
+        # A node rewrites its keyring, so it needs a copy of its own.
         - name: keyring
           image: &image {{ printf "%s:%s" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion) }}
           imagePullPolicy: {{ .Values.image.pullPolicy }}

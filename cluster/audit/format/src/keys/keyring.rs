@@ -1,5 +1,5 @@
-//! The keyring file. It holds the cluster's id, the cluster's signing seed and key-encryption keys,
-//! encrypted under the operator's key (`keys.kek`).
+//! The keyring file. It holds the cluster's id, its key-encryption keys and the node's own first
+//! seed, encrypted under the operator's key (`keys.kek`).
 //!
 //! All members of a cluster need its keys, and no two clusters share them. The cluster's id is
 //! therefore here, and tells apart two clusters of the same name.
@@ -9,7 +9,7 @@
 //!
 //! ```text
 //! 0   magic     8   "NTHLKEYS"
-//! 8   version   2   3
+//! 8   version   2   4
 //! 10  nonce     12  random, fresh for each writing
 //! 22  length    4   bytes sealed
 //! 26  sealed        AES-256-GCM under the key-encryption key; associated data = bytes 0..26
@@ -25,7 +25,7 @@ use crate::reader::Reader;
 /// First bytes of a keyring.
 pub const MAGIC: [u8; 8] = *b"NTHLKEYS";
 /// Version of the layout.
-pub const VERSION: u16 = 3;
+pub const VERSION: u16 = 4;
 /// Key-encryption keys in one keyring. More than two exist only while keys are rewrapped after an
 /// erasure.
 pub const RING_KEYS_MAX: usize = 4_096;
@@ -43,9 +43,8 @@ pub struct Keyring {
     pub cluster_id: [u8; 32],
     /// Key-encryption keys by id. New keys are wrapped under the one with the greatest id.
     pub ring_keys: BTreeMap<u32, [u8; KEY_BYTES]>,
-    /// Seed of the cluster's Ed25519 key that signs checkpoints. `None` on nodes that do not sign.
-    pub signing_seed: Option<[u8; KEY_BYTES]>,
-    /// Seed of this node's own Ed25519 key, which cosigns checkpoints. No other node may have it.
+    /// Seed of this node's first own Ed25519 key, which cosigns checkpoints. The node makes it at
+    /// its first start, and no other node may have it. `None` before that, and once it is retired.
     pub cosigning_seed: Option<[u8; KEY_BYTES]>,
     /// True after this node has learned that its cluster is bootstrapped. A node that has lost its
     /// data must not bootstrap a second one.
@@ -101,7 +100,7 @@ impl Keyring {
     }
 
     /// Layout: name with u16 length, the cluster's id, key-encryption keys with u16 count as {id
-    /// u32, key}, each seed after a byte that says if it is present, one byte for `bootstrapped`.
+    /// u32, key}, the seed after a byte that says if it is present, one byte for `bootstrapped`.
     fn contents(&self) -> Vec<u8> {
         assert!(self.cluster.len() <= CLUSTER_NAME_BYTES_MAX, "the configuration bounds the cluster's name");
         assert!(self.ring_keys.len() <= RING_KEYS_MAX, "old key-encryption keys are destroyed after an erasure");
@@ -112,10 +111,8 @@ impl Keyring {
         for (id, key) in &self.ring_keys {
             put!(&mut out, id, key);
         }
-        for seed in [&self.signing_seed, &self.cosigning_seed] {
-            out.push(u8::from(seed.is_some()));
-            out.extend(seed.iter().flatten());
-        }
+        out.push(u8::from(self.cosigning_seed.is_some()));
+        out.extend(self.cosigning_seed.iter().flatten());
         out.push(u8::from(self.bootstrapped));
         out
     }
@@ -133,10 +130,9 @@ impl Keyring {
                 return None;
             }
         }
-        let signing_seed = read_seed(&mut reader)?;
         let cosigning_seed = read_seed(&mut reader)?;
         let bootstrapped = reader.u8()? != 0;
-        reader.is_empty().then_some(Self { cluster, cluster_id, ring_keys, signing_seed, cosigning_seed, bootstrapped })
+        reader.is_empty().then_some(Self { cluster, cluster_id, ring_keys, cosigning_seed, bootstrapped })
     }
 }
 
@@ -152,8 +148,8 @@ impl std::fmt::Debug for Keyring {
     /// Shows which keys exist, but not the keys.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let ids: Vec<&u32> = self.ring_keys.keys().collect();
-        let (signs, vouches) = (self.signing_seed.is_some(), self.cosigning_seed.is_some());
-        write!(f, "Keyring({}, key-encryption keys {ids:?}, signs {signs}, cosigns {vouches})", self.cluster)
+        let vouches = self.cosigning_seed.is_some();
+        write!(f, "Keyring({}, key-encryption keys {ids:?}, cosigns {vouches})", self.cluster)
     }
 }
 
@@ -170,15 +166,8 @@ mod tests {
 
     fn keyring() -> Keyring {
         let ring_keys = BTreeMap::from([(1, [2; 32]), (7, [3; 32])]);
-        let (signing_seed, cosigning_seed) = (Some([4; 32]), Some([6; 32]));
-        Keyring {
-            cluster: "demo".into(),
-            cluster_id: [7; 32],
-            ring_keys,
-            signing_seed,
-            cosigning_seed,
-            bootstrapped: false,
-        }
+        let cosigning_seed = Some([6; 32]);
+        Keyring { cluster: "demo".into(), cluster_id: [7; 32], ring_keys, cosigning_seed, bootstrapped: false }
     }
 
     #[test]
@@ -188,16 +177,16 @@ mod tests {
             assert_eq!(Keyring::decode_sealed(&KEK, &bytes), Ok(keyring));
         }
         let bytes = keyring().encode_sealed(&KEK, [5; 12]);
-        assert_eq!(hex::encode(&bytes[..26]), "4e54484c4b4559530300050505050505050505050505c3000000");
+        assert_eq!(hex::encode(&bytes[..26]), "4e54484c4b4559530400050505050505050505050505a2000000");
     }
 
     #[test]
     fn nothing_of_the_keys_is_readable_in_the_file_or_in_debug_output() {
         let bytes = keyring().encode_sealed(&KEK, [5; 12]);
-        for secret in [[2u8; 8], [3; 8], [4; 8], [6; 8]] {
+        for secret in [[2u8; 8], [3; 8], [6; 8]] {
             assert!(!bytes.windows(8).any(|window| window == secret));
         }
-        assert_eq!(format!("{:?}", keyring()), "Keyring(demo, key-encryption keys [1, 7], signs true, cosigns true)");
+        assert_eq!(format!("{:?}", keyring()), "Keyring(demo, key-encryption keys [1, 7], cosigns true)");
     }
 
     #[test]

@@ -1,8 +1,8 @@
-//! The file of signing seeds: a node's seeds after the first key rotation, and the public keys of
-//! all generations.
+//! The file of signing seeds: a node's seeds, and the public keys of all generations of the
+//! cluster's key.
 //!
 //! The file has two slots ([`super::key_slot`]); each change is written to both, so no slot retains
-//! a destroyed seed. The first generation of each key stays in the keyring until it is retired.
+//! a destroyed seed. Only the first seed of the node's own key is in the keyring instead.
 //!
 //! ```text
 //! u8   seeds of the cluster  {generation u32, term u64, seed 32} each
@@ -60,8 +60,8 @@ pub struct Seeds {
     pub cluster: Vec<ClusterSeed>,
     /// Seeds of this node's cosigning key.
     pub own: Vec<OwnSeed>,
-    /// Latest generations of the cluster's key that this node knows. None before the first
-    /// rotation.
+    /// Latest generations of the cluster's key that this node knows. None before it has heard of
+    /// the first one.
     pub published: Generations,
     /// The node has promised never again to hold an earlier generation of the cluster's seeds.
     pub least: u32,

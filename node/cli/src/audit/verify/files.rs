@@ -15,7 +15,7 @@ use indicatif::ProgressBar;
 use nethical_audit::cluster::ClusterLeaf;
 use nethical_audit::keys::keyring::parse_kek;
 use nethical_audit::keys::{KEY_BYTES, Keyring, seeds};
-use nethical_audit::note::{Signer, VerifierKey};
+use nethical_audit::note::VerifierKey;
 use nethical_audit::segment::warm::check_warm;
 use nethical_audit::segment::{SegmentMeta, SegmentScan, SegmentSeal, WarmFooter, WarmHeader};
 use nethical_audit::signing_keys::Generations;
@@ -42,9 +42,9 @@ struct Copy {
     files: Vec<PathBuf>,
     /// Signed checkpoints in the same directory.
     checkpoints: Vec<String>,
-    /// The cluster's name and signing seed, from the nearest keyring above the directory.
+    /// The nearest keyring above the directory. It has the cluster's name, and opens `generations`.
     keyring: Option<Keyring>,
-    /// The generations of the cluster's key that the node knew; none if the key was never rotated.
+    /// The generations of the cluster's key that the node knew.
     generations: Generations,
 }
 
@@ -300,7 +300,7 @@ fn merge(copy: &Copy, checked: Checked, logs: &mut BTreeMap<LogId, Longest>, rep
 }
 
 /// Returns the keys of a log, and for the cluster log also those of the logs that it covers. Empty
-/// if neither the node's generations nor the keyring have any.
+/// if no node has recorded a generation of the cluster's key.
 fn keys_of(copy: &Copy, keyring: &Keyring) -> Vec<VerifierKey> {
     let mut logs = BTreeSet::from([copy.log]);
     if copy.log.group == GroupId::CONTROL {
@@ -311,16 +311,7 @@ fn keys_of(copy: &Copy, keyring: &Keyring) -> Vec<VerifierKey> {
             logs.extend(spoken.map(|leaf| leaf.log));
         }
     }
-    let first = |origin: &str| Some(Signer::from_seed(origin, keyring.signing_seed.as_ref()?).ok()?.verifier_key());
-    let keys = |log: LogId| {
-        let origin = log.origin(&keyring.cluster);
-        if copy.generations.0.is_empty() {
-            first(&origin).into_iter().collect()
-        } else {
-            copy.generations.keys(&origin)
-        }
-    };
-    logs.into_iter().flat_map(keys).collect()
+    logs.into_iter().flat_map(|log| copy.generations.keys(&log.origin(&keyring.cluster))).collect()
 }
 
 /// The longest copy of a log so far.

@@ -3,8 +3,11 @@
 use std::collections::BTreeMap;
 
 use nethical_audit::checkpoint::Checkpoint;
+use nethical_audit::keys::key_slot;
 use nethical_audit::leaf::{LeafEvent, LeafV1};
+use nethical_audit::note::Signer;
 use nethical_audit::segment::{SegmentRules, SegmentWriter};
+use nethical_audit::signing_keys::Generation;
 use nethical_audit::tree;
 use nethical_protocol::ids::DecisionId;
 
@@ -36,18 +39,17 @@ fn segment(cluster: &str, leaves: u64, term: u64) -> Vec<u8> {
 /// Creates a cluster's directory, with one node for each given segment.
 fn cluster(segments: &[Vec<u8>]) -> tempfile::TempDir {
     let dir = tempfile::tempdir().expect("temporary directory");
-    let keyring = Keyring {
-        cluster: "demo".into(),
-        cluster_id: [5; 32],
-        ring_keys: BTreeMap::new(),
-        signing_seed: Some([9; 32]),
-        cosigning_seed: None,
-        bootstrapped: false,
-    };
+    let keyring = Keyring { cluster: "demo".into(), ring_keys: BTreeMap::from([(1, [5; 32])]), ..Keyring::default() };
+    let public = *Signer::from_seed("any", &[9; 32]).expect("a good name").verifier_key().public();
+    let published = Generations(vec![Generation { number: 1, public, since_leaf: 0, until_leaf: None }]);
+    let contents = seeds::Seeds { published, ..seeds::Seeds::default() }.encode();
+    let slot = key_slot::seal(seeds::KIND, 1, &seeds::at_rest(&keyring).expect("a key"), [2; 12], &contents);
     for (index, bytes) in segments.iter().enumerate() {
         let node = dir.path().join(format!("node-{}", index + 1));
         let audit = node.join("data/audit/3");
         std::fs::create_dir_all(&audit).expect("made");
+        let keys = node.join("data").join(seeds::DIR);
+        std::fs::create_dir(&keys).and_then(|()| std::fs::write(keys.join(seeds::SLOTS[0]), &slot)).expect("written");
         std::fs::write(node.join("kek"), hex::encode([4; 32])).expect("written");
         std::fs::write(node.join("keyring"), keyring.encode_sealed(&[4; 32], [1; 12])).expect("written");
         std::fs::write(audit.join(SegmentMeta::new("demo", LOG, 0).file_name()), bytes).expect("written");
