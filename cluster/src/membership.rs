@@ -1,6 +1,6 @@
 //! Handles the operations on members, and on the placement of replicas.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -58,6 +58,8 @@ pub struct Membership {
     pub options: Arc<Options>,
     pub topology: Arc<TopologyWatch>,
     pub keyring: Arc<Keyring>,
+    /// Id of the cluster, once this node knows it: from its keyring, disk or bootstrap record.
+    pub cluster_id: Arc<OnceLock<[u8; 32]>>,
     pub clock_monitor: Arc<ClockMonitor>,
     pub machine: Arc<Machine>,
     pub rpc: Arc<Rpc>,
@@ -109,11 +111,12 @@ impl Membership {
     /// Saves a bootstrap record received from other nodes, then uses it. If it does not match this
     /// node's configuration, the node must stop.
     pub async fn learn(&self, record: BootstrapRecordV1) -> Result<(), Refusal> {
-        let (options, keyring) = (&self.options, &self.keyring);
+        let options = &self.options;
         let mut differences = bootstrap::differences(&record, options);
-        differences.extend(bootstrap::other_bootstrap(&record, keyring));
+        differences.extend(bootstrap::other_bootstrap(&record, self.cluster_id.get()));
         bootstrap::refuse(&differences)?;
         bootstrap::save(&self.env.disk, &record).await?;
+        self.env.transport.set_cluster_id(*self.cluster_id.get_or_init(|| record.cluster_id));
         self.topology.set_bootstrap_record(record, options);
         Ok(())
     }

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -125,12 +125,14 @@ async fn begin(
     let refused = |refusal: bootstrap::Refusal| Fault(refusal.to_string());
     let bootstrap_record = bootstrap::fit(&*env.disk, &options).await.map_err(refused)?;
     // Another cluster's log must not be opened, and no peer may hear of it.
-    bootstrap::check_cluster(&*env.disk, &keyring).await.map_err(refused)?;
+    let known = bootstrap::check_cluster(&*env.disk, &keyring).await.map_err(refused)?;
+    known.into_iter().for_each(|cluster_id| env.transport.set_cluster_id(cluster_id));
+    let cluster_id = Arc::new(known.map(OnceLock::from).unwrap_or_default());
     let topology = first_topology(&env, bootstrap_record.as_ref(), &options).await.map_err(failed("the topology"))?;
     let mut identity =
         Identity::load(&env.disk, options.node, &keyring).await.map_err(failed("this node's identity"))?;
-    let own = |objects| Arc::new(OwnObjects::new(objects, env.clock.clone(), &keyring)) as Arc<dyn Objects>;
-    env.objects = env.objects.take().map(own);
+    let own = |objects| OwnObjects::new(objects, env.clock.clone(), &options.cluster, cluster_id.clone());
+    env.objects = env.objects.take().map(|objects| Arc::new(own(objects)) as Arc<dyn Objects>);
     let (wal, recovered) = open_log(&env, &mut identity, on_fatal.clone()).await?;
     let ring_keys = RingKeys::open(env.disk.clone(), scope.clone(), &keyring, options.node)
         .await
@@ -148,6 +150,7 @@ async fn begin(
         options,
         topology,
         keyring,
+        cluster_id,
         ring_keys,
         seeds,
         texts,
@@ -220,9 +223,9 @@ async fn open_log(env: &Env, identity: &mut Identity, on_fatal: OnFatal) -> Resu
 
 impl Starter {
     async fn launch(self: Arc<Self>, group: GroupId) {
-        // A node with data belongs to an existing cluster. Until it knows the bootstrap record, it
-        // only runs the meta group, which contains that record.
-        if group != GroupId::META && !self.recovered.groups.is_empty() {
+        // Until the node knows the bootstrap record, with the id of its cluster, it only runs the
+        // meta group, which contains that record.
+        if group != GroupId::META {
             self.handles.topology.bootstrapped().await;
         }
         let (replica, log) = loop {
@@ -340,6 +343,7 @@ impl Starter {
         let before = topology.placement(group).map_or(0, Placement::incarnations_before);
         let heard_of = survey.replica.map_or(0, incarnation_of).max(before);
         let replica = identity.begin(group, heard_of);
+        identity.cluster_id = self.handles.membership.cluster_id.get().copied();
         identity.save(&self.handles.env.disk).await?;
         Ok((replica, false))
     }

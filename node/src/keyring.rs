@@ -112,8 +112,8 @@ impl KeyringFile for SealedKeyring {
         self.rewrite_async(move |keyring| keyring.cosigning_seed = seed)
     }
 
-    fn mark_bootstrapped(&self) -> BoxFuture<'static, io::Result<()>> {
-        self.rewrite_async(|keyring| keyring.bootstrapped = true)
+    fn set_cluster_id(&self, cluster_id: [u8; 32]) -> BoxFuture<'static, io::Result<()>> {
+        self.rewrite_async(move |keyring| keyring.cluster_id = Some(cluster_id))
     }
 }
 
@@ -124,9 +124,7 @@ mod tests {
     const KEK: [u8; 32] = [7; 32];
 
     fn keyring() -> Keyring {
-        let cosigning_seed = Some([3; 32]);
-        let (cluster, cluster_id) = ("demo".into(), [5; 32]);
-        Keyring { cluster, cluster_id, ring_keys: [(1, [1; 32])].into(), cosigning_seed, bootstrapped: false }
+        Keyring { ring_keys: [(1, [1; 32])].into(), cosigning_seed: Some([3; 32]), ..Keyring::default() }
     }
 
     fn placed(dir: &Path) -> SealedKeyring {

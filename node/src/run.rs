@@ -19,6 +19,7 @@ use nethical_audit::keys::Keyring;
 use nethical_cli::files::read_text;
 use nethical_cluster::rules::compiled::Prepared;
 use nethical_cluster::runtime::bootstrap::{self, Refusal};
+use nethical_cluster::runtime::identity::short;
 use nethical_cluster::runtime::options::Options;
 use nethical_cluster::runtime::topology;
 use nethical_cluster::start::handles::NodeHandles;
@@ -150,7 +151,7 @@ async fn serve_in(scope: &Scope, (disk, ballast): (RealDisk, Ballast), config: &
     let files = renewal::Files::read(config)?;
     renewal::ExpiryWarning::default().announce(&files);
     refuse_twin(config, &disk, files.peer()?).await?;
-    let (env, transport) = env(config, scope, disk, (keyring.cluster_id, Arc::new(file)), files.peer()?)?;
+    let (env, transport) = env(config, scope, disk, (keyring.id, Arc::new(file)), files.peer()?)?;
     let (env, tunnels) = Tunnels::through(env);
     let prepared = Arc::new(prepared(config)?);
     let handles =
@@ -175,6 +176,7 @@ async fn serve_in(scope: &Scope, (disk, ballast): (RealDisk, Ballast), config: &
     let (mut refusal, clock) = (handles.membership.refusal.subscribe(), handles.env.clock.clone());
     let ended = tokio::select! {
         Some(words) = nethical_env::timeout(&*clock, TWIN_WAIT, transport.refused_as_duplicate()) => Err(twin(&words)),
+        Some(refusal) = refused_as_foreign(&handles, &transport) => Err(refused(refusal)),
         asked = wait_for_signal() => asked.map(|()| Ended::Stopped),
         refusal = refusal.wait_for(Option::is_some) => match refusal.ok().and_then(|refusal| refusal.clone()) {
             Some(Refusal::Left) => Ok(Ended::Left),
@@ -189,6 +191,22 @@ async fn serve_in(scope: &Scope, (disk, ballast): (RealDisk, Ballast), config: &
     }
     finish(&handles).await;
     ended
+}
+
+/// Waits until most peers turn out to belong to another cluster. Returns `None` once the node has
+/// reached its own control group: wrong disks elsewhere must not end a node that works.
+async fn refused_as_foreign(handles: &NodeHandles, transport: &QuicPeerTransport) -> Option<Refusal> {
+    let peers = tokio::select! {
+        biased;
+        () = handles.topology.current() => return None,
+        peers = transport.refused_as_foreign() => peers,
+    };
+    let peers = peers.iter().map(|peer| format!("node {peer}")).collect::<Vec<_>>().join(", ");
+    let own = handles.membership.cluster_id.get().map(|id| format!(" (cluster {})", short(id))).unwrap_or_default();
+    Some(Refusal::Differs(format!(
+        "most of its peers ({peers}) belong to another cluster than this node{own}. Either its disk, keyring or \
+        invitation is another cluster's, for example a rehearsal's, or theirs are. Nothing was exchanged or deleted"
+    )))
 }
 
 /// Fails if this node runs already, at its configured address or at the one that its disk knows.
@@ -226,13 +244,13 @@ fn env(
     config: &NodeConfig,
     scope: &Scope,
     disk: RealDisk,
-    (cluster_id, keyring): ([u8; 32], Arc<dyn KeyringFile>),
+    (keyring_id, keyring): ([u8; 32], Arc<dyn KeyringFile>),
     identity: Identity,
 ) -> anyhow::Result<(Env, Arc<QuicPeerTransport>)> {
     let clock: Arc<dyn Clock> = Arc::new(RealClock::new());
     let quic = QuicOptions {
         node: config.node,
-        cluster_id,
+        keyring_id,
         stack: NetworkStack::listen(config.peer_listen)?,
         peers: config.peers.iter().map(|peer| (peer.id, peer.peer.clone())).collect(),
         certificate_chain: identity.chain,

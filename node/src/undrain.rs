@@ -66,7 +66,13 @@ mod tests {
             addresses: Addresses::default(),
         };
         let view = MemberView { member, present: true, replicas: 4, leaving: vec![] };
-        Ok(MemberList { cluster_id: String::new(), epoch: 1, members: vec![view], moves: vec![] })
+        Ok(MemberList {
+            cluster_id: String::new(),
+            keyring_id: String::new(),
+            epoch: 1,
+            members: vec![view],
+            moves: vec![],
+        })
     }
 
     #[test]

@@ -79,7 +79,8 @@ class Cluster:
     def prepare(self):
         """Waits until the nodes are ready, and creates victim and attackers."""
         self.wait_until_ready()
-        self.id = bytes.fromhex(self.ask("GET", "/v1/members")["cluster_id"])
+        members = self.ask("GET", "/v1/members")
+        self.ids = bytes.fromhex(members["keyring_id"] + members["cluster_id"])
         self.routes = Routes(self.ask("GET", "/openapi.json"))
         self.strangers = certificates.strangers(self.directory)
         self.ask("PUT", "/v1/policy", POLICY)

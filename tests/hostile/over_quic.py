@@ -40,7 +40,7 @@ async def client(cluster, rng):
 
 
 def hello(cluster, rng):
-    return frame(HELLO, bytes([rng.pick(range(5))]) + cluster.id)
+    return frame(HELLO, bytes([rng.pick(range(5))]) + cluster.ids)
 
 
 async def stranger(cluster, rng):

@@ -145,6 +145,11 @@ pub trait Transport: Send + Sync {
     /// cut off at once. A member with an empty address is heard, but cannot be called yet. This
     /// node's own entry is ignored.
     fn set_members(&self, members: &BTreeMap<NodeId, String>);
+
+    /// Binds this node to its cluster; later calls of this function change nothing. A call between
+    /// nodes that are bound to different clusters is never delivered. If only one of the two is
+    /// bound, it goes to [`Service::handle_unbound`].
+    fn set_cluster_id(&self, cluster_id: [u8; 32]);
 }
 
 /// Answers calls from other nodes.
@@ -153,6 +158,12 @@ pub trait Service: Send + Sync {
     /// keep this order happens before the function returns; the rest happens inside the future.
     /// Never panics, whatever the bytes.
     fn handle(&self, from: NodeId, lane: Lane, kind: u16, body: Bytes) -> BoxFuture<'static, Bytes>;
+
+    /// Like [`Service::handle`], if only one of the two nodes knows the id of its cluster. They may
+    /// then belong to different ones. The default ignores the call, and gives an empty answer.
+    fn handle_unbound(&self, _from: NodeId, _lane: Lane, _kind: u16, _body: Bytes) -> BoxFuture<'static, Bytes> {
+        Box::pin(std::future::ready(Bytes::new()))
+    }
 }
 
 /// Answer of a service outside the cluster. Untrusted.
@@ -224,8 +235,8 @@ pub trait KeyringFile: Send + Sync {
     /// new file is durable and the old one is overwritten. After a crash at any point, one of the
     /// two is intact.
     fn set_cosigning_seed(&self, seed: Option<[u8; 32]>) -> BoxFuture<'static, io::Result<()>>;
-    /// Rewrites the file with the note that the cluster is bootstrapped, equally safely.
-    fn mark_bootstrapped(&self) -> BoxFuture<'static, io::Result<()>>;
+    /// Rewrites the file with the id of the node's cluster, equally safely.
+    fn set_cluster_id(&self, cluster_id: [u8; 32]) -> BoxFuture<'static, io::Result<()>>;
 }
 
 /// Runs work that would occupy a core for too long, such as compressing tens of megabytes.

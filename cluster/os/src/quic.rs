@@ -77,8 +77,8 @@ pub use tls::node_of_certificate;
 pub struct QuicOptions {
     /// This node.
     pub node: NodeId,
-    /// Id of the cluster. Nodes of other clusters are refused, even with the same authority.
-    pub cluster_id: [u8; 32],
+    /// Id of the cluster's keys. Nodes with other keys are refused, even with the same authority.
+    pub keyring_id: [u8; 32],
     /// Socket at which peers reach this node, their resolver, and cryptography for handshakes.
     pub stack: NetworkStack,
     /// First table of members and their names, as in [`Transport::set_members`].
@@ -126,14 +126,15 @@ impl QuicPeerTransport {
     /// Takes over the socket and starts dialling the peers. Incoming connections wait until
     /// [`Transport::serve`].
     pub fn bind(scope: Scope, clock: Arc<dyn Clock>, options: QuicOptions) -> Result<Arc<Self>, QuicError> {
-        let QuicOptions { node, cluster_id, stack, peers, certificate_chain, key, ca, queue } = options;
+        let QuicOptions { node, keyring_id, stack, peers, certificate_chain, key, ca, queue } = options;
         check_name(node, &certificate_chain)?;
         let secret = transport::reset_secret(&key);
         let both = tls::configs(&clock, stack.provider.clone(), certificate_chain, key, ca)?;
         let (endpoint, client) = transport::endpoint(&scope, stack.socket, &secret, both).map_err(QuicError::Socket)?;
         let local = Arc::new(Local {
             node,
-            cluster_id,
+            keyring_id,
+            cluster_id: OnceLock::new(),
             scope,
             clock,
             endpoint,
@@ -142,6 +143,7 @@ impl QuicPeerTransport {
             members: Default::default(),
             counters: TransportCounters::default(),
             duplicate: watch::Sender::default(),
+            foreign: watch::Sender::default(),
         });
         let transport = Arc::new(Self {
             local,
@@ -194,6 +196,22 @@ impl QuicPeerTransport {
     pub async fn refused_as_duplicate(&self) -> String {
         let mut duplicate = self.local.duplicate.subscribe();
         duplicate.wait_for(Option::is_some).await.ok().and_then(|words| words.clone()).unwrap_or_default()
+    }
+
+    /// Waits until more than half of the peers refuse this node because they belong to another
+    /// cluster. Returns them.
+    pub async fn refused_as_foreign(&self) -> Vec<NodeId> {
+        let mut changes = self.local.foreign.subscribe();
+        loop {
+            let peers: Vec<NodeId> = self.peers.read().keys().copied().collect();
+            let foreign = changes.borrow_and_update().clone();
+            let refusing: Vec<NodeId> = foreign.into_iter().filter(|node| peers.contains(node)).collect();
+            if refusing.len() * 2 > peers.len() {
+                return refusing;
+            }
+            // The sender lives as long as `self`.
+            let _ = changes.changed().await;
+        }
     }
 
     fn start_peer(&self, node: NodeId, name: &str) -> Arc<Peer> {
@@ -275,6 +293,10 @@ impl Transport for QuicPeerTransport {
             }
         }
         self.local.members.set(others().map(|(node, _)| *node));
+    }
+
+    fn set_cluster_id(&self, cluster_id: [u8; 32]) {
+        self.local.cluster_id.get_or_init(|| cluster_id);
     }
 }
 

@@ -33,8 +33,15 @@ fn listed(membership: &Membership, moves: Vec<MoveView>) -> MemberList {
         replicas: topology.load(member.node),
         leaving: topology.groups.iter().filter(|one| one.former.contains(&member.node)).map(|one| one.group).collect(),
     };
-    let cluster_id = hex::encode(membership.keyring.cluster_id);
-    MemberList { cluster_id, epoch: topology.epoch, members: topology.members.iter().map(view).collect(), moves }
+    let cluster_id = membership.cluster_id.get().map(hex::encode).unwrap_or_default();
+    let keyring_id = hex::encode(membership.keyring.id);
+    MemberList {
+        cluster_id,
+        keyring_id,
+        epoch: topology.epoch,
+        members: topology.members.iter().map(view).collect(),
+        moves,
+    }
 }
 
 /// Reserves an id for a new node and lets it join.

@@ -118,7 +118,7 @@ impl Membership {
         }
     }
 
-    /// Waits for the cluster's first key only, so that a new cluster gives receipts as soon as it is
+    /// Waits for the cluster's first key only, so that a new cluster gives receipts once it is
     /// ready. A node has tried to fetch the seed by then. Later keys never make it unready.
     fn check_signing_key(&self) -> Result<String, String> {
         match self.signer.seeds.has_published() {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::join_all;
 
 use nethical_env::timeout;
 use nethical_protocol::ids::{GroupId, NodeId};
@@ -33,7 +34,7 @@ const TRANSFER_AFTER: Duration = Duration::from_secs(3);
 /// Time limit for a quorum to confirm the leader of the meta group.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time limit for a peer to send the bootstrap record.
-const RECORD_TIMEOUT: Duration = Duration::from_secs(2);
+const RECORD_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Fetches the bootstrap record from the meta group on this node or from a peer. The leader of the
 /// meta group writes it. Ends when the record is known or contradicts the configuration.
@@ -64,13 +65,13 @@ pub async fn learn_bootstrap(membership: Arc<Membership>) {
     }
 }
 
-/// Notes in the keyring's file that the cluster is bootstrapped. Should this node lose its data, it
-/// will not bootstrap a second one. Tries again until it succeeds.
+/// Notes the cluster's id in the keyring's file. Should this node lose its data, it will not
+/// bootstrap a second cluster, nor start on another one's disk. Tries again until it succeeds.
 pub async fn remember_bootstrap(membership: Arc<Membership>) {
     membership.topology.bootstrapped().await;
-    if membership.keyring.bootstrapped {
-        return;
-    }
+    // A new keyring must not take the id of a wrong disk, which never reaches its control group.
+    membership.topology.current().await;
+    let (None, Some(&cluster_id)) = (membership.keyring.cluster_id, membership.cluster_id.get()) else { return };
     // A node with the mark creates no group, so its own groups must be durable first.
     let has_started = || {
         let is_missing =
@@ -80,7 +81,7 @@ pub async fn remember_bootstrap(membership: Arc<Membership>) {
     while !has_started() || membership.replicas.wal.flush().await.is_err() {
         membership.env.clock.sleep(Duration::from_millis(20)).await;
     }
-    while let Err(error) = membership.env.keyring.mark_bootstrapped().await {
+    while let Err(error) = membership.env.keyring.set_cluster_id(cluster_id).await {
         tracing::warn!(%error, "the keyring does not remember the bootstrap yet");
         membership.env.clock.sleep(Duration::from_secs(5)).await;
     }
@@ -88,7 +89,12 @@ pub async fn remember_bootstrap(membership: Arc<Membership>) {
 
 async fn find_bootstrap(membership: &Membership) -> Option<BootstrapRecordV1> {
     let Some(system) = membership.replicas.meta.read().clone() else { return ask_bootstrap(membership).await };
-    system.machine.lock().bootstrap_record.clone()
+    let known = system.machine.lock().bootstrap_record.clone();
+    if known.is_some() || system.group.leadership().borrow().here {
+        return known;
+    }
+    // The group may have left this replica behind, and nothing else reaches an unbound node.
+    ask_bootstrap(membership).await
 }
 
 /// Proposes the bootstrap record, if this node leads the meta group and there is none yet.
@@ -107,13 +113,9 @@ async fn write_bootstrap(membership: &Membership) -> Result<(), Refusal> {
 }
 
 async fn ask_bootstrap(membership: &Membership) -> Option<BootstrapRecordV1> {
-    for peer in membership.topology.peers() {
-        let found = membership.rpc.call_any(peer, &BootstrapRequestV1 {}, RECORD_TIMEOUT).await.flatten();
-        if found.is_some() {
-            return found;
-        }
-    }
-    None
+    let peers = membership.topology.peers();
+    let asked = peers.iter().map(|peer| membership.rpc.call_any(*peer, &BootstrapRequestV1 {}, RECORD_TIMEOUT));
+    join_all(asked).await.into_iter().flatten().flatten().next()
 }
 
 /// Notes on a group between rounds.
@@ -239,9 +241,11 @@ fn successor(membership: &Membership, group: &Group, progress: &Progress) -> Opt
     (group.log().last_index().saturating_sub(*progress.matched.get(replica)?) < 64).then_some(*replica)
 }
 
-/// Bootstrap record from this node's configuration, encoded as an entry.
+/// Bootstrap record from this node's configuration, with a new id, encoded as an entry.
 fn bootstrap_entry(membership: &Membership, topology: Topology) -> Bytes {
-    BootstrapRecordV1::of(&membership.options, topology, membership.keyring.cluster_id).to_bytes()
+    let mut cluster_id = [0; 32];
+    membership.env.scope.fill(&mut cluster_id);
+    BootstrapRecordV1::of(&membership.options, topology, cluster_id).to_bytes()
 }
 
 #[cfg(test)]

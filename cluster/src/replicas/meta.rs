@@ -20,8 +20,8 @@ pub struct MetaMachine {
 impl Machine for MetaMachine {
     fn apply(&mut self, _term: u64, _index: u64, payload: &Bytes, _wanted: bool) -> Result<Reply, Fault> {
         let record = BootstrapRecordV1::from_bytes(payload).map_err(unreadable)?;
-        // The first record is kept. A second leader may have written the same record before it saw
-        // the first.
+        // The first record is kept. A second leader may have written one with another id before it
+        // saw the first.
         self.bootstrap_record.get_or_insert(record);
         Ok(Reply::of(()))
     }

@@ -16,7 +16,7 @@ use nethical_protocol::ring::RingNode;
 use nethical_protocol::sometimes;
 use nethical_protocol::topology::Topology;
 
-use crate::runtime::identity::{Identity, another_cluster, short};
+use crate::runtime::identity::{Identity, short};
 use crate::runtime::message::message;
 use crate::runtime::options::Options;
 use crate::runtime::state_file::StateFile;
@@ -30,7 +30,7 @@ message! {
         pub cluster: String,
         /// The first members, homes and placements.
         pub topology: Topology,
-        /// Id of the cluster.
+        /// Id of the cluster: random, and made by the leader that writes this record.
         pub cluster_id: [u8; 32],
     }
 }
@@ -88,14 +88,29 @@ pub async fn fit(disk: &dyn Disk, options: &Options) -> Result<Option<BootstrapR
     Ok(record)
 }
 
-/// Fails if the data directory belongs to another cluster than the keyring, whatever their names.
-/// Changes nothing. Comes after [`fit`], which tells a wrong name more clearly.
-pub async fn check_cluster(disk: &dyn Disk, keyring: &Keyring) -> Result<(), Refusal> {
-    let owner = Identity::read(disk).await?.map(|owner| owner.cluster_id);
+/// Returns the id of the node's cluster, if its keyring or its data directory knows it. Fails if
+/// the two belong to different clusters, whatever their names. Changes nothing. Comes after
+/// [`fit`], which tells a wrong name more clearly.
+pub async fn check_cluster(disk: &dyn Disk, keyring: &Keyring) -> Result<Option<[u8; 32]>, Refusal> {
+    let owner = Identity::read(disk).await?;
     let record = read(disk).await?.map(|record| record.cluster_id);
-    let why = [owner, record].iter().flatten().find_map(|found| another_cluster(found, keyring));
-    sometimes!(why.is_some(), "a node refused another cluster's disk");
-    why.map_or(Ok(()), |why| Err(Refusal::Differs(why)))
+    let found = owner.as_ref().and_then(|owner| owner.cluster_id).or(record);
+    let why = match (owner, found, keyring.cluster_id) {
+        (_, Some(found), Some(own)) if found != own => {
+            format!("belongs to cluster {}, but the keyring is of cluster {}", short(&found), short(&own))
+        }
+        (Some(owner), ..) if owner.keyring_id != keyring.id => "was written with another keyring's keys".to_owned(),
+        // The keyring gets the id after the data directory, or a new data directory gets it first.
+        (Some(_), None, Some(own)) => {
+            format!("is left from an unfinished bootstrap, but the keyring is of cluster {}", short(&own))
+        }
+        _ => return Ok(found.or(keyring.cluster_id)),
+    };
+    sometimes!(true, "a node refused another cluster's disk");
+    let name = &keyring.cluster;
+    Err(Refusal::Differs(format!(
+        "the data directory {why} (both are called {name:?}): this is another cluster's disk. Nothing was changed"
+    )))
 }
 
 /// Fails if there is any difference.
@@ -141,12 +156,10 @@ pub fn differences(record: &BootstrapRecordV1, options: &Options) -> Vec<String>
     found
 }
 
-/// Describes the difference if other nodes have the record of another cluster than the keyring's.
-pub fn other_bootstrap(record: &BootstrapRecordV1, keyring: &Keyring) -> Option<String> {
-    let (own, bootstrapped) = (short(&keyring.cluster_id), short(&record.cluster_id));
-    (record.cluster_id != keyring.cluster_id).then(|| {
-        format!("the cluster's id is {own} in the keyring, but was {bootstrapped} when the cluster was bootstrapped")
-    })
+/// Describes the difference if the record is of another cluster than the one that this node knows.
+pub fn other_bootstrap(record: &BootstrapRecordV1, cluster_id: Option<&[u8; 32]>) -> Option<String> {
+    let (own, bootstrapped) = (short(cluster_id.filter(|own| **own != record.cluster_id)?), short(&record.cluster_id));
+    Some(format!("the cluster's id is {own} on this node, but was {bootstrapped} when the cluster was bootstrapped"))
 }
 
 fn changed(what: &str, configured: impl std::fmt::Display, bootstrapped: impl std::fmt::Display) -> String {

@@ -46,7 +46,7 @@ fn record() -> BootstrapRecordV1 {
 }
 
 fn keyring(cluster_id: u8) -> Keyring {
-    Keyring { cluster: "zoo".to_owned(), cluster_id: [cluster_id; 32], ..Keyring::default() }
+    Keyring { cluster: "zoo".to_owned(), cluster_id: Some([cluster_id; 32]), ..Keyring::default() }
 }
 
 /// Data directory of node 1 in the cluster of [`record`].
@@ -152,7 +152,11 @@ async fn a_damaged_copy_counts_as_none() {
 #[tokio::test]
 async fn another_clusters_disk_is_refused_though_both_have_one_name() {
     let disk = directory().await;
-    assert_eq!(check_cluster(&*disk, &keyring(1)).await, Ok(()));
+    assert_eq!(check_cluster(&*disk, &keyring(1)).await, Ok(Some([1; 32])));
+    let of_init = Keyring { cluster_id: None, ..keyring(1) };
+    assert_eq!(check_cluster(&*disk, &of_init).await, Ok(Some([1; 32])), "the peers must tell");
+    let told = check_cluster(&*disk, &Keyring { id: [5; 32], ..of_init }).await.unwrap_err().to_string();
+    assert!(told.contains("another keyring's keys"), "{told}");
     let told = "the data directory belongs to cluster 01010101…, but the keyring is of cluster 09090909… (both are called \"zoo\"): this is another cluster's disk. Nothing was changed";
     let refused = Err(Refusal::Differs(told.to_owned()));
     assert_eq!(check_cluster(&*disk, &keyring(9)).await, refused);
@@ -163,13 +167,24 @@ async fn another_clusters_disk_is_refused_though_both_have_one_name() {
     disk.remove("state/identity").await.unwrap();
     assert_eq!(check_cluster(&*disk, &keyring(9)).await, refused);
     disk.remove("state/bootstrap").await.unwrap();
-    assert_eq!(check_cluster(&*disk, &keyring(9)).await, Ok(()), "a new directory is anybody's");
+    assert_eq!(check_cluster(&*disk, &keyring(9)).await, Ok(Some([9; 32])), "a new directory is anybody's");
+}
+
+#[tokio::test]
+async fn a_disk_from_before_the_id_was_made_is_refused_by_a_node_that_has_a_cluster() {
+    let (disk, of_init): (Arc<dyn Disk>, _) = (Arc::new(MemoryDisk::new()), Keyring { cluster_id: None, ..keyring(1) });
+    Identity::load(&disk, NodeId(1), &of_init).await.unwrap().save(&disk).await.unwrap();
+    assert_eq!(check_cluster(&*disk, &of_init).await, Ok(None));
+    let told = check_cluster(&*disk, &keyring(1)).await.unwrap_err().to_string();
+    assert!(told.contains("unfinished bootstrap"), "{told}");
+    save(&disk, &record()).await.unwrap();
+    assert_eq!(check_cluster(&*disk, &keyring(1)).await, Ok(Some([1; 32])));
 }
 
 #[test]
 fn a_record_of_another_cluster_is_a_difference() {
-    assert_eq!(other_bootstrap(&record(), &keyring(1)), None);
-    let told = other_bootstrap(&record(), &keyring(9)).unwrap();
-    let words = "the cluster's id is 09090909… in the keyring, but was 01010101… when the cluster was bootstrapped";
+    assert_eq!(other_bootstrap(&record(), Some(&[1; 32])).or(other_bootstrap(&record(), None)), None);
+    let told = other_bootstrap(&record(), Some(&[9; 32])).unwrap();
+    let words = "the cluster's id is 09090909… on this node, but was 01010101… when the cluster was bootstrapped";
     assert_eq!(told, words);
 }

@@ -2,7 +2,7 @@
 //! in a file with a checksum. A replica that must be replaced begins a new *incarnation* with a new
 //! number. The file is saved before an incarnation begins.
 //!
-//! Two clusters may have the same name, but never the same id ([`Keyring::cluster_id`]). A node on
+//! Two clusters may have the same name and even the same keys, but never the same id. A node on
 //! the disk of another cluster would overwrite acknowledged decisions with that cluster's log.
 //!
 //! A replica that lost acknowledged entries never returns under its old id (ARCHITECTURE 5); its
@@ -34,7 +34,9 @@ pub struct Identity {
     incarnations: BTreeMap<GroupId, u16>,
     #[rkyv(with = AsVec)]
     lost: BTreeSet<GroupId>,
-    pub(super) cluster_id: [u8; 32],
+    pub(super) keyring_id: [u8; 32],
+    /// Id of the cluster. `None` while only the meta group has run here, before the id was made.
+    pub cluster_id: Option<[u8; 32]>,
 }
 
 encoded!(Identity);
@@ -43,20 +45,9 @@ fn bad(why: String) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, format!("{DIR}/{}: {why}", FILE.name))
 }
 
-/// Beginning of a cluster's id, for people.
-pub fn short(cluster_id: &[u8; 32]) -> String {
-    format!("{}…", hex::encode(&cluster_id[..4]))
-}
-
-/// Says that a data directory belongs to a cluster with this id, and not to the keyring's. `None`
-/// if it is the same one.
-pub fn another_cluster(cluster_id: &[u8; 32], keyring: &Keyring) -> Option<String> {
-    let (found, own, name) = (short(cluster_id), short(&keyring.cluster_id), &keyring.cluster);
-    (*cluster_id != keyring.cluster_id).then(|| {
-        format!(
-            "the data directory belongs to cluster {found}, but the keyring is of cluster {own} (both are called {name:?}): this is another cluster's disk. Nothing was changed"
-        )
-    })
+/// Beginning of an id, for people.
+pub fn short(id: &[u8; 32]) -> String {
+    format!("{}…", hex::encode(&id[..4]))
 }
 
 /// Replica id from the node and the number of the replica's incarnation.
@@ -76,16 +67,24 @@ impl Identity {
     }
 
     /// Reads the file of a node in the keyring's cluster. Returns a new identity if there is none.
-    /// Fails if the file is damaged or if it belongs to another node or cluster.
+    /// Fails if the file is damaged or if it belongs to another node or name.
+    /// [`crate::runtime::bootstrap::check_cluster`] compares the ids.
     pub async fn load(disk: &Arc<dyn Disk>, node: NodeId, keyring: &Keyring) -> io::Result<Self> {
         let Some(found) = Self::read(&**disk).await? else {
-            let (cluster, cluster_id) = (keyring.cluster.clone(), keyring.cluster_id);
-            return Ok(Self { node, cluster, cluster_id, incarnations: BTreeMap::new(), lost: BTreeSet::new() });
+            let (cluster, keyring_id, cluster_id) = (keyring.cluster.clone(), keyring.id, keyring.cluster_id);
+            return Ok(Self {
+                node,
+                cluster,
+                keyring_id,
+                cluster_id,
+                incarnations: BTreeMap::new(),
+                lost: BTreeSet::new(),
+            });
         };
         if (found.node, &found.cluster) != (node, &keyring.cluster) {
             return Err(bad(format!("the data is of node {} in cluster {:?}", found.node, found.cluster)));
         }
-        another_cluster(&found.cluster_id, keyring).map_or(Ok(found), |why| Err(bad(why)))
+        Ok(found)
     }
 
     /// This node's replica of a group, if it has begun an incarnation.
@@ -130,11 +129,11 @@ mod tests {
     use super::*;
 
     fn keyring(id: u8) -> Keyring {
-        Keyring { cluster: "bank".to_owned(), cluster_id: [id; 32], ..Keyring::default() }
+        Keyring { cluster: "bank".to_owned(), id: [id; 32], cluster_id: Some([8; 32]), ..Keyring::default() }
     }
 
     #[tokio::test]
-    async fn a_directory_of_another_cluster_of_the_same_name_is_refused() {
+    async fn a_directory_reads_back_and_is_refused_to_another_node() {
         let disk: Arc<dyn Disk> = Arc::new(MemoryDisk::new());
         let mut identity = Identity::load(&disk, NodeId(2), &keyring(1)).await.expect("a new directory");
         identity.begin(GroupId::META, 0);
@@ -144,9 +143,8 @@ mod tests {
         let read = Identity::load(&disk, NodeId(2), &keyring(1)).await.expect("its own");
         assert_eq!(read, identity);
         assert!(read.is_lost(GroupId::CONTROL) && !read.is_lost(GroupId::META));
-        let why = Identity::load(&disk, NodeId(2), &keyring(9)).await.expect_err("another's").to_string();
-        assert!(why.contains("belongs to cluster 01010101…, but the keyring is of cluster 09090909…"), "{why}");
-        assert!(why.contains(r#"both are called "bank""#), "{why}");
+        let why = Identity::load(&disk, NodeId(3), &keyring(1)).await.expect_err("another's").to_string();
+        assert!(why.contains("the data is of node 2"), "{why}");
     }
 
     #[tokio::test]
@@ -159,14 +157,16 @@ mod tests {
         identity.save(&disk).await.expect("saved");
         let bytes = nethical_env::read_all(&*disk, "state/identity").await.expect("the file");
         let pinned = concat!(
-            "4e54484c01006b005000000000000000a79778a2", // frame header
+            "4e54484c01006b007800000000000000a14e36f2", // frame header
             "000000000100010000000300",                 // items of `incarnations`
             "01000000",                                 // items of `lost`
             "0200000000000000",                         // `node`
             "62616e6bffffffff",                         // `cluster`, inline
             "e0ffffff02000000",                         // `incarnations`: offset and length
             "e4ffffff01000000",                         // `lost`: offset and length
-            "0707070707070707070707070707070707070707070707070707070707070707", // `cluster_id`
+            "0707070707070707070707070707070707070707070707070707070707070707", // `keyring_id`
+            "010808080808080808080808080808080808080808080808080808080808080808", // `cluster_id`
+            "00000000000000",                           // padding
         );
         assert_eq!(hex::encode(bytes), pinned);
     }

@@ -11,9 +11,10 @@ use futures::future::BoxFuture;
 use nethical_env::{Lane, Service};
 use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_raft::codec;
+use nethical_raft::group::Group;
 
 use crate::control::messages::KIND_NUDGE;
-use crate::membership::messages::TopologyRequestV1;
+use crate::membership::messages::{BootstrapRequestV1, TopologyRequestV1};
 use crate::replicas::LocalReplicas;
 use crate::runtime::rpc::{RpcHandlers, RpcRequest};
 
@@ -41,9 +42,29 @@ impl Service for PeerService {
             async { Bytes::new() }.boxed()
         })
     }
+
+    /// Answers only what an empty node needs to find its cluster. The meta group must run before
+    /// there is an id, because its leader makes it. A node has a replica of it only after all its
+    /// peers were unbound too, or once it is bound itself.
+    fn handle_unbound(&self, from: NodeId, lane: Lane, kind: u16, body: Bytes) -> BoxFuture<'static, Bytes> {
+        let is_answered = match kind {
+            codec::KIND_APPEND..=codec::KIND_SNAPSHOT => codec::group_of(kind, &body) == Some(GroupId::META.0),
+            BootstrapRequestV1::KIND => self.is_backed_by_quorum(),
+            TopologyRequestV1::KIND => self.is_backed_by_quorum() && self.replicas.topology.now().has_left(from),
+            _ => false,
+        };
+        if is_answered { self.handle(from, lane, kind, body) } else { async { Bytes::new() }.boxed() }
+    }
 }
 
 impl PeerService {
+    /// True if this node's cluster has a quorum. A single disk that is left from a rehearsal must
+    /// not give its id to the empty nodes of a new cluster.
+    fn is_backed_by_quorum(&self) -> bool {
+        let leads = |meta: Group| meta.since_quorum_ack().is_some() && self.replicas.has_quorum(&meta);
+        self.replicas.rules.check_caught_up().is_ok() || self.replicas.replica(GroupId::META).is_some_and(leads)
+    }
+
     fn raft(&self, from: NodeId, lane: Lane, kind: u16, body: Bytes) -> Option<BoxFuture<'static, Bytes>> {
         let group = GroupId(codec::group_of(kind, &body)?);
         let adds = lane != Lane::Pulse && matches!(kind, codec::KIND_APPEND | codec::KIND_SNAPSHOT);

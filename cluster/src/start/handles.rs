@@ -93,6 +93,7 @@ pub(super) struct Opened {
     pub options: Options,
     pub topology: Topology,
     pub keyring: Keyring,
+    pub cluster_id: Arc<OnceLock<[u8; 32]>>,
     pub ring_keys: RingKeys,
     pub seeds: SigningSeeds,
     pub texts: Texts,
@@ -116,8 +117,20 @@ macro_rules! features {
 impl NodeHandles {
     /// Creates the features. Each has handles only of earlier ones, so they form no cycle.
     pub(super) fn assemble(opened: Opened) -> Arc<Self> {
-        let Opened { env, prepared, options, topology, keyring, ring_keys, seeds, texts, promoted, on_fatal, wal } =
-            opened;
+        let Opened {
+            env,
+            prepared,
+            options,
+            topology,
+            keyring,
+            cluster_id,
+            ring_keys,
+            seeds,
+            texts,
+            promoted,
+            on_fatal,
+            wal,
+        } = opened;
         let mut random = [0; 8];
         env.scope.fill(&mut random);
         let (process_random, started) = (u64::from_le_bytes(random), (env.clock.now(), env.clock.wall_ns()));
@@ -157,7 +170,8 @@ impl NodeHandles {
             auth = Auth { uses: env, rules, control; defaults: tokens; }
             holds = Holds { uses: env, options, topology, rules, replicas, control, reader; }
             membership = Membership { uses: env, options, topology, keyring, clock_monitor, machine, rpc, rules, keys,
-                observers, context, replicas, control, signer; owns: started; defaults: round_trips, refusal, ready; }
+                observers, context, replicas, control, signer; owns: started, cluster_id;
+                defaults: refusal, ready, round_trips; }
             policy = Policies { uses: topology, prepared, rpc, rules, control, reader; }
             quota = Quota { uses: env, options, topology, rules, replicas, control, reader; }
             tenants = Tenants { uses: env, topology, rules, replicas, control, reader; }

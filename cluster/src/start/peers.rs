@@ -29,6 +29,8 @@ const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) struct PeerSurvey {
     pub(super) answered: usize,
     pub(super) silent: Vec<NodeId>,
+    /// A silent peer that was reached, and gave an empty answer.
+    pub(super) declined: Option<NodeId>,
     pub(super) bootstrap_ready: usize,
     pub(super) bootstrapped: bool,
     pub(super) replica: Option<u64>,
@@ -68,13 +70,21 @@ impl Starter {
 
     /// Describes the reason why a group is still waiting.
     fn awaited(&self, survey: &PeerSurvey) -> String {
+        if let Some(node) = survey.declined.filter(|_| self.handles.membership.cluster_id.get().is_none()) {
+            return format!(
+                "waits for a quorum of the cluster whose data node {node} has. If that data is left from a \
+                rehearsal, empty its data directory"
+            );
+        }
         let silent: Vec<String> = survey.silent.iter().map(|node| format!("node {node}")).collect();
         match silent.as_slice() {
             [] if survey.bootstrapped => "waits for its leader".to_owned(),
             [] if self.may_bootstrap() => "waits for all its nodes before it is bootstrapped".to_owned(),
-            [] if self.handles.keyring.bootstrapped => "has lost its data, and must join its cluster again: set \
+            [] if self.handles.keyring.cluster_id.is_some() => {
+                "has lost its data, and must join its cluster again: set \
                 cluster.joined, and list the present members in [[peers]]"
-                .to_owned(),
+                    .to_owned()
+            }
             [] => "was never bootstrapped, and cluster.bootstrap is not set here".to_owned(),
             silent => format!("waits for {}, which cannot be reached", silent.join(", ")),
         }
@@ -84,8 +94,11 @@ impl Starter {
     async fn survey_once(&self, group: GroupId, peers: &[NodeId], before: PeerSurvey) -> PeerSurvey {
         let request = HelloRequestV1 { group, node: self.handles.options.node };
         let calls = peers.iter().map(|peer| self.handles.rpc.call(*peer, &request, RPC_TIMEOUT));
-        let mut survey = PeerSurvey { answered: 0, silent: Vec::new(), bootstrap_ready: 0, ..before };
+        let mut survey = PeerSurvey { answered: 0, silent: Vec::new(), declined: None, bootstrap_ready: 0, ..before };
         for (peer, answer) in peers.iter().zip(join_all(calls).await) {
+            if matches!(answer, Ok(None)) {
+                survey.declined = Some(*peer);
+            }
             let Ok(Some(answer)) = answer else {
                 survey.silent.push(*peer);
                 continue;
@@ -104,7 +117,7 @@ impl Starter {
     /// True if this node may bootstrap groups. It may not if its keyring remembers a bootstrap: the
     /// cluster exists, and this node has lost its data.
     fn may_bootstrap(&self) -> bool {
-        self.handles.options.bootstrap && !self.handles.keyring.bootstrapped
+        self.handles.options.bootstrap && self.handles.keyring.cluster_id.is_none()
     }
 
     /// Bootstraps the group if this is still to be done and all initial nodes are ready. A new

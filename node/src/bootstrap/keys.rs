@@ -84,9 +84,9 @@ pub fn cluster_keys(first: &Path, cluster: &str) -> anyhow::Result<Keyring> {
     if let Some(kept) = read_keyring(first)? {
         return Ok(kept);
     }
-    let (cluster, cluster_id) = (cluster.to_owned(), random()?);
+    let (cluster, id) = (cluster.to_owned(), random()?);
     let ring_keys = BTreeMap::from([(RING_KEY_FIRST, random()?)]);
-    Ok(Keyring { cluster, cluster_id, ring_keys, cosigning_seed: None, bootstrapped: false })
+    Ok(Keyring { cluster, id, ring_keys, cosigning_seed: None, cluster_id: None })
 }
 
 /// A keyring, sealed for one node.

@@ -80,7 +80,7 @@ impl Drop for KillOnDrop {
 async fn run(supervisor: TaskSupervisor, tunnels: Arc<Tunnels>) -> Result<(), ActorProcessingErr> {
     let supervision = supervisor.0.clone();
     // The cookie protects nothing. Certificates and membership guard the tunnels.
-    let (cookie, own) = (hex::encode(supervision.keyring.cluster_id), name(supervision.options.node));
+    let (cookie, own) = (hex::encode(supervision.keyring.id), name(supervision.options.node));
     let server = NodeServer::new(0, cookie, own.clone(), own, None, None);
     let server = server.with_listen_addr(Ipv4Addr::LOCALHOST.into()).with_max_inbound_frame_size(MESSAGE_BYTES_MAX);
     let (server, _) = Actor::spawn(None, server, ()).await?;

@@ -148,6 +148,10 @@ impl Transport for WithTunnels<dyn Transport> {
     fn set_members(&self, members: &BTreeMap<NodeId, String>) {
         self.0.set_members(members);
     }
+
+    fn set_cluster_id(&self, cluster_id: [u8; 32]) {
+        self.0.set_cluster_id(cluster_id);
+    }
 }
 
 impl Service for WithTunnels<dyn Service> {
@@ -156,5 +160,9 @@ impl Service for WithTunnels<dyn Service> {
             KIND => std::future::ready(self.1.take(from, &body).map_or_else(Bytes::new, |()| TAKEN.into())).boxed(),
             _ => self.0.handle(from, lane, kind, body),
         }
+    }
+
+    fn handle_unbound(&self, from: NodeId, lane: Lane, kind: u16, body: Bytes) -> BoxFuture<'static, Bytes> {
+        self.0.handle_unbound(from, lane, kind, body)
     }
 }

@@ -137,8 +137,10 @@ pub struct MoveView {
 /// Members of the cluster, and all unfinished moves.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct MemberList {
-    /// Id of the cluster, as 64 hex digits.
+    /// Id of the cluster, as 64 hex digits. It is made at bootstrap. Empty until the node knows it.
     pub cluster_id: String,
+    /// Id of the keys that `nethical init` has made, as 64 hex digits. It is no secret.
+    pub keyring_id: String,
     /// Number of changes of the topology since bootstrap.
     pub epoch: u64,
     /// The members, ordered by id.

@@ -1,5 +1,5 @@
-//! Swaps a machine's disk for that of the same node in another cluster of the same name, as an
-//! operator might by mistake.
+//! Swaps a machine's disk for that of the same node in a rehearsal, as an operator might by
+//! mistake. That cluster has the same name and keys, and another id.
 
 use std::sync::Arc;
 
@@ -11,12 +11,13 @@ use nethical_env::Disk;
 use nethical_fakes::MemoryDisk;
 use nethical_protocol::ids::{GroupId, NodeId};
 
-use crate::world::{CLUSTER, Fleet};
+use crate::world::Fleet;
 
 impl Fleet {
     /// Puts another cluster's disk into a machine without power.
     pub fn put_foreign_disk(&self, node: NodeId) {
-        let foreign = foreign_disk(node).now_or_never().expect("a disk without latency answers at once");
+        let foreign =
+            foreign_disk(node, self.keyring(node)).now_or_never().expect("a disk without latency answers at once");
         self.with(node, |machine| {
             let own = std::mem::replace(&mut machine.disk, foreign);
             machine.own_disk.get_or_insert(own);
@@ -33,11 +34,11 @@ impl Fleet {
     }
 }
 
-/// Makes the disk of a node that was bootstrapped in another cluster of this name.
-async fn foreign_disk(node: NodeId) -> MemoryDisk {
+/// Makes the disk of a node that was bootstrapped in another cluster from these keys.
+async fn foreign_disk(node: NodeId, keyring: Keyring) -> MemoryDisk {
     let memory = MemoryDisk::new();
     let disk: Arc<dyn Disk> = Arc::new(memory.clone());
-    let keyring = Keyring { cluster: CLUSTER.to_owned(), cluster_id: [0xee; 32], ..Keyring::default() };
+    let keyring = Keyring { cluster_id: Some([0xee; 32]), ..keyring };
     let mut identity = Identity::load(&disk, node, &keyring).await.expect("an empty disk has no owner");
     identity.begin(GroupId::META, 0);
     identity.save(&disk).await.expect("a disk without faults");

@@ -33,10 +33,10 @@ impl SimKeyring {
     pub fn new(seed: u64, clock: SimClock) -> Self {
         let held = Keyring {
             cluster: CLUSTER.to_owned(),
-            cluster_id: rng::seed_of(seed, "cluster id"),
+            id: rng::seed_of(seed, "keyring id"),
             ring_keys: BTreeMap::from([(1, rng::seed_of(seed, "key-encryption key"))]),
             cosigning_seed: None,
-            bootstrapped: false,
+            cluster_id: None,
         };
         Self { held: Arc::new(Mutex::new(held)), cosigning_seeds: Arc::default(), clock }
     }
@@ -64,11 +64,11 @@ impl KeyringFile for SimKeyring {
         .boxed()
     }
 
-    fn mark_bootstrapped(&self) -> BoxFuture<'static, std::io::Result<()>> {
+    fn set_cluster_id(&self, cluster_id: [u8; 32]) -> BoxFuture<'static, std::io::Result<()>> {
         let file = self.clone();
         async move {
             file.clock.sleep(REPLACED_IN).await;
-            file.held.lock().bootstrapped = true;
+            file.held.lock().cluster_id = Some(cluster_id);
             Ok(())
         }
         .boxed()

@@ -35,8 +35,8 @@ const VALID: Duration = Duration::from_secs(365 * 86_400);
 const PKCS8_ED25519: [u8; 16] =
     [0x30, 0x2e, 0x02, 0x01, 0x00, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x04, 0x22, 0x04, 0x20];
 
-/// Id of the simulated cluster.
-const CLUSTER_ID: [u8; 32] = [1; 32];
+/// Id of the simulated cluster's keys.
+const KEYRING_ID: [u8; 32] = [1; 32];
 
 /// A node's certificate and its key.
 struct Identity {
@@ -87,7 +87,7 @@ impl QuicNetwork {
         let socket = self.udp.attach(node, scope.clone());
         let options = QuicOptions {
             node,
-            cluster_id: CLUSTER_ID,
+            keyring_id: KEYRING_ID,
             stack: NetworkStack { socket, provider: provider::seeded(), resolve: Arc::new(no_names) },
             peers: self.nodes.keys().map(|node| (*node, address_of(*node).to_string())).collect(),
             certificate_chain: vec![own.certificate.clone()],

@@ -67,6 +67,7 @@ struct Endpoint {
     service: Option<Arc<dyn Service>>,
     /// Nodes with which this one talks; `None` for all, until the node names them.
     members: Option<BTreeSet<NodeId>>,
+    cluster_id: Option<[u8; 32]>,
 }
 
 /// One lane in one direction.
@@ -78,6 +79,8 @@ struct Carrier {
 struct Packet {
     arrives: Duration,
     sender: u64,
+    /// The cluster to which the sender was bound.
+    cluster_id: Option<[u8; 32]>,
     receiver: u64,
     kind: u16,
     body: Bytes,
@@ -159,11 +162,21 @@ impl Network {
         let latency = state.latency(path, &link, body.len(), now);
         let is_lost = state.happens(link.loss_permille);
         let is_doubled = state.happens(link.duplicate_permille);
+        let cluster_id = state.cluster_id(path.from);
         let carrier = self.carrier(&mut state, path);
         let arrives = (now + latency).max(carrier.last_arrival);
         carrier.last_arrival = arrives;
-        let packet =
-            Packet { arrives, sender: transport.incarnation, receiver, kind, body, reply, is_lost, is_doubled };
+        let packet = Packet {
+            arrives,
+            sender: transport.incarnation,
+            cluster_id,
+            receiver,
+            kind,
+            body,
+            reply,
+            is_lost,
+            is_doubled,
+        };
         match carrier.queue.try_send(packet) {
             Ok(()) => Ok(answer),
             Err(_) => Err("the lane's queue is full"),
@@ -196,15 +209,23 @@ impl Network {
         reason = "handling begins here, in order, and goes on as a task of the receiver"
     )]
     async fn deliver(&self, path: Path, packet: Packet) {
-        let Packet { sender, receiver, kind, body, reply, is_lost, .. } = packet;
+        let Packet { sender, cluster_id, receiver, kind, body, reply, is_lost, .. } = packet;
         let Path { from, to, lane } = path;
-        let taker = if is_lost { None } else { self.receiver(path, receiver) };
+        let own = self.inner.state.lock().cluster_id(to);
+        let is_foreign = own.zip(cluster_id).is_some_and(|(own, other)| own != other);
+        let taker = if is_lost || is_foreign { None } else { self.receiver(path, receiver) };
         let Some((scope, service)) = taker else {
             self.note(to, "lost", path, kind, &body);
             return;
         };
         self.note(to, "deliver", path, kind, &body);
-        let work = scope.enter(async move { service.handle(from, lane, kind, body) }).await;
+        let handle = async move {
+            match own == cluster_id {
+                true => service.handle(from, lane, kind, body),
+                false => service.handle_unbound(from, lane, kind, body),
+            }
+        };
+        let work = scope.enter(handle).await;
         let network = self.clone();
         scope.spawn(async move {
             let answer = work.await;
@@ -309,6 +330,10 @@ impl State {
         members.is_none_or(|members| members.contains(&other))
     }
 
+    fn cluster_id(&self, node: NodeId) -> Option<[u8; 32]> {
+        self.ends.get(&node)?.cluster_id
+    }
+
     fn happens(&mut self, permille: u32) -> bool {
         permille > 0 && self.rng.random_ratio(permille.min(1_000), 1_000)
     }
@@ -409,6 +434,13 @@ impl Transport for SimTransport {
         }
         if let Some(end) = state.ends.get_mut(&self.node) {
             end.members = Some(members.keys().copied().collect());
+        }
+    }
+
+    fn set_cluster_id(&self, cluster_id: [u8; 32]) {
+        let mut state = self.network.inner.state.lock();
+        if let Some(end) = state.ends.get_mut(&self.node).filter(|end| end.incarnation == self.incarnation) {
+            end.cluster_id.get_or_insert(cluster_id);
         }
     }
 }

@@ -20,6 +20,7 @@ mod operations;
 mod policy;
 mod privacy;
 mod promises;
+mod rehearsal;
 mod restart;
 mod retention;
 mod sla;

@@ -19,7 +19,7 @@ use nethical_protocol::limits::FRAME_BYTES_MAX;
 
 use super::framing::{Frame, FrameReader};
 use super::gates::{Gate, Gates};
-use super::hello::{KIND_NO_ANSWER, read_hello};
+use super::hello::{Hello, KIND_HELLO, KIND_NO_ANSWER};
 use super::local::Local;
 use super::transport::{self, CLOSE_CLUSTER, CLOSE_MALFORMED, CLOSE_STREAM, CLOSE_SUPERSEDED};
 
@@ -64,8 +64,8 @@ impl Stream {
         let mut frames = FrameReader::new(receive);
         // A refused stream lives until the connection is closed. Otherwise the peer might see the
         // stream's end first, and not the reason.
-        let end = match self.greet(&mut frames).await {
-            Ok(lane) => self.serve(lane, send, frames).await,
+        let end = match first_frame(&mut frames).await.and_then(|frame| self.greet(&frame)) {
+            Ok(hello) => self.serve(hello, send, frames).await,
             Err(end) => end,
         };
         match end {
@@ -90,13 +90,14 @@ impl Stream {
         }
     }
 
-    /// Reads the hello. Returns the lane if the peer belongs to this node's cluster.
-    async fn greet(&self, frames: &mut FrameReader<RecvStream>) -> Result<Lane, End> {
-        let (lane, cluster_id) = read_hello(&first_frame(frames).await?).ok_or(End::Malformed)?;
-        if cluster_id == self.local.cluster_id { Ok(lane) } else { Err(End::OtherCluster) }
+    /// Reads a hello. Fails if the peer belongs to another cluster.
+    fn greet(&self, frame: &Frame) -> Result<Hello, End> {
+        let hello = Hello::decode(frame).ok_or(End::Malformed)?;
+        if self.local.is_foreign(&hello) { Err(End::OtherCluster) } else { Ok(hello) }
     }
 
-    async fn serve(&self, lane: Lane, send: SendStream, mut frames: FrameReader<RecvStream>) -> End {
+    async fn serve(&self, mut hello: Hello, send: SendStream, mut frames: FrameReader<RecvStream>) -> End {
+        let lane = hello.lane;
         let Some(gate) = self.gates.enter(self.from, lane, self.order) else { return End::Superseded };
         let _closed = send.set_priority(transport::priority(lane));
         let (answers, ready) = mpsc::channel(units(lane));
@@ -105,10 +106,18 @@ impl Stream {
         let budget = Arc::new(Semaphore::new(units(lane)));
         loop {
             match frames.next() {
+                Ok(Some(frame)) if frame.kind == KIND_HELLO => match self.greet(&frame) {
+                    Ok(again) => hello.cluster_id = again.cluster_id,
+                    Err(end) => return end,
+                },
                 Ok(Some(frame)) => {
                     let price = price(lane, frame.body.len());
                     let Ok(paid) = budget.clone().acquire_many_owned(price).await else { return End::Peer };
-                    if !self.handle(&gate, lane, frame, paid, &answers) {
+                    // This node may have learned its cluster's id since the hello.
+                    if self.local.is_foreign(&hello) {
+                        return End::OtherCluster;
+                    }
+                    if !self.handle(&gate, &hello, frame, paid, &answers) {
                         return End::Superseded;
                     }
                 }
@@ -129,13 +138,17 @@ impl Stream {
     fn handle(
         &self,
         gate: &Gate,
-        lane: Lane,
+        hello: &Hello,
         frame: Frame,
         paid: OwnedSemaphorePermit,
         answers: &mpsc::Sender<Answer>,
     ) -> bool {
         let Frame { kind, number, body } = frame;
-        let call = || catch_unwind(AssertUnwindSafe(|| self.service.handle(self.from, lane, kind, body)));
+        let handle = || match hello.cluster_id.as_ref() == self.local.cluster_id.get() {
+            true => self.service.handle(self.from, hello.lane, kind, body),
+            false => self.service.handle_unbound(self.from, hello.lane, kind, body),
+        };
+        let call = || catch_unwind(AssertUnwindSafe(handle));
         let Some(work) = gate.pass(call) else { return false };
         let answer = move |body| Answer { kind, number, body, _paid: paid };
         // A panic in the service fails this call, not the node.

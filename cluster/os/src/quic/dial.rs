@@ -96,7 +96,11 @@ impl Dialer {
                     self.local.counters.dialled();
                     let since = self.local.clock.now();
                     link.send_replace(Link::Up(connection.clone()));
+                    self.local.foreign.send_if_modified(|foreign| foreign.remove(&self.to));
                     let dial_error = wait_until_broken(&connection, &mut name).await;
+                    if connection.close_reason().as_ref().is_some_and(transport::is_of_other_cluster) {
+                        self.local.foreign.send_if_modified(|foreign| foreign.insert(self.to));
+                    }
                     if let Some(words) = connection.close_reason().as_ref().and_then(duplicate::refusal) {
                         self.local.duplicate.send_replace(Some(words));
                     }

@@ -9,21 +9,35 @@ use nethical_protocol::frame;
 use super::framing::Frame;
 
 /// Kind of the first frame on every stream, sent by the side that opened it. Its body is the number
-/// of the lane (one byte), then the id of the cluster (32 bytes).
-const KIND_HELLO: u16 = 0xFFFF;
+/// of the lane (one byte), the id of the keyring (32 bytes), and that of the cluster (32 bytes) if
+/// the node knows it. A node that learns it later says hello again, before its next call.
+pub(super) const KIND_HELLO: u16 = 0xFFFF;
 /// Sent instead of an answer: the call arrived, but its answer cannot be sent. The body gives the
 /// reason as text.
 pub(super) const KIND_NO_ANSWER: u16 = 0xFFFE;
 
-/// Hello frame of a lane, from a node of this cluster.
-pub(super) fn hello(lane: Lane, cluster_id: &[u8; 32]) -> Bytes {
-    frame::encode(KIND_HELLO, 0, &[&[lane as u8], &cluster_id[..]].concat()).into()
+/// Content of a hello frame.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Hello {
+    pub(super) lane: Lane,
+    pub(super) keyring_id: [u8; 32],
+    pub(super) cluster_id: Option<[u8; 32]>,
 }
 
-/// Lane and cluster id named by a hello frame. `None` if it is none.
-pub(super) fn read_hello(frame: &Frame) -> Option<(Lane, [u8; 32])> {
-    let (number, cluster_id) = frame.body.split_first().filter(|_| frame.kind == KIND_HELLO)?;
-    Some((*Lane::ALL.get(usize::from(*number))?, cluster_id.try_into().ok()?))
+impl Hello {
+    /// Encodes the frame.
+    pub(super) fn encode(&self) -> Bytes {
+        let cluster_id = self.cluster_id.as_slice().as_flattened();
+        frame::encode(KIND_HELLO, 0, &[&[self.lane as u8], &self.keyring_id[..], cluster_id].concat()).into()
+    }
+
+    /// Decodes a frame. `None` if it is no hello.
+    pub(super) fn decode(frame: &Frame) -> Option<Self> {
+        let (number, ids) = frame.body.split_first().filter(|_| frame.kind == KIND_HELLO)?;
+        let (keyring_id, rest) = ids.split_first_chunk()?;
+        let cluster_id = if rest.is_empty() { None } else { Some(rest.try_into().ok()?) };
+        Some(Self { lane: *Lane::ALL.get(usize::from(*number))?, keyring_id: *keyring_id, cluster_id })
+    }
 }
 
 #[cfg(test)]
@@ -32,16 +46,17 @@ mod tests {
 
     #[test]
     fn every_lane_reads_back_from_its_hello() {
-        for lane in Lane::ALL {
-            let bytes = hello(lane, &[7; 32]);
+        for (lane, cluster_id) in Lane::ALL.into_iter().flat_map(|lane| [(lane, None), (lane, Some([8; 32]))]) {
+            let hello = Hello { lane, keyring_id: [7; 32], cluster_id };
+            let bytes = hello.encode();
             let (header, body, _) = frame::decode(&bytes).expect("own frame");
             let frame = Frame { kind: header.kind, number: 0, body: Bytes::copy_from_slice(body) };
-            assert_eq!(read_hello(&frame), Some((lane, [7; 32])));
+            assert_eq!(Hello::decode(&frame), Some(hello));
         }
         let bad: [(u16, &'static [u8]); 5] =
             [(KIND_HELLO, &[5; 33]), (1, &[1; 33]), (KIND_HELLO, &[1; 32]), (KIND_HELLO, &[1; 34]), (KIND_HELLO, &[])];
         for (kind, body) in bad {
-            assert_eq!(read_hello(&Frame { kind, number: 0, body: Bytes::from_static(body) }), None);
+            assert_eq!(Hello::decode(&Frame { kind, number: 0, body: Bytes::from_static(body) }), None);
         }
     }
 }

@@ -19,7 +19,7 @@ use nethical_protocol::ids::NodeId;
 
 use super::dial::{Dialer, Link};
 use super::framing::{Frame, FrameReader};
-use super::hello::{KIND_NO_ANSWER, hello};
+use super::hello::{Hello, KIND_NO_ANSWER};
 use super::local::Local;
 use super::queue::Queued;
 use super::transport::{self, CLOSE_MALFORMED, CLOSE_STREAM};
@@ -93,8 +93,9 @@ impl LaneTask {
             _over: over_sender,
         };
         let reader = self.local.scope.spawn(reader.run(receive));
-        if send.write_chunk(hello(self.lane, &self.local.cluster_id)).await.is_ok() {
-            self.write_calls(&mut send, &unanswered, &mut over).await;
+        let hello = self.local.hello(self.lane);
+        if send.write_chunk(hello.encode()).await.is_ok() {
+            self.write_calls(hello, &mut send, &unanswered, &mut over).await;
         }
         transport::close(&connection, CLOSE_STREAM, "a stream ended");
         let _ended = reader.await;
@@ -103,7 +104,13 @@ impl LaneTask {
         unanswered.lose_all(self.to, &why);
     }
 
-    async fn write_calls(&mut self, send: &mut SendStream, unanswered: &Unanswered, over: &mut oneshot::Receiver<()>) {
+    async fn write_calls(
+        &mut self,
+        mut hello: Hello,
+        send: &mut SendStream,
+        unanswered: &Unanswered,
+        over: &mut oneshot::Receiver<()>,
+    ) {
         loop {
             if self.held.is_empty() {
                 tokio::select! {
@@ -118,6 +125,12 @@ impl LaneTask {
                     self.taken.push(call);
                 }
                 self.held.extend(self.taken.drain(..));
+            }
+            if hello.cluster_id.is_none() && self.local.cluster_id.get().is_some() {
+                hello = self.local.hello(self.lane);
+                if send.write_chunk(hello.encode()).await.is_err() {
+                    return;
+                }
             }
             let batch = unanswered.encode(&mut self.held);
             let moved_on = async {

@@ -13,7 +13,7 @@ use super::*;
 
 mod membership;
 
-const CLUSTER_ID: [u8; 32] = [7; 32];
+const KEYRING_ID: [u8; 32] = [7; 32];
 const LONG: Duration = Duration::from_secs(20);
 
 /// A certificate authority of a test.
@@ -68,7 +68,7 @@ impl Node {
     ) -> Result<Self, QuicError> {
         Self::with(QuicOptions {
             node: NodeId(node),
-            cluster_id: CLUSTER_ID,
+            keyring_id: KEYRING_ID,
             stack: NetworkStack::listen(listen)?,
             peers: BTreeMap::new(),
             certificate_chain,
@@ -317,7 +317,7 @@ async fn garbage_closes_its_connection_and_nothing_else() {
     let mut heard = Echo::serve(&two);
     introduce(&[&one, &two], &[3]);
     assert!(one.call(2, Lane::Log, b"before", LONG).await.is_ok());
-    let hello = hello::hello(Lane::Decide, &CLUSTER_ID);
+    let hello = hello::Hello { lane: Lane::Decide, keyring_id: KEYRING_ID, cluster_id: None }.encode();
     let mut flipped = nethical_protocol::frame::encode(7, 1, b"some body");
     *flipped.last_mut().expect("bytes") ^= 1;
     let garbage: [Vec<u8>; 5] = [
@@ -362,11 +362,23 @@ async fn a_newer_connection_silences_the_older_one() {
     let old = connect(three.clone(), &two).await.expect("a connection");
     let (mut old_send, _old_receive) = old.open_bi().await.expect("a stream");
     let frame = |body: &[u8]| nethical_protocol::frame::encode(7, 1, body);
-    old_send.write_all(&[&hello::hello(Lane::Log, &CLUSTER_ID)[..], &frame(b"old")].concat()).await.expect("written");
+    old_send
+        .write_all(
+            &[&hello::Hello { lane: Lane::Log, keyring_id: KEYRING_ID, cluster_id: None }.encode()[..], &frame(b"old")]
+                .concat(),
+        )
+        .await
+        .expect("written");
     assert_eq!(heard.recv().await.expect("handled").3, "old");
     let new = connect(three, &two).await.expect("a connection");
     let (mut new_send, _new_receive) = new.open_bi().await.expect("a stream");
-    new_send.write_all(&[&hello::hello(Lane::Log, &CLUSTER_ID)[..], &frame(b"new")].concat()).await.expect("written");
+    new_send
+        .write_all(
+            &[&hello::Hello { lane: Lane::Log, keyring_id: KEYRING_ID, cluster_id: None }.encode()[..], &frame(b"new")]
+                .concat(),
+        )
+        .await
+        .expect("written");
     assert_eq!(heard.recv().await.expect("handled").3, "new");
     old_send.write_all(&frame(b"late")).await.expect("written");
     assert_eq!(closed_with(old.closed().await), Some(transport::CLOSE_SUPERSEDED));

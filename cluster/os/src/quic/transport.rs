@@ -64,6 +64,11 @@ pub(super) fn close(connection: &Connection, code: VarInt, why: &str) {
     }
 }
 
+/// Returns true if the peer closed the connection because it belongs to another cluster.
+pub(super) fn is_of_other_cluster(error: &ConnectionError) -> bool {
+    matches!(error, ConnectionError::ApplicationClosed(close) if close.error_code == CLOSE_CLUSTER)
+}
+
 /// Returns true if one side refused the other itself, or its certificate. Another dial then meets
 /// the same answer until somebody changes the members or renews the certificate.
 pub(super) fn is_refusal(error: &ConnectionError) -> bool {

@@ -2,8 +2,8 @@
 //! and gone from the disk before its destruction is reported.
 //!
 //! All seeds are made by running nodes, so two clusters from one directory of `nethical init` share
-//! none. They are in two slots ([`crate::runtime::key_file`]). Only the first seed of the node's own
-//! key is in the keyring, where it outlives the loss of the data directory. The control group
+//! none. They are in two slots ([`crate::runtime::key_file`]). Only the first seed of the node's
+//! own key is in the keyring, where it outlives the loss of the data directory. The control group
 //! decides which seeds sign ([`crate::rules::signing_keys`]).
 
 use std::io;

@@ -20,8 +20,8 @@ impl KeyringFile for File {
         async { Ok(()) }.boxed()
     }
 
-    fn mark_bootstrapped(&self) -> BoxFuture<'static, io::Result<()>> {
-        self.0.lock().bootstrapped = true;
+    fn set_cluster_id(&self, cluster_id: [u8; 32]) -> BoxFuture<'static, io::Result<()>> {
+        self.0.lock().cluster_id = Some(cluster_id);
         async { Ok(()) }.boxed()
     }
 }

@@ -23,6 +23,7 @@ fn members(views: Vec<MemberView>) -> MemberList {
     let (step, waits) = (MoveStep::Copy, "node 4 has not started its replica".to_owned());
     MemberList {
         cluster_id: String::new(),
+        keyring_id: String::new(),
         epoch: 3,
         members: views,
         moves: vec![MoveView { group: GroupId(5), from, to, step, waits }],

@@ -188,6 +188,7 @@ mod tests {
             tasks: TaskList::default(),
             members: MemberList {
                 cluster_id: String::new(),
+                keyring_id: String::new(),
                 epoch: 0,
                 members: nodes.iter().map(view).collect(),
                 moves,

@@ -64,11 +64,14 @@ pub async fn run(args: InviteArgs, format: Format) -> anyhow::Result<()> {
     let admin = args.endpoint.connect()?;
     // Check everything first: an id is never used again.
     let found = admin.call(ListMembers {}).await?;
-    let Some(mut home) = homes.into_iter().find(|home| hex::encode(home.cluster_keys.cluster_id) == found.cluster_id)
-    else {
+    let Some(mut home) = homes.into_iter().find(|home| hex::encode(home.cluster_keys.id) == found.keyring_id) else {
         let message = format!("the directory is of another cluster than the node at {}", admin.address());
         return Err(stop(Exit::Refused, format!("{message}; correct --cluster or --endpoint")));
     };
+    // Several clusters may come from one directory. The new node joins only this one.
+    let cluster_id = hex::decode(&found.cluster_id).ok().and_then(|id| id.try_into().ok());
+    let unknown = || stop(Exit::Unhealthy, format!("the node at {} does not know its cluster yet", admin.address()));
+    home.cluster_keys.cluster_id = Some(cluster_id.ok_or_else(unknown)?);
     let host = args.host.map_or_else(|| only_host(&found), Ok)?;
     refuse_taken(&found, &host, [args.http_port, args.quic_port, args.peer_port])?;
     let trial = args.out.clone().unwrap_or_else(|| format!("{}.join", std::process::id()).into());
@@ -168,7 +171,13 @@ mod tests {
             };
             MemberView { member, present: true, replicas: 0, leaving: vec![] }
         };
-        MemberList { cluster_id: String::new(), epoch: 0, members: hosts.iter().map(view).collect(), moves: vec![] }
+        MemberList {
+            cluster_id: String::new(),
+            keyring_id: String::new(),
+            epoch: 0,
+            members: hosts.iter().map(view).collect(),
+            moves: vec![],
+        }
     }
 
     #[test]

@@ -1,8 +1,8 @@
-//! The keyring file. It holds the cluster's id, its key-encryption keys and the node's own first
-//! seed, encrypted under the operator's key (`keys.kek`).
+//! The keyring file. It holds the cluster's key-encryption keys and the node's own first seed,
+//! encrypted under the operator's key (`keys.kek`).
 //!
-//! All members of a cluster need its keys, and no two clusters share them. The cluster's id is
-//! therefore here, and tells apart two clusters of the same name.
+//! It has two ids. `nethical init` makes that of the keys, so all clusters that are bootstrapped
+//! from one directory share it. That of the cluster is made at bootstrap, and is noted here later.
 //!
 //! These keys are stored nowhere else. This module handles bytes only. The caller writes two slots
 //! and replaces them in place. It never copies the keys into a log or a snapshot (ARCHITECTURE 4).
@@ -39,16 +39,16 @@ const HEAD_BYTES: usize = 26;
 pub struct Keyring {
     /// The cluster's name, first part of every log's origin.
     pub cluster: String,
-    /// The cluster's id: random, and never changed. Names may repeat, ids do not.
-    pub cluster_id: [u8; 32],
+    /// Id of these keys: random, and equal in all keyrings that have them.
+    pub id: [u8; 32],
     /// Key-encryption keys by id. New keys are wrapped under the one with the greatest id.
     pub ring_keys: BTreeMap<u32, [u8; KEY_BYTES]>,
     /// Seed of this node's first own Ed25519 key, which cosigns checkpoints. The node makes it at
     /// its first start, and no other node may have it. `None` before that, and once it is retired.
     pub cosigning_seed: Option<[u8; KEY_BYTES]>,
-    /// True after this node has learned that its cluster is bootstrapped. A node that has lost its
-    /// data must not bootstrap a second one.
-    pub bootstrapped: bool,
+    /// Id of the node's cluster, from its invitation or from its first contact with the control
+    /// group. With it, the node accepts no other cluster's disk, and bootstraps no second cluster.
+    pub cluster_id: Option<[u8; 32]>,
 }
 
 /// Reason why a keyring is refused.
@@ -99,21 +99,22 @@ impl Keyring {
         Self::from_contents(&contents).ok_or(KeyringError::Contents)
     }
 
-    /// Layout: name with u16 length, the cluster's id, key-encryption keys with u16 count as {id
-    /// u32, key}, the seed after a byte that says if it is present, one byte for `bootstrapped`.
+    /// Layout: name with u16 length, the id of the keys, key-encryption keys with u16 count as {id
+    /// u32, key}, then the seed and the cluster's id, each after a byte that says if it is present.
     fn contents(&self) -> Vec<u8> {
         assert!(self.cluster.len() <= CLUSTER_NAME_BYTES_MAX, "the configuration bounds the cluster's name");
         assert!(self.ring_keys.len() <= RING_KEYS_MAX, "old key-encryption keys are destroyed after an erasure");
         let mut out = Vec::new();
         put!(&mut out, self.cluster.len() as u16);
         out.extend_from_slice(self.cluster.as_bytes());
-        put!(&mut out, self.cluster_id, self.ring_keys.len() as u16);
+        put!(&mut out, self.id, self.ring_keys.len() as u16);
         for (id, key) in &self.ring_keys {
             put!(&mut out, id, key);
         }
-        out.push(u8::from(self.cosigning_seed.is_some()));
-        out.extend(self.cosigning_seed.iter().flatten());
-        out.push(u8::from(self.bootstrapped));
+        for value in [&self.cosigning_seed, &self.cluster_id] {
+            out.push(u8::from(value.is_some()));
+            out.extend(value.iter().flatten());
+        }
         out
     }
 
@@ -121,7 +122,7 @@ impl Keyring {
         let mut reader = Reader::new(contents);
         let name_bytes = usize::from(reader.u16()?);
         let cluster = String::from_utf8(reader.take(name_bytes)?.to_vec()).ok()?;
-        let cluster_id = reader.array()?;
+        let id = reader.array()?;
         let count = reader.u16()?;
         let mut ring_keys = BTreeMap::new();
         for _ in 0..count {
@@ -130,13 +131,13 @@ impl Keyring {
                 return None;
             }
         }
-        let cosigning_seed = read_seed(&mut reader)?;
-        let bootstrapped = reader.u8()? != 0;
-        reader.is_empty().then_some(Self { cluster, cluster_id, ring_keys, cosigning_seed, bootstrapped })
+        let cosigning_seed = read_optional(&mut reader)?;
+        let cluster_id = read_optional(&mut reader)?;
+        reader.is_empty().then_some(Self { cluster, id, ring_keys, cosigning_seed, cluster_id })
     }
 }
 
-fn read_seed(reader: &mut Reader<'_>) -> Option<Option<[u8; KEY_BYTES]>> {
+fn read_optional(reader: &mut Reader<'_>) -> Option<Option<[u8; KEY_BYTES]>> {
     match reader.u8()? {
         0 => Some(None),
         1 => reader.array().map(Some),
@@ -167,12 +168,12 @@ mod tests {
     fn keyring() -> Keyring {
         let ring_keys = BTreeMap::from([(1, [2; 32]), (7, [3; 32])]);
         let cosigning_seed = Some([6; 32]);
-        Keyring { cluster: "demo".into(), cluster_id: [7; 32], ring_keys, cosigning_seed, bootstrapped: false }
+        Keyring { cluster: "demo".into(), id: [7; 32], ring_keys, cosigning_seed, cluster_id: None }
     }
 
     #[test]
     fn a_keyring_reads_back_as_written() {
-        for keyring in [keyring(), Keyring { bootstrapped: true, ..keyring() }, Keyring::default()] {
+        for keyring in [keyring(), Keyring { cluster_id: Some([8; 32]), ..keyring() }, Keyring::default()] {
             let bytes = keyring.encode_sealed(&KEK, [5; 12]);
             assert_eq!(Keyring::decode_sealed(&KEK, &bytes), Ok(keyring));
         }

@@ -29,7 +29,7 @@ fn options(authority: &Authority, node: u64) -> QuicOptions {
     let (certificate_chain, key) = authority.issue(&format!("node-{node}.nethical"));
     QuicOptions {
         node: NodeId(node),
-        cluster_id: CLUSTER_ID,
+        keyring_id: KEYRING_ID,
         stack: NetworkStack::listen((Ipv4Addr::LOCALHOST, 0).into()).expect("a free port"),
         peers: BTreeMap::new(),
         certificate_chain,
@@ -146,7 +146,7 @@ async fn a_peer_that_moved_is_found_behind_its_name() {
 async fn clusters_with_one_authority_refuse_each_other_and_say_so() {
     let authority = Authority::new();
     let one = Node::start(&authority, 1);
-    let two = Node::with(QuicOptions { cluster_id: [8; 32], ..options(&authority, 2) }).expect("good certificates");
+    let two = Node::with(QuicOptions { keyring_id: [8; 32], ..options(&authority, 2) }).expect("good certificates");
     let mut heard = (Echo::serve(&one), Echo::serve(&two));
     introduce(&[&one, &two], &[]);
     for _ in 0..3 {
@@ -157,6 +157,31 @@ async fn clusters_with_one_authority_refuse_each_other_and_say_so() {
     }
     assert!(one.transport.counts().refused > 0 && two.transport.counts().refused > 0);
     assert!(heard.0.try_recv().is_err() && heard.1.try_recv().is_err(), "nothing was handled");
+}
+
+#[tokio::test]
+async fn nodes_with_the_same_keys_are_told_apart_once_they_know_their_clusters() {
+    let authority = Authority::new();
+    let nodes = [1, 2, 3].map(|node| Node::start(&authority, node));
+    let [one, two, three] = &nodes;
+    let mut heard = nodes.each_ref().map(Echo::serve);
+    introduce(&[one, two, three], &[]);
+    let echo = async |from: &Node, to| from.call(to, Lane::Log, b"x", LONG).await.expect("an answer");
+    assert_eq!(echo(one, 2).await, "x", "nobody is bound");
+    one.transport.set_cluster_id([1; 32]);
+    assert!(echo(one, 2).await.is_empty() && echo(two, 1).await.is_empty(), "only one of the two is bound");
+    two.transport.set_cluster_id([1; 32]);
+    assert_eq!(echo(one, 2).await, "x");
+    assert_eq!(one.transport.counts().refused + two.transport.counts().refused, 0);
+
+    three.transport.set_cluster_id([2; 32]);
+    for (from, to) in [(three, 1), (three, 2), (one, 3)] {
+        let why = why_no_answer(from, to).await;
+        assert!(why.contains("this node belongs to another cluster"), "{why}");
+    }
+    assert!(heard[0].try_recv().is_err() && heard[2].try_recv().is_err(), "nothing was handled");
+    assert_eq!(three.transport.refused_as_foreign().await, [NodeId(1), NodeId(2)]);
+    assert!(one.transport.refused_as_foreign().now_or_never().is_none(), "one of two peers is no majority");
 }
 
 #[tokio::test]

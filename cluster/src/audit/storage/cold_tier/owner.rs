@@ -6,8 +6,8 @@
 //! place of every answer. Every use of the store goes through here.
 
 use std::ops::Range;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -15,7 +15,6 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 
-use nethical_audit::keys::Keyring;
 use nethical_env::{Clock, ObjectError, ObjectInfo, Objects};
 use nethical_protocol::sometimes;
 
@@ -34,20 +33,25 @@ struct Inner {
     clock: Arc<dyn Clock>,
     /// Name of the object that names the owner.
     name: String,
-    /// Its content if the owner is this node's cluster: the id in hex, and the cluster's name.
-    own: Bytes,
+    /// Name and id of this node's cluster. The object has the id in hex, then the name.
+    cluster: String,
+    cluster_id: Arc<OnceLock<[u8; 32]>>,
     /// Time of the last read that found this node's cluster.
     confirmed: Mutex<Option<Duration>>,
     is_refused: AtomicBool,
 }
 
 impl OwnObjects {
-    /// Guards a store for the cluster of this keyring. Sends nothing yet.
-    pub fn new(objects: Arc<dyn Objects>, clock: Arc<dyn Clock>, keyring: &Keyring) -> Self {
-        let name = format!("{}/cluster", keyring.cluster);
-        let own = Bytes::from(format!("{} {}\n", hex::encode(keyring.cluster_id), keyring.cluster));
+    /// Guards a store for a cluster. Sends nothing yet. Every use fails until the id is known.
+    pub fn new(
+        objects: Arc<dyn Objects>,
+        clock: Arc<dyn Clock>,
+        cluster: &str,
+        cluster_id: Arc<OnceLock<[u8; 32]>>,
+    ) -> Self {
+        let (name, cluster) = (format!("{cluster}/cluster"), cluster.to_owned());
         let (confirmed, is_refused) = (Mutex::default(), AtomicBool::new(false));
-        Self { inner: Arc::new(Inner { objects, clock, name, own, confirmed, is_refused }) }
+        Self { inner: Arc::new(Inner { objects, clock, name, cluster, cluster_id, confirmed, is_refused }) }
     }
 
     /// Runs `work` on the store if it is not another cluster's.
@@ -72,14 +76,17 @@ impl Inner {
         if self.confirmed.lock().is_some_and(|at| now.saturating_sub(at) < OWNER_TTL) {
             return Ok(());
         }
-        let mut owner = self.owner().await?;
+        let unknown = || ObjectError::Unavailable("this node does not know its cluster's id yet".to_owned());
+        let own =
+            Bytes::from(format!("{} {}\n", hex::encode(self.cluster_id.get().ok_or_else(unknown)?), self.cluster));
+        let mut owner = self.owner(&own).await?;
         if owner.is_none() && writes {
-            self.objects.put(&self.name, self.own.clone()).await?;
+            self.objects.put(&self.name, own.clone()).await?;
             // Another cluster may have written at the same time.
-            owner = self.owner().await?;
+            owner = self.owner(&own).await?;
         }
         match owner {
-            Some(owner) if owner != self.own => return Err(self.refusal(&owner)),
+            Some(owner) if owner != own => return Err(self.refusal(&owner, &own)),
             Some(_) => *self.confirmed.lock() = Some(now),
             None => {}
         }
@@ -88,17 +95,17 @@ impl Inner {
     }
 
     /// Content of the object that names the owner. `None` if there is no such object.
-    async fn owner(&self) -> Result<Option<Bytes>, ObjectError> {
-        match self.objects.get(&self.name, 0..self.own.len() as u64 + 1).await {
+    async fn owner(&self, own: &[u8]) -> Result<Option<Bytes>, ObjectError> {
+        match self.objects.get(&self.name, 0..own.len() as u64 + 1).await {
             Ok(owner) => Ok(Some(owner)),
             Err(ObjectError::Missing) => Ok(None),
             Err(error) => Err(error),
         }
     }
 
-    fn refusal(&self, owner: &[u8]) -> ObjectError {
+    fn refusal(&self, owner: &[u8], own: &[u8]) -> ObjectError {
         let short = |text: &[u8]| String::from_utf8_lossy(&text[..text.len().min(8)]).escape_debug().to_string();
-        let (owner, own, name) = (short(owner), short(&self.own), &self.name);
+        let (owner, own, name) = (short(owner), short(own), &self.name);
         let why = format!(
             "it belongs to cluster {owner}…, and this node to cluster {own}… of the same name, so nothing is read or written there; give each cluster its own audit.cold_url, or remove the object {name} if only this cluster uses the store"
         );
@@ -166,8 +173,12 @@ mod tests {
     }
 
     fn seen_by(store: &Memory, cluster: &str, id: u8) -> OwnObjects {
-        let keyring = Keyring { cluster: cluster.to_owned(), cluster_id: [id; 32], ..Keyring::default() };
-        OwnObjects::new(Arc::new(store.clone()), Arc::new(RealClock::new()), &keyring)
+        OwnObjects::new(
+            Arc::new(store.clone()),
+            Arc::new(RealClock::new()),
+            cluster,
+            Arc::new(OnceLock::from([id; 32])),
+        )
     }
 
     const FILE: &str = "bank/00002-1/file";

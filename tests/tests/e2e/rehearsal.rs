@@ -1,0 +1,105 @@
+//! Tests two clusters that are bootstrapped from one directory: a rehearsal, and the real one.
+
+use std::path::Path;
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
+
+use serde_json::{Value, json};
+
+use nethical_tests::cluster::{Cluster, nethical, pause};
+
+/// Time limit for a node to refuse, on a busy machine.
+const WAIT: Duration = Duration::from_secs(60);
+
+fn copy(from: &Path, to: &Path) {
+    assert!(Command::new("cp").arg("-a").args([from, to]).status().expect("it runs").success());
+}
+
+/// Gives each node an empty data directory, and an unused copy of its keyring from `init`.
+fn set_up_again(cluster: &Cluster, init: &Path) {
+    for node in 1..=3 {
+        let (own, unused) = (cluster.dir(node), init.join(format!("node-{node}")));
+        std::fs::remove_dir_all(own.join("data"))
+            .and_then(|()| std::fs::create_dir(own.join("data")))
+            .expect("emptied");
+        ["keyring", "kek"].iter().for_each(|file| copy(&unused.join(file), &own.join(file)));
+    }
+}
+
+/// Returns the cluster's id, the key of its cluster log, and the keys with which its nodes vouch.
+/// Before that, checks that the first decision has a receipt.
+fn identity(cluster: &Cluster) -> [Value; 3] {
+    let options = json!({ "receipt": "proof" });
+    let action =
+        json!({ "tenant": "shop", "agent_id": "a", "kind": "tool_call", "name": "search", "options": options })
+            .to_string();
+    let (status, answer) = cluster.post(1, "/v1/decisions", action.as_bytes()).expect("an answer");
+    assert!(status == 200 && answer["audit"]["receipt"].is_string(), "{answer}");
+    let keys = |which| cluster.cli(1, &["audit", "key", "vkey", which]).expect("it runs").1;
+    [cluster.get(1, "/v1/members").expect("members")["cluster_id"].clone(), keys("--cluster"), keys("--cosigners")]
+}
+
+/// Starts the node in a directory, and returns its words once it has ended with exit code 3.
+fn refusal(dir: &Path) -> String {
+    let log = dir.join("refusal");
+    let mut node = nethical();
+    node.args(["node", "--config"]).arg(dir.join("config.toml")).stdout(Stdio::null());
+    let mut node = node.stderr(std::fs::File::create(&log).expect("a file")).spawn().expect("it starts");
+    let begun = Instant::now();
+    while node.try_wait().expect("a child").is_none() && begun.elapsed() < WAIT {
+        pause(Duration::from_millis(50));
+    }
+    let _ = node.kill();
+    let (code, words) = (node.wait().expect("it ends").code(), std::fs::read_to_string(log).expect("its words"));
+    assert_eq!(code, Some(3), "{words}");
+    words
+}
+
+#[test]
+fn a_second_cluster_from_one_directory_is_another_cluster_and_refuses_the_first_ones_disk() {
+    // `nethical dev` gives ports and certificates. Both clusters get the keyrings of one `init`.
+    let mut cluster = Cluster::start_with(|_| vec!["--partitions=1".to_owned()]).expect("a cluster");
+    cluster.stop().expect("it stops");
+    let temporary = tempfile::tempdir().expect("a directory");
+    let (init, old) = (temporary.path().join("init"), temporary.path().join("old"));
+    let arguments = ["--name", "nethical-dev", "--host", "127.0.0.1", "--nodes", "3", "--region", "eu-west-1"];
+    let made = nethical().arg("init").arg(&init).args(arguments).output().expect("it runs");
+    assert!(made.status.success(), "{made:?}");
+
+    set_up_again(&cluster, &init);
+    cluster.run_dev().expect("the rehearsal");
+    let rehearsal = identity(&cluster);
+    cluster.stop().expect("it stops");
+    let own = cluster.dir(2);
+    copy(&own, &old);
+    set_up_again(&cluster, &init);
+    cluster.run_dev().expect("the real cluster");
+    let real = identity(&cluster);
+    rehearsal.iter().zip(&real).for_each(|(rehearsal, real)| assert_ne!(rehearsal, real));
+
+    // A node notes the id in its keyring shortly after it is ready.
+    pause(Duration::from_secs(2));
+    cluster.kill(2).expect("killed");
+    let kept = temporary.path().join("kept");
+    copy(&own, &kept);
+    let put = |from: &Path, file: &str| {
+        let to = own.join(file);
+        std::fs::remove_dir_all(&to).or_else(|_| std::fs::remove_file(&to)).expect("removed");
+        copy(&from.join(file), &to);
+    };
+    put(&old, "data");
+    let words = refusal(&own);
+    assert!(words.contains("this is another cluster's disk"), "{words}");
+    // With the rehearsal's keyring, or an unused one, only the peers can tell.
+    for keyring in [old, init.join("node-2")] {
+        put(&keyring, "keyring");
+        let words = refusal(&own);
+        assert!(words.contains("(node 1, node 3) belong to another cluster"), "{words}");
+    }
+
+    put(&kept, "data");
+    put(&kept, "keyring");
+    cluster.restart(2).expect("it starts on its own disk");
+    assert_eq!(identity(&cluster), real);
+    assert_eq!(cluster.cli(2, &["audit", "verify"]).expect("it runs").0, 0);
+}
