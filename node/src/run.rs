@@ -61,6 +61,10 @@ const TWIN_WAIT: Duration = Duration::from_secs(15);
 
 /// Runs a node until it is told to stop by SIGINT or SIGTERM.
 pub fn run_node(config: NodeConfig) -> anyhow::Result<()> {
+    // Some systems give huge pages unasked. They double the memory of a fresh node, because each
+    // thread touches a little of many. A system that refuses this call only uses more memory.
+    #[cfg(target_os = "linux")]
+    let _ = rustix::thread::disable_transparent_huge_pages(true);
     let exporter = config.otlp_url.as_ref().map(|url| telemetry::traces::start(url, config.node.0));
     telemetry::start_logging(
         config.log_format,
