@@ -178,7 +178,7 @@ impl Group {
     async fn open(parts: GroupParts) -> Result<Self, Fault> {
         let GroupParts { id, replica, timing, env, log, snapshot_store, machine } = parts;
         let adapter = Adapter::open(machine, snapshot_store).await?;
-        let network = Network { transport: env.transport.clone(), group: id };
+        let network = Network { transport: env.transport.clone(), clock: env.clock.clone(), group: id };
         let raft = Raft::new(replica.0, config(id, timing), network, log.clone(), adapter)
             .await
             .map_err(|error| Fault(format!("partition {id} does not start: {error}")))?;

@@ -12,6 +12,7 @@ pub mod leadership;
 pub mod log_store;
 pub mod machine;
 pub mod network;
+mod piggyback;
 pub mod runtime;
 pub mod snapshot;
 pub mod types;

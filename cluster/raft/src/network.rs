@@ -21,7 +21,7 @@ use openraft::raft::{
 };
 use sha2::{Digest, Sha256};
 
-use nethical_env::{Lane, Transport};
+use nethical_env::{Clock, Lane, Transport};
 use nethical_protocol::buggify;
 use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::limits::SNAPSHOT_CHUNK_BYTES;
@@ -30,6 +30,7 @@ use super::codec::{
     self, AppendResponseV1, ChunkResponseV1, ChunkV1, CodecError, SnapshotMetaV1, TransferV1, VoteRequestV1,
     VoteResponseV1,
 };
+use super::piggyback::piggyback_commits;
 use super::types::{Snapshot, SnapshotData, Types, Vote};
 
 /// Maximum number of unanswered appends of one group to one follower.
@@ -41,6 +42,8 @@ const APPEND_TIMEOUT: Duration = Duration::from_secs(2);
 pub struct Network {
     /// The other nodes.
     pub transport: Arc<dyn Transport>,
+    /// Times the delay of commit notices.
+    pub clock: Arc<dyn Clock>,
     /// The group.
     pub group: GroupId,
 }
@@ -48,6 +51,7 @@ pub struct Network {
 /// Connection to one replica.
 pub struct Peer {
     transport: Arc<dyn Transport>,
+    clock: Arc<dyn Clock>,
     group: u32,
     target: u64,
     node: NodeId,
@@ -56,7 +60,7 @@ pub struct Peer {
 
 impl Network {
     fn peer(&self, target: u64, node: NodeId, lane: Lane) -> Peer {
-        Peer { transport: self.transport.clone(), group: self.group.0, target, node, lane }
+        Peer { transport: self.transport.clone(), clock: self.clock.clone(), group: self.group.0, target, node, lane }
     }
 }
 
@@ -179,7 +183,7 @@ impl RaftNetworkV2<Types> for Peer {
     {
         let (transport, group, target, node, lane) =
             (self.transport.clone(), self.group, self.target, self.node, self.lane);
-        let answers = input
+        let answers = piggyback_commits(input, self.clock.clone())
             .map(move |request| {
                 let body = codec::encode_append(group, target, &request);
                 transport.call(node, lane, codec::KIND_APPEND, body, APPEND_TIMEOUT)
