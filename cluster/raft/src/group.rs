@@ -17,6 +17,7 @@ use openraft::{ChangeMembers, Config, Instant, Raft};
 use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 use tokio::sync::{mpsc, oneshot, watch};
+use tokio::task::AbortHandle;
 
 use nethical_env::{Env, Fault, Lane, Scope};
 use nethical_protocol::ids::{GroupId, NodeId, ReplicaId};
@@ -29,6 +30,7 @@ use super::log_store::LogStore;
 use super::machine::{Adapter, Machine};
 use super::network::Network;
 use super::snapshot::SnapshotStore;
+use super::timers::Timers;
 use super::types::{Payload, Reply, Snapshot, SnapshotMeta, Types, Vote, term_of};
 
 pub use super::leadership::Leadership;
@@ -112,10 +114,19 @@ struct Inner {
     raft: RaftHandle,
     log: LogStore,
     leadership: watch::Receiver<Leadership>,
+    timers: Arc<Timers>,
+    /// Runs the timers. It holds a handle that would keep the Raft core alive.
+    timers_task: AbortHandle,
     appends: Mutex<BTreeMap<NodeId, mpsc::Sender<AppendJob>>>,
     incoming: Mutex<Option<Incoming>>,
     /// True after the Raft core has ended by an error or a panic.
     ended: Arc<AtomicBool>,
+}
+
+impl Drop for Inner {
+    fn drop(&mut self) {
+        self.timers_task.abort();
+    }
 }
 
 /// A snapshot that is being received.
@@ -187,6 +198,9 @@ impl Group {
         raft.is_initialized().await.map_err(|error| Fault(format!("partition {id} does not start: {error}")))?;
         let ended = Arc::new(AtomicBool::new(false));
         let leadership = follow_leadership(&env.scope, &raft, id, ended.clone());
+        let [interval, election_min] = [timing.heartbeat_ms, timing.election_min_ms].map(Duration::from_millis);
+        let timers = Arc::new(Timers::new(env.clock.clone(), interval, election_min));
+        let timers_task = env.scope.spawn(timers.clone().run(raft.clone(), leadership.clone())).abort_handle();
         Ok(Self {
             inner: Arc::new(Inner {
                 id,
@@ -195,6 +209,8 @@ impl Group {
                 raft,
                 log,
                 leadership,
+                timers,
+                timers_task,
                 appends: Mutex::new(BTreeMap::new()),
                 incoming: Mutex::new(None),
                 ended,
@@ -389,8 +405,12 @@ impl Group {
     }
 
     async fn on_heartbeat(self, request: openraft::raft::AppendEntriesRequest<Types>) -> Bytes {
-        let prev = request.prev_log_id.map(Into::into);
-        let answer = match self.inner.raft.append_entries(request).await {
+        let (prev, arrived) = (request.prev_log_id.map(Into::into), self.inner.timers.now());
+        let response = self.inner.raft.append_entries(request).await;
+        if matches!(response, Ok(AppendEntriesResponse::Success)) {
+            self.inner.timers.heard(arrived);
+        }
+        let answer = match response {
             Ok(AppendEntriesResponse::Success) => AppendResponseV1::Matched(prev),
             Ok(AppendEntriesResponse::PartialSuccess(matched)) => AppendResponseV1::Matched(matched.map(Into::into)),
             Ok(AppendEntriesResponse::Conflict) => prev.map_or(AppendResponseV1::Absent, AppendResponseV1::Conflict),

@@ -15,5 +15,6 @@ pub mod network;
 mod piggyback;
 pub mod runtime;
 pub mod snapshot;
+mod timers;
 pub mod types;
 pub mod wal;
