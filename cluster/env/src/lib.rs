@@ -225,6 +225,18 @@ pub trait File: Send + Sync {
     }
     /// [`File::write_at`], then [`File::sync`], in one call.
     fn write_and_sync(&self, at: u64, data: Bytes) -> BoxFuture<'static, io::Result<()>>;
+    /// Writes zeros to the first `length` bytes and syncs them. Small writes to that range then
+    /// need no new blocks.
+    fn fill_with_zeros(&self, length: u64) -> BoxFuture<'_, io::Result<()>> {
+        const PIECE_BYTES: u64 = 1024 * 1024;
+        Box::pin(async move {
+            let zeros = Bytes::from(vec![0; PIECE_BYTES.min(length) as usize]);
+            for at in (0..length).step_by(PIECE_BYTES as usize) {
+                self.write_at(at, zeros.slice(..PIECE_BYTES.min(length - at) as usize)).await?;
+            }
+            self.sync().await
+        })
+    }
     /// Cuts or extends (with zeros) to `length`.
     fn set_len(&self, length: u64) -> BoxFuture<'static, io::Result<()>>;
 }

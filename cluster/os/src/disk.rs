@@ -234,6 +234,12 @@ impl Disk for RealDisk {
     }
 }
 
+/// Size of one write of zeros. Linux caches a file in pieces (folios) as large as the write that
+/// made them, and each later write and sync walks through all blocks of its piece.
+const ZEROS_BYTES: u64 = 64 * 1024;
+/// Bytes of zeros between two syncs. The syncs of other files wait behind at most this many.
+const ZEROS_SYNCED_BYTES: u64 = 16 * ZEROS_BYTES;
+
 /// An open file of the real file system.
 struct RealFile {
     file: Arc<fs::File>,
@@ -302,6 +308,21 @@ impl File for RealFile {
         })
     }
 
+    fn fill_with_zeros(&self, length: u64) -> BoxFuture<'_, io::Result<()>> {
+        let reserve = self.reserve.clone();
+        self.unblock(move |file| {
+            let zeros = vec![0; ZEROS_BYTES as usize];
+            for at in (0..length).step_by(zeros.len()) {
+                if at > 0 && at.is_multiple_of(ZEROS_SYNCED_BYTES) {
+                    file.sync_data()?;
+                }
+                let piece = &zeros[..ZEROS_BYTES.min(length - at) as usize];
+                with_spare_capacity(&reserve, || file.write_all_at(piece, at))?;
+            }
+            file.sync_data()
+        })
+    }
+
     fn set_len(&self, length: u64) -> BoxFuture<'static, io::Result<()>> {
         let reserve = self.reserve.clone();
         self.unblock(move |file| with_spare_capacity(&reserve, || file.set_len(length)))
@@ -337,6 +358,16 @@ mod tests {
         disk.remove("a/two").await.unwrap();
         assert!(disk.open("a/two", false).await.is_err());
         assert_eq!(disk.list("missing").await.unwrap(), Vec::<String>::new());
+    }
+
+    #[tokio::test]
+    async fn a_file_is_filled_with_zeros_to_the_byte() {
+        let directory = tempfile::tempdir().unwrap();
+        let disk = RealDisk::new(directory.path()).unwrap();
+        let (file, length) = (disk.open("file", true).await.unwrap(), ZEROS_SYNCED_BYTES + ZEROS_BYTES + 5);
+        file.write_at(ZEROS_BYTES - 2, Bytes::from_static(b"former")).await.unwrap();
+        file.fill_with_zeros(length).await.unwrap();
+        assert!(nethical_env::read_all(&disk, "file").await.unwrap() == vec![0u8; length as usize]);
     }
 
     #[tokio::test]

@@ -7,7 +7,6 @@ use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use tokio::task::JoinHandle;
 
 use nethical_env::{Disk, File, Scope};
@@ -15,8 +14,6 @@ use nethical_protocol::sometimes;
 
 /// Directory of the log.
 pub(super) const DIRECTORY: &str = "wal";
-/// Zeros are written in pieces of this many bytes.
-const ZERO_BYTES: usize = 1024 * 1024;
 
 /// Path of a file by number.
 pub(super) fn path_of(number: u64) -> String {
@@ -41,15 +38,7 @@ pub(super) struct FreeFile {
 /// blocks.
 async fn prepare(disk: Arc<dyn Disk>, number: u64, segment_bytes: u64) -> io::Result<FreeFile> {
     let file = disk.open(&path_of(number), true).await?;
-    let zeros = Bytes::from(vec![0; ZERO_BYTES.min(segment_bytes as usize)]);
-    let mut done = 0;
-    while done < segment_bytes {
-        let part = zeros.slice(..zeros.len().min((segment_bytes - done) as usize));
-        let bytes = part.len() as u64;
-        file.write_at(done, part).await?;
-        done += bytes;
-    }
-    file.sync().await?;
+    file.fill_with_zeros(segment_bytes).await?;
     disk.sync_dir(DIRECTORY).await?;
     Ok(FreeFile { number, file, is_whole: true })
 }
