@@ -9,8 +9,11 @@ use tokio::io::{AsyncRead, AsyncReadExt as _};
 
 use nethical_protocol::frame::{self, FrameError, HEADER_BYTES};
 
-/// Buffer size of a read.
+/// Size of a new buffer.
 const READ_BYTES: usize = 64 * 1024;
+/// Free bytes below which a buffer is replaced. Frames that are still in use prevent its reuse, so
+/// asking for a whole one each time would allocate a block for each read.
+const FREE_BYTES_MIN: usize = 8 * 1024;
 /// Bodies up to this size are copied, so that a small body does not keep a whole block in memory.
 const COPIED_BYTES_MAX: usize = 4 * 1024;
 
@@ -35,7 +38,9 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
 
     /// Waits for more bytes. Returns false at the end of the stream.
     pub(super) async fn fill(&mut self) -> io::Result<bool> {
-        self.buffer.reserve(self.capacity());
+        if self.buffer.capacity() - self.buffer.len() < FREE_BYTES_MIN {
+            self.buffer.reserve(self.capacity());
+        }
         Ok(self.stream.read_buf(&mut self.buffer).await? > 0)
     }
 
@@ -88,6 +93,17 @@ mod tests {
         let frames = read(&bytes).await.expect("own frames");
         assert_eq!(frames.iter().map(|frame| frame.body.len()).collect::<Vec<_>>(), sizes);
         assert!(frames.iter().all(|frame| frame.body.iter().all(|byte| u32::from(*byte) == frame.number)));
+    }
+
+    #[tokio::test]
+    async fn frames_that_arrive_one_by_one_share_a_block() {
+        let frame = frame::encode(9, 1, &[7; COPIED_BYTES_MAX + 1]);
+        let mut reader = FrameReader::new(frame.as_slice().chain(frame.as_slice()));
+        let mut bodies = Vec::new();
+        while reader.fill().await.expect("memory reads") {
+            bodies.push(reader.next().expect("an own frame").expect("a whole frame").body);
+        }
+        assert_eq!(bodies[1].as_ptr().addr(), bodies[0].as_ptr().addr() + frame.len());
     }
 
     #[tokio::test]
