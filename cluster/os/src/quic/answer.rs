@@ -101,7 +101,7 @@ impl Stream {
         let Some(gate) = self.gates.enter(self.from, lane, self.order) else { return End::Superseded };
         let _closed = send.set_priority(transport::priority(lane));
         let (answers, ready) = mpsc::channel(units(lane));
-        let writer = AnswerWriter { connection: self.connection.clone(), local: self.local.clone() };
+        let writer = AnswerWriter { lane, connection: self.connection.clone(), local: self.local.clone() };
         self.local.scope.spawn(writer.run(send, ready));
         let budget = Arc::new(Semaphore::new(units(lane)));
         loop {
@@ -202,6 +202,7 @@ struct Answer {
 
 /// Writes answers in the order in which they became ready, many per write.
 struct AnswerWriter {
+    lane: Lane,
     connection: Connection,
     local: Arc<Local>,
 }
@@ -210,8 +211,9 @@ impl AnswerWriter {
     async fn run(self, mut send: SendStream, mut ready: mpsc::Receiver<Answer>) {
         let mut taken = Vec::new();
         while ready.recv_many(&mut taken, TAKEN_ANSWERS_MAX).await > 0 {
-            // Lets other tasks run first, so that their answers share this write.
-            tokio::task::yield_now().await;
+            if transport::gathers_writes(self.lane) {
+                tokio::task::yield_now().await;
+            }
             while taken.len() < TAKEN_ANSWERS_MAX {
                 let Ok(answer) = ready.try_recv() else { break };
                 taken.push(answer);

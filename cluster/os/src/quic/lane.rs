@@ -118,8 +118,9 @@ impl LaneTask {
                     _ = &mut *over => return,
                     count = self.calls.recv_many(&mut self.taken, TAKEN_CALLS_MAX) => if count == 0 { return },
                 }
-                // Lets other tasks run first, so that their calls share this write.
-                tokio::task::yield_now().await;
+                if transport::gathers_writes(self.lane) {
+                    tokio::task::yield_now().await;
+                }
                 while self.taken.len() < TAKEN_CALLS_MAX {
                     let Ok(call) = self.calls.try_recv() else { break };
                     self.taken.push(call);

@@ -113,6 +113,12 @@ pub(super) fn priority(lane: Lane) -> i32 {
     }
 }
 
+/// True if a lane's writer lets other tasks run before it writes, so that their messages share the
+/// write. Appends are batches already, and every verdict waits for them.
+pub(super) fn gathers_writes(lane: Lane) -> bool {
+    lane != Lane::Log
+}
+
 /// Key for stateless resets. It is derived from the node's private key. After a restart, the node
 /// can therefore tell its peers at once that their connections are gone, without waiting for the
 /// idle timeout.
