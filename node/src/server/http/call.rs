@@ -4,10 +4,12 @@ use std::sync::{Arc, OnceLock};
 
 use axum::body::Body;
 use axum::extract::ws::WebSocketUpgrade;
-use axum::extract::{FromRequest, FromRequestParts, RawPathParams, Request};
+use axum::extract::{FromRequestParts, RawPathParams};
 use axum::http::header::{CONTENT_TYPE, UPGRADE};
+use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
+use futures::future::BoxFuture;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -31,20 +33,34 @@ const ENVELOPE_DEPTH_MAX: usize = 8;
 const VALUES_MAX: usize = 12_288;
 /// Size of a usual answer in JSON, rounded up.
 const ANSWER_BYTES: usize = 1_024;
+/// Number of headers of a usual response, rounded up.
+const HEADERS: usize = 12;
 
-/// A route of a server.
+type Handler = Box<dyn Fn(Call) -> BoxFuture<'static, Handled> + Send + Sync>;
+
+/// A route of a server, with its handler.
 pub struct Routed {
     /// The server's state.
     pub server: Arc<HttpServer>,
     /// The route.
     pub route: &'static Route,
+    handler: Handler,
     fields: OnceLock<Fields>,
 }
 
 impl Routed {
     /// Binds a route to a server.
-    pub fn new(server: Arc<HttpServer>, route: &'static Route) -> Arc<Self> {
-        Arc::new(Self { server, route, fields: OnceLock::new() })
+    pub fn new(
+        server: Arc<HttpServer>,
+        route: &'static Route,
+        handler: impl Fn(Call) -> BoxFuture<'static, Handled> + Send + Sync + 'static,
+    ) -> Arc<Self> {
+        Arc::new(Self { server, route, handler: Box::new(handler), fields: OnceLock::new() })
+    }
+
+    /// Runs the route's handler.
+    pub fn handle(&self, call: Call) -> BoxFuture<'static, Handled> {
+        (self.handler)(call)
     }
 
     fn fields(&self) -> &Fields {
@@ -52,7 +68,7 @@ impl Routed {
     }
 }
 
-/// What the middleware attaches to a request that it has admitted.
+/// What the middleware knows about a request that it has admitted.
 #[derive(Clone)]
 pub struct Admitted {
     /// The request's route.
@@ -61,11 +77,9 @@ pub struct Admitted {
     pub api: Authorized,
     /// The client's X-Request-ID, or a new one.
     pub correlation: String,
-    /// The whole body, decompressed.
-    pub body: Vec<u8>,
 }
 
-/// An admitted request. It is an axum extractor.
+/// An admitted request with its body.
 pub struct Call {
     /// The server that received the request.
     pub server: Arc<HttpServer>,
@@ -92,14 +106,6 @@ pub struct Call {
     routed: Arc<Routed>,
 }
 
-impl<S: Sync> FromRequest<S> for Call {
-    type Rejection = axum::Extension<Problem>;
-
-    async fn from_request(request: Request, _: &S) -> Result<Self, Self::Rejection> {
-        Self::extract(request).await.map_err(axum::Extension)
-    }
-}
-
 /// The result of a handler.
 pub type Handled = Result<Reply, Problem>;
 
@@ -109,8 +115,7 @@ pub struct Reply(Response);
 impl Reply {
     /// Creates a JSON reply with status 200.
     pub fn json<T: Serialize>(value: &T) -> Handled {
-        let body = serde_json::to_vec(value).map_err(|error| Problem::new(Code::Internal, error.to_string()))?;
-        Ok(Self::text("application/json", body))
+        Self::json_of_batch(value, 1)
     }
 
     /// Like [`Reply::json`], for the answers to `count` actions. The buffer rarely has to grow,
@@ -124,6 +129,7 @@ impl Reply {
     /// Creates a text reply with status 200.
     pub fn text(content_type: &'static str, text: impl Into<Body>) -> Self {
         let mut response: Response = Response::new(text.into());
+        response.headers_mut().reserve(HEADERS);
         response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
         Self(response)
     }
@@ -175,11 +181,14 @@ impl IntoResponse for Reply {
 }
 
 impl Call {
-    async fn extract(request: Request) -> Result<Self, Problem> {
+    /// Checks the query and the form of the body, which is complete and decompressed.
+    ///
+    /// # Errors
+    /// `malformed-request`, `unsupported-media-type` or `too-large`.
+    pub async fn new(admitted: Admitted, mut parts: Parts, body: Vec<u8>) -> Result<Self, Problem> {
         let refuse = |detail| Problem::new(Code::MalformedRequest, detail);
-        let (mut parts, _) = request.into_parts();
-        let attached = parts.extensions.remove().zip(parts.extensions.remove::<Link>());
-        let (Admitted { routed, api, correlation, body }, link) = attached.expect("every route is behind the layers");
+        let Admitted { routed, api, correlation } = admitted;
+        let link: Link = parts.extensions.remove().expect("the listener attaches the connection");
         let route = routed.route;
         if let Some(query) = parts.uri.query().filter(|query| !query.is_empty() && !route.path.is_empty()) {
             routed.fields().check_query(query)?;

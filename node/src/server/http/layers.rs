@@ -5,30 +5,35 @@
 //! 2. tower-http compresses responses and decompresses requests with gzip.
 //! 3. [`read`] reads the body within the caller's share of memory.
 //!
-//! A problem travels outwards as an extension of an empty response.
+//! The layers call each other directly. As layers of the router, each would cost every request a
+//! boxed copy of all layers inside it. A problem passes through those of tower-http as an extension
+//! of an empty response.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 
 use axum::body::Body;
-use axum::extract::{Request, State};
-use axum::http::header::{AUTHORIZATION, CONTENT_ENCODING, CONTENT_LENGTH, HeaderName, HeaderValue};
-use axum::middleware::{Next, from_fn_with_state};
+use axum::extract::Request;
+use axum::http::header::{
+    ACCEPT_ENCODING, AUTHORIZATION, CONTENT_ENCODING, CONTENT_LENGTH, HeaderName, HeaderValue, VARY,
+};
 use axum::response::{IntoResponse, Response};
-use axum::routing::MethodRouter;
-use futures::StreamExt;
+use futures::future::BoxFuture;
+use futures::{FutureExt, StreamExt};
 use http_body_util::Limited;
+use tower::{ServiceExt, service_fn};
 use tower_http::CompressionLevel;
-use tower_http::compression::CompressionLayer;
+use tower_http::compression::Compression;
 use tower_http::compression::predicate::{DefaultPredicate, Predicate, SizeAbove};
-use tower_http::decompression::RequestDecompressionLayer;
+use tower_http::decompression::{DecompressionBody, RequestDecompression};
 use tracing::{Instrument, Span};
 
-use nethical_protocol::api::{BodyKind, Route};
+use nethical_protocol::api::BodyKind;
 use nethical_protocol::control::caller::{Caller, Role, Verb};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::limits::{BODY_BYTES_MAX, POLICY_BYTES_MAX};
 
-use super::call::{Admitted, Handled, Routed, correlation_of};
+use super::call::{Admitted, Call, Handled, Reply, Routed, correlation_of};
 use super::state::HttpServer;
 use super::{adapters, authentication, health, problem};
 use crate::server::admission::fair_share::{Permit, holder_of};
@@ -54,22 +59,12 @@ const fn header(name: &'static str, value: &'static str) -> (HeaderName, HeaderV
     (HeaderName::from_static(name), HeaderValue::from_static(value))
 }
 
-/// Wraps a route's handler in all layers.
-pub fn with_middleware(handler: MethodRouter, server: &Arc<HttpServer>, route: &'static Route) -> MethodRouter {
-    let routed = Routed::new(server.clone(), route);
-    let worth_it = DefaultPredicate::new().and(SizeAbove::new(COMPRESSED_BYTES_MIN));
-    let compression = CompressionLayer::new().quality(CompressionLevel::Fastest).compress_when(worth_it);
-    let handler: MethodRouter = handler.layer(from_fn_with_state(routed.clone(), read));
-    let handler: MethodRouter = handler.layer(RequestDecompressionLayer::new().pass_through_unaccepted(true));
-    handler.layer((from_fn_with_state(routed, admit), compression))
+/// Passes a request through all layers to its route's handler.
+pub fn serve(routed: Arc<Routed>, request: Request) -> BoxFuture<'static, Response> {
+    admit(routed, request).boxed()
 }
 
-/// Turns a handler's result into a response, for the layers around it.
-pub fn to_response(handled: Handled) -> Response {
-    handled.map_or_else(|problem| axum::Extension(problem).into_response(), IntoResponse::into_response)
-}
-
-async fn admit(State(routed): State<Arc<Routed>>, request: Request, next: Next) -> Response {
+async fn admit(routed: Arc<Routed>, request: Request) -> Response {
     let Routed { server, route, .. } = &*routed;
     let (mut request, mut body) = request.into_parts();
     if let Some(coding) = request.headers.get_mut(CONTENT_ENCODING) {
@@ -100,9 +95,7 @@ async fn admit(State(routed): State<Arc<Routed>>, request: Request, next: Next) 
     let origin = Origin { listener: "http", route: (route.method, route.path), address };
     let api = Authorized::new(&server.service, &server.admission, caller, origin);
     let permitted = identified.and_then(|caller| authentication::check_verb(server, &request, &caller, route.verb));
-    let admitted =
-        Admitted { routed: routed.clone(), api: api.clone(), correlation: correlation.clone(), body: vec![] };
-    request.extensions.insert(admitted);
+    let admitted = Admitted { routed: routed.clone(), api: api.clone(), correlation: correlation.clone() };
     let span = if route.verb == Some(Verb::Decide) { traces::request(&request.headers) } else { Span::none() };
     let work = async {
         if !is_probe {
@@ -111,11 +104,10 @@ async fn admit(State(routed): State<Arc<Routed>>, request: Request, next: Next) 
             server.admission.admit_address(address)?;
         }
         permitted?;
-        let mut response = next.run(Request::from_parts(request, body)).await;
-        match response.extensions_mut().remove::<Problem>() {
-            Some(problem) => Err(problem),
-            None => buffered(response).await,
-        }
+        let has_coding =
+            request.headers.contains_key(CONTENT_ENCODING) || request.headers.contains_key(ACCEPT_ENCODING);
+        let request = Request::from_parts(request, body);
+        if has_coding { with_gzip(admitted, request).await } else { read(admitted, request).await.map(uncompressed) }
     };
     let outcome = api.run(&correlation, work).instrument(span).await;
     server.admission.bans.judge(address, is_known, outcome.as_ref().map(drop).map_err(|problem| problem.code));
@@ -137,6 +129,41 @@ async fn admit(State(routed): State<Arc<Routed>>, request: Request, next: Next) 
     response
 }
 
+/// Calls [`read`] between decompression and compression.
+fn with_gzip(admitted: Admitted, request: Request) -> BoxFuture<'static, Result<Response, Problem>> {
+    let inner = service_fn(move |request: Request<DecompressionBody<Body>>| {
+        read(admitted.clone(), request.map(Body::new)).map(to_response).boxed()
+    });
+    let service = RequestDecompression::new(inner).pass_through_unaccepted(true);
+    let service = Compression::new(service).quality(CompressionLevel::Fastest).compress_when(worth_compressing());
+    let responded = service.oneshot(request).map(|Ok(response)| response.map(Body::new)).boxed();
+    async move {
+        let mut response = responded.await;
+        match response.extensions_mut().remove::<Problem>() {
+            Some(problem) => Err(problem),
+            None => buffered(response).await,
+        }
+    }
+    .boxed()
+}
+
+fn worth_compressing() -> impl Predicate {
+    DefaultPredicate::new().and(SizeAbove::new(COMPRESSED_BYTES_MIN))
+}
+
+fn to_response(handled: Handled) -> Result<Response, Infallible> {
+    Ok(handled.map_or_else(|problem| axum::Extension(problem).into_response(), IntoResponse::into_response))
+}
+
+/// Returns the response for a client that accepts no coding. It says so if others would get gzip.
+fn uncompressed(reply: Reply) -> Response {
+    let mut response = reply.into_response();
+    if worth_compressing().should_compress(&response) {
+        response.headers_mut().append(VARY, ACCEPT_ENCODING.into());
+    }
+    response
+}
+
 /// Compresses a response to its end now. The time is then charged to the caller, and a client that
 /// does not read holds no compressor.
 async fn buffered(response: Response) -> Result<Response, Problem> {
@@ -148,39 +175,35 @@ async fn buffered(response: Response) -> Result<Response, Problem> {
     Ok(Response::from_parts(parts, bytes.map_err(|error| Problem::new(Code::Internal, error.to_string()))?.into()))
 }
 
-async fn read(State(routed): State<Arc<Routed>>, request: Request, next: Next) -> Response {
+async fn read(admitted: Admitted, request: Request) -> Handled {
+    let (routed, caller) = (admitted.routed.clone(), admitted.api.caller.clone());
     let Routed { server, route, .. } = &*routed;
-    let (mut parts, body) = request.into_parts();
-    let mut admitted: Admitted = parts.extensions.remove().expect("the outer layer attaches the caller");
-    let (api, mut memory) = (admitted.api.clone(), None);
-    let answered = async {
-        // `{"dry_run": true}` must not be ignored by an operation that then makes its change.
-        if route.body == BodyKind::None && route.verb.is_some() && route.method != "GET" {
-            let is_empty = |bytes: &[u8]| matches!(bytes.trim_ascii(), b"" | b"{}" | b"null");
-            let read = tokio::time::timeout(server.options.body_wait, axum::body::to_bytes(body, 16)).await;
-            if !read.is_ok_and(|bytes| bytes.is_ok_and(|bytes| is_empty(&bytes))) {
-                return Err(malformed(format!("{} {} takes no body", route.method, route.path)));
-            }
-        } else if route.body != BodyKind::None {
-            let bytes_max = if route.body == BodyKind::Text { POLICY_BYTES_MAX } else { server.options.body_bytes_max };
-            check_head(&parts.headers, bytes_max)?;
-            let timeout = server.options.body_wait;
-            let late = |_| malformed(format!("the body did not arrive within {} ms", timeout.as_millis()));
-            let collected = collect(body, bytes_max, (server, &api.caller), &mut memory);
-            admitted.body = tokio::time::timeout(timeout, collected).await.map_err(late)??;
-            // Requests that were admitted together must not all be parsed together.
-            api.throttle().await?;
+    let (parts, body) = request.into_parts();
+    let (mut bytes, mut memory) = (Vec::new(), None);
+    // `{"dry_run": true}` must not be ignored by an operation that then makes its change.
+    if route.body == BodyKind::None && route.verb.is_some() && route.method != "GET" {
+        let is_empty = |bytes: &[u8]| matches!(bytes.trim_ascii(), b"" | b"{}" | b"null");
+        let read = tokio::time::timeout(server.options.body_wait, axum::body::to_bytes(body, 16)).await;
+        if !read.is_ok_and(|bytes| bytes.is_ok_and(|bytes| is_empty(&bytes))) {
+            return Err(malformed(format!("{} {} takes no body", route.method, route.path)));
         }
-        // A client is owed an answer only once it has sent everything.
-        let _work = parts.extensions.get::<Link>().map(|link| link.permit.work());
-        let _turn = match route.verb {
-            Some(Verb::Read) => Some(server.admission.admit_read(&api.caller).await?),
-            _ => None,
-        };
-        parts.extensions.insert(admitted);
-        Ok(next.run(Request::from_parts(parts, Body::empty())).await)
+    } else if route.body != BodyKind::None {
+        let bytes_max = if route.body == BodyKind::Text { POLICY_BYTES_MAX } else { server.options.body_bytes_max };
+        check_head(&parts.headers, bytes_max)?;
+        let timeout = server.options.body_wait;
+        let late = |_| malformed(format!("the body did not arrive within {} ms", timeout.as_millis()));
+        let collected = collect(body, bytes_max, (server, &caller), &mut memory);
+        bytes = tokio::time::timeout(timeout, collected).await.map_err(late)??;
+        // Requests that were admitted together must not all be parsed together.
+        admitted.api.throttle().await?;
+    }
+    // A client is owed an answer only once it has sent everything.
+    let _work = parts.extensions.get::<Link>().map(|link| link.permit.work());
+    let _turn = match route.verb {
+        Some(Verb::Read) => Some(server.admission.admit_read(&caller).await?),
+        _ => None,
     };
-    answered.await.unwrap_or_else(|problem| to_response(Err(problem)))
+    routed.handle(Call::new(admitted, parts, bytes).await?).await
 }
 
 fn check_head(headers: &axum::http::HeaderMap, bytes_max: usize) -> Result<(), Problem> {

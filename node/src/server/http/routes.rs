@@ -3,14 +3,17 @@
 use std::sync::{Arc, LazyLock};
 
 use axum::Router;
+use axum::extract::Request;
 use axum::http::{Method, StatusCode};
-use axum::routing::{MethodFilter, any, on};
+use axum::routing::{MethodFilter, on};
 use bytes::Bytes;
+use futures::FutureExt;
+use futures::future::ready;
 
 use nethical_protocol::api::{BodyKind, Operation, RequestParts, Route, Visitor, visit_operations};
 
 use super::adapters::{authzen, envoy, ext_mcp, forward, guardrail, hooks, legacy, opa};
-use super::call::{Call, Handled, Reply};
+use super::call::{Call, Handled, Reply, Routed};
 use super::endpoint::{Endpoint, endpoints};
 use super::state::HttpServer;
 use super::{aggregates, audit, decide, health, layers, not_found, openapi, tail};
@@ -67,20 +70,17 @@ pub fn router(server: &Arc<HttpServer>, is_wanted: fn(&Route) -> bool) -> Router
     let mut router = Router::new();
     for Endpoint { route, handler } in ALL.iter().filter(|endpoint| is_wanted(&endpoint.route)) {
         let method = route.method.parse::<Method>().ok().and_then(|method| MethodFilter::try_from(method).ok());
-        let handler = on(method.expect("routes have ordinary methods"), async move |call| {
-            layers::to_response(handler(call).await)
-        });
-        router = router.route(route.path, layers::with_middleware(handler, server, route));
+        let routed = Routed::new(server.clone(), route, *handler);
+        let serve = move |request: Request| layers::serve(routed, request);
+        router = router.route(route.path, on(method.expect("routes have ordinary methods"), serve));
     }
-    let known: Arc<[Route]> = all().into_iter().filter(is_wanted).collect();
-    let fallback = any(async move |call: Call| layers::to_response(Err(not_found::problem(call.uri.path(), &known))));
-    let fallback = layers::with_middleware(fallback, server, &not_found::ROUTE);
-    let wrong_method = fallback.clone();
-    let router =
-        router.fallback_service(fallback).method_not_allowed_fallback(async move |request: axum::extract::Request| {
-            tower::ServiceExt::oneshot(wrong_method, request).await
-        });
-    // Until a router has its state, axum builds a route's stack of layers again for every request.
+    let known: Vec<Route> = all().into_iter().filter(is_wanted).collect();
+    let unknown = Routed::new(server.clone(), &not_found::ROUTE, move |call: Call| {
+        ready(Err(not_found::problem(call.uri.path(), &known))).boxed()
+    });
+    let fallback = move |request: Request| layers::serve(unknown, request);
+    let router = router.fallback(fallback.clone()).method_not_allowed_fallback(fallback);
+    // Until a router has its state, axum builds a route's service again for every request.
     router.with_state(())
 }
 
