@@ -335,7 +335,10 @@ pub async fn run(args: LoadArgs, format: Format) -> anyhow::Result<()> {
         first: 0,
     };
     let notes = Arc::new(notes);
-    let driven = drive(decider, plan, notes.clone()).await?;
+    // On a worker thread, the loop starts each request without waking another thread.
+    let mut driver = JoinSet::new();
+    driver.spawn(drive(decider, plan, notes.clone()));
+    let driven = driver.join_next().await.context("the load has a task")?.context("the load ended early")??;
     if let Some(rows) = &notes.rows {
         rows.finish()?;
     }
