@@ -19,7 +19,7 @@ mod complaint;
 mod control;
 mod crash;
 mod disk;
-mod draft;
+pub mod draft;
 mod erasure;
 mod gray;
 mod keys;

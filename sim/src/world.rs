@@ -218,6 +218,11 @@ impl Fleet {
         &self.inner.links
     }
 
+    /// Returns the number of datagrams between machines so far; 0 unless the plan uses QUIC.
+    pub fn datagrams(&self) -> u64 {
+        self.inner.quic.as_ref().map_or(0, QuicNetwork::datagrams)
+    }
+
     /// Returns the invariants that are checked at every step.
     pub fn watch(&self) -> &Invariants {
         &self.inner.watch

@@ -74,6 +74,11 @@ impl QuicNetwork {
         Ok(Self { udp, ca, nodes })
     }
 
+    /// Returns the number of datagrams so far.
+    pub fn datagrams(&self) -> u64 {
+        self.udp.sent()
+    }
+
     /// Creates the transport of a starting node. Its earlier transports are dead.
     pub fn attach(
         &self,

@@ -131,6 +131,11 @@ impl UdpNetwork {
         (host.listens, host.reader) = (false, None);
     }
 
+    /// Returns the number of datagrams so far, without those that were lost when they were sent.
+    pub fn sent(&self) -> u64 {
+        self.inner.state.lock().sent
+    }
+
     /// Removes all datagrams and all nodes.
     pub fn end(&self) {
         let mut state = self.inner.state.lock();
