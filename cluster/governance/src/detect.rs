@@ -41,6 +41,7 @@ use crate::agent::behaviour;
 use crate::command::DetectionV1;
 
 use crate::analysis::{Analysis, Repeats};
+use crate::text::bytes::ByteSet;
 use crate::text::encoded;
 use crate::text::normalise::{Form, Normalised, boundary_after, boundary_before};
 
@@ -442,8 +443,10 @@ impl Detectors {
 
 /// Pass by byte classes. Finds everything that begins with a digit or has a typical character.
 fn scan_bytes(text: &[u8], report: &mut dyn Report) {
+    static STARTS: ByteSet = ByteSet::new(&[b'0'..=b'9'], b"+(@%:");
     let mut at = 0;
-    while at < text.len() {
+    while let Some(skipped) = text.get(at..).and_then(|rest| STARTS.find(rest)) {
+        at += skipped;
         at = match text[at] {
             b'0'..=b'9' => mail::iban(text, at, report).unwrap_or_else(|| numbers::at(text, at, report)),
             b'+' | b'(' if opens_number(text, at) => numbers::at(text, at, report),

@@ -63,10 +63,10 @@ const BY_KIND: &[(NumberKind, &[&str])] = &[
     ]),
 ];
 
-/// All known words, sorted for binary search.
-static WORDS: LazyLock<Vec<(&str, NumberKind)>> = LazyLock::new(|| {
-    let mut all: Vec<_> =
-        BY_KIND.iter().flat_map(|&(kind, words)| words.iter().map(move |&word| (word, kind))).collect();
+/// The keys of all known words, sorted for binary search.
+static WORDS: LazyLock<Vec<(u128, NumberKind)>> = LazyLock::new(|| {
+    let words = BY_KIND.iter().flat_map(|&(kind, words)| words.iter().map(move |word| (word, kind)));
+    let mut all: Vec<_> = words.filter_map(|(word, kind)| Some((key_of(word.as_bytes())?, kind))).collect();
     all.sort_unstable();
     all
 });
@@ -122,12 +122,16 @@ fn is_camel_boundary(text: &[u8], start: usize, end: usize) -> bool {
     start < end && text[start].is_ascii_uppercase() && text[start - 1].is_ascii_lowercase()
 }
 
-fn of_word(word: &[u8]) -> Option<NumberKind> {
+/// A word in lower case as one number, padded with zeros. `None` if it is longer than known words.
+fn key_of(word: &[u8]) -> Option<u128> {
     let mut lower = [0; WORD_BYTES_MAX];
-    let lower = lower.get_mut(..word.len())?;
-    lower.copy_from_slice(word);
+    lower.get_mut(..word.len())?.copy_from_slice(word);
     lower.make_ascii_lowercase();
-    let at = WORDS.binary_search_by(|(known, _)| known.as_bytes().cmp(lower)).ok()?;
+    Some(u128::from_le_bytes(lower))
+}
+
+fn of_word(word: &[u8]) -> Option<NumberKind> {
+    let at = WORDS.binary_search_by_key(&key_of(word)?, |(key, _)| *key).ok()?;
     Some(WORDS[at].1)
 }
 
@@ -137,9 +141,10 @@ mod tests {
 
     #[test]
     fn the_table_can_be_searched() {
-        assert!(WORDS.is_sorted_by(|one, other| one.0.as_bytes() < other.0.as_bytes()));
-        assert!(WORDS.iter().all(|(word, _)| word.len() <= WORD_BYTES_MAX && *word == word.to_lowercase()));
-        assert!(WORDS.iter().all(|(word, expected)| of_word(word.as_bytes()) == Some(*expected)));
+        assert!(WORDS.is_sorted_by(|one, other| one.0 < other.0));
+        for (kind, words) in BY_KIND {
+            assert!(words.iter().all(|word| *word == word.to_lowercase() && of_word(word.as_bytes()) == Some(*kind)));
+        }
     }
 
     #[test]

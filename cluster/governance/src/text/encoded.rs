@@ -7,6 +7,8 @@
 
 use std::ops::{Range, RangeInclusive};
 
+use super::bytes::ByteSet;
+
 /// Most levels of encoding inside each other.
 pub const DEPTH_MAX: usize = 3;
 /// Shortest run that is decoded: `rm -rf /` in base64 has eleven characters before its padding.
@@ -19,6 +21,25 @@ const ESCAPED_BYTES_MIN: usize = 16;
 const LINE_BYTES: [usize; 3] = [60, 64, 76];
 /// Decoded bytes that decide if a run is readable.
 const SAMPLE_BYTES: usize = 24;
+
+/// Characters of runs.
+static RUN: ByteSet = ByteSet::new(&[b'a'..=b'z', b'A'..=b'Z', b'0'..=b'9'], b"+/-_%");
+/// Characters with which a byte can be spelt first.
+static SPELLING_STARTS: ByteSet = ByteSet::new(&[b'0'..=b'7'], b"\\&");
+/// Values of the characters of both alphabets of base64. All others count as 63, like `/` and `_`.
+static SEXTETS: [u8; 256] = {
+    let alphabet = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+";
+    let (mut table, mut value) = ([63; 256], 0);
+    while value < alphabet.len() {
+        table[alphabet[value] as usize] = value as u8;
+        value += 1;
+    }
+    table[b'-' as usize] = 62;
+    table
+};
+
+// Shorter runs are skipped unseen.
+const _: () = assert!(RUN_BYTES_MIN <= *REVERSED_BYTES.start() && RUN_BYTES_MIN <= LINE_BYTES[0]);
 
 /// A run of the text in another reading.
 pub struct Decoded<'a> {
@@ -35,16 +56,15 @@ pub struct Decoded<'a> {
 pub fn for_each(text: &[u8], inner: &mut dyn FnMut(Decoded<'_>)) {
     for_each_escaped_run(text, inner);
     let mut start = 0;
-    while start < text.len() {
-        let length = text[start..].iter().take_while(|byte| is_run(**byte)).count();
+    while let Some(skipped) = text.get(start..).and_then(|rest| RUN.find_run(rest, RUN_BYTES_MIN)) {
+        start += skipped;
+        let length = RUN.span(&text[start..]);
         let run = &text[start..start + length];
-        if length >= RUN_BYTES_MIN {
-            decode_run(run, &mut |from, to, bytes| {
-                inner(Decoded { run: start + from..start + to, bytes, may_hide_more: true });
-            });
-        }
+        decode_run(run, &mut |from, to, bytes| {
+            inner(Decoded { run: start + from..start + to, bytes, may_hide_more: true });
+        });
         if LINE_BYTES.contains(&length) && text.get(start + length) == Some(&b'\n') {
-            let next = text[start + length + 1..].iter().take(length).take_while(|byte| is_run(**byte));
+            let next = text[start + length + 1..].iter().take(length).take_while(|byte| RUN.has(**byte));
             let both: Vec<u8> = run.iter().chain(next).copied().collect();
             if let Some(bytes) = decoded(&both).filter(|_| both.len() > length) {
                 inner(Decoded { run: start..start + both.len() + 1, bytes: &bytes, may_hide_more: true });
@@ -61,7 +81,7 @@ pub fn for_each(text: &[u8], inner: &mut dyn FnMut(Decoded<'_>)) {
 /// Calls `inner` for rows of bytes with signs between them: `67:68`, `\x67\x68`, `&#103;&#104;`.
 fn for_each_escaped_run(text: &[u8], inner: &mut dyn FnMut(Decoded<'_>)) {
     let mut start = 0;
-    while let Some(skipped) = text[start..].iter().position(|byte| matches!(byte, b'\\' | b'&' | b'0'..=b'7')) {
+    while let Some(skipped) = SPELLING_STARTS.find(&text[start..]) {
         start += skipped;
         let row = || std::iter::successors(spelt(&text[start..]), |(_, rest)| spelt(behind_gap(rest)));
         let (count, end) = row().fold((0, start + 1), |(count, _), (_, rest)| (count + 1, text.len() - rest.len()));
@@ -114,10 +134,6 @@ fn base32(run: &[u8]) -> Option<Vec<u8>> {
     Some(decoded)
 }
 
-fn is_run(byte: u8) -> bool {
-    byte.is_ascii_alphanumeric() || matches!(byte, b'+' | b'/' | b'-' | b'_' | b'%')
-}
-
 fn decode_run(run: &[u8], inner: &mut dyn FnMut(usize, usize, &[u8])) {
     if run.contains(&b'%') {
         if let Some(decoded) = percent(run) {
@@ -160,31 +176,29 @@ fn hex(run: &[u8]) -> Option<Vec<u8>> {
 }
 
 fn base64(run: &[u8]) -> Option<Vec<u8>> {
-    if run.len() % 4 == 1 || !is_readable(&sextets(&run[..run.len().min(SAMPLE_BYTES / 3 * 4)])) {
+    let mut sample = [0; SAMPLE_BYTES];
+    let sampled = sextets(&run[..run.len().min(SAMPLE_BYTES / 3 * 4)], &mut sample);
+    if run.len() % 4 == 1 || !is_readable(&sample[..sampled]) {
         return None;
     }
-    Some(without_zeros(sextets(run)))
+    let mut decoded = vec![0; run.len() * 3 / 4];
+    sextets(run, &mut decoded);
+    Some(without_zeros(decoded))
 }
 
-fn sextets(run: &[u8]) -> Vec<u8> {
-    let mut decoded = Vec::with_capacity(run.len() / 4 * 3 + 3);
-    let (mut bits, mut held) = (0u32, 0);
+/// Decodes base64 into `decoded`, which needs three bytes for every four. Returns their number.
+fn sextets(run: &[u8], decoded: &mut [u8]) -> usize {
+    let (mut bits, mut held, mut count) = (0u32, 0, 0);
     for byte in run {
-        let value = match byte {
-            b'A'..=b'Z' => byte - b'A',
-            b'a'..=b'z' => byte - b'a' + 26,
-            b'0'..=b'9' => byte - b'0' + 52,
-            b'+' | b'-' => 62,
-            _ => 63,
-        };
-        bits = (bits << 6 | u32::from(value)) & 0xFFFF;
+        bits = (bits << 6 | u32::from(SEXTETS[usize::from(*byte)])) & 0xFFFF;
         held += 6;
         if held >= 8 {
             held -= 8;
-            decoded.push((bits >> held) as u8);
+            decoded[count] = (bits >> held) as u8;
+            count += 1;
         }
     }
-    decoded
+    count
 }
 
 fn nibble(byte: u8) -> Option<u8> {

@@ -11,6 +11,13 @@ use std::borrow::Cow;
 use unicode_normalization::char::is_combining_mark;
 use unicode_normalization::{IsNormalized, UnicodeNormalization, is_nfkc_quick};
 
+use super::bytes::ByteSet;
+
+/// Bytes that stand for themselves in a plain text.
+static PLAIN: ByteSet = ByteSet::new(&[b' '..=b'~'], b"\t\n\r");
+/// Bytes that stand for themselves in JSON: the same without the backslash.
+static PLAIN_IN_JSON: ByteSet = ByteSet::new(&[b' '..=b'[', b']'..=b'~'], b"\t\n\r");
+
 /// Encoding of the source's characters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Form {
@@ -33,15 +40,15 @@ pub struct Normalised<'a> {
 impl<'a> Normalised<'a> {
     /// Normalises `source`. The result has at most four times as many bytes, plus 64.
     pub fn of(source: &'a str, form: Form) -> Self {
-        let escapes = form == Form::Json && source.as_bytes().contains(&b'\\');
-        if !escapes && source.is_ascii() && !source.bytes().any(is_odd_control) {
+        let escapes = form == Form::Json;
+        let plain = if escapes { &PLAIN_IN_JSON } else { &PLAIN };
+        let mut run = plain.span(source.as_bytes());
+        if run == source.len() {
             return Self { text: Cow::Borrowed(source), origins: Vec::new(), invisible_count: 0 };
         }
         let mut writer = Writer::new(source.len());
         let mut offset = 0;
-        let plain = |byte: &&u8| byte.is_ascii() && !is_odd_control(**byte) && !(escapes && **byte == b'\\');
         loop {
-            let run = source.as_bytes()[offset..].iter().take_while(plain).count();
             writer.keep_run(&source[offset..offset + run], offset);
             offset += run;
             let Some(character) = source[offset..].chars().next() else { break };
@@ -51,6 +58,7 @@ impl<'a> Normalised<'a> {
             };
             writer.push(meant, offset);
             offset += bytes;
+            run = plain.span(&source.as_bytes()[offset..]);
         }
         writer.origins.push(source.len() as u32);
         Self { text: Cow::Owned(writer.text), origins: writer.origins, invisible_count: writer.invisible_count }
@@ -91,10 +99,14 @@ pub(crate) fn boundary_after(text: &str, at: usize) -> usize {
 
 /// Position of the closing quote of the JSON string whose inside begins at `at`, or of the end.
 pub(crate) fn string_end(json: &[u8], mut at: usize) -> usize {
-    while at < json.len() && json[at] != b'"' {
-        at += if json[at] == b'\\' { 2 } else { 1 };
+    while let Some(skipped) = json.get(at..).and_then(|rest| memchr::memchr2(b'"', b'\\', rest)) {
+        at += skipped;
+        if json[at] == b'"' {
+            return at;
+        }
+        at += 2;
     }
-    at.min(json.len())
+    json.len()
 }
 
 struct Writer {
@@ -273,6 +285,21 @@ mod tests {
         let normalised = Normalised::of("plain\n text", Form::Plain);
         assert!(matches!(normalised.text, Cow::Borrowed(_)));
         assert_eq!(normalised.origin(2, 5), (2, 5));
+    }
+
+    #[test]
+    fn plain_bytes_are_ascii_without_odd_controls() {
+        for byte in 0..=255u8 {
+            assert_eq!(PLAIN.has(byte), byte.is_ascii() && !is_odd_control(byte), "{byte}");
+            assert_eq!(PLAIN_IN_JSON.has(byte), PLAIN.has(byte) && byte != b'\\', "{byte}");
+        }
+    }
+
+    #[test]
+    fn a_string_ends_at_its_first_quote_that_is_not_escaped() {
+        for (json, at, end) in [(r#"a\"b\\"c""#, 0, 6), (r#""a""#, 1, 2), (r"a\", 0, 2), ("ab", 0, 2), ("ab", 3, 2)] {
+            assert_eq!(string_end(json.as_bytes(), at), end, "{json}");
+        }
     }
 
     #[test]

@@ -32,7 +32,7 @@ pub(super) fn read_to_depth(text: &str, depth_kept: usize) -> Option<Value<'_>> 
 /// Resolves the escapes in the inside of a JSON string. Lone surrogates become U+FFFD.
 pub(super) fn unescaped(text: &str) -> String {
     let (mut out, mut rest) = (String::with_capacity(text.len()), text);
-    while let Some(at) = rest.find('\\') {
+    while let Some(at) = memchr::memchr(b'\\', rest.as_bytes()) {
         let (character, bytes) = resolve_escape(&rest[at..]);
         out.push_str(&rest[..at]);
         out.push(character);
