@@ -8,6 +8,7 @@
 //! or return the text itself.
 
 mod anchors;
+mod automaton;
 pub mod content;
 mod context;
 pub mod entropy;

@@ -8,9 +8,9 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use aho_corasick::{AhoCorasick, AhoCorasickKind};
 use regex::bytes::{Regex, RegexBuilder};
 
+use super::automaton::Automaton;
 use super::{Report, SECRETS};
 
 /// Digits of the longest number (payment cards have at most 19).
@@ -74,7 +74,7 @@ struct AnchorTargets {
 
 /// All rules and checks, compiled.
 pub(super) struct Anchors {
-    automaton: AhoCorasick,
+    automaton: Automaton,
     rules: Vec<Compiled>,
     behind: Vec<AnchorTargets>,
 }
@@ -91,11 +91,7 @@ impl Anchors {
             }
         }
         checks.for_each(|(anchor, check)| by_anchor.entry(anchor.to_ascii_lowercase()).or_default().checks.push(check));
-        let automaton = AhoCorasick::builder()
-            .ascii_case_insensitive(true)
-            .kind(Some(AhoCorasickKind::DFA))
-            .build(by_anchor.keys())
-            .expect("some hundred short anchors fit an automaton");
+        let automaton = Automaton::new(by_anchor.keys());
         Self { automaton, rules, behind: by_anchor.into_values().collect() }
     }
 
@@ -103,7 +99,7 @@ impl Anchors {
     pub(super) fn scan(&self, text: &[u8], report: &mut dyn Report) -> bool {
         let mut checks_left = CHECKS_MIN + text.len() / BYTES_PER_CHECK;
         let mut matched_until = [0u32; RULES_MAX];
-        for hit in self.automaton.find_overlapping_iter(text) {
+        for hit in self.automaton.find(text) {
             let behind = &self.behind[hit.pattern().as_usize()];
             for check in behind.checks.iter().filter(|check| check.can_begin(text, hit.start())) {
                 report.count_scanned(CHECK_BYTES_MAX.min(text.len()));
