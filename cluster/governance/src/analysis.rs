@@ -66,7 +66,7 @@ impl<'a> Analysis<'a> {
     /// Reads an action. Depends only on it.
     pub fn of(action: &'a Action) -> Self {
         let args = Value::of(&action.args_json);
-        let known = Analysis::without_args(action, &args);
+        let known = Analysis::without_args(action, &args, &commands_in(action));
         Self { args, ..known }
     }
 
@@ -81,19 +81,20 @@ impl<'a> Analysis<'a> {
 }
 
 impl Analysis<'static> {
-    /// Reads an action with these arguments, but does not keep them, so that the result borrows nothing.
-    fn without_args(action: &Action, args: &Value<'_>) -> Self {
+    /// Reads an action with these arguments and the commands of its context, but does not keep
+    /// them, so that the result borrows nothing.
+    fn without_args(action: &Action, args: &Value<'_>, commands: &Value<'_>) -> Self {
         let name = names::canonical(&action.name);
         let tool = tool(action.kind, &name);
         let away = [Effects::SENDS, Effects::SPENDS, Effects::PERMISSIONS];
         let effects = tool.effects | effects_of(action.kind);
         let gives = away.into_iter().any(|effect| effects.has(effect));
-        let may_run = !matches!(action.kind, ActionKind::Message | ActionKind::ModelCall | ActionKind::Observation);
+        let may_run = may_run(action.kind);
         let mut walk = Walk::new(&tool, &name, may_run, gives);
         walk.begin(&action.resource_type, &action.resource_id);
         walk.read(args);
         if may_run {
-            walk.read(&commands_in(&action.context_json));
+            walk.read(commands);
         }
         walk.resource(&action.resource_type, &action.resource_id);
         let Walk { mut found, order, recipients, amount, is_hidden, .. } = walk;
@@ -111,13 +112,21 @@ impl Analysis<'static> {
     }
 }
 
-/// Returns the commands and code in a context: some clients put the whole call there. The context
-/// also has the fields of an AuthZEN request that the standard does not know.
-fn commands_in(context_json: &str) -> Value<'_> {
-    let tells = |name: &str| matches!(args::role(&names::canonical(name)), Role::Command | Role::Code | Role::Sql);
-    let runs = |name: &str| matches!(args::role(&names::canonical(name)), Role::Command);
+/// False for actions that hold words about commands, but no commands.
+fn may_run(kind: ActionKind) -> bool {
+    !matches!(kind, ActionKind::Message | ActionKind::ModelCall | ActionKind::Observation)
+}
+
+/// Returns the commands and code in an action's context: some clients put the whole call there. The
+/// context also has the fields of an AuthZEN request that the standard does not know.
+fn commands_in(action: &Action) -> Value<'_> {
+    if !may_run(action.kind) {
+        return Value::Null;
+    }
+    let tells = |name: &str| matches!(args::role(&names::of_tool(name)), Role::Command | Role::Code | Role::Sql);
+    let runs = |name: &str| matches!(args::role(&names::of_tool(name)), Role::Command);
     let is_of_request = |name: &str| starts_with_any(name, &["action.", "request.", "resource."]);
-    let Value::Map(all) = Value::of(context_json) else { return Value::Null };
+    let Value::Map(all) = Value::of(&action.context_json) else { return Value::Null };
     let mut fields = Vec::new();
     for (name, value) in all {
         match value {

@@ -16,11 +16,16 @@ const NAMESPACES: [&str; 6] = ["mcp", "function", "functions", "tool", "tools", 
 /// Canonical form of a tool's name, without its server: lower case, words joined by `_`. Never
 /// empty unless the name is.
 pub fn canonical(name: &str) -> String {
+    of_tool(name).into_owned()
+}
+
+/// Like [`canonical`], but borrows a name that is canonical already.
+pub(super) fn of_tool(name: &str) -> Cow<'_, str> {
     if is_canonical(name) {
-        return name.to_owned();
+        return name.into();
     }
     let mut name = Name::of(name, false);
-    name.words.split_off(name.tool)
+    name.words.split_off(name.tool).into()
 }
 
 /// Canonical form of a tool's name with its server in front, if it has one: `books_pay_invoice` for

@@ -9,6 +9,10 @@ use nethical_protocol::action::Action;
 use super::{Analysis, Value, commands_in};
 use memo::Memo;
 
+/// Longest arguments that are remembered. Longer ones are files and prompts, which seldom repeat,
+/// and whose digest can cost more than reading them.
+const ARGS_BYTES_MAX: usize = 4_096;
+
 /// Readings of earlier actions, a bounded number of them.
 ///
 /// Keys are digests, and actions with recipients are not kept: nobody's text or address stays here
@@ -24,9 +28,13 @@ impl Default for Repeats {
 impl Repeats {
     /// Returns the same as [`Analysis::of`].
     pub fn read<'a>(&self, action: &'a Action) -> Analysis<'a> {
-        let (key, args) = (key(action), Value::of(&action.args_json));
+        if action.args_json.len() > ARGS_BYTES_MAX {
+            return Analysis::of(action);
+        }
+        let (args, commands) = (Value::of(&action.args_json), commands_in(action));
+        let key = key(action, commands != Value::Null);
         let known = self.0.get(&key).unwrap_or_else(|| {
-            let known = Analysis::without_args(action, &args);
+            let known = Analysis::without_args(action, &args, &commands);
             if known.recipients.is_empty() {
                 self.0.put(&key, known.clone());
             }
@@ -37,10 +45,9 @@ impl Repeats {
 }
 
 /// Digest of everything that a reading depends on. Each part has its length in front.
-fn key(action: &Action) -> [u8; 32] {
+fn key(action: &Action, has_commands: bool) -> [u8; 32] {
     let mut digest = Sha256::new_with_prefix([action.kind as u8]);
     // A context without commands does not matter, and differs in each call.
-    let has_commands = commands_in(&action.context_json) != Value::Null;
     let context = if has_commands { action.context_json.as_str() } else { "" };
     for part in [&*action.name, &action.args_json, &action.resource_type, &action.resource_id, context] {
         digest.update((part.len() as u64).to_le_bytes());
