@@ -167,7 +167,8 @@ pub struct ShadowV1 {
 impl BodyV1 {
     /// Encodes the plaintext for sealing.
     pub fn to_bytes(&self) -> Vec<u8> {
-        let bytes = rkyv::api::high::to_bytes_in::<_, Error>(self, Vec::with_capacity(1_024));
+        let text_bytes = if let Self::Decision { action, .. } = self { action.text_bytes() } else { 0 };
+        let bytes = rkyv::api::high::to_bytes_in::<_, Error>(self, Vec::with_capacity(text_bytes + 1_024));
         frame::encode(KIND_BODY, 0, &bytes.expect("encoding into memory cannot fail"))
     }
 

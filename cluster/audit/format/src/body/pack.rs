@@ -8,8 +8,8 @@
 use std::cell::RefCell;
 use std::sync::LazyLock;
 
-use zstd::bulk::Compressor;
 use zstd::dict::{DecoderDictionary, EncoderDictionary};
+use zstd::zstd_safe::{CCtx, compress_bound};
 
 use nethical_protocol::limits::BODY_BYTES_MAX;
 
@@ -24,6 +24,11 @@ pub(super) const ZSTD_1: u8 = 1;
 pub const UNPACKED_BYTES_MAX: usize = 2 * BODY_BYTES_MAX;
 /// zstd's default level. Takes a few microseconds for a body of 1 KB.
 const LEVEL: i32 = 3;
+/// Level for long bodies. For 20 KB of source code it takes 55 % of the time of [`LEVEL`], and
+/// gives 5 % more bytes. Short bodies would grow by 12 %.
+const LEVEL_OF_LONG: i32 = 1;
+/// Bytes from which a body is long.
+const LONG_BYTES_MIN: usize = 4_096;
 
 /// Newest dictionary of this release.
 pub const DICTIONARY: u32 = 1;
@@ -31,12 +36,14 @@ pub const DICTIONARY: u32 = 1;
 pub const DICTIONARY_1: &[u8] = include_bytes!("dictionary-1.zdict");
 
 static ENCODER: LazyLock<EncoderDictionary<'static>> = LazyLock::new(|| EncoderDictionary::copy(DICTIONARY_1, LEVEL));
+static ENCODER_OF_LONG: LazyLock<EncoderDictionary<'static>> =
+    LazyLock::new(|| EncoderDictionary::copy(DICTIONARY_1, LEVEL_OF_LONG));
 static DECODER: LazyLock<DecoderDictionary<'static>> = LazyLock::new(|| DecoderDictionary::copy(DICTIONARY_1));
 
 thread_local! {
     /// One compressor per thread, because creating one takes longer than compressing a body. It
     /// keeps no data between bodies.
-    static PACKER: RefCell<Option<Compressor<'static>>> = const { RefCell::new(None) };
+    static PACKER: RefCell<Option<CCtx<'static>>> = const { RefCell::new(None) };
 }
 
 /// Appends the codec and the compressed body.
@@ -54,12 +61,15 @@ pub(super) fn pack_onto(out: &mut Vec<u8>, body: &[u8]) {
 }
 
 fn packed(body: &[u8]) -> Option<Vec<u8>> {
+    let dictionary = if body.len() < LONG_BYTES_MIN { &ENCODER } else { &ENCODER_OF_LONG };
+    let mut packed = Vec::with_capacity(compress_bound(body.len()));
     PACKER.with_borrow_mut(|packer| {
         if packer.is_none() {
-            *packer = Compressor::with_prepared_dictionary(&ENCODER).ok();
+            *packer = CCtx::try_create();
         }
-        packer.as_mut()?.compress(body).ok()
-    })
+        packer.as_mut()?.compress_using_cdict(&mut packed, body, dictionary.as_cdict()).ok()
+    })?;
+    Some(packed)
 }
 
 /// Reverses [`pack_onto`].
