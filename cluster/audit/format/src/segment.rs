@@ -17,8 +17,9 @@ use nethical_protocol::limits::{ENTRY_BYTES_MAX, LEAF_BYTES_MAX, SEGMENT_LEAVES_
 use nethical_protocol::probe;
 
 use crate::field::{Field, put};
+use crate::leaf::LeafV1;
 use crate::reader::Reader;
-use crate::tree::{Hash, TILE_LEAVES};
+use crate::tree::{Hash, TILE_LEAVES, leaf_hash};
 
 pub mod bodies;
 pub mod check;
@@ -112,6 +113,31 @@ pub struct Record<'a> {
     pub leaf: &'a [u8],
     /// The stored body (`body.rs`); empty if there is none.
     pub body: &'a [u8],
+}
+
+/// A record to append, with what its producer already knows about the leaf.
+#[derive(Debug, Clone, Copy)]
+pub struct NewRecord<'a> {
+    /// Canonical bytes of the leaf.
+    pub leaf: &'a [u8],
+    /// The stored body; empty if there is none.
+    pub body: &'a [u8],
+    /// RFC 6962 hash of `leaf`.
+    pub hash: Hash,
+    /// What `leaf` decodes to. Without it, the bytes are decoded.
+    pub decoded: Option<&'a LeafV1>,
+}
+
+impl<'a> NewRecord<'a> {
+    /// A record of which only the bytes are known.
+    pub fn of(leaf: &'a [u8], body: &'a [u8]) -> Self {
+        Self { leaf, body, hash: leaf_hash(leaf), decoded: None }
+    }
+
+    /// Most bytes that the record adds to a segment: itself, and the end mark of a frame.
+    pub fn bytes_max(&self) -> usize {
+        RECORD_HEAD_BYTES + self.leaf.len() + self.body.len() + END_MARK_BYTES
+    }
 }
 
 /// Reason why bytes are not a segment.

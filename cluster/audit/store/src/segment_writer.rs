@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use nethical_audit::segment::SegmentWriter;
+use nethical_audit::segment::{NewRecord, SegmentWriter};
 use nethical_audit::tree::TILE_LEAVES;
 use nethical_env;
 use nethical_env::{Clock, timeout};
@@ -76,8 +76,8 @@ impl AuditStore {
             if records.is_empty() || records[0].index != next {
                 break;
             }
-            let pairs: Vec<_> = records.iter().map(|record| (&record.bytes[..], &record.body[..])).collect();
-            self.write_pairs(&pairs, clock).await?;
+            let new: Vec<_> = records.iter().map(|record| record.as_new()).collect();
+            self.write_records(&new, clock).await?;
             host.wrote(self.log, &records);
         }
         if self.is_wanted() || (self.is_dirty() && clock.now().saturating_sub(*synced_at) >= sync_every()) {
@@ -106,8 +106,14 @@ impl AuditStore {
         (*self.wanted.lock()).max(self.fetched.load(Ordering::SeqCst)) > self.sealed.borrow().durable
     }
 
+    /// Appends pairs of leaf and body that were not applied here.
+    pub(super) async fn write_pairs(&self, pairs: &[(&[u8], &[u8])], clock: &dyn Clock) -> io::Result<()> {
+        let records: Vec<_> = pairs.iter().map(|(leaf, body)| NewRecord::of(leaf, body)).collect();
+        self.write_records(&records, clock).await
+    }
+
     /// Appends records to the open segment. Closes it when it is full, and starts the next one.
-    pub(super) async fn write_pairs(&self, mut records: &[(&[u8], &[u8])], clock: &dyn Clock) -> io::Result<()> {
+    async fn write_records(&self, mut records: &[NewRecord<'_>], clock: &dyn Clock) -> io::Result<()> {
         while !records.is_empty() {
             let (chunk, taken) = self.take(records);
             records = &records[taken..];
@@ -152,22 +158,13 @@ impl AuditStore {
 
     /// Takes as many records as fit into the segment. Returns the bytes to append. A full segment
     /// without a footer, left by a power failure, takes none and is closed.
-    fn take(&self, records: &[(&[u8], &[u8])]) -> (Chunk, usize) {
+    fn take(&self, records: &[NewRecord<'_>]) -> (Chunk, usize) {
         let mut inner = self.inner.lock();
         let inner = &mut *inner;
         let writer = &mut inner.open.as_mut().expect("there is always an open segment").writer;
         let (at, before) = (writer.bytes_written(), writer.leaf_hashes().len());
-        let mut bytes = writer.flush_frame().unwrap_or_default();
-        let mut taken = 0;
-        for (leaf, body) in records {
-            if writer.is_full() {
-                break;
-            }
-            bytes.extend(writer.push(leaf, body).unwrap_or_default());
-            taken += 1;
-        }
+        let (taken, bytes) = writer.push_all(records);
         sometimes!(taken == 0, "a full segment got its footer after a crash");
-        bytes.extend(writer.flush_frame().unwrap_or_default());
         writer.leaf_hashes()[before..].iter().for_each(|hash| inner.tree.append(*hash));
         let next = writer.next_index();
         let full = writer.is_full().then(|| writer.clone());

@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
 use nethical_audit::leaf::LeafV1;
+use nethical_audit::segment::NewRecord;
 use nethical_audit::tree::leaf_hash;
 use nethical_protocol::limits::SEAL_LAG_BYTES_MAX;
 use nethical_protocol::{probe, sometimes};
@@ -37,6 +38,11 @@ impl Record {
     /// Creates a record from a leaf's canonical bytes.
     pub fn new(index: u64, bytes: Bytes, body: Bytes, leaf: Option<Arc<LeafV1>>) -> Self {
         Self { index, hash: leaf_hash(&bytes), leaf, bytes, body }
+    }
+
+    /// The record for a segment, which then need not hash and decode the leaf again.
+    pub(crate) fn as_new(&self) -> NewRecord<'_> {
+        NewRecord { leaf: &self.bytes, body: &self.body, hash: self.hash, decoded: self.leaf.as_deref() }
     }
 }
 

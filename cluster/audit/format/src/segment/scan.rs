@@ -6,7 +6,8 @@
 
 use super::state::State;
 use super::{
-    Damage, END_MARK_BYTES, HEADER_BYTES, Record, SegmentError, SegmentMeta, SegmentWriter, read_record, search,
+    Damage, END_MARK_BYTES, HEADER_BYTES, NewRecord, Record, SegmentError, SegmentMeta, SegmentWriter, read_record,
+    search,
 };
 use crate::tree;
 
@@ -164,7 +165,7 @@ impl<'a> Iterator for SegmentScan<'a> {
         match read_record(rest) {
             Ok((leaf, body, length)) => {
                 let leaf_index = self.state.next_index();
-                self.state.take_record(&rest[..length], leaf, body, tree::leaf_hash(leaf));
+                self.state.take_record(&rest[..length], &NewRecord::of(leaf, body));
                 Some(Record { leaf_index, leaf, body })
             }
             Err(damage) => {

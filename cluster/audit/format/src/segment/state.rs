@@ -9,7 +9,7 @@ use sha2::{Digest, Sha256};
 use super::bodies::BodyRoots;
 use super::footer::{FrameStart, IndexLocation, SegmentFooter};
 use super::search::{self, Rows};
-use super::{END_MARK_BYTES, HEADER_BYTES, SegmentMeta};
+use super::{END_MARK_BYTES, HEADER_BYTES, NewRecord, SegmentMeta};
 use crate::body::DICTIONARY;
 use crate::field::{Field, put};
 use crate::tree::{Hash, TILE_LEAVES, root_of};
@@ -62,8 +62,8 @@ impl State {
         self.meta.first_index + self.leaf_hashes.len() as u64
     }
 
-    /// Adds a record.
-    pub(super) fn take_record(&mut self, record: &[u8], leaf: &[u8], body: &[u8], leaf_hash: Hash) {
+    /// Adds a record. `record` is its encoding.
+    pub(super) fn take_record(&mut self, record: &[u8], new: &NewRecord<'_>) {
         if self.frame.count == 0 {
             self.frames.push(FrameStart { offset: self.bytes, first_index: self.next_index() });
         }
@@ -71,9 +71,12 @@ impl State {
         self.frame.raw_bytes += record.len() as u32;
         self.frame.checksum = crc32c::crc32c_append(self.frame.checksum, record);
         self.raw_bytes += record.len() as u64;
-        self.leaf_hashes.push(leaf_hash);
-        self.rows.push(leaf);
-        self.bodies.push(body);
+        self.leaf_hashes.push(new.hash);
+        match new.decoded {
+            Some(leaf) => self.rows.push_decoded(Some(leaf)),
+            None => self.rows.push(new.leaf),
+        }
+        self.bodies.push(new.body);
         self.take_bytes(record);
     }
 

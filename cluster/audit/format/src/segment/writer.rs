@@ -4,15 +4,15 @@
 use super::index::frame_among;
 use super::search::Rows;
 use super::state::State;
-use super::{FrameSpan, HEADER_BYTES, SegmentFooter, SegmentIndex, SegmentMeta, put_record};
-use crate::tree::{self, Hash, TILE_LEAVES};
+use super::{FrameSpan, HEADER_BYTES, NewRecord, SegmentFooter, SegmentIndex, SegmentMeta, put_record};
+use crate::tree::{Hash, TILE_LEAVES};
 
 /// An open segment. Append every returned vector to the file, in order. Its offset is
 /// [`SegmentWriter::bytes_written`] before the call.
 #[derive(Debug, Clone)]
 pub struct SegmentWriter {
     state: State,
-    /// Bytes not returned yet; at most one frame.
+    /// Bytes not returned yet.
     pending: Vec<u8>,
 }
 
@@ -34,11 +34,28 @@ impl SegmentWriter {
     /// Adds a leaf with its stored body. Returns bytes whenever a frame is complete. Then check
     /// [`SegmentWriter::is_full`]: a full segment must be closed.
     pub fn push(&mut self, leaf: &[u8], body: &[u8]) -> Option<Vec<u8>> {
+        if self.add(&NewRecord::of(leaf, body)) { Some(std::mem::take(&mut self.pending)) } else { None }
+    }
+
+    /// Adds records until the segment is full. Returns their number, and all bytes that were not
+    /// returned yet, in one allocation.
+    pub fn push_all(&mut self, records: &[NewRecord<'_>]) -> (usize, Vec<u8>) {
+        self.pending.reserve(records.iter().map(NewRecord::bytes_max).sum());
+        let mut taken = 0;
+        while taken < records.len() && !self.is_full() {
+            self.add(&records[taken]);
+            taken += 1;
+        }
+        (taken, std::mem::take(&mut self.pending))
+    }
+
+    /// Adds a record to the pending bytes. True if it completes a frame.
+    fn add(&mut self, record: &NewRecord<'_>) -> bool {
         assert!(!self.is_full(), "a full segment is closed before the next leaf");
         let start = self.pending.len();
-        put_record(&mut self.pending, leaf, body);
-        self.state.take_record(&self.pending[start..], leaf, body, tree::leaf_hash(leaf));
-        if self.end_frame_if_due() { Some(std::mem::take(&mut self.pending)) } else { None }
+        put_record(&mut self.pending, record.leaf, record.body);
+        self.state.take_record(&self.pending[start..], record);
+        self.end_frame_if_due()
     }
 
     /// Returns the bytes of an unfinished frame, so that they can be synced. Later bytes stay the
@@ -112,5 +129,42 @@ impl SegmentWriter {
         self.pending.extend_from_slice(&mark);
         self.state.add_end_mark(&mark);
         true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use nethical_protocol::ids::{GroupId, KeyedId, LogId};
+
+    use super::*;
+    use crate::leaf::{DecisionLeaf, LeafEvent, LeafV1};
+    use crate::segment::SegmentRules;
+
+    fn leaf(leaf_index: u64) -> LeafV1 {
+        let id = KeyedId([1 + leaf_index as u8 % 7; 16]);
+        let decision = DecisionLeaf { tenant: id, agent: id, rules: vec![[3; 8]], ..DecisionLeaf::default() };
+        let event = LeafEvent::Decision(Box::new(decision));
+        LeafV1 { group: 2, era: 1, leaf_index, now_ns: leaf_index, term: 1, body_commitment: [0; 32], event }
+    }
+
+    #[test]
+    fn records_that_come_decoded_and_together_give_the_same_file() {
+        let rules = SegmentRules { frame_raw_bytes: 2_000, segment_leaves: 256, ..SegmentRules::RELEASED };
+        let meta = SegmentMeta { rules, ..SegmentMeta::new("test", LogId { group: GroupId(2), era: 1 }, 0) };
+        let leaves: Vec<_> = (0..300).map(leaf).map(|leaf| (leaf.encode(), leaf)).collect();
+
+        let mut single = SegmentWriter::create(meta).0;
+        let frames = leaves[..256].iter().filter_map(|(bytes, _)| single.push(bytes, b"body"));
+        let mut expected: Vec<u8> = frames.flatten().collect();
+        expected.extend(single.close().0);
+
+        let records: Vec<_> = leaves
+            .iter()
+            .map(|(bytes, leaf)| NewRecord { decoded: Some(leaf), ..NewRecord::of(bytes, b"body") })
+            .collect();
+        let mut together = SegmentWriter::create(meta).0;
+        let (taken, mut file) = together.push_all(&records);
+        file.extend(together.close().0);
+        assert_eq!((taken, file), (256, expected));
     }
 }

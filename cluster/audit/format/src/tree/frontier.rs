@@ -47,6 +47,17 @@ impl Frontier {
         self.append_subtree(leaf_hash, 0);
     }
 
+    /// Adds the last leaf of a subtree of 2^level leaves, and returns the root of that subtree.
+    pub(super) fn complete_subtree(&mut self, leaf_hash: Hash, level: u32) -> Hash {
+        let earlier = (1u64 << level) - 1;
+        assert_eq!(self.size & earlier, earlier, "exactly one leaf of the subtree is missing");
+        let parts = self.subtrees.drain(self.subtrees.len() - level as usize..);
+        let root = parts.rev().fold(leaf_hash, |right, left| node_hash(&left, &right));
+        self.size -= earlier;
+        self.append_subtree(root, level);
+        root
+    }
+
     /// Adds a complete subtree of 2^level leaves. The size must be a multiple of that number.
     pub fn append_subtree(&mut self, mut hash: Hash, level: u32) {
         let leaves = 1u64 << level;

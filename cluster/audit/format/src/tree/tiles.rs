@@ -49,10 +49,11 @@ impl TileTree {
 
     /// Adds a leaf by its hash.
     pub fn append(&mut self, leaf_hash: Hash) {
-        self.frontier.append(leaf_hash);
-        self.tail.push(leaf_hash);
-        if self.tail.len() as u64 == TILE_LEAVES {
-            let tile = root_of(&self.tail);
+        if self.tail.len() as u64 + 1 < TILE_LEAVES {
+            self.frontier.append(leaf_hash);
+            self.tail.push(leaf_hash);
+        } else {
+            let tile = self.frontier.complete_subtree(leaf_hash, TILE_LEVEL);
             self.tail.clear();
             self.promote(tile);
         }

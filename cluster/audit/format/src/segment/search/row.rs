@@ -58,8 +58,13 @@ pub fn bucket_of(risk: u16) -> u16 {
 impl Rows {
     /// Adds the next leaf. An undecodable leaf can only be found by its position.
     pub fn push(&mut self, leaf: &[u8]) {
+        self.push_decoded(LeafV1::decode(leaf).ok().as_ref());
+    }
+
+    /// Adds the next leaf, which is `None` if it does not decode.
+    pub(in crate::segment) fn push_decoded(&mut self, leaf: Option<&LeafV1>) {
         let mut row = Row { risk: NO_RISK, verdict: NO_VERDICT, ..Row::default() };
-        if let Ok(leaf) = LeafV1::decode(leaf) {
+        if let Some(leaf) = leaf {
             let (tenant, agent) = owner_of(&leaf.event);
             (row.at_ns, row.kind) = (leaf.now_ns, leaf.event.kind_byte());
             (row.tenant, row.agent) = (key_of(tenant), key_of(agent));
