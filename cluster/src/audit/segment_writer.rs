@@ -1,7 +1,10 @@
 //! Supports the segment writers of this node's logs: fetches records and segments from other
 //! replicas, signs checkpoints and evaluates the written records. Gives segments to other nodes.
 
+use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::io;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -181,7 +184,12 @@ impl SegmentPartRequestV1 {
 fn track_overshoot(host: &SegmentWriterHost, group: GroupId, records: &[Arc<Record>]) {
     let Some(replica) = host.replicas.partition(group) else { return };
     let mut overshoot = host.overshoot.lock();
-    let limit_of = |number| replica.machine.lock().ledger.limit(number).cloned();
+    // A round's records name few limits many times, so each is copied from the ledger once.
+    let limits = RefCell::new(BTreeMap::new());
+    let limit_of = |number| {
+        let from_ledger = || replica.machine.lock().ledger.limit(number).cloned().map(Rc::new);
+        limits.borrow_mut().entry(number).or_insert_with(from_ledger).clone()
+    };
     let beyond: u64 =
         records.iter().filter_map(|record| Some(overshoot.note(group, record.leaf.as_ref()?, limit_of))).sum();
     always!(beyond == 0, "no-overshoot", "partition {group} let through {beyond} units more than its limits allow");

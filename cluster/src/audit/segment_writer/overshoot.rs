@@ -10,6 +10,7 @@
 //! excess, but never reports a false one. It influences no decision and delays nothing.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::rc::Rc;
 
 use nethical_audit::leaf::{DecisionLeaf, LeafEvent, LeafV1, ReservationLeaf};
 use nethical_governance::command::ActorKeys;
@@ -52,7 +53,7 @@ pub struct Overshoot {
 impl Overshoot {
     /// Adds a leaf of a group. Returns the units allowed beyond a limit. `limit_of` gives the
     /// current limits.
-    pub fn note(&mut self, group: GroupId, leaf: &LeafV1, limit_of: impl Fn(LimitNumber) -> Option<Limit>) -> u64 {
+    pub fn note(&mut self, group: GroupId, leaf: &LeafV1, limit_of: impl Fn(LimitNumber) -> Option<Rc<Limit>>) -> u64 {
         let next = leaf.leaf_index + 1;
         let seen = std::mem::replace(self.seen.entry(group).or_insert(leaf.leaf_index), next);
         if next <= seen {
@@ -81,7 +82,7 @@ impl Overshoot {
         reservation: ReservationId,
         now_ns: u64,
         decision: &DecisionLeaf,
-        limit_of: impl Fn(LimitNumber) -> Option<Limit>,
+        limit_of: impl Fn(LimitNumber) -> Option<Rc<Limit>>,
     ) -> u64 {
         let mut beyond = 0;
         for quota in decision.quota.iter().filter(|quota| quota.flags >> 1 == 0) {
@@ -143,7 +144,7 @@ impl Overshoot {
         &mut self,
         reservation: ReservationId,
         ended: &ReservationLeaf,
-        limit_of: impl Fn(LimitNumber) -> Option<Limit>,
+        limit_of: impl Fn(LimitNumber) -> Option<Rc<Limit>>,
     ) {
         for (key, slot, units) in self.held.remove(&reservation).unwrap_or_default() {
             let Some(limit) = limit_of(key.0) else { continue };
@@ -312,7 +313,7 @@ mod tests {
 
     fn noted(leaves: &[LeafV1]) -> u64 {
         let mut overshoot = Overshoot::default();
-        leaves.iter().map(|leaf| overshoot.note(GROUP, leaf, |_| Some(hall()))).sum()
+        leaves.iter().map(|leaf| overshoot.note(GROUP, leaf, |_| Some(Rc::new(hall())))).sum()
     }
 
     #[test]
