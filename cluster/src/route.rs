@@ -83,6 +83,11 @@ struct GroupBatch {
     actions: Vec<Action>,
 }
 
+/// Wraps actions so that attempts, actors and answers can share them.
+fn share(actions: Vec<Action>) -> Vec<Arc<Action>> {
+    actions.into_iter().map(Arc::new).collect()
+}
+
 /// A batch by destination. Each action keeps its position in the batch.
 #[derive(Default)]
 struct Split {
@@ -98,7 +103,7 @@ struct Part {
     /// Group of their first attempt.
     group: Option<GroupId>,
     positions: Vec<usize>,
-    actions: Vec<Action>,
+    actions: Vec<Arc<Action>>,
 }
 
 impl Decider {
@@ -114,6 +119,7 @@ impl Decider {
         let ids: Vec<String> = actions.iter().map(|action| action.request_id.clone()).collect();
         let Split { parts, waiting, refused } = self.split(actions, |tenant| self.request_tenant(tenant));
         let begin = |GroupBatch { group, positions, actions }| {
+            let actions = share(actions);
             let first = span.in_scope(|| self.attempt(group, actions.clone(), until));
             (Part { group: Some(group), positions, actions }, first)
         };
@@ -121,7 +127,7 @@ impl Decider {
         if !waiting.is_empty() {
             let (positions, actions): (Vec<usize>, Vec<Action>) = waiting.into_iter().unzip();
             let first = Attempt { answers: here::all(&actions, tenant_pending()), leader: None };
-            started.push((Part { group: None, positions, actions }, async move { first }.boxed()));
+            started.push((Part { group: None, positions, actions: share(actions) }, async move { first }.boxed()));
         }
         let decider = self.clone();
         async move {
@@ -184,7 +190,7 @@ impl Decider {
         let Split { parts, refused, .. } = self.split(actions, |tenant| self.request_tenant(tenant));
         refused.into_iter().for_each(|(position, problem)| answers[position].result = Err(problem));
         let attempts = parts.into_iter().map(|GroupBatch { group, positions, actions }| {
-            self.attempt(group, actions, until).map(move |attempt| (group, positions, attempt))
+            self.attempt(group, share(actions), until).map(move |attempt| (group, positions, attempt))
         });
         for (group, positions, attempt) in join_all(attempts).await {
             self.note_leader(group, &attempt);
@@ -194,12 +200,14 @@ impl Decider {
     }
 
     /// Starts one attempt: on this node if it leads the group, otherwise at the known leader.
-    pub fn attempt(&self, group: GroupId, actions: Vec<Action>, until: Duration) -> AttemptFuture {
+    pub fn attempt(&self, group: GroupId, actions: Vec<Arc<Action>>, until: Duration) -> AttemptFuture {
         if let Some(leader_state) = self.router.replicas.partition(group).and_then(|replica| replica.leader_state()) {
             return decide_here(self.router.clone(), leader_state, actions, until);
         }
         match self.leader_of(group) {
-            Some(leader) => self.forward_page(leader, group, actions, until),
+            Some(leader) => {
+                self.forward_page(leader, group, actions.into_iter().map(Arc::unwrap_or_clone).collect(), until)
+            }
             None => {
                 let problem =
                     Problem::new(Code::NoQuorum, format!("partition {group} has no leader that is known here"))
@@ -332,7 +340,7 @@ impl Decider {
                 break;
             }
             self.router.env.clock.sleep(pause).await;
-            let again = open.iter().map(|at| part.actions[*at].clone()).collect();
+            let again = open.iter().map(|at| Action::clone(&part.actions[*at])).collect();
             done = self.attempt_again(again, until).boxed().await;
         }
         let ids = part.actions.iter().map(|action| &action.request_id);
@@ -425,8 +433,8 @@ fn handle_forward(router: &Arc<Router>, from: NodeId, body: &[u8]) -> PendingRes
     observe_forwarded("forward.taken", group, from, &request.actions);
     let span = spans::forwarded(request.trace);
     let attempt = match replica.as_ref().and_then(|replica| replica.leader_state()) {
-        Some(leader_state) => span.in_scope(|| decide_here(router, leader_state, request.actions, until)),
-        None if probe::planted("forward-loop") => Decider::new(router).attempt(group, request.actions, until),
+        Some(leader_state) => span.in_scope(|| decide_here(router, leader_state, share(request.actions), until)),
+        None if probe::planted("forward-loop") => Decider::new(router).attempt(group, share(request.actions), until),
         None => {
             let leader = replica.and_then(|replica| replica.group.leadership().borrow().leader);
             let leader = leader.filter(|_| !buggify!("forward.no-hint"));

@@ -188,8 +188,7 @@ fn complete(leader_state: &LeaderState, actor: ActorRef<Envelope>, mut request: 
     }
     match result {
         Ok((entry, at)) if !matches!(entry.results[at].outcome, OutcomeV1::Stale(_)) => {
-            let args_json = std::mem::take(&mut request.action.args_json);
-            request.settle(Settled::Applied(entry, at, args_json));
+            request.settle(Settled::Applied(entry, at));
         }
         Ok(_)
             if request.stale < STALE_RETRIES_MAX

@@ -1,6 +1,7 @@
 //! Decides actions on this node: hands them to their agents' actors and converts the results to
 //! answers.
 
+use std::borrow::Borrow;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -36,18 +37,16 @@ use crate::runtime::spans;
 const LEASES_ASKED_MAX: u32 = 6;
 
 /// Answers every action with the same problem.
-pub fn all(actions: &[Action], problem: Problem) -> Vec<ItemAnswer> {
+pub fn all(actions: &[impl Borrow<Action>], problem: Problem) -> Vec<ItemAnswer> {
     actions
         .iter()
-        .map(|action| ItemAnswer { request_id: action.request_id.clone(), result: Err(problem.clone()) })
+        .map(|action| ItemAnswer { request_id: action.borrow().request_id.clone(), result: Err(problem.clone()) })
         .collect()
 }
 
-/// Data for the answer, kept because the actor takes the action.
+/// What the answer needs beside the outcome.
 struct ReplyContext {
-    request_id: String,
-    explain: bool,
-    wants_receipt: bool,
+    action: Arc<Action>,
     tenant: Option<Arc<Tenant>>,
     /// Danger of the action in words, for callers that want explanations. Empty for none.
     danger: String,
@@ -56,6 +55,7 @@ struct ReplyContext {
 /// State of an item before its answer is awaited.
 enum Pending {
     Waiting(oneshot::Receiver<Settled>),
+    Arrived(Result<Settled, oneshot::error::RecvError>),
     Refused(Problem),
 }
 
@@ -64,7 +64,7 @@ enum Pending {
 pub fn decide_here(
     router: Arc<Router>,
     leader_state: Arc<LeaderState>,
-    actions: Vec<Action>,
+    actions: Vec<Arc<Action>>,
     until: Duration,
 ) -> BoxFuture<'static, Attempt> {
     if let Err(problem) = leader_state.check_may_decide() {
@@ -73,17 +73,14 @@ pub fn decide_here(
         return async move { Attempt { answers, leader } }.boxed();
     }
     let view = router.rules.view();
-    let items: Vec<(ReplyContext, Pending)> = actions
+    let mut items: Vec<(ReplyContext, Pending)> = actions
         .into_iter()
         .map(|mut action| {
-            let tenant = view.tenant(&action.tenant).inspect(|tenant| tenant.resolve_alias(&mut action));
-            let asked = ReplyContext {
-                request_id: action.request_id.clone(),
-                explain: action.explain,
-                wants_receipt: action.wants_receipt,
-                tenant: tenant.cloned(),
-                danger: danger_of(&action),
-            };
+            let tenant = view.tenant(&action.tenant);
+            if let Some(tenant) = tenant.filter(|tenant| tenant.is_alias(&action.name)) {
+                tenant.resolve_alias(Arc::make_mut(&mut action));
+            }
+            let asked = ReplyContext { action: action.clone(), tenant: tenant.cloned(), danger: danger_of(&action) };
             let pending = match tenant {
                 Some(tenant) if !router.replicas.owns_agent(&leader_state, &tenant.spec, &action.agent) => {
                     let detail = "the action was routed by rules that have changed since";
@@ -101,10 +98,27 @@ pub fn decide_here(
         })
         .collect();
     async move {
+        let left = until.saturating_sub(leader_state.now());
+        timeout(&*router.env.clock, left, receive_in_order(&mut items)).await;
         let answers = items.into_iter().map(|(asked, pending)| answer(&router, &leader_state, asked, pending, until));
         Attempt { answers: join_all(answers).await, leader: None }
     }
     .boxed()
+}
+
+/// Receives the results of a batch one after the other, so that all share one timer and the task
+/// wakes once for an entry. Stops at the first action that needs larger shares: from then on, each
+/// action waits for itself.
+async fn receive_in_order(items: &mut [(ReplyContext, Pending)]) {
+    for (_, pending) in items {
+        let Pending::Waiting(receiver) = pending else { continue };
+        let received = receiver.await;
+        let is_short = matches!(received, Ok(Settled::Short(_)));
+        *pending = Pending::Arrived(received);
+        if is_short {
+            return;
+        }
+    }
 }
 
 /// Waits for one action's answer. A batch has a thousand of these futures at once, so the large
@@ -119,12 +133,17 @@ async fn answer(
     let result = match run_to_completion(router, leader_state, pending, until).await {
         Err(problem) => Err(problem),
         Ok(settled) => match settled {
-            Some(Ok(Settled::Applied(entry, at, args_json))) => {
-                let _span = spans::reply(&asked.request_id);
+            Some(Ok(Settled::Applied(entry, at))) => {
+                let _span = spans::reply(&asked.action.request_id);
                 applied(router, leader_state, &asked, (&entry, at), until).await.map(|mut decision| {
                     // A repeat has the same arguments, and so gets the same transform.
                     if let Some(tenant) = &asked.tenant {
-                        redact::apply_obligations(&router.prepared.detectors, tenant, &args_json, &mut decision);
+                        redact::apply_obligations(
+                            &router.prepared.detectors,
+                            tenant,
+                            &asked.action.args_json,
+                            &mut decision,
+                        );
                     }
                     decision
                 })
@@ -141,7 +160,7 @@ async fn answer(
             None => Err(Problem::new(Code::OutcomeUnknown, "the deadline ran out while the entry was on its way")),
         },
     };
-    ItemAnswer { request_id: asked.request_id, result }
+    ItemAnswer { request_id: asked.action.request_id.clone(), result }
 }
 
 type Awaited = Option<Result<Settled, oneshot::error::RecvError>>;
@@ -151,17 +170,18 @@ type Awaited = Option<Result<Settled, oneshot::error::RecvError>>;
 async fn run_to_completion(
     router: &Arc<Router>,
     leader_state: &Arc<LeaderState>,
-    pending: Pending,
+    mut pending: Pending,
     until: Duration,
 ) -> Result<Awaited, Problem> {
-    let mut waiting = match pending {
-        Pending::Refused(problem) => return Err(problem),
-        Pending::Waiting(settled) => settled,
-    };
     let mut rounds = 0;
     loop {
-        let left = until.saturating_sub(leader_state.now());
-        let settled = timeout(&*router.env.clock, left, waiting).await;
+        let settled = match pending {
+            Pending::Refused(problem) => return Err(problem),
+            Pending::Arrived(received) => Some(received),
+            Pending::Waiting(receiver) => {
+                timeout(&*router.env.clock, until.saturating_sub(leader_state.now()), receiver).await
+            }
+        };
         let Some(Ok(Settled::Short(mut short))) = settled else { return Ok(settled) };
         if rounds == LEASES_ASKED_MAX {
             return Ok(Some(Ok(Settled::Short(short))));
@@ -174,7 +194,7 @@ async fn run_to_completion(
             timeout(&*router.env.clock, left, lease::fetch_all(&router.quota, leader_state, asks).boxed()).await;
         fetched.unwrap_or_else(|| Err(lease::unavailable("the deadline ran out")))?;
         let (_, tenant, action) = *short;
-        waiting = leader_state.submit(tenant, action, until, true)?;
+        pending = Pending::Waiting(leader_state.submit(tenant, action, until, true)?);
     }
 }
 
@@ -197,7 +217,7 @@ async fn applied(
             lease::fetch_ahead(&router.quota, leader_state, &decided.ahead);
             let record = result.record.as_ref().expect("a decision makes a leaf");
             let mut decision = decision(router, asked, &record.leaf, &record.hash, false)?;
-            if asked.wants_receipt {
+            if asked.action.wants_receipt {
                 decision.audit.receipt = receipt(router, leader_state, entry, record.leaf.leaf_index);
             }
             Ok(decision)
@@ -232,7 +252,7 @@ async fn repeated(
 ) -> Result<Decision, Problem> {
     let (leaf, hash) = router.reader.leaf(leader_state.group(), leaf_index).boxed().await?;
     let mut decision = decision(router, asked, &leaf, &hash, true)?;
-    if asked.wants_receipt {
+    if asked.action.wants_receipt {
         let left = until.saturating_sub(leader_state.now());
         let found = publish::receipt(router.proofs.clone(), decision.decision_id).boxed();
         let found = timeout(&*router.env.clock, left, found).await;
@@ -262,9 +282,15 @@ fn decision(
     };
     let (cluster, view) = (&router.options.cluster, router.rules.view());
     let taxonomy = &router.prepared.taxonomy;
-    let options = ReplyOptions { explain: asked.explain, replayed };
-    let mut decision =
-        decision_of(NameSources { cluster, view: &view, taxonomy }, &asked.request_id, leaf, hash, recorded, options);
+    let options = ReplyOptions { explain: asked.action.explain, replayed };
+    let mut decision = decision_of(
+        NameSources { cluster, view: &view, taxonomy },
+        &asked.action.request_id,
+        leaf,
+        hash,
+        recorded,
+        options,
+    );
     add_danger_reason(&mut decision.reasons, recorded, asked.danger.clone());
     Ok(decision)
 }

@@ -74,7 +74,7 @@ impl Builder {
         leader_state: &LeaderState,
         request: &ActionRequest,
     ) -> Result<(CommandV1, Observations), Problem> {
-        let (action, tenant) = (&request.action, &*request.tenant);
+        let (action, tenant) = (&*request.action, &*request.tenant);
         let Evaluated { mut decide, analysis, seen, policy, candidate, model, person } =
             self.evaluate(leader_state, tenant, action)?;
         let (evaluation, facts) = (&decide.evaluation, AgentFacts::from(&seen));

@@ -17,12 +17,11 @@ use crate::runtime::spans::StageSpan;
 
 /// Result of an ask.
 pub enum Settled {
-    /// The command was applied. Its result is at this position of the entry. The action's arguments
-    /// come back with it, for obligations that require redacting them.
-    Applied(Arc<AppliedEntry>, usize, String),
+    /// The command was applied. Its result is at this position of the entry.
+    Applied(Arc<AppliedEntry>, usize),
     /// The group's shares of leased limits are too small. The action is returned and must be
     /// submitted again.
-    Short(Box<(Vec<LeaseDemandV1>, Arc<Tenant>, Action)>),
+    Short(Box<(Vec<LeaseDemandV1>, Arc<Tenant>, Arc<Action>)>),
     /// The command was not applied.
     Problem(Problem),
     /// The command may have been applied.
@@ -32,7 +31,7 @@ pub enum Settled {
 /// One action on its way through an actor.
 pub struct ActionRequest {
     /// The action.
-    pub action: Action,
+    pub action: Arc<Action>,
     /// Tenant of the action.
     pub tenant: Arc<Tenant>,
     /// Monotonic time after which the caller no longer waits.

@@ -114,7 +114,7 @@ mod tests {
     fn send(actor: &ActorRef<Envelope>, pending: &Pending, name: &str) -> oneshot::Receiver<Settled> {
         let tenant = Tenant { spec: TenantSpec::named("t"), keys: TenantKeys::new(&[7; 32]), id: KeyedId([1; 16]) };
         let permits = (Waiting::default().enter(tenant.id).expect("capacity"), pending.enter().expect("capacity"));
-        let (action, tenant) = (Action { name: name.into(), ..Action::default() }, Arc::new(tenant));
+        let (action, tenant) = (Arc::new(Action { name: name.into(), ..Action::default() }), Arc::new(tenant));
         let ((reply, answer), span) = (oneshot::channel(), Default::default());
         let request =
             ActionRequest { action, tenant, deadline: Duration::MAX, has_asked: false, stale: 0, reply, permits, span };

@@ -168,7 +168,7 @@ impl LeaderState {
     pub fn submit(
         self: &Arc<Self>,
         tenant: Arc<Tenant>,
-        action: Action,
+        action: Arc<Action>,
         deadline: Duration,
         has_asked: bool,
     ) -> Result<oneshot::Receiver<Settled>, Problem> {

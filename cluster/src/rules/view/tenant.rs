@@ -43,6 +43,11 @@ impl Tenant {
         }
     }
 
+    /// True if [`Tenant::resolve_alias`] changes an action with this name.
+    pub fn is_alias(&self, name: &str) -> bool {
+        self.spec.tool_aliases.as_ref().is_some_and(|aliases| alias_target(aliases, name).is_some())
+    }
+
     /// Aliases that mean this tool.
     pub(super) fn aliases_of(&self, name: &str) -> impl Iterator<Item = &String> {
         let (aliases, name) = (self.spec.tool_aliases.iter().flatten(), with_server(name));
