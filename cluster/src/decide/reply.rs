@@ -77,7 +77,7 @@ pub fn decision_of(
         audit: AuditPosition {
             log: log.origin(words.cluster),
             leaf_index: leaf.leaf_index,
-            leaf_hash: hex::encode(hash),
+            leaf_hash: hex_of(hash),
             receipt: None,
         },
         ethics: options.explain.then(|| ethics(words.taxonomy, recorded)).flatten(),
@@ -133,7 +133,7 @@ pub fn settlement_of(
         audit: AuditPosition {
             log: log.origin(cluster),
             leaf_index: leaf.leaf_index,
-            leaf_hash: hex::encode(hash),
+            leaf_hash: hex_of(hash),
             receipt: None,
         },
     }
@@ -144,12 +144,19 @@ pub fn bundle_of(view: &ControlView, recorded: &DecisionLeaf) -> Option<Arc<Bund
     view.bundle_at(ControlRevision(recorded.policy_rev), is_canary(recorded))
 }
 
+/// A digest in hex. Several times as fast as `hex::encode`, which appends character by character.
+fn hex_of(digest: &[u8; 32]) -> String {
+    let mut digits = vec![0; 2 * digest.len()];
+    hex::encode_to_slice(digest, &mut digits).expect("there are two digits for each byte");
+    String::from_utf8(digits).expect("hex digits are ASCII")
+}
+
 fn is_canary(recorded: &DecisionLeaf) -> bool {
     recorded.flags & FLAG_CANARY != 0
 }
 
 fn revision(view: &ControlView, recorded: &DecisionLeaf) -> Revision {
-    let bundle = bundle_of(view, recorded).map(|bundle| hex::encode(bundle.digest())).unwrap_or_default();
+    let bundle = bundle_of(view, recorded).map(|bundle| hex_of(&bundle.digest())).unwrap_or_default();
     let (policy, state) = (ControlRevision(recorded.policy_rev), ControlRevision(recorded.control_rev));
     Revision { policy, state, bundle, canary: is_canary(recorded) }
 }

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use nethical_audit_store::body::{AnalysisFactsV1, BodyV1, PolicyFactsV1, ShadowV1};
+use nethical_governance::agent::risk::HistoryTerms;
 use nethical_governance::analysis::Analysis;
 use nethical_governance::command::{
     ActorKeys, CommandV1, CommonV1, CostV1, CoveredV1, DecideV1, EvaluationV1, HeaderV1, ReviewV1, VerdictOrAllow,
@@ -47,7 +48,8 @@ const IDS_REMEMBERED_MAX: usize = 32;
 #[derive(Default)]
 pub struct Builder {
     agent: Option<ActorKeys>,
-    ids: BTreeMap<(&'static str, String), KeyedId>,
+    /// Keyed ids with their purposes and names.
+    ids: Vec<(&'static str, Box<str>, KeyedId)>,
     /// Tools by the name that the agent calls them, at this control revision.
     tools: (ControlRevision, BTreeMap<String, ToolMatcher>),
     encryptor: BodyEncryptor,
@@ -63,6 +65,7 @@ pub struct Evaluated<'a> {
     /// Bundle in the shadow of the deciding one.
     candidate: Option<Arc<Bundle>>,
     model: Option<u16>,
+    past: Option<HistoryTerms>,
     person: Option<String>,
 }
 
@@ -75,10 +78,10 @@ impl Builder {
         request: &ActionRequest,
     ) -> Result<(CommandV1, Observations), Problem> {
         let (action, tenant) = (&*request.action, &*request.tenant);
-        let Evaluated { mut decide, analysis, seen, policy, candidate, model, person } =
+        let Evaluated { mut decide, analysis, seen, policy, candidate, model, past, person } =
             self.evaluate(leader_state, tenant, action)?;
         let (evaluation, facts) = (&decide.evaluation, AgentFacts::from(&seen));
-        let scorer_input = Some(scorer_input(leader_state, tenant, &decide.actor, model, evaluation));
+        let scorer_input = Some(ScorerInput::of((tenant.id, tenant.model_blending()), model, past, evaluation));
         let shadow = candidate.map(|named| {
             shadow_policy::shadow_verdict(&named, &input(action, &analysis, evaluation, facts, &seen.bands_for(&named)))
         });
@@ -103,11 +106,14 @@ impl Builder {
         let model = score_in(&action.context_json)?;
         let person = person_in(&action.context_json)?;
         let actor = *self.agent.get_or_insert_with(|| actor_keys(tenant, &action.agent));
-        let (policy, bundle) = policy_in_force(leader_state, &actor)?;
-        let by_canary = policy.is_canary_for(actor.agent);
         let (view, costs) = (leader_state.context().rules.view(), self.costs(tenant, action));
         let tool = self.tool(&view, tenant, &action.name);
         let subject = self.subject(leader_state, tenant, action, (actor, &tool));
+        let now_ns = leader_state.context().env.clock.wall_ns();
+        let AppliedFacts { log, policy, agent_version, agent, shown, past } =
+            AppliedFacts::read(leader_state, &subject, now_ns);
+        let (policy, bundle) = bundle_in_force(&view, policy, &actor)?;
+        let by_canary = policy.is_canary_for(actor.agent);
         // A canary that is also the shadow would be compared with itself.
         let candidate = view.shadow().filter(|candidate| candidate.digest() != bundle.digest()).cloned();
         let capacity =
@@ -115,9 +121,8 @@ impl Builder {
         // Includes the revision's other bundle, so that a replay can compare both.
         let other = view.bundle_at(policy.revision, !by_canary);
         let bands = capacity.under([Some(&bundle), other.as_ref(), candidate.as_ref()].into_iter().flatten());
-        let (agent_version, agent, shown) = agent_seen(leader_state, &actor, subject.session);
         let marker = Marker::new(self.id(tenant, "marks", "key"));
-        let time = LocalTime::at(leader_state.context().env.clock.wall_ns(), tenant.time_zone());
+        let time = LocalTime::at(now_ns, tenant.time_zone());
         let mut seen = PolicyFactsV1 { time, bands, bundle: bundle.id(), ..agent };
         let wanted = leader_state.context().prepared.detectors.without(tenant.detectors_off());
         let (facts, bands) = (AgentFacts::from(&seen), seen.bands_for(&bundle));
@@ -127,11 +132,11 @@ impl Builder {
                 .is_some()
         };
         let evaluated = evaluate_in_session(&wanted, &bundle, action, facts, &bands, is_steered);
-        count_memo(evaluated.remembered);
+        leader_state.memo_counters.count(evaluated.remembered);
         let (lifted, ttl_s) = (VerdictOrAllow(evaluated.lifted), ttl(evaluated.approval_ttl_s));
         let marks = marks_of(action, &evaluated.analysis, &marker).without(&shown.marks);
         let (request, digest) = request_key(tenant, action);
-        let named = named_in(leader_state.machine().lock().log(), action);
+        let named = named_in(log, action);
         let covered = covering(leader_state, tenant, (&actor, named), action, &evaluated.evaluation);
         let decide = DecideV1 {
             request,
@@ -160,7 +165,7 @@ impl Builder {
             also: tool.also,
             patterns_rev: view.revision(),
         };
-        Ok(Evaluated { decide, analysis: evaluated.analysis, seen, policy, candidate, model, person })
+        Ok(Evaluated { decide, analysis: evaluated.analysis, seen, policy, candidate, model, past, person })
     }
 
     /// Values that limits match and count by.
@@ -201,14 +206,14 @@ impl Builder {
         if name.is_empty() {
             return KeyedId::NONE;
         }
-        if let Some(id) = self.ids.get(&(purpose, name.to_owned())) {
+        if let Some((.., id)) = self.ids.iter().find(|(of, known, _)| **known == *name && *of == purpose) {
             return *id;
         }
         if self.ids.len() >= IDS_REMEMBERED_MAX {
             self.ids.clear();
         }
         let id = tenant.keys.keyed_id(purpose, name);
-        self.ids.insert((purpose, name.to_owned()), id);
+        self.ids.push((purpose, name.into(), id));
         id
     }
 
@@ -230,14 +235,33 @@ impl Builder {
     }
 }
 
-/// The agent's version and state, and marks of what its session was shown, from the group's applied
-/// state.
-fn agent_seen(leader_state: &LeaderState, actor: &ActorKeys, session: KeyedId) -> ([u8; 8], PolicyFactsV1, Session) {
-    let machine = leader_state.machine().lock();
-    let (ledger, facts) = (&machine.ledger, machine.ledger.agent_view(actor));
-    let version = if buggify!("actor.stale-version") { [0; 8] } else { ledger.agent_version(actor) };
-    let seen = PolicyFactsV1 { status: facts.status, tier: facts.tier, epoch: facts.epoch, ..PolicyFactsV1::default() };
-    (version, seen, ledger.shown(actor, session))
+/// What an evaluation needs of the group's applied state. Read under one lock, for which apply
+/// competes.
+struct AppliedFacts {
+    log: LogId,
+    policy: Option<PolicyInForce>,
+    agent_version: [u8; 8],
+    /// The agent's state.
+    agent: PolicyFactsV1,
+    /// Marks of what the session was shown.
+    shown: Session,
+    past: Option<HistoryTerms>,
+}
+
+impl AppliedFacts {
+    fn read(leader_state: &LeaderState, subject: &Subject<'_>, now_ns: u64) -> Self {
+        let (machine, actor) = (leader_state.machine().lock(), &subject.actor);
+        let (ledger, facts) = (&machine.ledger, machine.ledger.agent_view(actor));
+        let (status, tier, epoch) = (facts.status, facts.tier, facts.epoch);
+        Self {
+            log: machine.log(),
+            policy: ledger.policy(),
+            agent_version: if buggify!("actor.stale-version") { [0; 8] } else { ledger.agent_version(actor) },
+            agent: PolicyFactsV1 { status, tier, epoch, ..PolicyFactsV1::default() },
+            shown: ledger.shown(actor, subject.session),
+            past: ledger.past(actor, now_ns),
+        }
+    }
 }
 
 /// The region that an action names, or else the node's.
@@ -269,19 +293,6 @@ impl Observations {
     }
 }
 
-/// Data for the scorers, used after the action is decided.
-fn scorer_input(
-    leader_state: &LeaderState,
-    tenant: &Tenant,
-    actor: &ActorKeys,
-    model: Option<u16>,
-    evaluation: &EvaluationV1,
-) -> ScorerInput {
-    let now_ns = leader_state.context().env.clock.wall_ns();
-    let past = leader_state.machine().lock().ledger.past(actor, now_ns);
-    ScorerInput::of((tenant.id, tenant.model_blending()), model, past, evaluation)
-}
-
 /// Finds the remaining capacity for an action: maps the names of the tenant's limits to the
 /// counters in the group's applied state.
 struct QuotaHeadroom<'a> {
@@ -305,14 +316,6 @@ impl QuotaHeadroom<'_> {
         let look = |number| machine.ledger.band(number, self.subject, self.costs, now_ns);
         let band = |limit: &str| self.view.limit_number(self.tenant, limit).map_or(Band::None, look);
         named.into_iter().map(|limit| (limit.clone(), band(limit))).collect()
-    }
-}
-
-fn count_memo(remembered: bool) {
-    // With literal labels, a metric's key is static: it is neither allocated nor hashed again.
-    match remembered {
-        true => metrics::counter!("nethical_policy_memo_total", "result" => "hit").increment(1),
-        false => metrics::counter!("nethical_policy_memo_total", "result" => "miss").increment(1),
     }
 }
 
@@ -342,11 +345,14 @@ pub fn actor_keys(tenant: &Tenant, agent: &str) -> ActorKeys {
 
 /// Active policy of the group, and the bundle that decides for this agent. Fails if the bundle is
 /// not on this node.
-fn policy_in_force(leader_state: &LeaderState, actor: &ActorKeys) -> Result<(PolicyInForce, Arc<Bundle>), Problem> {
-    let in_force = leader_state.machine().lock().ledger.policy();
+fn bundle_in_force(
+    view: &ControlView,
+    in_force: Option<PolicyInForce>,
+    actor: &ActorKeys,
+) -> Result<(PolicyInForce, Arc<Bundle>), Problem> {
     let missing = |detail: &str| Problem::new(Code::NotReady, detail).retry_after_ms(200);
     let in_force = in_force.ok_or_else(|| missing("no policy is in force in this partition yet"))?;
-    let bundle = leader_state.context().rules.view().bundle_at(in_force.revision, in_force.is_canary_for(actor.agent));
+    let bundle = view.bundle_at(in_force.revision, in_force.is_canary_for(actor.agent));
     Ok((in_force, bundle.ok_or_else(|| missing("the bundle in force is not on this node yet"))?))
 }
 

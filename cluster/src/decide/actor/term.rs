@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use metrics::Counter;
 use parking_lot::Mutex;
 use ractor::{ActorCell, ActorRuntime};
 use tokio::sync::oneshot;
@@ -53,7 +54,27 @@ pub struct LeaderState {
     pub repeats: Repeats,
     /// Dry runs under way.
     pub dry_runs: DryRuns,
+    pub(super) memo_counters: MemoCounters,
     ended: AtomicBool,
+}
+
+/// Counts evaluations of policy by whether memory had the result. Keeps the metrics' handles,
+/// because looking one up takes as long as such an evaluation.
+pub(super) struct MemoCounters {
+    hits: Counter,
+    misses: Counter,
+}
+
+impl MemoCounters {
+    fn new() -> Self {
+        let counter = |result: &'static str| metrics::counter!("nethical_policy_memo_total", "result" => result);
+        Self { hits: counter("hit"), misses: counter("miss") }
+    }
+
+    pub(super) fn count(&self, is_remembered: bool) {
+        let counter = if is_remembered { &self.hits } else { &self.misses };
+        counter.increment(1);
+    }
 }
 
 impl LeaderState {
@@ -83,6 +104,7 @@ impl LeaderState {
             fetches,
             repeats,
             dry_runs,
+            memo_counters: MemoCounters::new(),
             ended,
         }))
     }
