@@ -268,9 +268,13 @@ fn env(
     let (disk, kv) = (Arc::new(disk), Arc::new(kv));
     let http = Arc::new(RealHttpClient::new().context("the client for witnesses")?);
     let blocking_pool = Arc::new(nethical_os::disk::RealBlockingPool::default());
+    let evaluation_pool = Arc::new(nethical_os::disk::RealBlockingPool::new(worker_threads()));
     let objects = objects(config, &clock)?;
     let (scope, seen) = (scope.clone(), transport.clone());
-    Ok((Env { clock, scope, transport, http, disk, keyring, kv, directory, blocking_pool, objects }, seen))
+    Ok((
+        Env { clock, scope, transport, http, disk, keyring, kv, directory, blocking_pool, evaluation_pool, objects },
+        seen,
+    ))
 }
 
 /// Opens the store of the cold tier. Its credentials come from the environment variables of its own

@@ -484,6 +484,7 @@ impl Fleet {
             directory: Arc::new(PresenceTable::new(node, clock)),
             objects: Some(self.inner.objects.attach(node, scope.clone())),
             blocking_pool: Arc::new(nethical_env::InlinePool),
+            evaluation_pool: Arc::new(nethical_env::InlinePool),
         };
         (env, scope)
     }

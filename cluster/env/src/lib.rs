@@ -43,6 +43,9 @@ pub struct Env {
     pub directory: Arc<dyn Directory>,
     /// Runs long computations.
     pub blocking_pool: Arc<dyn BlockingPool>,
+    /// Evaluates actions with long texts. It is a pool of its own, so that a verdict never waits
+    /// for maintenance.
+    pub evaluation_pool: Arc<dyn BlockingPool>,
     /// The cluster's object store, if it has one. Without it no segment moves to the cold tier.
     pub objects: Option<Arc<dyn Objects>>,
 }

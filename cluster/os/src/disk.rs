@@ -124,14 +124,21 @@ pub struct DirectoryLock {
     _file: fs::File,
 }
 
-/// Runs long work on blocking threads, at most two jobs at a time.
+/// Runs long work on blocking threads, by default at most two jobs at a time.
 pub struct RealBlockingPool {
     permits: Arc<tokio::sync::Semaphore>,
 }
 
+impl RealBlockingPool {
+    /// A pool that runs at most this many jobs at a time. Others wait in order of arrival.
+    pub fn new(jobs_max: usize) -> Self {
+        Self { permits: Arc::new(tokio::sync::Semaphore::new(jobs_max)) }
+    }
+}
+
 impl Default for RealBlockingPool {
     fn default() -> Self {
-        Self { permits: Arc::new(tokio::sync::Semaphore::new(2)) }
+        Self::new(2)
     }
 }
 

@@ -11,6 +11,7 @@ use std::time::Duration;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 
 use nethical_audit::leaf::{DecisionLeaf, LeafEvent};
+use nethical_env::run_blocking;
 use nethical_governance::command::{ActorKeys, CommandV1};
 use nethical_governance::outcome::OutcomeV1;
 use nethical_protocol::error::{Code, Problem};
@@ -39,6 +40,10 @@ pub mod seal;
 pub mod supervisor;
 pub mod term;
 pub mod waiting;
+
+/// Most text of an action that is evaluated on the runtime's own threads, which takes about half a
+/// millisecond. More would delay heartbeats and other agents' actions.
+const INLINE_BYTES_MAX: usize = 16 * 1024;
 
 /// Behaviour of the actor. All state is in [`AgentState`].
 pub struct AgentActor;
@@ -72,8 +77,12 @@ impl Actor for AgentActor {
         envelope: Envelope,
         state: &mut AgentState,
     ) -> Result<(), ActorProcessingErr> {
-        state.decide(myself, envelope);
-        Ok(())
+        if envelope.text_bytes() <= INLINE_BYTES_MAX {
+            state.decide(myself, envelope);
+            return Ok(());
+        }
+        // Boxed, so that the future of every actor stays small.
+        Box::pin(state.decide_in_pool(myself, envelope)).await
     }
 }
 
@@ -109,6 +118,31 @@ impl AgentState {
         let asked = self.leader_state.now();
         let (command, counted) = self.builder.build(&self.leader_state, request)?;
         Ok((command, counted, asked))
+    }
+
+    /// Decides on a thread of the evaluation pool. The actor waits until the command is proposed,
+    /// so its agent's actions keep their order.
+    ///
+    /// # Errors
+    /// Fails if the evaluation panicked. The actor then ends as if it had panicked itself.
+    async fn decide_in_pool(
+        &mut self,
+        myself: ActorRef<Envelope>,
+        envelope: Envelope,
+    ) -> Result<(), ActorProcessingErr> {
+        let mut moved = Self {
+            leader_state: self.leader_state.clone(),
+            denials: self.denials.clone(),
+            builder: std::mem::take(&mut self.builder),
+            is_named: self.is_named.clone(),
+        };
+        let work = move || {
+            moved.decide(myself, envelope);
+            moved.builder
+        };
+        let builder = run_blocking(&*self.leader_state.context().env.evaluation_pool, work).await;
+        self.builder = builder.ok_or("the evaluation of a long action panicked")?;
+        Ok(())
     }
 
     fn decide(&mut self, myself: ActorRef<Envelope>, envelope: Envelope) {

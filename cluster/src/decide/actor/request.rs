@@ -79,6 +79,11 @@ impl Envelope {
         let _ = actor.send_message(Self { request: Some(request), is_open: false });
     }
 
+    /// Bytes of all texts of the action.
+    pub fn text_bytes(&self) -> usize {
+        self.request.as_ref().map_or(0, |request| request.action.text_bytes())
+    }
+
     /// Evaluates the ask and returns it. If `evaluate` panics, the ask fails with `internal`.
     pub fn open<T>(mut self, evaluate: impl FnOnce(&ActionRequest) -> T) -> (ActionRequest, T) {
         self.is_open = true;
