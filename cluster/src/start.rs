@@ -350,7 +350,7 @@ impl Starter {
 
     fn snapshot_store(&self, group: GroupId, barrier: SealBarrier) -> SnapshotStore {
         let env = &self.handles.env;
-        SnapshotStore::new(env.disk.clone(), env.clock.clone(), group, barrier)
+        SnapshotStore::new(env.disk.clone(), env.clock.clone(), env.blocking_pool.clone(), group, barrier)
     }
 
     async fn group_of(

@@ -241,6 +241,8 @@ pub const WAL_SEGMENT_BYTES: u64 = 16 * 1024 * 1024;
 /// Segments that one idle partition may pin before it is snapshotted.
 pub const WAL_PINNED_SEGMENTS_MAX: u64 = 4;
 /// Log bytes that one partition has written since its last snapshot, after which it makes the next.
+/// After a larger snapshot it waits for as many bytes as that has, or until it pins too many
+/// segments.
 pub const SNAPSHOT_LOG_BYTES: u64 = 16 * 1024 * 1024;
 /// One chunk of a snapshot on the wire.
 pub const SNAPSHOT_CHUNK_BYTES: usize = 1024 * 1024;

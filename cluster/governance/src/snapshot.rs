@@ -16,7 +16,6 @@
 //! ```
 
 use rkyv::rancor;
-use rkyv::util::AlignedVec;
 
 use nethical_protocol::control::{HoldFact, LimitFact, TenantFact};
 use nethical_protocol::ids::ControlRevision;
@@ -123,31 +122,43 @@ impl SnapshotV2 {
     }
 }
 
-impl Ledger {
-    /// Encodes the whole ledger with header and checksum.
+/// A ledger's state at one position, copied into flat lists. It is encoded without the ledger.
+#[derive(Debug)]
+pub struct LedgerCopy(SnapshotV2);
+
+impl LedgerCopy {
+    /// Encodes the state with header and checksum.
     pub fn to_bytes(&self) -> Result<Vec<u8>, SnapshotError> {
-        let body = rkyv::to_bytes::<rancor::Error>(&self.to_record()).map_err(contents)?;
+        // rkyv's pointers are relative and unaligned here, so the body may follow the header.
+        let out = vec![0; HEADER_BYTES];
+        let mut out = rkyv::api::high::to_bytes_in::<_, rancor::Error>(&self.0, out).map_err(contents)?;
+        let (header, body) = out.split_at_mut(HEADER_BYTES);
         if body.len() > SNAPSHOT_BYTES_MAX {
             return Err(SnapshotError::TooLarge(body.len()));
         }
-        let mut out = Vec::with_capacity(HEADER_BYTES + body.len());
-        out.extend_from_slice(&MAGIC);
-        out.extend_from_slice(&VERSION.to_le_bytes());
-        out.extend_from_slice(&[0; 2]);
-        out.extend_from_slice(&(body.len() as u64).to_le_bytes());
-        let checksum = crc32c::crc32c_append(crc32c::crc32c(&out), &body);
-        out.extend_from_slice(&checksum.to_le_bytes());
-        out.extend_from_slice(&[0; 4]);
-        out.extend_from_slice(&body);
+        header[..4].copy_from_slice(&MAGIC);
+        header[4..6].copy_from_slice(&VERSION.to_le_bytes());
+        header[8..16].copy_from_slice(&(body.len() as u64).to_le_bytes());
+        let checksum = crc32c::crc32c_append(crc32c::crc32c(&header[..16]), body);
+        header[16..20].copy_from_slice(&checksum.to_le_bytes());
         Ok(out)
+    }
+}
+
+impl Ledger {
+    /// Copies the whole state for a snapshot.
+    pub fn to_copy(&self) -> LedgerCopy {
+        LedgerCopy(self.to_record())
+    }
+
+    /// Encodes the whole ledger with header and checksum.
+    pub fn to_bytes(&self) -> Result<Vec<u8>, SnapshotError> {
+        self.to_copy().to_bytes()
     }
 
     /// Restores the ledger that [`Ledger::to_bytes`] wrote.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, SnapshotError> {
-        let body = open(bytes)?;
-        let mut aligned = AlignedVec::<16>::with_capacity(body.len());
-        aligned.extend_from_slice(body);
-        let record = rkyv::from_bytes::<SnapshotV2, rancor::Error>(&aligned).map_err(contents)?;
+        let record = rkyv::from_bytes::<SnapshotV2, rancor::Error>(open(bytes)?).map_err(contents)?;
         Self::from_record(record)
     }
 

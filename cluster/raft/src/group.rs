@@ -113,6 +113,7 @@ struct Inner {
     scope: Scope,
     raft: RaftHandle,
     log: LogStore,
+    snapshot_store: SnapshotStore,
     leadership: watch::Receiver<Leadership>,
     timers: Arc<Timers>,
     /// Runs the timers. It holds a handle that would keep the Raft core alive.
@@ -188,7 +189,7 @@ impl Group {
 
     async fn open(parts: GroupParts) -> Result<Self, Fault> {
         let GroupParts { id, replica, timing, env, log, snapshot_store, machine } = parts;
-        let adapter = Adapter::open(machine, snapshot_store).await?;
+        let adapter = Adapter::open(machine, snapshot_store.clone()).await?;
         let network = Network { transport: env.transport.clone(), clock: env.clock.clone(), group: id };
         let raft = Raft::new(replica.0, config(id, timing), network, log.clone(), adapter)
             .await
@@ -208,6 +209,7 @@ impl Group {
                 scope: env.scope,
                 raft,
                 log,
+                snapshot_store,
                 leadership,
                 timers,
                 timers_task,
@@ -277,6 +279,11 @@ impl Group {
     /// Requests a snapshot, which is made in the background.
     pub async fn snapshot(&self) {
         let _ = self.inner.raft.trigger().snapshot().await;
+    }
+
+    /// Size of the newest snapshot in bytes. 0 if there is none.
+    pub fn snapshot_bytes(&self) -> u64 {
+        self.inner.snapshot_store.bytes()
     }
 
     /// Removes the log entries covered by the local snapshot, except the last `keep` and all after

@@ -20,12 +20,16 @@ use super::types::{
     EntryPayload, LogId, Reply, Snapshot, SnapshotData, SnapshotMeta, StoredMembership, Types, term_of,
 };
 
+/// Encodes a copy of a group's state as checksummed bytes. It runs on the blocking pool, while the
+/// machine applies further entries.
+pub type SnapshotEncoder = Box<dyn FnOnce() -> Result<Vec<u8>, Fault> + Send + Sync>;
+
 /// State of a group. Receives committed entries in log order, each once per run of the process.
 pub trait Machine: Send + 'static {
     /// Applies one entry. `wanted` is true if a caller on this node waits for the reply.
     fn apply(&mut self, term: u64, index: u64, payload: &Bytes, wanted: bool) -> Result<Reply, Fault>;
-    /// The whole state as checksummed bytes. Replicas at the same position return equal bytes.
-    fn snapshot(&mut self) -> Result<Vec<u8>, Fault>;
+    /// Copies the whole state. Replicas at the same position encode equal bytes.
+    fn snapshot(&mut self) -> SnapshotEncoder;
     /// Replaces the state. Invalid bytes are a fault.
     fn restore(&mut self, bytes: &[u8]) -> Result<(), Fault>;
     /// Number of leaves that audit segments must hold before a snapshot taken now may be used for a
@@ -122,7 +126,7 @@ impl openraft::storage::RaftStateMachine<Types> for Adapter {
         let mut machine = self.machine.lock();
         Builder {
             leaves: machine.leaves(),
-            body: machine.snapshot().map(Arc::new),
+            encoder: Some(machine.snapshot()),
             snapshot_store: self.snapshot_store.clone(),
             meta: SnapshotMeta { last_log_id: self.applied, last_membership: self.membership.clone() },
         }
@@ -144,7 +148,7 @@ impl openraft::storage::RaftStateMachine<Types> for Adapter {
 /// Writes one captured state as the group's snapshot.
 pub struct Builder {
     leaves: u64,
-    body: Result<SnapshotData, Fault>,
+    encoder: Option<SnapshotEncoder>,
     snapshot_store: SnapshotStore,
     meta: SnapshotMeta,
 }
@@ -153,7 +157,8 @@ impl openraft::storage::RaftSnapshotBuilder<Types> for Builder {
     type SnapshotData = SnapshotData;
 
     async fn build_snapshot(&mut self) -> Result<Snapshot, io::Error> {
-        let body = self.body.clone().map_err(stop)?;
+        let encoder = self.encoder.take().ok_or_else(|| io::Error::other("a snapshot is built only once"))?;
+        let body = Arc::new(self.snapshot_store.in_pool(encoder).await?.map_err(stop)?);
         let snapshot = Snapshot { meta: self.meta.clone(), snapshot: body };
         self.snapshot_store.save(&snapshot, self.leaves).await?;
         Ok(snapshot)

@@ -5,13 +5,14 @@
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use sha2::{Digest, Sha256};
 
 use nethical_env;
-use nethical_env::{Clock, Disk};
+use nethical_env::{BlockingPool, Clock, Disk, run_blocking};
 use nethical_protocol::ids::GroupId;
 use nethical_protocol::limits::SNAPSHOT_BYTES_MAX;
 use nethical_protocol::{frame, probe, sometimes};
@@ -30,22 +31,41 @@ pub type SealBarrier = Arc<dyn Fn(u64) -> BoxFuture<'static, io::Result<()>> + S
 pub struct SnapshotStore {
     disk: Arc<dyn Disk>,
     clock: Arc<dyn Clock>,
+    pool: Arc<dyn BlockingPool>,
     group: GroupId,
     barrier: SealBarrier,
     /// Last position covered by the newest snapshot written. Locked while the file is written.
     newest: Arc<tokio::sync::Mutex<Option<LogId>>>,
+    /// Size of the file that was last read or written.
+    bytes: Arc<AtomicU64>,
 }
 
 impl SnapshotStore {
     /// Creates a snapshot store for a group. A local snapshot waits for `barrier` before it is
     /// saved.
-    pub fn new(disk: Arc<dyn Disk>, clock: Arc<dyn Clock>, group: GroupId, barrier: SealBarrier) -> Self {
-        Self { disk, clock, group, barrier, newest: Arc::default() }
+    pub fn new(
+        disk: Arc<dyn Disk>,
+        clock: Arc<dyn Clock>,
+        pool: Arc<dyn BlockingPool>,
+        group: GroupId,
+        barrier: SealBarrier,
+    ) -> Self {
+        Self { disk, clock, pool, group, barrier, newest: Arc::default(), bytes: Arc::default() }
     }
 
     /// The node's clock.
     pub fn clock(&self) -> &dyn Clock {
         &*self.clock
+    }
+
+    /// Size of the newest snapshot in bytes. 0 if there is none.
+    pub fn bytes(&self) -> u64 {
+        self.bytes.load(Ordering::Relaxed)
+    }
+
+    /// Runs work that reads a whole snapshot on the blocking pool.
+    pub(crate) async fn in_pool<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> io::Result<T> {
+        run_blocking(&*self.pool, work).await.ok_or_else(|| io::Error::other("encoding a snapshot panicked"))
     }
 
     fn name(&self) -> String {
@@ -54,8 +74,10 @@ impl SnapshotStore {
 
     /// Saves a local snapshot after audit segments cover its `leaves`.
     pub async fn save(&self, found: &Snapshot, leaves: u64) -> io::Result<()> {
+        let (meta, body) = (found.meta.clone(), found.snapshot.clone());
+        let file = self.in_pool(move || encode(&meta, &body)).await?;
         (self.barrier)(leaves).await?;
-        self.write(found).await?;
+        self.write(found.meta.last_log_id, file).await?;
         sometimes!(true, "a snapshot was written");
         Ok(())
     }
@@ -64,29 +86,25 @@ impl SnapshotStore {
     /// the replica's audit log is incomplete.
     pub async fn installed(&self, meta: &SnapshotMeta, body: SnapshotData) -> io::Result<()> {
         nethical_env::pass(&*self.clock, "snapshot.install").await;
-        self.write(&Snapshot { meta: meta.clone(), snapshot: body }).await
+        self.write(meta.last_log_id, encode(meta, &body)).await
     }
 
     /// Writes a snapshot unless a newer one exists. While a local snapshot waits for the segment
     /// writer, a leader's newer one may arrive, and the log before that one is gone.
-    async fn write(&self, found: &Snapshot) -> io::Result<()> {
+    async fn write(&self, last: Option<LogId>, file: Bytes) -> io::Result<()> {
         let mut newest = self.newest.lock().await;
-        if *newest > found.meta.last_log_id {
+        if *newest > last {
             sometimes!(true, "a snapshot came too late to be the newest");
             return Ok(());
         }
         nethical_env::pass(&*self.clock, "snapshot.write").await;
-        let meta = SnapshotMetaV1::from(&found.meta).to_bytes();
-        let mut bytes = Vec::with_capacity(meta.len() + found.snapshot.len() + 128);
-        frame::encode_into(&mut bytes, KIND_META, 0, &meta);
-        bytes.extend_from_slice(&(found.snapshot.len() as u64).to_le_bytes());
-        bytes.extend_from_slice(&Sha256::digest(found.snapshot.as_slice()));
-        bytes.extend_from_slice(&found.snapshot);
+        let bytes = file.len() as u64;
         self.disk.create_dir("snap").await?;
-        nethical_env::write_temporary(&*self.disk, "snap", &self.name(), Bytes::from(bytes)).await?;
+        nethical_env::write_temporary(&*self.disk, "snap", &self.name(), file).await?;
         nethical_env::pass(&*self.clock, "snapshot.rename").await;
         nethical_env::rename_temporary(&*self.disk, "snap", &self.name()).await?;
-        *newest = found.meta.last_log_id;
+        *newest = last;
+        self.bytes.store(bytes, Ordering::Relaxed);
         nethical_env::pass(&*self.clock, "snapshot.written").await;
         Ok(())
     }
@@ -115,6 +133,7 @@ impl SnapshotStore {
             return Ok(None);
         }
         let bytes = nethical_env::read_all(&*self.disk, &format!("snap/{}", self.name())).await?;
+        self.bytes.store(bytes.len() as u64, Ordering::Relaxed);
         decode(&bytes).map(Some).map_err(|why| {
             io::Error::new(
                 io::ErrorKind::InvalidData,
@@ -134,6 +153,17 @@ impl SnapshotStore {
         }
         if names.is_empty() { Ok(()) } else { self.disk.sync_dir("snap").await }
     }
+}
+
+/// The bytes of a snapshot's file.
+fn encode(meta: &SnapshotMeta, body: &[u8]) -> Bytes {
+    let meta = SnapshotMetaV1::from(meta).to_bytes();
+    let mut bytes = Vec::with_capacity(meta.len() + body.len() + 128);
+    frame::encode_into(&mut bytes, KIND_META, 0, &meta);
+    bytes.extend_from_slice(&(body.len() as u64).to_le_bytes());
+    bytes.extend_from_slice(&Sha256::digest(body));
+    bytes.extend_from_slice(body);
+    Bytes::from(bytes)
 }
 
 fn decode(bytes: &[u8]) -> Result<Snapshot, String> {
@@ -159,6 +189,7 @@ fn decode(bytes: &[u8]) -> Result<Snapshot, String> {
 mod tests {
     use std::time::Duration;
 
+    use nethical_env::InlinePool;
     use nethical_fakes::MemoryDisk;
 
     use super::*;
@@ -188,7 +219,13 @@ mod tests {
     #[tokio::test]
     async fn a_snapshot_counts_as_log_only_beside_a_vote_of_its_term() {
         let barrier: SealBarrier = Arc::new(|_| Box::pin(async { Ok(()) }));
-        let snapshot_store = SnapshotStore::new(Arc::new(MemoryDisk::new()), Arc::new(NoClock), GroupId(3), barrier);
+        let snapshot_store = SnapshotStore::new(
+            Arc::new(MemoryDisk::new()),
+            Arc::new(NoClock),
+            Arc::new(InlinePool),
+            GroupId(3),
+            barrier,
+        );
         snapshot_store.installed(&of(20).meta, of(20).snapshot).await.expect("it is written");
         for (term, logged, last) in [(1, 15, 20), (2, 15, 20), (1, 25, 25), (0, 15, 15)] {
             let vote = Some(VoteV1 { term, voted_for: 7, committed: true }.to_bytes());
@@ -202,7 +239,8 @@ mod tests {
     async fn what_a_crash_left_of_a_snapshot_is_forgotten_too() {
         let disk = Arc::new(MemoryDisk::new());
         let barrier: SealBarrier = Arc::new(|_| Box::pin(async { Ok(()) }));
-        let snapshot_store = SnapshotStore::new(disk.clone(), Arc::new(NoClock), GroupId(4), barrier);
+        let snapshot_store =
+            SnapshotStore::new(disk.clone(), Arc::new(NoClock), Arc::new(InlinePool), GroupId(4), barrier);
         disk.create_dir("snap").await.expect("a directory");
         for name in ["4.snap", "14.snap"] {
             nethical_env::write_temporary(&*disk, "snap", name, Bytes::from_static(b"half")).await.expect("it fits");
@@ -222,7 +260,13 @@ mod tests {
                 Ok(())
             })
         });
-        let snapshot_store = SnapshotStore::new(Arc::new(MemoryDisk::new()), Arc::new(NoClock), GroupId(3), barrier);
+        let snapshot_store = SnapshotStore::new(
+            Arc::new(MemoryDisk::new()),
+            Arc::new(NoClock),
+            Arc::new(InlinePool),
+            GroupId(3),
+            barrier,
+        );
         let late = snapshot_store.clone();
         let saving = nethical_env::Scope::new([1; 32]).spawn(async move { late.save(&of(86), 80).await });
         let installed = of(89);

@@ -20,7 +20,7 @@ use nethical_governance::ledger::{Applied, ExpiredItem, Ledger};
 use nethical_governance::outcome::OutcomeV1;
 use nethical_protocol::ids::{ControlRevision, LogId};
 use nethical_protocol::{always, probe};
-use nethical_raft::machine::Machine;
+use nethical_raft::machine::{Machine, SnapshotEncoder};
 use nethical_raft::types::Reply;
 
 pub mod leaf;
@@ -214,15 +214,16 @@ impl Machine for PartitionMachine {
         Ok(Reply::of(AppliedEntry { now_ns: self.ledger.now_ns(), results, proofs }))
     }
 
-    fn snapshot(&mut self) -> Result<Vec<u8>, Fault> {
-        let snapshot = SnapshotV1 {
-            group: self.log.group.0,
-            era: self.log.era,
-            ledger: self.ledger.to_bytes().map_err(|error| Fault(error.to_string()))?,
-            leaves: self.growth.size(),
-            frontier: self.growth.frontier().to_hashes(),
-        };
-        Ok(rkyv::to_bytes::<Error>(&snapshot).expect("encoding into memory cannot fail").into_vec())
+    fn snapshot(&mut self) -> SnapshotEncoder {
+        let (log, ledger, frontier) = (self.log, self.ledger.to_copy(), self.growth.frontier().clone());
+        Box::new(move || {
+            let encoded = ledger.to_bytes().map_err(|error| Fault(error.to_string()))?;
+            drop(ledger);
+            let out = Vec::with_capacity(encoded.len() + 4_096);
+            let (leaves, frontier) = (frontier.size(), frontier.to_hashes());
+            let snapshot = SnapshotV1 { group: log.group.0, era: log.era, ledger: encoded, leaves, frontier };
+            Ok(rkyv::api::high::to_bytes_in::<_, Error>(&snapshot, out).expect("encoding into memory cannot fail"))
+        })
     }
 
     fn restore(&mut self, bytes: &[u8]) -> Result<(), Fault> {

@@ -137,7 +137,8 @@ pub(crate) async fn round(
     membership.replicas.note_acknowledged(group.id(), &progress);
     let pinned_max = probe::knob("snapshot.pinned-segments", WAL_PINNED_SEGMENTS_MAX);
     let pins = group.log().pinned_segments() > pinned_max;
-    let is_wanted = needs_snapshot(group.id(), &progress, group.log().bytes_after(progress.snapshot), pins);
+    let new_bytes = group.log().bytes_after(progress.snapshot);
+    let is_wanted = needs_snapshot(group.id(), &progress, new_bytes, group.snapshot_bytes(), pins);
     let every = Duration::from_millis(probe::knob("snapshot.every-ms", SNAPSHOT_EVERY_MS));
     let is_due = memory.snapshot_at.is_none_or(|at| now.saturating_sub(at) >= every);
     // Until a new replica has nearly everything, a snapshot would not make the log shorter.
@@ -181,8 +182,12 @@ pub(crate) async fn round(
 
 /// True if a new snapshot would shorten the log. `new_bytes` are those of the entries after the
 /// last snapshot. Entries that are kept before its end do not count: a new snapshot keeps as many.
-fn needs_snapshot(group: GroupId, progress: &Progress, new_bytes: u64, pins: bool) -> bool {
-    let is_large = new_bytes > probe::knob("snapshot.log-bytes", SNAPSHOT_LOG_BYTES);
+///
+/// The log must have grown by the size of the last snapshot, so that snapshots never write more
+/// than the log does (Ongaro, "Consensus: Bridging Theory and Practice", 5.1.2). `pins` bounds
+/// that wait.
+fn needs_snapshot(group: GroupId, progress: &Progress, new_bytes: u64, snapshot_bytes: u64, pins: bool) -> bool {
+    let is_large = new_bytes > probe::knob("snapshot.log-bytes", SNAPSHOT_LOG_BYTES.max(snapshot_bytes));
     let is_long = group == GroupId::CONTROL && progress.applied > progress.snapshot + CONTROL_REPLAY_ENTRIES;
     progress.applied > progress.snapshot && (is_large || is_long || pins)
 }
@@ -255,10 +260,19 @@ mod tests {
     #[test]
     fn a_group_that_has_applied_nothing_since_its_snapshot_needs_no_other() {
         let at = |applied| Progress { applied, snapshot: 300, ..Progress::default() };
-        assert!(!needs_snapshot(GroupId(2), &at(300), 2 * SNAPSHOT_LOG_BYTES, true));
-        assert!(!needs_snapshot(GroupId(2), &at(301), 100, false));
-        assert!(needs_snapshot(GroupId(2), &at(301), 100, true));
-        assert!(needs_snapshot(GroupId(2), &at(301), SNAPSHOT_LOG_BYTES + 1, false));
-        assert!(needs_snapshot(GroupId::CONTROL, &at(900), 100, false));
+        assert!(!needs_snapshot(GroupId(2), &at(300), 2 * SNAPSHOT_LOG_BYTES, 0, true));
+        assert!(!needs_snapshot(GroupId(2), &at(301), 100, 0, false));
+        assert!(needs_snapshot(GroupId(2), &at(301), 100, 0, true));
+        assert!(needs_snapshot(GroupId(2), &at(301), SNAPSHOT_LOG_BYTES + 1, 0, false));
+        assert!(needs_snapshot(GroupId::CONTROL, &at(900), 100, 0, false));
+    }
+
+    #[test]
+    fn a_large_snapshot_waits_for_as_many_bytes_of_log_unless_it_pins_segments() {
+        let (progress, size) =
+            (Progress { applied: 301, snapshot: 300, ..Progress::default() }, 3 * SNAPSHOT_LOG_BYTES);
+        assert!(!needs_snapshot(GroupId(2), &progress, size, size, false));
+        assert!(needs_snapshot(GroupId(2), &progress, size + 1, size, false));
+        assert!(needs_snapshot(GroupId(2), &progress, size, size, true));
     }
 }

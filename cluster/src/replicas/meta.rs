@@ -4,7 +4,7 @@
 use bytes::Bytes;
 
 use nethical_env::Fault;
-use nethical_raft::machine::Machine;
+use nethical_raft::machine::{Machine, SnapshotEncoder};
 use nethical_raft::types::Reply;
 
 use crate::runtime::bootstrap::BootstrapRecordV1;
@@ -26,8 +26,9 @@ impl Machine for MetaMachine {
         Ok(Reply::of(()))
     }
 
-    fn snapshot(&mut self) -> Result<Vec<u8>, Fault> {
-        Ok(self.bootstrap_record.to_bytes().to_vec())
+    fn snapshot(&mut self) -> SnapshotEncoder {
+        let bytes = self.bootstrap_record.to_bytes();
+        Box::new(move || Ok(bytes.to_vec()))
     }
 
     fn restore(&mut self, bytes: &[u8]) -> Result<(), Fault> {

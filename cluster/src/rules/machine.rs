@@ -5,7 +5,7 @@ use rkyv::rancor::Error;
 
 use nethical_env::Fault;
 use nethical_protocol::sometimes;
-use nethical_raft::machine::Machine;
+use nethical_raft::machine::{Machine, SnapshotEncoder};
 use nethical_raft::types::Reply;
 
 use super::{ControlEntryV1, ControlState};
@@ -55,9 +55,9 @@ impl Machine for ControlMachine {
         }
     }
 
-    fn snapshot(&mut self) -> Result<Vec<u8>, Fault> {
+    fn snapshot(&mut self) -> SnapshotEncoder {
         let snapshot = ControlSnapshotV1 { state: self.state.clone(), log: self.log.to_snapshot() };
-        Ok(rkyv::to_bytes::<Error>(&snapshot).expect("encoding into memory cannot fail").into_vec())
+        Box::new(move || Ok(rkyv::to_bytes::<Error>(&snapshot).expect("encoding into memory cannot fail").into_vec()))
     }
 
     fn restore(&mut self, bytes: &[u8]) -> Result<(), Fault> {

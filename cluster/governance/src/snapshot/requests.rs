@@ -20,8 +20,8 @@ pub(super) struct RequestsV1 {
 
 pub(super) fn record(dedup: &Dedup) -> RequestsV1 {
     let of_tenant = |(tenant, memory): (&KeyedId, &TenantRequests)| {
-        let kept = memory.records.iter().filter(|_| !probe::planted("requests-not-in-snapshot"));
-        (*tenant, memory.low_water_ms, pairs(kept))
+        let is_lost = !memory.records.is_empty() && probe::planted("requests-not-in-snapshot");
+        (*tenant, memory.low_water_ms, if is_lost { Vec::new() } else { pairs(memory.records.iter()) })
     };
     RequestsV1 {
         entries_max: dedup.bounds.entries_max as u64,

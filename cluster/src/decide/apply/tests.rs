@@ -78,7 +78,8 @@ async fn an_expiry_is_a_leaf_before_those_of_the_commands_that_came_later() {
     let mut log = vec![apply(&mut first, 1, SECOND_NS, control())];
     let reserving = decide(&first.ledger, 8, 1);
     log.push(apply(&mut first, 2, SECOND_NS + 1, reserving));
-    let snapshot = first.snapshot().expect("a snapshot");
+    // It is encoded only after later entries, and must not show them.
+    let encode = first.snapshot();
     // All ten units are available again, because the expiry was applied first.
     let spending = decide(&first.ledger, 10, 0);
     log.push(apply(&mut first, 3, 3 * SECOND_NS, spending));
@@ -97,7 +98,7 @@ async fn an_expiry_is_a_leaf_before_those_of_the_commands_that_came_later() {
         replayed.apply(1, index, bytes, false).expect("it applies");
     }
     let mut restored = machine().await;
-    restored.restore(&snapshot).expect("it restores");
+    restored.restore(&encode().expect("a snapshot")).expect("it restores");
     restored.apply(1, 3, &log[2], false).expect("it applies");
     assert_eq!((replayed.tree(), restored.tree()), (first.tree(), first.tree()));
 }
