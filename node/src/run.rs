@@ -55,6 +55,8 @@ mod maintenance;
 
 /// Time for audit segments to be written when the node stops.
 const SEAL_WAIT: Duration = Duration::from_secs(5);
+/// Time for snapshots to be written when the node stops.
+const SNAPSHOT_WAIT: Duration = Duration::from_secs(2);
 /// Time after its start in which a node ends if a peer knows another process under its name. Later
 /// it is the older one, and stays.
 const TWIN_WAIT: Duration = Duration::from_secs(15);
@@ -350,9 +352,14 @@ pub async fn wait_for_signal() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Writes all applied entries to audit segments, so that the data of a stopped node can be verified
-/// offline.
+/// Makes snapshots of long logs, so that the next start need not replay them. Then writes all
+/// applied entries to audit segments, so that the data of a stopped node can be verified offline.
 async fn finish(handles: &NodeHandles) {
+    let partitions = handles.replicas.partitions();
+    let snapshots = partitions.iter().map(|replica| replica.group.snapshot_long_log(&*handles.env.clock));
+    if tokio::time::timeout(SNAPSHOT_WAIT, futures::future::join_all(snapshots)).await.is_err() {
+        tracing::warn!("not all snapshots were written in time; the next start replays the log instead");
+    }
     let stores = handles.replicas.audits();
     let sealing = futures::future::join_all(stores.iter().map(|store| store.finish()));
     if tokio::time::timeout(SEAL_WAIT, sealing).await.is_err() {

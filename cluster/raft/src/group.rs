@@ -19,9 +19,9 @@ use sha2::{Digest, Sha256};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::AbortHandle;
 
-use nethical_env::{Env, Fault, Lane, Scope};
+use nethical_env::{Clock, Env, Fault, Lane, Scope};
 use nethical_protocol::ids::{GroupId, NodeId, ReplicaId};
-use nethical_protocol::limits::SNAPSHOT_BYTES_MAX;
+use nethical_protocol::limits::{SNAPSHOT_BYTES_MAX, SNAPSHOT_LOG_BYTES};
 use nethical_protocol::probe;
 
 use super::codec::{self, AppendResponseV1, ChunkResponseV1, ChunkV1, TransferV1, VoteRequestV1, VoteResponseV1};
@@ -189,11 +189,12 @@ impl Group {
 
     async fn open(parts: GroupParts) -> Result<Self, Fault> {
         let GroupParts { id, replica, timing, env, log, snapshot_store, machine } = parts;
-        let adapter = Adapter::open(machine, snapshot_store.clone()).await?;
+        let (adapter, restored) = Adapter::open(machine, snapshot_store.clone()).await?;
         let network = Network { transport: env.transport.clone(), clock: env.clock.clone(), group: id };
         let raft = Raft::new(replica.0, config(id, timing), network, log.clone(), adapter)
             .await
             .map_err(|error| Fault(format!("partition {id} does not start: {error}")))?;
+        drop(restored);
         // The metrics are empty until the core's task has run once. The core publishes them before
         // it answers its first request, so afterwards they show the recovered membership.
         raft.is_initialized().await.map_err(|error| Fault(format!("partition {id} does not start: {error}")))?;
@@ -279,6 +280,21 @@ impl Group {
     /// Requests a snapshot, which is made in the background.
     pub async fn snapshot(&self) {
         let _ = self.inner.raft.trigger().snapshot().await;
+    }
+
+    /// Makes a snapshot and waits for it, as long as more than [`SNAPSHOT_LOG_BYTES`] of the log
+    /// have been applied since the last one. The caller bounds the wait.
+    pub async fn snapshot_long_log(&self, clock: &dyn Clock) {
+        loop {
+            let Progress { applied, snapshot, .. } = self.progress();
+            let replayed_bytes = self.log().bytes_after(snapshot).saturating_sub(self.log().bytes_after(applied));
+            if replayed_bytes <= SNAPSHOT_LOG_BYTES || !self.is_running() {
+                return;
+            }
+            // The request is ignored while another snapshot is being made.
+            self.snapshot().await;
+            clock.sleep(Duration::from_millis(20)).await;
+        }
     }
 
     /// Size of the newest snapshot in bytes. 0 if there is none.

@@ -5,7 +5,7 @@
 //! of guessing.
 
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
@@ -48,18 +48,29 @@ pub struct Adapter {
     snapshot_store: SnapshotStore,
     applied: Option<LogId>,
     membership: StoredMembership,
+    /// The snapshot that was restored, while the replica starts.
+    restored: Weak<Snapshot>,
 }
 
 impl Adapter {
-    /// Restores the newest local snapshot into `machine`, if there is one.
-    pub async fn open(machine: Arc<Mutex<dyn Machine>>, snapshot_store: SnapshotStore) -> Result<Self, Fault> {
-        let mut adapter = Self { machine, snapshot_store, applied: None, membership: StoredMembership::default() };
-        if let Some(found) = adapter.snapshot_store.load().await.map_err(|error| Fault(error.to_string()))? {
+    /// Restores the newest local snapshot into `machine`, if there is one, and returns it too.
+    ///
+    /// openraft asks for that snapshot twice while it starts, and gets it from memory as long as
+    /// the caller keeps it. The caller must drop it before the group can make or receive another.
+    pub async fn open(
+        machine: Arc<Mutex<dyn Machine>>,
+        snapshot_store: SnapshotStore,
+    ) -> Result<(Self, Option<Arc<Snapshot>>), Fault> {
+        let found = snapshot_store.load().await.map_err(|error| Fault(error.to_string()))?.map(Arc::new);
+        let (membership, restored) = (StoredMembership::default(), Weak::new());
+        let mut adapter = Self { machine, snapshot_store, applied: None, membership, restored };
+        if let Some(found) = &found {
             restore(&mut *adapter.machine.lock(), &found.meta, &found.snapshot)?;
             adapter.applied = found.meta.last_log_id;
             adapter.membership = found.meta.last_membership.clone();
+            adapter.restored = Arc::downgrade(found);
         }
-        Ok(adapter)
+        Ok((adapter, found))
     }
 
     fn apply_one(&mut self, id: LogId, payload: &EntryPayload, wanted: bool) -> Result<Reply, Fault> {
@@ -141,7 +152,10 @@ impl openraft::storage::RaftStateMachine<Types> for Adapter {
     }
 
     async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot>, io::Error> {
-        self.snapshot_store.load().await
+        match self.restored.upgrade() {
+            Some(found) => Ok(Some(Snapshot { meta: found.meta.clone(), snapshot: found.snapshot.clone() })),
+            None => self.snapshot_store.load().await,
+        }
     }
 }
 

@@ -274,12 +274,12 @@ impl Start<'_> {
         let path = self.path(first);
         let file = self.disk.open(&path, false).await?;
         file.settle().await?;
-        let mut bytes = nethical_env::read_all(self.disk, &path).await?.to_vec();
+        let mut bytes = nethical_env::read_all(self.disk, &path).await?;
         let own = self.meta(first);
         let has_header = SegmentMeta::decode(&bytes).is_ok_and(|meta| meta.is_same_segment(&own));
-        if let Some(header) = bytes.get_mut(..HEADER_BYTES).filter(|_| !has_header) {
+        if let Some(records) = bytes.get(HEADER_BYTES..).filter(|_| !has_header) {
             // The header is damaged, but the records have their own checksums.
-            header.copy_from_slice(&own.encode());
+            bytes = Bytes::from([&own.encode()[..], records].concat());
         }
         let Some(scan) = scanned(&bytes).filter(|scan| has_header || scan.next_index() > first) else {
             if self.files.is_empty() {
