@@ -56,9 +56,10 @@ pub const WAITING_PER_GROUP_MAX: usize = 16_384;
 pub const AGENT_PENDING_MAX: usize = 64;
 /// Dry runs of one tenant that one partition's leader works on at once: two full batches.
 pub const DRY_RUNS_PER_TENANT_MAX: usize = 2 * BATCH_ACTIONS_MAX;
-/// Agents that one partition's leader keeps in memory (10–13 KB each). A tenant may have as many as
-/// it leaves free; beyond it, a new one evicts the least recently used of its idle ones.
-pub const ACTORS_PER_GROUP_MAX: usize = 4_096;
+/// Agents that one partition's leader keeps in memory (10–13 KB each, so 210 MB at the bound). A
+/// tenant may have as many as it leaves free; beyond it, a new one evicts the least recently used
+/// of its idle ones.
+pub const ACTORS_PER_GROUP_MAX: usize = 16_384;
 /// Idle time after which the leader drops an agent from memory.
 pub const ACTOR_IDLE_MS: u64 = 60_000;
 
@@ -71,9 +72,9 @@ pub const STALE_RETRIES_MAX: u32 = 3;
 
 /// Longest time that a partition remembers a client-chosen request id.
 pub const IDEMPOTENCY_WINDOW_MS: u64 = 3_600_000;
-/// Request ids that one partition remembers (about 100 B each in memory, so 26 MB at the bound). In
-/// a full memory, the tenant that holds most makes space.
-pub const IDEMPOTENCY_ENTRIES_MAX: usize = 262_144;
+/// Request ids that one partition remembers (about 100 B each in memory, so 105 MB at the bound,
+/// and 44 MB in a snapshot). In a full memory, the tenant that holds most makes space.
+pub const IDEMPOTENCY_ENTRIES_MAX: usize = 1_048_576;
 /// Holds and releases of agents that one partition remembers, beside the requests.
 pub const ORDERS_REMEMBERED_MAX: usize = 16_384;
 /// Largest lead of a request id's time over log time that is believed. An id that is further ahead
@@ -326,6 +327,10 @@ const _: () = {
     assert!(ACTION_BYTES_MAX * 2 < ENTRY_BYTES_MAX);
     assert!(ENTRY_BYTES_MAX * 2 < FRAME_BYTES_MAX);
     assert!(CLIENT_RETRY_MS_MAX < IDEMPOTENCY_WINDOW_MS && REQUEST_SKEW_MAX_MS < CLIENT_RETRY_MS_MAX);
+    // A partition that decides 15,000 actions a second knows an id for as long as SDKs retry it.
+    assert!(IDEMPOTENCY_ENTRIES_MAX as u64 > 15_000 * CLIENT_RETRY_MS_MAX / 1_000);
+    // Every waiting action may be of another agent.
+    assert!(ACTORS_PER_GROUP_MAX >= WAITING_PER_GROUP_MAX);
     assert!(BATCH_ACTIONS_MAX * 4 < WAITING_PER_GROUP_MAX && TENANTS_OPEN_MAX < TENANTS_MAX);
     assert!(DEADLINE_DEFAULT_MS <= DEADLINE_MAX_MS);
     assert!(DEADLINE_MAX_MS < CLIENT_RETRY_MS_MAX);

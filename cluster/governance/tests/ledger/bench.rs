@@ -64,7 +64,12 @@ impl Bench {
 
     /// Creates a ledger with tenant `t` and a policy.
     pub fn ready() -> Self {
-        let mut bench = Self::empty(Ledger::new(2));
+        Self::ready_with(Ledger::new(2))
+    }
+
+    /// Gives a new ledger tenant `t` and a policy.
+    pub fn ready_with(ledger: Ledger) -> Self {
+        let mut bench = Self::empty(ledger);
         bench.fact(ControlFact::Tenant(TenantFact { tenant: id("t"), placement: Placement::Single }));
         bench.fact(ControlFact::Policy { digest: [1; 32] });
         bench

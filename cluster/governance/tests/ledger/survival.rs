@@ -4,6 +4,7 @@
 use proptest::prelude::*;
 
 use nethical_governance::command::{ActionFactsV1, CostV1, DetectionV1, EntryV1, HeaderV1, HoldCommandV1, SettleV1};
+use nethical_governance::dedup::DedupBounds;
 use nethical_governance::ledger::{Applied, Ledger, UnknownApplyVersion};
 use nethical_governance::outcome::OutcomeV1;
 use nethical_governance::snapshot::SnapshotError;
@@ -317,7 +318,9 @@ fn the_digest_sees_every_kind_of_state() {
 
 #[test]
 fn the_digest_of_a_known_history_is_pinned() {
-    let mut bench = Bench::ready();
+    // The bounds are part of the state, so the history names its own.
+    let bounds = DedupBounds { entries_max: 262_144, window_ms: 3_600_000 };
+    let mut bench = Bench::ready_with(Ledger::with_bounds(2, bounds));
     for agent in ["a", "b", "a"] {
         let decide = bench.decision(agent);
         bench.decide(decide);
