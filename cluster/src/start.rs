@@ -43,6 +43,7 @@ use crate::erasure::erase;
 use crate::membership::supervise::{self, RoundState, round};
 use crate::membership::voters::ReconfiguringGroups;
 use crate::membership::{clock_probes, rebalance, removal};
+use crate::quota::lease;
 use crate::replicas::SystemReplica;
 use crate::replicas::meta::MetaMachine;
 use crate::rules::ControlMachine;
@@ -73,7 +74,7 @@ const FIRST_ERA: u32 = 1;
 type Start = fn(Arc<NodeHandles>) -> BoxFuture<'static, ()>;
 
 /// The supervised background tasks, under the names that operators see.
-const MAINTENANCE: [(&str, Kind, Start); 18] = [
+const MAINTENANCE: [(&str, Kind, Start); 19] = [
     ("control-events", Kind::Writes, |handles| sync::run(handles.control.clone()).boxed()),
     ("control-compaction", Kind::Talks, |handles| compact::run(handles.control.clone()).boxed()),
     ("new-tenants", Kind::Talks, |handles| sync::provision(handles.control.clone()).boxed()),
@@ -82,6 +83,7 @@ const MAINTENANCE: [(&str, Kind, Start); 18] = [
     ("bootstrap-marker", Kind::Writes, |handles| supervise::remember_bootstrap(handles.membership.clone()).boxed()),
     ("rebalance", Kind::Talks, |handles| rebalance::run(handles.membership.clone()).boxed()),
     ("standing", Kind::Writes, |handles| removal::run(handles.membership.clone()).boxed()),
+    ("lease-renewal", Kind::Talks, |handles| lease::run_renewals(handles.quota.clone()).boxed()),
     ("bans", Kind::Talks, |handles| gossip::share(handles.admission.clone()).boxed()),
     ("scrub", Kind::Writes, |handles| scrub::run(handles.storage.clone()).boxed()),
     ("warm-tier", Kind::Writes, |handles| warm_tier::run(handles.storage.clone()).boxed()),

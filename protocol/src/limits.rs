@@ -92,11 +92,11 @@ pub const LIMIT_NAMES_MAX: usize = 64;
 pub const TOOL_PATTERNS_MAX: usize = 256;
 /// Limits that may match one action.
 pub const LIMITS_MATCHING_MAX: usize = 16;
-/// Leases that a partition keeps as parent, and as many as holder (about 170 B each). A tenant may
+/// Leases that a partition keeps as parent, and as many as holder (about 210 B each). A tenant may
 /// have as many as it leaves free; beyond it, none is granted.
 pub const LEASES_MAX: usize = 65_536;
-/// Leases that one leader requests in advance at once (a task of a few KB each). Beyond it, the
-/// next action asks.
+/// Leases that one leader requests in advance at once (a task of a few KB each). A tenant may have
+/// as many as it leaves free. Beyond it, the next action or the next scan asks.
 pub const LEASE_PREFETCHES_MAX: usize = 256;
 /// Consecutive denials of an action after which the leader may answer repeats from memory.
 pub const DENIALS_BEFORE_CACHING: u32 = 8;

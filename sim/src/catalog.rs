@@ -191,6 +191,7 @@ pub const SOMETIMES: &[&str] = &[
     "a share of a flow was granted",
     "a share of a flow was void unspent",
     "a share of a limit was too small",
+    "a share was renewed in advance",
     "a share's new life took over what was owed",
     "a shared limit that refuses nobody was found full",
     "a signing key was retired",

@@ -73,12 +73,19 @@ pub struct Bounds {
     pub unanswered_max: u64,
     /// Maximum number of requests that needed more than one call.
     pub called_again_max: u64,
+    /// Maximum number of times that an action waits for a share of a limit. Each replica counts.
+    pub lease_waits_max: u64,
 }
 
 /// The usual bounds. Clients wait for 20 s, which is longer than every fault, and healing takes
 /// seconds.
-pub const USUAL: Bounds =
-    Bounds { healed_ms_max: 8_000, leader_changes: (0, u64::MAX), unanswered_max: 0, called_again_max: u64::MAX };
+pub const USUAL: Bounds = Bounds {
+    healed_ms_max: 8_000,
+    leader_changes: (0, u64::MAX),
+    unanswered_max: 0,
+    called_again_max: u64::MAX,
+    lease_waits_max: u64::MAX,
+};
 /// The bounds of scenarios in which whole groups cannot answer for long.
 pub const LONG: Bounds = Bounds { healed_ms_max: 12_000, unanswered_max: u64::MAX, ..USUAL };
 
@@ -156,6 +163,10 @@ impl Bounds {
         let called_again = report.seen.get(CALLED_AGAIN).copied().unwrap_or_default();
         if called_again > self.called_again_max {
             wrong.push(format!("{called_again} requests needed more than one call"));
+        }
+        let lease_waits = report.seen.get(lease::TOO_SMALL).copied().unwrap_or_default();
+        if lease_waits > self.lease_waits_max {
+            wrong.push(format!("replicas saw {lease_waits} waits for a share; {} are allowed", self.lease_waits_max));
         }
         wrong
     }

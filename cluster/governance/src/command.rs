@@ -136,7 +136,8 @@ pub struct LeaseTakeV1 {
     pub granted: u64,
     /// True if the parent had too little left and no other group could return anything.
     pub refused: bool,
-    /// Nanoseconds until enough units are available; 0 if unknown.
+    /// Nanoseconds until enough units are available; 0 if unknown. Any other value pauses renewals,
+    /// also without a refusal.
     pub wait_ns: u64,
     /// True if the request was for a critical action.
     pub is_critical: bool,
@@ -465,6 +466,9 @@ pub struct LeaseDemandV1 {
     pub spends: u64,
     /// True if the child may get the reserved part of the limit.
     pub is_critical: bool,
+    /// True if the child renews its share in advance and needs nothing yet, see
+    /// [`renewal`](crate::quota::renewal).
+    pub is_renewal: bool,
 }
 
 impl LeaseDemandV1 {

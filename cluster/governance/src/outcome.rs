@@ -152,8 +152,8 @@ pub struct DecidedV1 {
     pub control_rev: ControlRevision,
     /// Unusual behaviour in this action, sorted by detector (see `behaviour`).
     pub findings: Vec<DetectionV1>,
-    /// Shares of limits that never refuse. The leader should ask their parents about them in the
-    /// background. At most `LIMITS_MATCHING_MAX`, by limit number. Not in the leaf.
+    /// Shares about which the leader should ask their parents in the background. At most
+    /// `LIMITS_MATCHING_MAX`, by limit number. Not in the leaf.
     pub ahead: Vec<LeasePrefetchV1>,
 }
 

@@ -1,6 +1,6 @@
 //! Leases between partitions. If a group's share of a limit is too small, its leader asks the
 //! leader of the limit's parent. The parent may make other groups return unused units (ARCHITECTURE
-//! 7).
+//! 7). Leaders also renew shares in the background, after actions and on a timer.
 //!
 //! Apply makes all decisions on both sides; this module only sends messages. A lost message costs
 //! only time: the repeated request has the same counters and gets the same grant.
@@ -12,6 +12,7 @@ use futures::future::join_all;
 
 use nethical_governance::command::{CountersV1, HeaderV1, LeaseDemandV1, LeaseKey, LeaseTakeV1};
 use nethical_governance::outcome::{LeasePrefetchV1, OutcomeV1};
+use nethical_governance::quota::renewal::SCAN_INTERVAL_NS;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::sometimes;
@@ -24,10 +25,12 @@ use crate::quota::messages::{LeaseRequestV1, LeaseResponseV1, RecallRequestV1, R
 use crate::replicas::leaders::{call_leader, local_leader};
 use crate::runtime::rpc::LeaderError;
 
-/// Maximum wait of a child for its parent.
-const PARENT_TIMEOUT: Duration = Duration::from_millis(1_500);
-/// Maximum wait of a parent for other children's returns.
-const RECALL_TIMEOUT: Duration = Duration::from_millis(900);
+/// Maximum wait of a child for its parent. Covers a recall, three commits of 120 ms, and two round
+/// trips of 330 ms: the first node that is asked may only name the leader.
+const PARENT_TIMEOUT: Duration = Duration::from_millis(2_500);
+/// Maximum wait of a parent for other children's returns. Covers [`KEPT_TIMEOUT`], one commit and
+/// two such round trips.
+const RECALL_TIMEOUT: Duration = Duration::from_millis(1_300);
 /// Maximum wait of a child until its actions release units that it should return. Slightly longer
 /// than actions may keep unneeded units (`PINNED_AFTER_NS`), so that an action which needs nothing
 /// else can get them.
@@ -76,13 +79,31 @@ async fn fetch(
     answer.ok().flatten().unwrap_or_else(|| Err(unavailable("this leader ended")))
 }
 
-/// Reports units that were counted before a grant, and requests more in the background. The answers
+/// Renews shares and reports units that were counted before a grant, in the background. The answers
 /// go to the log. If one is lost, the next such action asks again.
 pub fn fetch_ahead(quota: &Arc<Quota>, leader_state: &Arc<LeaderState>, ahead: &[LeasePrefetchV1]) {
     for one in ahead {
-        let request = leader_state.machine().lock().ledger.prefetch_request(one);
+        let request = leader_state.machine().lock().ledger.prefetch_request(one, quota.env.clock.wall_ns());
         if let Some(request) = request.filter(|request| leader_state.fetches.join_ahead(*request)) {
             quota.env.scope.spawn(fetch_and_notify(quota.clone(), leader_state.clone(), place_of(&request)));
+        }
+    }
+}
+
+/// Renews and returns the shares that become due between actions, in the partitions that this node
+/// leads. Runs until the node stops.
+pub async fn run_renewals(quota: Arc<Quota>) {
+    loop {
+        quota.env.clock.sleep(Duration::from_nanos(SCAN_INTERVAL_NS)).await;
+        for leader_state in quota.replicas.partitions().iter().filter_map(|replica| replica.leader_state()) {
+            let admitted: Vec<LeaseDemandV1> = {
+                let machine = leader_state.machine().lock();
+                let due = machine.ledger.due_leases(quota.env.clock.wall_ns());
+                due.filter(|request| leader_state.fetches.join_ahead(*request)).collect()
+            };
+            for request in admitted {
+                quota.env.scope.spawn(fetch_and_notify(quota.clone(), leader_state.clone(), place_of(&request)));
+            }
         }
     }
 }
@@ -92,12 +113,13 @@ async fn fetch_and_notify(quota: Arc<Quota>, leader_state: Arc<LeaderState>, lea
     while let Some(PendingLeaseRequest { mut request, result_sender, is_ahead }) = leader_state.fetches.next(&lease_key)
     {
         if is_ahead {
-            report_owed(
-                &quota,
-                &leader_state,
-                LeasePrefetchV1 { lease: request.lease, is_critical: request.is_critical },
-            )
-            .await;
+            let LeaseDemandV1 { lease, is_critical, .. } = request;
+            let is_return_due = leader_state.machine().lock().ledger.is_return_due(&lease, quota.env.clock.wall_ns());
+            if is_return_due {
+                return_ending(&quota, &leader_state, lease).await;
+            } else {
+                prefetch(&quota, &leader_state, LeasePrefetchV1 { lease, is_critical }).await;
+            }
             continue;
         }
         // Updates the counters, because more may have been used or received since.
@@ -108,12 +130,25 @@ async fn fetch_and_notify(quota: Arc<Quota>, leader_state: Arc<LeaderState>, lea
     }
 }
 
-/// Reports the units now owed. Repeats this once if the share was reset meanwhile, because only
-/// then the debt can be reported.
-async fn report_owed(quota: &Arc<Quota>, leader_state: &Arc<LeaderState>, ahead: LeasePrefetchV1) {
+/// Returns the units of a share that is about to end, and tells the parent. If this fails, the
+/// parent counts them as spent.
+async fn return_ending(quota: &Arc<Quota>, leader_state: &LeaderState, lease: LeaseKey) {
+    let Some(replica) = quota.replicas.partition(leader_state.group()) else { return };
+    if give_back(&replica, leader_state, lease).await.is_some() {
+        let report = leader_state.machine().lock().ledger.report_request(lease, false);
+        let _ = fetch_once(quota, leader_state, report).await;
+    }
+}
+
+/// Renews a share or reports the units now owed, if that is still needed. Repeats this once if the
+/// share was reset meanwhile, because only then the debt can be reported.
+async fn prefetch(quota: &Arc<Quota>, leader_state: &Arc<LeaderState>, ahead: LeasePrefetchV1) {
     let now = || {
         let machine = leader_state.machine().lock();
-        (machine.ledger.prefetch_request(&ahead), machine.ledger.share(&ahead.lease).counters)
+        (
+            machine.ledger.prefetch_request(&ahead, quota.env.clock.wall_ns()),
+            machine.ledger.share(&ahead.lease).counters,
+        )
     };
     let (Some(request), _) = now() else { return };
     let fetched = fetch_once(quota, leader_state, request).await;
@@ -192,8 +227,7 @@ async fn grant(
     if first.covers(&request) {
         return Ok(first.take(&request, false));
     }
-    let now = quota.env.clock.now();
-    if leader_state.fetches.is_drained(&request, now) {
+    if leader_state.fetches.is_drained(&request, quota.env.clock.now()) {
         sometimes!(true, "a lease was refused without another recall");
         return Ok(first.take(&request, true));
     }
@@ -203,14 +237,16 @@ async fn grant(
     let came_back = freed.iter().flatten().any(|noted| noted.freed > 0);
     // The other groups have now reported their usage.
     let used = freed.iter().flatten().map(|noted| noted.used).max().unwrap_or(0);
-    let again = if came_back { granted_in(replica, leader_state, rest).await } else { Ok(first) };
+    // The first answer may only have repeated a grant that was lost, such as that of a renewal.
+    let may_have_more = came_back || first.given(&request) > 0;
+    let again = if may_have_more { granted_in(replica, leader_state, rest).await } else { Ok(first) };
     let again = again.map(|again| Answered { used: again.used.max(used), ..again });
     match again {
         Ok(again) if again.covers(&request) => Ok(again.take(&request, false)),
         // Only if every group has answered, it is certain that nothing is left.
         Ok(again) if everybody => {
             sometimes!(again.given(&request) > 0, "a parent had less left than who waited needed");
-            leader_state.fetches.note_drained(&request, now);
+            leader_state.fetches.note_drained(&request, quota.env.clock.now());
             Ok(again.take(&request, true))
         }
         Ok(again) if again.given(&request) > 0 => Ok(again.take(&request, false)),
@@ -312,18 +348,20 @@ impl RecallRequestV1 {
 
 /// Returns unused units, and answers after this is in the log. A child without unused units answers
 /// at once. If waiting actions hold units, the child first waits until they have used or released
-/// them.
+/// them. It also waits for a renewal under way: the parent must not refuse for lack of units that
+/// are on their way here.
 async fn give_back(replica: &PartitionReplica, leader_state: &LeaderState, lease: LeaseKey) -> Option<CountersV1> {
     let until = leader_state.now() + KEPT_TIMEOUT;
     loop {
+        let is_renewing = leader_state.fetches.is_renewing(&lease) && leader_state.now() < until;
         let (share, clock) = (replica.machine.lock().ledger.share(&lease), &leader_state.context().env.clock);
-        if share.counters.balance() == 0 {
+        if !is_renewing && share.counters.balance() == 0 {
             return Some(share.counters);
         }
-        if share.counters.balance() > share.kept(clock.wall_ns()) || leader_state.now() >= until {
+        if !is_renewing && share.counters.balance() > share.kept(clock.wall_ns()) || leader_state.now() >= until {
             break;
         }
-        sometimes!(true, "a recall waited for an action that kept a share");
+        sometimes!(!is_renewing, "a recall waited for an action that kept a share");
         clock.sleep(KEPT_POLL_INTERVAL).await;
     }
     let proposed = replica.propose(leader_state, HeaderV1::LeaseReturn(lease), Vec::new(), PROPOSE_TIMEOUT).await;

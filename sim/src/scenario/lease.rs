@@ -17,6 +17,9 @@ const IN_ONE_ROUND: &str = "shares of several limits came in one round";
 const AHEAD: &str = "an action was counted ahead of a grant";
 const FULL: &str = "a shared limit that refuses nobody was found full";
 const VOID: &str = "a share of a flow was void unspent";
+const RENEWED: &str = "a share was renewed in advance";
+/// Counted by every replica that applies an action which must wait for a parent.
+pub const TOO_SMALL: &str = "a share of a limit was too small";
 
 /// The scenarios in their usual order.
 pub const SCENARIOS: &[Scenario] = &[
@@ -154,6 +157,19 @@ pub const SCENARIOS: &[Scenario] = &[
                     (work.clients, work.fleet, work.again_permille) = (2, Some((24, 4)), 0);
                 })
                 .done()
+        },
+    },
+    Scenario {
+        name: "ample-limits-afar-delay-nobody",
+        what: "Regions of 110 ms share a rate, a rolling window and a budget that are hardly used, and only the first actions wait.",
+        expected: Expected::Good,
+        seen: &[GRANTED, FLOWED, RENEWED],
+        // Six clients begin with batches of up to four actions. Each may wait three times, on three
+        // replicas. Without renewals, they would wait again in each of the budget's windows.
+        bounds: Bounds { healed_ms_max: 3_000, lease_waits_max: 6 * 4 * 3 * 3, ..USUAL },
+        build: |seed| {
+            let draft = flows(PlanBuilder::three(seed).region_latency(55), Some((1_000, 3_000)), Some((10_000, 4)));
+            draft.work(|work| (work.clients, work.fleet) = (6, Some((5_000, 3)))).done()
         },
     },
     Scenario {

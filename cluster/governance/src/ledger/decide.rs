@@ -48,10 +48,13 @@ impl Ledger {
         let judgement = self.quota.judge(&subject_of(decide), &decide.costs, self.now_ns);
         let ruling = self.judge(self.now_ns, decide, before, judgement);
         // An action that is refused for another reason needs no share.
-        if ruling.decided.verdict.is_allowed()
-            && let Some(short) = self.lease_shortfall(&ruling.judgement, decide.is_critical)
-        {
-            return short;
+        if ruling.decided.verdict.is_allowed() {
+            if !decide.has_asked {
+                self.quota.note_use(&ruling.judgement);
+            }
+            if let Some(short) = self.lease_shortfall(&ruling.judgement, decide.is_critical) {
+                return short;
+            }
         }
         self.execute(decide, ruling)
     }

@@ -77,6 +77,7 @@ impl World {
             pinned_ns: 300,
             spends: need,
             is_critical,
+            is_renewal: need == 0 && want > 0,
         });
     }
 
@@ -172,6 +173,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
         3 => (0..700u64).prop_map(Step::Wait),
         1 => (5_000..15_000u64).prop_map(Step::Wait),
         6 => (0..CHILDREN, 0..9u64, 0..20u64).prop_map(|(child, need, want)| Step::Ask(child, need, want)),
+        2 => (0..CHILDREN, 1..20u64).prop_map(|(child, want)| Step::Ask(child, 0, want)),
         8 => any::<usize>().prop_map(Step::Hear),
         8 => any::<usize>().prop_map(Step::Take),
         12 => (0..CHILDREN, 1..8u64).prop_map(|(child, cost)| Step::Spend(child, cost)),

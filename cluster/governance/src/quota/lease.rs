@@ -15,6 +15,9 @@
 //! - *Flows* (rates, rolling windows): time refills them, but only at the parent, see
 //!   [`super::refill`].
 //!
+//! A share follows its child's recent use and is renewed before it runs out, see [`super::recent`]
+//! and [`super::renewal`].
+//!
 //! Limits in shadow and soft mode also spend shares. They run into debt if a share is too small,
 //! see [`super::overdraft`].
 //!
@@ -27,18 +30,22 @@ use nethical_protocol::limits::{LEASES_MAX, SLOTS};
 use nethical_protocol::{always, probe, sometimes};
 
 use super::bucket::{Fit, GROUPS_APART_NS, Meter};
+use super::recent::RecentUse;
 use super::{BucketKey, Claim};
 use crate::command::{CountersV1, LeaseDemandV1, LeaseKey, LeaseTakeV1};
 use crate::share::{FairMap, TenantOwned};
 
 /// Time for which a child accepts the parent's refusal and does not ask again.
 const REFUSAL_NS: u64 = 1_000_000_000;
+/// Time for which a child asks for no units in advance once it knows that the parent has too few.
+pub const RENEWAL_PAUSE_NS: u64 = 1_000_000_000;
 /// Time for which a waiting action holds back the shares up to the first one that it lacks,
-/// including that one. Long enough for one round of requests if the parent must recall units: eight
-/// round trips of 110 ms between regions.
-pub const PINNED_NS: u64 = 1_000_000_000;
-/// Time for which it holds back later shares. Covers the time between grants of one round without a
-/// recall.
+/// including that one. Long enough for one round of requests if the parent must recall units: two
+/// round trips of 330 ms and six commits of 120 ms.
+pub const PINNED_NS: u64 = 1_500_000_000;
+/// Time for which it holds back later shares. Covers the usual time between grants of one round
+/// without a recall. It is short because recalls wait for it. An action that loses such a share
+/// needs one more round.
 pub const PINNED_AFTER_NS: u64 = 300_000_000;
 /// Leases visited at every change of a lease, to remove expired ones.
 const SWEPT_PER_CHANGE: usize = 4;
@@ -57,7 +64,7 @@ impl<V> TenantOwned<V> for LeaseKey {
     }
 }
 
-impl<V> TenantOwned<V> for (LeaseKey, u32) {
+impl<T: Ord, V> TenantOwned<V> for (LeaseKey, T) {
     fn tenant(&self, _: &V) -> KeyedId {
         self.0.tenant
     }
@@ -101,6 +108,10 @@ pub struct Share {
     pub tight_critical_until_ns: u64,
     /// The parent's last information about the whole limit.
     pub word: ParentUsage,
+    /// The child's recent use, also in earlier windows and lifetimes.
+    pub recent: RecentUse,
+    /// Log time before which a use makes no renewal ask for units.
+    pub paused_until_ns: u64,
 }
 
 impl Share {
@@ -207,6 +218,12 @@ impl Leases {
         self.shares.get(lease).copied().unwrap_or_default()
     }
 
+    /// This group's recent use of a lease, or of the same counter in an earlier window.
+    pub fn recent_use(&self, lease: &LeaseKey) -> RecentUse {
+        let shares = self.shares.range(LeaseKey { window_ns: 0, ..*lease }..=*lease);
+        shares.map(|(_, share)| share.recent).max_by_key(|recent| recent.at_ns).unwrap_or_default()
+    }
+
     /// Accounts of all children of a lease, by group. For flows, includes all lifetimes of all
     /// shares.
     pub fn held(&self, lease: &LeaseKey, is_flow: bool) -> impl Iterator<Item = (u32, Account)> {
@@ -267,7 +284,9 @@ impl Leases {
             sometimes!(true, "a grant came after its share was forgotten");
             return None;
         }
+        let recent = self.recent_use(&take.lease);
         let share = self.shares.get_or_insert(take.lease, Share::default());
+        share.recent = recent;
         let word = ParentUsage::of(take.used, take.told, share.counters.spent, now_ns);
         // A new lifetime takes over the debt of the last one, because no parent knows it yet.
         let spent = share.debt(now_ns);
@@ -289,6 +308,9 @@ impl Leases {
         share.refused_until_ns = after(if is_known { take.wait_ns.min(REFUSAL_NS) } else { REFUSAL_NS });
         share.enough_at_ns = if is_known { after(take.wait_ns) } else { 0 };
         share.is_refused_to_all = take.refused && take.is_critical;
+        if take.refused || is_known {
+            share.paused_until_ns = now_ns.saturating_add(RENEWAL_PAUSE_NS);
+        }
         share.note_tight(take, now_ns);
         Some(*share)
     }
@@ -317,6 +339,7 @@ impl Leases {
         let share = self.shares.get_mut(lease)?;
         let idle = share.counters.balance().saturating_sub(share.kept(now_ns));
         sometimes!(idle > 0, "a lease was given back");
+        share.paused_until_ns = now_ns.saturating_add(RENEWAL_PAUSE_NS);
         let mut given = *share;
         given.counters.returned += idle;
         if !probe::planted("lease-returned-and-kept") {
@@ -397,7 +420,7 @@ impl Meter {
 /// other waiting actions. Of the units wanted beyond that, grants at most a quarter of the rest, so
 /// that one busy child does not empty the parent.
 pub(super) fn granted_of(free: u64, demand: &LeaseDemandV1) -> u64 {
-    let Some(left) = free.checked_sub(demand.need).filter(|_| demand.need > 0) else { return 0 };
+    let Some(left) = free.checked_sub(demand.need).filter(|_| demand.need > 0 || demand.is_renewal) else { return 0 };
     let waited_for = demand.waiting.saturating_sub(demand.need).min(left);
     let granted = demand.need + waited_for;
     granted + demand.want.saturating_sub(granted).min((left - waited_for) / 4)

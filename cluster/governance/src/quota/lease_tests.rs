@@ -15,8 +15,8 @@ const LEASE: LeaseKey = LeaseKey {
 };
 
 fn ask(child: u32, share: Share, need: u64, want: u64) -> LeaseDemandV1 {
-    let (lease, counters, waiting, spends, is_critical) = (LEASE, share.counters, need, need, false);
-    LeaseDemandV1 { lease, child, counters, need, waiting, want, pinned: 0, pinned_ns: 0, spends, is_critical }
+    let (lease, counters, waiting, spends) = (LEASE, share.counters, need, need);
+    LeaseDemandV1 { lease, child, counters, need, waiting, want, spends, ..LeaseDemandV1::default() }
 }
 
 fn take(granted: u64) -> LeaseTakeV1 {
@@ -49,6 +49,8 @@ fn a_share_is_at_most_the_need_and_a_quarter_of_what_is_left() {
     assert_eq!(granted(10, 10, 90), 10);
     assert_eq!(granted(9, 10, 90), 0);
     assert_eq!(granted(100, 0, 90), 0);
+    let renewal = LeaseDemandV1 { is_renewal: true, ..ask(2, Share::default(), 0, 90) };
+    assert_eq!([400, 100, 3].map(|free| granted_of(free, &renewal)), [90, 25, 0], "never the last units");
 }
 
 #[test]

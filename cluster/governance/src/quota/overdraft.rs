@@ -138,8 +138,8 @@ impl Meter {
 
 impl Quota {
     /// Shares about which the leader should ask after an allowed action, by limit number: those
-    /// counted ahead of a grant, those refused earlier that can be asked about again, and those
-    /// with old information about the whole limit.
+    /// counted ahead of a grant, those refused earlier that can be asked about again, those with
+    /// old information about the whole limit, and those due for renewal.
     pub fn prefetches_for(&self, judgement: &Judgement, is_critical: bool) -> Vec<LeasePrefetchV1> {
         let now_ns = judgement.now_ns;
         let counted = judgement.items.iter().filter(|item| item.cost > 0);
@@ -159,7 +159,12 @@ impl Quota {
             sometimes!(matches!(item.fit, Fit::After(_)), "a shared limit that refuses nobody was found full");
             asks.then_some(LeasePrefetchV1 { lease, is_critical })
         });
-        asked.take(LIMITS_MATCHING_MAX).collect()
+        let mut all = self.renewals_for(judgement);
+        all.extend(asked);
+        all.sort_by_key(|ahead| (ahead.lease.limit, ahead.lease.window_ns));
+        all.dedup();
+        all.truncate(LIMITS_MATCHING_MAX);
+        all
     }
 }
 

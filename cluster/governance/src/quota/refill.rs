@@ -17,12 +17,12 @@
 //! Its counter may then exceed the burst or cap, and nobody is granted anything until the excess
 //! has leaked. The excess never adds to G, so it admits nothing more.
 //!
-//! A share has *lifetimes*. One ends [`LIFE_NS`] after the parent's last grant in it. Unspent units
-//! are then void: earlier on the child and later on the parent, by the possible clock error. An
-//! unreachable child therefore blocks units only briefly. A child forgets an ended share and gets a
-//! new lifetime. Clocks of different groups may differ by up to `CLOCKS_NS`. To compensate,
-//! leased rates have a smaller burst and rolling windows are longer. No window admits too much,
-//! whichever group's log time is used.
+//! A share has *lifetimes*. One ends [`LIFE_NS`] after the parent's last grant or renewal in it.
+//! Unspent units are then void: earlier on the child and later on the parent, by the possible clock
+//! error. An unreachable child therefore blocks units only briefly. A child forgets an ended share
+//! and gets a new lifetime. Clocks of different groups may differ by up to `CLOCKS_NS`. To
+//! compensate, leased rates have a smaller burst and rolling windows are longer. No window admits
+//! too much, whichever group's log time is used.
 //!
 //! This module uses only costs and counters. It must not know tenants or verdicts.
 
@@ -34,7 +34,7 @@ use super::rolling::Cells;
 use super::{BucketKey, Quota};
 use crate::command::{CountersV1, LeaseDemandV1, LeaseKey};
 
-/// Time from the last grant to the end of a share's lifetime.
+/// Time from the last grant or renewal to the end of a share's lifetime.
 pub const LIFE_NS: u64 = 10_000_000_000;
 
 /// Changes from a child's report, in units, before anything is granted.
@@ -94,7 +94,7 @@ impl Quota {
         let account = self.leases.accounts.get_or_insert(account_key, Account::default());
         account.granted = account.granted.saturating_add(grant);
         account.used = account.spent.saturating_add(demand.spends.min(account.outstanding()));
-        if demand.need > 0 {
+        if demand.need > 0 || demand.is_renewal {
             account.until_ns = now_ns.saturating_add(LIFE_NS);
         }
         let (granted, until_ns) = (account.granted, account.until_ns);
@@ -162,7 +162,8 @@ impl Quota {
         let (shares, accounts) = self.leases.next_after(after);
         for lease in shares {
             let share = self.leases.share(&lease);
-            let until_ns = share.until_ns.saturating_add(GROUPS_APART_NS).max(share.needed_until_ns());
+            let needed_until_ns = share.needed_until_ns().max(share.recent.needed_until_ns());
+            let until_ns = share.until_ns.saturating_add(GROUPS_APART_NS).max(needed_until_ns);
             let is_expired = self.meter_of(&lease, now_ns).is_none_or(|meter| match meter.is_flow() {
                 true => now_ns >= until_ns,
                 false => meter.is_past(lease.window_ns, now_ns),

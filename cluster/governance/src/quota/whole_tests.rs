@@ -22,9 +22,8 @@ fn parent(kind: LimitKind, now_ns: u64) -> (Quota, LeaseKey) {
 
 /// A child asks for one unit, which it spends at once, and gets some more. Returns its counters.
 fn ask(quota: &mut Quota, lease: LeaseKey, child: u32, now_ns: u64) -> CountersV1 {
-    let (counters, is_critical) = (CountersV1::default(), false);
-    let (need, waiting, want, pinned, pinned_ns, spends) = (1, 1, 20, 1, 0, 1);
-    let ask = LeaseDemandV1 { lease, child, counters, need, waiting, want, pinned, pinned_ns, spends, is_critical };
+    let (need, waiting, want, pinned, spends) = (1, 1, 20, 1, 1);
+    let ask = LeaseDemandV1 { lease, child, need, waiting, want, pinned, spends, ..LeaseDemandV1::default() };
     let meter = quota.limits.get(lease.limit).expect("a limit").meter(now_ns);
     let granted = match meter.is_flow() {
         true => quota.grant_flow(meter, &ask, now_ns),
@@ -32,7 +31,7 @@ fn ask(quota: &mut Quota, lease: LeaseKey, child: u32, now_ns: u64) -> CountersV
     };
     let granted = granted.expect("it fits");
     assert!(granted.granted > 1, "a share is more than what is needed at once");
-    CountersV1 { born_ns: granted.life_ns.0, granted: granted.granted, spent: 1, spent_at_ns: now_ns, ..counters }
+    CountersV1 { born_ns: granted.life_ns.0, granted: granted.granted, spent: 1, spent_at_ns: now_ns, ..ask.counters }
 }
 
 #[test]

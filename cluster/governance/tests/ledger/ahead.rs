@@ -43,9 +43,9 @@ enum Message {
 
 /// A parent, its children, and the messages between them. The requests follow
 /// `cluster/src/quota/lease.rs`.
-struct Cluster {
+pub struct Cluster {
     parent: Bench,
-    children: Vec<Bench>,
+    pub children: Vec<Bench>,
     way: BTreeMap<(u64, u64), Message>,
     under_way: BTreeSet<(usize, LeaseKey)>,
     requested: BTreeSet<(usize, LeaseKey)>,
@@ -56,7 +56,11 @@ struct Cluster {
 
 impl Cluster {
     fn new(limits: &[LimitFact], seed: u64) -> Self {
-        let children = (0..CHILDREN as u32).map(|at| ready(3 + at, Placement::Spread, limits)).collect();
+        Self::of(CHILDREN, limits, seed)
+    }
+
+    pub fn of(children: usize, limits: &[LimitFact], seed: u64) -> Self {
+        let children = (0..children as u32).map(|at| ready(3 + at, Placement::Spread, limits)).collect();
         Self {
             parent: ready(2, Placement::Spread, limits),
             children,
@@ -69,7 +73,7 @@ impl Cluster {
         }
     }
 
-    fn roll(&mut self, sides: u64) -> u64 {
+    pub fn roll(&mut self, sides: u64) -> u64 {
         self.rng ^= self.rng << 13;
         self.rng ^= self.rng >> 7;
         self.rng ^= self.rng << 17;
@@ -107,14 +111,15 @@ impl Cluster {
         }
     }
 
-    fn ask_of(&mut self, child: usize, lease: LeaseKey) -> Option<LeaseDemandV1> {
-        self.children[child].ledger.prefetch_request(&LeasePrefetchV1 { lease, is_critical: false })
-    }
-
     fn prefetch_request(&mut self, child: usize, lease: LeaseKey, now_ns: u64) {
-        if let Some(ask) = self.ask_of(child, lease)
-            && !self.is_cut
-        {
+        let ask = self.children[child].ledger.prefetch_request(&LeasePrefetchV1 { lease, is_critical: false }, now_ns);
+        let Some(ask) = ask.filter(|_| !self.is_cut) else { return };
+        // An enforced limit gets all answers at once, so that its verdicts do not depend on the
+        // delays that other limits draw.
+        if ask.waiting == 0 {
+            let take = self.answer(child, &ask, now_ns);
+            self.children[child].apply(HeaderV1::LeaseTake(take));
+        } else {
             self.under_way.insert((child, lease));
             self.send(Message::Ask(child, ask), now_ns);
         }
@@ -158,7 +163,7 @@ impl Cluster {
 
     /// Answers like the parent's leader: grants, otherwise recalls units from other children and
     /// grants again, otherwise refuses.
-    fn answer(&mut self, child: usize, ask: &LeaseDemandV1, now_ns: u64) -> LeaseTakeV1 {
+    pub fn answer(&mut self, child: usize, ask: &LeaseDemandV1, now_ns: u64) -> LeaseTakeV1 {
         let given = |take: &LeaseTakeV1| {
             take.granted.saturating_sub(if take.life_ns.0 == ask.counters.born_ns { ask.counters.granted } else { 0 })
         };
@@ -409,7 +414,7 @@ fn a_partition_that_cannot_ask_owes_one_cap_at_most_and_nothing_later() {
         assert_eq!((had_capacity, &owed[1..]), (1, &[0, 0][..]));
         cluster.run_to(START_NS + 3_601 * SECOND_NS);
         let (had_capacity, owed) = counted(&mut cluster, 10, START_NS + 3_602 * SECOND_NS);
-        assert_eq!((had_capacity, owed[0]), (10, 8), "two were granted beyond the one that was owed");
+        assert_eq!((had_capacity, owed[0]), (10, 9), "one was granted beyond the one that was owed");
     }
 }
 

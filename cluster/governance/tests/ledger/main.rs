@@ -9,6 +9,7 @@ mod blend;
 mod dry_run;
 mod facts;
 mod model;
+mod renewal;
 mod reserve;
 mod script;
 mod show;

@@ -142,6 +142,7 @@ impl Script {
                     pinned_ns,
                     spends,
                     is_critical,
+                    is_renewal: false,
                 };
                 HeaderV1::LeaseGrant(ask)
             }
