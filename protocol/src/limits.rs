@@ -47,8 +47,9 @@ pub const MESSAGE_PAGE_BYTES_MAX: usize = FRAME_BYTES_MAX / 2;
 pub const ENTRY_BYTES_MAX: usize = 1024 * 1024;
 /// Commands in one Raft entry.
 pub const ENTRY_COMMANDS_MAX: usize = 256;
-/// Entries of one partition that are proposed and not yet applied.
-pub const ENTRIES_IN_FLIGHT_MAX: usize = 4;
+/// Entries of one partition that are proposed and not yet applied. Only long links have more than
+/// four, and need half of these while commits take their usual time.
+pub const ENTRIES_IN_FLIGHT_MAX: usize = 32;
 /// Actions waiting at one partition's leader, and as many commands in its batcher. A tenant may
 /// have as many as it leaves free; beyond it, the node refuses its new actions.
 pub const WAITING_PER_GROUP_MAX: usize = 16_384;

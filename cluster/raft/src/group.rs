@@ -28,7 +28,7 @@ use super::codec::{self, AppendResponseV1, ChunkResponseV1, ChunkV1, TransferV1,
 use super::leadership::follow_leadership;
 use super::log_store::LogStore;
 use super::machine::{Adapter, Machine};
-use super::network::Network;
+use super::network::{APPENDS_IN_FLIGHT_MAX, Network};
 use super::snapshot::SnapshotStore;
 use super::timers::Timers;
 use super::types::{Payload, Reply, Snapshot, SnapshotMeta, Types, Vote, term_of};
@@ -39,8 +39,8 @@ pub use super::leadership::Leadership;
 type RaftHandle = Raft<Types, Adapter>;
 type AppendJob = (openraft::raft::AppendEntriesRequest<Types>, oneshot::Sender<AppendResponseV1>);
 
-/// Maximum number of queued appends from one peer.
-const APPEND_QUEUE_MAX: usize = 64;
+/// Maximum number of queued appends from one peer: those of its stream, and of one that it gave up.
+const APPEND_QUEUE_MAX: usize = 2 * APPENDS_IN_FLIGHT_MAX;
 
 /// Timers of one group, in milliseconds.
 #[derive(Debug, Clone, Copy)]

@@ -10,9 +10,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::Stream;
 use futures::future::BoxFuture;
 use futures::stream::{BoxStream, StreamExt};
+use futures::{FutureExt, Stream};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
@@ -20,11 +20,12 @@ use openraft::raft::{
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use sha2::{Digest, Sha256};
+use tokio::sync::Semaphore;
 
 use nethical_env::{Clock, Lane, Transport};
 use nethical_protocol::buggify;
 use nethical_protocol::ids::{GroupId, NodeId};
-use nethical_protocol::limits::SNAPSHOT_CHUNK_BYTES;
+use nethical_protocol::limits::{ENTRIES_IN_FLIGHT_MAX, SNAPSHOT_CHUNK_BYTES};
 
 use super::codec::{
     self, AppendResponseV1, ChunkResponseV1, ChunkV1, CodecError, SnapshotMetaV1, TransferV1, VoteRequestV1,
@@ -33,8 +34,14 @@ use super::codec::{
 use super::piggyback::piggyback_commits;
 use super::types::{Snapshot, SnapshotData, Types, Vote};
 
-/// Maximum number of unanswered appends of one group to one follower.
-const APPENDS_IN_FLIGHT_MAX: usize = 8;
+/// Maximum number of unanswered appends of one group to one follower. An entry may need two: one
+/// carries it, and an empty one says that it is committed.
+pub(super) const APPENDS_IN_FLIGHT_MAX: usize = 2 * ENTRIES_IN_FLIGHT_MAX;
+/// Maximum number of large appends among them. A follower that catches up must neither fill the
+/// transport's queue nor get more than it can answer in time.
+const LARGE_APPENDS_IN_FLIGHT_MAX: usize = 8;
+/// An append counts once more against the maximum for each so many bytes.
+const APPEND_UNIT_BYTES: usize = 64 * 1024;
 /// Time limit for an answer to an append. After it, the stream is given up.
 const APPEND_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -88,6 +95,11 @@ impl From<CodecError> for RPCError<Types> {
     fn from(error: CodecError) -> Self {
         Self::Network(NetworkError::new(&error))
     }
+}
+
+/// Places that an append of this size takes among those in flight.
+fn places_of(append_bytes: usize) -> u32 {
+    (1 + append_bytes / APPEND_UNIT_BYTES).min(APPENDS_IN_FLIGHT_MAX / LARGE_APPENDS_IN_FLIGHT_MAX) as u32
 }
 
 fn absent() -> RPCError<Types> {
@@ -183,10 +195,14 @@ impl RaftNetworkV2<Types> for Peer {
     {
         let (transport, group, target, node, lane) =
             (self.transport.clone(), self.group, self.target, self.node, self.lane);
+        let window = Arc::new(Semaphore::new(APPENDS_IN_FLIGHT_MAX));
         let answers = piggyback_commits(input, self.clock.clone())
-            .map(move |request| {
+            .then(move |request| {
                 let body = codec::encode_append(group, target, &request);
-                transport.call(node, lane, codec::KIND_APPEND, body, APPEND_TIMEOUT)
+                window.clone().acquire_many_owned(places_of(body.len())).map(move |places| (body, places))
+            })
+            .map(move |(body, places)| {
+                transport.call(node, lane, codec::KIND_APPEND, body, APPEND_TIMEOUT).inspect(move |_| drop(places))
             })
             .buffered(APPENDS_IN_FLIGHT_MAX)
             .map(|answer| {
@@ -235,5 +251,17 @@ impl RaftNetworkV2<Types> for Peer {
         let body = TransferV1 { group: self.group, target: *req.to_node_id(), from, last }.to_bytes();
         self.send_request(Lane::Pulse, codec::KIND_TRANSFER, body, option.soft_ttl()).await?;
         Ok(Ok(()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn many_small_appends_are_in_flight_and_few_large_ones() {
+        let in_flight =
+            [0, 10_000, 128 * 1024, 2 * 1024 * 1024].map(|bytes| APPENDS_IN_FLIGHT_MAX / places_of(bytes) as usize);
+        assert_eq!(in_flight, [64, 64, 21, 8]);
     }
 }

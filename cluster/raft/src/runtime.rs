@@ -17,6 +17,13 @@ use nethical_env::Scope;
 
 type Inner = TokioRuntime;
 
+/// Least time that openraft waits for an answer; the farthest regions are 330 ms apart.
+///
+/// openraft gives up on a heartbeat after one heartbeat interval, and has no setting for this. A
+/// leader whose quorum is farther away would never see an answer: its lease would end, and it would
+/// refuse writes and reads. Heartbeats to such a follower are now one round trip apart.
+const TIMEOUT_MIN: Duration = Duration::from_millis(400);
+
 /// Runtime of all groups.
 #[derive(Debug)]
 pub struct NodeRuntime(Inner);
@@ -51,7 +58,7 @@ impl AsyncRuntime for NodeRuntime {
     }
 
     fn timeout<R, F: Future<Output = R> + OptionalSend>(duration: Duration, future: F) -> Self::Timeout<R, F> {
-        Inner::timeout(duration, future)
+        Inner::timeout(duration.max(TIMEOUT_MIN), future)
     }
 
     fn timeout_at<R, F: Future<Output = R> + OptionalSend>(deadline: Self::Instant, future: F) -> Self::Timeout<R, F> {

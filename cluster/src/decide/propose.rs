@@ -1,38 +1,40 @@
 //! Propose: batches the commands of a group into Raft entries, which are pipelined.
 //!
-//! Adapts to the load without a timer. An idle batcher sends at once; a busy one fills the next
-//! entry while the previous one is under way (ARCHITECTURE 13). Each batcher belongs to one term.
-//! It adds the log time to entries but makes no decisions.
+//! An idle batcher sends at once. A busy one fills the next entry while the previous one is under
+//! way, but only briefly where the round trip is long (ARCHITECTURE 13). Each batcher belongs to
+//! one term. It adds the log time to entries but makes no decisions.
 //!
 //! Holds, answers to approvals and control facts have a queue of their own, which goes first.
 //! An administrator therefore never waits behind the agents that an order is to stop. Commands for
 //! tenants wait by tenant, and tenants take turns. One tenant's commands stay in order.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::StreamExt;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, OptionFuture};
 use futures::stream::FuturesOrdered;
 use rkyv::rancor::Error;
 use tokio::sync::mpsc;
 
 use nethical_env::{self, Clock, Scope};
 use nethical_governance::command::{APPLY_VERSION, CommandV1, EntryV1};
-use nethical_protocol::limits::{ENTRIES_IN_FLIGHT_MAX, ENTRY_BYTES_MAX, ENTRY_COMMANDS_MAX, WAITING_PER_GROUP_MAX};
+use nethical_protocol::limits::{ENTRY_BYTES_MAX, ENTRY_COMMANDS_MAX, WAITING_PER_GROUP_MAX};
 use nethical_protocol::size::encoded_bytes;
 use nethical_protocol::{buggify, probe, sometimes};
 use nethical_raft::group::{Group, ProposeError};
 use nethical_raft::types::Reply;
 
 use crate::decide::apply::AppliedEntry;
+use crate::decide::propose::pacing::Pacing;
 use crate::decide::propose::queue::Queue;
 use crate::runtime::log_time::Stamp;
 
+mod pacing;
 mod queue;
 
-/// While an entry is under way, the next one waits until that entry is done or until it has this
-/// many commands itself.
+/// Commands with which an entry is worth sending while another one is under way.
 const FILL_COMMANDS: u64 = 64;
 /// Waiting commands of administrators and of the group itself.
 const ORDERS_WAITING_MAX: usize = 1_024;
@@ -64,7 +66,7 @@ impl Proposer {
         let (orders, arriving) = mpsc::channel(ORDERS_WAITING_MAX);
         let (tenants, of_tenants) = mpsc::channel(WAITING_PER_GROUP_MAX);
         let queue = Queue::new(arriving, of_tenants);
-        let batcher = Batcher { queue, group, term, stamp, clock, carried: None };
+        let batcher = Batcher { queue, group, term, stamp, clock, pacing: Pacing::default(), carried: None };
         scope.spawn(batcher.run());
         Self { orders, tenants }
     }
@@ -82,11 +84,13 @@ struct Batcher {
     term: u64,
     stamp: Stamp,
     clock: Arc<dyn Clock>,
+    pacing: Pacing,
     /// Command that did not fit into the previous entry.
     carried: Option<Proposal>,
 }
 
-type InFlightBatch = BoxFuture<'static, (Result<Reply, ProposeError>, Vec<Done>)>;
+/// Yields an entry's result, the receivers of its commands, and the time at which it left.
+type InFlightBatch = BoxFuture<'static, (Result<Reply, ProposeError>, Vec<Done>, Duration)>;
 
 impl Batcher {
     async fn run(mut self) {
@@ -95,8 +99,9 @@ impl Batcher {
         let mut closed = false;
         loop {
             self.fill(&mut batch);
-            let may_send = flights.is_empty() || (batch.is_worth_sending() && flights.len() < ENTRIES_IN_FLIGHT_MAX);
-            if !batch.commands.is_empty() && may_send {
+            let delay = self.pacing.delay(flights.len(), batch.is_worth_sending(), self.clock.now());
+            let delay = delay.filter(|_| !batch.commands.is_empty());
+            if delay == Some(Duration::ZERO) {
                 let flight = self.send(std::mem::take(&mut batch)).await;
                 flights.push_back(flight);
                 continue;
@@ -104,9 +109,16 @@ impl Batcher {
             if closed && flights.is_empty() {
                 return;
             }
+            let timer = OptionFuture::from(delay.map(|delay| self.clock.sleep(delay)));
             tokio::select! {
                 biased;
-                Some((result, dones)) = flights.next() => complete(result, dones),
+                Some((result, dones, sent)) = flights.next() => {
+                    if result.is_ok() {
+                        self.pacing.note_committed(sent, self.clock.now());
+                    }
+                    complete(result, dones);
+                }
+                Some(()) = timer => flights.push_back(self.send(std::mem::take(&mut batch)).await),
                 more = self.queue.wait(), if !closed && !batch.is_full() && self.carried.is_none() => match more {
                     Some(proposal) => self.carried = batch.push(proposal),
                     None => closed = true,
@@ -137,10 +149,11 @@ impl Batcher {
         metrics::histogram!("nethical_entry_commands").record(entry.commands.len() as f64);
         sometimes!(entry.commands.len() > 1, "an entry held several commands");
         nethical_env::pass(&*self.clock, "propose.before").await;
-        let dones = batch.dones;
+        let (dones, sent) = (batch.dones, self.clock.now());
+        self.pacing.note_sent(sent);
         match self.group.propose(Bytes::from(bytes)).await {
-            Ok(reply) => Box::pin(async move { (reply.await, dones) }),
-            Err(error) => Box::pin(async move { (Err(error), dones) }),
+            Ok(reply) => Box::pin(async move { (reply.await, dones, sent) }),
+            Err(error) => Box::pin(async move { (Err(error), dones, sent) }),
         }
     }
 }
