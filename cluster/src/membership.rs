@@ -1,4 +1,4 @@
-//! Handles the operations on members, and on the placement of replicas.
+//! Handles the operations on members, on homes, and on the placement of replicas.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -39,6 +39,7 @@ use crate::runtime::topology::TopologyWatch;
 pub mod clock_probes;
 mod first_homes;
 pub mod health;
+mod homes;
 pub mod join;
 pub mod members;
 pub mod messages;
@@ -95,6 +96,9 @@ pub fn register(membership: &Arc<Membership>, handlers: &mut Handlers) {
         .on(|membership, by, ReplaceMember { node, body }| {
             members::order(membership, by, node, Replace { with: body.with }, body.dry_run)
         })
+        .on(async |membership, _, ListHomes {}| Ok(homes::list(&membership)))
+        .on(homes::create)
+        .on(homes::change)
         .on(|membership, _, ListPartitions { query }| placements::list(membership, query))
         .on(|membership, by, MovePartition { partition: group, body: MoveRequest { to, from, dry_run } }| {
             placements::order(membership, by, group, Move { to, from }, dry_run)

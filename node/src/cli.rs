@@ -22,7 +22,7 @@ const HELP_GROUPS: [(&str, &[&str]); 6] = [
     ("Govern", &["policy", "limit", "approval", "agent", "hold"]),
     ("Audit and monitor", &["audit", "monitor"]),
     ("Manage access", &["tenant", "key", "login", "auth"]),
-    ("Operate", &["init", "node", "cluster", "config", "load"]),
+    ("Operate", &["init", "node", "home", "cluster", "config", "load"]),
 ];
 
 /// Govern AI agents: decide on each action before it happens, charge it to its limits and record it

@@ -13,6 +13,7 @@ mod entry;
 mod erasure;
 mod group;
 mod hold;
+mod home;
 mod key;
 mod legal_hold;
 mod limit;
@@ -33,6 +34,7 @@ pub use entry::*;
 pub use erasure::*;
 pub use group::*;
 pub use hold::*;
+pub use home::*;
 pub use key::*;
 pub use legal_hold::*;
 pub use limit::*;
@@ -63,6 +65,7 @@ pub fn visit_operations(visitor: &mut impl Visitor) {
     segment::visit(visitor);
     credential::visit(visitor);
     member::visit(visitor);
+    home::visit(visitor);
     group::visit(visitor);
     status::visit(visitor);
 }

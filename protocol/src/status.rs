@@ -1,10 +1,14 @@
-//! Status reports of nodes and partitions, for `nethical status`, `/readyz` and the console.
+//! Status reports of nodes, homes and partitions, for `nethical status`, `/readyz` and the console.
 
 use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
 use utoipa::ToSchema;
 
-use crate::topology::MemberState;
+use crate::control::Redaction;
+use crate::ids::GroupId;
+use crate::settings::privacy::PrivacyMode;
+use crate::topology::home::{Home, HomeSpec, SurvivalGoal};
+use crate::topology::{MemberState, Topology};
 
 /// Status of one node.
 #[skip_serializing_none]
@@ -14,6 +18,10 @@ pub struct NodeStatus {
     pub id: u64,
     /// Its region.
     pub region: String,
+    /// Its availability zone. Empty if unknown.
+    pub zone: String,
+    /// True if it has not answered for so long that other nodes take its replicas.
+    pub silent: bool,
     /// Its state as a member. All of them take part: none is invited, lost or left.
     pub state: MemberState,
     /// Address of its HTTP API.
@@ -40,11 +48,54 @@ impl NodeStatus {
     }
 }
 
+/// A home with its partitions.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct HomeStatus {
+    /// Its name.
+    pub name: String,
+    /// Region of its leaders.
+    pub region: String,
+    /// The failure that it must survive. Null for a region, or the best that its nodes can give.
+    pub survive: Option<SurvivalGoal>,
+    /// Regions that its records never leave. Empty for any.
+    pub residency: Vec<String>,
+    /// Least redaction of the actions that are stored here.
+    pub storage_redaction: Redaction,
+    /// Privacy mode of the tenants that are created here without one.
+    pub privacy_mode: PrivacyMode,
+    /// Its open partitions. Empty while it is being set up.
+    pub partitions: Vec<GroupId>,
+    /// The failures that its agents survive now, in words.
+    pub survival: String,
+}
+
+impl HomeStatus {
+    /// Status of one of a topology's homes.
+    pub fn of(topology: &Topology, home: &Home) -> Self {
+        let HomeSpec { name, region, survive, residency, storage_redaction, privacy_mode } = home.spec.clone();
+        let partitions: Vec<GroupId> = topology.partitions_of(&name).collect();
+        let survival = match partitions.is_empty() {
+            true => "has no partition yet".to_owned(),
+            false => topology.survival(Some(&name)).to_string(),
+        };
+        Self { name, region, survive, residency, storage_redaction, privacy_mode, partitions, survival }
+    }
+
+    /// Status of all homes of a topology, in the order of their creation.
+    pub fn all(topology: &Topology) -> Vec<Self> {
+        topology.homes.iter().map(|home| Self::of(topology, home)).collect()
+    }
+}
+
 /// Status of one partition.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct PartitionStatus {
     /// The partition's number.
     pub id: u32,
+    /// Name of its home. Empty for the meta and control groups.
+    pub home: String,
+    /// Number of replicas that it should have.
+    pub copies: u32,
     /// Node of the leader. Given only if it answered and a quorum has just confirmed it.
     pub leader: Option<u64>,
     /// Reason why the leader decides nothing now. Absent if it decides, and without a leader.
@@ -74,10 +125,16 @@ impl PartitionStatus {
 pub struct ClusterStatus {
     /// The node that asked the others. What it cannot reach is missing here.
     pub by: u64,
-    /// Number of replicas that each partition should have.
+    /// Number of replicas that a partition should have, if its residency allows enough nodes.
     pub copies: u32,
     /// Number of partitions that are on their way to other nodes.
     pub moves: u32,
+    /// The failures that all agents survive now, in words. Empty before the bootstrap.
+    pub survival: String,
+    /// Nodes whose settings differ from those of their home, and regions without a home, in words.
+    pub warnings: Vec<String>,
+    /// Status of every home.
+    pub homes: Vec<HomeStatus>,
     /// Status of every member, asked now.
     pub nodes: Vec<NodeStatus>,
     /// Status of every partition, from its leader if it has one.

@@ -26,6 +26,7 @@ mod diversity;
 pub mod home;
 pub mod orders;
 pub mod plan;
+pub mod presets;
 pub mod survival;
 
 /// Replica numbers that one placement of a partition may use on a node: one for each lost disk. A

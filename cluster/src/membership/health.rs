@@ -10,7 +10,7 @@ use std::time::Duration;
 use metrics::gauge;
 
 use nethical_protocol::ids::{GroupId, NodeId};
-use nethical_protocol::topology::MemberState;
+use nethical_protocol::topology::{MemberState, Topology};
 use nethical_raft::group::{Group, Progress};
 
 use crate::membership::Membership;
@@ -50,10 +50,10 @@ impl Health {
         let silent_for = membership.rules.contact.silent_for(now);
         let silent_for = silent_for.unwrap_or_else(|| now.saturating_sub(*self.since.get_or_insert(now)));
         gauge!(CONTROL_SILENT_SECONDS).set(silent_for.as_secs_f64());
-        self.publish_groups(membership, topology.replicas as usize);
+        self.publish_groups(membership, &topology);
     }
 
-    fn publish_groups(&mut self, membership: &Membership, copies: usize) {
+    fn publish_groups(&mut self, membership: &Membership, topology: &Topology) {
         let present: BTreeSet<NodeId> = membership.env.directory.present().into_iter().collect();
         let (replicas, mut led) = (membership.replicas.replicas(), BTreeMap::new());
         let (mut headless, mut thin, mut behind) = (0, 0, 0);
@@ -62,7 +62,7 @@ impl Health {
             if !membership.replicas.has_quorum(group) {
                 continue;
             }
-            let progress = group.progress();
+            let (progress, copies) = (group.progress(), topology.copies_wanted(group.id()));
             thin += u32::from(progress.voters.iter().filter(|node| present.contains(node)).count() < copies);
             let before = self.led.get(&group.id()).filter(|(term, _)| *term == progress.term);
             behind = behind.max(before.map_or(0, |(_, last)| lag(&progress, *last, membership.options.node, &present)));

@@ -114,6 +114,7 @@ impl Reports {
         let behind = leader.iter().flat_map(|(_, replica)| &replica.behind);
         PartitionView {
             group,
+            home: placement.home.clone(),
             wanted: placement.wanted.clone(),
             voters: best.map(|(_, replica)| replica.voters.clone()).unwrap_or_default(),
             leader: leader.map(|(node, _)| node),

@@ -21,9 +21,10 @@ impl Membership {
             detail: result.unwrap_or_else(|why| why),
         };
         let refusal = self.refusal.borrow().as_ref().map(Refusal::to_string);
+        let fits = || Ok(self.home_warning().unwrap_or_else(|| "fits the cluster".to_owned()));
         let admits = self.rules.view_for_admission();
         let mut checks = vec![
-            check("configuration", refusal.map_or_else(|| Ok("fits the cluster".to_owned()), Err)),
+            check("configuration", refusal.map_or_else(fits, Err)),
             check("bootstrap", self.check_bootstrap()),
             check(
                 "clock",

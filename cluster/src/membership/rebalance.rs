@@ -68,12 +68,16 @@ impl Absences {
 pub async fn run(membership: Arc<Membership>) {
     let (mut invitations, mut absences) = (Invitations::default(), Absences::default());
     let replace_after = Duration::from_secs(membership.options.replace_after_s);
+    let mut warned = None;
     // A new node is not ready before its report.
     timeout(&*membership.env.clock, ROUND, membership.topology.current()).await;
     report(&membership).await;
     loop {
         membership.env.clock.sleep(ROUND).await;
         report(&membership).await;
+        let warning = membership.home_warning();
+        warning.iter().filter(|_| warning != warned).for_each(|warning| tracing::warn!("{warning}"));
+        warned = warning;
         report_region(&membership).await;
         let (topology, now) = (membership.topology.now(), membership.env.clock.now());
         let ended = invitations.stale(&topology, now).map(|node| Change::Became { node, state: MemberState::Left });

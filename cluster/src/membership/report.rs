@@ -22,6 +22,7 @@ impl ReportRequestV1 {
             up_ms: ms(env.clock.now().saturating_sub(started)),
             heard: env.directory.silence().into_iter().map(|(node, silent)| (node.0, ms(silent))).collect(),
             ready: membership.is_ready(),
+            home_warning: membership.home_warning(),
             groups: membership
                 .replicas
                 .replicas()

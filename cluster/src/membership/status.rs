@@ -1,13 +1,15 @@
 //! Status of the cluster, combined from the reports of all nodes. A node that does not answer is
 //! shown as missing.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use nethical_protocol::ids::{GroupId, NodeId};
-use nethical_protocol::status::{ClusterStatus, NodeStatus, PartitionStatus};
+use nethical_protocol::status::{ClusterStatus, HomeStatus, NodeStatus, PartitionStatus};
 use nethical_protocol::topology::Member;
 
 use crate::membership::Membership;
+use crate::membership::homes::as_reached;
 use crate::runtime::report::{GroupReportV1, NodeReportV1, reports};
 
 /// Status of nodes and groups, according to all nodes that answer.
@@ -15,15 +17,22 @@ pub async fn cluster_status(membership: &Arc<Membership>) -> ClusterStatus {
     let reports = reports(&membership.rpc).await;
     let topology = membership.topology.now();
     let now_ms = membership.env.clock.wall_ns() / 1_000_000;
-    let groups: Vec<PartitionStatus> = membership
-        .topology
-        .groups()
-        .map(|group| group_status(group, &membership.topology.placed(group), &reports))
-        .collect();
+    let status_of = |group| PartitionStatus {
+        home: topology.placement(group).map(|placement| placement.home.clone()).unwrap_or_default(),
+        copies: topology.copies_wanted(group) as u32,
+        ..group_status(group, &membership.topology.placed(group), &reports)
+    };
+    let groups: Vec<PartitionStatus> = membership.topology.groups().map(status_of).collect();
+    let reached = as_reached(&topology, |node| reports.iter().any(|report| report.node == node.0));
+    // All nodes of a region without a home say the same.
+    let warnings: BTreeSet<String> = reports.iter().filter_map(|report| report.home_warning.clone()).collect();
     ClusterStatus {
         by: membership.options.node.0,
         copies: topology.replicas,
         moves: topology.groups.iter().filter(|placement| placement.is_moving()).count() as u32,
+        survival: if topology.homes.is_empty() { String::new() } else { reached.survival(None).to_string() },
+        warnings: warnings.into_iter().collect(),
+        homes: HomeStatus::all(&reached),
         nodes: topology.active().map(|member| node_status(member, &groups, &reports, now_ms)).collect(),
         groups,
     }
@@ -35,6 +44,8 @@ fn node_status(member: &Member, groups: &[PartitionStatus], reports: &[NodeRepor
     NodeStatus {
         id,
         region: member.region.clone(),
+        zone: member.zone.clone(),
+        silent: member.is_silent,
         state: member.state,
         http: member.addresses.http.clone(),
         quic: member.addresses.quic.clone(),
@@ -80,6 +91,7 @@ fn group_status(group: GroupId, wanted: &[NodeId], reports: &[NodeReportV1]) -> 
         leaves: best.leaves,
         reached: replicas.iter().copied().filter(|voter| seen.iter().any(|(node, _)| node == voter)).collect(),
         replicas,
+        ..PartitionStatus::default()
     }
 }
 
@@ -99,6 +111,7 @@ mod tests {
             up_ms,
             heard,
             ready: true,
+            home_warning: None,
             groups: vec![group],
             shadow,
             canary,

@@ -104,6 +104,7 @@ mod tests {
                 up_ms: 0,
                 heard: Vec::new(),
                 ready: true,
+                home_warning: None,
                 groups: Vec::new(),
                 shadow,
                 canary: None,

@@ -29,6 +29,8 @@ message! {
         pub heard: Vec<(u64, u64)>,
         /// True if the node can decide now.
         pub ready: bool,
+        /// Reason why the node's settings for its region's home are not in force.
+        pub home_warning: Option<String>,
         /// Replicas of the node.
         pub groups: Vec<GroupReportV1>,
         /// Counts for the shadow policy.

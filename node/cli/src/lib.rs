@@ -8,7 +8,7 @@ use clap::builder::{PossibleValuesParser, TypedValueParser};
 use callers::{issuer, key, login};
 
 use govern::{guard, hook};
-use member::MemberCommand;
+use member::{MemberCommand, home};
 use output::Format;
 use watch::{aggregate, alarm, risk, sla, status};
 
@@ -79,6 +79,9 @@ pub enum Command {
     /// Read, prove and verify the audit trail.
     #[command(subcommand)]
     Audit(audit::AuditCommand),
+    /// List, create and change homes, which keep agents in their regions.
+    #[command(subcommand)]
+    Home(home::HomeCommand),
     /// Operate the cluster as a whole, for example its partitions.
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),
@@ -141,6 +144,7 @@ impl Command {
             Self::Login(args) => block_on(login::login(args, format)),
             Self::Limit(command) => block_on(limit::run(command, format)),
             Self::Policy(command) => block_on(policy::run(command, format)),
+            Self::Home(command) => block_on(home::run(command, format)),
             Self::Cluster(command) => block_on(cluster::run(command, format)),
             Self::Monitor(MonitorCommand::Sla(args)) => block_on(sla::run(args, format)),
             Self::Monitor(MonitorCommand::Alarm(command)) => block_on(alarm::run(command, format)),
@@ -166,7 +170,7 @@ pub fn block_on(work: impl Future<Output = anyhow::Result<()>>) -> anyhow::Resul
 }
 
 /// Returns the parser of a flag that takes one of `values`, each written as `word` names it.
-fn one_of<T: Copy + Send + Sync + 'static, const N: usize>(
+pub fn one_of<T: Copy + Send + Sync + 'static, const N: usize>(
     values: [T; N],
     word: fn(T) -> &'static str,
 ) -> impl TypedValueParser<Value = T> {

@@ -23,6 +23,7 @@ use crate::connect::http::{Admin, refusal};
 use crate::output::{self, Exit, ExitError, Format, numbers, stop};
 use crate::when;
 
+pub mod home;
 pub mod partition;
 pub mod rebalance;
 mod servers;
@@ -158,15 +159,16 @@ fn missing(found: &MemberList) -> Vec<String> {
 }
 
 fn print(found: &MemberList) -> anyhow::Result<()> {
-    let mut table = output::table(&["NODE", "REGION", "STATE", "PRESENT", "REPLICAS", "HTTP"]);
+    let mut table = output::table(&["NODE", "REGION", "ZONE", "STATE", "PRESENT", "REPLICAS", "HTTP"]);
     for MemberView { member, present, replicas, .. } in &found.members {
         let present = match (present, member.state) {
             (true, _) => "yes",
             (false, MemberState::Invited | MemberState::Lost | MemberState::Left) => "-",
+            (false, _) if member.is_silent => "SILENT",
             (false, _) => "NO",
         };
-        let address = if member.addresses.http.is_empty() { "-" } else { &member.addresses.http };
-        table.add_row(row![member.node, member.region, member.state.as_str(), present, replicas, address]);
+        let [zone, address] = [&member.zone, &member.addresses.http].map(|text| output::text_or_dash(text));
+        table.add_row(row![member.node, member.region, zone, member.state.as_str(), present, replicas, address]);
     }
     output::print_table(&table, "no members")?;
     if found.moves.is_empty() {

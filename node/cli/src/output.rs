@@ -195,6 +195,11 @@ pub fn or_dash(value: Option<impl Display>) -> String {
     value.map_or("-".to_owned(), |value| value.to_string())
 }
 
+/// Formats a text for a cell of a table, or a dash for an empty one.
+pub fn text_or_dash(text: &str) -> &str {
+    if text.is_empty() { "-" } else { text }
+}
+
 /// Formats thousandths as a percentage with one decimal.
 pub fn percent(permille: u64) -> String {
     format!("{}.{} %", permille / 10, permille % 10)

@@ -5,7 +5,7 @@ use clap::{Args, Subcommand};
 use itertools::Itertools;
 
 use nethical_protocol::api::{DeleteTenant, DeleteTenantRequest, ListTenants, PutTenant};
-use nethical_protocol::control::{Placement, Redaction, TenantSpec};
+use nethical_protocol::control::{AgentHome, Placement, Redaction, TenantSpec};
 use nethical_protocol::settings::model::ModelBlending;
 use nethical_protocol::settings::privacy::PrivacyMode;
 use nethical_protocol::settings::retention::{Age, RetentionSpec};
@@ -24,14 +24,17 @@ pub enum TenantCommand {
     /// Create a tenant, or change its settings. Omitted settings stay as they are.
     #[command(
         after_help = "--placement single puts all agents into one partition. Every limit is exact, and the tenant \
-            has the throughput of one partition. --placement spread uses all partitions. They share limits \
-            that span them (docs/limits.md).\n\n\
+            has the throughput of one partition. --placement spread uses all partitions of its homes. They \
+            share limits that span them (docs/limits.md).\n\n\
+            --home and --agent-home say where agents get their verdicts, and where their records stay \
+            (docs/regions.md).\n\n\
             --storage-redaction cuts personal data out of actions before they are stored in the audit \
             trail. What was stored before stays.\n\n\
             --detectors-off hides findings from policy and risk. Redaction still uses all detectors.\n\n\
             --model-blending enforce lets a model's score change the risk in the gray zone. shadow only \
             measures it.\n\n\
             Examples:\n  nethical tenant put airline\n  nethical tenant put bank --placement single\n  \
+            nethical tenant put shop --home eu-west-1 --agent-home 'us-*=us-east-1'\n  \
             nethical tenant put bank --placement single --storage-redaction standard\n  \
             nethical tenant put bank --placement single --sla 99.95,150,400\n  \
             nethical tenant put bank --placement single --privacy-mode differential\n  \
@@ -83,6 +86,13 @@ pub struct PutArgs {
     /// Placement of the tenant's agents: over all partitions or in one. Fixed at creation.
     #[arg(long, default_value = "spread", value_parser = one_of([Placement::Spread, Placement::Single], Placement::as_str))]
     placement: Placement,
+    /// Home of the tenant's agents; that of the asked node's region if omitted. Fixed at creation.
+    #[arg(long, value_name = "HOME")]
+    home: Option<String>,
+    /// Another home for agents whose names fit a pattern, in which * stands for any text; may be
+    /// repeated. The first that fits counts.
+    #[arg(long = "agent-home", value_name = "PATTERN=HOME", value_parser = agent_home)]
+    agent_homes: Option<Vec<AgentHome>>,
     /// Personal data to cut out of actions before they are stored in the audit trail.
     #[arg(long, value_parser = one_of(Redaction::ALL, Redaction::as_str), value_name = "POLICY")]
     storage_redaction: Option<Redaction>,
@@ -122,6 +132,11 @@ pub struct PutArgs {
     endpoint: EndpointArgs,
 }
 
+fn agent_home(text: &str) -> Result<AgentHome, &'static str> {
+    let (agents, home) = text.rsplit_once('=').ok_or("write PATTERN=HOME, as in 'us-*=us-east-1'")?;
+    Ok(AgentHome { agents: agents.to_owned(), home: home.to_owned() })
+}
+
 fn alias(text: &str) -> Result<(String, String), &'static str> {
     let (alias, tool) = text.split_once('=').ok_or("write ALIAS=TOOL, as in wire=pay_invoice")?;
     Ok((alias.to_owned(), tool.to_owned()))
@@ -151,8 +166,8 @@ async fn put(args: PutArgs, format: Format) -> anyhow::Result<()> {
     let body = TenantSpec {
         tenant: args.tenant.clone(),
         placement: args.placement,
-        home: None,
-        agent_homes: None,
+        home: args.home,
+        agent_homes: args.agent_homes,
         storage_redaction: args.storage_redaction,
         detectors_off: args.detectors_off.as_ref().map(names),
         sla: args.sla,
@@ -181,10 +196,12 @@ fn confirm(tenant: &str) -> anyhow::Result<()> {
 
 async fn list(endpoint: EndpointArgs, format: Format) -> anyhow::Result<()> {
     let tenants = endpoint.call(ListTenants {}).await?;
-    let header = ["TENANT", "PLACEMENT", "STORAGE REDACTION", "BLENDING", "PRIVACY", "DETECTORS OFF"];
+    let header = ["TENANT", "HOMES", "PLACEMENT", "STORAGE REDACTION", "BLENDING", "PRIVACY", "DETECTORS OFF"];
     let rows = tenants.iter().map(|tenant| {
+        let rules = tenant.agent_homes.iter().flatten().map(|rule| format!("{}={}", rule.agents, rule.home));
         row![
             tenant.tenant,
+            [tenant.own_home().to_owned()].into_iter().chain(rules).join(", "),
             tenant.placement.as_str(),
             tenant.storage_redaction.unwrap_or_default().as_str(),
             tenant.model_blending.unwrap_or_default().as_str(),

@@ -56,6 +56,8 @@ pub struct PartitionView {
     /// The partition.
     #[serde(rename = "partition")]
     pub group: GroupId,
+    /// Name of its home. Empty for the meta and control groups.
+    pub home: String,
     /// Nodes that should have a replica, the preferred leader first.
     pub wanted: Vec<NodeId>,
     /// Nodes whose replicas vote now. Empty if no replica answers.

@@ -4,7 +4,7 @@
 
 use super::home::{HomeSpec, SurvivalGoal};
 use super::{Member, Topology};
-use crate::ids::NodeId;
+use crate::ids::{GroupId, NodeId};
 use crate::probe;
 
 /// Voters of the meta and control groups in a cluster that is large enough. All homes depend on
@@ -103,6 +103,16 @@ impl Topology {
             )
         };
         if survived(SYSTEM_VOTERS) < survived(replicas) { replicas } else { SYSTEM_VOTERS }
+    }
+
+    /// Number of copies below which a group is under-replicated. A home whose residency leaves it
+    /// too few of the nodes lacks none while it has all that it can have.
+    pub fn copies_wanted(&self, group: GroupId) -> usize {
+        let replicas = self.replicas as usize;
+        let Some(placement) = self.placement(group) else { return replicas };
+        let allowed = self.staying().filter(|member| self.may_hold(&placement.home, member.node)).count();
+        let is_confined = allowed < replicas.min(self.staying().count());
+        placement.wanted.len().max(if is_confined { 1 } else { replicas })
     }
 
     /// Adds the best candidates one by one, until there are `count` voters or none is left. Of

@@ -300,7 +300,8 @@ mod tests {
     fn node(id: u64, http: &str, quic: &str) -> NodeStatus {
         let (region, http, quic) = (String::new(), http.to_owned(), quic.to_owned());
         let (state, pid, started_ms, gone_since_ms) = (MemberState::Up, None, None, None);
-        NodeStatus { id, region, state, http, quic, pid, started_ms, gone_since_ms, ready: true, leader_of: vec![] }
+        let (zone, silent, ready, leader_of) = (String::new(), false, true, Vec::new());
+        NodeStatus { id, region, zone, silent, state, http, quic, pid, started_ms, gone_since_ms, ready, leader_of }
     }
 
     #[test]

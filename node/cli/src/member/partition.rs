@@ -100,13 +100,14 @@ pub async fn run(command: PartitionCommand, format: Format) -> anyhow::Result<()
 
 async fn list(endpoint: &EndpointArgs, query: PartitionQuery, format: Format) -> anyhow::Result<()> {
     let found = endpoint.call(ListPartitions { query }).await?;
-    let header = ["PARTITION", "NODES", "VOTERS", "LEADER", "BEHIND", "MOVE"];
+    let header = ["PARTITION", "HOME", "NODES", "VOTERS", "LEADER", "BEHIND", "MOVE"];
     let rows = found.groups.iter().map(|view| {
         let by_hand = if view.pinned { " (by hand)" } else { "" };
         let behind = view.behind.iter().map(|one| format!("{}:{}", one.node, one.entries)).collect_vec();
         let moving = view.moving.as_ref().map(|one| format!("{}: {}", one.step.as_str(), one.waits));
         row![
             view.group,
+            output::text_or_dash(&view.home),
             format!("{}{by_hand}", numbers(&view.wanted)),
             numbers(&view.voters),
             view.leader.map_or("none".to_owned(), |leader| leader.to_string()),
@@ -171,7 +172,8 @@ mod tests {
             step,
             waits: "node 4 fetches the log".to_owned(),
         });
-        PartitionView { group: GroupId(7), voters: vec![], wanted, leader: None, behind: vec![], pinned, moving }
+        let (group, home) = (GroupId(7), "eu".to_owned());
+        PartitionView { group, home, voters: vec![], wanted, leader: None, behind: vec![], pinned, moving }
     }
 
     #[test]

@@ -173,6 +173,8 @@ mod tests {
         let status = |(id, state, started_ms): &(u64, MemberState, Option<u64>)| NodeStatus {
             id: *id,
             region: String::new(),
+            zone: String::new(),
+            silent: false,
             state: *state,
             http: String::new(),
             quic: String::new(),

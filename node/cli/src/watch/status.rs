@@ -12,7 +12,7 @@ use nethical_protocol::status::ClusterStatus;
 
 use crate::connect::endpoint::EndpointArgs;
 use crate::connect::http::{self, Admin};
-use crate::output::{self, Exit, Format, numbers, or_dash, stop};
+use crate::output::{self, Exit, Format, numbers, or_dash, stop, text_or_dash};
 
 mod verdict;
 
@@ -22,8 +22,8 @@ use verdict::Verdict;
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The text below `nethical status --help`.
-pub const HELP: &str = "The first line says if agents are being governed. `next:` names the next command, if one is \
-    needed.\n\n\
+pub const HELP: &str = "The first line says if agents are being governed, and the second one which failures they \
+    survive. `next:` names the next command, if one is needed.\n\n\
     If --endpoint lists several listeners, separated by commas, the first that answers is used.\n\n\
     Exits with 10 if a node is missing or not ready, or a partition decides nothing, and with 1 if no node answers.\n\n\
     Examples:\n  nethical status\n  nethical status --endpoint http://127.0.0.1:8002 -o json";
@@ -95,7 +95,9 @@ fn decided(status: &ClusterStatus) -> usize {
 fn print(verdict: &Verdict, status: &ClusterStatus) -> anyhow::Result<()> {
     let next = verdict.next.as_ref().map(|next| format!("next: {next}"));
     let details = verdict.details.iter().map(|detail| format!("- {detail}"));
-    for line in [verdict.sentence.clone()].into_iter().chain(next).chain(details) {
+    let survival = Some(status.survival.clone()).filter(|survival| !survival.is_empty());
+    let head = [verdict.sentence.clone()].into_iter().chain(survival).chain(next);
+    for line in head.chain(details).chain(verdict::of_homes(status)) {
         let line = output::sanitize(&line);
         output::print_line(&output::width().map_or(line.clone(), |width| output::wrapped(&line, width)))?;
     }
@@ -115,6 +117,7 @@ fn print_nodes(status: &ClusterStatus) -> anyhow::Result<()> {
         row![
             node.id,
             node.region,
+            text_or_dash(&node.zone),
             node.state.as_str(),
             node.http,
             node.quic,
@@ -123,17 +126,26 @@ fn print_nodes(status: &ClusterStatus) -> anyhow::Result<()> {
             numbers(&node.leader_of)
         ]
     });
-    output::print_rows(&["NODE", "REGION", "STATE", "HTTP", "QUIC", "PID", "READY", "LEADS"], rows, "no nodes")
+    output::print_rows(&["NODE", "REGION", "ZONE", "STATE", "HTTP", "QUIC", "PID", "READY", "LEADS"], rows, "no nodes")
 }
 
 fn print_partitions(status: &ClusterStatus) -> anyhow::Result<()> {
     let rows = status.groups.iter().map(|group| {
         let leader = group.leader.map_or("none".to_owned(), |leader| leader.to_string());
         let reached = format!("{} of {}", group.reached.len(), group.replicas.len());
-        row![group.id, leader, group.term, group.applied, group.leaves, numbers(&group.replicas), reached]
+        row![
+            group.id,
+            text_or_dash(&group.home),
+            leader,
+            group.term,
+            group.applied,
+            group.leaves,
+            numbers(&group.replicas),
+            reached
+        ]
     });
     output::print_rows(
-        &["PARTITION", "LEADER", "TERM", "APPLIED", "LEAVES", "REPLICAS", "REACHED"],
+        &["PARTITION", "HOME", "LEADER", "TERM", "APPLIED", "LEAVES", "REPLICAS", "REACHED"],
         rows,
         "no partitions",
     )

@@ -12,7 +12,7 @@ use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::settings::quarantine::QuarantineSpec;
 use nethical_protocol::settings::sla::SlaList;
-use nethical_protocol::status::ClusterStatus;
+use nethical_protocol::status::{ClusterStatus, HomeStatus};
 use serde_json::json;
 
 use super::{Scripted, approval, decision};
@@ -114,7 +114,16 @@ fn views() -> Vec<Box<dyn Any>> {
         Box::new(PolicyView { revision: 1, digest: "d".into(), policies: 0, text: String::new(), canary: None }),
         Box::new(Explanation { decision: decision("r"), action: None, rules: vec![], lacking: None }),
         Box::new(Invitation { cluster: "dev".into(), node: NodeId(4), region: String::new(), members: vec![] }),
-        Box::new(PartitionView { group, wanted, voters, leader: None, behind: vec![], pinned: false, moving: None }),
+        Box::new(PartitionView {
+            group,
+            home: String::new(),
+            wanted,
+            voters,
+            leader: None,
+            behind: vec![],
+            pinned: false,
+            moving: None,
+        }),
         Box::new(ReceiptView { decision_id, leaf: String::new(), receipt: String::new(), cluster: None }),
         Box::new(RetentionView { tenant: tenant(), ages: Default::default(), dropped_after_s: 1, legal_holds: vec![] }),
     ]
@@ -130,6 +139,8 @@ fn empty_lists() -> Vec<Box<dyn Any>> {
         Box::<ClusterStatus>::default(),
         Box::<FsckList>::default(),
         Box::<HoldList>::default(),
+        Box::<HomeList>::default(),
+        Box::<HomeStatus>::default(),
         Box::<IssuerList>::default(),
         Box::<MemberList>::default(),
         Box::<PolicyList>::default(),

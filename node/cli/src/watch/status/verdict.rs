@@ -5,8 +5,9 @@ use itertools::Itertools;
 use serde::Serialize;
 
 use nethical_protocol::ids::GroupId;
-use nethical_protocol::status::{ClusterStatus, NodeStatus, PartitionStatus};
+use nethical_protocol::status::{ClusterStatus, HomeStatus, NodeStatus, PartitionStatus};
 use nethical_protocol::topology::MemberState;
+use nethical_protocol::topology::presets::residency_text;
 
 use crate::output::Exit;
 use crate::when;
@@ -32,6 +33,19 @@ pub fn of(status: &ClusterStatus) -> Verdict {
         (None, governed) => capitalised(&governed),
     };
     Verdict { sentence, details: seen.details(), next: seen.next(), exit: seen.exit() }
+}
+
+/// Says what each home survives. Says nothing if that is the same as for the cluster, and no home
+/// has a residency.
+pub fn of_homes(status: &ClusterStatus) -> Vec<String> {
+    if status.homes.iter().all(|home| home.survival == status.survival && home.residency.is_empty()) {
+        return Vec::new();
+    }
+    let line = |HomeStatus { name, residency, survival, .. }: &HomeStatus| match residency.is_empty() {
+        true => format!("home {name}: {survival}"),
+        false => format!("home {name}, within {}: {survival}", residency_text(residency)),
+    };
+    status.homes.iter().map(line).collect()
 }
 
 /// Judges that no node answered. Each listener comes with the reason.
@@ -99,14 +113,19 @@ impl<'a> Triage<'a> {
     /// The end of the sentence about a cluster that decides: the first thing that an operator
     /// should fix.
     fn margin(&self) -> String {
-        let copies = self.partitions.iter().map(|group| group.replicas.len()).min().unwrap_or(0);
-        let spare = |group: &&PartitionStatus| group.reached.len().saturating_sub(group.replicas.len() / 2 + 1);
-        let spare = self.partitions.iter().map(spare).min().unwrap_or(0);
+        let single: Vec<_> = self.partitions.iter().filter(|group| group.replicas.len() == 1).collect();
+        let homes: Vec<&str> = single.iter().map(|group| group.home.as_str()).sorted().dedup().collect();
+        let needed = self.status.groups.iter().filter(|group| GroupId(group.id) != GroupId::META);
+        let spare = needed.map(|group| group.reached.len().saturating_sub(group.replicas.len() / 2 + 1)).min();
         match (self.unready.first(), self.headless.first()) {
             (Some(node), _) if self.gone.is_empty() => format!(", but node {} is not ready", node.id),
             (_, Some(group)) => format!(", but partition {} has no leader", group.id),
-            _ if copies == 1 => ", but there is only 1 copy: if its node fails, agents wait".to_owned(),
-            _ if spare == 0 => ", but if one more node fails, agents wait".to_owned(),
+            _ if single.len() == self.partitions.len() => {
+                ", but there is only 1 copy: if its node fails, agents wait".to_owned()
+            }
+            _ if homes.len() == 1 => format!(", but home {} has only 1 copy", homes[0]),
+            _ if homes.len() > 1 => format!(", but {} homes have only 1 copy", homes.len()),
+            _ if spare == Some(0) => ", but if one more node fails, agents wait".to_owned(),
             _ => String::new(),
         }
     }
@@ -123,6 +142,12 @@ impl<'a> Triage<'a> {
             let since = since.map(|since| format!(": nobody has heard from it since {since}")).unwrap_or_default();
             format!("node {id} ({region}, {http}, {}) does not answer node {}{since}", state.as_str(), self.status.by)
         });
+        let silent = self.gone.iter().filter(|node| node.silent).map(|NodeStatus { id, .. }| {
+            format!(
+                "node {id} is silent, so other nodes take its replicas where they can; if it never returns, destroy \
+                 its disk and run `nethical node forget {id}`"
+            )
+        });
         let unready = self.unready.iter().map(|node| format!("node {} answers, but is not ready", node.id));
         let state = |node: &&NodeStatus| node.answers() && node.state != MemberState::Up;
         let states = self.status.nodes.iter().filter(state);
@@ -132,9 +157,11 @@ impl<'a> Triage<'a> {
             1 => Some("1 partition is on its way to other nodes".to_owned()),
             moves => Some(format!("{moves} partitions are on their way to other nodes")),
         };
-        gone.chain(unready)
+        gone.chain(silent)
+            .chain(unready)
             .chain(self.unavailable_partitions())
             .chain(self.under_replicated())
+            .chain(self.status.warnings.iter().cloned())
             .chain(states)
             .chain(moves)
             .collect()
@@ -159,10 +186,9 @@ impl<'a> Triage<'a> {
 
     /// Says how many partitions have fewer copies than they should, and how to get more.
     fn under_replicated(&self) -> Option<String> {
-        let copies = self.status.copies as usize;
-        let thin = || self.status.groups.iter().filter(|group| group.reached.len() < copies);
-        let fewest = thin().map(|group| group.reached.len()).min()?;
-        let more = match copies.saturating_sub(self.status.nodes.len()) {
+        let thin = || self.status.groups.iter().filter(|group| group.reached.len() < group.copies as usize);
+        let (fewest, copies) = thin().map(|group| (group.reached.len(), group.copies)).min()?;
+        let more = match (self.status.copies as usize).saturating_sub(self.status.nodes.len()) {
             0 => String::new(),
             1 => "; add 1 node".to_owned(),
             more => format!("; add {more} nodes"),

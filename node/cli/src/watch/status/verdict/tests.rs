@@ -10,12 +10,14 @@ fn cluster(nodes: u64, partitions: u32, gone: &[u64]) -> ClusterStatus {
         let replicas: Vec<u64> = (0..voters).map(|at| (u64::from(id) + at) % nodes + 1).collect();
         let reached: Vec<u64> = replicas.iter().copied().filter(|node| !gone.contains(node)).collect();
         let leader = reached.first().copied().filter(|_| reached.len() > replicas.len() / 2);
-        PartitionStatus { id, leader, replicas, reached, ..PartitionStatus::default() }
+        PartitionStatus { id, copies: 3, leader, replicas, reached, ..PartitionStatus::default() }
     };
     let groups: Vec<PartitionStatus> = (0..GroupId::FIRST_PARTITION + partitions).map(group).collect();
     let node = |id: u64| NodeStatus {
         id,
         region: "eu-west-1".into(),
+        zone: String::new(),
+        silent: false,
         state: MemberState::Up,
         http: format!("n{id}.example.org:8000"),
         quic: format!("n{id}.example.org:9000"),
@@ -25,7 +27,8 @@ fn cluster(nodes: u64, partitions: u32, gone: &[u64]) -> ClusterStatus {
         ready: !gone.contains(&id),
         leader_of: groups.iter().filter(|group| group.leader == Some(id)).map(|group| group.id).collect(),
     };
-    ClusterStatus { by: 1, copies: 3, moves: 0, nodes: (1..=nodes).map(node).collect(), groups }
+    let nodes = (1..=nodes).map(node).collect();
+    ClusterStatus { by: 1, copies: 3, nodes, groups, ..ClusterStatus::default() }
 }
 
 /// Checks sentence, next command and exit code.
@@ -108,6 +111,46 @@ fn one_node_has_one_copy_and_is_told_how_to_get_three() {
     assert_eq!(details, ["14 of 14 partitions lack copies: 3 are wanted, and the fewest are 1; add 2 nodes"]);
     let details = expect(&cluster(2, 12, &[]), expected, next, 0);
     assert!(details[0].ends_with("; add 1 node"), "{details:?}");
+}
+
+#[test]
+fn a_home_that_its_residency_confines_to_one_node_is_named_and_lacks_no_copy() {
+    let mut status = cluster(3, 3, &[]);
+    let confined = &mut status.groups[3];
+    (confined.home, confined.copies, confined.replicas, confined.reached) = ("ca".into(), 1, vec![1], vec![1]);
+    let details = expect(&status, "All agents are being governed, but home ca has only 1 copy", None, 0);
+    assert!(details.is_empty(), "{details:?}");
+}
+
+#[test]
+fn a_control_group_of_five_lacks_copies_with_four() {
+    let mut status = cluster(5, 1, &[5]);
+    let control = &mut status.groups[1];
+    (control.copies, control.replicas, control.reached) = (5, vec![1, 2, 3, 4, 5], vec![1, 2, 3, 4]);
+    status.groups.truncate(2);
+    assert_eq!(of(&status).details[1], "1 of 2 partitions lack copies: 5 are wanted, and the fewest are 4");
+}
+
+#[test]
+fn a_silent_node_and_the_warnings_of_nodes_are_told() {
+    let mut status = cluster(4, 1, &[4]);
+    status.nodes[3].silent = true;
+    status.warnings.push("region b has no home yet".into());
+    let details = of(&status).details;
+    assert!(details[1].starts_with("node 4 is silent") && details[1].contains("node forget 4"), "{details:?}");
+    assert_eq!(details.last(), status.warnings.last());
+}
+
+#[test]
+fn homes_have_lines_of_their_own_if_they_differ_or_have_a_residency() {
+    let home = |name: &str| HomeStatus { name: name.into(), survival: "survives it".into(), ..HomeStatus::default() };
+    let homes = vec![home("a"), home("b")];
+    let mut status = ClusterStatus { survival: "survives it".into(), homes, ..ClusterStatus::default() };
+    assert!(of_homes(&status).is_empty());
+    status.homes[1].residency = vec!["b".into(), "c".into()];
+    assert_eq!(of_homes(&status), ["home a: survives it", "home b, within b,c: survives it"]);
+    (status.homes[1].residency, status.survival) = (Vec::new(), "does not survive a".into());
+    assert_eq!(of_homes(&status).len(), 2);
 }
 
 #[test]

@@ -1,0 +1,155 @@
+//! Lists, creates and changes homes, and compares a node's own settings with those of its home.
+//!
+//! A node's settings count once, when its region gets its home. From then on the home is replicated
+//! state, and only an administrator's recorded order changes it.
+
+use std::sync::Arc;
+
+use nethical_protocol::api::{ChangeHome, CreateHome, HomeList};
+use nethical_protocol::control::caller::Caller;
+use nethical_protocol::error::Problem;
+use nethical_protocol::ids::NodeId;
+use nethical_protocol::status::HomeStatus;
+use nethical_protocol::topology::home::{HomeSpec, SurvivalGoal};
+use nethical_protocol::topology::presets::residency_text;
+use nethical_protocol::topology::{Change, Topology};
+
+use crate::control::change::change_by;
+use crate::control::messages::ChangeRulesV1;
+use crate::membership::Membership;
+use crate::membership::placements::{current, present};
+use crate::rules::invalid;
+
+/// All homes, as this node knows them.
+pub fn list(membership: &Membership) -> HomeList {
+    let present = present(membership);
+    HomeList { homes: HomeStatus::all(&as_reached(&membership.topology.now(), |node| present.contains(&node))) }
+}
+
+/// Returns a topology in which exactly the members that do not answer are silent. What it survives
+/// is then true now, and not only once the cluster has given those members up.
+pub(super) fn as_reached(topology: &Topology, answers: impl Fn(NodeId) -> bool) -> Topology {
+    let mut reached = topology.clone();
+    reached.members.iter_mut().for_each(|member| member.is_silent = !answers(member.node));
+    reached
+}
+
+/// Creates a home. It gets its first partition in the background.
+pub async fn create(membership: Arc<Membership>, by: Arc<Caller>, request: CreateHome) -> Result<HomeStatus, Problem> {
+    order(&membership, &by, request.body, Change::HomeCreated).await
+}
+
+/// Changes the settings of a home.
+pub async fn change(membership: Arc<Membership>, by: Arc<Caller>, request: ChangeHome) -> Result<HomeStatus, Problem> {
+    let old = current(&membership).await?.expect_home(&request.name).map_err(invalid)?.spec.clone();
+    order(&membership, &by, request.body.applied_to(old), Change::HomeChanged).await
+}
+
+/// Has the control group check and record a home's settings. Returns the home as it is afterwards.
+async fn order(
+    membership: &Arc<Membership>,
+    by: &Caller,
+    mut spec: HomeSpec,
+    change: fn(HomeSpec) -> Change,
+) -> Result<HomeStatus, Problem> {
+    spec.residency.sort_unstable();
+    spec.residency.dedup();
+    let name = spec.name.clone();
+    change_by(&membership.control, &by.credential, ChangeRulesV1::Topology(change(spec))).await?;
+    let (topology, present) = (current(membership).await?, present(membership));
+    let topology = as_reached(&topology, |node| present.contains(&node));
+    Ok(HomeStatus::of(&topology, topology.expect_home(&name).map_err(invalid)?))
+}
+
+/// Settings of the first home in a region, against which the region's nodes compare their own.
+pub(super) fn of_region<'a>(topology: &'a Topology, region: &str) -> Option<&'a HomeSpec> {
+    topology.homes.iter().map(|home| &home.spec).find(|spec| spec.region == region)
+}
+
+impl Membership {
+    /// Says why this node's settings for its region's home are not in force. `None` if they are.
+    pub(super) fn home_warning(&self) -> Option<String> {
+        let topology = self.topology.now();
+        let is_known = self.topology.is_current() && !topology.homes.is_empty();
+        is_known.then(|| warning(&topology, self.options.node, &self.options.home)).flatten()
+    }
+}
+
+fn warning(topology: &Topology, node: NodeId, configured: &HomeSpec) -> Option<String> {
+    let Some(recorded) = of_region(topology, &configured.region) else {
+        let why = topology.check(&Change::HomeCreated(configured.clone())).err();
+        let why = why.map_or_else(|| " yet".to_owned(), |why| format!(": {why}"));
+        return Some(format!("region {} has no home{why}", configured.region));
+    };
+    let pairs = settings(configured).into_iter().zip(settings(recorded)).filter(|(own, theirs)| own != theirs);
+    let differences: Vec<String> =
+        pairs.map(|((path, own), (_, theirs))| format!("{path} is {own} there, and {theirs} in force")).collect();
+    let name = &recorded.name;
+    (!differences.is_empty()).then(|| {
+        format!(
+            "the configuration of node {node} differs from home {name}, and has no effect on it: {}. \
+             Correct the configuration, or change the home with `nethical home set {name}`",
+            differences.join("; ")
+        )
+    })
+}
+
+/// The settings of a home as text, each with its path in a node's configuration.
+fn settings(spec: &HomeSpec) -> [(&'static str, String); 4] {
+    [
+        ("home.survive", spec.survive.map_or("not set", SurvivalGoal::as_str).to_owned()),
+        ("home.residency", residency_text(&spec.residency)),
+        ("home.storage_redaction", spec.storage_redaction.as_str().to_owned()),
+        ("home.privacy_mode", spec.privacy_mode.as_str().to_owned()),
+    ]
+}
+
+#[cfg(test)]
+mod tests {
+    use nethical_protocol::ids::GroupId;
+    use nethical_protocol::ring::RingNode;
+
+    use super::*;
+
+    fn resident() -> HomeSpec {
+        HomeSpec { residency: vec!["a".to_owned()], ..HomeSpec::of_region("a") }
+    }
+
+    /// Returns five nodes in regions of their own. Only `a` and `b` have homes.
+    fn topology() -> Topology {
+        let regions = (1..).zip(["a", "b", "c", "d", "e"]);
+        let nodes: Vec<RingNode> = regions.map(|(node, region)| RingNode::in_region(NodeId(node), region)).collect();
+        let homes = [resident(), HomeSpec::of_region("b")];
+        Topology::initial(&nodes, 3).with_homes(&homes, None, Default::default()).expect("valid homes")
+    }
+
+    #[test]
+    fn an_edited_setting_is_told_with_the_command_that_would_apply_it() {
+        assert_eq!(warning(&topology(), NodeId(1), &resident()), None);
+        let told = warning(&topology(), NodeId(1), &HomeSpec::of_region("a")).expect("it differs");
+        assert!(told.contains(": home.residency is GLOBAL_DEFAULT there, and a in force. "), "{told}");
+        assert!(told.ends_with("`nethical home set a`"), "{told}");
+    }
+
+    #[test]
+    fn a_region_without_a_home_is_told_with_the_reason() {
+        let configured = HomeSpec { survive: Some(SurvivalGoal::Zone), ..HomeSpec::of_region("c") };
+        let told = warning(&topology(), NodeId(3), &configured).expect("it has no zones");
+        assert!(told.starts_with("region c has no home: home c cannot survive the loss of a zone"), "{told}");
+    }
+
+    #[test]
+    fn a_member_that_does_not_answer_counts_as_lost_at_once() {
+        let survival = |gone| as_reached(&topology(), |node| node.0 != gone).survival(Some("b")).to_string();
+        assert_eq!(survival(0), "survives any one region");
+        assert!(survival(2).starts_with("does not survive node"), "{}", survival(2));
+    }
+
+    #[test]
+    fn groups_want_as_many_copies_as_their_kind_and_their_residency_allow() {
+        assert_eq!([1, 2, 3].map(|group| topology().copies_wanted(GroupId(group))), [5, 1, 3]);
+        let alone = Topology::initial(&[RingNode::in_region(NodeId(1), "a")], 3);
+        let alone = alone.with_homes(&[resident()], None, Default::default()).expect("a valid home");
+        assert_eq!(alone.copies_wanted(GroupId(2)), 3, "it is the cluster that lacks nodes");
+    }
+}

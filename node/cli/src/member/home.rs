@@ -1,0 +1,132 @@
+//! `nethical home`: lists, creates and changes homes, the sets of partitions whose leaders stand in
+//! one region.
+
+use nethical_protocol::api::{ChangeHome, CreateHome, HomeChange, HomeList, ListHomes};
+use nethical_protocol::control::Redaction;
+use nethical_protocol::settings::privacy::PrivacyMode;
+use nethical_protocol::status::HomeStatus;
+use nethical_protocol::topology::home::{HomeSpec, SurvivalGoal};
+use nethical_protocol::topology::presets::{Residency, residency_text};
+
+use super::*;
+use crate::one_of;
+
+/// Time limit for the first partition of a new home to open.
+const OPEN_WAIT: Duration = Duration::from_secs(120);
+
+/// List, create and change homes.
+#[derive(Debug, Subcommand)]
+pub enum HomeCommand {
+    /// List the homes with their settings, their partitions and the failures that they survive.
+    #[command(after_help = "Examples:\n  nethical home list\n  nethical home list -o json")]
+    List(EndpointArgs),
+    /// Create a home, and wait until tenants can use it.
+    #[command(after_help = "Each region has a home of its name already. Create another one for tenants that need \
+        other settings. A home is never removed, and its residency can only be widened.\n\n\
+        Exits with 3 if the region has no nodes, or if the nodes cannot meet the settings.\n\n\
+        Examples:\n  nethical home create eu --region eu-west-1 --residency EU_GDPR\n  \
+        nethical home create trading --region us-east-1 --survive zone")]
+    Create {
+        /// Region of its leaders.
+        #[arg(long, value_name = "REGION")]
+        region: String,
+        #[command(flatten)]
+        home: HomeArgs,
+    },
+    /// Change the settings of a home. Omitted settings stay as they are.
+    #[command(after_help = "The audit trail records the change, and replicas move by themselves. --residency must \
+        have all regions that the home has now; GLOBAL_DEFAULT ends the residency for ever.\n\n\
+        Exits with 3 if the residency would be narrower, or if the nodes cannot meet the survival goal.\n\n\
+        Examples:\n  nethical home set eu --residency EU_GDPR,eu-central-2\n  \
+        nethical home set eu-west-1 --survive zone")]
+    Set(HomeArgs),
+}
+
+#[derive(Debug, Args)]
+pub struct HomeArgs {
+    /// Name of the home.
+    name: String,
+    /// The failure that it must survive. A new home without this survives a region, or as much as
+    /// its nodes can give.
+    #[arg(long, value_name = "GOAL", value_parser = one_of(SurvivalGoal::ALL, SurvivalGoal::as_str))]
+    survive: Option<SurvivalGoal>,
+    /// Regions that its records never leave, or presets such as EU_GDPR, separated by commas.
+    #[arg(long, value_name = "REGIONS")]
+    residency: Option<Residency>,
+    /// Least redaction of the actions that are stored there, whatever their tenant's setting.
+    #[arg(long, value_name = "POLICY", value_parser = one_of(Redaction::ALL, Redaction::as_str))]
+    storage_redaction: Option<Redaction>,
+    /// Privacy mode of the tenants that are created there without one.
+    #[arg(long, value_name = "MODE", value_parser = one_of(PrivacyMode::ALL, PrivacyMode::as_str))]
+    privacy_mode: Option<PrivacyMode>,
+    #[command(flatten)]
+    endpoint: EndpointArgs,
+}
+
+impl HomeArgs {
+    fn change(&self) -> HomeChange {
+        let Self { survive, storage_redaction, privacy_mode, .. } = *self;
+        let residency = self.residency.as_ref().map(|residency| residency.regions.clone());
+        HomeChange { survive, residency, storage_redaction, privacy_mode }
+    }
+
+    /// Connects, and warns about regions of the residency that have no nodes. Returns the members.
+    async fn connect(&self) -> anyhow::Result<(Admin, MemberList)> {
+        let admin = self.endpoint.connect()?;
+        let found = admin.call(ListMembers {}).await?;
+        let members =
+            || found.members.iter().map(|view| &view.member).filter(|member| member.state != MemberState::Left);
+        let has_nodes = |region: &str| members().any(|member| member.region == region);
+        if let Some(warning) = self.residency.as_ref().and_then(|residency| residency.warning(has_nodes)) {
+            output::remark(&format!("warning: {warning}"));
+        }
+        Ok((admin, found))
+    }
+}
+
+/// Runs the command.
+pub async fn run(command: HomeCommand, format: Format) -> anyhow::Result<()> {
+    let home = match command {
+        HomeCommand::List(endpoint) => {
+            let found = endpoint.call(ListHomes {}).await?;
+            return format.print(&found, || print_homes(&found.homes));
+        }
+        HomeCommand::Create { region, home } => create(region, &home).await?,
+        HomeCommand::Set(home) => {
+            let (admin, _) = home.connect().await?;
+            send(&admin, ChangeHome { name: home.name.clone(), body: home.change() }).await?
+        }
+    };
+    format.print(&home, || print_homes(std::slice::from_ref(&home)))
+}
+
+/// Creates a home. Returns it once it has an open partition.
+async fn create(region: String, args: &HomeArgs) -> anyhow::Result<HomeStatus> {
+    let (admin, members) = args.connect().await?;
+    let body = args.change().applied_to(HomeSpec { name: args.name.clone(), region, ..HomeSpec::default() });
+    let created = send(&admin, CreateHome { body }).await?;
+    let is_open = |home: &HomeStatus| home.name == args.name && !home.partitions.is_empty();
+    let why = |found: &HomeList| {
+        (!found.homes.iter().any(is_open)).then(|| format!("home {} has no open partition", args.name))
+    };
+    let found = wait::until(ServerPool::new(admin, &members), ListHomes {}, Instant::now() + OPEN_WAIT, why).await?;
+    Ok(found.homes.into_iter().find(is_open).unwrap_or(created))
+}
+
+/// Prints a table of homes.
+pub fn print_homes(homes: &[HomeStatus]) -> anyhow::Result<()> {
+    let header = ["HOME", "REGION", "GOAL", "RESIDENCY", "REDACTION", "PRIVACY", "PARTITIONS", "SURVIVAL"];
+    let rows = homes.iter().map(|home| {
+        row![
+            home.name,
+            home.region,
+            output::or_dash(home.survive.map(SurvivalGoal::as_str)),
+            output::or_dash((!home.residency.is_empty()).then(|| residency_text(&home.residency))),
+            home.storage_redaction.as_str(),
+            home.privacy_mode.as_str(),
+            numbers(&home.partitions),
+            home.survival
+        ]
+    });
+    output::print_rows(&header, rows, "no homes yet")
+}
