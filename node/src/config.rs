@@ -1,12 +1,13 @@
 //! Builds a node's configuration from a TOML file, the environment and flags.
 //!
 //! Later layers win: built-in default < `--config` file < `--env-file` < `NETHICAL_*` environment <
-//! flags. All problems of all layers are reported at once, with their lines. An unknown region or
-//! residency policy prevents the start; it never becomes a permissive default. `run` starts the
+//! flags. All problems of all layers are reported at once, with their lines. A missing or
+//! misspelt residency prevents the start; it never becomes a permissive default. `run` starts the
 //! node from the result.
 #![allow(clippy::disallowed_methods, reason = "the node's outermost layer reads files and the environment")]
 
 use nethical_protocol::ids::NodeId;
+use nethical_protocol::ring::RingNode;
 
 pub mod check;
 pub mod dialect;
@@ -14,7 +15,6 @@ pub mod file;
 pub mod keys;
 pub mod load;
 pub mod networks;
-pub mod region;
 
 pub use keys::NodeConfig;
 pub use load::{Layers, UNREAD};
@@ -33,12 +33,21 @@ pub struct PeerConfig {
     pub id: NodeId,
     /// Region of the member.
     pub region: String,
+    /// Availability zone of the member. Empty if unknown.
+    pub zone: String,
     /// `host:port` of the HTTP listener, as clients reach it.
     pub http: String,
     /// `host:port` of the QUIC listener, as clients reach it.
     pub quic: String,
     /// `host:port` of the peer endpoint. A name is looked up for each new connection.
     pub peer: String,
+}
+
+impl PeerConfig {
+    /// Returns the member without its addresses.
+    pub fn ring_node(&self) -> RingNode {
+        RingNode { node: self.id, region: self.region.clone(), zone: self.zone.clone() }
+    }
 }
 
 /// The format of log lines.

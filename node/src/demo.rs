@@ -18,7 +18,7 @@ use nethical_cli::connect::http::Admin;
 use nethical_cli::connect::sender::{Decider, Protocol, TargetArgs};
 use nethical_cli::output::{self, Exit, Format, stop};
 use nethical_protocol::api::{AgentHoldRequest, LimitRequest, PutLimit, PutTenant, QuarantineAgent};
-use nethical_protocol::control::{AckState, KeyPart, LimitKind, LimitSpec, TenantSpec};
+use nethical_protocol::control::{AckState, AgentHome, KeyPart, LimitKind, LimitSpec, TenantSpec};
 
 use crate::dev::{DevCluster, DevOptions};
 
@@ -117,7 +117,8 @@ async fn in_directory(args: &DemoArgs, format: Format, dir: PathBuf) -> anyhow::
         data: dir.clone(),
         http_base: args.http_base,
         quic_base: args.quic_base,
-        partitions: 12,
+        region: None,
+        partitions: None,
         witnesses: Vec::new(),
         log_level: "info".to_owned(),
         settings: Vec::new(),
@@ -179,10 +180,15 @@ impl Demo<'_> {
         self.cluster.place(id)?.admin(None)
     }
 
-    /// Creates the tenant and the spender's limit.
+    /// Creates the tenant with agents in every region, and the spender's limit.
     async fn set_up(&mut self) -> anyhow::Result<()> {
         let admin = self.admin(1)?;
-        let tenant = PutTenant { tenant: TENANT.to_owned(), body: TenantSpec::named(TENANT) };
+        // The names of the ordinary agents end in a number. Its last digit chooses the home.
+        let homes: Vec<String> = self.cluster.places().map(|place| place.region.clone()).collect();
+        let rules =
+            (0..10).zip(homes.into_iter().cycle()).map(|(digit, home)| AgentHome { agents: format!("*{digit}"), home });
+        let body = TenantSpec { agent_homes: Some(rules.collect()), ..TenantSpec::named(TENANT) };
+        let tenant = PutTenant { tenant: TENANT.to_owned(), body };
         let ack = admin.call(tenant).await.context("creating the tenant")?;
         nethical_cli::output::require_acknowledged(&ack)?;
         let kind = LimitKind::Budget { cap: SPENDER_CAP, window_s: SPENDER_WINDOW_S };

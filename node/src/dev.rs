@@ -6,7 +6,7 @@
 //! ```text
 //! DIR/dev.lock                    held while a cluster runs here
 //! DIR/dev.sock                    takes orders while a cluster runs here
-//! DIR/dev.json                    numbers of nodes and partitions, and who has joined and left
+//! DIR/dev.json                    the shape at the first start, and who has joined and left
 //! DIR/ca/ca.pem, ca-key.pem       the development authority
 //! DIR/node-<k>/config.toml        rewritten at each start; data, certificates and keyring stay
 //! DIR/node-<k>/{ca,cert,key}.pem, keyring, kek, data/, pid, log
@@ -25,8 +25,8 @@ use nethical_cli::output::{self, Exit, stop};
 use nethical_cli::when;
 use nethical_protocol::ids::NodeId;
 
+use crate::bootstrap::host;
 use crate::config::PeerConfig;
-use crate::config::region::REGIONS;
 
 pub mod child;
 pub mod control_socket;
@@ -38,6 +38,21 @@ use child::NodeProcess;
 use directory::DevDirectory;
 use provision::Shape;
 
+/// The regions that nodes get in turns. Each has an env file in `config/`.
+pub const REGIONS: [&str; 10] = [
+    "us-east-1",
+    "eu-west-1",
+    "ap-south-1",
+    "us-west-2",
+    "ca-central-1",
+    "sa-east-1",
+    "eu-central-1",
+    "me-south-1",
+    "ap-northeast-1",
+    "ap-southeast-1",
+];
+/// The zones that nodes get in turns, in a cluster that begins in one region.
+const ZONES: [&str; 3] = ["a", "b", "c"];
 /// Maximum number of initial nodes: the number of regions.
 pub const NODES_MAX: u64 = REGIONS.len() as u64;
 /// Difference between the port of a node's QUIC listener and that of its peer endpoint.
@@ -60,9 +75,13 @@ pub struct DevOptions {
     /// Base port: node k serves QUIC on this port plus k.
     #[arg(long, default_value_t = 9000, value_name = "PORT")]
     pub quic_base: u16,
-    /// Number of partitions; fixed at the first start.
-    #[arg(long, default_value_t = 12, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=256))]
-    pub partitions: u32,
+    /// Put all nodes into three zones of this region, so that they share one home.
+    #[arg(long, value_name = "REGION", value_parser = host::region)]
+    pub region: Option<String>,
+    /// Number of partitions of all homes together at the first start; one for each node if omitted.
+    /// Each home gets at least one.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=256))]
+    pub partitions: Option<u32>,
     /// Witness of the cluster log, as `URL VKEY` (`nethical audit witness`); may be repeated.
     #[arg(long = "witness", value_name = "WITNESS")]
     pub witnesses: Vec<String>,
@@ -85,6 +104,8 @@ pub struct NodePlace {
     pub id: u64,
     /// Region of the node.
     pub region: String,
+    /// Availability zone of the node. Empty if it has none.
+    pub zone: String,
     /// `host:port` of the HTTP listener.
     pub http: String,
     /// `host:port` of the QUIC listener.
@@ -115,25 +136,30 @@ impl NodePlace {
     }
 
     /// Returns the node as a member of its cluster.
-    fn member(&self) -> PeerConfig {
-        let Self { id, region, http, quic, peer, .. } = self.clone();
-        PeerConfig { id: NodeId(id), region, peer, http, quic }
+    pub fn member(&self) -> PeerConfig {
+        let Self { id, region, zone, http, quic, peer, .. } = self.clone();
+        PeerConfig { id: NodeId(id), region, zone, peer, http, quic }
     }
 }
 
-/// Returns the region of a node that nobody has chosen one for.
-fn region_of(id: u64) -> String {
-    REGIONS[(id.saturating_sub(1) % NODES_MAX) as usize].to_owned()
+/// Returns the name that a node gets if all get these in turns.
+fn in_turns(names: &[&str], id: u64) -> String {
+    names[id.saturating_sub(1) as usize % names.len()].to_owned()
 }
 
 impl DevOptions {
+    /// Returns the region of a node that nobody has chosen one for.
+    fn region_of(&self, id: u64) -> String {
+        self.region.clone().unwrap_or_else(|| in_turns(&REGIONS, id))
+    }
+
     /// Returns the places of the initial nodes. Fails if the ports overlap or are out of range.
     pub fn places(&self) -> anyhow::Result<Vec<NodePlace>> {
         if !(1..=NODES_MAX).contains(&self.nodes) {
             return Err(stop(Exit::Usage, format!("--nodes takes 1 to {NODES_MAX}, one for each region")));
         }
         let places: Vec<NodePlace> =
-            (1..=self.nodes).map(|id| self.place(id, region_of(id))).collect::<anyhow::Result<_>>()?;
+            (1..=self.nodes).map(|id| self.place(id, self.region_of(id))).collect::<anyhow::Result<_>>()?;
         let mut addresses = std::collections::BTreeSet::new();
         for address in places.iter().flat_map(|place| [&place.http, &place.quic, &place.peer]) {
             // HTTP uses TCP and the others UDP, but equal numbers would confuse people.
@@ -157,6 +183,7 @@ impl DevOptions {
             http_ca: has_tls.then(|| std::path::absolute(self.data.join("ca/ca.pem"))).transpose()?,
             id,
             region,
+            zone: self.region.as_ref().map(|_| in_turns(&ZONES, id)).unwrap_or_default(),
             http: address(self.http_base, id, "HTTP listener")?,
             quic: address(self.quic_base, id, "QUIC listener")?,
             peer: address(self.quic_base, id + u64::from(PEER_PORT_OFFSET), "peer endpoint")?,
@@ -317,7 +344,8 @@ mod tests {
             data: PathBuf::from("d"),
             http_base,
             quic_base,
-            partitions: 12,
+            region: None,
+            partitions: None,
             witnesses: Vec::new(),
             log_level: "info".into(),
             settings: Vec::new(),
@@ -332,6 +360,13 @@ mod tests {
         assert_eq!((places[2].http.as_str(), places[2].quic.as_str()), ("127.0.0.1:8003", "127.0.0.1:9003"));
         assert_eq!(places[0].peer, "127.0.0.1:9101");
         assert_eq!(places[1].dir, PathBuf::from("d/node-2"));
+    }
+
+    #[test]
+    fn the_nodes_of_one_region_get_three_zones_in_turns() {
+        let places = DevOptions { region: Some("lab".into()), ..options(4, 8000, 9000) }.places().expect("good ports");
+        let places: Vec<String> = places.iter().map(|place| place.member().ring_node().place()).collect();
+        assert_eq!(places, ["lab/a", "lab/b", "lab/c", "lab/a"]);
     }
 
     #[test]

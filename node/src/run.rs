@@ -35,7 +35,6 @@ use nethical_os::sled::SledKv;
 use nethical_protocol::ids::NodeId;
 use nethical_protocol::ring::RingNode;
 use nethical_protocol::topology::Addresses;
-use nethical_protocol::topology::home::HomeSpec;
 use nethical_raft::group::Timing;
 
 use crate::ballast::{self, Ballast};
@@ -178,7 +177,7 @@ async fn serve_in(scope: &Scope, (disk, ballast): (RealDisk, Ballast), config: &
     if config.undrain {
         scope.spawn(undrain::until_up(Arc::new(handles.service(|_| ())), config.node));
     }
-    tracing::info!(node = %config.node, region = %config.region, residency_domain = %config.residency_domain, http = %config.http_listen, quic = %config.quic_listen, "listeners are open");
+    tracing::info!(node = %config.node, region = %config.region, zone = %config.zone, http = %config.http_listen, quic = %config.quic_listen, "listeners are open");
     let (mut refusal, clock) = (handles.membership.refusal.subscribe(), handles.env.clock.clone());
     let ended = tokio::select! {
         Some(words) = nethical_env::timeout(&*clock, TWIN_WAIT, transport.refused_as_duplicate()) => Err(twin(&words)),
@@ -297,7 +296,7 @@ fn prepared(config: &NodeConfig) -> anyhow::Result<Prepared> {
 }
 
 fn options(config: &NodeConfig) -> Options {
-    let mut nodes: Vec<RingNode> = config.peers.iter().map(|peer| RingNode::in_region(peer.id, &peer.region)).collect();
+    let mut nodes: Vec<RingNode> = config.peers.iter().map(PeerConfig::ring_node).collect();
     nodes.sort();
     Options {
         cluster: config.cluster.clone(),
@@ -306,9 +305,9 @@ fn options(config: &NodeConfig) -> Options {
         nodes,
         addresses: config.peers.iter().map(addresses).collect(),
         joins: config.joined,
-        partitions: (!config.partitions_left_out).then_some(config.partitions),
-        home: HomeSpec::of_region(&config.region),
-        replace_after_s: 300,
+        partitions: config.partitions,
+        home: config.home(),
+        replace_after_s: config.replace_after_s,
         replicas: config.replicas as usize,
         timing: Timing {
             heartbeat_ms: config.heartbeat_ms,

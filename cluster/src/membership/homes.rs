@@ -62,8 +62,21 @@ async fn order(
 }
 
 /// Settings of the first home in a region, against which the region's nodes compare their own.
-pub(super) fn of_region<'a>(topology: &'a Topology, region: &str) -> Option<&'a HomeSpec> {
+fn of_region<'a>(topology: &'a Topology, region: &str) -> Option<&'a HomeSpec> {
     topology.homes.iter().map(|home| &home.spec).find(|spec| spec.region == region)
+}
+
+/// Returns the settings that a node which is invited to a region should have for its home.
+///
+/// A region without a home takes after the first home whose residency names it, or else the first
+/// one without a residency. It takes no survival goal, which its first node could not meet.
+pub(super) fn for_new_node(topology: &Topology, region: &str) -> HomeSpec {
+    if let Some(recorded) = of_region(topology, region) {
+        return recorded.clone();
+    }
+    let allowing = topology.homes.iter().map(|home| &home.spec).filter(|spec| spec.allows(region));
+    let model = allowing.min_by_key(|spec| spec.residency.is_empty()).cloned().unwrap_or_default();
+    HomeSpec { name: region.to_owned(), region: region.to_owned(), survive: None, ..model }
 }
 
 impl Membership {
@@ -136,6 +149,17 @@ mod tests {
         let configured = HomeSpec { survive: Some(SurvivalGoal::Zone), ..HomeSpec::of_region("c") };
         let told = warning(&topology(), NodeId(3), &configured).expect("it has no zones");
         assert!(told.starts_with("region c has no home: home c cannot survive the loss of a zone"), "{told}");
+    }
+
+    #[test]
+    fn a_new_region_takes_after_a_home_whose_residency_names_it() {
+        let mut topology = topology();
+        assert_eq!(for_new_node(&topology, "a"), resident());
+        topology.homes.reverse();
+        topology.homes[1].spec.residency.push("near".to_owned());
+        assert_eq!(for_new_node(&topology, "near").residency, ["a", "near"]);
+        topology.homes.remove(0);
+        assert_eq!(for_new_node(&topology, "far"), HomeSpec::of_region("far"), "no home allows it");
     }
 
     #[test]

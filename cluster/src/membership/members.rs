@@ -14,8 +14,8 @@ use nethical_protocol::topology::{Change, Member, MemberState, Topology};
 
 use crate::control::change::change_by;
 use crate::control::messages::ChangeRulesV1;
-use crate::membership::Membership;
 use crate::membership::placements::{self, current, present};
+use crate::membership::{Membership, homes};
 use crate::rules::invalid;
 
 /// All members with their shares, and all moves up to the balance.
@@ -53,10 +53,12 @@ pub async fn invite(
     let InviteSpec { region, zone } = request.body;
     let topology = current(&membership).await?;
     let node = topology.next_node();
-    let invited = Member::new(&RingNode { node, region: region.clone(), zone }, MemberState::Invited);
+    let invited = Member::new(&RingNode { node, region: region.clone(), zone: zone.clone() }, MemberState::Invited);
     change_by(&membership.control, &by.credential, ChangeRulesV1::Topology(Change::Invited(invited))).await?;
     let members = topology.active().cloned().collect();
-    Ok(Invitation { cluster: membership.options.cluster.clone(), node, region, members })
+    let allowed = topology.homes.iter().filter(|home| home.spec.allows(&region));
+    let (home, homes) = (homes::for_new_node(&topology, &region), allowed.map(|home| home.spec.name.clone()).collect());
+    Ok(Invitation { cluster: membership.options.cluster.clone(), node, region, zone, home, homes, members })
 }
 
 fn is_invited(topology: &Topology, node: NodeId) -> bool {

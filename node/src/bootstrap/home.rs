@@ -81,11 +81,12 @@ pub fn nodes(dir: &Path) -> anyhow::Result<Vec<PathBuf>> {
 }
 
 /// Returns the settings of a node's file that hold for every node. Leaves out paths, which another
-/// machine may not have.
+/// machine may not have, and the home's settings, which the cluster knows better.
 fn shared(config: &Path) -> Settings {
     let is_own = |setting: &&Setting| {
         let path = setting.key.path;
-        let is_place = path.starts_with("node.") || path.starts_with("listen.") || setting.key.kind == Kind::Path;
+        let is_place = ["node.", "home.", "listen."].iter().any(|section| path.starts_with(section))
+            || setting.key.kind == Kind::Path;
         is_place || OWN.contains(&path) || setting.origin == Origin::built_in()
     };
     let loaded = Layers { config: Some(config.to_owned()), ..Layers::default() }.load();

@@ -1,6 +1,8 @@
-//! Names of machines: with ports, and the addresses on which a node listens for them.
+//! Names of machines and of their places, and the addresses on which a node listens for them.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+
+use nethical_protocol::topology::home::check_place_name;
 
 /// Checks the name or the IP address of a machine, for flags.
 pub fn parse(text: &str) -> Result<String, String> {
@@ -9,6 +11,19 @@ pub fn parse(text: &str) -> Result<String, String> {
         return Ok(text.to_owned());
     }
     Err("write a name or an IP address without a port, as in n1.example.org or 10.0.0.1".to_owned())
+}
+
+/// Checks the name of a region, for flags.
+pub fn region(text: &str) -> Result<String, String> {
+    check_place_name("region", text).map(|()| text.to_owned())
+}
+
+/// Checks the name of an availability zone, for flags. An empty one stands for an unknown zone.
+pub fn zone(text: &str) -> Result<String, String> {
+    if !text.is_empty() {
+        check_place_name("zone", text)?;
+    }
+    Ok(text.to_owned())
 }
 
 /// Returns `host:port`, with brackets around an IPv6 address.

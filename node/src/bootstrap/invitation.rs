@@ -10,7 +10,7 @@ use nethical_protocol::topology::{Addresses, Member};
 
 use super::files::random;
 use super::home::ClusterDirectory;
-use super::settings::Settings;
+use super::settings::{Settings, of_home};
 use super::{host, keys};
 use crate::config::PeerConfig;
 
@@ -32,13 +32,15 @@ pub struct JoinFile {
     pub id: NodeId,
     /// Its region.
     pub region: String,
+    /// Its availability zone. Empty if unknown.
+    pub zone: String,
     /// Name or IP address by which others reach it.
     pub host: String,
     /// Its ports.
     pub ports: Ports,
     /// Members by which it finds the others.
     pub members: Vec<Member>,
-    /// Settings that all nodes of the cluster have in common.
+    /// Settings that all nodes of the cluster have in common, and those of its region's home.
     pub settings: Settings,
     /// The authority's certificate, PEM.
     pub ca: String,
@@ -55,16 +57,17 @@ pub struct JoinFile {
 impl JoinFile {
     /// Makes certificate and keyring for an invited node.
     pub fn new(home: &ClusterDirectory, invited: Invitation, host: String, ports: Ports) -> anyhow::Result<Self> {
-        let node = peer_config(invited.node, &invited.region, &host, ports);
+        let node = peer_config(invited.node, (&invited.region, &invited.zone), &host, ports);
         let (cert, key) = keys::issue(&home.authority, &node)?;
         let sealed = keys::seal(&home.cluster_keys, random()?)?;
         Ok(Self {
             id: invited.node,
             region: invited.region,
+            zone: invited.zone,
             host,
             ports,
             members: invited.members,
-            settings: home.shared.clone(),
+            settings: home.shared.clone().into_iter().chain(of_home(&invited.home)).collect(),
             ca: home.authority.cert_pem.clone(),
             cert,
             key,
@@ -75,7 +78,7 @@ impl JoinFile {
 
     /// Returns the new node as a member.
     pub fn node(&self) -> PeerConfig {
-        peer_config(self.id, &self.region, &self.host, self.ports)
+        peer_config(self.id, (&self.region, &self.zone), &self.host, self.ports)
     }
 
     /// Returns the new node and all members whose addresses are known, ordered by id.
@@ -86,7 +89,7 @@ impl JoinFile {
         };
         let peer = |member: &Member| {
             let Addresses { peer, http, quic } = member.addresses.clone();
-            PeerConfig { id: member.node, region: member.region.clone(), peer, http, quic }
+            PeerConfig { id: member.node, region: member.region.clone(), zone: member.zone.clone(), peer, http, quic }
         };
         let mut members: Vec<PeerConfig> = self.members.iter().filter(known).map(peer).collect();
         members.push(self.node());
@@ -95,9 +98,9 @@ impl JoinFile {
     }
 }
 
-fn peer_config(id: NodeId, region: &str, host: &str, ports: Ports) -> PeerConfig {
+fn peer_config(id: NodeId, (region, zone): (&str, &str), host: &str, ports: Ports) -> PeerConfig {
     let [peer, http, quic] = [ports.peer, ports.http, ports.quic].map(|port| host::with_port(host, port));
-    PeerConfig { id, region: region.to_owned(), peer, http, quic }
+    PeerConfig { id, region: region.to_owned(), zone: zone.to_owned(), peer, http, quic }
 }
 
 /// Chooses the ports of a new node: those of the others if it is alone on its host, else numbers

@@ -49,6 +49,7 @@ mod tests {
     use nethical_cli::output::{Exit, exit_code};
     use nethical_protocol::api::Invitation;
     use nethical_protocol::ids::NodeId;
+    use nethical_protocol::topology::home::HomeSpec;
     use nethical_protocol::topology::{Addresses, Member, MemberState};
 
     use super::*;
@@ -58,36 +59,23 @@ mod tests {
     use crate::config::{Layers, PeerConfig};
 
     fn member(node: &PeerConfig) -> Member {
-        let PeerConfig { id, region, peer, http, quic } = node.clone();
-        Member {
-            node: id,
-            region,
-            zone: String::new(),
-            is_silent: false,
-            state: MemberState::Up,
-            addresses: Addresses { peer, http, quic },
-        }
+        let PeerConfig { peer, http, quic, .. } = node.clone();
+        Member { addresses: Addresses { peer, http, quic }, ..Member::new(&node.ring_node(), MemberState::Up) }
     }
 
     #[test]
     fn an_invited_node_gets_a_directory_that_passes_its_own_check() {
         let dir = tempfile::tempdir().expect("temporary directory");
-        let plan = Plan {
-            name: "zoo".into(),
-            regions: vec!["eu-west-1".into(), "eu-central-1".into()],
-            hosts: vec!["n1.example.org".into()],
-            nodes: Some(2),
-            partitions: 24,
-            residency: "EU_GDPR".into(),
-            admin_token: "0123456789abcdef0123456789abcdef".into(),
-            aliases: vec!["zoo.example.org".into()],
-            no_tls: false,
-        };
+        let aliases = vec!["zoo.example.org".into()];
+        let plan = Plan { partitions: Some(24), aliases, ..Plan::sample(&["n1.example.org"], 2) };
         let initial_members = plan.bootstrap(&dir.path().join("zoo")).expect("bootstrapped").1;
         let mut home = ClusterDirectory::open(&dir.path().join("zoo")).expect("a whole directory");
         home.cluster_keys.cosigning_seed = Some([1; 32]);
         let members: Vec<Member> = initial_members.iter().map(member).collect();
-        let invited = Invitation { cluster: "zoo".into(), node: NodeId(3), region: "eu-west-1".into(), members };
+        // The residency in the other nodes' files would keep this node from starting.
+        let (region, zone, abroad) = ("virginia".to_owned(), "a".to_owned(), HomeSpec::of_region("virginia"));
+        let invited =
+            Invitation { node: NodeId(3), region, zone, home: abroad.clone(), members, ..Invitation::default() };
         let ports = ports(invited.node, "n3.example.org", &invited.members).expect("free ports");
         let file = JoinFile::new(&home, invited, "n3.example.org".into(), ports).expect("invited");
         let file = serde_json::from_str(&serde_json::to_string(&file).expect("JSON")).expect("the same");
@@ -97,12 +85,10 @@ mod tests {
         let loaded = Layers { config: Some(config), ..Layers::default() }.load();
         assert!(loaded.problems.is_empty(), "{:?}", loaded.problems);
         let config = loaded.config.expect("sound");
-        assert!(config.joined && !config.bootstrap && config.partitions_left_out);
+        assert!(config.joined && !config.bootstrap && config.partitions.is_none());
         assert_eq!((config.node, config.cluster.as_str(), config.replicas), (NodeId(3), "zoo", 3));
-        assert_eq!(
-            (config.residency.name, config.admin_token.as_deref()),
-            ("EU_GDPR", Some(plan.admin_token.as_str()))
-        );
+        assert_eq!((config.home(), config.zone.as_str()), (abroad, "a"));
+        assert_eq!(config.admin_token.as_deref(), Some(plan.admin_token.as_str()));
         assert_eq!(config.peers.iter().map(|peer| peer.id.0).collect::<Vec<_>>(), [1, 2, 3]);
         assert_eq!(config.http_listen.to_string(), "0.0.0.0:8000");
         assert!(config.has_http_tls && home.authority.aliases == plan.aliases, "as the first nodes");

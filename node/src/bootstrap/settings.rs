@@ -3,6 +3,9 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use nethical_protocol::topology::home::HomeSpec;
+use nethical_protocol::topology::presets::residency_text;
+
 use super::{files, host};
 use crate::config::PeerConfig;
 use crate::config::keys::{KEYS, Kind};
@@ -34,12 +37,24 @@ pub fn joined(mut shared: Settings) -> Settings {
     shared
 }
 
+/// Returns the settings with which a node asks for this home in its region.
+pub fn of_home(home: &HomeSpec) -> Settings {
+    let mut all = settings([
+        ("home.residency", residency_text(&home.residency)),
+        ("home.storage_redaction", home.storage_redaction.as_str().to_owned()),
+        ("home.privacy_mode", home.privacy_mode.as_str().to_owned()),
+    ]);
+    all.extend(home.survive.map(|goal| ("home.survive".to_owned(), goal.as_str().to_owned())));
+    all
+}
+
 /// Returns the settings that no other node of the cluster has. Paths are those inside the node's
 /// directory.
 fn of_node(node: &PeerConfig) -> Settings {
     settings([
         ("node.id", node.id.to_string()),
         ("node.region", node.region.clone()),
+        ("node.zone", node.zone.clone()),
         ("node.data_dir", "data".to_owned()),
         ("listen.http", host::listen(&node.http)),
         ("listen.quic", host::listen(&node.quic)),
@@ -65,9 +80,10 @@ fn text(head: &str, settings: &Settings, members: &[PeerConfig]) -> String {
         let value = if matches!(key.kind, Kind::Integer(..) | Kind::Flag) { value.clone() } else { quoted(value) };
         text += &format!("{name} = {value}\n");
     }
-    for PeerConfig { id, region, peer, http, quic } in members {
-        let [region, peer, http, quic] = [region, peer, http, quic].map(|value| quoted(value));
-        text += &format!("\n[[peers]]\nid = {id}\nregion = {region}\npeer = {peer}\nhttp = {http}\nquic = {quic}\n");
+    for PeerConfig { id, region, zone, peer, http, quic } in members {
+        let [region, zone, peer, http, quic] = [region, zone, peer, http, quic].map(|value| quoted(value));
+        text += &format!("\n[[peers]]\nid = {id}\nregion = {region}\nzone = {zone}\n");
+        text += &format!("peer = {peer}\nhttp = {http}\nquic = {quic}\n");
     }
     text
 }

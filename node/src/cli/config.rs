@@ -45,7 +45,7 @@ pub enum ConfigCommand {
 #[command(
     after_help = "Checks files that end in .env by themselves. All others must be complete node configurations.\n\n\
         Exits with 0 if there are no errors, 3 if a residency check refuses, 1 for other errors.\n\n\
-        Examples:\n  nethical config check /etc/nethical/node.toml\n  nethical config check config/regions/*.toml config/*.env -o json"
+        Examples:\n  nethical config check /etc/nethical/node.toml\n  nethical config check zoo/node-*/config.toml config/*.env -o json"
 )]
 pub struct CheckArgs {
     /// TOML or env files to check.
@@ -156,8 +156,7 @@ mod tests {
     fn the_region_files_and_the_reference_are_sound() {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../config");
         let mut files: Vec<PathBuf> = vec![root.join("reference.toml")];
-        for region in crate::config::region::REGIONS {
-            files.push(root.join(format!("regions/{region}.toml")));
+        for region in crate::dev::REGIONS {
             files.push(root.join(format!("{region}.env")));
         }
         for file in files {

@@ -23,9 +23,11 @@ use nodes::DevCommand;
 #[command(
     args_conflicts_with_subcommands = true,
     after_help = "Node k listens on port --http-base + k for HTTP, --quic-base + k for QUIC, and --quic-base + \
-    100 + k for other nodes. Each node is in a region of its own.\n\n\
+    100 + k for other nodes. Each node is in a region of its own, with a home of that name, unless \
+    --region puts them together.\n\n\
     Ctrl-C stops all nodes. Start again with the same --data, and the cluster continues.\n\n\
     Examples:\n  nethical dev\n  nethical dev --nodes 5 --data /tmp/five --http-base 8100 --quic-base 9100\n  \
+    nethical dev --region eu-west-1 --partitions 6\n  \
     nethical dev -o json > cluster.json &\n  \
     nethical dev --set audit.warm_after_s=3600 --set raft.heartbeat_ms=100"
 )]
@@ -105,7 +107,7 @@ fn report(cluster: &DevCluster, format: Format) -> anyhow::Result<()> {
     }
     let rows = nodes.iter().map(|NodeReport { place, pid, .. }| {
         let pid = pid.map_or("-".to_owned(), |pid| pid.to_string());
-        [place.id.to_string(), place.region.clone(), place.url(), format!("quic://{}", place.quic), pid]
+        [place.id.to_string(), place.member().ring_node().place(), place.url(), format!("quic://{}", place.quic), pid]
     });
     output::print_rows(&["NODE", "REGION", "HTTP", "QUIC", "PID"], rows, "")?;
     output::print_line(&format!(

@@ -4,10 +4,12 @@
 use std::collections::BTreeSet;
 
 use nethical_cluster::rules::contact::admission_bound;
+use nethical_protocol::ring::RingNode;
+use nethical_protocol::topology::presets::{ANYWHERE, Residency};
 
 use super::file::{PEER_FIELDS, RawPeer, Setting};
 use super::keys::{self, KEYS, Kind};
-use super::{ConfigProblem, NodeConfig, Origin, PeerConfig, Severity, region};
+use super::{ConfigProblem, NodeConfig, Origin, PeerConfig, Severity};
 
 /// Length below which an admin token is weak. Random hex digits of this length have 96 bits.
 const TOKEN_CHARS_MIN: usize = 24;
@@ -23,24 +25,20 @@ pub fn build(effective: &[Setting], raw: &[RawPeer], problems: &mut Vec<ConfigPr
     }
     let peers = members(raw, problems);
     region_fits_residency(effective, problems);
-    let partitions_left_out =
-        find(effective, "cluster.partitions").is_none_or(|setting| setting.origin == Origin::built_in());
-    let config = NodeConfig::parse(|path| text_or_substitute(effective, path), peers, partitions_left_out)?;
+    let config = NodeConfig::parse(|path| text_or_substitute(effective, path), peers)?;
     contradictions(&config, effective, problems);
     Some(config)
 }
 
-/// Checks that the residency policy allows the node's own region. A missing policy is reported
-/// elsewhere.
+/// Checks that the residency allows the node's own region. Other members may be outside, because a
+/// residency binds one home only. Missing and invalid settings are reported elsewhere.
 pub fn region_fits_residency(effective: &[Setting], problems: &mut Vec<ConfigProblem>) {
-    let (Some(region), Some(policy)) = (find(effective, "node.region"), find(effective, "cluster.residency")) else {
+    let [Some(region), Some(residency)] = ["node.region", "home.residency"].map(|path| find_valid(effective, path))
+    else {
         return;
     };
-    let Some(rule) = region::residency(&policy.value) else { return };
-    if region::REGIONS.contains(&region.value.as_str()) && !rule.allows(&region.value) {
-        let message =
-            format!("{} keeps data in {}; this node stands in {}", rule.name, rule.regions.join(", "), region.value);
-        problems.push(ConfigProblem::at(Severity::Refusal, &region.origin, message));
+    if let Err(why) = residency.value.parse::<Residency>().and_then(|allowed| allowed.check_region(&region.value)) {
+        problems.push(ConfigProblem::at(Severity::Refusal, &residency.origin, format!("this node's region {why}")));
     }
 }
 
@@ -53,26 +51,28 @@ fn members(raw: &[RawPeer], problems: &mut Vec<ConfigProblem>) -> Vec<PeerConfig
 
 /// Checks a member. `seen` has the ids and addresses of those before it.
 fn member(raw: &RawPeer, seen: &mut BTreeSet<String>, problems: &mut Vec<ConfigProblem>) -> Option<PeerConfig> {
-    let [id, region, peer, http, quic] =
+    let [id, region, zone, peer, http, quic] =
         PEER_FIELDS.map(|name| member_field(raw, name, seen).map_err(|problem| problems.push(problem)).ok());
-    Some(PeerConfig { id: id?.parse().ok()?, region: region?, peer: peer?, http: http?, quic: quic? })
+    Some(PeerConfig { id: id?.parse().ok()?, region: region?, zone: zone?, peer: peer?, http: http?, quic: quic? })
 }
 
 fn member_field(raw: &RawPeer, name: &str, seen: &mut BTreeSet<String>) -> Result<String, ConfigProblem> {
     let Some((_, value, origin)) = raw.fields.iter().find(|(field, ..)| field == name) else {
-        return Err(ConfigProblem::at(Severity::Error, &raw.origin, format!("a member lacks {name}")));
+        let lacks = ConfigProblem::at(Severity::Error, &raw.origin, format!("a member lacks {name}"));
+        return if name == "zone" { Ok(String::new()) } else { Err(lacks) };
     };
-    let (severity, fault) = match name {
-        "id" => (Severity::Error, keys::fault(Kind::Integer(1, u64::MAX), value)),
-        "region" => (Severity::Refusal, keys::fault(Kind::Region, value)),
-        _ => (Severity::Error, (!is_endpoint(value)).then(|| format!("{value:?} is not host:port"))),
+    let fault = match name {
+        "id" => keys::fault(Kind::Integer(1, u64::MAX), value),
+        "region" => keys::fault(Kind::Region, value),
+        "zone" => keys::fault(Kind::Zone, value),
+        _ => (!is_endpoint(value)).then(|| format!("{value:?} is not host:port")),
     };
     if let Some(fault) = fault {
-        return Err(ConfigProblem::at(severity, origin, format!("a member's {name}: {fault}")));
+        return Err(ConfigProblem::at(Severity::Error, origin, format!("a member's {name}: {fault}")));
     }
-    if name != "region" && !seen.insert(format!("{name} {value}")) {
+    if !["region", "zone"].contains(&name) && !seen.insert(format!("{name} {value}")) {
         let what = if name == "id" { "node id" } else { name };
-        return Err(ConfigProblem::at(severity, origin, format!("{what} {value} twice among the members")));
+        return Err(ConfigProblem::at(Severity::Error, origin, format!("{what} {value} twice among the members")));
     }
     Ok(value.clone())
 }
@@ -90,22 +90,18 @@ fn contradictions(config: &NodeConfig, effective: &[Setting], problems: &mut Vec
             problems.push(ConfigProblem::at(severity, &setting.origin, message));
         }
     };
-    match config.peers.iter().find(|peer| peer.id == config.node) {
+    let configured = RingNode { node: config.node, region: config.region.clone(), zone: config.zone.clone() };
+    match config.peers.iter().find(|peer| peer.id == config.node).map(PeerConfig::ring_node) {
         None => {
             let message = format!("[[peers]] lists every member, this one included; node {} is not there", config.node);
             add_problem(Severity::Error, "node.id", &message);
         }
-        Some(own) if own.region != config.region => {
-            let message = format!("node.region is {}, its [[peers]] entry says {}", config.region, own.region);
+        Some(listed) if listed != configured => {
+            let (configured, listed) = (configured.place(), listed.place());
+            let message = format!("node.region and node.zone say {configured}, its [[peers]] entry says {listed}");
             add_problem(Severity::Error, "node.region", &message);
         }
         Some(_) => {}
-    }
-    for peer in config.peers.iter().filter(|peer| !config.residency.allows(&peer.region)) {
-        let allowed = config.residency.regions.join(", ");
-        let message =
-            format!("{} keeps data in {allowed}; member {} stands in {}", config.residency.name, peer.id, peer.region);
-        add_problem(Severity::Refusal, "cluster.residency", &message);
     }
     if config.replicas.is_multiple_of(2) {
         let message = "an even number of voters survives no more losses than one fewer would";
@@ -182,9 +178,8 @@ fn text_or_substitute(effective: &[Setting], path: &str) -> Option<String> {
     let key = keys::key(path)?;
     Some(match (key.default, key.kind) {
         (Some(default), _) => default.to_owned(),
-        (None, Kind::Integer(from, _)) => from.to_string(),
-        (None, Kind::Residency) => "GLOBAL_DEFAULT".to_owned(),
-        (None, Kind::Region) => region::REGIONS[0].to_owned(),
+        (None, Kind::Integer(from, _)) if key.required => from.to_string(),
+        (None, Kind::Regions) => ANYWHERE.to_owned(),
         (None, _) => String::new(),
     })
 }

@@ -1,8 +1,8 @@
 //! Reads env files and the environment: our own `NETHICAL_*` names and both dialects of the older
 //! system's ten region files. Operators can therefore keep using their files.
 //!
-//! The table gives each older key one meaning: it sets a path, names a feature that is always on,
-//! or has no effect and names a substitute. Unknown keys are reported.
+//! The table gives each older key one meaning: it sets a path, turns a setting on, names a feature
+//! that is always on, or has no effect and names a substitute. Unknown keys are reported.
 
 use super::file::{Content, Setting};
 use super::keys::{self, KEYS};
@@ -13,20 +13,26 @@ use super::{ConfigProblem, Origin, Severity};
 pub enum Meaning {
     /// The key sets this path.
     Sets(&'static str),
+    /// The key, if it is true, gives this path this value.
+    TurnsOn(&'static str, &'static str),
     /// The key turns on a feature that is always on.
     AlwaysOn(&'static str),
     /// The key is accepted without effect, for this reason.
     NoEffect(&'static str),
 }
 
-use Meaning::{AlwaysOn, NoEffect, Sets};
+use Meaning::{AlwaysOn, NoEffect, Sets, TurnsOn};
 
 /// The keys of both dialects, grouped by their meaning.
 pub const DIALECT: &[(&[&str], Meaning)] = &[
     (&["NETHICAL_REGION_ID"], Sets("node.region")),
     (&["NETHICAL_STORAGE_DIR"], Sets("node.data_dir")),
     (&["NETHICAL_MAX_PAYLOAD_BYTES"], Sets("listener.body_bytes_max")),
-    (&["NETHICAL_DATA_RESIDENCY_POLICY"], Sets("cluster.residency")),
+    (&["NETHICAL_DATA_RESIDENCY_POLICY"], Sets("home.residency")),
+    (&["NETHICAL_REDACTION_POLICY"], Sets("home.storage_redaction")),
+    (&["NETHICAL_PRIVACY_MODE"], Sets("home.privacy_mode")),
+    (&["NETHICAL_ENABLE_ENHANCED_REDACTION"], TurnsOn("home.storage_redaction", "aggressive")),
+    (&["NETHICAL_ENABLE_DIFFERENTIAL_PRIVACY"], TurnsOn("home.privacy_mode", "differential")),
     (&["LOG_LEVEL"], Sets("log.level")),
     (&["LOG_FORMAT"], Sets("log.format")),
     (&["NETHICAL_LOGICAL_DOMAIN"], NoEffect("domains are tenants here: use `nethical tenant put`")),
@@ -76,7 +82,7 @@ pub const DIALECT: &[(&[&str], Meaning)] = &[
         &["NETHICAL_ENABLE_ANOMALY_DETECTION"],
         NoEffect("what is usual for an agent is always watched (docs/behaviour.md)"),
     ),
-    (&["NETHICAL_ENABLE_SLA_MONITORING"], NoEffect("latency and availability are metrics; SLA reports come later")),
+    (&["NETHICAL_ENABLE_SLA_MONITORING"], AlwaysOn("`nethical monitor sla`")),
     (
         &[
             "NETHICAL_ENABLE_ML_BLENDING",
@@ -89,7 +95,7 @@ pub const DIALECT: &[(&[&str], Meaning)] = &[
             "NETHICAL_ANOMALY_SEQUENCE_THRESHOLD",
             "NETHICAL_ANOMALY_WINDOW_SIZE",
         ],
-        NoEffect("detectors and risk are integers fixed per release; blending and shadow scoring come later"),
+        NoEffect("detectors and risk are integers fixed per release; see `nethical tenant put --model-blending`"),
     ),
     (
         &["NETHICAL_ENABLE_ETHICAL_TAXONOMY", "NETHICAL_ENABLE_TAXONOMY"],
@@ -104,21 +110,14 @@ pub const DIALECT: &[(&[&str], Meaning)] = &[
         NoEffect("escalation is a policy's @verdict(\"escalate\")"),
     ),
     (&["NETHICAL_ENABLE_POLICY_DIFF"], NoEffect("policies are content-addressed; compare the texts")),
+    (&["NETHICAL_EPSILON"], NoEffect("each export names its epsilon, and a limit is the budget (docs/privacy.md)")),
+    (&["NETHICAL_ENABLE_RTBF", "NETHICAL_ENABLE_DSR"], AlwaysOn("finding and erasing a person's records")),
     (
-        &[
-            "NETHICAL_PRIVACY_MODE",
-            "NETHICAL_EPSILON",
-            "NETHICAL_REDACTION_POLICY",
-            "NETHICAL_ENABLE_ENHANCED_REDACTION",
-            "NETHICAL_ENABLE_DIFFERENTIAL_PRIVACY",
-            "NETHICAL_ENABLE_RTBF",
-            "NETHICAL_ENABLE_DSR",
-            "NETHICAL_ENABLE_DATA_MINIMIZATION",
-            "NETHICAL_ENABLE_PIA_LOGGING",
-        ],
-        NoEffect("bodies are always sealed before they are replicated; privacy modes come later"),
+        &["NETHICAL_ENABLE_DATA_MINIMIZATION"],
+        NoEffect("tenants say how long records stay: `nethical tenant put --retention`"),
     ),
-    (&["NETHICAL_COMPLIANCE_REQUIREMENTS"], NoEffect("compliance follows from the residency policy")),
+    (&["NETHICAL_ENABLE_PIA_LOGGING"], AlwaysOn("the audit trail")),
+    (&["NETHICAL_COMPLIANCE_REQUIREMENTS"], NoEffect("compliance follows from the residency")),
     (
         &["NETHICAL_HEALTH_CHECK_INTERVAL", "HEALTH_CHECK_INTERVAL_SECONDS"],
         NoEffect("health is computed when it is asked"),
@@ -178,9 +177,16 @@ impl Content {
         }
         let warning = match DIALECT.iter().find(|(known, _)| known.contains(&name)).map(|(_, meaning)| *meaning) {
             Some(Sets(path)) => {
-                let key = keys::key(path).expect("the dialect names settings of the table only; a test checks it");
                 let value = if name.starts_with("LOG_") { value.to_lowercase() } else { value.to_owned() };
-                return self.settings.push(Setting { key, value, origin });
+                return self.set(path, value, origin);
+            }
+            Some(TurnsOn(path, on)) if value.eq_ignore_ascii_case("true") => {
+                return self.set(path, on.to_owned(), origin);
+            }
+            Some(TurnsOn(..)) if value.eq_ignore_ascii_case("false") => return,
+            Some(TurnsOn(..)) => {
+                let message = format!("{name} is neither true nor false");
+                return self.problems.push(ConfigProblem::at(Severity::Error, &origin, message));
             }
             Some(AlwaysOn(_)) if value.eq_ignore_ascii_case("true") => return,
             Some(AlwaysOn(what)) => format!("{name} asks to turn off {what}, which is always on here"),
@@ -189,6 +195,11 @@ impl Content {
             None => format!("{name} is not known here and has no effect"),
         };
         self.problems.push(ConfigProblem::at(Severity::Warning, &origin, warning));
+    }
+
+    fn set(&mut self, path: &str, value: String, origin: Origin) {
+        let key = keys::key(path).expect("the dialect names settings of the table only; a test checks it");
+        self.settings.push(Setting { key, value, origin });
     }
 }
 
@@ -212,7 +223,7 @@ mod tests {
             for name in *names {
                 assert!(seen.insert(name), "{name} twice");
             }
-            if let Sets(path) = meaning {
+            if let Sets(path) | TurnsOn(path, _) = meaning {
                 assert!(keys::key(path).is_some(), "{path}");
             }
         }

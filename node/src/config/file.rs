@@ -46,7 +46,7 @@ pub struct Content {
 }
 
 /// The fields of a `[[peers]]` entry.
-pub const PEER_FIELDS: [&str; 5] = ["id", "region", "peer", "http", "quic"];
+pub const PEER_FIELDS: [&str; 6] = ["id", "region", "zone", "peer", "http", "quic"];
 
 /// Parses a file's text. `path` only appears in messages.
 pub fn read(path: &str, text: &str) -> Content {

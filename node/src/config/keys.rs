@@ -6,13 +6,16 @@ use std::path::PathBuf;
 
 use nethical_cluster::runtime::options::Witness;
 use nethical_os::objects::StoreLocation;
+use nethical_protocol::control::Redaction;
 use nethical_protocol::fields::edit_distance;
 use nethical_protocol::ids::NodeId;
 use nethical_protocol::network::Network;
+use nethical_protocol::settings::privacy::PrivacyMode;
+use nethical_protocol::topology::home::{HomeSpec, SurvivalGoal, check_place_name};
+use nethical_protocol::topology::presets::Residency;
 
-use super::region::{self, ResidencyPolicy};
 use super::{LogFormat, PeerConfig};
-use Kind::{Flag, Integer, Listen, Networks, Objects, Path, Region, Residency, Text, Url, Witnesses, Word};
+use Kind::{Flag, Integer, Listen, Networks, Objects, Path, Region, Regions, Text, Url, Witnesses, Word, Zone};
 
 /// The kind of a value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -37,10 +40,12 @@ pub enum Kind {
     Networks,
     /// One of these words.
     Word(&'static [&'static str]),
-    /// One of [`region::REGIONS`].
+    /// Name of a region.
     Region,
-    /// One of [`region::POLICIES`].
-    Residency,
+    /// Name of an availability zone; empty if unknown.
+    Zone,
+    /// A [`Residency`]: names of presets and of regions, separated by commas.
+    Regions,
 }
 
 /// One setting.
@@ -91,19 +96,12 @@ macro_rules! declare_settings {
             /// Members of the cluster including this node, sorted by id: the initial ones, or those
             /// of the time when this node was invited.
             pub peers: Vec<PeerConfig>,
-            /// True if no layer sets the number of partitions. An existing cluster then keeps its
-            /// own.
-            pub partitions_left_out: bool,
         }
 
         impl NodeConfig {
             /// Parses every field from the text that `text_of` returns for its path.
-            pub(super) fn parse(
-                text_of: impl Fn(&str) -> Option<String>,
-                peers: Vec<PeerConfig>,
-                partitions_left_out: bool,
-            ) -> Option<Self> {
-                Some(Self { $($field: FromSetting::from_setting(&text_of($path)?)?,)+ peers, partitions_left_out })
+            pub(super) fn parse(text_of: impl Fn(&str) -> Option<String>, peers: Vec<PeerConfig>) -> Option<Self> {
+                Some(Self { $($field: FromSetting::from_setting(&text_of($path)?)?,)+ peers })
             }
         }
     };
@@ -112,22 +110,30 @@ macro_rules! declare_settings {
 declare_settings! {
     cluster: String = "cluster.name", Text, REQUIRED,
         "The cluster's name, in every audit log's origin. Never changes.";
-    residency_domain: String = "cluster.residency_domain", Text, default("global"),
-        "The residency domain that this cluster's members form.";
-    residency: &'static ResidencyPolicy = "cluster.residency", Residency, REQUIRED,
-        "Which regions the cluster's data may be in. Unknown names are refused.";
-    partitions: u32 = "cluster.partitions", Integer(1, 1024), default("12"),
-        "Partitions. Fixed when the cluster is bootstrapped.";
+    partitions: Option<u32> = "cluster.partitions", Integer(1, 1024), OPTIONAL,
+        "Partitions of all homes together when the cluster is bootstrapped; absent for one for each node.";
     replicas: u32 = "cluster.replicas", Integer(1, 7), default("3"),
         "Voters of each partition, as soon as there are as many members.";
+    replace_after_s: u64 = "cluster.replace_after_s", Integer(0, 1 << 32), default("300"),
+        "Seconds of silence after which other nodes take a member's replicas; 0 for never. The same on every node.";
     bootstrap: bool = "cluster.bootstrap", Flag, default("false"),
         "These nodes may bootstrap the cluster when their directories are empty.";
     joined: bool = "cluster.joined", Flag, default("false"),
         "This node was invited into an existing cluster.";
+    survive: Option<SurvivalGoal> = "home.survive", Word(&["region", "zone"]), OPTIONAL,
+        "The failure that the home of this node's region must survive; absent for a region, or the best that its nodes can give.";
+    residency: Residency = "home.residency", Regions, REQUIRED,
+        "Regions that the home's records never leave, or presets such as EU_GDPR; GLOBAL_DEFAULT for any.";
+    storage_redaction: Redaction = "home.storage_redaction", Word(&["none", "minimal", "standard", "aggressive"]), default("none"),
+        "Least redaction of the actions that the home stores.";
+    privacy_mode: PrivacyMode = "home.privacy_mode", Word(&["standard", "differential"]), default("standard"),
+        "Privacy mode of the tenants that are created in the home without one.";
     node: NodeId = "node.id", Integer(1, u64::MAX), REQUIRED,
         "This node's id, unique for ever.";
     region: String = "node.region", Region, REQUIRED,
-        "The region that this node stands in. Unknown names are refused.";
+        "The region that this node stands in. Never changes.";
+    zone: String = "node.zone", Zone, default(""),
+        "Its availability zone; empty if unknown. Never changes.";
     data_dir: PathBuf = "node.data_dir", Path, REQUIRED,
         "Log, snapshots and audit segments.";
     ballast_bytes: u64 = "node.ballast_bytes", Integer(0, 1 << 40), default("67108864"),
@@ -200,6 +206,15 @@ declare_settings! {
         "How log lines look.";
 }
 
+impl NodeConfig {
+    /// Returns the settings with which this node's region gets its home, if it has none yet.
+    pub fn home(&self) -> HomeSpec {
+        let Self { survive, storage_redaction, privacy_mode, .. } = *self;
+        let residency = self.residency.regions.clone();
+        HomeSpec { survive, residency, storage_redaction, privacy_mode, ..HomeSpec::of_region(&self.region) }
+    }
+}
+
 /// The type of a field of [`NodeConfig`].
 trait FromSetting: Sized {
     /// Parses a text that is valid for the setting's [`Kind`].
@@ -219,11 +234,11 @@ macro_rules! parsers {
 
 parsers! {
     text;
-    bool, u32, u64, usize, String, PathBuf, SocketAddr, NodeId => text.parse().ok();
+    bool, u32, u64, usize, String, PathBuf, SocketAddr, NodeId, Residency => text.parse().ok();
     Vec<Network> => Network::parse_list(text).ok();
     Vec<Witness> => Witness::parse_list(text).ok();
     StoreLocation => StoreLocation::parse(text).ok();
-    &'static ResidencyPolicy => region::residency(text);
+    SurvivalGoal, Redaction, PrivacyMode => Self::from_word(text);
     LogFormat => Some(if text == "json" { LogFormat::Json } else { LogFormat::Text });
 }
 
@@ -254,7 +269,6 @@ pub fn nearest(path: &str) -> Option<&'static str> {
 
 /// Returns the problem of a value, with advice; `None` if it is valid for its kind.
 pub fn fault(kind: Kind, value: &str) -> Option<String> {
-    let one_of = |what: &str, words: &[&str]| Some(format!("{value:?} is no {what}; known are {}", words.join(", ")));
     match kind {
         Text | Path if value.trim().is_empty() => Some("must not be empty".to_owned()),
         Text if value.len() > 256 => Some("has more than 256 bytes".to_owned()),
@@ -280,13 +294,11 @@ pub fn fault(kind: Kind, value: &str) -> Option<String> {
         Flag if value == "true" || value == "false" => None,
         Flag => Some(format!("{value:?} is neither true nor false")),
         Word(words) if words.contains(&value) => None,
-        Word(words) => one_of("known word", words),
-        Region if region::REGIONS.contains(&value) => None,
-        Region => one_of("known region", &region::REGIONS),
-        Residency if region::residency(value).is_some() => None,
-        Residency => {
-            one_of("known residency policy", &region::POLICIES.iter().map(|policy| policy.name).collect::<Vec<_>>())
-        }
+        Word(words) => Some(format!("{value:?} is no known word; known are {}", words.join(", "))),
+        Region => check_place_name("region", value).err(),
+        Zone if value.is_empty() => None,
+        Zone => check_place_name("zone", value).err(),
+        Regions => value.parse::<Residency>().err(),
     }
 }
 
@@ -317,8 +329,9 @@ mod tests {
             (Kind::Integer(1, 7), "8"),
             (Kind::Integer(1, 7), "-1"),
             (Kind::Flag, "yes"),
-            (Kind::Region, "us-west-1"),
-            (Kind::Residency, "MARS_STRICT"),
+            (Kind::Region, ""),
+            (Kind::Zone, "zone a"),
+            (Kind::Regions, "eu-west-1;eu-west-3"),
             (Kind::Text, " "),
             (Kind::Objects, "https://store.example.org/bucket"),
             (Kind::Objects, "cold"),

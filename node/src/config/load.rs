@@ -50,7 +50,7 @@ impl Layers {
         let Content { settings, peers, mut problems } = self.read();
         for setting in &settings {
             let severity = match setting.key.kind {
-                Kind::Region | Kind::Residency => Severity::Refusal,
+                Kind::Regions => Severity::Refusal,
                 _ => Severity::Error,
             };
             problems.extend(setting.fault().map(|fault| ConfigProblem::at(severity, &setting.origin, fault)));
@@ -145,6 +145,7 @@ mod tests {
     const GOOD: &str = r#"
 [cluster]
 name = "test"
+[home]
 residency = "EU_GDPR"
 [node]
 id = 1
@@ -159,7 +160,8 @@ keyring = "keyring"
 kek = "kek"
 [[peers]]
 id = 2
-region = "eu-central-1"
+region = "virginia"
+zone = "a"
 peer = "b:9100"
 http = "b:8000"
 quic = "b:9000"
@@ -193,15 +195,17 @@ quic = "c:9000"
         assert_eq!(config.data_dir, dir.path().join("data"));
         assert_eq!(config.cert_path, PathBuf::from("/abs/cert.pem"));
         assert_eq!(config.peers.iter().map(|peer| peer.id.0).collect::<Vec<_>>(), [1, 2, 3]);
+        assert_eq!((config.peers[1].ring_node().place(), config.partitions), ("virginia/a".to_owned(), None));
         let level = loaded.effective.iter().find(|setting| setting.key.path == "log.level").expect("set");
         assert_eq!(level.origin, Origin::named("$NETHICAL_LOG_LEVEL"));
     }
 
     #[test]
-    fn all_problems_come_at_once_and_a_member_abroad_is_a_refusal() {
+    fn all_problems_come_at_once_and_a_node_outside_its_own_residency_is_a_refusal() {
         let dir = tempfile::tempdir().expect("temporary directory");
         let bad = GOOD
-            .replace("eu-central-1", "us-east-1")
+            .replace("eu-west-1", "eu-west-2")
+            .replace("data_dir", "zone = \"b\"\ndata_dir")
             .replace("id = 3", "id = 2")
             .replace("keyring = \"keyring\"", "keyrin = \"keyring\"");
         let layers = Layers {
@@ -212,17 +216,18 @@ quic = "c:9000"
         let loaded = layers.load();
         assert!(loaded.config.is_none());
         let messages: Vec<String> = loaded.problems.iter().map(ToString::to_string).collect();
-        for wanted in ["did you mean keys.keyring", "keys.keyring is missing", "EU_GDPR", "node id 2 twice", "election"]
-        {
+        let typos = ["did you mean keys.keyring", "keys.keyring is missing", "node id 2 twice", "election"];
+        for wanted in typos.into_iter().chain(["outside the residency EU_GDPR", "say eu-west-2/b, its [[peers]]"]) {
             assert!(messages.iter().any(|line| line.contains(wanted)), "{wanted:?} not in {messages:#?}");
         }
         assert_eq!(loaded.worst(), Some(Severity::Refusal));
     }
 
     #[test]
-    fn unknown_regions_and_policies_are_refusals_in_every_layer() {
+    fn a_misspelt_residency_is_a_refusal_in_an_env_file_too() {
         let dir = tempfile::tempdir().expect("temporary directory");
-        for text in ["NETHICAL_REGION_ID=us-west-1\n", "NETHICAL_DATA_RESIDENCY_POLICY=MARS_STRICT\n"] {
+        for residency in ["EU_GDRP", "EU GDPR", ""] {
+            let text = &format!("NETHICAL_REGION_ID=eu-west-1\nNETHICAL_DATA_RESIDENCY_POLICY={residency}\n");
             let problems = Layers::check_env_file(&write(dir.path(), "r.env", text));
             assert!(problems.iter().any(|problem| problem.severity == Severity::Refusal), "{text}: {problems:?}");
         }

@@ -153,7 +153,8 @@ mod tests {
     fn place(dir: &std::path::Path) -> NodePlace {
         let address = "127.0.0.1:1".to_owned();
         let (http, quic, peer) = (address.clone(), address.clone(), address);
-        NodePlace { id: 1, region: "us-east-1".into(), http, quic, peer, dir: dir.to_owned(), http_ca: None }
+        let (region, zone) = ("us-east-1".into(), String::new());
+        NodePlace { id: 1, region, zone, http, quic, peer, dir: dir.to_owned(), http_ca: None }
     }
 
     fn shell(script: &str) -> Command {

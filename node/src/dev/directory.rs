@@ -148,6 +148,7 @@ mod tests {
             http_ca: None,
             id: 4,
             region: "us-west-2".into(),
+            zone: String::new(),
             http: tcp.local_addr().expect("bound").to_string(),
             quic: "127.0.0.1:0".into(),
             peer: udp.local_addr().expect("bound").to_string(),

@@ -10,7 +10,7 @@ use nethical_protocol::ids::NodeId;
 use nethical_protocol::topology::MemberState;
 
 use super::control_socket::Done;
-use super::{DevCluster, NodePlace, directory, region_of};
+use super::{DevCluster, NodePlace, directory};
 use crate::bootstrap::home::ClusterDirectory;
 use crate::bootstrap::invitation::{JoinFile, Ports};
 use crate::bootstrap::{host, join};
@@ -27,10 +27,11 @@ impl DevCluster {
     pub async fn add_node(&mut self, region: Option<String>) -> anyhow::Result<Done> {
         let (admin, found) = self.server(None).await?;
         let next = found.members.iter().map(|view| view.member.node.0).max().unwrap_or(0) + 1;
-        let region = region.unwrap_or_else(|| region_of(next));
+        let region = region.unwrap_or_else(|| self.options.region_of(next));
         // An id is never used again, so everything is checked first.
-        directory::refuse_busy_ports(&[self.options.place(next, region.clone())?])?;
-        let invited = member::send(&admin, InviteMember { body: InviteSpec { region, zone: String::new() } }).await?;
+        let planned = self.options.place(next, region.clone())?;
+        directory::refuse_busy_ports(std::slice::from_ref(&planned))?;
+        let invited = member::send(&admin, InviteMember { body: InviteSpec { region, zone: planned.zone } }).await?;
         let place = self.options.place(invited.node.0, invited.region.clone())?;
         let file = JoinFile::new(
             &ClusterDirectory::open(self.directory.dir())?,

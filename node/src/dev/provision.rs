@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use nethical_cli::files::read_text_if_exists;
 use nethical_cli::output::{Exit, stop};
+use nethical_protocol::topology::home::HomeSpec;
 
 use super::directory::DevDirectory;
 use super::{DevOptions, NodePlace};
@@ -21,9 +22,8 @@ use crate::bootstrap::settings::{self, Settings};
 use crate::bootstrap::{self, REPLICAS};
 use crate::config::PeerConfig;
 
-/// Name and residency domain of every development cluster.
+/// Name of every development cluster.
 const CLUSTER: &str = "nethical-dev";
-const RESIDENCY_DOMAIN: &str = "global";
 /// Reserve on the disk of each node: less than that of a node with a machine of its own, and twice
 /// a segment of the log.
 const BALLAST_BYTES: u64 = 32 * 1024 * 1024;
@@ -37,8 +37,10 @@ const FILE: &str = "dev.json";
 pub struct Shape {
     /// Number of initial nodes. Fixed as long as the directory's data exists.
     nodes: u64,
-    /// Number of partitions. Equally fixed.
-    partitions: u32,
+    /// Region of all initial nodes, if they have the same one. Equally fixed.
+    region: Option<String>,
+    /// Number of partitions at the first start, if one was given.
+    partitions: Option<u32>,
     /// Nodes that have joined since, with their regions.
     #[serde(default)]
     pub joined: BTreeMap<u64, String>,
@@ -51,22 +53,24 @@ impl Shape {
     /// Reads the shape of the cluster in a directory, and creates it for a new one. Refuses options
     /// of another shape, because the directory's data depends on it.
     pub fn keep(dir: &Path, options: &DevOptions) -> anyhow::Result<Self> {
-        let (nodes, partitions) = (options.nodes, options.partitions);
+        let (nodes, region, partitions) = (options.nodes, options.region.clone(), options.partitions);
         let path = dir.join(FILE);
         let Some(text) = read_text_if_exists(&path)? else {
-            let new = Self { nodes, partitions, joined: BTreeMap::new(), left: BTreeSet::new() };
+            let new = Self { nodes, region, partitions, joined: BTreeMap::new(), left: BTreeSet::new() };
             new.save(dir)?;
             return Ok(new);
         };
         let found: Self = serde_json::from_str(&text).with_context(|| format!("{} is damaged", path.display()))?;
-        if (found.nodes, found.partitions) == (nodes, partitions) {
+        if (found.nodes, &found.region) == (nodes, &region) && (partitions.is_none() || partitions == found.partitions)
+        {
             return Ok(found);
         }
+        let region = found.region.map(|region| format!(" --region {region}")).unwrap_or_default();
+        let partitions = found.partitions.map(|total| format!(" --partitions {total}")).unwrap_or_default();
         let message = format!(
-            "{} holds a cluster that was bootstrapped with {1} nodes and {2} partitions; start it with --nodes {1} --partitions {2}, or name another directory with --data. `nethical dev add-node` adds nodes while it runs",
+            "{} holds a cluster that was bootstrapped with --nodes {}{region}{partitions}; start it so, or name another directory with --data. `nethical dev add-node` adds nodes while it runs",
             dir.display(),
             found.nodes,
-            found.partitions,
         );
         Err(stop(Exit::Refused, message))
     }
@@ -92,24 +96,25 @@ pub fn provision(
     if initial_members == present {
         return Ok(());
     }
-    let shared = settings::joined(ClusterDirectory::open(directory.dir())?.shared);
+    let mut shared = settings::joined(ClusterDirectory::open(directory.dir())?.shared);
+    shared.extend(settings::of_home(&HomeSpec::default()));
     let all: Vec<PeerConfig> = present.iter().map(NodePlace::member).collect();
     present.iter().try_for_each(|place| settings::write(&place.dir, HEAD, &place.member(), &shared, &all))
 }
 
 /// Returns the settings of all nodes.
 fn shared(options: &DevOptions) -> Settings {
-    settings::settings([
+    let mut shared = settings::settings([
         ("cluster.name", CLUSTER.to_owned()),
-        ("cluster.residency_domain", RESIDENCY_DOMAIN.to_owned()),
-        ("cluster.residency", "GLOBAL_DEFAULT".to_owned()),
-        ("cluster.partitions", options.partitions.to_string()),
         ("cluster.replicas", REPLICAS.to_string()),
         ("cluster.bootstrap", true.to_string()),
         ("node.ballast_bytes", BALLAST_BYTES.to_string()),
         ("audit.witnesses", options.witnesses.join(", ")),
         ("log.level", options.log_level.clone()),
-    ])
+    ]);
+    shared.extend(settings::of_home(&HomeSpec::default()));
+    shared.extend(options.partitions.map(|total| ("cluster.partitions".to_owned(), total.to_string())));
+    shared
 }
 
 #[cfg(test)]
@@ -124,7 +129,8 @@ mod tests {
             data: data.to_owned(),
             http_base: 8000,
             quic_base: 9000,
-            partitions: 12,
+            region: None,
+            partitions: Some(12),
             witnesses: Vec::new(),
             log_level: "info,nethical=\"debug\"".into(),
             settings: Vec::new(),
@@ -148,7 +154,7 @@ mod tests {
             let loaded = Layers { config: Some(node.join("config.toml")), ..Layers::default() }.load();
             assert!(loaded.problems.is_empty(), "{:?}", loaded.problems);
             let config = loaded.config.expect("sound");
-            assert_eq!((config.node.0, config.replicas, config.partitions), (place.id, 3, 12));
+            assert_eq!((config.node.0, config.replicas, config.partitions), (place.id, 3, Some(12)));
             for path in [&config.ca_path, &config.cert_path, &config.key_path] {
                 assert!(path.exists(), "{}", path.display());
             }

@@ -6,6 +6,7 @@ use utoipa::ToSchema;
 
 use crate::ids::{GroupId, NodeId};
 use crate::topology::Member;
+use crate::topology::home::HomeSpec;
 
 operations! {
     "administration";
@@ -161,7 +162,7 @@ pub struct InviteSpec {
 }
 
 /// Everything that a new node must know to join, except its keys.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Invitation {
     /// Name of the cluster.
     pub cluster: String,
@@ -169,6 +170,12 @@ pub struct Invitation {
     pub node: NodeId,
     /// Its region.
     pub region: String,
+    /// Its availability zone. Empty if unknown.
+    pub zone: String,
+    /// Settings of its region's home. The node makes this home if it is not among `homes`.
+    pub home: HomeSpec,
+    /// Names of the homes whose residency allows replicas on the node.
+    pub homes: Vec<String>,
     /// Members that can be reached.
     pub members: Vec<Member>,
 }

@@ -5,7 +5,6 @@
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use clap::builder::PossibleValuesParser;
 use clap::{Args, Subcommand};
 
 use nethical_cli::member;
@@ -13,7 +12,7 @@ use nethical_cli::output::{self, Exit, Format, stop};
 use nethical_cli::when;
 use nethical_protocol::ids::NodeId;
 
-use crate::config::region::REGIONS;
+use crate::bootstrap::host;
 use crate::dev::child::readiness;
 use crate::dev::control_socket::{Done, Order, send_command};
 
@@ -30,8 +29,8 @@ pub enum DevCommand {
         Examples:\n  nethical dev add-node\n  nethical dev add-node --region eu-west-1 --data /tmp/five"
     )]
     AddNode {
-        /// Region of the new node; the next one in the list if omitted.
-        #[arg(long, value_name = "REGION", value_parser = PossibleValuesParser::new(REGIONS))]
+        /// Region of the new node; if omitted, the next of ten, or that of `dev --region`.
+        #[arg(long, value_name = "REGION", value_parser = host::region)]
         region: Option<String>,
         #[command(flatten)]
         of: ClusterArgs,

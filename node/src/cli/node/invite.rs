@@ -8,8 +8,9 @@ use serde_json::json;
 use nethical_cli::connect::endpoint::EndpointArgs;
 use nethical_cli::member;
 use nethical_cli::output::{self, Exit, Format, stop};
-use nethical_protocol::api::{InviteMember, InviteSpec, ListMembers, MemberList};
+use nethical_protocol::api::{Invitation, InviteMember, InviteSpec, ListMembers, MemberList};
 use nethical_protocol::topology::MemberState;
+use nethical_protocol::topology::presets::residency_text;
 
 use crate::bootstrap::files::{make, replace};
 use crate::bootstrap::home::{ClusterDirectory, INVITED};
@@ -23,15 +24,20 @@ use crate::bootstrap::invitation::{JoinFile, Ports, ports};
     node's directory (node-1). The authority's key does not have to be on any node's machine.\n\n\
     The file is secret and is for one node. Copy it to the node's machine, run `nethical node join` \
     there, and delete it. `nethical node leave ID` ends an invitation that nobody uses.\n\n\
+    The node holds records only of homes whose residency allows its region. The first node of a region \
+    makes a home there. The command says which homes these are.\n\n\
     A new node on a host of its own has the ports of the others. On a host with other nodes it has \
     the next free ones.\n\n\
     Examples:\n  nethical node invite --region eu-west-1\n  \
-    nethical node invite --cluster /secure/zoo --region eu-west-1 --host n4.example.org --out n4.join"
+    nethical node invite --cluster /secure/zoo --region eu-west-1 --zone b --host n4.example.org --out n4.join"
 )]
 pub struct InviteArgs {
     /// Region of the new node.
-    #[arg(long, value_name = "REGION")]
+    #[arg(long, value_name = "REGION", value_parser = host::region)]
     pub region: String,
+    /// Availability zone of the new node.
+    #[arg(long, value_name = "ZONE", value_parser = host::zone)]
+    pub zone: Option<String>,
     /// Name or IP address by which others reach the new node. May be omitted if all nodes are on
     /// this machine.
     #[arg(long, value_name = "HOST", value_parser = host::parse)]
@@ -76,8 +82,8 @@ pub async fn run(args: InviteArgs, format: Format) -> anyhow::Result<()> {
     refuse_taken(&found, &host, [args.http_port, args.quic_port, args.peer_port])?;
     let trial = args.out.clone().unwrap_or_else(|| format!("{}.join", std::process::id()).into());
     replace(&trial, b"").and_then(|()| Ok(std::fs::remove_file(&trial)?))?;
-    let invited =
-        member::send(&admin, InviteMember { body: InviteSpec { region: args.region, zone: String::new() } }).await?;
+    let body = InviteSpec { region: args.region, zone: args.zone.unwrap_or_default() };
+    let invited = member::send(&admin, InviteMember { body }).await?;
 
     let ports = match (args.http_port, args.quic_port, args.peer_port) {
         (Some(http), Some(quic), Some(peer)) => Ports { http, quic, peer },
@@ -92,13 +98,13 @@ pub async fn run(args: InviteArgs, format: Format) -> anyhow::Result<()> {
     }
     let path = args.out.unwrap_or_else(|| format!("node-{}.join", invited.node).into());
     refuse_existing(Some(&path))?;
-    let file = JoinFile::new(&home, invited, host, ports)?;
+    let file = JoinFile::new(&home, invited.clone(), host, ports)?;
     replace(&path, &serde_json::to_vec_pretty(&file)?)?;
     let noted = home.dir.join(INVITED).join(format!("node-{}", file.id));
     if let Err(error) = make(&noted).and_then(|()| replace(&noted.join("host"), file.host.as_bytes())) {
         output::remark(&format!("`nethical node renew-certificate` will not know this node: {error:#}"));
     }
-    report(&file, &path, format)
+    report(&file, &invited, &path, format)
 }
 
 /// Refuses ports (HTTP, QUIC, peers) that a running member has on this host.
@@ -134,14 +140,35 @@ fn only_host(found: &MemberList) -> anyhow::Result<String> {
     Err(stop(Exit::Usage, message))
 }
 
-fn report(file: &JoinFile, path: &Path, format: Format) -> anyhow::Result<()> {
-    let JoinFile { id, region, host, ports, .. } = file;
-    let report = json!({ "file": path.to_string_lossy(), "id": id, "region": region, "host": host, "ports": ports });
+/// Says which homes may use the new node, and which home it makes.
+fn describe_homes(Invitation { region, home, homes, .. }: &Invitation) -> String {
+    let users = match homes.is_empty() {
+        true => format!("No home so far may keep records in {region}. The node gets rules and names of tenants only."),
+        false => format!("These homes may keep records on it: {}.", homes.join(", ")),
+    };
+    if homes.contains(&home.name) {
+        return users;
+    }
+    let (residency, redaction) = (residency_text(&home.residency), home.storage_redaction.as_str());
+    format!(
+        "{users}\nIt makes the home {region} with the residency {residency}, the redaction {redaction} and the privacy \
+         mode {}. For other settings, join with --no-start and edit [home] in its config.toml.",
+        home.privacy_mode.as_str()
+    )
+}
+
+fn report(file: &JoinFile, invited: &Invitation, path: &Path, format: Format) -> anyhow::Result<()> {
+    let JoinFile { id, region, zone, host, ports, .. } = file;
+    let report = json!({
+        "file": path.to_string_lossy(), "id": id, "region": region, "zone": zone, "host": host, "ports": ports,
+        "home": invited.home, "homes": invited.homes,
+    });
+    let (place, homes) = (file.node().ring_node().place(), describe_homes(invited));
     let Ports { http, quic, peer } = ports;
     format.line(
         &report,
         &format!(
-            "node {id} is invited: {region}, {host}, ports {http} (HTTP), {quic} and {peer} (UDP).\n\
+            "node {id} is invited: {place}, {host}, ports {http} (HTTP), {quic} and {peer} (UDP).\n{homes}\n\
          {0} is secret and is for this one node. Copy it to {host}, then run there:\n  \
          nethical node join {0} --data node-{id}\nDelete the file afterwards.",
             path.display()

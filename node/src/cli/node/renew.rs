@@ -93,17 +93,7 @@ mod tests {
     #[test]
     fn the_named_node_gets_a_new_certificate_and_no_other() {
         let dir = tempfile::tempdir().expect("temporary directory");
-        let plan = Plan {
-            name: "zoo".into(),
-            regions: vec!["eu-west-1".into()],
-            hosts: vec!["127.0.0.1".into()],
-            nodes: Some(2),
-            partitions: 12,
-            residency: "EU_GDPR".into(),
-            admin_token: "s3cret".into(),
-            aliases: Vec::new(),
-            no_tls: false,
-        };
+        let plan = Plan::sample(&["127.0.0.1"], 2);
         let cluster = plan.bootstrap(&dir.path().join("zoo")).expect("bootstrapped").0;
         let read = |id: u64| std::fs::read_to_string(cluster.join(format!("node-{id}/cert.pem"))).expect("there");
         let before = (read(1), read(2));
