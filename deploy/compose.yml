@@ -1,4 +1,5 @@
-# Three nodes and Prometheus on one machine: docker compose -f deploy/compose.yml up --build
+# Three nodes, each with a region and a home of its own, and Prometheus on one machine:
+#     docker compose -f deploy/compose.yml up --build
 # For looking around, not for production: `nethical dev` makes certificates and one keyring for all nodes, and its listeners listen
 # on loopback only, which is why the containers share the host's network. Real nodes run `nethical node`, one a machine.
 services:

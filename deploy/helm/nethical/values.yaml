@@ -34,6 +34,9 @@ storage:
   size: 20Gi
   # The cluster's default class if empty.
   className: ""
+  # Instead, a class for each zone, in the order of `nethical init --zone`. The nodes of this release
+  # get them in turns, which keeps each pod in its node's zone.
+  zoneClassNames: []
 
 # Memory grows with load (docs/operate.md, "Measured"). A limit of CPU would delay heartbeats.
 resources:

@@ -45,6 +45,9 @@ fn the_chart_is_sound_and_refuses_what_cannot_work() {
         assert!(all.contains(&format!("\nkind: {kind}\n")), "no {kind}");
     }
     assert!(all.contains("start: 4\n") && all.contains("replicas: 2\n"), "{all}");
+    let zones = rendered(&[IMAGE, "nodes=4", "storage.zoneClassNames={a,b,c}"]);
+    let classes: Vec<&str> = zones.lines().filter_map(|line| line.strip_prefix("  storageClassName: ")).collect();
+    assert!(classes == ["a", "b", "c", "a"] && zones.contains("\n  name: data-zoo-4\n"), "{zones}");
 }
 
 #[test]

@@ -12,7 +12,7 @@
   {{- fail "only the release with node 1 bootstraps a cluster: leave bootstrap out" }}
 {{- end }}
 {{- range $path, $_ := .Values.settings }}
-  {{- if regexMatch "^(node|tls|keys|cluster)\\." $path }}
+  {{- if and (regexMatch "^(node|home|tls|keys|cluster)\\." $path) (ne $path "cluster.replace_after_s") }}
     {{- fail (printf "settings: %s is given by the chart or by each node's files" $path) }}
   {{- end }}
 {{- end }}
