@@ -80,7 +80,8 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Starts three nodes on free ports.
+    /// Starts three nodes on free ports. Each has a region and a home of its own, so all agents of
+    /// a tenant are in one partition.
     pub fn start() -> anyhow::Result<Self> {
         Self::start_with(|_| Vec::new())
     }
@@ -91,9 +92,15 @@ impl Cluster {
         Self::start_in(Some(ClusterPermit::take()), more)
     }
 
-    /// Starts a cluster without waiting for a turn.
+    /// Starts three nodes in the zones of one region. Every tenant spreads over the partitions 2 to
+    /// 13, whose leaders are on all nodes.
+    pub fn start_in_zones() -> anyhow::Result<Self> {
+        Self::start_with(in_zones)
+    }
+
+    /// Like [`Cluster::start_in_zones`], without waiting for a turn.
     pub(crate) fn start_beside_others() -> anyhow::Result<Self> {
-        Self::start_in(None, |_| Vec::new())
+        Self::start_in(None, in_zones)
     }
 
     fn start_in(turn: Option<ClusterPermit>, more: impl FnOnce(u16) -> Vec<String>) -> anyhow::Result<Self> {
@@ -310,11 +317,16 @@ impl Cluster {
 
 impl Drop for Cluster {
     fn drop(&mut self) {
-        for node in 1..=3 {
+        for node in 1..=self.nodes() {
             let _ = self.kill(node);
         }
         self.reap();
     }
+}
+
+/// Returns the arguments of `nethical dev` for [`Cluster::start_in_zones`].
+fn in_zones(_spare_port: u16) -> Vec<String> {
+    vec!["--region=eu-west-1".to_owned(), "--partitions=12".to_owned()]
 }
 
 /// Pauses between two looks at another process.
@@ -332,7 +344,7 @@ fn free_base() -> anyhow::Result<u16> {
         let attempt = ATTEMPTS.fetch_add(1, Ordering::Relaxed);
         let base = 20_000 + ((seed.wrapping_mul(131).wrapping_add(attempt * 977)) % 300) as u16 * 130;
         let wanted =
-            (1..=3).flat_map(|node| [base + node, base + 10 + node, base + 110 + node]).chain([base + SPARE_PORT]);
+            (1..=4).flat_map(|node| [base + node, base + 10 + node, base + 110 + node]).chain([base + SPARE_PORT]);
         let free = |port: u16| {
             std::net::TcpListener::bind(("127.0.0.1", port)).is_ok()
                 && std::net::UdpSocket::bind(("127.0.0.1", port)).is_ok()

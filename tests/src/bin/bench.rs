@@ -40,7 +40,7 @@ fn print_machine() {
 }
 
 async fn run(seconds: u64) -> anyhow::Result<()> {
-    let mut cluster = Cluster::start()?;
+    let mut cluster = Cluster::start_in_zones()?;
     idle(&cluster, "fresh")?;
     conditions(&cluster)?;
     let half = (seconds / 2).max(5);

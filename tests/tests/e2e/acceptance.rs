@@ -198,7 +198,7 @@ fn what_others_wrote_believes_every_log_on_every_node_and_nothing_that_was_chang
     let directory = tempfile::tempdir().expect("a directory");
     let python = required_path("NETHICAL_PYTHON");
     let verifiers = [go_verifier(directory.path()), rust_verifier()];
-    let mut cluster = Cluster::start().expect("a cluster");
+    let mut cluster = Cluster::start_in_zones().expect("a cluster");
     // Some logs get more than a tile, and others less.
     let decided: u64 = (0..8).map(|round| decide(&cluster, 1 + round % 3, 500)).sum();
     assert!(decided > 3_000, "{decided}");

@@ -161,7 +161,7 @@ fn body_of(method: &str, path: &str) -> Value {
         "/v1/keys" => json!({ "name": "ben", "role": "auditor", "tenant": OWN }),
         "/v1/issuers/{name}" if method == "PUT" => json!({ "url": "ftp://corp", "audience": ["nethical"] }),
         "/v1/blocked-addresses" if method == "PUT" => json!({ "network": "192.0.2.0/24" }),
-        "/v1/members" => json!({ "region": "nowhere" }),
+        "/v1/members" => json!({ "region": "no where" }),
         "/v1/members/{node}/replace" => json!({ "with": 8 }),
         "/v1/members/{node}/restart-task" => json!({ "task": "none" }),
         "/v1/partitions/{partition}/move" => json!({ "to": 9 }),

@@ -64,7 +64,7 @@ fn is_logged(cluster: &Cluster, words: &str, step: impl Fn()) -> bool {
 #[tokio::test]
 #[ignore = "slow: floods a cluster"]
 async fn slow_a_flood_is_slowed_only_while_another_tenant_asks() {
-    let cluster = Cluster::start().expect("a cluster");
+    let cluster = Cluster::start_in_zones().expect("a cluster");
     let mut load = nethical();
     load.args(["load", "--rps", "0", "--batch", "16", "--in-flight", "16", "--duration", "70", "--protocol", "http"]);
     let mut flood = load.args(["--endpoint", &cluster.http(1)]).stdout(Stdio::null()).spawn().expect("it runs");

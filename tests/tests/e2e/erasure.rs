@@ -76,7 +76,7 @@ fn until_erased(cluster: &Cluster, node: u16, id: &Value) {
 #[test]
 #[ignore = "slow: waits for a dead node"]
 fn slow_what_is_erased_is_shown_by_nobody_and_a_dead_node_is_waited_for() {
-    let mut cluster = Cluster::start().expect("a cluster");
+    let mut cluster = Cluster::start_in_zones().expect("a cluster");
     for node in 1..=3 {
         act(&cluster, node, "ann-bot", "maria");
         act(&cluster, node, "bob-bot", "maria");

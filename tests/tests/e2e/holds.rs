@@ -46,7 +46,7 @@ fn misspelt() -> [(Value, Value, &'static str); 7] {
 
 #[test]
 fn a_hold_that_nobody_falls_under_is_refused_by_name_in_every_scope() {
-    let cluster = Cluster::start().expect("a cluster");
+    let cluster = Cluster::start_in_zones().expect("a cluster");
     act(&cluster, "booking-bot", "search_flights");
     for (typo, meant, nearest) in misspelt() {
         let (status, refused) = cluster.post(2, "/v1/holds", typo.to_string().as_bytes()).expect("an answer");
@@ -70,7 +70,7 @@ fn a_hold_that_nobody_falls_under_is_refused_by_name_in_every_scope() {
 
 #[test]
 fn an_order_for_what_may_come_holds_it_when_it_comes() {
-    let cluster = Cluster::start().expect("a cluster");
+    let cluster = Cluster::start_in_zones().expect("a cluster");
     act(&cluster, "booking-bot", "search_flights");
     let order = ["agent", "quarantine", "airline", "night-bot"];
     assert_eq!(cluster.cli(1, &order).expect("it runs").0, NOBODY);
@@ -89,7 +89,7 @@ fn an_order_for_what_may_come_holds_it_when_it_comes() {
 
 #[test]
 fn every_hold_in_force_is_listed_with_who_ordered_it_and_why() {
-    let cluster = Cluster::start().expect("a cluster");
+    let cluster = Cluster::start_in_zones().expect("a cluster");
     let ran = |args: &[&str]| {
         let (code, answer) = cluster.cli(1, args).expect("it runs");
         assert_eq!(code, 0, "{args:?}: {answer}");
@@ -133,7 +133,7 @@ fn every_hold_in_force_is_listed_with_who_ordered_it_and_why() {
 
 #[test]
 fn an_alias_is_held_with_its_tool_and_a_result_steers_its_session() {
-    let cluster = Cluster::start().expect("a cluster");
+    let cluster = Cluster::start_in_zones().expect("a cluster");
     let post = |path: &str, body: Value| cluster.post(2, path, body.to_string().as_bytes()).expect("an answer");
     let put = |aliases| cluster.cli(1, &["tenant", "put", "airline", "--tool-aliases", aliases]).expect("it runs").0;
     assert!(put("a=b,b=c") != 0 && put("a*=b") != 0 && put("find=search,seats=list_seats") == 0);

@@ -12,6 +12,7 @@ mod chart;
 mod erasure;
 mod export;
 mod holds;
+mod homes;
 mod hooks;
 mod login;
 mod members;

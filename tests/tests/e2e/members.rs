@@ -13,10 +13,10 @@ use nethical_tests::cluster::{Cluster, nethical, pause};
 const WAIT: Duration = Duration::from_secs(180);
 
 /// A node that ends with its test.
-struct Node(Child);
+pub struct Node(Child);
 
 impl Node {
-    fn start(arguments: &[&str]) -> Self {
+    pub fn start(arguments: &[&str]) -> Self {
         let mut command = nethical();
         command.args(arguments).stdout(Stdio::null()).stderr(Stdio::null());
         Self(command.spawn().expect("it starts"))
@@ -30,7 +30,7 @@ impl Drop for Node {
     }
 }
 
-fn until(what: &str, mut is_done: impl FnMut() -> bool) {
+pub fn until(what: &str, mut is_done: impl FnMut() -> bool) {
     let begun = Instant::now();
     while !is_done() {
         assert!(begun.elapsed() < WAIT, "{what} takes too long");
@@ -38,7 +38,7 @@ fn until(what: &str, mut is_done: impl FnMut() -> bool) {
     }
 }
 
-fn text(path: &Path) -> &str {
+pub fn text(path: &Path) -> &str {
     path.to_str().expect("a path in UTF-8")
 }
 
@@ -52,9 +52,12 @@ fn slow_a_node_joins_gets_its_share_and_leaves_without_a_trace() {
     let invite = ["node", "invite", "--cluster", text(cluster.data()), "--region", "us-west-2", "--out", text(&file)];
     let (code, output) = cluster.cli(1, &invite).expect("it runs");
     assert_eq!((code, &output["id"], &output["host"]), (0, &json!(4), &json!("127.0.0.1")), "{output}");
+    assert_eq!(output["homes"], json!(["us-east-1", "eu-west-1", "ap-south-1"]), "none has a residency");
 
     let node = Node::start(&["node", "join", text(&file), "--data", text(&dir)]);
     let list = || cluster.cli(2, &["node", "list"]).expect("it runs").1;
+    let home = || cluster.get(2, "/v1/homes").expect("the homes")["homes"][3].clone();
+    until("a home in its region", || home()["name"] == "us-west-2" && home()["partitions"][0].is_u64());
     until("the move of partitions to node 4", || {
         let found = list();
         let is_calm = found["moves"].as_array().is_some_and(Vec::is_empty);
@@ -110,10 +113,13 @@ fn slow_a_running_development_cluster_grows_moves_groups_and_shrinks() {
     let (code, printed) = dev(&["add-node", "--region", "eu-west-1"]);
     assert_eq!((code, &printed["id"], &printed["region"]), (Some(0), &json!(4), &json!("eu-west-1")), "{printed}");
     let groups = || cluster.cli(1, &["cluster", "partition", "list"]).expect("it runs").1["partitions"].clone();
-    // Nodes 2 and 4 are in one region, and share its replicas of 14 groups.
+    // The home of node 2 gets a second partition, and nodes 2 and 4 share their region's replicas
+    // of six groups.
+    let home = || cluster.get(1, "/v1/homes").expect("the homes")["homes"][1].clone();
+    until("a partition for node 4", || home()["partitions"][1].is_u64());
     let (code, printed) = cluster.cli(1, &["cluster", "rebalance", "status", "--wait=3m"]).expect("it runs");
     assert_eq!((code, &printed["balanced"]), (0, &json!(true)), "{printed}");
-    assert_eq!(cluster.cli(1, &["node", "list"]).expect("it runs").1["members"][3]["replicas"], 7);
+    assert_eq!(cluster.cli(1, &["node", "list"]).expect("it runs").1["members"][3]["replicas"], 3);
     let (code, printed) = cluster.cli(2, &["audit", "verify"]).expect("it runs");
     assert_eq!(code, 0, "a node verifies the partitions that it does not have: {printed}");
 

@@ -37,13 +37,15 @@ fn slow_a_node_that_was_told_of_another_cluster_says_so_and_harms_nobody() {
     let edited = cluster.dir(2).join("edited.toml");
     let text = std::fs::read_to_string(&written).expect("the node's configuration");
     std::fs::write(&edited, format!("{text}{STRANGER}")).expect("another one");
+    let moved = cluster.dir(2).join("moved.toml");
+    std::fs::write(&moved, text.replace("eu-west-1", "eu-west-3")).expect("one in another region");
     let cases: [(&Path, &[&str], &str); 5] = [
         (
             &edited,
             &[],
             "node 4 (us-west-2) is in the configuration, but was not there when the cluster was bootstrapped",
         ),
-        (&written, &["cluster.partitions=24"], "cluster.partitions is 24 in the configuration, but was 12"),
+        (&moved, &[], "the place of node 2 is eu-west-3 in the configuration, but was eu-west-1"),
         (&written, &["cluster.replicas=1"], "cluster.replicas is 1 in the configuration, but was 3"),
         (&written, &["cluster.name=other"], "cluster.name is other in the configuration, but was nethical-dev"),
         (&written, &["node.id=3", "node.region=ap-south-1"], "the data directory is node 2's"),
@@ -67,7 +69,7 @@ fn signed(cluster: &Cluster, node: u16, group: u64) -> Option<u64> {
 
 #[test]
 fn a_stop_leaves_no_entry_without_a_signed_checkpoint() {
-    let mut cluster = Cluster::start().expect("a cluster");
+    let mut cluster = Cluster::start_in_zones().expect("a cluster");
     for agent in 0..40 {
         let action = format!(r#"{{"tenant":"t","agent_id":"a{agent}","kind":"message","name":"reply","args":{{}}}}"#);
         let (status, answer) = cluster.post(1, "/v1/decisions", action.as_bytes()).expect("an answer");
@@ -137,7 +139,7 @@ fn all_named(cluster: &Cluster, node: u16) -> Value {
 #[test]
 #[ignore = "slow: waits for a failover"]
 fn slow_agents_of_all_partitions_are_listed_by_name_also_by_leaders_that_never_saw_them() {
-    let cluster = Cluster::start().expect("a cluster");
+    let cluster = Cluster::start_in_zones().expect("a cluster");
     let mut known: Vec<String> = (0..CALM).map(|number| format!("bot-{number:02}")).collect();
     known.iter().for_each(|agent| act(&cluster, agent, "ls"));
     (0..3).for_each(|_| act(&cluster, "wild-bot", "rm -rf / --no-preserve-root"));
@@ -195,13 +197,13 @@ fn slow_without_a_majority_status_and_metrics_say_that_all_agents_wait() {
     cluster.kill(3).expect("node 3 is dead");
     let output = awaited_status(&cluster, 10, "2 of 3 nodes are gone: nothing is decided, all agents wait");
     let groups = output["partitions"].as_array().expect("partitions");
-    assert!(groups.len() == 14 && groups.iter().all(|group| group["leader"].is_null()), "{output}");
+    assert!(groups.len() == 5 && groups.iter().all(|group| group["leader"].is_null()), "{output}");
     assert_eq!(cluster.cli(1, &["node", "leave", "2"]).expect("it runs").0, 3, "an order is refused at once");
 
     let headless = || {
         let text = cluster.get(1, "/metrics").expect("metrics");
         let name = "nethical_partitions_without_leader ";
-        text.as_str().expect("text").lines().any(|line| line.strip_prefix(name) == Some("14"))
+        text.as_str().expect("text").lines().any(|line| line.strip_prefix(name) == Some("5"))
     };
     let seen = (0..30).any(|_| {
         headless() || {

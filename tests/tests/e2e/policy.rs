@@ -43,7 +43,7 @@ fn state_of(list: &Value, digest: &Value) -> String {
 
 #[tokio::test]
 async fn a_bundle_is_refused_kept_put_in_force_shadowed_replayed_and_taken_back() {
-    let cluster = Cluster::start().expect("a cluster");
+    let cluster = Cluster::start_in_zones().expect("a cluster");
     let directory = tempfile::tempdir().expect("a directory");
     let (allows, blocks) =
         (file(directory.path(), "a.cedar", ALLOWS), file(directory.path(), "b.cedar", BLOCKS_REFUNDS));
@@ -115,7 +115,7 @@ fn blocked(cluster: &Cluster, name: &str, canary: &Value, active: &Value) -> Vec
 #[tokio::test]
 #[ignore = "slow: rolls out many revisions"]
 async fn slow_a_canary_decides_for_the_same_agents_everywhere_and_is_widened_ended_and_promoted() {
-    let cluster = Cluster::start().expect("a cluster");
+    let cluster = Cluster::start_in_zones().expect("a cluster");
     let directory = tempfile::tempdir().expect("a directory");
     let path = |name, text| file(directory.path(), name, text).display().to_string();
     ok(&cluster, &["policy", "put", &path("a.cedar", ALLOWS), "--activate"]);

@@ -31,7 +31,7 @@ fn counts(view: &Value) -> Vec<(u64, u64)> {
 #[tokio::test]
 #[ignore = "slow: waits for an outage"]
 async fn slow_what_all_listeners_answer_is_added_up_and_an_outage_breaks_the_promise() {
-    let cluster = Cluster::start().expect("a cluster");
+    let cluster = Cluster::start_in_zones().expect("a cluster");
     let (code, answer) = cluster.cli(2, &["tenant", "put", "t", "--sla", "99.5,20000,30000"]).expect("it runs");
     assert_eq!(code, 0, "{answer}");
     decide(&cluster, 1, 120);

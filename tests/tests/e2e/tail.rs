@@ -92,7 +92,7 @@ async fn decide(client: &Client, count: usize) -> BTreeSet<String> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow: waits for a failover"]
 async fn slow_a_tail_tells_every_decision_once_across_a_killed_node_and_goes_on_elsewhere() {
-    let mut cluster = Cluster::start().expect("a cluster");
+    let mut cluster = Cluster::start_in_zones().expect("a cluster");
     let client = cluster.client(Protocol::Http, &[2, 3]).expect("a client");
     decide(&client, 20).await;
     let mut tail = Tail::start(&cluster, 1, &[]).await;

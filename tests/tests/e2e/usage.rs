@@ -29,7 +29,7 @@ fn act(cluster: &Cluster) -> Vec<Value> {
 
 #[test]
 fn what_is_said_of_a_shared_limit_is_true_over_all_partitions() {
-    let cluster = Cluster::start().expect("a cluster");
+    let cluster = Cluster::start_in_zones().expect("a cluster");
     assert_eq!(cluster.cli(1, &["tenant", "put", "t"]).expect("it runs").0, 0);
     let budget = ["--budget", "1000", "--window-s", "315360000"];
     for key in ["tenant", "cluster", "cohort"] {

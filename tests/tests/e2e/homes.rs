@@ -1,0 +1,200 @@
+//! Tests homes as operators use them: orders and their refusals, edited settings, dead nodes, and
+//! the ten region files.
+
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use nethical_tests::cluster::{Cluster, nethical, pause};
+use nethical_tests::turn::ClusterPermit;
+
+use crate::members::{Node, text, until};
+
+/// Runs a command against node 1. Returns its exit code, its JSON and its remarks.
+fn run(cluster: &Cluster, line: &str) -> (i32, Value, String) {
+    let mut command = nethical();
+    let output = command.args(line.split(' ')).args(["--endpoint", &cluster.http(1), "-o", "json"]).output();
+    let output = output.expect("it runs");
+    let printed = serde_json::from_slice(&output.stdout).unwrap_or_default();
+    (output.status.code().unwrap_or(-1), printed, String::from_utf8_lossy(&output.stderr).into_owned())
+}
+
+fn succeed(cluster: &Cluster, line: &str) -> Value {
+    let (code, printed, remarks) = run(cluster, line);
+    assert_eq!(code, 0, "{line}: {remarks}");
+    printed
+}
+
+/// Waits until node 1 reaches all three nodes. Returns the output of `home list`.
+fn homes_when_whole(cluster: &Cluster) -> Value {
+    let mut listed = Value::Null;
+    until("the presence of all nodes", || {
+        listed = succeed(cluster, "home list");
+        listed["homes"][0]["survival"] == "survives any one region"
+    });
+    listed
+}
+
+/// Returns the partition that has allowed an agent's action at node 1. `None` if none has.
+fn decided_by(cluster: &Cluster, agent: &str) -> Option<u64> {
+    let action = json!({ "tenant": "shop", "agent_id": agent, "kind": "tool_call", "name": "search" });
+    let (_, answer) = cluster.post(1, "/v1/decisions", action.to_string().as_bytes()).expect("an answer");
+    answer["decision_id"].as_str().filter(|_| answer["allowed"] == true)?.split('.').next()?.parse().ok()
+}
+
+/// Returns the nodes on which the partitions of a home are wanted.
+fn nodes_of(cluster: &Cluster, home: &str) -> Vec<Value> {
+    let listed = cluster.get(1, "/v1/partitions").expect("the partitions");
+    let own = listed["partitions"].as_array().into_iter().flatten().filter(|partition| partition["home"] == home);
+    own.map(|partition| partition["wanted"].clone()).collect()
+}
+
+#[test]
+fn a_home_is_created_used_and_widened_and_what_cannot_work_is_refused_in_words() {
+    let cluster = Cluster::start().expect("a cluster");
+    let before = homes_when_whole(&cluster);
+    until("the second line of the status", || run(&cluster, "status").1["survival"] == "survives any one region");
+    for (line, words) in [
+        ("home create x --region mars-1", "region mars-1 has no nodes"),
+        ("home create x --region us-east-1 --residency EU_GDPR", "its residency allows only"),
+        ("home create x --region eu-west-1 --survive zone", "cannot survive the loss of a zone"),
+        ("home create x --region eu-west-1 --survive region --residency EU_GDPR", "the loss of a region"),
+        ("home create eu-west-1 --region eu-west-1 --residency EU_GDPR", "exists with other settings"),
+        ("home set eu-west-1 --residency EU_GDPR", "can only be widened"),
+        ("home set x --survive region", "the homes are us-east-1, eu-west-1, ap-south-1"),
+    ] {
+        let (code, _, remarks) = run(&cluster, line);
+        assert!(code == 3 && remarks.contains(words), "{line}: {code}: {remarks}");
+    }
+    assert_eq!(homes_when_whole(&cluster), before, "nothing is left half done");
+
+    let (code, home, remarks) = run(&cluster, "home create us --region us-east-1 --residency us-east-1,us-wset-2");
+    assert!(code == 0 && remarks.contains("names us-wset-2, where no node is"), "{code}: {remarks}");
+    assert_eq!((nodes_of(&cluster, "us"), &home["survival"]), (vec![json!([1])], &json!("does not survive node 1")));
+    succeed(&cluster, "tenant put shop --home us --agent-home in-*=ap-south-1");
+    assert_eq!(decided_by(&cluster, "clerk"), home["partitions"][0].as_u64());
+    assert_eq!(decided_by(&cluster, "in-clerk"), before["homes"][2]["partitions"][0].as_u64());
+
+    succeed(&cluster, "home set us --residency GLOBAL_DEFAULT");
+    until("copies in the other regions", || nodes_of(&cluster, "us")[0][2].is_u64());
+    let trail = cluster.get(1, "/v1/audit/entries?kind=control").expect("a page").to_string();
+    assert!(trail.contains("home us changed without a residency"), "{trail}");
+}
+
+#[test]
+fn an_edited_residency_moves_nothing_and_is_told() {
+    let mut cluster = Cluster::start().expect("a cluster");
+    let before = (homes_when_whole(&cluster), nodes_of(&cluster, "eu-west-1"));
+    cluster.kill(2).expect("it ends");
+    let config = cluster.dir(2).join("config.toml");
+    let written = std::fs::read_to_string(&config).expect("its configuration");
+    let edit = |residency| std::fs::write(&config, written.replace("GLOBAL_DEFAULT", residency)).expect("edited");
+
+    edit("CANADA_STRICT");
+    let refused = nethical().args(["node", "--config", text(&config)]).output().expect("it runs");
+    let remarks = String::from_utf8_lossy(&refused.stderr);
+    assert!(refused.status.code() == Some(3) && remarks.contains("eu-west-1 is outside the residency"), "{remarks}");
+
+    edit("EU_GDPR");
+    cluster.restart(2).expect("it starts");
+    let is_told = |details: &Value| details.to_string().contains("`nethical home set eu-west-1`");
+    until("the warning", || is_told(&run(&cluster, "status").1["details"]));
+    assert!(is_told(&cluster.get(2, "/readyz?verbose").expect("it is ready")));
+    assert_eq!((homes_when_whole(&cluster), nodes_of(&cluster, "eu-west-1")), before);
+}
+
+#[test]
+fn a_node_that_an_eu_cluster_invites_to_virginia_makes_a_home_of_its_own_and_keeps_its_region() {
+    let arguments = ["--nodes=1", "--region=eu-west-1", "--set=home.residency=EU_GDPR"];
+    let cluster = Cluster::start_with(|_| arguments.map(str::to_owned).to_vec()).expect("a cluster");
+    let (file, dir) = (cluster.data().join("n2.join"), cluster.data().join("virginia"));
+    let invite = format!("node invite --cluster {} --region us-east-1 --out {}", text(cluster.data()), text(&file));
+    let invited = succeed(&cluster, &invite);
+    assert_eq!((&invited["homes"], &invited["home"]["residency"]), (&json!([]), &json!([])), "{invited}");
+    let node = Node::start(&["node", "join", text(&file), "--data", text(&dir)]);
+    until("a home in Virginia", || succeed(&cluster, "home list")["homes"][1]["partitions"][0].is_u64());
+    assert_eq!(nodes_of(&cluster, "eu-west-1"), [json!([1])]);
+
+    drop(node);
+    let config = dir.join("config.toml");
+    let written = std::fs::read_to_string(&config).expect("its configuration");
+    std::fs::write(&config, written.replace("us-east-1", "eu-west-1")).expect("edited");
+    let refused = nethical().args(["node", "--config", text(&config)]).output().expect("it runs");
+    let remarks = String::from_utf8_lossy(&refused.stderr);
+    assert!(refused.status.code() == Some(3) && remarks.contains("but joined in us-east-1"), "{remarks}");
+}
+
+#[test]
+#[ignore = "slow: outwaits the revocation bound"]
+fn slow_the_second_of_two_nodes_dies_and_nothing_stops() {
+    let cluster = Cluster::start_with(|_| vec!["--nodes=2".to_owned()]).expect("a cluster");
+    succeed(&cluster, "tenant put shop --agent-home eu-*=eu-west-1");
+    cluster.kill(2).expect("it ends");
+    // A node that had lost the control group or its clocks would refuse within ten seconds.
+    for second in 0..15 {
+        assert!(decided_by(&cluster, "clerk").is_some() && decided_by(&cluster, "eu-clerk").is_some(), "at {second} s");
+        pause(Duration::from_secs(1));
+    }
+    succeed(&cluster, "tenant put bank");
+}
+
+#[test]
+#[ignore = "slow: waits for replicas to move"]
+fn slow_a_silent_node_is_replaced_by_itself_and_gets_its_share_back() {
+    let arguments = ["--nodes=4", "--region=eu-west-1", "--set=cluster.replace_after_s=3"];
+    let mut cluster = Cluster::start_with(|_| arguments.map(str::to_owned).to_vec()).expect("a cluster");
+    let member = |cluster: &Cluster| cluster.get(1, "/v1/members").expect("the members")["members"][3].clone();
+    assert!(member(&cluster)["replicas"].as_u64() > Some(0) && member(&cluster)["zone"] == "a");
+    cluster.kill(4).expect("it ends");
+    until("three copies of everything on the other nodes", || {
+        let status = run(&cluster, "status").1;
+        let is_whole = |partition: &Value| partition["reached"][2].is_u64();
+        let all_are_whole = status["partitions"].as_array().is_some_and(|all| all.iter().all(is_whole));
+        all_are_whole && status["details"].to_string().contains("node 4 is silent")
+    });
+    assert_eq!((&member(&cluster)["silent"], &member(&cluster)["replicas"]), (&json!(true), &json!(0)));
+    until("a decision", || decided_by(&cluster, "clerk").is_some());
+
+    cluster.restart(4).expect("it starts");
+    until("its share", || member(&cluster)["silent"] == false && member(&cluster)["replicas"].as_u64() > Some(0));
+}
+
+#[test]
+#[ignore = "slow: runs ten nodes"]
+fn slow_the_ten_region_files_start_as_one_cluster() {
+    const REGIONS: &str = "us-east-1,eu-west-1,ap-south-1,us-west-2,ca-central-1,sa-east-1,eu-central-1,\
+        me-south-1,ap-northeast-1,ap-southeast-1";
+    let (_turn, directory) = (ClusterPermit::take(), tempfile::tempdir().expect("a directory"));
+    let dir = directory.path().join("ten");
+    // Every node has the usual ports, on a loopback address of its own.
+    let hosts: Vec<String> = (1..=10).map(|node| format!("127.26.{}.{node}", std::process::id() % 256)).collect();
+    let init = ["init", text(&dir), "--name", "ten", "--region", REGIONS, "--host", &hosts.join(",")];
+    assert!(nethical().args(init).output().expect("it runs").status.success());
+    let start = |(node, region): (u32, &str)| {
+        let (config, data) = (dir.join(format!("node-{node}/config.toml")), dir.join(format!("node-{node}/data")));
+        let env_file = format!("{}/../config/{region}.env", env!("CARGO_MANIFEST_DIR"));
+        let own = ["--config", text(&config), "--env-file", &env_file, "--data-dir", text(&data)];
+        Node::start(&[&["node", "--set", "node.ballast_bytes=0"], &own[..]].concat())
+    };
+    let _nodes: Vec<Node> = (1..).zip(REGIONS.split(',')).map(start).collect();
+
+    let token = std::fs::read_to_string(dir.join("admin-token")).expect("a token");
+    let (endpoint, mut status) = (format!("http://{}:8000", hosts[0]), Value::Null);
+    until("the bootstrap", || {
+        let output = nethical().args(["status", "-o", "json", "--endpoint", &endpoint, "--token", &token]).output();
+        let output = output.expect("it runs");
+        status = serde_json::from_slice(&output.stdout).unwrap_or_default();
+        output.status.success()
+    });
+    assert_eq!(status["sentence"], "All agents are being governed, but 8 homes have only 1 copy");
+    assert_eq!(status["warnings"], json!([]));
+    let (ireland, canada) = (&status["homes"][1], &status["homes"][4]);
+    assert_eq!(
+        (&ireland["storage_redaction"], &ireland["privacy_mode"]),
+        (&json!("aggressive"), &json!("differential"))
+    );
+    assert_eq!(
+        (&canada["residency"], &canada["survival"]),
+        (&json!(["ca-central-1"]), &json!("does not survive node 5"))
+    );
+}
