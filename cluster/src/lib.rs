@@ -22,6 +22,7 @@ pub mod route;
 pub mod rules;
 pub mod runtime;
 pub mod service;
+pub mod split;
 pub mod start;
 pub mod stats;
 pub mod tenants;

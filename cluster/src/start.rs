@@ -54,6 +54,7 @@ use crate::runtime::identity::{Identity, incarnation_of};
 use crate::runtime::options::Options;
 use crate::runtime::tasks::Kind;
 use crate::runtime::topology;
+use crate::split;
 use crate::start::handles::{NodeHandles, Opened};
 use crate::tenants::deletion;
 
@@ -390,6 +391,7 @@ impl Starter {
         self.handles.replicas.put_partition(replica.clone());
         self.handles.env.scope.spawn(replica.clone().follow());
         self.handles.env.scope.spawn(erase::run(self.handles.erasure.clone(), replica.clone()));
+        self.handles.env.scope.spawn(split::run(self.handles.splits.clone(), replica.clone()));
         self.handles.env.scope.spawn(names::run(self.handles.agents.clone(), replica.clone()));
         self.handles.env.scope.spawn(replica.run_housekeeping());
         self.bootstrap_or_join(&group).await

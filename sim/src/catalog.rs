@@ -58,6 +58,7 @@ pub const PLANTED: &[(&str, &str)] = &[
     ("veto-judges-alone", "An order to a member is judged as if nobody else was leaving or drained."),
     ("stale-topology-wins", "A node takes over every topology that it is told, also an older one."),
     ("revocation-counts-partitions", "A credential counts as revoked once all partitions know, whatever nodes know."),
+    ("partition-opens-without-rules", "A new partition opens without the limits and holds from before it."),
     ("contact-before-rules", "A node that returns admits callers before it has heard all changes."),
 ];
 

@@ -50,6 +50,8 @@ pub struct Entry {
 pub struct Log {
     /// The leaves as stored.
     pub leaves: Vec<LeafV1>,
+    /// Control revision of the rules that an added partition began with; 0 for others.
+    pub copied_rev: u64,
     /// The facts in the bodies of its control leaves, in order.
     pub facts: Vec<RevisedFact>,
     /// The leaf hashes, recomputed.

@@ -155,7 +155,7 @@ async fn read_log(handles: &NodeHandles, group: GroupId) -> Result<Option<Log>, 
         (size, root, (*machine.position().borrow(), machine.ledger.digest()))
     };
     let (mut leaves, mut hashes, frontier) = (Vec::new(), Vec::new(), &mut Frontier::default());
-    let mut facts: Vec<RevisedFact> = Vec::new();
+    let (mut facts, mut copied_rev): (Vec<RevisedFact>, u64) = (Vec::new(), 0);
     while (leaves.len() as u64) < size {
         let at = leaves.len() as u64;
         let found = replica.store.read(at, size - at).await.map_err(|error| format!("leaf {at} of {size}: {error}"))?;
@@ -164,11 +164,14 @@ async fn read_log(handles: &NodeHandles, group: GroupId) -> Result<Option<Log>, 
         }
         for (bytes, body) in &found {
             let leaf = LeafV1::decode(bytes).map_err(|error| format!("leaf {} of {size}: {error}", leaves.len()))?;
-            if let LeafEvent::Control { to_rev, .. } = leaf.event {
-                let known = facts.len() as u64;
+            if let LeafEvent::Control { from_rev, to_rev } = leaf.event {
+                if facts.is_empty() && handles.topology.was_added(group) {
+                    copied_rev = from_rev;
+                }
+                let known = copied_rev + facts.len() as u64;
                 let recorded = FactsV2::from_stored(body).map(|body| body.facts).unwrap_or_default();
                 facts.extend(recorded.into_iter().filter(|fact| fact.revision.0 > known));
-                if facts.len() as u64 != to_rev {
+                if copied_rev + facts.len() as u64 != to_rev {
                     return Err(format!("leaf {} lacks control facts up to revision {to_rev}", leaves.len()));
                 }
             }
@@ -178,7 +181,7 @@ async fn read_log(handles: &NodeHandles, group: GroupId) -> Result<Option<Log>, 
             hashes.push(hash);
         }
     }
-    Ok(Some(Log { leaves, facts, hashes, root, recomputed: frontier.root(), ledger }))
+    Ok(Some(Log { leaves, copied_rev, facts, hashes, root, recomputed: frontier.root(), ledger }))
 }
 
 /// Reads the cluster log of each node that keeps it.

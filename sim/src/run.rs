@@ -41,6 +41,8 @@ const WORK_ENDS_BEFORE: Duration = Duration::from_secs(2);
 const CLIENTS_MAX: Duration = Duration::from_secs(360);
 /// Time limit after the run for all groups to have leaders and for all replicas to become equal.
 const CONVERGENCE_MAX: Duration = Duration::from_secs(30);
+/// Number of such limits that a cluster may use while its topology keeps changing.
+const GROWTH_ROUNDS_MAX: usize = 12;
 /// Interval between two checks of an awaited condition.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Minimum number of decisions a second. A run with fewer is void, because it shows too little.
@@ -315,7 +317,18 @@ impl Run {
                 here && positions.windows(2).all(|pair| pair[0].1 == pair[1].1) && lacking(&fleet, group).is_empty()
             }) && unsettled(&fleet).is_empty()
         };
-        if !self.until(is_equal).await {
+        // A growing cluster makes many changes in turn, and gets more time while it does.
+        let epoch = || fleet.running_nodes().iter().map(|(_, running)| running.handles.topology.now().epoch).max();
+        for _ in 0..GROWTH_ROUNDS_MAX {
+            let before = epoch();
+            if self.until(is_equal).await {
+                return;
+            }
+            if epoch() == before {
+                break;
+            }
+        }
+        if !is_equal(self) {
             unsettled(&fleet).into_iter().for_each(|what| self.violated("members", what));
             for group in fleet.partitions() {
                 let positions = replicas_of(&fleet, group);
@@ -418,7 +431,7 @@ fn unsettled(fleet: &Fleet) -> Vec<String> {
     let mut found = Vec::new();
     for (node, running) in fleet.running_nodes() {
         let topology = running.handles.topology.now();
-        let open = topology.groups.iter().filter(|one| !one.is_settled || !one.former.is_empty());
+        let open = topology.groups.iter().filter(|one| one.is_moving());
         found.extend(open.map(|placement| format!("node {node} sees a move that does not end: {placement:?}")));
         let present = topology.active().map(|member| member.node).collect();
         found.extend(

@@ -260,9 +260,14 @@ impl Fleet {
         self.power_on(node, GONE);
     }
 
-    /// Returns the partitions.
+    /// Returns the partitions: those of the bootstrap, and all that a running node knows as open.
     pub fn partitions(&self) -> impl Iterator<Item = GroupId> + use<> {
-        (GroupId::FIRST_PARTITION..GroupId::FIRST_PARTITION + self.inner.spec.partitions).map(GroupId)
+        let first = GroupId::FIRST_PARTITION..GroupId::FIRST_PARTITION + self.inner.spec.partitions;
+        let mut all: Vec<GroupId> = first.map(GroupId).collect();
+        all.extend(self.running_nodes().iter().flat_map(|(_, running)| running.handles.topology.partitions()));
+        all.sort_unstable();
+        all.dedup();
+        all.into_iter()
     }
 
     /// Returns a node if it is running.

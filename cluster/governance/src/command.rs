@@ -37,7 +37,8 @@ impl HeaderV1 {
             | Self::RotateRing(_)
             | Self::Rewrap(_)
             | Self::SettleErasures(_)
-            | Self::PutCold(_) => None,
+            | Self::PutCold(_)
+            | Self::Transfer(_) => None,
         }
     }
 }
@@ -111,6 +112,22 @@ pub enum HeaderV1 {
     SettleErasures(Vec<u64>),
     /// Record that a closed segment is in the object store, where all replicas can read it.
     PutCold(Box<ColdPutV1>),
+    /// Take a step in copying state from one partition to another.
+    Transfer(TransferV1),
+}
+
+/// A step in copying state from one partition to another. Each may be repeated.
+#[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+pub enum TransferV1 {
+    /// Stage the next bytes of a copy.
+    Page {
+        /// Their position in the copy. 0 begins a new one.
+        offset: u64,
+        /// The bytes.
+        bytes: Vec<u8>,
+    },
+    /// Install the staged copy as the first rules of a new partition.
+    LoadRules,
 }
 
 /// Repeats of a denial that the leader answered from memory.

@@ -52,6 +52,7 @@ mod quarantine;
 mod reserve;
 mod review;
 mod sealing;
+mod transfer;
 
 use expire::Timer;
 use sealing::keys_outcome;
@@ -145,6 +146,8 @@ pub struct Ledger {
     pub(crate) subjects: Subjects,
     pub(crate) retention: Retention,
     pub(crate) origins: TaintTracker,
+    /// The pages so far of a copy from another partition.
+    pub(crate) staged: Vec<u8>,
     /// Items that expired since the last call of [`Ledger::take_expired`]. Not part of the state.
     lapsed: Vec<ExpiredItem>,
     /// Timers by log time. Built from the holds in `agents` and `holds`, from `reservations`
@@ -185,6 +188,7 @@ impl Ledger {
             subjects: Subjects::default(),
             retention: Retention::default(),
             origins: TaintTracker::default(),
+            staged: Vec::new(),
             lapsed: Vec::new(),
             timers: BTreeSet::new(),
             is_behind_snapshot: false,
@@ -241,6 +245,7 @@ impl Ledger {
             HeaderV1::Rewrap(rewrap) => keys_outcome(self.subjects.rewrap(rewrap)),
             HeaderV1::SettleErasures(past) => self.settle_erasures(past),
             HeaderV1::PutCold(put) => keys_outcome(self.subjects.put_cold(put, self.next_leaf)),
+            HeaderV1::Transfer(step) => self.transfer(step),
         };
         let leaf_index = outcome.makes_leaf().then(|| {
             let leaf_index = self.next_leaf;

@@ -89,6 +89,8 @@ pub enum OutcomeV1 {
     /// The keys of these subjects were destroyed. Adds a leaf. At least one, at most
     /// [`ERASED_PER_LEAF`](crate::subject::ERASED_PER_LEAF).
     Erased(Vec<ErasedV1>),
+    /// A step of a transfer between partitions took effect. No leaf.
+    Transferred,
 }
 
 impl OutcomeV1 {

@@ -101,6 +101,7 @@ struct SnapshotV2 {
     retention: retention::RetentionV1,
     /// Marks of the content that sessions were shown.
     origins: Vec<(SessionKey, Session)>,
+    staged: Vec<u8>,
 }
 
 impl SnapshotV2 {
@@ -189,6 +190,7 @@ impl Ledger {
             subjects: subjects::record(&self.subjects),
             retention: retention::record(&self.retention),
             origins: pairs(self.origins.iter()),
+            staged: self.staged.clone(),
         }
     }
 
@@ -238,6 +240,7 @@ impl Ledger {
             }
             ledger.origins.restore(key, held);
         }
+        ledger.staged = record.staged;
         ledger.rearm_all();
         if ledger.counts() == counts { Ok(ledger) } else { Err(contents("a key occurs twice")) }
     }

@@ -9,6 +9,7 @@ use nethical_protocol::limits::CONTROL_REVISIONS_RETAINED;
 use nethical_protocol::probe;
 
 use crate::control::ControlClient;
+use crate::control::change::topology_of;
 use crate::replicas::leaders::{CALL_TIMEOUT, control_led_here};
 use crate::rules::ControlEntryV1;
 
@@ -27,7 +28,11 @@ pub async fn run(client: Arc<ControlClient>) {
         else {
             continue;
         };
-        let through = client.heard.applied_by_all(client.topology.partitions());
+        // Partitions that are not open count too. Those that are added after this revision will
+        // copy their rules from one that has applied it.
+        let revision = control.machine.lock().state.revision();
+        let groups = topology_of(&client, &control).groups.into_iter().map(|placement| placement.group);
+        let through = client.heard.applied_by_all(groups.filter(|group| group.is_partition())).min(revision);
         let revisions_min = probe::knob("control.compact-revisions", COMPACT_REVISIONS);
         let is_due = control.machine.lock().state.is_compaction_due(through, revisions_min);
         if !is_due {

@@ -100,7 +100,10 @@ async fn fetch_once(client: &Arc<ControlClient>) -> Option<bool> {
     let clock = &client.env.clock;
     let (after, known) = (client.rules.fetched_revision(), client.rules.view().revision());
     let applied = applied_here(client);
-    let led: Vec<GroupId> = applied.iter().map(|(group, _)| GroupId(*group)).collect();
+    // Changes are acknowledged without a partition that is not open. Its contact therefore counts
+    // only from its opening on, so that it decides nothing before it has applied them all.
+    let led = applied.iter().map(|(group, _)| GroupId(*group));
+    let led: Vec<GroupId> = led.filter(|group| client.topology.is_open(*group)).collect();
     let request = FetchRulesRequestV1 { node: client.options.node.0, after: after.0, known: known.0, applied };
     let sent = clock.now();
     let Some(leader) = control_leader(&client.replicas) else {
@@ -143,7 +146,9 @@ async fn propagate(client: &ControlClient, replica: &Arc<PartitionReplica>) -> b
     let Some(leader_state) = replica.leader_state() else { return false };
     let view = client.rules.view();
     let from = replica.machine.lock().ledger.control_revision();
-    if from >= view.revision() {
+    // An added partition begins with a copy of another one's rules.
+    let awaits_rules = from.0 == 0 && !client.topology.is_open(leader_state.group());
+    if from >= view.revision() || awaits_rules {
         return false;
     }
     let mut facts = view.facts_after(from, FACTS_MAX);

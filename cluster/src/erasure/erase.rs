@@ -387,8 +387,10 @@ pub async fn reports(erasure: &Erasure) -> Reports {
 /// All erasures of the cluster, newest first, or a single one. Contains the progress reported by
 /// the groups' leaders.
 pub async fn views(erasure: Arc<Erasure>, only: Option<u64>) -> Vec<ErasureView> {
-    let reports = reports(&erasure).await;
     let view = erasure.rules.view();
+    // Every partition that was open at one of these erasures must be asked.
+    view.topology().into_iter().for_each(|topology| erasure.topology.learn(topology));
+    let reports = reports(&erasure).await;
     let is_asked = |revision: ControlRevision| only.is_none_or(|only| revision.0 == only);
     let asked = view.erasures().iter().rev().filter(|(revision, _)| is_asked(**revision)).take(VIEWS_MAX);
     let subjects = asked.map(|(revision, order)| view_of(*revision, order, &reports));

@@ -63,13 +63,16 @@ impl HelloRequestV1 {
         let bootstrap_ready = membership.replicas.is_bootstrap_ready(group);
         // A replica that is still starting knows no members yet, but its log has them.
         let has_log = membership.replicas.wal.last(group).is_some() || membership.replicas.wal.purged(group).is_some();
+        // An added partition that has settled was bootstrapped, even if this node has lost it.
+        let is_settled = membership.topology.now().placement(group).is_some_and(|placement| placement.is_settled);
+        let has_history = has_log || (is_settled && membership.topology.was_added(group));
         let Some(progress) = membership.replicas.replica(group).map(|replica| replica.progress()) else {
             // A group that has moved away was bootstrapped. Without this word, a node that lost its
             // disk would begin its first incarnation again.
             let has_moved = membership.topology.now().placement(group).is_some_and(|placement| placement.moves > 0);
             return HelloResponseV1 {
                 bootstrap_ready,
-                bootstrapped: has_log || has_moved,
+                bootstrapped: has_history || has_moved,
                 ..HelloResponseV1::default()
             };
         };
@@ -80,7 +83,7 @@ impl HelloRequestV1 {
         let replica = incarnations.next_back();
         let voter = progress.voting.iter().filter(|(_, node)| **node == self.node).map(|(replica, _)| *replica).max();
         let acknowledged = replica.and_then(|replica| membership.replicas.acknowledged(group, replica, &progress));
-        let bootstrapped = has_log || !progress.replicas.is_empty();
+        let bootstrapped = has_history || !progress.replicas.is_empty();
         HelloResponseV1 { bootstrap_ready, bootstrapped, replica, acknowledged, voter, confirmed }
     }
 }

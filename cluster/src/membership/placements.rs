@@ -126,8 +126,10 @@ impl Reports {
 
     fn open_move(&self, placement: &Placement, present: &BTreeSet<NodeId>) -> MoveView {
         let (step, waits) = match placement.is_settled {
-            true => (MoveStep::Delete, deletion(placement, present)),
-            false => self.reached(placement, present),
+            true if placement.is_open => (MoveStep::Delete, deletion(placement, present)),
+            false if placement.is_open => self.reached(placement, present),
+            true => (MoveStep::Open, "the new partition loads the cluster's rules".to_owned()),
+            false => (MoveStep::Open, self.reached(placement, present).1),
         };
         let (from, to) = (placement.former.clone(), placement.wanted.clone());
         MoveView { group: placement.group, from, to, step, waits }
@@ -225,9 +227,20 @@ pub(super) fn queued(membership: &Membership) -> Vec<MoveView> {
         };
         plan(before, after.wanted, waits)
     };
-    let at_rest = Topology::clone(&topology).at_rest(&all, &BTreeSet::new()).groups.into_iter();
-    let both = at_rest.filter_map(|after| Some((topology.placement(after.group)?, after)));
-    both.filter(|(before, after)| !before.is_moving() && before.wanted != after.wanted).map(queued).collect()
+    let at_rest = Topology::clone(&topology).at_rest(&all, &BTreeSet::new());
+    let splits = queued_splits(&topology, &at_rest);
+    let both = at_rest.groups.into_iter().filter_map(|after| Some((topology.placement(after.group)?, after)));
+    let moved = both.filter(|(before, after)| !before.is_moving() && before.wanted != after.wanted);
+    moved.map(queued).chain(splits).collect()
+}
+
+/// Partitions that are still to be added.
+fn queued_splits(now: &Topology, at_rest: &Topology) -> Vec<MoveView> {
+    let waits = |after: &Placement| match now.placement(after.group) {
+        None => Some(format!("its turn to be added to home {}", after.home)),
+        Some(_) => None,
+    };
+    at_rest.groups.iter().filter_map(|after| Some(plan(after, after.wanted.clone(), waits(after)?))).collect()
 }
 
 /// All unfinished moves.

@@ -153,9 +153,26 @@ impl TopologyWatch {
         self.now().partitions().collect::<Vec<_>>().into_iter()
     }
 
-    /// True if the cluster has this partition, and it is open.
+    /// True if the cluster has this partition. One that is being set up counts: it may have opened
+    /// since this node last heard of it.
     pub fn has_partition(&self, group: GroupId) -> bool {
-        group.is_partition() && self.now().placement(group).is_some_and(|placement| placement.is_open)
+        group.is_partition() && self.now().placement(group).is_some()
+    }
+
+    /// True if the partition is known to be open.
+    pub fn is_open(&self, group: GroupId) -> bool {
+        self.now().placement(group).is_some_and(|placement| placement.is_open)
+    }
+
+    /// True if the partition is known to have been added after the cluster's bootstrap.
+    pub fn was_added(&self, group: GroupId) -> bool {
+        self.bootstrap_record().is_some_and(|record| record.topology.placement(group).is_none())
+    }
+
+    /// True if the partition was given up before it opened.
+    pub fn was_dropped(&self, group: GroupId) -> bool {
+        let topology = self.now();
+        group.is_partition() && group < topology.next_group && topology.placement(group).is_none()
     }
 
     /// Nodes that should have a replica of a group, with the preferred leader first.

@@ -47,6 +47,7 @@ use crate::runtime::tasks::Supervision;
 use crate::runtime::topology::TopologyWatch;
 use crate::service::ClusterService;
 use crate::service::peers::PeerService;
+use crate::split::{self, Splits};
 use crate::stats::{self, Stats};
 use crate::tenants::{self, Tenants};
 
@@ -79,6 +80,7 @@ pub struct NodeHandles {
     pub policy: Arc<Policies>,
     pub quota: Arc<Quota>,
     pub tenants: Arc<Tenants>,
+    pub splits: Arc<Splits>,
     pub router: Arc<Router>,
     pub stats: Arc<Stats>,
     pub admission: Arc<AdmissionState>,
@@ -175,6 +177,7 @@ impl NodeHandles {
             policy = Policies { uses: topology, prepared, rpc, rules, control, reader; }
             quota = Quota { uses: env, options, topology, rules, replicas, control, reader; }
             tenants = Tenants { uses: env, topology, rules, replicas, control, reader; }
+            splits = Splits { uses: env, topology, replicas, control; defaults: copies; }
             router = Router { uses: env, options, topology, prepared, rules, context, replicas, control, reader,
                 signer, proofs, quota; }
             stats = Stats { uses: env, options, topology, rpc, rules, observers, replicas, reader,
@@ -187,8 +190,8 @@ impl NodeHandles {
         features! {
             handles = NodeHandles { uses: env, options, topology, keyring, machine, rpc, supervision, rules, keys,
                 context, replicas, control, reader, signer, proofs, rotation, segment_writer, storage, agents, erasure,
-                approvals, auth, holds, membership, policy, quota, tenants, router, stats, admission; owns: decider;
-                defaults: rpc_handlers; }
+                approvals, auth, holds, membership, policy, quota, tenants, splits, router, stats, admission;
+                owns: decider; defaults: rpc_handlers; }
         }
         handles
     }
@@ -209,6 +212,7 @@ impl NodeHandles {
         membership::register_rpcs(&self.membership, &mut handlers);
         quota::register_rpcs(&self.quota, &mut handlers);
         tenants::register_rpcs(&self.tenants, &mut handlers);
+        split::register_rpcs(&self.splits, &mut handlers);
         route::register_rpcs(&self.router, &mut handlers);
         stats::register_rpcs(&self.stats, &mut handlers);
         admission::register_rpcs(&self.admission, &mut handlers);

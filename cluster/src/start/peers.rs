@@ -58,18 +58,18 @@ impl Starter {
                 self.handles.topology.holders(group).into_iter().filter(|node| *node != own).collect();
             survey = self.survey_once(group, &peers, survey).await;
             let is_late = timeout.is_some_and(|timeout| clock.now().saturating_sub(begun) >= timeout);
-            if enough(&survey, peers.len()) || is_late {
+            if enough(&survey, peers.len()) || is_late || self.handles.topology.was_dropped(group) {
                 return survey;
             }
             if timeout.is_none() {
-                self.handles.replicas.starting.lock().insert(group, self.awaited(&survey));
+                self.handles.replicas.starting.lock().insert(group, self.awaited(group, &survey));
             }
             clock.sleep(SURVEY_INTERVAL).await;
         }
     }
 
     /// Describes the reason why a group is still waiting.
-    fn awaited(&self, survey: &PeerSurvey) -> String {
+    fn awaited(&self, group: GroupId, survey: &PeerSurvey) -> String {
         if let Some(node) = survey.declined.filter(|_| self.handles.membership.cluster_id.get().is_none()) {
             return format!(
                 "waits for a quorum of the cluster whose data node {node} has. If that data is left from a \
@@ -79,7 +79,7 @@ impl Starter {
         let silent: Vec<String> = survey.silent.iter().map(|node| format!("node {node}")).collect();
         match silent.as_slice() {
             [] if survey.bootstrapped => "waits for its leader".to_owned(),
-            [] if self.may_bootstrap() => "waits for all its nodes before it is bootstrapped".to_owned(),
+            [] if self.may_bootstrap_group(group) => "waits for all its nodes before it is bootstrapped".to_owned(),
             [] if self.handles.keyring.cluster_id.is_some() => {
                 "has lost its data, and must join its cluster again: set \
                 cluster.joined, and list the present members in [[peers]]"
@@ -120,6 +120,18 @@ impl Starter {
         self.handles.options.bootstrap && self.handles.keyring.cluster_id.is_none()
     }
 
+    /// True if this node may bootstrap this group. An added partition has a history once it is
+    /// settled, and a node that has lost its data knows that only from a current topology.
+    fn may_bootstrap_group(&self, group: GroupId) -> bool {
+        let topology = &self.handles.topology;
+        let is_current = topology.is_current();
+        match topology.now().placement(group) {
+            Some(placement) if !placement.is_open => is_current && !placement.is_settled,
+            Some(_) => !topology.was_added(group) && self.may_bootstrap(),
+            None => false,
+        }
+    }
+
     /// Bootstraps the group if this is still to be done and all initial nodes are ready. A new
     /// replica asks to be added to an existing group.
     pub(super) async fn bootstrap_or_join(&self, group: &Group) -> Result<(), Fault> {
@@ -129,11 +141,13 @@ impl Starter {
         if group.progress().voting.contains_key(&group.replica().0) {
             return Ok(());
         }
-        let may_bootstrap = self.may_bootstrap();
         let enough = |survey: &PeerSurvey, peers: usize| {
-            survey.bootstrapped || (may_bootstrap && survey.bootstrap_ready == peers)
+            survey.bootstrapped || (self.may_bootstrap_group(id) && survey.bootstrap_ready == peers)
         };
         let survey = self.survey_peers(id, enough, None).await;
+        if self.handles.topology.was_dropped(id) {
+            return Ok(());
+        }
         if !survey.bootstrapped {
             let members = self.handles.topology.placed(id).into_iter().map(|node| (replica_id(node, 1).0, node));
             return group.bootstrap(members.collect()).await;

@@ -2,8 +2,9 @@
 //!
 //! A group that is wanted here gets a replica, which joins like one that was lost. A group that has
 //! settled on other nodes is deleted here, and this is reported: until then, erasures still ask
-//! this node for its keys.
+//! this node for its keys. A partition that was dropped before it opened is deleted too.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -108,8 +109,8 @@ impl Starter {
         self.handles.membership.refusal.send_replace(Some(refusal));
     }
 
-    /// Deletes the groups that have settled on other nodes. Returns false if one must be tried
-    /// again.
+    /// Deletes the groups that have settled on other nodes or were dropped. Returns false if one
+    /// must be tried again.
     async fn leave_settled(&self, topology: &Topology) -> bool {
         let own = self.handles.options.node;
         let mut is_done = true;
@@ -120,26 +121,39 @@ impl Starter {
             !is_holder && self.handles.topology.is_current() && self.handles.replicas.replica(one.group).is_some()
         };
         let moved = |one: &&Placement| ((one.is_settled || is_early) && one.former.contains(&own)) || is_stray(one);
-        for placement in topology.groups.iter().filter(moved) {
+        let gone: Vec<GroupId> =
+            topology.groups.iter().filter(moved).map(|placement| placement.group).chain(self.dropped()).collect();
+        for group in gone {
             // A replica that is just starting would run on without its data. Its start ends soon.
-            if self.handles.replicas.starting.lock().contains_key(&placement.group) {
+            if self.handles.replicas.starting.lock().contains_key(&group) {
                 is_done = false;
                 continue;
             }
-            let left = self.leave(placement.group).await;
-            self.handles.replicas.ending.lock().remove(&placement.group);
+            let left = self.leave(group).await;
+            self.handles.replicas.ending.lock().remove(&group);
             if let Err(fault) = left {
-                tracing::warn!(partition = %placement.group, %fault, "a partition that has moved away is deleted later");
+                tracing::warn!(partition = %group, %fault, "a partition that has moved away is deleted later");
                 is_done = false;
             }
         }
         is_done
     }
 
+    /// The dropped partitions of which this node has something, or is starting a replica.
+    fn dropped(&self) -> BTreeSet<GroupId> {
+        let replicas = &self.handles.replicas;
+        let mut here: BTreeSet<GroupId> = self.recovered.groups.keys().copied().collect();
+        here.retain(|group| !self.forgotten.lock().contains(group));
+        here.extend(replicas.starting.lock().keys());
+        here.extend(replicas.partitions().iter().map(|replica| replica.group.id()));
+        here.retain(|group| self.handles.topology.was_dropped(*group));
+        here
+    }
+
     /// Ends this node's replica of a group, deletes all its data and keys, and reports it.
     async fn leave(&self, group: GroupId) -> std::io::Result<()> {
         let log = LogId { group, era: FIRST_ERA };
-        tracing::info!(partition = %group, "the partition has moved to other nodes: its data here is deleted");
+        tracing::info!(partition = %group, "the partition is not wanted here any more: its data is deleted");
         // Nobody may start the replica again meanwhile.
         self.handles.replicas.starting.lock().remove(&group);
         self.handles.replicas.ending.lock().insert(group);
@@ -163,6 +177,9 @@ impl Starter {
         self.handles.reader.texts.remove_log(log).await?;
         self.handles.keys.ring_keys.forget(group).await?;
         nethical_env::pass(&*self.handles.env.clock, "leave.deleted").await;
+        if self.handles.topology.was_dropped(group) {
+            return Ok(());
+        }
         let wiped = Change::Wiped { group, node: self.handles.options.node };
         change(&self.handles.control, ChangeRulesV1::Topology(wiped))
             .await

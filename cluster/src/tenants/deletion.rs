@@ -64,6 +64,8 @@ pub async fn run(tenants: Arc<Tenants>) {
             continue;
         }
         let view = tenants.rules.view();
+        // Every partition that was open at one of these ends must be asked.
+        view.topology().into_iter().for_each(|topology| tenants.topology.learn(topology));
         for ending in view.ended().all().filter(|ending| ending.last.is_none()) {
             if let Err(problem) = complete(&tenants, ending).await {
                 tracing::debug!(tenant = ending.event.tenant, %problem, "a tenant's records are given up later");

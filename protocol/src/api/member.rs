@@ -116,6 +116,8 @@ word_enum! {
         Confirm = "confirm",
         /// Former nodes delete their data.
         Delete = "delete",
+        /// A new partition is bootstrapped, and loads the cluster's rules.
+        Open = "open",
     }
 }
 

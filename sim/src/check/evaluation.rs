@@ -75,7 +75,7 @@ fn wrong_rules(decision: &DecisionLeaf, by_canary: bool, is_strict_for_all: bool
 }
 
 fn in_log(log: &Log, policies: &BTreeSet<u64>) -> Vec<String> {
-    let mut revision = 0;
+    let mut revision = log.copied_rev;
     let mut found = Vec::new();
     for leaf in &log.leaves {
         let place = format!("partition {} leaf {}", leaf.group, leaf.leaf_index);

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use nethical_audit::leaf::{LeafEvent, LeafV1};
 use nethical_audit::retention::class_of;
 use nethical_governance::retention::grace_ns;
-use nethical_protocol::control::ControlFact;
+use nethical_protocol::control::{ControlFact, RevisedFact};
 use nethical_protocol::ids::{DecisionId, GroupId, KeyedId};
 use nethical_protocol::settings::retention::{LegalHoldFact, LegalScope, RetentionAges, RetentionClass};
 
@@ -24,8 +24,10 @@ pub struct ReadTimes {
 pub fn check(findings: &Findings<'_>) -> Vec<String> {
     let longest = findings.longest();
     let mut times: BTreeMap<GroupId, Times> = BTreeMap::new();
+    // The first partition has applied every revision.
+    let history = longest.values().next().map_or(&[][..], |log| &log.facts);
     for (group, log) in &longest {
-        times.insert(*group, Times::of(log));
+        times.insert(*group, Times::of(log, history));
     }
     let judged = findings.entries.iter().filter_map(|entry| {
         let group = entry.id.log.group;
@@ -66,12 +68,15 @@ struct Times {
 }
 
 impl Times {
-    fn of(log: &Log) -> Self {
+    /// The rules that a log has copied are those of `history`, and count from its beginning.
+    fn of(log: &Log, history: &[RevisedFact]) -> Self {
         let (mut ages, mut holds) = (Vec::new(), BTreeMap::new());
-        for leaf in &log.leaves {
-            let LeafEvent::Control { from_rev, to_rev } = leaf.event else { continue };
-            let at_ns = leaf.now_ns;
-            for revised in log.facts.iter().filter(|revised| (from_rev + 1..=to_rev).contains(&revised.revision.0)) {
+        let applied = log.leaves.iter().filter_map(|leaf| match leaf.event {
+            LeafEvent::Control { from_rev, to_rev } => Some((leaf.now_ns, from_rev, to_rev, &log.facts[..])),
+            _ => None,
+        });
+        for (at_ns, from_rev, to_rev, facts) in std::iter::once((0, 0, log.copied_rev, history)).chain(applied) {
+            for revised in facts.iter().filter(|revised| (from_rev + 1..=to_rev).contains(&revised.revision.0)) {
                 match &revised.fact {
                     ControlFact::TenantRetention { tenant, ages: new } => ages.push((at_ns, tenant.tenant, *new)),
                     ControlFact::LegalHold(fact) => drop(holds.insert(revised.revision, (at_ns, u64::MAX, *fact))),

@@ -115,7 +115,7 @@ impl Workload {
     /// Checks that a node that has left keeps no log, snapshot or segment of any group.
     async fn check_empty(&self, node: NodeId) {
         let disk = self.fleet.disk(node);
-        let groups = (GroupId::CONTROL.0..GroupId::FIRST_PARTITION + self.fleet.spec().partitions).map(GroupId);
+        let groups = std::iter::once(GroupId::CONTROL).chain(self.fleet.partitions());
         let directories = groups.map(|group| dir_of(LogId { group, era: 1 }));
         for directory in directories.chain(["snap".to_owned()]) {
             let left = disk.list(&directory).await.unwrap_or_default();

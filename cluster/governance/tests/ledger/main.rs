@@ -14,3 +14,4 @@ mod reserve;
 mod script;
 mod show;
 mod survival;
+mod transfer;

@@ -1,0 +1,75 @@
+//! Copies of state between partitions, and the first rules of a partition that was added.
+//!
+//! A copy is the snapshot of a ledger that has only the copied part. It passes through the
+//! receiver's log in pages, which are staged, and one command installs all of it. The snapshot's
+//! length and checksum show whether the pages are complete and belong together.
+//!
+//! A new partition cannot replay the control history, because that is compacted. It copies what an
+//! open partition has made of it. Limits thus keep the revisions by which all partitions name their
+//! counters, and the new log's first control leaf begins at the copy's revision.
+
+use nethical_protocol::limits::SNAPSHOT_BYTES_MAX;
+use nethical_protocol::probe;
+
+use super::Ledger;
+use crate::command::TransferV1;
+use crate::outcome::OutcomeV1;
+
+impl Ledger {
+    /// A ledger with only what follows from control facts. It has keyed ids, and nothing about the
+    /// actions of agents.
+    pub fn rules(&self) -> Self {
+        let mut rules = Self::with_bounds(self.group, self.dedup.bounds);
+        rules.set_rules(self);
+        rules
+    }
+
+    /// True once a control revision is in force here.
+    pub fn has_rules(&self) -> bool {
+        self.control_rev.0 > 0
+    }
+
+    pub(super) fn transfer(&mut self, step: &TransferV1) -> OutcomeV1 {
+        let has_effect = match step {
+            TransferV1::Page { offset, bytes } => self.stage(*offset, bytes),
+            TransferV1::LoadRules => self.load_rules(),
+        };
+        if has_effect { OutcomeV1::Transferred } else { OutcomeV1::NoEffect }
+    }
+
+    fn stage(&mut self, offset: u64, bytes: &[u8]) -> bool {
+        if self.has_rules() {
+            return false;
+        }
+        if offset == 0 {
+            self.staged.clear();
+        }
+        let is_next = offset == self.staged.len() as u64 && self.staged.len() + bytes.len() <= SNAPSHOT_BYTES_MAX;
+        if is_next {
+            self.staged.extend_from_slice(bytes);
+        }
+        is_next
+    }
+
+    fn load_rules(&mut self) -> bool {
+        if self.has_rules() {
+            return false;
+        }
+        let Ok(mut rules) = Self::from_bytes(&std::mem::take(&mut self.staged)) else { return false };
+        if probe::planted("partition-opens-without-rules") {
+            (rules.quota, rules.holds) = Default::default();
+        }
+        self.set_rules(&rules);
+        self.rearm_all();
+        true
+    }
+
+    fn set_rules(&mut self, from: &Self) {
+        (self.control_rev, self.patterns_rev, self.policy) = (from.control_rev, from.patterns_rev, from.policy);
+        self.tenants.clone_from(&from.tenants);
+        self.quota.limits.clone_from(&from.quota.limits);
+        self.holds.clone_from(&from.holds);
+        self.quarantine.clone_from(&from.quarantine);
+        self.retention.clone_from(&from.retention);
+    }
+}

@@ -1,0 +1,78 @@
+//! Splits homes into more partitions: carries out what the topology's planner has decided
+//! (ARCHITECTURE 1).
+//!
+//! Each partition's leader takes the next step that follows from the topology and from its ledger.
+//! Both are replicated, so the next leader continues where this one stopped.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+
+use nethical_env::{Env, timeout};
+use nethical_protocol::error::Problem;
+use nethical_protocol::ids::GroupId;
+use nethical_protocol::topology::Topology;
+
+use crate::control::ControlClient;
+use crate::decide::replica::PartitionReplica;
+use crate::replicas::LocalReplicas;
+use crate::runtime::rpc::rpcs;
+use crate::runtime::tasks::ReconcileResult;
+use crate::runtime::topology::TopologyWatch;
+use crate::split::messages::{PageResponseV1, RulesCopyRequestV1};
+
+mod copy;
+pub mod messages;
+mod open;
+
+/// Interval between two looks at a partition with unfinished steps.
+const REQUEUE_INTERVAL: Duration = Duration::from_millis(50);
+/// Interval between two looks at any other one, unless the topology changes.
+const IDLE_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Sets up new partitions.
+pub struct Splits {
+    pub env: Env,
+    pub topology: Arc<TopologyWatch>,
+    pub replicas: Arc<LocalReplicas>,
+    pub control: Arc<ControlClient>,
+    /// Copies of rules that new partitions are reading from this node, by reader.
+    pub(crate) copies: Mutex<BTreeMap<GroupId, Bytes>>,
+}
+
+/// Takes a partition's steps while this replica leads it. Runs until the replica is retired.
+pub async fn run(splits: Arc<Splits>, replica: Arc<PartitionReplica>) {
+    let mut changes = splits.topology.subscribe();
+    while !replica.has_retired() {
+        let topology = changes.borrow_and_update().clone();
+        let result = reconcile(&splits, &replica, &topology).await;
+        if let Err(problem) = &result {
+            tracing::debug!(partition = %replica.group.id(), %problem, "a split goes on later");
+        }
+        let wait = if result == Ok(ReconcileResult::Idle) { IDLE_INTERVAL } else { REQUEUE_INTERVAL };
+        let _ = timeout(&*splits.env.clock, wait, changes.changed()).await;
+    }
+}
+
+async fn reconcile(
+    splits: &Splits,
+    replica: &PartitionReplica,
+    topology: &Topology,
+) -> Result<ReconcileResult, Problem> {
+    let Some(placement) = topology.placement(replica.group.id()) else { return Ok(ReconcileResult::Idle) };
+    if placement.is_open {
+        return Ok(ReconcileResult::Idle);
+    }
+    if let Some(leader_state) = replica.leader_state().filter(|_| placement.is_settled) {
+        open::open(splits, replica, &leader_state, topology).await?;
+    }
+    Ok(ReconcileResult::Requeue)
+}
+
+rpcs! {
+    Splits;
+    131 on Bulk: RulesCopyRequestV1 => PageResponseV1;
+}

@@ -1,0 +1,88 @@
+//! Opens a new partition: copies the cluster's rules from an open one, and reports that it is ready.
+//!
+//! The copy is never older than the compacted control history. Every open partition has applied
+//! what was compacted before the new one was added, and from then on compaction waits for it.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use nethical_env::run_blocking;
+use nethical_governance::command::TransferV1;
+use nethical_protocol::error::Problem;
+use nethical_protocol::ids::{GroupId, NodeId};
+use nethical_protocol::sometimes;
+use nethical_protocol::topology::{Change, Topology};
+
+use crate::decide::actor::term::LeaderState;
+use crate::decide::replica::PartitionReplica;
+use crate::replicas::leaders::{call_leader, confirmed_local_leader};
+use crate::runtime::rpc::LeaderResponse;
+use crate::split::Splits;
+use crate::split::copy::{self, TIMEOUT, not_yet};
+use crate::split::messages::{PageResponseV1, RulesCopyRequestV1};
+
+/// Loads the rules unless the ledger has them, and opens the partition once it could decide.
+pub(super) async fn open(
+    splits: &Splits,
+    replica: &PartitionReplica,
+    leader_state: &LeaderState,
+    topology: &Topology,
+) -> Result<(), Problem> {
+    let group = replica.group.id();
+    if !replica.machine.lock().ledger.has_rules() {
+        let rules = rules_of_any(splits, topology, group).await?;
+        copy::stage(replica, leader_state, &rules).await?;
+        nethical_env::pass(&*splits.env.clock, "split.staged").await;
+        copy::apply(replica, leader_state, TransferV1::LoadRules).await?;
+    }
+    if replica.machine.lock().ledger.subjects().ring().is_none() {
+        return Err(not_yet("the partition has no key-encryption key yet"));
+    }
+    nethical_env::pass(&*splits.env.clock, "split.loaded").await;
+    copy::report(splits, Change::PartitionOpened { group }).await?;
+    sometimes!(true, "a new partition was opened");
+    Ok(())
+}
+
+/// The rules of the first open partition that answers.
+async fn rules_of_any(splits: &Splits, topology: &Topology, reader: GroupId) -> Result<Vec<u8>, Problem> {
+    let sources: Vec<GroupId> = topology.partitions().collect();
+    for group in sources {
+        let request = move |offset| RulesCopyRequestV1 { group, reader, offset };
+        if let Ok(first) = call_leader(&splits.replicas, group, &request(0), TIMEOUT).await
+            && let Ok(rules) = copy::fetch(splits, group, first, request).await
+        {
+            return Ok(rules);
+        }
+    }
+    Err(not_yet("no open partition gives its rules"))
+}
+
+impl RulesCopyRequestV1 {
+    /// Answers with a page of the rules as they were when the first page was asked for.
+    pub(crate) async fn handle(self, splits: Arc<Splits>, _: NodeId) -> PageResponseV1 {
+        let rules = match self.offset {
+            0 => copy_rules(&splits, self.group).await?,
+            _ => splits.copies.lock().remove(&self.reader).ok_or_else(|| not_yet("the copy is not here"))?,
+        };
+        let (page, topology) = (copy::page_of(&rules, self.offset), splits.topology.now());
+        let mut copies = splits.copies.lock();
+        copies.retain(|reader, _| topology.placement(*reader).is_some_and(|placement| !placement.is_open));
+        if self.offset.saturating_add(page.bytes.len() as u64) < page.total {
+            copies.insert(self.reader, rules);
+        }
+        Ok(page)
+    }
+}
+
+/// Encodes a partition's rules, if a quorum has confirmed this node as its leader.
+async fn copy_rules(splits: &Splits, group: GroupId) -> LeaderResponse<Bytes> {
+    let (replica, _) = confirmed_local_leader(&splits.replicas, group, TIMEOUT).await?;
+    let rules = replica.machine.lock().ledger.rules();
+    if !rules.has_rules() {
+        return Err(not_yet("the partition has no rules yet").into());
+    }
+    let encoded = run_blocking(&*splits.env.blocking_pool, move || rules.to_bytes().ok()).await;
+    Ok(encoded.flatten().ok_or_else(|| not_yet("the rules were not encoded"))?.into())
+}
