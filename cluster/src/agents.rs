@@ -12,7 +12,7 @@ use crate::audit::reader::AuditReader;
 use crate::decide::keys::Keys;
 use crate::decide::observers::Observers;
 use crate::replicas::LocalReplicas;
-use crate::replicas::leaders::{call_leader, group_of_agent};
+use crate::replicas::leaders::{call_owner, group_of_agent};
 use crate::rules::cache::Rules;
 use crate::runtime::rpc::{REQUEST_TIMEOUT, rpcs};
 use crate::runtime::topology::TopologyWatch;
@@ -42,9 +42,9 @@ pub fn register(agents: &Arc<Agents>, handlers: &mut Handlers) {
 }
 
 async fn show(agents: Arc<Agents>, tenant: String, agent: String) -> Result<AgentView, Problem> {
-    let group = group_of_agent(&agents.replicas, &tenant, &agent)?;
     let request = AgentRequestV1 { tenant: tenant.clone(), agent: agent.clone() };
-    let facts = call_leader(&agents.replicas, group, &request, REQUEST_TIMEOUT).await?;
+    let facts = call_owner(&agents.replicas, (&tenant, &agent), &request, REQUEST_TIMEOUT).await?;
+    let group = group_of_agent(&agents.replicas, &tenant, &agent)?;
     Ok(agent::agent_view(tenant, agent, group, &facts))
 }
 

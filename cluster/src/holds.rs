@@ -21,7 +21,7 @@ use crate::holds::messages::{
     HoldAgentResponseV1,
 };
 use crate::replicas::LocalReplicas;
-use crate::replicas::leaders::{call_leader, group_of_agent};
+use crate::replicas::leaders::call_owner;
 use crate::rules::ControlCommandV1;
 use crate::rules::cache::Rules;
 use crate::rules::check::required_tenant;
@@ -117,7 +117,6 @@ async fn on_agent(
     spec: &HoldSpec,
     lift: bool,
 ) -> Result<HoldView, Problem> {
-    let group = group_of_agent(&holds.replicas, tenant, agent)?;
     let mut random = [0; 16];
     holds.env.scope.fill(&mut random);
     let issued_at_ms = holds.env.clock.wall_ns() / 1_000_000;
@@ -127,7 +126,7 @@ async fn on_agent(
         request_id: format!("hold-{}", hex::encode(random)),
         issued_at_ms,
     };
-    let (decision_id, missing) = call_leader(&holds.replicas, group, &request, REQUEST_TIMEOUT).await?;
+    let (decision_id, missing) = call_owner(&holds.replicas, (tenant, agent), &request, REQUEST_TIMEOUT).await?;
     let ack =
         ControlAck { revision: ControlRevision(0), state: AckState::Acknowledged, awaiting: vec![], nodes: vec![] };
     Ok(HoldView { hold: request.spec, ack, missing, decision_id: Some(decision_id), remark: None })

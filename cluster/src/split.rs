@@ -17,14 +17,18 @@ use nethical_protocol::ids::GroupId;
 use nethical_protocol::topology::Topology;
 
 use crate::control::ControlClient;
+use crate::decide::observers::Observers;
 use crate::decide::replica::PartitionReplica;
 use crate::replicas::LocalReplicas;
 use crate::runtime::rpc::rpcs;
 use crate::runtime::tasks::ReconcileResult;
 use crate::runtime::topology::TopologyWatch;
-use crate::split::messages::{PageResponseV1, RulesCopyRequestV1};
+use crate::split::messages::{
+    PageResponseV1, ReleaseRequestV1, ReleaseResponseV1, ReleasedPageRequestV1, RulesCopyRequestV1,
+};
 
 mod copy;
+mod handoff;
 pub mod messages;
 mod open;
 
@@ -33,10 +37,11 @@ const REQUEUE_INTERVAL: Duration = Duration::from_millis(50);
 /// Interval between two looks at any other one, unless the topology changes.
 const IDLE_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Sets up new partitions.
+/// Sets up new partitions, and hands slots to them.
 pub struct Splits {
     pub env: Env,
     pub topology: Arc<TopologyWatch>,
+    pub observers: Arc<Observers>,
     pub replicas: Arc<LocalReplicas>,
     pub control: Arc<ControlClient>,
     /// Copies of rules that new partitions are reading from this node, by reader.
@@ -64,7 +69,7 @@ async fn reconcile(
 ) -> Result<ReconcileResult, Problem> {
     let Some(placement) = topology.placement(replica.group.id()) else { return Ok(ReconcileResult::Idle) };
     if placement.is_open {
-        return Ok(ReconcileResult::Idle);
+        return handoff::reconcile(splits, replica, topology).await;
     }
     if let Some(leader_state) = replica.leader_state().filter(|_| placement.is_settled) {
         open::open(splits, replica, &leader_state, topology).await?;
@@ -75,4 +80,6 @@ async fn reconcile(
 rpcs! {
     Splits;
     131 on Bulk: RulesCopyRequestV1 => PageResponseV1;
+    132: ReleaseRequestV1 => ReleaseResponseV1;
+    133 on Bulk: ReleasedPageRequestV1 => PageResponseV1;
 }

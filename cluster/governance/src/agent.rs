@@ -8,7 +8,7 @@
 use sha2::{Digest, Sha256};
 
 use nethical_protocol::decision::{AgentStatus, Verdict};
-use nethical_protocol::ids::KeyedId;
+use nethical_protocol::ids::{GroupId, KeyedId};
 use nethical_protocol::settings::quarantine::HoldEffect;
 
 use crate::agent::behaviour::Behaviour;
@@ -46,6 +46,8 @@ pub struct AgentHold {
     pub until_ns: u64,
     /// Index of the leaf that placed it.
     pub leaf_index: u64,
+    /// Partition whose log has that leaf, if the agent has moved since.
+    pub group: Option<GroupId>,
     /// Rule that placed it; none if an operator did.
     pub rule: Option<RuleNumber>,
 }
@@ -249,7 +251,7 @@ mod tests {
         assert!(fresh.is_forgettable(FORGET_AFTER_NS));
         assert!(!AgentEntry { denied: 1, ..fresh }.is_forgettable(u64::MAX));
         let mut released = fresh;
-        released.place(AgentHold { effect: HoldEffect::Block, until_ns: 0, leaf_index: 1, rule: None });
+        released.place(AgentHold { effect: HoldEffect::Block, until_ns: 0, leaf_index: 1, group: None, rule: None });
         released.release();
         assert!(!released.is_forgettable(u64::MAX));
     }

@@ -127,7 +127,26 @@ pub enum TransferV1 {
         bytes: Vec<u8>,
     },
     /// Install the staged copy as the first rules of a new partition.
-    LoadRules,
+    LoadRules {
+        /// True for the first partition of a home, which owns all slots. Others own none yet.
+        owns_slots: bool,
+    },
+    /// Receiver of the handoff with this id: note erasures until its state is adopted.
+    Expect(u64),
+    /// Source of a handoff: give up those of the slots that can move, and freeze their state.
+    Release {
+        /// Id of the handoff.
+        id: u64,
+        /// The offered slots.
+        slots: Vec<Slot>,
+        /// Control revision from which the receiver has noted erasures. The source must have
+        /// applied it.
+        since: ControlRevision,
+    },
+    /// Receiver: install the staged copy as the state of the expected slots, and own them.
+    Adopt,
+    /// Source: drop the frozen state of the handoff with this id, which has ended.
+    Forget(u64),
 }
 
 /// Repeats of a denial that the leader answered from memory.

@@ -21,7 +21,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use nethical_protocol::ids::{KeyedId, Slot};
+use nethical_protocol::ids::{GroupId, KeyedId, Slot};
 use nethical_protocol::limits::{
     CLIENT_RETRY_MS_MAX, IDEMPOTENCY_ENTRIES_MAX, IDEMPOTENCY_WINDOW_MS, ORDERS_REMEMBERED_MAX,
 };
@@ -69,8 +69,10 @@ pub struct Record {
     pub leaf_index: u64,
     /// Time in the request id, milliseconds.
     pub issued_at_ms: u64,
-    /// Slot of the agent. When a slot moves, its requests move with it.
-    pub slot: Slot,
+    /// The slot with which it moves. None for the end of a reservation, whose id names this log.
+    pub slot: Option<Slot>,
+    /// Partition whose log has the leaf, if the slot has moved since.
+    pub group: Option<GroupId>,
 }
 
 /// Executed requests of one tenant.
@@ -103,6 +105,17 @@ impl TenantRequests {
             self.by_age.remove(&(old.issued_at_ms, id));
         }
         old.is_none()
+    }
+
+    /// Removes the records of some slots, and returns them.
+    fn take(&mut self, is_moved: impl Fn(Slot) -> bool) -> BTreeMap<KeyedId, Record> {
+        let moved = self.records.iter().filter(|(_, record)| record.slot.is_some_and(&is_moved));
+        let moved: BTreeMap<KeyedId, Record> = moved.map(|(id, record)| (*id, *record)).collect();
+        for (id, record) in &moved {
+            self.records.remove(id);
+            self.by_age.remove(&(record.issued_at_ms, *id));
+        }
+        moved
     }
 
     fn evict_oldest(&mut self) {
@@ -151,25 +164,76 @@ impl Dedup {
         let after_ms = low_water_ms.max(since_ms);
         let is_known = |record: &&Record| record.issued_at_ms > after_ms && !probe::planted("no-dedupe");
         let record = memory?.records.get(&request.id).filter(is_known)?;
-        let (leaf_index, same) = (record.leaf_index, record.content == request.content);
+        let (leaf_index, group, same) = (record.leaf_index, record.group, record.content == request.content);
         sometimes!(same, "a repeated request was recognised in apply");
         sometimes!(!same, "a request id came with another content");
-        Some(if same { OutcomeV1::Duplicate { leaf_index } } else { OutcomeV1::Conflict { leaf_index } })
+        Some(if same { OutcomeV1::Duplicate { leaf_index, group } } else { OutcomeV1::Conflict { leaf_index, group } })
     }
 
     /// Remembers an executed request. A full memory forgets the oldest id of the tenant that holds
     /// most, and raises its low-water time.
-    pub fn remember(&mut self, tenant: KeyedId, request: &RequestKey, now_ms: u64, slot: Slot, leaf_index: u64) {
+    pub fn remember(
+        &mut self,
+        tenant: KeyedId,
+        request: &RequestKey,
+        now_ms: u64,
+        slot: Option<Slot>,
+        leaf_index: u64,
+    ) {
         if request.id.is_none() {
             return;
         }
         let (content, issued_at_ms) = (request.content, request.issued_at(now_ms));
         sometimes!(issued_at_ms < request.issued_at_ms, "a request from the future was decided");
-        let record = Record { content, leaf_index, issued_at_ms, slot };
+        let record = Record { content, leaf_index, issued_at_ms, slot, group: None };
         if self.change(tenant, |memory| memory.insert(request.id, record)) {
             self.shares.add(tenant);
         }
         self.free_evicted(tenant);
+        self.make_space(tenant);
+    }
+
+    /// Takes out the requests of some slots, with the low-water times under which they were kept.
+    /// `own` is this partition.
+    pub(crate) fn split_off(&mut self, is_moved: impl Fn(Slot) -> bool, own: GroupId) -> Self {
+        let mut tenants = BTreeMap::new();
+        for tenant in self.tenants.keys().copied().collect::<Vec<_>>() {
+            let (low_water_ms, mut moved) = self.change(tenant, |memory| (memory.low_water_ms, memory.take(&is_moved)));
+            for record in moved.values_mut() {
+                record.group.get_or_insert(own);
+                self.shares.remove(tenant);
+            }
+            if !moved.is_empty() || low_water_ms > self.low_water_ms {
+                tenants.insert(tenant, TenantRequests::new(low_water_ms, moved));
+            }
+        }
+        let mut part = Self::new(self.bounds);
+        part.restore(self.low_water_ms, tenants);
+        part
+    }
+
+    /// Adds requests from another partition. What may have been forgotten there is refused here
+    /// too. Of two requests with one id the later one stays, and the other one conflicts with it.
+    pub(crate) fn absorb(&mut self, part: Self) {
+        self.low_water_ms = self.low_water_ms.max(part.low_water_ms);
+        for (tenant, moved) in part.tenants {
+            let added = self.change(tenant, |memory| {
+                memory.low_water_ms = memory.low_water_ms.max(moved.low_water_ms);
+                let before = memory.records.len();
+                for (id, record) in moved.records {
+                    if memory.records.get(&id).is_none_or(|own| own.issued_at_ms < record.issued_at_ms) {
+                        memory.insert(id, record);
+                    }
+                }
+                memory.records.len() - before
+            });
+            (0..added).for_each(|_| self.shares.add(tenant));
+            self.make_space(tenant);
+        }
+    }
+
+    /// Forgets requests until the memory is within its bound, after this tenant has added some.
+    fn make_space(&mut self, tenant: KeyedId) {
         while self.shares.total() > self.bounds.entries_max {
             let giver = self.shares.giver(tenant);
             sometimes!(true, "a request was forgotten to make space");

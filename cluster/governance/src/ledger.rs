@@ -26,6 +26,7 @@ use crate::command::{
 use crate::dedup::{Dedup, DedupBounds};
 use crate::hold::ClusterHolds;
 use crate::outcome::{OutcomeV1, ReviewedV1, SettledV1, Stale};
+use crate::ownership::Ownership;
 use crate::policy::canary::Canary;
 use crate::quota::band::Band;
 use crate::quota::lease::Share;
@@ -43,6 +44,7 @@ mod decide;
 mod digest;
 mod dry_run;
 mod expire;
+mod handoff;
 mod judge;
 mod lease;
 #[cfg(test)]
@@ -148,6 +150,7 @@ pub struct Ledger {
     pub(crate) origins: TaintTracker,
     /// The pages so far of a copy from another partition.
     pub(crate) staged: Vec<u8>,
+    pub(crate) ownership: Ownership,
     /// Items that expired since the last call of [`Ledger::take_expired`]. Not part of the state.
     lapsed: Vec<ExpiredItem>,
     /// Timers by log time. Built from the holds in `agents` and `holds`, from `reservations`
@@ -189,6 +192,7 @@ impl Ledger {
             retention: Retention::default(),
             origins: TaintTracker::default(),
             staged: Vec::new(),
+            ownership: Ownership::default(),
             lapsed: Vec::new(),
             timers: BTreeSet::new(),
             is_behind_snapshot: false,
@@ -264,7 +268,7 @@ impl Ledger {
             HeaderV1::PlaceHold(order) | HeaderV1::LiftHold(order) => (&mut self.orders, &order.request, &order.actor),
             _ => return,
         };
-        memory.remember(actor.tenant, request, now_ms, actor.slot, leaf_index);
+        memory.remember(actor.tenant, request, now_ms, Some(actor.slot), leaf_index);
     }
 
     /// Number of the group.

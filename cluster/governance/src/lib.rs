@@ -16,6 +16,7 @@ pub mod detect;
 pub mod hold;
 pub mod ledger;
 pub mod outcome;
+pub mod ownership;
 pub mod policy;
 pub mod quota;
 pub mod retention;

@@ -2,7 +2,7 @@
 //! not an error.
 
 use nethical_protocol::decision::{AgentStatus, LimitMode, Verdict};
-use nethical_protocol::ids::{ControlRevision, KeyedId, LimitNumber, Slot};
+use nethical_protocol::ids::{ControlRevision, GroupId, KeyedId, LimitNumber, Slot};
 
 use crate::command::{CountersV1, DetectionV1, LeaseDemandV1, LeaseKey};
 use crate::subject::ErasedV1;
@@ -16,11 +16,15 @@ pub enum OutcomeV1 {
     Duplicate {
         /// Leaf index of the first execution.
         leaf_index: u64,
+        /// Partition whose log has that leaf, if the agent has moved since.
+        group: Option<GroupId>,
     },
     /// The same request id came with another content. No leaf.
     Conflict {
         /// Leaf index of the first execution.
         leaf_index: u64,
+        /// Partition whose log has that leaf, if the agent has moved since.
+        group: Option<GroupId>,
     },
     /// The request's time is older than the tenant's memory. No leaf.
     TooOld {
@@ -91,6 +95,8 @@ pub enum OutcomeV1 {
     Erased(Vec<ErasedV1>),
     /// A step of a transfer between partitions took effect. No leaf.
     Transferred,
+    /// The agent's slot is not decided in this partition now. Nothing was executed. No leaf.
+    SlotElsewhere,
 }
 
 impl OutcomeV1 {

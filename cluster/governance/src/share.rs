@@ -135,6 +135,15 @@ impl<K: TenantOwned<V>, V> FairMap<K, V> {
         Some(old)
     }
 
+    /// Removes and returns the items from `first` on, as long as their keys fit.
+    pub fn take_from(&mut self, first: K, fits: impl Fn(&K) -> bool) -> Vec<(K, V)>
+    where
+        K: Copy,
+    {
+        let keys: Vec<K> = self.items.range(first..).map(|(key, _)| *key).take_while(fits).collect();
+        keys.into_iter().filter_map(|key| Some((key, self.remove(&key)?))).collect()
+    }
+
     /// Returns an item to change it. It must stay its tenant's.
     pub fn get_mut(&mut self, key: &K) -> Option<&mut V> {
         self.items.get_mut(key)

@@ -28,6 +28,7 @@ use crate::agent::{AgentEntry, AgentKey};
 use crate::approval::{Approval, ApprovalKey};
 use crate::command::LeaseKey;
 use crate::ledger::{Ledger, PolicyInForce};
+use crate::ownership::Ownership;
 use crate::quota::BucketKey;
 use crate::quota::bucket::Bucket;
 use crate::quota::lease::{Account, Share};
@@ -102,6 +103,7 @@ struct SnapshotV2 {
     /// Marks of the content that sessions were shown.
     origins: Vec<(SessionKey, Session)>,
     staged: Vec<u8>,
+    ownership: Ownership,
 }
 
 impl SnapshotV2 {
@@ -191,6 +193,7 @@ impl Ledger {
             retention: retention::record(&self.retention),
             origins: pairs(self.origins.iter()),
             staged: self.staged.clone(),
+            ownership: self.ownership.clone(),
         }
     }
 
@@ -240,7 +243,7 @@ impl Ledger {
             }
             ledger.origins.restore(key, held);
         }
-        ledger.staged = record.staged;
+        (ledger.staged, ledger.ownership) = (record.staged, record.ownership);
         ledger.rearm_all();
         if ledger.counts() == counts { Ok(ledger) } else { Err(contents("a key occurs twice")) }
     }

@@ -276,9 +276,14 @@ impl Subjects {
                 let new = Entry { generation: used.generation, key: None };
                 self.entries.entry(KeyId::Subject(id)).or_insert(new).key.get_or_insert(*fresh);
             }
-            None if used.generation == 0 => self.seen.note(seed::leaf_of(id.subject)),
+            None if used.generation == 0 => self.note_use(&id),
             None => {}
         }
+    }
+
+    /// Notes that something may be encrypted under the key that the seeds give a subject.
+    pub(crate) fn note_use(&mut self, id: &SubjectId) {
+        self.seen.note(seed::leaf_of(id.subject));
     }
 
     /// Forbids the subject's key. False if it has none, or was erased and has not acted since.

@@ -34,6 +34,8 @@ pub use marks::{Marker, WordHash};
 pub const MARKS_MAX: usize = 512;
 /// Sessions that a tenant's agents have in one group. The one that was silent longest goes first.
 pub const SESSIONS_MAX: usize = 1_024;
+/// Stands for content that the log of another partition records. No content has this leaf index.
+pub const SOURCE_ELSEWHERE: u64 = 0;
 
 impl MarksV1 {
     /// True without marks.
@@ -61,7 +63,8 @@ pub struct Session {
     pub at_ns: u64,
     /// All marks, the oldest first.
     pub marks: MarksV1,
-    /// For each ordered mark, the leaf index of the latest content that had it.
+    /// For each ordered mark, the leaf index of the latest content that had it, or
+    /// [`SOURCE_ELSEWHERE`].
     pub sources: Vec<u64>,
 }
 
@@ -132,6 +135,33 @@ impl TaintTracker {
         if let Some(tenant) = self.tenants.get_mut(&tenant) {
             tenant.sessions.retain(|(key, _), _| key.agent != agent);
             tenant.by_age.retain(|(_, (key, _))| key.agent != agent);
+        }
+    }
+
+    /// Takes out the sessions of some agents.
+    pub(crate) fn split_off(&mut self, is_moved: impl Fn(&AgentKey) -> bool) -> Self {
+        let mut part = Self::default();
+        for tenant in self.tenants.values_mut() {
+            let keys: Vec<SessionKey> = tenant.sessions.keys().copied().filter(|(agent, _)| is_moved(agent)).collect();
+            for (key, session) in keys.iter().filter_map(|key| tenant.sessions.remove_entry(key)) {
+                tenant.by_age.remove(&(session.at_ns, key));
+                part.restore(key, session);
+            }
+        }
+        part
+    }
+
+    /// Adds sessions from another partition. Makes space by forgetting each tenant's oldest ones.
+    pub(crate) fn absorb(&mut self, part: &Self) {
+        for (key, session) in part.iter() {
+            self.restore(*key, Session { sources: vec![SOURCE_ELSEWHERE; session.sources.len()], ..session.clone() });
+        }
+        for tenant in self.tenants.values_mut() {
+            while tenant.sessions.len() > SESSIONS_MAX
+                && let Some((_, oldest)) = tenant.by_age.pop_first()
+            {
+                tenant.sessions.remove(&oldest);
+            }
         }
     }
 

@@ -20,7 +20,8 @@ impl AgentRequestV1 {
         let view = agents.rules.view();
         let tenant = view.tenant(&self.tenant).ok_or(LeaderError::NotLeader(None))?;
         let actor = actor_keys(tenant, &self.agent);
-        Ok(leader_state.machine().lock().ledger.agent_view(&actor))
+        let machine = leader_state.machine().lock();
+        machine.ledger.owns(actor.slot).then(|| machine.ledger.agent_view(&actor)).ok_or(LeaderError::NotLeader(None))
     }
 }
 

@@ -5,7 +5,7 @@
 //! ([`crate::agents::names`]). An agent without a known name is shown by its keyed id. Risk
 //! and counts change between two pages, so an agent may then be listed twice or not at all.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ use crate::agents::Agents;
 use crate::agents::agent::agent_view;
 use crate::agents::messages::{AgentPlaceV1, AgentsRequestV1, AgentsResponseV1, ListedAgentV1};
 use crate::agents::names::{AGENTS_READ, Names};
-use crate::replicas::leaders::{call_leaders, confirmed_local_leader};
+use crate::replicas::leaders::{call_owners, check_handoffs_known, confirmed_local_leader};
 use crate::runtime::rpc::REQUEST_TIMEOUT;
 
 /// Default page size.
@@ -40,8 +40,16 @@ pub async fn list(agents: Arc<Agents>, query: AgentQuery) -> Result<AgentList, P
     let tenant = agents.rules.tenant_filter(query.tenant.as_deref())?;
     let after = query.cursor.as_deref().map(|cursor| place_in(sort, cursor)).transpose()?;
     let count = limit as u64 + 1;
-    let request =
-        AgentsRequestV1 { group: GroupId::default(), tenant, state: query.state, only: Vec::new(), sort, after, count };
+    let request = AgentsRequestV1 {
+        group: GroupId::default(),
+        ended_below: 0,
+        tenant,
+        state: query.state,
+        only: Vec::new(),
+        sort,
+        after,
+        count,
+    };
     let (mut found, awaiting) = all(&agents, &request, RPC_TIMEOUT).await;
     found.sort_unstable_by(|left, right| left.place.cmp(&right.place));
     let has_more = found.len() > limit;
@@ -70,28 +78,39 @@ pub async fn names(agents: &Arc<Agents>, only: Vec<KeyedId>, timeout: Duration) 
         return BTreeMap::new();
     }
     let (sort, count) = (AgentSort::default(), only.len() as u64);
-    let request =
-        AgentsRequestV1 { group: GroupId::default(), tenant: None, state: None, only, sort, after: None, count };
+    let request = AgentsRequestV1 {
+        group: GroupId::default(),
+        ended_below: 0,
+        tenant: None,
+        state: None,
+        only,
+        sort,
+        after: None,
+        count,
+    };
     let (found, _) = all(agents, &request, timeout).await;
     found.into_iter().filter_map(|agent| Some((agent.place.agent, agent.name?))).collect()
 }
 
 /// Answers of all partitions, and the partitions that did not answer.
 async fn all(agents: &Arc<Agents>, request: &AgentsRequestV1, timeout: Duration) -> (Vec<ListedAgentV1>, Vec<u32>) {
-    let asks =
-        agents.topology.partitions().map(|group| (group, AgentsRequestV1 { group, ..request.clone() })).collect();
-    let (answers, awaiting) = call_leaders(&agents.replicas, asks, timeout).await;
-    (answers.into_values().flatten().collect(), awaiting)
+    let request = |group, ended_below| AgentsRequestV1 { group, ended_below, ..request.clone() };
+    let (answers, awaiting) = call_owners(&agents.replicas, request, timeout).await;
+    let mut met = BTreeSet::new();
+    let found = answers.into_values().flatten().filter(|one| met.insert((one.place.tenant, one.place.agent)));
+    (found.collect(), awaiting)
 }
 
 impl AgentsRequestV1 {
     /// Answers with a group's first agents, if a quorum has confirmed this node as its leader.
     pub(crate) async fn handle(self, agents: Arc<Agents>, _: NodeId) -> AgentsResponseV1 {
-        let group = self.group;
+        let (group, ended_below) = (self.group, self.ended_below);
         let (replica, _) = confirmed_local_leader(&agents.replicas, group, REQUEST_TIMEOUT).await?;
         let names = Names::new(agents.clone(), replica.clone());
-        let next = move |after| replica.machine.lock().ledger.agents_after(after, AGENTS_READ);
+        let machine = replica.machine.clone();
+        let next = move |after| machine.lock().ledger.agents_after(after, AGENTS_READ);
         let found = run_blocking(&*agents.env.blocking_pool, move || first(&self, next, |key| names.of(key))).await;
+        check_handoffs_known(&replica.machine.lock().ledger, ended_below)?;
         let found = found.unwrap_or_default();
         if found.iter().any(|agent| agent.name.is_none()) {
             agents.observers.agent_names.lack(group);
@@ -192,8 +211,16 @@ mod tests {
     }
 
     fn page(sort: AgentSort, after: Option<AgentPlaceV1>, count: u64) -> Vec<AgentPlaceV1> {
-        let request =
-            AgentsRequestV1 { group: GroupId(2), tenant: None, state: None, only: Vec::new(), sort, after, count };
+        let request = AgentsRequestV1 {
+            group: GroupId(2),
+            ended_below: 0,
+            tenant: None,
+            state: None,
+            only: Vec::new(),
+            sort,
+            after,
+            count,
+        };
         let next = |after: Option<AgentKey>| {
             agents().into_iter().filter(|(key, _)| Some(*key) > after).take(3).collect::<Vec<_>>()
         };

@@ -21,6 +21,8 @@ message! {
     struct AgentsRequestV1 {
         /// Group.
         pub group: GroupId,
+        /// Id below which the sender knows all handoffs in the group's home to have ended.
+        pub ended_below: u64,
         /// Returns only agents of this tenant.
         pub tenant: Option<KeyedId>,
         /// Returns only agents in this state.

@@ -1,9 +1,10 @@
 //! Fills the directory of agents' names, and forgets those that nobody may read any more.
 //!
 //! A group's leader hears names from its actors. What it lacks, after an election or with an empty
-//! map, it reads from the newest bodies of the group's trail. Each name is encrypted under its
-//! agent's key: without that key it cannot be read. The directory has the names of the agents that
-//! the ledger remembers, which bounds it. A name counts only if its keyed id is that of the agent.
+//! map, it reads from the newest bodies of the group's trail, and of the trails from which agents
+//! have moved here. Each name is encrypted under its agent's key: without that key it cannot be
+//! read. The directory has the names of the agents that the ledger remembers, which bounds it. A
+//! name counts only if its keyed id is that of the agent.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,7 +18,7 @@ use nethical_env::run_blocking;
 use nethical_governance::agent::AgentKey;
 use nethical_governance::subject::SubjectId;
 use nethical_protocol::control::HoldScope;
-use nethical_protocol::ids::{KeyedId, Slot};
+use nethical_protocol::ids::{GroupId, KeyedId, Slot};
 use nethical_protocol::limits::AGENTS_PER_GROUP_MAX;
 use nethical_protocol::sometimes;
 
@@ -171,11 +172,39 @@ pub async fn run(agents: Arc<Agents>, replica: Arc<PartitionReplica>) {
 async fn fill(agents: &Arc<Agents>, replica: &Arc<PartitionReplica>) {
     let names = Names::new(agents.clone(), replica.clone());
     let lacking = run_blocking(&*agents.env.blocking_pool, move || names.lacking()).await;
-    let (mut lacking, mut end) = (lacking.unwrap_or_default(), replica.store.trail.end());
+    let mut lacking = lacking.unwrap_or_default();
+    fill_from(agents, replica, (replica.group.id(), replica.store.trail.end()), &mut lacking).await;
+    let (predecessors, applied) = {
+        let machine = replica.machine.lock();
+        (machine.ledger.ownership().predecessors.clone(), machine.ledger.control_revision())
+    };
+    // Another partition may not have applied an erasure yet that is past here. Later ones destroy
+    // the key under which the name is kept.
+    let view = agents.rules.view();
+    let erased: BTreeSet<KeyedId> = view.erasures().values().map(|erasure| erasure.subject).collect();
+    lacking.retain(|key| view.revision() >= applied && !erased.contains(&key.agent));
+    for group in predecessors {
+        if !lacking.is_empty()
+            && let Ok(found) = agents.reader.leaves(group, u64::MAX - 1, 1).await
+        {
+            fill_from(agents, replica, (group, found.size), &mut lacking).await;
+        }
+    }
+}
+
+/// Reads names from the newest bodies of a group's trail of `end` leaves, and takes their agents
+/// out of `lacking`.
+async fn fill_from(
+    agents: &Arc<Agents>,
+    replica: &PartitionReplica,
+    (group, mut end): (GroupId, u64),
+    lacking: &mut BTreeSet<AgentKey>,
+) {
     let least = end.saturating_sub(LEAVES_MAX);
     while !lacking.is_empty() && end > least && replica.leader_state().is_some() {
         let first = end.saturating_sub(LEAVES_READ).max(least);
-        let found = named_in(agents, replica, first..end, &lacking).await;
+        let mut found = named_in(agents, group, first..end, lacking).await;
+        found.iter_mut().for_each(|named| named.group = replica.group.id());
         lacking.retain(|key| !found.iter().any(|named| named.key == *key));
         sometimes!(!found.is_empty(), "names of agents were read from the trail");
         keep_all(agents, found).await;
@@ -187,11 +216,18 @@ async fn fill(agents: &Arc<Agents>, replica: &Arc<PartitionReplica>) {
 /// Names of these agents in a range of leaves, from the newest record of each.
 async fn named_in(
     agents: &Arc<Agents>,
-    replica: &PartitionReplica,
+    group: GroupId,
     range: std::ops::Range<u64>,
     lacking: &BTreeSet<AgentKey>,
 ) -> Vec<NameSighting> {
-    let found = replica.store.read(range.start, range.end - range.start).await.unwrap_or_default();
+    let (mut found, mut next) = (Vec::new(), range.start);
+    while next < range.end
+        && let Ok(page) = agents.reader.leaves(group, next, range.end - next).await
+        && !page.records.is_empty()
+    {
+        next += page.records.len() as u64;
+        found.extend(page.records);
+    }
     let mut newest = BTreeMap::new();
     for (leaf, stored) in &found {
         let Ok(leaf) = LeafV1::decode(leaf) else { continue };
@@ -205,7 +241,7 @@ async fn named_in(
     let mut newest: Vec<(LeafV1, &Vec<u8>)> = newest.into_values().collect();
     newest.sort_unstable_by_key(|(leaf, _)| leaf.leaf_index);
     let records: Vec<(u64, &[u8])> = newest.iter().map(|(leaf, stored)| (leaf.leaf_index, stored.as_slice())).collect();
-    let opened = open_body::open(&agents.reader, replica.group.id(), &records).await;
+    let opened = open_body::open(&agents.reader, group, &records).await;
     let named = newest.iter().zip(opened);
     named.filter_map(|((leaf, _), opened)| NameSighting::of(leaf, name_in(opened)?)).collect()
 }

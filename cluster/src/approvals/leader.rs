@@ -54,7 +54,7 @@ async fn review_here(
     let replayed = match &entry.results[at].outcome {
         OutcomeV1::Reviewed(_) => false,
         OutcomeV1::Duplicate { .. } => true,
-        OutcomeV1::Conflict { leaf_index } => {
+        OutcomeV1::Conflict { leaf_index, .. } => {
             let (leaf, _) = approvals.reader.leaf(request.approval.log.group, *leaf_index).await?;
             return Err(review_conflict(&leaf));
         }

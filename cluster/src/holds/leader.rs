@@ -12,7 +12,7 @@ use nethical_protocol::control::HoldScope;
 use nethical_protocol::control::caller::forbidden;
 use nethical_protocol::decision::AgentStatus;
 use nethical_protocol::error::{Code, Problem};
-use nethical_protocol::ids::{DecisionId, NodeId};
+use nethical_protocol::ids::{DecisionId, LogId, NodeId};
 
 use crate::decide::actor::command::actor_keys;
 use crate::decide::actor::seal::BodyEncryptor;
@@ -20,7 +20,7 @@ use crate::decide::actor::term::LeaderState;
 use crate::decide::replica::PartitionReplica;
 use crate::holds::Holds;
 use crate::holds::messages::{HoldAgentRequestV1, HoldAgentResponseV1};
-use crate::replicas::leaders::{confirmed_local_leader, group_of_agent, local_leader};
+use crate::replicas::leaders::{confirmed_local_leader, group_of_agent, local_leader, slot_elsewhere};
 use crate::runtime::rpc::LeaderError;
 
 /// Time limit for an administrative proposal.
@@ -30,7 +30,7 @@ impl HoldAgentRequestV1 {
     /// Places or lifts an agent's hold, if this node leads the agent's group.
     pub(crate) async fn handle(self, holds: Arc<Holds>, _: NodeId) -> HoldAgentResponseV1 {
         match self.place_or_lift(holds).await {
-            // The group has not received the tenant yet, so the sender asks again.
+            // The group lacks the tenant or the agent's slot, so the sender asks again.
             Err(LeaderError::Problem(problem)) if problem.code == Code::NotReady => Err(LeaderError::NotLeader(None)),
             response => response,
         }
@@ -88,6 +88,9 @@ fn check_release(
 ) -> Result<(), Problem> {
     request.spec.check_release()?;
     let machine = leader_state.machine().lock();
+    if !machine.ledger.owns(order.actor.slot) {
+        return Err(slot_elsewhere());
+    }
     // A repeat of an order whose first answer was lost must still return its record.
     if machine.ledger.has_executed(order) {
         return Ok(());
@@ -143,11 +146,12 @@ async fn held(
             let leaf_index = entry.results[at].record.as_ref().map_or(0, |record| record.leaf.leaf_index);
             Ok((DecisionId { log, leaf_index }, *missing))
         }
-        OutcomeV1::Duplicate { leaf_index } => {
+        OutcomeV1::Duplicate { leaf_index, group } => {
+            let log = LogId { group: group.unwrap_or(log.group), ..log };
             let (leaf, _) = holds.reader.leaf(log.group, *leaf_index).await?;
             Ok((DecisionId { log, leaf_index: *leaf_index }, missing_in(&leaf)))
         }
-        OutcomeV1::Stale(_) | OutcomeV1::UnknownTenant => Err(LeaderError::NotLeader(None)),
+        OutcomeV1::Stale(_) | OutcomeV1::UnknownTenant | OutcomeV1::SlotElsewhere => Err(LeaderError::NotLeader(None)),
         other => Err(Problem::new(Code::RequestConflict, format!("the hold ended as {other:?}")).into()),
     }
 }

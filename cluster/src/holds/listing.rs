@@ -15,7 +15,7 @@ use nethical_audit_store::body::BodyV1;
 use nethical_protocol::api::{HeldView, HoldList, HoldQuery};
 use nethical_protocol::control::{ControlAck, HoldScope, HoldSpec};
 use nethical_protocol::error::{Code, Problem};
-use nethical_protocol::ids::{ControlRevision, DecisionId, GroupId, NodeId};
+use nethical_protocol::ids::{ControlRevision, DecisionId, GroupId, LogId, NodeId};
 use nethical_protocol::limits::{HOLDS_MAX, HOLDS_PAGE_MAX};
 
 use crate::audit::reader::entry::{self, StoredRecord};
@@ -24,7 +24,7 @@ use crate::control::change::change_by;
 use crate::holds::Holds;
 use crate::holds::messages::{HeldAgentV1, HeldAgentsRequestV1, HeldAgentsResponseV1, HeldAgentsV1};
 use crate::holds::seen::nearest;
-use crate::replicas::leaders::{call_leaders, confirmed_local_leader};
+use crate::replicas::leaders::{call_owners, check_handoffs_known, confirmed_local_leader};
 use crate::rules::ControlCommandV1;
 use crate::rules::view::{ControlView, HeldScope};
 use crate::runtime::rpc::REQUEST_TIMEOUT;
@@ -50,12 +50,12 @@ impl After {
         revision.or_else(|| text.parse().map(Self::Record).ok()).ok_or_else(none)
     }
 
-    /// Leaf index after which a group continues. `None` if the group was already listed completely.
-    fn in_group(self, group: GroupId) -> Option<u64> {
+    /// Record after which the holds on agents continue. It need not be in the log of the agent's
+    /// present partition.
+    fn record(self) -> Option<DecisionId> {
         match self {
-            Self::Revision(_) => Some(0),
-            Self::Record(id) if group == id.log.group => Some(id.leaf_index),
-            Self::Record(id) => (group > id.log.group).then_some(0),
+            Self::Revision(_) => None,
+            Self::Record(id) => Some(id),
         }
     }
 }
@@ -66,17 +66,17 @@ pub async fn list(holds: Arc<Holds>, query: HoldQuery) -> Result<HoldList, Probl
     let (view, after) = (holds.rules.view(), After::parse(query.cursor.as_deref())?);
     let tenant = holds.rules.tenant_filter(query.tenant.as_deref())?;
     let count = limit as u64 + 1;
-    let request =
-        |group: GroupId| Some((group, HeldAgentsRequestV1 { group, after: after.in_group(group)?, tenant, count }));
-    let asks = holds.topology.partitions().filter_map(request).collect();
-    let (responses, awaiting) = call_leaders(&holds.replicas, asks, RPC_TIMEOUT).await;
+    let request = |group, ended_below| HeldAgentsRequestV1 { group, after: after.record(), ended_below, tenant, count };
+    let (responses, awaiting) = call_owners(&holds.replicas, request, RPC_TIMEOUT).await;
     let mut page = match after {
         After::Revision(after) => of_rules(&holds, &view, after, &query, (&responses, &awaiting)),
         After::Record(_) => Vec::new(),
     };
     page.truncate(limit + 1);
-    let agents: Vec<HeldAgentV1> =
-        responses.into_values().flat_map(|response| response.held).take(limit + 1 - page.len()).collect();
+    let mut agents: Vec<HeldAgentV1> = responses.into_values().flat_map(|response| response.held).collect();
+    agents.sort_by_key(|held| held.id);
+    agents.dedup_by_key(|held| held.id);
+    agents.truncate(limit + 1 - page.len());
     let more = page.len() + agents.len() > limit;
     page.extend(hold_views(&holds, &view, &agents).await);
     page.truncate(limit);
@@ -134,21 +134,18 @@ impl HeldAgentsRequestV1 {
     pub(crate) async fn handle(self, holds: Arc<Holds>, _: NodeId) -> HeldAgentsResponseV1 {
         let (replica, _) = confirmed_local_leader(&holds.replicas, self.group, REQUEST_TIMEOUT).await?;
         let machine = replica.machine.lock();
+        check_handoffs_known(&machine.ledger, self.ended_below)?;
         let log = machine.log();
         let mut held: Vec<HeldAgentV1> = machine
             .ledger
             .held_agents()
-            .filter(|(key, hold, _)| {
-                hold.leaf_index > self.after && self.tenant.is_none_or(|tenant| key.tenant == tenant)
+            .map(|(key, hold, missing)| {
+                let log = LogId { group: hold.group.unwrap_or(log.group), ..log };
+                HeldAgentV1 { id: DecisionId { log, leaf_index: hold.leaf_index }, key, hold, missing }
             })
-            .map(|(key, hold, missing)| HeldAgentV1 {
-                id: DecisionId { log, leaf_index: hold.leaf_index },
-                key,
-                hold,
-                missing,
-            })
+            .filter(|held| Some(held.id) > self.after && self.tenant.is_none_or(|tenant| held.key.tenant == tenant))
             .collect();
-        held.sort_unstable_by_key(|held| held.id.leaf_index);
+        held.sort_unstable_by_key(|held| held.id);
         held.truncate((self.count as usize).min(HOLDS_PAGE_MAX + 1));
         Ok(HeldAgentsV1 { control_rev: machine.ledger.control_revision(), held })
     }
@@ -251,12 +248,11 @@ mod tests {
 
     #[test]
     fn a_page_goes_on_behind_the_last_order_of_either_sort() {
-        let group = GroupId;
-        let begin = After::parse(None).expect("a beginning");
-        assert_eq!([2, 9].map(|of| begin.in_group(group(of))), [Some(0), Some(0)]);
+        assert_eq!(After::parse(None).expect("a beginning").record(), None);
         assert_eq!(After::parse(Some("17")).ok(), Some(After::Revision(17)));
         let behind = After::parse(Some("5.1.40")).expect("a record");
-        assert_eq!([2, 5, 9].map(|of| behind.in_group(group(of))), [None, Some(40), Some(0)]);
+        let is_next = |id: &str| id.parse::<DecisionId>().ok() > behind.record();
+        assert_eq!(["2.1.90", "5.1.40", "5.1.41", "9.1.1"].map(is_next), [false, false, true, true]);
         assert!(After::parse(Some("next")).is_err());
     }
 }

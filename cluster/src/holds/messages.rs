@@ -33,8 +33,10 @@ message! {
     struct HeldAgentsRequestV1 {
         /// Group.
         pub group: GroupId,
-        /// Returns only agents whose record is after this leaf index.
-        pub after: u64,
+        /// Returns only agents whose record is after this one.
+        pub after: Option<DecisionId>,
+        /// Id below which the sender knows all handoffs in the group's home to have ended.
+        pub ended_below: u64,
         /// Returns only agents of this tenant.
         pub tenant: Option<KeyedId>,
         /// Maximum number.

@@ -30,7 +30,7 @@ use crate::audit::reader::{entry, query};
 use crate::control::sync;
 use crate::holds::Holds;
 use crate::holds::messages::{HasActedRequestV1, HasActedResponseV1};
-use crate::replicas::leaders::{call_leader, confirmed_local_leader, group_of_agent};
+use crate::replicas::leaders::{call_leader, confirmed_local_leader, group_of_agent, unknown_home};
 use crate::rules::tools::{canonical_id, is_pattern};
 use crate::rules::view::Tenant;
 
@@ -77,7 +77,13 @@ pub async fn check(holds: &Arc<Holds>, spec: &HoldSpec) -> Result<Option<String>
     let groups = match scope {
         // Agents without a region belong to the region of their leader, which may be on any node.
         HoldScope::Region { region, .. } if is_ours(region) => return Ok(None),
-        HoldScope::Agent { tenant, agent } => vec![group_of_agent(&holds.replicas, tenant, agent)?],
+        // In a home that has grown, the agent may have acted in another partition before it moved.
+        HoldScope::Agent { tenant, agent } => {
+            let (group, topology) = (group_of_agent(&holds.replicas, tenant, agent)?, holds.topology.now());
+            let home = topology.home_of(group).ok_or_else(unknown_home)?;
+            let all: Vec<GroupId> = topology.partitions_of(&home.spec.name).collect();
+            if all == home.first_partitions { vec![group] } else { all }
+        }
         _ => holds.topology.partitions().collect(),
     };
     let any: Vec<Filter> = filters(holds, scope, tenant.as_deref());

@@ -46,7 +46,7 @@ impl Health {
             let members = topology.members.iter().filter(|member| member.state == state).count();
             gauge!(MEMBERS, "state" => state.as_str()).set(members as f64);
         }
-        gauge!(MOVES_OPEN).set(topology.groups.iter().filter(|placement| placement.is_moving()).count() as f64);
+        gauge!(MOVES_OPEN).set(topology.changes_open() as f64);
         let silent_for = membership.rules.contact.silent_for(now);
         let silent_for = silent_for.unwrap_or_else(|| now.saturating_sub(*self.since.get_or_insert(now)));
         gauge!(CONTROL_SILENT_SECONDS).set(silent_for.as_secs_f64());

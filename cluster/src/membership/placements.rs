@@ -16,6 +16,7 @@ use nethical_protocol::control::caller::Caller;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::probe;
+use nethical_protocol::topology::home::Handoff;
 use nethical_protocol::topology::{Change, Member, MemberState, Placement, Topology};
 use nethical_raft::group::{Group, Progress};
 
@@ -234,11 +235,13 @@ pub(super) fn queued(membership: &Membership) -> Vec<MoveView> {
     moved.map(queued).chain(splits).collect()
 }
 
-/// Partitions that are still to be added.
+/// Partitions that are still to be added, or to get slots.
 fn queued_splits(now: &Topology, at_rest: &Topology) -> Vec<MoveView> {
+    let slots = |topology: &Topology, group| topology.home_of(group).map_or(0, |home| home.slots_of(group).count());
     let waits = |after: &Placement| match now.placement(after.group) {
         None => Some(format!("its turn to be added to home {}", after.home)),
-        Some(_) => None,
+        Some(before) if before.is_moving() || now.handoffs().any(|handoff| handoff.to == before.group) => None,
+        Some(_) => (slots(now, after.group) < slots(at_rest, after.group)).then(|| "its turn to get slots".to_owned()),
     };
     at_rest.groups.iter().filter_map(|after| Some(plan(after, after.wanted.clone(), waits(after)?))).collect()
 }
@@ -247,11 +250,20 @@ fn queued_splits(now: &Topology, at_rest: &Topology) -> Vec<MoveView> {
 pub(super) async fn moves(membership: &Arc<Membership>) -> Vec<MoveView> {
     let topology = membership.topology.now();
     let moving: Vec<&Placement> = topology.groups.iter().filter(|one| one.is_moving()).collect();
+    let handoffs: Vec<MoveView> = topology.handoffs().map(|handoff| open_handoff(membership, handoff)).collect();
     if moving.is_empty() {
-        return Vec::new();
+        return handoffs;
     }
     let (reports, present) = (Reports::collect(membership).await, present(membership));
-    moving.into_iter().map(|placement| reports.open_move(placement, &present)).collect()
+    moving.into_iter().map(|placement| reports.open_move(placement, &present)).chain(handoffs).collect()
+}
+
+fn open_handoff(membership: &Membership, Handoff { from, to, slots, .. }: &Handoff) -> MoveView {
+    let waits = format!(
+        "partition {from} hands over up to {} slots; those with open reservations or approvals stay",
+        slots.len()
+    );
+    MoveView { group: *to, from: Vec::new(), to: membership.topology.placed(*to), step: MoveStep::Handoff, waits }
 }
 
 /// All groups, or the one of an agent.

@@ -29,7 +29,7 @@ pub async fn cluster_status(membership: &Arc<Membership>) -> ClusterStatus {
     ClusterStatus {
         by: membership.options.node.0,
         copies: topology.replicas,
-        moves: topology.groups.iter().filter(|placement| placement.is_moving()).count() as u32,
+        moves: topology.changes_open() as u32,
         survival: if topology.homes.is_empty() { String::new() } else { reached.survival(None).to_string() },
         warnings: warnings.into_iter().collect(),
         homes: HomeStatus::all(&reached),

@@ -48,7 +48,7 @@ async fn settle_here(
             let record = entry.results[at].record.as_ref().expect("a settlement makes a leaf");
             (LeafV1::clone(&record.leaf), record.hash, false, true)
         }
-        OutcomeV1::Duplicate { leaf_index } | OutcomeV1::Conflict { leaf_index } => {
+        OutcomeV1::Duplicate { leaf_index, .. } | OutcomeV1::Conflict { leaf_index, .. } => {
             let (leaf, hash) = quota.reader.leaf(request.decision.log.group, *leaf_index).await?;
             (leaf, hash, true, matches!(entry.results[at].outcome, OutcomeV1::Duplicate { .. }))
         }

@@ -23,18 +23,18 @@ use nethical_protocol::action::Action;
 use nethical_protocol::api::{LimitUsage, UsageQuery};
 use nethical_protocol::control::{KeyPart, LimitSpec};
 use nethical_protocol::error::Problem;
-use nethical_protocol::ids::{DecisionId, GroupId, NodeId};
+use nethical_protocol::ids::{DecisionId, GroupId, LogId, NodeId};
 use nethical_protocol::limits::MESSAGE_PAGE_BYTES_MAX;
 use nethical_protocol::size::page_len;
 
-use crate::audit::reader::entry;
+use crate::audit::reader::{entry, query};
 use crate::decide::actor::command::actor_keys;
 use crate::decide::replica::PartitionReplica;
 use crate::quota::Quota;
 use crate::quota::messages::{
     LeaseTotalsRequestV1, LeaseTotalsResponseV1, SharesRequestV1, SharesResponseV1, UsageRequestV1, UsageResponseV1,
 };
-use crate::replicas::leaders::{call_leader, call_leaders, confirmed_local_leader, group_of_agent};
+use crate::replicas::leaders::{call_leader, call_leaders, call_owner, confirmed_local_leader, group_of_agent};
 use crate::rules::tools::is_pattern;
 use crate::runtime::rpc::{LeaderError, REQUEST_TIMEOUT};
 
@@ -48,9 +48,9 @@ const DECISION: u8 = 1;
 /// Usage of a tenant's limits, and the remaining capacity for one agent.
 pub async fn of(quota: Arc<Quota>, query: UsageQuery) -> Result<Vec<LimitUsage>, Problem> {
     let UsageQuery { tenant, agent, user } = query;
-    let group = group_of_agent(&quota.replicas, &tenant, &agent)?;
     let request = UsageRequestV1 { tenant, agent, user };
-    let (limits, last) = call_leader(&quota.replicas, group, &request, REQUEST_TIMEOUT).await?;
+    let (limits, last) =
+        call_owner(&quota.replicas, (&request.tenant, &request.agent), &request, REQUEST_TIMEOUT).await?;
     let leases: Vec<LeaseKey> = limits.iter().filter_map(|limit| limit.lease).collect();
     let (wholes, silent) = if leases.is_empty() { Default::default() } else { wholes(&quota, &leases).await };
     let view = quota.rules.view();
@@ -171,26 +171,40 @@ impl UsageRequestV1 {
         let tenant = view.tenant(&self.tenant).ok_or(LeaderError::NotLeader(None))?;
         let actor = actor_keys(tenant, &self.agent);
         let last = last_decision(&quota, &replica, &actor).await;
-        let (index, DecisionLeaf { session, cohort, tool, region, .. }) = last.unwrap_or_default();
+        let (last, decision) = last.unzip();
+        let DecisionLeaf { session, cohort, tool, region, .. } = decision.unwrap_or_default();
         let user = tenant.keys.keyed_id("user", &self.user);
         let subject = Subject { session, cohort, tool, region, user, ..Subject::of(actor) };
         let machine = replica.machine.lock();
-        let limits = machine.ledger.usage(&subject, quota.env.clock.wall_ns());
-        // Leaf 0 opens the log and is not a decision.
-        let last = (index > 0).then(|| DecisionId { log: machine.log(), leaf_index: index });
-        Ok((limits, last))
+        if !machine.ledger.owns(actor.slot) {
+            return Err(LeaderError::NotLeader(None));
+        }
+        Ok((machine.ledger.usage(&subject, quota.env.clock.wall_ns()), last))
     }
 }
 
-async fn last_decision(quota: &Quota, replica: &PartitionReplica, actor: &ActorKeys) -> Option<(u64, DecisionLeaf)> {
+async fn last_decision(
+    quota: &Quota,
+    replica: &PartitionReplica,
+    actor: &ActorKeys,
+) -> Option<(DecisionId, DecisionLeaf)> {
     let (tenant, agent, kind) = (Some(actor.tenant), Some(actor.agent), Some(DECISION));
     let filter = Filter { tenant, agent, kind, ..Filter::default() };
     let search = Search { filter, order: Order::Descending, from: None, limit: 1, bytes_max: 1 };
     let found = replica.store.search(&quota.reader.index_cache, &search);
     let found = timeout(&*quota.env.clock, SCAN_TIMEOUT, found).await?.ok()?;
-    let hit = found.hits.first()?;
-    match LeafV1::decode(&hit.leaf).ok()?.event {
-        LeafEvent::Decision(decision) => Some((hit.leaf_index, *decision)),
+    let may_have_moved = !replica.machine.lock().ledger.ownership().predecessors.is_empty();
+    let leaf = match found.hits.first() {
+        Some(hit) => LeafV1::decode(&hit.leaf).ok()?,
+        None if may_have_moved => {
+            let found = timeout(&*quota.env.clock, SCAN_TIMEOUT, query::newest(&quota.reader, filter, 1)).await?;
+            found.into_iter().map(|record| record.leaf).max_by_key(|leaf| leaf.now_ns)?
+        }
+        None => return None,
+    };
+    let id = DecisionId { log: LogId { group: GroupId(leaf.group), era: leaf.era }, leaf_index: leaf.leaf_index };
+    match leaf.event {
+        LeafEvent::Decision(decision) => Some((id, *decision)),
         _ => None,
     }
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures::future::join_all;
 
 use nethical_env::timeout;
+use nethical_governance::ledger::Ledger;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_raft::group::Group;
@@ -43,6 +44,17 @@ pub fn group_of_agent(replicas: &LocalReplicas, tenant: &str, agent: &str) -> Re
 /// Problem for an agent whose home this node has not heard of yet.
 pub fn unknown_home() -> Problem {
     Problem::new(Code::NotReady, "this node does not know the partitions of the agent's home yet").retry_after_ms(200)
+}
+
+/// Problem for an agent whose slot is not decided in the partition that was asked.
+pub fn slot_elsewhere() -> Problem {
+    Problem::new(Code::NotReady, "the agent's slot is being handed to another partition").retry_after_ms(100)
+}
+
+/// Fails if agents have left a ledger in a handoff of whose end the asking node does not know: it
+/// might find them nowhere. See [`call_owners`].
+pub fn check_handoffs_known(ledger: &Ledger, ended_below: u64) -> Result<(), Problem> {
+    if ledger.ownership().last_release.is_some_and(|id| id >= ended_below) { Err(slot_elsewhere()) } else { Ok(()) }
 }
 
 /// This node's term as leader of a group. The error names the node to ask instead.
@@ -145,9 +157,28 @@ pub async fn call_leader<T, Q: RpcRequest<Response = LeaderResponse<T>>>(
     request: &Q,
     max_wait: Duration,
 ) -> Result<T, Problem> {
+    call_leader_of(replicas, || Ok(group), request, max_wait).await
+}
+
+/// Like [`call_leader`], for the partition of an agent. Follows the agent if it moves meanwhile.
+pub async fn call_owner<T, Q: RpcRequest<Response = LeaderResponse<T>>>(
+    replicas: &Arc<LocalReplicas>,
+    (tenant, agent): (&str, &str),
+    request: &Q,
+    max_wait: Duration,
+) -> Result<T, Problem> {
+    call_leader_of(replicas, || group_of_agent(replicas, tenant, agent), request, max_wait).await
+}
+
+async fn call_leader_of<T, Q: RpcRequest<Response = LeaderResponse<T>>>(
+    replicas: &Arc<LocalReplicas>,
+    group_of: impl Fn() -> Result<GroupId, Problem>,
+    request: &Q,
+    max_wait: Duration,
+) -> Result<T, Problem> {
     let (clock, own) = (&replicas.env.clock, replicas.options.node);
     let until = clock.now() + max_wait;
-    let mut hint: Option<NodeId> = None;
+    let (mut group, mut hint): (GroupId, Option<NodeId>) = (group_of()?, None);
     // Asks one holder after the other as long as nobody names the leader.
     let mut holders = replicas.topology.holders(group).into_iter().cycle();
     while clock.now() < until {
@@ -161,6 +192,10 @@ pub async fn call_leader<T, Q: RpcRequest<Response = LeaderResponse<T>>>(
             None => {}
         }
         clock.sleep(PAUSE).await;
+        let owner = group_of()?;
+        if owner != group {
+            (group, hint, holders) = (owner, None, replicas.topology.holders(owner).into_iter().cycle());
+        }
     }
     Err(Problem::new(Code::NoQuorum, format!("partition {group} has no leader that answers")).retry_after_ms(1_000))
 }
@@ -183,6 +218,29 @@ pub async fn call_leaders<T, Q: RpcRequest<Response = LeaderResponse<T>>>(
         }
     }
     (answers, awaiting)
+}
+
+/// Like [`call_leaders`], for a question to all partitions about their agents. Each agent is in
+/// some answer, and one that moves meanwhile may be in two.
+///
+/// `request` gets the partition and the id that its leader passes to [`check_handoffs_known`]. All
+/// are asked again while one refuses.
+pub async fn call_owners<T, Q: RpcRequest<Response = LeaderResponse<T>>>(
+    replicas: &Arc<LocalReplicas>,
+    request: impl Fn(GroupId, u64) -> Q,
+    max_wait: Duration,
+) -> (BTreeMap<GroupId, T>, Vec<u32>) {
+    let until = replicas.env.clock.now() + max_wait;
+    loop {
+        let topology = replicas.topology.now();
+        let asks = topology.partitions().map(|group| (group, request(group, topology.handoffs_ended_below(group))));
+        let asks: BTreeMap<GroupId, Q> = asks.collect();
+        let (answers, awaiting) = call_leaders(replicas, asks, max_wait).await;
+        if awaiting.is_empty() || replicas.env.clock.now() + PAUSE >= until {
+            return (answers, awaiting);
+        }
+        replicas.env.clock.sleep(PAUSE).await;
+    }
 }
 
 impl LocalReplicas {

@@ -22,7 +22,7 @@ use crate::decide::actor::command::Builder;
 use crate::decide::actor::term::LeaderState;
 use crate::decide::apply::leaf;
 use crate::decide::reply::{NameSources, bundle_of, dry_run_of};
-use crate::replicas::leaders::{call_leader, confirmed_local_leader};
+use crate::replicas::leaders::{call_leader, confirmed_local_leader, slot_elsewhere};
 use crate::route::here::{add_danger_reason, agents_full, danger_of};
 use crate::route::messages::{DryRunRequestV1, DryRunResponseV1};
 use crate::route::{Decider, GroupBatch, Router, Split};
@@ -149,6 +149,7 @@ fn judge(router: &Router, leader_state: &LeaderState, action: &Action, now_ns: u
             }
             Err(Unjudgeable::Stale(_)) => {}
             Err(Unjudgeable::UnknownTenant) => return Err(absent()),
+            Err(Unjudgeable::SlotElsewhere) => return Err(slot_elsewhere()),
             Err(Unjudgeable::AgentsFull) => return Err(agents_full()),
         }
     }

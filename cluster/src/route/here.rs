@@ -17,7 +17,7 @@ use nethical_governance::outcome::OutcomeV1;
 use nethical_protocol::action::Action;
 use nethical_protocol::decision::{Decision, ItemAnswer, Reason};
 use nethical_protocol::error::{Code, Problem};
-use nethical_protocol::ids::NodeId;
+use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::sometimes;
 
 use crate::audit::proofs::publish;
@@ -28,6 +28,7 @@ use crate::decide::actor::term::LeaderState;
 use crate::decide::apply::AppliedEntry;
 use crate::decide::reply::{NameSources, ReplyOptions, decision_of};
 use crate::quota::lease;
+use crate::replicas::leaders::slot_elsewhere;
 use crate::route::Router;
 use crate::rules::view::Tenant;
 use crate::runtime::spans;
@@ -222,11 +223,14 @@ async fn applied(
             }
             Ok(decision)
         }
-        OutcomeV1::Duplicate { leaf_index } => repeated(router, leader_state, asked, *leaf_index, until).boxed().await,
-        OutcomeV1::Conflict { leaf_index } => {
+        OutcomeV1::Duplicate { leaf_index, group } => {
+            let first = (group.unwrap_or(leader_state.group()), *leaf_index);
+            repeated(router, leader_state, asked, first, until).boxed().await
+        }
+        OutcomeV1::Conflict { leaf_index, group } => {
             let detail = format!(
                 "this request id was used for another action, which is leaf {leaf_index} of partition {}",
-                leader_state.group()
+                group.unwrap_or(leader_state.group())
             );
             Err(Problem::new(Code::RequestConflict, detail))
         }
@@ -234,6 +238,7 @@ async fn applied(
             let detail = format!("requests issued before {low_water_ms} ms since 1970 are not remembered any more");
             Err(Problem::new(Code::RequestTooOld, detail))
         }
+        OutcomeV1::SlotElsewhere => Err(slot_elsewhere()),
         OutcomeV1::AgentsFull => Err(agents_full()),
         OutcomeV1::UnknownTenant => {
             Err(Problem::new(Code::NotReady, "the tenant has not reached this partition yet").retry_after_ms(100))
@@ -247,10 +252,10 @@ async fn repeated(
     router: &Arc<Router>,
     leader_state: &Arc<LeaderState>,
     asked: &ReplyContext,
-    leaf_index: u64,
+    (group, leaf_index): (GroupId, u64),
     until: Duration,
 ) -> Result<Decision, Problem> {
-    let (leaf, hash) = router.reader.leaf(leader_state.group(), leaf_index).boxed().await?;
+    let (leaf, hash) = router.reader.leaf(group, leaf_index).boxed().await?;
     let mut decision = decision(router, asked, &leaf, &hash, true)?;
     if asked.action.wants_receipt {
         let left = until.saturating_sub(leader_state.now());

@@ -1,6 +1,7 @@
 //! Messages that copy state from one partition's leader to another's.
 
-use nethical_protocol::ids::GroupId;
+use nethical_protocol::ids::{ControlRevision, GroupId};
+use nethical_protocol::topology::home::Handoff;
 
 use crate::runtime::message::message;
 use crate::runtime::rpc::leader_responses;
@@ -16,6 +17,36 @@ message! {
         pub offset: u64,
     }
 
+    /// Asks the source of a handoff to release its slots, unless it has.
+    struct ReleaseRequestV1 {
+        /// The handoff.
+        pub handoff: Handoff,
+        /// Control revision from which the receiver has noted erasures.
+        pub since: ControlRevision,
+        /// True to release even if none of the slots can move, which ends the handoff.
+        pub gives_up: bool,
+    }
+
+    /// A release that is committed.
+    struct ReleasedV1 {
+        /// Its log time, nanoseconds since 1970.
+        pub at_ns: u64,
+        /// Control revision of the source at that time.
+        pub control_rev: ControlRevision,
+        /// First page of the frozen state.
+        pub first: PageV1,
+    }
+
+    /// Asks for a page of the frozen state of released slots.
+    struct ReleasedPageRequestV1 {
+        /// The source of the handoff.
+        pub group: GroupId,
+        /// Id of the handoff.
+        pub id: u64,
+        /// Position of the page in bytes.
+        pub offset: u64,
+    }
+
     /// A part of a copy.
     struct PageV1 {
         /// Bytes of the whole copy.
@@ -28,4 +59,6 @@ message! {
 leader_responses! {
     /// The page that was asked for.
     PageResponseV1 = PageV1;
+    /// The release. `None` while none of the slots can move.
+    ReleaseResponseV1 = Option<ReleasedV1>;
 }

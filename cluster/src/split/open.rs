@@ -1,4 +1,4 @@
-//! Opens a new partition: copies the cluster's rules from an open one, and reports that it is ready.
+//! Opens a new partition: copies the cluster's rules from an open one, and reports that.
 //!
 //! The copy is never older than the compacted control history. Every open partition has applied
 //! what was compacted before the new one was added, and from then on compaction waits for it.
@@ -34,7 +34,9 @@ pub(super) async fn open(
         let rules = rules_of_any(splits, topology, group).await?;
         copy::stage(replica, leader_state, &rules).await?;
         nethical_env::pass(&*splits.env.clock, "split.staged").await;
-        copy::apply(replica, leader_state, TransferV1::LoadRules).await?;
+        // A home sets up one partition at a time, so no other one can open before this one.
+        let owns_slots = topology.home_of(group).is_some_and(|home| home.slots.is_empty());
+        copy::apply(replica, leader_state, TransferV1::LoadRules { owns_slots }).await?;
     }
     if replica.machine.lock().ledger.subjects().ring().is_none() {
         return Err(not_yet("the partition has no key-encryption key yet"));

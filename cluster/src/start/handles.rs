@@ -177,7 +177,7 @@ impl NodeHandles {
             policy = Policies { uses: topology, prepared, rpc, rules, control, reader; }
             quota = Quota { uses: env, options, topology, rules, replicas, control, reader; }
             tenants = Tenants { uses: env, topology, rules, replicas, control, reader; }
-            splits = Splits { uses: env, topology, replicas, control; defaults: copies; }
+            splits = Splits { uses: env, topology, observers, replicas, control; defaults: copies; }
             router = Router { uses: env, options, topology, prepared, rules, context, replicas, control, reader,
                 signer, proofs, quota; }
             stats = Stats { uses: env, options, topology, rpc, rules, observers, replicas, reader,

@@ -118,6 +118,8 @@ word_enum! {
         Delete = "delete",
         /// A new partition is bootstrapped, and loads the cluster's rules.
         Open = "open",
+        /// The partition gets slots from another one, with the state of their agents.
+        Handoff = "handoff",
     }
 }
 

@@ -308,6 +308,11 @@ impl Topology {
         self.homes.iter().filter_map(|home| home.handoff.as_ref())
     }
 
+    /// Id below which all handoffs in a partition's home have ended.
+    pub fn handoffs_ended_below(&self, group: GroupId) -> u64 {
+        self.home_of(group).map_or(0, |home| home.handoff.as_ref().map_or(self.epoch, |handoff| handoff.id))
+    }
+
     pub(super) fn begin_handoff(&mut self, handoff: &Handoff) {
         if let Some(home) = self.home_of_mut(handoff.from) {
             home.handoff = Some(handoff.clone());

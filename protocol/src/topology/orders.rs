@@ -221,6 +221,11 @@ impl Topology {
         self.groups.iter().any(Placement::is_moving) || self.handoffs().next().is_some()
     }
 
+    /// Number of moves, new partitions and handoffs that are under way.
+    pub fn changes_open(&self) -> usize {
+        self.groups.iter().filter(|placement| placement.is_moving()).count() + self.handoffs().count()
+    }
+
     /// Completes at once whatever is under way.
     fn complete(&mut self) {
         for handoff in self.handoffs().cloned().collect::<Vec<_>>() {

@@ -14,7 +14,7 @@ fn request(id: u32, issued_at_ms: u64) -> RequestKey {
 }
 
 fn duplicate(leaf_index: u64) -> Option<OutcomeV1> {
-    Some(OutcomeV1::Duplicate { leaf_index })
+    Some(OutcomeV1::Duplicate { leaf_index, group: None })
 }
 
 /// Executes a request unless it must not be. Returns the refusal.
@@ -22,7 +22,7 @@ fn execute(dedup: &mut Dedup, tenant: KeyedId, request: &RequestKey, now_ms: u64
     dedup.advance(now_ms);
     let refused = dedup.answer(tenant, request, now_ms);
     if refused.is_none() {
-        dedup.remember(tenant, request, now_ms, Slot(0), now_ms);
+        dedup.remember(tenant, request, now_ms, Some(Slot(0)), now_ms);
     }
     refused
 }
@@ -86,7 +86,7 @@ fn what_one_tenant_holds_alone_is_given_back_when_another_one_comes() {
 #[test]
 fn an_id_that_comes_back_with_another_time_is_still_known() {
     let mut dedup = Dedup::new(DedupBounds::default());
-    dedup.remember(ONE, &request(1, 50), 50, Slot(0), 7);
+    dedup.remember(ONE, &request(1, 50), 50, Some(Slot(0)), 7);
     assert_eq!(dedup.answer(ONE, &request(1, 55), 60), duplicate(7));
     assert_eq!(dedup.answer(OTHER, &request(1, 55), 60), None, "another tenant's");
 }
@@ -115,4 +115,24 @@ fn an_id_without_a_time_is_known_while_clients_retry_and_new_afterwards() {
     assert_eq!((dedup.answer(ONE, &request(1, 0), later + 1), dedup.len()), (duplicate(later), 1));
     let dated = dedup.answer(ONE, &request(1, later), later + UNDATED_MS);
     assert_eq!(dated, duplicate(later), "with a time it is known longer");
+}
+
+#[test]
+fn requests_that_move_to_a_full_memory_are_known_or_too_old_and_never_new() {
+    let bounds = DedupBounds { entries_max: 4, window_ms: 1_000_000 };
+    let (mut source, mut receiver) = (Dedup::new(bounds), Dedup::new(bounds));
+    for id in 1..=6 {
+        let at_ms = u64::from(id) * 10;
+        execute(&mut source, ONE, &request(id, at_ms), at_ms);
+    }
+    let moved = source.split_off(|_| true, GroupId(2));
+    assert_eq!((source.len(), moved.len()), (0, 4));
+    let mut empty = receiver.clone();
+    empty.absorb(moved.clone());
+    assert_eq!(empty.answer(ONE, &request(2, 20), 70), Some(OutcomeV1::TooOld { low_water_ms: 20 }));
+    execute(&mut receiver, ONE, &request(7, 70), 70);
+    receiver.absorb(moved);
+    assert_eq!(receiver.answer(ONE, &request(3, 30), 70), Some(OutcomeV1::TooOld { low_water_ms: 30 }));
+    let known = OutcomeV1::Duplicate { leaf_index: 40, group: Some(GroupId(2)) };
+    assert_eq!((receiver.answer(ONE, &request(4, 40), 70), receiver.len()), (Some(known), 4));
 }

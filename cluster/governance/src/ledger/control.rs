@@ -27,6 +27,7 @@ impl Ledger {
         }
         for revised in control.facts.iter().filter(|revised| revised.revision > current) {
             self.apply_fact(revised.revision, &revised.fact);
+            self.ownership.note(revised.revision, &revised.fact);
             self.control_rev = revised.revision;
         }
         OutcomeV1::ControlApplied { revision: self.control_rev }
@@ -77,7 +78,7 @@ impl Ledger {
 
     /// Forgets a tenant with its agents. Nobody could release the held ones any more, so they would
     /// keep their places for ever.
-    fn delete_tenant(&mut self, revision: ControlRevision, tenant: KeyedId) {
+    pub(super) fn delete_tenant(&mut self, revision: ControlRevision, tenant: KeyedId) {
         self.tenants.remove(&tenant);
         self.quarantine.set(revision, QuarantineFact { tenant, rules: Vec::new() });
         let own: Vec<_> = self.agents.keys().filter(|key| key.tenant == tenant).copied().collect();

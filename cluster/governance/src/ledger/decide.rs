@@ -4,7 +4,8 @@
 //! state follows the rules' score alone.
 //!
 //! Checks in this order:
-//! 1. *Term*, for the whole entry: a proposer from another term is ignored.
+//! 1. *Term*, for the whole entry: a proposer from another term is ignored. Then the *slot*:
+//!    only its owner knows the agent and its requests.
 //! 2. *Idempotency*: a retry gets the record of the first execution, even if policy and agent
 //!    have changed since. Requests that are too old are refused here too, because a new evaluation
 //!    would not help.
@@ -32,6 +33,9 @@ use crate::outcome::{DecidedV1, OutcomeV1};
 
 impl Ledger {
     pub(super) fn decide(&mut self, decide: &DecideV1) -> OutcomeV1 {
+        if !self.owns(decide.actor.slot) {
+            return OutcomeV1::SlotElsewhere;
+        }
         if let Some(answer) = self.dedup.answer(decide.actor.tenant, &decide.request, self.now_ms()) {
             if probe::planted("replay-charges-twice") && matches!(answer, OutcomeV1::Duplicate { .. }) {
                 let judgement = self.quota.judge(&subject_of(decide), &decide.costs, self.now_ns);
@@ -112,10 +116,14 @@ impl Ledger {
 
     /// Counts repeats of a denial that were answered from memory as further denials of the agent.
     pub(super) fn record_repeats(&mut self, repeats: &RepeatsV1) -> OutcomeV1 {
-        let Some(agent) = self.agents.get_mut(&repeats.actor) else { return OutcomeV1::NoEffect };
         if repeats.count == 0 {
             return OutcomeV1::NoEffect;
         }
+        // Repeats from just before a handoff get their leaf, in the log that has their denial.
+        if !self.owns(repeats.actor.slot) {
+            return OutcomeV1::RepeatsNoted;
+        }
+        let Some(agent) = self.agents.get_mut(&repeats.actor) else { return OutcomeV1::NoEffect };
         agent.denied = agent.denied.saturating_add(repeats.count);
         OutcomeV1::RepeatsNoted
     }

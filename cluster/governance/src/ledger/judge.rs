@@ -32,6 +32,8 @@ pub enum Unjudgeable {
     UnknownTenant,
     /// The tenant has as many agents as it may.
     AgentsFull,
+    /// The agent's slot is not decided in this partition now.
+    SlotElsewhere,
 }
 
 impl From<Unjudgeable> for OutcomeV1 {
@@ -40,6 +42,7 @@ impl From<Unjudgeable> for OutcomeV1 {
             Unjudgeable::Stale(stale) => Self::Stale(stale),
             Unjudgeable::UnknownTenant => Self::UnknownTenant,
             Unjudgeable::AgentsFull => Self::AgentsFull,
+            Unjudgeable::SlotElsewhere => Self::SlotElsewhere,
         }
     }
 }
@@ -68,6 +71,9 @@ impl Ledger {
     /// # Errors
     /// As for a decision that is not executed.
     pub fn dry_run(&self, now_ns: u64, decide: &DecideV1) -> Result<DecidedV1, Unjudgeable> {
+        if !self.owns(decide.actor.slot) {
+            return Err(Unjudgeable::SlotElsewhere);
+        }
         let now_ns = now_ns.max(self.now_ns);
         let before = self.fitting(decide)?;
         let judgement = self.quota.judge(&subject_of(decide), &decide.costs, now_ns);

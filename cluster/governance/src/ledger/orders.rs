@@ -26,6 +26,9 @@ impl Ledger {
     /// Places an order. Block quarantines, restrict restricts. The tenant may be unknown here, so
     /// that an order never waits for control facts.
     pub(super) fn add_hold(&mut self, order: &HoldCommandV1) -> OutcomeV1 {
+        if !self.owns(order.actor.slot) {
+            return OutcomeV1::SlotElsewhere;
+        }
         match self.orders.answer(order.actor.tenant, &order.request, self.now_ms()) {
             // Placing an order again does no harm. Refusing it for its age would.
             None | Some(OutcomeV1::TooOld { .. }) => {}
@@ -37,7 +40,7 @@ impl Ledger {
         let key = order.actor;
         let mut agent = self.agents.get(&key).copied().unwrap_or_default();
         let until_ns = if order.ttl_ns == 0 { 0 } else { self.now_ns.saturating_add(order.ttl_ns) };
-        let new = AgentHold { effect: order.effect, until_ns, leaf_index: self.next_leaf, rule: None };
+        let new = AgentHold { effect: order.effect, until_ns, leaf_index: self.next_leaf, group: None, rule: None };
         let hold = self.hold_after(&key, agent.hold, new, order.authority);
         let release = Release::new(order);
         if agent.status != AgentStatus::Terminated || release.is_some() {
@@ -89,6 +92,9 @@ impl Ledger {
 
     /// Releases the agent. If several approvers are needed, this records one approval.
     pub(super) fn remove_hold(&mut self, order: &HoldCommandV1) -> OutcomeV1 {
+        if !self.owns(order.actor.slot) {
+            return OutcomeV1::SlotElsewhere;
+        }
         if let Some(answer) = self.orders.answer(order.actor.tenant, &order.request, self.now_ms()) {
             return answer;
         }

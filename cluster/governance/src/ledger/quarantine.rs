@@ -51,6 +51,6 @@ impl Ledger {
     /// The rule's hold. The leaf of the decision, which is the next one, records it.
     pub(super) fn automatic_hold(&self, now_ns: u64, (rule, fact): Tripped) -> AgentHold {
         let until_ns = if fact.ttl_ns == 0 { 0 } else { now_ns.saturating_add(fact.ttl_ns) };
-        AgentHold { effect: fact.effect, until_ns, leaf_index: self.next_leaf, rule: Some(rule) }
+        AgentHold { effect: fact.effect, until_ns, leaf_index: self.next_leaf, group: None, rule: Some(rule) }
     }
 }

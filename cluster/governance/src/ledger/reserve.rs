@@ -50,7 +50,7 @@ impl Ledger {
         };
         self.disarm(reservation.until_ns, Timer::Reservation(key));
         let end = if settle.is_release { EndV1::Released } else { EndV1::Committed };
-        self.dedup.remember(reservation.agent.tenant, &request, self.now_ms(), key.slot, self.next_leaf);
+        self.dedup.remember(reservation.agent.tenant, &request, self.now_ms(), None, self.next_leaf);
         OutcomeV1::Settled(self.end(key, &reservation, end, settle))
     }
 
@@ -61,7 +61,7 @@ impl Ledger {
         let leaf_index = self.next_leaf;
         self.next_leaf += 1;
         let (request, tenant) = (key.request(EXPIRED, self.now_ms()), reservation.agent.tenant);
-        self.dedup.remember(tenant, &request, self.now_ms(), key.slot, leaf_index);
+        self.dedup.remember(tenant, &request, self.now_ms(), None, leaf_index);
         let nothing = SettleV1::release((key.slot, reservation.agent.tenant), key.leaf_index, EXPIRED);
         let settled = self.end(key, &reservation, EndV1::Expired, &nothing);
         self.lapsed.push(ExpiredItem { leaf_index, what: ExpiredKindV1::Reservation(settled) });

@@ -178,7 +178,8 @@ impl Ledger {
         let was_approved = known.word_leaf != 0 && known.state != ApprovalState::Denied;
         let same = known.word_leaf != 0 && was_approved == response.approves;
         let leaf_index = if known.word_leaf != 0 { known.word_leaf } else { known.end_leaf };
-        if same { OutcomeV1::Duplicate { leaf_index } } else { OutcomeV1::Conflict { leaf_index } }
+        let group = None;
+        if same { OutcomeV1::Duplicate { leaf_index, group } } else { OutcomeV1::Conflict { leaf_index, group } }
     }
 
     /// Lets an approval reach as far as its approver says.

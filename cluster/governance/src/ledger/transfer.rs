@@ -8,7 +8,8 @@
 //! open partition has made of it. Limits thus keep the revisions by which all partitions name their
 //! counters, and the new log's first control leaf begins at the copy's revision.
 
-use nethical_protocol::limits::SNAPSHOT_BYTES_MAX;
+use nethical_protocol::ids::Slot;
+use nethical_protocol::limits::{SLOTS, SNAPSHOT_BYTES_MAX};
 use nethical_protocol::probe;
 
 use super::Ledger;
@@ -32,13 +33,17 @@ impl Ledger {
     pub(super) fn transfer(&mut self, step: &TransferV1) -> OutcomeV1 {
         let has_effect = match step {
             TransferV1::Page { offset, bytes } => self.stage(*offset, bytes),
-            TransferV1::LoadRules => self.load_rules(),
+            TransferV1::LoadRules { owns_slots } => self.load_rules(*owns_slots),
+            TransferV1::Expect(id) => self.expect_slots(*id),
+            TransferV1::Release { id, slots, since } => self.release_slots(*id, slots, *since),
+            TransferV1::Adopt => self.adopt_slots(),
+            TransferV1::Forget(id) => self.ownership.released.take_if(|released| released.id == *id).is_some(),
         };
         if has_effect { OutcomeV1::Transferred } else { OutcomeV1::NoEffect }
     }
 
     fn stage(&mut self, offset: u64, bytes: &[u8]) -> bool {
-        if self.has_rules() {
+        if self.has_rules() && self.ownership.expected.is_none() {
             return false;
         }
         if offset == 0 {
@@ -51,7 +56,7 @@ impl Ledger {
         is_next
     }
 
-    fn load_rules(&mut self) -> bool {
+    fn load_rules(&mut self, owns_slots: bool) -> bool {
         if self.has_rules() {
             return false;
         }
@@ -61,6 +66,9 @@ impl Ledger {
         }
         self.set_rules(&rules);
         self.rearm_all();
+        if !owns_slots {
+            self.ownership.foreign = (0..SLOTS).map(Slot).collect();
+        }
         true
     }
 

@@ -8,6 +8,7 @@ mod bench;
 mod blend;
 mod dry_run;
 mod facts;
+mod handoff;
 mod model;
 mod renewal;
 mod reserve;

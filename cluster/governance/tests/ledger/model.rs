@@ -249,7 +249,9 @@ impl NaiveDedup {
         }
         if let Some((_, content, _, leaf_index)) = self.executed.iter().find(|record| record.0 == name).copied() {
             let same = content == body;
-            return Some(if same { OutcomeV1::Duplicate { leaf_index } } else { OutcomeV1::Conflict { leaf_index } });
+            let (duplicate, conflict) =
+                (OutcomeV1::Duplicate { leaf_index, group: None }, OutcomeV1::Conflict { leaf_index, group: None });
+            return Some(if same { duplicate } else { conflict });
         }
         None
     }

@@ -17,8 +17,8 @@ pub fn show(applied: &Applied) -> String {
         OutcomeV1::TooOld { low_water_ms } => {
             format!("too old: nothing is known up to {}", duration((low_water_ms * 1_000_000).saturating_sub(START_NS)))
         }
-        OutcomeV1::Duplicate { leaf_index } => format!("duplicate of leaf {leaf_index}"),
-        OutcomeV1::Conflict { leaf_index } => format!("conflict with leaf {leaf_index}"),
+        OutcomeV1::Duplicate { leaf_index, .. } => format!("duplicate of leaf {leaf_index}"),
+        OutcomeV1::Conflict { leaf_index, .. } => format!("conflict with leaf {leaf_index}"),
         OutcomeV1::AgentsFull => "too many agents".to_owned(),
         OutcomeV1::Stale(why) => format!("stale: {why:?}"),
         OutcomeV1::UnknownTenant => "unknown tenant".to_owned(),
@@ -49,6 +49,7 @@ pub fn show(applied: &Applied) -> String {
         OutcomeV1::NoReservation => "no such reservation".to_owned(),
         OutcomeV1::Reviewed(outcome) => reviewed(outcome),
         OutcomeV1::NoApproval => "no such approval".to_owned(),
+        OutcomeV1::SlotElsewhere => "slot elsewhere".to_owned(),
         OutcomeV1::Transferred => "transferred".to_owned(),
         OutcomeV1::KeysChanged => "keys changed".to_owned(),
         OutcomeV1::Erased(keys) => format!("erased {}", keys.len()),

@@ -310,7 +310,10 @@ fn the_digest_sees_every_kind_of_state() {
         assert!(!digests.contains(&digest));
         digests.push(digest);
     }
-    assert_eq!(bench.apply(HeaderV1::DecideApproval(deny)).outcome, OutcomeV1::Conflict { leaf_index: 14 });
+    assert_eq!(
+        bench.apply(HeaderV1::DecideApproval(deny)).outcome,
+        OutcomeV1::Conflict { leaf_index: 14, group: None }
+    );
     bench.now_ns += 1;
     bench.apply(HeaderV1::Tick);
     assert!(!digests.contains(&bench.ledger.digest()), "time is state");

@@ -9,7 +9,8 @@ use nethical_governance::outcome::OutcomeV1;
 use crate::bench::Bench;
 use crate::survival::{any_rng, header_of};
 
-const PAGE_BYTES: usize = 100;
+const PAGE_BYTES: usize = 500;
+const LOAD: TransferV1 = TransferV1::LoadRules { owns_slots: true };
 
 /// Applies a step, and restarts from a snapshot. True if the step had an effect.
 pub fn step(bench: &mut Bench, step: TransferV1) -> bool {
@@ -26,7 +27,7 @@ pub fn stage(bench: &mut Bench, copy: &[u8]) {
     }
 }
 
-fn rules_of(bench: &Bench) -> Vec<u8> {
+pub fn rules_of(bench: &Bench) -> Vec<u8> {
     bench.ledger.rules().to_bytes().expect("a small ledger")
 }
 
@@ -34,15 +35,15 @@ fn rules_of(bench: &Bench) -> Vec<u8> {
 fn rules_are_loaded_whole_and_once() {
     let (copy, mut new) = (rules_of(&Bench::ready()), Bench::empty(Ledger::new(3)));
     stage(&mut new, &copy[..copy.len() - 1]);
-    assert!(!step(&mut new, TransferV1::LoadRules) && !new.ledger.has_rules());
-    stage(&mut new, &copy[..PAGE_BYTES]);
+    assert!(!step(&mut new, LOAD) && !new.ledger.has_rules());
+    stage(&mut new, &copy[..100]);
     assert!(!step(&mut new, TransferV1::Page { offset: 101, bytes: vec![0] }), "it leaves a gap");
     stage(&mut new, &copy);
-    assert!(step(&mut new, TransferV1::LoadRules));
+    assert!(step(&mut new, LOAD));
     assert_eq!((new.ledger.control_revision().0, new.ledger.leaf_count()), (2, 1));
     let loaded = new.ledger.digest();
     stage(&mut new, &copy);
-    assert!(!step(&mut new, TransferV1::LoadRules));
+    assert!(!step(&mut new, LOAD));
     assert_eq!(new.ledger.digest(), loaded);
 }
 
@@ -59,7 +60,7 @@ proptest! {
             old.apply(header_of(&old, (225, who, how, much)));
         }
         stage(&mut new, &rules_of(&old));
-        prop_assert!(step(&mut new, TransferV1::LoadRules));
+        prop_assert!(step(&mut new, LOAD));
         prop_assert_eq!(rules_of(&new), rules_of(&old));
         for (what, who, how, much) in later {
             old.now_ns += u64::from(much) * 50_000;

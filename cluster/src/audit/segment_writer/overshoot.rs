@@ -5,9 +5,10 @@
 //! Shares no arithmetic with the ledger: compares plain sums per counter. Covers all groups on this
 //! node, so a limit shared by partitions is checked completely only if the node hosts all of them.
 //! Amounts that may be returned are added up per group, because the leaves of several groups arrive
-//! in no common order. Memory is bounded, and unknown amounts count as zero: those before the
-//! start, beyond the bounds, or before a change of the limit. The check may therefore miss an
-//! excess, but never reports a false one. It influences no decision and delays nothing.
+//! in no common order. So are exact limits, whose agents may move from one group to another. Memory
+//! is bounded, and unknown amounts count as zero: those before the start, beyond the bounds, or
+//! before a change of the limit. The check may therefore miss an excess, but never reports a false
+//! one. It influences no decision and delays nothing.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
@@ -98,7 +99,7 @@ impl Overshoot {
                 (sum.saturating_add(*amount), held || decision.reserved >> at & 1 == 1)
             });
             let cost = if limit.fact.tenant.is_none() { 1 } else { cost };
-            let part = (limit.is_leased && (counts_live || is_held)).then_some(reservation.0);
+            let part = (!limit.is_leased || counts_live || is_held).then_some(reservation.0);
             let key = (limit.fact.number, limit.changed, subject_of(decision).counter(&limit).key, part);
             let slot = slot_of(&limit, now_ns);
             if counts_live && decision.reserved == 0 {

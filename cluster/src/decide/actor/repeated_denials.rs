@@ -94,7 +94,7 @@ impl Denials {
             agent_version: ledger.agent_version(actor),
         };
         let is_valid = denial.times >= DENIALS_BEFORE_CACHING && now < denial.valid_until && denial.basis == basis;
-        (is_valid && !ledger.is_decided(actor.tenant, request))
+        (is_valid && ledger.owns(actor.slot) && !ledger.is_decided(actor.tenant, request))
             .then(|| (denial.id, denial.retry_at.saturating_sub(now)))
     }
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use nethical_audit_store::body::BodyV1;
 use nethical_governance::policy::{AgentFacts, Explained, PolicyError, explain as explained, input};
+use nethical_governance::taint::SOURCE_ELSEWHERE;
 use nethical_protocol::api::{ExplainedFact, ExplainedRule, Explanation};
 use nethical_protocol::decision::Reason;
 use nethical_protocol::error::{Code, Problem};
@@ -38,6 +39,10 @@ pub async fn explain(policy: Arc<Policies>, id: DecisionId) -> Result<Explanatio
 
 /// Names the content that steered an action. Only its id is left once its body is gone.
 async fn source(policy: &Arc<Policies>, id: DecisionId) -> Reason {
+    if id.leaf_index == SOURCE_ELSEWHERE {
+        let detail = "content from outside named the target, before the agent moved to this partition".to_owned();
+        return Reason { code: "steered".to_owned(), detail };
+    }
     let name = match recorded(&policy.reader, id).await {
         Ok((_, Some(BodyV1::Decision { action, .. }))) => action.name,
         _ => "outside".to_owned(),

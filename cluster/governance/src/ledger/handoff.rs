@@ -1,0 +1,169 @@
+//! Handoff of slots from one partition to another, with the state of their agents.
+//!
+//! ```text
+//! receiver: Expect   notes erasures from here on
+//! source:   Release  refuses the slots from here on, and freezes their state
+//! receiver: Adopt    has that state, and decides the slots from here on
+//! source:   Forget   drops the frozen state, and goes on refusing
+//! ```
+//!
+//! - A slot is decided in one partition at a time, whatever routers believe: the receiver can adopt
+//!   only what the source has committed to refuse.
+//! - An agent's log time and control revision never go back. The receiver adopts only after it has
+//!   passed the time of the release, and has applied the source's revision.
+//! - The source releases only after it has applied the revision of `Expect`. The receiver therefore
+//!   knows every erasure that the frozen state has missed.
+//! - Agents and counters are adopted even beyond the receiver's bounds, which then admit no new
+//!   ones. Requests and sessions make space as they always do.
+//! - A slot with a live reservation or an open approval stays, because their ids name this log.
+//!   Leases, the keys of bodies, and reservations and approvals that have ended never move.
+
+use std::collections::BTreeSet;
+
+use nethical_protocol::ids::{ControlRevision, GroupId, KeyedId, LimitNumber, Slot};
+use nethical_protocol::{probe, sometimes};
+
+use super::Ledger;
+use super::expire::Timer;
+use super::sealing::subject_id;
+use crate::agent::AgentKey;
+use crate::ownership::{Expected, Ownership, Released};
+use crate::quota::BucketKey;
+
+impl Ledger {
+    /// True if the agents of this slot are decided here. Of others, the ledger knows nothing.
+    pub fn owns(&self, slot: Slot) -> bool {
+        self.ownership.foreign.binary_search(&slot).is_err()
+    }
+
+    /// This partition's part in handoffs.
+    pub fn ownership(&self) -> &Ownership {
+        &self.ownership
+    }
+
+    /// Those of the offered slots that could be released now, in order.
+    pub fn movable(&self, offered: &[Slot]) -> Vec<Slot> {
+        let mut movable: BTreeSet<Slot> = offered.iter().copied().filter(|slot| self.owns(*slot)).collect();
+        let open = self.approvals.iter().filter(|(_, approval)| approval.state.is_open()).map(|(key, _)| key.slot);
+        for slot in self.reservations.iter().map(|(key, _)| key.slot).chain(open) {
+            movable.remove(&slot);
+        }
+        movable.into_iter().collect()
+    }
+
+    pub(super) fn expect_slots(&mut self, id: u64) -> bool {
+        if id < self.ownership.next_id {
+            return false;
+        }
+        self.ownership.next_id = id.saturating_add(1);
+        self.ownership.expected = Some(Expected { id, since: self.control_rev, erased: Vec::new() });
+        true
+    }
+
+    pub(super) fn release_slots(&mut self, id: u64, offered: &[Slot], since: ControlRevision) -> bool {
+        if id < self.ownership.next_id || self.control_rev < since {
+            return false;
+        }
+        let slots = self.movable(offered);
+        let part = self.split_off(id, &slots);
+        let Ok(copy) = part.to_bytes() else {
+            self.absorb(part);
+            return false;
+        };
+        let ownership = &mut self.ownership;
+        ownership.next_id = id.saturating_add(1);
+        ownership.released = Some(Released { id, at_ns: self.now_ns, control_rev: self.control_rev, copy });
+        if !slots.is_empty() && !probe::planted("source-keeps-deciding") {
+            ownership.last_release = Some(id);
+            ownership.foreign.extend(slots);
+            ownership.foreign.sort_unstable();
+        }
+        true
+    }
+
+    pub(super) fn adopt_slots(&mut self) -> bool {
+        let Some(expected) = self.ownership.expected.clone() else { return false };
+        let Ok(mut part) = Self::from_bytes(&self.staged) else { return false };
+        let Some((id, slots)) = part.ownership.adopted.take() else { return false };
+        if id != expected.id || self.now_ns <= part.now_ns || self.control_rev < part.control_rev {
+            return false;
+        }
+        for (revision, tenant, subject) in expected.erased {
+            if revision > part.control_rev {
+                part.erase_missed(revision, tenant, subject);
+            }
+        }
+        sometimes!(!part.agents.is_empty(), "agents were handed to another partition");
+        let (own, ownership) = (GroupId(self.group), &mut self.ownership);
+        ownership.predecessors.extend(part.ownership.predecessors.iter().filter(|group| **group != own));
+        ownership.predecessors.sort_unstable();
+        ownership.predecessors.dedup();
+        ownership.foreign.retain(|slot| slots.binary_search(slot).is_err());
+        (ownership.expected, ownership.adopted) = (None, Some((id, slots)));
+        self.staged = Vec::new();
+        self.absorb(part);
+        true
+    }
+
+    /// Moves the state of these slots, which are in order, into a ledger of its own. That one calls
+    /// them adopted.
+    fn split_off(&mut self, id: u64, slots: &[Slot]) -> Self {
+        let (own, is_moved) = (GroupId(self.group), |slot: Slot| slots.binary_search(&slot).is_ok());
+        let mut part = Self::with_bounds(self.group, self.dedup.bounds);
+        (part.now_ns, part.control_rev) = (self.now_ns, self.control_rev);
+        part.ownership.adopted = Some((id, slots.to_vec()));
+        part.ownership.predecessors = self.ownership.predecessors.iter().copied().chain([own]).collect();
+        let none = KeyedId::NONE;
+        for slot in slots.iter().copied() {
+            let first = AgentKey { slot, tenant: none, agent: none };
+            for (key, mut agent) in self.agents.take_from(first, |key| key.slot == slot) {
+                if let Some(hold) = &mut agent.hold {
+                    hold.group.get_or_insert(own);
+                    self.disarm(hold.until_ns, Timer::Agent(key));
+                }
+                part.agents.insert(key, agent);
+                part.releases.extend(self.releases.remove_entry(&key));
+            }
+            let first = BucketKey { slot, limit: LimitNumber(0), born: ControlRevision(0), key: none, tenant: none };
+            for (key, bucket) in self.quota.buckets.take_from(first, |key| key.slot == slot) {
+                part.quota.buckets.insert(key, bucket);
+            }
+        }
+        (part.dedup, part.orders) = (self.dedup.split_off(is_moved, own), self.orders.split_off(is_moved, own));
+        part.origins = self.origins.split_off(|agent| is_moved(agent.slot));
+        part
+    }
+
+    /// Gives state that was frozen an erasure from after its release.
+    fn erase_missed(&mut self, revision: ControlRevision, tenant: KeyedId, subject: Option<KeyedId>) {
+        match subject {
+            Some(subject) => self.origins.forget(tenant, subject),
+            None => {
+                self.delete_tenant(revision, tenant);
+                self.origins.split_off(|agent| agent.tenant == tenant);
+            }
+        }
+    }
+
+    fn absorb(&mut self, part: Self) {
+        for (key, agent) in part.agents.iter() {
+            let mut agent = *agent;
+            if probe::planted("holds-not-handed-over") {
+                agent.release();
+            }
+            agent.hold.into_iter().for_each(|hold| self.arm(hold.until_ns, Timer::Agent(*key)));
+            self.agents.insert(*key, agent);
+            // Its name is kept under its key here, so an erasure must destroy that key too.
+            self.subjects.note_use(&subject_id(key));
+        }
+        for (key, bucket) in part.quota.buckets.iter() {
+            self.quota.buckets.insert(*key, bucket.clone());
+        }
+        self.releases.extend(part.releases);
+        if !probe::planted("requests-not-handed-over") {
+            self.dedup.absorb(part.dedup);
+        }
+        self.orders.absorb(part.orders);
+        self.origins.absorb(&part.origins);
+    }
+}
