@@ -59,6 +59,9 @@ pub const PLANTED: &[(&str, &str)] = &[
     ("stale-topology-wins", "A node takes over every topology that it is told, also an older one."),
     ("revocation-counts-partitions", "A credential counts as revoked once all partitions know, whatever nodes know."),
     ("partition-opens-without-rules", "A new partition opens without the limits and holds from before it."),
+    ("source-keeps-deciding", "A partition goes on deciding the slots that it has released."),
+    ("requests-not-handed-over", "A partition adopts slots without the requests that were executed in them."),
+    ("holds-not-handed-over", "A partition adopts agents without their holds."),
     ("contact-before-rules", "A node that returns admits callers before it has heard all changes."),
 ];
 

@@ -21,6 +21,7 @@ pub mod approval;
 pub mod automatic;
 pub mod erasure;
 pub mod evaluation;
+pub mod handoff;
 pub mod hold;
 pub mod linearizable;
 pub mod once;
@@ -133,7 +134,7 @@ pub struct Recorded<'a> {
 type Check = fn(&Findings<'_>) -> Vec<String>;
 
 /// All checks with their names, in the order in which they run.
-pub const CHECKS: [(&str, Check); 24] = [
+pub const CHECKS: [(&str, Check); 25] = [
     ("replicas", replicas::check),
     ("segments-equal", segments::check),
     ("tiers", tiers::check),
@@ -149,6 +150,7 @@ pub const CHECKS: [(&str, Check); 24] = [
     ("automatic", automatic::check),
     ("evaluation", evaluation::check),
     ("risk", risk::check),
+    ("handoff", handoff::check),
     ("log-time", log_time::check),
     ("linearizable", linearizable::check),
     ("search", search::check),
@@ -191,6 +193,21 @@ impl<'a> Findings<'a> {
             }
         }
         longest
+    }
+
+    /// Returns the leaves of all logs by log time. That is each agent's own order, also if it has
+    /// moved: a partition adopts slots only after the time of their release.
+    pub fn timeline(&self) -> Vec<&LeafV1> {
+        let mut leaves: Vec<&LeafV1> = self.longest().into_values().flat_map(|log| &log.leaves).collect();
+        leaves.sort_by_key(|leaf| leaf.now_ns);
+        leaves
+    }
+
+    /// Returns the decisions of all logs in the order of [`Findings::timeline`].
+    pub fn all_decisions(&'a self) -> Vec<Recorded<'a>> {
+        let mut all: Vec<Recorded<'a>> = self.longest().into_values().flat_map(|log| self.decisions(log)).collect();
+        all.sort_by_key(|recorded| recorded.leaf.now_ns);
+        all
     }
 
     /// Returns the decisions of a log in order, with their requests.

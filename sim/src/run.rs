@@ -433,6 +433,9 @@ fn unsettled(fleet: &Fleet) -> Vec<String> {
         let topology = running.handles.topology.now();
         let open = topology.groups.iter().filter(|one| one.is_moving());
         found.extend(open.map(|placement| format!("node {node} sees a move that does not end: {placement:?}")));
+        found.extend(
+            topology.handoffs().map(|handoff| format!("node {node} sees that handoff {} does not end", handoff.id)),
+        );
         let present = topology.active().map(|member| member.node).collect();
         found.extend(
             topology

@@ -29,6 +29,7 @@ mod members;
 mod network;
 mod power;
 mod retention;
+mod split;
 mod text;
 mod tier;
 mod witness;
@@ -195,6 +196,7 @@ pub fn all() -> &'static [Scenario] {
             cold::SCENARIOS,
             text::SCENARIOS,
             members::SCENARIOS,
+            split::SCENARIOS,
         ];
         themes.concat()
     });

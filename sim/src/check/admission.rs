@@ -17,26 +17,23 @@ pub fn check(findings: &Findings<'_>) -> Vec<String> {
     let mut strides: BTreeMap<String, Vec<u64>> = BTreeMap::new();
     let house = &findings.plan.work.house;
     let (fleet, limits) = (findings.plan.work.fleet, &findings.plan.work.shared);
-    for log in findings.longest().into_values() {
-        for recorded in findings.decisions(log).filter(|recorded| recorded.decision.verdict < 2) {
-            let Some(operation) = recorded.operation else { continue };
-            if operation.tenant == SPREAD {
-                if let Some((_, window_s)) = fleet {
-                    *shared.entry(recorded.leaf.now_ns / (window_s * SECOND_NS as u64)).or_default() += 1;
-                }
-                everybody.push(recorded.leaf.now_ns);
-                times.entry(operation.agent.clone()).or_default().push(recorded.leaf.now_ns);
+    for recorded in findings.all_decisions().into_iter().filter(|recorded| recorded.decision.verdict < 2) {
+        let Some(operation) = recorded.operation else { continue };
+        if operation.tenant == SPREAD {
+            if let Some((_, window_s)) = fleet {
+                *shared.entry(recorded.leaf.now_ns / (window_s * SECOND_NS as u64)).or_default() += 1;
             }
-            if operation.tenant == SINGLE {
-                spent += operation.credits;
-                coins += operation.coins;
-                strides.entry(operation.agent.clone()).or_default().push(recorded.leaf.now_ns);
-            }
+            everybody.push(recorded.leaf.now_ns);
+            times.entry(operation.agent.clone()).or_default().push(recorded.leaf.now_ns);
+        }
+        if operation.tenant == SINGLE {
+            spent += operation.credits;
+            coins += operation.coins;
+            strides.entry(operation.agent.clone()).or_default().push(recorded.leaf.now_ns);
         }
     }
     let mut found: Vec<String> =
         times.iter().filter_map(|(agent, times)| over(agent, times, findings.plan.work.pace)).collect();
-    everybody.sort_unstable();
     found.extend(limits.tide.and_then(|tide| over("the spread tenant", &everybody, tide)));
     found.extend(limits.pond.and_then(|pond| too_many_within(&everybody, pond)));
     if let Some(pace) = house.stride {

@@ -9,7 +9,7 @@ use nethical_audit::leaf::{DecisionLeaf, LeafEvent, LeafV1, reason};
 use nethical_protocol::decision::AgentStatus;
 use nethical_protocol::ids::KeyedId;
 
-use super::{Findings, Log};
+use super::Findings;
 use crate::plan::OrderKind;
 
 const SECOND_NS: u64 = 1_000_000_000;
@@ -27,13 +27,13 @@ pub fn check(findings: &Findings<'_>) -> Vec<String> {
         _ => None,
     });
     let shortest_ns = times.filter(|ttl_ns| *ttl_ns > 0).min().unwrap_or(u64::MAX);
-    findings.longest().into_values().flat_map(|log| in_log(log, shortest_ns)).collect()
+    in_logs(findings, shortest_ns)
 }
 
-fn in_log(log: &Log, shortest_ns: u64) -> Vec<String> {
+fn in_logs(findings: &Findings<'_>, shortest_ns: u64) -> Vec<String> {
     let mut held: BTreeMap<(KeyedId, KeyedId), AutomaticHold> = BTreeMap::new();
     let mut found = Vec::new();
-    for leaf in &log.leaves {
+    for leaf in findings.timeline() {
         match &leaf.event {
             LeafEvent::HoldPlaced(hold) | LeafEvent::HoldLifted(hold) => drop(held.remove(&(hold.tenant, hold.agent))),
             LeafEvent::Decision(decision) => {

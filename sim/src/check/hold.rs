@@ -8,7 +8,7 @@ use std::time::Duration;
 use nethical_audit::leaf::LeafEvent;
 use nethical_protocol::ids::KeyedId;
 
-use super::{Findings, Log};
+use super::Findings;
 use crate::history::{Operation, Quarantine};
 use crate::plan::tenants::SPREAD;
 
@@ -17,7 +17,7 @@ pub fn check(findings: &Findings<'_>) -> Vec<String> {
     let quarantines = findings.history.quarantines();
     let mut found: Vec<String> =
         quarantines.iter().flat_map(|quarantine| in_real_time(findings, quarantine, &quarantines)).collect();
-    found.extend(findings.longest().into_values().flat_map(in_log));
+    found.extend(in_logs(findings));
     found
 }
 
@@ -70,10 +70,10 @@ fn is_held(what: &str, operation: &Operation) -> bool {
     operation.tenant == SPREAD && part
 }
 
-fn in_log(log: &Log) -> Vec<String> {
+fn in_logs(findings: &Findings<'_>) -> Vec<String> {
     let mut held: BTreeSet<(KeyedId, KeyedId)> = BTreeSet::new();
     let mut found = Vec::new();
-    for leaf in &log.leaves {
+    for leaf in findings.timeline() {
         match &leaf.event {
             LeafEvent::HoldPlaced(hold) => drop(held.insert((hold.tenant, hold.agent))),
             // If several approvers are needed, a single one lifts nothing.
@@ -83,7 +83,7 @@ fn in_log(log: &Log) -> Vec<String> {
                 if decision.verdict < 2 && held.contains(&(decision.tenant, decision.agent)) =>
             {
                 let (group, index) = (leaf.group, leaf.leaf_index);
-                found.push(format!("partition {group} leaf {index} allows an action of an agent that is held there"));
+                found.push(format!("partition {group} leaf {index} allows an action of an agent that is held"));
             }
             _ => {}
         }

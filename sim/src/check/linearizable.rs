@@ -3,15 +3,22 @@
 //! Together with `quota` and `hold`, which replay each log in that order, it shows that the ledger
 //! is linearizable for each key.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::Findings;
+use super::{Findings, Recorded};
 
 /// Finds decisions whose order in the log contradicts the order that clients saw.
 pub fn check(findings: &Findings<'_>) -> Vec<String> {
     let mut found = Vec::new();
-    for log in findings.longest().into_values() {
-        let decisions: Vec<_> = findings.decisions(log).collect();
+    let logs = findings.longest().into_values().map(|log| findings.decisions(log).collect::<Vec<_>>());
+    // An agent has one order, also across the logs between which it has moved.
+    let mut agents: BTreeMap<_, Vec<Recorded<'_>>> = BTreeMap::new();
+    for recorded in findings.all_decisions() {
+        agents.entry((recorded.decision.tenant, recorded.decision.agent)).or_default().push(recorded);
+    }
+    let has_moved = |own: &Vec<Recorded<'_>>| own.iter().any(|one| one.leaf.group != own[0].leaf.group);
+    for decisions in logs.chain(agents.into_values().filter(has_moved)) {
         // Go backwards, with the earliest answer to any later decision.
         let mut earliest: Option<(Duration, &str)> = None;
         for recorded in decisions.iter().rev() {

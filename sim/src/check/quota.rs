@@ -18,22 +18,20 @@ const VIOLATED: u8 = 1;
 /// Finds budgets whose record contradicts itself.
 pub fn check(findings: &Findings<'_>) -> Vec<String> {
     let (mut found, keep) = (Vec::new(), findings.plan.work.house.keep);
-    for log in findings.longest().into_values() {
-        let mut spent: BTreeMap<KeyedId, u64> = BTreeMap::new();
-        for recorded in findings.decisions(log) {
-            let Some(operation) = recorded.operation else { continue };
-            if operation.tenant == SPREAD {
-                found.extend(denies(&recorded));
-            }
-            if operation.tenant != SINGLE {
-                continue;
-            }
-            let spent = spent.entry(recorded.decision.tenant).or_default();
-            found.extend(judge(&recorded, (operation.credits, operation.is_critical), *spent, keep));
-            found.extend(named(&recorded));
-            if recorded.decision.verdict < 2 {
-                *spent += operation.credits;
-            }
+    let mut spent: BTreeMap<KeyedId, u64> = BTreeMap::new();
+    for recorded in findings.all_decisions() {
+        let Some(operation) = recorded.operation else { continue };
+        if operation.tenant == SPREAD {
+            found.extend(denies(&recorded));
+        }
+        if operation.tenant != SINGLE {
+            continue;
+        }
+        let spent = spent.entry(recorded.decision.tenant).or_default();
+        found.extend(judge(&recorded, (operation.credits, operation.is_critical), *spent, keep));
+        found.extend(named(&recorded));
+        if recorded.decision.verdict < 2 {
+            *spent += operation.credits;
         }
     }
     found

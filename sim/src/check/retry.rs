@@ -19,19 +19,17 @@ pub fn check(findings: &Findings<'_>) -> Vec<String> {
         return Vec::new();
     }
     let mut found = Vec::new();
-    for log in findings.longest().into_values() {
-        let mut retry_times: BTreeMap<KeyedId, u64> = BTreeMap::new();
-        for recorded in findings.decisions(log) {
-            if recorded.operation.is_none_or(|operation| operation.tenant != SPREAD) {
-                continue;
-            }
-            let agent = recorded.decision.agent;
-            found.extend(retry_times.get(&agent).and_then(|at_ns| judge(&recorded, *at_ns)));
-            match refused_until(&recorded) {
-                Some(at_ns) => drop(retry_times.insert(agent, at_ns)),
-                None if recorded.decision.verdict < 2 => drop(retry_times.remove(&agent)),
-                None => {}
-            }
+    let mut retry_times: BTreeMap<KeyedId, u64> = BTreeMap::new();
+    for recorded in findings.all_decisions() {
+        if recorded.operation.is_none_or(|operation| operation.tenant != SPREAD) {
+            continue;
+        }
+        let agent = recorded.decision.agent;
+        found.extend(retry_times.get(&agent).and_then(|at_ns| judge(&recorded, *at_ns)));
+        match refused_until(&recorded) {
+            Some(at_ns) => drop(retry_times.insert(agent, at_ns)),
+            None if recorded.decision.verdict < 2 => drop(retry_times.remove(&agent)),
+            None => {}
         }
     }
     found

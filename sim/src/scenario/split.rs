@@ -1,0 +1,95 @@
+//! Scenarios in which a partition splits, because a node joins.
+
+use super::draft::{PlanBuilder, quarantine, stop, wait};
+use super::{Expected, LONG, Scenario};
+use crate::plan::fault::Fault;
+use crate::plan::{OrderKind, Plan};
+
+const OPENED: &str = "a new partition was opened";
+const MOVED: &str = "agents were handed to another partition";
+
+/// One partition becomes five, so most agents move. Some of them are held meanwhile.
+fn grows(seed: u64) -> PlanBuilder {
+    let draft = PlanBuilder::five(seed).seconds(60).fleet(|fleet| (fleet.spares, fleet.partitions) = (1, 1));
+    let draft = (0..4).fold(draft, |draft, agent| draft.order(6_500, quarantine(agent, 42_000)));
+    draft.order(7_000, OrderKind::Join)
+}
+
+/// A machine loses power each time that one passes a step of a split.
+fn stops(seed: u64, place: &str) -> Plan {
+    grows(seed).each(5, 8_000, 7_000, 6_000, |_| stop(0, place, 1, 700)).done()
+}
+
+/// Handoffs take long, and answers are so late that requests come again after their slot has moved.
+fn crawls(seed: u64) -> Plan {
+    let late = Fault::WaitAt { node: 0, place: "reply.before".to_owned(), permille: 30, wait_ms: 4_000 };
+    grows(seed).at(8_000, 40_000, wait("handoff.staged", 1_000)).at(8_000, 40_000, late).done()
+}
+
+/// The scenarios in their usual order.
+pub const SCENARIOS: &[Scenario] = &[
+    Scenario {
+        name: "a-partition-splits",
+        what: "One partition becomes five, and agents keep their holds, counters and requests.",
+        expected: Expected::Good,
+        seen: &[OPENED, MOVED],
+        bounds: LONG,
+        build: |seed| grows(seed).done(),
+    },
+    Scenario {
+        name: "slow-handoffs",
+        what: "Slots are between two partitions for a second, while clients repeat their requests.",
+        expected: Expected::Good,
+        seen: &[MOVED, "a repeated request was recognised in apply"],
+        bounds: LONG,
+        build: crawls,
+    },
+    Scenario {
+        name: "death-while-rules-are-copied",
+        what: "Leaders of new partitions lose power before they load the rules.",
+        expected: Expected::Good,
+        seen: &["split.staged", OPENED, MOVED],
+        bounds: LONG,
+        build: |seed| stops(seed, "split.staged"),
+    },
+    Scenario {
+        name: "death-before-a-partition-opens",
+        what: "Leaders of new partitions lose power before they report that they are ready.",
+        expected: Expected::Good,
+        seen: &["split.loaded", OPENED, MOVED],
+        bounds: LONG,
+        build: |seed| stops(seed, "split.loaded"),
+    },
+    Scenario {
+        name: "death-after-a-release",
+        what: "Leaders lose power after they have released slots, and before anybody is told.",
+        expected: Expected::Good,
+        seen: &["handoff.released", OPENED, MOVED],
+        bounds: LONG,
+        build: |seed| stops(seed, "handoff.released"),
+    },
+    Scenario {
+        name: "death-before-an-adoption",
+        what: "Leaders lose power after they have copied the state of slots.",
+        expected: Expected::Good,
+        seen: &["handoff.staged", OPENED, MOVED],
+        bounds: LONG,
+        build: |seed| stops(seed, "handoff.staged"),
+    },
+    Scenario {
+        name: "death-after-an-adoption",
+        what: "Leaders lose power after they have adopted slots, and before anybody is told.",
+        expected: Expected::Good,
+        seen: &["handoff.adopted", OPENED, MOVED],
+        bounds: LONG,
+        build: |seed| stops(seed, "handoff.adopted"),
+    },
+    Scenario {
+        name: "death-after-a-handoff",
+        what: "Leaders lose power before they drop the state that they have handed over.",
+        expected: Expected::Good,
+        seen: &["handoff.ended", OPENED, MOVED],
+        bounds: LONG,
+        build: |seed| stops(seed, "handoff.ended"),
+    },
+];
