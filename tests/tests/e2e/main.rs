@@ -25,6 +25,7 @@ mod rehearsal;
 mod restart;
 mod retention;
 mod sla;
+mod split;
 mod tail;
 mod text;
 mod traces;
