@@ -35,7 +35,8 @@ const COSTLY_BEFORE_MS: u64 = 8_000;
 const COSTLY_AFTER_MS: u64 = 14_000;
 /// Minimum and maximum number of faults in ten seconds.
 const FAULTS_PER_10_S: (u64, u64) = (18, 32);
-const REGIONS: [&str; 5] = ["us-east-1", "eu-west-1", "ap-south-1", "sa-east-1", "af-south-1"];
+/// Names of the regions of swarms and scenarios.
+pub const REGIONS: [&str; 5] = ["us-east-1", "eu-west-1", "ap-south-1", "sa-east-1", "af-south-1"];
 
 /// Fixed properties of a seed's plan. All others are drawn.
 #[derive(Debug, Clone, Default)]

@@ -155,13 +155,11 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &["a node had not reached the control group for too long"],
         bounds: LONG,
         build: |seed| {
-            let draft = PlanBuilder::five(seed).seconds(40);
-            let control = draft.placed(GroupId::CONTROL);
+            let draft = PlanBuilder::lopsided(seed).seconds(40);
+            let mut nodes = draft.placed(GroupId::CONTROL);
+            nodes.retain(|node| *node != 3);
             // Partitions with two other replicas continue without these two until the bound.
-            draft
-                .order(9_000, quarantine(1, 12_000))
-                .at(8_000, 16_000, Fault::Power { nodes: control[..2].to_vec() })
-                .done()
+            draft.order(9_000, quarantine(1, 12_000)).at(8_000, 16_000, Fault::Power { nodes }).done()
         },
     },
     Scenario {

@@ -4,7 +4,7 @@
 //! minute includes snapshots, closed audit segments and recycled log segments. The only random
 //! number is a small shift of all faults.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use rand::RngExt;
 
@@ -13,6 +13,7 @@ use nethical_protocol::ids::GroupId;
 use crate::engine::rng;
 use crate::engine::runtimes::Runtime;
 use crate::plan::fault::{Entry, Fault};
+use crate::plan::swarm::REGIONS;
 use crate::plan::{FORMAT, FleetSpec, HouseSpec, Net, Order, OrderKind, Plan, SharedSpec, WorkSpec};
 
 /// One-way latency within a region, and between two, in milliseconds.
@@ -21,7 +22,6 @@ const FAR_MS: u64 = 12;
 /// Maximum shift of all faults of a seed, in milliseconds, so that different seeds strike at
 /// different moments.
 const SHIFT_MS: u64 = 300;
-const REGIONS: [&str; 3] = ["us-east-1", "eu-west-1", "ap-south-1"];
 
 /// A plan under construction.
 pub struct PlanBuilder {
@@ -32,16 +32,24 @@ pub struct PlanBuilder {
 impl PlanBuilder {
     /// Creates a plan with three nodes in three regions. Every group is on every node.
     pub fn three(seed: u64) -> Self {
-        Self::of(seed, 3, 3)
+        Self::of(seed, &[0, 1, 2], 3)
     }
 
-    /// Creates a plan with five nodes in three regions. Groups have three replicas.
+    /// Creates a plan with five nodes in three regions. Partitions have three replicas, and all
+    /// nodes vote in the control group.
     pub fn five(seed: u64) -> Self {
-        Self::of(seed, 5, 4)
+        Self::of(seed, &[0, 1, 2, 0, 1], 4)
     }
 
-    fn of(seed: u64, nodes: usize, partitions: u32) -> Self {
-        let region = |node: usize| node % REGIONS.len();
+    /// Like [`Self::five`], but nodes 1, 4 and 5 share a region. Five voters would not survive its
+    /// loss, so the control group has three: nodes 2 and 3, and one of the others.
+    pub fn lopsided(seed: u64) -> Self {
+        Self::of(seed, &[0, 1, 2, 0, 0], 4)
+    }
+
+    /// Creates a plan with a node for each of `regions`, which are positions in [`REGIONS`].
+    pub fn of(seed: u64, regions: &[usize], partitions: u32) -> Self {
+        let (nodes, region) = (regions.len(), |node: usize| regions[node]);
         let latency = |from: usize, to: usize| match (from == to, region(from) == region(to)) {
             (true, _) => 0,
             (_, true) => NEAR_MS,
@@ -140,9 +148,12 @@ impl PlanBuilder {
         self.plan.nodes().into_iter().map(|node| node.0).filter(|node| !nodes.contains(node)).collect()
     }
 
-    /// Returns the nodes of a group. The first one is its leader in calm times.
+    /// Returns the nodes of a group, once the balancing that follows the bootstrap has ended. The
+    /// first one is its leader in calm times.
     pub fn placed(&self, group: GroupId) -> Vec<u64> {
-        let topology = self.plan.fleet.bootstrapped();
+        let first = self.plan.fleet.bootstrapped();
+        let present = first.active().map(|member| member.node).collect();
+        let topology = first.at_rest(&present, &BTreeSet::new());
         let wanted = topology.placement(group).map(|placement| placement.wanted.clone()).unwrap_or_default();
         wanted.into_iter().map(|node| node.0).collect()
     }

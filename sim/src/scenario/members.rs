@@ -31,7 +31,7 @@ fn leaves_late(seed: u64) -> Plan {
 /// A node is cut off and declared lost. Then the control group gets another leader, and keys are
 /// revoked that the lost node still knows.
 fn lives_on(seed: u64) -> Plan {
-    let draft = PlanBuilder::five(seed);
+    let draft = PlanBuilder::lopsided(seed);
     let control = draft.placed(GroupId::CONTROL);
     let lost = draft.others(&control)[0];
     let lend = |draft: PlanBuilder, turn: u64| draft.order(7_000, OrderKind::Key { for_ms: 6_600 + turn * 600 });
