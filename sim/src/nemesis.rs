@@ -65,7 +65,7 @@ impl Nemesis {
     }
 
     fn note(&self, entry: &Entry, begins: bool) {
-        let (words, nodes) = (entry.fault.words(), entry.fault.nodes());
+        let (words, nodes) = (entry.fault.words(), entry.fault.nodes(self.fleet.spec()));
         self.fleet.event(
             None,
             "fault",
@@ -92,9 +92,7 @@ impl Nemesis {
             Fault::Reorder { jitter_ms } => link(&[], &[], Effect::Jitter(*jitter_ms)),
             Fault::Gray { from, to, delay_ms } => link(from, to, Effect::Delay(*delay_ms)),
             Fault::Bandwidth { from, to, bytes_per_s } => link(from, to, Effect::Bandwidth(*bytes_per_s)),
-            Fault::Power { nodes } => {
-                nodes.iter().for_each(|node| fleet.power_off(NodeId(*node), id, CrashKind::Power))
-            }
+            Fault::Power { .. } | Fault::ZoneLost { .. } | Fault::RegionLost { .. } => self.power_off_all(entry),
             Fault::Kill { node } => fleet.power_off(NodeId(*node), id, CrashKind::Process),
             Fault::Wipe { node } => fleet.power_off(NodeId(*node), id, CrashKind::Wipe),
             Fault::ForeignDisk { node } => {
@@ -155,7 +153,7 @@ impl Nemesis {
             | Fault::Reorder { .. }
             | Fault::Gray { .. }
             | Fault::Bandwidth { .. } => fleet.links().end(id),
-            Fault::Power { nodes } => self.power_on_all(nodes, entry),
+            Fault::Power { .. } | Fault::ZoneLost { .. } | Fault::RegionLost { .. } => self.power_on_all(entry),
             Fault::Kill { node } | Fault::Wipe { node } => fleet.power_on(NodeId(*node), id),
             Fault::ForeignDisk { node } => {
                 fleet.power_off(NodeId(*node), id, CrashKind::Clean);
@@ -197,10 +195,17 @@ impl Nemesis {
         }
     }
 
+    fn power_off_all(&self, entry: &Entry) {
+        for node in entry.fault.nodes(self.fleet.spec()) {
+            self.fleet.power_off(NodeId(node), entry.id, CrashKind::Power);
+        }
+    }
+
     /// Restarts the machines one after another, within a second after the fault.
-    fn power_on_all(&self, nodes: &[u64], entry: &Entry) {
+    fn power_on_all(&self, entry: &Entry) {
+        let nodes = entry.fault.nodes(self.fleet.spec());
         let mut rng = rng::fork(self.seed, &format!("fault {} end", entry.id));
-        for node in nodes {
+        for node in &nodes {
             let (id, node) = (entry.id, NodeId(*node));
             let late = Duration::from_millis(if nodes.len() > 1 { rng.random_range(0..800) } else { 0 });
             self.fleet.after(late, move |fleet| fleet.power_on(node, id));

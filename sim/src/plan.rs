@@ -14,17 +14,20 @@ use rand_chacha::ChaCha12Rng;
 use serde::{Deserialize, Serialize};
 
 use nethical_protocol::ids::NodeId;
+use nethical_protocol::topology::home::HomeSpec;
 
 use crate::engine::runtimes::Runtime;
 use crate::plan::fault::Entry;
 
 pub mod fault;
 mod fleet;
+pub mod homes;
 mod limits;
 pub mod shrink;
 pub mod swarm;
 pub mod tenants;
 
+pub use homes::TenantHomes;
 pub use limits::{HouseSpec, SharedSpec};
 
 /// The first field of every plan. Plans of other versions are refused, because their faults have
@@ -96,10 +99,20 @@ pub struct Plan {
 pub struct FleetSpec {
     /// Region of each node. Node ids start at 1.
     pub regions: Vec<String>,
+    /// Availability zone of each node. Empty if zones are unknown.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub zones: Vec<String>,
+    /// The home of each region, named after it. Without any, the fleet has one home that has no
+    /// region, and whose leaders are on all nodes.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub homes: Vec<HomeSpec>,
+    /// Seconds of silence after which other nodes take a member's replicas. Absent for never.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replace_after_s: Option<u64>,
     /// Number of nodes that are not there at bootstrap, the last ones. Orders invite them.
     #[serde(default, skip_serializing_if = "fleet::is_zero")]
     pub spares: usize,
-    /// Number of partitions.
+    /// Number of partitions at bootstrap, over all homes.
     pub partitions: u32,
     /// Number of replicas of each partition.
     pub replicas: usize,
@@ -153,6 +166,9 @@ pub struct WorkSpec {
     /// Number of concurrent agents whose actions need approval. Two people decide on them.
     #[serde(default, skip_serializing_if = "WorkSpec::asks_nobody")]
     pub approvals: u32,
+    /// Homes of the tenants and of their agents, if the fleet has homes.
+    #[serde(default, skip_serializing_if = "TenantHomes::is_nothing")]
+    pub homes: TenantHomes,
     /// Orders of administrators.
     pub orders: Vec<Order>,
 }
@@ -292,6 +308,15 @@ pub enum OrderKind {
         /// The node.
         to: u64,
     },
+    /// Create a home. One in which a tenant has agents is created before the tenant already.
+    CreateHome(HomeSpec),
+    /// Add a region to the residency of a home.
+    Widen {
+        /// Name of the home.
+        home: String,
+        /// The region.
+        region: String,
+    },
     /// Erase an agent of the spread tenant, and wait until all of its keys are destroyed.
     Erase {
         /// Number of the agent.
@@ -388,6 +413,7 @@ impl Plan {
         ensure!(length.contains(&self.length_ms), "length_ms is {}; {length:?} is possible", self.length_ms);
         self.fleet.check()?;
         self.work.check(self.length_ms)?;
+        homes::check(self)?;
         ensure!(self.faults.len() <= FAULTS_MAX, "{} faults; {FAULTS_MAX} are allowed", self.faults.len());
         let mut ids = BTreeSet::new();
         for entry in &self.faults {
@@ -462,7 +488,9 @@ impl WorkSpec {
                 | OrderKind::Waver { .. }
                 | OrderKind::Drain { .. }
                 | OrderKind::Replace { .. }
-                | OrderKind::Move { .. } => {}
+                | OrderKind::Move { .. }
+                | OrderKind::CreateHome(_)
+                | OrderKind::Widen { .. } => {}
             }
         }
         Ok(())
@@ -485,7 +513,7 @@ mod tests {
 
     #[test]
     fn what_no_run_can_be_made_of_is_refused_with_the_reason() {
-        let text = swarm::draw(1, 60).to_json();
+        let text = Plan { length_ms: 60_000, ..swarm::draw(1, 60) }.to_json();
         let refused = |from: &str, to: &str| {
             assert!(text.contains(from), "{from} is not in the plan");
             format!("{:#}", Plan::from_json(&text.replacen(from, to, 1)).expect_err("it must be refused"))

@@ -292,7 +292,9 @@ impl Run {
         for node in nodes {
             for (tenant, agents) in self.workload.agents() {
                 let actions: Vec<_> = (0..agents.min(6))
-                    .map(|agent| self.workload.action(tenant, &crate::workload::agent_name(agent), &mut self.rng))
+                    .map(crate::workload::agent_name)
+                    .filter(|agent| self.workload.must_serve(node, tenant, agent))
+                    .map(|agent| self.workload.action(tenant, &agent, &mut self.rng))
                     .collect();
                 let asked = actions.len();
                 let answers = self.workload.decide(u32::MAX, node, actions).await.unwrap_or_default();
@@ -313,7 +315,7 @@ impl Run {
         let is_equal = |_: &Self| {
             fleet.partitions().all(|group| {
                 let positions = replicas_of(&fleet, group);
-                let here = positions.len() == fleet.spec().replicas;
+                let here = positions.len() == voters(&fleet, group);
                 here && positions.windows(2).all(|pair| pair[0].1 == pair[1].1) && lacking(&fleet, group).is_empty()
             }) && unsettled(&fleet).is_empty()
         };
@@ -332,7 +334,7 @@ impl Run {
             unsettled(&fleet).into_iter().for_each(|what| self.violated("members", what));
             for group in fleet.partitions() {
                 let positions = replicas_of(&fleet, group);
-                if positions.windows(2).any(|pair| pair[0].1 != pair[1].1) || positions.len() != fleet.spec().replicas {
+                if positions.windows(2).any(|pair| pair[0].1 != pair[1].1) || positions.len() != voters(&fleet, group) {
                     self.violated("convergence", format!("replicas of partition {group} stay at {positions:?}"));
                 }
                 for node in lacking(&fleet, group) {
@@ -424,6 +426,13 @@ impl Run {
             violations: self.workload.fleet.watch().violations(),
         }
     }
+}
+
+/// Returns the number of nodes on which a group is wanted. A residency may allow fewer than the
+/// plan asks for.
+fn voters(fleet: &Fleet, group: GroupId) -> usize {
+    let wanted = fleet.newest_topology().and_then(|topology| Some(topology.placement(group)?.wanted.len()));
+    wanted.unwrap_or(fleet.spec().replicas)
 }
 
 /// Lists the groups that still move, and nodes with an uneven share.

@@ -18,10 +18,10 @@ use nethical_protocol::control::{AckState, ControlAck, KeyPart, LimitKind, Limit
 use nethical_protocol::decision::{Decision, ItemAnswer};
 use nethical_protocol::error::{Class, Code, Problem};
 use nethical_protocol::ids::NodeId;
-use nethical_protocol::probe;
 use nethical_protocol::settings::model::ModelBlending;
 use nethical_protocol::settings::retention::Age;
 use nethical_protocol::settings::tiers::TierAges;
+use nethical_protocol::{probe, sometimes};
 
 use crate::administrator::Execute;
 use crate::engine::rng;
@@ -29,11 +29,12 @@ use crate::history::History;
 use crate::plan::WorkSpec;
 use crate::plan::tenants::{COINS, CREDITS, SINGLE, SPREAD, bundle_of};
 use crate::trace::Field;
-use crate::world::Fleet;
+use crate::world::{Fleet, RunningNode};
 
 pub mod approvals;
 pub mod callers;
 mod erasures;
+mod homes;
 mod keys;
 mod members;
 mod orders;
@@ -44,8 +45,11 @@ pub mod shared;
 
 /// One in this many actions asks for its proof.
 const RECEIPT_EVERY: u32 = 4;
-/// Time limit of a call.
+/// Time limit of a call, unless [`DEADLINE_ROUND_TRIPS`] take longer.
 const DEADLINE: Duration = Duration::from_secs(3);
+/// Number of the fleet's longest round trips for which a call waits. An action may be forwarded,
+/// and may wait for a lease that has to be recalled first.
+const DEADLINE_ROUND_TRIPS: u64 = 16;
 /// Time after which a client gives up.
 const TIMEOUT: Duration = Duration::from_secs(20);
 /// Time after which an administrator gives up.
@@ -96,7 +100,9 @@ impl Workload {
         }
         let running = self.fleet.node(node)?;
         let service = running.service.clone();
-        let answers = running.scope.spawn(async move { service.decide(actions, DEADLINE).await }).await.ok()?;
+        let deadline =
+            DEADLINE.max(Duration::from_millis(DEADLINE_ROUND_TRIPS * self.fleet.spec().round_trip_ms_max()));
+        let answers = running.scope.spawn(async move { service.decide(actions, deadline).await }).await.ok()?;
         for answer in &answers {
             self.note(node, answer);
         }
@@ -122,6 +128,7 @@ impl Workload {
                 let fields =
                     [request, ("code", Field::Text(problem.code.as_str())), ("what", Field::Text(&problem.detail))];
                 self.fleet.event(Some(node), "problem", &fields);
+                sometimes!(problem.code == Code::ResidencyRedirect, "a node outside of a home redirected a request");
                 if problem.code.class() == Class::Refused {
                     self.history.refused(&answer.request_id, problem.code);
                 }
@@ -135,6 +142,7 @@ impl Workload {
         let (mut open, begun, mut node) = (actions, self.now(), self.any_node(rng));
         let mut reserved = Vec::new();
         loop {
+            node = open.first().map_or(node, |action| self.mostly_inside(node, &action.request_id, rng));
             if let Some(answers) = self.decide(client, node, open.clone()).await {
                 let decisions = answers.iter().filter_map(|answer| answer.result.as_ref().ok());
                 reserved.extend(decisions.filter(|decision| decision.reservation.is_some()).cloned());
@@ -210,7 +218,7 @@ impl Workload {
             false => format!("{{\"page\":{page}}}"),
         };
         Action {
-            request_id: request_id(issued_at_ms, rng),
+            request_id: self.fleet.homes().mark(request_id(issued_at_ms, rng), tenant, agent),
             client_chosen: true,
             issued_at_ms,
             tenant: tenant.to_owned(),
@@ -246,12 +254,16 @@ impl Workload {
 
     /// Creates tenants and limits, and waits until all of them are in force everywhere.
     pub async fn set_up(&self, rng: &mut ChaCha12Rng) -> Result<(), Problem> {
+        for spec in self.work.created_homes().filter(|spec| self.work.homes.names().any(|name| *name == spec.name)) {
+            self.create_home(spec, rng).await?;
+        }
         for (tenant, placement) in [(SPREAD, Placement::Spread), (SINGLE, Placement::Single)] {
             let model_blending = Some(if tenant == SINGLE { ModelBlending::Enforce } else { ModelBlending::Shadow });
             let text_search = (tenant == SPREAD && has_text_search()).then_some(true);
             let stays = TierAges { warm: Some(Age::FOREVER), ..TierAges::default() };
             let tier_ages = (tenant == SINGLE && self.work.house.stays).then_some(stays);
-            let spec = TenantSpec { placement, model_blending, text_search, tier_ages, ..TenantSpec::named(tenant) };
+            let spec =
+                TenantSpec { placement, model_blending, text_search, tier_ages, ..self.work.homes.tenant(tenant) };
             self.administer(rng, move |service| {
                 let spec = spec.clone();
                 async move {
@@ -304,11 +316,21 @@ impl Workload {
         F: Fn(nethical_cluster::service::ClusterService) -> W,
         W: Future<Output = Result<T, Problem>> + Send + 'static,
     {
+        self.administer_node(rng, move |running| call(running.service.clone())).await
+    }
+
+    /// Like [`Self::administer`], for calls that need more of a node than its service.
+    async fn administer_node<T, F, W>(&self, rng: &mut ChaCha12Rng, call: F) -> Result<T, Problem>
+    where
+        T: Send + 'static,
+        F: Fn(&RunningNode) -> W,
+        W: Future<Output = Result<T, Problem>> + Send + 'static,
+    {
         let begun = self.now();
         loop {
             let down = Err(Problem::new(Code::OutcomeUnknown, "the node is down"));
             let answer = match self.fleet.node(self.any_node(rng)) {
-                Some(running) => running.scope.spawn(call(running.service.clone())).await.unwrap_or(down),
+                Some(running) => running.scope.spawn(call(&running)).await.unwrap_or(down),
                 None => down,
             };
             match answer {

@@ -21,10 +21,12 @@ use nethical_fakes::{DiskLatency, MemoryDisk, MemoryKv};
 use nethical_os::presence::PresenceTable;
 use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::sometimes;
+use nethical_protocol::topology::Topology;
 
 use crate::engine::clock::SimClock;
 use crate::engine::rng;
 use crate::engine::runtimes::Incarnations;
+use crate::plan::homes::Homes;
 use crate::plan::{FleetSpec, Net, Plan};
 use crate::trace::{Field, Trace};
 use crate::watch::Invariants;
@@ -70,7 +72,6 @@ pub enum CrashKind {
 
 /// A machine, which outlives its node.
 struct Machine {
-    region: String,
     clock: SimClock,
     disk: MemoryDisk,
     /// The machine's own disk, while it has another cluster's.
@@ -109,6 +110,7 @@ pub struct Fleet {
 struct Inner {
     seed: u64,
     spec: FleetSpec,
+    homes: Arc<Homes>,
     clock: SimClock,
     trace: Trace,
     links: Links,
@@ -146,14 +148,13 @@ impl Fleet {
         let mut rng = rng::fork(seed, "machines");
         let mut machines = BTreeMap::new();
         let is_spare = |node: NodeId| spec.initial_members().iter().all(|initial_member| initial_member.node != node);
-        for (node, region) in plan.nodes().into_iter().zip(&spec.regions) {
+        for node in plan.nodes() {
             let clock = clock.machine(spec.wall_off_ms[node.0 as usize - 1]);
             let disk = MemoryDisk::new();
             set_latency(&disk, &spec, &clock, rng.next_u64());
             machines.insert(
                 node,
                 Machine {
-                    region: region.clone(),
                     keyring: SimKeyring::new(seed, clock.clone()),
                     clock,
                     disk,
@@ -172,9 +173,11 @@ impl Fleet {
         let (scope, troubles) = (Scope::new(rng::seed_of(seed, "fleet")), Mutex::default());
         let witness = SimWitness::new(seed, clock.clone());
         let objects = SimStore::new(seed, clock.clone(), trace.clone());
+        let homes = Arc::new(Homes::of(plan));
         let inner = Inner {
             seed,
             spec,
+            homes,
             clock,
             trace,
             links,
@@ -231,6 +234,17 @@ impl Fleet {
     /// Returns the fleet's specification.
     pub fn spec(&self) -> &FleetSpec {
         &self.inner.spec
+    }
+
+    /// Returns the homes of the plan.
+    pub fn homes(&self) -> &Homes {
+        &self.inner.homes
+    }
+
+    /// Returns the newest topology that a running node knows.
+    pub fn newest_topology(&self) -> Option<Arc<Topology>> {
+        let known = self.running_nodes().into_iter().map(|(_, running)| running.handles.topology.now());
+        known.max_by_key(|topology| (topology.epoch, topology.homes.len()))
     }
 
     /// Returns the ids of all members, running or not.

@@ -3,7 +3,9 @@
 use anyhow::ensure;
 use serde::{Deserialize, Serialize};
 
-use crate::plan::Plan;
+use nethical_protocol::ring::RingNode;
+
+use crate::plan::{FleetSpec, Plan};
 
 /// One fault of a plan.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -80,6 +82,18 @@ pub enum Fault {
     Power {
         /// The machines.
         nodes: Vec<u64>,
+    },
+    /// Like [`Fault::Power`], for all machines of an availability zone.
+    ZoneLost {
+        /// The zone's region.
+        region: String,
+        /// The zone.
+        zone: String,
+    },
+    /// Like [`Fault::Power`], for all machines of a region.
+    RegionLost {
+        /// The region.
+        region: String,
     },
     /// Kill a process. The machine keeps all written data, synced or not.
     Kill {
@@ -250,7 +264,7 @@ impl Entry {
     /// Checks that the fault makes sense in its plan.
     pub fn check(&self, plan: &Plan) -> anyhow::Result<()> {
         let nodes = plan.fleet.regions.len() as u64;
-        let named = self.fault.nodes();
+        let named = self.fault.nodes(&plan.fleet);
         let unknown = named.iter().find(|node| **node == 0 || **node > nodes);
         ensure!(unknown.is_none(), "there is no node {}", unknown.copied().unwrap_or_default());
         ensure!(self.until_ms() <= plan.length_ms, "it ends at {} ms, after the run", self.until_ms());
@@ -264,6 +278,7 @@ impl Entry {
                 let is_copy = SELDOM.contains(&file.as_str()) || COPIES.contains(&file.as_str());
                 ensure!(is_copy, "no file of kind {file:?} may be lost whole; only {COPIES:?} and {SELDOM:?}");
             }
+            Fault::ZoneLost { .. } | Fault::RegionLost { .. } => ensure!(!named.is_empty(), "no node is there"),
             Fault::Flap { period_ms, .. } => ensure!(*period_ms > 0, "period_ms is 0"),
             Fault::Bandwidth { bytes_per_s, .. } => ensure!(*bytes_per_s > 0, "bytes_per_s is 0"),
             Fault::ClockDrift { ppm, .. } => ensure!(ppm.abs() <= 500_000, "{ppm} ppm is not a drift"),
@@ -309,6 +324,8 @@ impl Fault {
             Self::Gray { .. } => "gray",
             Self::Bandwidth { .. } => "bandwidth",
             Self::Power { .. } => "power",
+            Self::ZoneLost { .. } => "zone-lost",
+            Self::RegionLost { .. } => "region-lost",
             Self::Kill { .. } => "kill",
             Self::Wipe { .. } => "wipe",
             Self::ForeignDisk { .. } => "foreign-disk",
@@ -334,9 +351,14 @@ impl Fault {
         }
     }
 
-    /// Returns the nodes that the fault names.
-    pub fn nodes(&self) -> Vec<u64> {
+    /// Returns the nodes of a fleet that the fault names.
+    pub fn nodes(&self, fleet: &FleetSpec) -> Vec<u64> {
+        let those = |is_lost: &dyn Fn(&RingNode) -> bool| -> Vec<u64> {
+            fleet.members().filter(|member| is_lost(member)).map(|member| member.node.0).collect()
+        };
         match self {
+            Self::ZoneLost { region, zone } => those(&|member| member.region == *region && member.zone == *zone),
+            Self::RegionLost { region } => those(&|member| member.region == *region),
             Self::Cut { from, to }
             | Self::Flap { from, to, .. }
             | Self::Loss { from, to, .. }
@@ -381,6 +403,8 @@ impl Fault {
                 format!("bandwidth {}>{} {bytes_per_s} B/s", list(from), list(to))
             }
             Self::Power { nodes } => format!("power loss of {}", list(nodes)),
+            Self::ZoneLost { region, zone } => format!("zone {zone} of {region} is lost"),
+            Self::RegionLost { region } => format!("region {region} is lost"),
             Self::Kill { node } => format!("process {node} killed"),
             Self::Wipe { node } => format!("disk of {node} replaced"),
             Self::ForeignDisk { node } => format!("disk of {node} is another cluster's"),
@@ -429,6 +453,5 @@ mod tests {
             assert_eq!(serde_json::from_str::<Fault>(&text).expect("it was just written"), fault);
             assert!(!fault.words().is_empty());
         }
-        assert_eq!(Fault::away_store(&[1, 3]).nodes(), [1, 3]);
     }
 }

@@ -1,15 +1,19 @@
-//! Checks the machines of a plan, and tells which of them bootstrap the cluster.
+//! Checks the machines of a plan, and derives what follows from them: the first members, homes and
+//! topology, and the limits that depend on distances.
 
 use std::collections::BTreeSet;
 
-use anyhow::ensure;
+use anyhow::{anyhow, ensure};
 
 use nethical_protocol::ids::NodeId;
 use nethical_protocol::ring::RingNode;
-use nethical_protocol::topology::Topology;
 use nethical_protocol::topology::home::HomeSpec;
+use nethical_protocol::topology::{RoundTrips, Topology};
 
 use super::FleetSpec;
+
+/// Time after which a call to a node that has just died fails, in milliseconds.
+const DEAD_CALL_MS: u64 = 3_000;
 
 #[allow(clippy::trivially_copy_pass_by_ref, reason = "serde asks for a reference")]
 pub(super) fn is_zero(number: &usize) -> bool {
@@ -17,28 +21,78 @@ pub(super) fn is_zero(number: &usize) -> bool {
 }
 
 impl FleetSpec {
-    /// Nodes and regions at bootstrap.
+    /// All nodes with their regions and zones, the spare ones last.
+    pub fn members(&self) -> impl Iterator<Item = RingNode> + '_ {
+        (1..=self.regions.len() as u64).map(|node| self.member(NodeId(node)))
+    }
+
+    /// A node of the fleet with its region and zone.
+    pub fn member(&self, node: NodeId) -> RingNode {
+        let at = node.0 as usize - 1;
+        RingNode { node, region: self.regions[at].clone(), zone: self.zones.get(at).cloned().unwrap_or_default() }
+    }
+
+    /// The nodes that bootstrap the cluster.
     pub fn initial_members(&self) -> Vec<RingNode> {
-        let nodes = (1..).zip(&self.regions).take(self.regions.len() - self.spares);
-        nodes.map(|(node, region)| RingNode::in_region(NodeId(node), region)).collect()
+        self.members().take(self.regions.len() - self.spares).collect()
     }
 
-    /// Topology at bootstrap.
+    /// The home that the nodes of a region are configured with.
+    pub fn home(&self, region: &str) -> HomeSpec {
+        let own = self.homes.iter().find(|home| home.region == region).cloned();
+        own.unwrap_or_else(|| HomeSpec { name: "all".to_owned(), ..HomeSpec::default() })
+    }
+
+    /// The homes that exist from the bootstrap on, in the order of their first nodes.
+    pub fn initial_homes(&self) -> Vec<HomeSpec> {
+        let mut named = BTreeSet::new();
+        let homes = self.initial_members().into_iter().map(|member| self.home(&member.region));
+        homes.filter(|home| named.insert(home.name.clone())).collect()
+    }
+
+    /// Topology at bootstrap. The cluster measures its round trips with jitter, so a home's
+    /// followers may really be in other regions that are about as near.
     pub fn bootstrapped(&self) -> Topology {
-        let initial = Topology::initial(&self.initial_members(), self.replicas);
-        initial.with_homes(&[self.home()], Some(self.partitions), Default::default()).expect("it has no demands")
+        self.first_topology().expect("plans are checked to have valid homes")
     }
 
-    /// The one home of the fleet. It has no region, so its leaders are on all nodes.
-    pub fn home(&self) -> HomeSpec {
-        HomeSpec { name: "all".to_owned(), ..HomeSpec::default() }
+    fn first_topology(&self) -> Result<Topology, String> {
+        let mut round_trips = RoundTrips::new();
+        for (from, to) in self.pairs().filter(|(from, to)| self.regions[*from] != self.regions[*to]) {
+            let known = round_trips.entry(self.regions[from].clone()).or_default();
+            known.entry(self.regions[to].clone()).or_insert(self.round_trip_ms(from, to) as u32);
+        }
+        let initial = Topology::initial(&self.initial_members(), self.replicas);
+        initial.with_homes(&self.initial_homes(), Some(self.partitions), round_trips)
+    }
+
+    /// The longest round trip between two nodes without jitter, in milliseconds.
+    pub fn round_trip_ms_max(&self) -> u64 {
+        self.pairs().map(|(from, to)| self.round_trip_ms(from, to)).max().unwrap_or(0)
+    }
+
+    /// The longest time for which the loss of nodes may stop an agent whose home survives it, in
+    /// milliseconds. An action may need two new leaders, those of its partition and of its lease's
+    /// parent. For each, a call to the dead one times out, an election ends, and messages travel.
+    pub fn stall_ms_max(&self) -> u64 {
+        2 * (DEAD_CALL_MS + self.election_ms.1 + 4 * self.round_trip_ms_max())
+    }
+
+    /// All pairs of nodes, which count from 0 here.
+    fn pairs(&self) -> impl Iterator<Item = (usize, usize)> + use<> {
+        let nodes = self.regions.len();
+        (0..nodes).flat_map(move |from| (0..nodes).map(move |to| (from, to)))
+    }
+
+    fn round_trip_ms(&self, from: usize, to: usize) -> u64 {
+        self.latency_ms[from][to] + self.latency_ms[to][from]
     }
 
     pub(super) fn check(&self) -> anyhow::Result<()> {
         let nodes = self.regions.len();
-        ensure!((3..=9).contains(&nodes), "{nodes} nodes; 3 to 9 are possible");
+        ensure!((3..=20).contains(&nodes), "{nodes} nodes; 3 to 20 are possible");
         let regions: BTreeSet<&String> = self.regions.iter().collect();
-        ensure!(regions.len() <= 5, "{} regions; 5 are possible", regions.len());
+        ensure!(regions.len() <= 10, "{} regions; 10 are possible", regions.len());
         ensure!((1..=64).contains(&self.partitions), "{} partitions; 1 to 64 are possible", self.partitions);
         ensure!((1..=nodes).contains(&self.replicas), "{} replicas on {nodes} nodes", self.replicas);
         let square = self.latency_ms.len() == nodes && self.latency_ms.iter().all(|row| row.len() == nodes);
@@ -49,6 +103,12 @@ impl FleetSpec {
         let (least, greatest) = self.election_ms;
         let ordered = 0 < self.heartbeat_ms && self.heartbeat_ms < least && least < greatest;
         ensure!(ordered, "heartbeat_ms < election_ms[0] < election_ms[1] does not hold");
-        Ok(())
+        ensure!([0, nodes].contains(&self.zones.len()), "zones must have a name for each of the {nodes} nodes");
+        let has_home = |region: &&String| self.home(region).name == **region;
+        let is_complete = self.homes.len() == regions.len() && regions.iter().all(has_home);
+        ensure!(self.homes.is_empty() || is_complete, "each region needs one home, which is named after it");
+        let homes = self.initial_homes().len();
+        ensure!(homes <= self.partitions as usize, "{} partitions for {homes} homes", self.partitions);
+        self.first_topology().map(drop).map_err(|why| anyhow!(why))
     }
 }

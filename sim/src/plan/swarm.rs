@@ -13,7 +13,7 @@ use rand_chacha::ChaCha12Rng;
 use crate::engine::rng;
 use crate::engine::runtimes::Runtime;
 use crate::plan::fault::{Entry, Fault};
-use crate::plan::{CALM, FORMAT, FleetSpec, Net, Order, OrderKind, Plan, SECONDS_MIN, WorkSpec};
+use crate::plan::{CALM, FORMAT, FleetSpec, Net, Order, OrderKind, Plan, SECONDS_MIN, TenantHomes, WorkSpec};
 
 mod callers;
 mod erasures;
@@ -161,6 +161,9 @@ fn draw_fleet(rng: &mut ChaCha12Rng, shape: &Shape) -> FleetSpec {
     let heartbeat_ms = shape.heartbeat_ms.unwrap_or_else(|| *[200, 300, 500].choose(rng).expect("not empty"));
     FleetSpec {
         regions: (0..nodes).map(|node| REGIONS[region_of(node)].to_owned()).collect(),
+        zones: Vec::new(),
+        homes: Vec::new(),
+        replace_after_s: None,
         spares: 0,
         partitions: shape.partitions.unwrap_or_else(|| rng.random_range(2..=6)),
         replicas: shape.replicas.unwrap_or_else(|| if nodes >= 5 && rng.random_ratio(1, 5) { 5 } else { 3 }),
@@ -217,6 +220,7 @@ fn draw_work(rng: &mut ChaCha12Rng, length_ms: u64, shape: &Shape) -> WorkSpec {
         suspicious_permille: rng.random_range(0..100),
         large_permille: rng.random_range(0..200),
         approvals: 0,
+        homes: TenantHomes::default(),
         orders,
     }
 }

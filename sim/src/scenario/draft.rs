@@ -14,7 +14,7 @@ use crate::engine::rng;
 use crate::engine::runtimes::Runtime;
 use crate::plan::fault::{Entry, Fault};
 use crate::plan::swarm::REGIONS;
-use crate::plan::{FORMAT, FleetSpec, HouseSpec, Net, Order, OrderKind, Plan, SharedSpec, WorkSpec};
+use crate::plan::{FORMAT, FleetSpec, HouseSpec, Net, Order, OrderKind, Plan, SharedSpec, TenantHomes, WorkSpec};
 
 /// One-way latency within a region, and between two, in milliseconds.
 const NEAR_MS: u64 = 1;
@@ -57,6 +57,9 @@ impl PlanBuilder {
         };
         let fleet = FleetSpec {
             regions: (0..nodes).map(|node| REGIONS[region(node)].to_owned()).collect(),
+            zones: Vec::new(),
+            homes: Vec::new(),
+            replace_after_s: None,
             spares: 0,
             partitions,
             replicas: 3,
@@ -212,6 +215,7 @@ fn work() -> WorkSpec {
         suspicious_permille: 10,
         large_permille: 50,
         approvals: 0,
+        homes: TenantHomes::default(),
         orders: Vec::new(),
     }
 }

@@ -76,7 +76,7 @@ impl Workload {
     fn claim_of(&self, asked: &Action, id: DecisionId, rng: &mut ChaCha12Rng) -> Action {
         let issued_at_ms = self.fleet.clock().wall_ns() / 1_000_000;
         let mut claim = Action {
-            request_id: request_id(issued_at_ms, rng),
+            request_id: self.fleet.homes().mark(request_id(issued_at_ms, rng), &asked.tenant, &asked.agent),
             issued_at_ms,
             approval: id.to_string(),
             ..asked.clone()

@@ -10,6 +10,7 @@ use nethical_env::{Clock, Disk};
 use nethical_protocol::api::*;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{GroupId, LogId, NodeId};
+use nethical_protocol::ring::RingNode;
 use nethical_protocol::sometimes;
 use nethical_protocol::topology::MemberState;
 
@@ -41,17 +42,17 @@ impl Workload {
 
     /// Invites the next spare node and starts it. It joins by itself.
     async fn join(&self, rng: &mut ChaCha12Rng) -> Result<(), Problem> {
-        let regions = self.fleet.spec().regions.clone();
+        let nodes: Vec<RingNode> = self.fleet.spec().members().collect();
         let known = self.administer(rng, |service| async move { service.execute(ListMembers {}).await }).await?;
-        let Some(region) = regions.get(known.members.len()).cloned() else { return Ok(()) };
+        let Some(RingNode { region, zone, .. }) = nodes.get(known.members.len()) else { return Ok(()) };
         let invited = self.administer(rng, move |service| {
-            let spec = InviteSpec { region: region.clone(), zone: String::new() };
+            let spec = InviteSpec { region: region.clone(), zone: zone.clone() };
             async move { service.execute(InviteMember { body: spec }).await }
         });
         let invitation = invited.await?;
         sometimes!(true, "a node was invited");
         // An invitation whose answer was lost may have taken the number that this one was for.
-        if regions.get(invitation.node.0 as usize - 1) == Some(&invitation.region) {
+        if nodes.get(invitation.node.0 as usize - 1).is_some_and(|node| node.region == *region && node.zone == *zone) {
             self.fleet.admit(invitation.node);
         }
         Ok(())

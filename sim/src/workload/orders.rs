@@ -66,6 +66,10 @@ impl Workload {
             | OrderKind::Drain { .. }
             | OrderKind::Replace { .. }
             | OrderKind::Move { .. }) => ("members", format!("{order:?}"), self.change_members(&order, &mut rng).await),
+            OrderKind::CreateHome(spec) => ("home", spec.name.clone(), self.create_home(&spec, &mut rng).await),
+            OrderKind::Widen { home, region } => {
+                ("home", format!("{home} also in {region}"), self.widen(&home, &region, &mut rng).await)
+            }
             OrderKind::Pace { rate, burst } => {
                 ("limit", format!("pace {rate}/s, {burst}"), self.put_limit(&mut rng, self.pace((rate, burst))).await)
             }

@@ -11,7 +11,6 @@ use nethical_env::Clock;
 use nethical_protocol::action::Cost;
 use nethical_protocol::decision::{ActionOutcome, Decision};
 use nethical_protocol::error::{Code, Problem};
-use nethical_protocol::ids::DecisionId;
 
 use super::{Workload, is_retryable};
 use crate::trace::Field;
@@ -38,22 +37,24 @@ impl Workload {
             4 => used(reserved + rng.random_range(1..10)),
             _ => used(rng.random_range(0..=reserved)),
         };
-        self.report_outcome(decision.decision_id, outcome.clone(), rng).await;
+        self.report_outcome(decision, outcome.clone(), rng).await;
         if rng.random_ratio(1, 6) {
-            self.report_outcome(decision.decision_id, outcome.clone(), rng).await;
+            self.report_outcome(decision, outcome.clone(), rng).await;
         }
         if rng.random_ratio(1, 8) {
             let other = if outcome == ActionOutcome::Released { used(0) } else { ActionOutcome::Released };
-            self.report_outcome(decision.decision_id, other, rng).await;
+            self.report_outcome(decision, other, rng).await;
         }
     }
 
     /// Reports an outcome to one node after another, until one gives a final answer or the client
     /// gives up.
-    async fn report_outcome(&self, decision: DecisionId, outcome: ActionOutcome, rng: &mut ChaCha12Rng) {
+    async fn report_outcome(&self, decision: &Decision, outcome: ActionOutcome, rng: &mut ChaCha12Rng) {
+        let (request_id, decision) = (&decision.request_id, decision.decision_id);
         let (begun, mut node) = (self.now(), self.any_node(rng));
         let number = self.history.settle_called(decision, outcome.clone());
         while self.now().saturating_sub(begun) < TIMEOUT {
+            node = self.mostly_inside(node, request_id, rng);
             let down = Err(Problem::new(Code::OutcomeUnknown, "the node is down"));
             let answer = match self.fleet.node(node) {
                 Some(running) => {

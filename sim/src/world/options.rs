@@ -3,7 +3,6 @@
 use nethical_cluster::runtime::options::Options;
 use nethical_governance::policy::default_bundle_text;
 use nethical_protocol::ids::NodeId;
-use nethical_protocol::ring::RingNode;
 use nethical_protocol::topology::Addresses;
 use nethical_raft::group::Timing;
 
@@ -15,7 +14,7 @@ impl Fleet {
         let mut nodes = spec.initial_members();
         let joins = nodes.iter().all(|initial_member| initial_member.node != node);
         if joins {
-            nodes.push(self.with(node, |machine| RingNode::in_region(node, &machine.region)));
+            nodes.push(spec.member(node));
         }
         let (election_min_ms, election_max_ms) = spec.election_ms;
         Options {
@@ -27,8 +26,8 @@ impl Fleet {
             nodes,
             joins,
             partitions: Some(spec.partitions),
-            home: spec.home(),
-            replace_after_s: 0,
+            home: spec.home(&spec.member(node).region),
+            replace_after_s: spec.replace_after_s.unwrap_or(0),
             replicas: spec.replicas,
             timing: Timing { heartbeat_ms: spec.heartbeat_ms, election_min_ms, election_max_ms },
             open_tenants: false,

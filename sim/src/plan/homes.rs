@@ -1,0 +1,184 @@
+//! The homes of a run as its plan alone tells them: where each agent is at home, and which nodes
+//! are inside each residency at which time. Clients and the check `residency` rely on this, and not
+//! on what the cluster says.
+//!
+//! The request ids of a home's agents carry a mark of that home. An action, its answer and its
+//! entry in a query's result all contain the id as text, so the mark shows whose record a message
+//! carries.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use anyhow::ensure;
+use serde::{Deserialize, Serialize};
+
+use nethical_protocol::control::{AgentHome, TenantSpec};
+use nethical_protocol::ids::NodeId;
+use nethical_protocol::topology::home::HomeSpec;
+
+use super::tenants::{SINGLE, SPREAD};
+use super::{OrderKind, Plan, WorkSpec};
+
+/// First digits of the last group of a marked request id. The home's number follows as two digits.
+const MARK: &str = "ca5a1d";
+/// Position of the last group in the text of a UUID.
+const MARK_AT: usize = 24;
+
+/// The homes of the two tenants. A fleet without homes has none of these.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct TenantHomes {
+    /// Home of the spread tenant.
+    pub spread: Option<String>,
+    /// Home of the single tenant.
+    pub single: Option<String>,
+    /// Other homes of the spread tenant's agents.
+    pub agents: Vec<AgentHome>,
+}
+
+impl TenantHomes {
+    pub(super) fn is_nothing(&self) -> bool {
+        *self == Self::default()
+    }
+
+    /// Returns the settings of a tenant with its homes, and with defaults otherwise.
+    pub fn tenant(&self, tenant: &str) -> TenantSpec {
+        let home = if tenant == SPREAD { self.spread.clone() } else { self.single.clone() };
+        let agent_homes = (tenant == SPREAD && !self.agents.is_empty()).then(|| self.agents.clone());
+        TenantSpec { home, agent_homes, ..TenantSpec::named(tenant) }
+    }
+
+    /// Returns the names of all homes that have agents.
+    pub fn names(&self) -> impl Iterator<Item = &String> {
+        self.spread.iter().chain(&self.single).chain(self.agents.iter().map(|rule| &rule.home))
+    }
+}
+
+impl WorkSpec {
+    /// Returns the homes that orders create.
+    pub fn created_homes(&self) -> impl Iterator<Item = &HomeSpec> {
+        self.orders.iter().filter_map(|order| match &order.order {
+            OrderKind::CreateHome(spec) => Some(spec),
+            _ => None,
+        })
+    }
+}
+
+/// All homes of a plan. Empty for a fleet whose one home has no region.
+pub struct Homes {
+    /// Region of each node.
+    regions: Vec<String>,
+    /// First settings of each home. Its position is the number in its mark.
+    specs: Vec<HomeSpec>,
+    /// Time, home and region of each order that widens a residency.
+    widenings: Vec<(Duration, String, String)>,
+    tenants: BTreeMap<&'static str, TenantSpec>,
+}
+
+impl Homes {
+    /// Collects the homes of a plan.
+    pub fn of(plan: &Plan) -> Self {
+        let widenings = plan.work.orders.iter().filter_map(|order| match &order.order {
+            OrderKind::Widen { home, region } => {
+                Some((Duration::from_millis(order.at_ms), home.clone(), region.clone()))
+            }
+            _ => None,
+        });
+        Self {
+            regions: plan.fleet.regions.clone(),
+            specs: plan.fleet.homes.iter().chain(plan.work.created_homes()).cloned().collect(),
+            widenings: widenings.collect(),
+            tenants: [SPREAD, SINGLE].map(|tenant| (tenant, plan.work.homes.tenant(tenant))).into(),
+        }
+    }
+
+    /// True if any home has a residency.
+    pub fn have_residency(&self) -> bool {
+        self.specs.iter().any(|spec| !spec.residency.is_empty())
+    }
+
+    /// Returns the name of an agent's home. Empty if the plan names none.
+    pub fn of_agent(&self, tenant: &str, agent: &str) -> &str {
+        self.tenants.get(tenant).map_or("", |spec| spec.home_of(agent))
+    }
+
+    /// True if a home's records may be on a node at this time. A wider residency counts from the
+    /// time of its order.
+    pub fn is_inside(&self, home: &str, node: NodeId, at: Duration) -> bool {
+        let region = &self.regions[node.0 as usize - 1];
+        self.specs.iter().find(|spec| spec.name == home).is_none_or(|spec| spec.allows(region))
+            || self.widenings.iter().any(|(since, of, added)| *since <= at && of == home && added == region)
+    }
+
+    /// Writes the mark of an agent's home into a request id in the form of a UUID.
+    pub fn mark(&self, mut request_id: String, tenant: &str, agent: &str) -> String {
+        let home = self.of_agent(tenant, agent);
+        if let Some(number) = self.specs.iter().position(|spec| spec.name == home) {
+            let mark = format!("{MARK}{number:02x}");
+            request_id.replace_range(MARK_AT..MARK_AT + mark.len(), &mark);
+        }
+        request_id
+    }
+
+    /// Returns the name of a home for each of its marks in these bytes.
+    pub fn marked<'a>(&'a self, bytes: &'a [u8]) -> impl Iterator<Item = &'a str> {
+        bytes.split(|byte| *byte == b'-').skip(1).filter_map(|part| {
+            let digits = std::str::from_utf8(part.strip_prefix(MARK.as_bytes())?.get(..2)?).ok()?;
+            Some(self.specs.get(usize::from_str_radix(digits, 16).ok()?)?.name.as_str())
+        })
+    }
+}
+
+/// Checks that tenants and orders name homes which exist when they are needed.
+pub(super) fn check(plan: &Plan) -> anyhow::Result<()> {
+    let (all, tenants) = (Homes::of(plan).specs, &plan.work.homes);
+    ensure!(all.len() <= 256, "{} homes; 256 are possible", all.len());
+    let are_named = tenants.spread.is_some() && tenants.single.is_some();
+    ensure!(all.is_empty() || are_named, "in a fleet with homes, both tenants must name theirs");
+    let initial = plan.fleet.initial_homes();
+    for name in tenants.names() {
+        let exists = initial.iter().chain(plan.work.created_homes()).any(|home| home.name == *name);
+        ensure!(exists, "agents are at home in {name:?}, which neither the bootstrap nor an order creates");
+    }
+    for order in &plan.work.orders {
+        if let OrderKind::Widen { home, .. } = &order.order {
+            ensure!(all.iter().any(|spec| spec.name == *home), "an order widens {home:?}, which is no home");
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn homes() -> Homes {
+        let resident = HomeSpec { residency: vec!["eu".to_owned()], ..HomeSpec::of_region("eu") };
+        let agents = vec![AgentHome { agents: "*1".to_owned(), home: "eu".to_owned() }];
+        let tenants = TenantHomes { spread: Some("us".to_owned()), single: None, agents };
+        Homes {
+            regions: ["us", "eu", "ap"].map(str::to_owned).into(),
+            specs: vec![HomeSpec::of_region("us"), resident],
+            widenings: vec![(Duration::from_secs(9), "eu".to_owned(), "us".to_owned())],
+            tenants: [(SPREAD, tenants.tenant(SPREAD))].into(),
+        }
+    }
+
+    #[test]
+    fn a_mark_is_found_among_other_bytes_and_names_the_home_of_its_agent() {
+        let (homes, plain) = (homes(), "01234567-89ab-7000-8000-000000000000");
+        let [one, two] = ["agent-1", "agent-2"].map(|agent| homes.mark(plain.to_owned(), SPREAD, agent));
+        assert_eq!(one, "01234567-89ab-7000-8000-ca5a1d010000");
+        let message = [&b"\xff-"[..], one.as_bytes(), plain.as_bytes(), two.as_bytes(), b"-ca5a1d"].concat();
+        assert_eq!(homes.marked(&message).collect::<Vec<_>>(), ["eu", "us"]);
+    }
+
+    #[test]
+    fn a_residency_is_wider_from_the_time_of_the_order_on() {
+        let inside =
+            |home, at_s| [1, 2, 3].map(|node| homes().is_inside(home, NodeId(node), Duration::from_secs(at_s)));
+        assert_eq!(inside("eu", 8), [false, true, false]);
+        assert_eq!(inside("eu", 9), [true, true, false]);
+        assert_eq!(inside("us", 0), [true; 3]);
+    }
+}

@@ -1,0 +1,70 @@
+//! Carries out orders about homes, and lets clients choose nodes within their agents' residency.
+
+use rand::RngExt;
+use rand::seq::IndexedRandom;
+use rand_chacha::ChaCha12Rng;
+
+use nethical_cluster::control::change::change;
+use nethical_cluster::control::messages::ChangeRulesV1;
+use nethical_protocol::error::{Code, Problem};
+use nethical_protocol::ids::NodeId;
+use nethical_protocol::sometimes;
+use nethical_protocol::topology::Change;
+use nethical_protocol::topology::home::HomeSpec;
+
+use super::Workload;
+
+/// One in this many calls that would go to a node outside of the residency really goes there.
+const OUTSIDE_EVERY: u32 = 8;
+
+impl Workload {
+    /// Returns the node that a client asks about a request in place of `node`. That is mostly one
+    /// within the residency of the request's home, as after a redirect.
+    pub(super) fn mostly_inside(&self, node: NodeId, request_id: &str, rng: &mut ChaCha12Rng) -> NodeId {
+        let homes = self.fleet.homes();
+        let Some(home) = homes.marked(request_id.as_bytes()).next() else { return node };
+        let is_inside = |node: &NodeId| homes.is_inside(home, *node, self.now());
+        if is_inside(&node) || rng.random_ratio(1, OUTSIDE_EVERY) {
+            return node;
+        }
+        let inside: Vec<NodeId> = self.fleet.nodes().into_iter().filter(is_inside).collect();
+        inside.choose(rng).copied().unwrap_or(node)
+    }
+
+    /// True if a node must decide for an agent, and may not redirect it. This asks the cluster,
+    /// because an order to widen a residency may have failed.
+    pub fn must_serve(&self, node: NodeId, tenant: &str, agent: &str) -> bool {
+        let (topology, home) = (self.fleet.newest_topology(), self.fleet.homes().of_agent(tenant, agent));
+        let home = topology.as_ref().and_then(|topology| topology.home(home));
+        home.is_none_or(|home| home.spec.allows(&self.fleet.spec().member(node).region))
+    }
+
+    /// Creates a home. Does nothing if it exists.
+    pub(super) async fn create_home(&self, spec: &HomeSpec, rng: &mut ChaCha12Rng) -> Result<(), Problem> {
+        let created = self.administer_node(rng, |running| {
+            let (control, order) = (running.handles.control.clone(), Change::HomeCreated(spec.clone()));
+            async move { change(&control, ChangeRulesV1::Topology(order)).await }
+        });
+        created.await?;
+        sometimes!(true, "a home was created");
+        Ok(())
+    }
+
+    /// Adds a region to the residency of a home.
+    pub(super) async fn widen(&self, home: &str, region: &str, rng: &mut ChaCha12Rng) -> Result<(), Problem> {
+        let widened = self.administer_node(rng, |running| {
+            let known = running.handles.topology.now().home(home).map(|home| home.spec.clone());
+            let (control, region) = (running.handles.control.clone(), region.to_owned());
+            async move {
+                let mut spec = known.ok_or_else(|| Problem::new(Code::NotReady, "the node does not know the home"))?;
+                if !spec.allows(&region) {
+                    spec.residency.push(region);
+                }
+                change(&control, ChangeRulesV1::Topology(Change::HomeChanged(spec))).await
+            }
+        });
+        widened.await?;
+        sometimes!(true, "a residency was widened");
+        Ok(())
+    }
+}
