@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 
 use nethical_env::Clock;
 use nethical_protocol::ids::{GroupId, NodeId};
+use nethical_protocol::sometimes;
 use nethical_protocol::topology::{MemberState, Placement, Topology};
 use nethical_raft::group::Leadership;
 use nethical_raft::machine::Machine;
@@ -20,6 +21,8 @@ use crate::trace::Field;
 use crate::world::{Fleet, RunningNode};
 
 pub mod members;
+pub mod placement;
+pub mod residency;
 
 /// Interval between two observations.
 const EVERY: Duration = Duration::from_millis(50);
@@ -115,6 +118,9 @@ impl Inner {
             return;
         }
         self.epoch = topology.epoch;
+        let mut former = topology.groups.iter().filter(|one| one.is_settled).flat_map(|one| &one.former);
+        let is_replaced = former.any(|node| topology.member(*node).is_some_and(|member| member.is_silent));
+        sometimes!(is_replaced, "a silent node was replaced");
         let state = |node: &NodeId| topology.member(*node).map(|member| member.state);
         for Placement { group, wanted, .. } in &topology.groups {
             let drained = wanted.iter().filter(|node| state(node) == Some(MemberState::Draining)).count();

@@ -25,14 +25,14 @@ use crate::engine::rng;
 use crate::engine::runtimes::Incarnations;
 use crate::findings::{gather, lacking, replicas_of};
 use crate::history::{DecisionResponse, History};
-use crate::monitor::{Monitor, leaderships, members};
+use crate::monitor::{Monitor, leaderships, members, placement, residency};
 use crate::nemesis::Nemesis;
 use crate::plan::Plan;
 use crate::probes::SimProbes;
 use crate::trace::{Field, Trace};
 use crate::watch::{Invariants, Violation};
-use crate::workload::Workload;
 use crate::workload::callers::Callers;
+use crate::workload::{Workload, outages};
 use crate::world::{CrashKind, Fleet};
 
 /// Time between the end of the clients' work and the end of the run.
@@ -158,6 +158,7 @@ impl Run {
         fleet.nodes().into_iter().for_each(|node| fleet.start(node));
         let monitor = self.outside.spawn(self.monitor.clone().watch(fleet.clone()));
         drop(self.outside.spawn(self.workload.callers.clone().watch(fleet.clone())));
+        drop(self.outside.spawn(residency::watch_disks(fleet.clone())));
         if let Err(problem) = self.workload.set_up(&mut self.rng).await {
             self.violated("furnish", format!("tenants and limits were not made: {problem}"));
         }
@@ -169,11 +170,13 @@ impl Run {
         }
         self.check_new_decisions().await;
         self.check_convergence().await;
+        self.check_placement().await;
         self.check_segments_repair().await;
         let findings = gather(plan, &self.workload, &mut self.rng).await;
         let at_ms = self.now().as_millis() as u64;
         let found = findings.check(at_ms);
         self.check_restart(&findings).await;
+        residency::breaches(&fleet).into_iter().for_each(|what| self.violated("residency", what));
         let mut report = self.report(plan, healed_after, &findings);
         report.violations.extend(found);
         monitor.abort();
@@ -209,6 +212,9 @@ impl Run {
         }
         for (number, order) in work.orders.iter().enumerate() {
             start(format!("{order:?}"), self.outside.spawn(self.workload.clone().order(number, order.clone())));
+        }
+        for entry in outages::judged(plan) {
+            start(entry.fault.words(), self.outside.spawn(self.workload.clone().watch_outage(entry.clone())));
         }
         tasks
     }
@@ -341,6 +347,13 @@ impl Run {
                     self.violated("convergence", format!("node {node} never got all leaves of partition {group}"));
                 }
             }
+        }
+    }
+
+    /// Checks that voters become as diverse as the nodes allow, and that leaders return home.
+    async fn check_placement(&self) {
+        if !self.until(|run| placement::flaws(&run.workload.fleet).is_empty()).await {
+            placement::flaws(&self.workload.fleet).into_iter().for_each(|what| self.violated("placement", what));
         }
     }
 

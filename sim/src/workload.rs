@@ -29,6 +29,7 @@ use crate::history::History;
 use crate::plan::WorkSpec;
 use crate::plan::tenants::{COINS, CREDITS, SINGLE, SPREAD, bundle_of};
 use crate::trace::Field;
+use crate::world::sightings::Owner;
 use crate::world::{Fleet, RunningNode};
 
 pub mod approvals;
@@ -38,6 +39,7 @@ mod homes;
 mod keys;
 mod members;
 mod orders;
+pub mod outages;
 mod reading;
 mod retention;
 pub mod settle;
@@ -115,6 +117,8 @@ impl Workload {
             Ok(decision) => {
                 self.history.decided(decision, self.now());
                 let id = decision.decision_id.to_string();
+                let group = Owner::Group(decision.decision_id.log.group);
+                self.fleet.sightings().note(group, node, || format!("the answer with decision {id}"));
                 let fields = [
                     request,
                     ("verdict", Field::Text(decision.verdict.as_str())),

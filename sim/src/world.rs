@@ -34,6 +34,7 @@ use crate::world::keyring::SimKeyring;
 use crate::world::links::{Links, latencies};
 use crate::world::objects::SimStore;
 use crate::world::quic::QuicNetwork;
+use crate::world::sightings::Sightings;
 use crate::world::transport::Network;
 use crate::world::witness::SimWitness;
 
@@ -43,6 +44,7 @@ pub mod links;
 pub mod objects;
 mod options;
 pub mod quic;
+pub mod sightings;
 pub mod transport;
 pub mod udp;
 pub mod witness;
@@ -111,6 +113,7 @@ struct Inner {
     seed: u64,
     spec: FleetSpec,
     homes: Arc<Homes>,
+    sightings: Sightings,
     clock: SimClock,
     trace: Trace,
     links: Links,
@@ -177,6 +180,7 @@ impl Fleet {
         let inner = Inner {
             seed,
             spec,
+            sightings: Sightings::new(clock.clone(), homes.clone()),
             homes,
             clock,
             trace,
@@ -239,6 +243,11 @@ impl Fleet {
     /// Returns the homes of the plan.
     pub fn homes(&self) -> &Homes {
         &self.inner.homes
+    }
+
+    /// Returns the record of where homes and partitions were seen.
+    pub fn sightings(&self) -> &Sightings {
+        &self.inner.sightings
     }
 
     /// Returns the newest topology that a running node knows.
@@ -505,7 +514,7 @@ impl Fleet {
             blocking_pool: Arc::new(nethical_env::InlinePool),
             evaluation_pool: Arc::new(nethical_env::InlinePool),
         };
-        (env, scope)
+        (self.inner.sightings.watching(node, env), scope)
     }
 
     /// Returns the keyring in a node's file.

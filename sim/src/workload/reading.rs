@@ -11,6 +11,7 @@ use super::Workload;
 use nethical_protocol::api::*;
 
 use crate::administrator::Execute;
+use crate::world::sightings::Owner;
 
 /// Pause between two pages.
 const PAUSE: Duration = Duration::from_millis(250);
@@ -37,6 +38,9 @@ impl Workload {
             let service = running.service.clone();
             let asked = running.scope.spawn(async move { service.execute(ListEntries { query }).await });
             if let Ok(Ok(page)) = asked.await {
+                for id in page.entries.iter().map(|entry| entry.decision_id) {
+                    self.fleet.sightings().note(Owner::Group(id.log.group), node, || format!("a page with entry {id}"));
+                }
                 self.check_against_history(&page.entries);
                 pages += 1;
                 cursor = (page.more && pages % PAGES > 0).then_some(page.cursor);

@@ -1,0 +1,110 @@
+//! Checks that a cluster at rest has what its nodes allow: all voters, in as many regions and zones
+//! as possible, and leaders in the regions of their homes.
+//!
+//! It counts regions and zones by itself, and does not ask the planner whose result it judges.
+
+use std::collections::BTreeSet;
+
+use nethical_protocol::topology::home::{HomeSpec, SurvivalGoal};
+use nethical_protocol::topology::{Member, MemberState, Placement, Topology};
+
+use super::leaderships;
+use crate::world::Fleet;
+
+/// Returns one sentence for each group that could be placed better, or is led from abroad.
+pub fn flaws(fleet: &Fleet) -> Vec<String> {
+    let topology = fleet.newest_topology().unwrap_or_default();
+    let mut found = Vec::new();
+    for placement in &topology.groups {
+        let Placement { group, wanted, .. } = placement;
+        found.extend(flaw(&topology, placement).map(|flaw| format!("partition {group} on nodes {wanted:?} {flaw}")));
+    }
+    for (node, running) in fleet.running_nodes() {
+        for (group, _) in leaderships(&running).into_iter().filter(|(_, leadership)| leadership.here) {
+            let (Some(placement), Some(home)) = (topology.placement(group), topology.home_of(group)) else { continue };
+            let (voters, region) = (voters_of(&topology, placement), &home.spec.region);
+            let could_be_home = voters.iter().all(|one| is_up(one)) && voters.iter().any(|one| one.region == *region);
+            if could_be_home && topology.region(node) != region.as_str() {
+                found.push(format!("node {node} leads partition {group} from outside of {region}"));
+            }
+        }
+    }
+    found
+}
+
+/// Says what a group lacks although the members could give it.
+fn flaw(topology: &Topology, placement: &Placement) -> Option<String> {
+    let home = topology.home(&placement.home).map_or_else(HomeSpec::default, |home| home.spec.clone());
+    let allowed: Vec<&Member> = topology.members.iter().filter(|one| is_up(one) && home.allows(&one.region)).collect();
+    let (voters, replicas) = (voters_of(topology, placement), topology.replicas as usize);
+    if voters.len() < replicas && allowed.len() >= replicas {
+        return Some(format!("has fewer than {replicas} voters"));
+    }
+    // An administrator has chosen the nodes, or a single voter gains nothing from moving.
+    if placement.is_pinned || voters.len() == 1 {
+        return None;
+    }
+    let survives_zone = home.survive == Some(SurvivalGoal::Zone);
+    let wanted_at_home = if survives_zone { voters.len() } else { 1 };
+    if within(&voters, &home.region).len() < within(&allowed, &home.region).len().min(wanted_at_home) {
+        return Some(format!("has too few voters in {}", home.region));
+    }
+    let could_spread = |voters: &[&Member], allowed: &[&Member], place: fn(&Member) -> &str| {
+        let count = |members: &[&Member]| members.iter().map(|one| place(one)).collect::<BTreeSet<_>>().len();
+        count(voters) < count(allowed).min(voters.len())
+    };
+    if !survives_zone && could_spread(&voters, &allowed, |one| one.region.as_str()) {
+        return Some("could be in more regions".to_owned());
+    }
+    let mut regions = voters.iter().map(|one| &one.region);
+    let crowded = regions
+        .find(|region| could_spread(&within(&voters, region), &within(&allowed, region), |one| one.zone.as_str()));
+    crowded.map(|region| format!("could be in more zones of {region}"))
+}
+
+fn voters_of<'a>(topology: &'a Topology, placement: &Placement) -> Vec<&'a Member> {
+    placement.wanted.iter().filter_map(|node| topology.member(*node)).collect()
+}
+
+fn within<'a>(members: &[&'a Member], region: &str) -> Vec<&'a Member> {
+    members.iter().copied().filter(|one| one.region == region).collect()
+}
+
+fn is_up(member: &Member) -> bool {
+    member.state == MemberState::Up && !member.is_silent
+}
+
+#[cfg(test)]
+mod tests {
+    use nethical_protocol::ids::{GroupId, NodeId};
+    use nethical_protocol::ring::RingNode;
+
+    use super::*;
+
+    /// Judges voters for a home in `eu`. Nodes 1 to 4 are there, in the zones a, a, b and c.
+    fn judged(survive: Option<SurvivalGoal>, wanted: &[u64]) -> String {
+        let places = [("eu", "a"), ("eu", "a"), ("eu", "b"), ("eu", "c"), ("us", "a"), ("ap", "a"), ("sa", "a")];
+        let nodes: Vec<RingNode> = (1..)
+            .zip(places)
+            .map(|(node, (region, zone))| RingNode {
+                zone: zone.to_owned(),
+                ..RingNode::in_region(NodeId(node), region)
+            })
+            .collect();
+        let home = HomeSpec { survive, ..HomeSpec::of_region("eu") };
+        let topology = Topology::initial(&nodes, 3).with_homes(&[home], Some(1), Default::default()).expect("valid");
+        let placement = Placement::new(GroupId(2), "eu", wanted.iter().copied().map(NodeId).collect());
+        flaw(&topology, &placement).unwrap_or_default()
+    }
+
+    #[test]
+    fn voters_that_could_be_more_diverse_or_nearer_to_their_home_are_found() {
+        assert_eq!(judged(None, &[1, 5, 6]), "");
+        assert_eq!(judged(None, &[1]), "has fewer than 3 voters");
+        assert_eq!(judged(None, &[1, 3, 5]), "could be in more regions");
+        assert_eq!(judged(None, &[5, 6, 7]), "has too few voters in eu");
+        assert_eq!(judged(Some(SurvivalGoal::Zone), &[1, 3, 4]), "");
+        assert_eq!(judged(Some(SurvivalGoal::Zone), &[1, 3, 5]), "has too few voters in eu");
+        assert_eq!(judged(Some(SurvivalGoal::Zone), &[1, 2, 3]), "could be in more zones of eu");
+    }
+}

@@ -1,0 +1,95 @@
+//! Checks that agents go on while a zone, a region or some nodes are lost, if the topology says
+//! that their homes survive it.
+//!
+//! Only an outage that comes alone to a cluster at rest is judged: the promise covers no more.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use futures::future::join_all;
+
+use nethical_env::Clock;
+use nethical_protocol::ids::NodeId;
+use nethical_protocol::sometimes;
+use nethical_protocol::topology::Topology;
+
+use super::{Workload, agent_name};
+use crate::engine::rng;
+use crate::plan::Plan;
+use crate::plan::fault::{Entry, Fault};
+
+/// Time before an outage in which no other fault may be active, in milliseconds.
+const QUIET_MS: u64 = 2_000;
+/// Pause between two requests of an agent.
+const PAUSE: Duration = Duration::from_millis(400);
+/// Client number of these requests in traces.
+const CLIENT: u32 = 2_000;
+
+/// Returns the outages of a fleet with homes that come alone, and last longer than an agent may be
+/// stopped.
+pub fn judged(plan: &Plan) -> impl Iterator<Item = &Entry> {
+    plan.faults.iter().filter(|entry| {
+        let is_outage = matches!(entry.fault, Fault::Power { .. } | Fault::ZoneLost { .. } | Fault::RegionLost { .. });
+        let is_apart = |other: &Entry| other.until_ms() + QUIET_MS <= entry.at_ms || other.at_ms >= entry.until_ms();
+        is_outage
+            && !plan.fleet.homes.is_empty()
+            && entry.for_ms > plan.fleet.stall_ms_max()
+            && plan.faults.iter().all(|other| other.id == entry.id || is_apart(other))
+    })
+}
+
+impl Workload {
+    /// Asks for one agent of each tenant in each surviving home, for as long as an outage lasts.
+    pub async fn watch_outage(self, entry: Entry) {
+        self.fleet.clock().reach(Duration::from_millis(entry.at_ms.saturating_sub(1))).await;
+        let Some(topology) = self.fleet.newest_topology().filter(|topology| self.is_at_rest(topology)) else { return };
+        let lost: Vec<NodeId> = entry.fault.nodes(self.fleet.spec()).into_iter().map(NodeId).collect();
+        let mut agents = BTreeMap::new();
+        for (tenant, count) in self.agents() {
+            // The tenant's own home has the parents of its shared limits.
+            if survives(&topology, self.work.homes.tenant(tenant).own_home(), &lost) {
+                let named = (0..count).map(agent_name);
+                agents.extend(named.map(|agent| ((tenant, self.fleet.homes().of_agent(tenant, &agent)), agent)));
+            }
+        }
+        agents.retain(|(_, home), _| survives(&topology, home, &lost));
+        let asking: Vec<_> = agents.iter().map(|((tenant, _), agent)| self.ask_during(&entry, tenant, agent)).collect();
+        join_all(asking).await;
+        sometimes!(!agents.is_empty(), "an outage was survived");
+    }
+
+    /// True if all members run and are ready, and nothing moves or is about to.
+    fn is_at_rest(&self, topology: &Topology) -> bool {
+        let members: BTreeSet<NodeId> = topology.active().map(|member| member.node).collect();
+        let is_ready = |node: &NodeId| {
+            self.fleet
+                .node(*node)
+                .is_some_and(|running| running.handles.membership.ready().iter().all(|check| check.ok))
+        };
+        members.iter().all(is_ready) && !topology.is_changing() && topology.next(&members, &BTreeSet::new()).is_none()
+    }
+
+    async fn ask_during(&self, entry: &Entry, tenant: &str, agent: &str) {
+        let mut rng = rng::fork(self.seed, &format!("fault {} {tenant} {agent}", entry.id));
+        let until = Duration::from_millis(entry.until_ms());
+        while self.now() < until {
+            let (asked, action) = (self.now(), self.action(tenant, agent, &mut rng));
+            self.settle(CLIENT, vec![action], &mut rng).await;
+            let stalled_ms = (self.now().min(until) - asked).as_millis() as u64;
+            if stalled_ms > self.fleet.spec().stall_ms_max() {
+                let what = format!("{}: {agent} of {tenant} waited {stalled_ms} ms", entry.fault.words());
+                return self.fleet.watch().violated("survival", what);
+            }
+            self.fleet.clock().sleep(PAUSE).await;
+        }
+    }
+}
+
+/// True if the topology says that a home survives the loss of these nodes, of which at least one is
+/// a member. It tells that for one more node than those that are silent.
+fn survives(topology: &Topology, home: &str, lost: &[NodeId]) -> bool {
+    let mut during = topology.clone();
+    during.members.iter_mut().for_each(|member| member.is_silent |= lost.contains(&member.node));
+    let one = topology.active().find(|member| lost.contains(&member.node));
+    one.is_some_and(|one| !during.survival(Some(home)).nodes.contains(&one.node))
+}

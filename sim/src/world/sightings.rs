@@ -1,0 +1,179 @@
+//! Notes on which nodes the records of homes and partitions were seen, for the check `residency`.
+//!
+//! It stands between each node and its transport and object store, and so depends on nothing that
+//! the cluster reports. A message shows a home by the mark in a request id, and a Raft message
+//! shows its partition. Runs without a residency are not watched.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use futures::{FutureExt, TryFutureExt};
+use parking_lot::Mutex;
+
+use nethical_env::{Env, Lane, ObjectError, ObjectInfo, Objects, Service, Transport, TransportError};
+use nethical_protocol::ids::{GroupId, NodeId};
+use nethical_raft::codec::group_of;
+
+use crate::engine::clock::SimClock;
+use crate::plan::homes::Homes;
+
+/// The owner of what was seen.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Owner {
+    /// A home, by name.
+    Home(String),
+    /// A group.
+    Group(GroupId),
+}
+
+/// The first time that something of an owner was seen on a node. Residencies only ever widen, so
+/// later times prove nothing more.
+#[derive(Debug, Clone)]
+pub struct Sighting {
+    /// True time.
+    pub at: Duration,
+    /// What was seen, in words.
+    pub what: String,
+}
+
+/// All sightings of a run. Clones share them.
+#[derive(Clone)]
+pub struct Sightings {
+    clock: SimClock,
+    homes: Arc<Homes>,
+    first: Arc<Mutex<BTreeMap<(Owner, NodeId), Sighting>>>,
+}
+
+impl Sightings {
+    /// Begins without sightings.
+    pub fn new(clock: SimClock, homes: Arc<Homes>) -> Self {
+        Self { clock, homes, first: Arc::default() }
+    }
+
+    /// Returns the sightings so far.
+    pub fn all(&self) -> BTreeMap<(Owner, NodeId), Sighting> {
+        self.first.lock().clone()
+    }
+
+    /// Notes that something is on a node now.
+    pub fn note(&self, owner: Owner, node: NodeId, what: impl FnOnce() -> String) {
+        self.first.lock().entry((owner, node)).or_insert_with(|| Sighting { at: self.clock.real(), what: what() });
+    }
+
+    /// Notes a file on a node's disk, or an object that the node reads or writes.
+    pub fn note_file(&self, node: NodeId, path: &str) {
+        if let Some(group) = group_of_file(path) {
+            self.note(Owner::Group(group), node, || format!("the file {path}"));
+        }
+    }
+
+    /// Notes a call or its answer on both of its nodes.
+    fn note_message(&self, (from, to): (NodeId, NodeId), kind: u16, body: &[u8], group: Option<u32>) {
+        let homes = self.homes.marked(body).map(|home| Owner::Home(home.to_owned()));
+        for owner in homes.chain(group.map(|group| Owner::Group(GroupId(group)))) {
+            for node in [from, to] {
+                self.note(owner.clone(), node, || format!("a message of kind {kind} from node {from} to node {to}"));
+            }
+        }
+    }
+
+    /// Returns a node's environment with a transport and an object store that are watched.
+    pub fn watching(&self, node: NodeId, env: Env) -> Env {
+        if !self.homes.have_residency() {
+            return env;
+        }
+        let transport = Arc::new(Watched { inner: env.transport.clone(), sightings: self.clone(), node });
+        let watched = |inner: Arc<dyn Objects>| -> Arc<dyn Objects> {
+            Arc::new(Watched { inner, sightings: self.clone(), node })
+        };
+        Env { transport, objects: env.objects.clone().map(watched), ..env }
+    }
+}
+
+/// Returns the group of a snapshot (`snap/7.snap`), of an audit segment (`audit/00007-1/…`) or of a
+/// cold file (`CLUSTER/00007-1/…`).
+fn group_of_file(path: &str) -> Option<GroupId> {
+    let number = match path.split('/').collect::<Vec<_>>()[..] {
+        ["snap", name] => name.split_once('.')?.0,
+        [.., log, _] => log.split_once('-')?.0,
+        _ => return None,
+    };
+    number.parse().ok().map(GroupId)
+}
+
+/// A node's transport or object store.
+struct Watched<T: ?Sized> {
+    inner: Arc<T>,
+    sightings: Sightings,
+    node: NodeId,
+}
+
+impl Transport for Watched<dyn Transport> {
+    /// A call counts when it is made, whether it arrives or not.
+    fn call(
+        &self,
+        to: NodeId,
+        lane: Lane,
+        kind: u16,
+        body: Bytes,
+        deadline: Duration,
+    ) -> BoxFuture<'static, Result<Bytes, TransportError>> {
+        let (sightings, own) = (self.sightings.clone(), self.node);
+        if to == own {
+            return self.inner.call(to, lane, kind, body, deadline);
+        }
+        sightings.note_message((own, to), kind, &body, group_of(kind, &body));
+        let answer = self.inner.call(to, lane, kind, body, deadline);
+        answer.inspect_ok(move |answer| sightings.note_message((to, own), kind, answer, None)).boxed()
+    }
+
+    fn serve(&self, service: Arc<dyn Service>) {
+        self.inner.serve(service);
+    }
+
+    fn set_members(&self, members: &BTreeMap<NodeId, String>) {
+        self.inner.set_members(members);
+    }
+}
+
+impl Objects for Watched<dyn Objects> {
+    fn put(&self, name: &str, bytes: Bytes) -> BoxFuture<'static, Result<(), ObjectError>> {
+        self.sightings.note_file(self.node, name);
+        self.inner.put(name, bytes)
+    }
+
+    fn get(&self, name: &str, range: Range<u64>) -> BoxFuture<'static, Result<Bytes, ObjectError>> {
+        self.sightings.note_file(self.node, name);
+        self.inner.get(name, range)
+    }
+
+    fn list(&self, directory: &str) -> BoxFuture<'static, Result<Vec<ObjectInfo>, ObjectError>> {
+        self.inner.list(directory)
+    }
+
+    fn remove(&self, name: &str) -> BoxFuture<'static, Result<(), ObjectError>> {
+        self.inner.remove(name)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use nethical_audit_store::dir_of;
+    use nethical_cluster::audit::reader::cold_body::object_name;
+    use nethical_protocol::ids::LogId;
+
+    use super::*;
+
+    #[test]
+    fn the_names_of_files_tell_their_group() {
+        let log = LogId { group: GroupId(7), era: 1 };
+        for path in [format!("{}/0.seg", dir_of(log)), object_name("a-b", log, 0, &[0; 32]), "snap/7.snap".to_owned()] {
+            assert_eq!(group_of_file(&path), Some(log.group), "{path}");
+        }
+        assert_eq!(["wal/00007-1", "topology"].map(group_of_file), [None; 2]);
+    }
+}
