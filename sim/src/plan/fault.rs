@@ -351,6 +351,19 @@ impl Fault {
         }
     }
 
+    /// True if the fault may cost a replica its memory.
+    pub fn is_costly(&self) -> bool {
+        matches!(
+            self,
+            Self::Wipe { .. }
+                | Self::Rot { .. }
+                | Self::Misdirected { .. }
+                | Self::Vanished { .. }
+                | Self::Truncated { .. }
+                | Self::LyingDisk { .. }
+        )
+    }
+
     /// Returns the nodes of a fleet that the fault names.
     pub fn nodes(&self, fleet: &FleetSpec) -> Vec<u64> {
         let those = |is_lost: &dyn Fn(&RingNode) -> bool| -> Vec<u64> {

@@ -17,6 +17,7 @@ use crate::plan::{CALM, FORMAT, FleetSpec, Net, Order, OrderKind, Plan, SECONDS_
 
 mod callers;
 mod erasures;
+mod homes;
 mod keys;
 mod limits;
 mod members;
@@ -122,7 +123,8 @@ const KINDS: [(Kind, u32); 23] = [
     (Kind::Buggify, 12),
 ];
 
-/// Draws the plan of a seed. `seconds` must be at least [`SECONDS_MIN`].
+/// Draws the plan of a seed. `seconds` must be at least [`SECONDS_MIN`]. A plan with homes may be
+/// longer, for the set-up of a fleet that is far apart and for a last outage.
 pub fn draw(seed: u64, seconds: u64) -> Plan {
     draw_within(seed, seconds, &Shape::default())
 }
@@ -131,6 +133,8 @@ pub fn draw(seed: u64, seconds: u64) -> Plan {
 pub fn draw_within(seed: u64, seconds: u64, shape: &Shape) -> Plan {
     let mut rng = rng::fork(seed, "plan");
     let length_ms = seconds.max(SECONDS_MIN) * 1_000;
+    let shape = &mut shape.clone();
+    let mut homes = homes::HomeGenerator::of(seed, shape);
     let mut fleet = draw_fleet(&mut rng, shape);
     let mut work = draw_work(&mut rng, length_ms, shape);
     let mut knobs = limits::draw_knobs(&mut rng);
@@ -138,13 +142,22 @@ pub fn draw_within(seed: u64, seconds: u64, shape: &Shape) -> Plan {
         FaultGenerator { rng, victim: 0, late: 0, length_ms, regions: fleet.regions.clone(), faults: Vec::new() };
     (drawing.victim, drawing.late) = (drawing.node(), drawing.node());
     drawing.draw(shape.faults_per_10_s.unwrap_or(FAULTS_PER_10_S));
+    if let Some(homes) = &mut homes {
+        homes.draw_places(&mut fleet);
+        drawing.faults.extend(homes.draw_outages(&fleet, length_ms));
+    }
     let mut faults = drawing.finish();
     members::delay(&mut faults, seed, length_ms);
     let (net, runtime) = (shape.net, shape.runtime);
     people::draw(&mut work, &mut knobs, seed, length_ms);
     members::draw(&mut fleet, &mut work, seed, length_ms);
     callers::draw(&mut work, &mut knobs, seed, length_ms);
-    Plan { format: FORMAT.to_owned(), seed, net, runtime, length_ms, fleet, work, knobs, planted: None, faults }
+    let mut plan =
+        Plan { format: FORMAT.to_owned(), seed, net, runtime, length_ms, fleet, work, knobs, planted: None, faults };
+    if let Some(homes) = homes {
+        homes.finish(&mut plan);
+    }
+    plan
 }
 
 fn draw_fleet(rng: &mut ChaCha12Rng, shape: &Shape) -> FleetSpec {
@@ -408,19 +421,8 @@ impl FaultGenerator {
     /// numbers the faults.
     fn finish(mut self) -> Vec<Entry> {
         let last_ms = self.length_ms - Duration::from_millis(2_000).as_millis() as u64;
-        let is_costly = |fault: &Fault| {
-            matches!(
-                fault,
-                Fault::Wipe { .. }
-                    | Fault::Rot { .. }
-                    | Fault::Misdirected { .. }
-                    | Fault::Vanished { .. }
-                    | Fault::Truncated { .. }
-                    | Fault::LyingDisk { .. }
-            )
-        };
         let costly: Vec<u64> =
-            self.faults.iter().filter(|(_, _, fault)| is_costly(fault)).map(|(at_ms, ..)| *at_ms).collect();
+            self.faults.iter().filter(|(_, _, fault)| fault.is_costly()).map(|(at_ms, ..)| *at_ms).collect();
         let near = |at_ms: u64| {
             costly
                 .iter()
@@ -431,9 +433,10 @@ impl FaultGenerator {
             Fault::Power { nodes } => nodes == &[victim],
             Fault::Kill { node } | Fault::FailingDisk { node } | Fault::FullDisk { node } => *node == victim,
             Fault::StopAt { node, .. } => *node == victim,
+            Fault::ZoneLost { .. } | Fault::RegionLost { .. } => false,
             _ => true,
         };
-        self.faults.retain(|(at_ms, _, fault)| is_costly(fault) || spares(fault) || !near(*at_ms));
+        self.faults.retain(|(at_ms, _, fault)| fault.is_costly() || spares(fault) || !near(*at_ms));
         self.faults.sort_by_key(|(at_ms, ..)| *at_ms);
         let mut entries = Vec::with_capacity(self.faults.len());
         for (id, (at_ms, for_ms, fault)) in (1..).zip(self.faults) {
@@ -464,6 +467,30 @@ mod tests {
             (faults, seconds) = (faults + plan.faults.len(), seconds + 60);
         }
         assert!(faults >= 3 * seconds / 2, "{faults} faults in {seconds} s are too few to find anything");
+    }
+
+    #[test]
+    fn half_of_all_seeds_have_homes_and_some_are_large_or_far_apart() {
+        let plans: Vec<Plan> = (0..1_000).map(|seed| draw(seed, 60)).collect();
+        let count = |has: fn(&FleetSpec) -> bool| plans.iter().filter(|plan| has(&plan.fleet)).count();
+        assert!((400..600).contains(&count(|fleet| !fleet.homes.is_empty())));
+        assert!((1..30).contains(&count(|fleet| fleet.regions.len() == 20)));
+        assert!(count(|fleet| fleet.round_trip_ms_max() > 300) > 0);
+        assert_eq!(count(|fleet| fleet.round_trip_ms_max() > 330), 0);
+    }
+
+    #[test]
+    fn no_single_voter_loses_its_memory() {
+        let mut singles = 0;
+        for plan in (0..300).map(|seed| draw(seed, 60)) {
+            for placement in plan.fleet.bootstrapped().groups.iter().filter(|one| one.wanted.len() == 1) {
+                let mut costly = plan.faults.iter().filter(|entry| entry.fault.is_costly());
+                let voter = placement.wanted[0].0;
+                assert!(costly.all(|entry| entry.fault.nodes(&plan.fleet) != [voter]), "seed {}", plan.seed);
+                singles += 1;
+            }
+        }
+        assert!(singles > 0, "no home has a single voter");
     }
 
     #[test]

@@ -18,6 +18,9 @@ use crate::plan::{CALM, FleetSpec, Order, OrderKind, WorkSpec};
 const ORDERED: usize = 2;
 /// Time within which these orders come, in milliseconds.
 const TOGETHER_MS: u64 = 3_000;
+/// Number of nodes of the largest fleet that has spare ones. When a node joins, every node gets a
+/// partition, which makes a larger fleet too slow.
+const GROWING_NODES_MAX: usize = 9;
 /// Steps of a move: the new node copies the audit trail, and the former one deletes its keys.
 const STEPS: [&str; 2] = ["copy.leaves", "leave.lost"];
 
@@ -27,7 +30,7 @@ pub(super) fn draw(fleet: &mut FleetSpec, work: &mut WorkSpec, seed: u64, length
     let mut rng = rng::fork(seed, "members");
     let nodes = fleet.regions.len();
     let surplus = nodes.saturating_sub(fleet.replicas);
-    if surplus > 0 && !rng.random_bool(0.5) {
+    if surplus > 0 && nodes <= GROWING_NODES_MAX && !rng.random_bool(0.5) {
         fleet.spares = rng.random_range(1..=surplus.min(2));
     }
     let (first, last) = (BOOTSTRAPPED_BY_MS + 1_000, length_ms - CALM.as_millis() as u64);
