@@ -19,6 +19,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::ids::{GroupId, NodeId, Slot};
+use crate::probe;
 use crate::ring::RingNode;
 use home::{Handoff, Home, HomeSpec, check_place_name};
 
@@ -552,7 +553,9 @@ impl Topology {
 
     /// Drops nodes whose disks are destroyed from the former nodes of all partitions.
     fn prune_lost(&mut self) {
-        let is_lost = |member: &&Member| member.state == MemberState::Lost;
+        let is_lost = |member: &&Member| {
+            member.state == MemberState::Lost || (member.is_silent && probe::planted("silent-node-forgotten"))
+        };
         let lost: Vec<NodeId> = self.members.iter().filter(is_lost).map(|member| member.node).collect();
         for placement in &mut self.groups {
             placement.former.retain(|node| !lost.contains(node));

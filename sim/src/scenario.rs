@@ -22,6 +22,7 @@ mod disk;
 pub mod draft;
 mod erasure;
 mod gray;
+mod homes;
 mod keys;
 mod lease;
 mod load;
@@ -197,6 +198,7 @@ pub fn all() -> &'static [Scenario] {
             text::SCENARIOS,
             members::SCENARIOS,
             split::SCENARIOS,
+            homes::SCENARIOS,
         ];
         themes.concat()
     });

@@ -8,7 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use rand::RngExt;
 
+use nethical_protocol::control::AgentHome;
 use nethical_protocol::ids::GroupId;
+use nethical_protocol::topology::home::HomeSpec;
 
 use crate::engine::rng;
 use crate::engine::runtimes::Runtime;
@@ -103,6 +105,18 @@ impl PlanBuilder {
             fleet.latency_ms.iter_mut().flatten().filter(|ms| **ms == FAR_MS).for_each(|ms| *ms = latency_ms);
             (fleet.heartbeat_ms, fleet.election_ms) = (500, (1_500, 2_250));
         })
+    }
+
+    /// Gives each region its default home. The spread tenant lives in the first one, but its agents
+    /// whose names end in 1 live in the last. The single tenant lives in the middle one.
+    pub fn homes(mut self) -> Self {
+        let Plan { fleet, work, .. } = &mut self.plan;
+        let regions = REGIONS.into_iter().filter(|region| fleet.regions.iter().any(|of| of == region));
+        fleet.homes = regions.map(HomeSpec::of_region).collect();
+        let (name, count) = (|at: usize| fleet.homes[at].name.clone(), fleet.homes.len());
+        let agents = vec![AgentHome { agents: "*1".to_owned(), home: name(count - 1) }];
+        work.homes = TenantHomes { spread: Some(name(0)), single: Some(name(count / 2)), agents };
+        self
     }
 
     /// Changes the work.
