@@ -3,7 +3,7 @@
 //! seeds.
 
 /// Places in the code at which a machine may be delayed or lose power.
-pub const PLACES: [&str; 29] = [
+pub const PLACES: [&str; 35] = [
     "wal.sync.before",
     "wal.sync.after",
     "vote.before",
@@ -33,6 +33,12 @@ pub const PLACES: [&str; 29] = [
     "copy.part",
     "copy.placed",
     "copy.leaves",
+    "split.staged",
+    "split.loaded",
+    "handoff.released",
+    "handoff.staged",
+    "handoff.adopted",
+    "handoff.ended",
 ];
 
 /// Unusual but permitted paths of the code.
