@@ -166,10 +166,11 @@ impl Topology {
     }
 
     /// The home for a tenant that is created at this node without one: the first in its region, or
-    /// else the first one without a residency.
+    /// else one without a region. Never that of another region: the node's own may be about to get
+    /// a home with a residency.
     pub fn default_home(&self, node: NodeId) -> Option<&Home> {
         let near = self.homes.iter().find(|home| home.spec.region == self.region(node));
-        near.or_else(|| self.homes.iter().find(|home| home.spec.residency.is_empty()))
+        near.or_else(|| self.homes.iter().find(|home| home.spec.region.is_empty()))
     }
 
     /// Partition of an agent. `None` while its home is unknown or has no open partition.
