@@ -242,6 +242,14 @@ impl Dedup {
         always!(self.is_counted(tenant), "requests-and-ages-are-the-same", "tenant {tenant}");
     }
 
+    /// Slot of each request of a tenant that is remembered.
+    pub(crate) fn slots_of(&self, tenant: KeyedId) -> impl Iterator<Item = Slot> + '_ {
+        self.tenants.get(&tenant).into_iter().flat_map(|memory| {
+            let low_water_ms = memory.low_water_ms.max(self.low_water_ms);
+            memory.records.values().filter(move |record| record.issued_at_ms > low_water_ms).map(|record| record.slot)
+        })
+    }
+
     /// Number of requests remembered.
     pub(crate) fn len(&self) -> usize {
         self.shares.total()

@@ -39,6 +39,7 @@ use crate::share::FairMap;
 use crate::subject::Subjects;
 use crate::taint::{Session, TaintTracker};
 
+mod census;
 mod control;
 mod decide;
 mod digest;
@@ -128,7 +129,8 @@ pub struct Ledger {
     pub(crate) now_ns: u64,
     pub(crate) next_leaf: u64,
     pub(crate) control_rev: ControlRevision,
-    /// Latest control revision that set a limit or hold with a pattern of tools.
+    /// Latest control revision that set a limit or hold with a pattern of tools, or changed a
+    /// tenant, which may have patterns for the homes of its agents.
     pub(crate) patterns_rev: ControlRevision,
     pub(crate) policy: Option<PolicyInForce>,
     pub(crate) tenants: BTreeMap<KeyedId, Placement>,

@@ -128,7 +128,8 @@ pub enum Stale {
     NoPolicy,
     /// The body was encrypted under a key that is not the subject's current one.
     Keys,
-    /// The proposer did not know the newest pattern of tools in a limit or hold.
+    /// The proposer did not know the newest pattern of tools in a limit or hold, or the newest
+    /// settings of a tenant.
     Patterns,
 }
 

@@ -4,7 +4,7 @@
 //! overlapping batch, only new facts are applied. A batch after a gap has no effect, and the sender
 //! starts again from the group's revision.
 
-use nethical_protocol::control::{ControlFact, HoldFact};
+use nethical_protocol::control::{ControlFact, HoldFact, TenantFact};
 use nethical_protocol::ids::{ControlRevision, KeyedId};
 use nethical_protocol::settings::quarantine::QuarantineFact;
 use nethical_protocol::{probe, sometimes};
@@ -35,11 +35,7 @@ impl Ledger {
 
     fn apply_fact(&mut self, revision: ControlRevision, fact: &ControlFact) {
         match fact {
-            // A tenant's placement is fixed at creation. Moving its agents to other slots would
-            // split counters.
-            ControlFact::Tenant(fact) => {
-                self.tenants.entry(fact.tenant).or_insert(fact.placement);
-            }
+            ControlFact::Tenant(fact) => self.put_tenant(revision, fact),
             ControlFact::Limit(fact) => {
                 self.note_pattern(revision, fact.tools.has_pattern);
                 let placement = self.tenants.get(&fact.tenant).copied().unwrap_or_default();
@@ -63,7 +59,7 @@ impl Ledger {
             ControlFact::PolicyCanaryEnded => self.set_canary(revision, None),
             ControlFact::Quarantine(fact) => self.quarantine.set(revision, fact.clone()),
             ControlFact::TenantRetention { tenant, ages } => {
-                self.tenants.entry(tenant.tenant).or_insert(tenant.placement);
+                self.put_tenant(revision, tenant);
                 self.retention.set(tenant.tenant, *ages, self.now_ns);
             }
             ControlFact::LegalHold(fact) => self.retention.hold(revision, *fact, self.now_ns),
@@ -74,6 +70,14 @@ impl Ledger {
                 agents.iter().for_each(|agent| self.erase_subject(*tenant, *agent, revision));
             }
         }
+    }
+
+    /// Adds a tenant. Its placement is fixed at creation: moving its agents to other slots would
+    /// split counters. A later change may give agents another home, so it makes the commands stale
+    /// that were built before it.
+    fn put_tenant(&mut self, revision: ControlRevision, fact: &TenantFact) {
+        self.note_pattern(revision, self.tenants.contains_key(&fact.tenant));
+        self.tenants.entry(fact.tenant).or_insert(fact.placement);
     }
 
     /// Forgets a tenant with its agents. Nobody could release the held ones any more, so they would
@@ -90,8 +94,8 @@ impl Ledger {
         }
     }
 
-    /// Makes all commands stale that were built before this revision, if it has a pattern of tools:
-    /// they may match it without knowing.
+    /// Makes all commands stale that were built before this revision, if it has a pattern: they may
+    /// match it without knowing.
     fn note_pattern(&mut self, revision: ControlRevision, has_pattern: bool) {
         if has_pattern {
             self.patterns_rev = revision;

@@ -12,7 +12,7 @@
 //! 3. *Policy*: its revision, and the bundle that decides for the agent. Then the *tenant*. A
 //!    proposer with a newer revision may know tenants that this group does not know yet, so the
 //!    revision comes first.
-//! 4. *Patterns*: the command must know all patterns of limits and holds that are in force.
+//! 4. *Patterns*: the command must know all patterns of limits, holds and homes that are in force.
 //! 5. *Agent version*: the evaluation must match the agent's current state. Then the *keys* that
 //!    sealed the body.
 //! 6. From here on, the action is decided and gets a leaf, whatever the verdict.

@@ -20,7 +20,7 @@ use super::expire::Timer;
 use crate::agent::release::Release;
 use crate::agent::{AgentEntry, AgentFacts, AgentHold, AgentKey};
 use crate::command::HoldCommandV1;
-use crate::outcome::OutcomeV1;
+use crate::outcome::{OutcomeV1, Stale};
 
 impl Ledger {
     /// Places an order. Block quarantines, restrict restricts. The tenant may be unknown here, so
@@ -33,6 +33,10 @@ impl Ledger {
             // Placing an order again does no harm. Refusing it for its age would.
             None | Some(OutcomeV1::TooOld { .. }) => {}
             Some(answer) => return answer,
+        }
+        // An agent that is new here may have got another home since the order was built.
+        if order.control_rev < self.patterns_rev && !self.knows(&order.actor) {
+            return OutcomeV1::Stale(Stale::Patterns);
         }
         if let Err(stale) = self.use_agent_key(&order.actor, order.sealing.as_ref()) {
             return OutcomeV1::Stale(stale);

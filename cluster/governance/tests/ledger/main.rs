@@ -9,6 +9,7 @@ mod blend;
 mod dry_run;
 mod facts;
 mod handoff;
+mod homes;
 mod model;
 mod renewal;
 mod reserve;

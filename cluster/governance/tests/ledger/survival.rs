@@ -280,11 +280,14 @@ fn the_digest_sees_every_kind_of_state() {
     let decide = bench.decision("a");
     let mut remembered = decide.clone();
     remembered.request = request("r1", "x", bench.now_ns / 1_000_000);
-    let order = bench.order("b", HoldEffect::Block, SECOND_NS);
+    // These commands follow the control facts below, and must know them.
+    let last = ControlRevision(6);
+    let order = HoldCommandV1 { control_rev: last, ..bench.order("b", HoldEffect::Block, SECOND_NS) };
     let mut reserving = bench.decision("c");
     (reserving.costs[0].is_reserved, reserving.reserve_ttl_s) = (true, 9);
     let mut escalated = bench.decision("d");
     escalated.evaluation.verdict.0 = Verdict::Escalate;
+    (reserving.patterns_rev, escalated.patterns_rev) = (last, last);
     let mut approved = escalated.clone();
     approved.review.named = Some(13);
     let (approve, deny) = (bench.word(13, true, "ann"), bench.word(13, false, "ann"));
