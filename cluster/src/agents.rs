@@ -1,4 +1,4 @@
-//! Handles the operations that show agents.
+//! Handles the operations that show agents, and gives homes to agents that have none yet.
 
 use std::sync::Arc;
 
@@ -6,9 +6,12 @@ use nethical_env::Env;
 use nethical_protocol::api::*;
 use nethical_protocol::error::Problem;
 
-use crate::agents::messages::{AgentRequestV1, AgentResponseV1, AgentsRequestV1, AgentsResponseV1};
+use crate::agents::messages::{
+    AgentRequestV1, AgentResponseV1, AgentsRequestV1, AgentsResponseV1, CheckHomesRequestV1, CheckHomesResponseV1,
+};
 use crate::api::Handlers;
 use crate::audit::reader::AuditReader;
+use crate::control::ControlClient;
 use crate::decide::keys::Keys;
 use crate::decide::observers::Observers;
 use crate::replicas::LocalReplicas;
@@ -18,6 +21,7 @@ use crate::runtime::rpc::{REQUEST_TIMEOUT, rpcs};
 use crate::runtime::topology::TopologyWatch;
 
 pub mod agent;
+pub mod homes;
 pub mod listing;
 pub mod messages;
 pub mod names;
@@ -30,6 +34,7 @@ pub struct Agents {
     pub keys: Arc<Keys>,
     pub observers: Arc<Observers>,
     pub replicas: Arc<LocalReplicas>,
+    pub control: Arc<ControlClient>,
     pub reader: Arc<AuditReader>,
 }
 
@@ -52,4 +57,5 @@ rpcs! {
     Agents;
     56: AgentRequestV1 => AgentResponseV1;
     106: AgentsRequestV1 => AgentsResponseV1;
+    145: CheckHomesRequestV1 => CheckHomesResponseV1;
 }

@@ -170,6 +170,8 @@ pub enum ControlCommandV1 {
     },
     /// Remove a network, as given, from the block list.
     Unblock(String),
+    /// Put a tenant's pending rules for the homes of its agents in force, or drop them.
+    SettleAgentHomes(homes::SettlementV1),
 }
 
 impl ControlCommandV1 {
@@ -208,6 +210,7 @@ impl ControlCommandV1 {
             Self::EraseTenant(part) => check::ending::erase(state, part),
             Self::Block { network, reason } => blocklist::add(state, network, reason),
             Self::Unblock(network) => blocklist::remove(state, network),
+            Self::SettleAgentHomes(settlement) => homes::settle(state, settlement),
         }
     }
 
@@ -235,6 +238,7 @@ impl ControlCommandV1 {
                 | Self::EraseTenant(_)
                 | Self::Block { .. }
                 | Self::Unblock(_)
+                | Self::SettleAgentHomes(_)
         )
     }
 
@@ -620,7 +624,8 @@ impl ControlState {
             Ok(None) => return Changed::Unchanged(self.revision()),
             Err(problem) => return Changed::Refused(problem),
         };
-        if event.adds_rule() && self.bytes >= RULES_BYTES_MAX {
+        let ends_wait = matches!(entry.change, ControlCommandV1::SettleAgentHomes(_));
+        if event.adds_rule() && !ends_wait && self.bytes >= RULES_BYTES_MAX {
             let next = "remove limits, keys or issuers, and check that every partition has a leader";
             return Changed::Refused(invalid(format!(
                 "the cluster's rules fill their {RULES_BYTES_MAX} bytes; {next}"
@@ -739,6 +744,14 @@ pub(super) fn tenants(state: &ControlState) -> BTreeMap<&str, Placement> {
         }
     }
     found
+}
+
+/// The newest settings of a tenant, with its encrypted key.
+fn last_tenant_event<'a>(state: &'a ControlState, name: &str) -> Option<(&'a TenantSpec, &'a [u8])> {
+    state.events().iter().rev().find_map(|event| match &event.event {
+        EventV1::Tenant { spec, wrapped_key } if spec.tenant == name => Some((spec, wrapped_key.as_slice())),
+        _ => None,
+    })
 }
 
 /// Refuses a tenant that does not exist.

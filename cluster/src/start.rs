@@ -28,7 +28,7 @@ use nethical_raft::snapshot::{SealBarrier, SnapshotStore};
 use nethical_raft::wal::{OnFatal, Recovered, Wal, WalOptions};
 
 use crate::admission::gossip;
-use crate::agents::names;
+use crate::agents::{self, names};
 use crate::audit::proofs::{cluster_log, witness};
 use crate::audit::rotation;
 use crate::audit::signing::signing_seeds::SigningSeeds;
@@ -75,7 +75,7 @@ const FIRST_ERA: u32 = 1;
 type Start = fn(Arc<NodeHandles>) -> BoxFuture<'static, ()>;
 
 /// The supervised background tasks, under the names that operators see.
-const MAINTENANCE: [(&str, Kind, Start); 19] = [
+const MAINTENANCE: [(&str, Kind, Start); 20] = [
     ("control-events", Kind::Writes, |handles| sync::run(handles.control.clone()).boxed()),
     ("control-compaction", Kind::Talks, |handles| compact::run(handles.control.clone()).boxed()),
     ("new-tenants", Kind::Talks, |handles| sync::provision(handles.control.clone()).boxed()),
@@ -93,6 +93,7 @@ const MAINTENANCE: [(&str, Kind, Start); 19] = [
     ("agent-names", Kind::Writes, |handles| names::write(handles.agents.clone()).boxed()),
     ("cluster-log", Kind::Talks, |handles| cluster_log::gather(handles.proofs.clone()).boxed()),
     ("signing-keys", Kind::Writes, |handles| rotation::run(handles.rotation.clone()).boxed()),
+    ("agent-homes", Kind::Talks, |handles| agents::homes::run(handles.agents.clone()).boxed()),
     ("issuer-keys", Kind::Talks, |handles| issuer_keys::run(handles.auth.clone()).boxed()),
     ("ended-tenants", Kind::Talks, |handles| deletion::run(handles.tenants.clone()).boxed()),
 ];

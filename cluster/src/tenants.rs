@@ -7,11 +7,10 @@ use nethical_protocol::api::*;
 use nethical_protocol::control::TenantSpec;
 use nethical_protocol::error::{Code, Problem};
 
+use crate::agents::{Agents, homes};
 use crate::api::Handlers;
 use crate::audit::reader::AuditReader;
 use crate::control::ControlClient;
-use crate::control::change::commit;
-use crate::control::messages::ChangeRulesV1;
 use crate::replicas::LocalReplicas;
 use crate::rules::cache::Rules;
 use crate::runtime::rpc::rpcs;
@@ -28,6 +27,7 @@ pub struct Tenants {
     pub replicas: Arc<LocalReplicas>,
     pub control: Arc<ControlClient>,
     pub reader: Arc<AuditReader>,
+    pub agents: Arc<Agents>,
 }
 
 /// Registers the handlers.
@@ -45,7 +45,7 @@ pub fn register(tenants: &Arc<Tenants>, handlers: &mut Handlers) {
             body.sla.map_or(Ok(()), |targets| targets.check())?;
             body.retention.map_or(Ok(()), |retention| retention.check())?;
             body.tier_ages.map_or(Ok(()), |ages| ages.check())?;
-            commit(tenants.control.clone(), caller, ChangeRulesV1::PutTenant(TenantSpec { tenant, ..body })).await
+            homes::put_tenant(&tenants.agents, caller, TenantSpec { tenant, ..body }).await
         });
 }
 

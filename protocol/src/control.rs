@@ -90,9 +90,12 @@ pub struct TenantSpec {
     /// Home of its agents. Fixed at creation. Default: the home in the region of the node that is
     /// asked.
     pub home: Option<String>,
-    /// Other homes for agents whose names fit a pattern. The first rule that fits counts. Default:
-    /// none.
+    /// Other homes for agents whose names fit a pattern. The first rule that fits counts. Rules are
+    /// only ever added, and only if no agent that has acted or is held would get another home. A
+    /// new rule goes before the first one whose pattern includes its own, or else last.
     pub agent_homes: Option<Vec<AgentHome>>,
+    /// What `agent_homes` becomes if the check that is under way succeeds. Ignored in requests.
+    pub pending_agent_homes: Option<Vec<AgentHome>>,
     /// Redaction of actions before they are sealed. Default: none.
     pub storage_redaction: Option<Redaction>,
     /// Names of detectors that are off for this tenant. Default: none.
@@ -129,7 +132,16 @@ impl TenantSpec {
 
     /// Name of an agent's home.
     pub fn home_of(&self, agent: &str) -> &str {
-        let rule = self.agent_homes.iter().flatten().find(|rule| caller::fits(&rule.agents, agent));
+        self.home_by(self.agent_homes.as_deref().unwrap_or_default(), agent)
+    }
+
+    /// True if pending rules would give an agent another home. It has no partition meanwhile.
+    pub fn is_home_pending(&self, agent: &str) -> bool {
+        self.pending_agent_homes.as_ref().is_some_and(|rules| self.home_by(rules, agent) != self.home_of(agent))
+    }
+
+    fn home_by<'a>(&'a self, rules: &'a [AgentHome], agent: &str) -> &'a str {
+        let rule = rules.iter().find(|rule| caller::fits(&rule.agents, agent));
         rule.map_or(self.own_home(), |rule| &rule.home)
     }
 

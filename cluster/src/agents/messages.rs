@@ -1,9 +1,10 @@
-//! Messages about lists of agents.
+//! Messages about agents.
 
 use nethical_governance::agent::AgentFacts;
 use nethical_protocol::api::AgentSort;
+use nethical_protocol::control::TenantSpec;
 use nethical_protocol::decision::AgentStatus;
-use nethical_protocol::ids::{GroupId, KeyedId};
+use nethical_protocol::ids::{ControlRevision, GroupId, KeyedId};
 
 use crate::runtime::message::message;
 use crate::runtime::rpc::leader_responses;
@@ -37,6 +38,16 @@ message! {
         pub count: u64,
     }
 
+    /// Asks if pending rules would give another home to an agent that has state in a partition.
+    struct CheckHomesRequestV1 {
+        /// The partition.
+        pub group: GroupId,
+        /// The tenant's settings, with the pending rules.
+        pub spec: TenantSpec,
+        /// Revision that the partition must have applied.
+        pub revision: ControlRevision,
+    }
+
     /// An agent in a list.
     struct ListedAgentV1 {
         /// Place in the list.
@@ -68,4 +79,6 @@ leader_responses! {
     AgentResponseV1 = AgentFacts;
     /// Agents in the order asked for, confirmed by a quorum.
     AgentsResponseV1 = Vec<ListedAgentV1>;
+    /// Such an agent, in words. It is named only to nodes within its home's residency.
+    CheckHomesResponseV1 = Option<String>;
 }

@@ -169,7 +169,7 @@ pub async fn run(agents: Arc<Agents>, replica: Arc<PartitionReplica>) {
 }
 
 /// Reads missing names from the newest bodies of the trail.
-async fn fill(agents: &Arc<Agents>, replica: &Arc<PartitionReplica>) {
+pub(super) async fn fill(agents: &Arc<Agents>, replica: &Arc<PartitionReplica>) {
     let names = Names::new(agents.clone(), replica.clone());
     let lacking = run_blocking(&*agents.env.blocking_pool, move || names.lacking()).await;
     let mut lacking = lacking.unwrap_or_default();

@@ -50,6 +50,10 @@ impl HoldAgentRequestV1 {
         let (replica, leader_state) = found?;
         let view = holds.rules.view();
         let tenant = view.tenant(&tenant_name).ok_or(LeaderError::NotLeader(None))?;
+        // The order names this view's revision. The group may be from an older one.
+        if !holds.replicas.owns_agent(&leader_state, &tenant.spec, &agent) {
+            return Err(LeaderError::NotLeader(None));
+        }
         let plaintext = BodyV1::Hold(self.spec.clone()).to_bytes();
         let actor = actor_keys(tenant, &agent);
         let sealed = BodyEncryptor::default().seal(&leader_state, &actor, None, &plaintext)?;

@@ -41,9 +41,9 @@ pub fn group_of_agent(replicas: &LocalReplicas, tenant: &str, agent: &str) -> Re
     replicas.topology.now().partition_of_agent(&tenant.spec, agent).ok_or_else(unknown_home)
 }
 
-/// Problem for an agent whose home this node has not heard of yet.
+/// Problem for an agent whose home is pending, or unknown to this node.
 pub fn unknown_home() -> Problem {
-    Problem::new(Code::NotReady, "this node does not know the partitions of the agent's home yet").retry_after_ms(200)
+    Problem::new(Code::NotReady, "the agent's home is not settled yet, or not known to this node").retry_after_ms(200)
 }
 
 /// Problem for an agent whose slot is not decided in the partition that was asked.

@@ -14,7 +14,7 @@ use nethical_protocol::limits::{ERASURES_MAX, HOLDS_MAX, TENANTS_MAX, TOOL_PATTE
 
 use super::{ControlState, ErasureV1, EventV1, RevisedEventV1, check_length, check_name, check_tenant, invalid};
 use crate::rules::tools::{TOOL_ALIASES_MAX, alias_target, is_pattern};
-use crate::rules::{homes, legal_holds, tenants, tools};
+use crate::rules::{homes, last_tenant_event, legal_holds, tenants, tools};
 
 pub(super) mod ending;
 pub(super) mod limit;
@@ -126,13 +126,6 @@ pub(super) fn put_tenant(
         }
         None => Ok(Some(EventV1::Tenant { spec, wrapped_key: wrapped_key.to_vec() })),
     }
-}
-
-fn last_tenant_event<'a>(state: &'a ControlState, name: &str) -> Option<(&'a TenantSpec, &'a [u8])> {
-    state.events().iter().rev().find_map(|event| match &event.event {
-        EventV1::Tenant { spec, wrapped_key } if spec.tenant == name => Some((spec, wrapped_key.as_slice())),
-        _ => None,
-    })
 }
 
 /// Returns aliases of tools with canonical keys. Refuses patterns, chains and aliases given twice.

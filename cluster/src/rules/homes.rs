@@ -1,17 +1,32 @@
 //! Checks the homes of a tenant and of its agents. An agent's home never changes, because its
 //! holds and counters are there.
+//!
+//! Rules that are added to an existing tenant are therefore *pending* at first. They are settled
+//! once the partitions have said whether they know such an agent ([`crate::agents::homes`]).
 
-use nethical_protocol::control::{Placement, TenantSpec};
+use nethical_protocol::control::caller::fits;
+use nethical_protocol::control::{AgentHome, Placement, TenantSpec};
 use nethical_protocol::error::{Code, Problem};
-use nethical_protocol::ids::NodeId;
+use nethical_protocol::ids::{ControlRevision, NodeId};
 use nethical_protocol::settings::privacy::PrivacyMode;
-use nethical_protocol::topology::Topology;
+use nethical_protocol::topology::{Change, Topology};
 
-use super::{ControlState, check_name, invalid, tenants};
+use super::{ControlState, EventV1, RevisedEventV1, check_name, check_tenant, invalid, last_tenant_event, tenants};
 
 /// Maximum number of a tenant's rules for the homes of its agents. Each costs a comparison for
 /// every action.
 const AGENT_HOMES_MAX: usize = 64;
+
+/// Result of the check of a tenant's pending rules.
+#[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+pub struct SettlementV1 {
+    /// Name of the tenant.
+    pub tenant: String,
+    /// Revision whose rules and partitions were checked.
+    pub checked: ControlRevision,
+    /// True to put the rules in force, false to drop them.
+    pub is_accepted: bool,
+}
 
 /// Gives a new tenant the home near the node that `asked`, unless it names one, and that home's
 /// privacy mode. The control group's leader does this before it proposes the tenant.
@@ -39,23 +54,169 @@ pub fn complete(
     Ok(())
 }
 
-/// Checks the homes in a tenant's settings against the `old` ones, and keeps those that are absent.
-pub(super) fn merge(spec: &mut TenantSpec, old: Option<&TenantSpec>) -> Result<(), Problem> {
-    let rules = spec.agent_homes.as_deref().unwrap_or_default();
-    rules.iter().try_for_each(|rule| check_name("a pattern of agents", &rule.agents))?;
-    if rules.len() > AGENT_HOMES_MAX {
-        return Err(invalid(format!("a tenant has at most {AGENT_HOMES_MAX} rules for the homes of its agents")));
-    }
+/// Checks the homes in a tenant's settings against the `old` ones, which all stay. New rules are in
+/// force at once for a new tenant, and pending for any other.
+///
+/// # Errors
+/// `invalid-control`; `not-ready` if other rules are pending.
+pub fn merge(spec: &mut TenantSpec, old: Option<&TenantSpec>) -> Result<(), Problem> {
+    let in_force = old.and_then(|old| old.agent_homes.as_deref()).unwrap_or_default();
+    let mut rules = in_force.to_vec();
+    spec.agent_homes.iter().flatten().try_for_each(|rule| insert(&mut rules, rule))?;
     if !rules.is_empty() && spec.placement == Placement::Single {
         return Err(invalid("all agents of a tenant with the placement `single` have the same home"));
     }
-    let Some(old) = old else { return Ok(()) };
+    let changed = Some(rules).filter(|rules| rules != in_force);
+    let Some(old) = old else {
+        (spec.agent_homes, spec.pending_agent_homes) = (changed, None);
+        return Ok(());
+    };
     if spec.home.is_some() && spec.home != old.home {
         return Err(invalid(format!("tenant {} is at home in {}, which never changes", spec.tenant, old.own_home())));
     }
-    if spec.agent_homes.is_some() && rules != old.agent_homes.as_deref().unwrap_or_default() {
-        return Err(invalid(format!("the homes of the agents of {} are fixed at its creation", spec.tenant)));
+    if changed.is_some() && old.pending_agent_homes.is_some() && changed != old.pending_agent_homes {
+        let detail = format!("other rules for the homes of the agents of {} are being checked", spec.tenant);
+        return Err(Problem::new(Code::NotReady, detail).retry_after_ms(1_000));
     }
     (spec.home, spec.agent_homes) = (old.home.clone(), old.agent_homes.clone());
+    spec.pending_agent_homes = changed.or_else(|| old.pending_agent_homes.clone());
     Ok(())
+}
+
+/// Adds a rule before the first one that includes it, or else last. No rule is thus hidden by a
+/// wider one.
+fn insert(rules: &mut Vec<AgentHome>, new: &AgentHome) -> Result<(), Problem> {
+    check_name("a pattern of agents", &new.agents)?;
+    // A pattern includes another one if it fits that one's text, because only a `*` fits a `*`.
+    let wider = rules.iter().position(|rule| fits(&rule.agents, &new.agents));
+    match wider.map(|at| &rules[at]).filter(|rule| fits(&new.agents, &rule.agents)) {
+        Some(same) if same.home == new.home => Ok(()),
+        Some(same) => {
+            Err(invalid(format!("agents {:?} are at home in {}, which never changes", same.agents, same.home)))
+        }
+        None if rules.len() >= AGENT_HOMES_MAX => {
+            Err(invalid(format!("a tenant has at most {AGENT_HOMES_MAX} rules for the homes of its agents")))
+        }
+        None => {
+            rules.insert(wider.unwrap_or(rules.len()), new.clone());
+            Ok(())
+        }
+    }
+}
+
+/// Puts a tenant's pending rules in force, or drops them. Does nothing if the check is outdated:
+/// the tenant has changed since, or agents may have passed it by in a handoff of slots.
+pub(super) fn settle(state: &ControlState, settlement: &SettlementV1) -> Result<Option<EventV1>, Problem> {
+    let SettlementV1 { tenant, checked, is_accepted } = settlement;
+    check_tenant(state, tenant)?;
+    let outdates = |later: &RevisedEventV1| match &later.event {
+        EventV1::Tenant { spec, .. } => spec.tenant == *tenant,
+        EventV1::Topology(changed) => *is_accepted && matches!(changed.change, Change::HandoffBegun(..)),
+        _ => false,
+    };
+    if state.events().iter().rev().take_while(|event| event.revision > *checked).any(outdates) {
+        return Ok(None);
+    }
+    Ok(last_tenant_event(state, tenant).and_then(|(old, key)| {
+        let mut spec = old.clone();
+        let pending = spec.pending_agent_homes.take()?;
+        if *is_accepted {
+            spec.agent_homes = Some(pending);
+        }
+        Some(EventV1::Tenant { spec, wrapped_key: key.to_vec() })
+    }))
+}
+
+#[cfg(test)]
+mod tests {
+    use nethical_protocol::ids::GroupId;
+    use nethical_protocol::topology::home::Handoff;
+
+    use super::*;
+    use crate::rules::signing_keys::EventPosition;
+    use crate::rules::topology::TopologyChangeV1;
+    use crate::rules::{ChangeV1, Changed, ControlCommandV1};
+
+    fn submit(state: &mut ControlState, change: ControlCommandV1) -> Result<(), Code> {
+        match state.apply(&ChangeV1 { now_ns: 1, by: String::new(), change }, EventPosition::default()) {
+            Changed::Refused(problem) => Err(problem.code),
+            _ => Ok(()),
+        }
+    }
+
+    fn put(state: &mut ControlState, rules: &[(&str, &str)]) -> Result<(), Code> {
+        let rules = rules.iter().map(|&(agents, home)| AgentHome { agents: agents.into(), home: home.into() });
+        let spec = TenantSpec { home: Some("us".into()), agent_homes: Some(rules.collect()), ..TenantSpec::named("t") };
+        submit(state, ControlCommandV1::PutTenant { spec, wrapped_key: vec![1] })
+    }
+
+    fn created(rules: &[(&str, &str)]) -> ControlState {
+        let mut state = ControlState::default();
+        assert_eq!(put(&mut state, rules), Ok(()));
+        state
+    }
+
+    fn report(state: &mut ControlState, checked: u64, is_accepted: bool) {
+        let settlement = SettlementV1 { tenant: "t".into(), checked: ControlRevision(checked), is_accepted };
+        assert_eq!(submit(state, ControlCommandV1::SettleAgentHomes(settlement)), Ok(()));
+    }
+
+    fn home<'a>(state: &'a ControlState, agent: &str) -> &'a str {
+        let (spec, _) = last_tenant_event(state, "t").expect("the tenant");
+        if spec.is_home_pending(agent) { "pending" } else { spec.home_of(agent) }
+    }
+
+    #[test]
+    fn the_narrower_of_two_patterns_counts_in_whichever_order_they_come() {
+        let mut rules = [("*", "eu"), ("jp-*", "tokyo"), ("jp-osaka-*", "osaka")];
+        for _ in 0..2 {
+            let state = created(&rules);
+            assert_eq!(["a", "jp-1", "jp-osaka-1"].map(|agent| home(&state, agent)), ["eu", "tokyo", "osaka"]);
+            rules.reverse();
+        }
+    }
+
+    #[test]
+    fn a_rule_is_neither_changed_nor_removed() {
+        let mut state = created(&[("jp-*", "tokyo")]);
+        assert_eq!(put(&mut state, &[("jp-**", "eu")]), Err(Code::InvalidControl));
+        assert_eq!((put(&mut state, &[("jp-*", "tokyo")]), put(&mut state, &[])), (Ok(()), Ok(())));
+        assert_eq!((state.revision().0, home(&state, "jp-1")), (1, "tokyo"));
+    }
+
+    #[test]
+    fn an_added_rule_stops_only_its_own_agents_until_it_is_settled() {
+        for (is_accepted, expected) in [(true, "eu"), (false, "us")] {
+            let mut state = created(&[("jp-*", "tokyo")]);
+            assert_eq!(put(&mut state, &[("*-1", "eu")]), Ok(()));
+            assert_eq!(put(&mut state, &[("in-*", "mumbai")]), Err(Code::NotReady));
+            assert_eq!((put(&mut state, &[("*-1", "eu")]), put(&mut state, &[])), (Ok(()), Ok(())));
+            assert_eq!(["a-1", "a-2", "jp-1"].map(|agent| home(&state, agent)), ["pending", "us", "tokyo"]);
+            report(&mut state, 2, is_accepted);
+            assert_eq!(home(&state, "a-1"), expected);
+        }
+    }
+
+    /// The agent may have acted between the two attempts.
+    #[test]
+    fn the_check_of_an_earlier_attempt_counts_for_nothing() {
+        let mut state = created(&[]);
+        assert_eq!(put(&mut state, &[("jp-*", "tokyo")]), Ok(()));
+        report(&mut state, 2, false);
+        assert_eq!(put(&mut state, &[("jp-*", "tokyo")]), Ok(()));
+        report(&mut state, 2, true);
+        assert_eq!(home(&state, "jp-1"), "pending");
+    }
+
+    #[test]
+    fn a_check_that_a_handoff_overtook_counts_for_nothing() {
+        let mut state = created(&[]);
+        assert_eq!(put(&mut state, &[("jp-*", "tokyo")]), Ok(()));
+        let change = Change::HandoffBegun(Handoff { id: 1, from: GroupId(2), to: GroupId(3), slots: Vec::new() });
+        state.push(EventV1::Topology(TopologyChangeV1 { bootstrapped: None, change }), "");
+        report(&mut state, 2, true);
+        assert_eq!(home(&state, "jp-1"), "pending");
+        report(&mut state, 3, true);
+        assert_eq!(home(&state, "jp-1"), "tokyo");
+    }
 }

@@ -12,7 +12,7 @@ use parking_lot::RwLock;
 use nethical_audit::keys::{self, Keyring, TenantKeys};
 use nethical_governance::policy::Bundle;
 use nethical_protocol::control::{
-    ControlFact, EVERY_TENANT, HoldScope, HoldSpec, KeyPart, LimitSpec, Placement, RevisedFact, TenantFact,
+    ControlFact, EVERY_TENANT, HoldScope, HoldSpec, KeyPart, LimitSpec, Placement, RevisedFact, TenantFact, TenantSpec,
 };
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{ControlRevision, KeyedId, LimitNumber};
@@ -307,6 +307,20 @@ impl ControlView {
     /// A tenant by name.
     pub fn tenant(&self, name: &str) -> Option<&Arc<Tenant>> {
         self.tenants.get(name)
+    }
+
+    /// Checks that an agent still has the home to which the settings `routed` have sent its action.
+    ///
+    /// # Errors
+    /// `not-ready`, so that the action is routed again.
+    pub fn check_home(&self, routed: &Tenant, agent: &str) -> Result<(), Problem> {
+        let differs = |now: &TenantSpec| now.is_home_pending(agent) || now.home_of(agent) != routed.spec.home_of(agent);
+        match self.tenant(&routed.spec.tenant) {
+            Some(now) if !std::ptr::eq(&**now, routed) && differs(&now.spec) => {
+                Err(Problem::new(Code::NotReady, "the agent is getting another home").retry_after_ms(200))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// The tenant of a record.

@@ -165,7 +165,7 @@ impl NodeHandles {
                 defaults: overshoot, correlation; }
             storage = AuditStorage { uses: env, options, topology, rpc, rules, keys, replicas, reader, segment_writer;
                 defaults: fsck; }
-            agents = Agents { uses: env, topology, rules, keys, observers, replicas, reader; }
+            agents = Agents { uses: env, topology, rules, keys, observers, replicas, control, reader; }
             erasure = Erasure { uses: env, options, topology, rpc, rules, keys, replicas, control, reader, storage,
                 agents; }
             approvals = Approvals { uses: topology, rules, replicas, reader; }
@@ -176,7 +176,7 @@ impl NodeHandles {
                 defaults: refusal, ready, round_trips; }
             policy = Policies { uses: topology, prepared, rpc, rules, control, reader; }
             quota = Quota { uses: env, options, topology, rules, replicas, control, reader; }
-            tenants = Tenants { uses: env, topology, rules, replicas, control, reader; }
+            tenants = Tenants { uses: env, topology, rules, replicas, control, reader, agents; }
             splits = Splits { uses: env, topology, observers, replicas, control; defaults: copies; }
             router = Router { uses: env, options, topology, prepared, rules, context, replicas, control, reader,
                 signer, proofs, quota; }

@@ -178,6 +178,7 @@ async fn put(args: PutArgs, format: Format) -> anyhow::Result<()> {
         tier_ages: args.tier_ages,
         time_zone: args.time_zone,
         tool_aliases: args.tool_aliases.map(|pairs| pairs.into_iter().collect()),
+        pending_agent_homes: None,
     };
     let ack = args.endpoint.call(PutTenant { tenant: args.tenant.clone(), body }).await?;
     report(&ack, &format!("tenant {}", args.tenant), format)

@@ -173,8 +173,11 @@ impl Topology {
         near.or_else(|| self.homes.iter().find(|home| home.spec.region.is_empty()))
     }
 
-    /// Partition of an agent. `None` while its home is unknown or has no open partition.
+    /// Partition of an agent. `None` while its home is pending, unknown or has no open partition.
     pub fn partition_of_agent(&self, tenant: &TenantSpec, agent: &str) -> Option<GroupId> {
+        if tenant.is_home_pending(agent) {
+            return None;
+        }
         self.home(tenant.home_of(agent))?.partition_of(slot_of(&tenant.tenant, agent, tenant.placement))
     }
 

@@ -4,6 +4,7 @@
 #![allow(clippy::disallowed_methods, reason = "tests are the outermost layer")]
 
 mod acceptance;
+mod agent_homes;
 mod approvals;
 mod authorization;
 mod callers;

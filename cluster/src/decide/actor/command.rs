@@ -107,6 +107,8 @@ impl Builder {
         let person = person_in(&action.context_json)?;
         let actor = *self.agent.get_or_insert_with(|| actor_keys(tenant, &action.agent));
         let (view, costs) = (leader_state.context().rules.view(), self.costs(tenant, action));
+        // The command names this view's revision, and apply refuses it once a tenant has changed.
+        view.check_home(tenant, &action.agent)?;
         let tool = self.tool(&view, tenant, &action.name);
         let subject = self.subject(leader_state, tenant, action, (actor, &tool));
         let now_ns = leader_state.context().env.clock.wall_ns();

@@ -1,0 +1,42 @@
+//! Tests homes that are given to the agents of an existing tenant, on real processes.
+
+use serde_json::{Value, json};
+
+use nethical_tests::cluster::Cluster;
+use nethical_tests::shared;
+
+/// Adds a rule to a tenant that is at home in us-east-1. Returns status and answer.
+fn add_rule(cluster: &Cluster, tenant: &str, agents: &str, home: &str) -> (u16, Value) {
+    let spec = json!({ "home": "us-east-1", "agent_homes": [{ "agents": agents, "home": home }] });
+    cluster.send("PUT", 2, &format!("/v1/tenants/{tenant}"), spec.to_string().as_bytes()).expect("an answer")
+}
+
+fn run(cluster: &Cluster, line: &str) -> (i32, Value) {
+    cluster.cli(2, &line.split(' ').collect::<Vec<_>>()).expect("it runs")
+}
+
+/// Lets an agent act, and returns the partition that has its state.
+fn act(cluster: &Cluster, tenant: &str, agent: &str) -> Value {
+    let action = json!({ "tenant": tenant, "agent_id": agent, "kind": "tool_call", "name": "search", "args": {} });
+    let (status, decision) = cluster.post(2, "/v1/decisions", action.to_string().as_bytes()).expect("an answer");
+    assert_eq!(status, 200, "{decision}");
+    let (_, shown) = run(cluster, &format!("agent show {tenant} {agent}"));
+    assert_eq!(shown["known"], true, "{shown}");
+    shown["partition"].clone()
+}
+
+#[test]
+fn agents_get_another_home_only_before_they_have_acted_or_are_held() {
+    let (cluster, tenant) = (shared::cluster(), "growing");
+    assert_eq!(add_rule(cluster, tenant, "eu-*", "eu-west-1").0, 200);
+    let (us, eu) = (act(cluster, tenant, "us-1"), act(cluster, tenant, "eu-1"));
+    assert_ne!(us, eu);
+    assert_eq!(run(cluster, "agent quarantine growing held-1 --unseen").0, 0);
+    for (pattern, agent) in [("us-*", "us-1"), ("eu-1*", "eu-1"), ("held-*", "held-1")] {
+        let (status, refused) = add_rule(cluster, tenant, pattern, "ap-south-1");
+        assert!(status == 422 && refused["detail"].as_str().is_some_and(|why| why.contains(agent)), "{refused}");
+    }
+    let (status, added) = add_rule(cluster, tenant, "eu-guest-*", "us-east-1");
+    assert_eq!(status, 200, "{added}");
+    assert_eq!(["us-1", "eu-guest-1", "eu-1"].map(|agent| act(cluster, tenant, agent)), [us.clone(), us, eu]);
+}
