@@ -9,6 +9,7 @@ use nethical_protocol::control::caller::{Caller, Role, Verb, forbidden};
 use nethical_protocol::control::{ControlAck, IssuerSpec};
 use nethical_protocol::error::{Code, Problem};
 
+use crate::agents::Agents;
 use crate::api::Handlers;
 use crate::auth::credentials::issuers;
 use crate::auth::tokens::Tokens;
@@ -31,6 +32,7 @@ pub struct Auth {
     pub env: Env,
     pub rules: Arc<Rules>,
     pub control: Arc<ControlClient>,
+    pub agents: Arc<Agents>,
     /// Issuers' keys, and the callers that they prove.
     pub tokens: Tokens,
 }
@@ -46,7 +48,7 @@ pub fn register(auth: &Arc<Auth>, handlers: &mut Handlers) {
             if body.certificate.is_some() && caller.tenant.is_some() {
                 return Err(forbidden("only a cluster_admin says to which tenant a certificate belongs"));
             }
-            credentials::create(auth, &caller.credential, body).await
+            credentials::create(auth, caller, body).await
         })
         .on(async |auth, caller, RotateKey { id, body }| {
             check_role(&caller, role_of(&auth, &caller, &id)?)?;

@@ -6,15 +6,18 @@
 use std::sync::Arc;
 
 use nethical_protocol::api::{KeyList, KeySpec, KeyView, NewKey, Revocation, RotateKeySpec};
-use nethical_protocol::control::caller::Caller;
-use nethical_protocol::control::{ControlAck, Credential, CredentialMatch, KEY_PREFIX, Lineage, Proof};
+use nethical_protocol::control::caller::{Caller, Verb, forbidden};
+use nethical_protocol::control::{
+    AgentHome, ControlAck, Credential, CredentialMatch, KEY_PREFIX, Lineage, Proof, TenantSpec,
+};
 use nethical_protocol::error::{Code, Problem};
 
+use crate::agents::homes;
 use crate::auth::Auth;
 use crate::auth::tokens::{is_token, refused};
 use crate::control::change::{await_revision, change_by};
-use crate::rules::ControlCommandV1;
 use crate::rules::credentials::{caller_of, mark_of};
+use crate::rules::{self, ControlCommandV1};
 
 pub mod issuers;
 
@@ -57,17 +60,38 @@ pub fn list(auth: &Auth, tenant: Option<&str>) -> KeyList {
     KeyList { credentials }
 }
 
-/// Creates a credential.
-pub async fn create(auth: Arc<Auth>, by: &str, spec: KeySpec) -> Result<NewKey, Problem> {
-    let KeySpec { name, role, tenant, agents, ttl_s, certificate } = spec;
+/// Creates a credential, after its agents have got the home that it names.
+pub async fn create(auth: Arc<Auth>, caller: Arc<Caller>, spec: KeySpec) -> Result<NewKey, Problem> {
+    let KeySpec { name, role, tenant, agents, home, ttl_s, certificate } = spec;
     let (id, key) = fresh(&auth);
     let (mark, key) = match certificate {
         Some(name) => (CredentialMatch::Certificate(name), None),
         None => (mark_of(&key), Some(key)),
     };
-    let (by, lineage) = (by.to_owned(), Lineage::default());
+    let (by, lineage) = (caller.credential.clone(), Lineage::default());
     let credential = Credential { id, name, role, tenant, agents, mark, until_ns: 0, since_ns: 0, by, lineage };
+    if let Some(home) = home {
+        give_home(&auth, caller, &credential, &home).await?;
+    }
     put(&auth, credential, key, ttl_s, None).await
+}
+
+/// Gives the agents of a credential a home. That changes their tenant, and takes the same right: a
+/// tenant's administrator could otherwise take agents out of a residency, or into any home.
+async fn give_home(auth: &Auth, caller: Arc<Caller>, credential: &Credential, home: &str) -> Result<(), Problem> {
+    if caller.check_in(Verb::Operate, None).is_err() {
+        return Err(forbidden("only a cluster_admin gives agents a home; leave it out, and they have their tenant's"));
+    }
+    if credential.tenant.is_empty() || credential.agents.is_empty() {
+        let detail = "a home belongs to agents, not to a key: name their tenant, and the agents or their patterns";
+        return Err(Problem::new(Code::InvalidControl, detail));
+    }
+    // Rules stay for ever, so a key that will be refused must add none.
+    rules::credentials::check(None, credential)?;
+    let placement = auth.rules.tenant(&credential.tenant)?.spec.placement;
+    let rules = credential.agents.iter().map(|agents| AgentHome { agents: agents.clone(), home: home.to_owned() });
+    let spec = TenantSpec { placement, agent_homes: Some(rules.collect()), ..TenantSpec::named(&credential.tenant) };
+    homes::put_tenant(&auth.agents, caller, spec).await.map(drop)
 }
 
 /// Creates a key in place of another one, with the same rights. The old key stays for the overlap.

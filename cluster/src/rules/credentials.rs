@@ -154,7 +154,7 @@ pub(super) fn put(
     ttl_s: u64,
     replaces: Option<&(String, u64)>,
 ) -> Result<Option<EventV1>, Problem> {
-    check(state, asked)?;
+    check(Some(&tenants(state)), asked)?;
     let (held, now_ns) = (Credentials::of(state), state.now_ns());
     if held.get(&asked.id).is_some() {
         return Ok(None);
@@ -254,13 +254,14 @@ fn ends(held: &Credentials, old: &str, overlap_s: u64, now_ns: u64) -> Result<(S
     Ok((old.to_owned(), sooner))
 }
 
-fn check(state: &ControlState, asked: &Credential) -> Result<(), Problem> {
+/// Checks the fields of a new credential. Without the `known` tenants, its tenant is not looked up.
+pub(crate) fn check(known: Option<&BTreeMap<&str, Placement>>, asked: &Credential) -> Result<(), Problem> {
     check_name("the credential's name", &asked.name)?;
     // An issuer may be declared later.
     if asked.name == "admin-token" || asked.name.contains(':') {
         return Err(invalid(format!("{:?}: admin-token and names with `:` are for callers with tokens", asked.name)));
     }
-    check_rights(Some(&tenants(state)), asked.role, &asked.tenant, &asked.agents)?;
+    check_rights(known, asked.role, &asked.tenant, &asked.agents)?;
     if asked.agents.len() > CREDENTIAL_AGENTS_MAX {
         return Err(invalid(format!("a credential names at most {CREDENTIAL_AGENTS_MAX} agents or patterns")));
     }

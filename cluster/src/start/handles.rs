@@ -169,7 +169,7 @@ impl NodeHandles {
             erasure = Erasure { uses: env, options, topology, rpc, rules, keys, replicas, control, reader, storage,
                 agents; }
             approvals = Approvals { uses: topology, rules, replicas, reader; }
-            auth = Auth { uses: env, rules, control; defaults: tokens; }
+            auth = Auth { uses: env, rules, control, agents; defaults: tokens; }
             holds = Holds { uses: env, options, topology, rules, replicas, control, reader; }
             membership = Membership { uses: env, options, topology, keyring, clock_monitor, machine, rpc, rules, keys,
                 observers, context, replicas, control, signer; owns: started, cluster_id;

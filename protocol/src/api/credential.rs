@@ -131,6 +131,9 @@ pub struct KeySpec {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schema(max_items = 64)]
     pub agents: Vec<String>,
+    /// Home of these agents, whichever credential asks for them. It is added to the tenant's
+    /// `agent_homes` for ever, which only a `cluster_admin` may do.
+    pub home: Option<String>,
     /// Seconds until it ends; 0 for never.
     #[serde(default, skip_serializing_if = "is_default")]
     pub ttl_s: u64,

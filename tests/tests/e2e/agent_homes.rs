@@ -40,3 +40,17 @@ fn agents_get_another_home_only_before_they_have_acted_or_are_held() {
     assert_eq!(status, 200, "{added}");
     assert_eq!(["us-1", "eu-guest-1", "eu-1"].map(|agent| act(cluster, tenant, agent)), [us.clone(), us, eu]);
 }
+
+#[test]
+fn a_key_gives_its_agents_a_home_if_an_administrator_of_the_cluster_creates_it() {
+    let (cluster, tenant) = (shared::cluster(), "keyholder");
+    assert_eq!(add_rule(cluster, tenant, "eu-*", "eu-west-1").0, 200);
+    let (_, admin) = run(cluster, "key create ann --role tenant-admin --tenant keyholder");
+    let create = "key create gate --role gateway --tenant keyholder --home eu-west-1";
+    let by_tenant = format!("{create} --agent fr-* --token {}", admin["key"].as_str().expect("a key"));
+    assert_ne!(run(cluster, &by_tenant).0, 0);
+    assert_ne!(run(cluster, create).0, 0, "it names no agents");
+    assert_eq!(run(cluster, &format!("{create} --agent de-*")).0, 0);
+    let [eu, de, fr] = ["eu-1", "de-1", "fr-1"].map(|agent| act(cluster, tenant, agent));
+    assert!(de == eu && fr != eu, "{eu} {de} {fr}");
+}

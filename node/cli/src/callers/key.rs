@@ -24,6 +24,7 @@ pub enum KeyCommand {
         cluster-admin manages tenants, policies and nodes\n\n\
         Examples:\n  nethical key create booking-gateway --role gateway --tenant airline\n  \
         nethical key create booking-bot --role agent --tenant airline --agent booking-bot --ttl 30d\n  \
+        nethical key create japan --role gateway --tenant airline --agent 'jp-*' --home tokyo\n  \
         nethical key create ann --role operator --tenant airline\n  \
         nethical key create gateway --role gateway --tenant airline --certificate spiffe://example.org/gateway"
     )]
@@ -72,6 +73,9 @@ pub struct CreateArgs {
     /// Agent for which it may ask, `*` for any text. May be repeated. Default: all of its tenant.
     #[arg(long = "agent", value_name = "NAME")]
     agents: Vec<String>,
+    /// Home of the agents that --agent names, whichever key asks for them. It never changes.
+    #[arg(long, value_name = "HOME")]
+    home: Option<String>,
     /// Time until it ends, such as 30d. Default: never.
     #[arg(long, value_parser = when::seconds, value_name = "TIME")]
     ttl: Option<u64>,
@@ -126,8 +130,9 @@ pub(super) fn report_revocation(answer: &Revocation, what: &str, format: Format)
 }
 
 async fn create(args: CreateArgs, format: Format) -> anyhow::Result<()> {
-    let CreateArgs { name, role, tenant, agents, ttl, certificate, endpoint } = args;
-    let body = KeySpec { name, role, tenant: tenant.unwrap_or_default(), agents, ttl_s: ttl.unwrap_or(0), certificate };
+    let CreateArgs { name, role, tenant, agents, home, ttl, certificate, endpoint } = args;
+    let (tenant, ttl_s) = (tenant.unwrap_or_default(), ttl.unwrap_or(0));
+    let body = KeySpec { name, role, tenant, agents, home, ttl_s, certificate };
     show(&endpoint.call(CreateKey { body }).await?, format)
 }
 
