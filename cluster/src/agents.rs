@@ -55,7 +55,7 @@ async fn show(agents: Arc<Agents>, tenant: String, agent: String) -> Result<Agen
 
 rpcs! {
     Agents;
-    56: AgentRequestV1 => AgentResponseV1;
-    106: AgentsRequestV1 => AgentsResponseV1;
+    56: AgentRequestV1 => AgentResponseV1, carries |request| Agent { tenant: &request.tenant, agent: &request.agent };
+    106: AgentsRequestV1 => AgentsResponseV1, carries |request| Partition(request.group);
     145: CheckHomesRequestV1 => CheckHomesResponseV1;
 }

@@ -71,6 +71,13 @@ pub trait Service: Send + Sync + 'static {
     /// `forbidden`.
     fn check_address(&self, address: IpAddr) -> Result<(), Problem>;
 
+    /// Fails if this node may not take the actions of an agent, or for `None` of any agent of the
+    /// tenant. It lets listeners refuse early: [`Service::decide`] checks each action anyway.
+    ///
+    /// # Errors
+    /// `residency-redirect`.
+    fn check_residency(&self, tenant: &str, agent: Option<&str>) -> Result<(), Problem>;
+
     /// Tenant of a record of the audit trail.
     ///
     /// # Errors

@@ -48,6 +48,6 @@ pub fn register(approvals: &Arc<Approvals>, handlers: &mut Handlers) {
 
 rpcs! {
     Approvals;
-    65: ReviewRequestV1 => ReviewResponseV1;
-    66: ApprovalsRequestV1 => ApprovalsResponseV1;
+    65: ReviewRequestV1 => ReviewResponseV1, carries |request| Partition(request.approval.log.group);
+    66: ApprovalsRequestV1 => ApprovalsResponseV1, carries |request| Partition(request.group);
 }

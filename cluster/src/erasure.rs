@@ -105,6 +105,6 @@ async fn set_legal_hold(
 
 rpcs! {
     Erasure;
-    81: RingKeyRequestV1 => RingKeyResponseV1;
+    81: RingKeyRequestV1 => RingKeyResponseV1, carries |request| Partition(request.group());
     83: ErasuresRequestV1 => ErasuresResponseV1;
 }

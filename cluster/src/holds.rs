@@ -141,7 +141,11 @@ fn missing(holds: &Holds, spec: &HoldSpec) -> u8 {
 
 rpcs! {
     Holds;
-    55: HoldAgentRequestV1 => HoldAgentResponseV1;
+    55: HoldAgentRequestV1 => HoldAgentResponseV1, carries |request| match &request.spec.scope {
+        HoldScope::Agent { tenant, agent } => Agent { tenant, agent },
+        _ => Global,
+    };
     101: HasActedRequestV1 => HasActedResponseV1;
-    102: HeldAgentsRequestV1 => HeldAgentsResponseV1;
+    102: HeldAgentsRequestV1 => HeldAgentsResponseV1, carries |request|
+        if request.count == 0 { Global } else { Partition(request.group) };
 }

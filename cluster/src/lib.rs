@@ -18,6 +18,7 @@ pub mod membership;
 pub mod policy;
 pub mod quota;
 pub mod replicas;
+pub mod residency;
 pub mod route;
 pub mod rules;
 pub mod runtime;

@@ -79,8 +79,8 @@ rpcs! {
     Quota;
     60: LeaseRequestV1 => LeaseResponseV1;
     61: RecallRequestV1 => RecallResponseV1;
-    64: SettleRequestV1 => SettleResponseV1;
-    103: UsageRequestV1 => UsageResponseV1;
+    64: SettleRequestV1 => SettleResponseV1, carries |request| Partition(request.decision.log.group);
+    103: UsageRequestV1 => UsageResponseV1, carries |request| Agent { tenant: &request.tenant, agent: &request.agent };
     104: SharesRequestV1 => SharesResponseV1;
     105: LeaseTotalsRequestV1 => LeaseTotalsResponseV1;
 }

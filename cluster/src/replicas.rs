@@ -9,6 +9,7 @@ use nethical_audit_store::AuditStore;
 use nethical_audit_store::drop_rule::Rule;
 use nethical_env::Env;
 use nethical_protocol::control::TenantSpec;
+use nethical_protocol::error::Problem;
 use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_raft::group::{Group, Progress};
 use nethical_raft::wal::Wal;
@@ -16,6 +17,7 @@ use nethical_raft::wal::Wal;
 use crate::decide::actor::term::LeaderState;
 use crate::decide::replica::PartitionReplica;
 use crate::replicas::meta::MetaMachine;
+use crate::residency::{Reach, Residency};
 use crate::rules::ControlMachine;
 use crate::rules::cache::Rules;
 use crate::runtime::machine::Machine;
@@ -68,6 +70,20 @@ impl<M> Clone for SystemReplica<M> {
 }
 
 impl LocalReplicas {
+    /// The residencies of all homes, as this node knows them now.
+    pub fn residency(&self) -> Residency {
+        Residency::new(&self.topology, &self.options)
+    }
+
+    /// The partitions that a question about a tenant or all, in a home or all, is about.
+    ///
+    /// # Errors
+    /// `unknown-tenant`, or those of [`Residency::reach_or_redirect`].
+    pub fn reach(&self, tenant: Option<&str>, home: Option<&str>) -> Result<Reach, Problem> {
+        let tenant = tenant.map(|name| self.rules.tenant(name)).transpose()?;
+        self.residency().reach_or_redirect(tenant.as_ref().map(|tenant| &tenant.spec), home)
+    }
+
     /// This node's replica of a partition.
     pub fn partition(&self, group: GroupId) -> Option<Arc<PartitionReplica>> {
         self.partitions.read().get(&group).cloned()

@@ -149,6 +149,16 @@ impl Decider {
         .boxed()
     }
 
+    /// Checks that this node may take the actions of an agent, or for `None` of any agent of the
+    /// tenant. An unknown tenant passes: its actions are not routed until it is known.
+    ///
+    /// # Errors
+    /// `residency-redirect`.
+    pub fn check_residency(&self, tenant: &str, agent: Option<&str>) -> Result<(), Problem> {
+        let view = self.router.rules.view();
+        view.tenant(tenant).map_or(Ok(()), |tenant| self.router.replicas.residency().check_agent(&tenant.spec, agent))
+    }
+
     /// Has an unknown tenant created near this node, if it may be.
     fn request_tenant(&self, tenant: &str) -> Result<(), Problem> {
         self.router.rules.may_appear(tenant).map(|()| self.router.control.ask_for_tenant(tenant))
@@ -161,11 +171,13 @@ impl Decider {
             true => Err(Problem::new(Code::NotReady, "this node has not joined its cluster yet").retry_after_ms(500)),
             false => self.router.context.check_clock(),
         };
+        let residency = self.router.replicas.residency();
         let mut parts: BTreeMap<GroupId, GroupBatch> = BTreeMap::new();
         for (position, action) in actions.into_iter().enumerate() {
             let located = is_ready.clone().and_then(|()| match view.tenant(&action.tenant) {
                 Some(tenant) => {
-                    topology.partition_of_agent(&tenant.spec, &action.agent).ok_or_else(unknown_home).map(Some)
+                    let group = topology.partition_of_agent(&tenant.spec, &action.agent).ok_or_else(unknown_home)?;
+                    residency.check_actions(&tenant.spec, group).map(|()| Some(group))
                 }
                 None => may_appear(&action.tenant).map(|()| None),
             });
@@ -432,7 +444,15 @@ fn handle_forward(router: &Arc<Router>, from: NodeId, body: &[u8]) -> PendingRes
     let replica = router.replicas.partition(group);
     observe_forwarded("forward.taken", group, from, &request.actions);
     let span = spans::forwarded(request.trace);
+    let is_admitted = router.replicas.residency().admits(group, from) || probe::planted("forward-outside-residency");
     let attempt = match replica.as_ref().and_then(|replica| replica.leader_state()) {
+        // The sender may know a newer topology.
+        Some(_) if !is_admitted => {
+            let detail =
+                format!("the leader of partition {group} does not know node {from} to be within its residency");
+            let answers = here::all(&request.actions, Problem::new(Code::NotReady, detail).retry_after_ms(200));
+            async move { Attempt { answers, leader: None } }.boxed()
+        }
         Some(leader_state) => span.in_scope(|| decide_here(router, leader_state, share(request.actions), until)),
         None if probe::planted("forward-loop") => Decider::new(router).attempt(group, share(request.actions), until),
         None => {
@@ -450,7 +470,7 @@ fn handle_forward(router: &Arc<Router>, from: NodeId, body: &[u8]) -> PendingRes
 
 rpcs! {
     Router, KIND_FORWARD => handle_forward;
-    114 on Decide: DryRunRequestV1 => DryRunResponseV1;
+    114 on Decide: DryRunRequestV1 => DryRunResponseV1, carries |request| Partition(GroupId(request.group));
 }
 
 #[cfg(test)]

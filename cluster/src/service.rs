@@ -94,6 +94,10 @@ impl Service for ClusterService {
         rules.view.read().blocklist().check(address, &rules.options.proxies)
     }
 
+    fn check_residency(&self, tenant: &str, agent: Option<&str>) -> Result<(), Problem> {
+        self.decider.check_residency(tenant, agent)
+    }
+
     fn tenant_of(&self, id: DecisionId) -> Answer<'_, String> {
         reader::tenant_of(&self.reader, id).boxed()
     }

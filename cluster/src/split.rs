@@ -80,6 +80,6 @@ async fn reconcile(
 rpcs! {
     Splits;
     131 on Bulk: RulesCopyRequestV1 => PageResponseV1;
-    132: ReleaseRequestV1 => ReleaseResponseV1;
-    133 on Bulk: ReleasedPageRequestV1 => PageResponseV1;
+    132: ReleaseRequestV1 => ReleaseResponseV1, carries |request| Partition(request.handoff.from);
+    133 on Bulk: ReleasedPageRequestV1 => PageResponseV1, carries |request| Partition(request.group);
 }

@@ -71,7 +71,12 @@ impl Stats {
 
     /// Keeps a trace of a refused call.
     pub fn refused(&self, call: &RefusedCall) {
-        self.refusals.note(self.env.clock.wall_ns(), call, self.rules.view().tenant(&call.tenant).is_some());
+        let (view, mut call) = (self.rules.view(), call.clone());
+        let (tenant, agent) = (view.tenant(&call.tenant), Some(call.agent.as_str()).filter(|agent| !agent.is_empty()));
+        if tenant.is_some_and(|tenant| self.replicas.residency().check_agent(&tenant.spec, agent).is_err()) {
+            refusals::withhold(&mut call);
+        }
+        self.refusals.note(self.env.clock.wall_ns(), &call, tenant.is_some());
     }
 }
 

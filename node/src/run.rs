@@ -317,6 +317,7 @@ fn options(config: &NodeConfig) -> Options {
         bootstrap: config.bootstrap,
         open_tenants: config.admin_token.is_none(),
         proxies: config.proxies.clone(),
+        has_http_tls: config.has_http_tls,
         warm_after_s: config.warm_after_s,
         cold_after_s: config.cold_after_s,
         promoted_bytes: config.promoted_bytes,

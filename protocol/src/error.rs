@@ -108,7 +108,7 @@ codes! {
     DeadlineBeforeProposal = "deadline-exceeded", Retry, 503, "Nothing happened: send it again with the same request id and a longer deadline.";
     /// The action was proposed, but its outcome did not arrive in time.
     OutcomeUnknown = "outcome-unknown", Unknown, 504, "It may have been decided: send it again with the same request id to learn the outcome.";
-    /// The tenant's data may not enter this node.
+    /// This node is outside the residency of the home that the request is about.
     ResidencyRedirect = "residency-redirect", Redirect, 421, "Use one of the endpoints that the problem lists.";
     /// The bytes are not a frame of this protocol.
     MalformedFrame = "malformed-frame", Refused, 400, "Speak nethical/1; the connection is closed.";
@@ -176,12 +176,28 @@ pub struct Problem {
     pub retry_after_ms: Option<u64>,
     /// The denial that this answer repeats; only with `denial-repeated`.
     pub repeat_of: Option<DecisionId>,
+    /// The place to ask instead; only with `residency-redirect`.
+    #[serde(flatten)]
+    pub redirect: Option<Box<Redirect>>,
+}
+
+/// The listeners to which a request belongs.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+pub struct Redirect {
+    /// Name of the home.
+    pub home: String,
+    /// Listeners within its residency as `http://`, `https://` or `quic://host:port`, the best ones
+    /// first.
+    pub endpoints: Vec<String>,
+    /// True if the tenant's other agents should ask there too.
+    #[serde(default)]
+    pub whole_tenant: bool,
 }
 
 impl Problem {
     /// A problem with its detail.
     pub fn new(code: Code, detail: impl Into<String>) -> Self {
-        Self { code, detail: detail.into(), retry_after_ms: None, repeat_of: None }
+        Self { code, detail: detail.into(), retry_after_ms: None, repeat_of: None, redirect: None }
     }
 
     /// Adds the denial that this answer repeats.
@@ -200,6 +216,15 @@ impl Problem {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_redirect_is_read_from_the_fields_beside_the_code() {
+        let read = |text| serde_json::from_str::<Problem>(text).expect("a problem");
+        let moved = read(r#"{"code":"residency-redirect","detail":"d","home":"eu","endpoints":["http://a:1"]}"#);
+        assert_eq!(moved.redirect.expect("a redirect").endpoints, ["http://a:1"]);
+        let busy = read(r#"{"code":"overloaded","detail":"d","retry_after_ms":5,"status":503}"#);
+        assert_eq!(busy, Problem::new(Code::Overloaded, "d").retry_after_ms(5));
+    }
 
     #[test]
     fn codes_are_unique_and_their_classes_fit_their_statuses() {

@@ -20,6 +20,8 @@ pub const PLANTED: &[(&str, &str)] = &[
     ("audit-leaf-skipped", "Some decisions are acknowledged and their leaf index is given to the next one."),
     ("snapshot-without-checksum", "A snapshot's digest and checksum are not compared, at load nor at install."),
     ("forward-loop", "A node that was sent a forwarded decision and does not lead forwards it again."),
+    ("forward-outside-residency", "A node outside a home's residency forwards its actions, and the leader accepts."),
+    ("query-outside-residency", "A node outside a home's residency asks for its records, and gets them."),
     ("torn-tail-accepted", "Recovery takes a batch whose checksums are wrong when its record headers look plausible."),
     ("apply-knows-who-waits", "Apply gives an entry a later time on the replica whose callers wait for it."),
     ("stale-evaluation-accepted", "An evaluation under an older policy or of an older agent is executed."),

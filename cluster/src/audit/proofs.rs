@@ -44,7 +44,7 @@ pub fn register(proofs: &Arc<Proofs>, handlers: &mut Handlers) {
 
 rpcs! {
     Proofs;
-    75 on Bulk: PublishedRequestV1 => PublishedResponseV1;
+    75 on Bulk: PublishedRequestV1 => PublishedResponseV1, carries |request| request.partition().map_or(Global, Partition);
     76: CosignRequestV1 => CosignResponseV1;
     77 on Bulk: CoverRequestV1 => Option<CoverV1>;
 }

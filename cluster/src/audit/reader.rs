@@ -138,7 +138,11 @@ impl AuditReader {
 
     /// Reads leaves with their bodies, if possible from this node's replica. Asks other nodes if
     /// this one has no replica, lacks the leaves or finds them damaged.
+    ///
+    /// # Errors
+    /// `residency-redirect` on a node outside the group's residency.
     pub async fn leaves(&self, group: GroupId, from: u64, count: u64) -> Result<LeavesV1, Problem> {
+        self.replicas.residency().check_partition(group)?;
         let is_enough = |found: &LeavesV1| !found.records.is_empty() || from >= found.size;
         let here = self.leaves_here(group, from, count).await;
         let mut last = here.unwrap_or_else(|| Err(not_found("partition", group)));
@@ -178,7 +182,7 @@ impl LeavesRequestV1 {
 
 rpcs! {
     AuditReader;
-    58 on Bulk: LeavesRequestV1 => Option<LeavesV1>;
-    82 on Bulk: OpenBodiesRequestV1 => OpenBodiesResponseV1;
-    85 on Bulk: SearchRequestV1 => Option<SearchResult>;
+    58 on Bulk: LeavesRequestV1 => Option<LeavesV1>, carries |request| Partition(GroupId(request.group));
+    82 on Bulk: OpenBodiesRequestV1 => OpenBodiesResponseV1, carries |request| Partition(GroupId(request.group));
+    85 on Bulk: SearchRequestV1 => Option<SearchResult>, carries |request| Partition(GroupId(request.group));
 }

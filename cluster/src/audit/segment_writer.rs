@@ -201,6 +201,6 @@ fn track_overshoot(host: &SegmentWriterHost, group: GroupId, records: &[Arc<Reco
 
 rpcs! {
     SegmentWriterHost;
-    112 on Bulk: SegmentRequestV1 => Option<Offer>;
-    113 on Bulk: SegmentPartRequestV1 => Option<SegmentPartResponseV1>;
+    112 on Bulk: SegmentRequestV1 => Option<Offer>, carries |request| Partition(GroupId(request.group));
+    113 on Bulk: SegmentPartRequestV1 => Option<SegmentPartResponseV1>, carries |request| Partition(GroupId(request.group));
 }

@@ -7,6 +7,7 @@ use nethical_audit_store::host::Pair;
 use nethical_audit_store::scrub::Fsck;
 use nethical_env::Env;
 use nethical_protocol::api::*;
+use nethical_protocol::ids::GroupId;
 
 use crate::api::Handlers;
 use crate::audit::Failure;
@@ -67,7 +68,8 @@ pub fn register(storage: &Arc<AuditStorage>, handlers: &mut Handlers) {
 rpcs! {
     AuditStorage;
     87: FsckRequestV1 => FsckNode;
-    88 on Bulk: RecordsRequestV1 => Option<LeavesV1>;
+    88 on Bulk: RecordsRequestV1 => Option<LeavesV1>, carries |request| Partition(GroupId(request.group));
     97: TiersRequestV1 => TierList;
-    98: ColdFilesRequestV1 => ColdFilesResponseV1;
+    98: ColdFilesRequestV1 => ColdFilesResponseV1, carries |request|
+        if request.with_key { Partition(GroupId(request.group)) } else { Global };
 }

@@ -294,10 +294,15 @@ async fn call(erasure: &Erasure, node: NodeId, request: &RingKeyRequestV1) -> Op
 }
 
 impl RingKeyRequestV1 {
+    /// The group whose keys it is about.
+    pub(crate) fn group(&self) -> GroupId {
+        let (Self::Put { group, .. } | Self::Get { group, .. } | Self::Held { group, .. }) = self;
+        GroupId(*group)
+    }
+
     /// Answers about key-encryption keys. Refuses nodes without a replica of the group.
     pub(crate) async fn handle(self, erasure: Arc<Erasure>, from: NodeId) -> RingKeyResponseV1 {
-        let (Self::Put { group, .. } | Self::Get { group, .. } | Self::Held { group, .. }) = &self;
-        let group = GroupId(*group);
+        let group = self.group();
         answer(&erasure, group, from, self).await.unwrap_or_else(|why| RingKeyResponseV1::Refused(why.to_string()))
     }
 }

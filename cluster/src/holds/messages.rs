@@ -39,7 +39,7 @@ message! {
         pub ended_below: u64,
         /// Returns only agents of this tenant.
         pub tenant: Option<KeyedId>,
-        /// Maximum number.
+        /// Maximum number. With 0, the answer has only the control revision.
         pub count: u64,
     }
 

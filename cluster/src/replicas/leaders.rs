@@ -16,7 +16,7 @@ use crate::decide::actor::term::LeaderState;
 use crate::decide::replica::PartitionReplica;
 use crate::replicas::{LocalReplicas, SystemReplica};
 use crate::rules::ControlMachine;
-use crate::runtime::rpc::{LeaderError, LeaderResponse, RpcRequest};
+use crate::runtime::rpc::{Carries, LeaderError, LeaderResponse, RpcRequest};
 
 /// Pause between two attempts.
 const PAUSE: Duration = Duration::from_millis(50);
@@ -35,10 +35,11 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Silence of a node that means something without a common group. Probes come once a second.
 const SILENT_MIN: Duration = Duration::from_millis(1_500);
 
-/// Group of an agent. The tenant must exist.
+/// Group of an agent. The tenant must exist, and this node must be within the agent's residency.
 pub fn group_of_agent(replicas: &LocalReplicas, tenant: &str, agent: &str) -> Result<GroupId, Problem> {
     let tenant = replicas.rules.tenant(tenant)?;
-    replicas.topology.now().partition_of_agent(&tenant.spec, agent).ok_or_else(unknown_home)
+    let group = replicas.topology.now().partition_of_agent(&tenant.spec, agent).ok_or_else(unknown_home)?;
+    replicas.residency().check_partition(group).map(|()| group)
 }
 
 /// Problem for an agent whose home is pending, or unknown to this node.
@@ -150,7 +151,7 @@ pub(crate) async fn confirmed_leader(replicas: &LocalReplicas) -> Result<SystemR
 ///
 /// # Errors
 /// The leader's problem, or `no-quorum` if no leader answered in time. The question may then still
-/// have been processed.
+/// have been processed. `residency-redirect` if it carries data that may not be on this node.
 pub async fn call_leader<T, Q: RpcRequest<Response = LeaderResponse<T>>>(
     replicas: &Arc<LocalReplicas>,
     group: GroupId,
@@ -179,6 +180,10 @@ async fn call_leader_of<T, Q: RpcRequest<Response = LeaderResponse<T>>>(
     let (clock, own) = (&replicas.env.clock, replicas.options.node);
     let until = clock.now() + max_wait;
     let (mut group, mut hint): (GroupId, Option<NodeId>) = (group_of()?, None);
+    // An agent moves only within its home.
+    if request.carries() != Carries::Global {
+        replicas.residency().check_partition(group)?;
+    }
     // Asks one holder after the other as long as nobody names the leader.
     let mut holders = replicas.topology.holders(group).into_iter().cycle();
     while clock.now() < until {

@@ -32,6 +32,7 @@ fn options(nodes: impl IntoIterator<Item = u64>) -> Options {
         bootstrap: true,
         open_tenants: false,
         proxies: Vec::new(),
+        has_http_tls: false,
         warm_after_s: 0,
         cold_after_s: 0,
         promoted_bytes: 0,

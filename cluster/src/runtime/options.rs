@@ -41,6 +41,8 @@ pub struct Options {
     pub open_tenants: bool,
     /// Proxies in front of the listeners. All their clients have one address.
     pub proxies: Vec<Network>,
+    /// True if the HTTP listeners speak TLS. All members are alike in this.
+    pub has_http_tls: bool,
     /// Age in seconds of a segment's newest leaf at which the segment moves to the warm tier. 0
     /// means never.
     pub warm_after_s: u64,

@@ -13,7 +13,7 @@ use futures::future::{BoxFuture, join_all};
 
 use nethical_env::{Env, Lane, TransportError};
 use nethical_protocol::error::{Code, Problem};
-use nethical_protocol::ids::NodeId;
+use nethical_protocol::ids::{GroupId, NodeId};
 
 use crate::runtime::message::Message;
 use crate::runtime::options::Options;
@@ -31,6 +31,17 @@ pub struct Rpc {
     pub(crate) handlers: OnceLock<Weak<RpcHandlers>>,
 }
 
+/// Whose data a request or its response has. That decides which nodes may send it (SPEC G8).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Carries<'a> {
+    /// Only what every node may know: rules, the topology, checkpoints, hashes and counts.
+    Global,
+    /// Actions, records, keys or the state of agents of this partition.
+    Partition(GroupId),
+    /// The name or state of this agent.
+    Agent { tenant: &'a str, agent: &'a str },
+}
+
 /// A request that every node handles.
 pub trait RpcRequest: Message + Clone + Sync + 'static {
     /// Message kind. Never changes and is never used again.
@@ -42,6 +53,11 @@ pub trait RpcRequest: Message + Clone + Sync + 'static {
     /// The feature that handles the request.
     type Feature: Send + Sync + 'static;
 
+    /// Whose data the request or its response has.
+    fn carries(&self) -> Carries<'_> {
+        Carries::Global
+    }
+
     /// Handles the request on this node. `from` is its sender.
     fn respond(self, feature: Arc<Self::Feature>, from: NodeId) -> impl Future<Output = Self::Response> + Send;
 }
@@ -50,16 +66,24 @@ pub trait RpcRequest: Message + Clone + Sync + 'static {
 ///
 /// The first line names the feature, and the functions for kinds that it decodes itself. Each other
 /// line is `kind [on Lane]: Request => Response`. The request's own method `handle` handles it.
+///
+/// A request that is not [`Carries::Global`] must say so: `, carries |request| Partition(…)`.
 macro_rules! rpcs {
     (
         $feature:ty $(, $raw_kind:ident => $raw_handler:ident)*;
-        $($kind:literal $(on $lane:ident)?: $request:ty => $response:ty;)+
+        $($kind:literal $(on $lane:ident)?: $request:ty => $response:ty $(, carries |$own:ident| $carries:expr)?;)+
     ) => {
         $(impl $crate::runtime::rpc::RpcRequest for $request {
             const KIND: u16 = $kind;
             $(const LANE: nethical_env::Lane = nethical_env::Lane::$lane;)?
             type Response = $response;
             type Feature = $feature;
+
+            $(fn carries(&self) -> $crate::runtime::rpc::Carries<'_> {
+                use $crate::runtime::rpc::Carries::*;
+                let $own = self;
+                $carries
+            })?
 
             async fn respond(self, feature: std::sync::Arc<$feature>, from: nethical_protocol::ids::NodeId) -> $response {
                 self.handle(feature, from).await
@@ -113,24 +137,35 @@ pub type PendingResponse = Option<BoxFuture<'static, Bytes>>;
 
 type RawHandler = Box<dyn Fn(NodeId, &[u8]) -> PendingResponse + Send + Sync>;
 
+/// Says if a node may be answered a request with this data.
+type Guard = Arc<dyn Fn(NodeId, Carries<'_>) -> bool + Send + Sync>;
+
 /// The handler of each kind of request.
-#[derive(Default)]
 pub struct RpcHandlers {
+    guard: Guard,
     by_kind: BTreeMap<u16, RawHandler>,
     features: BTreeMap<u16, Arc<dyn Any + Send + Sync>>,
 }
 
 impl RpcHandlers {
+    /// Creates an empty table. A request that `admits` refuses for its sender gets no answer.
+    pub fn new(admits: impl Fn(NodeId, Carries<'_>) -> bool + Send + Sync + 'static) -> Self {
+        Self { guard: Arc::new(admits), by_kind: BTreeMap::new(), features: BTreeMap::new() }
+    }
+
     /// Lets a feature handle a request.
     pub fn add<Q: RpcRequest>(&mut self, feature: &Arc<Q::Feature>) {
         self.features.insert(Q::KIND, feature.clone());
-        self.add_raw(Q::KIND, feature, |feature, from, body| {
-            let response = Q::from_bytes(body).ok()?.respond(feature.clone(), from);
+        let admits = self.guard.clone();
+        self.add_raw(Q::KIND, feature, move |feature, from, body| {
+            let request = Q::from_bytes(body).ok().filter(|request| admits(from, request.carries()))?;
+            let response = request.respond(feature.clone(), from);
             Some(async move { response.await.to_bytes() }.boxed())
         });
     }
 
-    /// Lets a feature handle a kind of request that it decodes itself.
+    /// Lets a feature handle a kind of request that it decodes itself. It must check the residency
+    /// of what it carries itself too.
     ///
     /// # Panics
     /// If the kind has a handler already.
@@ -214,3 +249,37 @@ macro_rules! leader_responses {
     )*};
 }
 pub(crate) use leader_responses;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::runtime::message::message;
+
+    message! {
+        /// Asks for itself.
+        struct EchoV1 {
+            /// Its partition.
+            pub group: GroupId,
+        }
+    }
+
+    impl EchoV1 {
+        async fn handle(self, _: Arc<()>, _: NodeId) -> Self {
+            self
+        }
+    }
+
+    rpcs! {
+        ();
+        1: EchoV1 => EchoV1, carries |request| Partition(request.group);
+    }
+
+    #[test]
+    fn a_request_is_answered_only_if_its_sender_may_have_what_it_carries() {
+        let mut handlers = RpcHandlers::new(|from, carries| from.0 == 1 || carries != Carries::Partition(GroupId(7)));
+        register_rpcs(&Arc::new(()), &mut handlers);
+        let is_answered =
+            |(from, group)| handlers.dispatch(NodeId(from), 1, &EchoV1 { group: GroupId(group) }.to_bytes()).is_some();
+        assert_eq!([(1, 7), (2, 7), (2, 8)].map(is_answered), [true, false, true]);
+    }
+}

@@ -36,6 +36,7 @@ use crate::membership::{self, Membership};
 use crate::policy::{self, Policies};
 use crate::quota::{self, Quota};
 use crate::replicas::LocalReplicas;
+use crate::residency::admits_request;
 use crate::route::{self, Decider, Router};
 use crate::rules::cache::Rules;
 use crate::rules::compiled::Prepared;
@@ -198,7 +199,8 @@ impl NodeHandles {
 
     /// The service for other nodes. Also lets the RPC client reach this node's own handlers.
     pub(super) fn peer_service(&self) -> Arc<PeerService> {
-        let mut handlers = RpcHandlers::default();
+        let (rules, topology) = (self.rules.clone(), self.topology.clone());
+        let mut handlers = RpcHandlers::new(move |from, carries| admits_request(&rules, &topology, from, carries));
         control::register_rpcs(&self.control, &mut handlers);
         reader::register_rpcs(&self.reader, &mut handlers);
         proofs::register_rpcs(&self.proofs, &mut handlers);

@@ -37,14 +37,25 @@ message! {
 }
 
 impl AlarmsRequestV1 {
-    pub(crate) async fn handle(self, stats: Arc<Stats>, _: NodeId) -> AlarmsResponseV1 {
-        AlarmsResponseV1 { alarms: stats.segment_writer.correlation.lock().alarms() }
+    /// Answers with all alarms. Their counts are global, but their agents stay within their homes.
+    pub(crate) async fn handle(self, stats: Arc<Stats>, from: NodeId) -> AlarmsResponseV1 {
+        let mut alarms = stats.segment_writer.correlation.lock().alarms();
+        let (view, residency) = (stats.rules.view(), stats.replicas.residency());
+        let tenants: BTreeMap<KeyedId, _> = view.tenants().map(|tenant| (tenant.id, &tenant.spec)).collect();
+        for alarm in &mut alarms {
+            if !residency.admits_notes(tenants.get(&alarm.tenant).copied(), from) {
+                alarm.sample.clear();
+            }
+        }
+        AlarmsResponseV1 { alarms }
     }
 }
 
 /// Alarms of all nodes, for one tenant or all.
 pub async fn list(stats: Arc<Stats>, query: AlarmQuery) -> Result<AlarmList, Problem> {
     let only = stats.rules.tenant_filter(query.tenant.as_deref())?;
+    // A node within the tenant's home can show the agents as well.
+    stats.replicas.reach(query.tenant.as_deref(), None)?;
     let (answers, awaiting) = stats.rpc.gather(&AlarmsRequestV1 {}, TIMEOUT).await;
     let view = stats.rules.view();
     let tenant_name = view.tenant_names();
@@ -53,6 +64,9 @@ pub async fn list(stats: Arc<Stats>, query: AlarmQuery) -> Result<AlarmList, Pro
     let reported = reported.filter(|(_, alarm)| only.is_none_or(|tenant| tenant == alarm.tenant));
     let reported = reported.map(|(node, alarm)| alarm_view(tenant_name(alarm.tenant), node, alarm)).collect();
     let mut alarms = merged(reported);
+    for alarm in alarms.iter_mut().filter(|alarm| alarm.sample.is_empty()) {
+        alarm.explanation.push_str("; only nodes within the residency of their home show them");
+    }
     name_agents(&stats, &mut alarms).await;
     Ok(AlarmList { alarms, awaiting })
 }

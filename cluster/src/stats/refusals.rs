@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 use std::time::Duration;
 
-use nethical_protocol::api::{RefusalList, RefusalQuery, RefusalView};
+use nethical_protocol::api::{RefusalList, RefusalQuery, RefusalView, RefusedCall};
 use nethical_protocol::error::Problem;
 use nethical_protocol::ids::NodeId;
 use nethical_protocol::limits::REFUSALS_PAGE_MAX;
@@ -18,15 +18,36 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 const COUNT_DEFAULT: usize = 50;
 
 impl RefusalsRequestV1 {
-    pub(crate) async fn handle(self, stats: Arc<Stats>, _: NodeId) -> RefusalsResponseV1 {
+    /// Answers with the newest refused calls. Who has made them stays within the tenant's homes.
+    pub(crate) async fn handle(self, stats: Arc<Stats>, from: NodeId) -> RefusalsResponseV1 {
         let count = (self.count as usize).min(REFUSALS_PAGE_MAX);
-        RefusalsResponseV1 { refusals: stats.refusals.newest(self.tenant.as_deref(), count) }
+        let mut refusals = stats.refusals.newest(self.tenant.as_deref(), count);
+        let (view, residency) = (stats.rules.view(), stats.replicas.residency());
+        for RefusalV1 { call, .. } in &mut refusals {
+            if !residency.admits_notes(view.tenant(&call.tenant).map(|tenant| &tenant.spec), from) {
+                withhold(call);
+            }
+        }
+        RefusalsResponseV1 { refusals }
+    }
+}
+
+/// Replaces what a refused call says about an agent or its machine, for a node outside its home.
+pub(super) fn withhold(call: &mut RefusedCall) {
+    for text in [&mut call.agent, &mut call.address, &mut call.request_id] {
+        if !text.is_empty() {
+            "(withheld)".clone_into(text);
+        }
     }
 }
 
 /// Refused calls of all nodes that answer, the newest first.
 pub async fn list(stats: Arc<Stats>, query: RefusalQuery) -> Result<RefusalList, Problem> {
     let count = query.limit.unwrap_or(COUNT_DEFAULT).clamp(1, REFUSALS_PAGE_MAX);
+    if let Some(tenant) = query.tenant.as_deref().and_then(|name| stats.rules.tenant(name).ok()) {
+        // A node within the tenant's home can show who has made the calls.
+        stats.replicas.residency().reach_or_redirect(Some(&tenant.spec), None)?;
+    }
     let request = RefusalsRequestV1 { tenant: query.tenant, count: count as u64 };
     let (answers, awaiting) = stats.rpc.gather(&request, TIMEOUT).await;
     let mut refusals = Vec::new();

@@ -158,6 +158,19 @@ impl Authorized {
         self.caller.check_in(verb, tenant)
     }
 
+    /// Fails if the credential alone tells that this node may take none of the caller's actions.
+    /// They need not be read then.
+    ///
+    /// # Errors
+    /// `residency-redirect`.
+    pub fn check_residency(&self) -> Result<(), Problem> {
+        let agent = match self.caller.agents.as_slice() {
+            [agent] if !agent.contains('*') => Some(agent.as_str()),
+            _ => None,
+        };
+        self.caller.tenant.as_deref().map_or(Ok(()), |tenant| self.service.check_residency(tenant, agent))
+    }
+
     async fn check_record(&self, verb: Verb, id: DecisionId) -> Result<(), Problem> {
         self.check(verb, self.caller.tenant.as_deref())?;
         self.service.check_record(&self.caller, id).await

@@ -132,6 +132,19 @@ pub struct EntryPage {
     pub cursors: Vec<String>,
 }
 
+/// A home that an answer leaves out, because the node is outside of its residency. Ask the same
+/// question there, with `home`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct RemoteHome {
+    /// Its name.
+    pub home: String,
+    /// Its partitions. The answer also lists them among those that did not answer.
+    pub partitions: Vec<u32>,
+    /// Listeners within its residency as `http://`, `https://` or `quic://host:port`, the best ones
+    /// first.
+    pub endpoints: Vec<String>,
+}
+
 /// One audit entry, opened where this node holds the key.
 #[skip_serializing_none]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

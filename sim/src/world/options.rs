@@ -32,6 +32,7 @@ impl Fleet {
             timing: Timing { heartbeat_ms: spec.heartbeat_ms, election_min_ms, election_max_ms },
             open_tenants: false,
             proxies: Vec::new(),
+            has_http_tls: false,
             // Plans shorten these.
             warm_after_s: 7 * 24 * 60 * 60,
             cold_after_s: 30 * 24 * 60 * 60,

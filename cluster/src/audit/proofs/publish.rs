@@ -114,6 +114,7 @@ async fn from_any_replica(
     if !proofs.topology.has_audit(group) {
         return Err(not_found("log of partition", group));
     }
+    request.partition().map_or(Ok(()), |group| proofs.replicas.residency().check_partition(group))?;
     let mut last = here(proofs, &request).await;
     let is_had =
         |found: &PublishedResponseV1| !matches!(found, PublishedResponseV1::Absent | PublishedResponseV1::Problem(_));
@@ -137,6 +138,18 @@ async fn from_any_replica(
 }
 
 impl PublishedRequestV1 {
+    /// The group whose leaves it asks for. `None` for checkpoints and hashes.
+    pub(crate) fn partition(&self) -> Option<GroupId> {
+        match self {
+            Self::Resource { group, path } => match Resource::parse(path)? {
+                Resource::Checkpoint | Resource::Tile { .. } => None,
+                Resource::Entries { .. } => Some(GroupId(*group)),
+            },
+            Self::Receipt { id, .. } => Some(id.log.group),
+            Self::Newest { .. } => None,
+        }
+    }
+
     pub(crate) async fn handle(self, proofs: Arc<Proofs>, _: NodeId) -> PublishedResponseV1 {
         here(&proofs, &self).await
     }

@@ -132,6 +132,8 @@ impl Authorized {
             let agents = self.caller.agents.join(", ");
             return Err(forbidden(format!("this credential asks for {agents}, not for {:?}", action.agent)));
         }
+        // Before the action is in a span, which would be exported from here.
+        self.service.check_residency(&action.tenant, Some(&action.agent))?;
         if self.caller.role.may(Verb::Vouch) { Ok(()) } else { claims::demote(action) }
     }
 

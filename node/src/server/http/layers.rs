@@ -103,7 +103,7 @@ async fn admit(routed: Arc<Routed>, request: Request) -> Response {
             api.check_address(address)?;
             server.admission.admit_address(address)?;
         }
-        permitted?;
+        permitted.and_then(|()| check_residency(&admitted.api, route))?;
         let has_coding =
             request.headers.contains_key(CONTENT_ENCODING) || request.headers.contains_key(ACCEPT_ENCODING);
         let request = Request::from_parts(request, body);
@@ -127,6 +127,14 @@ async fn admit(routed: Arc<Routed>, request: Request) -> Response {
         headers.entry(name).or_insert_with(|| value.clone());
     }
     response
+}
+
+/// Redirects a request with actions before its body is read, if its credential tells enough.
+/// Envoy's check is read and denied instead, because Envoy may be told to let requests pass after
+/// an error.
+fn check_residency(api: &Authorized, route: &Route) -> Result<(), Problem> {
+    let has_actions = matches!(route.verb, Some(Verb::Decide | Verb::Vouch));
+    if has_actions && route.name != "EnvoyCheck" { api.check_residency() } else { Ok(()) }
 }
 
 /// Calls [`read`] between decompression and compression.

@@ -69,12 +69,22 @@ pub struct Document {
     /// The earlier denial that this one repeats.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub repeat_of: Option<DecisionId>,
+    /// With `residency-redirect`: the home that the request is about.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub home: Option<String>,
+    /// With `residency-redirect`: listeners within the home's residency as `http://`, `https://` or
+    /// `quic://host:port`, the best ones first.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub endpoints: Option<Vec<String>>,
+    /// With `residency-redirect`: true if the tenant's other agents should ask there too.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub whole_tenant: Option<bool>,
 }
 
 impl Document {
     /// Creates the document of a problem.
     pub fn new(problem: &Problem, request_id: &str) -> Self {
-        let code = problem.code;
+        let (code, redirect) = (problem.code, problem.redirect.as_deref());
         let wait = problem.retry_after_ms.or((code.class() == Class::Retry).then_some(RETRY_AFTER_DEFAULT_MS));
         Self {
             kind: kind_of(code),
@@ -87,6 +97,9 @@ impl Document {
             advice: code.advice().to_owned(),
             retry_after_ms: wait,
             repeat_of: problem.repeat_of,
+            home: redirect.map(|redirect| redirect.home.clone()),
+            endpoints: redirect.map(|redirect| redirect.endpoints.clone()),
+            whole_tenant: redirect.map(|redirect| redirect.whole_tenant),
         }
     }
 }

@@ -29,6 +29,7 @@ mod hooks;
 mod members;
 mod names;
 mod quota;
+mod residency;
 mod tail;
 
 /// A listener on a free port, with its scripted service.

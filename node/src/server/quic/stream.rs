@@ -160,6 +160,7 @@ async fn settle(api: &Authorized, frame: &Frame) -> Result<Vec<u8>, Problem> {
 }
 
 async fn decide(api: &Authorized, frame: &Frame) -> Result<Vec<u8>, Problem> {
+    api.check_residency()?;
     let DecideV1 { deadline_ms, actions } =
         DecideV1::from_bytes(&frame.body).map_err(|error| malformed_body("a DecideV1", error))?;
     if actions.len() > BATCH_ACTIONS_MAX {

@@ -16,7 +16,7 @@ use nethical_protocol::control::Proof;
 use nethical_protocol::control::caller::{Caller, Role};
 use nethical_protocol::decision::dry_run::{DryRunAnswer, DryRunResult};
 use nethical_protocol::decision::{ActionOutcome, AuditPosition, Decision, ItemAnswer, Settlement};
-use nethical_protocol::error::{Code, Problem};
+use nethical_protocol::error::{Code, Problem, Redirect};
 use nethical_protocol::ids::{DecisionId, GroupId};
 use nethical_protocol::settings::privacy::{
     AggregateCell, AggregateQuery, AggregateResult, AggregateView, PrivacyMode,
@@ -124,6 +124,14 @@ impl Service for Scripted {
 
     fn check_address(&self, _address: IpAddr) -> Result<(), Problem> {
         if *self.is_blocking.lock() { Err(Problem::new(Code::Forbidden, "the address is blocked")) } else { Ok(()) }
+    }
+
+    /// This node is outside the home of the tenant `abroad`.
+    fn check_residency(&self, tenant: &str, _agent: Option<&str>) -> Result<(), Problem> {
+        let endpoints = vec!["https://eu.test:8001".to_owned()];
+        let redirect = Some(Box::new(Redirect { home: "eu".to_owned(), endpoints, whole_tenant: true }));
+        let problem = Problem { redirect, ..Problem::new(Code::ResidencyRedirect, "this node is outside") };
+        if tenant == "abroad" { Err(problem) } else { Ok(()) }
     }
 
     fn tenant_of(&self, id: DecisionId) -> Answer<'_, String> {

@@ -162,7 +162,8 @@ pub fn refusal(problem: &Problem) -> Reply {
     let code = match (problem.code, problem.code.class()) {
         (Code::Unauthenticated, _) => GrpcCode::Unauthenticated,
         (Code::Forbidden, _) => GrpcCode::PermissionDenied,
-        (_, Class::Refused | Class::Redirect) => GrpcCode::InvalidArgument,
+        (_, Class::Refused) => GrpcCode::InvalidArgument,
+        (_, Class::Redirect) => GrpcCode::FailedPrecondition,
         (_, Class::Retry) => GrpcCode::Unavailable,
         (_, Class::Unknown) => GrpcCode::DeadlineExceeded,
         (_, Class::Broken) => GrpcCode::Internal,

@@ -139,7 +139,7 @@ fn answer(ruled: &Ruled, tool: Option<&mcp::McpCall<'_>>) -> CheckResponse {
             return respond(GrpcCode::Ok, String::new(), HttpResponse::OkResponse(ok));
         }
         // A client can cause these, and Envoy may be told to let requests pass after an error.
-        Ruling::Fault(problem) if problem.code.class() == Class::Refused => None,
+        Ruling::Fault(problem) if matches!(problem.code.class(), Class::Refused | Class::Redirect) => None,
         Ruling::Fault(problem) => return failed(problem),
         Ruling::No { retry_after_ms } => *retry_after_ms,
         // Its body cannot be replaced, and nobody waits.

@@ -1,0 +1,326 @@
+//! Keeps the data of a home within its residency (SPEC G8).
+//!
+//! Placement keeps the replicas inside. This module is about all other ways out:
+//!
+//! - The node that has the data answers no RPC for it from outside. Each RPC declares what it
+//!   [`Carries`], and the table of handlers asks [`admits_request`].
+//! - A node outside sends no such RPC, and forwards no action. It answers `residency-redirect`.
+//! - A question about several homes is answered for the partitions within [`Reach`], and the answer
+//!   names the other homes.
+//!
+//! A residency only ever widens, so an old topology errs on the safe side.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use nethical_protocol::api::RemoteHome;
+use nethical_protocol::control::TenantSpec;
+use nethical_protocol::error::{Code, Problem, Redirect};
+use nethical_protocol::ids::{GroupId, NodeId};
+use nethical_protocol::probe;
+use nethical_protocol::topology::home::{Home, HomeSpec};
+use nethical_protocol::topology::{Member, MemberState, Topology};
+
+use crate::rules::cache::Rules;
+use crate::runtime::options::Options;
+use crate::runtime::rpc::Carries;
+use crate::runtime::topology::TopologyWatch;
+
+/// Maximum number of members that a redirect names.
+const MEMBERS_MAX: usize = 8;
+/// Maximum number of them in one region, so that the loss of a region leaves some.
+const MEMBERS_PER_REGION_MAX: usize = 4;
+
+/// The residencies of all homes, as one node knows them at one moment.
+pub struct Residency {
+    topology: Arc<Topology>,
+    own: NodeId,
+    has_http_tls: bool,
+}
+
+/// The partitions that a question is about, as seen from this node.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Reach {
+    /// Those that this node may ask, in order.
+    pub partitions: Vec<GroupId>,
+    /// The homes of the others.
+    pub elsewhere: Vec<RemoteHome>,
+}
+
+impl Reach {
+    /// The partitions that an answer lacks, in order: those that are `silent`, and those elsewhere.
+    pub fn missing(&self, mut silent: Vec<u32>) -> Vec<u32> {
+        silent.extend(self.elsewhere.iter().flat_map(|home| &home.partitions));
+        silent.sort_unstable();
+        silent
+    }
+}
+
+/// True if this node may answer a request of another one.
+pub fn admits_request(rules: &Rules, topology: &TopologyWatch, from: NodeId, carries: Carries<'_>) -> bool {
+    let residency = Residency::new(topology, &rules.options);
+    let group = match carries {
+        Carries::Global => return true,
+        Carries::Partition(group) => Some(group),
+        Carries::Agent { tenant, agent } => {
+            rules.view().tenant(tenant).and_then(|tenant| residency.topology.partition_of_agent(&tenant.spec, agent))
+        }
+    };
+    group.is_some_and(|group| residency.admits(group, from)) || probe::planted("query-outside-residency")
+}
+
+impl Residency {
+    /// The residencies in this node's newest topology.
+    pub fn new(topology: &TopologyWatch, options: &Options) -> Self {
+        Self { topology: topology.now(), own: options.node, has_http_tls: options.has_http_tls }
+    }
+
+    /// True if a node is known to be within the residency of a group.
+    pub fn admits(&self, group: GroupId, node: NodeId) -> bool {
+        !group.is_partition() || self.topology.home_of(group).is_some_and(|home| self.is_inside(home, node))
+    }
+
+    /// True if a node may see what this one has noted about a tenant's agents: it is within each
+    /// home of the tenant that this one is within. For `None`, all homes count.
+    pub fn admits_notes(&self, tenant: Option<&TenantSpec>, node: NodeId) -> bool {
+        let is_shared = |home: &&Home| self.is_inside(home, node) || !self.is_inside(home, self.own);
+        node == self.own || self.homes_of(tenant).is_ok_and(|homes| homes.iter().all(is_shared))
+    }
+
+    /// Checks that this node may read a partition's records.
+    ///
+    /// # Errors
+    /// `residency-redirect`.
+    pub fn check_partition(&self, group: GroupId) -> Result<(), Problem> {
+        match self.topology.home_of(group).filter(|home| !self.may_read(home)) {
+            Some(home) => Err(self.redirect(&home.spec, false)),
+            None => Ok(()),
+        }
+    }
+
+    /// Checks that this node may take a tenant's actions for a partition.
+    ///
+    /// # Errors
+    /// `residency-redirect`.
+    pub fn check_actions(&self, tenant: &TenantSpec, group: GroupId) -> Result<(), Problem> {
+        match self.topology.home_of(group).filter(|home| !self.may_forward(home)) {
+            Some(home) => Err(self.redirect(&home.spec, tenant.homes().len() == 1)),
+            None => Ok(()),
+        }
+    }
+
+    /// Checks that this node may take the actions of an agent, or for `None` of any agent of the
+    /// tenant. Homes that are not known yet pass: no action can be routed to them.
+    ///
+    /// # Errors
+    /// `residency-redirect`.
+    pub fn check_agent(&self, tenant: &TenantSpec, agent: Option<&str>) -> Result<(), Problem> {
+        if self.topology.homes.iter().all(|home| self.may_forward(home)) {
+            return Ok(());
+        }
+        if let Some(agent) = agent {
+            let group = self.topology.partition_of_agent(tenant, agent);
+            return group.map_or(Ok(()), |group| self.check_actions(tenant, group));
+        }
+        let is_closed = self.homes_of(Some(tenant)).is_ok_and(|homes| !homes.iter().any(|home| self.may_forward(home)));
+        match self.topology.home(tenant.own_home()).filter(|_| is_closed) {
+            Some(home) => Err(self.redirect(&home.spec, true)),
+            None => Ok(()),
+        }
+    }
+
+    /// The partitions of a tenant or of all tenants, in the named home or in all.
+    ///
+    /// # Errors
+    /// `residency-redirect` if they are all in one home, and this node is outside of it. Otherwise
+    /// like [`Self::reach`].
+    pub fn reach_or_redirect(&self, tenant: Option<&TenantSpec>, home: Option<&str>) -> Result<Reach, Problem> {
+        let reach = self.reach(tenant, home)?;
+        match reach.elsewhere.as_slice() {
+            [only] if reach.partitions.is_empty() => {
+                only.partitions.iter().try_for_each(|group| self.check_partition(GroupId(*group))).map(|()| reach)
+            }
+            _ => Ok(reach),
+        }
+    }
+
+    /// Like [`Self::reach_or_redirect`], for a question that has an answer without any partition.
+    ///
+    /// # Errors
+    /// `not-ready` while this node does not know the homes. `malformed-request` if there is no home
+    /// of that name.
+    pub fn reach(&self, tenant: Option<&TenantSpec>, home: Option<&str>) -> Result<Reach, Problem> {
+        let (homes, mut reach) = (self.homes_of(tenant)?, Reach::default());
+        let named = home.map(|name| self.topology.expect_home(name)).transpose();
+        let named = named.map_err(|why| Problem::new(Code::MalformedRequest, why))?;
+        for home in homes.into_iter().filter(|home| named.is_none_or(|named| named.spec.name == home.spec.name)) {
+            let partitions = self.topology.partitions_of(&home.spec.name);
+            if self.may_read(home) {
+                reach.partitions.extend(partitions);
+            } else {
+                let (partitions, endpoints) = (partitions.map(|group| group.0).collect(), self.endpoints(&home.spec));
+                reach.elsewhere.push(RemoteHome { home: home.spec.name.clone(), partitions, endpoints });
+            }
+        }
+        reach.partitions.sort_unstable();
+        reach.elsewhere.retain(|home| !home.partitions.is_empty());
+        Ok(reach)
+    }
+
+    /// The homes of a tenant, or all.
+    fn homes_of(&self, tenant: Option<&TenantSpec>) -> Result<Vec<&Home>, Problem> {
+        let homes: Option<Vec<&Home>> = match tenant {
+            Some(tenant) => tenant.homes().into_iter().map(|name| self.topology.home(name)).collect(),
+            None => Some(self.topology.homes.iter().collect()),
+        };
+        let unknown = || Problem::new(Code::NotReady, "this node does not know all homes yet").retry_after_ms(200);
+        homes.filter(|homes| !homes.is_empty()).ok_or_else(unknown)
+    }
+
+    fn is_inside(&self, home: &Home, node: NodeId) -> bool {
+        home.spec.residency.is_empty() || home.spec.allows(self.topology.region(node))
+    }
+
+    fn may_read(&self, home: &Home) -> bool {
+        self.is_inside(home, self.own) || probe::planted("query-outside-residency")
+    }
+
+    fn may_forward(&self, home: &Home) -> bool {
+        self.is_inside(home, self.own) || probe::planted("forward-outside-residency")
+    }
+
+    /// The detail names an endpoint too, because the protocols of other systems carry only a text.
+    fn redirect(&self, home: &HomeSpec, whole_tenant: bool) -> Problem {
+        let (name, regions, endpoints) = (&home.name, home.residency.join(", "), self.endpoints(home));
+        let advice = endpoints.first().map(|first| format!(": ask {first}")).unwrap_or_default();
+        let detail = format!("the data of home {name} stays in {regions}, and this node is outside{advice}");
+        let redirect = Some(Box::new(Redirect { home: name.clone(), endpoints, whole_tenant }));
+        Problem { redirect, ..Problem::new(Code::ResidencyRedirect, detail) }
+    }
+
+    /// Listeners of the members within a residency that are up, those of the home's region first.
+    /// If none is up, the others may be again before this node hears of it.
+    fn endpoints(&self, home: &HomeSpec) -> Vec<String> {
+        let is_up = |member: &Member| member.state == MemberState::Up && !member.is_silent;
+        let mut members: Vec<&Member> = self.topology.active().filter(|member| home.allows(&member.region)).collect();
+        if members.iter().any(|member| is_up(member)) {
+            members.retain(|member| is_up(member));
+        }
+        members.sort_by_key(|member| member.region != home.region);
+        let mut counts: BTreeMap<String, usize> = BTreeMap::new();
+        members.retain(|member| {
+            let count = counts.entry(member.region.clone()).or_default();
+            *count += 1;
+            *count <= MEMBERS_PER_REGION_MAX
+        });
+        members.truncate(MEMBERS_MAX);
+        let scheme = if self.has_http_tls { "https" } else { "http" };
+        let http = members.iter().map(|member| (scheme, &member.addresses.http));
+        let quic = members.iter().map(|member| ("quic", &member.addresses.quic));
+        let known = http.chain(quic).filter(|(_, address)| !address.is_empty());
+        known.map(|(scheme, address)| format!("{scheme}://{address}")).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use nethical_protocol::control::AgentHome;
+    use nethical_protocol::ring::RingNode;
+    use nethical_protocol::topology::Addresses;
+
+    use super::*;
+
+    const US: u64 = 1;
+    const IE: u64 = 2;
+    const DE: u64 = 3;
+    const JP: u64 = 4;
+
+    /// Home `us` has no residency, `de` stays in de and ie, and `jp` in jp.
+    fn topology() -> Topology {
+        let nodes = (1..).zip(["us", "ie", "de", "jp"]).map(|(node, region)| RingNode::in_region(NodeId(node), region));
+        let home = |region: &str, residency: &[&str]| HomeSpec {
+            residency: residency.iter().map(ToString::to_string).collect(),
+            ..HomeSpec::of_region(region)
+        };
+        let homes = [home("us", &[]), home("de", &["de", "ie"]), home("jp", &["jp"])];
+        let initial = Topology::initial(&nodes.collect::<Vec<_>>(), 3);
+        let mut topology = initial.with_homes(&homes, None, Default::default()).expect("valid homes");
+        for member in &mut topology.members {
+            let [http, quic] = [80, 90].map(|port| format!("{}:{port}", member.region));
+            member.addresses = Addresses { http, quic, ..Addresses::default() };
+        }
+        topology
+    }
+
+    fn at(node: u64, topology: Topology) -> Residency {
+        Residency { topology: Arc::new(topology), own: NodeId(node), has_http_tls: true }
+    }
+
+    fn partition(home: &str) -> GroupId {
+        topology().partitions_of(home).next().expect("a partition")
+    }
+
+    /// A tenant whose agents `HOME-*` are in the other homes.
+    fn tenant(own: &str, others: &[&str]) -> TenantSpec {
+        let rules = others.iter().map(|home| AgentHome { agents: format!("{home}-*"), home: (*home).to_owned() });
+        TenantSpec { home: Some(own.to_owned()), agent_homes: Some(rules.collect()), ..TenantSpec::named("t") }
+    }
+
+    fn target<T>(result: Result<T, Problem>) -> Option<(String, bool)> {
+        result.err().and_then(|problem| problem.redirect).map(|redirect| (redirect.home, redirect.whole_tenant))
+    }
+
+    #[test]
+    fn only_members_known_to_be_inside_get_the_data_of_a_partition() {
+        let residency = at(DE, topology());
+        let admitted = |group| [US, IE, JP, 9].map(|node| residency.admits(group, NodeId(node)));
+        assert_eq!(admitted(partition("de")), [false, true, false, false]);
+        assert_eq!((admitted(partition("us")), admitted(GroupId::CONTROL)), ([true; 4], [true; 4]));
+        assert_eq!(admitted(GroupId(99)), [false; 4], "its home is not known yet");
+    }
+
+    #[test]
+    fn a_redirect_names_members_that_are_up_and_inside_with_the_homes_region_first() {
+        let endpoints = |topology| {
+            let problem = at(US, topology).check_partition(partition("de")).expect_err("it is outside");
+            problem.redirect.expect("a redirect").endpoints
+        };
+        assert_eq!(endpoints(topology()), ["https://de:80", "https://ie:80", "quic://de:90", "quic://ie:90"]);
+        let mut degraded = topology();
+        degraded.members[2].is_silent = true;
+        assert_eq!(endpoints(degraded), ["https://ie:80", "quic://ie:90"]);
+    }
+
+    #[test]
+    fn actions_are_redirected_by_agent_and_unread_only_if_no_home_of_the_tenant_is_open() {
+        let (residency, mixed) = (at(US, topology()), tenant("us", &["jp"]));
+        assert_eq!(target(residency.check_agent(&mixed, Some("jp-1"))), Some(("jp".to_owned(), false)));
+        assert!(residency.check_agent(&mixed, Some("a")).is_ok() && residency.check_agent(&mixed, None).is_ok());
+        assert_eq!(target(residency.check_agent(&tenant("de", &[]), Some("a"))), Some(("de".to_owned(), true)));
+        assert_eq!(target(residency.check_agent(&tenant("de", &["jp"]), None)), Some(("de".to_owned(), true)));
+        assert!(at(IE, topology()).check_agent(&tenant("de", &["jp"]), None).is_ok());
+    }
+
+    #[test]
+    fn a_question_about_several_homes_names_those_that_it_leaves_out() {
+        let residency = at(IE, topology());
+        let reach = residency.reach_or_redirect(None, None).expect("some are open");
+        assert!(reach.partitions.contains(&partition("de")) && reach.partitions.contains(&partition("us")));
+        assert_eq!((reach.elsewhere.len(), reach.elsewhere[0].home.as_str()), (1, "jp"));
+        assert!(reach.missing(Vec::new()).contains(&partition("jp").0));
+        assert_eq!(residency.reach_or_redirect(Some(&tenant("de", &[])), None).expect("it is open").elsewhere, []);
+        assert_eq!(target(residency.reach_or_redirect(None, Some("jp"))), Some(("jp".to_owned(), false)));
+        let code = |result: Result<Reach, Problem>| result.err().map(|problem| problem.code);
+        assert_eq!(code(residency.reach(None, Some("mars"))), Some(Code::MalformedRequest));
+        assert_eq!(code(residency.reach(Some(&tenant("new", &[])), None)), Some(Code::NotReady));
+        assert_eq!(code(at(IE, Topology::default()).reach(None, None)), Some(Code::NotReady));
+    }
+
+    #[test]
+    fn notes_about_agents_go_only_where_their_homes_allow() {
+        let (residency, resident, free) = (at(DE, topology()), tenant("de", &["jp"]), tenant("us", &[]));
+        let admitted = |tenant| [US, IE, DE, JP].map(|node| residency.admits_notes(tenant, NodeId(node)));
+        assert_eq!(admitted(Some(&resident)), [false, true, true, false]);
+        assert_eq!((admitted(Some(&free)), admitted(None)), ([true; 4], [false, true, true, false]));
+    }
+}

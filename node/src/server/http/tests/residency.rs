@@ -1,0 +1,24 @@
+//! Tests that actions of a home that this node is outside of never reach the service.
+
+use super::*;
+
+#[tokio::test]
+async fn single_items_of_a_batch_are_redirected() {
+    let rig = rig(Scripted::deciding(vec![Ok(decision(""))])).await;
+    let mut abroad = line(None);
+    abroad["tenant"] = "abroad".into();
+    let answers = rig.post("/v1/decisions:batch", &json!({ "actions": [abroad, line(None)] })).await.json();
+    let (moved, decided) = (&answers["answers"][0], &answers["answers"][1]);
+    assert_eq!((&moved["status"], &decided["status"]), (&json!(421), &json!(200)), "{answers}");
+    assert_eq!(moved["problem"]["endpoints"], json!(["https://eu.test:8001"]));
+}
+
+#[tokio::test]
+async fn a_credential_of_a_tenant_abroad_is_redirected_before_the_body_is_sent() {
+    let rig = rig(Scripted::deciding(vec![])).await;
+    let head = "POST /v1/decisions HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\
+        authorization: Bearer gateway.abroad\r\ncontent-type: application/json\r\ncontent-length: 90\r\n\r\n";
+    let response = rig.raw(head.as_bytes()).await;
+    assert_eq!((response.status, response.problem().0.as_str()), (421, "residency-redirect"));
+    assert_eq!((&response.json()["home"], &response.json()["whole_tenant"]), (&json!("eu"), &json!(true)));
+}
