@@ -50,7 +50,8 @@ pub async fn list(agents: Arc<Agents>, query: AgentQuery) -> Result<AgentList, P
         after,
         count,
     };
-    let (mut found, awaiting) = all(&agents, &request, RPC_TIMEOUT).await;
+    let reach = agents.replicas.reach(query.tenant.as_deref(), query.home.as_deref())?;
+    let (mut found, silent) = all(&agents, &reach.partitions, &request, RPC_TIMEOUT).await;
     found.sort_unstable_by(|left, right| left.place.cmp(&right.place));
     let has_more = found.len() > limit;
     found.truncate(limit);
@@ -59,7 +60,8 @@ pub async fn list(agents: Arc<Agents>, query: AgentQuery) -> Result<AgentList, P
     let tenant_name = view.tenant_names();
     Ok(AgentList {
         agents: found.into_iter().map(|agent| listed(tenant_name(agent.place.tenant), agent)).collect(),
-        awaiting,
+        awaiting: reach.missing(silent),
+        elsewhere: reach.elsewhere,
         cursor,
     })
 }
@@ -88,14 +90,20 @@ pub async fn names(agents: &Arc<Agents>, only: Vec<KeyedId>, timeout: Duration) 
         after: None,
         count,
     };
-    let (found, _) = all(agents, &request, timeout).await;
+    let reach = agents.replicas.reach(None, None).unwrap_or_default();
+    let (found, _) = all(agents, &reach.partitions, &request, timeout).await;
     found.into_iter().filter_map(|agent| Some((agent.place.agent, agent.name?))).collect()
 }
 
-/// Answers of all partitions, and the partitions that did not answer.
-async fn all(agents: &Arc<Agents>, request: &AgentsRequestV1, timeout: Duration) -> (Vec<ListedAgentV1>, Vec<u32>) {
+/// Answers of these partitions, and the partitions that did not answer.
+async fn all(
+    agents: &Arc<Agents>,
+    groups: &[GroupId],
+    request: &AgentsRequestV1,
+    timeout: Duration,
+) -> (Vec<ListedAgentV1>, Vec<u32>) {
     let request = |group, ended_below| AgentsRequestV1 { group, ended_below, ..request.clone() };
-    let (answers, awaiting) = call_owners(&agents.replicas, request, timeout).await;
+    let (answers, awaiting) = call_owners(&agents.replicas, groups, request, timeout).await;
     let mut met = BTreeSet::new();
     let found = answers.into_values().flatten().filter(|one| met.insert((one.place.tenant, one.place.agent)));
     (found.collect(), awaiting)

@@ -40,13 +40,10 @@ pub async fn list(approvals: Arc<Approvals>, query: ApprovalQuery) -> Result<App
         let after = after.filter(|id| id.log.group == group).map_or(0, |id| id.leaf_index);
         (group, ApprovalsRequestV1 { group, after, only: None, tenant, state, count: limit as u64 + 1 })
     };
-    let asks = approvals
-        .topology
-        .partitions()
-        .filter(|group| after.is_none_or(|id| *group >= id.log.group))
-        .map(request)
-        .collect();
-    let (answers, awaiting) = call_leaders(&approvals.replicas, asks, TIMEOUT).await;
+    let reach = approvals.replicas.reach(query.tenant.as_deref(), query.home.as_deref())?;
+    let groups = reach.partitions.iter().copied();
+    let asks = groups.filter(|group| after.is_none_or(|id| *group >= id.log.group)).map(request).collect();
+    let (answers, silent) = call_leaders(&approvals.replicas, asks, TIMEOUT).await;
     let mut found = Vec::new();
     for (policy, page) in answers.into_values() {
         found.extend(page.into_iter().map(|(id, approval)| (id, policy, approval)));
@@ -58,7 +55,7 @@ pub async fn list(approvals: Arc<Approvals>, query: ApprovalQuery) -> Result<App
         page.push(approval_view(&approvals, id, policy, &approval).await);
     }
     let cursor = page.last().filter(|_| more).map(|last| last.id.to_string());
-    Ok(ApprovalList { approvals: page, awaiting, cursor })
+    Ok(ApprovalList { approvals: page, awaiting: reach.missing(silent), elsewhere: reach.elsewhere, cursor })
 }
 
 /// One approval.

@@ -25,6 +25,7 @@ use crate::holds::Holds;
 use crate::holds::messages::{HeldAgentV1, HeldAgentsRequestV1, HeldAgentsResponseV1, HeldAgentsV1};
 use crate::holds::seen::nearest;
 use crate::replicas::leaders::{call_owners, check_handoffs_known, confirmed_local_leader};
+use crate::residency::Reach;
 use crate::rules::ControlCommandV1;
 use crate::rules::view::{ControlView, HeldScope};
 use crate::runtime::rpc::REQUEST_TIMEOUT;
@@ -64,14 +65,20 @@ impl After {
 pub async fn list(holds: Arc<Holds>, query: HoldQuery) -> Result<HoldList, Problem> {
     let limit = query.limit.unwrap_or(PAGE_DEFAULT).clamp(1, HOLDS_PAGE_MAX);
     let (view, after) = (holds.rules.view(), After::parse(query.cursor.as_deref())?);
-    let tenant = holds.rules.tenant_filter(query.tenant.as_deref())?;
-    let count = limit as u64 + 1;
-    let request = |group, ended_below| HeldAgentsRequestV1 { group, after: after.record(), ended_below, tenant, count };
-    let (responses, awaiting) = call_owners(&holds.replicas, request, RPC_TIMEOUT).await;
-    let mut page = match after {
-        After::Revision(after) => of_rules(&holds, &view, after, &query, (&responses, &awaiting)),
-        After::Record(_) => Vec::new(),
+    let (reach, tenant) = (reach_of(&holds, &query)?, holds.rules.tenant_filter(query.tenant.as_deref())?);
+    // Partitions elsewhere name no agent, but they say which holds of the rules they enforce.
+    let remote: Vec<GroupId> = reach.missing(Vec::new()).into_iter().map(GroupId).collect();
+    let request = |group, ended_below| {
+        let count = if holds.topology.now().is_resident(group, holds.options.node) { limit as u64 + 1 } else { 0 };
+        HeldAgentsRequestV1 { group, after: after.record(), ended_below, tenant, count }
     };
+    let asked = [reach.partitions.as_slice(), &remote].concat();
+    let (responses, mut silent) = call_owners(&holds.replicas, &asked, request, RPC_TIMEOUT).await;
+    let mut page = match after {
+        After::Revision(after) if query.home.is_none() => of_rules(&holds, &view, after, &query, (&responses, &silent)),
+        _ => Vec::new(),
+    };
+    silent.retain(|group| !remote.contains(&GroupId(*group)));
     page.truncate(limit + 1);
     let mut agents: Vec<HeldAgentV1> = responses.into_values().flat_map(|response| response.held).collect();
     agents.sort_by_key(|held| held.id);
@@ -85,7 +92,17 @@ pub async fn list(holds: Arc<Holds>, query: HoldQuery) -> Result<HoldList, Probl
         (None, id) => id.map(|id| id.to_string()),
     };
     let cursor = page.last().filter(|_| more).and_then(place);
-    Ok(HoldList { holds: page, awaiting, cursor })
+    Ok(HoldList { holds: page, awaiting: reach.missing(silent), elsewhere: reach.elsewhere, cursor })
+}
+
+/// The partitions to ask. Every node lists the holds of the rules, so only a question about one home
+/// is redirected.
+fn reach_of(holds: &Holds, query: &HoldQuery) -> Result<Reach, Problem> {
+    if query.home.is_some() {
+        return holds.replicas.reach(query.tenant.as_deref(), query.home.as_deref());
+    }
+    let tenant = query.tenant.as_deref().map(|name| holds.rules.tenant(name)).transpose()?;
+    holds.replicas.residency().reach(tenant.as_ref().map(|tenant| &tenant.spec), None)
 }
 
 /// Orders from the cluster's rules after a revision, with the partitions that have not confirmed
@@ -231,7 +248,7 @@ pub async fn lift_all(holds: &Arc<Holds>, by: &str, spec: &HoldSpec) -> Result<(
 /// Adds names of similar held scopes to the problem of a release that lifted nothing.
 pub async fn not_held(holds: Arc<Holds>, scope: &HoldScope, problem: Problem) -> Problem {
     let tenant = scope.tenant().map(str::to_owned);
-    let query = HoldQuery { tenant, cursor: None, limit: Some(HOLDS_PAGE_MAX) };
+    let query = HoldQuery { tenant, home: None, cursor: None, limit: Some(HOLDS_PAGE_MAX) };
     let held = list(holds, query).await.map(|found| found.holds).unwrap_or_default();
     let alike = held.iter().filter(|held| std::mem::discriminant(&held.scope) == std::mem::discriminant(scope));
     let near = nearest(name_of(scope), alike.map(|held| name_of(&held.scope).to_owned()));

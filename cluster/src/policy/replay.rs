@@ -42,6 +42,11 @@ pub async fn replay(policy: Arc<Policies>, query: ReplayQuery, text: String) -> 
     let mut page = Page { bundle, out: ReplayPage::default(), is_broken: false };
     let mut looked_at = 0;
     for group in groups.iter().filter(|group| **group >= start.0) {
+        if *group > start.0 && policy.reader.replicas.residency().check_partition(*group).is_err() {
+            // The request for the next page is redirected.
+            page.out.cursor = Some(group.to_string());
+            break;
+        }
         let mut at = match start {
             (first, Some(at)) if first == *group => at,
             _ => first_at(&policy.reader, *group, query.from_ns).await?,
@@ -76,6 +81,9 @@ pub async fn replay(policy: Arc<Policies>, query: ReplayQuery, text: String) -> 
 fn place_of(cursor: Option<&str>, groups: &[GroupId]) -> Result<ReplayCursor, Problem> {
     let first = groups.first().copied().unwrap_or(GroupId::META);
     let Some(text) = cursor else { return Ok((first, None)) };
+    if let Ok(group) = text.parse() {
+        return Ok((GroupId(group), None));
+    }
     let parts = text.split_once('.').and_then(|(group, at)| Some((group.parse().ok()?, at.parse().ok()?)));
     let (group, at): (u32, u64) = parts.ok_or_else(|| {
         Problem::new(Code::MalformedRequest, "invalid cursor: send the cursor of the previous page unchanged")

@@ -1,6 +1,6 @@
 //! Finds the leaders of groups, and confirms this node's own leadership.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -225,20 +225,24 @@ pub async fn call_leaders<T, Q: RpcRequest<Response = LeaderResponse<T>>>(
     (answers, awaiting)
 }
 
-/// Like [`call_leaders`], for a question to all partitions about their agents. Each agent is in
-/// some answer, and one that moves meanwhile may be in two.
+/// Like [`call_leaders`], for a question about the agents in the homes of these `groups`. Each
+/// agent is in some answer, and one that moves meanwhile may be in two.
 ///
 /// `request` gets the partition and the id that its leader passes to [`check_handoffs_known`]. All
 /// are asked again while one refuses.
 pub async fn call_owners<T, Q: RpcRequest<Response = LeaderResponse<T>>>(
     replicas: &Arc<LocalReplicas>,
+    groups: &[GroupId],
     request: impl Fn(GroupId, u64) -> Q,
     max_wait: Duration,
 ) -> (BTreeMap<GroupId, T>, Vec<u32>) {
     let until = replicas.env.clock.now() + max_wait;
     loop {
         let topology = replicas.topology.now();
-        let asks = topology.partitions().map(|group| (group, request(group, topology.handoffs_ended_below(group))));
+        let homes: BTreeSet<&String> =
+            groups.iter().filter_map(|group| Some(&topology.placement(*group)?.home)).collect();
+        let owners = homes.into_iter().flat_map(|home| topology.partitions_of(home));
+        let asks = owners.map(|group| (group, request(group, topology.handoffs_ended_below(group))));
         let asks: BTreeMap<GroupId, Q> = asks.collect();
         let (answers, awaiting) = call_leaders(replicas, asks, max_wait).await;
         if awaiting.is_empty() || replicas.env.clock.now() + PAUSE >= until {

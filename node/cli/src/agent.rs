@@ -10,6 +10,7 @@ use nethical_protocol::decision::AgentStatus;
 use nethical_protocol::settings::quarantine::HoldEffect;
 
 use crate::connect::endpoint::{EndpointArgs, PageArgs};
+use crate::connect::homes::page_of_all;
 use crate::output::{self, Exit, Format, require_acknowledged, stop};
 use crate::when::time;
 use crate::{one_of, when};
@@ -105,7 +106,8 @@ pub struct HoldArgs {
 pub async fn run(command: AgentCommand, format: Format) -> anyhow::Result<()> {
     match command {
         AgentCommand::List { state, sort, page: PageArgs { tenant, cursor, limit, endpoint } } => {
-            list(&endpoint, AgentQuery { tenant, state, sort, cursor, limit: Some(limit as usize) }, format).await
+            list(&endpoint, AgentQuery { tenant, home: None, state, sort, cursor, limit: Some(limit as usize) }, format)
+                .await
         }
         AgentCommand::Show(args) => show(args, format).await,
         AgentCommand::Quarantine { agent: AgentArgs { tenant, agent, endpoint }, hold } => {
@@ -126,7 +128,8 @@ pub async fn run(command: AgentCommand, format: Format) -> anyhow::Result<()> {
 }
 
 async fn list(endpoint: &EndpointArgs, query: AgentQuery, format: Format) -> anyhow::Result<()> {
-    let found = endpoint.call(ListAgents { query }).await?;
+    let ask = |home, cursor| endpoint.call(ListAgents { query: AgentQuery { home, cursor, ..query.clone() } });
+    let found = page_of_all(query.cursor.clone(), ask).await?;
     let header = ["TENANT", "AGENT", "STATE", "RISK", "ACTIONS", "DENIED", "LAST"];
     format.list(&found, &header, found.agents.iter().map(row), "no agents")?;
     output::print_next_page_hint(found.cursor.as_ref().map(|cursor| format!("'{cursor}'")).as_deref(), format);

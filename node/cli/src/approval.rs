@@ -11,6 +11,7 @@ use nethical_protocol::ids::DecisionId;
 use nethical_protocol::limits::{APPROVAL_TTL_S_MAX, APPROVAL_USES_MAX};
 
 use crate::connect::endpoint::{EndpointArgs, PageArgs};
+use crate::connect::homes::page_of_all;
 use crate::output::{self, Format};
 use crate::when::{self, time};
 
@@ -103,8 +104,9 @@ pub async fn run(command: ApprovalCommand, format: Format) -> anyhow::Result<()>
 async fn list(args: ListArgs, format: Format) -> anyhow::Result<()> {
     let state = Some(args.state).filter(|state| state != "any");
     let PageArgs { tenant, cursor, limit, endpoint } = args.page;
-    let query = ApprovalQuery { tenant, state, cursor, limit: Some(limit as usize) };
-    let found = endpoint.call(ListApprovals { query }).await?;
+    let query = ApprovalQuery { tenant, state, limit: Some(limit as usize), ..ApprovalQuery::default() };
+    let ask = |home, cursor| endpoint.call(ListApprovals { query: ApprovalQuery { home, cursor, ..query.clone() } });
+    let found = page_of_all(cursor, ask).await?;
     let header = ["ID", "STATE", "TENANT", "AGENT", "ACTION", "EXPIRES", "WHY"];
     format.list(&found, &header, found.approvals.iter().map(row), "nothing waits")?;
     output::print_next_page_hint(found.cursor.as_deref(), format);

@@ -2,6 +2,7 @@
 
 pub mod certificates;
 pub mod endpoint;
+pub mod homes;
 pub mod http;
 pub mod provider;
 pub mod sender;

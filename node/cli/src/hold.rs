@@ -8,6 +8,7 @@ use nethical_protocol::control::{HoldScope, HoldSpec};
 
 use super::agent::{HoldArgs, print_remark, require_lifted, state_of};
 use crate::connect::endpoint::{EndpointArgs, PageArgs};
+use crate::connect::homes::page_of_all;
 use crate::output::{self, Exit, Format, require_acknowledged, stop};
 use crate::when::time;
 
@@ -106,8 +107,9 @@ pub async fn run(command: HoldCommand, format: Format) -> anyhow::Result<()> {
 }
 
 async fn list(args: PageArgs, format: Format) -> anyhow::Result<()> {
-    let query = HoldQuery { tenant: args.tenant, cursor: args.cursor, limit: Some(args.limit as usize) };
-    let found = args.endpoint.call(ListHolds { query }).await?;
+    let query = HoldQuery { tenant: args.tenant, limit: Some(args.limit as usize), ..HoldQuery::default() };
+    let ask = |home, cursor| args.endpoint.call(ListHolds { query: HoldQuery { home, cursor, ..query.clone() } });
+    let found = page_of_all(args.cursor, ask).await?;
     let header = ["HELD", "EFFECT", "SINCE", "UNTIL", "BY", "WHY", "ENFORCED"];
     format.list(&found, &header, found.holds.iter().map(row), "nothing is held")?;
     output::print_next_page_hint(found.cursor.as_deref(), format);

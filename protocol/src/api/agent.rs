@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
 use utoipa::ToSchema;
 
+use super::RemoteHome;
 use crate::control::LimitSpec;
 use crate::decision::AgentStatus;
 use crate::is_default;
@@ -109,6 +110,8 @@ word_enum! {
 pub struct AgentQuery {
     /// Only agents of this tenant.
     pub tenant: Option<String>,
+    /// Only this home. Default: all that the node may read; the answer names the others.
+    pub home: Option<String>,
     /// Only agents in this state.
     pub state: Option<AgentStatus>,
     /// Highest risk, most denied actions or latest action first, or by name.
@@ -128,6 +131,9 @@ pub struct AgentList {
     pub agents: Vec<ListedAgent>,
     /// Partitions that did not answer. Their agents are missing.
     pub awaiting: Vec<u32>,
+    /// Homes that this node may not read.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub elsewhere: Vec<RemoteHome>,
     /// Pass it as `cursor` for the next page. Absent at the end.
     pub cursor: Option<String>,
 }

@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
 use utoipa::ToSchema;
 
+use super::RemoteHome;
 use crate::decision::Reason;
 use crate::error::{Code, Problem};
 use crate::ids::DecisionId;
@@ -60,6 +61,8 @@ pub struct DenyRequest {
 pub struct ApprovalQuery {
     /// One tenant.
     pub tenant: Option<String>,
+    /// Only this home. Default: all that the node may read; the answer names the others.
+    pub home: Option<String>,
     /// One state.
     #[schema(value_type = Option<schema::ApprovalState>)]
     pub state: Option<String>,
@@ -78,6 +81,9 @@ pub struct ApprovalList {
     pub approvals: Vec<ApprovalView>,
     /// Partitions that did not answer. Their approvals are missing.
     pub awaiting: Vec<u32>,
+    /// Homes that this node may not read.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub elsewhere: Vec<RemoteHome>,
     /// Pass it as `cursor` for the next page. Absent at the end.
     pub cursor: Option<String>,
 }

@@ -45,6 +45,8 @@ pub struct EntryQuery {
     pub group: Option<u32>,
     /// One tenant.
     pub tenant: Option<String>,
+    /// Only this home. Default: all that the node may read; the answer names the others.
+    pub home: Option<String>,
     /// One agent of that tenant.
     pub agent: Option<String>,
     /// One session of that tenant.
@@ -126,6 +128,9 @@ pub struct EntryPage {
     /// Partitions without an answer from any replica. Their entries come with a later page.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub incomplete: Vec<u32>,
+    /// Homes that this node may not read.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub elsewhere: Vec<RemoteHome>,
     /// One cursor for each entry, if the query asked for them. The same query with one continues
     /// after its entry.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
 use utoipa::ToSchema;
 
-use super::TenantScope;
+use super::{RemoteHome, TenantScope};
 use crate::control::caller::{Caller, Verb};
 use crate::control::{ControlAck, HoldScope, HoldSpec};
 use crate::error::Problem;
@@ -118,6 +118,9 @@ impl HoldView {
 pub struct HoldQuery {
     /// Holds that hold agents of this tenant, including holds on all tenants.
     pub tenant: Option<String>,
+    /// Only holds on single agents of this home. Default: all holds that the node may read; the
+    /// answer names the other homes.
+    pub home: Option<String>,
     /// Cursor from the previous page.
     pub cursor: Option<String>,
     /// At most this many, up to 200.
@@ -133,6 +136,9 @@ pub struct HoldList {
     pub holds: Vec<HeldView>,
     /// Partitions that did not answer. Holds on their agents are missing.
     pub awaiting: Vec<u32>,
+    /// Homes that this node may not read.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub elsewhere: Vec<RemoteHome>,
     /// Pass it as `cursor` for the next page. Absent at the end.
     pub cursor: Option<String>,
 }

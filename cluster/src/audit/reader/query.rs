@@ -27,6 +27,7 @@ use nethical_protocol::limits::{NAME_BYTES_MAX, SEARCH_BYTES_MAX, SEARCH_PAGE_MA
 
 use crate::audit::reader::messages::SearchRequestV1;
 use crate::audit::reader::{AuditReader, entry};
+use crate::residency::Reach;
 use crate::rules::view::ControlView;
 use crate::runtime::message::Message;
 
@@ -52,7 +53,16 @@ const NOW_SLACK: Duration = Duration::from_secs(60);
 ///
 /// # Errors
 /// `malformed-request` for invalid parameters. `unknown-tenant` for a tenant that does not exist.
+/// `residency-redirect` if the query is about one home, and this node is outside of it.
 pub async fn entries(reader: Arc<AuditReader>, query: EntryQuery) -> Result<EntryPage, Problem> {
+    let reach = reach_of(&reader, &query)?;
+    let page = page_of(reader, query, reach.partitions.clone()).await?;
+    Ok(EntryPage { incomplete: reach.missing(page.incomplete), elsewhere: reach.elsewhere, ..page })
+}
+
+/// One page of these groups. Its cursor keeps the positions of all others, so that nodes in
+/// different homes can advance it in turn.
+async fn page_of(reader: Arc<AuditReader>, query: EntryQuery, groups: Vec<GroupId>) -> Result<EntryPage, Problem> {
     let view = reader.rules.view();
     let mut filter = filter_of(&reader, &view, &query)?;
     let text = text::query_of(&view, &query)?;
@@ -65,7 +75,6 @@ pub async fn entries(reader: Arc<AuditReader>, query: EntryQuery) -> Result<Entr
     if !(1..=SEARCH_PAGE_MAX).contains(&limit) {
         return Err(malformed(format!("limit must be 1 to {SEARCH_PAGE_MAX}")));
     }
-    let groups = groups_of(&reader, query.group)?;
     let words = query.text.clone();
     let request = SearchRequestV1 { group: 0, filter, ascending, from: None, limit: limit as u32, bytes_max: 0, words };
     let query_hash = query_hash_of(&request, query.group);
@@ -104,7 +113,7 @@ pub async fn entries(reader: Arc<AuditReader>, query: EntryQuery) -> Result<Entr
     }
     let found = merged.hits.into_iter().map(|(group, hit)| record_of_hit(group, hit)).collect::<Result<_, _>>()?;
     let entries = entry::entry_views(&reader, &view, found).await;
-    Ok(EntryPage { entries, cursor, more: merged.more, incomplete, cursors })
+    Ok(EntryPage { entries, cursor, more: merged.more, incomplete, elsewhere: Vec::new(), cursors })
 }
 
 /// Parameters of a page.
@@ -187,9 +196,9 @@ fn bytes_of_each(groups: &[GroupId]) -> u32 {
     (PAGE_BYTES_MAX / groups.len().max(1)).min(SEARCH_BYTES_MAX) as u32
 }
 
-/// Newest matching entries of all groups that answer, about `count` in total.
+/// Newest matching entries of all groups that this node may read and that answer, about `count` in total.
 pub(crate) async fn newest(reader: &Arc<AuditReader>, filter: Filter, count: usize) -> Vec<entry::StoredRecord> {
-    let groups: Vec<GroupId> = reader.topology.partitions().collect();
+    let groups = reader.replicas.reach(None, None).unwrap_or_default().partitions;
     let limit = count.div_ceil(groups.len().max(1)).min(SEARCH_PAGE_MAX) as u32;
     let answers = newest_of(reader, &groups, filter, limit, bytes_of_each(&groups)).await;
     answers
@@ -208,11 +217,14 @@ fn query_hash_of(request: &SearchRequestV1, group: Option<u32>) -> u32 {
     crc32c::crc32c(&asked.to_bytes())
 }
 
-fn groups_of(reader: &AuditReader, group: Option<u32>) -> Result<Vec<GroupId>, Problem> {
-    let mut all = reader.topology.partitions();
-    match group.map(GroupId) {
-        None => Ok(all.collect()),
-        Some(group) if all.any(|known| known == group) => Ok(vec![group]),
+fn reach_of(reader: &AuditReader, query: &EntryQuery) -> Result<Reach, Problem> {
+    match query.group.map(GroupId) {
+        None => reader.replicas.reach(query.tenant.as_deref(), query.home.as_deref()),
+        Some(_) if query.home.is_some() => Err(malformed("name a partition or a home, not both")),
+        Some(group) if reader.topology.has_partition(group) => {
+            reader.replicas.residency().check_partition(group)?;
+            Ok(Reach { partitions: vec![group], elsewhere: Vec::new() })
+        }
         Some(group) => Err(malformed(format!("there is no partition {group}"))),
     }
 }

@@ -6,9 +6,9 @@ use std::path::Path;
 use anyhow::ensure;
 use serde::Serialize;
 
-use nethical_protocol::api::{EntryQuery, ListEntries};
+use nethical_protocol::api::EntryQuery;
 
-use super::query::complete;
+use super::query::{Pages, complete};
 use crate::audit::recorded;
 use crate::connect::endpoint::EndpointArgs;
 use crate::connect::http::Admin;
@@ -66,10 +66,10 @@ fn split(records: &[Record]) -> (BTreeSet<&str>, Vec<DecisionRecord>) {
 
 /// Reads all decisions in the audit trail, page by page through one node.
 pub async fn recorded(admin: &Admin) -> anyhow::Result<Vec<DecisionRecord>> {
-    let (mut records, mut cursor) = (Vec::new(), None);
+    let query = EntryQuery { limit: Some(1_000), order: Some("asc".to_owned()), ..Default::default() };
+    let (mut records, mut pages) = (Vec::new(), Pages::of(admin.clone(), query));
     for _ in 0..PAGES_MAX {
-        let query = EntryQuery { limit: Some(1_000), order: Some("asc".to_owned()), cursor, ..Default::default() };
-        let page = admin.call(ListEntries { query }).await?;
+        let page = pages.next().await?;
         complete(&page)?;
         records.extend(page.entries.into_iter().filter_map(|entry| {
             let decision = entry.decision?;
@@ -83,7 +83,6 @@ pub async fn recorded(admin: &Admin) -> anyhow::Result<Vec<DecisionRecord>> {
         if !page.more {
             return Ok(records);
         }
-        cursor = Some(page.cursor);
     }
     anyhow::bail!("the audit trail has more than {PAGES_MAX} pages of 1,000 entries; compare a shorter run")
 }

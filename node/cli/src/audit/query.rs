@@ -1,5 +1,7 @@
 //! `nethical audit query`: finds entries in the logs of all partitions, page by page.
 
+use std::cmp::Reverse;
+
 use clap::Args;
 use indicatif::ProgressBar;
 use itertools::Itertools;
@@ -8,6 +10,7 @@ use nethical_protocol::api::{EntryPage, EntryQuery, EntryView, ListEntries};
 use nethical_protocol::time::rfc3339;
 
 use super::{EndpointArgs, time};
+use crate::connect::homes::answer_of;
 use crate::connect::http::Admin;
 use crate::output::{self, Exit, Format, or_dash, stop};
 use crate::when::TimeArg;
@@ -23,6 +26,9 @@ pub struct FilterArgs {
     /// Select only entries of this partition.
     #[arg(long = "partition", value_name = "PARTITION")]
     group: Option<u32>,
+    /// Select only entries of this home.
+    #[arg(long, conflicts_with = "group")]
+    home: Option<String>,
     /// Select only entries of this tenant.
     #[arg(long)]
     tenant: Option<String>,
@@ -70,7 +76,7 @@ pub struct QueryArgs {
     /// desc lists the newest entries first, asc the oldest.
     #[arg(long, default_value = "desc", value_parser = ["asc", "desc"])]
     order: String,
-    /// Maximum number of entries to print.
+    /// Maximum number of entries to print. Each home that must be asked apart may add as many.
     #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u64).range(1..=1_000))]
     limit: u64,
     /// Continue after this cursor, which an earlier page of the same query printed.
@@ -94,12 +100,13 @@ impl FilterArgs {
     }
 
     fn entry_query(&self) -> EntryQuery {
-        let Self { group, tenant, agent, session, tool, from, to, verdict, risk_min, risk_max, rule, kind, text } =
+        let Self { group, home, tenant, agent, session, tool, from, to, verdict, risk_min, risk_max, rule, kind, text } =
             self.clone();
         let [from_ns, to_ns] = [from, to].map(|time| time.map(|time| time.at_ns));
         EntryQuery {
             group,
             tenant,
+            home,
             agent,
             session,
             tool,
@@ -140,13 +147,32 @@ pub struct Pages {
 impl Pages {
     /// Starts after a cursor, or at the first page.
     pub fn new(admin: Admin, filter: &FilterArgs, order: &str, limit: usize, cursor: Option<String>) -> Self {
-        let query = EntryQuery { order: Some(order.to_owned()), limit: Some(limit), cursor, ..filter.entry_query() };
+        let order = Some(order.to_owned());
+        Self::of(admin, EntryQuery { order, limit: Some(limit), cursor, ..filter.entry_query() })
+    }
+
+    /// Starts with the page that a query asks for.
+    pub fn of(admin: Admin, query: EntryQuery) -> Self {
         Self { admin, query }
     }
 
-    /// Fetches the next page.
+    /// Fetches the next page. Homes that the node may not read add a page each, and advance the same
+    /// cursor. The partitions of one that does not answer stay incomplete.
     pub async fn next(&mut self) -> anyhow::Result<EntryPage> {
-        let page = self.admin.call(ListEntries { query: self.query.clone() }).await?;
+        let mut page = self.admin.call(ListEntries { query: self.query.clone() }).await?;
+        for remote in std::mem::take(&mut page.elsewhere) {
+            let (home, cursor) = (Some(remote.home.clone()), Some(page.cursor.clone()));
+            let asked = self.admin.call(ListEntries { query: EntryQuery { home, cursor, ..self.query.clone() } });
+            let Some(part) = answer_of(&remote.home, asked.await) else { continue };
+            page.incomplete.retain(|group| !remote.partitions.contains(group));
+            page.incomplete.extend(part.incomplete);
+            page.entries.extend(part.entries);
+            (page.cursor, page.more) = (part.cursor, page.more || part.more);
+            match self.query.order.as_deref() {
+                Some("asc") => page.entries.sort_by_key(|entry| entry.at_ns),
+                _ => page.entries.sort_by_key(|entry| Reverse(entry.at_ns)),
+            }
+        }
         self.query.cursor = Some(page.cursor.clone());
         Ok(page)
     }

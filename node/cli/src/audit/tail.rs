@@ -13,6 +13,8 @@ use futures::StreamExt as _;
 use reqwest::{Method, Response};
 use sse_stream::Sse;
 
+use nethical_protocol::api::RemoteHome;
+
 use super::EndpointArgs;
 use super::query::FilterArgs;
 use crate::connect::http::{self, Admin, OpenError};
@@ -159,14 +161,18 @@ impl Tail {
 struct Incomplete {
     #[serde(rename = "partitions")]
     groups: Vec<u32>,
+    elsewhere: Vec<RemoteHome>,
 }
 
 fn incomplete(data: &str) -> String {
-    let Incomplete { groups } = serde_json::from_str(data).unwrap_or_default();
-    match groups.is_empty() {
-        true => "all partitions answer again".to_owned(),
-        false => format!("no replica of partitions {groups:?} answers: their entries come once one does"),
+    let Incomplete { mut groups, elsewhere } = serde_json::from_str(data).unwrap_or_default();
+    groups.retain(|group| !elsewhere.iter().any(|home| home.partitions.contains(group)));
+    let left_out = |RemoteHome { home, .. }| format!("home {home} may not be read here: follow it with --home {home}");
+    let mut lines: Vec<String> = elsewhere.into_iter().map(left_out).collect();
+    if !groups.is_empty() {
+        lines.push(format!("no replica of partitions {groups:?} answers: their entries come once one does"));
     }
+    if lines.is_empty() { "all partitions answer again".to_owned() } else { lines.join("; ") }
 }
 
 /// Reads the node's final event: an error if the end is permanent, else [`Ended::Lost`].
@@ -195,5 +201,7 @@ mod tests {
     fn silent_groups_are_named_and_so_is_their_return() {
         assert!(incomplete(r#"{"partitions":[3,7]}"#).contains("[3, 7]"));
         assert_eq!(incomplete(r#"{"partitions":[]}"#), "all partitions answer again");
+        let remote = r#"{"partitions":[3],"elsewhere":[{"home":"eu","partitions":[3],"endpoints":[]}]}"#;
+        assert_eq!(incomplete(remote), "home eu may not be read here: follow it with --home eu");
     }
 }

@@ -2,24 +2,24 @@
 //! problem.
 //!
 //! The client never retries, so that an administrator sees every failure. Actions are submitted
-//! through the SDK instead.
+//! through the SDK instead. It follows `residency-redirect`, after which nothing has happened.
 
 use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use bytes::Bytes;
-use reqwest::{Method, RequestBuilder, Response, Url};
+use reqwest::{Method, RequestBuilder, Response, StatusCode, Url};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use nethical_client::tls::config_with_roots;
 use nethical_protocol::api::{BodyKind, ListTenants, Operation, RequestParts, Route};
-use nethical_protocol::error::{Class, Code};
+use nethical_protocol::error::{Class, Code, Problem};
 
 use crate::connect::certificates::{in_file, trusted};
 use crate::connect::session;
-use crate::output::{Exit, ExitError, stop};
+use crate::output::{Exit, ExitError, remark, stop};
 
 /// Time limit of a request. A control change waits for every partition; this is a little more than
 /// the server's longest deadline.
@@ -27,6 +27,8 @@ const REQUEST_WAIT: Duration = Duration::from_secs(40);
 const CONNECT_WAIT: Duration = Duration::from_secs(3);
 /// Time limit of a stream: practically none.
 const STREAM_WAIT: Duration = Duration::from_secs(10 * 365 * 86_400);
+/// Maximum number of redirects that one request follows.
+const REDIRECTS_MAX: usize = 3;
 
 /// A client of a node's HTTP listener.
 #[derive(Debug, Clone)]
@@ -194,21 +196,32 @@ impl Request {
         Self { builder: self.builder.timeout(wait), ..self }
     }
 
-    /// Sends the request, with the token of a login if it has no credential yet.
-    async fn send(self) -> reqwest::Result<Response> {
+    /// Sends the request, with the token of a login if it has no credential yet. Follows redirects
+    /// to the first endpoint that accepts a connection.
+    async fn send(self) -> reqwest::Result<Answer> {
         let token = match &self.server {
             // Renewing is rare, and large.
             Some(server) => Box::pin(session::token_for(server)).await,
             None => None,
         };
         let builder = token.into_iter().fold(self.builder, RequestBuilder::bearer_auth);
-        builder.send().await
+        let (client, request) = builder.build_split();
+        let (request, mut redirects) = (request?, 0);
+        let Some(first) = request.try_clone() else { return Answer::of(client.execute(request).await?).await };
+        let mut answer = Answer::of(client.execute(first).await?).await?;
+        while let Answer::Misdirected(problem) = &answer
+            && redirects < REDIRECTS_MAX
+        {
+            let Some(response) = follow(&client, &request, redirected(request.url(), problem)).await? else { break };
+            (answer, redirects) = (Answer::of(response).await?, redirects + 1);
+        }
+        Ok(answer)
     }
 
     /// Sends the request. Returns status and body, whatever the status is.
     pub async fn answer(self) -> reqwest::Result<(u16, String)> {
         let answer = self.send().await?;
-        Ok((answer.status().as_u16(), answer.text().await?))
+        Ok((answer.status().as_u16(), String::from_utf8_lossy(&answer.bytes().await?).into_owned()))
     }
 
     /// Like [`Request::answer`], but a failure has advice and an exit code.
@@ -222,10 +235,11 @@ impl Request {
     pub async fn open(self) -> Result<Response, OpenError> {
         let address = self.address.clone();
         let error = match tokio::time::timeout(REQUEST_WAIT, self.within(STREAM_WAIT).send()).await {
-            Ok(Ok(answer)) if answer.status().is_success() => return Ok(answer),
+            Ok(Ok(Answer::Unread(response))) if response.status().is_success() => return Ok(response),
             Ok(Ok(answer)) => {
                 let status = answer.status();
-                let error = refusal(status.as_u16(), &answer.text().await.unwrap_or_default());
+                let body = answer.bytes().await.unwrap_or_default();
+                let error = refusal(status.as_u16(), &String::from_utf8_lossy(&body));
                 return Err(OpenError { error, is_permanent: status.is_client_error() });
             }
             Ok(Err(error)) => unreachable(&address, &error),
@@ -263,6 +277,68 @@ impl Request {
     }
 }
 
+/// A response to a request.
+enum Answer {
+    Unread(Response),
+    /// The body of a response with the status 421.
+    Misdirected(Bytes),
+}
+
+impl Answer {
+    async fn of(response: Response) -> reqwest::Result<Self> {
+        match response.status() {
+            StatusCode::MISDIRECTED_REQUEST => response.bytes().await.map(Self::Misdirected),
+            _ => Ok(Self::Unread(response)),
+        }
+    }
+
+    fn status(&self) -> StatusCode {
+        match self {
+            Self::Unread(response) => response.status(),
+            Self::Misdirected(_) => StatusCode::MISDIRECTED_REQUEST,
+        }
+    }
+
+    async fn bytes(self) -> reqwest::Result<Bytes> {
+        match self {
+            Self::Unread(response) => response.bytes().await,
+            Self::Misdirected(bytes) => Ok(bytes),
+        }
+    }
+}
+
+/// Returns the URLs at which a problem says to ask again. The request has a credential, so it never
+/// goes from `https` to `http`.
+fn redirected(asked: &Url, problem: &[u8]) -> Vec<Url> {
+    let redirect = serde_json::from_slice::<Problem>(problem).ok().and_then(|problem| problem.redirect);
+    let endpoints = redirect.into_iter().flat_map(|redirect| redirect.endpoints);
+    let bases = endpoints.filter_map(|endpoint| endpoint.parse::<Url>().ok());
+    let with_target = |mut url: Url| {
+        url.set_path(asked.path());
+        url.set_query(asked.query());
+        url
+    };
+    bases.filter(|base| ["https", asked.scheme()].contains(&base.scheme())).map(with_target).collect()
+}
+
+/// Sends a request to the first URL that accepts a connection. `None` if none does.
+async fn follow(
+    client: &reqwest::Client,
+    request: &reqwest::Request,
+    urls: Vec<Url>,
+) -> reqwest::Result<Option<Response>> {
+    for url in urls {
+        let Some(mut again) = request.try_clone() else { break };
+        let origin = url.origin().ascii_serialization();
+        *again.url_mut() = url;
+        match client.execute(again).await {
+            Err(error) if error.is_connect() => remark(&format!("no node answers at {origin} ({})", cause(&error))),
+            sent => return sent.map(Some),
+        }
+    }
+    Ok(None)
+}
+
 /// Parses the JSON of a success.
 pub fn parsed<T: DeserializeOwned>(text: &str) -> anyhow::Result<T> {
     serde_json::from_str(text).with_context(|| format!("the node answered with JSON of another shape: {}", short(text)))
@@ -282,7 +358,8 @@ pub fn cause(error: &reqwest::Error) -> String {
 }
 
 fn unreachable(address: &str, error: &reqwest::Error) -> anyhow::Error {
-    let why = cause(error);
+    // The request may have been redirected.
+    let (why, address) = (cause(error), error.url().map_or(address, Url::authority));
     if error.is_connect() {
         let hint = "is a node running there? Start one with `nethical dev`, or name another with --endpoint";
         return anyhow::anyhow!("no node answers at {address} ({why}): {hint}");
@@ -394,6 +471,17 @@ mod tests {
         assert_eq!(request.url().as_str(), "http://127.0.0.1:1/v1/policy/replay?from=1&to=2&cursor=3%264");
         assert_eq!(request.headers()["content-type"], "text/plain; charset=utf-8");
         assert_eq!(request.body().and_then(reqwest::Body::as_bytes), Some(b"\"x\"".as_slice()));
+    }
+
+    #[test]
+    fn a_redirect_keeps_the_target_and_never_weakens_the_scheme() {
+        let problem = br#"{"code":"residency-redirect","detail":"d","home":"eu",
+            "endpoints":["http://a:1","https://b:2","quic://c:3"]}"#;
+        let urls = |asked: &str| -> Vec<String> {
+            redirected(&asked.parse().expect("a URL"), problem).iter().map(Url::to_string).collect()
+        };
+        assert_eq!(urls("http://us:9/v1/a%2Fb?x=1"), ["http://a:1/v1/a%2Fb?x=1", "https://b:2/v1/a%2Fb?x=1"]);
+        assert_eq!(urls("https://us:9/v1/holds"), ["https://b:2/v1/holds"]);
     }
 
     #[test]

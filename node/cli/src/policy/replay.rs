@@ -81,10 +81,10 @@ pub async fn run(args: ReplayArgs, format: Format) -> anyhow::Result<()> {
     print(&Line::Summary(&summary), format)
 }
 
-/// Counts the leaves before a cursor, which names a group and a leaf.
+/// Counts the leaves before a cursor, which names a group and perhaps a leaf.
 fn position(leaves: &BTreeMap<u32, u64>, cursor: &str) -> u64 {
-    let position = cursor.split_once('.').and_then(|(group, at)| Some((group.parse().ok()?, at.parse().ok()?)));
-    let (group, at): (u32, u64) = position.unwrap_or_default();
+    let (group, at) = cursor.split_once('.').unwrap_or((cursor, "0"));
+    let (group, at): (u32, u64) = group.parse().ok().zip(at.parse().ok()).unwrap_or_default();
     leaves.range(..group).map(|(_, leaves)| leaves).sum::<u64>() + at
 }
 

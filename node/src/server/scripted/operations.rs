@@ -132,7 +132,7 @@ fn views() -> Vec<Box<dyn Any>> {
 fn empty_lists() -> Vec<Box<dyn Any>> {
     vec![
         Box::new(AlarmList { alarms: vec![], awaiting: vec![] }),
-        Box::new(ApprovalList { approvals: vec![], awaiting: vec![], cursor: None }),
+        Box::new(ApprovalList::default()),
         Box::new(PartitionList { epoch: 0, groups: vec![] }),
         Box::new(RawLeaves { from: 0, leaves: vec![], bodies: vec![] }),
         Box::<AgentList>::default(),

@@ -56,6 +56,7 @@ impl Trail {
             cursor: format!("c{end}"),
             more: end < self.size,
             incomplete: self.silent.clone(),
+            elsewhere: Vec::new(),
             cursors,
         })
     }

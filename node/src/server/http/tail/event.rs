@@ -8,7 +8,7 @@ use serde::Serialize;
 use serde_json::json;
 use serde_json::value::{RawValue, to_raw_value};
 
-use nethical_protocol::api::EntryView;
+use nethical_protocol::api::{EntryView, RemoteHome};
 
 use crate::server::http::problem::Document;
 
@@ -28,6 +28,8 @@ pub enum Event {
         id: String,
         /// The partitions that do not answer; empty if all answer again.
         groups: Vec<u32>,
+        /// The homes of those of them that this node may not read. Their entries never follow here.
+        elsewhere: Vec<RemoteHome>,
     },
     /// A sign of life: at the start of the tail, and after a silence.
     Alive {
@@ -59,7 +61,13 @@ impl Event {
     fn parts(&self) -> (&'static str, Option<&str>, Option<Box<RawValue>>) {
         match self {
             Self::Entry { id, entry } => ("entry", Some(id), Some(raw(entry))),
-            Self::Incomplete { id, groups } => ("incomplete", Some(id), Some(raw(&json!({ "partitions": groups })))),
+            Self::Incomplete { id, groups, elsewhere } => {
+                let mut data = json!({ "partitions": groups });
+                if !elsewhere.is_empty() {
+                    data["elsewhere"] = json!(elsewhere);
+                }
+                ("incomplete", Some(id), Some(raw(&data)))
+            }
             Self::Alive { id } => ("alive", Some(id), None),
             Self::Problem(document) => ("problem", None, Some(raw(document))),
         }
@@ -97,7 +105,7 @@ mod tests {
         let alive = Event::Alive { id: "c1".into() };
         assert_eq!(sse(&alive), ": alive\nid: c1\n\n");
         assert_eq!(alive.to_json(), r#"{"event":"alive","id":"c1"}"#);
-        let incomplete = Event::Incomplete { id: "c2".into(), groups: vec![3, 7] };
+        let incomplete = Event::Incomplete { id: "c2".into(), groups: vec![3, 7], elsewhere: vec![] };
         assert_eq!(sse(&incomplete), "id: c2\nevent: incomplete\ndata: {\"partitions\":[3,7]}\n\n");
         let problem = Event::Problem(Box::new(Document::new(&Problem::new(Code::UnknownTenant, "t"), "r")));
         assert!(sse(&problem).starts_with("event: problem\ndata: {") && !sse(&problem).contains("id: "));

@@ -137,7 +137,8 @@ impl Follow {
         self.ready.extend(entries.map(|(id, entry)| Event::Entry { id, entry: Box::new(entry) }));
         if page.incomplete != self.missing {
             self.missing.clone_from(&page.incomplete);
-            self.ready.push_back(Event::Incomplete { id: page.cursor.clone(), groups: page.incomplete });
+            let (id, groups, elsewhere) = (page.cursor.clone(), page.incomplete, page.elsewhere);
+            self.ready.push_back(Event::Incomplete { id, groups, elsewhere });
         }
         self.query.cursor = Some(page.cursor);
         self.query.from_end = false;
