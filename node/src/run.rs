@@ -320,6 +320,7 @@ fn options(config: &NodeConfig) -> Options {
         has_http_tls: config.has_http_tls,
         warm_after_s: config.warm_after_s,
         cold_after_s: config.cold_after_s,
+        cold_region: config.cold_region.clone(),
         promoted_bytes: config.promoted_bytes,
         copy_bytes_per_s: config.copy_bytes_per_s,
         witnesses: config.witnesses.clone(),

@@ -54,6 +54,13 @@ async fn read_batch(store: &AuditStore, at: u64, next: u64) -> Result<Vec<Pair>,
     if found.is_empty() { Err(format!("leaf {at} is not here").into()) } else { Ok(found) }
 }
 
+impl AuditStorage {
+    /// True if the residency of a partition's home allows the object store.
+    fn may_store(&self, group: GroupId) -> bool {
+        self.replicas.residency().admits_store(group, &self.options.cold_region)
+    }
+}
+
 /// Registers the handlers of its operations.
 pub fn register(storage: &Arc<AuditStorage>, handlers: &mut Handlers) {
     handlers

@@ -49,6 +49,8 @@ pub struct Options {
     /// Age in seconds of a segment's newest leaf at which its bodies move to the object store, if
     /// there is one. 0 means never.
     pub cold_after_s: u64,
+    /// Region of the object store, as the operator declares it.
+    pub cold_region: String,
     /// Maximum bytes of cold-file parts cached on disk. 0 disables the cache.
     pub promoted_bytes: u64,
     /// Maximum bytes per second of audit segments that this node copies from others.

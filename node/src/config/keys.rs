@@ -192,6 +192,8 @@ declare_settings! {
         "Audit segments whose newest entry is older than this many seconds are moved to the warm tier; 0 never moves one.";
     cold: Option<StoreLocation> = "audit.cold_url", Objects, default(""),
         "Object store of the cold tier: file:///DIRECTORY, s3://, gs:// or az://BUCKET/PREFIX; empty for none. The same on every node.";
+    cold_region: String = "audit.cold_region", Text, default("unknown"),
+        "Region in which audit.cold_url keeps its objects. A home with a residency uses the store only if it allows this region.";
     cold_after_s: u64 = "audit.cold_after_s", Integer(0, 1 << 40), default("2592000"),
         "Warm segments whose newest entry is older than this many seconds are moved to audit.cold_url; 0 never moves one.";
     promoted_bytes: u64 = "audit.promoted_bytes", Integer(0, 1 << 50), default("1073741824"),

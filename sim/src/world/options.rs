@@ -36,6 +36,7 @@ impl Fleet {
             // Plans shorten these.
             warm_after_s: 7 * 24 * 60 * 60,
             cold_after_s: 30 * 24 * 60 * 60,
+            cold_region: String::new(),
             promoted_bytes: 512 * 1024,
             copy_bytes_per_s: 1024 * 1024,
             witnesses: vec![self.inner.witness.config()],

@@ -89,7 +89,9 @@ pub async fn run(storage: Arc<AuditStorage>) {
                 replica.cold.clear_leader_state();
                 continue;
             };
-            tier.store_due(&leader_state).await;
+            if storage.may_store(replica.group.id()) {
+                tier.store_due(&leader_state).await;
+            }
             tier.renew_due(&leader_state).await;
             if looks.is_multiple_of(SWEEP_ROUNDS) {
                 tier.collect_garbage(&leader_state).await;
@@ -265,6 +267,9 @@ impl<'a> Tier<'a> {
         control_rev: ControlRevision,
         replaces: Option<[u8; 32]>,
     ) -> Result<(), Failure> {
+        if !self.storage.may_store(self.replica.group.id()) {
+            return Err("audit.cold_region is not within the residency of the partition's home".into());
+        }
         let (leaves, mut key) = (records.len() as u32, [0; 32]);
         self.storage.env.scope.fill(&mut key);
         let bodies = records.iter().filter(|record| matches!(record.body, Body::Clear { .. })).count() as u32;

@@ -146,7 +146,10 @@ fn report(storage: &AuditStorage) -> TierList {
         let (object_bytes, promoted_bytes) = (object_bytes(storage), storage.reader.promoted.sums().1);
         tiers.push(TierView { object_bytes, promoted_bytes, ..view("cold", cold) });
     }
-    TierList { tiers, under_way, failed, awaiting: Vec::new() }
+    let is_kept =
+        |replica: &&Arc<PartitionReplica>| storage.env.objects.is_some() && !storage.may_store(replica.group.id());
+    let kept_on_nodes = storage.replicas.partitions().iter().filter(is_kept).map(|it| it.group.id().0).collect();
+    TierList { tiers, under_way, failed, kept_on_nodes, awaiting: Vec::new() }
 }
 
 /// State of all nodes' tiers.
@@ -157,6 +160,9 @@ pub async fn list(storage: Arc<AuditStorage>) -> TierList {
         list.tiers.extend(answer.tiers);
         list.under_way += answer.under_way;
         list.failed.extend(answer.failed);
+        list.kept_on_nodes.extend(answer.kept_on_nodes);
     }
+    list.kept_on_nodes.sort_unstable();
+    list.kept_on_nodes.dedup();
     list
 }

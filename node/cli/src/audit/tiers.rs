@@ -34,6 +34,10 @@ fn print(found: &TierList) -> anyhow::Result<()> {
     if found.under_way > 0 {
         output::print_line(&format!("{} segments are being moved", found.under_way))?;
     }
+    if !found.kept_on_nodes.is_empty() {
+        let why = "audit.cold_region is not within the residency of their home";
+        output::print_line(&format!("segments of partitions {:?} stay on the nodes: {why}", found.kept_on_nodes))?;
+    }
     let promoted: u64 = found.tiers.iter().map(|tier| tier.promoted_bytes).sum();
     if promoted > 0 {
         let words = format!("{} of objects are on nodes' disks, too, because they were read again", bytes(promoted));
