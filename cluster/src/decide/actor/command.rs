@@ -21,6 +21,7 @@ use nethical_governance::quota::Subject;
 use nethical_governance::quota::band::Band;
 use nethical_governance::taint::{Marker, Session, marks_of, tainted_by};
 use nethical_protocol::action::Action;
+use nethical_protocol::control::Redaction;
 use nethical_protocol::decision::Verdict;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{ControlRevision, DecisionId, KeyedId, LogId};
@@ -88,7 +89,8 @@ impl Builder {
         let counted =
             Observations { scorer_input, ..Observations::of(&policy, decide.by_canary, evaluation, shadow.as_ref()) };
         let detectors = &leader_state.context().prepared.detectors;
-        let plaintext = body_plaintext(detectors, tenant, (action, analysis), evaluation, seen, shadow);
+        let redaction = redact::policy(&leader_state.context().topology.now(), leader_state.group(), tenant);
+        let plaintext = body_plaintext(detectors, redaction, (action, analysis), evaluation, seen, shadow);
         let person = person.map(|name| self.id(tenant, "person", &name));
         let EncryptedBody { bytes, commitment, sealing } =
             self.encryptor.seal(leader_state, &decide.actor, person, &plaintext)?;
@@ -324,13 +326,12 @@ impl QuotaHeadroom<'_> {
 /// Plaintext of a decision's body. Contains everything needed to evaluate the action again.
 fn body_plaintext(
     detectors: &Detectors,
-    tenant: &Tenant,
+    redaction: Redaction,
     (action, analysis): (&Action, Analysis<'_>),
     evaluation: &EvaluationV1,
     seen: PolicyFactsV1,
     shadow: Option<ShadowV1>,
 ) -> Vec<u8> {
-    let redaction = tenant.storage_redaction();
     let read = AnalysisFactsV1::of(&analysis);
     // The parsed arguments may be many times as large as the copies that are made next.
     drop(analysis);

@@ -11,9 +11,17 @@ use nethical_governance::text::normalise::Form;
 use nethical_protocol::action::Action;
 use nethical_protocol::control::Redaction;
 use nethical_protocol::decision::{Decision, Transform, TransformSpan};
+use nethical_protocol::ids::GroupId;
 use nethical_protocol::limits::TRANSFORM_SPANS_MAX;
+use nethical_protocol::topology::Topology;
 
 use crate::rules::view::Tenant;
+
+/// The storage policy of a tenant in a partition: its own, but at least that of the partition's home.
+pub fn policy(topology: &Topology, group: GroupId, tenant: &Tenant) -> Redaction {
+    let floor = topology.home_of(group).map_or(Redaction::Aggressive, |home| home.spec.storage_redaction);
+    floor.max(tenant.storage_redaction())
+}
 
 /// The action as it will be sealed, and what policy read in it, according to the tenant's storage
 /// policy. Names and ids of the actors stay, because the audit trail is about them.
@@ -82,13 +90,24 @@ fn transform(
 mod tests {
     use nethical_audit::keys::TenantKeys;
     use nethical_protocol::control::TenantSpec;
-    use nethical_protocol::ids::KeyedId;
+    use nethical_protocol::ids::{KeyedId, NodeId};
+    use nethical_protocol::ring::RingNode;
+    use nethical_protocol::topology::home::HomeSpec;
 
     use super::*;
 
     fn tenant(policy: Redaction) -> Tenant {
         let spec = TenantSpec { storage_redaction: Some(policy), ..TenantSpec::named("t") };
         Tenant { spec, keys: TenantKeys::new(&[7; 32]), id: KeyedId([1; 16]) }
+    }
+
+    #[test]
+    fn a_home_raises_the_policy_of_its_tenants_and_never_lowers_it() {
+        let home = HomeSpec { storage_redaction: Redaction::Standard, ..HomeSpec::of_region("a") };
+        let initial = Topology::initial(&[RingNode::in_region(NodeId(1), "a")], 1);
+        let topology = initial.with_homes(&[home], None, Default::default()).expect("a valid home");
+        let of = |own| policy(&topology, GroupId(GroupId::FIRST_PARTITION), &tenant(own));
+        assert_eq!([Redaction::None, Redaction::Aggressive].map(of), [Redaction::Standard, Redaction::Aggressive]);
     }
 
     #[test]
