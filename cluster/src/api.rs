@@ -25,6 +25,7 @@ use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{DecisionId, GroupId};
 use nethical_protocol::settings::privacy::{AggregateQuery, AggregateResult};
 use nethical_protocol::status::ReadyCheck;
+use nethical_protocol::topology::Addresses;
 
 /// Answer of a call.
 pub type Answer<'a, T> = BoxFuture<'a, Result<T, Problem>>;
@@ -35,6 +36,9 @@ pub trait Service: Send + Sync + 'static {
     /// Decides actions. Returns one answer for each, in order; some may fail while others succeed.
     /// The caller has already checked the actions with `check_bounds`.
     fn decide(&self, actions: Vec<Action>, deadline: Duration) -> BoxFuture<'_, Vec<ItemAnswer>>;
+    /// Addresses of the member to which this node forwards a partition's actions. `None` if it
+    /// leads the partition itself, or knows no leader. Never waits.
+    fn forwards_to(&self, group: GroupId) -> Option<Addresses>;
     /// Judges actions without deciding them. Writes, charges, opens and teaches nothing. Returns
     /// one answer for each, in order.
     fn dry_run(&self, actions: Vec<Action>, deadline: Duration) -> BoxFuture<'_, Vec<DryRunAnswer>>;

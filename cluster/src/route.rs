@@ -22,6 +22,7 @@ use nethical_protocol::error::{Class, Code, Problem};
 use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::limits::{FRAME_BYTES_MAX, MESSAGE_PAGE_BYTES_MAX};
 use nethical_protocol::size::page_len;
+use nethical_protocol::topology::Addresses;
 use nethical_protocol::{buggify, probe, sometimes};
 
 use crate::audit::proofs::Proofs;
@@ -147,6 +148,15 @@ impl Decider {
         }
         .instrument(span)
         .boxed()
+    }
+
+    /// Addresses of the member to which a group's actions are forwarded. `None` if they are not.
+    pub fn forwards_to(&self, group: GroupId) -> Option<Addresses> {
+        if self.router.replicas.partition(group).is_some_and(|replica| replica.leader_state().is_some()) {
+            return None;
+        }
+        let leader = self.leader_of(group)?;
+        self.router.topology.now().member(leader).map(|member| member.addresses.clone())
     }
 
     /// Checks that this node may take the actions of an agent, or for `None` of any agent of the

@@ -19,6 +19,7 @@ use nethical_protocol::error::Problem;
 use nethical_protocol::ids::{DecisionId, GroupId};
 use nethical_protocol::settings::privacy::{AggregateQuery, AggregateResult};
 use nethical_protocol::status::ReadyCheck;
+use nethical_protocol::topology::Addresses;
 
 use crate::api::{Answer, Handlers, Service};
 use crate::audit::proofs::{Proofs, publish};
@@ -47,6 +48,10 @@ pub struct ClusterService {
 impl Service for ClusterService {
     fn decide(&self, actions: Vec<Action>, deadline: Duration) -> BoxFuture<'_, Vec<ItemAnswer>> {
         self.decider.decide(actions, deadline)
+    }
+
+    fn forwards_to(&self, group: GroupId) -> Option<Addresses> {
+        self.decider.forwards_to(group)
     }
 
     fn dry_run(&self, actions: Vec<Action>, deadline: Duration) -> BoxFuture<'_, Vec<DryRunAnswer>> {

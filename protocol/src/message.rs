@@ -7,12 +7,15 @@
 use crate::action::Action;
 use crate::decision::{ActionOutcome, ItemAnswer, Settlement};
 use crate::error::Problem;
-use crate::ids::DecisionId;
+use crate::ids::{DecisionId, GroupId};
 
 /// ALPN of the QUIC API for clients.
 pub const ALPN_CLIENT: &[u8] = b"nethical/1";
 /// ALPN between nodes.
 pub const ALPN_PEER: &[u8] = b"nethical-peer/1";
+
+/// HTTP header with [`DecidedV1::leaders`], as `partition=host:port` with commas between them.
+pub const LEADER_HEADER: &str = "nethical-leader";
 
 /// Client → node: actions to decide.
 pub const KIND_DECIDE: u16 = 1;
@@ -44,6 +47,9 @@ pub struct DecideV1 {
 pub struct DecidedV1 {
     /// One answer for each action, in request order.
     pub answers: Vec<ItemAnswer>,
+    /// The partitions whose actions the node has forwarded, each with its leader's listener as
+    /// `host:port`.
+    pub leaders: Vec<(GroupId, String)>,
 }
 
 /// Body of [`KIND_PROBLEM`].

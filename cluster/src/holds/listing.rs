@@ -95,8 +95,8 @@ pub async fn list(holds: Arc<Holds>, query: HoldQuery) -> Result<HoldList, Probl
     Ok(HoldList { holds: page, awaiting: reach.missing(silent), elsewhere: reach.elsewhere, cursor })
 }
 
-/// The partitions to ask. Every node lists the holds of the rules, so only a question about one home
-/// is redirected.
+/// The partitions to ask. Every node lists the holds of the rules, so only a question about one
+/// home is redirected.
 fn reach_of(holds: &Holds, query: &HoldQuery) -> Result<Reach, Problem> {
     if query.home.is_some() {
         return holds.replicas.reach(query.tenant.as_deref(), query.home.as_deref());

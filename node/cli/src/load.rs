@@ -75,8 +75,8 @@ pub struct LoadArgs {
     warmup: u64,
     #[command(flatten)]
     target: TargetArgs,
-    /// Ask the first endpoint that answers, instead of all in turns. Every 2 seconds, new
-    /// connections begin with the first one again.
+    /// Ask the first endpoint that answers, instead of all in turns and then the leaders. One that
+    /// has failed is tried again after 2 to 30 seconds.
     #[arg(long)]
     in_order: bool,
     /// Maximum number of requests in flight. Further requests wait, and the wait counts as latency

@@ -228,8 +228,8 @@ pub struct ReplayPage {
     pub flips: Vec<Flip>,
     /// Decisions that could not be judged again.
     pub lacking: Vec<Lacking>,
-    /// Cursor for the next page: the partition and leaf at which it begins. Absent at the end. A page
-    /// ends before a partition that the node may not read, and the next one is redirected.
+    /// Cursor for the next page: the partition and leaf at which it begins. Absent at the end. A
+    /// page ends before a partition that the node may not read, and the next one is redirected.
     pub cursor: Option<String>,
 }
 

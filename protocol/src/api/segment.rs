@@ -140,8 +140,8 @@ pub struct TierList {
     pub under_way: u64,
     /// Failed moves. The nodes retry them.
     pub failed: Vec<FailedMove>,
-    /// Partitions that never become cold, because `audit.cold_region` is not within the residency of
-    /// their home.
+    /// Partitions that never become cold, because `audit.cold_region` is not within the residency
+    /// of their home.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub kept_on_nodes: Vec<u32>,
     /// Nodes that did not answer.

@@ -68,6 +68,7 @@ pub struct Builder {
     server_name: String,
     authority: Vec<CertificateDer<'static>>,
     key: Option<String>,
+    follows_leaders: bool,
 }
 
 impl Default for Builder {
@@ -80,12 +81,14 @@ impl Default for Builder {
             server_name: "localhost".to_owned(),
             authority: Vec::new(),
             key: None,
+            follows_leaders: true,
         }
     }
 }
 
 impl Builder {
-    /// Sets the nodes, in order of preference. Any node can decide for any agent.
+    /// Sets the nodes, in order of preference. Any node can decide for any agent, or redirects
+    /// to the nodes within the residency of the agent's home.
     pub fn endpoints<S: Into<String>>(mut self, endpoints: impl IntoIterator<Item = S>) -> Self {
         self.endpoints = endpoints.into_iter().map(Into::into).collect();
         self
@@ -124,6 +127,13 @@ impl Builder {
         self
     }
 
+    /// Sets whether an agent's actions go straight to the leader of its partition, if that is one
+    /// of the endpoints. They do by default, which saves a hop.
+    pub fn follow_leaders(mut self, follows_leaders: bool) -> Self {
+        self.follows_leaders = follows_leaders;
+        self
+    }
+
     /// Builds the client. It connects on first use.
     pub fn build(self) -> Result<Client, BuildError> {
         if self.endpoints.is_empty() {
@@ -132,14 +142,33 @@ impl Builder {
         if self.protocol == Protocol::Quic && self.authority.is_empty() {
             return Err(BuildError::NoAuthority);
         }
-        let servers = self.endpoints.iter().map(|endpoint| self.server(endpoint)).collect::<Result<Vec<_>, _>>()?;
+        let servers = self.endpoints.iter().map(|endpoint| Ok((endpoint.clone(), self.server(endpoint)?)));
+        let servers = servers.collect::<Result<Vec<_>, BuildError>>()?;
         let policy = Policy {
             overall: self.deadline,
             attempt: self.attempt,
             pause: Duration::from_millis(50),
             pause_max: Duration::from_secs(1),
+            rest: Duration::from_secs(2),
+            follows_leaders: self.follows_leaders,
         };
-        Ok(Client { servers: ServerPool::new(servers, policy) })
+        Ok(Client { servers: ServerPool::new(servers, Box::new(move |endpoint| self.redirected(endpoint)), policy) })
+    }
+
+    /// Returns a client of a listener that a redirect names. `None` if it speaks another protocol,
+    /// or would get the credential in clear text although an endpoint was configured with TLS.
+    fn redirected(&self, endpoint: &str) -> Option<Box<dyn Transport>> {
+        let needs_tls = self.endpoints.iter().any(|configured| configured.starts_with("https://"));
+        match (self.protocol, endpoint.split_once("://")?) {
+            (Protocol::Quic, ("quic", address)) => Some(self.quic(address)),
+            (Protocol::Http, ("https", _)) => self.server(endpoint).ok(),
+            (Protocol::Http, ("http", _)) if !needs_tls => self.server(endpoint).ok(),
+            _ => None,
+        }
+    }
+
+    fn quic(&self, address: &str) -> Box<dyn Transport> {
+        Box::new(LazyQuic { address: address.to_owned(), options: self.clone(), server: OnceCell::new() })
     }
 
     fn server(&self, endpoint: &str) -> Result<Box<dyn Transport>, BuildError> {
@@ -150,8 +179,8 @@ impl Builder {
                 Ok(Box::new(server.map_err(|error| refuse(error.to_string()))?))
             }
             Protocol::Quic => {
-                let address = endpoint.parse().map_err(|_| refuse("it is not a socket address".to_owned()))?;
-                Ok(Box::new(LazyQuic { address, options: self.clone(), server: OnceCell::new() }))
+                endpoint.parse::<SocketAddr>().map_err(|_| refuse("it is not a socket address".to_owned()))?;
+                Ok(self.quic(endpoint))
             }
         }
     }
@@ -255,7 +284,8 @@ fn cut(actions: Vec<Action>) -> Vec<Vec<Action>> {
 
 /// A QUIC listener that connects on first use.
 struct LazyQuic {
-    address: SocketAddr,
+    /// `host:port`. Redirects name members by their hosts' names.
+    address: String,
     options: Builder,
     server: OnceCell<QuicTransport>,
 }
@@ -264,7 +294,11 @@ impl LazyQuic {
     async fn connected(&self, deadline: Duration) -> Result<&QuicTransport, ClientError> {
         let Builder { server_name, authority, key, .. } = &self.options;
         let credential = || Credential { certificate: None, key: key.clone() };
-        let dial = || QuicTransport::connect_as(self.address, server_name, authority.clone(), credential());
+        let dial = || async {
+            let found = tokio::net::lookup_host(&self.address).await.ok().and_then(|mut found| found.next());
+            let address = found.ok_or_else(|| ClientError::NotSent(format!("{} has no address", self.address)))?;
+            QuicTransport::connect_as(address, server_name, authority.clone(), credential()).await
+        };
         let server = tokio::time::timeout(deadline, self.server.get_or_try_init(dial)).await;
         server.map_err(|_| ClientError::NotSent("no connection inside the deadline".to_owned()))?
     }
@@ -272,7 +306,7 @@ impl LazyQuic {
 
 impl Transport for LazyQuic {
     fn decide(&self, actions: Vec<Action>, deadline: Duration) -> Attempt<'_> {
-        Box::pin(async move { self.connected(deadline).await?.decide(actions, deadline).await })
+        Box::pin(async move { self.connected(deadline).await?.decided(actions, deadline).await })
     }
 
     fn settle(&self, decision: DecisionId, outcome: ActionOutcome, deadline: Duration) -> SettleAttempt<'_> {
@@ -328,6 +362,14 @@ mod tests {
         let names: Vec<String> = batches.into_iter().flatten().map(|action| action.name).collect();
         assert_eq!(names, (0..2_500).map(|number| number.to_string()).collect::<Vec<_>>());
         assert!(cut(Vec::new()).is_empty());
+    }
+
+    #[test]
+    fn a_redirect_is_followed_in_the_same_protocol_and_never_into_clear_text() {
+        let followed = |builder: Builder| ["http://b:1", "quic://b:2"].map(|to| builder.redirected(to).is_some());
+        assert_eq!(followed(Client::builder().endpoints(["http://a:1"])), [true, false]);
+        assert_eq!(followed(Client::builder().endpoints(["http://a:1", "https://a:2"])), [false, false]);
+        assert_eq!(followed(Client::builder().endpoints(["127.0.0.1:1"]).protocol(Protocol::Quic)), [false, true]);
     }
 
     #[test]

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use reqwest::StatusCode;
+use reqwest::header::HeaderMap;
 use rustls_pki_types::CertificateDer;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -15,7 +16,8 @@ use serde_json::value::RawValue;
 use nethical_protocol::action::{Action, Cost};
 use nethical_protocol::decision::{ActionOutcome, Decision, ItemAnswer};
 use nethical_protocol::error::{Code, Problem};
-use nethical_protocol::ids::DecisionId;
+use nethical_protocol::ids::{DecisionId, GroupId};
+use nethical_protocol::message::{DecidedV1, LEADER_HEADER};
 
 use crate::error::ClientError;
 use crate::retry::{Attempt, SettleAttempt, Transport};
@@ -33,6 +35,9 @@ const ADVICE: [(&str, &str); 3] = [
     ("UnknownIssuer", "name the authority of its certificate, for commands in NETHICAL_CA"),
     ("corrupt message", "write http:// instead of https://"),
 ];
+
+/// Partitions with the listeners of their leaders.
+type Leaders = Vec<(GroupId, String)>;
 
 /// One node's HTTP listener. Clones share their connections.
 #[derive(Debug, Clone)]
@@ -163,14 +168,14 @@ impl HttpTransport {
         Ok(Self { client, base: base.to_owned(), key: key.map(|key| key.trim().to_owned()) })
     }
 
-    /// Sends a POST, and returns the body of a success.
-    async fn post(&self, path: &str, body: Vec<u8>, deadline: Duration) -> Result<Vec<u8>, ClientError> {
+    /// Sends a POST, and returns the body of a success with the leaders that it names.
+    async fn post(&self, path: &str, body: Vec<u8>, deadline: Duration) -> Result<(Vec<u8>, Leaders), ClientError> {
         let request = self.client.post(format!("{}{path}", self.base)).header("content-type", "application/json");
         let request = self.key.iter().fold(request, |request, key| request.bearer_auth(key));
         let response = request.body(body).timeout(deadline).send().await.map_err(|error| failed(&error))?;
-        let status = response.status();
+        let (status, leaders) = (response.status(), leaders_in(response.headers()));
         let bytes = read(response).await?;
-        if status == StatusCode::OK { Ok(bytes) } else { Err(refused(status, &bytes)) }
+        if status == StatusCode::OK { Ok((bytes, leaders)) } else { Err(refused(status, &bytes)) }
     }
 }
 
@@ -178,7 +183,8 @@ impl Transport for HttpTransport {
     fn decide(&self, actions: Vec<Action>, deadline: Duration) -> Attempt<'_> {
         Box::pin(async move {
             let body = request_body(&actions, deadline)?;
-            answers(&actions, &self.post("/v1/decisions:batch", body, deadline).await?)
+            let (bytes, leaders) = self.post("/v1/decisions:batch", body, deadline).await?;
+            Ok(DecidedV1 { answers: answers(&actions, &bytes)?, leaders })
         })
     }
 
@@ -189,11 +195,18 @@ impl Transport for HttpTransport {
         };
         Box::pin(async move {
             let path = format!("/v1/decisions/{decision}/outcome");
-            let bytes = self.post(&path, body.to_string().into_bytes(), deadline).await?;
+            let (bytes, _) = self.post(&path, body.to_string().into_bytes(), deadline).await?;
             let read = serde_json::from_slice(&bytes);
             read.map_err(|error| ClientError::Lost(format!("the answer is not a settlement: {error}")))
         })
     }
+}
+
+/// Reads the header that names leaders. It is only a hint, so malformed parts are ignored.
+fn leaders_in(headers: &HeaderMap) -> Leaders {
+    let text = headers.get(LEADER_HEADER).and_then(|value| value.to_str().ok()).unwrap_or_default();
+    let pairs = text.split(',').filter_map(|pair| pair.trim().split_once('='));
+    pairs.filter_map(|(group, address)| Some((GroupId(group.parse().ok()?), address.to_owned()))).collect()
 }
 
 /// Classifies an error: if connecting failed, nothing was sent. After any later failure the node

@@ -136,6 +136,11 @@ impl QuicTransport {
     /// Decides actions. Returns one answer for each, in order. `deadline` includes the wait for a
     /// connection.
     pub async fn decide(&self, actions: Vec<Action>, deadline: Duration) -> Result<Vec<ItemAnswer>, ClientError> {
+        self.decided(actions, deadline).await.map(|decided| decided.answers)
+    }
+
+    /// Like [`QuicTransport::decide`], with the leaders to which the node has forwarded.
+    pub(crate) async fn decided(&self, actions: Vec<Action>, deadline: Duration) -> Result<DecidedV1, ClientError> {
         if actions.is_empty() || actions.len() > BATCH_ACTIONS_MAX {
             let detail = format!("{} actions; 1 to {BATCH_ACTIONS_MAX} are accepted", actions.len());
             return Err(ClientError::Refused(Problem::new(Code::TooLarge, detail)));
@@ -145,11 +150,11 @@ impl QuicTransport {
         let expected = actions.len();
         let body = DecideV1 { deadline_ms: deadline_of_node_ms(until - Instant::now()), actions }.to_bytes();
         let reply = stream.call(KIND_DECIDE, bounded("batch", body)?, until).await?;
-        let answers = DecidedV1::from_bytes(&body_of(reply, KIND_DECIDED)?).map_err(unreadable)?.answers;
-        if answers.len() != expected {
-            return Err(ClientError::Lost(format!("{} answers to {expected} actions", answers.len())));
+        let decided = DecidedV1::from_bytes(&body_of(reply, KIND_DECIDED)?).map_err(unreadable)?;
+        if decided.answers.len() != expected {
+            return Err(ClientError::Lost(format!("{} answers to {expected} actions", decided.answers.len())));
         }
-        Ok(answers)
+        Ok(decided)
     }
 
     /// Settles a reservation. A repeat returns the first settlement.

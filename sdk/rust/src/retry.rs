@@ -3,29 +3,38 @@
 //!
 //! A *refused* item is final. Items with *retry* or *outcome unknown* are sent to the next node. If
 //! the time is up and any attempt may have been decided, the answer is `outcome-unknown`, whatever
-//! the last attempt returned.
+//! the last attempt returned. Redirected items go on at the nodes that the redirect names, and so
+//! do later ones of the same agent or tenant.
 
+use std::collections::VecDeque;
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use tokio::time::Instant;
 
 use nethical_protocol::action::Action;
-use nethical_protocol::decision::{ActionOutcome, ItemAnswer, Settlement};
-use nethical_protocol::error::{Class, Code, Problem};
-use nethical_protocol::ids::DecisionId;
+use nethical_protocol::decision::{ActionOutcome, Decision, ItemAnswer, Settlement};
+use nethical_protocol::error::{Class, Code, Problem, Redirect};
+use nethical_protocol::ids::{DecisionId, GroupId};
+use nethical_protocol::message::DecidedV1;
 
 use crate::error::ClientError;
 
+mod routes;
 mod settle;
 
+use routes::{Failure, Key, Route, Routes, Walk};
+
 /// The result of one attempt at one node.
-pub type Attempt<'a> = Pin<Box<dyn Future<Output = Result<Vec<ItemAnswer>, ClientError>> + Send + 'a>>;
+pub type Attempt<'a> = Pin<Box<dyn Future<Output = Result<DecidedV1, ClientError>> + Send + 'a>>;
 
 /// The result of one attempt to settle.
 pub type SettleAttempt<'a> = Pin<Box<dyn Future<Output = Result<Settlement, ClientError>> + Send + 'a>>;
+
+/// Makes the client of an endpoint that a redirect names. `None` if it must not be used.
+pub type Connect = Box<dyn Fn(&str) -> Option<Box<dyn Transport>> + Send + Sync>;
 
 /// One node's listener, with either protocol.
 pub trait Transport: Send + Sync {
@@ -47,6 +56,10 @@ pub struct Policy {
     pub pause: Duration,
     /// Maximum pause, unless a node asks for a longer one.
     pub pause_max: Duration,
+    /// Shortest time for which calls do not begin at a node that has failed.
+    pub rest: Duration,
+    /// True if an agent's actions go to the leader that has decided its last one.
+    pub follows_leaders: bool,
 }
 
 /// Maximum retry budget: 100 retries at once, plus one for every ten answers. Without a budget,
@@ -57,10 +70,8 @@ const BUDGET_PER_RETRY: i64 = 10;
 
 /// The listeners of a cluster, tried in turn.
 pub struct ServerPool {
-    servers: Vec<Box<dyn Transport>>,
+    routes: Routes,
     policy: Policy,
-    /// The listener that answered last. The others are tried if it fails.
-    favourite: AtomicUsize,
     budget: AtomicI64,
 }
 
@@ -71,6 +82,14 @@ struct Open {
     failures: Failures,
 }
 
+/// Items of a call that take the same route.
+struct Part {
+    open: Vec<Open>,
+    walk: Walk,
+    /// Earliest time of its next attempt.
+    due: Instant,
+}
+
 /// The failed attempts of one action or settlement.
 struct Failures {
     /// True if an attempt may have taken effect.
@@ -79,56 +98,140 @@ struct Failures {
 }
 
 impl ServerPool {
-    /// Creates the set of listeners, which must not be empty.
-    pub fn new(servers: Vec<Box<dyn Transport>>, policy: Policy) -> Self {
+    /// Creates the set of listeners, each with its endpoint. It must not be empty.
+    pub fn new(servers: Vec<(String, Box<dyn Transport>)>, connect: Connect, policy: Policy) -> Self {
         assert!(!servers.is_empty(), "the builder refuses a client without endpoints");
-        Self { servers, policy, favourite: AtomicUsize::new(0), budget: AtomicI64::new(BUDGET_MAX) }
+        let routes = Routes::new(servers, connect, policy.attempt, policy.rest);
+        Self { routes, policy, budget: AtomicI64::new(BUDGET_MAX) }
     }
 
     /// Asks until every item has a final answer or the time is up. Returns one answer for each, in
-    /// order.
+    /// order. Parts with different routes take turns.
     pub async fn decide(&self, actions: Vec<Action>) -> Vec<ItemAnswer> {
         let until = now() + self.policy.overall;
         let mut answers: Vec<Option<ItemAnswer>> = actions.iter().map(|_| None).collect();
-        let mut open: Vec<Open> = actions
-            .into_iter()
-            .enumerate()
-            .map(|(index, action)| Open { index, action, failures: Failures::new() })
-            .collect();
-        let mut failures = 0u32;
-        while !open.is_empty() {
-            let left = until.saturating_duration_since(now());
-            if left.is_zero() {
-                break;
-            }
-            let number = self.favourite.load(Ordering::Relaxed) % self.servers.len();
-            let asked = open.iter().map(|item| item.action.clone()).collect();
-            let outcome = self.servers[number].decide(asked, left.min(self.policy.attempt)).await;
-            let wait = take(outcome, &mut open, &mut answers);
-            if open.is_empty() {
-                self.deposit();
-                break;
-            }
-            self.favourite.store(number + 1, Ordering::Relaxed);
-            failures += 1;
-            let pause = self.pause(failures, wait);
+        let mut parts = self.split(actions);
+        while let Some(mut part) = parts.pop_front() {
             // An attempt without time would only hide why the others failed.
-            if now() + pause + self.policy.overall / 100 >= until {
-                break;
+            if part.due.max(now()) + self.policy.overall / 100 >= until {
+                for Open { index, action, failures } in part.open {
+                    let result = Err(failures.give_up("been decided"));
+                    answers[index] = Some(ItemAnswer { request_id: action.request_id, result });
+                }
+                continue;
             }
-            sleep(pause).await;
-        }
-        for Open { index, action, failures } in open {
-            answers[index] =
-                Some(ItemAnswer { request_id: action.request_id, result: Err(failures.give_up("been decided")) });
+            sleep(part.due.saturating_duration_since(now())).await;
+            let (asked, begun) = (part.open.iter().map(|item| item.action.clone()).collect(), now());
+            let deadline = until.saturating_duration_since(begun).min(self.policy.attempt);
+            let outcome = part.walk.server().transport.decide(asked, deadline).await;
+            let failure = failure_of(&outcome);
+            let wait = self.take(outcome, &mut part, &mut parts, &mut answers);
+            if part.open.is_empty() {
+                part.walk.server().answered();
+                self.deposit();
+            } else {
+                self.routes.fail(&mut part.walk, failure, now() - begun);
+                part.due = now() + self.pause(&part.walk, wait);
+                parts.push_back(part);
+            }
         }
         answers.into_iter().map(|answer| answer.expect("every item is final or given up")).collect()
     }
 
+    /// Groups actions by their routes. Those of one agent stay together, and in order.
+    fn split(&self, actions: Vec<Action>) -> VecDeque<Part> {
+        let mut routed: Vec<(Route, Vec<Open>)> = Vec::new();
+        for (index, action) in actions.into_iter().enumerate() {
+            let route = self.routes.route(&[Key::agent(&action), Key::tenant(&action)]);
+            let item = Open { index, action, failures: Failures::new() };
+            match routed.iter_mut().find(|(known, _)| *known == route) {
+                Some((_, open)) => open.push(item),
+                None => routed.push((route, vec![item])),
+            }
+        }
+        let begin = |(route, open): (Route, Vec<Open>)| {
+            let walk = self.routes.begin(route, open.iter().map(|item| Key::agent(&item.action)));
+            Part { open, walk, due: now() }
+        };
+        routed.into_iter().map(begin).collect()
+    }
+
+    /// Takes the results of an attempt. Items to be repeated stay in their part, and redirected
+    /// ones form new `parts`. Returns the longest pause that a node asked for.
+    fn take(
+        &self,
+        outcome: Result<DecidedV1, ClientError>,
+        part: &mut Part,
+        parts: &mut VecDeque<Part>,
+        answers: &mut [Option<ItemAnswer>],
+    ) -> Option<Duration> {
+        let (results, leaders) = match outcome {
+            Ok(DecidedV1 { answers, leaders }) if answers.len() == part.open.len() => {
+                (answers.into_iter().map(|answer| answer.result).collect(), leaders)
+            }
+            Ok(_) => (vec![Err(Problem::new(Code::OutcomeUnknown, "answers are missing")); part.open.len()], vec![]),
+            Err(error) => (vec![Err(problem_of(error)); part.open.len()], vec![]),
+        };
+        let (mut wait_ms, mut redirected) = (None, Vec::new());
+        for (mut item, result) in std::mem::take(&mut part.open).into_iter().zip(results) {
+            if let Ok(decision) = &result {
+                self.learn(&part.walk, &item.action, decision, &leaders);
+            }
+            let redirect = result.as_ref().err().and_then(|problem| problem.redirect.as_deref());
+            let next = redirect.and_then(|redirect| self.redirect(&part.walk, &item.action, redirect, &mut redirected));
+            match (next, result) {
+                (Some(next), Err(problem)) => {
+                    item.failures.last = problem;
+                    next.open.push(item);
+                }
+                (_, Err(problem)) if item.failures.allow_retry(&problem) => {
+                    wait_ms = wait_ms.max(problem.retry_after_ms);
+                    part.open.push(item);
+                }
+                (_, result) => answers[item.index] = Some(ItemAnswer { request_id: item.action.request_id, result }),
+            }
+        }
+        parts.extend(redirected.into_iter().map(|(_, part)| part));
+        wait_ms.map(Duration::from_millis)
+    }
+
+    /// Remembers where an agent's next actions and the settlement of this one should go.
+    fn learn(&self, walk: &Walk, action: &Action, decision: &Decision, leaders: &[(GroupId, String)]) {
+        let group = decision.decision_id.log.group;
+        if decision.reservation.is_some() {
+            self.routes.remember(Key::partition(group), &walk.route);
+        }
+        if self.policy.follows_leaders && walk.route.len() > 1 {
+            let leader = leaders.iter().find(|(led, _)| *led == group).map(|(_, address)| address.as_str());
+            self.routes.note_leader(walk, Key::agent(action), leader);
+        }
+    }
+
+    /// Returns the part of `redirected` in which an action goes on, and remembers its route. `None`
+    /// if the redirect cannot be followed.
+    fn redirect<'a>(
+        &self,
+        walk: &Walk,
+        action: &Action,
+        redirect: &Redirect,
+        redirected: &'a mut Vec<(String, Part)>,
+    ) -> Option<&'a mut Part> {
+        if redirected.iter().all(|(home, _)| *home != redirect.home) {
+            let walk = self.routes.follow(walk, redirect)?;
+            redirected.push((redirect.home.clone(), Part { open: Vec::new(), walk, due: now() }));
+        }
+        let (_, part) = redirected.iter_mut().find(|(home, _)| *home == redirect.home)?;
+        self.routes.remember(Key::agent(action), &part.walk.route);
+        if redirect.whole_tenant {
+            self.routes.remember(Key::tenant(action), &part.walk.route);
+        }
+        Some(part)
+    }
+
     /// Returns the pause before the next attempt. A node's request takes precedence. Otherwise the
     /// other nodes are tried at once, and pauses begin after all have failed.
-    fn pause(&self, failures: u32, asked: Option<Duration>) -> Duration {
-        let rounds = failures / self.servers.len() as u32;
+    fn pause(&self, walk: &Walk, asked: Option<Duration>) -> Duration {
+        let rounds = walk.failures / walk.route.len() as u32;
         let doubled = self.policy.pause * (1 << rounds.saturating_sub(1).min(16));
         let own = if rounds == 0 { Duration::ZERO } else { jittered(doubled.min(self.policy.pause_max)) };
         let paced = if self.spend() { own } else { own.max(self.policy.pause_max) };
@@ -181,6 +284,14 @@ impl Failures {
     }
 }
 
+fn failure_of<T>(outcome: &Result<T, ClientError>) -> Failure {
+    match outcome {
+        Err(ClientError::NotSent(_)) => Failure::NotSent,
+        Err(ClientError::Lost(_)) => Failure::Lost,
+        _ => Failure::Problem,
+    }
+}
+
 fn problem_of(error: ClientError) -> Problem {
     match error {
         ClientError::NotSent(why) => Problem::new(Code::NotReady, format!("not sent: {why}")),
@@ -204,30 +315,6 @@ fn says_nothing_of_the_action(code: Code) -> bool {
             | UnknownVersion
             | DenialRepeated
     )
-}
-
-/// Takes the results of an attempt. Returns the longest pause that a node asked for.
-fn take(
-    outcome: Result<Vec<ItemAnswer>, ClientError>,
-    open: &mut Vec<Open>,
-    answers: &mut [Option<ItemAnswer>],
-) -> Option<Duration> {
-    let results: Vec<Result<_, Problem>> = match outcome {
-        Ok(given) if given.len() == open.len() => given.into_iter().map(|answer| answer.result).collect(),
-        Ok(_) => vec![Err(Problem::new(Code::OutcomeUnknown, "answers are missing")); open.len()],
-        Err(error) => vec![Err(problem_of(error)); open.len()],
-    };
-    let mut wait_ms = None;
-    for (mut item, result) in std::mem::take(open).into_iter().zip(results) {
-        match result {
-            Err(problem) if item.failures.allow_retry(&problem) => {
-                wait_ms = wait_ms.max(problem.retry_after_ms);
-                open.push(item);
-            }
-            result => answers[item.index] = Some(ItemAnswer { request_id: item.action.request_id, result }),
-        }
-    }
-    wait_ms.map(Duration::from_millis)
 }
 
 /// Returns a random duration between half and all of `whole`, so that clients that failed together

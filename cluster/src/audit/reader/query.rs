@@ -196,7 +196,8 @@ fn bytes_of_each(groups: &[GroupId]) -> u32 {
     (PAGE_BYTES_MAX / groups.len().max(1)).min(SEARCH_BYTES_MAX) as u32
 }
 
-/// Newest matching entries of all groups that this node may read and that answer, about `count` in total.
+/// Newest matching entries of all groups that this node may read and that answer, about `count` in
+/// total.
 pub(crate) async fn newest(reader: &Arc<AuditReader>, filter: Filter, count: usize) -> Vec<entry::StoredRecord> {
     let groups = reader.replicas.reach(None, None).unwrap_or_default().partitions;
     let limit = count.div_ceil(groups.len().max(1)).min(SEARCH_PAGE_MAX) as u32;

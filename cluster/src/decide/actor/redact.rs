@@ -17,7 +17,8 @@ use nethical_protocol::topology::Topology;
 
 use crate::rules::view::Tenant;
 
-/// The storage policy of a tenant in a partition: its own, but at least that of the partition's home.
+/// The storage policy of a tenant in a partition: its own, but at least that of the partition's
+/// home.
 pub fn policy(topology: &Topology, group: GroupId, tenant: &Tenant) -> Redaction {
     let floor = topology.home_of(group).map_or(Redaction::Aggressive, |home| home.spec.storage_redaction);
     floor.max(tenant.storage_redaction())

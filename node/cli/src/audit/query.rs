@@ -156,8 +156,8 @@ impl Pages {
         Self { admin, query }
     }
 
-    /// Fetches the next page. Homes that the node may not read add a page each, and advance the same
-    /// cursor. The partitions of one that does not answer stay incomplete.
+    /// Fetches the next page. Homes that the node may not read add a page each, and advance the
+    /// same cursor. The partitions of one that does not answer stay incomplete.
     pub async fn next(&mut self) -> anyhow::Result<EntryPage> {
         let mut page = self.admin.call(ListEntries { query: self.query.clone() }).await?;
         for remote in std::mem::take(&mut page.elsewhere) {

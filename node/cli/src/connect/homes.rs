@@ -1,7 +1,7 @@
 //! Lists things of all homes, although no single node may read them all.
 //!
-//! A node names the homes that it leaves out. Each of them is asked for a page of its own, which the
-//! node redirects. The pages are joined, and so are their cursors.
+//! A node names the homes that it leaves out. Each of them is asked for a page of its own, which
+//! the node redirects. The pages are joined, and so are their cursors.
 
 use std::collections::BTreeMap;
 
@@ -69,7 +69,8 @@ pub async fn page_of_all<P: Page, F: Future<Output = anyhow::Result<P>>>(
     Ok(all)
 }
 
-/// Returns the answer of a home, or says why there is none. The other homes are still worth showing.
+/// Returns the answer of a home, or says why there is none. The other homes are still worth
+/// showing.
 pub fn answer_of<T>(home: &str, answer: anyhow::Result<T>) -> Option<T> {
     answer.inspect_err(|error| remark(&format!("home {home} is missing: {error:#}"))).ok()
 }

@@ -8,13 +8,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use clap::{Args, ValueEnum};
 use futures::future::BoxFuture;
 use itertools::Itertools;
-use parking_lot::Mutex;
 
 use nethical_client::{Builder, Client};
 use nethical_protocol::action::Action;
@@ -37,9 +35,6 @@ const SERVER_NAME: &str = "localhost";
 /// Number of requests in flight for each QUIC connection. A node accepts 64 frames at a time on
 /// each of its four streams, and agents are not spread evenly over the streams.
 const QUIC_IN_FLIGHT: usize = 128;
-
-/// Interval at which [`InOrder`] returns to the first endpoint.
-const RETURN_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Decides actions.
 pub trait Decider: Send + Sync + 'static {
@@ -153,12 +148,11 @@ impl TargetArgs {
         Ok(Arc::new(RoundRobin { clients, next: AtomicUsize::new(0) }))
     }
 
-    /// Like [`Self::connect`], but sends all requests to the first endpoint that answers.
+    /// Like [`Self::connect`], but sends all requests to the first endpoint that answers, whichever
+    /// node leads.
     pub async fn connect_in_order(&self) -> anyhow::Result<Arc<dyn Decider>> {
         let (builder, endpoints) = self.builder().await?;
-        let builder = builder.endpoints(endpoints);
-        let current = Mutex::new((Instant::now(), Arc::new(build(builder.clone())?)));
-        Ok(Arc::new(InOrder { builder, current }))
+        Ok(Arc::new(build(builder.endpoints(endpoints).follow_leaders(false))?))
     }
 
     /// Returns one client for each endpoint, at least one. Each prefers its endpoint and falls back
@@ -248,27 +242,6 @@ impl Decider for RoundRobin {
     fn decide(&self, actions: Vec<Action>) -> BoxFuture<'_, Vec<ItemAnswer>> {
         let turn = self.next.fetch_add(1, Ordering::Relaxed) % self.clients.len();
         Box::pin(self.clients[turn].decide(actions))
-    }
-}
-
-/// Asks the first endpoint that answers. A client of the SDK stays with the endpoint that answered
-/// last, also after the first one has come back, so it is replaced at intervals.
-struct InOrder {
-    builder: Builder,
-    /// The client in use, and the time when it was made.
-    current: Mutex<(Instant, Arc<Client>)>,
-}
-
-impl Decider for InOrder {
-    fn decide(&self, actions: Vec<Action>) -> BoxFuture<'_, Vec<ItemAnswer>> {
-        let mut current = self.current.lock();
-        if current.0.elapsed() >= RETURN_INTERVAL
-            && let Ok(client) = self.builder.clone().build()
-        {
-            *current = (Instant::now(), Arc::new(client));
-        }
-        let client = current.1.clone();
-        Box::pin(async move { Client::decide(&client, actions).await })
     }
 }
 

@@ -19,7 +19,9 @@ use nethical_protocol::control::caller::{Verb, forbidden};
 use nethical_protocol::decision::ItemAnswer;
 use nethical_protocol::decision::dry_run::DryRunAnswer;
 use nethical_protocol::error::{Class, Code, Problem};
+use nethical_protocol::ids::GroupId;
 use nethical_protocol::request::Mode;
+use nethical_protocol::topology::Addresses;
 
 use super::{Authorized, claims};
 use crate::server::admission::fair_share::holder_for;
@@ -30,6 +32,8 @@ use crate::telemetry::traces::Spans;
 
 /// Time after the deadline at which the listener answers instead of the cluster.
 const DEADLINE_GRACE: Duration = Duration::from_secs(1);
+/// Maximum number of leaders that one response names.
+const LEADERS_MAX: usize = 32;
 
 /// The items of a batch that have one tenant and one mode.
 struct SubBatch {
@@ -110,6 +114,24 @@ impl Authorized {
         permute(&mut answers, positions);
         batch.finish(answers.iter().map(Answer::verdict));
         answers
+    }
+
+    /// Returns the partitions of these answers that another node leads, each with the `listener` of
+    /// that node. Clients can send their next actions there.
+    pub fn leaders<'a>(
+        &self,
+        answers: impl IntoIterator<Item = &'a ItemAnswer>,
+        listener: fn(Addresses) -> String,
+    ) -> Vec<(GroupId, String)> {
+        let (mut leaders, mut last) = (Vec::<(GroupId, String)>::new(), None);
+        let groups = answers.into_iter().filter_map(|answer| Some(answer.result.as_ref().ok()?.decision_id.log.group));
+        for group in groups.filter(|group| last.replace(*group) != Some(*group)) {
+            if leaders.len() < LEADERS_MAX && leaders.iter().all(|(known, _)| *known != group) {
+                let address = self.service.forwards_to(group).map(listener).filter(|address| !address.is_empty());
+                leaders.extend(address.map(|address| (group, address)));
+            }
+        }
+        leaders
     }
 
     /// Returns an action that is within its bounds and that the caller may ask for, without facts

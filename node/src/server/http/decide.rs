@@ -13,13 +13,14 @@ use nethical_protocol::decision::{ActionOutcome, Decision, ItemAnswer, Settlemen
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::fields::{JsonFields, malformed, unknown};
 use nethical_protocol::ids::DecisionId;
+use nethical_protocol::message::LEADER_HEADER;
 use nethical_protocol::request::schema::{BatchRequest, DecisionRequest, Observation};
 use nethical_protocol::request::{self, Dialect, Mode, missing, object};
 
 use super::answer::{self, PREFER_STRICT};
 use super::call::{Call, Handled, Reply};
 use super::endpoint::endpoints;
-use crate::server::submit;
+use crate::server::submit::{self, Answer};
 
 endpoints! {
     "decisions";
@@ -29,7 +30,8 @@ endpoints! {
         |description| {
             description.header("Prefer", PREFER_STRICT).body::<DecisionRequest>();
             description.json::<DecisionOrDryRun>(200, "A decision, or the answer to a dry run. Denials are 200 too.");
-            description.response_headers(200, &["RateLimit", "RateLimit-Policy", "Retry-After", "X-Request-ID"]);
+            let headers = ["Nethical-Leader", "RateLimit", "RateLimit-Policy", "Retry-After", "X-Request-ID"];
+            description.response_headers(200, &headers);
         };
 
     /// Decide up to 1,000 actions. Each gets its own answer, in order.
@@ -37,6 +39,7 @@ endpoints! {
         |description| {
             description.header("Prefer", PREFER_STRICT).body::<BatchRequest>();
             description.json::<answer::Batch<'static>>(200, "One answer for each action.");
+            description.response_headers(200, &["Nethical-Leader"]);
         };
 
     /// Settle the reserved costs of an action, or report what it returned.
@@ -70,7 +73,8 @@ pub async fn one(call: Call) -> Handled {
         return answer::of_dry_run(&answer, call.wants_strict_status(), &echo);
     }
     let answer = submit_one(&call, decoded).await;
-    answer::single(&answer, call.wants_strict_status(), &echo, |decision| decision)
+    let reply = answer::single(&answer, call.wants_strict_status(), &echo, |decision| decision)?;
+    Ok(with_leaders(reply, &call, [&answer]))
 }
 
 /// Decides or judges up to a thousand actions. Each item can fail on its own.
@@ -85,7 +89,15 @@ pub async fn batch(call: Call) -> Handled {
     }
     // A batch without its own deadline uses the shortest one of its items.
     let answers = call.api.submit(items, submit::deadline(own_deadline_ms.or(shortest_ms))).await;
-    answer::batch(&answers, call.wants_strict_status())
+    let decided = answers.iter().filter_map(|answer| if let Answer::Decided(it) = answer { Some(it) } else { None });
+    Ok(with_leaders(answer::batch(&answers, call.wants_strict_status())?, &call, decided))
+}
+
+/// Names the leaders to which the actions were forwarded, if any.
+fn with_leaders<'a>(reply: Reply, call: &Call, answers: impl IntoIterator<Item = &'a ItemAnswer>) -> Reply {
+    let leaders = call.api.leaders(answers, |addresses| addresses.http);
+    let pairs: Vec<String> = leaders.iter().map(|(group, address)| format!("{group}={address}")).collect();
+    if pairs.is_empty() { reply } else { reply.header(LEADER_HEADER, &pairs.join(", ")) }
 }
 
 /// `POST /v1/observations`: tells what an agent is shown, and from where. The answer is a decision:
@@ -101,7 +113,8 @@ async fn observe(call: &Call, body: &str) -> Handled {
     };
     let echo = echo_of(call, &decoded);
     let answer = submit_one(call, decoded).await;
-    answer::single(&answer, call.wants_strict_status(), &echo, |decision| decision)
+    let reply = answer::single(&answer, call.wants_strict_status(), &echo, |decision| decision)?;
+    Ok(with_leaders(reply, call, [&answer]))
 }
 
 /// Observes the result of a decided action, in that action's session.

@@ -170,7 +170,8 @@ async fn decide(api: &Authorized, frame: &Frame) -> Result<Vec<u8>, Problem> {
     let items = actions.into_iter().map(|action| Ok(identified(action))).collect();
     let deadline = submit::deadline(Some(deadline_ms).filter(|ms| *ms > 0));
     let answers = api.decide(items, deadline).await;
-    let body = DecidedV1 { answers }.to_bytes();
+    let leaders = api.leaders(&answers, |addresses| addresses.quic);
+    let body = DecidedV1 { answers, leaders }.to_bytes();
     if body.len() > FRAME_BYTES_MAX {
         let detail = "the answers do not fit one frame; ask again in smaller batches under the same ids";
         return Err(Problem::new(Code::OutcomeUnknown, detail));

@@ -22,6 +22,7 @@ use nethical_protocol::settings::privacy::{
     AggregateCell, AggregateQuery, AggregateResult, AggregateView, PrivacyMode,
 };
 use nethical_protocol::status::ReadyCheck;
+use nethical_protocol::topology::Addresses;
 
 use super::{Scripted, decision};
 
@@ -36,6 +37,11 @@ impl Service for Scripted {
         let answers = answers.collect();
         self.actions.lock().extend(actions);
         if self.silent { futures::future::pending().boxed() } else { async move { answers }.boxed() }
+    }
+
+    /// Another node leads partition 9.
+    fn forwards_to(&self, group: GroupId) -> Option<Addresses> {
+        (group.0 == 9).then(|| Addresses { http: "leader.test:8001".to_owned(), ..Addresses::default() })
     }
 
     fn dry_run(&self, actions: Vec<Action>, deadline: Duration) -> BoxFuture<'_, Vec<DryRunAnswer>> {

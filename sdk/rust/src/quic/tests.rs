@@ -79,7 +79,7 @@ fn echo(number: u32, call: DecideV1) -> Vec<u8> {
         result: Err(Problem::new(Code::NotReady, action.agent)),
     };
     let answers = call.actions.into_iter().map(answer).collect();
-    frame::encode(KIND_DECIDED, number, &DecidedV1 { answers }.to_bytes())
+    frame::encode(KIND_DECIDED, number, &DecidedV1 { answers, leaders: Vec::new() }.to_bytes())
 }
 
 /// Settles released reservations, and answers all others with no-reservation.
@@ -240,7 +240,7 @@ async fn bytes_that_are_no_frame_end_the_connection_and_not_the_listener() {
     serve(&node, |number, call| match CALLS.fetch_add(1, Ordering::SeqCst) {
         0 => vec![0xAB; 100],
         1 => frame::encode(KIND_DECIDED, number, b"no answers"),
-        2 => frame::encode(KIND_DECIDED, number, &DecidedV1 { answers: Vec::new() }.to_bytes()),
+        2 => frame::encode(KIND_DECIDED, number, &DecidedV1 { answers: Vec::new(), leaders: Vec::new() }.to_bytes()),
         3 => frame::encode(999, number, b""),
         _ => echo(number, call),
     });

@@ -1,7 +1,7 @@
 //! Tests retries against scripted listeners: the choice of node, the request ids, and the final
 //! answer.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex};
 
 use nethical_protocol::decision::*;
@@ -17,6 +17,8 @@ struct Scripted {
     number: usize,
     script: Mutex<Script>,
     log: Log,
+    /// The listener to which it says that it has forwarded.
+    leader: Option<usize>,
 }
 
 impl Transport for Scripted {
@@ -30,9 +32,10 @@ impl Transport for Scripted {
                 return Err(ClientError::Lost("silence".into()));
             };
             let answers = ids.into_iter().zip(next?);
-            Ok(answers
-                .map(|(id, result)| ItemAnswer { result: result.map(|()| decision(&id)), request_id: id })
-                .collect())
+            let answers =
+                answers.map(|(id, result)| ItemAnswer { result: result.map(|()| decision(&id)), request_id: id });
+            let leaders = self.leader.iter().map(|leader| (GroupId(2), format!("node:{leader}"))).collect();
+            Ok(DecidedV1 { answers: answers.collect(), leaders })
         })
     }
 
@@ -91,18 +94,35 @@ fn actions(ids: &[&str]) -> Vec<Action> {
     ids.iter().map(|id| Action { request_id: (*id).to_owned(), ..action.clone() }).collect()
 }
 
-fn servers(scripts: Vec<Script>, overall_ms: u64) -> (ServerPool, Log) {
-    let log = Log::default();
-    let servers = scripts.into_iter().enumerate().map(|(number, script)| {
-        Box::new(Scripted { number, script: Mutex::new(script), log: log.clone() }) as Box<dyn Transport>
-    });
-    let policy = Policy {
+fn policy(overall_ms: u64) -> Policy {
+    Policy {
         overall: Duration::from_millis(overall_ms),
         attempt: Duration::from_millis(overall_ms),
         pause: Duration::from_millis(2),
         pause_max: Duration::from_millis(10),
-    };
-    (ServerPool::new(servers.collect(), policy), log)
+        rest: Duration::from_millis(LONG_MS),
+        follows_leaders: true,
+    }
+}
+
+fn servers(scripts: Vec<Script>, overall_ms: u64) -> (ServerPool, Log) {
+    let configured = scripts.len();
+    cluster(scripts, configured, None, policy(overall_ms))
+}
+
+/// Listeners `http://node:0` and so on. The first ones are `configured`, and redirects may name the
+/// others. All but the `leader` say that they have forwarded to it.
+fn cluster(scripts: Vec<Script>, configured: usize, leader: Option<usize>, policy: Policy) -> (ServerPool, Log) {
+    let log = Log::default();
+    let mut all = scripts.into_iter().enumerate().map(|(number, script)| {
+        let (script, leader) = (Mutex::new(script), leader.filter(|leader| *leader != number));
+        let server: Box<dyn Transport> = Box::new(Scripted { number, script, log: log.clone(), leader });
+        (format!("http://node:{number}"), server)
+    });
+    let servers = all.by_ref().take(configured).collect();
+    let others = Mutex::new(all.collect::<BTreeMap<_, _>>());
+    let connect: Connect = Box::new(move |endpoint| others.lock().expect("others").remove(endpoint));
+    (ServerPool::new(servers, connect, policy), log)
 }
 
 fn problem(code: Code) -> Problem {
@@ -209,13 +229,15 @@ async fn silence_ends_with_the_overall_deadline_as_unknown() {
 async fn nodes_own_waits_are_kept_and_the_budget_slows_retries_down() {
     let (servers, _) = servers(vec![Script::new()], LONG_MS);
     let wait = Duration::from_secs(3);
-    assert!(servers.pause(1, Some(wait)) >= wait, "never earlier than asked");
+    let mut walk = servers.routes.begin(servers.routes.route(&[]), std::iter::empty());
+    walk.failures = 1;
+    assert!(servers.pause(&walk, Some(wait)) >= wait, "never earlier than asked");
     while servers.spend() {}
-    assert!(servers.pause(1, None) >= servers.policy.pause_max, "no budget left: the slowest pace");
+    assert!(servers.pause(&walk, None) >= servers.policy.pause_max, "no budget left: the slowest pace");
     for _ in 0..BUDGET_PER_RETRY {
         servers.deposit();
     }
-    assert!(servers.pause(1, None) <= servers.policy.pause, "ten answers earn one quick retry");
+    assert!(servers.pause(&walk, None) <= servers.policy.pause, "ten answers earn one quick retry");
 }
 
 async fn settled(scripts: Vec<Script>, overall_ms: u64) -> (Option<Code>, Vec<usize>) {
@@ -242,4 +264,90 @@ async fn settlements_are_asked_again_by_the_rules_of_decisions() {
             .into();
     assert_eq!(settled(vec![lost], 1_000).await, (Some(Code::OutcomeUnknown), vec![0, 0]));
     assert_eq!(settled(vec![Script::new()], 50).await, (Some(Code::OutcomeUnknown), vec![0]));
+}
+
+fn redirect(to: &[usize], whole_tenant: bool) -> Result<(), Problem> {
+    let endpoints = to.iter().map(|number| format!("http://node:{number}")).collect();
+    let redirect = Some(Box::new(Redirect { home: "eu".into(), endpoints, whole_tenant }));
+    Err(Problem { redirect, ..problem(Code::ResidencyRedirect) })
+}
+
+/// Actions whose ids are also the names of their agents.
+fn of_agents(names: &[&str]) -> Vec<Action> {
+    actions(names).into_iter().map(|action| Action { agent: action.request_id.clone(), ..action }).collect()
+}
+
+fn allowing(calls: usize) -> Script {
+    vec![Ok(vec![Ok(())]); calls].into()
+}
+
+fn order(log: &Log) -> Vec<usize> {
+    asked(log).iter().map(|(server, _)| *server).collect()
+}
+
+#[tokio::test]
+async fn a_redirect_is_followed_and_remembered_for_its_agent_or_its_tenant() {
+    let outside: Script =
+        [Ok(vec![redirect(&[1], false), Ok(())]), Ok(vec![Ok(())]), Ok(vec![redirect(&[1], true)])].into();
+    let (servers, log) = cluster(vec![outside, allowing(4)], 1, None, policy(LONG_MS));
+    for names in [&["eu", "us"][..], &["eu", "us"], &["b"], &["c"]] {
+        assert!(servers.decide(of_agents(names)).await.iter().all(|answer| answer.result.is_ok()));
+    }
+    let by_agent = [ids(0, &["eu", "us"]), ids(1, &["eu"]), ids(1, &["eu"]), ids(0, &["us"])];
+    assert_eq!(asked(&log), [&by_agent[..], &[ids(0, &["b"]), ids(1, &["b"]), ids(1, &["c"])]].concat());
+}
+
+#[tokio::test]
+async fn trouble_inside_is_waited_out_there_and_only_an_unreachable_route_is_asked_for_again() {
+    let outside: Script = [Ok(vec![redirect(&[1], true)]), Ok(vec![redirect(&[2], true)])].into();
+    let gone = Err(ClientError::NotSent("gone".into()));
+    let inside: Script = [Ok(vec![Ok(())]), Ok(vec![Err(problem(Code::NoQuorum))]), Ok(vec![Ok(())]), gone].into();
+    let (servers, log) = cluster(vec![outside, inside, allowing(1)], 1, None, policy(LONG_MS));
+    for id in ["x", "y", "z"] {
+        assert_eq!(codes(&servers.decide(actions(&[id])).await), [None]);
+    }
+    assert_eq!(order(&log), [0, 1, 1, 1, 1, 0, 2]);
+}
+
+#[tokio::test]
+async fn redirects_in_a_circle_or_to_nobody_end() {
+    let to = |other| -> Script { vec![Ok(vec![redirect(&[other], false)]); 9].into() };
+    let (circle, log) = cluster(vec![to(1), to(0)], 1, None, policy(LONG_MS));
+    assert_eq!(codes(&circle.decide(actions(&["x"])).await), [Some(Code::ResidencyRedirect)]);
+    assert_eq!(order(&log), [0, 1, 0, 1, 0]);
+    let (unfit, log) = servers(vec![to(7), to(7)], LONG_MS);
+    assert_eq!(codes(&unfit.decide(actions(&["x"])).await), [Some(Code::ResidencyRedirect)]);
+    assert_eq!(order(&log), [0, 1], "each configured listener is tried once");
+}
+
+#[tokio::test]
+async fn settlements_follow_redirects_too() {
+    let (servers, log) = cluster(vec![[Ok(vec![redirect(&[1], false)])].into(), allowing(2)], 1, None, policy(LONG_MS));
+    for _ in 0..2 {
+        servers.settle(decision("x").decision_id, ActionOutcome::Released).await.expect("a settlement");
+    }
+    assert_eq!(order(&log), [0, 1, 1]);
+}
+
+#[tokio::test]
+async fn an_agent_goes_to_its_leader_if_that_is_configured_and_wanted() {
+    for (leader, follows_leaders, second) in [(1, true, 1), (7, true, 0), (1, false, 0)] {
+        let policy = Policy { follows_leaders, ..policy(LONG_MS) };
+        let (servers, log) = cluster(vec![allowing(3), allowing(3)], 2, Some(leader), policy);
+        for name in ["a", "a", "b"] {
+            servers.decide(of_agents(&[name])).await;
+        }
+        assert_eq!(order(&log), [0, second, 0]);
+    }
+}
+
+#[tokio::test]
+async fn the_first_endpoint_is_asked_again_after_its_rest() {
+    let first: Script = [Ok(vec![Err(problem(Code::NotReady))]), Ok(vec![Ok(())])].into();
+    let policy = Policy { rest: Duration::ZERO, ..policy(LONG_MS) };
+    let (servers, log) = cluster(vec![first, allowing(2)], 2, Some(7), policy);
+    for id in ["x", "y"] {
+        servers.decide(actions(&[id])).await;
+    }
+    assert_eq!(order(&log), [0, 1, 0]);
 }

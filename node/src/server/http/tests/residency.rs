@@ -1,6 +1,7 @@
-//! Tests that actions of a home that this node is outside of never reach the service.
+//! Tests that a node sends clients to a better place: into an action's home, and to its leader.
 
 use super::*;
+use crate::server::scripted::decision;
 
 #[tokio::test]
 async fn single_items_of_a_batch_are_redirected() {
@@ -21,4 +22,13 @@ async fn a_credential_of_a_tenant_abroad_is_redirected_before_the_body_is_sent()
     let response = rig.raw(head.as_bytes()).await;
     assert_eq!((response.status, response.problem().0.as_str()), (421, "residency-redirect"));
     assert_eq!((&response.json()["home"], &response.json()["whole_tenant"]), (&json!("eu"), &json!(true)));
+}
+
+#[tokio::test]
+async fn only_a_forwarded_decision_names_its_leader() {
+    let mut forwarded = decision("");
+    forwarded.decision_id.log.group.0 = 9;
+    let rig = rig(Scripted::deciding(vec![Ok(decision("")), Ok(forwarded)])).await;
+    assert_eq!(rig.post("/v1/decisions", &line(None)).await.header("nethical-leader"), None);
+    assert_eq!(rig.post("/v1/decisions", &line(None)).await.header("nethical-leader"), Some("9=leader.test:8001"));
 }
