@@ -189,7 +189,8 @@ class Nethical:
     def settle(self, decision: Decision, used: Mapping[str, float] | None = None) -> None:
         """Say what an action with reserved costs has used. `None` means that it used nothing."""
         outcome = {"release": True} if used is None else {"used": dict(used)}
-        self._cluster.ask(f"/v1/decisions/{decision.decision_id}/outcome", outcome, decision.request_id, _settled)
+        path = f"/v1/decisions/{decision.decision_id}/outcome"
+        self._cluster.ask(path, outcome, decision.request_id, _settled, about=decision.request)
 
     @overload
     def tool(self, function: F, /) -> F: ...

@@ -40,6 +40,8 @@ class Reply:
 
     status: int
     body: Mapping[str, Any]
+    #: The leader to which the node has forwarded the action, as `host:port`.
+    leader: str | None = None
 
 
 class Node:
@@ -52,6 +54,9 @@ class Node:
         if parts.path.strip("/") or parts.query:
             raise Misconfigured(f"endpoint {url!r} has a path: write only {parts.scheme}://{parts.netloc}")
         self.url = f"{parts.scheme}://{parts.netloc}"
+        self.address = parts.netloc
+        #: End of its rest on the monotonic clock, if its last attempt has failed. Otherwise 0.
+        self.rests_until = 0.0
         self._host, self._port = parts.hostname, parts.port
         self._tls = ssl.create_default_context() if parts.scheme == "https" else None
         self._headers = {"Content-Type": "application/json"}
@@ -103,7 +108,8 @@ class Node:
             connection.close()
         else:
             self._idle.append(connection)
-        return Reply(response.status, self._parsed(response.status, data))
+        leader = response.getheader("Nethical-Leader", "").partition("=")[2]
+        return Reply(response.status, self._parsed(response.status, data), leader or None)
 
     def _parsed(self, status: int, data: bytearray) -> Mapping[str, Any]:
         try:

@@ -60,6 +60,8 @@ class FakeNode:
         self.asked: list[tuple[str, dict[str, Any]]] = []
         self.keys: list[str | None] = []
         self.traces: list[str | None] = []
+        #: The node to which it says that it has forwarded.
+        self.leader: str | None = None
         node = self
 
         class Handler(BaseHTTPRequestHandler):
@@ -79,6 +81,8 @@ class FakeNode:
                 data = body if isinstance(body, bytes) else json.dumps(body).encode()
                 self.send_response(status)
                 self.send_header("content-length", str(len(data)))
+                if node.leader:
+                    self.send_header("nethical-leader", "4=" + node.leader.removeprefix("http://"))
                 self.end_headers()
                 self.wfile.write(data)
 

@@ -52,6 +52,6 @@ def test_a_kept_connection_that_the_node_has_closed_costs_nothing() -> None:
     with FakeNode(allows) as node:
         guard = node.guard()
         guard.decide("look")
-        kept = guard._cluster._nodes[0]._idle[0]
+        kept = guard._cluster._routes.configured[0]._idle[0]
         kept.sock.shutdown(socket.SHUT_RDWR)
         assert guard.decide("look") and len(node.asked) == 2

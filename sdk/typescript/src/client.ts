@@ -226,9 +226,10 @@ export class Nethical {
   /** Says what an action with reserved costs has used. Without amounts it used nothing. */
   async settle(decision: Decision, used?: Record<string, number>): Promise<void> {
     const path = `/v1/decisions/${decision.decisionId}/outcome`;
-    await this.#cluster.ask(path, used ? { used } : { release: true }, decision.requestId, ({ body }) => {
+    const check = ({ body }: { body: Json }) => {
       if (body.state !== "committed" && body.state !== "released") throw new Unreadable("the answer is not a settlement");
-    });
+    };
+    await this.#cluster.ask(path, used ? { used } : { release: true }, decision.requestId, check, decision.request);
   }
 
   async #decided(path: string, request: Json): Promise<Decision> {

@@ -13,6 +13,8 @@ export class Lost extends Error {}
 export interface Reply {
   readonly status: number;
   readonly body: Json;
+  /** The leader to which the node has forwarded the action, as `host:port`. */
+  readonly leader: string | undefined;
 }
 
 /** Advice on addresses that cannot be reached, by the platform's code. */
@@ -29,6 +31,10 @@ const ABSENCES: [RegExp, string][] = [
 /** A node by its address. */
 export class Node {
   readonly url: string;
+  /** `host:port`. */
+  readonly address: string;
+  /** End of its rest by `performance.now()`, if its last attempt has failed. Otherwise 0. */
+  restsUntil = 0;
   readonly #headers: Record<string, string>;
 
   constructor(address: string, key: string | undefined) {
@@ -46,6 +52,7 @@ export class Node {
       throw new Misconfigured("the key has characters that no key has: copy only its line, nth_…");
     }
     this.url = url.origin;
+    this.address = `${url.hostname}:${url.port || (url.protocol === "https:" ? 443 : 80)}`;
     this.#headers = { "content-type": "application/json", ...(key ? { authorization: `Bearer ${key}` } : {}) };
   }
 
@@ -55,7 +62,8 @@ export class Node {
     try {
       const call = { method: "POST", headers: this.#headers, body, signal, redirect: "manual" } as const;
       const response = await fetch(this.url + path, call);
-      return { status: response.status, body: this.#parsed(response.status, await response.text()) };
+      const leader = response.headers.get("nethical-leader")?.split("=")[1];
+      return { status: response.status, body: this.#parsed(response.status, await response.text()), leader };
     } catch (error) {
       throw error instanceof Absent || error instanceof Lost ? error : this.#failure(error, signal.aborted);
     }

@@ -51,9 +51,9 @@ export async function fakeNode(test, ...script) {
     paths.push(incoming.url);
     keys.push(incoming.headers.authorization);
     const entry = script.length > 1 ? script.shift() : script[0];
-    const [status, body] = typeof entry === "function" ? entry(requests.at(-1)) : entry;
+    const [status, body, headers] = typeof entry === "function" ? entry(requests.at(-1)) : entry;
     if (status === 0) return incoming.socket.destroy();
-    outgoing.writeHead(status).end(typeof body === "string" ? body : JSON.stringify(body));
+    outgoing.writeHead(status, headers).end(typeof body === "string" ? body : JSON.stringify(body));
   });
   await new Promise((done) => server.listen(0, "127.0.0.1", done));
   test.after(() => {
