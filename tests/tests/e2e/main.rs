@@ -23,6 +23,7 @@ mod policy;
 mod privacy;
 mod promises;
 mod rehearsal;
+mod residency;
 mod restart;
 mod retention;
 mod sla;

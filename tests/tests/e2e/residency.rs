@@ -1,0 +1,118 @@
+//! Tests on real processes that a home's data stays within its residency, and that clients and
+//! administrators get there from a node outside.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use nethical_client::Protocol;
+use nethical_tests::cluster::{Cluster, pause};
+
+/// The node that is outside of both homes.
+const OUTSIDE: u16 = 1;
+/// Tenants, each named after its home, with the only node within that home's residency.
+const RESIDENTS: [(&str, u16); 2] = [("europe", 2), ("asia", 3)];
+/// Name of the residents' agents.
+const AGENT: &str = "resident-agent";
+
+fn line(tenant: &str) -> String {
+    json!({ "tenant": tenant, "agent_id": AGENT, "kind": "tool_call", "name": "find", "args": {} }).to_string()
+}
+
+/// Runs a command at the node outside, until it succeeds.
+fn run(cluster: &Cluster, args: &[&str]) -> Value {
+    for _ in 0..120 {
+        if let (0, value) = cluster.cli(OUTSIDE, args).expect("it runs") {
+            return value;
+        }
+        pause(Duration::from_millis(250));
+    }
+    panic!("{args:?} does not succeed");
+}
+
+/// Starts a cluster with the homes and tenants of [`RESIDENTS`], and the tenant `free`.
+fn cluster() -> Cluster {
+    let cluster = Cluster::start().expect("a cluster");
+    let status = cluster.get(OUTSIDE, "/v1/status").expect("a status");
+    for (home, node) in RESIDENTS {
+        let region = status["nodes"][usize::from(node) - 1]["region"].as_str().expect("a region");
+        run(&cluster, &["home", "create", home, "--region", region, "--residency", region]);
+        run(&cluster, &["tenant", "put", home, "--home", home]);
+    }
+    run(&cluster, &["tenant", "put", "free"]);
+    cluster
+}
+
+/// Has one action of a tenant decided by a client of the node outside. Returns its partition.
+fn decide(cluster: &Cluster, protocol: Protocol, tenant: &str) -> u32 {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+    let action = nethical_client::action::from_line(&line(tenant)).expect("an action");
+    let client = cluster.client(protocol, &[OUTSIDE]).expect("a client");
+    let answer = runtime.block_on(async move { client.decide(vec![action]).await.remove(0) });
+    answer.result.expect("a decision").decision_id.log.group.0
+}
+
+fn paths_below(dir: &Path) -> Vec<PathBuf> {
+    let entries = std::fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
+    entries.flat_map(|path| paths_below(&path).into_iter().chain([path])).collect()
+}
+
+/// Checks that a node outside redirects everything about a partition's records.
+fn assert_redirected(cluster: &Cluster, (tenant, node): (&str, u16), partition: u32) {
+    let (status, problem) = cluster.post(OUTSIDE, "/v1/decisions", line(tenant).as_bytes()).expect("an answer");
+    assert_eq!((status, &problem["endpoints"][0]), (421, &json!(cluster.http(node))), "{problem}");
+    for path in [
+        format!("/v1/audit/entries?tenant={tenant}"),
+        format!("/v1/audit/raw/{partition}"),
+        format!("/v1/audit/receipts/{partition}.1.1"),
+        format!("/log/{partition}/tile/entries/000.p/1"),
+        format!("/v1/agents/{tenant}/{AGENT}"),
+        format!("/v1/approvals?tenant={tenant}"),
+    ] {
+        assert_eq!(cluster.send("GET", OUTSIDE, &path, b"").expect("an answer").0, 421, "{path}");
+    }
+    cluster.get(OUTSIDE, &format!("/v1/audit/checkpoint/{partition}")).expect("checkpoints are global");
+}
+
+#[test]
+fn a_node_outside_keeps_nothing_of_a_home_and_sends_everybody_there() {
+    let cluster = cluster();
+    decide(&cluster, Protocol::Http, "free");
+    let partitions = RESIDENTS.map(|(tenant, node)| {
+        let partition = decide(&cluster, Protocol::Http, tenant);
+        assert_eq!(decide(&cluster, Protocol::Quic, tenant), partition);
+        assert_redirected(&cluster, (tenant, node), partition);
+        partition
+    });
+
+    let page = cluster.get(OUTSIDE, "/v1/audit/entries?kind=decision").expect("a page");
+    let count = |list: &Value| list.as_array().map_or(0, Vec::len);
+    assert_eq!([&page["entries"], &page["elsewhere"], &page["incomplete"]].map(count), [1, 2, 2], "{page}");
+    assert_eq!(count(&run(&cluster, &["audit", "query", "--kind", "decision"])["entries"]), 5);
+    assert_eq!(count(&run(&cluster, &["agent", "list"])["agents"]), 3);
+    let out = cluster.data().join("trail.ndjson");
+    run(&cluster, &["audit", "export", "--kind", "decision", "--out", out.to_str().expect("UTF-8")]);
+    assert_eq!(std::fs::read_to_string(&out).expect("an export").lines().count(), 5);
+    assert_eq!(run(&cluster, &["audit", "verify"])["ok"], true);
+
+    run(&cluster, &["agent", "quarantine", "europe", AGENT, "--reason", "a test"]);
+    let hold = json!({ "scope": "tenant", "tenant": "asia", "reason": "a test" }).to_string();
+    assert_eq!(cluster.post(OUTSIDE, "/v1/holds", hold.as_bytes()).expect("an answer").0, 200);
+    assert_eq!(count(&run(&cluster, &["hold", "list"])["holds"]), 2);
+
+    for (partition, (_, node)) in partitions.into_iter().zip(RESIDENTS) {
+        let is_of_home = |path: &PathBuf| {
+            path.file_name().is_some_and(|name| name.to_string_lossy().starts_with(&format!("{partition:05}")))
+        };
+        let files = |node| paths_below(&cluster.dir(node)).into_iter().filter(is_of_home).collect::<Vec<_>>();
+        assert!(!files(node).is_empty());
+        assert_eq!(files(OUTSIDE), Vec::<PathBuf>::new());
+    }
+    for path in paths_below(&cluster.dir(OUTSIDE)).into_iter().filter(|path| path.is_file()) {
+        // The ballast is large, and has only zeros.
+        let is_ballast = path.ends_with("ballast.bin");
+        let bytes = if is_ballast { Vec::new() } else { std::fs::read(&path).unwrap_or_default() };
+        assert!(!String::from_utf8_lossy(&bytes).contains(AGENT), "{}", path.display());
+    }
+}
