@@ -246,7 +246,11 @@ impl Dedup {
     pub(crate) fn slots_of(&self, tenant: KeyedId) -> impl Iterator<Item = Slot> + '_ {
         self.tenants.get(&tenant).into_iter().flat_map(|memory| {
             let low_water_ms = memory.low_water_ms.max(self.low_water_ms);
-            memory.records.values().filter(move |record| record.issued_at_ms > low_water_ms).map(|record| record.slot)
+            memory
+                .records
+                .values()
+                .filter(move |record| record.issued_at_ms > low_water_ms)
+                .filter_map(|record| record.slot)
         })
     }
 
