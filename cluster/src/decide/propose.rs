@@ -36,6 +36,10 @@ mod queue;
 
 /// Commands with which an entry is worth sending while another one is under way.
 const FILL_COMMANDS: u64 = 64;
+/// Number of commands at which an entry stops gathering. Its own cost is then a tenth of theirs.
+const GATHER_COMMANDS: usize = 32;
+/// Time after which an entry stops gathering.
+const GATHER_TIME_MAX: Duration = Duration::from_millis(5);
 /// Waiting commands of administrators and of the group itself.
 const ORDERS_WAITING_MAX: usize = 1_024;
 
@@ -66,7 +70,8 @@ impl Proposer {
         let (orders, arriving) = mpsc::channel(ORDERS_WAITING_MAX);
         let (tenants, of_tenants) = mpsc::channel(WAITING_PER_GROUP_MAX);
         let queue = Queue::new(arriving, of_tenants);
-        let batcher = Batcher { queue, group, term, stamp, clock, pacing: Pacing::default(), carried: None };
+        let batcher =
+            Batcher { queue, group, term, stamp, clock, pacing: Pacing::default(), had_company: false, carried: None };
         scope.spawn(batcher.run());
         Self { orders, tenants }
     }
@@ -85,6 +90,8 @@ struct Batcher {
     stamp: Stamp,
     clock: Arc<dyn Clock>,
     pacing: Pacing,
+    /// True if the previous entry had several commands.
+    had_company: bool,
     /// Command that did not fit into the previous entry.
     carried: Option<Proposal>,
 }
@@ -102,6 +109,7 @@ impl Batcher {
             let delay = self.pacing.delay(flights.len(), batch.is_worth_sending(), self.clock.now());
             let delay = delay.filter(|_| !batch.commands.is_empty());
             if delay == Some(Duration::ZERO) {
+                self.gather(&mut batch).await;
                 let flight = self.send(std::mem::take(&mut batch)).await;
                 flights.push_back(flight);
                 continue;
@@ -125,6 +133,22 @@ impl Batcher {
                 },
             }
         }
+    }
+
+    /// Lets the node's other tasks run for as long as they add commands (group commit).
+    ///
+    /// An entry costs three nodes as much as several commands do. A node that has nothing else to
+    /// do returns at once, so only a busy one trades a little time for fewer entries.
+    async fn gather(&mut self, batch: &mut Batch) {
+        let until = self.clock.now() + GATHER_TIME_MAX;
+        let mut has_grown = self.had_company || batch.commands.len() > 1;
+        while has_grown && batch.commands.len() < GATHER_COMMANDS && !batch.is_worth_sending() {
+            let before = batch.commands.len();
+            tokio::task::yield_now().await;
+            self.fill(batch);
+            has_grown = batch.commands.len() > before && self.clock.now() < until;
+        }
+        self.had_company = batch.commands.len() > 1;
     }
 
     /// Fills the batch with waiting commands as far as they fit.
