@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt;
 use futures::future::join_all;
 
 use nethical_env::Fault;
@@ -149,7 +150,16 @@ impl Starter {
             return Ok(());
         }
         if !survey.bootstrapped {
-            let members = self.handles.topology.placed(id).into_iter().map(|node| (replica_id(node, 1).0, node));
+            let placed = self.handles.topology.placed(id);
+            if placed.first() != Some(&self.handles.options.node) {
+                // Whoever bootstraps first wins the first election. That should be the preferred
+                // leader, or agents would be decided far from home until leadership has moved.
+                let (mut leadership, head_start_ms) =
+                    (group.leadership(), self.handles.options.timing.election_min_ms / 2);
+                let elected = leadership.wait_for(|now| now.leader.is_some()).map(drop);
+                nethical_env::timeout(&*self.handles.env.clock, Duration::from_millis(head_start_ms), elected).await;
+            }
+            let members = placed.into_iter().map(|node| (replica_id(node, 1).0, node));
             return group.bootstrap(members.collect()).await;
         }
         // Peers answer from their own state, which may already have dropped this replica again.
