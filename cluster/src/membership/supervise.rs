@@ -31,6 +31,8 @@ const CONTROL_REPLAY_ENTRIES: u64 = 256;
 const HELD_SEGMENTS_MAX: u64 = 64;
 /// Minimum time for which a leader keeps a group before moving it to the preferred node.
 const TRANSFER_AFTER: Duration = Duration::from_secs(3);
+/// Number of entries of the previous round that a successor may still lack.
+const SUCCESSOR_BEHIND_MAX: u64 = 64;
 /// Time limit for a quorum to confirm the leader of the meta group.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time limit for a peer to send the bootstrap record.
@@ -123,6 +125,18 @@ async fn ask_bootstrap(membership: &Membership) -> Option<BootstrapRecordV1> {
 pub(crate) struct RoundState {
     snapshot_at: Option<Duration>,
     leads_since: Option<Duration>,
+    /// Last index of the log in the previous round.
+    last_index: u64,
+}
+
+impl RoundState {
+    /// Notes the log's last index. Returns the index that a successor must be known to have.
+    ///
+    /// It refers to the previous round: a replica in a far region always lacks the entries of one
+    /// round trip, which are hundreds in a busy group.
+    fn successor_index_min(&mut self, last_index: u64) -> u64 {
+        std::mem::replace(&mut self.last_index, last_index).saturating_sub(SUCCESSOR_BEHIND_MAX)
+    }
 }
 
 pub(crate) async fn round(
@@ -134,6 +148,7 @@ pub(crate) async fn round(
 ) {
     let now = membership.env.clock.now();
     let progress = group.progress();
+    let index_min = memory.successor_index_min(group.log().last_index());
     membership.replicas.note_acknowledged(group.id(), &progress);
     let pinned_max = probe::knob("snapshot.pinned-segments", WAL_PINNED_SEGMENTS_MAX);
     let pins = group.log().pinned_segments() > pinned_max;
@@ -171,7 +186,7 @@ pub(crate) async fn round(
     if *handed_over || now.saturating_sub(since) < TRANSFER_AFTER {
         return;
     }
-    if let Some(successor) = successor(membership, group, &progress) {
+    if let Some(successor) = successor(membership, group, &progress, index_min) {
         sometimes!(true, "leadership was handed over");
         tracing::info!(partition = %group.id(), successor, "leadership goes to the preferred node");
         group.transfer(nethical_protocol::ids::ReplicaId(successor)).await;
@@ -220,9 +235,9 @@ async fn step_down_if_disk_full(membership: &Membership, group: &Group, progress
     group.transfer(nethical_protocol::ids::ReplicaId(*successor)).await;
 }
 
-/// Replica on the preferred node, if it is another node that is present, has nearly the whole log
-/// and has a reliable clock.
-fn successor(membership: &Membership, group: &Group, progress: &Progress) -> Option<u64> {
+/// Replica on the preferred node, if it is another node that is present, has the log up to
+/// `index_min` and has a reliable clock.
+fn successor(membership: &Membership, group: &Group, progress: &Progress, index_min: u64) -> Option<u64> {
     let topology = membership.topology.now();
     let present = membership.env.directory.present();
     let is_up = |node: &&NodeId| topology.member(**node).is_some_and(|member| member.state == MemberState::Up);
@@ -243,7 +258,7 @@ fn successor(membership: &Membership, group: &Group, progress: &Progress) -> Opt
         return None;
     }
     let (replica, _) = progress.voting.iter().find(|(_, node)| **node == preferred)?;
-    (group.log().last_index().saturating_sub(*progress.matched.get(replica)?) < 64).then_some(*replica)
+    (*progress.matched.get(replica)? >= index_min).then_some(*replica)
 }
 
 /// Bootstrap record from this node's configuration, with a new id, encoded as an entry.
@@ -256,6 +271,16 @@ fn bootstrap_entry(membership: &Membership, topology: Topology) -> Bytes {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_successor_may_lack_the_entries_of_a_long_round_trip() {
+        // At 500 entries a second, a round has 250 entries and a round trip of 330 ms has 165.
+        let mut memory = RoundState::default();
+        memory.successor_index_min(1_000);
+        let index_min = memory.successor_index_min(1_250);
+        assert!(index_min <= 1_250 - 165);
+        assert!(index_min > 750, "a replica that is a second behind is still catching up");
+    }
 
     #[test]
     fn a_group_that_has_applied_nothing_since_its_snapshot_needs_no_other() {
