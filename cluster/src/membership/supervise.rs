@@ -241,12 +241,10 @@ fn successor(membership: &Membership, group: &Group, progress: &Progress, index_
     let topology = membership.topology.now();
     let present = membership.env.directory.present();
     let is_up = |node: &&NodeId| topology.member(**node).is_some_and(|member| member.state == MemberState::Up);
-    let is_there = |node: &&NodeId| **node == membership.options.node || present.contains(node);
-    let mut wanted = topology.placement(group.id())?.wanted.iter().filter(is_up);
-    // In place of an absent one, any node of the home's region is preferred.
+    let is_there = |node: NodeId| node == membership.options.node || present.contains(&node);
+    let up: Vec<NodeId> = topology.placement(group.id())?.wanted.iter().filter(is_up).copied().collect();
     let region = topology.home_of(group.id()).map(|home| home.spec.region.as_str());
-    let first = wanted.next().filter(is_there);
-    let preferred = *first.or_else(|| wanted.filter(is_there).find(|node| Some(topology.region(**node)) == region))?;
+    let preferred = preferred_of(&up, is_there, |node| Some(topology.region(node)) == region)?;
     if preferred == membership.options.node {
         return None;
     }
@@ -259,6 +257,17 @@ fn successor(membership: &Membership, group: &Group, progress: &Progress, index_
     }
     let (replica, _) = progress.voting.iter().find(|(_, node)| **node == preferred)?;
     (*progress.matched.get(replica)? >= index_min).then_some(*replica)
+}
+
+/// Node that should lead, of a group's nodes that are up: the first one in the home's region that
+/// can be reached, or else the first of all if it can be reached.
+fn preferred_of(
+    up: &[NodeId],
+    is_there: impl Fn(NodeId) -> bool,
+    is_at_home: impl Fn(NodeId) -> bool,
+) -> Option<NodeId> {
+    let at_home = up.iter().copied().find(|node| is_there(*node) && is_at_home(*node));
+    at_home.or(up.first().copied().filter(|node| is_there(*node)))
 }
 
 /// Bootstrap record from this node's configuration, with a new id, encoded as an entry.
@@ -280,6 +289,19 @@ mod tests {
         let index_min = memory.successor_index_min(1_250);
         assert!(index_min <= 1_250 - 165);
         assert!(index_min > 750, "a replica that is a second behind is still catching up");
+    }
+
+    #[test]
+    fn a_node_at_home_leads_in_place_of_one_that_is_drained_or_absent() {
+        let preferred = |up: &[u64], absent: u64| {
+            let up: Vec<NodeId> = up.iter().copied().map(NodeId).collect();
+            preferred_of(&up, |node| node.0 != absent, |node| node.0 != 2).map(|node| node.0)
+        };
+        assert_eq!(preferred(&[1, 2, 3], 0), Some(1));
+        assert_eq!(preferred(&[1, 2, 3], 1), Some(3));
+        assert_eq!(preferred(&[2, 3], 0), Some(3), "node 1 is drained, and node 2 is abroad");
+        assert_eq!(preferred(&[2, 3], 3), Some(2));
+        assert_eq!(preferred(&[1, 2], 1), None);
     }
 
     #[test]
