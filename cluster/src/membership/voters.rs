@@ -19,6 +19,7 @@ use nethical_raft::group::{Group, Progress};
 use crate::control::change::change;
 use crate::control::messages::ChangeRulesV1;
 use crate::membership::Membership;
+use crate::membership::placements::present;
 
 /// Time limit for one change of a group's members. After it, the leader tries again.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -57,6 +58,9 @@ async fn step(membership: &Arc<Membership>, group: &Group) -> Result<(), Fault> 
     let Some(voters) = wanted_voters(&progress) else { return Ok(()) };
     let votes_now: BTreeSet<u64> = progress.voting.keys().copied().collect();
     if voters != votes_now || progress.is_joint {
+        if !progress.is_joint && !has_majority(&voters, &progress, &present(membership)) {
+            return Ok(());
+        }
         if let Some(successor) = successor(group.replica().0, &voters, &progress) {
             sometimes!(true, "a leader that leaves its partition handed it over first");
             group.transfer(ReplicaId(successor)).await;
@@ -131,6 +135,13 @@ fn voters(placement: &Placement, progress: &Progress, ready: &BTreeSet<u64>, las
     placement.wanted.iter().map(of).collect()
 }
 
+/// True if most of these replicas are on nodes that are present. A joint change to other voters
+/// would stop the group, although its present ones have a quorum.
+fn has_majority(voters: &BTreeSet<u64>, progress: &Progress, present: &BTreeSet<NodeId>) -> bool {
+    let nodes = voters.iter().filter_map(|replica| progress.replicas.get(replica));
+    nodes.filter(|node| present.contains(*node)).count() * 2 > voters.len()
+}
+
 /// Members that are neither voters nor on their way to become some.
 fn unwanted(placement: &Placement, progress: &Progress, voters: &BTreeSet<u64>) -> BTreeSet<u64> {
     let is_newer = |replica: u64, node: &NodeId| {
@@ -179,6 +190,14 @@ mod tests {
         assert_eq!(unwanted(&wanted, &now, &[11, 21, 41].into()), [31].into());
         assert_eq!(successor(31, &[11, 21, 41].into(), &now), Some(21));
         assert_eq!(successor(11, &[11, 21, 41].into(), &now), None, "the leader stays");
+    }
+
+    #[test]
+    fn five_voters_become_three_only_if_two_of_those_are_present() {
+        let now = progress(&[(11, 1), (21, 2), (31, 3), (41, 4), (51, 5)], &[11, 21, 31, 41, 51]);
+        let present: BTreeSet<NodeId> = [1, 4, 5].map(NodeId).into();
+        assert!(!has_majority(&[11, 21, 31].into(), &now, &present));
+        assert!(has_majority(&[11, 21, 41].into(), &now, &present));
     }
 
     #[test]
