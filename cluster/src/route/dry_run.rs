@@ -29,25 +29,45 @@ use crate::route::{Decider, GroupBatch, Router, Split};
 
 /// Longest wait for a quorum to confirm the leader.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(1);
+/// Pause before actions whose slots are being handed over are routed again.
+const HANDOFF_PAUSE: Duration = Duration::from_millis(50);
 
 impl Decider {
-    /// Judges a batch without deciding it. Returns one answer for each action, in order.
+    /// Judges a batch without deciding it. Returns one answer for each action, in order. Like a
+    /// decision, it follows an agent whose slot moves to another partition.
     pub fn dry_run(&self, actions: Vec<Action>, max_wait: Duration) -> BoxFuture<'static, Vec<DryRunAnswer>> {
-        let ids: Vec<String> = actions.iter().map(|action| action.request_id.clone()).collect();
-        let Split { parts, refused, .. } = self.split(actions, |tenant| Err(self.unknown(tenant)));
-        let router = self.router.clone();
+        let (decider, until) = (self.clone(), self.router.env.clock.now() + max_wait);
         async move {
-            let missing = || Err(Problem::new(Code::Internal, "the question was not answered"));
-            let mut results: Vec<Result<DryRunResult, Problem>> = ids.iter().map(|_| missing()).collect();
-            refused.into_iter().for_each(|(position, problem)| results[position] = Err(problem));
-            for (positions, answers) in
-                join_all(parts.into_iter().map(|part| query_group(&router, part, max_wait))).await
-            {
-                positions.into_iter().zip(answers).for_each(|(position, answer)| results[position] = answer);
+            let (clock, moving) = (&decider.router.env.clock, slot_elsewhere());
+            let mut results = decider.query(actions.clone(), until).await;
+            loop {
+                let is_moving = |at: &usize| results[*at].as_ref().err() == Some(&moving);
+                let open: Vec<usize> = (0..actions.len()).filter(is_moving).collect();
+                if open.is_empty() || clock.now() + HANDOFF_PAUSE >= until {
+                    break;
+                }
+                clock.sleep(HANDOFF_PAUSE).await;
+                let again: Vec<Action> = open.iter().map(|at| actions[*at].clone()).collect();
+                let answers = decider.query(again, until).await;
+                open.into_iter().zip(answers).for_each(|(at, answer)| results[at] = answer);
             }
-            ids.into_iter().zip(results).map(|(request_id, result)| DryRunAnswer { request_id, result }).collect()
+            let answered = actions.into_iter().zip(results);
+            answered.map(|(action, result)| DryRunAnswer { request_id: action.request_id, result }).collect()
         }
         .boxed()
+    }
+
+    /// Routes actions, and asks their leaders once. Returns one result for each action, in order.
+    async fn query(&self, actions: Vec<Action>, until: Duration) -> Vec<Result<DryRunResult, Problem>> {
+        let missing = || Err(Problem::new(Code::Internal, "the question was not answered"));
+        let mut results: Vec<Result<DryRunResult, Problem>> = (0..actions.len()).map(|_| missing()).collect();
+        let Split { parts, refused, .. } = self.split(actions, |tenant| Err(self.unknown(tenant)));
+        refused.into_iter().for_each(|(position, problem)| results[position] = Err(problem));
+        let queries = parts.into_iter().map(|part| query_group(&self.router, part, until));
+        for (positions, answers) in join_all(queries).await {
+            positions.into_iter().zip(answers).for_each(|(position, answer)| results[position] = answer);
+        }
+        results
     }
 
     /// Problem for a tenant that does not exist. A dry run creates none.
@@ -64,10 +84,9 @@ impl Decider {
 async fn query_group(
     router: &Arc<Router>,
     part: GroupBatch,
-    max_wait: Duration,
+    until: Duration,
 ) -> (Vec<usize>, Vec<Result<DryRunResult, Problem>>) {
     let GroupBatch { group, positions, actions } = part;
-    let until = router.env.clock.now() + max_wait;
     let mut results: Vec<Result<DryRunResult, Problem>> = Vec::with_capacity(actions.len());
     while results.len() < actions.len() {
         let (open, left) = (&actions[results.len()..], until.saturating_sub(router.env.clock.now()));
