@@ -240,7 +240,7 @@ fn queued_splits(now: &Topology, at_rest: &Topology) -> Vec<MoveView> {
     let slots = |topology: &Topology, group| topology.home_of(group).map_or(0, |home| home.slots_of(group).count());
     let waits = |after: &Placement| match now.placement(after.group) {
         None => Some(format!("its turn to be added to home {}", after.home)),
-        Some(before) if before.is_moving() || now.handoffs().any(|handoff| handoff.to == before.group) => None,
+        Some(before) if !before.is_open || now.handoffs().any(|handoff| handoff.to == before.group) => None,
         Some(_) => (slots(now, after.group) < slots(at_rest, after.group)).then(|| "its turn to get slots".to_owned()),
     };
     at_rest.groups.iter().filter_map(|after| Some(plan(after, after.wanted.clone(), waits(after)?))).collect()
@@ -335,6 +335,9 @@ fn back(placement: &Placement, leader: Option<(NodeId, &ReplicaV1)>) -> Result<V
 
 #[cfg(test)]
 mod tests {
+    use nethical_protocol::ring::RingNode;
+    use nethical_protocol::topology::home::HomeSpec;
+
     use super::*;
 
     const GROUP: GroupId = GroupId(5);
@@ -380,6 +383,22 @@ mod tests {
         assert_eq!(reports(vec![]).open_move(&moving, &without_four).waits, "node 4 cannot be reached");
         let view = reports(vec![]).open_move(&placement(&[1, 2, 4], &[3], true), &all);
         assert_eq!((view.step, view.from), (MoveStep::Delete, vec![NodeId(3)]));
+    }
+
+    /// A copy on a dead node may never be deleted, so nobody waits for that move.
+    #[test]
+    fn a_partition_is_queued_until_it_has_its_slots_whatever_else_it_waits_for() {
+        let nodes = [1, 2, 3].map(|node| RingNode::in_region(NodeId(node), "a"));
+        let first = Topology::initial(&nodes, 3).with_homes(&[HomeSpec::of_region("a")], Some(2), BTreeMap::new());
+        let mut now = first.expect("a valid home");
+        now.homes[0].grows = true;
+        let all: BTreeSet<NodeId> = (1..=3).map(NodeId).collect();
+        let (group, at_rest) = (now.next_group, now.clone().at_rest(&all, &BTreeSet::new()));
+        let waits = |now: &Topology| queued_splits(now, &at_rest).into_iter().map(|one| one.waits).collect::<Vec<_>>();
+        assert_eq!(waits(&now), ["its turn to be added to home a"]);
+        now.groups.push(Placement { group, ..placement(&[1, 2, 3], &[4], true) });
+        assert_eq!(waits(&now), ["its turn to get slots"]);
+        assert!(waits(&at_rest).is_empty());
     }
 
     #[test]
