@@ -8,6 +8,7 @@ use nethical_protocol::error::Problem;
 
 use crate::agents::messages::{
     AgentRequestV1, AgentResponseV1, AgentsRequestV1, AgentsResponseV1, CheckHomesRequestV1, CheckHomesResponseV1,
+    NamesRequestV1, NamesResponseV1,
 };
 use crate::api::Handlers;
 use crate::audit::reader::AuditReader;
@@ -57,5 +58,6 @@ rpcs! {
     Agents;
     56: AgentRequestV1 => AgentResponseV1, carries |request| Agent { tenant: &request.tenant, agent: &request.agent };
     106: AgentsRequestV1 => AgentsResponseV1, carries |request| Partition(request.group);
+    134 on Bulk: NamesRequestV1 => NamesResponseV1, carries |request| Partition(request.group);
     145: CheckHomesRequestV1 => CheckHomesResponseV1;
 }

@@ -1,10 +1,11 @@
 //! Messages about agents.
 
-use nethical_governance::agent::AgentFacts;
+use nethical_governance::agent::{AgentFacts, AgentKey};
 use nethical_protocol::api::AgentSort;
 use nethical_protocol::control::TenantSpec;
 use nethical_protocol::decision::AgentStatus;
 use nethical_protocol::ids::{ControlRevision, GroupId, KeyedId};
+use nethical_protocol::settings::retention::RetentionClass;
 
 use crate::runtime::message::message;
 use crate::runtime::rpc::leader_responses;
@@ -48,6 +49,26 @@ message! {
         pub revision: ControlRevision,
     }
 
+    /// Asks a partition for the names of agents that it has handed over.
+    struct NamesRequestV1 {
+        /// The partition.
+        pub group: GroupId,
+        /// The agents.
+        pub keys: Vec<AgentKey>,
+    }
+
+    /// An agent's name, with the facts by which it expires.
+    struct NameV1 {
+        /// The agent.
+        pub key: AgentKey,
+        /// Its name.
+        pub name: String,
+        /// Retention class of the record in which it was seen.
+        pub class: RetentionClass,
+        /// Log time of that record, nanoseconds since 1970.
+        pub at_ns: u64,
+    }
+
     /// An agent in a list.
     struct ListedAgentV1 {
         /// Place in the list.
@@ -81,4 +102,6 @@ leader_responses! {
     AgentsResponseV1 = Vec<ListedAgentV1>;
     /// Such an agent, in words. It is named only to nodes within its home's residency.
     CheckHomesResponseV1 = Option<String>;
+    /// The names that the leader still has, and that may be read.
+    NamesResponseV1 = Vec<NameV1>;
 }

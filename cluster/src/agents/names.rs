@@ -1,10 +1,10 @@
 //! Fills the directory of agents' names, and forgets those that nobody may read any more.
 //!
 //! A group's leader hears names from its actors. What it lacks, after an election or with an empty
-//! map, it reads from the newest bodies of the group's trail, and of the trails from which agents
-//! have moved here. Each name is encrypted under its agent's key: without that key it cannot be
-//! read. The directory has the names of the agents that the ledger remembers, which bounds it. A
-//! name counts only if its keyed id is that of the agent.
+//! map, it reads from the newest bodies of the group's trail, and from the directories and trails
+//! of the partitions from which agents have moved here. Each name is encrypted under its agent's
+//! key: without that key it cannot be read. The directory has the names of the agents that the
+//! ledger remembers, which bounds it. A name counts only if its keyed id is that of the agent.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,16 +18,19 @@ use nethical_env::run_blocking;
 use nethical_governance::agent::AgentKey;
 use nethical_governance::subject::SubjectId;
 use nethical_protocol::control::HoldScope;
-use nethical_protocol::ids::{GroupId, KeyedId, Slot};
+use nethical_protocol::ids::{GroupId, KeyedId, NodeId, Slot};
 use nethical_protocol::limits::AGENTS_PER_GROUP_MAX;
 use nethical_protocol::sometimes;
 
 use crate::agents::Agents;
+use crate::agents::messages::{NameV1, NamesRequestV1, NamesResponseV1};
 use crate::audit::reader::open_body::{self, Opened};
 use crate::decide::actor::seal;
-use crate::decide::observers::agent_names::{NameSighting, SealedName};
+use crate::decide::observers::agent_names::{NameSighting, SealedName, SeenIn};
 use crate::decide::replica::PartitionReplica;
+use crate::replicas::leaders::{call_leader, confirmed_local_leader};
 use crate::rules::view::Tenant;
+use crate::runtime::rpc::REQUEST_TIMEOUT;
 
 /// Interval between two looks at a replica.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
@@ -97,16 +100,18 @@ fn may_read(replica: &PartitionReplica, key: &AgentKey, kept: &SealedName) -> bo
     let (generation, held) = machine.ledger.subjects().key(&subject(key));
     let is_expired = machine.ledger.retention().is_expired(&kept.seen.facts(key), machine.ledger.now_ns());
     let sealed_for = body::sealed_for(&kept.sealed);
-    held.is_some()
-        && machine.ledger.knows(key)
-        && sealed_for.is_some_and(|of| of.generation == generation)
-        && !is_expired
+    held.is_some() && sealed_for.is_some_and(|of| of.generation == generation) && !is_expired
+}
+
+fn knows(replica: &PartitionReplica, key: &AgentKey) -> bool {
+    replica.machine.lock().ledger.knows(key)
 }
 
 /// Removes a group's names from this node that nobody may read any more, and those of agents that
 /// the ledger has forgotten.
 pub fn forget(agents: &Agents, replica: &PartitionReplica) {
-    agents.observers.agent_names.retain(replica.group.id(), |key, kept| may_read(replica, key, kept));
+    let is_kept = |key: &AgentKey, kept: &SealedName| knows(replica, key) && may_read(replica, key, kept);
+    agents.observers.agent_names.retain(replica.group.id(), is_kept);
 }
 
 /// Reads the names of one group's agents.
@@ -125,13 +130,19 @@ impl Names {
 
     /// Name of an agent. `None` if the directory does not know it, or may not tell it any more.
     pub fn of(&self, key: &AgentKey) -> Option<String> {
+        if knows(&self.replica, key) { self.stored(key).map(|stored| stored.name) } else { None }
+    }
+
+    /// Like [`Self::of`], but also for an agent that has left the ledger since the last [`forget`].
+    fn stored(&self, key: &AgentKey) -> Option<NameV1> {
         let kept = self.agents.observers.agent_names.get(self.replica.group.id(), key)?;
         if !may_read(&self.replica, key, &kept) {
             return None;
         }
         let (_, keys) = keys_of(&self.agents, &self.replica, key)?;
         let name = String::from_utf8(body::open(&keys, &kept.sealed).ok()?.0).ok()?;
-        (self.tenants.get(&key.tenant)?.keys.keyed_id("agent", &name) == key.agent).then_some(name)
+        let is_own = self.tenants.get(&key.tenant)?.keys.keyed_id("agent", &name) == key.agent;
+        is_own.then_some(NameV1 { key: *key, name, class: kept.seen.class, at_ns: kept.seen.at_ns })
     }
 
     /// Agents of the group whose names are not known.
@@ -183,12 +194,45 @@ pub(super) async fn fill(agents: &Arc<Agents>, replica: &Arc<PartitionReplica>) 
     let view = agents.rules.view();
     let erased: BTreeSet<KeyedId> = view.erasures().values().map(|erasure| erasure.subject).collect();
     lacking.retain(|key| view.revision() >= applied && !erased.contains(&key.agent));
+    for group in &predecessors {
+        take_over(agents, replica, *group, &mut lacking).await;
+    }
     for group in predecessors {
         if !lacking.is_empty()
             && let Ok(found) = agents.reader.leaves(group, u64::MAX - 1, 1).await
         {
             fill_from(agents, replica, (group, found.size), &mut lacking).await;
         }
+    }
+}
+
+/// Copies names from the directory of a partition's leader, and takes their agents out of
+/// `lacking`. The records of an idle agent are soon too far back in a busy partition's trail.
+async fn take_over(agents: &Arc<Agents>, replica: &PartitionReplica, from: GroupId, lacking: &mut BTreeSet<AgentKey>) {
+    let (group, asked): (GroupId, Vec<AgentKey>) = (replica.group.id(), lacking.iter().copied().collect());
+    for keys in asked.chunks(AGENTS_READ) {
+        let request = NamesRequestV1 { group: from, keys: keys.to_vec() };
+        let Ok(names) = call_leader(&agents.replicas, from, &request, REQUEST_TIMEOUT).await else { return };
+        let mut found = Vec::with_capacity(names.len());
+        for NameV1 { key, name, class, at_ns } in names {
+            if lacking.remove(&key) {
+                found.push(NameSighting { group, key, seen: SeenIn { class, at_ns }, name });
+            }
+        }
+        sometimes!(!found.is_empty(), "names of agents were taken over from another partition");
+        keep_all(agents, found).await;
+        agents.env.clock.sleep(PAUSE).await;
+    }
+}
+
+impl NamesRequestV1 {
+    /// Answers from the directory, if a quorum has confirmed this node as the partition's leader.
+    pub(crate) async fn handle(self, agents: Arc<Agents>, _: NodeId) -> NamesResponseV1 {
+        let Self { group, keys } = self;
+        let (replica, _) = confirmed_local_leader(&agents.replicas, group, REQUEST_TIMEOUT).await?;
+        let names = Names::new(agents.clone(), replica);
+        let read = move || keys.iter().take(AGENTS_READ).filter_map(|key| names.stored(key)).collect::<Vec<NameV1>>();
+        Ok(run_blocking(&*agents.env.blocking_pool, read).await.unwrap_or_default())
     }
 }
 

@@ -30,9 +30,9 @@ fn crawls(seed: u64) -> Plan {
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "a-partition-splits",
-        what: "One partition becomes five, and agents keep their holds, counters and requests.",
+        what: "One partition becomes five, and agents keep their holds, counters, requests and names.",
         expected: Expected::Good,
-        seen: &[OPENED, MOVED],
+        seen: &[OPENED, MOVED, "names of agents were taken over from another partition"],
         bounds: LONG,
         build: |seed| grows(seed).done(),
     },
