@@ -178,6 +178,7 @@ impl Starter {
         self.handles.keys.ring_keys.forget(group).await?;
         nethical_env::pass(&*self.handles.env.clock, "leave.deleted").await;
         if self.handles.topology.was_dropped(group) {
+            sometimes!(true, "a node deleted a partition that was given up");
             return Ok(());
         }
         let wiped = Change::Wiped { group, node: self.handles.options.node };

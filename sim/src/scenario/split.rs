@@ -26,6 +26,13 @@ fn crawls(seed: u64) -> Plan {
     grows(seed).at(8_000, 40_000, wait("handoff.staged", 1_000)).at(8_000, 40_000, late).done()
 }
 
+/// The first new partition loses its leader for long, and the next one is too slow to open it
+/// before that node counts as silent.
+fn is_given_up(seed: u64) -> Plan {
+    let draft = grows(seed).fleet(|fleet| fleet.replace_after_s = Some(1));
+    draft.at(7_000, 16_000, stop(0, "split.staged", 1, 22_000)).at(7_000, 16_000, wait("split.loaded", 18_000)).done()
+}
+
 /// The scenarios in their usual order.
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
@@ -59,6 +66,14 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &["split.loaded", OPENED, MOVED],
         bounds: LONG,
         build: |seed| stops(seed, "split.loaded"),
+    },
+    Scenario {
+        name: "a-new-partition-is-given-up",
+        what: "A node of a new partition falls silent. The others delete it, and another partition takes its place.",
+        expected: Expected::Good,
+        seen: &["a node deleted a partition that was given up", OPENED, MOVED],
+        bounds: LONG,
+        build: is_given_up,
     },
     Scenario {
         name: "death-after-a-release",
