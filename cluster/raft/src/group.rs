@@ -190,7 +190,8 @@ impl Group {
     async fn open(parts: GroupParts) -> Result<Self, Fault> {
         let GroupParts { id, replica, timing, env, log, snapshot_store, machine } = parts;
         let (adapter, restored) = Adapter::open(machine, snapshot_store.clone()).await?;
-        let network = Network { transport: env.transport.clone(), clock: env.clock.clone(), group: id };
+        let lease = Duration::from_millis(timing.election_max_ms);
+        let network = Network { transport: env.transport.clone(), clock: env.clock.clone(), group: id, lease };
         let raft = Raft::new(replica.0, config(id, timing), network, log.clone(), adapter)
             .await
             .map_err(|error| Fault(format!("partition {id} does not start: {error}")))?;

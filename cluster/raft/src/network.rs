@@ -19,6 +19,7 @@ use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
+use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 use tokio::sync::Semaphore;
 
@@ -53,12 +54,15 @@ pub struct Network {
     pub clock: Arc<dyn Clock>,
     /// The group.
     pub group: GroupId,
+    /// Time after an append for which a follower votes for nobody else.
+    pub lease: Duration,
 }
 
 /// Connection to one replica.
 pub struct Peer {
     transport: Arc<dyn Transport>,
     clock: Arc<dyn Clock>,
+    lease: Duration,
     group: u32,
     target: u64,
     node: NodeId,
@@ -67,7 +71,15 @@ pub struct Peer {
 
 impl Network {
     fn peer(&self, target: u64, node: NodeId, lane: Lane) -> Peer {
-        Peer { transport: self.transport.clone(), clock: self.clock.clone(), group: self.group.0, target, node, lane }
+        Peer {
+            transport: self.transport.clone(),
+            clock: self.clock.clone(),
+            lease: self.lease,
+            group: self.group.0,
+            target,
+            node,
+            lane,
+        }
     }
 }
 
@@ -100,6 +112,33 @@ impl From<CodecError> for RPCError<Types> {
 /// Places that an append of this size takes among those in flight.
 fn places_of(append_bytes: usize) -> u32 {
     (1 + append_bytes / APPEND_UNIT_BYTES).min(APPENDS_IN_FLIGHT_MAX / LARGE_APPENDS_IN_FLIGHT_MAX) as u32
+}
+
+/// Finds the answers of a stream that are too old to confirm a leader.
+///
+/// openraft matches answers to appends by their position alone. It takes the answer to an append
+/// for that to a later commit notice at the same position, and concludes that the follower still
+/// followed when the notice left. That holds only within the lease. After it, a deposed leader
+/// could confirm a read (ReadIndex) with answers that were delayed.
+struct NoticeGuard {
+    lease: Duration,
+    /// Time at which openraft made the latest notice.
+    noticed: Mutex<Duration>,
+}
+
+impl NoticeGuard {
+    fn new(lease: Duration) -> Self {
+        Self { lease, noticed: Mutex::new(Duration::ZERO) }
+    }
+
+    fn note_notice(&self, now: Duration) {
+        *self.noticed.lock() = now;
+    }
+
+    /// True if the answer to an append that left at `sent` must not reach openraft.
+    fn is_stale(&self, sent: Duration) -> bool {
+        self.noticed.lock().saturating_sub(sent) >= self.lease
+    }
 }
 
 fn absent() -> RPCError<Types> {
@@ -196,17 +235,32 @@ impl RaftNetworkV2<Types> for Peer {
         let (transport, group, target, node, lane) =
             (self.transport.clone(), self.group, self.target, self.node, self.lane);
         let window = Arc::new(Semaphore::new(APPENDS_IN_FLIGHT_MAX));
+        let (guard, clock) = (Arc::new(NoticeGuard::new(self.lease)), self.clock.clone());
+        let (input_guard, input_clock) = (guard.clone(), clock.clone());
+        let input = input.map(move |request: AppendEntriesRequest<Types>| {
+            if request.entries.is_empty() {
+                input_guard.note_notice(input_clock.now());
+            }
+            request
+        });
         let answers = piggyback_commits(input, self.clock.clone())
             .then(move |request| {
                 let body = codec::encode_append(group, target, &request);
                 window.clone().acquire_many_owned(places_of(body.len())).map(move |places| (body, places))
             })
             .map(move |(body, places)| {
-                transport.call(node, lane, codec::KIND_APPEND, body, APPEND_TIMEOUT).inspect(move |_| drop(places))
+                let sent = clock.now();
+                transport.call(node, lane, codec::KIND_APPEND, body, APPEND_TIMEOUT).map(move |answer| {
+                    drop(places);
+                    (answer, sent)
+                })
             })
             .buffered(APPENDS_IN_FLIGHT_MAX)
-            .map(|answer| {
+            .map(move |(answer, sent)| {
                 let answer = answer.map_err(unreachable)?;
+                if guard.is_stale(sent) {
+                    return Err(unreachable(std::io::Error::other("the answer is older than the lease")));
+                }
                 codec::stream_of_answer(AppendResponseV1::from_bytes(&answer)?).ok_or_else(absent)
             });
         Box::pin(async move { Ok(answers.boxed()) })
@@ -257,6 +311,16 @@ impl RaftNetworkV2<Types> for Peer {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_answer_does_not_stand_for_a_notice_that_was_made_a_lease_later() {
+        let (guard, sent) = (NoticeGuard::new(Duration::from_millis(900)), Duration::from_secs(10));
+        assert!(!guard.is_stale(sent), "without a notice, an answer may take any time");
+        guard.note_notice(sent + Duration::from_millis(899));
+        assert!(!guard.is_stale(sent));
+        guard.note_notice(sent + Duration::from_millis(900));
+        assert!(guard.is_stale(sent));
+    }
 
     #[test]
     fn many_small_appends_are_in_flight_and_few_large_ones() {
