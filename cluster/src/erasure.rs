@@ -14,13 +14,14 @@ use crate::agents::Agents;
 use crate::api::Handlers;
 use crate::audit::reader::AuditReader;
 use crate::audit::storage::AuditStorage;
-use crate::control::ControlClient;
-use crate::control::change::commit;
+use crate::control::change::{self, commit};
 use crate::control::messages::ChangeRulesV1;
+use crate::control::{ControlClient, sync};
 use crate::decide::keys::Keys;
 use crate::erasure::messages::{ErasuresRequestV1, ErasuresResponseV1, RingKeyRequestV1, RingKeyResponseV1};
 use crate::replicas::LocalReplicas;
 use crate::rules::cache::Rules;
+use crate::rules::view::Tenant;
 use crate::runtime::options::Options;
 use crate::runtime::problem::not_found;
 use crate::runtime::rpc::{Rpc, rpcs};
@@ -50,7 +51,9 @@ pub fn register(erasure: &Arc<Erasure>, handlers: &mut Handlers) {
     handlers
         .of(erasure)
         .on(async |erasure, caller, EraseSubject { body }| {
-            let ack = commit(erasure.control.clone(), caller, ChangeRulesV1::Erase(body)).await?;
+            let tenant = tenant_of(&erasure, &body.tenant).await?;
+            let order = ChangeRulesV1::Erase(tenant.id, change::erasure_of(&tenant, body)?);
+            let ack = commit(erasure.control.clone(), caller, order).await?;
             erasure_of(erasure, Some(ack.revision.0)).await
         })
         .on(async |erasure, caller, DeleteTenant { tenant, body: DeleteTenantRequest { reason } }| {
@@ -75,6 +78,15 @@ pub fn register(erasure: &Arc<Erasure>, handlers: &mut Handlers) {
             legal_holds::lift(erasure, &caller.credential, id, caller.person("by", body.by)?).await
         })
         .on(|erasure, _, GetRetention { query }| legal_holds::retention(erasure, query.tenant));
+}
+
+/// Returns a tenant. If this node does not know it, the node first fetches the newest rules.
+async fn tenant_of(erasure: &Erasure, name: &str) -> Result<Arc<Tenant>, Problem> {
+    let is_known = erasure.rules.view().tenant(name).is_some();
+    if !is_known {
+        sync::catch_up(&erasure.control).await;
+    }
+    erasure.rules.tenant(name)
 }
 
 /// Returns the erasure that was just committed under this id.

@@ -18,7 +18,7 @@ use nethical_governance::policy::Bundle;
 use nethical_protocol::control::caller::{Caller, forbidden};
 use nethical_protocol::control::{AckState, ControlAck, EraseSpec};
 use nethical_protocol::error::{Code, Problem};
-use nethical_protocol::ids::{ControlRevision, GroupId, NodeId};
+use nethical_protocol::ids::{ControlRevision, GroupId, KeyedId, NodeId};
 use nethical_protocol::limits::ENTRY_BYTES_MAX;
 use nethical_protocol::settings::retention::{LegalHoldSpec, LegalScope};
 use nethical_protocol::size::encoded_bytes;
@@ -35,6 +35,7 @@ use crate::rules::homes;
 use crate::rules::legal_holds::LegalHoldV1;
 use crate::rules::policies::Bundles;
 use crate::rules::topology::{self, TopologyChangeV1};
+use crate::rules::view::Tenant;
 use crate::rules::{Awaited, ChangeV1, Changed, ControlCommandV1, ControlEntryV1, ControlMachine, ErasureV1};
 use crate::runtime::rpc::{LeaderError, REQUEST_TIMEOUT};
 
@@ -130,8 +131,14 @@ fn complete(
             check_policy(prepared, &text)?;
             ControlCommandV1::StoreBundle { digest: Sha256::digest(&text).into(), text }
         }
-        ChangeRulesV1::Erase(spec) => ControlCommandV1::Erase(erasure_of(client, spec)?),
-        ChangeRulesV1::SetLegalHold(spec) => ControlCommandV1::SetLegalHold(hold_of(client, spec)?),
+        ChangeRulesV1::Erase(id, erasure) => {
+            check_tenant_id(client, &erasure.tenant, id)?;
+            ControlCommandV1::Erase(erasure)
+        }
+        ChangeRulesV1::SetLegalHold(id, hold) => {
+            check_tenant_id(client, &hold.tenant, id)?;
+            ControlCommandV1::SetLegalHold(hold)
+        }
         ChangeRulesV1::Topology(change) => {
             let bootstrapped = Some((*client.topology.now()).clone());
             ControlCommandV1::Topology(TopologyChangeV1 { bootstrapped, change })
@@ -166,10 +173,19 @@ fn check_kept(prepared: &Prepared, control: &SystemReplica<ControlMachine>, dige
     kept.map_or(Ok(()), |kept| check_policy(prepared, &kept.text))
 }
 
-/// Converts an erasure to keyed ids, because names must not enter the log.
-fn erasure_of(client: &ControlClient, spec: EraseSpec) -> Result<ErasureV1, Problem> {
-    let EraseSpec { tenant, agent, person, reason } = spec;
-    let keys = &client.rules.tenant(&tenant)?.keys;
+/// Refuses keyed ids that were made with the keys of another tenant of the same name. They would
+/// match nobody.
+fn check_tenant_id(client: &ControlClient, tenant: &str, id: KeyedId) -> Result<(), Problem> {
+    if client.rules.tenant(tenant)?.id == id {
+        return Ok(());
+    }
+    let detail = format!("this node's rules about tenant {tenant} are not those of the control group's leader");
+    Err(Problem::new(Code::NotReady, detail).retry_after_ms(500))
+}
+
+/// Converts an erasure to keyed ids, because names must not leave the node that was asked.
+pub(crate) fn erasure_of(known: &Tenant, spec: EraseSpec) -> Result<ErasureV1, Problem> {
+    let (EraseSpec { tenant, agent, person, reason }, keys) = (spec, &known.keys);
     let (subject, is_person) = match (agent.as_str(), person.as_str()) {
         (agent, "") if !agent.is_empty() => (keys.keyed_id("agent", agent), false),
         ("", person) if !person.is_empty() => (keys.keyed_id("person", person), true),
@@ -313,11 +329,11 @@ async fn change_at(client: &ControlClient, leader: NodeId, request: &ChangeReque
     }
 }
 
-/// Converts a legal hold to keyed ids, because names must not enter the log.
-pub(crate) fn hold_of(client: &ControlClient, spec: LegalHoldSpec) -> Result<LegalHoldV1, Problem> {
+/// Converts a legal hold to keyed ids, because names must not leave the node that was asked.
+pub(crate) fn hold_of(known: &Tenant, spec: LegalHoldSpec) -> Result<LegalHoldV1, Problem> {
     spec.check()?;
     let LegalHoldSpec { tenant, agent, person, from_ns, to_ns, reason, by } = spec;
-    let keys = &client.rules.tenant(&tenant)?.keys;
+    let keys = &known.keys;
     let scope = match (agent.as_str(), person.as_str()) {
         ("", "") => LegalScope::Tenant,
         (agent, "") => LegalScope::Agent(keys.keyed_id("agent", agent)),

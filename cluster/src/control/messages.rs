@@ -1,10 +1,11 @@
 //! Messages about changes of the cluster's rules.
 
-use nethical_protocol::control::{ControlAck, EraseSpec, TenantSpec};
-use nethical_protocol::settings::retention::LegalHoldSpec;
+use nethical_protocol::control::{ControlAck, TenantSpec};
+use nethical_protocol::ids::KeyedId;
 use nethical_protocol::topology::Change;
 
-use crate::rules::{ControlCommandV1, RulesPageV1};
+use crate::rules::legal_holds::LegalHoldV1;
+use crate::rules::{ControlCommandV1, ErasureV1, RulesPageV1};
 use crate::runtime::message::message;
 use crate::runtime::rpc::leader_responses;
 
@@ -51,10 +52,11 @@ message! {
         PutPolicy(String),
         /// Store a policy bundle.
         StoreBundle(String),
-        /// Erase the bodies about a subject.
-        Erase(EraseSpec),
-        /// Set a legal hold.
-        SetLegalHold(LegalHoldSpec),
+        /// Erase the bodies about a subject of the tenant with this id. The subject's name does not
+        /// travel, because the leader may be outside the residency of its home (SPEC G8).
+        Erase(KeyedId, ErasureV1),
+        /// Set a legal hold in the tenant with this id, likewise without a subject's name.
+        SetLegalHold(KeyedId, LegalHoldV1),
         /// Change the members, or the nodes of a group.
         Topology(Change),
         /// End a tenant.

@@ -13,7 +13,7 @@ use nethical_protocol::settings::retention::{LegalHoldSpec, LegalScope};
 
 use crate::control::change::{self, hold_of};
 use crate::control::messages::ChangeRulesV1;
-use crate::erasure::{Erasure, erase};
+use crate::erasure::{Erasure, erase, tenant_of};
 use crate::rules::ControlCommandV1;
 use crate::rules::legal_holds::{LegalHoldLiftedV1, LegalHoldV1};
 use crate::rules::view::ControlView;
@@ -28,9 +28,10 @@ const VIEWS_MAX: usize = 1_000;
 
 /// Sets a legal hold. A repeat returns the existing one.
 pub async fn set(erasure: Arc<Erasure>, by: &str, spec: LegalHoldSpec) -> Result<LegalHoldView, Problem> {
-    let ack = change::change_by(&erasure.control, by, ChangeRulesV1::SetLegalHold(spec.clone())).await?;
+    let tenant = tenant_of(&erasure, &spec.tenant).await?;
+    let asked = hold_of(&tenant, spec)?;
+    let ack = change::change_by(&erasure.control, by, ChangeRulesV1::SetLegalHold(tenant.id, asked.clone())).await?;
     let view = wait_for_revision(&erasure, ack.revision).await?;
-    let asked = hold_of(&erasure.control, spec)?;
     let fresh = view.legal_holds().get(&ack.revision).map(|_| ack.revision);
     let same = || {
         let mut standing = view.legal_holds().iter().rev().filter(|(_, (_, end))| end.is_none());
