@@ -9,11 +9,12 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use nethical_env::timeout;
-use nethical_protocol::ids::{GroupId, NodeId, ReplicaId};
+use nethical_protocol::ids::{GroupId, LogId, NodeId, ReplicaId};
 use nethical_raft::group::Progress;
 
 use crate::membership::Membership;
 use crate::membership::messages::{HelloRequestV1, HelloResponseV1, JoinRequestV2, JoinResponseV2};
+use crate::replicas::leaders::control_here;
 
 /// Time limit for adding a replica. After it, the replica asks again.
 const ADD_TIMEOUT: Duration = Duration::from_secs(5);
@@ -65,7 +66,11 @@ impl HelloRequestV1 {
         let has_log = membership.replicas.wal.last(group).is_some() || membership.replicas.wal.purged(group).is_some();
         // An added partition that has settled was bootstrapped, even if this node has lost it.
         let is_settled = membership.topology.now().placement(group).is_some_and(|placement| placement.is_settled);
-        let has_history = has_log || (is_settled && membership.topology.was_added(group));
+        // The cluster log remembers a partition whose only copy is lost.
+        let newest = control_here(&membership.replicas)
+            .and_then(|control| control.machine.lock().log.newest(LogId { group, era: 1 }));
+        let has_checkpoint = newest.is_some_and(|newest| newest.size > 0);
+        let has_history = has_log || has_checkpoint || (is_settled && membership.topology.was_added(group));
         let Some(progress) = membership.replicas.replica(group).map(|replica| replica.progress()) else {
             // A group that has moved away was bootstrapped. Without this word, a node that lost its
             // disk would begin its first incarnation again.

@@ -24,6 +24,10 @@ const RPC_TIMEOUT: Duration = Duration::from_millis(800);
 const REMIND_EVERY: Duration = Duration::from_secs(1);
 /// Time limit for the leader to add a replica.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
+/// Interval between two checks of a partition whose only copy is lost.
+const LOST_INTERVAL: Duration = Duration::from_secs(2);
+/// State of such a partition.
+const ONLY_COPY_LOST: &str = "had its only copy on this node, and that is gone: start the node on its former data";
 
 /// Answers of peers about a group.
 #[derive(Default)]
@@ -81,6 +85,7 @@ impl Starter {
         match silent.as_slice() {
             [] if survey.bootstrapped => "waits for its leader".to_owned(),
             [] if self.may_bootstrap_group(group) => "waits for all its nodes before it is bootstrapped".to_owned(),
+            [] if self.handles.keyring.cluster_id.is_some() && self.is_only_copy(group) => ONLY_COPY_LOST.to_owned(),
             [] if self.handles.keyring.cluster_id.is_some() => {
                 "has lost its data, and must join its cluster again: set \
                 cluster.joined, and list the present members in [[peers]]"
@@ -133,6 +138,28 @@ impl Starter {
         }
     }
 
+    /// True if this node alone keeps a settled partition.
+    fn is_only_copy(&self, group: GroupId) -> bool {
+        let topology = &self.handles.topology;
+        group.is_partition() && topology.is_settled_here(group) && topology.holders(group).len() == 1
+    }
+
+    /// True if a partition that only this node keeps has run before, by the word of the control
+    /// group's nodes. After the loss of its disk, a node that is set up again from the files of
+    /// `init` has nobody else to tell it. An empty partition would forget holds and fork its log.
+    async fn has_lost_only_copy(&self, group: GroupId) -> bool {
+        while self.is_only_copy(group) && !self.handles.topology.was_added(group) {
+            let mut others = self.handles.topology.holders(GroupId::CONTROL);
+            others.retain(|node| *node != self.handles.options.node);
+            let survey = self.survey_once(group, &others, PeerSurvey::default()).await;
+            if survey.bootstrapped || survey.answered * 2 >= others.len() {
+                return survey.bootstrapped;
+            }
+            self.handles.env.clock.sleep(SURVEY_INTERVAL).await;
+        }
+        false
+    }
+
     /// Bootstraps the group if this is still to be done and all initial nodes are ready. A new
     /// replica asks to be added to an existing group.
     pub(super) async fn bootstrap_or_join(&self, group: &Group) -> Result<(), Fault> {
@@ -145,7 +172,12 @@ impl Starter {
         let enough = |survey: &PeerSurvey, peers: usize| {
             survey.bootstrapped || (self.may_bootstrap_group(id) && survey.bootstrap_ready == peers)
         };
-        let survey = self.survey_peers(id, enough, None).await;
+        let mut survey = self.survey_peers(id, enough, None).await;
+        while !survey.bootstrapped && self.has_lost_only_copy(id).await {
+            self.handles.replicas.starting.lock().insert(id, ONLY_COPY_LOST.to_owned());
+            self.handles.env.clock.sleep(LOST_INTERVAL).await;
+            survey = self.survey_peers(id, enough, None).await;
+        }
         if self.handles.topology.was_dropped(id) {
             return Ok(());
         }

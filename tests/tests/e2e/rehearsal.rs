@@ -1,7 +1,7 @@
 //! Tests two clusters that are bootstrapped from one directory: a rehearsal, and the real one.
 
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
@@ -102,4 +102,51 @@ fn a_second_cluster_from_one_directory_is_another_cluster_and_refuses_the_first_
     cluster.restart(2).expect("it starts on its own disk");
     assert_eq!(identity(&cluster), real);
     assert_eq!(cluster.cli(2, &["audit", "verify"]).expect("it runs").0, 0);
+}
+
+/// The process of a node. It is killed when this is dropped.
+struct Running(Child);
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+#[test]
+#[ignore = "slow: waits for the cluster log"]
+fn slow_a_node_that_is_set_up_again_does_not_replace_an_only_copy_by_an_empty_one() {
+    let mut cluster = Cluster::start().expect("a cluster");
+    cluster.stop().expect("it stops");
+    let temporary = tempfile::tempdir().expect("a directory");
+    let init = temporary.path().join("init");
+    let arguments = ["--name", "nethical-dev", "--host", "127.0.0.1", "--nodes", "3", "--region", "eu-west-1"];
+    assert!(nethical().arg("init").arg(&init).args(arguments).output().expect("it runs").status.success());
+    set_up_again(&cluster, &init);
+    // Node 2 is the only node within the residency of its home.
+    let start = |dir: &Path, residency: &str| {
+        let mut node = nethical();
+        node.args(["node", "--config"]).arg(dir.join("config.toml")).env("NETHICAL_HOME_RESIDENCY", residency);
+        Running(node.stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("it starts"))
+    };
+    let own = cluster.dir(2);
+    let _others = [1, 3].map(|node| start(&cluster.dir(node), "GLOBAL_DEFAULT"));
+    let resident = start(&own, "eu-west-1");
+    (1..=3).for_each(|node| cluster.wait_ready(node).expect("it is ready"));
+    // The cluster log takes checkpoints every ten seconds.
+    pause(Duration::from_secs(25));
+
+    drop(resident);
+    std::fs::remove_dir_all(own.join("data")).and_then(|()| std::fs::create_dir(own.join("data"))).expect("emptied");
+    copy(&init.join("node-2").join("keyring"), &own.join("keyring"));
+    let (_resident, begun) = (start(&own, "eu-west-1"), Instant::now());
+    loop {
+        let (status, checks) = cluster.send("GET", 2, "/readyz?verbose", b"").unwrap_or_default();
+        if checks.to_string().contains("had its only copy on this node") {
+            break;
+        }
+        assert!(status != 200 && begun.elapsed() < WAIT, "{checks}");
+        pause(Duration::from_millis(100));
+    }
 }
