@@ -6,6 +6,7 @@ use nethical_protocol::ids::NodeId;
 use nethical_protocol::topology::Addresses;
 use nethical_raft::group::Timing;
 
+use super::sightings::STORE_BESIDE;
 use super::{CLUSTER, Fleet, udp};
 
 impl Fleet {
@@ -36,7 +37,7 @@ impl Fleet {
             // Plans shorten these.
             warm_after_s: 7 * 24 * 60 * 60,
             cold_after_s: 30 * 24 * 60 * 60,
-            cold_region: String::new(),
+            cold_region: spec.member(STORE_BESIDE).region,
             promoted_bytes: 512 * 1024,
             copy_bytes_per_s: 1024 * 1024,
             witnesses: vec![self.inner.witness.config()],

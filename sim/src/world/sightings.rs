@@ -21,6 +21,9 @@ use nethical_raft::codec::group_of;
 use crate::engine::clock::SimClock;
 use crate::plan::homes::Homes;
 
+/// The node in whose region the object store is.
+pub const STORE_BESIDE: NodeId = NodeId(1);
+
 /// The owner of what was seen.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Owner {
@@ -143,6 +146,9 @@ impl Transport for Watched<dyn Transport> {
 impl Objects for Watched<dyn Objects> {
     fn put(&self, name: &str, bytes: Bytes) -> BoxFuture<'static, Result<(), ObjectError>> {
         self.sightings.note_file(self.node, name);
+        if let Some(group) = group_of_file(name) {
+            self.sightings.note(Owner::Group(group), STORE_BESIDE, || format!("{name} in its region's object store"));
+        }
         self.inner.put(name, bytes)
     }
 
