@@ -141,6 +141,10 @@ impl Transport for Watched<dyn Transport> {
     fn set_members(&self, members: &BTreeMap<NodeId, String>) {
         self.inner.set_members(members);
     }
+
+    fn set_cluster_id(&self, cluster_id: [u8; 32]) {
+        self.inner.set_cluster_id(cluster_id);
+    }
 }
 
 impl Objects for Watched<dyn Objects> {
