@@ -22,11 +22,11 @@ use crate::config::PeerConfig;
 const PORTS: [u16; 3] = [8000, 9000, 9100];
 /// Maximum number of initial nodes: the QUIC ports of one host end where its peer ports begin.
 const INITIAL_MEMBERS_MAX: u64 = (PORTS[2] - PORTS[1]) as u64;
-/// Raft's timers in a cluster of several regions. A heartbeat must be answered within its interval,
-/// and round trips take up to 330 ms. After a leader's death, its lease and an election timeout
-/// pass: 3 s at most, which leaves time for the election within 5 s.
+/// Raft's timers in a cluster of several regions. The lease must outlast a lost heartbeat and a
+/// round trip of 330 ms. After a leader's death, its lease and an election timeout pass: 2.4 s at
+/// most, which leaves time for a split vote within 5 s.
 const TIMERS_BETWEEN_REGIONS: [(&str, u64); 3] =
-    [("raft.heartbeat_ms", 400), ("raft.election_min_ms", 1_000), ("raft.election_max_ms", 1_500)];
+    [("raft.heartbeat_ms", 250), ("raft.election_min_ms", 750), ("raft.election_max_ms", 1_200)];
 /// Value of `--admin-token` that asks for a new token.
 const GENERATED: &str = "generated";
 /// File in the cluster's directory with the administrators' token.
