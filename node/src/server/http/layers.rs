@@ -28,7 +28,7 @@ use tower_http::compression::predicate::{DefaultPredicate, Predicate, SizeAbove}
 use tower_http::decompression::{DecompressionBody, RequestDecompression};
 use tracing::{Instrument, Span};
 
-use nethical_protocol::api::BodyKind;
+use nethical_protocol::api::{BodyKind, Route};
 use nethical_protocol::control::caller::{Caller, Role, Verb};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::limits::{BODY_BYTES_MAX, POLICY_BYTES_MAX};
