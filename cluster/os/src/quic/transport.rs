@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use quinn::{
     AsyncUdpSocket, ClientConfig, Connection, ConnectionError, ConnectionId, ConnectionIdGenerator, Endpoint,
-    EndpointConfig, IdleTimeout, MtuDiscoveryConfig, ServerConfig, TransportConfig, TransportErrorCode, VarInt,
+    EndpointConfig, IdleTimeout, ServerConfig, TransportConfig, TransportErrorCode, VarInt,
 };
 use rand::Rng as _;
 use rand_chacha::ChaCha12Rng;
@@ -34,10 +34,6 @@ const STREAM_WINDOW_BYTES: u32 = 4 * 1024 * 1024;
 const CONNECTION_WINDOW_BYTES: u32 = 4 * STREAM_WINDOW_BYTES;
 /// Maximum bytes per connection that wait for the network or for acknowledgement.
 const SEND_WINDOW_BYTES: u64 = 16 * 1024 * 1024;
-/// Largest datagram that path MTU discovery (RFC 8899) tries. Loopback and the networks of cloud
-/// regions carry jumbo frames, and most of the cost of sending is for each packet. quinn passes ten
-/// datagrams to the kernel at once, which takes at most 65,507 bytes.
-const DATAGRAM_BYTES_MAX: u16 = 6_500;
 /// Length of the first connection id, chosen by the caller for the other side. QUIC allows no more.
 const FIRST_ID_BYTES: usize = 20;
 /// Maximum number of handshakes that wait for the accept loop. quinn refuses further ones.
@@ -95,10 +91,7 @@ fn is_of_tls(code: TransportErrorCode) -> bool {
 pub(super) fn transport() -> Arc<TransportConfig> {
     let mut transport = TransportConfig::default();
     let idle = IdleTimeout::try_from(IDLE_TIMEOUT).expect("three seconds fit a QUIC timeout");
-    let mut discovery = MtuDiscoveryConfig::default();
-    discovery.upper_bound(DATAGRAM_BYTES_MAX);
     transport
-        .mtu_discovery_config(Some(discovery))
         .max_idle_timeout(Some(idle))
         .keep_alive_interval(Some(KEEP_ALIVE))
         .initial_rtt(INITIAL_RTT)
@@ -154,7 +147,6 @@ pub(super) fn endpoint(
     both: (ServerConfig, ClientConfig),
 ) -> io::Result<(Endpoint, ClientConfig)> {
     let mut config = EndpointConfig::new(Arc::new(secret.clone()));
-    config.max_udp_payload_size(DATAGRAM_BYTES_MAX).map_err(io::Error::other)?;
     let mut seed = [0; 32];
     scope.fill(&mut seed);
     let rng = scope.clone();
