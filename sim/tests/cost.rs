@@ -37,9 +37,9 @@ const COUNTED: [&str; 6] = ["allocations", "allocated bytes", "datagrams", "sync
 /// The most that each case may cost, in the order of [`COUNTED`]. Lower a ceiling when its count
 /// falls. Raise one only with a reason in the commit's message.
 const CEILINGS: [(Case, [f64; 6]); 3] = [
-    (Case::Decisions { batch: 1, calls: 1_000 }, [1_500.0, 400_000.0, 6.0, 3.5, 10_000.0, 6.0]),
-    (Case::Decisions { batch: 64, calls: 50 }, [500.0, 150_000.0, 2.0, 0.3, 8_000.0, 0.5]),
-    (Case::Idle { seconds: 30 }, [10_000.0, 2_000_000.0, 250.0, 10.0, 10_000.0, 150.0]),
+    (Case::Decisions { batch: 1, calls: 1_000 }, [350.0, 97_000.0, 4.5, 3.2, 4_800.0, 2.2]),
+    (Case::Decisions { batch: 64, calls: 50 }, [112.0, 43_000.0, 1.15, 0.06, 3_800.0, 0.04]),
+    (Case::Idle { seconds: 30 }, [2_900.0, 660_000.0, 122.0, 0.2, 120.0, 120.0]),
 ];
 
 /// Number of agents that take turns.

@@ -154,7 +154,8 @@ impl Cluster {
             if begun.elapsed() > READY_WAIT {
                 let log = std::fs::read_to_string(self.dir(node).join("log")).unwrap_or_default();
                 let tail: Vec<&str> = log.lines().rev().take(20).collect();
-                bail!("node {node} is not ready: {:?}\n{}", self.get(node, "/readyz?verbose"), tail.join("\n"));
+                let dev = std::fs::read_to_string(self.data.path().join("dev.err")).unwrap_or_default();
+                bail!("node {node} is not ready: {:?}\n{dev}{}", self.get(node, "/readyz?verbose"), tail.join("\n"));
             }
             pause(Duration::from_millis(100));
         }
@@ -261,7 +262,10 @@ impl Cluster {
     /// Returns false for a process that has ended, even if its parent has not collected it yet.
     fn is_running(&self, pid: rustix::process::Pid) -> bool {
         let stat = std::fs::read_to_string(format!("/proc/{}/stat", pid.as_raw_nonzero())).unwrap_or_default();
-        !matches!(stat.rsplit_once(") ").and_then(|(_, rest)| rest.chars().next()), None | Some('Z' | 'X'))
+        // The first thread may end before the others, which still hold the sockets and the lock.
+        let threads = std::fs::read_dir(format!("/proc/{}/task", pid.as_raw_nonzero())).map_or(0, Iterator::count);
+        threads > 1
+            || !matches!(stat.rsplit_once(") ").and_then(|(_, rest)| rest.chars().next()), None | Some('Z' | 'X'))
     }
 
     /// Restarts a killed node.

@@ -157,7 +157,7 @@ mod tests {
         identity.save(&disk).await.expect("saved");
         let bytes = nethical_env::read_all(&*disk, "state/identity").await.expect("the file");
         let pinned = concat!(
-            "4e54484c01006b007800000000000000a14e36f2", // frame header
+            "4e54484c01006b0071000000000000002121d5fb", // frame header
             "000000000100010000000300",                 // items of `incarnations`
             "01000000",                                 // items of `lost`
             "0200000000000000",                         // `node`
@@ -166,7 +166,6 @@ mod tests {
             "e4ffffff01000000",                         // `lost`: offset and length
             "0707070707070707070707070707070707070707070707070707070707070707", // `keyring_id`
             "010808080808080808080808080808080808080808080808080808080808080808", // `cluster_id`
-            "00000000000000",                           // padding
         );
         assert_eq!(hex::encode(bytes), pinned);
     }

@@ -120,20 +120,8 @@ macro_rules! features {
 impl NodeHandles {
     /// Creates the features. Each has handles only of earlier ones, so they form no cycle.
     pub(super) fn assemble(opened: Opened) -> Arc<Self> {
-        let Opened {
-            env,
-            prepared,
-            options,
-            topology,
-            keyring,
-            cluster_id,
-            ring_keys,
-            seeds,
-            texts,
-            promoted,
-            on_fatal,
-            wal,
-        } = opened;
+        let Opened { env, prepared, options, topology, keyring, ring_keys, seeds, texts, promoted, wal, .. } = opened;
+        let Opened { cluster_id, on_fatal, .. } = opened;
         let mut random = [0; 8];
         env.scope.fill(&mut random);
         let (process_random, started) = (u64::from_le_bytes(random), (env.clock.now(), env.clock.wall_ns()));

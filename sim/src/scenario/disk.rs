@@ -172,11 +172,17 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "lying-disk-on-one-node",
-        what: "One disk acknowledges syncs that it does not make, and the truth comes out with a power loss.",
+        what: "A follower's disk acknowledges syncs that it does not make, and the truth comes out with a power loss.",
         expected: Expected::Good,
         seen: &["a replica had lost what it acknowledged", "a lost replica was replaced under a new id"],
         bounds: LONG,
-        build: |seed| PlanBuilder::three(seed).at(9_000, 6_000, Fault::LyingDisk { nodes: vec![1] }).done(),
+        build: |seed| {
+            // Only a leader knows what a replica has acknowledged (ARCHITECTURE 5).
+            let draft = PlanBuilder::three(seed).fleet(|fleet| fleet.partitions = 2);
+            let leaders = [draft.leader(0), draft.leader(1)];
+            let nodes = (1..=3).filter(|node| !leaders.contains(node)).collect();
+            draft.at(9_000, 6_000, Fault::LyingDisk { nodes }).done()
+        },
     },
     Scenario {
         name: "lying-disks-everywhere",

@@ -17,7 +17,11 @@ fn joins(seed: u64, spares: usize) -> PlanBuilder {
 
 /// A node joins, and a machine loses power each time that one passes a step of a move.
 fn stops_in_moves(seed: u64, place: &str) -> Plan {
-    joins(seed, 1).each(3, 8_000, 5_000, 4_000, |turn| stop(0, place, turn as u32 + 1, 700)).done()
+    // With a partition for each node already, the new one gets replicas and nothing splits.
+    joins(seed, 1)
+        .fleet(|fleet| fleet.partitions = 8)
+        .each(3, 8_000, 5_000, 4_000, |turn| stop(0, place, turn as u32 + 1, 700))
+        .done()
 }
 
 /// A node leaves, and is off before it has deleted anything. Erasures must wait for its keys.

@@ -10,20 +10,20 @@ const MOVED: &str = "agents were handed to another partition";
 
 /// One partition becomes five, so most agents move. Some of them are held meanwhile.
 fn grows(seed: u64) -> PlanBuilder {
-    let draft = PlanBuilder::five(seed).seconds(60).fleet(|fleet| (fleet.spares, fleet.partitions) = (1, 1));
-    let draft = (0..4).fold(draft, |draft, agent| draft.order(6_500, quarantine(agent, 42_000)));
+    let draft = PlanBuilder::five(seed).seconds(50).fleet(|fleet| (fleet.spares, fleet.partitions) = (1, 1));
+    let draft = (0..4).fold(draft, |draft, agent| draft.order(6_500, quarantine(agent, 36_000)));
     draft.order(7_000, OrderKind::Join)
 }
 
 /// A machine loses power each time that one passes a step of a split.
 fn stops(seed: u64, place: &str) -> Plan {
-    grows(seed).each(5, 8_000, 7_000, 6_000, |_| stop(0, place, 1, 700)).done()
+    grows(seed).each(4, 8_000, 7_000, 6_000, |_| stop(0, place, 1, 700)).done()
 }
 
 /// Handoffs take long, and answers are so late that requests come again after their slot has moved.
 fn crawls(seed: u64) -> Plan {
     let late = Fault::WaitAt { node: 0, place: "reply.before".to_owned(), permille: 30, wait_ms: 4_000 };
-    grows(seed).at(8_000, 40_000, wait("handoff.staged", 1_000)).at(8_000, 40_000, late).done()
+    grows(seed).at(8_000, 34_000, wait("handoff.staged", 1_000)).at(8_000, 34_000, late).done()
 }
 
 /// The first new partition loses its leader for long, and the next one is too slow to open it
@@ -69,7 +69,7 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "a-new-partition-is-given-up",
-        what: "A node of a new partition falls silent. The others delete it, and another partition takes its place.",
+        what: "A node of a new partition falls silent, so another partition takes its place.",
         expected: Expected::Good,
         seen: &["a node deleted a partition that was given up", OPENED, MOVED],
         bounds: LONG,

@@ -3,7 +3,6 @@
 use serde_json::{Value, json};
 
 use nethical_tests::cluster::Cluster;
-use nethical_tests::shared;
 
 /// Adds a rule to a tenant that is at home in us-east-1. Returns status and answer.
 fn add_rule(cluster: &Cluster, tenant: &str, agents: &str, home: &str) -> (u16, Value) {
@@ -27,7 +26,7 @@ fn act(cluster: &Cluster, tenant: &str, agent: &str) -> Value {
 
 #[test]
 fn agents_get_another_home_only_before_they_have_acted_or_are_held() {
-    let (cluster, tenant) = (shared::cluster(), "growing");
+    let (cluster, tenant) = (&Cluster::start().expect("a cluster"), "growing");
     assert_eq!(add_rule(cluster, tenant, "eu-*", "eu-west-1").0, 200);
     let (us, eu) = (act(cluster, tenant, "us-1"), act(cluster, tenant, "eu-1"));
     assert_ne!(us, eu);
@@ -43,7 +42,7 @@ fn agents_get_another_home_only_before_they_have_acted_or_are_held() {
 
 #[test]
 fn a_key_gives_its_agents_a_home_if_an_administrator_of_the_cluster_creates_it() {
-    let (cluster, tenant) = (shared::cluster(), "keyholder");
+    let (cluster, tenant) = (&Cluster::start().expect("a cluster"), "keyholder");
     assert_eq!(add_rule(cluster, tenant, "eu-*", "eu-west-1").0, 200);
     let (_, admin) = run(cluster, "key create ann --role tenant-admin --tenant keyholder");
     let create = "key create gate --role gateway --tenant keyholder --home eu-west-1";

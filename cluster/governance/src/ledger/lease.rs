@@ -76,7 +76,8 @@ impl Ledger {
             return renewal.or(share.is_usage_stale(now_ns).then_some(demand));
         }
         let waiting = owed.saturating_add(1);
-        let want = waiting.saturating_add(self.target(&lease, is_critical, now_ns));
+        // Nobody waits for such a share, and idle ones make other partitions report violations.
+        let want = waiting.saturating_add(self.target(&lease, is_critical, now_ns) / 2);
         Some(LeaseDemandV1 { need: 1, waiting, want, ..demand })
     }
 

@@ -336,4 +336,4 @@ fn the_digest_of_a_known_history_is_pinned() {
     assert_eq!(hex::encode(bench.ledger.digest()), PINNED_DIGEST);
 }
 
-const PINNED_DIGEST: &str = "d75368cf555210c173e4a1308a7bba17be67bd0f171941cf37dbe2700c79516b";
+const PINNED_DIGEST: &str = "ac287b3ce9815f9351652c6683241b382b607887afce4ec3a1162990ce26c8a6";

@@ -105,8 +105,7 @@ impl Builder {
         tenant: &Tenant,
         action: &'a Action,
     ) -> Result<Evaluated<'a>, Problem> {
-        let model = score_in(&action.context_json)?;
-        let person = person_in(&action.context_json)?;
+        let (model, person) = (score_in(&action.context_json)?, person_in(&action.context_json)?);
         let actor = *self.agent.get_or_insert_with(|| actor_keys(tenant, &action.agent));
         let (view, costs) = (leader_state.context().rules.view(), self.costs(tenant, action));
         // The command names this view's revision, and apply refuses it once a tenant has changed.
@@ -139,8 +138,7 @@ impl Builder {
         leader_state.memo_counters.count(evaluated.remembered);
         let (lifted, ttl_s) = (VerdictOrAllow(evaluated.lifted), ttl(evaluated.approval_ttl_s));
         let marks = marks_of(action, &evaluated.analysis, &marker).without(&shown.marks);
-        let (request, digest) = request_key(tenant, action);
-        let named = named_in(log, action);
+        let ((request, digest), named) = (request_key(tenant, action), named_in(log, action));
         let covered = covering(leader_state, tenant, (&actor, named), action, &evaluated.evaluation);
         let decide = DecideV1 {
             request,

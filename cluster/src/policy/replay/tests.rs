@@ -121,7 +121,8 @@ fn a_cursor_is_a_place_and_rubbish_is_refused() {
     let groups = [GroupId(2), GroupId(3)];
     assert_eq!(place_of(None, &groups).expect("a start"), (GroupId(2), None));
     assert_eq!(place_of(Some("3.17"), &groups).expect("a place"), (GroupId(3), Some(17)));
-    for odd in ["", "3", "3.", "x.1", "3.-1", "3.1.2"] {
+    assert_eq!(place_of(Some("3"), &groups).expect("a partition"), (GroupId(3), None));
+    for odd in ["", "3.", "x.1", "3.-1", "3.1.2"] {
         assert!(place_of(Some(odd), &groups).is_err(), "{odd}");
     }
 }
