@@ -427,7 +427,7 @@ async fn supervise_replicas(starter: Arc<Starter>) {
     let mut memories: BTreeMap<GroupId, RoundState> = BTreeMap::new();
     let changing = ReconfiguringGroups::default();
     loop {
-        starter.handles.env.clock.sleep(ROUND).await;
+        starter.handles.env.clock.tick(ROUND).await;
         let mut handed_over = false;
         for group in starter.handles.replicas.replicas() {
             round(

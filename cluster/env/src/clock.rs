@@ -47,6 +47,17 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
+    async fn ticks_fall_on_multiples_of_their_period_and_are_never_close() {
+        let (clock, mut woken_ms) = (RealClock::new(), Vec::new());
+        for work_ms in [130, 0, 490] {
+            clock.sleep(Duration::from_millis(work_ms)).await;
+            clock.tick(Duration::from_millis(500)).await;
+            woken_ms.push(clock.now().as_millis());
+        }
+        assert_eq!(woken_ms, [500, 1_000, 2_000]);
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn the_clock_counts_monotonic_time() {
         let clock = RealClock::new();
         let before = clock.now();

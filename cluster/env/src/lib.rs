@@ -58,6 +58,18 @@ pub trait Clock: Send + Sync {
     fn wall_ns(&self) -> u64;
     /// Completes after `wait` of monotonic time.
     fn sleep(&self, wait: Duration) -> BoxFuture<'static, ()>;
+
+    /// Time until the next multiple of `period`: more than an eighth of it, and at most nine
+    /// eighths. Periodic tasks that wait this long wake an idle node together (timer coalescing).
+    fn until_tick(&self, period: Duration) -> Duration {
+        let past_ns = (self.now() + period / 8).as_nanos().checked_rem(period.as_nanos()).unwrap_or(0);
+        period + period / 8 - Duration::from_nanos(past_ns as u64)
+    }
+
+    /// Completes after [`Clock::until_tick`].
+    fn tick(&self, period: Duration) -> BoxFuture<'static, ()> {
+        self.sleep(self.until_tick(period))
+    }
 }
 
 /// Waits for `work` for at most `wait`. Returns `None` if the time runs out first.

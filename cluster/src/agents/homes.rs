@@ -70,7 +70,7 @@ pub async fn put_tenant(agents: &Agents, caller: Arc<Caller>, spec: TenantSpec) 
 /// Settles pending rules while this node leads the control group. Runs until the node stops.
 pub async fn run(agents: Arc<Agents>) {
     loop {
-        agents.env.clock.sleep(POLL_INTERVAL).await;
+        agents.env.clock.tick(POLL_INTERVAL).await;
         if control_led_here(&agents.replicas).is_none() {
             continue;
         }

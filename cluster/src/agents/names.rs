@@ -163,7 +163,7 @@ pub async fn run(agents: Arc<Agents>, replica: Arc<PartitionReplica>) {
     let clock = agents.env.clock.clone();
     let (mut filled, mut next, mut forgot) = (0, (Duration::ZERO, FILL_AGAIN), clock.now());
     while !replica.has_retired() {
-        clock.sleep(POLL_INTERVAL).await;
+        clock.tick(POLL_INTERVAL).await;
         let is_crowded = agents.observers.agent_names.stored(replica.group.id()) > AGENTS_PER_GROUP_MAX;
         if is_crowded || clock.now().saturating_sub(forgot) >= FORGET_EVERY {
             forget(&agents, &replica);

@@ -99,7 +99,7 @@ pub async fn run(rotation: Arc<KeyRotation>) {
         match result {
             _ if !rotation.signer.seeds.has_published() => clock.sleep(FIRST_KEY_INTERVAL).await,
             Ok(ReconcileResult::Idle) => {
-                let _ = timeout(&*clock, POLL_INTERVAL, changed.changed()).await;
+                let _ = timeout(&*clock, clock.until_tick(POLL_INTERVAL), changed.changed()).await;
             }
             _ => clock.sleep(REQUEUE_INTERVAL).await,
         }

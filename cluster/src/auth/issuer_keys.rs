@@ -41,7 +41,8 @@ pub async fn run(auth: Arc<Auth>) {
                 auth.env.scope.spawn(refresh(auth.clone(), issuer.clone()));
             }
         }
-        let _ = timeout(&*auth.env.clock, POLL_INTERVAL, auth.tokens.wanted.notified()).await;
+        let _ =
+            timeout(&*auth.env.clock, auth.env.clock.until_tick(POLL_INTERVAL), auth.tokens.wanted.notified()).await;
     }
 }
 

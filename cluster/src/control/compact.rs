@@ -22,7 +22,7 @@ const COMPACT_REVISIONS: u64 = 256;
 pub async fn run(client: Arc<ControlClient>) {
     let clock = client.env.clock.clone();
     loop {
-        clock.sleep(CHECK_EVERY).await;
+        clock.tick(CHECK_EVERY).await;
         // The number of partitions is certain only with the bootstrap record.
         let Some(control) = control_led_here(&client.replicas).filter(|_| client.topology.bootstrap_record().is_some())
         else {

@@ -82,7 +82,12 @@ pub async fn run(client: Arc<ControlClient>) {
                     () = client.rules.contact.wanted.notified() => {}
                 }
             };
-            let _ = timeout(&*client.env.clock, more.map_or(FETCH_AGAIN, |_| FETCH_EVERY), wanted).await;
+            let _ = timeout(
+                &*client.env.clock,
+                client.env.clock.until_tick(more.map_or(FETCH_AGAIN, |_| FETCH_EVERY)),
+                wanted,
+            )
+            .await;
         } else if behind {
             client.env.clock.sleep(Duration::from_millis(10)).await;
         }
@@ -202,7 +207,8 @@ pub async fn provision(client: Arc<ControlClient>) {
                 tracing::warn!(%problem, "a tenant was not created");
             }
         }
-        let _ = timeout(&*client.env.clock, FETCH_EVERY, client.tenants_wanted.notified()).await;
+        let _ = timeout(&*client.env.clock, client.env.clock.until_tick(FETCH_EVERY), client.tenants_wanted.notified())
+            .await;
     }
 }
 

@@ -115,7 +115,10 @@ impl PartitionReplica {
             if now.here {
                 self.step_down_if_skewed().await;
             }
-            if let Some(Err(_)) = timeout(&*self.context.env.clock, HOUSEKEEPING, leadership.changed()).await {
+            if let Some(Err(_)) =
+                timeout(&*self.context.env.clock, self.context.env.clock.until_tick(HOUSEKEEPING), leadership.changed())
+                    .await
+            {
                 self.end_stale_term(Leadership::default());
                 return;
             }
@@ -171,7 +174,7 @@ impl PartitionReplica {
     /// Stops idle actors, and advances log time if something is due. Runs until the node stops.
     pub async fn run_housekeeping(self: Arc<Self>) {
         loop {
-            self.context.env.clock.sleep(HOUSEKEEPING).await;
+            self.context.env.clock.tick(HOUSEKEEPING).await;
             if self.retired.load(Ordering::SeqCst) {
                 return;
             }

@@ -274,7 +274,7 @@ async fn settle(
     *replica.ring_awaiting.lock() = awaiting;
     if !is_settled {
         sometimes!(true, "an erasure waited for a replica");
-        erasure.env.clock.sleep(POLL_INTERVAL).await;
+        erasure.env.clock.tick(POLL_INTERVAL).await;
         return Ok(());
     }
     nethical_env::pass(&*erasure.env.clock, "ring.destroyed").await;

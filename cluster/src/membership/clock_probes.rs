@@ -21,7 +21,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 pub async fn run(membership: Arc<Membership>) {
     loop {
         let all = probe_all(&membership).await;
-        membership.env.clock.sleep(if all { PROBE_EVERY } else { PROBE_EVERY / 10 }).await;
+        membership.env.clock.tick(if all { PROBE_EVERY } else { PROBE_EVERY / 10 }).await;
     }
 }
 

@@ -73,7 +73,7 @@ pub async fn run(membership: Arc<Membership>) {
     timeout(&*membership.env.clock, ROUND, membership.topology.current()).await;
     report(&membership).await;
     loop {
-        membership.env.clock.sleep(ROUND).await;
+        membership.env.clock.tick(ROUND).await;
         report(&membership).await;
         let warning = membership.home_warning();
         warning.iter().filter(|_| warning != warned).for_each(|warning| tracing::warn!("{warning}"));

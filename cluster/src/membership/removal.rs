@@ -33,7 +33,7 @@ impl TopologyRequestV1 {
 pub async fn run(membership: Arc<Membership>) {
     let (clock, own) = (membership.env.clock.clone(), membership.options.node);
     loop {
-        clock.sleep(ROUND).await;
+        clock.tick(ROUND).await;
         let topology = membership.topology.now();
         let leaves = topology.member(own).is_some_and(|member| member.state == MemberState::Leaving);
         let is_heard = membership.rules.contact.silent_for(clock.now()).is_some_and(|silent| silent < SILENT_MAX);

@@ -94,7 +94,7 @@ pub fn fetch_ahead(quota: &Arc<Quota>, leader_state: &Arc<LeaderState>, ahead: &
 /// leads. Runs until the node stops.
 pub async fn run_renewals(quota: Arc<Quota>) {
     loop {
-        quota.env.clock.sleep(Duration::from_nanos(SCAN_INTERVAL_NS)).await;
+        quota.env.clock.tick(Duration::from_nanos(SCAN_INTERVAL_NS)).await;
         for leader_state in quota.replicas.partitions().iter().filter_map(|replica| replica.leader_state()) {
             let admitted: Vec<LeaseDemandV1> = {
                 let machine = leader_state.machine().lock();

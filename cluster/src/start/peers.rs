@@ -216,7 +216,7 @@ impl Starter {
     pub(super) async fn remind_leaders(self: Arc<Self>) {
         let own = self.handles.options.node;
         loop {
-            self.handles.env.clock.sleep(REMIND_EVERY).await;
+            self.handles.env.clock.tick(REMIND_EVERY).await;
             let topology = self.handles.topology.now();
             let moving = topology.groups.iter().filter(|one| !one.is_settled && one.wanted.contains(&own));
             let is_up =

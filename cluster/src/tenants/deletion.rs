@@ -59,7 +59,7 @@ leader_responses! {
 /// stops.
 pub async fn run(tenants: Arc<Tenants>) {
     loop {
-        tenants.env.clock.sleep(POLL_INTERVAL).await;
+        tenants.env.clock.tick(POLL_INTERVAL).await;
         if control_led_here(&tenants.replicas).is_none() {
             continue;
         }

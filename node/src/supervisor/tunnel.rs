@@ -64,7 +64,7 @@ impl Tunnels {
                 supervision.env.scope.fill(&mut number);
                 self.begin(peer, number, false);
             }
-            supervision.env.clock.sleep(HEARTBEAT_INTERVAL).await;
+            supervision.env.clock.tick(HEARTBEAT_INTERVAL).await;
         }
     }
 

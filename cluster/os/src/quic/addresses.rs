@@ -66,7 +66,7 @@ impl Addresses {
             return std::future::pending().await;
         }
         loop {
-            self.clock.sleep(RESOLVE_INTERVAL).await;
+            self.clock.tick(RESOLVE_INTERVAL).await;
             if self.look_up(name).await.is_ok_and(|found| !found.contains(&address)) {
                 return;
             }

@@ -45,7 +45,7 @@ pub async fn gather(proofs: Arc<Proofs>) {
     let clock = proofs.env.clock.clone();
     let mut last: Option<Duration> = None;
     loop {
-        clock.sleep(POLL_INTERVAL.min(every())).await;
+        clock.tick(POLL_INTERVAL.min(every())).await;
         let Some(control) = control_here(&proofs.replicas).filter(|control| control.group.leadership().borrow().here)
         else {
             proofs.gathered.clear();

@@ -49,7 +49,7 @@ pub async fn run(storage: Arc<AuditStorage>) {
     let every = Duration::from_millis(probe::knob("scrub.every-ms", EVERY_MS));
     let (mut due, mut repair_at) = (clock.now() + FIRST_AFTER.min(every), clock.now());
     loop {
-        let _ = timeout(&*clock, REPAIR_EVERY.min(every), fsck.demand.notified()).await;
+        let _ = timeout(&*clock, clock.until_tick(REPAIR_EVERY.min(every)), fsck.demand.notified()).await;
         let is_asked = fsck.begun.load(Ordering::SeqCst) < fsck.wanted.load(Ordering::SeqCst);
         if is_asked || clock.now() >= due {
             due = clock.now() + every;

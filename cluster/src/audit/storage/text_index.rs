@@ -97,7 +97,7 @@ pub async fn run_purge(storage: Arc<AuditStorage>, replica: Arc<PartitionReplica
         if let Err(why) = purge(&storage, &replica).await {
             tracing::warn!(partition = %replica.group.id(), %why, "erased words are still in text indexes; it is tried again");
         }
-        storage.env.clock.sleep(CLEAN_EVERY).await;
+        storage.env.clock.tick(CLEAN_EVERY).await;
     }
 }
 
