@@ -79,6 +79,9 @@ pub struct Plan {
     pub runtime: Runtime,
     /// Length of the run without its convergence, in milliseconds.
     pub length_ms: u64,
+    /// Seconds for which a swarm drew the plan, if it then had to make the run longer.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub drawn_for_s: Option<u64>,
     /// The machines.
     pub fleet: FleetSpec,
     /// The clients.

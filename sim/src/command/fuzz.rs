@@ -150,7 +150,8 @@ pub fn sweep(
 
 /// Returns the command that repeats the run of a seed.
 pub fn replay(plan: &Plan) -> String {
-    let mut command = format!("nethical-sim run --seed {} --seconds {}", plan.seed, plan.length_ms / 1_000);
+    let seconds = plan.drawn_for_s.unwrap_or(plan.length_ms / 1_000);
+    let mut command = format!("nethical-sim run --seed {} --seconds {seconds}", plan.seed);
     command += &options(plan.net, plan.runtime);
     plan.planted.iter().for_each(|bug| command += &format!(" --planted {bug}"));
     command

@@ -152,10 +152,22 @@ pub fn draw_within(seed: u64, seconds: u64, shape: &Shape) -> Plan {
     people::draw(&mut work, &mut knobs, seed, length_ms);
     members::draw(&mut fleet, &mut work, seed, length_ms);
     callers::draw(&mut work, &mut knobs, seed, length_ms);
-    let mut plan =
-        Plan { format: FORMAT.to_owned(), seed, net, runtime, length_ms, fleet, work, knobs, planted: None, faults };
+    let mut plan = Plan {
+        format: FORMAT.to_owned(),
+        seed,
+        net,
+        runtime,
+        length_ms,
+        drawn_for_s: None,
+        fleet,
+        work,
+        knobs,
+        planted: None,
+        faults,
+    };
     if let Some(homes) = homes {
         homes.finish(&mut plan);
+        plan.drawn_for_s = Some(seconds).filter(|_| plan.length_ms != length_ms);
     }
     plan
 }

@@ -73,6 +73,7 @@ impl PlanBuilder {
         };
         let (net, runtime, faults) = (Net::Message, Runtime::One, Vec::new());
         let plan = Plan {
+            drawn_for_s: None,
             format: FORMAT.to_owned(),
             seed,
             net,
