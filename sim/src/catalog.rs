@@ -211,6 +211,7 @@ pub const SOMETIMES: &[&str] = &[
     "a silent node was replaced",
     "a snapshot came too late to be the newest",
     "a snapshot was written",
+    "a split vote was ended early",
     "a stale evaluation was made again",
     "a stamp was clamped to rise",
     "a start cut the log's torn tail",

@@ -466,6 +466,8 @@ impl Group {
             last_log_id: message.last.map(Into::into),
             leadership_transfer: message.transfer,
         };
+        let Vote { leader_id, .. } = request.vote;
+        let (rival_term, rival) = (leader_id.term, (request.last_log_id, leader_id.voted_for));
         let answer = match kind {
             codec::KIND_PRE_VOTE => self.inner.raft.pre_vote(request).await,
             _ => self.inner.raft.vote(request).await,
@@ -473,6 +475,11 @@ impl Group {
         let Ok(VoteResponse { vote, last_log_id, vote_granted }) = answer else {
             return VoteResponseV1::Absent.to_bytes();
         };
+        let is_split = kind == codec::KIND_VOTE && !vote_granted && vote.leader_id.term == rival_term;
+        // Of two candidates in one term, the one with the longer log or else the higher id goes on.
+        if is_split && (last_log_id, self.inner.replica.0) > rival {
+            self.inner.scope.spawn(self.inner.timers.clone().break_tie(self.inner.raft.clone(), rival_term));
+        }
         VoteResponseV1::Vote { vote: vote.into(), last: last_log_id.map(Into::into), granted: vote_granted }.to_bytes()
     }
 

@@ -13,11 +13,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use openraft::Raft;
+use openraft::async_runtime::WatchReceiver;
+use openraft::{Raft, ServerState};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use nethical_env::Clock;
+use nethical_protocol::sometimes;
 
 use super::leadership::Leadership;
 use super::machine::Adapter;
@@ -43,6 +45,24 @@ impl Timers {
     /// Returns the present time.
     pub(super) fn now(&self) -> Duration {
         self.clock.now()
+    }
+
+    /// Ends a split vote in this term: begins the next election after one heartbeat interval,
+    /// unless there is a leader by then. Only one of the candidates calls this.
+    ///
+    /// Random timeouts (Raft §5.2) often collide again where a round trip is a large part of their
+    /// range. Pre-vote keeps this from deposing a rival that has won after all.
+    pub(super) async fn break_tie(self: Arc<Self>, raft: Raft<Types, Adapter>, term: u64) {
+        self.clock.sleep(self.interval).await;
+        let is_undecided = {
+            let metrics = raft.server_metrics();
+            let seen = metrics.borrow_watched();
+            seen.state == ServerState::Candidate && seen.vote.leader_id.term == term
+        };
+        if is_undecided {
+            sometimes!(true, "a split vote was ended early");
+            let _ = raft.trigger().elect(true).await;
+        }
     }
 
     /// Notes that the Raft core has accepted a heartbeat, which restarts its election timeout.
