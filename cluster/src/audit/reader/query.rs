@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cursor::Cursor;
+use futures::FutureExt;
 use futures::future::join_all;
 
 use nethical_audit::filter::{Filter, RISK_MAX};
@@ -43,6 +44,8 @@ const PAGE_BYTES_MAX: usize = 64 * 1024 * 1024;
 const GROUPS_AT_ONCE: usize = 64;
 /// Time limit for a replica's part of a page.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(5);
+/// Longest wait of a search until its replica has applied the entries that it has received.
+const APPLY_TIMEOUT: Duration = Duration::from_millis(50);
 /// Maximum time for using text indexes. After it, the replica returns its current position.
 const SCAN_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// Overlap for queries that start now. If a group does not answer at the start, its later entries
@@ -301,6 +304,11 @@ async fn from_any_replica(reader: &AuditReader, request: &SearchRequestV1) -> Op
 /// Searches this node's replica. `None` if there is none or if it is incomplete.
 async fn here(reader: &AuditReader, request: &SearchRequestV1) -> Option<SearchResult> {
     let replica = reader.replicas.partition(GroupId(request.group))?;
+    if request.from.is_none() {
+        // A follower hears of a commit a little after the caller, who may now look for its record.
+        let (last, mut position) = (replica.group.log().last_index(), replica.machine.lock().position());
+        timeout(&*reader.env.clock, APPLY_TIMEOUT, position.wait_for(|(_, applied)| *applied >= last).map(drop)).await;
+    }
     let order = if request.ascending { Order::Ascending } else { Order::Descending };
     let limit = (request.limit as usize).clamp(1, SEARCH_PAGE_MAX);
     let bytes_max = (request.bytes_max as usize).min(SEARCH_BYTES_MAX);
