@@ -114,12 +114,12 @@ fn slow_a_running_development_cluster_grows_moves_groups_and_shrinks() {
     assert_eq!((code, &printed["id"], &printed["region"]), (Some(0), &json!(4), &json!("eu-west-1")), "{printed}");
     let groups = || cluster.cli(1, &["cluster", "partition", "list"]).expect("it runs").1["partitions"].clone();
     // The home of node 2 gets a second partition, and nodes 2 and 4 share their region's replicas
-    // of six groups.
+    // of the four partitions.
     let home = || cluster.get(1, "/v1/homes").expect("the homes")["homes"][1].clone();
     until("a partition for node 4", || home()["partitions"][1].is_u64());
     let (code, printed) = cluster.cli(1, &["cluster", "rebalance", "status", "--wait=3m"]).expect("it runs");
     assert_eq!((code, &printed["balanced"]), (0, &json!(true)), "{printed}");
-    assert_eq!(cluster.cli(1, &["node", "list"]).expect("it runs").1["members"][3]["replicas"], 3);
+    assert_eq!(cluster.cli(1, &["node", "list"]).expect("it runs").1["members"][3]["replicas"], 2);
     let (code, printed) = cluster.cli(2, &["audit", "verify"]).expect("it runs");
     assert_eq!(code, 0, "a node verifies the partitions that it does not have: {printed}");
 
