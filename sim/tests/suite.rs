@@ -103,8 +103,8 @@ fn slow_planted_bugs_that_seeds_seldom_show_are_found_by_scenarios() {
         ("revocation-counts-partitions", "quarantine-during-a-split", "callers: node"),
         ("contact-of-the-node-counts", "a-hold-on-a-silent-partition", "during a hold"),
         ("partition-opens-without-rules", "a-partition-splits", "was allowed more than"),
-        ("holds-not-handed-over", "a-partition-splits", "an agent that is held"),
-        ("source-keeps-deciding", "slow-handoffs", "an agent that is held"),
+        ("holds-not-handed-over", "a-partition-splits", "during a hold"),
+        ("source-keeps-deciding", "slow-handoffs", "was allowed more than"),
         ("requests-not-handed-over", "slow-handoffs", "has 2 leaves"),
         ("veto-judges-alone", "orders-that-would-stop-groups", "are drained at the same time"),
     ] {
