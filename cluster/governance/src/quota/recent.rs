@@ -1,6 +1,6 @@
 //! A partition's recent use of a leased limit, and the size of the share that it needs for it.
 //!
-//! The use is an exponentially weighted moving sum over [`HORIZON_NS`], in integers. The *target*
+//! The use is an exponentially weighted moving sum over `HORIZON_NS`, in integers. The *target*
 //! of a share has two parts:
 //!
 //! - The use of one horizon. A share is renewed at half of its target, and the other half lasts
