@@ -83,7 +83,7 @@ pub async fn tenant_of(reader: &AuditReader, id: DecisionId) -> Result<String, P
     if !reader.topology.has_partition(id.log.group) {
         return Err(none());
     }
-    let found = reader.leaves(id.log.group, id.leaf_index, 1).await?;
+    let found = reader.record(id.log.group, id.leaf_index).await?;
     let (bytes, _) = found.records.into_iter().next().ok_or_else(none)?;
     let leaf = LeafV1::decode(&bytes).map_err(entry::internal)?;
     let (_, tenant, _) = leaf.event.agent().filter(|_| leaf.era == id.log.era).ok_or_else(none)?;
@@ -129,7 +129,7 @@ impl AuditReader {
     /// Reads one leaf of a group.
     pub async fn leaf(&self, group: GroupId, index: u64) -> Result<(LeafV1, [u8; 32]), Problem> {
         let broken = |why: String| Problem::new(Code::Internal, format!("leaf {index} of partition {group}: {why}"));
-        let records = self.leaves(group, index, 1).await?;
+        let records = self.record(group, index).await?;
         let absent = || Problem::new(Code::NotReady, format!("leaf {index} of partition {group} is on its way here"));
         let (bytes, _) = records.records.first().ok_or_else(|| absent().retry_after_ms(200))?;
         let leaf = LeafV1::decode(bytes).map_err(|error| broken(error.to_string()))?;
@@ -142,17 +142,34 @@ impl AuditReader {
     /// # Errors
     /// `residency-redirect` on a node outside the group's residency.
     pub async fn leaves(&self, group: GroupId, from: u64, count: u64) -> Result<LeavesV1, Problem> {
+        self.read(group, from, count, |found| !found.records.is_empty() || from >= found.size).await
+    }
+
+    /// Like [`Self::leaves`], for one record that somebody has named. A follower may not have
+    /// applied it yet, so the end of its log proves nothing, and the other replicas are asked.
+    pub async fn record(&self, group: GroupId, index: u64) -> Result<LeavesV1, Problem> {
+        self.read(group, index, 1, |found| !found.records.is_empty()).await
+    }
+
+    /// Returns the first answer that `is_enough`, or else any answer. This node's comes first.
+    async fn read(
+        &self,
+        group: GroupId,
+        from: u64,
+        count: u64,
+        is_enough: impl Fn(&LeavesV1) -> bool,
+    ) -> Result<LeavesV1, Problem> {
         self.replicas.residency().check_partition(group)?;
-        let is_enough = |found: &LeavesV1| !found.records.is_empty() || from >= found.size;
         let here = self.leaves_here(group, from, count).await;
         let mut last = here.unwrap_or_else(|| Err(not_found("partition", group)));
-        if last.as_ref().is_ok_and(is_enough) {
+        if last.as_ref().is_ok_and(&is_enough) {
             return last;
         }
         let request = LeavesRequestV1 { group: group.0, from, count };
         for node in self.topology.other_holders(group) {
             match self.rpc.call(node, &request, LEAVES_TIMEOUT).await {
                 Ok(Some(Some(found))) if is_enough(&found) => return Ok(found),
+                Ok(Some(Some(found))) if from >= found.size && last.is_err() => last = Ok(found),
                 Err(error) if last.is_err() => {
                     last = Err(Problem::new(Code::NoQuorum, error.to_string()).retry_after_ms(500));
                 }

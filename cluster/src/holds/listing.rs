@@ -183,7 +183,7 @@ async fn hold_views(holds: &Arc<Holds>, view: &ControlView, held: &[HeldAgentV1]
 }
 
 async fn record(holds: &Holds, id: DecisionId) -> Option<StoredRecord> {
-    let (bytes, stored) = holds.reader.leaves(id.log.group, id.leaf_index, 1).await.ok()?.records.into_iter().next()?;
+    let (bytes, stored) = holds.reader.record(id.log.group, id.leaf_index).await.ok()?.records.into_iter().next()?;
     Some(StoredRecord { leaf: LeafV1::decode(&bytes).ok()?, bytes, stored })
 }
 

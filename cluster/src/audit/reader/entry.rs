@@ -40,7 +40,7 @@ pub async fn recorded(
     reader: &Arc<AuditReader>,
     id: DecisionId,
 ) -> Result<(Option<Decision>, Option<BodyV1>), Problem> {
-    let records = reader.leaves(id.log.group, id.leaf_index, 1).await?;
+    let records = reader.record(id.log.group, id.leaf_index).await?;
     let absent = || Problem::new(Code::NotReady, format!("the record {id} is on its way here")).retry_after_ms(200);
     let (bytes, stored) = records.records.into_iter().next().ok_or_else(absent)?;
     let leaf = LeafV1::decode(&bytes).map_err(internal)?;

@@ -131,7 +131,7 @@ impl OpenBodiesRequestV1 {
 }
 
 async fn read(reader: &AuditReader, group: u32, index: u64) -> Result<(LeafV1, Vec<u8>), Failure> {
-    let found = reader.leaves(GroupId(group), index, 1).await.map_err(|problem| problem.detail)?;
+    let found = reader.record(GroupId(group), index).await.map_err(|problem| problem.detail)?;
     let (leaf, stored) = found.records.into_iter().next().ok_or("the record is not here yet")?;
     Ok((LeafV1::decode(&leaf)?, stored))
 }
