@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use nethical_tests::cluster::{Cluster, nethical, pause};
 
-/// Time limit for a node to refuse, on a busy machine.
+/// Time limit for a node to refuse or to reconnect, on a busy machine.
 const WAIT: Duration = Duration::from_secs(60);
 
 fn copy(from: &Path, to: &Path) {
@@ -100,6 +100,11 @@ fn a_second_cluster_from_one_directory_is_another_cluster_and_refuses_the_first_
     put(&kept, "data");
     put(&kept, "keyring");
     cluster.restart(2).expect("it starts on its own disk");
+    // Node 1 lists the keys of the nodes that it reaches, and reconnects after node 2 is ready.
+    let begun = Instant::now();
+    while identity(&cluster) != real && begun.elapsed() < WAIT {
+        pause(Duration::from_millis(200));
+    }
     assert_eq!(identity(&cluster), real);
     assert_eq!(cluster.cli(2, &["audit", "verify"]).expect("it runs").0, 0);
 }
