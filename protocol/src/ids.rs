@@ -186,11 +186,24 @@ impl ToSchema for DecisionId {}
 ///
 /// HMAC-SHA-256 under the tenant key, truncated (audit::keys). Names themselves never leave
 /// encrypted bodies.
-#[derive(
-    Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
-)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Default, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 #[rkyv(compare(PartialEq), derive(Debug))]
 pub struct KeyedId(pub [u8; 16]);
+
+/// The order of the bytes. The derived one calls `memcmp` at each step of a search in the ledger.
+impl Ord for KeyedId {
+    #[inline]
+    fn cmp(&self, other: &Self) -> std::cmp::Ordering {
+        u128::from_be_bytes(self.0).cmp(&u128::from_be_bytes(other.0))
+    }
+}
+
+impl PartialOrd for KeyedId {
+    #[inline]
+    fn partial_cmp(&self, other: &Self) -> Option<std::cmp::Ordering> {
+        Some(self.cmp(other))
+    }
+}
 
 impl KeyedId {
     /// Stands for an absent name: no session, no cohort.
@@ -223,6 +236,15 @@ mod tests {
         let id = DecisionId { log: LogId { group: GroupId(7), era: 2 }, leaf_index: 991 };
         assert_eq!(id.to_string(), "7.2.991");
         assert_eq!("7.2.991".parse::<DecisionId>(), Ok(id));
+    }
+
+    #[test]
+    fn keyed_ids_have_the_order_of_their_bytes() {
+        let with = |at: usize, byte: u8| std::array::from_fn(|index| if index == at { byte } else { 0 });
+        let all: Vec<[u8; 16]> = (0..16).flat_map(|at| [with(at, 1), with(at, 0xff)]).collect();
+        for (one, other) in all.iter().flat_map(|one| all.iter().map(move |other| (one, other))) {
+            assert_eq!(KeyedId(*one).cmp(&KeyedId(*other)), one.cmp(other));
+        }
     }
 
     #[test]
