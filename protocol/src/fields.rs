@@ -16,6 +16,8 @@ use crate::error::{Code, Problem};
 
 /// Longer names are not compared: they are hardly typing errors, and the comparison costs too much.
 const TYPO_BYTES_MAX: usize = 64;
+/// Fields of an object that are searched one by one for a duplicate. Later ones go into a set.
+const SCANNED_FIELDS: usize = 12;
 
 /// The fields of one object in their order, each with its value as text.
 #[derive(Debug, Default)]
@@ -33,11 +35,15 @@ impl<'a> JsonFields<'a> {
     /// request.
     pub fn of(place: &str, text: &'a str) -> Result<Self, Problem> {
         let Listed(left) = serde_json::from_str(text).map_err(|error| malformed(place, &error))?;
-        Ok(Self { place: place.to_owned(), left, known: Vec::new() })
+        Ok(Self { place: place.to_owned(), left, known: Vec::with_capacity(2 * SCANNED_FIELDS) })
     }
 
     /// Removes and returns a field. Null counts as absent.
     pub fn take(&mut self, name: &'static str) -> Option<&'a RawValue> {
+        if self.left.is_empty() {
+            // Known names only serve to explain a field that is left.
+            return None;
+        }
         self.known.push(name);
         let at = self.left.iter().position(|(found, _)| found == name)?;
         Some(self.left.remove(at).1).filter(|raw| raw.get() != "null")
@@ -64,10 +70,7 @@ impl<'a> JsonFields<'a> {
 
     /// Removes all fields that `wanted` selects, null ones included.
     pub fn take_where(&mut self, mut wanted: impl FnMut(&str, &RawValue) -> bool) -> Vec<JsonField<'a>> {
-        let all = std::mem::take(&mut self.left);
-        let (taken, left) = all.into_iter().partition(|(name, raw)| wanted(name, raw));
-        self.left = left;
-        taken
+        self.left.extract_if(.., |(name, raw)| wanted(name, raw)).collect()
     }
 
     /// Adds names that an error message may suggest.
@@ -82,7 +85,7 @@ impl<'a> JsonFields<'a> {
 
     /// The field's full path.
     pub fn path(&self, name: &str) -> String {
-        if self.place.is_empty() { name.to_owned() } else { format!("{}.{name}", self.place) }
+        if self.place.is_empty() { name.to_owned() } else { [&self.place, ".", name].concat() }
     }
 
     /// Refuses a field that differs from one of these names only by case. Some parsers take it for
@@ -239,9 +242,10 @@ struct Name<'a>(#[serde(borrow)] Cow<'a, str>);
 
 /// Reads the fields of an object. Refuses duplicates.
 fn entries<'de, A: MapAccess<'de>, V: Deserialize<'de>>(mut map: A) -> Result<Vec<(Cow<'de, str>, V)>, A::Error> {
-    let (mut fields, mut seen) = (Vec::new(), BTreeSet::new());
+    let (mut fields, mut later) = (Vec::<(Cow<'de, str>, V)>::with_capacity(SCANNED_FIELDS), BTreeSet::new());
     while let Some(Name(name)) = map.next_key()? {
-        if !seen.insert(name.clone()) {
+        let is_early = fields.iter().take(SCANNED_FIELDS).any(|(seen, _)| *seen == name);
+        if is_early || (fields.len() >= SCANNED_FIELDS && !later.insert(name.clone())) {
             return Err(A::Error::custom(format!("`{name}` comes twice in one object")));
         }
         fields.push((name, map.next_value()?));
@@ -292,6 +296,10 @@ mod tests {
             assert!(message.starts_with("`a` comes twice"), "{message}");
         }
         assert!(JsonFields::of("", r#"{"a":1,"a":2}"#).is_err());
+        let many: String = (0..2 * SCANNED_FIELDS).map(|number| format!(r#""{number}":0,"#)).collect();
+        for last in 0..=2 * SCANNED_FIELDS {
+            assert_eq!(check_unique(&format!(r#"{{{many}"{last}":0}}"#)).is_ok(), last == 2 * SCANNED_FIELDS, "{last}");
+        }
         assert!(
             check_unique(r#"{"a":[{"a":1},{"a":2.5e3}],"b":{"a":"a"},"n":123456789012345678901234567890}"#).is_ok()
         );

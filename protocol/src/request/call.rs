@@ -213,7 +213,10 @@ fn refusal(detail: String) -> Problem {
 }
 
 fn is_like(name: &str, known: &[&str]) -> bool {
-    known.iter().any(|known| letters(name).eq(known.chars()))
+    // Known names are ASCII, and nearly all comparisons fail at the first letter.
+    let first = letters(name).next();
+    let begins_alike = |known: &&&str| known.bytes().next().map(char::from) == first;
+    known.iter().filter(begins_alike).any(|known| letters(name).eq(known.chars()))
 }
 
 fn holds_object(raw: &RawValue) -> bool {

@@ -10,6 +10,9 @@ use crate::fields::{JsonField, JsonFields, shown};
 
 /// Builds an object from these fields.
 pub fn object(fields: &[JsonField<'_>]) -> String {
+    if fields.is_empty() {
+        return "{}".to_owned();
+    }
     let field = |(name, raw): &JsonField<'_>| format!("{}:{}", Value::from(name.as_ref()), raw.get());
     format!("{{{}}}", fields.iter().map(field).collect::<Vec<_>>().join(","))
 }

@@ -9,21 +9,31 @@ use nethical_protocol::limits::JSON_DEPTH_MAX;
 /// Returns the nesting depth of brackets outside of strings. Correct for valid JSON, meaningless
 /// for other text.
 pub fn depth(text: &str) -> usize {
-    let (mut depth, mut deepest, mut in_text, mut escaped) = (0usize, 0usize, false, false);
-    for byte in text.bytes() {
+    let (mut depth, mut deepest, mut rest) = (0usize, 0usize, text.as_bytes());
+    while let Some((byte, after)) = rest.split_first() {
+        rest = after;
         match byte {
-            _ if escaped => escaped = false,
-            b'\\' if in_text => escaped = true,
-            b'"' => in_text = !in_text,
-            b'{' | b'[' if !in_text => {
+            b'"' => rest = after_string(rest),
+            b'{' | b'[' => {
                 depth += 1;
                 deepest = deepest.max(depth);
             }
-            b'}' | b']' if !in_text => depth = depth.saturating_sub(1),
+            b'}' | b']' => depth = depth.saturating_sub(1),
             _ => {}
         }
     }
     deepest
+}
+
+/// Skips the rest of a string, with its closing quote.
+fn after_string(mut rest: &[u8]) -> &[u8] {
+    while let Some(at) = memchr::memchr2(b'"', b'\\', rest) {
+        if rest[at] == b'"' {
+            return &rest[at + 1..];
+        }
+        rest = rest.get(at + 2..).unwrap_or_default();
+    }
+    &[]
 }
 
 /// Refuses text with a nesting above `depth_max`. `what` names the text in the answer.
@@ -61,6 +71,9 @@ mod tests {
     #[test]
     fn depth_counts_brackets_and_not_texts() {
         for (text, expected) in [("1", 0), ("{}", 1), (r#"{"a":[{"b":1}]}"#, 3), (r#"{"a":"[[[[\"[["}"#, 1)] {
+            assert_eq!(depth(text), expected, "{text}");
+        }
+        for (text, expected) in [(r#"["\\",[[]]]"#, 3), (r#"["[[["#, 1), (r#"["\"#, 1)] {
             assert_eq!(depth(text), expected, "{text}");
         }
     }
