@@ -16,7 +16,8 @@
 //! - Agents and counters are adopted even beyond the receiver's bounds, which then admit no new
 //!   ones. Requests and sessions make space as they always do.
 //! - A slot with a live reservation or an open approval stays, because their ids name this log.
-//!   Leases, the keys of bodies, and reservations and approvals that have ended never move.
+//!   Leases and their parents' counters, the keys of bodies, and reservations and approvals that
+//!   have ended never move.
 
 use std::collections::BTreeSet;
 
@@ -126,7 +127,10 @@ impl Ledger {
             }
             let first = BucketKey { slot, limit: LimitNumber(0), born: ControlRevision(0), key: none, tenant: none };
             for (key, bucket) in self.quota.buckets.take_from(first, |key| key.slot == slot) {
-                part.quota.buckets.insert(key, bucket);
+                // The counter of a shared limit stays with the parent of its leases.
+                let is_shared = self.quota.limits.version(key.limit, key.born).is_some_and(|limit| limit.is_leased);
+                let quota = if is_shared { &mut self.quota } else { &mut part.quota };
+                quota.buckets.insert(key, bucket);
             }
         }
         (part.dedup, part.orders) = (self.dedup.split_off(is_moved, own), self.orders.split_off(is_moved, own));

@@ -1,7 +1,8 @@
 //! Leases: they share a limit among partitions without a quorum for each action (ARCHITECTURE 7).
 //!
-//! A leased limit has a *parent*, the group that owns the slot of (limit, key), and *children*, the
-//! groups whose agents spend it. Units move from the parent to a child before the child uses them.
+//! A leased limit has a *parent*, the group that first owned the slot of (limit, key), and
+//! *children*, the groups whose agents spend it. Units move from the parent to a child before the
+//! child uses them.
 //! Both sides report only counters that never fall: *granted*, *returned* and *spent*. Each side
 //! merges them by maximum, so lost, repeated and late messages do no harm. The parent's `granted`
 //! is never less than the child's; its `returned` and `spent` are never more. A child never spends

@@ -10,7 +10,7 @@ use proptest::prelude::*;
 use crate::bench::{Bench, id, limit};
 use crate::survival::{any_rng, header_of};
 
-fn ready(placement: Placement) -> Bench {
+pub fn ready(placement: Placement) -> Bench {
     let mut bench = Bench::empty(Ledger::new(2));
     bench.fact(ControlFact::Tenant(TenantFact { tenant: id("t"), placement }));
     bench.fact(ControlFact::Policy { digest: [1; 32] });
@@ -18,7 +18,7 @@ fn ready(placement: Placement) -> Bench {
 }
 
 /// Gets a share from the lease's parent, which is the same group here.
-fn fetch(bench: &mut Bench, ask: LeaseDemandV1) {
+pub fn fetch(bench: &mut Bench, ask: LeaseDemandV1) {
     let LeaseDemandV1 { lease, is_critical, pinned, pinned_ns, counters, .. } = ask;
     let OutcomeV1::LeaseGranted { life_ns, granted, wait_ns, used, .. } =
         bench.apply(HeaderV1::LeaseGrant(ask)).outcome

@@ -2,15 +2,17 @@
 
 use proptest::prelude::*;
 
-use nethical_governance::command::{HeaderV1, MarksV1, SettleV1, TransferV1};
+use nethical_governance::command::{DecideV1, HeaderV1, MarksV1, SettleV1, TransferV1};
 use nethical_governance::ledger::{Ledger, Unjudgeable};
 use nethical_governance::outcome::OutcomeV1;
-use nethical_protocol::control::ControlFact;
+use nethical_protocol::control::{ControlFact, LimitKind, Placement};
 use nethical_protocol::decision::{AgentStatus, Verdict};
 use nethical_protocol::ids::{ControlRevision, GroupId, KeyedId, Slot};
+use nethical_protocol::limits::SLOTS;
 use nethical_protocol::settings::quarantine::HoldEffect;
 
-use crate::bench::{Bench, SECOND_NS, actor, id, request};
+use crate::bench::{Bench, SECOND_NS, actor, id, limit, request};
+use crate::dry_run::{fetch, ready};
 use crate::survival::{Draws, any_rng, header_of};
 use crate::transfer::{rules_of, stage, step};
 
@@ -101,6 +103,29 @@ fn a_slot_stays_while_it_has_a_reservation_or_an_approval_and_their_ends_stay_fo
     assert!(receiver.ledger.owns(slot()));
     assert_eq!(source.apply(settle.clone()).outcome, OutcomeV1::Duplicate { leaf_index: 4, group: None });
     assert_eq!(receiver.apply(settle).outcome, OutcomeV1::NoReservation, "leaf 3 is another one there");
+}
+
+/// Regression test: the parent's counter left with its slot, and the whole cap was granted again.
+#[test]
+fn a_shared_limit_stays_used_up_when_the_slot_of_its_leases_moves() {
+    let mut parent = ready(Placement::Spread);
+    parent.fact(ControlFact::Limit(limit(1, "requests", LimitKind::Rolling { cap: 5, window_s: 3_600 })));
+    let allowed_a_minute_later = |bench: &mut Bench| {
+        bench.now_ns += 60 * SECOND_NS;
+        let decide = |bench: &Bench| HeaderV1::Decide(DecideV1 { has_asked: true, ..bench.decision("a") });
+        let is_allowed = |_: &u32| match bench.apply(decide(bench)).outcome {
+            OutcomeV1::LeaseShort(asks) => {
+                asks.into_iter().for_each(|ask| fetch(bench, ask));
+                false
+            }
+            outcome => matches!(outcome, OutcomeV1::Decided(decided) if decided.verdict == Verdict::Allow),
+        };
+        (0..20).filter(is_allowed).count()
+    };
+    assert_eq!([(); 2].map(|()| allowed_a_minute_later(&mut parent)), [5, 0]);
+    let slots = (0..SLOTS).map(Slot).filter(|other| *other != slot()).collect();
+    assert!(step(&mut parent, TransferV1::Release { id: 7, slots, since: ControlRevision(0) }));
+    assert_eq!(allowed_a_minute_later(&mut parent), 0);
 }
 
 #[test]
