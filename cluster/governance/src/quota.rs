@@ -111,6 +111,8 @@ pub struct BucketKey {
     pub key: KeyedId,
     /// Tenant whose capacity the counter takes; none if it counts several tenants.
     pub tenant: KeyedId,
+    /// The agent among the key parts, if there is one.
+    pub agent: KeyedId,
 }
 
 impl<V> TenantOwned<V> for BucketKey {
@@ -149,7 +151,8 @@ impl Subject<'_> {
         };
         let number = limit.fact.number;
         let slot = if limit.is_leased { slot_of_lease(number, key) } else { self.actor.slot };
-        BucketKey { slot, limit: number, born: limit.born, key, tenant }
+        let agent = if limit.fact.key.contains(&KeyPart::Agent) { self.actor.agent } else { KeyedId::NONE };
+        BucketKey { slot, limit: number, born: limit.born, key, tenant, agent }
     }
 
     fn claim(&self, cost: u64) -> Claim {

@@ -1,18 +1,15 @@
 //! Lists the agents of a tenant that have state in this partition, and so must keep their home.
 //!
 //! The ledger forgets idle agents, but their counters, reservations, approvals and request ids may
-//! stay longer. Request ids, and counters by agent and something else, say only the slot of their
-//! agent. They count as those of the other agents in that slot, if there are any.
+//! stay longer. Request ids, and counters of several agents, say only their slot. They count as
+//! those of the other agents in that slot, if there are any.
 
 use std::collections::BTreeSet;
 
-use nethical_protocol::control::KeyPart;
 use nethical_protocol::ids::{KeyedId, Slot};
 
 use super::Ledger;
 use crate::agent::AgentKey;
-use crate::quota::BucketKey;
-use crate::quota::table::Limit;
 
 impl Ledger {
     /// The agents of a tenant that have state here. One of which only the slot is known has the id
@@ -23,7 +20,8 @@ impl Ledger {
         let counted = self.quota.buckets.iter().filter(|(key, _)| key.tenant == tenant).filter_map(|(key, bucket)| {
             let limit = self.quota.limits.version(key.limit, key.born).filter(|limit| !limit.is_leased)?;
             let is_used = limit.meter(self.now_ns).used(Some(bucket), self.now_ns) != 0;
-            is_used.then(|| AgentKey { slot: key.slot, tenant, agent: agent_of(key, limit) })
+            let agent = if key.agent.is_none() { limit.fact.agent } else { key.agent };
+            is_used.then_some(AgentKey { slot: key.slot, tenant, agent })
         });
         let requesting = self.dedup.slots_of(tenant).map(|slot| AgentKey { slot, tenant, agent: KeyedId::NONE });
         let all = self.agents.keys().copied().chain(reserving).chain(asking).chain(counted).chain(requesting);
@@ -32,10 +30,4 @@ impl Ledger {
         found.retain(|key| !key.agent.is_none() || !taken.contains(&key.slot));
         found
     }
-}
-
-/// The agent that a counter counts. None if its key is a hash of several parts.
-fn agent_of(counter: &BucketKey, limit: &Limit) -> KeyedId {
-    let parts = limit.fact.key.iter().filter(|part| **part != KeyPart::Tenant || limit.fact.tenant.is_none());
-    if parts.eq([&KeyPart::Agent]) { counter.key } else { limit.fact.agent }
 }

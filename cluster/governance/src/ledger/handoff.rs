@@ -125,7 +125,8 @@ impl Ledger {
                 part.agents.insert(key, agent);
                 part.releases.extend(self.releases.remove_entry(&key));
             }
-            let first = BucketKey { slot, limit: LimitNumber(0), born: ControlRevision(0), key: none, tenant: none };
+            let (limit, born) = (LimitNumber(0), ControlRevision(0));
+            let first = BucketKey { slot, limit, born, key: none, tenant: none, agent: none };
             for (key, bucket) in self.quota.buckets.take_from(first, |key| key.slot == slot) {
                 // The counter of a shared limit stays with the parent of its leases.
                 let is_shared = self.quota.limits.version(key.limit, key.born).is_some_and(|limit| limit.is_leased);

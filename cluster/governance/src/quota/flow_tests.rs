@@ -44,7 +44,14 @@ impl World {
         let mut parent = Quota::default();
         parent.limits.set(fact(*kind), ControlRevision(3), Placement::Spread);
         let (limit, born, key) = (LimitNumber(1), ControlRevision(3), KeyedId::NONE);
-        let counter = BucketKey { slot: slot_of_lease(limit, key), limit, born, key, tenant: KeyedId::NONE };
+        let counter = BucketKey {
+            slot: slot_of_lease(limit, key),
+            limit,
+            born,
+            key,
+            tenant: KeyedId::NONE,
+            agent: KeyedId::NONE,
+        };
         let lease = LeaseKey::of(counter, 0);
         Self {
             meter: Meter::leased(kind),

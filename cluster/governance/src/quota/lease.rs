@@ -54,7 +54,7 @@ const SWEPT_PER_CHANGE: usize = 4;
 impl LeaseKey {
     /// Creates the key for a counter and a window.
     pub fn of(bucket: BucketKey, window_ns: u64) -> Self {
-        let BucketKey { slot, limit, born, key, tenant } = bucket;
+        let BucketKey { slot, limit, born, key, tenant, .. } = bucket;
         Self { slot, limit, born, key, tenant, window_ns }
     }
 }

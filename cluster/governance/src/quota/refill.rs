@@ -26,6 +26,7 @@
 //!
 //! This module uses only costs and counters. It must not know tenants or verdicts.
 
+use nethical_protocol::ids::KeyedId;
 use nethical_protocol::sometimes;
 
 use super::bucket::{Bucket, GROUPS_APART_NS, Meter};
@@ -190,7 +191,7 @@ impl Quota {
 
 pub(super) fn counter_of(lease: &LeaseKey) -> BucketKey {
     let LeaseKey { slot, limit, born, key, tenant, .. } = *lease;
-    BucketKey { slot, limit, born, key, tenant }
+    BucketKey { slot, limit, born, key, tenant, agent: KeyedId::NONE }
 }
 
 /// Finds the account for a request: that of the named lifetime, or of a new one if it is over or

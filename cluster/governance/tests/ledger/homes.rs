@@ -41,7 +41,8 @@ fn a_forgotten_agent_has_state_as_long_as_a_counter_of_it_is_in_use() {
     for (key, expected) in [
         (None, vec![]),
         (Some(vec![KeyPart::Agent]), vec![id("idle")]),
-        (Some(vec![KeyPart::Agent, KeyPart::Tool]), vec![KeyedId::NONE]),
+        (Some(vec![KeyPart::Agent, KeyPart::Tool]), vec![id("idle")]),
+        (Some(vec![KeyPart::Tool]), vec![KeyedId::NONE]),
     ] {
         let mut bench = Bench::ready();
         if let Some(key) = key {
