@@ -21,6 +21,9 @@ pub struct Ownership {
     pub expected: Option<Expected>,
     /// Id and slots of the last handoff whose state was adopted.
     pub adopted: Option<(u64, Vec<Slot>)>,
+    /// Log times at which slots arrived, in nanoseconds since 1970 and in order. Slots move only
+    /// while a home grows, so there are few.
+    pub arrivals_ns: Vec<u64>,
     /// Other partitions whose logs may have earlier records of the agents here, in order.
     pub predecessors: Vec<GroupId>,
 }

@@ -100,6 +100,7 @@ impl Ledger {
         ownership.predecessors.sort_unstable();
         ownership.predecessors.dedup();
         ownership.foreign.retain(|slot| slots.binary_search(slot).is_err());
+        ownership.arrivals_ns.extend((!slots.is_empty()).then_some(self.now_ns));
         (ownership.expected, ownership.adopted) = (None, Some((id, slots)));
         self.staged = Vec::new();
         self.absorb(part);

@@ -336,4 +336,4 @@ fn the_digest_of_a_known_history_is_pinned() {
     assert_eq!(hex::encode(bench.ledger.digest()), PINNED_DIGEST);
 }
 
-const PINNED_DIGEST: &str = "ac287b3ce9815f9351652c6683241b382b607887afce4ec3a1162990ce26c8a6";
+const PINNED_DIGEST: &str = "e5834cb29655e25ed464e669947c0d97b2108e0a03d7ee01f93f6f76d62c55aa";

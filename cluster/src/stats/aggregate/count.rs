@@ -6,6 +6,7 @@
 //! bounded.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 
 use nethical_audit::leaf::{DecisionLeaf, LeafEvent, LeafV1};
@@ -152,9 +153,28 @@ fn wide(rule: [u8; 8]) -> [u8; 16] {
 impl CountRequestV1 {
     /// Answers with the counts, if this node leads the group.
     pub(crate) async fn handle(self, stats: Arc<Stats>, _: NodeId) -> CountResponseV1 {
-        local_leader(&stats.replicas, self.group)?;
-        count_here(&stats, self.group, &self).await.map_err(LeaderError::Problem)
+        let (replica, _) = local_leader(&stats.replicas, self.group)?;
+        let counts = count_here(&stats, self.group, &self).await.map_err(LeaderError::Problem)?;
+        if self.per_agent_max.is_some() {
+            check_no_arrival(&replica.machine.lock().ledger.ownership().arrivals_ns, self.from_ns..self.to_ns)?;
+        }
+        Ok(counts)
     }
+}
+
+/// Refuses a window in which agents came from another partition. Each log bounds their
+/// contributions by itself, so the noise would be too small for their sum.
+fn check_no_arrival(arrivals_ns: &[u64], window_ns: Range<u64>) -> Result<(), Problem> {
+    let mut inside = arrivals_ns.iter().filter(|at_ns| window_ns.contains(at_ns));
+    let Some(first_ns) = inside.next() else { return Ok(()) };
+    let last_ns = inside.next_back().unwrap_or(first_ns);
+    let time = |at_ns: &u64| jiff::Timestamp::from_nanosecond(i128::from(*at_ns)).unwrap_or_default();
+    let (first, last) = (time(first_ns), time(last_ns));
+    let detail = format!(
+        "agents moved between partitions from {first:.3} to {last:.3}, so the noise would not protect them: \
+         choose a window that ends before that time or begins after it"
+    );
+    Err(Problem::new(Code::MalformedRequest, detail))
 }
 
 async fn count_here(stats: &Stats, group: GroupId, request: &CountRequestV1) -> Result<Vec<u64>, Problem> {
@@ -205,6 +225,16 @@ mod tests {
 
     fn tenant() -> Tenant {
         Tenant { spec: TenantSpec::named("t"), keys: TenantKeys::new(&[7; 32]), id: KeyedId([1; 16]) }
+    }
+
+    #[test]
+    fn a_window_in_which_agents_arrived_is_refused_with_the_times() {
+        let arrivals_ns = [2_000_000_000, 3_000_000_000];
+        for window_ns in [0..2_000_000_000, 2_000_000_001..3_000_000_000, 3_000_000_001..u64::MAX] {
+            assert_eq!(check_no_arrival(&arrivals_ns, window_ns), Ok(()));
+        }
+        let detail = check_no_arrival(&arrivals_ns, 0..u64::MAX).expect_err("agents arrived").detail;
+        assert!(detail.contains("from 1970-01-01T00:00:02.000Z to 1970-01-01T00:00:03.000Z"), "{detail}");
     }
 
     fn of(agent: &str) -> DecisionLeaf {
