@@ -333,7 +333,7 @@ impl Topology {
     }
 
     /// Number of partitions whose new voters are not confirmed yet.
-    fn unsettled_count(&self) -> usize {
+    fn moving_count(&self) -> usize {
         self.groups.iter().filter(|placement| !placement.is_settled).count()
     }
 

@@ -121,7 +121,7 @@ impl Topology {
         }
         // Going back to nodes that still have their replicas begins nothing.
         if wanted.iter().any(|node| !placement.runs_on(*node)) {
-            let moving = self.unsettled_count();
+            let moving = self.moving_count();
             if !placement.is_settled {
                 return Err(format!(
                     "partition {group} is moving already: `nethical cluster partition cancel {group}` ends that"

@@ -110,12 +110,12 @@ impl Topology {
 
     /// Returns the next change towards the wanted state. Replicas move only to nodes that are
     /// `present` and whose disks are not `full`. `None` if everything is in place, or if
-    /// [`MOVING_MAX`] partitions are moving already.
+    /// [`MOVING_MAX`] partitions are moving already, not counting those that wait for dead nodes.
     pub fn next(&self, present: &BTreeSet<NodeId>, full: &BTreeSet<NodeId>) -> Option<Change> {
         let takers = &self.hosts().filter(|node| present.contains(node) && !full.contains(node)).collect();
         // A move to a dead node never ends. It goes elsewhere, however many partitions are moving.
         let urgent = self.unstuck(present, takers);
-        if urgent.is_some() || self.unsettled_count() >= MOVING_MAX {
+        if urgent.is_some() || self.moving_count() >= MOVING_MAX {
             return urgent;
         }
         // A partition without a quorum would keep its place among the moving ones from all others.
@@ -222,7 +222,9 @@ impl Topology {
         let wanted = self.first_voters(&spec.name, vec![leader], &candidates);
         // It waits for nodes that are away, rather than begin with fewer copies than it could have.
         let allowed = self.staying().filter(|member| spec.allows(&member.region) && !member.is_silent).count();
-        (wanted.len() >= voters_max(allowed, self.replicas as usize)).then(|| Change::PartitionAdded {
+        // Agents will move here from the home's other partitions, and must not lose copies by that.
+        let others = own.iter().map(|one| one.wanted.len()).max().unwrap_or(0);
+        (wanted.len() >= voters_max(allowed, self.replicas as usize).max(others)).then(|| Change::PartitionAdded {
             group: self.next_group,
             home: spec.name.clone(),
             wanted,

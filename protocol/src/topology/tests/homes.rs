@@ -128,6 +128,18 @@ fn a_silent_node_is_replaced_only_where_there_is_capacity() {
 }
 
 #[test]
+fn no_partition_is_added_with_fewer_copies_than_the_others_of_its_home() {
+    let mut topology = bootstrapped(3, 1, 1);
+    topology.homes[0].grows = true;
+    make(&mut topology, &Change::Silent { node: NodeId(3), is_silent: true });
+    settle(&mut topology);
+    assert_eq!(topology.partitions().count(), 1);
+    make(&mut topology, &Change::Silent { node: NodeId(3), is_silent: false });
+    settle(&mut topology);
+    assert_eq!(topology.partitions().map(|group| wanted(&topology, group).len()).collect::<Vec<_>>(), [3; 3]);
+}
+
+#[test]
 fn no_replica_leaves_its_residency_until_an_order_widens_it() {
     let mut topology = cluster(&["de", "ie", "ie", "us", "ap"], resident(&["de", "ie"])).expect("valid");
     assert_eq!(regions_of(&topology, "de"), [["de", "ie", "ie"]]);
