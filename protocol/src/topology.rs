@@ -332,9 +332,12 @@ impl Topology {
         self.groups.iter().flat_map(Placement::holders).any(|holder| holder == node)
     }
 
-    /// Number of partitions whose new voters are not confirmed yet.
+    /// Number of partitions whose new voters are not confirmed yet. One that may have lost its
+    /// quorum does not count: it copies nothing, and would keep all others from being repaired.
     fn moving_count(&self) -> usize {
-        self.groups.iter().filter(|placement| !placement.is_settled).count()
+        let is_dead = |node: &NodeId| self.is_silent(*node) || self.state(*node) == Some(MemberState::Lost);
+        let has_quorum = |one: &&Placement| one.holders().filter(is_dead).count() * 2 < one.wanted.len();
+        self.groups.iter().filter(|placement| !placement.is_settled).filter(has_quorum).count()
     }
 
     /// True if a node was a member and is none any more.

@@ -140,6 +140,20 @@ fn no_partition_is_added_with_fewer_copies_than_the_others_of_its_home() {
 }
 
 #[test]
+fn moves_in_a_dead_region_keep_no_other_home_from_being_repaired() {
+    let places = ["eu/a", "eu/b", "eu/c", "eu/c", "us/a", "us/b", "us/c", "us/c", "ap/a", "ca/a", "sa/a"];
+    let mut topology = cluster(&places, resident(&["eu"])).expect("valid");
+    for group in topology.partitions_of("eu").take(plan::MOVING_MAX).collect::<Vec<_>>() {
+        let other_of_zone = |node: NodeId| if node.0 < 3 { node } else { NodeId(7 - node.0) };
+        let wanted = wanted(&topology, group).into_iter().map(other_of_zone).collect();
+        make(&mut topology, &Change::Placed { group, wanted });
+    }
+    (1..=5).for_each(|node| make(&mut topology, &Change::Silent { node: NodeId(node), is_silent: true }));
+    let next = topology.next(&(6..=11).map(NodeId).collect(), NONE);
+    assert!(matches!(next, Some(Change::Placed { .. })), "{next:?}");
+}
+
+#[test]
 fn no_replica_leaves_its_residency_until_an_order_widens_it() {
     let mut topology = cluster(&["de", "ie", "ie", "us", "ap"], resident(&["de", "ie"])).expect("valid");
     assert_eq!(regions_of(&topology, "de"), [["de", "ie", "ie"]]);
