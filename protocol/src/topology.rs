@@ -270,7 +270,12 @@ pub enum Change {
     /// There is a new home, which has no partition yet.
     HomeCreated(HomeSpec),
     /// A home has other settings. This is the only way to widen a residency.
-    HomeChanged(HomeSpec),
+    HomeChanged {
+        /// The settings from which the new ones were derived. Refused if they are not in force.
+        before: Box<HomeSpec>,
+        /// The new settings.
+        spec: HomeSpec,
+    },
     /// A home gets a partition. Its id must be [`Topology::next_group`].
     PartitionAdded {
         /// The partition.
@@ -410,7 +415,7 @@ impl Topology {
                 Ok(round_trips_ms.iter().any(|(to, ms)| self.round_trip_ms(from, to) != Some(*ms)))
             }
             Change::HomeCreated(spec) => self.check_home_created(spec),
-            Change::HomeChanged(spec) => self.check_home_changed(spec),
+            Change::HomeChanged { before, spec } => self.check_home_changed(before, spec),
             Change::PartitionAdded { group, .. } if *group != self.next_group => {
                 Err(format!("the next new partition is {}, not {group}", self.next_group))
             }
@@ -528,7 +533,7 @@ impl Topology {
                 let (spec, slots, first_partitions) = (spec.clone(), Vec::new(), Vec::new());
                 self.homes.push(Home { spec, slots, first_partitions, grows: true, handoff: None });
             }
-            Change::HomeChanged(spec) => {
+            Change::HomeChanged { spec, .. } => {
                 self.homes
                     .iter_mut()
                     .filter(|home| home.spec.name == spec.name)

@@ -42,7 +42,8 @@ pub async fn create(membership: Arc<Membership>, by: Arc<Caller>, request: Creat
 /// Changes the settings of a home.
 pub async fn change(membership: Arc<Membership>, by: Arc<Caller>, request: ChangeHome) -> Result<HomeStatus, Problem> {
     let old = current(&membership).await?.expect_home(&request.name).map_err(invalid)?.spec.clone();
-    order(&membership, &by, request.body.applied_to(old), Change::HomeChanged).await
+    let before = Box::new(old.clone());
+    order(&membership, &by, request.body.applied_to(old), |spec| Change::HomeChanged { before, spec }).await
 }
 
 /// Has the control group check and record a home's settings. Returns the home as it is afterwards.
@@ -50,7 +51,7 @@ async fn order(
     membership: &Arc<Membership>,
     by: &Caller,
     mut spec: HomeSpec,
-    change: fn(HomeSpec) -> Change,
+    change: impl FnOnce(HomeSpec) -> Change,
 ) -> Result<HomeStatus, Problem> {
     spec.residency.sort_unstable();
     spec.residency.dedup();

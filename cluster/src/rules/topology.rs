@@ -42,7 +42,7 @@ impl TopologyChangeV1 {
             Change::Silent { node, is_silent: false } => format!("node {node} answers again"),
             Change::Measured { node, .. } => format!("round trips from node {node} measured"),
             Change::HomeCreated(spec) => format!("home {} created in {} {}", spec.name, spec.region, residency(spec)),
-            Change::HomeChanged(spec) => format!("home {} changed {}", spec.name, residency(spec)),
+            Change::HomeChanged { spec, .. } => format!("home {} changed {}", spec.name, residency(spec)),
             Change::PartitionAdded { group, home, wanted } => {
                 format!("partition {group} added to home {home} on nodes {}", list(wanted))
             }

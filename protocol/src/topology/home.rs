@@ -221,10 +221,13 @@ impl Topology {
     }
 
     /// Checks that the settings of a home can change. Returns false if they are the same.
-    pub(super) fn check_home_changed(&self, spec: &HomeSpec) -> Result<bool, String> {
+    pub(super) fn check_home_changed(&self, before: &HomeSpec, spec: &HomeSpec) -> Result<bool, String> {
         let old = &self.expect_home(&spec.name)?.spec;
         if old == spec {
             return Ok(false);
+        }
+        if old != before {
+            return Err(format!("home {} was changed by another order meanwhile: repeat this one", old.name));
         }
         if old.region != spec.region {
             return Err(format!("home {} is in {}, and cannot change its region", old.name, old.region));

@@ -57,10 +57,11 @@ impl Workload {
             let (control, region) = (running.handles.control.clone(), region.to_owned());
             async move {
                 let mut spec = known.ok_or_else(|| Problem::new(Code::NotReady, "the node does not know the home"))?;
+                let before = Box::new(spec.clone());
                 if !spec.allows(&region) {
                     spec.residency.push(region);
                 }
-                change(&control, ChangeRulesV1::Topology(Change::HomeChanged(spec))).await
+                change(&control, ChangeRulesV1::Topology(Change::HomeChanged { before, spec })).await
             }
         });
         widened.await?;

@@ -167,9 +167,15 @@ fn no_replica_leaves_its_residency_until_an_order_widens_it() {
     assert_eq!(regions_of(&topology, "de"), [["de", "ie", "ie"]]);
     make(&mut topology, &Change::Silent { node: NodeId(2), is_silent: false });
 
-    let changed = |regions: &[&str]| Change::HomeChanged(resident(regions)(HomeSpec::of_region("de")));
+    let before = Box::new(topology.home("de").expect("a home").spec.clone());
+    let changed = |regions: &[&str]| Change::HomeChanged {
+        before: before.clone(),
+        spec: resident(regions)(HomeSpec::of_region("de")),
+    };
     assert!(topology.check(&changed(&["de"])).expect_err("narrower").contains("can only be widened"));
     make(&mut topology, &changed(&["de", "ie", "us"]));
+    assert_eq!(topology.check(&changed(&["de", "ie", "us"])), Ok(false), "a repeat");
+    assert!(topology.check(&changed(&["ap", "de", "ie", "us"])).expect_err("stale").contains("another order"));
     settle(&mut topology);
     assert_eq!(regions_of(&topology, "de"), [["de", "ie", "us"]]);
 }
