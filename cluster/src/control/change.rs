@@ -148,7 +148,7 @@ fn complete(
             let known = view.tenant(&tenant).map(|known| known.id);
             let known = known.or_else(|| view.ended().get(&tenant).map(|ending| ending.event.id));
             let id = known.ok_or_else(|| client.rules.no_tenant(&tenant))?;
-            ControlCommandV1::EndTenant(TenantEndedV1 { tenant, id, reason, at_ns: 0 })
+            ControlCommandV1::EndTenant(TenantEndedV1 { tenant, id, reason, at_ns: 0, homes: Vec::new() })
         }
     })
 }
@@ -418,7 +418,13 @@ mod tests {
                 bootstrapped: None,
                 change: Change::Unpinned { group: GroupId::META },
             }),
-            ControlCommandV1::EndTenant(TenantEndedV1 { tenant: name(), id, reason: text(), at_ns: 0 }),
+            ControlCommandV1::EndTenant(TenantEndedV1 {
+                tenant: name(),
+                id,
+                reason: text(),
+                at_ns: 0,
+                homes: Vec::new(),
+            }),
         ] {
             assert_eq!(
                 check_requestable(&request).map_err(|problem| problem.code),

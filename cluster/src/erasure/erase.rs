@@ -378,29 +378,35 @@ impl ErasuresRequestV1 {
     }
 }
 
-/// Progress of erasures in every partition. `None` for one whose leader does not answer.
+/// Progress of erasures in a tenant's partitions. `None` for one whose leader does not answer.
 pub type Reports = BTreeMap<u32, Option<GroupErasureV1>>;
 
-/// Asks the leaders of all partitions.
-pub async fn reports(erasure: &Erasure) -> Reports {
+/// Asks the leaders of all partitions. Returns a function from a tenant's name to its reports.
+pub async fn reports(erasure: &Erasure) -> impl Fn(&str) -> Reports + use<> {
+    let view = erasure.rules.view();
+    // Every partition that was open at one of the view's revisions must answer.
+    view.topology().into_iter().for_each(|topology| erasure.topology.learn(topology));
     let answers = erasure.rpc.call_all(&ErasuresRequestV1 {}, TIMEOUT).await;
     let reports = answers.into_iter().filter_map(|(_, reports)| reports).flat_map(|reports| reports.groups);
-    let mut reports: BTreeMap<u32, GroupErasureV1> = reports.map(|report| (report.group, report)).collect();
-    erasure.topology.partitions().map(|group| (group.0, reports.remove(&group.0))).collect()
+    let reports: BTreeMap<u32, GroupErasureV1> = reports.map(|report| (report.group, report)).collect();
+    let topology = erasure.topology.now();
+    move |tenant| {
+        let partitions = view.partitions_with_records(&topology, tenant).into_iter();
+        partitions.map(|group| (group.0, reports.get(&group.0).cloned())).collect()
+    }
 }
 
 /// All erasures of the cluster, newest first, or a single one. Contains the progress reported by
 /// the groups' leaders.
 pub async fn views(erasure: Arc<Erasure>, only: Option<u64>) -> Vec<ErasureView> {
     let view = erasure.rules.view();
-    // Every partition that was open at one of these erasures must be asked.
-    view.topology().into_iter().for_each(|topology| erasure.topology.learn(topology));
-    let reports = reports(&erasure).await;
+    let reports_of = reports(&erasure).await;
     let is_asked = |revision: ControlRevision| only.is_none_or(|only| revision.0 == only);
     let asked = view.erasures().iter().rev().filter(|(revision, _)| is_asked(**revision)).take(VIEWS_MAX);
-    let subjects = asked.map(|(revision, order)| view_of(*revision, order, &reports));
+    let subjects = asked.map(|(revision, order)| view_of(*revision, order, &reports_of(&order.tenant)));
     let ended = view.ended().all().filter(|ending| is_asked(ending.revision));
-    let mut views: Vec<ErasureView> = subjects.chain(ended.map(|ending| view_of_end(ending, &reports))).collect();
+    let ended = ended.map(|ending| view_of_end(ending, &reports_of(&ending.event.tenant)));
+    let mut views: Vec<ErasureView> = subjects.chain(ended).collect();
     views.sort_by_key(|view| std::cmp::Reverse(view.id));
     views.truncate(VIEWS_MAX);
     views

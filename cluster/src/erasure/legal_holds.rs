@@ -57,14 +57,14 @@ async fn one(erasure: Arc<Erasure>, id: ControlRevision) -> Result<LegalHoldView
 /// have not applied it yet. A silent group counts as one of them, because its bodies may still
 /// expire.
 pub async fn views(erasure: Arc<Erasure>, only: Option<u64>, tenant: Option<String>) -> Vec<LegalHoldView> {
-    let reports = erase::reports(&erasure).await;
-    let awaiting = |revision: ControlRevision| {
-        let behind = reports
-            .iter()
-            .filter(|(_, report)| report.as_ref().is_none_or(|report| report.state.control_rev < revision));
-        behind.map(|(group, _)| *group).collect()
-    };
     let view = erasure.rules.view();
+    let reports_of = erase::reports(&erasure).await;
+    let awaiting = |tenant: &str, revision: ControlRevision| {
+        let behind = reports_of(tenant)
+            .into_iter()
+            .filter(|(_, report)| report.as_ref().is_none_or(|report| report.state.control_rev < revision));
+        behind.map(|(group, _)| group).collect()
+    };
     let asked = view.legal_holds().iter().rev().filter(|(id, (hold, _))| {
         only.is_none_or(|only| id.0 == only) && tenant.as_ref().is_none_or(|tenant| hold.tenant == *tenant)
     });
@@ -105,7 +105,7 @@ fn view_of(
     id: ControlRevision,
     hold: &LegalHoldV1,
     end: Option<&(ControlRevision, LegalHoldLiftedV1)>,
-    awaiting: impl Fn(ControlRevision) -> Vec<u32>,
+    awaiting: impl Fn(&str, ControlRevision) -> Vec<u32>,
 ) -> LegalHoldView {
     let subject = match hold.scope {
         LegalScope::Tenant => None,
@@ -123,6 +123,6 @@ fn view_of(
         set_at_ns: hold.at_ns,
         lifted_by: end.map(|(_, end)| end.by.clone()),
         lifted_at_ns: end.map(|(_, end)| end.at_ns),
-        awaiting: awaiting(end.map_or(id, |(lifted, _)| *lifted)),
+        awaiting: awaiting(&hold.tenant, end.map_or(id, |(lifted, _)| *lifted)),
     }
 }

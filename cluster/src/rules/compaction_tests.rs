@@ -82,6 +82,7 @@ fn change(step: usize, kind: u8, pick: u8, known: &[String]) -> ControlCommandV1
             id: KeyedId::NONE,
             reason: String::new(),
             at_ns: 0,
+            homes: Vec::new(),
         }),
         _ => tenant(of, true),
     }

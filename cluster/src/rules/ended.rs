@@ -22,6 +22,8 @@ pub struct TenantEndedV1 {
     pub reason: String,
     /// Time of the request by the control leader's wall clock, in nanoseconds since 1970.
     pub at_ns: u64,
+    /// Names of the homes in which it may have records. The control group fills them in.
+    pub homes: Vec<String>,
 }
 
 /// Agents of an ended tenant whose keys are to be destroyed.

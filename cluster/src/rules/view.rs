@@ -15,7 +15,7 @@ use nethical_protocol::control::{
     ControlFact, EVERY_TENANT, HoldScope, HoldSpec, KeyPart, LimitSpec, Placement, RevisedFact, TenantFact, TenantSpec,
 };
 use nethical_protocol::error::{Code, Problem};
-use nethical_protocol::ids::{ControlRevision, KeyedId, LimitNumber};
+use nethical_protocol::ids::{ControlRevision, GroupId, KeyedId, LimitNumber};
 use nethical_protocol::settings::retention::LegalHoldFact;
 use nethical_protocol::topology::Topology;
 
@@ -349,6 +349,15 @@ impl ControlView {
     /// Tenants that have ended.
     pub fn ended(&self) -> &Ended {
         &self.ended
+    }
+
+    /// The open partitions in which a tenant may have records, also after it has ended.
+    pub fn partitions_with_records(&self, topology: &Topology, tenant: &str) -> Vec<GroupId> {
+        match (self.tenant(tenant), self.ended.get(tenant)) {
+            (Some(tenant), _) => topology.partitions_of_tenant(&tenant.spec),
+            (None, Some(ending)) => ending.event.homes.iter().flat_map(|home| topology.partitions_of(home)).collect(),
+            (None, None) => topology.partitions().collect(),
+        }
     }
 
     /// Tenants with text search.

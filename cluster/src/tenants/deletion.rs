@@ -1,8 +1,9 @@
 //! Finds all agents with records of tenants that have ended, and has their keys destroyed.
 //!
-//! The control group's leader asks the leader of every partition. A partition answers only once it
-//! decides nothing for the tenant any more, so the list is complete when all logs were read to
-//! their ends. A new leader begins again; agents that were found before are not listed twice.
+//! The control group's leader asks the leader of every partition in the tenant's homes. A partition
+//! answers only once it decides nothing for the tenant any more, so the list is complete when all
+//! logs were read to their ends. A new leader begins again; agents that were found before are not
+//! listed twice.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -75,24 +76,31 @@ pub async fn run(tenants: Arc<Tenants>) {
 }
 
 async fn complete(tenants: &Arc<Tenants>, ending: &Ending) -> Result<(), Problem> {
-    let partitions: Vec<GroupId> = tenants.topology.partitions().collect();
+    let partitions = tenants.rules.view().partitions_with_records(&tenants.topology.now(), &ending.event.tenant);
+    // A partition that is down must not keep the keys in the others alive.
+    let mut result = Ok(());
     for group in partitions {
-        let mut from = 0;
-        loop {
-            let request = AgentsLeftRequestV1 { group, tenant: ending.event.id, ended: ending.revision, from };
-            let (agents, reached, is_end) = call_leader(&tenants.replicas, group, &request, TIMEOUT).await?;
-            for part in agents.chunks(AGENTS_MAX) {
-                give_up(tenants, ending, part.to_vec(), false).await?;
-            }
-            from = reached;
-            if is_end {
-                break;
-            }
-        }
+        result = result.and(give_up_agents_of(tenants, ending, group).await);
     }
+    result?;
     give_up(tenants, ending, Vec::new(), true).await?;
     sometimes!(true, "all agents of an ended tenant were found");
     Ok(())
+}
+
+async fn give_up_agents_of(tenants: &Arc<Tenants>, ending: &Ending, group: GroupId) -> Result<(), Problem> {
+    let mut from = 0;
+    loop {
+        let request = AgentsLeftRequestV1 { group, tenant: ending.event.id, ended: ending.revision, from };
+        let (agents, reached, is_end) = call_leader(&tenants.replicas, group, &request, TIMEOUT).await?;
+        for part in agents.chunks(AGENTS_MAX) {
+            give_up(tenants, ending, part.to_vec(), false).await?;
+        }
+        if is_end {
+            return Ok(());
+        }
+        from = reached;
+    }
 }
 
 async fn give_up(tenants: &Arc<Tenants>, ending: &Ending, agents: Vec<KeyedId>, is_last: bool) -> Result<(), Problem> {

@@ -116,3 +116,13 @@ fn a_node_outside_keeps_nothing_of_a_home_and_sends_everybody_there() {
         assert!(!String::from_utf8_lossy(&bytes).contains(AGENT), "{}", path.display());
     }
 }
+
+#[test]
+#[ignore = "slow: waits for an erasure"]
+fn slow_a_home_that_is_down_holds_up_no_erasure_in_another_one() {
+    let cluster = cluster();
+    RESIDENTS.iter().for_each(|(tenant, _)| _ = decide(&cluster, Protocol::Http, tenant));
+    cluster.kill(2).expect("killed");
+    let view = run(&cluster, &["tenant", "delete", "asia", "--yes", "--wait", "30"]);
+    assert_eq!(view["state"], "erased", "{view}");
+}

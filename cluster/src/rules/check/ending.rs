@@ -8,7 +8,7 @@ use super::holds;
 use super::limit::limits;
 use crate::rules::credentials::Credentials;
 use crate::rules::ended::{Ended, TenantEndedV1, TenantErasedV1};
-use crate::rules::{ControlState, EventV1, check_length, check_tenant, invalid, legal_holds};
+use crate::rules::{ControlState, EventV1, check_length, check_tenant, invalid, last_tenant_event, legal_holds};
 
 /// Refuses the name of a tenant that has ended, and the one that means all tenants.
 pub(super) fn check_name_is_free(state: &ControlState, tenant: &str) -> Result<(), Problem> {
@@ -27,7 +27,9 @@ pub(in crate::rules) fn end(state: &ControlState, asked: &TenantEndedV1) -> Resu
     }
     check_tenant(state, &asked.tenant)?;
     legal_holds::check_end(state, &asked.tenant)?;
-    Ok(Some(EventV1::TenantEnded(TenantEndedV1 { at_ns: state.now_ns(), ..asked.clone() })))
+    let homes = last_tenant_event(state, &asked.tenant).into_iter().flat_map(|(spec, _)| spec.homes());
+    let homes = homes.map(str::to_owned).collect();
+    Ok(Some(EventV1::TenantEnded(TenantEndedV1 { at_ns: state.now_ns(), homes, ..asked.clone() })))
 }
 
 /// Event for more agents of an ended tenant. `None` if all of them are known.

@@ -35,7 +35,7 @@ fn initial_state() -> ControlState {
 
 fn end(state: &mut ControlState, tenant: &str) -> Changed {
     let (tenant, reason) = (tenant.to_owned(), String::new());
-    submit(state, ControlCommandV1::EndTenant(TenantEndedV1 { tenant, id: ID, reason, at_ns: 0 }))
+    submit(state, ControlCommandV1::EndTenant(TenantEndedV1 { tenant, id: ID, reason, at_ns: 0, homes: Vec::new() }))
 }
 
 #[test]
