@@ -46,7 +46,7 @@ use crate::rules::signing_keys::{ClusterKey, Signing, SigningCommandV1};
 use crate::rules::{ControlCommandV1, ControlMachine};
 use crate::runtime::log_time::ClockMonitor;
 use crate::runtime::options::Options;
-use crate::runtime::report::reports;
+use crate::runtime::report::{REPORT_TIMEOUT, ReportRequestV1};
 use crate::runtime::rpc::{Rpc, rpcs};
 use crate::runtime::tasks::ReconcileResult;
 use crate::runtime::topology::TopologyWatch;
@@ -487,7 +487,9 @@ pub fn register(rotation: &Arc<KeyRotation>, handlers: &mut Handlers) {
 async fn verifier_keys(rotation: Arc<KeyRotation>) -> Result<VerifierKeys, Problem> {
     let awaits = awaited(&rotation).await;
     let mut keys = known_keys(&rotation, &awaits)?;
-    let cosigners = reports(&rotation.rpc).await.into_iter().map(|report| report.cosigner);
+    let (reports, awaiting) = rotation.rpc.gather(&ReportRequestV1 {}, REPORT_TIMEOUT).await;
+    keys.awaiting = awaiting;
+    let cosigners = reports.into_values().map(|report| report.cosigner);
     keys.cosigners = cosigners.filter(|vkey| !vkey.is_empty()).collect();
     keys.cosigners.sort();
     Ok(keys)
@@ -529,7 +531,7 @@ fn known_keys(rotation: &KeyRotation, awaits: &[u64]) -> Result<VerifierKeys, Pr
     let nodes = view.signing().cosigners().iter();
     let name = |node: u64| signing::own_name(&rotation.signer, NodeId(node));
     let cosigner_keys = nodes.flat_map(|(node, keys)| cosigner_keys(*node, &name(*node), keys)).collect();
-    Ok(VerifierKeys { vkeys, cluster_log, witnesses, signing, cosigner_keys, cosigners: Vec::new(), cluster })
+    Ok(VerifierKeys { vkeys, cluster_log, witnesses, signing, cosigner_keys, cluster, ..VerifierKeys::default() })
 }
 
 rpcs! {

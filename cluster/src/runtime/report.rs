@@ -9,7 +9,7 @@ use crate::runtime::message::message;
 use crate::runtime::rpc::Rpc;
 
 /// Time limit for a node's report.
-const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
+pub const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 
 message! {
     /// Asks for a node's status.

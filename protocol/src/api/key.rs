@@ -32,6 +32,9 @@ pub struct VerifierKeys {
     /// Current cosigning keys of the nodes that answered.
     #[serde(default)]
     pub cosigners: Vec<String>,
+    /// Nodes that did not answer, so that their current keys are missing.
+    #[serde(default)]
+    pub awaiting: Vec<u64>,
     /// All generations of the cluster's signing key, oldest first.
     #[serde(default)]
     pub signing: Vec<ClusterKeyView>,

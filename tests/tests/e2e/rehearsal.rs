@@ -80,6 +80,7 @@ fn a_second_cluster_from_one_directory_is_another_cluster_and_refuses_the_first_
     // A node notes the id in its keyring shortly after it is ready.
     pause(Duration::from_secs(2));
     cluster.kill(2).expect("killed");
+    assert_eq!(cluster.get(1, "/v1/audit/keys").expect("keys")["awaiting"], json!([2]));
     let kept = temporary.path().join("kept");
     copy(&own, &kept);
     let put = |from: &Path, file: &str| {

@@ -89,7 +89,11 @@ impl KeyRow {
 /// Runs the command.
 pub async fn run(command: KeyCommand, format: Format) -> anyhow::Result<()> {
     match command {
-        KeyCommand::List { endpoint } => list(&endpoint.call(GetVerifierKeys {}).await?, format),
+        KeyCommand::List { endpoint } => {
+            let keys = endpoint.call(GetVerifierKeys {}).await?;
+            remark_on_missing(&keys);
+            list(&keys, format)
+        }
         KeyCommand::Vkey { group, cluster, cosigners, witnesses, all, endpoint } => {
             let keys = endpoint.call(GetVerifierKeys {}).await?;
             let origin = group.map(|group| format!("{}/p/{group}/", keys.cluster));
@@ -105,10 +109,19 @@ pub async fn run(command: KeyCommand, format: Format) -> anyhow::Result<()> {
                     && (all || row.state == "current")
                     && origin.as_ref().is_none_or(|origin| row.name.starts_with(origin))
             };
+            if cosigners {
+                remark_on_missing(&keys);
+            }
             let vkeys: Vec<&String> = rows.iter().filter(is_wanted).map(|row| &row.vkey).collect();
             format.print(&vkeys, || vkeys.iter().try_for_each(|vkey| output::print_line(vkey)))
         }
         KeyCommand::Rotate(args) => rotate::run(args, format).await,
+    }
+}
+
+fn remark_on_missing(keys: &VerifierKeys) {
+    for node in &keys.awaiting {
+        output::remark(&format!("node {node} did not answer, so its cosigning key may be missing"));
     }
 }
 
