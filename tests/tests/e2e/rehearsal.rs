@@ -77,8 +77,14 @@ fn a_second_cluster_from_one_directory_is_another_cluster_and_refuses_the_first_
     let real = identity(&cluster);
     rehearsal.iter().zip(&real).for_each(|(rehearsal, real)| assert_ne!(rehearsal, real));
 
-    // A node notes the id in its keyring shortly after it is ready.
-    pause(Duration::from_secs(2));
+    // A node adds its first seed to its keyring at its start, and the cluster's id shortly after it
+    // is ready. Each takes 32 bytes.
+    let size = |dir: &Path| std::fs::metadata(dir.join("keyring")).expect("a keyring").len();
+    let begun = Instant::now();
+    while size(&own) != size(&init.join("node-2")) + 2 * 32 {
+        assert!(begun.elapsed() < WAIT, "the keyring does not get the cluster's id");
+        pause(Duration::from_millis(50));
+    }
     cluster.kill(2).expect("killed");
     assert_eq!(cluster.get(1, "/v1/audit/keys").expect("keys")["awaiting"], json!([2]));
     let kept = temporary.path().join("kept");
