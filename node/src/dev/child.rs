@@ -42,9 +42,6 @@ impl NodeProcess {
         for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("NETHICAL_")) {
             command.env_remove(name);
         }
-        // Keep freed memory for a second before returning it to the system. Bursts of batches would
-        // otherwise make the kernel clear huge pages again and again.
-        command.env("MIMALLOC_PURGE_DELAY", "1000");
         Self::spawn(command, place)
     }
 
