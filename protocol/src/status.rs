@@ -131,7 +131,8 @@ pub struct ClusterStatus {
     pub moves: u32,
     /// The failures that all agents survive now, in words. Empty before the bootstrap.
     pub survival: String,
-    /// Nodes whose settings differ from those of their home, and regions without a home, in words.
+    /// What needs attention, in words: a bootstrap that waits, survival goals that are not met,
+    /// nodes whose settings differ from those of their home, and regions without a home.
     pub warnings: Vec<String>,
     /// Status of every home.
     pub homes: Vec<HomeStatus>,

@@ -25,7 +25,8 @@ pub async fn cluster_status(membership: &Arc<Membership>) -> ClusterStatus {
     let groups: Vec<PartitionStatus> = membership.topology.groups().map(status_of).collect();
     let reached = as_reached(&topology, |node| reports.iter().any(|report| report.node == node.0));
     // All nodes of a region without a home say the same.
-    let warnings: BTreeSet<String> = reports.iter().filter_map(|report| report.home_warning.clone()).collect();
+    let mut warnings: BTreeSet<String> = reports.iter().filter_map(|report| report.home_warning.clone()).collect();
+    warnings.extend(topology.unmet_goals());
     ClusterStatus {
         by: membership.options.node.0,
         copies: topology.replicas,

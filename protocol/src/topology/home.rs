@@ -16,7 +16,8 @@ use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
 use utoipa::ToSchema;
 
-use super::Topology;
+use super::survival::has_clock_quorum;
+use super::{Member, Topology};
 use crate::control::{Redaction, TenantSpec};
 use crate::ids::{GroupId, NodeId, Slot};
 use crate::limits::{HOMES_MAX, SLOTS};
@@ -261,6 +262,11 @@ impl Topology {
         self.check_survival_goal(spec, None)
     }
 
+    /// Says why the members no longer give homes their survival goals, one sentence for each home.
+    pub fn unmet_goals(&self) -> impl Iterator<Item = String> + '_ {
+        self.homes.iter().filter_map(|home| self.check_survival_goal(&home.spec, None).err())
+    }
+
     /// Checks that the members can give a home its explicit survival goal, `without` one of them.
     pub(super) fn check_survival_goal(&self, spec: &HomeSpec, without: Option<NodeId>) -> Result<(), String> {
         let Some(goal) = spec.survive else { return Ok(()) };
@@ -281,6 +287,20 @@ impl Topology {
             return refusal(format!(
                 "that takes nodes in {FAILURE_DOMAINS_MIN} {what}s{place}, and it may use {found}"
             ));
+        }
+        // New leaders compare their clocks with those of most members, whatever their residency.
+        let members: Vec<&Member> = self.staying().filter(|member| Some(member.node) != without).collect();
+        for Member { region, zone, .. } in &members {
+            let fails =
+                |other: &&&Member| other.region == *region && (goal == SurvivalGoal::Region || other.zone == *zone);
+            let (lost, all) = (members.iter().filter(fails).count(), members.len());
+            let is_domain = goal == SurvivalGoal::Region || !zone.is_empty();
+            if is_domain && !has_clock_quorum(all - lost, all) {
+                let zone = if goal == SurvivalGoal::Zone { format!("zone {zone} of ") } else { String::new() };
+                return refusal(format!(
+                    "{zone}{region} has {lost} of {all} nodes, and a new leader must compare clocks with most of them"
+                ));
+            }
         }
         Ok(())
     }

@@ -64,6 +64,24 @@ fn a_home_that_survives_a_zone_stays_in_its_region() {
 }
 
 #[test]
+fn a_goal_is_refused_if_one_failure_takes_half_of_the_clocks() {
+    let with = |survive| move |spec| HomeSpec { survive: Some(survive), ..spec };
+    for (places, goal, words) in [
+        (&["a", "a", "b", "c"], SurvivalGoal::Region, ": a has 2 of 4 nodes"),
+        (&["a/x", "a/x", "a/y", "a/z"], SurvivalGoal::Zone, ": zone x of a has 2 of 4 nodes"),
+    ] {
+        let refused = cluster(places, with(goal)).expect_err(words);
+        assert!(refused.contains(words), "{refused}");
+    }
+    let mut topology = cluster(&["a", "a", "b", "b", "c"], with(SurvivalGoal::Region)).expect("three of five remain");
+    assert_eq!(topology.survival(None).to_string(), "survives any one region");
+    assert!(topology.check_leave(NodeId(1)).expect_err("b would have half").contains("b has 2 of 4 nodes"));
+    assert_eq!(topology.unmet_goals().count(), 0);
+    join(&mut topology, "a");
+    assert_eq!(topology.unmet_goals().filter(|why| why.contains("a has 3 of 6 nodes")).count(), 3);
+}
+
+#[test]
 fn the_survival_line_names_the_smallest_failure_that_stops_agents() {
     for (places, line) in [
         (&["eu/a", "eu/b", "eu/c", "eu/a", "eu/b", "eu/c"][..], "survives any one zone; does not survive eu"),
