@@ -26,10 +26,7 @@ impl Membership {
         let mut checks = vec![
             check("configuration", refusal.map_or_else(fits, Err)),
             check("bootstrap", self.check_bootstrap()),
-            check(
-                "clock",
-                self.context.check_clock().map(|()| "agrees with the others".to_owned()).map_err(|p| p.detail),
-            ),
+            check("clock", self.check_clock()),
             check("disk", self.check_disk()),
             check("replicas", self.check_replicas()),
             check("leaders", self.check_leaders()),
@@ -64,6 +61,17 @@ impl Membership {
                 None => "the cluster's bootstrap record is not known yet".to_owned(),
             }),
         }
+    }
+
+    /// Says why this node cannot begin to lead, if it knows too few clocks.
+    pub(super) fn missing_clocks(&self) -> Option<String> {
+        self.clock_monitor.missing_quorum(&*self.env.clock, self.topology.size())
+    }
+
+    /// Passes with too few known clocks, because leaders that have begun go on deciding.
+    fn check_clock(&self) -> Result<String, String> {
+        self.context.check_clock().map_err(|problem| problem.detail)?;
+        Ok(self.missing_clocks().unwrap_or_else(|| "agrees with the others".to_owned()))
     }
 
     fn settled_partitions(&self) -> Vec<Arc<PartitionReplica>> {

@@ -47,6 +47,6 @@ fn group_report(membership: &Membership, group: &Group, leaves: u64) -> GroupRep
 fn refusal(membership: &Membership, group: &Group) -> Option<String> {
     match membership.replicas.partition(group.id())?.leader_state() {
         Some(leader_state) => leader_state.check_may_decide().err().map(|problem| problem.detail),
-        None => Some("its leader has not begun to decide".to_owned()),
+        None => membership.missing_clocks().or_else(|| Some("its leader has not begun to decide".to_owned())),
     }
 }

@@ -54,11 +54,7 @@ impl ClockMonitor {
         let walls = self.walls(clock, cluster_nodes);
         let Some(median_ns) = walls.median_ns else {
             sometimes!(true, "too few clocks were known to lead");
-            let detail = format!(
-                "clocks of {} of {cluster_nodes} nodes are known; a majority is needed",
-                walls.ahead_ns.len() + 1
-            );
-            return Err(Problem::new(Code::ClockUncertain, detail).retry_after_ms(500));
+            return Err(Problem::new(Code::ClockUncertain, walls.too_few(cluster_nodes)).retry_after_ms(500));
         };
         if is_far(median_ns) {
             let median_ms = median_ns / 1_000_000;
@@ -67,6 +63,12 @@ impl ClockMonitor {
             return Err(off(median_ms));
         }
         Ok(walls.own_ns)
+    }
+
+    /// Says why this node cannot begin a term, if it knows too few clocks.
+    pub fn missing_quorum(&self, clock: &dyn Clock, cluster_nodes: usize) -> Option<String> {
+        let walls = self.walls(clock, cluster_nodes);
+        walls.median_ns.is_none().then(|| walls.too_few(cluster_nodes))
     }
 
     /// True if this node's clock deviates from the median and a majority of all nodes contradict
@@ -113,6 +115,15 @@ struct WallClocks {
     ahead_ns: BTreeMap<NodeId, i128>,
     /// Lead of the median over our own clock. `None` if fewer than a majority of clocks are known.
     median_ns: Option<i128>,
+}
+
+impl WallClocks {
+    fn too_few(&self, cluster_nodes: usize) -> String {
+        format!(
+            "clocks of {} of {cluster_nodes} nodes are known; a new leader needs a majority",
+            self.ahead_ns.len() + 1
+        )
+    }
 }
 
 /// Returns the problem of a clock whose majority is ahead of it by this much.
