@@ -50,14 +50,16 @@ impl Membership {
             Some(_) if matches!(state, None | Some(MemberState::Invited)) => Err("this node is joining".to_owned()),
             Some(_) => Ok(format!("epoch {}", self.topology.now().epoch)),
             None if !peers.is_empty() && !peers.iter().any(|peer| present.contains(peer)) => {
-                Err("the cluster's bootstrap record is not known yet, and no node in [[peers]] answers. If they have \
-                    left, list the present members there, and set cluster.joined"
+                Err("the cluster's bootstrap record is not known yet, and no node in [[peers]] accepts this one. If \
+                    they say that it is not a member, its invitation has ended or is another cluster's, for example a \
+                    rehearsal's. If they have left, list the present members there, and set cluster.joined"
                     .to_owned())
             }
             None => Err(match peers.iter().find(|peer| !present.contains(peer)) {
-                Some(absent) => {
-                    format!("the cluster's bootstrap record is not known yet, and node {absent} does not answer")
-                }
+                Some(absent) => format!(
+                    "the cluster's bootstrap record is not known yet, and node {absent} does not answer: the first \
+                     start of a cluster waits for all of its nodes"
+                ),
                 None => "the cluster's bootstrap record is not known yet".to_owned(),
             }),
         }

@@ -26,7 +26,7 @@ pub async fn cluster_status(membership: &Arc<Membership>) -> ClusterStatus {
     let reached = as_reached(&topology, |node| reports.iter().any(|report| report.node == node.0));
     // All nodes of a region without a home say the same.
     let mut warnings: BTreeSet<String> = reports.iter().filter_map(|report| report.home_warning.clone()).collect();
-    warnings.extend(topology.unmet_goals());
+    warnings.extend(topology.unmet_goals().chain(membership.check_bootstrap().err()));
     ClusterStatus {
         by: membership.options.node.0,
         copies: topology.replicas,
