@@ -194,7 +194,7 @@ impl<'a> Triage<'a> {
             more => format!("; add {more} nodes"),
         };
         let (thin, all) = (thin().count(), self.status.groups.len());
-        Some(format!("{thin} of {all} partitions lack copies: {copies} are wanted, and the fewest are {fewest}{more}"))
+        Some(format!("{thin} of {all} partitions lack copies: the worst has {fewest} of {copies}{more}"))
     }
 
     /// The next command, by the most urgent of the details.

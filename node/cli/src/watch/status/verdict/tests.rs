@@ -51,7 +51,7 @@ fn one_of_three_may_be_gone() {
     let details = expect(&cluster(3, 12, &[3]), expected, Some("on n3.example.org: nethical node --config CONFIG"), 10);
     let node = "node 3 (eu-west-1, n3.example.org:8000, up) does not answer node 1: nobody has heard from it since \
         2026-12-23T04:26:40Z";
-    assert_eq!(details, [node, "14 of 14 partitions lack copies: 3 are wanted, and the fewest are 2"]);
+    assert_eq!(details, [node, "14 of 14 partitions lack copies: the worst has 2 of 3"]);
 }
 
 #[test]
@@ -108,7 +108,7 @@ fn one_node_has_one_copy_and_is_told_how_to_get_three() {
     let expected = "All agents are being governed, but there is only 1 copy: if its node fails, agents wait";
     let next = Some("nethical node invite --cluster DIR --region REGION --host HOST --out node.join");
     let details = expect(&cluster(1, 12, &[]), expected, next, 0);
-    assert_eq!(details, ["14 of 14 partitions lack copies: 3 are wanted, and the fewest are 1; add 2 nodes"]);
+    assert_eq!(details, ["14 of 14 partitions lack copies: the worst has 1 of 3; add 2 nodes"]);
     let details = expect(&cluster(2, 12, &[]), expected, next, 0);
     assert!(details[0].ends_with("; add 1 node"), "{details:?}");
 }
@@ -128,7 +128,7 @@ fn a_control_group_of_five_lacks_copies_with_four() {
     let control = &mut status.groups[1];
     (control.copies, control.replicas, control.reached) = (5, vec![1, 2, 3, 4, 5], vec![1, 2, 3, 4]);
     status.groups.truncate(2);
-    assert_eq!(of(&status).details[1], "1 of 2 partitions lack copies: 5 are wanted, and the fewest are 4");
+    assert_eq!(of(&status).details[1], "1 of 2 partitions lack copies: the worst has 4 of 5");
 }
 
 #[test]
