@@ -19,6 +19,7 @@ use nethical_protocol::error::{Code, Problem, Redirect};
 use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::probe;
 use nethical_protocol::topology::home::{Home, HomeSpec};
+use nethical_protocol::topology::presets::residency_text;
 use nethical_protocol::topology::{Member, MemberState, Topology};
 
 use crate::rules::cache::Rules;
@@ -196,7 +197,7 @@ impl Residency {
 
     /// The detail names an endpoint too, because the protocols of other systems carry only a text.
     fn redirect(&self, home: &HomeSpec, whole_tenant: bool) -> Problem {
-        let (name, regions, endpoints) = (&home.name, home.residency.join(", "), self.endpoints(home));
+        let (name, regions, endpoints) = (&home.name, residency_text(&home.residency), self.endpoints(home));
         let advice = endpoints.first().map(|first| format!(": ask {first}")).unwrap_or_default();
         let detail = format!("the data of home {name} stays in {regions}, and this node is outside{advice}");
         let redirect = Some(Box::new(Redirect { home: name.clone(), endpoints, whole_tenant }));
