@@ -99,6 +99,8 @@ fn slow_planted_bugs_that_seeds_seldom_show_are_found_by_scenarios() {
         ("former-holders-not-asked", "a-node-leaves", "remembers key-encryption key"),
         ("silent-node-forgotten", "a-silent-node-is-replaced", "remembers key-encryption key"),
         ("residency-ignored", "records-stay-at-home", "is outside of home"),
+        ("forward-outside-residency", "records-stay-at-home", "is outside of home"),
+        ("query-outside-residency", "records-stay-at-home", "is outside of home"),
         ("zones-ignored", "a-zone-dies", "could be in more zones"),
         ("revocation-counts-partitions", "quarantine-during-a-split", "callers: node"),
         ("contact-of-the-node-counts", "a-hold-on-a-silent-partition", "during a hold"),
