@@ -1,7 +1,8 @@
 //! Measures the round trips from this node's region to the others. Homes place their voters by them.
 //!
 //! The estimate for a peer is the minimum of its recent clock probes, because queues only ever add
-//! to a round trip.
+//! to a round trip. For the same reason a shorter round trip is recorded at once, and a longer one
+//! only after it has lasted.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -15,8 +16,8 @@ use nethical_protocol::topology::Topology;
 const SAMPLES_MAX: usize = 60;
 /// Number of probes that an estimate needs. The first one may have waited for a handshake.
 pub(super) const SAMPLES_MIN: usize = 2;
-/// Least difference in milliseconds for which a recorded round trip is corrected. It must also
-/// differ by half, so that noise moves no replica.
+/// Least difference in milliseconds for which a recorded round trip is corrected. A longer one must
+/// also differ by half, so that noise moves no replica.
 const CORRECTED_MS_MIN: u32 = 20;
 
 /// Recent round trips to each peer.
@@ -49,9 +50,15 @@ impl RoundTripMonitor {
     /// Those of [`Self::by_region`] that the topology lacks or has wrong.
     pub(super) fn corrections(&self, topology: &Topology, own: NodeId) -> BTreeMap<String, u32> {
         let mut measured = self.by_region(topology, own);
-        measured.retain(|region, ms| {
-            let recorded = topology.round_trip_ms(topology.region(own), region);
-            recorded.is_none_or(|recorded| recorded.abs_diff(*ms) > CORRECTED_MS_MIN.max(recorded / 2))
+        let all = self.0.lock();
+        let has_lasted = |region: &str| {
+            let mut members = topology.active().filter(|member| member.region == region);
+            members.any(|member| all.get(&member.node).is_some_and(|samples| samples.len() == SAMPLES_MAX))
+        };
+        measured.retain(|region, ms| match topology.round_trip_ms(topology.region(own), region) {
+            None => true,
+            Some(recorded) if *ms < recorded => recorded - *ms > CORRECTED_MS_MIN,
+            Some(recorded) => *ms - recorded > CORRECTED_MS_MIN.max(recorded / 2) && has_lasted(region),
         });
         measured
     }
@@ -79,5 +86,8 @@ mod tests {
         assert_eq!(after(&[130; SAMPLES_MAX]), None);
         assert_eq!(after(&[400; SAMPLES_MAX - 1]), None);
         assert_eq!(after(&[400]), Some(400));
+        assert_eq!(after(&[370]), Some(370));
+        monitor.0.lock().clear();
+        assert_eq!(after(&[900; SAMPLES_MAX - 1]), None, "the node has restarted during a congestion");
     }
 }
