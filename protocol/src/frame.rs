@@ -59,9 +59,15 @@ pub enum FrameError {
 
 /// Appends a frame to `out`. Panics if the body exceeds [`FRAME_BYTES_MAX`]: senders must bound it.
 pub fn encode_into(out: &mut Vec<u8>, kind: u16, number: u32, body: &[u8]) {
+    out.reserve(HEADER_BYTES + body.len());
+    encode_header_into(out, kind, number, body);
+    out.extend_from_slice(body);
+}
+
+/// Like [`encode_into`], for a sender that writes the body itself after the header.
+pub fn encode_header_into(out: &mut Vec<u8>, kind: u16, number: u32, body: &[u8]) {
     assert!(body.len() <= FRAME_BYTES_MAX, "a sender built a body over the frame bound");
     let start = out.len();
-    out.reserve(HEADER_BYTES + body.len());
     out.extend_from_slice(&MAGIC);
     out.extend_from_slice(&VERSION.to_le_bytes());
     out.extend_from_slice(&kind.to_le_bytes());
@@ -69,7 +75,6 @@ pub fn encode_into(out: &mut Vec<u8>, kind: u16, number: u32, body: &[u8]) {
     out.extend_from_slice(&number.to_le_bytes());
     let checksum = crc32c::crc32c_append(crc32c::crc32c(&out[start..]), body);
     out.extend_from_slice(&checksum.to_le_bytes());
-    out.extend_from_slice(body);
 }
 
 /// Encodes a frame into a new vector.

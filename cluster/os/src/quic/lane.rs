@@ -133,13 +133,14 @@ impl LaneTask {
                     return;
                 }
             }
-            let batch = unanswered.encode(&mut self.held);
+            let mut chunks = unanswered.encode(&mut self.held);
+            let is_empty = chunks[0].is_empty();
             let moved_on = async {
-                if batch.is_empty() && !self.held.is_empty() {
+                if is_empty && !self.held.is_empty() {
                     unanswered.wait_for_capacity(self.local.clock.sleep(SWEEP_EVERY)).await;
                     return true;
                 }
-                batch.is_empty() || send.write_chunk(batch).await.is_ok()
+                is_empty || send.write_all_chunks(&mut chunks).await.is_ok()
             };
             tokio::select! {
                 biased;
@@ -165,18 +166,22 @@ struct Table {
 
 impl Unanswered {
     /// Encodes calls from the front of `held` and enters them in the table. Encodes nothing if the
-    /// table is full.
-    fn encode(&self, held: &mut VecDeque<Queued>) -> Bytes {
+    /// table is full. Returns two chunks: a long body ends the write, and is not copied.
+    fn encode(&self, held: &mut VecDeque<Queued>) -> [Bytes; 2] {
         let mut out = Vec::new();
         let mut table = self.table.lock();
         while out.len() < WRITE_BYTES && table.has_capacity() {
             let Some(call) = held.pop_front() else { break };
             if call.ticket.claim() {
                 let number = table.enter(call.answer);
+                if call.body.len() >= WRITE_BYTES {
+                    frame::encode_header_into(&mut out, call.kind, number, &call.body);
+                    return [out.into(), call.body];
+                }
                 frame::encode_into(&mut out, call.kind, number, &call.body);
             }
         }
-        out.into()
+        [out.into(), Bytes::new()]
     }
 
     async fn wait_for_capacity(&self, sweep: impl Future<Output = ()>) {
