@@ -16,7 +16,7 @@ use futures::future::BoxFuture;
 
 use nethical_audit::publish::Resource;
 use nethical_protocol::action::Action;
-use nethical_protocol::api::{Answered, Operation, RefusedCall};
+use nethical_protocol::api::{Answered, GetCaller, GetStatus, ListMembers, Operation, RefusedCall};
 use nethical_protocol::control::Proof;
 use nethical_protocol::control::caller::{Caller, Role};
 use nethical_protocol::decision::dry_run::DryRunAnswer;
@@ -26,6 +26,8 @@ use nethical_protocol::ids::{DecisionId, GroupId};
 use nethical_protocol::settings::privacy::{AggregateQuery, AggregateResult};
 use nethical_protocol::status::ReadyCheck;
 use nethical_protocol::topology::Addresses;
+
+use crate::runtime::topology::{TopologyWatch, check_joined};
 
 /// Answer of a call.
 pub type Answer<'a, T> = BoxFuture<'a, Result<T, Problem>>;
@@ -140,9 +142,19 @@ type Handler<O> = Box<dyn Fn(Arc<Caller>, O) -> Answer<'static, <O as Operation>
 
 /// The handler of each operation, by the operation's name. Each feature registers its own.
 #[derive(Default)]
-pub struct Handlers(BTreeMap<&'static str, Box<dyn Any + Send + Sync>>);
+pub struct Handlers {
+    by_name: BTreeMap<&'static str, Box<dyn Any + Send + Sync>>,
+    topology: Option<Arc<TopologyWatch>>,
+}
 
 impl Handlers {
+    /// Handlers that refuse with `not-ready` until this topology has partitions. Otherwise, "no
+    /// partition" would pass for "no agent", "no hold" or "erased everywhere". Only the operations
+    /// that show what the node waits for are served before.
+    pub fn once_joined(topology: Arc<TopologyWatch>) -> Self {
+        Self { by_name: BTreeMap::new(), topology: Some(topology) }
+    }
+
     /// Begins to register handlers that get this feature as their first argument.
     pub fn of<'a, F>(&'a mut self, feature: &'a Arc<F>) -> Registration<'a, F> {
         Registration { handlers: self, feature }
@@ -150,7 +162,13 @@ impl Handlers {
 
     /// Executes an operation that is authorized already.
     pub fn execute<O: Operation>(&self, caller: &Arc<Caller>, operation: O) -> Answer<'static, O::Response> {
-        match self.0.get(O::ROUTE.name).and_then(|handler| handler.downcast_ref::<Handler<O>>()) {
+        let is_early = [GetStatus::ROUTE.name, ListMembers::ROUTE.name, GetCaller::ROUTE.name].contains(&O::ROUTE.name);
+        if let Some(topology) = self.topology.as_ref().filter(|_| !is_early)
+            && let Err(problem) = check_joined(&topology.now())
+        {
+            return async { Err(problem) }.boxed();
+        }
+        match self.by_name.get(O::ROUTE.name).and_then(|handler| handler.downcast_ref::<Handler<O>>()) {
             Some(handler) => handler(caller.clone(), operation),
             None => async { Err(Problem::new(Code::Internal, format!("{} has no handler", O::ROUTE.name))) }.boxed(),
         }
@@ -172,7 +190,7 @@ impl<F: Send + Sync + 'static> Registration<'_, F> {
     {
         let feature = self.feature.clone();
         let handler: Handler<O> = Box::new(move |caller, request| handler(feature.clone(), caller, request).boxed());
-        self.handlers.0.insert(O::ROUTE.name, Box::new(handler));
+        self.handlers.by_name.insert(O::ROUTE.name, Box::new(handler));
         self
     }
 }

@@ -41,7 +41,7 @@ use crate::runtime::message::Message;
 use crate::runtime::options::Options;
 use crate::runtime::rpc::{PendingResponse, rpcs};
 use crate::runtime::spans;
-use crate::runtime::topology::TopologyWatch;
+use crate::runtime::topology::{TopologyWatch, check_joined};
 
 mod dry_run;
 pub mod here;
@@ -177,10 +177,7 @@ impl Decider {
     /// Groups actions by partition. `may_appear` checks that an unknown tenant is being created.
     fn split(&self, actions: Vec<Action>, may_appear: impl Fn(&str) -> Result<(), Problem>) -> Split {
         let (view, topology, mut split) = (self.router.rules.view(), self.router.topology.now(), Split::default());
-        let is_ready = match topology.homes.is_empty() {
-            true => Err(Problem::new(Code::NotReady, "this node has not joined its cluster yet").retry_after_ms(500)),
-            false => self.router.context.check_clock(),
-        };
+        let is_ready = check_joined(&topology).and_then(|()| self.router.context.check_clock());
         let residency = self.router.replicas.residency();
         let mut parts: BTreeMap<GroupId, GroupBatch> = BTreeMap::new();
         for (position, action) in actions.into_iter().enumerate() {

@@ -73,6 +73,7 @@ pub async fn check(holds: &Arc<Holds>, spec: &HoldSpec) -> Result<Option<String>
         let is_used = known.iter().any(|name| analysis::names::matches(tool, name));
         return Ok((!is_used).then(|| format!("{}, as far as the newest decisions tell", never(scope))));
     }
+    let partitions = holds.topology.partitions().count();
     let is_ours = |region: &str| holds.topology.now().present().any(|member| member.region == region);
     let groups = match scope {
         // Agents without a region belong to the region of their leader, which may be on any node.
@@ -90,6 +91,11 @@ pub async fn check(holds: &Arc<Holds>, spec: &HoldSpec) -> Result<Option<String>
     let asked: FuturesUnordered<_> = groups.into_iter().map(|group| query_group(holds, group, any.clone())).collect();
     match first_match(asked).await {
         MatchResult::Seen => Ok(None),
+        MatchResult::Never
+            if !sync::catch_up(&holds.control).await || holds.topology.partitions().count() > partitions =>
+        {
+            Ok(Some(format!("{}, as far as is known: this node may not have known all partitions", never(scope))))
+        }
         MatchResult::Never => refuse_unmatched(holds, scope, tenant.as_deref()).await,
         MatchResult::Unsure(groups) => {
             sometimes!(true, "a hold was placed although nobody could say whom it stops");

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use tokio::sync::watch;
 
 use nethical_env::Disk;
+use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::probe;
 use nethical_protocol::topology::Topology;
@@ -96,6 +97,15 @@ pub fn of_options(options: &Options) -> Topology {
         topology.groups.clear();
     }
     with_addresses(topology, options)
+}
+
+/// Fails for the topology of a node that knows no partitions yet, as after a start with an empty
+/// disk.
+pub fn check_joined(topology: &Topology) -> Result<(), Problem> {
+    match topology.homes.is_empty() {
+        true => Err(Problem::new(Code::NotReady, "this node has not joined its cluster yet").retry_after_ms(500)),
+        false => Ok(()),
+    }
 }
 
 fn with_addresses(mut topology: Topology, options: &Options) -> Topology {

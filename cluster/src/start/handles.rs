@@ -213,7 +213,7 @@ impl NodeHandles {
 
     /// The service for listeners, with the handlers of all features and those that `add` adds.
     pub fn service(&self, add: impl FnOnce(&mut Handlers)) -> ClusterService {
-        let mut handlers = Handlers::default();
+        let mut handlers = Handlers::once_joined(self.topology.clone());
         reader::register(&self.reader, &mut handlers);
         proofs::register(&self.proofs, &mut handlers);
         rotation::register(&self.rotation, &mut handlers);
