@@ -78,7 +78,7 @@ pub struct AuditStore {
     manifest: tokio::sync::Mutex<()>,
     /// Locked during each round of the segment writer, including its signed checkpoint.
     round: tokio::sync::Mutex<()>,
-    /// Locked while a segment is rewritten as a warm one.
+    /// Locked while a closed segment is rewritten, repaired or copied.
     rewriting: tokio::sync::Mutex<()>,
     /// State of moves to the warm tier.
     moves: Mutex<warm::Moves>,
@@ -316,6 +316,13 @@ impl AuditStore {
         let _files = self.files.write().await;
         let _manifest = self.manifest.lock().await;
         remove(&*self.disk, self.log).await
+    }
+
+    /// Takes the turn to write a closed segment. A deletion waits for its end, and none is given
+    /// afterwards: the file would outlive its log.
+    async fn begin_rewrite(&self) -> io::Result<tokio::sync::MutexGuard<'_, ()>> {
+        let turn = self.rewriting.lock().await;
+        if self.retired.load(Ordering::SeqCst) { Err(io::Error::other("the replica has ended")) } else { Ok(turn) }
     }
 
     /// Id of the log.

@@ -77,6 +77,7 @@ impl AuditStore {
         own: Option<&SegmentIndex>,
         rate_limit: &RateLimit<'_>,
     ) -> io::Result<u64> {
+        let _alone = self.begin_rewrite().await?;
         // First uses the local records. If the result does not match the digest, uses only records
         // of other replicas.
         for kept in [own, None] {

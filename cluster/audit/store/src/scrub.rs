@@ -109,8 +109,8 @@ impl AuditStore {
     }
 
     /// Reads one closed segment and records any damage. Returns the bytes read, and true if the
-    /// segment is intact. `None` if there is no such segment or it was moved meanwhile. `rule`
-    /// decides whether missing bodies are permitted.
+    /// segment is intact. `None` if there is no such segment, or it was moved or deleted meanwhile.
+    /// `rule` decides whether missing bodies are permitted.
     pub async fn scrub(&self, first: u64, rule: &Rule, rate_limit: &RateLimit<'_>) -> Option<(u64, bool)> {
         let target = self.target(first)?;
         let explained = |defect: SegmentDefect| (defect, defect.flaw.to_string());
@@ -125,7 +125,7 @@ impl AuditStore {
                 (bytes, found.map_err(explained))
             }
         };
-        if !self.inner.lock().is_current(&target.segment) {
+        if !self.inner.lock().is_current(&target.segment) || self.retired.load(Ordering::SeqCst) {
             return None;
         }
         metrics::counter!(damage::SCRUBBED_BYTES_TOTAL).increment(bytes);

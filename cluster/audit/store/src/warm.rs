@@ -194,7 +194,7 @@ impl AuditStore {
     /// Fails if the disk fails or records are missing. The old file then stays in use, unchanged.
     pub(super) async fn rewrite(&self, target: &Target, how: Rewrite<'_>) -> io::Result<Moved> {
         // Repairs and moves use the same temporary name.
-        let _alone = self.rewriting.lock().await;
+        let _alone = self.begin_rewrite().await?;
         let (closed, moved) = match self.write_temp(target, how).await {
             Ok(written) => written,
             Err(why) => {

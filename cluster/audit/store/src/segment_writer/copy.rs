@@ -113,11 +113,7 @@ impl AuditStore {
         };
         let expected = *self.expected.lock();
         let (Some(first), Some(trusted)) = (first, expected) else { return Ok(false) };
-        // A log that is being deleted waits for the end of this.
-        let _alone = self.rewriting.lock().await;
-        if self.retired.load(Ordering::SeqCst) {
-            return Ok(false);
-        }
+        let Ok(_alone) = self.begin_rewrite().await else { return Ok(false) };
         for node in host.nodes(self.log) {
             let Some(offer) = host.segment(node, self.log, first, trusted.0).await else { continue };
             let Some(seal) = self.judge(&offer, first, trusted) else {

@@ -1,6 +1,8 @@
 //! Tests reading a log before, during and after its segments are moved, and recovery after every
 //! step.
 
+use futures::future::BoxFuture;
+
 use nethical_audit::body::{self, SealedFor, command_id};
 use nethical_audit::filter::Filter;
 use nethical_audit::keys::BodyKeys;
@@ -9,9 +11,10 @@ use nethical_audit::publish::Resource;
 use nethical_audit::segment::SegmentRules;
 use nethical_env::clock::RealClock;
 use nethical_fakes::MemoryDisk;
-use nethical_protocol::ids::{GroupId, KeyedId};
+use nethical_protocol::ids::{GroupId, KeyedId, NodeId};
 
 use super::*;
+use crate::host::{Pair, Replicas};
 use crate::search::{Order, Search};
 
 const LOG: LogId = LogId { group: GroupId(7), era: 1 };
@@ -271,4 +274,36 @@ async fn rot_in_a_warm_segment_is_found_and_so_is_a_body_that_nothing_lets_go() 
         assert!(found == Some(false) && open.damages()[0].segment.ends_with(".warm"), "byte {at}");
         assert!(disk.flip(&path, at, 4));
     }
+}
+
+/// Another replica that has all records.
+struct Peer;
+
+impl Replicas for Peer {
+    fn nodes(&self, _: LogId) -> Vec<NodeId> {
+        vec![NodeId(2)]
+    }
+
+    fn leaves(&self, node: NodeId, log: LogId, from: u64, count: u64) -> BoxFuture<'_, Vec<Pair>> {
+        self.records(node, log, from, count)
+    }
+
+    fn records(&self, _: NodeId, _: LogId, from: u64, count: u64) -> BoxFuture<'_, Vec<Pair>> {
+        Box::pin(async move { (from..from + count).map(|index| (leaf(index), stored(index))).collect() })
+    }
+}
+
+#[tokio::test]
+async fn a_repair_brings_nothing_back_into_a_deleted_log() {
+    let (disk, clock, rule) = (furnished().await, RealClock::new(), Rule::default());
+    let (store, rate_limit) = (open(&disk).await, RateLimit { clock: &clock, bytes_per_s: u64::MAX });
+    for first in [0, 256] {
+        disk.remove(&store.closed_segment(first).expect("a segment").0).await.expect("removed");
+        assert_eq!(store.scrub(first, &rule, &rate_limit).await, Some((0, false)));
+    }
+    assert_eq!(store.try_repair(&Peer, 0, &rule, &rate_limit).await, Ok(256));
+    store.delete().await.expect("deleted");
+    assert_eq!(store.scrub(0, &rule, &rate_limit).await, None, "a deleted file is no damage");
+    assert!(store.try_repair(&Peer, 256, &rule, &rate_limit).await.is_err());
+    assert_eq!(names(&disk).await, Vec::<String>::new());
 }
