@@ -3,7 +3,7 @@
 
 use nethical_protocol::ids::GroupId;
 
-use super::draft::{PlanBuilder, buggify, quarantine, stop};
+use super::draft::{PlanBuilder, buggify, quarantine, stop, wait};
 use super::{Bounds, Expected, LONG, Scenario, USUAL};
 use crate::plan::OrderKind;
 use crate::plan::fault::Fault;
@@ -127,6 +127,8 @@ pub const SCENARIOS: &[Scenario] = &[
             let draft = (0..4).fold(PlanBuilder::three(seed), |draft, turn| {
                 draft.order(8_500 + turn * 4_000, STRICT).order(10_500 + turn * 4_000, LAX)
             });
+            // Slow proposals let actions be evaluated while a change is on its way to the log.
+            let draft = draft.at(8_000, 15_000, wait("propose.before", 150));
             (0..3).fold(draft, |draft, turn| draft.alone(8_000 + turn * 5_000, 3_000, &[turn + 1])).done()
         },
     },
@@ -145,6 +147,8 @@ pub const SCENARIOS: &[Scenario] = &[
             let canary = |percent| OrderKind::Canary { percent };
             let draft = PlanBuilder::three(seed).order(8_500, canary(33)).order(12_500, canary(66));
             let draft = draft.order(16_500, canary(0)).order(19_500, canary(50));
+            // Slow proposals let actions be evaluated while a change is on its way to the log.
+            let draft = draft.at(8_000, 15_000, wait("propose.before", 150));
             (0..3).fold(draft, |draft, turn| draft.alone(8_000 + turn * 5_000, 3_000, &[turn + 1])).done()
         },
     },
