@@ -20,6 +20,8 @@ use crate::plan::OrderKind;
 
 /// Time in which a node must have moved all its groups after the last fault.
 const LEAVE_MAX: Duration = Duration::from_secs(90);
+/// Time in which an order whose outcome was unknown takes effect, if it ever does.
+const LATE_ORDER_MAX: Duration = Duration::from_secs(10);
 /// Time in which a node that returns must hear that it has left. Faults may cut it off for a while.
 const RETURN_MAX: Duration = Duration::from_secs(60);
 
@@ -83,8 +85,24 @@ impl Workload {
 
     /// Lets a node leave, waits until it holds nothing, and takes its machine away.
     async fn leave(&self, node: u64, order: MemberOperation, rng: &mut ChaCha12Rng) -> Result<(), Problem> {
-        self.order_member(node, order, rng).await?;
+        if let Err(problem) = self.order_member(node, order, rng).await {
+            // A refusal of an order that is in force is wrong, and other checks find the node. But
+            // an attempt whose outcome was unknown may take effect after its retry was refused.
+            let was_leaving = self.is_leaving(node);
+            self.fleet.clock().sleep(LATE_ORDER_MAX).await;
+            if was_leaving || !self.is_leaving(node) {
+                return Err(problem);
+            }
+        }
         self.remove_member(node, rng).await
+    }
+
+    /// True if any running node knows that a member leaves or has left.
+    fn is_leaving(&self, node: u64) -> bool {
+        self.fleet.running_nodes().iter().any(|(_, running)| {
+            let state = running.handles.topology.now().member(NodeId(node)).map(|member| member.state);
+            matches!(state, Some(MemberState::Leaving | MemberState::Left))
+        })
     }
 
     async fn remove_member(&self, node: u64, rng: &mut ChaCha12Rng) -> Result<(), Problem> {
