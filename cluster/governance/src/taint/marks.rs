@@ -103,7 +103,38 @@ pub(super) fn words(text: &str) -> impl Iterator<Item = String> {
 
 /// The words that may be addresses or accounts. Faster than [`words`], because it skips plain ones.
 pub(super) fn compounds(text: &str) -> impl Iterator<Item = String> {
-    words_where(text, |part| part.bytes().any(|byte| byte == b'.' || byte.is_ascii_digit()))
+    let has_sign = |part: &str| part.bytes().any(|byte| byte == b'.' || byte.is_ascii_digit());
+    let is_inside = |pair: &[u8]| pair[0].is_ascii_digit() || pair[0] == b'.' && !pair[1].is_ascii_whitespace();
+    let ends_with_digit = |rest: &[u8]| rest.last().filter(|last| last.is_ascii_digit()).map(|_| rest.len() - 1);
+    passages(text, move |rest| rest.windows(2).position(is_inside).or_else(|| ends_with_digit(rest)))
+        .flat_map(move |passage| words_where(passage, has_sign))
+}
+
+/// The parts of a text around the bytes that `find` finds, so that the prose between them is not cut
+/// into words. Each ends with the first later word that has a small letter, and so has all groups of
+/// an account's number.
+fn passages(text: &str, find: impl Fn(&[u8]) -> Option<usize>) -> impl Iterator<Item = &str> {
+    let mut rest = text;
+    std::iter::from_fn(move || {
+        let bytes = rest.as_bytes();
+        let next = |from: usize, is_it: fn(&u8) -> bool| {
+            bytes[from..].iter().position(is_it).map_or(bytes.len(), |offset| from + offset)
+        };
+        let found = find(bytes)?;
+        let start = bytes[..found].iter().rposition(u8::is_ascii_whitespace).map_or(0, |space| space + 1);
+        let mut end = next(found, u8::is_ascii_whitespace);
+        loop {
+            let begun = end;
+            end = next(next(end, u8::is_ascii_lowercase), u8::is_ascii_whitespace);
+            let last = bytes[begun..end].rsplit(u8::is_ascii_whitespace).next().unwrap_or_default();
+            if !last.iter().any(u8::is_ascii_digit) {
+                break;
+            }
+        }
+        let passage = &rest[start..end];
+        rest = &rest[end..];
+        Some(passage)
+    })
 }
 
 fn words_where(text: &str, is_wanted: fn(&str) -> bool) -> impl Iterator<Item = String> {
@@ -143,7 +174,8 @@ fn is_separator(sign: char) -> bool {
 pub(super) fn paths(text: &str) -> impl Iterator<Item = String> {
     let is_path =
         |part: &&str| part.len() > 2 && (part.starts_with("~/") || part.starts_with('/') && !part.starts_with("//"));
-    text.split(is_separator).filter(is_path).filter(|path| path.len() <= WORD_BYTES_MAX).map(path_word)
+    let parts = passages(text, |rest| memchr::memchr(b'/', rest)).flat_map(|passage| passage.split(is_separator));
+    parts.filter(is_path).filter(|path| path.len() <= WORD_BYTES_MAX).map(path_word)
 }
 
 /// One spelling of a path: `~/photos` for `/home/ann/photos/`.
@@ -219,6 +251,14 @@ mod tests {
             paths("Clear /home/ann/Photos/ and /srv/a, not a/b or https://x.example/c.").collect::<Vec<_>>(),
             ["~/photos", "/srv/a"]
         );
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn skipping_prose_loses_no_compound(text in "((GB82|gb82|WEST|1234|7|ab|é\\.|a\\.bc|/de)[ ,\n]?){0,24}") {
+            let all = words_where(&text, |part| part.bytes().any(|byte| byte == b'.' || byte.is_ascii_digit()));
+            proptest::prop_assert_eq!(compounds(&text).collect::<Vec<_>>(), all.collect::<Vec<_>>());
+        }
     }
 
     #[test]
