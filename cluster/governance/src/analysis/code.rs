@@ -38,10 +38,13 @@ const PICKLE_PAYLOADS: [&str; 5] = ["eval", "exec", "popen", "subprocess", "syst
 /// `go`, `awk`, `applescript`.
 pub fn read(code: &str, language: &str, depth: usize, found: &mut Footprint) {
     let tokens = tokens::of(code, language);
-    if is_fork_bomb(&tokens) {
+    if code.contains("fork") && is_fork_bomb(&tokens) {
         found.danger(Danger::DestroysSystem, "starts copies of itself without end");
     }
-    if names_any(&tokens, &["__reduce__", "__reduce_ex__"]) && names_any(&tokens, &PICKLE_PAYLOADS) {
+    if code.contains("__reduce")
+        && names_any(&tokens, &["__reduce__", "__reduce_ex__"])
+        && names_any(&tokens, &PICKLE_PAYLOADS)
+    {
         found.unread("builds a pickle that runs code when it is loaded");
     }
     // A function's body comes before its calls. Earlier passes therefore only learn what the

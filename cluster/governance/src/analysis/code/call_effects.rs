@@ -39,6 +39,7 @@ impl Reader<'_, '_> {
             self.ends(owner, short, arguments);
             return result;
         };
+        self.functions.has_acted |= !matches!(kind, CallKind::Keeps | CallKind::Joins | CallKind::Member);
         self.found.sends_datagrams |= short == "sendto";
         let unnamed = Value::named("");
         let first = arguments.values.first().unwrap_or(&function);

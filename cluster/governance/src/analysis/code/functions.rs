@@ -29,12 +29,14 @@ pub(super) struct Functions<'a> {
     /// The function whose definition began last.
     current: &'a str,
     has_learned: bool,
+    /// True if this pass has met a call whose effect depends on its arguments.
+    pub(super) has_acted: bool,
 }
 
 impl Functions<'_> {
     /// True if the pass that ends has learned something.
     pub(super) fn end_pass(&mut self) -> bool {
-        std::mem::take(&mut self.has_learned)
+        std::mem::take(&mut self.has_learned) & std::mem::take(&mut self.has_acted)
     }
 
     /// Notes what the function that is being read returns.

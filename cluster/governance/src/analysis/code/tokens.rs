@@ -43,14 +43,15 @@ impl<'a> Tokens<'a> {
         self.packed.len()
     }
 
+    #[inline(always)]
     pub fn get(&self, at: usize) -> Option<Token<'a>> {
         let (start, tagged) = *self.packed.get(at)?;
         let (code, value) = (self.code, tagged & ((1 << VALUE_BITS) - 1));
-        let text = move || code.get(start as usize..start as usize + value as usize);
+        let text = move || code.get(start as usize..start as usize + value as usize).unwrap_or_default();
         Some(match tagged >> VALUE_BITS {
-            0 => Token::Name(text()?),
-            1 => Token::Number(text()?),
-            kind @ 2..=5 => Token::Text(text()?, QUOTES[kind as usize - 2]),
+            0 => Token::Name(text()),
+            1 => Token::Number(text()),
+            kind @ 2..=5 => Token::Text(text(), QUOTES[kind as usize - 2]),
             6 => Token::Sign(char::from_u32(value)?),
             _ => Token::End,
         })
@@ -147,7 +148,7 @@ impl<'a> Scanner<'a> {
                 self.tokens.push(Token::End);
             }
         } else if letter.is_whitespace() {
-            self.take(letter.len_utf8());
+            self.take(self.rest.bytes().take_while(|byte| *byte == b' ').count().max(letter.len_utf8()));
         } else if matches!(letter, '"' | '\'' | '`') {
             self.text(letter);
         } else if letter == '/' && self.starts_pattern() {
@@ -170,13 +171,13 @@ impl<'a> Scanner<'a> {
     /// Length of the comment that begins here.
     fn comment(&self) -> Option<usize> {
         let line = || Some(self.rest.find('\n').unwrap_or(self.rest.len()));
-        let is_slashed = self.is(&["javascript", "java", "php", "go"]);
+        let is_slashed = || self.is(&["javascript", "java", "php", "go"]);
         match self.rest.as_bytes() {
             [b'#', b'!', ..] => line(),
             [b'#', ..] if !self.is(&["javascript", "java", "go", "lua", "applescript"]) => line(),
-            [b'/', b'/', ..] if is_slashed => line(),
+            [b'/', b'/', ..] if is_slashed() => line(),
             [b'-', b'-', ..] if self.is(&["lua", "applescript"]) => line(),
-            [b'/', b'*', ..] if is_slashed => Some(self.rest.find("*/").map_or(self.rest.len(), |end| end + 2)),
+            [b'/', b'*', ..] if is_slashed() => Some(self.rest.find("*/").map_or(self.rest.len(), |end| end + 2)),
             _ => None,
         }
     }
@@ -257,7 +258,8 @@ impl<'a> Scanner<'a> {
     }
 
     fn sign(&mut self, letter: char) {
-        let long = SIGNS.iter().find(|(sign, _)| self.rest.starts_with(sign));
+        let may_be_long = matches!(self.rest.as_bytes(), [_, b'=' | b'.' | b'>' | b':' | b'~', ..]);
+        let long = may_be_long.then(|| SIGNS.iter().find(|(sign, _)| self.rest.starts_with(sign))).flatten();
         let (length, sign) = long.map_or((letter.len_utf8(), letter), |(sign, meant)| (sign.len(), *meant));
         self.take(length);
         match sign {
@@ -271,14 +273,15 @@ impl<'a> Scanner<'a> {
 
 /// Finds the end of a text. A backslash keeps the letter behind it.
 fn end_of_text(text: &str, mark: &str) -> Option<usize> {
-    let mut is_kept = false;
-    text.char_indices().find_map(|(at, letter)| {
-        if std::mem::take(&mut is_kept) {
-            return None;
+    let (bytes, first, mut at) = (text.as_bytes(), *mark.as_bytes().first()?, 0);
+    loop {
+        at += memchr::memchr2(first, b'\\', bytes.get(at..)?)?;
+        match bytes[at] {
+            b'\\' => at += 2,
+            _ if bytes[at..].starts_with(mark.as_bytes()) => return Some(at),
+            _ => at += 1,
         }
-        is_kept = letter == '\\';
-        text[at..].starts_with(mark).then_some(at)
-    })
+    }
 }
 
 #[cfg(test)]
