@@ -239,7 +239,7 @@ fn costs(mut cost: JsonFields<'_>) -> Result<Vec<Cost>, Problem> {
 /// Reads the cost in one unit: charged at once, or reserved until the client reports the outcome.
 fn amount(place: &str, unit: &str, raw: &RawValue) -> Result<Cost, Problem> {
     let counted = |raw: &RawValue| {
-        let amount = money::amount(unit, raw.get().trim_matches('"'));
+        let amount = money::cost(unit, raw.get().trim_matches('"'));
         amount.map_err(|problem| malformed(place, &problem.detail))
     };
     let of = |amount, ttl_s| Cost { unit: money::counted(unit).into_owned(), amount, ttl_s };

@@ -71,7 +71,7 @@ fn print(settlement: &Settlement) -> anyhow::Result<()> {
 fn amount(text: &str) -> Result<(String, u64), String> {
     let parts = text.rsplit_once('=').filter(|(unit, _)| !unit.is_empty());
     let (unit, amount) = parts.ok_or("write UNIT=AMOUNT, such as tokens.output=812")?;
-    Ok((money::counted(unit).into_owned(), money::amount(unit, amount).map_err(|problem| problem.detail)?))
+    Ok((money::counted(unit).into_owned(), money::cost(unit, amount).map_err(|problem| problem.detail)?))
 }
 
 #[cfg(test)]

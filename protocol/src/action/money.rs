@@ -1,8 +1,8 @@
 //! Amounts with a fraction, in costs and limits: `12.34` of `usd` are 12,340,000 `usd_micros`.
 //!
 //! All counting is in integers. A currency is therefore counted in millionths of its whole unit,
-//! under a unit of that name, however people write it. Other units have no fractions. An amount
-//! with more digits than its unit is refused and never rounded.
+//! under a unit of that name, however people write it. Other units have no fractions. A limit
+//! with more digits than its unit is refused. A cost is rounded up, because it was spent anyway.
 
 use std::borrow::Cow;
 
@@ -14,15 +14,22 @@ const MICROS: &str = "_micros";
 /// Digits behind the point in such a unit.
 const DIGITS: usize = 6;
 
-/// True for the codes of the currencies that are used most, in lower case. Those that are words or
-/// names, such as PHP and TRY, are left out.
+/// Codes of the currencies that are used most, sorted. Those that are words or names, such as PHP
+/// and TRY, are left out.
+pub const CURRENCIES: [&str; 38] = [
+    "aed", "ars", "aud", "bgn", "brl", "cad", "chf", "clp", "cny", "cop", "czk", "dkk", "egp", "eur", "gbp", "hkd",
+    "huf", "idr", "ils", "inr", "jpy", "krw", "mxn", "myr", "ngn", "nok", "nzd", "pln", "rmb", "ron", "sar", "sek",
+    "sgd", "thb", "twd", "usd", "vnd", "zar",
+];
+
+/// True for one of [`CURRENCIES`].
 pub fn is_currency(word: &str) -> bool {
-    const CODES: [&str; 38] = [
-        "aed", "ars", "aud", "bgn", "brl", "cad", "chf", "clp", "cny", "cop", "czk", "dkk", "egp", "eur", "gbp", "hkd",
-        "huf", "idr", "ils", "inr", "jpy", "krw", "mxn", "myr", "ngn", "nok", "nzd", "pln", "rmb", "ron", "sar", "sek",
-        "sgd", "thb", "twd", "usd", "vnd", "zar",
-    ];
-    CODES.binary_search(&word).is_ok()
+    CURRENCIES.binary_search(&word).is_ok()
+}
+
+/// True for a unit in which a currency is counted, such as `usd_micros`.
+pub fn is_money(unit: &str) -> bool {
+    unit.strip_suffix(MICROS).is_some_and(is_currency)
 }
 
 /// Unit in which an amount is counted: `usd_micros` for `usd` and `USD`, and others as they are.
@@ -38,6 +45,18 @@ pub fn counted(unit: &str) -> Cow<'_, str> {
 /// # Errors
 /// `malformed-request` if it is not a number, has more digits than the unit, or is too large.
 pub fn amount(unit: &str, written: &str) -> Result<u64, Problem> {
+    parse(unit, written, false)
+}
+
+/// Like [`amount`], for a cost. A fraction of the smallest unit counts as a whole one.
+///
+/// # Errors
+/// `malformed-request` if it is not a number, or is too large.
+pub fn cost(unit: &str, written: &str) -> Result<u64, Problem> {
+    parse(unit, written, true)
+}
+
+fn parse(unit: &str, written: &str, rounds_up: bool) -> Result<u64, Problem> {
     let refuse =
         |why: String| Problem::new(Code::MalformedRequest, format!("{} {}: {why}", shown(written), shown(unit)));
     let plain = without_exponent(written).unwrap_or_else(|| written.to_owned());
@@ -48,13 +67,16 @@ pub fn amount(unit: &str, written: &str) -> Result<u64, Problem> {
     }
     let digits = if matches!(counted(unit), Cow::Owned(_)) { DIGITS } else { 0 };
     let fraction = fraction.trim_end_matches('0');
-    if fraction.len() > digits {
+    let (fraction, beyond) = fraction.split_at(digits.min(fraction.len()));
+    if !beyond.is_empty() && !rounds_up {
         return Err(refuse(match digits {
             0 => "this unit is counted in whole numbers".to_owned(),
             _ => format!("money has at most {DIGITS} digits behind the point"),
         }));
     }
-    format!("{whole}{fraction:0<digits$}").parse().map_err(|_| refuse("it is too large".to_owned()))
+    let counted = format!("{whole}{fraction:0<digits$}").parse::<u64>().ok();
+    let rounded = counted.and_then(|counted| counted.checked_add(u64::from(!beyond.is_empty())));
+    rounded.ok_or_else(|| refuse("it is too large".to_owned()))
 }
 
 /// Writes out a number such as `5e-05`, which is how Python sends 0.00005.
@@ -115,6 +137,20 @@ mod tests {
                 (Err(problem), Err(why)) => assert!(problem.detail.contains(why), "{problem}"),
                 (read, _) => panic!("{text} {unit}: {read:?}"),
             }
+        }
+    }
+
+    #[test]
+    fn a_cost_is_rounded_up() {
+        for (unit, text, counted) in [
+            ("usd", "0.00018554999999999998", Some(186)),
+            ("usd", "1e-30", Some(1)),
+            ("usd", "0.000002", Some(2)),
+            ("tokens", "12.5", Some(13)),
+            ("tokens", "18446744073709551615.5", None),
+            ("usd", "-0.1", None),
+        ] {
+            assert_eq!(cost(unit, text).ok(), counted, "{text} {unit}");
         }
     }
 

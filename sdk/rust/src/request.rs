@@ -243,8 +243,6 @@ mod tests {
             r#"{"request_id":"order-17","issued_at":"1969-01-01T00:00:00Z","tenant":"t","agent_id":"a","kind":"message","name":"n"}"#,
             r#"{"request_id":"order-17","issued_at":-1,"tenant":"t","agent_id":"a","kind":"message","name":"n"}"#,
             r#"{"tenant":"t","agent_id":"a","kind":"message","name":"n","cost":{"usd":-1}}"#,
-            r#"{"tenant":"t","agent_id":"a","kind":"message","name":"n","cost":{"usd":1.0000005}}"#,
-            r#"{"tenant":"t","agent_id":"a","kind":"message","name":"n","cost":{"tokens":1.5}}"#,
             r#"{"tenant":"t","agent_id":"a","kind":"message","name":"n","cost":{"usd":1,"usd_micros":1}}"#,
             r#"{"tenant":"t","agent_id":"a","kind":"message","name":"n","cost":{"usd":{"reserve":1}}}"#,
             r#"{"tenant":"t","agent_id":"a","kind":"message","name":"n","cost":{"usd":{"reserve":1,"ttl_s":0}}}"#,

@@ -172,7 +172,7 @@ pub async fn outcome(call: Call) -> Handled {
         Outcome { used: None, release: true, content: None } => ActionOutcome::Released,
         Outcome { used: Some(used), release: false, content: None } => {
             let counted = |(unit, raw): (String, Box<RawValue>)| -> Result<(String, u64), Problem> {
-                let amount = money::amount(&unit, raw.get().trim_matches('"'))?;
+                let amount = money::cost(&unit, raw.get().trim_matches('"'))?;
                 Ok((money::counted(&unit).into_owned(), amount))
             };
             ActionOutcome::used(used.into_iter().map(counted).collect::<Result<_, _>>()?)?
