@@ -60,6 +60,8 @@ pub fn register(quota: &Arc<Quota>, handlers: &mut Handlers) {
         .on(|quota, by, RemoveLimit { tenant, id }| {
             commit(quota.control.clone(), by, ControlCommandV1::RemoveLimit { tenant, id })
         })
+        .on(async |quota, _, ListPrices {}| Ok(PriceTable { prices: quota.rules.view().prices().table.clone() }))
+        .on(|quota, by, ChangePrices { body }| commit(quota.control.clone(), by, ControlCommandV1::ChangePrices(body)))
         .on(async |quota, _, GetLimitUsage { query }| {
             check_name("agent", &query.agent)?;
             usage::of(quota, query).await

@@ -11,6 +11,7 @@
 
 use std::collections::BTreeMap;
 
+use nethical_protocol::api::PriceChange;
 use nethical_protocol::control::{Credential, HoldSpec, IssuerSpec, LimitSpec, Placement, TenantSpec};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{ControlRevision, KeyedId, LimitNumber};
@@ -38,6 +39,7 @@ pub mod homes;
 pub mod legal_holds;
 mod machine;
 pub mod policies;
+pub mod prices;
 pub mod quarantine;
 pub mod signing_keys;
 pub mod tenant_policies;
@@ -176,6 +178,8 @@ pub enum ControlCommandV1 {
     SettleAgentHomes(homes::SettlementV1),
     /// Change a tenant's own policy bundles.
     TenantPolicy(TenantPolicyCommandV1),
+    /// Set and remove prices of models.
+    ChangePrices(PriceChange),
 }
 
 impl ControlCommandV1 {
@@ -216,6 +220,7 @@ impl ControlCommandV1 {
             Self::Unblock(network) => blocklist::remove(state, network),
             Self::SettleAgentHomes(settlement) => homes::settle(state, settlement),
             Self::TenantPolicy(command) => Ok(tenant_policies::events(state, command)?.into_iter().next()),
+            Self::ChangePrices(change) => prices::event_of(state, change),
         }
     }
 
@@ -244,6 +249,7 @@ impl ControlCommandV1 {
                 | Self::Block { .. }
                 | Self::Unblock(_)
                 | Self::SettleAgentHomes(_)
+                | Self::ChangePrices(_)
         )
     }
 
@@ -431,6 +437,8 @@ pub enum EventV1 {
     Unblocked(String),
     /// A tenant's own policy bundles changed.
     TenantPolicy(TenantPolicyEventV1),
+    /// Prices of models changed.
+    Prices(prices::PricesV1),
 }
 
 impl EventV1 {
@@ -466,6 +474,7 @@ impl EventV1 {
             Self::IssuerRemoved { name } => (RuleKey::Issuer(name), true),
             Self::Blocked { network, .. } => (RuleKey::Block(network), false),
             Self::Unblocked(network) => (RuleKey::Block(network), true),
+            Self::Prices(_) => (RuleKey::Prices, false),
             Self::TenantPolicy(event) => match &event.what {
                 BundleEventV1::Stored(digest, _) => (RuleKey::TenantBundle(&event.tenant, digest), false),
                 BundleEventV1::Removed(digest) => (RuleKey::TenantBundle(&event.tenant, digest), true),
@@ -513,6 +522,7 @@ impl EventV1 {
             Self::Blocked { network, .. } => format!("network {network} blocked"),
             Self::Unblocked(network) => format!("network {network} unblocked"),
             Self::TenantPolicy(event) => event.describe(),
+            Self::Prices(prices) => prices.change.clone(),
         }
     }
 }
@@ -537,6 +547,7 @@ enum RuleKey<'a> {
     TenantBundle(&'a str, &'a [u8; 32]),
     /// Which of its bundles a tenant has in force.
     TenantPolicy(&'a str),
+    Prices,
 }
 
 /// An erasure as recorded in the cluster.

@@ -13,6 +13,7 @@ use crate::is_default;
 use crate::limits;
 
 pub mod money;
+pub mod price;
 
 word_enum! {
     /// Kind of the action.

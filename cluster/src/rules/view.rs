@@ -33,6 +33,7 @@ use crate::rules::credentials::issuers::Issuers;
 use crate::rules::ended::Ended;
 use crate::rules::legal_holds::{LegalHoldV1, LegalHolds};
 use crate::rules::policies::Bundles;
+use crate::rules::prices::PricesV1;
 use crate::rules::signing_keys::Signing;
 use crate::rules::tenant_policies::{BundleEventV1, InForce, TenantBundles};
 use crate::rules::tools::{Patterns, ToolMatcher};
@@ -78,6 +79,7 @@ pub struct ControlView {
     credentials: Arc<Credentials>,
     issuers: Arc<Issuers>,
     blocklist: Arc<Blocklist>,
+    prices: Arc<PricesV1>,
     topology: Option<Topology>,
     /// Facts after the compacted revision, which partitions may still need.
     facts: Arc<Vec<RevisedFact>>,
@@ -214,6 +216,7 @@ impl ControlView {
             }
             EventV1::Issuer(_) | EventV1::IssuerRemoved { .. } => self.fold_issuer(event),
             EventV1::Blocked { .. } | EventV1::Unblocked(_) => Arc::make_mut(&mut self.blocklist).fold(event),
+            EventV1::Prices(prices) => self.prices = Arc::new(prices.clone()),
         }
         self.revision = event.revision;
         let fact = self.fact_of(event).unwrap_or(ControlFact::Nothing);
@@ -501,6 +504,11 @@ impl ControlView {
         &self.issuers
     }
 
+    /// Prices of models.
+    pub fn prices(&self) -> &PricesV1 {
+        &self.prices
+    }
+
     /// Blocked networks.
     pub fn blocklist(&self) -> &Blocklist {
         &self.blocklist
@@ -598,6 +606,7 @@ impl ControlView {
             | EventV1::CredentialRevoked { .. }
             | EventV1::Issuer(_)
             | EventV1::IssuerRemoved { .. }
+            | EventV1::Prices(_)
             | EventV1::Blocked { .. }
             | EventV1::Unblocked(_) => return None,
         })

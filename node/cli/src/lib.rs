@@ -30,6 +30,7 @@ pub mod load;
 pub mod member;
 
 pub mod policy;
+pub mod price;
 pub mod rules;
 mod serve;
 pub mod settle;
@@ -76,6 +77,9 @@ pub enum Command {
     /// Set and list limits, show their usage, and settle reservations.
     #[command(subcommand)]
     Limit(limit::LimitCommand),
+    /// List, set and import the prices of models.
+    #[command(subcommand)]
+    Price(price::PriceCommand),
     /// Test and activate policies; inspect tools and detectors.
     #[command(subcommand)]
     Policy(policy::PolicyCommand),
@@ -147,6 +151,7 @@ impl Command {
             Self::Key(command) => block_on(key::run(command, format)),
             Self::Login(args) => block_on(login::login(args, format)),
             Self::Limit(command) => block_on(limit::run(command, format)),
+            Self::Price(command) => block_on(price::run(command, format)),
             Self::Policy(command) => block_on(policy::run(command, format)),
             Self::Home(command) => block_on(home::run(command, format)),
             Self::Cluster(command) => block_on(cluster::run(command, format)),

@@ -145,6 +145,7 @@ fn empty_lists() -> Vec<Box<dyn Any>> {
         Box::<IssuerList>::default(),
         Box::<MemberList>::default(),
         Box::<PolicyList>::default(),
+        Box::<PriceTable>::default(),
         Box::<RefusalList>::default(),
         Box::<ReplayPage>::default(),
         Box::<ScoreReport>::default(),

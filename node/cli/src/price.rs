@@ -1,0 +1,147 @@
+//! `nethical price`: lists, sets and imports the prices of models.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand};
+
+use nethical_protocol::action::money;
+use nethical_protocol::action::price::{Price, Rates};
+use nethical_protocol::api::{ChangePrices, ListPrices, PriceChange};
+
+use crate::connect::endpoint::EndpointArgs;
+use crate::files;
+use crate::output::{Exit, Format, or_dash, remark, report, stop};
+
+mod litellm;
+
+/// Largest file of prices. LiteLLM's has about 2 MB.
+const FILE_BYTES_MAX: usize = 32 * 1024 * 1024;
+
+/// List, set and import the prices of models.
+#[derive(Debug, Subcommand)]
+pub enum PriceCommand {
+    /// List what a million tokens of each model cost.
+    #[command(after_help = "Example:\n  nethical price list gpt-4o")]
+    List {
+        /// List only models with this text in their names.
+        #[arg(default_value = "")]
+        text: String,
+        #[command(flatten)]
+        endpoint: EndpointArgs,
+    },
+    /// Set or remove the price of a model. Calls that have begun keep the old one.
+    #[command(after_help = "Examples:\n  nethical price set gpt-4o-mini --in 0.15 --out 0.60 --cache-read 0.075\n  \
+        nethical price set our-own-model --in 0 --out 0\n  nethical price set old-model --remove")]
+    Set(Box<SetArgs>),
+    /// Set the prices in a file that has the format of LiteLLM's model_prices_and_context_window.json.
+    #[command(after_help = "Models that the file does not have keep their prices. Entries without a price for tokens \
+        are left out and counted. A broken entry stops the import, and nothing changes.\n\n\
+        Example:\n  nethical price import model_prices_and_context_window.json")]
+    Import {
+        /// The file.
+        file: PathBuf,
+        #[command(flatten)]
+        endpoint: EndpointArgs,
+    },
+}
+
+#[derive(Debug, Args)]
+pub struct SetArgs {
+    /// Name of the model, as calls name it.
+    model: String,
+    /// Price of a million input tokens.
+    #[arg(long = "in", value_name = "PRICE", required_unless_present = "remove")]
+    input: Option<String>,
+    /// Price of a million output tokens.
+    #[arg(long = "out", value_name = "PRICE", required_unless_present = "remove")]
+    output_price: Option<String>,
+    /// Price of a million input tokens that are read from the cache; as --in if omitted.
+    #[arg(long, value_name = "PRICE")]
+    cache_read: Option<String>,
+    /// Price of a million input tokens that are written to the cache; as --in if omitted.
+    #[arg(long, value_name = "PRICE")]
+    cache_write: Option<String>,
+    /// The most input tokens that the model accepts. A call of unknown size reserves these.
+    #[arg(long, value_name = "N")]
+    input_tokens_max: Option<u64>,
+    /// The most output tokens that it writes. A call without a maximum reserves these.
+    #[arg(long, value_name = "N")]
+    output_tokens_max: Option<u64>,
+    /// Currency of the prices.
+    #[arg(long, default_value = "usd")]
+    currency: String,
+    /// Remove the price.
+    #[arg(long, conflicts_with_all = ["input", "output_price", "cache_read", "cache_write"])]
+    remove: bool,
+    #[command(flatten)]
+    endpoint: EndpointArgs,
+}
+
+impl SetArgs {
+    fn change(&self) -> anyhow::Result<PriceChange> {
+        if self.remove {
+            return Ok(PriceChange { remove: vec![self.model.clone()], ..PriceChange::default() });
+        }
+        if !money::is_currency(&self.currency.to_ascii_lowercase()) {
+            return Err(stop(Exit::Usage, format!("{:?} is not the code of a known currency", self.currency)));
+        }
+        let rate = |written: &Option<String>| {
+            let rate = written.as_deref().map(|written| money::amount(&self.currency, written)).transpose();
+            rate.map_err(|problem| stop(Exit::Usage, problem.detail))
+        };
+        let price = Price {
+            unit: money::counted(&self.currency).into_owned(),
+            per_million: Rates {
+                input: rate(&self.input)?.unwrap_or(0),
+                output: rate(&self.output_price)?.unwrap_or(0),
+                cache_read: rate(&self.cache_read)?,
+                cache_write: rate(&self.cache_write)?,
+            },
+            long_context: None,
+            input_tokens_max: self.input_tokens_max,
+            output_tokens_max: self.output_tokens_max,
+        };
+        Ok(PriceChange { set: BTreeMap::from([(self.model.clone(), price)]), remove: Vec::new() })
+    }
+}
+
+/// Runs the command.
+pub async fn run(command: PriceCommand, format: Format) -> anyhow::Result<()> {
+    match command {
+        PriceCommand::Set(args) => {
+            let ack = args.endpoint.call(ChangePrices { body: args.change()? }).await?;
+            report(
+                &ack,
+                &format!("{}price of {}", if args.remove { "removal of the " } else { "" }, args.model),
+                format,
+            )
+        }
+        PriceCommand::Import { file, endpoint } => {
+            let read = litellm::read(&files::read_within(&file, FILE_BYTES_MAX)?);
+            let read = read.map_err(|why| stop(Exit::Usage, format!("{}: {why}", file.display())))?;
+            read.remarks().for_each(|text| remark(&text));
+            let what = format!("prices of {} models", read.prices.len());
+            let ack =
+                endpoint.call(ChangePrices { body: PriceChange { set: read.prices, remove: Vec::new() } }).await?;
+            report(&ack, &what, format)
+        }
+        PriceCommand::List { text, endpoint } => {
+            let mut table = endpoint.call(ListPrices {}).await?;
+            table.prices.retain(|model, _| model.contains(&text));
+            let rows = table.prices.iter().flat_map(|(model, price)| {
+                let long = price
+                    .long_context
+                    .map(|long| (format!("{model} above {} tokens", long.above_tokens), long.per_million));
+                [(model.clone(), price.per_million)].into_iter().chain(long).map(|(name, rates)| {
+                    let written = |rate: Option<u64>| or_dash(rate.map(|rate| money::written(&price.unit, rate).0));
+                    let [input, output] = [rates.input, rates.output].map(|rate| written(Some(rate)));
+                    let unit = money::written(&price.unit, 0).1;
+                    row![name, unit, input, output, written(rates.cache_read), written(rates.cache_write)]
+                })
+            });
+            let header = ["MODEL", "A MILLION TOKENS IN", "INPUT", "OUTPUT", "CACHE READ", "CACHE WRITE"];
+            format.list(&table, &header, rows, "no such prices; set some with `nethical price set` or `import`")
+        }
+    }
+}

@@ -1,0 +1,155 @@
+//! Reads prices in the format of LiteLLM's `model_prices_and_context_window.json`: an object with an
+//! entry for each model, whose prices are dollars for one token.
+
+use std::collections::BTreeMap;
+
+use itertools::Itertools;
+use serde_json::{Map, Value};
+
+use nethical_protocol::action::price::{LongContext, Price, Rates};
+
+/// The entry that documents the format.
+const SAMPLE: &str = "sample_spec";
+/// Fields of the rates for input, output, reading the cache and writing it.
+const RATES: [&str; 4] =
+    ["input_cost_per_token", "output_cost_per_token", "cache_read_input_token_cost", "cache_creation_input_token_cost"];
+/// Turns dollars for a token into millionths of a dollar for a million tokens.
+const SCALE: f64 = 1e12;
+/// Most names in a remark.
+const NAMED_MAX: usize = 3;
+
+/// What a file has.
+#[derive(Debug, Default)]
+pub struct Imported {
+    pub prices: BTreeMap<String, Price>,
+    /// Models that have no price for tokens.
+    left_out: Vec<String>,
+    /// Other costs of the imported models, with the number of models that have each.
+    ignored: BTreeMap<String, usize>,
+}
+
+impl Imported {
+    /// Says what was not imported.
+    pub fn remarks(&self) -> impl Iterator<Item = String> {
+        let names = self.left_out.iter().take(NAMED_MAX).join(", ");
+        let left_out =
+            format!("{} models have no price for tokens and are left out, such as {names}", self.left_out.len());
+        let frequent = self.ignored.iter().sorted_by_key(|(_, models)| std::cmp::Reverse(**models));
+        let fields = frequent.take(NAMED_MAX).map(|(field, _)| field).join(", ");
+        let ignored = format!("{} other kinds of costs are not counted, such as {fields}", self.ignored.len());
+        let remarks = [(self.left_out.len(), left_out), (self.ignored.len(), ignored)];
+        remarks.into_iter().filter(|(count, _)| *count > 0).map(|(_, text)| text)
+    }
+}
+
+/// Reads a file.
+///
+/// # Errors
+/// What is wrong, with the model and the field.
+pub fn read(text: &str) -> Result<Imported, String> {
+    let entries: Map<String, Value> =
+        serde_json::from_str(text).map_err(|error| format!("it is not a JSON object of models: {error}"))?;
+    let mut read = Imported::default();
+    for (model, entry) in entries.into_iter().filter(|(model, _)| model != SAMPLE) {
+        let Value::Object(mut entry) = entry else { return Err(format!("the entry of {model:?} is not an object")) };
+        match price(&mut entry).map_err(|why| format!("{model:?}: {why}"))? {
+            Some(price) => {
+                let others =
+                    entry.into_iter().filter(|(field, value)| field.contains("cost") && value.as_f64() != Some(0.0));
+                others.for_each(|(field, _)| *read.ignored.entry(field).or_default() += 1);
+                read.prices.insert(model, price);
+            }
+            None => read.left_out.push(model),
+        }
+    }
+    if read.prices.is_empty() { Err(format!("no entry has a price for tokens ({})", RATES[0])) } else { Ok(read) }
+}
+
+/// Takes the fields of a price out of an entry. `None` if it has none.
+fn price(entry: &mut Map<String, Value>) -> Result<Option<Price>, String> {
+    let [Some(input), output, cache_read, cache_write] = take_rates(entry, "")? else { return Ok(None) };
+    let writes_text = matches!(entry.get("mode").and_then(Value::as_str), Some("chat" | "completion" | "responses"));
+    let has_other_costs = entry.iter().any(|(field, value)| field.contains("cost") && value.as_f64() > Some(0.0));
+    // Such a model is not free, and must not look so.
+    if output.is_none() && writes_text || input == 0 && output.unwrap_or(0) == 0 && has_other_costs {
+        return Ok(None);
+    }
+    let per_million = Rates { input, output: output.unwrap_or(0), cache_read, cache_write };
+    let thousands = |field: &String| {
+        field.strip_prefix(RATES[0])?.strip_prefix("_above_")?.strip_suffix("k_tokens")?.parse::<u32>().ok()
+    };
+    let mut long_context = None;
+    if let Some(above) = entry.keys().filter_map(thousands).min() {
+        let [input, output, cache_read, cache_write] = take_rates(entry, &format!("_above_{above}k_tokens"))?;
+        let per_million = Rates {
+            input: input.unwrap_or(per_million.input),
+            output: output.unwrap_or(per_million.output),
+            cache_read: cache_read.or(per_million.cache_read),
+            cache_write: cache_write.or(per_million.cache_write),
+        };
+        long_context = Some(LongContext { above_tokens: u64::from(above) * 1_000, per_million });
+    }
+    let most = |field: &str| entry.get(field)?.as_f64().filter(|tokens| *tokens >= 1.0).map(|tokens| tokens as u64);
+    let (input_tokens_max, output_tokens_max) = (most("max_input_tokens"), most("max_output_tokens"));
+    let price = Price { unit: "usd_micros".to_owned(), per_million, long_context, input_tokens_max, output_tokens_max };
+    price.check().map(|()| Some(price))
+}
+
+fn take_rates(entry: &mut Map<String, Value>, suffix: &str) -> Result<[Option<u64>; 4], String> {
+    let mut rates = [None; 4];
+    for (rate, field) in rates.iter_mut().zip(RATES.map(|field| format!("{field}{suffix}"))) {
+        let Some(value) = entry.remove(&field).filter(|value| !value.is_null()) else { continue };
+        let dollars = value.as_f64().filter(|dollars| *dollars >= 0.0);
+        let dollars = dollars.ok_or_else(|| format!("{field} must be a number that is not negative"))?;
+        // Rounding to the nearest removes the noise of floats, as in 1.0000000000000001e-07.
+        *rate = Some(((dollars * SCALE).round() as u64).max(u64::from(dollars > 0.0)));
+    }
+    Ok(rates)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn prices_of_tokens_are_imported_and_the_rest_is_named() {
+        let file = r#"{
+            "sample_spec": {"input_cost_per_token": "a number"},
+            "large": {"mode": "chat", "input_cost_per_token": 1.0000000000000001e-07, "output_cost_per_token": 4e-07,
+                "cache_read_input_token_cost": 2.5e-08, "input_cost_per_token_above_200k_tokens": 2e-07,
+                "max_output_tokens": 8192, "input_cost_per_audio_token": 1e-06},
+            "vectors": {"mode": "embedding", "input_cost_per_token": 2e-08},
+            "painter": {"input_cost_per_token": 0, "output_cost_per_image": 0.04},
+            "hourly": {"mode": "chat", "input_cost_per_second": 0.01}
+        }"#;
+        let read = read(file).expect("it is valid");
+        let per_million = Rates { input: 100_000, output: 400_000, cache_read: Some(25_000), cache_write: None };
+        let long = LongContext { above_tokens: 200_000, per_million: Rates { input: 200_000, ..per_million } };
+        let large = &read.prices["large"];
+        assert_eq!(
+            (large.per_million, large.long_context, large.output_tokens_max),
+            (per_million, Some(long), Some(8_192))
+        );
+        assert_eq!(read.prices.keys().join(" "), "large vectors");
+        let remarks = read.remarks().join("\n");
+        assert!(
+            ["painter", "hourly", "input_cost_per_audio_token"].iter().all(|name| remarks.contains(name)),
+            "{remarks}"
+        );
+    }
+
+    #[test]
+    fn a_broken_file_is_refused_with_the_place() {
+        for (file, why) in [
+            ("{\"a\": {", "not a JSON object"),
+            ("[]", "not a JSON object"),
+            ("{}", "no entry has a price"),
+            (r#"{"a": 5}"#, r#""a" is not an object"#),
+            (r#"{"a": {"input_cost_per_token": -1}}"#, "input_cost_per_token must be"),
+            (r#"{"a": {"input_cost_per_token": "1e-6"}}"#, "input_cost_per_token must be"),
+            (r#"{"a": {"input_cost_per_token": 1e300}}"#, "more than a million"),
+        ] {
+            assert!(read(file).is_err_and(|found| found.contains(why)), "{file}");
+        }
+    }
+}
