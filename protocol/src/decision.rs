@@ -299,9 +299,12 @@ impl ActionOutcome {
 pub struct Settlement {
     /// The decision with the reservation.
     pub decision_id: DecisionId,
-    /// `committed` or `released`.
+    /// `committed` or `released`; `late` if it replaces the charge of an expiry.
     #[schema(value_type = schema::SettlementState)]
     pub state: String,
+    /// What the reserved costs have come to, by unit.
+    #[serde(default)]
+    pub charged: std::collections::BTreeMap<String, u64>,
     /// State of every limit that had a part of the reservation, after the settlement.
     pub quota: Vec<SettledQuota>,
     /// Log time of the settlement, nanoseconds since 1970.

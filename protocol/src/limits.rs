@@ -138,6 +138,8 @@ pub const RESERVATIONS_PER_AGENT_MAX: usize = 64;
 pub const RESERVATIONS_PER_GROUP_MAX: usize = 16_384;
 /// Longest life of a reservation.
 pub const RESERVATION_TTL_S_MAX: u64 = 3_600;
+/// Seconds after an expiry for which a late settlement replaces its charge.
+pub const RESERVATION_OVERDUE_S: u64 = 3_600;
 /// Pending approvals of one agent. With more, people would approve without reading.
 pub const APPROVALS_PENDING_PER_AGENT_MAX: usize = 16;
 /// Approvals that one agent may open in an hour of log time.

@@ -62,7 +62,7 @@ words! {
     LimitPlan { Standard, Premium }
     PromotionCheck { FalsePositives, TruePositives, GraySamples }
     Scorer { Heuristic, Client, Blended }
-    SettlementState { Committed, Released }
+    SettlementState { Committed, Released, Late }
     SigningKeyState { Turning, Current, Overlapping, Retiring, Retired }
     SortOrder { Desc, Asc }
     StorageTier { Hot, Warm, Cold }

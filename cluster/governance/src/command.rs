@@ -4,6 +4,7 @@
 //! Types are frozen per version. Released types are never edited (ARCHITECTURE 3, 11).
 
 use nethical_protocol::action::ActionKind;
+use nethical_protocol::action::price::Price;
 use nethical_protocol::control::RevisedFact;
 use nethical_protocol::control::caller::Authority;
 use nethical_protocol::decision::Verdict;
@@ -261,6 +262,8 @@ pub struct DecideV1 {
     pub costs: Vec<CostV1>,
     /// Seconds of log time for which reserved costs may be held; 0 without a reservation.
     pub reserve_ttl_s: u32,
+    /// How its reservation is charged.
+    pub billing: BillingV1,
     /// Policy revision of the evaluation.
     pub policy_rev: ControlRevision,
     /// True if the canary of that revision made the evaluation, not the active bundle.
@@ -305,6 +308,15 @@ pub struct MarksV1 {
     pub source: u32,
     /// Paths of the files that the action writes, with what they hold.
     pub files: Vec<(u64, FileState)>,
+}
+
+/// How a reservation is charged.
+#[derive(Debug, Clone, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+pub struct BillingV1 {
+    /// The price at which the cluster has turned the tokens of a model call into money.
+    pub price: Option<Box<Price>>,
+    /// True if an expiry charges all that is reserved, because the action has probably happened.
+    pub charges_expiry: bool,
 }
 
 /// An amount of one unit.

@@ -207,6 +207,8 @@ pub enum ReasonV1 {
         /// Score of the caller's model.
         model: u16,
     },
+    /// This limit of money binds the model call, which has no cost in its currency.
+    Unpriced(LimitNumber),
 }
 
 /// Reason why an action's approval is invalid.
@@ -269,17 +271,19 @@ pub enum EndV1 {
     Committed = 0,
     /// All units were returned.
     Released = 1,
-    /// The time was over without a settlement. All units were returned.
+    /// The time was over without a settlement. All units were returned, or else all were charged.
     Expired = 2,
+    /// The used units replaced those that an expiry had charged.
+    Late = 3,
 }
 
 impl EndV1 {
     /// All kinds. The position is the number in leaves.
-    pub const ALL: [EndV1; 3] = [EndV1::Committed, EndV1::Released, EndV1::Expired];
+    pub const ALL: [EndV1; 4] = [EndV1::Committed, EndV1::Released, EndV1::Expired, EndV1::Late];
 
     /// The JSON word.
     pub fn as_str(self) -> &'static str {
-        ["committed", "released", "expired"][self as usize]
+        ["committed", "released", "expired", "late"][self as usize]
     }
 }
 

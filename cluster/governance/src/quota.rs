@@ -14,6 +14,7 @@
 //!   place but does not take it.
 //! - A limit may reserve a part of its cap for critical actions.
 //! - A limit matches only actions with a cost in its unit. A limit for all tenants counts 1 each.
+//! - If limits of money bind a model call, one of them must count it ([`Quota::uncounted_by`]).
 //!
 //! Keys of counters start with the slot, and counters hold absolute log times. Unused ones are
 //! removed a few at a time. A limit over agents of several slots is exact for tenants with
@@ -128,12 +129,12 @@ impl Subject<'_> {
         Self { actor, session, cohort, tool, also: &[], region, user, is_critical: false, has_asked: false }
     }
 
-    /// Returns the key of the action's counter for a limit. The tenant is left out if the limit
-    /// belongs to one tenant. A single remaining part is used as it is. Several are hashed
-    /// (SHA-256, 16 bytes) in the limit's order.
-    pub fn counter(&self, limit: &Limit) -> BucketKey {
+    /// Returns the id of the action's values for the parts of a limit's key. The tenant is left out
+    /// if the limit belongs to one tenant. A single remaining part is used as it is. Several are
+    /// hashed (SHA-256, 16 bytes) in the limit's order.
+    pub fn key_for(&self, limit: &LimitFact) -> KeyedId {
         let part = |part: &KeyPart| match part {
-            KeyPart::Tenant => limit.fact.tenant.is_none().then_some(self.actor.tenant),
+            KeyPart::Tenant => limit.tenant.is_none().then_some(self.actor.tenant),
             KeyPart::Cohort => Some(self.cohort),
             KeyPart::Agent => Some(self.actor.agent),
             KeyPart::Session => Some(self.session),
@@ -141,14 +142,19 @@ impl Subject<'_> {
             KeyPart::Region => Some(self.region),
             KeyPart::User => Some(self.user),
         };
-        let mut parts = limit.fact.key.iter().filter_map(part);
-        // The ids of all parts are the tenant's own, so only a counter without parts has several.
-        let tenant = if limit.fact.key.is_empty() { limit.fact.tenant } else { self.actor.tenant };
-        let key = match (parts.next(), parts.next()) {
+        let mut parts = limit.key.iter().filter_map(part);
+        match (parts.next(), parts.next()) {
             (None, _) => KeyedId::NONE,
             (Some(only), None) => only,
             (Some(first), Some(second)) => hash_of([first, second].into_iter().chain(parts)),
-        };
+        }
+    }
+
+    /// Returns the key of the action's counter for a limit.
+    pub fn counter(&self, limit: &Limit) -> BucketKey {
+        // The ids of all parts are the tenant's own, so only a counter without parts has several.
+        let tenant = if limit.fact.key.is_empty() { limit.fact.tenant } else { self.actor.tenant };
+        let key = self.key_for(&limit.fact);
         let number = limit.fact.number;
         let slot = if limit.is_leased { slot_of_lease(number, key) } else { self.actor.slot };
         let agent = if limit.fact.key.contains(&KeyPart::Agent) { self.actor.agent } else { KeyedId::NONE };
@@ -210,6 +216,23 @@ impl Quota {
         }
         items.sort_by_key(|item| item.key.limit);
         Judgement { now_ns, items }
+    }
+
+    /// The first enforced limit of money that binds a model call, if none of those that bind it counts
+    /// it. Such a call would be free.
+    pub fn uncounted_by(&self, subject: &Subject<'_>, costs: &[CostV1]) -> Option<LimitNumber> {
+        let of_tenant = self.limits.of(subject.actor.tenant).iter();
+        let mut binding = of_tenant.filter(|limit| limit.fact.is_money && subject.is_subject_to(limit));
+        if binding.clone().any(|limit| cost_of(costs, limit).is_some()) {
+            return None;
+        }
+        binding.find(|limit| limit.fact.mode == LimitMode::Enforce).map(|limit| limit.fact.number)
+    }
+
+    /// True if a reservation holds units of a limit that is in force, and not a place in flight.
+    pub fn holds_units(&self, hold: &Hold, now_ns: u64) -> bool {
+        let limit = self.limits.version(hold.key.limit, hold.key.born);
+        limit.is_some_and(|limit| !limit.meter(now_ns).counts_reservations())
     }
 
     fn judge_one(&self, limit: &Limit, key: BucketKey, mut claim: Claim, now_ns: u64) -> Judged {

@@ -31,6 +31,7 @@ use crate::decide::propose::{Proposal, ProposalResult};
 pub mod agents;
 pub mod command;
 pub mod content;
+mod costs;
 pub mod dry_runs;
 pub mod lease_requests;
 pub mod redact;

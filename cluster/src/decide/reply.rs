@@ -3,6 +3,7 @@
 //! First executions and repeats are answered from the same leaf, so their answers are equal.
 //! Numbers are converted to names known to this node; unknown ones are shown as numbers.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use nethical_audit::leaf::codec::FLAG_CANARY;
@@ -13,14 +14,20 @@ use nethical_governance::detect::{self};
 use nethical_governance::outcome::{EndV1, RiskTier, Unapproved};
 use nethical_governance::policy::Deciding;
 use nethical_governance::scores::Class;
+use nethical_protocol::action::money;
+use nethical_protocol::action::price::IN_FLIGHT;
+use nethical_protocol::control::LimitKind;
 use nethical_protocol::decision::dry_run::DryRunResult;
 use nethical_protocol::decision::{
     AgentStatus, AgentSummary, ApprovalRef, AuditPosition, Decision, Ethics, EthicsScore, LimitMode, Obligation,
     QuotaState, Reason, Reservation, Revision, Risk, RiskFactor, SettledQuota, Settlement, Verdict, legacy_verdict,
 };
-use nethical_protocol::ids::{ControlRevision, DecisionId, GroupId, LimitNumber, LogId};
+use nethical_protocol::ids::{ControlRevision, DecisionId, GroupId, KeyedId, LimitNumber, LogId};
 
 use crate::rules::view::ControlView;
+
+/// Code of the reason for a model call that a limit of money cannot count.
+const UNPRICED: &str = "unpriced";
 
 /// Options of the caller for the answer.
 #[derive(Debug, Clone, Copy, Default)]
@@ -95,13 +102,14 @@ pub fn dry_run_of(
     // 0 means that no enforced limit refused the action, or that waiting would not help. Then no
     // time is given.
     let wait_ns = Some(foretold.retry_after_ns).filter(|wait_ns| *wait_ns > 0);
+    let reasons = foretold.reasons.iter().filter_map(|found| reason_text(view, foretold, *found));
     DryRunResult {
         request_id: request_id.to_owned(),
         is_dry_run: true,
         verdict,
         would_allow: verdict.is_allowed(),
         barred: false,
-        reasons: foretold.reasons.iter().filter_map(|found| reason_text(view, foretold, *found)).collect(),
+        reasons: reasons.chain(not_counted(view, foretold)).collect(),
         obligations: obligations(view, foretold),
         risk: risk(foretold, explain),
         agent: AgentSummary { state: AgentStatus::ALL[usize::from(foretold.status).min(3)], epoch: foretold.epoch },
@@ -111,10 +119,34 @@ pub fn dry_run_of(
     }
 }
 
-/// Settlement recorded in a leaf.
+/// Says so if a limit on calls in flight binds an action that takes no place under it.
+fn not_counted(view: &ControlView, recorded: &DecisionLeaf) -> Option<Reason> {
+    let limits = recorded.quota.iter().filter(|_| recorded.reserve_ttl_s == 0 && recorded.is_allowed());
+    let mut limits = limits.filter_map(|quota| view.limit(LimitNumber(quota.limit)));
+    let limit = &limits.find(|spec| matches!(spec.kind, LimitKind::Concurrency { .. }))?.id;
+    let detail = format!(
+        "limit {limit} counts calls in flight, and this one takes no place: reserve `{IN_FLIGHT}` and settle it"
+    );
+    Some(Reason { code: "not-counted".to_owned(), detail })
+}
+
+/// Names the model in the reason of a call that a limit of money cannot count.
+pub fn name_unpriced(reasons: &mut [Reason], view: &ControlView, model: &str) {
+    for reason in reasons.iter_mut().filter(|reason| reason.code == UNPRICED) {
+        reason.detail += &match view.prices().of(model) {
+            None => format!(": the model {model} has no price; give it one with `nethical price set`"),
+            Some(price) => {
+                let currency = money::written(&price.unit, 0).1;
+                format!(": the model {model} has a price in {currency}, for calls that state their tokens")
+            }
+        };
+    }
+}
+
+/// Settlement recorded in a leaf. `units` has the names of units by their keyed ids.
 pub fn settlement_of(
     cluster: &str,
-    view: &ControlView,
+    (view, units): (&ControlView, &BTreeMap<KeyedId, String>),
     leaf: &LeafV1,
     hash: &[u8; 32],
     ended: &ReservationLeaf,
@@ -124,7 +156,8 @@ pub fn settlement_of(
     let quota = ended.quota.iter();
     Settlement {
         decision_id: DecisionId { log, leaf_index: ended.decision },
-        state: EndV1::ALL[usize::from(ended.end).min(2)].as_str().to_owned(),
+        state: EndV1::ALL[usize::from(ended.end).min(3)].as_str().to_owned(),
+        charged: ended.costs.iter().map(|(unit, _, used)| (unit_name(units, *unit), *used)).collect(),
         quota: quota
             .map(|(of, uncharged)| SettledQuota { quota: quota_text(view, of), uncharged: *uncharged })
             .collect(),
@@ -137,6 +170,11 @@ pub fn settlement_of(
             receipt: None,
         },
     }
+}
+
+/// The name of a unit, or else its keyed id.
+pub fn unit_name(units: &BTreeMap<KeyedId, String>, unit: KeyedId) -> String {
+    units.get(&unit).cloned().unwrap_or_else(|| unit.to_string())
 }
 
 /// A digest in hex. Several times as fast as `hex::encode`, which appends character by character.
@@ -226,6 +264,11 @@ fn reason_text(view: &ControlView, recorded: &DecisionLeaf, (kind, number): (u8,
         reason::COUNTERS_FULL => {
             let detail = format!("limit {} needs another counter, and the tenant has as many as it may", limit());
             ("counters-full", detail)
+        }
+        reason::UNPRICED => {
+            let currency =
+                view.limit(LimitNumber(number as u32)).map_or("money", |spec| money::written(&spec.unit, 0).1);
+            (UNPRICED, format!("limit {} counts {currency}, and cannot count this call", limit()))
         }
         reason::RISK_TIER => {
             ("risk", format!("the agent's risk tier is {}", RiskTier::ALL[(number as usize).min(3)].as_str()))

@@ -9,6 +9,9 @@ use std::sync::Arc;
 use nethical_audit::leaf::{DecisionLeaf, LeafEvent, LeafV1};
 use nethical_governance::command::{HeaderV1, SettleV1};
 use nethical_governance::outcome::{EndV1, OutcomeV1};
+use nethical_governance::quota::reservation::ReservationKey;
+use nethical_protocol::action::price::{INPUT, OUTPUT, Price, TOKENS, Tokens, UNITS};
+use nethical_protocol::action::{ActionKind, money};
 use nethical_protocol::decision::{ActionOutcome, Settlement};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{DecisionId, KeyedId, NodeId, Slot};
@@ -21,6 +24,12 @@ use crate::quota::messages::{SettleRequestV1, SettleResponseV1};
 use crate::replicas::leaders::local_leader;
 use crate::rules::view::Tenant;
 use crate::runtime::rpc::REQUEST_TIMEOUT;
+
+/// Tokens, or millionths of a currency, that any action may report.
+const USED_PLAUSIBLE: u64 = 1_000_000_000;
+/// Beyond that, it may report this many times what it has reserved. More is a mistake, which would
+/// block everybody who shares the limit.
+const OVERRUN_FACTOR_MAX: u64 = 1_000;
 
 impl SettleRequestV1 {
     /// Settles a reservation, if this node leads the decision's group.
@@ -39,7 +48,9 @@ async fn settle_here(
     let decided = decision_leaf(quota, replica, request.decision).await?;
     let view = quota.rules.view();
     let tenant = view.tenant_of(decided.tenant)?;
-    let settle = settle_of(&tenant, &decided, request)?;
+    let key = ReservationKey { slot: Slot(decided.slot), leaf_index: request.decision.leaf_index };
+    let price = replica.machine.lock().ledger.reservation(&key).and_then(|held| held.billing.price.clone());
+    let settle = settle_of(&tenant, (&decided, price.as_deref()), request)?;
     let (entry, at) =
         replica.propose(leader_state, HeaderV1::SettleReservation(settle), Vec::new(), REQUEST_TIMEOUT).await?;
     let cluster = &quota.options.cluster;
@@ -58,8 +69,10 @@ async fn settle_here(
     let LeafEvent::ReservationEnded(ended) = &leaf.event else {
         return Err(Problem::new(Code::Internal, format!("leaf {} is not a reservation's end", leaf.leaf_index)));
     };
+    let mut units = view.units_of(&tenant);
+    units.extend(reported(request).iter().map(|(name, _)| (tenant.keys.keyed_id("unit", name), name.clone())));
     match same {
-        true => Ok(settlement_of(cluster, &view, &leaf, &hash, ended, replayed)),
+        true => Ok(settlement_of(cluster, (&view, &units), &leaf, &hash, ended, replayed)),
         false => Err(settle_conflict(&leaf, ended.end)),
     }
 }
@@ -84,32 +97,72 @@ async fn decision_leaf(quota: &Quota, replica: &PartitionReplica, id: DecisionId
     }
 }
 
-/// Creates the command. It contains units as keyed ids, and each must have been reserved.
-fn settle_of(tenant: &Tenant, decided: &DecisionLeaf, request: &SettleRequestV1) -> Result<SettleV1, Problem> {
-    let costs = decided.costs.iter().enumerate();
-    let reserved: Vec<KeyedId> =
-        costs.filter(|(at, _)| decided.reserved >> at & 1 == 1).map(|(_, (unit, _))| *unit).collect();
-    let used_costs: &[(String, u64)] = match &request.outcome {
+fn reported(request: &SettleRequestV1) -> &[(String, u64)] {
+    match &request.outcome {
         ActionOutcome::Used(used) => used,
         ActionOutcome::Released => &[],
-    };
+    }
+}
+
+/// Creates the command. It contains units as keyed ids, and each must have been reserved. Its content
+/// is what the client has reported, so that a repeat has the same one without the price.
+fn settle_of(
+    tenant: &Tenant,
+    (decided, price): (&DecisionLeaf, Option<&Price>),
+    request: &SettleRequestV1,
+) -> Result<SettleV1, Problem> {
+    let malformed = |detail: String| Problem::new(Code::MalformedRequest, detail);
     let is_release = request.outcome == ActionOutcome::Released;
-    let mut used = Vec::with_capacity(used_costs.len());
-    let mut text = Vec::new();
-    for (name, amount) in used_costs {
+    let (mut used, mut text) = (Vec::new(), Vec::new());
+    for (name, amount) in reported(request) {
         let unit = tenant.keys.keyed_id("unit", name);
-        if !reserved.contains(&unit) {
-            let detail = format!("decision {} reserved no {name:?}", request.decision);
-            return Err(Problem::new(Code::MalformedRequest, detail));
+        let Some((_, reserved, _)) = decided.each_cost().find(|(of, _, is_reserved)| *of == unit && *is_reserved)
+        else {
+            return Err(malformed(format!("decision {} reserved no {name:?}", request.decision)));
+        };
+        let is_spend = money::is_money(name) || UNITS.contains(&name.as_str());
+        if is_spend && *amount > USED_PLAUSIBLE.max(reserved.saturating_mul(OVERRUN_FACTOR_MAX)) {
+            return Err(malformed(format!("{amount} {name} cannot be right for one action that reserved {reserved}")));
         }
         used.push((unit, *amount));
         text.extend_from_slice(&unit.0);
         text.extend_from_slice(&amount.to_le_bytes());
     }
+    if decided.action_kind == ActionKind::ModelCall as u8 && !is_release {
+        add_derived(tenant, (decided, price), &mut used).map_err(malformed)?;
+    }
     let index = request.decision.leaf_index.to_le_bytes();
     let content = tenant.keys.content_mac(&[b"settle", &index, &[u8::from(is_release)], &text]);
     let (slot, tenant, decision) = (Slot(decided.slot), decided.tenant, request.decision.leaf_index);
     Ok(SettleV1 { slot, tenant, decision, content, is_release, used })
+}
+
+/// Adds the sum of a model call's tokens and their price to the units used, unless the client has
+/// reported these itself.
+fn add_derived(
+    tenant: &Tenant,
+    (decided, price): (&DecisionLeaf, Option<&Price>),
+    used: &mut Vec<(KeyedId, u64)>,
+) -> Result<(), String> {
+    let id = |name: &str| tenant.keys.keyed_id("unit", name);
+    let find = |amounts: &[(KeyedId, u64)], name: &str| {
+        let unit = id(name);
+        amounts.iter().find(|(of, _)| *of == unit).map(|(_, amount)| *amount)
+    };
+    let tokens = Tokens::of(|name| find(used, name).or_else(|| find(&decided.costs, name)));
+    if tokens.uncached().is_none() {
+        return Err(format!("the cached tokens are more than {INPUT}, which must include them"));
+    }
+    let money = match (find(used, INPUT).or(find(used, OUTPUT)), find(used, TOKENS)) {
+        (Some(_), total) => {
+            used.extend(total.is_none().then(|| (id(TOKENS), tokens.total())));
+            price.map(|price| (price, price.of(tokens)))
+        }
+        (None, total) => price.zip(total).map(|(price, total)| (price, price.most_of_total(total))),
+    };
+    let money = money.filter(|(price, _)| find(used, &price.unit).is_none());
+    used.extend(money.map(|(price, amount)| (id(&price.unit), amount)));
+    Ok(())
 }
 
 fn settle_conflict(leaf: &LeafV1, end: u8) -> Problem {
@@ -147,7 +200,7 @@ mod tests {
         let request = SettleRequestV1 { decision: DecisionId { log, leaf_index: 42 }, outcome };
         let travelled = SettleRequestV1::from_bytes(&request.to_bytes()).expect("our own bytes");
         assert_eq!(travelled, request);
-        settle_of(&tenant, &decided, &travelled)
+        settle_of(&tenant, (&decided, None), &travelled)
     }
 
     fn used(unit: &str, amount: u64) -> ActionOutcome {

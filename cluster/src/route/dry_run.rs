@@ -21,7 +21,7 @@ use nethical_protocol::size::page_len;
 use crate::decide::actor::command::{Builder, Evaluated};
 use crate::decide::actor::term::LeaderState;
 use crate::decide::apply::leaf;
-use crate::decide::reply::{NameSources, dry_run_of};
+use crate::decide::reply::{NameSources, dry_run_of, name_unpriced};
 use crate::replicas::leaders::{call_leader, confirmed_local_leader, slot_elsewhere};
 use crate::route::here::{add_grounds, agents_full};
 use crate::route::messages::{DryRunRequestV1, DryRunResponseV1};
@@ -162,6 +162,7 @@ fn judge(router: &Router, leader_state: &LeaderState, action: &Action, now_ns: u
                 let foretold = leaf::decision(&asked, &decided);
                 let words = NameSources { cluster, view: &view, taxonomy };
                 let mut dry_run = dry_run_of(words, &action.request_id, &foretold, action.explain);
+                name_unpriced(&mut dry_run.reasons, &view, &action.name);
                 add_grounds(&mut dry_run.reasons, grounds);
                 dry_run.barred = view.bundles_of(&foretold).is_some_and(|found| found.bars(action, &foretold.rules));
                 return Ok(dry_run);

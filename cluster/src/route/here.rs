@@ -24,7 +24,7 @@ use crate::decide::actor::redact;
 use crate::decide::actor::request::Settled;
 use crate::decide::actor::term::LeaderState;
 use crate::decide::apply::AppliedEntry;
-use crate::decide::reply::{NameSources, ReplyOptions, decision_of};
+use crate::decide::reply::{NameSources, ReplyOptions, decision_of, name_unpriced};
 use crate::quota::lease;
 use crate::replicas::leaders::slot_elsewhere;
 use crate::route::Router;
@@ -133,6 +133,9 @@ async fn answer(
             Some(Ok(Settled::Applied(entry, at, grounds))) => {
                 let _span = spans::reply(&asked.action.request_id);
                 applied(router, leader_state, &asked, (&entry, at), until).await.map(|mut decision| {
+                    if !decision.allowed {
+                        name_unpriced(&mut decision.reasons, &router.rules.view(), &asked.action.name);
+                    }
                     add_grounds(&mut decision.reasons, grounds);
                     // A repeat has the same arguments, and so gets the same transform.
                     if let Some(tenant) = asked.tenant.as_ref().filter(|_| !decision.obligations.is_empty()) {

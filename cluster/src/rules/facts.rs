@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use nethical_audit::keys::TenantKeys;
 use nethical_governance::hold::region_id;
+use nethical_protocol::action::money;
 use nethical_protocol::control::{HoldFact, HoldScope, HoldSpec, LimitFact, LimitSpec};
 use nethical_protocol::ids::{ControlRevision, KeyedId, LimitNumber};
 
@@ -20,6 +21,7 @@ pub(super) fn limit_fact(number: LimitNumber, spec: &LimitSpec, tenant: Option<O
         number,
         tenant: tenant.map_or(KeyedId::NONE, |(tenant, _)| tenant),
         unit: named("unit", &spec.unit),
+        is_money: money::is_money(&spec.unit),
         kind: spec.kind,
         key: spec.key.clone(),
         mode: spec.mode,

@@ -14,8 +14,10 @@ use nethical_audit::leaf::DecisionLeaf;
 use nethical_audit::leaf::codec::FLAG_CANARY;
 use nethical_governance::detect::Detectors;
 use nethical_governance::policy::{Bundle, Deciding};
+use nethical_protocol::action::{money, price};
 use nethical_protocol::control::{
-    ControlFact, EVERY_TENANT, HoldScope, HoldSpec, KeyPart, LimitSpec, Placement, RevisedFact, TenantFact, TenantSpec,
+    ControlFact, EVERY_TENANT, HoldScope, HoldSpec, KeyPart, LimitFact, LimitKind, LimitSpec, Placement, RevisedFact,
+    TenantFact, TenantSpec,
 };
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{ControlRevision, GroupId, KeyedId, LimitNumber};
@@ -399,6 +401,32 @@ impl ControlView {
         self.numbers.get(tenant)?.get(id).copied()
     }
 
+    /// A tenant's current limits.
+    pub fn limits_of(&self, tenant: &str) -> impl Iterator<Item = (LimitNumber, &Arc<LimitSpec>)> {
+        let numbers = self.numbers.get(tenant).into_iter().flat_map(BTreeMap::values);
+        numbers.filter_map(|number| Some((*number, self.limits.get(number)?)))
+    }
+
+    /// True if a limit on calls in flight may bind a tenant's actions.
+    pub fn counts_calls_in_flight(&self, tenant: &str) -> bool {
+        let mut limits = self.limits_of(tenant).chain(self.limits_of(EVERY_TENANT));
+        limits.any(|(_, spec)| matches!(spec.kind, LimitKind::Concurrency { .. }))
+    }
+
+    /// A current limit as partitions know it.
+    pub fn limit_fact(&self, number: LimitNumber) -> Option<LimitFact> {
+        self.limit(number).map(|spec| facts::limit_fact(number, spec, self.named(&spec.tenant)))
+    }
+
+    /// The names of the units that a tenant's records are known to have, by keyed id: those of model
+    /// calls, currencies, and those of its limits.
+    pub fn units_of(&self, tenant: &Tenant) -> BTreeMap<KeyedId, String> {
+        let of_limits = self.limits_of(&tenant.spec.tenant).map(|(_, spec)| spec.unit.clone());
+        let money = money::CURRENCIES.iter().map(|code| money::counted(code).into_owned());
+        let names = price::UNITS.into_iter().chain(["requests"]).map(str::to_owned).chain(money).chain(of_limits);
+        names.map(|name| (tenant.keys.keyed_id("unit", &name), name)).collect()
+    }
+
     /// Id of a limit. Also works for limits that were removed after the horizon.
     pub fn limit_name(&self, number: LimitNumber) -> String {
         self.names.get(&number).cloned().unwrap_or_else(|| format!("#{number}"))
@@ -543,8 +571,7 @@ impl ControlView {
 
     /// Collects the patterns of tools in a tenant's limits and holds again.
     fn collect_patterns(&mut self, tenant: &str) {
-        let limits = self.numbers.get(tenant).into_iter().flat_map(BTreeMap::values);
-        let of_limits = limits.filter_map(|number| self.limits.get(number)).flat_map(|spec| tools::patterns_of(spec));
+        let of_limits = self.limits_of(tenant).flat_map(|(_, spec)| tools::patterns_of(spec));
         let holds = self.holds.values().filter(|held| held.spec.scope.tenant() == Some(tenant));
         let all = of_limits.chain(holds.filter_map(|held| tools::pattern_of(&held.spec)));
         let all = all.map(str::to_owned).collect();

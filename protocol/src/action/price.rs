@@ -21,6 +21,8 @@ pub const CACHE_READ: &str = "tokens.cache_read";
 pub const CACHE_WRITE: &str = "tokens.cache_write";
 /// Unit that a caller reserves to say that it will report the end of the action.
 pub const IN_FLIGHT: &str = "in_flight";
+/// All of these units.
+pub const UNITS: [&str; 6] = [TOKENS, INPUT, OUTPUT, CACHE_READ, CACHE_WRITE, IN_FLIGHT];
 
 /// Input tokens reserved for a call without a bound of its own, if the table has none.
 pub const INPUT_TOKENS_DEFAULT: u64 = 200_000;

@@ -241,6 +241,8 @@ pub struct LimitFact {
     pub tenant: KeyedId,
     /// Keyed id of the unit's name. Commands name costs by it.
     pub unit: KeyedId,
+    /// True if the unit is money.
+    pub is_money: bool,
     /// Algorithm of the limit.
     pub kind: LimitKind,
     /// Parts of the key, sorted, without duplicates.
@@ -276,7 +278,31 @@ impl LimitFact {
     /// An enforced limit with one counter for all actions of its tenant.
     pub fn new(number: LimitNumber, tenant: KeyedId, unit: KeyedId, kind: LimitKind) -> Self {
         let (key, mode, overrun, reserve, agent, tools, cohort, except, offsets) = Default::default();
-        Self { number, tenant, unit, kind, key, mode, overrun, reserve, agent, tools, cohort, except, offsets }
+        let is_money = false;
+        Self {
+            number,
+            tenant,
+            unit,
+            is_money,
+            kind,
+            key,
+            mode,
+            overrun,
+            reserve,
+            agent,
+            tools,
+            cohort,
+            except,
+            offsets,
+        }
+    }
+
+    /// The tool that the limit binds, if it is exactly one.
+    pub fn only_tool(&self) -> Option<KeyedId> {
+        match &*self.tools.ids {
+            [only] if !self.tools.has_pattern => Some(*only),
+            _ => None,
+        }
     }
 
     /// True if agents of several partitions share the counter. Each partition then spends a leased

@@ -150,6 +150,29 @@ pub struct DecisionLeaf {
     pub entropy: Option<u8>,
 }
 
+impl DecisionLeaf {
+    /// True if the action may go ahead.
+    pub fn is_allowed(&self) -> bool {
+        self.verdict < 2
+    }
+
+    /// The costs as (unit, amount, is reserved).
+    pub fn each_cost(&self) -> impl Iterator<Item = (KeyedId, u64, bool)> {
+        self.costs.iter().enumerate().map(|(at, (unit, amount))| (*unit, *amount, self.reserved >> at & 1 == 1))
+    }
+
+    /// What this leaf adds to the spending, by unit. Reserved costs count when their reservation ends.
+    pub fn charged(&self) -> impl Iterator<Item = (KeyedId, i128)> {
+        let at_once = self.each_cost().filter(|(_, _, is_reserved)| self.is_allowed() && !is_reserved);
+        at_once.map(|(unit, amount, _)| (unit, i128::from(amount)))
+    }
+
+    /// The number of a reason of this kind, if the decision has one.
+    pub fn reason(&self, kind: u8) -> Option<u64> {
+        self.reasons.iter().find(|(found, _)| *found == kind).map(|(_, number)| *number)
+    }
+}
+
 /// Numbers of the reason kinds in leaves.
 pub mod reason {
     /// Number: the verdict.
@@ -184,6 +207,8 @@ pub mod reason {
     pub const APPROVALS_FULL: u8 = 17;
     /// Number: the leaf index of the used approval.
     pub const APPROVED: u8 = 18;
+    /// Number: the limit of money.
+    pub const UNPRICED: u8 = 19;
     /// First of the reason kinds for an invalid approval. In order: unknown, pending, denied,
     /// expired, used, mismatch, void. Number: the approval's leaf index.
     pub const UNAPPROVED: u8 = 20;
@@ -266,7 +291,7 @@ pub struct ReservationLeaf {
     pub agent: KeyedId,
     /// Leaf index of the decision with the reservation.
     pub decision: u64,
-    /// 0 committed, 1 released, 2 expired.
+    /// 0 committed, 1 released, 2 expired, 3 settled after an expiry that charged everything.
     pub end: u8,
     /// MAC of the settlement's content; "expired." without a settlement.
     pub content: [u8; 8],
@@ -275,6 +300,18 @@ pub struct ReservationLeaf {
     /// The limits that had a part of the reservation, each with the units that its overrun policy
     /// does not charge.
     pub quota: Vec<(QuotaLeaf, u64)>,
+}
+
+impl ReservationLeaf {
+    /// The value of `end` for a settlement after an expiry.
+    pub const LATE: u8 = 3;
+
+    /// What this leaf adds to the spending, by unit. A late settlement takes back what the expiry
+    /// has charged, so its amounts are mostly negative.
+    pub fn charged(&self) -> impl Iterator<Item = (KeyedId, i128)> {
+        let before = |reserved: u64| if self.end == Self::LATE { i128::from(reserved) } else { 0 };
+        self.costs.iter().map(move |(unit, reserved, used)| (*unit, i128::from(*used) - before(*reserved)))
+    }
 }
 
 /// The end of an approval.

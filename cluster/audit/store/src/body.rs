@@ -13,6 +13,7 @@ use nethical_governance::command::EvaluationV1;
 use nethical_governance::outcome::RiskTier;
 use nethical_governance::policy::{AgentFacts, Bundle, LocalTime};
 use nethical_governance::quota::band::Band;
+use nethical_protocol::action::price::Price;
 use nethical_protocol::action::{Action, ActionKind, Cost};
 use nethical_protocol::api::Reach;
 use nethical_protocol::control::{HoldSpec, Redaction};
@@ -41,6 +42,8 @@ pub enum BodyV1 {
         detectors: u16,
         /// Redaction of the action and of what policy saw, before sealing.
         redaction: Redaction,
+        /// The price at which a model call is charged.
+        price: Option<Box<Price>>,
     },
     /// A hold with its reason.
     Hold(HoldSpec),
@@ -185,7 +188,7 @@ impl BodyV1 {
         match self {
             Self::Hold(spec) => Json::of(spec),
             Self::Word(words) => Json::of(words),
-            Self::Decision { action, shadow, detectors, redaction, .. } => Json::of(&Shown {
+            Self::Decision { action, shadow, detectors, redaction, price, .. } => Json::of(&Shown {
                 request_id: &action.request_id,
                 tenant: &action.tenant,
                 agent: &action.agent,
@@ -198,6 +201,7 @@ impl BodyV1 {
                 args: serde_json::from_str(&action.args_json).unwrap_or(RawValue::NULL),
                 context: serde_json::from_str(&action.context_json).unwrap_or(RawValue::NULL),
                 cost: &action.cost,
+                price: price.as_deref(),
                 detectors_version: *detectors,
                 redaction: *redaction,
                 approval: &action.approval,
@@ -226,6 +230,8 @@ struct Shown<'a> {
     args: &'a RawValue,
     context: &'a RawValue,
     cost: &'a [Cost],
+    #[serde(skip_serializing_if = "Option::is_none")]
+    price: Option<&'a Price>,
     detectors_version: u16,
     redaction: Redaction,
     approval: &'a str,
@@ -275,7 +281,8 @@ mod tests {
         let shadow = ShadowV1 { digest: [1; 32], verdict: Verdict::Escalate, rules: vec![[2; 8]] };
         let redaction = Redaction::Minimal;
         let evaluation = EvaluationV1::default();
-        let body = BodyV1::Decision { action, evaluation, seen, shadow: Some(shadow), detectors: 2, redaction };
+        let body =
+            BodyV1::Decision { action, evaluation, seen, shadow: Some(shadow), detectors: 2, redaction, price: None };
         assert_eq!(BodyV1::from_bytes(&body.to_bytes()), Ok(body.clone()));
         assert_eq!(body.to_json()["shadow"]["verdict"], "escalate");
         assert_eq!(body.to_json()["redaction"], "minimal");

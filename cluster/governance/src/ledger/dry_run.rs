@@ -51,6 +51,7 @@ fn command(evaluation: EvaluationV1, kind: ActionKind, actor: ActorKeys, agent_v
         resource: KeyedId::NONE,
         kind,
         reserve_ttl_s: 0,
+        billing: Default::default(),
         costs: Vec::new(),
         policy_rev: POLICY_REV,
         by_canary: false,

@@ -3,6 +3,7 @@
 
 use std::cmp::Reverse;
 
+use nethical_protocol::action::ActionKind;
 use nethical_protocol::control::caller::Authority;
 use nethical_protocol::decision::Verdict;
 use nethical_protocol::ids::KeyedId;
@@ -193,6 +194,11 @@ impl Ledger {
             say(verdict, ReasonV1::Hold(id));
         });
         judgement.refusals().for_each(|reason| say(Verdict::Block, reason));
+        if decide.kind == ActionKind::ModelCall
+            && let Some(limit) = self.quota.uncounted_by(&subject_of(decide), &decide.costs)
+        {
+            say(Verdict::Block, ReasonV1::Unpriced(limit));
+        }
         if reservations_full {
             say(Verdict::Block, ReasonV1::ReservationsFull);
         }

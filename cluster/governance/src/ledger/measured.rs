@@ -76,6 +76,7 @@ impl Whole {
             kind: action.kind,
             costs: Vec::new(),
             reserve_ttl_s: 0,
+            billing: Default::default(),
             policy_rev: POLICY_REV,
             by_canary: false,
             agent_version: view.version,

@@ -5,11 +5,13 @@
 //!   now.
 //! - A release or an expiry returns the held units. This never gives more quota than if they had
 //!   never been held, see [`crate::quota::bucket::Meter::refunded`].
+//! - If the reservation is one of money or of a model call, an expiry charges everything instead.
+//!   The reservation is then *overdue* for an hour, in which a settlement replaces that charge.
 //! - The end is remembered like a request. The same settlement again is a duplicate, another one
 //!   a conflict. Both name the leaf that records the end, also after an expiry. Later, the
 //!   reservation is unknown.
 
-use nethical_protocol::limits::LIMITS_MATCHING_MAX;
+use nethical_protocol::limits::{LIMITS_MATCHING_MAX, RESERVATION_OVERDUE_S};
 
 use super::expire::Timer;
 use super::{ExpiredItem, ExpiredKindV1, Ledger};
@@ -26,6 +28,11 @@ impl Ledger {
         self.reservations.len()
     }
 
+    /// A reservation that can still be settled.
+    pub fn reservation(&self, key: &ReservationKey) -> Option<&Reservation> {
+        self.reservations.get(key)
+    }
+
     /// True if agent and tenant are within their bounds for a reservation with these holds.
     pub(super) fn may_reserve(&self, decide: &DecideV1, holds: &[Hold]) -> bool {
         self.reservations.has_capacity(&decide.actor) && holds.len() <= LIMITS_MATCHING_MAX && decide.reserve_ttl_s > 0
@@ -36,9 +43,9 @@ impl Ledger {
         let key = ReservationKey { slot: decide.actor.slot, leaf_index: self.next_leaf };
         let until_ns = self.now_ns.saturating_add(u64::from(decide.reserve_ttl_s).saturating_mul(SECOND_NS));
         let costs = decide.costs.iter().filter(|cost| cost.is_reserved).copied().collect();
-        let (agent, at_ns) = (decide.actor, self.now_ns);
+        let (agent, at_ns, billing) = (decide.actor, self.now_ns, decide.billing.clone());
         self.arm(until_ns, Timer::Reservation(key));
-        self.reservations.insert(key, Reservation { agent, at_ns, until_ns, costs, holds });
+        self.reservations.insert(key, Reservation { agent, at_ns, until_ns, costs, holds, billing, is_overdue: false });
     }
 
     pub(super) fn settle_reservation(&mut self, settle: &SettleV1) -> OutcomeV1 {
@@ -49,22 +56,33 @@ impl Ledger {
             return ended.unwrap_or(OutcomeV1::NoReservation);
         };
         self.disarm(reservation.until_ns, Timer::Reservation(key));
-        let end = if settle.is_release { EndV1::Released } else { EndV1::Committed };
+        let end = match (reservation.is_overdue, settle.is_release) {
+            (true, _) => EndV1::Late,
+            (false, true) => EndV1::Released,
+            (false, false) => EndV1::Committed,
+        };
         self.dedup.remember(reservation.agent.tenant, &request, self.now_ms(), None, self.next_leaf);
         OutcomeV1::Settled(self.end(key, &reservation, end, settle))
     }
 
     /// Expires a reservation without a settlement. Runs before the command that advanced the time.
-    /// Adds a leaf.
+    /// Adds a leaf, unless the reservation was overdue already.
     pub(super) fn expire_reservation(&mut self, key: ReservationKey) {
-        let Some(reservation) = self.reservations.take(&key) else { return };
+        let Some(mut reservation) = self.reservations.take(&key).filter(|taken| !taken.is_overdue) else { return };
         let leaf_index = self.next_leaf;
         self.next_leaf += 1;
-        let (request, tenant) = (key.request(EXPIRED, self.now_ms()), reservation.agent.tenant);
-        self.dedup.remember(tenant, &request, self.now_ms(), None, leaf_index);
-        let nothing = SettleV1::release((key.slot, reservation.agent.tenant), key.leaf_index, EXPIRED);
-        let settled = self.end(key, &reservation, EndV1::Expired, &nothing);
+        let (tenant, is_charged) = (reservation.agent.tenant, reservation.billing.charges_expiry);
+        let unreported = SettleV1::release((key.slot, tenant), key.leaf_index, EXPIRED);
+        let settled = self.end(key, &reservation, EndV1::Expired, &SettleV1 { is_release: !is_charged, ..unreported });
         self.lapsed.push(ExpiredItem { leaf_index, what: ExpiredKindV1::Reservation(settled) });
+        if is_charged && self.reservations.may_keep_overdue(tenant) {
+            let until_ns = self.now_ns.saturating_add(RESERVATION_OVERDUE_S * SECOND_NS);
+            reservation.holds.retain(|hold| self.quota.holds_units(hold, self.now_ns));
+            self.arm(until_ns, Timer::Reservation(key));
+            self.reservations.insert(key, Reservation { until_ns, is_overdue: true, ..reservation });
+        } else {
+            self.dedup.remember(tenant, &key.request(EXPIRED, self.now_ms()), self.now_ms(), None, leaf_index);
+        }
     }
 
     fn end(&mut self, key: ReservationKey, ended: &Reservation, end: EndV1, settle: &SettleV1) -> SettledV1 {

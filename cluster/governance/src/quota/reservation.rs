@@ -1,8 +1,8 @@
 //! Live reservations: units that an allowed decision holds in the limits' counters until its
 //! outcome is known.
 //!
-//! The id of a reservation is the leaf index of its decision. It ends exactly once, by settlement
-//! or expiry, each at a log position. Ended reservations are remembered like requests (`dedup`), so
+//! The id of a reservation is the leaf index of its decision. It ends by settlement or
+//! expiry, each at a log position. Ended reservations are remembered like requests (`dedup`), so
 //! a second settlement gets the first one's record. Each end takes one of the tenant's remembered
 //! ids. Bounds apply per agent, and tenants share the group's capacity ([`crate::share`]). `quota`
 //! changes the counters.
@@ -14,7 +14,7 @@ use nethical_protocol::limits::{RESERVATIONS_PER_AGENT_MAX, RESERVATIONS_PER_GRO
 use sha2::{Digest, Sha256};
 
 use crate::agent::AgentKey;
-use crate::command::{CostV1, RequestKey};
+use crate::command::{BillingV1, CostV1, RequestKey};
 use crate::quota::judgement::Hold;
 use crate::share::{FairMap, TenantOwned};
 
@@ -54,6 +54,10 @@ pub struct Reservation {
     pub costs: Vec<CostV1>,
     /// Held units, by limit.
     pub holds: Vec<Hold>,
+    /// How it is charged.
+    pub billing: BillingV1,
+    /// True if it has expired and was charged in full. It only waits for a late settlement then.
+    pub is_overdue: bool,
 }
 
 impl TenantOwned<Reservation> for ReservationKey {
@@ -77,6 +81,16 @@ impl Reservations {
         is_admitted && self.count_of(agent) < RESERVATIONS_PER_AGENT_MAX
     }
 
+    /// True if a tenant may keep one more overdue reservation. These never take all of its capacity.
+    pub fn may_keep_overdue(&self, tenant: KeyedId) -> bool {
+        self.live.tenants().admits(tenant, RESERVATIONS_PER_GROUP_MAX / 2)
+    }
+
+    /// A reservation that is live or overdue.
+    pub fn get(&self, key: &ReservationKey) -> Option<&Reservation> {
+        self.live.get(key)
+    }
+
     /// Number of an agent's live reservations.
     pub fn count_of(&self, agent: &AgentKey) -> usize {
         self.by_agent.get(agent).copied().unwrap_or(0)
@@ -94,8 +108,8 @@ impl Reservations {
 
     /// Adds a reservation. Each key is used only once.
     pub fn insert(&mut self, key: ReservationKey, reservation: Reservation) {
-        let agent = reservation.agent;
-        if self.live.insert(key, reservation).is_none() {
+        let (agent, is_overdue) = (reservation.agent, reservation.is_overdue);
+        if self.live.insert(key, reservation).is_none() && !is_overdue {
             *self.by_agent.entry(agent).or_default() += 1;
         }
     }
@@ -103,7 +117,7 @@ impl Reservations {
     /// Ends a reservation.
     pub fn take(&mut self, key: &ReservationKey) -> Option<Reservation> {
         let taken = self.live.remove(key)?;
-        let left = self.count_of(&taken.agent).saturating_sub(1);
+        let left = self.count_of(&taken.agent).saturating_sub(usize::from(!taken.is_overdue));
         match left {
             0 => self.by_agent.remove(&taken.agent),
             left => self.by_agent.insert(taken.agent, left),

@@ -49,14 +49,6 @@ impl Limit {
         if is_critical { 0 } else { self.fact.reserve }
     }
 
-    /// The tool that the limit binds, if it is exactly one.
-    pub fn only_tool(&self) -> Option<KeyedId> {
-        match &*self.fact.tools.ids {
-            [only] if !self.fact.tools.has_pattern => Some(*only),
-            _ => None,
-        }
-    }
-
     /// The lease for a counter's spending. `None` if this group keeps the exact counter.
     pub fn lease_at(&self, key: BucketKey, now_ns: u64) -> Option<LeaseKey> {
         self.is_leased.then(|| LeaseKey::of(key, self.meter(now_ns).lease_window(now_ns)))

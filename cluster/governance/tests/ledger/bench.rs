@@ -106,6 +106,7 @@ impl Bench {
             by_canary: self.ledger.policy().is_some_and(|policy| policy.is_canary_for(actor.agent)),
             agent_version: self.ledger.agent_version(&actor),
             reserve_ttl_s: 0,
+            billing: Default::default(),
             evaluation: EvaluationV1::default(),
             body_commitment: [0; 32],
             region_in_cluster: KeyedId::NONE,

@@ -109,6 +109,7 @@ fn limit_fact(words: &mut Words<'_>) -> Result<LimitFact, Failure> {
     let mut fact = limit(number, words.key("unit").unwrap_or("requests"), kind);
     let mode = words.key("mode").unwrap_or("enforce");
     fact.mode = LimitMode::ALL.into_iter().find(|known| known.as_str() == mode).ok_or("mode=")?;
+    fact.is_money = words.key("money") == Some("yes");
     fact.reserve = words.key("reserve").unwrap_or("0").parse()?;
     if words.key("overrun") == Some("cap") {
         fact.overrun = Overrun::Cap;

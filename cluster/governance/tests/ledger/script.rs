@@ -237,6 +237,9 @@ impl Script {
         }
         decide.user = id(words.key("user").unwrap_or(""));
         decide.region_in_cluster = region_id(words.key("region").unwrap_or(""));
+        if words.key("kind") == Some("model") {
+            decide.kind = nethical_protocol::action::ActionKind::ModelCall;
+        }
         decide.costs.clear();
         for (unit, amount) in [("requests", "1"), ("tokens", "")] {
             let amount = words.key(unit).unwrap_or(amount);
@@ -246,6 +249,7 @@ impl Script {
         }
         if let Some(amount) = words.key("reserve") {
             decide.costs.push(CostV1 { unit: id("tokens"), amount: amount.parse()?, is_reserved: true });
+            decide.billing.charges_expiry = words.key("expiry") == Some("charges");
             decide.reserve_ttl_s = (nanoseconds(words.key("ttl").unwrap_or("60s"))? / SECOND_NS) as u32;
         }
         if let Some(word) = words.key("verdict") {

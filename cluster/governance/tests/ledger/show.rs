@@ -125,6 +125,7 @@ fn reason(reason: &ReasonV1) -> String {
         ReasonV1::Hold(id) => format!("hold {id}"),
         ReasonV1::QuotaExceeded(number) => format!("limit {number} exceeded"),
         ReasonV1::CostAboveCap(number) => format!("cost above limit {number}"),
+        ReasonV1::Unpriced(number) => format!("no cost that limit {number} counts"),
         ReasonV1::CountersFull(number) => format!("no capacity for a counter of limit {number}"),
         ReasonV1::ReservationsFull => "too many reservations".to_owned(),
         ReasonV1::ApprovalOpened(until_ns) => format!("approval until {}", duration(until_ns.saturating_sub(START_NS))),

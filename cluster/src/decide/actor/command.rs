@@ -11,7 +11,8 @@ use nethical_audit_store::body::{AnalysisFactsV1, BodyV1, PolicyFactsV1, ShadowV
 use nethical_governance::agent::risk::HistoryTerms;
 use nethical_governance::analysis::Analysis;
 use nethical_governance::command::{
-    ActorKeys, CommandV1, CommonV1, CostV1, CoveredV1, DecideV1, EvaluationV1, HeaderV1, ReviewV1, VerdictOrAllow,
+    ActorKeys, BillingV1, CommandV1, CommonV1, CostV1, CoveredV1, DecideV1, EvaluationV1, HeaderV1, ReviewV1,
+    VerdictOrAllow,
 };
 use nethical_governance::detect::{DETECTORS_VERSION, Detectors};
 use nethical_governance::hold::region_id;
@@ -31,6 +32,7 @@ use nethical_protocol::slot::slot_of;
 use nethical_protocol::{buggify, probe};
 
 use crate::decide::actor::content::{common_digest, request_key};
+use crate::decide::actor::costs::billed;
 use crate::decide::actor::redact::{self, Retention};
 use crate::decide::actor::request::ActionRequest;
 use crate::decide::actor::seal::{BodyEncryptor, EncryptedBody};
@@ -101,7 +103,7 @@ impl Builder {
         let detectors = &leader_state.context().rules.view().detectors(&leader_state.context().prepared.detectors);
         let redaction = redact::policy(&leader_state.context().topology.now(), leader_state.group(), tenant);
         let retention = Retention::of(redaction, action.kind, evaluation, &obligations);
-        let plaintext = body_plaintext(detectors, retention, (action, analysis), evaluation, seen, shadow);
+        let plaintext = body_plaintext(detectors, retention, (action, analysis), &decide, seen, shadow);
         let person = person.map(|name| self.id(tenant, "person", &name));
         let EncryptedBody { bytes, commitment, sealing } =
             self.encryptor.seal(leader_state, &decide.actor, person, &plaintext)?;
@@ -119,7 +121,8 @@ impl Builder {
         let (model, person) = (score_in(&action.context_json)?, person_in(&action.context_json)?);
         classifier_score(&action.context_json)?;
         let actor = *self.agent.get_or_insert_with(|| actor_keys(tenant, &action.agent));
-        let (view, costs) = (leader_state.context().rules.view(), self.costs(tenant, action));
+        let view = leader_state.context().rules.view();
+        let (costs, reserve_ttl_s, billing) = self.costs(&view, tenant, action)?;
         // The command names this view's revision, and apply refuses it once a tenant has changed.
         view.check_home(tenant, &action.agent)?;
         let tool = self.tool(&view, tenant, &action.name);
@@ -160,7 +163,8 @@ impl Builder {
             resource: resource_id(tenant, action),
             kind: action.kind,
             costs,
-            reserve_ttl_s: action.cost.iter().map(|cost| cost.ttl_s).max().map_or(0, |ttl_s| ttl_s as u32),
+            reserve_ttl_s,
+            billing,
             policy_rev: policy.revision,
             by_canary,
             agent_version,
@@ -230,10 +234,16 @@ impl Builder {
     }
 
     /// Amounts by unit, sorted, each unit once. Includes at least one request, whatever the action
-    /// says.
-    fn costs(&mut self, tenant: &Tenant, action: &Action) -> Vec<CostV1> {
+    /// says. Also returns the seconds for which they are reserved, and how that is charged.
+    fn costs(
+        &mut self,
+        view: &ControlView,
+        tenant: &Tenant,
+        action: &Action,
+    ) -> Result<(Vec<CostV1>, u32, BillingV1), Problem> {
+        let (costs, billing) = billed(view, action)?;
         let mut by_unit = BTreeMap::from([(self.id(tenant, "unit", "requests"), (1u64, false))]);
-        for cost in &action.cost {
+        for cost in costs.iter() {
             let unit = self.id(tenant, "unit", &cost.unit);
             let ((before, was_reserved), least) = match cost.unit.as_str() {
                 "requests" => ((0, false), 1),
@@ -242,8 +252,9 @@ impl Builder {
             let amount = before.saturating_add(cost.amount.max(least));
             by_unit.insert(unit, (amount, was_reserved || cost.ttl_s > 0));
         }
-        let costs = by_unit.into_iter();
-        costs.map(|(unit, (amount, is_reserved))| CostV1 { unit, amount, is_reserved }).collect()
+        let ttl_s = costs.iter().map(|cost| cost.ttl_s).max().map_or(0, |ttl_s| ttl_s as u32);
+        let costs = by_unit.into_iter().map(|(unit, (amount, is_reserved))| CostV1 { unit, amount, is_reserved });
+        Ok((costs.collect(), ttl_s, billing))
     }
 }
 
@@ -338,7 +349,7 @@ fn body_plaintext(
     detectors: &Detectors,
     Retention { redaction, omits_content }: Retention,
     (action, analysis): (&Action, Analysis<'_>),
-    evaluation: &EvaluationV1,
+    decide: &DecideV1,
     seen: PolicyFactsV1,
     shadow: Option<ShadowV1>,
 ) -> Vec<u8> {
@@ -347,8 +358,9 @@ fn body_plaintext(
     drop(analysis);
     let shortened = omits_content.then(|| redact::without_content(action));
     let (action, read) = redact::stored(detectors, redaction, shortened.as_ref().unwrap_or(action), read);
-    let (evaluation, seen) = (evaluation.clone(), PolicyFactsV1 { read, ..seen });
-    BodyV1::Decision { action, evaluation, seen, shadow, detectors: DETECTORS_VERSION, redaction }.to_bytes()
+    let (evaluation, price) = (decide.evaluation.clone(), decide.billing.price.clone());
+    let seen = PolicyFactsV1 { read, ..seen };
+    BodyV1::Decision { action, evaluation, seen, shadow, detectors: DETECTORS_VERSION, redaction, price }.to_bytes()
 }
 
 /// Keyed ids of an agent and its tenant.

@@ -182,7 +182,7 @@ fn body_of(leaf: Option<&DecisionLeaf>, mut action: Action, seed: &[u8; 8], is_a
     }
     let redaction = if seed[4] < 64 { Redaction::Minimal } else { Redaction::None };
     let shadow = (seed[5] < 64).then(|| ShadowV1 { digest: [1; 32], verdict: Verdict::Escalate, rules: vec![*seed] });
-    BodyV1::Decision { action, evaluation, seen, shadow, detectors: 2, redaction }
+    BodyV1::Decision { action, evaluation, seen, shadow, detectors: 2, redaction, price: None }
 }
 
 fn any_head() -> impl Strategy<Value = Vec<u8>> {

@@ -4,6 +4,7 @@
 use std::borrow::Cow;
 
 use nethical_governance::taint::SELF_REPORTED;
+use nethical_protocol::action::price::IN_FLIGHT;
 use nethical_protocol::action::{Action, ActionKind, Cost};
 use nethical_protocol::control::caller::forbidden;
 use nethical_protocol::error::Problem;
@@ -23,6 +24,8 @@ const CLAIMED: &str = "claimed.";
 /// `forbidden` for a priority, region, cohort or cost. It would be wrong to leave them out in
 /// silence. A cost decides about others too: it uses up what the whole tenant shares.
 pub(super) fn demote(action: &mut Action) -> Result<(), Problem> {
+    // Such a caller cannot settle. A limit that would have counted the call says so in the answer.
+    action.cost.retain(|cost| cost.unit != IN_FLIGHT);
     let stated = [
         ("options.priority", action.is_critical),
         ("region", !action.region.is_empty()),

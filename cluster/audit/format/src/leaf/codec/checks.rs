@@ -23,7 +23,7 @@ pub(super) fn check_decision(decision: &DecisionLeaf) -> Result<(), LeafError> {
 pub(super) fn check_ended(ended: &ReservationLeaf) -> Result<(), LeafError> {
     list("costs", &ended.costs, COSTS_MAX)?;
     list("quota", &ended.quota, QUOTA_MAX)?;
-    range("end", ended.end < 3)?;
+    range("end", ended.end <= ReservationLeaf::LATE)?;
     range("quota flags", ended.quota.iter().all(|(quota, _)| quota.flags < 6))
 }
 
