@@ -14,8 +14,9 @@ use crate::audit::reader::AuditReader;
 use crate::control::ControlClient;
 use crate::control::change::commit;
 use crate::quota::messages::{
-    LeaseRequestV1, LeaseResponseV1, LeaseTotalsRequestV1, LeaseTotalsResponseV1, RecallRequestV1, RecallResponseV1,
-    SettleRequestV1, SettleResponseV1, SharesRequestV1, SharesResponseV1, UsageRequestV1, UsageResponseV1,
+    CountersRequestV1, CountersResponseV1, LeaseRequestV1, LeaseResponseV1, LeaseTotalsRequestV1,
+    LeaseTotalsResponseV1, RecallRequestV1, RecallResponseV1, SettleRequestV1, SettleResponseV1, SharesRequestV1,
+    SharesResponseV1, UsageRequestV1, UsageResponseV1,
 };
 use crate::quota::timezone::clocks_of;
 use crate::replicas::LocalReplicas;
@@ -26,6 +27,7 @@ use crate::runtime::options::Options;
 use crate::runtime::rpc::{REQUEST_TIMEOUT, rpcs};
 use crate::runtime::topology::TopologyWatch;
 
+pub mod counters;
 pub mod lease;
 pub mod messages;
 pub mod settle;
@@ -63,6 +65,9 @@ pub fn register(quota: &Arc<Quota>, handlers: &mut Handlers) {
         .on(async |quota, _, ListPrices {}| Ok(PriceTable { prices: quota.rules.view().prices().table.clone() }))
         .on(|quota, by, ChangePrices { body }| commit(quota.control.clone(), by, ControlCommandV1::ChangePrices(body)))
         .on(async |quota, _, GetLimitUsage { query }| {
+            if query.agent.is_empty() {
+                return counters::of(quota, query).await;
+            }
             check_name("agent", &query.agent)?;
             usage::of(quota, query).await
         });
@@ -85,4 +90,5 @@ rpcs! {
     103: UsageRequestV1 => UsageResponseV1, carries |request| Agent { tenant: &request.tenant, agent: &request.agent };
     104: SharesRequestV1 => SharesResponseV1;
     105: LeaseTotalsRequestV1 => LeaseTotalsResponseV1;
+    160: CountersRequestV1 => CountersResponseV1, carries |request| Partition(request.group);
 }

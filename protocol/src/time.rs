@@ -29,3 +29,11 @@ pub(crate) fn deserialize<'de, D: Deserializer<'de>, T: From<u64>>(deserializer:
     let time = absolute(&String::deserialize(deserializer)?);
     time.map(T::from).ok_or_else(|| serde::de::Error::custom(format!("a time must be {ABSOLUTE}")))
 }
+
+/// A length of time for people, in its two largest units: `6 d 1 h`.
+pub fn length(seconds: u64) -> String {
+    let parts = [(seconds / 86_400, "d"), (seconds / 3_600 % 24, "h"), (seconds / 60 % 60, "min"), (seconds % 60, "s")];
+    let largest = parts.into_iter().skip_while(|(count, _)| *count == 0).take(2).filter(|(count, _)| *count > 0);
+    let text = largest.map(|(count, unit)| format!("{count} {unit}")).collect::<Vec<_>>().join(" ");
+    if text.is_empty() { "0 s".to_owned() } else { text }
+}

@@ -341,7 +341,24 @@ impl Ledger {
     /// Usage of the limits that may bind a subject, by limit number, at the later of `now_ns` and
     /// log time. Missing key parts count as absent.
     pub fn usage(&self, subject: &Subject<'_>, now_ns: u64) -> Vec<UsedV1> {
-        self.quota.usage(subject, now_ns.max(self.now_ns))
+        self.with_reserved(self.quota.usage(subject, now_ns.max(self.now_ns)))
+    }
+
+    /// The counters of a tenant's own limits that are in use here, at the later of `now_ns` and log
+    /// time.
+    pub fn counters(&self, tenant: KeyedId, now_ns: u64) -> Vec<UsedV1> {
+        self.with_reserved(self.quota.counters(tenant, now_ns.max(self.now_ns)))
+    }
+
+    /// The units that live reservations hold, by limit and id of the counter's key parts.
+    pub fn reserved(&self) -> BTreeMap<(LimitNumber, KeyedId), u64> {
+        self.reservations.held()
+    }
+
+    fn with_reserved(&self, counters: Vec<UsedV1>) -> Vec<UsedV1> {
+        let held = self.reserved();
+        let reserved = |used: &UsedV1| held.get(&(used.limit, used.key)).copied().unwrap_or(0);
+        counters.into_iter().map(|used| UsedV1 { reserved: reserved(&used), ..used }).collect()
     }
 
     /// Total use of a lease by all partitions. This group is the parent; `reported` holds the

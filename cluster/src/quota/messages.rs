@@ -3,7 +3,7 @@
 use nethical_governance::command::{CountersV1, LeaseDemandV1, LeaseKey, LeaseTakeV1};
 use nethical_governance::quota::whole::{TotalUsageV1, UsedV1};
 use nethical_protocol::decision::{ActionOutcome, Settlement};
-use nethical_protocol::ids::{DecisionId, GroupId};
+use nethical_protocol::ids::{DecisionId, GroupId, KeyedId, LimitNumber};
 
 use crate::runtime::message::message;
 use crate::runtime::rpc::leader_responses;
@@ -43,6 +43,18 @@ message! {
         pub user: String,
     }
 
+    /// Asks for the fullest counters of a tenant's limits.
+    struct CountersRequestV1 {
+        /// The group.
+        pub group: GroupId,
+        /// The tenant.
+        pub tenant: KeyedId,
+        /// Only this limit.
+        pub limit: Option<LimitNumber>,
+        /// Most counters of each limit.
+        pub count: u32,
+    }
+
     /// Asks for a group's shares of leases.
     struct SharesRequestV1 {
         /// The group.
@@ -70,8 +82,10 @@ leader_responses! {
     /// Usage ordered by limit number, and the agent's last decision. Limits count by that
     /// decision's session, cohort, tool and region.
     UsageResponseV1 = (Vec<UsedV1>, Option<DecisionId>);
-    /// Counters of a group's shares, one per lease, in order.
-    SharesResponseV1 = Vec<CountersV1>;
+    /// The fullest counters of each limit.
+    CountersResponseV1 = Vec<UsedV1>;
+    /// Counters of a group's shares and the units that its reservations hold, one per lease, in order.
+    SharesResponseV1 = Vec<(CountersV1, u64)>;
     /// Totals, one per lease, in order. `None` if the limit is not known here.
     LeaseTotalsResponseV1 = Vec<Option<TotalUsageV1>>;
 }

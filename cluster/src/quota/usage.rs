@@ -23,7 +23,7 @@ use nethical_protocol::action::Action;
 use nethical_protocol::api::{LimitUsage, UsageQuery};
 use nethical_protocol::control::{KeyPart, LimitSpec};
 use nethical_protocol::error::Problem;
-use nethical_protocol::ids::{DecisionId, GroupId, LogId, NodeId};
+use nethical_protocol::ids::{DecisionId, GroupId, LimitNumber, LogId, NodeId};
 use nethical_protocol::limits::MESSAGE_PAGE_BYTES_MAX;
 use nethical_protocol::size::page_len;
 
@@ -36,26 +36,26 @@ use crate::quota::messages::{
 };
 use crate::replicas::leaders::{call_leader, call_leaders, call_owner, confirmed_local_leader, group_of_agent};
 use crate::rules::tools::is_pattern;
+use crate::rules::view::ControlView;
+use crate::runtime::problem::not_found;
 use crate::runtime::rpc::{LeaderError, REQUEST_TIMEOUT};
 
 /// Time limit for a partition's leader.
-const RPC_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const RPC_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time limit for finding the agent's last decision.
 const SCAN_TIMEOUT: Duration = Duration::from_secs(1);
 /// Kind byte of a decision leaf.
-const DECISION: u8 = 1;
+pub(super) const DECISION: u8 = 1;
 
 /// Usage of a tenant's limits, and the remaining capacity for one agent.
 pub async fn of(quota: Arc<Quota>, query: UsageQuery) -> Result<Vec<LimitUsage>, Problem> {
-    let UsageQuery { tenant, agent, user } = query;
+    let only = named_limit(&quota.rules.view(), &query)?;
+    let UsageQuery { tenant, agent, user, .. } = query;
     let request = UsageRequestV1 { tenant, agent, user };
-    let (limits, last) =
+    let (mut limits, last) =
         call_owner(&quota.replicas, (&request.tenant, &request.agent), &request, REQUEST_TIMEOUT).await?;
-    let leases: Vec<LeaseKey> = limits.iter().filter_map(|limit| limit.lease).collect();
-    let (wholes, silent) = if leases.is_empty() { Default::default() } else { wholes(&quota, &leases).await };
-    let view = quota.rules.view();
-    let shown = limits.iter().filter_map(|used| Some((used, view.limit(used.limit)?)));
-    let mut usage: Vec<LimitUsage> = shown.map(|(used, spec)| usage_of(used, spec, &wholes, &silent)).collect();
+    limits.retain(|used| only.is_none_or(|only| only == used.limit));
+    let mut usage: Vec<LimitUsage> = totals(&quota, limits).await.into_iter().map(|(_, usage)| usage).collect();
     if usage.iter().any(|usage| parts_of(&usage.limit).next().is_some()) {
         let action = match last {
             Some(id) => entry::recorded(&quota.reader, id).await.ok().and_then(|(_, body)| body),
@@ -68,14 +68,37 @@ pub async fn of(quota: Arc<Quota>, query: UsageQuery) -> Result<Vec<LimitUsage>,
     Ok(usage)
 }
 
-fn usage_of(known: &UsedV1, spec: &LimitSpec, wholes: &BTreeMap<LeaseKey, TotalUsageV1>, silent: &[u32]) -> LimitUsage {
+/// The number of the limit that a query names.
+pub(super) fn named_limit(view: &ControlView, query: &UsageQuery) -> Result<Option<LimitNumber>, Problem> {
+    let number = |id: &String| view.limit_number(&query.tenant, id).ok_or_else(|| not_found("limit", id));
+    query.limit.as_ref().map(number).transpose()
+}
+
+/// Completes what one group knows of counters with what the other partitions have used of them.
+pub async fn totals(quota: &Arc<Quota>, counters: Vec<UsedV1>) -> Vec<(UsedV1, LimitUsage)> {
+    let leases: Vec<LeaseKey> = counters.iter().filter_map(|counter| counter.lease).collect();
+    let (wholes, silent) = if leases.is_empty() { Default::default() } else { wholes(quota, &leases).await };
+    let view = quota.rules.view();
+    counters
+        .into_iter()
+        .filter_map(|used| Some((used, usage_of(&used, view.limit(used.limit)?, &wholes, &silent))))
+        .collect()
+}
+
+/// The total use of leases, each with the part of it that is reserved.
+type Wholes = BTreeMap<LeaseKey, (TotalUsageV1, u64)>;
+
+fn usage_of(known: &UsedV1, spec: &LimitSpec, wholes: &Wholes, silent: &[u32]) -> LimitUsage {
     let whole = known.lease.and_then(|lease| wholes.get(&lease));
-    let UsedV1 { cap, used, reset_ns, .. } = *known;
-    let TotalUsageV1 { used, unknown, reset_ns } =
-        whole.copied().unwrap_or(TotalUsageV1 { used, unknown: 0, reset_ns });
+    let UsedV1 { cap, used, reserved, reset_ns, .. } = *known;
+    let (TotalUsageV1 { used, unknown, reset_ns }, reserved) =
+        whole.copied().unwrap_or((TotalUsageV1 { used, unknown: 0, reset_ns }, reserved));
     LimitUsage {
         limit: spec.clone(),
         used,
+        spent: used.saturating_sub(reserved),
+        reserved: reserved.min(used),
+        more: false,
         remaining: cap.saturating_sub(used).saturating_sub(unknown),
         reset_s: reset_ns.div_ceil(1_000_000_000),
         unknown,
@@ -124,13 +147,13 @@ type LeaseCounters = (LeaseKey, Vec<(u32, CountersV1)>);
 
 /// Total usage of leases over all partitions, from the parents that answer. Also returns the silent
 /// groups.
-async fn wholes(quota: &Arc<Quota>, leases: &[LeaseKey]) -> (BTreeMap<LeaseKey, TotalUsageV1>, Vec<u32>) {
+async fn wholes(quota: &Arc<Quota>, leases: &[LeaseKey]) -> (Wholes, Vec<u32>) {
     let request = |group: GroupId| (group, SharesRequestV1 { group, leases: leases.to_vec() });
     let asks = quota.topology.partitions().map(request).collect();
     let (shares, mut silent) = call_leaders(&quota.replicas, asks, RPC_TIMEOUT).await;
     let mut asks: BTreeMap<GroupId, Vec<LeaseCounters>> = BTreeMap::new();
     for (at, lease) in leases.iter().enumerate() {
-        let told = shares.iter().filter_map(|(group, told)| Some((group.0, *told.get(at)?)));
+        let told = shares.iter().filter_map(|(group, told)| Some((group.0, told.get(at)?.0)));
         let Some(parent) = super::lease::parent_of(quota, lease) else { continue };
         asks.entry(parent).or_default().push((*lease, told.collect()));
     }
@@ -146,7 +169,9 @@ async fn wholes(quota: &Arc<Quota>, leases: &[LeaseKey]) -> (BTreeMap<LeaseKey, 
     }
     silent.sort_unstable();
     silent.dedup();
-    (found, silent)
+    let reserved = |at: usize| shares.values().filter_map(|told| Some(told.get(at)?.1)).fold(0, u64::saturating_add);
+    let with_reserved = |(at, lease): (usize, &LeaseKey)| Some((*lease, (*found.get(lease)?, reserved(at))));
+    (leases.iter().enumerate().filter_map(with_reserved).collect(), silent)
 }
 
 /// Asks one parent, in as many messages as the counters of all partitions need.
@@ -218,7 +243,10 @@ impl SharesRequestV1 {
         let lives = |share: &Share| share.counters.debt() == share.debt(now_ns);
         let shares = self.leases.iter().map(|lease| machine.ledger.share(lease));
         let reports = shares.map(|share| if lives(&share) { share.counters } else { CountersV1::default() });
-        Ok(reports.collect())
+        let held = machine.ledger.reserved();
+        Ok(reports
+            .zip(self.leases.iter().map(|lease| held.get(&(lease.limit, lease.key)).copied().unwrap_or(0)))
+            .collect())
     }
 }
 

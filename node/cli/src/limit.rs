@@ -10,9 +10,10 @@ use nethical_protocol::api::{
 };
 use nethical_protocol::control::{CalendarWindow, KeyPart, LimitKind, LimitSpec, Overrun, PLANS};
 use nethical_protocol::decision::{LimitMode, RESET_NEVER_S};
+use nethical_protocol::time;
 
 use crate::connect::endpoint::{EndpointArgs, TenantArgs};
-use crate::output::{Exit, Format, report, stop};
+use crate::output::{Exit, Format, remark, report, stop, text_or_dash};
 use crate::{one_of, settle, when};
 
 /// Set, list and remove limits, and show what is left of them.
@@ -40,19 +41,28 @@ pub enum LimitCommand {
     /// List the limits of all tenants or of one.
     #[command(after_help = "Examples:\n  nethical limit list\n  nethical limit list --tenant airline -o json")]
     List(TenantArgs),
-    /// Show what is left of a tenant's limits for one agent.
-    #[command(after_help = "Asks every partition that shares a limit. For limits by cohort, session, tool or region, \
-        it shows those of the agent's last action.\n\n\
+    /// Show the counters of a tenant's limits, the fullest first.
+    #[command(
+        after_help = "With an agent, it shows the counters that bind this agent. For limits by cohort, session, \
+        tool or region, they are those of its last action.\n\n\
         Exits with 10 if a partition did not answer. What it holds is neither used nor left.\n\n\
-        Example:\n  nethical limit usage airline gpt-4o-airline-00")]
+        Examples:\n  nethical limit usage airline\n  nethical limit usage airline --limit per-agent --top 100\n  \
+        nethical limit usage airline gpt-4o-airline-00"
+    )]
     Usage {
-        /// Tenant of the agent.
+        /// Tenant of the limits.
         tenant: String,
-        /// Agent whose usage is shown.
-        agent: String,
+        /// Show only what binds this agent.
+        agent: Option<String>,
         /// Person behind the agent, for limits that count by person.
-        #[arg(long, default_value = "")]
-        user: String,
+        #[arg(long, requires = "agent")]
+        user: Option<String>,
+        /// Show only this limit.
+        #[arg(long, value_name = "ID")]
+        limit: Option<String>,
+        /// Show this many counters of each limit; 20 if omitted, and at most 200.
+        #[arg(long, value_name = "N", conflicts_with = "agent")]
+        top: Option<usize>,
         #[command(flatten)]
         endpoint: EndpointArgs,
     },
@@ -247,6 +257,11 @@ pub async fn run(command: LimitCommand, format: Format) -> anyhow::Result<()> {
     match command {
         LimitCommand::Set(args) => {
             let ack = args.endpoint.call(PutLimit { body: LimitRequest::from(&args.spec()?) }).await?;
+            if args.kind.concurrency.is_some() {
+                remark(
+                    "it counts actions that reserve something, as the SDKs' adapters do; hooks and proxies take no place",
+                );
+            }
             report(&ack, &format!("limit {}/{}", args.tenant, args.id), format)
         }
         LimitCommand::Remove { tenant, id, endpoint } => {
@@ -262,26 +277,12 @@ pub async fn run(command: LimitCommand, format: Format) -> anyhow::Result<()> {
             }
             print_limits(&limits, format)
         }
-        LimitCommand::Usage { tenant, agent, user, endpoint } => {
-            let usage = endpoint.call(GetLimitUsage { query: UsageQuery { tenant, agent, user } }).await?;
+        LimitCommand::Usage { tenant, agent, user, limit, top, endpoint } => {
+            let (agent, user) = (agent.unwrap_or_default(), user.unwrap_or_default());
+            let usage = endpoint.call(GetLimitUsage { query: UsageQuery { tenant, agent, user, limit, top } }).await?;
             print_usage(&usage, format)?;
             require_all(&usage)
         }
-    }
-}
-
-/// Says what a limit allows. Money has its whole unit, as in the table's column beside it.
-fn describe(limit: &LimitSpec) -> String {
-    let written = |amount: &u64| money::written(&limit.unit, *amount).0;
-    match &limit.kind {
-        LimitKind::Rate { amount, period_s, burst } => {
-            format!("{} per {period_s} s, burst {}", written(amount), written(burst))
-        }
-        LimitKind::Budget { cap, window_s } => format!("{} in each {window_s} s", written(cap)),
-        LimitKind::Rolling { cap, window_s } => format!("{} in any {window_s} s", written(cap)),
-        LimitKind::Lifetime { cap } => format!("{} for ever", written(cap)),
-        LimitKind::Concurrency { cap } => format!("{cap} at once"),
-        LimitKind::Calendar { cap, window } => format!("{} in each {}", written(cap), window.as_str()),
     }
 }
 
@@ -291,7 +292,7 @@ fn print_limits(limits: &[LimitSpec], format: Format) -> anyhow::Result<()> {
         let only = [&limit.agent, &limit.cohort].into_iter().filter(|name| !name.is_empty());
         let only = only.chain(limit.tools_named()).join(" ");
         let unit = money::written(&limit.unit, 0).1;
-        row![limit.tenant, limit.id, unit, describe(limit), key, only, limit.mode.as_str()]
+        row![limit.tenant, limit.id, unit, limit.amount_text(), key, only, limit.mode.as_str()]
     });
     let header = ["TENANT", "LIMIT", "UNIT", "AMOUNT", "KEY", "ONLY", "MODE"];
     format.list(&limits, &header, rows, "no limits; set one with `nethical limit set`")
@@ -299,25 +300,29 @@ fn print_limits(limits: &[LimitSpec], format: Format) -> anyhow::Result<()> {
 
 fn print_usage(usage: &[LimitUsage], format: Format) -> anyhow::Result<()> {
     let rows = usage.iter().map(|entry| {
-        let counted: String = entry.counted.iter().map(|(part, name)| format!(" {part}={name}")).collect();
+        let counted: String =
+            entry.counted.iter().map(|(part, name)| format!(" {part}={}", text_or_dash(name))).collect();
+        let written = |amount: u64| money::written(&entry.limit.unit, amount).0;
         row![
             format!("{}{counted}", entry.limit.id),
             money::written(&entry.limit.unit, 0).1,
-            describe(&entry.limit),
-            money::written(&entry.limit.unit, entry.used).0,
-            money::written(&entry.limit.unit, entry.remaining).0,
+            entry.limit.amount_text(),
+            written(entry.spent),
+            written(entry.reserved),
+            written(entry.remaining),
             match entry.reset_s {
                 RESET_NEVER_S => "never".to_owned(),
-                reset_s => format!("{reset_s} s"),
+                0 => "-".to_owned(),
+                reset_s => time::length(reset_s),
             }
         ]
     });
-    format.list(
-        &usage,
-        &["LIMIT", "UNIT", "AMOUNT", "USED", "LEFT", "WHOLE AGAIN IN"],
-        rows,
-        "no limit binds this tenant",
-    )
+    let header = ["LIMIT", "UNIT", "AMOUNT", "SPENT", "RESERVED", "LEFT", "RESETS IN"];
+    format.list(&usage, &header, rows, "no limit binds this tenant")?;
+    for entry in usage.iter().filter(|entry| entry.more) {
+        remark(&format!("limit {0} has more counters; see them with --limit {0} --top 200", entry.limit.id));
+    }
+    Ok(())
 }
 
 /// Fails if a partition did not answer, because its share of the usage is then missing.
@@ -351,7 +356,7 @@ mod tests {
             (&*limit.unit, limit.kind, limit.reserve),
             ("usd_micros", LimitKind::Budget { cap: 12_500_000, window_s: 86_400 }, 250_000)
         );
-        assert_eq!(describe(&limit), "12.5 in each 86400 s");
+        assert_eq!(limit.amount_text(), "12.5 in each 1 d");
         for words in ["--budget 12.5 --unit tokens", "--rate 0.0000001 --unit usd", "--lifetime x"] {
             assert!(spec(words).is_err(), "{words}");
         }

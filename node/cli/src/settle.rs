@@ -17,7 +17,7 @@ use crate::output::{self, Exit, Format, stop};
     group = ArgGroup::new("outcome").required(true).args(["commit", "release"]),
     after_help = "A unit that you do not name was used as reserved. You can settle a reservation once. The \
         same settlement again returns its record; a different one is refused. A reservation that \
-        nobody settles expires.\n\n\
+        nobody settles expires; one of money is then charged in full, until a late settlement replaces that.\n\n\
         Exits with 4 if the outcome is unknown. Run the same command again then.\n\n\
         Examples:\n  nethical limit settle 2.1.42 --commit tokens.output=812\n  \
         nethical limit settle 2.1.42 --commit\n  \
@@ -62,7 +62,9 @@ fn print(settlement: &Settlement) -> anyhow::Result<()> {
     let header = ["LIMIT", "UNIT", "LEFT", "OF", "UNCHARGED"];
     let rows = settlement.quota.iter().map(|settled| {
         let quota = &settled.quota;
-        row![quota.limit, quota.unit, quota.remaining, quota.cap, settled.uncharged]
+        let [left, cap, uncharged] =
+            [quota.remaining, quota.cap, settled.uncharged].map(|amount| money::written(&quota.unit, amount).0);
+        row![quota.limit, money::written(&quota.unit, 0).1, left, cap, uncharged]
     });
     output::print_rows(&header, rows, "")
 }

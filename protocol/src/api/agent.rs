@@ -1,16 +1,12 @@
 //! Agents and the state of their limits in the administration API.
 
-use std::collections::BTreeMap;
-
 use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
 use utoipa::ToSchema;
 
 use super::RemoteHome;
-use crate::control::LimitSpec;
 use crate::decision::AgentStatus;
 use crate::is_default;
-use crate::schema;
 
 operations! {
     "administration";
@@ -20,44 +16,6 @@ operations! {
 
     /// Show an agent's state.
     GetAgent: GET "/v1/agents/{tenant}/{agent}" (tenant: String, agent: String) -> AgentView, Read in (tenant);
-}
-
-/// Names the agent whose limits are shown.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct UsageQuery {
-    /// The tenant.
-    pub tenant: String,
-    /// The agent.
-    #[schema(value_type = schema::Name)]
-    pub agent: String,
-    /// The person behind the agent, for limits by person.
-    #[serde(default)]
-    pub user: String,
-}
-
-/// Usage of one limit.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct LimitUsage {
-    /// The limit.
-    pub limit: LimitSpec,
-    /// Units charged in the current window or bucket, for all agents that share the counter. May
-    /// exceed the cap.
-    pub used: u64,
-    /// Units that the agent may still use, over all partitions.
-    pub remaining: u64,
-    /// Seconds until the full amount is available again, rounded up.
-    pub reset_s: u64,
-    /// Units held by partitions that do not answer. They may be used or free.
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub unknown: u64,
-    /// Partitions that did not answer. If the limit's parent is among them, the numbers are the
-    /// last known ones.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub awaiting: Vec<u32>,
-    /// The agents that share the counter: cohort, session, tool and region of this agent's last
-    /// action. Given only if the limit's key has more parts than tenant and agent.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub counted: BTreeMap<String, String>,
 }
 
 /// One agent.

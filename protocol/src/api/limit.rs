@@ -8,11 +8,12 @@ use utoipa::openapi::{RefOr, Schema};
 use utoipa::{PartialSchema, ToSchema};
 
 use super::operation::with_integers;
-use super::{LimitUsage, TenantQuery, TenantScope, UsageQuery, check_bytes, check_name};
+use super::{TenantQuery, TenantScope, check_bytes, check_name};
 use crate::action::money;
 use crate::control::caller::{Caller, Verb};
 use crate::control::{CalendarWindow, ControlAck, LimitKind, LimitSpec, PLANS};
 use crate::error::{Code, Problem};
+use crate::is_default;
 use crate::limits::NAME_BYTES_MAX;
 use crate::schema::{LimitPlan, LimitUnits};
 
@@ -30,8 +31,59 @@ operations! {
     RemoveLimit: DELETE "/v1/limits/{tenant}/{id}" (tenant: String, id: String) -> ControlAck,
         Manage in (tenant), pending if ControlAck::is_pending;
 
-    /// Show what a tenant's limits have left for one agent.
+    /// Show the counters of a tenant's limits, the fullest first, or those that bind one agent.
     GetLimitUsage: GET "/v1/limits/usage" query: UsageQuery, -> Vec<LimitUsage>, Read in (query.tenant);
+}
+
+/// Selects counters of limits.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct UsageQuery {
+    /// The tenant.
+    pub tenant: String,
+    /// Only the counters that bind this agent. Default: those of all agents.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub agent: String,
+    /// The person behind the agent, for limits by person.
+    #[serde(default)]
+    pub user: String,
+    /// Only this limit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub limit: Option<String>,
+    /// Most counters of each limit, 1 to 200. Default: 20.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub top: Option<usize>,
+}
+
+/// Usage of one counter of a limit.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct LimitUsage {
+    /// The limit.
+    pub limit: LimitSpec,
+    /// Units charged in the current window or bucket, for all agents that share the counter. May
+    /// exceed the cap.
+    pub used: u64,
+    /// The part of `used` that is spent.
+    pub spent: u64,
+    /// The part of `used` that live reservations hold.
+    pub reserved: u64,
+    /// True for the last counter of a limit that has more than were asked for.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub more: bool,
+    /// Units that the agent may still use, over all partitions.
+    pub remaining: u64,
+    /// Seconds until the full amount is available again, rounded up.
+    pub reset_s: u64,
+    /// Units held by partitions that do not answer. They may be used or free.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub unknown: u64,
+    /// Partitions that did not answer. If the limit's parent is among them, the numbers are the
+    /// last known ones.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub awaiting: Vec<u32>,
+    /// The values by which the counter counts, by part of the limit's key. If the query names an
+    /// agent, they are those of its last action, and the agent is left out.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub counted: BTreeMap<String, String>,
 }
 
 /// A limit as callers write it: it may name a plan instead of its kind, and amounts of money may

@@ -5,10 +5,11 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::Placement;
+use crate::action::money;
 use crate::decision::LimitMode;
 use crate::ids::{KeyedId, LimitNumber};
 use crate::is_default;
-use crate::schema;
+use crate::{schema, time};
 
 /// Stands for all tenants of the cluster together, in place of a tenant's name.
 pub const EVERY_TENANT: &str = "*";
@@ -225,6 +226,26 @@ impl LimitSpec {
     /// The tools that it names, as the administrator wrote them. None for all tools.
     pub fn tools_named(&self) -> impl Iterator<Item = &String> {
         Some(&self.tool).filter(|tool| !tool.is_empty()).into_iter().chain(&self.tools)
+    }
+
+    /// Says what it allows, in people's units and without the name of the unit: `12.5 in each month`.
+    pub fn amount_text(&self) -> String {
+        let written = |amount: &u64| money::written(&self.unit, *amount).0;
+        let length = |seconds: &u64| {
+            Some(time::length(*seconds))
+                .filter(|_| *seconds < 3_600 || seconds.is_multiple_of(3_600))
+                .unwrap_or_else(|| format!("{seconds} s"))
+        };
+        match &self.kind {
+            LimitKind::Rate { amount, period_s, burst } => {
+                format!("{} per {}, burst {}", written(amount), length(period_s), written(burst))
+            }
+            LimitKind::Budget { cap, window_s } => format!("{} in each {}", written(cap), length(window_s)),
+            LimitKind::Rolling { cap, window_s } => format!("{} in any {}", written(cap), length(window_s)),
+            LimitKind::Lifetime { cap } => format!("{} for ever", written(cap)),
+            LimitKind::Concurrency { cap } => format!("{cap} at once"),
+            LimitKind::Calendar { cap, window } => format!("{} in each {}", written(cap), window.as_str()),
+        }
     }
 
     fn requests() -> String {

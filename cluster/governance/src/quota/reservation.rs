@@ -9,7 +9,7 @@
 
 use std::collections::BTreeMap;
 
-use nethical_protocol::ids::{KeyedId, Slot};
+use nethical_protocol::ids::{KeyedId, LimitNumber, Slot};
 use nethical_protocol::limits::{RESERVATIONS_PER_AGENT_MAX, RESERVATIONS_PER_GROUP_MAX};
 use sha2::{Digest, Sha256};
 
@@ -104,6 +104,16 @@ impl Reservations {
     /// All reservations, by key.
     pub fn iter(&self) -> impl Iterator<Item = (&ReservationKey, &Reservation)> {
         self.live.iter()
+    }
+
+    /// The units that live reservations hold, by limit and id of the counter's key parts.
+    pub fn held(&self) -> BTreeMap<(LimitNumber, KeyedId), u64> {
+        let mut held = BTreeMap::new();
+        for hold in self.live.values().filter(|one| !one.is_overdue).flat_map(|one| &one.holds) {
+            let sum: &mut u64 = held.entry((hold.key.limit, hold.key.key)).or_default();
+            *sum = sum.saturating_add(hold.amount);
+        }
+        held
     }
 
     /// Adds a reservation. Each key is used only once.

@@ -8,13 +8,13 @@
 //!
 //! This module only reports. It must not grant, refuse or charge anything.
 
-use nethical_protocol::ids::LimitNumber;
+use nethical_protocol::ids::{KeyedId, LimitNumber};
 
 use super::bucket::{Bucket, Meter};
 use super::lease::{ParentUsage, Share};
 use super::refill::{counter_of, used_of};
 use super::table::Limit;
-use super::{Quota, Subject};
+use super::{BucketKey, Quota, Subject};
 use crate::command::{CountersV1, LeaseKey};
 
 /// Age at which information about the whole limit is old (2 s). The next action that spends from
@@ -26,10 +26,16 @@ const USAGE_STALE_AFTER_NS: u64 = 2_000_000_000;
 pub struct UsedV1 {
     /// The limit.
     pub limit: LimitNumber,
+    /// Id of the counter's key parts, see [`Subject::key_for`].
+    pub key: KeyedId,
+    /// The agent among these parts, if there is one.
+    pub agent: KeyedId,
     /// Burst or cap without the reserve for critical actions.
     pub cap: u64,
     /// Units charged. May exceed the cap.
     pub used: u64,
+    /// The part of them that live reservations of this group hold.
+    pub reserved: u64,
     /// Nanoseconds until the full amount is available again; [`u64::MAX`] for never.
     pub reset_ns: u64,
     /// Lease to ask all partitions about, if they share the limit. The numbers are then only this
@@ -150,7 +156,25 @@ impl Quota {
     fn used_of_one(&self, limit: &Limit, subject: &Subject<'_>, now_ns: u64) -> UsedV1 {
         // A limit on one cohort counts only that one, whatever the subject did last.
         let cohort = if limit.fact.cohort.is_none() { subject.cohort } else { limit.fact.cohort };
-        let key = Subject { cohort, ..*subject }.counter(limit);
+        self.used_at(limit, Subject { cohort, ..*subject }.counter(limit), subject.is_critical, now_ns)
+    }
+
+    /// The counters of a tenant's own limits that are in use here, in no order. Reads all counters of
+    /// the group.
+    pub fn counters(&self, tenant: KeyedId, now_ns: u64) -> Vec<UsedV1> {
+        let of_lease = |&LeaseKey { slot, limit, born, key, tenant, .. }: &LeaseKey| {
+            (BucketKey { slot, limit, born, key, tenant, agent: KeyedId::NONE }, true)
+        };
+        let keys = self.buckets.keys().map(|key| (*key, false)).chain(self.leases.shares.keys().map(of_lease));
+        let used = keys.filter(|(key, _)| key.tenant == tenant).filter_map(|(key, is_leased)| {
+            let limit = self.limits.version(key.limit, key.born);
+            let limit = limit.filter(|limit| limit.is_leased == is_leased && limit.fact.tenant == tenant)?;
+            Some(self.used_at(limit, key, false, now_ns))
+        });
+        used.filter(|counter| counter.used > 0).collect()
+    }
+
+    fn used_at(&self, limit: &Limit, key: BucketKey, is_critical: bool, now_ns: u64) -> UsedV1 {
         let (meter, lease) = (limit.meter(now_ns), limit.lease_at(key, now_ns));
         let used = match lease {
             Some(lease) => self.leases.share(&lease).total_used(meter, now_ns),
@@ -160,8 +184,9 @@ impl Quota {
             Some(_) => meter.whole_in(used, now_ns),
             None => meter.reset_ns(self.buckets.get(&key), now_ns),
         };
-        let cap = limit.open_to(subject.is_critical, now_ns).cap();
-        UsedV1 { limit: limit.fact.number, cap, used: meter.units(used), reset_ns, lease }
+        let cap = limit.open_to(is_critical, now_ns).cap();
+        let BucketKey { limit, key, agent, .. } = key;
+        UsedV1 { limit, key, agent, cap, used: meter.units(used), reserved: 0, reset_ns, lease }
     }
 }
 

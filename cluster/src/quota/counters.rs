@@ -1,0 +1,161 @@
+//! All counters of a tenant's limits, the fullest first.
+//!
+//! Each partition names its fullest counters. Ledgers know their keys only as keyed ids, so the names
+//! come from the newest decisions that were counted by them. A name that was erased stays unknown.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use futures::{StreamExt, stream};
+use itertools::Itertools;
+
+use nethical_audit::filter::Filter;
+use nethical_audit::leaf::{DecisionLeaf, LeafEvent};
+use nethical_audit_store::body::BodyV1;
+use nethical_governance::command::ActorKeys;
+use nethical_governance::quota::Subject;
+use nethical_governance::quota::bucket::Meter;
+use nethical_governance::quota::whole::UsedV1;
+use nethical_protocol::action::Action;
+use nethical_protocol::api::{LimitUsage, UsageQuery};
+use nethical_protocol::control::{KeyPart, LimitFact, LimitSpec};
+use nethical_protocol::error::{Code, Problem};
+use nethical_protocol::ids::{GroupId, KeyedId, NodeId, Slot};
+use nethical_protocol::request::user_in;
+
+use crate::audit::reader::{entry, query};
+use crate::quota::Quota;
+use crate::quota::messages::{CountersRequestV1, CountersResponseV1};
+use crate::quota::usage::{DECISION, RPC_TIMEOUT, named_limit, totals};
+use crate::replicas::leaders::{call_leaders, confirmed_local_leader};
+use crate::rules::view::Tenant;
+
+/// Counters of each limit, unless the query says otherwise.
+const TOP_DEFAULT: usize = 20;
+const TOP_MAX: usize = 200;
+/// Most counters in an answer.
+const COUNTERS_MAX: usize = 1_000;
+/// Decisions that are read to name a counter whose key no index has.
+const SEARCHED_MAX: usize = 256;
+/// Counters that are named at the same time.
+const NAMED_AT_ONCE: usize = 8;
+
+/// The fullest counters of a tenant's limits. A limit that nobody has used has one row without names.
+pub async fn of(quota: Arc<Quota>, query: UsageQuery) -> Result<Vec<LimitUsage>, Problem> {
+    let (view, tenant) = (quota.rules.view(), quota.rules.tenant(&query.tenant)?);
+    let (limit, top) = (named_limit(&view, &query)?, query.top.unwrap_or(TOP_DEFAULT));
+    if !(1..=TOP_MAX).contains(&top) {
+        return Err(Problem::new(Code::MalformedRequest, format!("top must be 1 to {TOP_MAX}")));
+    }
+    let limits: Vec<_> =
+        view.limits_of(&query.tenant).filter(|(number, _)| limit.is_none_or(|only| only == *number)).collect();
+    let top = top.min(COUNTERS_MAX / limits.len().max(1)).max(1);
+    let reach = quota.replicas.reach(Some(&query.tenant), None)?;
+    let request = |group: &GroupId| {
+        (*group, CountersRequestV1 { group: *group, tenant: tenant.id, limit, count: top as u32 + 1 })
+    };
+    let (answers, silent) =
+        call_leaders(&quota.replicas, reach.partitions.iter().map(request).collect(), RPC_TIMEOUT).await;
+    let silent = reach.missing(silent);
+    let counters = totals(&quota, fullest(answers.into_values().flatten(), top + 1)).await;
+    let mut rows = Vec::new();
+    for (number, spec) in limits {
+        let of_limit = counters.iter().filter(|(counter, _)| counter.limit == number);
+        let of_limit: Vec<_> = of_limit.sorted_by_key(|(_, usage)| Reverse(usage.used)).cloned().collect();
+        let (more, Some(fact)) = (of_limit.len() > top, view.limit_fact(number)) else { continue };
+        let named = stream::iter(of_limit).take(top).map(async |(counter, usage)| LimitUsage {
+            counted: names(&quota, &tenant, &fact, &counter).await,
+            ..usage
+        });
+        let mut named: Vec<LimitUsage> = named.buffered(NAMED_AT_ONCE).collect().await;
+        match named.last_mut() {
+            Some(last) => last.more = more,
+            None => named.push(unused(spec)),
+        }
+        rows.extend(named);
+    }
+    for row in &mut rows {
+        row.awaiting = row.awaiting.iter().chain(&silent).copied().sorted().dedup().collect();
+    }
+    let permille =
+        |row: &LimitUsage| u128::from(row.used) * 1_000 / u128::from(Meter::of(&row.limit.kind).cap().max(1));
+    rows.sort_by_key(|row| Reverse(permille(row)));
+    Ok(rows)
+}
+
+/// At most `count` distinct counters of each limit, the fullest first.
+fn fullest(counters: impl Iterator<Item = UsedV1>, count: usize) -> Vec<UsedV1> {
+    let mut distinct: Vec<UsedV1> = counters.collect();
+    distinct.sort_by_key(|counter| (counter.limit, counter.key, Reverse(counter.used)));
+    distinct.dedup_by_key(|counter| (counter.limit, counter.key));
+    distinct.sort_by_key(|counter| (counter.limit, Reverse(counter.used)));
+    distinct.chunk_by(|one, other| one.limit == other.limit).flat_map(|all| all.iter().take(count)).copied().collect()
+}
+
+fn unused(spec: &LimitSpec) -> LimitUsage {
+    let (used, spent, reserved, more, reset_s, unknown, awaiting, counted) = Default::default();
+    let remaining = Meter::of(&spec.kind).cap().saturating_sub(spec.reserve);
+    LimitUsage { limit: spec.clone(), used, spent, reserved, more, remaining, reset_s, unknown, awaiting, counted }
+}
+
+/// What limits know of a recorded decision. Only its action has the person.
+pub fn subject_of(tenant: &Tenant, decided: &DecisionLeaf, action: Option<&Action>) -> Subject<'static> {
+    let DecisionLeaf { session, cohort, tool, region, .. } = *decided;
+    let user = action.and_then(|action| user_in(&action.context_json));
+    let user = user.map_or(KeyedId::NONE, |user| tenant.keys.keyed_id("user", &user));
+    let actor = ActorKeys { slot: Slot(decided.slot), tenant: decided.tenant, agent: decided.agent };
+    Subject { session, cohort, tool, region, user, ..Subject::of(actor) }
+}
+
+/// An action's values for the parts of a limit's key, without the tenant.
+pub fn values_of(key: &[KeyPart], action: &Action) -> BTreeMap<String, String> {
+    let value = |part: &KeyPart| match part {
+        KeyPart::Tenant => None,
+        KeyPart::Cohort => Some(action.cohort.clone()),
+        KeyPart::Agent => Some(action.agent.clone()),
+        KeyPart::Session => Some(action.session.clone()),
+        KeyPart::Tool => Some(action.name.clone()),
+        KeyPart::Region => Some(action.region.clone()),
+        KeyPart::User => Some(user_in(&action.context_json).map(|user| user.to_string()).unwrap_or_default()),
+    };
+    key.iter().filter_map(|part| Some((part.as_str().to_owned(), value(part)?))).collect()
+}
+
+/// Finds the values by which a counter counts.
+async fn names(quota: &Quota, tenant: &Tenant, limit: &LimitFact, counter: &UsedV1) -> BTreeMap<String, String> {
+    let parts: Vec<KeyPart> = limit.key.iter().copied().filter(|part| *part != KeyPart::Tenant).collect();
+    let (key, agent) = (Some(counter.key), Some(counter.agent).filter(|agent| !agent.is_none()));
+    let of_tenant = Filter { tenant: Some(tenant.id), agent, kind: Some(DECISION), ..Filter::default() };
+    let (filter, count) = match parts[..] {
+        [] => return BTreeMap::new(),
+        [KeyPart::Agent] => (of_tenant, 1),
+        [KeyPart::Session] => (Filter { session: key, ..of_tenant }, 1),
+        [KeyPart::Tool] if limit.only_tool().is_none() => (Filter { tool: key, ..of_tenant }, 1),
+        _ => (of_tenant, SEARCHED_MAX),
+    };
+    let mut records = query::newest(&quota.reader, filter, count).await;
+    let is_counted = |event: &LeafEvent, action: Option<&Action>| matches!(event, LeafEvent::Decision(decided) if subject_of(tenant, decided, action).key_for(limit) == counter.key);
+    if !parts.contains(&KeyPart::User) {
+        records.retain(|record| is_counted(&record.leaf.event, None));
+        records.truncate(1);
+    }
+    for (record, opened) in records.iter().zip(entry::open_all(&quota.reader, &records).await) {
+        if let Some(BodyV1::Decision { action, .. }) = opened.body()
+            && is_counted(&record.leaf.event, Some(&action))
+        {
+            return values_of(&parts, &action);
+        }
+    }
+    parts.iter().map(|part| (part.as_str().to_owned(), "(unknown)".to_owned())).collect()
+}
+
+impl CountersRequestV1 {
+    /// Answers with a group's fullest counters, if a quorum has confirmed this node as its leader.
+    pub(crate) async fn handle(self, quota: Arc<Quota>, _: NodeId) -> CountersResponseV1 {
+        let (replica, _) = confirmed_local_leader(&quota.replicas, self.group, RPC_TIMEOUT).await?;
+        let counters = replica.machine.lock().ledger.counters(self.tenant, quota.env.clock.wall_ns());
+        let wanted = counters.into_iter().filter(|counter| self.limit.is_none_or(|only| only == counter.limit));
+        Ok(fullest(wanted, (self.count as usize).min(TOP_MAX + 1)))
+    }
+}
