@@ -148,14 +148,11 @@ async fn answer(protocol: &Protocol, call: Call) -> Handled {
     let follow_up = FollowUp::of(&call, &identity);
     match event.moment()? {
         HookPhase::Before => {
-            let can = Capabilities {
-                obligations: setup.obligations(),
-                transform: event.has_arguments(),
-                wait: protocol.waits,
-            };
+            let wait = protocol.waits && (setup.is_headless() || !event.may_skip_questions());
+            let can = Capabilities { obligations: setup.obligations(), transform: event.has_arguments(), wait };
             let ruled = decide(&call, event.action(identity), &can).await;
             if let Some(follow_up) = &follow_up {
-                follow_up.asked(&ruled, protocol.waits && !setup.is_headless());
+                follow_up.asked(&ruled, wait && !setup.is_headless());
             }
             protocol.reply(&ruled, &setup)
         }

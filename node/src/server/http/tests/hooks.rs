@@ -99,6 +99,15 @@ async fn every_agent_is_answered_in_its_own_words() {
 }
 
 #[tokio::test]
+async fn claude_code_is_denied_where_it_would_drop_the_question() {
+    let mut event = shell("call_1");
+    event["permission_mode"] = "bypassPermissions".into();
+    let response = rig(Scripted::deciding(vec![Ok(escalated())])).await.post("/hooks/claude-code", &event).await;
+    assert_eq!(response.json()["hookSpecificOutput"]["permissionDecision"], "deny");
+    assert!(response.body.contains("2.1.42"), "{response:?}");
+}
+
+#[tokio::test]
 async fn no_failure_lets_a_tool_run() {
     for agent in AGENTS {
         let path = format!("/hooks/{agent}");

@@ -32,6 +32,8 @@ pub struct Event<'a> {
     #[serde(alias = "sessionId")]
     session_id: Option<String>,
     cwd: Option<String>,
+    /// How Claude Code asks its user.
+    permission_mode: Option<String>,
     /// The project's root, if it is not `cwd`. `nethical hook run` adds it.
     workspace: Option<String>,
     /// Directories in the command that were made during the session. `nethical hook run` adds them.
@@ -107,6 +109,12 @@ pub enum HookPhase {
 }
 
 impl<'a> Event<'a> {
+    /// True if the agent may run a tool for which a hook has demanded a question. Without its own
+    /// permissions, Claude Code does so when the call also writes a file such as `.vscode/x.json`.
+    pub fn may_skip_questions(&self) -> bool {
+        self.permission_mode.as_deref() == Some("bypassPermissions")
+    }
+
     /// Reads a request.
     pub fn read(body: &'a str) -> Result<Self, Problem> {
         serde_json::from_str(body).map_err(|error| malformed(&error))
