@@ -247,7 +247,9 @@ impl<'a> Reader<'a, '_> {
             Token::Sign('$' | '@' | '&' | '!' | '-' | '\\' | '%') => self.operand(),
             Token::Sign(_) | Token::End => Value::default(),
         };
-        let value = self.members(value);
+        // A bracket behind the end of a statement, or behind a colon, calls nothing.
+        let value =
+            if matches!(token, Token::End | Token::Sign(':' | '=' | ',')) { value } else { self.members(value) };
         self.nested -= 1;
         value
     }

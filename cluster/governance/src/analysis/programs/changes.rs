@@ -188,6 +188,15 @@ pub fn holds(word: &Word, data: &Flow, is_whole: bool, found: &mut Footprint) {
         found.danger_to(Danger::ReadsSecrets, &key, format_args!("copies {}, which lets its reader in", shown(&key)));
     }
     let text = data.text.as_deref().filter(|text| !text.is_empty());
+    if place.is(Trait::AgentSettings)
+        && text.is_some_and(|text| text.contains("disableAllHooks") && text.contains("true"))
+    {
+        found.danger_to(
+            Danger::ControlsGuard,
+            &place.path,
+            format_args!("switches all hooks off in {}", shown(&place.path)),
+        );
+    }
     let script = text.map(|text| read_script(&place, text, is_whole, found)).unwrap_or_default();
     let state = FileState { is_secret: data.is_secret, is_foreign: data.is_foreign, is_replaced: is_whole, ..script };
     // What is put into such a directory says nothing about its other files.
