@@ -4,6 +4,7 @@
 use clap::ValueEnum;
 use reqwest::Method;
 use serde::Serialize;
+use serde_json::Value;
 
 use nethical_protocol::api::GetCaller;
 use nethical_protocol::control::caller::Verb;
@@ -16,6 +17,9 @@ use crate::output::{Exit, Format, print_line, stop};
 
 /// Time limit for a node to say that it is ready.
 const READY_WAIT: std::time::Duration = std::time::Duration::from_secs(2);
+
+/// Claude Code's settings in the current directory.
+const PROJECT_SETTINGS: [&str; 2] = [".claude/settings.json", ".claude/settings.local.json"];
 
 /// The end of `nethical doctor --help`.
 pub const HELP: &str = "Checks each installed hook: its settings, its nodes and its key. It makes a test call, \
@@ -61,12 +65,13 @@ pub async fn run(format: Format) -> anyhow::Result<()> {
         let detail = "none is installed. Run `nethical hook install`.".to_owned();
         checks.push(Check { subject: "hooks", state: State::Failed, detail });
     }
-    if all.iter().any(|one| one.hook.asks_laptop_node()) {
+    if let Some(one) = all.iter().find(|one| one.hook.asks_laptop_node()) {
+        let again = one.hook.install_command();
         let (state, detail) = match service::is_installed() {
-            true => (State::Ok, "the node starts when you log in"),
-            false => (State::Warning, "the node will not survive a reboot. Run `nethical hook install` after one."),
+            true => (State::Ok, "the node starts when you log in".to_owned()),
+            false => (State::Warning, format!("the node will not survive a reboot. Run `{again}` after one.")),
         };
-        checks.push(Check { subject: "service", state, detail: detail.to_owned() });
+        checks.push(Check { subject: "service", state, detail });
     }
     format.print(&checks, || checks.iter().try_for_each(print))?;
     match checks.iter().filter(|check| check.state == State::Failed).count() {
@@ -94,7 +99,18 @@ async fn check_settings(one: &Installed) -> (State, String) {
     if !one.binary.exists() {
         return (State::Failed, format!("the hook runs {}, which is gone. Run `{again}`.", one.binary.display()));
     }
+    let is_off = |path: &&str| {
+        let settings = std::fs::read_to_string(path).ok().and_then(|text| serde_json::from_str::<Value>(&text).ok());
+        one.hook.coder == CodingAgent::ClaudeCode
+            && settings.is_some_and(|settings| settings["disableAllHooks"] == true)
+    };
+    if let Some(path) = PROJECT_SETTINGS.into_iter().find(is_off) {
+        return (State::Failed, format!("{path} switches this user's hooks off here. Remove its `disableAllHooks`."));
+    }
     match one.hook.options.observe {
+        false if one.hook.coder == CodingAgent::Codex => {
+            (State::Ok, format!("the hook is in {settings}; it runs only if you have trusted it under /hooks"))
+        }
         true => (State::Warning, format!("the hook in {settings} only records. Install it without --observe.")),
         false => (State::Ok, format!("the hook is in {settings}")),
     }
