@@ -68,6 +68,11 @@ pub struct Reason {
     pub detail: String,
 }
 
+impl Reason {
+    /// Code of the reason that names the groups who may answer an approval.
+    pub const APPROVERS: &str = "approvers";
+}
+
 /// A condition of the verdict. A caller that cannot meet it must not go ahead.
 #[derive(
     Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, ToSchema,

@@ -146,6 +146,8 @@ pub const APPROVALS_PENDING_PER_AGENT_MAX: usize = 16;
 pub const APPROVALS_PER_AGENT_HOUR_MAX: usize = 64;
 /// Actions that one approval may let through, if a person widens it.
 pub const APPROVAL_USES_MAX: u32 = 100;
+/// Groups of approvers that one rule, key, grant or channel names.
+pub const GROUPS_MAX: usize = 16;
 /// Arguments that a widened approval leaves open.
 pub const APPROVAL_ANY_MAX: usize = 4;
 /// Approvals that one partition remembers, ended ones included (about 350 B each, so 6 MB at the

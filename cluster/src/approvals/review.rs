@@ -7,11 +7,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use nethical_audit::leaf::{LeafEvent, LeafV1};
 use nethical_audit_store::body::BodyV1;
 use nethical_governance::approval::Approval;
 use nethical_governance::outcome::ApprovalState;
 use nethical_protocol::api::{ApprovalList, ApprovalQuery, ApprovalView, Reach, check_bytes, check_name};
-use nethical_protocol::control::caller::Caller;
+use nethical_protocol::control::caller::{Caller, forbidden};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{ControlRevision, DecisionId, GroupId};
 use nethical_protocol::limits::{APPROVALS_PAGE_MAX, REASON_BYTES_MAX};
@@ -74,14 +75,42 @@ pub async fn decide(
     caller: Arc<Caller>,
     mut request: ReviewRequestV1,
 ) -> Result<ApprovalView, Problem> {
-    check_name("approver", &request.approver)?;
     check_bytes("reason", &request.reason, REASON_BYTES_MAX)?;
     request.approver = caller.person("approver", request.approver)?;
+    check_name("approver", &request.approver)?;
     request.reach.check()?;
     let id = request.approval;
     check_group(&approvals, id)?;
+    check_approver(&approvals, &caller, id).await?;
     let (approval, replayed) = call_leader(&approvals.replicas, id.log.group, &request, TIMEOUT).await?;
     Ok(ApprovalView { replayed, ..approval_view(&approvals, id, approval.policy_rev, &approval).await })
+}
+
+/// Refuses a caller who is in none of the groups that one of the escalating rules names. If this node
+/// has dropped the rules, the approval is void anyway.
+async fn check_approver(approvals: &Approvals, caller: &Caller, id: DecisionId) -> Result<(), Problem> {
+    let found = approvals.reader.record(id.log.group, id.leaf_index).await?;
+    let leaf = found.records.first().and_then(|(bytes, _)| LeafV1::decode(bytes).ok());
+    let Some(LeafEvent::Decision(escalated)) = leaf.map(|leaf| leaf.event) else { return Err(leader::no_approval(id)) };
+    let view = approvals.rules.view();
+    if view.revision().0 < escalated.control_rev {
+        return Err(
+            Problem::new(Code::NotReady, "the approval's rules have not reached this node yet").retry_after_ms(200)
+        );
+    }
+    let is_member = |group: &Arc<str>| caller.groups.iter().any(|own| **own == **group);
+    match view
+        .rules_of(&escalated)
+        .iter()
+        .find(|rule| !rule.approvers.is_empty() && !rule.approvers.iter().any(is_member))
+    {
+        None => Ok(()),
+        Some(rule) => Err(forbidden(format!(
+            "rule {} leaves the answer to members of {}; `nethical key create --group` makes a key for one",
+            rule.id,
+            rule.approvers.join(" or ")
+        ))),
+    }
 }
 
 /// Closes a pending approval that nobody waits for any more. It lets nothing through afterwards.

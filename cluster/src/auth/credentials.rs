@@ -62,14 +62,14 @@ pub fn list(auth: &Auth, tenant: Option<&str>) -> KeyList {
 
 /// Creates a credential, after its agents have got the home that it names.
 pub async fn create(auth: Arc<Auth>, caller: Arc<Caller>, spec: KeySpec) -> Result<NewKey, Problem> {
-    let KeySpec { name, role, tenant, agents, home, ttl_s, certificate } = spec;
+    let KeySpec { name, role, tenant, agents, groups, home, ttl_s, certificate } = spec;
     let (id, key) = fresh(&auth);
     let (mark, key) = match certificate {
         Some(name) => (CredentialMatch::Certificate(name), None),
         None => (mark_of(&key), Some(key)),
     };
     let (by, lineage) = (caller.credential.clone(), Lineage::default());
-    let credential = Credential { id, name, role, tenant, agents, mark, until_ns: 0, since_ns: 0, by, lineage };
+    let credential = Credential { id, name, role, tenant, agents, groups, mark, until_ns: 0, since_ns: 0, by, lineage };
     if let Some(home) = home {
         give_home(&auth, caller, &credential, &home).await?;
     }

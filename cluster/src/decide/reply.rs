@@ -6,6 +6,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use itertools::Itertools;
+
 use nethical_audit::leaf::codec::FLAG_CANARY;
 use nethical_audit::leaf::{DecisionLeaf, LeafV1, ReservationLeaf, reason};
 use nethical_governance::agent::risk::{BLOCKED_SEVERITY, TERMINATED_SEVERITY};
@@ -109,7 +111,7 @@ pub fn dry_run_of(
         verdict,
         would_allow: verdict.is_allowed(),
         barred: false,
-        reasons: reasons.chain(not_counted(view, foretold)).collect(),
+        reasons: reasons.chain(approvers(view, foretold)).chain(not_counted(view, foretold)).collect(),
         obligations: obligations(view, foretold),
         risk: risk(foretold, explain),
         agent: AgentSummary { state: AgentStatus::ALL[usize::from(foretold.status).min(3)], epoch: foretold.epoch },
@@ -117,6 +119,15 @@ pub fn dry_run_of(
         retry_after_ms: wait_ns.map(|wait_ns| wait_ns.div_ceil(1_000_000)),
         revision: revision(view, foretold),
     }
+}
+
+/// Says who may answer the approval that a decision has opened, unless anybody may.
+fn approvers(view: &ControlView, recorded: &DecisionLeaf) -> Option<Reason> {
+    recorded.reason(reason::APPROVAL_OPENED)?;
+    let rules = view.rules_of(recorded).into_iter().filter(|rule| !rule.approvers.is_empty());
+    let groups = rules.map(|rule| rule.approvers.join(" or ")).unique().join(", and of ");
+    let detail = format!("only a member of {groups} may approve it");
+    (!groups.is_empty()).then(|| Reason { code: Reason::APPROVERS.to_owned(), detail })
 }
 
 /// Says so if a limit on calls in flight binds an action that takes no place under it.
@@ -196,9 +207,7 @@ fn revision(view: &ControlView, recorded: &DecisionLeaf) -> Revision {
 }
 
 fn obligations(view: &ControlView, recorded: &DecisionLeaf) -> Vec<Obligation> {
-    let Some(bundle) = view.bundles_of(recorded) else { return Vec::new() };
-    let mut ids: Vec<Arc<str>> =
-        recorded.rules.iter().filter_map(|rule| bundle.describe(*rule)).flat_map(|rule| rule.obligations).collect();
+    let mut ids: Vec<Arc<str>> = view.rules_of(recorded).into_iter().flat_map(|rule| rule.obligations).collect();
     ids.sort();
     ids.dedup();
     ids.into_iter().map(|id| Obligation { id: id.to_string() }).collect()

@@ -38,8 +38,19 @@ fn limit(tenant: &str, id: &str, cap: u64) -> LimitSpec {
 fn credential(tenant: &str, id: String, ttl_s: u64, replaces: Option<(String, u64)>) -> ControlCommandV1 {
     let (name, tenant, agents, by) = ("ann".to_owned(), tenant.to_owned(), Vec::new(), String::new());
     let (role, mark) = (Role::Operator, CredentialMatch::Key([1; 32]));
-    let credential =
-        Credential { id, name, role, tenant, agents, mark, until_ns: 0, since_ns: 0, by, lineage: Default::default() };
+    let credential = Credential {
+        id,
+        name,
+        role,
+        tenant,
+        agents,
+        groups: Vec::new(),
+        mark,
+        until_ns: 0,
+        since_ns: 0,
+        by,
+        lineage: Default::default(),
+    };
     ControlCommandV1::PutCredential { credential, ttl_s, replaces }
 }
 

@@ -142,9 +142,9 @@ pub fn mark_of(key: &str) -> CredentialMatch {
 
 /// Returns the caller that a credential stands for.
 pub fn caller_of(credential: &Credential) -> Caller {
-    let Credential { id, name, role, tenant, agents, .. } = credential.clone();
+    let Credential { id, name, role, tenant, agents, groups, .. } = credential.clone();
     let tenant = Some(tenant).filter(|tenant| !tenant.is_empty());
-    Caller { credential: id, name, role, tenant, agents, token: None, minted_at: credential.lineage.minted_at }
+    Caller { credential: id, name, role, tenant, agents, groups, token: None, minted_at: credential.lineage.minted_at }
 }
 
 /// Event for a new credential. `None` if it exists already, as after a repeated request.
@@ -265,10 +265,22 @@ pub(crate) fn check(known: Option<&BTreeMap<&str, Placement>>, asked: &Credentia
     if asked.agents.len() > CREDENTIAL_AGENTS_MAX {
         return Err(invalid(format!("a credential names at most {CREDENTIAL_AGENTS_MAX} agents or patterns")));
     }
+    check_groups(Some(asked.role), &asked.groups)?;
     if let CredentialMatch::Certificate(name) = &asked.mark {
         check_name("the certificate's name", name)?;
     }
     asked.agents.iter().try_for_each(|agent| check_name("an agent's name", agent))
+}
+
+/// Refuses too many groups of approvers, odd names, and groups for a role that answers no approvals.
+pub(super) fn check_groups(role: Option<Role>, groups: &[String]) -> Result<(), Problem> {
+    if let Some(role) = role.filter(|role| !role.may(Verb::Approve) && !groups.is_empty()) {
+        return Err(invalid(format!("role {} answers no approvals, so its groups would mean nothing", role.as_str())));
+    }
+    if groups.len() > nethical_protocol::limits::GROUPS_MAX {
+        return Err(invalid(format!("at most {} groups can be named", nethical_protocol::limits::GROUPS_MAX)));
+    }
+    groups.iter().try_for_each(|group| check_name("a group's name", group))
 }
 
 /// Refuses a role for callers that cannot have it. An empty tenant stands for all. Without the

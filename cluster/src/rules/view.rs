@@ -13,7 +13,7 @@ use nethical_audit::keys::{self, Keyring, TenantKeys};
 use nethical_audit::leaf::DecisionLeaf;
 use nethical_audit::leaf::codec::FLAG_CANARY;
 use nethical_governance::detect::Detectors;
-use nethical_governance::policy::{Bundle, Deciding};
+use nethical_governance::policy::{Bundle, Deciding, RuleText};
 use nethical_protocol::action::{money, price};
 use nethical_protocol::control::{
     ControlFact, EVERY_TENANT, HoldScope, HoldSpec, KeyPart, LimitFact, LimitKind, LimitSpec, Placement, RevisedFact,
@@ -467,6 +467,12 @@ impl ControlView {
         let is_known = |rule: &[u8; 8]| bundles.describe(*rule).is_some();
         let are_all_known = control_rev <= self.revision || recorded.rules.iter().all(is_known);
         are_all_known.then_some(bundles)
+    }
+
+    /// The rules behind the policy's verdict in a recorded decision, as far as this node has them.
+    pub fn rules_of(&self, recorded: &DecisionLeaf) -> Vec<RuleText> {
+        let Some(bundles) = self.bundles_of(recorded) else { return Vec::new() };
+        recorded.rules.iter().filter_map(|rule| bundles.describe(*rule)).collect()
     }
 
     /// Active bundle with its revision.

@@ -75,7 +75,7 @@ pub struct AnswerArgs {
     /// Id of the approval, which is the id of the decision that escalated.
     id: DecisionId,
     /// Name of the person who decides; stored encrypted in the audit trail.
-    #[arg(long, env = "NETHICAL_APPROVER", value_name = "NAME")]
+    #[arg(long, env = "NETHICAL_APPROVER", value_name = "NAME", default_value = "", hide_default_value = true)]
     approver: String,
     /// Reason for the decision; stored encrypted in the audit trail.
     #[arg(long, default_value = "")]

@@ -33,8 +33,8 @@ operations! {
 /// A person's approval of an action.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ApproveRequest {
-    /// The person's name. It must be that of the credential.
-    #[schema(value_type = schema::Name)]
+    /// The person's name. It must be that of the credential, which is the default.
+    #[serde(default)]
     pub approver: String,
     /// Reason, for the audit trail. At most 1,024 bytes.
     #[serde(default)]
@@ -47,8 +47,8 @@ pub struct ApproveRequest {
 /// A person's denial of an action.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct DenyRequest {
-    /// The person's name. It must be that of the credential.
-    #[schema(value_type = schema::Name)]
+    /// The person's name. It must be that of the credential, which is the default.
+    #[serde(default)]
     pub approver: String,
     /// Reason, for the audit trail. At most 1,024 bytes.
     #[serde(default)]

@@ -131,6 +131,10 @@ pub struct KeySpec {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schema(max_items = 64)]
     pub agents: Vec<String>,
+    /// Groups of approvers, as `@approvers` names them, to which the holder belongs.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schema(max_items = 16)]
+    pub groups: Vec<String>,
     /// Home of these agents, whichever credential asks for them. It is added to the tenant's
     /// `agent_homes` for ever, which only a `cluster_admin` may do.
     pub home: Option<String>,
@@ -181,6 +185,9 @@ pub struct KeyView {
     pub tenant: Option<String>,
     /// Agents for which it may ask; empty for all of its tenant.
     pub agents: Vec<String>,
+    /// Groups of approvers to which the holder belongs.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub groups: Vec<String>,
     /// Name in the client certificate that it stands for; absent for a key.
     pub certificate: Option<String>,
     /// Time at which it was created, nanoseconds since 1970.
@@ -197,10 +204,10 @@ impl From<Credential> for KeyView {
             CredentialMatch::Key(_) => None,
             CredentialMatch::Certificate(name) => Some(name),
         };
-        let Credential { id, name, role, tenant, agents, until_ns, since_ns, by, .. } = of;
+        let Credential { id, name, role, tenant, agents, groups, until_ns, since_ns, by, .. } = of;
         let (tenant, until_ns) =
             (Some(tenant).filter(|tenant| !tenant.is_empty()), Some(until_ns).filter(|until_ns| *until_ns != 0));
-        Self { id, name, role, tenant, agents, certificate, since_ns, until_ns, by }
+        Self { id, name, role, tenant, agents, groups, certificate, since_ns, until_ns, by }
     }
 }
 
@@ -237,6 +244,9 @@ pub struct WhoAmI {
     pub tenant: Option<String>,
     /// Agents for which the caller may ask; empty for all of its tenant.
     pub agents: Vec<String>,
+    /// Groups of approvers to which the holder belongs.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub groups: Vec<String>,
     /// Sorts of requests that the role may make.
     pub may: Vec<Verb>,
     /// Issuer of the caller's token; absent without a token.
@@ -247,10 +257,10 @@ pub struct WhoAmI {
 
 impl From<&Caller> for WhoAmI {
     fn from(caller: &Caller) -> Self {
-        let Caller { credential, name, role, tenant, agents, token, .. } = caller.clone();
+        let Caller { credential, name, role, tenant, agents, groups, token, .. } = caller.clone();
         let may = Verb::ALL.into_iter().filter(|verb| role.may(*verb)).collect();
         let (issuer, until_ns) = token.map(|token| (token.issuer, token.until_ns)).unzip();
-        Self { credential, name, role, tenant, agents, may, issuer, until_ns }
+        Self { credential, name, role, tenant, agents, groups, may, issuer, until_ns }
     }
 }
 

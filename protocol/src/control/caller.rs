@@ -100,6 +100,9 @@ pub struct Caller {
     pub tenant: Option<String>,
     /// Agents for which it may ask. `*` stands for any text. Empty for all.
     pub agents: Vec<String>,
+    /// Groups of approvers to which it belongs.
+    #[serde(default)]
+    pub groups: Vec<String>,
     /// The token that it has shown; absent for a key or a certificate.
     #[serde(skip)]
     pub token: Option<Token>,
@@ -141,8 +144,8 @@ impl Caller {
     /// A caller that may do everything. `name` says why: `admin-token` or `developer`.
     pub fn root(name: &str) -> Self {
         let (credential, name) = (name.to_owned(), name.to_owned());
-        let minted_at = ControlRevision(0);
-        Self { credential, name, role: Role::Root, tenant: None, agents: Vec::new(), token: None, minted_at }
+        let (tenant, agents, groups, token, minted_at) = Default::default();
+        Self { credential, name, role: Role::Root, tenant, agents, groups, token, minted_at }
     }
 
     /// Returns its authority over holds.

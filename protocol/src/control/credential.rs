@@ -39,6 +39,8 @@ pub struct Credential {
     pub tenant: String,
     /// Agents for which it may ask; empty for all of its tenant. `*` stands for any text.
     pub agents: Vec<String>,
+    /// Groups of approvers to which its holder belongs.
+    pub groups: Vec<String>,
     /// Mark by which it is recognised.
     pub mark: CredentialMatch,
     /// Time from which it is worth nothing, nanoseconds since 1970; 0 for never.

@@ -92,6 +92,10 @@ pub struct Grant {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schema(max_items = 64)]
     pub agents: Vec<String>,
+    /// Groups of approvers to which the caller belongs: names, or `{claim}` for all values of a claim.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schema(max_items = 16)]
+    pub groups: Vec<String>,
 }
 
 /// Returns the claim that a text in braces stands for.

@@ -6,7 +6,7 @@ use cedar_policy::{Effect, Policy};
 use sha2::{Digest, Sha256};
 
 use nethical_protocol::decision::Verdict;
-use nethical_protocol::limits::APPROVAL_TTL_S_MAX;
+use nethical_protocol::limits::{APPROVAL_TTL_S_MAX, GROUPS_MAX, NAME_BYTES_MAX};
 
 use crate::analysis::Danger;
 
@@ -38,13 +38,16 @@ pub struct RuleText {
     pub verdict: Verdict,
     /// `@approval_ttl`: time for an approval in seconds; 0 if absent.
     pub approval_ttl_s: u32,
+    /// `@approvers`, split at commas: the groups of which one must answer. Empty for anybody.
+    pub approvers: Vec<Arc<str>>,
 }
 
 impl RuleText {
     /// The rule that applies without a permit.
     pub(super) fn default_deny() -> Self {
         let reason = "no policy permits this action".into();
-        Self { id: DEFAULT_DENY.into(), reason, obligations: Vec::new(), verdict: Verdict::Block, approval_ttl_s: 0 }
+        let (obligations, approval_ttl_s, approvers) = Default::default();
+        Self { id: DEFAULT_DENY.into(), reason, obligations, verdict: Verdict::Block, approval_ttl_s, approvers }
     }
 
     /// The built-in rules, each with the danger that makes it match.
@@ -78,7 +81,11 @@ impl RuleText {
             note(Err(fault));
             0
         });
-        (Self { id: id.into(), reason: reason.into(), obligations, verdict, approval_ttl_s }, faults)
+        let approvers = read_approvers(policy.annotation("approvers"), verdict).unwrap_or_else(|fault| {
+            note(Err(fault));
+            Vec::new()
+        });
+        (Self { id: id.into(), reason: reason.into(), obligations, verdict, approval_ttl_s, approvers }, faults)
     }
 
     /// Hash of the rule in leaves: the first 8 bytes of SHA-256 of its id.
@@ -115,8 +122,8 @@ impl AnnotationError {
 }
 
 fn unknown(key: &str) -> Option<AnnotationError> {
-    let is_known = ["id", "verdict", "obligation", "reason", "approval_ttl"].contains(&key);
-    let known = "known are @id, @verdict, @obligation, @reason and @approval_ttl";
+    let is_known = ["id", "verdict", "obligation", "reason", "approval_ttl", "approvers"].contains(&key);
+    let known = "known are @id, @verdict, @obligation, @reason, @approval_ttl and @approvers";
     (!is_known).then(|| AnnotationError::new(key, format!("unknown annotation @{key}"), known))
 }
 
@@ -172,6 +179,20 @@ fn read_approval_ttl(text: Option<&str>, verdict: Verdict) -> Result<u32, Annota
         Ok(seconds) if (1..=APPROVAL_TTL_S_MAX).contains(&u64::from(seconds)) => Ok(seconds),
         _ => fault(format!("@approval_ttl holds seconds, 1 to {APPROVAL_TTL_S_MAX}"), "write @approval_ttl(\"900\")"),
     }
+}
+
+fn read_approvers(text: Option<&str>, verdict: Verdict) -> Result<Vec<Arc<str>>, AnnotationError> {
+    let Some(text) = text else { return Ok(Vec::new()) };
+    let groups: Vec<&str> = text.split(',').map(str::trim).collect();
+    let fault = |message: String, help: &str| Err(AnnotationError::new("approvers", message, help));
+    if verdict != Verdict::Escalate {
+        return fault("@approvers needs @verdict(\"escalate\")".to_owned(), "only what is escalated can be approved");
+    }
+    if groups.len() > GROUPS_MAX || groups.iter().any(|group| !(1..=NAME_BYTES_MAX).contains(&group.len())) {
+        let message = format!("@approvers holds 1 to {GROUPS_MAX} names of groups, separated by commas");
+        return fault(message, "write @approvers(\"finance, legal\")");
+    }
+    Ok(groups.into_iter().map(Into::into).collect())
 }
 
 fn read_obligations(text: Option<&str>) -> Result<Vec<Arc<str>>, AnnotationError> {

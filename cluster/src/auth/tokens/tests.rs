@@ -92,7 +92,13 @@ impl Maker {
 
 fn grant(claim: (&str, &str), role: Option<Role>, tenant: &str, agents: &[&str]) -> Grant {
     let claims = [(claim.0.to_owned(), claim.1.to_owned())].into();
-    Grant { claims, role, tenant: tenant.to_owned(), agents: agents.iter().map(|&agent| agent.to_owned()).collect() }
+    Grant {
+        claims,
+        role,
+        groups: Vec::new(),
+        tenant: tenant.to_owned(),
+        agents: agents.iter().map(|&agent| agent.to_owned()).collect(),
+    }
 }
 
 fn issuer(jwks: String) -> IssuerSpec {

@@ -15,6 +15,7 @@ fn credential(id: &str, role: Role, tenant: &str) -> Credential {
         name: "ann".into(),
         role,
         tenant: tenant.into(),
+        groups: Vec::new(),
         agents: if role == Role::Agent { vec!["bot".into()] } else { vec![] },
         mark: mark_of(KEY),
         until_ns: 0,

@@ -73,6 +73,9 @@ pub struct CreateArgs {
     /// Agent for which it may ask, `*` for any text. May be repeated. Default: all of its tenant.
     #[arg(long = "agent", value_name = "NAME")]
     agents: Vec<String>,
+    /// Group of approvers, as `@approvers` names it, to which the holder belongs. May be repeated.
+    #[arg(long = "group", value_name = "NAME")]
+    groups: Vec<String>,
     /// Home of the agents that --agent names, whichever key asks for them. It never changes.
     #[arg(long, value_name = "HOME")]
     home: Option<String>,
@@ -130,9 +133,9 @@ pub(super) fn report_revocation(answer: &Revocation, what: &str, format: Format)
 }
 
 async fn create(args: CreateArgs, format: Format) -> anyhow::Result<()> {
-    let CreateArgs { name, role, tenant, agents, home, ttl, certificate, endpoint } = args;
+    let CreateArgs { name, role, tenant, agents, groups, home, ttl, certificate, endpoint } = args;
     let (tenant, ttl_s) = (tenant.unwrap_or_default(), ttl.unwrap_or(0));
-    let body = KeySpec { name, role, tenant, agents, home, ttl_s, certificate };
+    let body = KeySpec { name, role, tenant, agents, groups, home, ttl_s, certificate };
     show(&endpoint.call(CreateKey { body }).await?, format)
 }
 
@@ -168,5 +171,6 @@ fn row(one: &KeyView) -> [String; 7] {
     let agents = if one.agents.is_empty() { "all".to_owned() } else { one.agents.join(", ") };
     let ends = one.until_ns.map_or("never".to_owned(), when::time);
     let tenant = one.tenant.clone().unwrap_or_else(|| "all".to_owned());
-    row![one.id, one.name, one.role.as_str(), tenant, agents, one.by, ends]
+    let groups = if one.groups.is_empty() { String::new() } else { format!(" in {}", one.groups.join(",")) };
+    row![one.id, one.name, format!("{}{groups}", one.role.as_str()), tenant, agents, one.by, ends]
 }

@@ -26,8 +26,19 @@ fn initial_state() -> ControlState {
         let (name, agents, by) = ("ann".to_owned(), Vec::new(), String::new());
         let (id, role, mark) = (tenant.to_owned(), Role::Operator, CredentialMatch::Key([tenant.len() as u8; 32]));
         let (until_ns, since_ns, lineage) = Default::default();
-        let credential =
-            Credential { id, name, role, tenant: tenant.into(), agents, mark, until_ns, since_ns, by, lineage };
+        let credential = Credential {
+            id,
+            name,
+            role,
+            tenant: tenant.into(),
+            agents,
+            groups: Vec::new(),
+            mark,
+            until_ns,
+            since_ns,
+            by,
+            lineage,
+        };
         submit(&mut state, ControlCommandV1::PutCredential { credential, ttl_s: 0, replaces: None });
     }
     state

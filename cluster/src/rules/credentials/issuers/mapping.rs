@@ -21,7 +21,7 @@ pub fn caller_of(issuer: &IssuerSpec, claims: &Claims) -> Result<Caller, String>
     let subject = one(claims, "sub")?;
     let fitting = issuer.grants.iter().find(|grant| grant.claims.iter().all(|(name, value)| has(claims, name, value)));
     let none = || format!("issuer {} grants nothing to {subject:?}: no grant fits the token's claims", issuer.name);
-    let Grant { claims: conditions, role, tenant, agents } = fitting.ok_or_else(none)?;
+    let Grant { claims: conditions, role, tenant, agents, groups } = fitting.ok_or_else(none)?;
     let Some(role) = *role else { return Err(format!("issuer {} refuses {subject:?}", issuer.name)) };
     conditions.keys().try_for_each(|name| check_verified(claims, name))?;
     let tenant = match claim_of(tenant) {
@@ -38,7 +38,9 @@ pub fn caller_of(issuer: &IssuerSpec, claims: &Claims) -> Result<Caller, String>
     });
     let agents = agents.collect::<Result<Vec<_>, _>>()?;
     let (credential, name) = (id_of(issuer, &subject), name_of(issuer, claims)?);
-    Ok(Caller { credential, name, role, tenant, agents, token: None, minted_at: ControlRevision(0) })
+    let values = |group: &String| claim_of(group).map_or_else(|| vec![group.clone()], |claim| texts_of(claims, claim));
+    let groups = groups.iter().flat_map(values).collect();
+    Ok(Caller { credential, name, role, tenant, agents, groups, token: None, minted_at: ControlRevision(0) })
 }
 
 /// Returns the id under which changes are recorded. The record is kept for ever and replicated in

@@ -24,7 +24,7 @@ fn spec(name: &str, url: &str) -> IssuerSpec {
 fn granting(role: Option<Role>, tenant: &str, agents: &[&str]) -> IssuerSpec {
     let agents = agents.iter().map(|&agent| agent.to_owned()).collect();
     let claims = [("sub".to_owned(), "*".to_owned())].into();
-    let grants = vec![Grant { claims, role, tenant: tenant.to_owned(), agents }];
+    let grants = vec![Grant { claims, role, tenant: tenant.to_owned(), agents, groups: Vec::new() }];
     IssuerSpec { grants, ..spec("corp", "https://a.example") }
 }
 

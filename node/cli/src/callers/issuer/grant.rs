@@ -15,13 +15,15 @@ const NOBODY: &str = "nobody";
 
 /// Parses a grant.
 pub fn parse(text: &str) -> Result<Grant, String> {
-    let form = "write `ROLE of TENANT for AGENTS if CLAIM=VALUE`; TENANT and AGENTS may be left out";
+    let form = "write `ROLE of TENANT for AGENTS in GROUPS if CLAIM=VALUE`; TENANT, AGENTS and GROUPS may be left out";
     let (rights, conditions) = text.split_once(" if ").ok_or(form)?;
+    let (rights, groups) = rights.split_once(" in ").unwrap_or((rights, ""));
     let (rights, agents) = rights.split_once(" for ").unwrap_or((rights, ""));
     let (role, tenant) = rights.split_once(" of ").unwrap_or((rights, ""));
-    let agents = agents.split(',').map(str::trim).filter(|agent| !agent.is_empty()).map(str::to_owned).collect();
+    let [agents, groups] = [agents, groups]
+        .map(|list| list.split(',').map(str::trim).filter(|name| !name.is_empty()).map(str::to_owned).collect());
     let (role, tenant) = (role_of(role.trim())?, tenant.trim().to_owned());
-    Ok(Grant { claims: claims_of(conditions)?, role, tenant, agents })
+    Ok(Grant { claims: claims_of(conditions)?, role, tenant, agents, groups })
 }
 
 fn role_of(word: &str) -> Result<Option<Role>, String> {
@@ -54,6 +56,9 @@ pub fn shown(grant: &Grant) -> String {
     }
     if !grant.agents.is_empty() {
         text += &format!(" for {}", grant.agents.join(","));
+    }
+    if !grant.groups.is_empty() {
+        text += &format!(" in {}", grant.groups.join(","));
     }
     let claims = grant.claims.iter().map(|(name, value)| format!("{name}={value}")).join(" and ");
     format!("{text} if {claims}")

@@ -16,7 +16,7 @@ use nethical_client::ruling::result::{NOT_REPLACED, content_in};
 use nethical_client::ruling::shown::rule_report;
 use nethical_protocol::action::Action;
 use nethical_protocol::api::openapi::Description;
-use nethical_protocol::decision::{ItemAnswer, Verdict};
+use nethical_protocol::decision::{ItemAnswer, Reason, Verdict};
 use nethical_protocol::error::Problem;
 use nethical_protocol::json::Json;
 use nethical_protocol::request::{HOOK_DECISION_HEADER, HOOK_REMOVED_EVENT, TENANT_DEFAULT};
@@ -150,7 +150,13 @@ async fn answer(protocol: &Protocol, call: Call) -> Handled {
         HookPhase::Before => {
             let wait = protocol.waits && (setup.is_headless() || !event.may_skip_questions());
             let can = Capabilities { obligations: setup.obligations(), transform: event.has_arguments(), wait };
-            let ruled = decide(&call, event.action(identity), &can).await;
+            let mut ruled = decide(&call, event.action(identity), &can).await;
+            // Whoever sits at the keyboard need not be one of the approvers that a rule names.
+            let mut reasons = ruled.answer.result.iter().flat_map(|decision| &decision.reasons);
+            let wait = wait && (setup.is_headless() || reasons.all(|reason| reason.code != Reason::APPROVERS));
+            if can.wait && !wait {
+                ruled = Ruled::new(ruled.answer, &Capabilities { wait, ..can });
+            }
             if let Some(follow_up) = &follow_up {
                 follow_up.asked(&ruled, wait && !setup.is_headless());
             }
