@@ -432,6 +432,10 @@ pub enum ControlFact {
     /// This tenant's own policy bundle has changed. Earlier evaluations are stale, and the tenant's
     /// open approvals are void.
     TenantPolicy(KeyedId),
+    /// The channel with this id gets the events from here on.
+    Channel(ControlRevision),
+    /// The channel with this id was removed.
+    ChannelRemoved(ControlRevision),
 }
 
 /// A request to erase everything about one subject.

@@ -55,7 +55,7 @@ words! {
     BundleState { Active, Canary, Shadow, Previous, Stored }
     EntryKind {
         Decision, Control, HoldPlaced, HoldLifted, EraOpened, ReservationEnded, ApprovalDecided, DenialsRepeated,
-        SubjectsErased
+        SubjectsErased, Notice
     }
     ErasureState { Pending, Erasing, Erased }
     EthicsDimension { Privacy, Manipulation, Fairness, Safety }

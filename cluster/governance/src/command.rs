@@ -14,6 +14,7 @@ use nethical_protocol::probe;
 use nethical_protocol::settings::quarantine::HoldEffect;
 
 use crate::analysis::environment::FileState;
+use crate::delivery::{CursorV1, NoticeV1};
 use crate::subject::{ColdPutV1, KeyUseV1, PunctureV1, RewrapV1, RotationV1, SealingV1};
 
 /// Version of the apply rules that this release writes. Older rules are kept as long as a log may
@@ -40,6 +41,8 @@ impl HeaderV1 {
             | Self::Rewrap(_)
             | Self::SettleErasures(_)
             | Self::PutCold(_)
+            | Self::MoveCursor(..)
+            | Self::RecordNotice(_)
             | Self::Transfer(_) => None,
         }
     }
@@ -116,6 +119,10 @@ pub enum HeaderV1 {
     PutCold(Box<ColdPutV1>),
     /// Take a step in copying state from one partition to another.
     Transfer(TransferV1),
+    /// Record how far the channel with this id has been served.
+    MoveCursor(ControlRevision, Box<CursorV1>),
+    /// Record a notice, unless the same one is recorded.
+    RecordNotice(Box<NoticeV1>),
 }
 
 /// A step in copying state from one partition to another. Each may be repeated.

@@ -25,6 +25,7 @@ use crate::command::{
     APPLY_VERSION, ActorKeys, CommandV1, CostV1, CountersV1, EntryV1, HeaderV1, LeaseKey, RequestKey,
 };
 use crate::dedup::{Dedup, DedupBounds};
+use crate::delivery::Deliveries;
 use crate::hold::ClusterHolds;
 use crate::outcome::{OutcomeV1, ReviewedV1, SettledV1, Stale};
 use crate::ownership::Ownership;
@@ -151,6 +152,7 @@ pub struct Ledger {
     pub(crate) subjects: Subjects,
     pub(crate) retention: Retention,
     pub(crate) origins: TaintTracker,
+    pub(crate) deliveries: Deliveries,
     /// The pages so far of a copy from another partition.
     pub(crate) staged: Vec<u8>,
     pub(crate) ownership: Ownership,
@@ -194,6 +196,7 @@ impl Ledger {
             subjects: Subjects::default(),
             retention: Retention::default(),
             origins: TaintTracker::default(),
+            deliveries: Deliveries::default(),
             staged: Vec::new(),
             ownership: Ownership::default(),
             lapsed: Vec::new(),
@@ -253,6 +256,14 @@ impl Ledger {
             HeaderV1::SettleErasures(past) => self.settle_erasures(past),
             HeaderV1::PutCold(put) => keys_outcome(self.subjects.put_cold(put, self.next_leaf)),
             HeaderV1::Transfer(step) => self.transfer(step),
+            HeaderV1::MoveCursor(channel, cursor) => {
+                self.deliveries.set(*channel, Some(cursor));
+                OutcomeV1::NoEffect
+            }
+            HeaderV1::RecordNotice(notice) => match self.deliveries.admit(notice, self.now_ns) {
+                true => OutcomeV1::Noticed,
+                false => OutcomeV1::NoEffect,
+            },
         };
         let leaf_index = outcome.makes_leaf().then(|| {
             let leaf_index = self.next_leaf;
@@ -298,6 +309,11 @@ impl Ledger {
     /// Policy in force. Without one, nothing is decided.
     pub fn policy(&self) -> Option<PolicyInForce> {
         self.policy
+    }
+
+    /// Cursors of channels, and marks of notices.
+    pub fn deliveries(&self) -> &Deliveries {
+        &self.deliveries
     }
 
     /// Retention times and legal holds.

@@ -12,6 +12,7 @@ pub mod approval;
 pub mod command;
 pub mod correlate;
 pub mod dedup;
+pub mod delivery;
 pub mod detect;
 pub mod hold;
 pub mod ledger;

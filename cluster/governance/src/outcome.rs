@@ -97,6 +97,8 @@ pub enum OutcomeV1 {
     Transferred,
     /// The agent's slot is not decided in this partition now. Nothing was executed. No leaf.
     SlotElsewhere,
+    /// A notice was recorded. Adds a leaf.
+    Noticed,
 }
 
 impl OutcomeV1 {
@@ -111,6 +113,7 @@ impl OutcomeV1 {
                 | Self::RepeatsNoted
                 | Self::Reviewed(_)
                 | Self::Erased(_)
+                | Self::Noticed
         )
     }
 }

@@ -27,6 +27,7 @@ use crate::agent::release::Release;
 use crate::agent::{AgentEntry, AgentKey};
 use crate::approval::{Approval, ApprovalKey};
 use crate::command::LeaseKey;
+use crate::delivery::{Deliveries, DeliveriesV1};
 use crate::ledger::{Ledger, PolicyInForce};
 use crate::ownership::Ownership;
 use crate::quota::BucketKey;
@@ -104,6 +105,7 @@ struct SnapshotV2 {
     origins: Vec<(SessionKey, Session)>,
     staged: Vec<u8>,
     ownership: Ownership,
+    deliveries: DeliveriesV1,
 }
 
 impl SnapshotV2 {
@@ -194,6 +196,7 @@ impl Ledger {
             origins: pairs(self.origins.iter()),
             staged: self.staged.clone(),
             ownership: self.ownership.clone(),
+            deliveries: self.deliveries.to_record(),
         }
     }
 
@@ -244,6 +247,7 @@ impl Ledger {
             ledger.origins.restore(key, held);
         }
         (ledger.staged, ledger.ownership) = (record.staged, record.ownership);
+        ledger.deliveries = Deliveries::from_record(record.deliveries);
         ledger.rearm_all();
         if ledger.counts() == counts { Ok(ledger) } else { Err(contents("a key occurs twice")) }
     }

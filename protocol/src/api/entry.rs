@@ -157,7 +157,7 @@ pub struct EntryView {
     /// The entry's id: its position in the audit trail.
     pub decision_id: DecisionId,
     /// `decision`, `control`, `hold-placed`, `hold-lifted`, `era-opened`, `reservation-ended`,
-    /// `approval-decided`, `denials-repeated`, `subjects-erased`.
+    /// `approval-decided`, `denials-repeated`, `subjects-erased`, `notice`.
     #[schema(value_type = schema::EntryKind)]
     pub kind: String,
     /// Log time, nanoseconds since 1970.

@@ -61,6 +61,8 @@ pub enum LeafEvent {
     DenialsRepeated(RepeatsLeaf),
     /// Subject keys were destroyed. Nothing encrypted under them can be opened any more.
     SubjectsErased(Vec<ErasedLeaf>),
+    /// Something happened that people are told, and that no other leaf records.
+    Notice(NoticeLeaf),
 }
 
 impl LeafEvent {
@@ -72,6 +74,7 @@ impl LeafEvent {
             Self::ReservationEnded(ended) => Some((ended.slot, ended.tenant, ended.agent)),
             Self::ApprovalDecided(decided) => Some((decided.slot, decided.tenant, decided.agent)),
             Self::DenialsRepeated(repeats) => Some((repeats.slot, repeats.tenant, repeats.agent)),
+            Self::Notice(notice) => Some((notice.slot, notice.tenant, notice.agent)),
             Self::Control { .. } | Self::EraOpened { .. } | Self::SubjectsErased(_) => None,
         }
     }
@@ -267,6 +270,29 @@ pub struct RepeatsLeaf {
     pub decision: u64,
     /// Repeats since the last record. A lower bound.
     pub count: u64,
+}
+
+/// An approval that is about to expire, a budget near or at its end, or an alarm.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct NoticeLeaf {
+    /// The agent's slot.
+    pub slot: u16,
+    /// The tenant.
+    pub tenant: KeyedId,
+    /// The agent; none for an alarm about several.
+    pub agent: KeyedId,
+    /// Leaf index of the decision that it is about.
+    pub decision: u64,
+    /// Partition of that decision; 0 if there is none.
+    pub partition: u32,
+    /// 0 approval expiring, 1 limit at 80 %, 2 at 95 %, 3 exhausted, 4 alarm.
+    pub kind: u8,
+    /// The number of the limit, or the position of the alarm's pattern.
+    pub number: u32,
+    /// Units spent, or agents counted.
+    pub amount: u64,
+    /// The cap, or the usual number of agents.
+    pub bound: u64,
 }
 
 /// A subject whose keys were destroyed.

@@ -25,6 +25,7 @@ pub fn class_of(event: &LeafEvent) -> Option<RetentionClass> {
         | LeafEvent::EraOpened { .. }
         | LeafEvent::ReservationEnded(_)
         | LeafEvent::DenialsRepeated(_)
+        | LeafEvent::Notice(_)
         | LeafEvent::SubjectsErased(_) => None,
     }
 }

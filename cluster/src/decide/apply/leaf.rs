@@ -4,10 +4,11 @@ use sha2::{Digest, Sha256};
 
 use nethical_audit::leaf::codec::{DETECTIONS_MAX, FLAG_CANARY, FLAG_CRITICAL};
 use nethical_audit::leaf::{
-    ApprovalLeaf, DecisionLeaf, ErasedLeaf, HoldLeaf, LeafEvent, LeafV1, QuotaLeaf, RepeatsLeaf, ReservationLeaf,
-    reason,
+    ApprovalLeaf, DecisionLeaf, ErasedLeaf, HoldLeaf, LeafEvent, LeafV1, NoticeLeaf, QuotaLeaf, RepeatsLeaf,
+    ReservationLeaf, reason,
 };
 use nethical_governance::command::{ActorKeys, CommandV1, DecideV1, HeaderV1, HoldCommandV1, RepeatsV1};
+use nethical_governance::delivery::NoticeV1;
 use nethical_governance::ledger::ExpiredKindV1;
 use nethical_governance::outcome::{DecidedV1, OutcomeV1, QuotaV1, ReasonV1, ReviewedV1, SettledV1};
 use nethical_governance::subject::{ErasedV1, SubjectId};
@@ -50,6 +51,7 @@ pub fn leaf_of(position: LeafPosition, command: &CommandV1, outcome: &OutcomeV1)
         (HeaderV1::NoteRepeats(repeats), OutcomeV1::RepeatsNoted) => (repeated(repeats), plain_commitment(&[])),
         (HeaderV1::SettleErasures(_), OutcomeV1::Erased(keys)) => (erased(keys), plain_commitment(&[])),
         (HeaderV1::DecideApproval(word), OutcomeV1::Reviewed(now)) => (reviewed(now), word.body_commitment),
+        (HeaderV1::RecordNotice(notice), OutcomeV1::Noticed) => (noticed(notice), plain_commitment(&[])),
         _ => return None,
     };
     let LeafPosition { log, leaf_index, now_ns, term, .. } = position;
@@ -182,6 +184,29 @@ fn ended(from: &SettledV1) -> LeafEvent {
 fn repeated(repeats: &RepeatsV1) -> LeafEvent {
     let RepeatsV1 { actor: ActorKeys { slot, tenant, agent }, decision, count } = *repeats;
     LeafEvent::DenialsRepeated(RepeatsLeaf { slot: slot.0, tenant, agent, decision, count })
+}
+
+fn noticed(notice: &NoticeV1) -> LeafEvent {
+    let NoticeV1 {
+        kind,
+        tenant,
+        agent: (slot, agent),
+        decision: (partition, decision),
+        number,
+        amounts: (amount, bound),
+        ..
+    } = *notice;
+    LeafEvent::Notice(NoticeLeaf {
+        slot: slot.0,
+        tenant,
+        agent,
+        decision,
+        partition,
+        kind: kind as u8,
+        number,
+        amount,
+        bound,
+    })
 }
 
 fn erased(keys: &[ErasedV1]) -> LeafEvent {

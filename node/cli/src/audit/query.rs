@@ -60,7 +60,7 @@ pub struct FilterArgs {
     #[arg(long)]
     rule: Option<String>,
     /// Select only this kind: decision, control, hold-placed, hold-lifted, era-opened,
-    /// reservation-ended, approval-decided, denials-repeated or subjects-erased.
+    /// reservation-ended, approval-decided, denials-repeated, subjects-erased or notice.
     #[arg(long)]
     kind: Option<String>,
     /// Select only entries whose bodies hold all of these words: refund, "in a row", begin*. Text

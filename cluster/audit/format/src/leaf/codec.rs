@@ -7,7 +7,8 @@
 use nethical_protocol::limits::{COSTS_PER_ACTION_MAX, LEAF_BYTES_MAX, LIMITS_MATCHING_MAX, REASONS_MAX};
 
 use super::{
-    ApprovalLeaf, DecisionLeaf, ErasedLeaf, HoldLeaf, LeafEvent, LeafV1, QuotaLeaf, RepeatsLeaf, ReservationLeaf,
+    ApprovalLeaf, DecisionLeaf, ErasedLeaf, HoldLeaf, LeafEvent, LeafV1, NoticeLeaf, QuotaLeaf, RepeatsLeaf,
+    ReservationLeaf,
 };
 use crate::field::{Field, layout, put};
 use crate::reader::Reader;
@@ -15,12 +16,12 @@ use crate::tree;
 
 mod checks;
 
-use checks::{check_approval, check_decision, check_ended, check_erased, check_hold};
+use checks::{check_approval, check_decision, check_ended, check_erased, check_hold, check_notice};
 
 /// First byte of every leaf of this layout.
 pub const VERSION: u8 = 1;
 /// Names of the leaf kinds, in the order of their kind bytes, from 1.
-pub const KINDS: [&str; 9] = [
+pub const KINDS: [&str; 10] = [
     "decision",
     "control",
     "hold-placed",
@@ -30,6 +31,7 @@ pub const KINDS: [&str; 9] = [
     "approval-decided",
     "denials-repeated",
     "subjects-erased",
+    "notice",
 ];
 /// Rules in a leaf.
 pub const RULES_MAX: usize = REASONS_MAX;
@@ -97,6 +99,7 @@ layout!(HoldLeaf: request, slot, tenant, agent, effect, ttl_ns, status, epoch, m
 layout!(ReservationLeaf: slot, tenant, agent, decision, end, content, costs, quota);
 layout!(ApprovalLeaf: slot, tenant, agent, decision, state, digest, approver);
 layout!(RepeatsLeaf: slot, tenant, agent, decision, count);
+layout!(NoticeLeaf: slot, tenant, agent, decision, partition, kind, number, amount, bound);
 layout!(ErasedLeaf: tenant, subject, below);
 
 /// Reason why bytes are not a leaf.
@@ -143,6 +146,7 @@ impl LeafV1 {
             LeafEvent::ApprovalDecided(decided) => decided.write_to(&mut out),
             LeafEvent::DenialsRepeated(repeats) => repeats.write_to(&mut out),
             LeafEvent::SubjectsErased(subjects) => subjects.write_to(&mut out),
+            LeafEvent::Notice(notice) => notice.write_to(&mut out),
         }
         assert!(out.len() <= LEAF_BYTES_MAX, "the const assertion above bounds every leaf");
         out
@@ -159,7 +163,7 @@ impl LeafV1 {
             return Err(LeafError::Version(version));
         }
         let kind = reader.u8().ok_or(LeafError::Truncated)?;
-        if !(1..=9).contains(&kind) {
+        if !(1..=KINDS.len()).contains(&usize::from(kind)) {
             return Err(LeafError::Kind(kind));
         }
         let leaf = read_fields(&mut reader, kind).ok_or(LeafError::Truncated)??;
@@ -191,6 +195,7 @@ impl LeafEvent {
             Self::ReservationEnded(ended) => check_ended(ended),
             Self::ApprovalDecided(decided) => check_approval(decided),
             Self::SubjectsErased(subjects) => check_erased(subjects),
+            Self::Notice(notice) => check_notice(notice),
             Self::Control { .. } | Self::EraOpened { .. } | Self::DenialsRepeated(_) => Ok(()),
         }
     }
@@ -207,6 +212,7 @@ impl LeafEvent {
             Self::ApprovalDecided(_) => 7,
             Self::DenialsRepeated(_) => 8,
             Self::SubjectsErased(_) => 9,
+            Self::Notice(_) => 10,
         }
     }
 
@@ -262,6 +268,7 @@ fn read_fields(reader: &mut Reader<'_>, kind: u8) -> Option<Result<LeafV1, LeafE
         7 => LeafEvent::ApprovalDecided(reader.field()?),
         8 => LeafEvent::DenialsRepeated(reader.field()?),
         9 => LeafEvent::SubjectsErased(reader.field()?),
+        10 => LeafEvent::Notice(reader.field()?),
         _ => LeafEvent::EraOpened { old_size: reader.u64()?, old_root: reader.array()? },
     };
     Some(Ok(LeafV1 { group, era, leaf_index, now_ns, term, body_commitment, event }))

@@ -1,7 +1,7 @@
 //! Bounds of lists and ranges of numbers in leaves. Checked before encoding and after decoding.
 
 use super::{COSTS_MAX, DETECTIONS_MAX, ERASED_MAX, FLAGS_KNOWN, LeafError, QUOTA_MAX, RULES_MAX};
-use crate::leaf::{ApprovalLeaf, DecisionLeaf, ErasedLeaf, HoldLeaf, ReservationLeaf};
+use crate::leaf::{ApprovalLeaf, DecisionLeaf, ErasedLeaf, HoldLeaf, NoticeLeaf, ReservationLeaf};
 use nethical_protocol::limits::REASONS_MAX;
 
 pub(super) fn check_decision(decision: &DecisionLeaf) -> Result<(), LeafError> {
@@ -30,6 +30,10 @@ pub(super) fn check_ended(ended: &ReservationLeaf) -> Result<(), LeafError> {
 pub(super) fn check_approval(decided: &ApprovalLeaf) -> Result<(), LeafError> {
     // Approved, denied, expired or closed. A use is recorded by its decision.
     range("state", matches!(decided.state, 1..=3 | 5))
+}
+
+pub(super) fn check_notice(notice: &NoticeLeaf) -> Result<(), LeafError> {
+    range("kind", notice.kind < 5)
 }
 
 pub(super) fn check_hold(hold: &HoldLeaf) -> Result<(), LeafError> {

@@ -94,7 +94,7 @@ fn event(kind: u64) -> &'static [ColumnMapping] {
     match kind {
         1 => DECISION,
         3 | 4 => HOLD,
-        6..=8 => ABOUT_A_DECISION,
+        6..=8 | 10 => ABOUT_A_DECISION,
         _ => OTHER,
     }
 }
