@@ -11,14 +11,15 @@
 
 use std::collections::BTreeMap;
 
-use nethical_protocol::api::PriceChange;
-use nethical_protocol::control::{Credential, HoldSpec, IssuerSpec, LimitSpec, Placement, TenantSpec};
+use nethical_protocol::action::money;
+use nethical_protocol::api::{EventType, PriceChange};
+use nethical_protocol::control::{Credential, HoldScope, HoldSpec, IssuerSpec, LimitSpec, Placement, TenantSpec};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{ControlRevision, KeyedId, LimitNumber};
 use nethical_protocol::limits::{NAME_BYTES_MAX, RULES_BYTES_MAX};
-use nethical_protocol::probe;
 use nethical_protocol::settings::quarantine::QuarantineSpec;
 use nethical_protocol::size::encoded_bytes;
+use nethical_protocol::{probe, time};
 
 use crate::rules::signing_keys::{EventPosition, SigningCommandV1, SigningEventV1};
 use crate::rules::tenant_policies::{BundleEventV1, TenantPolicyCommandV1, TenantPolicyEventV1};
@@ -339,6 +340,8 @@ pub enum EventV1 {
         id: ControlRevision,
         /// The last person who requested the release. Empty if not given.
         approver: String,
+        /// Tenant of the hold. Empty if it was about several.
+        tenant: String,
     },
     /// A policy bundle was stored without activating it.
     BundleStored {
@@ -527,6 +530,83 @@ impl EventV1 {
     }
 }
 
+impl EventV1 {
+    /// The tenant whose rules the event changes. Empty for the cluster's.
+    fn tenant(&self) -> &str {
+        match self {
+            Self::Tenant { spec, .. } => &spec.tenant,
+            Self::Limit { spec, .. } => &spec.tenant,
+            Self::LimitRemoved { tenant, .. } | Self::HoldLifted { tenant, .. } => tenant,
+            Self::Hold { spec, .. } => spec.scope.tenant().unwrap_or_default(),
+            Self::Quarantine(spec) => &spec.tenant,
+            Self::SubjectErased(erasure) => &erasure.tenant,
+            Self::LegalHold(hold) => &hold.tenant,
+            Self::Credential { credential, .. } => &credential.tenant,
+            Self::TenantEnded(ended) => &ended.tenant,
+            Self::TenantPolicy(event) => &event.tenant,
+            _ => "",
+        }
+    }
+
+    /// The values that [`Self::describe`] leaves out. Like it, they name no agent, session or person.
+    fn detail(&self) -> String {
+        let json = |value: serde_json::Result<serde_json::Value>, without: &[&str]| {
+            let mut fields = value.ok().and_then(|value| value.as_object().cloned()).unwrap_or_default();
+            fields.retain(|name, _| !without.contains(&name.as_str()));
+            serde_json::Value::Object(fields).to_string()
+        };
+        match self {
+            Self::Tenant { spec, .. } => json(serde_json::to_value(spec), &["tenant", "agent_homes"]),
+            Self::Quarantine(spec) => json(serde_json::to_value(spec), &["tenant"]),
+            Self::Limit { spec, .. } => {
+                let key: String = spec.key.iter().map(|part| format!(", by {}", part.as_str())).collect();
+                let tools: String = spec.tools_named().map(|tool| format!(", of {tool}")).collect();
+                format!(
+                    "{}: {}{key}{tools}; {}",
+                    money::written(&spec.unit, 0).1,
+                    spec.amount_text(),
+                    spec.mode.as_str()
+                )
+            }
+            Self::Hold { spec, .. } => {
+                let whom = match &spec.scope {
+                    HoldScope::Tool { tool, .. } => format!("the tool {tool}"),
+                    HoldScope::Region { region, .. } => format!("the region {region}"),
+                    HoldScope::Cohort { cohort, .. } => format!("the cohort {cohort}"),
+                    HoldScope::Session { .. } | HoldScope::Agent { .. } => "one session".to_owned(),
+                    HoldScope::Tenant { .. } | HoldScope::All => "all agents".to_owned(),
+                };
+                let until = if spec.ttl_s == 0 {
+                    "until it is lifted".to_owned()
+                } else {
+                    format!("for {}", time::length(spec.ttl_s))
+                };
+                format!("{} {whom} {until}", spec.effect.as_str())
+            }
+            Self::Credential { credential, .. } if !credential.groups.is_empty() => {
+                format!("in {}", credential.groups.join(", "))
+            }
+            Self::Issuer(spec) => spec.url.clone(),
+            _ => String::new(),
+        }
+    }
+
+    /// The event of which channels are told.
+    fn notifies(&self) -> Option<EventType> {
+        match self {
+            Self::Hold { .. } => Some(EventType::HoldPlaced),
+            Self::HoldLifted { .. } => Some(EventType::HoldLifted),
+            Self::Policy { .. } | Self::PolicyActivated { .. } | Self::CanarySet { .. } => {
+                Some(EventType::PolicyActivated)
+            }
+            Self::TenantPolicy(event) if matches!(event.what, BundleEventV1::Activated { .. }) => {
+                Some(EventType::PolicyActivated)
+            }
+            _ => None,
+        }
+    }
+}
+
 fn or_cluster(tenant: &str) -> &str {
     if tenant.is_empty() { "the cluster" } else { tenant }
 }
@@ -578,7 +658,9 @@ pub struct RevisedEventV1 {
 
 impl RevisedEventV1 {
     fn summary(&self) -> ChangeSummaryV1 {
-        ChangeSummaryV1 { revision: self.revision, by: self.by.clone(), what: self.event.describe() }
+        let Self { revision, by, event } = self;
+        let (what, tenant, detail) = (event.describe(), event.tenant().to_owned(), event.detail());
+        ChangeSummaryV1 { revision: *revision, by: by.clone(), what, tenant, detail, notifies: event.notifies() }
     }
 
     /// Encoded bytes that count towards [`RULES_BYTES_MAX`]. The cluster's bundles have their own bound.
@@ -596,6 +678,12 @@ pub struct ChangeSummaryV1 {
     pub by: String,
     /// Description of the change.
     pub what: String,
+    /// The tenant whose rules changed. Empty for the cluster's.
+    pub tenant: String,
+    /// The new values, if the description leaves them out.
+    pub detail: String,
+    /// The event of which channels are told.
+    pub notifies: Option<EventType>,
 }
 
 /// All that the control group keeps of a range of revisions.

@@ -31,6 +31,7 @@ use crate::runtime::rpc::{Rpc, rpcs};
 use crate::runtime::topology::TopologyWatch;
 
 pub mod cold_body;
+pub mod details;
 pub mod entry;
 pub mod messages;
 pub mod open_body;
@@ -67,6 +68,16 @@ pub struct AuditReader {
     pub cold_parts: ColdParts,
     /// Cold-file parts cached on disk.
     pub promoted: Promoted,
+}
+
+/// A record to be shown.
+pub struct StoredRecord {
+    /// Decoded leaf.
+    pub leaf: LeafV1,
+    /// Canonical bytes of the leaf.
+    pub bytes: Vec<u8>,
+    /// Stored body.
+    pub stored: Vec<u8>,
 }
 
 /// Returns the action of a decision. `None` for other records, and if its body is gone.

@@ -18,8 +18,9 @@ use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{ControlRevision, DecisionId, GroupId, LogId, NodeId};
 use nethical_protocol::limits::{HOLDS_MAX, HOLDS_PAGE_MAX};
 
-use crate::audit::reader::entry::{self, StoredRecord};
+use crate::audit::reader::StoredRecord;
 use crate::audit::reader::open_body::Opened;
+use crate::audit::reader::open_body::open_all;
 use crate::control::change::change_by;
 use crate::holds::Holds;
 use crate::holds::messages::{HeldAgentV1, HeldAgentsRequestV1, HeldAgentsResponseV1, HeldAgentsV1};
@@ -174,7 +175,7 @@ async fn hold_views(holds: &Arc<Holds>, view: &ControlView, held: &[HeldAgentV1]
     let records: Vec<Option<StoredRecord>> = join_all(records).await;
     let times: Vec<Option<u64>> = records.iter().map(|found| Some(found.as_ref()?.leaf.now_ns)).collect();
     let found: Vec<StoredRecord> = records.into_iter().flatten().collect();
-    let mut opened = entry::open_all(&holds.reader, &found).await.into_iter();
+    let mut opened = open_all(&holds.reader, &found).await.into_iter();
     let tenant_name = view.tenant_names();
     let shown = |(held, since_ns): (&HeldAgentV1, Option<u64>)| {
         of_agent(held, tenant_name(held.key.tenant), since_ns, since_ns.and_then(|_| opened.next()))

@@ -26,7 +26,8 @@ use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::sometimes;
 
 use crate::audit::reader::open_body::Opened;
-use crate::audit::reader::{entry, query};
+use crate::audit::reader::open_body::open_all;
+use crate::audit::reader::query;
 use crate::control::sync;
 use crate::holds::Holds;
 use crate::holds::messages::{HasActedRequestV1, HasActedResponseV1};
@@ -233,7 +234,7 @@ async fn names(holds: &Arc<Holds>, tenant: Option<&Tenant>, part: fn(&Action) ->
     let filter = Filter { tenant: tenant.map(|tenant| tenant.id), kind: Some(DECISION), ..Filter::default() };
     let read = async {
         let found = query::newest(&holds.reader, filter, READ_MAX).await;
-        entry::open_all(&holds.reader, &found).await
+        open_all(&holds.reader, &found).await
     };
     let opened = timeout(&*holds.env.clock, TIMEOUT, read).await.unwrap_or_default();
     let bodies = opened.into_iter().filter_map(Opened::body);

@@ -24,7 +24,7 @@ use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{GroupId, KeyedId, NodeId, Slot};
 use nethical_protocol::request::user_in;
 
-use crate::audit::reader::{entry, query};
+use crate::audit::reader::{open_body, query};
 use crate::quota::Quota;
 use crate::quota::messages::{CountersRequestV1, CountersResponseV1};
 use crate::quota::usage::{DECISION, RPC_TIMEOUT, named_limit, totals};
@@ -140,7 +140,7 @@ async fn names(quota: &Quota, tenant: &Tenant, limit: &LimitFact, counter: &Used
         records.retain(|record| is_counted(&record.leaf.event, None));
         records.truncate(1);
     }
-    for (record, opened) in records.iter().zip(entry::open_all(&quota.reader, &records).await) {
+    for (record, opened) in records.iter().zip(open_body::open_all(&quota.reader, &records).await) {
         if let Some(BodyV1::Decision { action, .. }) = opened.body()
             && is_counted(&record.leaf.event, Some(&action))
         {

@@ -229,7 +229,8 @@ fn release_event(id: ControlRevision, held: &ActiveHold<'_>, request: &HoldSpec)
     if names.is_empty() && is_cluster_wide && !request.authority.is_cluster_wide {
         return Err(forbidden(format!("a cluster-wide credential placed hold {id}, and only such a one lifts it")));
     }
-    let lifted = || Ok(Some(EventV1::HoldLifted { id, approver: approver.to_owned() }));
+    let tenant = || held.spec.scope.tenant().unwrap_or_default().to_owned();
+    let lifted = || Ok(Some(EventV1::HoldLifted { id, approver: approver.to_owned(), tenant: tenant() }));
     if !held.spec.is_guarded() {
         return lifted();
     }

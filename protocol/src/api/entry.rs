@@ -1,9 +1,12 @@
 //! Queries to the audit trail, their answers, and receipts.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
 use utoipa::ToSchema;
 
+use crate::action::price::Price;
 use crate::decision::{Decision, Verdict};
 use crate::error::{Code, Problem};
 use crate::ids::DecisionId;
@@ -173,6 +176,46 @@ pub struct EntryView {
     /// is shown or the entry has none.
     #[schema(value_type = Option<schema::BodyState>)]
     pub body_state: Option<String>,
+    /// What the entry means, with what it takes from the decision that it is about.
+    #[serde(default)]
+    pub details: EntryDetails,
+}
+
+/// The meaning of an audit entry. Names are absent where the body that has them cannot be read.
+#[skip_serializing_none]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct EntryDetails {
+    /// Log time in RFC 3339.
+    pub at: String,
+    /// The tenant.
+    pub tenant: Option<String>,
+    /// The agent.
+    pub agent: Option<String>,
+    /// The decision that an approval, a settlement, repeats or a notice are about.
+    pub decision: Option<DecisionId>,
+    /// The name of that decision's action, or of the entry's own: the tool or the model.
+    pub name: Option<String>,
+    /// For an approval, the action that it is about, like the `body` of that decision.
+    #[schema(value_type = Option<Value>)]
+    pub action: Option<Json>,
+    /// How it ended. A reservation: `committed`, `released`, `expired` or `late`. An approval:
+    /// `approved`, `denied`, `expired` or `closed`. A hold: the agent's state afterwards. A notice:
+    /// `approval-expiring`, `limit-80`, `limit-95`, `limit-exhausted` or `alarm`.
+    pub outcome: Option<String>,
+    /// What the entry adds to the spending, by unit, without `requests`. A late settlement takes
+    /// back what the expiry charged, so its amounts may be negative. All entries add up to the total.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub charged: BTreeMap<String, i64>,
+    /// What the decision has reserved, by unit.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub reserved: BTreeMap<String, u64>,
+    /// The price at which a model call is charged.
+    pub price: Option<Price>,
+    /// Number of repeated denials.
+    pub count: Option<u64>,
+    /// A notice or an erasure, in a sentence.
+    pub text: Option<String>,
 }
 
 /// A proof that outlives the cluster. A verifier key is enough to check it.

@@ -1,38 +1,27 @@
 //! Reads single entries, checkpoints, raw leaves and verifier keys from the audit trail.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use futures::StreamExt;
-use futures::stream::FuturesUnordered;
 use serde_json::json;
 
 use nethical_audit::leaf::{LeafEvent, LeafV1};
 use nethical_audit::tree::leaf_hash;
 use nethical_audit_store::body::BodyV1;
-use nethical_env::timeout;
-use nethical_protocol::api::{EntryView, RawLeaves};
+use nethical_protocol::api::{EntryDetails, EntryView, RawLeaves};
 use nethical_protocol::decision::Decision;
 use nethical_protocol::error::{Code, Problem};
-use nethical_protocol::ids::{DecisionId, GroupId, LogId};
+use nethical_protocol::ids::{DecisionId, GroupId};
 use nethical_protocol::json::Json;
 
-use crate::audit::reader::AuditReader;
+use crate::audit::reader::details::{self, Describer, OpenRecord, id_of};
 use crate::audit::reader::open_body::{self, Opened};
+use crate::audit::reader::{AuditReader, StoredRecord};
 use crate::decide::reply::{NameSources, ReplyOptions, decision_of};
 use crate::rules::view::ControlView;
 
-/// Time after which the next group is asked for its bodies although the last one has not answered.
-const STAGGER: Duration = Duration::from_millis(100);
-
 pub use nethical_audit::leaf::codec::KINDS;
-
-fn id_of(leaf: &LeafV1) -> DecisionId {
-    DecisionId { log: LogId { group: GroupId(leaf.group), era: leaf.era }, leaf_index: leaf.leaf_index }
-}
 
 /// Record at one position of the trail: the original decision, if it is one, and the body, if it
 /// can be decrypted.
@@ -49,49 +38,33 @@ pub async fn recorded(
     Ok((decision_in(reader, &reader.rules.view(), &leaf, &leaf_hash(&bytes), body.as_ref()), body))
 }
 
-/// A record to be shown.
-pub struct StoredRecord {
-    /// Decoded leaf.
-    pub leaf: LeafV1,
-    /// Canonical bytes of the leaf.
-    pub bytes: Vec<u8>,
-    /// Stored body.
-    pub stored: Vec<u8>,
-}
-
 /// Converts records for callers, in the same order. The leaders of their groups decrypt the bodies.
 pub async fn entry_views(reader: &Arc<AuditReader>, view: &ControlView, found: Vec<StoredRecord>) -> Vec<EntryView> {
-    let opened = open_all(reader, &found).await;
-    found.iter().zip(opened).map(|(found, opened)| entry_view(reader, view, found, opened)).collect()
+    let opened = open_body::open_all(reader, &found).await;
+    let open = |(found, body): (StoredRecord, Opened)| (found.bytes, OpenRecord { leaf: found.leaf, body });
+    let (bytes, records): (Vec<_>, Vec<_>) = found.into_iter().zip(opened).map(open).unzip();
+    let (decisions, mut describer) = (details::decisions_of(reader, &records).await, Describer::new(view));
+    let convert = |(bytes, record): (Vec<u8>, OpenRecord)| {
+        let details = describer.details(&record, details::about(&record.leaf).and_then(|id| decisions.get(&id)));
+        view_of(reader, view, (&bytes, record), details)
+    };
+    bytes.into_iter().zip(records).map(convert).collect()
 }
 
-/// Bodies of records, in the same order, decrypted by the leaders of their groups.
-pub async fn open_all(reader: &Arc<AuditReader>, found: &[StoredRecord]) -> Vec<Opened> {
-    let mut by_group: BTreeMap<GroupId, Vec<usize>> = BTreeMap::new();
-    (0..found.len()).for_each(|at| by_group.entry(GroupId(found[at].leaf.group)).or_default().push(at));
-    let asked = by_group.into_iter().map(|(group, mut positions)| async move {
-        positions.sort_by_key(|at| found[*at].leaf.leaf_index);
-        let records: Vec<(u64, &[u8])> =
-            positions.iter().map(|at| (found[*at].leaf.leaf_index, found[*at].stored.as_slice())).collect();
-        let opened = open_body::open(reader, group, &records).await;
-        positions.into_iter().zip(opened)
-    });
-    // Groups take turns, so that one page does not occupy all cores. A slow group does not hold up
-    // the next one, so that groups without a leader do not add up their time limits.
-    let (mut pending, mut all) = (FuturesUnordered::new(), BTreeMap::new());
-    for next in asked {
-        pending.push(next);
-        all.extend(timeout(&*reader.env.clock, STAGGER, pending.next()).await.flatten().into_iter().flatten());
-    }
-    while let Some(opened) = pending.next().await {
-        all.extend(opened);
-    }
-    all.into_values().collect()
+/// Converts a record that is about no other one.
+pub fn entry_view(reader: &AuditReader, view: &ControlView, found: &StoredRecord, body: Opened) -> EntryView {
+    let record = OpenRecord { leaf: found.leaf.clone(), body };
+    let details = Describer::new(view).details(&record, None);
+    view_of(reader, view, (&found.bytes, record), details)
 }
 
-/// Converts a record for callers.
-pub fn entry_view(reader: &AuditReader, view: &ControlView, found: &StoredRecord, opened: Opened) -> EntryView {
-    let StoredRecord { leaf, bytes, .. } = found;
+fn view_of(
+    reader: &AuditReader,
+    view: &ControlView,
+    (bytes, record): (&[u8], OpenRecord),
+    details: EntryDetails,
+) -> EntryView {
+    let (leaf, opened) = (&record.leaf, record.body);
     let hash = leaf_hash(bytes);
     let body_state = match &opened {
         Opened::Erased => Some("erased".to_owned()),
@@ -108,6 +81,7 @@ pub fn entry_view(reader: &AuditReader, view: &ControlView, found: &StoredRecord
         decision: decision_in(reader, view, leaf, &hash, body.as_ref()),
         body: body.map(|body| body.to_json()).or_else(|| changes_in(view, leaf)),
         body_state,
+        details,
     }
 }
 
@@ -115,8 +89,12 @@ pub fn entry_view(reader: &AuditReader, view: &ControlView, found: &StoredRecord
 fn changes_in(view: &ControlView, leaf: &LeafV1) -> Option<Json> {
     let LeafEvent::Control { from_rev, to_rev } = leaf.event else { return None };
     let changes = (from_rev..=to_rev).skip(1).map(|revision| match view.change(revision) {
-        Some(change) if change.by.is_empty() => json!({ "revision": revision, "what": change.what }),
-        Some(change) => json!({ "revision": revision, "what": change.what, "by": change.by }),
+        Some(change) => {
+            let mut shown = json!({ "revision": revision, "what": change.what });
+            let texts = [("by", &change.by), ("tenant", &change.tenant), ("detail", &change.detail)];
+            texts.into_iter().filter(|(_, text)| !text.is_empty()).for_each(|(name, text)| shown[name] = json!(text));
+            shown
+        }
         None if revision <= view.revision().0 => json!({ "revision": revision, "what": "no longer described" }),
         None => json!({ "revision": revision, "what": "not known to this node yet" }),
     });

@@ -6,13 +6,18 @@
 //! has expired by the clock, the leader first advances log time. A body is accepted only if it
 //! matches the commitment in its leaf. Decrypted bodies are not kept here.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
+
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
 
 use nethical_audit::body;
 use nethical_audit::leaf::LeafV1;
 use nethical_audit_store::body::BodyV1;
 use nethical_audit_store::expiry;
+use nethical_env::timeout;
 use nethical_governance::command::HeaderV1;
 use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::{always, sometimes};
@@ -20,7 +25,7 @@ use nethical_protocol::{always, sometimes};
 use crate::audit::Failure;
 use crate::audit::reader::messages::{OpenBodiesRequestV1, OpenBodiesResponseV1, OpenedBodyV1};
 use crate::audit::reader::subject_keys::{has_keys, keys_for};
-use crate::audit::reader::{AuditReader, cold_body};
+use crate::audit::reader::{AuditReader, StoredRecord, cold_body};
 use crate::decide::replica::PartitionReplica;
 use crate::replicas::leaders::{call_leader, confirmed_local_leader};
 
@@ -32,6 +37,9 @@ const ANSWER_BYTES_MAX: usize = 1024 * 1024;
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time limit for one request, including the wait for an election.
 const TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Time after which the next group is asked for its bodies although the last one has not answered.
+const STAGGER: Duration = Duration::from_millis(100);
 
 /// Result of opening a body.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -91,6 +99,30 @@ pub async fn open(reader: &Arc<AuditReader>, group: GroupId, records: &[(u64, &[
         }
     }
     opened
+}
+
+/// Bodies of records, in the same order, decrypted by the leaders of their groups.
+pub async fn open_all(reader: &Arc<AuditReader>, found: &[StoredRecord]) -> Vec<Opened> {
+    let mut by_group: BTreeMap<GroupId, Vec<usize>> = BTreeMap::new();
+    (0..found.len()).for_each(|at| by_group.entry(GroupId(found[at].leaf.group)).or_default().push(at));
+    let asked = by_group.into_iter().map(|(group, mut positions)| async move {
+        positions.sort_by_key(|at| found[*at].leaf.leaf_index);
+        let records: Vec<(u64, &[u8])> =
+            positions.iter().map(|at| (found[*at].leaf.leaf_index, found[*at].stored.as_slice())).collect();
+        let opened = open(reader, group, &records).await;
+        positions.into_iter().zip(opened)
+    });
+    // Groups take turns, so that one page does not occupy all cores. A slow group does not hold up
+    // the next one, so that groups without a leader do not add up their time limits.
+    let (mut pending, mut all) = (FuturesUnordered::new(), BTreeMap::new());
+    for next in asked {
+        pending.push(next);
+        all.extend(timeout(&*reader.env.clock, STAGGER, pending.next()).await.flatten().into_iter().flatten());
+    }
+    while let Some(opened) = pending.next().await {
+        all.extend(opened);
+    }
+    all.into_values().collect()
 }
 
 /// Result for a record that never had an encrypted body, or has none any more.

@@ -27,7 +27,7 @@ use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::limits::{NAME_BYTES_MAX, SEARCH_BYTES_MAX, SEARCH_PAGE_MAX};
 
 use crate::audit::reader::messages::SearchRequestV1;
-use crate::audit::reader::{AuditReader, entry};
+use crate::audit::reader::{AuditReader, StoredRecord, entry};
 use crate::residency::Reach;
 use crate::rules::view::ControlView;
 use crate::runtime::message::Message;
@@ -128,10 +128,10 @@ struct Page {
     with_cursors: bool,
 }
 
-fn record_of_hit(group: u32, hit: Hit) -> Result<entry::StoredRecord, Problem> {
+fn record_of_hit(group: u32, hit: Hit) -> Result<StoredRecord, Problem> {
     let broken = |error| Problem::new(Code::Internal, format!("leaf {} of partition {group}: {error}", hit.leaf_index));
     let leaf = LeafV1::decode(&hit.leaf).map_err(broken)?;
-    Ok(entry::StoredRecord { leaf, bytes: hit.leaf, stored: hit.body })
+    Ok(StoredRecord { leaf, bytes: hit.leaf, stored: hit.body })
 }
 
 /// Cursor after the newest entry of every group. A group that does not answer gets no position; its
@@ -201,7 +201,7 @@ fn bytes_of_each(groups: &[GroupId]) -> u32 {
 
 /// Newest matching entries of all groups that this node may read and that answer, about `count` in
 /// total.
-pub(crate) async fn newest(reader: &Arc<AuditReader>, filter: Filter, count: usize) -> Vec<entry::StoredRecord> {
+pub(crate) async fn newest(reader: &Arc<AuditReader>, filter: Filter, count: usize) -> Vec<StoredRecord> {
     let groups = reader.replicas.reach(None, None).unwrap_or_default().partitions;
     let limit = count.div_ceil(groups.len().max(1)).min(SEARCH_PAGE_MAX) as u32;
     let answers = newest_of(reader, &groups, filter, limit, bytes_of_each(&groups)).await;

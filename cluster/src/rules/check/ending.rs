@@ -51,7 +51,7 @@ pub(in crate::rules) fn cleanup_events(state: &ControlState, tenant: &str) -> Ve
     });
     let is_own = |spec: &HoldSpec| spec.scope.tenant() == Some(tenant);
     let holds = holds(state).into_iter().filter(|(_, held)| is_own(held.spec));
-    let holds = holds.map(|(id, _)| EventV1::HoldLifted { id, approver: String::new() });
+    let holds = holds.map(|(id, _)| EventV1::HoldLifted { id, approver: String::new(), tenant: tenant.to_owned() });
     let credentials = Credentials::of(state);
     let credentials = credentials.all().filter(|credential| credential.tenant == tenant);
     let credentials =

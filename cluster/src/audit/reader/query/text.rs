@@ -16,9 +16,10 @@ use nethical_protocol::limits::{SEARCH_PAGE_MAX, TEXT_BODIES_MAX};
 use nethical_protocol::sometimes;
 
 use crate::audit::reader::AuditReader;
-use crate::audit::reader::entry::{self, StoredRecord};
 use crate::audit::reader::open_body::Opened;
+use crate::audit::reader::open_body::open_all;
 use crate::audit::reader::query::{Page, all, malformed, merge, record_of_hit};
+use crate::audit::reader::{StoredRecord, entry};
 use crate::rules::view::ControlView;
 
 /// Number of bodies decrypted at once.
@@ -108,7 +109,7 @@ async fn judge(
     for some in hits.chunks(OPENED_AT_ONCE.min(limit.saturating_mul(2)).max(1)) {
         let records =
             some.iter().map(|(group, hit)| record_of_hit(*group, hit.clone())).collect::<Result<Vec<_>, _>>()?;
-        let opened = entry::open_all(reader, &records).await;
+        let opened = open_all(reader, &records).await;
         for (record, opened) in records.into_iter().zip(opened) {
             if round.found.len() >= limit {
                 return Ok(round);

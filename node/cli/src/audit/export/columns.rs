@@ -252,6 +252,7 @@ mod tests {
         };
         let Field::Long(at_ns) = fields["log_time"] else { panic!("a time: {}", fields["log_time"]) };
         EntryView {
+            details: Default::default(),
             decision_id: text("decision_id").expect("an id").parse().expect("an id"),
             kind: text("kind").expect("a kind"),
             at_ns: at_ns.cast_unsigned(),

@@ -8,6 +8,7 @@ use nethical_protocol::json::Json;
 
 fn entry(leaf_index: u64, kind: &str, decision: Option<Value>, body: Option<Value>, state: Option<&str>) -> EntryView {
     EntryView {
+        details: Default::default(),
         decision_id: DecisionId { log: LogId { group: GroupId(3), era: 1 }, leaf_index },
         kind: kind.into(),
         at_ns: 1_767_225_600_000_000_000,

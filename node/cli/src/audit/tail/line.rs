@@ -67,6 +67,7 @@ mod tests {
 
     fn entry(leaf_index: u64) -> EntryView {
         EntryView {
+            details: Default::default(),
             decision_id: DecisionId { log: LogId { group: GroupId(2), era: 1 }, leaf_index },
             kind: "decision".into(),
             at_ns: 1_700_000_000_000_000_000 + leaf_index,

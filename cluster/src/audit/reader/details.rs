@@ -1,0 +1,211 @@
+//! Says what a record means. An approval, a settlement or a notice has only the index of its decision,
+//! so that decision is read and opened too.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use futures::{StreamExt, stream};
+
+use nethical_audit::leaf::{DecisionLeaf, LeafEvent, LeafV1, NoticeLeaf};
+use nethical_audit_store::body::BodyV1;
+use nethical_governance::correlate::Pattern;
+use nethical_governance::delivery::NoticeKind;
+use nethical_governance::outcome::ApprovalState;
+use nethical_governance::outcome::EndV1;
+use nethical_protocol::action::{Action, money};
+use nethical_protocol::api::EntryDetails;
+use nethical_protocol::control::HoldScope;
+use nethical_protocol::decision::AgentStatus;
+use nethical_protocol::ids::{DecisionId, GroupId, KeyedId, LimitNumber, LogId};
+use nethical_protocol::time::rfc3339;
+
+use crate::audit::reader::open_body::Opened;
+use crate::audit::reader::{AuditReader, StoredRecord, open_body};
+use crate::decide::reply::unit_name;
+use crate::rules::view::{ControlView, Tenant};
+
+/// Decisions that are read at the same time.
+const READS_AT_ONCE: usize = 8;
+
+/// A record with its body opened.
+#[derive(Clone)]
+pub struct OpenRecord {
+    /// The leaf.
+    pub leaf: LeafV1,
+    /// Its body.
+    pub body: Opened,
+}
+
+impl OpenRecord {
+    /// The decision, if it is one.
+    pub fn decided(&self) -> Option<&DecisionLeaf> {
+        if let LeafEvent::Decision(decided) = &self.leaf.event { Some(decided) } else { None }
+    }
+
+    /// The action of a decision whose body can be read.
+    pub fn action(&self) -> Option<&Action> {
+        if let Opened::Body(BodyV1::Decision { action, .. }) = &self.body { Some(action) } else { None }
+    }
+}
+
+/// The id of a record.
+pub fn id_of(leaf: &LeafV1) -> DecisionId {
+    DecisionId { log: LogId { group: GroupId(leaf.group), era: leaf.era }, leaf_index: leaf.leaf_index }
+}
+
+/// The decision that another record is about.
+pub fn about(leaf: &LeafV1) -> Option<DecisionId> {
+    let (group, leaf_index) = match &leaf.event {
+        LeafEvent::ReservationEnded(ended) => (leaf.group, ended.decision),
+        LeafEvent::ApprovalDecided(decided) => (leaf.group, decided.decision),
+        LeafEvent::DenialsRepeated(repeats) => (leaf.group, repeats.decision),
+        LeafEvent::Notice(notice) if notice.partition != 0 => (notice.partition, notice.decision),
+        _ => return None,
+    };
+    Some(DecisionId { log: LogId { group: GroupId(group), era: leaf.era }, leaf_index })
+}
+
+/// Reads and opens records. Leaves out those that no replica has at hand.
+pub async fn read_all(reader: &Arc<AuditReader>, ids: Vec<DecisionId>) -> BTreeMap<DecisionId, OpenRecord> {
+    let read = |id: DecisionId| async move {
+        let (bytes, stored) = reader.record(id.log.group, id.leaf_index).await.ok()?.records.pop()?;
+        Some(StoredRecord { leaf: LeafV1::decode(&bytes).ok()?, bytes, stored })
+    };
+    let found: Vec<Option<StoredRecord>> = stream::iter(ids).map(read).buffered(READS_AT_ONCE).collect().await;
+    let found: Vec<StoredRecord> = found.into_iter().flatten().collect();
+    let bodies = open_body::open_all(reader, &found).await;
+    found
+        .into_iter()
+        .zip(bodies)
+        .map(|(StoredRecord { leaf, .. }, body)| (id_of(&leaf), OpenRecord { leaf, body }))
+        .collect()
+}
+
+/// The decisions that these records are about.
+pub async fn decisions_of(reader: &Arc<AuditReader>, records: &[OpenRecord]) -> BTreeMap<DecisionId, OpenRecord> {
+    let wanted: std::collections::BTreeSet<DecisionId> =
+        records.iter().filter_map(|record| about(&record.leaf)).collect();
+    let at_hand = records.iter().filter(|record| wanted.contains(&id_of(&record.leaf)));
+    let mut found: BTreeMap<_, _> = at_hand.map(|record| (id_of(&record.leaf), record.clone())).collect();
+    let missing = wanted.into_iter().filter(|id| !found.contains_key(id)).collect();
+    found.extend(read_all(reader, missing).await);
+    found
+}
+
+/// Describes records. Remembers the names of their tenants' units.
+pub struct Describer<'v> {
+    view: &'v ControlView,
+    tenants: BTreeMap<KeyedId, Option<Names>>,
+}
+
+type Names = (Arc<Tenant>, BTreeMap<KeyedId, String>);
+
+impl<'v> Describer<'v> {
+    /// Uses the names of this view.
+    pub fn new(view: &'v ControlView) -> Self {
+        Self { view, tenants: BTreeMap::new() }
+    }
+
+    /// The meaning of a record. `decision` is the one that it is about.
+    pub fn details(&mut self, record: &OpenRecord, decision: Option<&OpenRecord>) -> EntryDetails {
+        let (view, event, source) = (self.view, &record.leaf.event, decision.unwrap_or(record));
+        let mut details = EntryDetails {
+            at: rfc3339(record.leaf.now_ns),
+            agent: source.action().map(|action| action.agent.clone()),
+            decision: about(&record.leaf),
+            name: source.action().map(|action| action.name.clone()),
+            ..EntryDetails::default()
+        };
+        if let Opened::Body(body @ BodyV1::Decision { price, .. }) = &source.body {
+            details.price = price.as_deref().cloned();
+            details.action = matches!(event, LeafEvent::ApprovalDecided(_)).then(|| body.to_json());
+        }
+        if let Opened::Body(BodyV1::Hold(hold)) = &record.body
+            && let HoldScope::Agent { agent, .. } = &hold.scope
+        {
+            details.agent = Some(agent.clone());
+        }
+        details.outcome = outcome_of(event).map(str::to_owned);
+        match event {
+            LeafEvent::DenialsRepeated(repeats) => details.count = Some(repeats.count),
+            LeafEvent::Notice(notice) => details.text = Some(notice_text(view, notice)),
+            LeafEvent::SubjectsErased(erased) => {
+                details.text = Some(format!("keys of {} subjects destroyed", erased.len()))
+            }
+            _ => {}
+        }
+        let Some((_, tenant, _)) = event.agent() else { return details };
+        let names = || view.tenant_of(tenant).ok().map(|known| (known.clone(), view.units_of(&known)));
+        let Some((tenant, units)) = self.tenants.entry(tenant).or_insert_with(names) else { return details };
+        details.tenant = Some(tenant.spec.tenant.clone());
+        let (charged, reserved) = amounts_of(event);
+        if charged
+            .iter()
+            .map(|(unit, _)| unit)
+            .chain(reserved.iter().map(|(unit, _)| unit))
+            .any(|unit| !units.contains_key(unit))
+        {
+            let stated = source.action().into_iter().flat_map(|action| &action.cost);
+            units.extend(stated.map(|cost| (tenant.keys.keyed_id("unit", &cost.unit), cost.unit.clone())));
+        }
+        let charged = charged.into_iter().map(|(unit, amount)| (unit_name(units, unit), clamped(amount)));
+        details.charged = charged.filter(|(unit, amount)| unit != "requests" && *amount != 0).collect();
+        details.reserved = reserved.into_iter().map(|(unit, amount)| (unit_name(units, unit), amount)).collect();
+        details
+    }
+}
+
+/// An amount as JSON has it.
+pub fn clamped(amount: i128) -> i64 {
+    amount.clamp(i64::MIN.into(), i64::MAX.into()) as i64
+}
+
+type Amounts = (Vec<(KeyedId, i128)>, Vec<(KeyedId, u64)>);
+
+/// What a leaf has charged, and what its decision has reserved.
+fn amounts_of(event: &LeafEvent) -> Amounts {
+    let (charged, mut reserved): Amounts = match event {
+        LeafEvent::Decision(decided) => {
+            let reserved = decided.each_cost().filter(|(_, _, is_reserved)| *is_reserved && decided.is_allowed());
+            (decided.charged().collect(), reserved.map(|(unit, amount, _)| (unit, amount)).collect())
+        }
+        LeafEvent::ReservationEnded(ended) => {
+            (ended.charged().collect(), ended.costs.iter().map(|(unit, reserved, _)| (*unit, *reserved)).collect())
+        }
+        _ => Amounts::default(),
+    };
+    reserved.retain(|(_, amount)| *amount > 0);
+    (charged, reserved)
+}
+
+fn outcome_of(event: &LeafEvent) -> Option<&'static str> {
+    Some(match event {
+        LeafEvent::ReservationEnded(ended) => EndV1::ALL.get(usize::from(ended.end))?.as_str(),
+        LeafEvent::ApprovalDecided(decided) => ApprovalState::ALL.get(usize::from(decided.state))?.as_str(),
+        LeafEvent::HoldPlaced(hold) | LeafEvent::HoldLifted(hold) => {
+            AgentStatus::ALL.get(usize::from(hold.status))?.as_str()
+        }
+        LeafEvent::Notice(notice) => NoticeKind::ALL.get(usize::from(notice.kind))?.as_str(),
+        _ => return None,
+    })
+}
+
+fn notice_text(view: &ControlView, notice: &NoticeLeaf) -> String {
+    let limit = LimitNumber(notice.number);
+    let unit = view.limit(limit).map_or("units", |spec| &spec.unit);
+    let ((spent, _), (cap, unit)) = (money::written(unit, notice.amount), money::written(unit, notice.bound));
+    let state = match NoticeKind::ALL[usize::from(notice.kind)] {
+        NoticeKind::ApprovalExpiring => return "the approval is about to expire".to_owned(),
+        NoticeKind::Alarm => {
+            let pattern = Pattern::ALL.get(notice.number as usize).map_or("unknown", |pattern| pattern.as_str());
+            return format!(
+                "alarm {pattern} about {} of the agents; `nethical monitor alarm list` explains it",
+                notice.amount
+            );
+        }
+        NoticeKind::Limit80 => "has passed 80 %",
+        NoticeKind::Limit95 => "has passed 95 %",
+        NoticeKind::LimitExhausted => "is exhausted",
+    };
+    format!("limit {} {state}: {spent} of {cap} {unit} are spent", view.limit_name(limit))
+}
