@@ -273,8 +273,22 @@ fn env(
     let evaluation_pool = Arc::new(nethical_os::disk::RealBlockingPool::new(worker_threads()));
     let objects = objects(config, &clock)?;
     let (scope, seen) = (scope.clone(), transport.clone());
+    let courier = Arc::new(nethical_os::courier::RealCourier::new(clock.clone(), config.private_networks.clone()));
     Ok((
-        Env { clock, scope, transport, http, disk, keyring, kv, directory, blocking_pool, evaluation_pool, objects },
+        Env {
+            clock,
+            scope,
+            transport,
+            http,
+            courier,
+            disk,
+            keyring,
+            kv,
+            directory,
+            blocking_pool,
+            evaluation_pool,
+            objects,
+        },
         seen,
     ))
 }
@@ -319,6 +333,7 @@ fn options(config: &NodeConfig) -> Options {
         open_tenants: config.admin_token.is_none(),
         proxies: config.proxies.clone(),
         has_http_tls: config.has_http_tls,
+        public_url: config.public_url.clone().unwrap_or_default(),
         warm_after_s: config.warm_after_s,
         cold_after_s: config.cold_after_s,
         cold_region: config.cold_region.clone(),

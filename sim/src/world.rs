@@ -34,6 +34,7 @@ use crate::world::keyring::SimKeyring;
 use crate::world::links::{Links, latencies};
 use crate::world::objects::SimStore;
 use crate::world::quic::QuicNetwork;
+use crate::world::receiver::Receiver;
 use crate::world::sightings::Sightings;
 use crate::world::transport::Network;
 use crate::world::witness::SimWitness;
@@ -44,6 +45,7 @@ pub mod links;
 pub mod objects;
 mod options;
 pub mod quic;
+pub mod receiver;
 pub mod sightings;
 pub mod transport;
 pub mod udp;
@@ -127,6 +129,8 @@ struct Inner {
     prepared: Arc<Prepared>,
     /// The witness, which is not part of the fleet.
     witness: SimWitness,
+    /// The receiver of notifications.
+    receiver: Receiver,
     objects: SimStore,
     /// Scope of tasks that affect machines whether they run or not.
     scope: Scope,
@@ -192,6 +196,7 @@ impl Fleet {
             prepared: Arc::new(Prepared::with(crate::engine::detectors().clone())),
             scope,
             witness,
+            receiver: Receiver::default(),
             objects,
             machines,
             crash_rng,
@@ -208,6 +213,11 @@ impl Fleet {
     /// Returns the run's trace.
     pub fn trace(&self) -> &Trace {
         &self.inner.trace
+    }
+
+    /// Returns the receiver of notifications.
+    pub fn receiver(&self) -> &Receiver {
+        &self.inner.receiver
     }
 
     /// Returns the outside witness.
@@ -506,6 +516,7 @@ impl Fleet {
             scope: scope.clone(),
             transport,
             http: Arc::new(self.inner.witness.clone()),
+            courier: self.inner.receiver.courier(Arc::new(self.clock().clone())),
             disk: Arc::new(machine.disk.clone()),
             keyring: Arc::new(machine.keyring.clone()),
             kv: machine.kv.clone(),

@@ -17,6 +17,7 @@ use nethical_protocol::ids::NodeId;
 use nethical_protocol::probe::{self, Point};
 
 pub mod clock;
+pub mod courier;
 pub mod scope;
 
 pub use clock::RealClock;
@@ -33,6 +34,8 @@ pub struct Env {
     pub transport: Arc<dyn Transport>,
     /// Services outside the cluster.
     pub http: Arc<dyn HttpClient>,
+    /// The receivers of notifications.
+    pub courier: Arc<dyn courier::Courier>,
     /// This node's data directory.
     pub disk: Arc<dyn Disk>,
     /// Sealed file with this node's first keys. It is stored apart from the data.

@@ -1,6 +1,7 @@
 //! The cluster's interfaces on a real machine: QUIC between nodes, files, a local index and object
 //! stores.
 
+pub mod courier;
 pub mod disk;
 pub mod http;
 pub mod objects;

@@ -43,6 +43,8 @@ pub struct Options {
     pub proxies: Vec<Network>,
     /// True if the HTTP listeners speak TLS. All members are alike in this.
     pub has_http_tls: bool,
+    /// The URL under which people reach the cluster. Empty for this node's own listener.
+    pub public_url: String,
     /// Age in seconds of a segment's newest leaf at which the segment moves to the warm tier. 0
     /// means never.
     pub warm_after_s: u64,

@@ -168,6 +168,10 @@ declare_settings! {
         "Bearer token of the person who runs a cluster on their own machine; `nethical dev` sets it.";
     proxies: Vec<Network> = "listener.proxies", Networks, default(""),
         "Proxies in front of the listeners, as 10.0.0.7 or 10.0.0.0/8, with commas between several: they are never banned or blocked.";
+    public_url: Option<String> = "listener.public_url", Url, default(""),
+        "The URL under which people reach the cluster, for links in notifications; empty for this node's own listener.";
+    private_networks: Vec<Network> = "notifications.private_networks", Networks, default(""),
+        "Private networks in which channels may have receivers, as 10.0.0.7 or 10.0.0.0/8, with commas between several.";
     ca_path: PathBuf = "tls.ca", Path, REQUIRED,
         "The cluster's certificate authority, PEM.";
     cert_path: PathBuf = "tls.cert", Path, REQUIRED,

@@ -110,6 +110,7 @@ fn shared(options: &DevOptions, token: String) -> Settings {
         ("cluster.bootstrap", true.to_string()),
         ("node.ballast_bytes", BALLAST_BYTES.to_string()),
         ("listener.developer_token", token),
+        ("notifications.private_networks", "127.0.0.0/8, ::1".to_owned()),
         ("audit.witnesses", options.witnesses.join(", ")),
         ("log.level", options.log_level.clone()),
     ]);

@@ -33,6 +33,7 @@ impl Fleet {
             timing: Timing { heartbeat_ms: spec.heartbeat_ms, election_min_ms, election_max_ms },
             open_tenants: false,
             proxies: Vec::new(),
+            public_url: String::new(),
             has_http_tls: false,
             // Plans shorten these.
             warm_after_s: 7 * 24 * 60 * 60,

@@ -153,6 +153,23 @@ pub fn unwrap(ring_key: &[u8; KEY_BYTES], wrapped: &[u8]) -> Result<[u8; KEY_BYT
     opened.try_into().map_err(|_| WrapError::Sealed)
 }
 
+/// Encrypts a secret of any length like a tenant key. `owner` says whose it is, and must be given
+/// again to open it.
+pub fn seal_secret(ring_key: &[u8; KEY_BYTES], key_id: u32, nonce: NonceBytes, owner: &str, secret: &[u8]) -> Vec<u8> {
+    let mut out = Vec::new();
+    put!(&mut out, key_id, nonce);
+    seal_onto(&mut out, ring_key, nonce, &[SECRET_LABEL, owner.as_bytes()].concat(), secret);
+    out
+}
+
+/// Decrypts what [`seal_secret`] made. [`wrapped_key_id`] says which key it needs.
+pub fn open_secret(ring_key: &[u8; KEY_BYTES], owner: &str, sealed: &[u8]) -> Option<Vec<u8>> {
+    let (_, nonce): (u32, NonceBytes) = Reader::new(sealed).field()?;
+    open_copy(ring_key, nonce, &[SECRET_LABEL, owner.as_bytes()].concat(), &sealed[4 + NONCE_LEN..])
+}
+
+const SECRET_LABEL: &[u8] = b"nethical secret 1";
+
 fn wrap_label(key_id: u32) -> Vec<u8> {
     [WRAP_LABEL, &key_id.to_le_bytes()].concat()
 }

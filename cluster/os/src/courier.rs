@@ -1,0 +1,274 @@
+//! Delivers notifications by HTTP and SMTP. Implements [`Courier`].
+//!
+//! Against server-side request forgery, a name is checked after it is resolved, and the connection
+//! goes to the address that was checked. Redirects are not followed, and nothing that a receiver
+//! writes is passed on.
+
+use std::net::{IpAddr, SocketAddr};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use lettre::message::header::ContentType;
+use lettre::transport::smtp::authentication::Credentials;
+use lettre::transport::smtp::client::{Tls, TlsParameters};
+use lettre::{AsyncSmtpTransport, AsyncTransport, Message, Tokio1Executor};
+use percent_encoding::percent_decode_str;
+use reqwest::dns::{Addrs, Name, Resolve, Resolving};
+use url::{Host, Url};
+
+use nethical_env::courier::{Courier, Outlook, Parcel, Undelivered};
+use nethical_env::{Clock, timeout};
+use nethical_protocol::network::Network;
+
+use crate::http::{native_authorities, tls};
+
+/// Time limit for one delivery.
+const TIMEOUT: Duration = Duration::from_secs(10);
+/// Time limit for resolving a name in a check.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
+/// Longest body of an answer that is read, so that its connection can be used again.
+const DRAINED_BYTES_MAX: u64 = 4_096;
+/// Time limit for that.
+const DRAIN_TIMEOUT: Duration = Duration::from_millis(200);
+/// Networks that are not part of the public internet (RFC 6890), and those that lead into such ones.
+const INNER: &str = "0.0.0.0/8, 10.0.0.0/8, 100.64.0.0/10, 127.0.0.0/8, 169.254.0.0/16, 172.16.0.0/12, 192.0.0.0/24, \
+    192.168.0.0/16, 198.18.0.0/15, 224.0.0.0/3, ::/96, 64:ff9b::/32, 2001::/32, 2002::/16, fc00::/7, fe80::/9, ff00::/8";
+
+/// Which addresses may be reached.
+struct AddressPolicy {
+    inner: Vec<Network>,
+    permitted: Vec<Network>,
+}
+
+impl AddressPolicy {
+    fn is_inner(&self, address: IpAddr) -> bool {
+        self.inner.iter().any(|network| network.contains(address.to_canonical()))
+    }
+
+    fn check(&self, address: IpAddr) -> Result<(), String> {
+        match self.is_inner(address) && !self.permitted.iter().any(|network| network.contains(address.to_canonical())) {
+            true => {
+                Err("the receiver has a private address, which `notifications.private_networks` does not permit"
+                    .to_owned())
+            }
+            false => Ok(()),
+        }
+    }
+
+    /// The addresses of a host. The outer error is a refusal, the inner one a failure to resolve.
+    async fn resolve(&self, host: Host<&str>) -> Result<Result<Vec<IpAddr>, String>, String> {
+        let addresses: Vec<IpAddr> = match host {
+            Host::Ipv4(address) => vec![address.into()],
+            Host::Ipv6(address) => vec![address.into()],
+            Host::Domain(name) => match tokio::net::lookup_host((name, 0)).await {
+                Ok(found) => found.map(|address| address.ip()).collect(),
+                Err(_) => return Ok(Err(format!("the name {name} does not resolve"))),
+            },
+        };
+        addresses.iter().try_for_each(|address| self.check(*address))?;
+        Ok(Ok(addresses))
+    }
+}
+
+struct Resolver(Arc<AddressPolicy>);
+
+impl Resolve for Resolver {
+    fn resolve(&self, name: Name) -> Resolving {
+        let policy = self.0.clone();
+        Box::pin(async move {
+            let addresses = policy.resolve(Host::Domain(name.as_str())).await??;
+            Ok(Box::new(addresses.into_iter().map(|address| SocketAddr::new(address, 0))) as Addrs)
+        })
+    }
+}
+
+/// Delivers over the machine's network. Cheap to clone.
+#[derive(Clone)]
+pub struct RealCourier {
+    clock: Arc<dyn Clock>,
+    policy: Arc<AddressPolicy>,
+    /// Made when it is first needed, because reading the machine's certificates takes a while.
+    client: Arc<OnceLock<Result<reqwest::Client, String>>>,
+}
+
+impl RealCourier {
+    /// Creates a courier that may reach public addresses, and those in the `permitted` networks.
+    pub fn new(clock: Arc<dyn Clock>, permitted: Vec<Network>) -> Self {
+        let inner = Network::parse_list(INNER).expect("the list is a constant");
+        Self { clock, policy: Arc::new(AddressPolicy { inner, permitted }), client: Arc::default() }
+    }
+
+    fn client(&self) -> Result<reqwest::Client, String> {
+        let build = || {
+            let builder = reqwest::Client::builder().tls_backend_preconfigured(tls(native_authorities()));
+            let builder = builder.dns_resolver(Arc::new(Resolver(self.policy.clone()))).user_agent("nethical");
+            builder.redirect(reqwest::redirect::Policy::none()).no_proxy().build().map_err(|error| error.to_string())
+        };
+        self.client.get_or_init(build).clone()
+    }
+
+    async fn post(&self, url: Url, headers: Vec<(&'static str, String)>, body: String) -> Result<(), Undelivered> {
+        // The client does not ask its resolver about addresses that are written as numbers.
+        if let Some(host @ (Host::Ipv4(_) | Host::Ipv6(_))) = url.host() {
+            self.policy.resolve(host).await.flatten().map_err(Undelivered::transient)?;
+        }
+        let request =
+            self.client().map_err(Undelivered::transient)?.post(url).header("content-type", "application/json");
+        let request = headers.into_iter().fold(request, |request, (name, value)| request.header(name, value));
+        let answer = request
+            .body(body)
+            .send()
+            .await
+            .map_err(|error| Undelivered::transient(first_cause(&error.without_url())))?;
+        let (status, pause) = (answer.status().as_u16(), answer.headers().get("retry-after").cloned());
+        if answer.content_length().is_some_and(|bytes| bytes <= DRAINED_BYTES_MAX) {
+            timeout(&*self.clock, DRAIN_TIMEOUT, answer.bytes()).await;
+        }
+        let outlook = match (status, pause.and_then(|pause| pause.to_str().ok()?.parse().ok())) {
+            (200..300, _) => return Ok(()),
+            (410, _) => Outlook::Gone,
+            (400 | 413 | 415 | 422, _) => Outlook::Rejected,
+            (_, Some(seconds)) => Outlook::Busy(Duration::from_secs(seconds)),
+            _ => Outlook::Transient,
+        };
+        let redirect = if (300..400).contains(&status) { ", and redirects are not followed" } else { "" };
+        Err(Undelivered { why: format!("the receiver answered {status}{redirect}"), outlook })
+    }
+
+    /// Sends a mail. Outside of private networks, TLS is required.
+    async fn mail(&self, url: Url, message: Message) -> Result<(), Undelivered> {
+        let host = url.host().ok_or_else(|| Undelivered::transient("the URL has no host"))?;
+        let addresses = self.policy.resolve(host.clone()).await.flatten().map_err(Undelivered::transient)?;
+        let address = addresses.iter().find(|address| address.is_ipv4()).or(addresses.first());
+        let address = *address.ok_or_else(|| Undelivered::transient("the name has no address"))?;
+        let parameters =
+            || TlsParameters::new(host.to_string()).map_err(|error| Undelivered::transient(error.to_string()));
+        let (tls, port) = match url.scheme() {
+            "smtps" => (Tls::Wrapper(parameters()?), 465),
+            _ if self.policy.is_inner(address) && url.password().is_none() || address.is_loopback() => (Tls::None, 25),
+            _ => (Tls::Required(parameters()?), 587),
+        };
+        let mut server = AsyncSmtpTransport::<Tokio1Executor>::builder_dangerous(address.to_string());
+        if let Some(password) = url.password() {
+            let [user, password] =
+                [url.username(), password].map(|text| percent_decode_str(text).decode_utf8_lossy().into_owned());
+            server = server.credentials(Credentials::new(user, password));
+        }
+        let sent = server.port(url.port().unwrap_or(port)).tls(tls).build::<Tokio1Executor>().send(message).await;
+        sent.map(drop).map_err(|error| Undelivered {
+            why: match error.status() {
+                Some(code) => format!("the mail server answered {code}"),
+                None if error.is_response() => "the receiver does not speak SMTP".to_owned(),
+                None => first_cause(&error),
+            },
+            outlook: if error.status().is_some_and(|code| u16::from(code) >= 550) {
+                Outlook::Rejected
+            } else {
+                Outlook::Transient
+            },
+        })
+    }
+}
+
+fn first_cause(error: &(dyn std::error::Error + 'static)) -> String {
+    std::iter::successors(Some(error), |error| error.source()).last().map(ToString::to_string).unwrap_or_default()
+}
+
+/// Parses the URL for a parcel, and builds its mail if it is one.
+fn prepare(url: &str, parcel: &Parcel) -> Result<(Url, Option<Message>), String> {
+    let url = Url::parse(url).map_err(|error| format!("the URL does not parse: {error}"))?;
+    let schemes = if matches!(parcel, Parcel::Mail { .. }) { ["smtp", "smtps"] } else { ["https", "http"] };
+    if !schemes.contains(&url.scheme()) || url.host().is_none() {
+        return Err(format!("the URL must begin with {}:// or {}://, and have a host", schemes[0], schemes[1]));
+    }
+    let Parcel::Mail { id, from, to, subject, text } = parcel else { return Ok((url, None)) };
+    let mailbox = |text: &String| text.parse().map_err(|_| format!("{text:?} is not a mail address"));
+    let mut message =
+        Message::builder().from(mailbox(from)?).subject(subject).message_id(Some(format!("<{id}@nethical>")));
+    for recipient in to {
+        message = message.to(mailbox(recipient)?);
+    }
+    let message = message.header(ContentType::TEXT_PLAIN).body(text.clone()).map_err(|error| error.to_string())?;
+    Ok((url, Some(message)))
+}
+
+impl Courier for RealCourier {
+    fn check(&self, url: &str, parcel: Parcel) -> BoxFuture<'static, Result<(), String>> {
+        let (courier, prepared) = (self.clone(), prepare(url, &parcel));
+        async move {
+            let (url, _) = prepared?;
+            let Some(host) = url.host() else { return Ok(()) };
+            timeout(&*courier.clock, CHECK_TIMEOUT, courier.policy.resolve(host)).await.transpose().map(drop)
+        }
+        .boxed()
+    }
+
+    fn send(&self, url: &str, parcel: Parcel) -> BoxFuture<'static, Result<(), Undelivered>> {
+        let (courier, prepared) = (self.clone(), prepare(url, &parcel));
+        async move {
+            let delivery = match (prepared.map_err(|why| Undelivered { why, outlook: Outlook::Rejected })?, parcel) {
+                ((url, None), Parcel::Post { headers, body }) => courier.post(url, headers, body).boxed(),
+                ((url, message), _) => courier.mail(url, message.expect("a mail is prepared as one")).boxed(),
+            };
+            let late = || Err(Undelivered::transient(format!("no answer within {} s", TIMEOUT.as_secs())));
+            timeout(&*courier.clock, TIMEOUT, delivery).await.unwrap_or_else(late)
+        }
+        .boxed()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+    use super::*;
+
+    fn courier(permitted: &str) -> RealCourier {
+        RealCourier::new(Arc::new(nethical_env::RealClock::new()), Network::parse_list(permitted).expect("networks"))
+    }
+
+    fn post() -> Parcel {
+        Parcel::Post { headers: Vec::new(), body: "{}".to_owned() }
+    }
+
+    #[tokio::test]
+    async fn private_addresses_are_refused_however_they_are_written() {
+        for host in ["127.0.0.1", "localhost", "2130706433", "0x7f.1", "[::1]", "[::ffff:127.0.0.1]", "0.0.0.0"] {
+            let url = format!("http://{host}:9/");
+            let errors = [
+                courier("10.0.0.0/8").check(&url, post()).await,
+                courier("").send(&url, post()).await.map_err(|error| error.why),
+            ];
+            assert!(
+                errors.iter().all(|error| error.as_ref().is_err_and(|why| why.contains("private address"))),
+                "{host}: {errors:?}"
+            );
+        }
+        assert!(courier("").check("http://169.254.169.254/", post()).await.is_err());
+        assert_eq!(courier("127.0.0.1").check("http://127.0.0.1:9/", post()).await, Ok(()));
+    }
+
+    #[tokio::test]
+    async fn only_the_status_of_an_answer_counts() {
+        for (head, outlook) in [
+            ("200 OK\r\ncontent-length: 999999999999", None),
+            ("302 Found\r\nlocation: http://127.0.0.1:9/", Some(Outlook::Transient)),
+            ("429 Slow\r\nretry-after: 7", Some(Outlook::Busy(Duration::from_secs(7)))),
+            ("410 Gone", Some(Outlook::Gone)),
+        ] {
+            let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
+            let url = format!("http://{}/", listener.local_addr().expect("an address"));
+            let serve = async {
+                let (mut stream, _) = listener.accept().await.expect("a connection");
+                assert!(stream.read(&mut [0; 1_024]).await.expect("a request") > 0);
+                stream.write_all(format!("HTTP/1.1 {head}\r\n\r\n").as_bytes()).await.expect("it is written");
+                // The answer never ends.
+                stream
+            };
+            let (sent, _open) = tokio::join!(courier("127.0.0.1").send(&url, post()), serve);
+            assert_eq!(sent.err().map(|error| error.outlook), outlook, "{head}");
+        }
+    }
+}
