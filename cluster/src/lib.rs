@@ -15,6 +15,7 @@ pub mod decide;
 pub mod erasure;
 pub mod holds;
 pub mod membership;
+pub mod notifications;
 pub mod policy;
 pub mod quota;
 pub mod replicas;

@@ -28,6 +28,7 @@ use crate::rules::topology::TopologyChangeV1;
 pub mod blocklist;
 pub mod cache;
 mod change;
+pub mod channels;
 pub mod check;
 pub mod cluster_log;
 pub mod compaction;
@@ -181,6 +182,15 @@ pub enum ControlCommandV1 {
     TenantPolicy(TenantPolicyCommandV1),
     /// Set and remove prices of models.
     ChangePrices(PriceChange),
+    /// Create or replace a channel.
+    PutChannel(channels::ChannelV1),
+    /// Remove a channel.
+    RemoveChannel {
+        /// Its tenant; empty for the cluster.
+        tenant: String,
+        /// Its name.
+        name: String,
+    },
 }
 
 impl ControlCommandV1 {
@@ -222,6 +232,8 @@ impl ControlCommandV1 {
             Self::SettleAgentHomes(settlement) => homes::settle(state, settlement),
             Self::TenantPolicy(command) => Ok(tenant_policies::events(state, command)?.into_iter().next()),
             Self::ChangePrices(change) => prices::event_of(state, change),
+            Self::PutChannel(channel) => channels::put(state, channel),
+            Self::RemoveChannel { tenant, name } => channels::remove(state, tenant, name),
         }
     }
 
@@ -251,6 +263,8 @@ impl ControlCommandV1 {
                 | Self::Unblock(_)
                 | Self::SettleAgentHomes(_)
                 | Self::ChangePrices(_)
+                | Self::PutChannel(_)
+                | Self::RemoveChannel { .. }
         )
     }
 
@@ -273,6 +287,7 @@ impl ControlCommandV1 {
             Self::PutLimit(_) | Self::RemoveLimit { .. } | Self::PutQuarantine(_) | Self::PutCredential { .. } => {
                 Some("rules")
             }
+            Self::PutChannel(_) | Self::RemoveChannel { .. } => Some("rules"),
             _ => None,
         }
     }
@@ -442,6 +457,17 @@ pub enum EventV1 {
     TenantPolicy(TenantPolicyEventV1),
     /// Prices of models changed.
     Prices(prices::PricesV1),
+    /// A channel was created or replaced.
+    Channel(channels::ChannelV1),
+    /// A channel was removed.
+    ChannelRemoved {
+        /// The revision that created it.
+        id: ControlRevision,
+        /// Its tenant; empty for the cluster.
+        tenant: String,
+        /// Its name.
+        name: String,
+    },
 }
 
 impl EventV1 {
@@ -458,6 +484,7 @@ impl EventV1 {
     fn adds_rule(&self) -> bool {
         match self {
             Self::Tenant { .. } | Self::Limit { .. } | Self::Credential { .. } | Self::Issuer(_) => true,
+            Self::Channel(_) => true,
             Self::Quarantine(spec) => !spec.rules.is_empty(),
             Self::TenantPolicy(event) => matches!(event.what, BundleEventV1::Stored(..)),
             _ => false,
@@ -478,6 +505,8 @@ impl EventV1 {
             Self::Blocked { network, .. } => (RuleKey::Block(network), false),
             Self::Unblocked(network) => (RuleKey::Block(network), true),
             Self::Prices(_) => (RuleKey::Prices, false),
+            Self::Channel(channel) => (RuleKey::Channel(channel.id), false),
+            Self::ChannelRemoved { id, .. } => (RuleKey::Channel(*id), true),
             Self::TenantPolicy(event) => match &event.what {
                 BundleEventV1::Stored(digest, _) => (RuleKey::TenantBundle(&event.tenant, digest), false),
                 BundleEventV1::Removed(digest) => (RuleKey::TenantBundle(&event.tenant, digest), true),
@@ -526,6 +555,10 @@ impl EventV1 {
             Self::Unblocked(network) => format!("network {network} unblocked"),
             Self::TenantPolicy(event) => event.describe(),
             Self::Prices(prices) => prices.change.clone(),
+            Self::Channel(channel) => {
+                format!("channel {} of {} set", channel.spec.name, or_cluster(&channel.spec.tenant))
+            }
+            Self::ChannelRemoved { tenant, name, .. } => format!("channel {name} of {} removed", or_cluster(tenant)),
         }
     }
 }
@@ -536,7 +569,10 @@ impl EventV1 {
         match self {
             Self::Tenant { spec, .. } => &spec.tenant,
             Self::Limit { spec, .. } => &spec.tenant,
-            Self::LimitRemoved { tenant, .. } | Self::HoldLifted { tenant, .. } => tenant,
+            Self::LimitRemoved { tenant, .. }
+            | Self::HoldLifted { tenant, .. }
+            | Self::ChannelRemoved { tenant, .. } => tenant,
+            Self::Channel(channel) => &channel.spec.tenant,
             Self::Hold { spec, .. } => spec.scope.tenant().unwrap_or_default(),
             Self::Quarantine(spec) => &spec.tenant,
             Self::SubjectErased(erasure) => &erasure.tenant,
@@ -587,6 +623,7 @@ impl EventV1 {
                 format!("in {}", credential.groups.join(", "))
             }
             Self::Issuer(spec) => spec.url.clone(),
+            Self::Channel(channel) => json(serde_json::to_value(&channel.spec), &["tenant", "name"]),
             _ => String::new(),
         }
     }
@@ -628,6 +665,7 @@ enum RuleKey<'a> {
     /// Which of its bundles a tenant has in force.
     TenantPolicy(&'a str),
     Prices,
+    Channel(ControlRevision),
 }
 
 /// An erasure as recorded in the cluster.
@@ -755,7 +793,12 @@ impl ControlState {
         let left = match (&event, &entry.change) {
             (EventV1::TenantEnded(ended), _) => {
                 let bundles = tenant_policies::cleanup_events(self, &ended.tenant, ended.id);
-                [check::ending::cleanup_events(self, &ended.tenant), bundles].concat()
+                [
+                    check::ending::cleanup_events(self, &ended.tenant),
+                    bundles,
+                    channels::cleanup_events(self, &ended.tenant),
+                ]
+                .concat()
             }
             (EventV1::Credential { credential, .. }, _) => credentials::evictions(self, credential),
             (_, ControlCommandV1::TenantPolicy(command)) => {

@@ -43,6 +43,7 @@ use crate::erasure::erase;
 use crate::membership::supervise::{self, RoundState, round};
 use crate::membership::voters::ReconfiguringGroups;
 use crate::membership::{clock_probes, rebalance, removal};
+use crate::notifications::{dispatch, health, notices};
 use crate::quota::lease;
 use crate::replicas::SystemReplica;
 use crate::replicas::meta::MetaMachine;
@@ -75,7 +76,7 @@ const FIRST_ERA: u32 = 1;
 type Start = fn(Arc<NodeHandles>) -> BoxFuture<'static, ()>;
 
 /// The supervised background tasks, under the names that operators see.
-const MAINTENANCE: [(&str, Kind, Start); 20] = [
+const MAINTENANCE: [(&str, Kind, Start); 22] = [
     ("control-events", Kind::Writes, |handles| sync::run(handles.control.clone()).boxed()),
     ("control-compaction", Kind::Talks, |handles| compact::run(handles.control.clone()).boxed()),
     ("new-tenants", Kind::Talks, |handles| sync::provision(handles.control.clone()).boxed()),
@@ -96,6 +97,8 @@ const MAINTENANCE: [(&str, Kind, Start); 20] = [
     ("agent-homes", Kind::Talks, |handles| agents::homes::run(handles.agents.clone()).boxed()),
     ("issuer-keys", Kind::Talks, |handles| issuer_keys::run(handles.auth.clone()).boxed()),
     ("ended-tenants", Kind::Talks, |handles| deletion::run(handles.tenants.clone()).boxed()),
+    ("alarm-notices", Kind::Talks, |handles| notices::watch_alarms(handles.notifications.clone()).boxed()),
+    ("cluster-health", Kind::Talks, |handles| health::run(handles.notifications.clone()).boxed()),
 ];
 
 /// Starts and ends the replicas of a node.
@@ -394,6 +397,7 @@ impl Starter {
         self.handles.env.scope.spawn(erase::run(self.handles.erasure.clone(), replica.clone()));
         self.handles.env.scope.spawn(split::run(self.handles.splits.clone(), replica.clone()));
         self.handles.env.scope.spawn(names::run(self.handles.agents.clone(), replica.clone()));
+        self.handles.env.scope.spawn(dispatch::run(self.handles.notifications.clone(), replica.clone()));
         self.handles.env.scope.spawn(replica.run_housekeeping());
         self.bootstrap_or_join(&group).await
     }

@@ -83,6 +83,11 @@ pub struct Obligation {
     pub id: String,
 }
 
+impl Obligation {
+    /// The obligation that the cluster meets by telling the tenant's channels.
+    pub const NOTIFY: &str = "notify";
+}
+
 /// Redacted arguments for an obligation `redact`. The caller uses them in place of its own.
 #[derive(
     Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, ToSchema,

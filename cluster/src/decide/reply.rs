@@ -18,6 +18,7 @@ use nethical_governance::policy::Deciding;
 use nethical_governance::scores::Class;
 use nethical_protocol::action::money;
 use nethical_protocol::action::price::IN_FLIGHT;
+use nethical_protocol::api::EventType;
 use nethical_protocol::control::LimitKind;
 use nethical_protocol::decision::dry_run::DryRunResult;
 use nethical_protocol::decision::{
@@ -105,14 +106,16 @@ pub fn dry_run_of(
     // time is given.
     let wait_ns = Some(foretold.retry_after_ns).filter(|wait_ns| *wait_ns > 0);
     let reasons = foretold.reasons.iter().filter_map(|found| reason_text(view, foretold, *found));
+    let obligations = obligations(view, foretold);
+    let remarks = [approvers(view, foretold), not_counted(view, foretold), not_notified(view, foretold, &obligations)];
     DryRunResult {
         request_id: request_id.to_owned(),
         is_dry_run: true,
         verdict,
         would_allow: verdict.is_allowed(),
         barred: false,
-        reasons: reasons.chain(approvers(view, foretold)).chain(not_counted(view, foretold)).collect(),
-        obligations: obligations(view, foretold),
+        reasons: reasons.chain(remarks.into_iter().flatten()).collect(),
+        obligations,
         risk: risk(foretold, explain),
         agent: AgentSummary { state: AgentStatus::ALL[usize::from(foretold.status).min(3)], epoch: foretold.epoch },
         quota: foretold.quota.iter().map(|quota| quota_text(view, quota)).collect(),
@@ -128,6 +131,18 @@ fn approvers(view: &ControlView, recorded: &DecisionLeaf) -> Option<Reason> {
     let groups = rules.map(|rule| rule.approvers.join(" or ")).unique().join(", and of ");
     let detail = format!("only a member of {groups} may approve it");
     (!groups.is_empty()).then(|| Reason { code: Reason::APPROVERS.to_owned(), detail })
+}
+
+/// Says so if an action goes ahead under the obligation `notify`, and no channel takes that event.
+fn not_notified(view: &ControlView, recorded: &DecisionLeaf, obligations: &[Obligation]) -> Option<Reason> {
+    obligations.iter().find(|obligation| obligation.id == Obligation::NOTIFY && recorded.is_allowed())?;
+    let tenant = view.tenant_of(recorded.tenant).ok()?;
+    let is_told = view
+        .channels()
+        .taking(EventType::ActionNotify, &tenant.spec.tenant)
+        .any(|channel| channel.spec.approvers.is_empty());
+    let detail = "nobody is told, because no channel takes `action.notify`; see `nethical channel put`";
+    (!is_told).then(|| Reason { code: "not-notified".to_owned(), detail: detail.to_owned() })
 }
 
 /// Says so if a limit on calls in flight binds an action that takes no place under it.

@@ -29,6 +29,7 @@ use super::{
     tools, topology,
 };
 use crate::rules::blocklist::Blocklist;
+use crate::rules::channels::Channels;
 use crate::rules::compiled::Prepared;
 use crate::rules::credentials::Credentials;
 use crate::rules::credentials::issuers::Issuers;
@@ -82,6 +83,7 @@ pub struct ControlView {
     issuers: Arc<Issuers>,
     blocklist: Arc<Blocklist>,
     prices: Arc<PricesV1>,
+    channels: Arc<Channels>,
     topology: Option<Topology>,
     /// Facts after the compacted revision, which partitions may still need.
     facts: Arc<Vec<RevisedFact>>,
@@ -219,6 +221,9 @@ impl ControlView {
             EventV1::Issuer(_) | EventV1::IssuerRemoved { .. } => self.fold_issuer(event),
             EventV1::Blocked { .. } | EventV1::Unblocked(_) => Arc::make_mut(&mut self.blocklist).fold(event),
             EventV1::Prices(prices) => self.prices = Arc::new(prices.clone()),
+            EventV1::Channel(_) | EventV1::ChannelRemoved { .. } => {
+                Arc::make_mut(&mut self.channels).fold(&event.event)
+            }
         }
         self.revision = event.revision;
         let fact = self.fact_of(event).unwrap_or(ControlFact::Nothing);
@@ -538,6 +543,11 @@ impl ControlView {
         &self.issuers
     }
 
+    /// Channels for notifications.
+    pub fn channels(&self) -> &Channels {
+        &self.channels
+    }
+
     /// Prices of models.
     pub fn prices(&self) -> &PricesV1 {
         &self.prices
@@ -627,6 +637,8 @@ impl ControlView {
             EventV1::TenantPolicy(changed) if matches!(changed.what, BundleEventV1::Activated { .. }) => {
                 ControlFact::TenantPolicy(changed.id)
             }
+            EventV1::Channel(channel) => ControlFact::Channel(channel.id),
+            EventV1::ChannelRemoved { id, .. } => ControlFact::ChannelRemoved(*id),
             EventV1::BundleStored { .. }
             | EventV1::TenantPolicy(_)
             | EventV1::BundleRemoved { .. }

@@ -33,6 +33,7 @@ use crate::decide::ring_keys::RingKeys;
 use crate::erasure::{self, Erasure};
 use crate::holds::{self, Holds};
 use crate::membership::{self, Membership};
+use crate::notifications::{self, Notifications};
 use crate::policy::{self, Policies};
 use crate::quota::{self, Quota};
 use crate::replicas::LocalReplicas;
@@ -80,6 +81,7 @@ pub struct NodeHandles {
     pub membership: Arc<Membership>,
     pub policy: Arc<Policies>,
     pub quota: Arc<Quota>,
+    pub notifications: Arc<Notifications>,
     pub tenants: Arc<Tenants>,
     pub splits: Arc<Splits>,
     pub router: Arc<Router>,
@@ -165,6 +167,8 @@ impl NodeHandles {
                 defaults: refusal, ready, round_trips; }
             policy = Policies { uses: topology, prepared, rpc, rules, control, reader; }
             quota = Quota { uses: env, options, topology, rules, replicas, control, reader; }
+            notifications = Notifications { uses: env, options, topology, keyring, rules, replicas, control, reader,
+                segment_writer, quota; }
             tenants = Tenants { uses: env, topology, rules, replicas, control, reader, agents; }
             splits = Splits { uses: env, topology, observers, replicas, control; defaults: copies; }
             router = Router { uses: env, options, topology, prepared, rules, context, replicas, control, reader,
@@ -179,7 +183,7 @@ impl NodeHandles {
         features! {
             handles = NodeHandles { uses: env, options, topology, keyring, machine, rpc, supervision, rules, keys,
                 context, replicas, control, reader, signer, proofs, rotation, segment_writer, storage, agents, erasure,
-                approvals, auth, holds, membership, policy, quota, tenants, splits, router, stats, admission;
+                approvals, auth, holds, membership, policy, quota, notifications, tenants, splits, router, stats, admission;
                 owns: decider; defaults: rpc_handlers; }
         }
         handles
@@ -201,6 +205,7 @@ impl NodeHandles {
         holds::register_rpcs(&self.holds, &mut handlers);
         membership::register_rpcs(&self.membership, &mut handlers);
         quota::register_rpcs(&self.quota, &mut handlers);
+        notifications::register_rpcs(&self.notifications, &mut handlers);
         tenants::register_rpcs(&self.tenants, &mut handlers);
         split::register_rpcs(&self.splits, &mut handlers);
         route::register_rpcs(&self.router, &mut handlers);
@@ -226,6 +231,7 @@ impl NodeHandles {
         membership::register(&self.membership, &mut handlers);
         policy::register(&self.policy, &mut handlers);
         quota::register(&self.quota, &mut handlers);
+        notifications::register(&self.notifications, &mut handlers);
         tenants::register(&self.tenants, &mut handlers);
         stats::register(&self.stats, &mut handlers);
         add(&mut handlers);

@@ -31,6 +31,9 @@ use nethical_cluster::decide::observers::scores::{SCORERS, SCORES_TOTAL};
 use nethical_cluster::membership::health::{
     CONTROL_SILENT_SECONDS, MEMBERS, MOVES_OPEN, REPLICAS_BEHIND, UNDER_REPLICATED, WITHOUT_LEADER,
 };
+use nethical_cluster::notifications::dispatch::{
+    DELIVERIES_TOTAL, OLDEST_SECONDS as DELIVERIES_OLDEST_SECONDS, WAITING as DELIVERIES_WAITING,
+};
 use nethical_cluster::runtime::tasks::PANICS_TOTAL;
 use nethical_governance::correlate::Pattern;
 use nethical_os::quic::TransportCounts;
@@ -174,6 +177,11 @@ declare_metrics! {
     Counter TEXT_DAMAGED_TOTAL, "Text indexes that did not read; they are made again", zero();
     Counter TEXT_FAILED_TOTAL, "Tries to make a text index that failed; they are repeated", zero();
     Counter INDEXED_TOTAL, "Bodies whose words were indexed", zero();
+    Counter DELIVERIES_TOTAL,
+        "Notifications by the result of an attempt to deliver them",
+        zero("result" => ["delivered", "retried", "failed"]);
+    Gauge DELIVERIES_WAITING, "Notifications that wait for their receivers, by partition led by this node";
+    Gauge DELIVERIES_OLDEST_SECONDS, "Age of the oldest of these, by partition";
     Counter ALARMS_TOTAL,
         "Alarms about what many agents do together, by pattern",
         zero("pattern" => Pattern::ALL.map(Pattern::as_str));

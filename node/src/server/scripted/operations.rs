@@ -137,6 +137,8 @@ fn empty_lists() -> Vec<Box<dyn Any>> {
         Box::new(PartitionList { epoch: 0, groups: vec![] }),
         Box::new(RawLeaves { from: 0, leaves: vec![], bodies: vec![] }),
         Box::<AgentList>::default(),
+        Box::<ChannelList>::default(),
+        Box::<ChannelTest>::default(),
         Box::<ClusterStatus>::default(),
         Box::<FsckList>::default(),
         Box::<HoldList>::default(),

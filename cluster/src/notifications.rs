@@ -1,0 +1,92 @@
+//! Tells people and programs of events, through channels.
+//!
+//! The audit trail is the queue. The leader of each partition finds the events in its log ([`feed`]),
+//! writes them out ([`event`]), hands them to the channel's receiver ([`dispatch`]), and then moves
+//! the channel's replicated cursor. A new leader goes on from there, so an event arrives at least
+//! once, and always under the same id. Events that no leaf records yet become leaves first
+//! ([`notices`]). Only the state of the cluster is sent without the log ([`health`]). No decision waits
+//! for any of this.
+
+use std::sync::Arc;
+
+use nethical_audit::keys::Keyring;
+use nethical_env::Env;
+use nethical_protocol::api::{ListChannels, PutChannel, RemoveChannel, TestChannel};
+
+use crate::api::Handlers;
+use crate::audit::reader::AuditReader;
+use crate::audit::segment_writer::SegmentWriterHost;
+use crate::control::ControlClient;
+use crate::control::change::commit;
+use crate::notifications::messages::{CursorsRequestV1, CursorsResponseV1, NoticeRequestV1, NoticeResponseV1};
+use crate::quota::Quota;
+use crate::replicas::LocalReplicas;
+use crate::rules::ControlCommandV1;
+use crate::rules::cache::Rules;
+use crate::runtime::options::Options;
+use crate::runtime::rpc::rpcs;
+use crate::runtime::topology::TopologyWatch;
+
+mod channels;
+pub mod dispatch;
+pub mod event;
+pub mod feed;
+pub mod health;
+pub mod messages;
+pub mod notices;
+mod round;
+mod target;
+mod term;
+
+/// Delivers notifications.
+pub struct Notifications {
+    pub env: Env,
+    pub options: Arc<Options>,
+    pub topology: Arc<TopologyWatch>,
+    pub keyring: Arc<Keyring>,
+    pub rules: Arc<Rules>,
+    pub replicas: Arc<LocalReplicas>,
+    pub control: Arc<ControlClient>,
+    pub reader: Arc<AuditReader>,
+    pub segment_writer: Arc<SegmentWriterHost>,
+    pub quota: Arc<Quota>,
+}
+
+/// Registers the handlers.
+pub fn register(notifications: &Arc<Notifications>, handlers: &mut Handlers) {
+    handlers
+        .of(notifications)
+        .on(|notifications, _, ListChannels { query }| channels::list(notifications, query.tenant))
+        .on(|notifications, by, PutChannel { body }| channels::put(notifications, by, body))
+        .on(|notifications, _, TestChannel { name, query }| {
+            channels::test(notifications, query.tenant.unwrap_or_default(), name)
+        })
+        .on(|notifications, by, RemoveChannel { name, query }| {
+            let tenant = query.tenant.unwrap_or_default();
+            commit(notifications.control.clone(), by, ControlCommandV1::RemoveChannel { tenant, name })
+        });
+}
+
+impl Notifications {
+    /// Waits until there is a channel, so that a cluster without any does no work for them.
+    async fn await_channels(&self) {
+        let mut revisions = self.rules.revision();
+        while self.rules.view().channels().is_empty() && revisions.changed().await.is_ok() {}
+    }
+
+    /// The URL of a path of the API, for people.
+    fn link(&self, path: &str) -> String {
+        if !self.options.public_url.is_empty() {
+            return format!("{}{path}", self.options.public_url.trim_end_matches('/'));
+        }
+        let topology = self.topology.now();
+        let address = topology.member(self.options.node).map_or("", |member| &member.addresses.http);
+        format!("{}://{address}{path}", if self.options.has_http_tls { "https" } else { "http" })
+    }
+}
+
+rpcs! {
+    Notifications;
+    161: CursorsRequestV1 => CursorsResponseV1;
+    162: NoticeRequestV1 => NoticeResponseV1, carries |request| Partition(request.group);
+}

@@ -1,0 +1,303 @@
+//! Serves all channels from one partition's log, for as long as this node leads it.
+//!
+//! Each channel has at most one round at a time. Rounds run side by side, so a receiver that hangs
+//! holds up only its own channel.
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
+use metrics::gauge;
+
+use nethical_env::timeout;
+use nethical_governance::command::HeaderV1;
+use nethical_governance::delivery::{CursorV1, WATCHER};
+use nethical_protocol::ids::{ControlRevision, LogId};
+
+use crate::decide::replica::PartitionReplica;
+use crate::notifications::feed::{self, Feed, Found, Topic};
+use crate::notifications::round::{Progress, Round};
+use crate::notifications::term::Term;
+use crate::notifications::{Notifications, notices};
+use crate::rules::channels::ChannelV1;
+use crate::rules::view::ControlView;
+use crate::runtime::rpc::REQUEST_TIMEOUT;
+
+pub use crate::notifications::round::DELIVERIES_TOTAL;
+
+/// Events that wait for their receivers, by partition.
+pub const WAITING: &str = "nethical_deliveries_waiting";
+/// Age of the oldest of them, by partition.
+pub const OLDEST_SECONDS: &str = "nethical_deliveries_oldest_seconds";
+
+/// Pause between two looks at a log that grows, or while rounds are due.
+const BUSY_INTERVAL: Duration = Duration::from_millis(100);
+/// The same while nothing happens.
+const IDLE_INTERVAL: Duration = Duration::from_secs(1);
+/// Shortest time between two proposals of one cursor. A new leader repeats what was delivered since.
+const SAVE_INTERVAL: Duration = Duration::from_secs(1);
+/// Leaves without events after which a cursor is proposed all the same.
+const SAVE_AFTER_LEAVES: u64 = 16_384;
+/// Reads of the log by a channel that is behind the feed, in one round.
+const READS_PER_ROUND: usize = 16;
+
+/// Serves the channels in each term in which this node leads. Runs until the replica ends.
+pub async fn run(notifications: Arc<Notifications>, replica: Arc<PartitionReplica>) {
+    let clock = notifications.env.clock.clone();
+    while !replica.has_retired() {
+        timeout(&*clock, Duration::from_secs(60), notifications.await_channels()).await;
+        if notifications.rules.view().channels().is_empty() {
+            continue;
+        }
+        match replica.leader_state() {
+            Some(leader) => {
+                let log = replica.machine.lock().log();
+                let term =
+                    Arc::new(Term { notifications: notifications.clone(), replica: replica.clone(), leader, log });
+                Dispatcher { feed: Feed::new(replica.store.trail.end()), term, slots: BTreeMap::new() }.run().await;
+                publish(log, 0, Duration::ZERO);
+            }
+            None => clock.tick(IDLE_INTERVAL / 2).await,
+        }
+    }
+}
+
+fn publish(log: LogId, waiting: u64, oldest: Duration) {
+    gauge!(WAITING, "partition" => log.group.to_string()).set(waiting as f64);
+    gauge!(OLDEST_SECONDS, "partition" => log.group.to_string()).set(oldest.as_secs_f64());
+}
+
+/// The state of one channel, or of the watcher of limits.
+#[derive(Default)]
+struct Slot {
+    progress: Progress,
+    /// The cursor in the log, and the monotonic time at which it was proposed.
+    saved: (CursorV1, Duration),
+    /// The version of the channel for which the pauses hold.
+    version: ControlRevision,
+    /// Log time of the oldest event that waits.
+    oldest_ns: Option<u64>,
+    is_busy: bool,
+}
+
+/// Work for one slot, which gives the slot's new state.
+type Work = BoxFuture<'static, (ControlRevision, Progress, Option<CursorV1>)>;
+
+struct Dispatcher {
+    term: Arc<Term>,
+    feed: Feed,
+    slots: BTreeMap<ControlRevision, Slot>,
+}
+
+impl Dispatcher {
+    async fn run(mut self) {
+        let (term, mut running) = (self.term.clone(), FuturesUnordered::<Work>::new());
+        let (notifications, trail) = (&term.notifications, &term.replica.store.trail);
+        let clock = &*notifications.env.clock;
+        while !term.leader.has_ended() && !notifications.rules.view().channels().is_empty() {
+            if self.feed.next < trail.end()
+                && let Ok(found) = feed::scan(&notifications.reader, term.log.group, self.feed.next, trail.end()).await
+            {
+                self.feed.extend(found);
+            }
+            running.extend(self.plan());
+            let is_behind = self.feed.next + 512 < trail.end();
+            let is_idle =
+                self.slots.values().all(|slot| slot.oldest_ns.is_none() && slot.progress.cursor.next >= self.feed.next);
+            let next = self.feed.next;
+            let pause = async {
+                if is_idle {
+                    timeout(clock, clock.until_tick(IDLE_INTERVAL), trail.reach(next + 1)).await;
+                }
+                clock.sleep(if is_behind { BUSY_INTERVAL / 20 } else { BUSY_INTERVAL }).await;
+            };
+            let mut pause = std::pin::pin!(pause);
+            loop {
+                tokio::select! {
+                    biased;
+                    Some((id, progress, saved)) = running.next() => self.finish(id, progress, saved),
+                    () = &mut pause => break,
+                }
+            }
+        }
+    }
+
+    fn finish(&mut self, id: ControlRevision, progress: Progress, saved: Option<CursorV1>) {
+        let Some(slot) = self.slots.get_mut(&id) else { return };
+        (slot.progress, slot.is_busy) = (progress, false);
+        if let Some(saved) = saved {
+            slot.saved.0 = saved;
+        }
+    }
+
+    /// Begins the work that is due.
+    fn plan(&mut self) -> Vec<Work> {
+        let notifications = self.term.notifications.clone();
+        let view = notifications.rules.view();
+        let channels: BTreeMap<ControlRevision, Option<&Arc<ChannelV1>>> =
+            view.channels().all().map(|channel| (channel.id, Some(channel))).chain([(WATCHER, None)]).collect();
+        self.slots.retain(|id, _| channels.contains_key(id));
+        let work = channels.into_iter().filter_map(|(id, channel)| self.plan_one(&view, id, channel)).collect();
+        self.feed.forget_before(self.slots.values().map(|slot| slot.progress.cursor.next).min().unwrap_or(0));
+        let of_channels = || self.slots.iter().filter(|(id, _)| **id != WATCHER).map(|(_, slot)| slot);
+        let oldest_ns = of_channels().filter_map(|slot| slot.oldest_ns).min();
+        let oldest =
+            Duration::from_nanos(oldest_ns.map_or(0, |at_ns| notifications.env.clock.wall_ns().saturating_sub(at_ns)));
+        publish(self.term.log, of_channels().map(|slot| slot.progress.cursor.waiting).sum(), oldest);
+        work
+    }
+
+    fn plan_one(
+        &mut self,
+        view: &Arc<ControlView>,
+        id: ControlRevision,
+        channel: Option<&Arc<ChannelV1>>,
+    ) -> Option<Work> {
+        let (term, now) = (self.term.clone(), self.term.notifications.env.clock.now());
+        if let Entry::Vacant(vacant) = self.slots.entry(id) {
+            let machine = term.replica.machine.lock();
+            let first = view.channels().all().map(|channel| channel.id).min()?;
+            if machine.ledger.control_revision() < id.max(first) {
+                return None;
+            }
+            let cursor = machine.ledger.deliveries().cursor(id).cloned().unwrap_or_default();
+            vacant.insert(Slot { progress: Progress::at(cursor.clone()), saved: (cursor, now), ..Slot::default() });
+        }
+        let slot = self.slots.get_mut(&id).filter(|slot| !slot.is_busy)?;
+        let version = channel.map_or(WATCHER, |channel| channel.version);
+        if std::mem::replace(&mut slot.version, version) != version {
+            slot.progress = Progress::at(slot.progress.cursor.clone());
+        }
+        let selection = Selection::of(&term, view, channel);
+        let known = self.feed.since(slot.progress.cursor.next);
+        let new: Option<Vec<&Found>> = known.map(|found| found.filter(|found| selection.has(found)).collect());
+        let cursor = &mut slot.progress.cursor;
+        if let Some(new) = &new {
+            cursor.next = new.first().map_or(self.feed.next.max(cursor.next), |first| first.index);
+            cursor.waiting = if channel.is_some() { (new.len() + cursor.pending.len()) as u64 } else { 0 };
+        }
+        let first_new = new.iter().flatten().take(1).map(|found| found.at_ns);
+        slot.oldest_ns = cursor.pending.iter().map(|(_, at_ns)| *at_ns).chain(first_new).min();
+        let capacity = channel.map_or(usize::MAX, |channel| slot.progress.capacity(channel.spec.kind));
+        let has_new = capacity > 0 && new.as_ref().is_none_or(|new| !new.is_empty());
+        let may_begin = now >= slot.progress.not_before && slot.progress.cursor.gone != Some(version);
+        let is_due = may_begin && (has_new || channel.is_none() || !slot.progress.due(now).is_empty());
+        let (cursor, (saved, saved_at)) = (&slot.progress.cursor, &mut slot.saved);
+        let has_changed =
+            *cursor != CursorV1 { next: cursor.next, ..saved.clone() } || cursor.next >= saved.next + SAVE_AFTER_LEAVES;
+        let unsaved = (has_changed && now >= *saved_at + SAVE_INTERVAL).then(|| cursor.clone());
+        if unsaved.is_some() {
+            *saved_at = now;
+        }
+        if !is_due && unsaved.is_none() {
+            return None;
+        }
+        let batch = new.map(|new| limited(new.into_iter().cloned(), capacity, self.feed.next));
+        let mut progress = slot.progress.clone();
+        slot.is_busy = true;
+        let work = async move {
+            let saved = term.save(id, unsaved).await;
+            if is_due {
+                term.serve(&selection, &mut progress, batch, capacity).await;
+            }
+            (id, progress, saved)
+        };
+        Some(work.boxed())
+    }
+}
+
+/// The events of at most `leaves` leaves, and the index of the first leaf after them.
+fn limited(found: impl Iterator<Item = Found>, leaves: usize, end: u64) -> (Vec<Found>, u64) {
+    let (mut taken, mut count) = (Vec::<Found>::new(), 0);
+    for found in found {
+        count += usize::from(taken.last().is_none_or(|last| last.index != found.index));
+        if count > leaves {
+            return (taken, found.index);
+        }
+        taken.push(found);
+    }
+    (taken, end)
+}
+
+/// Which topics a slot takes from this log.
+struct Selection {
+    view: Arc<ControlView>,
+    /// `None` for the watcher of limits.
+    channel: Option<Arc<ChannelV1>>,
+    tells_changes: bool,
+}
+
+impl Selection {
+    fn of(term: &Term, view: &Arc<ControlView>, channel: Option<&Arc<ChannelV1>>) -> Self {
+        let tenant = channel.map_or("", |channel| &channel.spec.tenant);
+        let tells_changes = notices::first_partition(&term.notifications, view, tenant) == Some(term.log.group);
+        Self { view: view.clone(), channel: channel.cloned(), tells_changes }
+    }
+
+    fn has(&self, found: &Found) -> bool {
+        match &self.channel {
+            Some(channel) => found.is_for(channel, &self.view, self.tells_changes),
+            None => matches!(found.topic, Topic::Usage(..)),
+        }
+    }
+}
+
+impl Term {
+    /// Proposes a cursor. Returns it if it is in the log.
+    async fn save(&self, id: ControlRevision, cursor: Option<CursorV1>) -> Option<CursorV1> {
+        let header = HeaderV1::MoveCursor(id, Box::new(cursor.clone()?));
+        self.replica.propose(&self.leader, header, Vec::new(), REQUEST_TIMEOUT).await.ok().and(cursor)
+    }
+
+    /// Runs a round. Without a `batch` from the feed, it reads the log.
+    async fn serve(
+        &self,
+        selection: &Selection,
+        progress: &mut Progress,
+        batch: Option<(Vec<Found>, u64)>,
+        capacity: usize,
+    ) {
+        let (notifications, now) = (&*self.notifications, self.notifications.env.clock.now());
+        let (new, next) = match batch {
+            Some(batch) => batch,
+            None => self.read(selection, progress.cursor.next, capacity).await,
+        };
+        let Some(channel) = &selection.channel else { return notices::watch(self, progress, &new, next).await };
+        let mut again = Vec::new();
+        for index in progress.due(now) {
+            match feed::scan(&notifications.reader, self.log.group, index, index + 1).await {
+                Ok((mut found, next)) if next > index => {
+                    found.retain(|found| selection.has(found));
+                    // The channel may have been changed, and no longer take this event.
+                    progress.cursor.pending.retain(|(pending, _)| *pending != index || !found.is_empty());
+                    again.extend(found);
+                }
+                _ => drop(progress.retry_at.insert(index, now + IDLE_INTERVAL)),
+            }
+        }
+        match new.is_empty() && again.is_empty() {
+            true => progress.cursor.next = next,
+            false => Round { notifications, log: self.log, channel, progress }.run(new, next, again).await,
+        }
+    }
+
+    /// Reads the events that a slot takes, from a leaf on.
+    async fn read(&self, selection: &Selection, from: u64, capacity: usize) -> (Vec<Found>, u64) {
+        let (mut found, mut next, end) = (Vec::new(), from, self.replica.store.trail.end());
+        for _ in 0..READS_PER_ROUND {
+            if found.len() >= capacity || next >= end {
+                break;
+            }
+            let Ok((more, reached)) = feed::scan(&self.notifications.reader, self.log.group, next, end).await else {
+                break;
+            };
+            found.extend(more.into_iter().filter(|found| selection.has(found)));
+            next = reached;
+        }
+        limited(found.into_iter(), capacity, next)
+    }
+}

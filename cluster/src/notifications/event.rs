@@ -1,0 +1,249 @@
+//! Writes out events: who, which tool, why and until when, as a sentence and as fields.
+//!
+//! Arguments are left out unless the channel asks for them, because no erasure reaches a message.
+
+use std::collections::BTreeMap;
+
+use itertools::Itertools;
+use serde_json::{Value, json};
+
+use nethical_audit::leaf::{LeafEvent, reason};
+use nethical_audit_store::body::BodyV1;
+use nethical_env::courier::Undelivered;
+use nethical_governance::detect::redact::{Mode, Redactor};
+use nethical_governance::text::normalise::Form;
+use nethical_protocol::action::money;
+use nethical_protocol::api::{EntryDetails, EventType};
+use nethical_protocol::control::Redaction;
+use nethical_protocol::ids::{DecisionId, LimitNumber, LogId};
+use nethical_protocol::time::rfc3339;
+
+use crate::audit::reader::details::{self, Describer, OpenRecord, id_of};
+use crate::audit::reader::open_body::Opened;
+use crate::decide::reply::{NameSources, dry_run_of};
+use crate::notifications::Notifications;
+use crate::notifications::feed::{Found, Topic};
+use crate::quota::counters::values_of;
+use crate::rules::channels::ChannelV1;
+use crate::rules::view::ControlView;
+
+/// Most characters of arguments in a message.
+const ARGUMENTS_MAX: usize = 2_000;
+/// Events that a summary names.
+pub const SUMMARY_SAMPLE: usize = 10;
+
+/// An event as a receiver gets it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Event {
+    /// The same for each attempt, from any node. It has no dots.
+    pub id: String,
+    /// Its kind.
+    pub kind: EventType,
+    /// Its time, in nanoseconds since 1970.
+    pub at_ns: u64,
+    /// What has happened, in one sentence.
+    pub text: String,
+    /// Further lines for people.
+    pub lines: Vec<String>,
+    /// Where to see more. Opening it changes nothing.
+    pub link: String,
+    /// An object with the same for programs.
+    pub data: Value,
+}
+
+impl Event {
+    /// An event without a leaf.
+    pub fn unlogged(kind: EventType, id: String, at_ns: u64, text: String, link: String) -> Self {
+        Self { id, kind, at_ns, text, lines: Vec::new(), link, data: json!({}) }
+    }
+
+    /// One message for a storm: the number of events of each kind, and the first few of them.
+    pub fn summary(all: &[Found], first: &[Event], link: String) -> Option<Self> {
+        let mut counts: BTreeMap<EventType, usize> = BTreeMap::new();
+        all.iter().filter_map(Found::kind).for_each(|kind| *counts.entry(kind).or_default() += 1);
+        let counts = counts.iter().map(|(kind, count)| format!("{count} {}", kind.as_str())).join(", ");
+        let more =
+            Some(all.len().saturating_sub(first.len())).filter(|more| *more > 0).map(|more| format!("and {more} more"));
+        Some(Self {
+            id: format!("{}_and_more", first.first()?.id),
+            text: format!("{} events: {counts}", all.len()),
+            lines: first.iter().map(|event| format!("- {}", event.text)).chain(more).collect(),
+            link,
+            ..first.first()?.clone()
+        })
+    }
+
+    /// Adds a field, and a line for people unless `label` is empty.
+    fn add(&mut self, field: &str, label: &str, value: impl Into<Value>) {
+        let value = value.into();
+        if value.is_null() || value == "" || value == json!([]) {
+            return;
+        }
+        let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), visible);
+        if !label.is_empty() {
+            let shown = value.as_array().map_or_else(|| text(&value), |items| items.iter().map(text).join("; "));
+            self.lines.push(format!("{label}: {shown}"));
+        }
+        self.data[field] = value;
+    }
+}
+
+/// Replaces the characters with which a name could forge a line or turn text around.
+fn visible(text: &str) -> String {
+    let is_hidden = |sign: char| {
+        sign.is_control() || matches!(sign, '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2060}'..='\u{2069}')
+    };
+    text.replace(is_hidden, "\u{fffd}")
+}
+
+impl Notifications {
+    /// An event of this moment that has no leaf.
+    pub(super) fn unlogged(&self, kind: EventType, text: String, path: &str) -> Event {
+        let mut random = [0; 12];
+        self.env.scope.fill(&mut random);
+        let mut event = Event::unlogged(
+            kind,
+            format!("evt_{}", hex::encode(random)),
+            self.env.clock.wall_ns(),
+            text,
+            self.link(path),
+        );
+        event.add("cluster", "", self.options.cluster.as_str());
+        event
+    }
+
+    /// Writes out the events of a log, in order.
+    ///
+    /// # Errors
+    /// A leaf cannot be read at present.
+    pub(super) async fn events(
+        &self,
+        log: LogId,
+        channel: &ChannelV1,
+        found: &[Found],
+    ) -> Result<Vec<Event>, Undelivered> {
+        let id = |found: &Found| DecisionId { log, leaf_index: found.index };
+        let records = details::read_all(&self.reader, found.iter().map(id).dedup().collect()).await;
+        let decisions = details::decisions_of(&self.reader, &records.values().cloned().collect::<Vec<_>>()).await;
+        let view = self.rules.view();
+        let mut describer = Describer::new(&view);
+        let write = |found: &Found| {
+            let record = records.get(&id(found))?;
+            let decision = details::about(&record.leaf).and_then(|id| decisions.get(&id));
+            let writer = Writer { notifications: self, view: &view, record, source: decision.unwrap_or(record) };
+            writer.event(found, &describer.details(record, decision), channel.spec.arguments)
+        };
+        let events: Option<Vec<Event>> = found.iter().map(write).collect();
+        events.ok_or_else(|| Undelivered::transient("the event's record cannot be read at present"))
+    }
+}
+
+/// Writes the event of one record.
+struct Writer<'a> {
+    notifications: &'a Notifications,
+    view: &'a ControlView,
+    record: &'a OpenRecord,
+    /// The decision that the record is about, or else the record.
+    source: &'a OpenRecord,
+}
+
+impl Writer<'_> {
+    fn event(&self, found: &Found, details: &EntryDetails, with_arguments: bool) -> Option<Event> {
+        let (kind, entry) = (found.kind()?, id_of(&self.record.leaf));
+        let part = if let Topic::Change(_, revision) = found.topic { revision } else { kind as u64 };
+        let id = format!("evt_{}_{part}", hex::encode(&self.record.leaf.hash()[..12]));
+        let mut event = Event::unlogged(kind, id, found.at_ns, String::new(), String::new());
+        event.add("cluster", "", self.notifications.options.cluster.as_str());
+        event.add("tenant", "Tenant", &*found.tenant);
+        event.add("agent", "", details.agent.clone());
+        event.add("action", "", details.name.clone());
+        event.add("outcome", "", details.outcome.clone());
+        let (text, path) = self.tell(&mut event, found, details);
+        (event.text, event.link) = (visible(&text), self.notifications.link(&path));
+        if let Some(action) = self.source.action().filter(|_| with_arguments) {
+            let detectors = self.view.detectors(&self.notifications.reader.prepared.detectors);
+            let masked =
+                Redactor::new(&detectors, Redaction::Standard, Mode::Mask).redact(&action.args_json, Form::Json).0;
+            event.add("arguments", "Arguments", masked.chars().take(ARGUMENTS_MAX).collect::<String>());
+        }
+        event.add("entry", "Audit entry", entry.to_string());
+        Some(event)
+    }
+
+    /// Adds the fields of the event's kind. Returns its sentence, and the path of its link.
+    fn tell(&self, event: &mut Event, found: &Found, details: &EntryDetails) -> (String, String) {
+        let unknown = |name: &Option<String>, what: &str| {
+            name.clone().unwrap_or_else(|| format!("({what} whose name cannot be read)"))
+        };
+        let (agent, action) = (unknown(&details.agent, "an agent"), unknown(&details.name, "an action"));
+        let tenant: String = url::form_urlencoded::byte_serialize(found.tenant.as_bytes()).collect();
+        let outcome = details.outcome.as_deref().unwrap_or_default();
+        let text = match (event.kind, &found.topic) {
+            (_, Topic::Change(_, revision)) => return self.tell_change(event, *revision),
+            (EventType::ApprovalOpened, _) => format!("{agent} waits for the approval of {action}"),
+            (EventType::ApprovalExpiring, _) => {
+                format!("{agent} still waits for the approval of {action}, which expires soon")
+            }
+            (EventType::ApprovalExpired, _) => format!("The approval of {action} for {agent} has expired"),
+            (EventType::ApprovalDecided, _) => format!("The approval of {action} for {agent} was {outcome}"),
+            (EventType::AgentQuarantined, _) => format!("{agent} was quarantined"),
+            (EventType::AgentTerminated, _) => format!("{agent} was terminated at {action}"),
+            (EventType::AgentReleased, _) => format!("{agent} was released"),
+            (EventType::ActionNotify, _) => format!("A rule reports {action} by {agent}"),
+            (EventType::AlarmRaised, _) => {
+                return (details.text.clone().unwrap_or_default(), format!("/v1/alarms?tenant={tenant}"));
+            }
+            _ => {
+                self.add_limit(event);
+                return (details.text.clone().unwrap_or_default(), format!("/v1/limits/usage?tenant={tenant}"));
+            }
+        };
+        match &self.record.body {
+            Opened::Body(BodyV1::Hold(hold)) => event.add("reason", "Reason", hold.reason.as_str()),
+            Opened::Body(BodyV1::Word(word)) => event.add("approver", "By", word.approver.as_str()),
+            _ => {}
+        }
+        let Some(decided) = self.source.decided() else { return (text, format!("/v1/holds?tenant={tenant}")) };
+        let (cluster, taxonomy) = (&self.notifications.options.cluster, &self.notifications.reader.prepared.taxonomy);
+        let answer = dry_run_of(NameSources { cluster, view: self.view, taxonomy }, "", decided, false);
+        let id = id_of(&self.source.leaf);
+        event.add("verdict", "", answer.verdict.as_str());
+        event.add("reasons", "Why", answer.reasons.into_iter().map(|reason| reason.detail).collect::<Vec<_>>());
+        let (Some(until_ns), Topic::Event(_, groups)) = (decided.reason(reason::APPROVAL_OPENED), &found.topic) else {
+            return (text, format!("/v1/audit/entries?tenant={tenant}&from={}&order=asc", found.at_ns));
+        };
+        event.add("approval", "", id.to_string());
+        event.add("approvers", "", groups.iter().map(|group| group.to_string()).collect::<Vec<_>>());
+        if matches!(event.kind, EventType::ApprovalOpened | EventType::ApprovalExpiring) {
+            event.add("expires_at", "Expires", rfc3339(until_ns - until_ns % 1_000_000_000));
+            event
+                .lines
+                .push(format!("See it with `nethical approval show {id}`, and answer with `approve` or `deny`."));
+        }
+        (text, format!("/v1/approvals/{id}"))
+    }
+
+    fn tell_change(&self, event: &mut Event, revision: u64) -> (String, String) {
+        let path = if event.kind == EventType::PolicyActivated { "/v1/policy" } else { "/v1/holds" };
+        let change = self.view.change(revision);
+        event.add("revision", "Revision", revision);
+        event.add("detail", "Effect", change.as_ref().map(|change| change.detail.clone()));
+        event.add("by", "By credential", change.as_ref().map(|change| change.by.clone()));
+        (change.map_or_else(|| event.kind.as_str().to_owned(), |change| change.what.clone()), path.to_owned())
+    }
+
+    fn add_limit(&self, event: &mut Event) {
+        let LeafEvent::Notice(notice) = &self.record.leaf.event else { return };
+        let Some(limit) = self.view.limit(LimitNumber(notice.number)) else { return };
+        event.add("limit", "", limit.id.as_str());
+        event.add("unit", "", money::written(&limit.unit, 0).1);
+        event.add("spent", "", money::written(&limit.unit, notice.amount).0);
+        event.add("cap", "", money::written(&limit.unit, notice.bound).0);
+        let values = self.source.action().map(|action| values_of(&limit.key, action)).unwrap_or_default();
+        event.add(
+            "counter",
+            "Counter",
+            values.iter().map(|(part, value)| format!("{part}={value}")).collect::<Vec<_>>(),
+        );
+    }
+}

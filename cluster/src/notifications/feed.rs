@@ -1,0 +1,218 @@
+//! Finds the events in a partition's log. It reads leaves only, and opens no body.
+//!
+//! The leader reads each new leaf once for all channels, and keeps the newest events in a [`Feed`]. A
+//! channel that is further behind reads the log by itself.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use nethical_audit::leaf::{DecisionLeaf, LeafEvent, LeafV1, QuotaLeaf, reason};
+use nethical_governance::delivery::NoticeKind;
+use nethical_governance::outcome::ApprovalState;
+use nethical_protocol::api::EventType;
+use nethical_protocol::control::LimitKind;
+use nethical_protocol::decision::{AgentStatus, Obligation, Verdict};
+use nethical_protocol::error::Problem;
+use nethical_protocol::ids::{GroupId, KeyedId, LimitNumber};
+
+use crate::audit::reader::entry::internal;
+use crate::audit::reader::{AuditReader, details};
+use crate::rules::channels::ChannelV1;
+use crate::rules::view::ControlView;
+
+/// Leaves that are read at once.
+const SCANNED_AT_ONCE: u64 = 1_024;
+/// Events that a feed keeps.
+const KEPT_MAX: usize = 65_536;
+
+/// What a leaf has.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Topic {
+    /// An event about an agent or an alarm, with the groups of approvers that a rule names for it.
+    Event(EventType, Vec<Arc<str>>),
+    /// The change of the rules with this revision. Every partition has it.
+    Change(EventType, u64),
+    /// A budget may be near its end. True if it has refused the action.
+    Usage(LimitNumber, bool),
+}
+
+/// A topic with its leaf.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Found {
+    /// Index of the leaf.
+    pub index: u64,
+    /// Its log time.
+    pub at_ns: u64,
+    /// The tenant; empty for a change that concerns all.
+    pub tenant: Arc<str>,
+    /// What it has.
+    pub topic: Topic,
+}
+
+impl Found {
+    /// The kind of event, if it is one.
+    pub fn kind(&self) -> Option<EventType> {
+        match self.topic {
+            Topic::Event(kind, _) | Topic::Change(kind, _) => Some(kind),
+            Topic::Usage(..) => None,
+        }
+    }
+
+    /// True if a channel gets this event. `tells_changes` is true in the one partition that tells the
+    /// channel of changes of the rules.
+    ///
+    /// An approval that a rule leaves to a group goes to the channels that reach the group. If there
+    /// are none, it goes to the channels without groups, so that somebody hears of it.
+    pub fn is_for(&self, channel: &ChannelV1, view: &ControlView, tells_changes: bool) -> bool {
+        let is_general = channel.spec.approvers.is_empty();
+        match &self.topic {
+            Topic::Event(kind, groups) if channel.takes(*kind, &self.tenant) => {
+                let is_reached = || view.channels().taking(*kind, &self.tenant).any(|other| other.reaches(groups));
+                channel.reaches(groups) || is_general && (groups.is_empty() || !is_reached())
+            }
+            Topic::Change(kind, _) => tells_changes && is_general && channel.takes(*kind, &self.tenant),
+            Topic::Event(..) | Topic::Usage(..) => false,
+        }
+    }
+}
+
+/// The newest events of a log.
+pub struct Feed {
+    /// It has all events of the leaves from this index on.
+    from: u64,
+    /// Index of the first leaf that was not read.
+    pub next: u64,
+    events: VecDeque<Found>,
+}
+
+impl Feed {
+    /// An empty feed that begins at a leaf.
+    pub fn new(next: u64) -> Self {
+        Self { from: next, next, events: VecDeque::new() }
+    }
+
+    /// Adds the result of a [`scan`] from `self.next` on.
+    pub fn extend(&mut self, (found, next): (Vec<Found>, u64)) {
+        self.events.extend(found);
+        self.next = next;
+        if let Some(excess) = self.events.len().checked_sub(KEPT_MAX + 1) {
+            self.forget_before(self.events[excess].index + 1);
+        }
+    }
+
+    /// Drops the events before a leaf.
+    pub fn forget_before(&mut self, index: u64) {
+        self.from = self.from.max(index.min(self.next));
+        self.events.drain(..self.events.partition_point(|found| found.index < self.from));
+    }
+
+    /// The events from a leaf on. `None` if the feed does not reach back that far.
+    pub fn since(&self, index: u64) -> Option<impl Iterator<Item = &Found>> {
+        (index >= self.from).then(|| self.events.range(self.events.partition_point(|found| found.index < index)..))
+    }
+}
+
+/// Reads some of the leaves in a range. Returns their events, and the index at which to go on. Stops at
+/// a leaf whose rules this node does not know yet.
+pub async fn scan(reader: &AuditReader, group: GroupId, from: u64, to: u64) -> Result<(Vec<Found>, u64), Problem> {
+    let records = reader.leaves(group, from, to.saturating_sub(from).min(SCANNED_AT_ONCE)).await?.records;
+    let (view, mut found, mut next) = (reader.rules.view(), Vec::new(), from);
+    let mut last_tenant: Option<(KeyedId, Option<Arc<str>>)> = None;
+    for (bytes, _) in records {
+        let leaf = LeafV1::decode(&bytes).map_err(internal)?;
+        let mut add = |tenant: Arc<str>, topic| found.push(Found { index: next, at_ns: leaf.now_ns, tenant, topic });
+        let topics = match &leaf.event {
+            LeafEvent::Decision(decided) if decided.control_rev > view.revision().0 => break,
+            LeafEvent::Control { to_rev, .. } if *to_rev > view.revision().0 => break,
+            LeafEvent::Control { from_rev, to_rev } => {
+                for change in (*from_rev..=*to_rev).skip(1).filter_map(|revision| view.change(revision)) {
+                    change
+                        .notifies
+                        .into_iter()
+                        .for_each(|kind| add(change.tenant.as_str().into(), Topic::Change(kind, change.revision.0)));
+                }
+                Vec::new()
+            }
+            _ => topics_of(reader, &view, &leaf).await?,
+        };
+        if let Some((_, id, _)) = leaf.event.agent().filter(|_| !topics.is_empty()) {
+            let named = || (id, view.tenant_of(id).ok().map(|tenant| tenant.spec.tenant.as_str().into()));
+            let (_, name) =
+                last_tenant.insert(last_tenant.clone().filter(|(known, _)| *known == id).unwrap_or_else(named));
+            name.iter().for_each(|name| topics.iter().for_each(|topic| add(name.clone(), topic.clone())));
+        }
+        next += 1;
+    }
+    Ok((found, next))
+}
+
+async fn topics_of(reader: &AuditReader, view: &ControlView, leaf: &LeafV1) -> Result<Vec<Topic>, Problem> {
+    let kind = match &leaf.event {
+        LeafEvent::Decision(decided) => return Ok(of_decision(view, decided)),
+        LeafEvent::ReservationEnded(ended) => {
+            let near = ended.quota.iter().filter(|(quota, _)| is_worth_a_look(view, quota));
+            return Ok(near.map(|(quota, _)| Topic::Usage(LimitNumber(quota.limit), false)).collect());
+        }
+        LeafEvent::HoldPlaced(_) => EventType::AgentQuarantined,
+        LeafEvent::HoldLifted(hold) if hold.missing == 0 => EventType::AgentReleased,
+        LeafEvent::ApprovalDecided(decided) if decided.state == ApprovalState::Expired as u8 => {
+            EventType::ApprovalExpired
+        }
+        LeafEvent::ApprovalDecided(_) => EventType::ApprovalDecided,
+        LeafEvent::Notice(notice) => match NoticeKind::ALL[usize::from(notice.kind)] {
+            NoticeKind::ApprovalExpiring => EventType::ApprovalExpiring,
+            NoticeKind::Limit80 | NoticeKind::Limit95 => EventType::LimitWarning,
+            NoticeKind::LimitExhausted => EventType::LimitExhausted,
+            NoticeKind::Alarm => EventType::AlarmRaised,
+        },
+        _ => return Ok(Vec::new()),
+    };
+    let is_approval =
+        matches!(kind, EventType::ApprovalExpiring | EventType::ApprovalDecided | EventType::ApprovalExpired);
+    let mut groups = Vec::new();
+    if let Some(id) = details::about(leaf).filter(|_| is_approval)
+        && let LeafEvent::Decision(escalated) = reader.leaf(id.log.group, id.leaf_index).await?.0.event
+    {
+        groups = approvers_of(view, &escalated);
+    }
+    Ok(vec![Topic::Event(kind, groups)])
+}
+
+/// True if the state of a limit in a leaf may call for a notice. Rates and calls in flight fill up
+/// and empty all the time. A leaf may miss what other partitions have lately spent of a shared budget.
+fn is_worth_a_look(view: &ControlView, quota: &QuotaLeaf) -> bool {
+    let (is_violated, left) = (quota.flags & 1 == 1, u128::from(quota.remaining));
+    let Some(spec) = view.limit(LimitNumber(quota.limit)).filter(|_| is_violated || left * 2 <= u128::from(quota.cap))
+    else {
+        return false;
+    };
+    !matches!(spec.kind, LimitKind::Rate { .. } | LimitKind::Concurrency { .. })
+        && (is_violated || left * 5 <= u128::from(quota.cap) || view.is_shared(spec))
+}
+
+fn approvers_of(view: &ControlView, escalated: &DecisionLeaf) -> Vec<Arc<str>> {
+    view.rules_of(escalated).into_iter().flat_map(|rule| rule.approvers).collect()
+}
+
+fn of_decision(view: &ControlView, decided: &DecisionLeaf) -> Vec<Topic> {
+    let near = decided.quota.iter().filter(|quota| is_worth_a_look(view, quota));
+    let mut topics: Vec<Topic> =
+        near.map(|quota| Topic::Usage(LimitNumber(quota.limit), quota.flags & 1 == 1)).collect();
+    if decided.verdict == Verdict::Allow as u8 && decided.policy_verdict == Verdict::Allow as u8 {
+        return topics;
+    }
+    // A hold that was in force before the action gives both of these reasons, and a new one only the first.
+    let count = |kind: u8| decided.reasons.iter().filter(|(found, _)| *found == kind).count();
+    let was_terminated = decided.reason(reason::AGENT_STATE) == Some(AgentStatus::Terminated as u64);
+    if decided.verdict == Verdict::Terminate as u8 && !was_terminated {
+        topics.push(Topic::Event(EventType::AgentTerminated, Vec::new()));
+    } else if count(reason::AUTOMATIC_HOLD) > count(reason::AGENT_STATE) {
+        topics.push(Topic::Event(EventType::AgentQuarantined, Vec::new()));
+    }
+    if count(reason::APPROVAL_OPENED) > 0 {
+        topics.push(Topic::Event(EventType::ApprovalOpened, approvers_of(view, decided)));
+    } else if view.rules_of(decided).iter().flat_map(|rule| &rule.obligations).any(|id| **id == *Obligation::NOTIFY) {
+        topics.push(Topic::Event(EventType::ActionNotify, Vec::new()));
+    }
+    topics
+}

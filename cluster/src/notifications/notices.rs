@@ -1,0 +1,242 @@
+//! Notices the events that no leaf records, and has them recorded: a budget near or at its end, an
+//! approval that is about to expire, an alarm.
+//!
+//! Every notice about one thing goes to one partition, whose ledger takes only the first. For a
+//! budget that partitions share, that is the parent of its lease.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use sha2::{Digest, Sha256};
+
+use nethical_governance::command::HeaderV1;
+use nethical_governance::correlate::Pattern;
+use nethical_governance::delivery::{NoticeKind, NoticeV1};
+use nethical_governance::outcome::ApprovalState;
+use nethical_governance::outcome::OutcomeV1;
+use nethical_governance::quota::whole::UsedV1;
+use nethical_protocol::api::{EventType, LimitUsage};
+use nethical_protocol::control::KeyPart;
+use nethical_protocol::error::Problem;
+use nethical_protocol::ids::{DecisionId, GroupId, KeyedId, LimitNumber, NodeId, Slot};
+
+use crate::audit::reader::details::{self, OpenRecord};
+use crate::audit::reader::open_body::Opened;
+use crate::notifications::Notifications;
+use crate::notifications::feed::{Found, Topic};
+use crate::notifications::messages::{NoticeRequestV1, NoticeResponseV1};
+use crate::notifications::round::Progress;
+use crate::notifications::term::Term;
+use crate::quota::counters::subject_of;
+use crate::quota::{lease, usage};
+use crate::replicas::leaders::{call_leader, local_leader};
+use crate::rules::view::ControlView;
+use crate::runtime::rpc::REQUEST_TIMEOUT;
+
+/// Pause between two looks at budgets and approvals, and between two at alarms.
+const INTERVAL: Duration = Duration::from_secs(1);
+/// Most counters, and most approvals, in one look.
+const LOOKED_AT_MAX: usize = 256;
+/// Time after an alarm in which another one of the same pattern and tenant is not told.
+const ALARM_QUIET_NS: u64 = 600_000_000_000;
+
+/// The partition that tells a tenant's channels, or the cluster's, of what all partitions know.
+pub fn first_partition(notifications: &Notifications, view: &ControlView, tenant: &str) -> Option<GroupId> {
+    let topology = notifications.topology.now();
+    match view.tenant(tenant) {
+        Some(tenant) => topology.partitions_of_tenant(&tenant.spec).into_iter().min(),
+        None => topology.partitions().min(),
+    }
+}
+
+fn mark_of(kind: NoticeKind, id: KeyedId, numbers: &[u64]) -> KeyedId {
+    let mut digest = Sha256::new_with_prefix([kind as u8]).chain_update(id.0);
+    numbers.iter().for_each(|number| digest.update(number.to_le_bytes()));
+    KeyedId(*digest.finalize().first_chunk().expect("a digest has 32 bytes"))
+}
+
+/// Looks at the budgets of `found`, which are the topics before the leaf `next`, and at the pending
+/// approvals. The cursor stays where a look has failed.
+pub(super) async fn watch(term: &Term, progress: &mut Progress, found: &[Found], next: u64) {
+    let notifications = &term.notifications;
+    progress.not_before = notifications.env.clock.now() + INTERVAL;
+    remind(term).await;
+    let view = notifications.rules.view();
+    let is_told = |tenant: &str| {
+        [EventType::LimitWarning, EventType::LimitExhausted]
+            .into_iter()
+            .any(|kind| view.channels().taking(kind, tenant).next().is_some())
+    };
+    let (mut counters, mut next) = (BTreeMap::new(), next);
+    for found in found.iter().filter(|found| is_told(&found.tenant)) {
+        let Topic::Usage(limit, is_refused) = found.topic else { continue };
+        if counters.len() >= LOOKED_AT_MAX {
+            next = found.index;
+            break;
+        }
+        let is_one_counter = view.limit(limit).is_none_or(|spec| spec.key.iter().all(|part| *part == KeyPart::Tenant));
+        // Which counter a leaf has is only known once it is read.
+        counters.insert((limit, is_refused, if is_one_counter { 0 } else { found.index }), found.index);
+    }
+    for ((limit, is_refused, _), leaf_index) in counters {
+        if look(term, &view, DecisionId { log: term.log, leaf_index }, (limit, is_refused)).await.is_err() {
+            return;
+        }
+    }
+    progress.cursor.next = next;
+}
+
+/// Records the notices that are due for the counter by which a limit has counted a record.
+async fn look(
+    term: &Term,
+    view: &ControlView,
+    id: DecisionId,
+    (limit, is_refused): (LimitNumber, bool),
+) -> Result<(), Problem> {
+    let (notifications, reader) = (&term.notifications, &term.notifications.reader);
+    let (Some(fact), (leaf, _)) = (view.limit_fact(limit), reader.leaf(id.log.group, id.leaf_index).await?) else {
+        return Ok(());
+    };
+    let id = details::about(&leaf).unwrap_or(id);
+    let record = match fact.key.contains(&KeyPart::User) {
+        true => details::read_all(reader, vec![id]).await.remove(&id),
+        false => Some(OpenRecord { leaf: reader.leaf(id.log.group, id.leaf_index).await?.0, body: Opened::None }),
+    };
+    let (Some(decided), Ok(tenant)) = (record.as_ref().and_then(OpenRecord::decided), view.tenant_of(fact.tenant))
+    else {
+        return Ok(());
+    };
+    let subject = subject_of(&tenant, decided, record.as_ref().and_then(OpenRecord::action));
+    let now_ns = notifications.env.clock.wall_ns();
+    let (mut counters, changed) = {
+        let ledger = &term.replica.machine.lock().ledger;
+        (ledger.usage(&subject, now_ns), ledger.limit(limit).map_or(0, |limit| limit.changed.0))
+    };
+    counters.retain(|counter| counter.limit == limit);
+    let Some((counter, usage)) = usage::totals(&notifications.quota, counters).await.pop() else { return Ok(()) };
+    let cost = decided.costs.iter().find(|(unit, _)| *unit == fact.unit).map(|(_, amount)| *amount);
+    let group =
+        counter.lease.and_then(|lease| lease::parent_of(&notifications.quota, &lease)).unwrap_or(term.log.group);
+    for kind in reached(&counter, &usage, cost.filter(|_| is_refused)) {
+        let mark = mark_of(kind, counter.key, &[limit.0.into(), changed]);
+        let until_ns = now_ns.saturating_add(usage.reset_s.saturating_sub(1).max(1).saturating_mul(1_000_000_000));
+        let (agent, decision) = ((subject.actor.slot, subject.actor.agent), (id.log.group.0, id.leaf_index));
+        let notice = NoticeV1 {
+            mark,
+            until_ns,
+            kind,
+            tenant: tenant.id,
+            agent,
+            decision,
+            number: limit.0,
+            amounts: (usage.spent, counter.cap),
+        };
+        record_notice(notifications, group, notice).await?;
+    }
+    Ok(())
+}
+
+/// The thresholds that a counter has reached. Only what is spent counts, because most of a
+/// reservation comes back. A budget also ends when, over half spent, it refuses a cost for good.
+fn reached(
+    counter: &UsedV1,
+    usage: &LimitUsage,
+    refused_cost: Option<u64>,
+) -> impl Iterator<Item = NoticeKind> + use<> {
+    let (spent, cap) = (u128::from(usage.spent), u128::from(counter.cap));
+    let has_ended = spent >= cap || refused_cost.is_some_and(|cost| spent * 2 >= cap && spent + u128::from(cost) > cap);
+    let all = [
+        (NoticeKind::Limit80, spent * 100 >= cap * 80),
+        (NoticeKind::Limit95, spent * 100 >= cap * 95),
+        (NoticeKind::LimitExhausted, has_ended),
+    ];
+    all.into_iter().filter_map(|(kind, is_reached)| is_reached.then_some(kind))
+}
+
+/// Records a notice for each pending approval that has a fifth of its time left.
+async fn remind(term: &Term) {
+    let (notifications, now_ns) = (&term.notifications, term.notifications.env.clock.wall_ns());
+    let (view, kind) = (notifications.rules.view(), NoticeKind::ApprovalExpiring);
+    let is_told = |tenant| {
+        view.tenant_of(tenant).is_ok_and(|tenant| {
+            view.channels().taking(EventType::ApprovalExpiring, &tenant.spec.tenant).next().is_some()
+        })
+    };
+    let due: Vec<NoticeV1> = {
+        let ledger = &term.replica.machine.lock().ledger;
+        let late = ledger.approvals().filter(|(_, approval)| {
+            let reminder_ns = approval.until_ns - approval.until_ns.saturating_sub(approval.at_ns) / 5;
+            approval.state == ApprovalState::Pending && (reminder_ns..approval.until_ns).contains(&now_ns)
+        });
+        let notices = late.map(|(key, approval)| NoticeV1 {
+            mark: mark_of(kind, KeyedId::NONE, &[key.leaf_index]),
+            until_ns: approval.until_ns,
+            kind,
+            tenant: approval.agent.tenant,
+            agent: (key.slot, approval.agent.agent),
+            decision: (term.log.group.0, key.leaf_index),
+            number: 0,
+            amounts: (0, 0),
+        });
+        notices
+            .filter(|notice| !ledger.deliveries().has_mark(notice.mark, now_ns) && is_told(notice.tenant))
+            .take(LOOKED_AT_MAX)
+            .collect()
+    };
+    // One that fails is found again by the next look.
+    futures::future::join_all(due.into_iter().map(|notice| record_notice(notifications, term.log.group, notice))).await;
+}
+
+/// Records a notice for each alarm that this node raises. Runs until the node ends.
+pub async fn watch_alarms(notifications: Arc<Notifications>) {
+    let (clock, mut next) = (&notifications.env.clock, 0);
+    loop {
+        notifications.await_channels().await;
+        clock.tick(INTERVAL).await;
+        let (view, alarms) = (notifications.rules.view(), notifications.segment_writer.correlation.lock().alarms());
+        for alarm in alarms.into_iter().filter(move |alarm| alarm.number >= next) {
+            let tenant = view.tenant_of(alarm.tenant).ok();
+            let tenant = tenant
+                .filter(|tenant| view.channels().taking(EventType::AlarmRaised, &tenant.spec.tenant).next().is_some());
+            let number = Pattern::ALL.iter().position(|pattern| *pattern == alarm.pattern).unwrap_or(0) as u32;
+            let notice = NoticeV1 {
+                mark: mark_of(NoticeKind::Alarm, alarm.tenant, &[number.into()]),
+                until_ns: alarm.first_ns.saturating_add(ALARM_QUIET_NS),
+                kind: NoticeKind::Alarm,
+                tenant: alarm.tenant,
+                agent: (Slot(0), KeyedId::NONE),
+                decision: (0, 0),
+                number,
+                amounts: (alarm.agents, alarm.usual),
+            };
+            if let Some(group) = tenant.and_then(|tenant| first_partition(&notifications, &view, &tenant.spec.tenant))
+                && record_notice(&notifications, group, notice).await.is_err()
+            {
+                break;
+            }
+            next = alarm.number + 1;
+        }
+    }
+}
+
+async fn record_notice(notifications: &Notifications, group: GroupId, notice: NoticeV1) -> Result<bool, Problem> {
+    call_leader(&notifications.replicas, group, &NoticeRequestV1 { group, notice }, REQUEST_TIMEOUT).await
+}
+
+impl NoticeRequestV1 {
+    /// Records a notice, if this node leads the group and the notice is new.
+    pub(crate) async fn handle(self, notifications: Arc<Notifications>, _: NodeId) -> NoticeResponseV1 {
+        let (replica, leader) = local_leader(&notifications.replicas, self.group)?;
+        if replica.machine.lock().ledger.deliveries().has_mark(self.notice.mark, notifications.env.clock.wall_ns()) {
+            return Ok(false);
+        }
+        let (entry, at) = replica
+            .propose(&leader, HeaderV1::RecordNotice(Box::new(self.notice)), Vec::new(), REQUEST_TIMEOUT)
+            .await?;
+        match entry.results[at].outcome {
+            OutcomeV1::Stale(_) => Err(None.into()),
+            ref outcome => Ok(*outcome == OutcomeV1::Noticed),
+        }
+    }
+}

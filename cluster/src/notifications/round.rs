@@ -1,0 +1,203 @@
+//! One round of deliveries for one channel, from one log.
+//!
+//! A webhook gets each event by itself. One that fails becomes *pending* and does not hold up the
+//! others. People get a storm as one message, which is repeated as a whole. The pause before another
+//! attempt is a quarter of the event's age, which is exponential backoff that survives a failover.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use metrics::counter;
+
+use nethical_env::courier::{Outlook, Undelivered};
+use nethical_governance::delivery::{CursorV1, FailureV1};
+use nethical_protocol::api::ChannelKind;
+use nethical_protocol::ids::LogId;
+use nethical_protocol::{probe, sometimes};
+
+use crate::notifications::Notifications;
+use crate::notifications::event::{Event, SUMMARY_SAMPLE};
+use crate::notifications::feed::Found;
+use crate::rules::channels::ChannelV1;
+
+/// Events by the result of an attempt to deliver them: `delivered`, `retried` or `failed`.
+pub const DELIVERIES_TOTAL: &str = "nethical_deliveries_total";
+/// Failed deliveries that a cursor lists.
+pub const FAILURES_KEPT: usize = 20;
+/// Most pending leaves of a webhook. Later events wait behind the cursor.
+const PENDING_MAX: usize = 256;
+/// Most leaves in a webhook's round.
+const ROUND_MAX: usize = 64;
+/// Requests to a webhook that are open at the same time.
+const REQUESTS_AT_ONCE: usize = 8;
+/// Time that each event takes from a webhook's next round, so that a backlog leaves the processors
+/// to decisions. It allows 125 events a second.
+const PACE: Duration = Duration::from_millis(8);
+/// People get up to this many events as messages of their own.
+const SINGLES_MAX: usize = 3;
+/// Pause after such messages.
+const GAP: Duration = Duration::from_secs(2);
+/// Pause after a summary, or after [`MESSAGES_PER_QUIET_MAX`] messages within this time.
+const QUIET: Duration = Duration::from_secs(60);
+const MESSAGES_PER_QUIET_MAX: usize = 6;
+/// Shortest and longest pause before another attempt.
+const BACKOFF: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(600));
+/// Age at which an event is given up.
+const GIVE_UP_AFTER: Duration = Duration::from_secs(3 * 86_400);
+/// The same if the receiver has refused it. That may be a wrong secret, which somebody corrects.
+const GIVE_UP_REJECTED_AFTER: Duration = Duration::from_secs(3_600);
+
+/// The leader's state for one channel.
+#[derive(Debug, Clone, Default)]
+pub struct Progress {
+    /// The cursor, which may be ahead of the replicated one.
+    pub cursor: CursorV1,
+    /// Monotonic time before which no round begins.
+    pub not_before: Duration,
+    /// Monotonic times at which pending leaves are due. A missing one is due now.
+    pub retry_at: BTreeMap<u64, Duration>,
+    /// Monotonic times of the newest messages to people.
+    sent_at: Vec<Duration>,
+}
+
+impl Progress {
+    /// Goes on from a replicated cursor.
+    pub fn at(cursor: CursorV1) -> Self {
+        Self { cursor, ..Self::default() }
+    }
+
+    /// The number of further leaves that a round may take.
+    pub fn capacity(&self, kind: ChannelKind) -> usize {
+        match kind {
+            ChannelKind::Webhook => PENDING_MAX.saturating_sub(self.cursor.pending.len()).min(ROUND_MAX),
+            ChannelKind::Slack | ChannelKind::Mail => usize::MAX,
+        }
+    }
+
+    /// The pending leaves that are tried in the next round.
+    pub fn due(&self, now: Duration) -> Vec<u64> {
+        let due = self.cursor.pending.iter().map(|(index, _)| *index);
+        let due = due.filter(|index| self.retry_at.get(index).is_none_or(|at| *at <= now));
+        due.take(ROUND_MAX).collect()
+    }
+}
+
+/// A round in progress.
+pub struct Round<'a> {
+    pub notifications: &'a Notifications,
+    pub log: LogId,
+    pub channel: &'a Arc<ChannelV1>,
+    pub progress: &'a mut Progress,
+}
+
+impl Round<'_> {
+    /// Delivers events: the `new` ones, which are all that the channel gets before the leaf `next`,
+    /// and those of pending leaves.
+    pub async fn run(mut self, new: Vec<Found>, next: u64, again: Vec<Found>) {
+        match self.channel.spec.kind {
+            ChannelKind::Webhook => {
+                self.each(&[new, again].concat()).await;
+                self.progress.cursor.next = next;
+            }
+            ChannelKind::Slack | ChannelKind::Mail => self.together(&[again, new].concat(), next).await,
+        }
+    }
+
+    async fn each(&mut self, found: &[Found]) {
+        let (clock, channel) = (&self.notifications.env.clock, self.channel);
+        self.progress.not_before = clock.now() + PACE * found.len() as u32;
+        let mut failures: BTreeMap<u64, Undelivered> = BTreeMap::new();
+        let events = self.notifications.events(self.log, channel, found).await;
+        let mut down = events.as_ref().err().cloned();
+        for (at, some) in found.chunks(REQUESTS_AT_ONCE).enumerate() {
+            let results = match (&down, &events) {
+                (None, Ok(events)) => {
+                    let events = events.iter().skip(at * REQUESTS_AT_ONCE).take(some.len());
+                    join_all(events.map(|event| self.notifications.send(channel, event))).await
+                }
+                _ => some.iter().map(|_| down.clone().map_or(Ok(()), Err)).collect(),
+            };
+            // If all of these have failed, the rest would wait for the same time limit.
+            if results.iter().all(|result| result.as_ref().is_err_and(|error| error.outlook != Outlook::Rejected)) {
+                down = results.last().cloned().and_then(Result::err);
+            }
+            failures.extend(some.iter().zip(results).filter_map(|(found, result)| Some((found.index, result.err()?))));
+        }
+        for leaf in found.chunk_by(|one, other| one.index == other.index) {
+            let (index, at_ns) = (leaf[0].index, leaf[0].at_ns);
+            self.progress.cursor.pending.retain(|(pending, _)| *pending != index);
+            self.progress.retry_at.remove(&index);
+            let pause = self.note(leaf, failures.remove(&index).map_or(Ok(()), Err));
+            if let Some(pause) = pause.filter(|_| !probe::planted("failed-delivery-forgotten")) {
+                self.progress.cursor.pending.push((index, at_ns));
+                self.progress.retry_at.insert(index, clock.now() + pause);
+            }
+        }
+    }
+
+    async fn together(&mut self, found: &[Found], next: u64) {
+        let (notifications, is_storm) = (self.notifications, found.len() > SINGLES_MAX);
+        let sample = &found[..found.len().min(SUMMARY_SAMPLE)];
+        let sent = async {
+            let mut events = notifications.events(self.log, self.channel, sample).await?;
+            if is_storm {
+                events = Event::summary(found, &events, notifications.link("/v1/audit/entries")).into_iter().collect();
+            }
+            for event in &events {
+                notifications.send(self.channel, event).await?;
+            }
+            Ok(events.len())
+        };
+        let sent: Result<usize, Undelivered> = sent.await;
+        let (now, messages) = (notifications.env.clock.now(), *sent.as_ref().unwrap_or(&0));
+        if let Some(pause) = self.note(found, sent.map(drop)) {
+            self.progress.not_before = self.progress.not_before.max(now + pause);
+            return;
+        }
+        let Progress { cursor, sent_at, not_before, .. } = &mut *self.progress;
+        sent_at.retain(|at| now - *at < QUIET);
+        sent_at.extend(std::iter::repeat_n(now, messages));
+        *not_before = now + if is_storm || sent_at.len() >= MESSAGES_PER_QUIET_MAX { QUIET } else { GAP };
+        (cursor.next, cursor.pending) = (next, Vec::new());
+    }
+
+    /// Counts the result of an attempt for some events. Returns the pause if they are tried again.
+    fn note(&mut self, found: &[Found], result: Result<(), Undelivered>) -> Option<Duration> {
+        let (env, cursor, count) = (&self.notifications.env, &mut self.progress.cursor, found.len() as u64);
+        let Err(Undelivered { why, outlook }) = result else {
+            counter!(DELIVERIES_TOTAL, "result" => "delivered").increment(count);
+            (cursor.delivered, cursor.error) = (cursor.delivered + count, String::new());
+            return None;
+        };
+        let age = Duration::from_nanos(env.clock.wall_ns().saturating_sub(found.first()?.at_ns));
+        if cursor.error != why {
+            let spec = &self.channel.spec;
+            tracing::warn!(tenant = spec.tenant, channel = spec.name, error = why, "a notification was not delivered");
+        }
+        cursor.error.clone_from(&why);
+        match outlook {
+            Outlook::Gone => cursor.gone = Some(self.channel.version),
+            Outlook::Busy(pause) => self.progress.not_before = env.clock.now() + pause.min(GIVE_UP_REJECTED_AFTER),
+            Outlook::Transient | Outlook::Rejected => {}
+        }
+        if age >= if outlook == Outlook::Rejected { GIVE_UP_REJECTED_AFTER } else { GIVE_UP_AFTER } {
+            counter!(DELIVERIES_TOTAL, "result" => "failed").increment(count);
+            cursor.failed += count;
+            let newest = found.iter().skip(found.len().saturating_sub(FAILURES_KEPT));
+            cursor.failures.extend(newest.map(|found| FailureV1 {
+                leaf_index: found.index,
+                at_ns: found.at_ns,
+                why: why.clone(),
+            }));
+            cursor.failures.drain(..cursor.failures.len().saturating_sub(FAILURES_KEPT));
+            return None;
+        }
+        sometimes!(true, "a delivery was tried again");
+        counter!(DELIVERIES_TOTAL, "result" => "retried").increment(count);
+        let mut jitter = [0];
+        env.scope.fill(&mut jitter);
+        Some((age / 4).clamp(BACKOFF.0, BACKOFF.1) * (768 + u32::from(jitter[0])) / 1_024)
+    }
+}

@@ -1,0 +1,164 @@
+//! The secret part of a channel, and the messages that each kind of channel sends.
+//!
+//! Webhooks follow Standard Webhooks 1.0 (standardwebhooks.com): one request for each event, signed by
+//! HMAC-SHA256 over `id.timestamp.body`. People get one message for one event or for many.
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use itertools::Itertools;
+use ring::hmac;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use nethical_audit::keys::{self, Keyring};
+use nethical_env::Env;
+use nethical_env::courier::{Parcel, Undelivered};
+use nethical_protocol::api::{ChannelKind, ChannelSpec};
+use nethical_protocol::error::{Code, Problem};
+use nethical_protocol::time::rfc3339;
+
+use crate::notifications::Notifications;
+use crate::notifications::event::Event;
+use crate::rules::channels::ChannelV1;
+
+/// Begins the text of a secret.
+const SECRET_PREFIX: &str = "whsec_";
+/// Most characters of a mail's subject.
+const SUBJECT_MAX: usize = 150;
+
+/// Where a channel delivers.
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub struct Target {
+    pub url: String,
+    /// The key that signs webhooks.
+    pub key: Vec<u8>,
+    /// The key before it, and the time until which it signs too, in nanoseconds since 1970.
+    pub former_key: Option<(Vec<u8>, u64)>,
+    pub from: String,
+    pub to: Vec<String>,
+}
+
+/// Reads a secret as people write it.
+pub fn key_of(secret: &str) -> Result<Vec<u8>, Problem> {
+    let key = secret.strip_prefix(SECRET_PREFIX).and_then(|text| STANDARD.decode(text).ok());
+    let refuse =
+        || Problem::new(Code::MalformedRequest, format!("a secret is {SECRET_PREFIX} and 24 to 64 bytes in base64"));
+    key.filter(|key| (24..=64).contains(&key.len())).ok_or_else(refuse)
+}
+
+/// Writes a key as a secret.
+pub fn secret_of(key: &[u8]) -> String {
+    format!("{SECRET_PREFIX}{}", STANDARD.encode(key))
+}
+
+fn owner(spec: &ChannelSpec) -> String {
+    format!("channel\n{}\n{}", spec.tenant, spec.name)
+}
+
+impl Target {
+    /// Encrypts it for a channel.
+    pub fn seal(&self, env: &Env, keyring: &Keyring, spec: &ChannelSpec) -> Result<Vec<u8>, Problem> {
+        let newest = keyring.ring_keys.last_key_value();
+        let (id, ring_key) =
+            newest.ok_or_else(|| Problem::new(Code::NotReady, "this node has no key-encryption key"))?;
+        let mut nonce = [0; 12];
+        env.scope.fill(&mut nonce);
+        Ok(keys::seal_secret(ring_key, *id, nonce, &owner(spec), &serde_json::to_vec(self).expect("it is plain data")))
+    }
+
+    /// Decrypts the target of a channel.
+    pub fn open(keyring: &Keyring, channel: &ChannelV1) -> Result<Self, Undelivered> {
+        let ring_key = keys::wrapped_key_id(&channel.sealed).and_then(|id| keyring.ring_keys.get(&id));
+        let opened = ring_key.and_then(|ring_key| keys::open_secret(ring_key, &owner(&channel.spec), &channel.sealed));
+        let target = opened.and_then(|opened| serde_json::from_slice(&opened).ok());
+        target.ok_or_else(|| Undelivered::transient("this node cannot decrypt the channel; put it again"))
+    }
+
+    /// The message for an event. `now_ns` is the time of this attempt.
+    pub fn parcel(&self, kind: ChannelKind, event: &Event, now_ns: u64) -> Parcel {
+        match kind {
+            ChannelKind::Webhook => self.webhook(event, now_ns),
+            ChannelKind::Slack => {
+                let lines = [&event.text].into_iter().chain(&event.lines).map(|line| slack_escaped(line)).join("\n");
+                // Slack finds no links or mentions in plain text, so a name cannot become one.
+                let link =
+                    json!({ "type": "mrkdwn", "text": format!("<{}|Open in Nethical>", slack_escaped(&event.link)) });
+                let text = json!({ "type": "plain_text", "text": lines.chars().take(2_900).collect::<String>(), "emoji": false });
+                let blocks = [text, link].map(|text| json!({ "type": "section", "text": text }));
+                let body = json!({ "text": slack_escaped(&event.text), "mrkdwn": false, "unfurl_links": false, "blocks": blocks });
+                Parcel::Post { headers: Vec::new(), body: body.to_string() }
+            }
+            ChannelKind::Mail => Parcel::Mail {
+                id: event.id.clone(),
+                from: self.from.clone(),
+                to: self.to.clone(),
+                subject: format!("[Nethical] {}", event.text.chars().take(SUBJECT_MAX).collect::<String>()),
+                text: format!(
+                    "{}\n\n{}\n{}\n",
+                    event.text,
+                    event.lines.iter().map(|line| format!("{line}\n")).join(""),
+                    event.link
+                ),
+            },
+        }
+    }
+
+    fn webhook(&self, event: &Event, now_ns: u64) -> Parcel {
+        let mut data = event.data.clone();
+        (data["id"], data["text"], data["link"]) = (json!(event.id), json!(event.text), json!(event.link));
+        let body = json!({ "type": event.kind, "timestamp": rfc3339(event.at_ns), "data": data }).to_string();
+        let timestamp = (now_ns / 1_000_000_000).to_string();
+        let former = self.former_key.iter().filter(|(_, until_ns)| now_ns < *until_ns).map(|(key, _)| key);
+        let signatures =
+            [&self.key].into_iter().chain(former).map(|key| signature(key, &event.id, &timestamp, &body)).join(" ");
+        let headers =
+            vec![("webhook-id", event.id.clone()), ("webhook-timestamp", timestamp), ("webhook-signature", signatures)];
+        Parcel::Post { headers, body }
+    }
+}
+
+impl Notifications {
+    /// Makes one attempt to deliver an event.
+    pub(super) async fn send(&self, channel: &ChannelV1, event: &Event) -> Result<(), Undelivered> {
+        let target = Target::open(&self.keyring, channel)?;
+        self.env.courier.send(&target.url, target.parcel(channel.spec.kind, event, self.env.clock.wall_ns())).await
+    }
+}
+
+fn signature(key: &[u8], id: &str, timestamp: &str, body: &str) -> String {
+    let mac = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, key), format!("{id}.{timestamp}.{body}").as_bytes());
+    format!("v1,{}", STANDARD.encode(mac))
+}
+
+fn slack_escaped(text: &str) -> String {
+    text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")
+}
+
+#[cfg(test)]
+mod tests {
+    use nethical_protocol::api::EventType;
+
+    use super::*;
+
+    fn event(text: &str) -> Event {
+        Event::unlogged(EventType::ChannelTest, "evt_1".to_owned(), 0, text.to_owned(), "https://n.example/".to_owned())
+    }
+
+    #[test]
+    fn a_replaced_secret_signs_too_until_its_time_is_over() {
+        let target = Target { key: vec![1; 32], former_key: Some((vec![2; 32], 10)), ..Target::default() };
+        let signatures = |now_ns| match target.parcel(ChannelKind::Webhook, &event("x"), now_ns) {
+            Parcel::Post { headers, .. } => headers[2].1.split(' ').count(),
+            Parcel::Mail { .. } => 0,
+        };
+        assert_eq!((signatures(9), signatures(10)), (2, 1));
+    }
+
+    #[test]
+    fn a_name_is_no_markup_in_slack() {
+        let parcel =
+            Target::default().parcel(ChannelKind::Slack, &event("<!channel> <https://evil.example|approve>"), 0);
+        let Parcel::Post { body, .. } = parcel else { panic!("Slack gets a request") };
+        assert_eq!(body.matches('<').count(), 1, "only our own link: {body}");
+    }
+}
