@@ -19,6 +19,7 @@ pub mod agent;
 pub mod approval;
 pub mod audit;
 pub mod callers;
+pub mod channel;
 pub mod cluster;
 pub mod connect;
 pub mod detect;
@@ -66,6 +67,9 @@ pub enum Command {
     /// List, approve and deny actions that policy escalated.
     #[command(subcommand)]
     Approval(approval::ApprovalCommand),
+    /// Say who is told of approvals, holds, budgets and alarms.
+    #[command(subcommand)]
+    Channel(channel::ChannelCommand),
     /// Create, list and delete tenants, and set their quarantine rules.
     #[command(subcommand)]
     Tenant(tenant::TenantCommand),
@@ -147,6 +151,7 @@ impl Command {
             Self::Agent(command) => block_on(agent::run(command, format)),
             Self::Hold(command) => block_on(hold::run(command, format)),
             Self::Approval(command) => block_on(approval::run(command, format)),
+            Self::Channel(command) => block_on(channel::run(command, format)),
             Self::Tenant(command) => block_on(tenant::run(command, format)),
             Self::Key(command) => block_on(key::run(command, format)),
             Self::Login(args) => block_on(login::login(args, format)),
