@@ -25,6 +25,7 @@ mod price;
 mod refusal;
 mod score;
 mod segment;
+mod stats;
 mod status;
 mod tenant;
 
@@ -48,6 +49,7 @@ pub use price::*;
 pub use refusal::*;
 pub use score::*;
 pub use segment::*;
+pub use stats::*;
 pub use status::*;
 pub use tenant::*;
 
@@ -64,6 +66,7 @@ pub fn visit_operations(visitor: &mut impl Visitor) {
     alarm::visit(visitor);
     score::visit(visitor);
     refusal::visit(visitor);
+    stats::visit(visitor);
     entry::visit(visitor);
     erasure::visit(visitor);
     legal_hold::visit(visitor);

@@ -41,6 +41,7 @@ pub mod repair;
 pub mod scrub;
 pub mod search;
 pub mod segment_writer;
+pub mod sums;
 pub mod tail;
 pub mod text;
 pub mod tiles;
@@ -80,6 +81,8 @@ pub struct AuditStore {
     round: tokio::sync::Mutex<()>,
     /// Locked while a closed segment is rewritten, repaired or copied.
     rewriting: tokio::sync::Mutex<()>,
+    /// The hourly sums, once their files have been listed.
+    sums: tokio::sync::Mutex<Option<sums::Sums>>,
     /// State of moves to the warm tier.
     moves: Mutex<warm::Moves>,
     /// Largest size for which this replica has vouched; it never vouches for less. Earlier vouched
@@ -282,6 +285,7 @@ impl AuditStore {
             manifest: tokio::sync::Mutex::new(()),
             round: tokio::sync::Mutex::new(()),
             rewriting: tokio::sync::Mutex::new(()),
+            sums: tokio::sync::Mutex::new(None),
             moves: Mutex::default(),
             vouched: Mutex::new(size),
         }))
@@ -311,6 +315,7 @@ impl AuditStore {
     pub async fn delete(&self) -> io::Result<()> {
         self.retire();
         // Waits for everybody who may still be writing.
+        let _sums = self.sums.lock().await;
         let _round = self.round.lock().await;
         let _rewriting = self.rewriting.lock().await;
         let _files = self.files.write().await;
@@ -450,13 +455,17 @@ pub fn dir_of(log: LogId) -> String {
 /// # Errors
 /// Fails if the disk fails. Some files may then still be there.
 pub async fn remove(disk: &dyn Disk, log: LogId) -> io::Result<()> {
-    let dir = dir_of(log);
-    let names = disk.list(&dir).await?;
-    for name in &names {
-        disk.remove(&format!("{dir}/{name}")).await?;
+    for dir in [sums::files::dir_of(log), dir_of(log)] {
+        let names = disk.list(&dir).await?;
+        for name in &names {
+            disk.remove(&format!("{dir}/{name}")).await?;
+        }
+        // A missing directory cannot be synced.
+        if !names.is_empty() {
+            disk.sync_dir(&dir).await?;
+        }
     }
-    // A missing directory cannot be synced.
-    if names.is_empty() { Ok(()) } else { disk.sync_dir(&dir).await }
+    Ok(())
 }
 
 async fn create(disk: &dyn Disk, cluster: &str, log: LogId, first: u64) -> io::Result<Open> {

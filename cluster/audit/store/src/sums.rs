@@ -1,0 +1,196 @@
+//! Hourly sums of a log: decisions, approvals and spending by tenant, agent, tool, region, verdict and
+//! rule.
+//!
+//! They follow from the leaves alone, so they hold keyed ids and no names. Log time never goes back,
+//! so each hour is one range of leaves. A closed hour is a file, and so is a closed day, which makes
+//! long periods cheap. The open hour is in memory. A file that is missing or damaged is made again
+//! from its leaves.
+
+use std::io;
+use std::ops::Range;
+use std::sync::atomic::Ordering;
+
+use nethical_audit::leaf::{LeafEvent, LeafV1};
+use nethical_env::{BlockingPool, run_blocking};
+
+use crate::AuditStore;
+use files::Block;
+use query::{Grouped, SumsQuery};
+use table::{Key, Table};
+
+pub mod files;
+pub mod query;
+pub mod table;
+
+/// Nanoseconds of an hour.
+pub const HOUR_NS: u64 = 3_600_000_000_000;
+/// Leaves that are read at once.
+const READ_AT_ONCE: u64 = 1_024;
+/// Bytes of them, with their bodies.
+const READ_BYTES_MAX: usize = 4 * 1024 * 1024;
+
+/// The sums of one log.
+pub(crate) struct Sums {
+    /// Closed hours in order. Together they cover the leaves before the open one.
+    hours: Vec<Block>,
+    /// Closed days that have a file.
+    days: Vec<Block>,
+    /// Hours before this one need no more files of days.
+    days_from: u64,
+    /// The open hour, with the leaves that were summed so far.
+    open: Block,
+    table: Table,
+}
+
+impl AuditStore {
+    /// Sums up some more leaves. Returns true if none is left.
+    ///
+    /// # Errors
+    /// The disk fails, this replica lacks the next leaf, or it has ended.
+    pub async fn advance_sums(&self, pool: &dyn BlockingPool) -> io::Result<bool> {
+        let mut guard = self.sums.lock().await;
+        if self.retired.load(Ordering::SeqCst) {
+            return Err(io::Error::other("the replica has ended"));
+        }
+        let sums = match &mut *guard {
+            Some(sums) => sums,
+            empty => empty.insert(self.load_sums().await?),
+        };
+        let end = self.trail.end();
+        for leaf in self.leaves_in(sums.open.leaves.end..end).await? {
+            let hour = leaf.now_ns / HOUR_NS;
+            if hour > sums.open.hours.start && !sums.open.leaves.is_empty() {
+                files::write(self, pool, &sums.open, sums.table.rows()).await?;
+                sums.hours.push(sums.open.clone());
+                sums.open.leaves.start = leaf.leaf_index;
+                sums.table.clear_rows();
+            }
+            self.add_to_sums(&mut sums.table, &leaf).await?;
+            (sums.open.hours, sums.open.leaves.end) = (hour..hour + 1, leaf.leaf_index + 1);
+        }
+        self.close_days(pool, sums).await?;
+        Ok(sums.open.leaves.end >= end)
+    }
+
+    /// Answers a query from the leaves that are summed up so far.
+    ///
+    /// # Errors
+    /// The disk fails, or a damaged file cannot be made again.
+    pub async fn query_sums(&self, pool: &dyn BlockingPool, query: SumsQuery) -> io::Result<Grouped> {
+        let (blocks, open) = {
+            let guard = self.sums.lock().await;
+            let sums = guard.as_ref().ok_or_else(|| io::Error::other("nothing is summed up yet"))?;
+            let is_within = |block: &&Block| query.hours.0 <= block.hours.start && block.hours.end <= query.hours.1;
+            let days: Vec<&Block> = sums.days.iter().filter(|day| is_within(day) && query.step_hours != 1).collect();
+            let is_alone = |hour: &&Block| days.iter().all(|day| !day.hours.contains(&hour.hours.start));
+            let hours = sums.hours.iter().filter(is_within).filter(is_alone);
+            let blocks: Vec<Block> = hours.chain(days.iter().copied()).cloned().collect();
+            (
+                blocks,
+                Some(&sums.open).filter(is_within).map(|open| (open.hours.start, files::encode(&sums.table.rows()))),
+            )
+        };
+        let mut grouped = Grouped::new(query);
+        for block in blocks {
+            let bytes = self.rows_of(pool, &block).await?;
+            grouped = compute(pool, move || grouped.add(block.hours.start, &bytes).map(|()| grouped)).await?;
+        }
+        compute(pool, move || open.iter().try_for_each(|(hour, bytes)| grouped.add(*hour, bytes)).map(|()| grouped))
+            .await
+    }
+
+    async fn load_sums(&self) -> io::Result<Sums> {
+        let (mut hours, mut days, mut next) = (Vec::new(), Vec::new(), 0);
+        let (size, blocks) = (self.trail.end(), files::list(self).await?);
+        for block in blocks.into_iter().filter(|block| block.leaves.end <= size) {
+            if block.is_day() {
+                days.push(block);
+            } else if block.leaves.start == next {
+                next = block.leaves.end;
+                hours.push(block);
+            }
+        }
+        days.retain(|day| day.leaves.end <= next);
+        Ok(Sums { hours, days, days_from: 0, open: Block { hours: 0..1, leaves: next..next }, table: Table::default() })
+    }
+
+    /// Writes a file for each closed day of more than one hour.
+    async fn close_days(&self, pool: &dyn BlockingPool, sums: &mut Sums) -> io::Result<()> {
+        let today = sums.open.hours.start / 24 * 24;
+        let waiting = &sums.hours[sums.hours.partition_point(|hour| hour.hours.start < sums.days_from)..];
+        for hours in waiting.chunk_by(|one, other| one.hours.start / 24 == other.hours.start / 24) {
+            let start = hours[0].hours.start / 24 * 24;
+            let day =
+                Block { hours: start..start + 24, leaves: hours[0].leaves.start..hours[hours.len() - 1].leaves.end };
+            if start >= today {
+                break;
+            }
+            if hours.len() > 1 && !sums.days.contains(&day) {
+                let mut table = Table::default();
+                for hour in hours {
+                    let bytes = self.rows_of(pool, hour).await?;
+                    table = compute(pool, move || table.merge(&bytes).map(|()| table)).await?;
+                }
+                // Its hours answer for a day that has too many rows.
+                if !table.has_overflowed() {
+                    files::write(self, pool, &day, table.rows()).await?;
+                    sums.days.push(day);
+                }
+            }
+            sums.days_from = start + 24;
+        }
+        Ok(())
+    }
+
+    /// The encoded rows of a closed block, from its file or else from its leaves.
+    async fn rows_of(&self, pool: &dyn BlockingPool, block: &Block) -> io::Result<Vec<u8>> {
+        if let Ok(bytes) = files::read(self, pool, block).await {
+            return Ok(bytes);
+        }
+        tracing::warn!(partition = self.log.group.0, leaves = ?block.leaves, "a file of sums does not read, and is made again");
+        let (mut table, mut next) = (Table::default(), block.leaves.start);
+        while next < block.leaves.end {
+            for leaf in self.leaves_in(next..block.leaves.end).await? {
+                self.add_to_sums(&mut table, &leaf).await?;
+                next = leaf.leaf_index + 1;
+            }
+        }
+        let _turn = self.begin_rewrite().await?;
+        files::write(self, pool, block, table.rows()).await?;
+        Ok(files::encode(&table.rows()))
+    }
+
+    /// Adds a leaf to a table. One that is about a decision is counted under that decision's key.
+    async fn add_to_sums(&self, table: &mut Table, leaf: &LeafV1) -> io::Result<()> {
+        let decision = match &leaf.event {
+            LeafEvent::Decision(_) => leaf.leaf_index,
+            LeafEvent::ReservationEnded(ended) => ended.decision,
+            LeafEvent::ApprovalDecided(decided) => decided.decision,
+            LeafEvent::DenialsRepeated(repeats) => repeats.decision,
+            _ => return Ok(()),
+        };
+        let key = match Key::of(leaf).or_else(|| table.key_of(decision)) {
+            Some(key) => Some(key),
+            None => self.leaves_in(decision..decision + 1).await?.first().and_then(Key::of),
+        };
+        key.into_iter().for_each(|key| table.add(key, decision, &leaf.event));
+        Ok(())
+    }
+
+    /// The first leaves of a range; at least one unless it is empty.
+    async fn leaves_in(&self, range: Range<u64>) -> io::Result<Vec<LeafV1>> {
+        let count = range.end.saturating_sub(range.start).min(READ_AT_ONCE);
+        let records = self.read_within(range.start, count, READ_BYTES_MAX).await?;
+        if records.is_empty() && count > 0 {
+            return Err(io::Error::other(format!("leaf {} is not on this replica yet", range.start)));
+        }
+        records.iter().map(|(leaf, _)| LeafV1::decode(leaf).map_err(io::Error::other)).collect()
+    }
+}
+
+async fn compute<T: Send + 'static>(
+    pool: &dyn BlockingPool,
+    work: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> io::Result<T> {
+    run_blocking(pool, work).await.unwrap_or_else(|| Err(io::Error::other("the computation has ended early")))
+}

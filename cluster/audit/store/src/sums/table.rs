@@ -1,0 +1,179 @@
+//! The rows of one hour or day: what each leaf adds, and under which key.
+
+use std::collections::BTreeMap;
+use std::io;
+
+use rkyv::rancor::Error;
+
+use nethical_audit::leaf::{LeafEvent, LeafV1, reason};
+use nethical_governance::outcome::ApprovalState;
+
+/// Most rows of one tenant, and of all. Beyond them, leaves are counted under their tenant and
+/// verdict alone.
+const ROWS_MAX: (usize, usize) = (131_072, 524_288);
+/// Keys of the newest decisions that later leaves may be about.
+const REMEMBERED_MAX: usize = 16_384;
+
+/// A keyed id.
+pub type Id = [u8; 16];
+
+/// What has led to a verdict.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+pub enum Ground {
+    /// The rule with this hash.
+    Rule([u8; 8]),
+    /// The limit with this number.
+    Limit(u32),
+    /// A hold, or the agent's state.
+    Hold,
+    /// The agent's risk, or another bound.
+    Other,
+}
+
+/// The properties by which decisions are counted.
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+pub struct Key {
+    pub tenant: Id,
+    pub agent: Id,
+    pub tool: Id,
+    pub region: Id,
+    /// Position in `ActionKind::ALL`.
+    pub kind: u8,
+    /// Position in `Verdict::ALL`.
+    pub verdict: u8,
+    pub grounds: Vec<Ground>,
+}
+
+impl Key {
+    /// The key of a decision. Rules are its grounds only if they have had their way.
+    pub fn of(leaf: &LeafV1) -> Option<Self> {
+        let LeafEvent::Decision(decided) = &leaf.event else { return None };
+        let is_by_policy = decided.is_allowed() || decided.policy_verdict >= 2;
+        let rules = decided.rules.iter().filter(|_| is_by_policy).map(|rule| Ground::Rule(*rule));
+        let others =
+            decided.reasons.iter().filter(|_| !decided.is_allowed()).filter_map(|(kind, number)| match *kind {
+                reason::QUOTA_EXCEEDED | reason::COST_ABOVE_CAP | reason::COUNTERS_FULL | reason::UNPRICED => {
+                    Some(Ground::Limit(*number as u32))
+                }
+                reason::AGENT_STATE | reason::AGENT_HOLD | reason::HOLD | reason::AUTOMATIC_HOLD => Some(Ground::Hold),
+                reason::RESERVATIONS_FULL | reason::APPROVALS_FULL => Some(Ground::Other),
+                _ => None,
+            });
+        let mut grounds: Vec<Ground> = rules.chain(others).collect();
+        grounds.sort_unstable();
+        grounds.dedup();
+        let (tenant, agent, tool, region) = (decided.tenant.0, decided.agent.0, decided.tool.0, decided.region.0);
+        Some(Self { tenant, agent, tool, region, kind: decided.action_kind, verdict: decided.verdict, grounds })
+    }
+}
+
+/// What is counted under one key.
+#[derive(Debug, Clone, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+pub struct Counts {
+    /// Decisions, with the denials that were repeated from memory.
+    pub decisions: u64,
+    /// Approvals that were opened, approved, denied, and that expired.
+    pub approvals: [u64; 4],
+    /// Amounts charged, by unit.
+    pub spend: Vec<(Id, i64)>,
+    /// Leaf index of the newest of the decisions. Its body has the names.
+    pub example: u64,
+}
+
+/// Adds an amount of a unit to a list.
+pub fn add_spend(spend: &mut Vec<(Id, i64)>, unit: Id, amount: i64) {
+    match spend.iter_mut().find(|(known, _)| *known == unit) {
+        Some((_, sum)) => *sum = sum.saturating_add(amount),
+        None if amount != 0 => spend.push((unit, amount)),
+        None => {}
+    }
+}
+
+/// Rows in the order of their keys.
+pub type Rows = Vec<(Key, Counts)>;
+
+/// Rows that grow.
+#[derive(Default)]
+pub struct Table {
+    rows: BTreeMap<Key, Counts>,
+    by_tenant: BTreeMap<Id, usize>,
+    has_overflowed: bool,
+    remembered: BTreeMap<u64, Key>,
+}
+
+impl Table {
+    /// A copy of the rows.
+    pub fn rows(&self) -> Rows {
+        self.rows.iter().map(|(key, counts)| (key.clone(), counts.clone())).collect()
+    }
+
+    /// True if some leaves were counted without their agent, tool and rules.
+    pub fn has_overflowed(&self) -> bool {
+        self.has_overflowed
+    }
+
+    /// Begins the next hour.
+    pub fn clear_rows(&mut self) {
+        *self = Self { remembered: std::mem::take(&mut self.remembered), ..Self::default() };
+    }
+
+    /// The key of a recent decision that later leaves may be about.
+    pub fn key_of(&self, decision: u64) -> Option<Key> {
+        self.remembered.get(&decision).cloned()
+    }
+
+    /// Counts a leaf that is, or is about, the decision with this key and index.
+    pub fn add(&mut self, key: Key, decision: u64, event: &LeafEvent) {
+        if matches!(event, LeafEvent::Decision(decided) if decided.reserved != 0 || !decided.is_allowed()) {
+            self.remembered.insert(decision, key.clone());
+            if self.remembered.len() > REMEMBERED_MAX {
+                self.remembered.pop_first();
+            }
+        }
+        let counts = self.row(key);
+        counts.example = counts.example.max(decision);
+        let mut charge = |(unit, amount): (nethical_protocol::ids::KeyedId, i128)| {
+            add_spend(&mut counts.spend, unit.0, amount.clamp(i64::MIN.into(), i64::MAX.into()) as i64);
+        };
+        match event {
+            LeafEvent::Decision(decided) => {
+                decided.charged().for_each(&mut charge);
+                counts.decisions += 1;
+                counts.approvals[0] += u64::from(decided.reason(reason::APPROVAL_OPENED).is_some());
+            }
+            LeafEvent::ReservationEnded(ended) => ended.charged().for_each(charge),
+            LeafEvent::DenialsRepeated(repeats) => counts.decisions = counts.decisions.saturating_add(repeats.count),
+            LeafEvent::ApprovalDecided(decided) if decided.state <= ApprovalState::Expired as u8 => {
+                counts.approvals[usize::from(decided.state)] += 1;
+            }
+            _ => {}
+        }
+    }
+
+    /// Adds encoded rows.
+    ///
+    /// # Errors
+    /// They do not decode.
+    pub fn merge(&mut self, bytes: &[u8]) -> io::Result<()> {
+        for (key, more) in rkyv::from_bytes::<Rows, Error>(bytes).map_err(io::Error::other)? {
+            let counts = self.row(key);
+            (counts.decisions, counts.example) =
+                (counts.decisions.saturating_add(more.decisions), counts.example.max(more.example));
+            counts.approvals.iter_mut().zip(more.approvals).for_each(|(sum, count)| *sum += count);
+            more.spend.into_iter().for_each(|(unit, amount)| add_spend(&mut counts.spend, unit, amount));
+        }
+        Ok(())
+    }
+
+    fn row(&mut self, mut key: Key) -> &mut Counts {
+        if !self.rows.contains_key(&key) {
+            let of_tenant = self.by_tenant.entry(key.tenant).or_default();
+            *of_tenant += 1;
+            if *of_tenant > ROWS_MAX.0 || self.rows.len() >= ROWS_MAX.1 {
+                self.has_overflowed = true;
+                key = Key { tenant: key.tenant, kind: key.kind, verdict: key.verdict, ..Key::default() };
+            }
+        }
+        self.rows.entry(key).or_default()
+    }
+}
