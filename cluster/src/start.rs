@@ -57,6 +57,7 @@ use crate::runtime::tasks::Kind;
 use crate::runtime::topology;
 use crate::split;
 use crate::start::handles::{NodeHandles, Opened};
+use crate::stats::sums;
 use crate::tenants::deletion;
 
 mod callers;
@@ -76,7 +77,7 @@ const FIRST_ERA: u32 = 1;
 type Start = fn(Arc<NodeHandles>) -> BoxFuture<'static, ()>;
 
 /// The supervised background tasks, under the names that operators see.
-const MAINTENANCE: [(&str, Kind, Start); 22] = [
+const MAINTENANCE: [(&str, Kind, Start); 23] = [
     ("control-events", Kind::Writes, |handles| sync::run(handles.control.clone()).boxed()),
     ("control-compaction", Kind::Talks, |handles| compact::run(handles.control.clone()).boxed()),
     ("new-tenants", Kind::Talks, |handles| sync::provision(handles.control.clone()).boxed()),
@@ -97,6 +98,7 @@ const MAINTENANCE: [(&str, Kind, Start); 22] = [
     ("agent-homes", Kind::Talks, |handles| agents::homes::run(handles.agents.clone()).boxed()),
     ("issuer-keys", Kind::Talks, |handles| issuer_keys::run(handles.auth.clone()).boxed()),
     ("ended-tenants", Kind::Talks, |handles| deletion::run(handles.tenants.clone()).boxed()),
+    ("sums", Kind::Writes, |handles| sums::run(handles.stats.clone()).boxed()),
     ("alarm-notices", Kind::Talks, |handles| notices::watch_alarms(handles.notifications.clone()).boxed()),
     ("cluster-health", Kind::Talks, |handles| health::run(handles.notifications.clone()).boxed()),
 ];

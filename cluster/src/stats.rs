@@ -29,6 +29,7 @@ pub mod refusals;
 pub mod scores;
 pub mod sla;
 pub mod sla_counts;
+pub mod sums;
 
 /// Collects statistics.
 pub struct Stats {
@@ -53,6 +54,7 @@ pub fn register(stats: &Arc<Stats>, handlers: &mut Handlers) {
     handlers
         .of(stats)
         .on(|stats, _, ListAlarms { query }| alarms::list(stats, query))
+        .on(|stats, _, GetStats { query }| sums::answer(stats, query))
         .on(|stats, _, GetScores { query }| scores::report(stats, query))
         .on(|stats, _, ListRefusals { query }| refusals::list(stats, query))
         .on(async |stats, _, GetSla { query }| {
@@ -95,4 +97,5 @@ rpcs! {
     69: ScoresRequestV1 => ScoresResponseV1;
     72: CountRequestV1 => CountResponseV1;
     115: RefusalsRequestV1 => RefusalsResponseV1;
+    163: sums::SumsRequestV1 => sums::SumsResponseV1, carries |request| Partition(request.group);
 }

@@ -35,6 +35,7 @@ pub mod price;
 pub mod rules;
 mod serve;
 pub mod settle;
+pub mod stats;
 pub mod submit;
 pub mod tenant;
 pub mod watch;
@@ -87,6 +88,8 @@ pub enum Command {
     /// Test and activate policies; inspect tools and detectors.
     #[command(subcommand)]
     Policy(policy::PolicyCommand),
+    /// Count decisions, refusals, approvals and spending.
+    Stats(stats::StatsArgs),
     /// Read, prove and verify the audit trail.
     #[command(subcommand)]
     Audit(audit::AuditCommand),
@@ -158,6 +161,7 @@ impl Command {
             Self::Limit(command) => block_on(limit::run(command, format)),
             Self::Price(command) => block_on(price::run(command, format)),
             Self::Policy(command) => block_on(policy::run(command, format)),
+            Self::Stats(args) => block_on(stats::run(args, format)),
             Self::Home(command) => block_on(home::run(command, format)),
             Self::Cluster(command) => block_on(cluster::run(command, format)),
             Self::Monitor(MonitorCommand::Sla(args)) => block_on(sla::run(args, format)),

@@ -152,6 +152,7 @@ fn empty_lists() -> Vec<Box<dyn Any>> {
         Box::<ReplayPage>::default(),
         Box::<ScoreReport>::default(),
         Box::<SlaList>::default(),
+        Box::<StatsView>::default(),
         Box::<TierList>::default(),
         Box::<VerifierKeys>::default(),
         Box::<Vec<LegalHoldView>>::default(),

@@ -1,0 +1,219 @@
+//! Answers `GET /v1/stats` from the hourly sums of all partitions, and keeps those sums up to date.
+//!
+//! Leaders answer in keyed ids. This node merges the groups, and then names those that it shows.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use itertools::Itertools;
+
+use nethical_audit_store::sums::HOUR_NS;
+use nethical_audit_store::sums::query::{GroupKey, SumsQuery, Totals};
+use nethical_audit_store::sums::table::Id;
+use nethical_governance::analysis::names::canonical;
+use nethical_protocol::api::{StatsBy, StatsQuery, StatsStep, StatsView};
+use nethical_protocol::control::caller::forbidden;
+use nethical_protocol::error::{Code, Problem};
+use nethical_protocol::ids::{DecisionId, GroupId, LogId, NodeId};
+use nethical_protocol::settings::privacy::PrivacyMode;
+use nethical_protocol::time::rfc3339;
+
+use crate::replicas::leaders::{call_leaders, local_leader};
+use crate::rules::view::{ControlView, Tenant};
+use crate::runtime::message::message;
+use crate::runtime::rpc::leader_responses;
+use crate::stats::Stats;
+use names::Group;
+
+mod names;
+
+/// Time limit for a partition's answer.
+const TIMEOUT: Duration = Duration::from_secs(15);
+/// Time that a leader spends on leaves that are not summed up yet, before it answers without them.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(8);
+/// Interval at which leaders sum up new leaves.
+const LEADER_INTERVAL: Duration = Duration::from_secs(30);
+/// Followers do so once in this many intervals, so that they are not far behind when they lead.
+const FOLLOWER_INTERVALS: u64 = 60;
+/// Pause between two steps of that work.
+const PAUSE: Duration = Duration::from_millis(5);
+/// Most groups in a partition's answer. It has the largest ones.
+const GROUPS_MAX: usize = 3_000;
+/// Most units in one group of it.
+const UNITS_MAX: usize = 16;
+const ROWS_DEFAULT: usize = 50;
+const ROWS_MAX: usize = 1_000;
+
+message! {
+    /// Asks for the sums of a partition.
+    struct SumsRequestV1 {
+        /// The group.
+        pub group: GroupId,
+        /// The question.
+        pub query: SumsQuery,
+    }
+
+    /// The sums of a partition.
+    struct SumsV1 {
+        /// Its log.
+        pub log: LogId,
+        /// The largest groups.
+        pub groups: Vec<(GroupKey, Totals)>,
+        /// The totals by tenant.
+        pub totals: Vec<(Id, Totals)>,
+        /// True if there are more groups.
+        pub more: bool,
+        /// True if all leaves are summed up.
+        pub is_complete: bool,
+    }
+}
+
+leader_responses! {
+    /// The sums.
+    SumsResponseV1 = SumsV1;
+}
+
+/// Sums up new leaves of this node's replicas. Runs until the node ends.
+pub async fn run(stats: Arc<Stats>) {
+    for round in 1u64.. {
+        stats.env.clock.tick(LEADER_INTERVAL).await;
+        for replica in stats.replicas.partitions() {
+            if replica.leader_state().is_some() || round.is_multiple_of(FOLLOWER_INTERVALS) {
+                // A replica that lacks leaves tries again in the next round.
+                let end = stats.env.clock.now() + LEADER_INTERVAL;
+                while matches!(replica.store.advance_sums(&*stats.env.blocking_pool).await, Ok(false))
+                    && stats.env.clock.now() < end
+                {
+                    stats.env.clock.sleep(PAUSE).await;
+                }
+            }
+        }
+    }
+}
+
+impl SumsRequestV1 {
+    /// Answers from this replica's sums, if this node leads the group.
+    pub(crate) async fn handle(self, stats: Arc<Stats>, _: NodeId) -> SumsResponseV1 {
+        let (replica, _) = local_leader(&stats.replicas, self.group)?;
+        let (pool, clock, store) = (&*stats.env.blocking_pool, &stats.env.clock, &replica.store);
+        let (until, mut advanced) = (clock.now() + CATCH_UP_TIMEOUT, Ok(false));
+        while matches!(advanced, Ok(false)) && clock.now() < until {
+            advanced = store.advance_sums(pool).await;
+        }
+        let failed = |error| Problem::new(Code::Internal, format!("the sums of partition {}: {error}", self.group));
+        let grouped = store.query_sums(pool, self.query.clone()).await.map_err(failed)?;
+        let more = grouped.groups.len() > GROUPS_MAX;
+        let largest = grouped.groups.into_iter().sorted_by_cached_key(|(_, totals)| Reverse(totals.rank(&self.query)));
+        let bounded = |(key, mut totals): (GroupKey, Totals)| {
+            totals.spend.sort_by_key(|(unit, _)| self.query.money.binary_search(unit).is_err());
+            totals.spend.truncate(UNITS_MAX);
+            (key, totals)
+        };
+        let (groups, totals) = (largest.take(GROUPS_MAX).map(bounded).collect(), grouped.totals.into_iter().collect());
+        Ok(SumsV1 { log: store.log(), groups, totals, more, is_complete: matches!(advanced, Ok(true)) })
+    }
+}
+
+/// Counts over a period.
+///
+/// # Errors
+/// `malformed-request` or `unknown-tenant`; `forbidden` for a tenant whose counts need noise.
+pub async fn answer(stats: Arc<Stats>, asked: StatsQuery) -> Result<StatsView, Problem> {
+    let view = stats.rules.view();
+    let (tenants, withheld) = tenants_of(&stats, &view, asked.tenant.as_deref())?;
+    let query = query_of(&view, &asked, &tenants, stats.env.clock.wall_ns())?;
+    let limit = asked.limit.unwrap_or(if asked.step.is_some() { ROWS_MAX } else { ROWS_DEFAULT });
+    if !(1..=ROWS_MAX).contains(&limit) {
+        return Err(malformed(format!("limit must be 1 to {ROWS_MAX}")));
+    }
+    let reach = stats.replicas.reach(asked.tenant.as_deref(), asked.home.as_deref())?;
+    let requests = reach.partitions.iter().map(|group| (*group, SumsRequestV1 { group: *group, query: query.clone() }));
+    let (answers, mut silent) = call_leaders(&stats.replicas, requests.collect(), TIMEOUT).await;
+    silent.extend(answers.iter().filter(|(_, sums)| !sums.is_complete).map(|(group, _)| group.0));
+    let more = answers.values().any(|sums| sums.more);
+    let (mut groups, mut totals) = (BTreeMap::<GroupKey, Group>::new(), BTreeMap::<GroupKey, Group>::new());
+    for sums in answers.into_values() {
+        let add = |group: &mut Group, more: Totals| {
+            group.totals.add(&more);
+            group.examples.extend(
+                more.examples.iter().map(|(_, leaf_index)| DecisionId { log: sums.log, leaf_index: *leaf_index }),
+            );
+        };
+        sums.groups.into_iter().for_each(|(key, more)| add(groups.entry(key).or_default(), more));
+        sums.totals.into_iter().for_each(|(tenant, more)| {
+            add(totals.entry(GroupKey { tenant, ..GroupKey::default() }).or_default(), more)
+        });
+    }
+    let (total, rows, has_more) = names::rows(&stats, &view, &query, (totals, groups), limit).await;
+    let [from, to] = [query.hours.0, query.hours.1].map(|hour| rfc3339(hour.saturating_mul(HOUR_NS)));
+    Ok(StatsView {
+        from,
+        to,
+        total,
+        rows,
+        more: more || has_more,
+        incomplete: reach.missing(silent),
+        elsewhere: reach.elsewhere,
+        withheld,
+    })
+}
+
+fn malformed(detail: impl Into<String>) -> Problem {
+    Problem::new(Code::MalformedRequest, detail)
+}
+
+/// The tenants that are counted, and the names of those that are withheld.
+fn tenants_of(
+    stats: &Stats,
+    view: &ControlView,
+    named: Option<&str>,
+) -> Result<(Vec<Arc<Tenant>>, Vec<String>), Problem> {
+    let all = named
+        .map_or_else(|| Ok(view.tenants().cloned().collect()), |name| stats.rules.tenant(name).map(|one| vec![one]))?;
+    let (exact, noisy): (Vec<_>, Vec<_>) =
+        all.into_iter().partition(|tenant| tenant.privacy_mode() == PrivacyMode::Standard);
+    if named.is_some() && !noisy.is_empty() {
+        return Err(forbidden(
+            "this tenant's counts leave the cluster only with noise; use `nethical monitor aggregate`",
+        ));
+    }
+    Ok((exact, noisy.iter().map(|tenant| tenant.spec.tenant.clone()).collect()))
+}
+
+fn query_of(
+    view: &ControlView,
+    asked: &StatsQuery,
+    tenants: &[Arc<Tenant>],
+    now_ns: u64,
+) -> Result<SumsQuery, Problem> {
+    let words = asked.by.iter().flat_map(|list| list.split(',')).map(str::trim).filter(|word| !word.is_empty());
+    let unknown =
+        |word: &str| malformed(format!("by has {word:?}; known are {}", StatsBy::ALL.map(StatsBy::as_str).join(", ")));
+    let by = words.map(|word| StatsBy::from_word(word).ok_or_else(|| unknown(word))).collect::<Result<_, _>>()?;
+    let keyed = |purpose: &str, name: Option<&str>| match (name, tenants.first().filter(|_| asked.tenant.is_some())) {
+        (Some(name), Some(tenant)) => Ok(Some(tenant.keys.keyed_id(purpose, name).0)),
+        (Some(_), None) => Err(malformed(format!("{purpose} is a name within a tenant: give both"))),
+        (None, _) => Ok(None),
+    };
+    // Log time may be a little ahead of this node's clock.
+    let (from_ns, to_ns) = (asked.from_ns.unwrap_or(0), asked.to_ns.unwrap_or(now_ns.saturating_add(1_000_000_000)));
+    if from_ns >= to_ns {
+        return Err(malformed("from must be before to"));
+    }
+    let currencies: Vec<&str> =
+        view.prices().table.values().map(|price| &*price.unit).chain(["usd_micros"]).unique().collect();
+    let money = tenants.iter().flat_map(|tenant| currencies.iter().map(|unit| tenant.keys.keyed_id("unit", unit).0));
+    Ok(SumsQuery {
+        hours: (from_ns / HOUR_NS, to_ns.div_ceil(HOUR_NS)),
+        tenants: tenants.iter().map(|tenant| tenant.id.0).sorted().collect(),
+        agent: keyed("agent", asked.agent.as_deref())?,
+        tool: keyed("tool", asked.tool.as_deref().map(canonical).as_deref())?,
+        verdict: asked.verdict.map(|verdict| verdict as u8),
+        by,
+        step_hours: asked.step.map_or(0, |step| if step == StatsStep::Hour { 1 } else { 24 }),
+        sort: asked.sort.unwrap_or_default(),
+        money: money.sorted().collect(),
+    })
+}

@@ -1,0 +1,214 @@
+//! Turns groups of keyed ids into rows with names.
+//!
+//! A name comes from the body of one of the group's decisions, or for an agent from the directory.
+//! Both end with an erasure, so no row names anybody who was erased.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use itertools::Itertools;
+
+use nethical_audit_store::sums::HOUR_NS;
+use nethical_audit_store::sums::query::{GroupKey, SumsQuery, Totals};
+use nethical_audit_store::sums::table::{Ground, Id};
+use nethical_governance::analysis::names::canonical;
+use nethical_protocol::api::{StatsBy, StatsCounts, StatsRow};
+use nethical_protocol::decision::Verdict;
+use nethical_protocol::ids::{DecisionId, KeyedId, LimitNumber};
+use nethical_protocol::time::rfc3339;
+
+use crate::agents::listing;
+use crate::audit::reader::details::{self, OpenRecord};
+use crate::audit::reader::open_body::Opened;
+use crate::decide::reply::unit_name;
+use crate::rules::view::{ControlView, Tenant};
+use crate::stats::Stats;
+
+/// Time limit for the directory of agents.
+const TIMEOUT: Duration = Duration::from_secs(2);
+/// Most groups that are named in order to merge those of several tenants.
+const NAMED_MAX: usize = 4_000;
+/// Decisions that are tried for one name.
+const ATTEMPTS: usize = 3;
+
+/// A group of all partitions.
+#[derive(Default)]
+pub struct Group {
+    pub totals: Totals,
+    /// Some of its decisions.
+    pub examples: Vec<DecisionId>,
+}
+
+type Groups = BTreeMap<GroupKey, Group>;
+
+/// What the records say of keyed ids and hashes.
+#[derive(Default)]
+struct Names {
+    tenants: BTreeMap<Id, Arc<Tenant>>,
+    /// Agents, tools and regions.
+    ids: BTreeMap<Id, String>,
+    /// Why an id has no name.
+    missing: BTreeMap<Id, &'static str>,
+    units: BTreeMap<KeyedId, String>,
+    rules: BTreeMap<[u8; 8], String>,
+}
+
+/// The total, at most `limit` rows, and true if there are more.
+pub async fn rows(
+    stats: &Stats,
+    view: &ControlView,
+    query: &SumsQuery,
+    (totals, groups): (Groups, Groups),
+    limit: usize,
+) -> (StatsCounts, Vec<StatsRow>, bool) {
+    // Groups of several tenants merge by their names. Those of agents never do.
+    let merges = query.tenants.len() > 1 && !query.by.contains(&StatsBy::Agent);
+    let (count, named) = (groups.len(), if merges { NAMED_MAX } else { limit });
+    let largest = groups.into_iter().sorted_by_cached_key(|(_, group)| Reverse(group.totals.rank(query)));
+    let groups: Vec<(GroupKey, Group)> = largest.take(named).collect();
+    let names = Names::find(stats, view, &totals, &groups).await;
+    let mut total = StatsCounts::default();
+    totals.values().for_each(|group| names.add_to(&mut total, &group.totals));
+    let mut rows: BTreeMap<StatsRow, (i128, StatsCounts)> = BTreeMap::new();
+    for (key, group) in groups.iter().filter(|_| !query.by.is_empty() || query.step_hours > 0) {
+        let (rank, counts) = rows.entry(names.row(view, query, key)).or_default();
+        *rank += group.totals.rank(query);
+        names.add_to(counts, &group.totals);
+    }
+    let more = count > named || rows.len() > limit;
+    let largest = rows.into_iter().sorted_by_key(|(_, (rank, _))| Reverse(*rank)).take(limit);
+    let rows = largest.map(|(row, (_, counts))| StatsRow { counts, ..row });
+    (total, rows.sorted_by(|one, other| one.time.cmp(&other.time)).collect(), more)
+}
+
+impl Names {
+    async fn find(stats: &Stats, view: &ControlView, totals: &Groups, groups: &[(GroupKey, Group)]) -> Self {
+        let mut names = Self::default();
+        let regions: BTreeSet<String> =
+            stats.topology.now().members.iter().map(|member| member.region.clone()).collect();
+        for tenant in view
+            .tenants()
+            .filter(|tenant| totals.contains_key(&GroupKey { tenant: tenant.id.0, ..GroupKey::default() }))
+        {
+            names.units.extend(view.units_of(tenant));
+            names.ids.extend(regions.iter().map(|region| (tenant.keys.keyed_id("region", region).0, region.clone())));
+            names.tenants.insert(tenant.id.0, tenant.clone());
+        }
+        let ids =
+            view.policy().into_iter().flat_map(|(_, bundle)| bundle.rule_ids().map(str::to_owned).collect::<Vec<_>>());
+        names.rules.extend(ids.map(|id| (nethical_governance::policy::rule_hash(&id), id)));
+        let agents =
+            groups.iter().map(|(key, _)| KeyedId(key.agent)).filter(|agent| !agent.is_none()).unique().collect();
+        names
+            .ids
+            .extend(listing::names(&stats.agents, agents, TIMEOUT).await.into_iter().map(|(id, name)| (id.0, name)));
+        for attempt in 0..ATTEMPTS {
+            let mut sought = BTreeSet::new();
+            let all = groups.iter().map(|(key, group)| (key, group)).chain(totals);
+            // One record is read for each unknown name, however many groups have it.
+            let unnamed =
+                all.filter(|(key, group)| names.unknown(key, group).filter(|id| sought.insert(*id)).count() > 0);
+            let wanted = unnamed.filter_map(|(_, group)| group.examples.get(attempt).copied()).unique().collect();
+            details::read_all(&stats.reader, wanted).await.values().for_each(|record| names.learn(view, record));
+        }
+        names
+    }
+
+    /// The ids of a group that have no name yet. A rule's hash is padded to the length of an id.
+    fn unknown<'a>(&'a self, key: &'a GroupKey, group: &'a Group) -> impl Iterator<Item = Id> + 'a {
+        let ids = [key.agent, key.tool, key.region]
+            .into_iter()
+            .filter(|id| *id != Id::default() && !self.ids.contains_key(id));
+        let units =
+            group.totals.spend.iter().map(|(unit, _)| *unit).filter(|unit| !self.units.contains_key(&KeyedId(*unit)));
+        let rule = match key.ground {
+            Some(Ground::Rule(hash)) if !self.rules.contains_key(&hash) => {
+                Some(u128::from(u64::from_le_bytes(hash)).to_le_bytes())
+            }
+            _ => None,
+        };
+        ids.chain(units).chain(rule)
+    }
+
+    fn learn(&mut self, view: &ControlView, record: &OpenRecord) {
+        let Some((decided, tenant)) =
+            record.decided().and_then(|decided| Some((decided, self.tenants.get(&decided.tenant.0)?)))
+        else {
+            return;
+        };
+        let bundles = view.bundles_of(decided);
+        self.rules.extend(
+            decided.rules.iter().filter_map(|hash| Some((*hash, bundles.as_ref()?.describe(*hash)?.id.to_string()))),
+        );
+        let Some(action) = record.action() else {
+            let why = match record.body {
+                Opened::Erased => "(erased)",
+                Opened::Expired => "(expired)",
+                _ => "(unavailable)",
+            };
+            return self.missing.extend([decided.agent.0, decided.tool.0, decided.region.0].map(|id| (id, why)));
+        };
+        // Spellings of a tool share an id. A model's name must stay as its price has it.
+        let is_model = action.kind == nethical_protocol::action::ActionKind::ModelCall;
+        let tool = if is_model { action.name.clone() } else { canonical(&action.name) };
+        let names =
+            [(decided.agent, action.agent.clone()), (decided.tool, tool), (decided.region, action.region.clone())];
+        self.ids.extend(names.into_iter().filter(|(_, name)| !name.is_empty()).map(|(id, name)| (id.0, name)));
+        self.units.extend(action.cost.iter().map(|cost| (tenant.keys.keyed_id("unit", &cost.unit), cost.unit.clone())));
+    }
+
+    fn name(&self, id: &Id) -> String {
+        let missing = if *id == Id::default() { "(other)" } else { self.missing.get(id).unwrap_or(&"(unavailable)") };
+        self.ids.get(id).map_or(missing, String::as_str).to_owned()
+    }
+
+    /// A row without its counts.
+    fn row(&self, view: &ControlView, query: &SumsQuery, key: &GroupKey) -> StatsRow {
+        let by = |by: StatsBy| query.by.contains(&by);
+        let rule = || match key.ground {
+            Some(Ground::Rule(hash)) => {
+                self.rules.get(&hash).cloned().unwrap_or_else(|| format!("rule {}", hex::encode(hash)))
+            }
+            Some(Ground::Limit(number)) => format!("limit {}", view.limit_name(LimitNumber(number))),
+            Some(Ground::Hold) => "(hold)".to_owned(),
+            Some(Ground::Other) => "(other)".to_owned(),
+            None => "(none)".to_owned(),
+        };
+        let tenant = self.tenants.get(&key.tenant).map(|tenant| tenant.spec.tenant.clone());
+        StatsRow {
+            time: (query.step_hours > 0).then(|| rfc3339(key.hour.saturating_mul(HOUR_NS))),
+            tenant: tenant.filter(|_| by(StatsBy::Tenant) || by(StatsBy::Agent)),
+            agent: by(StatsBy::Agent).then(|| self.name(&key.agent)),
+            tool: by(StatsBy::Tool).then(|| self.name(&key.tool)),
+            model: by(StatsBy::Model).then(|| self.name(&key.tool)),
+            rule: by(StatsBy::Rule).then(rule),
+            verdict: Verdict::ALL.get(usize::from(key.verdict)).copied().filter(|_| by(StatsBy::Verdict)),
+            region: by(StatsBy::Region).then(|| self.name(&key.region)),
+            counts: StatsCounts::default(),
+        }
+    }
+
+    fn add_to(&self, counts: &mut StatsCounts, totals: &Totals) {
+        let ([allow, restrict, escalate, block, terminate], [opened, approved, denied, expired]) =
+            (totals.verdicts, totals.approvals);
+        for (sum, more) in [
+            (&mut counts.decisions, &totals.verdicts[..]),
+            (&mut counts.allowed, &[allow, restrict]),
+            (&mut counts.escalated, &[escalate]),
+            (&mut counts.refused, &[block, terminate]),
+            (&mut counts.approvals, &[opened]),
+            (&mut counts.approved, &[approved]),
+            (&mut counts.denied, &[denied]),
+            (&mut counts.expired, &[expired]),
+        ] {
+            *sum = more.iter().fold(*sum, |sum, count| sum.saturating_add(*count));
+        }
+        for (unit, amount) in &totals.spend {
+            let sum = counts.spend.entry(unit_name(&self.units, KeyedId(*unit))).or_default();
+            *sum = sum.saturating_add(*amount);
+        }
+        counts.spend.retain(|unit, amount| unit != "requests" && *amount != 0);
+    }
+}

@@ -1,0 +1,138 @@
+//! `nethical stats`: counts decisions, refusals, approvals and spending.
+
+use std::collections::BTreeSet;
+
+use clap::Args;
+use itertools::Itertools;
+
+use nethical_protocol::action::{money, price};
+use nethical_protocol::api::{GetStats, StatsBy, StatsCounts, StatsQuery, StatsRow, StatsSort, StatsStep, StatsView};
+use nethical_protocol::decision::Verdict;
+
+use crate::connect::endpoint::EndpointArgs;
+use crate::one_of;
+use crate::output::{self, Format, remark};
+use crate::when::TimeArg;
+
+/// See `nethical stats --help`.
+#[derive(Debug, Args)]
+#[command(after_help = "The period is widened to whole hours. A refusal is the verdict block or terminate.\n\n\
+    Exits with 10 if a partition's entries are missing.\n\n\
+    Examples:\n  nethical stats --tenant shop --since 7d --by agent --sort refusals\n  \
+    nethical stats --tenant shop --agent clerk --by rule --verdict block\n  \
+    nethical stats --since 2026-11-01 --until 2026-12-01 --by tenant,model --sort spend\n  \
+    nethical stats --tenant shop --since 30d --step day")]
+pub struct StatsArgs {
+    /// Count only this tenant.
+    #[arg(long)]
+    tenant: Option<String>,
+    /// Count only this agent.
+    #[arg(long)]
+    agent: Option<String>,
+    /// Count only this tool or model.
+    #[arg(long, visible_alias = "model")]
+    tool: Option<String>,
+    /// Count only this verdict.
+    #[arg(long, value_parser = one_of(Verdict::ALL, Verdict::as_str))]
+    verdict: Option<Verdict>,
+    /// Count only this home.
+    #[arg(long)]
+    home: Option<String>,
+    /// Start of the period: a date, RFC 3339, or a time back from now.
+    #[arg(long, alias = "from", value_name = "TIME", default_value = "7d", allow_hyphen_values = true)]
+    since: TimeArg,
+    /// End of the period; now if omitted.
+    #[arg(long, alias = "to", value_name = "TIME", allow_hyphen_values = true)]
+    until: Option<TimeArg>,
+    /// Show one row for each combination of these.
+    #[arg(long, value_delimiter = ',', value_parser = one_of(StatsBy::ALL, StatsBy::as_str))]
+    by: Vec<StatsBy>,
+    /// Show one row for each hour or day, in UTC.
+    #[arg(long, value_parser = one_of(StatsStep::ALL, StatsStep::as_str))]
+    step: Option<StatsStep>,
+    /// Show the rows with the most of this first.
+    #[arg(long, value_parser = one_of(StatsSort::ALL, StatsSort::as_str))]
+    sort: Option<StatsSort>,
+    /// Most rows, up to 1,000; 50 if omitted.
+    #[arg(long, value_name = "N")]
+    limit: Option<usize>,
+    #[command(flatten)]
+    endpoint: EndpointArgs,
+}
+
+/// Runs the command.
+pub async fn run(args: StatsArgs, format: Format) -> anyhow::Result<()> {
+    let StatsArgs { tenant, agent, tool, verdict, home, since, until, by, step, sort, limit, endpoint } = args;
+    let (from_ns, to_ns) = (Some(since.at_ns), until.map(|until| until.at_ns));
+    let by = Some(by.iter().map(|by| by.as_str()).join(",")).filter(|by| !by.is_empty());
+    let view = endpoint
+        .call(GetStats {
+            query: StatsQuery { tenant, home, agent, tool, verdict, from_ns, to_ns, by, step, sort, limit },
+        })
+        .await?;
+    format.print(&view, || print(&view))?;
+    if !view.withheld.is_empty() {
+        remark(&format!("left out, because their counts need noise: {}", view.withheld.join(", ")));
+    }
+    for home in &view.elsewhere {
+        remark(&format!(
+            "home {0} is counted by its own nodes: --home {0} --endpoint {1}",
+            home.home,
+            home.endpoints.join(",")
+        ));
+    }
+    output::require_answers("partitions", &view.incomplete, "their entries are missing")
+}
+
+/// The headings and values of the properties that a row has.
+fn labels(row: &StatsRow) -> Vec<(&'static str, String)> {
+    let verdict = row.verdict.map(|verdict| verdict.as_str().to_owned());
+    let all = [
+        ("TIME", &row.time),
+        ("TENANT", &row.tenant),
+        ("AGENT", &row.agent),
+        ("TOOL", &row.tool),
+        ("MODEL", &row.model),
+        ("RULE", &row.rule),
+        ("VERDICT", &verdict),
+        ("REGION", &row.region),
+    ];
+    all.into_iter().filter_map(|(heading, value)| Some((heading, output::sanitize(value.as_ref()?)))).collect()
+}
+
+fn print(view: &StatsView) -> anyhow::Result<()> {
+    let is_shown = |unit: &&String| !price::UNITS.contains(&unit.as_str()) || *unit == price::TOKENS;
+    let units: BTreeSet<&String> = view.total.spend.keys().filter(is_shown).collect();
+    let numbers = |counts: &StatsCounts| {
+        let StatsCounts { decisions, refused, approvals, approved, .. } = counts;
+        let spent = units.iter().map(|unit| money::written_signed(unit, counts.spend.get(*unit).copied().unwrap_or(0)));
+        [decisions, refused, approvals, approved].map(ToString::to_string).into_iter().chain(spent).collect::<Vec<_>>()
+    };
+    let named: Vec<&str> =
+        view.rows.first().map_or_else(|| vec![""], |row| labels(row).into_iter().map(|(heading, _)| heading).collect());
+    let of_units: Vec<String> =
+        units.iter().map(|unit| output::sanitize(money::written(unit, 0).1).to_uppercase()).collect();
+    let header = [
+        &named[..],
+        &["DECISIONS", "REFUSED", "APPROVALS", "APPROVED"],
+        &of_units.iter().map(String::as_str).collect::<Vec<_>>(),
+    ]
+    .concat();
+    let rows = view
+        .rows
+        .iter()
+        .map(|row| labels(row).into_iter().map(|(_, value)| value).chain(numbers(&row.counts)).collect::<Vec<_>>());
+    let total = named
+        .iter()
+        .enumerate()
+        .map(|(at, _)| if at == 0 { "total" } else { "" }.to_owned())
+        .chain(numbers(&view.total));
+    output::print_rows(&header, rows.chain([total.collect()]), "")?;
+    remark(&format!(
+        "from {} to {}{}",
+        view.from,
+        view.to,
+        if view.more { "; there are more rows than --limit" } else { "" }
+    ));
+    Ok(())
+}
