@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import os
+import threading
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
@@ -45,12 +46,14 @@ class Nethical:
         approval_wait: float = 0.0,
         deadline: float = 15.0,
         attempt: float = 2.5,
+        ttl_s: int = 600,
     ) -> None:
         """Name the nodes, the tenant and the agent.
 
         `meets` lists obligations of policies that your program meets, such as `sandbox`. Tools wait
         `approval_wait` seconds for a person to approve. `deadline` is the longest time for a
-        decision in seconds, and `attempt` the time after which another node is asked.
+        decision in seconds, and `attempt` the time after which another node is asked. The
+        reservation of a model call or a tool expires after `ttl_s` seconds, at most 3600.
         """
         given = endpoints or os.environ.get("NETHICAL_ENDPOINTS")
         # The commands read this one. Its owner does not mean a cluster on this machine.
@@ -65,6 +68,9 @@ class Nethical:
         self.agent = agent or os.environ.get("NETHICAL_AGENT")
         self.session = session
         self.approval_wait = approval_wait
+        self.ttl_s = ttl_s
+        #: Set once the cluster has said that this key may not state costs.
+        self.costs_refused = threading.Event()
         self._meets = frozenset(meets)
         # A node answers before this client turns to another one.
         self._node_wait_ms = max(int(attempt * 900), 1)
@@ -269,5 +275,5 @@ class Nethical:
 
 
 def _settled(reply: Reply) -> None:
-    if reply.body.get("state") not in ("committed", "released"):
+    if reply.body.get("state") not in ("committed", "released", "late"):
         raise Unreadable("the answer is not a settlement")

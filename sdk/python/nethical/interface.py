@@ -6,6 +6,7 @@ that no imports form a cycle.
 
 from __future__ import annotations
 
+import threading
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 
@@ -43,6 +44,8 @@ class Client(Protocol):
 
     agent: str | None
     approval_wait: float
+    ttl_s: int
+    costs_refused: threading.Event
 
     @property
     def aio(self) -> AsyncClient: ...

@@ -11,6 +11,7 @@ from mcp.types import CallToolRequestParams, CallToolResult, TextContent
 
 from .errors import NethicalError
 from .interface import Client
+from .permit import Permit
 
 _LOG = logging.getLogger("nethical")
 
@@ -33,16 +34,16 @@ class Governed(Extension):
         """Decide and run one call."""
         resource = ("mcp_tool", f"{self.server}/{params.name}")
         try:
-            decision = await self.client.aio.allowed(params.name, params.arguments, resource=resource)
-            if decision.args != (params.arguments or {}):
-                params.arguments = dict(decision.args)
-            try:
-                result = await call_next(ctx)
-            except Exception as error:
-                if self.observe:
-                    await self.client.aio.check_error(params.name, error, args=decision.args)
-                raise
-            return await self._filtered(params.name, decision.args, result) if self.observe else result
+            async with Permit(self.client, params.name, params.arguments, {"resource": resource}) as permit:
+                if permit.args != (params.arguments or {}):
+                    params.arguments = dict(permit.args)
+                try:
+                    result = await call_next(ctx)
+                except Exception as error:
+                    if self.observe:
+                        await self.client.aio.check_error(params.name, error, args=permit.args)
+                    raise
+            return await self._filtered(params.name, permit.args, result) if self.observe else result
         except NethicalError as error:
             if error.ends_run:
                 _LOG.error("%s is refused: %s", params.name, error)

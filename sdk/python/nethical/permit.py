@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import logging
 from collections.abc import Mapping
 from types import TracebackType
@@ -10,16 +11,17 @@ from typing import Any
 from .decision import Decision
 from .errors import NethicalError
 from .interface import Client
-from .request import Options
+from .request import Options, reserve
 
 _LOG = logging.getLogger("nethical")
 
 
 class Permit:
-    """Leave to run one block, for `with` and `async with`."""
+    """Leave to run one block, for `with` and `async with`. It counts as in flight until it ends."""
 
     def __init__(self, client: Client, name: str, args: Mapping[str, Any] | None, options: Options) -> None:
-        self._client, self._name, self._args, self._options = client, name, args, options
+        self._client, self._name, self._args = client, name, args
+        self._options: Options = {**options, "cost": _with_place(options.get("cost") or {}, client.ttl_s)}
         self._used: Mapping[str, float] | None = {}
         self.decision: Decision
 
@@ -43,14 +45,7 @@ class Permit:
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        if not self.decision.is_reserved:
-            return
-        try:
-            self._client.settle(self.decision, self._used)
-        except NethicalError as failure:
-            if error is None:
-                raise
-            _LOG.warning("decision %s is not settled: %s", self.decision.decision_id, failure)
+        settle_or_log(self._client, self.decision, self._used)
 
     async def __aenter__(self) -> Permit:
         self.decision = await self._client.aio.allowed(self._name, self._args, **self._options)
@@ -60,4 +55,20 @@ class Permit:
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         if self.decision.is_reserved:
-            await self._client.aio.run(self.__exit__, kind, error, trace)
+            await asyncio.shield(self._client.aio.run(self.__exit__, kind, error, trace))
+
+
+def settle_or_log(client: Client, decision: Decision, used: Mapping[str, float] | None) -> None:
+    """Settle what is reserved. The action has run, so a failure must not take its result away."""
+    if not decision.is_reserved:
+        return
+    try:
+        client.settle(decision, used)
+    except NethicalError as failure:
+        _LOG.error("decision %s is not settled with %s: %s", decision.decision_id, used, failure)
+
+
+def _with_place(cost: Mapping[str, Any], ttl_s: int) -> dict[str, Any]:
+    """Add a place under concurrency limits. All reserved costs of an action expire together."""
+    given = (amount.get("ttl_s", ttl_s) for amount in cost.values() if isinstance(amount, Mapping))
+    return {"in_flight": reserve(1, next(given, ttl_s)), **cost}

@@ -36,8 +36,8 @@ class Options(TypedDict, total=False):
     session: str
     #: Type and id of what the action works on, such as `("mcp_tool", "travel/book")`.
     resource: tuple[str, str]
-    #: Amounts by unit; only money has fractions. `reserve` makes one that is settled later.
-    cost: Mapping[str, float | Mapping[str, int]]
+    #: Amounts by unit; the cluster rounds fractions up. `reserve` makes one that is settled later.
+    cost: Mapping[str, float | Mapping[str, float]]
     #: More facts for policies.
     context: Mapping[str, Any]
     #: The approval that a person has given for exactly this action.
@@ -59,8 +59,8 @@ _CALL_BYTES_MAX = 16_384
 _NAMES = {"agent": "agent_id"}
 
 
-def reserve(amount: int, ttl_s: int = 60) -> dict[str, int]:
-    """Reserve an amount that is known only afterwards. It is given back after `ttl_s` seconds."""
+def reserve(amount: float, ttl_s: int = 60) -> dict[str, float]:
+    """Reserve an amount that is known only afterwards. The reservation expires after `ttl_s` seconds."""
     return {"reserve": amount, "ttl_s": ttl_s}
 
 

@@ -63,6 +63,11 @@ def waits(request: dict[str, Any]) -> Answer:
 settled: Answer = (200, {"state": "committed"})
 
 
+def counts(request: dict[str, Any]) -> Answer:
+    """Allow everything with a reservation, and take every settlement."""
+    return answers(reservation={"expires_at_ns": 1})(request) if "request_id" in request else settled
+
+
 def problem(code: str, kind: str, status: int, **more: Any) -> Answer:
     """A refusal as nodes write it."""
     body = {"code": code, "class": kind, "detail": f"it is {code}", "advice": "Do this.", "request_id": "r"}
@@ -115,6 +120,16 @@ class FakeNode:
     def requests(self) -> list[dict[str, Any]]:
         """The bodies of all requests."""
         return [request for _, request in self.asked]
+
+    @property
+    def outcomes(self) -> list[dict[str, int] | None]:
+        """What each settlement has used. `None` is a release."""
+        return [request.get("used") for path, request in self.asked if path.endswith("/outcome")]
+
+    @property
+    def model_calls(self) -> list[dict[str, Any]]:
+        """The requests for model calls."""
+        return [request for request in self.requests if request.get("kind") == "model_call"]
 
     def guard(self, **settings: Any) -> Nethical:
         """A client of this node."""

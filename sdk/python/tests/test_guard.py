@@ -64,7 +64,7 @@ def test_reserved_costs_are_settled_whatever_happens() -> None:
             _ = 1 / 0
     outcomes = [request for path, request in node.asked if path == "/v1/decisions/4.1.7/outcome"]
     assert outcomes == [{"used": {"tokens": 812}}, {"release": True}, {"used": {}}]
-    assert node.requests[0]["cost"] == {"tokens": {"reserve": 4000, "ttl_s": 60}}
+    assert node.requests[0]["cost"] == {"tokens": {"reserve": 4000, "ttl_s": 60}, "in_flight": reserve(1, 60)}
 
 
 def test_an_approved_action_is_asked_again_with_its_approval(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -116,3 +116,11 @@ def test_settings_come_from_the_environment(monkeypatch: pytest.MonkeyPatch) -> 
         assert Nethical().observe("page", "hello"), "the key has a tenant"
     assert node.keys == ["Bearer nth_x"] * 2 and "tenant" not in node.requests[1]
     assert [node.requests[0][name] for name in ("tenant", "agent_id", "session")] == ["t", "b", "s"]
+
+
+def test_fractions_are_sent_and_a_failed_settlement_keeps_the_result(caplog: Any) -> None:
+    with FakeNode(answers(reservation={"expires_at_ns": 1}), problem("reservation-expired", "refused", 409)) as node:
+        with node.guard().action("answer", cost={"usd": reserve(0.5)}) as permit:
+            permit.used({"usd": 1237 * 0.15 / 1e6})
+    assert node.outcomes == [{"usd": 1237 * 0.15 / 1e6}]
+    assert "decision 4.1.7 is not settled" in caplog.text

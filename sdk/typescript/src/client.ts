@@ -3,7 +3,7 @@
 import { Cluster, sleep } from "./cluster.js";
 import { checked, Denied, read, repeated, Unreadable, type Decision, type Json } from "./decision.js";
 import { Misconfigured, NethicalError, Refused, ToolFailed, Withheld } from "./errors.js";
-import { action, checkName, isData, newId, parts, plain, replaced, resultContext } from "./request.js";
+import { action, checkName, isData, newId, parts, plain, replaced, reserve, resultContext } from "./request.js";
 import type { Call, Options } from "./request.js";
 
 declare const process: { env: Record<string, string | undefined> };
@@ -11,6 +11,7 @@ declare const process: { env: Record<string, string | undefined> };
 /** Milliseconds between two questions whether a person has answered. */
 const POLL_MS = 1_000;
 const POLL_MS_MAX = 15_000;
+const SETTLED = ["committed", "released", "late"];
 
 /** Settings of a client. What is left out is read from `NETHICAL_*` variables. */
 export interface Settings {
@@ -34,6 +35,8 @@ export interface Settings {
   attemptMs?: number | undefined;
   /** First pause between two questions whether a person has answered; 1 s if nothing is said. */
   pollMs?: number | undefined;
+  /** Lifetime of the reservation of a model call or a tool; 600 s if nothing is said. */
+  ttlSeconds?: number | undefined;
 }
 
 const SETTINGS: (keyof Settings)[] = [
@@ -47,6 +50,7 @@ const SETTINGS: (keyof Settings)[] = [
   "deadlineMs",
   "attemptMs",
   "pollMs",
+  "ttlSeconds",
 ];
 
 /** Leave to run one piece of code. */
@@ -64,6 +68,9 @@ export interface Permit<A extends object> {
 export class Nethical {
   readonly agent: string | undefined;
   readonly session: string | undefined;
+  readonly ttlSeconds: number;
+  /** What this client and those from `forAgent` have learnt about their key. */
+  shared = { areCostsRefused: false };
   readonly #tenant: string | undefined;
   readonly #cluster: Cluster;
   readonly #settings: Settings;
@@ -81,12 +88,13 @@ export class Nethical {
     if (!this.#tenant && !key) throw new Misconfigured('name the tenant: tenant: "airline", or NETHICAL_TENANT');
     this.agent = settings.agent ?? env.NETHICAL_AGENT;
     this.session = settings.session;
+    this.ttlSeconds = settings.ttlSeconds ?? 600;
     this.#settings = settings;
   }
 
   /** Returns this client for another agent or session. Both share their nodes. */
   forAgent(agent: string, session: string | undefined = this.session): Nethical {
-    return new Nethical({ ...this.#settings, agent, session }, this.#cluster);
+    return Object.assign(new Nethical({ ...this.#settings, agent, session }, this.#cluster), { shared: this.shared });
   }
 
   /** Returns the agent's name. Throws `Misconfigured` if there is none. */
@@ -143,23 +151,35 @@ export class Nethical {
     options: Options,
     code: (permit: Permit<A>) => R | Promise<R>,
   ): Promise<R> {
-    const decision = await this.allowed(name, args, options);
+    const decision = await this.start(name, args, options);
     let used: Record<string, number> | undefined = {};
-    let result: R;
     try {
-      result = await code({
+      return await code({
         args: replaced(args, decision.request.args, decision.args),
         decision,
         used: (amounts) => void (used = amounts),
         unused: () => void (used = undefined),
       });
-    } catch (error) {
-      // The code's own error matters more than one of the settlement.
-      if (decision.isReserved) await this.settle(decision, used).catch(warn);
-      throw error;
+    } finally {
+      await this.finish(decision, used);
     }
-    if (decision.isReserved) await this.settle(decision, used);
-    return result;
+  }
+
+  /** As `allowed`, and takes a place under concurrency limits, which `finish` gives back. */
+  async start(name: string, args: object, options: Options = {}): Promise<Decision> {
+    // All reserved costs of an action expire together.
+    const given = Object.values(options.cost ?? {}).find((amount) => typeof amount === "object");
+    const cost = { in_flight: reserve(1, given?.ttl_s ?? this.ttlSeconds), ...options.cost };
+    return this.allowed(name, args, { ...options, cost });
+  }
+
+  /** Settles what is reserved. The action has run, so a failure is logged and not thrown. */
+  async finish(decision: Decision, used: Record<string, number> | undefined): Promise<void> {
+    if (!decision.isReserved) return;
+    await this.settle(decision, used).catch((error: unknown) => {
+      const outcome = JSON.stringify(used ?? "nothing");
+      console.error(`nethical: decision ${decision.decisionId} is not settled with ${outcome}: ${String(error)}`);
+    });
   }
 
   /** Wraps a function of one object, so that it runs only if each call is allowed. */
@@ -250,7 +270,7 @@ export class Nethical {
   async settle(decision: Decision, used?: Record<string, number>): Promise<void> {
     const path = `/v1/decisions/${decision.decisionId}/outcome`;
     const check = ({ body }: { body: Json }) => {
-      if (body.state !== "committed" && body.state !== "released") throw new Unreadable("the answer is not a settlement");
+      if (!SETTLED.includes(String(body.state))) throw new Unreadable("the answer is not a settlement");
     };
     await this.#cluster.ask(path, used ? { used } : { release: true }, decision.requestId, check, decision.request);
   }
@@ -261,9 +281,4 @@ export class Nethical {
       status === 200 ? read(body, request, meets) : repeated(body, request),
     );
   }
-}
-
-function warn(error: unknown): void {
-  if (!(error instanceof NethicalError)) throw error;
-  console.warn(`nethical: a reservation is not settled: ${error.message}`);
 }

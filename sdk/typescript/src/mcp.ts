@@ -32,13 +32,15 @@ export function governServer<S extends McpServer>(
   const governed = async (request: Request, context: unknown, next: Handler): Promise<unknown> => {
     const { name: tool = "", arguments: args = {} } = request.params ?? {};
     try {
-      const decision = await guard.allowed(tool, args, { resource: ["mcp_tool", `${name}/${tool}`] });
+      const decision = await guard.start(tool, args, { resource: ["mcp_tool", `${name}/${tool}`] });
       let result: Json;
       try {
         result = await next({ ...request, params: { ...request.params, arguments: decision.args } }, context);
       } catch (error) {
         if (observe) await guard.checkError(tool, error, undefined, { args: decision.args });
         throw error;
+      } finally {
+        await guard.finish(decision, {});
       }
       if (!observe) return result;
       // The client gets JSON, whatever objects the tool has returned.

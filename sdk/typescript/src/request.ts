@@ -24,7 +24,7 @@ export interface Options {
   session?: string | undefined;
   /** Type and id of what the action works on, such as `["mcp_tool", "travel/book"]`. */
   resource?: [type: string, id: string] | undefined;
-  /** Whole amounts by unit. `reserve` makes one that is settled later. */
+  /** Amounts by unit; the cluster rounds fractions up. `reserve` makes one that is settled later. */
   cost?: Record<string, number | { reserve: number; ttl_s: number }> | undefined;
   /** More facts for policies. */
   context?: Json | undefined;
@@ -60,7 +60,7 @@ const OVERLAP = 1_000;
 /** Bytes of a call's arguments that the report of its result repeats. Longer ones are left out. */
 const CALL_BYTES_MAX = 16_384;
 
-/** Reserves an amount that is known only afterwards. It is given back after `ttlSeconds`. */
+/** Reserves an amount that is known only afterwards. The reservation expires after `ttlSeconds`. */
 export function reserve(amount: number, ttlSeconds = 60): { reserve: number; ttl_s: number } {
   return { reserve: amount, ttl_s: ttlSeconds };
 }

@@ -47,6 +47,8 @@ export function execute({ command }) {
   return command === "env" ? `key ${SECRET}` : `ran ${command}`;
 }
 export const settled = [200, { state: "committed" }];
+/** Allows everything with a reservation, and takes every settlement. */
+export const counts = (request) => (request.request_id ? answers({ reservation: {} })(request) : settled);
 
 /** A refusal as nodes write it. */
 export const problem = (code, kind, status, more = {}) => [
@@ -75,5 +77,8 @@ export async function fakeNode(test, ...script) {
   });
   const url = `http://127.0.0.1:${server.address().port}`;
   const guard = (settings) => new Nethical({ endpoints: url, tenant: "airline", agent: "booking-bot", ...settings });
-  return { requests, paths, keys, url, guard };
+  /** What each settlement has used. `undefined` is a release. */
+  const outcomes = () => requests.filter((_, at) => paths[at].endsWith("/outcome")).map((request) => request.used);
+  const modelCalls = () => requests.filter((request) => request.kind === "model_call");
+  return { script, requests, paths, keys, url, guard, outcomes, modelCalls };
 }
