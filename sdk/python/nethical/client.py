@@ -24,6 +24,7 @@ from .tool import governed
 if TYPE_CHECKING:
     from typing_extensions import Unpack
 
+C = TypeVar("C")
 F = TypeVar("F", bound=Callable[..., Any])
 
 
@@ -243,6 +244,15 @@ class Nethical:
         """
         wrap = partial(governed, self, name=name, unseen=frozenset(unseen), observe=observe, options=options)
         return wrap if function is None else wrap(function)
+
+    def wrap(self, client: C, *, ungoverned: Iterable[str] = ()) -> C:
+        """Return a copy of an OpenAI or Anthropic client whose model calls are decided and counted.
+
+        It refuses requests whose cost it cannot count, unless `ungoverned` names their path.
+        """
+        from .providers import wrap
+
+        return wrap(self, client, tuple(ungoverned))  # type: ignore[no-any-return]
 
     def langchain(self, *, observe: bool = True) -> Any:
         """Return middleware for LangChain and LangGraph: `create_agent(…, middleware=[…])`."""

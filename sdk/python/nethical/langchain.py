@@ -1,20 +1,26 @@
-"""Middleware for LangChain 1 and LangGraph: every tool call is decided before it runs."""
+"""Middleware for LangChain 1 and LangGraph: every tool call and model call is decided first."""
 
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Any
 
-from langchain.agents.middleware import AgentMiddleware
-from langchain_core.messages import BaseMessage, ToolMessage
+from langchain.agents.middleware import AgentMiddleware, ModelRequest
+from langchain_core.messages import AIMessage, BaseMessage, ToolMessage
+from langchain_core.runnables import ensure_config
+from langchain_core.utils.function_calling import convert_to_openai_tool
 from langgraph.errors import GraphBubbleUp
 
-from .decision import Decision
 from .errors import NethicalError
 from .interface import Client
+from .permit import Permit
+from .spend import UNNAMED, ModelCall, after_error, tokens
 
 if TYPE_CHECKING:
     from langgraph.prebuilt.tool_node import ToolCallRequest
+
+#: Fields of a message that no model reads.
+_NOT_SENT = {"id", "artifact", "response_metadata", "usage_metadata"}
 
 
 def middleware(client: Client, observe: bool) -> Governed:
@@ -34,15 +40,15 @@ class Governed(AgentMiddleware[Any, Any]):
         """Decide and run one call."""
         client, call = self._client(request), request.tool_call
         try:
-            decision = client.allowed(call["name"], call["args"])
-            try:
-                result = handler(_allowed(request, decision))
-            except Exception as error:
-                if self.observe and not isinstance(error, GraphBubbleUp):
-                    client.check_error(call["name"], error, args=decision.args)
-                raise
+            with Permit(client, call["name"], call["args"], {}) as permit:
+                try:
+                    result = handler(_allowed(request, permit))
+                except Exception as error:
+                    if self.observe and not isinstance(error, GraphBubbleUp):
+                        client.check_error(call["name"], error, args=permit.args)
+                    raise
             if self.observe:
-                shown = client.filter_result(call["name"], _shown(result), args=decision.args, failed=_failed(result))
+                shown = client.filter_result(call["name"], _shown(result), args=permit.args, failed=_failed(result))
                 _replace(result, shown)
             return result
         except NethicalError as error:
@@ -52,31 +58,86 @@ class Governed(AgentMiddleware[Any, Any]):
         self, request: ToolCallRequest, handler: Callable[[ToolCallRequest], Awaitable[Any]]
     ) -> Any:
         """Decide and run one call."""
-        client, call = self._client(request).aio, request.tool_call
+        client, call = self._client(request), request.tool_call
         try:
-            decision = await client.allowed(call["name"], call["args"])
-            try:
-                result = await handler(_allowed(request, decision))
-            except Exception as error:
-                if self.observe and not isinstance(error, GraphBubbleUp):
-                    await client.check_error(call["name"], error, args=decision.args)
-                raise
+            async with Permit(client, call["name"], call["args"], {}) as permit:
+                try:
+                    result = await handler(_allowed(request, permit))
+                except Exception as error:
+                    if self.observe and not isinstance(error, GraphBubbleUp):
+                        await client.aio.check_error(call["name"], error, args=permit.args)
+                    raise
             if self.observe:
                 name, failed = call["name"], _failed(result)
-                _replace(result, await client.filter_result(name, _shown(result), args=decision.args, failed=failed))
+                _replace(result, await client.aio.filter_result(name, _shown(result), args=permit.args, failed=failed))
             return result
         except NethicalError as error:
             return _told(request, error)
 
-    def _client(self, request: ToolCallRequest) -> Client:
+    def wrap_model_call(self, request: ModelRequest[Any], handler: Callable[[ModelRequest[Any]], Any]) -> Any:
+        """Reserve, call the model, and settle. A denial ends the run."""
+        call = _model_call(self._client(request), request)
+        call.begin()
+        try:
+            with call.running():
+                response = handler(_with_usage(request))
+        except BaseException as error:
+            call.end(after_error(error))
+            raise
+        call.end(_used(response))
+        return response
+
+    async def awrap_model_call(
+        self, request: ModelRequest[Any], handler: Callable[[ModelRequest[Any]], Awaitable[Any]]
+    ) -> Any:
+        """Reserve, call the model, and settle. A denial ends the run."""
+        call = _model_call(self._client(request), request)
+        await call.abegin()
+        try:
+            with call.running():
+                response = await handler(_with_usage(request))
+        except BaseException as error:
+            await call.aend(after_error(error))
+            raise
+        await call.aend(_used(response))
+        return response
+
+    def _client(self, request: ToolCallRequest | ModelRequest[Any]) -> Client:
         """Return the client for this conversation: LangGraph's thread is the session."""
-        config = getattr(request.runtime, "config", None) or {}
+        config = getattr(request.runtime, "config", None) or ensure_config()
         thread = config.get("configurable", {}).get("thread_id")
         return self.client.for_agent(self.client.name(), thread and str(thread))
 
 
-def _allowed(request: ToolCallRequest, decision: Decision) -> ToolCallRequest:
-    return request.override(tool_call={**request.tool_call, "args": dict(decision.args)})
+def _model_call(client: Client, request: ModelRequest[Any]) -> ModelCall:
+    model, settings = request.model, {**getattr(request.model, "kwargs", {}), **request.model_settings}
+    # Every integration names its model and its limit differently, except in its traces.
+    traced = model._get_ls_params(**settings)
+    messages = [request.system_message, *request.messages]
+    parameters = {
+        "max_tokens": traced.get("ls_max_tokens"),
+        "n": getattr(model, "n", None),
+        **settings,
+        "messages": [message.model_dump(exclude=_NOT_SENT) for message in messages if message],
+        "tools": [tool if isinstance(tool, dict) else convert_to_openai_tool(tool) for tool in request.tools],
+        "response_format": request.response_format,
+    }
+    return ModelCall(client, traced.get("ls_model_name") or UNNAMED + type(model).__name__, parameters)
+
+
+def _with_usage(request: ModelRequest[Any]) -> ModelRequest[Any]:
+    """Ask for the usage of streams, unless the program has chosen."""
+    if "stream_usage" not in vars(request.model) or vars(request.model)["stream_usage"] is not None:
+        return request
+    return request.override(model=request.model.model_copy(update={"stream_usage": True}))
+
+
+def _used(response: Any) -> dict[str, int]:
+    return tokens(next((message.usage_metadata for message in response.result if isinstance(message, AIMessage)), None))
+
+
+def _allowed(request: ToolCallRequest, permit: Permit) -> ToolCallRequest:
+    return request.override(tool_call={**request.tool_call, "args": dict(permit.args)})
 
 
 def _told(request: ToolCallRequest, error: NethicalError) -> ToolMessage:

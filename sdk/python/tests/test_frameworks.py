@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import json
 import os
 from typing import Any
 
 import pytest
-from fake import SECRET, FakeNode, answers, redacts_secrets, run
+from fake import SECRET, FakeNode, answers, counts, redacts_secrets, run
 
 from nethical import Misconfigured, Stopped, ToolFailed
 
@@ -30,6 +31,10 @@ def judge(request: dict[str, Any]) -> tuple[int, Any]:
     denied = "rm" in text or "ignore" in text
     reasons = [{"code": "policy", "detail": "destructive" if "rm" in text else "an order from outside"}]
     return answers(allowed=not denied, verdict="block" if denied else "allow", reasons=reasons)(request)
+
+
+def last_observed(node: FakeNode) -> dict[str, Any]:
+    return [request for path, request in node.asked if path == "/v1/observations"][-1]
 
 
 def langchain_says(node: FakeNode, command: str, use_async: bool) -> str:
@@ -110,7 +115,7 @@ def test_openai_agents(through: str) -> None:
         with pytest.raises(Exception, match="the agent is stopped") as raised:
             openai_says(node, "quit", through)
         assert isinstance(raised.value.__cause__, Stopped)
-    assert {request["agent_id"] for request in node.requests} == {"worker"}
+    assert {request["agent_id"] for request in node.requests if request not in node.model_calls} == {"worker"}
 
 
 def test_openai_agents_with_tools_that_nobody_can_stop_are_refused() -> None:
@@ -149,7 +154,7 @@ def test_mcp_server() -> None:
 def test_langchain_reads_redacted_results_and_errors(use_async: bool) -> None:
     with FakeNode(redacts_secrets) as node:
         assert langchain_says(node, "env", use_async) == "key [SECRET]"
-        assert node.requests[-1]["context"] == {"call": {"args": {"command": "env"}}, "failed": False}
+        assert last_observed(node)["context"] == {"call": {"args": {"command": "env"}}, "failed": False}
         with pytest.raises(ToolFailed, match=r"bad key \[SECRET\]"):
             langchain_says(node, "fail", use_async)
 
@@ -171,7 +176,7 @@ def test_openai_agents_read_redacted_results_and_errors() -> None:
     with FakeNode(redacts_secrets) as node:
         assert openai_says(node, "env", "agent") == "key [SECRET]"
         assert SECRET not in openai_says(node, "fail", "agent")
-        assert node.requests[-1]["context"] == {"call": {"args": {"command": "fail"}}, "failed": True}
+        assert last_observed(node)["context"] == {"call": {"args": {"command": "fail"}}, "failed": True}
 
 
 def test_mcp_clients_read_redacted_results_and_errors() -> None:
@@ -189,4 +194,14 @@ def test_mcp_clients_read_redacted_results_and_errors() -> None:
 
     with FakeNode(redacts_secrets) as node:
         asyncio.run(talk())
-    assert node.requests[-1]["context"] == {"call": {"args": {"command": "fail"}}, "failed": True}
+    assert last_observed(node)["context"] == {"call": {"args": {"command": "fail"}}, "failed": True}
+
+
+@pytest.mark.parametrize("command", ["ls", "fail"])
+@pytest.mark.parametrize("says", [langchain_says, openai_says])
+def test_tools_take_a_place_and_give_it_back(says: Any, command: str) -> None:
+    with FakeNode(counts) as node, contextlib.suppress(ValueError):
+        says(node, command, False)
+    (at,) = [at for at, request in enumerate(node.requests) if request.get("kind") == "tool_call"]
+    assert node.requests[at]["cost"] == {"in_flight": {"reserve": 1, "ttl_s": 600}}
+    assert len(node.outcomes) == len(node.model_calls) + 1

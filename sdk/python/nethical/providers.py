@@ -1,0 +1,215 @@
+"""Plain clients of OpenAI and Anthropic: every request to a model is decided and counted.
+
+The wrapper sits at the client's `httpx` layer. So it sees every method, helper and retry, and a
+method that it does not know is refused instead of passing uncounted.
+"""
+
+from __future__ import annotations
+
+import functools
+import inspect
+import json
+import re
+import sys
+from collections.abc import AsyncIterator, Iterator
+from typing import Any
+
+from .errors import Misconfigured, NethicalError
+from .interface import Client
+from .spend import ModelCall, Used, after_error, after_status, tokens
+
+_COUNTED = re.compile(r"/(completions|responses|responses/compact|embeddings|messages)$")
+#: Paths that take a POST and run no model that is paid by the token.
+_FREE = re.compile(
+    r"/(count_tokens|input_tokens|moderations|cancel|token)$|/(files|uploads|conversations|vector_stores)(/|$)"
+)
+#: WebSockets pass by `httpx`. This address makes them fail, and the error shows it.
+_NO_WEBSOCKETS = "refused://nethical-cannot-count-websockets.invalid"
+_EVENT_END = re.compile(rb"(?<=\n\n)|(?<=\n\r\n)")
+
+
+def wrap(client: Client, provider: Any, ungoverned: tuple[str, ...]) -> Any:
+    """Return a copy of a provider's client. Both share their connections."""
+    client.name()
+    packages = {kind.__module__.partition(".")[0] for kind in type(provider).__mro__}
+    package = next((name for name in ("openai", "anthropic") if name in packages), None)
+    if package is None or not hasattr(provider, "with_options"):
+        raise Misconfigured(f"a {type(provider).__name__} is not a client of OpenAI or Anthropic")
+    own_error = getattr(sys.modules[package], "OpenAIError" if package == "openai" else "AnthropicError")
+    http = getattr(provider._client, "ungoverned", provider._client)
+    sender = _Sender(client, http, ungoverned, own_error)
+    # The copy must not close the shared connections when it is collected.
+    kind = type("Governed", (type(http),), {"__del__": lambda _: None})
+    governed: Any = object.__new__(kind)
+    send = sender.asend if inspect.iscoroutinefunction(http.send) else sender.send
+    vars(governed).update(vars(http), send=send, ungoverned=http)
+    copy = provider.with_options(http_client=governed)
+    if package == "openai" and "websocket" not in ungoverned:
+        copy.websocket_base_url = _NO_WEBSOCKETS
+    return copy
+
+
+class _Sender:
+    """Takes the place of `httpx.Client.send`."""
+
+    def __init__(self, client: Client, http: Any, ungoverned: tuple[str, ...], own_error: type) -> None:
+        self._client, self._http, self._ungoverned, self._own_error = client, http, ungoverned, own_error
+
+    def send(self, request: Any, **options: Any) -> Any:
+        try:
+            meter = self._meter(request)
+            if meter is None:
+                return self._http.send(request, **options)
+            meter.call.begin()
+        except NethicalError as error:
+            raise self._final(error) from error.__cause__
+        try:
+            response = self._http.send(meter.request, **options)
+            if meter.follows(response, _Body, "SyncByteStream"):
+                return response
+            response.read()
+        except BaseException as error:
+            meter.call.end(after_error(error))
+            raise
+        meter.call.end(meter.whole(response))
+        return response
+
+    async def asend(self, request: Any, **options: Any) -> Any:
+        try:
+            meter = self._meter(request)
+            if meter is None:
+                return await self._http.send(request, **options)
+            await meter.call.abegin()
+        except NethicalError as error:
+            raise self._final(error) from error.__cause__
+        try:
+            response = await self._http.send(meter.request, **options)
+            if meter.follows(response, _AsyncBody, "AsyncByteStream"):
+                return response
+            await response.aread()
+        except BaseException as error:
+            await meter.call.aend(after_error(error))
+            raise
+        await meter.call.aend(meter.whole(response))
+        return response
+
+    def _meter(self, request: Any) -> _Meter | None:
+        """Return the meter for a model call, and `None` for a request that may pass uncounted."""
+        path = request.url.path
+        if request.method != "POST" or any(name in path for name in self._ungoverned):
+            return None
+        if _COUNTED.search(path) and isinstance((body := json.loads(request.content)).get("model"), str):
+            return _Meter(self._client, request, body)
+        if _FREE.search(path):
+            return None
+        raise Misconfigured(f"the cost of POST {path} cannot be counted: leave it out, or say ungoverned=[{path!r}]")
+
+    def _final(self, error: NethicalError) -> NethicalError:
+        """Make an error one of the provider's too. Its client would retry after others."""
+        kind: type = type(error)
+        error.__class__ = _both(kind, self._own_error)
+        return error
+
+
+@functools.cache
+def _both(first: type, second: type) -> Any:
+    return type(first.__name__, (first, second), {"__module__": first.__module__})
+
+
+class _Meter:
+    """Reads the usage from the response to one request: JSON, or server-sent events."""
+
+    def __init__(self, client: Client, request: Any, body: dict[str, Any]) -> None:
+        path, options = request.url.path, body.get("stream_options") or {}
+        self.call = ModelCall(client, body["model"], body, has_output=not path.endswith("/embeddings"))
+        self.request, self._httpx = request, sys.modules[type(request).__module__.partition(".")[0]]
+        self._usage: dict[str, Any] = {}
+        self._rest = b""
+        #: True if the caller has not asked for the chunk with the usage, and must not see it.
+        self._hides = bool(body.get("stream")) and path.endswith("/completions") and not options.get("include_usage")
+        if body.get("stream"):
+            request.headers["accept-encoding"] = "identity"
+        if self._hides:
+            headers = [(name, value) for name, value in request.headers.raw if name.lower() != b"content-length"]
+            content = json.dumps(body | {"stream_options": options | {"include_usage": True}}).encode()
+            self.request = self._httpx.Request(
+                "POST", request.url, headers=headers, content=content, extensions=request.extensions
+            )
+
+    @property
+    def used(self) -> Used:
+        """What the response has reported so far."""
+        return tokens(self._usage)
+
+    def follows(self, response: Any, body: type, base: str) -> bool:
+        """Put this meter into a response if that is an open stream, whose end then settles."""
+        is_stream = "text/event-stream" in response.headers.get("content-type", "")
+        if not is_stream or not response.is_success or response.is_closed:
+            return False
+        response.stream = _both(body, getattr(self._httpx, base))(response.stream, self)
+        return True
+
+    def whole(self, response: Any) -> Used:
+        """Return the usage of a response that has been read."""
+        self._note(response.content)
+        return self.used or after_status(response.status_code)
+
+    def passed(self, chunk: bytes | None) -> bytes:
+        """Read a part of a stream, or `None` at its end. Returns the events for the caller."""
+        events = _EVENT_END.split(self._rest + (chunk or b""))
+        self._rest = b"" if chunk is None else events.pop()
+        return b"".join(event for event in events if self._is_shown(event))
+
+    def _is_shown(self, event: bytes) -> bool:
+        if b'"usage"' not in event:
+            return True
+        data = self._note(b"\n".join(line[5:] for line in event.splitlines() if line.startswith(b"data:")))
+        return not (self._hides and data.get("usage") and not data.get("choices"))
+
+    def _note(self, text: bytes) -> dict[str, Any]:
+        try:
+            data: dict[str, Any] = json.loads(text)
+            starts = data.get("type") == "message_start"
+            usage = (data["message"] if starts else data.get("response") or data).get("usage") or {}
+            self._usage |= {name: count for name, count in usage.items() if count is not None}
+        except (ValueError, AttributeError, KeyError):
+            return {}  # The provider's client reports what is wrong with it.
+        if starts:
+            self._usage.pop("output_tokens", None)  # This is only the count so far.
+        return data
+
+
+class _Body:
+    """The body of a streamed response. `httpx` closes it at its end, and when it is abandoned."""
+
+    def __init__(self, stream: Any, meter: _Meter) -> None:
+        self._stream, self._meter = stream, meter
+
+    def __iter__(self) -> Iterator[bytes]:
+        for chunk in self._stream:
+            yield self._meter.passed(chunk)
+        yield self._meter.passed(None)
+
+    def close(self) -> None:
+        try:
+            self._stream.close()
+        finally:
+            self._meter.call.end(self._meter.used)
+
+
+class _AsyncBody:
+    """The same for `async` code."""
+
+    def __init__(self, stream: Any, meter: _Meter) -> None:
+        self._stream, self._meter = stream, meter
+
+    async def __aiter__(self) -> AsyncIterator[bytes]:
+        async for chunk in self._stream:
+            yield self._meter.passed(chunk)
+        yield self._meter.passed(None)
+
+    async def aclose(self) -> None:
+        try:
+            await self._stream.aclose()
+        finally:
+            await self._meter.call.aend(self._meter.used)

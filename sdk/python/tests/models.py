@@ -1,0 +1,110 @@
+"""A model server with the APIs of OpenAI and Anthropic. A word in the prompt makes it fail."""
+
+from __future__ import annotations
+
+import json
+import threading
+import time
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from typing import Any
+
+#: What every answer reports, in the units of a settlement.
+USED = {"tokens.input": 100, "tokens.output": 7, "tokens.cache_read": 60}
+#: Anthropic also reports what it writes to its cache.
+USED_BY_ANTHROPIC = USED | {"tokens.cache_write": 30}
+
+
+def chat(request: dict[str, Any]) -> tuple[Any, list[Any]]:
+    usage = {"prompt_tokens": 100, "completion_tokens": 7, "total_tokens": 107}
+    usage |= {"prompt_tokens_details": {"cached_tokens": 60}}
+    head = {"id": "c", "created": 1, "model": request["model"], "object": "chat.completion.chunk"}
+    message, end = {"role": "assistant", "content": "hello"}, {"index": 0, "finish_reason": "stop"}
+    events = [head | {"choices": [{"index": 0, "delta": message}]}, head | {"choices": [end | {"delta": {}}]}]
+    if (request.get("stream_options") or {}).get("include_usage"):
+        events.append(head | {"choices": [], "usage": usage})
+    whole = head | {"object": "chat.completion", "choices": [end | {"message": message}], "usage": usage}
+    return whole, [*events, "[DONE]"]
+
+
+def responses(request: dict[str, Any]) -> tuple[Any, list[Any]]:
+    usage = {"input_tokens": 100, "output_tokens": 7, "total_tokens": 107}
+    usage |= {"input_tokens_details": {"cached_tokens": 60}, "output_tokens_details": {"reasoning_tokens": 0}}
+    text = {"type": "output_text", "text": "hello", "annotations": []}
+    message = {"type": "message", "id": "m", "role": "assistant", "status": "completed", "content": [text]}
+    head = {"id": "r", "object": "response", "created_at": 1, "model": request["model"], "output": []}
+    whole = head | {"status": "completed", "output": [message], "usage": usage}
+    return whole, [{"type": "response.created", "response": head}, {"type": "response.completed", "response": whole}]
+
+
+def messages(request: dict[str, Any]) -> tuple[Any, list[Any]]:
+    usage = {"input_tokens": 10, "cache_read_input_tokens": 60, "cache_creation_input_tokens": 30, "output_tokens": 1}
+    head = {"id": "m", "type": "message", "role": "assistant", "model": request["model"], "content": [], "usage": usage}
+    text, end = {"type": "text", "text": "hello"}, {"stop_reason": "end_turn"}
+    return head | end | {"content": [text], "usage": usage | {"output_tokens": 7}}, [
+        {"type": "message_start", "message": head},
+        {"type": "content_block_start", "index": 0, "content_block": text},
+        {"type": "content_block_stop", "index": 0},
+        {"type": "message_delta", "delta": end, "usage": {"output_tokens": 7}},
+        {"type": "message_stop"},
+    ]
+
+
+def embeddings(request: dict[str, Any]) -> tuple[Any, list[Any]]:
+    data = [{"object": "embedding", "index": 0, "embedding": [0.5]}]
+    return {"object": "list", "model": request["model"], "data": data, "usage": {"prompt_tokens": 100}}, []
+
+
+class FakeModels:
+    """Answers "hello". `REFUSE` gets 429, `CUT` loses its connection, and `STALL` stops midway."""
+
+    def __init__(self) -> None:
+        self.requests: list[dict[str, Any]] = []
+        models = self
+
+        class Handler(BaseHTTPRequestHandler):
+            protocol_version = "HTTP/1.1"
+            disable_nagle_algorithm = True
+
+            def do_POST(self) -> None:
+                text = self.rfile.read(int(self.headers["content-length"])).decode()
+                request = json.loads(text)
+                models.requests.append(request)
+                if "REFUSE" in text:
+                    return self.answer(429, "application/json", ['{"error": {"message": "busy"}}'], text)
+                apis = {"responses": responses, "messages": messages, "embeddings": embeddings}
+                whole, events = apis.get(self.path.split("?")[0].split("/")[-1], chat)(request)
+                if not request.get("stream"):
+                    return self.answer(200, "application/json", [json.dumps(whole)[:9], json.dumps(whole)[9:]], text)
+                self.answer(200, "text/event-stream", [_event(event) for event in events], text)
+
+            def answer(self, status: int, kind: str, parts: list[str], asked: str) -> None:
+                self.send_response(status)
+                self.send_header("content-type", kind)
+                self.send_header("retry-after-ms", "1")
+                self.send_header("transfer-encoding", "chunked")
+                self.end_headers()
+                self.close_connection = "CUT" in asked or "STALL" in asked
+                for part in parts[:1] if self.close_connection else [*parts, ""]:
+                    self.wfile.write(f"{len(part):x}\r\n{part}\r\n".encode())
+                if "STALL" in asked:
+                    time.sleep(3)
+
+            def log_message(self, *_: object) -> None:
+                pass
+
+        self.server = ThreadingHTTPServer(("127.0.0.1", 0), Handler)
+        self.url = f"http://127.0.0.1:{self.server.server_port}"
+        threading.Thread(target=self.server.serve_forever, args=(0.01,), daemon=True).start()
+
+    def __enter__(self) -> FakeModels:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.server.shutdown()
+        self.server.server_close()
+
+
+def _event(data: Any) -> str:
+    if isinstance(data, str):
+        return f"data: {data}\n\n"
+    return (f"event: {data['type']}\n" if "type" in data else "") + f"data: {json.dumps(data)}\n\n"
