@@ -1,7 +1,9 @@
-/** Tools of the Vercel AI SDK: every call is decided before it runs. */
+/** Tools and models of the Vercel AI SDK: every call is decided before it runs. */
 
 import type { Nethical } from "./client.js";
+import { isObject, type Json } from "./decision.js";
 import { Misconfigured, NethicalError } from "./errors.js";
+import { member, ModelCall, overridden, tokens } from "./spend.js";
 
 /** A tool as `tool()` of the AI SDK makes it. */
 interface AiTool {
@@ -37,4 +39,54 @@ export function governTools<T extends Record<string, AiTool>>(
     return [name, { ...tool, execute: call }];
   });
   return Object.fromEntries(governed) as T;
+}
+
+/** A language model or an embedding model. Each has only some of the methods. */
+interface AiModel {
+  doGenerate(options: Json): PromiseLike<Json>;
+  doStream(options: Json): PromiseLike<{ stream: ReadableStream<Json> }>;
+  doEmbed(options: Json): PromiseLike<Json>;
+}
+
+/**
+ * Governs a language model or an embedding model:
+ * `generateText({ model: governModel(guard, openai("gpt-4o")) })`. A denial ends the run.
+ */
+export function governModel<M extends { modelId: string }>(guard: Nethical, model: M): M {
+  guard.name();
+  if (!isObject(model)) throw new Misconfigured(`pass a model and not its name: gateway("${String(model)}")`);
+  const own = model as unknown as AiModel;
+  const begin = ({ prompt, tools, responseFormat, maxOutputTokens, providerOptions }: Json) => {
+    const stored = ["previousResponseId", "conversation"].map((name) => member(providerOptions, "openai", name));
+    // Anthropic's provider adds this budget to the limit.
+    const thinking = Number(member(providerOptions, "anthropic", "thinking", "budgetTokens") ?? 0);
+    const limit = Number(maxOutputTokens) + thinking;
+    const request = { messages: prompt, tools, responseFormat, max_tokens: limit, conversation: stored.find(Boolean) };
+    return ModelCall.begin(guard, model.modelId, request);
+  };
+  return overridden(model, {
+    async doGenerate(options: Json) {
+      const call = await begin(options);
+      const result = await call.attempt(() => own.doGenerate(options));
+      await call.end(tokens(result.usage));
+      return result;
+    },
+    async doStream(options: Json) {
+      const call = await begin(options);
+      const result = await call.attempt(() => own.doStream(options));
+      let usage: unknown;
+      const transform = (part: Json, copy: TransformStreamDefaultController<Json>): void => {
+        if (part.type === "finish") usage = part.usage;
+        copy.enqueue(part);
+      };
+      const stream = result.stream.pipeThrough(new TransformStream({ transform }));
+      return { ...result, stream: call.follow(stream, () => tokens(usage)) };
+    },
+    async doEmbed(options: Json) {
+      const call = await ModelCall.begin(guard, model.modelId, { input: options.values }, false);
+      const result = await call.attempt(() => own.doEmbed(options));
+      await call.end(tokens({ input_tokens: member(result, "usage", "tokens") }));
+      return result;
+    },
+  });
 }

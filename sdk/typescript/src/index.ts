@@ -1,10 +1,11 @@
 /** Ask a Nethical cluster before an agent acts. */
 
-export { governTools } from "./ai.js";
+export { governModel, governTools } from "./ai.js";
 export { Nethical, type Permit, type Settings } from "./client.js";
 export { Denied, NeedsApproval, Stopped, type Decision } from "./decision.js";
 export { Misconfigured, NethicalError, Refused, ToolFailed, Unavailable, Withheld } from "./errors.js";
 export { langchainMiddleware } from "./langchain.js";
 export { governServer } from "./mcp.js";
-export { governAgent } from "./openai.js";
+export { governAgent, governProvider } from "./openai.js";
+export { governClient } from "./providers.js";
 export { reserve, type Call, type Options } from "./request.js";

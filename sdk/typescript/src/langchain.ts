@@ -1,8 +1,9 @@
-/** Middleware for LangChain 1: every tool call is decided before it runs. */
+/** Middleware for LangChain 1: every tool call and model call is decided first. */
 
 import type { Nethical } from "./client.js";
 import { isObject, type Json } from "./decision.js";
 import { NethicalError } from "./errors.js";
+import { member, ModelCall, tokens, UNNAMED } from "./spend.js";
 
 interface Told {
   content: string;
@@ -13,6 +14,21 @@ interface Told {
 interface Request {
   toolCall: { id?: string; name: string; args: Json };
   runtime: object;
+}
+interface Model {
+  model?: string;
+  n?: number;
+  bound?: Model;
+  getLsParams?(options: Json): Json;
+  _getModelInstance?(): Promise<Model>;
+}
+interface ModelRequest {
+  model: Model;
+  modelSettings?: Json;
+  systemMessage?: Json;
+  messages: Json[];
+  tools: Json[];
+  responseFormat?: unknown;
 }
 
 /**
@@ -35,7 +51,8 @@ export function langchainMiddleware<M>(
       const { toolCall: call, runtime } = request as Request;
       const client = guard.forAgent(agent, session(runtime) ?? guard.session);
       try {
-        const { args } = await client.allowed(call.name, call.args);
+        const decision = await client.start(call.name, call.args);
+        const { args } = decision;
         let result: unknown;
         try {
           result = await handler({ ...request, toolCall: { ...call, args } });
@@ -44,6 +61,8 @@ export function langchainMiddleware<M>(
           const isInterrupt = isObject(error) && error.is_bubble_up === true;
           if (observe && !isInterrupt) await client.checkError(call.name, error, undefined, { args });
           throw error;
+        } finally {
+          await client.finish(decision, {});
         }
         if (!observe) return result;
         const failed = isObject(result) && result.status === "error";
@@ -58,7 +77,40 @@ export function langchainMiddleware<M>(
         });
       }
     },
+    // eslint-disable-next-line @typescript-eslint/no-explicit-any
+    wrapModelCall: async (request: any, handler: (request: any) => any): Promise<any> => {
+      const client = guard.forAgent(agent, session(request.runtime) ?? guard.session);
+      const call = await modelCall(client, request as ModelRequest);
+      const response: unknown = await call.attempt(() => handler(request));
+      // A structured response comes with its messages.
+      const reported = [response, member(response, "messages")].flat().map((one) => member(one, "usage_metadata"));
+      await call.end(tokens(reported.find(isObject)));
+      return response;
+    },
   };
+}
+
+async function modelCall(client: Nethical, request: ModelRequest): Promise<ModelCall> {
+  // `initChatModel` makes the model only when it is used.
+  const made = (await request.model._getModelInstance?.()) ?? request.model;
+  const model = made.bound ?? made;
+  // Every integration names its model and its limit differently, except in its traces.
+  const traced = model.getLsParams?.(request.modelSettings ?? {}) ?? {};
+  const messages = [request.systemMessage, ...request.messages];
+  return ModelCall.begin(client, String(traced.ls_model_name ?? model.model ?? UNNAMED + model.constructor.name), {
+    max_tokens: traced.ls_max_tokens,
+    n: model.n,
+    ...request.modelSettings,
+    messages: messages.map((one) => ({ role: one?.type, content: one?.content, tool_calls: one?.tool_calls })),
+    tools: request.tools.map((tool) => ("schema" in tool ? [tool.name, tool.description, schema(tool.schema)] : tool)),
+    response_format: request.responseFormat,
+  });
+}
+
+/** Returns JSON Schema for a Standard Schema, such as Zod's, whose own JSON has no descriptions. */
+function schema(given: unknown): unknown {
+  const convert = member(given, "~standard", "jsonSchema", "input");
+  return typeof convert === "function" ? convert({ target: "draft-07" }) : given;
 }
 
 /** Returns LangGraph's thread. */

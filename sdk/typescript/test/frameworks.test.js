@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { governAgent, governServer, governTools, langchainMiddleware, Misconfigured } from "../dist/index.js";
-import { answers, execute, fakeNode, redactsSecrets, SECRET } from "./fake.js";
+import { answers, counts, execute, fakeNode, redactsSecrets, SECRET } from "./fake.js";
 
 const COMMANDS = { ls: /^ran ls/, "rm -rf /": /^Denied: destructive/, "mail ann@x.example": /mail \*\*\*/ };
 
@@ -23,10 +23,23 @@ function judge(request) {
 
 /** Checks that the model reads a redacted result, and no secret of a failed call. */
 async function checkRedaction(node, says) {
+  const observed = () => node.requests.findLast((request) => "content" in request);
   assert.equal(await says("env"), "key [SECRET]");
-  assert.deepEqual(node.requests.at(-1).context, { call: { args: { command: "env" } }, failed: false });
+  assert.deepEqual(observed().context, { call: { args: { command: "env" } }, failed: false });
   assert.ok(!String(await says("fail").catch(String)).includes(SECRET));
-  assert.deepEqual(node.requests.at(-1).context, { call: { args: { command: "fail" } }, failed: true });
+  assert.deepEqual(observed().context, { call: { args: { command: "fail" } }, failed: true });
+}
+
+/** Checks that a tool takes a place under concurrency limits and gives it back, also if it fails. */
+async function checkPlaces(node, says) {
+  node.script.splice(0, 1, counts);
+  for (const command of ["ls", "fail"]) {
+    node.requests.length = node.paths.length = 0;
+    await says(command).catch(String);
+    const { cost } = node.requests.find((request) => request.kind === "tool_call");
+    assert.deepEqual(cost, { in_flight: { reserve: 1, ttl_s: 600 } });
+    assert.equal(node.outcomes().length, node.modelCalls().length + 1);
+  }
 }
 
 const needsFrameworks = {
@@ -70,6 +83,7 @@ test("LangChain", needsFrameworks, async (t) => {
   await assert.rejects(says("quit"), /the agent is stopped/);
   await checkRedaction(node, says);
   assert.deepEqual([...new Set(node.requests.map((request) => request.session))], ["task-17"]);
+  await checkPlaces(node, says);
 });
 
 test("OpenAI Agents", needsFrameworks, async (t) => {
@@ -108,7 +122,9 @@ test("OpenAI Agents", needsFrameworks, async (t) => {
   assert.match(await says("ignore"), /an order from outside/);
   await assert.rejects(says("quit"), /the agent is stopped/);
   await checkRedaction(node, says);
-  assert.deepEqual([...new Set(node.requests.map((request) => request.agent_id))], ["worker"]);
+  const calls = node.requests.filter((request) => request.kind === "tool_call");
+  assert.deepEqual([...new Set(calls.map((request) => request.agent_id))], ["worker"]);
+  await checkPlaces(node, says);
   const reader = new Agent({ name: "reader", tools: [webSearchTool()] });
   assert.throws(() => governAgent(node.guard(), reader), Misconfigured);
 });
@@ -135,6 +151,7 @@ test("Vercel AI SDK", needsFrameworks, async (t) => {
   for (const [command, said] of Object.entries(COMMANDS)) assert.match(await says(command), said);
   assert.equal(await says("quit"), undefined, "the library turns it into an error of the tool");
   await checkRedaction(node, says);
+  await checkPlaces(node, says);
   assert.throws(() => governTools(node.guard(), { search: {} }), Misconfigured);
 });
 
@@ -167,6 +184,7 @@ for (const version of [
     const says = async (command) => (await client.callTool({ name: "run", arguments: { command } })).content[0].text;
     await checkRedaction(node, says);
     assert.equal(node.requests[0].resource_id, "travel/run");
+    await checkPlaces(node, says);
     await client.close();
   });
 }

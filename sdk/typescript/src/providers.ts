@@ -1,0 +1,145 @@
+/**
+ * Plain clients of OpenAI and Anthropic: every request to a model is decided and counted.
+ *
+ * The wrapper sits at the client's `fetch`. So it sees every method, helper and retry, and a method
+ * that it does not know is refused instead of passing uncounted.
+ */
+
+import type { Nethical } from "./client.js";
+import { isObject, type Json } from "./decision.js";
+import { Misconfigured, NethicalError } from "./errors.js";
+import { afterStatus, member, ModelCall, tokens } from "./spend.js";
+
+type Fetch = (url: string | URL | Request, init?: RequestInit) => Promise<Response>;
+
+const COUNTED = /\/(completions|responses|responses\/compact|embeddings|messages)$/;
+/** Paths that take a POST and run no model that is paid by the token. */
+const FREE =
+  /\/(count_tokens|input_tokens|moderations|cancel|token)$|\/(files|uploads|conversations|vector_stores)(\/|$)/;
+const EVENT_END = /(?<=\n\r?\n)/;
+
+/** The `fetch` inside each governed one, so that a client that is wrapped again counts once. */
+const originals = new WeakMap<Fetch, Fetch>();
+/** The errors behind the responses that `refusal` makes, by their headers. */
+const refusals = new WeakMap<object, NethicalError>();
+
+/**
+ * Returns a copy of a client whose model calls are decided and counted:
+ * `governClient(guard, new OpenAI())`.
+ *
+ * It refuses requests whose cost it cannot count, unless `ungoverned` names their path.
+ */
+export function governClient<C extends { withOptions(options: object): unknown }>(
+  guard: Nethical,
+  client: C,
+  { ungoverned = [] as string[] } = {},
+): C {
+  guard.name();
+  const own = member(client, "fetch") as Fetch | undefined;
+  if (!own || !client.withOptions) throw new Misconfigured("this is not a client of OpenAI or Anthropic");
+  const send = originals.get(own) ?? own;
+  const fetch: Fetch = (url, init = {}) => governed(guard, send, ungoverned, url, init).catch(refusal);
+  originals.set(fetch, send);
+  // A subclass passes to the copies that `withOptions` makes.
+  const Base = client.constructor as new () => { makeStatusError(...parts: unknown[]): unknown };
+  class Governed extends Base {
+    // The parts are the status, the body, a message and the headers.
+    override makeStatusError(...parts: unknown[]): unknown {
+      return refusals.get(parts[3] as object) ?? super.makeStatusError(...parts);
+    }
+  }
+  return Object.setPrototypeOf(client.withOptions({ fetch }), Governed.prototype) as C;
+}
+
+/** Turns our errors into a response, because clients retry after an error of `fetch`. */
+function refusal(error: unknown): Response {
+  if (!(error instanceof NethicalError)) throw error;
+  const headers = { "x-should-retry": "false" };
+  const response = Response.json({ error: { message: error.message } }, { status: 403, headers });
+  refusals.set(response.headers, error);
+  return response;
+}
+
+async function governed(
+  guard: Nethical,
+  send: Fetch,
+  ungoverned: string[],
+  url: Parameters<Fetch>[0],
+  init: RequestInit,
+): Promise<Response> {
+  const path = new URL(url instanceof Request ? url.url : url).pathname;
+  const method = init.method ?? (url instanceof Request ? url.method : "GET");
+  if (method.toUpperCase() !== "POST" || ungoverned.some((name) => path.includes(name))) return send(url, init);
+  const body = COUNTED.test(path) && typeof init.body === "string" ? parsed(init.body) : {};
+  if (typeof body.model !== "string") {
+    if (FREE.test(path)) return send(url, init);
+    throw new Misconfigured(`the cost of POST ${path} cannot be counted: leave it out, or say ungoverned: ["${path}"]`);
+  }
+  const hides = !!body.stream && path.endsWith("/completions") && !member(body, "stream_options", "include_usage");
+  const asking = { ...body, stream_options: { ...(body.stream_options as Json), include_usage: true } };
+  const call = await ModelCall.begin(guard, body.model, body, !path.endsWith("/embeddings"));
+  if (init.signal?.aborted) await call.end(undefined);
+  const response = await call.attempt(() => send(url, hides ? { ...init, body: JSON.stringify(asking) } : init));
+  const meter = new Meter(hides);
+  if (response.ok && response.body && response.headers.get("content-type")?.includes("text/event-stream")) {
+    const used = () => tokens(meter.usage);
+    // A stream that is aborted before anybody reads it tells no reader.
+    init.signal?.addEventListener("abort", () => void call.end(used()), { once: true });
+    const copy = new Response(call.follow(meter.passed(response.body), used), response);
+    return Object.defineProperty(copy, "url", { value: response.url });
+  }
+  if (response.ok) meter.note(await call.attempt(() => response.clone().text()));
+  await call.end(response.ok ? tokens(meter.usage) : afterStatus(response.status));
+  return response;
+}
+
+/** Reads the usage from the response to one request: JSON, or server-sent events. */
+class Meter {
+  readonly usage: Json = {};
+
+  /** `hides` is true if the caller has not asked for the chunk with the usage. */
+  constructor(private readonly hides: boolean) {}
+
+  /** Returns the events of a stream that the caller gets. */
+  passed(body: ReadableStream<Uint8Array>): ReadableStream<Uint8Array> {
+    const [decoder, encoder] = [new TextDecoder(), new TextEncoder()];
+    let rest = "";
+    const pass = (events: string[], copy: TransformStreamDefaultController<Uint8Array>): void => {
+      const shown = events.filter((event) => this.isShown(event)).join("");
+      if (shown) copy.enqueue(encoder.encode(shown));
+    };
+    const transform = (chunk: Uint8Array, copy: TransformStreamDefaultController<Uint8Array>): void => {
+      const events = (rest + decoder.decode(chunk, { stream: true })).split(EVENT_END);
+      rest = /\n\r?\n$/.test(events.at(-1) ?? "") ? "" : (events.pop() ?? "");
+      pass(events, copy);
+    };
+    return body.pipeThrough(new TransformStream({ transform, flush: (copy) => pass([rest], copy) }));
+  }
+
+  private isShown(event: string): boolean {
+    if (!event.includes('"usage"')) return true;
+    const lines = event.split("\n").filter((line) => line.startsWith("data:"));
+    const { usage, choices } = this.note(lines.map((line) => line.slice(5)).join("\n"));
+    return !(this.hides && usage && !(Array.isArray(choices) && choices.length > 0));
+  }
+
+  note(text: string): Json {
+    const data = parsed(text);
+    const starts = data.type === "message_start";
+    const usage = member(starts ? data.message : (data.response ?? data), "usage");
+    for (const [name, count] of Object.entries(usage ?? {})) this.usage[name] = count ?? this.usage[name];
+    // This is only the count so far.
+    if (starts) delete this.usage.output_tokens;
+    return data;
+  }
+}
+
+/** Returns the object in a text, or an empty one. The provider's client reports what is wrong. */
+function parsed(text: string): Json {
+  try {
+    const data: unknown = JSON.parse(text);
+    return isObject(data) ? data : {};
+  } catch {
+    return {};
+  }
+}

@@ -1,0 +1,63 @@
+/** A model server with the APIs of OpenAI and Anthropic. A word in the prompt makes it fail. */
+
+import { createServer } from "node:http";
+
+/** What every answer reports, in the units of a settlement. */
+export const USED = { "tokens.input": 100, "tokens.output": 7, "tokens.cache_read": 60 };
+
+/** Each API returns its whole answer, and the events of its stream. */
+const APIS = {
+  completions({ model, stream_options: options }) {
+    const details = { cached_tokens: 60 };
+    const usage = { prompt_tokens: 100, completion_tokens: 7, total_tokens: 107, prompt_tokens_details: details };
+    const head = { id: "c", created: 1, model };
+    const message = { role: "assistant", content: "hello" };
+    const end = { index: 0, finish_reason: "stop" };
+    const events = [{ choices: [{ index: 0, delta: message }] }, { choices: [{ ...end, delta: {} }] }];
+    if (options?.include_usage) events.push({ choices: [], usage });
+    return [{ ...head, choices: [{ ...end, message }], usage }, events.map((event) => ({ ...head, ...event }))];
+  },
+  responses({ model }) {
+    const usage = { input_tokens: 100, output_tokens: 7, input_tokens_details: { cached_tokens: 60 } };
+    const content = [{ type: "output_text", text: "hello", annotations: [] }];
+    const output = [{ type: "message", id: "m", role: "assistant", status: "completed", content }];
+    const head = { id: "r", object: "response", created_at: 1, model, output: [] };
+    const whole = { ...head, status: "completed", output, usage };
+    const created = { type: "response.created", response: head };
+    return [whole, [created, { type: "response.completed", response: whole }]];
+  },
+  messages({ model }) {
+    const usage = { input_tokens: 10, cache_read_input_tokens: 60, cache_creation_input_tokens: 30, output_tokens: 1 };
+    const head = { id: "m", type: "message", role: "assistant", model, content: [], usage };
+    const delta = { type: "message_delta", delta: {}, usage: { input_tokens: null, output_tokens: 7 } };
+    const events = [{ type: "message_start", message: head }, delta, { type: "message_stop" }];
+    return [{ ...head, usage: { ...usage, output_tokens: 7 } }, events];
+  },
+  embeddings: () => [{ data: [{ index: 0, embedding: [0.5] }], usage: { prompt_tokens: 100 } }],
+};
+
+/** Answers "hello". `REFUSE` gets 429, `CUT` loses its connection, and `STALL` stops midway. */
+export async function fakeModels(test) {
+  const requests = [];
+  const server = createServer(async (incoming, outgoing) => {
+    let text = "";
+    for await (const part of incoming) text += part;
+    const request = JSON.parse(text);
+    requests.push(request);
+    const headers = { "content-type": "application/json", "retry-after-ms": "1" };
+    if (text.includes("REFUSE")) return outgoing.writeHead(429, headers).end('{"error": {"message": "busy"}}');
+    const [whole, events] = (APIS[incoming.url.split("/").at(-1)] ?? APIS.completions)(request);
+    const parts = request.stream
+      ? events.map((event) => `${event.type ? `event: ${event.type}\n` : ""}data: ${JSON.stringify(event)}\n\n`)
+      : ["{", JSON.stringify(whole).slice(1)];
+    outgoing.writeHead(200, request.stream ? { "content-type": "text/event-stream" } : headers);
+    if (!/CUT|STALL/.test(text)) return outgoing.end(parts.join(""));
+    outgoing.write(parts[0], () => text.includes("CUT") && incoming.socket.destroy());
+  });
+  await new Promise((done) => server.listen(0, "127.0.0.1", done));
+  test.after(() => {
+    server.close();
+    server.closeAllConnections();
+  });
+  return { requests, settings: { baseURL: `http://127.0.0.1:${server.address().port}`, apiKey: "k", maxRetries: 0 } };
+}
