@@ -1,0 +1,139 @@
+"""Has 40 agents share one budget: spend.py URLS TENANT MODEL INPUT OUTPUT CACHE_READ [BUDGET].
+
+Prices are USD for a million tokens, as the cluster has them for the model. The budget is 5 USD unless
+it is given. A key of the role `gateway` may be in NETHICAL_KEY. The agents call a fake OpenAI server
+through wrapped clients until all are refused. One line of JSON then says what that server has served,
+and what that costs by its own arithmetic.
+"""
+
+import json
+import logging
+import math
+import random
+import sys
+import threading
+import time
+from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
+from fractions import Fraction
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
+
+import openai
+
+sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "sdk/python"))
+from nethical import Denied, Nethical, NethicalError
+
+AGENTS, ROUNDS_MAX, PROMPT_BYTES, OUTPUT_MAX = 40, 6, 8000, 2000
+#: A late call outlasts its reservation.
+SHORT_TTL_S, LATE_S = 1, 4
+#: Each agent takes these in turn. A broken stream loses its connection after it has reported its usage.
+WAYS = ("plain", "streamed", "cached", "failed", "late", "broken")
+
+
+class Ledger(logging.Handler):
+    """What the model server has served. It also counts the settlements that the SDK logs as failed."""
+
+    def __init__(self, prices, budget_micros):
+        super().__init__(logging.ERROR)
+        self.prices, self.budget_micros = prices, budget_micros
+        self.random, self.ways, self.refusals = random.Random(28), Counter(), Counter()
+        self.total_micros = self.tokens = self.started_after_budget = self.unsettled = 0
+
+    def emit(self, record):
+        self.unsettled += 1
+        print(record.getMessage(), file=sys.stderr)
+
+    def start(self, way):
+        """Book a call when it arrives, and return its usage."""
+        with self.lock:
+            self.ways[way] += 1
+            self.started_after_budget += self.total_micros >= self.budget_micros
+            if way == "failed":
+                return None
+            read, written = self.random.randint(1000, PROMPT_BYTES), self.random.randint(1, OUTPUT_MAX)
+            cached = self.random.randint(1, read) if way == "cached" else 0
+            # USD for a million tokens are millionths of a USD for one.
+            self.total_micros += math.ceil(sum(n * p for n, p in zip((read - cached, written, cached), self.prices)))
+            self.tokens += read + written
+        details = {"cached_tokens": cached}
+        return {"prompt_tokens": read, "completion_tokens": written, "prompt_tokens_details": details}
+
+
+class Models(BaseHTTPRequestHandler):
+    """Answers chat completions in the way that their `user` names."""
+
+    def do_POST(self):
+        request = json.loads(self.rfile.read(int(self.headers["content-length"])))
+        way = request["user"]
+        usage = self.server.ledger.start(way)
+        time.sleep(LATE_S if way == "late" else 0.02)
+        if way == "failed":
+            return self.answer(503, "application/json", json.dumps({"error": {"message": "overloaded"}}))
+        message = {"role": "assistant", "content": "hello"}
+        if not request.get("stream"):
+            return self.answer(200, "application/json", json.dumps({"choices": [{"message": message}], "usage": usage}))
+        events = [{"choices": [{"delta": message}]}]
+        if request.get("stream_options", {}).get("include_usage"):
+            events.append({"choices": [], "usage": usage})
+        text, end = "".join(f"data: {json.dumps(event)}\n\n" for event in events), "data: [DONE]\n\n"
+        self.answer(200, "text/event-stream", text + end, missing=len(end) if way == "broken" else 0)
+
+    def answer(self, status, kind, text, missing=0):
+        self.send_response(status)
+        self.send_header("content-type", kind)
+        self.send_header("content-length", str(len(text)))
+        self.end_headers()
+        self.wfile.write(text[: len(text) - missing].encode())
+
+    def log_message(self, *_):
+        pass
+
+
+class Server(ThreadingHTTPServer):
+    request_queue_size = 4 * AGENTS
+
+
+def work(number, guards, provider, model, ledger):
+    """Call the model as one agent, until the cluster refuses or the budget is overdrawn."""
+    usual, hasty = (guard.for_agent(f"agent-{number}").wrap(provider) for guard in guards)
+    while not ledger.started_after_budget:
+        number += 1
+        messages = [{"role": "user", "content": str(number).ljust(PROMPT_BYTES, "x")}]
+        way = WAYS[number % len(WAYS)]
+        create, streams = (hasty if way == "late" else usual).chat.completions.create, way in ("streamed", "broken")
+        try:
+            answer = create(model=model, messages=messages, max_tokens=OUTPUT_MAX, user=way, stream=streams)
+            assert all(chunk.choices for chunk in (answer if streams else [answer]))
+        except Denied as denied:
+            said = denied.decision.answer
+            with ledger.lock:
+                ledger.refusals.update(reason["code"] for reason in said.get("reasons") or [said])
+            return
+        except Exception as error:
+            if isinstance(error, (NethicalError, AssertionError)) or way not in ("failed", "broken"):
+                raise
+
+
+def main(urls, tenant, model, input_price, output_price, cache_price, budget="5"):
+    prices = [Fraction(price) for price in (input_price, output_price, cache_price)]
+    server = Server(("127.0.0.1", 0), Models)
+    ledger = server.ledger = Ledger(prices, int(Fraction(budget) * 1_000_000))
+    logging.getLogger("nethical").addHandler(ledger)
+    threading.Thread(target=server.serve_forever, daemon=True).start()
+    provider = openai.OpenAI(base_url=f"http://127.0.0.1:{server.server_port}", api_key="none", max_retries=0)
+    guards = [Nethical(urls, tenant=tenant, ttl_s=ttl_s) for ttl_s in (600, SHORT_TTL_S)]
+    # Reservations of others refuse an agent too. So all try again, until a round starts no call.
+    for rounds in range(1, ROUNDS_MAX + 1):
+        before = ledger.ways.total()
+        with ThreadPoolExecutor(AGENTS) as agents:
+            list(agents.map(lambda number: work(number, guards, provider, model, ledger), range(AGENTS)))
+        if ledger.ways.total() == before:
+            break
+    figures = {name: getattr(ledger, name) for name in ("total_micros", "tokens", "started_after_budget", "unsettled")}
+    served = ledger.ways.total() - ledger.ways["failed"]
+    print(json.dumps({"served": served, **figures, "ways": ledger.ways, "refusals": ledger.refusals, "rounds": rounds}))
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])
