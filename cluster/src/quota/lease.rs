@@ -190,7 +190,7 @@ async fn fetch_once(
 
 /// Parent of a lease: a partition of its tenant's own home. A counter for all tenants is in the
 /// cluster's first home.
-pub(super) fn parent_of(quota: &Quota, lease: &LeaseKey) -> Option<GroupId> {
+pub(crate) fn parent_of(quota: &Quota, lease: &LeaseKey) -> Option<GroupId> {
     let topology = quota.topology.now();
     let home = match lease.tenant.is_none() {
         true => topology.homes.first(),

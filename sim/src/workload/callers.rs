@@ -111,5 +111,14 @@ impl Workload {
 
 fn spec() -> KeySpec {
     let (name, tenant) = ("courier".to_owned(), SPREAD.to_owned());
-    KeySpec { name, role: Role::Gateway, tenant, agents: Vec::new(), home: None, ttl_s: 0, certificate: None }
+    KeySpec {
+        groups: Vec::new(),
+        name,
+        role: Role::Gateway,
+        tenant,
+        agents: Vec::new(),
+        home: None,
+        ttl_s: 0,
+        certificate: None,
+    }
 }

@@ -123,6 +123,7 @@ impl Laptop {
             return Ok(());
         }
         let body = KeySpec {
+            groups: Vec::new(),
             name: format!("hook-{}", file_name(agent)),
             role: Role::Agent,
             tenant: tenant.to_owned(),
