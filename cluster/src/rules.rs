@@ -456,7 +456,7 @@ pub enum EventV1 {
     /// A tenant's own policy bundles changed.
     TenantPolicy(TenantPolicyEventV1),
     /// Prices of models changed.
-    Prices(prices::PricesV1),
+    Prices(PriceChange),
     /// A channel was created or replaced.
     Channel(channels::ChannelV1),
     /// A channel was removed.
@@ -485,6 +485,7 @@ impl EventV1 {
         match self {
             Self::Tenant { .. } | Self::Limit { .. } | Self::Credential { .. } | Self::Issuer(_) => true,
             Self::Channel(_) => true,
+            Self::Prices(change) => !change.set.is_empty(),
             Self::Quarantine(spec) => !spec.rules.is_empty(),
             Self::TenantPolicy(event) => matches!(event.what, BundleEventV1::Stored(..)),
             _ => false,
@@ -504,7 +505,6 @@ impl EventV1 {
             Self::IssuerRemoved { name } => (RuleKey::Issuer(name), true),
             Self::Blocked { network, .. } => (RuleKey::Block(network), false),
             Self::Unblocked(network) => (RuleKey::Block(network), true),
-            Self::Prices(_) => (RuleKey::Prices, false),
             Self::Channel(channel) => (RuleKey::Channel(channel.id), false),
             Self::ChannelRemoved { id, .. } => (RuleKey::Channel(*id), true),
             Self::TenantPolicy(event) => match &event.what {
@@ -554,7 +554,7 @@ impl EventV1 {
             Self::Blocked { network, .. } => format!("network {network} blocked"),
             Self::Unblocked(network) => format!("network {network} unblocked"),
             Self::TenantPolicy(event) => event.describe(),
-            Self::Prices(prices) => prices.change.clone(),
+            Self::Prices(change) => prices::describe(change),
             Self::Channel(channel) => {
                 format!("channel {} of {} set", channel.spec.name, or_cluster(&channel.spec.tenant))
             }
@@ -664,7 +664,7 @@ enum RuleKey<'a> {
     TenantBundle(&'a str, &'a [u8; 32]),
     /// Which of its bundles a tenant has in force.
     TenantPolicy(&'a str),
-    Prices,
+    Price(&'a str),
     Channel(ControlRevision),
 }
 

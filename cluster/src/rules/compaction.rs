@@ -146,6 +146,9 @@ fn disposition<'a>(
             later.insert(RuleKey::CredentialExpiry(id));
             later.insert(RuleKey::Credential(id)) && is_recent
         }
+        EventV1::Prices(change) => {
+            change.set.keys().chain(&change.remove).filter(|model| later.insert(RuleKey::Price(model))).count() > 0
+        }
         event => event.rule().is_none_or(|(key, is_removal)| later.insert(key) && (is_recent || !is_removal)),
     };
     if is_needed { Disposition::Keep } else { Disposition::Discard }

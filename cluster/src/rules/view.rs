@@ -36,7 +36,7 @@ use crate::rules::credentials::issuers::Issuers;
 use crate::rules::ended::Ended;
 use crate::rules::legal_holds::{LegalHoldV1, LegalHolds};
 use crate::rules::policies::Bundles;
-use crate::rules::prices::PricesV1;
+use crate::rules::prices::Prices;
 use crate::rules::signing_keys::Signing;
 use crate::rules::tenant_policies::{BundleEventV1, InForce, TenantBundles};
 use crate::rules::tools::{Patterns, ToolMatcher};
@@ -82,7 +82,7 @@ pub struct ControlView {
     credentials: Arc<Credentials>,
     issuers: Arc<Issuers>,
     blocklist: Arc<Blocklist>,
-    prices: Arc<PricesV1>,
+    prices: Arc<Prices>,
     channels: Arc<Channels>,
     topology: Option<Topology>,
     /// Facts after the compacted revision, which partitions may still need.
@@ -220,7 +220,7 @@ impl ControlView {
             }
             EventV1::Issuer(_) | EventV1::IssuerRemoved { .. } => self.fold_issuer(event),
             EventV1::Blocked { .. } | EventV1::Unblocked(_) => Arc::make_mut(&mut self.blocklist).fold(event),
-            EventV1::Prices(prices) => self.prices = Arc::new(prices.clone()),
+            EventV1::Prices(_) => Arc::make_mut(&mut self.prices).fold(&event.event),
             EventV1::Channel(_) | EventV1::ChannelRemoved { .. } => {
                 Arc::make_mut(&mut self.channels).fold(&event.event)
             }
@@ -549,7 +549,7 @@ impl ControlView {
     }
 
     /// Prices of models.
-    pub fn prices(&self) -> &PricesV1 {
+    pub fn prices(&self) -> &Prices {
         &self.prices
     }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use anyhow::Context;
 use clap::{Args, Subcommand};
 
 use nethical_protocol::action::money;
@@ -15,8 +16,10 @@ use crate::output::{Exit, Format, or_dash, remark, report, stop};
 
 mod litellm;
 
-/// Largest file of prices. LiteLLM's has about 2 MB.
+/// Largest file of prices. LiteLLM's has a few megabytes.
 const FILE_BYTES_MAX: usize = 32 * 1024 * 1024;
+/// Models in one request.
+const MODELS_PER_CHANGE: usize = 500;
 
 /// List, set and import the prices of models.
 #[derive(Debug, Subcommand)]
@@ -121,10 +124,16 @@ pub async fn run(command: PriceCommand, format: Format) -> anyhow::Result<()> {
             let read = litellm::read(&files::read_within(&file, FILE_BYTES_MAX)?);
             let read = read.map_err(|why| stop(Exit::Usage, format!("{}: {why}", file.display())))?;
             read.remarks().for_each(|text| remark(&text));
-            let what = format!("prices of {} models", read.prices.len());
-            let ack =
-                endpoint.call(ChangePrices { body: PriceChange { set: read.prices, remove: Vec::new() } }).await?;
-            report(&ack, &what, format)
+            let (count, mut prices, admin) = (read.prices.len(), read.prices.into_iter(), endpoint.connect()?);
+            loop {
+                let done = count - prices.len();
+                let body = PriceChange { set: prices.by_ref().take(MODELS_PER_CHANGE).collect(), remove: Vec::new() };
+                let ack = admin.call(ChangePrices { body }).await;
+                let ack = ack.with_context(|| format!("{done} of {count} prices are set; import the file again"))?;
+                if prices.len() == 0 {
+                    return report(&ack, &format!("prices of {count} models"), format);
+                }
+            }
         }
         PriceCommand::List { text, endpoint } => {
             let mut table = endpoint.call(ListPrices {}).await?;

@@ -49,7 +49,7 @@ impl Imported {
 pub fn read(text: &str) -> Result<Imported, String> {
     let entries: Map<String, Value> =
         serde_json::from_str(text).map_err(|error| format!("it is not a JSON object of models: {error}"))?;
-    let mut read = Imported::default();
+    let (mut read, mut aliases) = (Imported::default(), Vec::new());
     for (model, entry) in entries.into_iter().filter(|(model, _)| model != SAMPLE) {
         let Value::Object(mut entry) = entry else { return Err(format!("the entry of {model:?} is not an object")) };
         match price(&mut entry).map_err(|why| format!("{model:?}: {why}"))? {
@@ -59,6 +59,12 @@ pub fn read(text: &str) -> Result<Imported, String> {
                 others.for_each(|(field, _)| *read.ignored.entry(field).or_default() += 1);
                 read.prices.insert(model, price);
             }
+            None => aliases.push((model, entry.remove("alias_of"))),
+        }
+    }
+    for (model, other) in aliases {
+        match other.and_then(|other| read.prices.get(other.as_str()?).cloned()) {
+            Some(price) => drop(read.prices.insert(model, price)),
             None => read.left_out.push(model),
         }
     }
@@ -118,6 +124,7 @@ mod tests {
             "large": {"mode": "chat", "input_cost_per_token": 1.0000000000000001e-07, "output_cost_per_token": 4e-07,
                 "cache_read_input_token_cost": 2.5e-08, "input_cost_per_token_above_200k_tokens": 2e-07,
                 "max_output_tokens": 8192, "input_cost_per_audio_token": 1e-06},
+            "a-latest": {"alias_of": "large"},
             "vectors": {"mode": "embedding", "input_cost_per_token": 2e-08},
             "painter": {"input_cost_per_token": 0, "output_cost_per_image": 0.04},
             "hourly": {"mode": "chat", "input_cost_per_second": 0.01}
@@ -130,7 +137,7 @@ mod tests {
             (large.per_million, large.long_context, large.output_tokens_max),
             (per_million, Some(long), Some(8_192))
         );
-        assert_eq!(read.prices.keys().join(" "), "large vectors");
+        assert_eq!(read.prices.keys().join(" "), "a-latest large vectors");
         let remarks = read.remarks().join("\n");
         assert!(
             ["painter", "hourly", "input_cost_per_audio_token"].iter().all(|name| remarks.contains(name)),
