@@ -16,6 +16,7 @@ pub mod note;
 pub mod proof;
 pub mod publish;
 pub mod reader;
+pub mod report;
 pub mod retention;
 pub mod segment;
 pub mod signing_keys;
