@@ -2,7 +2,7 @@
 //!
 //! Verification trusts keys and hashes, never the node that serves the data.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
 use clap::{Args, Subcommand};
@@ -44,7 +44,8 @@ pub enum AuditCommand {
     #[command(
         after_help = "Exits with 0 only if everything verifies. Otherwise it names the first entry that does not.\n\n\
             Examples:\n  nethical audit verify --data nethical-data            (offline, on the files of stopped or running nodes)\n  \
-            nethical audit verify --endpoint http://127.0.0.1:8002  (over HTTP)"
+            nethical audit verify --endpoint http://127.0.0.1:8002  (over HTTP)\n  \
+            nethical audit verify --proof decision.tlog-proof --key cluster.vkey"
     )]
     Verify(VerifyArgs),
     /// Read all closed segments again, and repair those that disks have damaged.
@@ -104,7 +105,7 @@ pub enum AuditCommand {
     /// Print new entries as they are recorded.
     #[command(after_help = tail::EXAMPLES)]
     Tail(tail::TailArgs),
-    /// Export entries as NDJSON, CloudEvents, OCSF or Parquet.
+    /// Export entries as NDJSON, CSV, CloudEvents, OCSF or Parquet.
     #[command(after_help = export::EXAMPLES)]
     Export(export::ExportArgs),
     /// Compare a client's journal (`nethical load --journal`) with the audit trail.
@@ -132,6 +133,12 @@ pub struct VerifyArgs {
     /// Verify only these partitions (online).
     #[arg(long = "partition", value_delimiter = ',', value_name = "PARTITION", conflicts_with = "data")]
     group: Vec<u32>,
+    /// Verify only this file of `audit prove --save`, without a cluster.
+    #[arg(long, value_name = "FILE", requires = "key", conflicts_with_all = ["data", "endpoint", "group"])]
+    proof: Option<PathBuf>,
+    /// For --proof: a key that `nethical audit key vkey` printed, or a file of such keys.
+    #[arg(long, value_name = "KEY|FILE", requires = "proof")]
+    key: Option<String>,
     /// Administrator's bearer token.
     #[arg(long, env = "NETHICAL_TOKEN", hide_env_values = true, value_name = "TOKEN")]
     token: Option<String>,
@@ -256,6 +263,9 @@ pub async fn run(command: AuditCommand, format: Format) -> anyhow::Result<()> {
 }
 
 async fn verify(args: VerifyArgs, format: Format) -> anyhow::Result<()> {
+    if let (Some(file), Some(key)) = (&args.proof, &args.key) {
+        return prove::verify_saved(file, &trusted_keys(key)?, format);
+    }
     let report = match &args.data {
         Some(dir) => files::verify(dir)?,
         None => {
@@ -301,6 +311,15 @@ fn print(report: &VerifyReport) -> anyhow::Result<()> {
 pub fn keys_of(vkeys: &[String]) -> anyhow::Result<Vec<VerifierKey>> {
     let parsed = vkeys.iter().map(|vkey| VerifierKey::parse(vkey)).collect::<Result<Vec<_>, _>>();
     parsed.context("the node serves a malformed verifier key")
+}
+
+/// Parses the verifier key that a user brings, or reads a file with one a line.
+pub fn trusted_keys(given: &str) -> anyhow::Result<Vec<VerifierKey>> {
+    const BYTES_MAX: usize = 1024 * 1024;
+    let is_key = given.contains('+') && !Path::new(given).exists();
+    let text = if is_key { given.to_owned() } else { crate::files::read_within(Path::new(given), BYTES_MAX)? };
+    let keys = text.split_whitespace().map(VerifierKey::parse).collect::<Result<Vec<_>, _>>();
+    keys.context("--key takes what `nethical audit key vkey` prints")
 }
 
 /// The keys that checkpoints are verified with.

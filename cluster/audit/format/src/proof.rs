@@ -21,8 +21,8 @@ pub const FORMAT: &str = "c2sp.org/tlog-proof@v1";
 /// A parsed proof.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Proof {
-    /// Opaque bytes from an application. They are not authenticated; never trust them. Proofs made
-    /// here have none.
+    /// Opaque bytes from an application. They are not authenticated; never trust them. A saved proof
+    /// has its leaf here.
     pub extra: Option<Vec<u8>>,
     /// Index of the leaf, from 0.
     pub index: u64,

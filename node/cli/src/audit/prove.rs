@@ -10,14 +10,17 @@ use serde::Serialize;
 
 use nethical_audit::checkpoint::Checkpoint;
 use nethical_audit::cluster::ClusterLeaf;
-use nethical_audit::note::{Note, VerifierKey};
+use nethical_audit::leaf::{LeafEvent, LeafV1};
+use nethical_audit::note::{NOTE_BYTES_MAX, Note, VerifierKey};
 use nethical_audit::proof::Proof;
+use nethical_audit::report::renamed;
 use nethical_audit::tree::leaf_hash;
 use nethical_protocol::api::{ClusterProofView, GetReceipt, GetVerifierKeys, ReceiptView, VerifierKeys};
+use nethical_protocol::decision::Verdict;
 use nethical_protocol::ids::{DecisionId, GroupId, LogId};
 
 use super::{EndpointArgs, LogKeys, keys_of, time};
-use crate::files::with_suffix;
+use crate::files::{read_within, with_suffix};
 use crate::output::{self, Format};
 
 /// Nanoseconds of a second.
@@ -27,8 +30,8 @@ const NANOS: u64 = 1_000_000_000;
 pub struct ProveArgs {
     /// Id of the decision, partition.era.leaf, such as 3.1.42.
     decision_id: DecisionId,
-    /// Write the C2SP tlog-proof to this file, for other verifiers. The cluster log's proof goes to
-    /// FILE.cluster, if there is one.
+    /// Write the C2SP tlog-proof with its leaf to this file, for `audit verify --proof` and other
+    /// verifiers. The cluster log's proof goes to FILE.cluster, if there is one.
     #[arg(long, value_name = "FILE")]
     save: Option<PathBuf>,
     #[command(flatten)]
@@ -44,9 +47,9 @@ pub async fn run(args: ProveArgs, format: Format) -> anyhow::Result<()> {
     let proven = check_receipt(&view, args.decision_id, &keys);
     let proven = proven.with_context(|| format!("the receipt of {id} does not hold"))?;
     if let Some(path) = &args.save {
-        save(path, &view.receipt)?;
+        save(path, &with_leaf(&view.receipt, STANDARD.decode(&view.leaf)?)?)?;
         if let Some(cluster) = &view.cluster {
-            save(&with_suffix(path, ".cluster"), &cluster.proof)?;
+            save(&with_suffix(path, ".cluster"), &with_leaf(&cluster.proof, cluster.leaf.clone().into_bytes())?)?;
         }
     }
     if format == Format::Json {
@@ -213,6 +216,39 @@ fn check_cluster(
     })
 }
 
+/// Puts the leaf into a proof, as its extra data.
+fn with_leaf(proof: &str, leaf: Vec<u8>) -> anyhow::Result<String> {
+    Ok(Proof { extra: Some(leaf), ..Proof::parse(proof)? }.encode())
+}
+
+/// Verifies a proof that has its leaf. Returns the leaf's index, the leaf and the checkpoint.
+fn check_saved(text: &str, keys: &[VerifierKey]) -> anyhow::Result<(u64, Vec<u8>, Checkpoint)> {
+    let proof = Proof::parse(text)?;
+    let leaf = proof.extra.clone().context("it has no leaf; save it again with `nethical audit prove --save`")?;
+    let origin = Checkpoint::parse_unverified(&proof.checkpoint)?.origin;
+    let checkpoint = proof.verify(&leaf, &origin, &renamed(keys, &origin))?;
+    Ok((proof.index, leaf, checkpoint))
+}
+
+/// Runs `audit verify --proof`.
+pub fn verify_saved(file: &Path, keys: &[VerifierKey], format: Format) -> anyhow::Result<()> {
+    let checked = check_saved(&read_within(file, 2 * NOTE_BYTES_MAX)?, keys);
+    let (index, leaf, Checkpoint { origin, size, .. }) =
+        checked.with_context(|| format!("{} does not verify", file.display()))?;
+    let (hash, decoded) = (hex::encode(leaf_hash(&leaf)), LeafV1::decode(&leaf).ok());
+    // A leaf of the cluster log is a checkpoint, not an entry.
+    let what = decoded.map_or("checkpoint".to_owned(), |leaf| {
+        let verdict = match &leaf.event {
+            LeafEvent::Decision(decided) => Verdict::ALL.get(usize::from(decided.verdict)).copied(),
+            _ => None,
+        };
+        let verdict = verdict.map(|verdict| format!(" ({})", verdict.as_str())).unwrap_or_default();
+        format!("{}{verdict} of {}", leaf.event.as_str(), time(leaf.now_ns))
+    });
+    let shown = serde_json::json!({ "origin": origin, "leaf_index": index, "tree_size": size, "leaf_hash": hash });
+    format.line(&shown, &format!("the proof holds: the {what} is leaf {index} of {size} in {origin}\nleaf hash {hash}"))
+}
+
 fn save(path: &Path, text: &str) -> anyhow::Result<()> {
     std::fs::write(path, text).with_context(|| format!("writing {}", path.display()))
 }
@@ -267,6 +303,17 @@ mod tests {
         let note = checkpoint.sign(above) + &lines.concat();
         let hashes = tree.inclusion_proof(1, 3, &|_| None).expect("in range");
         ClusterProofView { leaf, proof: Proof { extra: None, index: 1, hashes, checkpoint: note }.encode() }
+    }
+
+    #[test]
+    fn a_saved_proof_needs_its_own_leaf_and_the_key_of_its_cluster() {
+        let (view, _, keys) = proven();
+        let keys = keys_of(&[keys.cluster_log]).expect("a key");
+        let saved = |leaf: u8| with_leaf(&view.receipt, vec![leaf]).expect("a proof");
+        assert_eq!(check_saved(&saved(4), &keys).expect("it holds").0, 4);
+        assert!(check_saved(&saved(5), &keys).is_err(), "another leaf");
+        let other = Signer::from_seed("demo/p/3/1", &[9; 32]).expect("a good name").verifier_key();
+        assert!(check_saved(&saved(4), &[other]).is_err(), "another key");
     }
 
     #[test]
