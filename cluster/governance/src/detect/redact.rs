@@ -96,6 +96,19 @@ pub fn detectors_of(policy: Redaction) -> DetectorSet {
     }
 }
 
+/// The first `chars_max` characters of a text or of JSON, masked, for a row of a table.
+pub fn excerpt(detectors: &Detectors, text: &str, chars_max: usize) -> String {
+    /// Characters that are scanned.
+    const SCANNED: usize = 4_096;
+    /// Characters at the end of those that may be part of a secret that was not recognised.
+    const MARGIN: usize = 256;
+    let start: String = text.chars().take(SCANNED).collect();
+    let (masked, _) = Redactor::new(detectors, Redaction::Standard, Mode::Mask).redact(&start, Form::Json);
+    let (chars, margin) = (masked.chars().count(), if start.len() < text.len() { MARGIN } else { 0 });
+    let shown = chars.saturating_sub(margin).min(chars_max);
+    masked.chars().take(shown).chain((shown < chars).then_some('…')).collect()
+}
+
 /// One cut.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Cut {

@@ -1,11 +1,16 @@
 //! `nethical audit query`: finds entries in the logs of all partitions, page by page.
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
+use std::sync::LazyLock;
 
 use clap::Args;
 use indicatif::ProgressBar;
 use itertools::Itertools;
 
+use nethical_governance::detect::Detectors;
+use nethical_governance::detect::redact::excerpt;
+use nethical_protocol::action::money;
 use nethical_protocol::api::{EntryPage, EntryQuery, EntryView, ListEntries};
 use nethical_protocol::time::rfc3339;
 
@@ -19,6 +24,8 @@ use crate::when::TimeArg;
 const ALL_MAX: usize = 100_000;
 /// Maximum number of entries of a page.
 const PAGE_MAX: usize = 1_000;
+/// Characters of an action's arguments in a row.
+const ARGUMENTS_CHARS_MAX: usize = 80;
 
 /// The filters of entries.
 #[derive(Debug, Clone, Args)]
@@ -220,38 +227,94 @@ pub fn complete(page: &EntryPage) -> anyhow::Result<()> {
 }
 
 fn print(page: &EntryPage, filter: FilterArgs) -> anyhow::Result<()> {
-    output::print_rows(&COLUMNS, page.entries.iter().map(cells), "no entries")?;
+    output::print_rows(&COLUMNS, rows(&page.entries), "no entries")?;
     if page.more {
         output::remark(&format!("more: {}", filter.continuation_flags(&page.cursor)));
     }
     Ok(())
 }
 
-/// The columns that `audit query` and `audit tail` show of an entry.
-pub const COLUMNS: [&str; 8] = ["TIME", "DECISION", "TENANT", "AGENT", "ACTION", "RISK", "VERDICT", "WHY"];
+/// One row an event. Every partition records a change of rules; only the first record is shown.
+fn rows(entries: &[EntryView]) -> Vec<[String; 8]> {
+    let (mut rows, mut revisions) = (Vec::new(), BTreeSet::new());
+    for entry in entries {
+        if changes(entry).next().is_none() {
+            rows.push(cells(entry));
+        }
+        for (_, text) in changes(entry).filter(|(revision, _)| revisions.insert(*revision)) {
+            let mut row = cells(entry);
+            row[7] = text;
+            rows.push(row);
+        }
+    }
+    rows
+}
 
-/// Formats an entry for [`COLUMNS`]. An entry that is not a decision shows its kind as its action.
+/// The columns that `audit query` and `audit tail` show of an entry.
+pub const COLUMNS: [&str; 8] = ["TIME", "DECISION", "TENANT", "AGENT", "ACTION", "RISK", "VERDICT", "DETAILS"];
+
+/// Formats an entry for [`COLUMNS`]. An entry that is not a decision shows its kind beside its action.
 pub fn cells(entry: &EntryView) -> [String; 8] {
-    let decision = entry.decision.as_ref();
-    let why = decision.iter().flat_map(|decision| &decision.reasons).map(|reason| reason.detail.clone());
+    let (decision, details) = (entry.decision.as_ref(), &entry.details);
+    let named = |known: Option<&String>, name: &str| known.cloned().unwrap_or_else(|| word(entry, name));
+    let action = match (entry.kind.as_str(), &details.name) {
+        ("decision", _) if word(entry, "kind") == "observation" => format!("{} (result)", word(entry, "name")),
+        ("decision", _) => word(entry, "name"),
+        (kind, Some(name)) => format!("{name} ({kind})"),
+        (kind, None) => format!("({kind})"),
+    };
+    let said = reasons(entry).into_iter().chain(meaning(entry)).chain(changes(entry).map(|(_, text)| text));
     row![
         time(entry.at_ns),
         entry.decision_id,
-        word(entry, "tenant"),
-        word(entry, "agent"),
-        if entry.kind == "decision" { word(entry, "name") } else { format!("({})", entry.kind) },
+        named(details.tenant.as_ref(), "tenant"),
+        named(details.agent.as_ref(), "agent"),
+        action,
         or_dash(decision.map(|decision| decision.risk.score)),
-        or_dash(decision.map(|decision| decision.verdict.as_str())),
-        why.chain(changes(entry)).join("; ")
+        or_dash(decision.map(|decision| decision.verdict.as_str()).or(details.outcome.as_deref())),
+        said.chain(arguments(entry)).join("; ")
     ]
 }
 
-/// Returns the changes of a control entry, each with its credential.
-fn changes(entry: &EntryView) -> impl Iterator<Item = String> {
+/// Returns the reasons of a decision.
+pub fn reasons(entry: &EntryView) -> Vec<String> {
+    entry.decision.iter().flat_map(|decision| &decision.reasons).map(|reason| reason.detail.clone()).collect()
+}
+
+/// Returns the arguments of the entry's action, or of the one that it approves: short and masked.
+pub fn arguments(entry: &EntryView) -> Option<String> {
+    static DETECTORS: LazyLock<Detectors> = LazyLock::new(Detectors::new);
+    let args = entry.details.action.as_deref().or(entry.body.as_deref())?.get("args")?.to_string();
+    (args != "null" && args != "{}").then(|| excerpt(&DETECTORS, &args, ARGUMENTS_CHARS_MAX))
+}
+
+/// Says what an entry is about, who answered and why, and what it has charged.
+pub fn meaning(entry: &EntryView) -> Vec<String> {
+    let details = &entry.details;
+    let body = |name: &str| entry.body.as_deref().and_then(|body| body[name].as_str()).filter(|text| !text.is_empty());
+    let charged = details.charged.iter().filter(|(unit, _)| !unit.starts_with("tokens."));
+    let charged = charged
+        .map(|(unit, amount)| format!("{} {}", money::written_signed(unit, *amount), money::written(unit, 0).1))
+        .join(", ");
+    let parts = [
+        details.text.clone(),
+        details.count.map(|count| format!("{count} times")),
+        details.decision.map(|id| format!("about {id}")),
+        body("approver").map(|approver| format!("by {approver}")),
+        body("reason").map(str::to_owned),
+        (!charged.is_empty()).then(|| format!("charged {charged}")),
+    ];
+    parts.into_iter().flatten().collect()
+}
+
+/// Returns the changes of a control entry by their revisions, each with its values and credential.
+pub fn changes(entry: &EntryView) -> impl Iterator<Item = (u64, String)> {
     let changes = entry.body.as_ref().and_then(|body| body["changes"].as_array());
     changes.into_iter().flatten().map(|change| {
         let by = change["by"].as_str().map_or(String::new(), |by| format!(" by {by}"));
-        format!("revision {}: {}{by}", change["revision"], change["what"].as_str().unwrap_or_default())
+        let detail = change["detail"].as_str().map_or(String::new(), |detail| format!(" ({detail})"));
+        let revision = change["revision"].as_u64().unwrap_or_default();
+        (revision, format!("revision {revision}: {}{by}{detail}", change["what"].as_str().unwrap_or_default()))
     })
 }
 
@@ -273,6 +336,24 @@ mod tests {
     struct Line {
         #[command(flatten)]
         filter: FilterArgs,
+    }
+
+    #[test]
+    fn a_change_is_one_row_and_an_approval_shows_its_action_masked() {
+        let entry = |id: &str, kind: &str, body: &str, details: &str| -> EntryView {
+            let place = format!(r#""decision_id":"{id}","kind":"{kind}","at_ns":1,"leaf_hash":"00""#);
+            serde_json::from_str(&format!(r#"{{{place},"body":{body},"details":{details}}}"#)).expect("an entry")
+        };
+        let change = r#"{"changes":[{"revision":7,"what":"limit l of t set"}]}"#;
+        let details = r#"{"name":"pay","outcome":"approved","action":{"args":{"card":"4539 1488 0343 6467"}}}"#;
+        let rows = rows(&[
+            entry("2.1.1", "control", change, "{}"),
+            entry("3.1.1", "control", change, "{}"),
+            entry("3.1.2", "approval-decided", r#"{"approver":"ann"}"#, details),
+        ]);
+        assert_eq!((rows.len(), rows[0][7].as_str()), (2, "revision 7: limit l of t set"));
+        let shown = rows[1][4..].join(" ");
+        assert!(shown.starts_with("pay (approval-decided) - approved by ann; {") && !shown.contains("1488"), "{shown}");
     }
 
     #[test]
