@@ -28,6 +28,7 @@ pub mod lines;
 pub mod ocsf;
 pub mod parts;
 pub mod progress;
+mod sheet;
 
 /// Number of entries of a page.
 const PAGE: usize = 500;
@@ -40,6 +41,7 @@ pub const EXAMPLES: &str = "Writes the oldest entries first. Run it again with t
     complete.\n\n\
     Examples:\n  nethical audit export --out trail.ndjson\n  \
     nethical audit export --tenant airline --lines cloudevents | jq .type\n  \
+    nethical audit export --tenant airline --lines csv --out airline.csv\n  \
     nethical audit export --lines ocsf --out trail.ocsf\n  \
     nethical audit export --lines parquet --out trail && duckdb -c \"FROM 'trail/*.parquet'\"";
 
@@ -49,6 +51,8 @@ pub const EXAMPLES: &str = "Writes the oldest entries first. Run it again with t
 pub enum Form {
     /// One entry a line, as `audit query -o json` prints it.
     Ndjson,
+    /// One row a line, with a header, safe to open in a spreadsheet.
+    Csv,
     /// One CloudEvents 1.0 event a line, in JSON, with the entry as its data.
     Cloudevents,
     /// One OCSF 1.9.0 event a line, class API Activity.
@@ -180,6 +184,9 @@ impl Sink {
             Self::Parts(parts) => parts.take(&page.entries, &page.cursor).map(|()| true),
             Self::Lines { lines, progress, form, cluster } => {
                 let mut text = String::new();
+                if *form == Form::Csv && progress.bytes == 0 {
+                    text.push_str(sheet::HEADER);
+                }
                 for entry in &page.entries {
                     text.push_str(&lines::line(entry, *form, cluster)?);
                     text.push('\n');

@@ -45,6 +45,7 @@ pub const SCHEMA: &str = "message nethical_entries {
   required binary leaf_hash (STRING);
   optional binary decision (JSON);
   optional binary body (JSON);
+  required binary details (JSON);
 }";
 /// One level above zstd's default: the file is written once and read often.
 const ZSTD_LEVEL: i32 = 5;
@@ -133,7 +134,7 @@ fn properties() -> parquet::errors::Result<WriterProperties> {
         .set_compression(Compression::ZSTD(ZstdLevel::try_new(ZSTD_LEVEL)?))
         .set_statistics_enabled(EnabledStatistics::Chunk)
         .set_statistics_truncate_length(Some(BOUND_BYTES_MAX));
-    for json in ["decision", "body"] {
+    for json in ["decision", "body", "details"] {
         properties = properties
             .set_column_statistics_enabled(json.into(), EnabledStatistics::None)
             .set_column_dictionary_enabled(json.into(), false);
@@ -194,7 +195,7 @@ impl Column {
 
 /// Returns an entry's values in the order of the schema.
 fn row(entry: &EntryView) -> anyhow::Result<Vec<Cell>> {
-    let (id, decision) = (entry.decision_id, entry.decision.as_ref());
+    let (id, decision, details) = (entry.decision_id, entry.decision.as_ref(), &entry.details);
     let body = |pointer: &str| {
         let found = entry.body.as_deref().and_then(|body| body.pointer(pointer)?.as_str());
         Cell::text(found.unwrap_or_default())
@@ -208,12 +209,12 @@ fn row(entry: &EntryView) -> anyhow::Result<Vec<Cell>> {
         Cell::Text(entry.kind.clone()),
         // A log time after 2262 does not fit in a signed 64-bit integer.
         Cell::Long(i64::try_from(entry.at_ns).unwrap_or(i64::MAX)),
-        body("/tenant"),
-        body("/agent"),
+        details.tenant.as_deref().map_or_else(|| body("/tenant"), Cell::text),
+        details.agent.as_deref().map_or_else(|| body("/agent"), Cell::text),
         body("/session"),
         body("/request_id"),
         decision.map_or(Cell::None, |_| body("/kind")),
-        body("/name"),
+        details.name.as_deref().map_or_else(|| body("/name"), Cell::text),
         body("/resource/type"),
         body("/resource/id"),
         decided(|decision| Cell::text(decision.verdict.as_str())),
@@ -229,6 +230,7 @@ fn row(entry: &EntryView) -> anyhow::Result<Vec<Cell>> {
         Cell::Text(entry.leaf_hash.clone()),
         decision.map(serde_json::to_string).transpose()?.map_or(Cell::None, Cell::Text),
         entry.body.as_ref().map(serde_json::to_string).transpose()?.map_or(Cell::None, Cell::Text),
+        Cell::Text(serde_json::to_string(details)?),
     ])
 }
 
@@ -252,7 +254,7 @@ mod tests {
         };
         let Field::Long(at_ns) = fields["log_time"] else { panic!("a time: {}", fields["log_time"]) };
         EntryView {
-            details: Default::default(),
+            details: serde_json::from_str(&text("details").expect("details")).expect("JSON"),
             decision_id: text("decision_id").expect("an id").parse().expect("an id"),
             kind: text("kind").expect("a kind"),
             at_ns: at_ns.cast_unsigned(),

@@ -61,17 +61,20 @@ pub fn all() -> Vec<EntryView> {
         .map(|(at, state)| entry(at, "decision", Some(decision(at, "block", 1_000, "")), None, Some(state)));
     let hold = json!({ "scope": "agent", "tenant": "airline", "agent": "agent-7", "effect": "block", "reason": "ticket 4711", "ttl_s": 0 });
     let word = |approves: bool| Some(json!({ "approves": approves, "approver": "Maria", "reason": "as agreed" }));
+    let settled = r#"{ "decision": "3.1.0", "charged": { "usd_micros": 5 } }"#;
+    let settled = serde_json::from_str(settled).expect("details");
     let others = vec![
         control(),
         entry(43, "hold-placed", None, Some(hold), None),
         entry(44, "hold-lifted", None, None, Some("erased")),
         entry(45, "era-opened", None, None, None),
-        entry(46, "reservation-ended", None, None, None),
+        EntryView { details: settled, ..entry(46, "reservation-ended", None, None, None) },
         entry(47, "approval-decided", None, word(true), None),
         entry(48, "approval-decided", None, word(false), None),
         entry(49, "approval-decided", None, None, None),
         entry(50, "denials-repeated", None, None, None),
         entry(51, "subjects-erased", None, None, None),
+        entry(52, "notice", None, None, None),
     ];
     decided.chain(hidden).chain(others).collect()
 }

@@ -1,5 +1,4 @@
-//! Writes entries as JSON lines, plain, as CloudEvents or as OCSF events, to a file or standard
-//! output.
+//! Writes entries as lines of JSON, CSV, CloudEvents or OCSF, to a file or standard output.
 //!
 //! A file grows a page at a time. A continued export first cuts what lies behind its place: at most
 //! half a page.
@@ -14,7 +13,7 @@ use serde_json::json;
 use nethical_protocol::api::EntryView;
 
 use super::progress::{ExportProgress, ExportQuery, write_error};
-use super::{Form, ocsf};
+use super::{Form, ocsf, sheet};
 use crate::files::with_suffix;
 use crate::output::{Exit, stop};
 
@@ -93,6 +92,7 @@ fn progress_file(path: &Path) -> PathBuf {
 pub fn line(entry: &EntryView, form: Form, cluster: &str) -> anyhow::Result<String> {
     let text = match form {
         Form::Ndjson | Form::Parquet => serde_json::to_string(entry)?,
+        Form::Csv => sheet::line(entry),
         Form::Ocsf => serde_json::to_string(&ocsf::event(entry, cluster))?,
         // An id is unique within its source: the leaf's index in its log.
         Form::Cloudevents => serde_json::to_string(&json!({

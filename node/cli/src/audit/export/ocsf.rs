@@ -95,7 +95,7 @@ struct Subject<'a> {
     tenant: Option<&'a str>,
     /// The agent that acts in a decision.
     actor: Option<&'a str>,
-    /// The agent that a hold stops.
+    /// The agent that another entry is about.
     target: Option<&'a str>,
     session: Option<&'a str>,
     name: Option<&'a str>,
@@ -111,9 +111,9 @@ impl<'a> Subject<'a> {
         let agent = text_at(body, "/agent");
         Self {
             activity: text_at(body, "/kind").filter(|_| is_decision).unwrap_or(&entry.kind),
-            tenant: text_at(body, "/tenant"),
+            tenant: text_at(body, "/tenant").or(entry.details.tenant.as_deref()),
             actor: agent.filter(|_| is_decision),
-            target: agent.filter(|_| !is_decision),
+            target: agent.or(entry.details.agent.as_deref()).filter(|_| !is_decision),
             session: text_at(body, "/session"),
             name: text_at(body, "/name"),
             request_id: text_at(body, "/request_id"),
@@ -219,7 +219,10 @@ fn unmapped(entry: &EntryView) -> Value {
     let decision = serde_json::to_value(&entry.decision).unwrap_or_default();
     let placed_body: &[&str] = if entry.decision.is_some() { &BODY_PLACED } else { &[] };
     let body = entry.body.as_deref().cloned().unwrap_or_default();
-    for (name, value, placed) in [("decision", decision, &DECISION_PLACED[..]), ("body", body, placed_body)] {
+    let details = serde_json::to_value(&entry.details).unwrap_or_default();
+    let parts: [(&str, Value, &[&str]); 3] =
+        [("decision", decision, &DECISION_PLACED[..]), ("body", body, placed_body), ("details", details, &["at"][..])];
+    for (name, value, placed) in parts {
         let Value::Object(mut fields) = value else { continue };
         let is_placed =
             |key: &str, value: &Value| placed.contains(&key) || (key == "resource" && !is_empty(&value["id"]));

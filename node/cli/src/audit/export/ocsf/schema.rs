@@ -228,5 +228,6 @@ fn people_and_holds_have_their_places() {
     assert_eq!((&of(47)["disposition"], &of(48)["disposition"]), (&json!("Approved"), &json!("Rejected")));
     assert_eq!(of(43)["resources"], json!([{ "uid": "agent-7", "type": "agent", "role_id": 1, "role": "Target" }]));
     assert_eq!(of(43)["unmapped"]["body"]["reason"], "ticket 4711");
+    assert_eq!(of(46)["unmapped"]["details"], json!({ "decision": "3.1.0", "charged": { "usd_micros": 5 } }));
     assert_eq!(of(42)["actor"], json!({ "application": { "name": "nethical", "uid": "demo" } }));
 }
