@@ -19,6 +19,7 @@ pub mod notifications;
 pub mod policy;
 pub mod quota;
 pub mod replicas;
+pub mod report;
 pub mod residency;
 pub mod route;
 pub mod rules;

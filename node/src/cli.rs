@@ -20,8 +20,8 @@ pub mod preview;
 const HELP_GROUPS: [(&str, &[&str]); 6] = [
     ("Get started", &["demo", "dev", "status"]),
     ("Connect agents", &["preview", "hook", "doctor", "guard", "submit"]),
-    ("Govern", &["policy", "limit", "approval", "agent", "hold"]),
-    ("Audit and monitor", &["audit", "monitor"]),
+    ("Govern", &["policy", "limit", "price", "approval", "agent", "hold", "channel"]),
+    ("Audit and monitor", &["stats", "report", "audit", "monitor"]),
     ("Manage access", &["tenant", "key", "login", "auth"]),
     ("Operate", &["init", "node", "home", "cluster", "config", "load"]),
 ];

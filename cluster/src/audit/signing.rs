@@ -64,20 +64,29 @@ pub fn signers(signer: &CheckpointSigner, store: &AuditStore) -> Result<Arc<Sign
     if let Some(known) = known.as_ref().filter(|known| known.by == by) {
         return Ok(known.clone());
     }
-    let origin = store.log().origin(&signer.options.cluster);
-    let signer_of = |public: &Public| {
-        let lacking = || Problem::new(Code::NotReady, "a signing key that is in force is on its way to this node");
-        let held = signer.seeds.cluster(public).ok_or_else(lacking)?;
-        Signer::from_seed(&origin, &held.seed).map_err(|error| Problem::new(Code::Internal, error.to_string()))
-    };
-    let signers = by.iter().map(signer_of).collect::<Result<Vec<_>, Problem>>()?;
-    if signers.is_empty() {
-        return Err(no_key());
-    }
+    let signers = signers_of(signer, &by, &store.log().origin(&signer.options.cluster))?;
     sometimes!(signers.len() > 1, "a checkpoint was signed by two generations of the cluster's key");
     let made = Arc::new(Signers { by, signers });
     *known = Some(made.clone());
     Ok(made)
+}
+
+/// Signers under a name that is no log's, one per current key.
+///
+/// # Errors
+/// Fails like [`signers`].
+pub fn signers_named(signer: &CheckpointSigner, name: &str) -> Result<Vec<Signer>, Problem> {
+    signer.rules.check_caught_up()?;
+    signers_of(signer, &in_force(signer), name)
+}
+
+fn signers_of(signer: &CheckpointSigner, keys: &[Public], name: &str) -> Result<Vec<Signer>, Problem> {
+    let signer_of = |public: &Public| {
+        let lacking = || Problem::new(Code::NotReady, "a signing key that is in force is on its way to this node");
+        let held = signer.seeds.cluster(public).ok_or_else(lacking)?;
+        Signer::from_seed(name, &held.seed).map_err(|error| Problem::new(Code::Internal, error.to_string()))
+    };
+    if keys.is_empty() { Err(no_key()) } else { keys.iter().map(signer_of).collect() }
 }
 
 /// Signer with which this node vouches. `None` if its seed is missing or if the node has not

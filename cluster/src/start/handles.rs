@@ -37,6 +37,7 @@ use crate::notifications::{self, Notifications};
 use crate::policy::{self, Policies};
 use crate::quota::{self, Quota};
 use crate::replicas::LocalReplicas;
+use crate::report::{self, Reports};
 use crate::residency::admits_request;
 use crate::route::{self, Decider, Router};
 use crate::rules::cache::Rules;
@@ -234,6 +235,7 @@ impl NodeHandles {
         notifications::register(&self.notifications, &mut handlers);
         tenants::register(&self.tenants, &mut handlers);
         stats::register(&self.stats, &mut handlers);
+        report::register(&Arc::new(Reports { stats: self.stats.clone(), proofs: self.proofs.clone() }), &mut handlers);
         add(&mut handlers);
         ClusterService {
             decider: self.decider.clone(),

@@ -32,6 +32,7 @@ pub mod member;
 
 pub mod policy;
 pub mod price;
+pub mod report;
 pub mod rules;
 mod serve;
 pub mod settle;
@@ -90,6 +91,8 @@ pub enum Command {
     Policy(policy::PolicyCommand),
     /// Count decisions, refusals, approvals and spending.
     Stats(stats::StatsArgs),
+    /// Make a signed report for auditors, or verify one.
+    Report(report::ReportArgs),
     /// Read, prove and verify the audit trail.
     #[command(subcommand)]
     Audit(audit::AuditCommand),
@@ -162,6 +165,7 @@ impl Command {
             Self::Price(command) => block_on(price::run(command, format)),
             Self::Policy(command) => block_on(policy::run(command, format)),
             Self::Stats(args) => block_on(stats::run(args, format)),
+            Self::Report(args) => block_on(report::run(args, format)),
             Self::Home(command) => block_on(home::run(command, format)),
             Self::Cluster(command) => block_on(cluster::run(command, format)),
             Self::Monitor(MonitorCommand::Sla(args)) => block_on(sla::run(args, format)),

@@ -153,6 +153,7 @@ fn empty_lists() -> Vec<Box<dyn Any>> {
         Box::<ScoreReport>::default(),
         Box::<SlaList>::default(),
         Box::<StatsView>::default(),
+        Box::<ReportView>::default(),
         Box::<TierList>::default(),
         Box::<VerifierKeys>::default(),
         Box::<Vec<LegalHoldView>>::default(),

@@ -1,0 +1,124 @@
+//! Makes signed reports for auditors, from the hourly sums and from entries that the index finds by
+//! their kind. No decisions are scanned. A report that would lack a partition is refused.
+
+use std::sync::Arc;
+
+use futures::future::try_join_all;
+
+use nethical_audit::checkpoint::Checkpoint;
+use nethical_audit::report::{self, KEY_NAME};
+use nethical_audit_store::sums::HOUR_NS;
+use nethical_protocol::api::{
+    CreateReport, EntryQuery, ReportRequest, ReportView, StatsQuery, StatsSort, StatsStep, StatsView, check_name,
+};
+use nethical_protocol::error::{Code, Problem};
+use nethical_protocol::ids::GroupId;
+use nethical_protocol::time::{ABSOLUTE, absolute, rfc3339};
+
+use crate::api::Handlers;
+use crate::audit::proofs::{Proofs, publish};
+use crate::audit::reader::entry::internal;
+use crate::audit::signing;
+use crate::stats::{Stats, sums};
+use document::{Counts, Document};
+
+mod document;
+mod html;
+mod lists;
+
+/// Longest period. The sums have a row for each of its days, and for a part of one more.
+const HOURS_MAX: u64 = 999 * 24;
+/// Most rows of a ranking.
+const RANKED_MAX: usize = 100;
+
+/// Makes reports.
+pub struct Reports {
+    pub stats: Arc<Stats>,
+    pub proofs: Arc<Proofs>,
+}
+
+/// Registers the handler.
+pub fn register(reports: &Arc<Reports>, handlers: &mut Handlers) {
+    handlers.of(reports).on(|reports, _, CreateReport { body }| create(reports, body));
+}
+
+async fn create(reports: Arc<Reports>, asked: ReportRequest) -> Result<ReportView, Problem> {
+    let (stats, signer) = (&reports.stats, &reports.proofs.signer);
+    let made_ns = stats.env.clock.wall_ns();
+    let (from_ns, to_ns) = period_of(&asked, made_ns)?;
+    let partitions = partitions_of(stats, &asked)?;
+    // Fail before the work if this node cannot sign.
+    signing::signers_named(signer, KEY_NAME)?;
+    let ReportRequest { tenant, home, .. } = asked;
+    let (named, from, to) = (Some(tenant.clone()), Some(from_ns), Some(to_ns));
+    let all = StatsQuery { tenant: named.clone(), home: home.clone(), from_ns: from, to_ns: to, ..Default::default() };
+    let counts = Box::pin(counts_of(stats, all)).await?;
+    let own = EntryQuery { tenant: named, home: home.clone(), from_ns: from, to_ns: to, ..Default::default() };
+    let lists = Box::pin(lists::read(&stats.reader, own, partitions[0])).await?;
+    // Checkpoints come last, so that they cover what was read.
+    let notes =
+        try_join_all(partitions.into_iter().map(|group| publish::newest(reports.proofs.clone(), group))).await?;
+    let logs = notes.iter().map(|note| Checkpoint::parse_unverified(note).map_err(internal));
+    let logs = logs.collect::<Result<Vec<_>, Problem>>()?;
+    let cluster = stats.options.cluster.clone();
+    let mut facts = vec![format!("cluster {cluster}"), format!("tenant {tenant}")];
+    facts.extend(home.iter().map(|home| format!("home {home}")));
+    let times = [("from", from_ns), ("to", to_ns), ("made", made_ns)];
+    facts.extend(times.map(|(name, at_ns)| format!("{name} {}", rfc3339(at_ns))));
+    facts.extend(logs.iter().map(|log| format!("log {} {} {}", log.origin, log.size, hex::encode(log.root))));
+    let content = Document { cluster, tenant, home, from_ns, to_ns, made_ns, counts, lists, logs }.render();
+    Ok(ReportView { html: report::sign(&content, &facts, &signing::signers_named(signer, KEY_NAME)?) })
+}
+
+fn malformed(detail: impl Into<String>) -> Problem {
+    Problem::new(Code::MalformedRequest, detail)
+}
+
+/// The period, widened to whole hours.
+fn period_of(asked: &ReportRequest, now_ns: u64) -> Result<(u64, u64), Problem> {
+    let time = |text: &str| absolute(text).ok_or_else(|| malformed(format!("a time must be {ABSOLUTE}")));
+    let (from_ns, to_ns) = (time(&asked.from)?, asked.to.as_deref().map_or(Ok(now_ns), time)?);
+    let (from, to) = (from_ns / HOUR_NS, to_ns.div_ceil(HOUR_NS));
+    if from_ns >= to_ns || to - from > HOURS_MAX {
+        return Err(malformed(format!("from must be before to, by at most {} days", HOURS_MAX / 24)));
+    }
+    Ok((from * HOUR_NS, to.saturating_mul(HOUR_NS)))
+}
+
+/// The partitions that the report is about, the oldest first. There is at least one.
+fn partitions_of(stats: &Stats, asked: &ReportRequest) -> Result<Vec<GroupId>, Problem> {
+    check_name("tenant", &asked.tenant)?;
+    let reach = stats.replicas.reach(Some(asked.tenant.as_str()), asked.home.as_deref())?;
+    if let Some(remote) = reach.elsewhere.first() {
+        return Err(malformed(format!(
+            "this node may not read the tenant's home {}; ask for one report a home, with `home`",
+            remote.home
+        )));
+    }
+    if reach.partitions.is_empty() {
+        return Err(malformed("the tenant has no partition in that home"));
+    }
+    Ok(reach.partitions)
+}
+
+async fn counts_of(stats: &Arc<Stats>, all: StatsQuery) -> Result<Counts, Problem> {
+    let ranked = |by: &str, sort: StatsSort| StatsQuery {
+        by: Some(by.to_owned()),
+        sort: Some(sort),
+        limit: Some(RANKED_MAX),
+        ..all.clone()
+    };
+    Ok(Counts {
+        days: count(stats, StatsQuery { step: Some(StatsStep::Day), ..all.clone() }).await?,
+        refused_agents: count(stats, ranked("agent", StatsSort::Refusals)).await?,
+        refusing_rules: count(stats, ranked("rule", StatsSort::Refusals)).await?,
+        models: count(stats, ranked("model", StatsSort::Spend)).await?,
+        spenders: count(stats, ranked("agent", StatsSort::Spend)).await?,
+    })
+}
+
+async fn count(stats: &Arc<Stats>, query: StatsQuery) -> Result<StatsView, Problem> {
+    let view = Box::pin(sums::answer(stats.clone(), query)).await?;
+    lists::require_all(&view.incomplete)?;
+    Ok(view)
+}

@@ -1,0 +1,286 @@
+//! The text and layout of a report.
+
+use itertools::Itertools;
+
+use nethical_audit::checkpoint::Checkpoint;
+use nethical_audit::report::section_mark;
+use nethical_audit_store::sums::HOUR_NS;
+use nethical_protocol::action::{money, price};
+use nethical_protocol::api::{StatsCounts, StatsRow, StatsView};
+use nethical_protocol::time::rfc3339;
+
+use crate::report::html::{number, plot, table, text, warning};
+use crate::report::lists::{List, Lists};
+
+const DAY_NS: u64 = 24 * HOUR_NS;
+const TIME: (&str, &str) = ("Time (UTC)", "time");
+
+/// Name, title, and the articles of the EU AI Act and criteria of SOC 2 of each section.
+const SECTIONS: [[&str; 4]; 7] = [
+    ["totals", "Totals", "Art. 12 (record-keeping), Art. 26(5) (monitoring)", "CC7.2 (monitoring)"],
+    ["refusals", "Refusals", "Art. 9 (risk management), Art. 26(5) (monitoring)", "CC6.1, CC6.3 (logical access)"],
+    ["approvals", "Approvals", "Art. 14, Art. 26(2) (human oversight)", "CC6.3 (authorization, segregation of duties)"],
+    ["holds", "Holds", "Art. 14(4)(e) (stopping a system), Art. 26(5) (suspending use)", "CC7.4 (incident response)"],
+    ["changes", "Changes of rules and keys", "Art. 17(1)(a) (modifications)", "CC8.1 (changes), CC6.2 (credentials)"],
+    ["spend", "Spend", "Art. 26(5) (monitoring)", "A1.1 (use of capacity)"],
+    ["integrity", "Integrity", "Art. 12, Art. 19, Art. 26(6) (keeping logs)", "CC2.1 (quality of information)"],
+];
+
+/// The sums of a report.
+#[derive(Default)]
+pub struct Counts {
+    pub days: StatsView,
+    pub refused_agents: StatsView,
+    pub refusing_rules: StatsView,
+    pub models: StatsView,
+    pub spenders: StatsView,
+}
+
+/// All that a report says.
+#[derive(Default)]
+pub struct Document {
+    pub cluster: String,
+    pub tenant: String,
+    pub home: Option<String>,
+    pub from_ns: u64,
+    pub to_ns: u64,
+    pub made_ns: u64,
+    pub counts: Counts,
+    pub lists: Lists,
+    pub logs: Vec<Checkpoint>,
+}
+
+fn minute(at_ns: u64) -> String {
+    rfc3339(at_ns).get(..16).unwrap_or_default().replace('T', " ")
+}
+
+/// The name of a row that is grouped by one property.
+fn label(row: &StatsRow) -> String {
+    let day = row.time.as_deref().and_then(|time| time.get(..10));
+    day.or(row.agent.as_deref()).or(row.model.as_deref()).or(row.rule.as_deref()).unwrap_or_default().to_owned()
+}
+
+/// An amount. Money has all six digits behind the point.
+fn amount(unit: &str, value: i64) -> String {
+    let (sign, size) = (if value < 0 { "-" } else { "" }, value.unsigned_abs());
+    match money::is_money(unit) {
+        true => format!("{sign}{}.{:06}", number(size / 1_000_000), size % 1_000_000),
+        false => format!("{sign}{}", number(size)),
+    }
+}
+
+fn spent(counts: &StatsCounts, unit: &str) -> i64 {
+    counts.spend.get(unit).copied().unwrap_or(0)
+}
+
+fn unit_heading(unit: &str) -> String {
+    if money::is_money(unit) { money::written(unit, 0).1.to_uppercase() } else { "Tokens".to_owned() }
+}
+
+fn listed(title: &str, columns: &[(&str, &str)], list: &List) -> String {
+    let cut = format!("This list is cut after its first {} rows. `nethical audit export` has all.", list.rows.len());
+    match list.is_cut {
+        true if list.rows.is_empty() => format!("<h3>{}</h3>\n{}", text(title), warning(&cut)),
+        true => table(title, columns, &list.rows) + &warning(&cut),
+        false => table(title, columns, &list.rows),
+    }
+}
+
+fn refusals(title: &str, heading: &str, view: &StatsView) -> String {
+    let cells = |row: &StatsRow| vec![label(row), number(row.counts.refused), number(row.counts.decisions)];
+    let rows: Vec<Vec<String>> = view.rows.iter().filter(|row| row.counts.refused > 0).map(cells).collect();
+    let shown = table(title, &[(heading, "text"), ("Refused", "number"), ("Decisions", "number")], &rows);
+    let cut = format!("This list is cut: it has the {} with the most refusals.", rows.len());
+    if view.more && rows.len() == view.rows.len() { shown + &warning(&cut) } else { shown }
+}
+
+fn spending(title: &str, heading: &str, view: &StatsView, units: &[&str]) -> String {
+    let cells = |name: String, counts: &StatsCounts| -> Vec<String> {
+        std::iter::once(name).chain(units.iter().map(|&unit| amount(unit, spent(counts, unit)))).collect()
+    };
+    let charged = view.rows.iter().filter(|row| units.iter().any(|&unit| spent(&row.counts, unit) != 0));
+    let mut rows: Vec<Vec<String>> = charged.map(|row| cells(label(row), &row.counts)).collect();
+    if !rows.is_empty() {
+        rows.push(cells("Total".to_owned(), &view.total));
+    }
+    let headings: Vec<String> = units.iter().map(|&unit| unit_heading(unit)).collect();
+    let mut columns = vec![(heading, "text")];
+    columns.extend(headings.iter().map(|unit| (unit.as_str(), "number")));
+    let in_rows = |unit: &str| view.rows.iter().map(|row| i128::from(spent(&row.counts, unit))).sum::<i128>();
+    let is_cut = view.more && units.iter().any(|&unit| in_rows(unit) != i128::from(spent(&view.total, unit)));
+    let shown = table(title, &columns, &rows);
+    if is_cut { shown + &warning("This list is cut: it has the largest rows. The total includes all.") } else { shown }
+}
+
+impl Document {
+    /// The file without its signature.
+    pub fn render(&self) -> String {
+        let mut out = format!(
+            "<!doctype html>\n<html lang=\"en\"><head><meta charset=\"utf-8\">\n\
+             <meta http-equiv=\"Content-Security-Policy\" \
+             content=\"default-src 'none'; style-src 'unsafe-inline'; base-uri 'none'; form-action 'none'\">\n\
+             <meta name=\"viewport\" content=\"width=device-width, initial-scale=1\">\n\
+             <title>AI agent governance report: {}</title>\n<style>\n{}</style></head><body>\n{}\n{}",
+            text(&self.tenant),
+            include_str!("style.css"),
+            section_mark("cover"),
+            self.cover()
+        );
+        let Counts { refused_agents, refusing_rules, .. } = &self.counts;
+        let refused = "<p>A decision counts for each rule, limit or hold behind its verdict.</p>\n".to_owned()
+            + &refusals("By agent", "Agent", refused_agents)
+            + &refusals("By rule", "Rule", refusing_rules);
+        let bodies =
+            [self.totals(), refused, self.approvals(), self.holds(), self.changes(), self.spend(), self.integrity()];
+        for (at, ([name, title, act, soc], body)) in SECTIONS.into_iter().zip(bodies).enumerate() {
+            out += &format!(
+                "{}\n<h2>{}. {title}</h2>\n<p class=\"evidence\">Evidence for EU AI Act {act}; SOC 2 {soc}.</p>\n{body}",
+                section_mark(name),
+                at + 1
+            );
+        }
+        out + "</body></html>\n"
+    }
+
+    fn cover(&self) -> String {
+        let mut out = format!(
+            "<h1>AI agent governance report</h1>\n<dl><dt>Tenant</dt><dd><b>{}</b></dd>\n\
+             <dt>Period</dt><dd>{} up to {} UTC</dd>\n<dt>Cluster</dt><dd>{}</dd>\n<dt>Made</dt><dd>{} UTC</dd></dl>\n\
+             <p>Nethical decides whether an AI agent may take an action, and records each decision in an audit \
+             trail. This report summarizes that trail. Actions that were never submitted are not in it.</p>\n\
+             <p>Each part names the articles of the EU AI Act (Regulation (EU) 2024/1689) and the SOC 2 Trust \
+             Services Criteria for which it may serve as evidence. The report does not state that they apply, \
+             or that they are complied with.</p>\n",
+            text(&self.tenant),
+            minute(self.from_ns),
+            minute(self.to_ns),
+            text(&self.cluster),
+            minute(self.made_ns)
+        );
+        if let Some(home) = &self.home {
+            out += &warning(&format!("This report covers only the home {home}. Agents in other homes are left out."));
+        }
+        if self.to_ns > self.made_ns {
+            out += &warning("The period had not ended when this report was made. Its numbers are not final.");
+        }
+        out
+    }
+
+    /// A value for each day of the period.
+    fn daily(&self, value: impl Fn(&StatsCounts) -> u64) -> Vec<(String, u64)> {
+        let of_day = |day: u64| {
+            let date: String = rfc3339(day * DAY_NS).chars().take(10).collect();
+            let is_of_day = |row: &&StatsRow| row.time.as_ref().is_some_and(|time| time.starts_with(&date));
+            let found = self.counts.days.rows.iter().find(is_of_day).map_or(0, |row| value(&row.counts));
+            (date, found)
+        };
+        (self.from_ns / DAY_NS..self.to_ns.div_ceil(DAY_NS)).map(of_day).collect()
+    }
+
+    fn totals(&self) -> String {
+        let total = &self.counts.days.total;
+        let tiles = [
+            ("Decisions", total.decisions),
+            ("Allowed", total.allowed),
+            ("Escalated", total.escalated),
+            ("Refused", total.refused),
+            ("Approvals asked for", total.approvals),
+            ("Approvals granted", total.approved),
+            ("Approvals denied", total.denied),
+            ("Approvals expired", total.expired),
+        ];
+        let tiles = tiles.map(|(name, count)| format!("<div><b>{}</b><span>{name}</span></div>", number(count)));
+        format!(
+            "<div class=\"tiles\">\n{}\n</div>\n{}{}",
+            tiles.join("\n"),
+            plot("Decisions by day", "decided", &self.daily(|counts| counts.decisions), number),
+            plot("Refusals by day", "refused", &self.daily(|counts| counts.refused), number)
+        )
+    }
+
+    fn approvals(&self) -> String {
+        let columns = [
+            TIME,
+            ("Entry", "word"),
+            ("Agent", "text"),
+            ("Action", "code"),
+            ("Outcome", "word"),
+            ("Approver", "text"),
+            ("Reason", "text"),
+        ];
+        "<p>Arguments are shortened. Secrets and personal data that were detected in them are masked.</p>\n".to_owned()
+            + &listed("Approvals that ended in the period", &columns, &self.lists.approvals)
+    }
+
+    fn holds(&self) -> String {
+        let columns = [TIME, ("Entry", "word"), ("Agent", "text"), ("State afterwards", "word"), ("Reason", "text")];
+        "<p>A hold stops agents until it is lifted or expires. These are the holds that were ordered for single \
+         agents. Wider holds are among the changes of rules. A quarantine that a rule imposed during a decision \
+         shows only in the refusals.</p>\n"
+            .to_owned()
+            + &listed("Holds placed", &columns, &self.lists.placed)
+            + &listed("Releases", &columns, &self.lists.lifted)
+    }
+
+    fn changes(&self) -> String {
+        let columns = [TIME, ("Revision", "word"), ("Change", "text"), ("Values", "code"), ("By credential", "text")];
+        let shown = listed("Changes of the tenant, and of the cluster that bind it", &columns, &self.lists.changes);
+        match self.lists.unknown_changes {
+            0 => shown,
+            count => {
+                let lack =
+                    format!("This list may be incomplete: the cluster cannot tell whom {count} changes concerned.");
+                warning(&lack) + &shown
+            }
+        }
+    }
+
+    fn spend(&self) -> String {
+        let Counts { days, models, spenders, .. } = &self.counts;
+        let units = days.total.spend.keys().map(String::as_str);
+        let (currencies, others): (Vec<&str>, Vec<&str>) = units.partition(|unit| money::is_money(unit));
+        let of_currency = |&unit: &&str| {
+            let daily = self.daily(|counts| u64::try_from(spent(counts, unit)).unwrap_or(0));
+            let written = |value: u64| money::written(unit, value).0;
+            plot(&format!("{} by day", unit_heading(unit)), "spent", &daily, written)
+        };
+        let plots = currencies.iter().map(of_currency).join("");
+        let units: Vec<&str> =
+            currencies.into_iter().chain(others.into_iter().filter(|unit| *unit == price::TOKENS)).collect();
+        "<p>Amounts count when they were charged. A late settlement corrects an earlier charge, so a row may be \
+         negative.</p>\n"
+            .to_owned()
+            + &plots
+            + &spending("By model", "Model", models, &units)
+            + &spending("By agent", "Agent", spenders, &units)
+            + &spending("By day", "Day (UTC)", days, &units)
+    }
+
+    fn integrity(&self) -> String {
+        let cells = |log: &Checkpoint| vec![log.origin.clone(), number(log.size), hex::encode(log.root)];
+        let rows: Vec<Vec<String>> = self.logs.iter().map(cells).collect();
+        let columns = [("Log", "word"), ("Entries", "number"), ("Root hash (SHA-256)", "code")];
+        "<p>The cluster has signed every section of this file. A printout cannot be verified: ask for the file, get \
+         the cluster's key by another way, and run <code>nethical report verify FILE --key KEY</code>. The logs \
+         below may also hold entries of other tenants and periods.</p>\n"
+            .to_owned()
+            + &table("The audit logs when the report was made", &columns, &rows)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn money_is_exact_and_a_name_adds_no_markup() {
+        let name = "<!--section x--><script>";
+        let counts = StatsCounts { spend: [("usd_micros".to_owned(), 1_234_000_050)].into(), ..Default::default() };
+        let row = StatsRow { agent: Some(name.to_owned()), counts: counts.clone(), ..Default::default() };
+        let view = StatsView { total: counts, rows: vec![row], ..Default::default() };
+        let counts = Counts { days: view.clone(), spenders: view, ..Default::default() };
+        let html = Document { tenant: name.to_owned(), to_ns: DAY_NS, counts, ..Default::default() }.render();
+        assert!(html.contains(">1,234.000050<") && !html.contains("<script"), "{html}");
+        assert_eq!(html.matches("<!--").count(), SECTIONS.len() + 1);
+    }
+}

@@ -1,0 +1,199 @@
+//! Reads the approvals, holds and changes of a report from the audit trail.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use nethical_governance::detect::redact::excerpt;
+use nethical_protocol::api::{EntryQuery, EntryView};
+use nethical_protocol::error::{Code, Problem};
+use nethical_protocol::ids::GroupId;
+
+use crate::audit::reader::{AuditReader, query};
+use crate::rules::view::ControlView;
+
+/// Most rows of a list.
+const ROWS_MAX: usize = 1_000;
+/// Entries of a page, and most pages that are read for a list.
+const PAGE: usize = 250;
+const PAGES_MAX: usize = 80;
+/// Characters of an action's arguments.
+const ARGUMENTS_CHARS_MAX: usize = 160;
+/// Revisions that are searched for the owners of credentials.
+const REVISIONS_MAX: u64 = 100_000;
+/// Beginnings of the cluster's changes that bind every tenant. Others may name another tenant.
+const SHARED: [&str; 7] = ["policy ", "shadow policy ", "canary ", "quarantine ", "hold ", "signing keys ", "price"];
+
+/// Rows of plain text, the oldest first.
+#[derive(Default)]
+pub struct List {
+    pub rows: Vec<Vec<String>>,
+    /// True if later entries are left out.
+    pub is_cut: bool,
+}
+
+/// The lists of a report.
+#[derive(Default)]
+pub struct Lists {
+    pub approvals: List,
+    pub placed: List,
+    pub lifted: List,
+    pub changes: List,
+    /// Changes of which it is no longer known whom they concerned.
+    pub unknown_changes: u64,
+}
+
+/// Refuses a report that would lack these partitions.
+pub fn require_all(missing: &[u32]) -> Result<(), Problem> {
+    if missing.is_empty() {
+        return Ok(());
+    }
+    let detail = format!("the report would lack partitions {missing:?}, which are silent or still summing up");
+    Err(Problem::new(Code::NotReady, detail).retry_after_ms(2_000))
+}
+
+/// Reads the lists of the tenant and period of `own`. Every partition records every change of rules,
+/// so those come from `oldest` alone.
+pub async fn read(reader: &Arc<AuditReader>, own: EntryQuery, oldest: GroupId) -> Result<Lists, Problem> {
+    let of = |kind: &str| EntryQuery { kind: Some(kind.to_owned()), ..own.clone() };
+    let approvals = list(reader, of("approval-decided"), |entry| vec![approval(reader, entry)]).await?;
+    let placed = list(reader, of("hold-placed"), |entry| vec![hold(entry)]).await?;
+    let lifted = list(reader, of("hold-lifted"), |entry| vec![hold(entry)]).await?;
+    let mut audience = Audience::of(&reader.rules.view(), own.tenant.as_deref().unwrap_or_default());
+    let control = EntryQuery { tenant: None, home: None, group: Some(oldest.0), ..of("control") };
+    let changes = list(reader, control, |entry| audience.rows(entry)).await?;
+    Ok(Lists { approvals, placed, lifted, changes, unknown_changes: audience.unknown })
+}
+
+async fn list(
+    reader: &Arc<AuditReader>,
+    asked: EntryQuery,
+    mut rows_of: impl FnMut(&EntryView) -> Vec<Vec<String>>,
+) -> Result<List, Problem> {
+    let mut asked = EntryQuery { order: Some("asc".to_owned()), limit: Some(PAGE), ..asked };
+    let (mut rows, mut more) = (Vec::new(), true);
+    for _ in 0..PAGES_MAX {
+        let page = Box::pin(query::entries(reader.clone(), asked.clone())).await?;
+        require_all(&page.incomplete)?;
+        rows.extend(page.entries.iter().flat_map(&mut rows_of));
+        (asked.cursor, more) = (Some(page.cursor), page.more);
+        if !more || rows.len() > ROWS_MAX {
+            break;
+        }
+    }
+    let is_cut = more || rows.len() > ROWS_MAX;
+    rows.truncate(ROWS_MAX);
+    Ok(List { rows, is_cut })
+}
+
+/// The time to the second, and the entry's id.
+fn place(entry: &EntryView) -> [String; 2] {
+    [entry.details.at.get(..19).unwrap_or_default().replace('T', " "), entry.decision_id.to_string()]
+}
+
+/// A text of the body, or why the body is not shown.
+fn field(entry: &EntryView, name: &str) -> String {
+    match &entry.body_state {
+        Some(state) => format!("({state})"),
+        None => entry.body.as_deref().and_then(|body| body[name].as_str()).unwrap_or_default().to_owned(),
+    }
+}
+
+fn or_unreadable(name: Option<&str>) -> String {
+    name.unwrap_or("(not readable)").to_owned()
+}
+
+fn approval(reader: &AuditReader, entry: &EntryView) -> Vec<String> {
+    let (details, [time, id]) = (&entry.details, place(entry));
+    let masked = |text: &str| excerpt(&reader.prepared.detectors, text, ARGUMENTS_CHARS_MAX);
+    let arguments = details.action.as_deref().map(|action| masked(&action["args"].to_string())).unwrap_or_default();
+    let (agent, name) = (or_unreadable(details.agent.as_deref()), or_unreadable(details.name.as_deref()));
+    let outcome = details.outcome.clone().unwrap_or_default();
+    let (approver, reason) = (field(entry, "approver"), masked(&field(entry, "reason")));
+    vec![time, id, agent, format!("{name} {arguments}"), outcome, approver, reason]
+}
+
+fn hold(entry: &EntryView) -> Vec<String> {
+    let (details, [time, id]) = (&entry.details, place(entry));
+    let state = details.outcome.clone().unwrap_or_default();
+    vec![time, id, or_unreadable(details.agent.as_deref()), state, field(entry, "reason")]
+}
+
+/// Decides which changes a tenant is shown.
+#[derive(Default)]
+struct Audience {
+    tenant: String,
+    /// Revision that deleted an earlier tenant of the same name.
+    deleted: u64,
+    /// The tenant of each credential; empty for the cluster. A revocation does not name it.
+    owners: BTreeMap<String, String>,
+    unknown: u64,
+}
+
+fn credential_in(what: &str) -> Option<&str> {
+    what.strip_prefix("credential ")?.split(' ').next()
+}
+
+impl Audience {
+    fn of(view: &ControlView, tenant: &str) -> Self {
+        let owners = view.credentials().all().map(|known| (known.id.clone(), known.tenant.clone())).collect();
+        let mut audience = Self { tenant: tenant.to_owned(), owners, ..Self::default() };
+        let (newest, deleted) = (view.revision().0, format!("tenant {tenant} deleted"));
+        for change in (newest.saturating_sub(REVISIONS_MAX)..=newest).filter_map(|revision| view.change(revision)) {
+            if change.what == deleted {
+                audience.deleted = change.revision.0;
+            } else if let Some(id) = credential_in(&change.what).filter(|_| change.what.contains(") created")) {
+                audience.owners.insert(id.to_owned(), change.tenant.clone());
+            }
+        }
+        audience
+    }
+
+    /// True if the change is the tenant's, or the cluster's and binds it. `None` if that is not known.
+    fn is_shown(&self, revision: u64, tenant: &str, what: &str) -> Option<bool> {
+        let is_own = |owner: &str| owner == self.tenant && revision > self.deleted;
+        match credential_in(what) {
+            _ if !tenant.is_empty() => Some(is_own(tenant)),
+            Some(id) => self.owners.get(id).map(|owner| owner.is_empty() || is_own(owner.as_str())),
+            None if ["no longer described", "not known to this node yet"].contains(&what) => None,
+            None => Some(SHARED.iter().any(|start| what.starts_with(*start))),
+        }
+    }
+
+    fn rows(&mut self, entry: &EntryView) -> Vec<Vec<String>> {
+        let (mut rows, [time, _]) = (Vec::new(), place(entry));
+        for change in entry.body.as_deref().and_then(|body| body["changes"].as_array()).into_iter().flatten() {
+            let [tenant, what, detail, by] =
+                ["tenant", "what", "detail", "by"].map(|name| change[name].as_str().unwrap_or_default().to_owned());
+            let revision = change["revision"].as_u64().unwrap_or_default();
+            match self.is_shown(revision, &tenant, &what) {
+                Some(true) => rows.push(vec![time.clone(), revision.to_string(), what, detail, by]),
+                Some(false) => {}
+                None => self.unknown += 1,
+            }
+        }
+        rows
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_tenant_sees_its_own_changes_and_those_that_bind_it_but_never_those_of_another() {
+        let owners = [("k1", "shop"), ("k2", "bank")].map(|(id, owner)| (id.to_owned(), owner.to_owned())).into();
+        let audience = Audience { tenant: "shop".to_owned(), deleted: 3, owners, unknown: 0 };
+        for (revision, tenant, what, is_shown) in [
+            (9, "shop", "limit l of shop set", Some(true)),
+            (2, "shop", "limit l of shop set", Some(false)),
+            (9, "bank", "policy 00 of bank activated", Some(false)),
+            (9, "", "policy 00 activated", Some(true)),
+            (9, "", "keys of 3 agents of bank given up", Some(false)),
+            (9, "", "credential k1 revoked", Some(true)),
+            (9, "", "credential k2 revoked", Some(false)),
+            (9, "", "credential k3 revoked", None),
+        ] {
+            assert_eq!(audience.is_shown(revision, tenant, what), is_shown, "{what}");
+        }
+    }
+}

@@ -1,0 +1,85 @@
+//! `nethical report`: saves a signed report, and verifies one without a cluster.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::Context;
+use clap::{Args, Subcommand};
+use serde_json::json;
+
+use nethical_audit::report::{self, REPORT_BYTES_MAX};
+use nethical_protocol::api::{CreateReport, ReportRequest, ReportView};
+use nethical_protocol::time::rfc3339;
+
+use crate::audit::trusted_keys;
+use crate::connect::endpoint::EndpointArgs;
+use crate::files::read_within;
+use crate::output::Format;
+use crate::when::TimeArg;
+
+/// Time limit for the node to make a report.
+const WAIT: Duration = Duration::from_secs(120);
+
+/// See `nethical report --help`.
+#[derive(Debug, Args)]
+#[command(subcommand_negates_reqs = true)]
+#[command(after_help = "The period is widened to whole hours.\n\n\
+    Examples:\n  nethical report --tenant shop --since 2026-11-01 --until 2026-12-01 --out november.html\n  \
+    nethical report verify november.html --key cluster.vkey")]
+pub struct ReportArgs {
+    #[command(subcommand)]
+    command: Option<ReportCommand>,
+    /// The tenant.
+    #[arg(long, required = true)]
+    tenant: Option<String>,
+    /// Report only on this home.
+    #[arg(long)]
+    home: Option<String>,
+    /// Start of the period: a date, RFC 3339, or a time back from now.
+    #[arg(long, alias = "from", value_name = "TIME", default_value = "30d", allow_hyphen_values = true)]
+    since: TimeArg,
+    /// End of the period; now if omitted.
+    #[arg(long, alias = "to", value_name = "TIME", allow_hyphen_values = true)]
+    until: Option<TimeArg>,
+    /// File to write.
+    #[arg(long, value_name = "FILE", default_value = "report.html")]
+    out: PathBuf,
+    #[command(flatten)]
+    endpoint: EndpointArgs,
+}
+
+#[derive(Debug, Subcommand)]
+enum ReportCommand {
+    /// Check that a report is as the cluster signed it. Needs no cluster.
+    #[command(after_help = "Exits with 1 and names the section if anything was changed.\n\n\
+        Example:\n  nethical report verify november.html --key cluster.vkey")]
+    Verify {
+        /// The report.
+        #[arg(value_name = "FILE")]
+        file: PathBuf,
+        /// A key that `nethical audit key vkey` printed, or a file of such keys.
+        #[arg(long, value_name = "KEY|FILE")]
+        key: String,
+    },
+}
+
+/// Runs the command.
+pub async fn run(args: ReportArgs, format: Format) -> anyhow::Result<()> {
+    let ReportArgs { command, tenant, home, since, until, out, endpoint } = args;
+    if let Some(ReportCommand::Verify { file, key }) = command {
+        return verify(&file, &key, format);
+    }
+    let (from, to) = (rfc3339(since.at_ns), until.map(|until| rfc3339(until.at_ns)));
+    let body = ReportRequest { tenant: tenant.unwrap_or_default(), home, from, to };
+    let view: ReportView = endpoint.connect()?.prepare(&CreateReport { body }).within(WAIT).json().await?;
+    std::fs::write(&out, &view.html).with_context(|| format!("writing {}", out.display()))?;
+    let file = out.display().to_string();
+    format.line(&json!({ "file": file, "bytes": view.html.len() }), &format!("wrote {file}"))
+}
+
+fn verify(file: &Path, key: &str, format: Format) -> anyhow::Result<()> {
+    let verified = report::verify(&read_within(file, REPORT_BYTES_MAX)?, &trusted_keys(key)?);
+    let manifest = verified.with_context(|| format!("{} does not verify", file.display()))?;
+    let text = format!("{}\nall {} sections are as signed", manifest.facts.join("\n"), manifest.sections.len());
+    format.line(&json!({ "facts": manifest.facts, "sections": manifest.sections }), &text)
+}
