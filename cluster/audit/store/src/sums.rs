@@ -194,3 +194,6 @@ async fn compute<T: Send + 'static>(
 ) -> io::Result<T> {
     run_blocking(pool, work).await.unwrap_or_else(|| Err(io::Error::other("the computation has ended early")))
 }
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,175 @@
+//! Compares the sums with a naive count of four days of traffic.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use nethical_audit::leaf::{ApprovalLeaf, DecisionLeaf, LeafEvent, LeafV1, RepeatsLeaf, ReservationLeaf, reason};
+use nethical_env::clock::RealClock;
+use nethical_env::{Disk, InlinePool};
+use nethical_fakes::MemoryDisk;
+use nethical_protocol::api::StatsBy;
+use nethical_protocol::ids::{GroupId, KeyedId, LogId};
+
+use super::query::SumsQuery;
+use super::{HOUR_NS, files};
+use crate::AuditStore;
+
+const LOG: LogId = LogId { group: GroupId(7), era: 1 };
+const TENANT: KeyedId = KeyedId([1; 16]);
+const MONEY: KeyedId = KeyedId([2; 16]);
+/// Five in the morning.
+const FIRST_HOUR: u64 = 480_005;
+
+/// Decisions by verdict, approvals by state, and money.
+type Count = ([u64; 5], [u64; 4], i64);
+
+/// Leaves, each with its agent and with what it must add.
+#[derive(Default)]
+struct Traffic(Vec<(LeafV1, KeyedId, Count)>);
+
+impl Traffic {
+    /// A decision every ten minutes. Each ends 90 minutes later, and late settlements take five hours.
+    fn generate() -> Self {
+        let (mut traffic, mut decisions) = (Self::default(), Vec::new());
+        for step in 0..600 {
+            decisions.push(traffic.0.len() as u64);
+            traffic.push(step, step, decision(step));
+            if let Some(of) = step.checked_sub(9).filter(|of| of % 4 != 1) {
+                traffic.push(step, of, ending(of, decisions[of as usize]));
+            }
+            if let Some(of) = step.checked_sub(30).filter(|of| of % 8 == 4) {
+                let late = settlement(of, decisions[of as usize], ReservationLeaf::LATE, 30);
+                traffic.push(step, of, (late, ([0; 5], [0; 4], -70)));
+            }
+        }
+        traffic
+    }
+
+    fn push(&mut self, step: u64, of: u64, (event, count): (LeafEvent, Count)) {
+        let (leaf_index, now_ns) = (self.0.len() as u64, FIRST_HOUR * HOUR_NS + step * (HOUR_NS / 6));
+        let leaf = LeafV1 { group: LOG.group.0, era: 1, leaf_index, now_ns, term: 1, body_commitment: [0; 32], event };
+        self.0.push((leaf, agent_of(of), count));
+    }
+
+    /// Appends the leaves that a store lacks, up to this number.
+    async fn write(&self, store: &AuditStore, size: usize) {
+        let new = &self.0[store.stored().0 as usize..size];
+        let leaves: Vec<_> = new.iter().map(|(leaf, ..)| leaf.encode()).collect();
+        let pairs: Vec<(&[u8], &[u8])> = leaves.iter().map(|leaf| (&leaf[..], &[0u8; 0][..])).collect();
+        store.write_pairs(&pairs, &RealClock::new()).await.expect("it is written");
+        store.trail.release(size as u64);
+    }
+
+    /// Asks for periods that cut days in several ways, as a whole, by hour and by day.
+    async fn assert_counted(&self, store: &AuditStore, when: &str) {
+        while !store.advance_sums(&InlinePool).await.expect("it sums up") {}
+        let periods = [(0, u64::MAX), (FIRST_HOUR + 7, FIRST_HOUR + 70), (FIRST_HOUR + 19, FIRST_HOUR + 43)];
+        for (hours, step_hours) in periods.into_iter().flat_map(|hours| [0, 1, 24].map(|step| (hours, step))) {
+            let (tenants, by) = (vec![TENANT.0], vec![StatsBy::Agent]);
+            let query = SumsQuery { hours, tenants, by, step_hours, ..SumsQuery::default() };
+            let counted = self.count(store.stored().0 as usize, &query);
+            let groups = store.query_sums(&InlinePool, query).await.expect("it answers").groups;
+            let summed = groups.into_iter().map(|(key, totals)| {
+                let money: i64 = totals.spend.iter().map(|(_, amount)| amount).sum();
+                ((key.hour, KeyedId(key.agent)), (totals.verdicts, totals.approvals, money))
+            });
+            assert_eq!(summed.collect::<BTreeMap<_, _>>(), counted, "{when}: {hours:?} in steps of {step_hours}");
+        }
+    }
+
+    fn count(&self, size: usize, query: &SumsQuery) -> BTreeMap<(u64, KeyedId), Count> {
+        let mut counted = BTreeMap::<_, Count>::new();
+        for (leaf, agent, (verdicts, approvals, money)) in &self.0[..size] {
+            let hour = leaf.now_ns / HOUR_NS;
+            if (query.hours.0..query.hours.1).contains(&hour) {
+                let step = hour.checked_rem(query.step_hours).map_or(0, |past| hour - past);
+                let sum = counted.entry((step, *agent)).or_default();
+                sum.0.iter_mut().zip(verdicts).for_each(|(sum, count)| *sum += count);
+                sum.1.iter_mut().zip(approvals).for_each(|(sum, count)| *sum += count);
+                sum.2 += money;
+            }
+        }
+        counted
+    }
+}
+
+fn agent_of(step: u64) -> KeyedId {
+    KeyedId([10 + (step % 5) as u8; 16])
+}
+
+/// In turn: a reservation, a charge, an escalation and a denial.
+fn decision(step: u64) -> (LeafEvent, Count) {
+    let allowed =
+        DecisionLeaf { tenant: TENANT, agent: agent_of(step), costs: vec![(MONEY, 100)], ..DecisionLeaf::default() };
+    let reasons = vec![(reason::APPROVAL_OPENED, 1)];
+    let (decided, count) = match step % 4 {
+        0 => (DecisionLeaf { reserved: 1, reserve_ttl_s: 60, ..allowed }, ([1, 0, 0, 0, 0], [0; 4], 0)),
+        1 => (allowed, ([1, 0, 0, 0, 0], [0; 4], 100)),
+        2 => (DecisionLeaf { verdict: 2, reasons, ..allowed }, ([0, 0, 1, 0, 0], [1, 0, 0, 0], 0)),
+        _ => (DecisionLeaf { verdict: 3, ..allowed }, ([0, 0, 0, 1, 0], [0; 4], 0)),
+    };
+    (LeafEvent::Decision(Box::new(decided)), count)
+}
+
+/// What follows the decision of a step: a settlement, an expiry, an answer, or repeats.
+fn ending(step: u64, decision: u64) -> (LeafEvent, Count) {
+    let (slot, tenant, agent) = (0, TENANT, agent_of(step));
+    match step % 8 {
+        0 => (settlement(step, decision, 0, 40), ([0; 5], [0; 4], 40)),
+        4 => (settlement(step, decision, 2, 100), ([0; 5], [0; 4], 100)),
+        2 | 6 => {
+            let (state, digest, approver) = (1 + (step % 3) as u8, KeyedId::NONE, KeyedId::NONE);
+            let decided = ApprovalLeaf { slot, tenant, agent, decision, state, digest, approver };
+            (LeafEvent::ApprovalDecided(decided), ([0; 5], [0, 1, 2, 3].map(|at| u64::from(at == state)), 0))
+        }
+        _ => {
+            let repeats = RepeatsLeaf { slot, tenant, agent, decision, count: 3 };
+            (LeafEvent::DenialsRepeated(repeats), ([0, 0, 0, 3, 0], [0; 4], 0))
+        }
+    }
+}
+
+fn settlement(step: u64, decision: u64, end: u8, used: u64) -> LeafEvent {
+    let (agent, costs, quota) = (agent_of(step), vec![(MONEY, 100, used)], Vec::new());
+    let ended = ReservationLeaf { slot: 0, tenant: TENANT, agent, decision, end, content: [0; 8], costs, quota };
+    LeafEvent::ReservationEnded(Box::new(ended))
+}
+
+async fn open(disk: &Arc<MemoryDisk>) -> Arc<AuditStore> {
+    AuditStore::open(disk.clone(), "test", LOG).await.expect("it opens")
+}
+
+#[tokio::test]
+async fn sums_equal_a_count_of_the_leaves_also_after_reopening() {
+    let (traffic, disk) = (Traffic::generate(), Arc::new(MemoryDisk::new()));
+    for size in [500, 503, traffic.0.len()] {
+        let store = open(&disk).await;
+        traffic.assert_counted(&store, "after opening").await;
+        traffic.write(&store, size).await;
+        traffic.assert_counted(&store, "after writing").await;
+    }
+}
+
+#[tokio::test]
+async fn damaged_and_deleted_files_are_made_again() {
+    let (traffic, disk) = (Traffic::generate(), Arc::new(MemoryDisk::new()));
+    let mut store = open(&disk).await;
+    traffic.write(&store, traffic.0.len()).await;
+    traffic.assert_counted(&store, "at first").await;
+    let dir = files::dir_of(LOG);
+    let names = disk.list(&dir).await.expect("a directory");
+    let path = |first: u64, hours: u64| {
+        let start = format!("{:08}-{:08}-", FIRST_HOUR + first, FIRST_HOUR + first + hours);
+        format!("{dir}/{}", names.iter().find(|name| name.starts_with(&start)).expect("a file"))
+    };
+    for reopens in [false, true] {
+        assert!(disk.flip(&path(3, 1), 20, 1) && disk.flip(&path(19, 24), 20, 1));
+        disk.remove(&path(50, 1)).await.expect("removed");
+        disk.remove(&path(43, 24)).await.expect("removed");
+        if reopens {
+            store = open(&disk).await;
+        }
+        traffic.assert_counted(&store, "after the damage").await;
+        assert_eq!(disk.list(&dir).await.expect("a directory"), names);
+    }
+}
