@@ -1,0 +1,148 @@
+//! Benchmarks the hourly sums on a month of decisions in three logs, in a temporary directory.
+//!
+//! `just bench sums` prints the time to sum up all leaves, to rank agents, and to answer the queries
+//! of a month's report. `NETHICAL_BENCH_DECISIONS` changes the default of ten million. Agents and tools
+//! are drawn uniformly, which gives the most rows. Naming the rows is not measured. Asserts nothing
+//! about time.
+#![allow(clippy::disallowed_methods, reason = "a bench is the outermost layer: it measures time and writes files")]
+
+use std::fs::File;
+use std::io::Write;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Instant;
+
+use futures::future::join_all;
+use rand::{RngExt, SeedableRng};
+use rand_chacha::ChaCha12Rng;
+
+use nethical_audit::leaf::{DecisionLeaf, LeafEvent, LeafV1};
+use nethical_audit::segment::{SegmentMeta, SegmentWriter};
+use nethical_audit_store::sums::HOUR_NS;
+use nethical_audit_store::sums::query::SumsQuery;
+use nethical_audit_store::{AuditStore, dir_of};
+use nethical_env::InlinePool;
+use nethical_os::disk::RealDisk;
+use nethical_protocol::action::ActionKind;
+use nethical_protocol::api::StatsBy;
+use nethical_protocol::ids::{GroupId, KeyedId, LogId};
+
+const CLUSTER: &str = "bench";
+const LOGS: [LogId; 3] = [log(2), log(3), log(4)];
+const AGENTS_PER_LOG: u32 = 334;
+const TOOLS: u32 = 20;
+/// The first tools are models.
+const MODELS: u32 = 4;
+const TENANT: KeyedId = KeyedId([1; 16]);
+/// The month: from five in the morning, so that it begins and ends with single hours.
+const FIRST_HOUR: u64 = 490_901;
+const HOURS: u64 = 30 * 24;
+
+const fn log(group: u32) -> LogId {
+    LogId { group: GroupId(group), era: 1 }
+}
+
+fn id(number: u32) -> KeyedId {
+    KeyedId((u128::from(number) + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835).to_le_bytes())
+}
+
+fn decision(log: LogId, rng: &mut ChaCha12Rng) -> LeafEvent {
+    let tool = rng.random_range(0..TOOLS);
+    let verdict: u8 = match rng.random_range(0..100) {
+        0..88 => 0,
+        88..94 => 1,
+        94..96 => 2,
+        _ => 3,
+    };
+    LeafEvent::Decision(Box::new(DecisionLeaf {
+        tenant: TENANT,
+        agent: id(log.group.0 * AGENTS_PER_LOG + rng.random_range(0..AGENTS_PER_LOG)),
+        tool: id(tool),
+        action_kind: if tool < MODELS { ActionKind::ModelCall as u8 } else { ActionKind::ToolCall as u8 },
+        verdict,
+        policy_verdict: verdict,
+        rules: vec![[verdict + 1; 8]],
+        costs: if tool < MODELS { vec![(KeyedId([2; 16]), 1_500)] } else { Vec::new() },
+        ..DecisionLeaf::default()
+    }))
+}
+
+/// Writes the segments of one log, without bodies and without syncing.
+fn write(directory: &Path, log: LogId, decisions: u64) {
+    let directory = directory.join(dir_of(log));
+    std::fs::create_dir_all(&directory).expect("a directory");
+    let (mut rng, pause_ns) = (ChaCha12Rng::seed_from_u64(u64::from(log.group.0)), HOURS * HOUR_NS / decisions);
+    let mut next = 0;
+    while next < decisions {
+        let (mut writer, header) = SegmentWriter::create(SegmentMeta::new(CLUSTER, log, next));
+        let mut file = File::create(directory.join(writer.meta().file_name())).expect("a file");
+        let mut append = |bytes: &[u8]| file.write_all(bytes).expect("the disk has space");
+        append(&header);
+        while next < decisions && !writer.is_full() {
+            let (now_ns, event) = (FIRST_HOUR * HOUR_NS + next * pause_ns, decision(log, &mut rng));
+            let (group, body_commitment) = (log.group.0, [0; 32]);
+            let leaf = LeafV1 { group, era: 1, leaf_index: next, now_ns, term: 1, body_commitment, event };
+            append(&writer.push(&leaf.encode(), &[]).unwrap_or_default());
+            next += 1;
+        }
+        if writer.is_full() {
+            append(&writer.close().0);
+        } else {
+            append(&writer.flush_frame().unwrap_or_default());
+        }
+    }
+}
+
+/// Asks all logs at once, as a node asks their leaders.
+async fn ask(stores: &[Arc<AuditStore>], by: &[StatsBy], step_hours: u64, decisions: u64) {
+    let (hours, begun) = ((FIRST_HOUR, FIRST_HOUR + HOURS), Instant::now());
+    let query = SumsQuery { hours, tenants: vec![TENANT.0], by: by.to_vec(), step_hours, ..SumsQuery::default() };
+    let tasks = stores.iter().map(|store| {
+        let (store, query) = (store.clone(), query.clone());
+        tokio::spawn(async move { store.query_sums(&InlinePool, query).await.expect("it answers") })
+    });
+    let (mut groups, mut counted) = (0, 0);
+    for grouped in join_all(tasks).await.into_iter().map(|task| task.expect("it ends")) {
+        groups += grouped.groups.len();
+        counted += grouped.totals.values().flat_map(|totals| totals.verdicts).sum::<u64>();
+    }
+    assert!(counted == decisions || by.contains(&StatsBy::Model), "{counted} of {decisions} decisions were counted");
+    println!("  by {by:?} in steps of {step_hours} h: {groups} groups in {} ms", begun.elapsed().as_millis());
+}
+
+async fn measure(directory: &Path, decisions: u64) {
+    let (disk, mut stores) = (Arc::new(RealDisk::new(directory).expect("a directory")), Vec::new());
+    for log in LOGS {
+        stores.push(AuditStore::open(disk.clone(), CLUSTER, log).await.expect("it opens"));
+    }
+    let begun = Instant::now();
+    let sum_up = |store: Arc<AuditStore>| {
+        tokio::spawn(async move { while !store.advance_sums(&InlinePool).await.expect("it sums up") {} })
+    };
+    join_all(stores.iter().cloned().map(sum_up)).await.into_iter().for_each(|task| task.expect("it ends"));
+    println!("summed up from the leaves in {:.1} s", begun.elapsed().as_secs_f64());
+    println!("a ranking:");
+    ask(&stores, &[StatsBy::Agent], 0, decisions).await;
+    println!("a month's report:");
+    let begun = Instant::now();
+    ask(&stores, &[StatsBy::Verdict], 24, decisions).await;
+    for by in [StatsBy::Agent, StatsBy::Tool, StatsBy::Model, StatsBy::Rule, StatsBy::Region] {
+        ask(&stores, &[by], 0, decisions).await;
+    }
+    println!("  together {} ms", begun.elapsed().as_millis());
+}
+
+fn main() {
+    let asked = std::env::var("NETHICAL_BENCH_DECISIONS").map_or(10_000_000u64, |text| text.parse().expect("a number"));
+    let (temporary, begun) = (tempfile::tempdir().expect("a temporary directory"), Instant::now());
+    let (directory, each) = (temporary.path(), asked.max(1).div_ceil(LOGS.len() as u64));
+    std::thread::scope(|scope| {
+        for log in LOGS {
+            scope.spawn(move || write(directory, log, each));
+        }
+    });
+    let decisions = each * LOGS.len() as u64;
+    println!("{decisions} decisions written in {:.1} s", begun.elapsed().as_secs_f64());
+    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
+    runtime.expect("a runtime").block_on(measure(directory, decisions));
+}
