@@ -18,6 +18,7 @@ mod homes;
 mod hooks;
 mod login;
 mod members;
+mod notifications;
 mod operate;
 mod operations;
 mod policy;

@@ -1,0 +1,130 @@
+//! Tests notifications on real processes, with a verifier of webhooks and a mail server that others
+//! wrote.
+
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
+
+use serde_json::{Value, json};
+
+use nethical_tests::cluster::{Cluster, pause};
+use nethical_tests::required_path;
+
+const POLICY: &str = "@id(\"p\") permit(principal, action, resource);\n\
+    @id(\"ask\") @verdict(\"escalate\") @approvers(\"finance\") forbid(principal, action, resource == Tool::\"wire\");\n";
+const SECRET: &str = "whsec_AAECAwQFBgcICQoLDA0ODxAREhMUFRYX";
+/// Time limit for what has no promised time.
+const WAIT: Duration = Duration::from_secs(40);
+
+/// The script `receivers.py`.
+struct Receivers {
+    process: Child,
+    output: PathBuf,
+    /// The webhook is down while this file exists.
+    flag: PathBuf,
+}
+
+impl Receivers {
+    fn start(directory: &Path) -> Self {
+        let (output, flag) = (directory.join("received"), directory.join("down"));
+        let mut script = Command::new(required_path("NETHICAL_PYTHON"));
+        script.arg("-B").arg(concat!(env!("CARGO_MANIFEST_DIR"), "/acceptance/receivers.py")).arg(SECRET).arg(&flag);
+        script.stdin(Stdio::piped()).stdout(std::fs::File::create(&output).expect("a file"));
+        Self { process: script.spawn().expect("Python runs"), output, flag }
+    }
+
+    /// Waits for a fitting line of a kind.
+    fn wait_for(&self, kind: &str, within: Duration, fits: impl Fn(&Value) -> bool) -> Value {
+        let begun = Instant::now();
+        loop {
+            let text = std::fs::read_to_string(&self.output).expect("the file reads");
+            let mut lines =
+                text.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok()?.get(kind).cloned());
+            if let Some(found) = lines.find(&fits) {
+                return found;
+            }
+            assert!(begun.elapsed() < within, "no such {kind} within {within:?}:\n{text}");
+            pause(Duration::from_millis(20));
+        }
+    }
+
+    fn webhook(&self, kind: &str, approval: &str, within: Duration) -> Value {
+        self.wait_for("webhook", within, |event| event["type"] == kind && event["data"]["approval"] == approval)
+    }
+}
+
+impl Drop for Receivers {
+    fn drop(&mut self) {
+        let _ = self.process.kill();
+        let _ = self.process.wait();
+    }
+}
+
+/// Runs a command against the first node.
+fn run(cluster: &Cluster, words: &str) -> (i32, Value) {
+    cluster.cli(1, &words.split(' ').collect::<Vec<_>>()).expect("the command line runs")
+}
+
+fn ok(cluster: &Cluster, words: &str) -> Value {
+    let (code, answer) = run(cluster, words);
+    assert_eq!(code, 0, "{words}: {answer}");
+    answer
+}
+
+/// Returns the id of a new approval.
+fn escalate(cluster: &Cluster, agent: &str) -> String {
+    let action = json!({ "tenant": "bank", "agent_id": agent, "kind": "tool_call", "name": "wire", "args": { "to": "Ruritania" } });
+    let (_, decision) = cluster.post(1, "/v1/decisions", action.to_string().as_bytes()).expect("an answer");
+    decision["approval"]["id"].as_str().unwrap_or_else(|| panic!("no approval: {decision}")).to_owned()
+}
+
+/// Returns the leader of the partition that has opened an approval.
+fn leader_of(cluster: &Cluster, approval: &str) -> u16 {
+    let group: u64 = approval.split('.').next().and_then(|group| group.parse().ok()).expect("a partition");
+    let status = cluster.get(1, "/v1/status").expect("a status");
+    let found = status["partitions"].as_array().into_iter().flatten().find(|found| found["id"] == group);
+    found.and_then(|found| found["leader"].as_u64()).expect("a leader") as u16
+}
+
+#[test]
+#[ignore = "needs NETHICAL_PYTHON: a Python with standardwebhooks and aiosmtpd"]
+fn approvers_are_told_at_once_and_no_event_dies_with_its_leader() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let (receivers, cluster) = (Receivers::start(directory.path()), Cluster::start().expect("a cluster"));
+    let (ports, bundle) = (receivers.wait_for("ports", WAIT, |_| true), directory.path().join("asks.cedar"));
+    std::fs::write(&bundle, POLICY).expect("written");
+    ok(&cluster, &format!("policy put {} --activate", bundle.display()));
+    ok(&cluster, "tenant put bank");
+    let webhook = format!("--webhook http://127.0.0.1:{}/ --secret {SECRET}", ports["http"]);
+    ok(&cluster, &format!("channel put ops --tenant bank --approvers finance {webhook}"));
+    let mail = format!("--mail smtp://127.0.0.1:{} --from nethical@example.com --to ann@example.com", ports["smtp"]);
+    ok(&cluster, &format!("channel put ann --tenant bank --approvers finance {mail}"));
+
+    let id = escalate(&cluster, "clerk");
+    let opened = receivers.webhook("approval.opened", &id, Duration::from_secs(2));
+    assert_eq!((&opened["data"]["agent"], &opened["data"]["action"]), (&json!("clerk"), &json!("wire")));
+    let mail = receivers.wait_for("mail", WAIT, |mail| mail["text"].as_str().is_some_and(|text| text.contains(&id)));
+    assert_eq!(mail["to"], json!(["ann@example.com"]));
+    assert!(!format!("{opened}{mail}").contains("Ruritania"), "arguments are left out: {opened} {mail}");
+
+    let approve_as = |holder: &str| {
+        let created = ok(&cluster, &format!("key create {holder} --role operator --tenant bank"));
+        run(&cluster, &format!("approval approve {id} --token {}", created["key"].as_str().expect("a key"))).0
+    };
+    assert_ne!(approve_as("ben --group legal"), 0);
+    assert_eq!(ok(&cluster, &format!("approval show {id}"))["state"], "pending");
+    assert_eq!(approve_as("ann --group finance"), 0);
+    assert_eq!(receivers.webhook("approval.decided", &id, WAIT)["data"]["approver"], "ann");
+
+    std::fs::write(&receivers.flag, "").expect("written");
+    let escalate_all = |agents: std::ops::Range<u32>| agents.map(|n| escalate(&cluster, &format!("a{n}"))).collect();
+    let replicated: Vec<String> = escalate_all(0..20);
+    // The leader replicates its cursor once a second. It dies with failures on both sides of that.
+    pause(Duration::from_millis(1_500));
+    let newest: Vec<String> = escalate_all(20..40);
+    cluster.kill(leader_of(&cluster, &id)).expect("killed");
+    std::fs::remove_file(&receivers.flag).expect("removed");
+    for id in replicated.iter().chain(&newest) {
+        receivers.webhook("approval.opened", id, WAIT);
+    }
+}
