@@ -29,6 +29,7 @@ mod residency;
 mod restart;
 mod retention;
 mod sla;
+mod spend;
 mod split;
 mod tail;
 mod text;

@@ -1,0 +1,44 @@
+//! Tests on real processes that 40 agents in several partitions keep within one budget, and that every
+//! view of their spending agrees with the model server's own arithmetic.
+
+use std::process::{Command, Stdio};
+
+use serde_json::Value;
+
+use nethical_tests::cluster::Cluster;
+use nethical_tests::required_path;
+
+fn ok(cluster: &Cluster, words: &str) -> Value {
+    let (code, answer) = cluster.cli(1, &words.split(' ').collect::<Vec<_>>()).expect("the command line runs");
+    assert_eq!(code, 0, "{words}: {answer}");
+    answer
+}
+
+#[test]
+#[ignore = "needs NETHICAL_AGENTDOJO: a Python with openai"]
+fn forty_agents_share_five_dollars_and_all_totals_agree() {
+    let cluster = Cluster::start_in_zones().expect("a cluster");
+    ok(&cluster, "tenant put shop");
+    ok(&cluster, "price set oracle --in 2.5 --out 10 --cache-read 1.25");
+    ok(&cluster, "limit set shop models --budget 5 --unit usd --window 3650d --key tenant");
+    let created = ok(&cluster, "key create agents --role gateway --tenant shop");
+
+    let mut script = Command::new(required_path("NETHICAL_AGENTDOJO"));
+    script.arg("-B").arg(concat!(env!("CARGO_MANIFEST_DIR"), "/acceptance/spend.py"));
+    script.arg([1, 2, 3].map(|node| cluster.http(node)).join(",")).args(["shop", "oracle", "2.5", "10", "1.25"]);
+    script.env("NETHICAL_KEY", created["key"].as_str().expect("a key")).stderr(Stdio::inherit());
+    let served: Value = serde_json::from_slice(&script.output().expect("Python runs").stdout).expect("its figures");
+    assert!(served["started_after_budget"] == 0 && served["unsettled"] == 0, "{served}");
+    let total = served["total_micros"].as_i64().expect("a total");
+    assert!((4_500_000..=5_000_000).contains(&total), "the budget is used, and not exceeded: {served}");
+
+    let usage = ok(&cluster, "limit usage shop");
+    assert!(usage[0]["spent"] == total && usage[0]["reserved"] == 0, "{served}: {usage}");
+    let stats = ok(&cluster, "stats --tenant shop");
+    assert_eq!(stats["total"]["spend"]["usd_micros"], total, "{stats}");
+    let path = cluster.data().join("trail.ndjson");
+    ok(&cluster, &format!("audit export --tenant shop --out {}", path.display()));
+    let export = std::fs::read_to_string(path).expect("an export");
+    let entries = export.lines().map(|line| serde_json::from_str::<Value>(line).expect("an entry"));
+    assert_eq!(entries.filter_map(|entry| entry["details"]["charged"]["usd_micros"].as_i64()).sum::<i64>(), total);
+}
