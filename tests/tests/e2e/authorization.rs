@@ -152,6 +152,10 @@ fn body_of(method: &str, path: &str) -> Value {
         "/v1/policy/shadow" => json!({ "digest": null }),
         "/v1/holds" if method == "DELETE" => json!({ "scope": "tool", "tenant": OWN, "tool": "never_held" }),
         "/v1/holds" => json!({ "scope": "tool", "tenant": OWN, "tool": "unused", "unseen": true }),
+        "/v1/prices" => {
+            json!({ "set": { "oracle": { "unit": "usd_micros", "per_million": { "input": 1, "output": 1 } } } })
+        }
+        "/v1/channels" => json!({ "tenant": OWN, "name": "ops", "kind": "webhook", "url": "http://127.0.0.1:9/" }),
         "/v1/quarantine-rules" => json!({ "tenant": OWN, "rules": [] }),
         _ if path.starts_with("/v1/approvals") => json!({ "approver": "ann" }),
         "/v1/aggregates" => json!({ "tenant": OWN, "by": "verdict", "from_ns": 1, "to_ns": 2 }),
