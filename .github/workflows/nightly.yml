@@ -41,3 +41,10 @@ jobs:
         run: target/release/nethical-sim fuzz --seeds 1000 --jobs "$(nproc)"
       - name: Run new seeds over QUIC
         run: target/release/nethical-sim fuzz --seeds 200 --net quic --jobs "$(nproc)"
+
+  litellm:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 20
+    steps:
+      - uses: actions/checkout@v5
+      - run: sdk/test litellm
