@@ -203,3 +203,38 @@ groups:
           summary: "a background task of {{ $labels.instance }} has panicked"
           action: "`nethical node tasks` names the task and the reason. Report it."
           runbook: docs/runbook.md#nethicaltaskpanics
+
+      - alert: NethicalDeliveriesWait
+        expr: max(nethical_deliveries_oldest_seconds) > 600
+        for: 5m
+        labels: { severity: warn }
+        annotations:
+          summary: "a notification has waited for more than ten minutes"
+          action: "`nethical channel list` names the channel and the error."
+          runbook: docs/runbook.md#nethicaldeliverieswait
+
+      - alert: NethicalDeliveriesFail
+        expr: sum(increase(nethical_deliveries_total{result="failed"}[1h])) > 0
+        labels: { severity: warn }
+        annotations:
+          summary: "notifications were given up"
+          action: "`nethical channel list` names their audit entries and the errors."
+          runbook: docs/runbook.md#nethicaldeliveriesfail
+
+      - alert: NethicalApprovalsWait
+        expr: max(nethical_approvals_oldest_seconds) > 1800
+        for: 1m
+        labels: { severity: warn }
+        annotations:
+          summary: "an approval has waited for more than half an hour"
+          action: "`nethical approval list` shows what waits."
+          runbook: docs/runbook.md#nethicalapprovalswait
+
+      - alert: NethicalBudgetExhausted
+        expr: max(nethical_budget_counters{state="exhausted"}) > 0
+        for: 5m
+        labels: { severity: warn }
+        annotations:
+          summary: "a budget is used up"
+          action: "`nethical limit usage TENANT` shows the fullest counters."
+          runbook: docs/runbook.md#nethicalbudgetexhausted

@@ -49,6 +49,7 @@ use crate::supervisor::{TaskSupervisor, remote};
 use crate::{renewal, telemetry, undrain};
 
 mod decommission;
+mod ledger_metrics;
 mod listeners;
 mod maintenance;
 
@@ -72,7 +73,7 @@ pub fn run_node(config: NodeConfig) -> anyhow::Result<()> {
         &filter(&config.log_level),
         exporter.transpose().context("traces.otlp_url")?,
     )?;
-    telemetry::start_metrics()?;
+    telemetry::start_metrics(&config.region)?;
     telemetry::process::watch_storage(config.data_dir.clone());
     // What a node writes is for its owner alone, whatever writes it.
     rustix::process::umask(Mode::RWXG | Mode::RWXO);
@@ -168,6 +169,7 @@ async fn serve_in(scope: &Scope, (disk, ballast): (RealDisk, Ballast), config: &
     let listeners =
         listeners::open(config, scope, listener, &handles, (stop, &bans), (files, transport.clone())).await?;
     scope.spawn(maintenance::watch_disk_space(ballast, handles.machine.clone(), config.node));
+    scope.spawn(ledger_metrics::update(handles.stats.clone()));
     scope.spawn(maintenance::update_metrics(
         handles.replicas.clone(),
         handles.stats.clone(),

@@ -37,12 +37,14 @@ pub fn start_logging(format: LogFormat, filter: &str, exporter: Option<traces::B
     started.map_err(|error| anyhow::anyhow!("logging could not start: {error}"))
 }
 
-/// Installs the recorder that [`render`] reads. Further calls have no effect.
-pub fn start_metrics() -> anyhow::Result<()> {
+/// Installs the recorder that [`render`] reads. Every series gets the label `region`. Further calls
+/// have no effect.
+pub fn start_metrics(region: &str) -> anyhow::Result<()> {
     if RECORDER.get().is_some() {
         return Ok(());
     }
     let recorder = PrometheusBuilder::new()
+        .add_global_label("region", region)
         .set_buckets_for_metric(Matcher::Full(metrics::LATENCY_SECONDS.to_owned()), &metrics::LATENCY_BUCKETS_SECONDS)
         .context("latency buckets")?
         .install_recorder()
@@ -77,8 +79,8 @@ mod tests {
 
     #[test]
     fn every_promised_name_is_rendered() {
-        start_metrics().expect("one recorder a process");
-        start_metrics().expect("again changes nothing");
+        start_metrics("test").expect("one recorder a process");
+        start_metrics("test").expect("again changes nothing");
         metrics::Batch::start("test").finish(std::iter::empty());
         metrics::touch();
         process::watch_storage(std::env::temp_dir());

@@ -76,6 +76,11 @@ impl Proposer {
         Self { orders, tenants }
     }
 
+    /// Number of commands that the batcher has not taken yet.
+    pub fn queued(&self) -> usize {
+        [&self.orders, &self.tenants].iter().map(|queue| queue.max_capacity() - queue.capacity()).sum()
+    }
+
     /// Queues a command. Returns it if its queue is full; the caller must then refuse the request.
     pub fn propose(&self, proposal: Proposal) -> Result<(), Box<Proposal>> {
         let queue = if proposal.command.header.tenant().is_some() { &self.tenants } else { &self.orders };

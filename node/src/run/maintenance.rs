@@ -15,6 +15,7 @@ use nethical_protocol::ids::NodeId;
 use crate::ballast::Ballast;
 use crate::server::admission::bans::Bans;
 use crate::telemetry;
+use crate::telemetry::metrics::QUEUE_DEPTH;
 
 /// Interval between two rounds of metrics maintenance.
 const METRICS_MAINTENANCE: Duration = Duration::from_secs(5);
@@ -47,8 +48,15 @@ pub async fn update_metrics(
     loop {
         tokio::time::sleep(METRICS_MAINTENANCE).await;
         let partitions = replicas.partitions();
-        let agents: usize =
-            partitions.iter().filter_map(|replica| replica.leader_state()).map(|lead| lead.actor_count()).sum();
+        let leaders = || partitions.iter().filter_map(|replica| replica.leader_state());
+        let agents: usize = leaders().map(|lead| lead.actor_count()).sum();
+        let actions: usize = leaders().map(|lead| lead.waiting.count()).sum();
+        let proposals: usize = leaders().map(|lead| lead.proposer().queued()).sum();
+        let tails = partitions.iter().map(|replica| &replica.store.trail);
+        let unwritten: u64 = tails.map(|tail| tail.end().saturating_sub(tail.first())).sum();
+        metrics::gauge!(QUEUE_DEPTH, "queue" => "actions").set(actions as f64);
+        metrics::gauge!(QUEUE_DEPTH, "queue" => "proposals").set(proposals as f64);
+        metrics::gauge!(QUEUE_DEPTH, "queue" => "segment_writer").set(unwritten as f64);
         metrics::gauge!("nethical_active_agents").set(agents as f64);
         let log = replicas.wal.stats();
         metrics::gauge!("nethical_log_live_segments").set(log.live_segments as f64);

@@ -177,6 +177,16 @@ declare_metrics! {
     Counter TEXT_DAMAGED_TOTAL, "Text indexes that did not read; they are made again", zero();
     Counter TEXT_FAILED_TOTAL, "Tries to make a text index that failed; they are repeated", zero();
     Counter INDEXED_TOTAL, "Bodies whose words were indexed", zero();
+    Gauge APPROVALS_WAITING = "nethical_approvals_waiting", "Pending approvals in partitions led by this node", zero();
+    Gauge APPROVALS_OLDEST_SECONDS = "nethical_approvals_oldest_seconds", "Age of the oldest of these", zero();
+    Gauge HOLDS = "nethical_holds", "Holds in force on more than one agent, in the whole cluster", zero();
+    Gauge HELD_AGENTS = "nethical_held_agents", "Quarantined agents in partitions led by this node", zero();
+    Gauge BUDGETS = "nethical_budget_counters",
+        "Counters of budgets in partitions led by this node: warning from 80 % spent, exhausted from 99 %",
+        zero("state" => ["warning", "exhausted"]);
+    Gauge QUEUE_DEPTH = "nethical_queue_depth",
+        "Actions at leaders, commands before their proposal, and records before the segment writer",
+        zero("queue" => ["actions", "proposals", "segment_writer"]);
     Counter DELIVERIES_TOTAL,
         "Notifications by the result of an attempt to deliver them",
         zero("result" => ["delivered", "retried", "failed"]);

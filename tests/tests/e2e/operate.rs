@@ -202,8 +202,8 @@ fn slow_without_a_majority_status_and_metrics_say_that_all_agents_wait() {
 
     let headless = || {
         let text = cluster.get(1, "/metrics").expect("metrics");
-        let name = "nethical_partitions_without_leader ";
-        text.as_str().expect("text").lines().any(|line| line.strip_prefix(name) == Some("5"))
+        let name = "nethical_partitions_without_leader{";
+        text.as_str().expect("text").lines().any(|line| line.starts_with(name) && line.ends_with("} 5"))
     };
     let seen = (0..30).any(|_| {
         headless() || {

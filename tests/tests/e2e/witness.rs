@@ -84,7 +84,10 @@ fn copy(from: &Path, to: &Path) {
 fn conflicts(cluster: &Cluster) -> u64 {
     let counted = |node| {
         let text = cluster.get(node, "/metrics").ok()?;
-        let line = text.as_str()?.lines().find_map(|line| line.strip_prefix("nethical_witness_conflicts_total "))?;
+        let line = text
+            .as_str()?
+            .lines()
+            .find_map(|line| Some(line.strip_prefix("nethical_witness_conflicts_total{")?.rsplit_once(' ')?.1))?;
         line.trim().parse::<u64>().ok()
     };
     (1..=3).filter_map(counted).sum()

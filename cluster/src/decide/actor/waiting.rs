@@ -16,6 +16,11 @@ use nethical_protocol::limits::{AGENT_PENDING_MAX, WAITING_PER_GROUP_MAX};
 pub struct Waiting(Arc<Mutex<Shares>>);
 
 impl Waiting {
+    /// Number of permits that are taken.
+    pub fn count(&self) -> usize {
+        self.0.lock().total()
+    }
+
     /// Takes a permit for a tenant.
     ///
     /// # Errors

@@ -412,11 +412,11 @@ async fn health_follows_the_checks() {
 
 #[tokio::test]
 async fn metrics_and_the_interfaces_description_are_served() {
-    crate::telemetry::start_metrics().expect("a recorder");
+    crate::telemetry::start_metrics("test").expect("a recorder");
     let rig = rig(Scripted::deciding(vec![Ok(crate::server::scripted::decision(""))])).await;
     rig.post("/v1/decisions", &line(None)).await;
     let text = rig.get("/metrics").await.body;
-    assert!(text.contains(r#"nethical_actions_total{verdict="allow",listener="http"}"#), "{text}");
-    assert!(text.contains(r#"nethical_latency_seconds_bucket{listener="http""#), "{text}");
+    assert!(text.contains(r#"nethical_actions_total{region="test",verdict="allow",listener="http"}"#), "{text}");
+    assert!(text.contains(r#"nethical_latency_seconds_bucket{region="test",listener="http""#), "{text}");
     assert_eq!(rig.get("/openapi.json").await.json()["openapi"], "3.1.0");
 }

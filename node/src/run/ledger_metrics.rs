@@ -1,0 +1,95 @@
+//! Counts approvals, holds and full budgets in the partitions that this node leads.
+//!
+//! Counting reads a whole table under the ledger's lock. So it is rare, happens on no scrape, which
+//! anybody may ask for, and rests after each table.
+#![allow(clippy::disallowed_methods, reason = "the outermost layer looks at things from time to time")]
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use metrics::gauge;
+
+use nethical_cluster::decide::replica::PartitionReplica;
+use nethical_cluster::stats::Stats;
+use nethical_governance::ledger::Ledger;
+use nethical_governance::outcome::ApprovalState;
+use nethical_protocol::control::LimitKind;
+
+use crate::telemetry::metrics::{APPROVALS_OLDEST_SECONDS, APPROVALS_WAITING, BUDGETS, HELD_AGENTS, HOLDS};
+
+/// Pause between two counts.
+const INTERVAL: Duration = Duration::from_secs(30);
+/// The lock is left alone for this many times as long as it was held.
+const REST_FACTOR: u32 = 200;
+
+/// Sets these metrics until the node stops.
+pub async fn update(stats: Arc<Stats>) {
+    loop {
+        tokio::time::sleep(INTERVAL).await;
+        let led: Vec<_> =
+            stats.replicas.partitions().into_iter().filter(|replica| replica.leader_state().is_some()).collect();
+        count_approvals_and_holds(&stats, &led).await;
+        count_budgets(&stats, &led).await;
+    }
+}
+
+async fn read<T>(replica: &PartitionReplica, count: impl FnOnce(&Ledger) -> T) -> T {
+    let (counted, held_for) = {
+        let (machine, begun) = (replica.machine.lock(), Instant::now());
+        (count(&machine.ledger), begun.elapsed())
+    };
+    // A shorter rest is not worth a wake-up.
+    if held_for > Duration::from_micros(50) {
+        tokio::time::sleep(held_for * REST_FACTOR).await;
+    }
+    counted
+}
+
+async fn count_approvals_and_holds(stats: &Stats, led: &[Arc<PartitionReplica>]) {
+    let (now_ns, mut opened_ns, mut held) = (stats.env.clock.wall_ns(), Vec::<u64>::new(), 0);
+    for replica in led {
+        let waiting = read(replica, |ledger| {
+            let waiting =
+                ledger.approvals().filter(|(_, one)| one.state == ApprovalState::Pending && one.until_ns > now_ns);
+            waiting.map(|(_, one)| one.at_ns).collect::<Vec<_>>()
+        });
+        opened_ns.extend(waiting.await);
+        let in_force = read(replica, |ledger| {
+            ledger.held_agents().filter(|(_, hold, _)| hold.until_ns == 0 || hold.until_ns > now_ns).count()
+        });
+        held += in_force.await;
+    }
+    let oldest_ns = opened_ns.iter().min().map_or(0, |at_ns| now_ns.saturating_sub(*at_ns));
+    gauge!(APPROVALS_WAITING).set(opened_ns.len() as f64);
+    gauge!(APPROVALS_OLDEST_SECONDS).set(Duration::from_nanos(oldest_ns).as_secs_f64());
+    gauge!(HELD_AGENTS).set(held as f64);
+    gauge!(HOLDS).set(stats.rules.view().holds(now_ns).count() as f64);
+}
+
+/// A budget of money hardly ever reaches its cap, because the last call does not fit. So it counts as
+/// exhausted from 99 % on.
+async fn count_budgets(stats: &Stats, led: &[Arc<PartitionReplica>]) {
+    let (view, mut percents) = (stats.rules.view(), BTreeMap::new());
+    let budgets: BTreeMap<_, _> = view
+        .limits()
+        .filter(|(_, spec)| !matches!(spec.kind, LimitKind::Rate { .. } | LimitKind::Concurrency { .. }))
+        .filter_map(|(number, spec)| Some((number, view.tenant(&spec.tenant)?.id)))
+        .collect();
+    for tenant in budgets.values().copied().collect::<BTreeSet<_>>() {
+        for replica in led {
+            let now_ns = stats.env.clock.wall_ns();
+            for counter in read(replica, |ledger| ledger.counters(tenant, now_ns)).await {
+                let percent =
+                    u128::from(counter.used.saturating_sub(counter.reserved)) * 100 / u128::from(counter.cap.max(1));
+                if percent >= 80 && budgets.contains_key(&counter.limit) {
+                    let known = percents.entry((counter.limit, counter.key)).or_insert(percent);
+                    *known = percent.max(*known);
+                }
+            }
+        }
+    }
+    let exhausted = percents.values().filter(|percent| **percent >= 99).count();
+    gauge!(BUDGETS, "state" => "warning").set((percents.len() - exhausted) as f64);
+    gauge!(BUDGETS, "state" => "exhausted").set(exhausted as f64);
+}
