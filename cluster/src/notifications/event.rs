@@ -65,7 +65,7 @@ impl Event {
         let more =
             Some(all.len().saturating_sub(first.len())).filter(|more| *more > 0).map(|more| format!("and {more} more"));
         Some(Self {
-            id: format!("{}_and_more", first.first()?.id),
+            id: format!("{}_of_{}", first.first()?.id, all.len()),
             text: format!("{} events: {counts}", all.len()),
             lines: first.iter().map(|event| format!("- {}", event.text)).chain(more).collect(),
             link,

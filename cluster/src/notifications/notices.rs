@@ -120,7 +120,9 @@ async fn look(
         counter.lease.and_then(|lease| lease::parent_of(&notifications.quota, &lease)).unwrap_or(term.log.group);
     for kind in reached(&counter, &usage, cost.filter(|_| is_refused)) {
         let mark = mark_of(kind, counter.key, &[limit.0.into(), changed]);
-        let until_ns = now_ns.saturating_add(usage.reset_s.saturating_sub(1).max(1).saturating_mul(1_000_000_000));
+        // The total's time is rounded up, and the mark must not reach into the next window.
+        let reset_ns = counter.reset_ns.max(usage.reset_s.saturating_sub(1).saturating_mul(1_000_000_000));
+        let until_ns = now_ns.saturating_add(reset_ns);
         let (agent, decision) = ((subject.actor.slot, subject.actor.agent), (id.log.group.0, id.leaf_index));
         let notice = NoticeV1 {
             mark,

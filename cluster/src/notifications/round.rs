@@ -46,7 +46,7 @@ const MESSAGES_PER_QUIET_MAX: usize = 6;
 const BACKOFF: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(600));
 /// Age at which an event is given up.
 const GIVE_UP_AFTER: Duration = Duration::from_secs(3 * 86_400);
-/// The same if the receiver has refused it. That may be a wrong secret, which somebody corrects.
+/// Time for which a receiver may refuse an event. That may be a wrong secret, which somebody corrects.
 const GIVE_UP_REJECTED_AFTER: Duration = Duration::from_secs(3_600);
 
 /// The leader's state for one channel.
@@ -58,6 +58,8 @@ pub struct Progress {
     pub not_before: Duration,
     /// Monotonic times at which pending leaves are due. A missing one is due now.
     pub retry_at: BTreeMap<u64, Duration>,
+    /// Monotonic times since which the receiver refuses leaves.
+    rejected_since: BTreeMap<u64, Duration>,
     /// Monotonic times of the newest messages to people.
     sent_at: Vec<Duration>,
 }
@@ -152,6 +154,10 @@ impl Round<'_> {
         };
         let sent: Result<usize, Undelivered> = sent.await;
         let (now, messages) = (notifications.env.clock.now(), *sent.as_ref().unwrap_or(&0));
+        // A message that fails counts for the events of its first hour, so that later ones are not given up with them.
+        let is_early = |one: &Found| one.at_ns < found[0].at_ns + GIVE_UP_REJECTED_AFTER.as_nanos() as u64;
+        let (found, later) = found.split_at(if sent.is_ok() { found.len() } else { found.partition_point(is_early) });
+        let next = later.first().map_or(next, |first| first.index);
         if let Some(pause) = self.note(found, sent.map(drop)) {
             self.progress.not_before = self.progress.not_before.max(now + pause);
             return;
@@ -166,12 +172,14 @@ impl Round<'_> {
     /// Counts the result of an attempt for some events. Returns the pause if they are tried again.
     fn note(&mut self, found: &[Found], result: Result<(), Undelivered>) -> Option<Duration> {
         let (env, cursor, count) = (&self.notifications.env, &mut self.progress.cursor, found.len() as u64);
+        let (first, now) = (found.first()?, env.clock.now());
+        let rejected_since = self.progress.rejected_since.remove(&first.index).unwrap_or(now);
         let Err(Undelivered { why, outlook }) = result else {
             counter!(DELIVERIES_TOTAL, "result" => "delivered").increment(count);
             (cursor.delivered, cursor.error) = (cursor.delivered + count, String::new());
             return None;
         };
-        let age = Duration::from_nanos(env.clock.wall_ns().saturating_sub(found.first()?.at_ns));
+        let age = Duration::from_nanos(env.clock.wall_ns().saturating_sub(first.at_ns));
         if cursor.error != why {
             let spec = &self.channel.spec;
             tracing::warn!(tenant = spec.tenant, channel = spec.name, error = why, "a notification was not delivered");
@@ -179,10 +187,11 @@ impl Round<'_> {
         cursor.error.clone_from(&why);
         match outlook {
             Outlook::Gone => cursor.gone = Some(self.channel.version),
-            Outlook::Busy(pause) => self.progress.not_before = env.clock.now() + pause.min(GIVE_UP_REJECTED_AFTER),
+            Outlook::Busy(pause) => self.progress.not_before = now + pause.min(GIVE_UP_REJECTED_AFTER),
             Outlook::Transient | Outlook::Rejected => {}
         }
-        if age >= if outlook == Outlook::Rejected { GIVE_UP_REJECTED_AFTER } else { GIVE_UP_AFTER } {
+        let is_rejected = outlook == Outlook::Rejected;
+        if age >= GIVE_UP_AFTER || is_rejected && now - rejected_since >= GIVE_UP_REJECTED_AFTER {
             counter!(DELIVERIES_TOTAL, "result" => "failed").increment(count);
             cursor.failed += count;
             let newest = found.iter().skip(found.len().saturating_sub(FAILURES_KEPT));
@@ -194,6 +203,7 @@ impl Round<'_> {
             cursor.failures.drain(..cursor.failures.len().saturating_sub(FAILURES_KEPT));
             return None;
         }
+        self.progress.rejected_since.extend(is_rejected.then_some((first.index, rejected_since)));
         sometimes!(true, "a delivery was tried again");
         counter!(DELIVERIES_TOTAL, "result" => "retried").increment(count);
         let mut jitter = [0];
