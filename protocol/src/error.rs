@@ -89,7 +89,7 @@ codes! {
     /// The reservation was settled with another outcome.
     ReservationConflict = "reservation-conflict", Refused, 409, "The first settlement stands; its record is in the audit trail.";
     /// The reservation expired before it was settled.
-    ReservationExpired = "reservation-expired", Refused, 409, "What it held was given back; settle earlier or reserve for longer.";
+    ReservationExpired = "reservation-expired", Refused, 409, "Money stays charged, and other units were given back; reserve for longer.";
     /// Too many actions are waiting. The node refused this one before proposing it.
     Overloaded = "overloaded", Retry, 503, "Wait for Retry-After, then send it again with the same request id.";
     /// The partition has no leader with a quorum. Nothing was proposed.

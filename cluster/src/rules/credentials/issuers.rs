@@ -199,6 +199,7 @@ fn check_grant(known: &BTreeMap<&str, Placement>, grant: &Grant) -> Result<(), P
         return Err(invalid(format!("a grant names at most {CREDENTIAL_AGENTS_MAX} agents or patterns")));
     }
     grant.agents.iter().try_for_each(|agent| check_name("an agent's name", agent))?;
+    super::check_groups(Some(role), &grant.groups)?;
     match claim_of(&grant.tenant) {
         Some(claim) if role == Role::ClusterAdmin => {
             Err(invalid(format!("a cluster_admin is of all tenants, not of {claim}")))
