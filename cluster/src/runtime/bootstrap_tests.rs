@@ -19,6 +19,7 @@ fn node(id: u64) -> RingNode {
 fn options(nodes: impl IntoIterator<Item = u64>) -> Options {
     Options {
         cluster: "zoo".to_owned(),
+        public_url: String::new(),
         node: NodeId(1),
         pid: 0,
         nodes: nodes.into_iter().map(node).collect(),

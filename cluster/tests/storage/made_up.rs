@@ -136,6 +136,7 @@ impl Prose {
     /// Stored body of a generated action, about 1.2 KB.
     pub fn body(&self, rng: &mut StdRng) -> Vec<u8> {
         let body = BodyV1::Decision {
+            price: None,
             action: self.action(rng),
             evaluation: EvaluationV1::default(),
             seen: PolicyFactsV1::default(),

@@ -74,13 +74,15 @@ fn members_that_carry_arguments_are_put_together_and_none_is_dropped() {
 }
 
 #[test]
-fn whole_numbers_may_have_a_point() {
+fn amounts_may_have_a_point_and_round_up() {
     let with = |cost: &str| format!(r#"{{{WHO},"name":"n","cost":{{"tokens":{cost}}}}}"#);
-    for (cost, amount, ttl_s) in [("812.0", 812, 0), ("812", 812, 0), (r#"{"reserve":9.00,"ttl_s":60.0}"#, 9, 60)] {
+    for (cost, amount, ttl_s) in
+        [("812.0", 812, 0), ("812.5", 813, 0), ("1e-3", 1, 0), (r#"{"reserve":9.00,"ttl_s":60.0}"#, 9, 60)]
+    {
         let read = read_as(&with(cost), Dialect::Native).cost;
         assert_eq!((read[0].amount, read[0].ttl_s), (amount, ttl_s), "{cost}");
     }
-    for cost in ["812.5", "-1.0", "1e-3"] {
+    for cost in ["-1.0", "-0.5"] {
         assert!(error_of(&with(cost)).starts_with("cost.tokens: "), "{cost}");
     }
 }

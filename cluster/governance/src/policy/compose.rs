@@ -44,7 +44,7 @@ mod tests {
 
     fn rule(id: &str, verdict: Verdict, obligations: &[&str], approval_ttl_s: u32) -> RuleText {
         let obligations = obligations.iter().map(|text| (*text).into()).collect();
-        RuleText { id: id.into(), reason: "".into(), obligations, verdict, approval_ttl_s }
+        RuleText { id: id.into(), reason: "".into(), obligations, verdict, approval_ttl_s, approvers: Vec::new() }
     }
 
     #[test]

@@ -28,6 +28,7 @@ pub fn show(applied: &Applied) -> String {
         }
         OutcomeV1::ControlApplied { revision } => format!("revision {revision}"),
         OutcomeV1::NoEffect => "no effect".to_owned(),
+        OutcomeV1::Noticed => "noticed".to_owned(),
         OutcomeV1::LeaseShort(asks) => {
             let asked = asks.iter().map(|ask| {
                 let LeaseDemandV1 { lease, need, want, counters: reported, .. } = ask;

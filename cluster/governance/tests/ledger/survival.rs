@@ -336,4 +336,4 @@ fn the_digest_of_a_known_history_is_pinned() {
     assert_eq!(hex::encode(bench.ledger.digest()), PINNED_DIGEST);
 }
 
-const PINNED_DIGEST: &str = "f0d662cb3df7e787ac2171279b7a4b0d6aa5b6728d014c4047c6ede7efaad226";
+const PINNED_DIGEST: &str = "16b9fe7c13e644dc91ab1fff572e4796832d9ffc5b1800cea33b29ce271bb79c";

@@ -137,8 +137,7 @@ impl Builder {
         // Includes the revision's other bundle, so that a replay can compare both.
         let other = view.bundle_at(policy.revision, !by_canary);
         let bands = capacity.under(bundles.each().chain(&other).chain(view.shadow()));
-        let marker = Marker::new(self.id(tenant, "marks", "key"));
-        let time = LocalTime::at(now_ns, tenant.time_zone());
+        let (marker, time) = (Marker::new(self.id(tenant, "marks", "key")), LocalTime::at(now_ns, tenant.time_zone()));
         let mut seen = PolicyFactsV1 { time, bands, bundle: bundles.cluster.id(), ..agent };
         let wanted = leader_state.context().prepared.detectors.without(tenant.detectors_off());
         let (facts, bands) = (AgentFacts::from(&seen), seen.bands_for(&bundles.cluster));

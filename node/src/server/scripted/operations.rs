@@ -65,6 +65,7 @@ impl Scripted {
     fn acknowledged(&self) -> Vec<Box<dyn Any>> {
         let (hold, decision_id) = (HoldSpec::new(HoldScope::All), Some(decision("x").decision_id));
         let key = KeyView {
+            groups: Vec::new(),
             id: "k4".into(),
             name: "ann".into(),
             role: Role::Gateway,

@@ -68,7 +68,15 @@ impl Service for Scripted {
     fn settle(&self, decision: DecisionId, outcome: ActionOutcome) -> Answer<'_, Settlement> {
         let audit = AuditPosition { log: "dev/p/2/1".into(), leaf_index: 43, leaf_hash: String::new(), receipt: None };
         let (state, quota) = ("committed".to_owned(), vec![]);
-        let settlement = Settlement { decision_id: decision, state, quota, settled_at_ns: 5, replayed: false, audit };
+        let settlement = Settlement {
+            decision_id: decision,
+            state,
+            quota,
+            settled_at_ns: 5,
+            replayed: false,
+            charged: Default::default(),
+            audit,
+        };
         self.answer(format!("settle {decision} {outcome:?}"), settlement)
     }
 

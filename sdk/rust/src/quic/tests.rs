@@ -86,7 +86,15 @@ fn echo(number: u32, call: DecideV1) -> Vec<u8> {
 fn settled(number: u32, call: &SettleV1) -> Vec<u8> {
     let audit = AuditPosition { log: "dev/p/2/1".into(), leaf_index: 9, leaf_hash: String::new(), receipt: None };
     let (decision_id, state) = (call.decision, "released".to_owned());
-    let settlement = Settlement { decision_id, state, quota: vec![], settled_at_ns: 5, replayed: false, audit };
+    let settlement = Settlement {
+        decision_id,
+        state,
+        quota: vec![],
+        settled_at_ns: 5,
+        replayed: false,
+        charged: Default::default(),
+        audit,
+    };
     match call.outcome {
         ActionOutcome::Released => frame::encode(KIND_SETTLED, number, &SettledV1 { settlement }.to_bytes()),
         ActionOutcome::Used(_) => {

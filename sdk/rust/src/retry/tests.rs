@@ -55,7 +55,7 @@ impl Transport for Scripted {
 fn settlement(decision_id: DecisionId) -> Settlement {
     let audit = AuditPosition { log: "dev/p/2/1".into(), leaf_index: 2, leaf_hash: String::new(), receipt: None };
     let (state, quota) = ("committed".to_owned(), vec![]);
-    Settlement { decision_id, state, quota, settled_at_ns: 1, replayed: false, audit }
+    Settlement { decision_id, state, quota, settled_at_ns: 1, replayed: false, charged: Default::default(), audit }
 }
 
 fn decision(request_id: &str) -> Decision {

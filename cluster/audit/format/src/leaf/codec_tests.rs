@@ -168,7 +168,7 @@ fn the_fullest_end_of_a_reservation_fits_and_ends_that_do_not_exist_are_refused(
     let leaf = LeafV1 { group, era, leaf_index, now_ns, term, body_commitment, event };
     let mut bytes = leaf.encode();
     assert_eq!(LeafV1::decode(&bytes), Ok(leaf));
-    bytes[HEAD_BYTES + 42] = 3;
+    bytes[HEAD_BYTES + 42] = 4;
     assert_eq!(LeafV1::decode(&bytes), Err(LeafError::Range("end")));
 }
 
@@ -316,7 +316,7 @@ fn versions_kinds_cuts_and_trailing_bytes_are_refused() {
     assert_eq!(LeafV1::decode(&[0; LEAF_BYTES_MAX + 1]), Err(LeafError::TooLong));
     assert_eq!(changed(0, 2), Err(LeafError::Version(2)));
     assert_eq!(changed(1, 0), Err(LeafError::Kind(0)));
-    assert_eq!(changed(1, 10), Err(LeafError::Kind(10)));
+    assert_eq!(changed(1, 11), Err(LeafError::Kind(11)));
     assert_eq!(changed(HEAD_BYTES + 32, 2), Err(LeafError::Range("client_chosen")));
 }
 
