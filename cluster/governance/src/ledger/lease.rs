@@ -36,10 +36,14 @@ impl Ledger {
     }
 
     /// Builds one request: the missing units, and those that the group will soon need.
-    fn lease_request(&self, lease: LeaseKey, need: u64, is_critical: bool) -> LeaseDemandV1 {
-        let need = need.saturating_add(self.quota.leases.share(&lease).debt(self.now_ns));
-        let want = need.saturating_add(self.target(&lease, is_critical, self.now_ns));
-        LeaseDemandV1 { need, waiting: need, want, pinned: need, ..self.report_request(lease, is_critical) }
+    fn lease_request(&self, lease: LeaseKey, cost: u64, is_critical: bool) -> LeaseDemandV1 {
+        let share = self.quota.leases.share(&lease);
+        let waiting = cost.saturating_add(share.debt(self.now_ns));
+        // The parent's last units may suffice together with the rest of a stock. A flow's rest may be void by then.
+        let rest = Some(share.balance(self.now_ns)).filter(|rest| share.until_ns == u64::MAX && *rest < waiting);
+        let need = waiting - rest.unwrap_or(0);
+        let want = waiting.saturating_add(self.target(&lease, is_critical, self.now_ns));
+        LeaseDemandV1 { need, waiting, want, pinned: waiting, ..self.report_request(lease, is_critical) }
     }
 
     /// Units that the group will soon need. None are taken from the reserved part of a limit.
