@@ -281,7 +281,11 @@ fn reason_text(view: &ControlView, recorded: &DecisionLeaf, (kind, number): (u8,
         }
         reason::AGENT_HOLD => ("hold", "a hold on this agent is in force".to_owned()),
         reason::HOLD => ("hold", format!("hold {number} is in force")),
-        reason::QUOTA_EXCEEDED => ("quota-exceeded", format!("limit {} is exhausted", limit())),
+        reason::QUOTA_EXCEEDED => {
+            let has_rest = recorded.quota.iter().any(|quota| u64::from(quota.limit) == number && quota.remaining > 0);
+            let state = if has_rest { "has too little left for this action" } else { "is exhausted" };
+            ("quota-exceeded", format!("limit {} {state}", limit()))
+        }
         reason::COST_ABOVE_CAP => {
             ("cost-above-cap", format!("the cost is above the cap of limit {}; waiting will not help", limit()))
         }
