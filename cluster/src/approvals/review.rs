@@ -98,7 +98,9 @@ async fn check_approver(approvals: &Approvals, caller: &Caller, id: DecisionId) 
             Problem::new(Code::NotReady, "the approval's rules have not reached this node yet").retry_after_ms(200)
         );
     }
-    let is_member = |group: &Arc<str>| caller.groups.iter().any(|own| **own == **group);
+    // A tenant's administrator could otherwise make themselves a key for the approval that waits.
+    let is_older = caller.minted_at.0 <= escalated.control_rev;
+    let is_member = |group: &Arc<str>| is_older && caller.groups.iter().any(|own| **own == **group);
     match view
         .rules_of(&escalated)
         .iter()
@@ -106,7 +108,7 @@ async fn check_approver(approvals: &Approvals, caller: &Caller, id: DecisionId) 
     {
         None => Ok(()),
         Some(rule) => Err(forbidden(format!(
-            "rule {} leaves the answer to members of {}; `nethical key create --group` makes a key for one",
+            "rule {} leaves the answer to members of {}; a key that the tenant created counts only for later approvals",
             rule.id,
             rule.approvers.join(" or ")
         ))),
