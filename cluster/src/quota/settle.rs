@@ -25,8 +25,10 @@ use crate::replicas::leaders::local_leader;
 use crate::rules::view::Tenant;
 use crate::runtime::rpc::REQUEST_TIMEOUT;
 
-/// Tokens, or millionths of a currency, that any action may report.
-const USED_PLAUSIBLE: u64 = 1_000_000_000;
+/// Millionths of a currency that any action may report.
+const MONEY_PLAUSIBLE: u64 = 1_000_000_000;
+/// Tokens that any action may report.
+const TOKENS_PLAUSIBLE: u64 = 20_000_000;
 /// Beyond that, it may report this many times what it has reserved. More is a mistake, which would
 /// block everybody who shares the limit.
 const OVERRUN_FACTOR_MAX: u64 = 1_000;
@@ -121,7 +123,8 @@ fn settle_of(
             return Err(malformed(format!("decision {} reserved no {name:?}", request.decision)));
         };
         let is_spend = money::is_money(name) || UNITS.contains(&name.as_str());
-        if is_spend && *amount > USED_PLAUSIBLE.max(reserved.saturating_mul(OVERRUN_FACTOR_MAX)) {
+        let plausible = if money::is_money(name) { MONEY_PLAUSIBLE } else { TOKENS_PLAUSIBLE };
+        if is_spend && *amount > plausible.max(reserved.saturating_mul(OVERRUN_FACTOR_MAX)) {
             return Err(malformed(format!("{amount} {name} cannot be right for one action that reserved {reserved}")));
         }
         used.push((unit, *amount));
@@ -216,6 +219,9 @@ mod tests {
         for unit in ["requests", "tokens.input"] {
             assert_eq!(settle(used(unit, 3)).map_err(|problem| problem.code), Err(Code::MalformedRequest), "{unit}");
         }
+        assert!(
+            settle(used("tokens", TOKENS_PLAUSIBLE)).is_ok() && settle(used("tokens", TOKENS_PLAUSIBLE + 1)).is_err()
+        );
         let others = [used("tokens", 4), used("usd", 3), ActionOutcome::Used(vec![]), ActionOutcome::Released];
         let mut contents: Vec<_> = others.map(|outcome| settle(outcome).expect("well formed").content).into();
         contents.push(tokens.content);
