@@ -597,8 +597,13 @@ impl EventV1 {
             Self::Limit { spec, .. } => {
                 let key: String = spec.key.iter().map(|part| format!(", by {}", part.as_str())).collect();
                 let tools: String = spec.tools_named().map(|tool| format!(", of {tool}")).collect();
+                let agent = if spec.agent.is_empty() { "" } else { ", of one agent" };
+                let cohort =
+                    if spec.cohort.is_empty() { String::new() } else { format!(", in the cohort {}", spec.cohort) };
+                let except =
+                    if spec.except.is_empty() { String::new() } else { format!(", with {} exempt", spec.except.len()) };
                 format!(
-                    "{}: {}{key}{tools}; {}",
+                    "{}: {}{key}{tools}{agent}{cohort}{except}; {}",
                     money::written(&spec.unit, 0).1,
                     spec.amount_text(),
                     spec.mode.as_str()
@@ -623,7 +628,7 @@ impl EventV1 {
                 format!("in {}", credential.groups.join(", "))
             }
             Self::Issuer(spec) => spec.url.clone(),
-            Self::Channel(channel) => json(serde_json::to_value(&channel.spec), &["tenant", "name"]),
+            Self::Channel(channel) => channel.describe(),
             _ => String::new(),
         }
     }

@@ -108,7 +108,7 @@ fn spending(title: &str, heading: &str, view: &StatsView, units: &[&str]) -> Str
     columns.extend(headings.iter().map(|unit| (unit.as_str(), "number")));
     let in_rows = |unit: &str| view.rows.iter().map(|row| i128::from(spent(&row.counts, unit))).sum::<i128>();
     let is_cut = view.more && units.iter().any(|&unit| in_rows(unit) != i128::from(spent(&view.total, unit)));
-    let shown = table(title, &columns, &rows);
+    let shown = format!("<div class=\"summed\">{}</div>\n", table(title, &columns, &rows));
     if is_cut { shown + &warning("This list is cut: it has the largest rows. The total includes all.") } else { shown }
 }
 
@@ -213,7 +213,14 @@ impl Document {
     }
 
     fn holds(&self) -> String {
-        let columns = [TIME, ("Entry", "word"), ("Agent", "text"), ("State afterwards", "word"), ("Reason", "text")];
+        let columns = [
+            TIME,
+            ("Entry", "word"),
+            ("Agent", "text"),
+            ("State afterwards", "word"),
+            ("By", "text"),
+            ("Reason", "text"),
+        ];
         "<p>A hold stops agents until it is lifted or expires. These are the holds that were ordered for single \
          agents. Wider holds are among the changes of rules. A quarantine that a rule imposed during a decision \
          shows only in the refusals.</p>\n"

@@ -115,7 +115,8 @@ fn approval(reader: &AuditReader, entry: &EntryView) -> Vec<String> {
 fn hold(entry: &EntryView) -> Vec<String> {
     let (details, [time, id]) = (&entry.details, place(entry));
     let state = details.outcome.clone().unwrap_or_default();
-    vec![time, id, or_unreadable(details.agent.as_deref()), state, field(entry, "reason")]
+    let by = Some(field(entry, "by")).filter(|by| !by.is_empty()).unwrap_or_else(|| field(entry, "approver"));
+    vec![time, id, or_unreadable(details.agent.as_deref()), state, by, field(entry, "reason")]
 }
 
 /// Decides which changes a tenant is shown.

@@ -29,6 +29,15 @@ pub struct ChannelV1 {
 }
 
 impl ChannelV1 {
+    /// Says where it sends what, for the audit trail.
+    pub(super) fn describe(&self) -> String {
+        let ChannelSpec { kind, host, events, approvers, arguments, .. } = &self.spec;
+        let events: Vec<&str> = events.iter().map(|event| event.as_str()).collect();
+        let events = if events.is_empty() { "all events".to_owned() } else { events.join(", ") };
+        let approvers = if approvers.is_empty() { String::new() } else { format!(" for {}", approvers.join(", ")) };
+        format!("{} to {host}: {events}{approvers}{}", kind.as_str(), if *arguments { ", with arguments" } else { "" })
+    }
+
     /// True if it takes this kind of event, and is the tenant's or the cluster's. An event without a
     /// tenant concerns everybody.
     pub fn takes(&self, kind: EventType, tenant: &str) -> bool {

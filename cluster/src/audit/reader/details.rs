@@ -124,6 +124,8 @@ impl<'v> Describer<'v> {
             && let HoldScope::Agent { agent, .. } = &hold.scope
         {
             details.agent = Some(agent.clone());
+            details.text =
+                [&hold.by, &hold.approver].into_iter().find(|by| !by.is_empty()).map(|by| format!("by {by}"));
         }
         details.outcome = outcome_of(event).map(str::to_owned);
         match event {
