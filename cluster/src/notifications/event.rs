@@ -64,10 +64,15 @@ impl Event {
         let counts = counts.iter().map(|(kind, count)| format!("{count} {}", kind.as_str())).join(", ");
         let more =
             Some(all.len().saturating_sub(first.len())).filter(|more| *more > 0).map(|more| format!("and {more} more"));
+        let line = |event: &Event| {
+            let place =
+                ["tenant", "approval"].into_iter().filter_map(|field| Some((field, event.data[field].as_str()?)));
+            format!("- {}{}", event.text, place.map(|(field, value)| format!("; {field} {}", visible(value))).join(""))
+        };
         Some(Self {
             id: format!("{}_of_{}", first.first()?.id, all.len()),
             text: format!("{} events: {counts}", all.len()),
-            lines: first.iter().map(|event| format!("- {}", event.text)).chain(more).collect(),
+            lines: first.iter().map(line).chain(more).collect(),
             link,
             ..first.first()?.clone()
         })
