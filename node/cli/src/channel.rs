@@ -157,7 +157,7 @@ fn print(list: &ChannelList) -> anyhow::Result<()> {
         let state = if channel.disabled {
             "disabled by its receiver; put it again"
         } else {
-            channel.error.as_deref().unwrap_or("ok")
+            channel.error.as_deref().unwrap_or(if list.awaiting.is_empty() { "ok" } else { "unknown" })
         };
         let tenant = if spec.tenant.is_empty() { "(cluster)" } else { &spec.tenant };
         row![

@@ -302,7 +302,8 @@ fn print_usage(usage: &[LimitUsage], format: Format) -> anyhow::Result<()> {
     let rows = usage.iter().map(|entry| {
         let counted: String =
             entry.counted.iter().map(|(part, name)| format!(" {part}={}", text_or_dash(name))).collect();
-        let written = |amount: u64| money::written(&entry.limit.unit, amount).0;
+        let doubt = if entry.awaiting.is_empty() { "" } else { " (?)" };
+        let written = |amount: u64| money::written(&entry.limit.unit, amount).0 + doubt;
         row![
             format!("{}{counted}", entry.limit.id),
             money::written(&entry.limit.unit, 0).1,
