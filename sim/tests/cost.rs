@@ -46,6 +46,8 @@ const CEILINGS: [(Case, [f64; 6]); 3] = [
 const AGENTS: usize = 64;
 /// Time in which leaders find their nodes, and background tasks finish what came before a case.
 const SETTLING: Duration = Duration::from_secs(15);
+/// Time in which leaders add earlier decisions to the hourly sums, which is no work of an idle node.
+const SUMMING: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Clone, Copy)]
 enum Case {
@@ -107,6 +109,7 @@ async fn measure(workload: &Workload, case: Case, rng: &mut ChaCha12Rng) -> [f64
     fleet.clock().sleep(SETTLING).await;
     let (before, units) = match case {
         Case::Idle { seconds } => {
+            fleet.clock().sleep(SUMMING).await;
             let before = totals(fleet);
             fleet.clock().sleep(Duration::from_secs(seconds)).await;
             (before, seconds as f64)
