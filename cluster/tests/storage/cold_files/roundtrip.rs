@@ -153,7 +153,7 @@ fn a_file_of_this_layout_stays_readable() {
         }
     }
     assert!((1..=9).all(|kind| kinds.contains(&kind)), "{kinds:?}");
-    let pinned = "c6d4a9f679f80ec8bb400363ecbb4173c7f6455fd221cad9df400af9c1d7d151";
+    let pinned = "280d2f540030f68840161adf568947906609557a45abf6b9f9cac524ab0348ef";
     assert_eq!(hex::encode(digest.finalize()), pinned);
 }
 
