@@ -603,7 +603,7 @@ impl EventV1 {
                 let except =
                     if spec.except.is_empty() { String::new() } else { format!(", with {} exempt", spec.except.len()) };
                 format!(
-                    "{}: {}{key}{tools}{agent}{cohort}{except}; {}",
+                    "{}: {}{key}{agent}{cohort}{except}{tools}; {}",
                     money::written(&spec.unit, 0).1,
                     spec.amount_text(),
                     spec.mode.as_str()
@@ -701,8 +701,13 @@ pub struct RevisedEventV1 {
 
 impl RevisedEventV1 {
     fn summary(&self) -> ChangeSummaryV1 {
+        /// Summaries of many revisions stay in memory, and a limit can name kilobytes of tools.
+        const DETAIL_CHARS_MAX: usize = 400;
         let Self { revision, by, event } = self;
-        let (what, tenant, detail) = (event.describe(), event.tenant().to_owned(), event.detail());
+        let (what, tenant, mut detail) = (event.describe(), event.tenant().to_owned(), event.detail());
+        if let Some((end, _)) = detail.char_indices().nth(DETAIL_CHARS_MAX) {
+            detail = format!("{}…", &detail[..end]);
+        }
         ChangeSummaryV1 { revision: *revision, by: by.clone(), what, tenant, detail, notifies: event.notifies() }
     }
 
