@@ -67,6 +67,7 @@ pub const PLANTED: &[(&str, &str)] = &[
     ("source-keeps-deciding", "A partition goes on deciding the slots that it has released."),
     ("requests-not-handed-over", "A partition adopts slots without the requests that were executed in them."),
     ("holds-not-handed-over", "A partition adopts agents without their holds."),
+    ("failed-delivery-forgotten", "A webhook's cursor moves past an event whose delivery has failed."),
     ("contact-before-rules", "A node that returns admits callers before it has heard all changes."),
 ];
 
@@ -146,6 +147,7 @@ pub const SOMETIMES: &[&str] = &[
     "a damaged audit segment was repaired",
     "a decision was answered with its proof",
     "a decision's outcome was unknown",
+    "a delivery was tried again",
     "a denial was answered from memory",
     "a dropped body left its segment",
     "a forwarded decision came to a node that does not lead",

@@ -24,6 +24,7 @@ pub mod evaluation;
 pub mod handoff;
 pub mod hold;
 pub mod linearizable;
+pub mod notifications;
 pub mod once;
 pub mod order;
 pub mod phantom;
@@ -33,6 +34,7 @@ pub mod retention;
 pub mod retry;
 pub mod risk;
 pub mod sometimes;
+pub mod stats;
 pub mod trail;
 
 /// An entry of an audit log, as a reader of the API sees it.

@@ -169,6 +169,9 @@ pub struct WorkSpec {
     /// Number of concurrent agents whose actions need approval. Two people decide on them.
     #[serde(default, skip_serializing_if = "WorkSpec::asks_nobody")]
     pub approvals: u32,
+    /// True if the cluster has a webhook that gets all events.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub channel: bool,
     /// Homes of the tenants and of their agents, if the fleet has homes.
     #[serde(default, skip_serializing_if = "TenantHomes::is_nothing")]
     pub homes: TenantHomes,

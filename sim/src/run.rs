@@ -14,12 +14,13 @@ use tokio::task::JoinHandle;
 
 use nethical_cluster::audit::storage::scrub;
 use nethical_env::{Clock, Scope, timeout};
-use nethical_protocol::api::FsckNode;
+use nethical_protocol::api::{FsckNode, GetStats, StatsQuery};
 use nethical_protocol::decision::ItemAnswer;
 use nethical_protocol::error::Code;
 use nethical_protocol::ids::{GroupId, NodeId};
 
-use crate::check::{Findings, sometimes};
+use crate::administrator::Execute;
+use crate::check::{Findings, notifications, sometimes, stats};
 use crate::engine::clock::SimClock;
 use crate::engine::rng;
 use crate::engine::runtimes::Incarnations;
@@ -43,6 +44,8 @@ const CLIENTS_MAX: Duration = Duration::from_secs(360);
 const CONVERGENCE_MAX: Duration = Duration::from_secs(30);
 /// Number of such limits that a cluster may use while its topology keeps changing.
 const GROWTH_ROUNDS_MAX: usize = 12;
+/// Time limit after that for the last notification. Retries of old events have long pauses.
+const DELIVERY_MAX: Duration = Duration::from_secs(60);
 /// Interval between two checks of an awaited condition.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Minimum number of decisions a second. A run with fewer is void, because it shows too little.
@@ -175,6 +178,10 @@ impl Run {
         let findings = gather(plan, &self.workload, &mut self.rng).await;
         let at_ms = self.now().as_millis() as u64;
         let found = findings.check(at_ms);
+        if plan.work.channel {
+            self.check_stats(&findings).await;
+            self.check_notifications(&findings).await;
+        }
         self.check_restart(&findings).await;
         residency::breaches(&fleet).into_iter().for_each(|what| self.violated("residency", what));
         let mut report = self.report(plan, healed_after, &findings);
@@ -376,6 +383,33 @@ impl Run {
                     format!("node {node} does not repair its audit segments: {node_report:?}"),
                 );
             }
+        }
+    }
+
+    /// Checks that the hourly sums agree with the logs.
+    async fn check_stats(&self, findings: &Findings<'_>) {
+        let Some((_, running)) = self.workload.fleet.running_nodes().into_iter().next() else { return };
+        // The node's own clock may be wrong.
+        let query = StatsQuery { to_ns: Some(u64::MAX / 4), ..StatsQuery::default() };
+        let wrong = match running.service.execute(GetStats { query }).await {
+            Ok(view) => stats::check(findings, &view),
+            Err(problem) => Some(problem.to_string()),
+        };
+        wrong.into_iter().for_each(|what| self.violated("stats", what));
+    }
+
+    /// Checks that all events of the logs soon arrive, after healing.
+    async fn check_notifications(&self, findings: &Findings<'_>) {
+        let fleet = &self.workload.fleet;
+        let views = fleet.running_nodes().into_iter().map(|(_, running)| running.handles.rules.view());
+        let Some(view) = views.max_by_key(|view| view.revision()) else { return };
+        let (expected, until) = (notifications::expected(findings, &view), self.now() + DELIVERY_MAX);
+        let undelivered = || notifications::undelivered(&expected, &fleet.receiver().events());
+        while !undelivered().is_empty() && self.now() < until {
+            fleet.clock().sleep(Duration::from_secs(1)).await;
+        }
+        for what in undelivered().into_iter().chain(notifications::repeated_notices(findings, &view)) {
+            self.violated("notifications", what);
         }
     }
 

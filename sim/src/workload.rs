@@ -277,6 +277,9 @@ impl Workload {
             })
             .await?;
         }
+        if self.work.channel {
+            self.put_channel(rng).await?;
+        }
         if self.work.approvals > 0 {
             self.put_policy(rng, None, self.policy(false)).await?;
         }
@@ -285,6 +288,16 @@ impl Workload {
             self.put_limit(rng, spec).await?;
         }
         Ok(())
+    }
+
+    /// Gives the cluster a webhook for all events.
+    async fn put_channel(&self, rng: &mut ChaCha12Rng) -> Result<(), Problem> {
+        self.administer(rng, |service| async move {
+            let body = serde_json::json!({ "name": "all", "kind": "webhook", "url": "https://receiver.example/" });
+            let body = serde_json::from_value(body).expect("it is a channel");
+            service.execute(PutChannel { body }).await.and_then(|answer| in_force(answer.ack))
+        })
+        .await
     }
 
     /// Returns the policy of this run, or its stricter form.

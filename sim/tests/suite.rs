@@ -102,6 +102,7 @@ fn slow_planted_bugs_that_seeds_seldom_show_are_found_by_scenarios() {
         ("holds-not-handed-over", "a-partition-splits", "during a hold"),
         ("source-keeps-deciding", "slow-handoffs", "was allowed more than"),
         ("requests-not-handed-over", "slow-handoffs", "has 2 leaves"),
+        ("failed-delivery-forgotten", "events-outlive-leader-kill", "never arrived"),
         ("veto-judges-alone", "orders-that-would-stop-groups", "are drained at the same time"),
     ] {
         // Some of these bugs need a race, which not every seed of their scenario wins.

@@ -245,6 +245,7 @@ fn draw_work(rng: &mut ChaCha12Rng, length_ms: u64, shape: &Shape) -> WorkSpec {
         suspicious_permille: rng.random_range(0..100),
         large_permille: rng.random_range(0..200),
         approvals: 0,
+        channel: false,
         homes: TenantHomes::default(),
         orders,
     }

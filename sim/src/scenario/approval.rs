@@ -26,6 +26,22 @@ pub const SCENARIOS: &[Scenario] = &[
         },
     },
     Scenario {
+        name: "events-outlive-leader-kill",
+        what: "Each leader is killed amid escalations and holds while the receiver of the webhook is down.",
+        expected: Expected::Good,
+        seen: &[USED, EXPIRED, "a delivery was tried again", "a leased budget ran out"],
+        bounds: USUAL,
+        build: |seed| {
+            // The receiver is down from second 12 to second 20.
+            asking(PlanBuilder::three(seed), 4, 6)
+                .work(|work| (work.channel, work.fleet) = (true, Some((400, 3_600))))
+                .order(12_500, OrderKind::Quarantine { agent: 1, for_ms: 3_000 })
+                .order(14_000, OrderKind::HoldSession { for_ms: 1_000, approvers: 0 })
+                .each(3, 13_000, 2_800, 700, |turn| Fault::Kill { node: turn + 1 })
+                .done()
+        },
+    },
+    Scenario {
         name: "approval-used-once-if-doubled",
         what: "Words and claims are lost, doubled and overtaken, and everybody asks again.",
         expected: Expected::Good,

@@ -236,6 +236,7 @@ fn work() -> WorkSpec {
         suspicious_permille: 10,
         large_permille: 50,
         approvals: 0,
+        channel: false,
         homes: TenantHomes::default(),
         orders: Vec::new(),
     }

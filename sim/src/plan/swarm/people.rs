@@ -11,11 +11,15 @@ use super::BOOTSTRAPPED_BY_MS;
 use crate::engine::rng;
 use crate::plan::{CALM, Order, OrderKind, WorkSpec};
 
+/// From this seed on, one in eight has a channel. Tests and documents rely on the plans of lower ones.
+const CHANNELS_FROM_SEED: u64 = 1_000;
+
 /// Adds agents that need approvals to half of all runs, and to some of these also holds on parts
 /// with several approvers.
 pub(super) fn draw(work: &mut WorkSpec, knobs: &mut BTreeMap<String, u64>, seed: u64, length_ms: u64) {
     super::retention::draw(work, knobs, seed, length_ms);
     super::tiers::draw(work, knobs, seed);
+    work.channel = seed >= CHANNELS_FROM_SEED && seed.is_multiple_of(8);
     let mut rng = rng::fork(seed, "approvals");
     if rng.random_bool(0.5) {
         return;

@@ -1,0 +1,99 @@
+//! Every event reaches the channel at least once, always under the same id, and a budget that
+//! partitions share is noticed once (docs/notifications.md).
+//!
+//! The channel is the cluster's, and is in force before the first action.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::Value;
+
+use nethical_audit::leaf::{LeafEvent, LeafV1, reason};
+use nethical_cluster::rules::view::ControlView;
+use nethical_governance::outcome::ApprovalState;
+use nethical_protocol::api::EventType;
+use nethical_protocol::control::{KeyPart, LimitKind};
+use nethical_protocol::ids::{DecisionId, GroupId, LimitNumber, LogId};
+
+use super::Findings;
+
+/// Shortest window that is checked. Under faults, the notice of a shorter one may be recorded in the
+/// next window.
+const WINDOW_S_MIN: u64 = 3_600;
+
+/// An event's type, and its audit entry or its control revision.
+pub type EventKey = (String, String);
+
+/// Lists the events of all logs, and of the changes that the rules still remember.
+pub fn expected(findings: &Findings<'_>, view: &ControlView) -> BTreeSet<EventKey> {
+    let of_leaves = findings.timeline().into_iter().filter_map(|leaf| {
+        let id = DecisionId { log: LogId { group: GroupId(leaf.group), era: leaf.era }, leaf_index: leaf.leaf_index };
+        Some((type_of(leaf)?.as_str().to_owned(), id.to_string()))
+    });
+    let created = view.channels().all().map(|channel| channel.id.0).min().unwrap_or(u64::MAX);
+    let of_changes = (created..=view.revision().0)
+        .filter_map(|revision| Some((view.change(revision)?.notifies?.as_str().to_owned(), revision.to_string())));
+    of_leaves.chain(of_changes).collect()
+}
+
+fn type_of(leaf: &LeafV1) -> Option<EventType> {
+    Some(match &leaf.event {
+        LeafEvent::Decision(decided) if decided.reason(reason::APPROVAL_OPENED).is_some() => EventType::ApprovalOpened,
+        LeafEvent::ApprovalDecided(word) if word.state == ApprovalState::Expired as u8 => EventType::ApprovalExpired,
+        LeafEvent::ApprovalDecided(_) => EventType::ApprovalDecided,
+        LeafEvent::HoldPlaced(_) => EventType::AgentQuarantined,
+        LeafEvent::HoldLifted(hold) if hold.missing == 0 => EventType::AgentReleased,
+        LeafEvent::Notice(notice) => match notice.kind {
+            0 => EventType::ApprovalExpiring,
+            1 | 2 => EventType::LimitWarning,
+            3 => EventType::LimitExhausted,
+            _ => EventType::AlarmRaised,
+        },
+        _ => return None,
+    })
+}
+
+/// Finds events that are missing among the bodies that have arrived, or that have several ids.
+pub fn undelivered(expected: &BTreeSet<EventKey>, arrived: &BTreeMap<String, String>) -> Vec<String> {
+    let (mut ids, mut found) = (BTreeMap::new(), Vec::new());
+    for (id, body) in arrived {
+        let Some(key) = key_of(body) else { continue };
+        if let Some(other) = ids.insert(key.clone(), id) {
+            found.push(format!("{} of {} arrived as {other} and as {id}", key.0, key.1));
+        }
+    }
+    let missing = expected.iter().filter(|key| !ids.contains_key(*key));
+    found.extend(missing.map(|(kind, source)| format!("{kind} of {source} never arrived")));
+    found
+}
+
+/// Returns `None` for an event without a leaf, such as the state of the cluster.
+fn key_of(body: &str) -> Option<EventKey> {
+    let event: Value = serde_json::from_str(body).ok()?;
+    let source = match event["data"]["revision"].as_u64() {
+        Some(revision) => revision.to_string(),
+        None => event["data"]["entry"].as_str()?.to_owned(),
+    };
+    Some((event["type"].as_str()?.to_owned(), source))
+}
+
+/// Finds thresholds of shared budgets that were recorded twice in one window, in whichever logs.
+pub fn repeated_notices(findings: &Findings<'_>, view: &ControlView) -> Vec<String> {
+    let (mut first, mut found) = (BTreeMap::new(), Vec::new());
+    for leaf in findings.timeline() {
+        let LeafEvent::Notice(notice) = &leaf.event else { continue };
+        let Some(spec) = view.limit(LimitNumber(notice.number)).filter(|_| (1..=3).contains(&notice.kind)) else {
+            continue;
+        };
+        let window = match spec.kind {
+            _ if !view.is_shared(spec) || spec.key.iter().any(|part| *part != KeyPart::Tenant) => continue,
+            LimitKind::Budget { window_s, .. } if window_s >= WINDOW_S_MIN => leaf.now_ns / 1_000_000_000 / window_s,
+            LimitKind::Lifetime { .. } => 0,
+            _ => continue,
+        };
+        let place = format!("leaf {} of partition {}", leaf.leaf_index, leaf.group);
+        if let Some(before) = first.insert((notice.number, notice.kind, window), place.clone()) {
+            found.push(format!("{place} repeats the notice about limit {} in {before}", spec.id));
+        }
+    }
+    found
+}
