@@ -3,10 +3,10 @@
 
 use std::process::{Command, Stdio};
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use nethical_tests::cluster::Cluster;
-use nethical_tests::required_path;
+use nethical_tests::{required_path, shared};
 
 fn ok(cluster: &Cluster, words: &str) -> Value {
     let (code, answer) = cluster.cli(1, &words.split(' ').collect::<Vec<_>>()).expect("the command line runs");
@@ -41,4 +41,21 @@ fn forty_agents_share_five_dollars_and_all_totals_agree() {
     let export = std::fs::read_to_string(path).expect("an export");
     let entries = export.lines().map(|line| serde_json::from_str::<Value>(line).expect("an entry"));
     assert_eq!(entries.filter_map(|entry| entry["details"]["charged"]["usd_micros"].as_i64()).sum::<i64>(), total);
+}
+
+/// The partition keeps the rest of the first reservation. Neither that nor the parent's rest covers the second.
+#[test]
+fn a_call_that_fits_into_the_rest_of_a_shared_budget_is_allowed() {
+    let cluster = shared::cluster();
+    ok(cluster, "tenant put thrifty");
+    ok(cluster, "limit set thrifty words --budget 750 --unit tokens --window 3650d --key tenant");
+    let cost = json!({ "tokens": { "reserve": 480, "ttl_s": 600 } });
+    let call = json!({ "tenant": "thrifty", "agent_id": "a", "kind": "tool_call", "name": "write", "cost": cost });
+    let post = |path: &str, body: &Value| cluster.post(1, path, body.to_string().as_bytes()).expect("an answer");
+    for _ in 0..3 {
+        let (_, decision) = post("/v1/decisions", &call);
+        assert_eq!(decision["verdict"], "allow", "{decision}");
+        let id = decision["decision_id"].as_str().expect("an id");
+        assert_eq!(post(&format!("/v1/decisions/{id}/outcome"), &json!({ "used": { "tokens": 1 } })).0, 200);
+    }
 }
