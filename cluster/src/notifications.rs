@@ -34,6 +34,7 @@ pub mod feed;
 pub mod health;
 pub mod messages;
 pub mod notices;
+pub mod pacing;
 mod round;
 mod target;
 mod term;
@@ -50,6 +51,8 @@ pub struct Notifications {
     pub reader: Arc<AuditReader>,
     pub segment_writer: Arc<SegmentWriterHost>,
     pub quota: Arc<Quota>,
+    /// Limits the rate of each webhook.
+    pub pacing: pacing::Pacing,
 }
 
 /// Registers the handlers.

@@ -32,9 +32,6 @@ const PENDING_MAX: usize = 256;
 const ROUND_MAX: usize = 64;
 /// Requests to a webhook that are open at the same time.
 const REQUESTS_AT_ONCE: usize = 8;
-/// Time that each event takes from a webhook's next round, so that a backlog leaves the processors
-/// to decisions. It allows 125 events a second.
-const PACE: Duration = Duration::from_millis(8);
 /// People get up to this many events as messages of their own.
 const SINGLES_MAX: usize = 3;
 /// Pause after such messages.
@@ -109,7 +106,7 @@ impl Round<'_> {
 
     async fn each(&mut self, found: &[Found]) {
         let (clock, channel) = (&self.notifications.env.clock, self.channel);
-        self.progress.not_before = clock.now() + PACE * found.len() as u32;
+        self.progress.not_before = self.notifications.pacing.charge(channel.id, found.len(), clock.now());
         let mut failures: BTreeMap<u64, Undelivered> = BTreeMap::new();
         let events = self.notifications.events(self.log, channel, found).await;
         let mut down = events.as_ref().err().cloned();

@@ -169,7 +169,7 @@ impl NodeHandles {
             policy = Policies { uses: topology, prepared, rpc, rules, control, reader; }
             quota = Quota { uses: env, options, topology, rules, replicas, control, reader; }
             notifications = Notifications { uses: env, options, topology, keyring, rules, replicas, control, reader,
-                segment_writer, quota; }
+                segment_writer, quota; defaults: pacing; }
             tenants = Tenants { uses: env, topology, rules, replicas, control, reader, agents; }
             splits = Splits { uses: env, topology, observers, replicas, control; defaults: copies; }
             router = Router { uses: env, options, topology, prepared, rules, context, replicas, control, reader,
