@@ -314,7 +314,7 @@ async fn malformed_control_requests_are_refused_before_the_service() {
         ("GET", "/v1/approvals/42".into(), Value::Null, 400),
         ("GET", "/v1/approvals?limit=many".into(), Value::Null, 400),
         ("POST", "/v1/approvals/2.1.42/approve".into(), json!({"approver": 7}), 400),
-        ("GET", "/v1/limits/usage?tenant=t".into(), Value::Null, 400),
+        ("GET", "/v1/limits/usage?agent=a".into(), Value::Null, 400),
         ("GET", "/v1/audit/receipts/banana".into(), Value::Null, 400),
         ("GET", "/v1/audit/raw/-1".into(), Value::Null, 400),
         ("GET", "/v1/audit/raw/2?from=x".into(), Value::Null, 400),
