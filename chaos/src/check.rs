@@ -108,7 +108,7 @@ pub async fn journal(fleet: &mut Fleet, journal: &Path) -> Checked {
 pub async fn set_quota(fleet: &mut Fleet) -> anyhow::Result<()> {
     let asked = fleet.other_than(None)?;
     let limit = ["limit", "set", TENANT, "all", "--lifetime", "1000000000000", "--key", "tenant"];
-    fleet.run_command(asked, &limit, COMMAND_WAIT).await?.into_json().map(drop)
+    fleet.change_rules(asked, &limit).await
 }
 
 /// Compares what that limit has counted with the allowed actions in the audit trail.

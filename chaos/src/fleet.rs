@@ -230,6 +230,20 @@ impl Fleet {
         self.binary.run_command(&format!("http://{}", member.http), arguments, within).await
     }
 
+    /// Changes the rules, and repeats the command for up to [`READY_WAIT`] until the change is in force
+    /// everywhere.
+    pub async fn change_rules(&self, id: u64, arguments: &[&str]) -> anyhow::Result<()> {
+        /// Exit code of a change that is accepted, but not yet confirmed.
+        const PENDING: i32 = 4;
+        let begun = Instant::now();
+        loop {
+            let answer = self.run_command(id, arguments, COMMAND_WAIT).await?;
+            if answer.code != PENDING || begun.elapsed() >= READY_WAIT {
+                return answer.into_json().map(drop);
+            }
+        }
+    }
+
     /// Returns a running node that is not the given one.
     pub fn other_than(&mut self, id: Option<u64>) -> anyhow::Result<u64> {
         let running = |member: &mut Member| member.process.as_mut().is_some_and(Process::is_running);

@@ -20,7 +20,7 @@ pub async fn create_tenant(fleet: &mut Fleet) -> anyhow::Result<()> {
     let patterns: Vec<String> = regions[1..].iter().map(|home| format!("{}*={home}", agent_prefix(home))).collect();
     let mut put = vec!["tenant", "put", TENANT, "--home", regions[0]];
     put.extend(patterns.iter().flat_map(|pattern| ["--agent-home", pattern.as_str()]));
-    fleet.run_command(asked, &put, COMMAND_WAIT).await?.into_json().map(drop)
+    fleet.change_rules(asked, &put).await
 }
 
 /// Waits until every partition is led by a node in the region of its home.
