@@ -42,6 +42,18 @@ jobs:
       - name: Run new seeds over QUIC
         run: target/release/nethical-sim fuzz --seeds 200 --net quic --jobs "$(nproc)"
 
+  campaigns:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    steps:
+      - uses: actions/checkout@v5
+      - uses: dtolnay/rust-toolchain@stable
+      - uses: Swatinem/rust-cache@v2
+      - run: cargo test --workspace --locked --test suite -- --ignored slow_
+      - run: cargo doc --workspace --no-deps --locked
+        env:
+          RUSTDOCFLAGS: -Dwarnings
+
   litellm:
     runs-on: ubuntu-24.04
     timeout-minutes: 20
