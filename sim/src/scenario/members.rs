@@ -59,7 +59,12 @@ fn moves_by_hand(seed: u64) -> Plan {
 
 /// A node joins far away, so that joint changes take long. A fault strikes each node in turn.
 fn in_joint(seed: u64, fault: impl Fn(u64) -> Fault) -> Plan {
-    joins(seed, 1).region_latency(60).each(8, 9_000, 1_900, 1_700, |turn| fault(1 + (seed + turn) % 5)).done()
+    // With fewer partitions, the new node may get one by a split, and no voters change.
+    joins(seed, 1)
+        .fleet(|fleet| fleet.partitions = 8)
+        .region_latency(60)
+        .each(8, 9_000, 1_900, 1_700, |turn| fault(1 + (seed + turn) % 5))
+        .done()
 }
 
 /// The only partition moves over a narrow link, while its leader makes snapshot after snapshot.
