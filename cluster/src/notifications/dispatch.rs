@@ -81,6 +81,8 @@ struct Slot {
     version: ControlRevision,
     /// Log time of the oldest event that waits.
     oldest_ns: Option<u64>,
+    /// Monotonic time at which its waiting events were last counted.
+    counted_at: Duration,
     is_busy: bool,
 }
 
@@ -172,6 +174,11 @@ impl Dispatcher {
         if std::mem::replace(&mut slot.version, version) != version {
             slot.progress = Progress::at(slot.progress.cursor.clone());
         }
+        // Counting a backlog is not free, and a slot that pauses has nothing else to do.
+        if channel.is_some() && now < slot.progress.not_before.min(slot.counted_at + SAVE_INTERVAL) {
+            return None;
+        }
+        slot.counted_at = now;
         let selection = Selection::of(&term, view, channel);
         let known = self.feed.since(slot.progress.cursor.next);
         let new: Option<Vec<&Found>> = known.map(|found| found.filter(|found| selection.has(found)).collect());
