@@ -16,7 +16,7 @@ use futures::future::BoxFuture;
 
 use nethical_audit::publish::Resource;
 use nethical_protocol::action::Action;
-use nethical_protocol::api::{Answered, GetCaller, GetStatus, ListMembers, Operation, RefusedCall};
+use nethical_protocol::api::{Answered, GetCaller, GetStatus, ListLogins, ListMembers, Operation, RefusedCall, Route};
 use nethical_protocol::control::Proof;
 use nethical_protocol::control::caller::{Caller, Role};
 use nethical_protocol::decision::dry_run::DryRunAnswer;
@@ -69,6 +69,9 @@ pub trait Service: Send + Sync + 'static {
     /// `unauthenticated` if the credential is unknown, revoked or over. `control-stale` if this
     /// node has not heard for so long of revoked credentials that it admits nobody.
     fn identify(&self, proof: &Proof) -> Result<Caller, Problem>;
+    /// Like [`Service::identify`], by the credentials as this node knew them last. One that has
+    /// been revoked since passes, so this is only for the routes of [`explains_outage`].
+    fn identify_as_last_known(&self, proof: &Proof) -> Option<Caller>;
     /// Like [`Service::identify`], but waits a moment for the keys of a token's issuer.
     fn identify_or_wait<'a>(&'a self, proof: &'a Proof) -> Answer<'a, Caller>;
     /// True if a text is a token of a declared issuer, valid or not.
@@ -108,6 +111,12 @@ pub trait Service: Send + Sync + 'static {
     fn handlers(&self) -> &Handlers;
 }
 
+/// True for the routes that a node serves although it has not heard of revocations lately. They
+/// change nothing, and tell a caller only who it is and why nothing else works.
+pub fn explains_outage(route: &Route) -> bool {
+    [GetStatus::ROUTE.name, GetCaller::ROUTE.name, ListLogins::ROUTE.name].contains(&route.name)
+}
+
 impl dyn Service {
     /// Authorizes an operation as its declaration says, and executes it in the caller's name.
     ///
@@ -115,7 +124,10 @@ impl dyn Service {
     /// `unauthenticated` or `forbidden`; `not-found` for a record of another tenant; or the
     /// problem of the operation's handler.
     pub async fn call<O: Operation>(&self, caller: &Arc<Caller>, mut operation: O) -> Result<O::Response, Problem> {
-        self.check_admitted(caller)?;
+        match self.check_admitted(caller) {
+            Err(problem) if problem.code == Code::ControlStale && explains_outage(&O::ROUTE) => {}
+            admitted => admitted?,
+        }
         if let Some(record) = operation.authorize(caller)? {
             self.check_record(caller, record).await?;
         }

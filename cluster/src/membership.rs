@@ -25,7 +25,7 @@ use crate::membership::messages::{
     ReplicasResponseV1, SettingsRequestV1, SettingsResponseV1, TopologyRequestV1,
 };
 use crate::membership::round_trips::RoundTripMonitor;
-use crate::membership::status::cluster_status;
+use crate::membership::status::status_for;
 use crate::replicas::LocalReplicas;
 use crate::rules::cache::Rules;
 use crate::runtime::bootstrap::{self, BootstrapRecordV1, Refusal};
@@ -37,6 +37,7 @@ use crate::runtime::rpc::{PendingResponse, Rpc, rpcs};
 use crate::runtime::topology::TopologyWatch;
 
 pub mod clock_probes;
+mod diagnosis;
 mod first_homes;
 pub mod health;
 mod homes;
@@ -86,7 +87,7 @@ pub fn register(membership: &Arc<Membership>, handlers: &mut Handlers) {
     use {GroupOperation::*, MemberOperation::*};
     handlers
         .of(membership)
-        .on(async |membership, _, GetStatus {}| Ok(cluster_status(&membership).await))
+        .on(|membership, caller, GetStatus {}| status_for(membership, caller))
         .on(async |membership, _, ListMembers {}| Ok(members::list(membership).await))
         .on(members::invite)
         .on(|membership, by, DrainMember { node, body }| members::order(membership, by, node, Drain, body.dry_run))

@@ -92,6 +92,10 @@ impl Service for ClusterService {
         credentials::identify(&self.auth, proof)
     }
 
+    fn identify_as_last_known(&self, proof: &Proof) -> Option<Caller> {
+        credentials::identify_in(&self.auth, &self.auth.rules.view(), proof).ok()
+    }
+
     fn identify_or_wait<'a>(&'a self, proof: &'a Proof) -> Answer<'a, Caller> {
         credentials::issuers::identify_or_wait(&self.auth, proof).boxed()
     }

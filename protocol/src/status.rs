@@ -120,9 +120,41 @@ impl PartitionStatus {
     }
 }
 
+word_enum! {
+    /// How well a cluster works.
+    #[derive(Default)]
+    pub enum Condition {
+        /// All nodes are ready, and all partitions decide.
+        Healthy = "healthy",
+        /// All partitions decide, but a node is missing or not ready.
+        Degraded = "degraded",
+        /// Some partitions decide nothing, and their agents wait.
+        PartlyUnavailable = "partly_unavailable",
+        /// Nothing is decided, or will be within ten seconds.
+        #[default]
+        Unavailable = "unavailable",
+    }
+}
+
+/// What a cluster's state means for people.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Diagnosis {
+    /// The state in one word.
+    pub condition: Condition,
+    /// Says if agents are being governed.
+    pub sentence: String,
+    /// Everything that is not as it should be, the most urgent first.
+    pub details: Vec<String>,
+    /// The next command, after the name of the machine if it matters. Null if all is well.
+    pub next: Option<String>,
+}
+
 /// Status of the cluster, as printed by `nethical status`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ClusterStatus {
+    /// What all of it means.
+    #[serde(flatten)]
+    pub diagnosis: Diagnosis,
     /// The node that asked the others. What it cannot reach is missing here.
     pub by: u64,
     /// Number of replicas that a partition should have, if its residency allows enough nodes.

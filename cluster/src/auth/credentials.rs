@@ -17,15 +17,20 @@ use crate::auth::Auth;
 use crate::auth::tokens::{is_token, refused};
 use crate::control::change::{await_revision, change_by};
 use crate::rules::credentials::{caller_of, mark_of};
+use crate::rules::view::ControlView;
 use crate::rules::{self, ControlCommandV1};
 
 pub mod issuers;
 
 /// The caller that a credential proves.
 pub fn identify(auth: &Auth, proof: &Proof) -> Result<Caller, Problem> {
-    let view = auth.rules.view_for_admission()?;
+    identify_in(auth, &*auth.rules.view_for_admission()?, proof)
+}
+
+/// The caller that a credential proves by a view of the rules, however old that is.
+pub fn identify_in(auth: &Auth, view: &ControlView, proof: &Proof) -> Result<Caller, Problem> {
     match proof {
-        Proof::Key(text) if is_token(text) => auth.tokens.caller(&view, &*auth.env.clock, text),
+        Proof::Key(text) if is_token(text) => auth.tokens.caller(view, &*auth.env.clock, text),
         _ => check(auth, view.credentials().proven(proof)).map(caller_of),
     }
 }

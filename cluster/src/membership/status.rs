@@ -4,13 +4,30 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use nethical_protocol::control::caller::{Caller, Verb};
+use nethical_protocol::error::Problem;
 use nethical_protocol::ids::{GroupId, NodeId};
-use nethical_protocol::status::{ClusterStatus, HomeStatus, NodeStatus, PartitionStatus};
+use nethical_protocol::status::{ClusterStatus, Diagnosis, HomeStatus, NodeStatus, PartitionStatus};
 use nethical_protocol::topology::Member;
 
-use crate::membership::Membership;
 use crate::membership::homes::as_reached;
+use crate::membership::{Membership, diagnosis};
 use crate::runtime::report::{GroupReportV1, NodeReportV1, reports};
+
+/// The status as a caller may see it. One who may not read the whole cluster learns only if agents
+/// are being governed.
+///
+/// # Errors
+/// `unauthenticated` without a credential.
+pub async fn status_for(membership: Arc<Membership>, caller: Arc<Caller>) -> Result<ClusterStatus, Problem> {
+    caller.check_known()?;
+    let status = cluster_status(&membership).await;
+    if caller.check_in(Verb::Read, None).is_ok() {
+        return Ok(status);
+    }
+    let diagnosis = Diagnosis { details: Vec::new(), next: None, ..status.diagnosis };
+    Ok(ClusterStatus { diagnosis, by: status.by, ..ClusterStatus::default() })
+}
 
 /// Status of nodes and groups, according to all nodes that answer.
 pub async fn cluster_status(membership: &Arc<Membership>) -> ClusterStatus {
@@ -27,7 +44,8 @@ pub async fn cluster_status(membership: &Arc<Membership>) -> ClusterStatus {
     // All nodes of a region without a home say the same.
     let mut warnings: BTreeSet<String> = reports.iter().filter_map(|report| report.home_warning.clone()).collect();
     warnings.extend(topology.unmet_goals().chain(membership.check_bootstrap().err()));
-    ClusterStatus {
+    let status = ClusterStatus {
+        diagnosis: Diagnosis::default(),
         by: membership.options.node.0,
         copies: topology.replicas,
         moves: topology.changes_open() as u32,
@@ -36,7 +54,8 @@ pub async fn cluster_status(membership: &Arc<Membership>) -> ClusterStatus {
         homes: HomeStatus::all(&reached),
         nodes: topology.active().map(|member| node_status(member, &groups, &reports, now_ms)).collect(),
         groups,
-    }
+    };
+    ClusterStatus { diagnosis: diagnosis::of(&status), ..status }
 }
 
 /// Status of a member. `now_ms` is the present time in milliseconds since 1970.

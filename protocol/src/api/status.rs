@@ -8,8 +8,11 @@ use crate::status::ClusterStatus;
 operations! {
     "health";
 
-    /// Show the state of all nodes and partitions.
-    GetStatus: GET "/v1/status" -> ClusterStatus, Read in cluster;
+    /// Say if agents are being governed, and show the state of all nodes and partitions.
+    ///
+    /// Every credential gets `condition` and `sentence`. The rest is for those that may read the
+    /// whole cluster. A node without a quorum answers too, and takes credentials as it knew them last.
+    GetStatus: GET "/v1/status" -> ClusterStatus, Open in any;
 
     /// Compare availability and latency with each tenant's service level, a page of 100 at a time.
     GetSla: GET "/v1/sla" query: SlaQuery, -> SlaList, Read in (query.tenant);

@@ -169,6 +169,17 @@ impl Caller {
         self.credential == ANONYMOUS
     }
 
+    /// Fails if the caller has shown no credential.
+    ///
+    /// # Errors
+    /// `unauthenticated`.
+    pub fn check_known(&self) -> Result<(), Problem> {
+        match self.role == Role::Public || self.is_anonymous() {
+            true => Err(Problem::new(Code::Unauthenticated, "this needs a credential")),
+            false => Ok(()),
+        }
+    }
+
     /// Fails if the caller's role does not have this verb.
     ///
     /// # Errors
@@ -178,9 +189,7 @@ impl Caller {
         if self.role.may(verb) {
             return Ok(());
         }
-        if self.role == Role::Public || self.is_anonymous() {
-            return Err(Problem::new(Code::Unauthenticated, "this needs a credential"));
-        }
+        self.check_known()?;
         let others: Vec<&str> = Role::all_with(verb).map(Role::as_str).collect();
         let (role, verb) = (self.role.as_str(), verb.as_str());
         Err(forbidden(format!("role {role} may not {verb}; {} may", others.join(", "))))

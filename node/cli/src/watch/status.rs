@@ -8,15 +8,13 @@ use itertools::Itertools;
 use serde::Serialize;
 
 use nethical_protocol::api::GetStatus;
-use nethical_protocol::status::ClusterStatus;
+use nethical_protocol::status::{ClusterStatus, Condition, HomeStatus};
+use nethical_protocol::topology::presets::residency_text;
 
 use crate::connect::endpoint::EndpointArgs;
 use crate::connect::http::{self, Admin};
+use crate::connect::local::LAPTOP_ENDPOINT;
 use crate::output::{self, Exit, Format, numbers, or_dash, stop, text_or_dash};
-
-mod verdict;
-
-use verdict::Verdict;
 
 /// Time limit of a listener. Nodes ask each other for at most a second.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -31,8 +29,8 @@ pub const HELP: &str = "The first line says if agents are being governed, and th
 /// The output as JSON.
 #[derive(Serialize)]
 struct StatusOutput<'a> {
-    #[serde(flatten)]
-    verdict: &'a Verdict,
+    /// The command's exit code.
+    exit: u8,
     #[serde(flatten)]
     status: &'a ClusterStatus,
 }
@@ -41,17 +39,15 @@ struct StatusOutput<'a> {
 pub async fn run(endpoint: EndpointArgs, format: Format) -> anyhow::Result<()> {
     let first = fetch_status(&endpoint).await?;
     let client = endpoint.connect()?;
-    let status = widest(first, &client).await;
-    let mut verdict = verdict::of(&status);
+    let mut status = widest(first, &client).await;
     // Nodes report their addresses without a scheme. All have TLS if one has.
-    if client.origin().starts_with("https://") {
-        verdict.next = verdict.next.map(|next| next.replace("curl 'http://", "curl --cacert CA_FILE 'https://"));
+    if let Some(next) = status.diagnosis.next.as_mut().filter(|_| client.origin().starts_with("https://")) {
+        *next = next.replace("curl 'http://", "curl --cacert CA_FILE 'https://");
     }
-    format.print(&StatusOutput { verdict: &verdict, status: &status }, || print(&verdict, &status))?;
-    match verdict.exit {
-        0 => Ok(()),
-        _ => Err(stop(Exit::Unhealthy, verdict.sentence)),
-    }
+    let is_healthy = status.diagnosis.condition == Condition::Healthy;
+    let exit = if is_healthy { 0 } else { Exit::Unhealthy as u8 };
+    format.print(&StatusOutput { exit, status: &status }, || print(&status))?;
+    if is_healthy { Ok(()) } else { Err(stop(Exit::Unhealthy, status.diagnosis.sentence)) }
 }
 
 /// Asks the listed listeners in turn, until one answers.
@@ -64,9 +60,17 @@ async fn fetch_status(endpoint: &EndpointArgs) -> anyhow::Result<ClusterStatus> 
             Err(error) => tried.push((server.address(), http::cause(&error))),
         }
     }
-    let Verdict { sentence, details, next, .. } = verdict::of_silence(&tried);
-    let next = next.map(|next| format!("next: {next}"));
-    Err(stop(Exit::Failed, [sentence].into_iter().chain(details).chain(next).join("\n")))
+    Err(stop(Exit::Failed, silence(&tried)))
+}
+
+/// Says that no node answered. Each listener comes with the reason.
+fn silence(tried: &[(String, String)]) -> String {
+    let servers = tried.iter().map(|(server, _)| server).join(" or at ");
+    let reasons = tried.iter().map(|(server, why)| format!("{server}: {why}")).join("\n");
+    let next = if servers == LAPTOP_ENDPOINT { "doctor" } else { "status --endpoint http://HOST:8000" };
+    format!(
+        "no node answers at {servers}: this does not say if agents are being governed\n{reasons}\nnext: nethical {next}"
+    )
 }
 
 async fn probe(server: &Admin) -> reqwest::Result<(u16, String)> {
@@ -92,19 +96,36 @@ fn decided(status: &ClusterStatus) -> usize {
     status.groups.iter().filter(|group| group.decides()).count()
 }
 
-fn print(verdict: &Verdict, status: &ClusterStatus) -> anyhow::Result<()> {
-    let next = verdict.next.as_ref().map(|next| format!("next: {next}"));
-    let details = verdict.details.iter().map(|detail| format!("- {detail}"));
+fn print(status: &ClusterStatus) -> anyhow::Result<()> {
+    let diagnosis = &status.diagnosis;
+    let next = diagnosis.next.as_ref().map(|next| format!("next: {next}"));
+    let details = diagnosis.details.iter().map(|detail| format!("- {detail}"));
     let survival = Some(status.survival.clone()).filter(|survival| !survival.is_empty());
-    let head = [verdict.sentence.clone()].into_iter().chain(survival).chain(next);
-    for line in head.chain(details).chain(verdict::of_homes(status)) {
+    let head = [diagnosis.sentence.clone()].into_iter().chain(survival).chain(next);
+    for line in head.chain(details).chain(homes(status)) {
         let line = output::sanitize(&line);
         output::print_line(&output::width().map_or(line.clone(), |width| output::wrapped(&line, width)))?;
+    }
+    if status.nodes.is_empty() {
+        return Ok(());
     }
     output::print_line("")?;
     print_nodes(status)?;
     output::print_line("")?;
     print_partitions(status)
+}
+
+/// Says what each home survives. Says nothing if that is the same as for the cluster, and no home
+/// has a residency.
+fn homes(status: &ClusterStatus) -> Vec<String> {
+    if status.homes.iter().all(|home| home.survival == status.survival && home.residency.is_empty()) {
+        return Vec::new();
+    }
+    let line = |HomeStatus { name, residency, survival, .. }: &HomeStatus| match residency.is_empty() {
+        true => format!("home {name}: {survival}"),
+        false => format!("home {name}, within {}: {survival}", residency_text(residency)),
+    };
+    status.homes.iter().map(line).collect()
 }
 
 fn print_nodes(status: &ClusterStatus) -> anyhow::Result<()> {
@@ -149,4 +170,29 @@ fn print_partitions(status: &ClusterStatus) -> anyhow::Result<()> {
         rows,
         "no partitions",
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn homes_have_lines_of_their_own_if_they_differ_or_have_a_residency() {
+        let home =
+            |name: &str| HomeStatus { name: name.into(), survival: "survives it".into(), ..HomeStatus::default() };
+        let homes = vec![home("a"), home("b")];
+        let mut status = ClusterStatus { survival: "survives it".into(), homes, ..ClusterStatus::default() };
+        assert!(super::homes(&status).is_empty());
+        status.homes[1].residency = vec!["b".into(), "c".into()];
+        assert_eq!(super::homes(&status), ["home a: survives it", "home b, within b,c: survives it"]);
+        (status.homes[1].residency, status.survival) = (Vec::new(), "does not survive a".into());
+        assert_eq!(super::homes(&status).len(), 2);
+    }
+
+    #[test]
+    fn silence_names_the_listeners_that_were_tried_and_claims_nothing() {
+        let text = silence(&["n1:8000", "n2:8000"].map(|server| (server.to_owned(), "refused".to_owned())));
+        let first = "no node answers at n1:8000 or at n2:8000: this does not say if agents are being governed";
+        assert_eq!(text.lines().take(3).collect::<Vec<_>>(), [first, "n1:8000: refused", "n2:8000: refused"]);
+    }
 }

@@ -11,6 +11,8 @@ use axum::http::Version;
 use axum::http::header::{AUTHORIZATION, HOST, ORIGIN};
 use axum::http::request::Parts;
 
+use nethical_cluster::api::explains_outage;
+use nethical_protocol::api::Route;
 use nethical_protocol::control::caller::{Caller, Role, Verb, forbidden};
 use nethical_protocol::control::{KEY_PREFIX, Proof};
 use nethical_protocol::error::{Code, Problem};
@@ -26,12 +28,17 @@ const PROXIED: [&str; 2] = ["x-original-uri", "x-forwarded-uri"];
 
 /// Returns the caller like [`caller`], but waits a moment for the keys of a token's issuer, which may
 /// be new or may just have changed them.
-pub async fn identify(server: &HttpServer, request: &Parts) -> Result<Arc<Caller>, Problem> {
+pub async fn identify(server: &HttpServer, route: &Route, request: &Parts) -> Result<Arc<Caller>, Problem> {
     match caller(server, request) {
         Err(problem) if problem.code == Code::NotReady => {
             let presented = presented(request)?.unwrap_or_default().to_owned();
             let _ = server.service.identify_or_wait(&Proof::Key(presented)).await;
             caller(server, request)
+        }
+        Err(problem) if problem.code == Code::ControlStale && explains_outage(route) => {
+            let key = presented(request)?.map(|given| Proof::Key(given.to_owned()));
+            let proof = key.unwrap_or_else(|| Proof::Certificate(certificate_names(request).to_vec()));
+            server.service.identify_as_last_known(&proof).ok_or(problem)
         }
         known => known,
     }
@@ -58,7 +65,7 @@ fn caller(server: &HttpServer, request: &Parts) -> Result<Caller, Problem> {
     check_origin(request)?;
     let settings = &server.admission.settings;
     let Some(given) = presented(request)? else {
-        let names = request.extensions.get::<Link>().map_or(&[][..], |link| &link.names[..]);
+        let names = certificate_names(request);
         if !names.is_empty() {
             return server.service.identify(&Proof::Certificate(names.to_vec()));
         }
@@ -71,6 +78,10 @@ fn caller(server: &HttpServer, request: &Parts) -> Result<Caller, Problem> {
         }
         found => found,
     }
+}
+
+fn certificate_names(request: &Parts) -> &[String] {
+    request.extensions.get::<Link>().map_or(&[], |link| &link.names)
 }
 
 /// True if a text is a credential of this cluster, right or wrong.

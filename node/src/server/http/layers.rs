@@ -28,7 +28,7 @@ use tower_http::compression::predicate::{DefaultPredicate, Predicate, SizeAbove}
 use tower_http::decompression::{DecompressionBody, RequestDecompression};
 use tracing::{Instrument, Span};
 
-use nethical_protocol::api::{BodyKind, Route};
+use nethical_protocol::api::{BodyKind, GetStatus, Operation, Route};
 use nethical_protocol::control::caller::{Caller, Role, Verb};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::limits::{BODY_BYTES_MAX, POLICY_BYTES_MAX};
@@ -76,7 +76,7 @@ async fn admit(routed: Arc<Routed>, request: Request) -> Response {
     let link = request.extensions.get::<Link>().cloned().expect("the listener attaches the connection");
     let (address, shows_credential) = (link.address.ip(), request.headers.contains_key(AUTHORIZATION));
     let (correlation, is_probe) = (correlation_of(&request.headers), health::is_probe(route));
-    let mut identified = authentication::identify(server, &request).await;
+    let mut identified = authentication::identify(server, route, &request).await;
     // A wrong credential counts at once. Its sender may leave early, or be refused as overloaded.
     if let (Err(problem), false) = (&identified, link.is_banned) {
         server.admission.bans.judge(address, shows_credential, Err(problem.code));
@@ -207,10 +207,8 @@ async fn read(admitted: Admitted, request: Request) -> Handled {
     }
     // A client is owed an answer only once it has sent everything.
     let _work = parts.extensions.get::<Link>().map(|link| link.permit.work());
-    let _turn = match route.verb {
-        Some(Verb::Read) => Some(server.admission.admit_read(&caller).await?),
-        _ => None,
-    };
+    let is_bulk_read = route.verb == Some(Verb::Read) || route.name == GetStatus::ROUTE.name;
+    let _turn = if is_bulk_read { Some(server.admission.admit_read(&caller).await?) } else { None };
     routed.handle(Call::new(admitted, parts, bytes).await?).await
 }
 

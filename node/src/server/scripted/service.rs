@@ -132,6 +132,10 @@ impl Service for Scripted {
         Ok(Caller { name: "ann".into(), role, tenant, agents, ..Caller::root(&key) })
     }
 
+    fn identify_as_last_known(&self, proof: &Proof) -> Option<Caller> {
+        self.identify(proof).ok()
+    }
+
     fn identify_or_wait<'a>(&'a self, proof: &'a Proof) -> Answer<'a, Caller> {
         std::future::ready(self.identify(proof)).boxed()
     }

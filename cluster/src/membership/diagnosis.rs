@@ -2,65 +2,20 @@
 //! and the next command. Pure.
 
 use itertools::Itertools;
-use serde::Serialize;
 
 use nethical_protocol::ids::GroupId;
-use nethical_protocol::status::{ClusterStatus, HomeStatus, NodeStatus, PartitionStatus};
+use nethical_protocol::status::{ClusterStatus, Condition, Diagnosis, NodeStatus, PartitionStatus};
+use nethical_protocol::time::rfc3339;
 use nethical_protocol::topology::MemberState;
-use nethical_protocol::topology::presets::residency_text;
-
-use crate::connect::local::LAPTOP_ENDPOINT;
-use crate::output::Exit;
-use crate::when;
-
-/// Judgement of a cluster's state.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct Verdict {
-    /// Says if agents are being governed.
-    pub sentence: String,
-    /// Everything that is not as it should be, the most urgent first.
-    pub details: Vec<String>,
-    /// The next command, after the name of the machine if it matters. `None` if all is well.
-    pub next: Option<String>,
-    /// Exit code of `nethical status`.
-    pub exit: u8,
-}
 
 /// Judges the status that a node has collected.
-pub fn of(status: &ClusterStatus) -> Verdict {
+pub fn of(status: &ClusterStatus) -> Diagnosis {
     let seen = Triage::new(status);
     let sentence = match (seen.loss(), seen.governed()) {
         (Some(loss), governed) => format!("{loss}: {governed}"),
         (None, governed) => capitalised(&governed),
     };
-    Verdict { sentence, details: seen.details(), next: seen.next(), exit: seen.exit() }
-}
-
-/// Says what each home survives. Says nothing if that is the same as for the cluster, and no home
-/// has a residency.
-pub fn of_homes(status: &ClusterStatus) -> Vec<String> {
-    if status.homes.iter().all(|home| home.survival == status.survival && home.residency.is_empty()) {
-        return Vec::new();
-    }
-    let line = |HomeStatus { name, residency, survival, .. }: &HomeStatus| match residency.is_empty() {
-        true => format!("home {name}: {survival}"),
-        false => format!("home {name}, within {}: {survival}", residency_text(residency)),
-    };
-    status.homes.iter().map(line).collect()
-}
-
-/// Judges that no node answered. Each listener comes with the reason.
-pub fn of_silence(tried: &[(String, String)]) -> Verdict {
-    let servers = tried.iter().map(|(server, _)| server).join(" or at ");
-    Verdict {
-        sentence: format!("no node answers at {servers}: this does not say if agents are being governed"),
-        details: tried.iter().map(|(server, why)| format!("{server}: {why}")).collect(),
-        next: Some(
-            if servers == LAPTOP_ENDPOINT { "nethical doctor" } else { "nethical status --endpoint http://HOST:8000" }
-                .to_owned(),
-        ),
-        exit: Exit::Failed as u8,
-    }
+    Diagnosis { condition: seen.condition(), sentence, details: seen.details(), next: seen.next() }
 }
 
 /// A status, sorted by what matters.
@@ -134,15 +89,19 @@ impl<'a> Triage<'a> {
         }
     }
 
-    fn exit(&self) -> u8 {
-        let is_well = self.gone.is_empty() && self.unready.is_empty() && self.standing.is_empty();
-        if is_well && self.headless.is_empty() { 0 } else { Exit::Unhealthy as u8 }
+    fn condition(&self) -> Condition {
+        match () {
+            () if self.standing.len() == self.partitions.len() || self.lacks_control() => Condition::Unavailable,
+            () if !self.standing.is_empty() => Condition::PartlyUnavailable,
+            () if self.gone.is_empty() && self.unready.is_empty() && self.headless.is_empty() => Condition::Healthy,
+            () => Condition::Degraded,
+        }
     }
 
     fn details(&self) -> Vec<String> {
         let gone = self.gone.iter().map(|node| {
             let NodeStatus { id, region, http, state, gone_since_ms, .. } = node;
-            let since = gone_since_ms.map(|since_ms| when::time(since_ms.saturating_mul(1_000_000)));
+            let since = gone_since_ms.map(|since_ms| rfc3339((since_ms / 1_000).saturating_mul(1_000_000_000)));
             let since = since.map(|since| format!(": nobody has heard from it since {since}")).unwrap_or_default();
             format!("node {id} ({region}, {http}, {}) does not answer node {}{since}", state.as_str(), self.status.by)
         });
@@ -213,7 +172,7 @@ impl<'a> Triage<'a> {
             _ if !self.gone.is_empty() => Some("nethical node list".to_owned()),
             Some(node) => Some(format!("curl 'http://{}/readyz?verbose'", bare(&node.http))),
             // An election takes a few seconds.
-            None if self.exit() != 0 => Some("nethical status".to_owned()),
+            None if self.condition() != Condition::Healthy => Some("nethical status".to_owned()),
             None if status.nodes.len() < status.copies as usize => {
                 Some("nethical node invite --cluster DIR --region REGION --host HOST --out node.join".to_owned())
             }

@@ -1,4 +1,6 @@
-//! Tests the sentence, the next command and the exit code for clusters in many states.
+//! Tests the sentence, the next command and the condition for clusters in many states.
+
+use Condition::*;
 
 use super::*;
 
@@ -31,24 +33,24 @@ fn cluster(nodes: u64, partitions: u32, gone: &[u64]) -> ClusterStatus {
     ClusterStatus { by: 1, copies: 3, nodes, groups, ..ClusterStatus::default() }
 }
 
-/// Checks sentence, next command and exit code.
+/// Checks sentence, next command and condition.
 #[track_caller]
-fn expect(status: &ClusterStatus, sentence: &str, next: Option<&str>, exit: u8) -> Vec<String> {
-    let verdict = of(status);
-    assert_eq!((verdict.sentence.as_str(), verdict.next.as_deref(), verdict.exit), (sentence, next, exit));
-    verdict.details
+fn expect(status: &ClusterStatus, sentence: &str, next: Option<&str>, condition: Condition) -> Vec<String> {
+    let diagnosis = of(status);
+    assert_eq!((diagnosis.sentence.as_str(), diagnosis.next.as_deref(), diagnosis.condition), (sentence, next, condition));
+    diagnosis.details
 }
 
 #[test]
 fn a_cluster_that_is_well_needs_no_command() {
-    let details = expect(&cluster(3, 12, &[]), "All agents are being governed", None, 0);
+    let details = expect(&cluster(3, 12, &[]), "All agents are being governed", None, Healthy);
     assert!(details.is_empty(), "{details:?}");
 }
 
 #[test]
 fn one_of_three_may_be_gone() {
     let expected = "1 of 3 nodes is gone: all agents are being governed, but if one more node fails, agents wait";
-    let details = expect(&cluster(3, 12, &[3]), expected, Some("on n3.example.org: nethical node --config CONFIG"), 10);
+    let details = expect(&cluster(3, 12, &[3]), expected, Some("on n3.example.org: nethical node --config CONFIG"), Degraded);
     let node = "node 3 (eu-west-1, n3.example.org:8000, up) does not answer node 1: nobody has heard from it since \
         2026-12-23T04:26:40Z";
     assert_eq!(details, [node, "14 of 14 partitions lack copies: the worst has 2 of 3"]);
@@ -58,7 +60,7 @@ fn one_of_three_may_be_gone() {
 fn without_two_of_three_all_agents_wait() {
     let expected = "2 of 3 nodes are gone: nothing is decided, all agents wait";
     let next = "on n2.example.org, n3.example.org: nethical node --config CONFIG";
-    let details = expect(&cluster(3, 2, &[2, 3]), expected, Some(next), 10);
+    let details = expect(&cluster(3, 2, &[2, 3]), expected, Some(next), Unavailable);
     assert_eq!(details[2], "partitions 0 1 2 3: no leader");
 }
 
@@ -68,7 +70,7 @@ fn without_two_of_five_some_agents_wait() {
     // on.
     let expected = "2 of 5 nodes are gone: 2 of 5 partitions decide nothing, and their agents wait";
     let next = "on n4.example.org, n5.example.org: nethical node --config CONFIG";
-    expect(&cluster(5, 5, &[4, 5]), expected, Some(next), 10);
+    expect(&cluster(5, 5, &[4, 5]), expected, Some(next), PartlyUnavailable);
 }
 
 #[test]
@@ -84,9 +86,9 @@ fn without_the_control_groups_majority_everything_stops_soon() {
         ..PartitionStatus::default()
     };
     let next = Some("on n3.example.org, n4.example.org: nethical node --config CONFIG");
-    expect(&status, "2 of 5 nodes are gone: within 10 seconds nothing is decided, and all agents wait", next, 10);
+    expect(&status, "2 of 5 nodes are gone: within 10 seconds nothing is decided, and all agents wait", next, Unavailable);
     status.groups[2].refuses = Some("the control group has not been reached for too long".into());
-    let details = expect(&status, "2 of 5 nodes are gone: nothing is decided, all agents wait", next, 10);
+    let details = expect(&status, "2 of 5 nodes are gone: nothing is decided, all agents wait", next, Unavailable);
     assert!(details.contains(&"partition 2: the control group has not been reached for too long".to_owned()));
 }
 
@@ -95,21 +97,21 @@ fn a_group_without_a_leader_is_told_though_all_nodes_answer() {
     let mut status = cluster(3, 12, &[]);
     status.groups[4].leader = None;
     let details =
-        expect(&status, "1 of 12 partitions decides nothing, and its agents wait", Some("nethical status"), 10);
+        expect(&status, "1 of 12 partitions decides nothing, and its agents wait", Some("nethical status"), PartlyUnavailable);
     assert_eq!(details, ["partition 4: no leader"]);
     status = cluster(3, 12, &[]);
     status.groups[1].leader = None;
     let expected = "The control group has no leader: within 10 seconds nothing is decided, and all agents wait";
-    expect(&status, expected, Some("nethical status"), 10);
+    expect(&status, expected, Some("nethical status"), Unavailable);
 }
 
 #[test]
 fn one_node_has_one_copy_and_is_told_how_to_get_three() {
     let expected = "All agents are being governed, but there is only 1 copy: if its node fails, agents wait";
     let next = Some("nethical node invite --cluster DIR --region REGION --host HOST --out node.join");
-    let details = expect(&cluster(1, 12, &[]), expected, next, 0);
+    let details = expect(&cluster(1, 12, &[]), expected, next, Healthy);
     assert_eq!(details, ["14 of 14 partitions lack copies: the worst has 1 of 3; add 2 nodes"]);
-    let details = expect(&cluster(2, 12, &[]), expected, next, 0);
+    let details = expect(&cluster(2, 12, &[]), expected, next, Healthy);
     assert!(details[0].ends_with("; add 1 node"), "{details:?}");
 }
 
@@ -118,7 +120,7 @@ fn a_home_that_its_residency_confines_to_one_node_is_named_and_lacks_no_copy() {
     let mut status = cluster(3, 3, &[]);
     let confined = &mut status.groups[3];
     (confined.home, confined.copies, confined.replicas, confined.reached) = ("ca".into(), 1, vec![1], vec![1]);
-    let details = expect(&status, "All agents are being governed, but home ca has only 1 copy", None, 0);
+    let details = expect(&status, "All agents are being governed, but home ca has only 1 copy", None, Healthy);
     assert!(details.is_empty(), "{details:?}");
 }
 
@@ -142,25 +144,13 @@ fn a_silent_node_and_the_warnings_of_nodes_are_told() {
 }
 
 #[test]
-fn homes_have_lines_of_their_own_if_they_differ_or_have_a_residency() {
-    let home = |name: &str| HomeStatus { name: name.into(), survival: "survives it".into(), ..HomeStatus::default() };
-    let homes = vec![home("a"), home("b")];
-    let mut status = ClusterStatus { survival: "survives it".into(), homes, ..ClusterStatus::default() };
-    assert!(of_homes(&status).is_empty());
-    status.homes[1].residency = vec!["b".into(), "c".into()];
-    assert_eq!(of_homes(&status), ["home a: survives it", "home b, within b,c: survives it"]);
-    (status.homes[1].residency, status.survival) = (Vec::new(), "does not survive a".into());
-    assert_eq!(of_homes(&status).len(), 2);
-}
-
-#[test]
 fn a_node_that_drains_and_moves_under_way_are_no_fault() {
     let mut status = cluster(3, 12, &[]);
     status.nodes[1].state = MemberState::Draining;
-    let details = expect(&status, "All agents are being governed", Some("nethical node undrain 2"), 0);
+    let details = expect(&status, "All agents are being governed", Some("nethical node undrain 2"), Healthy);
     assert_eq!(details, ["node 2 is draining"]);
     status.moves = 3;
-    let details = expect(&status, "All agents are being governed", Some("nethical node list"), 0);
+    let details = expect(&status, "All agents are being governed", Some("nethical node list"), Healthy);
     assert_eq!(details, ["node 2 is draining", "3 partitions are on their way to other nodes"]);
 }
 
@@ -169,7 +159,7 @@ fn a_dead_node_that_leaves_is_not_to_be_started() {
     let mut status = cluster(4, 4, &[4]);
     status.nodes[3].state = MemberState::Leaving;
     let expected = "1 of 4 nodes is gone: all agents are being governed, but if one more node fails, agents wait";
-    expect(&status, expected, Some("nethical node list"), 10);
+    expect(&status, expected, Some("nethical node list"), Degraded);
 }
 
 #[test]
@@ -177,17 +167,6 @@ fn a_node_that_is_not_ready_is_asked_why() {
     let mut status = cluster(3, 12, &[]);
     status.nodes[2].ready = false;
     let next = Some("curl 'http://n3.example.org:8000/readyz?verbose'");
-    let details = expect(&status, "All agents are being governed, but node 3 is not ready", next, 10);
+    let details = expect(&status, "All agents are being governed, but node 3 is not ready", next, Degraded);
     assert_eq!(details, ["node 3 answers, but is not ready"]);
-}
-
-#[test]
-fn silence_names_the_listeners_that_were_tried_and_claims_nothing() {
-    let refused = "Connection refused".to_owned();
-    let verdict = of_silence(&[("n1:8000".into(), refused.clone()), ("n2:8000".into(), refused)]);
-    assert_eq!(
-        verdict.sentence,
-        "no node answers at n1:8000 or at n2:8000: this does not say if agents are being governed"
-    );
-    assert_eq!((verdict.details.len(), verdict.exit), (2, 1));
 }
