@@ -43,6 +43,7 @@ impl HeaderV1 {
             | Self::PutCold(_)
             | Self::MoveCursor(..)
             | Self::RecordNotice(_)
+            | Self::RecordReveal(_)
             | Self::Transfer(_) => None,
         }
     }
@@ -123,6 +124,19 @@ pub enum HeaderV1 {
     MoveCursor(ControlRevision, Box<CursorV1>),
     /// Record a notice, unless the same one is recorded.
     RecordNotice(Box<NoticeV1>),
+    /// Record that a person has seen a decision without masks.
+    RecordReveal(Box<RevealV1>),
+}
+
+/// A notice whose body names the person who has seen a decision.
+#[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+pub struct RevealV1 {
+    /// The notice.
+    pub notice: NoticeV1,
+    /// SHA-256(salt ‖ plaintext body).
+    pub body_commitment: [u8; 32],
+    /// The agent's key that sealed the body.
+    pub sealing: KeyUseV1,
 }
 
 /// A step in copying state from one partition to another. Each may be repeated.

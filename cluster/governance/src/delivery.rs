@@ -65,16 +65,18 @@ pub enum NoticeKind {
     LimitExhausted = 3,
     /// An alarm was raised.
     Alarm = 4,
+    /// A person has seen a decision without masks. Only this kind has a body.
+    Revealed = 5,
 }
 
 impl NoticeKind {
     /// All kinds, by their numbers.
-    pub const ALL: [Self; 5] =
-        [Self::ApprovalExpiring, Self::Limit80, Self::Limit95, Self::LimitExhausted, Self::Alarm];
+    pub const ALL: [Self; 6] =
+        [Self::ApprovalExpiring, Self::Limit80, Self::Limit95, Self::LimitExhausted, Self::Alarm, Self::Revealed];
 
     /// The JSON word.
     pub fn as_str(self) -> &'static str {
-        ["approval-expiring", "limit-80", "limit-95", "limit-exhausted", "alarm"][self as usize]
+        ["approval-expiring", "limit-80", "limit-95", "limit-exhausted", "alarm", "revealed"][self as usize]
     }
 }
 

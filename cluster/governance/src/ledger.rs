@@ -264,6 +264,7 @@ impl Ledger {
                 true => OutcomeV1::Noticed,
                 false => OutcomeV1::NoEffect,
             },
+            HeaderV1::RecordReveal(reveal) => self.record_reveal(reveal),
         };
         let leaf_index = outcome.makes_leaf().then(|| {
             let leaf_index = self.next_leaf;

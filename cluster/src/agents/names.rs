@@ -277,7 +277,7 @@ async fn named_in(
         let Ok(leaf) = LeafV1::decode(leaf) else { continue };
         let Some((slot, tenant, agent)) = leaf.event.agent() else { continue };
         let key = AgentKey { slot: Slot(slot), tenant, agent };
-        let is_word = matches!(leaf.event, LeafEvent::ApprovalDecided(_));
+        let is_word = matches!(leaf.event, LeafEvent::ApprovalDecided(_) | LeafEvent::Notice(_));
         if lacking.contains(&key) && !is_word && body::keys_needed(stored).is_some() {
             newest.insert(key, (leaf, stored));
         }
@@ -298,6 +298,6 @@ fn name_in(opened: Opened) -> Option<String> {
             HoldScope::Agent { agent, .. } => Some(agent),
             _ => None,
         },
-        BodyV1::Word(_) => None,
+        BodyV1::Word(_) | BodyV1::Reveal(_) => None,
     }
 }

@@ -19,7 +19,8 @@ use nethical_protocol::limits::FRAME_BYTES_MAX;
 
 use crate::api::Handlers;
 use crate::audit::reader::messages::{
-    LeavesRequestV1, LeavesV1, OpenBodiesRequestV1, OpenBodiesResponseV1, SearchRequestV1,
+    LeavesRequestV1, LeavesV1, OpenBodiesRequestV1, OpenBodiesResponseV1, RevealRequestV1, RevealResponseV1,
+    SearchRequestV1,
 };
 use crate::decide::keys::Keys;
 use crate::replicas::LocalReplicas;
@@ -36,6 +37,7 @@ pub mod entry;
 pub mod messages;
 pub mod open_body;
 pub mod query;
+mod reveal;
 pub mod subject_keys;
 
 /// Time limit for reading another node's leaves.
@@ -91,13 +93,7 @@ pub async fn action_of(reader: &Arc<AuditReader>, id: DecisionId) -> Result<Opti
 /// Returns the tenant of a record.
 pub async fn tenant_of(reader: &AuditReader, id: DecisionId) -> Result<String, Problem> {
     let none = || not_found("record", id);
-    if !reader.topology.has_partition(id.log.group) {
-        return Err(none());
-    }
-    let found = reader.record(id.log.group, id.leaf_index).await?;
-    let (bytes, _) = found.records.into_iter().next().ok_or_else(none)?;
-    let leaf = LeafV1::decode(&bytes).map_err(entry::internal)?;
-    let (_, tenant, _) = leaf.event.agent().filter(|_| leaf.era == id.log.era).ok_or_else(none)?;
+    let (_, tenant, _) = entry::stored(reader, id).await?.leaf.event.agent().ok_or_else(none)?;
     let view = reader.rules.view();
     let named = view.tenants().find(|known| known.id == tenant).map(|known| known.spec.tenant.clone());
     named.ok_or_else(none)
@@ -131,6 +127,8 @@ pub fn register(reader: &Arc<AuditReader>, handlers: &mut Handlers) {
             query.check()?;
             query::entries(reader, query).await
         })
+        .on(|reader, _, GetEntry { decision_id }| entry::one(reader, decision_id))
+        .on(|reader, caller, RevealEntry { decision_id }| reveal::reveal(reader, caller, decision_id))
         .on(|reader, _, GetRawLeaves { partition: group, query: RawLeavesQuery { from, count } }| {
             entry::raw_leaves(reader, group, from, count.unwrap_or(RAW_LEAVES_DEFAULT).clamp(1, RAW_LEAVES_MAX))
         });
@@ -213,4 +211,5 @@ rpcs! {
     58 on Bulk: LeavesRequestV1 => Option<LeavesV1>, carries |request| Partition(GroupId(request.group));
     82 on Bulk: OpenBodiesRequestV1 => OpenBodiesResponseV1, carries |request| Partition(GroupId(request.group));
     85 on Bulk: SearchRequestV1 => Option<SearchResult>, carries |request| Partition(GroupId(request.group));
+    171: RevealRequestV1 => RevealResponseV1, carries |request| Partition(request.id.log.group);
 }

@@ -202,7 +202,7 @@ fn of_agent(held: &HeldAgentV1, tenant: String, since_ns: Option<u64>, body: Opt
             _ => (None, spec.reason, spec.by),
         },
         Some(BodyV1::Decision { action, .. }) => (Some(action.agent), String::new(), String::new()),
-        Some(BodyV1::Word(_)) | None => (None, String::new(), String::new()),
+        Some(BodyV1::Word(_) | BodyV1::Reveal(_)) | None => (None, String::new(), String::new()),
     };
     if let Some(rule) = hold.rule {
         reason = format!("automatic quarantine: rule {} of control revision {}", rule.place(), rule.revision());

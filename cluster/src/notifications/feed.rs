@@ -164,6 +164,7 @@ async fn topics_of(reader: &AuditReader, view: &ControlView, leaf: &LeafV1) -> R
             NoticeKind::Limit80 | NoticeKind::Limit95 => EventType::LimitWarning,
             NoticeKind::LimitExhausted => EventType::LimitExhausted,
             NoticeKind::Alarm => EventType::AlarmRaised,
+            NoticeKind::Revealed => return Ok(Vec::new()),
         },
         _ => return Ok(Vec::new()),
     };

@@ -20,6 +20,16 @@ operations! {
     /// Find audit entries of all partitions, newest first by default.
     ListEntries: GET "/v1/audit/entries" query: EntryQuery, -> EntryPage, Read in (query.tenant);
 
+    /// Show one audit entry.
+    GetEntry: GET "/v1/audit/entries/{decision_id}" (decision_id: DecisionId) -> EntryView, Read in [decision_id];
+
+    /// Show an entry without masks, and record who has seen it.
+    ///
+    /// All other operations mask personal data for a browser's session. The record is a notice with
+    /// the outcome `revealed`; repeats by one credential within a minute share it.
+    RevealEntry: POST "/v1/audit/entries/{decision_id}/reveal" (decision_id: DecisionId) -> EntryView,
+        Read in [decision_id];
+
     /// Prove a decision against a published checkpoint, with a signature of every replica that
     /// holds it.
     GetReceipt: GET "/v1/audit/receipts/{decision_id}" (decision_id: DecisionId) -> ReceiptView, Read in [decision_id];
@@ -201,7 +211,7 @@ pub struct EntryDetails {
     pub action: Option<Json>,
     /// How it ended. A reservation: `committed`, `released`, `expired` or `late`. An approval:
     /// `approved`, `denied`, `expired` or `closed`. A hold: the agent's state afterwards. A notice:
-    /// `approval-expiring`, `limit-80`, `limit-95`, `limit-exhausted` or `alarm`.
+    /// `approval-expiring`, `limit-80`, `limit-95`, `limit-exhausted`, `alarm` or `revealed`.
     pub outcome: Option<String>,
     /// What the entry adds to the spending, by unit, without `requests`. A late settlement takes
     /// back what the expiry charged, so its amounts may be negative. All entries add up to the total.

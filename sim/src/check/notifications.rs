@@ -46,7 +46,8 @@ fn type_of(leaf: &LeafV1) -> Option<EventType> {
             0 => EventType::ApprovalExpiring,
             1 | 2 => EventType::LimitWarning,
             3 => EventType::LimitExhausted,
-            _ => EventType::AlarmRaised,
+            4 => EventType::AlarmRaised,
+            _ => return None,
         },
         _ => return None,
     })

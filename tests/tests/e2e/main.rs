@@ -28,6 +28,7 @@ mod rehearsal;
 mod residency;
 mod restart;
 mod retention;
+mod reveal;
 mod sla;
 mod spend;
 mod split;

@@ -295,6 +295,11 @@ pub struct NoticeLeaf {
     pub bound: u64,
 }
 
+impl NoticeLeaf {
+    /// The kind that says that a person has seen a decision. No other kind has a body.
+    pub const REVEALED: u8 = 5;
+}
+
 /// A subject whose keys were destroyed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ErasedLeaf {

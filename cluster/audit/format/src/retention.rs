@@ -6,7 +6,7 @@
 use nethical_protocol::decision::Verdict;
 use nethical_protocol::settings::retention::RetentionClass;
 
-use crate::leaf::{DecisionLeaf, LeafEvent, reason};
+use crate::leaf::{DecisionLeaf, LeafEvent, NoticeLeaf, reason};
 
 /// First risk tier that is not routine, as numbered in leaves.
 pub const TIER_HIGH: u8 = 2;
@@ -21,6 +21,7 @@ pub fn class_of(event: &LeafEvent) -> Option<RetentionClass> {
         LeafEvent::HoldPlaced(_) | LeafEvent::HoldLifted(_) | LeafEvent::ApprovalDecided(_) => {
             Some(RetentionClass::Administrative)
         }
+        LeafEvent::Notice(NoticeLeaf { kind: NoticeLeaf::REVEALED, .. }) => Some(RetentionClass::Administrative),
         LeafEvent::Control { .. }
         | LeafEvent::EraOpened { .. }
         | LeafEvent::ReservationEnded(_)

@@ -49,6 +49,17 @@ pub enum BodyV1 {
     Hold(HoldSpec),
     /// A person's decision on an approval.
     Word(ApprovalBodyV1),
+    /// The person who has seen a decision without masks.
+    Reveal(RevealBodyV1),
+}
+
+/// The person who has seen a decision without masks.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+pub struct RevealBodyV1 {
+    /// The person's name.
+    pub by: String,
+    /// Id of the person's credential.
+    pub credential: String,
 }
 
 /// Decision on an approval, with the person and the reason.
@@ -188,6 +199,7 @@ impl BodyV1 {
         match self {
             Self::Hold(spec) => Json::of(spec),
             Self::Word(words) => Json::of(words),
+            Self::Reveal(reveal) => Json::of(reveal),
             Self::Decision { action, shadow, detectors, redaction, price, .. } => Json::of(&Shown {
                 request_id: &action.request_id,
                 tenant: &action.tenant,

@@ -4,7 +4,7 @@ use nethical_protocol::ids::{ControlRevision, KeyedId};
 use nethical_protocol::sometimes;
 
 use super::Ledger;
-use crate::command::{ActorKeys, DecideV1};
+use crate::command::{ActorKeys, DecideV1, RevealV1};
 use crate::outcome::{OutcomeV1, Stale};
 use crate::subject::{ErasureState, KeyUseV1, SubjectId, Subjects};
 
@@ -44,6 +44,16 @@ impl Ledger {
             self.subjects.take(subject_id(agent), used);
         }
         Ok(())
+    }
+
+    /// Admits a reveal whose body was sealed under the agent's present key.
+    pub(super) fn record_reveal(&mut self, RevealV1 { notice, sealing, .. }: &RevealV1) -> OutcomeV1 {
+        let agent = ActorKeys { slot: notice.agent.0, tenant: notice.tenant, agent: notice.agent.1 };
+        match self.use_agent_key(&agent, Some(sealing)) {
+            Err(stale) => OutcomeV1::Stale(stale),
+            Ok(()) if self.deliveries.admit(notice, self.now_ns) => OutcomeV1::Noticed,
+            Ok(()) => OutcomeV1::NoEffect,
+        }
     }
 
     pub(super) fn erase_subject(&mut self, tenant: KeyedId, subject: KeyedId, at: ControlRevision) {

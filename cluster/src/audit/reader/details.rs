@@ -136,6 +136,9 @@ impl<'v> Describer<'v> {
             }
             _ => {}
         }
+        if let (Opened::Body(BodyV1::Reveal(reveal)), Some(text)) = (&record.body, &mut details.text) {
+            *text += &format!(" to {}", reveal.by);
+        }
         let Some((_, tenant, _)) = event.agent() else { return details };
         let names = || view.tenant_of(tenant).ok().map(|known| (known.clone(), view.units_of(&known)));
         let Some((tenant, units)) = self.tenants.entry(tenant).or_insert_with(names) else { return details };
@@ -198,6 +201,7 @@ fn notice_text(view: &ControlView, notice: &NoticeLeaf) -> String {
     let ((spent, _), (cap, unit)) = (money::written(unit, notice.amount), money::written(unit, notice.bound));
     let state = match NoticeKind::ALL[usize::from(notice.kind)] {
         NoticeKind::ApprovalExpiring => return "the approval is about to expire".to_owned(),
+        NoticeKind::Revealed => return "personal data was revealed".to_owned(),
         NoticeKind::Alarm => {
             let pattern = Pattern::ALL.get(notice.number as usize).map_or("unknown", |pattern| pattern.as_str());
             return format!(

@@ -20,6 +20,7 @@ use crate::audit::reader::open_body::{self, Opened};
 use crate::audit::reader::{AuditReader, StoredRecord};
 use crate::decide::reply::{NameSources, ReplyOptions, decision_of};
 use crate::rules::view::ControlView;
+use crate::runtime::problem::not_found;
 
 pub use nethical_audit::leaf::codec::KINDS;
 
@@ -36,6 +37,26 @@ pub async fn recorded(
     let opened = open_body::open(reader, id.log.group, &[(id.leaf_index, &stored)]).await.pop();
     let body = opened.and_then(Opened::body);
     Ok((decision_in(reader, &reader.rules.view(), &leaf, &leaf_hash(&bytes), body.as_ref()), body))
+}
+
+/// Reads one record.
+///
+/// # Errors
+/// `not-found` if there is none with this id.
+pub async fn stored(reader: &AuditReader, id: DecisionId) -> Result<StoredRecord, Problem> {
+    let none = || not_found("record", id);
+    if !reader.topology.has_partition(id.log.group) {
+        return Err(none());
+    }
+    let (bytes, stored) = reader.record(id.log.group, id.leaf_index).await?.records.pop().ok_or_else(none)?;
+    let leaf = LeafV1::decode(&bytes).map_err(internal)?;
+    if leaf.era == id.log.era { Ok(StoredRecord { leaf, bytes, stored }) } else { Err(none()) }
+}
+
+/// Reads and converts one record.
+pub async fn one(reader: Arc<AuditReader>, id: DecisionId) -> Result<EntryView, Problem> {
+    let found = vec![stored(&reader, id).await?];
+    entry_views(&reader, &reader.rules.view(), found).await.pop().ok_or_else(|| not_found("record", id))
 }
 
 /// Converts records for callers, in the same order. The leaders of their groups decrypt the bodies.

@@ -2,6 +2,7 @@
 
 use nethical_audit::filter::Filter;
 use nethical_audit_store::search::SearchResult;
+use nethical_protocol::ids::DecisionId;
 
 use crate::runtime::message::{encoded, message};
 use crate::runtime::rpc::leader_responses;
@@ -15,6 +16,16 @@ message! {
         pub from: u64,
         /// Maximum number.
         pub count: u64,
+    }
+
+    /// Asks to record that a person sees an entry without masks.
+    struct RevealRequestV1 {
+        /// The entry.
+        pub id: DecisionId,
+        /// The person's name.
+        pub by: String,
+        /// Id of the person's credential.
+        pub credential: String,
     }
 
     /// Stored leaves and bodies.
@@ -70,6 +81,8 @@ encoded!(SearchResult);
 leader_responses! {
     /// Bodies of the first requested leaves, in order. May be fewer than requested.
     OpenBodiesResponseV1 = Vec<OpenedBodyV1>;
+    /// The reveal is on record.
+    RevealResponseV1 = ();
 }
 
 /// Result for one body.

@@ -52,6 +52,7 @@ pub fn leaf_of(position: LeafPosition, command: &CommandV1, outcome: &OutcomeV1)
         (HeaderV1::SettleErasures(_), OutcomeV1::Erased(keys)) => (erased(keys), plain_commitment(&[])),
         (HeaderV1::DecideApproval(word), OutcomeV1::Reviewed(now)) => (reviewed(now), word.body_commitment),
         (HeaderV1::RecordNotice(notice), OutcomeV1::Noticed) => (noticed(notice), plain_commitment(&[])),
+        (HeaderV1::RecordReveal(reveal), OutcomeV1::Noticed) => (noticed(&reveal.notice), reveal.body_commitment),
         _ => return None,
     };
     let LeafPosition { log, leaf_index, now_ns, term, .. } = position;

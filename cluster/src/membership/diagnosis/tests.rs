@@ -37,7 +37,10 @@ fn cluster(nodes: u64, partitions: u32, gone: &[u64]) -> ClusterStatus {
 #[track_caller]
 fn expect(status: &ClusterStatus, sentence: &str, next: Option<&str>, condition: Condition) -> Vec<String> {
     let diagnosis = of(status);
-    assert_eq!((diagnosis.sentence.as_str(), diagnosis.next.as_deref(), diagnosis.condition), (sentence, next, condition));
+    assert_eq!(
+        (diagnosis.sentence.as_str(), diagnosis.next.as_deref(), diagnosis.condition),
+        (sentence, next, condition)
+    );
     diagnosis.details
 }
 
@@ -50,7 +53,8 @@ fn a_cluster_that_is_well_needs_no_command() {
 #[test]
 fn one_of_three_may_be_gone() {
     let expected = "1 of 3 nodes is gone: all agents are being governed, but if one more node fails, agents wait";
-    let details = expect(&cluster(3, 12, &[3]), expected, Some("on n3.example.org: nethical node --config CONFIG"), Degraded);
+    let details =
+        expect(&cluster(3, 12, &[3]), expected, Some("on n3.example.org: nethical node --config CONFIG"), Degraded);
     let node = "node 3 (eu-west-1, n3.example.org:8000, up) does not answer node 1: nobody has heard from it since \
         2026-12-23T04:26:40Z";
     assert_eq!(details, [node, "14 of 14 partitions lack copies: the worst has 2 of 3"]);
@@ -86,7 +90,12 @@ fn without_the_control_groups_majority_everything_stops_soon() {
         ..PartitionStatus::default()
     };
     let next = Some("on n3.example.org, n4.example.org: nethical node --config CONFIG");
-    expect(&status, "2 of 5 nodes are gone: within 10 seconds nothing is decided, and all agents wait", next, Unavailable);
+    expect(
+        &status,
+        "2 of 5 nodes are gone: within 10 seconds nothing is decided, and all agents wait",
+        next,
+        Unavailable,
+    );
     status.groups[2].refuses = Some("the control group has not been reached for too long".into());
     let details = expect(&status, "2 of 5 nodes are gone: nothing is decided, all agents wait", next, Unavailable);
     assert!(details.contains(&"partition 2: the control group has not been reached for too long".to_owned()));
@@ -96,8 +105,12 @@ fn without_the_control_groups_majority_everything_stops_soon() {
 fn a_group_without_a_leader_is_told_though_all_nodes_answer() {
     let mut status = cluster(3, 12, &[]);
     status.groups[4].leader = None;
-    let details =
-        expect(&status, "1 of 12 partitions decides nothing, and its agents wait", Some("nethical status"), PartlyUnavailable);
+    let details = expect(
+        &status,
+        "1 of 12 partitions decides nothing, and its agents wait",
+        Some("nethical status"),
+        PartlyUnavailable,
+    );
     assert_eq!(details, ["partition 4: no leader"]);
     status = cluster(3, 12, &[]);
     status.groups[1].leader = None;

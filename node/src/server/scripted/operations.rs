@@ -112,6 +112,7 @@ fn views() -> Vec<Box<dyn Any>> {
     vec![
         Box::new(vec![TenantSpec::named("airline")]),
         Box::new(approval(decision_id, "pending")),
+        Box::new(super::entry(1)),
         Box::new(serde_json::from_value::<AgentView>(agent).expect("an agent")),
         Box::new(PolicyView { revision: 1, digest: "d".into(), policies: 0, text: String::new(), canary: None }),
         Box::new(Explanation { decision: decision("r"), action: None, rules: vec![], lacking: None }),

@@ -33,7 +33,7 @@ pub(super) fn check_approval(decided: &ApprovalLeaf) -> Result<(), LeafError> {
 }
 
 pub(super) fn check_notice(notice: &NoticeLeaf) -> Result<(), LeafError> {
-    range("kind", notice.kind < 5)
+    range("kind", notice.kind <= NoticeLeaf::REVEALED)
 }
 
 pub(super) fn check_hold(hold: &HoldLeaf) -> Result<(), LeafError> {

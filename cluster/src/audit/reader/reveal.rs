@@ -1,0 +1,74 @@
+//! Records who sees an entry without masks, before the entry is shown.
+//!
+//! The record is a notice in the entry's own log. Its body is encrypted under the agent's key, so it
+//! is erased with the data that was seen.
+
+use std::sync::Arc;
+
+use nethical_audit_store::body::{BodyV1, RevealBodyV1};
+use nethical_governance::command::{ActorKeys, HeaderV1, RevealV1};
+use nethical_governance::delivery::{NoticeKind, NoticeV1};
+use nethical_governance::outcome::OutcomeV1;
+use nethical_protocol::api::EntryView;
+use nethical_protocol::control::caller::Caller;
+use nethical_protocol::error::{Code, Problem};
+use nethical_protocol::ids::{DecisionId, NodeId, Slot};
+
+use crate::audit::reader::messages::{RevealRequestV1, RevealResponseV1};
+use crate::audit::reader::{AuditReader, entry};
+use crate::decide::actor::seal::BodyEncryptor;
+use crate::replicas::leaders::{call_leader, local_leader};
+use crate::runtime::rpc::REQUEST_TIMEOUT;
+
+/// Time in which one credential's reveals of one entry share a record.
+const SHARED_FOR_NS: u64 = 60_000_000_000;
+
+/// Returns an entry once the trail says that the caller has seen it. An entry that is about no
+/// agent, or whose body is gone, has nothing to reveal and leaves no record.
+pub async fn reveal(reader: Arc<AuditReader>, caller: Arc<Caller>, id: DecisionId) -> Result<EntryView, Problem> {
+    let view = entry::one(reader.clone(), id).await?;
+    if view.details.tenant.is_some() && (view.body.is_some() || view.details.action.is_some()) {
+        let request = RevealRequestV1 { id, by: caller.name.clone(), credential: caller.credential.clone() };
+        call_leader(&reader.replicas, id.log.group, &request, REQUEST_TIMEOUT).await?;
+    }
+    Ok(view)
+}
+
+impl RevealRequestV1 {
+    /// Records the reveal, if this node leads the entry's partition.
+    pub(crate) async fn handle(self, reader: Arc<AuditReader>, _: NodeId) -> RevealResponseV1 {
+        let Self { id, by, credential } = self;
+        let (replica, leader) = local_leader(&reader.replicas, id.log.group)?;
+        let about = entry::stored(&reader, id).await?.leaf.event.agent();
+        let (slot, tenant, agent) = about.ok_or_else(|| entry::internal("the entry is about no agent"))?;
+        let mark = reader.rules.view().tenant_of(tenant)?.keys.keyed_id("reveal", format!("{id} {credential}"));
+        let is_recorded = || {
+            let ledger = &replica.machine.lock().ledger;
+            ledger.deliveries().has_mark(mark, ledger.now_ns().max(reader.env.clock.wall_ns()))
+        };
+        if is_recorded() {
+            return Ok(());
+        }
+        let (actor, body) = (ActorKeys { slot: Slot(slot), tenant, agent }, RevealBodyV1 { by, credential });
+        let sealed = BodyEncryptor::default().seal(&leader, &actor, None, &BodyV1::Reveal(body).to_bytes())?;
+        let notice = NoticeV1 {
+            mark,
+            until_ns: reader.env.clock.wall_ns() + SHARED_FOR_NS,
+            kind: NoticeKind::Revealed,
+            tenant,
+            agent: (actor.slot, agent),
+            decision: (id.log.group.0, id.leaf_index),
+            number: 0,
+            amounts: (0, 0),
+        };
+        let command = RevealV1 { notice, body_commitment: sealed.commitment, sealing: sealed.sealing.agent };
+        let header = HeaderV1::RecordReveal(Box::new(command));
+        let (entry, at) = replica.propose(&leader, header, sealed.bytes, REQUEST_TIMEOUT).await?;
+        match entry.results[at].outcome {
+            OutcomeV1::Noticed => Ok(()),
+            OutcomeV1::Stale(_) => Err(None.into()),
+            _ if is_recorded() => Ok(()),
+            _ => Err(Problem::new(Code::Overloaded, "the tenant has too many recent notices").into()),
+        }
+    }
+}
