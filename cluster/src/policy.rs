@@ -26,6 +26,7 @@ use crate::runtime::rpc::Rpc;
 use crate::runtime::topology::TopologyWatch;
 
 pub mod bundles;
+mod draft;
 pub mod replay;
 mod tenants;
 
@@ -40,6 +41,8 @@ pub struct Policies {
     pub rules: Arc<Rules>,
     pub control: Arc<ControlClient>,
     pub reader: Arc<AuditReader>,
+    /// Locked while a draft is checked.
+    pub draft_turn: Arc<tokio::sync::Mutex<()>>,
 }
 
 /// Registers the handlers.
@@ -58,6 +61,7 @@ pub fn register(policy: &Arc<Policies>, handlers: &mut Handlers) {
             .await
         })
         .on(async |policy, _, ReplayPolicy { query, body }| replay::replay(policy, query, bundle(body)?).await)
+        .on(|policy, _, CheckPolicy { query, body }| draft::check(policy, query.tenant, body))
         .on(|policy, _, ExplainDecision { decision_id }| explain::explain(policy, decision_id))
         .on(|policy, _, ListPolicies { query }| list(policy, query.tenant))
         .on(async |policy, by, StorePolicy { query, body }| {

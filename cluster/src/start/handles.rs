@@ -166,7 +166,7 @@ impl NodeHandles {
             membership = Membership { uses: env, options, topology, keyring, clock_monitor, machine, rpc, rules, keys,
                 observers, context, replicas, control, signer; owns: started, cluster_id;
                 defaults: refusal, ready, round_trips; }
-            policy = Policies { uses: topology, prepared, rpc, rules, control, reader; }
+            policy = Policies { uses: topology, prepared, rpc, rules, control, reader; defaults: draft_turn; }
             quota = Quota { uses: env, options, topology, rules, replicas, control, reader; }
             notifications = Notifications { uses: env, options, topology, keyring, rules, replicas, control, reader,
                 segment_writer, quota; defaults: pacing; }

@@ -5,6 +5,7 @@ use serde_with::skip_serializing_none;
 use utoipa::ToSchema;
 
 use super::TenantScope;
+use crate::action::ActionKind;
 use crate::control::ControlAck;
 use crate::control::caller::{Caller, Verb};
 use crate::decision::{Decision, Verdict};
@@ -33,6 +34,11 @@ operations! {
     /// Evaluate a stored bundle beside the one in force, or end this. It never changes an answer.
     ShadowPolicy: PUT "/v1/policy/shadow" body: Json ShadowRequest, -> ControlAck,
         Operate in cluster, pending if ControlAck::is_pending;
+
+    /// Validate a draft of a bundle, and try an action on it. Stores and records nothing.
+    ///
+    /// A draft with problems is a 200 too.
+    CheckPolicy: POST "/v1/policy/check" query: PolicyQuery, body: Json PolicyDraft, -> PolicyCheck, Read in (query);
 
     /// Judge recorded decisions again by a candidate bundle, a page at a time. Changes nothing.
     ReplayPolicy: POST "/v1/policy/replay" query: ReplayQuery, body: Text String, -> ReplayPage, Read in (query);
@@ -86,6 +92,63 @@ macro_rules! scoped_by_tenant {
 }
 
 scoped_by_tenant!(PolicyQuery, PutPolicyQuery, ActivateQuery, ReplayQuery);
+
+/// A bundle that is being written.
+#[skip_serializing_none]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct PolicyDraft {
+    /// The Cedar policies.
+    pub text: String,
+    /// An action to try.
+    pub action: Option<TrialAction>,
+}
+
+/// An action of a new agent at this moment, without a session, limits or holds.
+#[skip_serializing_none]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct TrialAction {
+    /// The agent's tenant, for a draft of the cluster's bundle. That tenant's own bundle takes no part.
+    pub tenant: Option<String>,
+    /// The agent.
+    pub agent: String,
+    /// The kind of action.
+    #[schema(value_type = String)]
+    pub kind: ActionKind,
+    /// The tool or the model.
+    pub name: String,
+    /// Its arguments.
+    #[schema(value_type = Option<Object>)]
+    pub args: Option<Json>,
+}
+
+/// What is known about a draft.
+#[skip_serializing_none]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct PolicyCheck {
+    /// Reasons why it cannot be stored, in the order of its text.
+    pub problems: Vec<PolicyProblem>,
+    /// What is valid, and probably not meant.
+    pub warnings: Vec<String>,
+    /// Number of its rules. Absent if it has problems.
+    pub rules: Option<usize>,
+    /// Policy's verdict on the action. A tenant's draft is tried beside the cluster's bundle.
+    pub verdict: Option<Verdict>,
+    /// The rules behind that verdict, each as its id and its reason.
+    pub reasons: Vec<String>,
+}
+
+/// A problem at one place of a bundle.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct PolicyProblem {
+    /// The line, from 1.
+    pub line: usize,
+    /// The column in characters, from 1.
+    pub column: usize,
+    /// What is wrong.
+    pub message: String,
+    /// Advice; empty if there is none.
+    pub help: String,
+}
 
 /// The bundle to evaluate in the shadow.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

@@ -149,6 +149,7 @@ fn body_of(method: &str, path: &str) -> Value {
         }
         "/v1/limits" => json!({ "tenant": OWN, "id": "l", "plan": "premium", "key": ["agent"], "agent": "clerk" }),
         "/v1/policy" | "/v1/policies" | "/v1/policy/replay" => json!(POLICY),
+        "/v1/policy/check" => json!({ "text": POLICY }),
         "/v1/policy/shadow" => json!({ "digest": null }),
         "/v1/holds" if method == "DELETE" => json!({ "scope": "tool", "tenant": OWN, "tool": "never_held" }),
         "/v1/holds" => json!({ "scope": "tool", "tenant": OWN, "tool": "unused", "unseen": true }),

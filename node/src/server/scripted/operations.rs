@@ -148,6 +148,7 @@ fn empty_lists() -> Vec<Box<dyn Any>> {
         Box::<HomeStatus>::default(),
         Box::<IssuerList>::default(),
         Box::<MemberList>::default(),
+        Box::<PolicyCheck>::default(),
         Box::<PolicyList>::default(),
         Box::<PriceTable>::default(),
         Box::<RefusalList>::default(),

@@ -1,0 +1,141 @@
+//! Checks a bundle that somebody is writing, and tries an action on it. Only reads.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use nethical_env::{run_blocking, timeout};
+use nethical_governance::detect::Detectors;
+use nethical_governance::outcome::RiskTier;
+use nethical_governance::policy::{AgentFacts, Bundle, Deciding, LocalTime, PolicyError, evaluate_action};
+use nethical_governance::quota::band::Band;
+use nethical_protocol::action::{Action, ActionKind};
+use nethical_protocol::api::{PolicyCheck, PolicyDraft, PolicyProblem, TrialAction, check_bytes};
+use nethical_protocol::decision::{AgentStatus, Verdict};
+use nethical_protocol::error::{Code, Problem};
+use nethical_protocol::limits::POLICY_BYTES_MAX;
+
+use crate::policy::Policies;
+use crate::rules::tenant_policies::check_size;
+
+/// Longest wait for the check of other drafts.
+const TURN_WAIT: Duration = Duration::from_secs(10);
+
+const BLOCKS_EVERYTHING: &str = "This bundle blocks everything that was tried: a harmless action of every kind. \
+    What no `permit` allows is blocked, and a `forbid` without a condition applies to every action.";
+
+/// Checks a draft of a tenant's bundle, or of the cluster's. A large one takes seconds, so a node
+/// checks one at a time, on a thread beside those that decide.
+///
+/// # Errors
+/// `overloaded`, `too-large`, `unknown-tenant`, or the problem of a malformed action.
+pub async fn check(policy: Arc<Policies>, tenant: Option<String>, draft: PolicyDraft) -> Result<PolicyCheck, Problem> {
+    let env = policy.reader.env.clone();
+    let busy = || Problem::new(Code::Overloaded, "this node checks other drafts").retry_after_ms(1_000);
+    let turn = timeout(&*env.clock, TURN_WAIT, policy.draft_turn.clone().lock_owned()).await.ok_or_else(busy)?;
+    // The work keeps the turn, also if its caller leaves.
+    let checked = run_blocking(&*env.blocking_pool, move || (check_now(&policy, tenant, draft), turn).0).await;
+    checked.unwrap_or_else(|| Err(Problem::new(Code::Internal, "the check of the draft has failed")))
+}
+
+fn check_now(policy: &Policies, tenant: Option<String>, draft: PolicyDraft) -> Result<PolicyCheck, Problem> {
+    check_bytes("the bundle", &draft.text, POLICY_BYTES_MAX)?;
+    let known = tenant.as_deref().map(|name| check_size(&draft.text).and_then(|()| policy.rules.tenant(name)));
+    let known = known.transpose()?;
+    let bundle = match Bundle::validate(&draft.text) {
+        Ok(bundle) => bundle,
+        Err(problems) => {
+            return Ok(PolicyCheck { problems: problems.into_iter().map(view_of).collect(), ..Default::default() });
+        }
+    };
+    let rules = Some(bundle.policy_count());
+    let bundles = match policy.rules.view().policy() {
+        _ if known.is_none() => Deciding { cluster: Arc::new(bundle), tenant: None },
+        Some((_, cluster)) => Deciding { cluster, tenant: Some(Arc::new(bundle.for_tenant())) },
+        None => return Err(Problem::new(Code::NotReady, "the cluster has no policy yet").retry_after_ms(500)),
+    };
+    let zone = known.as_ref().map_or("", |known| known.time_zone());
+    let time = LocalTime::at(policy.reader.env.clock.wall_ns(), zone);
+    let trial = Trial { detectors: &policy.prepared.detectors, bundles, time };
+    let mut check = PolicyCheck { rules, ..Default::default() };
+    if trial.blocks_everything(tenant.as_deref()) {
+        check.warnings.push(BLOCKS_EVERYTHING.to_owned());
+    }
+    if let Some(asked) = draft.action {
+        let mut action = action_of(TrialAction { tenant: tenant.or(asked.tenant.clone()), ..asked });
+        action.check_bounds()?;
+        known.iter().for_each(|known| known.resolve_alias(&mut action));
+        let (verdict, reasons) = trial.judge(&action);
+        (check.verdict, check.reasons) = (Some(verdict), reasons);
+    }
+    Ok(check)
+}
+
+fn view_of(PolicyError { line, column, message, help, .. }: PolicyError) -> PolicyProblem {
+    PolicyProblem { line, column, message, help }
+}
+
+fn action_of(TrialAction { tenant, agent, kind, name, args }: TrialAction) -> Action {
+    let args_json = args.and_then(|args| serde_json::to_string(&args).ok()).unwrap_or_else(|| "{}".to_owned());
+    let (request_id, tenant) = ("trial".to_owned(), tenant.unwrap_or_else(|| "default".to_owned()));
+    Action { request_id, tenant, agent, kind, name, args_json, context_json: "{}".to_owned(), ..Action::default() }
+}
+
+/// Judges actions of a new agent by some bundles.
+struct Trial<'a> {
+    detectors: &'a Detectors,
+    bundles: Deciding,
+    time: LocalTime,
+}
+
+impl Trial<'_> {
+    /// Returns policy's verdict, and the rules behind it in words.
+    fn judge(&self, action: &Action) -> (Verdict, Vec<String>) {
+        let agent = AgentFacts { status: AgentStatus::Active, tier: RiskTier::of(0), epoch: 0, time: self.time };
+        let bands = |bundle: &Bundle| vec![Band::default(); bundle.limits_named().len()];
+        let cluster = &self.bundles.cluster;
+        let mut evaluated = evaluate_action(self.detectors, cluster, action, agent, &bands(cluster));
+        self.bundles.tighten(&mut evaluated, action, agent, bands);
+        let rules = evaluated.evaluation.rules.iter().filter_map(|rule| self.bundles.describe(*rule));
+        let reasons = rules.map(|rule| match &*rule.reason {
+            "" => rule.id.to_string(),
+            reason => format!("{}: {reason}", rule.id),
+        });
+        (evaluated.evaluation.verdict.0, reasons.collect())
+    }
+
+    fn blocks_everything(&self, tenant: Option<&str>) -> bool {
+        ActionKind::ALL.into_iter().all(|kind| {
+            let (tenant, agent, name) = (tenant.map(str::to_owned), "agent".to_owned(), "search".to_owned());
+            self.judge(&action_of(TrialAction { tenant, agent, kind, name, args: None })).0 >= Verdict::Block
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_lone_forbid_blocks_everything_for_the_cluster_and_only_its_tool_for_a_tenant() {
+        let forbid = r#"@id("no-wire") @reason("too risky") forbid(principal, action, resource == Tool::"wire");"#;
+        let parsed = |text: &str| Bundle::parse(text).expect("a valid bundle");
+        let (detectors, permit) = (Detectors::default(), r#"@id("all") permit(principal, action, resource);"#);
+        let trial = |cluster: &str, tenant: Option<&str>| {
+            let tenant = tenant.map(|text| Arc::new(parsed(text).for_tenant()));
+            let bundles = Deciding { cluster: Arc::new(parsed(cluster)), tenant };
+            Trial { detectors: &detectors, bundles, time: LocalTime::default() }
+        };
+        assert!(trial(forbid, None).blocks_everything(None));
+        assert!(!trial(&format!("{permit}{forbid}"), None).blocks_everything(None));
+        assert!(!trial(permit, Some(forbid)).blocks_everything(Some("bank")));
+        let wire = TrialAction {
+            tenant: None,
+            agent: "a".into(),
+            kind: ActionKind::ToolCall,
+            name: "wire".into(),
+            args: None,
+        };
+        let reasons = vec!["tenant:no-wire: too risky".to_owned()];
+        assert_eq!(trial(permit, Some(forbid)).judge(&action_of(wire)), (Verdict::Block, reasons));
+    }
+}
