@@ -74,6 +74,13 @@ pub trait Service: Send + Sync + 'static {
     fn identify_as_last_known(&self, proof: &Proof) -> Option<Caller>;
     /// Like [`Service::identify`], but waits a moment for the keys of a token's issuer.
     fn identify_or_wait<'a>(&'a self, proof: &'a Proof) -> Answer<'a, Caller>;
+    /// Returns a ticket for a secret of the caller with this credential. Any node redeems it, once.
+    fn issue_ticket(&self, credential: &str, secret: String) -> String;
+    /// Returns the secret of a ticket.
+    ///
+    /// # Errors
+    /// `unauthenticated` if the ticket was used or has expired.
+    fn redeem_ticket<'a>(&'a self, ticket: &'a str) -> Answer<'a, String>;
     /// True if a text is a token of a declared issuer, valid or not.
     fn is_issuer_token(&self, text: &str) -> bool;
     /// Fails if a caller's credential has been revoked or has ended since it was identified.

@@ -12,15 +12,18 @@ use nethical_protocol::error::{Code, Problem};
 use crate::agents::Agents;
 use crate::api::Handlers;
 use crate::auth::credentials::issuers;
+use crate::auth::tickets::{RedeemRequestV1, RedeemResponseV1, Tickets};
 use crate::auth::tokens::Tokens;
 use crate::control::ControlClient;
 use crate::control::change::commit;
 use crate::rules::cache::Rules;
 use crate::rules::credentials::cascade::issuer_prefix;
 use crate::rules::{ControlCommandV1, blocklist};
+use crate::runtime::rpc::rpcs;
 
 pub mod credentials;
 pub mod issuer_keys;
+pub mod tickets;
 pub mod tokens;
 
 /// Attempts at a change that shuts callers out. Each waits for some seconds. Together they outlast
@@ -35,6 +38,13 @@ pub struct Auth {
     pub agents: Arc<Agents>,
     /// Issuers' keys, and the callers that they prove.
     pub tokens: Tokens,
+    /// Tickets of login links.
+    pub tickets: Tickets,
+}
+
+rpcs! {
+    Auth;
+    172: RedeemRequestV1 => RedeemResponseV1;
 }
 
 /// Registers the handlers.

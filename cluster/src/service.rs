@@ -25,7 +25,7 @@ use crate::api::{Answer, Handlers, Service};
 use crate::approvals::{Approvals, review};
 use crate::audit::proofs::{Proofs, publish};
 use crate::audit::reader::{self, AuditReader};
-use crate::auth::{Auth, credentials};
+use crate::auth::{Auth, credentials, tickets};
 use crate::membership::Membership;
 use crate::quota::{self, Quota};
 use crate::route::Decider;
@@ -98,6 +98,14 @@ impl Service for ClusterService {
 
     fn identify_or_wait<'a>(&'a self, proof: &'a Proof) -> Answer<'a, Caller> {
         credentials::issuers::identify_or_wait(&self.auth, proof).boxed()
+    }
+
+    fn issue_ticket(&self, credential: &str, secret: String) -> String {
+        tickets::issue(&self.auth, credential, secret)
+    }
+
+    fn redeem_ticket<'a>(&'a self, ticket: &'a str) -> Answer<'a, String> {
+        tickets::redeem(&self.auth, ticket).boxed()
     }
 
     fn is_issuer_token(&self, text: &str) -> bool {

@@ -18,7 +18,7 @@ pub mod preview;
 
 /// The headings of `nethical --help`, each with its commands.
 const HELP_GROUPS: [(&str, &[&str]); 6] = [
-    ("Get started", &["demo", "dev", "status"]),
+    ("Get started", &["demo", "dev", "console", "status"]),
     ("Connect agents", &["preview", "hook", "doctor", "guard", "submit"]),
     ("Govern", &["policy", "limit", "price", "approval", "agent", "hold", "channel"]),
     ("Audit and monitor", &["stats", "report", "audit", "monitor"]),

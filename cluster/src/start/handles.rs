@@ -161,7 +161,7 @@ impl NodeHandles {
             erasure = Erasure { uses: env, options, topology, rpc, rules, keys, replicas, control, reader, storage,
                 agents; }
             approvals = Approvals { uses: topology, rules, replicas, reader; }
-            auth = Auth { uses: env, rules, control, agents; defaults: tokens; }
+            auth = Auth { uses: env, rules, control, agents; defaults: tokens, tickets; }
             holds = Holds { uses: env, options, topology, rules, replicas, control, reader; }
             membership = Membership { uses: env, options, topology, keyring, clock_monitor, machine, rpc, rules, keys,
                 observers, context, replicas, control, signer; owns: started, cluster_id;
@@ -203,6 +203,7 @@ impl NodeHandles {
         agents::register_rpcs(&self.agents, &mut handlers);
         erasure::register_rpcs(&self.erasure, &mut handlers);
         approvals::register_rpcs(&self.approvals, &mut handlers);
+        auth::register_rpcs(&self.auth, &mut handlers);
         holds::register_rpcs(&self.holds, &mut handlers);
         membership::register_rpcs(&self.membership, &mut handlers);
         quota::register_rpcs(&self.quota, &mut handlers);

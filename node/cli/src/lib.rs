@@ -5,7 +5,7 @@ use std::str::FromStr;
 use clap::Subcommand;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 
-use callers::{issuer, key, login};
+use callers::{console, issuer, key, login};
 
 use govern::{guard, hook};
 use member::{MemberCommand, home};
@@ -60,6 +60,8 @@ pub enum Command {
     /// Show the health of nodes and partitions.
     #[command(after_help = status::HELP)]
     Status(connect::endpoint::EndpointArgs),
+    /// Open the console in a browser.
+    Console(console::ConsoleArgs),
     /// Show, quarantine and release agents.
     #[command(subcommand)]
     Agent(agent::AgentCommand),
@@ -154,6 +156,7 @@ impl Command {
             Self::Guard(args) => guard::run(args),
             Self::Load(args) => block_on(load::run(args, format)),
             Self::Status(args) => block_on(status::run(args, format)),
+            Self::Console(args) => block_on(console::run(args, format)),
             Self::Agent(command) => block_on(agent::run(command, format)),
             Self::Hold(command) => block_on(hold::run(command, format)),
             Self::Approval(command) => block_on(approval::run(command, format)),

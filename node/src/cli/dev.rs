@@ -8,6 +8,8 @@ use std::time::Duration;
 use clap::Args;
 use serde::Serialize;
 
+use nethical_cli::callers::console;
+use nethical_cli::connect::http::Admin;
 use nethical_cli::output::{self, Format};
 
 use crate::dev::control_socket::{self, ControlSocket};
@@ -48,6 +50,8 @@ struct Report<'c> {
     data: PathBuf,
     ca: PathBuf,
     endpoint: String,
+    /// A link that logs a browser in, once.
+    console: String,
     nodes: Vec<NodeReport<'c>>,
 }
 
@@ -85,7 +89,7 @@ async fn run_cluster(options: DevOptions, format: Format) -> anyhow::Result<()> 
 async fn supervise(cluster: &mut DevCluster, format: Format) -> anyhow::Result<()> {
     cluster.wait_all_ready().await?;
     let socket = ControlSocket::open(cluster.data())?;
-    report(cluster, format)?;
+    report(cluster, format).await?;
     loop {
         tokio::select! {
             caller = socket.next() => control_socket::serve(caller, cluster).await,
@@ -101,12 +105,13 @@ async fn supervise(cluster: &mut DevCluster, format: Format) -> anyhow::Result<(
     }
 }
 
-fn report(cluster: &DevCluster, format: Format) -> anyhow::Result<()> {
+async fn report(cluster: &DevCluster, format: Format) -> anyhow::Result<()> {
     let nodes: Vec<NodeReport<'_>> =
         cluster.places().map(|place| NodeReport { place, pid: cluster.pid(place.id), log: place.log() }).collect();
     let endpoint = nodes.first().map(|node| node.place.url()).unwrap_or_default();
+    let console = console::link(&Admin::new(&endpoint, Some(cluster.token()?))?).await?.url;
     if format == Format::Json {
-        let report = Report { data: cluster.data().to_owned(), ca: cluster.ca_path(), endpoint, nodes };
+        let report = Report { data: cluster.data().to_owned(), ca: cluster.ca_path(), endpoint, console, nodes };
         return output::print_json(&report);
     }
     let rows = nodes.iter().map(|NodeReport { place, pid, .. }| {
@@ -115,7 +120,9 @@ fn report(cluster: &DevCluster, format: Format) -> anyhow::Result<()> {
     });
     output::print_rows(&["NODE", "REGION", "HTTP", "QUIC", "PID"], rows, "")?;
     output::print_line(&format!(
-        "\nready. CA for QUIC: {}\nLogs: {}/node-*/log\nTry: nethical status --endpoint {endpoint}\nCtrl-C stops every node. `nethical dev add-node` adds one.",
+        "\nready. CA for QUIC: {}\nLogs: {}/node-*/log\nTry: nethical status --endpoint {endpoint}\n\
+        Ctrl-C stops every node. `nethical dev add-node` adds one.\n\n\
+        Console: {console}\nThe link works once, within ten minutes. `nethical console` makes another.",
         cluster.ca_path().display(),
         cluster.data().display()
     ))

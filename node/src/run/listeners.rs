@@ -83,8 +83,13 @@ pub async fn open(
     let supervisor = Arc::new(TaskSupervisor(handles.supervision.clone()));
     let service: Arc<dyn Service> = Arc::new(handles.service(|handlers| supervisor.register(handlers)));
     let admission = admission(config, scope, handles, bans.clone());
-    let options = http::Options { body_bytes_max: config.body_bytes_max, ..Default::default() };
-    let http = http::HttpServer::new(service.clone(), admission.clone(), options);
+    let options = http::Options {
+        body_bytes_max: config.body_bytes_max,
+        public_url: config.public_url.clone(),
+        ..Default::default()
+    };
+    let cookies = http::Cookies::of(&handles.keyring).context("the keyring has no key-encryption key")?;
+    let http = http::HttpServer::new(service.clone(), admission.clone(), cookies, options);
     let endpoint = quic::bind(config.quic_listen, &files.quic()?)?;
     let tls = if config.has_http_tls { Some(watch::channel(renewal::http_tls(&files)?)) } else { None };
     let (tls, shown_tls) = tls.unzip();

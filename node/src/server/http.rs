@@ -9,16 +9,20 @@ mod answer;
 mod audit;
 mod authentication;
 mod call;
+mod cookies;
 mod decide;
 mod described;
 mod endpoint;
 mod health;
 mod layers;
+mod mask;
 mod memory;
 mod not_found;
 pub mod openapi;
 mod problem;
+mod providers;
 pub mod routes;
+mod session;
 mod state;
 mod tail;
 
@@ -27,4 +31,5 @@ mod tests;
 
 pub(crate) use adapters::hooks::Event as HookEvent;
 
+pub use cookies::Cookies;
 pub use state::{HttpServer, Options};

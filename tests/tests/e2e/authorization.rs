@@ -35,7 +35,9 @@ impl Api {
         let credential = if key.is_empty() { String::new() } else { format!("authorization: Bearer {key}\r\n") };
         let mut stream = std::net::TcpStream::connect(&self.address).expect("the node listens");
         let forwarded = "x-original-uri: /cart\r\nx-original-method: GET\r\n";
-        let head = format!("{method} {target} HTTP/1.1\r\nhost: x\r\nconnection: close\r\n{credential}{forwarded}");
+        let head = format!(
+            "{method} {target} HTTP/1.1\r\nhost: x\r\norigin: http://x\r\nconnection: close\r\n{credential}{forwarded}"
+        );
         write!(stream, "{head}content-length: {}\r\n\r\n{body}", body.len()).expect("the request is sent");
         let (mut bytes, mut chunk) = (Vec::new(), [0; 4_096]);
         while let Ok(count @ 1..) = stream.read(&mut chunk) {
@@ -149,6 +151,7 @@ fn body_of(method: &str, path: &str) -> Value {
         }
         "/v1/limits" => json!({ "tenant": OWN, "id": "l", "plan": "premium", "key": ["agent"], "agent": "clerk" }),
         "/v1/policy" | "/v1/policies" | "/v1/policy/replay" => json!(POLICY),
+        "/v1/session/authorization" => json!({ "issuer": "none" }),
         "/v1/policy/check" => json!({ "text": POLICY }),
         "/v1/policy/shadow" => json!({ "digest": null }),
         "/v1/holds" if method == "DELETE" => json!({ "scope": "tool", "tenant": OWN, "tool": "never_held" }),

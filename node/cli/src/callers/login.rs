@@ -12,7 +12,7 @@ use crate::connect::provider::Provider;
 use crate::connect::session::{self, Login};
 use crate::output::{Exit, Format, remark, stop};
 
-mod browser;
+pub(super) mod browser;
 mod flow;
 
 #[derive(Debug, Args)]

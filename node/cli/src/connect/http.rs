@@ -197,6 +197,11 @@ impl Request {
         Self { builder: self.builder.header("content-type", "text/plain; charset=utf-8").body(text), ..self }
     }
 
+    /// Marks a request as one that only a person may make with the stored credential.
+    pub fn changing(self, what: &str) -> Self {
+        Self { change: Some(what.to_owned()), ..self }
+    }
+
     /// Adds a header.
     pub fn header(self, name: &'static str, value: &str) -> Self {
         Self { builder: self.builder.header(name, value), ..self }

@@ -4,12 +4,14 @@
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, ensure};
+use futures::future::BoxFuture;
 use oauth2::basic::{
     BasicErrorResponse, BasicRevocationErrorResponse, BasicTokenIntrospectionResponse, BasicTokenType,
 };
 use oauth2::{
-    Client, ClientId, EndpointNotSet, EndpointSet, ErrorResponse, ExtraTokenFields, HttpRequest, HttpResponse,
-    RefreshToken, RequestTokenError, StandardRevocableToken, StandardTokenResponse, TokenUrl,
+    AuthUrl, AuthorizationCode, Client, ClientId, CsrfToken, EndpointNotSet, EndpointSet, ErrorResponse,
+    ExtraTokenFields, HttpRequest, HttpResponse, PkceCodeChallenge, PkceCodeVerifier, RedirectUrl, RefreshToken,
+    RequestTokenError, Scope, StandardRevocableToken, StandardTokenResponse, TokenUrl,
 };
 use serde::{Deserialize, Serialize};
 
@@ -20,6 +22,11 @@ use crate::output::{Exit, stop};
 
 /// Time limit of a request to an identity provider.
 const WAIT: Duration = Duration::from_secs(15);
+
+/// Scopes that help nodes to tell who somebody is.
+const SCOPES: [&str; 4] = ["openid", "profile", "email", "groups"];
+/// The scope that renews tokens.
+const OFFLINE: &str = "offline_access";
 
 /// Tokens in an answer. The node judges the ID token.
 pub type Tokens = StandardTokenResponse<IdToken, BasicTokenType>;
@@ -65,11 +72,33 @@ pub struct About {
 }
 
 impl About {
+    /// Returns the wanted scopes, or else the usual ones that the issuer knows.
+    pub fn scopes(&self, wanted: &[String]) -> Vec<Scope> {
+        if !wanted.is_empty() {
+            return wanted.iter().cloned().map(Scope::new).collect();
+        }
+        let knows = |scope: &str| match &self.scopes_supported {
+            Some(known) => known.iter().any(|known| known == scope),
+            None => scope != "groups",
+        };
+        let usual = SCOPES.into_iter().chain([OFFLINE]).filter(|scope| *scope == "openid" || knows(scope));
+        usual.map(|scope| Scope::new(scope.into())).collect()
+    }
+
     /// Returns all addresses to which something is sent.
     fn endpoints(&self) -> impl Iterator<Item = &String> {
         let named = [&self.authorization_endpoint, &self.device_authorization_endpoint, &self.revocation_endpoint];
         named.into_iter().flatten().chain([&self.token_endpoint])
     }
+}
+
+/// The secrets of a login by the authorization code flow, between its two steps.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct PendingLogin {
+    /// The value that the issuer's answer must repeat.
+    pub state: String,
+    verifier: String,
+    redirect: String,
 }
 
 /// An identity provider, with the client under which people log in there.
@@ -111,6 +140,37 @@ impl Provider {
         let mut response = HttpResponse::new(answer.bytes().await?.to_vec());
         (*response.status_mut(), *response.headers_mut()) = (status, headers);
         Ok(response)
+    }
+
+    /// Begins the authorization code flow with PKCE (RFC 7636). Returns the page on which the person
+    /// logs in, and which sends the browser on to `redirect`.
+    pub fn begin(&self, redirect: String, wanted: &[String], renews: bool) -> anyhow::Result<(String, PendingLogin)> {
+        let place = self.about.authorization_endpoint.clone().context("the issuer has no page for logins")?;
+        let client = self.oauth()?.set_auth_uri(AuthUrl::new(place)?);
+        let client = client.set_redirect_uri(RedirectUrl::new(redirect.clone())?);
+        let (challenge, verifier) = PkceCodeChallenge::new_random_sha256();
+        let scopes = self.about.scopes(wanted).into_iter().filter(|scope| renews || scope.as_str() != OFFLINE);
+        let asked = client.authorize_url(CsrfToken::new_random).add_scopes(scopes).set_pkce_challenge(challenge);
+        // Some issuers renew logins only if the person has agreed to it.
+        let (page, state) = if renews { asked.add_extra_param("prompt", "consent").url() } else { asked.url() };
+        Ok((page.into(), PendingLogin { state: state.into_secret(), verifier: verifier.into_secret(), redirect }))
+    }
+
+    /// Exchanges the issuer's code for tokens. The caller has compared the state.
+    pub async fn finish(&self, pending: PendingLogin, code: String) -> anyhow::Result<Tokens> {
+        let client = self.oauth()?.set_redirect_uri(RedirectUrl::new(pending.redirect)?);
+        let (verifier, send) = (PkceCodeVerifier::new(pending.verifier), |request| self.clone().send(request));
+        let asked = client.exchange_code(AuthorizationCode::new(code)).set_pkce_verifier(verifier);
+        asked.request_async(&send).await.map_err(failure)
+    }
+
+    /// Like [`Provider::finish`], for a caller that needs only the ID token. The future is boxed, so
+    /// that the compiler sees here that it may move between threads.
+    pub fn id_token(self, pending: PendingLogin, code: String) -> BoxFuture<'static, anyhow::Result<String>> {
+        Box::pin(async move {
+            let tokens = self.finish(pending, code).await?;
+            tokens.extra_fields().id_token.clone().context("the issuer's answer has no ID token")
+        })
     }
 
     /// Gets new tokens for the one that renews them.

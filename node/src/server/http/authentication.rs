@@ -1,5 +1,5 @@
-//! Finds out who sends an HTTP request: by its key, by its client's certificate, or by its place on
-//! a development cluster.
+//! Finds out who sends an HTTP request: by its key, by its session's cookie, by its client's
+//! certificate, or by its place on a development cluster.
 //!
 //! A browser sends requests for any page. Its `Origin` header names the page, and pages of others
 //! are refused. A page that has its own name point to this machine is known by `Host`.
@@ -7,12 +7,12 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use axum::http::Version;
 use axum::http::header::{AUTHORIZATION, HOST, ORIGIN};
 use axum::http::request::Parts;
+use axum::http::{HeaderMap, Version};
 
 use nethical_cluster::api::explains_outage;
-use nethical_protocol::api::Route;
+use nethical_protocol::api::{GiveColdKey, Operation, Route};
 use nethical_protocol::control::caller::{Caller, Role, Verb, forbidden};
 use nethical_protocol::control::{KEY_PREFIX, Proof};
 use nethical_protocol::error::{Code, Problem};
@@ -26,23 +26,78 @@ use crate::server::token;
 /// listener permits it.
 const PROXIED: [&str; 2] = ["x-original-uri", "x-forwarded-uri"];
 
-/// Returns the caller like [`caller`], but waits a moment for the keys of a token's issuer, which may
-/// be new or may just have changed them.
+/// Routes that would take a session around its masks.
+const NOT_FOR_SESSIONS: [&str; 2] = ["TailEntries", GiveColdKey::ROUTE.name];
+
+/// Returns the caller of a request; [`Caller::public`] if there is no credential.
+///
+/// # Errors
+/// `unauthenticated` for a wrong credential, `forbidden` for another page's request.
 pub async fn identify(server: &HttpServer, route: &Route, request: &Parts) -> Result<Arc<Caller>, Problem> {
-    match caller(server, request) {
-        Err(problem) if problem.code == Code::NotReady => {
-            let presented = presented(request)?.unwrap_or_default().to_owned();
-            let _ = server.service.identify_or_wait(&Proof::Key(presented)).await;
-            caller(server, request)
+    check_origin(server, request)?;
+    let may_be_stale = explains_outage(route) || route.name == "CreateSession";
+    if let Some(credential) = session(server, route, request) {
+        match by_credential(server, &credential, may_be_stale).await {
+            // A session that has ended is no session. It counts toward no ban, and hides no open page.
+            Err(problem) if problem.code == Code::Unauthenticated || route.verb.is_none() && !may_be_stale => {}
+            found => return found.map(Arc::new),
         }
-        Err(problem) if problem.code == Code::ControlStale && explains_outage(route) => {
-            let key = presented(request)?.map(|given| Proof::Key(given.to_owned()));
-            let proof = key.unwrap_or_else(|| Proof::Certificate(certificate_names(request).to_vec()));
-            server.service.identify_as_last_known(&proof).ok_or(problem)
-        }
-        known => known,
     }
-    .map(Arc::new)
+    let (settings, names) = (&server.admission.settings, certificate_names(request));
+    let found = match presented(&request.headers)? {
+        None if names.is_empty() => Ok(by_address(settings, request)),
+        None => {
+            let proof = Proof::Certificate(names.to_vec());
+            server.service.identify(&proof).or_else(|problem| as_last_known(server, &proof, problem, may_be_stale))
+        }
+        Some(given) => match by_credential(server, given, may_be_stale).await {
+            // Some clients always send a text. On a development cluster, one that is not a key is none.
+            Err(_) if settings.admin_token.is_none() && !given.is_empty() && !looks_like_credential(server, given) => {
+                Ok(by_address(settings, request))
+            }
+            found => found,
+        },
+    };
+    found.map(Arc::new)
+}
+
+/// Returns the caller who logs in with a credential. That works in an outage too, because each
+/// request of the session is checked again.
+pub async fn at_login(server: &HttpServer, credential: &str) -> Result<Caller, Problem> {
+    by_credential(server, credential, true).await
+}
+
+/// Returns the caller that a key or a token stands for. Waits a moment for the keys of a token's
+/// issuer, which may be new or may just have changed them.
+async fn by_credential(server: &HttpServer, given: &str, may_be_stale: bool) -> Result<Caller, Problem> {
+    let problem = match token::caller_of(&server.service, &server.admission.settings, given) {
+        Ok(caller) => return Ok(caller),
+        Err(problem) => problem,
+    };
+    let proof = Proof::Key(given.to_owned());
+    match problem.code {
+        Code::NotReady => server.service.identify_or_wait(&proof).await,
+        _ => as_last_known(server, &proof, problem, may_be_stale),
+    }
+}
+
+fn as_last_known(server: &HttpServer, proof: &Proof, problem: Problem, may_be_stale: bool) -> Result<Caller, Problem> {
+    let is_outage = may_be_stale && problem.code == Code::ControlStale;
+    is_outage.then(|| server.service.identify_as_last_known(proof)).flatten().ok_or(problem)
+}
+
+/// Returns the credential in a request's cookie, where one counts. A proxy that asks about its
+/// visitor repeats that visitor's cookies, and its `Origin` is not checked.
+fn session(server: &HttpServer, route: &Route, request: &Parts) -> Option<String> {
+    let counts = !matches!(route.verb, Some(Verb::Decide | Verb::Vouch))
+        && !NOT_FOR_SESSIONS.contains(&route.name)
+        && !is_proxied(&request.headers);
+    counts.then(|| server.cookies.session(&request.headers)).flatten()
+}
+
+/// True if a proxy asks about a visitor's request.
+pub fn is_proxied(headers: &HeaderMap) -> bool {
+    PROXIED.iter().any(|name| headers.contains_key(*name))
 }
 
 /// Fails unless a caller has the verb of a route.
@@ -55,29 +110,6 @@ pub fn check_verb(server: &HttpServer, request: &Parts, caller: &Caller, verb: O
         return Err(forbidden("without a credential, `Host` must be localhost or a loopback address"));
     }
     caller.check(verb)
-}
-
-/// Returns the caller; [`Caller::public`] if there is no credential.
-///
-/// # Errors
-/// `unauthenticated` for a wrong credential, `forbidden` for another page's request.
-fn caller(server: &HttpServer, request: &Parts) -> Result<Caller, Problem> {
-    check_origin(request)?;
-    let settings = &server.admission.settings;
-    let Some(given) = presented(request)? else {
-        let names = certificate_names(request);
-        if !names.is_empty() {
-            return server.service.identify(&Proof::Certificate(names.to_vec()));
-        }
-        return Ok(by_address(settings, request));
-    };
-    match token::caller_of(&server.service, settings, given) {
-        // Some clients always send a text. On a development cluster, one that is not a key is none.
-        Err(_) if settings.admin_token.is_none() && !given.is_empty() && !looks_like_credential(server, given) => {
-            Ok(by_address(settings, request))
-        }
-        found => found,
-    }
 }
 
 fn certificate_names(request: &Parts) -> &[String] {
@@ -93,8 +125,8 @@ fn looks_like_credential(server: &HttpServer, given: &str) -> bool {
 ///
 /// # Errors
 /// `unauthenticated` if it is not sent as a bearer token.
-fn presented(request: &Parts) -> Result<Option<&str>, Problem> {
-    let Some(given) = header(request, AUTHORIZATION.as_str()) else { return Ok(None) };
+pub fn presented(headers: &HeaderMap) -> Result<Option<&str>, Problem> {
+    let Some(given) = headers.get(AUTHORIZATION).map(|value| value.to_str().unwrap_or("?")) else { return Ok(None) };
     let bearer = given.split_once(' ').filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"));
     let refuse = || Problem::new(Code::Unauthenticated, "send the credential as `Authorization: Bearer KEY`");
     Ok(Some(bearer.ok_or_else(refuse)?.1.trim()))
@@ -117,10 +149,11 @@ fn host(request: &Parts) -> Option<&str> {
 }
 
 /// Refuses requests that a browser sends for a page of another origin.
-fn check_origin(request: &Parts) -> Result<(), Problem> {
+fn check_origin(server: &HttpServer, request: &Parts) -> Result<(), Problem> {
     let Some(origin) = header(request, ORIGIN.as_str()) else { return Ok(()) };
     // A proxy asks about a visitor's request and repeats its headers.
-    if PROXIED.iter().any(|name| request.headers.contains_key(*name)) {
+    let is_public = |url: &String| url.trim_end_matches('/').eq_ignore_ascii_case(origin);
+    if is_proxied(&request.headers) || server.options.public_url.as_ref().is_some_and(is_public) {
         return Ok(());
     }
     let authority = origin.split_once("://").map(|(_, authority)| authority);
@@ -163,7 +196,7 @@ mod tests {
     fn asked(token: Option<&str>, address: &str, headers: &[(&str, &str)]) -> Result<String, Code> {
         let (admin_token, developer_token) = (token.map(str::to_owned), Some("mine".to_owned()));
         let admission = Admission::standalone(Settings { admin_token, developer_token, ..Settings::default() });
-        let server = HttpServer::new(Scripted::deciding(vec![]), admission, Options::default());
+        let server = HttpServer::new(Scripted::deciding(vec![]), admission, Default::default(), Options::default());
         let request = headers.iter().fold(Request::builder(), |request, (name, value)| request.header(*name, *value));
         let (mut request, ()) = request.body(()).expect("a request").into_parts();
         let address: std::net::SocketAddr = address.parse().expect("an address");
@@ -176,7 +209,8 @@ mod tests {
             scope: nethical_env::Scope::new([7; 32]),
             stop: tokio::sync::watch::channel(false).1,
         });
-        caller(&server, &request).map(|caller| caller.name).map_err(|problem| problem.code)
+        let found = futures::FutureExt::now_or_never(identify(&server, &GiveColdKey::ROUTE, &request));
+        found.expect("nothing waits").map(|caller| caller.name.clone()).map_err(|problem| problem.code)
     }
 
     #[tokio::test]

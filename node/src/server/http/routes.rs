@@ -10,13 +10,13 @@ use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::ready;
 
-use nethical_protocol::api::{BodyKind, Operation, RequestParts, Route, Visitor, visit_operations};
+use nethical_protocol::api::{BodyKind, Operation, RequestParts, RevealEntry, Route, Visitor, visit_operations};
 
 use super::adapters::{authzen, envoy, ext_mcp, forward, guardrail, hooks, legacy, opa};
 use super::call::{Call, Handled, Reply, Routed};
 use super::endpoint::{Endpoint, endpoints};
 use super::state::HttpServer;
-use super::{aggregates, audit, decide, health, layers, not_found, openapi, tail};
+use super::{aggregates, audit, decide, health, layers, mask, not_found, openapi, session, tail};
 
 endpoints! {
     "health";
@@ -32,7 +32,8 @@ static ALL: LazyLock<Vec<Endpoint>> = LazyLock::new(|| {
     let grpc = [envoy::ENDPOINTS, ext_mcp::ENDPOINTS];
     let mut all = Endpoints([decide::ENDPOINTS, &adapters.concat(), &grpc.concat(), legacy::ENDPOINTS].concat());
     visit_operations(&mut all);
-    [&all.0, aggregates::ENDPOINTS, tail::ENDPOINTS, audit::ENDPOINTS, health::ENDPOINTS, ENDPOINTS].concat()
+    [&all.0, session::ENDPOINTS, aggregates::ENDPOINTS, tail::ENDPOINTS, audit::ENDPOINTS, health::ENDPOINTS, ENDPOINTS]
+        .concat()
 });
 
 /// Collects an endpoint for each operation.
@@ -51,7 +52,10 @@ async fn execute<O: Operation>(mut call: Call) -> Handled {
     }
     let path = call.params.drain(..).map(|(_, value)| value).collect();
     let parts = RequestParts { path, query: call.uri.query().unwrap_or_default().to_owned(), body: call.body };
-    let response = call.api.call(O::decode(parts)?).await?;
+    let mut response = call.api.call(O::decode(parts)?).await?;
+    if O::ROUTE.name != RevealEntry::ROUTE.name && call.server.cookies.session(&call.headers).is_some() {
+        mask::response(&mut response);
+    }
     Ok(Reply::json(&response)?.status(StatusCode::from_u16(O::status(&response)).unwrap_or_default()))
 }
 

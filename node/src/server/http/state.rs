@@ -6,7 +6,9 @@ use std::time::Duration;
 use nethical_cluster::api::Service;
 use nethical_protocol::limits::{BODY_BYTES_DEFAULT, BODY_BYTES_MAX};
 
+use super::cookies::Cookies;
 use super::memory::Memory;
+use super::providers::Providers;
 use crate::server::admission::Admission;
 use crate::server::admission::fair_share::FairShare;
 
@@ -24,11 +26,18 @@ pub struct Options {
     pub tails_max: usize,
     /// Time limit for the body, from the end of the header.
     pub body_wait: Duration,
+    /// The URL under which people reach the cluster. Its pages may use this node, whatever `Host` says.
+    pub public_url: Option<String>,
 }
 
 impl Default for Options {
     fn default() -> Self {
-        Self { body_bytes_max: BODY_BYTES_DEFAULT, tails_max: TAILS_MAX, body_wait: Duration::from_secs(15) }
+        Self {
+            body_bytes_max: BODY_BYTES_DEFAULT,
+            tails_max: TAILS_MAX,
+            body_wait: Duration::from_secs(15),
+            public_url: None,
+        }
     }
 }
 
@@ -41,14 +50,29 @@ pub struct HttpServer {
     pub(super) tails: Arc<FairShare>,
     /// Memory of the adapters for other protocols.
     pub(super) adapters: Memory,
+    pub(super) cookies: Cookies,
+    pub(super) providers: Providers,
 }
 
 impl HttpServer {
     /// Creates the state of a server in front of a service. Reduces bounds that exceed the
     /// protocol's.
-    pub fn new(service: Arc<dyn Service>, admission: Arc<Admission>, mut options: Options) -> Arc<Self> {
+    pub fn new(
+        service: Arc<dyn Service>,
+        admission: Arc<Admission>,
+        cookies: Cookies,
+        mut options: Options,
+    ) -> Arc<Self> {
         options.body_bytes_max = options.body_bytes_max.clamp(1, BODY_BYTES_MAX);
         let tails = FairShare::new(options.tails_max.min(TAILS_MAX));
-        Arc::new(Self { service, admission, options, tails, adapters: Memory::default() })
+        Arc::new(Self {
+            service,
+            admission,
+            options,
+            tails,
+            cookies,
+            adapters: Memory::default(),
+            providers: Providers::default(),
+        })
     }
 }

@@ -91,7 +91,7 @@ async fn rig_of(script: Arc<Scripted>, admission: Arc<Admission>, options: Optio
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let address = listener.local_addr().expect("bound");
     let (stop, stopping) = watch::channel(false);
-    let server = HttpServer::new(script.clone(), admission, options);
+    let server = HttpServer::new(script.clone(), admission, Default::default(), options);
     let scope = Scope::new([7; 32]);
     let served =
         scope.spawn(listen::serve(listener, routes::router(&server, |_| true), listening, scope.clone(), stopping));

@@ -140,6 +140,15 @@ impl Service for Scripted {
         std::future::ready(self.identify(proof)).boxed()
     }
 
+    /// The ticket is the secret itself.
+    fn issue_ticket(&self, _: &str, secret: String) -> String {
+        secret
+    }
+
+    fn redeem_ticket<'a>(&'a self, ticket: &'a str) -> Answer<'a, String> {
+        self.answer("redeem".to_owned(), ticket.to_owned())
+    }
+
     fn is_issuer_token(&self, text: &str) -> bool {
         text.starts_with("judged")
     }

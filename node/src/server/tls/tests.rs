@@ -48,7 +48,12 @@ async fn server(ca: &CaFiles, scope: &Scope) -> (SocketAddr, watch::Sender<Arc<S
     let address = listener.local_addr().expect("bound");
     let config = configured(&identity(ca), &listen::PROTOCOLS).expect("sound");
     let ((tls, shown), (stop, stopping)) = (watch::channel(Arc::new(config)), watch::channel(false));
-    let server = http::HttpServer::new(Scripted::deciding(vec![]), admission(Some("sesame")), http::Options::default());
+    let server = http::HttpServer::new(
+        Scripted::deciding(vec![]),
+        admission(Some("sesame")),
+        Default::default(),
+        http::Options::default(),
+    );
     let router = http::routes::router(&server, |_| true);
     let listening = listen::Options { tls: Some(shown), ..listen::Options::default() };
     scope.spawn(listen::serve(listener, router, listening, scope.clone(), stopping));

@@ -16,7 +16,7 @@ const READING: &str = "status doctor preview help completions man detect demo sl
 const READING_BELOW: &str =
     "list show usage validate test diff explain replay preview query verify prove tail check help";
 /// Routes that say what agents may do. On one's own network, no other service is likely to have them.
-const ROUTES: [&str; 7] = [
+const ROUTES: [&str; 8] = [
     "/v1/policy",
     "/v1/policy/*",
     "/v1/policies*",
@@ -24,13 +24,14 @@ const ROUTES: [&str; 7] = [
     "/v1/holds*",
     "/v1/observations",
     "/v1/agents/*/release",
+    "/v1/session/ticket",
 ];
 /// Routes of the hooks.
 const HOOKS: [&str; 4] = ["/hooks/claude-code", "/hooks/codex", "/hooks/copilot", "/hooks/gemini"];
 /// Ports of a development cluster. Other programs use them too.
 const DEV_PORTS: [&str; 3] = [":8001", ":8002", ":8003"];
 /// The other collections of the API.
-const COLLECTIONS: &str = "agents audit auth homes issuers keys limits nodes partitions quarantine tenants";
+const COLLECTIONS: &str = "agents audit auth homes issuers keys limits nodes partitions quarantine session tenants";
 /// Port of a laptop's node.
 const LAPTOP_PORT: &str = "8601";
 /// Programs that end processes.

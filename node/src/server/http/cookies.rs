@@ -1,0 +1,126 @@
+//! The cookies of browsers. Each holds a value that only nodes can read, and the time of its end.
+//!
+//! All nodes derive the same key from the cluster's keyring, so a cookie counts on every node and no
+//! node stores anything. The session's cookie holds the credential itself, which is checked for each
+//! request like one in a header. A session therefore ends with its credential.
+
+use std::time::Duration;
+
+use axum::http::HeaderMap;
+use axum::http::header::{AUTHORIZATION, COOKIE, ORIGIN};
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use cookie::{Cookie, SameSite};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use nethical_audit::keys::{KEY_BYTES, Keyring, TenantKeys, open_secret, seal_secret};
+use nethical_protocol::error::{Code, Problem};
+
+use crate::bootstrap::files::random;
+
+/// Bytes of a name and its value that browsers keep (RFC 6265 §6.1).
+const COOKIE_BYTES_MAX: usize = 4_096;
+
+/// What a cookie is for. One that was made for another purpose does not open.
+#[derive(Debug, Clone, Copy)]
+pub struct Purpose {
+    name: &'static str,
+    lifetime: Duration,
+}
+
+/// The credential of a person who has logged in.
+pub const SESSION: Purpose = Purpose { name: "session", lifetime: Duration::from_secs(12 * 3_600) };
+/// The secrets of a login, while the person is at the issuer.
+pub const LOGIN: Purpose = Purpose { name: "login", lifetime: Duration::from_secs(600) };
+
+/// Encrypts and decrypts the cookies of one cluster.
+#[derive(Clone)]
+#[cfg_attr(test, derive(Default))]
+pub struct Cookies {
+    key: [u8; KEY_BYTES],
+    /// Part of every name. Browsers send a host's cookies to all of its ports, where other clusters may be.
+    cluster: String,
+}
+
+impl Cookies {
+    /// Derives the key from the cluster's first key-encryption key. `None` if the keyring has none.
+    pub fn of(keyring: &Keyring) -> Option<Self> {
+        let key = TenantKeys::new(keyring.ring_keys.values().next()?).derive(b"console cookies", &[]);
+        Some(Self { key, cluster: hex::encode(&keyring.id[..4]) })
+    }
+
+    /// Returns the credential of a request's session. One in the header `Authorization` comes first.
+    pub fn session(&self, headers: &HeaderMap) -> Option<String> {
+        if headers.contains_key(AUTHORIZATION) { None } else { self.get(SESSION, headers) }
+    }
+
+    /// Returns the value of a request's cookie, unless it has ended.
+    pub fn get<T: DeserializeOwned>(&self, purpose: Purpose, headers: &HeaderMap) -> Option<T> {
+        let lines = headers.get_all(COOKIE).into_iter().map(|line| String::from_utf8_lossy(line.as_bytes()));
+        let found = lines.flat_map(Cookie::split_parse).flatten().find(|cookie| cookie.name() == self.name(purpose))?;
+        self.open(purpose, found.value(), now_s())
+    }
+
+    /// Returns the header `Set-Cookie` for a value, in answer to a request with these headers.
+    ///
+    /// # Errors
+    /// `too-large` if a browser would drop the cookie.
+    pub fn set(&self, purpose: Purpose, value: &impl Serialize, request: &HeaderMap) -> Result<String, Problem> {
+        let sealed = self.seal(purpose, value, now_s())?;
+        if self.name(purpose).len() + sealed.len() > COOKIE_BYTES_MAX {
+            let detail = "the credential does not fit into a cookie; have the issuer put fewer claims into its tokens";
+            return Err(Problem::new(Code::TooLarge, detail));
+        }
+        // The page's origin tells of TLS also where a proxy ends it.
+        let has_tls = request.get(ORIGIN).is_some_and(|origin| origin.as_bytes().starts_with(b"https:"));
+        let lifetime = cookie::time::Duration::seconds(purpose.lifetime.as_secs() as i64);
+        Ok(self.cookie(purpose, sealed).secure(has_tls).max_age(lifetime).to_string())
+    }
+
+    /// Returns the header `Set-Cookie` that removes a cookie.
+    pub fn remove(&self, purpose: Purpose) -> String {
+        self.cookie(purpose, String::new()).max_age(cookie::time::Duration::ZERO).to_string()
+    }
+
+    fn name(&self, purpose: Purpose) -> String {
+        format!("nethical_{}_{}", purpose.name, self.cluster)
+    }
+
+    fn cookie(&self, purpose: Purpose, value: String) -> cookie::CookieBuilder<'static> {
+        Cookie::build((self.name(purpose), value)).path("/").http_only(true).same_site(SameSite::Strict)
+    }
+
+    fn seal(&self, purpose: Purpose, value: &impl Serialize, now_s: i64) -> Result<String, Problem> {
+        let plaintext = serde_json::json!([now_s + purpose.lifetime.as_secs() as i64, value]).to_string();
+        let nonce = random().map_err(|error| Problem::new(Code::Internal, error.to_string()))?;
+        Ok(URL_SAFE_NO_PAD.encode(seal_secret(&self.key, 0, nonce, purpose.name, plaintext.as_bytes())))
+    }
+
+    fn open<T: DeserializeOwned>(&self, purpose: Purpose, sealed: &str, now_s: i64) -> Option<T> {
+        let plaintext = open_secret(&self.key, purpose.name, &URL_SAFE_NO_PAD.decode(sealed).ok()?)?;
+        let (until_s, value): (i64, T) = serde_json::from_slice(&plaintext).ok()?;
+        (now_s < until_s).then_some(value)
+    }
+}
+
+fn now_s() -> i64 {
+    jiff::Timestamp::now().as_second()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cookie_opens_only_unchanged_in_time_for_its_purpose_and_its_cluster() {
+        let cookies = Cookies::default();
+        let sealed = cookies.seal(LOGIN, &"secret", 1_000).expect("random numbers");
+        let open = |cookies: &Cookies, purpose, sealed: &str, now_s| cookies.open::<String>(purpose, sealed, now_s);
+        assert_eq!(open(&cookies, LOGIN, &sealed, 1_599).as_deref(), Some("secret"));
+        assert_eq!(open(&cookies, LOGIN, &sealed, 1_600), None);
+        assert_eq!(open(&cookies, SESSION, &sealed, 1_000), None);
+        assert_eq!(open(&Cookies { key: [1; KEY_BYTES], ..Cookies::default() }, LOGIN, &sealed, 1_000), None);
+        assert!((0..sealed.len()).all(|end| open(&cookies, LOGIN, &sealed[..end], 1_000).is_none()));
+    }
+}

@@ -1,0 +1,77 @@
+//! Masks personal data and secrets in what agents wrote, before it is sent to a browser's session.
+//!
+//! Names of tenants, agents, sessions and approvers stay, because the audit trail is about them.
+
+use std::any::Any;
+use std::collections::BTreeMap;
+use std::sync::LazyLock;
+
+use serde_json::value::RawValue;
+
+use nethical_governance::detect::Detectors;
+use nethical_governance::detect::redact::{self, Mode, Redactor};
+use nethical_governance::text::normalise::Form;
+use nethical_protocol::api::{ApprovalList, ApprovalView, EntryPage, EntryView, Explanation};
+use nethical_protocol::control::Redaction;
+use nethical_protocol::json::Json;
+
+/// The fields of a stored action that have its content.
+const CONTENT: [&str; 3] = ["args", "context", "resource"];
+
+static DETECTORS: LazyLock<Detectors> = LazyLock::new(Detectors::new);
+
+/// Masks the actions in the response of any operation.
+pub fn response(response: &mut dyn Any) {
+    if let Some(EntryPage { entries, .. }) = response.downcast_mut() {
+        entries.iter_mut().for_each(|entry| self::response(entry));
+    } else if let Some(EntryView { body, details, .. }) = response.downcast_mut() {
+        body.iter_mut().chain(&mut details.action).for_each(action);
+    } else if let Some(ApprovalList { approvals, .. }) = response.downcast_mut() {
+        approvals.iter_mut().for_each(|approval| self::response(approval));
+    } else if let Some(ApprovalView { action: Some(asked), .. }) = response.downcast_mut() {
+        action(asked);
+    } else if let Some(Explanation { action: asked, rules, .. }) = response.downcast_mut() {
+        asked.iter_mut().for_each(action);
+        for value in rules.iter_mut().flat_map(|rule| &mut rule.facts).flat_map(|fact| &mut fact.value) {
+            *value = text(value, Form::Json);
+        }
+    }
+}
+
+/// Returns the first characters of an action's arguments as JSON, masked.
+pub fn excerpt(action: &Json, chars_max: usize) -> String {
+    action.get("args").map(|args| redact::excerpt(&DETECTORS, &args.to_string(), chars_max)).unwrap_or_default()
+}
+
+fn text(plain: &str, form: Form) -> String {
+    Redactor::new(&DETECTORS, Redaction::Standard, Mode::Mask).redact(plain, form).0.into_owned()
+}
+
+/// Works on the text, because a tree of values would round long numbers.
+fn action(action: &mut Json) {
+    let fields = serde_json::to_string(action).and_then(|json| serde_json::from_str(&json));
+    let mut fields: BTreeMap<String, Box<RawValue>> = fields.unwrap_or_default();
+    for (_, value) in fields.iter_mut().filter(|(name, _)| CONTENT.contains(&name.as_str())) {
+        *value = RawValue::from_string(text(value.get(), Form::Json)).unwrap_or_else(|_| RawValue::NULL.to_owned());
+    }
+    *action = Json::of(&fields);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::server::scripted::entry;
+
+    #[test]
+    fn content_is_masked_and_names_and_digits_stay() {
+        let body = r#"{"agent":"bot@example.com","args":{"to":"ann@example.com","n":0.12345678901234567890123}}"#;
+        let body: Option<Json> = serde_json::from_str(body).expect("JSON");
+        let mut page = EntryPage { entries: vec![EntryView { body, ..entry(1) }], ..EntryPage::default() };
+        response(&mut page);
+        let shown = serde_json::to_string(&page.entries[0].body).expect("JSON");
+        assert_eq!(
+            shown,
+            r#"{"agent":"bot@example.com","args":{"to":"[EMAIL_ADDRESS]@example.com","n":0.12345678901234567890123}}"#
+        );
+    }
+}
