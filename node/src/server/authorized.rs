@@ -148,6 +148,14 @@ impl Authorized {
         self.service.call(&self.caller, operation).await
     }
 
+    /// Fails if the caller of a stream is not admitted any more, or its address is blocked by now.
+    ///
+    /// # Errors
+    /// `unauthenticated`, `forbidden` or `control-stale`.
+    pub fn check_standing(&self) -> Result<(), Problem> {
+        self.check_address(self.origin.address).and_then(|()| self.service.check_admitted(&self.caller))
+    }
+
     /// Fails if the caller may not do this in a tenant, or is not admitted any more. `None` stands
     /// for all tenants.
     ///

@@ -13,6 +13,7 @@ mod cookies;
 mod decide;
 mod described;
 mod endpoint;
+mod feed;
 mod health;
 mod layers;
 mod mask;
@@ -25,6 +26,7 @@ pub mod routes;
 mod session;
 mod state;
 mod tail;
+mod topics;
 
 #[cfg(test)]
 mod tests;

@@ -9,6 +9,7 @@ use nethical_protocol::limits::{BODY_BYTES_DEFAULT, BODY_BYTES_MAX};
 use super::cookies::Cookies;
 use super::memory::Memory;
 use super::providers::Providers;
+use super::topics::Topics;
 use crate::server::admission::Admission;
 use crate::server::admission::fair_share::FairShare;
 
@@ -52,6 +53,8 @@ pub struct HttpServer {
     pub(super) adapters: Memory,
     pub(super) cookies: Cookies,
     pub(super) providers: Providers,
+    /// Topics of live feeds.
+    pub(super) feeds: Topics,
 }
 
 impl HttpServer {
@@ -73,6 +76,7 @@ impl HttpServer {
             cookies,
             adapters: Memory::default(),
             providers: Providers::default(),
+            feeds: Topics::default(),
         })
     }
 }

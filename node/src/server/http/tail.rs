@@ -7,8 +7,6 @@
 use std::convert::Infallible;
 
 use axum::body::Body;
-use axum::extract::ws::WebSocketUpgrade;
-use axum::response::Response;
 use futures::stream;
 
 use nethical_protocol::api::EntryQuery;
@@ -17,11 +15,10 @@ use nethical_protocol::error::{Code, Problem};
 use super::call::{Call, Handled, Reply};
 use super::endpoint::endpoints;
 use crate::server::admission::fair_share::holder_of;
-use crate::server::listen::Link;
 
 mod event;
 mod follow;
-mod socket;
+pub(super) mod socket;
 
 use follow::{Follow, Intervals};
 
@@ -52,7 +49,10 @@ pub async fn tail(call: Call) -> Handled {
     let follow =
         Follow::begin(call.api, query, call.correlation, Intervals::default(), call.link.stop.clone(), permits).await?;
     Ok(match socket {
-        Some(upgrade) => Reply::live(over_socket(upgrade, follow, call.link)),
+        Some(upgrade) => {
+            let stop = call.link.stop.clone();
+            Reply::live(socket::upgrade_in(&call.link.scope, upgrade, |open| socket::serve(open, follow, stop)))
+        }
         None => events(follow),
     })
 }
@@ -86,18 +86,4 @@ fn events(follow: Follow) -> Reply {
     let reply = Reply::text("text/event-stream", Body::from_stream(chunks)).header("cache-control", "no-store");
     // Buffering proxies would delay events.
     reply.header("x-accel-buffering", "no")
-}
-
-/// Runs the tail in the node's scope. axum waits for the upgrade in a task of its own, which only
-/// hands the socket over.
-fn over_socket(upgrade: WebSocketUpgrade, follow: Follow, link: Link) -> Response {
-    let (hand, taken) = tokio::sync::oneshot::channel();
-    link.scope.clone().spawn(async move {
-        if let Ok(open) = taken.await {
-            socket::serve(open, follow, link.stop).await;
-        }
-    });
-    socket::bounded(upgrade).on_upgrade(|open| async move {
-        let _ = hand.send(open);
-    })
 }

@@ -4,6 +4,9 @@
 use std::time::Duration;
 
 use axum::extract::ws::{CloseFrame, Message, WebSocket, WebSocketUpgrade, close_code};
+use axum::response::Response;
+
+use nethical_env::Scope;
 
 use super::event::Event;
 use super::follow::Follow;
@@ -16,13 +19,26 @@ const SEND_WAIT: Duration = Duration::from_secs(60);
 /// Time limit for the close frame.
 const CLOSE_WAIT: Duration = Duration::from_secs(1);
 
-/// Bounds the upgrade. Nothing is buffered before it is sent.
-pub fn bounded(upgrade: WebSocketUpgrade) -> WebSocketUpgrade {
-    upgrade
-        .max_message_size(CLIENT_BYTES_MAX)
-        .max_frame_size(CLIENT_BYTES_MAX)
-        .read_buffer_size(CLIENT_BYTES_MAX)
-        .write_buffer_size(0)
+/// Accepts an upgrade with bounds, and serves the socket in the node's scope. axum waits for the
+/// upgrade in a task of its own, which only hands the socket over. Nothing is buffered before it is sent.
+pub fn upgrade_in<F>(
+    scope: &Scope,
+    upgrade: WebSocketUpgrade,
+    serve: impl FnOnce(WebSocket) -> F + Send + 'static,
+) -> Response
+where
+    F: Future<Output = ()> + Send,
+{
+    let (hand, taken) = tokio::sync::oneshot::channel();
+    scope.spawn(async move {
+        if let Ok(open) = taken.await {
+            serve(open).await;
+        }
+    });
+    let bounded = upgrade.max_message_size(CLIENT_BYTES_MAX).max_frame_size(CLIENT_BYTES_MAX);
+    bounded.read_buffer_size(CLIENT_BYTES_MAX).write_buffer_size(0).on_upgrade(|open| async move {
+        let _ = hand.send(open);
+    })
 }
 
 /// Sends events until the client leaves, the tail ends or the node stops.

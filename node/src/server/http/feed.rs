@@ -1,0 +1,96 @@
+//! `GET /v1/feed`: the newest decisions and their rates, once or over a WebSocket.
+//!
+//! Unlike a tail, a feed leaves decisions out when there are many. In return a reader costs only its
+//! connection, so the listener's connection table is the only bound on readers.
+
+use std::time::Duration;
+
+use axum::extract::ws::{Message, WebSocket};
+use tokio::sync::watch;
+
+use nethical_protocol::api::TenantQuery;
+use nethical_protocol::control::caller::Verb;
+use nethical_protocol::error::{Code, Problem};
+
+use super::call::{Call, Handled, Reply};
+use super::endpoint::endpoints;
+use super::problem::Document;
+use super::tail::socket;
+use super::topics::{Frame, LiveFeed};
+use crate::server::authorized::Authorized;
+use crate::server::listen::Link;
+use crate::server::stopped;
+
+/// Interval at which a reader's credential is checked again.
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
+/// Time limit for a frame that the reader does not take.
+const SEND_WAIT: Duration = Duration::from_secs(15);
+
+endpoints! {
+    "audit";
+
+    /// Show the newest decisions, masked, and the rates of the last two minutes.
+    ///
+    /// Over a WebSocket, each change is sent as a text frame, at most once a second. A problem is the
+    /// last frame. To get every entry, use `/v1/audit/tail`.
+    GetFeed: GET "/v1/feed" None, Read => feed,
+        |description| {
+            description.query::<TenantQuery>().json::<LiveFeed>(200, "The present frame.");
+            description.empty(101, "With `Upgrade: websocket`: that frame, and all later ones.");
+        };
+}
+
+async fn feed(call: Call) -> Handled {
+    let tenant = call.caller.narrowed(Verb::Read, call.query::<TenantQuery>()?.tenant)?;
+    let mut frames = call.server.feeds.subscribe((&call.api.service, &call.link.scope), &call.caller, tenant)?;
+    let Some(upgrade) = call.socket.transpose()? else {
+        let frame = frames.wait_for(Option::is_some).await.ok().and_then(|frame| frame.clone());
+        let text = frame.ok_or_else(|| Problem::new(Code::NotReady, "the node stops"))??;
+        return Ok(Reply::text("application/json", bytes::Bytes::from(text)));
+    };
+    let (reader, link) = (Reader { api: call.api, correlation: call.correlation, frames }, call.link);
+    Ok(Reply::live(socket::upgrade_in(&link.scope.clone(), upgrade, |open| reader.serve(open, link))))
+}
+
+struct Reader {
+    api: Authorized,
+    correlation: String,
+    frames: watch::Receiver<Frame>,
+}
+
+impl Reader {
+    /// Sends frames until the reader leaves or is evicted, or the node stops.
+    async fn serve(self, socket: WebSocket, mut link: Link) {
+        let _work = link.permit.work();
+        tokio::select! {
+            () = self.send_frames(socket) => {}
+            () = link.permit.taken() => {}
+            () = stopped(&mut link.stop) => {}
+        }
+    }
+
+    async fn send_frames(mut self, mut socket: WebSocket) {
+        let mut checks = tokio::time::interval(CHECK_INTERVAL);
+        self.frames.mark_changed();
+        let problem = loop {
+            let frame = tokio::select! {
+                biased;
+                _ = checks.tick() => self.api.check_standing().err().map(Err),
+                Ok(()) = self.frames.changed() => self.frames.borrow_and_update().clone(),
+                heard = socket.recv() => if matches!(heard, Some(Ok(_))) { None } else { return },
+            };
+            match frame {
+                Some(Ok(text)) if !send(&mut socket, Message::Text(text.clone())).await => return,
+                Some(Err(problem)) => break Document::new(&problem, &self.correlation),
+                _ => {}
+            }
+        };
+        send(&mut socket, Message::text(serde_json::json!(problem).to_string())).await;
+        send(&mut socket, Message::Close(None)).await;
+    }
+}
+
+/// Returns false if the reader has left, or does not read.
+async fn send(socket: &mut WebSocket, message: Message) -> bool {
+    matches!(tokio::time::timeout(SEND_WAIT, socket.send(message)).await, Ok(Ok(())))
+}
