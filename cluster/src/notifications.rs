@@ -77,7 +77,7 @@ impl Notifications {
         while self.rules.view().channels().is_empty() && revisions.changed().await.is_ok() {}
     }
 
-    /// The URL of a path of the API, for people.
+    /// The URL of a page of the console.
     fn link(&self, path: &str) -> String {
         if !self.options.public_url.is_empty() {
             return format!("{}{path}", self.options.public_url.trim_end_matches('/'));

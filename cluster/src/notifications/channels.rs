@@ -105,7 +105,7 @@ pub async fn test(notifications: Arc<Notifications>, tenant: String, name: Strin
 
 fn test_event(notifications: &Notifications, spec: &ChannelSpec) -> Event {
     let text = format!("This is a test of the channel {} in the cluster {}.", spec.name, notifications.options.cluster);
-    notifications.unlogged(EventType::ChannelTest, text, "/v1/channels")
+    notifications.unlogged(EventType::ChannelTest, text, "/settings/channels")
 }
 
 /// The channels of a tenant, or all, with the state of their deliveries.

@@ -196,11 +196,11 @@ impl Writer<'_> {
             (EventType::AgentReleased, _) => format!("{agent} was released"),
             (EventType::ActionNotify, _) => format!("A rule reports {action} by {agent}"),
             (EventType::AlarmRaised, _) => {
-                return (details.text.clone().unwrap_or_default(), format!("/v1/alarms?tenant={tenant}"));
+                return (details.text.clone().unwrap_or_default(), format!("/?tenant={tenant}"));
             }
             _ => {
                 self.add_limit(event);
-                return (details.text.clone().unwrap_or_default(), format!("/v1/limits/usage?tenant={tenant}"));
+                return (details.text.clone().unwrap_or_default(), format!("/spend?tenant={tenant}"));
             }
         };
         match &self.record.body {
@@ -208,14 +208,14 @@ impl Writer<'_> {
             Opened::Body(BodyV1::Word(word)) => event.add("approver", "By", word.approver.as_str()),
             _ => {}
         }
-        let Some(decided) = self.source.decided() else { return (text, format!("/v1/holds?tenant={tenant}")) };
+        let Some(decided) = self.source.decided() else { return (text, format!("/holds?tenant={tenant}")) };
         let (cluster, taxonomy) = (&self.notifications.options.cluster, &self.notifications.reader.prepared.taxonomy);
         let answer = dry_run_of(NameSources { cluster, view: self.view, taxonomy }, "", decided, false);
         let id = id_of(&self.source.leaf);
         event.add("verdict", "", answer.verdict.as_str());
         event.add("reasons", "Why", answer.reasons.into_iter().map(|reason| reason.detail).collect::<Vec<_>>());
         let (Some(until_ns), Topic::Event(_, groups)) = (decided.reason(reason::APPROVAL_OPENED), &found.topic) else {
-            return (text, format!("/v1/audit/entries?tenant={tenant}&from={}&order=asc", found.at_ns));
+            return (text, format!("/decisions/{id}"));
         };
         event.add("approval", "", id.to_string());
         event.add("approvers", "", groups.iter().map(|group| group.to_string()).collect::<Vec<_>>());
@@ -225,11 +225,11 @@ impl Writer<'_> {
                 .lines
                 .push(format!("See it with `nethical approval show {id}`, and answer with `approve` or `deny`."));
         }
-        (text, format!("/v1/approvals/{id}"))
+        (text, format!("/approvals/{id}"))
     }
 
     fn tell_change(&self, event: &mut Event, revision: u64) -> (String, String) {
-        let path = if event.kind == EventType::PolicyActivated { "/v1/policy" } else { "/v1/holds" };
+        let path = if event.kind == EventType::PolicyActivated { "/policy" } else { "/holds" };
         let change = self.view.change(revision);
         event.add("revision", "Revision", revision);
         event.add("detail", "Effect", change.as_ref().map(|change| change.detail.clone()));

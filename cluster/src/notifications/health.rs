@@ -89,7 +89,7 @@ fn event_of(notifications: &Notifications, state: &State) -> Event {
         }
         _ => (EventType::ClusterRecovered, format!("The cluster {cluster} has all its nodes again")),
     };
-    let mut event = notifications.unlogged(kind, text, "/v1/status");
+    let mut event = notifications.unlogged(kind, text, "/cluster");
     (event.data["missing"], event.data["has_quorum"]) = (json!(state.missing), json!(!state.is_stalled));
     event.lines.push("`nethical status` says what to do.".to_owned());
     event

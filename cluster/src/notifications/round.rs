@@ -142,7 +142,7 @@ impl Round<'_> {
         let sent = async {
             let mut events = notifications.events(self.log, self.channel, sample).await?;
             if is_storm {
-                events = Event::summary(found, &events, notifications.link("/v1/audit/entries")).into_iter().collect();
+                events = Event::summary(found, &events, notifications.link("/")).into_iter().collect();
             }
             for event in &events {
                 notifications.send(self.channel, event).await?;
