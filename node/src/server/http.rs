@@ -9,6 +9,7 @@ mod answer;
 mod audit;
 mod authentication;
 mod call;
+mod console;
 mod cookies;
 mod decide;
 mod described;

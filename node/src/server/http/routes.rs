@@ -5,7 +5,7 @@ use std::sync::{Arc, LazyLock};
 use axum::Router;
 use axum::extract::Request;
 use axum::http::{Method, StatusCode};
-use axum::routing::{MethodFilter, on};
+use axum::routing::{MethodFilter, get, on};
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::ready;
@@ -16,7 +16,7 @@ use super::adapters::{authzen, envoy, ext_mcp, forward, guardrail, hooks, legacy
 use super::call::{Call, Handled, Reply, Routed};
 use super::endpoint::{Endpoint, endpoints};
 use super::state::HttpServer;
-use super::{aggregates, audit, decide, feed, health, layers, mask, not_found, openapi, session, tail};
+use super::{aggregates, audit, console, decide, feed, health, layers, mask, not_found, openapi, session, tail};
 
 endpoints! {
     "health";
@@ -86,6 +86,11 @@ pub fn router(server: &Arc<HttpServer>, is_wanted: fn(&Route) -> bool) -> Router
         let routed = Routed::new(server.clone(), route, *handler);
         let serve = move |request: Request| layers::serve(routed, request);
         router = router.route(route.path, on(method.expect("routes have ordinary methods"), serve));
+    }
+    if is_wanted(&console::ROUTE) {
+        let routed = Routed::new(server.clone(), &console::ROUTE, |call| console::serve(call).boxed());
+        let serve = move |request: Request| layers::serve(routed, request);
+        router = console::paths().fold(router, |router, path| router.route(&path, get(serve.clone())));
     }
     let known: Vec<Route> = all().into_iter().filter(is_wanted).collect();
     let unknown = Routed::new(server.clone(), &not_found::ROUTE, move |call: Call| {

@@ -21,6 +21,7 @@ mod adapters;
 mod admission_control;
 mod aggregates;
 mod bounds;
+mod console;
 mod control;
 mod decisions;
 mod enforcement;

@@ -6,7 +6,7 @@ use crate::server::scripted::decision;
 #[tokio::test]
 async fn unknown_paths_and_methods_are_problems() {
     let rig = rig(Scripted::deciding(vec![])).await;
-    for path in ["/", "/v1", "/v1/decisions/", "/v2/decisions", "/v1/agents/t"] {
+    for path in ["/v1", "/v1/decisions/", "/v2/decisions", "/v1/agents/t"] {
         let response = rig.get(path).await;
         assert_eq!((response.status, response.problem().0.as_str()), (404, "not-found"), "{path}");
     }

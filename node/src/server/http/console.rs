@@ -1,0 +1,94 @@
+//! Serves the console and the documentation from the binary. They need no credential: all data comes
+//! through the API.
+
+use std::io::Read;
+
+use flate2::read::GzDecoder;
+
+use nethical_protocol::api::Route;
+use nethical_protocol::error::{Code, Problem};
+use nethical_protocol::fields::shown;
+
+use super::call::{Call, Handled, Reply};
+use super::{authentication, not_found};
+
+/// The route under which these requests are admitted.
+pub const ROUTE: Route = Route { name: "Console", ..not_found::ROUTE };
+
+/// The first segments of the console's paths. Any other path stays a 404, so that a proxy which asks
+/// for permission at a wrong path does not get a 200.
+const SECTIONS: [&str; 14] = [
+    "agents",
+    "approvals",
+    "assets",
+    "cluster",
+    "connect",
+    "decisions",
+    "docs",
+    "holds",
+    "login",
+    "policy",
+    "reports",
+    "sessions",
+    "settings",
+    "spend",
+];
+
+/// Paths and contents in gzip, from `build.rs`. Empty if the build had no Node.js.
+static FILES: &[(&str, &[u8])] = include!(concat!(env!("OUT_DIR"), "/console.rs"));
+
+const MISSING: &str = "This binary was built without its console: install Node.js 20.19 or later, run \
+    `cargo clean --release -p nethical`, and build it again.\n";
+
+/// Allows this node's own scripts and styles, and no markup that is made from text.
+const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
+    connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; \
+    require-trusted-types-for 'script'; trusted-types 'none'";
+
+/// Returns the paths for the router.
+pub fn paths() -> impl Iterator<Item = String> {
+    let of = |section| [format!("/{section}"), format!("/{section}/"), format!("/{section}/{{*rest}}")];
+    SECTIONS.into_iter().flat_map(of).chain(["/".to_owned()])
+}
+
+/// Answers with a file, or with the page that shows all other paths.
+pub async fn serve(call: Call) -> Handled {
+    let asked = call.uri.path();
+    let missing = || Problem::new(Code::NotFound, format!("there is nothing at {}", shown(asked)));
+    if authentication::is_proxied(&call.headers) {
+        return Err(missing());
+    }
+    if FILES.is_empty() {
+        return Ok(Reply::text("text/plain; charset=utf-8", MISSING));
+    }
+    let path = match asked {
+        "/docs" | "/docs/" => "/docs/index.html",
+        _ if asked.starts_with("/assets/") || asked.starts_with("/docs/") => asked,
+        _ => "/index.html",
+    };
+    let (_, gzip) = FILES.iter().find(|(known, _)| *known == path).ok_or_else(missing)?;
+    let reply = if call.header("accept-encoding").is_some_and(|codings| codings.contains("gzip")) {
+        Reply::text(media_type(path), *gzip).header("content-encoding", "gzip")
+    } else {
+        let mut plain = Vec::new();
+        GzDecoder::new(*gzip)
+            .read_to_end(&mut plain)
+            .map_err(|error| Problem::new(Code::Internal, error.to_string()))?;
+        Reply::text(media_type(path), plain)
+    };
+    // The name of an asset has a hash of its content.
+    let cache = if path.starts_with("/assets/") { "public, max-age=31536000, immutable" } else { "no-cache" };
+    let reply = reply.header("cache-control", cache).header("vary", "accept-encoding");
+    Ok(reply.header("content-security-policy", CONTENT_SECURITY_POLICY))
+}
+
+fn media_type(path: &str) -> &'static str {
+    match path.rsplit('.').next() {
+        Some("html") => "text/html; charset=utf-8",
+        Some("js") => "text/javascript; charset=utf-8",
+        Some("css") => "text/css; charset=utf-8",
+        Some("svg") => "image/svg+xml",
+        Some("png") => "image/png",
+        _ => "text/plain; charset=utf-8",
+    }
+}

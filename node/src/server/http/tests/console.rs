@@ -1,0 +1,32 @@
+//! Tests the console's files and a browser's session at the listener.
+
+use super::*;
+
+#[tokio::test]
+async fn only_the_consoles_own_paths_answer_and_never_a_proxy_that_asks_for_permission() {
+    let rig = rig_under(Scripted::deciding(vec![]), admission(Some("sesame"))).await;
+    for path in ["/", "/approvals/2.1.7?tenant=bank", "/login/callback?code=c&iss=i"] {
+        assert_eq!(rig.get(path).await.status, 200, "{path}");
+        assert_eq!(rig.send("GET", path, &[("x-original-uri", "/cart")], b"").await.status, 404, "{path}");
+    }
+    assert_eq!(rig.send("GET", "/authz", &[("accept", "text/html")], b"").await.status, 404);
+}
+
+#[tokio::test]
+async fn a_session_reads_and_neither_acts_nor_prolongs_itself_nor_gets_around_its_masks() {
+    let rig = rig_under(Scripted::deciding(vec![]), admission(Some("sesame"))).await;
+    let log_in = async |key: &str| rig.send("POST", "/v1/session", &[("authorization", key)], b"").await;
+    assert_eq!([log_in("Bearer agent.bank").await.status, log_in("Bearer wrong").await.status], [403, 401]);
+    let session = log_in("Bearer sesame").await;
+    let (cookie, attributes) = session.header("set-cookie").and_then(|line| line.split_once("; ")).expect("a cookie");
+    assert!(attributes.contains("HttpOnly; SameSite=Strict") && !cookie.contains("sesame"), "{session:?}");
+    let status = async |method, path, cookie| rig.send(method, path, &[("cookie", cookie)], b"").await.status;
+    assert_eq!(status("GET", "/v1/limits", cookie).await, 200);
+    assert_eq!(status("GET", "/v1/limits", &cookie[..cookie.len() - 2]).await, 401);
+    for (method, path) in [("POST", "/v1/decisions"), ("POST", "/v1/session/ticket"), ("GET", "/v1/audit/tail")] {
+        assert_eq!(status(method, path, cookie).await, 401, "{path}");
+    }
+    let foreign = [("cookie", cookie), ("origin", "http://localhost:3000"), ("x-original-uri", "/")];
+    assert_eq!(rig.send("GET", "/v1/limits", &foreign[..2], b"").await.status, 403);
+    assert_eq!(rig.send("GET", "/v1/limits", &foreign, b"").await.status, 401);
+}
