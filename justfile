@@ -62,7 +62,7 @@ isolation:
 dev *args:
     cargo run --release -- dev {{args}}
 
-# See it work: verdicts, a quarantine, an exhausted quota, a killed leader, the audit trail verified.
+# See it work: verdicts, a hijack, an approval, a budget, a killed leader, a verified proof.
 demo *args:
     cargo run --release -- demo {{args}}
 

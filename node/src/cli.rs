@@ -33,7 +33,7 @@ const HELP_GROUPS: [(&str, &[&str]); 6] = [
     name = "nethical",
     version,
     arg_required_else_help = true,
-    after_help = "Start here:\n  nethical demo      see it work, and survive a killed node, in under a minute\n  \
+    after_help = "Start here:\n  nethical demo      see it work, and survive a killed node, in half a minute\n  \
         nethical dev       run a cluster of three nodes on this machine\n  \
         nethical status    see how that cluster is\n  \
         nethical init      bootstrap a cluster for real use (docs/run.md)\n\n\
@@ -56,7 +56,7 @@ enum Command {
     Init(init::InitArgs),
     /// Run a cluster of several nodes on this machine.
     Dev(dev::DevCommandArgs),
-    /// Demonstrate quarantine, quotas, failover and a verified audit trail.
+    /// Watch agents being allowed, blocked and stopped, while a node dies.
     Demo(demo::DemoArgs),
     /// Show what a policy would have interrupted in your own transcripts.
     Preview(preview::PreviewArgs),

@@ -1,0 +1,75 @@
+//! The end of the demo: verifies the proof of one decision and the audit files, without a node.
+
+use std::path::Path;
+
+use anyhow::Context;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+
+use nethical_audit::proof::Proof;
+use nethical_audit::tree::leaf_hash;
+use nethical_cli::audit::LogKeys;
+use nethical_cli::audit::verify::files;
+use nethical_cli::connect::http::Admin;
+use nethical_protocol::api::{GetReceipt, GetVerifierKeys};
+use nethical_protocol::decision::Decision;
+
+use super::story::Story;
+
+/// What an auditor needs to verify a decision.
+pub struct Evidence {
+    /// The decision as the agent has received it.
+    decision: Decision,
+    /// Its record.
+    leaf: Vec<u8>,
+    proof: Proof,
+    keys: LogKeys,
+}
+
+impl Evidence {
+    /// Fetches the inclusion proof of a decision, and the cluster's public keys.
+    pub async fn fetch(admin: &Admin, decision: Decision) -> anyhow::Result<Self> {
+        let view = admin.call(GetReceipt { decision_id: decision.decision_id }).await.context("fetching a proof")?;
+        let keys = LogKeys::of(&admin.call(GetVerifierKeys {}).await?)?;
+        Ok(Self { decision, leaf: STANDARD.decode(&view.leaf)?, proof: Proof::parse(&view.receipt)?, keys })
+    }
+
+    /// Verifies the proof, and that it fails for a changed record.
+    pub fn verify(&self, story: &mut Story) -> anyhow::Result<()> {
+        let Self { decision, leaf, proof, keys } = self;
+        let (id, log) = (decision.decision_id, &decision.audit.log);
+        story.say(&format!("All nodes are stopped. An auditor has a proof of the blocked action, decision {id}."))?;
+        let is_same = proof.index == id.leaf_index && hex::encode(leaf_hash(leaf)) == decision.audit.leaf_hash;
+        story.check(is_same, "the proof is about another record than the agent's answer")?;
+        match proof.verify(leaf, log, &keys.in_force) {
+            Ok(signed) => {
+                let place = format!("leaf {} of {} in the signed log {log}", proof.index, signed.size);
+                story.show("VERIFIED", &place)?;
+            }
+            Err(error) => story.check(false, &format!("the proof does not hold: {error}"))?,
+        }
+
+        story.say("Somebody changes one bit of that record.")?;
+        let mut forged = leaf.clone();
+        *forged.last_mut().context("the record is empty")? ^= 1;
+        match proof.verify(&forged, log, &keys.in_force) {
+            Ok(_) => story.check(false, "the proof holds for a changed record"),
+            Err(error) => story.show("REJECTED", &error.to_string()),
+        }
+    }
+}
+
+/// Verifies the files of the stopped nodes.
+pub fn verify_files(dir: &Path, story: &mut Story) -> anyhow::Result<()> {
+    story.say("The auditor recomputes all logs from the nodes' files.")?;
+    let report = files::verify(dir)?;
+    if let Some(bad) = &report.first_bad {
+        let place = format!("partition {}, leaf {}: {} ({})", bad.group, bad.leaf_index, bad.reason, bad.segment);
+        return story.check(false, &place);
+    }
+    if !report.ok {
+        return story.check(false, "the audit trail does not verify");
+    }
+    let counts = format!("{} entries in {} logs; {} copies agree", report.entries, report.groups, report.copies);
+    story.show("VERIFIED", &counts)
+}
