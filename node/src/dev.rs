@@ -35,6 +35,7 @@ pub mod control_socket;
 pub mod directory;
 mod grow;
 pub mod provision;
+pub mod sample;
 
 use child::NodeProcess;
 use directory::DevDirectory;

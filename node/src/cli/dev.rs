@@ -13,6 +13,7 @@ use nethical_cli::connect::http::Admin;
 use nethical_cli::output::{self, Format};
 
 use crate::dev::control_socket::{self, ControlSocket};
+use crate::dev::sample::Sample;
 use crate::dev::{DevCluster, DevOptions, NodePlace};
 use crate::run::wait_for_signal;
 
@@ -29,8 +30,11 @@ use nodes::DevCommand;
     --region puts them together.\n\n\
     Programs on this machine ask for decisions without a credential. Everything else needs the token in \
     DIR/admin-token, which your own commands find.\n\n\
+    --sample works in three tenants of its own, and leaves other tenants alone. It gives its models a \
+    price if they have none. Its records stay in the audit trail, so use it with a --data of its own.\n\n\
     Ctrl-C stops all nodes. Start again with the same --data, and the cluster continues.\n\n\
     Examples:\n  nethical dev\n  nethical dev --nodes 5 --data /tmp/five --http-base 8100 --quic-base 9100\n  \
+    nethical dev --sample --data /tmp/sample\n  \
     nethical dev --region eu-west-1 --partitions 6\n  \
     nethical dev -o json > cluster.json &\n  \
     nethical dev --set audit.warm_after_s=3600 --set raft.heartbeat_ms=100"
@@ -40,6 +44,9 @@ pub struct DevCommandArgs {
     pub command: Option<DevCommand>,
     #[command(flatten)]
     pub run: DevOptions,
+    /// Let a made-up fleet of agents work in the cluster, at about five actions a second.
+    #[arg(long)]
+    pub sample: bool,
 }
 
 /// Interval between two looks at the nodes' processes.
@@ -66,30 +73,42 @@ struct NodeReport<'c> {
 /// Runs the command.
 pub async fn run(args: DevCommandArgs, format: Format) -> anyhow::Result<()> {
     match args.command {
-        None => run_cluster(args.run, format).await,
+        None => run_cluster(args.run, args.sample, format).await,
         Some(command) => nodes::run(command, format).await,
     }
 }
 
 /// Runs a cluster until it is told to stop.
-async fn run_cluster(options: DevOptions, format: Format) -> anyhow::Result<()> {
+async fn run_cluster(options: DevOptions, with_sample: bool, format: Format) -> anyhow::Result<()> {
     options.refuse_second_cluster()?;
     let mut cluster = DevCluster::start(options).await?;
     cluster.announce();
     let ended = tokio::select! {
-        failed = supervise(&mut cluster, format) => failed,
+        failed = supervise(&mut cluster, with_sample, format) => failed,
         asked = wait_for_signal() => asked.map(|()| output::remark("stopping")),
     };
     cluster.stop().await?;
     ended
 }
 
-/// Waits until the cluster is ready, then takes orders and tells of nodes that end. Runs until it
-/// fails or is cancelled.
-async fn supervise(cluster: &mut DevCluster, format: Format) -> anyhow::Result<()> {
+/// Waits until the cluster is ready, then takes orders, beside the sample if that is wanted. Runs
+/// until it fails or is cancelled.
+async fn supervise(cluster: &mut DevCluster, with_sample: bool, format: Format) -> anyhow::Result<()> {
     cluster.wait_all_ready().await?;
     let socket = ControlSocket::open(cluster.data())?;
     report(cluster, format).await?;
+    let sample = if with_sample { Some(Sample::connect(cluster).await?) } else { None };
+    let sampling = async {
+        if let Some(sample) = &sample {
+            Box::pin(sample.run()).await;
+        }
+        anyhow::Ok(())
+    };
+    tokio::try_join!(take_orders(cluster, &socket), sampling).map(drop)
+}
+
+/// Takes orders, and tells of nodes that end. Runs until it fails or is cancelled.
+async fn take_orders(cluster: &mut DevCluster, socket: &ControlSocket) -> anyhow::Result<()> {
     loop {
         tokio::select! {
             caller = socket.next() => control_socket::serve(caller, cluster).await,

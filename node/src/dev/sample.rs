@@ -1,0 +1,244 @@
+//! `nethical dev --sample`: lets the made-up agents of `config/sample.toml` work in a cluster.
+//!
+//! Each agent repeats each of its tasks in a loop of its own. A session ends at its first refusal,
+//! or waits for a person. An agent therefore has at most one pending approval for each task.
+//!
+//! A tenant is set up once, so that changes by people survive a restart. Nothing here stops the
+//! cluster: a call that keeps failing is given up, and only the first such failure is reported.
+#![allow(clippy::disallowed_methods, reason = "a client of the cluster; there is no node in this process")]
+
+use std::cell::Cell;
+use std::f64::consts::TAU;
+use std::hash::{BuildHasher, RandomState};
+use std::time::{Duration, Instant};
+
+use anyhow::Context;
+use futures::future::join_all;
+
+use nethical_cli::connect::http::Admin;
+use nethical_cli::connect::sender::TargetArgs;
+use nethical_cli::output;
+use nethical_client::Client;
+use nethical_protocol::action::Action;
+use nethical_protocol::action::price::{INPUT, OUTPUT};
+use nethical_protocol::api::{
+    AgentHoldRequest, ApprovalQuery, ChangePrices, DenyAction, DenyRequest, GetApproval, LimitRequest, ListApprovals,
+    ListLimits, ListPrices, Operation, PriceChange, PutLimit, PutPolicy, PutPolicyQuery, PutTenant, QuarantineAgent,
+    TenantQuery,
+};
+use nethical_protocol::control::TenantSpec;
+use nethical_protocol::decision::{ActionOutcome, Decision};
+use nethical_protocol::ids::DecisionId;
+
+use super::{DevCluster, NodePlace};
+
+mod fleet;
+
+use fleet::{BUDGET, Fleet, Task, Tenant};
+
+/// At the start, agents do this much of their work at once. Tasks with a longer period are rare.
+const BURST_S: u64 = 60;
+/// Mean time before the first session of a rare task. Risk counts the share of an agent's
+/// violations, so its ordinary work has to come first.
+const RARE_START_S: f64 = 8.0;
+/// Mean time between two steps of a session.
+const STEP_S: f64 = 0.8;
+/// Waves in the pace of the agents: their periods in seconds, and their amplitudes.
+const WAVES: [(f64, f64); 2] = [(170.0, 0.25), (1_300.0, 0.35)];
+/// Attempts of an administrative call, and the time between them.
+const ATTEMPTS_MAX: usize = 15;
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// An agent looks at its approval this often, for a little longer than the hour that it lives.
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
+const POLLS_MAX: usize = 2_000;
+/// The name under which the sample itself gives orders.
+const OPERATOR: &str = "sample";
+
+/// The sample fleet, connected to a cluster.
+pub struct Sample {
+    fleet: Fleet,
+    client: Client,
+    /// The region of each node, and a client for its administration.
+    nodes: Vec<(String, Admin)>,
+    started: Instant,
+    has_remarked: Cell<bool>,
+}
+
+impl Sample {
+    /// Prepares clients of the cluster's present nodes. Sends nothing yet.
+    pub async fn connect(cluster: &DevCluster) -> anyhow::Result<Self> {
+        let token = Some(cluster.token()?);
+        let mut nodes = Vec::new();
+        for place in cluster.places() {
+            nodes.push((place.region.clone(), place.admin(token.clone())?));
+        }
+        let endpoint = cluster.places().map(NodePlace::url).collect();
+        let target = TargetArgs { endpoint, protocol: None, ca: cluster.ca_path(), token, batch: 1 };
+        let client = target.clients().await?.pop().context("the cluster has no node")?;
+        Ok(Self { fleet: Fleet::built_in()?, client, nodes, started: Instant::now(), has_remarked: Cell::new(false) })
+    }
+
+    /// Lets the fleet work until this is cancelled. Returns only if no tenant could be set up.
+    pub async fn run(&self) {
+        let names: Vec<&str> = self.fleet.tenants.iter().map(|tenant| tenant.name.as_str()).collect();
+        output::remark(&format!("sample agents work in the tenants {}", names.join(", ")));
+        self.set_missing_prices().await;
+        let tenants = self.fleet.tenants.iter().zip(self.nodes.iter().cycle());
+        join_all(tenants.map(|(tenant, (home, _))| self.run_tenant(tenant, home))).await;
+    }
+
+    async fn set_missing_prices(&self) -> Option<()> {
+        let known = self.call(ListPrices {}).await?.prices;
+        let mut set = self.fleet.prices.clone();
+        set.retain(|model, _| !known.contains_key(model));
+        if !set.is_empty() {
+            self.call(ChangePrices { body: PriceChange { set, remove: Vec::new() } }).await?;
+        }
+        Some(())
+    }
+
+    async fn run_tenant(&self, tenant: &Tenant, home: &str) -> Option<()> {
+        // The budget is set last, so a tenant that has it is complete.
+        let limits = self.call(ListLimits { query: TenantQuery::default() }).await?;
+        let is_new = !limits.iter().any(|limit| limit.tenant == tenant.name && limit.id == BUDGET);
+        if is_new {
+            self.set_up(tenant, home).await?;
+        } else {
+            self.deny_abandoned(tenant).await;
+        }
+        let mut loops = Vec::new();
+        for task in tenant.tasks.iter().filter(|task| is_new || task.every_s.is_some()) {
+            for agent in &task.agents {
+                loops.push(self.run_task(tenant, agent, task));
+            }
+        }
+        join_all(loops).await;
+        Some(())
+    }
+
+    async fn set_up(&self, tenant: &Tenant, home: &str) -> Option<()> {
+        let name = &tenant.name;
+        let body = TenantSpec { home: Some(home.to_owned()), ..TenantSpec::named(name.as_str()) };
+        self.call(PutTenant { tenant: name.clone(), body }).await?;
+        let query = PutPolicyQuery { tenant: Some(name.clone()), force: true };
+        self.call(PutPolicy { query, body: tenant.policy.clone() }).await?;
+        for limit in tenant.limits() {
+            self.call(PutLimit { body: LimitRequest::from(&limit) }).await?;
+        }
+        Some(())
+    }
+
+    /// Denies the approvals that are pending from an earlier run. No agent waits for them any more.
+    async fn deny_abandoned(&self, tenant: &Tenant) -> Option<()> {
+        let (tenant, state) = (Some(tenant.name.clone()), Some("pending".to_owned()));
+        let query = ApprovalQuery { tenant, state, ..ApprovalQuery::default() };
+        for approval in self.call(ListApprovals { query }).await?.approvals {
+            let body = DenyRequest { approver: OPERATOR.to_owned(), reason: "the agent was restarted".to_owned() };
+            self.call(DenyAction { decision_id: approval.id, body }).await;
+        }
+        Some(())
+    }
+
+    /// Lets an agent do a task: again and again if it has a period, and otherwise once.
+    async fn run_task(&self, tenant: &Tenant, agent: &str, task: &Task) {
+        let at_once = task.every_s.and_then(|every_s| BURST_S.checked_div(every_s)).unwrap_or(0);
+        for _ in 0..at_once {
+            self.run_session(tenant, agent, task, 0.0).await;
+        }
+        if at_once == 0 {
+            self.pause(RARE_START_S).await;
+            self.run_session(tenant, agent, task, STEP_S).await;
+        }
+        if let Some(reason) = &task.quarantine {
+            let body = AgentHoldRequest { reason: reason.clone(), by: OPERATOR.to_owned(), ..Default::default() };
+            self.call(QuarantineAgent { tenant: tenant.name.clone(), agent: agent.to_owned(), body }).await;
+        }
+        let Some(every_s) = task.every_s else { return };
+        loop {
+            self.pause(every_s as f64).await;
+            self.run_session(tenant, agent, task, STEP_S).await;
+        }
+    }
+
+    /// Does the steps of a task, about `step_s` apart, up to the first one that may not go ahead.
+    async fn run_session(&self, tenant: &Tenant, agent: &str, task: &Task, step_s: f64) -> Option<()> {
+        let number = 10_000 + random_below(90_000) as usize;
+        let actions = self.or_remark(self.fleet.session(tenant, agent, task, number))?;
+        for (step, action) in task.steps.iter().zip(actions) {
+            let decision_id = self.permission(action).await?;
+            self.pause(step_s).await;
+            if let Some((input, output_max)) = step.tokens {
+                let output = output_max * (40 + random_below(61)) / 100;
+                let used = ActionOutcome::Used(vec![(INPUT.to_owned(), input), (OUTPUT.to_owned(), output)]);
+                self.or_remark(self.client.settle(decision_id, used).await.context("settling a model call"))?;
+            }
+        }
+        Some(())
+    }
+
+    /// Returns the decision that allows an action, at once or after a person has approved it.
+    async fn permission(&self, action: Action) -> Option<DecisionId> {
+        let mut decision = self.decide(action.clone()).await?;
+        if !decision.allowed {
+            let approval = decision.approval?.id;
+            self.approved(approval).await.then_some(())?;
+            decision = self.decide(Action { approval: approval.to_string(), ..action }).await?;
+        }
+        decision.allowed.then_some(decision.decision_id)
+    }
+
+    /// Waits until an approval is no longer pending. True if a person has approved it.
+    async fn approved(&self, decision_id: DecisionId) -> bool {
+        for _ in 0..POLLS_MAX {
+            tokio::time::sleep(POLL_INTERVAL).await;
+            match self.call(GetApproval { decision_id }).await {
+                Some(approval) if approval.void => return false,
+                Some(approval) if approval.state != "pending" => return approval.state == "approved",
+                Some(_) | None => {}
+            }
+        }
+        false
+    }
+
+    /// Has an action decided. The SDK retries at the other nodes.
+    async fn decide(&self, action: Action) -> Option<Decision> {
+        let answer = Box::pin(self.client.decide(vec![action])).await.pop()?;
+        self.or_remark(answer.result.context("asking for a decision"))
+    }
+
+    /// Calls an operation that may be repeated, at one node after the other.
+    async fn call<O: Operation>(&self, operation: O) -> Option<O::Response> {
+        let mut failure = anyhow::anyhow!("the cluster has no node");
+        for (_, admin) in self.nodes.iter().cycle().take(ATTEMPTS_MAX) {
+            match Box::pin(admin.prepare(&operation).json::<O::Response>()).await {
+                Ok(response) => return Some(response),
+                Err(error) => failure = error,
+            }
+            tokio::time::sleep(RETRY_INTERVAL).await;
+        }
+        self.or_remark(Err(failure.context(O::ROUTE.name)))
+    }
+
+    /// Returns the value of a success. Reports the first failure of all.
+    fn or_remark<T>(&self, result: anyhow::Result<T>) -> Option<T> {
+        if let Err(error) = &result
+            && !self.has_remarked.replace(true)
+        {
+            output::remark(&format!("sample: {error:#}\nThe sample goes on, and reports no further failure."));
+        }
+        result.ok()
+    }
+
+    /// Waits for `mean_s` on average. Chance and the waves vary the time.
+    async fn pause(&self, mean_s: f64) {
+        let now_s = self.started.elapsed().as_secs_f64();
+        let waves: f64 = WAVES.iter().map(|(period_s, height)| height * (TAU * now_s / period_s).sin()).sum();
+        let chance = 0.5 + random_below(1_000) as f64 / 1_000.0;
+        tokio::time::sleep(Duration::from_secs_f64(mean_s * chance / (1.0 + waves))).await;
+    }
+}
+
+/// Returns a random number below `end`. Each `RandomState` has new keys. Not for security.
+fn random_below(end: u64) -> u64 {
+    RandomState::new().hash_one(end) % end
+}
