@@ -99,9 +99,13 @@ impl Drop for Node {
 /// Makes these nodes members of one cluster, together with `absent` ones that nobody can reach.
 fn introduce(nodes: &[&Node], absent: &[u64]) {
     let absent = absent.iter().map(|node| (NodeId(*node), "127.0.0.1:1".to_owned()));
-    let members =
+    let members: BTreeMap<NodeId, String> =
         nodes.iter().map(|node| (node.transport.local.node, node.address.to_string())).chain(absent).collect();
-    nodes.iter().for_each(|node| node.transport.set_members(&members));
+    // A node dials at once, on another thread. So all know each other before any learns an address.
+    let unplaced = members.keys().map(|node| (*node, String::new())).collect();
+    for table in [&unplaced, &members] {
+        nodes.iter().for_each(|node| node.transport.set_members(table));
+    }
 }
 
 /// Answers with the request's body. Reports each call to the test, in the order of `handle`.
@@ -244,7 +248,7 @@ async fn large_bodies_pass_while_pulses_go_on() {
     });
     let mut pulses_meanwhile = 0;
     let answers = loop {
-        assert!(one.call(2, Lane::Pulse, b"beat", LONG).await.is_ok());
+        one.call(2, Lane::Pulse, b"beat", LONG).await.expect("a pulse passes");
         match bulk_over.try_recv() {
             Ok(answers) => break answers,
             Err(_) => pulses_meanwhile += 1,
