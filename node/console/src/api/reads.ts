@@ -1,0 +1,78 @@
+// Readings that several pages share.
+import { api, exact, ok, type Schemas, usePages, useRead } from "./client";
+import type { operations } from "./schema";
+
+export type StatsQuery = NonNullable<operations["getStats"]["parameters"]["query"]>;
+export type EntryQuery = NonNullable<operations["listEntries"]["parameters"]["query"]>;
+
+/** An action as the audit trail keeps it. */
+export interface Action {
+  tenant: string;
+  agent: string;
+  session: string;
+  kind: string;
+  name: string;
+  resource?: { type?: string; id?: string };
+  args: unknown;
+  context: unknown;
+}
+
+/** Returns the action that an entry records or is about, if it can be read. */
+export function actionOf(entry: Schemas["EntryView"]): Action | undefined {
+  return ((entry.kind === "decision" ? entry.body : entry.details?.action) ?? undefined) as Action | undefined;
+}
+
+export function useStatus() {
+  return useRead(["status"], () => ok(api.GET("/v1/status")), { every: 3_000 });
+}
+
+export function useTenants() {
+  return useRead(["tenants"], () => ok(api.GET("/v1/tenants")), { every: 10_000 });
+}
+
+export function useStats(query: StatsQuery) {
+  return useRead(["stats", query], () => ok(api.GET("/v1/stats", { params: { query } })), { every: 10_000 });
+}
+
+export function useApprovals(tenant: string | undefined, state: Schemas["ApprovalState"] = "pending") {
+  const read = (cursor?: string) =>
+    exact<Schemas["ApprovalList"]>(
+      api.GET("/v1/approvals", { params: { query: { tenant, state, cursor, limit: 100 } }, parseAs: "text" }),
+    );
+  return usePages(["approvals", tenant, state], read, (page) => page.cursor);
+}
+
+export function useHolds(tenant: string | undefined) {
+  const read = (cursor?: string) => ok(api.GET("/v1/holds", { params: { query: { tenant, cursor, limit: 200 } } }));
+  return usePages(["holds", tenant], read, (page) => page.cursor);
+}
+
+export function readEntries(query: EntryQuery) {
+  return exact<Schemas["EntryPage"]>(api.GET("/v1/audit/entries", { params: { query }, parseAs: "text" }));
+}
+
+/** Reads entries. A node may answer with an empty page that has a next one, so such pages are skipped for a while. */
+export function useEntries(query: EntryQuery, every: number | false = false) {
+  async function read(cursor?: string) {
+    let page = await readEntries({ ...query, cursor });
+    for (let skipped = 0; page.entries.length === 0 && page.more && skipped < 20; skipped += 1) {
+      page = await readEntries({ ...query, cursor: page.cursor });
+    }
+    return page;
+  }
+  return usePages(["entries", query], read, (page) => (page.more ? page.cursor : undefined), every);
+}
+
+/** The counters of one tenant's limits, or of the first tenants that have limits. `more` says that some are left out. */
+export function useUsage(tenant: string | undefined, top: number) {
+  const TENANTS_MAX = 20;
+  async function read() {
+    const limits = await ok(api.GET("/v1/limits", { params: { query: { tenant } } }));
+    const tenants = [...new Set(limits.map((limit) => limit.tenant))];
+    const usage = (tenant: string) => ok(api.GET("/v1/limits/usage", { params: { query: { tenant, top } } }));
+    const counters = (await Promise.all(tenants.slice(0, TENANTS_MAX).map(usage))).flat();
+    const read = limits.filter((limit) => tenants.indexOf(limit.tenant) < TENANTS_MAX);
+    return { limits: read, counters, more: tenants.length > TENANTS_MAX };
+  }
+  return useRead(["usage", tenant, top], read, { every: 10_000 });
+}
