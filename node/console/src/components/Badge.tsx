@@ -1,0 +1,19 @@
+// A word with the colour of its meaning. The word always stays, so that colour is never the only sign.
+
+export type Tone = "good" | "note" | "warn" | "bad" | "plain";
+
+const TONES: Record<Tone, string[]> = {
+  good: ["allow", "active", "approved", "used", "ready", "healthy", "erased", "committed", "low"],
+  note: ["restrict", "restricted", "revealed"],
+  warn: ["escalate", "pending", "degraded", "erasing", "high", "draining", "leaving", "canary"],
+  bad: ["block", "terminate", "quarantined", "terminated", "denied", "gone", "elevated", "unavailable"],
+  plain: [],
+};
+
+export function toneOf(word: string): Tone {
+  return (Object.keys(TONES) as Tone[]).find((tone) => TONES[tone].includes(word)) ?? "plain";
+}
+
+export function Badge({ children, tone }: { children: string; tone?: Tone }) {
+  return <span className={`badge ${tone ?? toneOf(children)}`}>{children}</span>;
+}

@@ -1,0 +1,203 @@
+// Fields of forms, and the dialog in which a person confirms a change and sees what came of it.
+import {
+  type ComponentProps,
+  createContext,
+  type FormEvent,
+  type ReactNode,
+  use,
+  useEffect,
+  useId,
+  useRef,
+  useState,
+} from "react";
+import { type Schemas, useChange } from "../api/client";
+import { useTenants } from "../api/reads";
+import { useCaller, useTenant } from "../lib/caller";
+import { Notice } from "./Layout";
+import { Failure } from "./Loaded";
+import { Text, visible } from "./Text";
+
+/** Returns the trimmed value of a form's field by its name; empty if there is none. */
+export type Values = (name: string) => string;
+
+/** Returns a handler for a form's `onSubmit`. */
+export function submitted(handle: (values: Values, data: FormData) => void) {
+  return (event: FormEvent<HTMLFormElement>) => {
+    event.preventDefault();
+    const data = new FormData(event.currentTarget, (event.nativeEvent as SubmitEvent).submitter);
+    handle((name) => String(data.get(name) ?? "").trim(), data);
+  };
+}
+
+/** Splits a field's value at its commas. */
+export function listOf(value: string): string[] {
+  return value
+    .split(",")
+    .map((item) => item.trim())
+    .filter(Boolean);
+}
+
+interface Labelled {
+  label: string;
+  hint?: ReactNode;
+}
+
+function Field({
+  label,
+  hint,
+  control,
+}: Labelled & { control: (ids: { id: string; "aria-describedby"?: string }) => ReactNode }) {
+  const id = useId();
+  return (
+    <div className="field">
+      <label htmlFor={id}>{label}</label>
+      {control({ id, "aria-describedby": hint ? `${id}-hint` : undefined })}
+      {hint && <small id={`${id}-hint`}>{hint}</small>}
+    </div>
+  );
+}
+
+export function Input({ label, hint, ...props }: Labelled & ComponentProps<"input">) {
+  return (
+    <Field
+      label={label}
+      hint={hint}
+      control={(ids) => <input autoComplete="off" spellCheck={false} {...ids} {...props} />}
+    />
+  );
+}
+
+export function TextArea({ label, hint, ...props }: Labelled & ComponentProps<"textarea">) {
+  return (
+    <Field label={label} hint={hint} control={(ids) => <textarea spellCheck={false} rows={3} {...ids} {...props} />} />
+  );
+}
+
+/** An option is a value, or a value and its label. */
+export function Select({
+  label,
+  hint,
+  options,
+  ...props
+}: Labelled & ComponentProps<"select"> & { options: readonly (string | readonly [string, string])[] }) {
+  const pairs = options.map((option) => (typeof option === "string" ? [option, visible(option)] : option));
+  const items = pairs.map(([value, text]) => (
+    <option key={value} value={value}>
+      {text}
+    </option>
+  ));
+  return (
+    <Field
+      label={label}
+      hint={hint}
+      control={(ids) => (
+        <select {...ids} {...props}>
+          {items}
+        </select>
+      )}
+    />
+  );
+}
+
+/** The field `tenant`. `all` labels the choice of no tenant, where that is allowed. */
+export function TenantField({ all }: { all?: string }) {
+  const [own, chosen, tenants] = [useCaller().tenant, useTenant(), useTenants().data];
+  if (own) return <input type="hidden" name="tenant" value={own} />;
+  const options = [["", all ?? "Choose…"] as const, ...(tenants ?? []).map((spec) => spec.tenant ?? "")];
+  return (
+    <Select
+      key={String(!tenants)}
+      label="Tenant"
+      name="tenant"
+      required={!all}
+      defaultValue={chosen ?? ""}
+      options={options}
+    />
+  );
+}
+
+/** Says that a change has not reached all of the cluster. Returns nothing for one that has. */
+export function unacknowledged({ state, awaiting, nodes }: Schemas["ControlAck"]): ReactNode {
+  if (state === "acknowledged") return undefined;
+  const missing = [...awaiting.map((id) => `partition ${id}`), ...(nodes ?? []).map((id) => `node ${id}`)];
+  return (
+    <Notice tone="warn">
+      The change is recorded, but not yet confirmed by {missing.join(", ") || "the whole cluster"}.
+    </Notice>
+  );
+}
+
+/** A change that waits for a person's confirmation. */
+interface Change {
+  title: string;
+  /** The text of the button that makes the change. */
+  confirm: string;
+  isDangerous?: boolean;
+  /** Makes the change. The dialog then shows what it returns, or closes if that is nothing. */
+  change: (values: Values, data: FormData) => Promise<ReactNode>;
+  /** Explanations and fields. */
+  children?: ReactNode;
+}
+
+const OpenDialog = createContext<(change: Change) => void>(() => {});
+
+/** A button that asks for a change's confirmation. */
+export function ChangeButton({ label, className, ...change }: Change & { label: ReactNode; className?: string }) {
+  const open = use(OpenDialog);
+  return (
+    <button type="button" className={className} aria-haspopup="dialog" onClick={() => open(change)}>
+      {label}
+    </button>
+  );
+}
+
+/** Holds the one open dialog. It stays open when the change removes the row with its button. */
+export function Dialogs({ children }: { children: ReactNode }) {
+  const [change, setChange] = useState<Change>();
+  return (
+    <OpenDialog value={setChange}>
+      {children}
+      {change && <Dialog {...change} onClose={() => setChange(undefined)} />}
+    </OpenDialog>
+  );
+}
+
+function Dialog({ title, confirm, isDangerous, change, children, onClose }: Change & { onClose: () => void }) {
+  const [dialog, id] = [useRef<HTMLDialogElement>(null), useId()];
+  const made = useChange(async ([values, data]: [Values, FormData]) => (await change(values, data)) ?? null);
+  const close = () => dialog.current?.close();
+  useEffect(() => dialog.current?.showModal(), [dialog]);
+  const submit = submitted(
+    (values, data) => made.isPending || made.mutate([values, data], { onSuccess: (result) => result || close() }),
+  );
+  return (
+    <dialog ref={dialog} aria-labelledby={id} onClose={onClose}>
+      <h2 id={id}>
+        <Text>{title}</Text>
+      </h2>
+      {made.data ? (
+        <div className="stack">
+          {made.data}
+          <div className="row end">
+            <button type="button" className="primary" ref={(button) => button?.focus()} onClick={close}>
+              Done
+            </button>
+          </div>
+        </div>
+      ) : (
+        <form className="stack" onSubmit={submit}>
+          {children}
+          <Failure error={made.error} />
+          <div className="row end">
+            <button type="button" onClick={close}>
+              Cancel
+            </button>
+            <button type="submit" className={isDangerous ? "danger" : "primary"} aria-disabled={made.isPending}>
+              {made.isPending ? "Working…" : confirm}
+            </button>
+          </div>
+        </form>
+      )}
+    </dialog>
+  );
+}

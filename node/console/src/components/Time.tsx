@@ -1,0 +1,42 @@
+// Points in time, in the browser's time zone.
+import { useEffect, useState } from "react";
+import { duration } from "../lib/format";
+
+/** A time as RFC 3339, or as nanoseconds since 1970. */
+type At = string | number;
+
+function dateOf(at: At): Date {
+  return new Date(typeof at === "string" ? at : at / 1e6);
+}
+
+const OF_TODAY = new Intl.DateTimeFormat("en-GB", { timeStyle: "medium" });
+const WITH_DATE = new Intl.DateTimeFormat("en-GB", { dateStyle: "medium", timeStyle: "medium" });
+const WITH_ZONE = new Intl.DateTimeFormat("en-GB", { dateStyle: "medium", timeStyle: "long" });
+
+/** Leaves today's date out, unless `full` asks for date and zone. */
+export function Time({ at, full }: { at: At; full?: boolean }) {
+  const date = dateOf(at);
+  const format = full ? WITH_ZONE : date.toDateString() === new Date().toDateString() ? OF_TODAY : WITH_DATE;
+  return (
+    <time dateTime={date.toISOString()} title={date.toISOString()}>
+      {format.format(date)}
+    </time>
+  );
+}
+
+/** "in 5 min" or "2 h ago", kept up to date. */
+export function Relative({ at }: { at: At }) {
+  const [now, setNow] = useState(Date.now);
+  useEffect(() => {
+    const timer = setInterval(() => setNow(Date.now()), 5_000);
+    return () => clearInterval(timer);
+  }, []);
+  const date = dateOf(at);
+  const seconds = (date.getTime() - Math.max(now, Date.now())) / 1_000;
+  const text = seconds > 1 ? `in ${duration(seconds)}` : `${duration(-seconds)} ago`;
+  return (
+    <time dateTime={date.toISOString()} title={WITH_ZONE.format(date)}>
+      {text}
+    </time>
+  );
+}
