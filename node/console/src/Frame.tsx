@@ -1,0 +1,166 @@
+// What surrounds every page: the navigation, the choice of a tenant, the caller, and the warning of an outage.
+import {
+  BookOpen,
+  Bot,
+  FileCheck,
+  Gauge,
+  Inbox,
+  ListChecks,
+  Menu,
+  OctagonPause,
+  Plug,
+  Scale,
+  Server,
+  Settings,
+  Wallet,
+} from "lucide-react";
+import { type ReactNode, useEffect, useRef, useState } from "react";
+import { Link, useLocation } from "wouter";
+import { api, ok, useChange } from "./api/client";
+import { useApprovals, useStatus, useTenants } from "./api/reads";
+import { Badge } from "./components/Badge";
+import { Select } from "./components/Form";
+import { Notice } from "./components/Layout";
+import { Failure, isComplete } from "./components/Loaded";
+import { Text } from "./components/Text";
+import { address } from "./lib/address";
+import { useCaller, useTenant } from "./lib/caller";
+import { sentence } from "./lib/format";
+
+const SECTIONS = [
+  ["/", "Overview", Gauge],
+  ["/approvals", "Approvals", Inbox],
+  ["/agents", "Agents", Bot],
+  ["/decisions", "Decisions", ListChecks],
+  ["/spend", "Spend and limits", Wallet],
+  ["/holds", "Holds", OctagonPause],
+  ["/policy", "Policy", Scale],
+  ["/reports", "Reports and proof", FileCheck],
+  ["/cluster", "Cluster", Server],
+  ["/settings", "Settings", Settings],
+  ["/connect", "Connect", Plug],
+] as const;
+
+function sectionOf(path: string): string {
+  return path.startsWith("/sessions") ? "/agents" : `/${path.split("/")[1]}`;
+}
+
+export function Frame({ children }: { children: ReactNode }) {
+  const [[path], tenant, [isOpen, setOpen]] = [useLocation(), useTenant(), useState(false)];
+  const [main, shown] = [useRef<HTMLElement>(null), useRef(path)];
+  useEffect(() => {
+    if (shown.current === path) return;
+    // A new page begins at its top, for the keyboard and for screen readers too.
+    shown.current = path;
+    main.current?.focus({ preventScroll: true });
+    scrollTo(0, 0);
+  }, [path, main, shown]);
+  return (
+    <div className="frame">
+      <header className="sidebar">
+        <a className="skip button" href="#main">
+          Skip to the page
+        </a>
+        <Link className="brand" href="/">
+          <img src="/assets/icon.svg" alt="" width={26} height={26} />
+          Nethical
+        </Link>
+        <button type="button" className="menu-button" aria-expanded={isOpen} onClick={() => setOpen(!isOpen)}>
+          <Menu aria-hidden size={18} />
+          Menu
+        </button>
+        <div className="menu">
+          <TenantPicker />
+          <nav aria-label="Pages">
+            {SECTIONS.map(([href, label, Icon]) => (
+              <Link
+                key={href}
+                href={address(href, { tenant })}
+                aria-current={sectionOf(path) === href ? "page" : undefined}
+                onClick={() => setOpen(false)}
+              >
+                <Icon aria-hidden size={17} />
+                {label}
+                {href === "/approvals" && <Waiting />}
+              </Link>
+            ))}
+            <a href="/docs">
+              <BookOpen aria-hidden size={17} />
+              Documentation
+            </a>
+          </nav>
+          <Account />
+        </div>
+      </header>
+      <main id="main" ref={main} tabIndex={-1}>
+        <Outage />
+        {children}
+      </main>
+    </div>
+  );
+}
+
+function TenantPicker() {
+  const [[path, navigate], tenant, tenants] = [useLocation(), useTenant(), useTenants().data ?? []];
+  if (useCaller().tenant) return null;
+  const names = new Set([...tenants.map((spec) => spec.tenant ?? ""), ...(tenant ? [tenant] : [])].sort());
+  const list = path.startsWith("/settings") ? path : sectionOf(path);
+  return (
+    <Select
+      label="Tenant shown"
+      value={tenant ?? ""}
+      options={[["", "All tenants"], ...names]}
+      onChange={(event) => navigate(address(list, { tenant: event.target.value }))}
+    />
+  );
+}
+
+function Waiting() {
+  const { data, hasNextPage, error } = useApprovals(useTenant());
+  const waiting = data?.pages.flatMap((page) => page.approvals).length ?? 0;
+  if (!data || error || waiting === 0) return null;
+  return <Badge tone="warn">{`${waiting}${hasNextPage || !isComplete(...data.pages) ? "+" : ""}`}</Badge>;
+}
+
+function Account() {
+  const { name, role, tenant } = useCaller();
+  const logout = useChange((_: undefined) => ok(api.DELETE("/v1/session")));
+  return (
+    <div className="account">
+      <div>
+        <strong>
+          <Text>{name}</Text>
+        </strong>
+        <small>
+          <Text>{role.replace("_", " ") + (tenant ? ` of ${tenant}` : "")}</Text>
+        </small>
+      </div>
+      <button
+        type="button"
+        className="small"
+        onClick={() => logout.mutate(undefined, { onSuccess: () => location.assign("/") })}
+      >
+        Log out
+      </button>
+      <Failure error={logout.error} />
+    </div>
+  );
+}
+
+/** Tells on every page that agents wait, or that this is not known. */
+function Outage() {
+  const [{ data, error }, [path]] = [useStatus(), useLocation()];
+  const link = path !== "/cluster" && <Link href="/cluster">See what to do</Link>;
+  if (error)
+    return (
+      <Notice tone="bad">
+        <strong>It is not known if agents are being governed.</strong> {sentence(error.message)}
+      </Notice>
+    );
+  if (!data || data.condition === "healthy") return null;
+  return (
+    <Notice tone={data.condition === "degraded" ? "warn" : "bad"}>
+      <strong>{sentence(data.sentence)}</strong> {link}
+    </Notice>
+  );
+}

@@ -1,0 +1,109 @@
+// Who is refused most, and who is stopped?
+
+import { useState } from "react";
+import { api, ok, type Schemas, useRead } from "../api/client";
+import { useStats } from "../api/reads";
+import { Badge } from "../components/Badge";
+import { AgentLink } from "../components/Entries";
+import { Input, Select } from "../components/Form";
+import { Card, Page } from "../components/Layout";
+import { Incomplete, isComplete, Loaded } from "../components/Loaded";
+import { PeriodPicker, usePeriod } from "../components/Period";
+import { Table } from "../components/Table";
+import { useParam } from "../lib/address";
+import { useTenant } from "../lib/caller";
+import { money, number } from "../lib/format";
+
+const SORTS: [Schemas["StatsSort"], string][] = [
+  ["refusals", "Most refused"],
+  ["decisions", "Most active"],
+  ["approvals", "Most approvals asked"],
+  ["spend", "Highest spend"],
+];
+/** Rows that are shown. Each reads its agent's state. */
+const SHOWN = 25;
+/** Rows among which a name is searched: the most that the node returns. */
+const SEARCHED = 1_000;
+
+export function useAgent(tenant: string, agent: string, every?: number) {
+  return useRead(
+    ["agent", tenant, agent],
+    () => ok(api.GET("/v1/agents/{tenant}/{agent}", { params: { path: { tenant, agent } } })),
+    { every },
+  );
+}
+
+export function Agents() {
+  const [tenant, period, [given, setSort], [search, setSearch]] = [
+    useTenant(),
+    usePeriod("7d"),
+    useParam("sort"),
+    useState(""),
+  ];
+  const [sort, title] = SORTS.find(([sort]) => sort === given) ?? (["refusals", "Most refused"] as const);
+  const stats = useStats({ tenant, from: period.from, by: "agent", sort, limit: search ? SEARCHED : SHOWN });
+  return (
+    <Page
+      title="Agents"
+      lead="Who is refused most? Open an agent to see why, and to stop it."
+      actions={<PeriodPicker period={period} />}
+    >
+      <Card title={`${title} in ${period.label}`}>
+        <div className="form-grid">
+          <Input
+            label="Name contains"
+            type="search"
+            value={search}
+            onChange={(event) => setSearch(event.target.value)}
+          />
+          <Select label="Order" value={sort} options={SORTS} onChange={(event) => setSort(event.target.value)} />
+        </div>
+        <Loaded from={stats}>
+          {(stats) => {
+            const rows = stats.rows
+              .map((row, rank) => ({ ...row, rank }))
+              .filter((row) => row.agent?.toLowerCase().includes(search.toLowerCase()));
+            return (
+              <>
+                <Incomplete of={[stats]} />
+                <Table
+                  rows={rows.slice(0, SHOWN)}
+                  rowKey={(row) => `${row.tenant} ${row.agent} ${row.agent?.startsWith("(") && row.rank}`}
+                  isComplete={isComplete(stats) && !stats.more}
+                  empty={
+                    search ? "No agent of this name has acted in this period." : "No agent has acted in this period."
+                  }
+                  columns={[
+                    { title: "Agent", kind: "wide", cell: (row) => <AgentLink {...row} /> },
+                    { title: "State", cell: (row) => <State tenant={row.tenant ?? ""} agent={row.agent ?? ""} /> },
+                    { title: "Refused", kind: "number", cell: (row) => <strong>{number(row.refused)}</strong> },
+                    { title: "Escalated", kind: "number", cell: (row) => number(row.escalated) },
+                    { title: "Decisions", kind: "number", cell: (row) => number(row.decisions) },
+                    { title: "Spent", kind: "number", cell: (row) => money(row.spend) },
+                  ]}
+                />
+                {(stats.more || rows.length > SHOWN) && (
+                  <small>
+                    These are the first {SHOWN}. A search looks through the first {number(SEARCHED)} in this order.
+                  </small>
+                )}
+              </>
+            );
+          }}
+        </Loaded>
+      </Card>
+    </Page>
+  );
+}
+
+function State({ tenant, agent }: { tenant: string; agent: string }) {
+  const { data, error } = useAgent(tenant, agent, 30_000);
+  if (error || data?.known === false) return <span className="muted">not known</span>;
+  return (
+    data && (
+      <>
+        <Badge>{data.state}</Badge> <span className="muted nowrap">{data.tier} risk</span>
+      </>
+    )
+  );
+}

@@ -1,0 +1,99 @@
+// What waits for a person, and what was answered?
+import type { Schemas } from "../api/client";
+import { type Action, useApprovals } from "../api/reads";
+import { Badge } from "../components/Badge";
+import { ActionCell, AgentLink } from "../components/Entries";
+import { Card, Page, Tabs } from "../components/Layout";
+import { Incomplete, isComplete, Loaded, More } from "../components/Loaded";
+import { Table } from "../components/Table";
+import { inline, Text } from "../components/Text";
+import { Relative } from "../components/Time";
+import { address, useParam } from "../lib/address";
+import { useTenant } from "../lib/caller";
+
+const STATES: [Schemas["ApprovalState"], string][] = [
+  ["pending", "Waiting"],
+  ["approved", "Approved"],
+  ["used", "Used"],
+  ["denied", "Denied"],
+  ["expired", "Expired"],
+];
+
+export function Approvals() {
+  const [tenant, [given]] = [useTenant(), useParam("state")];
+  const [state, label] = STATES.find(([state]) => state === given) ?? (["pending", "Waiting"] as const);
+  const [approvals, isPending] = [useApprovals(tenant, state), state === "pending"];
+  const order = (one: Schemas["ApprovalView"], other: Schemas["ApprovalView"]) =>
+    isPending ? one.expires_at_ns - other.expires_at_ns : other.opened_at_ns - one.opened_at_ns;
+  return (
+    <Page title="Approvals" lead="Actions that policy leaves to a person. The agent waits until somebody answers.">
+      <Tabs
+        label="States"
+        tabs={STATES.map(([one, label]) => ({
+          label,
+          href: address("/approvals", { tenant, state: one }),
+          isCurrent: one === state,
+        }))}
+      />
+      <Card title={label}>
+        <Loaded from={approvals}>
+          {({ pages }) => (
+            <>
+              <Incomplete of={pages} />
+              <Table
+                rows={pages.flatMap((page) => page.approvals).sort(order)}
+                rowKey={({ id }) => id}
+                isComplete={isComplete(...pages)}
+                empty={isPending ? "Nothing waits for you." : "None lately."}
+                columns={[
+                  {
+                    title: "Action",
+                    kind: "wide",
+                    cell: ({ id, action }) => (
+                      <ActionCell
+                        href={address(`/approvals/${id}`, { tenant })}
+                        {...(action as unknown as Action | null)}
+                        arguments={inline(action?.args)}
+                      />
+                    ),
+                  },
+                  { title: "Agent", cell: (approval) => <AgentLink {...approval} /> },
+                  isPending && {
+                    title: "Why",
+                    cell: ({ reasons }) => (
+                      <small className="name">
+                        <Text>{reasons[0]?.detail}</Text>
+                      </small>
+                    ),
+                  },
+                  !isPending && { title: "Answered by", cell: ({ approver }) => <Text>{approver ?? "–"}</Text> },
+                  isPending && {
+                    title: "Expires",
+                    kind: "tight",
+                    cell: (approval) =>
+                      approval.void ? <Badge>void</Badge> : <Relative at={approval.expires_at_ns} />,
+                  },
+                  !isPending && {
+                    title: "Asked",
+                    kind: "tight",
+                    cell: (approval) => <Relative at={approval.opened_at_ns} />,
+                  },
+                ]}
+              />
+              {approvals.hasNextPage && (
+                <small>There are more, and the order holds only among those that are shown.</small>
+              )}
+              <More of={approvals} />
+            </>
+          )}
+        </Loaded>
+        {!isPending && (
+          <small>
+            This list has recent approvals.{" "}
+            <a href={address("/decisions", { tenant, kind: "approval-decided" })}>The audit trail has every answer.</a>
+          </small>
+        )}
+      </Card>
+    </Page>
+  );
+}

@@ -1,0 +1,191 @@
+// Are agents governed, what needs me, and what happens now?
+import { Pause, Play } from "lucide-react";
+import { useState } from "react";
+import { Link } from "wouter";
+import { api, ok, type Schemas, useRead } from "../api/client";
+import { useFeed } from "../api/feed";
+import { useApprovals, useHolds, useStats, useStatus, useUsage } from "../api/reads";
+import { EntryTable } from "../components/Entries";
+import { Card, Notice, Page } from "../components/Layout";
+import { Incomplete, isComplete, Loaded } from "../components/Loaded";
+import { PeriodPicker, usePeriod } from "../components/Period";
+import { columnsOf, Plot, VERDICTS } from "../components/Plot";
+import { Text } from "../components/Text";
+import { Tile, Totals } from "../components/Tiles";
+import { Relative } from "../components/Time";
+import { address } from "../lib/address";
+import { useTenant } from "../lib/caller";
+import { count, sentence } from "../lib/format";
+import { Snippets } from "./Connect";
+
+/** Seconds that the live plot shows at least. The node counts only while somebody watches. */
+const LIVE_S_MIN = 20;
+/** Age in milliseconds up to which an alarm needs attention. */
+const ALARM_AGE_MS = 3_600_000;
+
+export function Overview() {
+  const [tenant, period, status] = [useTenant(), usePeriod("24h"), useStatus()];
+  const [stats, feed] = [useStats({ tenant, from: period.from, step: period.step }), useFeed(tenant)];
+  const [approvals, holds] = [useApprovals(tenant), useHolds(tenant)];
+  const listed = <Page extends object>(
+    list: { data?: { pages: Page[] }; error: unknown; hasNextPage: boolean },
+    items: (page: Page) => unknown[],
+  ) => ({
+    value: list.error ? undefined : list.data?.pages.flatMap(items).length,
+    isLowerBound: list.hasNextPage || !isComplete(...(list.data?.pages ?? [])),
+  });
+  return (
+    <Page title="Overview" actions={<PeriodPicker period={period} />}>
+      {status.data?.condition === "healthy" && !status.error && (
+        <Notice tone="good">
+          <strong>{sentence(status.data.sentence)}</strong>{" "}
+          {status.data.survival && `The cluster ${status.data.survival}.`}
+        </Notice>
+      )}
+      <Attention tenant={tenant} />
+      <div className="tiles">
+        <Tile
+          label="Waiting for approval"
+          tone="warn"
+          href={address("/approvals", { tenant })}
+          {...listed(approvals, (page) => page.approvals)}
+        />
+        <Tile label="Holds in force" href={address("/holds", { tenant })} {...listed(holds, (page) => page.holds)} />
+        <Totals
+          stats={stats}
+          refusals={address("/agents", { tenant, period: period.name })}
+          spend={address("/spend", { tenant, period: period.name })}
+        />
+      </div>
+      {feed.data?.decisions.length === 0 && isComplete(feed.data) ? (
+        <Card title="No agent has asked yet">
+          <p>Send a first action, and it appears here at once.</p>
+          <Snippets />
+        </Card>
+      ) : (
+        <div className="halves">
+          <Card title="Decisions a second, live">
+            <Loaded from={{ data: feed.data, error: feed.data ? null : feed.error }}>
+              {({ rates }) => <Plot title="Decisions a second" series={VERDICTS} columns={liveColumns(rates)} />}
+            </Loaded>
+          </Card>
+          <Card title={`Decisions in ${period.label}`}>
+            <Loaded from={stats}>
+              {(stats) => (
+                <>
+                  <Incomplete of={[stats]} />
+                  <Plot
+                    title="Decisions"
+                    series={VERDICTS}
+                    columns={columnsOf(stats, period, (row) =>
+                      row ? [row.allowed, row.escalated, row.refused] : [0, 0, 0],
+                    )}
+                  />
+                </>
+              )}
+            </Loaded>
+          </Card>
+        </div>
+      )}
+      <LiveFeed feed={feed} tenant={tenant} />
+    </Page>
+  );
+}
+
+function liveColumns(rates: Schemas["LiveFeed"]["rates"]) {
+  const length = Math.max(LIVE_S_MIN, rates.length);
+  return Array.from({ length }, (_, at) => {
+    const age = length - 1 - at;
+    return { label: age === 0 ? "now" : `${age + 1} s ago`, values: rates.at(-1 - age) ?? null };
+  });
+}
+
+/** Recent alarms, and budgets near their end. */
+function Attention({ tenant }: { tenant: string | undefined }) {
+  const alarms = useRead(["alarms", tenant], () => ok(api.GET("/v1/alarms", { params: { query: { tenant } } })), {
+    every: 10_000,
+  });
+  const recent = (alarms.data?.alarms ?? [])
+    .filter((alarm) => Date.now() - alarm.last_ns / 1e6 < ALARM_AGE_MS)
+    .reverse();
+  const isBudget = ({ limit }: Schemas["LimitUsage"]) => limit.kind !== "rate" && limit.kind !== "concurrency";
+  const full = (useUsage(tenant, 1).data?.counters ?? []).filter(
+    (counter) => isBudget(counter) && counter.used > 0 && counter.used >= 4 * counter.remaining,
+  );
+  return (
+    <>
+      {recent.length > 0 && (
+        <Notice tone="bad">
+          <details>
+            <summary>
+              <strong>{count(recent.length, "alarm")} in the last hour</strong>
+            </summary>
+            <ul className="list">
+              {recent.map((alarm) => (
+                <li key={alarm.tenant + alarm.pattern + alarm.first_ns}>
+                  <Text>{`${alarm.tenant}: ${alarm.explanation}`}</Text> (<Relative at={alarm.last_ns} />)
+                </li>
+              ))}
+            </ul>
+          </details>
+        </Notice>
+      )}
+      {full.length > 0 && (
+        <Notice tone="warn">
+          <strong>{count(full.length, "budget")} above 80 %:</strong>{" "}
+          <Text>
+            {full
+              .slice(0, 4)
+              .map(({ limit }) => `${limit.id} of ${limit.tenant}`)
+              .join(", ")}
+          </Text>
+          {full.length > 4 && " and others"}. <Link href={address("/spend", { tenant })}>See limits</Link>
+        </Notice>
+      )}
+    </>
+  );
+}
+
+function LiveFeed({ feed, tenant }: { feed: ReturnType<typeof useFeed>; tenant: string | undefined }) {
+  const [paused, setPaused] = useState<typeof feed>();
+  // Rows hold still under the pointer and the keyboard, so that a click hits the row that was meant.
+  const [held, setHeld] = useState<typeof feed>();
+  const hold = () => setHeld(held ?? (feed.data?.decisions.length ? feed : undefined));
+  const actions = (
+    <>
+      <button type="button" className="small" onClick={() => setPaused(paused ? undefined : feed)}>
+        {paused ? (
+          <>
+            <Play aria-hidden size={14} />
+            Resume
+          </>
+        ) : (
+          <>
+            <Pause aria-hidden size={14} />
+            Pause
+          </>
+        )}
+      </button>
+      <Link href={address("/decisions", { tenant })}>All decisions</Link>
+    </>
+  );
+  return (
+    <Card title={paused || held ? "Newest decisions (paused)" : "Newest decisions"} actions={actions}>
+      <Loaded from={paused ?? held ?? feed}>
+        {(frame) => (
+          // biome-ignore lint/a11y/noStaticElementInteractions: the handlers only stop movement
+          <div
+            className="stack"
+            onPointerMove={hold}
+            onFocus={hold}
+            onPointerLeave={() => setHeld(undefined)}
+            onBlur={() => setHeld(undefined)}
+          >
+            <Incomplete of={[frame]} />
+            <EntryTable rows={frame.decisions} isComplete={isComplete(frame)} empty="Waiting for the first action." />
+          </div>
+        )}
+      </Loaded>
+    </Card>
+  );
+}
