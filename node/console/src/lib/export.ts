@@ -46,18 +46,28 @@ function cells(entry: Schemas["EntryView"]): (string | number)[] {
   return [...[...who, ...what].map(guarded), Number(charged?.usd_micros ?? 0) / 1e6, decisionsIn(entry)];
 }
 
-/** Returns the parts of a file with all entries of a query. Throws rather than leave any out. */
-export async function exportEntries(query: EntryQuery, onProgress: (count: number) => void): Promise<string[]> {
-  const parts = [`${COLUMNS}\r\n`];
-  for (let count = 0, cursor: string | undefined, more = true; more; ) {
+/** Reads all pages of a query. Throws rather than leave any entry out. */
+async function* pagesOf(query: EntryQuery) {
+  for (let cursor: string | undefined, more = true; more; ) {
     const page = await readEntries({ ...query, cursor, limit: 1_000 });
     if (!isComplete(page)) throw new Error("Nothing was exported, because some partitions cannot be read here now");
-    [count, cursor, more] = [count + page.entries.length, page.cursor, page.more];
-    if (count > ENTRIES_MAX)
-      throw new Error("More than 100,000 entries match. Narrow the search, or use `nethical audit export`");
-    if (page.entries.length > 0)
-      parts.push(Papa.unparse(page.entries.map(cells), { quotes: (cell) => typeof cell === "string" }), "\r\n");
-    onProgress(count);
+    ({ cursor, more } = page);
+    if (page.entries.length > 0) yield page.entries;
+  }
+}
+
+/** Returns the parts of a file with all entries of a query. Decisions are followed by the refusals that were repeated. */
+export async function exportEntries(query: EntryQuery, onProgress: (count: number) => void): Promise<string[]> {
+  const parts = [`${COLUMNS}\r\n`];
+  let count = 0;
+  for (const kind of query.kind === "decision" ? (["decision", "denials-repeated"] as const) : [query.kind]) {
+    for await (const entries of pagesOf({ ...query, kind })) {
+      count += entries.length;
+      if (count > ENTRIES_MAX)
+        throw new Error("More than 100,000 entries match. Narrow the search, or use `nethical audit export`");
+      parts.push(Papa.unparse(entries.map(cells), { quotes: (cell) => typeof cell === "string" }), "\r\n");
+      onProgress(count);
+    }
   }
   return parts;
 }

@@ -1,0 +1,121 @@
+// Finds entries of the audit trail. The address is the question, so it can be shared.
+import { Download } from "lucide-react";
+import { useState } from "react";
+import { Link, useLocation, useSearch } from "wouter";
+import { useChange } from "../api/client";
+import { type EntryQuery, useEntries } from "../api/reads";
+import { EntryTable, KIND_OPTIONS, rowOf } from "../components/Entries";
+import { Input, Select, submitted, TenantField, type Values } from "../components/Form";
+import { Card, Page } from "../components/Layout";
+import { Failure, Incomplete, isComplete, Loaded, More } from "../components/Loaded";
+import { address } from "../lib/address";
+import { useTenant } from "../lib/caller";
+import { download } from "../lib/download";
+import { number } from "../lib/format";
+
+const NAMES = ["tenant", "agent", "session", "tool", "verdict", "rule", "kind", "text"] as const;
+const TIMES = ["from", "to"] as const;
+const VERDICTS = [["", "Any"], "allow", "restrict", "escalate", "block", "terminate"] as const;
+
+/** Returns a time as a field of type datetime-local has it: in the browser's zone. */
+function local(time: string | null): string {
+  const date = new Date(time ?? "");
+  return Number.isNaN(date.getTime())
+    ? ""
+    : new Date(date.getTime() - date.getTimezoneOffset() * 60_000).toISOString().slice(0, 16);
+}
+
+export function Decisions() {
+  const [search, [, navigate], tenant] = [useSearch(), useLocation(), useTenant()];
+  const params = new URLSearchParams(location.search);
+  const given = Object.fromEntries([...NAMES, ...TIMES].map((name) => [name, params.get(name) || undefined]));
+  const kind = given.kind ?? "decision";
+  const query = { ...given, tenant, kind: kind === "all" ? undefined : kind } as EntryQuery;
+  const entries = useEntries(query);
+  function find(values: Values) {
+    const times = TIMES.map((name) => [name, values(name) && new Date(values(name)).toISOString()]);
+    const id = /^\d+\.\d+\.\d+$/.exec(values("text"))?.[0];
+    navigate(
+      id
+        ? `/decisions/${id}`
+        : address("/decisions", Object.fromEntries([...NAMES.map((name) => [name, values(name)]), ...times])),
+    );
+    if (!id) entries.refetch();
+  }
+  const text = (name: (typeof NAMES)[number], label: string) => (
+    <Input label={label} name={name} defaultValue={given[name]} />
+  );
+  return (
+    <Page
+      title="Decisions"
+      lead="Search the audit trail. The address of this page is the search, so you can share it."
+      actions={<Export query={query} />}
+    >
+      <form key={search} className="card" aria-label="Search" onSubmit={submitted(find)}>
+        <div className="form-grid">
+          <TenantField all="All tenants" />
+          {text("agent", "Agent")}
+          {text("tool", "Tool or model")}
+          <Select label="Verdict" name="verdict" options={VERDICTS} defaultValue={given.verdict} />
+          {text("rule", "Rule")}
+          {text("session", "Session")}
+          <Select
+            label="Kind of entry"
+            name="kind"
+            options={[...KIND_OPTIONS, ["all", "All kinds"]]}
+            defaultValue={kind}
+          />
+          {text("text", "Words, or an id")}
+          <div className="double">
+            <Input label="From" name="from" type="datetime-local" defaultValue={local(params.get("from"))} />
+          </div>
+          <div className="double">
+            <Input label="To" name="to" type="datetime-local" defaultValue={local(params.get("to"))} />
+          </div>
+        </div>
+        <div className="row">
+          <button type="submit" className="primary">
+            Search
+          </button>
+          <Link className="button" href={address("/decisions", { tenant })}>
+            Clear
+          </Link>
+          {!tenant && <small>Choose a tenant to search by agent, tool, session or words.</small>}
+        </div>
+      </form>
+      <Card title="Newest first">
+        <Loaded from={entries}>
+          {({ pages }) => (
+            <>
+              <Incomplete of={pages} />
+              <EntryTable
+                rows={pages.flatMap((page) => page.entries.map(rowOf))}
+                isComplete={isComplete(...pages) && !entries.hasNextPage}
+                empty="No entry matches."
+              />
+              <More of={entries} />
+            </>
+          )}
+        </Loaded>
+      </Card>
+    </Page>
+  );
+}
+
+function Export({ query }: { query: EntryQuery }) {
+  const [count, setCount] = useState(0);
+  const save = useChange(async () => {
+    setCount(0);
+    const { exportEntries } = await import("../lib/export");
+    download("decisions.csv", "text/csv", await exportEntries(query, setCount));
+  });
+  return (
+    <>
+      <Failure error={save.error} />
+      <button type="button" aria-disabled={save.isPending} onClick={() => save.isPending || save.mutate(undefined)}>
+        <Download aria-hidden size={16} />
+        {save.isPending ? `Exporting… ${number(count)}` : "Export CSV"}
+      </button>
+    </>
+  );
+}
