@@ -1,0 +1,184 @@
+// The draft, what is wrong with it, and the buttons that put it in force.
+import type { RefObject } from "react";
+import type { Schemas } from "../../api/client";
+import { Badge } from "../../components/Badge";
+import { ChangeButton } from "../../components/Form";
+import { Card, Notice } from "../../components/Layout";
+import { Failure } from "../../components/Loaded";
+import { Text } from "../../components/Text";
+import { useTenant } from "../../lib/caller";
+import { count } from "../../lib/format";
+import { ActivateButton } from "./Activate";
+import type { Check, Draft } from "./draft";
+import { Editor, type EditorHandle } from "./Editor";
+import { useMayChange } from "./reads";
+
+const EXAMPLE_ID = '@id("large-refunds")';
+const EXAMPLE = `${EXAMPLE_ID}
+@verdict("escalate")
+@reason("refunds above 500 need a person")
+forbid (principal, action, resource == Tool::"refund")
+when { context.args.amount > 500 };
+`;
+
+export function EditorCard({
+  draft,
+  check,
+  editor,
+}: {
+  draft: Draft;
+  check: Check;
+  editor: RefObject<EditorHandle | null>;
+}) {
+  const [tenant, mayChange] = [useTenant(), useMayChange()];
+  function addExample() {
+    draft.set(check.isEmpty ? EXAMPLE : `${EXAMPLE}\n${draft.text}`);
+    editor.current?.goTo({ line: 1, column: 1 });
+  }
+  const buttons = (
+    <>
+      {!draft.text.includes(EXAMPLE_ID) && (
+        <button type="button" className="small" onClick={addExample}>
+          Add an example
+        </button>
+      )}
+      {draft.isChanged && (
+        <ChangeButton
+          label="Discard draft"
+          className="small"
+          title="Discard the draft"
+          confirm="Discard"
+          isDangerous
+          change={async () => void draft.discard()}
+        >
+          <p>The editor goes back to what is in force. Nothing changes for agents.</p>
+        </ChangeButton>
+      )}
+    </>
+  );
+  const warnings = check.result?.warnings.map((warning) => (
+    <Notice key={warning} tone="warn">
+      <Message>{warning}</Message>
+    </Notice>
+  ));
+  const overtaken = draft.isOvertaken && (
+    <Notice tone="warn">
+      Another bundle has come into force since you began this draft. The draft would replace all of it.
+    </Notice>
+  );
+  const source = { text: draft.text };
+  return (
+    <Card title="Draft" actions={buttons}>
+      <p className="muted">
+        A <code>permit</code> allows actions. A <code>forbid</code> blocks them, or has a person asked.{" "}
+        <a href="/docs/policy.html">How to write rules</a>
+      </p>
+      <Editor
+        ref={editor}
+        text={draft.text}
+        problems={check.isEmpty ? NONE : check.isCurrent ? check.result?.problems : undefined}
+        onChange={draft.set}
+      />
+      <Problems problems={check.result?.problems ?? NONE} onChoose={(problem) => editor.current?.goTo(problem)} />
+      {warnings}
+      {overtaken}
+      {!draft.isKept && (
+        <Notice tone="warn">This browser cannot keep the draft. It is lost when you leave the page.</Notice>
+      )}
+      <Failure error={check.error} />
+      <div className="card-head">
+        <p className="row" role="status">
+          <Status draft={draft} check={check} />
+        </p>
+        <div className="row">
+          {check.error && (
+            <button type="button" onClick={check.retry}>
+              Check again
+            </button>
+          )}
+          {mayChange && draft.isChanged && check.isUsable && (
+            <>
+              {!tenant && (
+                <ActivateButton label="Start canary" source={source} percent={10}>
+                  {warnings}
+                  {overtaken}
+                </ActivateButton>
+              )}
+              <ActivateButton label="Activate" className="primary" source={source}>
+                {warnings}
+                {overtaken}
+              </ActivateButton>
+            </>
+          )}
+        </div>
+      </div>
+      {!mayChange && (
+        <small>You can edit and try a draft, which stays in this browser. An administrator can put it in force.</small>
+      )}
+    </Card>
+  );
+}
+
+const NONE: Schemas["PolicyProblem"][] = [];
+
+/** A text of the validator, with what it has in backticks as code. */
+function Message({ children }: { children: string }) {
+  const parts = children.split(/`([^`]+)`/).map((text, at) => ({ text, at }));
+  return parts.map(({ text, at }) =>
+    at % 2 === 0 ? (
+      <Text key={at}>{text}</Text>
+    ) : (
+      <code key={at}>
+        <Text>{text}</Text>
+      </code>
+    ),
+  );
+}
+
+function Status({ draft, check: { result, error, isEmpty, isCurrent } }: { draft: Draft; check: Check }) {
+  if (isEmpty) return <span className="muted">Write a rule, or add the example.</span>;
+  if (!result || !isCurrent) return <span className="muted">{error ? "Not checked" : "Checking…"}</span>;
+  if (result.problems.length > 0) return <Badge tone="bad">{count(result.problems.length, "problem")}</Badge>;
+  return (
+    <>
+      {result.warnings.length > 0 ? (
+        <Badge tone="warn">{`valid, with ${count(result.warnings.length, "warning")}`}</Badge>
+      ) : (
+        <Badge tone="good">valid</Badge>
+      )}
+      <span className="muted">
+        {count(result.rules ?? 0, "rule")}, {draft.isChanged ? "not in force" : "the same as in force"}
+      </span>
+    </>
+  );
+}
+
+function Problems({
+  problems,
+  onChoose,
+}: {
+  problems: Schemas["PolicyProblem"][];
+  onChoose: (problem: Schemas["PolicyProblem"]) => void;
+}) {
+  if (problems.length === 0) return null;
+  return (
+    <ul className="problems" aria-label="Problems">
+      {[...new Map(problems.map((problem) => [JSON.stringify(problem), problem]))].map(([key, problem]) => (
+        <li key={key}>
+          <button type="button" className="small" onClick={() => onChoose(problem)}>
+            <span className="visually-hidden">Go to </span>
+            {problem.line}:{problem.column}
+          </button>
+          <p>
+            <Message>{problem.message}</Message>
+            {problem.help && (
+              <small>
+                <Message>{problem.help}</Message>
+              </small>
+            )}
+          </p>
+        </li>
+      ))}
+    </ul>
+  );
+}

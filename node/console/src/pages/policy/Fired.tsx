@@ -1,0 +1,73 @@
+// The rules behind most of the last week's verdicts.
+import { Link } from "wouter";
+import { useStats } from "../../api/reads";
+import { Card } from "../../components/Layout";
+import { Incomplete, isComplete, Loaded } from "../../components/Loaded";
+import { Table } from "../../components/Table";
+import { Text } from "../../components/Text";
+import { address } from "../../lib/address";
+import { useTenant } from "../../lib/caller";
+import { number } from "../../lib/format";
+import { weekAgo } from "./reads";
+
+const ROWS_MAX = 25;
+const COUNTS = [
+  ["Decisions", "decisions"],
+  ["Allowed", "allowed"],
+  ["Escalated", "escalated"],
+  ["Refused", "refused"],
+] as const;
+/** What the node counts beside rules. */
+const OTHERS = new Map([
+  ["(hold)", "A hold"],
+  ["(other)", "Other reasons"],
+  ["(none)", "No rule"],
+]);
+
+export function Fired() {
+  const [tenant, from] = [useTenant(), weekAgo()];
+  function name(rule: string) {
+    if (/^(\(|limit )/.test(rule))
+      return (
+        <span className="muted">
+          <Text>{OTHERS.get(rule) ?? rule}</Text>
+        </span>
+      );
+    return (
+      <Link className="name" href={address("/decisions", { tenant, rule, from })}>
+        <Text>{rule}</Text>
+      </Link>
+    );
+  }
+  return (
+    <Card title="Rules that fired most in 7 days">
+      <Loaded from={useStats({ tenant, from, by: "rule", limit: ROWS_MAX })}>
+        {(stats) => (
+          <>
+            <Incomplete of={[stats]} />
+            <Table
+              rows={stats.rows}
+              rowKey={(row) => row.rule ?? ""}
+              isComplete={isComplete(stats)}
+              empty="No action was decided in the last 7 days."
+              columns={[
+                { title: "Rule", kind: "wide", cell: (row) => name(row.rule ?? "(none)") },
+                ...COUNTS.map(([title, field]) => ({
+                  title,
+                  kind: "number" as const,
+                  cell: (row: (typeof stats.rows)[number]) =>
+                    isComplete(stats) ? number(row[field]) : row[field] ? `≥ ${number(row[field])}` : "?",
+                })),
+              ]}
+            />
+            {stats.rows.length > 0 && (
+              <small>
+                A decision counts for each rule behind it.{stats.more && ` Only the first ${ROWS_MAX} are shown.`}
+              </small>
+            )}
+          </>
+        )}
+      </Loaded>
+    </Card>
+  );
+}

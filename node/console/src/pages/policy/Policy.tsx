@@ -1,0 +1,55 @@
+// Which rules are in force, which fire, and what would a change do?
+import { useRef } from "react";
+import { Page } from "../../components/Layout";
+import { Loaded } from "../../components/Loaded";
+import { Text } from "../../components/Text";
+import { useTenant } from "../../lib/caller";
+import { Bundles } from "./Bundles";
+import { useCheck, useDraft } from "./draft";
+import type { EditorHandle } from "./Editor";
+import { EditorCard } from "./EditorCard";
+import { Fired } from "./Fired";
+import { InForce } from "./InForce";
+import { Replay } from "./Replay";
+import { type Active, useActive } from "./reads";
+import { Trial } from "./Trial";
+import "./policy.css";
+
+export function Policy() {
+  const tenant = useTenant();
+  const lead = tenant ? (
+    <>
+      The rules that tenant <Text>{tenant}</Text> adds to those of the cluster.
+    </>
+  ) : (
+    "The rules that judge every action of every tenant. Try a change here before it reaches an agent."
+  );
+  return (
+    <Page title="Policy" lead={lead}>
+      <Loaded from={useActive()}>{(active) => <Parts key={tenant} active={active} />}</Loaded>
+    </Page>
+  );
+}
+
+function Parts({ active }: { active: Active }) {
+  const [draft, editor] = [useDraft(active), useRef<EditorHandle>(null)];
+  const check = useCheck(draft.text);
+  function open(text: string) {
+    draft.set(text);
+    editor.current?.goTo({ line: 1, column: 1 });
+  }
+  return (
+    <>
+      <InForce active={active} />
+      <div className="aside">
+        <div className="stack">
+          <EditorCard draft={draft} check={check} editor={editor} />
+          <Replay text={draft.text} isUsable={check.isUsable} />
+        </div>
+        <Trial text={check.text} />
+      </div>
+      <Bundles draft={draft} onOpen={open} />
+      <Fired />
+    </>
+  );
+}
