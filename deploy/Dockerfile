@@ -1,5 +1,10 @@
 # The one binary in a small image: docker build -f deploy/Dockerfile -t nethical .
+FROM node:22-bookworm-slim AS node
+
 FROM rust:1.95-bookworm AS build
+# Node.js builds the console, which the image must have.
+COPY --from=node /usr/local /opt/node
+ENV PATH=/opt/node/bin:$PATH NETHICAL_REQUIRE_CONSOLE=1
 WORKDIR /src
 COPY . .
 RUN cargo build --release --locked -p nethical && strip target/release/nethical
