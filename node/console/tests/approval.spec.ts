@@ -1,0 +1,76 @@
+// An action waits for a person, who is told by a webhook and answers on a phone.
+import { NODES } from "./support/cluster";
+import { button, card, enter, exportRows, link, press } from "./support/person";
+import { startIssuer, startReceiver } from "./support/servers";
+import { expect, PHONE, test } from "./support/test";
+
+test.use({ viewport: PHONE, colorScheme: "dark" });
+
+test("an approver follows a webhook's link, logs in by OIDC, and lets the agent go on once", async ({
+  cluster,
+  page,
+}) => {
+  const [bank, receiver] = [await cluster.tenant("bank"), await startReceiver()];
+  const issuer = await startIssuer(NODES.map((node) => cluster.url(node)));
+  const client = ["--audience", "console", "--client-id", "console"];
+  await cluster.admin(
+    "auth",
+    "issuer",
+    "put",
+    "corp",
+    "--url",
+    issuer,
+    ...client,
+    "--grant",
+    "operator of bank if groups=ops",
+  );
+  const { secret } = JSON.parse(
+    await cluster.admin("channel", "put", "ops", "--tenant", "bank", "--webhook", receiver.url, "-o", "json"),
+  );
+  const wire = (approval?: string) =>
+    bank.act("clerk", "wire", { to: "Ruritania", amount: 900 }, { options: { approval } });
+
+  const { decision_id: id, verdict } = await wire();
+  expect(verdict).toBe("escalate");
+  const opened = () => receiver.events(secret).find(({ type }) => type === "approval.opened")?.data;
+  await expect.poll(opened, { timeout: 2_000, intervals: [50] }).toMatchObject({ approval: id, agent: "clerk" });
+  const address = opened()?.link ?? "";
+
+  await page.goto(address);
+  await press(button(page, "Log in with corp"));
+  await enter(page.getByLabel("Account"), "ann");
+  await press(button(page, "Sign in"));
+  await expect(page.getByRole("heading", { name: "clerk asks to run wire" })).toBeVisible();
+  await expect(card(page, "What it would do")).toContainText("Ruritania");
+  await expect(card(page, "Why a person is asked")).toContainText("a person confirms every wire");
+
+  const forged = await page.request.post(new URL(`/v1/approvals/${id}/approve`, address).href, {
+    data: { approver: "corp:ben" },
+  });
+  expect(forged.status(), "nobody answers in another's name").toBe(403);
+  expect(await wire(id)).toMatchObject({ allowed: false });
+
+  await enter(page.getByLabel("Reason (optional)"), "agreed on the phone");
+  await press(button(page, "Approve"));
+  await expect(card(page, "Your answer")).toContainText("Approved.");
+  expect(await wire(id)).toMatchObject({ allowed: true });
+  expect(await wire(id)).toMatchObject({
+    allowed: false,
+    reasons: expect.arrayContaining([expect.objectContaining({ code: "approval-used" })]),
+  });
+  await expect(card(page, "Your answer")).toContainText("the agent has used the approval");
+
+  await press(link(page, "← Approvals"));
+  await press(link(page, "Used"));
+  await press(link(page, "The audit trail has every answer."));
+  const [answer, ...others] = await exportRows(page);
+  expect(answer).toMatchObject({
+    about: id,
+    approver: "corp:ann",
+    outcome: "approved",
+    agent: "clerk",
+    action: "wire",
+  });
+  expect(JSON.parse(answer?.arguments ?? "")).toEqual({ to: "Ruritania", amount: 900 });
+  expect(others).toEqual([]);
+});

@@ -1,0 +1,51 @@
+// The first minutes: from the link that `nethical dev` prints to the first action on the screen.
+import { execFile } from "node:child_process";
+import { promisify } from "node:util";
+import { Cluster } from "./support/cluster";
+import { button, card, link, press } from "./support/person";
+import { test as base, DESKTOP, expect } from "./support/test";
+
+const test = base.extend({
+  // biome-ignore lint/correctness/noEmptyPattern: Playwright reads a fixture's needs from this pattern
+  async cluster({}, use) {
+    const cluster = await Cluster.start();
+    await use(cluster);
+    await cluster.stop();
+  },
+});
+
+test.use({ viewport: DESKTOP, colorScheme: "light", permissions: ["clipboard-read"] });
+
+test("a developer opens the printed link, runs the snippet, and sees the action within 2 s", async ({
+  cluster,
+  page,
+  context,
+  request,
+}) => {
+  const answer = await page.goto(cluster.link);
+  expect(answer?.headers()["content-security-policy"]).toContain("default-src");
+  await press(button(card(page, "No agent has asked yet"), "Copy"));
+  await expect(button(page, "Copied")).toBeVisible();
+  const snippet = await page.evaluate(() => navigator.clipboard.readText());
+
+  const { stdout } = await promisify(execFile)("sh", ["-c", snippet], { env: cluster.env });
+  await expect(link(card(page, "Newest decisions"), "search")).toBeVisible({ timeout: 2_000 });
+  expect(JSON.parse(stdout)).toMatchObject({ verdict: "allow" });
+
+  await test.step("the cookie counts on another node, and scripts cannot read it", async () => {
+    await page.goto(cluster.url(2));
+    await expect(link(card(page, "Newest decisions"), "my-agent")).toBeVisible();
+    expect(await context.cookies()).toMatchObject([{ httpOnly: true, sameSite: "Strict" }]);
+  });
+
+  await test.step("the link works once, and nobody gets another without a credential", async () => {
+    await context.clearCookies();
+    await page.goto(cluster.link);
+    await expect(page.getByRole("alert")).toContainText("link");
+    await press(link(page, "Continue"));
+    await expect(page.getByRole("heading", { name: "Log in" })).toBeVisible();
+    for (const path of ["/v1/session/ticket", "/v1/session"]) {
+      expect([401, 403], path).toContain((await request.post(cluster.url() + path)).status());
+    }
+  });
+});

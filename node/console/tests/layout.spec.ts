@@ -1,0 +1,153 @@
+// Every page, with data and very long names: axe finds nothing, and nothing is wider than the screen.
+import { AxeBuilder } from "@axe-core/playwright";
+import type { Page } from "@playwright/test";
+import type { Cluster } from "./support/cluster";
+import { button, loaded, logIn, press } from "./support/person";
+import { startReceiver } from "./support/servers";
+import { DESKTOP, expect, PHONE, test } from "./support/test";
+
+/** A name without a place at which a line could break. */
+const long = (start: string, length = 64) => start.padEnd(length, "w");
+
+/** Gives every page something to show, and returns their paths. */
+async function fill(cluster: Cluster): Promise<string[]> {
+  const [tenant, agent, session, model] = [
+    long("tenant"),
+    long("agent", 200),
+    long("session", 120),
+    long("model", 120),
+  ];
+  const { act } = await cluster.tenant(tenant);
+  await cluster.admin("price", "set", model, "--in", "2.5", "--out", "10");
+  await cluster.admin(
+    "limit",
+    "set",
+    tenant,
+    long("limit"),
+    "--budget",
+    "3",
+    "--window",
+    "1d",
+    "--unit",
+    "usd",
+    "--key",
+    "agent",
+  );
+  await cluster.admin(
+    "channel",
+    "put",
+    long("channel"),
+    "--tenant",
+    tenant,
+    "--webhook",
+    (await startReceiver()).url + long("path"),
+  );
+  await cluster.admin(
+    "auth",
+    "issuer",
+    "put",
+    long("issuer", 32),
+    "--url",
+    `http://127.0.0.1:1/${long("path")}`,
+    "--audience",
+    long("audience"),
+    "--client-id",
+    "console",
+    "--grant",
+    `operator of ${tenant} if groups=${long("group")}`,
+  );
+
+  const args = { [long("field", 120)]: long("value", 400), to: "maria@example.org" };
+  await act(agent, long("tool", 200), args, { session });
+  await act(agent, model, {}, { session, kind: "model_call", cost: { "tokens.input": 1_000_000 } });
+  await act(agent, "export", args, { session });
+  const { decision_id: id } = await act(agent, "wire", args, { session });
+  await act(long("erased", 200), "search");
+  await cluster.admin(
+    "audit",
+    "erase",
+    "--tenant",
+    tenant,
+    "--agent",
+    long("erased", 200),
+    "--reason",
+    long("reason", 200),
+    "--wait",
+    "0",
+  );
+  await cluster.admin("hold", "place", "--tenant", tenant, "--session", session, "--reason", long("reason", 200));
+
+  const query = new URLSearchParams({ tenant, agent });
+  const sections = [
+    "",
+    "approvals",
+    "agents",
+    "decisions",
+    "spend",
+    "holds",
+    "policy",
+    "reports",
+    "cluster",
+    "connect",
+  ];
+  const settings = ["tenants", "keys", "issuers", "channels", "prices", "erasure"];
+  return [
+    ...sections.map((name) => `/${name}`),
+    ...settings.map((name) => `/settings/${name}`),
+    `/approvals/${id}`,
+    `/decisions/${id}`,
+    `/agents/show?${query}`,
+    `/sessions?${query}&session=${session}`,
+  ];
+}
+
+/** Checks the page as it is loaded, at both widths and in both schemes. */
+async function check(page: Page, name: string) {
+  for (const viewport of [PHONE, DESKTOP]) {
+    await page.setViewportSize(viewport);
+    for (const colorScheme of ["light", "dark"] as const) {
+      await page.emulateMedia({ colorScheme });
+      const where = `${name} at ${viewport.width} px, ${colorScheme}`;
+      // Loading axe takes longer than running it, so a page gets it once.
+      const axeSource = (await page.evaluate(() => "axe" in window)) ? ";" : undefined;
+      // The legacy mode opens no second page, and differs only for frames.
+      // The colour scheme changes only colours.
+      const runOnly = colorScheme === "dark" ? ["color-contrast", "link-in-text-block"] : undefined;
+      const { violations } = await new AxeBuilder({ page, axeSource })
+        .options({ resultTypes: ["violations"], runOnly })
+        .setLegacyMode()
+        .analyze();
+      expect
+        .soft(
+          violations.flatMap(({ id, nodes }) => nodes.map(({ html }) => `${id}: ${html}`)),
+          where,
+        )
+        .toEqual([]);
+      expect
+        .soft(await page.evaluate(() => document.documentElement.scrollWidth), where)
+        .toBeLessThanOrEqual(viewport.width);
+    }
+  }
+}
+
+test("every page is accessible and fits, on a phone and a wide screen, light and dark", async ({ cluster, page }) => {
+  test.slow();
+  const paths = await fill(cluster);
+  await page.goto(cluster.url());
+  await press(button(page, "Verify a report or a proof"));
+  await expect(page.getByLabel("Verifier key")).toBeVisible();
+  await check(page, "the login");
+
+  // Of all roles, only the admin token has every button.
+  await logIn(page, cluster.url(), cluster.token);
+  for (const path of paths) {
+    await page.goto(cluster.url() + path);
+    await loaded(page);
+    await expect.soft(page.getByRole("alert").filter({ hasNotText: "alarm" }), path).toHaveText([]);
+    await check(page, path.slice(0, 24));
+  }
+
+  await press(button(page, "Stop"));
+  await expect(page.getByRole("dialog")).toBeVisible();
+  await check(page, "a dialog");
+});

@@ -1,0 +1,55 @@
+// An administrator makes the usual first mistake with Cedar, corrects it, and tries the result on some agents.
+import { button, card, enter, goTo, link, logIn, press } from "./support/person";
+import { DESKTOP, expect, test } from "./support/test";
+
+const FORBID = '@id("no-coupons") forbid (principal, action, resource == Tool::"coupon");';
+
+test.use({ viewport: DESKTOP, colorScheme: "dark" });
+
+test("a lone forbid draws a warning; corrected, it is replayed, tried as a canary and rolled back", async ({
+  cluster,
+  page,
+}) => {
+  const store = await cluster.tenant("store");
+  const verdictOf = async (tool: string) => (await store.act("seller", tool)).verdict;
+  for (let order = 0; order < 10; order += 1) await store.act("seller", "search", { order });
+  expect(await verdictOf("coupon")).toBe("allow");
+  const { text: inForce } = await cluster.call<{ text: string }>("/v1/policy");
+  await logIn(page, cluster.url(), await cluster.key("carla", "cluster-admin"));
+  await goTo(page, "Policy");
+
+  const [draft, editor, dialog] = [
+    card(page, "Draft"),
+    page.getByRole("textbox", { name: "Policy text" }),
+    page.getByRole("dialog"),
+  ];
+  const warning = draft.getByRole("status").filter({ hasText: /blocks (every|all)/i });
+  await enter(editor, FORBID);
+  await expect(warning).toBeVisible();
+
+  await enter(editor, `${FORBID}\n${inForce}`);
+  await expect(draft.getByText("valid", { exact: true })).toBeVisible();
+  await expect(warning).toBeHidden();
+
+  await press(button(page, "Replay last 7 days"));
+  const flips = card(page, "What would change");
+  await expect(flips).toContainText(/1 of \d+ decisions would change\./);
+  await expect(flips.getByRole("cell")).toHaveText(["allow → block", "1", "no-coupons", "coupon by seller"]);
+  await expect(link(flips, "coupon by seller")).toBeVisible();
+  expect(await verdictOf("coupon"), "a replay changes nothing").toBe("allow");
+
+  await press(button(draft, "Start canary"));
+  // No smaller share is certain to have this agent.
+  await enter(dialog.getByLabel("Share of agents"), "100");
+  await press(button(dialog, "Apply to these agents"));
+  await expect(dialog).toContainText("It now decides for 100 % of agents.");
+  await press(button(dialog, "Done"));
+  expect([await verdictOf("coupon"), await verdictOf("search")]).toEqual(["block", "allow"]);
+
+  await press(button(card(page, "Canary"), "Roll back"));
+  await press(button(dialog, "Roll back now"));
+  await expect(dialog).toContainText("Rolled back.");
+  await press(button(dialog, "Done"));
+  await expect(card(page, "Canary")).toBeHidden();
+  expect(await verdictOf("coupon")).toBe("allow");
+});

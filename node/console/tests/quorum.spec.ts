@@ -1,0 +1,49 @@
+// Two of three nodes die. The one that is left must say so, also after it has stopped admitting callers.
+import { button, goTo, loaded, logIn, press, tile } from "./support/person";
+import { DESKTOP, expect, test } from "./support/test";
+
+const NOTHING_IS_DECIDED = /nothing is decided/i;
+const TILES = ["Waiting for approval", "Holds in force", "Decisions", "Refused", "Spent"];
+
+test.use({ viewport: DESKTOP, colorScheme: "light" });
+
+test("within 15 s, a tenant's operator learns that nothing is decided", async ({ cluster, page }) => {
+  await cluster.tenant("airline");
+  const key = await cluster.key("otto", "operator", "airline");
+  const warning = page.getByRole("alert").filter({ hasText: NOTHING_IS_DECIDED });
+  const status = () => cluster.run(["status"], key);
+  const outage = { code: 10, stdout: expect.stringMatching(NOTHING_IS_DECIDED) };
+  async function expectOutage() {
+    await expect(warning).toBeVisible();
+    for (const label of TILES) await expect(tile(page, label), label).toHaveText("?");
+    await expect(page.getByText("All agents are being governed")).toBeHidden();
+  }
+  await logIn(page, cluster.url(), key);
+  await expect(page.getByText("All agents are being governed")).toBeVisible();
+  await expect(tile(page, "Refused")).toHaveText("0");
+
+  cluster.kill(2);
+  cluster.kill(3);
+  await Promise.all([
+    expect(warning).toBeVisible({ timeout: 15_000 }),
+    expect.poll(status, { timeout: 15_000 }).toMatchObject(outage),
+  ]);
+
+  await expect(() => expect(cluster.call("/v1/limits", undefined, key)).rejects.toThrow("control-stale")).toPass({
+    timeout: 30_000,
+  });
+  expect(await status()).toMatchObject(outage);
+  await expectOutage();
+
+  await page.reload();
+  await loaded(page);
+  await expectOutage();
+
+  await press(button(page, "Log out"));
+  await expect(page.getByRole("heading", { name: "Log in" })).toBeVisible();
+  await logIn(page, cluster.url(), key);
+  await loaded(page);
+  await expectOutage();
+  await goTo(page, "Cluster");
+  await expect(warning).toBeVisible();
+});

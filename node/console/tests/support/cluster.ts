@@ -1,0 +1,160 @@
+// Runs three real nodes with `nethical dev`, on free ports and in a temporary directory.
+import { type ChildProcess, execFile, spawn } from "node:child_process";
+import { randomInt } from "node:crypto";
+import { createSocket } from "node:dgram";
+import { once } from "node:events";
+import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { createServer } from "node:net";
+import { tmpdir } from "node:os";
+import { join, resolve } from "node:path";
+import type { Schemas } from "../../src/api/client";
+
+export const REPOSITORY = resolve(import.meta.dirname, "../../../..");
+const BINARY = resolve(process.env.NETHICAL_BIN ?? join(REPOSITORY, "target/debug/nethical"));
+export const NODES = [1, 2, 3];
+
+type Role = "gateway" | "auditor" | "operator" | "tenant-admin" | "cluster-admin";
+
+export class Cluster {
+  /** The link that `nethical dev` has printed. */
+  link = "";
+  token = "";
+  isWhole = true;
+  private readonly home = mkdtempSync(join(tmpdir(), "nethical-console-"));
+  /** Nothing of whoever runs the tests reaches the commands. */
+  readonly env = { PATH: process.env.PATH, HOME: this.home };
+  private readonly dev: ChildProcess;
+  private readonly ended: Promise<unknown>;
+  private printed = "";
+
+  private constructor(
+    private readonly base: number,
+    args: string[],
+    private readonly adminToken?: string,
+  ) {
+    const ports = ["--http-base", `${base}`, "--quic-base", `${base + 10}`, "--ready-timeout", "2m"];
+    const settings = adminToken ? ["--set", `listener.admin_token=${adminToken}`] : [];
+    this.dev = spawn(BINARY, ["dev", ...ports, ...settings, ...args], { cwd: this.home, env: this.env });
+    this.ended = once(this.dev, "exit");
+    process.once("exit", () => this.dev.kill());
+  }
+
+  /** With an admin token, every caller needs a credential, as in production. */
+  static async start({ args = [], adminToken }: { args?: string[]; adminToken?: string } = {}): Promise<Cluster> {
+    if (!existsSync(BINARY)) throw new Error(`${BINARY} is missing: run \`cargo build\`, or set NETHICAL_BIN`);
+    const cluster = new Cluster(await freeBase(), args, adminToken);
+    await cluster.ready().catch(async (error) => {
+      await cluster.stop();
+      throw error;
+    });
+    return cluster;
+  }
+
+  private async ready() {
+    this.link = await new Promise((resolve, reject) => {
+      const read = (chunk: Buffer) => {
+        this.printed += chunk;
+        const link = /^Console: (\S+)\n/m.exec(this.printed)?.[1];
+        if (link) resolve(link);
+      };
+      for (const output of [this.dev.stdout, this.dev.stderr]) output?.on("data", read);
+      this.ended.then(() => reject(new Error(`nethical dev has ended:\n${this.printed}`)), reject);
+    });
+    const page = await (await fetch(this.url(), { headers: { accept: "text/html" } })).text();
+    if (!page.includes('id="root"')) throw new Error(`${BINARY} serves no console: ${page}`);
+    this.token = this.adminToken ?? readFileSync(join(this.home, "nethical-data/admin-token"), "utf8").trim();
+  }
+
+  async stop() {
+    this.dev.kill("SIGINT");
+    await this.ended;
+    rmSync(this.home, { recursive: true, force: true });
+  }
+
+  url(node = 1): string {
+    return `http://127.0.0.1:${this.base + node}`;
+  }
+
+  /** Ends a node as a power failure would. */
+  kill(node: number) {
+    const pid = new RegExp(`${this.url(node)} +\\S+ +(\\d+)`).exec(this.printed)?.[1];
+    if (!pid) throw new Error(`node ${node} is not in this table:\n${this.printed}`);
+    this.isWhole = false;
+    process.kill(Number(pid), "SIGKILL");
+  }
+
+  /** Runs a command of `nethical` at the first node. */
+  run(args: string[], key = this.token): Promise<{ code: unknown; stdout: string; stderr: string }> {
+    const env = { ...this.env, NETHICAL_ENDPOINT: this.url(), NETHICAL_TOKEN: key };
+    return new Promise((resolve) =>
+      execFile(BINARY, args, { env }, (error, stdout, stderr) =>
+        resolve({ code: error ? error.code : 0, stdout, stderr }),
+      ),
+    );
+  }
+
+  /** Runs a command with the admin token, and returns what it prints. Throws if it fails. */
+  async admin(...args: string[]): Promise<string> {
+    const { code, stdout, stderr } = await this.run(args);
+    if (code !== 0) throw new Error(`nethical ${args.join(" ")} exits with ${code}:\n${stdout}${stderr}`);
+    return stdout.trim();
+  }
+
+  /** Creates a key. Without a tenant, it is of all tenants. */
+  async key(name: string, role: Role, tenant?: string): Promise<string> {
+    return JSON.parse(
+      await this.admin("key", "create", name, "--role", role, ...(tenant ? ["--tenant", tenant] : []), "-o", "json"),
+    ).key;
+  }
+
+  /** Sends a GET, or a POST if there is a body. Throws if it fails. */
+  async call<T>(path: string, body?: object, key = this.token): Promise<T> {
+    const headers = { authorization: `Bearer ${key}`, "content-type": "application/json" };
+    const response = await fetch(this.url() + path, {
+      method: body ? "POST" : "GET",
+      headers,
+      body: JSON.stringify(body),
+    });
+    if (!response.ok) throw new Error(`${path} answers ${response.status}: ${await response.text()}`);
+    return (await response.json()) as T;
+  }
+
+  /** Creates a tenant in which the tool `wire` needs a person and `export` is forbidden, and a gateway for it. */
+  async tenant(tenant: string) {
+    const bundle = join(this.home, "rules.cedar");
+    writeFileSync(bundle, RULES);
+    await this.admin("tenant", "put", tenant);
+    await this.admin("policy", "put", bundle, "--tenant", tenant, "--activate");
+    const key = await this.key("gateway", "gateway", tenant);
+    return {
+      /** Has a tool call decided. `more` has further fields of the request. */
+      act: (agent_id: string, name: string, args: object = {}, more: object = {}) =>
+        this.call<Schemas["Decision"]>("/v1/decisions", { agent_id, kind: "tool_call", name, args, ...more }, key),
+    };
+  }
+}
+
+const RULES = `
+@id("wires-need-a-person") @verdict("escalate") @reason("a person confirms every wire")
+forbid (principal, action, resource == Tool::"wire");
+
+@id("no-exports") @reason("lists of customers stay here")
+forbid (principal, action, resource == Tool::"export");
+`;
+
+/** Finds a block of ports below those of the Rust tests and of outgoing connections. */
+async function freeBase(): Promise<number> {
+  for (let attempt = 0; attempt < 100; attempt += 1) {
+    const base = 12_000 + 130 * randomInt(60);
+    const ports = NODES.flatMap((node) => [base + node, base + 10 + node, base + 110 + node]);
+    if ((await Promise.all(ports.map(isFree))).every(Boolean)) return base;
+  }
+  throw new Error("no block of free ports was found");
+}
+
+async function isFree(port: number): Promise<boolean> {
+  const sockets = [createServer().listen(port, "127.0.0.1"), createSocket("udp4").bind(port, "127.0.0.1")];
+  const results = await Promise.allSettled(sockets.map((socket) => once(socket, "listening")));
+  await Promise.all(sockets.map((socket) => new Promise((closed) => socket.close(() => closed(null)))));
+  return results.every(({ status }) => status === "fulfilled");
+}

@@ -1,0 +1,71 @@
+// The other parties of the stories: a receiver of webhooks, an identity provider, and a stranger's site.
+import { once } from "node:events";
+import { createServer, type RequestListener } from "node:http";
+import { createRequire } from "node:module";
+import type { AddressInfo } from "node:net";
+import { text } from "node:stream/consumers";
+import { Webhook } from "standardwebhooks";
+
+/** Listens on a free port, without keeping the process alive. */
+export async function serve(listener: RequestListener): Promise<number> {
+  const server = createServer(listener).listen(0, "127.0.0.1").unref();
+  await once(server, "listening");
+  return (server.address() as AddressInfo).port;
+}
+
+interface WebhookEvent {
+  type: string;
+  data: Record<string, string>;
+}
+
+/** Starts a receiver. `events` returns what has arrived, and throws if a signature is wrong. */
+export async function startReceiver() {
+  const requests: { body: string; headers: Record<string, string> }[] = [];
+  const port = await serve(async (request, response) => {
+    requests.push({ body: await text(request), headers: request.headers as Record<string, string> });
+    response.end();
+  });
+  const events = (secret: string) =>
+    requests.map(({ body, headers }) => new Webhook(secret).verify(body, headers) as WebhookEvent);
+  return { url: `http://127.0.0.1:${port}/`, events };
+}
+
+const FORM = `<!doctype html><title>Sign in</title>
+<form method="post"><label>Account <input name="account"></label><button>Sign in</button></form>`;
+
+/**
+ * Starts oidc-provider with the public client `console`, and returns its URL. Everybody is in the group `ops`.
+ *
+ * It is at `localhost`, which is another site than the nodes' `127.0.0.1`, so the rules of SameSite apply.
+ */
+export async function startIssuer(origins: string[]): Promise<string> {
+  // The package has no types, and warns when it is loaded.
+  const { default: Provider } = await import(createRequire(import.meta.url).resolve("oidc-provider"));
+  const port = await serve(async (request, response) => {
+    if (!request.url?.startsWith("/interaction/")) return provider.callback()(request, response);
+    if (request.method === "GET") return response.setHeader("content-type", "text/html").end(FORM);
+    const accountId = new URLSearchParams(await text(request)).get("account");
+    const grant = new provider.Grant({ accountId, clientId: "console" });
+    grant.addOIDCScope((await provider.interactionDetails(request, response)).params.scope);
+    return provider.interactionFinished(request, response, {
+      login: { accountId },
+      consent: { grantId: await grant.save() },
+    });
+  });
+  const url = `http://localhost:${port}`;
+  const provider = new Provider(url, {
+    clients: [
+      {
+        client_id: "console",
+        token_endpoint_auth_method: "none",
+        redirect_uris: origins.map((origin) => `${origin}/login/callback`),
+      },
+    ],
+    claims: { openid: ["sub", "groups"] },
+    conformIdTokenClaims: false,
+    features: { devInteractions: { enabled: false } },
+    findAccount: (_: unknown, sub: string) => ({ accountId: sub, claims: () => ({ sub, groups: ["ops"] }) }),
+    ttl: { AccessToken: 600, Grant: 600, IdToken: 600, Interaction: 600, Session: 600 },
+  });
+  return url;
+}
