@@ -116,7 +116,8 @@ fn every_error_code_has_its_page() {
 fn links_in_documents_lead_somewhere() {
     let read = |path: &str| {
         let place = Path::new(ROOT).join(path);
-        if place.is_dir() { Some(String::new()) } else { std::fs::read_to_string(place).ok() }
+        // Directories and pictures have no headings to link to.
+        place.exists().then(|| std::fs::read_to_string(place).unwrap_or_default())
     };
     over_documents(|path, text| documents::broken_links(path, text, read));
 }
