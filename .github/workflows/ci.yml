@@ -31,6 +31,4 @@ jobs:
         with:
           node-version: 22
       - uses: mamba-org/setup-micromamba@v2
-      - name: Install Go's verifier of transparency logs
-        run: sudo apt-get update && sudo apt-get install --yes golang-go golang-golang-x-mod-dev
       - run: .ci/run

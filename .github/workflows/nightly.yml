@@ -42,14 +42,25 @@ jobs:
       - name: Run new seeds over QUIC
         run: target/release/nethical-sim fuzz --seeds 200 --net quic --jobs "$(nproc)"
 
-  campaigns:
+  all:
     runs-on: ubuntu-24.04
-    timeout-minutes: 120
+    timeout-minutes: 150
     steps:
       - uses: actions/checkout@v5
       - uses: dtolnay/rust-toolchain@stable
+        with:
+          components: clippy, rustfmt
       - uses: Swatinem/rust-cache@v2
-      - run: cargo test --workspace --locked --test suite -- --ignored slow_
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.11"
+      - uses: actions/setup-node@v5
+        with:
+          node-version: 22
+      - uses: mamba-org/setup-micromamba@v2
+      - name: Install Go's verifier of transparency logs
+        run: sudo apt-get update && sudo apt-get install --yes golang-go golang-golang-x-mod-dev
+      - run: .ci/run --all
       - run: cargo doc --workspace --no-deps --locked
         env:
           RUSTDOCFLAGS: -Dwarnings

@@ -43,6 +43,8 @@ fn rust_verifier() -> PathBuf {
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let workspace = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the workspace");
     let target = std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| workspace.join("target"), PathBuf::from);
+    // A directory of its own, because another cargo may hold the lock of the workspace's.
+    let target = target.join("verifiers");
     let mut build = Command::new(cargo);
     build.args(["build", "--quiet", "--locked", "--manifest-path"]).arg(acceptance("rust/Cargo.toml"));
     let built =
