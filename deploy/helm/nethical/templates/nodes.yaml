@@ -57,7 +57,7 @@ spec:
           labelSelector:
             matchLabels: {{- include "nethical.selector" . | nindent 14 }}
       initContainers:
-        # A node rewrites its keyring, so it needs a copy of its own.
+        # A node rewrites its keyring and overwrites the old file, so it needs a writable copy of its own.
         - name: keyring
           image: &image {{ printf "%s:%s" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion) }}
           imagePullPolicy: {{ .Values.image.pullPolicy }}
@@ -65,7 +65,7 @@ spec:
           args:
             - |
               cd /var/lib/nethical
-              test -e keyring || { cp "/etc/nethical/node-$ID.keyring" new && mv new keyring; }
+              test -e keyring || { install -m 600 "/etc/nethical/node-$ID.keyring" new && mv new keyring; }
           env:
             - &id
               name: ID
