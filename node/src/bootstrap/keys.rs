@@ -38,7 +38,8 @@ pub fn authority(dir: &Path) -> anyhow::Result<CaFiles> {
     let authority = certs::make_ca()?;
     replace(&dir.join("ca-key.pem"), authority.key_pem.as_bytes())?;
     replace(&dir.join("ca.pem"), authority.cert_pem.as_bytes())?;
-    Ok(authority)
+    // The aliases may have been written before the authority.
+    read_authority(dir).with_context(|| format!("reading the authority in {}", dir.display()))
 }
 
 /// Issues a node's certificate, which also names its host. Returns it with its key, both PEM.
@@ -121,4 +122,16 @@ pub fn ensure_keyring(dir: &Path, cluster_keys: &Keyring) -> anyhow::Result<()> 
 pub fn write(dir: &Path, sealed: &Sealed) -> anyhow::Result<()> {
     replace(&dir.join("kek"), hex::encode(sealed.kek).as_bytes())?;
     replace(&dir.join("keyring"), &sealed.keyring)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_new_authority_has_the_aliases_of_its_directory() {
+        let dir = tempfile::tempdir().expect("temporary directory");
+        replace(&dir.path().join(ALIASES), b"zoo\nzoo.default.svc\n").expect("written");
+        assert_eq!(authority(dir.path()).expect("an authority").aliases, ["zoo", "zoo.default.svc"]);
+    }
 }
