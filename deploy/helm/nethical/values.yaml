@@ -12,6 +12,10 @@ image:
 first: 1
 nodes: 3
 
+# For a further release of a cluster: the name of its first release in this namespace. That one has
+# the service for clients and the disruption budget, which then cover this release's pods too.
+partOf: ""
+
 # True only until a new cluster answers. Later, a cluster that has lost all its disks must not be
 # bootstrapped again without notice.
 bootstrap: false
@@ -19,7 +23,7 @@ bootstrap: false
 # True if the nodes serve HTTP with TLS. False only behind a service mesh that encrypts the traffic.
 tls: true
 
-# Secret with the files of all nodes; the release's name if empty.
+# Secret with the files of all nodes; if empty, the name of the cluster's first release.
 secret: ""
 
 # Settings of config/reference.toml for all nodes, by path, such as `raft.heartbeat_ms: 500`.

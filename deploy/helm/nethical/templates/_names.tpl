@@ -4,6 +4,17 @@ app.kubernetes.io/name: nethical
 app.kubernetes.io/instance: {{ .Release.Name }}
 {{- end }}
 
+{{/* Name of the release that has what all releases of a cluster share. */}}
+{{- define "nethical.cluster" -}}
+{{ .Values.partOf | default .Release.Name }}
+{{- end }}
+
+{{/* Labels by which the pods of all releases of a cluster are found. */}}
+{{- define "nethical.clusterSelector" -}}
+app.kubernetes.io/name: nethical
+app.kubernetes.io/part-of: {{ include "nethical.cluster" . }}
+{{- end }}
+
 {{/* Labels of everything in this release. */}}
 {{- define "nethical.labels" -}}
 {{ include "nethical.selector" . }}
@@ -14,7 +25,7 @@ helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
 
 {{/* Secret with the files of all nodes. */}}
 {{- define "nethical.secret" -}}
-{{ .Values.secret | default .Release.Name }}
+{{ .Values.secret | default (include "nethical.cluster" .) }}
 {{- end }}
 
 {{/* Scheme of the nodes' HTTP listeners. */}}

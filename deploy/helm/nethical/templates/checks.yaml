@@ -11,6 +11,9 @@
 {{- if and .Values.bootstrap (gt $first 1) }}
   {{- fail "only the release with node 1 bootstraps a cluster: leave bootstrap out" }}
 {{- end }}
+{{- if eq .Values.partOf $name }}
+  {{- fail "partOf names another release: leave it out in the cluster's first one" }}
+{{- end }}
 {{- range $path, $_ := .Values.settings }}
   {{- if and (regexMatch "^(node|home|tls|keys|cluster)\\." $path) (ne $path "cluster.replace_after_s") }}
     {{- fail (printf "settings: %s is given by the chart or by each node's files" $path) }}
@@ -19,6 +22,9 @@
 
 {{/* `helm template` has no cluster to look at, and skips the rest. */}}
 {{- if lookup "v1" "Namespace" "" .Release.Namespace }}
+  {{- if and .Values.partOf (not (lookup "v1" "Service" .Release.Namespace .Values.partOf)) }}
+    {{- fail (printf "partOf: %s is not the first release of a cluster in this namespace" .Values.partOf) }}
+  {{- end }}
   {{- $secret := include "nethical.secret" . }}
   {{- $files := (lookup "v1" "Secret" .Release.Namespace $secret).data | default dict }}
   {{- range $id := untilStep $first (int (add $first $nodes)) 1 }}
@@ -28,7 +34,7 @@
   {{- end }}
   {{- $running := (lookup "apps/v1" "StatefulSet" .Release.Namespace $name).spec | default dict }}
   {{- if and $running.ordinals (ne (int $running.ordinals.start) $first) }}
-    {{- fail "first never changes: install another release for other nodes" }}
+    {{- fail "first never changes: install another release with partOf for other nodes" }}
   {{- end }}
   {{- if and $running.replicas (gt (int $running.replicas) $nodes) }}
     {{- range $id := untilStep (int (add $first $nodes)) (int (add $first $running.replicas)) 1 }}

@@ -1,3 +1,4 @@
+{{- if not .Values.partOf }}
 # Kubernetes drains machines one node of the cluster after the other.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -7,4 +8,5 @@ metadata:
 spec:
   maxUnavailable: 1
   selector:
-    matchLabels: {{- include "nethical.selector" . | nindent 6 }}
+    matchLabels: {{- include "nethical.clusterSelector" . | nindent 6 }}
+{{- end }}

@@ -19,7 +19,9 @@ spec:
   template:
     metadata:
       # No version here: a new chart alone must not restart the nodes.
-      labels: {{- include "nethical.selector" . | nindent 8 }}
+      labels:
+        {{- include "nethical.selector" . | nindent 8 }}
+        app.kubernetes.io/part-of: {{ include "nethical.cluster" . }}
     spec:
       automountServiceAccountToken: false
       # Kubernetes would add variables such as NETHICAL_PORT, which look like settings.
@@ -50,12 +52,12 @@ spec:
           maxSkew: 1
           whenUnsatisfiable: {{ .Values.spread.zones }}
           labelSelector:
-            matchLabels: {{- include "nethical.selector" . | nindent 14 }}
+            matchLabels: {{- include "nethical.clusterSelector" . | nindent 14 }}
         - topologyKey: kubernetes.io/hostname
           maxSkew: 1
           whenUnsatisfiable: {{ .Values.spread.machines }}
           labelSelector:
-            matchLabels: {{- include "nethical.selector" . | nindent 14 }}
+            matchLabels: {{- include "nethical.clusterSelector" . | nindent 14 }}
       initContainers:
         # A node rewrites its keyring and overwrites the old file, so it needs a writable copy of its own.
         - name: keyring

@@ -1,4 +1,5 @@
-# For clients: any node that is ready.
+{{- if not .Values.partOf }}
+# For clients: any node that is ready, of any release of the cluster.
 apiVersion: v1
 kind: Service
 metadata:
@@ -9,10 +10,11 @@ metadata:
   {{- end }}
 spec:
   type: {{ .Values.service.type }}
-  selector: {{- include "nethical.selector" . | nindent 4 }}
+  selector: {{- include "nethical.clusterSelector" . | nindent 4 }}
   ports:
     - { name: http, port: 8000, targetPort: http }
     - { name: quic, port: 9000, targetPort: quic, protocol: UDP }
+{{- end }}
 ---
 # For the nodes, and for Prometheus: names of single pods. Nodes must find each other before they
 # are ready.
