@@ -35,7 +35,8 @@ env: []
 
 # Each node's own disk.
 storage:
-  size: 20Gi
+  # Lasts six weeks at 100 actions a second. README.md, "Disks", shows how to size and to enlarge it.
+  size: 200Gi
   # The cluster's default class if empty.
   className: ""
   # Instead, a class for each zone, in the order of `nethical init --zone`. The nodes of this release
