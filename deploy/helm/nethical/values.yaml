@@ -33,6 +33,13 @@ settings:
 # More environment variables of the nodes, such as credentials of the cold tier's object store.
 env: []
 
+# The pods' identity towards object stores (README.md, "Object stores").
+serviceAccount:
+  # An account of your own. If empty, the cluster's first release makes one of its name.
+  existing: ""
+  annotations: {}
+podLabels: {}
+
 # Each node's own disk.
 storage:
   # Lasts six weeks at 100 actions a second. README.md, "Disks", shows how to size and to enlarge it.

@@ -28,6 +28,11 @@ helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
 {{ .Values.secret | default (include "nethical.cluster" .) }}
 {{- end }}
 
+{{/* Service account of all pods of a cluster. */}}
+{{- define "nethical.account" -}}
+{{ .Values.serviceAccount.existing | default (include "nethical.cluster" .) }}
+{{- end }}
+
 {{/* Scheme of the nodes' HTTP listeners. */}}
 {{- define "nethical.scheme" -}}
 {{ ternary "https" "http" .Values.tls }}

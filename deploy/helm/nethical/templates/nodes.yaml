@@ -22,7 +22,11 @@ spec:
       labels:
         {{- include "nethical.selector" . | nindent 8 }}
         app.kubernetes.io/part-of: {{ include "nethical.cluster" . }}
+        {{- with .Values.podLabels }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
     spec:
+      serviceAccountName: {{ include "nethical.account" . }}
       automountServiceAccountToken: false
       # Kubernetes would add variables such as NETHICAL_PORT, which look like settings.
       enableServiceLinks: false
