@@ -33,6 +33,10 @@ settings:
 # More environment variables of the nodes, such as credentials of the cold tier's object store.
 env: []
 
+# More volumes of the pods, such as a store that is a directory, or a file with credentials.
+volumes: []
+volumeMounts: []
+
 # The pods' identity towards object stores (README.md, "Object stores").
 serviceAccount:
   # An account of your own. If empty, the cluster's first release makes one of its name.

@@ -92,6 +92,9 @@ spec:
               readOnly: true
             - name: data
               mountPath: /var/lib/nethical
+            {{- with .Values.volumeMounts }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
       containers:
         - name: node
           image: *image
@@ -154,6 +157,9 @@ spec:
           secret:
             secretName: {{ $secret }}
             defaultMode: 0440
+        {{- with .Values.volumes }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
   volumeClaimTemplates:
     - metadata:
         name: data
