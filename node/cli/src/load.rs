@@ -76,7 +76,7 @@ pub struct LoadArgs {
     #[command(flatten)]
     target: TargetArgs,
     /// Ask the first endpoint that answers, instead of all in turns and then the leaders. One that
-    /// has failed is tried again after 2 to 30 seconds.
+    /// has failed is tried again after 1 to 30 seconds.
     #[arg(long)]
     in_order: bool,
     /// Maximum number of requests in flight. Further requests wait, and the wait counts as latency

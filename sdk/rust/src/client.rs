@@ -103,6 +103,9 @@ impl Builder {
     }
 
     /// Sets the time limit of a call with its retries: 30 s by default, at most a minute.
+    ///
+    /// Once a call has run out of time at endpoints that are all down, later calls fail at once
+    /// with `not-ready`, until an endpoint answers one of the probes.
     pub fn deadline(mut self, deadline: Duration) -> Self {
         self.deadline = deadline.min(Duration::from_millis(CLIENT_RETRY_MS_MAX));
         self
@@ -151,7 +154,7 @@ impl Builder {
             attempt: self.attempt,
             pause: Duration::from_millis(50),
             pause_max: Duration::from_secs(1),
-            rest: Duration::from_secs(2),
+            rest: Duration::from_secs(1),
             follows_leaders: self.follows_leaders,
         };
         Ok(Client { servers: ServerPool::new(servers, Box::new(move |endpoint| self.redirected(endpoint)), policy) })

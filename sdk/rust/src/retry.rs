@@ -5,6 +5,9 @@
 //! the time is up and any attempt may have been decided, the answer is `outcome-unknown`, whatever
 //! the last attempt returned. Redirected items go on at the nodes that the redirect names, and so
 //! do later ones of the same agent or tenant.
+//!
+//! Each endpoint has a circuit breaker. Breakers refuse a call only before its first attempt, so
+//! their `not-ready` never hides an unknown outcome.
 
 use std::collections::VecDeque;
 use std::future::Future;
@@ -22,10 +25,12 @@ use nethical_protocol::message::DecidedV1;
 
 use crate::error::ClientError;
 
+mod breaker;
 mod routes;
 mod settle;
 
-use routes::{Failure, Key, Route, Routes, Walk};
+use breaker::Failure;
+use routes::{Key, Route, Routes, Walk};
 
 /// The result of one attempt at one node.
 pub type Attempt<'a> = Pin<Box<dyn Future<Output = Result<DecidedV1, ClientError>> + Send + 'a>>;
@@ -56,7 +61,8 @@ pub struct Policy {
     pub pause: Duration,
     /// Maximum pause, unless a node asks for a longer one.
     pub pause_max: Duration,
-    /// Shortest time for which calls do not begin at a node that has failed.
+    /// Time between the probes of an open circuit breaker, and shortest time for which calls do not
+    /// begin at a node that has failed.
     pub rest: Duration,
     /// True if an agent's actions go to the leader that has decided its last one.
     pub follows_leaders: bool,
@@ -110,36 +116,44 @@ impl ServerPool {
     pub async fn decide(&self, actions: Vec<Action>) -> Vec<ItemAnswer> {
         let until = now() + self.policy.overall;
         let mut answers: Vec<Option<ItemAnswer>> = actions.iter().map(|_| None).collect();
-        let mut parts = self.split(actions);
+        let mut parts = self.split(actions, &mut answers);
         while let Some(mut part) = parts.pop_front() {
             // An attempt without time would only hide why the others failed.
-            if part.due.max(now()) + self.policy.overall / 100 >= until {
+            let has_time = part.due.max(now()) + self.policy.overall / 100 < until;
+            if has_time {
+                sleep(part.due.saturating_duration_since(now())).await;
+            }
+            if !has_time || !self.routes.advance(&mut part.walk) {
+                part.walk.give_up();
                 for Open { index, action, failures } in part.open {
                     let result = Err(failures.give_up("been decided"));
                     answers[index] = Some(ItemAnswer { request_id: action.request_id, result });
                 }
                 continue;
             }
-            sleep(part.due.saturating_duration_since(now())).await;
             let (asked, begun) = (part.open.iter().map(|item| item.action.clone()).collect(), now());
             let deadline = until.saturating_duration_since(begun).min(self.policy.attempt);
             let outcome = part.walk.server().transport.decide(asked, deadline).await;
-            let failure = failure_of(&outcome);
+            let failure = match &outcome {
+                Ok(decided) if decided.answers.iter().all(is_not_ready) => Failure::NotReady,
+                outcome => failure_of(outcome),
+            };
             let wait = self.take(outcome, &mut part, &mut parts, &mut answers);
-            if part.open.is_empty() {
-                part.walk.server().answered();
-                self.deposit();
-            } else {
-                self.routes.fail(&mut part.walk, failure, now() - begun);
+            if let Some(item) = part.open.first() {
+                self.routes.fail(&mut part.walk, failure, &item.failures.last, begun);
                 part.due = now() + self.pause(&part.walk, wait);
                 parts.push_back(part);
+            } else {
+                part.walk.server().answered();
+                self.deposit();
             }
         }
         answers.into_iter().map(|answer| answer.expect("every item is final or given up")).collect()
     }
 
-    /// Groups actions by their routes. Those of one agent stay together, and in order.
-    fn split(&self, actions: Vec<Action>) -> VecDeque<Part> {
+    /// Groups actions by their routes. Those of one agent stay together, and in order. Those that
+    /// the circuit breakers refuse get their `answers` at once.
+    fn split(&self, actions: Vec<Action>, answers: &mut [Option<ItemAnswer>]) -> VecDeque<Part> {
         let mut routed: Vec<(Route, Vec<Open>)> = Vec::new();
         for (index, action) in actions.into_iter().enumerate() {
             let route = self.routes.route(&[Key::agent(&action), Key::tenant(&action)]);
@@ -149,11 +163,19 @@ impl ServerPool {
                 None => routed.push((route, vec![item])),
             }
         }
-        let begin = |(route, open): (Route, Vec<Open>)| {
-            let walk = self.routes.begin(route, open.iter().map(|item| Key::agent(&item.action)));
-            Part { open, walk, due: now() }
-        };
-        routed.into_iter().map(begin).collect()
+        let mut parts = VecDeque::new();
+        for (route, open) in routed {
+            match self.routes.begin(route, open.iter().map(|item| Key::agent(&item.action))) {
+                Ok(walk) => parts.push_back(Part { open, walk, due: now() }),
+                Err(problem) => {
+                    for Open { index, action, .. } in open {
+                        answers[index] =
+                            Some(ItemAnswer { request_id: action.request_id, result: Err(problem.clone()) });
+                    }
+                }
+            }
+        }
+        parts
     }
 
     /// Takes the results of an attempt. Items to be repeated stay in their part, and redirected
@@ -231,7 +253,10 @@ impl ServerPool {
     /// Returns the pause before the next attempt. A node's request takes precedence. Otherwise the
     /// other nodes are tried at once, and pauses begin after all have failed.
     fn pause(&self, walk: &Walk, asked: Option<Duration>) -> Duration {
-        let rounds = walk.failures / walk.route.len() as u32;
+        if walk.is_probe {
+            return Duration::ZERO;
+        }
+        let rounds = walk.steps / walk.route.len() as u32;
         let doubled = self.policy.pause * (1 << rounds.saturating_sub(1).min(16));
         let own = if rounds == 0 { Duration::ZERO } else { jittered(doubled.min(self.policy.pause_max)) };
         let paced = if self.spend() { own } else { own.max(self.policy.pause_max) };
@@ -288,8 +313,13 @@ fn failure_of<T>(outcome: &Result<T, ClientError>) -> Failure {
     match outcome {
         Err(ClientError::NotSent(_)) => Failure::NotSent,
         Err(ClientError::Lost(_)) => Failure::Lost,
+        Err(ClientError::Refused(problem)) if problem.code == Code::NotReady => Failure::NotReady,
         _ => Failure::Problem,
     }
+}
+
+fn is_not_ready(answer: &ItemAnswer) -> bool {
+    answer.result.as_ref().is_err_and(|problem| problem.code == Code::NotReady)
 }
 
 fn problem_of(error: ClientError) -> Problem {

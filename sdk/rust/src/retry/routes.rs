@@ -2,7 +2,8 @@
 //!
 //! A *route* is a list of listeners in order of preference: the configured ones, or those to which
 //! a node has redirected. A call begins at the leader of its agents if that is on the route, or
-//! else at the first listener that is not resting after a failure. It then walks along the route.
+//! else at the first listener that is not resting after a failure. It then walks along the route,
+//! and skips listeners whose [circuit breakers](super::breaker) are open.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher as _};
@@ -12,9 +13,10 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use nethical_protocol::action::Action;
-use nethical_protocol::error::Redirect;
+use nethical_protocol::error::{Code, Problem, Redirect};
 use nethical_protocol::ids::GroupId;
 
+use super::breaker::{Breaker, Failure};
 use super::{Connect, Transport, now};
 
 /// Maximum number of routes, and of leaders, that are remembered: about 3 MB each.
@@ -25,42 +27,27 @@ const LEARNED_MAX: usize = 256;
 const ROUTE_MAX: usize = 16;
 /// Number of redirects that a call follows, beside one from each configured listener.
 const REDIRECTS_MAX: usize = 3;
-/// A listener that gave no answer rests this many times as long as the attempt took, so that asking
-/// it again costs little of the caller's time.
-const REST_FACTOR: u32 = 10;
-/// Longest rest.
-const REST_MAX: Duration = Duration::from_secs(30);
 
 /// One node's listener.
 pub(super) struct Server {
     /// `host:port`.
     address: String,
     pub(super) transport: Box<dyn Transport>,
-    /// End of its rest, if its last attempt has failed.
-    rests_until: Mutex<Option<Instant>>,
+    breaker: Mutex<Breaker>,
 }
 
 impl Server {
     fn new(endpoint: &str, transport: Box<dyn Transport>) -> Arc<Self> {
-        Arc::new(Self { address: address_of(endpoint).to_owned(), transport, rests_until: Mutex::new(None) })
+        Arc::new(Self { address: address_of(endpoint).to_owned(), transport, breaker: Mutex::default() })
     }
 
-    /// True if a call may begin here. After a rest, one call tries it, and the others wait for at
-    /// most `attempt` until that has succeeded.
-    fn may_begin(&self, attempt: Duration) -> bool {
-        match &mut *lock(&self.rests_until) {
-            None => true,
-            Some(until) if *until > now() => false,
-            Some(until) => {
-                *until = now() + attempt;
-                true
-            }
-        }
+    fn breaker(&self) -> MutexGuard<'_, Breaker> {
+        lock(&self.breaker)
     }
 
-    /// Notes that it has given final answers.
+    /// Notes that it has given final answers, which closes its breaker.
     pub(super) fn answered(&self) {
-        *lock(&self.rests_until) = None;
+        *self.breaker() = Breaker::default();
     }
 }
 
@@ -101,27 +88,32 @@ impl Key {
 pub(super) struct Walk {
     pub(super) route: Route,
     first: usize,
-    /// Number of failed attempts on this route.
-    pub(super) failures: u32,
-    /// Number of them that were not even sent.
+    /// Number of listeners on this route that have failed or were skipped, with repeats.
+    pub(super) steps: u32,
+    /// Number of attempts that were not even sent.
     unreached: u32,
     redirects: usize,
+    /// The route on which the call has begun.
+    origin: Route,
+    /// True if the call has begun in an outage that still lasts. It tries each half-open listener
+    /// once, without pauses.
+    pub(super) is_probe: bool,
 }
 
 impl Walk {
     /// The listener for the next attempt.
     pub(super) fn server(&self) -> &Arc<Server> {
-        &self.route[(self.first + self.failures as usize) % self.route.len()]
+        self.server_at(self.steps)
     }
-}
 
-/// How an attempt has failed.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Failure {
-    NotSent,
-    Lost,
-    /// The node has answered with a problem.
-    Problem,
+    fn server_at(&self, step: u32) -> &Arc<Server> {
+        &self.route[(self.first + step as usize) % self.route.len()]
+    }
+
+    /// Notes that the call ends without an answer. Later calls do not wait for open breakers.
+    pub(super) fn give_up(&self) {
+        self.origin.iter().chain(self.route.iter()).for_each(|server| server.breaker().give_up(now()));
+    }
 }
 
 /// All listeners that a client knows, and what it has learned about them.
@@ -130,7 +122,7 @@ pub(super) struct Routes {
     connect: Connect,
     /// Time limit of an attempt.
     attempt: Duration,
-    /// Shortest rest after a failure.
+    /// Time between the probes of an open breaker, and shortest rest after a failure.
     rest: Duration,
     learned: Mutex<BTreeMap<String, Arc<Server>>>,
     redirects: Mutex<BTreeMap<Key, Route>>,
@@ -160,16 +152,70 @@ impl Routes {
         insert(&mut lock(&self.redirects), key, route.clone(), REMEMBERED_MAX);
     }
 
-    /// Begins a walk for these agents: at their leader, if they have the same one.
-    pub(super) fn begin(&self, route: Route, mut agents: impl Iterator<Item = Key>) -> Walk {
+    /// Begins a call for these agents: at their leader, if they have the same one.
+    ///
+    /// # Errors
+    /// `not-ready` in an outage, unless this call may probe. Nothing was sent.
+    pub(super) fn begin(&self, route: Route, mut agents: impl Iterator<Item = Key>) -> Result<Walk, Problem> {
         let leaders = lock(&self.leaders);
         let leader = agents.next().and_then(|agent| leaders.get(&agent));
         let leader = leader.filter(|leader| agents.all(|agent| leaders.get(&agent) == Some(*leader)));
         let leader = leader.and_then(|leader| route.iter().position(|server| server == leader));
-        let ready = leader.into_iter().chain(0..route.len()).find(|at| route[*at].may_begin(self.attempt));
-        let rested = || (0..route.len()).min_by_key(|at| *lock(&route[*at].rests_until));
-        let first = ready.or_else(rested).unwrap_or_default();
-        Walk { route, first, failures: 0, unreached: 0, redirects: 0 }
+        let (first, is_admitted) = self.first(&route, leader);
+        let outage = outage(&route);
+        if !is_admitted && let Some(why) = outage {
+            let detail = format!("not sent: the circuit breakers of all endpoints are open, after: {why}");
+            return Err(Problem::new(Code::NotReady, detail).retry_after_ms(self.rest.as_millis() as u64));
+        }
+        Ok(Walk {
+            origin: route.clone(),
+            route,
+            first,
+            steps: 0,
+            unreached: 0,
+            redirects: 0,
+            is_probe: outage.is_some(),
+        })
+    }
+
+    /// Returns the best listener to begin at, and whether its breaker has admitted the attempt.
+    fn first(&self, route: &Route, leader: Option<usize>) -> (usize, bool) {
+        let mut preferred = leader.into_iter().chain(0..route.len());
+        if let Some(rested) = preferred.find(|at| route[*at].breaker().admit_rested(now(), self.attempt)) {
+            return (rested, true);
+        }
+        let mut ranked: Vec<usize> = (0..route.len()).collect();
+        ranked.sort_by_cached_key(|at| route[*at].breaker().rank());
+        let admitted = ranked.iter().find(|at| route[**at].breaker().admit(now(), self.attempt));
+        (*admitted.unwrap_or(&ranked[0]), admitted.is_some())
+    }
+
+    /// Continues a call on another route.
+    fn turn(&self, walk: &Walk, route: Route, redirects: usize) -> Walk {
+        let (first, _) = self.first(&route, None);
+        Walk { route, first, steps: 0, unreached: 0, redirects, origin: walk.origin.clone(), is_probe: walk.is_probe }
+    }
+
+    /// Skips open breakers before an attempt. If all are open, a call keeps its retries, but a
+    /// probe ends: then the result is false.
+    pub(super) fn advance(&self, walk: &mut Walk) -> bool {
+        if walk.steps == 0 {
+            return true;
+        }
+        let end = walk.route.len() as u32 + if walk.is_probe { 0 } else { walk.steps };
+        match (walk.steps..end).find(|step| walk.server_at(*step).breaker().admit(now(), self.attempt)) {
+            Some(step) => walk.steps = step,
+            None if !walk.is_probe => {}
+            None if walk.unreached > 0 && self.is_remembered(walk) => {
+                *walk = self.turn(walk, self.configured.clone(), 0);
+            }
+            None => return false,
+        }
+        true
+    }
+
+    fn is_remembered(&self, walk: &Walk) -> bool {
+        walk.redirects == 0 && walk.route != self.configured
     }
 
     /// Notes who has decided for an agent: the named `leader`, or else the listener that was asked.
@@ -182,15 +228,15 @@ impl Routes {
         }
     }
 
-    /// Lets the listener of a failed attempt rest, and moves on. If nobody on a remembered route
-    /// can be reached, its members may have been replaced: the configured listeners know.
-    pub(super) fn fail(&self, walk: &mut Walk, failure: Failure, took: Duration) {
-        let rest = if failure == Failure::Problem { Duration::ZERO } else { (took * REST_FACTOR).min(REST_MAX) };
-        *lock(&walk.server().rests_until) = Some(now() + rest.max(self.rest));
-        walk.failures += 1;
+    /// Records a failed attempt, and moves on. If nobody on a remembered route can be reached, its
+    /// members may have been replaced: the configured listeners know.
+    pub(super) fn fail(&self, walk: &mut Walk, failure: Failure, problem: &Problem, begun: Instant) {
+        walk.server().breaker().fail(failure, problem.detail.clone(), begun, now(), self.rest);
+        walk.steps += 1;
         walk.unreached += u32::from(failure == Failure::NotSent);
-        if walk.redirects == 0 && walk.unreached as usize >= walk.route.len() && walk.route != self.configured {
-            *walk = self.begin(self.configured.clone(), std::iter::empty());
+        walk.is_probe = walk.is_probe && outage(&walk.route).is_some();
+        if walk.unreached as usize >= walk.route.len() && self.is_remembered(walk) {
+            *walk = self.turn(walk, self.configured.clone(), 0);
         }
     }
 
@@ -207,9 +253,7 @@ impl Routes {
         if route.is_empty() {
             route = walk.route.iter().filter(|server| is_other(server)).cloned().collect();
         }
-        let begin =
-            || Walk { redirects: walk.redirects + 1, ..self.begin(route.as_slice().into(), std::iter::empty()) };
-        (!route.is_empty()).then(begin)
+        (!route.is_empty()).then(|| self.turn(walk, route.into(), walk.redirects + 1))
     }
 
     /// The listener at an endpoint of a redirect. A configured one keeps its own scheme.
@@ -223,6 +267,12 @@ impl Routes {
         insert(&mut learned, endpoint.to_owned(), server.clone(), LEARNED_MAX);
         Some(server)
     }
+}
+
+/// Returns the first listener's last failure if calls should wait for no listener of a route.
+fn outage(route: &Route) -> Option<String> {
+    let why = route[0].breaker().outage(now())?.to_owned();
+    route[1..].iter().all(|server| server.breaker().outage(now()).is_some()).then_some(why)
 }
 
 fn address_of(endpoint: &str) -> &str {

@@ -21,10 +21,10 @@ impl ServerPool {
     pub async fn settle(&self, decision: DecisionId, outcome: ActionOutcome) -> Result<Settlement, Problem> {
         let until = now() + self.policy.overall;
         let (key, mut failures) = (Key::partition(decision.log.group), Failures::new());
-        let mut walk = self.routes.begin(self.routes.route(&[key]), std::iter::empty());
+        let mut walk = self.routes.begin(self.routes.route(&[key]), std::iter::empty())?;
         loop {
             let left = until.saturating_duration_since(now());
-            if left.is_zero() {
+            if left.is_zero() || !self.routes.advance(&mut walk) {
                 break;
             }
             let (begun, deadline) = (now(), left.min(self.policy.attempt));
@@ -39,6 +39,7 @@ impl ServerPool {
                 Err(problem) => problem,
             };
             if let Some(next) = problem.redirect.as_deref().and_then(|redirect| self.routes.follow(&walk, redirect)) {
+                walk.server().answered();
                 self.routes.remember(key, &next.route);
                 (walk, failures.last) = (next, problem);
                 continue;
@@ -47,15 +48,17 @@ impl ServerPool {
             // accepted it and then fell silent.
             failures.maybe_done |= problem.code == Code::NoQuorum;
             if !failures.allow_retry(&problem) {
+                walk.server().answered();
                 return Err(problem);
             }
-            self.routes.fail(&mut walk, failure, now() - begun);
+            self.routes.fail(&mut walk, failure, &problem, begun);
             let pause = self.pause(&walk, problem.retry_after_ms.map(Duration::from_millis));
             if now() + pause >= until {
                 break;
             }
             sleep(pause).await;
         }
+        walk.give_up();
         Err(failures.give_up("settled it"))
     }
 }

@@ -9,6 +9,8 @@ use nethical_protocol::ids::{ControlRevision, DecisionId, GroupId, LogId};
 
 use super::*;
 
+mod breakers;
+
 type Log = Arc<Mutex<Vec<(usize, Vec<String>)>>>;
 type Script = VecDeque<Result<Vec<Result<(), Problem>>, ClientError>>;
 
@@ -230,8 +232,8 @@ async fn silence_ends_with_the_overall_deadline_as_unknown() {
 async fn nodes_own_waits_are_kept_and_the_budget_slows_retries_down() {
     let (servers, _) = servers(vec![Script::new()], LONG_MS);
     let wait = Duration::from_secs(3);
-    let mut walk = servers.routes.begin(servers.routes.route(&[]), std::iter::empty());
-    walk.failures = 1;
+    let mut walk = servers.routes.begin(servers.routes.route(&[]), std::iter::empty()).expect("a closed breaker");
+    walk.steps = 1;
     assert!(servers.pause(&walk, Some(wait)) >= wait, "never earlier than asked");
     while servers.spend() {}
     assert!(servers.pause(&walk, None) >= servers.policy.pause_max, "no budget left: the slowest pace");
