@@ -18,6 +18,7 @@ from typing import Any
 from urllib.parse import urlsplit
 
 from . import tracing
+from .breaker import Breaker
 from .errors import Misconfigured
 
 #: Seconds for connecting; then the next node is tried.
@@ -47,7 +48,7 @@ class Reply:
 class Node:
     """A node by its address. Threads may share it."""
 
-    def __init__(self, url: str, key: str | None) -> None:
+    def __init__(self, url: str, key: str | None, attempt: float) -> None:
         parts = urlsplit(url.strip())
         if parts.scheme not in ("http", "https") or not parts.hostname:
             raise Misconfigured(f"endpoint {url!r} is not an address: write it like http://127.0.0.1:8001")
@@ -55,8 +56,7 @@ class Node:
             raise Misconfigured(f"endpoint {url!r} has a path: write only {parts.scheme}://{parts.netloc}")
         self.url = f"{parts.scheme}://{parts.netloc}"
         self.address = parts.netloc
-        #: End of its rest on the monotonic clock, if its last attempt has failed. Otherwise 0.
-        self.rests_until = 0.0
+        self.breaker = Breaker(attempt)
         self._host, self._port = parts.hostname, parts.port
         self._tls = ssl.create_default_context() if parts.scheme == "https" else None
         self._headers = {"Content-Type": "application/json"}

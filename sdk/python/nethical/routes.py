@@ -2,18 +2,19 @@
 
 A route is a list of nodes in order of preference: the configured ones, or those to which a node has
 redirected. A call begins at its agent's leader if that is on the route, or else at the first node
-that is not resting after a failure. It then walks along the route.
+that is not resting after a failure. It then walks along the route, and skips nodes whose circuit
+breakers are open.
 """
 
 from __future__ import annotations
 
-import time
 from collections import OrderedDict
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any, TypeVar
 
+from .breaker import Failure
 from .errors import Misconfigured
 from .node import Node, Reply
 
@@ -25,10 +26,10 @@ Key = tuple[str, str | None]
 _REMEMBERED_MAX, _LEARNED_MAX, _ROUTE_MAX = 65_536, 256, 16
 #: Redirects that a call follows, beside one from each configured node.
 _REDIRECTS_MAX = 3
-#: Seconds for which a node rests after a failure.
-_REST, _REST_MAX = 2.0, 30.0
-#: A node that gave no answer rests this many times as long as the attempt took.
-_REST_FACTOR = 10
+
+
+class Outage(Exception):
+    """The circuit breakers refuse a call, so nothing was sent."""
 
 
 @dataclass
@@ -38,14 +39,30 @@ class Walk:
     agent: Key
     route: Sequence[Node]
     first: int
+    #: The route on which the call has begun.
+    origin: Sequence[Node]
+    #: True if the call has begun in an outage that still lasts. It tries each half-open node once,
+    #: without pauses.
+    is_probe: bool
     redirects: int = 0
+    #: Nodes on this route that have failed or were skipped, with repeats.
+    steps: int = 0
     failures: int = 0
     absences: int = 0
 
     @property
     def node(self) -> Node:
         """The node for the next attempt."""
-        return self.route[(self.first + self.failures) % len(self.route)]
+        return self.node_at(self.steps)
+
+    def node_at(self, step: int) -> Node:
+        """Return the node after a number of steps."""
+        return self.route[(self.first + step) % len(self.route)]
+
+    def give_up(self) -> None:
+        """Note that the call ends without an answer. Later calls do not wait for open breakers."""
+        for node in (*self.origin, *self.route):
+            node.breaker.give_up()
 
 
 class Routes:
@@ -55,39 +72,65 @@ class Routes:
     """
 
     def __init__(self, endpoints: Sequence[str], key: str | None, attempt: float) -> None:
-        self.configured = [Node(endpoint, key) for endpoint in endpoints]
+        self.configured = [Node(endpoint, key, attempt) for endpoint in endpoints]
         self._key, self._attempt = key, attempt
         self._learned: OrderedDict[str, Node] = OrderedDict()
         self._redirects: OrderedDict[Key, Sequence[Node]] = OrderedDict()
         self._leaders: OrderedDict[Key, str] = OrderedDict()
 
     def begin(self, about: Mapping[str, Any]) -> Walk:
-        """Begin a call for the tenant and agent of a request."""
+        """Begin a call for the tenant and agent of a request. In an outage, raises `Outage` unless it may probe."""
         agent = (str(about.get("tenant")), str(about.get("agent_id")))
-        return self._along(agent, self._redirects.get(agent) or self._redirects.get((agent[0], None)))
+        route = self._redirects.get(agent) or self._redirects.get((agent[0], None)) or self.configured
+        (first, is_admitted), is_probe = self._first(agent, route), _is_in_outage(route)
+        if is_probe and not is_admitted:
+            raise Outage(f"the circuit breakers of all endpoints are open, after: {route[0].breaker.why}")
+        return Walk(agent, route, first, route, is_probe)
 
-    def _along(self, agent: Key, route: Sequence[Node] | None, redirects: int = 0) -> Walk:
-        nodes, leader, now = route or self.configured, self._leaders.get(agent), time.monotonic()
-        ready = [node for node in nodes if node.rests_until <= now]
-        ready = [node for node in ready if node.address == leader] or ready
-        first = ready[0] if ready else min(nodes, key=lambda node: node.rests_until)
-        if ready and first.rests_until:  # After a rest, one call tries it before the others do.
-            first.rests_until = now + self._attempt
-        return Walk(agent, nodes, nodes.index(first), redirects)
+    def _first(self, agent: Key, route: Sequence[Node]) -> tuple[int, bool]:
+        """Return the best node to begin at, and whether its breaker has admitted the attempt."""
+        leader = self._leaders.get(agent)
+        preferred = sorted(route, key=lambda node: node.address != leader)
+        if rested := next((node for node in preferred if node.breaker.admit_rested()), None):
+            return route.index(rested), True
+        ranked = sorted(route, key=lambda node: node.breaker.rank)
+        admitted = next((node for node in ranked if node.breaker.admit()), None)
+        return route.index(admitted or ranked[0]), admitted is not None
+
+    def _turn(self, walk: Walk, route: Sequence[Node], redirects: int = 0) -> Walk:
+        """Continue a call on another route."""
+        return Walk(walk.agent, route, self._first(walk.agent, route)[0], walk.origin, walk.is_probe, redirects)
+
+    def advance(self, walk: Walk) -> Walk | None:
+        """Skip open breakers before a retry. If all are open, a call keeps its retries, but a probe ends."""
+        if not walk.steps:
+            return walk
+        for step in range(walk.steps, len(walk.route) + (0 if walk.is_probe else walk.steps)):
+            if walk.node_at(step).breaker.admit():
+                walk.steps = step
+                return walk
+        if not walk.is_probe:
+            return walk
+        return self._turn(walk, self.configured) if walk.absences and self._is_remembered(walk) else None
+
+    def _is_remembered(self, walk: Walk) -> bool:
+        return not walk.redirects and walk.route is not self.configured
 
     def answered(self, walk: Walk, reply: Reply) -> None:
         """Note an answer. A decision is that of the leader which it names, or else of the node."""
-        walk.node.rests_until = 0.0
+        walk.node.breaker.close()
         if len(walk.route) > 1 and "decision_id" in reply.body and "verdict" in reply.body:
             _remember(self._leaders, walk.agent, reply.leader or walk.node.address, _REMEMBERED_MAX)
 
-    def failed(self, walk: Walk, is_absent: bool, silence: float) -> Walk:
-        """Let the node rest, and move on. `silence` is the time that it took to give no answer."""
-        walk.node.rests_until = time.monotonic() + min(max(_REST, silence * _REST_FACTOR), _REST_MAX)
-        walk.failures, walk.absences = walk.failures + 1, walk.absences + is_absent
+    def failed(self, walk: Walk, failure: Failure, why: str, begun: float) -> Walk:
+        """Record a failed attempt, and move on."""
+        walk.node.breaker.fail(failure, why, begun)
+        walk.steps, walk.failures = walk.steps + 1, walk.failures + 1
+        walk.absences += failure is Failure.ABSENT
+        walk.is_probe = walk.is_probe and _is_in_outage(walk.route)
         # The members of a remembered route may have been replaced. The configured nodes know.
-        if not walk.redirects and walk.absences >= len(walk.route) and walk.route is not self.configured:
-            return self._along(walk.agent, None)
+        if walk.absences >= len(walk.route) and self._is_remembered(walk):
+            return self._turn(walk, self.configured)
         return walk
 
     def follow(self, walk: Walk, problem: Mapping[str, Any]) -> Walk | None:
@@ -106,7 +149,7 @@ class Routes:
         _remember(self._redirects, walk.agent, route, _REMEMBERED_MAX)
         if problem.get("whole_tenant") is True:
             _remember(self._redirects, (walk.agent[0], None), route, _REMEMBERED_MAX)
-        return self._along(walk.agent, route, walk.redirects + 1)
+        return self._turn(walk, route, walk.redirects + 1)
 
     def _node(self, endpoint: str) -> Node | None:
         """Return the node at an endpoint, unless it would get the key less protected than others."""
@@ -115,9 +158,13 @@ class Routes:
         needs_tls = any(node.url.startswith("https:") for node in self.configured)
         if not known and (scheme == "https" or (scheme == "http" and not needs_tls)):
             with suppress(Misconfigured, ValueError):
-                known = Node(endpoint, self._key)
+                known = Node(endpoint, self._key, self._attempt)
                 _remember(self._learned, endpoint, known, _LEARNED_MAX)
         return known
+
+
+def _is_in_outage(route: Sequence[Node]) -> bool:
+    return all(node.breaker.is_in_outage for node in route)
 
 
 def _remember(memory: OrderedDict[K, V], key: K, value: V, entries_max: int) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from fake import Answer, FakeNode, allows, problem, settled
 
-from nethical import Nethical, Refused, routes
+from nethical import Nethical, Refused, breaker, routes
 
 
 def redirect(*endpoints: str, whole_tenant: bool = False) -> Answer:
@@ -63,7 +63,7 @@ def test_an_agent_goes_to_its_leader_if_that_is_configured() -> None:
 
 
 def test_the_first_node_is_asked_again_after_its_rest(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(routes, "_REST", 0.0)
+    monkeypatch.setattr(breaker, "_INTERVAL", 0.0)
     with FakeNode(problem("not-ready", "retry", 503), allows) as first, FakeNode(allows) as second:
         guard, second.leader = Nethical([first.url, second.url], tenant="t", agent="a"), "http://elsewhere:1"
         assert guard.decide("look") and guard.decide("look")
