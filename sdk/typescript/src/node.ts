@@ -1,5 +1,6 @@
 /** One node's HTTP listener: sends a request once, by the platform's `fetch`. */
 
+import { Breaker } from "./breaker.js";
 import { isObject, type Json } from "./decision.js";
 import { Misconfigured } from "./errors.js";
 
@@ -33,11 +34,10 @@ export class Node {
   readonly url: string;
   /** `host:port`. */
   readonly address: string;
-  /** End of its rest by `performance.now()`, if its last attempt has failed. Otherwise 0. */
-  restsUntil = 0;
+  readonly breaker: Breaker;
   readonly #headers: Record<string, string>;
 
-  constructor(address: string, key: string | undefined) {
+  constructor(address: string, key: string | undefined, attemptMs: number) {
     const example = "write it like http://127.0.0.1:8001";
     const url = URL.canParse(address) ? new URL(address) : undefined;
     if (!url || !/^https?:$/.test(url.protocol) || !url.host) {
@@ -53,6 +53,7 @@ export class Node {
     }
     this.url = url.origin;
     this.address = `${url.hostname}:${url.port || (url.protocol === "https:" ? 443 : 80)}`;
+    this.breaker = new Breaker(attemptMs);
     this.#headers = { "content-type": "application/json", ...(key ? { authorization: `Bearer ${key}` } : {}) };
   }
 

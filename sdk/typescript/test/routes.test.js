@@ -35,7 +35,7 @@ test("a key never goes from TLS to clear text, and a route that nobody answers o
   assert.equal(routes.follow(routes.begin({}), { endpoints: ["http://b:1"] }), undefined);
   routes.follow(routes.begin({}), { endpoints: ["http://b:1", "https://c:1"] });
   assert.equal(routes.begin({}).node.url, "https://c:1");
-  assert.equal(routes.failed(routes.begin({}), true, 0).node.url, "https://a:1");
+  assert.equal(routes.failed(routes.begin({}), "absent", "", 0).node.url, "https://a:1");
 });
 
 test("an agent goes to its leader if that is configured", async (t) => {
@@ -52,8 +52,8 @@ test("the first node is asked again after its rest, by one call", (t) => {
   t.mock.method(performance, "now", () => now);
   const routes = new Routes(["http://a:1", "http://b:1"], undefined, 1_000);
   const next = () => routes.begin({}).node.address;
-  routes.failed(routes.begin({}), true, 0);
+  routes.failed(routes.begin({}), "absent", "", now);
   assert.equal(next(), "b:1");
-  now += 2_000;
+  now += 1_000;
   assert.deepEqual([next(), next()], ["a:1", "b:1"]);
 });
