@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import json
 import os
+import selectors
 import ssl
 import time
 from collections import deque
@@ -25,6 +26,8 @@ from .errors import Misconfigured
 _CONNECT_WAIT = 1.0
 _IDLE_MAX = 32
 _ANSWER_BYTES_MAX = 8 * 1024 * 1024
+#: `select` fails for high file descriptors, and Windows has no `poll`.
+_Selector = getattr(selectors, "PollSelector", selectors.SelectSelector)
 
 
 class Absent(Exception):
@@ -70,11 +73,16 @@ class Node:
 
     def ask(self, method: str, path: str, body: bytes | None, wait: float) -> Reply:
         """Send a request once, and return the answer that comes within `wait` seconds."""
-        until = time.monotonic() + wait
+        until, was_sent = time.monotonic() + wait, False
         while True:
             connection = self._kept()
             is_kept = connection is not None
-            connection = connection or self._connected(min(wait, _CONNECT_WAIT))
+            try:
+                connection = connection or self._connected(min(wait, _CONNECT_WAIT))
+            except Absent as error:
+                if was_sent:  # The node may have died after it decided.
+                    raise Lost(str(error)) from error
+                raise
             try:
                 return self._exchange(connection, method, path, body, until)
             except (RemoteDisconnected, ConnectionError, ssl.SSLEOFError) as error:
@@ -82,6 +90,7 @@ class Node:
                 # The node may have closed a kept connection before it read the request.
                 if not is_kept:
                     raise Lost(f"{self.url} has closed the connection (if it wants TLS, write https://)") from error
+                was_sent = True
             except (OSError, HTTPException, ValueError) as error:
                 connection.close()
                 raise self._lost(error, wait) from error
@@ -128,7 +137,9 @@ class Node:
         if self._process != os.getpid():  # A forked process must not share its parent's connections.
             self._process, self._idle = os.getpid(), deque(maxlen=_IDLE_MAX)
         try:
-            return self._idle.pop()
+            while _is_dropped(connection := self._idle.pop()):
+                connection.close()
+            return connection
         except IndexError:
             return None
 
@@ -144,6 +155,13 @@ class Node:
             connection.close()
             raise Absent(f"{self.url} {_absence(error)}") from error
         return connection
+
+
+def _is_dropped(connection: HTTPConnection) -> bool:
+    """Say if the node has closed an idle connection, which makes its socket readable."""
+    with _Selector() as selector:
+        selector.register(connection.sock, selectors.EVENT_READ)
+        return bool(selector.select(0))
 
 
 def _left(until: float) -> float:

@@ -6,7 +6,7 @@ import socket
 import time
 
 import pytest
-from fake import CUT, FakeNode, allows, problem
+from fake import CUT, Answer, FakeNode, allows, problem
 
 from nethical import Nethical, Refused, Unavailable
 
@@ -55,3 +55,20 @@ def test_a_kept_connection_that_the_node_has_closed_costs_nothing() -> None:
         kept = guard._cluster._routes.configured[0]._idle[0]
         kept.sock.shutdown(socket.SHUT_RDWR)
         assert guard.decide("look") and len(node.asked) == 2
+
+
+@pytest.mark.parametrize("has_read", [True, False])
+def test_a_node_that_dies_on_a_kept_connection_may_have_decided_what_it_has_read(has_read: bool) -> None:
+    def dies(_: object) -> Answer:
+        node.__exit__()
+        return CUT
+
+    with FakeNode(allows, dies) as node:
+        guard = node.guard(deadline=0.6)
+        guard.decide("look")
+        if not has_read:
+            node.__exit__()
+            guard._cluster._routes.configured[0]._idle[0].sock.shutdown(socket.SHUT_RDWR)
+        with pytest.raises(Unavailable) as raised:
+            guard.decide("look")
+        assert raised.value.maybe_decided == has_read
