@@ -26,31 +26,8 @@ spec:
         {{- toYaml . | nindent 8 }}
         {{- end }}
     spec:
-      serviceAccountName: {{ include "nethical.account" . }}
-      automountServiceAccountToken: false
-      # Kubernetes would add variables such as NETHICAL_PORT, which look like settings.
-      enableServiceLinks: false
+      {{- include "nethical.pod" . | nindent 6 }}
       terminationGracePeriodSeconds: {{ add .Values.drainSeconds 30 }}
-      {{- with .Values.image.pullSecrets }}
-      imagePullSecrets: {{- toYaml . | nindent 8 }}
-      {{- end }}
-      {{- with .Values.priorityClassName }}
-      priorityClassName: {{ . }}
-      {{- end }}
-      {{- with .Values.nodeSelector }}
-      nodeSelector: {{- toYaml . | nindent 8 }}
-      {{- end }}
-      {{- with .Values.tolerations }}
-      tolerations: {{- toYaml . | nindent 8 }}
-      {{- end }}
-      securityContext:
-        runAsNonRoot: true
-        runAsUser: 10001
-        runAsGroup: 10001
-        fsGroup: 10001
-        fsGroupChangePolicy: OnRootMismatch
-        seccompProfile:
-          type: RuntimeDefault
       topologySpreadConstraints:
         - topologyKey: topology.kubernetes.io/zone
           maxSkew: 1
@@ -65,7 +42,7 @@ spec:
       initContainers:
         # A node rewrites its keyring and overwrites the old file, so it needs a writable copy of its own.
         - name: keyring
-          image: &image {{ printf "%s:%s" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion) }}
+          image: &image {{ include "nethical.image" . }}
           imagePullPolicy: {{ .Values.image.pullPolicy }}
           command: [sh, -ec]
           args:
@@ -81,11 +58,7 @@ spec:
           resources:
             requests: { cpu: 10m, memory: 16Mi }
             limits: { memory: 64Mi }
-          securityContext: &locked
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities:
-              drop: [ALL]
+          securityContext: {{- include "nethical.locked" . | nindent 12 }}
           volumeMounts: &mounts
             - name: files
               mountPath: /etc/nethical
@@ -114,9 +87,7 @@ spec:
             - { name: NETHICAL_TLS_KEY, value: /etc/nethical/node-$(ID).key.pem }
             - { name: NETHICAL_KEYS_KEK, value: /etc/nethical/node-$(ID).kek }
             - { name: NETHICAL_KEYS_KEYRING, value: /var/lib/nethical/keyring }
-            {{- range $path, $value := .Values.settings }}
-            - { name: NETHICAL_{{ $path | replace "." "_" | upper }}, value: {{ include "nethical.text" $value }} }
-            {{- end }}
+            {{- include "nethical.settings" . | trim | nindent 12 }}
             # For commands in the container, such as the one before a stop.
             - { name: NETHICAL_ENDPOINT, value: "{{ include "nethical.scheme" . }}://127.0.0.1:8000" }
             - { name: NETHICAL_CA, value: /etc/nethical/node-$(ID).ca.pem }
@@ -150,7 +121,7 @@ spec:
               exec:
                 command: [sh, -c, 'exec nethical node drain "$ID" --wait={{ int .Values.drainSeconds }}s']
           resources: {{- toYaml .Values.resources | nindent 12 }}
-          securityContext: *locked
+          securityContext: {{- include "nethical.locked" . | nindent 12 }}
           volumeMounts: *mounts
       volumes:
         - name: files

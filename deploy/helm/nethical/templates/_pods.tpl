@@ -1,0 +1,47 @@
+{{/* What the specs of all pods have. */}}
+{{- define "nethical.pod" -}}
+serviceAccountName: {{ include "nethical.account" . }}
+automountServiceAccountToken: false
+# Kubernetes would add variables such as NETHICAL_PORT, which look like settings.
+enableServiceLinks: false
+{{- with .Values.image.pullSecrets }}
+imagePullSecrets: {{- toYaml . | nindent 2 }}
+{{- end }}
+{{- with .Values.priorityClassName }}
+priorityClassName: {{ . }}
+{{- end }}
+{{- with .Values.nodeSelector }}
+nodeSelector: {{- toYaml . | nindent 2 }}
+{{- end }}
+{{- with .Values.tolerations }}
+tolerations: {{- toYaml . | nindent 2 }}
+{{- end }}
+securityContext:
+  runAsNonRoot: true
+  runAsUser: 10001
+  runAsGroup: 10001
+  fsGroup: 10001
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile:
+    type: RuntimeDefault
+{{- end }}
+
+{{/* Security context of every container. */}}
+{{- define "nethical.locked" -}}
+allowPrivilegeEscalation: false
+readOnlyRootFilesystem: true
+capabilities:
+  drop: [ALL]
+{{- end }}
+
+{{/* Image of every container. */}}
+{{- define "nethical.image" -}}
+{{ printf "%s:%s" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion) }}
+{{- end }}
+
+{{/* The value `settings` as environment variables. */}}
+{{- define "nethical.settings" -}}
+{{- range $path, $value := .Values.settings }}
+- { name: NETHICAL_{{ $path | replace "." "_" | upper }}, value: {{ include "nethical.text" $value }} }
+{{- end }}
+{{- end }}
