@@ -92,6 +92,11 @@ pub struct LogId {
 }
 
 impl LogId {
+    /// The log in the first era. A tree continues through restores, so its files are named by this.
+    pub fn first_era(self) -> Self {
+        Self { era: 1, ..self }
+    }
+
     /// The checkpoint origin: `<cluster>/p/<partition>/<era>` of a partition,
     /// `<cluster>/cluster/<era>` of the cluster log, which the control group keeps.
     pub fn origin(&self, cluster: &str) -> String {

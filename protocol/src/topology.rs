@@ -22,12 +22,14 @@ use crate::ids::{GroupId, NodeId, Slot};
 use crate::probe;
 use crate::ring::RingNode;
 use home::{Handoff, Home, HomeSpec, check_place_name};
+use restore::Restore;
 
 mod diversity;
 pub mod home;
 pub mod orders;
 pub mod plan;
 pub mod presets;
+pub mod restore;
 pub mod survival;
 
 /// Replica numbers that one placement of a partition may use on a node: one for each lost disk. A
@@ -192,6 +194,8 @@ pub struct Topology {
     pub next_group: GroupId,
     /// Distances between regions.
     pub round_trips: RoundTrips,
+    /// The restores that the cluster comes from, oldest first. Each began a new era.
+    pub restores: Vec<Restore>,
 }
 
 /// A change of the topology.
@@ -304,6 +308,9 @@ pub enum Change {
         /// The offered slots that have moved.
         moved: Vec<Slot>,
     },
+    /// The cluster was restored onto other nodes. Only a restore writes this change, while no node
+    /// runs.
+    Restored(Box<Topology>),
 }
 
 impl Topology {
@@ -433,6 +440,7 @@ impl Topology {
             },
             Change::HandoffBegun(handoff) => self.check_handoff_begun(handoff),
             Change::HandoffEnded { id, moved } => self.check_handoff_ended(*id, moved),
+            Change::Restored(_) => Err("a running cluster cannot be restored".to_owned()),
         }
     }
 
@@ -547,6 +555,7 @@ impl Topology {
             Change::PartitionDropped { group } => self.groups.retain(|placement| placement.group != *group),
             Change::HandoffBegun(handoff) => self.begin_handoff(handoff),
             Change::HandoffEnded { id, moved } => self.end_handoff(*id, moved),
+            Change::Restored(restored) => self.clone_from(restored),
         }
     }
 

@@ -135,11 +135,8 @@ async fn escalated_leaf(
     replica: &PartitionReplica,
     id: DecisionId,
 ) -> Result<DecisionLeaf, Problem> {
-    let (size, log) = {
-        let machine = replica.machine.lock();
-        (machine.tree().0, machine.log())
-    };
-    if log != id.log || id.leaf_index >= size {
+    let size = replica.machine.lock().tree().0;
+    if approvals.topology.now().id_of(replica.group.id(), id.leaf_index) != id || id.leaf_index >= size {
         return Err(no_approval(id));
     }
     match approvals.reader.leaf(id.log.group, id.leaf_index).await?.0.event {
@@ -181,9 +178,8 @@ impl ApprovalsRequestV1 {
                 && self.tenant.is_none_or(|tenant| known.agent.tenant == tenant)
                 && self.state.is_none_or(|state| known.state == state)
         };
-        let log = machine.log();
-        let all =
-            machine.ledger.approvals().map(|(key, known)| (DecisionId { log, leaf_index: key.leaf_index }, known));
+        let topology = approvals.topology.now();
+        let all = machine.ledger.approvals().map(|(key, known)| (topology.id_of(self.group, key.leaf_index), known));
         let mut found: Vec<_> = all.filter(fits).collect();
         found.sort_unstable_by_key(|(id, _)| id.leaf_index);
         found.truncate((self.count as usize).min(APPROVALS_PAGE_MAX + 1));

@@ -146,7 +146,7 @@ async fn approval_view(
     policy: ControlRevision,
     approval: &Approval,
 ) -> ApprovalView {
-    let at = |leaf_index: u64| (leaf_index > 0).then_some(DecisionId { leaf_index, ..id });
+    let at = |leaf_index: u64| (leaf_index > 0).then(|| approvals.topology.now().id_of(id.log.group, leaf_index));
     let mut view = ApprovalView {
         id,
         state: approval.state.as_str().to_owned(),

@@ -26,7 +26,7 @@ use nethical_protocol::api::{VerifierKeys, *};
 use nethical_protocol::control::ControlAck;
 use nethical_protocol::control::caller::Caller;
 use nethical_protocol::error::{Code, Problem};
-use nethical_protocol::ids::{GroupId, LogId, NodeId};
+use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::ring::RingNode;
 use nethical_protocol::{probe, sometimes};
 
@@ -111,8 +111,9 @@ async fn reconcile(rotation: &Arc<KeyRotation>) -> Result<ReconcileResult, Probl
     let signing = view.signing();
     let supplied = fetch_missing_seeds(rotation, signing).await;
     // A node that cannot get a seed must still destroy old ones and act as leader.
-    // The view is empty after a start, until the control group has answered.
-    if !signing.keys().is_empty() {
+    // The view is empty after a start, until the control group has answered. After a restore, no
+    // key is in force at first.
+    if signing.keys().iter().any(|key| key.generation.is_in_force()) {
         rotation.signer.seeds.publish(&signing.generations()).await.map_err(broken)?;
     }
     destroy(rotation, signing).await?;
@@ -522,7 +523,7 @@ fn known_keys(rotation: &KeyRotation, awaits: &[u64]) -> Result<VerifierKeys, Pr
     let (cluster, view) = (rotation.options.cluster.clone(), rotation.rules.view());
     let newest = view.signing().generations().0.pop();
     let newest = newest.ok_or_else(signing::no_key)?;
-    let origin = |group: GroupId| LogId { group, era: 1 }.origin(&cluster);
+    let origin = |group: GroupId| rotation.topology.now().log(group).origin(&cluster);
     let vkey = |group| newest.key(&origin(group)).map(|key| key.to_string()).map_err(internal);
     let vkeys = rotation.topology.partitions().map(vkey).collect::<Result<_, _>>()?;
     let cluster_log = vkey(GroupId::CONTROL)?;

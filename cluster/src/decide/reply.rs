@@ -181,7 +181,7 @@ pub fn settlement_of(
     let log = LogId { group: GroupId(leaf.group), era: leaf.era };
     let quota = ended.quota.iter();
     Settlement {
-        decision_id: DecisionId { log, leaf_index: ended.decision },
+        decision_id: view.id_of(log.group, ended.decision),
         state: EndV1::ALL[usize::from(ended.end).min(3)].as_str().to_owned(),
         charged: ended.costs.iter().map(|(unit, _, used)| (unit_name(units, *unit), *used)).collect(),
         quota: quota

@@ -15,7 +15,7 @@ use nethical_audit_store::body::BodyV1;
 use nethical_protocol::api::{HeldView, HoldList, HoldQuery};
 use nethical_protocol::control::{ControlAck, HoldScope, HoldSpec};
 use nethical_protocol::error::{Code, Problem};
-use nethical_protocol::ids::{ControlRevision, DecisionId, GroupId, LogId, NodeId};
+use nethical_protocol::ids::{ControlRevision, DecisionId, GroupId, NodeId};
 use nethical_protocol::limits::{HOLDS_MAX, HOLDS_PAGE_MAX};
 
 use crate::audit::reader::StoredRecord;
@@ -153,13 +153,13 @@ impl HeldAgentsRequestV1 {
         let (replica, _) = confirmed_local_leader(&holds.replicas, self.group, REQUEST_TIMEOUT).await?;
         let machine = replica.machine.lock();
         check_handoffs_known(&machine.ledger, self.ended_below)?;
-        let log = machine.log();
+        let topology = holds.topology.now();
         let mut held: Vec<HeldAgentV1> = machine
             .ledger
             .held_agents()
             .map(|(key, hold, missing)| {
-                let log = LogId { group: hold.group.unwrap_or(log.group), ..log };
-                HeldAgentV1 { id: DecisionId { log, leaf_index: hold.leaf_index }, key, hold, missing }
+                let id = topology.id_of(hold.group.unwrap_or(self.group), hold.leaf_index);
+                HeldAgentV1 { id, key, hold, missing }
             })
             .filter(|held| Some(held.id) > self.after && self.tenant.is_none_or(|tenant| held.key.tenant == tenant))
             .collect();

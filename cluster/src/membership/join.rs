@@ -9,7 +9,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use nethical_env::timeout;
-use nethical_protocol::ids::{GroupId, LogId, NodeId, ReplicaId};
+use nethical_protocol::ids::{GroupId, NodeId, ReplicaId};
 use nethical_raft::group::Progress;
 
 use crate::membership::Membership;
@@ -68,7 +68,7 @@ impl HelloRequestV1 {
         let is_settled = membership.topology.now().placement(group).is_some_and(|placement| placement.is_settled);
         // The cluster log remembers a partition whose only copy is lost.
         let newest = control_here(&membership.replicas)
-            .and_then(|control| control.machine.lock().log.newest(LogId { group, era: 1 }));
+            .and_then(|control| control.machine.lock().log.newest(membership.topology.now().log(group)));
         let has_checkpoint = newest.is_some_and(|newest| newest.size > 0);
         let has_history = has_log || has_checkpoint || (is_settled && membership.topology.was_added(group));
         let Some(progress) = membership.replicas.replica(group).map(|replica| replica.progress()) else {

@@ -12,8 +12,9 @@ use nethical_protocol::api::{
 };
 use nethical_protocol::control::caller::Caller;
 use nethical_protocol::error::{Code, Problem};
-use nethical_protocol::ids::{ControlRevision, DecisionId, GroupId, LogId, NodeId};
+use nethical_protocol::ids::{ControlRevision, GroupId, LogId, NodeId};
 use nethical_protocol::time::rfc3339;
+use nethical_protocol::topology::Topology;
 
 use crate::control::change::commit;
 use crate::notifications::Notifications;
@@ -122,19 +123,19 @@ pub async fn list(notifications: Arc<Notifications>, tenant: Option<String>) -> 
         let (answers, silent) = call_leaders(&notifications.replicas, requests, TIMEOUT).await;
         for (at, channel) in some.iter().enumerate() {
             let cursors = answers.values().filter_map(|(log, cursors)| Some((*log, cursors.get(at)?)));
-            list.channels.push(view_of(channel, &cursors.collect::<Vec<_>>()));
+            list.channels.push(view_of(&notifications.topology.now(), channel, &cursors.collect::<Vec<_>>()));
         }
         list.awaiting = list.awaiting.into_iter().chain(silent).sorted().dedup().collect();
     }
     Ok(list)
 }
 
-fn view_of(channel: &ChannelV1, cursors: &[(LogId, &CursorV1)]) -> ChannelView {
+fn view_of(topology: &Topology, channel: &ChannelV1, cursors: &[(LogId, &CursorV1)]) -> ChannelView {
     let sum = |of: fn(&CursorV1) -> u64| cursors.iter().map(|(_, cursor)| of(cursor)).sum();
     let failures = cursors.iter().flat_map(|(log, cursor)| cursor.failures.iter().map(move |failure| (*log, failure)));
     let newest = failures.sorted_by_key(|(_, failure)| failure.at_ns).rev().take(FAILURES_KEPT);
     let shown = |(log, FailureV1 { leaf_index, at_ns, why }): (LogId, &FailureV1)| FailedDelivery {
-        entry: DecisionId { log, leaf_index: *leaf_index },
+        entry: topology.id_of(log.group, *leaf_index),
         at: rfc3339(*at_ns),
         error: why.clone(),
     };

@@ -15,7 +15,7 @@ use nethical_governance::text::normalise::Form;
 use nethical_protocol::action::money;
 use nethical_protocol::api::{EntryDetails, EventType};
 use nethical_protocol::control::Redaction;
-use nethical_protocol::ids::{DecisionId, LimitNumber, LogId};
+use nethical_protocol::ids::{LimitNumber, LogId};
 use nethical_protocol::time::rfc3339;
 
 use crate::audit::reader::details::{self, Describer, OpenRecord, id_of};
@@ -127,14 +127,14 @@ impl Notifications {
         channel: &ChannelV1,
         found: &[Found],
     ) -> Result<Vec<Event>, Undelivered> {
-        let id = |found: &Found| DecisionId { log, leaf_index: found.index };
+        let id = |found: &Found| self.topology.now().id_of(log.group, found.index);
         let records = details::read_all(&self.reader, found.iter().map(id).dedup().collect()).await;
         let decisions = details::decisions_of(&self.reader, &records.values().cloned().collect::<Vec<_>>()).await;
         let view = self.rules.view();
         let mut describer = Describer::new(&view);
         let write = |found: &Found| {
             let record = records.get(&id(found))?;
-            let decision = details::about(&record.leaf).and_then(|id| decisions.get(&id));
+            let decision = details::about(&view, &record.leaf).and_then(|id| decisions.get(&id));
             let writer = Writer { notifications: self, view: &view, record, source: decision.unwrap_or(record) };
             writer.event(found, &describer.details(record, decision), channel.spec.arguments)
         };

@@ -171,7 +171,7 @@ async fn topics_of(reader: &AuditReader, view: &ControlView, leaf: &LeafV1) -> R
     let is_approval =
         matches!(kind, EventType::ApprovalExpiring | EventType::ApprovalDecided | EventType::ApprovalExpired);
     let mut groups = Vec::new();
-    if let Some(id) = details::about(leaf).filter(|_| is_approval)
+    if let Some(id) = details::about(view, leaf).filter(|_| is_approval)
         && let LeafEvent::Decision(escalated) = reader.leaf(id.log.group, id.leaf_index).await?.0.event
     {
         groups = approvers_of(view, &escalated);

@@ -80,7 +80,7 @@ pub(super) async fn watch(term: &Term, progress: &mut Progress, found: &[Found],
         counters.insert((limit, is_refused, if is_one_counter { 0 } else { found.index }), found.index);
     }
     for ((limit, is_refused, _), leaf_index) in counters {
-        if look(term, &view, DecisionId { log: term.log, leaf_index }, (limit, is_refused)).await.is_err() {
+        if look(term, &view, view.id_of(term.log.group, leaf_index), (limit, is_refused)).await.is_err() {
             return;
         }
     }
@@ -98,7 +98,7 @@ async fn look(
     let (Some(fact), (leaf, _)) = (view.limit_fact(limit), reader.leaf(id.log.group, id.leaf_index).await?) else {
         return Ok(());
     };
-    let id = details::about(&leaf).unwrap_or(id);
+    let id = details::about(view, &leaf).unwrap_or(id);
     let record = match fact.key.contains(&KeyPart::User) {
         true => details::read_all(reader, vec![id]).await.remove(&id),
         false => Some(OpenRecord { leaf: reader.leaf(id.log.group, id.leaf_index).await?.0, body: Opened::None }),

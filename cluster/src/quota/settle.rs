@@ -82,11 +82,8 @@ async fn settle_here(
 /// Reads the decision with the reservation from the audit trail.
 async fn decision_leaf(quota: &Quota, replica: &PartitionReplica, id: DecisionId) -> Result<DecisionLeaf, Problem> {
     let missing = || Problem::new(Code::NotFound, format!("there is no decision {id}"));
-    let (size, log) = {
-        let machine = replica.machine.lock();
-        (machine.tree().0, machine.log())
-    };
-    if log != id.log || id.leaf_index >= size {
+    let size = replica.machine.lock().tree().0;
+    if quota.topology.now().id_of(replica.group.id(), id.leaf_index) != id || id.leaf_index >= size {
         return Err(missing());
     }
     let (leaf, _) = quota.reader.leaf(id.log.group, id.leaf_index).await?;

@@ -52,6 +52,7 @@ impl TopologyChangeV1 {
                 format!("handoff {id} of {} slots from partition {from} to partition {to} begun", slots.len())
             }
             Change::HandoffEnded { id, moved } => format!("handoff {id} ended with {} slots moved", moved.len()),
+            Change::Restored(topology) => format!("cluster restored from its backup, in era {}", topology.era()),
         }
     }
 }

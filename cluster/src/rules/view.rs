@@ -20,7 +20,7 @@ use nethical_protocol::control::{
     TenantFact, TenantSpec,
 };
 use nethical_protocol::error::{Code, Problem};
-use nethical_protocol::ids::{ControlRevision, GroupId, KeyedId, LimitNumber};
+use nethical_protocol::ids::{ControlRevision, DecisionId, GroupId, KeyedId, LimitNumber, LogId};
 use nethical_protocol::settings::retention::LegalHoldFact;
 use nethical_protocol::topology::Topology;
 
@@ -556,6 +556,12 @@ impl ControlView {
     /// Blocked networks.
     pub fn blocklist(&self) -> &Blocklist {
         &self.blocklist
+    }
+
+    /// Id of a leaf, like [`Topology::id_of`].
+    pub fn id_of(&self, group: GroupId, leaf_index: u64) -> DecisionId {
+        let first_era = || DecisionId { log: LogId { group, era: 1 }, leaf_index };
+        self.topology().map_or_else(first_era, |topology| topology.id_of(group, leaf_index))
     }
 
     /// Topology of the cluster. `None` if it has not changed since bootstrap.

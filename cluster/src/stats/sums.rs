@@ -16,7 +16,7 @@ use nethical_governance::analysis::names::canonical;
 use nethical_protocol::api::{StatsBy, StatsQuery, StatsStep, StatsView};
 use nethical_protocol::control::caller::forbidden;
 use nethical_protocol::error::{Code, Problem};
-use nethical_protocol::ids::{DecisionId, GroupId, LogId, NodeId};
+use nethical_protocol::ids::{GroupId, LogId, NodeId};
 use nethical_protocol::settings::privacy::PrivacyMode;
 use nethical_protocol::time::rfc3339;
 
@@ -138,7 +138,7 @@ pub async fn answer(stats: Arc<Stats>, asked: StatsQuery) -> Result<StatsView, P
         let add = |group: &mut Group, more: Totals| {
             group.totals.add(&more);
             group.examples.extend(
-                more.examples.iter().map(|(_, leaf_index)| DecisionId { log: sums.log, leaf_index: *leaf_index }),
+                more.examples.iter().map(|(_, leaf_index)| stats.topology.now().id_of(sums.log.group, *leaf_index)),
             );
         };
         sums.groups.into_iter().for_each(|(key, more)| add(groups.entry(key).or_default(), more));

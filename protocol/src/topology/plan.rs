@@ -64,15 +64,20 @@ impl Topology {
             self.homes.push(Home { spec: spec.clone(), slots, first_partitions, grows: false, handoff: None });
             self.bootstrap_groups(&spec.name, count);
         }
+        self.balance_at_once();
+        Ok(self)
+    }
+
+    /// Balances groups that do not run yet, so that nothing has to move.
+    pub(super) fn balance_at_once(&mut self) {
         let all = self.hosts().collect();
         while let Some(Change::Placed { group, wanted }) = self.balanced(&all) {
             self.with_placement(group, |placement| placement.wanted.clone_from(&wanted));
         }
-        Ok(self)
     }
 
     /// Adds groups that are settled, because the initial members bootstrap them.
-    fn bootstrap_groups(&mut self, home: &str, count: usize) {
+    pub(super) fn bootstrap_groups(&mut self, home: &str, count: usize) {
         let groups = (self.next_group.0..).take(count).map(GroupId);
         for (group, order) in preference_lists(groups, self.hosts()) {
             let wanted = self.first_voters(home, Vec::new(), &order);

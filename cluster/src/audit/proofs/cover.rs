@@ -29,7 +29,7 @@ pub(crate) fn newest(control: &SystemReplica<ControlMachine>, log: LogId) -> Opt
 /// quorum. Asks the control group's leader. `None` if there is no such entry yet or if the leader
 /// cannot answer.
 pub async fn cover(proofs: &Arc<Proofs>, id: DecisionId) -> Option<CoverV1> {
-    let request = CoverRequestV1 { group: id.log.group.0, era: id.log.era, leaf_index: id.leaf_index };
+    let request = CoverRequestV1 { group: id.log.group.0, era: proofs.topology.now().era(), leaf_index: id.leaf_index };
     proofs.rpc.call_any(control_leader(&proofs.replicas)?, &request, COVER_TIMEOUT).await?
 }
 

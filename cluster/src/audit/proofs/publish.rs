@@ -24,7 +24,7 @@ use nethical_protocol::ids::{DecisionId, GroupId, NodeId};
 use crate::audit::proofs::checkpoint::{announced, at_least, late, prove};
 use crate::audit::proofs::messages::{PublishedRequestV1, PublishedResponseV1};
 use crate::audit::proofs::{Proofs, cover};
-use crate::audit::reader::entry::internal;
+use crate::audit::reader::entry::{check_era, internal};
 use crate::audit::signing;
 use crate::replicas::leaders::control_leader;
 use crate::runtime::problem::not_found;
@@ -93,6 +93,7 @@ pub async fn receipt(proofs: Arc<Proofs>, id: DecisionId) -> Result<ReceiptView,
     if !id.log.group.is_partition() {
         return Err(not_found("decision", id));
     }
+    check_era(&proofs.topology.now(), id)?;
     let cover = cover::cover(&proofs, id).await;
     let against = cover.as_ref().map(|cover| cover.note.clone());
     match from_any_replica(&proofs, id.log.group, PublishedRequestV1::Receipt { id, against }).await? {
@@ -181,7 +182,7 @@ async fn receipt_here(
     against: Option<&str>,
 ) -> Result<PublishedResponseV1, Problem> {
     let store = proofs.replicas.partition(id.log.group).map(|replica| replica.store.clone());
-    let Some(store) = store.filter(|store| store.log() == id.log && id.leaf_index < store.trail.end()) else {
+    let Some(store) = store.filter(|store| id.leaf_index < store.trail.end()) else {
         return Ok(PublishedResponseV1::Absent);
     };
     let (size, note) = match against {

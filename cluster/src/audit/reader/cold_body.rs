@@ -118,7 +118,7 @@ pub fn object_name(cluster: &str, log: LogId, first: u64, object: &[u8; 32]) -> 
 }
 
 pub(crate) fn directory(cluster: &str, log: LogId) -> String {
-    format!("{cluster}/{:05}-{}", log.group.0, log.era)
+    format!("{cluster}/{:05}-{}", log.group.0, log.first_era().era)
 }
 
 /// File that contains a leaf and its encrypted key, according to this replica's applied state.

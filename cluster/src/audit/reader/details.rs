@@ -54,7 +54,7 @@ pub fn id_of(leaf: &LeafV1) -> DecisionId {
 }
 
 /// The decision that another record is about.
-pub fn about(leaf: &LeafV1) -> Option<DecisionId> {
+pub fn about(view: &ControlView, leaf: &LeafV1) -> Option<DecisionId> {
     let (group, leaf_index) = match &leaf.event {
         LeafEvent::ReservationEnded(ended) => (leaf.group, ended.decision),
         LeafEvent::ApprovalDecided(decided) => (leaf.group, decided.decision),
@@ -62,7 +62,7 @@ pub fn about(leaf: &LeafV1) -> Option<DecisionId> {
         LeafEvent::Notice(notice) if notice.partition != 0 => (notice.partition, notice.decision),
         _ => return None,
     };
-    Some(DecisionId { log: LogId { group: GroupId(group), era: leaf.era }, leaf_index })
+    Some(view.id_of(GroupId(group), leaf_index))
 }
 
 /// Reads and opens records. Leaves out those that no replica has at hand.
@@ -83,8 +83,9 @@ pub async fn read_all(reader: &Arc<AuditReader>, ids: Vec<DecisionId>) -> BTreeM
 
 /// The decisions that these records are about.
 pub async fn decisions_of(reader: &Arc<AuditReader>, records: &[OpenRecord]) -> BTreeMap<DecisionId, OpenRecord> {
+    let view = reader.rules.view();
     let wanted: std::collections::BTreeSet<DecisionId> =
-        records.iter().filter_map(|record| about(&record.leaf)).collect();
+        records.iter().filter_map(|record| about(&view, &record.leaf)).collect();
     let at_hand = records.iter().filter(|record| wanted.contains(&id_of(&record.leaf)));
     let mut found: BTreeMap<_, _> = at_hand.map(|record| (id_of(&record.leaf), record.clone())).collect();
     let missing = wanted.into_iter().filter(|id| !found.contains_key(id)).collect();
@@ -112,7 +113,7 @@ impl<'v> Describer<'v> {
         let mut details = EntryDetails {
             at: rfc3339(record.leaf.now_ns),
             agent: source.action().map(|action| action.agent.clone()),
-            decision: about(&record.leaf),
+            decision: about(view, &record.leaf),
             name: source.action().map(|action| action.name.clone()),
             ..EntryDetails::default()
         };

@@ -14,6 +14,7 @@ use nethical_protocol::decision::Decision;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{DecisionId, GroupId};
 use nethical_protocol::json::Json;
+use nethical_protocol::topology::Topology;
 
 use crate::audit::reader::details::{self, Describer, OpenRecord, id_of};
 use crate::audit::reader::open_body::{self, Opened};
@@ -30,6 +31,7 @@ pub async fn recorded(
     reader: &Arc<AuditReader>,
     id: DecisionId,
 ) -> Result<(Option<Decision>, Option<BodyV1>), Problem> {
+    check_era(&reader.topology.now(), id)?;
     let records = reader.record(id.log.group, id.leaf_index).await?;
     let absent = || Problem::new(Code::NotReady, format!("the record {id} is on its way here")).retry_after_ms(200);
     let (bytes, stored) = records.records.into_iter().next().ok_or_else(absent)?;
@@ -37,6 +39,19 @@ pub async fn recorded(
     let opened = open_body::open(reader, id.log.group, &[(id.leaf_index, &stored)]).await.pop();
     let body = opened.and_then(Opened::body);
     Ok((decision_in(reader, &reader.rules.view(), &leaf, &leaf_hash(&bytes), body.as_ref()), body))
+}
+
+/// Fails with `not-found` unless the id names the era of the leaf at its index. After a restore,
+/// another record has the index of a lost one.
+pub fn check_era(topology: &Topology, id: DecisionId) -> Result<(), Problem> {
+    match topology.id_of(id.log.group, id.leaf_index) == id {
+        true => Ok(()),
+        false if topology.was_lost(id) => Err(Problem::new(
+            Code::NotFound,
+            format!("the record {id} was lost in a restore: it was not in the backup"),
+        )),
+        false => Err(not_found("record", id)),
+    }
 }
 
 /// Reads one record.
@@ -48,6 +63,7 @@ pub async fn stored(reader: &AuditReader, id: DecisionId) -> Result<StoredRecord
     if !reader.topology.has_partition(id.log.group) {
         return Err(none());
     }
+    check_era(&reader.topology.now(), id)?;
     let (bytes, stored) = reader.record(id.log.group, id.leaf_index).await?.records.pop().ok_or_else(none)?;
     let leaf = LeafV1::decode(&bytes).map_err(internal)?;
     if leaf.era == id.log.era { Ok(StoredRecord { leaf, bytes, stored }) } else { Err(none()) }
@@ -66,7 +82,7 @@ pub async fn entry_views(reader: &Arc<AuditReader>, view: &ControlView, found: V
     let (bytes, records): (Vec<_>, Vec<_>) = found.into_iter().zip(opened).map(open).unzip();
     let (decisions, mut describer) = (details::decisions_of(reader, &records).await, Describer::new(view));
     let convert = |(bytes, record): (Vec<u8>, OpenRecord)| {
-        let details = describer.details(&record, details::about(&record.leaf).and_then(|id| decisions.get(&id)));
+        let details = describer.details(&record, details::about(view, &record.leaf).and_then(|id| decisions.get(&id)));
         view_of(reader, view, (&bytes, record), details)
     };
     bytes.into_iter().zip(records).map(convert).collect()

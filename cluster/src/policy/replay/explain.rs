@@ -28,7 +28,7 @@ pub async fn explain(policy: Arc<Policies>, id: DecisionId) -> Result<Explanatio
     if let Some(BodyV1::Decision { seen, .. }) = &body
         && let Some(leaf_index) = seen.tainted_by
     {
-        decision.reasons.push(source(&policy, DecisionId { leaf_index, ..id }).await);
+        decision.reasons.push(source(&policy, policy.topology.now().id_of(id.log.group, leaf_index)).await);
     }
     let action = body.as_ref().map(BodyV1::to_json);
     let (rules, lacking) = match rules(&policy.rules.view(), &decision.revision, body.as_ref()) {

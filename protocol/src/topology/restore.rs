@@ -1,0 +1,128 @@
+//! Eras, and the topology of a cluster that is restored from its backup.
+//!
+//! A restore loses the end of each log, which may have been signed and shown to clients. The log
+//! therefore continues under a new origin, and its new leaves get new ids:
+//!
+//! ```text
+//! leaf   0 ............ 40 | 41 ...... 57
+//! era 1  2.1.0 .... 2.1.40 | 2.1.41 .. 2.1.57    the last 17 were not in the backup
+//! era 2  the same 41 leaves | 2.2.41 (era opened), 2.2.42, ...
+//! ```
+
+use super::Topology;
+use super::home::Home;
+use crate::ids::{DecisionId, GroupId, LogId};
+use crate::ring::RingNode;
+
+/// One restore. All logs of a cluster change their era together.
+#[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+pub struct Restore {
+    /// Time of the restore, in nanoseconds since 1970.
+    pub at_ns: u64,
+    /// Id of the cluster whose backup was restored.
+    pub former_cluster_id: [u8; 32],
+    /// Number of leaves that each log kept. A log that is not listed kept none.
+    pub kept: Vec<(GroupId, u64)>,
+}
+
+impl Restore {
+    fn kept(&self, group: GroupId) -> u64 {
+        self.kept.iter().find(|(kept, _)| *kept == group).map_or(0, |(_, leaves)| *leaves)
+    }
+}
+
+impl Topology {
+    /// The present era, from 1.
+    pub fn era(&self) -> u32 {
+        self.restores.len() as u32 + 1
+    }
+
+    /// A group's log in the present era.
+    pub fn log(&self, group: GroupId) -> LogId {
+        LogId { group, era: self.era() }
+    }
+
+    /// Id of a leaf. It names the era in which the leaf was written.
+    pub fn id_of(&self, group: GroupId, leaf_index: u64) -> DecisionId {
+        let last_before = self.restores.iter().rposition(|restore| restore.kept(group) <= leaf_index);
+        DecisionId { log: LogId { group, era: last_before.map_or(1, |at| at as u32 + 2) }, leaf_index }
+    }
+
+    /// True if the id is of an earlier era, and beyond what the following restore has kept.
+    pub fn was_lost(&self, id: DecisionId) -> bool {
+        (1..self.era()).contains(&id.log.era) && self.id_of(id.log.group, id.leaf_index).log.era > id.log.era
+    }
+
+    /// Places the homes and open partitions of this topology on new nodes, for the next era. Slot
+    /// tables stay as they are, and handoffs under way are dropped.
+    ///
+    /// # Errors
+    /// Names a home whose residency or survival goal the nodes cannot meet.
+    pub fn restored(&self, nodes: &[RingNode], restore: Restore) -> Result<Self, String> {
+        let mut next = Self::initial(nodes, self.replicas as usize);
+        next.homes = self.homes.iter().map(|home| Home { handoff: None, ..home.clone() }).collect();
+        for spec in self.homes.iter().map(|home| &home.spec) {
+            if !nodes.iter().any(|node| spec.allows(&node.region)) {
+                let (name, regions) = (&spec.name, spec.residency.join(", "));
+                return Err(format!("home {name} must stay within {regions}, and no node would be there"));
+            }
+            next.check_home_settings(spec)?;
+        }
+        next.round_trips.clone_from(&self.round_trips);
+        for placement in self.groups.iter().filter(|one| one.group.is_partition() && one.is_open) {
+            next.next_group = placement.group;
+            next.bootstrap_groups(&placement.home, 1);
+        }
+        next.balance_at_once();
+        (next.epoch, next.next_group) = (self.epoch + 1, self.next_group);
+        next.restores = self.restores.iter().cloned().chain([restore]).collect();
+        Ok(next)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ids::NodeId;
+    use crate::topology::home::HomeSpec;
+
+    fn nodes(count: u64, region: &str) -> Vec<RingNode> {
+        (1..=count).map(|node| RingNode::in_region(NodeId(node), region)).collect()
+    }
+
+    fn cluster(residency: &[&str]) -> Topology {
+        let residency = residency.iter().map(ToString::to_string).collect();
+        let home = HomeSpec { residency, ..HomeSpec::of_region("a") };
+        Topology::initial(&nodes(5, "a"), 3).with_homes(&[home], Some(4), Default::default()).expect("a valid home")
+    }
+
+    fn keeping(leaves: u64) -> Restore {
+        Restore { at_ns: 1, former_cluster_id: [1; 32], kept: vec![(GroupId(2), leaves)] }
+    }
+
+    #[test]
+    fn a_leaf_has_the_era_in_which_it_was_written() {
+        let restored = |from: Topology, kept| from.restored(&nodes(3, "a"), keeping(kept)).expect("placed");
+        let topology = [10, 20].into_iter().fold(cluster(&[]), restored);
+        assert_eq!([0, 9, 10, 19, 20].map(|leaf| topology.id_of(GroupId(2), leaf).log.era), [1, 1, 2, 2, 3]);
+        assert_eq!(topology.id_of(GroupId(3), 0).log.era, 3, "this log kept nothing");
+        let was_lost = |id: &str| topology.was_lost(id.parse().expect("an id"));
+        assert_eq!(["2.1.10", "2.2.20", "2.1.25"].map(was_lost), [true; 3]);
+        assert_eq!(["2.1.9", "2.2.19", "2.2.5", "2.3.99", "2.0.1"].map(was_lost), [false; 5]);
+    }
+
+    #[test]
+    fn partitions_keep_their_ids_and_slots_on_fewer_nodes_in_another_region() {
+        let before = cluster(&[]);
+        let after = before.restored(&nodes(3, "b"), keeping(1)).expect("placed");
+        assert_eq!((after.era(), &after.homes, after.next_group), (2, &before.homes, before.next_group));
+        assert!(after.partitions().eq(before.partitions()));
+        assert!(after.groups.iter().all(|one| one.wanted.len() == 3 && one.wanted.iter().all(|node| node.0 <= 3)));
+    }
+
+    #[test]
+    fn a_home_is_not_restored_outside_its_residency() {
+        let why = cluster(&["a"]).restored(&nodes(3, "b"), keeping(1)).expect_err("abroad");
+        assert_eq!(why, "home a must stay within a, and no node would be there");
+    }
+}
