@@ -166,6 +166,8 @@ pub struct VerifyReport {
     /// Number of checkpoints in the cluster log that cover more leaves than the only copy verified
     /// here (offline).
     pub beyond: u64,
+    /// Number of checkpoints in the cluster log that cover entries which a restore has lost.
+    pub lost: u64,
     /// One report for each log.
     pub logs: Vec<LogReport>,
     /// The first entry that does not verify.
@@ -298,6 +300,9 @@ fn print(report: &VerifyReport) -> anyhow::Result<()> {
         let beyond = unless_zero(beyond, format!("; {beyond} cover more than the one copy that is here"));
         output::print_line(&format!("{covered} checkpoints in the cluster log fit their logs{beyond}"))?;
     }
+    if report.lost > 0 {
+        output::print_line(&format!("{} checkpoints cover entries that were lost in a restore", report.lost))?;
+    }
     let verdict = if report.ok { "all verify" } else { "NOT ALL VERIFY" };
     let copies = unless_zero(copies, format!(" ({copies} copies)"));
     let dropped = unless_zero(dropped, format!(" ({dropped} of them dropped)"));
@@ -332,6 +337,9 @@ pub struct LogKeys {
     pub generations: Generations,
 }
 
+/// Every restore takes a new generation of the cluster's key, so there are no more eras than that.
+const ERAS_MAX: u32 = nethical_audit::signing_keys::GENERATIONS_MAX as u32;
+
 impl LogKeys {
     /// The keys of the partitions' logs and of the cluster log, as a node serves them.
     pub fn of(keys: &VerifierKeys) -> anyhow::Result<Self> {
@@ -341,7 +349,11 @@ impl LogKeys {
             return Ok(Self { all: newest.clone(), in_force: newest, generations });
         }
         let names = newest.iter().map(VerifierKey::name);
-        let all = names.clone().flat_map(|name| generations.keys(name)).collect();
+        // The cluster log has checkpoints of earlier eras too.
+        let logs = names.clone().filter_map(|name| LogId::of_origin(&keys.cluster, name));
+        let earlier = logs.flat_map(|log| (1..log.era.min(ERAS_MAX)).map(move |era| LogId { era, ..log }));
+        let origins = names.clone().map(str::to_owned).chain(earlier.map(|log| log.origin(&keys.cluster)));
+        let all = origins.flat_map(|origin| generations.keys(&origin)).collect();
         let in_force = names.flat_map(|name| generations.keys_in_force(name)).collect();
         Ok(Self { all, in_force, generations })
     }

@@ -187,8 +187,10 @@ pub enum Damage {
 }
 
 impl SegmentMeta {
-    /// The segment of `log` that starts at `first_index`, under the released rules.
+    /// The segment of `log` that starts at `first_index`, under the released rules. A segment may
+    /// have leaves of several eras, so it always names the first one.
     pub fn new(cluster: &str, log: LogId, first_index: u64) -> Self {
+        let log = log.first_era();
         Self { cluster_hash: Sha256::digest(cluster).into(), log, first_index, rules: SegmentRules::in_force() }
     }
 

@@ -24,10 +24,12 @@ use crate::signing_keys::Generations;
 use crate::tree::Hash;
 
 pub mod cluster;
+pub mod eras;
 pub mod erased;
 mod group;
 
 use cluster::Claims;
+use eras::Eras;
 use group::GroupCheck;
 
 /// Returns the keys of a body, if the verifier may open it.
@@ -121,6 +123,8 @@ pub struct Checked {
     pub report: Report,
     /// Hashes of the valid leaves, in order: 32 B of memory per leaf.
     pub hashes: Vec<Hash>,
+    /// The eras of these leaves. The cluster log's leaves name none.
+    pub eras: Eras,
 }
 
 /// An invalid entry.
@@ -174,7 +178,6 @@ impl Verifier<'_> {
 
     /// Returns the roots in the checkpoints, by size. Two roots for one size are a split view.
     fn open_checkpoints(&self, log: LogId, notes: &[String]) -> Result<BTreeMap<u64, [u8; 32]>, BadEntry> {
-        let origin = log.origin(self.cluster);
         let bad = |leaf_index, reason: String| BadEntry {
             group: log.group.0,
             era: log.era,
@@ -184,6 +187,10 @@ impl Verifier<'_> {
         };
         let mut roots = BTreeMap::new();
         for note in notes {
+            // The tree continues through restores, so a checkpoint of any era may be of it.
+            let claimed = Checkpoint::parse_unverified(note).ok();
+            let claimed = claimed.and_then(|claimed| LogId::of_origin(self.cluster, &claimed.origin));
+            let origin = claimed.filter(|claimed| claimed.group == log.group).unwrap_or(log).origin(self.cluster);
             let opened = if self.keys.is_empty() {
                 Checkpoint::parse_unverified(note)
             } else {

@@ -147,8 +147,12 @@ struct Voucher {
 /// for.
 fn check_receipt(view: &ReceiptView, asked: DecisionId, keys: &VerifierKeys) -> anyhow::Result<Proven> {
     let leaf = STANDARD.decode(&view.leaf).context("the receipt's leaf is not base64")?;
-    let (known, origin) = (LogKeys::of(keys)?, asked.log.origin(&keys.cluster));
-    let proof = Proof::parse(&view.receipt)?;
+    let (known, proof) = (LogKeys::of(keys)?, Proof::parse(&view.receipt)?);
+    // After a restore, a checkpoint of the new era covers the leaves that were kept.
+    let claimed = LogId::of_origin(&keys.cluster, &Checkpoint::parse_unverified(&proof.checkpoint)?.origin);
+    let later = claimed.filter(|log| log.group == asked.log.group && log.era > asked.log.era);
+    let origin = later.unwrap_or(asked.log).origin(&keys.cluster);
+    ensure!(!LeafV1::decode(&leaf).is_ok_and(|leaf| leaf.era != asked.log.era), "its leaf is of another era");
     ensure!(proof.index == asked.leaf_index, "it is about leaf {}", proof.index);
     let checkpoint = proof.verify(&leaf, &origin, &known.all)?;
     let note = Note::parse(&proof.checkpoint)?;

@@ -1,7 +1,7 @@
 //! Verifies the audit trail of a running cluster through any node. Recomputes every log from its
 //! leaves, and compares the result with the signed checkpoint. Trusts only the keys, not the node.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -11,6 +11,7 @@ use nethical_audit::leaf::LeafV1;
 use nethical_audit::note::VerifierKey;
 use nethical_audit::tree::{self, Frontier};
 use nethical_audit::verify::cluster::Claim;
+use nethical_audit::verify::eras::Eras;
 use nethical_audit::verify::erased::Erased;
 use nethical_protocol::api::{GetRawLeaves, GetStatus, GetVerifierKeys, RawLeavesQuery};
 use nethical_protocol::ids::{GroupId, LogId};
@@ -35,10 +36,13 @@ pub async fn verify(admin: &Admin, only: &[u32]) -> anyhow::Result<VerifyReport>
     let claims = cluster_log::verify(admin, &keys.cluster, &log_keys, &mut report).await?;
     for group in groups {
         let mut log = Log::new(group);
-        let id = LogId { group: GroupId(group), era: log.era };
-        log.claims = claims.of(id).to_vec();
+        for era in claims.logs().filter(|id| id.group.0 == group) {
+            log.claims.extend(claims.of(era).iter().map(|claim| (era.era, *claim)));
+        }
         let fault = verify_log(admin, &mut log, &log_keys).await?;
         report.covered += log.covered;
+        report.lost += log.lost;
+        let id = LogId { group: GroupId(group), era: log.eras.current() };
         report.add_fetched(id, &log.tree, BodyCounts { erased: log.erased.count(), ..log.bodies }, fault);
         bar.inc(1);
     }
@@ -72,9 +76,9 @@ async fn verify_log(admin: &Admin, log: &mut Log, keys: &LogKeys) -> anyhow::Res
         Ok(checkpoint) => checkpoint,
         Err(error) => return Ok(Some(format!("the checkpoint is not to be believed: {error}"))),
     };
-    if log_of(&checkpoint.origin) != Some((log.group, log.era)) {
+    let Some((_, era)) = log_of(&checkpoint.origin).filter(|(group, _)| *group == log.group) else {
         return Ok(Some(format!("the checkpoint is of {}", checkpoint.origin)));
-    }
+    };
     let mut most = PAGE_LEAVES;
     while log.entries < checkpoint.size {
         let count = most.min(checkpoint.size - log.entries);
@@ -101,7 +105,10 @@ async fn verify_log(admin: &Admin, log: &mut Log, keys: &LogKeys) -> anyhow::Res
             }
         }
     }
-    if let Some(claim) = log.claims.get(log.covered as usize) {
+    if log.eras.current() != era {
+        return Ok(Some(format!("the checkpoint is of {}", checkpoint.origin)));
+    }
+    if let Some((_, claim)) = log.claims.front() {
         let reason = format!("leaf {} of the cluster log covers {} leaves; the log ends here", claim.index, claim.size);
         return Ok(Some(reason));
     }
@@ -113,13 +120,15 @@ async fn verify_log(admin: &Admin, log: &mut Log, keys: &LogKeys) -> anyhow::Res
 #[derive(Default)]
 struct Log {
     group: u32,
-    era: u32,
+    eras: Eras,
     entries: u64,
     tree: Frontier,
-    /// The cluster log's statements about this log, in order.
-    claims: Vec<Claim>,
-    /// Number of those statements that are true.
+    /// The cluster log's statements about this log that are not checked yet, in order, with their eras.
+    claims: VecDeque<(u32, Claim)>,
+    /// Number of statements that are true.
     covered: u64,
+    /// Number of statements about leaves that a restore has lost.
+    lost: u64,
     erased: Erased,
     bodies: BodyCounts,
 }
@@ -127,14 +136,19 @@ struct Log {
 impl Log {
     /// A log of the first era, without statements of the cluster log.
     fn new(group: u32) -> Self {
-        Self { group, era: 1, ..Self::default() }
+        Self { group, ..Self::default() }
     }
 
     fn append(&mut self, leaf: &str, stored: Option<&String>) -> Result<(), String> {
         let bytes = STANDARD.decode(leaf).map_err(|_| "not base64".to_owned())?;
         let decoded = LeafV1::decode(&bytes).map_err(|error| format!("not a leaf: {error}"))?;
-        if (decoded.group, decoded.era, decoded.leaf_index) != (self.group, self.era, self.entries) {
+        if (decoded.group, decoded.leaf_index) != (self.group, self.entries) {
             return Err(format!("says that it is leaf {} of partition {}", decoded.leaf_index, decoded.group));
+        }
+        self.eras.admit(&decoded, &self.tree)?;
+        while self.claims.front().is_some_and(|(era, _)| *era < decoded.era) {
+            self.claims.pop_front();
+            self.lost += 1;
         }
         let stored = stored.map(|stored| STANDARD.decode(stored)).transpose().map_err(|_| "its body is not base64")?;
         let stored = stored.unwrap_or_default();
@@ -147,8 +161,9 @@ impl Log {
         }
         self.tree.append(tree::leaf_hash(&bytes));
         self.entries += 1;
-        if let Some(claim) = self.claims.get(self.covered as usize).filter(|claim| claim.size == self.entries) {
+        if let Some((_, claim)) = self.claims.front().filter(|(_, claim)| claim.size == self.entries) {
             claim.check(&self.tree).map_err(|unheld| unheld.reason)?;
+            self.claims.pop_front();
             self.covered += 1;
         }
         Ok(())

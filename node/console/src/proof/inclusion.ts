@@ -138,7 +138,9 @@ function describe(leaf: Uint8Array, index: bigint, origin: string) {
   }
   const view = new DataView(leaf.buffer, leaf.byteOffset, leaf.length);
   const [partition, era] = [view.getUint32(OFFSETS.partition, true), view.getUint32(OFFSETS.era, true)];
-  if (view.getBigUint64(OFFSETS.index, true) !== index || !origin.endsWith(`/p/${partition}/${era}`)) {
+  // After a restore, a checkpoint of the new era covers the leaves that were kept.
+  const signedEra = Number(new RegExp(`/p/${partition}/(\\d+)$`).exec(origin)?.[1] ?? 0);
+  if (view.getBigUint64(OFFSETS.index, true) !== index || signedEra < era) {
     throw new Error("The record names another log or position than its proof does.");
   }
   const at = new Date(Number(view.getBigUint64(OFFSETS.timeNs, true) / 1_000_000n)).toISOString();

@@ -7,6 +7,7 @@ use sha2::{Digest, Sha256};
 use nethical_protocol::ids::{GroupId, KeyedId, LogId};
 use nethical_protocol::limits::REQUEST_SKEW_MAX_MS;
 
+use super::eras::Eras;
 use super::erased::Erased;
 use super::{BadEntry, Checked, Report, Verifier};
 use crate::body::{self, BodyError};
@@ -34,6 +35,7 @@ pub(super) struct GroupCheck<'a> {
     /// Client-chosen request ids with their times, and their leaves. Sorted once at the end.
     requests: Vec<((KeyedId, u64), u64)>,
     erased: Erased,
+    eras: Eras,
     /// Hashes of the valid leaves.
     hashes: Vec<Hash>,
     /// Counts and claims so far.
@@ -53,6 +55,7 @@ impl<'a> GroupCheck<'a> {
             last_is_closed: true,
             requests: Vec::new(),
             erased: Erased::default(),
+            eras: Eras::default(),
             hashes: Vec::new(),
             report: Report::default(),
         }
@@ -75,7 +78,7 @@ impl<'a> GroupCheck<'a> {
             first_bad,
             ..self.report
         };
-        Checked { report, hashes: self.hashes }
+        Checked { report, hashes: self.hashes, eras: self.eras }
     }
 
     /// Finds the first leaf that decides an earlier leaf's request again.
@@ -174,7 +177,7 @@ impl<'a> GroupCheck<'a> {
         if meta.cluster_hash != self.cluster_hash {
             return Err(self.bad(next, format!("the segment is not of cluster {:?}", self.verifier.cluster)));
         }
-        if meta.log != self.log {
+        if meta.log != self.log.first_era() {
             return Err(self.bad(next, format!("the segment is of partition {} era {}", meta.log.group, meta.log.era)));
         }
         if meta.first_index != next {
@@ -208,21 +211,14 @@ impl<'a> GroupCheck<'a> {
         added.map_err(|reason| self.bad(record.leaf_index, reason))
     }
 
-    fn check_position(&self, at: u64, leaf: &LeafV1) -> Result<(), BadEntry> {
+    fn check_position(&mut self, at: u64, leaf: &LeafV1) -> Result<(), BadEntry> {
         if leaf.leaf_index != at {
             return Err(self.bad(at, format!("the leaf says that it is number {}", leaf.leaf_index)));
         }
-        if (leaf.group, leaf.era) != (self.log.group.0, self.log.era) {
+        if leaf.group != self.log.group.0 {
             return Err(self.bad(at, format!("the leaf says that it is of partition {} era {}", leaf.group, leaf.era)));
         }
-        let opens_era = matches!(leaf.event, LeafEvent::EraOpened { .. });
-        if opens_era && at != 0 {
-            return Err(self.bad(at, "an era is opened by its first leaf only"));
-        }
-        if !opens_era && at == 0 && self.log.era > 1 {
-            return Err(self.bad(at, "the first leaf of a later era does not say what the era continues from"));
-        }
-        Ok(())
+        self.eras.admit(leaf, &self.tree).map_err(|reason| self.bad(at, reason))
     }
 
     /// Notes an id that may be decided only once for ever. One without a time, or with a time in
@@ -285,7 +281,7 @@ impl<'a> GroupCheck<'a> {
         let segment = self.segments.iter().rev().find(|(first, _)| *first <= leaf_index);
         BadEntry {
             group: self.log.group.0,
-            era: self.log.era,
+            era: self.eras.current(),
             leaf_index,
             segment: segment.map(|(_, name)| name.clone()).unwrap_or_default(),
             reason: reason.to_string(),

@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, anyhow};
 use indicatif::ProgressBar;
 
+use nethical_audit::checkpoint::Checkpoint;
 use nethical_audit::cluster::ClusterLeaf;
 use nethical_audit::keys::keyring::parse_kek;
 use nethical_audit::keys::{KEY_BYTES, Keyring, seeds};
@@ -21,6 +22,7 @@ use nethical_audit::segment::{SegmentMeta, SegmentScan, SegmentSeal, WarmFooter,
 use nethical_audit::signing_keys::Generations;
 use nethical_audit::tree::{Frontier, Hash};
 use nethical_audit::verify::cluster::{Claim, Claims, FalseClaim};
+use nethical_audit::verify::eras::Eras;
 use nethical_audit::verify::{BadEntry, Checked, GroupLog, Verifier};
 use nethical_os::read_ahead::read_ahead;
 use nethical_protocol::ids::{GroupId, LogId};
@@ -74,10 +76,12 @@ pub fn verify(dir: &Path) -> anyhow::Result<VerifyReport> {
     }
     bar.finish_and_clear();
     hold_claims(&mut logs, &mut report);
+    // All logs change their era together, and the cluster log's leaves name none.
+    let era = logs.values().map(|longest| longest.eras.current()).max().unwrap_or(1);
     for (log, longest) in logs {
         let mut tree = Frontier::default();
         longest.hashes.iter().for_each(|hash| tree.append(*hash));
-        report.add(log, &tree, longest.bodies, !longest.bad);
+        report.add(LogId { era, ..log }, &tree, longest.bodies, !longest.bad);
     }
     Ok(report)
 }
@@ -88,16 +92,18 @@ fn hold_claims(logs: &mut BTreeMap<LogId, Longest>, report: &mut VerifyReport) {
     for claims in &claims {
         for log in claims.logs() {
             // Only the valid start of a bad log was read, so statements about it cannot be checked.
-            let Some(longest) = logs.get_mut(&log).filter(|longest| !longest.bad) else { continue };
-            let held = claims.hold(log, &longest.hashes).and_then(|beyond| match beyond.first() {
+            let Some(longest) = logs.get_mut(&log.first_era()).filter(|longest| !longest.bad) else { continue };
+            let end = longest.eras.end_of(log.era);
+            let kept = end.and_then(|end| longest.hashes.get(..end as usize)).unwrap_or(&longest.hashes);
+            let held = claims.hold(log, kept).and_then(|beyond| match beyond.first() {
                 // A single copy may be older than the one that the checkpoint was made from.
-                Some(claim) if longest.copies > 1 => Err(longest.cut(*claim)),
+                Some(claim) if longest.copies > 1 && end.is_none() => Err(longest.cut(*claim)),
                 _ => Ok(beyond.len() as u64),
             });
             match held {
                 Ok(beyond) => {
                     report.covered += claims.of(log).len() as u64 - beyond;
-                    report.beyond += beyond;
+                    *if end.is_some() { &mut report.lost } else { &mut report.beyond } += beyond;
                 }
                 Err(FalseClaim { claim, reason }) => {
                     longest.bad = true;
@@ -275,7 +281,7 @@ fn verify_copy(copy: &Copy, bar: &ProgressBar) -> anyhow::Result<Checked> {
 
 /// Adds the result of a copy, and compares the copy with earlier ones of the same log.
 fn merge(copy: &Copy, checked: Checked, logs: &mut BTreeMap<LogId, Longest>, report: &mut VerifyReport) {
-    let Checked { report: checked, hashes } = checked;
+    let Checked { report: checked, hashes, eras } = checked;
     let directory = copy.directory.display();
     report.copies += 1;
     report.checkpoints += checked.checkpoints;
@@ -285,6 +291,9 @@ fn merge(copy: &Copy, checked: Checked, logs: &mut BTreeMap<LogId, Longest>, rep
     let longest = logs.entry(copy.log).or_default();
     longest.bad |= !checked.ok;
     longest.copies += 1;
+    if hashes.len() > longest.hashes.len() {
+        longest.eras = eras;
+    }
     let most = &mut longest.bodies;
     most.erased = most.erased.max(checked.bodies_erased);
     most.dropped = most.dropped.max(checked.bodies_dropped);
@@ -302,7 +311,9 @@ fn merge(copy: &Copy, checked: Checked, logs: &mut BTreeMap<LogId, Longest>, rep
 /// Returns the keys of a log, and for the cluster log also those of the logs that it covers. Empty
 /// if no node has recorded a generation of the cluster's key.
 fn keys_of(copy: &Copy, keyring: &Keyring) -> Vec<VerifierKey> {
-    let mut logs = BTreeSet::from([copy.log]);
+    let signed = copy.checkpoints.iter().filter_map(|note| Checkpoint::parse_unverified(note).ok());
+    let signed = signed.filter_map(|checkpoint| LogId::of_origin(&keyring.cluster, &checkpoint.origin));
+    let mut logs: BTreeSet<LogId> = signed.chain([copy.log]).collect();
     if copy.log.group == GroupId::CONTROL {
         for path in &copy.files {
             let bytes = std::fs::read(path).unwrap_or_default();
@@ -321,6 +332,7 @@ struct Longest {
     copies: u64,
     bodies: BodyCounts,
     hashes: Vec<Hash>,
+    eras: Eras,
     /// Statements of the cluster log about other logs.
     claims: Claims,
 }
