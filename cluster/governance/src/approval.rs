@@ -156,6 +156,12 @@ impl Approvals {
         }
     }
 
+    /// Makes all open approvals expire at a time. Returns their number.
+    pub(crate) fn expire_open_at(&mut self, until_ns: u64) -> usize {
+        let open = self.known.values_mut().filter(|known| known.state.is_open());
+        open.map(|known| known.until_ns = known.until_ns.min(until_ns)).count()
+    }
+
     /// Sets how far an approval reaches and when it expires.
     pub fn widen(&mut self, key: &ApprovalKey, reach: &ApprovalScopeV1, until_ns: u64) {
         if let Some(known) = self.known.get_mut(key) {

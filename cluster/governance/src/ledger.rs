@@ -55,6 +55,7 @@ mod measured;
 mod orders;
 mod quarantine;
 mod reserve;
+mod restore;
 mod review;
 mod sealing;
 mod transfer;
@@ -64,6 +65,7 @@ use sealing::keys_outcome;
 
 pub use dry_run::decide_standalone;
 pub use judge::Unjudgeable;
+pub use restore::{EraOpened, reconcile_leases, reconcile_slots};
 pub use sealing::{person_id, subject_id};
 
 /// Leaf 0 of a new log records the opening of its era. The code that opens the log writes it.

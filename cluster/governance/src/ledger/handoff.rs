@@ -109,7 +109,7 @@ impl Ledger {
 
     /// Moves the state of these slots, which are in order, into a ledger of its own. That one calls
     /// them adopted.
-    fn split_off(&mut self, id: u64, slots: &[Slot]) -> Self {
+    pub(super) fn split_off(&mut self, id: u64, slots: &[Slot]) -> Self {
         let (own, is_moved) = (GroupId(self.group), |slot: Slot| slots.binary_search(&slot).is_ok());
         let mut part = Self::with_bounds(self.group, self.dedup.bounds);
         (part.now_ns, part.control_rev) = (self.now_ns, self.control_rev);
@@ -151,7 +151,7 @@ impl Ledger {
         }
     }
 
-    fn absorb(&mut self, part: Self) {
+    pub(super) fn absorb(&mut self, part: Self) {
         for (key, agent) in part.agents.iter() {
             let mut agent = *agent;
             if probe::planted("holds-not-handed-over") {

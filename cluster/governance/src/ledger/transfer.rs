@@ -64,12 +64,17 @@ impl Ledger {
         if probe::planted("partition-opens-without-rules") {
             (rules.quota, rules.holds) = Default::default();
         }
-        self.set_rules(&rules);
-        self.rearm_all();
+        self.copy_rules(&rules);
         if !owns_slots {
             self.ownership.foreign = (0..SLOTS).map(Slot).collect();
         }
         true
+    }
+
+    /// Begins a ledger that has no rules yet with those of another one.
+    pub fn copy_rules(&mut self, from: &Self) {
+        self.set_rules(from);
+        self.rearm_all();
     }
 
     fn set_rules(&mut self, from: &Self) {

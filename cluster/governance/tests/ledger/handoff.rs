@@ -16,12 +16,12 @@ use crate::dry_run::{fetch, ready};
 use crate::survival::{Draws, any_rng, header_of};
 use crate::transfer::{rules_of, stage, step};
 
-fn slot() -> Slot {
+pub fn slot() -> Slot {
     actor("t", "a").slot
 }
 
 /// A new partition with the rules and the time of another one, and no slots.
-fn sibling(of: &Bench) -> Bench {
+pub fn sibling(of: &Bench) -> Bench {
     let mut new = Bench { ledger: Ledger::new(3), now_ns: of.now_ns };
     stage(&mut new, &rules_of(of));
     assert!(step(&mut new, TransferV1::LoadRules { owns_slots: false }));
@@ -33,13 +33,13 @@ fn release(id: u64, since: u64) -> TransferV1 {
 }
 
 /// Takes the steps of a handoff before the adoption.
-fn begin(id: u64, from: &mut Bench, to: &mut Bench) {
+pub fn begin(id: u64, from: &mut Bench, to: &mut Bench) {
     assert!(step(to, TransferV1::Expect(id)));
     assert!(step(from, release(id, to.ledger.control_revision().0)));
     stage(to, &from.ledger.ownership().released.as_ref().expect("it was released").copy);
 }
 
-fn hand_over(id: u64, from: &mut Bench, to: &mut Bench) {
+pub fn hand_over(id: u64, from: &mut Bench, to: &mut Bench) {
     begin(id, from, to);
     to.now_ns = from.now_ns + 1;
     assert!(step(to, TransferV1::Adopt) && step(from, TransferV1::Forget(id)));

@@ -13,6 +13,7 @@ mod homes;
 mod model;
 mod renewal;
 mod reserve;
+mod restore;
 mod script;
 mod show;
 mod survival;

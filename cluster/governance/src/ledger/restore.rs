@@ -1,0 +1,151 @@
+//! Makes the ledgers of a backup safe to continue from.
+//!
+//! Each partition's backup ends at a moment of its own, and what happened after it is unknown. An
+//! approval may have been used since, a request decided, a reservation spent, a share granted, or a
+//! slot handed on. These functions assume the worst of each. They run once, while no node runs, and
+//! their result is the first snapshot of the next era.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use nethical_protocol::control::LimitKind;
+use nethical_protocol::ids::{GroupId, Slot};
+use nethical_protocol::limits::SLOTS;
+use nethical_protocol::probe;
+
+use super::Ledger;
+use crate::command::{CountersV1, LeaseKey};
+use crate::dedup::Dedup;
+use crate::ownership::Ownership;
+use crate::quota::lease::{Account, Share};
+
+/// What the beginning of an era has ended.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct EraOpened {
+    /// Approvals that were pending, or approved and not used up.
+    pub approvals: usize,
+    /// Reservations without a settlement.
+    pub reservations: usize,
+}
+
+impl Ledger {
+    /// Begins an era at `now_ns`, or just after log time if that is later. Open approvals expire,
+    /// reservations are charged in full, and all request ids up to now are refused as too old.
+    ///
+    /// The next leaf is the caller's, and opens the era. Those of [`Ledger::take_expired`] follow.
+    pub fn open_era(&mut self, now_ns: u64) -> EraOpened {
+        let now_ns = now_ns.max(self.now_ns + 1);
+        self.next_leaf += 1;
+        let approvals =
+            if probe::planted("approvals-survive-restore") { 0 } else { self.approvals.expire_open_at(now_ns) };
+        let live: Vec<_> = self.reservations.iter().filter(|(_, held)| !held.is_overdue).map(|(key, _)| *key).collect();
+        for key in &live {
+            let Some(mut held) = self.reservations.take(key) else { continue };
+            (held.until_ns, held.billing.charges_expiry) = (now_ns, true);
+            self.reservations.insert(*key, held);
+        }
+        self.rearm_all();
+        self.advance(now_ns);
+        let low_water_ms = self.now_ms();
+        for memory in [&mut self.dedup, &mut self.orders] {
+            *memory = Dedup::new(memory.bounds);
+            memory.low_water_ms = low_water_ms;
+        }
+        EraOpened { approvals, reservations: live.len() }
+    }
+
+    /// The kind of a lease's limit, if it is a stock: time does not refill it.
+    fn stock_of(&self, lease: &LeaseKey) -> Option<LimitKind> {
+        let limit = self.quota.limits.version(lease.limit, lease.born)?;
+        (!limit.meter(self.now_ns).is_flow()).then_some(limit.fact.kind)
+    }
+}
+
+/// Makes parents and children agree on all leases. Every share is void afterwards, and the parent
+/// counts as spent the most that either side knows of. All ledgers must be at one control revision.
+pub fn reconcile_leases(
+    ledgers: &mut BTreeMap<GroupId, &mut Ledger>,
+    parent_of: impl Fn(&LeaseKey) -> Option<GroupId>,
+) {
+    let mut spent: BTreeMap<(LeaseKey, u32), u64> = BTreeMap::new();
+    let mut note = |key, units: u64| {
+        let known = spent.entry(key).or_default();
+        *known = units.max(*known);
+    };
+    for ledger in ledgers.values_mut() {
+        let shares: Vec<_> = ledger.quota.leases.shares.iter().map(|(lease, share)| (*lease, *share)).collect();
+        for (lease, share) in shares {
+            match ledger.stock_of(&lease) {
+                Some(_) => note((lease, ledger.group), share.counters.spent),
+                // The parent's side of a flow ends by itself within seconds.
+                None => ledger.quota.leases.forget(&lease),
+            }
+        }
+        for (key, account) in ledger.quota.leases.accounts.iter() {
+            match ledger.stock_of(&key.0) {
+                // No call is in flight any more, whatever the parent has last heard.
+                Some(LimitKind::Concurrency { .. }) => note(*key, 0),
+                Some(_) => note(*key, account.used),
+                None => {}
+            }
+        }
+    }
+    for ((lease, child), spent) in spent {
+        if let Some(child) = ledgers.get_mut(&GroupId(child)) {
+            let counters = CountersV1 { granted: spent, spent, ..CountersV1::default() };
+            child.quota.leases.shares.insert(lease, Share { counters, until_ns: u64::MAX, ..Share::default() });
+        }
+        if let Some(parent) = parent_of(&lease).and_then(|parent| ledgers.get_mut(&parent)) {
+            let account = Account { granted: spent, used: spent, until_ns: u64::MAX, ..Account::default() };
+            parent.quota.leases.accounts.insert((lease, child), account);
+        }
+    }
+}
+
+/// Makes the ledgers of one home agree with its slot table, and ends all handoffs.
+///
+/// A handoff from `ended_below` on that a receiver has adopted is entered into the table. Any other
+/// released state goes back to its source. Returns the number of slots whose owner's backup ended
+/// before it had them: their agents get the newest state that another ledger still has, if any.
+pub fn reconcile_slots(ledgers: &mut BTreeMap<GroupId, &mut Ledger>, table: &mut [GroupId], ended_below: u64) -> usize {
+    for (group, ledger) in ledgers.iter_mut() {
+        if let Some((_, slots)) = ledger.ownership.adopted.as_ref().filter(|(id, _)| *id >= ended_below) {
+            slots.iter().for_each(|slot| table[usize::from(slot.0)] = *group);
+        }
+        let released = ledger.ownership.released.take().and_then(|released| Ledger::from_bytes(&released.copy).ok());
+        if let Some(mut part) = released {
+            let (_, slots) = part.ownership.adopted.take().unwrap_or_default();
+            ledger.ownership.foreign.retain(|slot| slots.binary_search(slot).is_err());
+            ledger.absorb(part);
+        }
+    }
+    let slots = |is_wanted: &dyn Fn(Slot, GroupId) -> bool| -> Vec<Slot> {
+        (0..SLOTS)
+            .map(Slot)
+            .zip(table.iter())
+            .filter(|(slot, of)| is_wanted(*slot, **of))
+            .map(|(slot, _)| slot)
+            .collect()
+    };
+    let (groups, mut unadopted) = (ledgers.keys().copied().collect::<BTreeSet<_>>(), 0);
+    for owner in &groups {
+        let lacking = slots(&|slot, of| of == *owner && !ledgers[owner].owns(slot));
+        unadopted += lacking.len();
+        for other in groups.iter().filter(|other| *other != owner && !lacking.is_empty()) {
+            let Some(part) = ledgers.get_mut(other).map(|other| other.split_off(0, &lacking)) else { continue };
+            let Some(ledger) = ledgers.get_mut(owner) else { continue };
+            let predecessors = &mut ledger.ownership.predecessors;
+            predecessors.extend(part.ownership.predecessors.iter().filter(|group| *group != owner));
+            predecessors.sort_unstable();
+            predecessors.dedup();
+            ledger.absorb(part);
+        }
+    }
+    for (group, ledger) in ledgers {
+        let foreign = slots(&|_, of| of != *group);
+        ledger.split_off(0, &foreign);
+        let Ownership { arrivals_ns, predecessors, .. } = std::mem::take(&mut ledger.ownership);
+        ledger.ownership = Ownership { foreign, arrivals_ns, predecessors, ..Ownership::default() };
+        ledger.staged = Vec::new();
+    }
+    unadopted
+}
