@@ -92,7 +92,9 @@ impl AuditStore {
 
     /// Clears the damage of a segment.
     pub(super) fn clear_damage(&self, segment_first: u64) {
-        self.inner.lock().damages.remove(&segment_first);
+        let mut inner = self.inner.lock();
+        inner.damages.remove(&segment_first);
+        inner.awaited.remove(&segment_first);
     }
 
     /// Records why a segment could not be repaired.
@@ -116,8 +118,12 @@ impl Inner {
         let (first, last) = leaves.into_inner();
         let closed = self.closed_at(segment_first);
         let segment = closed.map_or_else(|| format!("{segment_first:020}.seg"), |segment| segment.file_name());
+        let is_awaited = self.awaited.contains(&segment_first);
+        let why = if is_awaited { "the file is on its way from the backup" } else { why };
         let held = self.damages.entry(segment_first).or_insert_with(|| {
-            tracing::error!(partition = %log.group, segment, first, last, why, "the audit trail's copy on this node is damaged");
+            if !is_awaited {
+                tracing::error!(partition = %log.group, segment, first, last, why, "the audit trail's copy on this node is damaged");
+            }
             Damage { segment, first, last, why: why.to_owned(), is_forged: false, tried: String::new() }
         });
         (held.first, held.last) = (held.first.min(first), held.last.max(last));

@@ -28,6 +28,7 @@ use crate::host::Pair;
 use crate::tail::Trail;
 
 pub mod append;
+pub mod backup;
 pub mod body;
 pub mod checkpoint;
 pub mod cold;
@@ -107,6 +108,8 @@ struct Inner {
     /// Length of the manifest, and position of the next seal.
     manifest_bytes: u64,
     damages: Damages,
+    /// First leaves of the segments whose files are still to come from a backup.
+    awaited: std::collections::BTreeSet<u64>,
 }
 
 /// A closed segment.
@@ -263,11 +266,15 @@ impl AuditStore {
     /// # Errors
     /// Fails if the disk fails. Damage is not an error.
     pub async fn open(disk: Arc<dyn Disk>, cluster: &str, log: LogId) -> io::Result<Arc<Self>> {
-        let inner = open::recover(&*disk, cluster, log).await?;
+        let inner = open::recover(&*disk, cluster, log, Inner::default()).await?;
+        Ok(Self::of(disk, cluster, log, inner))
+    }
+
+    fn of(disk: Arc<dyn Disk>, cluster: &str, log: LogId, inner: Inner) -> Arc<Self> {
         let size = inner.tree.size();
         let sealed = watch::channel(Sealed { written: size, durable: size }).0;
         let trail = Arc::new(Trail::new(size));
-        Ok(Arc::new(Self {
+        Arc::new(Self {
             disk,
             cluster: cluster.to_owned(),
             log,
@@ -288,7 +295,7 @@ impl AuditStore {
             sums: tokio::sync::Mutex::new(None),
             moves: Mutex::default(),
             vouched: Mutex::new(size),
-        }))
+        })
     }
 
     /// Number of leaves in segments, and their root.
@@ -445,9 +452,9 @@ fn damaged(name: &str, index: u64) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, format!("leaf {index} in {name} is damaged"))
 }
 
-/// Directory of a log's segments.
+/// Directory of a log's segments, which is the same in every era.
 pub fn dir_of(log: LogId) -> String {
-    format!("audit/{:05}-{}", log.group.0, log.era)
+    format!("audit/{:05}-{}", log.group.0, log.first_era().era)
 }
 
 /// Removes all segments of a log that has moved to other nodes. Its store must be retired.

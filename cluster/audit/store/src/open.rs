@@ -35,8 +35,8 @@ fn report_cut(name: &str, scan: &SegmentScan<'_>, cut: u64) {
     }
 }
 
-/// Reads a log's directory.
-pub(super) async fn recover(disk: &dyn Disk, cluster: &str, log: LogId) -> io::Result<Inner> {
+/// Reads a log's directory into an empty `inner`.
+pub(super) async fn recover(disk: &dyn Disk, cluster: &str, log: LogId, inner: Inner) -> io::Result<Inner> {
     let dir = dir_of(log);
     disk.create_dir(&dir).await?;
     let (mut files, mut warm, mut parts) = (BTreeMap::new(), BTreeSet::new(), Vec::new());
@@ -53,7 +53,7 @@ pub(super) async fn recover(disk: &dyn Disk, cluster: &str, log: LogId) -> io::R
         }
     }
     let (manifest, seals) = read_manifest(disk, cluster, log, &dir).await?;
-    let mut start = Start { disk, cluster, log, dir, files, warm, seals, inner: Inner::default() };
+    let mut start = Start { disk, cluster, log, dir, files, warm, seals, inner };
     start.take_closed().await?;
     start.take_open().await?;
     let mut inner = start.inner;
@@ -84,7 +84,7 @@ async fn read_manifest(disk: &dyn Disk, cluster: &str, log: LogId, dir: &str) ->
     let bytes = nethical_env::read_all(disk, &path).await?;
     let own = SegmentMeta::new(cluster, log, 0).cluster_hash;
     let seals = SegmentSeal::decode_all(&bytes).into_iter();
-    let seals = seals.filter(|seal| seal.meta.log == log && seal.meta.cluster_hash == own);
+    let seals = seals.filter(|seal| seal.meta.log == log.first_era() && seal.meta.cluster_hash == own);
     let seals = seals.map(|seal| (seal.meta.first_index, seal)).collect();
     Ok((Some(bytes), seals))
 }

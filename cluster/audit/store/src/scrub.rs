@@ -109,10 +109,10 @@ impl AuditStore {
     }
 
     /// Reads one closed segment and records any damage. Returns the bytes read, and true if the
-    /// segment is intact. `None` if there is no such segment, or it was moved or deleted meanwhile.
-    /// `rule` decides whether missing bodies are permitted.
+    /// segment is intact. `None` if there is no such segment, if it is still to come from a backup, or if
+    /// it was moved or deleted meanwhile. `rule` decides whether missing bodies are permitted.
     pub async fn scrub(&self, first: u64, rule: &Rule, rate_limit: &RateLimit<'_>) -> Option<(u64, bool)> {
-        let target = self.target(first)?;
+        let target = self.target(first).filter(|_| !self.inner.lock().awaited.contains(&first))?;
         let explained = |defect: SegmentDefect| (defect, defect.flaw.to_string());
         // Any read error counts as damage, because the data is lost.
         let (bytes, found) = match (self.open_closed(&target.segment).await.transpose()?, &target.segment.layout) {

@@ -307,7 +307,7 @@ impl AuditStore {
 
     /// Makes a replacement durable, records it in the manifest and removes the old file. Repeated
     /// after a failure.
-    async fn finish_move(&self, first: u64, clock: &dyn Clock) -> io::Result<()> {
+    pub(super) async fn finish_move(&self, first: u64, clock: &dyn Clock) -> io::Result<()> {
         if self.retired.load(Ordering::SeqCst) {
             return Err(io::Error::other("another store has taken this one's place"));
         }

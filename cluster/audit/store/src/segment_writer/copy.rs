@@ -71,7 +71,7 @@ fn part_bytes() -> u64 {
 }
 
 /// Digest of a segment's present file.
-fn digest_of(seal: &SegmentSeal) -> Hash {
+pub(crate) fn digest_of(seal: &SegmentSeal) -> Hash {
     seal.warm.map_or(seal.content_digest, |warm| warm.digest)
 }
 
@@ -182,7 +182,7 @@ impl AuditStore {
     }
 
     /// Compares a copied file with the hashes in its seal. `None` if they differ.
-    async fn check_copy(
+    pub(crate) async fn check_copy(
         &self,
         file: &dyn File,
         path: &str,

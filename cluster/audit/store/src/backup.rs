@@ -1,0 +1,146 @@
+//! Gives the files of closed segments to a backup, and takes them back from one.
+//!
+//! A restored store begins with the seals of all closed segments and without their files. The seals
+//! have their part of the tree, so the log can grow and be signed at once, however long it is.
+
+use nethical_audit::segment::WarmSeal;
+use nethical_env::{BlockingPool, Clock, run_blocking};
+
+use super::open::MANIFEST;
+use super::segment_writer::copy::digest_of;
+use super::*;
+
+/// A closed segment, without its hashes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ClosedFile {
+    /// Index of the first leaf.
+    pub first: u64,
+    /// Index after the last leaf.
+    pub next: u64,
+    /// Seal of the file, if it is a warm one.
+    pub warm: Option<WarmSeal>,
+}
+
+/// What a store needs to continue a log from its backup.
+#[derive(Debug, Default)]
+pub struct Seed {
+    /// Seals of the closed segments, in order.
+    pub seals: Vec<SegmentSeal>,
+    /// The records after them.
+    pub tail: Vec<Pair>,
+}
+
+impl AuditStore {
+    /// Replaces whatever the disk has of a log by a seed, durably.
+    ///
+    /// # Errors
+    /// Fails if the disk fails.
+    pub async fn restore(
+        disk: Arc<dyn Disk>,
+        cluster: &str,
+        log: LogId,
+        seed: &Seed,
+        clock: &dyn Clock,
+    ) -> io::Result<Arc<Self>> {
+        remove(&*disk, log).await?;
+        disk.create_dir(&dir_of(log)).await?;
+        let manifest: Vec<u8> = seed.seals.iter().flat_map(SegmentSeal::encode).collect();
+        nethical_env::replace(&*disk, &dir_of(log), MANIFEST, manifest.into()).await?;
+        let awaited = seed.seals.iter().map(|seal| seal.meta.first_index).collect();
+        let inner = open::recover(&*disk, cluster, log, Inner { awaited, ..Inner::default() }).await?;
+        let store = Self::of(disk, cluster, log, inner);
+        let tail: Vec<(&[u8], &[u8])> = seed.tail.iter().map(|(leaf, body)| (&leaf[..], &body[..])).collect();
+        store.write_pairs(&tail, clock).await?;
+        let file = store.inner.lock().open.as_ref().expect("there is always an open segment").file.clone();
+        file.sync().await?;
+        let size = store.stored().0;
+        store.sealed.send_replace(Sealed { written: size, durable: size });
+        store.trail.reset(size);
+        Ok(store)
+    }
+
+    /// The closed segments that are durable, in order.
+    pub fn closed_files(&self) -> Vec<ClosedFile> {
+        let durable = self.sealed.borrow().durable;
+        let inner = self.inner.lock();
+        let closed = inner.closed.iter().filter(|segment| segment.next <= durable);
+        closed.map(|segment| ClosedFile { first: segment.first(), next: segment.next, warm: segment.warm }).collect()
+    }
+
+    /// Seal of the closed segment that begins with a leaf.
+    pub fn seal_at(&self, first: u64) -> Option<SegmentSeal> {
+        self.target(first).map(|target| target.seal)
+    }
+
+    /// The file of a closed segment, with its seal if it is a warm one. `None` if it is missing, or
+    /// does not have the digest with which it was sealed.
+    pub async fn read_file(&self, first: u64, pool: &dyn BlockingPool) -> Option<(Bytes, Option<WarmSeal>)> {
+        let target = self.target(first).filter(|_| !self.inner.lock().damages.contains_key(&first))?;
+        let (layout, digest) = (target.segment.layout.clone()?, digest_of(&target.seal));
+        let file = self.open_closed(&target.segment).await.ok()??;
+        let bytes = file.read_at(0, layout.file_bytes as usize).await.ok()?;
+        let (content, is_warm) = (bytes.clone(), target.seal.warm.is_some());
+        let is_whole = move || {
+            let has_footer = if is_warm {
+                WarmFooter::decode_end(&content).is_ok()
+            } else {
+                SegmentFooter::decode_end(&content).is_ok()
+            };
+            has_footer
+                && content
+                    .get(..layout.footer_at as usize)
+                    .is_some_and(|all| ring::digest::digest(&ring::digest::SHA256, all).as_ref() == digest)
+        };
+        if run_blocking(pool, is_whole).await? {
+            return Some((bytes, target.seal.warm));
+        }
+        self.record_unreadable(first, "the file does not have the digest with which it was sealed");
+        None
+    }
+
+    /// First leaves of the closed segments that are damaged or missing, newest first.
+    pub fn lacking_files(&self) -> Vec<u64> {
+        let inner = self.inner.lock();
+        inner.damages.keys().rev().copied().filter(|first| inner.closed_at(*first).is_some()).collect()
+    }
+
+    /// Notes that the backup cannot give a segment. Other replicas are asked for it from now on.
+    pub fn stop_awaiting(&self, first: u64) {
+        self.inner.lock().awaited.remove(&first);
+    }
+
+    /// Replaces a damaged or missing segment by a file from a backup. `warm` is the file's seal if
+    /// it is a warm one. Returns false if the file does not have this log's leaves and bodies.
+    ///
+    /// # Errors
+    /// Fails if the disk fails.
+    pub async fn install_file(
+        &self,
+        first: u64,
+        (bytes, warm): (Bytes, Option<WarmSeal>),
+        clock: &dyn Clock,
+    ) -> io::Result<bool> {
+        let _alone = self.begin_rewrite().await?;
+        // The manifest cannot record a way back from the warm tier.
+        let Some(target) = self.target(first).filter(|target| warm.is_some() || target.seal.warm.is_none()) else {
+            return Ok(false);
+        };
+        let seal = SegmentSeal { warm, ..target.seal };
+        let path = self.path(&Closed::new(&seal, None).file_name());
+        let temporary = format!("{path}.tmp");
+        let file = self.disk.open(&temporary, true).await?;
+        file.set_len(0).await?;
+        file.write_and_sync(0, bytes).await?;
+        let Some(closed) = self.check_copy(&*file, &temporary, &seal, clock).await? else {
+            return self.disk.remove(&temporary).await.map(|()| false);
+        };
+        {
+            let _alone = self.files.write().await;
+            self.disk.rename(&temporary, &path).await?;
+            self.inner.lock().replace(Closed { generation: target.segment.generation + 1, ..closed });
+        }
+        self.finish_move(first, clock).await?;
+        self.clear_damage(first);
+        Ok(true)
+    }
+}
