@@ -31,7 +31,9 @@ use super::machine::{Adapter, Machine};
 use super::network::{APPENDS_IN_FLIGHT_MAX, Network};
 use super::snapshot::SnapshotStore;
 use super::timers::Timers;
-use super::types::{Payload, Reply, Snapshot, SnapshotMeta, Types, Vote, term_of};
+use super::types::{
+    Membership, Payload, Reply, Snapshot, SnapshotMeta, StoredMembership, Types, Vote, log_id, term_of, vote,
+};
 
 pub use super::leadership::Leadership;
 
@@ -41,6 +43,9 @@ type AppendJob = (openraft::raft::AppendEntriesRequest<Types>, oneshot::Sender<A
 
 /// Maximum number of queued appends from one peer: those of its stream, and of one that it gave up.
 const APPEND_QUEUE_MAX: usize = 2 * APPENDS_IN_FLIGHT_MAX;
+
+/// Term and index of the state with which a restored group begins.
+pub const RESTORED_POSITION: (u64, u64) = (1, 1);
 
 /// Timers of one group, in milliseconds.
 #[derive(Debug, Clone, Copy)]
@@ -247,6 +252,22 @@ impl Group {
             Ok(()) | Err(RaftError::APIError(openraft::errors::InitializeError::NotAllowed(_))) => Ok(()),
             Err(error) => Err(Fault(error.to_string())),
         }
+    }
+
+    /// Like [`Group::bootstrap`], for a group whose machine begins with the state of a snapshot.
+    ///
+    /// The replica installs it as if a leader of term 1, which is no member, had sent it. Every
+    /// initial replica must be given the same state. One that has voted since ignores it, and gets
+    /// it from the real leader.
+    pub async fn bootstrap_from(&self, members: BTreeMap<u64, NodeId>, state: Vec<u8>) -> Result<(), Fault> {
+        let (term, index) = RESTORED_POSITION;
+        let last_log_id = Some(log_id(term, index));
+        let membership = Membership::new(vec![members.keys().copied().collect()], members)
+            .map_err(|error| self.fault("restore", &error.to_string()))?;
+        let meta = SnapshotMeta { last_log_id, last_membership: StoredMembership::new(last_log_id, membership) };
+        let installed =
+            self.inner.raft.install_full_snapshot(vote(term, 0, true), Snapshot { meta, snapshot: state.into() });
+        installed.await.map(drop).map_err(|error| self.fault("restore", &error.to_string()))
     }
 
     /// Queues an entry. Proposals of one caller keep their order. The returned future gives the

@@ -8,11 +8,11 @@
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::io;
-use std::ops::{Bound, RangeBounds};
+use std::ops::{Bound, Range, RangeBounds};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use bytes::{BufMut, BytesMut};
+use bytes::{BufMut, Bytes, BytesMut};
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use parking_lot::Mutex;
 
@@ -22,7 +22,7 @@ use nethical_protocol::limits::{ENTRY_BYTES_MAX, FRAME_BYTES_MAX};
 use nethical_protocol::{always, buggify, probe, sometimes};
 
 use super::codec::{LogIdV1, VoteV1, decode_payload, encode_payload};
-use super::types::{Entry, LogId, Types, Vote, log_id, term_of};
+use super::types::{Entry, EntryPayload, LogId, Types, Vote, log_id, term_of};
 use crate::wal::{RecoveredGroup, Wal, WalEntry};
 
 /// Maximum bytes of one group's entries in memory. Older entries are read from disk.
@@ -33,6 +33,9 @@ const SENT_BYTES_MAX: usize = FRAME_BYTES_MAX / 2;
 /// Entries that are read at once for a follower. Large ones may be read twice.
 const READ_AT_ONCE: usize = 8;
 const _: () = assert!(ENTRY_BYTES_MAX + SENT_BYTES_MAX < FRAME_BYTES_MAX);
+
+/// Term, index and payload of an entry for the state machine.
+pub type Command = (u64, u64, Bytes);
 
 /// One group's log. Clones share it.
 #[derive(Clone)]
@@ -111,6 +114,23 @@ impl LogStore {
     /// Number of segments that cannot be recycled only because of this group.
     pub fn pinned_segments(&self) -> u64 {
         self.wal.pinned_segments(self.group)
+    }
+
+    /// The commands among the entries in a range of indexes. Blank entries and changes of the
+    /// membership are left out.
+    ///
+    /// # Errors
+    /// Fails if the disk fails, or if an entry of the range is not here.
+    pub async fn commands(&self, range: Range<u64>) -> io::Result<Vec<Command>> {
+        let entries = self.read(range.start, range.end).await?;
+        if !entries.iter().map(|entry| entry.log_id.index).eq(range.clone()) {
+            return Err(io::Error::other(format!("partition {} lacks entries of {range:?}", self.group)));
+        }
+        let command = |Entry { log_id, payload }| match payload {
+            EntryPayload::Normal(payload) => Some((term_of(&log_id), log_id.index, payload.0)),
+            EntryPayload::Blank | EntryPayload::Membership(_) => None,
+        };
+        Ok(entries.into_iter().filter_map(command).collect())
     }
 
     fn remember(&self, entries: &[Entry]) {
