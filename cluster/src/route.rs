@@ -33,6 +33,7 @@ use crate::decide::LeaderContext;
 use crate::quota::Quota;
 use crate::replicas::LocalReplicas;
 use crate::replicas::leaders::unknown_home;
+use crate::route::breaker::{Breakers, Heard};
 use crate::route::here::{Attempt, decide_here};
 use crate::route::messages::{DryRunRequestV1, DryRunResponseV1, ForwardRequestV1, ForwardResponseV1, KIND_FORWARD};
 use crate::rules::cache::Rules;
@@ -43,6 +44,7 @@ use crate::runtime::rpc::{PendingResponse, rpcs};
 use crate::runtime::spans;
 use crate::runtime::topology::{TopologyWatch, check_joined};
 
+mod breaker;
 mod dry_run;
 pub mod here;
 pub mod messages;
@@ -75,6 +77,7 @@ type AttemptFuture = BoxFuture<'static, Attempt>;
 pub struct Decider {
     router: Arc<Router>,
     hints: Arc<Mutex<BTreeMap<GroupId, NodeId>>>,
+    breakers: Arc<Breakers>,
 }
 
 /// Part of a batch: the actions of one group, with their positions in the batch.
@@ -110,7 +113,7 @@ struct Part {
 impl Decider {
     /// Creates the router for a core.
     pub fn new(router: Arc<Router>) -> Self {
-        Self { router, hints: Arc::default() }
+        Self { router, hints: Arc::default(), breakers: Arc::default() }
     }
 
     /// Decides a batch. The order is kept as described for this module.
@@ -220,6 +223,10 @@ impl Decider {
 
     /// Starts one attempt: on this node if it leads the group, otherwise at the known leader.
     pub fn attempt(&self, group: GroupId, actions: Vec<Arc<Action>>, until: Duration) -> AttemptFuture {
+        if let Err(problem) = self.breakers.admit(group, || self.router.env.clock.now(), || self.heard(group)) {
+            let answers = here::all(&actions, problem);
+            return async move { Attempt { answers, leader: None } }.boxed();
+        }
         if let Some(leader_state) = self.router.replicas.partition(group).and_then(|replica| replica.leader_state()) {
             return decide_here(self.router.clone(), leader_state, actions, until);
         }
@@ -234,6 +241,19 @@ impl Decider {
                 let answers = here::all(&actions, problem);
                 async move { Attempt { answers, leader: None } }.boxed()
             }
+        }
+    }
+
+    /// Says which nodes of a group are heard. A group that moves counts as heard, because its voters
+    /// are not known.
+    fn heard(&self, group: GroupId) -> Heard {
+        let (topology, present) = (self.router.topology.now(), self.router.env.directory.present());
+        let Some(placement) = topology.placement(group).filter(|one| one.is_settled) else { return Heard::Majority };
+        let heard = || placement.wanted.iter().filter(|node| present.contains(node));
+        match heard().count() > placement.wanted.len() / 2 {
+            true => Heard::Majority,
+            false if heard().any(|node| *node != self.router.options.node) => Heard::Minority,
+            false => Heard::Nobody,
         }
     }
 
@@ -253,10 +273,15 @@ impl Decider {
     }
 
     /// Notes the leader named by the last answer. If it names none, the next holder of the group is
-    /// asked: the known leader may be gone for ever.
+    /// asked: the known leader may be gone for ever. Also opens or closes the group's breaker.
     fn note_leader(&self, group: GroupId, attempt: &Attempt) {
-        let named = attempt.leader;
-        if named.is_none() && !attempt.answers.iter().any(is_unreached) {
+        let (named, is_reached) = (attempt.leader, !attempt.answers.iter().any(is_unreached));
+        if attempt.answers.iter().any(|answer| answer.result.is_ok()) {
+            self.breakers.close(group);
+        } else if !is_reached && self.heard(group) != Heard::Majority {
+            self.breakers.open(group, self.router.env.clock.now());
+        }
+        if named.is_none() && is_reached {
             return;
         }
         let asked = self.leader_of(group);
@@ -355,7 +380,8 @@ impl Decider {
                 answers[at] = Some(answer);
             }
             let pause = Duration::from_millis(RETRY_PAUSES_MS[round.min(RETRY_PAUSES_MS.len() - 1)]);
-            if open.is_empty() || self.router.env.clock.now() + pause >= until {
+            let is_hopeless = || part.group.is_some_and(|group| self.breakers.is_open(group));
+            if open.is_empty() || self.router.env.clock.now() + pause >= until || is_hopeless() {
                 break;
             }
             self.router.env.clock.sleep(pause).await;
