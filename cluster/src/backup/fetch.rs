@@ -1,0 +1,95 @@
+//! Reads from the backup on a running node: the first state of a restored cluster, and the files
+//! of audit segments that are missing or damaged here.
+
+use std::sync::Arc;
+
+use nethical_audit_store::AuditStore;
+use nethical_audit_store::backup::Seed;
+use nethical_protocol::ids::GroupId;
+use nethical_protocol::sometimes;
+
+use crate::backup::Backups;
+use crate::backup::repository::{BackupError, BackupResult, GroupBackup, ManifestV1, Repository};
+use crate::backup::source::{read_base, read_file};
+use crate::runtime::backup_state::Clearance;
+
+fn other(why: &str) -> BackupError {
+    BackupError::Other(why.to_owned())
+}
+
+fn repository(backups: &Backups) -> BackupResult<&Repository> {
+    backups.repository.as_ref().ok_or_else(|| other("backup.url is not set"))
+}
+
+fn backup_of(backups: &Backups, group: GroupId) -> BackupResult<GroupBackup> {
+    repository(backups)?.group(&backups.topology.now(), group).map_err(BackupError::Other)
+}
+
+/// Reads the bootstrap record of a restored cluster, unless this node has one.
+pub(super) async fn bootstrap_record(backups: &Backups) {
+    let state = &backups.replicas.backup;
+    let Some(cluster_id) = backups.options.restored else { return };
+    if backups.topology.bootstrap_record().is_some() || state.restored_record.get().is_some() {
+        state.set_clearance(GroupId::META, Clearance::Cleared);
+        return;
+    }
+    let read = async {
+        let catalog = repository(backups)?.catalog().await?.filter(|catalog| catalog.record.cluster_id == cluster_id);
+        catalog
+            .ok_or_else(|| other("the backup's newest era is not this restore's: run `nethical init --restore` again"))
+    };
+    match read.await {
+        Ok(catalog) => drop(state.restored_record.set(catalog.record)),
+        Err(error) => drop(state.set_clearance(GroupId::META, Clearance::Pending(error.to_string()))),
+    }
+}
+
+/// Reads the state with which a group of a restored cluster begins: the seed of its audit log, and
+/// its snapshot. Stores its key-encryption keys on this node.
+///
+/// # Errors
+/// Also fails if the group has run since the restore. Beginning again would fork its log.
+pub async fn first_state(backups: &Backups, group: GroupId) -> BackupResult<(Seed, Vec<u8>)> {
+    let backup = backup_of(backups, group)?;
+    let newest = backup.newest(backups.era()).await?;
+    let (_, head) = newest.filter(|(id, _)| *id == backups.era().first_head).ok_or_else(|| {
+        other("the cluster has run since its restore, and all disks are empty: run `nethical init --restore` again")
+    })?;
+    let (_, seed, snapshot) = read_base(&backup, &head.base).await?;
+    for number in head.summary.rings {
+        backups.keys.ring_keys.put(backup.ring(number).await?).await?;
+    }
+    Ok((seed, snapshot))
+}
+
+/// Replaces the missing and damaged segments of a log by the backup's files, the newest first.
+/// Returns false if one is left.
+pub(super) async fn segments(backups: &Backups, store: &Arc<AuditStore>) -> BackupResult<bool> {
+    let (group, lacking) = (store.log().group, store.lacking_files());
+    if lacking.is_empty() {
+        return Ok(true);
+    }
+    let Ok(backup) = backup_of(backups, group) else { return Ok(true) };
+    let Some((_, head)) = backup.newest(backups.era()).await? else { return Ok(false) };
+    let manifest: ManifestV1 = backup.data.read(&head.base.manifest).await?;
+    for first in lacking {
+        let file = match manifest.segments.get(&first) {
+            Some(segment) => read_file(&backup, segment).await,
+            None => Err(other("the backup does not have it yet")),
+        };
+        let why = match file {
+            Ok(file) => match store.install_file(first, file, &*backups.env.clock).await? {
+                true => {
+                    sometimes!(true, "an audit segment came from the backup");
+                    continue;
+                }
+                false => other("the backup's file cannot replace it"),
+            },
+            Err(error @ BackupError::Unavailable(_)) => return Err(error),
+            Err(error) => error,
+        };
+        tracing::warn!(partition = %group, first, %why, "an audit segment does not come from the backup");
+        store.stop_awaiting(first);
+    }
+    Ok(store.lacking_files().is_empty())
+}

@@ -1,0 +1,118 @@
+//! Reports how far the backups of all groups have come, and sets the gauges of their age.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use metrics::gauge;
+
+use nethical_protocol::api::{BackupStatus, PartitionBackup};
+use nethical_protocol::ids::{ControlRevision, GroupId, NodeId};
+use nethical_raft::group::Group;
+
+use crate::backup::Backups;
+use crate::backup::messages::{ProgressRequestV1, ProgressResponseV1};
+use crate::runtime::backup_state::WAIT_MAX;
+
+/// Time since the backup of a group had everything, on its leader.
+pub const AGE_SECONDS: &str = "nethical_backup_age_seconds";
+/// Time since the backup was last verified, on the control group's leader.
+pub const VERIFIED_AGE_SECONDS: &str = "nethical_backup_verified_age_seconds";
+
+/// Time limit for another node, beyond its wait for the backup.
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+/// When the backup began and was last verified, in nanoseconds since 1970.
+#[derive(Debug, Default)]
+pub struct Verified {
+    pub(super) began_ns: u64,
+    pub(super) at_ns: Option<u64>,
+}
+
+fn led(backups: &Backups) -> Vec<Group> {
+    let is_led = |group: &Group| group.id() != GroupId::META && backups.replicas.has_quorum(group);
+    backups.replicas.replicas().into_iter().filter(is_led).collect()
+}
+
+impl ProgressRequestV1 {
+    pub(crate) async fn handle(self, backups: Arc<Backups>, _: NodeId) -> ProgressResponseV1 {
+        let groups =
+            futures::future::join_all(led(&backups).into_iter().map(|group| self.progress(&backups, group))).await;
+        ProgressResponseV1 { groups, verified_ns: backups.verified.lock().at_ns }
+    }
+
+    async fn progress(&self, backups: &Backups, group: Group) -> (u64, PartitionBackup) {
+        let (id, state, clock) = (group.id(), &backups.replicas.backup, &backups.env.clock);
+        let is_confirmed = !self.waits || backups.replicas.confirms(id).await;
+        let asked = group.progress();
+        if self.waits {
+            state.catch_up(id, asked.applied, &**clock).await;
+        }
+        let (progress, node) = (state.progress(id).unwrap_or_default(), backups.options.node.0);
+        let unset = (!state.is_configured()).then(|| format!("node {node} has no backup.url"));
+        let backup = PartitionBackup {
+            partition: id.0,
+            leader: Some(node),
+            entries: progress.leaves,
+            revision: progress.control_revision.0,
+            until_ns: Some(progress.at_ns).filter(|at_ns| *at_ns > 0),
+            current: is_confirmed && progress.index >= asked.applied,
+            excluded: progress.is_excluded,
+            problem: progress.problem.or(unset),
+        };
+        (asked.term, backup)
+    }
+}
+
+/// Asks all leaders. With `waits`, they first back up all that is committed.
+pub async fn status(backups: &Backups, waits: bool) -> BackupStatus {
+    let max_wait = if waits { WAIT_MAX + TIMEOUT } else { TIMEOUT };
+    let (answers, _) = backups.rpc.gather(&ProgressRequestV1 { waits }, max_wait).await;
+    let of_group = |group: GroupId| {
+        let reports = answers.values().flat_map(|answer| &answer.groups).filter(|(_, of)| of.partition == group.0);
+        let silent = || PartitionBackup {
+            partition: group.0,
+            problem: Some("it has no leader that answers".to_owned()),
+            ..PartitionBackup::default()
+        };
+        reports.max_by_key(|(term, _)| *term).map_or_else(silent, |(_, backup)| backup.clone())
+    };
+    let partitions: Vec<_> = backups.topology.groups().filter(|group| *group != GroupId::META).map(of_group).collect();
+    let is_ok =
+        |backup: &PartitionBackup| backup.problem.is_none() && backup.until_ns.is_some() && (backup.current || !waits);
+    BackupStatus {
+        ok: partitions.iter().all(is_ok),
+        url: backups.options.backup.as_ref().map(|location| location.url.clone()),
+        era: backups.topology.now().era(),
+        verified_ns: answers.values().filter_map(|answer| answer.verified_ns).max(),
+        partitions,
+    }
+}
+
+/// Sets the gauges of this node's replicas. A group that has no backup yet is as old as the node.
+pub(super) fn publish(backups: &Backups) {
+    let (led, clock) = (led(backups), &backups.env.clock);
+    let age = |at_ns: u64| match at_ns {
+        0 => backups.uptime().as_secs_f64(),
+        _ => Duration::from_nanos(clock.wall_ns().saturating_sub(at_ns)).as_secs_f64(),
+    };
+    let leads = |id| led.iter().any(|group| group.id() == id);
+    for id in backups.topology.groups().filter(|id| *id != GroupId::META) {
+        let at_ns = backups.replicas.backup.progress(id).map_or(0, |progress| progress.at_ns);
+        gauge!(AGE_SECONDS, "partition" => id.to_string()).set(if leads(id) { age(at_ns) } else { 0.0 });
+    }
+    let Verified { began_ns, at_ns } = *backups.verified.lock();
+    gauge!(VERIFIED_AGE_SECONDS).set(if leads(GroupId::CONTROL) { age(at_ns.unwrap_or(began_ns)) } else { 0.0 });
+}
+
+/// Work of the control group's leader: learns how far the history of rules may be compacted, and
+/// when the backup was last verified.
+pub(super) async fn survey(backups: &Backups) {
+    let is_leader = led(backups).iter().any(|group| group.id() == GroupId::CONTROL);
+    let Some(repository) = backups.repository.as_ref().filter(|_| is_leader) else { return };
+    let partitions = status(backups, false).await.partitions;
+    let revision = partitions.iter().filter(|backup| !backup.excluded).map(|backup| backup.revision).min();
+    *backups.replicas.backup.revision_of_all.lock() = ControlRevision(revision.unwrap_or(0));
+    if let Ok(at_ns) = repository.verified_ns().await {
+        backups.verified.lock().at_ns = at_ns;
+    }
+}
