@@ -1,0 +1,63 @@
+//! `nethical backup status`: shows how much of each partition the backup has.
+
+use clap::Args;
+
+use nethical_protocol::api::{BackupQuery, BackupStatus, GetBackup, PartitionBackup};
+use nethical_protocol::time::rfc3339;
+
+use crate::connect::endpoint::EndpointArgs;
+use crate::output::{self, Exit, Format, or_dash, stop};
+
+/// See `nethical backup status --help`.
+#[derive(Debug, Args)]
+#[command(after_help = "Exits with 10 if a partition has no backup, or if its backup fails.\n\n\
+    Examples:\n  nethical backup status\n  nethical key revoke 3f9a2c && nethical backup status --wait")]
+pub struct StatusArgs {
+    /// Confirm that all decisions and orders so far are in the backup.
+    #[arg(long)]
+    wait: bool,
+    #[command(flatten)]
+    endpoint: EndpointArgs,
+}
+
+/// Runs the command.
+pub async fn status(StatusArgs { wait, endpoint }: StatusArgs, format: Format) -> anyhow::Result<()> {
+    let status = endpoint.call(GetBackup { query: BackupQuery { wait } }).await?;
+    let Some(url) = &status.url else {
+        format.print(&status, || Ok(()))?;
+        return Err(stop(Exit::Unhealthy, "the cluster has no backup: set backup.url on every node (docs/backup.md)"));
+    };
+    format.print(&status, || print(&status, url, wait))?;
+    match status.partitions.iter().find_map(|of| Some((of.partition, fault(of, wait)?))) {
+        Some((partition, why)) => Err(stop(Exit::Unhealthy, format!("partition {partition}: {why}"))),
+        None => Ok(()),
+    }
+}
+
+fn fault(backup: &PartitionBackup, has_waited: bool) -> Option<&str> {
+    let is_behind = backup.until_ns.is_none() || (has_waited && !backup.current);
+    backup.problem.as_deref().or(is_behind.then_some("its backup is still being written"))
+}
+
+/// Writes a time to the second.
+pub fn second(at_ns: u64) -> String {
+    rfc3339(at_ns - at_ns % 1_000_000_000)
+}
+
+fn print(status: &BackupStatus, url: &str, has_waited: bool) -> anyhow::Result<()> {
+    let oldest = status.partitions.iter().map(|of| of.until_ns).min().flatten().filter(|_| status.ok);
+    output::print_line(&match oldest {
+        Some(_) if has_waited => format!("The backup in {url} has all decisions and orders so far."),
+        Some(until_ns) => format!("The backup in {url} has everything up to {}.", second(until_ns)),
+        None => format!("The backup in {url} is not up to date."),
+    })?;
+    output::print_line(&match status.verified_ns {
+        Some(at_ns) => format!("It was last verified at {}.\n", second(at_ns)),
+        None => "It was never verified: run `nethical backup verify --config CONFIG` daily.\n".to_owned(),
+    })?;
+    let rows = status.partitions.iter().map(|of| {
+        let (until, state) = (or_dash(of.until_ns.map(second)), fault(of, has_waited).unwrap_or("ok"));
+        row![of.partition, or_dash(of.leader), of.entries, until, state]
+    });
+    output::print_rows(&["PARTITION", "LEADER", "ENTRIES", "COMPLETE UNTIL", "STATE"], rows, "")
+}

@@ -1,0 +1,50 @@
+//! Opens the stores of a backup, for a node and for the commands that work without one.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use anyhow::Context;
+use ring::rand::{SecureRandom, SystemRandom};
+
+use nethical_audit::keys::Keyring;
+use nethical_cluster::backup::offline::Offline;
+use nethical_cluster::backup::repository::{BackupError, Repository};
+use nethical_cluster::runtime::options::BackupLocation;
+use nethical_env::{BackupStores, Clock, Objects, RealClock, Scope};
+use nethical_os::disk::{RealBlockingPool, RealDisk};
+use nethical_os::objects::{StoreLocation, StoreObjects};
+
+use crate::config::environment;
+use crate::output::{Exit, stop};
+
+/// Opens all stores. Their credentials come from the environment variables of their own tools.
+pub fn open_stores(location: &BackupLocation, clock: &Arc<dyn Clock>) -> anyhow::Result<BackupStores> {
+    let open = |setting: &'static str, url: &str| -> anyhow::Result<Arc<dyn Objects>> {
+        let store = StoreLocation::parse(url).and_then(|url| StoreObjects::open(&url, &environment(), clock.clone()));
+        Ok(Arc::new(store.map_err(anyhow::Error::msg).context(setting)?))
+    };
+    let homes = location.home_urls.iter().map(|(home, url)| Ok((home.clone(), open("backup.home_urls", url)?)));
+    Ok(BackupStores {
+        main: open("backup.url", &location.url)?,
+        keys: location.keys_url.as_ref().map(|url| open("backup.keys_url", url)).transpose()?,
+        homes: homes.collect::<anyhow::Result<_>>()?,
+    })
+}
+
+/// Prepares work on a backup, with a directory for [`Offline::disk`].
+pub fn offline(location: BackupLocation, keyring: Keyring, dir: &Path) -> anyhow::Result<Offline> {
+    let clock: Arc<dyn Clock> = Arc::new(RealClock::new());
+    let mut seed = [0; 32];
+    SystemRandom::new().fill(&mut seed).ok().context("the system gives no random numbers")?;
+    let (scope, pool) = (Scope::new(seed), Arc::new(RealBlockingPool::default()));
+    let repository =
+        Repository::new((open_stores(&location, &clock)?, location), &keyring, scope.clone(), pool.clone());
+    let disk = Arc::new(RealDisk::new(dir).with_context(|| format!("opening {}", dir.display()))?);
+    Ok(Offline { repository, keyring, clock, scope, pool, disk })
+}
+
+/// Converts an error to that of a command. Only a store that does not answer is worth another try.
+pub fn failure(error: BackupError) -> anyhow::Error {
+    let exit = if matches!(error, BackupError::Unavailable(_)) { Exit::Failed } else { Exit::Refused };
+    stop(exit, error.to_string())
+}

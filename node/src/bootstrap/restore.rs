@@ -1,0 +1,218 @@
+//! Makes the directories of a cluster that continues from a backup.
+//!
+//! The new nodes get the former cluster's keys, authority, admin token and settings, so that its
+//! clients need nothing but their addresses. The directories have no data: nodes load that from the
+//! backup when they first start.
+#![allow(clippy::disallowed_methods, reason = "these files are made before a node runs with them")]
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use anyhow::Context;
+use clap::Args;
+use futures::future::try_join_all;
+
+use nethical_audit::keys::Keyring;
+use nethical_cli::backup::second;
+use nethical_cli::connect::certificates::load_certificates;
+use nethical_cli::output::{self, Exit, stop};
+use nethical_cluster::backup::offline::Offline;
+use nethical_cluster::backup::restore::{Gap, RestoreReport, Restored};
+use nethical_cluster::runtime::options::BackupLocation;
+use nethical_env::Clock;
+use nethical_os::objects::StoreLocation;
+use nethical_os::quic::find_duplicate;
+use nethical_protocol::ids::GroupId;
+use nethical_protocol::topology::home::HomeSpec;
+use nethical_protocol::topology::{Member, Topology};
+
+use super::files::{make, replace, take_empty};
+use super::home::ClusterDirectory;
+use super::plan::{HEAD, Plan, TOKEN};
+use super::settings::{self, Settings};
+use super::{keys, provision_with};
+use crate::backup::{failure, offline};
+use crate::certs;
+use crate::config::PeerConfig;
+use crate::config::keys::parse_home_stores;
+
+/// File in the new cluster's directory with the report.
+pub const REPORT: &str = "restore-report.json";
+/// Age of a backup from which the operator must confirm the clock.
+const CLOCK_GAP_MAX_NS: u64 = 2 * 24 * 3_600 * 1_000_000_000;
+
+/// The options of `nethical init` that restore a cluster.
+#[derive(Debug, Args)]
+pub struct RestoreArgs {
+    /// Continue the cluster whose backup is in this store. Its homes, partitions and admin token
+    /// stay as they were.
+    #[arg(long, value_name = "URL", requires = "cluster", value_parser = StoreLocation::parse,
+        conflicts_with_all = ["partitions", "survive", "residency", "admin_token", "backup"])]
+    pub restore: Option<StoreLocation>,
+    /// The former cluster's directory from `nethical init`, whose keys open the backup.
+    #[arg(long, value_name = "DIR", requires = "restore")]
+    pub cluster: Option<PathBuf>,
+    /// Give up all records, counters and holds of these partitions, whose backup is lost.
+    #[arg(long = "without-partition", value_name = "IDS", requires = "restore", value_delimiter = ',')]
+    pub without: Vec<u32>,
+    /// Give up old records whose segments are missing from the backup.
+    #[arg(long, requires = "restore")]
+    pub without_missing_records: bool,
+    /// This machine's clock is right, although the backup ended more than two days ago.
+    #[arg(long, requires = "restore")]
+    pub confirm_clock: bool,
+}
+
+/// A restored cluster whose nodes can be started.
+pub struct RestoredCluster {
+    /// Its directory.
+    pub dir: PathBuf,
+    /// Its nodes.
+    pub members: Vec<PeerConfig>,
+    /// Its first topology.
+    pub topology: Topology,
+    /// What was kept and lost.
+    pub report: RestoreReport,
+}
+
+/// Restores the backup at `url` of the cluster in `former` into the new directory `dir`.
+///
+/// # Errors
+/// Refuses with exit code 3 if a former node is alive, if the backup is damaged or another
+/// cluster's, or if the nodes cannot hold its homes. The backup is as before then.
+pub async fn restore(
+    dir: &Path,
+    plan: &Plan,
+    (url, former): (&StoreLocation, &Path),
+    args: &RestoreArgs,
+) -> anyhow::Result<RestoredCluster> {
+    let former = ClusterDirectory::open(former)?;
+    let name = &former.cluster_keys.cluster;
+    if let Some(other) = plan.name.as_ref().filter(|other| *other != name) {
+        return Err(stop(Exit::Usage, format!("the cluster is called {name:?}, and cannot become {other:?}")));
+    }
+    let dir = take_empty(dir, "name a new directory for the restored cluster")?;
+    let scratch = tempfile::tempdir().context("making a temporary directory")?;
+    let offline = open(url, &former, scratch.path()).await?;
+    let spinner = output::spinner("replaying the backup");
+    let control = offline.replay_control(false).await.map_err(failure)?;
+    let lives = control.topology.present().map(|member| check_gone(member, &former, &offline.clock));
+    try_join_all(lives).await?;
+
+    let members = plan.members();
+    let nodes: Vec<_> = members.iter().map(PeerConfig::ring_node).collect();
+    let without: Vec<GroupId> = args.without.iter().copied().map(GroupId).collect();
+    let prepared = offline.prepare(&control, &nodes, &without).await;
+    // A living cluster may be the reason for a failure, so that is told first.
+    offline.check_stopped(&control).await.map_err(failure)?;
+    let mut restored = prepared.map_err(failure)?;
+    check_confirmed(&restored.report, args, offline.clock.wall_ns())?;
+    offline.write(&mut restored).await.map_err(failure)?;
+    write_directories(&dir, plan, &former, (&offline.repository.location, &restored))?;
+    offline.commit(&restored).await.map_err(failure)?;
+    spinner.finish_and_clear();
+    Ok(RestoredCluster { dir, members, topology: restored.record.topology, report: restored.report })
+}
+
+/// Refuses what only the operator can accept.
+fn check_confirmed(report: &RestoreReport, args: &RestoreArgs, now_ns: u64) -> anyhow::Result<()> {
+    let lacking = report.partitions.iter().find(|gap| gap.records_missing > 0);
+    if let Some(Gap { partition, records_missing, .. }) = lacking.filter(|_| !args.without_missing_records) {
+        let why = format!(
+            "the backup of partition {partition} lacks segments with {records_missing} old records, which `nethical \
+             backup verify` names; --without-missing-records gives them up"
+        );
+        return Err(stop(Exit::Refused, why));
+    }
+    let ended_ns = report.partitions.iter().filter_map(|gap| gap.until_ns).fold(report.rules_until_ns, u64::max);
+    if now_ns.saturating_sub(ended_ns) > CLOCK_GAP_MAX_NS && !args.confirm_clock {
+        let [now, ended] = [now_ns, ended_ns].map(second);
+        let why = format!(
+            "this machine's clock says {now}, and the backup ends at {ended}. Log time never goes back: correct the \
+             clock or, if it is right, add --confirm-clock"
+        );
+        return Err(stop(Exit::Refused, why));
+    }
+    Ok(())
+}
+
+/// Opens the backup. Its other stores are those in the former settings, or else those that it
+/// names itself.
+async fn open(url: &StoreLocation, former: &ClusterDirectory, scratch: &Path) -> anyhow::Result<Offline> {
+    let keyring = Keyring { cosigning_seed: None, cluster_id: None, ..former.cluster_keys.clone() };
+    let main = BackupLocation { url: url.to_string(), region: String::new(), keys_url: None, home_urls: Vec::new() };
+    let catalog = offline(main, keyring.clone(), scratch)?.catalog().await.map_err(failure)?;
+    let mut location = BackupLocation { url: url.to_string(), ..catalog.location };
+    let given = |path: &str| former.shared.get(path).filter(|value| !value.is_empty());
+    location.keys_url = given("backup.keys_url").cloned().or(location.keys_url);
+    if let Some(homes) = given("backup.home_urls").and_then(|homes| parse_home_stores(homes).ok()) {
+        location.home_urls = homes.into_iter().map(|(home, url)| (home, url.to_string())).collect();
+    }
+    offline(location, keyring, scratch)
+}
+
+/// Fails if a former member answers at its address.
+async fn check_gone(member: &Member, former: &ClusterDirectory, clock: &Arc<dyn Clock>) -> anyhow::Result<()> {
+    let (node, authority) = (member.node, &former.authority);
+    let authorities = load_certificates(&authority.cert_pem)?;
+    let (cert, key) = certs::issue_node(authority, node.0, &[])?;
+    // A topology has addresses only once it has changed.
+    let listed =
+        former.peers()?.into_iter().filter(|peer| peer.ring_node().node == node).map(|peer| peer.peer.to_string());
+    let mut addresses: Vec<String> =
+        listed.chain([member.addresses.peer.clone()]).filter(|one| !one.is_empty()).collect();
+    addresses.dedup();
+    if addresses.is_empty() {
+        output::remark(&format!(
+            "warning: the address of former node {node} is not known; make sure that it is stopped"
+        ));
+    }
+    match find_duplicate(clock, node, &addresses, (load_certificates(&cert)?, certs::load_key(&key)?, authorities))
+        .await?
+    {
+        Some(address) => Err(stop(
+            Exit::Refused,
+            format!("node {node} of the former cluster still runs at {address}: stop all its nodes first"),
+        )),
+        None => Ok(()),
+    }
+}
+
+fn write_directories(
+    dir: &Path,
+    plan: &Plan,
+    former: &ClusterDirectory,
+    (location, restored): (&BackupLocation, &Restored),
+) -> anyhow::Result<()> {
+    let mut authority = former.authority.clone();
+    authority.aliases.extend(plan.aliases.iter().filter(|alias| !former.authority.aliases.contains(alias)).cloned());
+    make(dir.join("ca"))?;
+    replace(&dir.join("ca/ca.pem"), authority.cert_pem.as_bytes())?;
+    replace(&dir.join("ca/ca-key.pem"), authority.key_pem.as_bytes())?;
+    replace(&dir.join("ca").join(keys::ALIASES), authority.aliases.join("\n").as_bytes())?;
+    let topology = &restored.record.topology;
+    let mut shared: Settings = plan.shared();
+    shared.extend(former.shared.clone());
+    let homes: Vec<String> = location.home_urls.iter().map(|(home, url)| format!("{home}={url}")).collect();
+    shared.extend(settings::settings([
+        ("cluster.replicas", topology.replicas.to_string()),
+        ("cluster.restored", hex::encode(restored.record.cluster_id)),
+        ("tls.http", plan.has_http_tls().to_string()),
+        ("backup.url", location.url.clone()),
+        ("backup.region", location.region.clone()),
+        ("backup.keys_url", location.keys_url.clone().unwrap_or_default()),
+        ("backup.home_urls", homes.join(",")),
+    ]));
+    let keyring = Keyring { cosigning_seed: None, cluster_id: None, ..former.cluster_keys.clone() };
+    let members = plan.members();
+    provision_with(dir, HEAD, &shared, &members, (&authority, &keyring))?;
+    // Each node asks for the home that its region has already, so that none is told of a difference.
+    for member in &members {
+        let home = topology.homes.iter().find(|home| home.spec.region == member.region);
+        let mut own = shared.clone();
+        own.extend(settings::of_home(home.map_or(&HomeSpec::default(), |home| &home.spec)));
+        settings::write(&dir.join(format!("node-{}", member.id)), HEAD, member, &own, &members)?;
+    }
+    replace(&dir.join(TOKEN), shared["listener.admin_token"].as_bytes())?;
+    replace(&dir.join(REPORT), &serde_json::to_vec_pretty(&restored.report)?)
+}

@@ -1,0 +1,127 @@
+//! `nethical backup`: shows and verifies the backup, and saves a stopped node to it.
+#![allow(clippy::disallowed_methods, reason = "these commands run without a node")]
+
+use std::io::ErrorKind;
+use std::path::PathBuf;
+
+use anyhow::Context;
+use clap::{Args, Subcommand};
+use serde::Serialize;
+
+use nethical_cli::backup::{self as client, StatusArgs};
+use nethical_cli::output::{self, Exit, Format, stop};
+use nethical_cluster::backup::offline::GroupReport;
+use nethical_cluster::runtime::bootstrap;
+use nethical_os::disk::RealDisk;
+use nethical_os::objects::StoreLocation;
+
+use crate::backup::{failure, offline};
+use crate::config::{Layers, NodeConfig, Severity, environment};
+use crate::keyring::SealedKeyring;
+
+/// The commands of `nethical backup`.
+#[derive(Debug, Subcommand)]
+pub enum BackupCommand {
+    /// Show how much of each partition the backup has.
+    Status(StatusArgs),
+    /// Replay the whole backup in a temporary directory, and read every object.
+    #[command(
+        after_help = "Needs no running node. Changes nothing in the backup but the time of its last verification.\n\n\
+        Exits with 10 if a partition could not be restored in full.\n\n\
+        Example:\n  nethical backup verify --config zoo/node-1/config.toml"
+    )]
+    Verify(NodeFile),
+    /// Add what a stopped node has to a backup, before a restore.
+    #[command(
+        after_help = "Run it on every node that has survived. It also works for a cluster that never had a backup.\n\n\
+        Exits with 10 if a replica could not be saved.\n\n\
+        Example:\n  nethical backup save --config node-1/config.toml --to /mnt/shared/zoo"
+    )]
+    Save {
+        #[command(flatten)]
+        node: NodeFile,
+        /// The object store; backup.url if omitted.
+        #[arg(long, value_name = "URL", value_parser = StoreLocation::parse)]
+        to: Option<StoreLocation>,
+    },
+}
+
+/// The node whose settings and keyring a command uses.
+#[derive(Debug, Args)]
+pub struct NodeFile {
+    /// The node's configuration file.
+    #[arg(long, value_name = "FILE")]
+    config: PathBuf,
+}
+
+impl NodeFile {
+    fn load(self) -> anyhow::Result<NodeConfig> {
+        let loaded = Layers { config: Some(self.config), environment: environment(), ..Layers::default() }.load();
+        let errors = loaded.problems.iter().filter(|problem| problem.severity > Severity::Warning);
+        let errors: Vec<String> = errors.map(ToString::to_string).collect();
+        loaded.config.ok_or_else(|| stop(Exit::Usage, errors.join("\n")))
+    }
+}
+
+#[derive(Serialize)]
+struct Report {
+    ok: bool,
+    partitions: Vec<GroupReport>,
+}
+
+/// Runs the command.
+pub async fn run(command: BackupCommand, format: Format) -> anyhow::Result<()> {
+    let (partitions, done) = match command {
+        BackupCommand::Status(args) => return client::status(args, format).await,
+        BackupCommand::Verify(node) => (verify(&node.load()?).await?, "The backup can be restored."),
+        BackupCommand::Save { node, to } => (
+            Box::pin(save(&node.load()?, to)).await?,
+            "Save the other nodes that are left, then run `nethical init NEW --restore URL --cluster DIR`.",
+        ),
+    };
+    let report = Report { ok: partitions.iter().all(|report| report.ok), partitions };
+    let rows = report.partitions.iter().map(|of| [of.partition.to_string(), of.entries.to_string(), of.result.clone()]);
+    format.print(&report, || {
+        output::print_rows(&["PARTITION", "ENTRIES", "RESULT"], rows, "the node has no replicas")?;
+        if report.ok { output::print_line(done) } else { Ok(()) }
+    })?;
+    match report.partitions.iter().find(|of| !of.ok) {
+        Some(GroupReport { partition, result, .. }) => {
+            Err(stop(Exit::Unhealthy, format!("partition {partition}: {result}")))
+        }
+        None => Ok(()),
+    }
+}
+
+async fn verify(config: &NodeConfig) -> anyhow::Result<Vec<GroupReport>> {
+    let location = config.backup_location().ok_or_else(|| stop(Exit::Usage, "backup.url is not set"))?;
+    let scratch = tempfile::tempdir().context("making a temporary directory")?;
+    let offline = offline(location, SealedKeyring::of(config)?.read()?, scratch.path())?;
+    let (began_ns, spinner) = (offline.clock.wall_ns(), output::spinner("verifying the backup"));
+    let reports = offline.verify().await;
+    spinner.finish_and_clear();
+    let reports = reports.map_err(failure)?;
+    if reports.iter().all(|report| report.ok)
+        && let Err(error) = offline.repository.put_verified(began_ns).await
+    {
+        output::remark(&format!("warning: the cluster will not learn of this verification: {error}"));
+    }
+    Ok(reports)
+}
+
+async fn save(config: &NodeConfig, to: Option<StoreLocation>) -> anyhow::Result<Vec<GroupReport>> {
+    let url = to
+        .or(config.backup.clone())
+        .ok_or_else(|| stop(Exit::Usage, "backup.url is not set: name a store with --to"))?;
+    let (keyring, data) = (SealedKeyring::of(config)?.read()?, config.data_dir.display());
+    let disk = RealDisk::new(&config.data_dir).with_context(|| format!("data directory {data}"))?;
+    let _lock = disk.lock().map_err(|error| match error.kind() {
+        ErrorKind::ResourceBusy => stop(Exit::Refused, format!("{data} is in use: stop the node first")),
+        _ => anyhow::Error::new(error).context(format!("locking {data}")),
+    })?;
+    bootstrap::check_cluster(&disk, &keyring).await.map_err(|refusal| stop(Exit::Refused, refusal.to_string()))?;
+    let offline = offline(config.backup_location_at(&url), keyring, &config.data_dir)?;
+    let saved = offline.scope.enter(Box::pin(offline.save(config.node))).await;
+    offline.scope.kill();
+    saved.map_err(failure)
+}
