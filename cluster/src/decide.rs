@@ -9,6 +9,7 @@ use crate::decide::keys::Keys;
 use crate::decide::observers::Observers;
 use crate::rules::cache::Rules;
 use crate::rules::compiled::Prepared;
+use crate::runtime::backup_state::BackupState;
 use crate::runtime::log_time::{self, ClockMonitor};
 use crate::runtime::machine::Machine;
 use crate::runtime::options::Options;
@@ -31,6 +32,7 @@ pub struct LeaderContext {
     pub prepared: Arc<Prepared>,
     pub clock_monitor: Arc<ClockMonitor>,
     pub machine: Arc<Machine>,
+    pub backup: Arc<BackupState>,
     pub rules: Arc<Rules>,
     pub keys: Arc<Keys>,
     pub observers: Arc<Observers>,

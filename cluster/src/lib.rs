@@ -10,6 +10,7 @@ pub mod api;
 pub mod approvals;
 pub mod audit;
 pub mod auth;
+pub mod backup;
 pub mod control;
 pub mod decide;
 pub mod erasure;

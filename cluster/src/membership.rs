@@ -21,8 +21,9 @@ use crate::decide::keys::Keys;
 use crate::decide::observers::Observers;
 use crate::membership::join::Ready;
 use crate::membership::messages::{
-    BootstrapRequestV1, HelloRequestV1, HelloResponseV1, JoinRequestV2, JoinResponseV2, KIND_PROBE, ReplicasRequestV1,
-    ReplicasResponseV1, SettingsRequestV1, SettingsResponseV1, TopologyRequestV1,
+    BootstrapRequestV1, ConfirmClockRequestV1, ConfirmClockResponseV1, HelloRequestV1, HelloResponseV1, JoinRequestV2,
+    JoinResponseV2, KIND_PROBE, ReplicasRequestV1, ReplicasResponseV1, SettingsRequestV1, SettingsResponseV1,
+    TopologyRequestV1,
 };
 use crate::membership::round_trips::RoundTripMonitor;
 use crate::membership::status::status_for;
@@ -89,6 +90,7 @@ pub fn register(membership: &Arc<Membership>, handlers: &mut Handlers) {
         .of(membership)
         .on(|membership, caller, GetStatus {}| status_for(membership, caller))
         .on(async |membership, _, ListMembers {}| Ok(members::list(membership).await))
+        .on(async |membership, _, ConfirmClock {}| Ok(clock_probes::confirm(&membership).await))
         .on(members::invite)
         .on(|membership, by, DrainMember { node, body }| members::order(membership, by, node, Drain, body.dry_run))
         .on(|membership, by, UndrainMember { node, body }| members::order(membership, by, node, Undrain, body.dry_run))
@@ -136,6 +138,7 @@ rpcs! {
     110: ReplicasRequestV1 => ReplicasResponseV1;
     111: TopologyRequestV1 => Option<Topology>;
     130: SettingsRequestV1 => SettingsResponseV1;
+    182: ConfirmClockRequestV1 => ConfirmClockResponseV1;
 }
 
 fn handle_probe(membership: &Arc<Membership>, _: NodeId, _: &[u8]) -> PendingResponse {

@@ -20,6 +20,7 @@ use crate::replicas::meta::MetaMachine;
 use crate::residency::{Reach, Residency};
 use crate::rules::ControlMachine;
 use crate::rules::cache::Rules;
+use crate::runtime::backup_state::BackupState;
 use crate::runtime::machine::Machine;
 use crate::runtime::options::Options;
 use crate::runtime::rpc::Rpc;
@@ -36,6 +37,7 @@ pub struct LocalReplicas {
     pub machine: Arc<Machine>,
     pub rpc: Arc<Rpc>,
     pub rules: Arc<Rules>,
+    pub backup: Arc<BackupState>,
     /// Write-ahead log of the node.
     pub wal: Wal,
     /// Replica of the meta group, if this node has one.

@@ -43,6 +43,7 @@ mod machine;
 pub mod policies;
 pub mod prices;
 pub mod quarantine;
+mod restore;
 pub mod signing_keys;
 pub mod tenant_policies;
 pub mod tools;

@@ -1,5 +1,6 @@
 //! What every feature runs on: options, topology, log time, RPC and supervised tasks.
 
+pub mod backup_state;
 pub mod bootstrap;
 pub mod identity;
 pub mod key_file;

@@ -24,7 +24,8 @@ use crate::runtime::rpc::rpcs;
 use crate::runtime::tasks::ReconcileResult;
 use crate::runtime::topology::TopologyWatch;
 use crate::split::messages::{
-    PageResponseV1, ReleaseRequestV1, ReleaseResponseV1, ReleasedPageRequestV1, RulesCopyRequestV1,
+    BackedUpRequestV1, BackedUpResponseV1, PageResponseV1, ReleaseRequestV1, ReleaseResponseV1, ReleasedPageRequestV1,
+    RulesCopyRequestV1,
 };
 
 mod copy;
@@ -82,4 +83,5 @@ rpcs! {
     131 on Bulk: RulesCopyRequestV1 => PageResponseV1;
     132: ReleaseRequestV1 => ReleaseResponseV1, carries |request| Partition(request.handoff.from);
     133 on Bulk: ReleasedPageRequestV1 => PageResponseV1, carries |request| Partition(request.group);
+    183: BackedUpRequestV1 => BackedUpResponseV1;
 }

@@ -15,10 +15,11 @@ use parking_lot::Mutex;
 
 use nethical_audit::keys::Keyring;
 use nethical_audit_store::AuditStore;
+use nethical_audit_store::backup::Seed;
 use nethical_audit_store::cold::cache::Promoted;
 use nethical_audit_store::text::file::Texts;
 use nethical_env::{Env, Fault, Objects};
-use nethical_protocol::ids::{GroupId, LogId, ReplicaId};
+use nethical_protocol::ids::{GroupId, ReplicaId};
 use nethical_protocol::sometimes;
 use nethical_protocol::topology::{Placement, Topology};
 use nethical_raft::group::{Group, GroupParts};
@@ -35,6 +36,8 @@ use crate::audit::signing::signing_seeds::SigningSeeds;
 use crate::audit::storage::cold_tier::owner::OwnObjects;
 use crate::audit::storage::{cold_tier, scrub, text_index, warm_tier};
 use crate::auth::issuer_keys;
+use crate::backup::source::{Source, StateMachine};
+use crate::backup::{self, fetch, writer};
 use crate::control::{compact, sync};
 use crate::decide::apply::PartitionMachine;
 use crate::decide::replica::PartitionReplica;
@@ -71,8 +74,6 @@ const ROUND: Duration = Duration::from_millis(500);
 /// Maximum wait of a replica with an intact log for its peers' answers. After it, the replica
 /// starts without them.
 const SURVEY_TIMEOUT: Duration = Duration::from_secs(2);
-/// First era of every log.
-const FIRST_ERA: u32 = 1;
 
 type Start = fn(Arc<NodeHandles>) -> BoxFuture<'static, ()>;
 
@@ -141,7 +142,8 @@ async fn begin(
     let mut identity =
         Identity::load(&env.disk, options.node, &keyring).await.map_err(failed("this node's identity"))?;
     let own = |objects| OwnObjects::new(objects, env.clock.clone(), &options.cluster, cluster_id.clone());
-    env.objects = env.objects.take().map(|objects| Arc::new(own(objects)) as Arc<dyn Objects>);
+    let cold_store = env.objects.take().map(own);
+    env.objects = cold_store.clone().map(|objects| Arc::new(objects) as Arc<dyn Objects>);
     let (wal, recovered) = open_log(&env, &mut identity, on_fatal.clone()).await?;
     let ring_keys = RingKeys::open(env.disk.clone(), scope.clone(), &keyring, options.node)
         .await
@@ -167,6 +169,7 @@ async fn begin(
         on_fatal,
         wal,
     });
+    cold_store.into_iter().for_each(|objects| objects.inherit(handles.topology.clone()));
     if let Some(record) = bootstrap_record {
         handles.topology.set_bootstrap_record(record, &handles.options);
     }
@@ -177,6 +180,9 @@ async fn begin(
     scope.spawn(starter.clone().follow_topology());
     for (name, kind, start) in MAINTENANCE {
         spawn_task(&handles, name, kind, start);
+    }
+    if handles.replicas.backup.is_configured() {
+        spawn_task(&handles, "backup", Kind::Writes, |handles| backup::run(handles.backups.clone()).boxed());
     }
     for seat in handles.options.witnesses.clone() {
         scope.spawn(witness::run(handles.proofs.clone(), seat));
@@ -278,23 +284,46 @@ impl Starter {
     /// happened yet.
     async fn run_group(self: &Arc<Self>, group: GroupId, replica: ReplicaId, log: LogStore) -> Result<(), Fault> {
         log.observe_start(replica);
+        let (seed, state) = self.first_state(group, &log).await?.unzip();
         match group {
             GroupId::META => {
                 let system =
                     self.start_system_replica(group, replica, log, MetaMachine::default(), no_barrier()).await?;
                 *self.handles.replicas.meta.write() = Some(system.clone());
-                self.bootstrap_or_join(&system.group).await
+                self.bootstrap_or_join(&system.group, None).await
             }
             GroupId::CONTROL => {
-                let (store, barrier) = self.audit_store(group).await?;
-                let cluster_log = ClusterLog::new(&self.handles.options.cluster, store);
+                let (store, barrier) = self.audit_store(group, seed).await?;
+                let cluster_log = ClusterLog::new(&self.handles.options.cluster, store.clone());
                 let system =
                     self.start_system_replica(group, replica, log, ControlMachine::new(cluster_log), barrier).await?;
                 *self.handles.replicas.control.write() = Some(system.clone());
-                self.bootstrap_or_join(&system.group).await
+                let source = Source { store, machine: StateMachine::Control(system.machine) };
+                writer::start(&self.handles.backups, system.group.clone(), source);
+                self.bootstrap_or_join(&system.group, state).await
             }
-            _ => self.partition(group, replica, log).await,
+            _ => {
+                let group = self.partition(group, replica, log, seed).await?;
+                self.bootstrap_or_join(&group, state).await
+            }
         }
+    }
+
+    /// The audit log and the snapshot with which a group of a restored cluster begins. `None` for
+    /// every other start. A replica that comes late gets them from its leader, like any new one.
+    async fn first_state(&self, group: GroupId, log: &LogStore) -> Result<Option<(Seed, Vec<u8>)>, Fault> {
+        let handles = &self.handles;
+        let is_restored = handles.options.restored.is_some() && group != GroupId::META;
+        if !is_restored || handles.topology.was_added(group) || log.last_index() > 0 {
+            return Ok(None);
+        }
+        let snapshot = self.snapshot_store(group, no_barrier()).load().await.map_err(failed("the snapshot"))?;
+        let has_answered = |survey: &peers::PeerSurvey, peers| survey.bootstrapped || survey.answered == peers;
+        if snapshot.is_some() || self.survey_peers(group, has_answered, None).await.bootstrapped {
+            return Ok(None);
+        }
+        handles.replicas.starting.lock().insert(group, "is loading its state from the backup".to_owned());
+        fetch::first_state(&handles.backups, group).await.map(Some).map_err(|error| Fault(error.to_string()))
     }
 
     /// Finds out the id of the group's replica, and if its log still exists. Begins a new
@@ -388,11 +417,20 @@ impl Starter {
         Ok(SystemReplica { group, machine })
     }
 
-    async fn partition(self: &Arc<Self>, id: GroupId, replica: ReplicaId, log: LogStore) -> Result<(), Fault> {
+    async fn partition(
+        &self,
+        id: GroupId,
+        replica: ReplicaId,
+        log: LogStore,
+        seed: Option<Seed>,
+    ) -> Result<Group, Fault> {
         self.handles.keys.ring_keys.reopen(id);
-        let (store, barrier) = self.audit_store(id).await?;
-        let machine = Arc::new(Mutex::new(PartitionMachine::new(store.clone())?));
+        let (store, barrier) = self.audit_store(id, seed).await?;
+        let first_era = self.handles.topology.now().id_of(id, 0).log.era;
+        let machine = Arc::new(Mutex::new(PartitionMachine::begun_in(first_era, store.clone())?));
         let group = self.group_of(id, replica, log, machine.clone(), barrier).await?;
+        let source = Source { store: store.clone(), machine: StateMachine::Partition(machine.clone()) };
+        writer::start(&self.handles.backups, group.clone(), source);
         let replica = PartitionReplica::new(self.handles.context.clone(), group.clone(), machine, store);
         self.handles.replicas.put_partition(replica.clone());
         self.handles.env.scope.spawn(replica.clone().follow());
@@ -401,17 +439,21 @@ impl Starter {
         self.handles.env.scope.spawn(names::run(self.handles.agents.clone(), replica.clone()));
         self.handles.env.scope.spawn(dispatch::run(self.handles.notifications.clone(), replica.clone()));
         self.handles.env.scope.spawn(replica.run_housekeeping());
-        self.bootstrap_or_join(&group).await
+        Ok(group)
     }
 
     /// Opens a group's audit segments and starts their segment writer. Ends the segment writer of
-    /// an earlier start.
-    async fn audit_store(&self, group: GroupId) -> Result<(Arc<AuditStore>, SealBarrier), Fault> {
+    /// an earlier start. With a seed, the log begins with that.
+    async fn audit_store(&self, group: GroupId, seed: Option<Seed>) -> Result<(Arc<AuditStore>, SealBarrier), Fault> {
         if let Some(former) = self.handles.replicas.audit(group) {
             former.retire();
         }
-        let log = LogId { group, era: FIRST_ERA };
-        let store = AuditStore::open(self.handles.env.disk.clone(), &self.handles.options.cluster, log).await;
+        let log = self.handles.topology.now().log(group);
+        let (env, cluster) = (&self.handles.env, &self.handles.options.cluster);
+        let store = match seed {
+            Some(seed) => AuditStore::restore(env.disk.clone(), cluster, log, &seed, &*env.clock).await,
+            None => AuditStore::open(env.disk.clone(), cluster, log).await,
+        };
         let store = store.map_err(|error| Fault(format!("audit segments of partition {group}: {error}")))?;
         self.handles.replicas.put_audit(store.clone());
         let sealing = store.clone();

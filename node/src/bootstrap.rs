@@ -12,6 +12,9 @@
 
 use std::path::Path;
 
+use nethical_audit::keys::Keyring;
+
+use crate::certs::CaFiles;
 use crate::config::PeerConfig;
 
 pub mod files;
@@ -21,6 +24,7 @@ pub mod invitation;
 pub mod join;
 pub mod keys;
 pub mod plan;
+pub mod restore;
 pub mod settings;
 
 use settings::Settings;
@@ -41,14 +45,25 @@ pub fn provision(dir: &Path, head: &str, shared: &Settings, nodes: &[PeerConfig]
         &first.unwrap_or_else(|| dir.join("node-1")),
         shared.get("cluster.name").map_or("", String::as_str),
     )?;
+    provision_with(dir, head, shared, nodes, (&authority, &cluster_keys))
+}
+
+/// Like [`provision`], with this authority and these keys.
+fn provision_with(
+    dir: &Path,
+    head: &str,
+    shared: &Settings,
+    nodes: &[PeerConfig],
+    (authority, cluster_keys): (&CaFiles, &Keyring),
+) -> anyhow::Result<()> {
     for node in nodes {
         let own = dir.join(format!("node-{}", node.id));
         if own.join("data").join(LEFT).exists() {
             continue;
         }
         files::make(own.join("data"))?;
-        keys::ensure_certificate(&own, &authority, node)?;
-        keys::ensure_keyring(&own, &cluster_keys)?;
+        keys::ensure_certificate(&own, authority, node)?;
+        keys::ensure_keyring(&own, cluster_keys)?;
         settings::write(&own, head, node, shared, nodes)?;
     }
     Ok(())

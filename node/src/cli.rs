@@ -10,6 +10,7 @@ use nethical_cli::output::Format;
 
 use crate::demo;
 
+pub mod backup;
 pub mod config;
 pub mod dev;
 pub mod init;
@@ -23,7 +24,7 @@ const HELP_GROUPS: [(&str, &[&str]); 6] = [
     ("Govern", &["policy", "limit", "price", "approval", "agent", "hold", "channel"]),
     ("Audit and monitor", &["stats", "report", "audit", "monitor"]),
     ("Manage access", &["tenant", "key", "login", "auth"]),
-    ("Operate", &["init", "node", "home", "cluster", "config", "load"]),
+    ("Operate", &["init", "node", "home", "cluster", "backup", "config", "load"]),
 ];
 
 /// Govern AI agents: decide on each action before it happens, charge it to its limits and record it
@@ -62,6 +63,9 @@ enum Command {
     Preview(preview::PreviewArgs),
     #[command(flatten)]
     Client(nethical_cli::Command),
+    /// Show and verify the backup, and save a stopped node to it.
+    #[command(subcommand)]
+    Backup(backup::BackupCommand),
     /// Check and print configuration; generate completions and man pages.
     #[command(subcommand)]
     Config(config::ConfigCommand),
@@ -90,6 +94,7 @@ impl Cli {
         match self.command {
             Command::Node(args) => node::run(args, format),
             Command::Init(args) => init::run(args, format),
+            Command::Backup(command) => block_on(backup::run(command, format)),
             Command::Config(command) => config::run(command, format),
             Command::Dev(args) => block_on(dev::run(args, format)),
             Command::Demo(args) => block_on(demo::run(args, format)),

@@ -9,6 +9,7 @@
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
 use std::sync::Arc;
 
 use anyhow::Context;
@@ -16,11 +17,13 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 
+use nethical_audit::keys::keyring::parse_kek;
 use nethical_audit::keys::{KEY_BYTES, Keyring};
-use nethical_cli::files::replace_durably;
+use nethical_cli::files::{read_text, replace_durably};
 use nethical_env::KeyringFile;
 
 use crate::bootstrap::files::{random, shred};
+use crate::config::NodeConfig;
 
 /// The keyring's file, and the key that opens it.
 #[derive(Clone)]
@@ -37,6 +40,17 @@ impl SealedKeyring {
         Self { path, kek, turn: Arc::default() }
     }
 
+    /// Gets the key of a node's keyring from its command or its file.
+    pub fn of(config: &NodeConfig) -> anyhow::Result<Self> {
+        let (text, source) = match (&config.kek_command, &config.kek_path) {
+            (Some(command), _) => (output_of(command)?, "the output of keys.kek_command".to_owned()),
+            (None, Some(path)) => (read_text(path)?, path.display().to_string()),
+            (None, None) => anyhow::bail!("neither keys.kek nor keys.kek_command is set"),
+        };
+        let kek = parse_kek(&text).with_context(|| format!("{source} must hold 64 hex digits"))?;
+        Ok(Self::new(config.keyring_path.clone(), kek))
+    }
+
     /// Reads the keyring, and removes the rest of an older file that a crash has left.
     pub fn open(&self) -> anyhow::Result<Keyring> {
         let keyring = self.read()?;
@@ -44,7 +58,8 @@ impl SealedKeyring {
         Ok(keyring)
     }
 
-    fn read(&self) -> anyhow::Result<Keyring> {
+    /// Reads the keyring, and changes no file.
+    pub fn read(&self) -> anyhow::Result<Keyring> {
         let sealed = std::fs::read(&self.path).with_context(|| format!("reading {}", self.path.display()))?;
         Keyring::decode_sealed(&self.kek, &sealed).with_context(|| format!("opening {}", self.path.display()))
     }
@@ -105,6 +120,15 @@ impl SealedKeyring {
         let directory = self.path.parent().filter(|directory| !directory.as_os_str().is_empty());
         std::fs::File::open(directory.unwrap_or(Path::new(".")))?.sync_all()
     }
+}
+
+/// Runs a shell command and returns what it prints. Its errors go to the node's own.
+fn output_of(command: &str) -> anyhow::Result<String> {
+    let mut shell = Command::new("sh");
+    let ran = shell.args(["-c", command]).stdin(Stdio::null()).stderr(Stdio::inherit()).output();
+    let output = ran.context("starting keys.kek_command")?;
+    anyhow::ensure!(output.status.success(), "keys.kek_command has failed ({})", output.status);
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
 impl KeyringFile for SealedKeyring {

@@ -9,6 +9,7 @@ use clap::FromArgMatches;
 
 use nethical_cli::output;
 
+mod backup;
 mod ballast;
 mod bootstrap;
 mod certs;

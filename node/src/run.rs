@@ -16,7 +16,6 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
 use nethical_audit::keys::Keyring;
-use nethical_cli::files::read_text;
 use nethical_cluster::rules::compiled::Prepared;
 use nethical_cluster::runtime::bootstrap::{self, Refusal};
 use nethical_cluster::runtime::identity::short;
@@ -46,7 +45,7 @@ use crate::keyring::SealedKeyring;
 use crate::output::{Exit, stop};
 use crate::supervisor::tunnel::Tunnels;
 use crate::supervisor::{TaskSupervisor, remote};
-use crate::{renewal, telemetry, undrain};
+use crate::{backup, renewal, telemetry, undrain};
 
 mod decommission;
 mod ledger_metrics;
@@ -274,6 +273,7 @@ fn env(
     let blocking_pool = Arc::new(nethical_os::disk::RealBlockingPool::default());
     let evaluation_pool = Arc::new(nethical_os::disk::RealBlockingPool::new(worker_threads()));
     let objects = objects(config, &clock)?;
+    let backup = config.backup_location().map(|location| backup::open_stores(&location, &clock)).transpose()?;
     let (scope, seen) = (scope.clone(), transport.clone());
     let courier = Arc::new(nethical_os::courier::RealCourier::new(clock.clone(), config.private_networks.clone()));
     Ok((
@@ -290,6 +290,7 @@ fn env(
             blocking_pool,
             evaluation_pool,
             objects,
+            backup,
         },
         seen,
     ))
@@ -342,6 +343,9 @@ fn options(config: &NodeConfig) -> Options {
         promoted_bytes: config.promoted_bytes,
         copy_bytes_per_s: config.copy_bytes_per_s,
         witnesses: config.witnesses.clone(),
+        backup: config.backup_location(),
+        restored: config.restored,
+        clock_gap_max_s: config.clock_gap_max_s,
         first_policy: default_bundle_text().to_owned(),
     }
 }
@@ -352,9 +356,7 @@ fn addresses(member: &PeerConfig) -> (NodeId, Addresses) {
 }
 
 fn keyring(config: &NodeConfig) -> anyhow::Result<(Keyring, SealedKeyring)> {
-    let kek = nethical_audit::keys::keyring::parse_kek(&read_text(&config.kek_path)?)
-        .with_context(|| format!("{} must hold 64 hex digits", config.kek_path.display()))?;
-    let file = SealedKeyring::new(config.keyring_path.clone(), kek);
+    let file = SealedKeyring::of(config)?;
     let keyring = file.open()?;
     anyhow::ensure!(keyring.cluster == config.cluster, "the keyring is of cluster {:?}", keyring.cluster);
     Ok((keyring, file))

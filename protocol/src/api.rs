@@ -8,6 +8,7 @@ mod operation;
 mod agent;
 mod alarm;
 mod approval;
+mod backup;
 mod channel;
 mod credential;
 mod entry;
@@ -33,6 +34,7 @@ mod tenant;
 pub use agent::*;
 pub use alarm::*;
 pub use approval::*;
+pub use backup::*;
 pub use channel::*;
 pub use credential::*;
 pub use entry::*;
@@ -79,5 +81,6 @@ pub fn visit_operations(visitor: &mut impl Visitor) {
     member::visit(visitor);
     home::visit(visitor);
     group::visit(visitor);
+    backup::visit(visitor);
     status::visit(visitor);
 }

@@ -136,11 +136,31 @@ word_enum! {
     }
 }
 
+word_enum! {
+    /// Degradation level. It describes what callers get, and no level allows more than L0 would.
+    #[derive(Default)]
+    pub enum Level {
+        /// All is well.
+        L0 = "L0",
+        /// A backup's store, a witness or an issuer fails. All agents get verdicts.
+        L1 = "L1",
+        /// A node is missing or not ready, or some partitions decide nothing.
+        L2 = "L2",
+        /// Nothing is decided. Records and proofs that the node has can be read.
+        L3 = "L3",
+        /// The node that was asked has no data to serve.
+        #[default]
+        L4 = "L4",
+    }
+}
+
 /// What a cluster's state means for people.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Diagnosis {
     /// The state in one word.
     pub condition: Condition,
+    /// The degradation level.
+    pub level: Level,
     /// Says if agents are being governed.
     pub sentence: String,
     /// Everything that is not as it should be, the most urgent first.
@@ -166,6 +186,8 @@ pub struct ClusterStatus {
     /// What needs attention, in words: a bootstrap that waits, survival goals that are not met,
     /// nodes whose settings differ from those of their home, and regions without a home.
     pub warnings: Vec<String>,
+    /// The services outside the cluster that fail, in words.
+    pub outages: Vec<String>,
     /// Status of every home.
     pub homes: Vec<HomeStatus>,
     /// Status of every member, asked now.

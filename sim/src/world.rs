@@ -522,6 +522,7 @@ impl Fleet {
             kv: machine.kv.clone(),
             directory: Arc::new(PresenceTable::new(node, clock)),
             objects: Some(self.inner.objects.attach(node, scope.clone())),
+            backup: None,
             blocking_pool: Arc::new(nethical_env::InlinePool),
             evaluation_pool: Arc::new(nethical_env::InlinePool),
         };

@@ -51,6 +51,19 @@ pub struct Env {
     pub evaluation_pool: Arc<dyn BlockingPool>,
     /// The cluster's object store, if it has one. Without it no segment moves to the cold tier.
     pub objects: Option<Arc<dyn Objects>>,
+    /// The object stores of the cluster's backup, if it has one.
+    pub backup: Option<BackupStores>,
+}
+
+/// The object stores of a backup.
+#[derive(Clone)]
+pub struct BackupStores {
+    /// Has the control group, and all homes without a store of their own.
+    pub main: Arc<dyn Objects>,
+    /// Has the key-encryption keys. Without it, they are in the stores of their partitions.
+    pub keys: Option<Arc<dyn Objects>>,
+    /// Stores of single homes, by the home's name.
+    pub homes: BTreeMap<String, Arc<dyn Objects>>,
 }
 
 /// Time. `now` never goes back; `wall` may jump either way.

@@ -12,6 +12,7 @@ use crate::audit::proofs::messages::{
 use crate::audit::signing::CheckpointSigner;
 use crate::control::leader_memory::{PartitionCheckpoints, Witnessed};
 use crate::replicas::LocalReplicas;
+use crate::runtime::machine::Machine;
 use crate::runtime::options::Options;
 use crate::runtime::rpc::{Rpc, rpcs};
 use crate::runtime::topology::TopologyWatch;
@@ -28,6 +29,7 @@ pub struct Proofs {
     pub env: Env,
     pub options: Arc<Options>,
     pub topology: Arc<TopologyWatch>,
+    pub machine: Arc<Machine>,
     pub rpc: Arc<Rpc>,
     pub replicas: Arc<LocalReplicas>,
     pub signer: Arc<CheckpointSigner>,

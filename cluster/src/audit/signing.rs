@@ -17,6 +17,7 @@ use nethical_protocol::sometimes;
 
 use crate::audit::signing::signing_seeds::SigningSeeds;
 use crate::rules::cache::Rules;
+use crate::runtime::backup_state::BackupState;
 use crate::runtime::options::Options;
 
 pub mod keys;
@@ -26,6 +27,7 @@ pub mod signing_seeds;
 pub struct CheckpointSigner {
     pub options: Arc<Options>,
     pub rules: Arc<Rules>,
+    pub backup: Arc<BackupState>,
     /// Seeds of the keys with which this node signs and vouches.
     pub seeds: SigningSeeds,
     /// Signer with which this node last vouched, with its public key.
@@ -59,6 +61,7 @@ pub fn keys_of(signer: &CheckpointSigner, origin: &str) -> Vec<VerifierKey> {
 /// not confirmed the current keys recently.
 pub fn signers(signer: &CheckpointSigner, store: &AuditStore) -> Result<Arc<Signers>, Problem> {
     signer.rules.check_caught_up()?;
+    signer.backup.check_cleared(store.log().group)?;
     let by = in_force(signer);
     let mut known = store.signers.lock();
     if let Some(known) = known.as_ref().filter(|known| known.by == by) {

@@ -64,6 +64,8 @@ async fn refresh(auth: Arc<Auth>, issuer: Arc<Declared>) {
     if !learnt.why.is_empty() {
         tracing::warn!(issuer = issuer.spec.name, why = learnt.why, "an issuer's keys were not fetched");
     }
+    let failure = Some(learnt.why.clone()).filter(|why| !why.is_empty());
+    auth.machine.note_service(format!("the issuer {}", issuer.spec.name), failure, clock.now());
     auth.tokens.learn(learnt);
 }
 

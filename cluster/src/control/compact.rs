@@ -33,6 +33,9 @@ pub async fn run(client: Arc<ControlClient>) {
         let revision = control.machine.lock().state.revision();
         let groups = topology_of(&client, &control).groups.into_iter().map(|placement| placement.group);
         let through = client.heard.applied_by_all(groups.filter(|group| group.is_partition())).min(revision);
+        // A restore must find all facts after those that a partition's backup has.
+        let backup = &client.replicas.backup;
+        let through = if backup.is_configured() { through.min(*backup.revision_of_all.lock()) } else { through };
         let revisions_min = probe::knob("control.compact-revisions", COMPACT_REVISIONS);
         let is_due = control.machine.lock().state.is_compaction_due(through, revisions_min);
         if !is_due {

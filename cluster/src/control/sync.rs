@@ -9,7 +9,7 @@ use sha2::{Digest, Sha256};
 
 use nethical_audit::body;
 use nethical_env::timeout;
-use nethical_governance::command::{ApplyControlV1, HeaderV1};
+use nethical_governance::command::{ApplyControlV1, CommandV1, HeaderV1};
 use nethical_protocol::control::{RevisedFact, TenantSpec};
 use nethical_protocol::ids::{ControlRevision, GroupId, NodeId};
 use nethical_protocol::limits::{ENTRY_BYTES_MAX, FRAME_BYTES_MAX};
@@ -22,6 +22,7 @@ use crate::control::messages::{ChangeRulesV1, FetchRulesRequestV1, FetchRulesRes
 use crate::decide::replica::PartitionReplica;
 use crate::replicas::SystemReplica;
 use crate::replicas::leaders::{CALL_TIMEOUT, confirmed_leader, control_leader, control_led_here, update_control_hint};
+use crate::rules::view::ControlView;
 use crate::rules::{ControlCommandV1, ControlMachine};
 
 /// Interval between fetches without a notification.
@@ -156,6 +157,20 @@ async fn propagate(client: &ControlClient, replica: &Arc<PartitionReplica>) -> b
     if from >= view.revision() || awaits_rules {
         return false;
     }
+    let Some(CommandV1 { header, body }) = facts_after(&view, from) else {
+        // Compaction waits for every partition, so another leader has applied what is missing.
+        tracing::warn!(partition = %leader_state.group(), %from, "this leader is behind the compacted control history");
+        return false;
+    };
+    if let Err(problem) = replica.propose(&leader_state, header, body, CALL_TIMEOUT).await {
+        tracing::debug!(partition = %leader_state.group(), %problem, "control facts were not carried this time");
+    }
+    true
+}
+
+/// The command with the next facts for a partition at this revision. `None` if the view has none,
+/// or no longer has them all.
+pub fn facts_after(view: &ControlView, from: ControlRevision) -> Option<CommandV1> {
     let mut facts = view.facts_after(from, FACTS_MAX);
     facts.truncate(page_len(&facts, FACTS_BYTES_MAX));
     let to_rev = facts.last().map_or(from, |fact| fact.revision);
@@ -163,18 +178,12 @@ async fn propagate(client: &ControlClient, replica: &Arc<PartitionReplica>) -> b
     let lines = changes.map(|change| format!("{}\n{}\n{}", change.revision, change.by, change.what));
     let digests: Vec<[u8; 32]> = lines.map(|line| Sha256::digest(line).into()).collect();
     if digests.is_empty() || digests.len() as u64 != to_rev.0 - from.0 {
-        // Compaction waits for every partition, so another leader has applied what is missing.
-        tracing::warn!(partition = %leader_state.group(), %from, "this leader is behind the compacted control history");
-        return false;
+        return None;
     }
     let stamped = FactsV2 { facts: facts.clone(), digests };
     let bytes = rkyv::to_bytes::<Error>(&stamped).expect("encoding into memory cannot fail");
     let header = HeaderV1::ApplyControl(ApplyControlV1 { from_rev: from, to_rev, facts });
-    let applied = replica.propose(&leader_state, header, body::plain(&bytes).0, CALL_TIMEOUT).await;
-    if let Err(problem) = applied {
-        tracing::debug!(partition = %leader_state.group(), %problem, "control facts were not carried this time");
-    }
-    true
+    Some(CommandV1 { header, body: body::plain(&bytes).0 })
 }
 
 /// Body of a control leaf. Contains only keyed ids, numbers and digests.

@@ -10,13 +10,13 @@ use bytes::Bytes;
 use rkyv::rancor::Error;
 use tokio::sync::watch;
 
-use nethical_audit::leaf::LeafV1;
+use nethical_audit::leaf::{LeafEvent, LeafV1};
 use nethical_audit::tree::Frontier;
 use nethical_audit_store::AuditStore;
 use nethical_audit_store::tail::{Record, Trail};
 use nethical_env::Fault;
 use nethical_governance::command::{CommandV1, EntryV1};
-use nethical_governance::ledger::{Applied, ExpiredItem, Ledger};
+use nethical_governance::ledger::{Applied, EraOpened, ExpiredItem, Ledger};
 use nethical_governance::outcome::OutcomeV1;
 use nethical_protocol::ids::{ControlRevision, LogId};
 use nethical_protocol::{always, probe};
@@ -83,13 +83,33 @@ impl PartitionMachine {
     /// Creates the state of a new log, whose first leaf opens the era. During replay, the tree must
     /// match the segments already in `store`.
     pub fn new(store: Arc<AuditStore>) -> Result<Self, Fault> {
+        let era = store.log().era;
+        Self::begun_in(era, store)
+    }
+
+    /// Like [`PartitionMachine::new`], for a log that may have begun before a restore. A new replica
+    /// stores its first leaf before it gets a snapshot.
+    pub fn begun_in(era: u32, store: Arc<AuditStore>) -> Result<Self, Fault> {
         let (position, log) = (watch::channel((0, 0)).0, store.log());
         let (ledger, growth) = (Ledger::new(log.group.0), LogAppender::new(store));
         let mut machine = Self { log, ledger, growth, made: Vec::new(), position };
-        let (opened, _) = record_of(leaf::era_opened(log), Bytes::new());
+        let (opened, _) = record_of(leaf::era_opened(LogId { era, ..log }), Bytes::new());
         machine.keep(&opened);
         machine.growth.check_stored()?;
         Ok(machine)
+    }
+
+    /// Continues the log in a new era, with a leaf that names the tree so far. Only a restore does
+    /// this, while no node runs.
+    pub fn open_era(&mut self, era: u32, now_ns: u64) -> Result<EraOpened, Fault> {
+        let ((old_size, old_root), revision) = (self.tree(), self.ledger.control_revision());
+        let ended = self.ledger.open_era(now_ns);
+        self.log.era = era;
+        let event = LeafEvent::EraOpened { old_size, old_root };
+        let opened = LeafV1 { leaf_index: old_size, now_ns: self.ledger.now_ns(), event, ..leaf::era_opened(self.log) };
+        self.keep(&record_of(opened, Bytes::new()).0);
+        self.ledger.take_expired().iter().try_for_each(|lapsed| self.record_lapsed(0, revision, lapsed))?;
+        Ok(ended)
     }
 
     /// Id of the log.

@@ -42,6 +42,8 @@ pub struct PartitionReplica {
     retired: AtomicBool,
     /// Time at which the group last had a leader that may decide.
     had_leader_at: Mutex<Option<Duration>>,
+    /// Reason why this replica could not begin its last term.
+    pub obstacle: Mutex<Option<Problem>>,
     /// Notes on the cold tier.
     pub cold: ColdState,
     /// Nodes that may still hold key-encryption keys to be destroyed, as last reported to the
@@ -68,6 +70,7 @@ impl PartitionReplica {
             leader_state,
             retired,
             had_leader_at: Mutex::default(),
+            obstacle: Mutex::default(),
             cold,
             ring_awaiting,
         })
@@ -103,7 +106,9 @@ impl PartitionReplica {
         let mut leadership = self.group.leadership();
         loop {
             let now = *leadership.borrow_and_update();
-            self.end_stale_term(now);
+            self.context.clock_monitor.note_past(self.machine.lock().ledger.now_ns());
+            let is_cleared = self.context.backup.check_cleared(self.group.id()).is_ok();
+            self.end_stale_term(if is_cleared { now } else { Leadership::default() });
             if now.here && self.leader_state().is_none() && self.begin(now.term).await.is_err() {
                 let wait = if self.step_down_if_skewed().await { HOUSEKEEPING } else { BEGIN_RETRY };
                 self.context.env.clock.sleep(wait).await;
@@ -158,14 +163,19 @@ impl PartitionReplica {
     }
 
     async fn begin(&self, term: u64) -> Result<(), ()> {
+        self.context.backup.check_cleared(self.group.id()).map_err(drop)?;
         // A confirmed read means that the term's blank entry is applied here. No actor may start
         // before that.
         let confirmed = timeout(&*self.context.env.clock, CONFIRM_TIMEOUT, self.group.confirm()).await;
         confirmed.ok_or(())?.map_err(|_| ())?;
         nethical_env::pass(&*self.context.env.clock, "lead.begin").await;
         let leader_state = LeaderState::begin(self.context.clone(), self.group.clone(), self.machine.clone(), term);
-        let leader_state = leader_state
-            .map_err(|problem| tracing::warn!(partition = %self.group.id(), %problem, "cannot lead yet"))?;
+        let before = std::mem::replace(&mut *self.obstacle.lock(), leader_state.as_ref().err().cloned());
+        let leader_state = leader_state.map_err(|problem| {
+            if before.is_none_or(|before| before.code != problem.code) {
+                tracing::warn!(partition = %self.group.id(), %problem, "cannot lead yet");
+            }
+        })?;
         *self.leader_state.write() = Some(leader_state);
         self.context.rules.contact.wanted.notify_one();
         Ok(())

@@ -53,6 +53,8 @@ const REWRAPPED_MAX: usize = 256;
 const DESTROYING: &str = "key-encryption keys to be destroyed";
 /// Shown before that, while cold files must be replaced.
 const RENEWING: &str = "files of the cold tier to be rebuilt";
+/// Shown while the backup may still have old key-encryption keys.
+const FORGETTING: &str = "key-encryption keys to be removed from the backup";
 /// Maximum number of erasures in one answer.
 const VIEWS_MAX: usize = 1_000;
 
@@ -260,7 +262,9 @@ async fn settle(
         erasure.topology.holders(group)
     };
     let asked: Vec<u64> = holders.iter().map(|node| node.0).collect();
-    let request = RingKeyRequestV1::Held { group: group.0, past: past.clone(), least, asked: asked.clone() };
+    let asks_backup = erasure.replicas.backup.is_configured();
+    let request =
+        RingKeyRequestV1::Held { group: group.0, past: past.clone(), least, asked: asked.clone(), asks_backup };
     let others: Vec<NodeId> = holders.into_iter().filter(|node| *node != own).collect();
     let answers = join_all(others.iter().map(|node| call(erasure, *node, &request))).await;
     let none = Some(RingKeyResponseV1::Held(Vec::new()));
@@ -270,7 +274,8 @@ async fn settle(
     let is_own =
         !own_left.is_empty() || !text_index::is_clean(&erasure.storage, replica) || !covers(erasure, group, &asked);
     awaiting.extend((is_own && !probe::planted("ring-key-kept")).then_some(own));
-    let is_settled = awaiting.is_empty() || probe::planted("erased-before-all-answered");
+    let is_forgotten = erasure.replicas.backup.has_forgotten(group, &past);
+    let is_settled = (awaiting.is_empty() && is_forgotten) || probe::planted("erased-before-all-answered");
     *replica.ring_awaiting.lock() = awaiting;
     if !is_settled {
         sometimes!(true, "an erasure waited for a replica");
@@ -329,7 +334,10 @@ async fn answer(
             let RingKey { order, key, .. } = keys.find(group, ring).ok_or("it is not here")?;
             Ok(RingKeyResponseV1::Key { order, key })
         }
-        RingKeyRequestV1::Held { past, least, asked, .. } => {
+        RingKeyRequestV1::Held { past, least, asked, asks_backup, .. } => {
+            if erasure.replicas.backup.is_configured() && !asks_backup {
+                return Err("the backup may have the keys, and the leader has none in its settings".into());
+            }
             // Destroys old keys now, without waiting for the replica's next check. A node without a
             // replica of the group destroys none.
             if let Some(replica) = erasure.replicas.partition(group) {
@@ -366,12 +374,15 @@ impl ErasuresRequestV1 {
     pub(crate) async fn handle(self, erasure: Arc<Erasure>, _: NodeId) -> ErasuresResponseV1 {
         let led = erasure.replicas.partitions().into_iter().filter(|replica| replica.leader_state().is_some());
         let of = |replica: Arc<PartitionReplica>| {
-            let state = replica.machine.lock().ledger.erasure_state();
+            let machine = replica.machine.lock();
+            let (state, past) = (machine.ledger.erasure_state(), machine.ledger.subjects().past().to_vec());
+            drop(machine);
             GroupErasureV1 {
                 group: replica.group.id().0,
                 state,
                 awaiting: replica.ring_awaiting.lock().iter().map(|node| node.0).collect(),
                 in_files: cold_tier::holds_erased(&replica),
+                in_backup: !past.is_empty() && !erasure.replicas.backup.has_forgotten(replica.group.id(), &past),
             }
         };
         ErasuresResponseV1 { groups: led.map(of).collect() }
@@ -470,6 +481,7 @@ fn awaited(revision: ControlRevision, reports: &Reports) -> Vec<ErasureAwaits> {
             Some(report) if report.state.is_complete(revision) => return None,
             Some(report) if report.state.control_rev < revision => "to hear of it",
             Some(report) if report.in_files => RENEWING,
+            Some(report) if report.in_backup => FORGETTING,
             Some(_) => DESTROYING,
         };
         let nodes = report.as_ref().map(|report| report.awaiting.clone()).unwrap_or_default();
@@ -480,7 +492,7 @@ fn awaited(revision: ControlRevision, reports: &Reports) -> Vec<ErasureAwaits> {
 
 /// True if the group may not have heard of the erasure, so that its data may still be read.
 fn is_pending(awaits: &ErasureAwaits) -> bool {
-    ![DESTROYING, RENEWING].contains(&awaits.what.as_str())
+    ![DESTROYING, RENEWING, FORGETTING].contains(&awaits.what.as_str())
 }
 
 fn broken(error: std::io::Error) -> Problem {

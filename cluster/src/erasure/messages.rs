@@ -34,6 +34,8 @@ message! {
             least: u64,
             /// All nodes that are asked. A node that knows of another holder refuses.
             asked: Vec<u64>,
+            /// True if the sender waits for the backup too. A node with a backup refuses otherwise.
+            asks_backup: bool,
         },
     }
 
@@ -75,4 +77,6 @@ pub struct GroupErasureV1 {
     pub awaiting: Vec<u64>,
     /// True if files of the cold tier still contain erased bodies.
     pub in_files: bool,
+    /// True if the backup may still have a key-encryption key to be destroyed.
+    pub in_backup: bool,
 }

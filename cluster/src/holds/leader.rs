@@ -145,6 +145,7 @@ async fn held(
 ) -> HoldAgentResponseV1 {
     let (entry, at) = replica.propose(leader_state, header, sealed, TIMEOUT).await?;
     let log = replica.machine.lock().log();
+    holds.replicas.backup.hurry(log.group);
     match &entry.results[at].outcome {
         OutcomeV1::HoldChanged { missing, .. } => {
             let leaf_index = entry.results[at].record.as_ref().map_or(0, |record| record.leaf.leaf_index);

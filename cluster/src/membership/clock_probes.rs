@@ -1,5 +1,7 @@
 //! Probes every peer once a second: for its wall clock, its free space, and the round trip to it.
+//! Also passes on an operator's word that the clocks are right.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -7,10 +9,12 @@ use bytes::Bytes;
 use futures::future::join_all;
 
 use nethical_env::Lane;
-use nethical_protocol::ids::NodeId;
+use nethical_protocol::api::Confirmed;
+use nethical_protocol::ids::{GroupId, NodeId};
+use nethical_protocol::time::rfc3339;
 
 use crate::membership::Membership;
-use crate::membership::messages::KIND_PROBE;
+use crate::membership::messages::{ConfirmClockRequestV1, ConfirmClockResponseV1, KIND_PROBE};
 
 /// Interval between two probes of a peer.
 const PROBE_EVERY: Duration = Duration::from_secs(1);
@@ -20,6 +24,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 /// Probes all peers at once, and again soon if one did not answer. Runs until the node stops.
 pub async fn run(membership: Arc<Membership>) {
     loop {
+        membership.clock_monitor.note_clock(&*membership.env.clock);
         let all = probe_all(&membership).await;
         membership.env.clock.tick(if all { PROBE_EVERY } else { PROBE_EVERY / 10 }).await;
     }
@@ -42,4 +47,24 @@ async fn probe_clock(membership: &Membership, peer: NodeId) -> bool {
     membership.round_trips.record(peer, clock.now().saturating_sub(sent));
     membership.env.directory.record_contact(peer, clock.now());
     true
+}
+
+/// Tells all nodes that an operator has confirmed this node's clock.
+pub(super) async fn confirm(membership: &Membership) -> Confirmed {
+    let request = ConfirmClockRequestV1 { wall_ns: membership.env.clock.wall_ns() };
+    let (answers, _) = membership.rpc.gather(&request, PROBE_EVERY).await;
+    let partitions: BTreeSet<GroupId> = answers.into_values().flat_map(|answer| answer.partitions).collect();
+    Confirmed { partitions: partitions.into_iter().collect() }
+}
+
+impl ConfirmClockRequestV1 {
+    pub(crate) async fn handle(self, membership: Arc<Membership>, _: NodeId) -> ConfirmClockResponseV1 {
+        if membership.clock_monitor.check_gap(&*membership.env.clock, membership.topology.size()).is_ok() {
+            return ConfirmClockResponseV1 { partitions: Vec::new() };
+        }
+        tracing::warn!(time = rfc3339(self.wall_ns), "an operator has confirmed the clock");
+        membership.clock_monitor.note_past(self.wall_ns);
+        let partitions = membership.replicas.partitions();
+        ConfirmClockResponseV1 { partitions: partitions.iter().map(|replica| replica.group.id()).collect() }
+    }
 }

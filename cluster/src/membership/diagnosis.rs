@@ -4,7 +4,7 @@
 use itertools::Itertools;
 
 use nethical_protocol::ids::GroupId;
-use nethical_protocol::status::{ClusterStatus, Condition, Diagnosis, NodeStatus, PartitionStatus};
+use nethical_protocol::status::{ClusterStatus, Condition, Diagnosis, Level, NodeStatus, PartitionStatus};
 use nethical_protocol::time::rfc3339;
 use nethical_protocol::topology::MemberState;
 
@@ -15,7 +15,7 @@ pub fn of(status: &ClusterStatus) -> Diagnosis {
         (Some(loss), governed) => format!("{loss}: {governed}"),
         (None, governed) => capitalised(&governed),
     };
-    Diagnosis { condition: seen.condition(), sentence, details: seen.details(), next: seen.next() }
+    Diagnosis { condition: seen.condition(), level: seen.level(), sentence, details: seen.details(), next: seen.next() }
 }
 
 /// A status, sorted by what matters.
@@ -27,7 +27,7 @@ struct Triage<'a> {
     partitions: Vec<&'a PartitionStatus>,
     /// Those of them that decide nothing.
     standing: Vec<&'a PartitionStatus>,
-    /// The control or the meta group, if it has no leader.
+    /// The control or the meta group, if it has no leader, or one that waits for the backup.
     headless: Vec<&'a PartitionStatus>,
 }
 
@@ -40,7 +40,7 @@ impl<'a> Triage<'a> {
             gone: status.nodes.iter().filter(|node| !node.answers()).collect(),
             unready: status.nodes.iter().filter(|node| node.answers() && !node.ready).collect(),
             standing: partitions.iter().copied().filter(|group| !group.decides()).collect(),
-            headless: others.into_iter().filter(|group| group.leader.is_none()).collect(),
+            headless: others.into_iter().filter(|group| !group.decides()).collect(),
             partitions,
         }
     }
@@ -52,7 +52,11 @@ impl<'a> Triage<'a> {
     /// The beginning of the sentence, if nodes or the control group's leader are missing.
     fn loss(&self) -> Option<String> {
         match (self.gone.len(), self.status.nodes.len()) {
-            (0, _) => self.lacks_control().then(|| "The control group has no leader".to_owned()),
+            (0, _) => self
+                .headless
+                .iter()
+                .any(|group| GroupId(group.id) == GroupId::CONTROL && group.leader.is_none())
+                .then(|| "The control group has no leader".to_owned()),
             (1, all) => Some(format!("1 of {all} nodes is gone")),
             (gone, all) => Some(format!("{gone} of {all} nodes are gone")),
         }
@@ -98,6 +102,16 @@ impl<'a> Triage<'a> {
         }
     }
 
+    fn level(&self) -> Level {
+        match self.condition() {
+            Condition::Healthy if self.status.outages.is_empty() => Level::L0,
+            Condition::Healthy => Level::L1,
+            Condition::Degraded | Condition::PartlyUnavailable => Level::L2,
+            Condition::Unavailable if self.partitions.is_empty() => Level::L4,
+            Condition::Unavailable => Level::L3,
+        }
+    }
+
     fn details(&self) -> Vec<String> {
         let gone = self.gone.iter().map(|node| {
             let NodeStatus { id, region, http, state, gone_since_ms, .. } = node;
@@ -124,6 +138,7 @@ impl<'a> Triage<'a> {
             .chain(unready)
             .chain(self.unavailable_partitions())
             .chain(self.under_replicated())
+            .chain(self.status.outages.iter().cloned())
             .chain(self.status.warnings.iter().cloned())
             .chain(states)
             .chain(moves)

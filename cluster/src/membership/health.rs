@@ -10,6 +10,7 @@ use std::time::Duration;
 use metrics::gauge;
 
 use nethical_protocol::ids::{GroupId, NodeId};
+use nethical_protocol::status::Level;
 use nethical_protocol::topology::{MemberState, Topology};
 use nethical_raft::group::{Group, Progress};
 
@@ -27,6 +28,8 @@ pub const MEMBERS: &str = "nethical_members";
 pub const MOVES_OPEN: &str = "nethical_moves_open";
 /// Time since this node reached the control group.
 pub const CONTROL_SILENT_SECONDS: &str = "nethical_control_silent_seconds";
+/// The degradation level as this node sees it, from 0 to 4.
+pub const DEGRADATION_LEVEL: &str = "nethical_degradation_level";
 
 /// Memory between two looks.
 #[derive(Debug, Default)]
@@ -69,6 +72,15 @@ impl Health {
             led.insert(group.id(), (progress.term, group.log().last_index()));
         }
         self.led = led;
+        let is_missing = topology.active().any(|member| !present.contains(&member.node));
+        let level = match () {
+            () if topology.homes.is_empty() => Level::L4,
+            () if membership.rules.check_caught_up().is_err() => Level::L3,
+            () if is_missing || headless + thin > 0 || !membership.is_ready() => Level::L2,
+            () if !membership.outages().is_empty() => Level::L1,
+            () => Level::L0,
+        };
+        gauge!(DEGRADATION_LEVEL).set(level as u8);
         gauge!(WITHOUT_LEADER).set(f64::from(headless));
         gauge!(UNDER_REPLICATED).set(f64::from(thin));
         gauge!(REPLICAS_BEHIND).set(behind as f64);

@@ -12,6 +12,18 @@ use crate::runtime::message::message;
 pub const KIND_PROBE: u16 = 52;
 
 message! {
+    /// Says that an operator has confirmed the sender's wall clock.
+    struct ConfirmClockRequestV1 {
+        /// That clock, in nanoseconds since 1970.
+        pub wall_ns: u64,
+    }
+
+    /// Answer to a confirmed clock.
+    struct ConfirmClockResponseV1 {
+        /// The receiver's partitions, if it was waiting for that.
+        pub partitions: Vec<GroupId>,
+    }
+
     /// Asks a peer for its knowledge of the sender's replica.
     struct HelloRequestV1 {
         /// The group.

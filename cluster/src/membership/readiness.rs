@@ -35,6 +35,11 @@ impl Membership {
             check("signing-key", self.check_signing_key()),
             check("segment-writer", self.check_segment_writer()),
         ];
+        if self.replicas.backup.is_configured() {
+            let cleared = || Ok("stops no replica here".to_owned());
+            let counts = |group: GroupId| group == GroupId::META || self.topology.is_settled_here(group);
+            checks.insert(1, check("backup", self.replicas.backup.obstacle(counts).map_or_else(cleared, Err)));
+        }
         // Connections outlive a certificate. A node that still decides stays ready.
         let certificate = self.machine.check_certificate(self.env.clock.wall_ns());
         let decides = checks.iter().all(|check| check.ok);
@@ -73,6 +78,7 @@ impl Membership {
     /// Passes with too few known clocks, because leaders that have begun go on deciding.
     fn check_clock(&self) -> Result<String, String> {
         self.context.check_clock().map_err(|problem| problem.detail)?;
+        self.clock_monitor.check_gap(&*self.env.clock, self.topology.size()).map_err(|problem| problem.detail)?;
         Ok(self.missing_clocks().unwrap_or_else(|| "agrees with the others".to_owned()))
     }
 
@@ -144,6 +150,12 @@ impl Membership {
             Some(replica) => Err(format!("the segment writer of partition {} is behind", replica.group.id())),
             None => Ok("keeps up".to_owned()),
         }
+    }
+
+    /// Describes the services outside the cluster that fail for this node.
+    pub fn outages(&self) -> Vec<String> {
+        let backup = self.replicas.backup.problem().map(|why| format!("the backup is not kept up to date: {why}"));
+        backup.into_iter().chain(self.machine.outages(self.env.clock.now())).collect()
     }
 
     /// True if all checks pass.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use nethical_protocol::ids::NodeId;
+use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_raft::group::{Group, Progress};
 
 use crate::audit::signing;
@@ -23,6 +23,7 @@ impl ReportRequestV1 {
             heard: env.directory.silence().into_iter().map(|(node, silent)| (node.0, ms(silent))).collect(),
             ready: membership.is_ready(),
             home_warning: membership.home_warning(),
+            outages: membership.outages(),
             groups: membership
                 .replicas
                 .replicas()
@@ -43,10 +44,21 @@ fn group_report(membership: &Membership, group: &Group, leaves: u64) -> GroupRep
     GroupReportV1 { group: group.id().0, leads, refuses, term, applied, leaves, voters }
 }
 
-/// Returns the reason why this leader would refuse a decision now. Only partitions decide.
+/// Returns the reason why this leader would refuse a decision now. Only partitions decide, but the
+/// control group may wait for the backup too.
 fn refusal(membership: &Membership, group: &Group) -> Option<String> {
-    match membership.replicas.partition(group.id())?.leader_state() {
+    if let Some(problem) =
+        membership.replicas.backup.check_cleared(group.id()).err().filter(|_| group.id() != GroupId::META)
+    {
+        return Some(problem.detail);
+    }
+    let replica = membership.replicas.partition(group.id())?;
+    let obstacle = || replica.obstacle.lock().clone().map(|problem| problem.detail);
+    match replica.leader_state() {
         Some(leader_state) => leader_state.check_may_decide().err().map(|problem| problem.detail),
-        None => membership.missing_clocks().or_else(|| Some("its leader has not begun to decide".to_owned())),
+        None => membership
+            .missing_clocks()
+            .or_else(obstacle)
+            .or_else(|| Some("its leader has not begun to decide".to_owned())),
     }
 }

@@ -4,6 +4,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use itertools::Itertools;
+
 use nethical_protocol::control::caller::{Caller, Verb};
 use nethical_protocol::error::Problem;
 use nethical_protocol::ids::{GroupId, NodeId};
@@ -44,6 +46,8 @@ pub async fn cluster_status(membership: &Arc<Membership>) -> ClusterStatus {
     // All nodes of a region without a home say the same.
     let mut warnings: BTreeSet<String> = reports.iter().filter_map(|report| report.home_warning.clone()).collect();
     warnings.extend(topology.unmet_goals().chain(membership.check_bootstrap().err()));
+    // Nodes word the same outage differently, so each service is named once.
+    let outages = reports.iter().flat_map(|report| &report.outages);
     let status = ClusterStatus {
         diagnosis: Diagnosis::default(),
         by: membership.options.node.0,
@@ -51,6 +55,7 @@ pub async fn cluster_status(membership: &Arc<Membership>) -> ClusterStatus {
         moves: topology.changes_open() as u32,
         survival: if topology.homes.is_empty() { String::new() } else { reached.survival(None).to_string() },
         warnings: warnings.into_iter().collect(),
+        outages: outages.unique_by(|outage| outage.split(": ").next()).cloned().collect(),
         homes: HomeStatus::all(&reached),
         nodes: topology.active().map(|member| node_status(member, &groups, &reports, now_ms)).collect(),
         groups,
@@ -132,6 +137,7 @@ mod tests {
             heard,
             ready: true,
             home_warning: None,
+            outages: Vec::new(),
             groups: vec![group],
             shadow,
             canary,

@@ -29,6 +29,8 @@ const KEPT_ENTRIES: u64 = 256;
 const CONTROL_REPLAY_ENTRIES: u64 = 256;
 /// Log segments that a group may pin for a new replica: 1 GiB.
 const HELD_SEGMENTS_MAX: u64 = 64;
+/// Log segments that a group may pin for the backup: 128 MiB.
+const BACKUP_SEGMENTS_MAX: u64 = 8;
 /// Minimum time for which a leader keeps a group before moving it to the preferred node.
 const TRANSFER_AFTER: Duration = Duration::from_secs(3);
 /// Number of entries of the previous round that a successor may still lack.
@@ -105,9 +107,13 @@ async fn write_bootstrap(membership: &Membership) -> Result<(), Refusal> {
     let Some(system) = system.filter(|system| system.group.leadership().borrow().here) else { return Ok(()) };
     let confirmed = timeout(&*membership.env.clock, CONFIRM_TIMEOUT, system.group.confirm()).await;
     let is_new = matches!(confirmed, Some(Ok(()))) && system.machine.lock().bootstrap_record.is_none();
-    if is_new
-        && let Some(topology) = first_homes::plan(membership).await?
-        && let Ok(reply) = system.group.propose(bootstrap_entry(membership, topology)).await
+    let entry = match membership.options.restored {
+        _ if !is_new => None,
+        Some(_) => membership.replicas.backup.restored_record.get().map(Message::to_bytes),
+        None => first_homes::plan(membership).await?.map(|topology| bootstrap_entry(membership, topology)),
+    };
+    if let Some(entry) = entry
+        && let Ok(reply) = system.group.propose(entry).await
     {
         let _ = reply.await;
     }
@@ -165,12 +171,8 @@ pub(crate) async fn round(
     }
     // Otherwise a group with few entries would keep its first ones forever, and with them every log
     // segment of the node.
-    group
-        .purge(
-            if pins { 0 } else { probe::knob("snapshot.keep-entries", KEPT_ENTRIES) },
-            learners_matched(membership, group),
-        )
-        .await;
+    let needed_after = learners_matched(membership, group).into_iter().chain(backed_up(membership, group)).min();
+    group.purge(if pins { 0 } else { probe::knob("snapshot.keep-entries", KEPT_ENTRIES) }, needed_after).await;
     if !group.leadership().borrow().here {
         memory.leads_since = None;
         return;
@@ -212,6 +214,13 @@ fn needs_snapshot(group: GroupId, progress: &Progress, new_bytes: u64, snapshot_
 fn learners_matched(membership: &Membership, group: &Group) -> Option<u64> {
     let may_wait = group.log().pinned_segments() < HELD_SEGMENTS_MAX && !probe::planted("purge-during-transfer");
     group.learners_matched(&membership.env.directory.present()).filter(|_| may_wait)
+}
+
+/// Last entry that the backup has, if this leader keeps the later ones for it. If the store is away
+/// for long, it does not, and the backup goes on with a snapshot.
+fn backed_up(membership: &Membership, group: &Group) -> Option<u64> {
+    let index = membership.replicas.backup.progress(group.id())?.index;
+    (index > 0 && group.log().pinned_segments() < BACKUP_SEGMENTS_MAX).then_some(index)
 }
 
 /// Gives up the leadership of a leader that hears no quorum. It can commit nothing, but its

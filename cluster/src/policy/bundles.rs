@@ -110,6 +110,7 @@ mod tests {
                 heard: Vec::new(),
                 ready: true,
                 home_warning: None,
+                outages: Vec::new(),
                 groups: Vec::new(),
                 shadow,
                 canary: None,

@@ -16,6 +16,7 @@ use nethical_governance::quota::renewal::SCAN_INTERVAL_NS;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::sometimes;
+use nethical_protocol::topology::Topology;
 
 use crate::decide::actor::lease_requests::{LeaseOutcome, PendingLeaseRequest, place_of};
 use crate::decide::actor::term::LeaderState;
@@ -23,6 +24,7 @@ use crate::decide::replica::PartitionReplica;
 use crate::quota::Quota;
 use crate::quota::messages::{LeaseRequestV1, LeaseResponseV1, RecallRequestV1, RecallResponseV1};
 use crate::replicas::leaders::{call_leader, local_leader};
+use crate::rules::view::ControlView;
 use crate::runtime::rpc::LeaderError;
 
 /// Maximum wait of a child for its parent. Covers a recall, three commits of 120 ms, and two round
@@ -191,10 +193,14 @@ async fn fetch_once(
 /// Parent of a lease: a partition of its tenant's own home. A counter for all tenants is in the
 /// cluster's first home.
 pub(crate) fn parent_of(quota: &Quota, lease: &LeaseKey) -> Option<GroupId> {
-    let topology = quota.topology.now();
+    parent_in(&quota.topology.now(), &quota.rules.view(), lease)
+}
+
+/// Like [`parent_of`], under this topology and these rules.
+pub(crate) fn parent_in(topology: &Topology, view: &ControlView, lease: &LeaseKey) -> Option<GroupId> {
     let home = match lease.tenant.is_none() {
         true => topology.homes.first(),
-        false => topology.home(quota.rules.view().tenant_of(lease.tenant).ok()?.spec.own_home()),
+        false => topology.home(view.tenant_of(lease.tenant).ok()?.spec.own_home()),
     };
     home?.lease_parent(lease.slot)
 }

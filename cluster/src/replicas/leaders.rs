@@ -91,9 +91,11 @@ pub(crate) fn control_here(replicas: &LocalReplicas) -> Option<SystemReplica<Con
     replicas.control.read().clone()
 }
 
-/// This node's replica of the control group, if it is the leader. No quorum has confirmed that.
+/// This node's replica of the control group, if it is the leader and is cleared to act. No quorum
+/// has confirmed that.
 pub(crate) fn control_led_here(replicas: &LocalReplicas) -> Option<SystemReplica<ControlMachine>> {
-    control_here(replicas).filter(|control| control.group.leadership().borrow().here)
+    let is_cleared = replicas.backup.check_cleared(GroupId::CONTROL).is_ok();
+    control_here(replicas).filter(|control| is_cleared && control.group.leadership().borrow().here)
 }
 
 /// Node to ask as leader of the control group: this node if it leads, else the last one that was

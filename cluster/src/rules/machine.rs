@@ -25,19 +25,22 @@ pub struct ControlMachine {
     pub state: ControlState,
     /// The cluster log.
     pub log: ClusterLog,
+    /// Term and index of the last applied entry.
+    pub position: (u64, u64),
 }
 
 impl ControlMachine {
     /// Creates a cluster without rules, with an empty cluster log.
     pub fn new(log: ClusterLog) -> Self {
-        Self { state: ControlState::default(), log }
+        Self { state: ControlState::default(), log, position: (0, 0) }
     }
 }
 
 impl Machine for ControlMachine {
-    fn apply(&mut self, term: u64, _index: u64, payload: &Bytes, wanted: bool) -> Result<Reply, Fault> {
+    fn apply(&mut self, term: u64, index: u64, payload: &Bytes, wanted: bool) -> Result<Reply, Fault> {
         let entry = rkyv::from_bytes::<ControlEntryV1, Error>(payload)
             .map_err(|error| Fault(format!("a committed control entry does not read: {error}")))?;
+        self.position = (term, index);
         match entry {
             ControlEntryV1::Change(change) => {
                 let changed = self.state.apply(&change, EventPosition { term, leaves: self.log.tree().0 });
@@ -71,5 +74,7 @@ impl Machine for ControlMachine {
         self.log.tree().0
     }
 
-    fn passed(&mut self, _term: u64, _index: u64) {}
+    fn passed(&mut self, term: u64, index: u64) {
+        self.position = (term, index);
+    }
 }

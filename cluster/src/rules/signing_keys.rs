@@ -67,6 +67,13 @@ pub enum SigningEventV1 {
         /// Log time of the event.
         at_ns: u64,
     },
+    /// The cluster was restored. Backups have no seeds, so all keys end, and a new one is needed.
+    Restored {
+        /// Number of leaves that the cluster log has kept.
+        leaf: u64,
+        /// Time of the restore.
+        at_ns: u64,
+    },
 }
 
 /// Requests about signing keys. Frozen per version.
@@ -201,6 +208,15 @@ impl Signing {
                 let keys = self.cosigners.entry(*node).or_insert_with(|| vec![first]);
                 keys.last_mut().into_iter().for_each(|key| key.until_ns = Some(*at_ns));
                 keys.push(CosignerKey { public: *public, reason: reason.clone(), since_ns: *at_ns, until_ns: None });
+            }
+            SigningEventV1::Restored { leaf, at_ns } => {
+                for key in self.keys.iter_mut().filter(|key| key.generation.is_in_force()) {
+                    (key.generation.until_leaf, key.retired_ns) = (Some(*leaf), Some(*at_ns));
+                }
+                let asked = PendingRotation { reason: "restore".to_owned(), overlap_ns: 0, at_ns: *at_ns };
+                self.asked = Some(asked).filter(|_| !self.keys.is_empty());
+                // The new nodes have the old ones' ids, and keys of their own.
+                self.cosigners.clear();
             }
         }
     }

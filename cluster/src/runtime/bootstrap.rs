@@ -126,6 +126,9 @@ pub fn differences(record: &BootstrapRecordV1, options: &Options) -> Vec<String>
     if record.cluster != options.cluster {
         found.push(changed("cluster.name", &options.cluster, &record.cluster));
     }
+    if let Some(restored) = options.restored.filter(|restored| *restored != record.cluster_id) {
+        found.push(changed("cluster.restored", short(&restored), short(&record.cluster_id)));
+    }
     if options.joins {
         // This node lists the members of the time when it was invited.
         return found;
@@ -167,7 +170,7 @@ fn changed(what: &str, configured: impl std::fmt::Display, bootstrapped: impl st
 }
 
 /// Reads this node's copy. A damaged copy counts as missing, and the node fetches the record again.
-async fn read(disk: &dyn Disk) -> io::Result<Option<BootstrapRecordV1>> {
+pub(crate) async fn read(disk: &dyn Disk) -> io::Result<Option<BootstrapRecordV1>> {
     let Some(record) = FILE.read::<BootstrapRecordV1>(disk).await? else { return Ok(None) };
     Ok(record.inspect_err(|error| tracing::warn!(%error, "the copy of the bootstrap record is damaged")).ok())
 }

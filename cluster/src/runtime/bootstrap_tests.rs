@@ -40,6 +40,9 @@ fn options(nodes: impl IntoIterator<Item = u64>) -> Options {
         promoted_bytes: 0,
         copy_bytes_per_s: 0,
         witnesses: Vec::new(),
+        clock_gap_max_s: 0,
+        backup: None,
+        restored: None,
         first_policy: String::new(),
     }
 }

@@ -4,8 +4,12 @@
 //! Within a term, the time is max(last + 1 ns, base + monotonic elapsed). It is adjusted towards
 //! the wall clock by at most 500 ppm, so jumps of the wall clock have no effect. A node may not
 //! lead if its wall clock deviates from a quorum's median by more than ε.
+//!
+//! Log time never goes back, so a large step forward cannot be undone. Several nodes take one only
+//! after an operator's word. A lone node, such as a laptop's, follows its clock at once.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -14,6 +18,7 @@ use nethical_env::Clock;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::NodeId;
 use nethical_protocol::limits::CLOCK_ERROR_MS_MAX;
+use nethical_protocol::time::rfc3339;
 use nethical_protocol::topology::survival::has_clock_quorum;
 use nethical_protocol::{probe, sometimes};
 
@@ -31,6 +36,10 @@ const OFF_RETRY_MS: u64 = 5_000;
 #[derive(Default)]
 pub struct ClockMonitor {
     probes: Mutex<BTreeMap<NodeId, Probe>>,
+    /// Largest step of log time without an operator's word. 0 means any.
+    gap_max_ns: u64,
+    /// Latest log time of a partition on this node, or the time that an operator has confirmed.
+    latest_ns: AtomicU64,
 }
 
 struct Probe {
@@ -41,6 +50,43 @@ struct Probe {
 }
 
 impl ClockMonitor {
+    /// Creates a monitor that allows steps of log time up to this number of seconds; 0 for any.
+    pub fn new(gap_max_s: u64) -> Self {
+        Self { gap_max_ns: gap_max_s.saturating_mul(1_000_000_000), ..Self::default() }
+    }
+
+    /// Notes a time that is known not to be in the future: a log time, or one that an operator has
+    /// confirmed.
+    pub fn note_past(&self, at_ns: u64) {
+        self.latest_ns.fetch_max(at_ns, Ordering::Relaxed);
+    }
+
+    /// Notes this node's clock if it is plausible. A node without partitions sees no log time.
+    pub fn note_clock(&self, clock: &dyn Clock) {
+        let (latest_ns, wall_ns) = (self.latest_ns.load(Ordering::Relaxed), clock.wall_ns());
+        if latest_ns > 0 && wall_ns.saturating_sub(latest_ns) <= self.gap_max_ns {
+            self.note_past(wall_ns);
+        }
+    }
+
+    /// Fails if this node's clock is so far ahead of log time that all clocks may be wrong.
+    pub fn check_gap(&self, clock: &dyn Clock, cluster_nodes: usize) -> Result<(), Problem> {
+        let (latest_ns, wall_ns) = (self.latest_ns.load(Ordering::Relaxed), clock.wall_ns());
+        if cluster_nodes <= 1
+            || self.gap_max_ns == 0
+            || latest_ns == 0
+            || wall_ns.saturating_sub(latest_ns) <= self.gap_max_ns
+        {
+            return Ok(());
+        }
+        let [now, last] = [wall_ns, latest_ns].map(|at_ns| rfc3339(at_ns - at_ns % 3_600_000_000_000));
+        let detail = format!(
+            "the clock says about {now}, and the last log time is about {last}. Correct the clocks or, if they are \
+             right, run `nethical cluster confirm clock`"
+        );
+        Err(Problem::new(Code::ClockUncertain, detail).retry_after_ms(OFF_RETRY_MS))
+    }
+
     /// Records a peer's wall clock. The probe was sent at `sent` and answered at `answered`, both
     /// monotonic.
     pub fn probed(&self, peer: NodeId, peer_wall_ns: u64, sent: Duration, answered: Duration) {
@@ -62,7 +108,7 @@ impl ClockMonitor {
             tracing::error!(median_ms, "this node's wall clock is off the majority's: it may not lead");
             return Err(off(median_ms));
         }
-        Ok(walls.own_ns)
+        self.check_gap(clock, cluster_nodes).map(|()| walls.own_ns)
     }
 
     /// Says why this node cannot begin a term, if it knows too few clocks.
@@ -143,6 +189,9 @@ pub struct Stamp {
     last_ns: u64,
     estimate_ns: u64,
     at: Duration,
+    /// Says if the node is the cluster's only one. Log time then follows a wall clock that jumps
+    /// ahead: monotonic time stands still while a machine sleeps.
+    pub is_alone: Box<dyn Fn() -> bool + Send + Sync>,
 }
 
 impl Stamp {
@@ -155,7 +204,7 @@ impl Stamp {
             let detail = format!("log time is {ahead_ms} ms ahead of this node's clock; the partition waits for it");
             return Err(Problem::new(Code::ClockUncertain, detail).retry_after_ms(ahead_ms));
         }
-        Ok(Self { last_ns, estimate_ns: base_ns, at: clock.now() })
+        Ok(Self { last_ns, estimate_ns: base_ns, at: clock.now(), is_alone: Box::new(|| false) })
     }
 
     /// Next timestamp in nanoseconds since 1970. Always greater than all before.
@@ -176,6 +225,9 @@ impl Stamp {
         let pull = (elapsed * SLEW_PPM / 1_000_000).min(u128::from(wall_ns).abs_diff(straight));
         let slewed = if u128::from(wall_ns) > straight { straight + pull } else { straight - pull };
         self.estimate_ns = u64::try_from(slewed).unwrap_or(u64::MAX);
+        if is_far(i128::from(wall_ns.saturating_sub(self.estimate_ns))) && (self.is_alone)() {
+            self.estimate_ns = wall_ns;
+        }
     }
 }
 
@@ -255,8 +307,31 @@ mod tests {
     }
 
     #[test]
+    fn clocks_that_agree_on_a_date_far_ahead_need_an_operators_word() {
+        const DAY_NS: u64 = 86_400_000_000_000;
+        let (monitor, at) = (ClockMonitor::new(2 * 86_400), |day| Still(Duration::ZERO, day * DAY_NS));
+        assert!(monitor.check_gap(&at(20_000), 3).is_ok(), "a new cluster has no log time");
+        monitor.note_past(20_000 * DAY_NS);
+        monitor.probed(NodeId(2), 20_365 * DAY_NS, Duration::ZERO, Duration::ZERO);
+        assert!(monitor.check_gap(&at(20_002), 3).is_ok() && monitor.check_gap(&at(20_365), 1).is_ok());
+        let problem = monitor.base_ns(&at(20_365), 3).expect_err("a year ahead");
+        assert!(problem.detail.contains("nethical cluster confirm clock"), "{problem}");
+        monitor.note_past(20_365 * DAY_NS);
+        assert_eq!(monitor.base_ns(&at(20_365), 3), Ok(20_365 * DAY_NS));
+    }
+
+    #[test]
+    fn a_lone_node_follows_its_clock_after_a_sleep_but_never_back() {
+        let mut stamp =
+            Stamp { last_ns: 0, estimate_ns: 1_000_000_000, at: Duration::ZERO, is_alone: Box::new(|| true) };
+        assert_eq!(stamp.next(&Still(Duration::from_secs(1), 28_800_000_000_000)), 28_800_000_000_000);
+        assert_eq!(stamp.next(&Still(Duration::from_secs(2), 5)), 28_800_999_500_000);
+    }
+
+    #[test]
     fn a_wall_jump_within_a_term_has_no_effect_beyond_the_slew() {
-        let mut stamp = Stamp { last_ns: 0, estimate_ns: 1_000_000_000, at: Duration::ZERO };
+        let mut stamp =
+            Stamp { last_ns: 0, estimate_ns: 1_000_000_000, at: Duration::ZERO, is_alone: Box::new(|| false) };
         stamp.advance(Duration::from_secs(1), 3_600_000_000_000);
         assert_eq!(stamp.estimate_ns, 2_000_500_000, "one second and 500 ppm of it");
         stamp.advance(Duration::from_secs(2), 0);

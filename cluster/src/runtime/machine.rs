@@ -1,12 +1,14 @@
-//! State of the machines below the cluster: full disks, and the end of this node's certificate.
+//! State of the machines below and around the cluster: full disks, the end of this node's
+//! certificate, and services that fail.
 //!
 //! All replicas of a group fill their disks together. A group therefore decides nothing more once
 //! most of its nodes are short of disk space, while there still is enough for holds, releases and
 //! retention. One full disk alone stops nobody: its node rests until there is space again, and
 //! takes no entries that the others can commit without it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 
@@ -15,6 +17,9 @@ use nethical_protocol::ids::NodeId;
 
 /// Wait that callers are told, until there may be space again.
 const CAPACITY_RETRY_MS: u64 = 5_000;
+
+/// Time for which a failure counts without another one. The service may not be used any more.
+const OUTAGE_KEPT: Duration = Duration::from_secs(120);
 
 /// Reports about machines.
 #[derive(Debug, Default)]
@@ -25,9 +30,27 @@ pub struct Machine {
     is_full: AtomicBool,
     /// End of this node's certificate, in seconds since 1970; 0 while it is not known.
     certificate_ends_s: AtomicI64,
+    /// Services outside the cluster that fail, with the reason and the monotonic time of that.
+    outages: Mutex<BTreeMap<String, (String, Duration)>>,
 }
 
 impl Machine {
+    /// Notes how a call to a service outside the cluster has ended: `None` if it succeeded.
+    pub fn note_service(&self, service: String, failure: Option<String>, now: Duration) {
+        let mut outages = self.outages.lock();
+        match failure {
+            Some(why) => outages.insert(service, (why, now)),
+            None => outages.remove(&service),
+        };
+    }
+
+    /// Describes the services whose last call has failed.
+    pub fn outages(&self, now: Duration) -> Vec<String> {
+        let mut outages = self.outages.lock();
+        outages.retain(|_, (_, at)| now.saturating_sub(*at) < OUTAGE_KEPT);
+        outages.iter().map(|(service, (why, _))| format!("{service} fails: {why}")).collect()
+    }
+
     /// Notes if a node is short of disk space, this one or another.
     pub fn note_space(&self, node: NodeId, is_short: bool) {
         let mut short = self.short.lock();

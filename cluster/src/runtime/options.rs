@@ -8,6 +8,8 @@ use nethical_protocol::topology::Addresses;
 use nethical_protocol::topology::home::HomeSpec;
 use nethical_raft::group::Timing;
 
+use crate::runtime::message::message;
+
 /// Options of a node in a cluster.
 #[derive(Debug, Clone)]
 pub struct Options {
@@ -61,6 +63,27 @@ pub struct Options {
     pub witnesses: Vec<Witness>,
     /// First policy bundle of a new cluster.
     pub first_policy: String,
+    /// Seconds by which the clocks of several nodes may be ahead of the last log time without an
+    /// operator's word. 0 means any.
+    pub clock_gap_max_s: u64,
+    /// Where the cluster is backed up. `None` if it is not.
+    pub backup: Option<BackupLocation>,
+    /// Id of the cluster, if a restore has made it. Its first state is then in the backup.
+    pub restored: Option<[u8; 32]>,
+}
+
+message! {
+    /// The settings of a backup's stores, which are the same on every node.
+    struct BackupLocation {
+        /// URL of the main store.
+        pub url: String,
+        /// Region of the main store, as the operator declares it.
+        pub region: String,
+        /// URL of the store for key-encryption keys, if they have their own.
+        pub keys_url: Option<String>,
+        /// Homes with a store of their own, and its URL.
+        pub home_urls: Vec<(String, String)>,
+    }
 }
 
 /// Maximum number of witnesses. Together with the replicas' signatures, a note then stays far below

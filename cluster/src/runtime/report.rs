@@ -31,6 +31,8 @@ message! {
         pub ready: bool,
         /// Reason why the node's settings for its region's home are not in force.
         pub home_warning: Option<String>,
+        /// The services outside the cluster that fail for it, in words.
+        pub outages: Vec<String>,
         /// Replicas of the node.
         pub groups: Vec<GroupReportV1>,
         /// Counts for the shadow policy.

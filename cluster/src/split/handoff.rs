@@ -12,17 +12,21 @@ use nethical_env::timeout;
 use nethical_governance::command::{HeaderV1, TransferV1};
 use nethical_governance::ledger::Ledger;
 use nethical_protocol::error::Problem;
-use nethical_protocol::ids::{ControlRevision, NodeId, Slot};
+use nethical_protocol::ids::{ControlRevision, GroupId, NodeId, Slot};
 use nethical_protocol::topology::home::Handoff;
 use nethical_protocol::topology::{Change, Topology};
 
 use crate::decide::actor::term::LeaderState;
 use crate::decide::replica::PartitionReplica;
-use crate::replicas::leaders::{call_leader, local_leader};
+use crate::replicas::leaders::{call_leader, call_leaders, confirmed_local_leader, local_leader};
+use crate::runtime::backup_state;
 use crate::runtime::tasks::ReconcileResult;
 use crate::split::Splits;
 use crate::split::copy::{self, TIMEOUT, not_yet};
-use crate::split::messages::{PageResponseV1, ReleaseRequestV1, ReleaseResponseV1, ReleasedPageRequestV1, ReleasedV1};
+use crate::split::messages::{
+    BackedUpRequestV1, BackedUpResponseV1, BackedUpV1, PageResponseV1, ReleaseRequestV1, ReleaseResponseV1,
+    ReleasedPageRequestV1, ReleasedV1,
+};
 
 /// Interval between two requests to a source none of whose offered slots can move.
 const BUSY_INTERVAL: Duration = Duration::from_secs(1);
@@ -42,7 +46,9 @@ pub(super) async fn reconcile(
     let frozen = replica.machine.lock().ledger.ownership().released.as_ref().map(|released| released.id);
     let ended = frozen.filter(|id| *id < topology.handoffs_ended_below(replica.group.id()));
     if let Some(leader_state) = replica.leader_state() {
-        if let Some(id) = ended {
+        if let Some(id) = ended
+            && are_receivers_backed_up(splits, replica.group.id(), topology).await
+        {
             nethical_env::pass(&*splits.env.clock, "handoff.ended").await;
             copy::apply(replica, &leader_state, TransferV1::Forget(id)).await?;
         }
@@ -51,6 +57,25 @@ pub(super) async fn reconcile(
         }
     }
     Ok(if incoming.is_some() || ended.is_some() { ReconcileResult::Requeue } else { ReconcileResult::Idle })
+}
+
+/// True if the backups of the home's other partitions have all that they have adopted. Until then,
+/// a restore needs the source's copy. No agent waits for this, but the source's next handoff does.
+async fn are_receivers_backed_up(splits: &Splits, source: GroupId, topology: &Topology) -> bool {
+    let Some(home) = topology.home_of(source).filter(|_| splits.replicas.backup.is_configured()) else { return true };
+    let others = topology.partitions_of(&home.spec.name).filter(|group| *group != source);
+    let requests = others.map(|group| (group, BackedUpRequestV1 { group })).collect();
+    let (answers, silent) = call_leaders(&splits.replicas, requests, backup_state::WAIT_MAX + TIMEOUT).await;
+    silent.is_empty() && answers.values().all(|answer| answer.is_current)
+}
+
+impl BackedUpRequestV1 {
+    /// Answers once the backup has all that this leader has applied.
+    pub(crate) async fn handle(self, splits: Arc<Splits>, _: NodeId) -> BackedUpResponseV1 {
+        let (replica, _) = confirmed_local_leader(&splits.replicas, self.group, TIMEOUT).await?;
+        let applied = replica.machine.lock().position().borrow().1;
+        Ok(BackedUpV1 { is_current: splits.replicas.backup.catch_up(self.group, applied, &*splits.env.clock).await })
+    }
 }
 
 /// Adopts the slots of a handoff unless the ledger has, and reports its end.

@@ -54,9 +54,23 @@ message! {
         /// The part.
         pub bytes: Vec<u8>,
     }
+
+    /// Asks a partition's leader to back up all that it has applied.
+    struct BackedUpRequestV1 {
+        /// The partition.
+        pub group: GroupId,
+    }
+
+    /// The state of a partition's backup.
+    struct BackedUpV1 {
+        /// True if it has all that the leader had applied.
+        pub is_current: bool,
+    }
 }
 
 leader_responses! {
+    /// Says if the backup has it.
+    BackedUpResponseV1 = BackedUpV1;
     /// The page that was asked for.
     PageResponseV1 = PageV1;
     /// The release. `None` while none of the slots can move.

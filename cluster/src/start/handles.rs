@@ -24,6 +24,8 @@ use crate::audit::signing::CheckpointSigner;
 use crate::audit::signing::signing_seeds::SigningSeeds;
 use crate::audit::storage::{self, AuditStorage};
 use crate::auth::{self, Auth};
+use crate::backup::repository::Repository;
+use crate::backup::{self, Backups};
 use crate::control::{self, ControlClient};
 use crate::decide::LeaderContext;
 use crate::decide::keys::Keys;
@@ -42,6 +44,7 @@ use crate::residency::admits_request;
 use crate::route::{self, Decider, Router};
 use crate::rules::cache::Rules;
 use crate::rules::compiled::Prepared;
+use crate::runtime::backup_state::BackupState;
 use crate::runtime::log_time::ClockMonitor;
 use crate::runtime::machine::Machine;
 use crate::runtime::options::Options;
@@ -88,6 +91,7 @@ pub struct NodeHandles {
     pub router: Arc<Router>,
     pub stats: Arc<Stats>,
     pub admission: Arc<AdmissionState>,
+    pub backups: Arc<Backups>,
     decider: Decider,
     rpc_handlers: OnceLock<Arc<RpcHandlers>>,
 }
@@ -128,11 +132,13 @@ impl NodeHandles {
         let mut random = [0; 8];
         env.scope.fill(&mut random);
         let (process_random, started) = (u64::from_le_bytes(random), (env.clock.now(), env.clock.wall_ns()));
-        let agent_names = AgentNames::new(env.kv.clone());
         let topology = Arc::new(TopologyWatch::new(topology, options.node));
-        let (options, keyring) = (Arc::new(options), Arc::new(keyring));
-        let (clock_monitor, machine) = (Arc::new(ClockMonitor::default()), Arc::new(Machine::default()));
+        let (options, keyring, agent_names) = (Arc::new(options), Arc::new(keyring), AgentNames::new(env.kv.clone()));
+        let (clock_monitor, machine) =
+            (Arc::new(ClockMonitor::new(options.clock_gap_max_s)), Arc::<Machine>::default());
         let (index_cache, copies) = (IndexCache::new(INDEX_CACHE_BYTES_MAX), Throttle::new(options.copy_bytes_per_s));
+        let (repository, started_at) = (Repository::of_node(&env, &options, &keyring), started.0);
+        let backup = Arc::new(BackupState::new(repository.is_some()));
 
         features! {
             rpc = Rpc { uses: env, options, topology; defaults: handlers; }
@@ -140,16 +146,16 @@ impl NodeHandles {
             rules = Rules { uses: env, options, keyring, prepared; defaults: contact, view, loading, revision; }
             keys = Keys { uses: env, options; owns: ring_keys, process_random; defaults: sealed_bodies; }
             observers = Observers { owns: agent_names; defaults: shadow, scores, canary; }
-            context = LeaderContext { uses: env, options, topology, prepared, clock_monitor, machine, rules, keys,
+            context = LeaderContext { uses: env, options, topology, prepared, clock_monitor, machine, backup, rules, keys,
                 observers; }
-            replicas = LocalReplicas { uses: env, options, topology, machine, rpc, rules; owns: wal; defaults: meta,
+            replicas = LocalReplicas { uses: env, options, topology, machine, rpc, rules, backup; owns: wal; defaults: meta,
                 control, partitions, audits, control_hint, bootstrap_ready, acknowledged, starting, ending; }
             control = ControlClient { uses: env, options, topology, keyring, prepared, clock_monitor, rpc, rules,
                 replicas; defaults: asked_tenants, heard, rate_limits, tenants_wanted, nudged; }
             reader = AuditReader { uses: env, options, topology, prepared, rpc, rules, keys, replicas;
                 owns: index_cache, texts, promoted; defaults: cold_parts; }
-            signer = CheckpointSigner { uses: options, rules; owns: seeds; defaults: cosigner; }
-            proofs = Proofs { uses: env, options, topology, rpc, replicas, signer; defaults: gathered, witnessed; }
+            signer = CheckpointSigner { uses: options, rules, backup; owns: seeds; defaults: cosigner; }
+            proofs = Proofs { uses: env, options, topology, machine, rpc, replicas, signer; defaults: gathered, witnessed; }
             rotation = KeyRotation { uses: env, options, topology, clock_monitor, rpc, rules, replicas, control, signer,
                 proofs; defaults: signing_awaits; }
             segment_writer = SegmentWriterHost { uses: env, options, topology, rpc, replicas, signer;
@@ -161,7 +167,7 @@ impl NodeHandles {
             erasure = Erasure { uses: env, options, topology, rpc, rules, keys, replicas, control, reader, storage,
                 agents; }
             approvals = Approvals { uses: topology, rules, replicas, reader; }
-            auth = Auth { uses: env, rules, control, agents; defaults: tokens, tickets; }
+            auth = Auth { uses: env, machine, rules, control, agents; defaults: tokens, tickets; }
             holds = Holds { uses: env, options, topology, rules, replicas, control, reader; }
             membership = Membership { uses: env, options, topology, keyring, clock_monitor, machine, rpc, rules, keys,
                 observers, context, replicas, control, signer; owns: started, cluster_id;
@@ -178,13 +184,14 @@ impl NodeHandles {
                 segment_writer, agents;
                 defaults: sla, refusals; }
             admission = AdmissionState { uses: env, topology, rpc; defaults: bans, floods; }
+            backups = Backups { uses: env, options, topology, rpc, keys, replicas; owns: repository, started_at; defaults: verified; }
         }
 
         let decider = Decider::new(router.clone());
         features! {
             handles = NodeHandles { uses: env, options, topology, keyring, machine, rpc, supervision, rules, keys,
                 context, replicas, control, reader, signer, proofs, rotation, segment_writer, storage, agents, erasure,
-                approvals, auth, holds, membership, policy, quota, notifications, tenants, splits, router, stats, admission;
+                approvals, auth, holds, membership, policy, quota, notifications, tenants, splits, router, stats, admission, backups;
                 owns: decider; defaults: rpc_handlers; }
         }
         handles
@@ -213,6 +220,7 @@ impl NodeHandles {
         route::register_rpcs(&self.router, &mut handlers);
         stats::register_rpcs(&self.stats, &mut handlers);
         admission::register_rpcs(&self.admission, &mut handlers);
+        backup::register_rpcs(&self.backups, &mut handlers);
         let handlers = self.rpc_handlers.get_or_init(|| Arc::new(handlers)).clone();
         self.rpc.handlers.get_or_init(|| Arc::downgrade(&handlers));
         Arc::new(PeerService { replicas: self.replicas.clone(), handlers })
@@ -237,6 +245,7 @@ impl NodeHandles {
         tenants::register(&self.tenants, &mut handlers);
         stats::register(&self.stats, &mut handlers);
         report::register(&Arc::new(Reports { stats: self.stats.clone(), proofs: self.proofs.clone() }), &mut handlers);
+        backup::register(&self.backups, &mut handlers);
         add(&mut handlers);
         ClusterService {
             decider: self.decider.clone(),

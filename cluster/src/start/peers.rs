@@ -1,6 +1,7 @@
 //! Asks the other nodes of a group: what they know about this node's replica, whether the group is
 //! bootstrapped, and for a vote.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -161,8 +162,9 @@ impl Starter {
     }
 
     /// Bootstraps the group if this is still to be done and all initial nodes are ready. A new
-    /// replica asks to be added to an existing group.
-    pub(super) async fn bootstrap_or_join(&self, group: &Group) -> Result<(), Fault> {
+    /// replica asks to be added to an existing group. `state` is the snapshot with which a restored
+    /// group begins.
+    pub(super) async fn bootstrap_or_join(&self, group: &Group, state: Option<Vec<u8>>) -> Result<(), Fault> {
         let id = group.id();
         self.handles.replicas.mark_bootstrap_ready(id);
         // After a crash, a replica may know a membership in which it has no vote.
@@ -181,8 +183,12 @@ impl Starter {
         if self.handles.topology.was_dropped(id) {
             return Ok(());
         }
+        let placed = self.handles.topology.placed(id);
+        let members: BTreeMap<u64, NodeId> = placed.iter().map(|node| (replica_id(*node, 1).0, *node)).collect();
+        if let Some(state) = state.filter(|_| !survey.bootstrapped || members.contains_key(&group.replica().0)) {
+            return group.bootstrap_from(members, state).await;
+        }
         if !survey.bootstrapped {
-            let placed = self.handles.topology.placed(id);
             if placed.first() != Some(&self.handles.options.node) {
                 // Whoever bootstraps first wins the first election. That should be the preferred
                 // leader, or agents would be decided far from home until leadership has moved.
@@ -191,8 +197,7 @@ impl Starter {
                 let elected = leadership.wait_for(|now| now.leader.is_some()).map(drop);
                 nethical_env::timeout(&*self.handles.env.clock, Duration::from_millis(head_start_ms), elected).await;
             }
-            let members = placed.into_iter().map(|node| (replica_id(node, 1).0, node));
-            return group.bootstrap(members.collect()).await;
+            return group.bootstrap(members).await;
         }
         // Peers answer from their own state, which may already have dropped this replica again.
         while !group.progress().voting.contains_key(&group.replica().0) {
@@ -263,8 +268,6 @@ fn replaces_voter(progress: &Progress, replica: u64, own: NodeId) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
-
     use super::*;
 
     #[test]

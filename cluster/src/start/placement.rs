@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nethical_env::timeout;
-use nethical_protocol::ids::{GroupId, LogId};
+use nethical_protocol::ids::GroupId;
 use nethical_protocol::ring::RingNode;
 use nethical_protocol::topology::{Change, Placement, Topology};
 use nethical_protocol::{probe, sometimes};
@@ -20,7 +20,7 @@ use crate::runtime::bootstrap::Refusal;
 use crate::runtime::options::Options;
 use crate::runtime::topology;
 use crate::start::callers::callers;
-use crate::start::{FIRST_ERA, Starter, no_barrier};
+use crate::start::{Starter, no_barrier};
 
 /// Seconds for which a starting node tries one kind of addresses.
 const ADDRESS_SWITCH_S: u64 = 4;
@@ -152,7 +152,7 @@ impl Starter {
 
     /// Ends this node's replica of a group, deletes all its data and keys, and reports it.
     async fn leave(&self, group: GroupId) -> std::io::Result<()> {
-        let log = LogId { group, era: FIRST_ERA };
+        let log = self.handles.topology.now().log(group);
         tracing::info!(partition = %group, "the partition is not wanted here any more: its data is deleted");
         // Nobody may start the replica again meanwhile.
         self.handles.replicas.starting.lock().remove(&group);
@@ -160,6 +160,7 @@ impl Starter {
         self.handles.replicas.end_replica(group).await;
         let store = self.handles.replicas.audit(group);
         self.handles.replicas.drop_replica(group);
+        self.handles.replicas.backup.remove_clearance(group);
         let mut identity = self.identity.lock().await;
         // If the group returns, it begins a new incarnation here, also after a crash halfway.
         identity.lose(group);

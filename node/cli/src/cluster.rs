@@ -2,11 +2,13 @@
 
 use clap::Subcommand;
 
-use nethical_protocol::api::{BlockAddresses, BlockSpec, ListBlockedAddresses, NetworkQuery, UnblockAddresses};
+use nethical_protocol::api::{
+    BlockAddresses, BlockSpec, ConfirmClock, ConfirmDisks, ListBlockedAddresses, NetworkQuery, UnblockAddresses,
+};
 
 use crate::connect::endpoint::EndpointArgs;
 use crate::member::{partition, rebalance};
-use crate::output::{Format, report};
+use crate::output::{Format, numbers, report};
 use crate::when;
 
 /// The commands of `nethical cluster`.
@@ -21,6 +23,23 @@ pub enum ClusterCommand {
     /// Block networks at all listeners, list them, and unblock them.
     #[command(subcommand)]
     Block(BlockCommand),
+    /// Vouch for what a restarted cluster cannot check, so that it decides again.
+    #[command(subcommand)]
+    Confirm(ConfirmCommand),
+}
+
+/// The commands of `nethical cluster confirm`. Both need the admin token.
+#[derive(Debug, Subcommand)]
+pub enum ConfirmCommand {
+    /// Confirm that no disk was put back from a copy, while the backup cannot be reached.
+    #[command(after_help = "If that is not true, the audit trail forks.\n\nExample:\n  nethical cluster confirm disks")]
+    Disks(EndpointArgs),
+    /// Confirm that the nodes' clocks are right, although the last log time is long ago.
+    #[command(
+        after_help = "Log time never goes back. If the clocks are ahead, the cluster will wait for as long once \
+        they are corrected.\n\nExample:\n  nethical cluster confirm clock"
+    )]
+    Clock(EndpointArgs),
 }
 
 /// Block networks at all listeners, list them, and unblock them.
@@ -56,7 +75,20 @@ pub async fn run(command: ClusterCommand, format: Format) -> anyhow::Result<()> 
         ClusterCommand::Partition(command) => partition::run(command, format).await,
         ClusterCommand::Rebalance(command) => rebalance::run(command, format).await,
         ClusterCommand::Block(command) => block(command, format).await,
+        ClusterCommand::Confirm(command) => confirm(command, format).await,
     }
+}
+
+async fn confirm(command: ConfirmCommand, format: Format) -> anyhow::Result<()> {
+    let confirmed = match command {
+        ConfirmCommand::Disks(endpoint) => endpoint.call(ConfirmDisks {}).await?,
+        ConfirmCommand::Clock(endpoint) => endpoint.call(ConfirmClock {}).await?,
+    };
+    let text = match confirmed.partitions.as_slice() {
+        [] => "no partition was waiting for that; nothing has changed".to_owned(),
+        partitions => format!("these partitions go on: {}", numbers(partitions)),
+    };
+    format.line(&confirmed, &text)
 }
 
 async fn block(command: BlockCommand, format: Format) -> anyhow::Result<()> {

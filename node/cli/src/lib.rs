@@ -18,6 +18,7 @@ pub mod output;
 pub mod agent;
 pub mod approval;
 pub mod audit;
+pub mod backup;
 pub mod callers;
 pub mod channel;
 pub mod cluster;

@@ -13,11 +13,12 @@ use super::settings::Settings;
 use crate::certs::CaFiles;
 use crate::config::file::Setting;
 use crate::config::keys::Kind;
-use crate::config::{Layers, Origin};
+use crate::config::{Layers, Origin, PeerConfig};
 
 /// Settings of a node's file that do not hold for another node: it learns the number of partitions
-/// from the cluster, and never bootstraps one.
-const OWN: [&str; 3] = ["cluster.partitions", "cluster.bootstrap", "cluster.joined"];
+/// from the cluster, and never bootstraps one. A key opens only its own node's keyring.
+const OWN: [&str; 5] =
+    ["cluster.partitions", "cluster.bootstrap", "cluster.joined", "cluster.restored", "keys.kek_command"];
 /// Advice for somebody whose directory is none of a cluster.
 const HINT: &str = "name the directory that `nethical init` or `nethical dev` has made with --cluster";
 
@@ -67,6 +68,12 @@ impl ClusterDirectory {
             }
         }
         Err(lacks("node's directory with a keyring (copy config.toml, keyring and kek of a member to node-ID in it)"))
+    }
+
+    /// Returns the members that the nodes' files list, some of them several times.
+    pub fn peers(&self) -> anyhow::Result<Vec<PeerConfig>> {
+        let load = |node: PathBuf| Layers { config: Some(node.join("config.toml")), ..Layers::default() }.load().config;
+        Ok(nodes(&self.dir)?.into_iter().filter_map(load).flat_map(|config| config.peers).collect())
     }
 }
 

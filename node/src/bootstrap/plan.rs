@@ -7,6 +7,7 @@ use clap::Args;
 
 use nethical_cli::one_of;
 use nethical_cli::output::{Exit, stop};
+use nethical_os::objects::StoreLocation;
 use nethical_protocol::ids::NodeId;
 use nethical_protocol::ring::RingNode;
 use nethical_protocol::topology::home::{HomeSpec, SurvivalGoal};
@@ -32,14 +33,14 @@ const GENERATED: &str = "generated";
 /// File in the cluster's directory with the administrators' token.
 pub const TOKEN: &str = "admin-token";
 /// The first line of the configuration files.
-const HEAD: &str = "Written by `nethical init`. `nethical config check` checks it after a change.";
+pub(super) const HEAD: &str = "Written by `nethical init`. `nethical config check` checks it after a change.";
 
 /// A cluster to be bootstrapped.
 #[derive(Debug, Args)]
 pub struct Plan {
     /// Name of the cluster. It is in the origin of every audit log, and never changes.
-    #[arg(long, value_name = "NAME", value_parser = name)]
-    pub name: String,
+    #[arg(long, value_name = "NAME", value_parser = name, required_unless_present = "restore")]
+    pub name: Option<String>,
     /// Regions of the nodes, separated by commas. Each gets a home of its name.
     #[arg(long = "region", value_name = "REGIONS", required = true, value_delimiter = ',',
         value_parser = host::region)]
@@ -75,6 +76,13 @@ pub struct Plan {
     /// always has TLS.
     #[arg(long)]
     pub no_tls: bool,
+    /// Object store to which the cluster is backed up all the time: s3://, gs://, az:// or a
+    /// directory that all nodes share.
+    #[arg(long, value_name = "URL", value_parser = StoreLocation::parse)]
+    pub backup: Option<StoreLocation>,
+    /// Region of that store. Needed with --residency, which must allow it.
+    #[arg(long, value_name = "REGION", requires = "backup", value_parser = host::region)]
+    pub backup_region: Option<String>,
 }
 
 /// Accepts names that are valid in the origin of a log.
@@ -130,6 +138,12 @@ impl Plan {
             }
             self.residency.check_region(region).map(|()| self.home(region))
         };
+        if self.backup.is_some() {
+            let unknown = || "name the region of the backup's store with --backup-region".to_owned();
+            let allowed = self.residency.check_region(self.backup_region.as_deref().unwrap_or("unknown"));
+            let why = |why| self.backup_region.as_ref().map_or_else(unknown, |_| format!("the backup's region {why}"));
+            allowed.map_err(|refusal| stop(Exit::Refused, why(refusal)))?;
+        }
         let homes: Result<Vec<HomeSpec>, String> = self.distinct_regions().into_iter().map(home).collect();
         let initial = Topology::initial(&nodes, REPLICAS as usize);
         let planned = homes.and_then(|homes| initial.with_homes(&homes, self.partitions, RoundTrips::new()));
@@ -147,7 +161,7 @@ impl Plan {
     }
 
     /// Returns the nodes. Several on one host have consecutive ports.
-    fn members(&self) -> Vec<PeerConfig> {
+    pub(super) fn members(&self) -> Vec<PeerConfig> {
         let turns = |list: &[String], turn: u64| list[turn as usize % list.len()].clone();
         let nodes = self.nodes.unwrap_or((self.hosts.len() as u64).min(INITIAL_MEMBERS_MAX));
         (0..nodes)
@@ -170,9 +184,10 @@ impl Plan {
         at.checked_rem(self.zones.len()).map(|at| self.zones[at].clone()).unwrap_or_default()
     }
 
-    fn shared(&self) -> Settings {
+    /// Returns the settings of all nodes.
+    pub(super) fn shared(&self) -> Settings {
         let mut shared = settings([
-            ("cluster.name", self.name.clone()),
+            ("cluster.name", self.name.clone().unwrap_or_default()),
             ("cluster.replicas", REPLICAS.to_string()),
             ("cluster.bootstrap", true.to_string()),
             ("listener.admin_token", self.admin_token.clone()),
@@ -180,6 +195,8 @@ impl Plan {
         ]);
         shared.extend(of_home(&self.home(&self.regions[0])));
         shared.extend(self.partitions.map(|total| ("cluster.partitions".to_owned(), total.to_string())));
+        shared.extend(self.backup.as_ref().map(|url| ("backup.url".to_owned(), url.to_string())));
+        shared.extend(self.backup_region.clone().map(|region| ("backup.region".to_owned(), region)));
         if self.distinct_regions().len() > 1 {
             shared.extend(TIMERS_BETWEEN_REGIONS.map(|(path, ms)| (path.to_owned(), ms.to_string())));
         }
@@ -192,7 +209,7 @@ impl Plan {
     /// Returns the plan of a cluster `zoo` in the EU, with the defaults of `nethical init`.
     pub fn sample(hosts: &[&str], nodes: u64) -> Self {
         Self {
-            name: "zoo".into(),
+            name: Some("zoo".into()),
             regions: vec!["eu-west-1".into()],
             zones: Vec::new(),
             hosts: hosts.iter().map(ToString::to_string).collect(),
@@ -203,6 +220,8 @@ impl Plan {
             admin_token: "0123456789abcdef0123456789abcdef".into(),
             aliases: Vec::new(),
             no_tls: false,
+            backup: None,
+            backup_region: None,
         }
     }
 }

@@ -1,16 +1,21 @@
-//! `nethical init`: bootstraps a cluster for real use. It makes one directory for each node, and
-//! starts nothing.
+//! `nethical init`: bootstraps a cluster for real use, or restores one from its backup. It makes one
+//! directory for each node, and starts nothing.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 use serde::Serialize;
 
+use nethical_cli::backup::second;
+use nethical_cli::block_on;
 use nethical_cli::member::home::print_homes;
 use nethical_cli::output::{self, Format};
+use nethical_cluster::backup::restore::RestoreReport;
 use nethical_protocol::status::HomeStatus;
+use nethical_protocol::topology::Topology;
 
 use crate::bootstrap::plan::{Plan, TOKEN};
+use crate::bootstrap::restore::{self, RestoreArgs, RestoredCluster};
 use crate::config::PeerConfig;
 use crate::config::check::token_weakness;
 
@@ -28,7 +33,8 @@ use crate::config::check::token_weakness;
     HTTP has TLS unless all hosts are loopback. Clients must trust DIR/ca/ca.pem.\n\n\
     Examples:\n  nethical init zoo --name zoo --region eu-west-1 --host n1.example.org\n  \
     nethical init zoo --name zoo --region eu-west-1 --zone a,b,c --survive zone --host 10.0.0.1,10.0.0.2,10.0.0.3\n  \
-    nethical init zoo --name zoo --residency EU_GDPR --region eu-west-1,eu-west-3,eu-central-1 --host 10.0.0.1,10.0.0.2,10.0.0.3"
+    nethical init zoo --name zoo --residency EU_GDPR --region eu-west-1,eu-west-3,eu-central-1 --host 10.0.0.1,10.0.0.2,10.0.0.3\n  \
+    nethical init zoo2 --restore s3://backups/zoo --cluster zoo --region eu-west-1 --host 10.0.1.1,10.0.1.2,10.0.1.3"
 )]
 pub struct InitArgs {
     /// New or empty directory for the cluster.
@@ -36,6 +42,8 @@ pub struct InitArgs {
     pub dir: PathBuf,
     #[command(flatten)]
     pub plan: Plan,
+    #[command(flatten)]
+    pub restore: RestoreArgs,
 }
 
 #[derive(Serialize)]
@@ -50,6 +58,9 @@ struct Report {
     homes: Vec<HomeStatus>,
     /// The failures that all agents will survive, in words.
     survival: String,
+    /// What a restore has kept and lost.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    restore: Option<RestoreReport>,
 }
 
 #[derive(Serialize)]
@@ -60,14 +71,27 @@ struct NodeReport {
 }
 
 /// Runs the command.
-pub fn run(InitArgs { dir, plan }: InitArgs, format: Format) -> anyhow::Result<()> {
+pub fn run(InitArgs { dir, plan, restore }: InitArgs, format: Format) -> anyhow::Result<()> {
+    if let (Some(url), Some(former)) = (&restore.restore, &restore.cluster) {
+        return block_on(async {
+            let RestoredCluster { dir, members, topology, report } =
+                restore::restore(&dir, &plan, (url, former), &restore).await?;
+            let report = Report { restore: Some(report), ..report_of(dir, &plan, members, &topology) };
+            format.print(&report, || print(&report))
+        });
+    }
     let topology = plan.topology()?;
     let (dir, members) = plan.bootstrap(&dir)?;
     let misspelt = plan.residency.warning(|region| members.iter().any(|member| member.region == region));
     for warning in misspelt.into_iter().chain(token_weakness(&plan.admin_token)) {
         output::remark(&format!("warning: {warning}"));
     }
-    let report = Report {
+    let report = report_of(dir, &plan, members, &topology);
+    format.print(&report, || print(&report))
+}
+
+fn report_of(dir: PathBuf, plan: &Plan, members: Vec<PeerConfig>, topology: &Topology) -> Report {
+    Report {
         admin_token: dir.join(TOKEN),
         ca: dir.join("ca").join("ca.pem"),
         tls: plan.has_http_tls(),
@@ -75,11 +99,56 @@ pub fn run(InitArgs { dir, plan }: InitArgs, format: Format) -> anyhow::Result<(
             .into_iter()
             .map(|member| NodeReport { dir: dir.join(format!("node-{}", member.id)), member })
             .collect(),
-        homes: HomeStatus::all(&topology),
+        homes: HomeStatus::all(topology),
         survival: topology.survival(None).to_string(),
+        restore: None,
         dir,
-    };
-    format.print(&report, || print(&report))
+    }
+}
+
+fn print_gaps(report: &RestoreReport, file: &Path) -> anyhow::Result<()> {
+    output::print_line(&format!(
+        "\nThe logs continue in era {}. Whatever happened after these times is lost; give those orders again.\n\
+         Rules, keys, erasures and holds on many agents are complete until {}.\n",
+        report.era,
+        second(report.rules_until_ns)
+    ))?;
+    let rows = report.partitions.iter().map(|gap| {
+        let first_lost = format!("{}.{}.{}", gap.partition, report.era - 1, gap.kept);
+        let counts = [gap.lost_at_least, gap.approvals_expired as u64, gap.reservations_charged as u64];
+        let [lost, approvals, reservations] = counts.map(|count| count.to_string());
+        [
+            gap.partition.to_string(),
+            output::or_dash(gap.until_ns.map(second)),
+            first_lost,
+            lost,
+            approvals,
+            reservations,
+        ]
+    });
+    let header =
+        ["PARTITION", "COMPLETE UNTIL", "LOST FROM", "KNOWN LOST", "APPROVALS EXPIRED", "RESERVATIONS CHARGED"];
+    output::print_rows(&header, rows, "")?;
+    if !report.limits.is_empty() {
+        output::print_line("\nWhat was charged in these gaps can be spent again:\n")?;
+        let rows =
+            report.limits.iter().map(|limit| [output::text_or_dash(&limit.tenant), &limit.id, &limit.excess_max]);
+        output::print_rows(&["TENANT", "LIMIT", "MAY BE EXCEEDED BY AT MOST"], rows, "")?;
+    }
+    if report.slots_cut > 0 {
+        let slots = report.slots_cut;
+        output::print_line(&format!("\nThe agents of {slots} slots were moving, and may lack counters and holds."))?;
+    }
+    for gap in report.partitions.iter().filter(|gap| gap.records_missing > 0) {
+        output::print_line(&format!("\nPartition {} has lost {} older records.", gap.partition, gap.records_missing))?;
+    }
+    for reason in &report.earlier_holds {
+        output::print_line(&format!("\nAll agents were held before. The command below lifts this hold too: {reason}"))?;
+    }
+    output::print_line(&format!(
+        "\nThis report is in {}. All agents are held until you run:\n  nethical hold lift --all",
+        file.display()
+    ))
 }
 
 fn print(report: &Report) -> anyhow::Result<()> {
@@ -104,5 +173,6 @@ fn print(report: &Report) -> anyhow::Result<()> {
          Keep {} in a safe place. `nethical node invite` needs it to add nodes.",
         report.admin_token.display(),
         report.dir.display()
-    ))
+    ))?;
+    report.restore.as_ref().map_or(Ok(()), |restore| print_gaps(restore, &report.dir.join(restore::REPORT)))
 }

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use nethical_cluster::rules::contact::admission_bound;
+use nethical_os::objects::StoreLocation;
 use nethical_protocol::ring::RingNode;
 use nethical_protocol::topology::presets::{ANYWHERE, Residency};
 
@@ -25,6 +26,10 @@ pub fn build(effective: &[Setting], raw: &[RawPeer], problems: &mut Vec<ConfigPr
     }
     let peers = members(raw, problems);
     region_fits_residency(effective, problems);
+    if ["keys.kek", "keys.kek_command"].iter().all(|path| find(effective, path).is_none()) {
+        let message = "keys.kek is missing: name the file with the key that opens the keyring, or set keys.kek_command";
+        problems.push(ConfigProblem::at(Severity::Error, &Origin::named(""), message));
+    }
     let config = NodeConfig::parse(|path| text_or_substitute(effective, path), peers)?;
     contradictions(&config, effective, problems);
     Some(config)
@@ -126,6 +131,20 @@ fn contradictions(config: &NodeConfig, effective: &[Setting], problems: &mut Vec
     if config.cold.is_some() && config.cold_after_s > 0 && config.warm_after_s == 0 {
         let message = "only warm segments become cold, and audit.warm_after_s is 0: nothing is ever moved there";
         add_problem(Severity::Warning, "audit.cold_url", message);
+    }
+    if config.backup.is_none() && (config.backup_keys.is_some() || !config.backup_homes.is_empty()) {
+        let path = if config.backup_keys.is_some() { "backup.keys_url" } else { "backup.home_urls" };
+        add_problem(Severity::Error, path, "without backup.url, nothing is backed up");
+    }
+    if config.backup.is_none() && config.restored.is_some() {
+        add_problem(Severity::Warning, "cluster.restored", "without backup.url, a restored cluster cannot begin");
+    }
+    if matches!(&config.backup, Some(StoreLocation::Directory(dir)) if dir.starts_with(&config.data_dir)) {
+        add_problem(Severity::Error, "backup.url", "a backup inside the data directory is lost with it");
+    }
+    if (1..=86_400).contains(&config.clock_gap_max_s) {
+        let message = "log time of a quiet partition moves once a day, so its next leader would wait for an operator";
+        add_problem(Severity::Error, "cluster.clock_gap_max_s", message);
     }
     if config.quic_listen == config.peer_listen {
         add_problem(Severity::Error, "listen.peer", "listen.quic and listen.peer are the same address");

@@ -1,10 +1,11 @@
 //! The table of all settings: field, path, kind, default and meaning. [`NodeConfig`], files,
 //! environment, flags, `config print` and the reference all follow from it.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use nethical_cluster::runtime::options::Witness;
+use nethical_cluster::runtime::options::{BackupLocation, Witness};
 use nethical_os::objects::StoreLocation;
 use nethical_protocol::control::Redaction;
 use nethical_protocol::fields::edit_distance;
@@ -15,7 +16,10 @@ use nethical_protocol::topology::home::{HomeSpec, SurvivalGoal, check_place_name
 use nethical_protocol::topology::presets::Residency;
 
 use super::{LogFormat, PeerConfig};
-use Kind::{Flag, Integer, Listen, Networks, Objects, Path, Region, Regions, Text, Url, Witnesses, Word, Zone};
+use Kind::{
+    Flag, Id, Integer, Listen, Networks, Objects, ObjectsByHome, Path, Region, Regions, Text, Url, Witnesses, Word,
+    Zone,
+};
 
 /// The kind of a value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -34,6 +38,10 @@ pub enum Kind {
     Witnesses,
     /// Location of an object store; empty for none.
     Objects,
+    /// Object stores as `HOME=URL`, separated by commas.
+    ObjectsByHome,
+    /// 64 hex digits.
+    Id,
     /// `http://` or `https://` URL; empty for none.
     Url,
     /// Networks of IP addresses, separated by commas.
@@ -120,6 +128,10 @@ declare_settings! {
         "These nodes may bootstrap the cluster when their directories are empty.";
     joined: bool = "cluster.joined", Flag, default("false"),
         "This node was invited into an existing cluster.";
+    restored: Option<[u8; 32]> = "cluster.restored", Id, OPTIONAL,
+        "Id of the cluster that `nethical init --restore` has made. Its nodes load their first state from the backup.";
+    clock_gap_max_s: u64 = "cluster.clock_gap_max_s", Integer(0, 1 << 32), default("172800"),
+        "Seconds by which clocks may be ahead of the last log time without an operator's word; 0 for any. Above 86400.";
     survive: Option<SurvivalGoal> = "home.survive", Word(&["region", "zone"]), OPTIONAL,
         "The failure that the home of this node's region must survive; absent for a region, or the best that its nodes can give.";
     residency: Residency = "home.residency", Regions, REQUIRED,
@@ -188,8 +200,10 @@ declare_settings! {
         "An authority of clients' certificates, PEM, beside tls.ca; absent for none.";
     keyring_path: PathBuf = "keys.keyring", Path, REQUIRED,
         "Key-encryption keys, encrypted. The node rewrites it. Back it up apart from the data.";
-    kek_path: PathBuf = "keys.kek", Path, REQUIRED,
+    kek_path: Option<PathBuf> = "keys.kek", Path, OPTIONAL,
         "64 hex digits: the key under which the keyring is encrypted. Keep it apart from the keyring.";
+    kek_command: Option<String> = "keys.kek_command", Text, OPTIONAL,
+        "A shell command that prints that key, for example by asking a KMS. Takes the place of keys.kek.";
     taxonomy_path: Option<PathBuf> = "taxonomy.file", Path, OPTIONAL,
         "The ethical taxonomy that explains decisions; absent takes the built-in one.";
     witnesses: Vec<Witness> = "audit.witnesses", Witnesses, default(""),
@@ -206,6 +220,14 @@ declare_settings! {
         "Bytes of this node's disk for parts of cold files that were read again; 0 keeps none.";
     copy_bytes_per_s: u64 = "audit.copy_bytes_per_s", Integer(1, 1 << 40), default("67108864"),
         "Bytes per second at which this node copies audit segments from others, when it gets new partitions.";
+    backup: Option<StoreLocation> = "backup.url", Objects, default(""),
+        "Object store of the backup, written like audit.cold_url; empty for none. The same on every node.";
+    backup_region: String = "backup.region", Text, default("unknown"),
+        "Region in which backup.url keeps its objects. A home with a residency uses the store only if it allows this region.";
+    backup_keys: Option<StoreLocation> = "backup.keys_url", Objects, default(""),
+        "Object store for the backup's key-encryption keys, which must really delete; empty to keep them beside the data.";
+    backup_homes: HomeStores = "backup.home_urls", ObjectsByHome, default(""),
+        "Homes with a store of their own within their residency: `HOME=URL`, with commas between several.";
     otlp_url: Option<String> = "traces.otlp_url", Url, default(""),
         "Collector of OpenTelemetry that gets a span of each decision, as http://127.0.0.1:4318/v1/traces; empty for none.";
     log_level: String = "log.level", Text, default("info"),
@@ -215,6 +237,21 @@ declare_settings! {
 }
 
 impl NodeConfig {
+    /// Returns the stores of the backup, if there is one.
+    pub fn backup_location(&self) -> Option<BackupLocation> {
+        self.backup.as_ref().map(|url| self.backup_location_at(url))
+    }
+
+    /// Like [`NodeConfig::backup_location`], with another main store.
+    pub fn backup_location_at(&self, url: &StoreLocation) -> BackupLocation {
+        BackupLocation {
+            url: url.to_string(),
+            region: self.backup_region.clone(),
+            keys_url: self.backup_keys.as_ref().map(ToString::to_string),
+            home_urls: self.backup_homes.iter().map(|(home, url)| (home.clone(), url.to_string())).collect(),
+        }
+    }
+
     /// Returns the settings with which this node's region gets its home, if it has none yet.
     pub fn home(&self) -> HomeSpec {
         let Self { survive, storage_redaction, privacy_mode, .. } = *self;
@@ -245,6 +282,8 @@ parsers! {
     bool, u32, u64, usize, String, PathBuf, SocketAddr, NodeId, Residency => text.parse().ok();
     Vec<Network> => Network::parse_list(text).ok();
     Vec<Witness> => Witness::parse_list(text).ok();
+    [u8; 32] => parse_id(text);
+    HomeStores => parse_home_stores(text).ok();
     StoreLocation => StoreLocation::parse(text).ok();
     SurvivalGoal, Redaction, PrivacyMode => Self::from_word(text);
     LogFormat => Some(if text == "json" { LogFormat::Json } else { LogFormat::Text });
@@ -255,6 +294,22 @@ impl<T: FromSetting> FromSetting for Option<T> {
     fn from_setting(text: &str) -> Option<Self> {
         if text.is_empty() { Some(None) } else { T::from_setting(text).map(Some) }
     }
+}
+
+fn parse_id(text: &str) -> Option<[u8; 32]> {
+    hex::decode(text).ok()?.try_into().ok()
+}
+
+/// Object stores by the names of their homes.
+pub type HomeStores = BTreeMap<String, StoreLocation>;
+
+/// Parses `HOME=URL`, with commas between several.
+pub fn parse_home_stores(text: &str) -> Result<HomeStores, String> {
+    let parse = |one: &str| {
+        let (home, url) = one.split_once('=').ok_or_else(|| format!("{one:?} is not HOME=URL"))?;
+        Ok((home.trim().to_owned(), StoreLocation::parse(url.trim())?))
+    };
+    text.split(',').filter(|one| !one.trim().is_empty()).map(parse).collect()
 }
 
 /// Finds the setting with this path.
@@ -293,6 +348,8 @@ pub fn fault(kind: Kind, value: &str) -> Option<String> {
         Witnesses => Witness::parse_list(value).err(),
         Objects if value.is_empty() => None,
         Objects => StoreLocation::parse(value).err(),
+        ObjectsByHome => parse_home_stores(value).err(),
+        Id => parse_id(value).is_none().then(|| format!("{value:?} is not 64 hex digits")),
         Url if value.is_empty() => None,
         Url => match value.parse::<reqwest::Url>() {
             Ok(url) if matches!(url.scheme(), "http" | "https") => None,

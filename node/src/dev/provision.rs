@@ -108,6 +108,8 @@ fn shared(options: &DevOptions, token: String) -> Settings {
         ("cluster.name", CLUSTER.to_owned()),
         ("cluster.replicas", REPLICAS.to_string()),
         ("cluster.bootstrap", true.to_string()),
+        // It may rest for weeks, and all its nodes have one clock.
+        ("cluster.clock_gap_max_s", 0.to_string()),
         ("node.ballast_bytes", BALLAST_BYTES.to_string()),
         ("listener.developer_token", token),
         ("notifications.private_networks", "127.0.0.0/8, ::1".to_owned()),
@@ -161,7 +163,7 @@ mod tests {
             for path in [&config.ca_path, &config.cert_path, &config.key_path] {
                 assert!(path.exists(), "{}", path.display());
             }
-            assert_eq!((&config.keyring_path, &config.kek_path), (&node.join("keyring"), &node.join("kek")));
+            assert_eq!((&config.keyring_path, &config.kek_path), (&node.join("keyring"), &Some(node.join("kek"))));
             let keyring = read_keyring(&node).expect("it opens").expect("there");
             assert!(keyring == before && keyring.cosigning_seed.is_none(), "all share the keys, and none has a seed");
         }

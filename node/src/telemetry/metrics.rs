@@ -25,11 +25,12 @@ use nethical_cluster::audit::storage::text_index::{
     BYTES as TEXT_BYTES, FAILED_TOTAL as TEXT_FAILED_TOTAL, INDEXED_TOTAL,
 };
 use nethical_cluster::audit::storage::warm_tier::{TIER_BYTES, TIER_SEGMENTS};
+use nethical_cluster::backup::status::{AGE_SECONDS as BACKUP_AGE_SECONDS, VERIFIED_AGE_SECONDS};
 use nethical_cluster::decide::actor::supervisor::ACTOR_PANICS_TOTAL;
 use nethical_cluster::decide::observers::agent_names::DROPPED_TOTAL as NAMES_DROPPED_TOTAL;
 use nethical_cluster::decide::observers::scores::{SCORERS, SCORES_TOTAL};
 use nethical_cluster::membership::health::{
-    CONTROL_SILENT_SECONDS, MEMBERS, MOVES_OPEN, REPLICAS_BEHIND, UNDER_REPLICATED, WITHOUT_LEADER,
+    CONTROL_SILENT_SECONDS, DEGRADATION_LEVEL, MEMBERS, MOVES_OPEN, REPLICAS_BEHIND, UNDER_REPLICATED, WITHOUT_LEADER,
 };
 use nethical_cluster::notifications::dispatch::{
     DELIVERIES_TOTAL, OLDEST_SECONDS as DELIVERIES_OLDEST_SECONDS, WAITING as DELIVERIES_WAITING,
@@ -158,6 +159,9 @@ declare_metrics! {
     Gauge CONTROL_SILENT_SECONDS,
         "Time since this node reached the control group; from 10 on it decides nothing",
         zero();
+    Gauge DEGRADATION_LEVEL, "Degradation level as this node sees it, from 0 to 4", zero();
+    Gauge BACKUP_AGE_SECONDS, "Time since the backup had everything, by partition; 0 unless this node leads it";
+    Gauge VERIFIED_AGE_SECONDS, "Time since the backup was verified; 0 unless this node leads the control group";
     Counter OVERSHOOT_TOTAL, "Units let through beyond limits, added up from sealed leaves; must stay 0", zero();
     Gauge DAMAGED_LEAVES, "Audit entries whose copy on this node is damaged; must go back to 0", zero();
     Counter REPAIRED_LEAVES_TOTAL, "Audit entries put back into damaged segments", zero();

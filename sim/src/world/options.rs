@@ -42,6 +42,9 @@ impl Fleet {
             promoted_bytes: 512 * 1024,
             copy_bytes_per_s: 1024 * 1024,
             witnesses: vec![self.inner.witness.config()],
+            clock_gap_max_s: 2 * 24 * 60 * 60,
+            backup: None,
+            restored: None,
             first_policy: default_bundle_text().to_owned(),
         }
     }

@@ -67,6 +67,8 @@ pub async fn run(proofs: Arc<Proofs>, witness: Witness) {
         if let Ok(Outcome::Taught) = outcome {
             outcome = submit(&proofs, &control, &witness, &mut old).await;
         }
+        let failure = outcome.as_ref().err().map(ToString::to_string);
+        proofs.machine.note_service(format!("the witness {}", witness.key.name()), failure, proofs.env.clock.now());
         pause = match outcome {
             Ok(Outcome::Current) => POLL_INTERVAL,
             Ok(Outcome::Taught) => pause.saturating_mul(2).min(PAUSE_MAX),

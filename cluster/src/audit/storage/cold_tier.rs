@@ -307,10 +307,19 @@ impl<'a> Tier<'a> {
         sometimes!(true, "a segment's bodies went to the object store");
         sometimes!(replaces.is_some(), "a cold file was rebuilt");
         tracing::info!(partition = %self.replica.store.log().group, first, bodies, "bodies of a segment are in the object store");
-        if let Some(old) = replaces {
+        if let Some(old) = replaces
+            && self.is_backed_up().await
+        {
             let _ = self.objects.remove(&self.name(first, &old)).await;
         }
         Ok(())
+    }
+
+    /// Waits until the backup names the same files as the ledger. Until then, a restore needs those
+    /// that were replaced.
+    async fn is_backed_up(&self) -> bool {
+        let (group, index) = (self.replica.group.id(), self.replica.machine.lock().position().borrow().1);
+        self.storage.replicas.backup.catch_up(group, index, self.clock()).await
     }
 
     fn wrap(&self, key: &[u8; 32]) -> Result<WrappedV1, Failure> {

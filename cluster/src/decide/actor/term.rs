@@ -86,9 +86,12 @@ impl LeaderState {
         term: u64,
     ) -> Result<Arc<Self>, Problem> {
         let clock = context.env.clock.clone();
-        let base = context.clock_monitor.base_ns(&*clock, context.topology.size())?;
         let last_ns = machine.lock().ledger.now_ns();
-        let stamp = Stamp::begin(last_ns, base, &*clock)?;
+        context.clock_monitor.note_past(last_ns);
+        let base = context.clock_monitor.base_ns(&*clock, context.topology.size())?;
+        let mut stamp = Stamp::begin(last_ns, base, &*clock)?;
+        let topology = context.topology.clone();
+        stamp.is_alone = Box::new(move || topology.size() == 1);
         let supervisor = supervisor::start(group.id())?;
         let proposer = Proposer::start(&context.env.scope, group.clone(), term, stamp, clock);
         let (actors, waiting, fetches, repeats, dry_runs, ended) = Default::default();

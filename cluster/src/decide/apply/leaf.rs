@@ -70,7 +70,7 @@ pub fn lapsed(position: LeafPosition, what: &ExpiredKindV1) -> LeafV1 {
     LeafV1 { group: log.group.0, era: log.era, leaf_index, now_ns, term, body_commitment, event }
 }
 
-/// First leaf of a log's first era.
+/// First leaf of a new log.
 pub fn era_opened(log: LogId) -> LeafV1 {
     let event = LeafEvent::EraOpened { old_size: 0, old_root: [0; 32] };
     let body_commitment = Sha256::digest([]).into();

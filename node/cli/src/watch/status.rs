@@ -8,7 +8,7 @@ use itertools::Itertools;
 use serde::Serialize;
 
 use nethical_protocol::api::GetStatus;
-use nethical_protocol::status::{ClusterStatus, Condition, HomeStatus};
+use nethical_protocol::status::{ClusterStatus, Condition, HomeStatus, Level};
 use nethical_protocol::topology::presets::residency_text;
 
 use crate::connect::endpoint::EndpointArgs;
@@ -102,7 +102,8 @@ fn print(status: &ClusterStatus) -> anyhow::Result<()> {
     let details = diagnosis.details.iter().map(|detail| format!("- {detail}"));
     let survival = Some(status.survival.clone()).filter(|survival| !survival.is_empty());
     let head = [diagnosis.sentence.clone()].into_iter().chain(survival).chain(next);
-    for line in head.chain(details).chain(homes(status)) {
+    let level = (diagnosis.level != Level::L0).then(|| format!("degradation level {}", diagnosis.level.as_str()));
+    for line in head.chain(details).chain(level).chain(homes(status)) {
         let line = output::sanitize(&line);
         output::print_line(&output::width().map_or(line.clone(), |width| output::wrapped(&line, width)))?;
     }

@@ -18,6 +18,8 @@ use parking_lot::Mutex;
 use nethical_env::{Clock, ObjectError, ObjectInfo, Objects};
 use nethical_protocol::sometimes;
 
+use crate::runtime::topology::TopologyWatch;
+
 /// Time after which the owner is read again. Two clusters that write first at the same moment both
 /// take the store for theirs for at most that long.
 const OWNER_TTL: Duration = Duration::from_secs(60);
@@ -36,6 +38,8 @@ struct Inner {
     /// Name and id of this node's cluster. The object has the id in hex, then the name.
     cluster: String,
     cluster_id: Arc<OnceLock<[u8; 32]>>,
+    /// Names the clusters that this one was restored from.
+    topology: OnceLock<Arc<TopologyWatch>>,
     /// Time of the last read that found this node's cluster.
     confirmed: Mutex<Option<Duration>>,
     is_refused: AtomicBool,
@@ -50,8 +54,13 @@ impl OwnObjects {
         cluster_id: Arc<OnceLock<[u8; 32]>>,
     ) -> Self {
         let (name, cluster) = (format!("{cluster}/cluster"), cluster.to_owned());
-        let (confirmed, is_refused) = (Mutex::default(), AtomicBool::new(false));
-        Self { inner: Arc::new(Inner { objects, clock, name, cluster, cluster_id, confirmed, is_refused }) }
+        let (topology, confirmed, is_refused) = Default::default();
+        Self { inner: Arc::new(Inner { objects, clock, name, cluster, cluster_id, topology, confirmed, is_refused }) }
+    }
+
+    /// Lets a restored cluster take the store over from those that its topology names.
+    pub fn inherit(&self, topology: Arc<TopologyWatch>) {
+        self.inner.topology.get_or_init(|| topology);
     }
 
     /// Runs `work` on the store if it is not another cluster's.
@@ -80,7 +89,12 @@ impl Inner {
         let own =
             Bytes::from(format!("{} {}\n", hex::encode(self.cluster_id.get().ok_or_else(unknown)?), self.cluster));
         let mut owner = self.owner(&own).await?;
-        if owner.is_none() && writes {
+        let is_former = |owner: &Bytes| {
+            let topology = self.topology.get().map(|topology| topology.now());
+            let mut restores = topology.iter().flat_map(|topology| &topology.restores);
+            restores.any(|restore| owner.starts_with(hex::encode(restore.former_cluster_id).as_bytes()))
+        };
+        if (owner.is_none() && writes) || owner.as_ref().is_some_and(is_former) {
             self.objects.put(&self.name, own.clone()).await?;
             // Another cluster may have written at the same time.
             owner = self.owner(&own).await?;

@@ -31,6 +31,9 @@ impl Tier<'_> {
         }
         let files = files_of(self.replica).into_iter();
         let mut named: BTreeMap<_, _> = files.map(|file| (self.name(file.first, &file.object), file)).collect();
+        if listed.iter().any(|found| !named.contains_key(&found.name)) && !self.is_backed_up().await {
+            return;
+        }
         for found in listed {
             match named.remove(&found.name) {
                 Some(file) if file.bytes != found.bytes => self.report_lost(&file, "has another length"),
