@@ -147,7 +147,7 @@ async fn request_proof(fleet: &Fleet, response: DecisionResponse) -> Option<Proo
 }
 
 /// Reads one node's replica of a log. Returns `None` if the node has none.
-async fn read_log(handles: &NodeHandles, group: GroupId) -> Result<Option<Log>, String> {
+pub async fn read_log(handles: &NodeHandles, group: GroupId) -> Result<Option<Log>, String> {
     let Some(replica) = handles.replicas.partition(group) else { return Ok(None) };
     let (size, root, ledger) = {
         let machine = replica.machine.lock();
@@ -165,7 +165,8 @@ async fn read_log(handles: &NodeHandles, group: GroupId) -> Result<Option<Log>, 
         for (bytes, body) in &found {
             let leaf = LeafV1::decode(bytes).map_err(|error| format!("leaf {} of {size}: {error}", leaves.len()))?;
             if let LeafEvent::Control { from_rev, to_rev } = leaf.event {
-                if facts.is_empty() && handles.topology.was_added(group) {
+                // After a restore, all partitions count as bootstrapped ones.
+                if facts.is_empty() && (handles.topology.was_added(group) || handles.topology.now().era() > 1) {
                     copied_rev = from_rev;
                 }
                 let known = copied_rev + facts.len() as u64;
@@ -198,7 +199,7 @@ async fn read_cluster_logs(fleet: &Fleet) -> BTreeMap<NodeId, Vec<Vec<u8>>> {
 }
 
 /// Reads all entries of a group through one node's API.
-async fn read_entries(service: &dyn Service, group: GroupId) -> Vec<Entry> {
+pub async fn read_entries(service: &dyn Service, group: GroupId) -> Vec<Entry> {
     let (mut entries, mut cursor) = (Vec::new(), None);
     loop {
         let query = EntryQuery {

@@ -82,6 +82,10 @@ impl Nemesis {
     fn begin(&self, entry: &Entry) {
         let (fleet, id) = (&self.fleet, entry.id);
         let link = |from: &[u64], to: &[u64], effect| fleet.links().begin(id, from, to, effect);
+        let stores = |fault: StoreFault| {
+            fleet.objects().begin_fault(id, fault.clone());
+            fleet.backup().begin_fault(id, fault);
+        };
         match &entry.fault {
             Fault::Cut { from, to } => link(from, to, Effect::Cut(None)),
             Fault::Flap { from, to, period_ms } => {
@@ -130,11 +134,9 @@ impl Nemesis {
             Fault::LyingDisk { nodes } => {
                 nodes.iter().for_each(|node| fleet.disk(NodeId(*node)).lie_about_syncs(true));
             }
-            Fault::AwayStore { nodes } => fleet.objects().begin_fault(id, StoreFault::Away(nodes.clone())),
-            Fault::SlowStore { delay_ms } => {
-                fleet.objects().begin_fault(id, StoreFault::Slow(Duration::from_millis(*delay_ms)));
-            }
-            Fault::DoubtfulStore { permille } => fleet.objects().begin_fault(id, StoreFault::Doubtful(*permille)),
+            Fault::AwayStore { nodes } => stores(StoreFault::Away(nodes.clone())),
+            Fault::SlowStore { delay_ms } => stores(StoreFault::Slow(Duration::from_millis(*delay_ms))),
+            Fault::DoubtfulStore { permille } => stores(StoreFault::Doubtful(*permille)),
             Fault::LostObject { part } => self.damage_object(id, part, ObjectDamage::Lost),
             Fault::ChangedObject { part } => self.damage_object(id, part, ObjectDamage::Changed),
             Fault::StopAt { .. } | Fault::WaitAt { .. } | Fault::Buggify { .. } => {
@@ -187,7 +189,8 @@ impl Nemesis {
                 fleet.power_on(NodeId(*node), id);
             }),
             Fault::AwayStore { .. } | Fault::SlowStore { .. } | Fault::DoubtfulStore { .. } => {
-                fleet.objects().recover(id)
+                fleet.objects().recover(id);
+                fleet.backup().recover(id);
             }
             // Only the cluster itself repairs this.
             Fault::LostObject { .. } | Fault::ChangedObject { .. } => {}

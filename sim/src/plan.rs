@@ -94,6 +94,23 @@ pub struct Plan {
     pub planted: Option<String>,
     /// Faults in the order of time.
     pub faults: Vec<Entry>,
+    /// The disaster that follows all other checks. Only a cluster that awaits one has a backup.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub disaster: Option<Disaster>,
+}
+
+/// The kinds of disasters. A restore follows each.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Disaster {
+    /// All disks are lost.
+    DisksLost,
+    /// All machines lose their power, and some disks can be saved.
+    Survivors,
+    /// All disks are put back from a copy.
+    Rollback,
+    /// All machines lose their power, and return after the restore.
+    DeadReturn,
 }
 
 /// The machines of a run, and their network.

@@ -2,8 +2,8 @@
 //!
 //! The first phase tests safety: faults come and go while clients work. The second phase tests
 //! liveness after all faults have ended: every group must have a leader, every node must decide,
-//! all replicas must become equal, and a restart must restore the same state. Everything runs on
-//! one thread with paused time, and nothing may depend on the process.
+//! all replicas must become equal, and a restart must restore the same state. Some plans then end
+//! in a disaster and a restore. Everything runs on one thread with paused time, and nothing may depend on the process.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -35,6 +35,8 @@ use crate::watch::{Invariants, Violation};
 use crate::workload::callers::Callers;
 use crate::workload::{Workload, outages};
 use crate::world::{CrashKind, Fleet};
+
+mod disaster;
 
 /// Time between the end of the clients' work and the end of the run.
 const WORK_ENDS_BEFORE: Duration = Duration::from_secs(2);
@@ -185,8 +187,15 @@ impl Run {
         self.check_restart(&findings).await;
         residency::breaches(&fleet).into_iter().for_each(|what| self.violated("residency", what));
         let mut report = self.report(plan, healed_after, &findings);
-        report.violations.extend(found);
         monitor.abort();
+        // A cluster that has failed before would only fail again.
+        if let Some(disaster) = plan.disaster.filter(|_| report.violations.is_empty() && found.is_empty()) {
+            self.outside.kill();
+            Box::pin(self.check_restore(disaster, &findings)).await;
+            report.seen.extend(self.sim_probes.seen().into_iter().map(|(goal, count)| (goal.to_owned(), count)));
+            (report.seconds, report.violations) = (self.now().as_secs_f64(), fleet.watch().violations());
+        }
+        report.violations.extend(found);
         self.outside.kill();
         fleet.end();
         report

@@ -18,6 +18,7 @@ mod cold;
 mod complaint;
 mod control;
 mod crash;
+mod disaster;
 mod disk;
 pub mod draft;
 mod erasure;
@@ -199,6 +200,7 @@ pub fn all() -> &'static [Scenario] {
             members::SCENARIOS,
             split::SCENARIOS,
             homes::SCENARIOS,
+            disaster::SCENARIOS,
         ];
         themes.concat()
     });

@@ -133,6 +133,13 @@ impl Invariants {
         inner.topologies.remove(&node);
     }
 
+    /// Forgets all reports, because the cluster has lost its past in a disaster.
+    pub fn forget_all(&self) {
+        let mut inner = self.inner.lock();
+        *inner =
+            Inner { violations: std::mem::take(&mut inner.violations), applied: inner.applied, ..Inner::default() };
+    }
+
     /// Takes an observation from production code on a node.
     pub fn observe(&self, node: NodeId, name: &str, facts: &[u64]) {
         let found = {

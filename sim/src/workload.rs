@@ -323,7 +323,7 @@ impl Workload {
 
     /// Calls nodes as an administrator until one answers. Returns the last problem if the
     /// administrator gives up.
-    async fn administer<T, F, W>(&self, rng: &mut ChaCha12Rng, call: F) -> Result<T, Problem>
+    pub async fn administer<T, F, W>(&self, rng: &mut ChaCha12Rng, call: F) -> Result<T, Problem>
     where
         T: Send + 'static,
         F: Fn(nethical_cluster::service::ClusterService) -> W,

@@ -30,6 +30,7 @@ use crate::plan::homes::Homes;
 use crate::plan::{FleetSpec, Net, Plan};
 use crate::trace::{Field, Trace};
 use crate::watch::Invariants;
+use crate::world::backup::SimBackup;
 use crate::world::keyring::SimKeyring;
 use crate::world::links::{Links, latencies};
 use crate::world::objects::SimStore;
@@ -39,6 +40,7 @@ use crate::world::sightings::Sightings;
 use crate::world::transport::Network;
 use crate::world::witness::SimWitness;
 
+pub mod backup;
 pub mod foreign_disk;
 pub mod keyring;
 pub mod links;
@@ -132,6 +134,7 @@ struct Inner {
     /// The receiver of notifications.
     receiver: Receiver,
     objects: SimStore,
+    backup: SimBackup,
     /// Scope of tasks that affect machines whether they run or not.
     scope: Scope,
     machines: Mutex<BTreeMap<NodeId, Machine>>,
@@ -180,6 +183,7 @@ impl Fleet {
         let (scope, troubles) = (Scope::new(rng::seed_of(seed, "fleet")), Mutex::default());
         let witness = SimWitness::new(seed, clock.clone());
         let objects = SimStore::new(seed, clock.clone(), trace.clone());
+        let backup = SimBackup::new(plan, clock.clone(), trace.clone());
         let homes = Arc::new(Homes::of(plan));
         let inner = Inner {
             seed,
@@ -198,6 +202,7 @@ impl Fleet {
             witness,
             receiver: Receiver::default(),
             objects,
+            backup,
             machines,
             crash_rng,
             troubles,
@@ -522,7 +527,7 @@ impl Fleet {
             kv: machine.kv.clone(),
             directory: Arc::new(PresenceTable::new(node, clock)),
             objects: Some(self.inner.objects.attach(node, scope.clone())),
-            backup: None,
+            backup: self.inner.backup.attach(node, &scope),
             blocking_pool: Arc::new(nethical_env::InlinePool),
             evaluation_pool: Arc::new(nethical_env::InlinePool),
         };

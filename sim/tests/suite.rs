@@ -104,6 +104,10 @@ fn slow_planted_bugs_that_seeds_seldom_show_are_found_by_scenarios() {
         ("requests-not-handed-over", "slow-handoffs", "has 2 leaves"),
         ("failed-delivery-forgotten", "events-outlive-leader-kill", "never arrived"),
         ("veto-judges-alone", "orders-that-would-stop-groups", "are drained at the same time"),
+        ("era-not-raised", "all-disks-are-lost", "does not begin an era"),
+        ("approvals-survive-restore", "all-disks-are-lost", "is still open"),
+        ("ring-key-stays-in-backup", "the-backup-is-away", "has a destroyed key-encryption key"),
+        ("old-disks-unnoticed", "disks-from-the-past", "disks from the past have decided"),
     ] {
         // Some of these bugs need a race, which not every seed of their scenario wins.
         let is_found = |seed: u64| {

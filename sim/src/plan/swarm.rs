@@ -16,6 +16,7 @@ use crate::plan::fault::{Entry, Fault};
 use crate::plan::{CALM, FORMAT, FleetSpec, Net, Order, OrderKind, Plan, SECONDS_MIN, TenantHomes, WorkSpec};
 
 mod callers;
+mod disasters;
 mod erasures;
 mod homes;
 mod keys;
@@ -92,10 +93,6 @@ enum Kind {
     Buggify,
 }
 
-// Only scenarios have faults of the object store so far. If swarms make segments cold, add them
-// here and in `one`. Losing or changing an object is costly if it is the last copy, and must then
-// affect no other copy.
-
 /// All kinds with their relative frequency among the enabled ones.
 const KINDS: [(Kind, u32); 23] = [
     (Kind::Cut, 10),
@@ -164,11 +161,13 @@ pub fn draw_within(seed: u64, seconds: u64, shape: &Shape) -> Plan {
         knobs,
         planted: None,
         faults,
+        disaster: None,
     };
     if let Some(homes) = homes {
         homes.finish(&mut plan);
         plan.drawn_for_s = Some(seconds).filter(|_| plan.length_ms != length_ms);
     }
+    disasters::draw(&mut plan);
     plan
 }
 

@@ -16,7 +16,9 @@ use crate::engine::rng;
 use crate::engine::runtimes::Runtime;
 use crate::plan::fault::{Entry, Fault};
 use crate::plan::swarm::REGIONS;
-use crate::plan::{FORMAT, FleetSpec, HouseSpec, Net, Order, OrderKind, Plan, SharedSpec, TenantHomes, WorkSpec};
+use crate::plan::{
+    Disaster, FORMAT, FleetSpec, HouseSpec, Net, Order, OrderKind, Plan, SharedSpec, TenantHomes, WorkSpec,
+};
 
 /// One-way latency within a region, and between two, in milliseconds.
 const NEAR_MS: u64 = 1;
@@ -84,6 +86,7 @@ impl PlanBuilder {
             knobs: knobs(),
             planted: None,
             faults,
+            disaster: None,
         };
         Self { plan, shift_ms: rng::fork(seed, "scenario").random_range(0..SHIFT_MS) }
     }
@@ -91,6 +94,12 @@ impl PlanBuilder {
     /// Sets the run's length without its convergence, in seconds.
     pub fn seconds(mut self, seconds: u64) -> Self {
         self.plan.length_ms = seconds * 1_000;
+        self
+    }
+
+    /// Gives the cluster a backup, and ends the run with a disaster and a restore.
+    pub fn disaster(mut self, disaster: Disaster) -> Self {
+        self.plan.disaster = Some(disaster);
         self
     }
 

@@ -12,7 +12,8 @@ use super::{CLUSTER, Fleet, udp};
 impl Fleet {
     pub(super) fn options(&self, node: NodeId) -> Options {
         let spec = &self.inner.spec;
-        let mut nodes = spec.initial_members();
+        let restored = self.inner.backup.restored();
+        let mut nodes = if restored.is_some() { spec.members().collect() } else { spec.initial_members() };
         let joins = nodes.iter().all(|initial_member| initial_member.node != node);
         if joins {
             nodes.push(spec.member(node));
@@ -41,10 +42,11 @@ impl Fleet {
             cold_region: spec.member(STORE_BESIDE).region,
             promoted_bytes: 512 * 1024,
             copy_bytes_per_s: 1024 * 1024,
-            witnesses: vec![self.inner.witness.config()],
+            // The witness knows only the first era.
+            witnesses: restored.is_none().then(|| self.inner.witness.config()).into_iter().collect(),
             clock_gap_max_s: 2 * 24 * 60 * 60,
-            backup: None,
-            restored: None,
+            backup: self.inner.backup.location(),
+            restored,
             first_policy: default_bundle_text().to_owned(),
         }
     }

@@ -1,0 +1,39 @@
+//! Draws a disaster, and faults of the object stores before it.
+//!
+//! Uses its own random numbers, so that the rest of a seed's plan stays the same.
+
+use rand::RngExt;
+use rand::seq::IndexedRandom;
+
+use super::BOOTSTRAPPED_BY_MS;
+use crate::engine::rng;
+use crate::plan::fault::{Entry, Fault};
+use crate::plan::{CALM, Disaster, Plan};
+
+/// Maximum duration of a fault of the stores, in milliseconds.
+const FAULT_MS_MAX: u64 = 6_000;
+
+/// Gives a disaster to every fifth seed from 1,000 on, and to all from 2⁶³ on.
+pub(super) fn draw(plan: &mut Plan) {
+    if plan.seed < 1 << 63 && (plan.seed < 1_000 || !plan.seed.is_multiple_of(5)) {
+        return;
+    }
+    let mut rng = rng::fork(plan.seed, "disasters");
+    let kinds = [Disaster::DisksLost, Disaster::Survivors, Disaster::Rollback, Disaster::DeadReturn];
+    plan.disaster = kinds.choose(&mut rng).copied();
+    plan.knobs.insert("backup.batches".to_owned(), *[1, 3, 512].choose(&mut rng).expect("not empty"));
+    // The last outage of a plan with homes is judged by its duration, and must stay alone.
+    let last_ms = plan.drawn_for_s.map_or(plan.length_ms, |seconds| seconds * 1_000) - CALM.as_millis() as u64;
+    for _ in 0..if plan.fleet.homes.is_empty() { rng.random_range(0..4) } else { 0 } {
+        let fault = match rng.random_range(0..3) {
+            0 => Fault::away_store(&[]),
+            1 => Fault::slow_store(rng.random_range(100..1_500)),
+            _ => Fault::DoubtfulStore { permille: rng.random_range(100..600) },
+        };
+        let id = plan.faults.iter().map(|entry| entry.id).max().unwrap_or(0) + 1;
+        let (at_ms, for_ms) =
+            (rng.random_range(BOOTSTRAPPED_BY_MS..last_ms - FAULT_MS_MAX), rng.random_range(500..FAULT_MS_MAX));
+        plan.faults.push(Entry { id, at_ms, for_ms, fault });
+    }
+    plan.faults.sort_by_key(|entry| entry.at_ms);
+}

@@ -1,0 +1,411 @@
+//! The last phase of a run with a backup: a disaster amid work, a restore, and the check `restore`.
+//!
+//! The check compares the restored cluster with what clients were told. It holds that:
+//!
+//! - nothing that was confirmed as backed up is undone, and the report's gaps have all that is lost;
+//! - no id means two things, no request is executed twice, and no approval can be used again;
+//! - all replicas begin alike, and a hold stops every agent until it is lifted;
+//! - disks from the past and nodes of the former cluster decide nothing, and write nothing.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use rand::RngExt;
+use rand::seq::{IndexedRandom, IteratorRandom};
+
+use nethical_audit::leaf::LeafEvent;
+use nethical_cluster::backup::offline::Offline;
+use nethical_cluster::backup::repository::BackupResult;
+use nethical_cluster::backup::restore::{RestoreReport, Restored};
+use nethical_env::{Clock, Scope, timeout};
+use nethical_fakes::MemoryDisk;
+use nethical_protocol::action::Action;
+use nethical_protocol::api::{BackupQuery, GetBackup, LiftHold, PlaceHold};
+use nethical_protocol::control::{HoldScope, HoldSpec};
+use nethical_protocol::decision::{AgentStatus, Decision};
+use nethical_protocol::error::{Code, Problem};
+use nethical_protocol::ids::{GroupId, NodeId};
+use nethical_protocol::sometimes;
+use nethical_protocol::topology::Topology;
+
+use super::Run;
+use crate::administrator::Execute;
+use crate::check::{Findings, Log};
+use crate::engine::clock::EPOCH_NS;
+use crate::engine::rng;
+use crate::findings::{read_entries, read_log};
+use crate::history::History;
+use crate::plan::tenants::SPREAD;
+use crate::plan::{Disaster, Order, OrderKind};
+use crate::workload::{Workload, agent_name};
+
+/// Time for which nodes that must not decide are watched.
+const WATCHED: Duration = Duration::from_secs(8);
+/// Tolerance between a leader's wall clock and true time.
+const CLOCK_ERROR: Duration = Duration::from_millis(500);
+/// Number of seconds for which an action is tried.
+const ATTEMPTS: usize = 20;
+/// An agent that is held before the disaster, and that nobody releases.
+const HELD: &str = "held";
+/// Added to the seed for the clients of this phase, whose request ids must be new ones.
+const SECOND_SEED: u64 = 1 << 40;
+
+/// The first violation in words. Further ones would mostly be its consequences.
+type Checked<T = ()> = Result<T, String>;
+
+macro_rules! ensure {
+    ($condition:expr, $($words:tt)+) => {
+        if !$condition {
+            return Err(format!($($words)+));
+        }
+    };
+}
+
+/// What is known of the cluster when the disaster strikes.
+struct Before {
+    /// Time at which the backup was confirmed to have everything.
+    confirmed_at: Duration,
+    /// Actions that were decided last, with the answers.
+    last: Vec<(Action, Decision)>,
+}
+
+impl Run {
+    /// Brings the disaster about, restores the cluster, and checks it.
+    pub(super) async fn check_restore(&mut self, disaster: Disaster, findings: &Findings<'_>) {
+        let earlier = std::mem::take(&mut self.workload.history);
+        self.workload.seed = self.workload.seed.wrapping_add(SECOND_SEED);
+        let scope = Scope::new(rng::seed_of(self.workload.seed, "disaster"));
+        if let Err(what) = self.through_disaster(disaster, (findings, &earlier), &scope).await {
+            self.violated("restore", what);
+        }
+        scope.kill();
+    }
+
+    async fn through_disaster(
+        &mut self,
+        disaster: Disaster,
+        past: (&Findings<'_>, &History),
+        scope: &Scope,
+    ) -> Checked {
+        let (fleet, (findings, earlier)) = (self.workload.fleet.clone(), past);
+        let copies = (disaster == Disaster::Rollback).then(|| fleet.copy_disks());
+        let before = self.work_until_disaster(scope).await?;
+        let offline = fleet.offline(NodeId(1), MemoryDisk::new(), scope).expect("a plan with a disaster has a backup");
+        let mut saved = Vec::new();
+        if let Some(copies) = copies {
+            fleet.put_disks(copies);
+            self.check_stands_still("disks from the past").await?;
+        } else if disaster == Disaster::Survivors {
+            saved = self.save_survivors(scope).await?;
+        }
+        self.check_verification(&offline).await?;
+        let restored = self.restore(&offline).await.map_err(|error| format!("the restore fails: {error}"))?;
+        if disaster == Disaster::DeadReturn {
+            self.check_stands_still("nodes of the former cluster").await?;
+        }
+        fleet.start_restored(restored.record.cluster_id);
+        ensure!(self.until(|run| run.not_leading().is_empty()).await, "not ready: {}", self.not_leading().join("; "));
+        sometimes!(true, "a cluster was restored");
+        self.check_holds(&before).await?;
+        self.check_convergence().await;
+        self.check_segments_repair().await;
+        let logs = self.restored_logs(&restored.report).await?;
+        let mut report = restored.report.clone();
+        if disaster == Disaster::Rollback {
+            // A partition whose backup knew no more than the copy has taken it for complete.
+            report.partitions.iter_mut().for_each(|gap| gap.until_ns = None);
+        }
+        check_gaps(
+            &(restored.record.topology, report),
+            &logs,
+            [earlier, &self.workload.history],
+            (before.confirmed_at, &saved),
+        )?;
+        self.check_bodies(findings).await
+    }
+
+    /// Holds an agent, has the backup confirmed, and lets clients and administrators work until
+    /// all machines lose their power.
+    async fn work_until_disaster(&mut self, scope: &Scope) -> Checked<Before> {
+        let (workload, scope_of_work) = (self.workload.clone(), Scope::new(rng::seed_of(self.workload.seed, "work")));
+        let agent = HoldScope::Agent { tenant: SPREAD.to_owned(), agent: HELD.to_owned() };
+        let hold = HoldSpec { reason: "before the disaster".to_owned(), unseen: true, ..HoldSpec::new(agent) };
+        let placed =
+            workload.administer(&mut self.rng, move |service| service.execute(PlaceHold { body: hold.clone() }));
+        placed.await.map_err(|problem| format!("an agent is not held: {problem}"))?;
+        let confirmed_at = self.now();
+        self.confirm_backup().await?;
+        self.check_keys_forgotten(scope).await?;
+        let for_ms = self.rng.random_range(200..7_000);
+        self.start_work(&scope_of_work, for_ms);
+        workload.fleet.clock().sleep(Duration::from_millis(for_ms)).await;
+        let actions: Vec<Action> =
+            (0..4).map(|agent| workload.action(SPREAD, &agent_name(agent), &mut self.rng)).collect();
+        let last = self.ask_all(actions).await;
+        scope_of_work.kill();
+        workload.fleet.power_off_all();
+        Ok(Before { confirmed_at, last })
+    }
+
+    fn start_work(&mut self, scope: &Scope, for_ms: u64) {
+        let (Workload { work, .. }, now) = (&self.workload, self.now());
+        for number in 0..work.clients {
+            scope.spawn(self.workload.clone().client(number, Duration::MAX));
+        }
+        for number in 0..work.approvals {
+            scope.spawn(self.workload.clone().asker(number, Duration::MAX));
+            scope.spawn(self.workload.clone().approver(number, Duration::MAX));
+        }
+        // The disaster may cut a move or the handoffs to a new node at any step.
+        let moves = OrderKind::Move { group: GroupId::FIRST_PARTITION, to: self.workload.any_node(&mut self.rng).0 };
+        let orders =
+            [OrderKind::Purse { cap: work.purse + 1 }, OrderKind::Policy { strict: false }, OrderKind::Join, moves];
+        for (number, order) in orders.into_iter().enumerate() {
+            let has_spare = self.workload.fleet.nodes().len() < self.workload.fleet.spec().regions.len();
+            if self.rng.random_bool(0.5) && (order != OrderKind::Join || has_spare) {
+                let at_ms = now.as_millis() as u64 + self.rng.random_range(0..for_ms);
+                scope.spawn(self.workload.clone().order(number, Order { at_ms, order }));
+            }
+        }
+    }
+
+    async fn confirm_backup(&mut self) -> Checked {
+        let confirmed = self.workload.administer(&mut self.rng, |service| async move {
+            let status = service.execute(GetBackup { query: BackupQuery { wait: true } }).await?;
+            if status.ok { Ok(()) } else { Err(Problem::new(Code::NotReady, format!("{:?}", status.partitions))) }
+        });
+        confirmed.await.map_err(|problem| format!("the backup does not catch up: {problem}"))
+    }
+
+    /// Checks that the store has no key-encryption key that a complete erasure has destroyed.
+    async fn check_keys_forgotten(&self, scope: &Scope) -> Checked {
+        let fleet = &self.workload.fleet;
+        let offline = fleet.offline(NodeId(1), MemoryDisk::new(), scope).expect("the plan has a backup");
+        for (_, running) in fleet.running_nodes() {
+            for replica in running.handles.replicas.partitions().iter().filter(|one| one.leader_state().is_some()) {
+                let (group, subjects) = (replica.group.id(), replica.machine.lock().ledger.subjects().clone());
+                let backup = offline.repository.group(&running.handles.topology.now(), group)?;
+                let stored = backup.rings().await.map_err(|error| error.to_string())?;
+                let later = replica.machine.lock().ledger.subjects().ring();
+                let is_needed =
+                    |ring: &u64| subjects.past().contains(ring) || [subjects.ring(), later].contains(&Some(*ring));
+                ensure!(
+                    stored.iter().all(is_needed),
+                    "the backup of partition {group} has a destroyed key-encryption key"
+                );
+            }
+        }
+        Ok(())
+    }
+
+    /// Asks every node for each action until one decides it.
+    async fn ask_all(&self, actions: Vec<Action>) -> Vec<(Action, Decision)> {
+        let mut decided = Vec::new();
+        for action in actions {
+            for node in self.workload.fleet.nodes() {
+                let answers = self.workload.decide(u32::MAX, node, vec![action.clone()]).await.unwrap_or_default();
+                if let Some(decision) = answers.into_iter().find_map(|answer| answer.result.ok()) {
+                    decided.push((action, decision));
+                    break;
+                }
+            }
+        }
+        decided
+    }
+
+    /// Starts the machines as they are, and checks that they decide nothing that the backup knows
+    /// better, and leave it as it is.
+    async fn check_stands_still(&mut self, who: &str) -> Checked {
+        let fleet = self.workload.fleet.clone();
+        // A call of a dead node may still arrive.
+        fleet.clock().sleep(Duration::from_secs(1)).await;
+        let stored = fleet.backup().all();
+        fleet.power_on_all();
+        fleet.clock().sleep(WATCHED).await;
+        let action = self.workload.action(SPREAD, HELD, &mut self.rng);
+        let decided = self.ask_all(vec![action]).await;
+        fleet.power_off_all();
+        ensure!(decided.is_empty(), "{who} have decided {}", decided[0].1.decision_id);
+        // A partition that has lost nothing may say so in a new head.
+        let is_rollback = stored.keys().all(|name| !name.ends_with("eras/0000000002"));
+        ensure!(is_rollback || fleet.backup().all() == stored, "{who} have changed the backup");
+        Ok(())
+    }
+
+    /// Saves some disks. Returns the partitions that had a replica on each of them, if all were
+    /// saved: those must lose nothing.
+    async fn save_survivors(&mut self, scope: &Scope) -> Checked<Vec<GroupId>> {
+        let (fleet, mut saved) = (&self.workload.fleet, Vec::new());
+        let count = *[1, 2, usize::MAX].choose(&mut self.rng).expect("not empty");
+        let survivors = fleet.nodes().into_iter().sample(&mut self.rng, count.min(fleet.nodes().len()));
+        // A partition may be ahead of the rules that the first disks have, as the command says.
+        for node in survivors.iter().chain(&survivors) {
+            let command = Scope::new(rng::seed_of(self.rng.random(), "save"));
+            let offline =
+                fleet.offline(*node, fleet.disk(*node).reincarnate(), &command).expect("the plan has a backup");
+            let reports = scope.spawn({
+                let node = *node;
+                async move { offline.save(node).await }
+            });
+            let reports = reports.await.map_err(|error| error.to_string())?;
+            command.kill();
+            match reports {
+                Ok(reports) => saved.extend(reports.iter().filter(|report| report.ok).map(|report| report.partition)),
+                // The disaster came before the node had joined.
+                Err(error) if error.to_string().contains("is empty") => {}
+                Err(error) => return Err(format!("node {node} is not saved: {error}")),
+            }
+        }
+        sometimes!(!saved.is_empty(), "a survivor was saved");
+        saved.retain(|_| survivors.len() == fleet.nodes().len());
+        Ok(saved)
+    }
+
+    /// Checks that a verification passes, and changes nothing.
+    async fn check_verification(&self, offline: &Offline) -> Checked {
+        self.workload.fleet.clock().sleep(Duration::from_secs(1)).await;
+        let stored = self.workload.fleet.backup().all();
+        let reports = offline.verify().await.map_err(|error| format!("the backup does not verify: {error}"))?;
+        let failed: Vec<_> = reports.iter().filter(|report| !report.ok).collect();
+        ensure!(failed.is_empty(), "the backup does not verify: {failed:?}");
+        ensure!(self.workload.fleet.backup().all() == stored, "a verification has changed the backup");
+        Ok(())
+    }
+
+    /// Restores, after an attempt that is killed at a random moment before its last step.
+    async fn restore(&mut self, offline: &Offline) -> BackupResult<Restored> {
+        let (fleet, nodes) = (&self.workload.fleet, self.workload.fleet.spec().members().collect::<Vec<_>>());
+        let write = async || -> BackupResult<Restored> {
+            let offline = fleet.offline(NodeId(1), MemoryDisk::new(), &offline.scope).expect("the plan has a backup");
+            let control = offline.replay_control(false).await?;
+            let mut restored = offline.prepare(&control, &nodes, &[]).await?;
+            offline.write(&mut restored).await.map(|()| restored)
+        };
+        timeout(fleet.clock(), Duration::from_millis(self.rng.random_range(0..4_000)), Box::pin(write())).await;
+        let restored = Box::pin(write()).await?;
+        offline.commit(&restored).await.map(|()| restored)
+    }
+
+    /// Checks that all agents are held until a person lifts the hold, that an earlier hold stays,
+    /// and that requests and approvals from before are not executed again.
+    async fn check_holds(&mut self, before: &Before) -> Checked {
+        let workload = self.workload.clone();
+        // The clients' record would take these answers for contradictions.
+        let history = std::mem::take(&mut self.workload.history);
+        let actions = (0..3).map(|agent| workload.action(SPREAD, &agent_name(agent), &mut self.rng)).collect();
+        let allowed = self.ask_all(actions).await.into_iter().find(|(_, decision)| decision.allowed);
+        ensure!(allowed.is_none(), "before the hold was lifted: {allowed:?}");
+        let lift = HoldSpec { reason: "the report is read".to_owned(), ..HoldSpec::new(HoldScope::All) };
+        let lifted =
+            workload.administer(&mut self.rng, move |service| service.execute(LiftHold { body: lift.clone() }));
+        // An earlier attempt, whose answer was lost, may have lifted it.
+        let refusal = lifted.await.err().filter(|problem| problem.code != Code::NotHeld);
+        ensure!(refusal.is_none(), "the hold of the restore is not lifted: {refusal:?}");
+        let mut state = None;
+        for _ in 0..ATTEMPTS {
+            let action = workload.action(SPREAD, HELD, &mut self.rng);
+            state = self.ask_all(vec![action]).await.pop().map(|(_, decision)| decision.agent.state);
+            if state.is_some() {
+                break;
+            }
+            workload.fleet.clock().sleep(Duration::from_secs(1)).await;
+        }
+        ensure!(state == Some(AgentStatus::Quarantined), "an agent that was held in the backup is {state:?}");
+        for (action, first) in &before.last {
+            let again = self.ask_all(vec![action.clone()]).await.pop();
+            let second = again.map(|(_, decision)| decision.decision_id).filter(|id| *id != first.decision_id);
+            ensure!(
+                second.is_none(),
+                "{} was decided as {}, and again as {second:?}",
+                action.request_id,
+                first.decision_id
+            );
+        }
+        for (node, running) in workload.fleet.running_nodes() {
+            for replica in running.handles.replicas.partitions() {
+                let (machine, topology) = (replica.machine.lock(), running.handles.topology.now());
+                let id_of = |leaf_index| topology.id_of(replica.group.id(), leaf_index);
+                let mut open = machine.ledger.approvals().filter(|(_, approval)| approval.state.is_open());
+                let old =
+                    open.find(|(key, _)| id_of(key.leaf_index).log.era == 1).map(|(key, _)| id_of(key.leaf_index));
+                ensure!(old.is_none(), "approval {old:?} is still open on node {node}");
+            }
+        }
+        self.check_new_decisions().await;
+        self.workload.history = history;
+        Ok(())
+    }
+
+    /// Reads the log of each partition, and checks that its replicas agree and open the new era.
+    async fn restored_logs(&self, report: &RestoreReport) -> Checked<BTreeMap<GroupId, Log>> {
+        let mut logs = BTreeMap::<GroupId, Log>::new();
+        for gap in &report.partitions {
+            let (group, kept) = (gap.partition, gap.kept as usize);
+            for (node, running) in self.workload.fleet.running_nodes() {
+                let Some(log) = read_log(&running.handles, group).await? else { continue };
+                ensure!(log.root == log.recomputed, "partition {group} on node {node} does not have its own root");
+                let opens = matches!(log.leaves.get(kept).map(|leaf| &leaf.event), Some(LeafEvent::EraOpened { .. }));
+                let is_new = log.leaves.iter().skip(kept).all(|leaf| leaf.era == report.era);
+                ensure!(opens && is_new, "partition {group} on node {node} does not begin an era at leaf {kept}");
+                if let Some(other) = logs.get(&group) {
+                    let is_prefix = other.hashes.iter().zip(&log.hashes).all(|(own, other)| own == other);
+                    let is_alike = other.ledger.0 != log.ledger.0 || other.ledger.1 == log.ledger.1;
+                    ensure!(is_prefix && is_alike, "the replicas of partition {group} differ after the restore");
+                }
+                logs.insert(group, log);
+            }
+        }
+        Ok(logs)
+    }
+
+    /// Checks that bodies which were gone stay gone, and that the others can be read.
+    async fn check_bodies(&self, findings: &Findings<'_>) -> Checked {
+        let before: BTreeMap<_, _> = findings.entries.iter().map(|entry| (entry.id, &entry.body_state)).collect();
+        for (_, running) in self.workload.fleet.running_nodes() {
+            for replica in running.handles.replicas.partitions().iter().filter(|one| one.leader_state().is_some()) {
+                for entry in read_entries(&running.service, replica.group.id()).await {
+                    let is_right = match (before.get(&entry.id), entry.body_state.as_deref()) {
+                        (Some(Some(_)), now) => now.is_some(),
+                        (Some(None), Some(now)) => now == "expired",
+                        (None, _) | (Some(None), None) => true,
+                    };
+                    ensure!(
+                        is_right,
+                        "the body of {} was {:?}, and is {:?}",
+                        entry.id,
+                        before[&entry.id],
+                        entry.body_state
+                    );
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Checks that each decision that a client has received is in its log, or in a gap of the report.
+/// Nothing is lost that was answered before `confirmed_at`, or in the partitions `saved`.
+fn check_gaps(
+    (topology, report): &(Topology, RestoreReport),
+    logs: &BTreeMap<GroupId, Log>,
+    histories: [&History; 2],
+    (confirmed_at, saved): (Duration, &[GroupId]),
+) -> Checked {
+    for operation in histories.into_iter().flat_map(|history| history.operations().into_values()) {
+        let Some((response, answered)) = operation.response.zip(operation.answered) else { continue };
+        let (id, group) = (response.id, response.id.log.group);
+        if !topology.was_lost(id) {
+            let found = logs.get(&group).and_then(|log| log.hashes.get(id.leaf_index as usize)).map(hex::encode);
+            ensure!(found.as_ref() == Some(&response.leaf_hash), "{id} is another record after the restore");
+            continue;
+        }
+        sometimes!(true, "a restore lost a decision");
+        ensure!(answered > confirmed_at, "{id} was confirmed as backed up, and is lost");
+        ensure!(!saved.contains(&group), "{id} is lost although all disks were saved");
+        let gap = report.partitions.iter().find(|gap| gap.partition == group);
+        let until_ns = gap.map_or(Some(report.rules_until_ns), |gap| gap.until_ns).unwrap_or(EPOCH_NS);
+        let until = Duration::from_nanos(until_ns - EPOCH_NS);
+        ensure!(answered + CLOCK_ERROR >= until, "{id} of {answered:?} is lost, and its gap begins at {until:?}");
+    }
+    Ok(())
+}

@@ -1,0 +1,124 @@
+//! The store of the backup, and what operators do to machines after a disaster.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock};
+
+use nethical_cluster::backup::offline::Offline;
+use nethical_cluster::backup::repository::Repository;
+use nethical_cluster::runtime::options::BackupLocation;
+use nethical_env::{BackupStores, InlinePool, Scope};
+use nethical_fakes::{DiskImage, MemoryDisk, MemoryKv};
+use nethical_protocol::ids::NodeId;
+
+use super::keyring::SimKeyring;
+use super::objects::SimStore;
+use super::sightings::STORE_BESIDE;
+use super::{CrashKind, Fleet, set_latency};
+use crate::engine::clock::SimClock;
+use crate::engine::rng;
+use crate::plan::Plan;
+use crate::trace::Trace;
+
+/// Fault id of the disaster.
+const DISASTER: u32 = u32::MAX - 3;
+/// Name of the store in the nodes' settings.
+const URL: &str = "s3://backup.simulated";
+
+/// The backup of a run.
+pub(super) struct SimBackup {
+    store: SimStore,
+    /// The nodes' settings. `None` if the plan has no backup.
+    location: Option<BackupLocation>,
+    /// Id of the restored cluster, once there is one.
+    restored: OnceLock<[u8; 32]>,
+}
+
+impl SimBackup {
+    /// Creates an empty store. It counts as each home's own, whatever the home's residency.
+    pub fn new(plan: &Plan, clock: SimClock, trace: Trace) -> Self {
+        let homes = plan.fleet.initial_homes().into_iter().map(|home| home.name);
+        let homes = homes.chain(plan.work.created_homes().map(|home| home.name.clone()));
+        let location = plan.disaster.map(|_| BackupLocation {
+            url: URL.to_owned(),
+            region: plan.fleet.member(STORE_BESIDE).region,
+            keys_url: None,
+            home_urls: homes.map(|home| (home, URL.to_owned())).collect(),
+        });
+        Self { store: SimStore::new(!plan.seed, clock, trace), location, restored: OnceLock::new() }
+    }
+
+    pub fn location(&self) -> Option<BackupLocation> {
+        self.location.clone()
+    }
+
+    pub fn restored(&self) -> Option<[u8; 32]> {
+        self.restored.get().copied()
+    }
+
+    /// Returns the stores as one incarnation of a node reaches them.
+    pub fn attach(&self, node: NodeId, scope: &Scope) -> Option<BackupStores> {
+        let (location, main) = (self.location.as_ref()?, self.store.attach(node, scope.clone()));
+        let homes = location.home_urls.iter().map(|(home, _)| (home.clone(), main.clone())).collect();
+        Some(BackupStores { main, keys: None, homes })
+    }
+}
+
+impl Fleet {
+    /// Returns the store of the backup.
+    pub fn backup(&self) -> &SimStore {
+        &self.inner.backup.store
+    }
+
+    /// Prepares a command that works on the backup and on `disk`, with a node's keyring. Returns
+    /// `None` if the plan has no backup.
+    pub fn offline(&self, node: NodeId, disk: MemoryDisk, scope: &Scope) -> Option<Offline> {
+        let (backup, keyring, pool) = (&self.inner.backup, self.keyring(node), Arc::new(InlinePool));
+        let stores = backup.attach(node, scope).zip(backup.location())?;
+        let repository = Repository::new(stores, &keyring, scope.clone(), pool.clone());
+        let (clock, disk) = (Arc::new(self.clock().clone()), Arc::new(disk));
+        Some(Offline { repository, keyring, clock, scope: scope.clone(), pool, disk })
+    }
+
+    /// Powers all members off at once.
+    pub fn power_off_all(&self) {
+        self.nodes().into_iter().for_each(|node| self.power_off(node, DISASTER, CrashKind::Power));
+    }
+
+    /// Powers all members on again.
+    pub fn power_on_all(&self) {
+        self.nodes().into_iter().for_each(|node| self.power_on(node, DISASTER));
+    }
+
+    /// Copies the disks of all members, as a volume snapshot does.
+    pub fn copy_disks(&self) -> BTreeMap<NodeId, DiskImage> {
+        self.nodes().into_iter().map(|node| (node, self.disk(node).image())).collect()
+    }
+
+    /// Puts copies into machines without power.
+    pub fn put_disks(&self, copies: BTreeMap<NodeId, DiskImage>) {
+        self.watch().forget_all();
+        for (node, image) in copies {
+            self.with(node, |machine| {
+                (machine.disk, machine.kv) = (MemoryDisk::from_image(image), Arc::new(MemoryKv::new()));
+                let seed = rng::seed_of(self.inner.seed, &format!("copy of disk {node}"));
+                set_latency(&machine.disk, &self.inner.spec, &machine.clock, u64::from(seed[0]));
+            });
+        }
+    }
+
+    /// Sets up all machines, also the spare ones, as `nethical init --restore` does, and starts
+    /// them. None of them may be running.
+    pub fn start_restored(&self, cluster_id: [u8; 32]) {
+        self.inner.backup.restored.get_or_init(|| cluster_id);
+        for member in self.spec().members() {
+            self.end_node(member.node, CrashKind::Wipe);
+            self.with(member.node, |machine| {
+                machine.keyring = SimKeyring::new(self.inner.seed, machine.clock.clone());
+                machine.dark.clear();
+            });
+        }
+        self.inner.troubles.lock().clear();
+        self.watch().forget_all();
+        self.nodes().into_iter().for_each(|node| self.start(node));
+    }
+}
