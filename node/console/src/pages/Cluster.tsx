@@ -44,6 +44,7 @@ function Details({ status }: { status: Status }) {
     <>
       {(status.details.length > 0 || status.next) && (
         <Card title="What to do now" actions={<a href="/docs/runbook.html">Runbook</a>}>
+          <p className="muted">The cluster is at degradation level {status.level}.</p>
           {status.next && <Snippet label="The next command">{status.next}</Snippet>}
           <ul className="list">
             {status.details.map((detail) => (
@@ -64,6 +65,7 @@ function Details({ status }: { status: Status }) {
         ))}
       </div>
       {status.moves > 0 && <Moves />}
+      <Backup />
       <Card title="Homes">
         <Table
           rows={status.homes}
@@ -145,6 +147,51 @@ function Node({ node, isAsked }: { node: Schemas["NodeStatus"]; isAsked: boolean
         )}
       </p>
     </div>
+  );
+}
+
+function Backup() {
+  return (
+    <Card title="Backup" actions={<a href="/docs/backup.html">About backups</a>}>
+      <Loaded from={useRead(["backup"], () => ok(api.GET("/v1/backup")))}>
+        {({ url, verified_ns, partitions }) => {
+          if (!url) {
+            return <p>The cluster has no backup. Nothing brings it back if all its disks are lost.</p>;
+          }
+          const failing = partitions.filter((partition) => partition.problem || !partition.until_ns);
+          return (
+            <>
+              <p>
+                {failing.length > 0 ? <Badge tone="bad">behind</Badge> : <Badge tone="good">up to date</Badge>} {url}
+              </p>
+              <p className="muted">
+                {failing.length === 0 && (
+                  <>
+                    It had everything <Relative at={Math.min(...partitions.map((one) => Number(one.until_ns)))} />.{" "}
+                  </>
+                )}
+                It was{" "}
+                {verified_ns ? (
+                  <>
+                    verified <Relative at={Number(verified_ns)} />
+                  </>
+                ) : (
+                  "never verified"
+                )}
+                .
+              </p>
+              <ul className="list">
+                {failing.map(({ partition, problem }) => (
+                  <li key={partition}>
+                    Partition {partition}: {problem ?? "its first backup is being written"}.
+                  </li>
+                ))}
+              </ul>
+            </>
+          );
+        }}
+      </Loaded>
+    </Card>
   );
 }
 
