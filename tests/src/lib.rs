@@ -12,6 +12,7 @@ use sha2::{Digest, Sha256};
 
 pub mod cluster;
 pub mod history;
+pub mod machines;
 pub mod shared;
 pub mod turn;
 

@@ -7,6 +7,7 @@ mod acceptance;
 mod agent_homes;
 mod approvals;
 mod authorization;
+mod backup;
 mod callers;
 mod chaos;
 mod chart;

@@ -1,0 +1,122 @@
+//! Clusters from `nethical init`, run by hand as an operator would: each node is a process with its
+//! own directory, and commands go through a shell.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::{Duration, Instant};
+
+use serde_json::Value;
+
+use crate::cluster::{binary, own_directories, pause};
+use crate::turn::ClusterPermit;
+
+/// Time limit for a condition, on a busy machine.
+const WAIT: Duration = Duration::from_secs(90);
+
+/// A temporary directory, and the nodes that run in it. Dropping it kills them.
+pub struct Machines {
+    nodes: BTreeMap<String, Child>,
+    variables: BTreeMap<&'static str, String>,
+    dir: tempfile::TempDir,
+    _turn: ClusterPermit,
+}
+
+impl Machines {
+    /// Waits for a turn, and makes an empty directory.
+    pub fn take() -> Self {
+        let (_turn, dir) = (ClusterPermit::take(), tempfile::tempdir().expect("a directory"));
+        Self { nodes: BTreeMap::new(), variables: BTreeMap::new(), dir, _turn }
+    }
+
+    /// Returns an address of loopback that no other cluster has. `init` takes the same ports on all.
+    pub fn new_host() -> String {
+        static HOSTS: AtomicU32 = AtomicU32::new(1);
+        let pid = std::process::id();
+        format!("127.{}.{}.{}", 1 + pid / 256 % 254, pid % 256, HOSTS.fetch_add(1, Ordering::Relaxed))
+    }
+
+    /// Returns a path in the directory.
+    pub fn path(&self, name: &str) -> PathBuf {
+        self.dir.path().join(name)
+    }
+
+    /// Sets a variable for all later commands and nodes.
+    pub fn set(&mut self, name: &'static str, value: impl Into<String>) {
+        self.variables.insert(name, value.into());
+    }
+
+    fn shell(&self, line: &str) -> Command {
+        let mut shell = Command::new("sh");
+        let inherited = std::env::vars_os().filter(|(name, _)| !name.to_string_lossy().starts_with("NETHICAL_"));
+        shell.env_clear().envs(inherited).envs(own_directories()).envs(&self.variables).env("BINARY", binary());
+        shell.arg("-c").arg(format!("nethical() {{ \"$BINARY\" \"$@\"; }}\n{line}")).current_dir(self.dir.path());
+        shell
+    }
+
+    /// Runs a command line. Returns its exit code, and all that it has printed.
+    pub fn run(&self, line: &str) -> (i32, String) {
+        let output = self.shell(line).output().expect("a shell");
+        let printed = [output.stdout, output.stderr].concat();
+        (output.status.code().unwrap_or(-1), String::from_utf8_lossy(&printed).into_owned())
+    }
+
+    /// Runs a command line that must succeed. Returns what it has printed.
+    pub fn ok(&self, line: &str) -> String {
+        let (code, printed) = self.run(line);
+        assert_eq!(code, 0, "{line}\n{printed}");
+        printed
+    }
+
+    /// Runs a command with `-o json`, whatever its exit code. Returns null without JSON.
+    pub fn json(&self, line: &str) -> Value {
+        let output = self.shell(&format!("{line} -o json")).output().expect("a shell");
+        serde_json::from_slice(&output.stdout).unwrap_or_default()
+    }
+
+    /// Repeats a command line until it prints these words. Returns all that it printed then.
+    pub fn until(&self, line: &str, words: &str) -> String {
+        let begun = Instant::now();
+        loop {
+            let (_, printed) = self.run(line);
+            if printed.contains(words) {
+                return printed;
+            }
+            assert!(
+                begun.elapsed() < WAIT,
+                "{line} does not say {words:?}:\n{printed}\n{}",
+                self.run("tail -n 8 *.log").1
+            );
+            pause(Duration::from_millis(200));
+        }
+    }
+
+    /// Starts nodes of the cluster in the directory `cluster`.
+    pub fn start(&mut self, cluster: &str, nodes: &[u32]) {
+        for node in nodes {
+            let name = format!("{cluster}/node-{node}");
+            let line = format!("exec \"$BINARY\" node --config {name}/config.toml 2>>{cluster}-{node}.log");
+            let child = self.shell(&line).stdout(Stdio::null()).spawn().expect("it starts");
+            self.nodes.insert(name, child);
+        }
+    }
+
+    /// Kills the nodes whose directories are below `prefix` (`kill -9`).
+    pub fn kill(&mut self, prefix: &str) {
+        self.nodes.retain(|name, child| {
+            let is_meant = Path::new(name).starts_with(prefix);
+            if is_meant {
+                let _ = child.kill();
+                let _ = child.wait();
+            }
+            !is_meant
+        });
+    }
+}
+
+impl Drop for Machines {
+    fn drop(&mut self) {
+        self.kill("");
+    }
+}

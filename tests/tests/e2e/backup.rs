@@ -1,0 +1,243 @@
+//! Tests backups and restores on real processes. The ways back are the commands of
+//! `docs/disasters.md`, which these tests read and run.
+
+use std::path::Path;
+
+use serde_json::{Value, json};
+
+use nethical_tests::machines::Machines;
+use nethical_tests::required_path;
+
+const PAGE: &str = include_str!("../../../docs/disasters.md");
+const ALL: &[u32] = &[1, 2, 3];
+/// The first words of `status` for a healthy cluster.
+const HEALTHY: &str = r#""condition": "healthy""#;
+
+/// A cluster `zoo` with one tenant, and the machines of its successor.
+struct Zoo {
+    machines: Machines,
+    successor: String,
+}
+
+impl std::ops::Deref for Zoo {
+    type Target = Machines;
+
+    fn deref(&self) -> &Machines {
+        &self.machines
+    }
+}
+
+impl Zoo {
+    /// Starts a cluster. `$BACKUP` is a directory unless `store` names another place.
+    fn start(options: &str, store: Option<String>) -> Self {
+        let (mut machines, host, successor) = (Machines::take(), Machines::new_host(), Machines::new_host());
+        machines.set("BACKUP", store.unwrap_or_else(|| machines.path("backup").display().to_string()));
+        machines.set("HOSTS", [successor.as_str(); 3].join(","));
+        machines.ok(&format!(
+            "mkdir backup && nethical init zoo --name zoo --region eu-west-1 --host {host} --nodes 3 --partitions 2 {options}"
+        ));
+        machines.set("NETHICAL_TOKEN", machines.ok("cat zoo/admin-token").trim());
+        machines.set("NETHICAL_ENDPOINT", format!("http://{host}:8000"));
+        machines.start("zoo", ALL);
+        machines.until("nethical status -o json", HEALTHY);
+        machines.ok("nethical tenant put bank && nethical limit set bank cap --lifetime 3 --key agent --tool pay");
+        Self { machines, successor }
+    }
+
+    /// Returns the answer to an action of the tenant.
+    fn ask(&self, agent: &str, tool: &str, token: &str) -> Value {
+        let action = json!({ "tenant": "bank", "agent_id": agent, "kind": "tool_call", "name": tool, "args": { "note": agent } });
+        let call = format!(
+            "curl -s --noproxy '*' $NETHICAL_ENDPOINT/v1/decisions -H \"authorization: Bearer {token}\" \
+             -H 'content-type: application/json' -d '{action}'"
+        );
+        serde_json::from_str(&self.run(&call).1).unwrap_or_default()
+    }
+
+    /// Returns `allow`, `deny` for all other verdicts, or the code of a problem.
+    fn verdict(&self, agent: &str, tool: &str) -> String {
+        let answer = self.ask(agent, tool, "$NETHICAL_TOKEN");
+        let verdict = answer["allowed"].as_bool().map(|is_allowed| if is_allowed { "allow" } else { "deny" });
+        verdict.or(answer["code"].as_str()).unwrap_or_default().to_owned()
+    }
+
+    /// Spends a cap, and gives one order of each kind. Returns the revoked key.
+    fn give_orders(&self) -> String {
+        let key = self.json("nethical key create gateway --role gateway --tenant bank");
+        let key = key["key"].as_str().unwrap_or_else(|| panic!("{key}"));
+        let verdicts = [("maria", "read"), ("rogue", "read"), ("payer", "pay"), ("payer", "pay"), ("payer", "pay")];
+        assert_eq!(verdicts.map(|(agent, tool)| self.verdict(agent, tool)), ["allow"; 5]);
+        self.ok("nethical audit prove --save kept.proof $(nethical audit query --tenant bank --agent rogue -o json \
+             | grep -o -m1 '[0-9]*\\.1\\.[0-9]*') && nethical audit key vkey >old.vkeys");
+        self.ok(&format!("nethical key revoke {}", key.split('_').nth(1).expect("a key has an id")));
+        self.ok(
+            "nethical agent quarantine bank rogue --reason test && nethical audit erase --tenant bank --agent maria",
+        );
+        key.to_owned()
+    }
+
+    /// Checks that all of [`Zoo::give_orders`] is in force, and that the logs verify.
+    fn check_orders(&self, revoked: &str) {
+        let verdicts =
+            [("payer", "pay"), ("rogue", "read"), ("other", "pay")].map(|(agent, tool)| self.verdict(agent, tool));
+        assert_eq!(verdicts, ["deny", "deny", "allow"]);
+        assert_eq!(self.ask("other", "read", revoked)["status"], 401);
+        let bodies = self.ok("nethical audit export --tenant bank");
+        assert!(bodies.contains(r#""note":"rogue""#) && !bodies.contains("maria"), "{bodies}");
+        self.ok("nethical audit verify && nethical audit verify --proof kept.proof --key old.vkeys");
+        self.until("nethical backup status --wait", "has all decisions and orders");
+        self.ok("nethical backup verify --config zoo2/node-1/config.toml");
+    }
+
+    /// Runs the commands of one section of the page. Returns what they have printed.
+    fn follow(&mut self, title: &str) -> String {
+        let section =
+            PAGE.split("\n## ").find(|section| section.starts_with(title)).expect("the page has this section");
+        let mut printed = String::new();
+        for line in section.lines().filter_map(|line| line.strip_prefix("$ ")) {
+            match line {
+                "# stop all nodes of zoo" => self.machines.kill("zoo"),
+                "# start all nodes of zoo2, and wait for `nethical status`" => {
+                    self.machines.set("NETHICAL_ENDPOINT", format!("http://{}:8000", self.successor));
+                    self.machines.start("zoo2", ALL);
+                    self.until("nethical status -o json", HEALTHY);
+                    assert_eq!(self.verdict("other", "read"), "deny", "a person has not lifted the hold yet");
+                }
+                _ => {
+                    assert!(!line.starts_with('#'), "nobody does this: {line}");
+                    printed += &self.ok(line);
+                }
+            }
+        }
+        assert!(!printed.is_empty(), "{title} has no commands");
+        printed
+    }
+
+    /// Checks that a restore is refused with these words, and leaves no directory behind.
+    fn refuses(&self, options: &str, words: &str) {
+        let (code, printed) = self.run(&format!("nethical init new --region eu-west-1 --host $HOSTS {options}"));
+        assert!(code == 3 && printed.contains(words), "{code}: {printed}");
+        assert!(!self.path("new/node-1").exists());
+    }
+}
+
+fn lose_all_disks(store: Option<String>) -> Zoo {
+    let mut zoo = Zoo::start("--backup $BACKUP", store);
+    let revoked = zoo.give_orders();
+    zoo.ok("nethical backup status --wait");
+    zoo.refuses("--restore $BACKUP --cluster zoo", "still runs");
+    zoo.machines.kill("zoo");
+    zoo.ok("rm -r zoo/node-?/data");
+    let printed = zoo.follow("All disks are lost");
+    assert!(printed.contains("The logs continue in era 2") && printed.contains("3 requests"), "{printed}");
+    zoo.check_orders(&revoked);
+    zoo
+}
+
+#[test]
+#[ignore = "slow: restores a cluster twice"]
+fn slow_a_cluster_without_disks_is_restored_and_restarted_and_restored_again() {
+    let mut zoo = lose_all_disks(None);
+    zoo.machines.kill("zoo2");
+    // Regression: a new replica gave the first leaf of its log the present era.
+    zoo.ok("rm -r zoo2/node-3/data/*");
+    zoo.machines.start("zoo2", ALL);
+    zoo.until("nethical status -o json", HEALTHY);
+    assert_eq!(["pay"; 3].map(|tool| zoo.verdict("other", tool)), ["allow", "allow", "deny"]);
+    zoo.until("nethical backup status --wait", "has all decisions and orders");
+    zoo.machines.kill("zoo2");
+    zoo.ok("rm -r zoo && mv zoo2 zoo");
+    assert!(zoo.follow("All disks are lost").contains("The logs continue in era 3"));
+    assert_eq!([("other", "pay"), ("rogue", "read")].map(|(agent, tool)| zoo.verdict(agent, tool)), ["deny"; 2]);
+    zoo.ok("nethical audit verify && nethical audit verify --data zoo2/node-2/data");
+}
+
+#[test]
+#[ignore = "needs NETHICAL_TEST_S3: the URL of a bucket"]
+fn a_cluster_is_restored_from_a_bucket() {
+    let bucket = required_path("NETHICAL_TEST_S3");
+    lose_all_disks(Some(format!("{}/{}", bucket.display(), Machines::new_host())));
+}
+
+#[test]
+#[ignore = "slow: restores a cluster"]
+fn slow_one_disk_of_three_is_enough_without_a_backup() {
+    let mut zoo = Zoo::start("", None);
+    zoo.machines.kill("zoo/node-3");
+    zoo.until("nethical status", "1 of 3 nodes is gone");
+    zoo.machines.start("zoo", &[3]);
+    zoo.until("nethical status -o json", HEALTHY);
+    let revoked = zoo.give_orders();
+    // Node 1 is in every quorum from now on, so it has all that is acknowledged.
+    zoo.machines.kill("zoo/node-3");
+    zoo.until("nethical limit set bank other --lifetime 9 --key agent --tool mail && echo done", "done");
+    assert_eq!(zoo.run("nethical backup status").0, 10);
+    let (code, printed) = zoo.run("nethical backup save --config zoo/node-1/config.toml --to $BACKUP");
+    assert!(code == 3 && printed.contains("stop the node first"), "{printed}");
+    zoo.machines.kill("zoo/node-2");
+    zoo.until("nethical status -o json", r#""level": "L3""#);
+    zoo.ok("rm -r zoo/node-2/data zoo/node-3/data");
+    zoo.follow("Most disks are lost");
+    zoo.check_orders(&revoked);
+}
+
+#[test]
+#[ignore = "slow: restores a cluster"]
+fn slow_disks_from_the_past_decide_nothing_and_name_the_way_out() {
+    let mut zoo = Zoo::start("--backup $BACKUP", None);
+    zoo.until("nethical backup status --wait", "has all decisions and orders");
+    zoo.machines.kill("zoo");
+    // A link to itself makes every call to the store fail.
+    zoo.ok("cp -a zoo copy && mv backup/zoo away && ln -s zoo backup/zoo");
+    zoo.machines.start("zoo", ALL);
+    zoo.until("nethical status", "nethical cluster confirm disks");
+    assert_ne!(zoo.verdict("other", "read"), "allow");
+    zoo.follow("The cluster has restarted, and the backup is away");
+    zoo.until("nethical cluster confirm disks; nethical status -o json", r#""level": "L1""#);
+    zoo.ok("rm backup/zoo && mv away backup/zoo");
+    let revoked = zoo.give_orders();
+    zoo.until("nethical backup status --wait", "has all decisions and orders");
+
+    zoo.machines.kill("zoo");
+    zoo.ok("rm -r zoo && mv copy zoo");
+    zoo.machines.start("zoo", ALL);
+    zoo.until("nethical status", "the disks are from the past");
+    assert_ne!(zoo.verdict("payer", "pay"), "allow");
+    assert_ne!(zoo.run("curl -sf --noproxy '*' $NETHICAL_ENDPOINT/log/2/checkpoint").0, 0);
+    assert_ne!(zoo.run("nethical cluster confirm disks").0, 0);
+    zoo.follow("Disks were put back from a copy");
+    zoo.check_orders(&revoked);
+}
+
+fn largest_file(directory: &Path) -> std::path::PathBuf {
+    let files = std::fs::read_dir(directory).expect("a directory").map(|file| file.expect("a file").path());
+    files.max_by_key(|file| file.metadata().expect("a file").len()).expect("an object")
+}
+
+#[test]
+#[ignore = "slow: starts a cluster"]
+fn slow_a_damaged_or_foreign_backup_is_refused_in_words() {
+    let mut zoo = Zoo::start("--backup $BACKUP", None);
+    zoo.give_orders();
+    zoo.ok("nethical backup status --wait && nethical backup verify --config zoo/node-1/config.toml");
+    zoo.until("nethical backup status", "last verified");
+    zoo.machines.kill("zoo");
+    zoo.ok("nethical init other --name zoo --region eu-west-1 --host $HOSTS && mkdir empty");
+    zoo.refuses("--restore $BACKUP --cluster other", "another cluster's keys");
+    zoo.refuses("--restore $PWD/empty --cluster zoo", "has no backup of a cluster");
+
+    let object = largest_file(&zoo.path("backup/zoo/backup/00002/state"));
+    let (name, mut bytes) =
+        (object.file_name().expect("a name").to_string_lossy(), std::fs::read(&object).expect("read"));
+    bytes[40] ^= 1;
+    std::fs::write(&object, bytes).expect("written");
+    for words in ["was changed", "lacks the object"] {
+        let (code, printed) = zoo.run("nethical backup verify --config zoo/node-1/config.toml");
+        assert!(code == 10 && printed.contains(words) && printed.contains(&*name), "{printed}");
+        zoo.refuses("--restore $BACKUP --cluster zoo", words);
+        let _ = std::fs::remove_file(&object);
+    }
+    zoo.follow("A part of the backup is lost too");
+    zoo.ok("nethical audit verify");
+    assert_eq!(["a", "b", "c", "d"].map(|agent| zoo.verdict(agent, "read")), ["allow"; 4]);
+}
