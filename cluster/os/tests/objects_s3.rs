@@ -2,14 +2,13 @@
 //! listing of several pages and removal.
 //!
 //! `NETHICAL_TEST_S3` names the store. The bucket must exist and may hold other objects. After a
-//! failure, leftovers have the prefix `nethical-test-`. To run it against a server such as moto:
+//! failure, leftovers have the prefix `nethical-test-`. To run it against a server such as MinIO:
 //!
 //! ```console
-//! $ python3 -m venv venv && venv/bin/pip install 'moto[server]'
-//! $ venv/bin/moto_server -H 127.0.0.1 -p 5123 &
-//! $ curl -X PUT http://127.0.0.1:5123/cold
+//! $ minio server --address 127.0.0.1:5123 s3 &
+//! $ curl -X PUT --aws-sigv4 aws:amz:us-east-1:s3 -u minioadmin:minioadmin http://127.0.0.1:5123/cold
 //! $ export AWS_ENDPOINT=http://127.0.0.1:5123 AWS_ALLOW_HTTP=true
-//! $ export AWS_ACCESS_KEY_ID=any AWS_SECRET_ACCESS_KEY=any
+//! $ export AWS_ACCESS_KEY_ID=minioadmin AWS_SECRET_ACCESS_KEY=minioadmin
 //! $ export NETHICAL_TEST_S3=s3://cold/zone
 //! $ cargo test -p nethical-os --test objects_s3 -- --ignored
 //! ```
