@@ -83,6 +83,16 @@ networkPolicy:
   # Nodes outside of this namespace, as a list of `from` entries.
   peers: []
 
+# A CronJob that replays the backup (README.md, "Backups"). Enable it if the cluster has one.
+backupVerify:
+  enabled: false
+  schedule: "17 3 * * *"
+  # Limit of the replay's temporary directory, which is on the machine's own disk.
+  scratchSize: 20Gi
+  resources:
+    requests: { cpu: 500m, memory: 1Gi }
+    limits: { memory: 2Gi }
+
 # For the Prometheus operator.
 serviceMonitor:
   enabled: false

@@ -1,0 +1,63 @@
+{{- if and .Values.backupVerify.enabled (not .Values.partOf) }}
+{{- $verify := .Values.backupVerify }}
+# Replays the backup with nothing but the secret, as a restore would. It needs no node and no node's disk.
+apiVersion: batch/v1
+kind: CronJob
+metadata:
+  name: {{ .Release.Name }}-backup-verify
+  labels: {{- include "nethical.labels" . | nindent 4 }}
+spec:
+  schedule: {{ $verify.schedule | quote }}
+  concurrencyPolicy: Forbid
+  jobTemplate:
+    spec:
+      backoffLimit: 1
+      # A run that hangs must not hold up the next one.
+      activeDeadlineSeconds: 43200
+      template:
+        metadata:
+          # Another name than the nodes have, so that no service or disruption budget takes this pod for one.
+          labels:
+            app.kubernetes.io/name: nethical-backup-verify
+            app.kubernetes.io/instance: {{ .Release.Name }}
+            {{- with .Values.podLabels }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
+        spec:
+          restartPolicy: Never
+          {{- include "nethical.pod" . | nindent 10 }}
+          containers:
+            - name: verify
+              image: {{ include "nethical.image" . }}
+              imagePullPolicy: {{ .Values.image.pullPolicy }}
+              args: [backup, verify, --config, /etc/nethical/config.toml]
+              env:
+                - { name: TMPDIR, value: /scratch }
+                {{- include "nethical.settings" . | trim | nindent 16 }}
+                {{- with .Values.env }}
+                {{- toYaml . | nindent 16 }}
+                {{- end }}
+              resources: {{- toYaml $verify.resources | nindent 16 }}
+              securityContext: {{- include "nethical.locked" . | nindent 16 }}
+              volumeMounts:
+                - { name: files, mountPath: /etc/nethical, readOnly: true }
+                - { name: scratch, mountPath: /scratch }
+                {{- with .Values.volumeMounts }}
+                {{- toYaml . | nindent 16 }}
+                {{- end }}
+          volumes:
+            # The directory of this release's first node.
+            - name: files
+              secret:
+                secretName: {{ include "nethical.secret" . }}
+                defaultMode: 0440
+                items:
+                  {{- range list "config.toml" "ca.pem" "cert.pem" "key.pem" "kek" "keyring" }}
+                  - { key: node-{{ int $.Values.first }}.{{ . }}, path: {{ . }} }
+                  {{- end }}
+            - name: scratch
+              emptyDir: { sizeLimit: {{ $verify.scratchSize }} }
+            {{- with .Values.volumes }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
+{{- end }}
