@@ -135,6 +135,25 @@ groups:
           action: "`nethical audit tiers` says why: a full disk, or an object store that is away or has lost a file."
           runbook: docs/runbook.md#nethicalauditmovesfail
 
+      - alert: NethicalBackupLate
+        expr: max(nethical_backup_age_seconds) > 300
+        for: 5m
+        labels: { severity: page }
+        annotations:
+          summary: "the backup is {{ $value | humanizeDuration }} behind: a restore would lose what came since"
+          action: "Run `nethical backup status`. Look at the object store and the nodes' credentials for it."
+          runbook: docs/runbook.md#nethicalbackuplate
+
+      # A daily verification may fail once.
+      - alert: NethicalBackupUnverified
+        expr: max(nethical_backup_verified_age_seconds) > 50 * 3600
+        for: 5m
+        labels: { severity: warn }
+        annotations:
+          summary: "the backup has not been verified for {{ $value | humanizeDuration }}"
+          action: "Read the log of the daily job, or run `nethical backup verify --config CONFIG`."
+          runbook: docs/runbook.md#nethicalbackupunverified
+
       - alert: NethicalStorageGrows
         expr: predict_linear(nethical_storage_bytes[6h], 7 * 86400) > 2 * nethical_storage_bytes > 10e9
         for: 1h
