@@ -39,6 +39,16 @@ groups:
           action: "Run `nethical status`. If it names other nodes as gone, start them; else look at this node's network."
           runbook: docs/runbook.md#nethicalcontrolsilent
 
+      # What stops agents has alerts of its own, which page.
+      - alert: NethicalDegraded
+        expr: max(nethical_degradation_level) > 0
+        for: 15m
+        labels: { severity: warn }
+        annotations:
+          summary: "a node is at degradation level {{ $value }} of 4"
+          action: "`nethical status` and GET /readyz?verbose on that node say what is missing."
+          runbook: docs/runbook.md#nethicaldegraded
+
       - alert: NethicalUnderReplicated
         expr: sum(nethical_partitions_under_replicated) > 0
         for: 10m
