@@ -19,6 +19,7 @@ pub mod membership;
 pub mod notifications;
 pub mod policy;
 pub mod quota;
+pub mod repair;
 pub mod replicas;
 pub mod report;
 pub mod residency;

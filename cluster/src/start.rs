@@ -1,10 +1,10 @@
-//! Starts a node: recovers its log, finds out for each group if its replica is intact, new or lost,
-//! and runs all tasks in the node's scope.
+//! Starts a node: recovers its log, finds out for each group if its replica is intact, new, damaged
+//! or lost, and runs all tasks in the node's scope.
 //!
 //! A group is bootstrapped only when all its initial nodes are ready. If a node finds no data but
 //! its peers know the group, its replica is lost and returns under a new id (ARCHITECTURE 5).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -26,7 +26,7 @@ use nethical_raft::group::{Group, GroupParts};
 use nethical_raft::log_store::LogStore;
 use nethical_raft::machine::Machine;
 use nethical_raft::snapshot::{SealBarrier, SnapshotStore};
-use nethical_raft::wal::{OnFatal, Recovered, Wal, WalOptions};
+use nethical_raft::wal::{OnFatal, RecoveredGroup};
 
 use crate::admission::gossip;
 use crate::agents::{self, names};
@@ -64,6 +64,7 @@ use crate::stats::sums;
 use crate::tenants::deletion;
 
 mod callers;
+mod damage;
 pub mod handles;
 mod peers;
 mod placement;
@@ -108,9 +109,8 @@ const MAINTENANCE: [(&str, Kind, Start); 23] = [
 pub struct Starter {
     handles: Arc<NodeHandles>,
     identity: tokio::sync::Mutex<Identity>,
-    recovered: Recovered,
-    /// Groups whose recovered log was dropped after the start.
-    forgotten: Mutex<BTreeSet<GroupId>>,
+    /// The logs that the start has found or repaired, without those that were dropped since.
+    recovered: Mutex<BTreeMap<GroupId, RecoveredGroup>>,
 }
 
 /// Starts a node and returns its handles. Groups start in the background; `/readyz` reports when
@@ -144,7 +144,8 @@ async fn begin(
     let own = |objects| OwnObjects::new(objects, env.clock.clone(), &options.cluster, cluster_id.clone());
     let cold_store = env.objects.take().map(own);
     env.objects = cold_store.clone().map(|objects| Arc::new(objects) as Arc<dyn Objects>);
-    let (wal, recovered) = open_log(&env, &mut identity, on_fatal.clone()).await?;
+    let (wal, recovered) =
+        damage::open_log(&env, &mut identity, on_fatal.clone()).await.map_err(failed("the write-ahead log"))?;
     let ring_keys = RingKeys::open(env.disk.clone(), scope.clone(), &keyring, options.node)
         .await
         .map_err(failed("the key-encryption keys"))?;
@@ -175,7 +176,7 @@ async fn begin(
     }
     handles.env.transport.serve(handles.peer_service());
     let identity = tokio::sync::Mutex::new(identity);
-    let starter = Arc::new(Starter { handles: handles.clone(), identity, recovered, forgotten: Mutex::default() });
+    let starter = Arc::new(Starter { handles: handles.clone(), identity, recovered: Mutex::new(recovered) });
     starter.start_placed();
     scope.spawn(starter.clone().follow_topology());
     for (name, kind, start) in MAINTENANCE {
@@ -220,22 +221,6 @@ async fn first_topology(
     Ok(known.or_else(bootstrapped).unwrap_or_else(|| topology::of_options(options)))
 }
 
-/// Opens the write-ahead log. If it has lost acknowledged changes, starts it over and marks every
-/// replica as lost.
-async fn open_log(env: &Env, identity: &mut Identity, on_fatal: OnFatal) -> Result<(Wal, Recovered), Fault> {
-    let fault = failed("the write-ahead log");
-    let options = WalOptions::new(on_fatal, env.clock.clone());
-    let (wal, recovered) = Wal::open(env.disk.clone(), env.scope.clone(), options.clone()).await.map_err(fault)?;
-    if !recovered.has_lost() {
-        return Ok((wal, recovered));
-    }
-    tracing::error!(rot = ?recovered.rot, lost_tail = recovered.lost_tail, "the log has lost acknowledged changes: all replicas here begin new lives");
-    identity.lose_all();
-    identity.save(&env.disk).await.map_err(|error| Fault(error.to_string()))?;
-    let options = WalOptions { reset: true, ..options };
-    Wal::open(env.disk.clone(), env.scope.clone(), options).await.map_err(fault)
-}
-
 impl Starter {
     async fn launch(self: Arc<Self>, group: GroupId) {
         // Until the node knows the bootstrap record, with the id of its cluster, it only runs the
@@ -254,9 +239,9 @@ impl Starter {
 
     /// Finds out the id of the group's replica, and opens its recovered log.
     async fn recovered_replica(&self, group: GroupId) -> std::io::Result<(ReplicaId, LogStore)> {
-        let (replica, found) = self.settle_incarnation(group).await?;
-        let recovered = if found { self.recovered.groups.get(&group) } else { None };
-        Ok((replica, LogStore::new(self.handles.replicas.wal.clone(), group, recovered)?))
+        self.repair(group).await?;
+        let replica = self.settle_incarnation(group).await?;
+        Ok((replica, LogStore::new(self.handles.replicas.wal.clone(), group, self.recovered.lock().get(&group))?))
     }
 
     /// Starts a replica, also after its Raft core has stopped. Repeats this until it succeeds,
@@ -326,11 +311,9 @@ impl Starter {
         fetch::first_state(&handles.backups, group).await.map(Some).map_err(|error| Fault(error.to_string()))
     }
 
-    /// Finds out the id of the group's replica, and if its log still exists. Begins a new
-    /// incarnation if the replica is lost.
-    async fn settle_incarnation(&self, group: GroupId) -> std::io::Result<(ReplicaId, bool)> {
-        let is_forgotten = self.forgotten.lock().contains(&group);
-        let local = self.recovered.groups.get(&group).filter(|_| !is_forgotten);
+    /// Finds out the id of the group's replica. Begins a new incarnation if the replica is lost.
+    async fn settle_incarnation(&self, group: GroupId) -> std::io::Result<ReplicaId> {
+        let local = self.recovered.lock().get(&group).cloned();
         let (known, was_lost) = {
             let identity = self.identity.lock().await;
             (identity.replica(group), identity.is_lost(group))
@@ -349,7 +332,8 @@ impl Starter {
             self.handles.topology.bootstrapped().await;
             self.handles.topology.current().await;
         }
-        let last = if was_lost { None } else { self.snapshot_store(group, no_barrier()).last_index(local).await? };
+        let last =
+            if was_lost { None } else { self.snapshot_store(group, no_barrier()).last_index(local.as_ref()).await? };
         let is_lost = last.is_none_or(|last| survey.acknowledged > last);
         let begins = known.is_none() || is_lost;
         if begins && survey.bootstrapped && !survey.is_confirmed {
@@ -358,7 +342,7 @@ impl Starter {
         }
         let mut identity = self.identity.lock().await;
         match known {
-            Some(replica) if !is_lost => return Ok((replica, local.is_some())),
+            Some(replica) if !is_lost => return Ok(replica),
             Some(_) => {
                 sometimes!(true, "a replica had lost what it acknowledged");
                 // First records the end of this incarnation, then drops its log, and only then
@@ -376,14 +360,14 @@ impl Starter {
         self.handles.replicas.wal.forget_group(group);
         self.handles.replicas.wal.flush().await?;
         self.snapshot_store(group, no_barrier()).forget().await?;
-        self.forgotten.lock().insert(group);
+        self.recovered.lock().remove(&group);
         let topology = self.handles.topology.now();
         let before = topology.placement(group).map_or(0, Placement::incarnations_before);
         let heard_of = survey.replica.map_or(0, incarnation_of).max(before);
         let replica = identity.begin(group, heard_of);
         identity.cluster_id = self.handles.membership.cluster_id.get().copied();
         identity.save(&self.handles.env.disk).await?;
-        Ok((replica, false))
+        Ok(replica)
     }
 
     fn snapshot_store(&self, group: GroupId, barrier: SealBarrier) -> SnapshotStore {

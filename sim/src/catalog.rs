@@ -72,6 +72,7 @@ pub const PLANTED: &[(&str, &str)] = &[
     ("era-not-raised", "A restored partition continues its log without opening an era."),
     ("approvals-survive-restore", "Approvals that were open in the backup stay open after a restore."),
     ("ring-key-stays-in-backup", "An erasure is complete although the backup still has the key-encryption key."),
+    ("repair-forgets-the-end", "A repaired replica keeps its id, but only the first half of its log."),
     ("old-disks-unnoticed", "A leader does not notice that the backup knows more than its disk."),
 ];
 
@@ -152,6 +153,9 @@ pub const SOMETIMES: &[&str] = &[
     "a cold file was rebuilt",
     "a conflicting end of a log was cut",
     "a damaged audit segment was repaired",
+    "a damaged log got entries from another replica",
+    "a damaged replica got the snapshot of another",
+    "a damaged replica was repaired",
     "a decision was answered with its proof",
     "a decision's outcome was unknown",
     "a delivery was tried again",

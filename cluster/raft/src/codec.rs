@@ -45,8 +45,8 @@ impl From<CodecError> for io::Error {
     }
 }
 
-/// A position in a group's log.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+/// A position in a group's log. Ordered as Raft compares logs: by term, and then by index.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct LogIdV1 {
     /// Term of the leader that created the entry.
     pub term: u64,

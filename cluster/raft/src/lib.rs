@@ -13,6 +13,7 @@ pub mod log_store;
 pub mod machine;
 pub mod network;
 mod piggyback;
+pub mod repair;
 pub mod runtime;
 pub mod snapshot;
 mod timers;

@@ -29,7 +29,7 @@ use crate::wal::{RecoveredGroup, Wal, WalEntry};
 const RING_BYTES_MAX: usize = 2 * 1024 * 1024;
 
 /// Maximum bytes of entries in one message to a follower, unless a single entry is larger.
-const SENT_BYTES_MAX: usize = FRAME_BYTES_MAX / 2;
+pub(crate) const SENT_BYTES_MAX: usize = FRAME_BYTES_MAX / 2;
 /// Entries that are read at once for a follower. Large ones may be read twice.
 const READ_AT_ONCE: usize = 8;
 const _: () = assert!(ENTRY_BYTES_MAX + SENT_BYTES_MAX < FRAME_BYTES_MAX);
@@ -99,6 +99,12 @@ impl LogStore {
     /// snapshot.
     pub fn purged_index(&self) -> u64 {
         self.inner.lock().purged.map_or(0, |id| id.index).max(self.purging.load(Ordering::Acquire))
+    }
+
+    /// The vote and the committed position, durable or not.
+    pub(crate) fn heads(&self) -> (Option<VoteV1>, Option<LogIdV1>) {
+        let inner = self.inner.lock();
+        (inner.vote.map(Into::into), inner.committed.map(Into::into))
     }
 
     /// Index of the last durable entry.
@@ -198,7 +204,7 @@ fn wal_entry(entry: &Entry) -> WalEntry {
     WalEntry { term: term_of(&entry.log_id), index: entry.log_id.index, payload: payload.freeze() }
 }
 
-fn entry_of(stored: WalEntry) -> io::Result<Entry> {
+pub(crate) fn entry_of(stored: WalEntry) -> io::Result<Entry> {
     let Some(kind) = stored.payload.first().copied() else {
         return Err(io::Error::new(io::ErrorKind::InvalidData, "an empty log record"));
     };

@@ -22,6 +22,8 @@ use super::types::{LogId, Snapshot, SnapshotData, SnapshotMeta, term_of};
 use super::wal::RecoveredGroup;
 
 const KIND_META: u16 = 40;
+/// Bytes of a part of the file that another replica reads.
+const PART_BYTES: usize = 1024 * 1024;
 
 /// Waits until the group's audit segments durably hold this many leaves.
 pub type SealBarrier = Arc<dyn Fn(u64) -> BoxFuture<'static, io::Result<()>> + Send + Sync>;
@@ -142,12 +144,25 @@ impl SnapshotStore {
         })
     }
 
-    /// Deletes the group's snapshot, and what an interrupted write left of another one. If the
-    /// replica starts again, it does so under a new id.
+    /// Reads a part of the snapshot's file, for a replica that repairs its own. Empty at the end.
+    pub async fn read_part(&self, offset: u64) -> io::Result<Bytes> {
+        self.disk.open(&format!("snap/{}", self.name()), false).await?.read_at(offset, PART_BYTES).await
+    }
+
+    /// Deletes the group's snapshot, what an interrupted write left of another one, and the salvage
+    /// of its log. If the replica starts again, it does so under a new id.
     pub async fn forget(&self) -> io::Result<()> {
-        let (whole, aside) = (self.name(), format!("{}.tmp", self.name()));
+        self.remove(&format!("{}.", self.group)).await
+    }
+
+    /// Deletes the snapshot alone.
+    pub(crate) async fn remove_snapshot(&self) -> io::Result<()> {
+        self.remove(&self.name()).await
+    }
+
+    async fn remove(&self, prefix: &str) -> io::Result<()> {
         let mut names = self.disk.list("snap").await?;
-        names.retain(|name| *name == whole || *name == aside);
+        names.retain(|name| name.starts_with(prefix));
         for name in &names {
             self.disk.remove(&format!("snap/{name}")).await?;
         }
@@ -166,7 +181,8 @@ fn encode(meta: &SnapshotMeta, body: &[u8]) -> Bytes {
     Bytes::from(bytes)
 }
 
-fn decode(bytes: &[u8]) -> Result<Snapshot, String> {
+/// Checks and decodes the bytes of a snapshot's file. The error says what is wrong with them.
+pub fn decode(bytes: &[u8]) -> Result<Snapshot, String> {
     let (header, meta, end) = frame::decode(bytes).map_err(|error| error.to_string())?;
     if header.kind != KIND_META {
         return Err(format!("frame kind {}", header.kind));

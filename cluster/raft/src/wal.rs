@@ -21,9 +21,9 @@
 //! - a log that ends before the high-water mark ([`Recovered::lost_tail`]).
 //!
 //! In the last two cases the log has lost acknowledged changes, possibly votes. It then answers
-//! reads but refuses every change. The caller records that *all* replicas of the node are lost and
-//! opens the log again with [`WalOptions::reset`], which drops everything. Until then every
-//! start reports the same loss.
+//! reads but refuses every change. The caller salvages the whole records ([`crate::repair`]) or
+//! records that the replicas are lost. Then it opens the log again with [`WalOptions::reset`], which
+//! drops everything. Until then every start reports the same loss.
 //!
 //! # Limits
 //! The log keeps no audit copy, does not know Raft's rules and never repairs. Payloads are opaque.
@@ -58,6 +58,7 @@ mod queue;
 mod read;
 mod record;
 mod recover;
+pub(crate) mod salvage;
 mod segment;
 #[cfg(test)]
 mod tests;
@@ -102,8 +103,8 @@ pub struct WalOptions {
     pub on_fatal: OnFatal,
     /// Clock for delays that a simulator adds. Unused in production.
     pub clock: Arc<dyn Clock>,
-    /// Drops everything. For a log with rot or a lost tail, after the caller has recorded that its
-    /// replicas are lost.
+    /// Drops everything. For a log with rot or a lost tail, after the caller has salvaged it or
+    /// recorded that its replicas are lost.
     pub reset: bool,
 }
 
@@ -299,8 +300,8 @@ impl Wal {
     }
 
     /// Existing entries of `range` in order, durable or not. Entries damaged on disk give an
-    /// `InvalidData` error and end the log; the next start finds the rot and replaces the node's
-    /// replicas. Entries purged meanwhile give `NotFound`.
+    /// `InvalidData` error and end the log; the next start finds the rot and repairs
+    /// it. Entries purged meanwhile give `NotFound`.
     pub fn read(&self, group: GroupId, range: Range<u64>) -> BoxFuture<'static, io::Result<Vec<WalEntry>>> {
         let (reading, on_fatal) = (read::read(self.shared.clone(), group, range), self.on_fatal.clone());
         Box::pin(async move {
@@ -331,6 +332,11 @@ impl Wal {
     pub fn last(&self, group: GroupId) -> Option<(u64, u64)> {
         let state = self.shared.state.lock();
         state.index.bounds(group).map(|bounds| (bounds.last, bounds.last_term))
+    }
+
+    /// Term and index of each entry of a group, durable or not.
+    pub fn ids(&self, group: GroupId) -> Vec<(u64, u64)> {
+        self.shared.state.lock().index.find(group, 0..u64::MAX).iter().map(|entry| (entry.term, entry.index)).collect()
     }
 
     /// Index up to which a group was purged.

@@ -14,9 +14,10 @@ use nethical_governance::command::{CommandV1, EntryV1, HeaderV1};
 use nethical_protocol::ids::{ControlRevision, GroupId, LogId, NodeId};
 use nethical_protocol::topology::Topology;
 use nethical_raft::log_store::LogStore;
+use nethical_raft::repair::Salvage;
 use nethical_raft::snapshot::{SealBarrier, SnapshotStore};
 use nethical_raft::types::term_of;
-use nethical_raft::wal::{Recovered, Wal, WalOptions};
+use nethical_raft::wal::{Recovered, RecoveredGroup, Wal, WalOptions};
 
 use crate::backup::repository::{
     BackupError, BackupResult, BatchV1, CatalogV1, Era, GroupBackup, HeadId, HeadV1, ManifestV1, Repository,
@@ -224,7 +225,13 @@ impl Offline {
         }
         let options = WalOptions::new(Arc::new(|_| {}), self.clock.clone());
         let opened = Wal::open(self.disk.clone(), self.scope.clone(), options).await;
-        let (wal, recovered) = opened.map_err(|error| refused(error.to_string()))?;
+        let (wal, mut recovered) = opened.map_err(|error| refused(error.to_string()))?;
+        let salvaged = if recovered.has_lost() { Salvage::of_damaged_log(&*self.disk).await? } else { None };
+        let mut salvaged = salvaged.unwrap_or_default();
+        for group in Salvage::groups(&*self.disk).await? {
+            salvaged.insert(group, Salvage::load(&*self.disk, group).await.ok().flatten().unwrap_or_default());
+        }
+        recovered.groups.extend(salvaged.keys().map(|group| (*group, RecoveredGroup::default())));
         let survivor = Survivor {
             offline: self,
             cluster_id: record.cluster_id,
@@ -233,6 +240,7 @@ impl Offline {
             ring_keys: RingKeys::open(self.disk.clone(), self.scope.clone(), &self.keyring, node).await?,
             wal,
             recovered,
+            salvaged,
         };
         let mut reports = Vec::new();
         // The control group comes first, because partitions must not be ahead of it.
@@ -262,6 +270,8 @@ struct Survivor<'a> {
     ring_keys: RingKeys,
     wal: Wal,
     recovered: Recovered,
+    /// The whole records of the groups whose log is damaged.
+    salvaged: BTreeMap<GroupId, Salvage>,
 }
 
 impl Survivor<'_> {
@@ -320,8 +330,13 @@ impl Survivor<'_> {
             next = last.index + 1;
         }
         let log = LogStore::new(self.wal.clone(), group, self.recovered.groups.get(&group))?;
-        for index in next..=log.last_index() {
-            let Some((term, _, payload)) = log.commands(index..index + 1).await?.pop() else { continue };
+        let salvage = self.salvaged.get(&group);
+        let commands = match salvage {
+            Some(salvage) => salvage.commands(next)?,
+            None if log.last_index() == 0 => Vec::new(),
+            None => log.commands(next..log.last_index() + 1).await?,
+        };
+        for (term, index, payload) in commands {
             if group.is_partition() && revision_in(&payload) > revision_max {
                 let why = "it has newer rules than the backup of the control group. Save the other nodes, and then \
                            this one again";
@@ -329,7 +344,8 @@ impl Survivor<'_> {
             }
             source.with(|machine| machine.apply(term, index, &payload, false))?;
         }
-        Ok((source, self.recovered.has_lost().then(|| "the write-ahead log is damaged".to_owned())))
+        let is_damaged = salvage.is_some() || self.recovered.has_lost();
+        Ok((source, is_damaged.then(|| "the write-ahead log is damaged".to_owned())))
     }
 }
 

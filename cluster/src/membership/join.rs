@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use nethical_env::timeout;
 use nethical_protocol::ids::{GroupId, NodeId, ReplicaId};
 use nethical_raft::group::Progress;
+use nethical_raft::repair::Salvage;
 
 use crate::membership::Membership;
 use crate::membership::messages::{HelloRequestV1, HelloResponseV1, JoinRequestV2, JoinResponseV2};
@@ -64,6 +65,8 @@ impl HelloRequestV1 {
         let bootstrap_ready = membership.replicas.is_bootstrap_ready(group);
         // A replica that is still starting knows no members yet, but its log has them.
         let has_log = membership.replicas.wal.last(group).is_some() || membership.replicas.wal.purged(group).is_some();
+        // The log of a replica that waits for its repair is in a salvage.
+        let has_log = has_log || Salvage::groups(&*membership.env.disk).await.is_ok_and(|all| all.contains(&group));
         // An added partition that has settled was bootstrapped, even if this node has lost it.
         let is_settled = membership.topology.now().placement(group).is_some_and(|placement| placement.is_settled);
         // The cluster log remembers a partition whose only copy is lost.

@@ -106,9 +106,9 @@ impl Identity {
         replica_id(self.node, incarnation)
     }
 
-    /// Records that all replicas of this node have lost acknowledged entries.
-    pub fn lose_all(&mut self) {
-        self.lost.extend(self.incarnations.keys().copied());
+    /// The groups whose replica here has begun and is not lost.
+    pub fn live_groups(&self) -> Vec<GroupId> {
+        self.incarnations.keys().copied().filter(|group| !self.is_lost(*group)).collect()
     }
 
     /// Records that one replica has lost acknowledged entries.

@@ -38,6 +38,7 @@ use crate::membership::{self, Membership};
 use crate::notifications::{self, Notifications};
 use crate::policy::{self, Policies};
 use crate::quota::{self, Quota};
+use crate::repair::{self, LogRepair};
 use crate::replicas::LocalReplicas;
 use crate::report::{self, Reports};
 use crate::residency::admits_request;
@@ -70,6 +71,7 @@ pub struct NodeHandles {
     pub keys: Arc<Keys>,
     pub context: Arc<LeaderContext>,
     pub replicas: Arc<LocalReplicas>,
+    pub repair: Arc<LogRepair>,
     pub control: Arc<ControlClient>,
     pub reader: Arc<AuditReader>,
     pub signer: Arc<CheckpointSigner>,
@@ -150,6 +152,7 @@ impl NodeHandles {
                 observers; }
             replicas = LocalReplicas { uses: env, options, topology, machine, rpc, rules, backup; owns: wal; defaults: meta,
                 control, partitions, audits, control_hint, bootstrap_ready, acknowledged, starting, ending; }
+            repair = LogRepair { uses: env, options, topology, rpc, replicas; defaults: damaged; }
             control = ControlClient { uses: env, options, topology, keyring, prepared, clock_monitor, rpc, rules,
                 replicas; defaults: asked_tenants, heard, rate_limits, tenants_wanted, nudged; }
             reader = AuditReader { uses: env, options, topology, prepared, rpc, rules, keys, replicas;
@@ -190,7 +193,8 @@ impl NodeHandles {
         let decider = Decider::new(router.clone());
         features! {
             handles = NodeHandles { uses: env, options, topology, keyring, machine, rpc, supervision, rules, keys,
-                context, replicas, control, reader, signer, proofs, rotation, segment_writer, storage, agents, erasure,
+                context, replicas, repair, control, reader, signer, proofs, rotation, segment_writer, storage, agents,
+                erasure,
                 approvals, auth, holds, membership, policy, quota, notifications, tenants, splits, router, stats, admission, backups;
                 owns: decider; defaults: rpc_handlers; }
         }
@@ -201,6 +205,7 @@ impl NodeHandles {
     pub(super) fn peer_service(&self) -> Arc<PeerService> {
         let (rules, topology) = (self.rules.clone(), self.topology.clone());
         let mut handlers = RpcHandlers::new(move |from, carries| admits_request(&rules, &topology, from, carries));
+        repair::register_rpcs(&self.repair, &mut handlers);
         control::register_rpcs(&self.control, &mut handlers);
         reader::register_rpcs(&self.reader, &mut handlers);
         proofs::register_rpcs(&self.proofs, &mut handlers);

@@ -46,7 +46,7 @@ impl Starter {
         for placement in &topology.groups {
             let group = placement.group;
             // A former node only goes on with what it has. If it has deleted that, it has no vote.
-            let has_data = self.recovered.groups.contains_key(&group) && !self.forgotten.lock().contains(&group);
+            let has_data = self.recovered.lock().contains_key(&group);
             let is_here = placement.wanted.contains(&own) || (placement.runs_on(own) && has_data);
             if !is_here
                 || self.handles.replicas.replica(group).is_some()
@@ -102,9 +102,7 @@ impl Starter {
         if let Err(error) = self.handles.signer.seeds.destroy(|_, _| true, |_, _| true).await {
             tracing::error!(%error, "signing seeds are still on this node's disk: destroy it");
         }
-        let forgotten = self.forgotten.lock().clone();
-        let has_data = self.recovered.groups.keys().any(|group| !forgotten.contains(group));
-        let has_data = has_data || !self.handles.replicas.replicas().is_empty();
+        let has_data = !self.recovered.lock().is_empty() || !self.handles.replicas.replicas().is_empty();
         let refusal = if has_data { Refusal::Removed } else { Refusal::Left };
         self.handles.membership.refusal.send_replace(Some(refusal));
     }
@@ -142,8 +140,7 @@ impl Starter {
     /// The dropped partitions of which this node has something, or is starting a replica.
     fn dropped(&self) -> BTreeSet<GroupId> {
         let replicas = &self.handles.replicas;
-        let mut here: BTreeSet<GroupId> = self.recovered.groups.keys().copied().collect();
-        here.retain(|group| !self.forgotten.lock().contains(group));
+        let mut here: BTreeSet<GroupId> = self.recovered.lock().keys().copied().collect();
         here.extend(replicas.starting.lock().keys());
         here.extend(replicas.partitions().iter().map(|replica| replica.group.id()));
         here.retain(|group| self.handles.topology.was_dropped(*group));
@@ -169,7 +166,7 @@ impl Starter {
         nethical_env::pass(&*self.handles.env.clock, "leave.lost").await;
         self.handles.replicas.wal.forget_group(group);
         self.handles.replicas.wal.flush().await?;
-        self.forgotten.lock().insert(group);
+        self.recovered.lock().remove(&group);
         self.snapshot_store(group, no_barrier()).forget().await?;
         match store {
             Some(store) => store.delete().await?,

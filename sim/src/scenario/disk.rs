@@ -23,6 +23,7 @@ fn truncated(node: u64, file: &str) -> Fault {
 const MANGLED: &str = "a durable file was mangled";
 const FOUND_BY_SCRUB: &str = "the scrubber found a damaged audit segment";
 const FOUND_AT_START: &str = "a start found a damaged audit segment";
+const REPLICA_REPAIRED: &str = "a damaged replica was repaired";
 const REPAIRED: &str = "a damaged audit segment was repaired";
 
 /// The scenarios in their usual order.
@@ -31,9 +32,31 @@ pub const SCENARIOS: &[Scenario] = &[
         name: "rot-in-the-log",
         what: "A durable bit of one node's write-ahead log flips, again and again, while the machine is dark.",
         expected: Expected::Good,
-        seen: &[MANGLED, "a start found rot in the log", "a lost replica was replaced under a new id"],
+        seen: &[MANGLED, "a start found rot in the log", REPLICA_REPAIRED],
         bounds: LONG,
         build: |seed| PlanBuilder::three(seed).each(7, 8_000, 2_600, 600, |_| rot(2, "wal")).done(),
+    },
+    Scenario {
+        name: "rot-on-every-node",
+        what: "All machines go dark at once, and a bit of each one's write-ahead log flips, again and again.",
+        expected: Expected::Good,
+        seen: &[MANGLED, REPLICA_REPAIRED, "a damaged log got entries from another replica"],
+        bounds: LONG,
+        build: |seed| {
+            let everywhere = |plan: PlanBuilder, node| plan.each(3, 8_000, 6_000, 600, |_| rot(node, "wal"));
+            (1..=3).fold(PlanBuilder::three(seed), everywhere).done()
+        },
+    },
+    Scenario {
+        name: "rot-in-most-snapshots",
+        what: "Two machines of three go dark at once, and a bit of a snapshot flips on each, again and again.",
+        expected: Expected::Good,
+        seen: &[MANGLED, REPLICA_REPAIRED, "a damaged replica got the snapshot of another"],
+        bounds: LONG,
+        build: |seed| {
+            let on = |plan: PlanBuilder, node| plan.each(3, 9_000, 6_000, 600, |_| rot(node, "snapshot"));
+            (1..=2).fold(PlanBuilder::three(seed), on).done()
+        },
     },
     Scenario {
         name: "misdirected-write-in-the-log",
@@ -130,7 +153,7 @@ pub const SCENARIOS: &[Scenario] = &[
         name: "rot-in-a-snapshot",
         what: "A bit of one node's snapshots flips, so that the state that they held is gone from that node.",
         expected: Expected::Good,
-        seen: &[MANGLED, "a replica had lost what it acknowledged", "a lost replica was replaced under a new id"],
+        seen: &[MANGLED, REPLICA_REPAIRED],
         bounds: LONG,
         build: |seed| PlanBuilder::three(seed).each(3, 9_000, 5_000, 700, |_| rot(1, "snapshot")).done(),
     },

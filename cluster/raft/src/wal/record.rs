@@ -131,6 +131,11 @@ fn checksum(seed: Seed, length: u32, fixed: &[u8], payload: &[u8]) -> u32 {
     crc32c::crc32c_append(crc32c::crc32c_append(crc, fixed), payload)
 }
 
+/// True if a record may begin here. Cheap enough to be called for every byte of a segment.
+pub(super) fn may_begin(bytes: &[u8]) -> bool {
+    matches!(bytes.get(8..12), Some(&[kind, VERSION, 0..=3, 0]) if Kind::from_byte(kind).is_some())
+}
+
 /// Decodes the record at the start of `bytes`. `None` if it is invalid.
 pub(super) fn decode(bytes: &Bytes, seed: Seed) -> Option<Record> {
     decode_checked(bytes, Some(seed))

@@ -1,0 +1,128 @@
+//! Tests of salvaging and planning, on real logs in memory.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use nethical_env::clock::RealClock;
+use nethical_env::{Disk, Scope};
+use nethical_fakes::MemoryDisk;
+
+use super::*;
+use crate::wal::WalOptions;
+use crate::wal::salvage::Step;
+
+const GROUP: GroupId = GroupId(2);
+
+fn entry(term: u64, index: u64) -> WalEntry {
+    WalEntry { term, index, payload: format!("\x01entry {index} of term {term}").into() }
+}
+
+fn id(term: u64, index: u64) -> LogIdV1 {
+    LogIdV1 { term, index }
+}
+
+fn vote(term: u64, voted_for: u64, committed: bool) -> VoteV1 {
+    VoteV1 { term, voted_for, committed }
+}
+
+fn entries(term: u64, indexes: Range<u64>) -> Vec<Step> {
+    indexes.map(|index| Step::Entry(GROUP, entry(term, index))).collect()
+}
+
+fn inventory(replica: u64, steps: &[Vec<Step>]) -> Inventory {
+    Salvage::of_steps(steps.concat()).unwrap().remove(&GROUP).unwrap_or_default().inventory(ReplicaId(replica))
+}
+
+/// Holder, term, first and last index of each run of a plan.
+fn runs(all: &[Inventory]) -> Result<Vec<(usize, u64, u64, u64)>, Unrepairable> {
+    Ok(plan(all)?.runs.iter().map(|(holder, run)| (*holder, run.term, run.first, run.last)).collect())
+}
+
+#[test]
+fn only_the_damaged_entries_are_fetched_although_every_replica_is_damaged() {
+    let lacking = |replica, hole| inventory(replica, &[entries(1, 0..hole), vec![Step::Gap], entries(1, hole + 1..9)]);
+    assert_eq!(
+        runs(&[lacking(1, 3), lacking(2, 5), lacking(3, 7)]),
+        Ok(vec![(0, 1, 0, 2), (1, 1, 3, 3), (0, 1, 4, 8)])
+    );
+    assert_eq!(runs(&[lacking(1, 3), lacking(2, 3), lacking(3, 3)]), Err(Unrepairable(3)));
+}
+
+#[test]
+fn a_gap_may_hide_that_an_entry_was_replaced() {
+    let damaged = inventory(1, &[entries(1, 0..4), vec![Step::Gap], entries(3, 4..6)]);
+    let whole = inventory(2, &[entries(1, 0..3), entries(2, 3..4), entries(3, 4..6)]);
+    assert_eq!(runs(&[damaged.clone(), whole]), Ok(vec![(0, 1, 0, 2), (1, 2, 3, 3), (0, 3, 4, 5)]));
+    assert_eq!(runs(&[damaged.clone(), damaged]), Err(Unrepairable(3)));
+    let committed = vec![Step::Committed(GROUP, id(1, 3).to_bytes()), Step::Gap];
+    let certain = inventory(1, &[entries(1, 0..4), committed, entries(3, 4..6)]);
+    assert_eq!(runs(&[certain]), Ok(vec![(0, 1, 0, 3), (0, 3, 4, 5)]));
+}
+
+#[test]
+fn an_entry_before_a_gap_stays_in_doubt_when_its_successor_is_replaced() {
+    let truncated = vec![Step::Truncate(GROUP, Some(5))];
+    let damaged = inventory(1, &[entries(1, 0..6), vec![Step::Gap], entries(2, 6..7), truncated, entries(3, 6..7)]);
+    let whole = inventory(2, &[entries(1, 0..5), entries(2, 5..6), entries(3, 6..7)]);
+    assert_eq!(runs(&[damaged, whole]), Ok(vec![(0, 1, 0, 4), (1, 2, 5, 5), (0, 3, 6, 6)]));
+}
+
+#[test]
+fn a_committed_entry_that_nobody_has_is_never_left_out() {
+    let shortened = inventory(1, &[entries(1, 0..4), vec![Step::Gap, Step::Committed(GROUP, id(1, 4).to_bytes())]]);
+    assert_eq!(runs(&[shortened.clone(), inventory(2, &[entries(1, 0..4)])]), Err(Unrepairable(4)));
+    assert_eq!(runs(&[shortened, inventory(2, &[entries(1, 0..5)])]), Ok(vec![(0, 1, 0, 3), (1, 1, 4, 4)]));
+}
+
+#[test]
+fn a_snapshot_replaces_what_the_others_have_purged() {
+    let damaged = inventory(1, &[entries(1, 0..3), vec![Step::Gap], entries(1, 4..9)]);
+    let purged = Inventory { snapshot: Some(id(1, 5)), ..inventory(2, &[entries(1, 6..9)]) };
+    let all = [damaged, purged];
+    assert_eq!((plan(&all).unwrap().snapshot, runs(&all)), (Some((1, id(1, 5))), Ok(vec![(0, 1, 6, 8)])));
+}
+
+#[test]
+fn a_replica_never_votes_again_in_a_term_in_which_it_may_have() {
+    let with = |replica, vote| Inventory { vote, ..inventory(replica, &[entries(2, 0..3)]) };
+    let planned = |own, other| plan(&[with(1, own), with(2, other)]).unwrap().vote;
+    assert_eq!(planned(Some(vote(2, 2, true)), Some(vote(5, 2, false))), Some(vote(5, 1, false)));
+    assert_eq!(planned(Some(vote(5, 3, false)), Some(vote(5, 2, false))), Some(vote(5, 3, false)));
+    assert_eq!(planned(Some(vote(5, 3, false)), Some(vote(5, 2, true))), Some(vote(5, 2, true)));
+    assert_eq!(planned(None, Some(vote(1, 2, true))), Some(vote(3, 1, false)));
+}
+
+/// Writes 40 entries of two terms with one batch each, over several segments.
+async fn written() -> Arc<MemoryDisk> {
+    let (disk, scope) = (Arc::new(MemoryDisk::new()), Scope::new([1; 32]));
+    let options = WalOptions::new(Arc::new(|error| panic!("{error}")), Arc::new(RealClock::new()));
+    let options = WalOptions { segment_bytes: 2_048, batch_bytes_max: 1_024, ..options };
+    let (wal, _) = Wal::open(disk.clone(), scope.clone(), options).await.unwrap();
+    for index in 0..40 {
+        wal.append(GROUP, vec![entry(1 + index / 20, index)], Box::new(drop)).await;
+        wal.flush().await.unwrap();
+    }
+    wal.save_vote(GROUP, vote(2, 1, true).to_bytes()).await.unwrap();
+    scope.kill();
+    disk
+}
+
+#[tokio::test]
+async fn damage_anywhere_costs_only_the_records_that_it_touches() {
+    let disk = written().await;
+    let whole = Salvage::of_damaged_log(&*disk).await.unwrap().unwrap().remove(&GROUP).unwrap();
+    assert_eq!(whole.commands(0).unwrap().len(), 40);
+    let file =
+        disk.open(&format!("wal/{}", disk.list("wal").await.unwrap().iter().min().unwrap()), false).await.unwrap();
+    let before = file.read_at(0, 2_048).await.unwrap();
+    for (at, bytes, lost_max) in (56..1_700).flat_map(|at| [(at, 1, 1), (at, 300, 4)]) {
+        let damage: Vec<u8> = before[at..at + bytes].iter().map(|byte| !byte).collect();
+        file.write_and_sync(at as u64, damage.into()).await.unwrap();
+        let salvage = Salvage::of_damaged_log(&*disk).await.unwrap().unwrap().remove(&GROUP).unwrap();
+        assert!(salvage.entries(0).all(|found| found == entry(1 + found.index / 20, found.index)), "at {at}");
+        assert!((40 - lost_max..=40).contains(&salvage.entries(0).count()), "{bytes} bytes at {at}");
+        let planned = runs(&[salvage.inventory(ReplicaId(1)), whole.inventory(ReplicaId(2))]).unwrap();
+        assert_eq!(planned.iter().map(|(_, _, first, last)| last + 1 - first).sum::<u64>(), 40);
+        file.write_and_sync(0, before.clone()).await.unwrap();
+    }
+}

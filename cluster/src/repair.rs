@@ -1,0 +1,215 @@
+//! Repairs damaged logs and snapshots of this node's replicas, and helps other nodes with theirs.
+//!
+//! [`nethical_raft::repair`] has the algorithm. This feature asks the peers and answers them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::FutureExt;
+use futures::future::join_all;
+use parking_lot::Mutex;
+
+use nethical_env::Env;
+use nethical_protocol::ids::{GroupId, NodeId, ReplicaId};
+use nethical_protocol::limits::SNAPSHOT_BYTES_MAX;
+use nethical_protocol::{probe, sometimes};
+use nethical_raft::codec::LogIdV1;
+use nethical_raft::repair::{Inventory, Repaired, Run, Salvage, payloads, plan};
+use nethical_raft::snapshot::{self, SealBarrier, SnapshotStore};
+use nethical_raft::types::Snapshot;
+use nethical_raft::wal::{RecoveredGroup, WalEntry};
+
+use crate::replicas::LocalReplicas;
+use crate::runtime::message::{encoded, message};
+use crate::runtime::options::Options;
+use crate::runtime::rpc::{REQUEST_TIMEOUT, Rpc, rpcs};
+use crate::runtime::topology::TopologyWatch;
+
+/// Entries that are read from the log for one request.
+const ENTRIES_MAX: u64 = 64;
+
+/// The repair of logs and snapshots.
+pub struct LogRepair {
+    pub env: Env,
+    pub options: Arc<Options>,
+    pub topology: Arc<TopologyWatch>,
+    pub rpc: Arc<Rpc>,
+    pub replicas: Arc<LocalReplicas>,
+    /// The replicas that wait for their repair.
+    pub damaged: Mutex<BTreeMap<GroupId, (ReplicaId, Arc<Salvage>)>>,
+}
+
+message! {
+    /// Asks what a replica has whole.
+    struct InventoryRequestV1 {
+        /// The group.
+        pub group: GroupId,
+    }
+
+    /// Asks for the first entries of a run.
+    struct EntriesRequestV1 {
+        /// The group.
+        pub group: GroupId,
+        /// The entries.
+        pub run: Run,
+    }
+
+    /// Asks for a part of a snapshot's file.
+    struct SnapshotPartRequestV1 {
+        /// The group.
+        pub group: GroupId,
+        /// Offset of the part in bytes.
+        pub offset: u64,
+    }
+
+    /// Payloads of entries, or one part of a file.
+    struct PartsV1 {
+        /// The bytes, in order.
+        pub parts: Vec<Bytes>,
+    }
+}
+
+encoded!(Inventory);
+
+rpcs! {
+    LogRepair;
+    200: InventoryRequestV1 => Option<Inventory>;
+    201 on Bulk: EntriesRequestV1 => Option<PartsV1>, carries |request| Partition(request.group);
+    202 on Bulk: SnapshotPartRequestV1 => Option<PartsV1>, carries |request| Partition(request.group);
+}
+
+impl InventoryRequestV1 {
+    async fn handle(self, repair: Arc<LogRepair>, _: NodeId) -> Option<Inventory> {
+        let (group, wal) = (self.group, &repair.replicas.wal);
+        let inventory = match repair.salvage(group) {
+            Some((replica, salvage)) => salvage.inventory(replica),
+            None => {
+                repair.replicas.replica(group).map(|one| Inventory::of_log(one.replica(), wal, group, one.log()))?
+            }
+        };
+        // The snapshot is read last, so that it covers whatever the log had purged.
+        let snapshot = repair.snapshots(group).load().await.ok().flatten();
+        Some(Inventory { snapshot: snapshot.as_ref().and_then(position), ..inventory })
+    }
+}
+
+impl EntriesRequestV1 {
+    async fn handle(self, repair: Arc<LogRepair>, _: NodeId) -> Option<PartsV1> {
+        let Self { group, run } = self;
+        let range = run.first..run.first.saturating_add(ENTRIES_MAX);
+        let parts = match repair.salvage(group) {
+            Some((_, salvage)) => payloads(run, salvage.entries(run.first)),
+            None => payloads(run, repair.replicas.wal.read(group, range).await.ok()?),
+        };
+        Some(PartsV1 { parts })
+    }
+}
+
+impl SnapshotPartRequestV1 {
+    async fn handle(self, repair: Arc<LogRepair>, _: NodeId) -> Option<PartsV1> {
+        let offset = Some(self.offset).filter(|offset| *offset <= 2 * SNAPSHOT_BYTES_MAX as u64)?;
+        Some(PartsV1 { parts: vec![repair.snapshots(self.group).read_part(offset).await.ok()?] })
+    }
+}
+
+/// The last position that a snapshot covers.
+fn position(snapshot: &Snapshot) -> Option<LogIdV1> {
+    snapshot.meta.last_log_id.map(LogIdV1::from)
+}
+
+fn silent(node: NodeId) -> io::Error {
+    io::Error::other(format!("node {node} does not answer for its replica"))
+}
+
+impl LogRepair {
+    fn salvage(&self, group: GroupId) -> Option<(ReplicaId, Arc<Salvage>)> {
+        self.damaged.lock().get(&group).cloned()
+    }
+
+    fn snapshots(&self, group: GroupId) -> SnapshotStore {
+        let (env, no_barrier): (_, SealBarrier) = (&self.env, Arc::new(|_| async { Ok(()) }.boxed()));
+        SnapshotStore::new(env.disk.clone(), env.clock.clone(), env.blocking_pool.clone(), group, no_barrier)
+    }
+
+    /// Tries once to repair a replica in [`LogRepair::damaged`]. Returns the state of its new log.
+    ///
+    /// # Errors
+    /// Says what is missing: the answer of a voter, or an entry that nobody has.
+    pub async fn attempt(&self, group: GroupId) -> io::Result<RecoveredGroup> {
+        let (nodes, inventories) = self.inventories(group).await?;
+        let plan = plan(&inventories).map_err(io::Error::other)?;
+        let mut repaired = Repaired { vote: plan.vote, snapshot: None, entries: Vec::new() };
+        if let Some((holder, at)) = plan.snapshot {
+            repaired.snapshot = Some(self.fetch_snapshot(nodes[holder], group, at).await?);
+        }
+        for (holder, run) in &plan.runs {
+            repaired.entries.extend(self.fetch_entries(nodes[*holder], group, *run).await?);
+        }
+        // A replica that has replaced a lost one has another id, and does not know what that knew.
+        let answered: BTreeSet<u64> = inventories.iter().map(|one| one.replica).collect();
+        if let Some(voter) = repaired.voters()?.difference(&answered).next() {
+            return Err(io::Error::other(format!("the voter {} does not answer", ReplicaId(*voter))));
+        }
+        if probe::planted("repair-forgets-the-end") {
+            repaired.entries.truncate(repaired.entries.len() / 2);
+        }
+        let recovered = repaired.install(group, &self.replicas.wal, &self.snapshots(group)).await?;
+        let foreign = plan.runs.iter().filter(|(holder, _)| *holder > 0);
+        let entries: u64 = foreign.map(|(_, run)| run.last + 1 - run.first).sum();
+        let snapshot = plan.snapshot.is_some_and(|(holder, _)| holder > 0);
+        sometimes!(entries > 0, "a damaged log got entries from another replica");
+        sometimes!(snapshot, "a damaged replica got the snapshot of another");
+        tracing::warn!(partition = %group, fetched_entries = entries, fetched_snapshot = snapshot, "the replica is repaired");
+        Ok(recovered)
+    }
+
+    /// The nodes that have answered with their inventories. This node comes first.
+    async fn inventories(&self, group: GroupId) -> io::Result<(Vec<NodeId>, Vec<Inventory>)> {
+        let (own, request) = (self.options.node, InventoryRequestV1 { group });
+        let mut nodes = self.topology.holders(group);
+        nodes.retain(|node| *node != own);
+        if nodes.is_empty() {
+            return Err(io::Error::other("no other replica can tell what the damage hides"));
+        }
+        nodes.insert(0, own);
+        let answers = join_all(nodes.iter().map(|node| self.rpc.call_any(*node, &request, REQUEST_TIMEOUT))).await;
+        let (placed, mut found) = (self.topology.placed(group), Vec::new());
+        for (node, answer) in nodes.into_iter().zip(answers) {
+            match answer.flatten() {
+                Some(inventory) => found.push((node, inventory)),
+                None if node == own || placed.contains(&node) => return Err(silent(node)),
+                None => {}
+            }
+        }
+        Ok(found.into_iter().unzip())
+    }
+
+    async fn fetch_entries(&self, node: NodeId, group: GroupId, mut run: Run) -> io::Result<Vec<WalEntry>> {
+        let mut entries = Vec::new();
+        while run.first <= run.last {
+            let answer = self.rpc.call_any(node, &EntriesRequestV1 { group, run }, REQUEST_TIMEOUT).await;
+            let answer = answer.flatten().filter(|answer| !answer.parts.is_empty()).ok_or_else(|| silent(node))?;
+            for (payload, index) in answer.parts.into_iter().zip(run.first..=run.last) {
+                entries.push(WalEntry { term: run.term, index, payload });
+                run.first = index + 1;
+            }
+        }
+        Ok(entries)
+    }
+
+    async fn fetch_snapshot(&self, node: NodeId, group: GroupId, at: LogIdV1) -> io::Result<Snapshot> {
+        let mut file = Vec::new();
+        loop {
+            let request = SnapshotPartRequestV1 { group, offset: file.len() as u64 };
+            let answer = self.rpc.call_any(node, &request, REQUEST_TIMEOUT).await;
+            match answer.flatten().and_then(|mut answer| answer.parts.pop()).ok_or_else(|| silent(node))? {
+                part if part.is_empty() => break,
+                part => file.extend_from_slice(&part),
+            }
+        }
+        let snapshot = snapshot::decode(&file).ok().filter(|snapshot| position(snapshot) == Some(at));
+        snapshot.ok_or_else(|| io::Error::other(format!("the snapshot of node {node} has changed meanwhile")))
+    }
+}
