@@ -1,6 +1,9 @@
 //! Checkpoints, receipts, the cluster log and its witnesses.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use nethical_env::Env;
 use nethical_protocol::api::*;
@@ -8,6 +11,7 @@ use nethical_protocol::api::*;
 use crate::api::Handlers;
 use crate::audit::proofs::messages::{
     CosignRequestV1, CosignResponseV1, CoverRequestV1, CoverV1, PublishedRequestV1, PublishedResponseV1,
+    WitnessesRequestV1, WitnessesResponseV1,
 };
 use crate::audit::signing::CheckpointSigner;
 use crate::control::leader_memory::{PartitionCheckpoints, Witnessed};
@@ -37,6 +41,8 @@ pub struct Proofs {
     pub gathered: PartitionCheckpoints,
     /// Signatures of witnesses. Used while this node leads the control group.
     pub witnessed: Witnessed,
+    /// Names of the witnesses that have signed since all nodes were down.
+    pub agreed: Mutex<BTreeSet<String>>,
 }
 
 /// Registers the handlers of its operations.
@@ -49,4 +55,5 @@ rpcs! {
     75 on Bulk: PublishedRequestV1 => PublishedResponseV1, carries |request| request.partition().map_or(Global, Partition);
     76: CosignRequestV1 => CosignResponseV1;
     77 on Bulk: CoverRequestV1 => Option<CoverV1>;
+    203: WitnessesRequestV1 => WitnessesResponseV1;
 }

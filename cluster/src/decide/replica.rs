@@ -78,7 +78,8 @@ impl PartitionReplica {
 
     /// Current term of this replica as leader.
     pub fn leader_state(&self) -> Option<Arc<LeaderState>> {
-        self.leader_state.read().clone().filter(|leader_state| !leader_state.has_ended())
+        let is_refused = self.context.backup.witness_refusal.get().is_some();
+        self.leader_state.read().clone().filter(|leader_state| !is_refused && !leader_state.has_ended())
     }
 
     /// True if the group has a leader that may decide, or had one a moment ago. A hand-over must

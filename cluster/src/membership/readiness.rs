@@ -35,7 +35,7 @@ impl Membership {
             check("signing-key", self.check_signing_key()),
             check("segment-writer", self.check_segment_writer()),
         ];
-        if self.replicas.backup.is_configured() {
+        if self.replicas.backup.is_configured() || self.replicas.backup.witness_refusal.get().is_some() {
             let cleared = || Ok("stops no replica here".to_owned());
             let counts = |group: GroupId| group == GroupId::META || self.topology.is_settled_here(group);
             checks.insert(1, check("backup", self.replicas.backup.obstacle(counts).map_or_else(cleared, Err)));

@@ -2,7 +2,7 @@
 //! cleared to decide and sign, and how far the backups of the groups that it leads have come.
 //!
 //! A disk that is put back from a copy looks healthy. If all replicas of a group start at once,
-//! only the backup can tell that their log has lost its end (ARCHITECTURE 24).
+//! only the backup or a witness can tell that their log has lost its end (ARCHITECTURE 24).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::OnceLock;
@@ -33,6 +33,8 @@ pub struct BackupState {
     pub revision_of_all: Mutex<ControlRevision>,
     /// Bootstrap record of a restored cluster, once it has been read from the backup.
     pub restored_record: OnceLock<BootstrapRecordV1>,
+    /// Set once a witness has shown that the disks are from the past. No replica is cleared then.
+    pub witness_refusal: OnceLock<String>,
 }
 
 /// Whether a replica may decide and sign.
@@ -68,8 +70,8 @@ pub struct Progress {
 impl BackupState {
     /// Creates the state of a node that has just started.
     pub fn new(is_configured: bool) -> Self {
-        let (clearances, progress, hurried, revision_of_all, restored_record) = Default::default();
-        Self { is_configured, clearances, progress, hurried, revision_of_all, restored_record }
+        let (clearances, progress, hurried, revision_of_all, restored_record, witness_refusal) = Default::default();
+        Self { is_configured, clearances, progress, hurried, revision_of_all, restored_record, witness_refusal }
     }
 
     /// True if this node has a backup in its settings.
@@ -79,6 +81,9 @@ impl BackupState {
 
     /// Fails with `not-ready` unless this node's replica of a group may decide and sign.
     pub fn check_cleared(&self, group: GroupId) -> Result<(), Problem> {
+        if let Some(why) = self.witness_refusal.get() {
+            return Err(Problem::new(Code::NotReady, why.clone()).retry_after_ms(RETRY_MS));
+        }
         if !self.is_configured {
             return Ok(());
         }
@@ -95,10 +100,12 @@ impl BackupState {
 
     /// The first reason for which one of some replicas waits or is refused.
     pub fn obstacle(&self, counts: impl Fn(GroupId) -> bool) -> Option<String> {
-        self.clearances().iter().filter(|(group, _)| counts(**group)).find_map(|(_, clearance)| match clearance {
-            Clearance::Pending(why) | Clearance::Refused(why) => Some(why.clone()),
-            Clearance::Cleared => None,
-        })
+        let of_backup =
+            self.clearances().iter().filter(|(group, _)| counts(**group)).find_map(|(_, clearance)| match clearance {
+                Clearance::Pending(why) | Clearance::Refused(why) => Some(why.clone()),
+                Clearance::Cleared => None,
+            });
+        self.witness_refusal.get().cloned().or(of_backup)
     }
 
     /// Changes a replica's clearance. A refusal stays, and nothing but a refusal ends a clearance.

@@ -158,7 +158,8 @@ impl NodeHandles {
             reader = AuditReader { uses: env, options, topology, prepared, rpc, rules, keys, replicas;
                 owns: index_cache, texts, promoted; defaults: cold_parts; }
             signer = CheckpointSigner { uses: options, rules, backup; owns: seeds; defaults: cosigner; }
-            proofs = Proofs { uses: env, options, topology, machine, rpc, replicas, signer; defaults: gathered, witnessed; }
+            proofs = Proofs { uses: env, options, topology, machine, rpc, replicas, signer;
+                defaults: gathered, witnessed, agreed; }
             rotation = KeyRotation { uses: env, options, topology, clock_monitor, rpc, rules, replicas, control, signer,
                 proofs; defaults: signing_awaits; }
             segment_writer = SegmentWriterHost { uses: env, options, topology, rpc, replicas, signer;

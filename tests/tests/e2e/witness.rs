@@ -1,5 +1,5 @@
 //! Tests an independent witness of a running cluster. It survives `kill -9` without forgetting, and
-//! reveals a cluster that was restored to an older state.
+//! stops a cluster that was put back to an older state.
 
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
@@ -134,9 +134,17 @@ fn slow_a_witness_remembers_through_its_death_and_catches_a_cluster_that_was_set
         std::fs::remove_dir_all(cluster.dir(node)).expect("removed");
         copy(&before.join(&name), &cluster.dir(node));
     }
+    // `nethical dev` ends nodes that never become ready.
+    drop(witness);
     cluster.run_dev().expect("it starts");
+    let witness = Witness::start(&data, port, &log);
     until("the witness is found to know another history", || Some(conflicts(&cluster)).filter(|count| *count > 0));
-    decide(&cluster, 3, "d");
+    let action = json!({ "tenant": "t", "agent_id": "d", "kind": "tool_call", "name": "find" }).to_string();
+    for node in 1..=3 {
+        let status = || cluster.get(node, "/v1/status").ok().map(|status| status.to_string());
+        until("each node names the reason", || status().filter(|text| text.contains("the disks are from the past")));
+        assert_ne!(cluster.post(node, "/v1/decisions", action.as_bytes()).expect("an answer").0, 200);
+    }
     assert_eq!(witnessed(&cluster, 1), None, "nobody vouches for the other history");
     drop(witness);
 }

@@ -6,6 +6,20 @@ use nethical_protocol::ids::DecisionId;
 use crate::runtime::message::message;
 
 message! {
+    /// Exchanges the witnesses that have agreed, and passes a refusal on.
+    struct WitnessesRequestV1 {
+        /// The reason why no node may decide or sign, if there is one.
+        pub refusal: Option<String>,
+        /// Names of the witnesses that have signed since all nodes were down.
+        pub agreed: Vec<String>,
+    }
+
+    /// The witnesses that have signed since all nodes were down.
+    struct WitnessesResponseV1 {
+        /// Their names.
+        pub agreed: Vec<String>,
+    }
+
     /// Asks for a published part of a log.
     enum PublishedRequestV1 {
         /// A resource, such as a tile.

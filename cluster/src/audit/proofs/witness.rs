@@ -3,8 +3,12 @@
 //! (c2sp.org/tlog-witness), and the leader keeps their signatures.
 //!
 //! Nothing waits for a witness. Only signatures with its configured key are accepted. They are kept
-//! in the leader's memory; a new leader asks again. If a witness reports a conflicting history,
-//! this raises an alarm but stops nothing.
+//! in the leader's memory; a new leader asks again.
+//!
+//! A witness that reports a conflicting history raises an alarm. If it has signed nothing since all
+//! nodes were down, all disks may be from the past, and the cluster stops deciding and signing. A
+//! report proves nothing, so it cannot stop a cluster that has kept running since the witness agreed.
+//! Leaders tell all nodes which witnesses have, and so this outlasts a rolling restart.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,9 +20,10 @@ use nethical_audit::witness::{self, ADD_CHECKPOINT, Submission};
 use nethical_audit_store::AuditStore;
 use nethical_audit_store::checkpoint::Announced;
 use nethical_env::timeout;
-use nethical_protocol::ids::GroupId;
+use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::{always, probe, sometimes};
 
+use crate::audit::proofs::messages::{WitnessesRequestV1, WitnessesResponseV1};
 use crate::audit::proofs::{Proofs, checkpoint};
 use crate::audit::{Failure, signing};
 use crate::replicas::SystemReplica;
@@ -53,10 +58,19 @@ enum Outcome {
 /// Sends new checkpoints to one witness while this node leads the control group. Runs until the
 /// node stops. At most one submission is under way.
 pub async fn run(proofs: Arc<Proofs>, witness: Witness) {
+    futures::future::join(spread_agreement(&proofs), submit_all(proofs.clone(), witness)).await;
+}
+
+async fn submit_all(proofs: Arc<Proofs>, witness: Witness) {
     let clock = proofs.env.clock.clone();
     let (mut old, mut pause) = (0, POLL_INTERVAL);
     loop {
         clock.sleep(pause).await;
+        if let Some(why) = proofs.replicas.backup.witness_refusal.get() {
+            // A node that restarts must hear it again.
+            tell_all(&proofs, Some(why.clone())).await;
+            continue;
+        }
         let Some(control) = control_here(&proofs.replicas).filter(|control| control.group.leadership().borrow().here)
         else {
             proofs.witnessed.clear();
@@ -83,9 +97,55 @@ pub async fn run(proofs: Arc<Proofs>, witness: Witness) {
                 // Starts again from the beginning, because the witness may have been set up again.
                 old = 0;
                 tracing::error!(witness = witness.key.name(), "a witness has seen another history of the cluster log");
-                PAUSE_MAX
+                if refuse_old_disks(&proofs, witness.key.name()).await { POLL_INTERVAL } else { PAUSE_MAX }
             }
         };
+    }
+}
+
+/// Exchanges the witnesses that have agreed with all nodes, and passes a refusal on.
+async fn tell_all(proofs: &Proofs, refusal: Option<String>) {
+    let request = WitnessesRequestV1 { refusal, agreed: proofs.agreed.lock().iter().cloned().collect() };
+    let (answers, _) = proofs.rpc.gather(&request, CONFIRM_TIMEOUT).await;
+    proofs.agreed.lock().extend(answers.into_values().flat_map(|answer| answer.agreed));
+}
+
+/// Keeps all nodes informed of the witnesses that have agreed, while this node leads the control
+/// group. Runs until the node stops.
+async fn spread_agreement(proofs: &Proofs) {
+    loop {
+        proofs.env.clock.sleep(POLL_INTERVAL).await;
+        if control_here(&proofs.replicas).is_some_and(|control| control.group.leadership().borrow().here) {
+            tell_all(proofs, None).await;
+        }
+    }
+}
+
+/// Stops deciding and signing, unless the witness has agreed since all nodes were down. Returns
+/// true if it has stopped.
+async fn refuse_old_disks(proofs: &Proofs, witness: &str) -> bool {
+    tell_all(proofs, None).await;
+    if proofs.agreed.lock().contains(witness) {
+        return false;
+    }
+    let why = format!(
+        "the disks are from the past: the witness {witness} has signed another history. Stop all nodes, and restore \
+         the cluster (docs/disasters.md). If the witness is wrong, start them without it"
+    );
+    tell_all(proofs, Some(why)).await;
+    true
+}
+
+impl WitnessesRequestV1 {
+    pub(crate) async fn handle(self, proofs: Arc<Proofs>, _: NodeId) -> WitnessesResponseV1 {
+        if let Some(why) = self.refusal
+            && proofs.replicas.backup.witness_refusal.set(why.clone()).is_ok()
+        {
+            tracing::error!(why, "nothing is decided or signed");
+        }
+        let mut agreed = proofs.agreed.lock();
+        agreed.extend(self.agreed);
+        WitnessesResponseV1 { agreed: agreed.iter().cloned().collect() }
     }
 }
 
@@ -127,6 +187,7 @@ async fn submit(
             let line = witness::lines_of(&posted.body, &note.note, &witness.key);
             let line = line.ok_or("its answer is not a line of its own for this checkpoint")?;
             *old = note.size;
+            proofs.agreed.lock().insert(witness.key.name().to_owned());
             proofs.witnessed.add(&note, witness.key.name(), line, clock.now());
             metrics::counter!(COSIGNED_TOTAL).increment(1);
             sometimes!(true, "a witness signed the cluster log's checkpoint");
