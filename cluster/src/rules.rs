@@ -436,7 +436,7 @@ pub enum EventV1 {
     TenantEnded(ended::TenantEndedV1),
     /// Keys of an ended tenant's agents were given up.
     TenantErased(ended::TenantErasedV1),
-    /// A credential was replaced by one that is gone. Only compaction makes this event.
+    /// The end of a replaced credential. Only compaction and restores make this event.
     CredentialExpiry {
         /// Id of the replaced credential.
         id: String,

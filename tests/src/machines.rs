@@ -55,6 +55,14 @@ impl Machines {
         shell
     }
 
+    /// Lets the wall clocks of all further processes be ahead by this much. Needs libfaketime.
+    pub fn set_clocks_ahead(&mut self, seconds: u64) {
+        let library = self.ok("ls /usr/lib/*/faketime/libfaketimeMT.so.1");
+        self.set("LD_PRELOAD", library.trim());
+        self.set("FAKETIME", format!("+{seconds}"));
+        self.set("FAKETIME_DONT_FAKE_MONOTONIC", "1");
+    }
+
     /// Runs a command line. Returns its exit code, and all that it has printed.
     pub fn run(&self, line: &str) -> (i32, String) {
         let output = self.shell(line).output().expect("a shell");

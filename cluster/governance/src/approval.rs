@@ -162,6 +162,14 @@ impl Approvals {
         open.map(|known| known.until_ns = known.until_ns.min(until_ns)).count()
     }
 
+    /// Dates back what is later than `now_ns`. Open approvals expire just after it.
+    pub(crate) fn rewind(&mut self, now_ns: u64) {
+        for known in self.known.values_mut() {
+            let end_ns = now_ns + u64::from(known.state.is_open());
+            (known.at_ns, known.until_ns) = (known.at_ns.min(now_ns), known.until_ns.min(end_ns));
+        }
+    }
+
     /// Sets how far an approval reaches and when it expires.
     pub fn widen(&mut self, key: &ApprovalKey, reach: &ApprovalScopeV1, until_ns: u64) {
         if let Some(known) = self.known.get_mut(key) {

@@ -57,6 +57,7 @@ mod quarantine;
 mod reserve;
 mod restore;
 mod review;
+mod rewind;
 mod sealing;
 mod transfer;
 
@@ -293,7 +294,7 @@ impl Ledger {
         self.group
     }
 
-    /// Log time of the last entry applied. Never decreases.
+    /// Log time of the last entry applied. Only [`Ledger::rewind`] decreases it.
     pub fn now_ns(&self) -> u64 {
         self.now_ns
     }

@@ -168,6 +168,25 @@ impl Retention {
         }
     }
 
+    /// Follows a log time that is set back from `wrong_ns`. Earlier bodies that had expired by then
+    /// stay expired, because replicas may have deleted them.
+    pub(crate) fn rewind(&mut self, tenants: impl Iterator<Item = KeyedId>, wrong_ns: u64, now_ns: u64) {
+        let clamp = |times: [u64; CLASSES]| times.map(|at_ns| at_ns.min(now_ns));
+        for tenant in tenants {
+            self.tenants.entry(tenant).or_default();
+        }
+        for held in self.tenants.values_mut() {
+            let Ages { ages, expired, dropped, .. } = held.changed(held.ages, wrong_ns);
+            *held = Ages { ages, since_ns: now_ns, expired: clamp(expired), dropped: clamp(dropped) };
+        }
+        for hold in self.holds.values_mut() {
+            (hold.since_ns, hold.dropped) = (hold.since_ns.min(now_ns), clamp(hold.dropped));
+            if !hold.stands() {
+                hold.until_ns = hold.until_ns.min(now_ns);
+            }
+        }
+    }
+
     pub(crate) fn hold(&mut self, id: ControlRevision, fact: LegalHoldFact, now_ns: u64) {
         let ages = self.of(fact.tenant);
         let dropped = RetentionClass::ALL.map(|class| ages.dropped_before(class, now_ns));

@@ -1,7 +1,10 @@
 //! Reads records of the audit trail, from this node or another.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
+
+use itertools::Itertools;
 
 use nethical_audit::leaf::LeafV1;
 use nethical_audit_store::IndexCache;
@@ -99,21 +102,38 @@ pub async fn tenant_of(reader: &AuditReader, id: DecisionId) -> Result<String, P
     named.ok_or_else(none)
 }
 
-/// First leaf of a group at or after a time. Uses a binary search, since log time never decreases.
-pub(crate) async fn first_at(reader: &AuditReader, group: GroupId, from_ns: u64) -> Result<u64, Problem> {
-    if from_ns == 0 {
-        return Ok(0);
+/// The leaves of a group whose log times are in a range, in nanoseconds since 1970. Log time rises
+/// within an era, and a restore may set it back, so each era has at most one stretch of them.
+pub(crate) async fn leaves_within(
+    reader: &AuditReader,
+    group: GroupId,
+    times: Range<u64>,
+) -> Result<Vec<Range<u64>>, Problem> {
+    let size = reader.leaves(group, u64::MAX - 1, 1).await?.size;
+    let restores = reader.topology.now().restores.iter().map(|restore| restore.kept(group).min(size)).collect_vec();
+    let mut stretches = Vec::new();
+    for (start, end) in restores.into_iter().chain([0, size]).sorted().tuple_windows() {
+        let first = if times.start == 0 { start } else { first_at(reader, group, start..end, times.start).await? };
+        let next = if times.end == u64::MAX { end } else { first_at(reader, group, first..end, times.end).await? };
+        stretches.extend((first < next).then_some(first..next));
     }
-    let mut high = reader.leaves(group, u64::MAX - 1, 1).await?.size;
-    let mut low = 0;
+    Ok(stretches)
+}
+
+/// First of some leaves of one era that is at or after a time, by binary search.
+async fn first_at(reader: &AuditReader, group: GroupId, leaves: Range<u64>, from_ns: u64) -> Result<u64, Problem> {
+    let Range { start: mut low, end: mut high } = leaves;
     while low < high {
         let middle = low + (high - low) / 2;
         let found = reader.leaves(group, middle, 1).await?;
         let leaf = found.records.first().and_then(|(bytes, _)| LeafV1::decode(bytes).ok());
         match leaf {
             Some(leaf) if leaf.now_ns < from_ns => low = middle + 1,
-            // An unreadable leaf must not be skipped silently.
-            _ => high = middle,
+            Some(_) => high = middle,
+            None => {
+                let detail = format!("leaf {middle} of partition {group} does not read; see `nethical audit verify`");
+                return Err(Problem::new(Code::Internal, detail));
+            }
         }
     }
     Ok(low)

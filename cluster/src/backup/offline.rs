@@ -305,11 +305,7 @@ impl Survivor<'_> {
             backup.put_ring(*number, key.ok_or_else(|| refused("this node lacks the key-encryption key"))?).await?;
         }
         // Nobody knows how long this replica had been behind, so it vouches only for its log time.
-        let at_ns = match &source.machine {
-            StateMachine::Control(machine) => machine.lock().state.now_ns(),
-            StateMachine::Partition(machine) => machine.lock().ledger.now_ns(),
-        };
-        let at_ns = newest.map_or(0, |(_, head)| head.at_ns).max(at_ns);
+        let at_ns = newest.map_or(0, |(_, head)| head.at_ns).max(source.now_ns());
         let (id, entries) =
             (HeadId { era: era.number, position: summary.position, serial: HeadId::SAVED }, summary.tree.0);
         backup.put_head(id, &HeadV1 { cluster_id: self.cluster_id, summary, at_ns, base, batches: Vec::new() }).await?;

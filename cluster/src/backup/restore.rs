@@ -18,6 +18,7 @@ use nethical_governance::ledger::{EraOpened, Ledger, reconcile_leases, reconcile
 use nethical_protocol::action::money;
 use nethical_protocol::control::{HoldScope, LimitKind, LimitSpec};
 use nethical_protocol::ids::{GroupId, LogId};
+use nethical_protocol::limits::CLOCK_ERROR_MS_MAX;
 use nethical_protocol::probe;
 use nethical_protocol::ring::RingNode;
 use nethical_protocol::topology::Topology;
@@ -51,6 +52,8 @@ pub struct RestoreReport {
     pub earlier_holds: Vec<String>,
     /// Number of slots whose handoff a gap has cut. Their agents may lack counters and holds.
     pub slots_cut: usize,
+    /// The former log time, if it was ahead of the clock and was set back. Nanoseconds since 1970.
+    pub rewound_from_ns: Option<u64>,
 }
 
 /// The end of one partition's log, which the backup may lack.
@@ -124,12 +127,15 @@ impl Offline {
             return Err(refused(format!("the cluster has no partition {unknown}")));
         }
         let mut restore =
-            Restore { at_ns: now_ns, former_cluster_id: control.catalog.record.cluster_id, kept: Vec::new() };
+            Restore { at_ns: now_ns, former_cluster_id: control.catalog.record.cluster_id, ..Restore::default() };
         // Nodes that do not fit are refused before the long part.
         let era = before.restored(nodes, restore.clone()).map_err(refused)?.era();
         let mut replayed = self.replay_partitions(control, empty).await?;
         let kept = replayed.iter().map(|(group, of)| (*group, of.head.summary.tree.0));
         restore.kept = kept.chain([(GroupId::CONTROL, control.replayed.head.summary.tree.0)]).collect();
+
+        let latest_ns = replayed.values().map(|of| of.source.now_ns()).fold(control.replayed.source.now_ns(), u64::max);
+        let rewound_from_ns = Some(latest_ns).filter(|latest_ns| *latest_ns > now_ns + CLOCK_ERROR_MS_MAX * 1_000_000);
 
         let (mut machines, mut gaps, mut groups) = (Machines::new(), Vec::new(), Vec::new());
         for group in control.topology.partitions() {
@@ -138,6 +144,9 @@ impl Offline {
                 None => (self.empty_partition(LogId { group, era }).await?, ManifestV1::default(), None),
             };
             let StateMachine::Partition(machine) = source.machine.clone() else { unreachable!("it is a partition") };
+            if rewound_from_ns.is_some() {
+                machine.lock().ledger.rewind(now_ns - 1);
+            }
             let opens = head.is_some() && !probe::planted("era-not-raised");
             let ended = if opens { machine.lock().open_era(era, now_ns)? } else { EraOpened::default() };
             let no_store = |why| refused(format!("{why}. Name one in the former cluster's files config.toml"));
@@ -148,14 +157,9 @@ impl Offline {
             groups.push((backup, source, manifest));
         }
         let slots_cut = end_handoffs(&machines, &mut before);
-        let topology = before.restored(nodes, restore).map_err(refused)?;
-        let earlier_holds = holds_on_all(&self.view_of(&control.machine.lock())?, now_ns);
-        let view = {
-            let mut machine = control.machine.lock();
-            let leaves = machine.log.tree().0;
-            machine.state.open_era(&topology, leaves, now_ns).map_err(|problem| refused(problem.detail))?;
-            self.view_of(&machine)?
-        };
+        let topology = before.restored(nodes, Restore { rewound_from_ns, ..restore }).map_err(refused)?;
+        let earlier_holds = holds_on_all(&self.view_of(&control.machine.lock())?, rewound_from_ns.unwrap_or(now_ns));
+        let view = self.open_control(control, &topology, now_ns)?;
         apply_rules(&machines, &view, now_ns)?;
         with_ledgers(
             &machines,
@@ -174,12 +178,22 @@ impl Offline {
             limits,
             earlier_holds,
             slots_cut,
+            rewound_from_ns,
         };
         Ok(Restored {
             record: BootstrapRecordV1 { cluster: self.repository.cluster.clone(), topology, cluster_id },
             report,
             groups,
         })
+    }
+
+    /// Opens the new era in the control group. Returns the rules with which it begins.
+    fn open_control(&self, control: &ReplayedControl, topology: &Topology, now_ns: u64) -> BackupResult<ControlView> {
+        let mut machine = control.machine.lock();
+        let leaves = machine.log.tree().0;
+        let opened = machine.state.open_era(topology, leaves, now_ns);
+        opened.map_err(|problem| refused(problem.detail))?;
+        self.view_of(&machine)
     }
 
     async fn replay_partitions(&self, control: &ReplayedControl, empty: &[GroupId]) -> BackupResult<Partitions> {

@@ -96,6 +96,14 @@ impl Source {
         }
     }
 
+    /// Log time of the state, in nanoseconds since 1970.
+    pub fn now_ns(&self) -> u64 {
+        match &self.machine {
+            StateMachine::Control(machine) => machine.lock().state.now_ns(),
+            StateMachine::Partition(machine) => machine.lock().ledger.now_ns(),
+        }
+    }
+
     /// What the machine has applied.
     pub fn summary(&self) -> SummaryV1 {
         match &self.machine {

@@ -20,7 +20,7 @@ use nethical_protocol::decision::Verdict;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{ControlRevision, DecisionId, GroupId, KeyedId, LogId};
 
-use crate::audit::reader::first_at;
+use crate::audit::reader::leaves_within;
 use crate::audit::reader::open_body::{self, Opened};
 use crate::policy::Policies;
 use crate::rules::tenant_policies::check_size;
@@ -49,27 +49,27 @@ pub async fn replay(policy: Arc<Policies>, query: ReplayQuery, text: String) -> 
             page.out.cursor = Some(group.to_string());
             break;
         }
-        let mut at = match start {
-            (first, Some(at)) if first == *group => at,
-            _ => first_at(&policy.reader, *group, query.from_ns).await?,
-        };
-        loop {
-            let found = policy.reader.leaves(*group, at, READ_LEAVES.min(PAGE_LEAVES - looked_at)).await?;
-            let stored = (at..).zip(&found.records).map(|(index, (_, stored))| (index, stored.as_slice()));
-            let opened = open_body::open(&policy.reader, *group, &stored.collect::<Vec<_>>()).await;
-            let seen = found.records.iter().zip(opened);
-            let in_time = seen.filter(|((leaf, _), opened)| page.see(leaf, opened, query.to_ns)).count();
-            (at, looked_at) = (at + in_time as u64, looked_at + in_time as u64);
-            if page.is_broken {
-                let detail = format!("leaf {at} of group {group} does not read; see `nethical audit verify`");
-                return Err(Problem::new(Code::Internal, detail));
-            }
-            if in_time < found.records.len() || found.records.is_empty() {
-                break;
-            }
-            if looked_at >= PAGE_LEAVES {
-                page.out.cursor = Some(format!("{}.{at}", group.0));
-                break;
+        let resumed = start.1.filter(|_| start.0 == *group).unwrap_or(0);
+        'group: for leaves in
+            leaves_within(&policy.reader, *group, query.from_ns..query.to_ns.saturating_add(1)).await?
+        {
+            let mut at = leaves.start.max(resumed);
+            while at < leaves.end {
+                let count = READ_LEAVES.min(PAGE_LEAVES - looked_at).min(leaves.end - at);
+                let found = policy.reader.leaves(*group, at, count).await?;
+                let stored = (at..).zip(&found.records).map(|(index, (_, stored))| (index, stored.as_slice()));
+                let opened = open_body::open(&policy.reader, *group, &stored.collect::<Vec<_>>()).await;
+                let seen = found.records.iter().zip(opened);
+                let read = seen.take_while(|((leaf, _), opened)| page.see(leaf, opened)).count();
+                (at, looked_at) = (at + read as u64, looked_at + read as u64);
+                if read < found.records.len().max(1) {
+                    let detail = format!("leaf {at} of group {group} does not read; see `nethical audit verify`");
+                    return Err(Problem::new(Code::Internal, detail));
+                }
+                if looked_at >= PAGE_LEAVES {
+                    page.out.cursor = Some(format!("{}.{at}", group.0));
+                    break 'group;
+                }
             }
         }
         if page.out.cursor.is_some() {
@@ -101,8 +101,6 @@ struct Page {
     tenant: Option<KeyedId>,
     view: Arc<ControlView>,
     out: ReplayPage,
-    /// True after an unreadable leaf.
-    is_broken: bool,
 }
 
 impl Page {
@@ -118,7 +116,7 @@ impl Page {
             }
         };
         let bundle = parsed.map_err(|error| Problem::new(Code::InvalidPolicy, error.to_string()))?;
-        Ok((Self { bundle, tenant, view: policy.rules.view(), out: ReplayPage::default(), is_broken: false }, groups))
+        Ok((Self { bundle, tenant, view: policy.rules.view(), out: ReplayPage::default() }, groups))
     }
 
     /// True if the candidate would take part in this decision.
@@ -141,15 +139,9 @@ impl Page {
         Ok((Deciding { cluster, tenant: Some(self.bundle.clone()) }, is_same))
     }
 
-    /// Replays a leaf. Returns `false` if it is after the end or unreadable.
-    fn see(&mut self, bytes: &[u8], opened: &Opened, to_ns: u64) -> bool {
-        let Ok(leaf) = LeafV1::decode(bytes) else {
-            self.is_broken = true;
-            return false;
-        };
-        if leaf.now_ns > to_ns {
-            return false;
-        }
+    /// Replays a leaf. Returns `false` if it is unreadable.
+    fn see(&mut self, bytes: &[u8], opened: &Opened) -> bool {
+        let Ok(leaf) = LeafV1::decode(bytes) else { return false };
         if let LeafEvent::Decision(found) = &leaf.event
             && self.covers(found)
         {

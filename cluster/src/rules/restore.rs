@@ -1,21 +1,29 @@
 //! The control events with which a restored cluster begins.
 
+use std::collections::BTreeMap;
+
 use nethical_protocol::control::{HoldScope, HoldSpec};
 use nethical_protocol::error::Problem;
 use nethical_protocol::topology::{Change, Topology};
 
 use super::signing_keys::{EventPosition, SigningEventV1};
 use super::topology::TopologyChangeV1;
-use super::{ChangeV1, Changed, ControlCommandV1, ControlState, EventV1};
+use super::{ChangeV1, Changed, ControlCommandV1, ControlState, EventV1, RevisedEventV1};
 
 impl ControlState {
     /// Records the new topology, retires all signing keys and asks for a new one, and holds all
-    /// agents until a person lifts the hold. `leaves` is the size of the cluster log.
+    /// agents until a person lifts the hold. `leaves` is the size of the cluster log, and `now_ns` the
+    /// time. Log time is set back if the topology's last restore says so.
     ///
     /// # Errors
     /// The reason why the hold was refused.
     pub fn open_era(&mut self, topology: &Topology, leaves: u64, now_ns: u64) -> Result<(), Problem> {
-        self.now_ns = self.now_ns.max(now_ns);
+        let wrong_ns = topology.restores.last().and_then(|restore| restore.rewound_from_ns);
+        self.now_ns = if wrong_ns.is_some() { now_ns } else { now_ns.max(self.now_ns) };
+        let now_ns = self.now_ns;
+        for event in wrong_ns.map(|wrong_ns| self.endings(wrong_ns)).unwrap_or_default() {
+            self.push(event, "");
+        }
         let change = Change::Restored(Box::new(topology.clone()));
         self.push(EventV1::Topology(TopologyChangeV1 { bootstrapped: None, change }), "");
         self.push(EventV1::Signing(SigningEventV1::Restored { leaf: leaves, at_ns: self.now_ns }), "");
@@ -27,5 +35,28 @@ impl ControlState {
             Changed::Refused(problem) => Err(problem),
             Changed::Revision(_) | Changed::Unchanged(_) => Ok(()),
         }
+    }
+
+    /// Events that end what an earlier log time would bring back: the holds that partitions have
+    /// let expire by the wrong time, and the credentials that were replaced.
+    fn endings(&self, wrong_ns: u64) -> Vec<EventV1> {
+        let (mut holds, mut replaced) = (BTreeMap::new(), BTreeMap::new());
+        for RevisedEventV1 { revision, event, .. } in self.events() {
+            match event {
+                EventV1::Hold { until_ns, .. } if (self.now_ns + 1..=wrong_ns).contains(until_ns) => {
+                    holds.insert(*revision, event.tenant().to_owned());
+                }
+                EventV1::HoldLifted { id, .. } => drop(holds.remove(id)),
+                EventV1::Credential { replaces: Some((id, until_ns)), .. }
+                | EventV1::CredentialExpiry { id, until_ns } => {
+                    replaced.insert(id.clone(), *until_ns);
+                }
+                EventV1::CredentialRevoked { id, .. } => drop(replaced.remove(id)),
+                _ => {}
+            }
+        }
+        replaced.retain(|_, until_ns| *until_ns > self.now_ns);
+        let lifted = holds.into_iter().map(|(id, tenant)| EventV1::HoldLifted { id, approver: String::new(), tenant });
+        lifted.chain(replaced.into_keys().map(|id| EventV1::CredentialExpiry { id, until_ns: self.now_ns })).collect()
     }
 }

@@ -6,6 +6,7 @@
 
 use nethical_protocol::error::Problem;
 use nethical_protocol::ids::NodeId;
+use nethical_protocol::time::rfc3339;
 use nethical_protocol::topology::home::{Handoff, HomeSpec};
 use nethical_protocol::topology::{Change, Topology};
 
@@ -52,7 +53,11 @@ impl TopologyChangeV1 {
                 format!("handoff {id} of {} slots from partition {from} to partition {to} begun", slots.len())
             }
             Change::HandoffEnded { id, moved } => format!("handoff {id} ended with {} slots moved", moved.len()),
-            Change::Restored(topology) => format!("cluster restored from its backup, in era {}", topology.era()),
+            Change::Restored(topology) => {
+                let wrong_ns = topology.restores.last().and_then(|restore| restore.rewound_from_ns);
+                let remark = wrong_ns.map(|at_ns| format!(", with log time set back from {}", rfc3339(at_ns)));
+                format!("cluster restored from its backup, in era {}{}", topology.era(), remark.unwrap_or_default())
+            }
         }
     }
 }

@@ -5,7 +5,7 @@
 //! the wall clock by at most 500 ppm, so jumps of the wall clock have no effect. A node may not
 //! lead if its wall clock deviates from a quorum's median by more than ε.
 //!
-//! Log time never goes back, so a large step forward cannot be undone. Several nodes take one only
+//! Only a restore sets log time back, so several nodes take a large step forward only
 //! after an operator's word. A lone node, such as a laptop's, follows its clock at once.
 
 use std::collections::BTreeMap;
@@ -201,7 +201,10 @@ impl Stamp {
         let ahead_ms = last_ns.saturating_sub(base_ns) / 1_000_000;
         if ahead_ms > CLOCK_ERROR_MS_MAX {
             sometimes!(true, "log time was ahead of a new leader's clock");
-            let detail = format!("log time is {ahead_ms} ms ahead of this node's clock; the partition waits for it");
+            let detail = format!(
+                "log time is {ahead_ms} ms ahead of this node's clock; the partition waits for it. If log time is \
+                 wrong, a restore sets it back (docs/disasters.md)"
+            );
             return Err(Problem::new(Code::ClockUncertain, detail).retry_after_ms(ahead_ms));
         }
         Ok(Self { last_ns, estimate_ns: base_ns, at: clock.now(), is_alone: Box::new(|| false) })

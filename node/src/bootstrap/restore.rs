@@ -58,7 +58,7 @@ pub struct RestoreArgs {
     /// Give up old records whose segments are missing from the backup.
     #[arg(long, requires = "restore")]
     pub without_missing_records: bool,
-    /// This machine's clock is right, although the backup ended more than two days ago.
+    /// This machine's clock is right, although the backup ends in the future or more than two days ago.
     #[arg(long, requires = "restore")]
     pub confirm_clock: bool,
 }
@@ -124,11 +124,19 @@ fn check_confirmed(report: &RestoreReport, args: &RestoreArgs, now_ns: u64) -> a
         );
         return Err(stop(Exit::Refused, why));
     }
+    if let Some(wrong_ns) = report.rewound_from_ns.filter(|_| !args.confirm_clock) {
+        let [now, wrong] = [now_ns, wrong_ns].map(second);
+        let why = format!(
+            "this machine's clock says {now}, and the backup's log time is {wrong}. If the clock is right, \
+             --confirm-clock sets log time back"
+        );
+        return Err(stop(Exit::Refused, why));
+    }
     let ended_ns = report.partitions.iter().filter_map(|gap| gap.until_ns).fold(report.rules_until_ns, u64::max);
     if now_ns.saturating_sub(ended_ns) > CLOCK_GAP_MAX_NS && !args.confirm_clock {
         let [now, ended] = [now_ns, ended_ns].map(second);
         let why = format!(
-            "this machine's clock says {now}, and the backup ends at {ended}. Log time never goes back: correct the \
+            "this machine's clock says {now}, and the backup ends at {ended}. Correct the \
              clock or, if it is right, add --confirm-clock"
         );
         return Err(stop(Exit::Refused, why));

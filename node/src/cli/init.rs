@@ -142,6 +142,13 @@ fn print_gaps(report: &RestoreReport, file: &Path) -> anyhow::Result<()> {
     for gap in report.partitions.iter().filter(|gap| gap.records_missing > 0) {
         output::print_line(&format!("\nPartition {} has lost {} older records.", gap.partition, gap.records_missing))?;
     }
+    if let Some(wrong_ns) = report.rewound_from_ns {
+        output::print_line(&format!(
+            "\nLog time was set back from {}. Holds and keys that were made since the clocks went wrong end that much \
+             later than intended: review `nethical hold list` and `nethical key list`.",
+            second(wrong_ns)
+        ))?;
+    }
     for reason in &report.earlier_holds {
         output::print_line(&format!("\nAll agents were held before. The command below lifts this hold too: {reason}"))?;
     }

@@ -15,7 +15,7 @@ use crate::ids::{DecisionId, GroupId, LogId};
 use crate::ring::RingNode;
 
 /// One restore. All logs of a cluster change their era together.
-#[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Restore {
     /// Time of the restore, in nanoseconds since 1970.
     pub at_ns: u64,
@@ -23,10 +23,13 @@ pub struct Restore {
     pub former_cluster_id: [u8; 32],
     /// Number of leaves that each log kept. A log that is not listed kept none.
     pub kept: Vec<(GroupId, u64)>,
+    /// The wrong log time that the restore has set back, in nanoseconds since 1970.
+    pub rewound_from_ns: Option<u64>,
 }
 
 impl Restore {
-    fn kept(&self, group: GroupId) -> u64 {
+    /// Number of leaves that a group's log kept.
+    pub fn kept(&self, group: GroupId) -> u64 {
         self.kept.iter().find(|(kept, _)| *kept == group).map_or(0, |(_, leaves)| *leaves)
     }
 }
@@ -97,7 +100,7 @@ mod tests {
     }
 
     fn keeping(leaves: u64) -> Restore {
-        Restore { at_ns: 1, former_cluster_id: [1; 32], kept: vec![(GroupId(2), leaves)] }
+        Restore { kept: vec![(GroupId(2), leaves)], ..Restore::default() }
     }
 
     #[test]

@@ -209,6 +209,61 @@ fn slow_disks_from_the_past_decide_nothing_and_name_the_way_out() {
     zoo.check_orders(&revoked);
 }
 
+#[test]
+#[ignore = "slow: restores a cluster, and needs libfaketime"]
+fn slow_a_wrong_log_time_that_was_confirmed_is_set_back_by_a_restore() {
+    let mut zoo = Zoo::start("--backup $BACKUP", None);
+    zoo.ok("nethical limit set bank daily --budget 1 --window 1d --key agent --tool mail");
+    let revoked = zoo.give_orders();
+    zoo.machines.kill("zoo");
+    zoo.machines.set_clocks_ahead(200 * 86_400);
+    zoo.machines.start("zoo", ALL);
+    zoo.until("nethical status", "nethical cluster confirm clock");
+    zoo.until("nethical cluster confirm clock; nethical status -o json", HEALTHY);
+    assert_eq!(["mail"; 2].map(|tool| zoo.verdict("early", tool)), ["allow", "deny"]);
+    let leaked = zoo.json("nethical key create leaked --role gateway --tenant bank");
+    zoo.ok(&format!("nethical key rotate {} --overlap 0", leaked["credential"]["id"]));
+    zoo.until("nethical backup status --wait", "has all decisions and orders");
+    zoo.machines.kill("zoo");
+    zoo.machines.set_clocks_ahead(0);
+    zoo.refuses("--restore $BACKUP --cluster zoo", "--confirm-clock sets log time back");
+
+    assert!(zoo.follow("Log time is wrong").contains("Log time was set back from"));
+    zoo.check_orders(&revoked);
+    assert_eq!([zoo.verdict("early", "mail"), zoo.verdict("late", "mail")], ["deny", "allow"]);
+    assert_eq!(zoo.ask("late", "read", leaked["key"].as_str().expect("a key"))["status"], 401);
+    zoo.ok("nethical policy show >now.cedar");
+    let replayed = zoo.ok("nethical policy replay --bundle now.cedar --from 1h -o json | tail -n 1");
+    let replayed: Value = serde_json::from_str(&replayed).expect("a summary");
+    assert!(replayed["summary"]["decisions"].as_u64() >= Some(2), "{replayed}");
+    let decided_s =
+        zoo.ask("late", "read", "$NETHICAL_TOKEN")["decided_at_ns"].as_u64().expect("a time") / 1_000_000_000;
+    assert!(decided_s.abs_diff(zoo.ok("date +%s").trim().parse().expect("a number")) < 600);
+    assert!(zoo.ok("nethical audit export").contains("with log time set back from"), "the reset is on record");
+}
+
+#[test]
+#[ignore = "slow: restarts a cluster"]
+fn slow_damage_to_the_logs_of_all_nodes_is_repaired_and_loses_nothing() {
+    let mut zoo = Zoo::start("", None);
+    zoo.ok("nethical load --rps 100 --duration 4 --agents 30 --journal journal");
+    zoo.machines.kill("zoo");
+    for (node, percent, bytes) in [(1, 30, 1), (2, 55, 4_096), (3, 80, 512)] {
+        let path = zoo.path(zoo.ok(&format!("ls zoo/node-{node}/data/wal/*.seg | head -n 1")).trim());
+        let mut log = std::fs::read(&path).expect("a segment");
+        let at = log.iter().rposition(|byte| *byte != 0).expect("records") * percent / 100;
+        log[at..at + bytes].iter_mut().for_each(|byte| *byte ^= 4);
+        std::fs::write(path, log).expect("written");
+    }
+    zoo.machines.start("zoo", &[1, 2]);
+    zoo.until("nethical status", "node 3 does not answer for its replica");
+    zoo.machines.start("zoo", &[3]);
+    zoo.until("nethical status -o json", HEALTHY);
+    zoo.ok("nethical audit compare journal && nethical audit verify");
+    let logs = zoo.ok("cat zoo-?.log");
+    assert!(logs.contains("the replica is repaired") && !logs.contains("new id"), "{logs}");
+}
+
 fn largest_file(directory: &Path) -> std::path::PathBuf {
     let files = std::fs::read_dir(directory).expect("a directory").map(|file| file.expect("a file").path());
     files.max_by_key(|file| file.metadata().expect("a file").len()).expect("an object")

@@ -35,7 +35,7 @@ pub(crate) struct Sums {
     hours: Vec<Block>,
     /// Closed days that have a file.
     days: Vec<Block>,
-    /// Hours before this one need no more files of days.
+    /// Hours before this leaf need no more files of days.
     days_from: u64,
     /// The open hour, with the leaves that were summed so far.
     open: Block,
@@ -59,7 +59,8 @@ impl AuditStore {
         let end = self.trail.end();
         for leaf in self.leaves_in(sums.open.leaves.end..end).await? {
             let hour = leaf.now_ns / HOUR_NS;
-            if hour > sums.open.hours.start && !sums.open.leaves.is_empty() {
+            // A restore may have set log time back, so an hour can have several blocks.
+            if hour != sums.open.hours.start && !sums.open.leaves.is_empty() {
                 files::write(self, pool, &sums.open, sums.table.rows()).await?;
                 sums.hours.push(sums.open.clone());
                 sums.open.leaves.start = leaf.leaf_index;
@@ -82,7 +83,7 @@ impl AuditStore {
             let sums = guard.as_ref().ok_or_else(|| io::Error::other("nothing is summed up yet"))?;
             let is_within = |block: &&Block| query.hours.0 <= block.hours.start && block.hours.end <= query.hours.1;
             let days: Vec<&Block> = sums.days.iter().filter(|day| is_within(day) && query.step_hours != 1).collect();
-            let is_alone = |hour: &&Block| days.iter().all(|day| !day.hours.contains(&hour.hours.start));
+            let is_alone = |hour: &&Block| days.iter().all(|day| !day.leaves.contains(&hour.leaves.start));
             let hours = sums.hours.iter().filter(is_within).filter(is_alone);
             let blocks: Vec<Block> = hours.chain(days.iter().copied()).cloned().collect();
             (
@@ -117,14 +118,15 @@ impl AuditStore {
     /// Writes a file for each closed day of more than one hour.
     async fn close_days(&self, pool: &dyn BlockingPool, sums: &mut Sums) -> io::Result<()> {
         let today = sums.open.hours.start / 24 * 24;
-        let waiting = &sums.hours[sums.hours.partition_point(|hour| hour.hours.start < sums.days_from)..];
+        let waiting = &sums.hours[sums.hours.partition_point(|hour| hour.leaves.start < sums.days_from)..];
         for hours in waiting.chunk_by(|one, other| one.hours.start / 24 == other.hours.start / 24) {
             let start = hours[0].hours.start / 24 * 24;
             let day =
                 Block { hours: start..start + 24, leaves: hours[0].leaves.start..hours[hours.len() - 1].leaves.end };
-            if start >= today {
+            if start == today && day.leaves.end == sums.open.leaves.start {
                 break;
             }
+            let end = day.leaves.end;
             if hours.len() > 1 && !sums.days.contains(&day) {
                 let mut table = Table::default();
                 for hour in hours {
@@ -137,7 +139,7 @@ impl AuditStore {
                     sums.days.push(day);
                 }
             }
-            sums.days_from = start + 24;
+            sums.days_from = end;
         }
         Ok(())
     }

@@ -54,7 +54,7 @@ impl Ledger {
     }
 
     /// The kind of a lease's limit, if it is a stock: time does not refill it.
-    fn stock_of(&self, lease: &LeaseKey) -> Option<LimitKind> {
+    pub(super) fn stock_of(&self, lease: &LeaseKey) -> Option<LimitKind> {
         let limit = self.quota.limits.version(lease.limit, lease.born)?;
         (!limit.meter(self.now_ns).is_flow()).then_some(limit.fact.kind)
     }

@@ -46,6 +46,13 @@ impl Cells {
         self.0.len() <= CELLS_MAX && is_sorted && self.0.iter().all(|cell| cell.amount > 0)
     }
 
+    /// Counts all later charges as made at `now_ns`.
+    pub(crate) fn rewind(&mut self, now_ns: u64) {
+        let later = self.0.split_off(self.0.partition_point(|cell| cell.last_ns < now_ns));
+        let amount = later.iter().map(|cell| cell.amount).reduce(u64::saturating_add);
+        self.0.extend(amount.map(|amount| Cell { last_ns: now_ns, amount }));
+    }
+
     fn live(&self, window_ns: u64, now_ns: u64) -> impl Iterator<Item = Cell> {
         self.0.iter().copied().filter(move |cell| cell.is_live(window_ns, now_ns))
     }

@@ -16,6 +16,8 @@ use crate::dry_run::{fetch, ready};
 use crate::handoff::{begin, sibling, slot};
 use crate::transfer::step;
 
+const YEAR_NS: u64 = 365 * 86_400 * SECOND_NS;
+
 fn backup_of(bench: &Bench) -> Bench {
     Bench { ledger: bench.ledger.clone(), now_ns: bench.now_ns }
 }
@@ -89,5 +91,58 @@ fn a_slot_has_one_owner_and_keeps_its_hold_wherever_the_backups_cut_its_handoff(
         // Only a source that has forgotten, beside a receiver that has not adopted, loses the state.
         assert_eq!(is_held, from < 2 || to == 2, "{case:?}");
         assert!(is_held || cut == 1, "the loss is reported: {case:?}");
+    }
+}
+
+#[test]
+fn state_that_was_released_under_a_wrong_time_refuses_no_request() {
+    let mut source = Bench::ready();
+    let right_ns = source.now_ns + SECOND_NS;
+    source.now_ns += YEAR_NS;
+    source.decide(source.decision("a"));
+    // This moves the low-water marks, as the passing of a window does.
+    source.ledger.open_era(source.now_ns);
+    source.now_ns += SECOND_NS;
+    let mut receiver = sibling(&source);
+    begin(7, &mut source, &mut receiver);
+    let mut benches = [source, receiver];
+    for bench in &mut benches {
+        bench.ledger.rewind(right_ns - 1);
+        bench.ledger.open_era(right_ns);
+        bench.now_ns = right_ns + SECOND_NS;
+    }
+    reconcile_slots(&mut ledgers(&mut benches), &mut vec![GroupId(2); usize::from(SLOTS)], 7);
+    let [source, _] = &mut benches;
+    let request = request("new", "", source.now_ns / 1_000_000);
+    assert_eq!(source.decide(DecideV1 { request, ..source.decision("a") }).verdict, Verdict::Allow);
+}
+
+#[test]
+fn after_a_wrong_time_limits_keep_their_charges_and_refill_by_the_right_one() {
+    let kinds = [
+        (LimitKind::Rate { amount: 2, period_s: 3_600, burst: 2 }, true),
+        (LimitKind::Budget { cap: 2, window_s: 3_600 }, true),
+        (LimitKind::Rolling { cap: 2, window_s: 3_600 }, true),
+        (LimitKind::Lifetime { cap: 2 }, false),
+    ];
+    for (kind, refills) in kinds {
+        let mut bench = Bench::ready();
+        bench.fact(ControlFact::Limit(limit(1, "requests", kind)));
+        let right_ns = bench.now_ns + SECOND_NS;
+        bench.now_ns += YEAR_NS;
+        let mut escalated = bench.decision("b");
+        escalated.evaluation.verdict.0 = Verdict::Escalate;
+        bench.decide(escalated);
+        let is_allowed = |bench: &mut Bench| bench.decide(bench.decision("a")).verdict == Verdict::Allow;
+        assert!(is_allowed(&mut bench) && is_allowed(&mut bench));
+
+        bench.ledger.rewind(right_ns - 1);
+        assert_eq!(bench.ledger.open_era(right_ns).approvals, 1);
+        assert_eq!((bench.ledger.now_ns(), bench.ledger.take_expired().len()), (right_ns, 1));
+        bench.ledger = Ledger::from_bytes(&bench.ledger.to_bytes().expect("it encodes")).expect("the state is valid");
+        bench.now_ns = right_ns + SECOND_NS;
+        assert!(!is_allowed(&mut bench), "{kind:?}");
+        bench.now_ns += 3_700 * SECOND_NS;
+        assert_eq!(is_allowed(&mut bench), refills, "{kind:?}");
     }
 }

@@ -72,7 +72,7 @@ fn present(candidate: &Page) -> Option<Page> {
         Some(tenant) => view.tenant_bundle_at(tenant, view.revision())?.parsed().ok()??,
         None => view.policy()?.1,
     };
-    Some(Page { bundle, tenant, view, out: ReplayPage::default(), is_broken: false })
+    Some(Page { bundle, tenant, view, out: ReplayPage::default() })
 }
 
 /// Reads and judges the sample.

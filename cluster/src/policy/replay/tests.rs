@@ -16,7 +16,7 @@ const CANDIDATE: &str = r#"
 
 fn page() -> Page {
     let bundle = Arc::new(Bundle::parse(CANDIDATE).expect("the candidate parses"));
-    Page { bundle, tenant: None, view: Arc::default(), out: ReplayPage::default(), is_broken: false }
+    Page { bundle, tenant: None, view: Arc::default(), out: ReplayPage::default() }
 }
 
 fn action() -> Action {
@@ -71,13 +71,12 @@ fn recorded_inputs_decide_and_nothing_else_does() {
         recorded(evaluation(Verdict::Allow, found), PolicyFactsV1::default(), 3),
         recorded(evaluation(Verdict::Block, vec![]), PolicyFactsV1::default(), 4),
     ];
-    assert!(cases.iter().all(|(leaf, opened)| page.see(leaf, opened, 10)));
+    assert!(cases.iter().all(|(leaf, opened)| page.see(leaf, opened)));
     assert_eq!((page.out.decisions, page.out.same, page.out.lacking.len()), (4, 1, 0));
     let flips: Vec<_> = page.out.flips.iter().map(|flip| (flip.at_ns, flip.recorded, flip.candidate)).collect();
     let (allow, block) = (Verdict::Allow, Verdict::Block);
     assert_eq!(flips, [(2, allow, Verdict::Escalate), (3, allow, block), (4, block, allow)]);
     assert_eq!(page.out.flips[0].rules, ["tier"]);
-    assert!(!page.see(&cases[3].0, &cases[3].1, 3), "past the end");
 }
 
 #[test]
@@ -92,7 +91,7 @@ fn the_capacity_under_limits_is_what_was_seen_then_and_what_nobody_looked_at_is_
     };
     for (at_ns, seen) in [(1, seen(Band::Ok)), (2, seen(Band::Low)), (3, PolicyFactsV1::default())] {
         let (leaf, opened) = recorded(evaluation(Verdict::Allow, vec![]), seen, at_ns);
-        assert!(page.see(&leaf, &opened, 10));
+        assert!(page.see(&leaf, &opened));
     }
     let flips: Vec<_> = page.out.flips.iter().map(|flip| (flip.at_ns, flip.candidate)).collect();
     assert_eq!((page.out.same, flips), (1, vec![(2, Verdict::Block)]));
@@ -106,14 +105,14 @@ fn a_body_that_cannot_be_used_is_said_for_each_decision() {
     let hold = BodyV1::Hold(nethical_protocol::control::HoldSpec::new(nethical_protocol::control::HoldScope::All));
     let late = Opened::Unavailable("late".to_owned());
     for opened in [Opened::None, Opened::Erased, Opened::Expired, late, Opened::Body(hold)] {
-        assert!(page.see(&leaf, &opened, 10));
+        assert!(page.see(&leaf, &opened));
     }
     assert_eq!((page.out.decisions, page.out.flips.len(), page.out.same), (5, 0, 0));
     let why: Vec<&str> = page.out.lacking.iter().map(|lacking| lacking.why.as_str()).collect();
     let expected =
         ["there is no body", "its subject was erased", "its body has expired", "late", "the body holds no action"];
     assert_eq!(why, expected);
-    assert!(!page.see(b"rubbish", &opened, 10) && page.is_broken, "a leaf that does not read is not an end of the log");
+    assert!(!page.see(b"rubbish", &opened));
 }
 
 #[test]
@@ -141,7 +140,7 @@ fn what_policy_read_stays_and_what_was_cut_is_said_unless_the_same_bundle_decide
         let (seen, action) =
             (PolicyFactsV1 { bundle, read, ..PolicyFactsV1::default() }, Action { args_json: args.into(), ..action() });
         let (leaf, opened) = recorded_as(action, allowed, seen, Redaction::Aggressive, now_ns);
-        assert!(page.see(&leaf, &opened, u64::MAX));
+        assert!(page.see(&leaf, &opened));
         (page.out.same, page.out.flips.len(), page.out.lacking.len())
     };
     assert_eq!(see(r#"{"amount":"[NUMBER]","to":"lee"}"#, 99, [0; 8], 1), (1, 0, 0));
@@ -157,11 +156,11 @@ fn omitted_content_is_lacking_only_for_a_bundle_that_reads_it() {
     let (shown, allowed) = (Action { args_json, ..action() }, evaluation(Verdict::Allow, vec![]));
     let (leaf, opened) = recorded_as(shown, allowed, PolicyFactsV1::default(), Redaction::Minimal, 1);
     let mut page = page();
-    assert!(page.see(&leaf, &opened, 10));
+    assert!(page.see(&leaf, &opened));
     assert_eq!((page.out.same, page.out.lacking.len()), (1, 0));
     let candidate = r#"@id("p") permit(principal, action, resource);
         @id("word") forbid(principal, action, resource) when { context.args.content like "*salary*" };"#;
     page.bundle = Arc::new(Bundle::parse(candidate).expect("the candidate parses"));
-    assert!(page.see(&leaf, &opened, 10));
+    assert!(page.see(&leaf, &opened));
     assert!(page.out.lacking[0].why.starts_with("context.args.content was redacted"), "{:?}", page.out.lacking);
 }

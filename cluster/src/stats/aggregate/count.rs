@@ -20,7 +20,7 @@ use nethical_protocol::ids::{GroupId, KeyedId, NodeId};
 use nethical_protocol::limits::{AGGREGATE_CLOSED_AFTER_MS, AGGREGATE_LEAVES_MAX};
 use nethical_protocol::settings::privacy::{AggregateBy, EXPORT_SUBJECT, OTHER_CELL};
 
-use crate::audit::reader::first_at;
+use crate::audit::reader::leaves_within;
 use crate::replicas::leaders::local_leader;
 use crate::rules::tools::canonical_id;
 use crate::rules::view::Tenant;
@@ -185,35 +185,31 @@ async fn count_here(stats: &Stats, group: GroupId, request: &CountRequestV1) -> 
     let missing = || Problem::new(Code::NotReady, "the tenant has not reached this node yet").retry_after_ms(200);
     let tenant = stats.rules.view().tenant(&request.tenant).cloned().ok_or_else(missing)?;
     let mut counter = Counter::new(&tenant, request.by, &request.cells, request.per_agent_max);
-    let start = first_at(&stats.reader, group, request.from_ns).await?;
-    let mut at = start;
-    loop {
-        // Reads only this replica: it leads the group, so no other replica has more.
-        let gone = || Problem::new(Code::NotLeader, "the replica is gone").retry_after_ms(200);
-        let found = stats.reader.leaves_here(group, at, READ_LEAVES).await.ok_or_else(gone)??;
-        for (bytes, _) in &found.records {
-            let broken = |_| Problem::new(Code::Internal, format!("leaf {at} of partition {group} does not read"));
-            let leaf = LeafV1::decode(bytes).map_err(broken)?;
-            if leaf.now_ns >= request.to_ns {
-                return Ok(counter.counts());
+    let stretches = leaves_within(&stats.reader, group, request.from_ns..request.to_ns).await?;
+    if stretches.iter().map(|leaves| leaves.end - leaves.start).sum::<u64>() > AGGREGATE_LEAVES_MAX {
+        let detail = format!("partition {group} has more than {AGGREGATE_LEAVES_MAX} leaves in the window; narrow it");
+        return Err(Problem::new(Code::TooLarge, detail));
+    }
+    for leaves in stretches {
+        let mut at = leaves.start;
+        while at < leaves.end {
+            // Reads only this replica: it leads the group, so no other replica has more.
+            let gone = || Problem::new(Code::NotLeader, "the replica is gone").retry_after_ms(200);
+            let found =
+                stats.reader.leaves_here(group, at, READ_LEAVES.min(leaves.end - at)).await.ok_or_else(gone)??;
+            if found.records.is_empty() {
+                return Err(Problem::new(Code::NotReady, "leaves are on their way here").retry_after_ms(500));
             }
-            if let LeafEvent::Decision(decided) = &leaf.event {
-                counter.see(decided);
+            for (bytes, _) in &found.records {
+                let broken = |_| Problem::new(Code::Internal, format!("leaf {at} of partition {group} does not read"));
+                if let LeafEvent::Decision(decided) = &LeafV1::decode(bytes).map_err(broken)?.event {
+                    counter.see(decided);
+                }
+                at += 1;
             }
-            at += 1;
-        }
-        if found.records.is_empty() {
-            return match at >= found.size {
-                true => Ok(counter.counts()),
-                false => Err(Problem::new(Code::NotReady, "leaves are on their way here").retry_after_ms(500)),
-            };
-        }
-        if at - start >= AGGREGATE_LEAVES_MAX {
-            let detail =
-                format!("partition {group} has more than {AGGREGATE_LEAVES_MAX} leaves in the window; narrow it");
-            return Err(Problem::new(Code::TooLarge, detail));
         }
     }
+    Ok(counter.counts())
 }
 
 #[cfg(test)]

@@ -52,9 +52,12 @@ pub fn encode(rows: &Rows) -> Vec<u8> {
     rkyv::api::high::to_bytes_in::<_, Error>(rows, Vec::new()).expect("encoding into memory cannot fail")
 }
 
-/// The blocks that have files, in order of time.
+/// The blocks that have files, in order of their leaves.
 pub(super) async fn list(store: &AuditStore) -> io::Result<Vec<Block>> {
-    Ok(store.disk.list(&dir_of(store.log)).await?.iter().filter_map(|name| Block::of_file(name)).collect())
+    let mut blocks: Vec<_> =
+        store.disk.list(&dir_of(store.log)).await?.iter().filter_map(|name| Block::of_file(name)).collect();
+    blocks.sort_by_key(|block| block.leaves.start);
+    Ok(blocks)
 }
 
 pub(super) async fn write(store: &AuditStore, pool: &dyn BlockingPool, block: &Block, rows: Rows) -> io::Result<()> {

@@ -173,3 +173,16 @@ async fn damaged_and_deleted_files_are_made_again() {
         assert_eq!(disk.list(&dir).await.expect("a directory"), names);
     }
 }
+
+#[tokio::test]
+async fn sums_are_right_although_log_time_was_set_back() {
+    let (mut traffic, disk) = (Traffic::generate(), Arc::new(MemoryDisk::new()));
+    traffic.0[100..300].iter_mut().for_each(|(leaf, ..)| leaf.now_ns += 40 * HOUR_NS);
+    let store = AuditStore::open(disk.clone(), "test", LOG).await.expect("it opens");
+    for size in [200, 301, 600, traffic.0.len()] {
+        traffic.write(&store, size).await;
+        traffic.assert_counted(&store, "while it grows").await;
+    }
+    *store.sums.lock().await = None;
+    traffic.assert_counted(&store, "from its files").await;
+}

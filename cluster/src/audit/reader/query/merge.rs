@@ -20,31 +20,50 @@ pub(super) struct Merged {
 }
 
 /// Merges the results of groups. Each was asked for `limit` entries.
-pub(super) fn merge(ascending: bool, limit: usize, parts: BTreeMap<u32, SearchResult>) -> Merged {
+pub(super) fn merge(ascending: bool, limit: usize, mut parts: BTreeMap<u32, SearchResult>) -> Merged {
+    let mut all = Vec::new();
+    for (group, found) in &mut parts {
+        let times = rising_times(ascending, found);
+        all.extend(found.hits.iter().zip(times).map(|(hit, at_ns)| (at_ns, *group, hit.leaf_index)));
+    }
     // A replica that stopped early, before finding a full page, may have more entries from there
     // on.
     let early = parts.values().filter(|found| !found.is_end && found.hits.len() < limit).map(|found| found.reached_ns);
     let horizon = if ascending { early.min() } else { early.max() };
-    let is_known = |hit: &Hit| horizon.is_none_or(|at| if ascending { hit.at_ns <= at } else { hit.at_ns >= at });
-    let (mut merged, mut all) = (Merged::default(), Vec::new());
+    let is_known = |at_ns: u64| horizon.is_none_or(|at| if ascending { at_ns <= at } else { at_ns >= at });
+    let (mut merged, mut hits) = (Merged::default(), BTreeMap::new());
     for (group, found) in parts {
         merged.more |= !found.is_end;
         merged.positions.insert(group, found.reached);
-        all.extend(found.hits.into_iter().map(|hit| (group, hit)));
+        hits.extend(found.hits.into_iter().map(|hit| ((group, hit.leaf_index), hit)));
     }
-    all.sort_by(|(left_group, left), (right_group, right)| {
-        let order = (left.at_ns, left_group, left.leaf_index).cmp(&(right.at_ns, right_group, right.leaf_index));
-        if ascending { order } else { order.reverse() }
-    });
-    let given = all.iter().take(limit).take_while(|(_, hit)| is_known(hit)).count();
+    all.sort_by(|left, right| if ascending { left.cmp(right) } else { right.cmp(left) });
+    let given = all.iter().take(limit).take_while(|(at_ns, ..)| is_known(*at_ns)).count();
     let later = all.split_off(given);
     // Each group continues at its first entry that was not returned.
-    for (group, hit) in later.iter().rev() {
+    for (_, group, index) in later.iter().rev() {
         merged.more = true;
-        merged.positions.insert(*group, if ascending { hit.leaf_index } else { hit.leaf_index.saturating_add(1) });
+        merged.positions.insert(*group, if ascending { *index } else { index.saturating_add(1) });
     }
-    merged.hits = all;
+    merged.hits =
+        all.into_iter().filter_map(|(_, group, index)| Some((group, hits.remove(&(group, index))?))).collect();
     merged
+}
+
+/// The times by which a group's hits are merged. They rise with the leaves, even if a restore has set
+/// log time back: no entry counts as later than one after it. Corrects `reached_ns` in the same way.
+fn rising_times(ascending: bool, found: &mut SearchResult) -> Vec<u64> {
+    let mut times: Vec<u64> = found.hits.iter().map(|hit| hit.at_ns).collect();
+    let mut earliest_ns = if ascending && !found.is_end { found.reached_ns } else { u64::MAX };
+    let mut lower = |at_ns: &mut u64| {
+        earliest_ns = earliest_ns.min(*at_ns);
+        *at_ns = earliest_ns;
+    };
+    match ascending {
+        true => times.iter_mut().rev().for_each(&mut lower),
+        false => times.iter_mut().chain([&mut found.reached_ns]).for_each(&mut lower),
+    }
+    times
 }
 
 #[cfg(test)]

@@ -44,6 +44,23 @@ fn logs() -> impl Strategy<Value = Logs> {
 
 proptest! {
     #[test]
+    fn pages_neither_skip_nor_repeat_nor_stall_if_log_time_was_set_back(
+        logs in prop::collection::btree_map(2u32..6, prop::collection::vec((0u64..9, any::<bool>()), 0..30), 1..4),
+        ascending: bool, limit in 1usize..9, budget in 1usize..30,
+    ) {
+        let (mut positions, mut seen) = (BTreeMap::new(), Vec::new());
+        for _ in 0..200 {
+            let ask = |(group, log): (&u32, &Vec<_>)| (*group, search(log, ascending, positions.get(group).copied(), limit, budget));
+            let page = merge(ascending, limit, logs.iter().map(ask).collect());
+            seen.extend(page.hits.iter().map(|(group, hit)| (*group, hit.leaf_index)));
+            positions = page.positions;
+        }
+        seen.sort_unstable();
+        let all = logs.iter().flat_map(|(group, log)| (0..).zip(log).filter(|(_, (_, is))| *is).map(|(index, _)| (*group, index)));
+        prop_assert_eq!(seen, all.collect::<Vec<_>>());
+    }
+
+    #[test]
     fn pages_neither_skip_nor_repeat_while_logs_grow_and_groups_fall_silent(
         logs in logs(), ascending: bool, limit in 1usize..9, budget in 1usize..30, grow in 0u64..3, silent in 0u64..7,
     ) {

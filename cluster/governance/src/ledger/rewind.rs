@@ -1,0 +1,77 @@
+//! Sets log time back after wrong clocks have moved it into the future.
+//!
+//! Only a restore does this, while no node runs. Whatever is dated later than the right time counts
+//! as having happened just then. Holds keep their ends, and expired bodies stay expired, so nothing
+//! is allowed or readable that was not before.
+
+use super::Ledger;
+use crate::command::LeaseKey;
+use crate::dedup::Dedup;
+use crate::quota::bucket::Bucket;
+
+impl Ledger {
+    /// Sets log time back to `now_ns`, unless it is earlier. [`Ledger::open_era`] must follow: it
+    /// ends the reservations and approvals, and forgets the requests.
+    pub fn rewind(&mut self, now_ns: u64) {
+        if self.now_ns <= now_ns {
+            return;
+        }
+        let clamp = |at_ns: &mut u64| *at_ns = now_ns.min(*at_ns);
+        self.retention.rewind(self.tenants.keys().copied(), self.now_ns, now_ns);
+        for agent in self.agents.values_mut().filter(|agent| agent.last_ns.max(agent.risk.at_ns) > now_ns) {
+            // Both count in windows of time.
+            (agent.behaviour, agent.watch) = Default::default();
+            let times = [&mut agent.first_ns, &mut agent.last_ns, &mut agent.risk.at_ns];
+            times.into_iter().chain(&mut agent.risk.recent_ns).for_each(clamp);
+        }
+        for bucket in self.quota.buckets.values_mut() {
+            match bucket {
+                Bucket::Rate { at_ns, .. } | Bucket::Budget { at_ns, .. } => clamp(at_ns),
+                Bucket::Rolling(cells) => cells.rewind(now_ns),
+                Bucket::Lifetime { .. } | Bucket::Concurrency { .. } => {}
+            }
+        }
+        self.forget_later_leases(now_ns);
+        let reserved: Vec<_> = self.reservations.iter().map(|(key, _)| *key).collect();
+        for key in reserved {
+            let Some(mut held) = self.reservations.take(&key) else { continue };
+            [&mut held.at_ns, &mut held.until_ns].into_iter().for_each(clamp);
+            self.reservations.insert(key, held);
+        }
+        self.approvals.rewind(now_ns);
+        self.ownership.arrivals_ns.iter_mut().for_each(clamp);
+        self.rewind_released(now_ns);
+        self.now_ns = now_ns;
+        self.rearm_all();
+    }
+
+    /// Rewinds the state that a handoff has released, which the restore takes back.
+    fn rewind_released(&mut self, now_ns: u64) {
+        let Some(released) = &mut self.ownership.released else { return };
+        let Ok(mut part) = Self::from_bytes(&released.copy) else { return };
+        part.rewind(now_ns);
+        // Their low-water marks would refuse all requests until the wrong time.
+        for memory in [&mut part.dedup, &mut part.orders] {
+            *memory = Dedup::new(memory.bounds);
+        }
+        if let Ok(copy) = part.to_bytes() {
+            released.copy = copy;
+        }
+    }
+
+    /// Forgets the leases of windows that have not begun, and all those of flows.
+    fn forget_later_leases(&mut self, now_ns: u64) {
+        let is_void = |lease: &LeaseKey| self.stock_of(lease).is_none() || lease.window_ns > now_ns;
+        let shares: Vec<_> = self.quota.leases.shares.keys().copied().filter(is_void).collect();
+        let accounts = self.quota.leases.accounts.keys().copied();
+        let accounts: Vec<_> = accounts.filter(|(lease, _)| is_void(lease)).collect();
+        let leases = &mut self.quota.leases;
+        for lease in &shares {
+            leases.shares.remove(lease);
+        }
+        for key in &accounts {
+            leases.accounts.remove(key);
+        }
+        leases.forgotten_ns = leases.forgotten_ns.min(now_ns);
+    }
+}
