@@ -11,7 +11,8 @@ use nethical_protocol::ids::NodeId;
 
 use crate::control::leader_memory::PartitionProgress;
 use crate::control::messages::{
-    ChangeRequestV1, ChangeResponseV1, FetchRulesRequestV1, FetchRulesResponseV1, KIND_NUDGE,
+    ChangeRequestV1, ChangeResponseV1, FetchRulesRequestV1, FetchRulesResponseV1, KIND_NUDGE, UndoRequestV1,
+    UndoResponseV1,
 };
 use crate::control::rate_limits::RateLimits;
 use crate::replicas::LocalReplicas;
@@ -28,6 +29,7 @@ pub mod leader_memory;
 pub mod messages;
 pub mod rate_limits;
 pub mod sync;
+mod undo;
 
 /// Maximum number of tenants waiting to be created.
 const TENANTS_ASKED_MAX: usize = 256;
@@ -74,6 +76,7 @@ rpcs! {
     ControlClient, KIND_NUDGE => handle_nudge;
     49: FetchRulesRequestV1 => FetchRulesResponseV1;
     51: ChangeRequestV1 => ChangeResponseV1;
+    190: UndoRequestV1 => UndoResponseV1;
 }
 
 fn handle_nudge(client: &Arc<ControlClient>, _: NodeId, _: &[u8]) -> PendingResponse {

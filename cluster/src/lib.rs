@@ -23,6 +23,7 @@ pub mod repair;
 pub mod replicas;
 pub mod report;
 pub mod residency;
+pub mod revert;
 pub mod route;
 pub mod rules;
 pub mod runtime;

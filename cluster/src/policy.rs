@@ -17,10 +17,10 @@ use crate::control::ControlClient;
 use crate::control::change::{check_policy, commit};
 use crate::control::messages::ChangeRulesV1;
 use crate::policy::replay::{activation, explain};
-use crate::rules::ControlCommandV1;
 use crate::rules::cache::Rules;
 use crate::rules::compiled::Prepared;
 use crate::rules::tenant_policies::{BundleChangeV1, check_size};
+use crate::rules::{ControlCommandV1, invalid};
 use crate::runtime::report::reports;
 use crate::runtime::rpc::Rpc;
 use crate::runtime::topology::TopologyWatch;
@@ -127,7 +127,7 @@ async fn activate(
     let (tenant, percent) = (query.tenant.as_deref(), query.canary_percent.unwrap_or(100));
     let replay = match query.force {
         true => forced(),
-        false => replay_first(&policy, tenant, &stored_text(&policy, tenant, &digest).await?, percent).await?,
+        false => replay_stored(&policy, tenant, &digest, percent).await?,
     };
     let digest = parse(&digest)?;
     let ack = match query.canary_percent {
@@ -135,6 +135,16 @@ async fn activate(
         Some(percent) => commit(policy.control.clone(), by, ControlCommandV1::CanaryBundle { digest, percent }).await,
     };
     Ok(Activation { ack: ack?, replay })
+}
+
+/// Checks a stored bundle before it decides for `percent` of the agents.
+pub(crate) async fn replay_stored(
+    policy: &Policies,
+    tenant: Option<&str>,
+    digest: &str,
+    percent: u8,
+) -> Result<ReplaySummary, Problem> {
+    replay_first(policy, tenant, &stored_text(policy, tenant, digest).await?, percent).await
 }
 
 /// The text of a stored bundle. Waits a moment for one that another node has just stored.
@@ -186,6 +196,7 @@ async fn change(
         (None, BundleChangeV1::Activate(digest)) => ChangeRulesV1::Command(ControlCommandV1::ActivateBundle { digest }),
         (None, BundleChangeV1::Rollback) => ChangeRulesV1::Command(ControlCommandV1::RollbackPolicy),
         (None, BundleChangeV1::Remove(digest)) => ChangeRulesV1::Command(ControlCommandV1::RemoveBundle { digest }),
+        (None, BundleChangeV1::Deactivate) => return Err(invalid("the cluster always has a bundle in force")),
     };
     commit(policy.control.clone(), by, request).await
 }

@@ -48,6 +48,7 @@ pub mod signing_keys;
 pub mod tenant_policies;
 pub mod tools;
 pub mod topology;
+pub mod undo;
 pub mod view;
 
 pub use change::{ChangeV1, Changed, ControlEntryV1};
@@ -754,8 +755,8 @@ pub struct RulesPageV1 {
     pub summaries: Vec<ChangeSummaryV1>,
 }
 
-/// State of the control group: its compacted history of events, from which everything else is
-/// derived.
+/// State of the control group: its compacted history of events, from which the rules in force are
+/// derived, and their earlier values.
 #[derive(Debug, Clone, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct ControlState {
     events: Vec<RevisedEventV1>,
@@ -770,6 +771,7 @@ pub struct ControlState {
     bytes_compacted: u64,
     limits_numbered: u32,
     now_ns: u64,
+    undo: undo::UndoLog,
 }
 
 impl ControlState {
@@ -781,6 +783,7 @@ impl ControlState {
     /// Applies a change at a position of the group's log. Gives the same result on every replica.
     pub fn apply(&mut self, entry: &ChangeV1, position: EventPosition) -> Changed {
         self.now_ns = self.now_ns.max(entry.now_ns);
+        self.undo.set_time(entry.now_ns);
         let cascade = match credentials::cascade::events(self, entry) {
             Ok(events) => events,
             Err(problem) => return Changed::Refused(problem),
@@ -833,6 +836,9 @@ impl ControlState {
     /// Appends an event. The text of a removed bundle is also cleared in the history, which would
     /// otherwise grow with every bundle.
     fn push(&mut self, event: EventV1, by: &str) {
+        if let Some(before) = undo::BeforeV1::of(self, &event) {
+            self.undo.record(event.tenant(), before);
+        }
         if let EventV1::BundleRemoved { digest: leaving } = &event {
             self.events.iter_mut().for_each(|held| match &mut held.event {
                 EventV1::Policy { digest, text } | EventV1::BundleStored { digest, text } if digest == leaving => {
@@ -885,6 +891,11 @@ impl ControlState {
     /// All events that compaction has kept, in order.
     pub fn events(&self) -> &[RevisedEventV1] {
         &self.events
+    }
+
+    /// The earlier values of rules.
+    pub fn undo(&self) -> &undo::UndoLog {
+        &self.undo
     }
 
     pub(crate) fn next_limit(&self) -> LimitNumber {

@@ -194,6 +194,10 @@ pub const RULES_BYTES_MAX: u64 = 256 * 1024 * 1024;
 /// Control revisions whose descriptions and removals outlive compaction (up to 700 B each on every
 /// node).
 pub const CONTROL_REVISIONS_RETAINED: u64 = 100_000;
+/// Time for which the earlier values of rules are kept for a revert, in seconds: 30 days.
+pub const UNDO_AGE_S: u64 = 30 * 86_400;
+/// Encoded bytes of these values, on each replica of the control group. A change takes about 300 B.
+pub const UNDO_BYTES_MAX: u64 = 16 * 1024 * 1024;
 /// Tenants per cluster in this release.
 pub const TENANTS_MAX: usize = 10_000;
 /// Tenants in an open cluster up to which the first action of an unknown tenant creates it. Beyond

@@ -179,7 +179,7 @@ fn check_tenant_bundle(client: &ControlClient, tenant: KeyedId, change: &BundleC
             let kept = view.tenant_bundles(tenant).and_then(|bundles| bundles.get(digest).ok());
             kept.map_or(Ok(()), |kept| check_policy(&client.prepared, &kept.text))
         }
-        BundleChangeV1::Rollback | BundleChangeV1::Remove(_) => Ok(()),
+        BundleChangeV1::Rollback | BundleChangeV1::Remove(_) | BundleChangeV1::Deactivate => Ok(()),
     }
 }
 

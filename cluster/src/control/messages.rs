@@ -1,11 +1,12 @@
 //! Messages about changes of the cluster's rules.
 
 use nethical_protocol::control::{ControlAck, TenantSpec};
-use nethical_protocol::ids::KeyedId;
+use nethical_protocol::ids::{ControlRevision, KeyedId};
 use nethical_protocol::topology::Change;
 
 use crate::rules::legal_holds::LegalHoldV1;
 use crate::rules::tenant_policies::BundleChangeV1;
+use crate::rules::undo::UndoV1;
 use crate::rules::{ControlCommandV1, ErasureV1, RulesPageV1};
 use crate::runtime::message::message;
 use crate::runtime::rpc::leader_responses;
@@ -32,6 +33,26 @@ message! {
         Page(RulesPageV1),
         /// Not the leader. Names the node to ask, if known.
         NotLeader(Option<u64>),
+    }
+
+    /// Asks what the rules were that have changed since a time.
+    struct UndoRequestV1 {
+        /// The time, in nanoseconds since 1970.
+        pub at_ns: u64,
+        /// Only the rules of this tenant.
+        pub tenant: Option<String>,
+        /// Cursor of the last record that the sender has. Empty at first.
+        pub cursor: String,
+    }
+
+    /// A page of the undo log.
+    struct UndoPageV1 {
+        /// Newest revision of the control group.
+        pub revision: ControlRevision,
+        /// Earliest time to which all rules in question go back.
+        pub complete_since_ns: u64,
+        /// The first change of each rule after the time. Empty at the end.
+        pub records: Vec<UndoV1>,
     }
 
     /// Asks for a change of the cluster's rules.
@@ -75,6 +96,8 @@ message! {
 leader_responses! {
     /// The change was made. After a problem, its result may be unknown.
     ChangeResponseV1 = ControlAck;
+    /// The next records of the undo log.
+    UndoResponseV1 = UndoPageV1;
 }
 
 impl From<ControlCommandV1> for ChangeRulesV1 {

@@ -34,6 +34,8 @@ pub enum BundleChangeV1 {
     Rollback,
     /// Remove a stored bundle.
     Remove(BundleDigest),
+    /// Leave the tenant without a bundle in force.
+    Deactivate,
 }
 
 /// A change of a tenant's bundles, as the leader of the control group has validated it.
@@ -253,6 +255,7 @@ impl TenantBundles {
                 self.get(digest)?;
                 self.activate(Some(*digest)).into_iter().collect()
             }
+            BundleChangeV1::Deactivate => self.activate(None).into_iter().collect(),
             BundleChangeV1::Rollback => {
                 vec![self.activate(self.previous).ok_or_else(|| invalid("the tenant never had a bundle in force"))?]
             }

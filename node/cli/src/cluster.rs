@@ -9,7 +9,7 @@ use nethical_protocol::api::{
 use crate::connect::endpoint::EndpointArgs;
 use crate::member::{partition, rebalance};
 use crate::output::{Format, numbers, report};
-use crate::when;
+use crate::{revert, when};
 
 /// The commands of `nethical cluster`.
 #[derive(Debug, Subcommand)]
@@ -26,6 +26,8 @@ pub enum ClusterCommand {
     /// Vouch for what a restarted cluster cannot check, so that it decides again.
     #[command(subcommand)]
     Confirm(ConfirmCommand),
+    /// Bring back the policies, limits and tenants' settings of an earlier time.
+    Revert(revert::RevertArgs),
 }
 
 /// The commands of `nethical cluster confirm`. Both need the admin token.
@@ -76,6 +78,7 @@ pub async fn run(command: ClusterCommand, format: Format) -> anyhow::Result<()> 
         ClusterCommand::Rebalance(command) => rebalance::run(command, format).await,
         ClusterCommand::Block(command) => block(command, format).await,
         ClusterCommand::Confirm(command) => confirm(command, format).await,
+        ClusterCommand::Revert(args) => revert::run(args, format).await,
     }
 }
 

@@ -34,6 +34,7 @@ pub mod member;
 pub mod policy;
 pub mod price;
 pub mod report;
+pub mod revert;
 pub mod rules;
 mod serve;
 pub mod settle;

@@ -91,7 +91,7 @@ macro_rules! scoped_by_tenant {
     )+};
 }
 
-scoped_by_tenant!(PolicyQuery, PutPolicyQuery, ActivateQuery, ReplayQuery);
+scoped_by_tenant!(PolicyQuery, PutPolicyQuery, ActivateQuery, ReplayQuery, super::RevertRequest);
 
 /// A bundle that is being written.
 #[skip_serializing_none]

@@ -221,6 +221,7 @@ fn slow_a_wrong_log_time_that_was_confirmed_is_set_back_by_a_restore() {
     zoo.until("nethical status", "nethical cluster confirm clock");
     zoo.until("nethical cluster confirm clock; nethical status -o json", HEALTHY);
     assert_eq!(["mail"; 2].map(|tool| zoo.verdict("early", tool)), ["allow", "deny"]);
+    zoo.ok("nethical limit set bank later --lifetime 9 --key agent --tool fax");
     let leaked = zoo.json("nethical key create leaked --role gateway --tenant bank");
     zoo.ok(&format!("nethical key rotate {} --overlap 0", leaked["credential"]["id"]));
     zoo.until("nethical backup status --wait", "has all decisions and orders");
@@ -232,6 +233,7 @@ fn slow_a_wrong_log_time_that_was_confirmed_is_set_back_by_a_restore() {
     zoo.check_orders(&revoked);
     assert_eq!([zoo.verdict("early", "mail"), zoo.verdict("late", "mail")], ["deny", "allow"]);
     assert_eq!(zoo.ask("late", "read", leaked["key"].as_str().expect("a key"))["status"], 401);
+    assert!(zoo.ok("nethical cluster revert --to $(date +%s%N)").contains("are as they were"));
     zoo.ok("nethical policy show >now.cedar");
     let replayed = zoo.ok("nethical policy replay --bundle now.cedar --from 1h -o json | tail -n 1");
     let replayed: Value = serde_json::from_str(&replayed).expect("a summary");
@@ -262,6 +264,46 @@ fn slow_damage_to_the_logs_of_all_nodes_is_repaired_and_loses_nothing() {
     zoo.ok("nethical audit compare journal && nethical audit verify");
     let logs = zoo.ok("cat zoo-?.log");
     assert!(logs.contains("the replica is repaired") && !logs.contains("new id"), "{logs}");
+}
+
+#[test]
+fn a_wrong_change_of_rules_is_reverted_and_orders_stay() {
+    let mut zoo = Zoo::start("", None);
+    zoo.ok("nethical limit set bank mails --lifetime 5 --key agent --tool mail");
+    let rules = "nethical limit list -o json && nethical policy show 2>/dev/null";
+    let (before, time) = (zoo.ok(rules), zoo.ok("date +%s%N"));
+    zoo.machines.set("TIME", time.trim());
+    let revoked = zoo.give_orders();
+    zoo.ok("nethical limit set bank cap --lifetime 300 --key agent --tool pay && nethical limit remove bank mails");
+    zoo.ok("nethical tenant put bank --time-zone Asia/Tokyo");
+    zoo.ok(r#"echo '@id("no") forbid(principal, action, resource == Tool::"read");' >wrong.cedar"#);
+    zoo.ok("nethical policy put wrong.cedar --activate --force && nethical policy put wrong.cedar --activate --force --tenant bank");
+    assert_eq!(zoo.verdict("other", "read"), "deny");
+
+    // A tenant's administrator reverts only what it could change by itself.
+    let key = zoo.json("nethical key create ann --role tenant-admin --tenant bank");
+    let own = format!("NETHICAL_TOKEN={}; nethical cluster revert --to $TIME", key["key"].as_str().expect("a key"));
+    let (code, printed) = zoo.run(&own);
+    assert!(code != 0 && printed.contains("may not operate"), "{printed}");
+    let planned = zoo.json(&format!("{own} --tenant bank --dry-run"));
+    let steps = planned["steps"].as_array().expect("steps").iter();
+    let states: Vec<String> =
+        steps.map(|step| format!("{} {}", step["rule"], step["state"]).replace('"', "")).collect();
+    assert_eq!(states, ["limit cap planned", "limit mails planned", "policy planned", "time_zone refused"]);
+    for (time, words) in [("31d", "kept for 30 days"), ("2200-01-01", "in the future"), ("1h", "created later")] {
+        let (code, printed) = zoo.run(&format!("nethical cluster revert --tenant bank --to {time}"));
+        assert!(code == 1 && printed.contains(words), "{code}: {printed}");
+    }
+
+    let printed = zoo.follow("A wrong change of rules");
+    assert_eq!([" planned", " reverted"].map(|state| printed.matches(state).count()), [5, 5], "{printed}");
+    assert_eq!(zoo.ok(rules), before);
+    let verdicts =
+        [("other", "read"), ("payer", "pay"), ("rogue", "read")].map(|(agent, tool)| zoo.verdict(agent, tool));
+    assert_eq!(verdicts, ["allow", "deny", "deny"]);
+    assert_eq!(zoo.ask("other", "read", &revoked)["status"], 401);
+    assert!(zoo.ok("nethical cluster revert --to $TIME").contains("are as they were"));
+    zoo.ok("nethical audit verify");
 }
 
 fn largest_file(directory: &Path) -> std::path::PathBuf {

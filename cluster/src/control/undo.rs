@@ -1,0 +1,36 @@
+//! Answers questions about the undo log ([`crate::rules::undo`]) on the control group's leader.
+
+use std::sync::Arc;
+
+use nethical_protocol::ids::NodeId;
+use nethical_protocol::limits::{ENTRY_BYTES_MAX, UNDO_AGE_S};
+use nethical_protocol::size::page_len;
+use nethical_protocol::time;
+
+use crate::control::ControlClient;
+use crate::control::messages::{UndoPageV1, UndoRequestV1, UndoResponseV1};
+use crate::replicas::leaders::confirmed_leader;
+use crate::rules::invalid;
+
+/// Maximum number of records in one answer.
+const RECORDS_MAX: usize = 256;
+
+impl UndoRequestV1 {
+    /// Returns the next records. Refuses a time before the log's start.
+    pub(crate) async fn handle(self, client: Arc<ControlClient>, _: NodeId) -> UndoResponseV1 {
+        let control = confirmed_leader(&client.replicas).await?;
+        let (machine, now_ns) = (control.machine.lock(), client.env.clock.wall_ns());
+        let (undo, tenant) = (machine.state.undo(), self.tenant.as_deref());
+        let start_ns = undo.start_ns(now_ns);
+        if self.at_ns < start_ns {
+            let (days, start) = (UNDO_AGE_S / 86_400, time::rfc3339(start_ns));
+            return Err(
+                invalid(format!("earlier rules are kept for {days} days, so they go back only to {start}")).into()
+            );
+        }
+        let mut records: Vec<_> = undo.since(self.at_ns, tenant, &self.cursor).take(RECORDS_MAX).collect();
+        records.truncate(page_len(&records, ENTRY_BYTES_MAX));
+        let complete_since_ns = undo.complete_since_ns(tenant, now_ns);
+        Ok(UndoPageV1 { revision: machine.state.revision(), complete_since_ns, records })
+    }
+}

@@ -1,0 +1,166 @@
+//! Reverts policies, limits and tenants' settings to a point in time.
+//!
+//! The control group's leader says what each rule was ([`crate::rules::undo`]). The node that was
+//! asked compares that with the rules in force ([`plan`]), and requests one ordinary change for each
+//! difference, in the caller's name. A revert is therefore not atomic, and can be repeated.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use nethical_protocol::api::*;
+use nethical_protocol::control::caller::{Caller, forbidden};
+use nethical_protocol::control::{ControlAck, EVERY_TENANT};
+use nethical_protocol::error::{Class, Code, Problem};
+use nethical_protocol::ids::GroupId;
+use nethical_protocol::time;
+
+use crate::api::Handlers;
+use crate::control::ControlClient;
+use crate::control::change::{await_revision, commit};
+use crate::control::messages::{ChangeRulesV1, UndoRequestV1};
+use crate::policy::{Policies, replay_stored};
+use crate::quota::timezone::clocks_of;
+use crate::replicas::leaders::call_leader;
+use crate::revert::plan::Step;
+use crate::rules::ControlCommandV1;
+use crate::rules::tenant_policies::BundleChangeV1;
+use crate::rules::undo::{BeforeV1, UndoV1};
+use crate::runtime::rpc::REQUEST_TIMEOUT;
+
+mod plan;
+
+/// Time after which a call begins with no further rule, and returns a cursor.
+const PAGE_TIME: Duration = Duration::from_secs(1);
+/// Time by which a caller's clock may be ahead, in nanoseconds.
+const AHEAD_NS_MAX: u64 = 60_000_000_000;
+
+/// Reverts rules.
+pub struct Reverts {
+    pub control: Arc<ControlClient>,
+    pub policy: Arc<Policies>,
+}
+
+/// Registers the handler.
+pub fn register(reverts: &Arc<Reverts>, handlers: &mut Handlers) {
+    handlers.of(reverts).on(async |reverts, caller, RevertRules { body }| reverts.page(&caller, &body).await);
+}
+
+impl Reverts {
+    async fn page(&self, caller: &Arc<Caller>, request: &RevertRequest) -> Result<RevertPage, Problem> {
+        let Self { control, .. } = self;
+        let (clock, at_ns) = (&control.env.clock, self.time_of(request)?);
+        request.tenant.iter().try_for_each(|tenant| check_name("tenant", tenant))?;
+        let cursor = request.cursor.clone().unwrap_or_default();
+        let asked = UndoRequestV1 { at_ns, tenant: request.tenant.clone(), cursor };
+        let past = call_leader(&control.replicas, GroupId::CONTROL, &asked, REQUEST_TIMEOUT).await?;
+        await_revision(control, past.revision).await;
+        if control.rules.view().revision() < past.revision {
+            return Err(Problem::new(Code::NotReady, "the newest rules are on their way here").retry_after_ms(500));
+        }
+        if let Some(tenant) = request.tenant.as_ref().filter(|name| past.records.is_empty() && *name != EVERY_TENANT) {
+            control.rules.tenant(tenant)?;
+        }
+        let mut page = RevertPage { earliest_ns: past.complete_since_ns, ..RevertPage::default() };
+        let until = clock.now() + PAGE_TIME;
+        for record in &past.records {
+            page.steps.extend(self.revert(caller, request, record, at_ns).await);
+            page.cursor = Some(record.cursor());
+            if clock.now() >= until {
+                break;
+            }
+        }
+        Ok(page)
+    }
+
+    fn time_of(&self, request: &RevertRequest) -> Result<u64, Problem> {
+        let malformed = || Problem::new(Code::MalformedRequest, format!("to must be {}", time::ABSOLUTE));
+        let at_ns = time::absolute(&request.to).ok_or_else(malformed)?;
+        if at_ns > self.control.env.clock.wall_ns().saturating_add(AHEAD_NS_MAX) {
+            let detail = format!("{} is in the future; a time without a zone is UTC", time::rfc3339(at_ns));
+            return Err(Problem::new(Code::InvalidControl, detail));
+        }
+        Ok(at_ns)
+    }
+
+    /// Takes the steps that bring one rule back.
+    async fn revert(
+        &self,
+        caller: &Arc<Caller>,
+        request: &RevertRequest,
+        record: &UndoV1,
+        at_ns: u64,
+    ) -> Vec<RevertStep> {
+        let mut taken: Vec<RevertStep> = Vec::new();
+        let steps = plan::steps(&self.control.rules.view(), record, at_ns);
+        for Step { rule, from, to, change, remark } in steps {
+            // A canary and a shadow were chosen for the bundle that they stood beside.
+            let has_failed = |step: &RevertStep| matches!(step.state, RevertState::Refused | RevertState::Unknown);
+            let lacks_policy = matches!(record.before, BeforeV1::ClusterPolicy { .. })
+                && taken.iter().any(|step| step.rule == plan::POLICY && has_failed(step));
+            let (state, remark) = match change {
+                None => (RevertState::Refused, remark),
+                Some(_) if lacks_policy => (RevertState::Refused, "the policy beside it was not reverted".to_owned()),
+                Some(change) => match self.take(caller, request, change).await {
+                    Ok(None) => (RevertState::Planned, remark),
+                    Ok(Some(ack)) if ack.is_pending() => (RevertState::Pending, remark),
+                    Ok(Some(_)) => (RevertState::Reverted, remark),
+                    Err(problem) if problem.code.class() == Class::Unknown => (RevertState::Unknown, problem.detail),
+                    Err(problem) => (RevertState::Refused, problem.detail),
+                },
+            };
+            taken.push(RevertStep { tenant: record.tenant.clone(), rule, from, to, state, remark });
+        }
+        taken
+    }
+
+    /// Checks a change as its own operation does, and makes it. `None` in a dry run.
+    async fn take(
+        &self,
+        caller: &Arc<Caller>,
+        request: &RevertRequest,
+        mut change: ChangeRulesV1,
+    ) -> Result<Option<ControlAck>, Problem> {
+        authorize(caller, &change)?;
+        if let Some((tenant, digest, percent)) = activation(&change).filter(|_| !request.force) {
+            replay_stored(&self.policy, tenant, &hex::encode(digest), percent).await?;
+        }
+        if let ChangeRulesV1::Command(ControlCommandV1::PutLimit(spec)) = &mut change {
+            spec.offsets = clocks_of(&spec.timezone, self.control.env.clock.wall_ns())?;
+        }
+        if request.dry_run {
+            return Ok(None);
+        }
+        commit(self.control.clone(), caller.clone(), change).await.map(Some)
+    }
+}
+
+/// The tenant, the bundle and the percentage of agents, if a change puts a bundle in force.
+fn activation(change: &ChangeRulesV1) -> Option<(Option<&str>, &[u8; 32], u8)> {
+    match change {
+        ChangeRulesV1::TenantPolicy(tenant, BundleChangeV1::Activate(digest)) => Some((Some(tenant), digest, 100)),
+        ChangeRulesV1::Command(ControlCommandV1::ActivateBundle { digest }) => Some((None, digest, 100)),
+        ChangeRulesV1::Command(ControlCommandV1::CanaryBundle { digest, percent }) => Some((None, digest, *percent)),
+        _ => None,
+    }
+}
+
+/// Checks the permission that the change's own operation declares.
+fn authorize(caller: &Caller, change: &ChangeRulesV1) -> Result<(), Problem> {
+    use ControlCommandV1 as Command;
+    let activate =
+        |tenant| ActivatePolicy { digest: String::new(), query: ActivateQuery { tenant, ..Default::default() } };
+    let authorized = match change.clone() {
+        ChangeRulesV1::PutTenant(body) => PutTenant { tenant: body.tenant.clone(), body }.authorize(caller),
+        ChangeRulesV1::TenantPolicy(tenant, _) => activate(Some(tenant)).authorize(caller),
+        ChangeRulesV1::Command(command) => match command {
+            Command::PutLimit(spec) => PutLimit { body: LimitRequest::from(&spec) }.authorize(caller),
+            Command::RemoveLimit { tenant, id } => RemoveLimit { tenant, id }.authorize(caller),
+            Command::PutQuarantine(body) => PutQuarantineRules { body }.authorize(caller),
+            Command::ActivateBundle { .. } | Command::CanaryBundle { .. } => activate(None).authorize(caller),
+            Command::ShadowPolicy { .. } => ShadowPolicy { body: ShadowRequest { digest: None } }.authorize(caller),
+            _ => Err(forbidden("a revert never makes this change")),
+        },
+        _ => Err(forbidden("a revert never makes this change")),
+    };
+    authorized.map(drop)
+}

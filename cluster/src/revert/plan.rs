@@ -1,0 +1,234 @@
+//! Compares a rule's earlier value with the one in force, and says which changes bring it back.
+
+use std::collections::BTreeSet;
+
+use serde::Serialize;
+use serde_json::Value;
+
+use nethical_governance::policy::canary::Canary;
+use nethical_protocol::control::{LimitSpec, TenantSpec};
+use nethical_protocol::settings::quarantine::{QuarantineRule, QuarantineSpec};
+use nethical_protocol::settings::retention::{RetentionClass, RetentionSpec};
+use nethical_protocol::settings::tiers::TierAges;
+use nethical_protocol::time::rfc3339;
+
+use crate::control::messages::ChangeRulesV1;
+use crate::rules::ControlCommandV1;
+use crate::rules::policies::BundleDigest;
+use crate::rules::tenant_policies::BundleChangeV1;
+use crate::rules::undo::{BeforeV1, UndoV1};
+use crate::rules::view::ControlView;
+
+/// Name of the rule that says which bundle is in force.
+pub const POLICY: &str = "policy";
+const NONE: &str = "none";
+const NOT_KEPT: &str = "the bundle is no longer kept; put it in force from its file";
+
+/// A difference between a rule's earlier value and the one in force.
+#[derive(Debug)]
+pub struct Step {
+    pub rule: String,
+    pub from: String,
+    pub to: String,
+    /// The change that removes the difference. `None` if there is none, and `remark` says why.
+    pub change: Option<ChangeRulesV1>,
+    pub remark: String,
+}
+
+impl Step {
+    fn new(rule: &str, (from, to): (String, String), change: impl Into<ChangeRulesV1>) -> Self {
+        Self { rule: rule.to_owned(), from, to, change: Some(change.into()), remark: String::new() }
+    }
+
+    fn remark_if(self, applies: bool, remark: &str) -> Self {
+        if applies { Self { remark: remark.to_owned(), ..self } } else { self }
+    }
+
+    fn refuse_if(self, applies: bool, why: &str) -> Self {
+        if applies { Self { change: None, remark: why.to_owned(), ..self } } else { self }
+    }
+}
+
+/// The steps back to a rule's value at `at_ns`, given the record of its first change after that.
+pub fn steps(view: &ControlView, record: &UndoV1, at_ns: u64) -> Vec<Step> {
+    let UndoV1 { tenant, from_ns, before, .. } = record;
+    let whole = |remark: String| {
+        vec![Step { rule: "all rules".to_owned(), from: String::new(), to: String::new(), change: None, remark }]
+    };
+    let steps = match before {
+        BeforeV1::Created => return whole("the tenant was created later, and stays as it is".to_owned()),
+        BeforeV1::Deleted => return whole("the tenant was deleted".to_owned()),
+        BeforeV1::Dropped => {
+            return whole(format!("they changed so often that they go back only to {}", rfc3339(*from_ns)));
+        }
+        BeforeV1::Settings(then) => view.tenant(tenant).map(|now| settings(&now.spec, then)).unwrap_or_default(),
+        BeforeV1::Limit(id, then) => limit(view, tenant, id, then.as_deref()).into_iter().collect(),
+        BeforeV1::Quarantine(then) => quarantine(view, tenant, then).into_iter().collect(),
+        BeforeV1::TenantPolicy(then) => tenant_policy(view, tenant, *then).into_iter().collect(),
+        BeforeV1::ClusterPolicy { active, canary, shadow } => cluster_policy(view, *active, *canary, *shadow),
+    };
+    let undated = "it changed while the clocks were uncertain, maybe before that time";
+    steps.into_iter().map(|step| step.refuse_if(*from_ns <= at_ns, undated)).collect()
+}
+
+/// Shows two values. Of objects, it shows the fields that differ.
+fn shown<T: Serialize>(now: &T, then: &T) -> (String, String) {
+    let [now, then] = [now, then].map(|value| serde_json::to_value(value).unwrap_or_default());
+    let plain = |value: &Value| match value {
+        Value::Null => NONE.to_owned(),
+        Value::String(text) => text.clone(),
+        value => value.to_string(),
+    };
+    let names = [&now, &then].into_iter().filter_map(Value::as_object).flat_map(|fields| fields.keys());
+    let names: BTreeSet<&String> = names.filter(|name| now[name.as_str()] != then[name.as_str()]).collect();
+    let text = |value: &Value| match value.is_object() {
+        true => {
+            names.iter().map(|name| format!("{name}={}", plain(&value[name.as_str()]))).collect::<Vec<_>>().join(" ")
+        }
+        false => plain(value),
+    };
+    (text(&now), text(&then))
+}
+
+fn limit(view: &ControlView, tenant: &str, id: &str, then: Option<&LimitSpec>) -> Option<Step> {
+    let now = view.limit_number(tenant, id).and_then(|number| view.limit(number));
+    let now = now.map(|spec| LimitSpec { offsets: Vec::new(), ..LimitSpec::clone(spec) });
+    let change = match then {
+        _ if now.as_ref() == then => return None,
+        Some(spec) => ControlCommandV1::PutLimit(spec.clone()),
+        None => ControlCommandV1::RemoveLimit { tenant: tenant.to_owned(), id: id.to_owned() },
+    };
+    let values = match (&now, then) {
+        (Some(now), Some(then)) => shown(now, then),
+        (now, then) => {
+            let amount = |spec: &LimitSpec| format!("{}: {}", spec.unit, spec.amount_text());
+            (now.as_ref().map_or(NONE.to_owned(), amount), then.map_or(NONE.to_owned(), amount))
+        }
+    };
+    Some(Step::new(&format!("limit {id}"), values, change).remark_if(now.is_none(), "its counters start at zero"))
+}
+
+fn quarantine(view: &ControlView, tenant: &str, then: &[QuarantineRule]) -> Option<Step> {
+    let now = view.quarantine().iter().find(|set| set.tenant == tenant).map_or(&[][..], |set| &set.rules);
+    let change = ControlCommandV1::PutQuarantine(QuarantineSpec { tenant: tenant.to_owned(), rules: then.to_vec() });
+    (now != then).then(|| Step::new("quarantine rules", shown(&now, &then), change))
+}
+
+fn bundle(digest: Option<BundleDigest>) -> String {
+    digest.map_or(NONE.to_owned(), |digest| hex::encode(&digest[..6]))
+}
+
+fn tenant_policy(view: &ControlView, tenant: &str, then: Option<BundleDigest>) -> Option<Step> {
+    let bundles = view.tenant_bundles(view.tenant(tenant)?.id)?;
+    let now = bundles.active().map(|(digest, _)| digest);
+    let change = then.map_or(BundleChangeV1::Deactivate, BundleChangeV1::Activate);
+    let step = Step::new(POLICY, (bundle(now), bundle(then)), ChangeRulesV1::TenantPolicy(tenant.to_owned(), change));
+    (now != then).then(|| step.refuse_if(then.is_some_and(|digest| bundles.get(&digest).is_err()), NOT_KEPT))
+}
+
+fn cluster_policy(
+    view: &ControlView,
+    active: BundleDigest,
+    canary: Option<Canary>,
+    shadow: Option<BundleDigest>,
+) -> Vec<Step> {
+    let (now, mut steps) = (view.store(), Vec::new());
+    let mut add = |rule, values, digest: Option<BundleDigest>, change: ControlCommandV1| {
+        let is_gone = digest.is_some_and(|digest| now.get(&digest).is_none());
+        steps.push(Step::new(rule, values, change).refuse_if(is_gone, NOT_KEPT));
+    };
+    // An activation ends the canary.
+    let (activate, is_other) = (ControlCommandV1::ActivateBundle { digest: active }, now.active() != Some(active));
+    if is_other {
+        add(POLICY, (bundle(now.active()), bundle(Some(active))), Some(active), activate.clone());
+    }
+    let share = |canary: Canary| format!("{} for {} %", bundle(Some(canary.digest)), canary.percent);
+    let canary_now = now.canary().map(|(canary, _)| canary);
+    let values = (canary_now.map_or(NONE.to_owned(), share), canary.map_or(NONE.to_owned(), share));
+    match canary {
+        Some(Canary { digest, percent }) if is_other || canary != canary_now => {
+            add("canary", values, Some(digest), ControlCommandV1::CanaryBundle { digest, percent });
+        }
+        None if canary_now.is_some() => add("canary", values, None, activate),
+        _ => {}
+    }
+    if now.shadow() != shadow {
+        add(
+            "shadow",
+            (bundle(now.shadow()), bundle(shadow)),
+            shadow,
+            ControlCommandV1::ShadowPolicy { digest: shadow },
+        );
+    }
+    steps
+}
+
+/// One step for each setting. An absent setting keeps its value, so a step names a default too.
+fn settings(now: &TenantSpec, then: &TenantSpec) -> Vec<Step> {
+    // This names every field, so that a new setting cannot be forgotten.
+    let TenantSpec {
+        tenant,
+        placement,
+        home: _,
+        pending_agent_homes: _,
+        agent_homes,
+        storage_redaction,
+        detectors_off,
+        sla,
+        model_blending,
+        privacy_mode,
+        retention,
+        text_search,
+        tier_ages,
+        time_zone,
+        tool_aliases,
+    } = then.clone();
+    let (unchanged, mut steps) = (TenantSpec { placement, ..TenantSpec::named(tenant) }, Vec::new());
+    macro_rules! revert {
+        ($($setting:ident or $default:expr),+) => {$(
+            let (from, to) = (now.$setting.clone().unwrap_or_else($default), $setting.unwrap_or_else($default));
+            if from != to {
+                let (values, spec) = (shown(&from, &to), TenantSpec { $setting: Some(to), ..unchanged.clone() });
+                steps.push(Step::new(stringify!($setting), values, ChangeRulesV1::PutTenant(spec)));
+            }
+        )+};
+    }
+    revert!(storage_redaction or Default::default, detectors_off or Vec::new, sla or Default::default);
+    revert!(model_blending or Default::default, privacy_mode or Default::default, text_search or bool::default);
+    revert!(time_zone or || "UTC".to_owned(), tool_aliases or Default::default);
+    steps.extend(retention_steps(&unchanged, now.retention.unwrap_or_default(), retention.unwrap_or_default()));
+    steps.extend(tier_step(&unchanged, now.tier_ages.unwrap_or_default(), tier_ages.unwrap_or_default()));
+    if now.agent_homes != agent_homes {
+        let (from, to) = shown(&now.agent_homes, &agent_homes);
+        let remark = "an agent's home never changes".to_owned();
+        steps.push(Step { rule: "agent_homes".to_owned(), from, to, change: None, remark });
+    }
+    steps
+}
+
+fn retention_steps(unchanged: &TenantSpec, now: RetentionSpec, then: RetentionSpec) -> impl Iterator<Item = Step> {
+    RetentionClass::ALL.into_iter().filter_map(move |class| {
+        let (from, to, mut ages) = (now.ages().of(class), then.ages().of(class), RetentionSpec::default());
+        *match class {
+            RetentionClass::Routine => &mut ages.routine,
+            RetentionClass::Notable => &mut ages.notable,
+            RetentionClass::Administrative => &mut ages.administrative,
+        } = Some(to);
+        let change = ChangeRulesV1::PutTenant(TenantSpec { retention: Some(ages), ..unchanged.clone() });
+        let step = Step::new(&format!("retention.{}", class.as_str()), shown(&from, &to), change)
+            .remark_if(to > from, "bodies that have expired stay expired")
+            .refuse_if(to < from, "a shorter time destroys bodies; if you want that, use `nethical tenant put`");
+        (from != to).then_some(step)
+    })
+}
+
+fn tier_step(unchanged: &TenantSpec, now: TierAges, then: TierAges) -> Option<Step> {
+    let change = ChangeRulesV1::PutTenant(TenantSpec { tier_ages: Some(then), ..unchanged.clone() });
+    let step = Step::new("tier_ages", shown(&now, &then), change)
+        .remark_if(true, "records that have moved stay in their tier")
+        .refuse_if(then.or(now) != then, "an age cannot be unset; set one with `nethical tenant put`");
+    (now != then).then_some(step)
+}
+
+#[cfg(test)]
+mod tests;

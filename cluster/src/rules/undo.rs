@@ -1,0 +1,325 @@
+//! The undo log: the earlier values of policies, limits and tenants' settings.
+//!
+//! Compaction drops a superseded event within seconds. So each change also records the value that
+//! it replaces (its before image), with its time. A rule's value at a time is the before image of
+//! its first change after that time. Only the control group keeps this log, and only
+//! [`crate::revert`] reads it.
+//!
+//! Records expire after [`UNDO_AGE_S`]. Beyond [`UNDO_BYTES_MAX`], the tenant with the most bytes
+//! loses its oldest ones, so that no tenant can push out the records of a quieter one.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use nethical_governance::policy::canary::Canary;
+use nethical_protocol::control::{LimitSpec, TenantSpec};
+use nethical_protocol::limits::{UNDO_AGE_S, UNDO_BYTES_MAX};
+use nethical_protocol::settings::quarantine::QuarantineRule;
+use nethical_protocol::size::encoded_bytes;
+
+use super::policies::{BundleDigest, Bundles};
+use super::tenant_policies::BundleEventV1;
+use super::{ControlState, EventV1, last_tenant_event};
+
+const AGE_NS: u64 = UNDO_AGE_S * 1_000_000_000;
+/// The latest time of a change without a reliable clock, until a later change has one.
+const OPEN_END: u64 = u64::MAX;
+
+/// A rule with the value that a change has replaced.
+#[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+pub enum BeforeV1 {
+    /// The tenant did not exist.
+    Created,
+    /// The tenant existed, and the change has deleted it.
+    Deleted,
+    /// The tenant's records up to this one's time were dropped for lack of space.
+    Dropped,
+    /// The tenant's settings.
+    Settings(Box<TenantSpec>),
+    /// The limit with this id, if there was one.
+    Limit(String, Option<Box<LimitSpec>>),
+    /// The rules for automatic quarantine.
+    Quarantine(Vec<QuarantineRule>),
+    /// The tenant's own bundle in force.
+    TenantPolicy(Option<BundleDigest>),
+    /// The roles of the cluster's bundles.
+    ClusterPolicy {
+        /// The bundle in force.
+        active: BundleDigest,
+        /// The canary.
+        canary: Option<Canary>,
+        /// The bundle in the shadow.
+        shadow: Option<BundleDigest>,
+    },
+}
+
+impl BeforeV1 {
+    /// What an event replaces, before it is appended. `None` for events that are never reverted.
+    pub(super) fn of(state: &ControlState, event: &EventV1) -> Option<Self> {
+        let mut earlier = state.events().iter().rev().map(|revised| &revised.event);
+        Some(match event {
+            EventV1::Tenant { spec, .. } => last_tenant_event(state, &spec.tenant)
+                .map_or(Self::Created, |(old, _)| Self::Settings(Box::new(old.clone()))),
+            EventV1::TenantEnded(_) => Self::Deleted,
+            // A limit that is removed and set again gets another number.
+            EventV1::Limit { number, spec: LimitSpec { id, .. } } | EventV1::LimitRemoved { number, id, .. } => {
+                let old = earlier.find_map(|old| match old {
+                    EventV1::Limit { number: own, spec } if own == number => Some(spec),
+                    _ => None,
+                });
+                Self::Limit(id.clone(), old.map(|old| Box::new(LimitSpec { offsets: Vec::new(), ..old.clone() })))
+            }
+            EventV1::Quarantine(spec) => {
+                let old = earlier.find_map(|old| match old {
+                    EventV1::Quarantine(old) if old.tenant == spec.tenant => Some(old.rules.clone()),
+                    _ => None,
+                });
+                Self::Quarantine(old.unwrap_or_default())
+            }
+            EventV1::TenantPolicy(changed) => match changed.what {
+                BundleEventV1::Activated { previous, .. } => Self::TenantPolicy(previous),
+                BundleEventV1::Stored(..) | BundleEventV1::Removed(_) => return None,
+            },
+            EventV1::Policy { .. }
+            | EventV1::PolicyActivated { .. }
+            | EventV1::PolicyShadowed { .. }
+            | EventV1::CanarySet { .. }
+            | EventV1::CanaryEnded => {
+                let bundles = Bundles::of(state.events());
+                let canary = bundles.canary().map(|(canary, _)| canary);
+                Self::ClusterPolicy { active: bundles.active()?, canary, shadow: bundles.shadow() }
+            }
+            _ => return None,
+        })
+    }
+
+    /// Names the rule within its tenant. Empty if it concerns all of the tenant's rules.
+    fn key(&self) -> String {
+        match self {
+            Self::Created | Self::Deleted | Self::Dropped => String::new(),
+            Self::Settings(_) => "settings".to_owned(),
+            Self::Limit(id, _) => format!("limit {id}"),
+            Self::Quarantine(_) => "quarantine".to_owned(),
+            Self::TenantPolicy(_) | Self::ClusterPolicy { .. } => "policy".to_owned(),
+        }
+    }
+}
+
+/// The record of one change.
+#[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+pub struct UndoV1 {
+    /// Tenant of the rule. Empty for the cluster.
+    pub tenant: String,
+    /// Earliest time of the change, in nanoseconds since 1970.
+    pub from_ns: u64,
+    /// Its latest time. The two differ only if the control group's leader had no reliable clock.
+    pub until_ns: u64,
+    /// What the change has replaced.
+    pub before: BeforeV1,
+}
+
+impl UndoV1 {
+    /// The cursor after this record in [`UndoLog::since`].
+    pub fn cursor(&self) -> String {
+        // Names have no control characters.
+        format!("{}\n{}", self.tenant, self.before.key())
+    }
+}
+
+/// The records of one tenant, oldest first.
+#[derive(Debug, Clone, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+struct TenantLog {
+    records: VecDeque<UndoV1>,
+    /// Encoded bytes of the records.
+    bytes: u64,
+    /// Time of the newest record that was dropped.
+    dropped_ns: u64,
+}
+
+impl TenantLog {
+    fn drop_oldest(&mut self) {
+        if let Some(oldest) = self.records.pop_front() {
+            self.bytes -= encoded_bytes(&oldest) as u64;
+            let at_ns = if oldest.until_ns == OPEN_END { oldest.from_ns } else { oldest.until_ns };
+            self.dropped_ns = self.dropped_ns.max(at_ns);
+        }
+    }
+
+    /// The first change of each rule after a time, by key. A single record stands for all if the
+    /// tenant's rules cannot go back.
+    fn since(&self, tenant: &str, at_ns: u64) -> Vec<UndoV1> {
+        let later = self.records.iter().filter(|record| record.until_ns > at_ns);
+        let mut first = BTreeMap::new();
+        for record in later {
+            match record.before {
+                // The tenant may have existed by then, and had no other rules before.
+                BeforeV1::Created if record.from_ns <= at_ns => {}
+                BeforeV1::Created | BeforeV1::Deleted => return vec![record.clone()],
+                _ => drop(first.entry(record.before.key()).or_insert(record)),
+            }
+        }
+        if self.dropped_ns > at_ns {
+            let (from_ns, until_ns) = (self.dropped_ns, self.dropped_ns);
+            return vec![UndoV1 { tenant: tenant.to_owned(), from_ns, until_ns, before: BeforeV1::Dropped }];
+        }
+        first.into_values().cloned().collect()
+    }
+}
+
+/// The before images of recent changes.
+#[derive(Debug, Clone, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+pub struct UndoLog {
+    tenants: BTreeMap<String, TenantLog>,
+    /// Time of the last change that had one.
+    dated_ns: u64,
+    /// True if the changes since then had none.
+    is_undated: bool,
+    /// Time of the newest record of the tenants that have none left.
+    expired_ns: u64,
+}
+
+impl UndoLog {
+    /// Sets the time of the next records. 0 if the leader had no reliable clock.
+    pub(super) fn set_time(&mut self, now_ns: u64) {
+        if now_ns == 0 {
+            self.is_undated = true;
+            return;
+        }
+        if std::mem::take(&mut self.is_undated) {
+            let records = self.tenants.values_mut().flat_map(|log| &mut log.records);
+            records.filter(|record| record.until_ns == OPEN_END).for_each(|record| record.until_ns = now_ns);
+        }
+        self.dated_ns = now_ns;
+    }
+
+    /// Dates everything that is later than `now_ns` to that time, after log time was set back.
+    pub(super) fn rewind(&mut self, now_ns: u64) {
+        let logs = self.tenants.values_mut().flat_map(|log| {
+            let records = log.records.iter_mut().flat_map(|record| [&mut record.from_ns, &mut record.until_ns]);
+            records.chain([&mut log.dropped_ns])
+        });
+        for at_ns in logs.chain([&mut self.dated_ns, &mut self.expired_ns]).filter(|at_ns| **at_ns != OPEN_END) {
+            *at_ns = now_ns.min(*at_ns);
+        }
+    }
+
+    /// Records a change. A tenant's records go with the tenant, because limits name its agents.
+    pub(super) fn record(&mut self, tenant: &str, before: BeforeV1) {
+        self.expire();
+        let log = self.tenants.entry(tenant.to_owned()).or_default();
+        if log.records.back().is_some_and(|last| last.before == BeforeV1::Deleted) {
+            return;
+        }
+        if before == BeforeV1::Deleted {
+            *log = TenantLog::default();
+        }
+        let until_ns = if self.is_undated { OPEN_END } else { self.dated_ns };
+        let record = UndoV1 { tenant: tenant.to_owned(), from_ns: self.dated_ns, until_ns, before };
+        log.bytes += encoded_bytes(&record) as u64;
+        log.records.push_back(record);
+        while self.tenants.values().map(|log| log.bytes).sum::<u64>() > UNDO_BYTES_MAX {
+            self.tenants.values_mut().max_by_key(|log| log.bytes).into_iter().for_each(TenantLog::drop_oldest);
+        }
+    }
+
+    fn expire(&mut self) {
+        let oldest_ns = self.dated_ns.saturating_sub(AGE_NS);
+        self.tenants.retain(|_, log| {
+            while log.records.front().is_some_and(|record| record.until_ns <= oldest_ns) {
+                log.drop_oldest();
+            }
+            let is_over = log.records.is_empty() && log.dropped_ns <= oldest_ns;
+            if is_over {
+                self.expired_ns = self.expired_ns.max(log.dropped_ns);
+            }
+            !is_over
+        });
+    }
+
+    /// The earliest time to which any rule goes back.
+    pub fn start_ns(&self, now_ns: u64) -> u64 {
+        self.expired_ns.max(now_ns.saturating_sub(AGE_NS))
+    }
+
+    /// The earliest time to which all rules of a tenant go back, or for `None` those of all.
+    pub fn complete_since_ns(&self, tenant: Option<&str>, now_ns: u64) -> u64 {
+        self.logs(tenant).map(|(_, log)| log.dropped_ns).fold(self.start_ns(now_ns), u64::max)
+    }
+
+    /// The first change of each rule after a time that is not before [`Self::start_ns`]. The order
+    /// is that of [`UndoV1::cursor`], and begins after `cursor`.
+    pub fn since(&self, at_ns: u64, tenant: Option<&str>, cursor: &str) -> impl Iterator<Item = UndoV1> {
+        let first = cursor.split('\n').next().unwrap_or_default();
+        let logs = self.logs(tenant).filter(move |(name, _)| name.as_str() >= first);
+        logs.flat_map(move |(name, log)| log.since(name, at_ns)).filter(move |record| record.cursor().as_str() > cursor)
+    }
+
+    fn logs(&self, tenant: Option<&str>) -> impl Iterator<Item = (&String, &TenantLog)> {
+        self.tenants.iter().filter(move |(name, _)| tenant.is_none_or(|asked| asked == name.as_str()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use nethical_protocol::control::LimitKind;
+
+    use super::*;
+
+    fn record(log: &mut UndoLog, now_ns: u64, tenant: &str, before: BeforeV1) {
+        log.set_time(now_ns);
+        log.record(tenant, before);
+    }
+
+    fn policy(number: u8) -> BeforeV1 {
+        BeforeV1::TenantPolicy(Some([number; 32]))
+    }
+
+    fn since(log: &UndoLog, at_ns: u64) -> Vec<BeforeV1> {
+        log.since(at_ns, None, "").map(|record| record.before).collect()
+    }
+
+    #[test]
+    fn records_expire_after_thirty_days_and_the_log_says_where_it_starts() {
+        let mut log = UndoLog::default();
+        record(&mut log, 10, "bank", policy(1));
+        record(&mut log, 9 + AGE_NS, "shop", policy(2));
+        assert_eq!((since(&log, 9), log.start_ns(9 + AGE_NS)), (vec![policy(1), policy(2)], 9));
+        record(&mut log, 10 + AGE_NS, "shop", policy(3));
+        assert_eq!((log.tenants.len(), log.start_ns(0)), (1, 10), "also for a clock that has gone back");
+    }
+
+    #[test]
+    fn a_tenant_that_floods_the_log_loses_only_its_own_records() {
+        let mut log = UndoLog::default();
+        record(&mut log, 1, "bank", policy(1));
+        let large =
+            LimitSpec { tool: "x".repeat(1 << 20), ..LimitSpec::new("shop", "l", LimitKind::Lifetime { cap: 1 }) };
+        for turn in 0..=UNDO_BYTES_MAX >> 20 {
+            record(&mut log, 10 + turn, "shop", BeforeV1::Limit("l".into(), Some(Box::new(large.clone()))));
+        }
+        assert_eq!(since(&log, 0), [policy(1), BeforeV1::Dropped]);
+        assert_eq!([Some("bank"), Some("shop"), None].map(|tenant| log.complete_since_ns(tenant, 99)), [0, 11, 11]);
+        assert!(matches!(since(&log, 11)[..], [BeforeV1::Limit(..)]));
+    }
+
+    #[test]
+    fn a_change_without_a_clock_lies_between_its_neighbours() {
+        let mut log = UndoLog::default();
+        for (now_ns, number) in [(10, 1), (0, 2), (30, 3)] {
+            record(&mut log, now_ns, "bank", policy(number));
+        }
+        let found = log.since(20, None, "").map(|record| (record.from_ns, record.until_ns, record.before));
+        assert_eq!(found.collect::<Vec<_>>(), [(10, 30, policy(2))]);
+    }
+
+    #[test]
+    fn cursors_visit_each_rule_once() {
+        let mut log = UndoLog::default();
+        for tenant in ["", "a", "a b", "ab"] {
+            record(&mut log, 10, tenant, BeforeV1::Quarantine(Vec::new()));
+            record(&mut log, 10, tenant, policy(1));
+        }
+        let next = |last: &UndoV1| log.since(0, None, &last.cursor()).next();
+        let one_by_one: Vec<UndoV1> = std::iter::successors(log.since(0, None, "").next(), next).collect();
+        assert_eq!((one_by_one.len(), one_by_one), (8, log.since(0, None, "").collect()));
+    }
+}

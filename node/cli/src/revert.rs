@@ -1,0 +1,80 @@
+//! `nethical cluster revert`: brings back the policies, limits and tenants' settings of an earlier
+//! time.
+
+use clap::Args;
+
+use nethical_protocol::api::{RevertPage, RevertRequest, RevertRules, RevertState};
+use nethical_protocol::time::rfc3339;
+
+use crate::connect::endpoint::EndpointArgs;
+use crate::output::{self, Exit, Format, stop, text_or_dash};
+use crate::when::{self, TimeArg};
+
+/// See `nethical cluster revert --help`.
+#[derive(Debug, Args)]
+#[command(after_help = "Rules go back by new changes, up to 30 days. Credentials, holds, erasures, members, prices, \
+    channels and blocked networks stay as they are.\n\n\
+    Exits with 1 if a rule could not go back, and with 4 if a change is not confirmed yet.\n\n\
+    Examples:\n  nethical cluster revert --to 2h --dry-run\n  \
+    nethical cluster revert --to 2026-12-11T10:00 --tenant bank")]
+pub struct RevertArgs {
+    /// The time whose rules come back, such as 2h (ago) or 2026-12-11T10:00 (UTC).
+    #[arg(long, value_name = "TIME")]
+    to: TimeArg,
+    /// Revert only the rules of this tenant.
+    #[arg(long)]
+    tenant: Option<String>,
+    /// List what would change, and change nothing.
+    #[arg(long)]
+    dry_run: bool,
+    /// Activate a bundle even if it blocks most of what was allowed lately.
+    #[arg(long)]
+    force: bool,
+    #[command(flatten)]
+    endpoint: EndpointArgs,
+}
+
+/// Runs the command.
+pub async fn run(args: RevertArgs, format: Format) -> anyhow::Result<()> {
+    let RevertArgs { to, tenant, dry_run, force, endpoint } = args;
+    let mut request = RevertRequest { to: rfc3339(to.at_ns), tenant, dry_run, force, cursor: None };
+    let mut all = RevertPage::default();
+    let ended = loop {
+        match endpoint.call(RevertRules { body: request.clone() }).await {
+            Ok(page) => {
+                all.steps.extend(page.steps);
+                (all.earliest_ns, request.cursor) = (page.earliest_ns, page.cursor);
+            }
+            Err(error) if all.steps.is_empty() => return Err(error),
+            Err(error) => {
+                break Err(error.context(format!("the revert stopped early; repeat it with --to {}", request.to)));
+            }
+        }
+        if request.cursor.is_none() {
+            break Ok(());
+        }
+    };
+    format.print(&all, || print(&all, &request))?;
+    ended?;
+    let count = |states: &[RevertState]| all.steps.iter().filter(|step| states.contains(&step.state)).count();
+    match (count(&[RevertState::Refused]), count(&[RevertState::Pending, RevertState::Unknown])) {
+        (0, 0) => Ok(()),
+        _ if dry_run => Ok(()),
+        (0, open) => Err(stop(Exit::Unknown, format!("{open} changes are not confirmed; see `nethical status`"))),
+        (refused, _) => Err(stop(Exit::Failed, format!("{refused} of {} steps were refused", all.steps.len()))),
+    }
+}
+
+fn print(all: &RevertPage, request: &RevertRequest) -> anyhow::Result<()> {
+    let rows = all.steps.iter().map(|step| {
+        let tenant = if step.tenant.is_empty() { "(cluster)" } else { &step.tenant };
+        row![tenant, step.rule, text_or_dash(&step.from), text_or_dash(&step.to), step.state.as_str(), step.remark]
+    });
+    let same = format!("Policies, limits and tenants' settings are as they were at {}.", request.to);
+    output::print_rows(&["TENANT", "RULE", "FROM", "TO", "STATE", "REMARK"], rows, &same)?;
+    if request.dry_run {
+        let earliest = when::time(all.earliest_ns.saturating_add(999_999_999));
+        output::print_line(&format!("\nNothing was changed. These rules can go back as far as {earliest}."))?;
+    }
+    Ok(())
+}
