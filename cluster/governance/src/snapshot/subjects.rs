@@ -1,7 +1,7 @@
 //! Snapshot records of wrapped keys and of key-encryption keys by number.
 
 use nethical_protocol::ids::ControlRevision;
-use nethical_protocol::limits::{COLD_FILES_PER_GROUP_MAX, ERASURES_MAX, RETIRED_RINGS_MAX};
+use nethical_protocol::limits::{COLD_FILES_PER_GROUP_MAX, RETIRED_RINGS_MAX};
 
 use super::{SnapshotError, contents, pairs};
 use crate::subject::{ColdFile, Entry, ErasedV1, KeyId, Ring, Subjects, UsageBitmap};
@@ -31,7 +31,7 @@ pub(super) fn read(record: SubjectsV1) -> Result<Subjects, SnapshotError> {
     let SubjectsV1 { keys, seen, ring, erasing, cold } = record;
     let are_valid = keys.iter().all(|(id, ..)| if let KeyId::Seed(seed) = id { seed.is_valid() } else { true });
     let is_bounded = cold.len() <= COLD_FILES_PER_GROUP_MAX && ring.past.len() <= RETIRED_RINGS_MAX;
-    if !are_valid || !is_bounded || erasing.len() > ERASURES_MAX {
+    if !are_valid || !is_bounded {
         return Err(contents("the subjects' keys are out of their bounds"));
     }
     if !keys.windows(2).all(|pair| pair[0].0 < pair[1].0) || !erasing.windows(2).all(|pair| pair[0].0 <= pair[1].0) {
@@ -42,4 +42,24 @@ pub(super) fn read(record: SubjectsV1) -> Result<Subjects, SnapshotError> {
     subjects.cold = cold.into_iter().map(|file| (file.first, file)).collect();
     subjects.count_unrotated();
     Ok(subjects)
+}
+
+#[cfg(test)]
+mod tests {
+    use nethical_protocol::ids::KeyedId;
+
+    use super::*;
+    use crate::subject::SubjectId;
+
+    /// The deletion of a tenant erases all its agents at once.
+    #[test]
+    fn a_snapshot_with_a_hundred_thousand_unfinished_erasures_can_be_read() {
+        let mut subjects = Subjects::default();
+        for number in 1..=100_000u64 {
+            let id = SubjectId { tenant: KeyedId::NONE, subject: KeyedId(u128::from(number).to_le_bytes()) };
+            subjects.note_use(&id);
+            assert!(subjects.erase(id, ControlRevision(number)));
+        }
+        assert!(read(record(&subjects)).expect("it is valid").erasing == subjects.erasing);
+    }
 }
