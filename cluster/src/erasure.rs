@@ -27,6 +27,7 @@ use crate::runtime::problem::not_found;
 use crate::runtime::rpc::{Rpc, rpcs};
 use crate::runtime::topology::TopologyWatch;
 
+pub mod close;
 pub mod erase;
 pub mod legal_holds;
 pub mod messages;

@@ -36,6 +36,7 @@ pub mod compiled;
 pub mod contact;
 pub mod credentials;
 pub mod ended;
+pub mod erasures;
 mod facts;
 pub mod homes;
 pub mod legal_holds;
@@ -193,6 +194,8 @@ pub enum ControlCommandV1 {
         /// Its name.
         name: String,
     },
+    /// Close these erasures, which every partition of their tenants has completed.
+    CloseErasures(Vec<ControlRevision>),
 }
 
 impl ControlCommandV1 {
@@ -216,7 +219,8 @@ impl ControlCommandV1 {
             Self::ShadowPolicy { digest } => policies::commands::shadow(&bundles(), digest),
             Self::CanaryBundle { digest, percent } => policies::commands::canary(&bundles(), digest, *percent),
             Self::PutQuarantine(spec) => quarantine::event_of(state, spec),
-            Self::Erase(erasure) => check::erase(state, erasure),
+            Self::Erase(erasure) => erasures::open(state, erasure),
+            Self::CloseErasures(ids) => Ok(erasures::close(state, ids)),
             Self::SetLegalHold(hold) => legal_holds::set(state, hold),
             Self::LiftLegalHold { id, by } => legal_holds::lift(state, *id, by),
             Self::Signing(command) => signing_keys::event_of(state, command, position),
@@ -274,7 +278,7 @@ impl ControlCommandV1 {
     pub(crate) fn awaited(&self) -> Awaited {
         let is_planted = probe::planted("revocation-counts-partitions");
         match self {
-            Self::Signing(_) | Self::Topology(_) => Awaited::Nobody,
+            Self::Signing(_) | Self::Topology(_) | Self::CloseErasures(_) => Awaited::Nobody,
             Self::PutCredential { .. } | Self::RevokeCredential { .. } if !is_planted => Awaited::Nodes,
             Self::PutIssuer(_) | Self::RemoveIssuer { .. } | Self::Block { .. } | Self::Unblock(_) => Awaited::Nodes,
             Self::EndTenant(_) => Awaited::Everybody,
@@ -470,6 +474,8 @@ pub enum EventV1 {
         /// Its name.
         name: String,
     },
+    /// The erasures that these revisions ordered are complete.
+    ErasuresClosed(Vec<ControlRevision>),
 }
 
 impl EventV1 {
@@ -541,6 +547,7 @@ impl EventV1 {
             Self::HoldLifted { id, .. } => format!("hold {id} lifted"),
             Self::Quarantine(spec) => format!("quarantine rules of {} set", or_cluster(&spec.tenant)),
             Self::SubjectErased(erasure) => format!("erasure in {} ordered", erasure.tenant),
+            Self::ErasuresClosed(ids) => format!("{} erasures complete", ids.len()),
             Self::LegalHold(hold) => format!("legal hold in {} set", hold.tenant),
             Self::LegalHoldLifted(lifted) => format!("legal hold {} lifted", lifted.id),
             Self::Signing(_) => "signing keys changed".to_owned(),
@@ -673,6 +680,7 @@ enum RuleKey<'a> {
     TenantPolicy(&'a str),
     Price(&'a str),
     Channel(ControlRevision),
+    Erasure(ControlRevision),
 }
 
 /// An erasure as recorded in the cluster.
@@ -710,7 +718,9 @@ impl RevisedEventV1 {
         if let Some((end, _)) = detail.char_indices().nth(DETAIL_CHARS_MAX) {
             detail = format!("{}…", &detail[..end]);
         }
-        ChangeSummaryV1 { revision: *revision, by: by.clone(), what, tenant, detail, notifies: event.notifies() }
+        let erasure = if let EventV1::SubjectErased(erasure) = event { Some(Box::new(erasure.clone())) } else { None };
+        let notifies = event.notifies();
+        ChangeSummaryV1 { revision: *revision, by: by.clone(), what, tenant, detail, notifies, erasure }
     }
 
     /// Encoded bytes that count towards [`RULES_BYTES_MAX`]. The cluster's bundles have their own bound.
@@ -734,6 +744,8 @@ pub struct ChangeSummaryV1 {
     pub detail: String,
     /// The event of which channels are told.
     pub notifies: Option<EventType>,
+    /// The erasure that the revision ordered, so that it can still be shown once it is closed.
+    pub erasure: Option<Box<ErasureV1>>,
 }
 
 /// All that the control group keeps of a range of revisions.
@@ -770,6 +782,7 @@ pub struct ControlState {
     /// Counted bytes of the events right after the last compaction.
     bytes_compacted: u64,
     limits_numbered: u32,
+    erasures_open: u64,
     now_ns: u64,
     undo: undo::UndoLog,
 }
@@ -849,6 +862,11 @@ impl ControlState {
         }
         if let EventV1::TenantErased(ended::TenantErasedV1 { tenant, is_last: true, .. }) = &event {
             self.forget_key(tenant);
+        }
+        match &event {
+            EventV1::SubjectErased(_) => self.erasures_open += 1,
+            EventV1::ErasuresClosed(ids) => self.erasures_open -= ids.len() as u64,
+            _ => {}
         }
         self.clear_personal_text(&event);
         self.revision = ControlRevision(self.revision.0 + 1);

@@ -42,7 +42,7 @@ use crate::control::{compact, sync};
 use crate::decide::apply::PartitionMachine;
 use crate::decide::replica::PartitionReplica;
 use crate::decide::ring_keys::RingKeys;
-use crate::erasure::erase;
+use crate::erasure::{close, erase};
 use crate::membership::supervise::{self, RoundState, round};
 use crate::membership::voters::ReconfiguringGroups;
 use crate::membership::{clock_probes, rebalance, removal};
@@ -79,9 +79,10 @@ const SURVEY_TIMEOUT: Duration = Duration::from_secs(2);
 type Start = fn(Arc<NodeHandles>) -> BoxFuture<'static, ()>;
 
 /// The supervised background tasks, under the names that operators see.
-const MAINTENANCE: [(&str, Kind, Start); 23] = [
+const MAINTENANCE: [(&str, Kind, Start); 24] = [
     ("control-events", Kind::Writes, |handles| sync::run(handles.control.clone()).boxed()),
     ("control-compaction", Kind::Talks, |handles| compact::run(handles.control.clone()).boxed()),
+    ("closed-erasures", Kind::Talks, |handles| close::run(handles.erasure.clone()).boxed()),
     ("new-tenants", Kind::Talks, |handles| sync::provision(handles.control.clone()).boxed()),
     ("clock-probes", Kind::Talks, |handles| clock_probes::run(handles.membership.clone()).boxed()),
     ("bootstrap-record", Kind::Writes, |handles| supervise::learn_bootstrap(handles.membership.clone()).boxed()),

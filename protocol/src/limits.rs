@@ -294,8 +294,8 @@ pub const SEED_DEPTH: u8 = 48;
 /// Files of one partition in the cold tier (about 250 B each in state and snapshot). Enough for
 /// four thousand million records.
 pub const COLD_FILES_PER_GROUP_MAX: usize = 65_536;
-/// Erasures that a cluster remembers (about 150 B each).
-pub const ERASURES_MAX: usize = 65_536;
+/// Erasures that are not known to be complete (about 150 B each on every node).
+pub const ERASURES_OPEN_MAX: usize = 65_536;
 /// Longest overlap of two signing keys of a cluster, in seconds: a year.
 pub const OVERLAP_S_MAX: u64 = 366 * 24 * 3_600;
 /// Default overlap of two signing keys, in seconds: a week. Verifiers learn the new key in that

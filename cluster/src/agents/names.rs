@@ -192,7 +192,7 @@ pub(super) async fn fill(agents: &Arc<Agents>, replica: &Arc<PartitionReplica>) 
     // Another partition may not have applied an erasure yet that is past here. Later ones destroy
     // the key under which the name is kept.
     let view = agents.rules.view();
-    let erased: BTreeSet<KeyedId> = view.erasures().values().map(|erasure| erasure.subject).collect();
+    let erased: BTreeSet<KeyedId> = view.open_erasures().values().map(|erasure| erasure.subject).collect();
     lacking.retain(|key| view.revision() >= applied && !erased.contains(&key.agent));
     for group in &predecessors {
         take_over(agents, replica, *group, &mut lacking).await;

@@ -407,14 +407,16 @@ pub async fn reports(erasure: &Erasure) -> impl Fn(&str) -> Reports + use<> {
     }
 }
 
-/// All erasures of the cluster, newest first, or a single one. Contains the progress reported by
+/// The latest erasures of the cluster, newest first, or a single one. Contains the progress reported by
 /// the groups' leaders.
 pub async fn views(erasure: Arc<Erasure>, only: Option<u64>) -> Vec<ErasureView> {
     let view = erasure.rules.view();
     let reports_of = reports(&erasure).await;
     let is_asked = |revision: ControlRevision| only.is_none_or(|only| revision.0 == only);
-    let asked = view.erasures().iter().rev().filter(|(revision, _)| is_asked(**revision)).take(VIEWS_MAX);
+    let asked = view.open_erasures().iter().rev().filter(|(revision, _)| is_asked(**revision)).take(VIEWS_MAX);
     let subjects = asked.map(|(revision, order)| view_of(*revision, order, &reports_of(&order.tenant)));
+    let closed = view.closed_erasures(only, VIEWS_MAX);
+    let subjects = subjects.chain(closed.iter().map(|(revision, order)| view_of(*revision, order, &Reports::new())));
     let ended = view.ended().all().filter(|ending| is_asked(ending.revision));
     let ended = ended.map(|ending| view_of_end(ending, &reports_of(&ending.event.tenant)));
     let mut views: Vec<ErasureView> = subjects.chain(ended).collect();
@@ -474,7 +476,7 @@ fn view_of(revision: ControlRevision, erasure: &ErasureV1, reports: &Reports) ->
 }
 
 /// Unfinished parts of an erasure, one for each group in which it is not complete.
-fn awaited(revision: ControlRevision, reports: &Reports) -> Vec<ErasureAwaits> {
+pub(super) fn awaited(revision: ControlRevision, reports: &Reports) -> Vec<ErasureAwaits> {
     let awaits = |(group, report): (&u32, &Option<GroupErasureV1>)| {
         let what = match report {
             None => "its leader's answer",

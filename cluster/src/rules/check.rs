@@ -10,11 +10,11 @@ use nethical_protocol::control::caller::forbidden;
 use nethical_protocol::control::{HoldScope, HoldSpec, TenantSpec};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::ControlRevision;
-use nethical_protocol::limits::{ERASURES_MAX, HOLDS_MAX, TENANTS_MAX, TOOL_PATTERNS_MAX};
+use nethical_protocol::limits::{HOLDS_MAX, TENANTS_MAX, TOOL_PATTERNS_MAX};
 
-use super::{ControlState, ErasureV1, EventV1, RevisedEventV1, check_length, check_name, check_tenant, invalid};
+use super::{ControlState, EventV1, check_name, check_tenant, invalid};
 use crate::rules::tools::{TOOL_ALIASES_MAX, alias_target, is_pattern};
-use crate::rules::{homes, last_tenant_event, legal_holds, tenants, tools};
+use crate::rules::{homes, last_tenant_event, tenants, tools};
 
 pub(super) mod ending;
 pub(super) mod limit;
@@ -60,22 +60,6 @@ fn check_patterns(state: &ControlState, tenant: &str, new: &BTreeSet<&str>) -> R
     match all.chain(new.iter().copied()).collect::<BTreeSet<_>>().len() > TOOL_PATTERNS_MAX {
         true => Err(invalid(format!("limits and holds of a tenant have at most {TOOL_PATTERNS_MAX} patterns"))),
         false => Ok(()),
-    }
-}
-
-/// Every erasure gets its own event, because it also covers everything recorded since the last one.
-pub(super) fn erase(state: &ControlState, erasure: &ErasureV1) -> Result<Option<EventV1>, Problem> {
-    check_length("the reason", &erasure.reason)?;
-    let is_erasure = |event: &&RevisedEventV1| matches!(event.event, EventV1::SubjectErased(_));
-    if state.events().iter().filter(is_erasure).count() >= ERASURES_MAX {
-        return Err(invalid(format!(
-            "the cluster remembers {ERASURES_MAX} erasures, and has no capacity for another one"
-        )));
-    }
-    legal_holds::check_erasure(state, erasure)?;
-    match tenants(state).contains_key(erasure.tenant.as_str()) {
-        true => Ok(Some(EventV1::SubjectErased(ErasureV1 { at_ns: state.now_ns(), ..erasure.clone() }))),
-        false => Err(invalid(format!("there is no tenant {:?}", erasure.tenant))),
     }
 }
 

@@ -16,7 +16,7 @@
 //!   snapshot from its beginning ([`super::view::ControlView::apply_page`]).
 //!
 //! Only rules that are replaced as a whole are compacted. Events about the cluster's policies,
-//! members, signing keys, erasures and legal holds stay: they are small, and only operators of the
+//! members, signing keys and legal holds stay: they are small, and only operators of the
 //! cluster cause them.
 
 use std::collections::BTreeSet;
@@ -132,6 +132,13 @@ fn disposition<'a>(
             later.insert(RuleKey::Hold(*id));
             is_recent
         }
+        EventV1::SubjectErased(_) => !later.contains(&RuleKey::Erasure(revised.revision)),
+        EventV1::ErasuresClosed(ids) => {
+            later.extend(ids.iter().copied().map(RuleKey::Erasure));
+            is_recent
+        }
+        // Only partitions need the agents, and they have applied them.
+        EventV1::TenantErased(part) => part.is_last,
         EventV1::Credential { credential, replaces } => {
             let is_current = later.insert(RuleKey::Credential(&credential.id));
             if let Some((old, until_ns)) = replaces

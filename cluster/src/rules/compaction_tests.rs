@@ -18,7 +18,7 @@ use crate::rules::credentials::Credentials;
 use crate::rules::ended::TenantEndedV1;
 use crate::rules::signing_keys::EventPosition;
 use crate::rules::view::ControlView;
-use crate::rules::{ChangeV1, Changed, ControlCommandV1};
+use crate::rules::{ChangeV1, Changed, ControlCommandV1, ErasureV1};
 
 const SECOND_NS: u64 = 1_000_000_000;
 
@@ -88,6 +88,13 @@ fn change(step: usize, kind: u8, pick: u8, known: &[String]) -> ControlCommandV1
                 rules: vec![rule; usize::from(pick % 3)],
             })
         }
+        12 => {
+            let subject = KeyedId([pick; 16]);
+            ControlCommandV1::Erase(ErasureV1 { tenant: of.into(), subject, is_person: true, reason: name, at_ns: 0 })
+        }
+        13 => ControlCommandV1::CloseErasures(
+            (0..step as u64).step_by(1 + usize::from(pick)).map(ControlRevision).collect(),
+        ),
         _ if pick == 7 => ControlCommandV1::EndTenant(TenantEndedV1 {
             tenant: of.into(),
             id: KeyedId::NONE,
@@ -119,13 +126,13 @@ fn rules(view: &ControlView, now_ns: u64) -> String {
         view.limits().map(|(at, spec)| (at, view.limit_number(&spec.tenant, &spec.id), spec)).collect();
     let holds: Vec<_> = view.holds(now_ns).collect();
     let rest = (view.credentials().all().collect::<Vec<_>>(), view.issuers(), view.quarantine(), view.ended());
-    format!("{tenants:#?} {limits:#?} {holds:#?} {rest:#?}")
+    format!("{tenants:#?} {limits:#?} {holds:#?} {rest:#?} {:#?}", view.open_erasures())
 }
 
 proptest! {
     #[test]
     fn every_node_reaches_the_rules_and_facts_of_the_whole_history_however_it_lags(
-        steps in prop::collection::vec((0..13u8, 0..8u8, prop::option::weighted(0.2, 0..4u64), 0..10u8), 1..120),
+        steps in prop::collection::vec((0..15u8, 0..8u8, prop::option::weighted(0.2, 0..4u64), 0..10u8), 1..120),
         retained in prop::sample::select(vec![0u64, 6, 1_000]),
     ) {
         let (mut whole, mut state) = (ControlState::default(), ControlState::default());
@@ -151,6 +158,7 @@ proptest! {
             prop_assert_eq!(facts(&view), facts(&model));
             for revision in state.horizon.0 + 1..=state.revision().0 {
                 prop_assert_eq!(view.change(revision), model.change(revision));
+                prop_assert_eq!(view.closed_erasures(Some(revision), 1), model.closed_erasures(Some(revision), 1));
             }
         }
     }

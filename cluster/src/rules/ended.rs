@@ -46,9 +46,7 @@ pub struct Ending {
     pub revision: ControlRevision,
     /// The end.
     pub event: TenantEndedV1,
-    /// Number of its agents whose keys are to be destroyed.
-    pub agents: usize,
-    /// Revision with the last of these agents. `None` while more may be found.
+    /// Revision with the last of its agents. `None` while more may be found.
     pub last: Option<ControlRevision>,
 }
 
@@ -68,12 +66,11 @@ impl Ended {
         let revision = event.revision;
         match &event.event {
             EventV1::TenantEnded(event) => {
-                let ending = Ending { revision, event: event.clone(), agents: 0, last: None };
+                let ending = Ending { revision, event: event.clone(), last: None };
                 self.0.insert(event.tenant.clone(), ending);
             }
             EventV1::TenantErased(part) => {
                 if let Some(ending) = self.0.get_mut(&part.tenant) {
-                    ending.agents += part.agents.len();
                     ending.last = part.is_last.then_some(revision);
                 }
             }

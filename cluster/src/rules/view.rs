@@ -34,6 +34,7 @@ use crate::rules::compiled::Prepared;
 use crate::rules::credentials::Credentials;
 use crate::rules::credentials::issuers::Issuers;
 use crate::rules::ended::Ended;
+use crate::rules::erasures::{self, OpenErasures};
 use crate::rules::legal_holds::{LegalHoldV1, LegalHolds};
 use crate::rules::policies::Bundles;
 use crate::rules::prices::Prices;
@@ -76,7 +77,7 @@ pub struct ControlView {
     shadow: Option<Arc<Bundle>>,
     /// Bundles of the tenants that ever stored one, by keyed id.
     tenant_bundles: Arc<BTreeMap<KeyedId, Arc<TenantBundles>>>,
-    erasures: Arc<BTreeMap<ControlRevision, ErasureV1>>,
+    erasures: Arc<OpenErasures>,
     legal_holds: Arc<LegalHolds>,
     signing: Arc<Signing>,
     credentials: Arc<Credentials>,
@@ -201,8 +202,8 @@ impl ControlView {
             }
             EventV1::Hold { .. } | EventV1::HoldVoiced { .. } | EventV1::HoldLifted { .. } => self.fold_hold(event),
             EventV1::Quarantine(_) => self.quarantine.fold(&event.event),
-            EventV1::SubjectErased(erasure) => {
-                Arc::make_mut(&mut self.erasures).insert(event.revision, erasure.clone());
+            EventV1::SubjectErased(_) | EventV1::ErasuresClosed(_) => {
+                erasures::fold(Arc::make_mut(&mut self.erasures), event);
             }
             EventV1::LegalHold(_) | EventV1::LegalHoldLifted(_) => {
                 legal_holds::fold(Arc::make_mut(&mut self.legal_holds), event)
@@ -518,9 +519,19 @@ impl ControlView {
         in_force.map(|(id, held)| (*id, held))
     }
 
-    /// All erasures, by revision.
-    pub fn erasures(&self) -> &BTreeMap<ControlRevision, ErasureV1> {
+    /// The erasures that may not be complete yet.
+    pub fn open_erasures(&self) -> &OpenErasures {
         &self.erasures
+    }
+
+    /// The newest `count` closed erasures after the horizon, or only that of one revision.
+    pub fn closed_erasures(&self, only: Option<u64>, count: usize) -> Vec<(ControlRevision, ErasureV1)> {
+        let summaries = self.summaries.read();
+        // A later view may have added summaries.
+        let is_closed = |revision| revision <= self.revision && !self.erasures.contains_key(&revision);
+        let asked = summaries.range(only.map_or(0..=u64::MAX, |only| only..=only)).rev();
+        let ordered = asked.filter_map(|(_, summary)| Some((summary.revision, summary.erasure.as_deref()?)));
+        ordered.filter(|(id, _)| is_closed(*id)).take(count).map(|(id, erasure)| (id, erasure.clone())).collect()
     }
 
     /// All legal holds.
@@ -650,6 +661,7 @@ impl ControlView {
             | EventV1::BundleRemoved { .. }
             | EventV1::PolicyShadowed { .. }
             | EventV1::HoldVoiced { .. }
+            | EventV1::ErasuresClosed(_)
             | EventV1::Signing(_)
             | EventV1::Topology(_)
             | EventV1::Credential { .. }

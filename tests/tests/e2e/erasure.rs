@@ -156,3 +156,27 @@ fn a_deleted_tenant_stops_and_leaves_nothing_to_read() {
     let (code, report) = run(&["audit", "verify"]);
     assert_eq!((code, &report["ok"]), (0, &json!(true)), "{report}");
 }
+
+#[test]
+#[ignore = "slow: orders hundreds of erasures"]
+fn slow_erasures_are_closed_once_they_are_complete_and_stay_erased() {
+    let cluster = Cluster::start().expect("a cluster");
+    act(&cluster, 1, "teller", "maria");
+    act(&cluster, 1, "clerk", "ben");
+    let first = erase(&cluster, 1, ["--person", "maria"]);
+    for number in 0..255 {
+        let order = json!({ "tenant": "bank", "person": format!("stranger-{number}") }).to_string();
+        let (status, answer) = cluster.post(1, "/v1/audit/erasures", order.as_bytes()).expect("an answer");
+        assert_eq!(status, 200, "{answer}");
+    }
+    let is_closed = |_| {
+        pause(LOOK_EVERY);
+        let page = cluster.get(2, "/v1/audit/entries?kind=control&limit=20").expect("a page");
+        page.to_string().contains("erasures complete")
+    };
+    assert!((0..LOOKS).any(is_closed), "no erasure was closed");
+    let view = cluster.get(2, &format!("/v1/audit/erasures/{}", first["id"])).expect("it is still known");
+    assert_eq!((&view["state"], &view["subject"]), (&json!("erased"), &first["subject"]));
+    assert_eq!(cluster.get(2, "/v1/audit/erasures").expect("a list").as_array().map(Vec::len), Some(256));
+    assert_eq!(shown(&cluster, 2), (vec![("clerk".to_owned(), "ben".to_owned())], 1));
+}

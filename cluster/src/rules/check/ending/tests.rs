@@ -109,6 +109,9 @@ fn the_tenants_key_goes_with_the_last_of_its_agents() {
     let Changed::Revision(last) = erase(&mut state, true) else { panic!("they are given up") };
     let known = Ended::of(&state);
     let ending = known.get("bank").expect("its end");
-    assert_eq!((keys(&state), ending.last, ending.agents), (vec![0, 1], Some(last), 2));
+    assert_eq!((keys(&state), ending.last), (vec![0, 1], Some(last)));
+    state.compact(last, 0);
+    let parts = state.events().iter().filter(|event| matches!(event.event, EventV1::TenantErased(_)));
+    assert_eq!((parts.count(), Ended::of(&state)), (1, known));
     assert!(matches!(erase(&mut state, true), Changed::Unchanged(_)));
 }

@@ -1,0 +1,42 @@
+//! Closes the erasures that are complete, so that they no longer count against the bound on open
+//! ones ([`crate::rules::erasures`]).
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::control::change::propose_here;
+use crate::erasure::{Erasure, erase};
+use crate::replicas::leaders::control_led_here;
+use crate::rules::ControlCommandV1;
+
+/// Interval between two checks.
+const CHECK_EVERY: Duration = Duration::from_secs(5);
+/// Number of open erasures from which closing is worth a revision.
+const OPEN_MIN: usize = 256;
+/// Maximum number of erasures that one revision closes.
+const CLOSED_MAX: usize = 4_096;
+
+/// Closes erasures while this node leads the control group. Runs until the node stops.
+pub async fn run(erasure: Arc<Erasure>) {
+    loop {
+        erasure.env.clock.tick(CHECK_EVERY).await;
+        let view = erasure.rules.view();
+        let Some(control) = control_led_here(&erasure.replicas).filter(|_| view.open_erasures().len() >= OPEN_MIN)
+        else {
+            continue;
+        };
+        let (reports_of, mut by_tenant) = (erase::reports(&erasure).await, BTreeMap::new());
+        let mut complete = Vec::new();
+        for (id, order) in view.open_erasures() {
+            let reports = by_tenant.entry(&order.tenant).or_insert_with(|| reports_of(&order.tenant));
+            if complete.len() < CLOSED_MAX && !reports.is_empty() && erase::awaited(*id, reports).is_empty() {
+                complete.push(*id);
+            }
+        }
+        if !complete.is_empty() {
+            // A proposal that fails is made again after the next check.
+            let _ = propose_here(&erasure.control, &control, "", ControlCommandV1::CloseErasures(complete)).await;
+        }
+    }
+}

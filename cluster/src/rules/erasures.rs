@@ -1,0 +1,101 @@
+//! Erasures in the control group. One is *open* until the leader has seen that every partition of its
+//! tenant has completed it, and has closed it ([`crate::erasure::close`]).
+//!
+//! Only open erasures are bounded, and compaction drops the closed ones. They enforce nothing: the
+//! keys are destroyed, and each partition's own state says which.
+
+use std::collections::BTreeMap;
+
+use nethical_protocol::error::Problem;
+use nethical_protocol::ids::ControlRevision;
+use nethical_protocol::limits::ERASURES_OPEN_MAX;
+
+use super::{ControlState, ErasureV1, EventV1, RevisedEventV1, check_length, invalid, legal_holds, tenants};
+
+/// Open erasures, by the revision that ordered them.
+pub type OpenErasures = BTreeMap<ControlRevision, ErasureV1>;
+
+/// Applies an event. Ignores events about other things.
+pub(super) fn fold(open: &mut OpenErasures, event: &RevisedEventV1) {
+    match &event.event {
+        EventV1::SubjectErased(erasure) => drop(open.insert(event.revision, erasure.clone())),
+        EventV1::ErasuresClosed(ids) => ids.iter().for_each(|id| drop(open.remove(id))),
+        _ => {}
+    }
+}
+
+/// Every erasure gets its own event, because it also covers everything recorded since the last one.
+pub(super) fn open(state: &ControlState, erasure: &ErasureV1) -> Result<Option<EventV1>, Problem> {
+    check_length("the reason", &erasure.reason)?;
+    if state.erasures_open >= ERASURES_OPEN_MAX as u64 {
+        let next = "bring back the nodes that they await";
+        return Err(invalid(format!("{ERASURES_OPEN_MAX} erasures are not complete yet; {next}")));
+    }
+    legal_holds::check_erasure(state, erasure)?;
+    match tenants(state).contains_key(erasure.tenant.as_str()) {
+        true => Ok(Some(EventV1::SubjectErased(ErasureV1 { at_ns: state.now_ns(), ..erasure.clone() }))),
+        false => Err(invalid(format!("there is no tenant {:?}", erasure.tenant))),
+    }
+}
+
+/// Event that closes those of these erasures that are open. `None` if none is.
+pub(super) fn close(state: &ControlState, ids: &[ControlRevision]) -> Option<EventV1> {
+    let mut open = OpenErasures::new();
+    state.events().iter().for_each(|event| fold(&mut open, event));
+    let closed: Vec<ControlRevision> = ids.iter().copied().filter(|id| open.remove(id).is_some()).collect();
+    (!closed.is_empty()).then_some(EventV1::ErasuresClosed(closed))
+}
+
+#[cfg(test)]
+mod tests {
+    use nethical_protocol::control::TenantSpec;
+    use nethical_protocol::ids::KeyedId;
+
+    use super::*;
+    use crate::rules::signing_keys::EventPosition;
+    use crate::rules::{ChangeV1, Changed, ControlCommandV1};
+
+    fn submit(state: &mut ControlState, change: ControlCommandV1) -> Option<ControlRevision> {
+        match state.apply(&ChangeV1 { now_ns: 1, by: String::new(), change }, EventPosition::default()) {
+            Changed::Revision(revision) => Some(revision),
+            Changed::Unchanged(_) | Changed::Refused(_) => None,
+        }
+    }
+
+    fn with_tenant() -> ControlState {
+        let mut state = ControlState::default();
+        submit(&mut state, ControlCommandV1::PutTenant { spec: TenantSpec::named("bank"), wrapped_key: vec![1] });
+        state
+    }
+
+    fn erase(state: &mut ControlState) -> Option<ControlRevision> {
+        let (tenant, subject) = ("bank".to_owned(), KeyedId(u128::from(state.revision().0).to_le_bytes()));
+        let erasure = ErasureV1 { tenant, subject, is_person: true, reason: String::new(), at_ns: 0 };
+        submit(state, ControlCommandV1::Erase(erasure))
+    }
+
+    #[test]
+    fn a_hundred_thousand_erasures_are_accepted_and_only_the_open_one_stays() {
+        let mut state = with_tenant();
+        let stuck = erase(&mut state).expect("it is accepted");
+        for _ in 0..400 {
+            let ids = (0..250).map(|_| erase(&mut state).expect("it is accepted")).collect();
+            submit(&mut state, ControlCommandV1::CloseErasures(ids)).expect("they were open");
+            state.compact(state.revision(), 100);
+        }
+        let kept: Vec<ControlRevision> = state.events().iter().map(|event| event.revision).collect();
+        assert_eq!(kept, [ControlRevision(1), stuck, state.revision()]);
+        assert_eq!((state.erasures_open, state.summaries.len()), (1, 99));
+    }
+
+    #[test]
+    fn at_the_bound_each_closed_erasure_makes_space_for_one() {
+        let mut state = with_tenant();
+        state.erasures_open = ERASURES_OPEN_MAX as u64 - 1;
+        let last = erase(&mut state).expect("there is capacity");
+        assert_eq!(erase(&mut state), None);
+        let close = || ControlCommandV1::CloseErasures(vec![last, last, ControlRevision(1)]);
+        assert!(submit(&mut state, close()).is_some() && submit(&mut state, close()).is_none());
+        assert!(erase(&mut state).is_some() && erase(&mut state).is_none());
+    }
+}
