@@ -304,9 +304,6 @@ pub const OVERLAP_S_DEFAULT: u64 = 7 * 24 * 3_600;
 /// Key-encryption keys of a partition that wait for destruction at once. Beyond it, the next
 /// erasure waits.
 pub const RETIRED_RINGS_MAX: usize = 16;
-/// Legal holds that a cluster remembers, lifted ones included (about 150 B each in every
-/// partition).
-pub const LEGAL_HOLDS_MAX: usize = 4_096;
 /// Legal holds in force at once.
 pub const LEGAL_HOLDS_ACTIVE_MAX: usize = 256;
 /// Shortest retention time, seconds.
@@ -355,7 +352,6 @@ const _: () = {
     assert!(SEARCH_BYTES_MAX + ENTRY_BYTES_MAX + SEARCH_PAGE_MAX * 64 < FRAME_BYTES_MAX);
     assert!(RULES_BYTES_MAX * 2 < SNAPSHOT_BYTES_MAX as u64);
     assert!(SNAPSHOT_CHUNK_BYTES < FRAME_BYTES_MAX);
-    assert!(LEGAL_HOLDS_ACTIVE_MAX <= LEGAL_HOLDS_MAX);
     assert!(RETENTION_S_MIN <= RETENTION_S_MAX && RETENTION_S_MAX < u64::MAX / 1_000_000_000);
     assert!(SLOTS.is_power_of_two());
 };

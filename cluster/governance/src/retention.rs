@@ -98,6 +98,17 @@ impl LegalHold {
         self.until_ns == u64::MAX
     }
 
+    /// True if this hold may have taken over bodies from an earlier one.
+    fn may_continue(&self, earlier: &Self) -> bool {
+        let may_overlap = match (self.fact.scope, earlier.fact.scope) {
+            (LegalScope::Agent(own), LegalScope::Agent(other))
+            | (LegalScope::Person(own), LegalScope::Person(other)) => own == other,
+            _ => true,
+        };
+        let is_in_time = self.since_ns < earlier.until_ns.saturating_add(grace_ns());
+        self.fact.tenant == earlier.fact.tenant && may_overlap && is_in_time
+    }
+
     fn covers(&self, body: &BodyFacts) -> bool {
         let LegalHoldFact { scope, from_ns, to_ns, .. } = self.fact;
         let in_time = from_ns <= body.at_ns && (to_ns == 0 || body.at_ns < to_ns);
@@ -111,8 +122,8 @@ impl LegalHold {
 }
 
 /// Retention times and legal holds of all tenants, as the group has applied them. About 120 B per
-/// tenant with its own times, and 130 B per hold. Lifted holds are kept, because a later hold may
-/// continue to keep their bodies.
+/// tenant with its own times, and 130 B per hold. A lifted hold is kept while a later hold may
+/// continue to keep its bodies.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Retention {
     pub(crate) tenants: BTreeMap<KeyedId, Ages>,
@@ -191,6 +202,17 @@ impl Retention {
         let ages = self.of(fact.tenant);
         let dropped = RetentionClass::ALL.map(|class| ages.dropped_before(class, now_ns));
         self.holds.insert((fact.tenant, id), LegalHold { fact, since_ns: now_ns, until_ns: u64::MAX, dropped });
+        self.forget_lifted(now_ns);
+    }
+
+    /// Forgets the holds that no longer have an effect on any body.
+    fn forget_lifted(&mut self, now_ns: u64) {
+        for (key, hold) in std::mem::take(&mut self.holds).into_iter().rev() {
+            let is_live = hold.until_ns.saturating_add(grace_ns()) > now_ns;
+            if is_live || self.holds.values().any(|later| later.may_continue(&hold)) {
+                self.holds.insert(key, hold);
+            }
+        }
     }
 
     pub(crate) fn lift(&mut self, id: ControlRevision, now_ns: u64) {

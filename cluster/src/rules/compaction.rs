@@ -16,7 +16,7 @@
 //!   snapshot from its beginning ([`super::view::ControlView::apply_page`]).
 //!
 //! Only rules that are replaced as a whole are compacted. Events about the cluster's policies,
-//! members, signing keys and legal holds stay: they are small, and only operators of the
+//! members and signing keys stay: they are small, and only operators of the
 //! cluster cause them.
 
 use std::collections::BTreeSet;
@@ -25,6 +25,7 @@ use nethical_protocol::ids::ControlRevision;
 use nethical_protocol::limits::RULES_BYTES_MAX;
 use nethical_protocol::size::page_len;
 
+use super::legal_holds::LegalHoldLiftedV1;
 use super::{ControlState, EventV1, RevisedEventV1, RuleKey, RulesPageV1, is_long_expired};
 
 /// Growth of the history, in encoded bytes, after which it is compacted.
@@ -128,10 +129,11 @@ fn disposition<'a>(
         }
         EventV1::Hold { .. } => !later.contains(&RuleKey::Hold(revised.revision)),
         EventV1::HoldVoiced { id, .. } => !later.contains(&RuleKey::Hold(*id)),
-        EventV1::HoldLifted { id, .. } => {
+        EventV1::HoldLifted { id, .. } | EventV1::LegalHoldLifted(LegalHoldLiftedV1 { id, .. }) => {
             later.insert(RuleKey::Hold(*id));
             is_recent
         }
+        EventV1::LegalHold(_) => !later.contains(&RuleKey::Hold(revised.revision)),
         EventV1::SubjectErased(_) => !later.contains(&RuleKey::Erasure(revised.revision)),
         EventV1::ErasuresClosed(ids) => {
             later.extend(ids.iter().copied().map(RuleKey::Erasure));

@@ -4,10 +4,11 @@
 //! hold stays erased. During a hold, nothing is erased that it may cover.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::ControlRevision;
-use nethical_protocol::limits::{LEGAL_HOLDS_ACTIVE_MAX, LEGAL_HOLDS_MAX};
+use nethical_protocol::limits::LEGAL_HOLDS_ACTIVE_MAX;
 use nethical_protocol::settings::retention::LegalScope;
 
 use super::{ControlState, ErasureV1, EventV1, RevisedEventV1, check_length, check_tenant, invalid};
@@ -54,6 +55,8 @@ impl LegalHoldV1 {
 pub struct LegalHoldLiftedV1 {
     /// Revision that set the hold.
     pub id: ControlRevision,
+    /// The hold, because compaction drops the event that set it.
+    pub hold: LegalHoldV1,
     /// Name of the person who requested it, as given.
     pub by: String,
     /// Time of the request by the control leader's wall clock, in nanoseconds since 1970.
@@ -67,10 +70,16 @@ pub type LegalHolds = BTreeMap<ControlRevision, (LegalHoldV1, Option<(ControlRev
 pub(super) fn fold(holds: &mut LegalHolds, event: &RevisedEventV1) {
     if let EventV1::LegalHold(hold) = &event.event {
         holds.insert(event.revision, (hold.clone(), None));
-    } else if let EventV1::LegalHoldLifted(lifted) = &event.event
-        && let Some((_, end)) = holds.get_mut(&lifted.id)
-    {
-        *end = Some((event.revision, lifted.clone()));
+    } else if let EventV1::LegalHoldLifted(lifted) = &event.event {
+        holds.insert(lifted.id, (lifted.hold.clone(), Some((event.revision, lifted.clone()))));
+    }
+}
+
+/// Forgets the holds that were lifted at or before the horizon, as compaction does.
+pub(super) fn forget_lifted(holds: &mut Arc<LegalHolds>, horizon: ControlRevision) {
+    let is_old = |end: &Option<(ControlRevision, _)>| end.as_ref().is_some_and(|(lifted, _)| *lifted <= horizon);
+    if holds.values().any(|(_, end)| is_old(end)) {
+        Arc::make_mut(holds).retain(|_, (_, end)| !is_old(end));
     }
 }
 
@@ -86,11 +95,6 @@ pub(super) fn set(state: &ControlState, asked: &LegalHoldV1) -> Result<Option<Ev
     if standing.clone().any(|(hold, _)| hold.is_same(asked)) {
         return Ok(None);
     }
-    if held.len() >= LEGAL_HOLDS_MAX {
-        return Err(invalid(format!(
-            "the cluster remembers {LEGAL_HOLDS_MAX} legal holds, and has no capacity for another one"
-        )));
-    }
     if standing.count() >= LEGAL_HOLDS_ACTIVE_MAX {
         return Err(invalid(format!("{LEGAL_HOLDS_ACTIVE_MAX} legal holds stand; lift one that nobody needs first")));
     }
@@ -103,8 +107,8 @@ pub(super) fn lift(state: &ControlState, id: ControlRevision, by: &str) -> Resul
     match all(state).get(&id) {
         None => Err(Problem::new(Code::NotFound, format!("there is no legal hold {id}"))),
         Some((_, Some(_))) => Ok(None),
-        Some((_, None)) => {
-            let lifted = LegalHoldLiftedV1 { id, by: by.to_owned(), at_ns: state.now_ns() };
+        Some((hold, None)) => {
+            let lifted = LegalHoldLiftedV1 { id, hold: hold.clone(), by: by.to_owned(), at_ns: state.now_ns() };
             Ok(Some(EventV1::LegalHoldLifted(lifted)))
         }
     }

@@ -90,3 +90,20 @@ fn standing_holds_are_bounded() {
     let refused = submit(&mut state, hold(LegalScope::Tenant)).expect_err("there is no capacity");
     assert_eq!(refused.code, Code::InvalidControl);
 }
+
+#[test]
+fn a_lifted_hold_is_listed_until_the_horizon_and_a_standing_one_for_ever() {
+    let mut state = control();
+    let standing = submit(&mut state, hold(LegalScope::Person(subject(1)))).expect("it stands");
+    let mut last = 0;
+    for _ in 0..5_000 {
+        last = submit(&mut state, hold(LegalScope::Tenant)).expect("there is capacity");
+        submit(&mut state, lift(last)).expect("it stood");
+        state.compact(state.revision(), 2);
+    }
+    let mut holds = Arc::new(all(&state));
+    let listed = |holds: &LegalHolds| holds.iter().map(|(id, (_, end))| (id.0, end.is_some())).collect::<Vec<_>>();
+    assert_eq!((listed(&holds), state.events().len()), (vec![(standing, false), (last, true)], 3));
+    forget_lifted(&mut holds, state.revision());
+    assert_eq!(listed(&holds), [(standing, false)]);
+}

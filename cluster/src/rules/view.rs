@@ -150,6 +150,7 @@ impl ControlView {
             self.fold(event, ring, prepared)?;
         }
         self.revision = page.through;
+        legal_holds::forget_lifted(&mut self.legal_holds, page.horizon);
         let compacted = self.compacted;
         Arc::make_mut(&mut self.facts).retain(|fact| fact.revision > compacted);
         let mut summaries = self.summaries.write();
@@ -534,7 +535,7 @@ impl ControlView {
         ordered.filter(|(id, _)| is_closed(*id)).take(count).map(|(id, erasure)| (id, erasure.clone())).collect()
     }
 
-    /// All legal holds.
+    /// The legal holds that stand, or were lifted after the horizon.
     pub fn legal_holds(&self) -> &LegalHolds {
         &self.legal_holds
     }

@@ -179,3 +179,43 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn lifted_holds_do_not_pile_up_although_one_always_stands() {
+    let mut retention = Retention::default();
+    for turn in 1..=5_000u64 {
+        let agent = KeyedId(u128::from(turn).to_le_bytes());
+        retention.hold(ControlRevision(turn), on(LegalScope::Agent(agent)), turn * HOUR_NS);
+        retention.lift(ControlRevision(turn - 1), turn * HOUR_NS);
+    }
+    assert_eq!(retention.holds.len(), 2);
+}
+
+proptest! {
+    #[test]
+    fn forgetting_lifted_holds_changes_the_state_of_no_body(
+        steps in prop::collection::vec((0..4u64, 0..8usize), 1..40),
+    ) {
+        let scopes = [LegalScope::Tenant, LegalScope::Agent(A), LegalScope::Agent(P), LegalScope::Person(P)];
+        let (mut retention, mut standing, mut now_ns) = (Retention::default(), Vec::new(), 0);
+        retention.set(T, ages(1), 0);
+        let mut model = retention.clone();
+        for (id, (wait, pick)) in (1..).map(ControlRevision).zip(steps) {
+            now_ns += wait * HOUR_NS / 2;
+            if let Some(scope) = scopes.get(pick) {
+                retention.hold(id, on(*scope), now_ns);
+                model.holds.insert((T, id), retention.holds[&(T, id)]);
+                standing.push(id);
+            } else if !standing.is_empty() {
+                let lifted = standing.remove(pick % standing.len());
+                retention.lift(lifted, now_ns);
+                model.lift(lifted, now_ns);
+            }
+            for (at_h, person) in (0..=now_ns / HOUR_NS).flat_map(|at_h| [(at_h, None), (at_h, Some(P))]) {
+                let body = BodyFacts { person, ..routine(at_h) };
+                let state = |of: &Retention| (of.is_expired(&body, now_ns), of.may_drop(&body, now_ns));
+                prop_assert_eq!(state(&retention), state(&model));
+            }
+        }
+    }
+}

@@ -1,7 +1,7 @@
 //! Snapshot records of retention times and legal holds.
 
 use nethical_protocol::ids::{ControlRevision, KeyedId};
-use nethical_protocol::limits::{LEGAL_HOLDS_MAX, TENANTS_MAX};
+use nethical_protocol::limits::TENANTS_MAX;
 
 use super::{SnapshotError, contents, pairs};
 use crate::retention::{Ages, LegalHold, Retention};
@@ -19,8 +19,8 @@ pub(super) fn record(retention: &Retention) -> RetentionV1 {
 
 pub(super) fn read(record: RetentionV1) -> Result<Retention, SnapshotError> {
     let counts = (record.tenants.len(), record.holds.len());
-    if counts.0 > TENANTS_MAX || counts.1 > LEGAL_HOLDS_MAX {
-        return Err(contents("ages and legal holds are out of their bounds"));
+    if counts.0 > TENANTS_MAX {
+        return Err(contents("more tenants have ages than a cluster can have"));
     }
     let retention = Retention {
         tenants: record.tenants.into_iter().collect(),
