@@ -15,9 +15,7 @@
 //! - Tombstones and summaries are dropped at the *horizon*. A node that lags behind it loads the
 //!   snapshot from its beginning ([`super::view::ControlView::apply_page`]).
 //!
-//! Only rules that are replaced as a whole are compacted. Events about the cluster's policies,
-//! members and signing keys stay: they are small, and only operators of the
-//! cluster cause them.
+//! Events about members and signing keys stay.
 
 use std::collections::BTreeSet;
 
@@ -26,6 +24,7 @@ use nethical_protocol::limits::RULES_BYTES_MAX;
 use nethical_protocol::size::page_len;
 
 use super::legal_holds::LegalHoldLiftedV1;
+use super::policies::{BundleDigest, POLICY_REVISIONS_KEPT};
 use super::{ControlState, EventV1, RevisedEventV1, RuleKey, RulesPageV1, is_long_expired};
 
 /// Growth of the history, in encoded bytes, after which it is compacted.
@@ -35,11 +34,14 @@ const COMPACT_AFTER_BYTES: u64 = 4 * 1024 * 1024;
 enum Disposition {
     Keep,
     Discard,
-    /// The event created a credential that is gone. The expiry that it gave another one must stay.
-    KeepExpiry {
-        id: String,
-        until_ns: u64,
-    },
+    /// Only this part of the event is still needed.
+    Rewrite(Box<EventV1>),
+}
+
+impl Disposition {
+    fn keep_if(is_needed: bool) -> Self {
+        if is_needed { Self::Keep } else { Self::Discard }
+    }
 }
 
 impl ControlState {
@@ -64,9 +66,9 @@ impl ControlState {
             match planned.pop().unwrap_or(Disposition::Keep) {
                 Disposition::Keep => self.events.push(event),
                 Disposition::Discard => self.summaries.push(event.summary()),
-                Disposition::KeepExpiry { id, until_ns } => {
+                Disposition::Rewrite(part) => {
                     self.summaries.push(event.summary());
-                    event.event = EventV1::CredentialExpiry { id, until_ns };
+                    event.event = *part;
                     self.events.push(event);
                 }
             }
@@ -108,9 +110,10 @@ fn dispositions(events: &[RevisedEventV1], horizon: ControlRevision, now_ns: u64
             later.insert(RuleKey::Hold(event.revision));
         }
     }
-    let mut planned = Vec::with_capacity(events.len());
+    let (mut planned, mut policies) = (Vec::with_capacity(events.len()), LaterPolicies::before(events));
     for event in events.iter().rev() {
-        planned.push(disposition(event, &mut later, horizon));
+        let of_policy = policies.disposition(&event.event, event.revision > horizon);
+        planned.push(of_policy.unwrap_or_else(|| disposition(event, &mut later, horizon)));
     }
     planned
 }
@@ -147,7 +150,11 @@ fn disposition<'a>(
                 && later.insert(RuleKey::CredentialExpiry(old))
                 && !is_current
             {
-                return Disposition::KeepExpiry { id: old.clone(), until_ns: *until_ns };
+                // The credential is gone. The expiry that it gave another one must stay.
+                return Disposition::Rewrite(Box::new(EventV1::CredentialExpiry {
+                    id: old.clone(),
+                    until_ns: *until_ns,
+                }));
             }
             is_current
         }
@@ -160,7 +167,63 @@ fn disposition<'a>(
         }
         event => event.rule().is_none_or(|(key, is_removal)| later.insert(key) && (is_recent || !is_removal)),
     };
-    if is_needed { Disposition::Keep } else { Disposition::Discard }
+    Disposition::keep_if(is_needed)
+}
+
+/// What later events have done with the cluster's bundles, in a scan from the newest event back.
+#[derive(Default)]
+struct LaterPolicies {
+    /// Bundles that were stored or removed.
+    replaced: BTreeSet<BundleDigest>,
+    activated: BTreeSet<BundleDigest>,
+    /// Number of activations and changes of the canary.
+    revisions: usize,
+    /// True once the active bundle is known at each of the newest [`POLICY_REVISIONS_KEPT`].
+    has_base: bool,
+    has_shadow: bool,
+    /// The bundle that was last put in the shadow. Its activation has ended that.
+    last_shadow: Option<BundleDigest>,
+}
+
+impl LaterPolicies {
+    fn before(events: &[RevisedEventV1]) -> Self {
+        let last_shadow = events.iter().rev().find_map(|revised| match revised.event {
+            EventV1::PolicyShadowed { digest } => Some(digest),
+            _ => None,
+        });
+        Self { last_shadow: last_shadow.flatten(), ..Self::default() }
+    }
+
+    /// `None` for events about other things.
+    fn disposition(&mut self, event: &EventV1, is_recent: bool) -> Option<Disposition> {
+        Some(Disposition::keep_if(match event {
+            EventV1::Policy { digest, .. } => match (self.needs_activation(digest), self.replaced.insert(*digest)) {
+                (true, false) => {
+                    return Some(Disposition::Rewrite(Box::new(EventV1::PolicyActivated { digest: *digest })));
+                }
+                (_, is_stored) => is_stored,
+            },
+            EventV1::PolicyActivated { digest } => self.needs_activation(digest),
+            EventV1::BundleStored { digest, .. } => self.replaced.insert(*digest),
+            EventV1::BundleRemoved { digest } => self.replaced.insert(*digest) && is_recent,
+            EventV1::PolicyShadowed { .. } => !std::mem::replace(&mut self.has_shadow, true),
+            EventV1::CanarySet { .. } | EventV1::CanaryEnded => {
+                self.revisions += 1;
+                self.revisions <= POLICY_REVISIONS_KEPT
+            }
+            _ => return None,
+        }))
+    }
+
+    /// The newest activations explain decisions. The last one of a stored bundle says that it was
+    /// active, and whether it is the previous one.
+    fn needs_activation(&mut self, digest: &BundleDigest) -> bool {
+        self.revisions += 1;
+        let is_new = !self.has_base;
+        self.has_base = self.revisions >= POLICY_REVISIONS_KEPT;
+        let is_last = self.activated.insert(*digest);
+        is_new || (is_last && (!self.replaced.contains(digest) || self.last_shadow == Some(*digest)))
+    }
 }
 
 #[cfg(test)]

@@ -14,6 +14,9 @@ use nethical_protocol::limits::{POLICY_BUNDLES_MAX, POLICY_STORE_BYTES_MAX};
 
 use super::{EventV1, RevisedEventV1};
 
+/// Number of policy revisions whose bundles a node keeps for explaining older decisions.
+pub(super) const POLICY_REVISIONS_KEPT: usize = 16;
+
 /// SHA-256 of a bundle's text.
 pub type BundleDigest = [u8; 32];
 

@@ -1,5 +1,7 @@
 //! Tests the life cycle of policy bundles: stored, active, rolled back, in the shadow, removed.
 
+use proptest::prelude::*;
+
 use nethical_protocol::control::ControlFact;
 
 use super::super::{ChangeV1, Changed, ControlCommandV1, ControlState};
@@ -252,4 +254,69 @@ fn a_node_that_comes_late_knows_the_bundles_in_force_and_in_the_shadow_though_ol
     submit(&mut state, ControlCommandV1::ActivateBundle { digest: candidate });
     assert!(view(&state).shadow().is_none());
     assert_eq!(view(&state).facts_after(ControlRevision(0), usize::MAX).len() as u64, state.revision().0);
+}
+
+/// The active bundle and the canary at each of the newest policy revisions.
+fn newest_revisions(state: &ControlState) -> Vec<(ControlRevision, Option<BundleDigest>, Option<Canary>)> {
+    let (mut bundles, mut found) = (Bundles::default(), Vec::new());
+    for revised in state.events() {
+        bundles.fold(revised);
+        if let EventV1::Policy { .. }
+        | EventV1::PolicyActivated { .. }
+        | EventV1::CanarySet { .. }
+        | EventV1::CanaryEnded = revised.event
+        {
+            found.push((revised.revision, bundles.active(), bundles.canary().map(|(canary, _)| canary)));
+        }
+    }
+    found.split_off(found.len().saturating_sub(POLICY_REVISIONS_KEPT))
+}
+
+proptest! {
+    #[test]
+    fn compaction_changes_no_bundle_for_a_new_node_or_one_that_lags(
+        steps in prop::collection::vec((0..12u8, 0..6u8, prop::option::weighted(0.3, 0..4u64), 0..40u8), 1..200),
+    ) {
+        let (mut whole, mut state) = (ControlState::default(), ControlState::default());
+        let (mut lagging, mut known) = (Bundles::default(), ControlRevision(0));
+        for (kind, number, lag, reads) in steps {
+            // Two bundles are activated seldom, so that their last activations are old.
+            let (often, digest) = (number % 4, digest(number));
+            let change = match kind {
+                0 => put(number, 1),
+                1..=4 => put(often, 1),
+                5 => store(number, 1),
+                6 | 7 => ControlCommandV1::CanaryBundle { digest, percent: reads + 1 },
+                8 => ControlCommandV1::ShadowPolicy { digest: Some(digest).filter(|_| number > 0) },
+                9 => ControlCommandV1::RollbackPolicy,
+                _ => ControlCommandV1::RemoveBundle { digest },
+            };
+            prop_assert_eq!(submit(&mut state, change.clone()), submit(&mut whole, change));
+            if let Some(lag) = lag {
+                state.compact(ControlRevision(state.revision().0.saturating_sub(lag)), u64::MAX);
+            }
+            if reads == 0 {
+                state.page_after(known, usize::MAX).events.iter().for_each(|event| lagging.fold(event));
+                known = state.revision();
+                prop_assert_eq!(&lagging, &bundles(&whole));
+            }
+        }
+        state.compact(state.revision(), 0);
+        prop_assert_eq!(bundles(&state), bundles(&whole));
+        prop_assert_eq!(newest_revisions(&state), newest_revisions(&whole));
+    }
+}
+
+#[test]
+fn the_history_of_policies_stays_short_and_an_ended_shadow_stays_ended() {
+    let mut state = ControlState::default();
+    for change in [put(0, 1), store(255, 1), ControlCommandV1::ShadowPolicy { digest: Some(digest(255)) }, put(255, 1)]
+    {
+        revision(submit(&mut state, change));
+    }
+    for turn in 0..1_000 {
+        revision(submit(&mut state, put((turn % 200) as u8, 1)));
+        state.compact(state.revision(), 0);
+    }
+    assert_eq!((state.events().len(), bundles(&state).shadow()), (POLICY_BUNDLES_MAX + 2, None));
 }

@@ -36,7 +36,7 @@ use crate::rules::credentials::issuers::Issuers;
 use crate::rules::ended::Ended;
 use crate::rules::erasures::{self, OpenErasures};
 use crate::rules::legal_holds::{LegalHoldV1, LegalHolds};
-use crate::rules::policies::Bundles;
+use crate::rules::policies::{Bundles, POLICY_REVISIONS_KEPT};
 use crate::rules::prices::Prices;
 use crate::rules::signing_keys::Signing;
 use crate::rules::tenant_policies::{BundleEventV1, InForce, TenantBundles};
@@ -45,9 +45,6 @@ use crate::rules::tools::{Patterns, ToolMatcher};
 mod tenant;
 
 pub use tenant::Tenant;
-
-/// Number of earlier bundles kept for explaining older decisions.
-const BUNDLES_KEPT_MAX: usize = 16;
 
 /// Rules of the cluster at one revision.
 #[derive(Clone, Default)]
@@ -297,7 +294,7 @@ impl ControlView {
         if let Some(active) = self.parsed(digest, prepared)?.filter(|_| candidate.is_some() == canary.is_some()) {
             self.bundles.insert(at, ActiveBundles { active, canary: candidate });
         }
-        while self.bundles.len() > BUNDLES_KEPT_MAX {
+        while self.bundles.len() > POLICY_REVISIONS_KEPT {
             self.bundles.pop_first();
         }
         self.set_shadow(prepared);
