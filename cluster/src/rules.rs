@@ -681,6 +681,7 @@ enum RuleKey<'a> {
     Price(&'a str),
     Channel(ControlRevision),
     Erasure(ControlRevision),
+    Topology,
 }
 
 /// An erasure as recorded in the cluster.

@@ -15,7 +15,8 @@
 //! - Tombstones and summaries are dropped at the *horizon*. A node that lags behind it loads the
 //!   snapshot from its beginning ([`super::view::ControlView::apply_page`]).
 //!
-//! Events about members and signing keys stay.
+//! Events about signing keys stay, because verifiers need every key that ever signed. So does the end
+//! of a tenant, whose name is never given again.
 
 use std::collections::BTreeSet;
 
@@ -61,6 +62,7 @@ impl ControlState {
         let (compacted, horizon) = (self.compacted, self.horizon);
         let covered = self.events.partition_point(|event| event.revision <= compacted);
         super::credentials::record_adoptions(&mut self.events[..covered]);
+        super::topology::fold_into_last(&mut self.events[..covered]);
         let mut planned = dispositions(&self.events[..covered], horizon, self.now_ns);
         for mut event in std::mem::take(&mut self.events) {
             match planned.pop().unwrap_or(Disposition::Keep) {
@@ -137,6 +139,7 @@ fn disposition<'a>(
             is_recent
         }
         EventV1::LegalHold(_) => !later.contains(&RuleKey::Hold(revised.revision)),
+        EventV1::Topology(_) => later.insert(RuleKey::Topology),
         EventV1::SubjectErased(_) => !later.contains(&RuleKey::Erasure(revised.revision)),
         EventV1::ErasuresClosed(ids) => {
             later.extend(ids.iter().copied().map(RuleKey::Erasure));

@@ -111,6 +111,8 @@ pub(super) fn settle(state: &ControlState, settlement: &SettlementV1) -> Result<
     check_tenant(state, tenant)?;
     let outdates = |later: &RevisedEventV1| match &later.event {
         EventV1::Tenant { spec, .. } => spec.tenant == *tenant,
+        // Compaction may have folded a handoff into it.
+        EventV1::Topology(_) if later.revision <= state.compacted => *is_accepted,
         EventV1::Topology(changed) => *is_accepted && matches!(changed.change, Change::HandoffBegun(..)),
         _ => false,
     };
@@ -216,7 +218,12 @@ mod tests {
         state.push(EventV1::Topology(TopologyChangeV1 { bootstrapped: None, change }), "");
         report(&mut state, 2, true);
         assert_eq!(home(&state, "jp-1"), "pending");
-        report(&mut state, 3, true);
+        let change = Change::Unpinned { group: GroupId(2) };
+        state.push(EventV1::Topology(TopologyChangeV1 { bootstrapped: None, change }), "");
+        state.compact(state.revision(), 0);
+        report(&mut state, 2, true);
+        assert_eq!(home(&state, "jp-1"), "pending", "also once the handoff's event is dropped");
+        report(&mut state, 4, true);
         assert_eq!(home(&state, "jp-1"), "tokyo");
     }
 }

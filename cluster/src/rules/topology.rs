@@ -2,7 +2,7 @@
 //!
 //! The first event also records the topology from before it. All replicas of the control group and
 //! all nodes therefore get the same result, whatever this release would compute for the initial
-//! members.
+//! members. Compaction does the same for the last event, and drops the earlier ones.
 
 use nethical_protocol::error::Problem;
 use nethical_protocol::ids::NodeId;
@@ -15,7 +15,7 @@ use super::{ControlState, EventV1, RevisedEventV1, invalid};
 /// A change of the topology. Frozen per version.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct TopologyChangeV1 {
-    /// Topology before the first change. `None` in later events.
+    /// Topology before the change, in the first event that the history has. `None` in later ones.
     pub bootstrapped: Option<Topology>,
     /// The change.
     pub change: Change,
@@ -72,8 +72,20 @@ pub fn of(events: &[RevisedEventV1]) -> Option<Topology> {
 /// Applies an event. Ignores events about other things.
 pub(super) fn fold(topology: &mut Option<Topology>, event: &EventV1) {
     if let EventV1::Topology(TopologyChangeV1 { bootstrapped, change }) = event {
-        let topology = topology.get_or_insert_with(|| bootstrapped.clone().unwrap_or_default());
-        topology.fold(change);
+        if bootstrapped.is_some() {
+            topology.clone_from(bootstrapped);
+        }
+        topology.get_or_insert_default().fold(change);
+    }
+}
+
+/// Writes the result of all earlier changes into the last one, which then supersedes them.
+pub(super) fn fold_into_last(events: &mut [RevisedEventV1]) {
+    let last = events.iter().rposition(|revised| matches!(revised.event, EventV1::Topology(_))).unwrap_or(0);
+    if let Some(before) = of(&events[..last])
+        && let EventV1::Topology(changed) = &mut events[last].event
+    {
+        changed.bootstrapped = Some(before);
     }
 }
 
@@ -115,5 +127,26 @@ mod tests {
         assert!(matches!(drain(bootstrapped.clone(), 9), Changed::Refused(_)));
         let known = of(state.events()).expect("it has changed");
         assert_eq!((known.epoch, known.groups), (1, bootstrapped.groups));
+    }
+
+    #[test]
+    fn compaction_leaves_one_event_from_which_new_and_lagging_nodes_get_the_topology() {
+        let nodes: Vec<RingNode> = (1..=3).map(|node| RingNode::in_region(NodeId(node), "eu-west-1")).collect();
+        let (mut state, mut whole, mut lagging) = (ControlState::default(), Topology::initial(&nodes, 3), None);
+        for turn in 0..101 {
+            let change = Change::Silent { node: NodeId(2), is_silent: turn % 2 == 0 };
+            let request = TopologyChangeV1 { bootstrapped: Some(whole.clone()), change: change.clone() };
+            let entry = ChangeV1 { now_ns: 1, by: String::new(), change: ControlCommandV1::Topology(request) };
+            assert!(matches!(state.apply(&entry, EventPosition::default()), Changed::Revision(_)));
+            whole.fold(&change);
+            if turn % 10 == 0 {
+                state.compact(state.revision(), 0);
+            }
+            if turn == 13 {
+                lagging = of(state.events());
+            }
+        }
+        state.events().iter().for_each(|revised| fold(&mut lagging, &revised.event));
+        assert_eq!((state.events().len(), of(state.events()), lagging), (1, Some(whole.clone()), Some(whole)));
     }
 }
