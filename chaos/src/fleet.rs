@@ -180,6 +180,11 @@ impl Fleet {
         members.iter().map(|member| format!("http://{}", member.http)).collect::<Vec<_>>().join(",")
     }
 
+    /// Returns the HTTP listeners of all nodes.
+    pub fn listeners(&self) -> Vec<String> {
+        self.members.values().map(|member| format!("http://{}", member.http)).collect()
+    }
+
     /// Returns a node.
     pub fn member(&mut self, id: u64) -> anyhow::Result<&mut Member> {
         self.members.get_mut(&id).with_context(|| format!("there is no node {id}"))

@@ -5,6 +5,7 @@ use serde::Serialize;
 use crate::answers::{Answers, Period};
 use crate::check::{Checked, RECOVERY_WAIT, Recovery};
 use crate::load::Achieved;
+use crate::orders::{Kind, Order};
 use crate::plan::{Capacity, Plan};
 use crate::steps::Done;
 
@@ -23,6 +24,8 @@ pub struct Findings {
     pub regions: Vec<RegionFindings>,
     /// Nodes that lead no partition which has decided something; `None` if the plan does not ask.
     pub idle_nodes: Option<Vec<u64>>,
+    /// The orders that were acknowledged during the run.
+    pub orders: Vec<Order>,
     /// Comparison of the clients' journals with the audit trail.
     pub journal: Checked,
     /// Comparison of a limit's count with the audit trail.
@@ -98,6 +101,9 @@ pub fn evaluate(plan: &Plan, findings: &Findings) -> Vec<Outcome> {
         findings.regions.iter().flat_map(|region| bounds(plan, region, has_all_steps)).collect();
     let bounds_hold = outcomes.iter().all(|outcome| outcome.status != Status::Missed);
     outcomes.extend(promises(plan, findings, has_all_steps));
+    if !plan.steps.is_empty() {
+        outcomes.extend(Kind::ALL.map(|kind| obeyed(kind, &findings.orders)));
+    }
     outcomes.extend(plan.goals.capacity.iter().map(|least| capacity(plan, findings, least, bounds_hold)));
     outcomes.extend(plan.goals.unmeasured.iter().map(|goal| Outcome::new(goal, "not measured", true).tested_if(false)));
     outcomes
@@ -156,6 +162,17 @@ fn promises(plan: &Plan, findings: &Findings, has_all_steps: bool) -> Vec<Outcom
         outcomes.push(Outcome::new(goal, result, idle.is_empty()).tested_if(has_all_steps));
     }
     outcomes
+}
+
+/// Says if the orders of a kind have held.
+fn obeyed(kind: Kind, orders: &[Order]) -> Outcome {
+    let of_kind = || orders.iter().filter(|order| order.kind == kind);
+    if let Some(Order { agent, passed, .. }) = of_kind().find(|order| order.is_broken()) {
+        return Outcome::new(kind.promise(), format!("{agent} got the decisions {}", passed.join(", ")), false);
+    }
+    let refused: u64 = of_kind().map(|order| order.refused).sum();
+    let result = format!("{} orders, {refused} attempts refused", of_kind().count());
+    Outcome::new(kind.promise(), result, true).tested_if(of_kind().any(Order::is_tested))
 }
 
 /// Compares the size of the run with a capacity. A smaller run neither meets nor misses it.

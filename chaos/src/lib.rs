@@ -13,6 +13,7 @@ pub mod homes;
 pub mod link;
 pub mod load;
 pub mod names;
+pub mod orders;
 pub mod page;
 pub mod plan;
 pub mod plans;

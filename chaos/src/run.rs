@@ -15,6 +15,7 @@ use crate::fleet::Fleet;
 use crate::goals::{self, Findings, RegionFindings};
 use crate::homes;
 use crate::load::{self, Load};
+use crate::orders::Orders;
 use crate::plan::{Plan, Step};
 use crate::report::Report;
 use crate::steps::{Done, now_ms, perform};
@@ -62,20 +63,19 @@ async fn run_plan(fleet: &mut Fleet, options: &Options, directory: &Path) -> any
     let Options { plan, length, .. } = options;
     eprintln!("{}: {}", plan.name, plan.about);
     prepare(fleet).await?;
+    let mut orders = match plan.steps.is_empty() {
+        true => None,
+        false => Some(Orders::begin(fleet, directory, *length).await.context("giving the first orders")?),
+    };
     eprintln!("{} nodes are ready; {} actions a second for {} s", plan.nodes, plan.load.rps, length.as_secs());
     let (names, mut loads) = (plan.regions.names(), Vec::new());
     for (seed, region) in (1..).zip(&names) {
         loads.push(Load::start(fleet, region, seed, *length, directory)?);
     }
-    let (begun, mut steps) = (Instant::now(), Vec::new());
-    for (at, step) in plan.schedule(*length) {
-        tokio::time::sleep(at.saturating_sub(begun.elapsed())).await;
-        let from_s = begun.elapsed().as_secs();
-        let done = if begun.elapsed() < *length { take_step(fleet, step).await } else { Done::missed(step) };
-        let word = if done.took_effect { "done" } else { "NO EFFECT" };
-        eprintln!("{from_s:>5} s  {}: {word}: {}", done.deed.as_str(), done.told);
-        steps.push(done);
-    }
+    let steps = match &mut orders {
+        Some(orders) => take_steps(fleet, orders, options).await,
+        None => Vec::new(),
+    };
     let mut recovery = check::recovery(fleet).await;
     let mut regions = Vec::new();
     for (name, load) in names.iter().copied().zip(loads) {
@@ -91,13 +91,17 @@ async fn run_plan(fleet: &mut Fleet, options: &Options, directory: &Path) -> any
     if later.seconds.is_none() {
         recovery = later;
     }
+    let orders = match orders {
+        Some(orders) if recovery.seconds.is_some() => orders.finish(fleet.listeners()).await,
+        orders => orders.map(Orders::abandon).unwrap_or_default(),
+    };
     let answers = read_answers(directory, &names, &steps)?;
     let joined = load::join_journals(directory, &names).context("joining the journals")?;
     let idle_nodes = if plan.goals.all_nodes_decide { Some(check::idle_nodes(fleet, &joined).await?) } else { None };
     let journal = check::journal(fleet, &joined).await;
     let quota = check::quota(fleet, &journal).await;
     let (length_s, trail) = (length.as_secs(), Checked::default());
-    Ok(Findings { length_s, steps, recovery, answers, regions, idle_nodes, journal, quota, trail })
+    Ok(Findings { length_s, steps, recovery, answers, regions, idle_nodes, orders, journal, quota, trail })
 }
 
 /// Bootstraps the cluster, and makes it ready for the load.
@@ -109,6 +113,28 @@ async fn prepare(fleet: &mut Fleet) -> anyhow::Result<()> {
     let near = fleet.without_distance();
     ensure!(near.is_empty(), "the round trips have no effect on calls to the nodes {near:?}");
     Ok(())
+}
+
+/// Carries out all steps at their times, and gives orders meanwhile.
+async fn take_steps(fleet: &mut Fleet, orders: &mut Orders, Options { plan, length, .. }: &Options) -> Vec<Done> {
+    let (begun, begun_ms, mut steps) = (Instant::now(), now_ms(), Vec::new());
+    for (at, step) in plan.schedule(*length) {
+        let (listeners, due) = (fleet.listeners(), tokio::time::sleep(at.saturating_sub(begun.elapsed())));
+        let done = if begun.elapsed() >= *length {
+            Done::missed(step)
+        } else {
+            // One future, so that the fault meets an order on its way.
+            let taken = async {
+                due.await;
+                take_step(fleet, step).await
+            };
+            orders.during(listeners, taken).await
+        };
+        let (from_s, word) = ((done.from_ms - begun_ms) / 1_000, if done.took_effect { "done" } else { "NO EFFECT" });
+        eprintln!("{from_s:>5} s  {}: {word}: {}", done.deed.as_str(), done.told);
+        steps.push(done);
+    }
+    steps
 }
 
 /// Carries out a step. With several regions, nodes that were down are back only when all homes are

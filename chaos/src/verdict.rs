@@ -3,6 +3,7 @@
 use serde::Serialize;
 
 use crate::goals::{Findings, Outcome, Status};
+use crate::orders::Kind;
 use crate::plan::Plan;
 
 /// The result of a run.
@@ -62,6 +63,9 @@ fn missing(plan: &Plan, findings: &Findings) -> Vec<String> {
     if !plan.steps.is_empty() && findings.steps.is_empty() {
         missing.push("no step fits into the run: give it more --minutes".to_owned());
     }
+    let is_tested = |kind: &Kind| findings.orders.iter().any(|order| order.kind == *kind && order.is_tested());
+    let untested = Kind::ALL.into_iter().filter(|kind| !plan.steps.is_empty() && !is_tested(kind));
+    missing.extend(untested.map(|kind| format!("no attempt has shown that {}", kind.promise())));
     if !plan.goals.capacity.is_empty() && findings.length_s < plan.round_s {
         missing.push(format!("the run was shortened to {} of {} s", findings.length_s, plan.round_s));
     }
@@ -78,6 +82,7 @@ mod tests {
     use crate::check::{Checked, Recovery};
     use crate::goals::{RegionFindings, evaluate};
     use crate::load::Achieved;
+    use crate::orders::Order;
     use crate::plan::Deed;
     use crate::plans;
     use crate::steps::Done;
@@ -85,6 +90,11 @@ mod tests {
     fn done(took_effect: bool) -> Done {
         let (told, back_s) = ("it went on".to_owned(), Some(3.0));
         Done { deed: Deed::Kill, node: Some(1), from_ms: 0, until_ms: 1, took_effect, told, back_s }
+    }
+
+    fn order(kind: Kind) -> Order {
+        let passed = if kind == Kind::Approval { vec!["2.1.7".to_owned()] } else { Vec::new() };
+        Order { kind, agent: "agent-1".to_owned(), passed, refused: 3, key: None }
     }
 
     fn findings(effects: &[bool]) -> Findings {
@@ -101,6 +111,7 @@ mod tests {
             regions: vec![region("us"), region("eu")],
             answers,
             idle_nodes: None,
+            orders: Kind::ALL.map(order).into(),
             journal: good.clone(),
             quota: good.clone(),
             trail: good,
@@ -139,13 +150,19 @@ mod tests {
         let mut silent = findings(&[true]);
         silent.answers.all.requests = 0;
         assert_eq!(judged(&silent).0, Verdict::Void, "nobody asked");
+        let mut untried = findings(&[true]);
+        untried.orders[1].refused = 0;
+        assert_eq!(judged(&untried).1, "no attempt has shown that a revoked key never works again");
     }
 
     #[test]
     fn a_broken_promise_counts_even_if_a_step_had_no_effect() {
         type Break = (fn(&mut Findings), &'static str);
-        let breaks: [Break; 10] = [
+        let breaks: [Break; 13] = [
             (|found| found.steps[0].back_s = Some(31.0), "31.0 s after the start"),
+            (|found| found.orders[0].passed.push("2.1.9".to_owned()), "on hold is never allowed: agent-1"),
+            (|found| found.orders[1].passed.push("2.1.9".to_owned()), "revoked key"),
+            (|found| found.orders[2].passed.push("2.1.9".to_owned()), "2.1.7, 2.1.9"),
             (|found| found.journal.is_good = false, "journal"),
             (|found| found.quota.is_good = false, "quota"),
             (|found| found.trail.is_good = false, "verifies"),
