@@ -55,6 +55,8 @@ pub struct Answers {
     pub calm: Period,
     /// Requests during all steps that moved groups.
     pub moving: Period,
+    /// Requests during all steps that are outages.
+    pub outages: Period,
     /// Requests during each step.
     pub steps: Vec<Period>,
     /// Time of the first answer, in milliseconds since 1970.
@@ -94,7 +96,7 @@ impl Samples {
 ///
 /// A request belongs to the last step that overlapped it, because it may have waited for that step.
 pub fn read(files: Vec<impl Read>, steps: &[Done]) -> anyhow::Result<Answers> {
-    let [mut all, mut calm, mut moving]: [Samples; 3] = Default::default();
+    let [mut all, mut calm, mut moving, mut outages]: [Samples; 4] = Default::default();
     let mut during: Vec<Samples> = steps.iter().map(|_| Samples::default()).collect();
     let mut points = Vec::new();
     for row in files.into_iter().flat_map(|file| csv::Reader::from_reader(file).into_deserialize::<Row>()) {
@@ -108,12 +110,16 @@ pub fn read(files: Vec<impl Read>, steps: &[Done]) -> anyhow::Result<Answers> {
         if step.is_some_and(|step| steps[step].deed.moves_groups()) {
             moving.add(latency_ms, is_failed);
         }
+        if step.is_some_and(|step| steps[step].deed.is_outage()) {
+            outages.add(latency_ms, is_failed);
+        }
         all.add(latency_ms, is_failed);
         points.push((answered_ms, latency_ms as f32, is_failed));
     }
     let (from_ms, section_ms, curve) = curve(&points);
     let steps = during.into_iter().map(Samples::finish).collect();
-    Ok(Answers { all: all.finish(), calm: calm.finish(), moving: moving.finish(), steps, from_ms, section_ms, curve })
+    let [all, calm, moving, outages] = [all, calm, moving, outages].map(Samples::finish);
+    Ok(Answers { all, calm, moving, outages, steps, from_ms, section_ms, curve })
 }
 
 /// Returns the time of the first answer, the length of a section, and all sections.

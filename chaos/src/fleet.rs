@@ -159,6 +159,11 @@ impl Fleet {
         self.directory.join("cluster")
     }
 
+    /// Returns the directory with a node's data.
+    pub fn data(&self, id: u64) -> PathBuf {
+        self.home().join(format!("node-{id}/data"))
+    }
+
     /// Returns the binary under test.
     pub fn binary(&self) -> &Binary {
         &self.binary

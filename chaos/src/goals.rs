@@ -111,10 +111,13 @@ pub fn evaluate(plan: &Plan, findings: &Findings) -> Vec<Outcome> {
 
 /// Compares what a region's client has noticed with the plan's bounds.
 fn bounds(plan: &Plan, region: &RegionFindings, has_all_steps: bool) -> Vec<Outcome> {
-    let (goals, Answers { all, calm, moving, .. }) = (&plan.goals, &region.answers);
-    let (failed, requests, most) = (all.failed, all.requests, goals.failed_percent_max);
+    let (goals, Answers { all, calm, moving, outages, .. }) = (&plan.goals, &region.answers);
+    let (failed, requests, most) =
+        (all.failed - outages.failed, all.requests - outages.requests, goals.failed_percent_max);
     let is_met = failed as f64 * 100.0 <= most * requests as f64;
-    let failures = Outcome::new(format!("at most {most} % fail"), format!("{failed} of {requests} requests"), is_met);
+    let when = if outages.requests > 0 { " outside of outages" } else { "" };
+    let failures =
+        Outcome::new(format!("at most {most} % fail{when}"), format!("{failed} of {requests} requests"), is_met);
     let mut outcomes = vec![failures.tested_if(requests > 0)];
     let has_decisions = |period: &Period| period.requests > period.failed;
     let in_moves_ms_max = goals.p99_in_moves_times_max.map(|times| times * calm.p99_ms);

@@ -3,6 +3,7 @@
 //! A step does not judge if the cluster recovers: the check after the last one finds nodes that do
 //! not come back.
 
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::Context;
@@ -12,6 +13,7 @@ use serde_json::Value;
 use crate::fleet::{COMMAND_WAIT, Fleet};
 use crate::plan::{Deed, Step};
 
+mod damage;
 mod faults;
 mod members;
 mod timed_kill;
@@ -70,6 +72,11 @@ pub fn now_ms() -> i64 {
     jiff::Timestamp::now().as_millisecond()
 }
 
+/// Returns the paths in a directory; none if it cannot be read.
+fn files_in(directory: &Path) -> Vec<PathBuf> {
+    std::fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path()).collect()
+}
+
 /// Carries out a step.
 pub async fn perform(fleet: &mut Fleet, step: &Step) -> Done {
     let from_ms = now_ms();
@@ -87,7 +94,7 @@ pub async fn perform(fleet: &mut Fleet, step: &Step) -> Done {
 /// Returns the node of a step; `None` if it is done to no node that is there already.
 async fn choose(fleet: &mut Fleet, step: &Step) -> anyhow::Result<Option<u64>> {
     match (step.node, step.deed) {
-        (_, Deed::Join | Deed::NewAddresses) => Ok(None),
+        (_, deed) if !deed.has_node() => Ok(None),
         (Some(node), _) => Ok(Some(node)),
         (None, Deed::Leave | Deed::Replace) => Ok(fleet.ids().last().copied()),
         (None, _) => {
@@ -132,6 +139,8 @@ async fn act(fleet: &mut Fleet, step: &Step, node: Option<u64>) -> anyhow::Resul
         Deed::NewAddresses => faults::new_addresses(fleet).await,
         Deed::Freeze => faults::freeze(fleet, id, lasts).await.map(Effect::of),
         Deed::FullDisk => faults::fill_disk(fleet, id, lasts).await,
+        Deed::Damage => damage::damage(fleet, &[id]).await,
+        Deed::DamageAll => damage::damage(fleet, &fleet.ids()).await,
         Deed::Cut => faults::cut(faults::relay(fleet, id)?, step, lasts).await.map(Effect::of),
         Deed::Slow => faults::slow(faults::relay(fleet, id)?, step, lasts).await.map(Effect::of),
     }

@@ -156,6 +156,16 @@ mod tests {
     }
 
     #[test]
+    fn requests_may_fail_only_in_an_outage() {
+        let mut found = findings(&[true]);
+        found.regions[0].answers.outages = Period { requests: 100, failed: 90, ..Period::default() };
+        found.regions[0].answers.all.failed = 90;
+        assert_eq!(judged(&found).0, Verdict::Good);
+        found.regions[0].answers.all.failed = 92;
+        assert!(judged(&found).1.contains("outside of outages: 2 of 900"));
+    }
+
+    #[test]
     fn a_broken_promise_counts_even_if_a_step_had_no_effect() {
         type Break = (fn(&mut Findings), &'static str);
         let breaks: [Break; 13] = [

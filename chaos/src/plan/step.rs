@@ -16,7 +16,7 @@ pub struct Step {
     /// Node that it is done to. If absent: for `leave` and `replace` the newest node, else the one
     /// that leads most groups.
     pub node: Option<u64>,
-    /// Length of a fault, in seconds. A join, leave or restart takes as long as it needs.
+    /// Length of a fault, in seconds. Other steps take as long as they need.
     #[serde(default = "five")]
     pub for_s: u64,
     /// Direction of a cut: `to-target` keeps others' calls from the node, `from-target` its answers
@@ -86,6 +86,10 @@ pub enum Deed {
     Slow,
     /// Let all writes of the node fail.
     FullDisk,
+    /// Kill the node, flip a bit in its write-ahead log and one in an audit segment, and start it.
+    Damage,
+    /// The same to all nodes at once, at different places.
+    DamageAll,
 }
 
 fn five() -> u64 {
@@ -108,7 +112,19 @@ impl Deed {
             Deed::Cut => "cut",
             Deed::Slow => "slow",
             Deed::FullDisk => "full-disk",
+            Deed::Damage => "damage",
+            Deed::DamageAll => "damage-all",
         }
+    }
+
+    /// Returns true if the step is aimed at one node that is there already.
+    pub fn has_node(self) -> bool {
+        !matches!(self, Deed::Join | Deed::NewAddresses) && !self.is_outage()
+    }
+
+    /// Returns true if no cluster could decide during the step, so that requests may fail.
+    pub fn is_outage(self) -> bool {
+        matches!(self, Deed::DamageAll)
     }
 
     /// Returns true if the step moves groups.

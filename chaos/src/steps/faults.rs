@@ -19,15 +19,21 @@ const STOP_WAIT: Duration = Duration::from_secs(30);
 
 /// Kills nodes at once, and starts them again after this time.
 pub async fn kill(fleet: &mut Fleet, ids: &[u64], lasts: Duration) -> anyhow::Result<Effect> {
+    kill_at_once(fleet, ids).await?;
+    tokio::time::sleep(lasts).await;
+    let description = format!("{} ended by signal 9", named(ids));
+    start(fleet, ids, description).await
+}
+
+/// Kills nodes at once, and waits for their end.
+pub async fn kill_at_once(fleet: &mut Fleet, ids: &[u64]) -> anyhow::Result<()> {
     for id in ids {
         fleet.process(*id)?.signal(Signal::KILL)?;
     }
     for id in ids {
         wait_for_exit(fleet, *id).await?;
     }
-    tokio::time::sleep(lasts).await;
-    let description = format!("{} ended by signal 9", named(ids));
-    start(fleet, ids, description).await
+    Ok(())
 }
 
 /// Waits for the end of a process that was killed.
@@ -39,7 +45,7 @@ pub async fn wait_for_exit(fleet: &mut Fleet, id: u64) -> anyhow::Result<()> {
 }
 
 /// Starts nodes, and waits until they are ready. Adds this to what was seen.
-async fn start(fleet: &mut Fleet, ids: &[u64], description: String) -> anyhow::Result<Effect> {
+pub async fn start(fleet: &mut Fleet, ids: &[u64], description: String) -> anyhow::Result<Effect> {
     for id in ids {
         fleet.start(*id)?;
     }

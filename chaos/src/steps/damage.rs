@@ -1,0 +1,62 @@
+//! Flips bits in the files of stopped nodes, as a bad disk does.
+#![allow(clippy::disallowed_methods, reason = "real faults need real files")]
+
+use std::fs::OpenOptions;
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, ensure};
+
+use crate::fleet::Fleet;
+use crate::steps::{Effect, faults, files_in};
+
+/// Kills nodes at once, flips a bit in the write-ahead log and one in an audit segment of each, and
+/// starts them. Each node is hit at another place, so every record is still whole somewhere.
+pub async fn damage(fleet: &mut Fleet, ids: &[u64]) -> anyhow::Result<Effect> {
+    faults::kill_at_once(fleet, ids).await?;
+    let flip_both = |(part, id): (usize, &u64)| {
+        let (data, share) = (fleet.data(*id), (part, ids.len() + 1));
+        let log = segments(&data.join("wal")).min().context("there is no write-ahead log")?;
+        let logs = files_in(&data.join("audit"));
+        let all = logs.iter().flat_map(|log| segments(log));
+        let audit = all.max_by_key(|path| path.metadata().map_or(0, |found| found.len()));
+        let audit = audit.context("there is no audit segment")?;
+        let (in_log, in_audit) = (flip(&log, share)?, flip(&audit, share)?);
+        let [log, audit] = [&log, &audit].map(|path| path.strip_prefix(&data).unwrap_or(path).display());
+        Ok(format!("node {id} has wrong bits in {log} at {in_log} and in {audit} at {in_audit}"))
+    };
+    let flipped: anyhow::Result<Vec<String>> = (1..).zip(ids).map(flip_both).collect();
+    let effect = faults::start(fleet, ids, flipped.as_ref().map(|told| told.join("; ")).unwrap_or_default()).await;
+    flipped.and(effect)
+}
+
+fn segments(directory: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+    files_in(directory).into_iter().filter(|path| path.extension().is_some_and(|extension| extension == "seg"))
+}
+
+/// Flips a bit at a fraction of the written bytes of a file, which may be padded with zeros.
+/// Returns the offset.
+fn flip(path: &Path, (numerator, denominator): (usize, usize)) -> anyhow::Result<usize> {
+    let bytes = std::fs::read(path).with_context(|| format!("reading {}", path.display()))?;
+    let written = bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
+    ensure!(written > 0, "nothing is written in {}", path.display());
+    let at = written * numerator / denominator;
+    OpenOptions::new().write(true).open(path)?.write_all_at(&[bytes[at] ^ 4], at as u64)?;
+    Ok(at)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_bit_is_flipped_within_the_written_bytes() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let path = directory.path().join("0.seg");
+        std::fs::write(&path, [1, 1, 1, 1, 0, 0, 0, 0]).expect("written");
+        assert_eq!(flip(&path, (3, 4)).expect("flipped"), 3);
+        assert_eq!(std::fs::read(&path).expect("there"), [1, 1, 1, 5, 0, 0, 0, 0]);
+        std::fs::write(&path, [0; 8]).expect("written");
+        assert!(flip(&path, (1, 2)).is_err());
+    }
+}
