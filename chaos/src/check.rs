@@ -44,6 +44,11 @@ impl Checked {
         }
     }
 
+    /// Returns a result that is good unless there is an error.
+    pub fn unless(found: anyhow::Result<()>) -> Self {
+        Self::of(found.map(|()| Answer { code: 0, value: Value::Null, why: String::new() }))
+    }
+
     /// Lets a report of `limit usage` be good only if it has this count.
     fn counting(self, allowed: &Value) -> Self {
         match &self.report[0]["used"] {
@@ -139,6 +144,27 @@ fn deciding_partitions(journal: impl BufRead) -> anyhow::Result<BTreeSet<u64>> {
     Ok(partitions)
 }
 
+/// Checks that no decision in the journal has the time of a moved clock.
+pub fn times(journal: &Path) -> Checked {
+    let found = File::open(journal).map_err(Into::into).and_then(|file| require_times(BufReader::new(file)));
+    Checked::unless(found)
+}
+
+/// Fails with the first decision whose time is far from that in its request id, a UUID of version 7.
+fn require_times(journal: impl BufRead) -> anyhow::Result<()> {
+    /// Longer than a client repeats a request, and shorter than any offset of a clock.
+    const DISTANCE_MAX_MS: u64 = 50_000;
+    for line in journal.lines() {
+        let record: Value = serde_json::from_str(&line?).context("reading the journal")?;
+        let Some(decided_ns) = record["decided_at_ns"].as_u64() else { continue };
+        let digits = record["request_id"].as_str().and_then(|id| id.get(..13)).context("a request id is no UUID")?;
+        let distance_ms = u64::from_str_radix(&digits.replace('-', ""), 16)?.abs_diff(decided_ns / 1_000_000);
+        let id = &record["decision_id"];
+        anyhow::ensure!(distance_ms <= DISTANCE_MAX_MS, "decision {id} is off by {} s", distance_ms / 1_000);
+    }
+    Ok(())
+}
+
 /// Verifies the audit trail in the files of every node. The nodes should be stopped, so that all
 /// copies are complete.
 pub async fn trail(fleet: &Fleet) -> Checked {
@@ -150,6 +176,15 @@ pub async fn trail(fleet: &Fleet) -> Checked {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_decision_with_the_time_of_a_moved_clock_is_found() {
+        let at = |ms: u64| {
+            let line = serde_json::json!({ "request_id": "00000001-0000-7", "decided_at_ns": ms * 1_000_000 });
+            require_times(line.to_string().as_bytes()).is_ok()
+        };
+        assert!(at(0x1_0000 + 2_000) && !at(0x1_0000 + 60_000) && !at(0));
+    }
 
     #[test]
     fn only_an_answer_shows_that_a_partition_has_decided() {

@@ -6,6 +6,7 @@
 //! DIRECTORY/log-<k>              output of node k
 //! DIRECTORY/invitation-<port>    a node's invitation
 //! DIRECTORY/hosts                the nodes' names, if their addresses change
+//! DIRECTORY/clock-<k>            offset of node k's clock, if clocks move
 //! ```
 #![allow(clippy::disallowed_methods, reason = "the outermost layer of a tool that starts processes")]
 
@@ -17,6 +18,7 @@ use anyhow::{Context, ensure};
 use serde_json::Value;
 
 use crate::binary::{Answer, Binary};
+use crate::clocks::Clocks;
 use crate::link::Link;
 use crate::names::Names;
 use crate::plan::{Location, Plan};
@@ -48,6 +50,8 @@ pub struct Fleet {
     names: Option<Names>,
     /// Number of changes of all addresses.
     moves: u8,
+    /// Clocks of the nodes, if they move.
+    clocks: Option<Clocks>,
 }
 
 /// A node that has not left.
@@ -68,12 +72,15 @@ impl Fleet {
     /// Returns a cluster without nodes. The directory must exist.
     pub fn new(binary: Binary, plan: Plan, directory: &Path) -> Self {
         let (ports, members) = (Ports::begin(), BTreeMap::new());
-        Self { binary, plan, directory: directory.to_owned(), ports, members, names: None, moves: 0 }
+        Self { binary, plan, directory: directory.to_owned(), ports, members, names: None, moves: 0, clocks: None }
     }
 
     /// Bootstraps the cluster, starts its nodes and waits until all are ready.
     pub async fn bootstrap(&mut self) -> anyhow::Result<()> {
         let home = self.home();
+        if self.plan.moves_clocks() {
+            self.clocks = Some(Clocks::find(&self.directory)?);
+        }
         self.init().await.context("bootstrapping the cluster")?;
         self.binary.authorise(&read(&home.join("admin-token"))?);
         if self.plan.needs_names() {
@@ -204,13 +211,28 @@ impl Fleet {
     pub fn start(&mut self, id: u64) -> anyhow::Result<()> {
         let (mut command, log, address) = (self.binary.node(), self.log(id), self.address());
         let has_moved = self.moves > 0;
+        if let Some(clocks) = &self.clocks {
+            clocks.apply(id, &mut command)?;
+        }
         let member = self.member(id)?;
         command.args(["--die-with-parent", "--config"]).arg(&member.config);
         for (flag, listen) in ["--http", "--quic", "--peer"].iter().zip(&member.listen).filter(|_| has_moved) {
             command.arg(flag).arg(with_host(listen, &address));
         }
-        member.process = Some(Process::start(command, &log)?);
+        let process = member.process.insert(Process::start(command, &log)?).id();
+        self.clocks.iter_mut().for_each(|clocks| clocks.note_user(process));
         Ok(())
+    }
+
+    /// Returns the clocks of the nodes.
+    pub fn clocks(&self) -> anyhow::Result<&Clocks> {
+        self.clocks.as_ref().context("the plan moves no clocks")
+    }
+
+    /// Returns the `ip:port` on which a node listens for HTTP.
+    pub fn http_address(&mut self, id: u64) -> anyhow::Result<String> {
+        let host = self.address();
+        Ok(with_host(&self.member(id)?.listen[0], &host))
     }
 
     /// Returns the address on which all nodes listen.

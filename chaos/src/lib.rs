@@ -7,6 +7,7 @@
 pub mod answers;
 pub mod binary;
 pub mod check;
+pub mod clocks;
 pub mod fleet;
 pub mod goals;
 pub mod homes;

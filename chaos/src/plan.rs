@@ -194,6 +194,11 @@ impl Plan {
         self.regions.have_round_trips() || self.steps.iter().any(|step| step.deed.is_on_link())
     }
 
+    /// Returns true if a step moves clocks.
+    pub fn moves_clocks(&self) -> bool {
+        self.steps.iter().any(|step| step.deed.moves_clocks())
+    }
+
     /// Returns true if the nodes need names, because their addresses change.
     pub fn needs_names(&self) -> bool {
         self.steps.iter().any(|step| step.deed == Deed::NewAddresses)
@@ -226,6 +231,7 @@ mod tests {
             ("[[step]]\nat_s = 3\ndo = \"join\"\nnode = 4\n", "the cluster chooses"),
             ("[[step]]\nat_s = 3\ndo = \"cut\"\n", "a way"),
             ("[[step]]\nat_s = 3\ndo = \"slow\"\n", "delay_ms"),
+            ("[[step]]\nat_s = 3\ndo = \"clock-jump\"\n", "ahead_s"),
             ("[[step]]\nat_s = 3\ndo = \"freeze\"\nkill = \"source\"\n", "only join, leave and replace"),
             ("[[step]]\nat_s = 3\ndo = \"join\"\nduring = \"copy\"\n", "add kill"),
             ("[[step]]\nat_s = 3\ndo = \"join\"\n[[step]]\nat_s = 9\ndo = \"new-addresses\"\n", "nor join"),

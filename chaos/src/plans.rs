@@ -3,7 +3,7 @@
 use crate::plan::Plan;
 
 /// The built-in plans.
-const PLANS: [&str; 20] = [
+const PLANS: [&str; 21] = [
     include_str!("../plans/rolling-restart.toml"),
     include_str!("../plans/join-and-leave.toml"),
     include_str!("../plans/kill-leaders.toml"),
@@ -24,6 +24,7 @@ const PLANS: [&str; 20] = [
     include_str!("../plans/survive-zone.toml"),
     include_str!("../plans/ten-regions.toml"),
     include_str!("../plans/damaged-files.toml"),
+    include_str!("../plans/moved-clocks.toml"),
 ];
 
 /// Returns all built-in plans with their texts.

@@ -33,6 +33,11 @@ impl Process {
         Ok(Self(command.spawn().context("starting a process")?))
     }
 
+    /// Returns the id of the process until it has been collected.
+    pub fn id(&self) -> Option<u32> {
+        self.0.id()
+    }
+
     fn pid(&self) -> anyhow::Result<Pid> {
         let id = self.0.id().and_then(|id| Pid::from_raw(i32::try_from(id).ok()?));
         id.context("the process has ended")

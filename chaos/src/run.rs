@@ -100,8 +100,9 @@ async fn run_plan(fleet: &mut Fleet, options: &Options, directory: &Path) -> any
     let idle_nodes = if plan.goals.all_nodes_decide { Some(check::idle_nodes(fleet, &joined).await?) } else { None };
     let journal = check::journal(fleet, &joined).await;
     let quota = check::quota(fleet, &journal).await;
+    let times = plan.moves_clocks().then(|| check::times(&joined));
     let (length_s, trail) = (length.as_secs(), Checked::default());
-    Ok(Findings { length_s, steps, recovery, answers, regions, idle_nodes, orders, journal, quota, trail })
+    Ok(Findings { length_s, steps, recovery, answers, regions, idle_nodes, orders, journal, quota, times, trail })
 }
 
 /// Bootstraps the cluster, and makes it ready for the load.

@@ -13,6 +13,7 @@ use serde_json::Value;
 use crate::fleet::{COMMAND_WAIT, Fleet};
 use crate::plan::{Deed, Step};
 
+mod clocks;
 mod damage;
 mod faults;
 mod members;
@@ -141,6 +142,8 @@ async fn act(fleet: &mut Fleet, step: &Step, node: Option<u64>) -> anyhow::Resul
         Deed::FullDisk => faults::fill_disk(fleet, id, lasts).await,
         Deed::Damage => damage::damage(fleet, &[id]).await,
         Deed::DamageAll => damage::damage(fleet, &fleet.ids()).await,
+        Deed::ClockJump => clocks::jump(fleet, id, step.ahead_s.unwrap_or_default(), lasts).await,
+        Deed::StartAhead => clocks::start_ahead(fleet, step.ahead_s.unwrap_or_default(), lasts).await,
         Deed::Cut => faults::cut(faults::relay(fleet, id)?, step, lasts).await.map(Effect::of),
         Deed::Slow => faults::slow(faults::relay(fleet, id)?, step, lasts).await.map(Effect::of),
     }

@@ -24,6 +24,8 @@ pub struct Step {
     pub way: Option<Direction>,
     /// Additional delay of a slow link in each direction, in milliseconds.
     pub delay_ms: Option<u64>,
+    /// Time by which a moved clock is ahead, in seconds.
+    pub ahead_s: Option<u64>,
     /// Of a join, leave or replacement: the node that is killed in the middle of it. It is started
     /// again after `for_s`.
     pub kill: Option<Part>,
@@ -90,6 +92,10 @@ pub enum Deed {
     Damage,
     /// The same to all nodes at once, at different places.
     DamageAll,
+    /// Set the wall clock of the running node ahead, and right again afterwards.
+    ClockJump,
+    /// Kill all nodes, and start them with clocks that are ahead. Set those right afterwards.
+    StartAhead,
 }
 
 fn five() -> u64 {
@@ -114,6 +120,8 @@ impl Deed {
             Deed::FullDisk => "full-disk",
             Deed::Damage => "damage",
             Deed::DamageAll => "damage-all",
+            Deed::ClockJump => "clock-jump",
+            Deed::StartAhead => "start-ahead",
         }
     }
 
@@ -124,12 +132,17 @@ impl Deed {
 
     /// Returns true if no cluster could decide during the step, so that requests may fail.
     pub fn is_outage(self) -> bool {
-        matches!(self, Deed::DamageAll)
+        matches!(self, Deed::DamageAll | Deed::StartAhead)
     }
 
     /// Returns true if the step moves groups.
     pub fn moves_groups(self) -> bool {
         matches!(self, Deed::Join | Deed::Leave | Deed::Replace)
+    }
+
+    /// Returns true if the step moves clocks.
+    pub fn moves_clocks(self) -> bool {
+        matches!(self, Deed::ClockJump | Deed::StartAhead)
     }
 
     /// Returns true if the step needs a relay in front of the node.
@@ -154,6 +167,9 @@ impl Step {
             Deed::Cut if self.way.is_none() => Err("a cut needs a way: to-target or from-target"),
             Deed::Slow if !self.delay_ms.is_some_and(|delay| (1..=10_000).contains(&delay)) => {
                 Err("a slow link needs a delay_ms from 1 to 10000")
+            }
+            deed if deed.moves_clocks() && !self.ahead_s.is_some_and(|ahead| (60..=1_000_000_000).contains(&ahead)) => {
+                Err("a moved clock needs an ahead_s from 60 to 1000000000")
             }
             _ => Ok(()),
         }

@@ -1,0 +1,77 @@
+//! Sets the wall clocks of nodes ahead, and right again.
+#![allow(clippy::disallowed_methods, reason = "real faults need real time")]
+
+use std::time::Duration;
+
+use anyhow::Context;
+use jiff::fmt::rfc2822::DateTimeParser;
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use tokio::net::TcpStream;
+
+use crate::binary::Answer;
+use crate::fleet::{COMMAND_WAIT, Fleet, READY_WAIT};
+use crate::steps::{Effect, faults, now_ms};
+
+/// The command that a cluster names while it does not trust its clocks.
+const WAY_OUT: &str = "cluster confirm clock";
+/// Error within which a node's clock is seen from outside, in seconds.
+const ERROR_S: i64 = 5;
+/// Interval between two looks at a node.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Lets the clock of a running node jump ahead, and back after this time.
+pub async fn jump(fleet: &mut Fleet, id: u64, ahead_s: u64, lasts: Duration) -> anyhow::Result<Effect> {
+    fleet.clocks()?.set(id, ahead_s)?;
+    let seen = tokio::time::timeout(COMMAND_WAIT, until_ahead(&fleet.http_address(id)?, ahead_s)).await;
+    tokio::time::sleep(lasts).await;
+    fleet.clocks()?.set(id, 0)?;
+    seen.ok().with_context(|| format!("the answers of node {id} do not have the moved date"))?;
+    let description = format!("the clock of node {id} was {ahead_s} s ahead for {} s", lasts.as_secs());
+    Ok(faults::wait_for_restart(fleet, &[id], description).await)
+}
+
+/// Kills all nodes, and starts them with clocks that are ahead. Once they have refused to decide
+/// for this time, their clocks are set right.
+pub async fn start_ahead(fleet: &mut Fleet, ahead_s: u64, lasts: Duration) -> anyhow::Result<Effect> {
+    let ids = fleet.ids();
+    faults::kill_at_once(fleet, &ids).await?;
+    for id in &ids {
+        fleet.clocks()?.set(*id, ahead_s)?;
+        fleet.start(*id)?;
+    }
+    let refused = tokio::time::timeout(READY_WAIT, until_refused(fleet, ids[0])).await;
+    tokio::time::sleep(lasts).await;
+    for id in &ids {
+        fleet.clocks()?.set(*id, 0)?;
+    }
+    refused.ok().with_context(|| format!("the status has never named `{WAY_OUT}`"))?;
+    let description = format!("all nodes started {ahead_s} s ahead, named `{WAY_OUT}`, and got right clocks");
+    Ok(faults::wait_for_restart(fleet, &ids, description).await)
+}
+
+async fn until_refused(fleet: &Fleet, id: u64) {
+    let is_refusal = |status: Answer| status.code != 0 && status.value.to_string().contains(WAY_OUT);
+    while !fleet.run_command(id, &["status"], COMMAND_WAIT).await.is_ok_and(is_refusal) {
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+async fn until_ahead(address: &str, ahead_s: u64) {
+    while !date_s(address).await.is_ok_and(|date_s| date_s - now_ms() / 1_000 + ERROR_S >= ahead_s as i64) {
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Returns the header `Date` of an HTTP listener, in seconds since 1970.
+async fn date_s(address: &str) -> anyhow::Result<i64> {
+    let mut stream = TcpStream::connect(address).await?;
+    stream
+        .write_all(format!("GET /readyz HTTP/1.1\r\nhost: {address}\r\nconnection: close\r\n\r\n").as_bytes())
+        .await?;
+    let mut lines = BufReader::new(stream).lines();
+    loop {
+        if let Some(date) = lines.next_line().await?.context("the answer has no date")?.strip_prefix("date: ") {
+            return Ok(DateTimeParser::new().parse_timestamp(date)?.as_second());
+        }
+    }
+}
