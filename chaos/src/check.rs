@@ -67,7 +67,8 @@ pub struct Recovery {
     pub why: String,
 }
 
-/// Waits until every node runs and is ready, each group has a leader, and no group is on its way.
+/// Waits until every node runs and is ready, each group has a leader, no group is on its way, and a
+/// backup is current.
 pub async fn recovery(fleet: &mut Fleet) -> Recovery {
     let begun = Instant::now();
     loop {
@@ -96,7 +97,7 @@ async fn require_healthy(fleet: &mut Fleet) -> anyhow::Result<()> {
         let found = fleet.run_command(id, &["node", "list"], COMMAND_WAIT).await?.into_json()?;
         anyhow::ensure!(is_settled(&found), "partitions are on their way to other nodes");
     }
-    Ok(())
+    if fleet.plan().needs_backup() { fleet.require_backup().await } else { Ok(()) }
 }
 
 /// Compares the client's journal with the audit trail of the running cluster.
@@ -170,6 +171,13 @@ fn require_times(journal: impl BufRead) -> anyhow::Result<()> {
 pub async fn trail(fleet: &Fleet) -> Checked {
     let home = fleet.home();
     let verify = ["audit", "verify", "--data", &home.to_string_lossy()];
+    Checked::of(fleet.binary().run_command("", &verify, READ_WAIT).await)
+}
+
+/// Replays the backup, and reads all its objects.
+pub async fn backup(fleet: &Fleet) -> Checked {
+    let config = fleet.home().join("node-1/config.toml");
+    let verify = ["backup", "verify", "--config", &config.to_string_lossy()];
     Checked::of(fleet.binary().run_command("", &verify, READ_WAIT).await)
 }
 

@@ -7,6 +7,7 @@
 //! DIRECTORY/invitation-<port>    a node's invitation
 //! DIRECTORY/hosts                the nodes' names, if their addresses change
 //! DIRECTORY/clock-<k>            offset of node k's clock, if clocks move
+//! DIRECTORY/store/               the backup, if a step needs one
 //! ```
 #![allow(clippy::disallowed_methods, reason = "the outermost layer of a tool that starts processes")]
 
@@ -132,6 +133,11 @@ impl Fleet {
         let mut init = vec!["init", path(&home)?, "--name", "chaos", "--host", "127.0.0.1"];
         init.extend(["--nodes", &nodes, "--partitions", &partitions, "--region", &regions, "--zone", &zones]);
         init.extend(plan.survive.iter().flat_map(|survive| ["--survive", survive.as_str()]));
+        let store = self.store();
+        if plan.needs_backup() {
+            std::fs::create_dir(&store).context("making the backup's store")?;
+            init.extend(["--backup", path(&store)?]);
+        }
         self.binary.run_command("", &init, COMMAND_WAIT).await?.into_json().map(drop)
     }
 
@@ -169,6 +175,11 @@ impl Fleet {
     /// Returns the directory with a node's data.
     pub fn data(&self, id: u64) -> PathBuf {
         self.home().join(format!("node-{id}/data"))
+    }
+
+    /// Returns the directory with the backup.
+    pub fn store(&self) -> PathBuf {
+        self.directory.join("store")
     }
 
     /// Returns the binary under test.
@@ -312,6 +323,23 @@ impl Fleet {
             self.wait_ready(*id).await.map_err(|error| format!("{error:#}"))?;
         }
         Ok(begun.elapsed().as_secs_f64())
+    }
+
+    /// Fails unless the cluster confirms that the backup has all decisions and orders so far.
+    pub async fn require_backup(&mut self) -> anyhow::Result<()> {
+        let asked = self.other_than(None)?;
+        self.run_command(asked, &["backup", "status", "--wait"], COMMAND_WAIT).await?.into_json().map(drop)
+    }
+
+    /// Asks for that confirmation for up to [`READY_WAIT`].
+    pub async fn wait_for_backup(&mut self) -> anyhow::Result<()> {
+        let begun = Instant::now();
+        loop {
+            match self.require_backup().await {
+                Err(_) if begun.elapsed() < READY_WAIT => tokio::time::sleep(POLL_INTERVAL).await,
+                confirmed => return confirmed,
+            }
+        }
     }
 
     /// Invites a new node, in the zone of `beside` or the next in turn, and starts it. Returns

@@ -34,6 +34,8 @@ pub struct Findings {
     pub times: Option<Checked>,
     /// Verification of the audit trail on every node.
     pub trail: Checked,
+    /// Verification of the backup; `None` if the cluster has none.
+    pub backup: Option<Checked>,
 }
 
 /// What the client of one region has seen.
@@ -143,7 +145,7 @@ fn bounds(plan: &Plan, region: &RegionFindings, has_all_steps: bool) -> Vec<Outc
 
 /// Lists what the cluster as a whole must do.
 fn promises(plan: &Plan, findings: &Findings, has_all_steps: bool) -> Vec<Outcome> {
-    let Findings { steps, recovery, idle_nodes, journal, quota, times, trail, .. } = findings;
+    let Findings { steps, recovery, idle_nodes, journal, quota, times, trail, backup, .. } = findings;
     let checked = |goal: &str, checked: &Checked| {
         Outcome::new(goal, if checked.is_good { "yes" } else { checked.why.as_str() }, checked.is_good)
     };
@@ -156,6 +158,7 @@ fn promises(plan: &Plan, findings: &Findings, has_all_steps: bool) -> Vec<Outcom
         Outcome::new(recovers, recovered, recovery.seconds.is_some()).tested_if(has_all_steps),
     ];
     outcomes.extend(times.iter().map(|times| checked("no decision has the time of a moved clock", times)));
+    outcomes.extend(backup.iter().map(|backup| checked("the backup verifies", backup)));
     let back = steps.iter().filter_map(|step| Some((step.back_s?, step.deed.as_str())));
     if let Some((back_s, deed)) = back.max_by(|one, other| one.0.total_cmp(&other.0)) {
         let most_s = plan.goals.back_s_max.unwrap_or(RECOVERY_WAIT.as_secs_f64());

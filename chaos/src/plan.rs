@@ -199,6 +199,11 @@ impl Plan {
         self.steps.iter().any(|step| step.deed.moves_clocks())
     }
 
+    /// Returns true if the cluster needs a backup.
+    pub fn needs_backup(&self) -> bool {
+        self.steps.iter().any(|step| step.deed.needs_backup())
+    }
+
     /// Returns true if the nodes need names, because their addresses change.
     pub fn needs_names(&self) -> bool {
         self.steps.iter().any(|step| step.deed == Deed::NewAddresses)

@@ -3,7 +3,7 @@
 use crate::plan::Plan;
 
 /// The built-in plans.
-const PLANS: [&str; 21] = [
+const PLANS: [&str; 22] = [
     include_str!("../plans/rolling-restart.toml"),
     include_str!("../plans/join-and-leave.toml"),
     include_str!("../plans/kill-leaders.toml"),
@@ -25,6 +25,7 @@ const PLANS: [&str; 21] = [
     include_str!("../plans/ten-regions.toml"),
     include_str!("../plans/damaged-files.toml"),
     include_str!("../plans/moved-clocks.toml"),
+    include_str!("../plans/backup-faults.toml"),
 ];
 
 /// Returns all built-in plans with their texts.

@@ -53,6 +53,9 @@ pub async fn run(options: Options, interrupted: impl Future<Output = ()>) -> any
     fleet.stop().await;
     let mut findings = found?;
     findings.trail = check::trail(&fleet).await;
+    if options.plan.needs_backup() {
+        findings.backup = Some(check::backup(&fleet).await);
+    }
     let goals = goals::evaluate(&options.plan, &findings);
     let (verdict, reasons) = judge(&options.plan, &findings, &goals);
     Ok(Report { verdict, reasons, goals, from_ms, plan: options.plan, findings })
@@ -102,7 +105,20 @@ async fn run_plan(fleet: &mut Fleet, options: &Options, directory: &Path) -> any
     let quota = check::quota(fleet, &journal).await;
     let times = plan.moves_clocks().then(|| check::times(&joined));
     let (length_s, trail) = (length.as_secs(), Checked::default());
-    Ok(Findings { length_s, steps, recovery, answers, regions, idle_nodes, orders, journal, quota, times, trail })
+    Ok(Findings {
+        length_s,
+        steps,
+        recovery,
+        answers,
+        regions,
+        idle_nodes,
+        orders,
+        journal,
+        quota,
+        times,
+        trail,
+        backup: None,
+    })
 }
 
 /// Bootstraps the cluster, and makes it ready for the load.

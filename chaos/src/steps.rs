@@ -13,6 +13,7 @@ use serde_json::Value;
 use crate::fleet::{COMMAND_WAIT, Fleet};
 use crate::plan::{Deed, Step};
 
+mod backup;
 mod clocks;
 mod damage;
 mod faults;
@@ -76,6 +77,14 @@ pub fn now_ms() -> i64 {
 /// Returns the paths in a directory; none if it cannot be read.
 fn files_in(directory: &Path) -> Vec<PathBuf> {
     std::fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path()).collect()
+}
+
+/// Waits until something is seen. It looks often, so that a kill can hit a short phase.
+#[allow(clippy::disallowed_methods, reason = "watches real processes")]
+async fn until(mut is_seen: impl FnMut() -> bool) {
+    while !is_seen() {
+        tokio::time::sleep(Duration::from_millis(1)).await;
+    }
 }
 
 /// Carries out a step.
@@ -144,6 +153,8 @@ async fn act(fleet: &mut Fleet, step: &Step, node: Option<u64>) -> anyhow::Resul
         Deed::DamageAll => damage::damage(fleet, &fleet.ids()).await,
         Deed::ClockJump => clocks::jump(fleet, id, step.ahead_s.unwrap_or_default(), lasts).await,
         Deed::StartAhead => clocks::start_ahead(fleet, step.ahead_s.unwrap_or_default(), lasts).await,
+        Deed::StoreAway => backup::store_away(fleet, lasts).await,
+        Deed::KillInBackup => backup::kill_writer(fleet, lasts).await,
         Deed::Cut => faults::cut(faults::relay(fleet, id)?, step, lasts).await.map(Effect::of),
         Deed::Slow => faults::slow(faults::relay(fleet, id)?, step, lasts).await.map(Effect::of),
     }

@@ -116,6 +116,7 @@ mod tests {
             quota: good.clone(),
             times: None,
             trail: good,
+            backup: None,
         }
     }
 
@@ -169,12 +170,13 @@ mod tests {
     #[test]
     fn a_broken_promise_counts_even_if_a_step_had_no_effect() {
         type Break = (fn(&mut Findings), &'static str);
-        let breaks: [Break; 14] = [
+        let breaks: [Break; 15] = [
             (|found| found.steps[0].back_s = Some(31.0), "31.0 s after the start"),
             (|found| found.orders[0].passed.push("2.1.9".to_owned()), "on hold is never allowed: agent-1"),
             (|found| found.orders[1].passed.push("2.1.9".to_owned()), "revoked key"),
             (|found| found.orders[2].passed.push("2.1.9".to_owned()), "2.1.7, 2.1.9"),
             (|found| found.times = Some(Checked::default()), "moved clock"),
+            (|found| found.backup = Some(Checked::default()), "the backup verifies"),
             (|found| found.journal.is_good = false, "journal"),
             (|found| found.quota.is_good = false, "quota"),
             (|found| found.trail.is_good = false, "verifies"),

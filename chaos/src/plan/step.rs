@@ -96,6 +96,10 @@ pub enum Deed {
     ClockJump,
     /// Kill all nodes, and start them with clocks that are ahead. Set those right afterwards.
     StartAhead,
+    /// Make the backup's store unreachable.
+    StoreAway,
+    /// Kill a leader while it writes the backup, and start it again afterwards.
+    KillInBackup,
 }
 
 fn five() -> u64 {
@@ -122,12 +126,14 @@ impl Deed {
             Deed::DamageAll => "damage-all",
             Deed::ClockJump => "clock-jump",
             Deed::StartAhead => "start-ahead",
+            Deed::StoreAway => "store-away",
+            Deed::KillInBackup => "kill-in-backup",
         }
     }
 
     /// Returns true if the step is aimed at one node that is there already.
     pub fn has_node(self) -> bool {
-        !matches!(self, Deed::Join | Deed::NewAddresses) && !self.is_outage()
+        !matches!(self, Deed::Join | Deed::NewAddresses) && !self.is_outage() && !self.needs_backup()
     }
 
     /// Returns true if no cluster could decide during the step, so that requests may fail.
@@ -143,6 +149,11 @@ impl Deed {
     /// Returns true if the step moves clocks.
     pub fn moves_clocks(self) -> bool {
         matches!(self, Deed::ClockJump | Deed::StartAhead)
+    }
+
+    /// Returns true if the step needs a cluster with a backup.
+    pub fn needs_backup(self) -> bool {
+        matches!(self, Deed::StoreAway | Deed::KillInBackup)
     }
 
     /// Returns true if the step needs a relay in front of the node.
