@@ -2,7 +2,7 @@
 //!
 //! - [`repository`] has the objects, and [`source`] turns a replica's state into them and back.
 //! - On a running node, [`writer`] writes them, `clearance` compares the disks with them, and
-//!   [`fetch`] reads what the node lacks.
+//!   [`fetch`] reads what the node lacks. [`archive`] removes old segments that the backup has.
 //! - [`offline`] and [`restore`] run in a command, without a node.
 
 use std::sync::Arc;
@@ -14,6 +14,7 @@ use nethical_env::Env;
 use nethical_protocol::api::{ConfirmDisks, Confirmed, GetBackup};
 
 use crate::api::Handlers;
+use crate::audit::storage::AuditStorage;
 use crate::backup::messages::{ClearancesRequestV1, ClearancesResponseV1, ProgressRequestV1, ProgressResponseV1};
 use crate::backup::repository::{Era, Repository};
 use crate::backup::status::Verified;
@@ -24,6 +25,7 @@ use crate::runtime::options::Options;
 use crate::runtime::rpc::{Rpc, rpcs};
 use crate::runtime::topology::TopologyWatch;
 
+pub mod archive;
 mod clearance;
 pub mod fetch;
 pub mod messages;
@@ -48,6 +50,7 @@ pub struct Backups {
     pub rpc: Arc<Rpc>,
     pub keys: Arc<Keys>,
     pub replicas: Arc<LocalReplicas>,
+    pub storage: Arc<AuditStorage>,
     /// The backup in this node's settings, if there is one.
     pub repository: Option<Repository>,
     /// Monotonic time of this node's start.
@@ -109,7 +112,7 @@ pub async fn run(backups: Arc<Backups>) {
             clock.tick(writer::INTERVAL).await;
         }
     };
-    futures::future::join4(start, gauges, survey, fetch_segments(backups)).await;
+    futures::future::join5(start, gauges, survey, fetch_segments(backups), archive::run(backups)).await;
 }
 
 async fn fetch_segments(backups: &Backups) {

@@ -98,4 +98,5 @@ rpcs! {
     72: CountRequestV1 => CountResponseV1;
     115: RefusalsRequestV1 => RefusalsResponseV1;
     163: sums::SumsRequestV1 => sums::SumsResponseV1, carries |request| Partition(request.group);
+    191 on Bulk: sums::HourRequestV1 => Option<nethical_audit_store::sums::HourFile>, carries |request| Partition(request.log.group);
 }

@@ -339,6 +339,7 @@ fn options(config: &NodeConfig) -> Options {
         public_url: config.public_url.clone().unwrap_or_default(),
         warm_after_s: config.warm_after_s,
         cold_after_s: config.cold_after_s,
+        archive_after_s: config.archive_after_s,
         cold_region: config.cold_region.clone(),
         promoted_bytes: config.promoted_bytes,
         copy_bytes_per_s: config.copy_bytes_per_s,

@@ -65,6 +65,6 @@ words! {
     SettlementState { Committed, Released, Late }
     SigningKeyState { Turning, Current, Overlapping, Retiring, Retired }
     SortOrder { Desc, Asc }
-    StorageTier { Hot, Warm, Cold }
+    StorageTier { Hot, Warm, Cold, Archive }
     SubjectKind { Agent, Person, Tenant }
 }

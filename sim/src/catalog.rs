@@ -74,6 +74,7 @@ pub const PLANTED: &[(&str, &str)] = &[
     ("ring-key-stays-in-backup", "An erasure is complete although the backup still has the key-encryption key."),
     ("repair-forgets-the-end", "A repaired replica keeps its id, but only the first half of its log."),
     ("old-disks-unnoticed", "A leader does not notice that the backup knows more than its disk."),
+    ("only-copy-forgotten", "A leader without a manifest does not look for the files of archived segments."),
 ];
 
 /// Events that production code reports to the simulator: the name and its facts in order. The
@@ -132,6 +133,8 @@ pub const KNOBS: &[(&str, &str)] = &[
     ("propose.fill-commands", "commands that make an entry worth sending while another is in flight"),
     ("approval.ttl-s", "the longest that an approval lives, seconds of log time; a rule may say less"),
     ("propose.entry-bytes", "bytes of an entry; one command may still be larger"),
+    ("archive.every-ms", "time between two looks for audit segments that are to be left to the backup"),
+    ("archive.after-ms", "log time after which a warm segment that the backup has leaves the disk"),
     ("backup.batches", "batches of a backup after which it gets a new base"),
     ("retention.age-s-min", "the shortest time that bodies may be kept, seconds"),
     ("retention.grace-s", "how long what has expired is not dropped yet, seconds of log time"),
@@ -212,6 +215,7 @@ pub const SOMETIMES: &[&str] = &[
     "a key-encryption key was removed from the backup",
     "a search asked a text index",
     "a segment stayed because a tenant wants it to",
+    "a segment that no manifest named was found in the backup",
     "a segment's bodies went to the object store",
     "a settlement was refused",
     "a settlement was told again",
@@ -249,7 +253,11 @@ pub const SOMETIMES: &[&str] = &[
     "an agent was terminated",
     "an approval expired",
     "an approval was used",
+    "an archived audit segment came as a stub",
+    "an archived audit segment came back to lose expired bodies",
+    "an archived audit segment was read",
     "an audit segment came from the backup",
+    "an audit segment was archived",
     "an audit segment was closed",
     "an audit segment was moved to the warm tier",
     "an audit segment's torn tail was cut",

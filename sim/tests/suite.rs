@@ -109,6 +109,7 @@ fn slow_planted_bugs_that_seeds_seldom_show_are_found_by_scenarios() {
         ("approvals-survive-restore", "all-disks-are-lost", "is still open"),
         ("ring-key-stays-in-backup", "the-backup-is-away", "has a destroyed key-encryption key"),
         ("old-disks-unnoticed", "disks-from-the-past", "disks from the past have decided"),
+        ("only-copy-forgotten", "old-segments-leave-the-disks", "the backup lacks the segment"),
     ] {
         // Some of these bugs need a race, which not every seed of their scenario wins.
         let is_found = |seed: u64| {

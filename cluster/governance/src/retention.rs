@@ -145,8 +145,13 @@ impl Retention {
 
     /// True if the body may be deleted: it has expired, and nothing later can change that.
     pub fn may_drop(&self, body: &BodyFacts, now_ns: u64) -> bool {
-        let past = body.at_ns < self.of(body.tenant).dropped_before(body.class, now_ns);
-        past && self.kept_until(body).is_none_or(|until_ns| until_ns.saturating_add(grace_ns()) <= now_ns)
+        self.has_outlived(body.tenant, body.class, body.at_ns, now_ns)
+            && self.kept_until(body).is_none_or(|until_ns| until_ns.saturating_add(grace_ns()) <= now_ns)
+    }
+
+    /// True if a body from `at_ns` may be deleted unless a legal hold keeps it.
+    pub fn has_outlived(&self, tenant: KeyedId, class: RetentionClass, at_ns: u64, now_ns: u64) -> bool {
+        at_ns < self.of(tenant).dropped_before(class, now_ns)
     }
 
     /// A number that changes whenever retention times or holds change.

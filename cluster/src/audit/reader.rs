@@ -7,12 +7,12 @@ use std::time::Duration;
 use itertools::Itertools;
 
 use nethical_audit::leaf::LeafV1;
-use nethical_audit_store::IndexCache;
 use nethical_audit_store::body::BodyV1;
 use nethical_audit_store::cold::cache::Promoted;
 use nethical_audit_store::cold::parts::ColdParts;
 use nethical_audit_store::search::SearchResult;
 use nethical_audit_store::text::file::Texts;
+use nethical_audit_store::{IndexCache, archive};
 use nethical_env::Env;
 use nethical_protocol::action::Action;
 use nethical_protocol::api::*;
@@ -139,6 +139,15 @@ async fn first_at(reader: &AuditReader, group: GroupId, leaves: Range<u64>, from
     Ok(low)
 }
 
+/// The problem for a failed read of a log.
+pub(crate) fn unreadable(group: GroupId, error: &std::io::Error) -> Problem {
+    let detail = format!("audit of partition {group}: {error}");
+    match error.kind() {
+        archive::AWAY => Problem::new(Code::NotReady, detail).retry_after_ms(1_000),
+        _ => Problem::new(Code::Internal, detail),
+    }
+}
+
 /// Registers the handlers of its operations.
 pub fn register(reader: &Arc<AuditReader>, handlers: &mut Handlers) {
     handlers
@@ -190,6 +199,7 @@ impl AuditReader {
     ) -> Result<LeavesV1, Problem> {
         self.replicas.residency().check_partition(group)?;
         let here = self.leaves_here(group, from, count).await;
+        let has_replica = here.is_some();
         let mut last = here.unwrap_or_else(|| Err(not_found("partition", group)));
         if last.as_ref().is_ok_and(&is_enough) {
             return last;
@@ -199,6 +209,13 @@ impl AuditReader {
             match self.rpc.call(node, &request, LEAVES_TIMEOUT).await {
                 Ok(Some(Some(found))) if is_enough(&found) => return Ok(found),
                 Ok(Some(Some(found))) if from >= found.size && last.is_err() => last = Ok(found),
+                Ok(Some(None)) if !has_replica && last.is_err() => {
+                    let why =
+                        format!("node {node} cannot read leaf {from} of partition {group}, and says why if asked");
+                    last = Err(Problem::new(Code::NotReady, why).retry_after_ms(1_000));
+                }
+                // This node's own reason says more.
+                Err(_) if last.as_ref().is_err_and(|own| has_replica && own.code == Code::NotReady) => {}
                 Err(error) if last.is_err() => {
                     last = Err(Problem::new(Code::NoQuorum, error.to_string()).retry_after_ms(500));
                 }
@@ -213,8 +230,7 @@ impl AuditReader {
         let store = self.replicas.audit(group)?;
         let size = store.trail.end();
         let records = store.read_within(from, count, LEAVES_BYTES_MAX).await;
-        let broken = |error| Problem::new(Code::Internal, format!("audit of partition {group}: {error}"));
-        Some(records.map(|records| LeavesV1 { size, records }).map_err(broken))
+        Some(records.map(|records| LeavesV1 { size, records }).map_err(|error| unreadable(group, &error)))
     }
 }
 

@@ -9,6 +9,7 @@ use nethical_protocol::ids::GroupId;
 use nethical_protocol::sometimes;
 
 use crate::backup::Backups;
+use crate::backup::archive::archive_if_due;
 use crate::backup::repository::{BackupError, BackupResult, GroupBackup, ManifestV1, Repository};
 use crate::backup::source::{read_base, read_file};
 use crate::runtime::backup_state::Clearance;
@@ -78,9 +79,10 @@ pub(super) async fn segments(backups: &Backups, store: &Arc<AuditStore>) -> Back
             None => Err(other("the backup does not have it yet")),
         };
         let why = match file {
-            Ok(file) => match store.install_file(first, file, &*backups.env.clock).await? {
+            Ok(file) => match store.install_file(first, file.clone(), &*backups.env.clock).await? {
                 true => {
                     sometimes!(true, "an audit segment came from the backup");
+                    archive_if_due(backups, store, first, file).await;
                     continue;
                 }
                 false => other("the backup's file cannot replace it"),

@@ -309,7 +309,11 @@ impl Survivor<'_> {
         let (id, entries) =
             (HeadId { era: era.number, position: summary.position, serial: HeadId::SAVED }, summary.tree.0);
         backup.put_head(id, &HeadV1 { cluster_id: self.cluster_id, summary, at_ns, base, batches: Vec::new() }).await?;
-        let remark = left_out.map(|why| format!(", but not the end of its log: {why}")).unwrap_or_default();
+        let mut remark = left_out.map(|why| format!(", but not the end of its log: {why}")).unwrap_or_default();
+        let lacking = manifest.segments.values().filter(|segment| segment.file.is_none()).count();
+        if lacking > 0 {
+            remark += &format!("; {lacking} segments are whole neither on this disk nor in this store");
+        }
         Ok(GroupReport { partition: group, entries, result: format!("saved{remark}"), ok: true })
     }
 

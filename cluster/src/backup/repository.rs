@@ -4,7 +4,8 @@
 //! CLUSTER/backup/eras/ERA                     catalog: the bootstrap record, and the stores
 //! CLUSTER/backup/GROUP/heads/ERA-TERM-INDEX-N head: names all objects that give the group's state
 //! CLUSTER/backup/GROUP/state/ERA-RANDOM-PART  snapshots, batches of entries, tails, manifests
-//! CLUSTER/backup/GROUP/segments/ERA-RANDOM-PART  files of closed audit segments, and their seals
+//! CLUSTER/backup/GROUP/segments/ERA-RANDOM-PART  seals of closed audit segments
+//! CLUSTER/backup/GROUP/segments/ERA-RANDOM-FIRST-DIGEST-RANK-BYTES-PART  their files
 //! CLUSTER/backup/keys/GROUP/NUMBER            key-encryption keys, in the store for keys
 //! CLUSTER/backup/verified                     time of the last verification
 //! ```
@@ -21,6 +22,7 @@ use rkyv::with::AsVec;
 
 use nethical_audit::keys::ring_keys::RingKey;
 use nethical_audit::keys::{KEY_BYTES, Keyring, TenantKeys, open_secret, seal_secret};
+use nethical_audit::segment::SegmentSeal;
 use nethical_audit::tree::Hash;
 use nethical_audit_store::host::Pair;
 use nethical_env::{BackupStores, BlockingPool, Env, Fault, ObjectError, Objects, Scope, run_blocking};
@@ -181,6 +183,36 @@ message! {
     }
 }
 
+/// What the names of a segment's objects say about its file. The file is therefore found, and kept,
+/// also if no manifest names it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct FileLabel {
+    /// First leaf of the segment.
+    pub first: u64,
+    /// First bytes of the hash of its last tile. They tell the histories of eras apart.
+    pub digest: u64,
+    /// Like [`SegmentV1::rank`].
+    pub rank: u64,
+}
+
+impl FileLabel {
+    /// The label of a segment's file of some rank.
+    pub fn of(seal: &SegmentSeal, rank: u64) -> Self {
+        let digest = u64::from_be_bytes(
+            seal.tile_hashes.last().and_then(|hash| hash.first_chunk().copied()).unwrap_or_default(),
+        );
+        Self { first: seal.meta.first_index, digest, rank }
+    }
+
+    /// Reads the name of an object. Also returns its blob. `None` if it is no part of such a file.
+    pub fn parse(object: &str) -> Option<(Self, BlobV1)> {
+        let (name, _part) = object.rsplit_once('-')?;
+        let numbers: Vec<u64> = name.split('-').skip(2).map(|number| number.parse().ok()).collect::<Option<_>>()?;
+        let [first, digest, rank, bytes] = numbers[..] else { return None };
+        Some((Self { first, digest, rank }, BlobV1 { name: name.to_owned(), bytes }))
+    }
+}
+
 /// Name of a head. Heads are ordered like Raft's logs: by term, then by index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct HeadId {
@@ -295,9 +327,23 @@ impl Directory {
 
     /// Stores bytes under a new name in a subdirectory.
     pub async fn put_blob(&self, directory: &str, era: u32, bytes: Bytes) -> BackupResult<BlobV1> {
+        self.put_parts(self.new_name(directory, era), bytes).await
+    }
+
+    /// Like [`Directory::put_blob`], for the file of a segment.
+    pub async fn put_file(&self, directory: &str, era: u32, label: FileLabel, bytes: Bytes) -> BackupResult<BlobV1> {
+        let (name, FileLabel { first, digest, rank }) = (self.new_name(directory, era), label);
+        self.put_parts(format!("{name}-{first}-{digest}-{rank}-{}", bytes.len()), bytes).await
+    }
+
+    fn new_name(&self, directory: &str, era: u32) -> String {
         let mut random = [0; 12];
         self.scope.fill(&mut random);
-        let blob = BlobV1 { name: format!("{directory}/{era}-{}", hex::encode(random)), bytes: bytes.len() as u64 };
+        format!("{directory}/{era}-{}", hex::encode(random))
+    }
+
+    async fn put_parts(&self, name: String, bytes: Bytes) -> BackupResult<BlobV1> {
+        let blob = BlobV1 { name, bytes: bytes.len() as u64 };
         for (part, name) in blob.objects().enumerate() {
             let from = part * PART_BYTES;
             self.put_bytes(&name, bytes.slice(from..bytes.len().min(from + PART_BYTES))).await?;
@@ -324,12 +370,16 @@ impl SegmentV1 {
     /// True if the segment has its file, and all objects are among `listed`: the names in the
     /// directory of segments.
     pub fn is_among(&self, listed: &BTreeSet<String>) -> bool {
-        let is_listed = |name: String| name.split_once('/').is_some_and(|(_, name)| listed.contains(name));
-        self.file.as_ref().is_some_and(|file| file.objects().chain(self.seal.objects()).all(is_listed))
+        self.file.as_ref().is_some_and(|file| file.is_among(listed)) && self.seal.is_among(listed)
     }
 }
 
 impl BlobV1 {
+    /// True if all its objects are among `listed`: the names in its directory.
+    pub fn is_among(&self, listed: &BTreeSet<String>) -> bool {
+        self.objects().all(|name| name.split_once('/').is_some_and(|(_, name)| listed.contains(name)))
+    }
+
     /// Names of its objects, in order.
     pub fn objects(&self) -> impl Iterator<Item = String> + '_ {
         (0..self.bytes.div_ceil(PART_BYTES as u64)).map(|part| format!("{}-{part}", self.name))

@@ -3,6 +3,7 @@
 //! Leaders, `backup save` and restores all write a base with the same code. Verifications and
 //! restores read one with the same code, and replay the entries after it.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -14,10 +15,11 @@ use nethical_audit_store::AuditStore;
 use nethical_audit_store::backup::{ClosedFile, Seed};
 use nethical_env::{BlockingPool, Clock, Fault, run_blocking};
 use nethical_protocol::ids::{ControlRevision, GroupId};
+use nethical_protocol::{probe, sometimes};
 use nethical_raft::machine::{Machine, SnapshotEncoder};
 
 use crate::backup::repository::{
-    BackupError, BackupResult, BaseV1, GroupBackup, ManifestV1, SegmentV1, SummaryV1, TailV1,
+    BackupError, BackupResult, BaseV1, BlobV1, FileLabel, GroupBackup, ManifestV1, SegmentV1, SummaryV1, TailV1,
 };
 use crate::decide::apply::PartitionMachine;
 use crate::rules::cluster_log::ClusterLog;
@@ -149,8 +151,9 @@ impl Source {
         // Segments that the store has lost are stored again.
         let listed = backup.data.list(SEGMENTS).await?.into_iter().collect();
         manifest.segments.retain(|_, segment| segment.is_among(&listed));
+        let files = complete_files(&listed);
         // A first backup takes long, and segments close meanwhile. The tail must stay short.
-        while self.write_segments(backup, era, manifest, pool).await? > 1 {}
+        while self.write_segments(backup, era, manifest, &files, pool).await? > 1 {}
         // The state comes after the segments, so it explains every body that they lack.
         let (at_ns, (summary, encoder)) = (clock.wall_ns(), self.capture());
         let failed = || BackupError::Other("the snapshot was not encoded".to_owned());
@@ -171,6 +174,7 @@ impl Source {
         backup: &GroupBackup,
         era: u32,
         manifest: &mut ManifestV1,
+        files: &Files,
         pool: &dyn BlockingPool,
     ) -> BackupResult<usize> {
         let (before, applied) = (manifest.segments.len(), self.summary().tree.0);
@@ -181,14 +185,32 @@ impl Source {
                 continue;
             }
             let Some(seal) = self.store.seal_at(first) else { continue };
-            let (file, warm) = match self.store.read_file(first, pool).await {
-                Some((bytes, warm)) => (Some(backup.data.put_blob(SEGMENTS, era, bytes.clone()).await?), warm),
-                None if known.is_some() => continue,
+            let stored = files.get(&(first, FileLabel::of(&seal, 0).digest));
+            let (file, rank, warm) = match (self.store.read_file(first, pool).await, stored) {
+                (Some((bytes, warm)), _) => {
+                    let label = FileLabel::of(&seal, rank(warm));
+                    let file = backup.data.put_file(SEGMENTS, era, label, bytes.clone()).await?;
+                    // It replaces a file for which replicas may have removed theirs.
+                    if stored.is_some_and(|(rank, _)| *rank > 0) && backup.data.get_blob(&file).await? != bytes {
+                        return Err(BackupError::Unreadable(file.name));
+                    }
+                    (Some(file), label.rank, warm)
+                }
+                (None, _) if known.is_some_and(|known| known.file.is_some() || stored.is_none()) => continue,
+                (None, Some((rank, file))) if !probe::planted("only-copy-forgotten") => {
+                    sometimes!(true, "a segment that no manifest named was found in the backup");
+                    (Some(file.clone()), *rank, warm.filter(|_| *rank > 0))
+                }
                 // The seal keeps the tree whole. The file follows once it is repaired.
-                None => (None, warm),
+                (None, _) => {
+                    if self.store.is_archived(first) {
+                        tracing::error!(partition = %backup.group, first, "the backup lacks an archived audit segment");
+                    }
+                    (None, rank(warm), warm)
+                }
             };
             let seal = backup.data.put_blob(SEGMENTS, era, SegmentSeal { warm, ..seal }.encode().into()).await?;
-            manifest.segments.insert(first, SegmentV1 { next, rank: rank(warm), seal, file });
+            manifest.segments.insert(first, SegmentV1 { next, rank, seal, file });
         }
         Ok(manifest.segments.len().saturating_sub(before))
     }
@@ -207,7 +229,19 @@ impl Source {
     }
 }
 
-fn rank(warm: Option<WarmSeal>) -> u64 {
+/// Rank and blob of the files in a store, by the first leaf and digest of their labels.
+type Files = BTreeMap<(u64, u64), (u64, BlobV1)>;
+
+/// Finds the complete file of the highest rank for each segment, given the names in their directory.
+fn complete_files(listed: &BTreeSet<String>) -> Files {
+    let labelled = listed.iter().filter_map(|name| FileLabel::parse(&format!("{SEGMENTS}/{name}")));
+    let mut complete: Vec<_> = labelled.filter(|(_, blob)| blob.is_among(listed)).collect();
+    complete.sort_by_key(|(label, _)| label.rank);
+    complete.into_iter().map(|(label, blob)| ((label.first, label.digest), (label.rank, blob))).collect()
+}
+
+/// The [`SegmentV1::rank`] of a file.
+pub(super) fn rank(warm: Option<WarmSeal>) -> u64 {
     warm.map_or(0, |warm| 1 + u64::from(warm.erased) + u64::from(warm.expired) + u64::from(warm.offloaded))
 }
 
@@ -217,16 +251,15 @@ pub async fn read_seal(backup: &GroupBackup, segment: &SegmentV1) -> BackupResul
     seal.ok_or_else(|| BackupError::Unreadable(segment.seal.name.clone()))
 }
 
-/// Reads the file of a segment, with its seal if it is a warm one.
-pub async fn read_file(backup: &GroupBackup, segment: &SegmentV1) -> BackupResult<(Bytes, Option<WarmSeal>)> {
+/// Reads the file of a segment.
+pub async fn read_file(backup: &GroupBackup, segment: &SegmentV1) -> BackupResult<Bytes> {
     let lacks = || {
         let (group, last) = (backup.group, segment.next - 1);
         BackupError::Other(format!(
-            "the backup lacks the segment up to entry {last} of partition {group}: it was damaged"
+            "the backup lacks the segment up to entry {last} of partition {group}: it was damaged or lost"
         ))
     };
-    let bytes = backup.data.get_blob(segment.file.as_ref().ok_or_else(lacks)?).await?;
-    Ok((bytes.into(), read_seal(backup, segment).await?.warm))
+    backup.data.get_blob(segment.file.as_ref().ok_or_else(lacks)?).await.map(Bytes::from)
 }
 
 /// Reads a base without the files of its segments: their manifest, the seed of an audit log, and

@@ -7,6 +7,9 @@
 //! Objects are removed in three steps: list them, have a quorum confirm the leadership, remove
 //! those that the own head does not name. Any later leader then starts from that head or a newer
 //! one, and none of its objects is in the list.
+//!
+//! The file of a segment may be its only copy. It is removed only if the head names another file
+//! for its leaves, and the store has that one.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,7 +21,7 @@ use nethical_protocol::{probe, sometimes};
 use nethical_raft::group::Group;
 
 use crate::backup::repository::{
-    BackupError, BackupResult, BatchV1, Era, GroupBackup, HeadId, HeadV1, ManifestV1, Repository, SummaryV1,
+    BackupError, BackupResult, BatchV1, Era, FileLabel, GroupBackup, HeadId, HeadV1, ManifestV1, Repository, SummaryV1,
 };
 use crate::backup::source::{SEGMENTS, STATE, Source};
 use crate::backup::term::Term;
@@ -232,7 +235,9 @@ impl Writer<'_> {
     fn may_extend(&self, head: &HeadV1, summary: &SummaryV1, now_ns: u64) -> bool {
         let (log, index) = (self.term.group.log(), head.summary.position.1);
         let bytes = head.batches.iter().map(|batch| batch.bytes).sum::<u64>() + log.bytes_after(index);
+        let progress = self.term.backups.replicas.backup.progress(self.backup.group);
         !self.is_damaged
+            && progress.is_none_or(|progress| !progress.wants_base)
             && log.purged_index() <= index
             && bytes <= BATCHES_BYTES_MAX.max(2 * head.base.snapshot.bytes)
             && (head.batches.len() as u64) < probe::knob("backup.batches", BATCHES_MAX)
@@ -258,6 +263,7 @@ impl Writer<'_> {
         sometimes!(self.head.is_some(), "a backup got a new base");
         let Term { backups, source, .. } = self.term;
         (self.has_garbage, self.is_damaged) = (true, false);
+        backups.replicas.backup.update(self.backup.group, |progress| progress.wants_base = false);
         let tools = (&*backups.env.clock, &*backups.env.blocking_pool);
         let base = source.write_base(&self.backup, self.era.number, &mut self.manifest, tools).await?;
         let (summary, at_ns) = (base.summary.clone(), base.at_ns);
@@ -325,6 +331,8 @@ impl Writer<'_> {
             listed.extend(own.map(|name| format!("{directory}/{name}")));
         }
         let (found, garbage): (Vec<String>, Vec<String>) = listed.into_iter().partition(|name| live.contains(name));
+        self.is_damaged |= self.has_returned_file(&garbage, &named);
+        let garbage = without_only_copies(garbage, &named, &found);
         if found.len() < live.len() {
             tracing::error!(partition = %self.backup.group, "the backup has lost objects, and gets a new base");
             self.is_damaged = true;
@@ -344,5 +352,49 @@ impl Writer<'_> {
             data.remove(&name).await?;
         }
         Ok(())
+    }
+
+    /// True if an operator has put back the file of an archived segment that the manifest lacks.
+    fn has_returned_file(&self, unnamed: &[String], manifest: &ManifestV1) -> bool {
+        unnamed.iter().filter_map(|name| FileLabel::parse(name)).any(|(label, blob)| {
+            let own = self.term.source.store.seal_at(label.first).map(|seal| FileLabel::of(&seal, label.rank));
+            let lacks = manifest.segments.get(&label.first).is_some_and(|segment| segment.file.is_none());
+            lacks && own == Some(label) && blob.objects().all(|name| unnamed.contains(&name))
+        })
+    }
+}
+
+/// Leaves out the objects of segments' files that the manifest has no replacement for among the
+/// objects `found`.
+fn without_only_copies(mut garbage: Vec<String>, manifest: &ManifestV1, found: &[String]) -> Vec<String> {
+    let found: BTreeSet<&String> = found.iter().collect();
+    let is_replaced = |first: u64| {
+        let segment = manifest.segments.range(..=first).next_back().filter(|(_, segment)| first < segment.next);
+        let file = segment.and_then(|(_, segment)| segment.file.as_ref());
+        file.is_some_and(|file| file.objects().all(|name| found.contains(&name)))
+    };
+    garbage.retain(|name| FileLabel::parse(name).is_none_or(|(label, _)| is_replaced(label.first)));
+    garbage
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::backup::repository::{BlobV1, SegmentV1};
+
+    #[test]
+    fn the_file_of_a_segment_is_garbage_only_beside_its_replacement() {
+        let blob = |name: &str| BlobV1 { name: name.to_owned(), bytes: 9 };
+        let manifest = |file| {
+            let segment = SegmentV1 { next: 512, rank: 2, seal: blob("segments/1-5ea1"), file };
+            ManifestV1 { segments: [(256, segment)].into() }
+        };
+        let (new, found) = (blob("segments/1-bb-256-7-2-9"), ["segments/1-bb-256-7-2-9-0".to_owned()]);
+        let listed = ["state/1-cc-0", "segments/1-aa-256-7-1-9-0", "segments/1-dd-512-8-1-9-0"].map(str::to_owned);
+        let garbage = |manifest: ManifestV1, found: &[String]| without_only_copies(listed.to_vec(), &manifest, found);
+        assert_eq!(garbage(manifest(Some(new.clone())), &found), listed[..2]);
+        assert_eq!(garbage(manifest(Some(new)), &[]), listed[..1], "the store has lost the replacement");
+        assert_eq!(garbage(manifest(None), &found), listed[..1]);
+        assert_eq!(garbage(ManifestV1::default(), &found), listed[..1]);
     }
 }

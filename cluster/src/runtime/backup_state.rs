@@ -65,6 +65,8 @@ pub struct Progress {
     pub problem: Option<String>,
     /// True if no store is within the residency of the group's home.
     pub is_excluded: bool,
+    /// True if the next head must have a new base.
+    pub wants_base: bool,
 }
 
 impl BackupState {
@@ -159,6 +161,14 @@ impl BackupState {
         if self.is_configured {
             self.hurried.lock().insert(group);
         }
+    }
+
+    /// Asks for a new base of a group that this node leads. Only a base stores closed segments.
+    pub fn request_base(&self, group: GroupId) {
+        if let Some(progress) = self.progress.lock().get_mut(&group) {
+            progress.wants_base = true;
+        }
+        self.hurry(group);
     }
 
     /// Waits until the backup has a log up to this Raft index, on the group's leader. Returns false

@@ -36,6 +36,7 @@ fn options(nodes: impl IntoIterator<Item = u64>) -> Options {
         has_http_tls: false,
         warm_after_s: 0,
         cold_after_s: 0,
+        archive_after_s: 0,
         cold_region: String::new(),
         promoted_bytes: 0,
         copy_bytes_per_s: 0,

@@ -53,6 +53,9 @@ pub struct Options {
     /// Age in seconds of a segment's newest leaf at which its bodies move to the object store, if
     /// there is one. 0 means never.
     pub cold_after_s: u64,
+    /// Age in seconds of a warm segment's newest leaf at which it leaves the disk, if the backup has
+    /// it. 0 means never.
+    pub archive_after_s: u64,
     /// Region of the object store, as the operator declares it.
     pub cold_region: String,
     /// Maximum bytes of cold-file parts cached on disk. 0 disables the cache.

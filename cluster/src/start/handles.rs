@@ -164,8 +164,7 @@ impl NodeHandles {
             rotation = KeyRotation { uses: env, options, topology, clock_monitor, rpc, rules, replicas, control, signer,
                 proofs; defaults: signing_awaits; }
             segment_writer = SegmentWriterHost { uses: env, options, topology, rpc, replicas, signer;
-                owns: copies, on_fatal;
-                defaults: overshoot, correlation; }
+                owns: copies, on_fatal; defaults: overshoot, correlation; }
             storage = AuditStorage { uses: env, options, topology, rpc, rules, keys, replicas, reader, segment_writer;
                 defaults: fsck; }
             agents = Agents { uses: env, topology, rules, keys, observers, replicas, control, reader; }
@@ -186,19 +185,17 @@ impl NodeHandles {
             router = Router { uses: env, options, topology, prepared, rules, context, replicas, control, reader,
                 signer, proofs, quota; }
             stats = Stats { uses: env, options, topology, rpc, rules, observers, replicas, reader,
-                segment_writer, agents;
-                defaults: sla, refusals; }
+                segment_writer, agents; defaults: sla, refusals; }
             admission = AdmissionState { uses: env, topology, rpc; defaults: bans, floods; }
-            backups = Backups { uses: env, options, topology, rpc, keys, replicas; owns: repository, started_at; defaults: verified; }
+            backups = Backups { uses: env, options, topology, rpc, keys, replicas, storage; owns: repository, started_at;
+                defaults: verified; }
         }
-
         let decider = Decider::new(router.clone());
         features! {
             handles = NodeHandles { uses: env, options, topology, keyring, machine, rpc, supervision, rules, keys,
                 context, replicas, repair, control, reader, signer, proofs, rotation, segment_writer, storage, agents,
-                erasure,
-                approvals, auth, holds, membership, policy, quota, notifications, tenants, splits, router, stats, admission, backups;
-                owns: decider; defaults: rpc_handlers; }
+                erasure, approvals, auth, holds, membership, policy, quota, notifications, tenants, splits, router,
+                stats, admission, backups; owns: decider; defaults: rpc_handlers; }
         }
         handles
     }

@@ -9,20 +9,22 @@ use std::time::Duration;
 
 use itertools::Itertools;
 
-use nethical_audit_store::sums::HOUR_NS;
+use nethical_audit_store::AuditStore;
 use nethical_audit_store::sums::query::{GroupKey, SumsQuery, Totals};
 use nethical_audit_store::sums::table::Id;
+use nethical_audit_store::sums::{HOUR_NS, HourFile};
 use nethical_governance::analysis::names::canonical;
 use nethical_protocol::api::{StatsBy, StatsQuery, StatsStep, StatsView};
 use nethical_protocol::control::caller::forbidden;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{GroupId, LogId, NodeId};
+use nethical_protocol::limits::FRAME_BYTES_MAX;
 use nethical_protocol::settings::privacy::PrivacyMode;
 use nethical_protocol::time::rfc3339;
 
 use crate::replicas::leaders::{call_leaders, local_leader};
 use crate::rules::view::{ControlView, Tenant};
-use crate::runtime::message::message;
+use crate::runtime::message::{encoded, message};
 use crate::runtime::rpc::leader_responses;
 use crate::stats::Stats;
 use names::Group;
@@ -31,6 +33,8 @@ mod names;
 
 /// Time limit for a partition's answer.
 const TIMEOUT: Duration = Duration::from_secs(15);
+/// Time limit for another replica to give the file of an hour.
+const HOUR_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time that a leader spends on leaves that are not summed up yet, before it answers without them.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(8);
 /// Interval at which leaders sum up new leaves.
@@ -68,7 +72,17 @@ message! {
         /// True if all leaves are summed up.
         pub is_complete: bool,
     }
+
+    /// Asks a replica for the file of a closed hour.
+    struct HourRequestV1 {
+        /// The log.
+        pub log: LogId,
+        /// First leaf of the hour.
+        pub first: u64,
+    }
 }
+
+encoded!(HourFile);
 
 leader_responses! {
     /// The sums.
@@ -83,13 +97,34 @@ pub async fn run(stats: Arc<Stats>) {
             if replica.leader_state().is_some() || round.is_multiple_of(FOLLOWER_INTERVALS) {
                 // A replica that lacks leaves tries again in the next round.
                 let end = stats.env.clock.now() + LEADER_INTERVAL;
-                while matches!(replica.store.advance_sums(&*stats.env.blocking_pool).await, Ok(false))
-                    && stats.env.clock.now() < end
+                while stats.env.clock.now() < end && copy_hour(&stats, &replica.store).await {}
+                while stats.env.clock.now() < end
+                    && matches!(replica.store.advance_sums(&*stats.env.blocking_pool).await, Ok(false))
                 {
                     stats.env.clock.sleep(PAUSE).await;
                 }
             }
         }
+    }
+}
+
+/// Copies the next hour from another replica, if its leaves would have to come from the backup.
+/// Returns true if it did.
+async fn copy_hour(stats: &Stats, store: &AuditStore) -> bool {
+    let Some(first) = store.archived_hour().await else { return false };
+    let request = HourRequestV1 { log: store.log(), first };
+    for node in stats.topology.other_holders(request.log.group) {
+        if let Ok(Some(Some(file))) = stats.rpc.call(node, &request, HOUR_TIMEOUT).await {
+            return store.adopt_hour(file).await.unwrap_or(false);
+        }
+    }
+    false
+}
+
+impl HourRequestV1 {
+    pub(crate) async fn handle(self, stats: Arc<Stats>, _: NodeId) -> Option<HourFile> {
+        let store = stats.replicas.audit(self.log.group).filter(|store| store.log() == self.log)?;
+        store.hour_file(self.first).await.filter(|file| file.bytes.len() <= FRAME_BYTES_MAX / 2)
     }
 }
 

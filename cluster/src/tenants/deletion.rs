@@ -5,7 +5,7 @@
 //! logs were read to their ends. A new leader begins again; agents that were found before are not
 //! listed twice.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -56,9 +56,14 @@ leader_responses! {
     AgentsLeftResponseV1 = (Vec<KeyedId>, u64, bool);
 }
 
+/// First leaf that is still to be searched, by the revision that ended a tenant and by partition. A
+/// search continues there, because an archived segment may take longer than one call.
+type Cursors = BTreeMap<(ControlRevision, GroupId), u64>;
+
 /// Completes the ends of tenants while this node leads the control group. Runs until the node
 /// stops.
 pub async fn run(tenants: Arc<Tenants>) {
+    let mut cursors = Cursors::new();
     loop {
         tenants.env.clock.tick(POLL_INTERVAL).await;
         if control_led_here(&tenants.replicas).is_none() {
@@ -67,20 +72,22 @@ pub async fn run(tenants: Arc<Tenants>) {
         let view = tenants.rules.view();
         // Every partition that was open at one of these ends must be asked.
         view.topology().into_iter().for_each(|topology| tenants.topology.learn(topology));
+        cursors.retain(|(ended, _), _| view.ended().all().any(|one| one.revision == *ended && one.last.is_none()));
         for ending in view.ended().all().filter(|ending| ending.last.is_none()) {
-            if let Err(problem) = complete(&tenants, ending).await {
+            if let Err(problem) = complete(&tenants, ending, &mut cursors).await {
                 tracing::debug!(tenant = ending.event.tenant, %problem, "a tenant's records are given up later");
             }
         }
     }
 }
 
-async fn complete(tenants: &Arc<Tenants>, ending: &Ending) -> Result<(), Problem> {
+async fn complete(tenants: &Arc<Tenants>, ending: &Ending, cursors: &mut Cursors) -> Result<(), Problem> {
     let partitions = tenants.rules.view().partitions_with_records(&tenants.topology.now(), &ending.event.tenant);
     // A partition that is down must not keep the keys in the others alive.
     let mut result = Ok(());
     for group in partitions {
-        result = result.and(give_up_agents_of(tenants, ending, group).await);
+        let from = cursors.entry((ending.revision, group)).or_default();
+        result = result.and(give_up_agents_of(tenants, ending, group, from).await);
     }
     result?;
     give_up(tenants, ending, Vec::new(), true).await?;
@@ -88,10 +95,14 @@ async fn complete(tenants: &Arc<Tenants>, ending: &Ending) -> Result<(), Problem
     Ok(())
 }
 
-async fn give_up_agents_of(tenants: &Arc<Tenants>, ending: &Ending, group: GroupId) -> Result<(), Problem> {
-    let mut from = 0;
+async fn give_up_agents_of(
+    tenants: &Arc<Tenants>,
+    ending: &Ending,
+    group: GroupId,
+    from: &mut u64,
+) -> Result<(), Problem> {
     loop {
-        let request = AgentsLeftRequestV1 { group, tenant: ending.event.id, ended: ending.revision, from };
+        let request = AgentsLeftRequestV1 { group, tenant: ending.event.id, ended: ending.revision, from: *from };
         let (agents, reached, is_end) = call_leader(&tenants.replicas, group, &request, TIMEOUT).await?;
         for part in agents.chunks(AGENTS_MAX) {
             give_up(tenants, ending, part.to_vec(), false).await?;
@@ -99,7 +110,7 @@ async fn give_up_agents_of(tenants: &Arc<Tenants>, ending: &Ending, group: Group
         if is_end {
             return Ok(());
         }
-        from = reached;
+        *from = reached;
     }
 }
 

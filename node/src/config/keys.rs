@@ -216,6 +216,8 @@ declare_settings! {
         "Region in which audit.cold_url keeps its objects. A home with a residency uses the store only if it allows this region.";
     cold_after_s: u64 = "audit.cold_after_s", Integer(0, 1 << 40), default("2592000"),
         "Warm segments whose newest entry is older than this many seconds are moved to audit.cold_url; 0 never moves one.";
+    archive_after_s: u64 = "audit.archive_after_s", Integer(0, 1 << 40), default("34560000"),
+        "Warm segments whose newest entry is older than this many seconds leave this node's disk, if backup.url has them; 0 keeps all.";
     promoted_bytes: u64 = "audit.promoted_bytes", Integer(0, 1 << 50), default("1073741824"),
         "Bytes of this node's disk for parts of cold files that were read again; 0 keeps none.";
     copy_bytes_per_s: u64 = "audit.copy_bytes_per_s", Integer(1, 1 << 40), default("67108864"),

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use Kind::{Counter, Gauge, Histogram};
 use metrics::{Label, counter, describe_counter, describe_gauge, describe_histogram, gauge, histogram};
 
+use nethical_audit_store::archive::{ARCHIVED_TOTAL, FETCHED_TOTAL};
 use nethical_audit_store::cold::cache::{BYTES as PROMOTED_BYTES, HITS_TOTAL, PROMOTED_TOTAL};
 use nethical_audit_store::cold::state::FAILED_TOTAL;
 use nethical_audit_store::damage::{DAMAGED_LEAVES, REPAIRED_LEAVES_TOTAL, SCRUBBED_BYTES_TOTAL};
@@ -166,8 +167,10 @@ declare_metrics! {
     Gauge DAMAGED_LEAVES, "Audit entries whose copy on this node is damaged; must go back to 0", zero();
     Counter REPAIRED_LEAVES_TOTAL, "Audit entries put back into damaged segments", zero();
     Counter SCRUBBED_BYTES_TOTAL, "Bytes of closed audit segments that were read again", zero();
-    Gauge TIER_BYTES, "Bytes in files of closed audit segments, by tier", zero("tier" => ["hot", "warm", "cold"]);
-    Gauge TIER_SEGMENTS, "Closed audit segments, by tier", zero("tier" => ["hot", "warm", "cold"]);
+    Gauge TIER_BYTES, "Bytes in files of closed audit segments, by tier", zero("tier" => ["hot", "warm", "cold", "archive"]);
+    Gauge TIER_SEGMENTS, "Closed audit segments, by tier", zero("tier" => ["hot", "warm", "cold", "archive"]);
+    Counter ARCHIVED_TOTAL, "Audit segments that left this node because the backup has them", zero();
+    Counter FETCHED_TOTAL, "Archived audit segments that were fetched from the backup for readers", zero();
     Counter MOVES_TOTAL, "Audit segments moved to the warm tier, or rebuilt there", zero();
     Counter MOVES_FAILED_TOTAL, "Moves to the warm tier that failed; they are tried again", zero();
     Counter DROPPED_TOTAL, "Bodies dropped from this node's audit segments", zero();

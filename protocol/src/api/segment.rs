@@ -165,7 +165,7 @@ pub struct TierList {
 pub struct TierView {
     /// The node.
     pub node: u64,
-    /// `hot`, `warm`, or `cold`.
+    /// `hot`, `warm`, `cold`, or `archive`.
     #[schema(value_type = schema::StorageTier)]
     pub tier: String,
     /// Closed segments.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use sha2::{Digest, Sha256};
 
-use nethical_audit::body::{dropped, sealed_for, stored_hash};
+use nethical_audit::body::{Reason, dropped, sealed_for, stored_hash};
 use nethical_audit::leaf::LeafV1;
 use nethical_audit::tree::leaf_hash;
 use nethical_audit_store::AuditStore;
@@ -118,9 +118,11 @@ async fn check_store(handles: &NodeHandles, store: &AuditStore) -> (Vec<String>,
         return (wrong, vec![format!("partition {group} has not caught up")]);
     }
     for first in store.closed_segments() {
-        let Some((name, next)) = store.closed_segment(first).filter(|(name, _)| name.ends_with(".warm")) else {
+        let Some((name, next)) = store.closed_segment(first).filter(|(name, _)| !name.ends_with(".seg")) else {
             continue;
         };
+        // An erased body may stay in an archived segment, as ciphertext without a key.
+        let must_go = |reason: Reason| reason == Reason::Expired || name.ends_with(".warm");
         let mut at = first;
         while at < next {
             let Ok(read) = store.read(at, next - at).await else { break };
@@ -140,7 +142,7 @@ async fn check_store(handles: &NodeHandles, store: &AuditStore) -> (Vec<String>,
                         "leaf {index} of partition {group} is in a cold file, and its tenant does not want it to"
                     ));
                 }
-                if gone.is_none() && rule.may_drop(&leaf, sealed_for(stored)).is_some() {
+                if gone.is_none() && rule.may_drop(&leaf, sealed_for(stored)).is_some_and(must_go) {
                     late.push(format!(
                         "the body of leaf {index} in {name} of partition {group} is there and should be gone"
                     ));

@@ -25,8 +25,8 @@ use nethical_protocol::control::{HoldScope, HoldSpec};
 use nethical_protocol::decision::{AgentStatus, Decision};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{GroupId, NodeId};
-use nethical_protocol::sometimes;
 use nethical_protocol::topology::Topology;
+use nethical_protocol::{probe, sometimes};
 
 use super::Run;
 use crate::administrator::Execute;
@@ -88,6 +88,9 @@ impl Run {
         scope: &Scope,
     ) -> Checked {
         let (fleet, (findings, earlier)) = (self.workload.fleet.clone(), past);
+        if disaster == Disaster::DisksLost && probe::knob("archive.after-ms", 0) > 0 {
+            self.lose_heads().await;
+        }
         let copies = (disaster == Disaster::Rollback).then(|| fleet.copy_disks());
         let before = self.work_until_disaster(scope).await?;
         let offline = fleet.offline(NodeId(1), MemoryDisk::new(), scope).expect("a plan with a disaster has a backup");
@@ -109,6 +112,7 @@ impl Run {
         self.check_holds(&before).await?;
         self.check_convergence().await;
         self.check_segments_repair().await;
+        self.check_archived().await;
         let logs = self.restored_logs(&restored.report).await?;
         let mut report = restored.report.clone();
         if disaster == Disaster::Rollback {

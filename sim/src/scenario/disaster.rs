@@ -1,7 +1,7 @@
 //! Scenarios that end in a disaster and a restore. Numbers in parentheses are issues of other
 //! systems, in which the same went wrong.
 
-use super::draft::PlanBuilder;
+use super::draft::{PlanBuilder, stop};
 use super::{Expected, LONG, Scenario, USUAL};
 use crate::plan::fault::Fault;
 use crate::plan::{Disaster, OrderKind};
@@ -9,6 +9,12 @@ use crate::plan::{Disaster, OrderKind};
 const RESTORED: &str = "a cluster was restored";
 const LOST: &str = "a restore lost a decision";
 const FETCHED: &str = "an audit segment came from the backup";
+const ARCHIVED: &str = "an audit segment was archived";
+const READ: &str = "an archived audit segment was read";
+
+/// Places between the steps of archiving a segment.
+#[cfg(test)]
+pub const PLACES: [&str; 2] = ["archive.noted", "archive.removed"];
 
 /// The scenarios in their usual order.
 pub const SCENARIOS: &[Scenario] = &[
@@ -61,4 +67,59 @@ pub const SCENARIOS: &[Scenario] = &[
                 .done()
         },
     },
+    Scenario {
+        name: "old-segments-leave-the-disks",
+        what: "Segments are archived while machines lose their power, a disk is wiped and the backup loses its heads.",
+        expected: Expected::Good,
+        seen: &[
+            ARCHIVED,
+            READ,
+            "archive.noted",
+            "archive.removed",
+            "an archived audit segment came as a stub",
+            "a segment that no manifest named was found in the backup",
+            RESTORED,
+        ],
+        bounds: LONG,
+        build: |seed| {
+            archiving(seed)
+                .at(7_000, 15_000, stop(1, "archive.noted", 1, 900))
+                .at(7_000, 15_000, stop(2, "archive.removed", 1, 900))
+                .order(20_000, OrderKind::Erase { agent: 1 })
+                .at(22_000, 3_000, Fault::away_store(&[]))
+                .at(26_000, 1_000, Fault::Wipe { node: 3 })
+                .disaster(Disaster::DisksLost)
+                .done()
+        },
+    },
+    Scenario {
+        name: "archived-bodies-expire",
+        what: "Bodies expire and are erased in archived segments and their cold files, and then survivors are saved.",
+        expected: Expected::Good,
+        seen: &[
+            ARCHIVED,
+            READ,
+            "an archived audit segment came back to lose expired bodies",
+            "a cold file was rebuilt",
+            "a survivor was saved",
+        ],
+        bounds: LONG,
+        build: |seed| {
+            let cold = [("cold.after-ms", 3_000), ("cold.every-ms", 3_000)];
+            let retention = [("retention.age-s-min", 1), ("retention.grace-s", 2), ("retention.look-s", 1)];
+            let knobs = cold.into_iter().chain(retention);
+            knobs
+                .fold(archiving(seed), |draft, (name, value)| draft.knob(name, value))
+                .order(18_000, OrderKind::Erase { agent: 1 })
+                .order(24_000, OrderKind::Keep { routine_s: 14, notable_s: 1_000 })
+                .disaster(Disaster::Survivors)
+                .done()
+        },
+    },
 ];
+
+/// Archives segments after four seconds.
+fn archiving(seed: u64) -> PlanBuilder {
+    let ages = PlanBuilder::three(seed).seconds(40).knob("warm.after-ms", 1_500).knob("archive.after-ms", 4_000);
+    ages.knob("warm.every-ms", 400).knob("archive.every-ms", 500)
+}

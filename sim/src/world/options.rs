@@ -39,6 +39,7 @@ impl Fleet {
             // Plans shorten these.
             warm_after_s: 7 * 24 * 60 * 60,
             cold_after_s: 30 * 24 * 60 * 60,
+            archive_after_s: 400 * 24 * 60 * 60,
             cold_region: spec.member(STORE_BESIDE).region,
             promoted_bytes: 512 * 1024,
             copy_bytes_per_s: 1024 * 1024,

@@ -29,6 +29,7 @@ pub mod scan;
 pub mod seal;
 pub mod search;
 mod state;
+pub mod stub;
 pub mod warm;
 pub mod writer;
 

@@ -4,11 +4,13 @@
 //! have their part of the tree, so the log can grow and be signed at once, however long it is.
 
 use nethical_audit::segment::WarmSeal;
+use nethical_audit::segment::warm::WARM_HEADER_BYTES;
 use nethical_env::{BlockingPool, Clock, run_blocking};
 
 use super::open::MANIFEST;
 use super::segment_writer::copy::digest_of;
 use super::*;
+use crate::drop_rule::Rule;
 
 /// A closed segment, without its hashes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -28,6 +30,19 @@ pub struct Seed {
     pub seals: Vec<SegmentSeal>,
     /// The records after them.
     pub tail: Vec<Pair>,
+}
+
+/// The seal that another replica's file of a segment must match: the hashes of leaves and bodies
+/// in `own`, and the digests that a warm file states of itself. Those differ if a replica has got
+/// the records without some bodies.
+pub(super) fn seal_for(file: &[u8], own: SegmentSeal) -> SegmentSeal {
+    let header = file.get(..WARM_HEADER_BYTES).and_then(|header| WarmHeader::decode(header).ok());
+    match header.zip(WarmFooter::decode_end(file).ok()) {
+        Some((header, footer)) => {
+            SegmentSeal { content_digest: header.hot_digest, warm: Some(WarmSeal::of(&footer)), ..own }
+        }
+        None => SegmentSeal { warm: None, ..own },
+    }
 }
 
 impl AuditStore {
@@ -109,29 +124,25 @@ impl AuditStore {
         self.inner.lock().awaited.remove(&first);
     }
 
-    /// Replaces a damaged or missing segment by a file from a backup. `warm` is the file's seal if
-    /// it is a warm one. Returns false if the file does not have this log's leaves and bodies.
+    /// Replaces a damaged or missing segment by a file from a backup. Returns false if the file
+    /// does not have this log's leaves and bodies.
     ///
     /// # Errors
     /// Fails if the disk fails.
-    pub async fn install_file(
-        &self,
-        first: u64,
-        (bytes, warm): (Bytes, Option<WarmSeal>),
-        clock: &dyn Clock,
-    ) -> io::Result<bool> {
+    pub async fn install_file(&self, first: u64, bytes: Bytes, clock: &dyn Clock) -> io::Result<bool> {
         let _alone = self.begin_rewrite().await?;
+        let Some(target) = self.target(first) else { return Ok(false) };
+        let seal = seal_for(&bytes, target.seal.clone());
         // The manifest cannot record a way back from the warm tier.
-        let Some(target) = self.target(first).filter(|target| warm.is_some() || target.seal.warm.is_none()) else {
+        if seal.warm.is_none() && target.seal.warm.is_some() {
             return Ok(false);
-        };
-        let seal = SegmentSeal { warm, ..target.seal };
+        }
         let path = self.path(&Closed::new(&seal, None).file_name());
         let temporary = format!("{path}.tmp");
         let file = self.disk.open(&temporary, true).await?;
         file.set_len(0).await?;
         file.write_and_sync(0, bytes).await?;
-        let Some(closed) = self.check_copy(&*file, &temporary, &seal, clock).await? else {
+        let Some(closed) = self.check_copy(&*file, &temporary, &seal, &Rule::default(), clock).await? else {
             return self.disk.remove(&temporary).await.map(|()| false);
         };
         {
@@ -139,8 +150,13 @@ impl AuditStore {
             self.disk.rename(&temporary, &path).await?;
             self.inner.lock().replace(Closed { generation: target.segment.generation + 1, ..closed });
         }
+        if seal.content_digest != target.seal.content_digest {
+            self.append_to_manifest(seal.encode()).await?;
+        }
         self.finish_move(first, clock).await?;
         self.clear_damage(first);
+        // The file may have bodies that were dropped here.
+        self.moves.lock().swept.remove(&first);
         Ok(true)
     }
 }

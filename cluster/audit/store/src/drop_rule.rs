@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 
 use nethical_audit::body::{Reason, SealedFor};
 use nethical_audit::leaf::LeafV1;
+use nethical_audit::segment::stub::Oldest;
 use nethical_governance::ledger::Ledger;
 use nethical_governance::retention::Retention;
 use nethical_governance::subject::SubjectId;
@@ -80,6 +81,11 @@ impl Rule {
             Reason::Expired => self.has_expired(leaf, sealed_for),
             Reason::Offloaded => self.is_cold(leaf.leaf_index),
         }
+    }
+
+    /// True if a record's body may be dropped as expired, unless a legal hold keeps it.
+    pub fn has_outlived(&self, record: &Oldest) -> bool {
+        self.retention.has_outlived(record.tenant, record.class, record.at_ns, self.now_ns)
     }
 
     /// True if a cold file has, or may have, the leaf's body.

@@ -3,8 +3,9 @@
 //! The [`segment_writer`] writes each committed record once, in leaf order. Readers find records by
 //! index or through a [`search`]. Segments only grow and are equal on all replicas. A file is
 //! rewritten only to repair damage ([`repair`]) or to move an old segment to the warm tier
-//! ([`warm`]). A store starts even if segments are damaged or missing, because the manifest has
-//! their part of the tree ([`open`]).
+//! ([`warm`]), and removed once the backup has it and it is older still ([`archive`]). A store starts
+//! even if segments are damaged or missing, because the manifest has their part of the tree
+//! ([`open`]).
 
 use std::io;
 use std::sync::Arc;
@@ -15,6 +16,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
 use nethical_audit::segment::footer::END_BYTES;
+use nethical_audit::segment::stub::SegmentStub;
 use nethical_audit::segment::warm::{WarmHeader, warm_footer_bytes};
 use nethical_audit::segment::{
     SegmentFooter, SegmentIndex, SegmentMeta, SegmentSeal, SegmentWriter, WarmFooter, WarmSeal, footer_bytes,
@@ -28,6 +30,7 @@ use crate::host::Pair;
 use crate::tail::Trail;
 
 pub mod append;
+pub mod archive;
 pub mod backup;
 pub mod body;
 pub mod checkpoint;
@@ -86,6 +89,8 @@ pub struct AuditStore {
     sums: tokio::sync::Mutex<Option<sums::Sums>>,
     /// State of moves to the warm tier.
     moves: Mutex<warm::Moves>,
+    /// State of reads from the archive tier.
+    fetches: archive::Fetches,
     /// Largest size for which this replica has vouched; it never vouches for less. Earlier vouched
     /// leaves were durable, so recovery finds at least as many.
     pub vouched: Mutex<u64>,
@@ -127,6 +132,8 @@ struct Closed {
     generation: u64,
     /// Positions in the file. `None` if the file is missing or its footer is unreadable.
     layout: Option<Arc<SegmentLayout>>,
+    /// Summary of the segment, if only the backup has its file. It has no layout then.
+    archived: Option<Arc<archive::Summary>>,
 }
 
 /// A closed segment and its age.
@@ -193,6 +200,7 @@ impl Closed {
             warm: seal.warm,
             generation: 0,
             layout: layout.map(Arc::new),
+            archived: None,
         }
     }
 
@@ -203,7 +211,8 @@ impl Closed {
         let (ending, footer) = writer.close();
         let search = Searchable::of(footer.index, &ending);
         let layout = Some(Arc::new(SegmentLayout::hot(&footer, meta.first_index, at + ending.len() as u64, search)));
-        (Self { meta, next, digest: footer.content_digest, bodies, warm: None, generation: 0, layout }, ending)
+        let digest = footer.content_digest;
+        (Self { meta, next, digest, bodies, warm: None, generation: 0, layout, archived: None }, ending)
     }
 
     fn first(&self) -> u64 {
@@ -211,7 +220,11 @@ impl Closed {
     }
 
     fn file_name(&self) -> String {
-        if self.warm.is_some() { self.meta.warm_file_name() } else { self.meta.file_name() }
+        match (&self.archived, self.warm) {
+            (Some(_), _) => SegmentStub::file_name(self.first()),
+            (None, Some(_)) => self.meta.warm_file_name(),
+            (None, None) => self.meta.file_name(),
+        }
     }
 
     /// Age of the segment, if its index is readable.
@@ -294,6 +307,7 @@ impl AuditStore {
             rewriting: tokio::sync::Mutex::new(()),
             sums: tokio::sync::Mutex::new(None),
             moves: Mutex::default(),
+            fetches: archive::Fetches::default(),
             vouched: Mutex::new(size),
         })
     }
@@ -418,7 +432,14 @@ impl AuditStore {
     /// Opens the file that contains a leaf, and locates the leaf's frame. `None` if the leaf is not
     /// stored here.
     async fn open_at(&self, index: u64) -> io::Result<Option<(String, io::Result<Arc<dyn File>>, FrameLocation)>> {
-        let _held = self.files.read().await;
+        let held = self.files.read().await;
+        let archived = self.inner.lock().archived_with(index);
+        if let Some(segment) = archived {
+            drop(held);
+            let (name, fetched) = (segment.file_name(), self.fetch_archived(&segment).await?);
+            let span = fetched.layout.frame_of(index).ok_or_else(|| damaged(&name, index))?;
+            return Ok(Some((name, Ok(fetched.file), span)));
+        }
         let Some((name, span)) = self.locate(index)? else { return Ok(None) };
         let file = self.disk.open(&self.path(&name), false).await;
         Ok(Some((name, file, span)))
@@ -438,10 +459,11 @@ impl AuditStore {
         Ok(Some((name, frame_span)))
     }
 
-    /// Opens the file of a closed segment. `None` if the segment was rewritten meanwhile.
+    /// Opens the file of a closed segment. `None` if the segment is archived, or was rewritten
+    /// meanwhile.
     async fn open_closed(&self, segment: &Arc<Closed>) -> io::Result<Option<Arc<dyn File>>> {
         let _held = self.files.read().await;
-        if !self.inner.lock().is_current(segment) {
+        if segment.archived.is_some() || !self.inner.lock().is_current(segment) {
             return Ok(None);
         }
         self.disk.open(&self.path(&segment.file_name()), false).await.map(Some)

@@ -7,6 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use nethical_audit::segment::stub::STUB_ENDING;
 use nethical_audit::segment::warm::{WARM_HEADER_BYTES, check_warm};
 use nethical_audit::segment::{Damage as Bad, DefectKind, HEADER_BYTES, ScanEnd, SegmentScan, WarmHeader};
 use nethical_env;
@@ -40,21 +41,27 @@ pub(super) async fn recover(disk: &dyn Disk, cluster: &str, log: LogId, inner: I
     let dir = dir_of(log);
     disk.create_dir(&dir).await?;
     let (mut files, mut warm, mut parts) = (BTreeMap::new(), BTreeSet::new(), Vec::new());
+    let mut stubs = BTreeSet::new();
     for name in disk.list(&dir).await? {
-        if name.ends_with(&format!("{ENDING}.tmp")) || name.ends_with(&format!("{WARM_ENDING}.tmp")) {
+        if [ENDING, WARM_ENDING, STUB_ENDING].iter().any(|ending| name.ends_with(&format!("{ending}.tmp"))) {
             // Remainder of an interrupted repair or move.
             disk.remove(&format!("{dir}/{name}")).await?;
         } else if name.ends_with(PART_ENDING) {
             parts.push(name);
         } else if let Some(first) = name.strip_suffix(WARM_ENDING).and_then(|first| first.parse().ok()) {
             warm.insert(first);
+        } else if let Some(first) = name.strip_suffix(STUB_ENDING).and_then(|first| first.parse().ok()) {
+            stubs.insert(first);
         } else if let Some(first) = name.strip_suffix(ENDING).and_then(|first| first.parse().ok()) {
             files.insert(first, name);
         }
     }
     let (manifest, seals) = read_manifest(disk, cluster, log, &dir).await?;
-    let mut start = Start { disk, cluster, log, dir, files, warm, seals, inner };
+    let mut start = Start { disk, cluster, log, dir, files, warm, stubs, seals, inner };
     start.take_closed().await?;
+    for first in &start.stubs {
+        start.remove(&format!("{}/{}", start.dir, SegmentStub::file_name(*first))).await?;
+    }
     start.take_open().await?;
     let mut inner = start.inner;
     // A copy goes on only where the log ends.
@@ -99,6 +106,8 @@ struct Start<'a> {
     files: BTreeMap<u64, String>,
     /// First leaves of the warm files.
     warm: BTreeSet<u64>,
+    /// First leaves of the stubs that are not in use.
+    stubs: BTreeSet<u64>,
     seals: Seals,
     inner: Inner,
 }
@@ -111,6 +120,9 @@ impl Start<'_> {
             let first = self.inner.tree.size();
             let successor = firsts.range(first + 1..).next().copied();
             if self.warm.contains(&first) && self.take_warm(first, successor).await? {
+                continue;
+            }
+            if self.take_stub(first).await? {
                 continue;
             }
             let read = match self.files.contains_key(&first) {
@@ -133,6 +145,23 @@ impl Start<'_> {
                 }
             }
         }
+    }
+
+    /// Adds an archived segment. Returns false unless it has an intact stub and no file.
+    async fn take_stub(&mut self, first: u64) -> io::Result<bool> {
+        if !self.stubs.contains(&first) || self.files.contains_key(&first) {
+            return Ok(false);
+        }
+        let bytes =
+            nethical_env::read_all(self.disk, &format!("{}/{}", self.dir, SegmentStub::file_name(first))).await?;
+        let stub = Closed::of_stub(&bytes, self.seals.get(&first));
+        let Some((seal, closed)) = stub.filter(|(seal, _)| seal.meta.is_same_segment(&self.meta(first))) else {
+            return Ok(false);
+        };
+        self.stubs.remove(&first);
+        seal.tile_hashes.iter().for_each(|tile| self.inner.tree.append_tile(*tile));
+        self.inner.closed.push(Arc::new(closed));
+        Ok(true)
     }
 
     fn push(&mut self, seal: &SegmentSeal, layout: Option<SegmentLayout>) {

@@ -113,6 +113,9 @@ impl AuditStore {
     /// it was moved or deleted meanwhile. `rule` decides whether missing bodies are permitted.
     pub async fn scrub(&self, first: u64, rule: &Rule, rate_limit: &RateLimit<'_>) -> Option<(u64, bool)> {
         let target = self.target(first).filter(|_| !self.inner.lock().awaited.contains(&first))?;
+        if target.segment.archived.is_some() {
+            return self.scrub_stub(&target).await;
+        }
         let explained = |defect: SegmentDefect| (defect, defect.flaw.to_string());
         // Any read error counts as damage, because the data is lost.
         let (bytes, found) = match (self.open_closed(&target.segment).await.transpose()?, &target.segment.layout) {
@@ -137,6 +140,22 @@ impl AuditStore {
             }
         }
         Some((bytes, found.is_ok()))
+    }
+
+    /// Like [`AuditStore::scrub`], for an archived segment. One with a damaged stub is repaired
+    /// like a missing file.
+    async fn scrub_stub(&self, target: &Target) -> Option<(u64, bool)> {
+        let _turn = self.begin_rewrite().await.ok()?;
+        if let Some(bytes) = self.read_stub(target).await {
+            return Some((bytes.len() as u64, true));
+        }
+        let (mut inner, first) = (self.inner.lock(), target.segment.first());
+        if !inner.is_current(&target.segment) {
+            return None;
+        }
+        inner.replace(Closed { archived: None, ..Closed::clone(&target.segment) });
+        inner.record_damage(self.log, first, first..=target.segment.next - 1, false, "its stub is damaged");
+        Some((0, false))
     }
 
     /// Expected state of a segment. `None` until its last bytes are durable.

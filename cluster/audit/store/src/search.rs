@@ -110,6 +110,11 @@ impl Searchable {
         self.head.get().map(|head| head.zone.last_ns)
     }
 
+    /// Length of the head, if it is readable.
+    pub(super) fn head_bytes(&self) -> Option<usize> {
+        self.head.get().map(|head| head.span(IndexSection::Zones).offset as usize)
+    }
+
     /// Reads the head of an index from a file.
     pub(super) async fn read(disk: &dyn Disk, path: &str, location: IndexLocation) -> io::Result<Self> {
         let bytes = (location.length as usize).min(HEAD_BYTES_MAX);
@@ -149,7 +154,8 @@ struct Walk<'a> {
     text_filter: Option<TextFilter<'a>>,
     /// Bytes of the text indexes used so far.
     text_bytes: usize,
-    /// True after enough text indexes were used. The search then ends after the current segment.
+    /// True after enough text indexes were used, or an archived segment. The search then ends after
+    /// the current segment.
     has_asked: bool,
     found: SearchResult,
     size: u64,
@@ -195,26 +201,38 @@ impl AuditStore {
                     }
                     walk.pass(first, None);
                 }
-                LeafSource::Closed(segment) => {
-                    let name = segment.file_name();
-                    // A segment whose footer is lost must be searched on another replica.
-                    let at = segment.layout.clone().ok_or_else(|| damaged(&name, segment.first()))?;
-                    if at.search.head.get().is_none_or(|head| head.admits(&search.filter)) {
-                        // The segment was moved meanwhile. Look it up again.
-                        let Some(file) = self.open_closed(&segment).await? else { continue };
-                        let (positions, zones) =
-                            self.candidates(cache, &mut walk, &segment, &at.search, &*file).await?;
-                        let positions = self.with_words(&mut walk, &segment, positions).await;
-                        let files = Files { name: &name, file: &*file, index: &at.index, at: Some(&at) };
-                        check_candidates(&mut walk, &files, &positions, &zones).await?;
-                    }
-                    let zone = at.search.head.get().map(|head| head.zone);
-                    walk.pass(if walk.is_ascending() { segment.next } else { segment.first() }, zone);
-                }
+                LeafSource::Closed(segment) => self.search_closed(cache, &mut walk, segment).await?,
                 LeafSource::Missing => return Err(late()),
             }
         }
         Ok(walk.found)
+    }
+
+    /// Searches a closed segment. Does nothing if it was moved meanwhile, and must be looked up again.
+    async fn search_closed(&self, cache: &IndexCache, walk: &mut Walk<'_>, segment: Arc<Closed>) -> io::Result<()> {
+        let (name, filter) = (segment.file_name(), walk.search.filter);
+        let end = if walk.is_ascending() { segment.next } else { segment.first() };
+        let (segment, fetched) = match &segment.archived {
+            Some(summary) if !summary.head.admits(&filter) => {
+                walk.pass(end, Some(summary.head.zone));
+                return Ok(());
+            }
+            Some(_) => self.fetch_archived(&segment).await.map(|fetched| (fetched.segment, Some(fetched.file)))?,
+            None => (segment, None),
+        };
+        walk.has_asked |= fetched.is_some();
+        // A segment whose footer is lost must be searched on another replica.
+        let at = segment.layout.clone().ok_or_else(|| damaged(&name, segment.first()))?;
+        if at.search.head.get().is_none_or(|head| head.admits(&filter)) {
+            let file = if fetched.is_some() { fetched } else { self.open_closed(&segment).await? };
+            let Some(file) = file else { return Ok(()) };
+            let (positions, zones) = self.candidates(cache, walk, &segment, &at.search, &*file).await?;
+            let positions = self.with_words(walk, &segment, positions).await;
+            let files = Files { name: &name, file: &*file, index: &at.index, at: Some(&at) };
+            check_candidates(walk, &files, &positions, &zones).await?;
+        }
+        walk.pass(end, at.search.head.get().map(|head| head.zone));
+        Ok(())
     }
 
     fn stretch(&self, walk: &Walk<'_>) -> LeafSource {
@@ -299,7 +317,7 @@ impl AuditStore {
             Ok(Some(index)) if text_filter.texts.covers(key) == covers => {
                 let (clock, until) = text_filter.until;
                 walk.text_bytes += index.bytes().len();
-                walk.has_asked = walk.text_bytes >= SEARCH_TEXT_BYTES_MAX || clock.now() >= until;
+                walk.has_asked |= walk.text_bytes >= SEARCH_TEXT_BYTES_MAX || clock.now() >= until;
                 index.find(text_filter.query).map_err(io::Error::other)
             }
             other => other.map(|_| None),

@@ -4,7 +4,7 @@
 //! They follow from the leaves alone, so they hold keyed ids and no names. Log time never goes back,
 //! so each hour is one range of leaves. A closed hour is a file, and so is a closed day, which makes
 //! long periods cheap. The open hour is in memory. A file that is missing or damaged is made again
-//! from its leaves.
+//! from its leaves. A new replica copies the hours of archived leaves from another one.
 
 use std::io;
 use std::ops::Range;
@@ -42,20 +42,67 @@ pub(crate) struct Sums {
     table: Table,
 }
 
+/// The file of a closed hour, on its way to another replica.
+#[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+pub struct HourFile {
+    /// Hours since 1970.
+    pub hour: u64,
+    /// Its first leaf, and the index after its last.
+    pub leaves: (u64, u64),
+    /// Content of the file.
+    pub bytes: Vec<u8>,
+}
+
 impl AuditStore {
+    /// Locks the sums, and lists their files if this is the first use.
+    async fn lock_sums(&self) -> io::Result<tokio::sync::MappedMutexGuard<'_, Sums>> {
+        let mut guard = self.sums.lock().await;
+        if self.retired.load(Ordering::SeqCst) {
+            return Err(io::Error::other("the replica has ended"));
+        }
+        if guard.is_none() {
+            *guard = Some(self.load_sums().await?);
+        }
+        Ok(tokio::sync::MutexGuard::map(guard, |sums| sums.as_mut().expect("they are loaded")))
+    }
+
+    /// First leaf of the open hour, if the next leaf to be summed up is archived.
+    pub async fn archived_hour(&self) -> Option<u64> {
+        let leaves = self.lock_sums().await.ok()?.open.leaves.clone();
+        self.is_archived(leaves.end).then_some(leaves.start)
+    }
+
+    /// The file of the closed hour that begins with a leaf, if this replica has one.
+    pub async fn hour_file(&self, first: u64) -> Option<HourFile> {
+        let sums = self.lock_sums().await.ok()?;
+        let block = &sums.hours[sums.hours.binary_search_by_key(&first, |hour| hour.leaves.start).ok()?];
+        let bytes = files::read_compressed(self, block).await.ok()?.to_vec();
+        Some(HourFile { hour: block.hours.start, leaves: (first, block.leaves.end), bytes })
+    }
+
+    /// Closes the open hour with another replica's file. Returns false if that is another hour.
+    ///
+    /// # Errors
+    /// The disk fails, or this replica has ended.
+    pub async fn adopt_hour(&self, HourFile { hour, leaves: (first, next), bytes }: HourFile) -> io::Result<bool> {
+        let mut sums = self.lock_sums().await?;
+        if first != sums.open.leaves.start || next <= first || next > self.trail.end() {
+            return Ok(false);
+        }
+        let block = Block { hours: hour..hour.saturating_add(1), leaves: first..next };
+        files::write_compressed(self, &block, bytes).await?;
+        sums.open = Block { hours: block.hours.clone(), leaves: next..next };
+        sums.hours.push(block);
+        sums.table.clear_rows();
+        Ok(true)
+    }
+
     /// Sums up some more leaves. Returns true if none is left.
     ///
     /// # Errors
     /// The disk fails, this replica lacks the next leaf, or it has ended.
     pub async fn advance_sums(&self, pool: &dyn BlockingPool) -> io::Result<bool> {
-        let mut guard = self.sums.lock().await;
-        if self.retired.load(Ordering::SeqCst) {
-            return Err(io::Error::other("the replica has ended"));
-        }
-        let sums = match &mut *guard {
-            Some(sums) => sums,
-            empty => empty.insert(self.load_sums().await?),
-        };
+        let sums = &mut *self.lock_sums().await?;
         let end = self.trail.end();
         for leaf in self.leaves_in(sums.open.leaves.end..end).await? {
             let hour = leaf.now_ns / HOUR_NS;

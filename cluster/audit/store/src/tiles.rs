@@ -57,7 +57,7 @@ impl AuditStore {
     /// # Errors
     /// Fails if a segment cannot be read or is damaged.
     pub async fn root_at(&self, size: u64) -> io::Result<Option<Hash>> {
-        self.with_tiles(&[size], |tree, tiles| tree.root_at(size, tiles)).await
+        self.with_tiles(|tree, tiles| tree.root_at(size, tiles)).await
     }
 
     /// Inclusion proof of a leaf in the tree of the first `size` leaves, from the leaf up. `None`
@@ -66,7 +66,7 @@ impl AuditStore {
     /// # Errors
     /// Fails if a segment cannot be read or is damaged.
     pub async fn prove_at(&self, index: u64, size: u64) -> io::Result<Option<Vec<Hash>>> {
-        self.with_tiles(&[index, size], |tree, tiles| tree.inclusion_proof(index, size, tiles)).await
+        self.with_tiles(|tree, tiles| tree.inclusion_proof(index, size, tiles)).await
     }
 
     /// Consistency proof between the trees of the first `old` and the first `new` leaves (RFC 6962,
@@ -75,26 +75,25 @@ impl AuditStore {
     /// # Errors
     /// Fails if a segment cannot be read or is damaged.
     pub async fn prove_extension(&self, old: u64, new: u64) -> io::Result<Option<Vec<Hash>>> {
-        self.with_tiles(&[old, new], |tree, tiles| tree.consistency_proof(old, new, tiles)).await
+        self.with_tiles(|tree, tiles| tree.consistency_proof(old, new, tiles)).await
     }
 
-    /// Computes a root or a proof, which needs only the tiles of these leaves besides the tree in
-    /// memory. `None` if an index or size is outside the tree.
+    /// Computes a root or a proof, and reads only the tiles that it needs besides the tree in
+    /// memory: at most two. `None` if an index or size is outside the tree.
     async fn with_tiles<T>(
         &self,
-        leaves: &[u64],
-        compute: impl FnOnce(&TileTree, TileSource<'_>) -> Result<T, TreeError>,
+        compute: impl Fn(&TileTree, TileSource<'_>) -> Result<T, TreeError>,
     ) -> io::Result<Option<T>> {
         let mut tiles = BTreeMap::new();
-        for leaf in leaves {
-            let tile = leaf / TILE_LEAVES;
-            tiles.insert(tile, self.leaf_hashes(tile, TILE_LEAVES as usize).await?);
-        }
-        let source = |tile: u64| tiles.get(&tile).cloned().flatten();
-        let computed = compute(&self.inner.lock().tree, &source);
-        match computed {
-            Err(TreeError::OutOfRange { .. }) => Ok(None),
-            computed => computed.map(Some).map_err(io::Error::other),
+        loop {
+            let computed = compute(&self.inner.lock().tree, &|tile: u64| tiles.get(&tile).cloned().flatten());
+            match computed {
+                Err(TreeError::TileMissing(tile)) if !tiles.contains_key(&tile) => {
+                    tiles.insert(tile, self.leaf_hashes(tile, TILE_LEAVES as usize).await?);
+                }
+                Err(TreeError::OutOfRange { .. }) => return Ok(None),
+                computed => return computed.map(Some).map_err(io::Error::other),
+            }
         }
     }
 
@@ -115,12 +114,18 @@ impl AuditStore {
             (segment.clone(), *root)
         };
         let name = segment.file_name();
-        let Some(layout) = &segment.layout else { return Err(damaged(&name, first)) };
-        let file = self.disk.open(&self.path(&name), false).await?;
-        drop(held);
+        let (layout, file) = if segment.archived.is_some() {
+            drop(held);
+            self.fetch_archived(&segment).await.map(|fetched| (fetched.layout, fetched.file))?
+        } else {
+            let layout = segment.layout.clone().ok_or_else(|| damaged(&name, first))?;
+            let file = self.disk.open(&self.path(&name), false).await?;
+            drop(held);
+            (layout, file)
+        };
         let mut hashes = match layout.warm {
-            None => stored_hashes(&*file, &segment, layout, first).await?,
-            Some(_) => computed_hashes(&*file, layout, first..first + TILE_LEAVES).await.unwrap_or_default(),
+            None => stored_hashes(&*file, &segment, &layout, first).await?,
+            Some(_) => computed_hashes(&*file, &layout, first..first + TILE_LEAVES).await.unwrap_or_default(),
         };
         if hashes.len() as u64 != TILE_LEAVES || root_of(&hashes) != root {
             self.record_unreadable(first, "the footer does not read");

@@ -49,7 +49,7 @@ pub(super) struct Moves {
     failed: BTreeMap<u64, String>,
     /// Segments whose new file is in use, but whose move is not yet in the manifest or whose old
     /// file still exists.
-    unfinished: BTreeSet<u64>,
+    pub(super) unfinished: BTreeSet<u64>,
     /// Stamp of the drop rule with which each warm segment was last checked.
     pub(super) swept: BTreeMap<u64, u64>,
 }
@@ -88,6 +88,8 @@ pub struct Tiers {
     pub warm: TierView,
     /// Warm segments with bodies that only a cold file has.
     pub cold: TierView,
+    /// Segments of which this node has only stubs.
+    pub archive: TierView,
     /// Number of segments being moved.
     pub under_way: u64,
     /// Segments whose last move failed: group, first leaf and reason.
@@ -358,12 +360,14 @@ impl AuditStore {
         tiers.failed.extend(moves.failed.iter().map(|(first, why)| (self.log.group, *first, why.clone())));
         for segment in &inner.closed {
             let sums = match segment.warm {
+                _ if segment.archived.is_some() => &mut tiers.archive,
                 None => &mut tiers.hot,
                 Some(warm) if warm.offloaded == 0 => &mut tiers.warm,
                 Some(_) => &mut tiers.cold,
             };
             sums.segments += 1;
             sums.leaves += segment.next - segment.first();
+            sums.file_bytes += segment.archived.as_ref().map_or(0, |summary| summary.file_bytes);
             let Some(layout) = &segment.layout else { continue };
             sums.file_bytes += layout.file_bytes;
             let Some(warm) = &layout.warm else {

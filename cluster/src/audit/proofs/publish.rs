@@ -25,6 +25,7 @@ use crate::audit::proofs::checkpoint::{announced, at_least, late, prove};
 use crate::audit::proofs::messages::{PublishedRequestV1, PublishedResponseV1};
 use crate::audit::proofs::{Proofs, cover};
 use crate::audit::reader::entry::{check_era, internal};
+use crate::audit::reader::unreadable;
 use crate::audit::signing;
 use crate::replicas::leaders::control_leader;
 use crate::runtime::problem::not_found;
@@ -171,7 +172,7 @@ async fn resource_here(proofs: &Arc<Proofs>, group: GroupId, path: &str) -> Resu
             Some(at_least(proofs, &store, 0).await?.note.into_bytes())
         }
         Some((_, Resource::Checkpoint)) | None => None,
-        Some((store, resource)) => store.resource(resource).await.map_err(internal)?,
+        Some((store, resource)) => store.resource(resource).await.map_err(|error| unreadable(group, &error))?,
     };
     Ok(found.map_or(PublishedResponseV1::Absent, PublishedResponseV1::Found))
 }
@@ -192,7 +193,7 @@ async fn receipt_here(
         },
         None => announced(proofs, &store, id.leaf_index + 1).await.map(|announced| (announced.size, announced.note))?,
     };
-    let found = prove(&store, id.leaf_index, size, note).await.map_err(internal)?;
+    let found = prove(&store, id.leaf_index, size, note).await.map_err(|error| unreadable(id.log.group, &error))?;
     Ok(found.map_or(PublishedResponseV1::Absent, |(leaf, proof)| PublishedResponseV1::Receipt { leaf, proof }))
 }
 
@@ -203,7 +204,9 @@ async fn verified_size(proofs: &Proofs, store: &AuditStore, note: &str) -> Resul
     let claimed = claimed.filter(|claimed| claimed.origin == store.log().origin(&proofs.options.cluster));
     let malformed = || Problem::new(Code::Internal, "the cluster log's checkpoint is of another log");
     let Checkpoint { size, root, .. } = claimed.ok_or_else(malformed)?;
-    let Some(own) = store.root_at(size).await.map_err(internal)? else { return Ok(None) };
+    let Some(own) = store.root_at(size).await.map_err(|error| unreadable(store.log().group, &error))? else {
+        return Ok(None);
+    };
     always!(own == root, "cluster-log-holds-this-tree", "{} at {size} leaves", store.log().group);
     if own != root {
         tracing::error!(partition = %store.log().group, size, "the cluster log holds another root of this log");

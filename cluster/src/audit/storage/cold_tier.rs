@@ -354,7 +354,17 @@ impl<'a> Tier<'a> {
     /// Replaces a file if it has more bodies than may be read now. When it was written, all its
     /// bodies were readable.
     async fn renew_where_due(&self, leader_state: &LeaderState, rule: &Rule, file: &ColdFile) -> Result<(), Failure> {
-        match self.has_unreadable(rule, file).await? && !probe::planted("cold-file-kept") {
+        // The leaves of an archived segment would have to come from the backup.
+        let has_erasures = self.replica.machine.lock().ledger.subjects().erased_since(file).next().is_some();
+        if file.bodies == 0 || (!has_erasures && self.replica.store.is_archived_and_retained(file.first, rule)) {
+            return Ok(());
+        }
+        // An erasure must not depend on the backup's copy of these leaves: the file has them too.
+        let is_due = match self.has_unreadable(rule, file).await {
+            Err(_) if has_erasures && self.replica.store.is_archived(file.first) => true,
+            checked => checked?,
+        };
+        match is_due && !probe::planted("cold-file-kept") {
             true => self.renew(leader_state, file).await,
             false => Ok(()),
         }

@@ -106,8 +106,8 @@ async fn old(storage: &AuditStorage, store: &AuditStore) -> Option<Vec<u64>> {
 }
 
 fn publish_metrics(storage: &AuditStorage) {
-    let Tiers { hot, warm, cold, .. } = Tiers::of(&storage.replicas.audits());
-    for (tier, sums) in [("hot", hot), ("warm", warm), ("cold", cold)] {
+    let Tiers { hot, warm, cold, archive, .. } = Tiers::of(&storage.replicas.audits());
+    for (tier, sums) in [("hot", hot), ("warm", warm), ("cold", cold), ("archive", archive)] {
         metrics::gauge!(TIER_BYTES, "tier" => tier).set(sums.file_bytes as f64);
         metrics::gauge!(TIER_SEGMENTS, "tier" => tier).set(sums.segments as f64);
     }
@@ -132,7 +132,7 @@ impl TiersRequestV1 {
 
 /// State of this node's tiers.
 fn report(storage: &AuditStorage) -> TierList {
-    let Tiers { hot, warm, cold, under_way, mut failed } = Tiers::of(&storage.replicas.audits());
+    let Tiers { hot, warm, cold, archive, under_way, mut failed } = Tiers::of(&storage.replicas.audits());
     let node = storage.options.node.0;
     for replica in storage.replicas.partitions() {
         failed.extend(replica.cold.failed().into_iter().map(|(first, why)| (replica.group.id(), first, why)));
@@ -145,6 +145,9 @@ fn report(storage: &AuditStorage) -> TierList {
     if cold.segments > 0 {
         let (object_bytes, promoted_bytes) = (object_bytes(storage), storage.reader.promoted.sums().1);
         tiers.push(TierView { object_bytes, promoted_bytes, ..view("cold", cold) });
+    }
+    if archive.segments > 0 {
+        tiers.push(view("archive", archive));
     }
     let is_kept =
         |replica: &&Arc<PartitionReplica>| storage.env.objects.is_some() && !storage.may_store(replica.group.id());

@@ -9,7 +9,8 @@ use crate::output::{self, Exit, Format, stop};
 /// The text below `nethical audit tiers --help`.
 pub const EXAMPLES: &str = "Nodes move segments to the warm tier at the age audit.warm_after_s. There, leaves are packed \
     together, and erased and expired bodies are left out. If there is an object store \
-    (audit.cold_url), bodies move there at the age audit.cold_after_s. That is the cold tier.\n\n\
+    (audit.cold_url), bodies move there at the age audit.cold_after_s. That is the cold tier. With a backup, \
+    whole segments leave the nodes at the age audit.archive_after_s. That is the archive tier.\n\n\
     RATIO compares the original size of entries with that of files and objects. PACKED does so for \
     leaves alone.\n\n\
     Exits with 10 if a move failed or a node does not answer.\n\n\

@@ -22,6 +22,9 @@ pub(super) fn draw(plan: &mut Plan) {
     let kinds = [Disaster::DisksLost, Disaster::Survivors, Disaster::Rollback, Disaster::DeadReturn];
     plan.disaster = kinds.choose(&mut rng).copied();
     plan.knobs.insert("backup.batches".to_owned(), *[1, 3, 512].choose(&mut rng).expect("not empty"));
+    if plan.knobs.contains_key("warm.after-ms") {
+        plan.knobs.extend([("archive.after-ms".to_owned(), 9_000), ("archive.every-ms".to_owned(), 500)]);
+    }
     // The last outage of a plan with homes is judged by its duration, and must stay alone.
     let last_ms = plan.drawn_for_s.map_or(plan.length_ms, |seconds| seconds * 1_000) - CALM.as_millis() as u64;
     for _ in 0..if plan.fleet.homes.is_empty() { rng.random_range(0..4) } else { 0 } {

@@ -121,7 +121,7 @@ impl SegmentSeal {
 }
 
 /// Returns the bytes before the checksum at the end, if the checksum matches.
-fn checked(bytes: &[u8]) -> Option<&[u8]> {
+pub(super) fn checked(bytes: &[u8]) -> Option<&[u8]> {
     let (covered, checksum) = bytes.split_at_checked(bytes.len().checked_sub(4)?)?;
     (crc32c::crc32c(covered).to_le_bytes() == checksum).then_some(covered)
 }

@@ -6,6 +6,8 @@
 //! part, and compared with these hashes. Bodies that the source has dropped stay dropped: the
 //! scrubber judges later if they may be missing.
 //!
+//! Of an archived segment, only the stub is copied.
+//!
 //! An interrupted copy continues where it stopped, also from another replica if that one has the
 //! same file.
 
@@ -84,10 +86,16 @@ impl AuditStore {
     pub async fn offer(&self, first: u64, size: u64) -> io::Result<Option<Offer>> {
         let is_damaged = self.inner.lock().damages.contains_key(&first);
         let Some(target) = self.target(first).filter(|_| !is_damaged) else { return Ok(None) };
-        let (Some(layout), next) = (&target.segment.layout, target.seal.next_index()) else { return Ok(None) };
+        let (file_bytes, stub) = match &target.segment.layout {
+            Some(layout) => (layout.file_bytes, None),
+            None => match self.read_stub(&target).await {
+                Some(stub) => (0, Some(stub.to_vec())),
+                None => return Ok(None),
+            },
+        };
+        let next = target.seal.next_index();
         let proof = if next <= size { self.prove_extension(next, size).await? } else { None };
-        let file_bytes = layout.file_bytes;
-        Ok(proof.map(|proof| Offer { seal: target.seal.encode(), proof, file_bytes }))
+        Ok(proof.map(|proof| Offer { seal: target.seal.encode(), proof, file_bytes, stub }))
     }
 
     /// Part of a closed segment's file from an offset on. `None` if there is no file with this
@@ -120,7 +128,12 @@ impl AuditStore {
                 tracing::warn!(partition = %self.log.group, %node, first, "a segment of another log is refused");
                 continue;
             };
-            let Some((path, closed)) = self.fetch(host, node, &seal, offer.file_bytes).await? else { continue };
+            let copied = match offer.stub {
+                Some(stub) => self.copy_stub(&seal, stub).await?,
+                None => self.fetch(host, node, &seal, offer.file_bytes).await?,
+            };
+            let Some((path, closed)) = copied else { continue };
+            sometimes!(closed.archived.is_some(), "an archived audit segment came as a stub");
             self.install(&path, &seal, closed, host.clock()).await?;
             sometimes!(true, "an audit segment came as a file");
             sometimes!(seal.warm.is_some(), "a warm audit segment came as a file");
@@ -140,6 +153,13 @@ impl AuditStore {
         let mut tree = self.inner.lock().tree.frontier().clone();
         seal.tile_hashes.iter().for_each(|tile| tree.append_subtree(*tile, TILE_LEAVES.ilog2()));
         verify_consistency(tree.size(), size, &offer.proof, &tree.root(), &root).then_some(seal)
+    }
+
+    /// Writes the stub of a segment beside the other files. `None` if it is not that of this seal.
+    async fn copy_stub(&self, seal: &SegmentSeal, stub: Vec<u8>) -> io::Result<Option<(String, Closed)>> {
+        let Some((_, closed)) = Closed::of_stub(&stub, Some(seal)) else { return Ok(None) };
+        nethical_env::write_temporary(&*self.disk, &dir_of(self.log), &closed.file_name(), stub.into()).await?;
+        Ok(Some((format!("{}.tmp", self.path(&closed.file_name())), closed)))
     }
 
     /// Fetches the file of a segment beside the others, and checks it. `None` if the source stops
@@ -172,7 +192,7 @@ impl AuditStore {
             file.write_and_sync(at, part).await?;
             nethical_env::pass(host.clock(), "copy.part").await;
         }
-        let closed = self.check_copy(&*file, &path, seal, host.clock()).await?;
+        let closed = self.check_copy(&*file, &path, seal, &Rule::default(), host.clock()).await?;
         if closed.is_none() {
             sometimes!(true, "a copied audit segment was refused");
             tracing::warn!(partition = %self.log.group, %node, first, "the copy of a segment is not what was offered");
@@ -181,12 +201,14 @@ impl AuditStore {
         Ok(closed.map(|closed| (path, closed)))
     }
 
-    /// Compares a copied file with the hashes in its seal. `None` if they differ.
+    /// Compares a copied file with the hashes in its seal. `None` if they differ, or if a current
+    /// `rule` does not permit a body to be missing.
     pub(crate) async fn check_copy(
         &self,
         file: &dyn File,
         path: &str,
         seal: &SegmentSeal,
+        rule: &Rule,
         clock: &dyn Clock,
     ) -> io::Result<Option<Closed>> {
         let Some(layout) = self.layout_of(file, path, seal).await?.filter(|layout| is_valid_layout(layout, seal))
@@ -194,7 +216,10 @@ impl AuditStore {
             return Ok(None);
         };
         let rate_limit = RateLimit { clock, bytes_per_s: u64::MAX };
-        let (_, checked) = check_file(file, seal, &layout, &Rule::default(), &rate_limit).await;
+        let (_, checked) = check_file(file, seal, &layout, rule, &rate_limit).await;
+        if let Err(defect) = &checked {
+            tracing::warn!(partition = %self.log.group, path, ?defect, "the copy of a segment is refused");
+        }
         Ok(checked.is_ok().then(|| Closed::new(seal, Some(layout))))
     }
 

@@ -13,6 +13,7 @@ use nethical_fakes::MemoryDisk;
 use nethical_protocol::ids::{GroupId, LogId};
 
 use super::*;
+use crate::archive::tests::archived;
 use crate::host::{Pair, Replicas};
 use crate::tail::Record;
 use crate::warm::tests::{furnished, gone, maintain, names, open, reads_as_written};
@@ -126,6 +127,18 @@ async fn closed_segments_come_as_files_whatever_their_form_and_the_rest_as_recor
     }
     let again = open(&here).await;
     assert_eq!((again.stored(), again.damages()), (source.stored(), Vec::new()));
+}
+
+#[tokio::test]
+async fn an_archived_segment_comes_as_its_stub_without_the_backup() {
+    let ((_, source, backup), here) = (archived().await, Arc::new(MemoryDisk::new()));
+    let store = newcomer(&here, source.stored()).await;
+    store.fill_gap(&Peer::new(source.clone())).await.expect("filled");
+    assert_eq!(backup.reads.load(Ordering::SeqCst), 0);
+    let again = open(&here).await;
+    assert_eq!((again.stored(), again.damages(), again.is_archived(0)), (source.stored(), Vec::new(), true));
+    again.read_from(backup);
+    assert_eq!(again.read(0, 700).await.expect("it reads"), source.read(0, 700).await.expect("it reads"));
 }
 
 /// A log with one closed segment of several parts, and some leaves behind it.

@@ -67,14 +67,22 @@ pub(super) async fn write(store: &AuditStore, pool: &dyn BlockingPool, block: &B
         encoder.write_all(&encode(&rows))?;
         encoder.finish()
     };
-    let (bytes, dir) = (run_blocking(pool, compress).await.ok_or_else(ended)??, dir_of(store.log));
+    write_compressed(store, block, run_blocking(pool, compress).await.ok_or_else(ended)??).await
+}
+
+pub(super) async fn write_compressed(store: &AuditStore, block: &Block, bytes: Vec<u8>) -> io::Result<()> {
+    let dir = dir_of(store.log);
     store.disk.create_dir(&dir).await?;
     nethical_env::replace(&*store.disk, &dir, &block.file_name(), bytes.into()).await
 }
 
+pub(super) async fn read_compressed(store: &AuditStore, block: &Block) -> io::Result<bytes::Bytes> {
+    nethical_env::read_all(&*store.disk, &format!("{}/{}", dir_of(store.log), block.file_name())).await
+}
+
 /// Reads the encoded rows of a block.
 pub(super) async fn read(store: &AuditStore, pool: &dyn BlockingPool, block: &Block) -> io::Result<Vec<u8>> {
-    let bytes = nethical_env::read_all(&*store.disk, &format!("{}/{}", dir_of(store.log), block.file_name())).await?;
+    let bytes = read_compressed(store, block).await?;
     let decompress = move || {
         let mut rows = Vec::new();
         zstd::Decoder::with_buffer(&bytes[..])?.take(ROWS_BYTES_MAX).read_to_end(&mut rows)?;

@@ -186,3 +186,20 @@ async fn sums_are_right_although_log_time_was_set_back() {
     *store.sums.lock().await = None;
     traffic.assert_counted(&store, "from its files").await;
 }
+
+#[tokio::test]
+async fn hours_from_another_replica_count_like_its_own() {
+    let (traffic, disks) = (Traffic::generate(), [(); 2].map(|()| Arc::new(MemoryDisk::new())));
+    let (source, store) = (open(&disks[0]).await, open(&disks[1]).await);
+    traffic.write(&source, traffic.0.len()).await;
+    traffic.write(&store, traffic.0.len()).await;
+    traffic.assert_counted(&source, "at the source").await;
+    let mut first = 0;
+    while let Some(file) = source.hour_file(first).await {
+        first = file.leaves.1;
+        assert!(store.adopt_hour(file.clone()).await.expect("it is written"));
+        assert!(!store.adopt_hour(file).await.expect("it is refused"), "an hour counts once");
+    }
+    assert!(first > 500, "only {first} leaves came in files");
+    traffic.assert_counted(&store, "after the copy").await;
+}

@@ -24,6 +24,10 @@ pub async fn inspect(storage: &AuditStorage) {
             if leader_state.has_ended() {
                 break;
             }
+            // Without its leaves, a file cannot be judged. Their segment is reported instead.
+            if replica.store.lacking_files().contains(&file.first) {
+                continue;
+            }
             // Bodies that expired since the last check are no error.
             let _ = tier.renew_where_due(&leader_state, &tier.rule(), &file).await;
             let Some((file, _)) = file_with(&replica, file.first) else { continue };

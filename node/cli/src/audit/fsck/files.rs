@@ -9,10 +9,11 @@ use std::path::Path;
 use anyhow::{Context, ensure};
 use serde::Serialize;
 
+use nethical_audit::segment::stub::SegmentStub;
 use nethical_audit::segment::warm::check_warm;
 use nethical_audit::segment::{ScanEnd, SegmentScan, SegmentSeal, check_file};
 
-use crate::audit::verify::files::{is_segment, log_directories, paths_in, warm_seal};
+use crate::audit::verify::files::{archived_stub, is_segment, log_directories, paths_in, warm_seal};
 use crate::output::{self, Format};
 
 /// The output of `audit fsck --data -o json`.
@@ -26,6 +27,8 @@ pub struct Report {
     pub segments: u64,
     /// Number of segments that were checked against a seal.
     pub sealed: u64,
+    /// Number of segments that only the backup has. Their stubs were checked.
+    pub archived: u64,
     /// The damaged segments.
     pub damage: Vec<DamagedSegment>,
 }
@@ -77,7 +80,7 @@ pub fn check(dir: &Path) -> anyhow::Result<Report> {
 fn check_directory(directory: &Path, report: &mut Report) -> anyhow::Result<()> {
     let seals = SegmentSeal::decode_all(&std::fs::read(directory.join("manifest")).unwrap_or_default());
     let mut seals: BTreeMap<u64, SegmentSeal> = seals.into_iter().map(|seal| (seal.meta.first_index, seal)).collect();
-    let mut hot = BTreeSet::new();
+    let (mut hot, mut archived) = (BTreeSet::new(), BTreeSet::new());
     for path in paths_in(directory).with_context(|| format!("reading {}", directory.display()))? {
         let name = path.file_name().unwrap_or_default().to_string_lossy();
         hot.extend(name.strip_suffix(".seg").and_then(|first| first.parse::<u64>().ok()));
@@ -86,6 +89,10 @@ fn check_directory(directory: &Path, report: &mut Report) -> anyhow::Result<()> 
             && let Some(seal) = warm_seal(&std::fs::read(&path).unwrap_or_default())
         {
             seals.entry(seal.meta.first_index).or_insert(seal);
+        }
+        if let Some(SegmentStub { seal, .. }) = archived_stub(&path) {
+            let sealed = seals.entry(seal.meta.first_index).or_insert_with(|| seal.clone());
+            archived.extend((*sealed == SegmentSeal { warm: sealed.warm, ..seal }).then_some(sealed.meta.first_index));
         }
     }
     let damaged = |segment: String, first: u64, last: Option<u64>, why: String| DamagedSegment {
@@ -117,8 +124,12 @@ fn check_directory(directory: &Path, report: &mut Report) -> anyhow::Result<()> 
             end = next;
             continue;
         };
-        report.sealed += 1;
         end = seal.next_index();
+        if archived.contains(&first) {
+            report.archived += 1;
+            continue;
+        }
+        report.sealed += 1;
         let checked = bytes.map(|bytes| match is_warm {
             true => check_warm(seal, &bytes, |_, _, _| {}).map(drop),
             false => check_file(seal, &bytes),
@@ -159,7 +170,10 @@ fn print(report: &Report) -> anyhow::Result<()> {
         row![found.directory, found.segment, entries, found.why]
     });
     output::print_rows(&["DIRECTORY", "SEGMENT", "ENTRIES", "WHAT"], rows, "no damage found")?;
-    let Report { copies, segments, sealed, .. } = report;
+    let Report { copies, segments, sealed, archived, .. } = report;
+    if *archived > 0 {
+        output::print_line(&format!("{archived} segments are archived: `nethical backup verify` reads their files"))?;
+    }
     output::print_line(&format!(
         "{segments} segments of {copies} copies were read, {sealed} of them held against their seals"
     ))

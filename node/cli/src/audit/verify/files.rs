@@ -17,6 +17,7 @@ use nethical_audit::cluster::ClusterLeaf;
 use nethical_audit::keys::keyring::parse_kek;
 use nethical_audit::keys::{KEY_BYTES, Keyring, seeds};
 use nethical_audit::note::VerifierKey;
+use nethical_audit::segment::stub::{STUB_ENDING, SegmentStub};
 use nethical_audit::segment::warm::check_warm;
 use nethical_audit::segment::{SegmentMeta, SegmentScan, SegmentSeal, WarmFooter, WarmHeader};
 use nethical_audit::signing_keys::Generations;
@@ -56,6 +57,10 @@ pub fn verify(dir: &Path) -> anyhow::Result<VerifyReport> {
     let mut logs: BTreeMap<LogId, Longest> = BTreeMap::new();
     let mut copies: Vec<Copy> = Vec::new();
     for directory in &log_directories(dir, is_segment)? {
+        if paths_in(directory).unwrap_or_default().iter().any(|path| archived_stub(path).is_some()) {
+            let why = "has archived segments, which only the backup has; verify the running cluster, without --data";
+            return Err(stop(Exit::Usage, format!("{} {why}", directory.display())));
+        }
         match open(directory, dir) {
             Ok(copy) => copies.push(copy),
             Err(bad) => report.blame(bad),
@@ -183,6 +188,13 @@ fn generations_in(dir: &Path, keyring: &Keyring) -> Option<Generations> {
 /// Returns true for segment files, hot or warm.
 pub(crate) fn is_segment(path: &Path) -> bool {
     path.extension().is_some_and(|extension| extension == "seg" || extension == "warm")
+}
+
+/// Reads the stub at a path. `None` if it is damaged or no stub, or if its segment has a file.
+pub(crate) fn archived_stub(path: &Path) -> Option<SegmentStub> {
+    let has_file = || ["seg", "warm"].iter().any(|ending| path.with_extension(ending).exists());
+    let is_stub = path.to_string_lossy().ends_with(STUB_ENDING) && !has_file();
+    SegmentStub::decode(&is_stub.then(|| std::fs::read(path).ok())??)
 }
 
 /// Picks the segment files, one for each first leaf. An interrupted move leaves two; a starting

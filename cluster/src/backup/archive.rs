@@ -1,0 +1,232 @@
+//! Moves old audit segments to the archive tier, and fetches them from the backup for readers.
+//!
+//! Each replica decides alone, by reading the backup's file ([`nethical_audit_store::archive`]). No
+//! log records it: [`super::writer`] treats every segment of the backup as its only copy.
+//!
+//! Expired bodies must leave the backup too. The leader takes a segment with such bodies back onto
+//! its disk. The warm tier rewrites it there, the next base stores it, and it is archived again.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use parking_lot::Mutex;
+
+use nethical_audit_store::archive::{AWAY, Archive};
+use nethical_audit_store::drop_rule::Stamps;
+use nethical_audit_store::scrub::RateLimit;
+use nethical_audit_store::{AuditStore, SegmentAge};
+use nethical_env::{Clock, Env, Scope};
+use nethical_protocol::ids::GroupId;
+use nethical_protocol::{probe, sometimes};
+
+use crate::audit::storage::segment_ages::Ages;
+use crate::backup::Backups;
+use crate::backup::repository::{BackupError, BackupResult, Era, GroupBackup, ManifestV1, Repository};
+use crate::backup::source::{rank, read_file};
+use crate::decide::replica::PartitionReplica;
+use crate::runtime::topology::TopologyWatch;
+
+/// Interval between two rounds, in milliseconds.
+const EVERY_MS: u64 = 60 * 1_000;
+/// Number of rounds after which a file that was refused is read again.
+const BACKOFF_ROUNDS: u32 = 60;
+/// Maximum bytes read from the backup per second.
+const BYTES_PER_S: u64 = 32 * 1024 * 1024;
+/// Maximum number of a log's segments that are back on this disk to lose their expired bodies.
+const RECALLED_MAX: usize = 16;
+
+fn interval() -> Duration {
+    Duration::from_millis(probe::knob("archive.every-ms", EVERY_MS))
+}
+
+/// The segments that the newest head of a group names.
+async fn newest_manifest(backup: &GroupBackup, era: Era) -> BackupResult<ManifestV1> {
+    let Some((_, head)) = backup.newest(era).await? else { return Ok(ManifestV1::default()) };
+    backup.data.read(&head.base.manifest).await
+}
+
+async fn file_in(backup: &GroupBackup, manifest: &ManifestV1, first: u64) -> BackupResult<Bytes> {
+    let unnamed = || BackupError::Other("the backup does not name their segment".to_owned());
+    read_file(backup, manifest.segments.get(&first).ok_or_else(unnamed)?).await
+}
+
+/// Fetches the archived segments of one log.
+struct Reader {
+    env: Env,
+    topology: Arc<TopologyWatch>,
+    repository: Repository,
+    group: GroupId,
+    /// The manifest that was read last.
+    manifest: Mutex<Arc<ManifestV1>>,
+}
+
+/// Lets a store read its archived segments, if the node has a backup.
+pub fn attach(backups: &Backups, store: &Arc<AuditStore>) {
+    if let Some(repository) = backups.repository.clone() {
+        let (env, topology, group) = (backups.env.clone(), backups.topology.clone(), store.log().group);
+        store.read_from(Arc::new(Reader { env, topology, repository, group, manifest: Mutex::default() }));
+    }
+}
+
+impl Reader {
+    async fn read(&self, first: u64) -> BackupResult<Bytes> {
+        let backup = self.repository.group(&self.topology.now(), self.group).map_err(BackupError::Other)?;
+        let known = self.manifest.lock().clone();
+        match file_in(&backup, &known, first).await {
+            // The file was added or replaced since.
+            Err(BackupError::Missing(_) | BackupError::Other(_)) => {}
+            read => return read,
+        }
+        let record = self.topology.bootstrap_record().expect("groups start after the record is known");
+        // A leader may replace its base between two calls.
+        let again = |error| match error {
+            BackupError::Missing(name) => BackupError::Unavailable(format!("{name} is missing, or was just replaced")),
+            error => error,
+        };
+        let newest = match newest_manifest(&backup, Era::of(&record)).await {
+            Err(BackupError::Missing(_)) => newest_manifest(&backup, Era::of(&record)).await.map_err(again),
+            read => read,
+        };
+        let newest = Arc::new(newest?);
+        self.manifest.lock().clone_from(&newest);
+        file_in(&backup, &newest, first).await
+    }
+}
+
+impl Archive for Reader {
+    fn clock(&self) -> &dyn Clock {
+        &*self.env.clock
+    }
+
+    fn scope(&self) -> &Scope {
+        &self.env.scope
+    }
+
+    fn file(&self, first: u64) -> BoxFuture<'_, io::Result<Bytes>> {
+        let failure = |error| match error {
+            BackupError::Unavailable(_) => io::Error::new(AWAY, error),
+            _ => io::Error::other(error),
+        };
+        async move { self.read(first).await.map_err(failure) }.boxed()
+    }
+}
+
+/// What this node remembers of a log between two rounds. Bounded by the number of segments.
+#[derive(Default)]
+struct Memory {
+    /// Segments whose file in the backup was refused: its name, and the time of the next attempt.
+    refused: BTreeMap<u64, (String, Duration)>,
+    /// The drop rule with which archived segments were last searched for expired bodies.
+    swept: Stamps,
+    /// Segments that are back on this disk to lose their expired bodies.
+    recalled: BTreeSet<u64>,
+}
+
+/// Archives the segments of this node's partitions. Runs until the node stops.
+pub(super) async fn run(backups: &Backups) {
+    let mut memories = BTreeMap::<GroupId, Memory>::new();
+    loop {
+        backups.env.clock.tick(interval()).await;
+        memories.retain(|group, _| backups.replicas.partition(*group).is_some());
+        for replica in backups.replicas.partitions() {
+            let group = replica.group.id();
+            replica.store.release_fetched();
+            if let Err(error) = reconcile(backups, &replica, memories.entry(group).or_default()).await {
+                tracing::warn!(partition = %group, %error, "audit segments are archived later");
+            }
+        }
+    }
+}
+
+/// The segments on this disk that are old enough for this node and for their tenants.
+async fn due(backups: &Backups, replica: &PartitionReplica) -> Vec<SegmentAge> {
+    let after_ms = probe::knob("archive.after-ms", backups.options.archive_after_s.saturating_mul(1_000));
+    let (now_ns, heard) = {
+        let machine = replica.machine.lock();
+        (machine.ledger.now_ns(), machine.ledger.control_revision())
+    };
+    let (view, after_ns) = (backups.storage.rules.view(), after_ms.saturating_mul(1_000_000));
+    if after_ms == 0 || view.revision() < heard {
+        return Vec::new();
+    }
+    let old = replica.store.archivable_before(now_ns.saturating_sub(after_ns));
+    Ages::warm(&view, after_ns).due(&backups.storage, &replica.store, now_ns, old).await
+}
+
+/// Archives a segment that has just come from the backup as `bytes`, if it is old enough. The disks
+/// of a restored cluster then need no more space than those before it.
+pub(super) async fn archive_if_due(backups: &Backups, store: &AuditStore, first: u64, bytes: Bytes) {
+    let Some(replica) = backups.replicas.partition(store.log().group) else { return };
+    if due(backups, &replica).await.iter().any(|segment| segment.first == first) {
+        // The next round tries again, and reports a failure.
+        let _ = store.archive(first, bytes, &backups.replicas.drop_rule(store), &*backups.env.clock).await;
+    }
+}
+
+/// Does all due work for a log.
+async fn reconcile(backups: &Backups, replica: &PartitionReplica, memory: &mut Memory) -> BackupResult<()> {
+    let (group, store, clock) = (replica.group.id(), &replica.store, &*backups.env.clock);
+    let (state, rule) = (&backups.replicas.backup, backups.replicas.drop_rule(store));
+    let backup = backups.repository.as_ref().and_then(|it| it.group(&backups.topology.now(), group).ok());
+    let Some(backup) = backup.filter(|_| rule.is_current() && state.check_cleared(group).is_ok()) else {
+        return Ok(());
+    };
+    let is_leader = replica.leader_state().is_some();
+    let mut wanted = if is_leader { store.archived_with_expired(&rule) } else { Vec::new() };
+    wanted.retain(|first| !memory.swept.is_checked(*first, &rule));
+    let due: BTreeSet<u64> = due(backups, replica).await.iter().map(|segment| segment.first).collect();
+    memory.recalled.retain(|first| due.contains(first));
+    wanted.extend(due);
+    if wanted.is_empty() {
+        return Ok(());
+    }
+    let manifest = newest_manifest(&backup, backups.era()).await?;
+    for first in wanted {
+        let (stored, was_archived) = (manifest.segments.get(&first), store.is_archived(first));
+        let own_rank = rank(store.seal_at(first).and_then(|seal| seal.warm));
+        if is_leader && !was_archived && stored.is_none_or(|stored| stored.rank < own_rank) {
+            state.request_base(group);
+            continue;
+        }
+        // A replica first drops by itself what the backup's file lacks.
+        let is_ready = |rank: u64| rank > 0 && (was_archived || rank <= own_rank);
+        let Some(blob) = stored.filter(|stored| is_ready(stored.rank)).and_then(|stored| stored.file.as_ref()) else {
+            continue;
+        };
+        let is_refused = memory.refused.get(&first).is_some_and(|(name, at)| *name == blob.name && clock.now() < *at);
+        if is_refused || (was_archived && memory.recalled.len() >= RECALLED_MAX) {
+            continue;
+        }
+        memory.refused.remove(&first);
+        match place(backups, store, first, file_in(&backup, &manifest, first).await).await {
+            Ok(true) => memory.swept.note(first, &rule),
+            Ok(false) if was_archived => drop(memory.recalled.insert(first)),
+            Err(error @ BackupError::Unavailable(_)) => return Err(error),
+            refused => {
+                if let Err(error) = refused {
+                    tracing::error!(partition = %group, first, %error, "an audit segment cannot be archived");
+                }
+                memory.refused.insert(first, (blob.name.clone(), clock.now() + interval() * BACKOFF_ROUNDS));
+            }
+        }
+        RateLimit { clock, bytes_per_s: BYTES_PER_S }.spend(blob.bytes as usize).await;
+    }
+    Ok(())
+}
+
+/// Archives a segment, given its file in the backup. Returns false if that file has expired bodies.
+/// The segment is on this disk then.
+async fn place(backups: &Backups, store: &AuditStore, first: u64, file: BackupResult<Bytes>) -> BackupResult<bool> {
+    let (bytes, clock) = (file?, &*backups.env.clock);
+    let is_archived = store.archive(first, bytes.clone(), &backups.replicas.drop_rule(store), clock).await?;
+    if !is_archived && store.is_archived(first) {
+        sometimes!(true, "an archived audit segment came back to lose expired bodies");
+        store.install_file(first, bytes, clock).await?;
+    }
+    Ok(is_archived)
+}
