@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 use std::fs::File;
-use std::io::{BufRead, BufReader};
+use std::io::{BufRead, BufReader, BufWriter};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -14,6 +14,7 @@ use serde_json::Value;
 
 use crate::binary::Answer;
 use crate::fleet::{COMMAND_WAIT, Fleet};
+use crate::gaps::{self, Losses, Restore};
 use crate::load::TENANT;
 use crate::process::Process;
 use crate::steps::{is_settled, leader};
@@ -119,9 +120,39 @@ pub async fn set_quota(fleet: &mut Fleet) -> anyhow::Result<()> {
 
 /// Compares what that limit has counted with the allowed actions in the audit trail.
 pub async fn quota(fleet: &mut Fleet, journal: &Checked) -> Checked {
+    usage(fleet).await.counting(&journal.report["allowed"])
+}
+
+async fn usage(fleet: &mut Fleet) -> Checked {
     let asked = fleet.other_than(None);
     let usage = async { fleet.run_command(asked?, &["limit", "usage", TENANT, "anybody"], COMMAND_WAIT).await };
-    Checked::of(usage.await).counting(&journal.report["allowed"])
+    Checked::of(usage.await)
+}
+
+/// The restores of a run, and what they have lost.
+#[derive(Debug, Clone, Default, Serialize)]
+pub struct Restored {
+    /// The restores with their reports.
+    pub restores: Vec<Restore>,
+    /// What their gaps have of the journal.
+    pub losses: Losses,
+    /// Check that all this is really lost.
+    pub gaps: Checked,
+}
+
+/// Does the checks of [`journal`] and [`quota`] for a cluster that was restored. Only what lies in
+/// the reported gaps may be missing.
+pub async fn restored(fleet: &mut Fleet, whole: &Path) -> anyhow::Result<(Checked, Checked, Restored)> {
+    let (kept, lost, restores) = (whole.with_extension("kept"), whole.with_extension("lost"), fleet.restores.clone());
+    let create = |path| File::create(path).map(BufWriter::new);
+    let losses = gaps::split(BufReader::new(File::open(whole)?), &restores, create(&kept)?, create(&lost)?)?;
+    let (kept, lost, usage) = (journal(fleet, &kept).await, journal(fleet, &lost).await, usage(fleet).await);
+    let number = |value: &Value, of: &Checked| value.as_u64().with_context(|| format!("no count: {}", of.why));
+    let gaps = Checked::unless(number(&lost.report["recorded"], &lost).and_then(|found| losses.require_lost(found)));
+    let counted = number(&usage.report[0]["used"], &usage)
+        .and_then(|used| losses.require_counted(&restores, TENANT, used, number(&kept.report["allowed"], &kept)?));
+    let quota = if usage.is_good { Checked { report: usage.report, ..Checked::unless(counted) } } else { usage };
+    Ok((kept, quota, Restored { restores, losses, gaps }))
 }
 
 /// Returns the nodes that lead no partition of which the journal has a decision.

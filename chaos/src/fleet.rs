@@ -2,7 +2,7 @@
 //! use.
 //!
 //! ```text
-//! DIRECTORY/cluster/             what `nethical init` makes, with all nodes' directories
+//! DIRECTORY/cluster-<n>/         what `nethical init` makes, with all nodes' directories; n counts restores
 //! DIRECTORY/log-<k>              output of node k
 //! DIRECTORY/invitation-<port>    a node's invitation
 //! DIRECTORY/hosts                the nodes' names, if their addresses change
@@ -17,9 +17,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 use serde_json::Value;
+use tokio::process::Command;
 
 use crate::binary::{Answer, Binary};
 use crate::clocks::Clocks;
+use crate::gaps::Restore;
 use crate::link::Link;
 use crate::names::Names;
 use crate::plan::{Location, Plan};
@@ -53,6 +55,12 @@ pub struct Fleet {
     moves: u8,
     /// Clocks of the nodes, if they move.
     clocks: Option<Clocks>,
+    /// Addresses of the initial nodes.
+    places: BTreeMap<u64, NodeAddresses>,
+    /// Number of times that restored nodes have taken the places of all.
+    generation: u32,
+    /// The restores so far.
+    pub restores: Vec<Restore>,
 }
 
 /// A node that has not left.
@@ -72,8 +80,19 @@ pub struct Member {
 impl Fleet {
     /// Returns a cluster without nodes. The directory must exist.
     pub fn new(binary: Binary, plan: Plan, directory: &Path) -> Self {
-        let (ports, members) = (Ports::begin(), BTreeMap::new());
-        Self { binary, plan, directory: directory.to_owned(), ports, members, names: None, moves: 0, clocks: None }
+        Self {
+            binary,
+            plan,
+            directory: directory.to_owned(),
+            ports: Ports::begin(),
+            members: BTreeMap::new(),
+            names: None,
+            moves: 0,
+            clocks: None,
+            places: BTreeMap::new(),
+            generation: 0,
+            restores: Vec::new(),
+        }
     }
 
     /// Bootstraps the cluster, starts its nodes and waits until all are ready.
@@ -93,7 +112,6 @@ impl Fleet {
         for _ in 0..self.plan.nodes {
             listens.push([self.ports.free()?, self.ports.free()?, self.ports.free()?]);
         }
-        let mut places = BTreeMap::new();
         for (index, listen) in listens.iter().cloned().enumerate() {
             let id = index as u64 + 1;
             let relay = match self.plan.needs_relays() {
@@ -105,15 +123,12 @@ impl Fleet {
                 None => listen.clone(),
             };
             relay.iter().for_each(|relay| known_as[2] = relay.address().to_string());
-            places.insert(id, NodeAddresses { listen: listen.clone(), known_as: known_as.clone() });
+            self.places.insert(id, NodeAddresses { listen: listen.clone(), known_as: known_as.clone() });
             let config = home.join(format!("node-{id}/config.toml"));
             let (location, [http, ..]) = (self.plan.location(index), known_as);
             self.members.insert(id, Member { http, location, config, listen, process: None, relay });
         }
-        for (id, member) in &self.members {
-            let config = with_addresses(&read(&member.config)?, *id, &places)?;
-            std::fs::write(&member.config, config).context("writing a node's configuration")?;
-        }
+        self.write_addresses()?;
         for id in self.ids() {
             self.start(id)?;
         }
@@ -123,22 +138,59 @@ impl Fleet {
         Ok(())
     }
 
+    fn write_addresses(&self) -> anyhow::Result<()> {
+        for (id, member) in &self.members {
+            let config = with_addresses(&read(&member.config)?, *id, &self.places)?;
+            std::fs::write(&member.config, config).context("writing a node's configuration")?;
+        }
+        Ok(())
+    }
+
     /// Makes the files of the initial nodes.
     async fn init(&self) -> anyhow::Result<()> {
-        let (plan, home) = (&self.plan, self.home());
-        let locations = (0..plan.nodes as usize).map(|index| plan.location(index));
-        let (regions, zones): (Vec<_>, Vec<_>) = locations.map(|Location { region, zone }| (region, zone)).unzip();
-        let (regions, zones) = (regions.join(","), zones.join(","));
-        let (nodes, partitions) = (plan.nodes.to_string(), plan.partitions.to_string());
-        let mut init = vec!["init", path(&home)?, "--name", "chaos", "--host", "127.0.0.1"];
-        init.extend(["--nodes", &nodes, "--partitions", &partitions, "--region", &regions, "--zone", &zones]);
+        let (plan, home, store) = (&self.plan, self.home(), self.store());
+        let (placement, partitions) = (self.placement(), plan.partitions.to_string());
+        let mut init = vec!["init", path(&home)?, "--name", "chaos", "--partitions", &partitions];
+        init.extend(placement.iter().map(String::as_str));
         init.extend(plan.survive.iter().flat_map(|survive| ["--survive", survive.as_str()]));
-        let store = self.store();
         if plan.needs_backup() {
             std::fs::create_dir(&store).context("making the backup's store")?;
             init.extend(["--backup", path(&store)?]);
         }
         self.binary.run_command("", &init, COMMAND_WAIT).await?.into_json().map(drop)
+    }
+
+    /// Returns the arguments of `init` that say where the initial nodes are.
+    fn placement(&self) -> [String; 8] {
+        let locations = (0..self.plan.nodes as usize).map(|index| self.plan.location(index));
+        let (regions, zones): (Vec<_>, Vec<_>) = locations.map(|Location { region, zone }| (region, zone)).unzip();
+        let (nodes, regions, zones) = (self.plan.nodes.to_string(), regions.join(","), zones.join(","));
+        ["--host", "127.0.0.1", "--nodes", &nodes, "--region", &regions, "--zone", &zones].map(str::to_owned)
+    }
+
+    /// Returns the command that restores the cluster into [`Fleet::next_home`].
+    pub fn restore_command(&self) -> Command {
+        let mut command = self.binary.client("");
+        command.arg("init").arg(self.next_home()).args(self.placement());
+        command.arg("--restore").arg(self.store()).arg("--cluster").arg(self.home());
+        // A killed restore leaves its temporary files behind.
+        command.env("TMPDIR", &self.directory);
+        command
+    }
+
+    /// Returns the directory for the next restored cluster.
+    pub fn next_home(&self) -> PathBuf {
+        self.directory.join(format!("cluster-{}", self.generation + 1))
+    }
+
+    /// Lets the restored nodes take the places of the former ones, so that the load finds them.
+    pub fn use_next_home(&mut self) -> anyhow::Result<()> {
+        let home = self.next_home();
+        self.generation += 1;
+        for (id, member) in &mut self.members {
+            member.config = home.join(format!("node-{id}/config.toml"));
+        }
+        self.write_addresses()
     }
 
     /// Starts the relay in front of the initial node at `index`. A node calls others from the
@@ -169,7 +221,7 @@ impl Fleet {
 
     /// Returns the directory with the data of all nodes.
     pub fn home(&self) -> PathBuf {
-        self.directory.join("cluster")
+        self.directory.join(format!("cluster-{}", self.generation))
     }
 
     /// Returns the directory with a node's data.

@@ -3,11 +3,16 @@
 use serde::Serialize;
 
 use crate::answers::{Answers, Period};
-use crate::check::{Checked, RECOVERY_WAIT, Recovery};
+use crate::check::{Checked, RECOVERY_WAIT, Recovery, Restored};
 use crate::load::Achieved;
 use crate::orders::{Kind, Order};
 use crate::plan::{Capacity, Plan};
 use crate::steps::Done;
+
+/// Longest time whose decisions a restore may lose, in seconds: the recovery point objective.
+const LOST_S_MAX: f64 = 15.0;
+/// Longest time from the loss of all disks to the first verdict: the recovery time objective.
+const FIRST_VERDICT_S_MAX: f64 = 60.0;
 
 /// All that a run has shown.
 #[derive(Debug, Clone, Default, Serialize)]
@@ -30,6 +35,8 @@ pub struct Findings {
     pub journal: Checked,
     /// Comparison of a limit's count with the audit trail.
     pub quota: Checked,
+    /// The restores; `None` if there was none.
+    pub restored: Option<Restored>,
     /// Check of the decisions' times; `None` if no clock moves.
     pub times: Option<Checked>,
     /// Verification of the audit trail on every node.
@@ -145,20 +152,22 @@ fn bounds(plan: &Plan, region: &RegionFindings, has_all_steps: bool) -> Vec<Outc
 
 /// Lists what the cluster as a whole must do.
 fn promises(plan: &Plan, findings: &Findings, has_all_steps: bool) -> Vec<Outcome> {
-    let Findings { steps, recovery, idle_nodes, journal, quota, times, trail, backup, .. } = findings;
+    let Findings { steps, recovery, idle_nodes, journal, quota, restored, times, trail, backup, .. } = findings;
     let checked = |goal: &str, checked: &Checked| {
         Outcome::new(goal, if checked.is_good { "yes" } else { checked.why.as_str() }, checked.is_good)
     };
     let recovered = recovery.seconds.map_or_else(|| recovery.why.clone(), |seconds| format!("{seconds:.1} s"));
     let recovers = format!("the cluster recovers within {} s after the last step", RECOVERY_WAIT.as_secs());
+    let but = if restored.is_some() { ", but for the gaps" } else { "" };
     let mut outcomes = vec![
-        checked("the clients' journals and the audit trail agree", journal),
-        checked("the shared quota is exact", quota),
+        checked(&format!("the clients' journals and the audit trail agree{but}"), journal),
+        checked(&format!("the shared quota is exact{but}"), quota),
         checked("the audit trail verifies on every node", trail),
         Outcome::new(recovers, recovered, recovery.seconds.is_some()).tested_if(has_all_steps),
     ];
     outcomes.extend(times.iter().map(|times| checked("no decision has the time of a moved clock", times)));
     outcomes.extend(backup.iter().map(|backup| checked("the backup verifies", backup)));
+    outcomes.extend(restored.iter().flat_map(objectives));
     let back = steps.iter().filter_map(|step| Some((step.back_s?, step.deed.as_str())));
     if let Some((back_s, deed)) = back.max_by(|one, other| one.0.total_cmp(&other.0)) {
         let most_s = plan.goals.back_s_max.unwrap_or(RECOVERY_WAIT.as_secs_f64());
@@ -171,6 +180,25 @@ fn promises(plan: &Plan, findings: &Findings, has_all_steps: bool) -> Vec<Outcom
         outcomes.push(Outcome::new(goal, result, idle.is_empty()).tested_if(has_all_steps));
     }
     outcomes
+}
+
+/// Lists what restores must reach.
+fn objectives(Restored { restores, losses, gaps }: &Restored) -> [Outcome; 3] {
+    let lost = if gaps.is_good { format!("{} decisions", losses.decisions) } else { gaps.why.clone() };
+    let slowest_s = restores.iter().filter_map(|restore| restore.first_verdict_s).max_by(f64::total_cmp);
+    [
+        Outcome::new("the reported gaps have only what is lost", lost, gaps.is_good).tested_if(losses.decisions > 0),
+        Outcome::new(
+            format!("a restore loses at most {LOST_S_MAX} s"),
+            format!("{:.1} s", losses.longest_s),
+            losses.longest_s <= LOST_S_MAX,
+        ),
+        Outcome::new(
+            format!("an action is allowed within {FIRST_VERDICT_S_MAX} s after the loss of all disks"),
+            slowest_s.map_or("none was".to_owned(), |slowest_s| format!("{slowest_s:.1} s")),
+            slowest_s.is_some_and(|slowest_s| slowest_s <= FIRST_VERDICT_S_MAX),
+        ),
+    ]
 }
 
 /// Says if the orders of a kind have held.

@@ -9,6 +9,7 @@ pub mod binary;
 pub mod check;
 pub mod clocks;
 pub mod fleet;
+pub mod gaps;
 pub mod goals;
 pub mod homes;
 pub mod link;

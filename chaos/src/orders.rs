@@ -126,13 +126,39 @@ impl Orders {
         fleet.change_rules(asked, &["tenant", "put", TENANT, "--home", fleet.plan().regions.names()[0]]).await?;
         let put = ["policy", "put", &policy.to_string_lossy(), "--tenant", TENANT, "--activate"];
         fleet.change_rules(asked, &put).await?;
-        let (binary, listeners) = (fleet.binary().clone(), fleet.listeners());
+        let (binary, listeners) = (fleet.binary().clone(), Vec::new());
         let interval = ORDER_INTERVAL.max(length / ORDERS_MAX);
         let mut orders = Self { binary, directory, listeners, commands: 0, begun: 0, interval, given: Vec::new() };
-        for kind in Kind::ALL {
-            orders.insist(kind).await?;
-        }
+        orders.give_each(fleet.listeners()).await?;
         Ok(orders)
+    }
+
+    /// Gives one order of each kind at these listeners. Returns the index of the approval, which is
+    /// not used yet.
+    pub async fn give_each(&mut self, listeners: Vec<String>) -> anyhow::Result<usize> {
+        self.listeners = listeners;
+        self.insist(Kind::Hold).await?;
+        self.insist(Kind::Revocation).await?;
+        self.insist(Kind::Approval).await
+    }
+
+    /// Submits the action of an approval.
+    pub async fn use_approval(&mut self, index: usize) {
+        self.attempt(index, COMMAND_WAIT).await;
+    }
+
+    /// Waits for up to [`READY_WAIT`] until an agent without an order is allowed to act.
+    pub async fn wait_until_allowed(&mut self) -> anyhow::Result<()> {
+        let (begun, file) = (Instant::now(), self.directory.join("free.jsonl"));
+        std::fs::write(&file, action("free", "find").to_string())?;
+        loop {
+            let answer = self.command(&["submit", &file.to_string_lossy()]).await;
+            if answer.as_ref().is_ok_and(|answer| answer["receipts"][0]["verdict"] == "allow") {
+                return Ok(());
+            }
+            ensure!(begun.elapsed() < READY_WAIT, "no action is allowed: {answer:?}");
+            tokio::time::sleep(ATTEMPT_INTERVAL).await;
+        }
     }
 
     /// Gives and tries orders at these listeners until `work` is done.
@@ -192,7 +218,7 @@ impl Orders {
         let agent = format!("agent-{}", self.begun);
         let mut order = Order { kind, agent: agent.clone(), passed: Vec::new(), refused: 0, key: None };
         let (tool, verdict) = if kind == Kind::Approval { ("wire", "escalate") } else { ("find", "allow") };
-        let mut action = json!({ "tenant": TENANT, "agent_id": agent, "kind": "tool_call", "name": tool });
+        let mut action = action(&agent, tool);
         std::fs::write(self.file(&order), action.to_string())?;
         let mut created = Value::Null;
         if kind == Kind::Revocation {
@@ -249,6 +275,10 @@ impl Orders {
     fn file(&self, order: &Order) -> PathBuf {
         self.directory.join(format!("{}.jsonl", order.agent))
     }
+}
+
+fn action(agent: &str, tool: &str) -> Value {
+    json!({ "tenant": TENANT, "agent_id": agent, "kind": "tool_call", "name": tool })
 }
 
 fn text(value: &Value) -> anyhow::Result<&str> {

@@ -163,6 +163,10 @@ impl Plan {
         if self.regions.have_round_trips() && adds_nodes {
             return Err("round trips go with neither replace nor join: a new node has no relay".to_owned());
         }
+        let has = |is: fn(Deed) -> bool| self.steps.iter().any(|step| is(step.deed));
+        if has(Deed::restores) && (has(Deed::moves_groups) || self.needs_names()) {
+            return Err("a restore needs the initial nodes at their first addresses".to_owned());
+        }
         if !self.regions.are_several() && self.steps.iter().any(|step| step.deed == Deed::KillRegion) {
             return Err("kill-region needs several regions".to_owned());
         }
@@ -237,6 +241,7 @@ mod tests {
             ("[[step]]\nat_s = 3\ndo = \"cut\"\n", "a way"),
             ("[[step]]\nat_s = 3\ndo = \"slow\"\n", "delay_ms"),
             ("[[step]]\nat_s = 3\ndo = \"clock-jump\"\n", "ahead_s"),
+            ("[[step]]\nat_s = 3\ndo = \"join\"\n[[step]]\nat_s = 9\ndo = \"restore\"\n", "the initial nodes"),
             ("[[step]]\nat_s = 3\ndo = \"freeze\"\nkill = \"source\"\n", "only join, leave and replace"),
             ("[[step]]\nat_s = 3\ndo = \"join\"\nduring = \"copy\"\n", "add kill"),
             ("[[step]]\nat_s = 3\ndo = \"join\"\n[[step]]\nat_s = 9\ndo = \"new-addresses\"\n", "nor join"),

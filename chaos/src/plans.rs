@@ -3,7 +3,7 @@
 use crate::plan::Plan;
 
 /// The built-in plans.
-const PLANS: [&str; 22] = [
+const PLANS: [&str; 24] = [
     include_str!("../plans/rolling-restart.toml"),
     include_str!("../plans/join-and-leave.toml"),
     include_str!("../plans/kill-leaders.toml"),
@@ -26,6 +26,8 @@ const PLANS: [&str; 22] = [
     include_str!("../plans/damaged-files.toml"),
     include_str!("../plans/moved-clocks.toml"),
     include_str!("../plans/backup-faults.toml"),
+    include_str!("../plans/restore.toml"),
+    include_str!("../plans/kills-in-restore.toml"),
 ];
 
 /// Returns all built-in plans with their texts.

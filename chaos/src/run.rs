@@ -101,8 +101,14 @@ async fn run_plan(fleet: &mut Fleet, options: &Options, directory: &Path) -> any
     let answers = read_answers(directory, &names, &steps)?;
     let joined = load::join_journals(directory, &names).context("joining the journals")?;
     let idle_nodes = if plan.goals.all_nodes_decide { Some(check::idle_nodes(fleet, &joined).await?) } else { None };
-    let journal = check::journal(fleet, &joined).await;
-    let quota = check::quota(fleet, &journal).await;
+    let (journal, quota, restored) = if fleet.restores.is_empty() {
+        let journal = check::journal(fleet, &joined).await;
+        let quota = check::quota(fleet, &journal).await;
+        (journal, quota, None)
+    } else {
+        let (journal, quota, restored) = check::restored(fleet, &joined).await?;
+        (journal, quota, Some(restored))
+    };
     let times = plan.moves_clocks().then(|| check::times(&joined));
     let (length_s, trail) = (length.as_secs(), Checked::default());
     Ok(Findings {
@@ -115,6 +121,7 @@ async fn run_plan(fleet: &mut Fleet, options: &Options, directory: &Path) -> any
         orders,
         journal,
         quota,
+        restored,
         times,
         trail,
         backup: None,
@@ -136,17 +143,9 @@ async fn prepare(fleet: &mut Fleet) -> anyhow::Result<()> {
 async fn take_steps(fleet: &mut Fleet, orders: &mut Orders, Options { plan, length, .. }: &Options) -> Vec<Done> {
     let (begun, begun_ms, mut steps) = (Instant::now(), now_ms(), Vec::new());
     for (at, step) in plan.schedule(*length) {
-        let (listeners, due) = (fleet.listeners(), tokio::time::sleep(at.saturating_sub(begun.elapsed())));
-        let done = if begun.elapsed() >= *length {
-            Done::missed(step)
-        } else {
-            // One future, so that the fault meets an order on its way.
-            let taken = async {
-                due.await;
-                take_step(fleet, step).await
-            };
-            orders.during(listeners, taken).await
-        };
+        let due = tokio::time::sleep(at.saturating_sub(begun.elapsed()));
+        let done =
+            if begun.elapsed() < *length { take_step(fleet, orders, step, due).await } else { Done::missed(step) };
         let (from_s, word) = ((done.from_ms - begun_ms) / 1_000, if done.took_effect { "done" } else { "NO EFFECT" });
         eprintln!("{from_s:>5} s  {}: {word}: {}", done.deed.as_str(), done.told);
         steps.push(done);
@@ -156,8 +155,8 @@ async fn take_steps(fleet: &mut Fleet, orders: &mut Orders, Options { plan, leng
 
 /// Carries out a step. With several regions, nodes that were down are back only when all homes are
 /// led from their regions again.
-async fn take_step(fleet: &mut Fleet, step: &Step) -> Done {
-    let mut done = perform(fleet, step).await;
+async fn take_step(fleet: &mut Fleet, orders: &mut Orders, step: &Step, due: impl Future<Output = ()>) -> Done {
+    let mut done = perform(fleet, orders, step, due).await;
     if let Some(back_s) = done.back_s.filter(|_| fleet.plan().regions.are_several()) {
         let (begun, found) = (Instant::now(), homes::wait_for_leaders(fleet).await);
         let back_s = back_s + begun.elapsed().as_secs_f64();

@@ -11,6 +11,7 @@ use serde::Serialize;
 use serde_json::Value;
 
 use crate::fleet::{COMMAND_WAIT, Fleet};
+use crate::orders::Orders;
 use crate::plan::{Deed, Step};
 
 mod backup;
@@ -18,6 +19,7 @@ mod clocks;
 mod damage;
 mod faults;
 mod members;
+mod restore;
 mod timed_kill;
 
 pub use members::is_settled;
@@ -87,12 +89,24 @@ async fn until(mut is_seen: impl FnMut() -> bool) {
     }
 }
 
-/// Carries out a step.
-pub async fn perform(fleet: &mut Fleet, step: &Step) -> Done {
-    let from_ms = now_ms();
-    let (node, result) = match choose(fleet, step).await {
-        Ok(node) => (node, act(fleet, step, node).await),
-        Err(error) => (step.node, Err(error)),
+/// Carries out a step once it is due. Orders go on meanwhile, so that a fault meets one on its way.
+/// A restore gives its own.
+pub async fn perform(fleet: &mut Fleet, orders: &mut Orders, step: &Step, due: impl Future<Output = ()>) -> Done {
+    let listeners = fleet.listeners();
+    let (from_ms, node, result) = if step.deed.restores() {
+        orders.during(listeners, due).await;
+        let (lasts, kills) = (Duration::from_secs(step.for_s), step.deed == Deed::KillsInRestore);
+        (now_ms(), None, restore::restore(fleet, orders, lasts, kills).await)
+    } else {
+        let taken = async {
+            due.await;
+            let from_ms = now_ms();
+            match choose(fleet, step).await {
+                Ok(node) => (from_ms, node, act(fleet, step, node).await),
+                Err(error) => (from_ms, step.node, Err(error)),
+            }
+        };
+        orders.during(listeners, taken).await
     };
     let (took_effect, Effect { told, back_s }) = match result {
         Ok(effect) => (true, effect),
@@ -155,6 +169,7 @@ async fn act(fleet: &mut Fleet, step: &Step, node: Option<u64>) -> anyhow::Resul
         Deed::StartAhead => clocks::start_ahead(fleet, step.ahead_s.unwrap_or_default(), lasts).await,
         Deed::StoreAway => backup::store_away(fleet, lasts).await,
         Deed::KillInBackup => backup::kill_writer(fleet, lasts).await,
+        Deed::Restore | Deed::KillsInRestore => unreachable!("a restore needs the orders"),
         Deed::Cut => faults::cut(faults::relay(fleet, id)?, step, lasts).await.map(Effect::of),
         Deed::Slow => faults::slow(faults::relay(fleet, id)?, step, lasts).await.map(Effect::of),
     }

@@ -66,6 +66,9 @@ fn missing(plan: &Plan, findings: &Findings) -> Vec<String> {
     let is_tested = |kind: &Kind| findings.orders.iter().any(|order| order.kind == *kind && order.is_tested());
     let untested = Kind::ALL.into_iter().filter(|kind| !plan.steps.is_empty() && !is_tested(kind));
     missing.extend(untested.map(|kind| format!("no attempt has shown that {}", kind.promise())));
+    if findings.restored.as_ref().is_some_and(|restored| restored.losses.allowed_since == 0) {
+        missing.push("no action of the load was allowed after the last restore".to_owned());
+    }
     if !plan.goals.capacity.is_empty() && findings.length_s < plan.round_s {
         missing.push(format!("the run was shortened to {} of {} s", findings.length_s, plan.round_s));
     }
@@ -79,7 +82,8 @@ fn missing(plan: &Plan, findings: &Findings) -> Vec<String> {
 mod tests {
     use super::*;
     use crate::answers::{Answers, Period};
-    use crate::check::{Checked, Recovery};
+    use crate::check::{Checked, Recovery, Restored};
+    use crate::gaps::{Losses, Restore};
     use crate::goals::{RegionFindings, evaluate};
     use crate::load::Achieved;
     use crate::orders::Order;
@@ -114,6 +118,7 @@ mod tests {
             orders: Kind::ALL.map(order).into(),
             journal: good.clone(),
             quota: good.clone(),
+            restored: None,
             times: None,
             trail: good,
             backup: None,
@@ -165,6 +170,25 @@ mod tests {
         assert_eq!(judged(&found).0, Verdict::Good);
         found.regions[0].answers.all.failed = 92;
         assert!(judged(&found).1.contains("outside of outages: 2 of 900"));
+    }
+
+    #[test]
+    fn a_restore_must_lose_little_be_quick_and_see_the_load_go_on() {
+        let with = |longest_s, first_verdict_s, is_good, allowed_since| {
+            let report = serde_json::from_str(r#"{"era":2,"partitions":[],"limits":[]}"#).expect("a report");
+            let restored = Restored {
+                restores: vec![Restore { disaster_ms: 0, first_verdict_s, report }],
+                losses: Losses { longest_s, allowed_since, ..Losses::default() },
+                gaps: Checked { is_good, ..Checked::default() },
+            };
+            judged(&Findings { restored: Some(restored), ..findings(&[true]) }).0
+        };
+        assert_eq!(with(15.0, Some(60.0), true, 1), Verdict::Good);
+        assert_eq!(with(15.1, Some(60.0), true, 1), Verdict::Violated);
+        assert_eq!(with(15.0, Some(60.1), true, 1), Verdict::Violated);
+        assert_eq!(with(15.0, None, true, 1), Verdict::Violated);
+        assert_eq!(with(15.0, Some(60.0), false, 1), Verdict::Violated);
+        assert_eq!(with(15.0, Some(60.0), true, 0), Verdict::Void);
     }
 
     #[test]

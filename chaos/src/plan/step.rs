@@ -100,6 +100,10 @@ pub enum Deed {
     StoreAway,
     /// Kill a leader while it writes the backup, and start it again afterwards.
     KillInBackup,
+    /// Delete all disks `for_s` after the backup has confirmed all orders, and restore the cluster.
+    Restore,
+    /// The same, but kill the restore in each of its phases, and the new nodes while they load.
+    KillsInRestore,
 }
 
 fn five() -> u64 {
@@ -128,6 +132,8 @@ impl Deed {
             Deed::StartAhead => "start-ahead",
             Deed::StoreAway => "store-away",
             Deed::KillInBackup => "kill-in-backup",
+            Deed::Restore => "restore",
+            Deed::KillsInRestore => "kills-in-restore",
         }
     }
 
@@ -138,7 +144,7 @@ impl Deed {
 
     /// Returns true if no cluster could decide during the step, so that requests may fail.
     pub fn is_outage(self) -> bool {
-        matches!(self, Deed::DamageAll | Deed::StartAhead)
+        matches!(self, Deed::DamageAll | Deed::StartAhead) || self.restores()
     }
 
     /// Returns true if the step moves groups.
@@ -153,7 +159,12 @@ impl Deed {
 
     /// Returns true if the step needs a cluster with a backup.
     pub fn needs_backup(self) -> bool {
-        matches!(self, Deed::StoreAway | Deed::KillInBackup)
+        matches!(self, Deed::StoreAway | Deed::KillInBackup) || self.restores()
+    }
+
+    /// Returns true if the step deletes all disks and restores the cluster.
+    pub fn restores(self) -> bool {
+        matches!(self, Deed::Restore | Deed::KillsInRestore)
     }
 
     /// Returns true if the step needs a relay in front of the node.
