@@ -69,7 +69,8 @@ async fn step(membership: &Arc<Membership>, group: &Group) -> Result<(), Fault> 
         // A deposed leader does not know of the snapshots that its successor has sent. A quorum
         // must therefore confirm the leadership (ReadIndex), and the reports must still hold then.
         if !voters.is_subset(&votes_now) && !probe::planted("vote-without-log") {
-            let is_leader = membership.replicas.confirms(id).await;
+            // It has all the time of the change: behind a heartbeat, it takes two round trips.
+            let is_leader = group.confirm().await.is_ok();
             if !is_leader || wanted_voters(&group.progress()).as_ref() != Some(&voters) {
                 return Ok(());
             }
