@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use metrics::gauge;
 
+use nethical_env::timeout;
 use nethical_protocol::api::{BackupStatus, PartitionBackup};
 use nethical_protocol::ids::{ControlRevision, GroupId, NodeId};
 use nethical_raft::group::Group;
@@ -20,6 +21,8 @@ pub const VERIFIED_AGE_SECONDS: &str = "nethical_backup_verified_age_seconds";
 
 /// Time limit for another node, beyond its wait for the backup.
 const TIMEOUT: Duration = Duration::from_secs(2);
+/// Time limit for a quorum to confirm the leader. Behind a heartbeat, that takes two round trips.
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// When the backup began and was last verified, in nanoseconds since 1970.
 #[derive(Debug, Default)]
@@ -42,7 +45,8 @@ impl ProgressRequestV1 {
 
     async fn progress(&self, backups: &Backups, group: Group) -> (u64, PartitionBackup) {
         let (id, state, clock) = (group.id(), &backups.replicas.backup, &backups.env.clock);
-        let is_confirmed = !self.waits || backups.replicas.confirms(id).await;
+        let is_confirmed =
+            !self.waits || matches!(timeout(&**clock, CONFIRM_TIMEOUT, group.confirm()).await, Some(Ok(())));
         let asked = group.progress();
         if self.waits {
             state.catch_up(id, asked.applied, &**clock).await;
