@@ -25,7 +25,9 @@ use nethical_protocol::control::{HoldScope, HoldSpec};
 use nethical_protocol::decision::{AgentStatus, Decision};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{GroupId, NodeId};
+use nethical_protocol::ring::RingNode;
 use nethical_protocol::topology::Topology;
+use nethical_protocol::topology::restore::Restore;
 use nethical_protocol::{probe, sometimes};
 
 use super::Run;
@@ -102,11 +104,11 @@ impl Run {
             saved = self.save_survivors(scope).await?;
         }
         self.check_verification(&offline).await?;
-        let restored = self.restore(&offline).await.map_err(|error| format!("the restore fails: {error}"))?;
+        let (restored, nodes) = self.restore(&offline).await.map_err(|error| format!("the restore fails: {error}"))?;
         if disaster == Disaster::DeadReturn {
             self.check_stands_still("nodes of the former cluster").await?;
         }
-        fleet.start_restored(restored.record.cluster_id);
+        fleet.start_restored(restored.record.cluster_id, &nodes);
         ensure!(self.until(|run| run.not_leading().is_empty()).await, "not ready: {}", self.not_leading().join("; "));
         sometimes!(true, "a cluster was restored");
         self.check_holds(&before).await?;
@@ -276,18 +278,25 @@ impl Run {
         Ok(())
     }
 
-    /// Restores, after an attempt that is killed at a random moment before its last step.
-    async fn restore(&mut self, offline: &Offline) -> BackupResult<Restored> {
-        let (fleet, nodes) = (&self.workload.fleet, self.workload.fleet.spec().members().collect::<Vec<_>>());
-        let write = async || -> BackupResult<Restored> {
+    /// Restores, after an attempt that is killed at a random moment before its last step. The new
+    /// cluster has all machines, unless the spare ones would cost a home its survival goal.
+    async fn restore(&mut self, offline: &Offline) -> BackupResult<(Restored, Vec<RingNode>)> {
+        let fleet = &self.workload.fleet;
+        let write = async || -> BackupResult<(Restored, Vec<RingNode>)> {
             let offline = fleet.offline(NodeId(1), MemoryDisk::new(), &offline.scope).expect("the plan has a backup");
             let control = offline.replay_control(false).await?;
+            let all: Vec<RingNode> = fleet.spec().members().collect();
+            let nodes = if control.topology.restored(&all, Restore::default()).is_ok() {
+                all
+            } else {
+                fleet.spec().initial_members()
+            };
             let mut restored = offline.prepare(&control, &nodes, &[]).await?;
-            offline.write(&mut restored).await.map(|()| restored)
+            offline.write(&mut restored).await.map(|()| (restored, nodes))
         };
         timeout(fleet.clock(), Duration::from_millis(self.rng.random_range(0..4_000)), Box::pin(write())).await;
-        let restored = Box::pin(write()).await?;
-        offline.commit(&restored).await.map(|()| restored)
+        let (restored, nodes) = Box::pin(write()).await?;
+        offline.commit(&restored).await.map(|()| (restored, nodes))
     }
 
     /// Checks that all agents are held until a person lifts the hold, that an earlier hold stays,

@@ -9,11 +9,12 @@ use nethical_cluster::runtime::options::BackupLocation;
 use nethical_env::{BackupStores, InlinePool, Scope};
 use nethical_fakes::{DiskImage, MemoryDisk, MemoryKv};
 use nethical_protocol::ids::NodeId;
+use nethical_protocol::ring::RingNode;
 
 use super::keyring::SimKeyring;
 use super::objects::SimStore;
 use super::sightings::STORE_BESIDE;
-use super::{CrashKind, Fleet, set_latency};
+use super::{CrashKind, Fleet, GONE, set_latency};
 use crate::engine::clock::SimClock;
 use crate::engine::rng;
 use crate::plan::Plan;
@@ -29,8 +30,8 @@ pub(super) struct SimBackup {
     store: SimStore,
     /// The nodes' settings. `None` if the plan has no backup.
     location: Option<BackupLocation>,
-    /// Id of the restored cluster, once there is one.
-    restored: OnceLock<[u8; 32]>,
+    /// Id and nodes of the restored cluster, once there is one.
+    restored: OnceLock<([u8; 32], Vec<RingNode>)>,
 }
 
 impl SimBackup {
@@ -51,8 +52,8 @@ impl SimBackup {
         self.location.clone()
     }
 
-    pub fn restored(&self) -> Option<[u8; 32]> {
-        self.restored.get().copied()
+    pub fn restored(&self) -> Option<([u8; 32], Vec<RingNode>)> {
+        self.restored.get().cloned()
     }
 
     /// Returns the stores as one incarnation of a node reaches them.
@@ -106,15 +107,16 @@ impl Fleet {
         }
     }
 
-    /// Sets up all machines, also the spare ones, as `nethical init --restore` does, and starts
-    /// them. None of them may be running.
-    pub fn start_restored(&self, cluster_id: [u8; 32]) {
-        self.inner.backup.restored.get_or_init(|| cluster_id);
+    /// Sets up the machines of `nodes` as `nethical init --restore` does, and starts them. All others
+    /// are taken away. No machine may be running.
+    pub fn start_restored(&self, cluster_id: [u8; 32], nodes: &[RingNode]) {
+        self.inner.backup.restored.get_or_init(|| (cluster_id, nodes.to_vec()));
         for member in self.spec().members() {
             self.end_node(member.node, CrashKind::Wipe);
             self.with(member.node, |machine| {
                 machine.keyring = SimKeyring::new(self.inner.seed, machine.clock.clone());
                 machine.dark.clear();
+                machine.dark.extend((!nodes.contains(&member)).then_some(GONE));
             });
         }
         self.inner.troubles.lock().clear();

@@ -12,8 +12,8 @@ use super::{CLUSTER, Fleet, udp};
 impl Fleet {
     pub(super) fn options(&self, node: NodeId) -> Options {
         let spec = &self.inner.spec;
-        let restored = self.inner.backup.restored();
-        let mut nodes = if restored.is_some() { spec.members().collect() } else { spec.initial_members() };
+        let (restored, nodes) = self.inner.backup.restored().unzip();
+        let mut nodes = nodes.unwrap_or_else(|| spec.initial_members());
         let joins = nodes.iter().all(|initial_member| initial_member.node != node);
         if joins {
             nodes.push(spec.member(node));
