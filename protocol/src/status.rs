@@ -183,8 +183,8 @@ pub struct ClusterStatus {
     pub moves: u32,
     /// The failures that all agents survive now, in words. Empty before the bootstrap.
     pub survival: String,
-    /// What needs attention, in words: a bootstrap that waits, survival goals that are not met,
-    /// nodes whose settings differ from those of their home, and regions without a home.
+    /// What needs attention, in words: a bootstrap or a replica that waits, survival goals that are not
+    /// met, nodes whose settings differ from those of their home, and regions without a home.
     pub warnings: Vec<String>,
     /// The services outside the cluster that fail, in words.
     pub outages: Vec<String>,

@@ -99,7 +99,7 @@ impl Membership {
         Ok(if is_short { "nearly full; other nodes have space" } else { "has space" }.to_owned())
     }
 
-    fn check_replicas(&self) -> Result<String, String> {
+    pub(super) fn check_replicas(&self) -> Result<String, String> {
         if let Some((group, why)) =
             self.replicas.starting.lock().iter().find(|(group, _)| self.topology.is_settled_here(**group))
         {

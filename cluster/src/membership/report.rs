@@ -15,6 +15,7 @@ impl ReportRequestV1 {
         let leaves = |group| membership.replicas.partition(group).map_or(0, |replica| replica.machine.lock().tree().0);
         let ((started, started_ns), env) = (membership.started, &membership.env);
         let ms = |time: Duration| time.as_millis() as u64;
+        let waiting = membership.check_replicas().err().map(|why| format!("node {}: {why}", membership.options.node));
         NodeReportV1 {
             node: membership.options.node.0,
             pid: membership.options.pid,
@@ -22,7 +23,7 @@ impl ReportRequestV1 {
             up_ms: ms(env.clock.now().saturating_sub(started)),
             heard: env.directory.silence().into_iter().map(|(node, silent)| (node.0, ms(silent))).collect(),
             ready: membership.is_ready(),
-            home_warning: membership.home_warning(),
+            warnings: membership.home_warning().into_iter().chain(waiting).collect(),
             outages: membership.outages(),
             groups: membership
                 .replicas

@@ -44,7 +44,7 @@ pub async fn cluster_status(membership: &Arc<Membership>) -> ClusterStatus {
     let groups: Vec<PartitionStatus> = membership.topology.groups().map(status_of).collect();
     let reached = as_reached(&topology, |node| reports.iter().any(|report| report.node == node.0));
     // All nodes of a region without a home say the same.
-    let mut warnings: BTreeSet<String> = reports.iter().filter_map(|report| report.home_warning.clone()).collect();
+    let mut warnings: BTreeSet<String> = reports.iter().flat_map(|report| report.warnings.clone()).collect();
     warnings.extend(topology.unmet_goals().chain(membership.check_bootstrap().err()));
     // Nodes word the same outage differently, so each service is named once.
     let outages = reports.iter().flat_map(|report| &report.outages);
@@ -136,7 +136,7 @@ mod tests {
             up_ms,
             heard,
             ready: true,
-            home_warning: None,
+            warnings: Vec::new(),
             outages: Vec::new(),
             groups: vec![group],
             shadow,

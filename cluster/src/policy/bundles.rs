@@ -109,7 +109,7 @@ mod tests {
                 up_ms: 0,
                 heard: Vec::new(),
                 ready: true,
-                home_warning: None,
+                warnings: Vec::new(),
                 outages: Vec::new(),
                 groups: Vec::new(),
                 shadow,

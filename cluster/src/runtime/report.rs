@@ -29,8 +29,8 @@ message! {
         pub heard: Vec<(u64, u64)>,
         /// True if the node can decide now.
         pub ready: bool,
-        /// Reason why the node's settings for its region's home are not in force.
-        pub home_warning: Option<String>,
+        /// Reasons why its settings for its region's home are not in force, or a replica does not run.
+        pub warnings: Vec<String>,
         /// The services outside the cluster that fail for it, in words.
         pub outages: Vec<String>,
         /// Replicas of the node.
