@@ -20,8 +20,8 @@ use nethical_audit_store::cold::cache::Promoted;
 use nethical_audit_store::text::file::Texts;
 use nethical_env::{Env, Fault, Objects};
 use nethical_protocol::ids::{GroupId, ReplicaId};
-use nethical_protocol::sometimes;
 use nethical_protocol::topology::{Placement, Topology};
+use nethical_protocol::{probe, sometimes};
 use nethical_raft::group::{Group, GroupParts};
 use nethical_raft::log_store::LogStore;
 use nethical_raft::machine::Machine;
@@ -133,6 +133,7 @@ async fn begin(
     on_fatal: OnFatal,
 ) -> Result<Arc<NodeHandles>, Fault> {
     let scope = env.scope.clone();
+    settle_directories(&env).await?;
     let refused = |refusal: bootstrap::Refusal| Fault(refusal.to_string());
     let bootstrap_record = bootstrap::fit(&*env.disk, &options).await.map_err(refused)?;
     // Another cluster's log must not be opened, and no peer may hear of it.
@@ -192,6 +193,15 @@ async fn begin(
     scope.spawn(starter.clone().remind_leaders());
     spawn_task(&handles, "replicas", Kind::Writes, move |_| supervise_replicas(starter.clone()).boxed());
     Ok(handles)
+}
+
+/// Makes the names of directories, state files, keys and snapshots durable. The write-ahead log and
+/// the audit stores do so for their own files.
+async fn settle_directories(env: &Env) -> Result<(), Fault> {
+    for dir in ["", "audit", "state", "keys", "snap"].into_iter().filter(|_| !probe::planted("names-not-settled")) {
+        nethical_env::settle_dir(&*env.disk, dir).await.map_err(failed("the data directory"))?;
+    }
+    Ok(())
 }
 
 /// Converts an error to a fault that names what could not be opened.

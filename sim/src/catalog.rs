@@ -73,6 +73,7 @@ pub const PLANTED: &[(&str, &str)] = &[
     ("approvals-survive-restore", "Approvals that were open in the backup stay open after a restore."),
     ("ring-key-stays-in-backup", "An erasure is complete although the backup still has the key-encryption key."),
     ("repair-forgets-the-end", "A repaired replica keeps its id, but only the first half of its log."),
+    ("names-not-settled", "A start believes a snapshot whose name a killed process has left unsynced."),
     ("old-disks-unnoticed", "A leader does not notice that the backup knows more than its disk."),
     ("only-copy-forgotten", "A leader without a manifest does not look for the files of archived segments."),
 ];

@@ -105,6 +105,7 @@ fn slow_planted_bugs_that_seeds_seldom_show_are_found_by_scenarios() {
         ("failed-delivery-forgotten", "events-outlive-leader-kill", "never arrived"),
         ("veto-judges-alone", "orders-that-would-stop-groups", "are drained at the same time"),
         ("repair-forgets-the-end", "rot-on-every-node", "VIOLATION"),
+        ("names-not-settled", "kill-before-a-name-is-synced", "Cannot re-apply logs"),
         ("era-not-raised", "all-disks-are-lost", "does not begin an era"),
         ("approvals-survive-restore", "all-disks-are-lost", "is still open"),
         ("ring-key-stays-in-backup", "the-backup-is-away", "has a destroyed key-encryption key"),

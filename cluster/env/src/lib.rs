@@ -373,6 +373,16 @@ pub async fn read_all(disk: &dyn Disk, path: &str) -> io::Result<Bytes> {
     file.read_at(0, length as usize).await
 }
 
+/// Makes the names in a directory durable, if it exists. A start calls this before it believes
+/// them: a process that was killed before its [`Disk::sync_dir`] leaves names that the next power
+/// loss takes back.
+pub async fn settle_dir(disk: &dyn Disk, dir: &str) -> io::Result<()> {
+    match disk.sync_dir(dir).await {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        other => other,
+    }
+}
+
 /// Replaces a file atomically: after a crash, either the old or the new bytes are there in full.
 /// Writes a second file, syncs it, renames it and syncs the directory.
 pub async fn replace(disk: &dyn Disk, dir: &str, name: &str, data: Bytes) -> io::Result<()> {

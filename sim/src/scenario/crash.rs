@@ -125,6 +125,25 @@ pub const SCENARIOS: &[Scenario] = &[
         },
     },
     Scenario {
+        name: "kill-before-a-name-is-synced",
+        what: "A process dies after it has renamed the leader's snapshot, starts again, and then loses power.",
+        expected: Expected::Good,
+        seen: &["a leader's snapshot was installed"],
+        bounds: LONG,
+        build: |seed| {
+            let place = "snapshot.rename".to_owned();
+            PlanBuilder::three(seed)
+                .knob("snapshot.keep-entries", 0)
+                .knob("snapshot.log-bytes", 16 * 1024)
+                .at(8_000, 8_000, Fault::Power { nodes: vec![3] })
+                .at(15_900, 2_000, Fault::WaitAt { node: 3, place, permille: 1_000, wait_ms: 2_000 })
+                .at(17_000, 2_600, Fault::StalledDisk { node: 3 })
+                .at(19_500, 200, Fault::Kill { node: 3 })
+                .at(20_000, 500, Fault::Power { nodes: vec![3] })
+                .done()
+        },
+    },
+    Scenario {
         name: "crash-of-the-segment-writer",
         what: "A node loses power before and after its segment writer syncs an audit segment.",
         expected: Expected::Good,

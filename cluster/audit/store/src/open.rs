@@ -40,6 +40,7 @@ fn report_cut(name: &str, scan: &SegmentScan<'_>, cut: u64) {
 pub(super) async fn recover(disk: &dyn Disk, cluster: &str, log: LogId, inner: Inner) -> io::Result<Inner> {
     let dir = dir_of(log);
     disk.create_dir(&dir).await?;
+    nethical_env::settle_dir(disk, &dir).await?;
     let (mut files, mut warm, mut parts) = (BTreeMap::new(), BTreeSet::new(), Vec::new());
     let mut stubs = BTreeSet::new();
     for name in disk.list(&dir).await? {
