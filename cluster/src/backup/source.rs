@@ -10,7 +10,7 @@ use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use parking_lot::Mutex;
 
-use nethical_audit::segment::{SegmentSeal, WarmSeal};
+use nethical_audit::segment::{SegmentFooter, SegmentSeal, WarmSeal};
 use nethical_audit_store::AuditStore;
 use nethical_audit_store::backup::{ClosedFile, Seed};
 use nethical_env::{BlockingPool, Clock, Fault, run_blocking};
@@ -185,8 +185,12 @@ impl Source {
                 continue;
             }
             let Some(seal) = self.store.seal_at(first) else { continue };
-            let stored = files.get(&(first, FileLabel::of(&seal, 0).digest));
-            let (file, rank, warm) = match (self.store.read_file(first, pool).await, stored) {
+            let own = self.store.read_file(first, pool).await;
+            let stored = match files.get(&(first, FileLabel::of(&seal, 0).digest)) {
+                Some((0, file)) if own.is_none() && !is_hot_file_of(backup, file, &seal).await => None,
+                stored => stored,
+            };
+            let (file, rank, warm) = match (own, stored) {
                 (Some((bytes, warm)), _) => {
                     let label = FileLabel::of(&seal, rank(warm));
                     let file = backup.data.put_file(SEGMENTS, era, label, bytes.clone()).await?;
@@ -238,6 +242,13 @@ fn complete_files(listed: &BTreeSet<String>) -> Files {
     let mut complete: Vec<_> = labelled.filter(|(_, blob)| blob.is_among(listed)).collect();
     complete.sort_by_key(|(label, _)| label.rank);
     complete.into_iter().map(|(label, blob)| ((label.first, label.digest), (label.rank, blob))).collect()
+}
+
+/// True if a hot file in the backup has the digest of this seal. That of a replica with other
+/// placeholders has not, and a restore would refuse it.
+async fn is_hot_file_of(backup: &GroupBackup, file: &BlobV1, seal: &SegmentSeal) -> bool {
+    let footer = backup.data.get_blob(file).await.ok().and_then(|bytes| SegmentFooter::decode_end(&bytes).ok());
+    footer.is_some_and(|footer| footer.content_digest == seal.content_digest)
 }
 
 /// The [`SegmentV1::rank`] of a file.

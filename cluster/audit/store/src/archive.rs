@@ -170,9 +170,7 @@ impl AuditStore {
         let target = self.target(first).filter(|target| is_ready && target.seal.warm.is_some()).ok_or_else(not_now)?;
         let fetched = self.check_fetched(first, bytes, rule, clock).await?;
         // This replica gives bodies up only after it has read them in the cold file.
-        let offloaded = |warm: Option<WarmSeal>| warm.map_or(0, |warm| warm.offloaded);
-        if target.segment.archived.is_none() && offloaded(target.seal.warm) == 0 && offloaded(fetched.segment.warm) > 0
-        {
+        if target.segment.archived.is_none() && target.seal.warm.zip(fetched.segment.warm).is_some_and(loses_bodies) {
             return Err(io::Error::other("this replica has bodies that the backup's file leaves to the cold tier"));
         }
         let Some(stub) = stub_of(&fetched, &target.seal, rule).await?.map(|stub| stub.encode()) else {
@@ -264,6 +262,13 @@ impl AuditStore {
         let bytes = nethical_env::read_all(&*self.disk, &target.path).await.ok()?;
         Closed::of_stub(&bytes, Some(&target.seal)).map(|_| bytes)
     }
+}
+
+/// True if the backup's file leaves bodies to the cold tier that this replica's file still has, and
+/// has never compared with the cold file.
+fn loses_bodies((own, stored): (WarmSeal, WarmSeal)) -> bool {
+    let gone = |warm: WarmSeal| u64::from(warm.erased) + u64::from(warm.expired) + u64::from(warm.offloaded);
+    own.offloaded == 0 && stored.offloaded > 0 && gone(stored) > gone(own)
 }
 
 /// The stub for a file. `None` if the file is a hot one, or has expired bodies.

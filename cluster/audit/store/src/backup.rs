@@ -3,11 +3,11 @@
 //! A restored store begins with the seals of all closed segments and without their files. The seals
 //! have their part of the tree, so the log can grow and be signed at once, however long it is.
 
-use nethical_audit::segment::WarmSeal;
 use nethical_audit::segment::warm::WARM_HEADER_BYTES;
+use nethical_audit::segment::{NO_BODY_ROOT, WarmSeal};
 use nethical_env::{BlockingPool, Clock, run_blocking};
 
-use super::open::MANIFEST;
+use super::open::{BODIES_UNKNOWN, MANIFEST};
 use super::segment_writer::copy::digest_of;
 use super::*;
 use crate::drop_rule::Rule;
@@ -34,11 +34,17 @@ pub struct Seed {
 
 /// The seal that another replica's file of a segment must match: the hashes of leaves and bodies
 /// in `own`, and the digests that a warm file states of itself. Those differ if a replica has got
-/// the records without some bodies.
-pub(super) fn seal_for(file: &[u8], own: SegmentSeal) -> SegmentSeal {
+/// the records without some bodies. If either replica has no body root of a tile, the file's
+/// counts.
+pub(super) fn seal_for(file: &[u8], mut own: SegmentSeal) -> SegmentSeal {
     let header = file.get(..WARM_HEADER_BYTES).and_then(|header| WarmHeader::decode(header).ok());
     match header.zip(WarmFooter::decode_end(file).ok()) {
         Some((header, footer)) => {
+            let roots = own.body_hashes.iter_mut().zip(&footer.body_hashes);
+            let is_unknown = |root: &Hash| [NO_BODY_ROOT, BODIES_UNKNOWN].contains(root);
+            for (own, stated) in roots.filter(|(own, stated)| is_unknown(own) || **stated == NO_BODY_ROOT) {
+                *own = *stated;
+            }
             SegmentSeal { content_digest: header.hot_digest, warm: Some(WarmSeal::of(&footer)), ..own }
         }
         None => SegmentSeal { warm: None, ..own },
@@ -150,9 +156,8 @@ impl AuditStore {
             self.disk.rename(&temporary, &path).await?;
             self.inner.lock().replace(Closed { generation: target.segment.generation + 1, ..closed });
         }
-        if seal.content_digest != target.seal.content_digest {
-            self.append_to_manifest(seal.encode()).await?;
-        }
+        self.disk.sync_dir(&dir_of(self.log)).await?;
+        self.append_to_manifest(seal.encode()).await?;
         self.finish_move(first, clock).await?;
         self.clear_damage(first);
         // The file may have bodies that were dropped here.

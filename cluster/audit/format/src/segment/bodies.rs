@@ -3,7 +3,8 @@
 //!
 //! The *body root* of 256 leaves is SHA-256 over the stored hashes of their bodies. Dropping a body
 //! keeps its hash ([`mod@crate::body::dropped`]), so all replicas have the same body roots. A body in
-//! the cold tier has no hash here. Only its leaf's commitment can verify it.
+//! the cold tier has no hash here. Only its leaf's commitment can verify it, and a replica that has
+//! copied its placeholder records [`NO_BODY_ROOT`].
 
 use std::collections::BTreeSet;
 
@@ -11,6 +12,9 @@ use sha2::{Digest, Sha256};
 
 use crate::body::{has_no_hash, stored_hash};
 use crate::tree::{Hash, TILE_LEAVES};
+
+/// Stands for the body root of a tile in which some body has no hash.
+pub const NO_BODY_ROOT: Hash = [0xff; 32];
 
 /// Body roots of the bodies read so far.
 #[derive(Debug, Clone, Default)]
@@ -31,14 +35,15 @@ impl BodyRoots {
         }
         self.count += 1;
         if self.count.is_multiple_of(TILE_LEAVES) {
-            self.roots.push(self.open.finalize_reset().into());
+            let (root, tile) = (self.open.finalize_reset().into(), self.roots.len() as u64);
+            self.roots.push(if self.unhashed.contains(&tile) { NO_BODY_ROOT } else { root });
         }
     }
 
     /// True if the bodies of a tile can have this root. Always true for a tile with a body in the
-    /// cold tier, which has no hash.
+    /// cold tier, which has no hash, and for [`NO_BODY_ROOT`].
     pub fn may_be(&self, tile: usize, root: Option<&Hash>) -> bool {
-        self.unhashed.contains(&(tile as u64)) || self.roots.get(tile) == root
+        self.unhashed.contains(&(tile as u64)) || root == Some(&NO_BODY_ROOT) || self.roots.get(tile) == root
     }
 
     /// Body roots of the complete tiles, in order.

@@ -10,7 +10,7 @@ use super::bodies::BodyRoots;
 use super::footer::{FrameStart, IndexLocation, SegmentFooter};
 use super::search::{self, Rows};
 use super::{END_MARK_BYTES, HEADER_BYTES, NewRecord, SegmentMeta};
-use crate::body::DICTIONARY;
+use crate::body::{DICTIONARY, dropped};
 use crate::field::{Field, put};
 use crate::tree::{Hash, TILE_LEAVES, root_of};
 
@@ -70,7 +70,9 @@ impl State {
         self.frame.count += 1;
         self.frame.raw_bytes += record.len() as u32;
         self.frame.checksum = crc32c::crc32c_append(self.frame.checksum, record);
-        self.raw_bytes += record.len() as u64;
+        // A placeholder counts as its body did, so that all replicas end the segment at the same leaf.
+        let body_bytes = dropped(new.body).map_or(new.body.len() as u64, |gone| u64::from(gone.bytes));
+        self.raw_bytes += (record.len() - new.body.len()) as u64 + body_bytes;
         self.leaf_hashes.push(new.hash);
         match new.decoded {
             Some(leaf) => self.rows.push_decoded(Some(leaf)),

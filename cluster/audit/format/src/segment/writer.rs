@@ -148,6 +148,22 @@ mod tests {
     }
 
     #[test]
+    fn a_segment_ends_at_the_same_leaf_if_its_bodies_were_dropped() {
+        let rules = SegmentRules { segment_raw_bytes: 400_000, ..SegmentRules::RELEASED };
+        let meta = SegmentMeta { rules, ..SegmentMeta::new("test", LogId { group: GroupId(2), era: 1 }, 0) };
+        let end_with = |body: &[u8]| {
+            let mut writer = SegmentWriter::create(meta).0;
+            while !writer.is_full() {
+                writer.push(&leaf(writer.next_index()).encode(), body);
+            }
+            writer.next_index()
+        };
+        let body = [9; 1_000];
+        let placeholder = crate::body::drop_body(&body, crate::body::Reason::Expired).expect("a body");
+        assert_eq!((end_with(&body), end_with(&placeholder)), (512, 512));
+    }
+
+    #[test]
     fn records_that_come_decoded_and_together_give_the_same_file() {
         let rules = SegmentRules { frame_raw_bytes: 2_000, segment_leaves: 256, ..SegmentRules::RELEASED };
         let meta = SegmentMeta { rules, ..SegmentMeta::new("test", LogId { group: GroupId(2), era: 1 }, 0) };

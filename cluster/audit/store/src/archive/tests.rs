@@ -2,6 +2,7 @@
 
 use futures::FutureExt;
 
+use nethical_audit::body::{Reason, drop_body, offloaded};
 use nethical_audit::filter::Filter;
 use nethical_env::clock::RealClock;
 use nethical_fakes::MemoryDisk;
@@ -10,7 +11,7 @@ use nethical_protocol::ids::KeyedId;
 use super::*;
 use crate::scrub::RateLimit;
 use crate::search::{Order, Search};
-use crate::warm::tests::{furnished, gone, maintain, names, open, reads_as_written};
+use crate::warm::tests::{furnished, furnished_with, gone, maintain, names, open, reads_as_written, stored};
 
 const WARM: &str = "00000000000000000000.warm";
 const STUB: &str = "00000000000000000000.stub";
@@ -128,6 +129,43 @@ async fn a_segment_stays_unless_the_backup_has_all_of_it() {
     }
     assert!(names(&disk).await.contains(&WARM.to_owned()));
     reads_as_written(&store, 256).await;
+}
+
+#[tokio::test]
+async fn the_backups_file_fits_a_replica_that_never_had_the_dropped_bodies() {
+    let ((_, writer, file), clock) = (warm().await, RealClock::new());
+    let copied = writer.read(0, 512).await.expect("it reads");
+    let disk = furnished_with(|index| copied[index as usize].1.clone()).await;
+    let store = open(&disk).await;
+    maintain(&store, 0, &gone()).await.expect("it is moved");
+    let digest = |store: &AuditStore| store.seal_at(0).expect("it is closed").content_digest;
+    assert_ne!(digest(&store), digest(&writer));
+    assert!(store.archive(0, file.clone(), &gone(), &clock).await.expect("it is archived"));
+    assert!(store.install_file(0, file, &clock).await.expect("it is taken back"));
+    let store = open(&disk).await;
+    reads_as_written(&store, 256).await;
+    assert_eq!(scrub(&store).await, Some(true));
+}
+
+/// Regression: seed 9945468237416170896.
+#[tokio::test]
+async fn the_backups_file_fits_a_replica_that_has_copied_placeholders_of_the_cold_tier() {
+    let (_, writer, file) = warm().await;
+    let mut copied = writer.read(0, 512).await.expect("it reads");
+    copied[3].1 = drop_body(&offloaded(&stored(3)).expect("it is sealed"), Reason::Erased).expect("it is dropped");
+    let copier = open(&furnished_with(|index| copied[index as usize].1.clone()).await).await;
+    maintain(&copier, 0, &gone()).await.expect("it is moved");
+    let other = file_of(&copier, WARM).await;
+    for (store, file) in [(copier, file), (writer, other)] {
+        assert!(store.archive(0, file, &gone(), &RealClock::new()).await.expect("it is archived"));
+    }
+}
+
+#[test]
+fn only_bodies_that_are_still_here_wait_for_the_cold_tier() {
+    let seal = |expired, offloaded| WarmSeal { digest: [0; 32], erased: 0, expired, offloaded };
+    let own = [seal(0, 0), seal(9, 0), seal(0, 9)];
+    assert_eq!(own.map(|own| loses_bodies((own, seal(0, 9)))), [true, false, false]);
 }
 
 #[tokio::test]

@@ -30,7 +30,7 @@ fn leaf(index: u64) -> Vec<u8> {
     LeafV1 { group: 7, era: 1, leaf_index: index, now_ns: index, term: 1, body_commitment: [2; 32], event }.encode()
 }
 
-fn stored(index: u64) -> Vec<u8> {
+pub(crate) fn stored(index: u64) -> Vec<u8> {
     let sealed_for = SealedFor { generation: 0, person: None };
     let mut seed = index;
     let mut byte = || {
@@ -45,6 +45,11 @@ fn stored(index: u64) -> Vec<u8> {
 
 /// Creates a log of two closed segments and an open one.
 pub(crate) async fn furnished() -> Arc<MemoryDisk> {
+    furnished_with(stored).await
+}
+
+/// Like [`furnished`], with other bodies in the closed segments.
+pub(crate) async fn furnished_with(body: impl Fn(u64) -> Vec<u8>) -> Arc<MemoryDisk> {
     let disk = Arc::new(MemoryDisk::new());
     disk.create_dir(&dir_of(LOG)).await.expect("a directory");
     let rules = SegmentRules { frame_raw_bytes: 4_096, segment_leaves: 256, ..SegmentRules::RELEASED };
@@ -54,7 +59,7 @@ pub(crate) async fn furnished() -> Arc<MemoryDisk> {
         let mut bytes = header.to_vec();
         while !writer.is_full() {
             let index = writer.next_index();
-            bytes.extend(writer.push(&leaf(index), &stored(index)).unwrap_or_default());
+            bytes.extend(writer.push(&leaf(index), &body(index)).unwrap_or_default());
         }
         bytes.extend(writer.close().0);
         put(&disk, &meta.file_name(), &bytes).await;
