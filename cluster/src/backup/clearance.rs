@@ -2,7 +2,8 @@
 //!
 //! A replica is cleared by its own comparison as leader, by another replica that is cleared, or by
 //! an operator. One replica that keeps running therefore carries its group through an outage of the
-//! store. After a restart of all replicas, the group waits for the store.
+//! store. After a restart of all replicas, the group waits for the store, and for the comparisons of
+//! the other groups: disks are put back together, and its own backup may happen to know no more.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -24,6 +25,10 @@ use crate::runtime::identity::short;
 const TIMEOUT: Duration = Duration::from_secs(1);
 /// Time by which a node must have started before another one, to count as having kept running.
 const HEAD_START_MIN: Duration = Duration::from_secs(10);
+/// Maximum wait for the comparisons of other groups. One without a quorum must not stop all.
+const OTHERS_WAIT_MAX: Duration = Duration::from_secs(10);
+/// Interval between two questions about them.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The next step after a refusal.
 const WAY_OUT: &str = "stop all nodes, and run `nethical init NEW --restore URL --cluster DIR` (docs/disasters.md)";
 
@@ -32,14 +37,39 @@ const WAY_OUT: &str = "stop all nodes, and run `nethical init NEW --restore URL 
 pub(super) async fn compare(term: &Term<'_>, backup: &GroupBackup) -> BackupResult<Option<(HeadId, HeadV1)>> {
     let (state, compared) = (&term.backups.replicas.backup, compare_heads(term, backup).await);
     let clearance = match &compared {
-        Ok(_) => Clearance::Cleared,
+        Ok(_) => Clearance::Compared,
         Err(error) => Clearance::Pending(format!(
             "all replicas have restarted, and cannot be compared with the backup: {error}. If their disks are the \
              newest ones, run `nethical cluster confirm disks`"
         )),
     };
     state.set_clearance(backup.group, clearance);
-    compared
+    let newest = compared?;
+    if let Some(why) = refusal_of_others(term).await {
+        state.set_clearance(backup.group, Clearance::Pending(why.clone()));
+        return Err(BackupError::Other(why));
+    }
+    state.set_clearance(backup.group, Clearance::Cleared);
+    Ok(newest)
+}
+
+/// Waits until all groups were compared, unless this replica is cleared. Returns the reason if one
+/// was refused.
+async fn refusal_of_others(term: &Term<'_>) -> Option<String> {
+    let (backups, clock) = (term.backups, &term.backups.env.clock);
+    let until = clock.now() + OTHERS_WAIT_MAX;
+    while backups.replicas.backup.check_cleared(term.group.id()).is_err() && clock.now() < until {
+        let answers = ask(backups, false).await;
+        if let Some((_, why)) = answers.values().flat_map(|answer| &answer.refused).next() {
+            return Some(why.clone());
+        }
+        let passed = || answers.values().flat_map(|answer| answer.compared.iter().chain(&answer.cleared));
+        if backups.topology.groups().all(|group| group == GroupId::META || passed().any(|one| *one == group)) {
+            break;
+        }
+        clock.sleep(POLL_INTERVAL).await;
+    }
+    None
 }
 
 async fn compare_heads(term: &Term<'_>, backup: &GroupBackup) -> BackupResult<Option<(HeadId, HeadV1)>> {
@@ -140,7 +170,7 @@ pub(super) async fn ask_peers(backups: &Arc<Backups>) {
     let state = &backups.replicas.backup;
     let mut waiting: Vec<GroupId> = backups.replicas.audits().iter().map(|store| store.log().group).collect();
     let clearances = state.clearances();
-    waiting.retain(|group| matches!(clearances.get(group), None | Some(Clearance::Pending(_))));
+    waiting.retain(|group| matches!(clearances.get(group), None | Some(Clearance::Pending(_) | Clearance::Compared)));
     if waiting.is_empty() {
         return;
     }
@@ -177,6 +207,7 @@ impl ClearancesRequestV1 {
                     state.set_clearance(group, Clearance::Cleared);
                     answer.confirmed.push(group);
                 }
+                Clearance::Compared => answer.compared.push(group),
                 Clearance::Refused(why) => answer.refused.push((group, why)),
                 Clearance::Cleared | Clearance::Pending(_) => {}
             }

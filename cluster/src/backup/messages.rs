@@ -19,6 +19,8 @@ message! {
     struct ClearancesResponseV1 {
         /// The groups that were cleared before.
         pub cleared: Vec<GroupId>,
+        /// Groups whose backups know no more than they do, and that wait for the other groups.
+        pub compared: Vec<GroupId>,
         /// Those that this request has cleared.
         pub confirmed: Vec<GroupId>,
         /// Those that are refused, with the reason.

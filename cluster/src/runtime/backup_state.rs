@@ -42,6 +42,8 @@ pub struct BackupState {
 pub enum Clearance {
     /// The comparison with the backup has failed for this reason, and is tried again.
     Pending(String),
+    /// The backup knows no more than the group. Its leader waits for the results of the other groups.
+    Compared,
     /// The backup knows no more than the group, or a replica has been running since that was so.
     Cleared,
     /// The backup knows more. Only a restart ends this.
@@ -95,7 +97,7 @@ impl BackupState {
         let why = match refusal.or(clearances.get(&group)) {
             Some(Clearance::Cleared) => return Ok(()),
             Some(Clearance::Pending(why) | Clearance::Refused(why)) => why.clone(),
-            None => "it is being compared with the backup".to_owned(),
+            None | Some(Clearance::Compared) => "it is being compared with the backup".to_owned(),
         };
         Err(Problem::new(Code::NotReady, why).retry_after_ms(RETRY_MS))
     }
@@ -105,7 +107,7 @@ impl BackupState {
         let of_backup =
             self.clearances().iter().filter(|(group, _)| counts(**group)).find_map(|(_, clearance)| match clearance {
                 Clearance::Pending(why) | Clearance::Refused(why) => Some(why.clone()),
-                Clearance::Cleared => None,
+                Clearance::Compared | Clearance::Cleared => None,
             });
         self.witness_refusal.get().cloned().or(of_backup)
     }
@@ -115,7 +117,8 @@ impl BackupState {
     pub fn set_clearance(&self, group: GroupId, next: Clearance) -> bool {
         let mut clearances = self.clearances.write();
         match (clearances.get(&group), &next) {
-            (Some(Clearance::Refused(_)), _) | (Some(Clearance::Cleared), Clearance::Pending(_)) => false,
+            (Some(Clearance::Refused(_)), _)
+            | (Some(Clearance::Cleared), Clearance::Pending(_) | Clearance::Compared) => false,
             _ => clearances.insert(group, next.clone()) != Some(next),
         }
     }
