@@ -111,6 +111,19 @@ impl ClockMonitor {
         self.check_gap(clock, cluster_nodes).map(|()| walls.own_ns)
     }
 
+    /// Like [`ClockMonitor::base_ns`], but a quorum must agree with our clock. The median of an even
+    /// number of clocks is the earlier one, so it never shows that ours is behind the only other.
+    pub fn agreed_ns(&self, clock: &dyn Clock, cluster_nodes: usize) -> Result<u64, Problem> {
+        let own_ns = self.base_ns(clock, cluster_nodes)?;
+        let ahead_ns = self.walls(clock, cluster_nodes).ahead_ns;
+        let agreeing = 1 + ahead_ns.values().filter(|ahead_ns| !is_far(**ahead_ns)).count();
+        if !has_clock_quorum(agreeing, cluster_nodes) {
+            let detail = format!("only {agreeing} of {cluster_nodes} clocks are known to agree with this node's");
+            return Err(Problem::new(Code::ClockUncertain, detail).retry_after_ms(OFF_RETRY_MS));
+        }
+        Ok(own_ns)
+    }
+
     /// Says why this node cannot begin a term, if it knows too few clocks.
     pub fn missing_quorum(&self, clock: &dyn Clock, cluster_nodes: usize) -> Option<String> {
         let walls = self.walls(clock, cluster_nodes);
@@ -307,6 +320,18 @@ mod tests {
             alone.base_ns(&clock, 3).is_err() && !alone.is_skewed(&clock, 3),
             "one of two walls is wrong, but which?"
         );
+    }
+
+    /// Regression: seed 9819272402849313746.
+    #[test]
+    fn a_wall_that_is_behind_the_only_other_one_dates_nothing_that_expires() {
+        const WALL_NS: u64 = 1_700_000_000_000_000_000;
+        let (monitor, clock) = (ClockMonitor::default(), Still(Duration::ZERO, WALL_NS));
+        monitor.probed(NodeId(2), WALL_NS + 50_000_000_000, Duration::ZERO, Duration::ZERO);
+        assert_eq!(monitor.base_ns(&clock, 3), Ok(WALL_NS));
+        assert_eq!(monitor.agreed_ns(&clock, 3).expect_err("one of them is wrong").code, Code::ClockUncertain);
+        monitor.probed(NodeId(3), WALL_NS, Duration::ZERO, Duration::ZERO);
+        assert_eq!(monitor.agreed_ns(&clock, 3), Ok(WALL_NS));
     }
 
     #[test]
