@@ -24,7 +24,11 @@ pub const SCENARIOS: &[Scenario] = &[
         expected: Expected::Good,
         seen: &[RESTORED, LOST, FETCHED],
         bounds: USUAL,
-        build: |seed| PlanBuilder::three(seed).work(|work| work.approvals = 3).disaster(Disaster::DisksLost).done(),
+        build: |seed| {
+            // Only a new base stores closed segments.
+            let draft = PlanBuilder::three(seed).knob("backup.batches", 2);
+            draft.work(|work| work.approvals = 3).disaster(Disaster::DisksLost).done()
+        },
     },
     Scenario {
         name: "survivors-are-saved",
