@@ -183,7 +183,16 @@ impl Writer<'_> {
             (self.term.source.summary(), self.term.backups.env.clock.now().saturating_sub(written_at));
         let is_urgent = summary.revision != head.summary.revision || summary.rings != head.summary.rings;
         let is_busy = summary.position != head.summary.position || self.backup.group == GroupId::CONTROL;
-        is_urgent || self.is_damaged || since >= if is_busy { INTERVAL } else { IDLE_INTERVAL }
+        is_urgent
+            || self.is_damaged
+            || since >= if is_busy || self.has_repaired_segment() { INTERVAL } else { IDLE_INTERVAL }
+    }
+
+    /// True if a segment that was damaged when the base was written can be stored now.
+    fn has_repaired_segment(&self) -> bool {
+        let mut lacking = self.manifest.segments.iter().filter(|(_, segment)| segment.file.is_none()).peekable();
+        let whole = if lacking.peek().is_some() { self.term.source.store.whole_segments() } else { Vec::new() };
+        lacking.any(|(first, segment)| whole.contains(&(*first, segment.next)))
     }
 
     /// Stores what the backup lacks, then a head, and then removes what is no longer needed.
@@ -237,6 +246,7 @@ impl Writer<'_> {
         let bytes = head.batches.iter().map(|batch| batch.bytes).sum::<u64>() + log.bytes_after(index);
         let progress = self.term.backups.replicas.backup.progress(self.backup.group);
         !self.is_damaged
+            && !self.has_repaired_segment()
             && progress.is_none_or(|progress| !progress.wants_base)
             && log.purged_index() <= index
             && bytes <= BATCHES_BYTES_MAX.max(2 * head.base.snapshot.bytes)
