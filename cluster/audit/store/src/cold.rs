@@ -24,12 +24,14 @@ impl AuditStore {
         whole.filter(|segment| segment.last_ns < before_ns).collect()
     }
 
-    /// Warm segments with all bodies on this node that `is_wanted` accepts. Each is given by its
-    /// first leaf and the index after its last.
-    pub fn warm_among(&self, is_wanted: impl Fn(u64, u64) -> bool) -> Vec<(u64, u64)> {
+    /// Warm segments that `is_wanted` accepts. Each is given by its first leaf and the index after
+    /// its last. `is_wanted` also gets the number of bodies that it leaves to the cold tier.
+    pub fn warm_among(&self, is_wanted: impl Fn(u64, u64, u32) -> bool) -> Vec<(u64, u64)> {
         let inner = self.inner.lock();
-        let spans = self.warm_whole(&inner).map(|segment| (segment.first(), segment.next));
-        spans.filter(|(first, next)| is_wanted(*first, *next)).collect()
+        let warm = self.undamaged(&inner).filter(|segment| {
+            segment.warm.is_some_and(|warm| is_wanted(segment.first(), segment.next, warm.offloaded))
+        });
+        warm.map(|segment| (segment.first(), segment.next)).collect()
     }
 
     /// Closed segments that are durable and undamaged. Each is given by its first leaf and the

@@ -427,8 +427,13 @@ impl<'a> Tier<'a> {
     /// Drops bodies from this node's segments after finding them in a file and checking each
     /// against its leaf.
     async fn drop_stored(&self) {
-        let files: BTreeMap<u64, u64> = files_of(self.replica).iter().map(|file| (file.first, file.next())).collect();
-        for (first, next) in self.replica.store.warm_among(|first, next| files.get(&first) == Some(&next)) {
+        let files: BTreeMap<u64, ColdFile> =
+            files_of(self.replica).into_iter().map(|file| (file.first, file)).collect();
+        // A replica that has copied the end of a segment has placeholders for only some of them.
+        let has_more = |first, next, offloaded| {
+            files.get(&first).is_some_and(|file| file.next() == next && (offloaded == 0 || offloaded < file.bodies))
+        };
+        for (first, next) in self.replica.store.warm_among(has_more) {
             if self.is_backing_off_or_idle(first) {
                 continue;
             }

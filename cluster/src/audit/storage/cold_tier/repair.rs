@@ -75,7 +75,7 @@ impl Tier<'_> {
     /// they are no longer here.
     pub(super) async fn try_repair(&self, leader_state: &LeaderState, file: &ColdFile) -> Result<bool, Failure> {
         self.reach().await?;
-        let is_it = |first, next| (first, next) == (file.first, file.next());
+        let is_it = |first, next, offloaded| (first, next, offloaded) == (file.first, file.next(), 0);
         if self.replica.store.warm_among(is_it).is_empty() {
             return Ok(false);
         }
