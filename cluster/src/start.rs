@@ -502,7 +502,13 @@ async fn restart_stopped(starter: &Arc<Starter>) {
         tracing::error!(partition = %id, "the replica's core has stopped; it is started again from its log");
         starter.handles.replicas.starting.lock().insert(id, "is starting again".to_owned());
         starter.handles.replicas.end_replica(id).await;
-        let (log, life) = (group.log().clone(), group.replica());
-        starter.handles.env.scope.spawn(starter.clone().run(id, life, log));
+        // The new core takes all of its log for durable. If that fails, the log ends the node.
+        let flushed = starter.handles.replicas.wal.flush();
+        let run = starter.clone().run(id, group.replica(), group.log().clone());
+        starter.handles.env.scope.spawn(async move {
+            if flushed.await.is_ok() {
+                run.await;
+            }
+        });
     }
 }
