@@ -204,8 +204,9 @@ async fn reconcile(backups: &Backups, replica: &PartitionReplica, memory: &mut M
         }
         memory.refused.remove(&first);
         match place(backups, store, first, file_in(&backup, &manifest, first).await).await {
-            Ok(true) => memory.swept.note(first, &rule),
-            Ok(false) if was_archived => drop(memory.recalled.insert(first)),
+            Ok(Placed::Archived) => memory.swept.note(first, &rule),
+            Ok(Placed::Later) => {}
+            Ok(Placed::OnDisk) if was_archived => drop(memory.recalled.insert(first)),
             Err(error @ BackupError::Unavailable(_)) => return Err(error),
             refused => {
                 if let Err(error) = refused {
@@ -219,14 +220,26 @@ async fn reconcile(backups: &Backups, replica: &PartitionReplica, memory: &mut M
     Ok(())
 }
 
-/// Archives a segment, given its file in the backup. Returns false if that file has expired bodies.
-/// The segment is on this disk then.
-async fn place(backups: &Backups, store: &AuditStore, first: u64, file: BackupResult<Bytes>) -> BackupResult<bool> {
+/// Result of an attempt to archive a segment.
+enum Placed {
+    Archived,
+    /// The backup's file has expired bodies, so the segment is on this disk.
+    OnDisk,
+    /// The segment was busy. The next round tries again.
+    Later,
+}
+
+/// Archives a segment, given its file in the backup.
+async fn place(backups: &Backups, store: &AuditStore, first: u64, file: BackupResult<Bytes>) -> BackupResult<Placed> {
     let (bytes, clock) = (file?, &*backups.env.clock);
-    let is_archived = store.archive(first, bytes.clone(), &backups.replicas.drop_rule(store), clock).await?;
-    if !is_archived && store.is_archived(first) {
+    match store.archive(first, bytes.clone(), &backups.replicas.drop_rule(store), clock).await {
+        Ok(true) => return Ok(Placed::Archived),
+        Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(Placed::Later),
+        other => other?,
+    };
+    if store.is_archived(first) {
         sometimes!(true, "an archived audit segment came back to lose expired bodies");
         store.install_file(first, bytes, clock).await?;
     }
-    Ok(is_archived)
+    Ok(Placed::OnDisk)
 }

@@ -163,9 +163,10 @@ impl AuditStore {
     ///
     /// # Errors
     /// Fails if the disk fails, if the file is not this segment, or if it lacks a body that `rule`
-    /// does not permit it to lack.
+    /// does not permit it to lack. `WouldBlock` if the next attempt may succeed.
     pub async fn archive(&self, first: u64, bytes: Bytes, rule: &Rule, clock: &dyn Clock) -> io::Result<bool> {
-        let not_now = || io::Error::other("the segment is being moved, or its replica is behind");
+        let not_now =
+            || io::Error::new(io::ErrorKind::WouldBlock, "the segment is being moved, or its replica is behind");
         let is_ready = rule.is_current() && !self.moves.lock().unfinished.contains(&first);
         let target = self.target(first).filter(|target| is_ready && target.seal.warm.is_some()).ok_or_else(not_now)?;
         let fetched = self.check_fetched(first, bytes, rule, clock).await?;
