@@ -253,7 +253,7 @@ async fn is_hot_file_of(backup: &GroupBackup, file: &BlobV1, seal: &SegmentSeal)
 
 /// The [`SegmentV1::rank`] of a file.
 pub(super) fn rank(warm: Option<WarmSeal>) -> u64 {
-    warm.map_or(0, |warm| 1 + u64::from(warm.erased) + u64::from(warm.expired) + u64::from(warm.offloaded))
+    warm.map_or(0, |warm| 1 + warm.dropped())
 }
 
 /// Reads the seal of a segment.

@@ -268,8 +268,7 @@ impl AuditStore {
 /// True if the backup's file leaves bodies to the cold tier that this replica's file still has, and
 /// has never compared with the cold file.
 fn loses_bodies((own, stored): (WarmSeal, WarmSeal)) -> bool {
-    let gone = |warm: WarmSeal| u64::from(warm.erased) + u64::from(warm.expired) + u64::from(warm.offloaded);
-    own.offloaded == 0 && stored.offloaded > 0 && gone(stored) > gone(own)
+    own.offloaded == 0 && stored.offloaded > 0 && stored.dropped() > own.dropped()
 }
 
 /// The stub for a file. `None` if the file is a hot one, or has expired bodies.

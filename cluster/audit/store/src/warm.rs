@@ -401,7 +401,7 @@ impl Rewrite<'_> {
 
 /// True if a warm segment lacks some bodies.
 fn has_dropped(closed: &Closed) -> bool {
-    closed.warm.is_some_and(|warm| warm.erased + warm.expired + warm.offloaded > 0)
+    closed.warm.is_some_and(|warm| warm.dropped() > 0)
 }
 
 /// Reason for dropping a body, from its leaf and head. `None` if it must stay or does not exist.

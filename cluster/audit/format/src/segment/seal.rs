@@ -54,6 +54,11 @@ pub struct WarmSeal {
 layout!(WarmSeal: digest, erased, expired, offloaded);
 
 impl WarmSeal {
+    /// Number of bodies that the file lacks, for any of the three reasons.
+    pub fn dropped(&self) -> u64 {
+        u64::from(self.erased) + u64::from(self.expired) + u64::from(self.offloaded)
+    }
+
     /// Encodes the record for the manifest. It follows the seal of the segment that starts at
     /// `first_index`.
     pub fn encode(&self, first_index: u64) -> Vec<u8> {
