@@ -334,8 +334,7 @@ impl Starter {
         // incarnation.
         let mut survey = self.survey_peers(group, |survey, peers| survey.answered == peers, Some(SURVEY_TIMEOUT)).await;
         if known.is_none() && !survey.bootstrapped {
-            survey =
-                self.survey_peers(group, |survey, peers| survey.bootstrapped || survey.answered == peers, None).await;
+            survey = self.survey_history(group, |survey, peers| survey.bootstrapped || survey.answered == peers).await;
         }
         // A replica begins its incarnation only if the configuration matches the cluster, and after
         // the node has heard of all moves: otherwise it could use a number again.

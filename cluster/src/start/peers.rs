@@ -161,6 +161,28 @@ impl Starter {
         false
     }
 
+    /// Like [`Self::survey_peers`] without a time limit, for a caller that acts on the answer that
+    /// a group was never bootstrapped. Does not return while the group's only copy is lost.
+    ///
+    /// A node with an empty disk begins with the topology of the bootstrap. If it alone had the
+    /// partition then, it has no peer to ask, although the partition may have several voters by now.
+    pub(super) async fn survey_history(
+        &self,
+        group: GroupId,
+        enough: impl Fn(&PeerSurvey, usize) -> bool,
+    ) -> PeerSurvey {
+        loop {
+            let holders = self.handles.topology.holders(group);
+            let survey = self.survey_peers(group, &enough, None).await;
+            if !survey.bootstrapped && self.has_lost_only_copy(group).await {
+                self.handles.replicas.starting.lock().insert(group, ONLY_COPY_LOST.to_owned());
+                self.handles.env.clock.sleep(LOST_INTERVAL).await;
+            } else if survey.bootstrapped || self.handles.topology.holders(group) == holders {
+                return survey;
+            }
+        }
+    }
+
     /// Bootstraps the group if this is still to be done and all initial nodes are ready. A new
     /// replica asks to be added to an existing group. `state` is the snapshot with which a restored
     /// group begins.
@@ -174,12 +196,7 @@ impl Starter {
         let enough = |survey: &PeerSurvey, peers: usize| {
             survey.bootstrapped || (self.may_bootstrap_group(id) && survey.bootstrap_ready == peers)
         };
-        let mut survey = self.survey_peers(id, enough, None).await;
-        while !survey.bootstrapped && self.has_lost_only_copy(id).await {
-            self.handles.replicas.starting.lock().insert(id, ONLY_COPY_LOST.to_owned());
-            self.handles.env.clock.sleep(LOST_INTERVAL).await;
-            survey = self.survey_peers(id, enough, None).await;
-        }
+        let survey = self.survey_history(id, enough).await;
         if self.handles.topology.was_dropped(id) {
             return Ok(());
         }

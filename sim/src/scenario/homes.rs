@@ -79,6 +79,16 @@ fn records_stay(seed: u64) -> Plan {
     draft.at(10_000, 3_000, Fault::Power { nodes: vec![1] }).done()
 }
 
+/// A home has a single voter at the bootstrap, and three once it is widened. Then that first voter
+/// loses its disk, and with it every topology but that of the bootstrap.
+fn first_voter_is_wiped(seed: u64) -> Plan {
+    let draft = PlanBuilder::five(seed).homes().seconds(40).fleet(|fleet| fleet.homes[1].residency = names(&[EU]));
+    let partitions = (0..u32::MAX).map(|at| draft.placed(GroupId(GroupId::FIRST_PARTITION + at)));
+    let node = partitions.take_while(|on| !on.is_empty()).find(|on| on.len() == 1).map_or(0, |on| on[0]);
+    let widen = OrderKind::Widen { home: EU.to_owned(), region: US.to_owned() };
+    draft.order(8_000, widen).at(22_000, 1_000, Fault::Wipe { node }).done()
+}
+
 /// The scenarios in their usual order.
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
@@ -128,5 +138,13 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &[REDIRECTED, "a residency was widened", "the voters of a partition were changed"],
         bounds: USUAL,
         build: records_stay,
+    },
+    Scenario {
+        name: "a-single-voter-is-wiped-later",
+        what: "A node that was a partition's only voter at the bootstrap loses its disk, and joins the later voters as a new replica.",
+        expected: Expected::Good,
+        seen: &["a residency was widened", "a lost replica was replaced under a new id"],
+        bounds: LONG,
+        build: first_voter_is_wiped,
     },
 ];
