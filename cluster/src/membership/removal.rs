@@ -14,6 +14,7 @@ use nethical_protocol::topology::{MemberState, Topology};
 
 use crate::membership::Membership;
 use crate::membership::messages::TopologyRequestV1;
+use crate::replicas::leaders::known_peers;
 
 /// Interval between two looks, and time limit of a question.
 const ROUND: Duration = Duration::from_secs(1);
@@ -40,7 +41,7 @@ pub async fn run(membership: Arc<Membership>) {
         if is_heard && !leaves {
             continue;
         }
-        let peers = membership.topology.peers();
+        let peers = known_peers(&membership.replicas);
         let answers = join_all(peers.iter().map(|peer| membership.rpc.call(*peer, &TopologyRequestV1 {}, ROUND))).await;
         for response in answers.into_iter().filter_map(|answer| answer.ok().flatten().flatten()) {
             sometimes!(response.has_left(own), "a node heard that it has left");

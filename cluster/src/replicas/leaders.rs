@@ -126,15 +126,18 @@ pub(crate) fn update_control_hint(replicas: &LocalReplicas, asked: Option<NodeId
     *replicas.control_hint.lock() = hint.filter(|_| rng[0] >= 64).or(any);
 }
 
+/// The other nodes of the topology, and the configured ones as long as it is that of the bootstrap:
+/// the initial members may all have left since, or this node was the only one.
+pub(crate) fn known_peers(replicas: &LocalReplicas) -> BTreeSet<NodeId> {
+    let is_initial = replicas.topology.now().epoch == 0;
+    let configured = replicas.options.nodes.iter().map(|member| member.node).filter(|_| is_initial);
+    configured.filter(|node| *node != replicas.options.node).chain(replicas.topology.peers()).collect()
+}
+
 /// Other nodes that may lead the control group or know who does, the likely ones first.
 fn candidates(replicas: &LocalReplicas) -> impl Iterator<Item = NodeId> + use<> {
     let (own, holders) = (replicas.options.node, replicas.topology.holders(GroupId::CONTROL));
-    // All initial members may have left before this node joined. It then knows only configured
-    // ones.
-    let is_new = replicas.topology.now().epoch == 0;
-    let configured = replicas.options.nodes.iter().map(|member| member.node).filter(|_| is_new);
-    let rest = replicas.topology.peers().into_iter().chain(configured).filter(|node| !holders.contains(node));
-    let rest: Vec<NodeId> = rest.collect();
+    let rest: Vec<NodeId> = known_peers(replicas).into_iter().filter(|node| !holders.contains(node)).collect();
     holders.into_iter().chain(rest).filter(move |node| *node != own)
 }
 
