@@ -29,6 +29,8 @@ const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
 const LOST_INTERVAL: Duration = Duration::from_secs(2);
 /// State of such a partition.
 const ONLY_COPY_LOST: &str = "had its only copy on this node, and that is gone: start the node on its former data";
+/// State of a group that may have got further copies since the topology that this node knows.
+const COPIES_UNKNOWN: &str = "has lost its data here, and waits for the control group to tell of other copies";
 
 /// Answers of peers about a group.
 #[derive(Default)]
@@ -86,7 +88,10 @@ impl Starter {
         match silent.as_slice() {
             [] if survey.bootstrapped => "waits for its leader".to_owned(),
             [] if self.may_bootstrap_group(group) => "waits for all its nodes before it is bootstrapped".to_owned(),
-            [] if self.handles.keyring.cluster_id.is_some() && self.is_only_copy(group) => ONLY_COPY_LOST.to_owned(),
+            [] if self.handles.options.joins && !self.handles.topology.is_current() => COPIES_UNKNOWN.to_owned(),
+            [] if self.handles.keyring.cluster_id.is_some() && self.is_only_copy(group) => {
+                self.only_copy_state().to_owned()
+            }
             [] if self.handles.keyring.cluster_id.is_some() => {
                 "has lost its data, and must join its cluster again: set \
                 cluster.joined, and list the present members in [[peers]]"
@@ -145,6 +150,11 @@ impl Starter {
         group.is_partition() && topology.is_settled_here(group) && topology.holders(group).len() == 1
     }
 
+    /// Describes a lost partition that only this node keeps, as far as it knows.
+    fn only_copy_state(&self) -> &'static str {
+        if self.handles.topology.is_current() { ONLY_COPY_LOST } else { COPIES_UNKNOWN }
+    }
+
     /// True if a partition that only this node keeps has run before, by the word of the control
     /// group's nodes. After the loss of its disk, a node that is set up again from the files of
     /// `init` has nobody else to tell it. An empty partition would forget holds and fork its log.
@@ -165,19 +175,23 @@ impl Starter {
     /// a group was never bootstrapped. Does not return while the group's only copy is lost.
     ///
     /// A node with an empty disk begins with the topology of the bootstrap. If it alone had the
-    /// partition then, it has no peer to ask, although the partition may have several voters by now.
+    /// group then, it has no peer to ask, although the group may have several voters by now.
     pub(super) async fn survey_history(
         &self,
         group: GroupId,
         enough: impl Fn(&PeerSurvey, usize) -> bool,
     ) -> PeerSurvey {
+        let topology = &self.handles.topology;
+        let cluster_exists = self.handles.options.joins || self.handles.keyring.cluster_id.is_some();
+        let has_right_peers = || !cluster_exists || topology.is_current();
+        let enough = |survey: &PeerSurvey, peers| enough(survey, peers) && (survey.bootstrapped || has_right_peers());
         loop {
-            let holders = self.handles.topology.holders(group);
+            let holders = topology.holders(group);
             let survey = self.survey_peers(group, &enough, None).await;
             if !survey.bootstrapped && self.has_lost_only_copy(group).await {
-                self.handles.replicas.starting.lock().insert(group, ONLY_COPY_LOST.to_owned());
+                self.handles.replicas.starting.lock().insert(group, self.only_copy_state().to_owned());
                 self.handles.env.clock.sleep(LOST_INTERVAL).await;
-            } else if survey.bootstrapped || self.handles.topology.holders(group) == holders {
+            } else if survey.bootstrapped || topology.holders(group) == holders {
                 return survey;
             }
         }

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 
 use nethical_tests::cluster::{Cluster, nethical, pause};
+use nethical_tests::machines::Machines;
 
 /// Time limit for a step of a cluster on a busy machine.
 const WAIT: Duration = Duration::from_secs(180);
@@ -146,6 +147,46 @@ fn slow_a_running_development_cluster_grows_moves_groups_and_shrinks() {
     cluster.kill(dead).expect("it runs");
     let (code, printed) = cluster.cli(dead % 3 + 1, &["node", "undrain", &dead.to_string()]).expect("it runs");
     assert_eq!(code, 0, "an order waits for the next leader of the control group: {printed}");
+}
+
+/// At the bootstrap, node 1 had every group alone. With an empty disk it knows no more than that.
+#[test]
+#[ignore = "slow: waits for replicas to move"]
+fn slow_the_first_node_of_a_grown_cluster_loses_its_disk_and_returns_as_a_new_replica() {
+    let (mut machines, hosts) = (Machines::take(), [(); 3].map(|()| Machines::new_host()));
+    machines.ok(&format!("nethical init zoo --name zoo --region eu-west-1 --host {}", hosts[0]));
+    machines.set("NETHICAL_TOKEN", machines.ok("cat zoo/admin-token").trim());
+    machines.set("NETHICAL_ENDPOINT", format!("http://{}:8000", hosts[0]));
+    machines.start("zoo", &[1]);
+    let healthy = r#""condition": "healthy""#;
+    machines.until("nethical status -o json", healthy);
+    for (node, host) in (2..).zip(&hosts[1..]) {
+        machines.ok(&format!("nethical node invite --cluster zoo --region eu-west-1 --host {host} --out {node}.join"));
+        machines.ok(&format!("nethical node join {node}.join --data zoo/node-{node} --no-start"));
+        machines.start("zoo", &[node]);
+    }
+    machines.until("nethical status", "survives any one node");
+    machines.ok("nethical cluster rebalance status --wait=2m");
+    machines.ok("nethical load --rps 50 --duration 2 --journal journal");
+
+    machines.kill("zoo/node-1");
+    machines.ok("rm -r zoo/node-1/data");
+    machines.start("zoo", &[1]);
+    machines.until("nethical status", "set cluster.joined, and list the present members");
+    machines.kill("zoo/node-1");
+    let config = "zoo/node-1/config.toml";
+    machines.ok(&format!("sed -i -e '/^.*peers]]$/,$d' -e 's/^bootstrap = true/joined = true/' {config}"));
+    machines.ok(&format!("sed -n '/^.*peers]]$/,$p' zoo/node-3/config.toml >>{config}"));
+    machines.start("zoo", &[1]);
+    machines.until("nethical status -o json", healthy);
+    for group in 0..=2 {
+        machines.ok(&format!("grep 'a new replica gets the log partition={group} node=1' zoo-2.log zoo-3.log"));
+    }
+
+    // Without node 2, every quorum needs the new replicas.
+    machines.kill("zoo/node-2");
+    machines.until("nethical load --rps 50 --duration 1 && echo decided all", "decided all");
+    machines.ok("nethical audit compare journal && nethical audit verify");
 }
 
 #[test]
