@@ -101,10 +101,11 @@ impl Dispatcher {
         let (notifications, trail) = (&term.notifications, &term.replica.store.trail);
         let clock = &*notifications.env.clock;
         while !term.leader.has_ended() && !notifications.rules.view().channels().is_empty() {
-            if self.feed.next < trail.end()
-                && let Ok(found) = feed::scan(&notifications.reader, term.log.group, self.feed.next, trail.end()).await
-            {
-                self.feed.extend(found);
+            if self.feed.next < trail.end() {
+                let scan = feed::scan(&notifications.reader, term.log.group, self.feed.next, trail.end());
+                if let Ok(found) = self.drive(&mut running, scan).await {
+                    self.feed.extend(found);
+                }
             }
             running.extend(self.plan());
             let is_behind = self.feed.next + 512 < trail.end();
@@ -117,13 +118,19 @@ impl Dispatcher {
                 }
                 clock.sleep(if is_behind { BUSY_INTERVAL / 20 } else { BUSY_INTERVAL }).await;
             };
-            let mut pause = std::pin::pin!(pause);
-            loop {
-                tokio::select! {
-                    biased;
-                    Some((id, progress, saved)) = running.next() => self.finish(id, progress, saved),
-                    () = &mut pause => break,
-                }
+            self.drive(&mut running, pause).await;
+        }
+    }
+
+    /// Awaits `until`, and lets the running work go on meanwhile. Every wait of the dispatcher must
+    /// do so: that work reads the audit store, and would keep the store's locks while it is not polled.
+    async fn drive<T>(&mut self, running: &mut FuturesUnordered<Work>, until: impl Future<Output = T>) -> T {
+        let mut until = std::pin::pin!(until);
+        loop {
+            tokio::select! {
+                biased;
+                Some((id, progress, saved)) = running.next() => self.finish(id, progress, saved),
+                output = &mut until => return output,
             }
         }
     }
