@@ -40,7 +40,7 @@ pub(super) struct Frame {
     pub(super) kind: u16,
     pub(super) number: u32,
     pub(super) body: Vec<u8>,
-    pub(super) _bytes: Option<Permit>,
+    pub(super) permit: Option<Permit>,
 }
 
 /// Streams the frames of a QUIC stream. Ends after the first problem, when the client ends, or when
@@ -87,7 +87,7 @@ async fn read(receive: &mut RecvStream, user: &Mutex<User>) -> Result<Option<Fra
         api.throttle().await.ok();
     }
     check_body(&header, &body).map_err(problem_of)?;
-    Ok(Some(Frame { kind: header.kind, number: header.number, body, _bytes: bytes }))
+    Ok(Some(Frame { kind: header.kind, number: header.number, body, permit: bytes }))
 }
 
 fn problem_of(error: FrameError) -> Problem {

@@ -4,6 +4,7 @@
 //! A single task passes frames on in the order of their arrival, so that an agent's actions keep
 //! their order.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,6 +12,7 @@ use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use parking_lot::Mutex;
 use quinn::{RecvStream, SendStream, VarInt};
+use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tracing::{Instrument, Span};
 
 use nethical_client::request::id;
@@ -26,6 +28,7 @@ use nethical_protocol::message::{
 
 use super::frames::{Frame, User, frames};
 use super::{Client, QuicServer};
+use crate::server::admission::fair_share::Permit;
 use crate::server::authorized::Authorized;
 use crate::server::submit;
 use crate::server::{stopped, token};
@@ -42,6 +45,9 @@ const LINGER: Duration = Duration::from_secs(1);
 /// Close code for a client that broke the framing.
 const CLOSED_FOR_FRAMING: VarInt = VarInt::from_u32(1);
 
+/// An encoded answer, and its request's share of the memory budget, which it keeps while it waits.
+type Answer = (Vec<u8>, Option<Permit>);
+
 /// Serves a stream to its end.
 pub(super) async fn run(server: QuicServer, client: Arc<Client>, mut send: SendStream, receive: RecvStream) {
     let (connection, mut stop) = (&client.connection, server.stop.clone());
@@ -52,13 +58,7 @@ pub(super) async fn run(server: QuicServer, client: Arc<Client>, mut send: SendS
     let mut broken: Option<Problem> = None;
     loop {
         let written = tokio::select! {
-            Some(answer) = in_flight.next() => {
-                let mut out: Vec<u8> = answer;
-                while out.len() < WRITE_BYTES_MAX && let Some(Some(more)) = in_flight.next().now_or_never() {
-                    out.extend_from_slice(&more);
-                }
-                write(&mut send, &out).await
-            }
+            Some(answer) = in_flight.next() => write(&mut send, answer, &mut in_flight).await,
             frame = frames.next(), if in_flight.len() < FRAMES_IN_FLIGHT_MAX => match frame {
                 Some(Ok(frame)) => {
                     let api = user.lock().api.next_request();
@@ -84,10 +84,10 @@ pub(super) async fn run(server: QuicServer, client: Arc<Client>, mut send: SendS
     }
     if let Some(problem) = &broken {
         user.lock().api.trace(problem, "", ("", ""));
-        write(&mut send, &problem_frame(0, problem)).await;
+        write(&mut send, (problem_frame(0, problem), None), &mut in_flight).await;
     }
     while let Some(answer) = in_flight.next().await {
-        if !write(&mut send, &answer).await {
+        if !write(&mut send, answer, &mut in_flight).await {
             return;
         }
     }
@@ -100,9 +100,34 @@ pub(super) async fn run(server: QuicServer, client: Arc<Client>, mut send: SendS
     }
 }
 
-/// Writes bytes. Returns false if the client is gone.
-async fn write(send: &mut SendStream, bytes: &[u8]) -> bool {
-    matches!(tokio::time::timeout(WRITE_WAIT, send.write_all(bytes)).await, Ok(Ok(())))
+/// Writes an answer, and those that complete meanwhile. Returns false if the client is gone.
+///
+/// Requests go on while the client does not read. They may hold locks that other clients need.
+async fn write(
+    send: &mut (impl AsyncWrite + Unpin),
+    first: Answer,
+    in_flight: &mut FuturesUnordered<impl Future<Output = Answer>>,
+) -> bool {
+    let mut ready = VecDeque::from([first]);
+    while let Some((mut out, _)) = ready.pop_front() {
+        while out.len() < WRITE_BYTES_MAX
+            && let Some((more, _)) = ready.pop_front().or_else(|| in_flight.next().now_or_never()?)
+        {
+            out.extend_from_slice(&more);
+        }
+        let mut writing = std::pin::pin!(tokio::time::timeout(WRITE_WAIT, send.write_all(&out)));
+        loop {
+            tokio::select! {
+                biased;
+                written = &mut writing => match written {
+                    Ok(Ok(())) => break,
+                    Ok(Err(_)) | Err(_) => return false,
+                },
+                Some(answer) = in_flight.next() => ready.push_back(answer),
+            }
+        }
+    }
+    true
 }
 
 /// Returns the problem of a frame whose body is not the expected message.
@@ -128,7 +153,7 @@ fn identify(server: &QuicServer, client: &Client, frame: &Frame, user: &Mutex<Us
 }
 
 /// Returns the answer to a frame. `early` is the answer to a key, or a refusal by admission control.
-async fn answer(api: Authorized, frame: Frame, early: Option<Result<Vec<u8>, Problem>>) -> Vec<u8> {
+async fn answer(api: Authorized, frame: Frame, early: Option<Result<Vec<u8>, Problem>>) -> Answer {
     let work = async {
         match (early, frame.kind) {
             (Some(answered), _) => answered.map(|body| (KIND_IDENTIFIED, body)),
@@ -140,10 +165,11 @@ async fn answer(api: Authorized, frame: Frame, early: Option<Result<Vec<u8>, Pro
         }
     };
     let span = if frame.kind == KIND_DECIDE { traces::request(&Default::default()) } else { Span::none() };
-    match api.run("", work).instrument(span).await {
+    let bytes = match api.run("", work).instrument(span).await {
         Ok((kind, body)) => encoded(kind, frame.number, &body),
         Err(problem) => problem_frame(frame.number, &problem),
-    }
+    };
+    (bytes, frame.permit)
 }
 
 /// Settles the outcome of a reservation. A service that exceeds the client's deadline may still
@@ -194,4 +220,28 @@ fn encoded(kind: u16, number: u32, body: &[u8]) -> Vec<u8> {
     let mut out = Vec::new();
     encode_into(&mut out, kind, number, body);
     out
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::AsyncReadExt;
+    use tokio::sync::Mutex;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_client_that_does_not_read_keeps_no_lock_from_others() {
+        let ((mut send, mut client), shared) = (tokio::io::duplex(4), Mutex::new(()));
+        let held = shared.lock().await;
+        let mut in_flight = FuturesUnordered::from_iter([shared.lock().map(|_| (b", second".to_vec(), None))]);
+        let other_client = async {
+            drop(held);
+            drop(shared.lock().await);
+            let mut read = [0; 13];
+            client.read_exact(&mut read).await.map(|_| read).expect("both answers")
+        };
+        let writer = async { assert!(write(&mut send, (b"first".to_vec(), None), &mut in_flight).await) };
+        let ((), read) = tokio::join!(biased; writer, other_client);
+        assert_eq!(&read, b"first, second");
+    }
 }
