@@ -42,6 +42,8 @@ pub(crate) struct Scripted {
     answered: Mutex<Vec<Answered>>,
     refused: Mutex<Vec<RefusedCall>>,
     trail: Mutex<trail::Trail>,
+    /// Each query of the trail takes this lock, like one of an audit store.
+    pub(crate) store_lock: tokio::sync::Mutex<()>,
     /// Problem with which identified callers are refused.
     revoked: Mutex<Option<Problem>>,
     is_blocking: Mutex<bool>,

@@ -24,7 +24,11 @@ pub(super) fn handlers(script: &Weak<Scripted>) -> Handlers {
     visit_operations(&mut recorder);
     recorder.0.on(|script, caller, operation: ListEntries| {
         let script = script.upgrade().expect("the script is alive");
-        ready(script.execute(&caller, &operation).and_then(|()| script.trail.lock().page(&operation.query)))
+        let executed = script.execute(&caller, &operation);
+        async move {
+            let _held = script.store_lock.lock().await;
+            executed.and_then(|()| script.trail.lock().page(&operation.query))
+        }
     });
     recorder.0.on(|script, caller, operation: GetApproval| {
         let script = script.upgrade().expect("the script is alive");

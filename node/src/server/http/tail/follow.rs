@@ -12,6 +12,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use tokio::time::Interval;
 
+use nethical_env::Scope;
 use nethical_protocol::api::{EntryPage, EntryQuery, ListEntries};
 use nethical_protocol::error::{Code, Problem};
 
@@ -58,6 +59,7 @@ pub struct Follow {
     missing: Vec<u32>,
     intervals: Intervals,
     beat: Interval,
+    scope: Scope,
     stop: Stop,
     is_over: bool,
     _permits: TailPermit,
@@ -74,6 +76,7 @@ impl Follow {
         query: EntryQuery,
         correlation: String,
         intervals: Intervals,
+        scope: Scope,
         stop: Stop,
         permit: TailPermit,
     ) -> Result<Self, Problem> {
@@ -89,6 +92,7 @@ impl Follow {
             missing: Vec::new(),
             intervals,
             beat,
+            scope,
             stop,
             is_over: false,
             _permits: permit,
@@ -145,14 +149,18 @@ impl Follow {
         self.asking = self.fetch_page(if page.more { Duration::ZERO } else { self.intervals.idle });
     }
 
+    /// The query runs as a task, which ends with the returned future. Nobody polls that future while
+    /// a reader is slow to take a sign of life, and the query holds locks of the audit store.
     #[allow(clippy::disallowed_methods, reason = "the node's outermost layer waits for more to come")]
     fn fetch_page(&self, wait: Duration) -> PageFuture {
-        let (api, query) = (self.api.clone(), self.query.clone());
+        let (api, query, scope) = (self.api.clone(), self.query.clone(), self.scope.clone());
         async move {
             if !wait.is_zero() {
                 tokio::time::sleep(wait).await;
             }
-            api.call(ListEntries { query }).await
+            let (task, page) = async move { api.call(ListEntries { query }).await }.remote_handle();
+            scope.spawn(task);
+            page.await
         }
         .boxed()
     }

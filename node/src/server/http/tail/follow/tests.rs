@@ -21,6 +21,7 @@ async fn follow(script: &Arc<Scripted>, query: EntryQuery, beat: Duration) -> (F
         query,
         "r".into(),
         intervals,
+        Scope::new([1; 32]),
         stopping,
         (permit, connection.work()),
     )
@@ -88,6 +89,19 @@ async fn silence_is_broken_by_heartbeats_with_the_cursor() {
     for _ in 0..3 {
         assert_eq!(follow.next().await, Some(Event::Alive { id: "c0".into() }));
     }
+}
+
+#[tokio::test]
+async fn a_reader_that_stops_at_a_heartbeat_keeps_no_lock_from_others() {
+    let script = Scripted::deciding(vec![]);
+    let (mut follow, _keep) = follow(&script, asked(Some("c0"), 3), Duration::from_millis(5)).await;
+    let (held, queries) = (script.store_lock.lock().await, script.calls().len());
+    while script.calls().len() == queries {
+        assert_eq!(follow.next().await, Some(Event::Alive { id: "c0".into() }));
+    }
+    drop(held);
+    let other_reader = tokio::time::timeout(Duration::from_secs(10), script.store_lock.lock()).await;
+    assert!(other_reader.is_ok(), "the tail's query has the lock, and is not polled");
 }
 
 #[tokio::test]
