@@ -43,7 +43,9 @@ impl SealedKeyring {
     /// Gets the key of a node's keyring from its command or its file.
     pub fn of(config: &NodeConfig) -> anyhow::Result<Self> {
         let (text, source) = match (&config.kek_command, &config.kek_path) {
-            (Some(command), _) => (output_of(command)?, "the output of keys.kek_command".to_owned()),
+            (Some(command), _) => {
+                (output_of(command, &config.keyring_path)?, "the output of keys.kek_command".to_owned())
+            }
             (None, Some(path)) => (read_text(path)?, path.display().to_string()),
             (None, None) => anyhow::bail!("neither keys.kek nor keys.kek_command is set"),
         };
@@ -117,16 +119,20 @@ impl SealedKeyring {
     }
 
     fn sync_directory(&self) -> io::Result<()> {
-        let directory = self.path.parent().filter(|directory| !directory.as_os_str().is_empty());
-        std::fs::File::open(directory.unwrap_or(Path::new(".")))?.sync_all()
+        std::fs::File::open(directory_of(&self.path))?.sync_all()
     }
 }
 
-/// Runs a shell command and returns what it prints. Its errors go to the node's own.
-fn output_of(command: &str) -> anyhow::Result<String> {
-    let mut shell = Command::new("sh");
-    let ran = shell.args(["-c", command]).stdin(Stdio::null()).stderr(Stdio::inherit()).output();
-    let output = ran.context("starting keys.kek_command")?;
+fn directory_of(file: &Path) -> &Path {
+    file.parent().filter(|directory| !directory.as_os_str().is_empty()).unwrap_or(Path::new("."))
+}
+
+/// Runs a shell command in the directory of a keyring, and returns what it prints. Its errors go to
+/// the node's own.
+fn output_of(command: &str, keyring: &Path) -> anyhow::Result<String> {
+    let (mut shell, directory) = (Command::new("sh"), directory_of(keyring));
+    let ran = shell.args(["-c", command]).current_dir(directory).stdin(Stdio::null()).stderr(Stdio::inherit()).output();
+    let output = ran.with_context(|| format!("starting keys.kek_command in {}", directory.display()))?;
     anyhow::ensure!(output.status.success(), "keys.kek_command has failed ({})", output.status);
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
@@ -155,6 +161,13 @@ mod tests {
         let file = SealedKeyring::new(dir.join("keyring"), KEK);
         std::fs::write(&file.path, keyring().encode_sealed(&KEK, [5; 12])).expect("written");
         file
+    }
+
+    #[test]
+    fn the_command_for_the_key_finds_the_files_beside_the_keyring() {
+        let dir = tempfile::tempdir().expect("a directory");
+        std::fs::write(dir.path().join("kek.encrypted"), "digits").expect("written");
+        assert_eq!(output_of("cat kek.encrypted", &placed(dir.path()).path).expect("it runs"), "digits");
     }
 
     #[test]
