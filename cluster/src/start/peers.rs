@@ -31,6 +31,8 @@ const LOST_INTERVAL: Duration = Duration::from_secs(2);
 const ONLY_COPY_LOST: &str = "had its only copy on this node, and that is gone: start the node on its former data";
 /// State of a group that may have got further copies since the topology that this node knows.
 const COPIES_UNKNOWN: &str = "has lost its data here, and waits for the control group to tell of other copies";
+/// Advice for a node that has lost its data and knows no member to ask.
+const HOW_TO_JOIN: &str = "set cluster.joined, and list the present members in [[peers]]";
 
 /// Answers of peers about a group.
 #[derive(Default)]
@@ -93,11 +95,11 @@ impl Starter {
                 self.only_copy_state().to_owned()
             }
             [] if self.handles.keyring.cluster_id.is_some() => {
-                "has lost its data, and must join its cluster again: set \
-                cluster.joined, and list the present members in [[peers]]"
-                    .to_owned()
+                format!("has lost its data, and must join its cluster again: {HOW_TO_JOIN}")
             }
-            [] => "was never bootstrapped, and cluster.bootstrap is not set here".to_owned(),
+            [] => format!(
+                "is not known to be bootstrapped, and cluster.bootstrap is not set here. If the cluster exists, {HOW_TO_JOIN}"
+            ),
             silent => format!("waits for {}, which cannot be reached", silent.join(", ")),
         }
     }
@@ -175,7 +177,8 @@ impl Starter {
     /// a group was never bootstrapped. Does not return while the group's only copy is lost.
     ///
     /// A node with an empty disk begins with the topology of the bootstrap. If it alone had the
-    /// group then, it has no peer to ask, although the group may have several voters by now.
+    /// group then, it has no peer to ask, although the group may have several voters by now. Its
+    /// keyring may have been lost too, so only the order to bootstrap says that the group is new.
     pub(super) async fn survey_history(
         &self,
         group: GroupId,
@@ -183,8 +186,9 @@ impl Starter {
     ) -> PeerSurvey {
         let topology = &self.handles.topology;
         let cluster_exists = self.handles.options.joins || self.handles.keyring.cluster_id.is_some();
-        let has_right_peers = || !cluster_exists || topology.is_current();
-        let enough = |survey: &PeerSurvey, peers| enough(survey, peers) && (survey.bootstrapped || has_right_peers());
+        let has_right_peers = |peers| topology.is_current() || !cluster_exists && (peers > 0 || self.may_bootstrap());
+        let enough =
+            |survey: &PeerSurvey, peers| enough(survey, peers) && (survey.bootstrapped || has_right_peers(peers));
         loop {
             let holders = topology.holders(group);
             let survey = self.survey_peers(group, &enough, None).await;

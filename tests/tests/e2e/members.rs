@@ -149,12 +149,27 @@ fn slow_a_running_development_cluster_grows_moves_groups_and_shrinks() {
     assert_eq!(code, 0, "an order waits for the next leader of the control group: {printed}");
 }
 
-/// At the bootstrap, node 1 had every group alone. With an empty disk it knows no more than that.
 #[test]
 #[ignore = "slow: waits for replicas to move"]
 fn slow_the_first_node_of_a_grown_cluster_loses_its_disk_and_returns_as_a_new_replica() {
+    first_node_returns_after("rm -r data");
+}
+
+/// This is what a pod of the chart finds on a new volume.
+#[test]
+#[ignore = "slow: waits for replicas to move"]
+fn slow_the_first_node_of_a_grown_cluster_also_returns_with_a_keyring_that_knows_no_cluster() {
+    first_node_returns_after(
+        "rm -r data && cp ../../first-keyring keyring && sed -i 's/^bootstrap = true/bootstrap = false/' config.toml",
+    );
+}
+
+/// At the bootstrap, node 1 had every group alone. After the shell command `loss` has run in its
+/// directory, it knows no more than that.
+fn first_node_returns_after(loss: &str) {
     let (mut machines, hosts) = (Machines::take(), [(); 3].map(|()| Machines::new_host()));
     machines.ok(&format!("nethical init zoo --name zoo --region eu-west-1 --host {}", hosts[0]));
+    machines.ok("cp zoo/node-1/keyring first-keyring");
     machines.set("NETHICAL_TOKEN", machines.ok("cat zoo/admin-token").trim());
     machines.set("NETHICAL_ENDPOINT", format!("http://{}:8000", hosts[0]));
     machines.start("zoo", &[1]);
@@ -170,12 +185,12 @@ fn slow_the_first_node_of_a_grown_cluster_loses_its_disk_and_returns_as_a_new_re
     machines.ok("nethical load --rps 50 --duration 2 --journal journal");
 
     machines.kill("zoo/node-1");
-    machines.ok("rm -r zoo/node-1/data");
+    machines.ok(&format!("cd zoo/node-1 && {loss}"));
     machines.start("zoo", &[1]);
     machines.until("nethical status", "set cluster.joined, and list the present members");
     machines.kill("zoo/node-1");
     let config = "zoo/node-1/config.toml";
-    machines.ok(&format!("sed -i -e '/^.*peers]]$/,$d' -e 's/^bootstrap = true/joined = true/' {config}"));
+    machines.ok(&format!("sed -i -e '/^.*peers]]$/,$d' -e 's/^bootstrap = .*/joined = true/' {config}"));
     machines.ok(&format!("sed -n '/^.*peers]]$/,$p' zoo/node-3/config.toml >>{config}"));
     machines.start("zoo", &[1]);
     machines.until("nethical status -o json", healthy);
