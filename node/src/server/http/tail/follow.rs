@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use tokio::sync::oneshot;
 use tokio::time::Interval;
 
 use nethical_env::Scope;
@@ -158,9 +159,15 @@ impl Follow {
             if !wait.is_zero() {
                 tokio::time::sleep(wait).await;
             }
-            let (task, page) = async move { api.call(ListEntries { query }).await }.remote_handle();
-            scope.spawn(task);
-            page.await
+            let (mut answer, page) = oneshot::channel();
+            scope.spawn(async move {
+                tokio::select! {
+                    biased;
+                    () = answer.closed() => {}
+                    page = api.call(ListEntries { query }) => drop(answer.send(page)),
+                }
+            });
+            page.await.unwrap_or_else(|_| Err(Problem::new(Code::NotReady, "the node stops")))
         }
         .boxed()
     }

@@ -105,6 +105,16 @@ async fn a_reader_that_stops_at_a_heartbeat_keeps_no_lock_from_others() {
 }
 
 #[tokio::test]
+async fn a_query_that_ends_with_the_node_is_told_as_a_problem() {
+    let script = Scripted::deciding(vec![]);
+    let (mut follow, _keep) = follow(&script, asked(Some("c0"), 3), NEVER).await;
+    assert_eq!(follow.next().await, Some(Event::Alive { id: "c0".into() }));
+    follow.scope.kill();
+    assert!(matches!(follow.next().await, Some(Event::Problem(problem)) if problem.code == Code::NotReady));
+    assert_eq!(follow.next().await, None);
+}
+
+#[tokio::test]
 async fn a_problem_is_told_and_ends_it_and_so_does_a_stop_with_events_left() {
     let script = Scripted::deciding(vec![]);
     script.append(4);
