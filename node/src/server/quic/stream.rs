@@ -109,11 +109,13 @@ async fn write(
     in_flight: &mut FuturesUnordered<impl Future<Output = Answer>>,
 ) -> bool {
     let mut ready = VecDeque::from([first]);
-    while let Some((mut out, _)) = ready.pop_front() {
+    while let Some((mut out, _permit)) = ready.pop_front() {
+        let mut merged_permits = Vec::new();
         while out.len() < WRITE_BYTES_MAX
-            && let Some((more, _)) = ready.pop_front().or_else(|| in_flight.next().now_or_never()?)
+            && let Some((more, permit)) = ready.pop_front().or_else(|| in_flight.next().now_or_never()?)
         {
             out.extend_from_slice(&more);
+            merged_permits.extend(permit);
         }
         let mut writing = std::pin::pin!(tokio::time::timeout(WRITE_WAIT, send.write_all(&out)));
         loop {
