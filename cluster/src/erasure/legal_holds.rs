@@ -32,13 +32,10 @@ pub async fn set(erasure: Arc<Erasure>, by: &str, spec: LegalHoldSpec) -> Result
     let asked = hold_of(&tenant, spec)?;
     let ack = change::change_by(&erasure.control, by, ChangeRulesV1::SetLegalHold(tenant.id, asked.clone())).await?;
     let view = wait_for_revision(&erasure, ack.revision).await?;
-    let fresh = view.legal_holds().get(&ack.revision).map(|_| ack.revision);
-    let same = || {
-        let mut standing = view.legal_holds().iter().rev().filter(|(_, (_, end))| end.is_none());
-        standing.find(|(_, (hold, _))| hold.is_same(&asked)).map(|(id, _)| *id)
-    };
+    // A repeat is answered with the current revision, which may have set another hold.
+    let same = view.legal_holds().range(..=ack.revision).rfind(|(_, (hold, _))| hold.is_same(&asked));
     let gone = || Problem::new(Code::OutcomeUnknown, "the legal hold was set, and lifted meanwhile");
-    one(erasure, fresh.or_else(same).ok_or_else(gone)?).await
+    one(erasure, *same.ok_or_else(gone)?.0).await
 }
 
 /// Lifts a legal hold. A repeat changes nothing.

@@ -41,6 +41,10 @@ fn a_legal_hold_forbids_to_erase_what_it_keeps_until_it_is_lifted() {
     let (code, held) = run(cluster, 1, &set);
     assert_eq!((code, &held["scope"], &held["set_by"]), (0, &json!("agent"), &json!("ann")), "{held}");
     assert_eq!(run(cluster, 2, &set).1["id"], held["id"], "the same again is the same hold");
+    let (code, other) = run(cluster, 1, &set.map(|word| if word == "ann-bot" { "ben-bot" } else { word }));
+    assert!(code == 0 && other["id"] != held["id"], "{other}");
+    assert_eq!(run(cluster, 2, &set).1["id"], held["id"], "also after another hold was set");
+    assert_eq!(run(cluster, 3, &["audit", "legal-hold", "lift", &other["id"].to_string()]).0, 0);
     let (code, kept) = run(cluster, 2, &["audit", "retention", "--tenant", "bank"]);
     assert_eq!((code, &kept["legal_holds"][0]["id"]), (0, &held["id"]), "{kept}");
     let ages = json!({ "routine": "1h", "notable": "forever", "administrative": "7y" });
