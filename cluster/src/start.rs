@@ -245,7 +245,7 @@ impl Starter {
                 Err(error) => self.pause_after(group, error.to_string()).await,
             }
         };
-        self.run(group, replica, log).await;
+        self.run(group, replica, log, false).await;
     }
 
     /// Finds out the id of the group's replica, and opens its recovered log.
@@ -255,14 +255,15 @@ impl Starter {
         Ok((replica, LogStore::new(self.handles.replicas.wal.clone(), group, self.recovered.lock().get(&group))?))
     }
 
-    /// Starts a replica, also after its Raft core has stopped. Repeats this until it succeeds,
-    /// because the disk may be full for a while.
-    pub async fn run(self: Arc<Self>, group: GroupId, replica: ReplicaId, log: LogStore) {
+    /// Starts a replica, also after its Raft core has stopped (`is_restart`). Repeats this until it
+    /// succeeds, because the disk may be full for a while.
+    async fn run(self: Arc<Self>, group: GroupId, replica: ReplicaId, log: LogStore, mut is_restart: bool) {
         let own = self.handles.options.node;
         let runs_here = || self.handles.topology.now().placement(group).is_some_and(|one| one.runs_on(own));
         while runs_here()
-            && let Err(fault) = self.run_group(group, replica, log.clone()).await
+            && let Err(fault) = self.run_group(group, replica, log.clone(), is_restart).await
         {
+            is_restart = true;
             // No other core may write to the same log.
             self.handles.replicas.end_replica(group).await;
             self.pause_after(group, fault.0).await;
@@ -278,7 +279,19 @@ impl Starter {
 
     /// Starts a group's replica from its log and snapshot. Bootstraps the group if that has not
     /// happened yet.
-    async fn run_group(self: &Arc<Self>, group: GroupId, replica: ReplicaId, log: LogStore) -> Result<(), Fault> {
+    async fn run_group(
+        self: &Arc<Self>,
+        group: GroupId,
+        replica: ReplicaId,
+        log: LogStore,
+        is_restart: bool,
+    ) -> Result<(), Fault> {
+        if is_restart {
+            // The new core takes its log and its snapshot for durable. The former one may have
+            // stopped because the sync of either had failed.
+            self.handles.replicas.wal.flush().await.map_err(failed("the write-ahead log"))?;
+            settle_directories(&self.handles.env).await?;
+        }
         log.observe_start(replica);
         let (seed, state) = self.first_state(group, &log).await?.unzip();
         match group {
@@ -501,13 +514,6 @@ async fn restart_stopped(starter: &Arc<Starter>) {
         tracing::error!(partition = %id, "the replica's core has stopped; it is started again from its log");
         starter.handles.replicas.starting.lock().insert(id, "is starting again".to_owned());
         starter.handles.replicas.end_replica(id).await;
-        // The new core takes all of its log for durable. If that fails, the log ends the node.
-        let flushed = starter.handles.replicas.wal.flush();
-        let run = starter.clone().run(id, group.replica(), group.log().clone());
-        starter.handles.env.scope.spawn(async move {
-            if flushed.await.is_ok() {
-                run.await;
-            }
-        });
+        starter.handles.env.scope.spawn(starter.clone().run(id, group.replica(), group.log().clone(), true));
     }
 }
