@@ -75,7 +75,8 @@ impl Starter {
         identity.save(&handles.env.disk).await
     }
 
-    /// The salvage of a replica. A damaged snapshot makes one too.
+    /// The salvage of a replica. A snapshot that is damaged, or missing behind a purged log, makes
+    /// one too.
     async fn salvage(&self, group: GroupId) -> io::Result<Option<Salvage>> {
         let disk = &*self.handles.env.disk;
         if let Some(salvage) = Salvage::load(disk, group).await? {
@@ -86,7 +87,15 @@ impl Starter {
             Err(error) if error.kind() == io::ErrorKind::InvalidData => {
                 tracing::error!(%error, "a replica is repaired")
             }
-            other => return other.map(|_| None),
+            Err(error) => return Err(error),
+            Ok(snapshot) => {
+                let covered = snapshot.and_then(|snapshot| snapshot.meta.last_log_id).map(|id| id.index);
+                let purged = recovered.purged.as_ref().map(|(index, _)| *index);
+                if covered >= purged {
+                    return Ok(None);
+                }
+                tracing::error!(partition = %group, ?covered, ?purged, "a snapshot is missing; the replica is repaired");
+            }
         }
         let salvage = Salvage::of_whole_log(&self.handles.replicas.wal, group, &recovered).await?;
         salvage.save(disk, group).await.map(|()| Some(salvage))

@@ -239,8 +239,8 @@ pub enum Fault {
 
 /// The kinds of files that can be damaged.
 pub const FILES: [&str; 4] = ["wal", "audit", "segment", "snapshot"];
-/// The kinds of files that may be lost completely, because no acknowledgement depends on them.
-pub const COPIES: [&str; 2] = ["audit", "segment"];
+/// The kinds of files that may be lost completely, because a start notices what is missing.
+pub const COPIES: [&str; 3] = ["audit", "segment", "snapshot"];
 /// Audit segments of the warm tier. They only exist if a plan shortens their age, so swarms do not
 /// draw them.
 pub const WARM: &str = "warm";

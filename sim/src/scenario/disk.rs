@@ -158,6 +158,14 @@ pub const SCENARIOS: &[Scenario] = &[
         build: |seed| PlanBuilder::three(seed).each(3, 9_000, 5_000, 700, |_| rot(1, "snapshot")).done(),
     },
     Scenario {
+        name: "snapshots-vanish",
+        what: "Snapshots are gone from one node, whose log no longer has the entries that they covered.",
+        expected: Expected::Good,
+        seen: &[MANGLED, "a damaged replica got the snapshot of another"],
+        bounds: LONG,
+        build: |seed| PlanBuilder::three(seed).each(3, 9_000, 5_000, 700, |_| vanished(1, "snapshot")).done(),
+    },
+    Scenario {
         name: "disk-replaced",
         what: "A machine comes back with an empty disk, and its replicas begin new incarnations.",
         expected: Expected::Good,
