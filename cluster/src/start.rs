@@ -387,10 +387,8 @@ impl Starter {
         let topology = self.handles.topology.now();
         let before = topology.placement(group).map_or(0, Placement::incarnations_before);
         let heard_of = survey.replica.map_or(0, incarnation_of).max(before);
-        let replica = identity.begin(group, heard_of);
         identity.cluster_id = self.handles.membership.cluster_id.get().copied();
-        identity.save(&self.handles.env.disk).await?;
-        Ok(replica)
+        identity.update(&self.handles.env.disk, |identity| identity.begin(group, heard_of)).await
     }
 
     fn snapshot_store(&self, group: GroupId, barrier: SealBarrier) -> SnapshotStore {

@@ -120,6 +120,15 @@ impl Identity {
     pub async fn save(&self, disk: &Arc<dyn Disk>) -> io::Result<()> {
         FILE.write(&**disk, self).await
     }
+
+    /// Makes a change that counts only once it is durable. After an error, nothing has changed here.
+    pub async fn update<T>(&mut self, disk: &Arc<dyn Disk>, change: impl FnOnce(&mut Self) -> T) -> io::Result<T> {
+        let mut next = self.clone();
+        let result = change(&mut next);
+        next.save(disk).await?;
+        *self = next;
+        Ok(result)
+    }
 }
 
 #[cfg(test)]
@@ -145,6 +154,21 @@ mod tests {
         assert!(read.is_lost(GroupId::CONTROL) && !read.is_lost(GroupId::META));
         let why = Identity::load(&disk, NodeId(3), &keyring(1)).await.expect_err("another's").to_string();
         assert!(why.contains("the data is of node 2"), "{why}");
+    }
+
+    #[tokio::test]
+    async fn an_incarnation_that_was_not_saved_has_not_begun() {
+        let memory = MemoryDisk::new();
+        let disk: Arc<dyn Disk> = Arc::new(memory.clone());
+        let mut identity = Identity::load(&disk, NodeId(2), &keyring(1)).await.expect("a new directory");
+        let begin = |identity: &mut Identity| identity.begin(GroupId::META, 0);
+        memory.fail_syncs(true);
+        identity.update(&disk, begin).await.expect_err("the sync fails");
+        assert_eq!(identity.replica(GroupId::META), None);
+        memory.fail_syncs(false);
+        let replica = identity.update(&disk, begin).await.expect("saved");
+        assert_eq!(identity.replica(GroupId::META), Some(replica));
+        assert_eq!(Identity::load(&disk, NodeId(2), &keyring(1)).await.expect("its own"), identity);
     }
 
     #[tokio::test]
