@@ -244,6 +244,10 @@ impl Starter {
                 Ok(found) => break found,
                 Err(error) => self.pause_after(group, error.to_string()).await,
             }
+            // The next attempt does not see a file whose removal was not synced.
+            while let Err(fault) = settle_directories(&self.handles.env).await {
+                self.pause_after(group, fault.0).await;
+            }
         };
         self.run(group, replica, log, false).await;
     }

@@ -174,6 +174,8 @@ impl Starter {
         }
         self.handles.reader.texts.remove_log(log).await?;
         self.handles.keys.ring_keys.forget(group).await?;
+        // An earlier attempt may have removed files, and failed to sync that.
+        super::settle_directories(&self.handles.env).await?;
         nethical_env::pass(&*self.handles.env.clock, "leave.deleted").await;
         if self.handles.topology.was_dropped(group) {
             sometimes!(true, "a node deleted a partition that was given up");
