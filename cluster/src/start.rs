@@ -515,7 +515,11 @@ async fn restart_stopped(starter: &Arc<Starter>) {
         sometimes!(true, "a replica whose core had stopped was started again");
         tracing::error!(partition = %id, "the replica's core has stopped; it is started again from its log");
         starter.handles.replicas.starting.lock().insert(id, "is starting again".to_owned());
-        starter.handles.replicas.end_replica(id).await;
-        starter.handles.env.scope.spawn(starter.clone().run(id, group.replica(), group.log().clone(), true));
+        let (own, replica, log) = (starter.clone(), group.replica(), group.log().clone());
+        // The end may wait for the disk, which must not delay the rounds of other groups.
+        starter.handles.env.scope.spawn(async move {
+            own.handles.replicas.end_replica(id).await;
+            own.run(id, replica, log, true).await;
+        });
     }
 }

@@ -415,6 +415,7 @@ impl Group {
     /// Stops the replica and waits for its tasks.
     pub async fn stop(&self) {
         let _ = self.inner.raft.shutdown().await;
+        self.inner.snapshot_store.close().await;
     }
 }
 

@@ -36,10 +36,17 @@ pub struct SnapshotStore {
     pool: Arc<dyn BlockingPool>,
     group: GroupId,
     barrier: SealBarrier,
-    /// Last position covered by the newest snapshot written. Locked while the file is written.
-    newest: Arc<tokio::sync::Mutex<Option<LogId>>>,
+    /// Locked while the file is written.
+    writer: Arc<tokio::sync::Mutex<WriterState>>,
     /// Size of the file that was last read or written.
     bytes: Arc<AtomicU64>,
+}
+
+#[derive(Default)]
+struct WriterState {
+    /// Last position covered by the newest snapshot written.
+    newest: Option<LogId>,
+    is_closed: bool,
 }
 
 impl SnapshotStore {
@@ -52,7 +59,7 @@ impl SnapshotStore {
         group: GroupId,
         barrier: SealBarrier,
     ) -> Self {
-        Self { disk, clock, pool, group, barrier, newest: Arc::default(), bytes: Arc::default() }
+        Self { disk, clock, pool, group, barrier, writer: Arc::default(), bytes: Arc::default() }
     }
 
     /// The node's clock.
@@ -94,8 +101,11 @@ impl SnapshotStore {
     /// Writes a snapshot unless a newer one exists. While a local snapshot waits for the segment
     /// writer, a leader's newer one may arrive, and the log before that one is gone.
     async fn write(&self, last: Option<LogId>, file: Bytes) -> io::Result<()> {
-        let mut newest = self.newest.lock().await;
-        if *newest > last {
+        let mut writer = self.writer.lock().await;
+        if writer.is_closed {
+            return Err(io::Error::other("the replica has stopped"));
+        }
+        if writer.newest > last {
             sometimes!(true, "a snapshot came too late to be the newest");
             return Ok(());
         }
@@ -105,10 +115,16 @@ impl SnapshotStore {
         nethical_env::write_temporary(&*self.disk, "snap", &self.name(), file).await?;
         nethical_env::pass(&*self.clock, "snapshot.rename").await;
         nethical_env::rename_temporary(&*self.disk, "snap", &self.name()).await?;
-        *newest = last;
+        writer.newest = last;
         self.bytes.store(bytes, Ordering::Relaxed);
         nethical_env::pass(&*self.clock, "snapshot.written").await;
         Ok(())
+    }
+
+    /// Waits for a write in progress, and refuses later ones. openraft does not end the task that
+    /// builds a snapshot with its core, and the file may belong to the next core by then.
+    pub(crate) async fn close(&self) {
+        self.writer.lock().await.is_closed = true;
     }
 
     /// Last index that a restarted replica still has, in its `log` or in its snapshot: a leader's
@@ -249,6 +265,20 @@ mod tests {
             assert_eq!(snapshot_store.last_index(Some(&log)).await.expect("it reads"), Some(last));
         }
         assert_eq!(snapshot_store.last_index(None).await.expect("it reads"), Some(0));
+    }
+
+    #[tokio::test]
+    async fn a_stopped_core_does_not_replace_the_snapshot_of_the_next_one() {
+        let disk = Arc::new(MemoryDisk::new());
+        let barrier: SealBarrier = Arc::new(|_| Box::pin(async { Ok(()) }));
+        let [stopped, next] = [(); 2].map(|()| {
+            SnapshotStore::new(disk.clone(), Arc::new(NoClock), Arc::new(InlinePool), GroupId(3), barrier.clone())
+        });
+        stopped.close().await;
+        next.save(&of(89), 0).await.expect("it is written");
+        stopped.save(&of(86), 0).await.expect_err("its core has stopped");
+        let found = next.load().await.expect("it reads").expect("it is there");
+        assert_eq!(found.meta.last_log_id, of(89).meta.last_log_id);
     }
 
     #[tokio::test]
