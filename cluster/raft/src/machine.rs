@@ -9,6 +9,7 @@ use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
+use openraft::storage::RaftSnapshotBuilder;
 use parking_lot::Mutex;
 
 use nethical_env;
@@ -152,10 +153,18 @@ impl openraft::storage::RaftStateMachine<Types> for Adapter {
     }
 
     async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot>, io::Error> {
-        match self.restored.upgrade() {
-            Some(found) => Ok(Some(Snapshot { meta: found.meta.clone(), snapshot: found.snapshot.clone() })),
-            None => self.snapshot_store.load().await,
+        if let Some(found) = self.restored.upgrade() {
+            return Ok(Some(Snapshot { meta: found.meta.clone(), snapshot: found.snapshot.clone() }));
         }
+        let had_one = self.snapshot_store.bytes() > 0;
+        let why = match self.snapshot_store.load().await {
+            Ok(None) if had_one => "its file is missing".to_owned(),
+            Err(error) if error.kind() == io::ErrorKind::InvalidData => error.to_string(),
+            other => return other,
+        };
+        // An error would stop the core, and with it the only whole copy of the state on this node.
+        tracing::error!(%why, "a snapshot is written again from the state in memory");
+        self.get_snapshot_builder().await.build_snapshot().await.map(Some)
     }
 }
 
@@ -167,7 +176,7 @@ pub struct Builder {
     meta: SnapshotMeta,
 }
 
-impl openraft::storage::RaftSnapshotBuilder<Types> for Builder {
+impl RaftSnapshotBuilder<Types> for Builder {
     type SnapshotData = SnapshotData;
 
     async fn build_snapshot(&mut self) -> Result<Snapshot, io::Error> {
@@ -176,5 +185,63 @@ impl openraft::storage::RaftSnapshotBuilder<Types> for Builder {
         let snapshot = Snapshot { meta: self.meta.clone(), snapshot: body };
         self.snapshot_store.save(&snapshot, self.leaves).await?;
         Ok(snapshot)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use nethical_env::InlinePool;
+    use nethical_env::clock::RealClock;
+    use nethical_fakes::MemoryDisk;
+    use nethical_protocol::ids::GroupId;
+    use openraft::storage::RaftStateMachine;
+
+    use super::*;
+    use crate::snapshot::SealBarrier;
+    use crate::types::log_id;
+
+    /// A machine whose state is all of its payloads.
+    struct Concatenation(Vec<u8>);
+
+    impl Machine for Concatenation {
+        fn apply(&mut self, _: u64, _: u64, payload: &Bytes, _: bool) -> Result<Reply, Fault> {
+            self.0.extend_from_slice(payload);
+            Ok(Reply::default())
+        }
+
+        fn snapshot(&mut self) -> SnapshotEncoder {
+            let state = self.0.clone();
+            Box::new(|| Ok(state))
+        }
+
+        fn restore(&mut self, bytes: &[u8]) -> Result<(), Fault> {
+            self.0 = bytes.to_vec();
+            Ok(())
+        }
+
+        fn passed(&mut self, _: u64, _: u64) {}
+    }
+
+    #[tokio::test]
+    async fn a_snapshot_that_is_lost_while_the_replica_runs_is_written_again() {
+        const FILE: &str = "snap/3.snap";
+        let disk = MemoryDisk::new();
+        let barrier: SealBarrier = Arc::new(|_| Box::pin(async { Ok(()) }));
+        let clock = Arc::new(RealClock::new());
+        let store = SnapshotStore::new(Arc::new(disk.clone()), clock, Arc::new(InlinePool), GroupId(3), barrier);
+        let machine = Arc::new(Mutex::new(Concatenation(Vec::new())));
+        let (mut adapter, _) = Adapter::open(machine, store.clone()).await.expect("a new replica");
+        assert!(adapter.get_current_snapshot().await.expect("it reads").is_none(), "there never was one");
+
+        let meta = SnapshotMeta { last_log_id: Some(log_id(1, 7)), last_membership: StoredMembership::default() };
+        adapter.install_snapshot(&meta, Arc::new(b"state".to_vec())).await.expect("it is written");
+        let losses: [fn(&MemoryDisk) -> bool; 2] = [|disk| disk.vanish(FILE), |disk| disk.flip(FILE, 30, 1)];
+        for lose in losses {
+            assert!(lose(&disk) && !matches!(store.load().await, Ok(Some(_))));
+            for found in [adapter.get_current_snapshot().await, store.load().await] {
+                let found = found.expect("it reads").expect("it is there");
+                assert_eq!((found.meta.last_log_id, &found.snapshot[..]), (meta.last_log_id, &b"state"[..]));
+            }
+        }
     }
 }
