@@ -94,6 +94,11 @@ impl Starter {
                 if covered >= purged {
                     return Ok(None);
                 }
+                // A salvage could never be repaired, and would hide a file that is put back.
+                if self.handles.topology.other_holders(group).is_empty() {
+                    let next = format!("put snap/{group}.snap back, or restore from a backup");
+                    return Err(io::Error::other(format!("its snapshot is missing, and has no other copy: {next}")));
+                }
                 tracing::error!(partition = %group, ?covered, ?purged, "a snapshot is missing; the replica is repaired");
             }
         }
