@@ -139,8 +139,12 @@ impl Salvage {
     /// The commands from an index on, up to the first entry that is missing or in doubt.
     ///
     /// # Errors
-    /// Fails if an entry cannot be decoded.
+    /// Fails if an entry cannot be decoded, or if `first` is 0 and the log has lost its beginning:
+    /// no commands would pass for a group in which nothing has happened.
     pub fn commands(&self, first: u64) -> io::Result<Vec<Command>> {
+        if first == 0 && self.entries.first().map_or(self.committed.is_some(), |entry| entry.id.index > 0) {
+            return Err(io::Error::other("it has neither a snapshot nor the beginning of its log"));
+        }
         let (mut commands, mut next) = (Vec::new(), first);
         for run in self.inventory(ReplicaId(0)).runs.into_iter().filter(|run| run.last >= first) {
             if run.first > next || (next > first && run.previous_term.is_none()) {

@@ -49,6 +49,15 @@ fn only_the_damaged_entries_are_fetched_although_every_replica_is_damaged() {
 }
 
 #[test]
+fn a_log_without_its_beginning_gives_no_commands_from_the_start() {
+    let salvage = |steps| Salvage::of_steps(steps).unwrap().remove(&GROUP).unwrap_or_default();
+    assert_eq!(salvage(entries(1, 5..9)).commands(5).unwrap().len(), 4);
+    assert!(salvage(entries(1, 5..9)).commands(0).is_err());
+    assert!(salvage(vec![Step::Committed(GROUP, id(1, 8).to_bytes())]).commands(0).is_err());
+    assert!(salvage(Vec::new()).commands(0).unwrap().is_empty());
+}
+
+#[test]
 fn a_gap_may_hide_that_an_entry_was_replaced() {
     let damaged = inventory(1, &[entries(1, 0..4), vec![Step::Gap], entries(3, 4..6)]);
     let whole = inventory(2, &[entries(1, 0..3), entries(2, 3..4), entries(3, 4..6)]);
