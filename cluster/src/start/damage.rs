@@ -95,7 +95,8 @@ impl Starter {
                     return Ok(None);
                 }
                 // A salvage could never be repaired, and would hide a file that is put back.
-                if self.handles.topology.other_holders(group).is_empty() {
+                let topology = &self.handles.topology;
+                if topology.other_holders(group).is_empty() && !topology.was_dropped(group) {
                     let next = format!("put snap/{group}.snap back, or restore from a backup");
                     return Err(io::Error::other(format!("its snapshot is missing, and has no other copy: {next}")));
                 }
