@@ -6,6 +6,7 @@
 
 use std::io;
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
@@ -20,6 +21,10 @@ use super::snapshot::SnapshotStore;
 use super::types::{
     EntryPayload, LogId, Reply, Snapshot, SnapshotData, SnapshotMeta, StoredMembership, Types, term_of,
 };
+
+/// Longest wait for the segment writer when a lost snapshot is written again. Nothing is applied
+/// meanwhile, and a replica that still copies its audit log may need much longer.
+const REWRITE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Encodes a copy of a group's state as checksummed bytes. It runs on the blocking pool, while the
 /// machine applies further entries.
@@ -164,7 +169,9 @@ impl openraft::storage::RaftStateMachine<Types> for Adapter {
         };
         // An error would stop the core, and with it the only whole copy of the state on this node.
         tracing::error!(%why, "a snapshot is written again from the state in memory");
-        self.get_snapshot_builder().await.build_snapshot().await.map(Some)
+        let mut builder = self.get_snapshot_builder().await;
+        self.snapshot_store.await_leaves(builder.leaves, REWRITE_TIMEOUT).await?;
+        builder.build_snapshot().await.map(Some)
     }
 }
 

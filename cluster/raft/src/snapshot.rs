@@ -6,6 +6,7 @@
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -89,6 +90,12 @@ impl SnapshotStore {
         self.write(found.meta.last_log_id, file).await?;
         sometimes!(true, "a snapshot was written");
         Ok(())
+    }
+
+    /// Waits until [`Self::save`] need not wait for these `leaves`. Fails after `limit`.
+    pub(crate) async fn await_leaves(&self, leaves: u64, limit: Duration) -> io::Result<()> {
+        let late = || io::Error::new(io::ErrorKind::TimedOut, format!("audit segments lack some of {leaves} leaves"));
+        nethical_env::timeout(&*self.clock, limit, (self.barrier)(leaves)).await.ok_or_else(late)?
     }
 
     /// Saves a snapshot received from a leader. Its audit leaves are copied separately; until then
@@ -219,8 +226,6 @@ pub fn decode(bytes: &[u8]) -> Result<Snapshot, String> {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use nethical_env::InlinePool;
     use nethical_fakes::MemoryDisk;
 
