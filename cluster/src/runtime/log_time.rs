@@ -6,7 +6,8 @@
 //! lead if its wall clock deviates from a quorum's median by more than ε.
 //!
 //! Only a restore sets log time back, so several nodes take a large step forward only
-//! after an operator's word. A lone node, such as a laptop's, follows its clock at once.
+//! after an operator's word. A lone node, such as a laptop's, follows its clock at once. So does a
+//! term that began behind the only other known clock, once a quorum agrees with the corrected one.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -202,9 +203,8 @@ pub struct Stamp {
     last_ns: u64,
     estimate_ns: u64,
     at: Duration,
-    /// Says if the node is the cluster's only one. Log time then follows a wall clock that jumps
-    /// ahead: monotonic time stands still while a machine sleeps.
-    pub is_alone: Box<dyn Fn() -> bool + Send + Sync>,
+    /// Says if log time may follow a wall clock that has jumped ahead. Asked only after such a jump.
+    pub may_step: Box<dyn Fn() -> bool + Send + Sync>,
 }
 
 impl Stamp {
@@ -220,7 +220,7 @@ impl Stamp {
             );
             return Err(Problem::new(Code::ClockUncertain, detail).retry_after_ms(ahead_ms));
         }
-        Ok(Self { last_ns, estimate_ns: base_ns, at: clock.now(), is_alone: Box::new(|| false) })
+        Ok(Self { last_ns, estimate_ns: base_ns, at: clock.now(), may_step: Box::new(|| false) })
     }
 
     /// Next timestamp in nanoseconds since 1970. Always greater than all before.
@@ -241,7 +241,7 @@ impl Stamp {
         let pull = (elapsed * SLEW_PPM / 1_000_000).min(u128::from(wall_ns).abs_diff(straight));
         let slewed = if u128::from(wall_ns) > straight { straight + pull } else { straight - pull };
         self.estimate_ns = u64::try_from(slewed).unwrap_or(u64::MAX);
-        if is_far(i128::from(wall_ns.saturating_sub(self.estimate_ns))) && (self.is_alone)() {
+        if is_far(i128::from(wall_ns.saturating_sub(self.estimate_ns))) && (self.may_step)() {
             self.estimate_ns = wall_ns;
         }
     }
@@ -351,7 +351,7 @@ mod tests {
     #[test]
     fn a_lone_node_follows_its_clock_after_a_sleep_but_never_back() {
         let mut stamp =
-            Stamp { last_ns: 0, estimate_ns: 1_000_000_000, at: Duration::ZERO, is_alone: Box::new(|| true) };
+            Stamp { last_ns: 0, estimate_ns: 1_000_000_000, at: Duration::ZERO, may_step: Box::new(|| true) };
         assert_eq!(stamp.next(&Still(Duration::from_secs(1), 28_800_000_000_000)), 28_800_000_000_000);
         assert_eq!(stamp.next(&Still(Duration::from_secs(2), 5)), 28_800_999_500_000);
     }
@@ -359,7 +359,7 @@ mod tests {
     #[test]
     fn a_wall_jump_within_a_term_has_no_effect_beyond_the_slew() {
         let mut stamp =
-            Stamp { last_ns: 0, estimate_ns: 1_000_000_000, at: Duration::ZERO, is_alone: Box::new(|| false) };
+            Stamp { last_ns: 0, estimate_ns: 1_000_000_000, at: Duration::ZERO, may_step: Box::new(|| false) };
         stamp.advance(Duration::from_secs(1), 3_600_000_000_000);
         assert_eq!(stamp.estimate_ns, 2_000_500_000, "one second and 500 ppm of it");
         stamp.advance(Duration::from_secs(2), 0);
