@@ -2,14 +2,18 @@
 //! reliable.
 //!
 //! Within a term, the time is max(last + 1 ns, base + monotonic elapsed). It is adjusted towards
-//! the wall clock by at most 500 ppm, so jumps of the wall clock have no effect. A node may not
+//! the wall clock by at most 500 ppm, so a jump of the wall clock is not followed. A node may not
 //! lead if its wall clock deviates from a quorum's median by more than ε.
 //!
+//! There are two exceptions. A lone node, such as a laptop's, follows its clock forward, because
+//! monotonic time stands still during sleep. And a term whose clock no majority has confirmed may
+//! have begun behind, so it steps forward once, at the first entry for which a majority agrees.
+//!
 //! Only a restore sets log time back, so several nodes take a large step forward only
-//! after an operator's word. A lone node, such as a laptop's, follows its clock at once. So does a
-//! term that began behind the only other known clock, once a quorum agrees with the corrected one.
+//! after an operator's word.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -72,7 +76,11 @@ impl ClockMonitor {
 
     /// Fails if this node's clock is so far ahead of log time that all clocks may be wrong.
     pub fn check_gap(&self, clock: &dyn Clock, cluster_nodes: usize) -> Result<(), Problem> {
-        let (latest_ns, wall_ns) = (self.latest_ns.load(Ordering::Relaxed), clock.wall_ns());
+        self.check_gap_to(clock.wall_ns(), cluster_nodes)
+    }
+
+    fn check_gap_to(&self, wall_ns: u64, cluster_nodes: usize) -> Result<(), Problem> {
+        let latest_ns = self.latest_ns.load(Ordering::Relaxed);
         if cluster_nodes <= 1
             || self.gap_max_ns == 0
             || latest_ns == 0
@@ -109,20 +117,27 @@ impl ClockMonitor {
             tracing::error!(median_ms, "this node's wall clock is off the majority's: it may not lead");
             return Err(off(median_ms));
         }
-        self.check_gap(clock, cluster_nodes).map(|()| walls.own_ns)
+        self.check_gap_to(walls.own_ns, cluster_nodes).map(|()| walls.own_ns)
     }
 
     /// Like [`ClockMonitor::base_ns`], but a quorum must agree with our clock. The median of an even
     /// number of clocks is the earlier one, so it never shows that ours is behind the only other.
     pub fn agreed_ns(&self, clock: &dyn Clock, cluster_nodes: usize) -> Result<u64, Problem> {
         let own_ns = self.base_ns(clock, cluster_nodes)?;
-        let ahead_ns = self.walls(clock, cluster_nodes).ahead_ns;
-        let agreeing = 1 + ahead_ns.values().filter(|ahead_ns| !is_far(**ahead_ns)).count();
+        let agreeing = self.walls(clock, cluster_nodes).agreeing();
         if !has_clock_quorum(agreeing, cluster_nodes) {
             let detail = format!("only {agreeing} of {cluster_nodes} clocks are known to agree with this node's");
             return Err(Problem::new(Code::ClockUncertain, detail).retry_after_ms(OFF_RETRY_MS));
         }
         Ok(own_ns)
+    }
+
+    /// Reads our clock, and returns that reading if more than half of all nodes agree with it. Unlike
+    /// for a quorum of clocks, one of two nodes is not enough.
+    fn majority_ns(&self, clock: &dyn Clock, cluster_nodes: usize) -> Option<u64> {
+        let walls = self.walls(clock, cluster_nodes);
+        let is_plausible = || self.check_gap_to(walls.own_ns, cluster_nodes).is_ok();
+        (walls.agreeing() > cluster_nodes / 2 && is_plausible()).then_some(walls.own_ns)
     }
 
     /// Says why this node cannot begin a term, if it knows too few clocks.
@@ -178,6 +193,11 @@ struct WallClocks {
 }
 
 impl WallClocks {
+    /// Number of clocks within ε of our own, including it.
+    fn agreeing(&self) -> usize {
+        1 + self.ahead_ns.values().filter(|ahead_ns| !is_far(**ahead_ns)).count()
+    }
+
     fn too_few(&self, cluster_nodes: usize) -> String {
         format!(
             "clocks of {} of {cluster_nodes} nodes are known; a new leader needs a majority",
@@ -203,14 +223,24 @@ pub struct Stamp {
     last_ns: u64,
     estimate_ns: u64,
     at: Duration,
-    /// Says if log time may follow a wall clock that has jumped ahead. Asked only after such a jump.
-    pub may_step: Box<dyn Fn() -> bool + Send + Sync>,
+    /// True once a majority of several nodes has agreed with this node's clock during the term.
+    is_confirmed: bool,
+    monitor: Arc<ClockMonitor>,
+    cluster_nodes: Box<dyn Fn() -> usize + Send + Sync>,
 }
 
 impl Stamp {
-    /// Begins a term. `last_ns` is the latest applied log time, `base_ns` comes from
-    /// [`ClockMonitor::base_ns`].
-    pub fn begin(last_ns: u64, base_ns: u64, clock: &dyn Clock) -> Result<Self, Problem> {
+    /// Begins a term. `last_ns` is the latest applied log time, and `cluster_nodes` returns the
+    /// current number of members. Fails with `clock-uncertain` if [`ClockMonitor::base_ns`] does, or
+    /// if log time is ahead of the clock.
+    pub fn begin(
+        last_ns: u64,
+        monitor: Arc<ClockMonitor>,
+        cluster_nodes: impl Fn() -> usize + Send + Sync + 'static,
+        clock: &dyn Clock,
+    ) -> Result<Self, Problem> {
+        monitor.note_past(last_ns);
+        let base_ns = monitor.base_ns(clock, cluster_nodes())?;
         let ahead_ms = last_ns.saturating_sub(base_ns) / 1_000_000;
         if ahead_ms > CLOCK_ERROR_MS_MAX {
             sometimes!(true, "log time was ahead of a new leader's clock");
@@ -220,12 +250,21 @@ impl Stamp {
             );
             return Err(Problem::new(Code::ClockUncertain, detail).retry_after_ms(ahead_ms));
         }
-        Ok(Self { last_ns, estimate_ns: base_ns, at: clock.now(), may_step: Box::new(|| false) })
+        let cluster_nodes = Box::new(cluster_nodes);
+        let mut stamp =
+            Self { last_ns, estimate_ns: base_ns, at: clock.now(), is_confirmed: false, monitor, cluster_nodes };
+        stamp.step_to_majority(clock);
+        Ok(stamp)
     }
 
     /// Next timestamp in nanoseconds since 1970. Always greater than all before.
     pub fn next(&mut self, clock: &dyn Clock) -> u64 {
-        self.advance(clock.now(), clock.wall_ns());
+        let (now, wall_ns) = (clock.now(), clock.wall_ns());
+        self.advance(now, wall_ns);
+        let is_behind = is_far(i128::from(wall_ns.saturating_sub(self.estimate_ns)));
+        if !self.is_confirmed || (is_behind && (self.cluster_nodes)() == 1) {
+            self.step_to_majority(clock);
+        }
         sometimes!(self.estimate_ns <= self.last_ns, "a stamp was clamped to rise");
         self.last_ns = match probe::planted("log-time-from-wall") {
             true => clock.wall_ns(),
@@ -241,8 +280,15 @@ impl Stamp {
         let pull = (elapsed * SLEW_PPM / 1_000_000).min(u128::from(wall_ns).abs_diff(straight));
         let slewed = if u128::from(wall_ns) > straight { straight + pull } else { straight - pull };
         self.estimate_ns = u64::try_from(slewed).unwrap_or(u64::MAX);
-        if is_far(i128::from(wall_ns.saturating_sub(self.estimate_ns))) && (self.may_step)() {
-            self.estimate_ns = wall_ns;
+    }
+
+    /// Catches up with a time on which a majority agrees. Slewing would need 83 days for an hour.
+    fn step_to_majority(&mut self, clock: &dyn Clock) {
+        let cluster_nodes = (self.cluster_nodes)();
+        let Some(majority_ns) = self.monitor.majority_ns(clock, cluster_nodes) else { return };
+        self.is_confirmed = cluster_nodes > 1;
+        if majority_ns > self.estimate_ns {
+            (self.estimate_ns, self.at) = (majority_ns, clock.now());
         }
     }
 }
@@ -350,19 +396,65 @@ mod tests {
 
     #[test]
     fn a_lone_node_follows_its_clock_after_a_sleep_but_never_back() {
-        let mut stamp =
-            Stamp { last_ns: 0, estimate_ns: 1_000_000_000, at: Duration::ZERO, may_step: Box::new(|| true) };
+        let mut stamp = Stamp::begin(0, Arc::default(), || 1, &Still(Duration::ZERO, 1_000_000_000)).unwrap();
         assert_eq!(stamp.next(&Still(Duration::from_secs(1), 28_800_000_000_000)), 28_800_000_000_000);
         assert_eq!(stamp.next(&Still(Duration::from_secs(2), 5)), 28_800_999_500_000);
     }
 
+    const SECOND_NS: u64 = 1_000_000_000;
+    const HOUR_NS: u64 = 3_600 * SECOND_NS;
+    const DAWN_NS: u64 = 1_700_000_000 * SECOND_NS;
+
+    /// Begins a term at [`DAWN_NS`] by the leader's clock, while its only known peer is ahead by this much.
+    fn term(cluster_nodes: usize, peer_ahead_ns: u64) -> Stamp {
+        let monitor = Arc::new(ClockMonitor::new(2 * 86_400));
+        monitor.probed(NodeId(2), DAWN_NS + peer_ahead_ns, Duration::ZERO, Duration::ZERO);
+        Stamp::begin(DAWN_NS - 1, monitor, move || cluster_nodes, &Still(Duration::ZERO, DAWN_NS)).unwrap()
+    }
+
+    /// Stamps an entry `second` seconds into a [`term`], after the two clocks were set ahead by these
+    /// amounts. Returns by how much log time is ahead then.
+    fn lead_ns(stamp: &mut Stamp, second: u64, own_ahead_ns: u64, peer_ahead_ns: u64) -> u64 {
+        let (now, straight_ns) = (Duration::from_secs(second), DAWN_NS + second * SECOND_NS);
+        stamp.monitor.probed(NodeId(2), straight_ns + peer_ahead_ns, now, now);
+        stamp.next(&Still(now, straight_ns + own_ahead_ns)) - straight_ns
+    }
+
     #[test]
     fn a_wall_jump_within_a_term_has_no_effect_beyond_the_slew() {
-        let mut stamp =
-            Stamp { last_ns: 0, estimate_ns: 1_000_000_000, at: Duration::ZERO, may_step: Box::new(|| false) };
-        stamp.advance(Duration::from_secs(1), 3_600_000_000_000);
-        assert_eq!(stamp.estimate_ns, 2_000_500_000, "one second and 500 ppm of it");
-        stamp.advance(Duration::from_secs(2), 0);
-        assert_eq!(stamp.estimate_ns, 3_000_000_000, "back by 500 ppm at most, never backwards");
+        let mut stamp = term(3, 0);
+        assert_eq!(lead_ns(&mut stamp, 1, HOUR_NS, HOUR_NS), 500_000, "500 ppm of a second");
+        let back_ns = stamp.next(&Still(Duration::from_secs(2), 0));
+        assert_eq!(back_ns, DAWN_NS + 2 * SECOND_NS, "back by 500 ppm at most, never backwards");
+    }
+
+    #[test]
+    fn a_term_that_began_behind_steps_once_to_the_time_of_a_majority() {
+        for cluster_nodes in [2, 3] {
+            let mut stamp = term(cluster_nodes, HOUR_NS);
+            assert_eq!(lead_ns(&mut stamp, 1, 0, HOUR_NS), 0, "either clock may be the wrong one");
+            assert_eq!(lead_ns(&mut stamp, 2, HOUR_NS / 2, HOUR_NS), 500_000, "one clock is no majority");
+            assert_eq!(lead_ns(&mut stamp, 3, HOUR_NS, HOUR_NS), HOUR_NS);
+            assert_eq!(lead_ns(&mut stamp, 4, 2 * HOUR_NS, 2 * HOUR_NS), HOUR_NS + 500_000);
+        }
+    }
+
+    #[test]
+    fn a_clock_that_is_corrected_gradually_leaves_log_time_within_the_allowed_error() {
+        let mut stamp = term(3, 480_000_000);
+        assert_eq!(lead_ns(&mut stamp, 1, 235_000_000, 480_000_000), 235_000_000);
+    }
+
+    #[test]
+    fn a_term_that_began_alone_steps_to_the_time_of_the_grown_cluster() {
+        let mut stamp = term(1, HOUR_NS);
+        stamp.cluster_nodes = Box::new(|| 2);
+        assert_eq!(lead_ns(&mut stamp, 1, 0, HOUR_NS), 0);
+        assert_eq!(lead_ns(&mut stamp, 2, HOUR_NS, HOUR_NS), HOUR_NS);
+    }
+
+    #[test]
+    fn a_term_that_began_behind_takes_no_step_that_needs_an_operators_word() {
+        assert_eq!(lead_ns(&mut term(3, HOUR_NS), 1, 72 * HOUR_NS, 72 * HOUR_NS), 500_000);
     }
 }

@@ -87,15 +87,8 @@ impl LeaderState {
     ) -> Result<Arc<Self>, Problem> {
         let clock = context.env.clock.clone();
         let last_ns = machine.lock().ledger.now_ns();
-        context.clock_monitor.note_past(last_ns);
-        let base = context.clock_monitor.base_ns(&*clock, context.topology.size())?;
-        let mut stamp = Stamp::begin(last_ns, base, &*clock)?;
-        let (topology, monitor, wall) = (context.topology.clone(), context.clock_monitor.clone(), clock.clone());
-        let is_agreed = move |nodes| monitor.agreed_ns(&*wall, nodes).is_ok();
-        let may_be_behind = !is_agreed(topology.size());
-        // Monotonic time stands still while a lone machine sleeps. And slewing would need 83 days
-        // for a clock that was an hour behind when the term began.
-        stamp.may_step = Box::new(move || topology.size() == 1 || (may_be_behind && is_agreed(topology.size())));
+        let topology = context.topology.clone();
+        let stamp = Stamp::begin(last_ns, context.clock_monitor.clone(), move || topology.size(), &*clock)?;
         let supervisor = supervisor::start(group.id())?;
         let proposer = Proposer::start(&context.env.scope, group.clone(), term, stamp, clock);
         let (actors, waiting, fetches, repeats, dry_runs, ended) = Default::default();
