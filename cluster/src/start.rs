@@ -4,7 +4,7 @@
 //! A group is bootstrapped only when all its initial nodes are ready. If a node finds no data but
 //! its peers know the group, its replica is lost and returns under a new id (ARCHITECTURE 5).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -22,6 +22,7 @@ use nethical_env::{Env, Fault, Objects};
 use nethical_protocol::ids::{GroupId, ReplicaId};
 use nethical_protocol::topology::{Placement, Topology};
 use nethical_protocol::{probe, sometimes};
+use nethical_raft::codec::VoteV1;
 use nethical_raft::group::{Group, GroupParts};
 use nethical_raft::log_store::LogStore;
 use nethical_raft::machine::Machine;
@@ -112,6 +113,8 @@ pub struct Starter {
     identity: tokio::sync::Mutex<Identity>,
     /// The logs that the start has found or repaired, without those that were dropped since.
     recovered: Mutex<BTreeMap<GroupId, RecoveredGroup>>,
+    /// The replicas of which the start has found no log, until they are recorded as lost.
+    without_log: Mutex<BTreeSet<GroupId>>,
 }
 
 /// Starts a node and returns its handles. Groups start in the background; `/readyz` reports when
@@ -177,8 +180,7 @@ async fn begin(
         handles.topology.set_bootstrap_record(record, &handles.options);
     }
     handles.env.transport.serve(handles.peer_service());
-    let identity = tokio::sync::Mutex::new(identity);
-    let starter = Arc::new(Starter { handles: handles.clone(), identity, recovered: Mutex::new(recovered) });
+    let starter = Arc::new(Starter::new(handles.clone(), identity, recovered));
     starter.start_placed();
     scope.spawn(starter.clone().follow_topology());
     for (name, kind, start) in MAINTENANCE {
@@ -233,6 +235,12 @@ async fn first_topology(
 }
 
 impl Starter {
+    fn new(handles: Arc<NodeHandles>, identity: Identity, recovered: BTreeMap<GroupId, RecoveredGroup>) -> Self {
+        let without_log = identity.live_groups().into_iter().filter(|group| !recovered.contains_key(group)).collect();
+        let (without_log, recovered) = (Mutex::new(without_log), Mutex::new(recovered));
+        Self { handles, identity: tokio::sync::Mutex::new(identity), recovered, without_log }
+    }
+
     async fn launch(self: Arc<Self>, group: GroupId) {
         // Until the node knows the bootstrap record, with the id of its cluster, it only runs the
         // meta group, which contains that record.
@@ -384,13 +392,25 @@ impl Starter {
             }
             None => {}
         }
+        self.begin_incarnation(group, &mut identity, survey.replica.map_or(0, incarnation_of)).await
+    }
+
+    /// Deletes a group's log and snapshot, and begins an incarnation with a number above `heard_of`.
+    async fn begin_incarnation(
+        &self,
+        group: GroupId,
+        identity: &mut Identity,
+        heard_of: u16,
+    ) -> std::io::Result<ReplicaId> {
+        let before = self.handles.topology.now().placement(group).map_or(0, Placement::incarnations_before);
+        let heard_of = heard_of.max(before);
+        // Raft's initial vote is durable before the incarnation is. A replica without a log has
+        // therefore lost it, and cannot pass for one that has never voted.
+        let vote = VoteV1 { term: 0, voted_for: identity.next_replica(group, heard_of).0, committed: false };
         self.handles.replicas.wal.forget_group(group);
-        self.handles.replicas.wal.flush().await?;
+        self.handles.replicas.wal.save_vote(group, vote.to_bytes()).await?;
         self.snapshot_store(group, no_barrier()).forget().await?;
         self.recovered.lock().remove(&group);
-        let topology = self.handles.topology.now();
-        let before = topology.placement(group).map_or(0, Placement::incarnations_before);
-        let heard_of = survey.replica.map_or(0, incarnation_of).max(before);
         identity.cluster_id = self.handles.membership.cluster_id.get().copied();
         identity.update(&self.handles.env.disk, |identity| identity.begin(group, heard_of)).await
     }

@@ -13,6 +13,7 @@ use nethical_env::{BlockingPool, Clock, Disk, Scope};
 use nethical_governance::command::{CommandV1, EntryV1, HeaderV1};
 use nethical_protocol::ids::{ControlRevision, GroupId, LogId, NodeId};
 use nethical_protocol::topology::Topology;
+use nethical_raft::codec::VoteV1;
 use nethical_raft::log_store::LogStore;
 use nethical_raft::repair::Salvage;
 use nethical_raft::snapshot::{SealBarrier, SnapshotStore};
@@ -231,6 +232,9 @@ impl Offline {
         for group in Salvage::groups(&*self.disk).await? {
             salvaged.insert(group, Salvage::load(&*self.disk, group).await.ok().flatten().unwrap_or_default());
         }
+        // A replica that has only its initial vote has nothing to save.
+        let is_initial = |vote: &[u8]| VoteV1::from_bytes(vote).is_ok_and(|vote| vote.term == 0);
+        recovered.groups.retain(|_, log| log.last_index.is_some() || !log.vote.as_deref().is_some_and(is_initial));
         recovered.groups.extend(salvaged.keys().map(|group| (*group, RecoveredGroup::default())));
         let survivor = Survivor {
             offline: self,

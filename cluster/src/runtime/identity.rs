@@ -97,13 +97,18 @@ impl Identity {
         self.lost.contains(&group)
     }
 
-    /// Begins a new incarnation of a replica. Its number is higher than all known ones.
-    pub fn begin(&mut self, group: GroupId, heard_of: u16) -> ReplicaId {
+    /// The id of a replica's next incarnation. Its number is higher than all known ones.
+    pub fn next_replica(&self, group: GroupId, heard_of: u16) -> ReplicaId {
         let own = self.incarnations.get(&group).copied().unwrap_or(0);
-        let incarnation = if probe::planted("life-used-again") { own.max(1) } else { own.max(heard_of) + 1 };
-        self.incarnations.insert(group, incarnation);
+        replica_id(self.node, if probe::planted("life-used-again") { own.max(1) } else { own.max(heard_of) + 1 })
+    }
+
+    /// Begins the incarnation of [`Identity::next_replica`].
+    pub fn begin(&mut self, group: GroupId, heard_of: u16) -> ReplicaId {
+        let replica = self.next_replica(group, heard_of);
+        self.incarnations.insert(group, incarnation_of(replica.0));
         self.lost.remove(&group);
-        replica_id(self.node, incarnation)
+        replica
     }
 
     /// The groups whose replica here has begun and is not lost.

@@ -18,6 +18,9 @@ use crate::start::{Starter, no_barrier};
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// Time after which a replica gives up its repair, if its group has a quorum without it.
 const REPAIR_TIMEOUT: Duration = Duration::from_secs(5);
+/// State of a replica whose log is missing.
+const LOG_MISSING: &str = "has no log, and waits for a quorum of other replicas. If there is none, see \
+                           docs/disasters.md";
 
 /// Opens the write-ahead log. A damaged one starts over: each replica then has a salvage, or is
 /// lost. Returns all groups of which the node has a log or a salvage.
@@ -59,6 +62,10 @@ impl Starter {
         let Some(replica) = identity.replica(group).filter(|_| !identity.is_lost(group)) else { return Ok(()) };
         drop(identity);
         let repaired = match self.salvage(group).await {
+            Ok(None) if self.without_log.lock().contains(&group) => {
+                self.await_quorum_of_others(group).await;
+                None
+            }
             Ok(None) => return Ok(()),
             Ok(Some(salvage)) => self.attempt_repairs(group, replica, salvage).await,
             Err(error) if error.kind() == io::ErrorKind::InvalidData => None,
@@ -72,7 +79,22 @@ impl Starter {
         }
         let mut identity = self.identity.lock().await;
         identity.lose(group);
+        self.without_log.lock().remove(&group);
         identity.save(&handles.env.disk).await
+    }
+
+    /// Waits until a group can do without a replica whose log is missing. Nothing is deleted before
+    /// that, because the log may only be on a volume that is not mounted.
+    async fn await_quorum_of_others(&self, group: GroupId) {
+        sometimes!(true, "a replica's log was missing");
+        tracing::error!(partition = %group, "the replica's log is missing");
+        while !self.handles.topology.was_dropped(group)
+            && !self.survey_peers(group, |_, _| true, None).await.is_confirmed
+        {
+            self.handles.replicas.starting.lock().insert(group, LOG_MISSING.to_owned());
+            self.handles.env.clock.sleep(RETRY_INTERVAL).await;
+        }
+        tracing::warn!(partition = %group, "the replica returns under a new id");
     }
 
     /// The salvage of a replica. A snapshot that is damaged, or missing behind a purged log, makes

@@ -267,6 +267,24 @@ fn slow_damage_to_the_logs_of_all_nodes_is_repaired_and_loses_nothing() {
 }
 
 #[test]
+#[ignore = "slow: restarts a cluster"]
+fn slow_a_replica_without_its_log_deletes_nothing_until_the_others_have_a_quorum() {
+    let mut zoo = Zoo::start("", None);
+    zoo.ok("nethical load --rps 100 --duration 2 --agents 30 --journal journal");
+    zoo.machines.kill("zoo");
+    zoo.ok("for node in 1 2 3; do mv zoo/node-$node/data/wal wal-$node; done");
+    zoo.machines.start("zoo", ALL);
+    zoo.until("nethical status", "has no log");
+    zoo.machines.kill("zoo");
+    assert!(!zoo.ok("cat zoo-?.log").contains("new id"));
+    zoo.ok("for node in 1 2; do rm -r zoo/node-$node/data/wal && mv wal-$node zoo/node-$node/data/wal; done");
+    zoo.machines.start("zoo", ALL);
+    zoo.until("nethical status -o json", HEALTHY);
+    zoo.ok("nethical audit compare journal && nethical audit verify");
+    assert!(zoo.ok("cat zoo-3.log").contains("new id") && !zoo.ok("cat zoo-[12].log").contains("new id"));
+}
+
+#[test]
 fn a_wrong_change_of_rules_is_reverted_and_orders_stay() {
     let mut zoo = Zoo::start("", None);
     zoo.ok("nethical limit set bank mails --lifetime 5 --key agent --tool mail");

@@ -53,7 +53,7 @@ fn vote(all: &[Inventory], last: Option<LogIdV1>) -> Option<VoteV1> {
             Some(own.vote.filter(|own| *own == vote).unwrap_or(for_self(vote.term)))
         }
         // Entry 0 has no leader, and nobody has voted yet.
-        (_, 0) => own.vote,
+        (_, 0) => own.vote.or(Some(for_self(0))),
         (_, term) => Some(for_self(term + 1)),
     }
 }
