@@ -24,7 +24,7 @@ use nethical_protocol::topology::{Placement, Topology};
 use nethical_protocol::{probe, sometimes};
 use nethical_raft::codec::VoteV1;
 use nethical_raft::group::{Group, GroupParts};
-use nethical_raft::log_store::LogStore;
+use nethical_raft::log_store::{LogStore, is_blank};
 use nethical_raft::machine::Machine;
 use nethical_raft::snapshot::{SealBarrier, SnapshotStore};
 use nethical_raft::wal::{OnFatal, RecoveredGroup};
@@ -113,7 +113,7 @@ pub struct Starter {
     identity: tokio::sync::Mutex<Identity>,
     /// The logs that the start has found or repaired, without those that were dropped since.
     recovered: Mutex<BTreeMap<GroupId, RecoveredGroup>>,
-    /// The replicas of which the start has found no log, until they are recorded as lost.
+    /// The replicas of which the start has not even found a vote, until they are repaired or lost.
     without_log: Mutex<BTreeSet<GroupId>>,
 }
 
@@ -235,8 +235,10 @@ async fn first_topology(
 }
 
 impl Starter {
-    fn new(handles: Arc<NodeHandles>, identity: Identity, recovered: BTreeMap<GroupId, RecoveredGroup>) -> Self {
-        let without_log = identity.live_groups().into_iter().filter(|group| !recovered.contains_key(group)).collect();
+    fn new(handles: Arc<NodeHandles>, identity: Identity, mut recovered: BTreeMap<GroupId, RecoveredGroup>) -> Self {
+        let lacks_vote = |group: &GroupId| recovered.get(group).is_none_or(|log| log.vote.is_none());
+        let without_log = identity.live_groups().into_iter().filter(lacks_vote).collect();
+        recovered.retain(|_, log| !is_blank(log));
         let (without_log, recovered) = (Mutex::new(without_log), Mutex::new(recovered));
         Self { handles, identity: tokio::sync::Mutex::new(identity), recovered, without_log }
     }

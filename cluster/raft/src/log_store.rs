@@ -62,6 +62,12 @@ struct Inner {
     cuts: u64,
 }
 
+/// True if a log has nothing but the initial vote, with which each replica begins.
+pub fn is_blank(log: &RecoveredGroup) -> bool {
+    let is_initial = |vote: &[u8]| VoteV1::from_bytes(vote).is_ok_and(|vote| vote.term == 0);
+    log.last_index.is_none() && log.purged.is_none() && log.vote.as_deref().is_some_and(is_initial)
+}
+
 impl LogStore {
     /// Creates the log of a group from the recovered state. Empty for a new group.
     pub fn new(wal: Wal, group: GroupId, found: Option<&RecoveredGroup>) -> io::Result<Self> {

@@ -75,6 +75,7 @@ impl Starter {
         if let Some(recovered) = repaired {
             sometimes!(true, "a damaged replica was repaired");
             self.recovered.lock().insert(group, recovered);
+            self.without_log.lock().remove(&group);
             return Salvage::remove(&*handles.env.disk, group).await;
         }
         let mut identity = self.identity.lock().await;
