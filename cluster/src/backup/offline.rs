@@ -13,8 +13,7 @@ use nethical_env::{BlockingPool, Clock, Disk, Scope};
 use nethical_governance::command::{CommandV1, EntryV1, HeaderV1};
 use nethical_protocol::ids::{ControlRevision, GroupId, LogId, NodeId};
 use nethical_protocol::topology::Topology;
-use nethical_raft::codec::VoteV1;
-use nethical_raft::log_store::LogStore;
+use nethical_raft::log_store::{LogStore, is_blank};
 use nethical_raft::repair::Salvage;
 use nethical_raft::snapshot::{SealBarrier, SnapshotStore};
 use nethical_raft::types::term_of;
@@ -232,9 +231,15 @@ impl Offline {
         for group in Salvage::groups(&*self.disk).await? {
             salvaged.insert(group, Salvage::load(&*self.disk, group).await.ok().flatten().unwrap_or_default());
         }
-        // A replica that has only its initial vote has nothing to save.
-        let is_initial = |vote: &[u8]| VoteV1::from_bytes(vote).is_ok_and(|vote| vote.term == 0);
-        recovered.groups.retain(|_, log| log.last_index.is_some() || !log.vote.as_deref().is_some_and(is_initial));
+        // A replica whose log is missing may still have its snapshot. A damaged identity must not
+        // keep the others from being saved.
+        let identity = identity::Identity::load(&self.disk, node, &self.keyring).await;
+        for group in identity.iter().flat_map(identity::Identity::live_groups) {
+            if !recovered.groups.contains_key(&group) {
+                salvaged.entry(group).or_default();
+            }
+        }
+        recovered.groups.retain(|_, log| !is_blank(log));
         recovered.groups.extend(salvaged.keys().map(|group| (*group, RecoveredGroup::default())));
         let survivor = Survivor {
             offline: self,
@@ -349,7 +354,7 @@ impl Survivor<'_> {
             source.with(|machine| machine.apply(term, index, &payload, false))?;
         }
         let is_damaged = salvage.is_some() || self.recovered.has_lost();
-        Ok((source, is_damaged.then(|| "the write-ahead log is damaged".to_owned())))
+        Ok((source, is_damaged.then(|| "the write-ahead log is damaged or missing".to_owned())))
     }
 }
 

@@ -277,6 +277,8 @@ fn slow_a_replica_without_its_log_deletes_nothing_until_the_others_have_a_quorum
     zoo.until("nethical status", "has no log");
     zoo.machines.kill("zoo");
     assert!(!zoo.ok("cat zoo-?.log").contains("new id"));
+    let (code, saved) = zoo.run("nethical backup save --config zoo/node-3/config.toml --to $BACKUP");
+    assert!(code != 0 && saved.contains("partition 1: "), "{saved}");
     zoo.ok("for node in 1 2; do rm -r zoo/node-$node/data/wal && mv wal-$node zoo/node-$node/data/wal; done");
     zoo.machines.start("zoo", ALL);
     zoo.until("nethical status -o json", HEALTHY);

@@ -142,7 +142,7 @@ impl Salvage {
     /// Fails if an entry cannot be decoded, or if `first` is 0 and the log has lost its beginning:
     /// no commands would pass for a group in which nothing has happened.
     pub fn commands(&self, first: u64) -> io::Result<Vec<Command>> {
-        if first == 0 && self.entries.first().map_or(self.committed.is_some(), |entry| entry.id.index > 0) {
+        if first == 0 && self.entries.first().is_none_or(|entry| entry.id.index > 0) {
             return Err(io::Error::other("it has neither a snapshot nor the beginning of its log"));
         }
         let (mut commands, mut next) = (Vec::new(), first);

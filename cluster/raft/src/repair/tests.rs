@@ -54,7 +54,7 @@ fn a_log_without_its_beginning_gives_no_commands_from_the_start() {
     assert_eq!(salvage(entries(1, 5..9)).commands(5).unwrap().len(), 4);
     assert!(salvage(entries(1, 5..9)).commands(0).is_err());
     assert!(salvage(vec![Step::Committed(GROUP, id(1, 8).to_bytes())]).commands(0).is_err());
-    assert!(salvage(Vec::new()).commands(0).unwrap().is_empty());
+    assert!(salvage(Vec::new()).commands(0).is_err());
 }
 
 #[test]
