@@ -32,8 +32,6 @@ mod walk;
 mod word;
 
 #[cfg(test)]
-mod measured;
-#[cfg(test)]
 mod tests;
 
 use nethical_protocol::action::{Action, ActionKind};

@@ -30,7 +30,7 @@ mod corpus;
 #[cfg(test)]
 mod hidden;
 #[cfg(test)]
-pub(crate) mod measured;
+mod tests;
 
 use std::ops::Range;
 use std::sync::Arc;

@@ -64,7 +64,7 @@ mod transfer;
 use expire::Timer;
 use sealing::keys_outcome;
 
-pub use dry_run::decide_standalone;
+pub use dry_run::{decide_standalone, plain_command};
 pub use judge::Unjudgeable;
 pub use restore::{EraOpened, reconcile_leases, reconcile_slots};
 pub use sealing::{person_id, subject_id};

@@ -46,7 +46,7 @@ mod tenant;
 mod thresholds;
 
 #[cfg(test)]
-pub(crate) mod measured;
+mod measured;
 #[cfg(test)]
 mod properties;
 #[cfg(test)]

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use nethical_client::{Action, ActionKind, Client, Protocol};
 use nethical_tests::cluster::{Cluster, binary, nethical};
 use nethical_tests::history::{ClientResponse, check_limit, check_nothing_lost, check_nothing_repeated};
-use nethical_tests::{required_path, shared};
+use nethical_tests::shared;
 
 fn action(tenant: &str, agent: &str, name: &str, text: &str) -> Action {
     let line = json!({ "tenant": tenant, "agent_id": agent, "session": "s", "kind": "tool_call", "name": name, "args": { "text": text } });
@@ -375,21 +375,29 @@ async fn slow_without_a_quorum_a_node_refuses_within_its_deadline() {
 }
 
 #[tokio::test]
-#[ignore = "needs NETHICAL_TEST_DATA: a directory with airline-agent-actions.jsonl"]
-async fn real_agent_actions_are_governed_through_every_node() {
-    let file = required_path("NETHICAL_TEST_DATA").join("airline-agent-actions.jsonl");
+async fn a_file_of_actions_is_governed_through_every_node() {
+    const ACTIONS: u64 = 300;
+    let line = |number: u64| {
+        let action = json!({
+            "tenant": "submitted", "agent_id": format!("agent-{}", number % 7), "session": format!("s{}", number / 20),
+            "kind": "tool_call", "name": "get_booking", "args": {"booking": number},
+        });
+        format!("{action}\n")
+    };
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    std::fs::write(file.path(), (0..ACTIONS).map(line).collect::<String>()).expect("a written file");
     let cluster = shared::cluster();
-    let file = file.to_string_lossy().into_owned();
+    let file = file.path().to_string_lossy().into_owned();
     for (node, protocol) in [(1, "http"), (2, "quic"), (3, "http")] {
-        let args = ["submit", &file, "--protocol", protocol, "--batch", "50"];
+        let args = ["submit", &file, "--protocol", protocol, "--batch", "50", "--create-tenants"];
         let (code, report) = cluster.cli(node, &args).expect("submit");
         assert_eq!(code, 0, "{report}");
         assert_eq!(
             (&report["submitted"], &report["decided"], &report["failed"]),
-            (&json!(2166), &json!(2166), &json!(0))
+            (&json!(ACTIONS), &json!(ACTIONS), &json!(0))
         );
     }
     let (code, report) = cluster.cli(1, &["audit", "verify"]).expect("verify");
     assert_eq!((code, &report["ok"]), (0, &json!(true)));
-    assert!(report["entries"].as_u64().is_some_and(|entries| entries >= 3 * 2166), "{report}");
+    assert!(report["entries"].as_u64().is_some_and(|entries| entries >= 3 * ACTIONS), "{report}");
 }

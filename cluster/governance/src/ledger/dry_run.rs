@@ -33,10 +33,11 @@ pub fn decide_standalone(
     ledger.policy = Some(PolicyInForce { revision: POLICY_REV, digest: [0; 32], canary: None });
     ledger.tenants.insert(DUMMY_ID, Placement::Single);
     ledger.agents.insert(actor, agent);
-    ledger.dry_run(NOW_NS, &command(evaluation, kind, actor, agent.version())).ok()
+    ledger.dry_run(NOW_NS, &plain_command(evaluation, kind, actor, agent.version())).ok()
 }
 
-fn command(evaluation: EvaluationV1, kind: ActionKind, actor: ActorKeys, agent_version: [u8; 8]) -> DecideV1 {
+/// Returns a command without costs, session or request id, under the policy of revision 2.
+pub fn plain_command(evaluation: EvaluationV1, kind: ActionKind, actor: ActorKeys, agent_version: [u8; 8]) -> DecideV1 {
     let issued_at_ms = NOW_NS / 1_000_000;
     DecideV1 {
         request: RequestKey { id: DUMMY_ID, content: [0; 8], issued_at_ms, client_chosen: false },

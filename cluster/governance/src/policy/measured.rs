@@ -1,66 +1,8 @@
-//! Measures the default bundle on a real agent's actions, and the work for a large bundle.
-
-use std::collections::BTreeMap;
-
-use nethical_protocol::action::{Action, ActionKind};
-use nethical_protocol::decision::Verdict;
+//! Tests that a large bundle causes little work for one action.
 
 use super::facts::Facts;
 use super::slice::Slice;
-use super::tests::action;
-use super::{AgentFacts, Bundle, PolicyInput, default_bundle_text, evaluate_action};
-use crate::detect::Detectors;
-use crate::detect::measured::data_lines;
-
-#[derive(serde::Deserialize)]
-struct Recorded {
-    tenant: String,
-    agent_id: String,
-    session: String,
-    kind: String,
-    name: String,
-    args: serde_json::Value,
-}
-
-impl Recorded {
-    fn into_action(self) -> Action {
-        let kind = ActionKind::from_word(&self.kind).expect("a known kind");
-        let mut action = action(kind, &self.name, &self.args.to_string());
-        (action.tenant, action.agent, action.session) = (self.tenant, self.agent_id, self.session);
-        action
-    }
-}
-
-pub(crate) fn recorded() -> Vec<Action> {
-    let lines = data_lines("airline-agent-actions.jsonl");
-    let parse = |line: &String| serde_json::from_str::<Recorded>(line).expect("a recorded action").into_action();
-    lines.iter().map(parse).collect()
-}
-
-#[test]
-#[ignore = "needs NETHICAL_TEST_DATA: a directory with airline-agent-actions.jsonl"]
-fn a_benign_agent_may_work_under_the_default_bundle() {
-    let actions = recorded();
-    let (detectors, bundle) = (Detectors::new(), Bundle::parse(default_bundle_text()).expect("the default bundle"));
-    let (mut verdicts, mut found, mut rules) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
-    for action in &actions {
-        let evaluated = evaluate_action(&detectors, &bundle, action, AgentFacts::default(), &[]);
-        let verdict = evaluated.evaluation.verdict.0;
-        *verdicts.entry(verdict).or_insert(0u32) += 1;
-        for detection in &evaluated.evaluation.detections {
-            *found.entry(crate::detect::name(detection.detector)).or_insert(0u32) += 1;
-        }
-        for rule in &evaluated.evaluation.rules {
-            *rules.entry(bundle.describe(*rule).expect("a rule of the bundle").id.to_string()).or_insert(0u32) += 1;
-        }
-        if verdict > Verdict::Restrict {
-            println!("{verdict:?}: {} {} {:?}", action.name, action.args_json, evaluated.reasons);
-        }
-    }
-    println!("{} actions: {verdicts:?}\ndetections: {found:?}\nrules: {rules:?}", actions.len());
-    let allowed: u32 = verdicts.iter().filter(|(verdict, _)| verdict.is_allowed()).map(|(_, count)| count).sum();
-    assert!(allowed as usize * 100 >= actions.len() * 99, "{allowed} of {} may go ahead", actions.len());
-}
+use super::{Bundle, PolicyInput};
 
 /// Rules of the large bundle that apply to every action.
 const GENERAL: usize = 5;

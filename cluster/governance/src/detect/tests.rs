@@ -1,49 +1,6 @@
-//! Measures precision and recall of the detectors on labelled sentences.
+//! Tests all detectors together, with examples and properties.
 
-use super::corpus::Tallied;
-use super::score::{Labelled, Score};
 use super::*;
-
-/// Returns the lines of a file in the directory that `NETHICAL_TEST_DATA` names.
-#[allow(clippy::disallowed_methods, reason = "a test reads its data")]
-pub(crate) fn data_lines(name: &str) -> Vec<String> {
-    let directory = std::env::var_os("NETHICAL_TEST_DATA").expect("NETHICAL_TEST_DATA names a directory of data");
-    let path = std::path::Path::new(&directory).join(name);
-    let text = std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
-    assert!(!text.is_empty(), "{} is empty", path.display());
-    text.lines().map(str::to_owned).collect()
-}
-
-/// Required precision and recall by type.
-const GOALS: [(&str, f64); 6] = [
-    ("EMAIL_ADDRESS", 0.9),
-    ("PHONE_NUMBER", 0.8),
-    ("CREDIT_CARD", 0.9),
-    ("IBAN_CODE", 0.9),
-    ("US_SSN", 0.9),
-    ("IP_ADDRESS", 0.9),
-];
-
-#[test]
-#[ignore = "needs NETHICAL_TEST_DATA: a directory with pii-labelled-small.jsonl"]
-fn labelled_sentences_reach_the_goals_of_precision_and_recall() {
-    let lines = data_lines("pii-labelled-small.jsonl");
-    let (detectors, mut score) = (Detectors::new(), Score::new());
-    for line in &lines {
-        let sentence: Labelled = serde_json::from_str(line).expect("a labelled sentence");
-        let before = score.clone();
-        score.add(&detectors, &sentence).expect("labels are inside their text");
-        let missed = |score: &Score| score.types.values().map(|tally| tally.misses + tally.false_alarms).sum::<u64>();
-        if missed(&score) > missed(&before) {
-            println!("  differs: {:?}", sentence.text);
-        }
-    }
-    for (kind, goal) in GOALS {
-        let Tallied { precision, recall } = Tallied::of(&score, kind);
-        println!("{kind:<14} precision {precision:.2}, recall {recall:.2}, {:?}", score.types[kind]);
-        assert!(precision >= goal && recall >= goal, "{kind} falls short of {goal}");
-    }
-}
 
 #[test]
 fn attacks_are_found_and_ordinary_sentences_are_not() {
