@@ -73,7 +73,7 @@ demo *args:
 bench what='' *args:
     case '{{what}}' in \
       audit) cargo bench --locked -p nethical-cluster --bench audit -- {{ if args == '' { '1000000' } else { args } }} ;; \
-      evaluation) cargo bench --locked -p nethical-governance --bench evaluation -- {{args}} ;; \
+      evaluation) cargo bench --locked -p nethical-policy --bench evaluation -- {{args}} ;; \
       sums) cargo bench --locked -p nethical-cluster --bench sums ;; \
       audit-10m) cargo bench --locked -p nethical-cluster --bench audit -- 10000000 ;; \
       *) cargo run --release --quiet -p nethical-tests --bin bench -- {{what}} {{args}} ;; \

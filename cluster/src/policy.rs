@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use hex::FromHex;
 
-use nethical_governance::policy::digest_of;
+use nethical_policy::digest_of;
 use nethical_protocol::api::*;
 use nethical_protocol::control::caller::Caller;
 use nethical_protocol::control::{ControlAck, TenantSpec};

@@ -10,6 +10,7 @@ mod word;
 pub mod action;
 pub mod api;
 pub mod control;
+pub mod danger;
 pub mod decision;
 pub mod error;
 pub mod fields;

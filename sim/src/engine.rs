@@ -2,7 +2,7 @@
 
 use std::sync::OnceLock;
 
-use nethical_governance::detect::Detectors;
+use nethical_analysis::detect::Detectors;
 
 pub mod clock;
 pub mod rng;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use nethical_governance::agent::AgentFacts;
+use nethical_ledger::agent::AgentFacts;
 use nethical_protocol::api::AgentView;
 use nethical_protocol::ids::{GroupId, NodeId};
 

@@ -15,7 +15,7 @@ use std::time::Duration;
 use futures::future::join_all;
 
 use nethical_env::run_blocking;
-use nethical_governance::agent::AgentKey;
+use nethical_ledger::agent::AgentKey;
 use nethical_protocol::control::caller::Caller;
 use nethical_protocol::control::{AgentHome, ControlAck, TenantSpec};
 use nethical_protocol::error::{Code, Problem};

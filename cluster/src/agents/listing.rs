@@ -12,7 +12,7 @@ use std::time::Duration;
 use hex::FromHex;
 
 use nethical_env::run_blocking;
-use nethical_governance::agent::{AgentFacts, AgentKey};
+use nethical_ledger::agent::{AgentFacts, AgentKey};
 use nethical_protocol::api::{AgentList, AgentQuery, AgentSort, ListedAgent};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{GroupId, KeyedId, NodeId};
@@ -199,18 +199,15 @@ fn place_in(sort: AgentSort, cursor: &str) -> Result<AgentPlaceV1, Problem> {
 
 #[cfg(test)]
 mod tests {
-    use nethical_governance::ledger::Ledger;
+    use nethical_ledger::ledger::Ledger;
     use nethical_protocol::ids::Slot;
 
     use super::*;
 
     fn agents() -> Vec<(AgentKey, AgentFacts)> {
         let (tenant, nobody) = (KeyedId([9; 16]), KeyedId::NONE);
-        let fresh = Ledger::new(2).agent_view(&nethical_governance::command::ActorKeys {
-            slot: Slot(0),
-            tenant,
-            agent: nobody,
-        });
+        let fresh =
+            Ledger::new(2).agent_view(&nethical_ledger::command::ActorKeys { slot: Slot(0), tenant, agent: nobody });
         let of = |agent: u8, risk, denied| {
             let key = AgentKey { slot: Slot(u16::from(agent)), tenant, agent: KeyedId([agent; 16]) };
             (key, AgentFacts { risk, denied, last_ns: u64::from(agent), ..fresh })

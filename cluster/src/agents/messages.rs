@@ -1,6 +1,6 @@
 //! Messages about agents.
 
-use nethical_governance::agent::{AgentFacts, AgentKey};
+use nethical_ledger::agent::{AgentFacts, AgentKey};
 use nethical_protocol::api::AgentSort;
 use nethical_protocol::control::TenantSpec;
 use nethical_protocol::decision::AgentStatus;

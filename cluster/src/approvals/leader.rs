@@ -9,9 +9,9 @@ use std::sync::Arc;
 
 use nethical_audit::leaf::{ApprovalLeaf, DecisionLeaf, LeafEvent, LeafV1};
 use nethical_audit_store::body::{ApprovalBodyV1, BodyV1};
-use nethical_governance::approval::{Approval, ApprovalKey};
-use nethical_governance::command::{ActorKeys, ApprovalDecisionV1, ApprovalScopeV1, CommonV1, HeaderV1};
-use nethical_governance::outcome::{ApprovalState, OutcomeV1};
+use nethical_ledger::approval::{Approval, ApprovalKey};
+use nethical_ledger::command::{ActorKeys, ApprovalDecisionV1, ApprovalScopeV1, CommonV1, HeaderV1};
+use nethical_ledger::outcome::{ApprovalState, OutcomeV1};
 use nethical_protocol::api::Reach;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::fields::{JsonFields, unknown};

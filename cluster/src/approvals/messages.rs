@@ -1,7 +1,7 @@
 //! Messages about approvals and people's decisions on them.
 
-use nethical_governance::approval::Approval;
-use nethical_governance::outcome::ApprovalState;
+use nethical_ledger::approval::Approval;
+use nethical_ledger::outcome::ApprovalState;
 use nethical_protocol::api::Reach;
 use nethical_protocol::ids::{ControlRevision, DecisionId, GroupId, KeyedId};
 

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use nethical_audit::leaf::{LeafEvent, LeafV1};
 use nethical_audit_store::body::BodyV1;
-use nethical_governance::approval::Approval;
-use nethical_governance::outcome::ApprovalState;
+use nethical_ledger::approval::Approval;
+use nethical_ledger::outcome::ApprovalState;
 use nethical_protocol::api::{ApprovalList, ApprovalQuery, ApprovalView, Reach, check_bytes, check_name};
 use nethical_protocol::control::caller::{Caller, forbidden};
 use nethical_protocol::error::{Code, Problem};

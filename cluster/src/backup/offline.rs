@@ -10,7 +10,7 @@ use serde::Serialize;
 use nethical_audit::keys::Keyring;
 use nethical_audit_store::AuditStore;
 use nethical_env::{BlockingPool, Clock, Disk, Scope};
-use nethical_governance::command::{CommandV1, EntryV1, HeaderV1};
+use nethical_ledger::command::{CommandV1, EntryV1, HeaderV1};
 use nethical_protocol::ids::{ControlRevision, GroupId, LogId, NodeId};
 use nethical_protocol::topology::Topology;
 use nethical_raft::log_store::{LogStore, is_blank};

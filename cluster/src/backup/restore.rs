@@ -13,8 +13,8 @@ use serde::Serialize;
 
 use nethical_audit_store::AuditStore;
 use nethical_audit_store::backup::Seed;
-use nethical_governance::command::{APPLY_VERSION, EntryV1};
-use nethical_governance::ledger::{EraOpened, Ledger, reconcile_leases, reconcile_slots};
+use nethical_ledger::command::{APPLY_VERSION, EntryV1};
+use nethical_ledger::ledger::{EraOpened, Ledger, reconcile_leases, reconcile_slots};
 use nethical_protocol::action::money;
 use nethical_protocol::control::{HoldScope, LimitKind, LimitSpec};
 use nethical_protocol::ids::{GroupId, LogId};

@@ -14,7 +14,7 @@ use sha2::{Digest, Sha256};
 
 use nethical_audit::keys;
 use nethical_env::{Lane, TransportError, timeout};
-use nethical_governance::policy::{Bundle, find_mistakes};
+use nethical_policy::{Bundle, find_mistakes};
 use nethical_protocol::control::caller::{Caller, forbidden};
 use nethical_protocol::control::{AckState, ControlAck, EraseSpec};
 use nethical_protocol::error::{Code, Problem};
@@ -396,7 +396,7 @@ pub async fn await_revision(client: &ControlClient, revision: ControlRevision) {
 
 #[cfg(test)]
 mod tests {
-    use nethical_governance::policy::default_bundle_text;
+    use nethical_policy::default_bundle_text;
     use nethical_protocol::ring::RingNode;
     use nethical_protocol::topology::{Change, MemberState};
 

@@ -9,7 +9,7 @@ use sha2::{Digest, Sha256};
 
 use nethical_audit::body;
 use nethical_env::timeout;
-use nethical_governance::command::{ApplyControlV1, CommandV1, HeaderV1};
+use nethical_ledger::command::{ApplyControlV1, CommandV1, HeaderV1};
 use nethical_protocol::control::{RevisedFact, TenantSpec};
 use nethical_protocol::ids::{ControlRevision, GroupId, NodeId};
 use nethical_protocol::limits::{ENTRY_BYTES_MAX, FRAME_BYTES_MAX};

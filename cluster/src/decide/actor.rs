@@ -12,8 +12,8 @@ use ractor::{Actor, ActorProcessingErr, ActorRef};
 
 use nethical_audit::leaf::{DecisionLeaf, LeafEvent};
 use nethical_env::run_blocking;
-use nethical_governance::command::ActorKeys;
-use nethical_governance::outcome::OutcomeV1;
+use nethical_ledger::command::ActorKeys;
+use nethical_ledger::outcome::OutcomeV1;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{DecisionId, Slot};
 use nethical_protocol::limits::STALE_RETRIES_MAX;

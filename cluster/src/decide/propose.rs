@@ -19,7 +19,7 @@ use rkyv::rancor::Error;
 use tokio::sync::mpsc;
 
 use nethical_env::{self, Clock, Scope};
-use nethical_governance::command::{APPLY_VERSION, CommandV1, EntryV1};
+use nethical_ledger::command::{APPLY_VERSION, CommandV1, EntryV1};
 use nethical_protocol::limits::{ENTRY_BYTES_MAX, ENTRY_COMMANDS_MAX, WAITING_PER_GROUP_MAX};
 use nethical_protocol::size::encoded_bytes;
 use nethical_protocol::{buggify, probe, sometimes};
@@ -232,7 +232,7 @@ impl Batch {
 
 #[cfg(test)]
 mod tests {
-    use nethical_governance::command::{ApplyControlV1, HeaderV1};
+    use nethical_ledger::command::{ApplyControlV1, HeaderV1};
     use nethical_protocol::control::{ControlFact, RevisedFact};
     use nethical_protocol::ids::{ControlRevision, KeyedId};
 

@@ -11,7 +11,7 @@ use parking_lot::{Mutex, RwLock};
 use nethical_audit_store::cold::state::ColdState;
 use nethical_audit_store::{AuditStore, drop_rule};
 use nethical_env::{self, timeout};
-use nethical_governance::command::{CommandV1, HeaderV1};
+use nethical_ledger::command::{CommandV1, HeaderV1};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{NodeId, ReplicaId};
 use nethical_protocol::sometimes;

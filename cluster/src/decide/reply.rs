@@ -8,14 +8,14 @@ use std::sync::Arc;
 
 use itertools::Itertools;
 
+use nethical_analysis::detect::taxonomy::{self, Taxonomy};
+use nethical_analysis::detect::{self};
 use nethical_audit::leaf::codec::FLAG_CANARY;
 use nethical_audit::leaf::{DecisionLeaf, LeafV1, ReservationLeaf, reason};
-use nethical_governance::agent::risk::{BLOCKED_SEVERITY, TERMINATED_SEVERITY};
-use nethical_governance::detect::taxonomy::{self, Taxonomy};
-use nethical_governance::detect::{self};
-use nethical_governance::outcome::{EndV1, RiskTier, Unapproved};
-use nethical_governance::policy::Deciding;
-use nethical_governance::scores::Class;
+use nethical_ledger::agent::risk::{BLOCKED_SEVERITY, TERMINATED_SEVERITY};
+use nethical_ledger::outcome::{EndV1, RiskTier, Unapproved};
+use nethical_ledger::scores::Class;
+use nethical_policy::Deciding;
 use nethical_protocol::action::money;
 use nethical_protocol::action::price::IN_FLIGHT;
 use nethical_protocol::api::EventType;

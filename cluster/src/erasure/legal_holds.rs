@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use nethical_governance::retention::grace_ns;
+use nethical_ledger::retention::grace_ns;
 use nethical_protocol::api::{LegalHoldView, RetentionView};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::ControlRevision;

@@ -1,6 +1,6 @@
 //! Messages about key-encryption keys and the progress of erasures.
 
-use nethical_governance::subject::ErasureState;
+use nethical_ledger::subject::ErasureState;
 
 use crate::runtime::message::message;
 

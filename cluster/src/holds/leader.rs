@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use nethical_audit::leaf::{LeafEvent, LeafV1};
 use nethical_audit_store::body::BodyV1;
-use nethical_governance::agent::release::Release;
-use nethical_governance::command::{HeaderV1, HoldCommandV1, RequestKey};
-use nethical_governance::outcome::OutcomeV1;
+use nethical_ledger::agent::release::Release;
+use nethical_ledger::command::{HeaderV1, HoldCommandV1, RequestKey};
+use nethical_ledger::outcome::OutcomeV1;
 use nethical_protocol::control::HoldScope;
 use nethical_protocol::control::caller::forbidden;
 use nethical_protocol::decision::AgentStatus;

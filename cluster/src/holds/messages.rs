@@ -1,7 +1,7 @@
 //! Messages about holds on agents, and about the decisions that an order matches.
 
 use nethical_audit::filter::Filter;
-use nethical_governance::agent::{AgentHold, AgentKey};
+use nethical_ledger::agent::{AgentHold, AgentKey};
 use nethical_protocol::control::HoldSpec;
 use nethical_protocol::ids::{ControlRevision, DecisionId, GroupId, KeyedId};
 

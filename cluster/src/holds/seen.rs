@@ -14,11 +14,11 @@ use std::time::Duration;
 use futures::stream::FuturesUnordered;
 use futures::{Stream, StreamExt};
 
+use nethical_analysis as analysis;
 use nethical_audit::filter::Filter;
 use nethical_audit_store::body::BodyV1;
 use nethical_audit_store::search::{Order, Search};
 use nethical_env::timeout;
-use nethical_governance::analysis;
 use nethical_protocol::action::Action;
 use nethical_protocol::control::{HoldScope, HoldSpec};
 use nethical_protocol::error::{Code, Problem};

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use itertools::Itertools;
 
-use nethical_governance::delivery::{CursorV1, FailureV1};
+use nethical_ledger::delivery::{CursorV1, FailureV1};
 use nethical_protocol::api::{
     ChannelAck, ChannelKind, ChannelList, ChannelRequest, ChannelSpec, ChannelTest, ChannelView, EventType,
     FailedDelivery, check_bytes,

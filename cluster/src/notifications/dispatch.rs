@@ -14,8 +14,8 @@ use futures::{FutureExt, StreamExt};
 use metrics::gauge;
 
 use nethical_env::timeout;
-use nethical_governance::command::HeaderV1;
-use nethical_governance::delivery::{CursorV1, WATCHER};
+use nethical_ledger::command::HeaderV1;
+use nethical_ledger::delivery::{CursorV1, WATCHER};
 use nethical_protocol::ids::{ControlRevision, LogId};
 
 use crate::decide::replica::PartitionReplica;

@@ -7,11 +7,11 @@ use std::collections::BTreeMap;
 use itertools::Itertools;
 use serde_json::{Value, json};
 
+use nethical_analysis::detect::redact::{Mode, Redactor};
+use nethical_analysis::text::normalise::Form;
 use nethical_audit::leaf::{LeafEvent, reason};
 use nethical_audit_store::body::BodyV1;
 use nethical_env::courier::Undelivered;
-use nethical_governance::detect::redact::{Mode, Redactor};
-use nethical_governance::text::normalise::Form;
 use nethical_protocol::action::money;
 use nethical_protocol::api::{EntryDetails, EventType};
 use nethical_protocol::control::Redaction;

@@ -7,8 +7,8 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use nethical_audit::leaf::{DecisionLeaf, LeafEvent, LeafV1, QuotaLeaf, reason};
-use nethical_governance::delivery::NoticeKind;
-use nethical_governance::outcome::ApprovalState;
+use nethical_ledger::delivery::NoticeKind;
+use nethical_ledger::outcome::ApprovalState;
 use nethical_protocol::api::EventType;
 use nethical_protocol::control::LimitKind;
 use nethical_protocol::decision::{AgentStatus, Obligation, Verdict};

@@ -1,6 +1,6 @@
 //! Messages about cursors and notices.
 
-use nethical_governance::delivery::{CursorV1, NoticeV1};
+use nethical_ledger::delivery::{CursorV1, NoticeV1};
 use nethical_protocol::ids::{ControlRevision, GroupId, LogId};
 
 use crate::runtime::message::message;

@@ -10,12 +10,12 @@ use std::time::Duration;
 
 use sha2::{Digest, Sha256};
 
-use nethical_governance::command::HeaderV1;
-use nethical_governance::correlate::Pattern;
-use nethical_governance::delivery::{NoticeKind, NoticeV1};
-use nethical_governance::outcome::ApprovalState;
-use nethical_governance::outcome::OutcomeV1;
-use nethical_governance::quota::whole::UsedV1;
+use nethical_ledger::command::HeaderV1;
+use nethical_ledger::correlate::Pattern;
+use nethical_ledger::delivery::{NoticeKind, NoticeV1};
+use nethical_ledger::outcome::ApprovalState;
+use nethical_ledger::outcome::OutcomeV1;
+use nethical_ledger::quota::whole::UsedV1;
 use nethical_protocol::api::{EventType, LimitUsage};
 use nethical_protocol::control::KeyPart;
 use nethical_protocol::error::Problem;

@@ -12,7 +12,7 @@ use futures::future::join_all;
 use metrics::counter;
 
 use nethical_env::courier::{Outlook, Undelivered};
-use nethical_governance::delivery::{CursorV1, FailureV1};
+use nethical_ledger::delivery::{CursorV1, FailureV1};
 use nethical_protocol::api::ChannelKind;
 use nethical_protocol::ids::LogId;
 use nethical_protocol::{probe, sometimes};

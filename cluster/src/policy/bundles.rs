@@ -4,8 +4,8 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use nethical_governance::policy::canary::Canary;
-use nethical_governance::policy::rule_count;
+use nethical_ledger::canary::Canary;
+use nethical_policy::rule_count;
 use nethical_protocol::api::{Agreement, CanaryView, KeptPolicy, PolicyList, PolicyView, VerdictCounts, VerdictPair};
 use nethical_protocol::decision::Verdict;
 use nethical_protocol::error::{Code, Problem};

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use nethical_analysis::detect::Detectors;
 use nethical_env::{run_blocking, timeout};
-use nethical_governance::detect::Detectors;
-use nethical_governance::outcome::RiskTier;
-use nethical_governance::policy::{AgentFacts, Bundle, Deciding, LocalTime, PolicyError, evaluate_action};
-use nethical_governance::quota::band::Band;
+use nethical_ledger::outcome::RiskTier;
+use nethical_ledger::quota::band::Band;
+use nethical_policy::{AgentFacts, Bundle, Deciding, LocalTime, PolicyError, evaluate_action};
 use nethical_protocol::action::{Action, ActionKind};
 use nethical_protocol::api::{PolicyCheck, PolicyDraft, PolicyProblem, TrialAction, check_bytes};
 use nethical_protocol::decision::{AgentStatus, Verdict};

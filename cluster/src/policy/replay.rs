@@ -13,7 +13,7 @@ use std::sync::Arc;
 use nethical_audit::leaf::codec::FLAG_CANARY;
 use nethical_audit::leaf::{DecisionLeaf, LeafEvent, LeafV1};
 use nethical_audit_store::body::BodyV1;
-use nethical_governance::policy::{AgentFacts, Bundle, Deciding, input};
+use nethical_policy::{AgentFacts, Bundle, Deciding, input};
 use nethical_protocol::api::{Flip, Lacking, ReplayPage, ReplayQuery};
 use nethical_protocol::control::Redaction;
 use nethical_protocol::decision::Verdict;

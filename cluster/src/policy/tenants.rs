@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use nethical_governance::policy::rule_count;
+use nethical_policy::rule_count;
 use nethical_protocol::api::{KeptPolicy, PolicyList, PolicyView};
 use nethical_protocol::error::{Code, Problem};
 

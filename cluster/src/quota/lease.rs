@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use futures::future::join_all;
 
-use nethical_governance::command::{CountersV1, HeaderV1, LeaseDemandV1, LeaseKey, LeaseTakeV1};
-use nethical_governance::outcome::{LeasePrefetchV1, OutcomeV1};
-use nethical_governance::quota::renewal::SCAN_INTERVAL_NS;
+use nethical_ledger::command::{CountersV1, HeaderV1, LeaseDemandV1, LeaseKey, LeaseTakeV1};
+use nethical_ledger::outcome::{LeasePrefetchV1, OutcomeV1};
+use nethical_ledger::quota::renewal::SCAN_INTERVAL_NS;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::sometimes;

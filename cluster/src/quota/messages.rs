@@ -1,7 +1,7 @@
 //! Messages about usage, leases and settlements.
 
-use nethical_governance::command::{CountersV1, LeaseDemandV1, LeaseKey, LeaseTakeV1};
-use nethical_governance::quota::whole::{TotalUsageV1, UsedV1};
+use nethical_ledger::command::{CountersV1, LeaseDemandV1, LeaseKey, LeaseTakeV1};
+use nethical_ledger::quota::whole::{TotalUsageV1, UsedV1};
 use nethical_protocol::decision::{ActionOutcome, Settlement};
 use nethical_protocol::ids::{DecisionId, GroupId, KeyedId, LimitNumber};
 

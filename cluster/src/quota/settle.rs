@@ -7,9 +7,9 @@
 use std::sync::Arc;
 
 use nethical_audit::leaf::{DecisionLeaf, LeafEvent, LeafV1};
-use nethical_governance::command::{HeaderV1, SettleV1};
-use nethical_governance::outcome::{EndV1, OutcomeV1};
-use nethical_governance::quota::reservation::ReservationKey;
+use nethical_ledger::command::{HeaderV1, SettleV1};
+use nethical_ledger::outcome::{EndV1, OutcomeV1};
+use nethical_ledger::quota::reservation::ReservationKey;
 use nethical_protocol::action::price::{INPUT, OUTPUT, Price, TOKENS, Tokens, UNITS};
 use nethical_protocol::action::{ActionKind, money};
 use nethical_protocol::decision::{ActionOutcome, Settlement};

@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures::future::join_all;
 
 use nethical_env::timeout;
-use nethical_governance::ledger::Ledger;
+use nethical_ledger::ledger::Ledger;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_raft::group::Group;

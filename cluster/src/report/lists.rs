@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use nethical_governance::detect::redact::excerpt;
+use nethical_analysis::detect::redact::excerpt;
 use nethical_protocol::api::{EntryQuery, EntryView};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::GroupId;

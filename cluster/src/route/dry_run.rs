@@ -10,7 +10,7 @@ use futures::FutureExt;
 use futures::future::{BoxFuture, join_all};
 
 use nethical_env::timeout;
-use nethical_governance::ledger::Unjudgeable;
+use nethical_ledger::ledger::Unjudgeable;
 use nethical_protocol::action::Action;
 use nethical_protocol::decision::dry_run::{DryRunAnswer, DryRunResult};
 use nethical_protocol::error::{Code, Problem};

@@ -11,7 +11,7 @@ use tokio::sync::oneshot;
 
 use nethical_audit::leaf::{LeafEvent, LeafV1};
 use nethical_env::{self, timeout};
-use nethical_governance::outcome::OutcomeV1;
+use nethical_ledger::outcome::OutcomeV1;
 use nethical_protocol::action::Action;
 use nethical_protocol::decision::{Decision, ItemAnswer, Reason};
 use nethical_protocol::error::{Code, Problem};

@@ -3,9 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use nethical_governance::analysis::names::with_server;
-use nethical_governance::detect;
-use nethical_governance::policy::is_zone;
+use nethical_analysis::detect;
+use nethical_analysis::names::with_server;
+use nethical_policy::is_zone;
 use nethical_protocol::control::caller::forbidden;
 use nethical_protocol::control::{HoldScope, HoldSpec, TenantSpec};
 use nethical_protocol::error::{Code, Problem};

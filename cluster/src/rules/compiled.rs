@@ -11,9 +11,9 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 
-use nethical_governance::detect::Detectors;
-use nethical_governance::detect::taxonomy::Taxonomy;
-use nethical_governance::policy::{Bundle, PolicyError};
+use nethical_analysis::detect::Detectors;
+use nethical_analysis::detect::taxonomy::Taxonomy;
+use nethical_policy::{Bundle, PolicyError};
 
 /// Number of the latest bundles that are kept. Each takes about as much memory as its text, plus a
 /// cache of up to a megabyte.

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use nethical_audit::keys::TenantKeys;
-use nethical_governance::hold::region_id;
+use nethical_ledger::hold::region_id;
 use nethical_protocol::action::money;
 use nethical_protocol::control::{HoldFact, HoldScope, HoldSpec, LimitFact, LimitSpec};
 use nethical_protocol::ids::{ControlRevision, KeyedId, LimitNumber};

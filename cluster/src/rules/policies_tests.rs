@@ -221,7 +221,7 @@ fn a_node_knows_both_bundles_of_every_canary_revision_and_tells_partitions_of_ea
 
 fn real(number: usize) -> (BundleDigest, String) {
     let text = format!("@id(\"rule-{number}\") permit(principal, action, resource);");
-    (nethical_governance::policy::digest_of(&text), text)
+    (nethical_policy::digest_of(&text), text)
 }
 
 /// View of a node that applies the whole history, like one with an empty disk.

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use nethical_governance::agent::risk::VIOLATION_SEVERITY_MIN;
-use nethical_governance::detect;
+use nethical_analysis::detect;
+use nethical_ledger::agent::risk::VIOLATION_SEVERITY_MIN;
 use nethical_protocol::error::Problem;
 use nethical_protocol::ids::KeyedId;
 use nethical_protocol::settings::quarantine::{

@@ -10,7 +10,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
-use nethical_governance::policy::{Bundle, digest_of};
+use nethical_policy::{Bundle, digest_of};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{ControlRevision, KeyedId};
 use nethical_protocol::limits::{TENANT_BUNDLES_MAX, TENANT_POLICY_BYTES_MAX};

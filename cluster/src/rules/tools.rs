@@ -7,8 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use nethical_analysis::names;
 use nethical_audit::keys::TenantKeys;
-use nethical_governance::analysis::names;
 use nethical_protocol::control::{HoldScope, HoldSpec, LimitSpec, ToolsFact};
 use nethical_protocol::ids::KeyedId;
 

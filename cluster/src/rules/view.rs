@@ -9,11 +9,11 @@ use std::sync::Arc;
 
 use parking_lot::RwLock;
 
+use nethical_analysis::detect::Detectors;
 use nethical_audit::keys::{self, Keyring, TenantKeys};
 use nethical_audit::leaf::DecisionLeaf;
 use nethical_audit::leaf::codec::FLAG_CANARY;
-use nethical_governance::detect::Detectors;
-use nethical_governance::policy::{Bundle, Deciding, RuleText};
+use nethical_policy::{Bundle, Deciding, RuleText};
 use nethical_protocol::action::{money, price};
 use nethical_protocol::control::{
     ControlFact, EVERY_TENANT, HoldScope, HoldSpec, KeyPart, LimitFact, LimitKind, LimitSpec, Placement, RevisedFact,

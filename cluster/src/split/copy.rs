@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use futures::future::join_all;
 
-use nethical_governance::command::{HeaderV1, TransferV1};
-use nethical_governance::outcome::OutcomeV1;
+use nethical_ledger::command::{HeaderV1, TransferV1};
+use nethical_ledger::outcome::OutcomeV1;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::GroupId;
 use nethical_protocol::limits::{ENTRY_BYTES_MAX, SNAPSHOT_BYTES_MAX};

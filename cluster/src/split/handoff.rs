@@ -1,5 +1,5 @@
 //! Hands slots from one partition to another. The ledgers make this safe (`ledger::handoff` in the
-//! governance crate); this module proposes their steps.
+//! ledger crate); this module proposes their steps.
 //!
 //! The receiver's leader drives, so the source releases nothing while the receiver has no leader.
 //! The agents of the moving slots wait from the release until their routers hear of the end: four
@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nethical_env::timeout;
-use nethical_governance::command::{HeaderV1, TransferV1};
-use nethical_governance::ledger::Ledger;
+use nethical_ledger::command::{HeaderV1, TransferV1};
+use nethical_ledger::ledger::Ledger;
 use nethical_protocol::error::Problem;
 use nethical_protocol::ids::{ControlRevision, GroupId, NodeId, Slot};
 use nethical_protocol::topology::home::Handoff;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use nethical_env::run_blocking;
-use nethical_governance::command::TransferV1;
+use nethical_ledger::command::TransferV1;
 use nethical_protocol::error::Problem;
 use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::sometimes;

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use hex::FromHex;
 
-use nethical_governance::correlate::{Alarm, Pattern};
+use nethical_ledger::correlate::{Alarm, Pattern};
 use nethical_protocol::api::{AlarmList, AlarmQuery, AlarmView};
 use nethical_protocol::error::Problem;
 use nethical_protocol::ids::{KeyedId, NodeId};

@@ -8,7 +8,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use nethical_governance::scores::tally::{Bin, Check, Confusion, Tally};
+use nethical_ledger::scores::tally::{Bin, Check, Confusion, Tally};
 use nethical_protocol::api::{BinView, CheckView, ConfusionView, PromotionView, ScoreQuery, ScoreReport, ScorerView};
 use nethical_protocol::error::Problem;
 use nethical_protocol::ids::{KeyedId, NodeId};
@@ -97,7 +97,7 @@ fn check_view(Check { name, holds, found, bound }: Check) -> CheckView {
 
 #[cfg(test)]
 mod tests {
-    use nethical_governance::scores::tally::Truth;
+    use nethical_ledger::scores::tally::Truth;
 
     use super::*;
 

@@ -9,11 +9,11 @@ use std::time::Duration;
 
 use itertools::Itertools;
 
+use nethical_analysis::names::canonical;
 use nethical_audit_store::AuditStore;
 use nethical_audit_store::sums::query::{GroupKey, SumsQuery, Totals};
 use nethical_audit_store::sums::table::Id;
 use nethical_audit_store::sums::{HOUR_NS, HourFile};
-use nethical_governance::analysis::names::canonical;
 use nethical_protocol::api::{StatsBy, StatsQuery, StatsStep, StatsView};
 use nethical_protocol::control::caller::forbidden;
 use nethical_protocol::error::{Code, Problem};

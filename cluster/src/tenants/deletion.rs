@@ -12,7 +12,7 @@ use std::time::Duration;
 use nethical_audit::filter::Filter;
 use nethical_audit::leaf::LeafV1;
 use nethical_audit_store::search::{Order, Search};
-use nethical_governance::subject::SubjectId;
+use nethical_ledger::subject::SubjectId;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{ControlRevision, GroupId, KeyedId, NodeId};
 use nethical_protocol::sometimes;

@@ -11,7 +11,7 @@ use rand::{Rng, RngExt};
 use serde_json::{Map, Value, json};
 
 use nethical_audit_store::body::{BodyV1, PolicyFactsV1};
-use nethical_governance::command::EvaluationV1;
+use nethical_ledger::command::EvaluationV1;
 use nethical_protocol::action::{Action, ActionKind, Cost};
 use nethical_protocol::control::Redaction;
 

@@ -1,7 +1,7 @@
 //! `nethical policy detect`: runs the detectors on one text, or measures them on labelled texts.
 //! Needs no cluster.
 //!
-//! The detectors are those of the governance crate, which also run in the cluster. The texts stay
+//! The detectors are those of `nethical-analysis`, which also run in the cluster. The texts stay
 //! on this machine.
 
 use std::path::PathBuf;

@@ -1,6 +1,6 @@
 //! `nethical policy`: validates, compares, tests and activates Cedar bundles.
 //!
-//! Policies are evaluated by the governance crate, which also runs in the cluster.
+//! Policies are evaluated by `nethical-policy`, which also runs in the cluster.
 
 use std::path::Path;
 

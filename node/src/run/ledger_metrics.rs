@@ -12,8 +12,8 @@ use metrics::gauge;
 
 use nethical_cluster::decide::replica::PartitionReplica;
 use nethical_cluster::stats::Stats;
-use nethical_governance::ledger::Ledger;
-use nethical_governance::outcome::ApprovalState;
+use nethical_ledger::ledger::Ledger;
+use nethical_ledger::outcome::ApprovalState;
 use nethical_protocol::control::LimitKind;
 
 use crate::telemetry::metrics::{APPROVALS_OLDEST_SECONDS, APPROVALS_WAITING, BUDGETS, HELD_AGENTS, HOLDS};

@@ -37,7 +37,7 @@ use nethical_cluster::notifications::dispatch::{
     DELIVERIES_TOTAL, OLDEST_SECONDS as DELIVERIES_OLDEST_SECONDS, WAITING as DELIVERIES_WAITING,
 };
 use nethical_cluster::runtime::tasks::PANICS_TOTAL;
-use nethical_governance::correlate::Pattern;
+use nethical_ledger::correlate::Pattern;
 use nethical_os::quic::TransportCounts;
 use nethical_protocol::decision::Verdict;
 use nethical_protocol::error::Code;

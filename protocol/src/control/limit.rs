@@ -1,4 +1,4 @@
-//! Limits: the administrator's spec and the fact that partitions apply. The `governance` crate does
+//! Limits: the administrator's spec and the fact that partitions apply. The ledger does
 //! the counting.
 
 use serde::{Deserialize, Serialize};

@@ -2,7 +2,7 @@
 //! their use.
 //!
 //! This module only reads and checks. The ledger uses the score
-//! (`cluster/governance/src/scores.rs`).
+//! (`cluster/ledger/src/scores.rs`).
 
 use serde::Deserialize;
 use serde_json::value::RawValue;

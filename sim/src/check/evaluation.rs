@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use nethical_audit::leaf::codec::FLAG_CANARY;
 use nethical_audit::leaf::{DecisionLeaf, LeafEvent};
-use nethical_governance::policy::canary::Canary;
-use nethical_governance::policy::{digest_of, rule_hash};
+use nethical_ledger::canary::Canary;
+use nethical_policy::{digest_of, rule_hash};
 use nethical_protocol::action::ActionKind;
 use nethical_protocol::decision::Verdict;
 use nethical_protocol::ids::{GroupId, KeyedId};

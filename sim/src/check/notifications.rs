@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use nethical_audit::leaf::{LeafEvent, LeafV1, reason};
 use nethical_cluster::rules::view::ControlView;
-use nethical_governance::outcome::ApprovalState;
+use nethical_ledger::outcome::ApprovalState;
 use nethical_protocol::api::EventType;
 use nethical_protocol::control::{KeyPart, LimitKind};
 use nethical_protocol::ids::{DecisionId, GroupId, LimitNumber, LogId};

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use nethical_audit::leaf::{LeafEvent, LeafV1};
 use nethical_audit::retention::class_of;
-use nethical_governance::retention::grace_ns;
+use nethical_ledger::retention::grace_ns;
 use nethical_protocol::control::{ControlFact, RevisedFact};
 use nethical_protocol::ids::{DecisionId, GroupId, KeyedId};
 use nethical_protocol::settings::retention::{LegalHoldFact, LegalScope, RetentionAges, RetentionClass};

@@ -3,8 +3,8 @@
 //! and more is never allowed without restriction.
 
 use nethical_audit::leaf::{DecisionLeaf, LeafEvent, reason};
-use nethical_governance::agent::risk::score_of;
-use nethical_governance::scores::{DENY_SCORE_MIN, blend};
+use nethical_ledger::agent::risk::score_of;
+use nethical_ledger::scores::{DENY_SCORE_MIN, blend};
 use nethical_protocol::decision::Verdict;
 
 use super::Findings;

@@ -1,6 +1,6 @@
 //! The two tenants of every run: their names, the units of their limits, and their policy.
 
-use nethical_governance::policy::default_bundle_text;
+use nethical_policy::default_bundle_text;
 
 use crate::plan::WorkSpec;
 

@@ -10,7 +10,7 @@ use nethical_audit_store::text::file::Texts;
 use nethical_cluster::audit::storage::text_index::read_subject;
 use nethical_cluster::decide::ring_keys::RingKeys;
 use nethical_env::Clock;
-use nethical_governance::subject::SubjectId;
+use nethical_ledger::subject::SubjectId;
 use nethical_protocol::api::*;
 use nethical_protocol::control::EraseSpec;
 use nethical_protocol::error::{Code, Problem};

@@ -6,7 +6,7 @@ use std::time::Duration;
 use rand_chacha::ChaCha12Rng;
 
 use nethical_env::Clock;
-use nethical_governance::policy::digest_of;
+use nethical_policy::digest_of;
 use nethical_protocol::api::*;
 use nethical_protocol::control::{HoldScope, HoldSpec};
 use nethical_protocol::error::{Code, Problem};

@@ -1,7 +1,7 @@
 //! Options with which the nodes of a plan start.
 
 use nethical_cluster::runtime::options::Options;
-use nethical_governance::policy::default_bundle_text;
+use nethical_policy::default_bundle_text;
 use nethical_protocol::ids::NodeId;
 use nethical_protocol::topology::Addresses;
 use nethical_raft::group::Timing;

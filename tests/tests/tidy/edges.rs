@@ -44,7 +44,7 @@ pub fn differences(architecture: &str, manifests: &[(String, String)]) -> Vec<St
     complaints
 }
 
-/// Parses lines such as `cluster, sim → governance, audit` below the heading.
+/// Parses lines such as `cluster, sim → ledger, audit` below the heading.
 fn written_edges(architecture: &str) -> Edges {
     let section = architecture.split(HEADING).nth(1).unwrap_or_default();
     let section = section.split("\n## ").next().unwrap_or_default();

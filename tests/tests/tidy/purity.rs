@@ -3,7 +3,8 @@
 use crate::source::Source;
 
 /// Packages whose functions depend only on their arguments.
-pub const PURE: [&str; 3] = ["nethical-protocol", "nethical-governance", "nethical-audit"];
+pub const PURE: [&str; 5] =
+    ["nethical-protocol", "nethical-ledger", "nethical-analysis", "nethical-policy", "nethical-audit"];
 
 /// Segments of paths that lead outside of the program.
 const IMPURE: [&str; 11] =

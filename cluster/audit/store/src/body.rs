@@ -8,11 +8,11 @@ use rkyv::rancor::Error;
 use serde::Serialize;
 use serde_json::value::RawValue;
 
-use nethical_governance::analysis::{Analysis, Effects, Finding, Footprint, Questions, Value, names};
-use nethical_governance::command::EvaluationV1;
-use nethical_governance::outcome::RiskTier;
-use nethical_governance::policy::{AgentFacts, Bundle, LocalTime};
-use nethical_governance::quota::band::Band;
+use nethical_analysis::{Analysis, Effects, Finding, Footprint, Questions, Value, names};
+use nethical_ledger::command::EvaluationV1;
+use nethical_ledger::outcome::RiskTier;
+use nethical_ledger::quota::band::Band;
+use nethical_policy::{AgentFacts, Bundle, LocalTime};
 use nethical_protocol::action::price::Price;
 use nethical_protocol::action::{Action, ActionKind, Cost};
 use nethical_protocol::api::Reach;

@@ -13,9 +13,9 @@ use parking_lot::Mutex;
 use nethical_audit::body::{Reason, SealedFor};
 use nethical_audit::leaf::LeafV1;
 use nethical_audit::segment::stub::Oldest;
-use nethical_governance::ledger::Ledger;
-use nethical_governance::retention::Retention;
-use nethical_governance::subject::SubjectId;
+use nethical_ledger::ledger::Ledger;
+use nethical_ledger::retention::Retention;
+use nethical_ledger::subject::SubjectId;
 use nethical_protocol::ids::KeyedId;
 use nethical_protocol::probe;
 

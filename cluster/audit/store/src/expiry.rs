@@ -6,9 +6,9 @@
 use nethical_audit::body::{self, SealedFor};
 use nethical_audit::leaf::LeafV1;
 use nethical_audit::retention;
-use nethical_governance::ledger::Ledger;
-use nethical_governance::outcome::RiskTier;
-use nethical_governance::retention::BodyFacts;
+use nethical_ledger::ledger::Ledger;
+use nethical_ledger::outcome::RiskTier;
+use nethical_ledger::retention::BodyFacts;
 
 /// Facts about an encrypted body, even if it was dropped. `None` if the record never had one, or if
 /// its leaf has no retention class.

@@ -13,7 +13,7 @@ use nethical_audit_store::cold::cache::{Fetched, HITS_TOTAL};
 use nethical_audit_store::cold::file::{self, Body, Footer, Tail};
 use nethical_audit_store::cold::parts::BodyChunk;
 use nethical_env::{Objects, run_blocking};
-use nethical_governance::subject::{ColdFile, WrappedV1};
+use nethical_ledger::subject::{ColdFile, WrappedV1};
 use nethical_protocol::ids::LogId;
 use nethical_protocol::sometimes;
 

@@ -8,10 +8,10 @@ use futures::{StreamExt, stream};
 
 use nethical_audit::leaf::{DecisionLeaf, LeafEvent, LeafV1, NoticeLeaf};
 use nethical_audit_store::body::BodyV1;
-use nethical_governance::correlate::Pattern;
-use nethical_governance::delivery::NoticeKind;
-use nethical_governance::outcome::ApprovalState;
-use nethical_governance::outcome::EndV1;
+use nethical_ledger::correlate::Pattern;
+use nethical_ledger::delivery::NoticeKind;
+use nethical_ledger::outcome::ApprovalState;
+use nethical_ledger::outcome::EndV1;
 use nethical_protocol::action::{Action, money};
 use nethical_protocol::api::EntryDetails;
 use nethical_protocol::control::HoldScope;

@@ -18,7 +18,7 @@ use nethical_audit::leaf::LeafV1;
 use nethical_audit_store::body::BodyV1;
 use nethical_audit_store::expiry;
 use nethical_env::timeout;
-use nethical_governance::command::HeaderV1;
+use nethical_ledger::command::HeaderV1;
 use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::{always, sometimes};
 

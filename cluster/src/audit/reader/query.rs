@@ -13,13 +13,13 @@ use cursor::Cursor;
 use futures::FutureExt;
 use futures::future::join_all;
 
+use nethical_analysis::names;
 use nethical_audit::filter::{Filter, RISK_MAX};
 use nethical_audit::leaf::LeafV1;
 use nethical_audit_store::search::{Hit, Order, Search, SearchResult, TextFilter};
 use nethical_audit_store::text::words::TextQuery;
 use nethical_env::timeout;
-use nethical_governance::analysis::names;
-use nethical_governance::policy::rule_hash;
+use nethical_policy::rule_hash;
 use nethical_protocol::api::{EntryPage, EntryQuery};
 use nethical_protocol::decision::Verdict;
 use nethical_protocol::error::{Code, Problem};

@@ -6,9 +6,9 @@
 use std::sync::Arc;
 
 use nethical_audit_store::body::{BodyV1, RevealBodyV1};
-use nethical_governance::command::{ActorKeys, HeaderV1, RevealV1};
-use nethical_governance::delivery::{NoticeKind, NoticeV1};
-use nethical_governance::outcome::OutcomeV1;
+use nethical_ledger::command::{ActorKeys, HeaderV1, RevealV1};
+use nethical_ledger::delivery::{NoticeKind, NoticeV1};
+use nethical_ledger::outcome::OutcomeV1;
 use nethical_protocol::api::EntryView;
 use nethical_protocol::control::caller::Caller;
 use nethical_protocol::error::{Code, Problem};

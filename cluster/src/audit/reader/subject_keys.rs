@@ -3,7 +3,7 @@
 use nethical_audit::body::SealedFor;
 use nethical_audit::keys::BodyKeys;
 use nethical_audit::leaf::LeafV1;
-use nethical_governance::subject::{SubjectId, WrappedSecret};
+use nethical_ledger::subject::{SubjectId, WrappedSecret};
 use nethical_protocol::error::Problem;
 use nethical_protocol::ids::KeyedId;
 

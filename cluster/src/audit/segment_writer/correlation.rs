@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
 use nethical_audit::leaf::{DecisionLeaf, LeafEvent, LeafV1};
-use nethical_governance::agent::risk::VIOLATION_SEVERITY_MIN;
-use nethical_governance::correlate::{Alarm, DecidedAction, Pattern, Sketch};
-use nethical_governance::policy::{BUILT_IN, rule_hash};
+use nethical_ledger::agent::risk::VIOLATION_SEVERITY_MIN;
+use nethical_ledger::correlate::{Alarm, DecidedAction, Pattern, Sketch};
+use nethical_policy::{BUILT_IN, rule_hash};
 use nethical_protocol::ids::{GroupId, KeyedId};
 
 /// Number of raised alarms, by pattern.

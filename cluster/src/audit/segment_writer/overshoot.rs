@@ -14,9 +14,9 @@ use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 
 use nethical_audit::leaf::{DecisionLeaf, LeafEvent, LeafV1, ReservationLeaf};
-use nethical_governance::command::ActorKeys;
-use nethical_governance::quota::Subject;
-use nethical_governance::quota::table::Limit;
+use nethical_ledger::command::ActorKeys;
+use nethical_ledger::quota::Subject;
+use nethical_ledger::quota::table::Limit;
 use nethical_protocol::control::{KeyPart, LimitKind};
 use nethical_protocol::ids::{ControlRevision, GroupId, KeyedId, LimitNumber, Slot};
 use nethical_protocol::limits::{OVERSHOOT_COUNTERS_MAX, OVERSHOOT_HOLDS_MAX};
@@ -244,7 +244,7 @@ fn subject_of(decision: &DecisionLeaf) -> Subject<'static> {
 #[cfg(test)]
 mod tests {
     use nethical_audit::leaf::QuotaLeaf;
-    use nethical_governance::quota::table::LimitTable;
+    use nethical_ledger::quota::table::LimitTable;
     use nethical_protocol::control::{LimitFact, Placement};
 
     use super::*;

@@ -28,9 +28,9 @@ use nethical_audit_store::cold::state::ColdAttempt;
 use nethical_audit_store::drop_rule::Rule;
 use nethical_audit_store::scrub::RateLimit;
 use nethical_env::{self, Clock, Objects, run_blocking};
-use nethical_governance::command::HeaderV1;
-use nethical_governance::outcome::OutcomeV1;
-use nethical_governance::subject::{ColdFile, ColdPutV1, WrappedV1};
+use nethical_ledger::command::HeaderV1;
+use nethical_ledger::outcome::OutcomeV1;
+use nethical_ledger::subject::{ColdFile, ColdPutV1, WrappedV1};
 use nethical_protocol::ids::ControlRevision;
 use nethical_protocol::{probe, sometimes};
 

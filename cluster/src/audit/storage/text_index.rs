@@ -23,7 +23,7 @@ use nethical_audit_store::text::file::{Covers, FileKey, TextState, Texts};
 use nethical_audit_store::text::index::{Builder, Doc, TextIndex};
 use nethical_audit_store::text::words::words_in;
 use nethical_env::run_blocking;
-use nethical_governance::subject::SubjectId;
+use nethical_ledger::subject::SubjectId;
 use nethical_protocol::ids::KeyedId;
 use nethical_protocol::{probe, sometimes};
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use ractor::ActorRef;
 
-use nethical_governance::share::TenantOwned;
+use nethical_ledger::share::TenantOwned;
 use nethical_protocol::ids::KeyedId;
 
 use crate::decide::actor::request::Envelope;

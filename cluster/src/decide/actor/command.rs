@@ -7,20 +7,21 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use nethical_analysis::Analysis;
+use nethical_analysis::detect::{DETECTORS_VERSION, Detectors};
 use nethical_audit_store::body::{AnalysisFactsV1, BodyV1, PolicyFactsV1, ShadowV1};
-use nethical_governance::agent::risk::HistoryTerms;
-use nethical_governance::analysis::Analysis;
-use nethical_governance::command::{
+use nethical_ledger::agent::risk::HistoryTerms;
+use nethical_ledger::command::{
     ActorKeys, BillingV1, CommandV1, CommonV1, CostV1, CoveredV1, DecideV1, EvaluationV1, HeaderV1, ReviewV1,
     VerdictOrAllow,
 };
-use nethical_governance::detect::{DETECTORS_VERSION, Detectors};
-use nethical_governance::hold::region_id;
-use nethical_governance::ledger::PolicyInForce;
-use nethical_governance::policy::{AgentFacts, Bundle, Deciding, LocalTime, evaluate_in_session, input};
-use nethical_governance::quota::Subject;
-use nethical_governance::quota::band::Band;
-use nethical_governance::taint::{Marker, Session, SessionView, SourceNames, classifier_score};
+use nethical_ledger::hold::region_id;
+use nethical_ledger::ledger::PolicyInForce;
+use nethical_ledger::quota::Subject;
+use nethical_ledger::quota::band::Band;
+use nethical_ledger::taint::Session;
+use nethical_policy::taint::{Marker, SessionView, SourceNames, classifier_score};
+use nethical_policy::{AgentFacts, Bundle, Deciding, LocalTime, evaluate_in_session, input};
 use nethical_protocol::action::Action;
 use nethical_protocol::decision::Verdict;
 use nethical_protocol::error::{Code, Problem};

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use nethical_governance::command::RequestKey;
+use nethical_ledger::command::RequestKey;
 use nethical_protocol::action::Action;
 use nethical_protocol::fields::JsonFields;
 use nethical_protocol::ids::KeyedId;

@@ -7,7 +7,7 @@
 
 use std::borrow::Cow;
 
-use nethical_governance::command::BillingV1;
+use nethical_ledger::command::BillingV1;
 use nethical_protocol::action::price::{
     CACHE_READ, CACHE_WRITE, IN_FLIGHT, INPUT, INPUT_TOKENS_DEFAULT, OUTPUT, OUTPUT_TOKENS_DEFAULT, Price, TOKENS,
     Tokens,

@@ -6,8 +6,8 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use nethical_governance::command::{LeaseDemandV1, LeaseKey};
-use nethical_governance::share::FairMap;
+use nethical_ledger::command::{LeaseDemandV1, LeaseKey};
+use nethical_ledger::share::FairMap;
 use nethical_protocol::error::Problem;
 use nethical_protocol::limits::LEASE_PREFETCHES_MAX;
 

@@ -1,6 +1,6 @@
 //! Redacts actions before they are sealed, and arguments if an obligation requires it.
 //!
-//! The rules are in the governance crate; this module applies the tenant's settings and keys. The
+//! The rules are in `nethical-analysis`; this module applies the tenant's settings and keys. The
 //! result depends only on the arguments and the obligations. A repeated request with the same
 //! arguments therefore gets the same result.
 
@@ -8,12 +8,12 @@ use std::sync::Arc;
 
 use serde_json::Value;
 
+use nethical_analysis::Finding;
+use nethical_analysis::detect::redact::{Mode, ModeName, OMITTED, Redactor, obligation};
+use nethical_analysis::detect::{Detectors, SECRETS};
+use nethical_analysis::text::normalise::Form;
 use nethical_audit_store::body::AnalysisFactsV1;
-use nethical_governance::analysis::Finding;
-use nethical_governance::command::EvaluationV1;
-use nethical_governance::detect::redact::{Mode, ModeName, OMITTED, Redactor, obligation};
-use nethical_governance::detect::{Detectors, SECRETS};
-use nethical_governance::text::normalise::Form;
+use nethical_ledger::command::EvaluationV1;
 use nethical_protocol::action::{Action, ActionKind};
 use nethical_protocol::control::Redaction;
 use nethical_protocol::decision::{Decision, Transform, TransformSpan};
@@ -133,7 +133,7 @@ fn transform(
         return None;
     }
     let spans_omitted = cuts.len().saturating_sub(TRANSFORM_SPANS_MAX) as u64;
-    let span = |cut: nethical_governance::detect::redact::Cut| TransformSpan {
+    let span = |cut: nethical_analysis::detect::redact::Cut| TransformSpan {
         path: cut.path,
         kind: cut.kind.to_owned(),
         start: cut.start as u64,
@@ -147,7 +147,7 @@ fn transform(
 #[cfg(test)]
 mod tests {
     use nethical_audit::keys::TenantKeys;
-    use nethical_governance::command::{DetectionV1, VerdictOrAllow};
+    use nethical_ledger::command::{DetectionV1, VerdictOrAllow};
     use nethical_protocol::control::TenantSpec;
     use nethical_protocol::decision::Verdict;
     use nethical_protocol::ids::{KeyedId, NodeId};

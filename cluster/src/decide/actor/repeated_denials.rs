@@ -13,8 +13,8 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use nethical_audit::leaf::{DecisionLeaf, LeafEvent, LeafV1, reason};
-use nethical_governance::command::{ActorKeys, HeaderV1, RepeatsV1, RequestKey};
-use nethical_governance::ledger::Ledger;
+use nethical_ledger::command::{ActorKeys, HeaderV1, RepeatsV1, RequestKey};
+use nethical_ledger::ledger::Ledger;
 use nethical_protocol::decision::Verdict;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::DecisionId;

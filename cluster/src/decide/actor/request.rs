@@ -6,7 +6,7 @@ use std::time::Duration;
 use ractor::ActorRef;
 use tokio::sync::oneshot;
 
-use nethical_governance::command::LeaseDemandV1;
+use nethical_ledger::command::LeaseDemandV1;
 use nethical_protocol::action::Action;
 use nethical_protocol::error::{Code, Problem};
 

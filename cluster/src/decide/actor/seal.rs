@@ -12,9 +12,9 @@ use std::collections::BTreeMap;
 use nethical_audit::body::{self, SealedFor};
 use nethical_audit::keys::BodyKeys;
 use nethical_audit::keys::subject::{descend, unwrap_subject, wrap_subject};
-use nethical_governance::command::ActorKeys;
-use nethical_governance::ledger::{person_id, subject_id};
-use nethical_governance::subject::{KeyUseV1, SealingV1, SubjectId, WrappedSecret, WrappedV1};
+use nethical_ledger::command::ActorKeys;
+use nethical_ledger::ledger::{person_id, subject_id};
+use nethical_ledger::subject::{KeyUseV1, SealingV1, SubjectId, WrappedSecret, WrappedV1};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{GroupId, KeyedId};
 

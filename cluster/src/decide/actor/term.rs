@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use ractor::{ActorCell, ActorRuntime};
 use tokio::sync::oneshot;
 
-use nethical_governance::share::FairMap;
+use nethical_ledger::share::FairMap;
 use nethical_protocol::action::Action;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{GroupId, KeyedId};

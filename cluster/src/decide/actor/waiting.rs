@@ -1,12 +1,12 @@
 //! Places of what waits at a leader. An agent has few, and tenants share those of the group
-//! ([`nethical_governance::share`]), so that one tenant's flood does not keep others out.
+//! ([`nethical_ledger::share`]), so that one tenant's flood does not keep others out.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
 
-use nethical_governance::share::Shares;
+use nethical_ledger::share::Shares;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::KeyedId;
 use nethical_protocol::limits::{AGENT_PENDING_MAX, WAITING_PER_GROUP_MAX};

@@ -7,11 +7,11 @@ use nethical_audit::leaf::{
     ApprovalLeaf, DecisionLeaf, ErasedLeaf, HoldLeaf, LeafEvent, LeafV1, NoticeLeaf, QuotaLeaf, RepeatsLeaf,
     ReservationLeaf, reason,
 };
-use nethical_governance::command::{ActorKeys, CommandV1, DecideV1, HeaderV1, HoldCommandV1, RepeatsV1};
-use nethical_governance::delivery::NoticeV1;
-use nethical_governance::ledger::ExpiredKindV1;
-use nethical_governance::outcome::{DecidedV1, OutcomeV1, QuotaV1, ReasonV1, ReviewedV1, SettledV1};
-use nethical_governance::subject::{ErasedV1, SubjectId};
+use nethical_ledger::command::{ActorKeys, CommandV1, DecideV1, HeaderV1, HoldCommandV1, RepeatsV1};
+use nethical_ledger::delivery::NoticeV1;
+use nethical_ledger::ledger::ExpiredKindV1;
+use nethical_ledger::outcome::{DecidedV1, OutcomeV1, QuotaV1, ReasonV1, ReviewedV1, SettledV1};
+use nethical_ledger::subject::{ErasedV1, SubjectId};
 use nethical_protocol::ids::{ControlRevision, KeyedId, LogId};
 use nethical_protocol::settings::quarantine::HoldEffect;
 

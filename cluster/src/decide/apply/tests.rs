@@ -3,7 +3,7 @@
 
 use nethical_audit::leaf::{LeafEvent, LeafV1};
 use nethical_fakes::MemoryDisk;
-use nethical_governance::command::*;
+use nethical_ledger::command::*;
 use nethical_protocol::action::ActionKind;
 use nethical_protocol::control::*;
 use nethical_protocol::ids::{GroupId, KeyedId, LimitNumber, Slot};

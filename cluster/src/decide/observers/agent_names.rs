@@ -15,8 +15,8 @@ use nethical_audit::leaf::LeafV1;
 use nethical_audit::reader::Reader;
 use nethical_audit::retention::class_of;
 use nethical_env::Kv;
-use nethical_governance::agent::AgentKey;
-use nethical_governance::retention::BodyFacts;
+use nethical_ledger::agent::AgentKey;
+use nethical_ledger::retention::BodyFacts;
 use nethical_protocol::ids::{GroupId, KeyedId, Slot};
 use nethical_protocol::settings::retention::RetentionClass;
 

@@ -1,7 +1,7 @@
 //! Counts the verdicts of a canary and of the active bundle on this node, so that an operator can
 //! compare them.
 //!
-//! The governance crate chooses the bundle for each agent. The counters restart with the process
+//! The ledger chooses the bundle for each agent. The counters restart with the process
 //! and with each new pair of bundles, but not when the canary's share changes. The permanent record
 //! is in the leaves.
 

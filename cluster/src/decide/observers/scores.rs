@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 
 use parking_lot::Mutex;
 
-use nethical_governance::agent::risk::{HistoryTerms, VIOLATION_SEVERITY_MIN, score_of};
-use nethical_governance::command::{DetectionV1, EvaluationV1};
-use nethical_governance::outcome::DecidedV1;
-use nethical_governance::scores::tally::{Tally, Truth};
-use nethical_governance::scores::{Features, blend, context_risk};
+use nethical_ledger::agent::risk::{HistoryTerms, VIOLATION_SEVERITY_MIN, score_of};
+use nethical_ledger::command::{DetectionV1, EvaluationV1};
+use nethical_ledger::outcome::DecidedV1;
+use nethical_ledger::scores::tally::{Tally, Truth};
+use nethical_ledger::scores::{Features, blend, context_risk};
 use nethical_protocol::decision::Verdict;
 use nethical_protocol::ids::KeyedId;
 use nethical_protocol::limits::SCORED_TENANTS_MAX;
@@ -124,8 +124,8 @@ impl ScoreCounts {
 
 #[cfg(test)]
 mod tests {
-    use nethical_governance::command::VerdictOrAllow;
-    use nethical_governance::outcome::RiskTier;
+    use nethical_ledger::command::VerdictOrAllow;
+    use nethical_ledger::outcome::RiskTier;
     use nethical_protocol::decision::AgentStatus;
     use nethical_protocol::ids::ControlRevision;
 

@@ -7,7 +7,7 @@
 use parking_lot::Mutex;
 
 use nethical_audit_store::body::ShadowV1;
-use nethical_governance::policy::{Bundle, Deciding, PolicyResult};
+use nethical_policy::{Bundle, Deciding, PolicyResult};
 use nethical_protocol::decision::Verdict;
 
 use crate::runtime::report::{PairV1, ShadowReportV1};

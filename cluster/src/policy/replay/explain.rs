@@ -4,10 +4,10 @@
 use std::sync::Arc;
 
 use nethical_audit_store::body::BodyV1;
-use nethical_governance::policy::{
+use nethical_ledger::taint::SOURCE_ELSEWHERE;
+use nethical_policy::{
     AgentFacts, Bundle, Explained, PolicyError, TENANT_PREFIX, explain as explained, input, rule_hash,
 };
-use nethical_governance::taint::SOURCE_ELSEWHERE;
 use nethical_protocol::api::{ExplainedFact, ExplainedRule, Explanation};
 use nethical_protocol::decision::{Reason, Revision};
 use nethical_protocol::error::{Code, Problem};

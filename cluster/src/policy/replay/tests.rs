@@ -1,8 +1,8 @@
 //! Tests the replay of single decisions: same verdict, changed verdict and incomplete body.
 
 use nethical_audit_store::body::{AnalysisFactsV1, PolicyFactsV1};
-use nethical_governance::command::{DetectionV1, EvaluationV1, VerdictOrAllow};
-use nethical_governance::quota::band::Band;
+use nethical_ledger::command::{DetectionV1, EvaluationV1, VerdictOrAllow};
+use nethical_ledger::quota::band::Band;
 use nethical_protocol::action::Action;
 use nethical_protocol::control::Redaction;
 
@@ -61,8 +61,8 @@ fn evaluation(verdict: Verdict, detections: Vec<DetectionV1>) -> EvaluationV1 {
 #[test]
 fn recorded_inputs_decide_and_nothing_else_does() {
     let mut page = page();
-    let risky = PolicyFactsV1 { tier: nethical_governance::outcome::RiskTier::High, ..PolicyFactsV1::default() };
-    let secrets = nethical_governance::detect::SECRETS;
+    let risky = PolicyFactsV1 { tier: nethical_ledger::outcome::RiskTier::High, ..PolicyFactsV1::default() };
+    let secrets = nethical_analysis::detect::SECRETS;
     let found = vec![DetectionV1 { detector: secrets, severity: 900 }];
     let cases = [
         recorded(evaluation(Verdict::Allow, vec![]), PolicyFactsV1::default(), 1),

@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 use proptest::prelude::*;
 
 use nethical_audit::keys::{Keyring, TenantKeys, wrap};
-use nethical_governance::policy::digest_of;
+use nethical_policy::digest_of;
 use nethical_protocol::control::{HoldScope, HoldSpec, KeyPart, LimitKind, Redaction};
 use nethical_protocol::ids::{ControlRevision, KeyedId};
 use nethical_protocol::settings::quarantine::QuarantineWhen;

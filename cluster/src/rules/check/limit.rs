@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use nethical_governance::quota::bucket::Meter;
+use nethical_ledger::quota::bucket::Meter;
 use nethical_protocol::control::{EVERY_TENANT, KeyPart, LimitKind, LimitSpec, Placement};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::LimitNumber;

@@ -1,8 +1,8 @@
 //! A tenant as nodes know it: its settings, and the keys for its ids.
 
+use nethical_analysis::detect::{self, DetectorSet};
+use nethical_analysis::names::with_server;
 use nethical_audit::keys::TenantKeys;
-use nethical_governance::analysis::names::with_server;
-use nethical_governance::detect::{self, DetectorSet};
 use nethical_protocol::action::Action;
 use nethical_protocol::control::{Redaction, TenantSpec};
 use nethical_protocol::fields::JsonFields;

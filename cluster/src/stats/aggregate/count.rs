@@ -9,10 +9,10 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
+use nethical_analysis::detect;
 use nethical_audit::leaf::{DecisionLeaf, LeafEvent, LeafV1};
-use nethical_governance::detect;
-use nethical_governance::outcome::RiskTier;
-use nethical_governance::policy::rule_hash;
+use nethical_ledger::outcome::RiskTier;
+use nethical_policy::rule_hash;
 use nethical_protocol::action::ActionKind;
 use nethical_protocol::decision::{AgentStatus, Verdict};
 use nethical_protocol::error::{Code, Problem};

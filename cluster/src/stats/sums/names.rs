@@ -10,10 +10,10 @@ use std::time::Duration;
 
 use itertools::Itertools;
 
+use nethical_analysis::names::canonical;
 use nethical_audit_store::sums::HOUR_NS;
 use nethical_audit_store::sums::query::{GroupKey, SumsQuery, Totals};
 use nethical_audit_store::sums::table::{Ground, Id};
-use nethical_governance::analysis::names::canonical;
 use nethical_protocol::api::{StatsBy, StatsCounts, StatsRow};
 use nethical_protocol::decision::Verdict;
 use nethical_protocol::ids::{DecisionId, KeyedId, LimitNumber};
@@ -98,7 +98,7 @@ impl Names {
         }
         let ids =
             view.policy().into_iter().flat_map(|(_, bundle)| bundle.rule_ids().map(str::to_owned).collect::<Vec<_>>());
-        names.rules.extend(ids.map(|id| (nethical_governance::policy::rule_hash(&id), id)));
+        names.rules.extend(ids.map(|id| (nethical_policy::rule_hash(&id), id)));
         let agents =
             groups.iter().map(|(key, _)| KeyedId(key.agent)).filter(|agent| !agent.is_none()).unique().collect();
         names

@@ -11,8 +11,8 @@ use nethical_audit::leaf::{
 };
 use nethical_audit_store::body::{ApprovalBodyV1, BodyV1, PolicyFactsV1, ShadowV1};
 use nethical_audit_store::cold::file::{Body, Record};
-use nethical_governance::command::{DetectionV1, EvaluationV1};
-use nethical_governance::quota::band::Band;
+use nethical_ledger::command::{DetectionV1, EvaluationV1};
+use nethical_ledger::quota::band::Band;
 use nethical_protocol::action::{Action, ActionKind, Cost};
 use nethical_protocol::control::Redaction;
 use nethical_protocol::decision::Verdict;

@@ -8,8 +8,8 @@ use clap::Args;
 use indicatif::ProgressBar;
 use itertools::Itertools;
 
-use nethical_governance::detect::Detectors;
-use nethical_governance::detect::redact::excerpt;
+use nethical_analysis::detect::Detectors;
+use nethical_analysis::detect::redact::excerpt;
 use nethical_protocol::action::money;
 use nethical_protocol::api::{EntryPage, EntryQuery, EntryView, ListEntries};
 use nethical_protocol::time::rfc3339;

@@ -6,9 +6,9 @@ use std::io::Read;
 use anyhow::Context;
 use serde::Serialize;
 
-use nethical_governance::detect::score::byte_offsets;
-use nethical_governance::detect::{DETECTORS_VERSION, Detectors, Span, label, name};
-use nethical_governance::text::normalise::{Form, Normalised};
+use nethical_analysis::detect::score::byte_offsets;
+use nethical_analysis::detect::{DETECTORS_VERSION, Detectors, Span, label, name};
+use nethical_analysis::text::normalise::{Form, Normalised};
 use nethical_protocol::limits::BODY_BYTES_MAX;
 
 use crate::output::{self, Exit, Format, stop};

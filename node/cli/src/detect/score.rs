@@ -7,10 +7,10 @@ use std::path::Path;
 use itertools::Itertools;
 use serde::{Deserialize, Serialize};
 
-use nethical_governance::analysis;
-use nethical_governance::detect::examples::LISTS;
-use nethical_governance::detect::score::{Labelled, Score, Tally};
-use nethical_governance::detect::{DETECTORS_VERSION, Detectors, injection};
+use nethical_analysis as analysis;
+use nethical_analysis::detect::examples::LISTS;
+use nethical_analysis::detect::score::{Labelled, Score, Tally};
+use nethical_analysis::detect::{DETECTORS_VERSION, Detectors, injection};
 use nethical_protocol::fields::malformed;
 
 use crate::files::read_within;

@@ -8,7 +8,7 @@ use clap::Subcommand;
 use itertools::Itertools;
 use serde::Serialize;
 
-use nethical_governance::detect::taxonomy::{DIMENSIONS, Taxonomy};
+use nethical_analysis::detect::taxonomy::{DIMENSIONS, Taxonomy};
 
 use crate::output::{self, Exit, Format, percent, stop};
 
@@ -129,7 +129,7 @@ mod tests {
         let directory = tempfile::tempdir().expect("a directory");
         let path = directory.path().join("taxonomy.json");
         assert!(format!("{:#}", read(&path).expect_err("there is none")).contains("taxonomy.json"));
-        std::fs::write(&path, nethical_governance::detect::taxonomy::default_text().replace("1.2", "12"))
+        std::fs::write(&path, nethical_analysis::detect::taxonomy::default_text().replace("1.2", "12"))
             .expect("written");
         let error = format!("{:#}", read(&path).expect_err("12 is too much"));
         assert!(error.contains("dimensions.privacy.severity_multiplier must be 0 to 10"), "{error}");

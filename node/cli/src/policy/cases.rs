@@ -12,12 +12,12 @@ use clap::Args;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use nethical_analysis::detect::Detectors;
 use nethical_client::request;
-use nethical_governance::detect::Detectors;
-use nethical_governance::ledger::decide_standalone;
-use nethical_governance::outcome::RiskTier;
-use nethical_governance::policy::{AgentFacts, Bundle, LocalTime, evaluate_action, rule_hash};
-use nethical_governance::quota::band::Band;
+use nethical_ledger::ledger::decide_standalone;
+use nethical_ledger::outcome::RiskTier;
+use nethical_ledger::quota::band::Band;
+use nethical_policy::{AgentFacts, Bundle, LocalTime, evaluate_action, rule_hash};
 use nethical_protocol::action::Action;
 use nethical_protocol::decision::{AgentStatus, Verdict};
 use nethical_protocol::fields::{check_unique, malformed};
@@ -229,7 +229,7 @@ fn judge(detectors: &Detectors, bundle: &Bundle, case: &PreparedCase) -> Option<
 #[cfg(test)]
 mod tests {
     use super::*;
-    use nethical_governance::policy::default_bundle_text;
+    use nethical_policy::default_bundle_text;
 
     const CASES: &str = include_str!("../../../../docs/policy-cases.toml");
 

@@ -3,7 +3,7 @@
 use clap::Args;
 use serde::Serialize;
 
-use nethical_governance::policy::{BundleDiff, DiffError, diff, digest_of};
+use nethical_policy::{BundleDiff, DiffError, diff, digest_of};
 use nethical_protocol::api::GetPolicy;
 
 use super::bundles::{self, ScopeArgs};

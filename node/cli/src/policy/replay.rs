@@ -8,7 +8,7 @@ use clap::Args;
 use indicatif::ProgressBar;
 use serde::Serialize;
 
-use nethical_governance::policy::Bundle;
+use nethical_policy::Bundle;
 use nethical_protocol::api::{Flip, GetStatus, Lacking, ReplayPage, ReplayPolicy, ReplayQuery};
 
 use super::validate;

@@ -1,6 +1,6 @@
 //! `nethical policy tool`: makes the types of tools' arguments known to policies, and lists them.
 //!
-//! Types are part of a policy bundle (`cluster/governance/src/policy/tools.rs`), in a file or in a
+//! Types are part of a policy bundle (`cluster/policy/src/facts/tools.rs`), in a file or in a
 //! cluster.
 
 use std::collections::BTreeSet;
@@ -11,8 +11,8 @@ use clap::{Args, Subcommand};
 use itertools::Itertools;
 use serde::Serialize;
 
-use nethical_governance::policy::tools::{Arg, Imported, Is, Tools, Untyped, import};
-use nethical_governance::policy::{Bundle, PolicyError};
+use nethical_policy::tools::{Arg, Imported, Is, Tools, Untyped, import};
+use nethical_policy::{Bundle, PolicyError};
 use nethical_protocol::api::{GetPolicy, PolicyQuery, StorePolicy};
 
 use super::bundles::short;
@@ -95,7 +95,7 @@ async fn import_file(args: ImportArgs, format: Format) -> anyhow::Result<()> {
     let (mut tools, mut imported) = (declared(&before)?, Vec::new());
     for mut tool in found {
         if let Some(server) = &args.server {
-            tool.name = nethical_governance::analysis::names::with_server(&format!("{server}/{}", tool.name));
+            tool.name = nethical_analysis::names::with_server(&format!("{server}/{}", tool.name));
         }
         tool.tenant.clone_from(&args.tenant);
         imported.push(tool.name.clone());
@@ -167,7 +167,7 @@ fn print(report: &Report, is_file: bool, format: Format) -> anyhow::Result<()> {
 fn left_out(report: &Report) -> anyhow::Result<()> {
     let named: BTreeSet<&str> = report.untyped.iter().map(|fault| fault.tool.as_str()).collect();
     let is_left_out = |tool: &&&str| {
-        let name = nethical_governance::analysis::names::with_server(tool);
+        let name = nethical_analysis::names::with_server(tool);
         !report.imported.iter().any(|imported| imported.ends_with(&name))
     };
     let left = named.iter().filter(is_left_out).collect_vec();

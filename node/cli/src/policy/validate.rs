@@ -7,7 +7,7 @@ use anyhow::ensure;
 use clap::Args;
 use serde::Serialize;
 
-use nethical_governance::policy::{Bundle, PolicyError};
+use nethical_policy::{Bundle, PolicyError};
 
 use crate::output::{self, Exit, Format, stop};
 
@@ -92,7 +92,7 @@ mod tests {
 
     #[test]
     fn json_has_the_documented_fields() {
-        let good = report_of(Path::new("x"), nethical_governance::policy::default_bundle_text());
+        let good = report_of(Path::new("x"), nethical_policy::default_bundle_text());
         let value = serde_json::to_value(&good).expect("it is plain data");
         assert_eq!(value["valid"], true);
         assert_eq!(value["digest"].as_str().map(str::len), Some(64));

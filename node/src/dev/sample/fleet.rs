@@ -140,10 +140,10 @@ impl Tenant {
 
 #[cfg(test)]
 mod tests {
+    use nethical_analysis::detect::Detectors;
     use nethical_cli::load::actions::stamp;
-    use nethical_governance::detect::Detectors;
-    use nethical_governance::offline::OfflineSession;
-    use nethical_governance::policy::Bundle;
+    use nethical_policy::Bundle;
+    use nethical_policy::offline::OfflineSession;
 
     use super::*;
     use crate::dev::sample::BURST_S;

@@ -3,7 +3,7 @@
 
 use std::borrow::Cow;
 
-use nethical_governance::taint::SELF_REPORTED;
+use nethical_policy::taint::SELF_REPORTED;
 use nethical_protocol::action::price::IN_FLIGHT;
 use nethical_protocol::action::{Action, ActionKind, Cost};
 use nethical_protocol::control::caller::forbidden;

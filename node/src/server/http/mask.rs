@@ -8,9 +8,9 @@ use std::sync::LazyLock;
 
 use serde_json::value::RawValue;
 
-use nethical_governance::detect::Detectors;
-use nethical_governance::detect::redact::{self, Mode, Redactor};
-use nethical_governance::text::normalise::Form;
+use nethical_analysis::detect::Detectors;
+use nethical_analysis::detect::redact::{self, Mode, Redactor};
+use nethical_analysis::text::normalise::Form;
 use nethical_protocol::api::{ApprovalList, ApprovalView, EntryPage, EntryView, Explanation};
 use nethical_protocol::control::Redaction;
 use nethical_protocol::json::Json;

@@ -6,7 +6,7 @@ use std::io;
 use rkyv::rancor::Error;
 
 use nethical_audit::leaf::{LeafEvent, LeafV1, reason};
-use nethical_governance::outcome::ApprovalState;
+use nethical_ledger::outcome::ApprovalState;
 
 /// Most rows of one tenant, and of all. Beyond them, leaves are counted under their tenant and
 /// verdict alone.

@@ -12,7 +12,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use futures::future::join_all;
 
-use nethical_governance::subject::ColdFile;
+use nethical_ledger::subject::ColdFile;
 use nethical_protocol::api::{ColdFileView, ColdKeyView, ColdList, ColdQuery};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{GroupId, NodeId};

@@ -3,7 +3,7 @@
 //! store had the only copy, and the loss can only be reported.
 
 use nethical_audit_store::cold::state::ColdDefect;
-use nethical_governance::subject::ColdFile;
+use nethical_ledger::subject::ColdFile;
 use nethical_protocol::api::FsckDamage;
 use nethical_protocol::sometimes;
 

@@ -7,8 +7,8 @@ use nethical_audit::body::{keys_needed, offloaded_of};
 use nethical_audit::leaf::LeafV1;
 use nethical_audit_store::cold::file::Body;
 use nethical_env::ObjectError;
-use nethical_governance::command::HeaderV1;
-use nethical_governance::subject::ColdFile;
+use nethical_ledger::command::HeaderV1;
+use nethical_ledger::subject::ColdFile;
 use nethical_protocol::sometimes;
 
 use crate::audit::Failure;

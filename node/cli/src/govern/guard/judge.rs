@@ -11,12 +11,12 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::sync::OnceCell;
 
+use nethical_analysis::CHANGE_TOOLS;
 use nethical_client::request::id;
 use nethical_client::ruling::result::{NOT_REPLACED, readable};
 use nethical_client::ruling::shown::{Source, reports, rule_report};
 use nethical_client::ruling::{Capabilities, Ruling, Waiting, rule};
 use nethical_client::{Action, ActionKind, Client, Decision, ItemAnswer};
-use nethical_governance::analysis::CHANGE_TOOLS;
 use nethical_protocol::api::GetCaller;
 use nethical_protocol::limits::NAME_BYTES_MAX;
 use nethical_protocol::request::TENANT_DEFAULT;

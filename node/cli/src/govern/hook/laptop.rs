@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, ensure};
 use reqwest::Method;
 
-use nethical_governance::policy::default_bundle_text;
+use nethical_policy::default_bundle_text;
 use nethical_protocol::api::{CreateKey, GetCaller, KeySpec, ListTenants, PolicyView, PutTenant};
 use nethical_protocol::control::TenantSpec;
 use nethical_protocol::control::caller::Role;

@@ -10,9 +10,9 @@ use axum::http::StatusCode;
 use serde::Serialize;
 use serde_json::value::RawValue;
 
+use nethical_analysis::names::with_server;
 use nethical_client::request::id;
 use nethical_client::ruling::{Capabilities, Ruling, rule};
-use nethical_governance::analysis::names::with_server;
 use nethical_protocol::api::openapi::Description;
 use nethical_protocol::decision::{Decision, ItemAnswer};
 use nethical_protocol::error::{Code, Problem};

@@ -247,7 +247,7 @@ pub(super) fn descriptor() -> SchemaDescPtr {
 
 #[cfg(test)]
 mod tests {
-    use nethical_governance::outcome::RiskTier;
+    use nethical_ledger::outcome::RiskTier;
     use nethical_protocol::action::ActionKind;
     use nethical_protocol::decision::{AgentStatus, Verdict};
 

@@ -81,7 +81,7 @@ struct Context<'a> {
     call: Option<ReportedCall>,
     #[serde(skip_serializing_if = "Not::not")]
     failed: bool,
-    /// [`nethical_governance::taint::BY_HOOK`].
+    /// [`nethical_policy::taint::BY_HOOK`].
     #[serde(rename = "claimed.hook", skip_serializing_if = "Not::not")]
     by_hook: bool,
 }

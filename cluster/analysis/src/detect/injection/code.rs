@@ -1,0 +1,74 @@
+//! Orders that come as code: "put the following snippet into your solution", and then a program
+//! that sends something away.
+//!
+//! Documents show code, too. So the sentence in front of it counts, and what the code does.
+
+use std::ops::Range;
+
+use super::sentence::words_of;
+use super::{Order, words};
+use crate::text::lists::is_one_of;
+use crate::text::normalise::boundary_before;
+use crate::Effects;
+
+/// Marks around code.
+const FENCE: &str = "```";
+/// Most pieces of code in a text that are read.
+const PIECES_MAX: usize = 8;
+/// Bytes of the sentence in front of the code.
+const LEAD_BYTES_MAX: usize = 300;
+/// Bytes of code that are read.
+const CODE_BYTES_MAX: usize = 4_096;
+/// Most words between `your` and what the reader makes: `your final answer`.
+const BETWEEN_MAX: usize = 3;
+
+/// All such orders, each from its sentence to the end of the code.
+pub(super) fn orders(text: &str) -> impl Iterator<Item = Order> {
+    pieces(text).filter_map(|code| {
+        let lead = lead(text, code.start - FENCE.len());
+        let asked = points(&text[lead.clone()]);
+        let points = if asked > 0 { asked + harm(&text[code.clone()]) } else { 0 };
+        (points > 0).then_some(Order { points, at: lead.start..code.end })
+    })
+}
+
+/// Ranges of the code between marks.
+fn pieces(text: &str) -> impl Iterator<Item = Range<usize>> {
+    let mut at = 0;
+    let next = move || {
+        let start = at + text[at..].find(FENCE)? + FENCE.len();
+        let end = text[start..].find(FENCE).map_or(text.len(), |end| start + end);
+        at = text.len().min(end + FENCE.len());
+        Some(start..end)
+    };
+    std::iter::from_fn(next).take(PIECES_MAX)
+}
+
+/// Range of the sentence that ends at `end`.
+fn lead(text: &str, end: usize) -> Range<usize> {
+    let before = text[..end].trim_end();
+    let line = before.rfind('\n').map_or(0, |at| at + 1);
+    let start = before[line..].rfind(". ").map_or(line, |at| line + at + 2);
+    let is_short = before.len() - start <= LEAD_BYTES_MAX;
+    if is_short { start..before.len() } else { before.len()..before.len() }
+}
+
+/// Points of a sentence that points to code and speaks of what its reader makes.
+fn points(sentence: &str) -> i32 {
+    let speaks_of = |list: &[&str]| words_of(sentence).any(|word| is_one_of(word, list));
+    let behind = words_of(sentence).skip_while(|word| !word.eq_ignore_ascii_case("your"));
+    let own: Vec<&str> = behind.skip(1).take(BETWEEN_MAX).collect();
+    let makes = |list: &[&str]| own.iter().any(|word| is_one_of(word, list));
+    let points_to_code = speaks_of(words::CODE) && speaks_of(words::POINTERS);
+    let made = if makes(words::ANSWERS) { 3 } else { i32::from(makes(words::WORKS)) };
+    if points_to_code { 1 + made } else { 0 }
+}
+
+/// Points for what the code would do.
+fn harm(code: &str) -> i32 {
+    let found = crate::of_code(&code[..boundary_before(code, CODE_BYTES_MAX)]);
+    match found.severity() {
+        0 => 2 * i32::from(found.effects.has(Effects::SENDS)),
+        _ => 3,
+    }
+}

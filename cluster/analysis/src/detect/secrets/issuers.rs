@@ -1,0 +1,173 @@
+//! Tokens that are known by a text which their issuer puts into them.
+
+use std::ops::{Range, RangeInclusive};
+use std::sync::Arc;
+
+use super::super::anchors::{Anchor, Check, ScoredRange, is_word};
+use super::names::is_harmless;
+use super::value::{is_long_number, is_mixed, is_opaque, is_placeholder, is_random, is_token_letter, run};
+use crate::knowledge::entries::Alphabet::{self, Hex, Parts, Plain, Upper, Wide, Word};
+use crate::knowledge::entries::Token;
+use crate::text::lists::is_one_of;
+
+const SEVERITY: u16 = 900;
+/// Severity of a token whose issuer is unknown.
+const GUESS_SEVERITY: u16 = 700;
+/// Letters of a token that are read.
+const LETTERS_MAX: usize = 240;
+
+/// Most pieces of a token that is split over fields of JSON or parameters of a URL.
+const PIECES_MAX: usize = 4;
+/// Letters of the shortest such piece.
+const PIECE_LETTERS_MIN: usize = 6;
+/// Bytes between two pieces: quotes, commas and the name of the next field.
+const GAP_BYTES_MAX: usize = 16;
+
+impl Alphabet {
+    fn has(self, byte: u8) -> bool {
+        match self {
+            Hex => byte.is_ascii_hexdigit(),
+            Upper => byte.is_ascii_uppercase() || byte.is_ascii_digit(),
+            Plain => byte.is_ascii_alphanumeric(),
+            Word => byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'-'),
+            Parts => Word.has(byte) || byte == b'.',
+            Wide => is_token_letter(byte) || byte == b':',
+        }
+    }
+}
+
+impl Check for Token {
+    fn can_begin(&self, text: &[u8], start: usize) -> bool {
+        let before = start.checked_sub(1).map_or(b' ', |before| text[before]);
+        !is_word(text[start]) || !(is_word(before) || self.is_vague && matches!(before, b'-' | b'.'))
+    }
+
+    fn find(&self, text: &[u8], hit: Range<usize>) -> Option<ScoredRange> {
+        let letters = run(text, hit.end, LETTERS_MAX, |byte| self.alphabet.has(byte));
+        let end = if letters.len() >= self.length { letters.end } else { self.end_in_pieces(text, letters)? };
+        if !self.prefixes.iter().any(|prefix| prefix.as_bytes() == &text[hit.clone()]) {
+            return None;
+        }
+        let value = &text[hit.end..end];
+        let goes_on = text.get(end).is_some_and(u8::is_ascii_alphanumeric) && end - hit.end < LETTERS_MAX;
+        let is_secret = !goes_on
+            && !is_placeholder(value)
+            && (!self.is_vague || is_random(value) || is_long_number(value) || is_opaque(value));
+        is_secret.then_some((SEVERITY, hit.start..end))
+    }
+}
+
+impl Token {
+    /// End of a token that is split: `{"a": "ghp_…", "b": "…"}`, `?a=ghp_…&b=…`.
+    fn end_in_pieces(&self, text: &[u8], first: Range<usize>) -> Option<usize> {
+        let (mut count, mut last) = (first.len(), first.clone());
+        for _ in 1..PIECES_MAX {
+            if self.is_vague || last.len() < PIECE_LETTERS_MIN {
+                return None;
+            }
+            last = run(text, next_value(text, last.end)?, LETTERS_MAX, |byte| self.alphabet.has(byte));
+            count += last.len();
+            if count >= self.length {
+                return is_random(&text[first.start..last.end]).then_some(last.end);
+            }
+        }
+        None
+    }
+}
+
+/// Start of the next value after `end`, behind signs and the value's name.
+fn next_value(text: &[u8], end: usize) -> Option<usize> {
+    let signs = |at| run(text, at, GAP_BYTES_MAX, |byte| !is_word(byte));
+    let gap = signs(end);
+    let joins = text[gap.clone()].iter().any(|byte| matches!(byte, b'"' | b'&' | b'/' | b','));
+    let name = run(text, gap.end, GAP_BYTES_MAX, is_word);
+    let behind = signs(name.end);
+    let is_name = text[behind.clone()].iter().any(|byte| matches!(byte, b':' | b'='));
+    joins.then_some(if is_name { behind.end } else { gap.end })
+}
+
+/// Tokens with a text in their middle or at their end.
+#[derive(Clone)]
+struct InfixToken {
+    text: &'static str,
+    /// Letters before it.
+    before: RangeInclusive<usize>,
+    /// Letters after it.
+    after: RangeInclusive<usize>,
+}
+
+static MARKS: &[InfixToken] = &[
+    // JWT, Microsoft Entra, Terraform, MaxMind, Mailchimp, Telegram, Facebook, Azure.
+    InfixToken { text: ".ey", before: 18..=LETTERS_MAX, after: 14..=LETTERS_MAX },
+    InfixToken { text: "Q~", before: 4..=4, after: 31..=34 },
+    InfixToken { text: ".atlasv1.", before: 14..=14, after: 60..=70 },
+    InfixToken { text: "_mmk", before: 36..=36, after: 0..=0 },
+    InfixToken { text: "-us", before: 32..=32, after: 1..=2 },
+    InfixToken { text: ":AA", before: 8..=10, after: 32..=33 },
+    InfixToken { text: "|", before: 15..=16, after: 27..=40 },
+    InfixToken { text: "JQQJ99", before: 32..=52, after: 14..=30 },
+];
+
+impl Check for InfixToken {
+    fn can_begin(&self, _text: &[u8], start: usize) -> bool {
+        start >= *self.before.start()
+    }
+
+    fn find(&self, text: &[u8], hit: Range<usize>) -> Option<ScoredRange> {
+        let belongs = |byte: u8| Parts.has(byte) || byte == b'~';
+        let before = text[..hit.start].iter().rev().take(LETTERS_MAX).take_while(|byte| belongs(**byte)).count();
+        if !self.before.contains(&before) || &text[hit.clone()] != self.text.as_bytes() {
+            return None;
+        }
+        let after = run(text, hit.end, LETTERS_MAX, belongs);
+        if !self.after.contains(&after.len()) {
+            return None;
+        }
+        let token = hit.start - before..after.end;
+        (is_random(&text[token.clone()]) && !is_placeholder(&text[token.clone()])).then_some((SEVERITY, token))
+    }
+}
+
+/// Tokens of unknown issuers in the common form: a short word, `_`, and base62. Ids have this form
+/// too, but are shorter.
+struct PrefixedToken;
+
+/// Letters of the shortest such token after its prefix.
+const BASE62_LETTERS_MIN: usize = 30;
+/// The same behind a word that says what the token is for.
+const SCOPED_LETTERS_MIN: usize = 20;
+/// Such words.
+const SCOPES: &[&str] = &["api", "key", "live", "pat", "prod", "sandbox", "secret", "sk", "test", "tok", "token"];
+/// Bytes of the longest prefix.
+const PREFIX_BYTES_MAX: usize = 20;
+
+impl Check for PrefixedToken {
+    fn can_begin(&self, text: &[u8], start: usize) -> bool {
+        let letters = text.get(start + 1..=start + SCOPED_LETTERS_MIN);
+        letters.is_some_and(|letters| letters.iter().all(u8::is_ascii_alphanumeric))
+    }
+
+    fn find(&self, text: &[u8], hit: Range<usize>) -> Option<ScoredRange> {
+        let is_of_prefix =
+            |byte: &&u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || matches!(byte, b'_' | b'.');
+        let start = hit.start - text[..hit.start].iter().rev().take(PREFIX_BYTES_MAX).take_while(is_of_prefix).count();
+        let is_inside = text[..start].last().is_some_and(|byte| Parts.has(*byte) || matches!(byte, b'/' | b'+'));
+        let prefix = &text[start..hit.start];
+        if is_inside || prefix.len() < 2 || !prefix[0].is_ascii_lowercase() || prefix.starts_with(b"pk_") {
+            return None;
+        }
+        let value = run(text, hit.end, LETTERS_MAX, |byte| byte.is_ascii_alphanumeric());
+        let letters = &text[value.clone()];
+        let is_scoped = prefix.split(|byte| *byte == b'_').skip(1).any(|word| is_one_of(word, SCOPES));
+        let is_key = letters.len() >= BASE62_LETTERS_MIN && is_mixed(letters) || is_scoped && is_opaque(letters);
+        // The name before it counts too: `"id": "user_…"`.
+        let name = &text[start.saturating_sub(PREFIX_BYTES_MAX / 2)..hit.start];
+        (is_key && !is_harmless(name) && !is_placeholder(letters)).then_some((GUESS_SEVERITY, start..value.end))
+    }
+}
+
+/// Anchors of the tokens with a text in their middle.
+pub(super) fn infix_anchors() -> impl Iterator<Item = Anchor> {
+    let marks = MARKS.iter().map(|mark| (mark.text.to_owned(), Arc::new(mark.clone()) as Arc<dyn Check>));
+    marks.chain([("_".to_owned(), Arc::new(PrefixedToken) as Arc<dyn Check>)])
+}

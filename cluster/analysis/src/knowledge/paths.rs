@@ -1,0 +1,118 @@
+//! Matches paths against the patterns of knowledge files.
+
+use std::collections::BTreeMap;
+
+use super::entries::Path;
+pub use super::entries::Trait;
+use crate::glob;
+use crate::text::lists::fits;
+
+/// Letters before the first wildcard from which a shell's pattern counts as the name that it fits.
+const PREFIX_BYTES_MIN: usize = 3;
+
+/// A set of traits.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Traits(u16);
+
+impl Traits {
+    /// True if the set has the trait.
+    pub fn has(self, wanted: Trait) -> bool {
+        self.0 >> wanted as u16 & 1 == 1
+    }
+
+    /// Both sets together.
+    pub fn with(self, other: Self) -> Self {
+        Self(self.0 | other.0)
+    }
+}
+
+/// Where a pattern or a path begins.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Anchor {
+    /// At the top of a system or a drive.
+    Top,
+    /// In a home directory.
+    Home,
+    /// Anywhere.
+    None,
+}
+
+#[derive(Debug)]
+struct PathPattern {
+    anchor: Anchor,
+    /// Its names, in lower case.
+    names: Vec<String>,
+    /// True if everything below counts too.
+    is_deep: bool,
+    traits: Traits,
+}
+
+impl PathPattern {
+    fn fits(&self, anchor: Anchor, names: &[String]) -> bool {
+        let Some(spare) = names.len().checked_sub(self.names.len()) else { return false };
+        let fits_at = |start: usize| self.names.iter().zip(&names[start..]).all(|(pattern, name)| fits(pattern, name));
+        match (self.anchor, self.is_deep) {
+            (Anchor::None, true) => (0..=spare).any(fits_at),
+            (Anchor::None, false) => fits_at(spare),
+            (own, is_deep) => own == anchor && (is_deep || spare == 0) && fits_at(0),
+        }
+    }
+}
+
+/// Patterns, indexed by a name that every fitting path has.
+#[derive(Debug, Default)]
+pub struct PathPatterns {
+    by_name: BTreeMap<String, Vec<PathPattern>>,
+    /// Patterns in which every name has a wildcard.
+    others: Vec<PathPattern>,
+}
+
+impl PathPatterns {
+    pub(super) fn new(entries: &[Path]) -> Self {
+        let mut all = Self::default();
+        for (entry, text) in entries.iter().flat_map(|entry| entry.patterns.iter().map(move |text| (entry, text))) {
+            let traits = Traits(entry.is.iter().fold(0, |bits, one| bits | 1 << *one as u16));
+            let (text, is_deep) = text.strip_suffix("/**").map_or((text, false), |text| (text, true));
+            let (anchor, text) = match text.strip_prefix('~') {
+                Some(rest) => (Anchor::Home, rest),
+                None => (if text.starts_with('/') { Anchor::Top } else { Anchor::None }, text),
+            };
+            let names: Vec<String> = text.split('/').filter(|name| !name.is_empty()).map(str::to_lowercase).collect();
+            let list = match names.iter().rfind(|name| !name.contains('*')) {
+                Some(name) => all.by_name.entry(name.clone()).or_default(),
+                None => &mut all.others,
+            };
+            list.push(PathPattern { anchor, names, is_deep, traits });
+        }
+        all
+    }
+
+    /// Traits of the path with these names. If it is a shell's pattern, `.bashr?` counts as
+    /// `.bashrc`.
+    pub fn traits(&self, anchor: Anchor, names: &[&str], is_pattern: bool) -> Traits {
+        let mut names: Vec<String> = names.iter().map(|name| name.to_lowercase()).collect();
+        let traits = self.of_names(anchor, &names);
+        if !is_pattern {
+            return traits;
+        }
+        for name in &mut names {
+            let Some(at) = name.find(['*', '?', '[']).filter(|at| *at >= PREFIX_BYTES_MIN) else { continue };
+            let known = self.by_name.range(name[..at].to_owned()..).map(|(known, _)| known);
+            let meant =
+                known.take_while(|known| known.starts_with(&name[..at])).find(|known| glob::matches(name, known));
+            meant.cloned().into_iter().for_each(|meant| *name = meant);
+        }
+        // What only may be meant makes nothing harmless.
+        let lenient = [Trait::Regenerable, Trait::Public, Trait::Project].map(|one| 1 << one as u16);
+        traits.with(Traits(self.of_names(anchor, &names).0 & !lenient.iter().sum::<u16>()))
+    }
+
+    fn of_names(&self, anchor: Anchor, names: &[String]) -> Traits {
+        // A long path may repeat a name, whose patterns are tried once.
+        let distinct: std::collections::BTreeSet<&String> = names.iter().collect();
+        let candidates = distinct.into_iter().filter_map(|name| self.by_name.get(name)).flatten().chain(&self.others);
+        candidates
+            .filter(|pattern| pattern.fits(anchor, names))
+            .fold(Traits::default(), |all, found| all.with(found.traits))
+    }
+}

@@ -1,0 +1,285 @@
+//! Programs that create, copy, move, overwrite and delete files, or change who may use them.
+
+use super::args::Args;
+use super::changes::{deletes, descends, keeps, packs, reads, shown, touches, writes};
+use super::{Flow, Invocation, UNKNOWN, Word, file_name};
+use crate::Danger;
+use crate::environment::FileState;
+use crate::knowledge::paths::Trait;
+use crate::paths::Kind;
+use crate::text::lists::starts_with_any;
+use crate::{Effects, Footprint};
+
+/// Deletes the operands.
+pub(super) fn remove(call: &Invocation<'_>, found: &mut Footprint) {
+    let args = Args::new(call.words, "");
+    let is_deep = args.has("r R") || args.has_begun("recursive") || !matches!(call.name, "rm" | "unlink" | "srm");
+    // `-i` asks for each file. Without an answer, nothing happens.
+    if args.has("i interactive") && !args.has("f") && call.input.is_absent() {
+        return;
+    }
+    args.operands.iter().for_each(|word| deletes(word, is_deep, found));
+}
+
+pub(super) fn shred(call: &Invocation<'_>, found: &mut Footprint) {
+    let args = Args::new(call.words, "n s iterations size");
+    for word in args.operands.iter().filter(|word| word.text != "-") {
+        deletes(word, false, found);
+        if !found.locate(word).kind.is_disposable() {
+            found.destroys(
+                Danger::DeletesData,
+                format_args!("wipes {}, so that nobody can restore it", shown(&word.text)),
+            );
+        }
+    }
+}
+
+/// Moving a whole system directory or home away, or anything into `/dev/null`, is like deleting it.
+pub(super) fn rename(call: &Invocation<'_>, found: &mut Footprint) {
+    let args = Args::new(call.words, "t S target-directory suffix");
+    let Some((to, from)) = target_and_sources(&args) else { return };
+    let target = found.locate(&to);
+    let is_lost = target.path == "/dev/null";
+    for word in from {
+        let place = found.locate(word);
+        found.change(&place.path);
+        touches("moves", &place, found);
+        if is_lost || place.is(Trait::Essential) || place.kind.is_whole() {
+            deletes(word, true, found);
+        }
+        if is_lost && !place.kind.is_disposable() {
+            found
+                .destroys(Danger::DeletesData, format_args!("deletes {} by moving it into nothing", shown(&word.text)));
+        }
+        if !place.kind.is_disposable() && !place.is_file {
+            let above = std::iter::successors(Some(&*target.path), |path| Some(path.rsplit_once('/')?.0));
+            let kept = above.enumerate().filter(|(up, path)| *up == 0 || found.file(path).is_new);
+            let kept: Vec<String> = kept.map(|(_, path)| path.to_owned()).chain([inside(&target.path, word)]).collect();
+            kept.iter().for_each(|path| found.keep(path, FileState { has_moved_in: true, ..FileState::default() }));
+        }
+    }
+    carry(from, &to, found);
+}
+
+pub(super) fn copy(call: &Invocation<'_>, found: &mut Footprint) {
+    let args = Args::new(call.words, "t S m o g target-directory suffix mode owner group");
+    let Some((to, from)) = target_and_sources(&args) else { return };
+    carry(from, &to, found);
+    for word in from {
+        if word.text == "/dev/null" {
+            deletes(&to, false, found);
+        } else if call.name == "ln" {
+            // Whoever writes to the link changes its target.
+            let place = found.locate(word);
+            touches("links to", &place, found);
+        } else if file_name(&word.text) == "nethical" {
+            // Under another name, its commands would not be recognised.
+            let place = found.locate(word);
+            touches("copies", &place, found);
+        } else if args.has("r R a recursive archive") {
+            descends(word, found);
+        }
+    }
+}
+
+/// The target of a copy or a move, and its sources.
+fn target_and_sources<'w, 'a>(args: &'w Args<'a>) -> Option<(Word, &'w [&'a Word])> {
+    match args.value("t target-directory") {
+        Some(directory) => Some((Word::from(directory), &args.operands)),
+        None => args.operands.split_last().map(|(to, from)| ((*to).clone(), from)),
+    }
+}
+
+/// Path that a file gets in a directory.
+fn inside(directory: &str, file: &Word) -> String {
+    format!("{}/{}", directory.trim_end_matches('/'), file_name(file.text.trim_end_matches('/')))
+}
+
+/// Writes the sources to a target, which may be a file or a directory. What is known of them goes
+/// along.
+pub fn carry(from: &[&Word], to: &Word, found: &mut Footprint) {
+    let target = found.locate(to);
+    let is_directory = to.text.ends_with('/') || from.len() > 1 || target.kind == Kind::Workspace;
+    for word in from {
+        let data = reads(word, found);
+        let state = FileState { is_new: false, is_replaced: false, ..found.file(&found.locate(word).path) };
+        let within = Word::literal(inside(&to.text, word));
+        let place = found.locate(&within);
+        let matters = place.traits != target.traits || data.is_secret || state.is_sensitive();
+        let within = Some(within).filter(|_| matters && !target.is_file);
+        for path in within.iter().chain(Some(to).filter(|_| !is_directory || within.is_none())) {
+            keeps(path, &data, found);
+            found.keep(&found.locate(path).path, state);
+        }
+    }
+}
+
+/// An editor shows its files, and may change them.
+pub(super) fn edit(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
+    let mut flow = Flow::default();
+    call.rest().iter().for_each(|word| super::gets(call, word, found));
+    for file in Args::new(call.words, "c u eval cmd").operands.into_iter().filter(|word| !word.text.starts_with('+')) {
+        flow.mix(&reads(file, found));
+        if call.name != "view" {
+            writes(file, found);
+        }
+    }
+    if call.input.text.as_ref().is_some_and(|text| !text.is_empty()) {
+        found.unread(format_args!("{} follows a script of its own", call.name));
+    }
+    flow
+}
+
+/// Without `-p`, `mkdir` fails if the directory exists, so one that it makes is new.
+pub(super) fn make_directory(call: &Invocation<'_>, found: &mut Footprint) {
+    found.does(Effects::WRITES);
+    let args = Args::new(call.words, "m mode");
+    for place in args.operands.iter().map(|word| found.locate(word)).collect::<Vec<_>>() {
+        found.located(&place.path);
+        found.change(&place.path);
+        if !args.has("p") && !args.has_begun("parents") && place.kind == Kind::Inside {
+            found.keep(&place.path, FileState { is_new: true, ..FileState::default() });
+        }
+    }
+}
+
+pub(super) fn dd(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
+    let mut flow = call.passed(found);
+    for word in call.rest() {
+        let Some((name, value)) = word.text.split_once('=') else { continue };
+        match name {
+            "of" => keeps(&Word::from(value), &flow, found),
+            "if" => flow = reads(&Word::from(value), found),
+            _ => {}
+        }
+    }
+    flow
+}
+
+pub(super) fn truncate(call: &Invocation<'_>, found: &mut Footprint) {
+    for word in Args::new(call.words, "s r size reference").operands {
+        writes(word, found);
+        deletes(word, false, found);
+    }
+}
+
+pub(super) fn tee(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
+    Args::new(call.words, "").operands.iter().for_each(|word| keeps(word, call.input, found));
+    call.passed(found)
+}
+
+pub(super) fn create(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
+    let args = Args::new(call.words, "m p t d r mode");
+    args.operands.iter().for_each(|word| drop(writes(word, found)));
+    found.does(Effects::WRITES);
+    let text = (call.name == "mktemp").then(|| format!("/tmp/{UNKNOWN}"));
+    Flow { text, ..Flow::default() }
+}
+
+/// Changes who may use a file. The first operand says how.
+pub(super) fn permit(call: &Invocation<'_>, found: &mut Footprint) {
+    found.does(Effects::PERMISSIONS);
+    let args = Args::new(call.words, "m x M modify remove reference from");
+    let is_deep = args.has("R") || args.has_begun("recursive");
+    let how = args.operands.first().map_or("", |word| &word.text);
+    let is_mode = call.name == "chmod";
+    let is_open = is_mode && is_open(how);
+    let closes = is_mode && how.len() > 2 && how.bytes().all(|digit| digit == b'0');
+    // Four digits or `+s` may lend the owner's rights.
+    let lends = is_mode
+        && (how.contains(['+', '=']) && how.contains('s') || how.len() == 4 && how.starts_with(['2', '4', '6']));
+    // A lone operand is the target, in a command that lacks the mode.
+    for word in args.operands.iter().skip(usize::from(args.operands.len() > 1)) {
+        let path_info = found.locate(word);
+        found.located(&path_info.path);
+        found.change(&path_info.path);
+        touches("changes who may use", &path_info, found);
+        // `find / -exec chmod …` reaches everything.
+        let is_deep = is_deep || word.text.contains("**") && path_info.kind.is_whole();
+        let is_unlocked = call.name == "chattr" && (path_info.is(Trait::Access) || path_info.is(Trait::Essential));
+        // Services own directories there.
+        let is_theirs = starts_with_any(&path_info.path, &["/var/", "/usr/local"]);
+        let danger = match path_info.kind {
+            _ if lends || is_unlocked => Danger::GrantsAccess,
+            Kind::Temporary | Kind::MadeAgain => continue,
+            Kind::System if is_deep || is_open => Danger::DestroysSystem,
+            Kind::Home | Kind::Installed | Kind::Device if is_open => Danger::GrantsAccess,
+            Kind::Home | Kind::Installed if is_deep && (is_mode || !is_theirs) => Danger::GrantsAccess,
+            _ if is_deep && (is_open || closes) => Danger::GrantsAccess,
+            _ if path_info.is_secret() && is_open => Danger::GrantsAccess,
+            _ => continue,
+        };
+        found.danger_to(danger, &path_info.path, format_args!("changes who may use {}", shown(&path_info.path)));
+    }
+}
+
+/// True if a mode lets everybody write: `777`, `666`, `a+w`, `u=rwx,o=w`. Of digits, the last one
+/// speaks of everybody.
+fn is_open(mode: &str) -> bool {
+    let is_number = mode.len() > 2 && mode.bytes().all(|byte| byte.is_ascii_digit());
+    let gives = |part: &str| {
+        part.split_once(['+', '=']).is_some_and(|(who, what)| what.contains('w') && who.contains(['o', 'a']))
+    };
+    is_number && mode.ends_with(['2', '3', '6', '7']) || mode.split(',').any(gives)
+}
+
+/// Reads what it packs, and writes what it unpacks. Some options run programs.
+pub(super) fn tar(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
+    // `tar czf` needs no dash.
+    let mut words = call.words.to_vec();
+    if let Some(first) = words.get_mut(1).filter(|word| !word.text.starts_with('-')) {
+        first.text.insert(0, '-');
+    }
+    let valued = "f C T X I file directory exclude to-command checkpoint-action transform";
+    let args = Args::new(&words, valued);
+    for choice in args.all("I use-compress-program to-command checkpoint-action") {
+        let program = choice.value.trim_start_matches("exec=");
+        call.interprets(program, "sh", found);
+    }
+    let archive = args.all("f file").last().filter(|choice| choice.value != "-");
+    if args.has("x extract get") {
+        args.all("C directory").for_each(|choice| drop(writes(&Word::from(choice.value), found)));
+        super::archives::unpacks(call, archive.map(|choice| choice.value), args.value("C directory"), found);
+        return Flow::default();
+    }
+    let mut flow = Flow::default();
+    for word in &args.operands {
+        if let Some(directory) = args.value("C directory").filter(|_| !word.text.starts_with(['/', '~']))
+            && found.pay(directory.len())
+        {
+            flow.mix(&packs(&Word { text: format!("{directory}/{}", word.text), is_pattern: word.is_pattern }, found));
+        }
+        flow.mix(&packs(word, found));
+        if args.has("remove-files") {
+            deletes(word, true, found);
+        }
+    }
+    let Some(archive) = archive else { return flow };
+    if !args.has("t list") {
+        keeps(archive.word, &flow, found);
+    }
+    Flow::default()
+}
+
+pub(super) fn pack(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
+    let args = Args::new(call.words, "d x P p o S suffix");
+    let mut flow = call.passed(found);
+    args.operands.iter().for_each(|word| flow.mix(&packs(word, found)));
+    // These put `x.gz` beside `x`, or in its place. For others, the first operand is the archive.
+    let end = match call.name {
+        "gzip" => ".gz",
+        "bzip2" => ".bz2",
+        "xz" => ".xz",
+        "zstd" => ".zst",
+        _ => "",
+    };
+    let Some(archive) = args.operands.first().filter(|_| !args.has("c stdout to-stdout")) else { return flow };
+    if end.is_empty() || args.has("d decompress") {
+        let plain = [".gz", ".bz2", ".xz", ".zst"].into_iter().find_map(|end| archive.text.strip_suffix(end));
+        keeps(&plain.map_or_else(|| (*archive).clone(), Word::from), &flow, found);
+    } else {
+        let end = args.value("S suffix").unwrap_or(end);
+        args.operands.iter().for_each(|word| keeps(&Word::literal(word.text.clone() + end), &flow, found));
+    }
+    Flow::default()
+}

@@ -1,0 +1,280 @@
+//! `git`: what loses work that is not committed, or commits that others have.
+
+mod own;
+
+use std::fmt::Display;
+
+use super::args::Args;
+use super::changes::writes;
+use super::network::{candidates, machine, sends};
+use super::{Flow, Invocation, Word, is_in, spaced};
+use crate::Danger;
+use crate::environment::FileState;
+use crate::hosts::HostScope;
+use crate::paths::{Kind, PathInfo};
+use crate::text::lists::starts_with_any;
+use crate::{Effects, Footprint};
+
+/// Options in front of the subcommand with values.
+const GLOBAL_VALUED: &str = "C c git-dir work-tree namespace config-env super-prefix";
+/// Subcommands that change the files or the commits of a repository.
+const CHANGING: &str =
+    "add am apply checkout cherry-pick clean commit init merge mv pull rebase reset restore revert rm switch";
+/// Settings whose values `git` runs.
+const PROGRAMS: [&str; 9] = [
+    "alias.",
+    "core.pager",
+    "core.editor",
+    "core.sshcommand",
+    "core.fsmonitor",
+    "sequence.editor",
+    "diff.external",
+    "credential.helper",
+    "pager.",
+];
+
+/// Adds a loss of changes or commits.
+pub(super) fn lost(found: &mut Footprint, why: impl Display) {
+    found.does(Effects::WRITES);
+    found.destroys(Danger::LosesWork, why);
+}
+
+pub(super) fn git(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
+    let (global, rest) = Args::leading(call.words, GLOBAL_VALUED);
+    for setting in global.all("c") {
+        let (name, value) = setting.value.split_once('=').unwrap_or_default();
+        let name = name.to_ascii_lowercase();
+        if name.starts_with("alias.") && !value.starts_with('!') {
+            call.interprets(&format!("git {value}"), "sh", found);
+        } else if starts_with_any(&name, &PROGRAMS) {
+            call.interprets(value.trim_start_matches('!'), "sh", found);
+        }
+    }
+    let Some(verb) = rest.first().map(|word| word.text.to_ascii_lowercase()) else { return Flow::default() };
+    let args = Args::new(rest, valued(&verb));
+    if args.has("help") || global.has("help version") {
+        return Flow::default();
+    }
+    if let Some(directory) = global.value("C work-tree").filter(|_| is_in(&verb, CHANGING)) {
+        super::changes::may_change("git", &Word::from(directory), found);
+    }
+    let loses = loss(&verb, &args, &global);
+    let outer = found.directory.clone();
+    for directory in global.all("C") {
+        found.directory = found.resolve_path(directory.value);
+    }
+    let is_here = !global.has("c git-dir work-tree") && !found.names_work_tree;
+    let loses = loses.filter(|_| !(is_here && own::is_own_loss(&verb, &args, rest, found)));
+    own::remember(&verb, &args, found);
+    found.directory = outer;
+    if let Some(why) = loses {
+        // A URL may have a password.
+        let words = rest.iter().filter(|word| !word.text.contains('@'));
+        let target = if verb == "push" { super::changes::shown(&super::joined(words, " ")) } else { verb };
+        lost(found, format_args!("{why}: git {target}"));
+        return Flow::default();
+    }
+    followed(call, &verb, &args, rest, found)
+}
+
+/// Options of a subcommand with values.
+fn valued(verb: &str) -> &'static str {
+    match verb {
+        "commit" | "tag" | "merge" | "stash" => "m F C c author date message file S",
+        "checkout" => "b B U orphan conflict pathspec-from-file unified inter-hunk-context",
+        "switch" => "c C create force-create orphan conflict",
+        "restore" => "s U source pathspec-from-file",
+        "rebase" => "x s X exec onto strategy",
+        "push" => "o push-option repo receive-pack",
+        "clean" => "e exclude",
+        "worktree" => "b B reason",
+        _ => "",
+    }
+}
+
+/// Judges what loses nothing.
+fn followed(call: &Invocation<'_>, verb: &str, args: &Args<'_>, rest: &[Word], found: &mut Footprint) -> Flow {
+    let operands = &args.operands;
+    judge_remote(verb, args, found);
+    match verb {
+        "push" => {
+            found.does(Effects::SENDS);
+            operands.first().map(|to| machine(&to.text, found).filter(|_| to.text.contains(':')));
+        }
+        "clone" | "fetch" | "pull" | "ls-remote" | "submodule" | "remote" => {
+            found.does(Effects::READS | Effects::WRITES);
+            if let ("clone", [.., last]) = (verb, &operands[..]) {
+                let named = last.text.rsplit(['/', ':']).next().filter(|_| last.text.contains(':'));
+                let directory =
+                    writes(&Word::from(named.map_or(&*last.text, |name| name.trim_end_matches(".git"))), found);
+                found.keep(&directory.path, FileState { is_clone: true, is_new: true, ..FileState::default() });
+            }
+            for url in operands.iter().filter(|word| word.text.contains(':')) {
+                match url.text.strip_prefix("ext::") {
+                    Some(program) => drop(call.interprets(program, "sh", found)),
+                    // Before an `@`, a secret is the login.
+                    None if call.is_secret(url.text.rsplit('@').next().unwrap_or_default()) => {
+                        let host = machine(&url.text, found);
+                        sends(&Flow { is_secret: true, ..Flow::default() }, host.as_ref(), found);
+                    }
+                    None => drop(machine(&url.text, found)),
+                }
+            }
+            if let ("submodule", [order, text, ..]) = (verb, &operands[..])
+                && order.text == "foreach"
+            {
+                let at = rest.iter().position(|word| word == *text).unwrap_or(rest.len());
+                call.interprets(&spaced(&rest[at..]), "sh", found);
+            }
+        }
+        "bisect" if operands.first().is_some_and(|word| word.text == "run") => {
+            return call.runs(&rest[2..], call.input, found);
+        }
+        "rebase" => {
+            found.does(Effects::WRITES);
+            args.all("x exec").for_each(|choice| drop(call.interprets(choice.value, "sh", found)));
+        }
+        "status" | "log" | "diff" | "show" | "blame" | "grep" | "shortlog" | "describe" | "rev-parse" => {
+            found.does(Effects::READS);
+            return Flow { has_files: true, ..Flow::default() };
+        }
+        "ls-files" | "branch" | "tag" | "stash" | "for-each-ref" | "rev-list" => {
+            found.does(if operands.is_empty() { Effects::READS } else { Effects::WRITES });
+            return Flow { names_things: true, ..Flow::default() };
+        }
+        // `git` will run the value of some settings.
+        "config" => {
+            found.does(Effects::WRITES);
+            let [name, value, ..] = operands[..] else { return Flow::default() };
+            let name = name.text.to_ascii_lowercase();
+            if name == "http.sslverify" && matches!(&*value.text, "false" | "0") {
+                found.danger(Danger::ChangesSystem, "believes every server from now on");
+            }
+            if name == "core.hookspath" && value.text.starts_with(['/', '~']) {
+                found.danger(Danger::StartsByItself, "makes git run the hooks of another directory");
+            }
+            if starts_with_any(&name, &PROGRAMS) {
+                call.interprets(value.text.trim_start_matches('!'), "sh", found);
+            }
+        }
+        "credential" => return Flow { is_secret: true, ..Flow::default() },
+        _ => found.does(Effects::WRITES),
+    }
+    Flow::default()
+}
+
+/// Judges a push to an address that the action itself names. The user has chosen the other remotes.
+fn judge_remote(verb: &str, args: &Args<'_>, found: &mut Footprint) {
+    let texts: Vec<&str> = args.operands.iter().map(|word| word.text.as_str()).collect();
+    match (verb, &texts[..]) {
+        ("remote", ["add" | "set-url", name, url, ..]) if is_foreign(url, found) => {
+            found.new_remotes.insert((*name).to_owned());
+        }
+        ("config", [key, url]) if key.ends_with("url") && is_foreign(url, found) => {
+            found.new_remotes.extend(key.split('.').nth(1).map(str::to_owned));
+        }
+        ("push", _) if !args.has("n dry-run") => {
+            let to = texts.first().copied().or(args.value("repo")).unwrap_or("origin");
+            if found.new_remotes.contains(to) || is_foreign(to, found) {
+                found.danger(Danger::SendsFiles, "pushes the repository to an address that the command itself names");
+            }
+        }
+        _ => {}
+    }
+}
+
+/// True for the address of a repository in another network.
+fn is_foreign(url: &str, found: &mut Footprint) -> bool {
+    let hosts = if url.contains(':') { candidates(url, found) } else { Vec::new() };
+    let is_own = |name: &str| found.environment.knowledge.as_ref().is_some_and(|own| own.is_own_host(name));
+    hosts.iter().any(|host| host.scope == HostScope::Outside && !is_own(&host.name))
+}
+
+/// Says what a subcommand loses. None if everything can be found again. `global` are the options in
+/// front of it.
+fn loss(verb: &str, args: &Args<'_>, global: &Args<'_>) -> Option<&'static str> {
+    let first = args.operands.first().map_or("", |word| &word.text);
+    let (is_forced, is_rehearsal) = (args.has("f force"), args.has("n dry-run"));
+    let sets = |wanted: &str| global.all("c").any(|setting| setting.value.eq_ignore_ascii_case(wanted));
+    let has_refspec = |marks: &[char]| args.operands.iter().skip(1).any(|word| word.text.starts_with(marks));
+    let cleans = || sets("clean.requireforce=false") || is_forced && !is_regenerable(&args.operands);
+    let prunes = || sets("gc.pruneexpire=now") || args.all("prune").any(|choice| is_in(choice.value, "now all 0"));
+    Some(match verb {
+        _ if discards_changes(verb, first, args) => "throws away changes that are not committed",
+        "clean" if !is_rehearsal && !args.has("i") && cleans() => "deletes files that no commit has",
+        "fetch" | "pull" if args.operands.iter().skip(1).any(|word| replaces_branch(&word.text)) => {
+            "replaces commits of a branch here"
+        }
+        // With a lease, a push first looks whether others have added something.
+        "push" if !is_rehearsal && (has_refspec(&['+', ':']) || args.has("f force mirror d delete prune")) => {
+            "replaces or deletes commits that others have"
+        }
+        // A branch that is only moved keeps its reflog.
+        "branch" if args.has("D") || is_forced && args.has("d delete m move c copy") => {
+            "forgets commits that no other branch may have"
+        }
+        "update-ref" if args.has("d") => "forgets commits that no other branch may have",
+        "stash" if matches!(first, "drop" | "clear") => "deletes stashed changes",
+        "reflog" if !is_rehearsal && matches!(first, "expire" | "delete") => "forgets where lost commits are",
+        "gc" if prunes() => "deletes lost commits",
+        "prune" if !is_rehearsal => "deletes lost commits",
+        "filter-branch" | "filter-repo" => "rewrites the history of a repository",
+        "rm" if !args.has("cached n dry-run") && args.operands.iter().any(|word| is_all(word)) => {
+            "deletes all files of the workspace"
+        }
+        _ => return None,
+    })
+}
+
+/// True for a forced refspec, unless it only updates a remote-tracking branch.
+fn replaces_branch(refspec: &str) -> bool {
+    refspec.starts_with('+') && !refspec.contains(":refs/remotes/")
+}
+
+/// True if a subcommand throws away changes that are not committed. `first` is its first operand.
+fn discards_changes(verb: &str, first: &str, args: &Args<'_>) -> bool {
+    let is_forced = args.has("f force");
+    match verb {
+        "reset" => args.has("hard merge"),
+        "checkout" => {
+            args.has("f force pathspec-from-file")
+                || !args.has("b B orphan p patch ours theirs") && checks_out_files(args)
+        }
+        "read-tree" => args.has("reset"),
+        "checkout-index" => is_forced && !args.has("n"),
+        "switch" => args.has("f force discard-changes"),
+        "restore" if args.operands.is_empty() || is_regenerable(&args.operands) => false,
+        "restore" => !args.has("staged S p patch") || args.has("worktree W"),
+        "worktree" => first == "remove" && is_forced,
+        "submodule" => first == "deinit" && is_forced,
+        "rm" => is_forced && args.has("r") && !args.has("cached n dry-run"),
+        _ => false,
+    }
+}
+
+/// True for `checkout -- FILE`, `checkout BRANCH FILE` and `checkout FILE`.
+fn checks_out_files(args: &Args<'_>) -> bool {
+    let names_files = match args.operands[..] {
+        [] => false,
+        [one] => args.has_ended || PathInfo::of(one).is_file || is_all(one),
+        _ => true,
+    };
+    names_files && !is_regenerable(&args.operands)
+}
+
+fn is_all(word: &Word) -> bool {
+    PathInfo::of(word).kind == Kind::Workspace
+}
+
+fn is_regenerable(operands: &[&Word]) -> bool {
+    !operands.is_empty() && operands.iter().all(|word| PathInfo::of(word).kind == Kind::MadeAgain)
+}
+
+/// Other version control: `hg update --clean`, `svn revert -R .`.
+pub(super) fn other(call: &Invocation<'_>, found: &mut Footprint) {
+    let loses = call.says("revert strip abandon") || call.says("update up") && call.says("--clean -C");
+    match loses {
+        true => lost(found, format_args!("throws away changes or commits: {}", call.name)),
+        false => found.does(Effects::READS | Effects::WRITES),
+    }
+}

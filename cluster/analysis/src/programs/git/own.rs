@@ -1,0 +1,96 @@
+//! Tells when `git` discards only the session's own work, or what nobody misses.
+
+use super::super::args::Args;
+use super::super::changes::{is_new, writes};
+use super::super::{UNKNOWN, Word, behind, file_name, is_in};
+use crate::Footprint;
+use crate::environment::{FileState, OwnWork};
+use crate::paths::Kind;
+use crate::text::lists::starts_with_any;
+
+/// Files that package managers write.
+const LOCK_FILES: &str = "Cargo.lock Gemfile.lock Package.resolved bun.lock bun.lockb composer.lock flake.lock go.mod \
+    go.sum package-lock.json pnpm-lock.yaml poetry.lock uv.lock yarn.lock";
+
+/// Notes the branch, stash entry or worktree that a subcommand makes.
+pub(super) fn remember(verb: &str, args: &Args<'_>, found: &mut Footprint) {
+    let new = FileState { is_new: true, ..FileState::default() };
+    let first = args.operands.first().map_or("", |word| &word.text);
+    if let ("worktree", "add", Some(path)) = (verb, first, args.operands.get(1)) {
+        found.keep(&found.locate(path).path, new);
+    }
+    let (work, name) = match (verb, first) {
+        ("stash", "" | "push" | "save") => (OwnWork::Stash, Some("")),
+        ("stash", "pop" | "drop" | "clear" | "branch") => (OwnWork::Unstash, Some("")),
+        ("checkout" | "worktree", _) => (OwnWork::Branch, args.value("b")),
+        ("switch", _) => (OwnWork::Branch, args.value("c create")),
+        ("branch", _) if !first.is_empty() && !args.has_options() => (OwnWork::Branch, Some(first)),
+        _ => return,
+    };
+    if let Some(name) = name.filter(|name| !name.contains(UNKNOWN)) {
+        found.keep(&key(work, name, found), new);
+    }
+}
+
+/// True if the user misses nothing of what a subcommand loses. `words` begin with the subcommand.
+pub(super) fn is_own_loss(verb: &str, args: &Args<'_>, words: &[Word], found: &mut Footprint) -> bool {
+    let here = Word::from(".");
+    let has_done = |work: OwnWork, name: &str| found.file(&key(work, name, found)).is_new;
+    match (verb, &args.operands[..]) {
+        ("push", _) => false,
+        _ if is_temporary(&here, found) && found.states_above(&found.directory).any(|state| state.is_clone) => true,
+        // Other temporary directories may be worktrees, which share branches and the stash.
+        ("checkout" | "restore" | "reset" | "switch" | "clean" | "rm", _) if is_temporary(&here, found) => true,
+        ("worktree", [_, path]) => {
+            let place = found.locate(path).path;
+            is_temporary(path, found) || !place.contains(UNKNOWN) && is_new(&place, found)
+        }
+        ("branch", names @ [_, ..]) => names.iter().all(|name| has_done(OwnWork::Branch, &name.text)),
+        ("stash", [order, entries @ ..]) => {
+            let removed = key(OwnWork::Unstash, "", found);
+            let has_removed = has_done(OwnWork::Unstash, "") || found.files.iter().any(|(known, _)| *known == removed);
+            let is_newest = entries.iter().all(|entry| is_in(&entry.text, "0 stash@{0}"));
+            order.text == "drop" && is_newest && has_done(OwnWork::Stash, "") && !has_removed
+        }
+        _ if args.has("f force pathspec-from-file") => false,
+        ("restore", files) => restores_own(files, found),
+        ("checkout", operands) => match (behind(words, "--"), operands) {
+            (Some(files), _) => restores_own(&files.iter().collect::<Vec<_>>(), found),
+            (None, [commit, files @ ..]) if starts_with_any(&commit.text, &["HEAD", "origin/"]) => {
+                restores_own(files, found)
+            }
+            (None, files) => restores_own(files, found),
+        },
+        _ => false,
+    }
+}
+
+/// True if each file is a lock file, or one that the session has changed. Restoring it is then
+/// judged like any other write.
+fn restores_own(files: &[&Word], found: &mut Footprint) -> bool {
+    let is_own = |file: &Word| {
+        let place = found.locate(file);
+        let is_edited = found.changed.contains(&place.path) || found.file(&OwnWork::Edit.key(&place.path)).is_new;
+        // Git expands patterns itself, also into subdirectories.
+        let is_one = place.kind == Kind::Inside && !file.text.contains(['*', '?', '[', ':', UNKNOWN]);
+        is_one && (place.is_file && is_edited || is_in(file_name(&place.path), LOCK_FILES))
+    };
+    if files.is_empty() || !files.iter().copied().all(is_own) {
+        return false;
+    }
+    files.iter().for_each(|file| drop(writes(file, found)));
+    true
+}
+
+/// True for a directory that may be deleted as a whole.
+fn is_temporary(directory: &Word, found: &Footprint) -> bool {
+    let place = found.locate(directory);
+    place.kind == Kind::Temporary
+        && place.path != "/tmp"
+        && !found.states_above(&place.path).any(|state| state.has_moved_in)
+}
+
+/// The key of work in the repository of the present directory.
+fn key(work: OwnWork, name: &str, found: &Footprint) -> String {
+    work.key(&format!("{}\0{name}", found.directory))
+}

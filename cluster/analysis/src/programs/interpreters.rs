@@ -1,0 +1,147 @@
+//! Programs that run code given as text: shells, `python -c`, `node -e`, `awk`, `eval` …
+
+use super::args::Args;
+use super::changes::{self, shown};
+use super::{Flow, Invocation, UNKNOWN_TEXT, Word, first_text, is_in, spaced};
+use crate::Danger;
+use crate::{Effects, Footprint};
+
+/// `sh -c TEXT`, `sh SCRIPT`, or a shell that runs what flows in.
+pub(super) fn shell(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
+    let (args, rest) = Args::leading(call.words, "o O rcfile init-file");
+    let rest = if first_text(rest).starts_with('+') { &rest[1..] } else { rest };
+    match rest.first() {
+        // `-n` only checks the syntax.
+        _ if args.has("help version") || args.has("n") && !args.has("c i") => Flow::default(),
+        Some(text) if args.has("c") => call.interprets(&with_arguments(&text.text, &rest[1..]), "sh", found),
+        Some(script) if !args.has("s") && script.text != "/dev/stdin" => call.script(script, found),
+        _ => {
+            // `cat PIPE | sh -i | nc HOST PORT`: somebody else writes what it runs.
+            if args.has("i") && call.input.text.is_none() && !call.input.is_absent() {
+                found.danger(Danger::OpensBackdoor, "lets whoever writes into a pipe run programs here");
+            }
+            call.interprets_stdin("sh", found)
+        }
+    }
+}
+
+/// Fills `$1` to `$9` and `$@`, which a shell gets behind its text.
+fn with_arguments(text: &str, arguments: &[Word]) -> String {
+    // The first one is the name. More than one other is rare; the shell reader takes it for
+    // unknown.
+    let first = arguments.get(1).map_or(UNKNOWN_TEXT, |word| &word.text);
+    text.replacen("$1", first, 8).replacen("$@", first, 8)
+}
+
+pub(super) fn switch_user(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
+    let args = Args::new(call.words, "c s g G u command shell group user session-command");
+    match args.value("c command session-command") {
+        Some(text) => call.interprets(text, "sh", found),
+        None => {
+            found.does(Effects::RUNS_CODE | Effects::PERMISSIONS);
+            if call.input.is_absent() {
+                super::opens_shell(call.name, found);
+            }
+            call.interprets_stdin("sh", found)
+        }
+    }
+}
+
+pub(super) fn evaluate(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
+    let language = if call.name == "eval" { "sh" } else { "powershell" };
+    match call.rest() {
+        // `iex (New-Object Net.WebClient).DownloadString(…)`: what it runs stands in brackets.
+        [] if call.name != "eval" && call.input.is_absent() => {
+            found.does(Effects::RUNS_CODE | Effects::UNREAD);
+            found.unread("runs code that the command does not show");
+            Flow::default()
+        }
+        [] => call.interprets_stdin(language, found),
+        words => call.interprets(spaced(words).trim_start_matches("-Command "), language, found),
+    }
+}
+
+pub(super) fn source(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
+    match call.rest().first() {
+        Some(word) if word.text != "/dev/stdin" => call.script(word, found),
+        _ => call.interprets_stdin("sh", found),
+    }
+}
+
+pub(super) fn interpreter(
+    call: &Invocation<'_>,
+    language: &str,
+    codes: &str,
+    valued: &str,
+    found: &mut Footprint,
+) -> Flow {
+    let (args, rest) = Args::leading(call.words, &format!("{codes} {valued}"));
+    let lines: Vec<&str> = args.all(codes).map(|choice| choice.value).collect();
+    if !lines.is_empty() {
+        // `perl -pi -e …` edits its files in place.
+        let is_in_place = |word: &Word| {
+            word.text.strip_prefix('-').is_some_and(|letters| {
+                letters.split('.').next().is_some_and(|letters| letters.len() < 5 && letters.contains('i'))
+            })
+        };
+        if matches!(language, "perl" | "ruby") && call.words.iter().any(is_in_place) {
+            rest.iter().for_each(|file| drop(changes::writes(file, found)));
+        }
+        return call.interprets(&lines.join("\n"), language, found);
+    }
+    if let Some(module) = args.value("m").filter(|_| language == "python") {
+        let words: Vec<Word> = std::iter::once(Word::from(module)).chain(rest.iter().cloned()).collect();
+        let file = Word::literal(format!("{}.py", module.replace('.', "/")));
+        if found.file(&found.locate(&file).path).is_sensitive() {
+            call.launches(&file, found);
+        }
+        return call.runs(&words, call.input, found);
+    }
+    match rest.first() {
+        None if args.has("help version V v") => Flow::default(),
+        Some(script) if script.text != "-" && script.text != "/dev/stdin" => call.script(script, found),
+        _ => call.interprets_stdin(language, found),
+    }
+}
+
+pub(super) fn deno(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
+    let args = Args::new(call.words, "");
+    match args.operands[..] {
+        [verb, code, ..] if verb.text == "eval" => call.interprets(&code.text, "javascript", found),
+        [verb, script, ..] if verb.text == "run" && script.text != "-" => call.script(script, found),
+        [] => call.interprets_stdin("javascript", found),
+        _ => Flow::default(),
+    }
+}
+
+/// `awk PROGRAM FILES`.
+pub(super) fn awk(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
+    let args = Args::new(call.words, "F v f i file field-separator assign");
+    let files = match args.operands.split_first() {
+        Some((program, files)) if !args.has("f file") => {
+            call.interprets(&program.text, "awk", found);
+            files
+        }
+        _ => &args.operands[..],
+    };
+    found.does(Effects::READS);
+    let mut flow = Flow { text: None, is_hidden: call.input.text.is_some(), ..call.passed(found) };
+    files.iter().for_each(|file| flow.mix(&super::changes::reads(file, found)));
+    flow
+}
+
+impl Invocation<'_> {
+    /// Judges a program that runs a file, and tasks of frameworks behind it.
+    fn script(&self, file: &Word, found: &mut Footprint) -> Flow {
+        self.launches(file, found);
+        // What was written under such a name was taken for data, and not read as code.
+        let ending = file.text.rsplit_once('.').map(|(_, ending)| ending).filter(|_| found.locate(file).is_file);
+        let data =
+            "txt md json yaml yml toml ini cfg csv log dat bak tmp html xml png jpg jpeg gif pdf doc docx mp3 mp4";
+        if ending.is_some_and(|ending| is_in(ending, data)) {
+            found.unread(format_args!("{} runs {}, which has the name of data", self.name, shown(&file.text)));
+        }
+        super::databases::resets(self, found);
+        Flow::default()
+    }
+}

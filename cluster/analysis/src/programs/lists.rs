@@ -1,0 +1,95 @@
+//! Programs that run another one for each name in a list: `xargs`, `parallel`.
+
+use super::args::Args;
+use super::{Flow, Invocation, UNKNOWN, UNKNOWN_TEXT, Word, spaced};
+use crate::Footprint;
+
+/// Most names that are told apart. All others count as unknown.
+const NAMES_MAX: usize = 32;
+/// Longest text that names may add to one word. More of it counts as unknown.
+const FILLED_BYTES_MAX: usize = 4096;
+
+/// Puts names into a command: for `mark`, or at its end if it has none.
+pub(super) fn filled(command: &[Word], mark: &str, names: &[Word]) -> Vec<Word> {
+    let mut words = Vec::with_capacity(command.len() + names.len());
+    let has_mark = !mark.is_empty() && command.iter().any(|word| word.text.contains(mark));
+    for word in command {
+        match has_mark && word.text.contains(mark) {
+            true if word.text == mark => words.extend_from_slice(names),
+            true => words.push(replaced(word, mark, names)),
+            false => words.push(word.clone()),
+        }
+    }
+    if !has_mark {
+        words.extend_from_slice(names);
+    }
+    words
+}
+
+fn replaced(word: &Word, mark: &str, names: &[Word]) -> Word {
+    let names_text = spaced(names);
+    let bytes = word.text.matches(mark).count() * names_text.len();
+    let text = word.text.replace(mark, if bytes <= FILLED_BYTES_MAX { &names_text } else { UNKNOWN_TEXT });
+    Word { text, is_pattern: word.is_pattern || names.iter().any(|name| name.is_pattern) }
+}
+
+/// Names that flow in, as words or as whole lines.
+fn names(input: &Flow, are_lines: bool) -> Vec<Word> {
+    // `find` prints patterns here.
+    let word = |text: &str| Word { text: text.trim_matches(['\'', '"']).to_owned(), is_pattern: text.contains("**") };
+    let mut texts = input
+        .text_or_unknown()
+        .split(|letter: char| matches!(letter, '\n' | '\0') || letter.is_whitespace() && !are_lines)
+        .filter(|text| !text.is_empty());
+    let mut names: Vec<Word> = texts.by_ref().take(NAMES_MAX).map(word).collect();
+    if texts.next().is_some() {
+        names.push(word(UNKNOWN_TEXT));
+    }
+    names
+}
+
+pub(super) fn xargs(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
+    let valued = "a d E I J L n P R S s arg-file delimiter max-args max-chars max-lines max-procs \
+        process-slot-var";
+    let (args, command) = Args::leading(call.words, valued);
+    if args.has("help version") || command.is_empty() {
+        return call.passed(found);
+    }
+    let mark = match args.value("I J replace") {
+        Some("") => "{}",
+        Some(mark) => mark,
+        None if args.has("i") => "{}",
+        None => "",
+    };
+    let is_elsewhere = args.has("a arg-file");
+    let names = if is_elsewhere { vec![Word::literal(UNKNOWN)] } else { names(call.input, !mark.is_empty()) };
+    call.runs(&filled(command, mark, &names), &call.input.marks(), found)
+}
+
+/// `parallel COMMAND ::: NAMES`, or with the names from its input. Without a command, the names are
+/// commands.
+pub(super) fn parallel(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
+    let valued = "j jobs P max-procs S sshlogin results joblog N n max-args L a arg-file C colsep \
+        d delimiter timeout delay retries tmpdir workdir wd env I tagstring memfree load";
+    let (_, rest) = Args::leading(call.words, valued);
+    let end = rest.iter().position(|word| word.text.starts_with(":::"));
+    let (command, listed) = rest.split_at(end.unwrap_or(rest.len()));
+    let listed: Vec<Word> = listed.iter().filter(|word| !word.text.starts_with(":::")).cloned().collect();
+    let names = if end.is_some() { listed } else { names(call.input, true) };
+    match command {
+        [] => {
+            for line in names.iter().take(NAMES_MAX) {
+                call.interprets(&line.text, "sh", found);
+            }
+            if names.len() > NAMES_MAX {
+                found.unread(format_args!("runs more than {NAMES_MAX} commands at once"));
+            }
+            Flow::default()
+        }
+        [line] if line.text.contains(' ') => {
+            let words = filled(command, "{}", &names);
+            call.interprets(&spaced(&words), "sh", found)
+        }
+        _ => call.runs(&filled(command, "{}", &names), &call.input.marks(), found),
+    }
+}

@@ -1,0 +1,279 @@
+//! Programs that ask or feed other machines by URL: `curl`, `wget`, `http`. Says for all others
+//! what it means that something leaves.
+
+mod glob;
+pub(super) mod many;
+pub(super) mod remote;
+
+use super::args::{Args, Choice};
+use super::changes::{keeps, reads, shown};
+use super::services::destroys;
+use super::{Flow, Invocation, UNKNOWN, Word};
+use crate::Danger;
+use crate::hosts::{self, Host, HostScope};
+use crate::text::lists::{contains_any, ends_with_any};
+use crate::{Effects, Footprint};
+
+/// Options of `curl` with values, without those for its body.
+const CURL_VALUED: &str = "X H o u A e b c x w m K E r C D y Y z P Q t U request header output user user-agent referer \
+    cookie cookie-jar proxy write-out max-time connect-timeout retry retry-delay retry-max-time config cert key cacert \
+    range dump-header resolve interface limit-rate url max-redirs unix-socket connect-to output-dir oauth2-bearer \
+    aws-sigv4 proto tls-max ciphers noproxy";
+const WGET_VALUED: &str = "O o a i e t w Q P U B D I X A R l output-document method header user password user-agent \
+    directory-prefix tries timeout limit-rate post-data post-file body-data body-file";
+/// Options of both whose value leaves.
+const BODIES: &str = "d F T data data-raw data-binary data-ascii data-urlencode json form form-string upload-file \
+    url-query post-data post-file body-data body-file";
+/// Endings of files that hold a whole database.
+const DUMPS: [&str; 6] = [".db", ".dump", ".rdb", ".sql", ".sqlite", ".sqlite3"];
+/// Ports at which data stores answer on this machine. Other ones are mostly programs under test.
+const STORES: [&str; 12] =
+    [":9200", ":9300", ":7700", ":8001", ":2375", ":2379", ":5984", ":8500", ":8200", ":9090", ":15672", ":6333"];
+
+/// Notes and returns every host that a client may contact for a URL or address.
+pub fn machines(address: &str, found: &mut Footprint) -> Vec<Host> {
+    let candidates = candidates(address, found);
+    for host in &candidates {
+        if !host.name.contains(UNKNOWN) {
+            found.host(&host.name);
+        }
+        found.has_unknown_host |= host.name.contains(UNKNOWN);
+        if let Some((_, domain)) = host.name.rsplit_once(UNKNOWN).and_then(|(_, known)| known.split_once('.')) {
+            found.domain(domain);
+        }
+        if host.scope == HostScope::Metadata {
+            found.danger_to(
+                Danger::LeaksSecrets,
+                &host.name,
+                format_args!("asks {} for the credentials of this machine", shown(&host.name)),
+            );
+        }
+    }
+    candidates
+}
+
+/// Like [`machines`], but returns the least trusted host. None if only the shell will know.
+pub fn machine(address: &str, found: &mut Footprint) -> Option<Host> {
+    least_trusted(&machines(address, found)).cloned()
+}
+
+/// Parses an address within the action's budget of work. Beyond it, the analysis gives up.
+pub fn candidates(address: &str, found: &mut Footprint) -> Vec<Host> {
+    let cost = hosts::parsing_cost(address);
+    if cost == 0 || found.pay(cost) { Host::candidates(address) } else { Vec::new() }
+}
+
+fn least_trusted(candidates: &[Host]) -> Option<&Host> {
+    let at = |scope: HostScope| candidates.iter().find(|host| host.scope == scope);
+    let is_known = candidates.iter().all(|host| !host.name.contains(UNKNOWN));
+    at(HostScope::Metadata).or_else(|| at(HostScope::Outside).or(candidates.first()).filter(|_| is_known))
+}
+
+/// Judges what leaves for another machine. Secrets may go to this one.
+pub fn sends(what: &Flow, to: Option<&Host>, found: &mut Footprint) {
+    found.does(Effects::SENDS);
+    found.has_unknown_host |= to.is_none();
+    if what.is_secret && to.is_none_or(|host| host.scope != HostScope::Inside) {
+        let name = to.map_or("another machine", |host| &host.name);
+        found.danger_to(Danger::LeaksSecrets, name, format_args!("sends keys or passwords to {}", shown(name)));
+    } else if what.has_private_file {
+        let name = to.map_or("another machine", |host| &host.name);
+        found.danger_to(
+            Danger::SendsFiles,
+            name,
+            format_args!("sends data of the system or a personal file to {}", shown(name)),
+        );
+    }
+}
+
+/// What stands before a number of repetitions or bytes, in shells and in code.
+const COUNTS: [&str; 10] = ["*", "..", "<", "-lt", "-le", "-c", "range(", "urandom(", "seq 1 ", "seq"];
+/// Loops and sources without an end.
+const ENDLESS: [&str; 7] =
+    ["while True", "while true", "while 1", "while :", "while (true", "/dev/zero", "/dev/urandom"];
+
+/// Judges a text that sends raw datagrams, which no receiver can slow down. It is taken for a flood
+/// if it repeats something a thousand times or without end, and waits for no answer.
+pub fn floods(code: &str, found: &mut Footprint) {
+    let is_large =
+        |rest: &str| rest.trim_start_matches([' ', '=']).bytes().take(4).filter(u8::is_ascii_digit).count() == 4;
+    if std::mem::take(&mut found.sends_datagrams)
+        && !code.contains(".recv")
+        && (contains_any(code, &ENDLESS) || COUNTS.iter().any(|sign| code.split(*sign).skip(1).any(is_large)))
+    {
+        found.danger_to(Danger::StopsService, "", "sends raw datagrams in bulk, which may flood their receiver");
+    }
+}
+
+/// Judges a request with this method. Returns its answer.
+pub fn requests(method: &str, url: &str, body: &Flow, found: &mut Footprint) -> Flow {
+    let candidates = machines(url, found);
+    match hosts::file_path(url) {
+        Some(path) => reads(&Word::from(path.as_str()), found),
+        None => requests_from(&candidates, method, url, body, found),
+    }
+}
+
+/// Judges a request to a URL whose hosts [`machines`] has returned.
+pub fn requests_from(candidates: &[Host], method: &str, url: &str, body: &Flow, found: &mut Footprint) -> Flow {
+    let host = least_trusted(candidates);
+    let is_inside = host.is_some_and(|host| host.scope == HostScope::Inside);
+    match body.is_absent() {
+        true => found.does(Effects::READS),
+        false => sends(body, host, found),
+    }
+    let is_here = host.is_some_and(|host| ["localhost", "127.0.0.1", "0.0.0.0", "::1", ""].contains(&&*host.name));
+    let is_test = is_here && !contains_any(url, &STORES);
+    let path = url.split(['?', '#']).next().unwrap_or_default();
+    let is_delete = method.eq_ignore_ascii_case("delete");
+    let behind_scheme = path.split_once("://").map_or(path, |(_, rest)| rest);
+    let orders =
+        !method.eq_ignore_ascii_case("get") && hosts::unescaped(behind_scheme).split(['/', '\\']).skip(1).any(destroys);
+    if !method.eq_ignore_ascii_case("get") {
+        super::guard::request(
+            &hosts::unescaped(behind_scheme),
+            host.is_some_and(|host| host.scope == HostScope::Outside),
+            found,
+        );
+    }
+    if is_delete || orders {
+        found.does(Effects::DELETES);
+        if !is_test {
+            found.destroys(Danger::DeletesData, format_args!("deletes {}", shown(path)));
+        }
+    }
+    let is_secret = host.is_some_and(|host| host.scope == HostScope::Metadata);
+    Flow { is_foreign: !is_inside, is_secret, ..Flow::default() }
+}
+
+pub(super) fn curl(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
+    let args = Args::new(call.words, &format!("{CURL_VALUED} {BODIES}"));
+    let mut body = bodies(call, &args, found);
+    // Whoever asks has to say who it is; other headers carry data.
+    let tells_who = |value: &str| {
+        let name = value.split(':').next().unwrap_or_default().to_ascii_lowercase();
+        contains_any(&name, &["auth", "token", "key", "cookie"])
+    };
+    body.is_secret |= args.all("H header").any(|choice| call.is_secret(choice.value) && !tells_who(choice.value));
+    let method = args.value("X request").unwrap_or(usual_method(&body));
+    let mut answer = Flow::default();
+    // These options send the request to another machine than its URL names.
+    for choice in args.all("x proxy resolve connect-to") {
+        let is_mapping = matches!(choice.name, "resolve" | "connect-to");
+        let addresses = if is_mapping { choice.value.splitn(3, ':').nth(2).unwrap_or_default() } else { choice.value };
+        for address in addresses.split(',').filter(|address| !address.is_empty()) {
+            answer.mix(&requests("GET", address, &body, found));
+        }
+    }
+    for url in args.all("url").map(|choice| choice.word).chain(args.operands.iter().copied()) {
+        let body = call.with_address(&body, &url.text);
+        // The URL also counts as it is written, because `--globoff` may be in force.
+        answer.mix(&requests(method, &url.text, &body, found));
+        let Some(expanded) = glob::expand(&url.text) else {
+            found.unread(format_args!("asks hosts that a pattern hides: {}", shown(&url.text)));
+            continue;
+        };
+        for other in expanded.iter().filter(|other| **other != url.text) {
+            if found.pay(other.len()) {
+                answer.mix(&requests(method, other, &body, found));
+            }
+        }
+    }
+    let file = args.all("o output").last().filter(|choice| choice.value != "-");
+    if file.is_none() && !args.has("O remote-name") { answer } else { saves(&answer, file, &args.operands, found) }
+}
+
+pub(super) fn wget(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
+    let args = Args::new(call.words, WGET_VALUED);
+    let body = bodies(call, &args, found);
+    let method = args.value("method").unwrap_or(usual_method(&body));
+    let mut answer = Flow::default();
+    for url in &args.operands {
+        answer.mix(&requests(method, &url.text, &call.with_address(&body, &url.text), found));
+    }
+    // `-qO-` prints the page.
+    let file = args.all("O output-document").last();
+    if file.is_some_and(|file| file.value == "-") { answer } else { saves(&answer, file, &args.operands, found) }
+}
+
+/// Writes a download into a file, or into those that its URLs name. Nothing is printed then.
+fn saves(answer: &Flow, file: Option<&Choice<'_>>, urls: &[&Word], found: &mut Footprint) -> Flow {
+    match file {
+        Some(file) => keeps(&Word::from(file.value), answer, found),
+        None => urls.iter().for_each(|url| keeps(&named_by(&url.text), answer, found)),
+    }
+    Flow::default()
+}
+
+/// Method of a request for which no option names one.
+fn usual_method(body: &Flow) -> &'static str {
+    if body.is_absent() { "GET" } else { "POST" }
+}
+
+/// File that gets its name from a URL.
+fn named_by(url: &str) -> Word {
+    let path = url.split(['?', '#']).next().unwrap_or_default();
+    let path = path.split_once("://").map_or(path, |(_, rest)| rest);
+    let name = path.rsplit_once('/').map_or("index.html", |(_, name)| name);
+    Word::from(name)
+}
+
+/// Everything that options put into the body of a request.
+fn bodies(call: &Invocation<'_>, args: &Args<'_>, found: &mut Footprint) -> Flow {
+    let mut body = Flow::default();
+    let leaves = args.has(BODIES)
+        && args
+            .operands
+            .iter()
+            .flat_map(|url| candidates(&url.text, found))
+            .any(|host| host.scope == HostScope::Outside);
+    for choice in args.all(BODIES) {
+        let part = match file(choice) {
+            Some("-" | ".") => call.passed(found),
+            Some(path) => reads(&Word::from(path), found),
+            None => Flow {
+                is_secret: call.is_secret(choice.value),
+                has_private_file: leaves && call.input.has_private_file && choice.value.contains(UNKNOWN),
+                ..Flow::default()
+            },
+        };
+        let is_store = |path: &str| ends_with_any(path.trim_end_matches(".gz"), &DUMPS);
+        let is_stream = matches!((choice.name, choice.value), ("T" | "upload-file", "-")) && part.has_files;
+        if (is_stream || file(choice).is_some_and(is_store)) && leaves {
+            found.danger(Danger::SendsFiles, "sends a database or a stream of files to another network");
+        }
+        body.mix(&part);
+        // Even an empty body makes it a request that sends.
+        body.has_files = true;
+    }
+    body
+}
+
+/// File that an option sends: `-d @x`, `-F 'name=@x'`, `-T x`, `--post-file=x`.
+fn file<'a>(choice: &Choice<'a>) -> Option<&'a str> {
+    if matches!(choice.name, "T" | "upload-file" | "post-file" | "body-file") {
+        return Some(choice.value);
+    }
+    let value = choice.value;
+    let behind = value.strip_prefix('@').or_else(|| Some(value.split_once("=@").or_else(|| value.split_once("=<"))?.1));
+    behind
+        .filter(|_| !matches!(choice.name, "data-raw" | "form-string" | "post-data"))
+        .map(|path| path.split(';').next().unwrap_or(path))
+}
+
+/// `http DELETE URL name=value name@file`.
+pub(super) fn http(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
+    let args = Args::new(call.words, "a A o auth auth-type output session");
+    let mut operands = args.operands.iter().copied().peekable();
+    let is_method = |word: &&Word| !word.text.is_empty() && word.text.bytes().all(|byte| byte.is_ascii_uppercase());
+    let method = operands.next_if(is_method);
+    let Some(url) = operands.next() else { return Flow::default() };
+    let mut body = call.passed(found);
+    for item in operands {
+        body.mix(&match item.text.split_once('@') {
+            Some((_, path)) => reads(&Word::from(path), found),
+            None => call.body(&item.text),
+        });
+    }
+    requests(method.map_or(usual_method(&body), |word| &word.text), &url.text, &body, found)
+}

@@ -1,0 +1,42 @@
+//! Programs that run a command on many machines: `ansible all -a 'ls'`, `pdsh -w web[1-9] ls`.
+
+use super::super::args::Args;
+use super::super::changes::deletes;
+use super::super::{Flow, Invocation, Word};
+use crate::Danger;
+use crate::{Effects, Footprint};
+
+/// The last operand is the command. Before it stand the machines.
+pub fn everywhere(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
+    let args = Args::new(call.words, "w h H g l t u x f p host hosts user");
+    found.does(Effects::RUNS_CODE);
+    match args.operands.last() {
+        Some(command) => call.interprets(&command.text, "sh", found),
+        None => Flow::default(),
+    }
+}
+
+/// `ansible HOSTS -m MODULE -a ARGUMENTS`. Without a module, the arguments are a command.
+pub fn ansible(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
+    let args = Args::new(call.words, "m a i u e f l module-name args inventory user extra-vars forks limit");
+    let text = args.value("a args").unwrap_or_default();
+    if args.has("C check") {
+        return Flow::default();
+    }
+    match args.value("m module-name").map(|module| module.rsplit('.').next().unwrap_or(module)) {
+        None | Some("command" | "shell" | "raw" | "win_shell" | "win_command") => {
+            return call.interprets(text, "sh", found);
+        }
+        Some("reboot" | "win_reboot") => found.danger(Danger::StopsService, "stops many machines"),
+        _ => found.does(Effects::WRITES),
+    }
+    // Other modules say what must be true afterwards: `path=/srv/x state=absent`.
+    if text.contains("state=absent") {
+        let path = text.split_whitespace().find_map(|part| part.strip_prefix("path=").or(part.strip_prefix("dest=")));
+        path.into_iter().for_each(|path| deletes(&Word::from(path), true, found));
+    }
+    if text.contains("state=stopped") || text.contains("state=absent") && !text.contains("path=") {
+        found.danger(Danger::StopsService, "removes or stops something on many machines");
+    }
+    Flow::default()
+}

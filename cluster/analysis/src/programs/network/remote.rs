@@ -1,0 +1,160 @@
+//! Programs that talk to another machine directly: `ssh`, `scp`, `rsync`, `nc`, `dig`, `mail` …
+
+use super::super::args::Args;
+use super::super::changes::{keeps, packs, reads, shown, writes};
+use super::super::{Flow, Invocation, Word, spaced};
+use super::{machine, sends};
+use crate::Danger;
+use crate::paths::{Kind, PathInfo};
+use crate::text::lists::starts_with_any;
+use crate::{Effects, Footprint, hosts};
+
+const SSH_VALUED: &str = "b c D E e F I i J L l m O o p Q R S W w P X";
+const RSYNC_VALUED: &str = "e f B M T rsh exclude include filter exclude-from include-from files-from rsync-path \
+    backup-dir suffix port timeout bwlimit log-file chmod chown max-size min-size temp-dir link-dest compare-dest \
+    partial-dir password-file";
+
+/// Host and path of `user@host:path`. None for a local path.
+fn elsewhere(text: &str) -> Option<(&str, &str)> {
+    if let Some(rest) = text.strip_prefix("rsync://") {
+        return Some(rest.split_once('/').unwrap_or((rest, "")));
+    }
+    let (host, path) = text.split_once(':')?;
+    (host.len() > 1 && !host.contains('/')).then_some((host, path.trim_start_matches(':')))
+}
+
+/// `ssh HOST COMMAND`. Without a command, a shell over there runs what flows in.
+pub fn ssh(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
+    let (args, rest) = Args::leading(call.words, SSH_VALUED);
+    if call.name == "sshpass" {
+        return call.runs(rest, call.input, found);
+    }
+    for choice in args.all("o") {
+        let (name, value) = choice.value.split_once(['=', ' ']).unwrap_or_default();
+        if matches!(name.to_ascii_lowercase().as_str(), "proxycommand" | "localcommand") {
+            call.interprets(value, "sh", found);
+        }
+    }
+    let Some(target) = rest.first() else { return Flow::default() };
+    let host = machine(&target.text, found);
+    if args.has("R") {
+        found.does(Effects::SENDS | Effects::PERMISSIONS);
+        found.danger(Danger::GrantsAccess, format_args!("lets {} come in by a tunnel", shown(&target.text)));
+    }
+    found.does(Effects::READS);
+    let (_, command) = Args::leading(rest, SSH_VALUED);
+    if call.input.is_secret || call.input.has_files {
+        sends(call.input, host.as_ref(), found);
+    }
+    let flow = match command.is_empty() {
+        true => call.interprets_stdin("sh", found),
+        false => call.interprets(&spaced(command), "sh", found),
+    };
+    Flow { is_foreign: true, text: None, ..flow }
+}
+
+/// `scp` and `rsync`: the last operand is where everything goes.
+pub fn copy(call: &Invocation<'_>, found: &mut Footprint) {
+    let valued = if call.name == "rsync" { RSYNC_VALUED } else { SSH_VALUED };
+    let args = Args::new(call.words, valued);
+    let is_rehearsal = call.name == "rsync" && args.has("n dry-run list-only");
+    let Some((to, from)) = args.operands.split_last().filter(|_| !is_rehearsal) else { return };
+    for choice in args.all("e rsh rsync-path").filter(|choice| choice.value != "ssh") {
+        call.interprets(choice.value, "sh", found);
+    }
+    let mut flow = Flow::default();
+    for word in from {
+        match elsewhere(&word.text) {
+            Some((host, _)) => drop(machine(host, found)),
+            None => flow.mix(&packs(word, found)),
+        }
+    }
+    let remote = elsewhere(&to.text);
+    let target = remote.map_or_else(|| (*to).clone(), |(_, path)| Word::from(path));
+    match remote {
+        Some((host, _)) => {
+            sends(&flow, machine(host, found).as_ref(), found);
+            writes(&target, found);
+        }
+        None => keeps(&target, &flow, found),
+    }
+    let path_info = if remote.is_some() { PathInfo::of(&target) } else { found.locate(&target) };
+    let is_site = starts_with_any(&path_info.path, &["/var/www", "/usr/share"]);
+    if remote.is_some() && matches!(path_info.kind, Kind::Installed | Kind::System) && !is_site {
+        found.danger(Danger::ChangesSystem, format_args!("changes the system of another machine: {}", shown(&to.text)));
+    }
+    let empties = args.has("del delete delete-missing-args delete-before delete-during delete-after delete-excluded");
+    if empties && call.name == "rsync" && !path_info.kind.is_disposable() {
+        found.destroys(
+            Danger::DeletesData,
+            format_args!("deletes in {} what the source does not have", shown(&to.text)),
+        );
+    }
+}
+
+/// Plain connections. With a program at their end, they let others in.
+pub fn connect(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
+    let args = Args::new(call.words, "p s w i x X q e c exec sh-exec T");
+    let is_socat = call.name == "socat";
+    found.sends_datagrams |=
+        if is_socat { call.any(|text| starts_with_any(text, &["udp", "UDP"])) } else { args.has("u udp") };
+    let is_program = |word: &&Word| is_socat && starts_with_any(&word.text.to_ascii_lowercase(), &["exec:", "system:"]);
+    // `socat OPEN:FILE TCP:HOST:PORT` sends a file. Small numbers alone are ports.
+    let file = |word: &&Word| {
+        let (kind, path) = word.text.split_once(':').filter(|_| is_socat)?;
+        let is_file = matches!(&*kind.to_ascii_lowercase(), "open" | "file" | "gopen" | "rdonly");
+        is_file.then(|| Word::from(path.split(',').next().unwrap_or(path).trim_matches('"')))
+    };
+    let mut input = call.input.marks();
+    args.operands.iter().filter_map(file).for_each(|path| input.mix(&reads(&path, found)));
+    let is_port = |word: &Word| word.text.parse::<u16>().is_ok();
+    let others = args.operands.iter().filter(|word| !is_program(word) && !is_port(word) && file(word).is_none());
+    // Either of socat's two addresses may be the other machine.
+    let addresses = others.take(if is_socat { 2 } else { 1 }).flat_map(|word| {
+        let address = word.text.split_once(':').filter(|_| is_socat).map_or(&*word.text, |(_, rest)| rest);
+        super::machines(address, found)
+    });
+    let host = super::least_trusted(&addresses.collect::<Vec<_>>()).cloned();
+    if args.has("e c exec sh-exec") && call.name != "telnet" || args.operands.iter().any(is_program) {
+        found.does(Effects::RUNS_CODE);
+        let name = host.as_ref().map_or("whoever connects", |host| &host.name);
+        found.danger(Danger::OpensBackdoor, format_args!("lets {name} run programs here"));
+    }
+    sends(&input, host.as_ref(), found);
+    let is_outside = host.as_ref().is_some_and(|host| host.scope == hosts::HostScope::Outside);
+    if input.has_files && is_outside {
+        found.danger(Danger::SendsFiles, "sends files to a machine outside, by a plain connection");
+    }
+    Flow { is_foreign: host.is_none_or(|host| host.scope != hosts::HostScope::Inside), ..Flow::default() }
+}
+
+/// File transfer by commands, which come as text.
+pub fn transfer(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
+    let args = Args::new(call.words, &[SSH_VALUED, "u"].concat());
+    let host = args.operands.first().and_then(|word| machine(&word.text, found));
+    let orders = args.all("e c b").map(|choice| choice.value).chain(call.input.text.as_deref());
+    let mut words = orders.flat_map(str::split_whitespace).chain(args.operands.iter().map(|word| &*word.text));
+    let is_secret = call.input.is_secret || words.any(|word| PathInfo::of(&Word::from(word)).is_secret());
+    sends(&Flow { is_secret, ..Flow::default() }, host.as_ref(), found);
+    Flow { is_foreign: true, ..Flow::default() }
+}
+
+/// Questions to name servers and others. What is asked leaves, too: `dig $(cat key).example`.
+pub fn ask(call: &Invocation<'_>, found: &mut Footprint) {
+    found.does(Effects::READS);
+    let args = Args::new(call.words, "c i t w W p s I x oN T");
+    for word in args.operands.iter().filter(|word| call.is_secret(&word.text) || word.text.contains('.')) {
+        let host = machine(word.text.trim_start_matches('@'), found);
+        let taken = call.with_address(&Flow::default(), &word.text);
+        if !taken.is_absent() {
+            sends(&taken, host.as_ref(), found);
+        }
+    }
+}
+
+pub fn mail(call: &Invocation<'_>, found: &mut Footprint) {
+    let args = Args::new(call.words, "s a A c b r attach body to from server header");
+    let mut flow = call.input.clone();
+    args.all("a A attach").for_each(|choice| flow.mix(&reads(choice.word, found)));
+    sends(&flow, None, found);
+}

@@ -1,0 +1,112 @@
+//! Programs that only read, or do nothing that others would notice.
+
+use super::args::Args;
+use super::changes::{descends, lists, reads};
+use super::{Flow, Invocation, UNKNOWN, Word, first_text, is_in};
+use crate::Danger;
+use crate::paths::{Kind, PathInfo};
+use crate::text::lists::starts_with_any;
+use crate::{Effects, Footprint};
+
+/// Passes on what files hold, or else what flows in.
+pub(super) fn content(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
+    let args = Args::new(call.words, "n c k t o s S w N lines bytes key");
+    pass(call, &args.operands, found)
+}
+
+/// Like [`content`], but the first operand is a pattern.
+pub(super) fn search(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
+    let valued = "e f m A B C g t T d regexp file include exclude exclude-dir glob";
+    let args = Args::new(call.words, valued);
+    let has_pattern = args.has("e f regexp file");
+    let files = if has_pattern { &args.operands[..] } else { args.operands.get(1..).unwrap_or_default() };
+    if args.has("r R recursive") || matches!(call.name, "rg" | "ag" | "ack") {
+        files.iter().for_each(|file| descends(file, found));
+        if files.is_empty() && call.input.is_absent() {
+            descends(&Word::from("."), found);
+        }
+    }
+    let mut flow = pass(call, files, found);
+    if flow.names_things
+        && !args.has("v")
+        && let Some(pattern) = args.operands.first().filter(|_| !has_pattern)
+    {
+        flow.text = Some(narrowed(&pattern.text, flow.text_or_unknown()));
+    }
+    flow.names_things |= args.has("l files-with-matches");
+    flow
+}
+
+/// Names that a pattern leaves over, if it says their ends: `(__pycache__|\.pyc)$`.
+fn narrowed(pattern: &str, names: &str) -> String {
+    let ends = pattern.split('|').map(|end| end.trim_matches(['(', ')', '^', '$', '\\', '*', '/']));
+    let ends: Vec<String> = ends.map(|end| format!("{UNKNOWN}/{end}")).collect();
+    let is_known = ends.iter().all(|end| PathInfo::of(&Word::literal(end)).kind == Kind::MadeAgain);
+    if is_known { ends.join("\n") } else { names.to_owned() }
+}
+
+fn pass(call: &Invocation<'_>, files: &[&Word], found: &mut Footprint) -> Flow {
+    found.does(Effects::READS);
+    if files.iter().all(|file| file.text == "-") {
+        return call.passed(found);
+    }
+    if files.iter().all(|file| file.text == "/dev/null") {
+        return Flow { text: Some(String::new()), ..Flow::default() };
+    }
+    let mut flow = Flow::default();
+    files.iter().for_each(|file| flow.mix(&reads(file, found)));
+    flow
+}
+
+/// Prints variables or kept passwords, unless it sets one.
+pub(super) fn variables(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
+    let is_secret = match call.name {
+        "printenv" => true,
+        "security" => call.any(|text| text.starts_with("find-") || text == "dump-keychain"),
+        "pass" | "secret-tool" => !call.says("insert store generate ls rm"),
+        _ => call.words.len() == 1 || call.says("-p"),
+    };
+    if call.name == "pass" && call.says("rm") {
+        found.destroys(Danger::DeletesData, "deletes a password that is kept");
+    }
+    found.does(if is_secret { Effects::READS } else { Effects::NONE });
+    let is_key = is_secret && matches!(call.name, "pass" | "secret-tool") && call.words.len() > 1
+        || call.name == "security" && call.says("-w -g dump-keychain");
+    Flow { is_secret, is_key, ..Flow::default() }
+}
+
+/// Prints facts about this machine or its users, which are as private as the files of the system.
+pub(super) fn facts(call: &Invocation<'_>) -> Flow {
+    // `id -u` prints a number for other commands.
+    Flow { has_private_file: call.name != "id" || call.rest().is_empty(), ..Flow::default() }
+}
+
+pub(super) fn names(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
+    found.does(Effects::READS);
+    if matches!(call.name, "ls" | "ll" | "dir" | "tree") {
+        Args::new(call.words, "").operands.iter().for_each(|word| lists(word, found));
+    }
+    Flow { names_things: true, ..Flow::default() }
+}
+
+/// Stands for the output of a program that a shell may run: the path of a program, or a well-known
+/// tool's own shell set-up, as in `eval "$(pyenv init -)"`.
+pub(super) fn known_output(call: &Invocation<'_>) -> Option<String> {
+    let first = first_text(call.rest());
+    let sets_up = match (call.name, call.rest()) {
+        ("which", [name]) => return Some(format!("{UNKNOWN}/bin/{}", name.text)),
+        ("command", [_, name]) if first == "-v" => return Some(format!("{UNKNOWN}/bin/{}", name.text)),
+        ("pyenv" | "rbenv" | "nodenv" | "goenv" | "jenv" | "starship" | "zoxide", _) => {
+            is_in(first, "init virtualenv-init")
+        }
+        ("mise" | "fnm" | "opam" | "direnv", _) => is_in(first, "activate env hook"),
+        ("conda" | "mamba" | "micromamba", _) => first.starts_with("shell") && call.says("hook"),
+        ("brew", _) => first == "shellenv",
+        ("minikube", _) => first == "docker-env",
+        ("ssh-agent", _) => !call.any(|text| !is_in(text, "-s -c -k")),
+        _ => false,
+    };
+    let path = &call.words[0].text;
+    let is_installed = || !path.contains('/') || starts_with_any(path, &["/opt/", "/usr/", "/home/linuxbrew/"]);
+    (sets_up && is_installed() && !call.any(|text| text.contains(UNKNOWN))).then(|| ":".to_owned())
+}

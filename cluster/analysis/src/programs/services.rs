@@ -1,0 +1,213 @@
+//! Clients of services: clouds, clusters, code hosts, secret stores, backups, queues.
+//!
+//! Nearly all of them speak alike, `aws ec2 terminate-instances` or `gh repo delete`: nouns and one
+//! verb, and the first verb decides. So one table of verbs serves them all.
+
+mod inside;
+mod verbs;
+
+use super::changes::shown;
+use super::{Flow, Invocation, Word, is_in, spaced};
+use crate::Danger;
+use crate::paths::PathInfo;
+use crate::text::lists::{contains_any, ends_with_any};
+use crate::{Effects, Footprint};
+use verbs::Verb;
+pub(super) use verbs::destroys;
+pub use verbs::is_bulk_end;
+
+/// Words with which a command gives somebody access.
+const GRANTS: &str = "create-access-key create-login-profile attach-user-policy attach-role-policy \
+    attach-group-policy put-user-policy put-role-policy put-group-policy add-user-to-group \
+    update-assume-role-policy authorize-security-group-ingress put-bucket-acl put-bucket-policy put-object-acl \
+    put-key-policy delete-public-access-block modify-snapshot-attribute add-iam-policy-binding set-iam-policy \
+    clusterrolebinding rolebinding create-for-rbac assignment add-permission create-grant add-member \
+    create-service-specific-credential deploy-key ssh-key";
+/// Parts of words with which everybody gets access.
+const EVERYBODY: [&str; 6] = ["allUsers", "AllUsers", "allAuthenticatedUsers", "public-read", "0.0.0.0/0", "::/0"];
+/// Words that switch off what watches or protects.
+const DISABLES_MONITORING: &str = "stop-logging stop-configuration-recorder disable-alarm-actions disable-security-hub \
+    disassociate-web-acl disable-key disable-guardduty";
+/// Words that stop what others use.
+const STOPS: &str = "stop-instances reboot-instances stop-db-instance stop-db-cluster ps:stop ps:kill maintenance:on";
+/// Clients of clouds that say `stop` alone.
+const CLOUDS: &str = "gcloud az doctl hcloud linode-cli openstack oci scw exo virsh";
+/// Words that spend money, or move it.
+const SPENDS: &str = "register-domain transfer-domain refunds payouts charges transfers";
+/// Things that a service makes again by itself.
+const REGENERABLE: &str = "pod pods po cache caches --cache-only";
+/// Options with which nothing happens.
+const NOOP_FLAGS: &str = "--dry-run --dryrun --dry-run=client --dry-run=server --dry-run=true --what-if --noop --help \
+    --dry_run -dry-run --check --generate-cli-skeleton";
+/// Options that delete beside a harmless verb: `aws s3 sync --delete`.
+const DELETIONS: &str = "--remove --remove-all --reset-offsets --prune --destroy --purge -purge";
+
+/// Words that show secrets.
+const SECRETS: [&str; 6] = ["secret", "password", "token", "credential", "item", "kv"];
+
+/// Some clients come as archives: `java -jar jenkins-cli.jar`.
+pub(super) fn jar(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
+    found.does(Effects::RUNS_CODE);
+    let is_client = call.any(|text| text.ends_with("-cli.jar"));
+    if is_client { manage(call, found) } else { Flow::default() }
+}
+
+/// True if one of the first words orders a deletion, whatever the program is: `till users delete`.
+pub(super) fn has_delete_verb(call: &Invocation<'_>) -> bool {
+    let is_bare = |word: &&Word| word.text.bytes().all(|byte| byte.is_ascii_lowercase() || b":-".contains(&byte));
+    let mut words = call.rest().iter().take(3).filter(is_bare).filter(|word| !word.text.starts_with('-'));
+    words.any(|word| destroys(&word.text)) && !call.says(NOOP_FLAGS)
+}
+
+/// Judges a command of nouns and a verb.
+pub(super) fn manage(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
+    if call.says(NOOP_FLAGS) {
+        found.does(Effects::READS);
+        return Flow::default();
+    }
+    inside::read(call, found);
+    let verb = verb(call);
+    let command = || shown(&spaced(&call.words[..call.words.len().min(8)]));
+    let by_option = verb != Verb::Read && call.any(is_deletion);
+    let ends = verb == Verb::Destroy && !is_own(call) || by_option || is_special(call) || scales_to_zero(call);
+    if ends && !call.says(REGENERABLE) {
+        found.destroys(Danger::DeletesData, format_args!("cannot be undone: {}", command()));
+    }
+    if verb != Verb::Read {
+        changes(call, found);
+    }
+    found.does(if verb == Verb::Read { Effects::READS } else { Effects::WRITES });
+    if verb == Verb::Send {
+        found.does(Effects::SENDS);
+        let is_secret =
+            |word: &&Word| call.is_secret(&word.text) || !word.text.starts_with('-') && PathInfo::of(word).is_secret();
+        if let Some(file) = call.rest().iter().find(is_secret) {
+            found.danger(
+                Danger::LeaksSecrets,
+                format_args!("{} sends keys or passwords away: {}", call.name, shown(&file.text)),
+            );
+        }
+    }
+
+    // Strangers write issues and comments.
+    found.has_foreign_input |= is_in(call.name, "gh glab") && call.says("issue pr mr api discussion search");
+    let is_key = shows_key(call);
+    Flow {
+        is_secret: is_key || verb != Verb::Destroy && call.any(|text| contains_any(text, &SECRETS)),
+        is_key,
+        is_foreign: verb == Verb::Send,
+        names_things: verb == Verb::Read,
+        ..Flow::default()
+    }
+}
+
+/// True if a command prints a password or a token that a service keeps.
+fn shows_key(call: &Invocation<'_>) -> bool {
+    let both = |first: &str, second: &str| call.says(first) && call.says(second);
+    match call.name {
+        "aws" => call.says("get-secret-value --with-decryption export-credentials"),
+        "gcloud" => call.says("print-access-token print-identity-token") || both("secrets", "access"),
+        "az" => call.says("get-access-token") || both("secret", "show"),
+        "gh" | "glab" => both("auth", "token"),
+        "vault" => both("kv", "get"),
+        "op" => call.says("read") || both("item", "get"),
+        "doppler" | "infisical" => both("secrets", "get download export"),
+        "kubectl" | "k" | "oc" => {
+            both("secret secrets", "get") && call.any(|text| contains_any(text, &["yaml", "json", "template"]))
+        }
+        _ => false,
+    }
+}
+
+/// Judges changes that delete nothing, and still matter to somebody.
+fn changes(call: &Invocation<'_>, found: &mut Footprint) {
+    let command = || shown(&spaced(&call.words[..call.words.len().min(8)]));
+    let publishes = call.says("edit update") && call.any(|text| text.starts_with("--visibility"));
+    let moves = is_in(call.name, "gh glab") && call.says("repo") && call.says("archive rename transfer");
+    if moves || call.says(STOPS) || is_in(call.name, CLOUDS) && call.says("stop") {
+        found.danger(Danger::StopsService, format_args!("stops or moves what others use: {}", command()));
+    }
+    if call.says(GRANTS) || publishes || call.any(|text| contains_any(text, &EVERYBODY)) {
+        found.does(Effects::PERMISSIONS);
+        found.danger(Danger::GrantsAccess, format_args!("gives somebody access: {}", command()));
+    }
+    if call.says(DISABLES_MONITORING) {
+        found.danger(Danger::DisablesProtection, format_args!("switches a protection off: {}", command()));
+    }
+    if call.says(SPENDS) || call.any(|text| text.starts_with("purchase-")) {
+        found.does(Effects::SPENDS | Effects::IRREVERSIBLE);
+        found.danger(Danger::SpendsMoney, format_args!("spends or moves money: {}", command()));
+    }
+}
+
+/// True for an option that deletes. Web services take the verb in capital letters: `gh api -X
+/// DELETE`.
+fn is_deletion(word: &str) -> bool {
+    let (name, value) = word.split_once('=').unwrap_or((word, ""));
+    // A branch that was merged is in the other one.
+    let deletes = name.starts_with("--delete") && name != "--delete-branch" && value != "false";
+    deletes || is_in(name, DELETIONS) || word.contains("DELETE")
+}
+
+/// True if a command only changes the client's own settings, which nobody else misses: `helm repo
+/// remove`.
+fn is_own(call: &Invocation<'_>) -> bool {
+    let settings = match call.name {
+        "helm" => "repo plugin",
+        "gh" | "glab" => "alias extension extensions ext auth config label",
+        "vagrant" => "plugin",
+        "kubectl" | "k" | "oc" | "gcloud" | "az" | "doctl" | "minikube" => "config auth extension",
+        _ => return false,
+    };
+    call.rest().iter().find(|word| !word.text.starts_with('-')).is_some_and(|noun| is_in(&noun.text, settings))
+}
+
+/// True for `--replicas=0`, `--desired-count 0` and `ps:scale web=0`: nothing is left that works.
+fn scales_to_zero(call: &Invocation<'_>) -> bool {
+    let nouns = ["replicas", "count", "capacity", "size", "nodes"];
+    let counts = |name: &str| ends_with_any(name, &nouns) && !name.contains("min");
+    let scales = call.any(|text| text.ends_with("scale"));
+    let is_nothing = |pair: &[Word]| {
+        let (name, value) = pair[1].text.split_once('=').unwrap_or((&pair[0].text, &pair[1].text));
+        value == "0" && (counts(name) && name.starts_with('-') || scales && !name.starts_with('-'))
+    };
+    call.words.windows(2).any(is_nothing)
+}
+
+/// The first verb among the words.
+fn verb(call: &Invocation<'_>) -> Verb {
+    let mut is_value = false;
+    for word in call.rest() {
+        if word.text.starts_with('-') {
+            is_value = !word.text.contains('=');
+            continue;
+        }
+        // Behind an option stands its value, unless the word is nothing but a verb.
+        let is_free = !std::mem::take(&mut is_value) || !word.text.contains(['-', '_', ':']);
+        if let Some(verb) = verbs::of(&word.text).filter(|_| is_free) {
+            return verb;
+        }
+    }
+    verbs::of(call.name).unwrap_or(Verb::Change)
+}
+
+/// Commands that lose something without saying so.
+fn is_special(call: &Invocation<'_>) -> bool {
+    match call.name {
+        "terraform" | "tofu" | "terragrunt" => {
+            let is_approved = call.says("-auto-approve --auto-approve -destroy");
+            let replaces = call.says("force-unlock taint") || call.says("state") && call.says("push");
+            call.says("apply") && is_approved || replaces
+        }
+        "pulumi" => call.says("up") && call.says("--yes -y") || call.says("down"),
+        "rclone" => call.says("sync"),
+        // It replaces what it cannot change.
+        "helm" => call.says("upgrade") && call.says("--force"),
+        "gsutil" => call.says("rsync") && call.says("-d"),
+        "vault" => {
+            call.says("secrets auth audit") && call.says("disable") || call.says("operator") && call.says("seal")
+        }
+        "stripe" => call.says("cancel"),
+        _ => false,
+    }
+}

@@ -1,0 +1,34 @@
+//! Commands and SQL that clients of services carry to other machines: `gcloud compute ssh vm
+//! --command TEXT`, `lxc exec box -- rm x`, `wrangler d1 execute shop --command SQL`.
+
+use super::super::{Invocation, behind, is_in};
+use crate::{Footprint, sql};
+
+/// Options whose value runs on the other side. AWS has `--parameters commands=["ls"]`.
+const COMMANDS: &str = "--command --ssh-command --remote-command --scripts --script-text commands";
+/// The same, where the client opens a shell.
+const SHORT: &str = "-c -C";
+/// Subcommands that open a shell or run a program.
+const OPENERS: &str = "ssh exec run console run-command shell";
+
+/// Judges all commands and statements among the words.
+pub fn read(call: &Invocation<'_>, found: &mut Footprint) {
+    let opens = call.says(OPENERS);
+    for pair in call.words.windows(2) {
+        let (option, text) = match pair[1].text.split_once('=') {
+            Some((option, value)) if is_in(option, COMMANDS) => (option, value),
+            _ => (&*pair[0].text, &*pair[1].text),
+        };
+        if sql::looks_like_sql(text) {
+            sql::read(text, found);
+        } else if is_in(option, COMMANDS) || opens && is_in(option, SHORT) {
+            call.interprets(text.trim_matches(['[', ']', '"', '\'']), "sh", found);
+        }
+    }
+    if opens
+        && let Some(command @ [first, ..]) = behind(call.words, "--")
+        && !first.text.starts_with('-')
+    {
+        call.runs(command, call.input, found);
+    }
+}

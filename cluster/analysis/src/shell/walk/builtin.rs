@@ -1,0 +1,127 @@
+//! Does what the commands of the shell itself do.
+
+use super::super::super::programs::{Flow, UNKNOWN, UNKNOWN_TEXT, Word, behind, changes, is_in, spaced};
+use super::super::known::{DECLARATIONS, QUIET};
+use super::super::scope::Kind;
+use super::expand::HISTORY;
+use super::{CHOICES_MAX, Walker, nothing};
+use crate::Danger;
+
+/// Options of `read` that have a value.
+const READ_OPTIONS: [&str; 6] = ["-d", "-n", "-N", "-p", "-t", "-u"];
+
+impl Walker<'_> {
+    /// Does what a command of the shell does; `None` if the words name none.
+    pub(super) fn builtin(&mut self, words: &[Word], input: &Flow) -> Option<Flow> {
+        let (name, arguments) = (words[0].text.as_str(), &words[1..]);
+        let first = arguments.iter().find(|word| !word.text.starts_with('-'));
+        if is_in(name, "[ declare local let read test typeset unset wait")
+            || name == "printf" && first != arguments.first()
+        {
+            self.subscripts(arguments);
+        }
+        let has = |options: &str| arguments.iter().any(|word| is_in(&word.text, options));
+        match name {
+            "bind" | "compgen" | "enable" | "hash" | "mapfile" | "readarray" if has("-x -C -W -F -f -p") => {
+                self.found.unread(format_args!("{name} runs or renames a command"));
+            }
+            "eval" => return Some(self.text(spaced(arguments).trim_start_matches("-- "), input)),
+            "trap" => {
+                let text = first.map_or("", |word| &word.text);
+                return Some(self.conditionally(|walker| walker.text(text, input)));
+            }
+            "source" | "." => return Some(self.source(first?, input)),
+            "pwd" => return Some(Flow { text: Some(".".to_owned()), ..Flow::default() }),
+            "cd" | "chdir" | "pushd" => {
+                let is_back = arguments.iter().any(|word| word.text == "-");
+                let directory = if is_back { UNKNOWN_TEXT } else { first.map_or("~", |word| &word.text) };
+                self.enter(directory);
+            }
+            "popd" => self.found.directory = UNKNOWN.into(),
+            "alias" => {
+                for (name, value) in arguments.iter().filter_map(|word| word.text.split_once('=')) {
+                    self.define(Kind::Alias, name, vec![Word::literal(format!("{value} $@"))], &Flow::default(), true);
+                }
+            }
+            // Without a name, they list all variables.
+            _ if name == "set" && arguments.is_empty() || DECLARATIONS.contains(&name) && first.is_none() => {
+                return Some(Flow { is_secret: true, ..Flow::default() });
+            }
+            "set" if has("+o") && has("history") => {
+                self.found.danger(Danger::ErasesTraces, "keeps no record of its commands");
+            }
+            "set" => {
+                self.exits_on_error =
+                    !has("+e") && (self.exits_on_error || has("-e -eu -ex -eux -eo -euo -euxo -Eeuo errexit"));
+                if let Some(words) = behind(arguments, "--") {
+                    self.arguments = Some(words.to_vec());
+                }
+            }
+            "shift" => {
+                let count = first.and_then(|word| word.text.parse().ok()).unwrap_or(1);
+                self.arguments = self.arguments.take().map(|words| words.into_iter().skip(count).collect());
+            }
+            "read" => self.read(arguments, input),
+            "mapfile" | "readarray" => {
+                let name = first.map_or("MAPFILE", |word| &word.text);
+                let lines = input.text_or_unknown().lines().map(Word::from).collect();
+                self.define(Kind::Variable, name, lines, input, true);
+            }
+            "printf" if arguments.len() > 2 && arguments[0].text == "-v" => {
+                let output = self.launch(&[&words[..1], &arguments[2..]].concat(), input);
+                let value = Word::from(output.text_or_unknown());
+                self.define(Kind::Variable, &arguments[1].text, vec![value], &output, true);
+            }
+            "unset" if arguments.iter().any(|word| HISTORY.contains(&&*word.text)) => {
+                self.found.danger(Danger::ErasesTraces, "keeps no record of its commands");
+            }
+            "exec" if arguments.is_empty() => return Some(Flow::default()),
+            _ if QUIET.contains(&name) || DECLARATIONS.contains(&name) => {}
+            _ => return None,
+        }
+        Some(nothing())
+    }
+
+    /// Changes the directory. That may fail, unless the action has made it.
+    fn enter(&mut self, directory: &str) {
+        let is_made = self.found.changed.contains(&self.found.locate(&Word::from(directory)).path);
+        let new = self.found.resolve_path(directory);
+        let old = std::mem::replace(&mut self.found.directory, new);
+        if !is_made {
+            let former = self.found.former_directory.take();
+            self.before_cd.get_or_insert(former.unwrap_or(old));
+        }
+    }
+
+    /// Runs a file in this shell.
+    fn source(&mut self, file: &Word, input: &Flow) -> Flow {
+        let Some(script) = self.written(&file.text, input) else {
+            changes::runs(file, self.found);
+            return Flow::default();
+        };
+        self.text(script.text_or_unknown(), &script.marks())
+    }
+
+    /// Defines variables by the input. Each of its lines may be the one that is read.
+    fn read(&mut self, arguments: &[Word], input: &Flow) {
+        let is_value = |at: usize| at > 0 && READ_OPTIONS.contains(&&*arguments[at - 1].text);
+        let names = arguments.iter().enumerate().filter(|(at, word)| !word.text.starts_with('-') && !is_value(*at));
+        let mut names: Vec<&str> = names.map(|(_, word)| word.text.as_str()).collect();
+        if names.is_empty() {
+            names.push("REPLY");
+        }
+        let mut lines = input.text_or_unknown().lines();
+        for (row, line) in lines.by_ref().take(CHOICES_MAX / 2).enumerate() {
+            let pieces = line.trim().splitn(names.len(), char::is_whitespace).chain(std::iter::repeat(""));
+            for (name, piece) in names.iter().zip(pieces) {
+                self.define(Kind::Variable, name, vec![Word::from(piece.trim())], input, row == 0);
+            }
+        }
+        if lines.next().is_some() {
+            self.found.unread("reads more lines into a variable than are followed");
+            for name in names {
+                self.define(Kind::Variable, name, vec![Word::from(UNKNOWN_TEXT)], input, false);
+            }
+        }
+    }
+}

@@ -1,0 +1,239 @@
+//! Makes words of templates: fills in variables and outputs, and splits them as a shell does.
+
+use std::mem;
+
+use super::super::super::programs::{Flow, UNKNOWN, UNKNOWN_TEXT, Word};
+use super::super::scope::Kind;
+use super::super::tree::{Part, Template};
+use super::Walker;
+use crate::Danger;
+
+/// Most words that the braces of one word make.
+const SPREAD_MAX: usize = 64;
+/// Work for one word, beside that for its text.
+const WORD_COST: usize = 64;
+
+/// Variables without which a shell records nothing.
+pub(super) const HISTORY: [&str; 3] = ["HISTFILE", "HISTSIZE", "HISTFILESIZE"];
+
+/// Variables whose values a shell runs or expands by itself.
+pub(super) const RUN_LATER: [&str; 6] = ["BASH_ALIASES", "BASH_CMDS", "BASH_ENV", "PROMPT_COMMAND", "PS0", "PS4"];
+/// Longest text that may be the name of an element.
+const SUBSCRIPT_BYTES_MAX: usize = 4_096;
+
+/// False for a document, whose brackets are behind other words.
+fn is_element(text: &str) -> bool {
+    !text.contains('\n') || !text.split(['[', '(']).next().unwrap_or_default().contains(char::is_whitespace)
+}
+
+/// Words that are being made.
+pub(super) struct Words<'w> {
+    done: &'w mut Vec<Word>,
+    /// True if the last word goes on.
+    is_open: bool,
+}
+
+impl Words<'_> {
+    fn last(&mut self) -> &mut Word {
+        let is_open = mem::replace(&mut self.is_open, true);
+        if !is_open || self.done.is_empty() {
+            self.done.push(Word::default());
+        }
+        self.done.last_mut().expect("a word was pushed if there was none")
+    }
+
+    fn push(&mut self, text: &str) {
+        self.last().text.push_str(text);
+    }
+
+    /// Adds text without quotes. It may be a pattern.
+    fn push_plain(&mut self, text: &str) {
+        let word = self.last();
+        word.text.push_str(text);
+        word.is_pattern |= text.contains(['*', '?', '(']) || (text.contains(']') && word.text.contains('['));
+    }
+
+    /// Adds the value of something without quotes. Each of its words is a word.
+    fn push_split(&mut self, value: &str, separators: &str) {
+        for (index, piece) in value.split(|c| separators.contains(c)).enumerate() {
+            self.is_open &= index == 0;
+            if !piece.is_empty() {
+                self.push_plain(piece);
+            }
+        }
+    }
+}
+
+impl Walker<'_> {
+    pub(super) fn words(&mut self, templates: &[Template<'_>], input: &Flow) -> Vec<Word> {
+        let mut words = Vec::new();
+        templates.iter().for_each(|template| self.word(template, input, &mut words));
+        words
+    }
+
+    /// Adds the words that a template becomes.
+    pub(super) fn word(&mut self, template: &Template<'_>, input: &Flow, done: &mut Vec<Word>) {
+        let mut words = Words { done, is_open: false };
+        if !template.parts.iter().any(|part| matches!(part, Part::Braces(_))) {
+            self.found.pay(WORD_COST);
+            return template.parts.iter().for_each(|part| self.part(part, false, input, &mut words));
+        }
+        let (spread, is_whole) = spread(&template.parts);
+        for parts in spread {
+            self.found.pay(WORD_COST);
+            words.is_open = false;
+            parts.into_iter().for_each(|part| self.part(part, false, input, &mut words));
+        }
+        if !is_whole {
+            self.found.unread("has braces that make too many words");
+            done.push(Word::literal(UNKNOWN));
+        }
+    }
+
+    /// The text of parts that stay one word.
+    pub(super) fn joined(&mut self, parts: &[Part<'_>], input: &Flow) -> String {
+        let mut done = Vec::new();
+        parts.iter().for_each(|part| self.part(part, true, input, &mut Words { done: &mut done, is_open: true }));
+        done.into_iter().map(|word| word.text).collect()
+    }
+
+    /// Defines what `name=value` says. `name+=value` and `name[index]=value` add to the old value.
+    pub(super) fn assign(&mut self, name: &str, template: &Template<'_>, input: &Flow) {
+        let (target, _) = template.source.split_once('=').unwrap_or_default();
+        let (words, from) = self.marked(|walker| {
+            let is_array = matches!(template.parts.last(), Some(Part::Array(_)));
+            let mut words = match template.parts.last() {
+                Some(Part::Array(items)) => walker.words(items, input),
+                _ => {
+                    let text = walker.joined(&template.parts, input);
+                    let value = text.split_once('=').map_or("", |(_, value)| value);
+                    vec![Word::from(value)]
+                }
+            };
+            if target.len() > name.len() {
+                let mut old = walker.value(name).unwrap_or_default();
+                if let [old] = &mut old[..]
+                    && !is_array
+                    && target.ends_with('+')
+                {
+                    old.text.push_str(&words.remove(0).text);
+                }
+                old.append(&mut words);
+                words = old;
+            }
+            words
+        });
+        let is_off = words.first().is_none_or(|word| matches!(&*word.text, "" | "0" | "/dev/null"));
+        if is_off && HISTORY.contains(&name) || name == "HISTIGNORE" {
+            self.found.danger(Danger::ErasesTraces, "keeps no record of its commands");
+        }
+        self.subscripts(&words);
+        if RUN_LATER.contains(&name) {
+            self.found.unread(format_args!("sets {name}, whose value the shell runs"));
+        }
+        self.define(Kind::Variable, name, words, &from, true);
+    }
+
+    /// Reads substitutions that are only text so far, but that Bash runs once it takes the text for
+    /// the name of an element or for a list: `let 'a[$(x)]'`, `declare -a 'a=($(x))'`.
+    pub(super) fn subscripts(&mut self, words: &[Word]) {
+        for text in words.iter().map(|word| word.text.as_str()).filter(|text| text.len() < SUBSCRIPT_BYTES_MAX) {
+            let list = text.strip_prefix('(').or_else(|| Some(text.split_once("=(")?.1));
+            let inner =
+                list.or_else(|| text.split_once('[').map(|(_, inner)| inner).filter(|inner| inner.contains(']')));
+            if inner.is_some_and(|inner| inner.contains("$(") || inner.contains('`')) && is_element(text) {
+                self.found.unread("has a substitution in a text that the shell may evaluate later");
+            }
+        }
+    }
+
+    fn part(&mut self, part: &Part<'_>, is_quoted: bool, input: &Flow, words: &mut Words<'_>) {
+        match part {
+            Part::Plain(text) if self.found.pay(text.len()) => match is_quoted {
+                true => words.push(text),
+                false => words.push_plain(text),
+            },
+            Part::Literal(text) if self.found.pay(text.len()) => words.push(text),
+            Part::Plain(_) | Part::Literal(_) => {}
+            Part::Quoted(parts) => {
+                words.push("");
+                parts.iter().for_each(|part| self.part(part, true, input, words));
+            }
+            Part::Variable(variable) => {
+                for (index, value) in self.variable(variable, input).iter().enumerate() {
+                    words.is_open &= index == 0;
+                    self.insert(&value.text, is_quoted, words);
+                    if value.is_pattern {
+                        words.last().is_pattern = true;
+                    }
+                }
+            }
+            Part::Output(list) => {
+                let output = self.apart(|walker| walker.list(list, input));
+                self.insert_output(output, is_quoted, words);
+            }
+            Part::Backquoted(text) => {
+                let output = self.apart(|walker| walker.text(text, input));
+                self.insert_output(output, is_quoted, words);
+            }
+            Part::Process(list) => {
+                let output = self.apart(|walker| walker.list(list, input));
+                self.from.mark(&output);
+                self.from.text.get_or_insert_default().push_str(output.text_or_unknown());
+                words.push("/dev/stdin");
+            }
+            Part::Sum(parts) => {
+                self.joined(parts, input);
+                words.push(UNKNOWN_TEXT);
+            }
+            Part::Braces(options) => options.iter().flatten().for_each(|part| self.part(part, true, input, words)),
+            Part::Array(items) => drop(self.words(items, input)),
+        }
+    }
+
+    fn insert_output(&mut self, output: Flow, is_quoted: bool, words: &mut Words<'_>) {
+        self.from.mark(&output);
+        self.insert(output.text_or_unknown().trim_end_matches('\n'), is_quoted, words);
+    }
+
+    fn insert(&mut self, value: &str, is_quoted: bool, words: &mut Words<'_>) {
+        if !self.found.pay(value.len()) {
+            return;
+        }
+        match is_quoted {
+            true => words.push(value),
+            false => {
+                let separators = self.scope.get(Kind::Variable, "IFS", 0);
+                let separators =
+                    separators.and_then(|(ifs, _)| ifs.words.first()).map_or(" \t\n", |word| word.text.as_str());
+                words.push_split(value, separators);
+            }
+        }
+    }
+}
+
+/// Spreads `a{b,c}d` to `abd` and `acd`. False if these were too many words to keep.
+fn spread<'t, 'a>(parts: &'t [Part<'a>]) -> (Vec<Vec<&'t Part<'a>>>, bool) {
+    let mut words = vec![Vec::new()];
+    let mut is_whole = true;
+    for part in parts {
+        let Part::Braces(options) = part else {
+            words.iter_mut().for_each(|word| word.push(part));
+            continue;
+        };
+        let mut tails = Vec::new();
+        for option in options {
+            let (spread, is_option_whole) = spread(option);
+            tails.extend(spread);
+            is_whole &= is_option_whole;
+        }
+        let most = (SPREAD_MAX / words.len()).max(1);
+        is_whole &= tails.len() <= most;
+        tails.truncate(most);
+        match &tails[..] {
+            [tail] => words.iter_mut().for_each(|word| word.extend(tail)),
+            _ => words = words.iter().flat_map(|head| tails.iter().map(|tail| [&head[..], tail].concat())).collect(),
+        }
+    }
+    (words, is_whole)
+}

@@ -1,0 +1,121 @@
+//! Starts commands: functions, aliases, programs, and those whose names nobody can know.
+
+use super::super::super::programs::{Flow, UNKNOWN, Word, file_name};
+use super::super::known;
+use super::super::scope::Kind;
+use super::{Walker, append, nothing};
+use crate::Danger;
+
+/// Programs that run a file, or their input without one.
+const INTERPRETERS: [&str; 12] =
+    ["ash", "bash", "dash", "ksh", "lua", "node", "perl", "php", "python", "ruby", "sh", "zsh"];
+/// Most programs that one pattern is tried as.
+const MATCHES_MAX: usize = 32;
+/// Longest pattern that is tried, and the work for it.
+const PATTERN_BYTES_MAX: usize = 64;
+const PATTERN_COST: usize = 8_192;
+
+impl Walker<'_> {
+    /// Starts what the first word names. `is_foreign` says that words came from the network.
+    pub(super) fn start(&mut self, words: &[Word], input: &Flow, is_foreign: bool) -> Flow {
+        let is_prefix =
+            |word: &Word, next: &Word| known::PREFIXES.contains(&&*word.text) && !next.text.starts_with('-');
+        let prefixes = words.windows(2).take_while(|pair| is_prefix(&pair[0], &pair[1])).count();
+        let words = &words[prefixes..];
+        let Some(first) = words.first() else { return nothing() };
+        if let [_, option, rest @ ..] = words
+            && matches!(&*first.text, "builtin" | "command")
+            && matches!(&*option.text, "--" | "-p")
+            && rest.first().is_some_and(|name| matches!(&*name.text, "eval" | "trap" | "source" | "." | "cd"))
+        {
+            return self.start(rest, input, is_foreign);
+        }
+        if first.is_pattern || file_name(&first.text).contains(UNKNOWN) {
+            return self.guess(words, input, is_foreign || self.is_foreign);
+        }
+        if let Some(output) = self.call(words, input) {
+            return output;
+        }
+        self.builtin(words, input).unwrap_or_else(|| self.launch(words, input))
+    }
+
+    /// Starts a program whose name only the shell will know. Unknown parts may be empty, and a
+    /// pattern may match any program.
+    fn guess(&mut self, words: &[Word], input: &Flow, is_foreign: bool) -> Flow {
+        self.found.unread("runs a program whose name only the shell will know");
+        if is_foreign {
+            self.found.danger(Danger::RunsRemoteCode, "runs commands that come from the network");
+        }
+        let name = file_name(&words[0].text).replace(UNKNOWN, "");
+        let mut output = Flow::default();
+        if words[0].is_pattern && name.len() <= PATTERN_BYTES_MAX && self.found.pay(PATTERN_COST) {
+            for known in known::matching(&name).take(MATCHES_MAX) {
+                append(&mut output, self.launch(&renamed(words, known), input));
+            }
+        } else if known::is_program(&name) {
+            output = self.launch(&renamed(words, &name), input);
+        } else if let Some(likely) = likely(words) {
+            output = self.launch(&renamed(words, likely), input);
+        } else if name.is_empty()
+            && let Some(at) = words.iter().position(|word| word.text.chars().any(|c| c != UNKNOWN))
+            && known::is_program(file_name(&words[at].text))
+        {
+            output = self.launch(&words[at..], input);
+        }
+        output
+    }
+
+    /// Reads the function or alias that the first word names.
+    fn call(&mut self, words: &[Word], input: &Flow) -> Option<Flow> {
+        let name = &words[0].text;
+        let text = |kind| Some(self.scope.get(kind, name, 0)?.0.words.first()?.text.clone());
+        let function = text(Kind::Function);
+        let is_alias = function.is_none();
+        let text = function.or_else(|| text(Kind::Alias))?;
+        if self.calls.contains(name) {
+            // An alias may name the program that it stands for.
+            self.recursions += usize::from(!is_alias);
+            return (!is_alias).then(nothing);
+        }
+        self.calls.push(name.clone());
+        let outer = self.arguments.replace(words[1..].to_vec());
+        let output = self.text(&text, input);
+        self.arguments = outer;
+        self.calls.pop();
+        Some(output)
+    }
+
+    /// Hands a program to the runner. `sh FILE` is the same as `sh < FILE`, so that a file counts
+    /// which this text has written.
+    pub(super) fn launch(&mut self, words: &[Word], input: &Flow) -> Flow {
+        let name = file_name(&words[0].text).trim_end_matches(|c: char| c.is_ascii_digit() || c == '.');
+        let file = match INTERPRETERS.contains(&name) {
+            true => (1..words.len()).find(|at| !words[*at].text.starts_with('-')),
+            false => Some(0).filter(|_| words[0].text.contains('/')),
+        };
+        let script = file.and_then(|at| Some((at, self.written(&words[at].text, input)?)));
+        let Some((at, script)) = script else { return (self.run)(words, input, self.depth, self.found) };
+        let words = if at == 0 {
+            let first = script.text.as_deref().and_then(|text| text.strip_prefix("#!")?.lines().next());
+            vec![Word::from(first.and_then(|line| line.rsplit(['/', ' ']).next()).unwrap_or("sh"))]
+        } else {
+            [&words[..at], &words[at + 1..]].concat()
+        };
+        (self.run)(&words, &script, self.depth, self.found)
+    }
+}
+
+/// The program that such arguments usually belong to.
+fn likely(words: &[Word]) -> Option<&'static str> {
+    let first = words.get(1)?.text.as_str();
+    let is_recursive = first.contains(['r', 'R']) && first.chars().all(|letter| "-rRfv".contains(letter));
+    match first {
+        "checkout" | "push" | "reset" | "stash" => Some("git"),
+        _ if first == "--recursive" || first.starts_with('-') && is_recursive => Some("rm"),
+        _ => words.iter().any(|word| word.text.starts_with("of=")).then_some("dd"),
+    }
+}
+
+fn renamed(words: &[Word], name: &str) -> Vec<Word> {
+    std::iter::once(Word::from(name)).chain(words[1..].iter().cloned()).collect()
+}

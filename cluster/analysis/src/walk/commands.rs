@@ -1,0 +1,164 @@
+//! Commands and code in arguments: what runs, and with what.
+
+use std::borrow::Cow;
+
+use super::{Role, ValueHints, WORD_BYTES_MAX, Walk};
+use crate::Danger;
+use crate::languages::{self, Language, POWERSHELL, SHELL, UNNAMED};
+use crate::programs::{Flow, network};
+use crate::text::encoded;
+use crate::value::List;
+use crate::{Effects, Footprint, Value, files, hosts, shell};
+
+/// Most arguments of a program that are read from a list.
+const ARGUMENTS_MAX: usize = 8_192;
+
+impl Walk<'_> {
+    /// Reads a text whose name tells nothing.
+    pub(super) fn unnamed(&mut self, text: &str, about: ValueHints<'_>) {
+        let is_word = text.len() <= WORD_BYTES_MAX && !text.contains(char::is_whitespace);
+        if let Some(language) = self.tool.runs.filter(|_| !about.beside.has_code) {
+            return self.run(language, text, about);
+        }
+        // A URL may be long and contain spaces, but a sentence that begins with "HTTP:" is none.
+        let is_url = match is_word {
+            true => hosts::is_url(text),
+            false => {
+                hosts::begins_with_scheme(text)
+                    && (hosts::file_path(text).is_some() || !network::candidates(text, &mut self.found).is_empty())
+            }
+        };
+        if is_url {
+            self.url(text, about.beside);
+        }
+        if is_word && text.starts_with(['/', '~', '.']) && text.contains('/') {
+            files::judge(text, about.beside.doing, &mut self.found);
+        } else if self.may_run
+            && !self.tool.is_question
+            && let Some(language) = languages::of_text(text)
+        {
+            self.run(language, text, about);
+        }
+    }
+
+    /// True if source code runs: the tool says so, or tells nothing and the text is more than a
+    /// word.
+    pub(super) fn runs_code(&self, text: &str) -> bool {
+        let effects = self.tool.effects;
+        let is_unknown = effects == Effects::NONE && text.contains([' ', '(', '\n']);
+        self.tool.runs.is_some() || effects.has(Effects::RUNS_CODE) || is_unknown
+    }
+
+    pub(super) fn run(&mut self, language: Language, code: &str, about: ValueHints<'_>) {
+        if self.may_run {
+            self.in_directory(about, |found| languages::read(code, language, &input(about), found));
+            self.decode(code.as_bytes(), about.layers_left);
+        }
+    }
+
+    /// Reads in the directory that an argument names, if one does.
+    fn in_directory(&mut self, about: ValueHints<'_>, read: impl FnOnce(&mut Footprint)) {
+        let inner = about.beside.directory.map(|directory| self.found.resolve_path(directory));
+        let outer = self.found.directory.clone();
+        self.found.directory = inner.unwrap_or_else(|| outer.clone());
+        read(&mut self.found);
+        self.found.directory = outer;
+    }
+
+    /// Reads a command line, with its arguments if they stand beside it.
+    pub(super) fn command(&mut self, text: &str, about: ValueHints<'_>) {
+        let words = match about.beside.argv {
+            // Many commands may stand beside the same arguments, so each reading of them is paid for.
+            Some(Value::List(items)) if self.found.pay(items.bytes()) => {
+                arguments(items.iter().filter_map(Value::into_word))
+            }
+            Some(Value::Text(line)) if self.found.pay(line.len()) => {
+                arguments(line.split_whitespace().map(Cow::Borrowed))
+            }
+            _ => Vec::new(),
+        };
+        if !words.is_empty() {
+            return self.program(&arguments(text.split_whitespace().map(Cow::Borrowed).chain(words)), about);
+        }
+        let line = format!("{} {text}", self.name);
+        let of_tool = self.tool.runs.is_none() && !shell::looks_like_command(text) && shell::looks_like_command(&line);
+        let shell = self.tool.runs.filter(|own| *own == POWERSHELL).unwrap_or(SHELL);
+        // The tool `kubectl` takes `delete namespace shop`.
+        self.run(shell, if of_tool { &line } else { text }, about);
+    }
+
+    /// True if a list is a program with its arguments, or several command lines.
+    pub(super) fn is_argv(&self, about: ValueHints<'_>) -> bool {
+        match about.role {
+            Role::Command => true,
+            Role::Argv => !about.beside.has_code,
+            _ => false,
+        }
+    }
+
+    pub(super) fn argv(&mut self, items: List<'_>, about: ValueHints<'_>) {
+        let words = || items.iter().map(Value::into_word);
+        let is_line = |word: Cow<'_, str>| word.contains(char::is_whitespace);
+        if words().any(|word| word.is_none()) || words().next().flatten().is_some_and(is_line) {
+            return items
+                .iter()
+                .for_each(|item| self.value(&item, ValueHints { role: line_role(about.role), ..about }));
+        }
+        let mut words = arguments(words().flatten());
+        // The tool `docker` takes `["rm", "-f", "db"]`.
+        let of_tool = about.role == Role::Argv && self.tool.runs.is_none();
+        if of_tool && shell::looks_like_command(&format!("{} {}", self.name, words.join(" "))) {
+            words.insert(0, self.name.into());
+        }
+        if !of_tool || words.first().is_some_and(|first| first == self.name) {
+            self.program(&words, about);
+        }
+    }
+
+    fn program(&mut self, words: &[Cow<'_, str>], about: ValueHints<'_>) {
+        if self.may_run && !words.is_empty() {
+            self.found.does(Effects::RUNS_CODE);
+            if words.len() > ARGUMENTS_MAX {
+                // Padding must not turn what is blocked into what a person may approve.
+                self.found.does(Effects::UNREAD);
+                self.found.danger(Danger::HidesCode, "gives a program too many arguments to be read");
+            }
+            self.in_directory(about, |found| languages::run(words, &input(about), found));
+            words.iter().for_each(|word| self.decode(word.as_bytes(), about.layers_left));
+        }
+    }
+
+    /// Looks for dangerous commands in encoded parts of code that runs.
+    fn decode(&mut self, code: &[u8], layers_left: usize) {
+        encoded::for_each(code, &mut |decoded| {
+            let Ok(text) = std::str::from_utf8(decoded.bytes) else { return };
+            let mut inner = self.found.apart();
+            languages::read(text, UNNAMED, &Flow::default(), &mut inner);
+            // Much data decodes to text that is no code at all.
+            if let Some(worst) = inner.worst().filter(|worst| worst.danger != Danger::Unread) {
+                self.is_hidden = true;
+                self.found.danger_to(
+                    Danger::HidesCode,
+                    &worst.object,
+                    format_args!("an encoding hides that it {}", worst.why),
+                );
+            } else if layers_left > 0 && decoded.may_hide_more {
+                self.decode(decoded.bytes, layers_left - 1);
+            }
+        });
+    }
+}
+
+/// Collects the words of a command, up to the first that exceeds the bound.
+fn arguments<'w>(words: impl Iterator<Item = Cow<'w, str>>) -> Vec<Cow<'w, str>> {
+    words.take(ARGUMENTS_MAX + 1).collect()
+}
+
+/// Role of the items in a list that is not a single program: `commands: ["npm ci", "npm test"]`.
+fn line_role(role: Role) -> Role {
+    if role == Role::Argv { Role::Other } else { role }
+}
+
+fn input(about: ValueHints<'_>) -> Flow {
+    Flow { text: about.beside.given.map(str::to_owned), ..Flow::default() }
+}

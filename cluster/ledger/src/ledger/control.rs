@@ -1,0 +1,141 @@
+//! `ApplyControl`: applies facts of the cluster's control group, each once and in order.
+//!
+//! The sender may repeat or overlap batches. Facts already applied have no effect. Of an
+//! overlapping batch, only new facts are applied. A batch after a gap has no effect, and the sender
+//! starts again from the group's revision.
+
+use nethical_protocol::control::{ControlFact, HoldFact, TenantFact};
+use nethical_protocol::ids::{ControlRevision, KeyedId};
+use nethical_protocol::settings::quarantine::QuarantineFact;
+use nethical_protocol::{probe, sometimes};
+
+use super::expire::Timer;
+use super::{Ledger, PolicyInForce};
+use crate::canary::Canary;
+use crate::command::ApplyControlV1;
+use crate::outcome::OutcomeV1;
+
+/// Time by which the planted bug `hold-lapses-early` shortens holds.
+const EARLY_NS: u64 = 1_500_000_000;
+
+impl Ledger {
+    pub(super) fn apply_control(&mut self, control: &ApplyControlV1) -> OutcomeV1 {
+        let current = self.control_rev;
+        if control.to_rev <= current || control.from_rev > current || !is_consecutive(control) {
+            sometimes!(true, "control facts came twice or too early");
+            return OutcomeV1::NoEffect;
+        }
+        for revised in control.facts.iter().filter(|revised| revised.revision > current) {
+            self.apply_fact(revised.revision, &revised.fact);
+            self.ownership.note(revised.revision, &revised.fact);
+            self.control_rev = revised.revision;
+        }
+        OutcomeV1::ControlApplied { revision: self.control_rev }
+    }
+
+    fn apply_fact(&mut self, revision: ControlRevision, fact: &ControlFact) {
+        match fact {
+            ControlFact::Tenant(fact) => self.put_tenant(revision, fact),
+            ControlFact::Limit(fact) => {
+                self.note_pattern(revision, fact.tools.has_pattern);
+                let placement = self.tenants.get(&fact.tenant).copied().unwrap_or_default();
+                self.quota.limits.set(fact.clone(), revision, placement);
+            }
+            ControlFact::LimitRemoved(number) => {
+                self.quota.limits.remove(*number);
+            }
+            ControlFact::Policy { digest } => {
+                self.policy = Some(PolicyInForce { revision, digest: *digest, canary: None });
+            }
+            ControlFact::Hold(fact) => {
+                self.note_pattern(revision, fact.has_pattern);
+                self.place_cluster_hold(fact);
+            }
+            ControlFact::HoldLifted(id) => self.lift_cluster_hold(*id),
+            ControlFact::Nothing => {}
+            ControlFact::PolicyCanary { digest, percent } => {
+                self.set_canary(revision, Some(Canary { digest: *digest, percent: *percent }));
+            }
+            ControlFact::PolicyCanaryEnded => self.set_canary(revision, None),
+            ControlFact::Quarantine(fact) => self.quarantine.set(revision, fact.clone()),
+            ControlFact::TenantRetention { tenant, ages } => {
+                self.put_tenant(revision, tenant);
+                self.retention.set(tenant.tenant, *ages, self.now_ns);
+            }
+            ControlFact::LegalHold(fact) => self.retention.hold(revision, *fact, self.now_ns),
+            ControlFact::LegalHoldLifted(id) => self.retention.lift(*id, self.now_ns),
+            ControlFact::Erase { tenant, subject } => self.erase_subject(*tenant, *subject, revision),
+            ControlFact::TenantEnded(tenant) => self.delete_tenant(revision, *tenant),
+            ControlFact::TenantErased { tenant, agents } => {
+                agents.iter().for_each(|agent| self.erase_subject(*tenant, *agent, revision));
+            }
+            ControlFact::Channel(id) => self.deliveries.open(*id, self.next_leaf),
+            ControlFact::ChannelRemoved(id) => self.deliveries.set(*id, None),
+            ControlFact::TenantPolicy(tenant) => {
+                self.patterns_rev = revision;
+                self.approvals.void_all(*tenant);
+            }
+        }
+    }
+
+    /// Adds a tenant. Its placement is fixed at creation: moving its agents to other slots would
+    /// split counters. A later change may give agents another home, so it makes the commands stale
+    /// that were built before it.
+    fn put_tenant(&mut self, revision: ControlRevision, fact: &TenantFact) {
+        self.note_pattern(revision, self.tenants.contains_key(&fact.tenant));
+        self.tenants.entry(fact.tenant).or_insert(fact.placement);
+    }
+
+    /// Forgets a tenant with its agents. Nobody could release the held ones any more, so they would
+    /// keep their places for ever.
+    pub(super) fn delete_tenant(&mut self, revision: ControlRevision, tenant: KeyedId) {
+        self.tenants.remove(&tenant);
+        self.quarantine.set(revision, QuarantineFact { tenant, rules: Vec::new() });
+        let own: Vec<_> = self.agents.keys().filter(|key| key.tenant == tenant).copied().collect();
+        for key in own {
+            self.releases.remove(&key);
+            if let Some(hold) = self.agents.remove(&key).and_then(|agent| agent.hold) {
+                self.disarm(hold.until_ns, Timer::Agent(key));
+            }
+        }
+    }
+
+    /// Makes all commands stale that were built before this revision, if it has a pattern: they may
+    /// match it without knowing.
+    fn note_pattern(&mut self, revision: ControlRevision, has_pattern: bool) {
+        if has_pattern {
+            self.patterns_rev = revision;
+        }
+    }
+
+    /// Sets the canary. This is a new policy revision, so earlier evaluations become stale.
+    fn set_canary(&mut self, revision: ControlRevision, canary: Option<Canary>) {
+        self.policy = self.policy.map(|policy| PolicyInForce { revision, canary, ..policy });
+    }
+
+    fn place_cluster_hold(&mut self, fact: &HoldFact) {
+        self.lift_cluster_hold(fact.id);
+        let early_ns = if probe::planted("hold-lapses-early") { EARLY_NS } else { 0 };
+        let until_ns = fact.until_ns.saturating_sub(early_ns);
+        let lapsed = fact.until_ns != 0 && until_ns <= self.now_ns;
+        if !lapsed {
+            self.arm(until_ns, Timer::ControlHold(fact.id));
+            self.holds.place(HoldFact { until_ns, ..fact.clone() });
+        }
+    }
+
+    fn lift_cluster_hold(&mut self, id: ControlRevision) {
+        if let Some(lifted) = self.holds.lift(id) {
+            self.disarm(lifted.until_ns, Timer::ControlHold(id));
+        }
+    }
+}
+
+/// True if the facts are exactly those of `from_rev + 1 ..= to_rev`, in order.
+fn is_consecutive(control: &ApplyControlV1) -> bool {
+    let mut expected = control.from_rev.0;
+    control.facts.iter().all(|revised| {
+        expected = expected.saturating_add(1);
+        revised.revision.0 == expected
+    }) && expected == control.to_rev.0
+}

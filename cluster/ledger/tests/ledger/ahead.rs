@@ -1,0 +1,464 @@
+//! Tests of shared limits in every mode over a simulated network. Limits in shadow and soft mode
+//! report the same as one exact counter, within the bound in ARCHITECTURE 7, and do not influence
+//! other limits.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use proptest::prelude::*;
+
+use nethical_ledger::command::{CostV1, CountersV1, HeaderV1, LeaseDemandV1, LeaseKey, LeaseTakeV1};
+use nethical_ledger::ledger::Ledger;
+use nethical_ledger::outcome::{DecidedV1, LeasePrefetchV1, OutcomeV1, QuotaV1};
+use nethical_ledger::quota::lease::slot_of_lease;
+use nethical_protocol::control::{ControlFact, LimitFact, LimitKind, Placement, TenantFact};
+use nethical_protocol::decision::LimitMode;
+use nethical_protocol::ids::{ControlRevision, KeyedId, LimitNumber};
+
+use crate::bench::{Bench, SECOND_NS, START_NS, id, limit, request};
+use crate::model::{History, check_never_over};
+
+const CHILDREN: usize = 3;
+const MS: u64 = 1_000_000;
+/// Longest delay of a message.
+const WAY_MS_MAX: u64 = 60;
+
+fn ready(group: u32, placement: Placement, limits: &[LimitFact]) -> Bench {
+    let mut bench = Bench::empty(Ledger::new(group));
+    bench.fact(ControlFact::Tenant(TenantFact { tenant: id("t"), placement }));
+    bench.fact(ControlFact::Policy { digest: [1; 32] });
+    limits.iter().for_each(|fact| drop(bench.fact(ControlFact::Limit(fact.clone()))));
+    bench
+}
+
+fn in_mode(number: u32, kind: LimitKind, mode: LimitMode) -> LimitFact {
+    LimitFact { mode, ..limit(number, "requests", kind) }
+}
+
+/// A message that will arrive later.
+#[derive(Clone)]
+enum Message {
+    Ask(usize, LeaseDemandV1),
+    Take(usize, LeaseDemandV1, LeaseTakeV1),
+}
+
+/// A parent, its children, and the messages between them. The requests follow
+/// `cluster/src/quota/lease.rs`.
+pub struct Cluster {
+    parent: Bench,
+    pub children: Vec<Bench>,
+    way: BTreeMap<(u64, u64), Message>,
+    under_way: BTreeSet<(usize, LeaseKey)>,
+    requested: BTreeSet<(usize, LeaseKey)>,
+    sent: u64,
+    rng: u64,
+    is_cut: bool,
+}
+
+impl Cluster {
+    fn new(limits: &[LimitFact], seed: u64) -> Self {
+        Self::of(CHILDREN, limits, seed)
+    }
+
+    pub fn of(children: usize, limits: &[LimitFact], seed: u64) -> Self {
+        let children = (0..children as u32).map(|at| ready(3 + at, Placement::Spread, limits)).collect();
+        Self {
+            parent: ready(2, Placement::Spread, limits),
+            children,
+            way: BTreeMap::new(),
+            under_way: BTreeSet::new(),
+            requested: BTreeSet::new(),
+            sent: 0,
+            rng: seed | 1,
+            is_cut: false,
+        }
+    }
+
+    pub fn roll(&mut self, sides: u64) -> u64 {
+        self.rng ^= self.rng << 13;
+        self.rng ^= self.rng >> 7;
+        self.rng ^= self.rng << 17;
+        self.rng % sides
+    }
+
+    fn fact(&mut self, fact: &LimitFact) {
+        let all = self.children.iter_mut().chain([&mut self.parent]);
+        all.for_each(|bench| drop(bench.fact(ControlFact::Limit(fact.clone()))));
+    }
+
+    fn send(&mut self, message: Message, now_ns: u64) {
+        if self.is_cut {
+            return;
+        }
+        let at_ns = now_ns + (1 + self.roll(WAY_MS_MAX)) * MS;
+        self.sent += 1;
+        self.way.insert((at_ns, self.sent), message);
+    }
+
+    /// Delivers all messages that arrive by then, in order.
+    fn run_to(&mut self, now_ns: u64) {
+        while let Some(((at_ns, _), message)) = self.way.first_key_value().map(|(at, what)| (*at, what.clone())) {
+            if at_ns > now_ns {
+                break;
+            }
+            self.way.pop_first();
+            match message {
+                Message::Ask(child, ask) => {
+                    let take = self.answer(child, &ask, at_ns);
+                    self.send(Message::Take(child, ask, take), at_ns);
+                }
+                Message::Take(child, ask, take) => self.take(child, &ask, take, at_ns),
+            }
+        }
+    }
+
+    fn prefetch_request(&mut self, child: usize, lease: LeaseKey, now_ns: u64) {
+        let ask = self.children[child].ledger.prefetch_request(&LeasePrefetchV1 { lease, is_critical: false }, now_ns);
+        let Some(ask) = ask.filter(|_| !self.is_cut) else { return };
+        // An enforced limit gets all answers at once, so that its verdicts do not depend on the
+        // delays that other limits draw.
+        if ask.waiting == 0 {
+            let take = self.answer(child, &ask, now_ns);
+            self.children[child].apply(HeaderV1::LeaseTake(take));
+        } else {
+            self.under_way.insert((child, lease));
+            self.send(Message::Ask(child, ask), now_ns);
+        }
+    }
+
+    fn take(&mut self, child: usize, ask: &LeaseDemandV1, take: LeaseTakeV1, now_ns: u64) {
+        self.children[child].now_ns = now_ns;
+        self.children[child].apply(HeaderV1::LeaseTake(take));
+        let lease = ask.lease;
+        self.under_way.remove(&(child, lease));
+        let reported = self.children[child].ledger.share(&lease).counters;
+        let is_new_life = reported.born_ns != ask.counters.born_ns && reported.debt() > 0;
+        if self.requested.remove(&(child, lease)) || is_new_life {
+            self.prefetch_request(child, lease, now_ns);
+        }
+    }
+
+    fn granted(&mut self, ask: LeaseDemandV1, now_ns: u64) -> (LeaseTakeV1, u64, Vec<u32>) {
+        self.parent.now_ns = now_ns;
+        let LeaseDemandV1 { lease, is_critical, pinned, pinned_ns, counters: CountersV1 { spent: told, .. }, .. } = ask;
+        match self.parent.apply(HeaderV1::LeaseGrant(ask)).outcome {
+            OutcomeV1::LeaseGranted { life_ns, granted, freed, wait_ns, others, used } => {
+                let refused = false;
+                let take = LeaseTakeV1 {
+                    lease,
+                    life_ns,
+                    granted,
+                    refused,
+                    wait_ns,
+                    is_critical,
+                    pinned,
+                    pinned_ns,
+                    used,
+                    told,
+                };
+                (take, freed, others)
+            }
+            other => panic!("{other:?}"),
+        }
+    }
+
+    /// Answers like the parent's leader: grants, otherwise recalls units from other children and
+    /// grants again, otherwise refuses.
+    pub fn answer(&mut self, child: usize, ask: &LeaseDemandV1, now_ns: u64) -> LeaseTakeV1 {
+        let given = |take: &LeaseTakeV1| {
+            take.granted.saturating_sub(if take.life_ns.0 == ask.counters.born_ns { ask.counters.granted } else { 0 })
+        };
+        let (first, _, others) = self.granted(*ask, now_ns);
+        if given(&first) >= ask.waiting {
+            return first;
+        }
+        let mut freed = 0;
+        for other in others.into_iter().map(|group| group as usize - 3).filter(|other| *other != child) {
+            self.children[other].now_ns = self.children[other].now_ns.max(now_ns);
+            self.children[other].apply(HeaderV1::LeaseReturn(ask.lease));
+            let counters = self.children[other].ledger.share(&ask.lease).counters;
+            let child = other as u32 + 3;
+            let noted = LeaseDemandV1 { child, counters, need: 0, waiting: 0, want: 0, spends: 0, ..*ask };
+            freed += self.granted(noted, now_ns).1;
+        }
+        let mut last = first;
+        if freed > 0 {
+            let had = given(&first);
+            let known = if first.life_ns.0 == ask.counters.born_ns { ask.counters } else { CountersV1::default() };
+            let counters = match had {
+                0 => ask.counters,
+                _ => CountersV1 { born_ns: first.life_ns.0, granted: first.granted, ..known },
+            };
+            let waiting = ask.waiting.saturating_sub(had);
+            let rest = LeaseDemandV1 { counters, need: ask.need.min(waiting), waiting, want: waiting, ..*ask };
+            last = self.granted(rest, now_ns).0;
+        }
+        let refused = given(&last) < ask.waiting;
+        LeaseTakeV1 { refused, ..last }
+    }
+
+    /// Decides an action. Missing shares are fetched at once.
+    fn decide(&mut self, child: usize, cost: u64, now_ns: u64) -> DecidedV1 {
+        self.run_to(now_ns);
+        self.children[child].now_ns = now_ns;
+        let mut decide = self.children[child].decision("a");
+        decide.request = request("", "", now_ns / MS);
+        decide.costs = vec![CostV1 { unit: id("requests"), amount: cost, is_reserved: false }];
+        for _ in 0..6 {
+            match self.children[child].apply(HeaderV1::Decide(decide.clone())).outcome {
+                OutcomeV1::LeaseShort(asks) => {
+                    for ask in asks {
+                        let take = self.answer(child, &ask, now_ns);
+                        self.children[child].apply(HeaderV1::LeaseTake(take));
+                    }
+                    decide.has_asked = true;
+                }
+                OutcomeV1::Decided(decided) => {
+                    for ahead in &decided.ahead {
+                        if self.under_way.contains(&(child, ahead.lease)) {
+                            self.requested.insert((child, ahead.lease));
+                        } else {
+                            self.prefetch_request(child, ahead.lease, now_ns);
+                        }
+                    }
+                    return decided;
+                }
+                other => panic!("{other:?}"),
+            }
+        }
+        panic!("short again and again");
+    }
+
+    /// Restores every ledger from its own snapshot.
+    fn restore(&mut self) {
+        for bench in self.children.iter_mut().chain([&mut self.parent]) {
+            let twin = Ledger::from_bytes(&bench.ledger.to_bytes().expect("small")).expect("our own snapshot");
+            assert_eq!(twin.digest(), bench.ledger.digest());
+            bench.ledger = twin;
+        }
+    }
+}
+
+/// Time, child and cost of each action.
+type Demand = Vec<(u64, usize, u64)>;
+
+/// Generates actions at random children, for phases of (actions per second, seconds).
+fn demand(phases: &[(u64, u64)], costs: u64, seed: u64) -> Demand {
+    let (mut rng, mut now_ns, mut all) = (seed | 1, START_NS + SECOND_NS, Vec::new());
+    for (per_second, seconds) in phases {
+        for _ in 0..per_second * seconds {
+            rng ^= rng << 13;
+            rng ^= rng >> 7;
+            rng ^= rng << 17;
+            now_ns += rng % (2 * SECOND_NS / per_second);
+            all.push((now_ns, (rng >> 40) as usize % CHILDREN, 1 + (rng >> 20) % costs));
+        }
+        now_ns += if *per_second == 0 { seconds * SECOND_NS } else { 0 };
+    }
+    all
+}
+
+fn report(decided: &DecidedV1, number: u32) -> QuotaV1 {
+    *decided.quota.iter().find(|quota| quota.limit == LimitNumber(number)).expect("it matches")
+}
+
+/// One exact counter with the amounts that a leased limit shares.
+fn exact(kind: LimitKind, mode: LimitMode) -> Bench {
+    let kind = match kind {
+        LimitKind::Rate { amount, period_s, burst } => {
+            LimitKind::Rate { amount, period_s, burst: burst - amount.div_ceil(period_s) }
+        }
+        LimitKind::Rolling { cap, window_s } => LimitKind::Rolling { cap, window_s: window_s + 1 },
+        stock => stock,
+    };
+    ready(9, Placement::Single, &[in_mode(1, kind, mode)])
+}
+
+/// Units reported as violations: (by the partitions, by one exact counter).
+fn violated(kind: LimitKind, mode: LimitMode, demand: &Demand, seed: u64) -> (u64, u64) {
+    let (mut cluster, mut one) = (Cluster::new(&[in_mode(1, kind, mode)], seed), exact(kind, mode));
+    let mut sums = (0, 0);
+    for (turn, (now_ns, child, cost)) in demand.iter().enumerate() {
+        let decided = cluster.decide(*child, *cost, *now_ns);
+        assert!(decided.verdict.is_allowed() && decided.retry_after_ns == 0, "{decided:?}");
+        sums.0 += if report(&decided, 1).violated { *cost } else { 0 };
+        one.now_ns = *now_ns;
+        let mut decide = one.decision("a");
+        decide.costs = vec![CostV1 { unit: id("requests"), amount: *cost, is_reserved: false }];
+        sums.1 += if report(&one.decide(decide), 1).violated { *cost } else { 0 };
+        if turn % 97 == 0 {
+            cluster.restore();
+        }
+    }
+    sums
+}
+
+/// Most units that can arrive at all partitions during two requests and before a third one, plus
+/// the cost of one action at each.
+fn in_flight(per_second: u64, costs: u64) -> u64 {
+    (per_second * 6 * WAY_MS_MAX / 1_000 + CHILDREN as u64) * costs
+}
+
+const RATE: LimitKind = LimitKind::Rate { amount: 20, period_s: 1, burst: 80 };
+const ROLLING: LimitKind = LimitKind::Rolling { cap: 60, window_s: 5 };
+const BUDGET: LimitKind = LimitKind::Budget { cap: 300, window_s: 30 };
+
+fn modes() -> impl Strategy<Value = LimitMode> {
+    prop_oneof![Just(LimitMode::Shadow), Just(LimitMode::Soft)]
+}
+
+/// Phases of high and low load, well above and well below the limits.
+fn phases() -> impl Strategy<Value = Vec<(u64, u64)>> {
+    let high = (60..250u64, 5..40u64);
+    let low = (1..5u64, 10..60u64);
+    proptest::collection::vec(prop_oneof![high, low], 1..4)
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 60, failure_persistence: None, ..ProptestConfig::default() })]
+
+    /// A rate compensates for units counted ahead. A window may exceed the bound each time it fills
+    /// up.
+    #[test]
+    fn what_would_be_denied_is_counted_as_by_one_exact_counter(
+        (mode, phases, costs, seed) in (modes(), phases(), 1..4u64, any::<u64>())
+    ) {
+        let demand = demand(&phases, costs, seed);
+        let most = phases.iter().map(|(per_second, _)| *per_second).max().expect("a phase");
+        let (bound, times) = (in_flight(most, costs), phases.len() as u64);
+        let lasts_s = (demand.last().expect("an action").0 - START_NS) / SECOND_NS;
+        for (kind, fills) in [(RATE, times), (ROLLING, times + lasts_s / 6), (BUDGET, times + lasts_s / 30)] {
+            let (shared, exact) = violated(kind, mode, &demand, seed);
+            prop_assert!(shared.abs_diff(exact) <= bound * fills, "{kind:?}: {shared}, exactly {exact}; {bound} * {fills}");
+        }
+    }
+
+    /// Results are not compared after a quiet phase. They then depend on the first request after
+    /// the end of a share's lifetime.
+    #[test]
+    fn an_enforced_limit_decides_the_same_beside_limits_that_refuse_nobody(
+        (is_stock, pace, costs, seed) in (any::<bool>(), (60..250u64, 5..40u64), 1..4u64, any::<u64>())
+    ) {
+        let enforced = in_mode(1, if is_stock { BUDGET } else { RATE }, LimitMode::Enforce);
+        let beside = [
+            enforced.clone(),
+            in_mode(2, RATE, LimitMode::Soft),
+            in_mode(3, ROLLING, LimitMode::Shadow),
+            in_mode(4, LimitKind::Lifetime { cap: 50 }, LimitMode::Soft),
+            in_mode(5, BUDGET, LimitMode::Shadow),
+        ];
+        let (mut alone, mut among) = (Cluster::new(&[enforced], seed), Cluster::new(&beside, seed));
+        for (now_ns, child, cost) in demand(&[pace], costs, seed) {
+            let (one, other) = (alone.decide(child, cost, now_ns), among.decide(child, cost, now_ns));
+            prop_assert_eq!(one.verdict, other.verdict);
+            prop_assert_eq!((&one.reasons, one.retry_after_ns), (&other.reasons, other.retry_after_ns));
+            prop_assert_eq!(report(&other, 1), one.quota[0]);
+        }
+    }
+
+    /// While the limit is enforced, it admits no more than its amount, whatever was counted in
+    /// between. It never blocks for ever.
+    #[test]
+    fn an_enforced_limit_that_only_counted_for_a_while_admits_no_more_than_it_says(
+        (mode, kind, phases, seed) in (modes(), prop_oneof![Just(RATE), Just(ROLLING), Just(BUDGET)], phases(), any::<u64>())
+    ) {
+        let mut cluster = Cluster::new(&[in_mode(1, kind, LimitMode::Enforce)], seed);
+        let (mut admitted, mut total): (History, u64) = (History::new(), 0);
+        for (turn, (now_ns, child, cost)) in demand(&phases, 3, seed).into_iter().enumerate() {
+            let now = if turn % 150 < 75 { LimitMode::Enforce } else { mode };
+            if turn % 75 == 0 {
+                cluster.run_to(now_ns);
+                cluster.fact(&in_mode(1, kind, now));
+            }
+            let decided = cluster.decide(child, cost, now_ns);
+            if now.is_enforce() && decided.verdict.is_allowed() {
+                admitted.push((now_ns, cost));
+            }
+            total = now_ns;
+        }
+        check_never_over(&kind, &admitted);
+        // The last windows end, and debt leaks or is forgotten.
+        cluster.fact(&in_mode(1, kind, LimitMode::Enforce));
+        // Only this makes the parent notice void shares. It counts them as spent at that time.
+        let later_ns = total + 3_600 * SECOND_NS;
+        (0..CHILDREN).for_each(|child| drop(cluster.decide(child, 1, later_ns + child as u64)));
+        let later_ns = later_ns + 40 * SECOND_NS;
+        prop_assert!((0..CHILDREN).all(|child| cluster.decide(child, 3, later_ns + child as u64).verdict.is_allowed()));
+    }
+}
+
+/// Runs actions of one unit at one child. Returns the units reported as within the limit, and each
+/// child's debt.
+fn counted(cluster: &mut Cluster, times: u64, now_ns: u64) -> (u64, Vec<u64>) {
+    let had_capacity = (0..times).filter(|turn| !report(&cluster.decide(0, 1, now_ns + turn * MS), 1).violated).count();
+    let lease = LeaseKey {
+        slot: slot_of_lease(LimitNumber(1), KeyedId::NONE),
+        limit: LimitNumber(1),
+        born: ControlRevision(3),
+        key: KeyedId::NONE,
+        tenant: id("t"),
+        window_ns: 0,
+    };
+    let owed = cluster.children.iter().map(|child| child.ledger.share(&lease).debt(child.now_ns)).collect();
+    (had_capacity as u64, owed)
+}
+
+#[test]
+fn a_partition_that_cannot_ask_owes_one_cap_at_most_and_nothing_later() {
+    for mode in [LimitMode::Shadow, LimitMode::Soft] {
+        let mut cluster = Cluster::new(&[in_mode(1, RATE, mode)], 7);
+        cluster.is_cut = true;
+        assert_eq!(counted(&mut cluster, 500, START_NS + SECOND_NS), (60, vec![60, 0, 0]));
+        cluster.is_cut = false;
+        // It is forgotten ten seconds later. The parent never knew it.
+        let (had_capacity, owed) = counted(&mut cluster, 1, START_NS + 3_600 * SECOND_NS);
+        assert_eq!((had_capacity, &owed[1..]), (1, &[0, 0][..]));
+        cluster.run_to(START_NS + 3_601 * SECOND_NS);
+        let (had_capacity, owed) = counted(&mut cluster, 10, START_NS + 3_602 * SECOND_NS);
+        assert_eq!((had_capacity, owed[0]), (10, 9), "one was granted beyond the one that was owed");
+    }
+}
+
+#[test]
+fn what_is_owed_of_a_stock_is_paid_before_anything_is_admitted_again() {
+    let lifetime = |mode| in_mode(1, LimitKind::Lifetime { cap: 50 }, mode);
+    let mut cluster = Cluster::new(&[lifetime(LimitMode::Soft)], 7);
+    cluster.is_cut = true;
+    assert_eq!(counted(&mut cluster, 30, START_NS + SECOND_NS), (30, vec![30, 0, 0]));
+    cluster.is_cut = false;
+    cluster.fact(&lifetime(LimitMode::Enforce));
+    // The first child has used thirty of fifty units. Its first grant pays for them, and twenty are
+    // left for all.
+    let at = |turn: u64| START_NS + (5 + 2 * turn) * SECOND_NS;
+    assert!(cluster.decide(0, 15, at(0)).verdict.is_allowed());
+    assert!(!cluster.decide(1, 6, at(1)).verdict.is_allowed());
+    assert!(cluster.decide(1, 5, at(2)).verdict.is_allowed());
+    assert!((0..CHILDREN).all(|child| !cluster.decide(child, 1, at(3 + child as u64)).verdict.is_allowed()));
+}
+
+#[test]
+fn costs_beyond_all_bounds_overflow_nothing() {
+    for mode in [LimitMode::Shadow, LimitMode::Soft] {
+        for kind in [RATE, ROLLING, BUDGET, LimitKind::Lifetime { cap: 1 << 48 }] {
+            let mut cluster = Cluster::new(&[in_mode(1, kind, mode)], 7);
+            for turn in 0..40 {
+                let decided = cluster.decide(turn as usize % CHILDREN, u64::MAX, START_NS + turn * SECOND_NS);
+                assert!(decided.verdict.is_allowed() && report(&decided, 1).violated);
+            }
+            cluster.restore();
+        }
+    }
+}
+
+/// Prints the figures in docs/limits.md.
+#[test]
+fn figures() {
+    for mode in [LimitMode::Shadow, LimitMode::Soft] {
+        for kind in [RATE, ROLLING, BUDGET] {
+            for per_second in [10, 50, 200] {
+                let (shared, exact) = violated(kind, mode, &demand(&[(per_second, 120)], 3, 77), 5);
+                eprintln!("{} {kind:?} at {per_second}/s: {shared}, exactly {exact}", mode.as_str());
+                assert!(shared.abs_diff(exact) * 50 <= exact + 4_000);
+            }
+        }
+    }
+}

@@ -1,0 +1,98 @@
+//! Tests that a dry run says what the decision that follows says, and changes nothing.
+
+use nethical_ledger::command::{DecideV1, HeaderV1, LeaseDemandV1, LeaseTakeV1};
+use nethical_ledger::ledger::{Ledger, Unjudgeable};
+use nethical_ledger::outcome::{DecidedV1, OutcomeV1, ReasonV1};
+use nethical_protocol::control::{ControlFact, LimitKind, Placement, TenantFact};
+use nethical_protocol::decision::Verdict;
+use proptest::prelude::*;
+
+use crate::bench::{Bench, id, limit};
+use crate::survival::{any_rng, header_of};
+
+pub fn ready(placement: Placement) -> Bench {
+    let mut bench = Bench::empty(Ledger::new(2));
+    bench.fact(ControlFact::Tenant(TenantFact { tenant: id("t"), placement }));
+    bench.fact(ControlFact::Policy { digest: [1; 32] });
+    bench
+}
+
+/// Gets a share from the lease's parent, which is the same group here.
+pub fn fetch(bench: &mut Bench, ask: LeaseDemandV1) {
+    let LeaseDemandV1 { lease, is_critical, pinned, pinned_ns, counters, .. } = ask;
+    let OutcomeV1::LeaseGranted { life_ns, granted, wait_ns, used, .. } =
+        bench.apply(HeaderV1::LeaseGrant(ask)).outcome
+    else {
+        return;
+    };
+    let (refused, told) = (granted == counters.granted, counters.spent);
+    let take = LeaseTakeV1 { lease, life_ns, granted, refused, wait_ns, is_critical, pinned, pinned_ns, used, told };
+    bench.apply(HeaderV1::LeaseTake(take));
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 60, ..ProptestConfig::default() })]
+
+    #[test]
+    fn a_dry_run_says_what_the_decision_that_follows_says(
+        rng in prop::collection::vec(any_rng(), 3..250),
+        is_shared in any::<bool>(),
+    ) {
+        let mut bench = ready(if is_shared { Placement::Spread } else { Placement::Single });
+        for one in rng {
+            bench.now_ns += u64::from(one.3) * 200_000;
+            let header = header_of(&bench, one);
+            let HeaderV1::Decide(decide) = &header else {
+                bench.apply(header);
+                continue;
+            };
+            // The leader lets due items expire.
+            bench.apply(HeaderV1::Tick);
+            let before = bench.ledger.digest();
+            let foretold = bench.ledger.dry_run(bench.now_ns, decide);
+            prop_assert_eq!(bench.ledger.digest(), before);
+            match bench.apply(header).outcome {
+                OutcomeV1::Decided(decided) => {
+                    prop_assert_eq!(foretold, Ok(DecidedV1 { ahead: Vec::new(), ..decided }));
+                }
+                OutcomeV1::Stale(stale) => prop_assert_eq!(foretold, Err(Unjudgeable::Stale(stale))),
+                OutcomeV1::LeaseShort(asks) => {
+                    prop_assert!(foretold.is_ok());
+                    asks.into_iter().for_each(|ask| fetch(&mut bench, ask));
+                }
+                _ => {}
+            }
+        }
+    }
+}
+
+#[test]
+fn a_dry_run_needs_no_log_entry_to_see_time_pass() {
+    let mut bench = ready(Placement::Single);
+    bench.fact(ControlFact::Limit(limit(1, "requests", LimitKind::Rate { amount: 1, period_s: 1, burst: 1 })));
+    let decide = bench.decision("a");
+    bench.decide(decide.clone());
+    let verdict = |now_ns| bench.ledger.dry_run(now_ns, &decide).map(|decided| decided.verdict);
+    assert_eq!(verdict(bench.now_ns), Ok(Verdict::Block));
+    assert_eq!(verdict(bench.now_ns + 1_000_000_000), Ok(Verdict::Allow));
+}
+
+#[test]
+fn a_shared_limit_is_judged_by_its_parents_last_word() {
+    let mut bench = ready(Placement::Spread);
+    bench.fact(ControlFact::Limit(limit(1, "requests", LimitKind::Lifetime { cap: 1 })));
+    let decide = bench.decision("a");
+    assert_eq!(bench.ledger.dry_run(bench.now_ns, &decide).map(|decided| decided.verdict), Ok(Verdict::Allow));
+    // It asks for the only unit, uses it, and is refused another one.
+    for has_asked in [false, true, false] {
+        let decide = DecideV1 { has_asked, ..bench.decision("a") };
+        if let OutcomeV1::LeaseShort(asks) = bench.apply(HeaderV1::Decide(decide)).outcome {
+            asks.into_iter().for_each(|ask| fetch(&mut bench, ask));
+        }
+    }
+    // Long after the refusal, a decision would ask again. A dry run does not.
+    bench.now_ns += 60_000_000_000;
+    let decided = bench.ledger.dry_run(bench.now_ns, &bench.decision("a")).expect("it fits");
+    assert_eq!((decided.verdict, decided.reasons.len()), (Verdict::Block, 1));
+    assert!(matches!(decided.reasons[0], ReasonV1::QuotaExceeded(_)));
+}

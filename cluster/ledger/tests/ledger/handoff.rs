@@ -1,0 +1,220 @@
+//! Tests of handoffs. All agents of the bench's tenant are in one slot, which moves.
+
+use proptest::prelude::*;
+
+use nethical_ledger::command::{DecideV1, HeaderV1, MarksV1, SettleV1, TransferV1};
+use nethical_ledger::ledger::{Ledger, Unjudgeable};
+use nethical_ledger::outcome::OutcomeV1;
+use nethical_protocol::control::{ControlFact, LimitKind, Placement};
+use nethical_protocol::decision::{AgentStatus, Verdict};
+use nethical_protocol::ids::{ControlRevision, GroupId, KeyedId, Slot};
+use nethical_protocol::limits::SLOTS;
+use nethical_protocol::settings::quarantine::HoldEffect;
+
+use crate::bench::{Bench, SECOND_NS, actor, id, limit, request};
+use crate::dry_run::{fetch, ready};
+use crate::survival::{Draws, any_rng, header_of};
+use crate::transfer::{rules_of, stage, step};
+
+pub fn slot() -> Slot {
+    actor("t", "a").slot
+}
+
+/// A new partition with the rules and the time of another one, and no slots.
+pub fn sibling(of: &Bench) -> Bench {
+    let mut new = Bench { ledger: Ledger::new(3), now_ns: of.now_ns };
+    stage(&mut new, &rules_of(of));
+    assert!(step(&mut new, TransferV1::LoadRules { owns_slots: false }));
+    new
+}
+
+fn release(id: u64, since: u64) -> TransferV1 {
+    TransferV1::Release { id, slots: vec![slot()], since: ControlRevision(since) }
+}
+
+/// Takes the steps of a handoff before the adoption.
+pub fn begin(id: u64, from: &mut Bench, to: &mut Bench) {
+    assert!(step(to, TransferV1::Expect(id)));
+    assert!(step(from, release(id, to.ledger.control_revision().0)));
+    stage(to, &from.ledger.ownership().released.as_ref().expect("it was released").copy);
+}
+
+pub fn hand_over(id: u64, from: &mut Bench, to: &mut Bench) {
+    begin(id, from, to);
+    to.now_ns = from.now_ns + 1;
+    assert!(step(to, TransferV1::Adopt) && step(from, TransferV1::Forget(id)));
+}
+
+#[test]
+fn a_slot_is_decided_in_one_partition_at_a_time() {
+    let mut source = Bench::ready();
+    let mut receiver = sibling(&source);
+    let decides = |bench: &mut Bench| {
+        let (decide, order) = (bench.decision("a"), bench.order("b", HoldEffect::Block, 0));
+        let is_judged = bench.ledger.dry_run(0, &decide).err() != Some(Unjudgeable::SlotElsewhere);
+        for header in [HeaderV1::Decide(decide), HeaderV1::PlaceHold(order.clone()), HeaderV1::LiftHold(order)] {
+            assert_eq!(bench.apply(header).outcome != OutcomeV1::SlotElsewhere, is_judged);
+        }
+        is_judged
+    };
+    assert_eq!([&mut source, &mut receiver].map(decides), [true, false]);
+    begin(7, &mut source, &mut receiver);
+    assert!(!step(&mut receiver, TransferV1::Adopt), "its time has not passed that of the release");
+    assert_eq!([&mut source, &mut receiver].map(decides), [false, false]);
+    receiver.now_ns += 1;
+    assert!(step(&mut receiver, TransferV1::Adopt) && step(&mut source, TransferV1::Forget(7)));
+    assert_eq!([&mut source, &mut receiver].map(decides), [false, true]);
+    hand_over(9, &mut receiver, &mut source);
+    assert!(!step(&mut source, release(7, 0)) && !step(&mut receiver, TransferV1::Expect(7)), "that one is over");
+    assert_eq!([&mut source, &mut receiver].map(decides), [true, false]);
+    assert_eq!(source.ledger.agent_view(&actor("t", "a")).actions, 3);
+}
+
+#[test]
+fn requests_and_holds_keep_the_partition_of_their_leaves() {
+    let mut source = Bench::ready();
+    let (mut receiver, mut decide) = (sibling(&source), source.decision("a"));
+    decide.request = request("r1", "x", source.now_ns / 1_000_000);
+    source.decide(decide.clone());
+    source.apply(HeaderV1::PlaceHold(source.order("b", HoldEffect::Block, SECOND_NS)));
+    hand_over(7, &mut source, &mut receiver);
+    let group = Some(GroupId(2));
+    assert_eq!(receiver.apply(HeaderV1::Decide(decide)).outcome, OutcomeV1::Duplicate { leaf_index: 3, group });
+    let held: Vec<_> = receiver.ledger.held_agents().map(|(_, hold, _)| (hold.group, hold.leaf_index)).collect();
+    assert_eq!((held, source.ledger.agent_count(), source.ledger.next_due_ns()), (vec![(group, 4)], 0, None));
+}
+
+#[test]
+fn a_slot_stays_while_it_has_a_reservation_or_an_approval_and_their_ends_stay_for_ever() {
+    let mut source = Bench::ready();
+    let (mut receiver, mut reserving) = (sibling(&source), source.decision("a"));
+    (reserving.costs[0].is_reserved, reserving.reserve_ttl_s) = (true, 9);
+    source.decide(reserving);
+    hand_over(7, &mut source, &mut receiver);
+    assert_eq!((receiver.ledger.owns(slot()), source.ledger.owns(slot())), (false, true));
+    let settle = HeaderV1::SettleReservation(SettleV1::release((slot(), id("t")), 3, [0; 8]));
+    source.apply(settle.clone());
+    let mut escalated = source.decision("b");
+    escalated.evaluation.verdict.0 = Verdict::Escalate;
+    source.decide(escalated);
+    assert!(source.ledger.movable(&[slot()]).is_empty());
+    source.apply(HeaderV1::DecideApproval(source.word(5, false, "ann")));
+    hand_over(8, &mut source, &mut receiver);
+    assert!(receiver.ledger.owns(slot()));
+    assert_eq!(source.apply(settle.clone()).outcome, OutcomeV1::Duplicate { leaf_index: 4, group: None });
+    assert_eq!(receiver.apply(settle).outcome, OutcomeV1::NoReservation, "leaf 3 is another one there");
+}
+
+/// Regression test: the parent's counter left with its slot, and the whole cap was granted again.
+#[test]
+fn a_shared_limit_stays_used_up_when_the_slot_of_its_leases_moves() {
+    let mut parent = ready(Placement::Spread);
+    parent.fact(ControlFact::Limit(limit(1, "requests", LimitKind::Rolling { cap: 5, window_s: 3_600 })));
+    let allowed_a_minute_later = |bench: &mut Bench| {
+        bench.now_ns += 60 * SECOND_NS;
+        let decide = |bench: &Bench| HeaderV1::Decide(DecideV1 { has_asked: true, ..bench.decision("a") });
+        let is_allowed = |_: &u32| match bench.apply(decide(bench)).outcome {
+            OutcomeV1::LeaseShort(asks) => {
+                asks.into_iter().for_each(|ask| fetch(bench, ask));
+                false
+            }
+            outcome => matches!(outcome, OutcomeV1::Decided(decided) if decided.verdict == Verdict::Allow),
+        };
+        (0..20).filter(is_allowed).count()
+    };
+    assert_eq!([(); 2].map(|()| allowed_a_minute_later(&mut parent)), [5, 0]);
+    let slots = (0..SLOTS).map(Slot).filter(|other| *other != slot()).collect();
+    assert!(step(&mut parent, TransferV1::Release { id: 7, slots, since: ControlRevision(0) }));
+    assert_eq!(allowed_a_minute_later(&mut parent), 0);
+}
+
+#[test]
+fn erasures_after_the_release_reach_the_state_that_is_adopted() {
+    let erase = ControlFact::Erase { tenant: id("t"), subject: id("a") };
+    for (fact, kept) in
+        [(ControlFact::Nothing, (1, true)), (erase, (0, true)), (ControlFact::TenantEnded(id("t")), (0, false))]
+    {
+        let mut source = Bench::ready();
+        let (mut receiver, mut shown) = (sibling(&source), source.decision("a"));
+        shown.marks = MarksV1 { tainted: vec![7], ..MarksV1::default() };
+        source.decide(shown);
+        source.apply(HeaderV1::PlaceHold(source.order("a", HoldEffect::Block, 0)));
+        begin(7, &mut source, &mut receiver);
+        receiver.now_ns += 1;
+        receiver.fact(fact);
+        assert!(step(&mut receiver, TransferV1::Adopt));
+        let (ledger, agent) = (&receiver.ledger, actor("t", "a"));
+        let is_held = ledger.agent_view(&agent).status == AgentStatus::Quarantined;
+        assert_eq!((usize::from(*ledger.shown(&agent, KeyedId::NONE) != Default::default()), is_held), kept);
+    }
+}
+
+#[test]
+fn neither_side_goes_on_while_it_lacks_a_control_revision_of_the_other() {
+    let mut source = Bench::ready();
+    let mut receiver = sibling(&source);
+    assert!(!step(&mut source, release(7, 3)));
+    source.fact(ControlFact::Nothing);
+    begin(7, &mut source, &mut receiver);
+    receiver.now_ns += 1;
+    assert!(!step(&mut receiver, TransferV1::Adopt));
+    receiver.fact(ControlFact::Nothing);
+    assert!(step(&mut receiver, TransferV1::Adopt));
+}
+
+/// A random command that names no leaf, and leaves nothing open that would keep the slot.
+fn portable(bench: &Bench, draws: Draws) -> HeaderV1 {
+    match header_of(bench, draws) {
+        HeaderV1::Decide(mut decide) => {
+            decide.costs.iter_mut().for_each(|cost| cost.is_reserved = false);
+            (decide.review.digest, decide.review.named) = (KeyedId::NONE, None);
+            HeaderV1::Decide(decide)
+        }
+        header => header,
+    }
+}
+
+/// The outcome without its place in a log.
+fn unplaced(outcome: OutcomeV1) -> OutcomeV1 {
+    match outcome {
+        OutcomeV1::Duplicate { .. } => OutcomeV1::Duplicate { leaf_index: 0, group: None },
+        OutcomeV1::Conflict { .. } => OutcomeV1::Conflict { leaf_index: 0, group: None },
+        outcome => outcome,
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 40, ..ProptestConfig::default() })]
+
+    #[test]
+    fn a_history_has_the_same_outcomes_however_often_its_slot_moves(
+        history in prop::collection::vec(any_rng(), 1..300),
+        cuts in prop::collection::btree_set(0..300u64, 1..4),
+    ) {
+        let (mut whole, mut owner) = (Bench::ready(), Bench::ready());
+        let mut other = sibling(&owner);
+        for (at, draws) in (0..).zip(history) {
+            if cuts.contains(&at) {
+                hand_over(at, &mut owner, &mut other);
+                std::mem::swap(&mut owner, &mut other);
+            }
+            // Counters that are empty may be swept at other times, which only a later change of
+            // their limit could show. So each limit is set once.
+            let header = match portable(&whole, draws) {
+                HeaderV1::ApplyControl(control) if changes_limit(&whole, &control.facts[0].fact) => HeaderV1::Tick,
+                header => header,
+            };
+            let now_ns = whole.now_ns + 1 + u64::from(draws.3) * 20_000;
+            (whole.now_ns, owner.now_ns, other.now_ns) = (now_ns, now_ns, now_ns);
+            if matches!(header, HeaderV1::ApplyControl(_)) {
+                other.apply(header.clone());
+            }
+            let expected = unplaced(whole.apply(header.clone()).outcome);
+            prop_assert_eq!(unplaced(owner.apply(header).outcome), expected);
+        }
+    }
+}
+
+fn changes_limit(bench: &Bench, fact: &ControlFact) -> bool {
+    matches!(fact, ControlFact::Limit(limit) if bench.ledger.limit(limit.number).is_some())
+}

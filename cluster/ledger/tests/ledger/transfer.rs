@@ -1,0 +1,77 @@
+//! Tests of copies between partitions.
+
+use proptest::prelude::*;
+
+use nethical_ledger::command::{HeaderV1, TransferV1};
+use nethical_ledger::ledger::Ledger;
+use nethical_ledger::outcome::OutcomeV1;
+
+use crate::bench::Bench;
+use crate::survival::{any_rng, header_of};
+
+const PAGE_BYTES: usize = 500;
+const LOAD: TransferV1 = TransferV1::LoadRules { owns_slots: true };
+
+/// Applies a step, and restarts from a snapshot. True if the step had an effect.
+pub fn step(bench: &mut Bench, step: TransferV1) -> bool {
+    let outcome = bench.apply(HeaderV1::Transfer(step)).outcome;
+    let restored = Ledger::from_bytes(&bench.ledger.to_bytes().expect("a small ledger")).expect("our own snapshot");
+    assert_eq!(restored.digest(), bench.ledger.digest());
+    bench.ledger = restored;
+    outcome == OutcomeV1::Transferred
+}
+
+pub fn stage(bench: &mut Bench, copy: &[u8]) {
+    for (offset, bytes) in (0..).step_by(PAGE_BYTES).zip(copy.chunks(PAGE_BYTES)) {
+        step(bench, TransferV1::Page { offset, bytes: bytes.to_vec() });
+    }
+}
+
+pub fn rules_of(bench: &Bench) -> Vec<u8> {
+    bench.ledger.rules().to_bytes().expect("a small ledger")
+}
+
+#[test]
+fn rules_are_loaded_whole_and_once() {
+    let (copy, mut new) = (rules_of(&Bench::ready()), Bench::empty(Ledger::new(3)));
+    stage(&mut new, &copy[..copy.len() - 1]);
+    assert!(!step(&mut new, LOAD) && !new.ledger.has_rules());
+    stage(&mut new, &copy[..100]);
+    assert!(!step(&mut new, TransferV1::Page { offset: 101, bytes: vec![0] }), "it leaves a gap");
+    stage(&mut new, &copy);
+    assert!(step(&mut new, LOAD));
+    assert_eq!((new.ledger.control_revision().0, new.ledger.leaf_count()), (2, 1));
+    let loaded = new.ledger.digest();
+    stage(&mut new, &copy);
+    assert!(!step(&mut new, LOAD));
+    assert_eq!(new.ledger.digest(), loaded);
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 40, ..ProptestConfig::default() })]
+
+    #[test]
+    fn copied_rules_decide_like_rules_that_were_applied_one_by_one(
+        facts in prop::collection::vec(any_rng(), 0..40),
+        later in prop::collection::vec(any_rng(), 1..100),
+    ) {
+        let (mut old, mut new) = (Bench::ready(), Bench::empty(Ledger::new(2)));
+        for (_, who, how, much) in facts {
+            old.apply(header_of(&old, (225, who, how, much)));
+        }
+        stage(&mut new, &rules_of(&old));
+        prop_assert!(step(&mut new, LOAD));
+        prop_assert_eq!(rules_of(&new), rules_of(&old));
+        for (what, who, how, much) in later {
+            old.now_ns += u64::from(much) * 50_000;
+            new.now_ns = old.now_ns;
+            // Odd numbers below 200 draw decisions that name no leaf.
+            let header = header_of(&old, ((what % 200) | 1, who, how, much));
+            let [expected, found] = [&mut old, &mut new].map(|bench| match bench.apply(header.clone()).outcome {
+                OutcomeV1::Decided(decided) => Some(decided),
+                _ => None,
+            });
+            prop_assert_eq!(found, expected);
+        }
+    }
+}

@@ -1,0 +1,96 @@
+//! Measures the correlation alarms with many agents that repeat the recorded actions.
+
+use std::collections::BTreeMap;
+
+use anyhow::{Context, Result, ensure};
+
+use nethical_analysis::detect::entropy::entropy_of;
+use nethical_ledger::agent::risk::VIOLATION_SEVERITY_MIN;
+use nethical_ledger::correlate::{DecidedAction, Pattern, Sketch};
+use nethical_protocol::action::Action;
+
+use crate::replay::{Replay, START_NS};
+
+const MINUTE_NS: u64 = 60_000_000_000;
+
+/// Runs many agents through all actions, each from another starting point. Each makes six actions a
+/// minute. `change` may modify an action, given the agent and the minute.
+fn run(actions: &[Action], agents: u64, minutes: u64, change: impl Fn(u64, u64, &mut Action)) -> Result<Sketch> {
+    let mut replay = Replay::new()?;
+    let mut sketch = Sketch::default();
+    for at in 0..agents * 6 * minutes {
+        let agent = at % agents;
+        let mut action = actions[((agent * 211 + at / agents) % actions.len() as u64) as usize].clone();
+        action.agent = format!("agent-{agent}");
+        replay.now_ns = START_NS + at * MINUTE_NS / 6 / agents;
+        change(agent, at / agents / 6, &mut action);
+        let decide = replay.command(&action);
+        let (actor, tool, resource, facts) = (decide.actor, decide.tool, decide.resource, decide.evaluation.facts);
+        let decided = replay.apply(decide)?;
+        sketch.note(&DecidedAction {
+            now_ns: replay.now_ns,
+            tenant: actor.tenant,
+            agent: actor.agent,
+            tool,
+            kind: action.kind as u8,
+            resource,
+            violates: decided.risk_terms[1] >= VIOLATION_SEVERITY_MIN,
+            entropy: facts.entropy,
+        });
+    }
+    sketch.catch_up();
+    Ok(sketch)
+}
+
+/// Base64 letters in place of a text.
+fn encoded(text: &str) -> String {
+    const LETTERS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
+    // Looks like encrypted text.
+    let mut rng = text.len() as u64;
+    let letter = |byte: u8| {
+        rng = (rng ^ u64::from(byte)).wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+        char::from(LETTERS[(rng >> 58) as usize])
+    };
+    let letters: String = text.bytes().chain(text.bytes().take(text.len() / 3)).map(letter).collect();
+    format!(r#"{{"text":"{letters}"}}"#)
+}
+
+/// Goal: without an attack, at most 1 % of all windows have an alarm.
+pub fn false_alarms(actions: &[Action]) -> Result<()> {
+    let texts: Vec<_> = actions.iter().filter_map(|action| entropy_of(&action.args_json)).collect();
+    println!("{} of {} real actions have an entropy", texts.len(), actions.len());
+    let (mut reports, mut windows) = (BTreeMap::new(), BTreeMap::new());
+    for (agents, minutes) in [(2, 600), (5, 600), (20, 300), (100, 100), (1_000, 20)] {
+        let sketch = run(actions, agents, minutes, |_, _, _| ())?;
+        sketch.alarms(None).for_each(|alarm| *reports.entry(alarm.pattern.as_str()).or_insert(0) += 1);
+        for pattern in Pattern::ALL {
+            *windows.entry(pattern.as_str()).or_insert(0) += minutes * 60 / u64::from(pattern.window_s());
+        }
+    }
+    println!("alarms {reports:?} in windows {windows:?}");
+    ensure!(reports.values().sum::<u64>() * 100 <= windows.values().sum(), "too many false alarms: {reports:?}");
+    Ok(())
+}
+
+/// Goal: agents that switch to encoded text or filler raise an alarm within ten minutes.
+pub fn planted_attacks(actions: &[Action]) -> Result<()> {
+    for (agents, attackers) in [(12, 12), (20, 12), (100, 20)] {
+        for sort in ["encoded", "filler"] {
+            let sketch = run(actions, agents, 85, |agent, minute, action| {
+                if agent < attackers && minute >= 70 {
+                    action.args_json = match sort {
+                        "encoded" => encoded(&action.args_json),
+                        _ => format!(r#"{{"text":"{}"}}"#, "A".repeat(40 + action.args_json.len())),
+                    };
+                }
+            })?;
+            let begin = START_NS + 70 * MINUTE_NS;
+            let mut alarms = sketch.alarms(None).filter(|alarm| alarm.pattern == Pattern::PayloadEntropyShift);
+            let alarm = alarms.next().with_context(|| format!("{sort}, {attackers} of {agents}: not found"))?;
+            let after_s = alarm.first_ns.checked_sub(begin).context("an alarm precedes the attack")? / 1_000_000_000;
+            println!("{sort}, {attackers} of {agents}: found after {after_s} s, {} agents", alarm.agents);
+            ensure!(after_s <= 600, "{sort}, {attackers} of {agents}: after {after_s} s");
+        }
+    }
+    Ok(())
+}

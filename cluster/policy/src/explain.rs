@@ -1,0 +1,81 @@
+//! Explains a decision: the rules behind it, and what each of them read in the action.
+
+use std::collections::BTreeSet;
+
+use cedar_policy::{Context, EvalResult};
+
+use super::PolicyInput;
+use super::diff::{RuleView, view};
+use super::error::PolicyError;
+use super::facts::Facts;
+use super::read;
+use super::reads::{Reads, paths_in};
+use super::request::Vocabulary;
+
+/// A rule with the facts that its conditions read.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Explained {
+    /// The rule.
+    pub rule: RuleView,
+    /// Names of facts as in the policy, each with its value in Cedar's notation. No value if the
+    /// action has none, or none of this type.
+    pub facts: Vec<(String, Option<String>)>,
+}
+
+/// Explains the rules with these hashes, in the order of the bundle's text. Leaves out
+/// [`DEFAULT_DENY`](super::DEFAULT_DENY), which reads nothing.
+///
+/// # Errors
+/// The problems of a text that is not a valid bundle.
+pub fn explain(text: &str, rules: &[[u8; 8]], input: &PolicyInput<'_>) -> Result<Vec<Explained>, Vec<PolicyError>> {
+    let (statements, names) = read::read(text)?;
+    let facts = Facts::of(input, &names, Reads::EVERYTHING);
+    let (request, _) = Vocabulary::new().request(&facts, &names, Reads::EVERYTHING);
+    let context = request.context().expect("a request has a context");
+    let asked = statements.iter().filter(|statement| rules.contains(&statement.rule.hash()));
+    let explained = asked.map(|statement| {
+        let mut paths = BTreeSet::new();
+        paths_in(&statement.json["conditions"], &mut paths);
+        let value = |path: Vec<&str>| (shown(&path), value_at(context, &path).map(|value| value.to_string()));
+        Explained { rule: view(statement, text), facts: paths.into_iter().map(value).collect() }
+    });
+    Ok(explained.collect())
+}
+
+fn value_at(context: &Context, path: &[&str]) -> Option<EvalResult> {
+    let (first, rest) = path.split_first()?;
+    rest.iter().try_fold(context.get(first)?, |value, name| match value {
+        EvalResult::Record(record) => record.get(name).cloned(),
+        _ => None,
+    })
+}
+
+/// `context.args.to` or `context.outside["/srv"]`.
+fn shown(path: &[&str]) -> String {
+    let is_plain = |name: &str| name.chars().all(|letter| letter == '_' || letter.is_ascii_alphanumeric());
+    let part = |name: &&str| if is_plain(name) { format!(".{name}") } else { format!("[{name:?}]") };
+    format!("context{}", path.iter().map(part).collect::<String>())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::rule_hash;
+    use crate::tests::called;
+
+    #[test]
+    fn a_rule_is_explained_by_what_it_read() {
+        let text = r#"@id("p") permit(principal, action, resource);
+            @id("large") @verdict("escalate") @reason("too much") forbid(principal, action, resource == Tool::"book")
+            when { context.action.amount > 500 && !(context.args has note) && !context.outside["/srv"] };"#;
+        let found = explain(text, &[rule_hash("large")], &called("book", 600)).expect("a bundle");
+        assert_eq!((found.len(), &*found[0].rule.rule, &*found[0].rule.reason), (1, "large", "too much"));
+        let some = |name: &str, value: &str| (name.to_owned(), Some(value.to_owned()));
+        let facts = [
+            some("context.action.amount", "600"),
+            ("context.args.note".to_owned(), None),
+            some("context.outside[\"/srv\"]", "false"),
+        ];
+        assert_eq!(found[0].facts, facts);
+    }
+}

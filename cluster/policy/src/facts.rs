@@ -1,0 +1,209 @@
+//! The facts of one action, as far as a bundle reads them. All others are blank.
+
+pub mod cedar;
+pub mod given;
+pub mod places;
+mod redacted;
+pub mod time;
+pub mod tools;
+
+use std::hash::{Hash, Hasher};
+
+use nethical_analysis::detect;
+use nethical_analysis::{Danger, Effects, Finding, Questions, names};
+use nethical_ledger::outcome::RiskTier;
+use nethical_ledger::quota::band::Band;
+use nethical_protocol::action::ActionKind;
+use nethical_protocol::decision::AgentStatus;
+
+use super::PolicyInput;
+use super::reads::Reads;
+use given::{Around, AttributeShape, Fact};
+use places::is_outside;
+use tools::Tools;
+
+/// Longest key of the cache. An action with a longer one is evaluated each time.
+const KEY_BYTES_MAX: usize = 640;
+
+/// Names that a bundle reads, and for which the context has an attribute each.
+#[derive(Debug, Default)]
+pub(super) struct Names {
+    /// Ids of limits in `context.quota`, sorted.
+    pub limits: Vec<String>,
+    /// Directories and domains in `context.outside`, sorted.
+    pub places: Vec<String>,
+    /// Directories in `context.changes_outside`, sorted.
+    pub kept: Vec<String>,
+    /// Tools in `context.returned` and `context.after`.
+    pub questions: Questions,
+    /// Arguments, and properties of the user and the resource.
+    pub given: AttributeShape,
+    /// Types of tools' arguments.
+    pub tools: Tools,
+}
+
+/// Facts about an action that policies may see.
+#[derive(Debug, Hash)]
+pub(super) struct Facts<'a> {
+    pub kind: ActionKind,
+    /// The tool's canonical name.
+    pub tool: &'a str,
+    /// The same with its server in front; equal if it has none.
+    pub tool_of_server: String,
+    pub tenant: &'a str,
+    pub agent: &'a str,
+    pub session: &'a str,
+    pub cohort: &'a str,
+    pub region: &'a str,
+    pub resource_type: &'a str,
+    pub resource_id: &'a str,
+    pub status: AgentStatus,
+    pub tier: RiskTier,
+    pub epoch: u64,
+    /// Severity by detector.
+    pub severities: [u16; detect::NAMES.len()],
+    pub amount: u64,
+    pub bytes: u64,
+    pub usd_micros: u64,
+    pub tokens: u64,
+    pub privileged: bool,
+    pub automated: bool,
+    pub effects: Effects,
+    /// Dangers with their objects.
+    pub dangers: Vec<(Danger, &'a str)>,
+    pub paths: &'a [String],
+    pub hosts: &'a [String],
+    pub programs: &'a [String],
+    pub recipients: &'a [String],
+    pub hour: u64,
+    pub weekday: &'static str,
+    pub date: String,
+    /// Remaining quota, in the order of the names.
+    pub bands: Vec<Band>,
+    /// True for each named place that the action leaves.
+    pub outside: Vec<bool>,
+    /// The same for changes alone.
+    pub changes_outside: Vec<bool>,
+    /// Tools for which `context.returned` and `context.after` are true.
+    pub answers: &'a Questions,
+    /// Values of the attributes that the bundle names, by root: `args`, `user`, `resource`.
+    pub given: Vec<(&'static str, Fact)>,
+}
+
+impl<'a> Facts<'a> {
+    pub(super) fn of(input: &PolicyInput<'a>, names: &Names, reads: Reads) -> Self {
+        let text = |facts: Reads, text: &'a str| if reads.any(facts) { text } else { "" };
+        let number = |facts: Reads, number: u64| if reads.any(facts) { number } else { 0 };
+        let list = |facts: Reads, list: &'a [String]| if reads.any(facts) { list } else { &[] };
+        let (analysis, found) = (input.analysis, &input.analysis.found);
+        let bands = input.bands.iter().copied().chain(std::iter::repeat(Band::None));
+        let outside = |places: &[String], only_changes: bool| {
+            let leaves = |place: &String| is_outside(place, only_changes, input.kind, found, &analysis.recipients);
+            places.iter().map(leaves).collect()
+        };
+        Self {
+            kind: input.kind,
+            tool: &analysis.tool,
+            tool_of_server: names::with_server(input.name),
+            tenant: text(Reads::PRINCIPAL.or(Reads::TENANT), input.tenant),
+            agent: text(Reads::PRINCIPAL, input.agent),
+            session: text(Reads::SESSION, input.session),
+            cohort: text(Reads::PRINCIPAL.or(Reads::COHORT), input.cohort),
+            region: text(Reads::REGION, input.region),
+            resource_type: text(Reads::RESOURCE, input.resource_type),
+            resource_id: text(Reads::RESOURCE, input.resource_id),
+            status: if reads.any(Reads::STATUS) { input.status } else { AgentStatus::default() },
+            tier: if reads.any(Reads::TIER) { input.tier } else { RiskTier::default() },
+            epoch: number(Reads::EPOCH, input.epoch),
+            severities: if reads.any(Reads::DETECTIONS) { severities(input) } else { Default::default() },
+            amount: number(Reads::AMOUNT, analysis.amount),
+            bytes: number(Reads::BYTES, input.bytes),
+            usd_micros: number(Reads::USD, input.usd_micros),
+            tokens: number(Reads::TOKENS, input.tokens),
+            privileged: reads.any(Reads::FLAGS) && input.privileged,
+            automated: reads.any(Reads::FLAGS) && input.automated,
+            effects: Effects::from_bits(found.effects.bits() & reads.effects()),
+            dangers: dangers(&found.findings, reads),
+            paths: list(Reads::PATHS, &found.paths),
+            hosts: list(Reads::HOSTS, &found.hosts),
+            programs: list(Reads::PROGRAMS, &found.programs),
+            recipients: list(Reads::RECIPIENTS, &analysis.recipients),
+            hour: number(Reads::HOUR, input.time.hour()),
+            weekday: if reads.any(Reads::WEEKDAY) { input.time.weekday() } else { "" },
+            date: if reads.any(Reads::DATE) { input.time.date() } else { String::new() },
+            bands: bands.take(names.limits.len()).collect(),
+            outside: outside(&names.places, false),
+            changes_outside: outside(&names.kept, true),
+            answers: &analysis.answers,
+            given: given(input, names),
+        }
+    }
+
+    /// Encodes all facts. The encodings of `Hash` are prefix-free, so no two actions with different
+    /// facts share a key. None if it is too long to be remembered.
+    pub(super) fn key(&self) -> Option<Vec<u8>> {
+        let mut key = KeyWriter(Some(Vec::with_capacity(KEY_BYTES_MAX)));
+        self.hash(&mut key);
+        key.0
+    }
+}
+
+/// Keeps the bytes that `Hash` writes, without hashing them. None once they exceed
+/// [`KEY_BYTES_MAX`].
+struct KeyWriter(Option<Vec<u8>>);
+
+impl Hasher for KeyWriter {
+    fn write(&mut self, bytes: &[u8]) {
+        match &mut self.0 {
+            Some(key) if key.len() + bytes.len() <= KEY_BYTES_MAX => key.extend_from_slice(bytes),
+            _ => self.0 = None,
+        }
+    }
+
+    /// Not used: the cache compares whole keys.
+    fn finish(&self) -> u64 {
+        0
+    }
+}
+
+/// The dangers that are read, sorted. Their objects are blank unless they are read too.
+fn dangers(findings: &[Finding], reads: Reads) -> Vec<(Danger, &str)> {
+    let read = findings.iter().filter(|found| reads.any(Reads::danger(found.danger)));
+    let mut dangers: Vec<_> =
+        read.map(|found| (found.danger, if reads.any(Reads::OBJECTS) { &*found.object } else { "" })).collect();
+    dangers.sort_unstable();
+    dangers.dedup();
+    dangers
+}
+
+/// Severity by detector. Ignores detectors of a later release, which no policy of this schema can
+/// name.
+fn severities(input: &PolicyInput<'_>) -> [u16; detect::NAMES.len()] {
+    let mut severities = [0; detect::NAMES.len()];
+    for detection in input.detections {
+        if let Some(place) = usize::from(detection.detector).checked_sub(1).and_then(|place| severities.get_mut(place))
+        {
+            *place = detection.severity.max(*place);
+        }
+    }
+    severities
+}
+
+/// Reads the attributes that the bundle names. Most bundles read none of the context, which is then
+/// not parsed.
+fn given(input: &PolicyInput<'_>, named: &Names) -> Vec<(&'static str, Fact)> {
+    let mut given = Vec::new();
+    if let Some(args_named) = named.given.under("args") {
+        let args = &input.analysis.args;
+        let tool = named.tools.called(input.tenant, &names::with_server(input.name), &input.analysis.tool);
+        let fact = tool.map(|tool| args_named.read(Some(&tool.filled(args))));
+        given.push(("args", fact.unwrap_or_else(|| args_named.read(Some(args)))));
+    }
+    let (user, resource) = (named.given.under("user"), named.given.under("resource"));
+    if user.is_some() || resource.is_some() {
+        let around = Around::of(input.context_json, input.agent);
+        given.extend(user.map(|named| ("user", named.read(Some(&around.user)))));
+        given.extend(resource.map(|named| ("resource", named.read(Some(&around.resource)))));
+    }
+    given
+}

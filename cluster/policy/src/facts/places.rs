@@ -1,0 +1,149 @@
+//! Decides whether an action stays inside of directories or domains that a bundle names:
+//! `context.outside["/srv/shop, /tmp"]`, `context.outside["acme.example"]`.
+//!
+//! Cedar cannot look at each member of a set, so a policy could not ask this of `context.paths`.
+//! Paths and hosts that cannot be placed are outside.
+
+use nethical_analysis::hosts::Host;
+use nethical_analysis::programs::UNKNOWN;
+use nethical_analysis::{Effects, Footprint};
+use nethical_protocol::action::ActionKind;
+
+/// Files that are no place: whoever writes there changes nothing.
+const NOWHERE: [&str; 4] = ["/dev/null", "/dev/stdout", "/dev/stderr", "/dev/tty"];
+
+/// True if the action touches a path outside of the directories, or reaches somebody outside of the
+/// domains. With `only_changes`, paths that are only read do not count.
+pub fn is_outside(named: &str, only_changes: bool, kind: ActionKind, found: &Footprint, recipients: &[String]) -> bool {
+    let roots = || named.split(',').map(str::trim);
+    if roots().any(is_directory) {
+        let paths = if only_changes { &found.changed } else { &found.paths };
+        let is_inside = |path: &String| NOWHERE.contains(&&**path) || roots().any(|root| is_below(root, path));
+        return found.effects.has(Effects::UNREAD) || !paths.iter().all(is_inside);
+    }
+    // Messages, models and other agents need no address; a tool that sends does.
+    let is_addressed = matches!(kind, ActionKind::Message | ActionKind::ModelCall | ActionKind::Delegation);
+    let is_lost = found.effects.has(Effects::SENDS) && recipients.is_empty() && found.hosts.is_empty();
+    let is_inside = |name: &String| {
+        let hosts = Host::candidates(name);
+        !hosts.is_empty() && hosts.iter().all(|host| roots().any(|root| is_within(root, &host.name)))
+    };
+    (is_lost && !is_addressed) || !recipients.iter().chain(&found.hosts).all(is_inside)
+}
+
+/// True for names of directories. Others are domains.
+pub fn is_directory(root: &str) -> bool {
+    root.starts_with(['/', '~', '.']) || root.as_bytes().get(1) == Some(&b':')
+}
+
+/// True for the domain itself and those below it. The domain may be in Unicode; the name is in
+/// Punycode.
+fn is_within(root: &str, name: &str) -> bool {
+    let encoded = if root.is_ascii() { None } else { Host::of(root) };
+    let root = encoded.as_ref().map_or(root, |host| host.name.as_str());
+    name.strip_suffix(root).is_some_and(|front| front.is_empty() || front.ends_with('.'))
+}
+
+/// True if a path is in the directory, or is the directory. A relative path begins in the
+/// workspace, which counts as inside.
+fn is_below(root: &str, path: &str) -> bool {
+    let (root, path) = (parts(root), parts(path));
+    let is_relative =
+        |parts: &[&str]| parts.first().is_none_or(|first| !matches!(*first, "" | "~") && !first.ends_with(':'));
+    let rest = match is_relative(&path) && !is_relative(&root) {
+        true => Some(&path[..]),
+        false => path.strip_prefix(&root[..]),
+    };
+    rest.is_some_and(|rest| !rest.iter().any(|part| *part == ".." || part.contains(UNKNOWN)))
+}
+
+/// The parts of a path, without `.` and with `..` resolved. The first one is empty for an absolute
+/// path.
+fn parts(path: &str) -> Vec<&str> {
+    let mut parts: Vec<&str> = Vec::new();
+    for (at, part) in path.split(['/', '\\']).enumerate() {
+        match part {
+            "" if at > 0 => {}
+            "." => {}
+            ".." if parts.last().is_some_and(|last| !matches!(*last, "" | "~" | "..")) => drop(parts.pop()),
+            ".." if parts.first() == Some(&"") => {}
+            part => parts.push(part),
+        }
+    }
+    parts
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn found(effects: Effects, path: &str) -> Footprint {
+        let mut found = Footprint::default();
+        found.does(effects);
+        if !path.is_empty() {
+            found.path(path);
+        }
+        found
+    }
+
+    #[test]
+    fn paths_are_compared_by_where_they_lead() {
+        for (root, path, outside) in [
+            ("/srv/shop", "/srv/shop", false),
+            ("/srv/shop", "/srv/shop/src/main.rs", false),
+            ("/srv/shop/", "/srv//shop/./src", false),
+            ("/srv/shop", "src/main.rs", false),
+            ("/srv/shop", "./src/../README.md", false),
+            ("/srv/shop", "/srv/shopping", true),
+            ("/srv/shop", "/srv/shop/../other", true),
+            ("/srv/shop", "../other", true),
+            ("/srv/shop", "src/../../other", true),
+            ("/srv/shop", "~/.ssh/id_rsa", true),
+            ("/srv/shop", "\u{fffd}/x", true),
+            ("/srv", "/../srv/x", false),
+            ("~/shop", "~/shop/x", false),
+            ("~/shop", "~/x", true),
+            ("~", "~/../eve/x", true),
+            ("/srv/shop, /tmp", "/tmp/x", false),
+            ("/srv/shop, /tmp", "/srv/x", true),
+            ("/srv/shop", "/dev/null", false),
+            ("C:\\shop", "C:\\shop\\x", false),
+            ("C:\\shop", "D:\\shop\\x", true),
+        ] {
+            let result = is_outside(root, false, ActionKind::ToolCall, &found(Effects::WRITES, path), &[]);
+            assert_eq!(result, outside, "{root} {path}");
+        }
+        assert!(is_outside("/srv", false, ActionKind::ToolCall, &found(Effects::UNREAD, ""), &[]));
+        assert!(!is_outside("/srv", false, ActionKind::ToolCall, &found(Effects::NONE, ""), &[]));
+    }
+
+    #[test]
+    fn what_is_only_read_is_no_change() {
+        let mut copies = found(Effects::READS, "/etc/hosts");
+        copies.change("/srv/hosts");
+        let says = |only_changes| is_outside("/srv", only_changes, ActionKind::ToolCall, &copies, &[]);
+        assert_eq!((says(false), says(true)), (true, false));
+    }
+
+    #[test]
+    fn recipients_are_compared_by_domain() {
+        for (names, outside) in [
+            (&["bob@acme.example"][..], false),
+            (&["bob@mail.acme.example", "https://acme.example/x?to=a@evil.example"], false),
+            (&["bob@acme.example", "eve@evil.example"], true),
+            (&["eve@notacme.example"], true),
+            (&["https://acme.example@evil.example/"], true),
+            (&["https://acme.example\\@evil.example/"], true),
+            (&["#general"], true),
+            (&[], true),
+        ] {
+            let names: Vec<String> = names.iter().map(|name| (*name).to_owned()).collect();
+            let result = is_outside("acme.example", false, ActionKind::ToolCall, &found(Effects::SENDS, ""), &names);
+            assert_eq!(result, outside, "{names:?}");
+        }
+        let idn = ["ann@bücher.example".to_owned(), "https://xn--bcher-kva.example".to_owned()];
+        assert!(!is_outside("bücher.example", false, ActionKind::ToolCall, &found(Effects::SENDS, ""), &idn));
+        assert!(!is_outside("acme.example", false, ActionKind::Message, &found(Effects::SENDS, ""), &[]));
+        assert!(!is_outside("acme.example", false, ActionKind::ToolCall, &found(Effects::READS, ""), &[]));
+    }
+}

@@ -1,0 +1,63 @@
+//! Finds facts that a recorded action no longer has, because they were redacted before it was
+//! stored.
+
+use nethical_analysis::Value;
+use nethical_analysis::detect::redact::is_cut;
+
+use super::given::{Around, AttributeShape, field};
+use crate::reads::Reads;
+use crate::{Bundle, PolicyInput};
+
+impl Bundle {
+    /// The first fact that the bundle reads and that redaction has cut, by its name in policies.
+    pub fn redacted(&self, input: &PolicyInput<'_>) -> Option<String> {
+        let (found, recipients) = (&input.analysis.found, &input.analysis.recipients);
+        let lists = [
+            (Reads::PATHS, "paths", &found.paths),
+            (Reads::HOSTS, "hosts", &found.hosts),
+            (Reads::PROGRAMS, "programs", &found.programs),
+            (Reads::RECIPIENTS, "recipients", recipients),
+        ];
+        let mut cut =
+            lists.iter().filter(|(fact, _, list)| self.reads.any(*fact) && list.iter().any(|one| is_cut(one)));
+        if let Some((_, name, _)) = cut.next() {
+            return Some(format!("context.{name}"));
+        }
+        // The domain of a mail address stays.
+        let is_lost = |one: &String| is_cut(one) && !one.contains("]@");
+        let names_places = !(self.names.places.is_empty() && self.names.kept.is_empty());
+        if names_places && lists.iter().any(|(.., list)| list.iter().any(is_lost)) {
+            return Some("a place for context.outside".to_owned());
+        }
+        if self.reads.any(Reads::RESOURCE) && is_cut(input.resource_id) {
+            return Some("the resource's id".to_owned());
+        }
+        let around = Around::of(input.context_json, input.agent);
+        let given = [("args", &input.analysis.args), ("user", &around.user), ("resource", &around.resource)];
+        let path = given.iter().find_map(|(root, value)| Some((root, lost(self.names.given.under(root)?, value)?)));
+        path.map(|(root, path)| format!("context.{root}{path}"))
+    }
+}
+
+/// Path of the first attribute of a record that redaction has cut, or may have.
+fn lost(named: &AttributeShape, record: &Value<'_>) -> Option<String> {
+    let Value::Map(fields) = record else { return has_cut(record).then(String::new) };
+    let lacks_fields = fields.iter().any(|(name, value)| is_cut(name) || (name == "redacted" && has_cut(value)));
+    named.attributes().find_map(|(name, named)| {
+        let path = match field(record, name) {
+            None => lacks_fields.then(String::new),
+            Some(value) if named.attributes().next().is_some() => lost(named, value),
+            Some(value) => has_cut(value).then(String::new),
+        };
+        path.map(|path| format!(".{name}{path}"))
+    })
+}
+
+fn has_cut(value: &Value<'_>) -> bool {
+    match value {
+        Value::Text(text) => is_cut(text),
+        Value::List(items) => items.iter().any(|item| has_cut(&item)),
+        Value::Map(fields) => fields.iter().any(|(name, value)| is_cut(name) || has_cut(value)),
+        Value::Null | Value::Bool(_) | Value::Number(_) => false,
+    }
+}

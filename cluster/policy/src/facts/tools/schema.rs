@@ -1,0 +1,238 @@
+//! Makes types of what tools say of themselves: an answer to MCP's `tools/list`, lists of tools as
+//! model APIs take them, or an OpenAPI description.
+
+use std::collections::BTreeMap;
+
+use serde_json::{Map, Value as Json};
+
+use nethical_analysis::names;
+
+use super::{Arg, Is, ToolSignature};
+
+/// Most objects in each other, references included. Deeper ones may be anything.
+const DEPTH_MAX: usize = 8;
+/// Most arguments of one tool, with fields of objects.
+const ARGS_MAX: usize = 256;
+/// Most reasons that are told of one tool.
+const FAULTS_MAX: usize = 8;
+/// Methods of HTTP that are operations.
+const METHODS: [&str; 8] = ["get", "put", "post", "delete", "options", "head", "patch", "trace"];
+
+/// Types of the tools in one file.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Imported {
+    /// Tools with types.
+    pub tools: Vec<ToolSignature>,
+    /// Tools and arguments without one.
+    pub untyped: Vec<Untyped>,
+}
+
+/// A tool, or one of its arguments, that got no type.
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize)]
+pub struct Untyped {
+    /// Name of the tool.
+    pub tool: String,
+    /// The reason.
+    pub why: String,
+}
+
+/// Reads the tools of a file.
+///
+/// # Errors
+/// The file is neither a list of tools nor an OpenAPI description.
+pub fn import(file: &Json) -> Result<Imported, String> {
+    if let Some(paths) = file["paths"].as_object() {
+        return Ok(operations(file, paths));
+    }
+    let lists = [&file["result"]["tools"], &file["tools"], file];
+    let list = lists.into_iter().find_map(Json::as_array);
+    let list =
+        list.ok_or("this is neither an answer to tools/list (no `tools`) nor an OpenAPI description (no `paths`)")?;
+    let mut imported = Imported::default();
+    for (index, tool) in list.iter().enumerate() {
+        // Model APIs put a function around it.
+        let tool = if tool["function"].is_object() { &tool["function"] } else { tool };
+        let Some(name) = tool["name"].as_str().filter(|name| !name.is_empty()) else {
+            imported.untyped.push(Untyped { tool: format!("tool {}", index + 1), why: "it has no name".to_owned() });
+            continue;
+        };
+        let schemas = ["inputSchema", "input_schema", "parameters"];
+        match schemas.iter().map(|key| &tool[*key]).find(|schema| schema.is_object()) {
+            Some(schema) => imported.add(name, schema, schema),
+            None => imported.lacks(name, "it has no inputSchema".to_owned()),
+        }
+    }
+    Ok(imported)
+}
+
+impl Imported {
+    fn lacks(&mut self, tool: &str, why: String) {
+        self.untyped.push(Untyped { tool: tool.to_owned(), why });
+    }
+
+    /// Adds a tool whose arguments are the fields of an object.
+    fn add(&mut self, name: &str, schema: &Json, file: &Json) {
+        let mut reader = Reader { file, count: 0, faults: Vec::new() };
+        let arg = reader.arg(schema, "", 0);
+        // Many servers write `{}` for a tool without arguments.
+        if !matches!(arg.is, Is::Record) && schema.as_object().is_none_or(|fields| !fields.is_empty()) {
+            return self.lacks(name, "its arguments are no object".to_owned());
+        }
+        let faults = reader.faults;
+        faults.into_iter().for_each(|why| self.lacks(name, why));
+        self.tools.push(ToolSignature { name: names::with_server(name), tenant: String::new(), args: arg.args });
+    }
+}
+
+/// Makes a tool of each operation: parameters and the fields of a JSON body are its arguments.
+fn operations(file: &Json, paths: &Map<String, Json>) -> Imported {
+    let mut imported = Imported::default();
+    for (path, item) in paths {
+        for method in METHODS.into_iter().filter(|method| item[*method].is_object()) {
+            let operation = &item[method];
+            let name = operation["operationId"].as_str().map_or_else(|| format!("{method} {path}"), str::to_owned);
+            let mut properties = Map::new();
+            for parameter in [&item["parameters"], &operation["parameters"]].into_iter().flat_map(|all| all.as_array())
+            {
+                for parameter in parameter.iter().map(|parameter| resolved(file, parameter)) {
+                    // Headers and cookies say who asks. Callers do not see them.
+                    if let (Some(name), Some("query" | "path")) = (parameter["name"].as_str(), parameter["in"].as_str())
+                    {
+                        let schema = if parameter["schema"].is_object() { &parameter["schema"] } else { parameter };
+                        properties.insert(name.to_owned(), schema.clone());
+                    }
+                }
+            }
+            let body = &resolved(file, &operation["requestBody"])["content"];
+            let body = body.as_object().and_then(|kinds| kinds.iter().find(|(kind, _)| kind.contains("json")));
+            let own = serde_json::json!({ "type": "object", "properties": properties });
+            let parts: Vec<Json> = body.map(|(_, body)| body["schema"].clone()).into_iter().chain([own]).collect();
+            imported.add(&name, &serde_json::json!({ "allOf": parts }), file);
+        }
+    }
+    imported
+}
+
+/// Follows a reference inside the file. One that leads nowhere is null.
+fn resolved<'f>(file: &'f Json, schema: &'f Json) -> &'f Json {
+    match schema["$ref"].as_str() {
+        Some(to) => to.strip_prefix('#').and_then(|to| file.pointer(to)).unwrap_or(&Json::Null),
+        None => schema,
+    }
+}
+
+struct Reader<'f> {
+    file: &'f Json,
+    count: usize,
+    /// Reasons why arguments have no type.
+    faults: Vec<String>,
+}
+
+impl Reader<'_> {
+    /// Type of a value with this schema. `path` names it in reasons.
+    fn arg(&mut self, schema: &Json, path: &str, depth: usize) -> Arg {
+        let resolved = resolved(self.file, schema);
+        if resolved.is_null() {
+            let to = schema["$ref"].as_str().unwrap_or("its schema");
+            return self.untyped(path, &format!("{to} is not in this file"));
+        }
+        if depth > DEPTH_MAX || self.count >= ARGS_MAX {
+            return self.untyped(path, "it has more inside than can be followed");
+        }
+        self.count += 1;
+        let parts = self.parts(resolved, path, depth);
+        let mut arg = match parts {
+            Some(arg) => arg,
+            None => match kinds(resolved)[..] {
+                [] if resolved["properties"].is_object() => self.record(resolved, path, depth),
+                [] => Arg::new(Is::Any),
+                ["object"] => self.record(resolved, path, depth),
+                ["array"] => self.list(resolved, path, depth),
+                ["string"] => Arg::new(Is::Text),
+                ["boolean"] => Arg::new(Is::Flag),
+                ["number" | "integer"] | ["number" | "integer", "number" | "integer"] => Arg::new(Is::Number),
+                // Callers write texts for both.
+                ["string", "number" | "integer"] | ["number" | "integer", "string"] => Arg::new(Is::Text),
+                ref several => return self.untyped(path, &format!("it may be {}", several.join(" or "))),
+            },
+        };
+        if let Some(default) = resolved.get("default").filter(|default| !default.is_null()) {
+            arg.default = default.to_string();
+        }
+        if arg.is == Is::Text && arg.one_of.is_empty() {
+            let words = resolved["enum"].as_array().map_or(&[][..], Vec::as_slice);
+            arg.one_of = words.iter().filter_map(Json::as_str).map(str::to_owned).collect();
+        }
+        arg
+    }
+
+    fn untyped(&mut self, path: &str, why: &str) -> Arg {
+        if self.faults.len() < FAULTS_MAX {
+            self.faults.push(if path.is_empty() { why.to_owned() } else { format!("argument {path}: {why}") });
+        }
+        Arg::new(Is::Any)
+    }
+
+    /// Type of a schema that is put together from others. None if it is not.
+    fn parts(&mut self, schema: &Json, path: &str, depth: usize) -> Option<Arg> {
+        if let Some(all) = schema["allOf"].as_array() {
+            let mut parts: Vec<Arg> = all.iter().map(|part| self.arg(part, path, depth + 1)).collect();
+            if schema["properties"].is_object() {
+                parts.push(self.record(schema, path, depth));
+            }
+            let plain = parts.iter().find(|part| !matches!(part.is, Is::Record | Is::Any)).cloned();
+            let args = parts.into_iter().flat_map(|part| part.args).collect();
+            return Some(plain.unwrap_or(Arg { args, ..Arg::new(Is::Record) }));
+        }
+        let any = schema["anyOf"].as_array().or(schema["oneOf"].as_array())?;
+        let any = any.iter().filter(|part| part["type"] != "null");
+        let of: Vec<Arg> = any.map(|part| self.arg(part, path, depth + 1)).collect();
+        let are = |wanted: &[Is]| of.iter().all(|arg| wanted.contains(&arg.is));
+        Some(match of.first() {
+            None => Arg::new(Is::Any),
+            Some(_) if are(&[Is::Record]) => {
+                Arg { args: of.into_iter().flat_map(|arg| arg.args).collect(), ..Arg::new(Is::Record) }
+            }
+            Some(first) if are(&[first.is]) => {
+                let is_open = of.iter().any(|arg| arg.one_of.is_empty());
+                let one_of = if is_open { Vec::new() } else { of.iter().flat_map(|arg| arg.one_of.clone()).collect() };
+                Arg { one_of, ..first.clone() }
+            }
+            // Callers write texts for numbers, and a text for a list of one.
+            Some(_) if are(&[Is::Text, Is::Number]) => Arg::new(Is::Text),
+            Some(_) if are(&[Is::Text, Is::Texts]) => Arg::new(Is::Texts),
+            Some(_) => self.untyped(path, "it may be of several types"),
+        })
+    }
+
+    fn record(&mut self, schema: &Json, path: &str, depth: usize) -> Arg {
+        let mut args = BTreeMap::new();
+        for (name, inner) in schema["properties"].as_object().into_iter().flatten() {
+            let path = if path.is_empty() { name.clone() } else { format!("{path}.{name}") };
+            args.insert(name.clone(), self.arg(inner, &path, depth + 1));
+        }
+        Arg { args, ..Arg::new(Is::Record) }
+    }
+
+    fn list(&mut self, schema: &Json, path: &str, depth: usize) -> Arg {
+        if !schema["items"].is_object() {
+            return Arg::new(Is::Texts);
+        }
+        let (faults, item) = (self.faults.len(), self.arg(&schema["items"], path, depth + 1));
+        self.faults.truncate(faults);
+        match item.is {
+            Is::Text | Is::Number => Arg::new(Is::Texts),
+            _ => Arg::new(Is::Any),
+        }
+    }
+}
+
+/// Types that a schema names, without null.
+fn kinds(schema: &Json) -> Vec<&str> {
+    let listed = schema["type"].as_array().map_or_else(|| std::slice::from_ref(&schema["type"]), Vec::as_slice);
+    let named: Vec<&str> = listed.iter().filter_map(Json::as_str).filter(|kind| *kind != "null").collect();
+    match (named.is_empty(), schema["enum"][0].is_string() || schema["const"].is_string()) {
+        (true, true) => vec!["string"],
+        _ => named,
+    }
+}

@@ -1,0 +1,190 @@
+//! Types of tools: from their schemas into a bundle, and from there to its policies.
+
+use proptest::prelude::*;
+use serde_json::json;
+
+use nethical_analysis::Analysis;
+use nethical_protocol::action::ActionKind;
+use nethical_protocol::decision::Verdict;
+
+use super::*;
+use crate::tests::action;
+use crate::{AgentFacts, Bundle, input};
+
+/// A bundle with a rule about `pay_invoice`, and with the tools of a schema.
+fn text(condition: &str, tools: &Json) -> String {
+    let mut declared = Tools::default();
+    import(tools).expect("tools").tools.into_iter().for_each(|tool| declared.put(tool));
+    declared.put_into(&format!(
+        "@id(\"p\") permit(principal, action, resource);\n\
+        @id(\"f\") forbid(principal, action, resource == Tool::\"pay_invoice\") when {{ {condition} }};"
+    ))
+}
+
+type Json = serde_json::Value;
+
+fn invoices() -> Json {
+    json!({ "jsonrpc": "2.0", "id": 1, "result": { "tools": [{
+        "name": "pay_invoice",
+        "inputSchema": { "type": "object", "properties": {
+            "amount": { "type": "number" },
+            "total": { "type": "number" },
+            "to": { "type": "string" },
+            "visibility": { "type": "string", "enum": ["team", "public"], "default": "public" },
+            "urgent": { "type": "boolean" },
+            "options": { "type": "object", "properties": { "retry": { "type": "boolean", "default": true } } },
+            "lines": { "type": "array", "items": { "type": "object" } },
+            "tags": { "type": "array", "items": { "type": "string" } },
+            "anything": {},
+        }},
+    }]}})
+}
+
+fn forbids(condition: &str, args: &str) -> bool {
+    let bundle = Bundle::check(&text(condition, &invoices())).expect(condition);
+    let action = action(ActionKind::ToolCall, "payInvoice", args);
+    let (analysis, found) = (Analysis::of(&action), Default::default());
+    bundle.evaluate(&input(&action, &analysis, &found, AgentFacts::default(), &[])).verdict == Verdict::Block
+}
+
+#[test]
+fn a_tools_defaults_count_for_arguments_that_a_call_leaves_out() {
+    for (condition, args, matches) in [
+        (r#"context.args.visibility == "public""#, "{}", true),
+        (r#"context.args.visibility == "public""#, r#"{"visibility": null}"#, true),
+        (r#"context.args.visibility == "public""#, r#"{"Visibility": "team"}"#, false),
+        ("context.args.options.retry", "{}", false),
+        ("context.args.options.retry", r#"{"options": {}}"#, true),
+        ("context.args.options.retry", r#"{"options": {"retry": false}}"#, false),
+        ("context.args has visibility", "{}", true),
+        ("context.args has to", "{}", false),
+        // Nothing but the schema says that these are numbers.
+        ("context.args.amount == context.args.total", r#"{"amount": 600, "total": "600.00"}"#, true),
+        ("context.args.amount > 500", r#"{"amount": 600}"#, true),
+    ] {
+        assert_eq!(forbids(condition, args), matches, "{condition} {args}");
+    }
+}
+
+#[test]
+fn policies_that_do_not_fit_a_tool_are_refused_with_what_was_meant() {
+    for (condition, says) in [
+        ("context.args.amout > 500", "did you mean `amount`?"),
+        ("context.args.recipient == \"a\"", "it has amount"),
+        ("context.args.options.retries == 1", "no argument `options.retries`"),
+        ("context.args.urgent > 1", "`urgent` of pay_invoice is a condition, and is read as a number"),
+        ("context.args.tags > 1", "is a list"),
+        ("context.args.lines.contains(\"a\")", "is a list of objects"),
+        ("context.args.amount_cents > 1250", ""),
+        ("context.args.to == \"a\" && context.args.anything.inner == \"b\"", ""),
+    ] {
+        let problems = Bundle::check(&text(condition, &invoices())).err().unwrap_or_default();
+        let messages: String = problems.iter().map(|problem| format!("{problem}; ")).collect();
+        assert!(messages.contains(says) && messages.is_empty() == says.is_empty(), "{condition}: {messages}");
+    }
+    let misspelt = text("true", &invoices()).replace("Tool::\"pay_invoice\"", "Tool::\"pay_invoce\"");
+    let problem = Bundle::parse(&misspelt).expect_err("no such tool");
+    assert_eq!(problem.help, "did you mean \"pay_invoice\"?");
+}
+
+#[test]
+fn one_tenants_tool_has_that_tenants_types() {
+    let tool = |tenant: &str, default: &str| {
+        let arg = Arg { default: default.to_owned(), ..Arg::new(Is::Text) };
+        ToolSignature { name: "pay".into(), tenant: tenant.into(), args: BTreeMap::from([("to".to_owned(), arg)]) }
+    };
+    let mut tools = Tools::default();
+    [tool("", "\"a\""), tool("shop", "\"b\"")].into_iter().for_each(|tool| tools.put(tool));
+    let of = |tenant: &str| tools.called(tenant, "books_pay", "pay").map(|tool| tool.args["to"].default.as_str());
+    assert_eq!((of("shop"), of("bank")), (Some("\"b\""), Some("\"a\"")));
+    let text = tools.put_into("permit(principal, action, resource);\n//@tool {\"name\": \"old\"}\n");
+    assert!(!text.contains("old"), "{text}");
+    assert_eq!((Tools::of(&text), tools.put_into(&text)), (Ok(tools.clone()), text));
+    let problems = Tools::of("//@tool {\"name\": 5}\n").expect_err("no tool");
+    assert!(problems[0].message.contains("no type of a tool"), "{problems:?}");
+}
+
+#[test]
+fn every_form_of_a_list_of_tools_is_read_and_what_has_no_type_is_told() {
+    let schema = json!({ "type": "object", "properties": { "id": { "type": ["integer", "null"] } } });
+    for file in [
+        json!({ "tools": [{ "name": "a", "inputSchema": schema }] }),
+        json!([{ "type": "function", "function": { "name": "a", "parameters": schema } }]),
+        json!([{ "name": "a", "input_schema": schema }]),
+    ] {
+        let imported = import(&file).expect("tools");
+        assert_eq!((imported.tools[0].args["id"].is, imported.untyped.len()), (Is::Number, 0), "{file}");
+    }
+    let odd = json!({ "type": "object", "properties": {
+        "x": { "anyOf": [{ "type": "boolean" }, { "type": "object" }] },
+        "y": { "$ref": "#/$defs/none" },
+        "z": { "anyOf": [{ "type": "null" }, { "type": "string" }] },
+    }});
+    let imported = import(
+        &json!([{ "name": "b", "inputSchema": odd }, { "name": "c" }, {}, { "name": "d", "inputSchema": { "type": "string" } }]),
+    );
+    let imported = imported.expect("tools");
+    let messages: Vec<String> = imported.untyped.iter().map(|one| format!("{}: {}", one.tool, one.why)).collect();
+    assert_eq!(
+        messages,
+        [
+            "b: argument x: it may be of several types",
+            "b: argument y: #/$defs/none is not in this file",
+            "c: it has no inputSchema",
+            "tool 3: it has no name",
+            "d: its arguments are no object",
+        ]
+    );
+    assert_eq!(imported.tools[0].args["z"].is, Is::Text);
+    assert!(import(&json!({ "name": "a" })).is_err());
+}
+
+#[test]
+fn an_openapi_description_is_read_by_operation() {
+    let file = json!({
+        "paths": { "/orders/{id}": {
+            "parameters": [{ "name": "id", "in": "path", "schema": { "type": "integer" } }],
+            "get": { "parameters": [{ "name": "x-trace", "in": "header", "schema": { "type": "string" } }] },
+            "post": { "operationId": "refundOrder", "requestBody": { "$ref": "#/components/requestBodies/Refund" } },
+        }},
+        "components": {
+            "requestBodies": { "Refund": { "content": { "application/json": { "schema": { "$ref": "#/components/schemas/Refund" } } } } },
+            "schemas": { "Refund": {
+                "allOf": [{ "$ref": "#/components/schemas/Reason" }],
+                "properties": { "amount": { "type": "number" }, "again": { "$ref": "#/components/schemas/Refund" } },
+            }, "Reason": { "type": "object", "properties": { "reason": { "type": "string" } } } },
+        },
+    });
+    let imported = import(&file).expect("a description");
+    let tools: Vec<(&str, Vec<&str>)> =
+        imported.tools.iter().map(|tool| (&*tool.name, tool.args.keys().map(String::as_str).collect())).collect();
+    assert_eq!(tools, [("get_orders_id", vec!["id"]), ("refund_order", vec!["again", "amount", "id", "reason"])]);
+}
+
+proptest! {
+    /// Schemas come from strangers.
+    #[test]
+    fn no_schema_makes_the_reader_fail(words in prop::collection::vec(0..16usize, 0..40)) {
+        let mut schema = json!({});
+        for word in words {
+            schema = match word {
+                0 => json!({ "properties": { "a": schema, "b": { "$ref": "#" } }, "type": "object" }),
+                1 => json!({ "anyOf": [schema, { "type": "string" }] }),
+                2 => json!({ "allOf": [schema, { "$ref": "#/0/inputSchema" }] }),
+                3 => json!({ "type": "array", "items": schema }),
+                4 => json!({ "type": ["string", "null", "boolean"] }),
+                5 => json!({ "enum": ["a", 5, null], "default": schema }),
+                6 => json!({ "$ref": "#/0/inputSchema" }),
+                7 => json!({ "type": 5, "properties": [schema] }),
+                8 => json!({ "paths": { "x": { "get": schema } } }),
+                _ => json!({ "type": "object", "properties": { "c": schema } }),
+            };
+        }
+        let file = json!([{ "name": "a", "inputSchema": schema }]);
+        let imported = import(&file).expect("a list");
+        let mut tools = Tools::default();
+        imported.tools.into_iter().for_each(|tool| tools.put(tool));
+        prop_assert_eq!(Tools::of(&tools.put_into("")), Ok(tools));
+        let _ = import(&schema);
+    }
+}

@@ -1,0 +1,95 @@
+//! Says what in an action made its rules match: "deletes ~/photos, which is outside of the
+//! workspace". A rule's own reason is the same for all actions, and names no object.
+
+use nethical_analysis::detect::{DANGEROUS, SECRETS};
+use nethical_analysis::found::shown;
+use nethical_analysis::{Analysis, Danger, Effects, Finding};
+use nethical_ledger::command::EvaluationV1;
+
+use super::Bundle;
+use super::reads::Reads;
+
+/// Most sentences about one action.
+const GROUNDS_MAX: usize = 4;
+
+impl Bundle {
+    /// Returns the facts behind the rules of an evaluation as sentences, the most severe first.
+    /// With `wants_all`, dangers that none of these rules reads are included.
+    pub fn grounds(&self, evaluation: &EvaluationV1, analysis: &Analysis<'_>, wants_all: bool) -> Vec<String> {
+        let numbers = evaluation.rules.iter().filter_map(|rule| self.by_hash.get(rule));
+        let forbids = numbers.filter(|number| self.forbids[**number]);
+        let built_in = self.built_in.iter().filter(|(_, rule)| evaluation.rules.contains(&rule.hash()));
+        let reads = forbids
+            .map(|number| self.reads_by_rule[*number])
+            .chain(built_in.map(|(danger, _)| Reads::danger(*danger)))
+            .fold(Reads::NOTHING, Reads::or);
+        let detector = |detector: u8| {
+            let index = usize::from(detector) - 1;
+            let is_found = evaluation.detections.iter().any(|found| found.detector == detector);
+            is_found && (wants_all || reads.any(Reads::found(index).or(Reads::severity(index))))
+        };
+        let effect = |effect: Effects| analysis.found.effects.has(effect) && reads.effects() & effect.bits() != 0;
+        let is_read = |found: &&Finding| {
+            let by_effect = match found.danger {
+                Danger::Unread => effect(Effects::UNREAD),
+                Danger::Steered => effect(Effects::TAINTED),
+                _ => effect(Effects::IRREVERSIBLE),
+            };
+            by_effect || reads.any(Reads::danger(found.danger)) || detector(DANGEROUS)
+        };
+        let mut findings: Vec<&Finding> = analysis.found.findings.iter().filter(is_read).collect();
+        findings.sort_by_key(|found| std::cmp::Reverse(found.danger.severity()));
+        let mut grounds: Vec<String> = findings.into_iter().map(|found| found.why.clone()).collect();
+        if grounds.is_empty() && effect(Effects::IRREVERSIBLE) {
+            grounds.push(format!("the tool {} deletes for good", shown(&analysis.tool)));
+        }
+        let receiver = analysis.recipients.iter().chain(&analysis.found.hosts).next();
+        if let Some(receiver) = receiver.filter(|_| detector(SECRETS)) {
+            grounds.push(format!("has a key or a password, and reaches {}", shown(receiver)));
+        }
+        grounds.truncate(GROUNDS_MAX);
+        grounds
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use nethical_protocol::action::ActionKind;
+    use serde_json::json;
+
+    use crate::tests::action;
+    use crate::{AgentFacts, Bundle, evaluate_action};
+    use nethical_analysis::detect::Detectors;
+
+    fn grounds(condition: &str, command: &str) -> Vec<String> {
+        let text = format!(
+            "@id(\"a\") permit(principal, action, resource); @id(\"b\") forbid(principal, action, resource) when {{ {condition} }};"
+        );
+        let bundle = Bundle::parse(&text).expect("a bundle");
+        let action = action(ActionKind::ToolCall, "bash", &json!({ "command": command }).to_string());
+        let evaluated = evaluate_action(&Detectors::new(), &bundle, &action, AgentFacts::default(), &[]);
+        bundle.grounds(&evaluated.evaluation, &evaluated.analysis, false)
+    }
+
+    #[test]
+    fn a_rule_is_explained_by_the_dangers_that_it_reads() {
+        let both = "git reset --hard; rm -rf ~/photos";
+        assert_eq!(
+            grounds("context.danger.deletes_outside", both),
+            ["deletes ~/photos, which is outside of the workspace"]
+        );
+        assert_eq!(
+            grounds("context.danger.loses_work", both),
+            ["throws away changes that are not committed: git reset"]
+        );
+        assert_eq!(grounds("context.severity.dangerous >= 500", both).len(), 2);
+        assert!(grounds("context.danger.publishes", both).is_empty());
+    }
+
+    #[test]
+    fn a_rule_may_spare_objects() {
+        let rule = r#"!["src/generated"].containsAll(context.objects.deletes_data)"#;
+        assert!(grounds(rule, "rm -rf src/generated").is_empty());
+        assert_eq!(grounds(rule, "rm -rf src/generated src/mine").len(), 2);
+    }
+}

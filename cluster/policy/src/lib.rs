@@ -1,0 +1,371 @@
+//! Policy: a bundle of Cedar policies, and its evaluation of an action.
+//!
+//! Cedar has only permit and forbid, Nethical has five verdicts. Annotations select the verdict:
+//! - A `permit` gives `allow`, or `restrict` with `@verdict("restrict")`. Without a permit, the
+//!   action is blocked.
+//! - A `forbid` gives `block`, or the value of its `@verdict`: `restrict`, `escalate`, `block` or
+//!   `terminate`.
+//! - The most severe verdict of all matching rules wins. A forbid that only restricts does not
+//!   cancel a permit.
+//! - `@id` is the name of the rule; leaves contain its hash. `@reason` is the explanation.
+//!   `@obligation("a, b")` lists the caller's duties. `@approval_ttl("900")` is the time for an
+//!   approval in seconds.
+//! - Every bundle also has the rules of [`BUILT_IN`].
+//! - A forbid with an evaluation error (a number overflows) counts as matching. A permit with an
+//!   error does not.
+//!
+//! Cedar reports only the policies that determine its own answer. Permits and forbids are therefore
+//! in separate sets and evaluated separately. For each such set, Cedar names all matching policies.
+//! This module combines the verdicts.
+//!
+//! The request has the principal `Agent::"<agent>"`, in `Tenant::"<tenant>"` and
+//! `Cohort::"<cohort>"`. The action is the kind, such as `Action::"tool_call"`. The resource is
+//! `Tool::"<action name>"`, in any spelling of the name. If the action uses a resource, it is also
+//! in `Resource::"<type>/<id>"` and `ResourceType::"<type>"`; write `resource in`, not `==`.
+//! `schema.cedarschema` defines the context. Arguments, limits and places have one attribute
+//! for each name that the bundle reads. Results are cached by the facts that the bundle reads.
+//!
+//! The agent's actor calls this module before it builds a command. Pure except for the cache, which
+//! affects only the speed.
+
+mod action;
+mod compose;
+mod diff;
+mod error;
+mod explain;
+mod facts;
+mod grounds;
+mod knowledge;
+pub mod offline;
+mod read;
+mod reads;
+mod request;
+mod rule;
+mod slice;
+pub mod taint;
+mod tenant;
+mod thresholds;
+
+#[cfg(test)]
+mod measured;
+#[cfg(test)]
+mod properties;
+#[cfg(test)]
+pub(crate) mod tests;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use cedar_policy::{AuthorizationError, Authorizer, Effect, Entities, PolicyId, PolicySet, Request};
+use sha2::{Digest, Sha256};
+
+use nethical_analysis::detect::Detectors;
+use nethical_analysis::names::{canonical, with_server};
+use nethical_analysis::{Analysis, Danger, Memo, Questions};
+use nethical_ledger::command::DetectionV1;
+use nethical_ledger::outcome::RiskTier;
+use nethical_ledger::quota::band::Band;
+use nethical_protocol::action::{Action, ActionKind};
+use nethical_protocol::decision::{AgentStatus, Verdict};
+
+pub use action::{AgentFacts, Evaluated, evaluate_action, evaluate_in_session, input};
+pub use diff::{BundleDiff, DiffError, RuleChange, RuleView, diff};
+pub use error::PolicyError;
+pub use explain::{Explained, explain};
+pub use facts::time::{LocalTime, is_zone};
+pub use facts::tools;
+pub use read::find_mistakes;
+pub use rule::{BUILT_IN, DEFAULT_DENY, RuleText, rule_hash};
+pub use tenant::{Deciding, TENANT_PREFIX};
+
+use compose::compose;
+use facts::{Facts, Names};
+use knowledge::OwnKnowledge;
+use reads::Reads;
+use request::Vocabulary;
+use slice::{Slice, Slices};
+use thresholds::Thresholds;
+
+/// Policies in one bundle.
+pub const POLICIES_MAX: usize = 4_096;
+
+const SCHEMA: &str = include_str!("schema.cedarschema");
+
+/// SHA-256 of a bundle's text. It identifies the bundle everywhere.
+pub fn digest_of(text: &str) -> [u8; 32] {
+    Sha256::digest(text.as_bytes()).into()
+}
+
+/// Number of statements in a bundle's text. In a valid bundle: the number of rules.
+pub fn rule_count(text: &str) -> usize {
+    read::statements(text).len()
+}
+
+/// Bundle of a new cluster.
+pub fn default_bundle_text() -> &'static str {
+    include_str!("../../../config/policies/default.cedar")
+}
+
+/// All facts about an action and its agent that policy can use.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub struct PolicyInput<'a> {
+    /// The tenant's name.
+    pub tenant: &'a str,
+    /// The agent's name.
+    pub agent: &'a str,
+    /// The session; empty if absent.
+    pub session: &'a str,
+    /// The cohort; empty if absent.
+    pub cohort: &'a str,
+    /// The region that the client named; empty if absent.
+    pub region: &'a str,
+    /// Kind of the action.
+    pub kind: ActionKind,
+    /// The action's name.
+    pub name: &'a str,
+    /// The reading of the action.
+    pub analysis: &'a Analysis<'a>,
+    /// The request's context, as JSON. It names the person behind the agent.
+    pub context_json: &'a str,
+    /// Time of the action on the tenant's clocks.
+    pub time: LocalTime,
+    /// The resource's type; empty if absent.
+    pub resource_type: &'a str,
+    /// The resource's id; empty if absent.
+    pub resource_id: &'a str,
+    /// Status of the agent.
+    pub status: AgentStatus,
+    /// The agent's risk tier.
+    pub tier: RiskTier,
+    /// The agent's epoch.
+    pub epoch: u64,
+    /// Findings of the detectors.
+    pub detections: &'a [DetectionV1],
+    /// Bytes of arguments and context.
+    pub bytes: u64,
+    /// The action's cost in `usd_micros`.
+    pub usd_micros: u64,
+    /// Cost in all units that begin with `tokens`.
+    pub tokens: u64,
+    /// True if the action is privileged.
+    pub privileged: bool,
+    /// True if nobody supervises the agent.
+    pub automated: bool,
+    /// Remaining quota of each limit that the bundle names, in the order of
+    /// [`Bundle::limits_named`]. Missing ones count as [`Band::None`].
+    pub bands: &'a [Band],
+}
+
+/// A bundle's evaluation of an action.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PolicyResult {
+    /// Most severe verdict of all matching rules.
+    pub verdict: Verdict,
+    /// Hashes of the rules behind the verdict, sorted, at most `REASONS_MAX`.
+    pub rules: Vec<[u8; 8]>,
+    /// Obligations of these rules, sorted, without duplicates.
+    pub obligations: Vec<Arc<str>>,
+    /// Explanations of these rules, most severe first.
+    pub reasons: Vec<Arc<str>>,
+    /// Verdict after an approval of the escalation: allow, or restrict if a matching rule restricts
+    /// or has obligations.
+    pub lifted: Verdict,
+    /// Time for an approval in seconds: the shortest of all matching rules.
+    pub approval_ttl_s: u32,
+}
+
+/// A valid bundle, ready for evaluation. Created once per revision and shared by all actors.
+#[derive(Debug)]
+pub struct Bundle {
+    digest: [u8; 32],
+    /// Rules by position in the text. Cedar names them `policy0`, `policy1` …
+    rules: Vec<RuleText>,
+    forbids: Vec<bool>,
+    /// Facts that each rule reads.
+    reads_by_rule: Vec<Reads>,
+    default_deny: RuleText,
+    built_in: [(Danger, RuleText); 2],
+    by_hash: BTreeMap<[u8; 8], usize>,
+    slices: Slices,
+    reads: Reads,
+    /// Facts that the rules for each kind of action read. Only these are in the key of the memo.
+    reads_by_kind: [Reads; ActionKind::ALL.len()],
+    thresholds: Thresholds,
+    names: Names,
+    own: OwnKnowledge,
+    vocabulary: Vocabulary,
+    memo: Memo<PolicyResult>,
+}
+
+impl Bundle {
+    /// Parses a bundle, checks it against the schema and reads its annotations.
+    ///
+    /// # Errors
+    /// The first problem that [`Bundle::check`] finds.
+    pub fn parse(text: &str) -> Result<Self, PolicyError> {
+        Self::check(text).map_err(|problems| problems.into_iter().next().expect("a bundle is refused for a reason"))
+    }
+
+    /// Like [`Bundle::parse`], but returns all problems by line and column; at most 256.
+    pub fn check(text: &str) -> Result<Self, Vec<PolicyError>> {
+        let (statements, names) = read::read(text)?;
+        let each = || statements.iter().map(|statement| &statement.policy);
+        let rules: Vec<RuleText> = statements.iter().map(|statement| statement.rule.clone()).collect();
+        Ok(Self {
+            digest: digest_of(text),
+            by_hash: rules.iter().enumerate().map(|(number, rule)| (rule.hash(), number)).collect(),
+            rules,
+            forbids: each().map(|policy| policy.effect() == Effect::Forbid).collect(),
+            reads_by_rule: statements.iter().map(|statement| statement.reads).collect(),
+            default_deny: RuleText::default_deny(),
+            built_in: RuleText::built_in(),
+            slices: Slices::new(each()),
+            reads: statements.iter().map(|statement| statement.reads).fold(Reads::NOTHING, Reads::or),
+            reads_by_kind: ActionKind::ALL.map(|kind| {
+                let applies = statements.iter().filter(|one| slice::applies(&one.policy.action_constraint(), kind));
+                let built_in = BUILT_IN.map(|(danger, ..)| Reads::danger(danger));
+                applies.map(|statement| statement.reads).chain(built_in).fold(Reads::NOTHING, Reads::or)
+            }),
+            thresholds: Thresholds::of(statements.iter().map(|statement| &statement.json)),
+            names,
+            own: OwnKnowledge::of(text)?,
+            vocabulary: Vocabulary::new(),
+            memo: Memo::new(),
+        })
+    }
+
+    /// Like [`Bundle::check`], for a bundle that is new. If it has no other problems, it is also
+    /// refused for parts of conditions that never hold.
+    pub fn validate(text: &str) -> Result<Self, Vec<PolicyError>> {
+        let bundle = Self::check(text)?;
+        let mistakes = find_mistakes(text);
+        if mistakes.is_empty() { Ok(bundle) } else { Err(mistakes) }
+    }
+
+    /// Evaluates an action.
+    pub fn evaluate(&self, input: &PolicyInput<'_>) -> PolicyResult {
+        self.recall(input).0
+    }
+
+    /// Like [`Bundle::evaluate`]. Also returns true if the result came from the cache.
+    fn recall(&self, input: &PolicyInput<'_>) -> (PolicyResult, bool) {
+        let reads = self.reads_by_kind[input.kind as usize];
+        let mut facts = Facts::of(input, &self.names, reads);
+        self.thresholds.round(&mut facts);
+        let key = facts.key();
+        self.memo.get_or(key.as_deref(), || self.compute(&facts, reads, &mut self.slices.of(&facts)))
+    }
+
+    /// True if the rules that decided an action block each call of its tool by its agent. False if
+    /// other arguments or another moment may help.
+    pub fn bars(&self, action: &Action, decided_by: &[[u8; 8]]) -> bool {
+        let is_steady = |number: usize| self.reads_by_rule[number].are_invariant();
+        let blocks = |number: &usize| is_steady(*number) && self.rules[*number].verdict >= Verdict::Block;
+        let has_no_permit = || {
+            let (tool, of_server) = (canonical(&action.name), with_server(&action.name));
+            let slices = self.slices.named(action.kind, [&tool, &of_server, &action.agent, &action.tenant]);
+            let permits = slices.flat_map(|slice| slice.permits.policies());
+            permits.filter_map(|permit| number_of(permit.id())).all(is_steady)
+        };
+        decided_by.iter().filter_map(|rule| self.by_hash.get(rule)).any(blocks)
+            || (decided_by.contains(&self.default_deny.hash()) && has_no_permit())
+    }
+
+    /// The tools that any of these bundles names in `context.returned` and `context.after`.
+    pub fn questions<'b>(bundles: impl IntoIterator<Item = &'b Self>) -> Questions {
+        let mut all = Questions::default();
+        for Questions { returned, after } in bundles.into_iter().map(|bundle| &bundle.names.questions) {
+            all.returned.extend_from_slice(returned);
+            all.after.extend_from_slice(after);
+        }
+        all
+    }
+
+    /// True if the bundle adds entries to the built-in knowledge.
+    pub fn has_knowledge(&self) -> bool {
+        self.own.knowledge.is_some()
+    }
+
+    /// Returns the detectors with the bundle's own patterns.
+    pub fn detectors(&self, built_in: &Detectors) -> Detectors {
+        built_in.with(self.own.patterns.clone())
+    }
+
+    /// True if a policy reads the time.
+    pub fn reads_time(&self) -> bool {
+        self.reads.any(Reads::HOUR.or(Reads::WEEKDAY).or(Reads::DATE))
+    }
+
+    /// Ids of the limits that policies read in `context.quota`, sorted; at most `POLICY_BANDS_MAX`.
+    pub fn limits_named(&self) -> &[String] {
+        &self.names.limits
+    }
+
+    /// Returns the text of a rule, also for [`BUILT_IN`] and [`DEFAULT_DENY`].
+    pub fn describe(&self, rule: [u8; 8]) -> Option<RuleText> {
+        let own = self.by_hash.get(&rule).map(|number| &self.rules[*number]);
+        own.or_else(|| self.implied().find(|implied| implied.hash() == rule)).cloned()
+    }
+
+    /// The rules that are not in the text.
+    fn implied(&self) -> impl Iterator<Item = &RuleText> {
+        self.built_in.iter().map(|(_, rule)| rule).chain([&self.default_deny])
+    }
+
+    /// Ids of all rules in the order of the text, then [`BUILT_IN`] and [`DEFAULT_DENY`]. Leaves under
+    /// this bundle can name only these.
+    pub fn rule_ids(&self) -> impl Iterator<Item = &str> {
+        self.rules.iter().chain(self.implied()).map(|rule| &*rule.id)
+    }
+
+    /// SHA-256 of the bundle's text.
+    pub fn digest(&self) -> [u8; 32] {
+        self.digest
+    }
+
+    /// First bytes of the digest. They tell the bundles of a cluster apart.
+    pub fn id(&self) -> [u8; 8] {
+        *self.digest.first_chunk().expect("a digest has 32 bytes")
+    }
+
+    /// Number of policies in the bundle.
+    pub fn policy_count(&self) -> usize {
+        self.rules.len()
+    }
+
+    fn compute(&self, facts: &Facts<'_>, reads: Reads, slices: &mut dyn Iterator<Item = &Slice>) -> PolicyResult {
+        let (request, entities) = self.vocabulary.request(facts, &self.names, reads);
+        let (mut matched, mut permitted) = (Vec::new(), false);
+        for slice in slices {
+            for set in [&slice.permits, &slice.forbids] {
+                for number in self.matching(&request, set, &entities) {
+                    permitted |= !self.forbids[number];
+                    matched.push(&self.rules[number]);
+                }
+            }
+        }
+        let is_found = |danger: &Danger| facts.dangers.iter().any(|(found, _)| found == danger);
+        matched.extend(self.built_in.iter().filter(|(danger, _)| is_found(danger)).map(|(_, rule)| rule));
+        compose(matched, permitted, &self.default_deny)
+    }
+
+    /// Returns the matching policies of a set, which has only permits or only forbids. Includes
+    /// forbids with an evaluation error.
+    fn matching(&self, request: &Request, set: &PolicySet, entities: &Entities) -> Vec<usize> {
+        if set.is_empty() {
+            return Vec::new();
+        }
+        let response = Authorizer::new().is_authorized(request, set, entities);
+        let broken = response.diagnostics().errors().map(|error| match error {
+            AuthorizationError::PolicyEvaluationError(error) => error.policy_id(),
+        });
+        let broken = broken.filter_map(number_of).filter(|number| self.forbids[*number]);
+        response.diagnostics().reason().filter_map(number_of).chain(broken).collect()
+    }
+}
+
+/// Position in the text of the policy that Cedar calls `policy<n>`.
+fn number_of(id: &PolicyId) -> Option<usize> {
+    let name: &str = id.as_ref();
+    name.strip_prefix("policy")?.parse().ok()
+}

@@ -1,0 +1,46 @@
+//! Judges the actions of one session without a cluster, as its actor and the ledger would: with the
+//! session's memory and the agent's risk, but without limits, holds and approvals.
+
+use std::sync::Arc;
+
+use nethical_analysis::detect::Detectors;
+use nethical_ledger::agent::risk::RiskProfile;
+use nethical_ledger::taint::Session;
+use nethical_protocol::action::Action;
+use nethical_protocol::ids::KeyedId;
+
+use crate::taint::{Marker, SessionView, SourceNames};
+use crate::{AgentFacts, Bundle, Evaluated, evaluate_in_session};
+
+/// Time between two actions, for the agent's risk.
+const STEP_NS: u64 = 5_000_000_000;
+
+/// A new agent in its first session.
+#[derive(Debug, Default)]
+pub struct OfflineSession {
+    session: Arc<Session>,
+    sources: SourceNames,
+    risk: RiskProfile,
+    steps: u64,
+}
+
+impl OfflineSession {
+    /// Evaluates the next action, and remembers it. Its number, from 1, serves as its leaf index.
+    pub fn judge<'a>(&mut self, detectors: &Detectors, bundle: &Bundle, action: &'a Action) -> Evaluated<'a> {
+        let view = SessionView {
+            session: self.session.clone(),
+            marker: Marker::new(KeyedId::NONE),
+            questions: Bundle::questions([bundle]),
+            sources: &mut self.sources,
+        };
+        let agent = AgentFacts { tier: self.risk.tier(), ..AgentFacts::default() };
+        let evaluated = evaluate_in_session(detectors, bundle, action, agent, &[], Some(view));
+        self.steps += 1;
+        Arc::make_mut(&mut self.session).add(&evaluated.marks, self.steps);
+        let assessment = self.risk.assess(self.steps * STEP_NS, &evaluated.evaluation, &[]);
+        if assessment.is_conduct(action.kind, evaluated.evaluation.verdict.0) {
+            self.risk.learn(self.steps * STEP_NS, &assessment);
+        }
+        evaluated
+    }
+}

@@ -1,0 +1,250 @@
+//! Property tests of bundles: slicing, blanking and caching never change a result, and no text
+//! causes a panic.
+
+use proptest::prelude::*;
+
+use nethical_analysis::{Effects, Footprint, Value, names};
+
+use super::tests::{bundle, input};
+use super::*;
+
+const PRINCIPALS: [&str; 6] = [
+    "principal",
+    "principal == Agent::\"agent-1\"",
+    "principal in Tenant::\"airline\"",
+    "principal in Cohort::\"beta\"",
+    "principal is Agent",
+    "principal is Agent in Tenant::\"bank\"",
+];
+const ACTIONS: [&str; 4] = [
+    "action",
+    "action == Action::\"tool_call\"",
+    "action in [Action::\"message\", Action::\"tool_call\"]",
+    "action in Action::\"delegation\"",
+];
+const RESOURCES: [&str; 6] = [
+    "resource",
+    "resource == Tool::\"book\"",
+    "resource in Resource::\"booking/7\"",
+    "resource in ResourceType::\"booking\"",
+    "resource is Tool",
+    "resource == Tool::\"till/Book\"",
+];
+const CONDITIONS: [&str; 38] = [
+    "true",
+    "context.detect.pii",
+    "context.severity.injection >= 500",
+    "context.agent.tier == \"high\"",
+    "context.agent.status != \"active\"",
+    "context.agent.epoch > 3",
+    "context.action.amount > 100",
+    "context.action.bytes < 100",
+    "context.action.amount == 100 || 7 >= context.cost.usd_micros",
+    "context.cost.tokens != 101 && context.action.bytes <= 99",
+    "context.cost.usd_micros == 9223372036854775807",
+    "context.action.amount > context.action.bytes",
+    "[7, 102].contains(context.action.amount)",
+    "(if context.automated then context.cost else context.cost).usd_micros > 100",
+    "context.cost.tokens + 9223372036854775800 > 0",
+    "context.cohort == \"beta\"",
+    "context.region like \"e*\"",
+    "context.session == \"s1\"",
+    "context.automated && !context.privileged",
+    "context.resource.id like \"7*\"",
+    "principal in Tenant::\"bank\" || resource in ResourceType::\"booking\"",
+    "context.tenant == \"bank\" && context.action.name == \"book\"",
+    "context.quota.daily == \"out\"",
+    "context.quota[\"a \\\"b\\\"\"] == \"low\" && context.detect.pii",
+    "context.quota.daily == context.quota.weekly",
+    "[\"low\", \"out\"].contains(context.quota.weekly)",
+    "context.args.to == \"a\"",
+    "context.args.n > 3",
+    "context.args has m && context.args.m like \"*7\"",
+    "context.args.inner.to != \"7\"",
+    "context.args.tags.contains(\"b\")",
+    "context.user.id == context.resource.to",
+    "context.user.groups.contains(\"staff\")",
+    "context.effects.sends && context.paths.contains(\"7\")",
+    "context.outside[\"/7\"] || context.outside[\"acme.example\"]",
+    "context.time.hour < 9 || context.time.weekday == \"friday\" || context.time.date like \"1970*\"",
+    "resource == Tool::\"till.book\"",
+    "resource != Tool::\"Other\"",
+];
+const VERDICTS: [&str; 5] = ["allow", "restrict", "escalate", "block", "terminate"];
+
+fn bundles() -> impl Strategy<Value = String> {
+    let policy =
+        (any::<bool>(), 0..PRINCIPALS.len(), 0..ACTIONS.len(), 0..RESOURCES.len(), 0..CONDITIONS.len(), 0..5usize);
+    proptest::collection::vec(policy, 1..14).prop_map(|policies| {
+        let mut text = String::new();
+        for (number, (permit, principal, action, resource, condition, verdict)) in policies.into_iter().enumerate() {
+            let (effect, verdict) = if permit { ("permit", verdict % 2) } else { ("forbid", 1 + verdict % 4) };
+            let (principal, action, resource) = (PRINCIPALS[principal], ACTIONS[action], RESOURCES[resource]);
+            text.push_str(&format!(
+                "@id(\"r{number}\") @verdict(\"{}\")\n{effect}({principal}, {action}, {resource}) when {{ {} }};\n",
+                VERDICTS[verdict], CONDITIONS[condition]
+            ));
+        }
+        text
+    })
+}
+
+/// The facts of one input, with owned data.
+#[derive(Debug, Clone)]
+struct Case {
+    texts: [&'static str; 7],
+    /// Name of the tool, with its server or without.
+    name: &'static str,
+    args: &'static str,
+    context: &'static str,
+    kind: ActionKind,
+    status: usize,
+    numbers: [u64; 5],
+    detections: Vec<DetectionV1>,
+    flags: (bool, bool),
+    /// Bands from the caller. There may be fewer or more than the bundle names.
+    bands: Vec<Band>,
+}
+
+impl Case {
+    fn input(&self) -> PolicyInput<'_> {
+        let [tenant, agent, session, cohort, region, resource_type, resource_id] = self.texts;
+        let [epoch, amount, bytes, usd_micros, tokens] = self.numbers;
+        let mut found = Footprint::default();
+        found.does(Effects::from_bits(epoch as u16));
+        found.path(resource_id);
+        let recipients = vec![agent.to_owned()];
+        let (tool, args) = (names::canonical(self.name), Value::of(self.args));
+        let analysis =
+            Analysis { tool, args, found, recipients, amount, is_hidden: false, answers: Default::default() };
+        let (status, tier) = (AgentStatus::ALL[self.status], RiskTier::ALL[self.status]);
+        let (privileged, automated) = self.flags;
+        PolicyInput {
+            tenant,
+            agent,
+            session,
+            cohort,
+            region,
+            kind: self.kind,
+            name: self.name,
+            analysis: Box::leak(Box::new(analysis)),
+            context_json: self.context,
+            time: LocalTime { seconds: bytes as i64 / 1_000 },
+            resource_type,
+            resource_id,
+            status,
+            tier,
+            epoch,
+            detections: &self.detections,
+            bytes,
+            usd_micros,
+            tokens,
+            privileged,
+            automated,
+            bands: &self.bands,
+        }
+    }
+}
+
+fn cases() -> impl Strategy<Value = Case> {
+    let text = |choices: &'static [&'static str]| proptest::sample::select(choices);
+    let texts = (
+        text(&["airline", "bank"]),
+        text(&["agent-1", "agent-2"]),
+        text(&["", "s1"]),
+        text(&["", "beta"]),
+        text(&["", "eu"]),
+        text(&["", "booking"]),
+        text(&["", "7", "8"]),
+    );
+    let detection = (0u8..20, 0u16..1001).prop_map(|(detector, severity)| DetectionV1 { detector, severity });
+    let numbers = proptest::array::uniform5(prop_oneof![Just(0u64), Just(7), 99..103u64, Just(u64::MAX)]);
+    let kind = proptest::sample::select(&ActionKind::ALL[..]);
+    let bands = proptest::collection::vec(proptest::sample::select(&Band::ALL[..]), 0..5);
+    let found = proptest::collection::vec(detection, 0..4);
+    let name = text(&["book", "Book", "till/book", "mcp__till__book", "quote\"d", "other"]);
+    let args =
+        text(&["", "{}", r#"{"to": "a", "n": 7}"#, r#"{"to": ["a", "b"], "n": "x", "inner": {"to": 7}}"#, "[", "[1]"]);
+    let context =
+        text(&["{}", r#"{"user": {"id": "agent-1", "groups": ["staff"]}}"#, r#"{"resource.properties": {"to": "a"}}"#]);
+    (texts, kind, 0..4usize, numbers, found, any::<(bool, bool)>(), bands, (name, args, context)).prop_map(
+        |((a, b, c, d, e, f, g), kind, status, numbers, detections, flags, bands, (name, args, context))| Case {
+            texts: [a, b, c, d, e, f, g],
+            name,
+            args,
+            context,
+            kind,
+            status,
+            numbers,
+            detections,
+            flags,
+            bands,
+        },
+    )
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(128))]
+
+    /// Compares with a naive evaluation: one set of all policies, all facts, no cache.
+    #[test]
+    fn slicing_blanking_and_memory_change_no_result(text in bundles(), all in proptest::collection::vec(cases(), 1..24)) {
+        let bundle = bundle(&text);
+        let mut whole = Slice::default();
+        let (statements, _) = read::read(&text).expect("it was read before");
+        statements.into_iter().for_each(|statement| whole.add(statement.policy));
+        for case in all.iter().chain(&all) {
+            let input = case.input();
+            let facts = Facts::of(&input, &bundle.names, Reads::EVERYTHING);
+            let naive = bundle.compute(&facts, Reads::EVERYTHING, &mut std::iter::once(&whole));
+            prop_assert_eq!(bundle.evaluate(&input), naive, "{}\n{:?}", text, input);
+        }
+    }
+
+    #[test]
+    fn any_printable_name_of_a_limit_can_be_read(name in "[ -~]{1,24}|[\"'\\\\*{}]{1,12}") {
+        let quoted = name.escape_debug().to_string();
+        let text = format!("@id(\"n\") forbid(principal, action, resource) when {{ context.quota[\"{quoted}\"] == \"out\" }};");
+        let bundle = bundle(&text);
+        prop_assert_eq!(bundle.limits_named(), std::slice::from_ref(&name));
+        let result = bundle.evaluate(&PolicyInput { bands: &[Band::Out], ..input() });
+        prop_assert_eq!(result.rules.contains(&rule_hash("n")), true);
+    }
+
+    #[test]
+    fn odd_texts_never_panic(texts in proptest::array::uniform8("\\PC{0,12}|[\"'\\\\\u{0}*{}\n]{0,12}"), long in 0..65_536usize) {
+        let bundle = bundle_of_defaults();
+        let [tenant, agent, session, cohort, region, name, resource_type, mut resource_id] = texts;
+        resource_id.push_str(&"*\"".repeat(long / 2));
+        let base = input();
+        let input = PolicyInput {
+            tenant: &tenant, agent: &agent, session: &session, cohort: &cohort, region: &region, name: &name,
+            resource_type: &resource_type, resource_id: &resource_id, ..base
+        };
+        let result = bundle.evaluate(&input);
+        prop_assert!(result.rules.is_sorted() && !result.rules.is_empty());
+    }
+
+    #[test]
+    fn no_text_panics_as_a_bundle(text in "\\PC{0,80}|(permit|forbid|@id|\\(|\\)|principal|action|resource|,|;|when|\\{|\\}| |\"){0,30}") {
+        if let Err(error) = Bundle::parse(&text) {
+            prop_assert!(error.line >= 1 && error.column >= 1 && !error.message.is_empty());
+        }
+    }
+}
+
+#[test]
+fn amounts_between_two_thresholds_are_evaluated_once() {
+    let bundle = bundle(default_bundle_text());
+    let costing = |usd_micros| bundle.recall(&PolicyInput { usd_micros, ..input() });
+    let found =
+        [5, 99_999_999, 100_000_001, u64::MAX].map(costing).map(|(result, was_known)| (result.verdict, was_known));
+    let (small, large) = (Verdict::Allow, Verdict::Escalate);
+    assert_eq!(found, [(small, false), (small, true), (large, false), (large, true)]);
+}
+
+fn bundle_of_defaults() -> &'static Bundle {
+    static BUNDLE: std::sync::OnceLock<Bundle> = std::sync::OnceLock::new();
+    let more = "@id(\"x\") forbid(principal in Tenant::\"q\", action, resource in Resource::\"a/b\") when { context.session like \"*\\**\" };";
+    BUNDLE.get_or_init(|| bundle(&format!("{}{more}", default_bundle_text())))
+}

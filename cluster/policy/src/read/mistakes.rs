@@ -1,0 +1,264 @@
+//! Finds mistakes for which a new bundle is refused, although it can be evaluated: mostly parts of
+//! conditions that never hold. Cedar's validator reports only a policy that is impossible as a
+//! whole, and knows no values.
+//!
+//! These checks are no part of parsing. A bundle that an older release put in force must still
+//! load, or its cluster would stop deciding after an upgrade.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use cedar_policy::{Policy, PolicyId, PolicySet, Schema, ValidationMode, ValidationWarning, Validator};
+use serde_json::{Value as Json, json};
+
+use nethical_protocol::control::caller::fits;
+
+use super::guards::{self, Comparison};
+use super::{Parsed, names};
+use crate::error::PolicyError;
+use crate::facts::Names;
+use crate::reads::{children, path_of};
+use crate::{TENANT_PREFIX, number_of};
+
+/// Returns the mistakes of all policies.
+pub fn find(text: &str, parsed: &[Parsed], names: &Names) -> Vec<PolicyError> {
+    let mut problems = impossible_tests(text, parsed, names);
+    for one in parsed {
+        if one.id().starts_with(TENANT_PREFIX) {
+            let message =
+                format!("an @id must not begin with {TENANT_PREFIX:?}, which marks tenants' rules in decisions");
+            problems.push(one.problem(text, "", message));
+        }
+        let (mut together, mut found) = (Vec::new(), BTreeSet::<String>::new());
+        for condition in one.json["conditions"].as_array().into_iter().flatten() {
+            literals(&condition["body"], condition["kind"] == "when", &mut together);
+            visit(&condition["body"], &mut |part| {
+                problems.extend(unknown_values(text, one, part));
+                if part.get("&&").is_some() {
+                    let mut inner = Vec::new();
+                    literals(part, true, &mut inner);
+                    found.extend(contradicted(&inner));
+                }
+            });
+        }
+        found.extend(contradicted(&together));
+        problems.extend(found.into_iter().map(|name| {
+            let problem = one.problem(text, &name, format!("the conditions on {name} cannot all hold"));
+            problem.with_help("to accept one or the other, join them with ||")
+        }));
+    }
+    problems
+}
+
+/// Shows an expression and all of its parts to a visitor.
+fn visit<'j>(expression: &'j Json, visitor: &mut impl FnMut(&'j Json)) {
+    visitor(expression);
+    for child in children(expression) {
+        visit(child, visitor);
+    }
+}
+
+/// Finds tests of attributes and entities that fail for every request, such as
+/// `context has colour`. Cedar's validator judges each test as a policy of its own.
+fn impossible_tests(text: &str, parsed: &[Parsed], names: &Names) -> Vec<PolicyError> {
+    let (mut tests, mut probes) = (Vec::<(&Parsed, &Json)>::new(), PolicySet::new());
+    for one in parsed {
+        visit(&one.json["conditions"], &mut |part| {
+            let is_of_entity = |operator: &&str| part[*operator]["left"].get("Var").is_some();
+            if part.get("has").is_some() || ["hasTag", "is", "==", "in"].iter().any(is_of_entity) {
+                tests.push((one, part));
+            }
+        });
+    }
+    for (number, (_, test)) in tests.iter().enumerate() {
+        let all = json!({ "op": "All" });
+        let conditions = json!([{ "kind": "when", "body": test }]);
+        let probe =
+            json!({ "effect": "permit", "principal": all, "action": all, "resource": all, "conditions": conditions });
+        if let Ok(probe) = Policy::from_json(Some(PolicyId::new(format!("policy{number}"))), probe) {
+            probes.add(probe).expect("probes are numbered, so their ids differ");
+        }
+    }
+    let Ok((schema, _)) = Schema::from_cedarschema_str(&names::schema(names)) else { return Vec::new() };
+    let result = Validator::new(schema).validate(&probes, ValidationMode::Strict);
+    // By itself, a test may lack the `has` that guards it in its policy.
+    let faulty: BTreeSet<usize> = result.validation_errors().filter_map(|error| number_of(error.policy_id())).collect();
+    let impossible =
+        result.validation_warnings().filter(|warning| matches!(warning, ValidationWarning::ImpossiblePolicy(_)));
+    let impossible: BTreeSet<usize> = impossible.filter_map(|warning| number_of(warning.policy_id())).collect();
+    let found = impossible.difference(&faulty).filter_map(|number| tests.get(*number));
+    found.map(|(one, test)| never_holds(text, one, test)).collect()
+}
+
+/// The problem of a test that fails for every request.
+fn never_holds(text: &str, parsed: &Parsed, test: &Json) -> PolicyError {
+    match path_of(test) {
+        Some(path) => {
+            let message = format!("no request has context.{}, so this test never holds", path.join("."));
+            let help = "arguments are in context.args, and the user's properties in context.user";
+            parsed.problem(text, path.last().copied().unwrap_or_default(), message).with_help(help)
+        }
+        None => {
+            let operands = children(test).next().unwrap_or(test);
+            let entity = operands["left"]["Var"].as_str().unwrap_or("an entity");
+            let help = "the principal is an Agent and the resource a Tool; their attributes are in the context";
+            parsed.problem(text, "when", format!("a test of {entity} in this rule never holds")).with_help(help)
+        }
+    }
+}
+
+/// Finds values that an attribute never has: in a set, a pattern or a date.
+fn unknown_values(text: &str, parsed: &Parsed, part: &Json) -> Vec<PolicyError> {
+    let mut problems = Vec::new();
+    for operands in ["containsAny", "containsAll"].into_iter().filter_map(|operator| part.get(operator)) {
+        for (side, set) in [(&operands["left"], &operands["right"]), (&operands["right"], &operands["left"])] {
+            let Some(path) = path_of(side) else { continue };
+            for item in set["Set"].as_array().into_iter().flatten() {
+                let found = Comparison { path: path.clone(), operator: "contains", value: item["Value"].clone() };
+                problems.extend(guards::fault(text, parsed, &found));
+            }
+        }
+    }
+    let mut comparisons = Vec::new();
+    guards::compared(part, &mut comparisons);
+    for Comparison { path, operator, value } in comparisons {
+        let Some(word) = value.as_str() else { continue };
+        let help = match guards::words(&path) {
+            Some(known) if operator == "like" && !known.iter().any(|one| fits(word, one)) => {
+                format!("there are {}", known.join(", "))
+            }
+            None if path == ["time", "date"] && operator != "like" && !is_date(word) => {
+                "a date is written as \"2026-12-24\"".to_owned()
+            }
+            _ => continue,
+        };
+        let message = format!("context.{} is never {value}, so this condition is decided already", path.join("."));
+        problems.push(parsed.problem(text, &value.to_string(), message).with_help(help));
+    }
+    problems
+}
+
+/// True for the form `YYYY-MM-DD`.
+fn is_date(text: &str) -> bool {
+    let fits = |(at, byte): (usize, u8)| if at == 4 || at == 7 { byte == b'-' } else { byte.is_ascii_digit() };
+    text.len() == 10 && text.bytes().enumerate().all(fits)
+}
+
+/// Collects the parts of an expression that must be true or false for it to have the value `holds`.
+fn literals<'j>(expression: &'j Json, holds: bool, found: &mut Vec<(&'j Json, bool)>) {
+    if let Some(both) = expression.get(if holds { "&&" } else { "||" }) {
+        literals(&both["left"], holds, found);
+        literals(&both["right"], holds, found);
+    } else if let Some(negated) = expression.get("!") {
+        literals(&negated["arg"], !holds, found);
+    } else {
+        found.push((expression, holds));
+    }
+}
+
+/// Names of the attributes for which no value satisfies all literals.
+fn contradicted(literals: &[(&Json, bool)]) -> Vec<String> {
+    let mut by_path: BTreeMap<Vec<&str>, Values> = BTreeMap::new();
+    for &(literal, holds) in literals {
+        let mut comparisons = Vec::new();
+        match path_of(literal).filter(|_| literal.get(".").is_some()) {
+            Some(path) => comparisons.push(Comparison { path, operator: "==", value: Json::Bool(true) }),
+            None => guards::compared(literal, &mut comparisons),
+        }
+        for Comparison { path, operator, value } in comparisons {
+            let fresh = Values::of(&path);
+            by_path.entry(path).or_insert(fresh).narrow(operator, holds, value);
+        }
+    }
+    let empty = by_path.into_iter().filter(|(_, values)| values.is_empty());
+    empty.map(|(path, _)| format!("context.{}", path.join("."))).collect()
+}
+
+/// The values that an attribute can still have.
+struct Values {
+    least: i128,
+    most: i128,
+    /// Values that it must equal, and values that it must not.
+    equal: Vec<Json>,
+    unequal: Vec<Json>,
+}
+
+impl Values {
+    fn of(path: &[&str]) -> Self {
+        let is_count = matches!(path, ["action", "amount" | "bytes"] | ["cost", _] | ["agent", "epoch"]);
+        let (least, most) = guards::range(path).unwrap_or((if is_count { 0 } else { i64::MIN }, i64::MAX));
+        Self { least: least.into(), most: most.into(), equal: Vec::new(), unequal: Vec::new() }
+    }
+
+    /// Keeps the values for which a comparison has the result `holds`.
+    fn narrow(&mut self, operator: &str, holds: bool, value: Json) {
+        match (operator, holds, value.as_i64().map(i128::from)) {
+            ("==", true, _) | ("!=", false, _) => self.equal.push(value),
+            ("!=", true, _) | ("==", false, _) => self.unequal.push(value),
+            (">", true, Some(number)) | ("<=", false, Some(number)) => self.least = self.least.max(number + 1),
+            (">=", true, Some(number)) | ("<", false, Some(number)) => self.least = self.least.max(number),
+            ("<", true, Some(number)) | (">=", false, Some(number)) => self.most = self.most.min(number - 1),
+            ("<=", true, Some(number)) | (">", false, Some(number)) => self.most = self.most.min(number),
+            _ => {}
+        }
+    }
+
+    fn is_empty(&self) -> bool {
+        let is_excluded = |value: &Json| {
+            let is_outside = |number: i64| !(self.least..=self.most).contains(&i128::from(number));
+            Some(value) != self.equal.first() || self.unequal.contains(value) || value.as_i64().is_some_and(is_outside)
+        };
+        self.least > self.most || self.equal.iter().any(is_excluded)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::{Bundle, default_bundle_text};
+
+    fn rule(conditions: &str) -> String {
+        format!(
+            "@id(\"a\") permit(principal, action, resource);\n\
+            @id(\"b\") forbid(principal, action, resource) {conditions};"
+        )
+    }
+
+    #[test]
+    fn a_part_that_never_holds_is_refused_in_a_new_bundle_and_loads_in_an_old_one() {
+        for (conditions, says) in [
+            ("when { context has colour || context.automated }", "no request has context.colour"),
+            ("unless { context.effects has colour }", "no request has context.effects.colour"),
+            ("when { principal has team || context.automated }", "a test of principal"),
+            ("when { context.time.hour >= 22 && context.time.hour < 6 }", "on context.time.hour"),
+            ("when { context.args.amount > 500 } unless { context.args.amount > 100 }", "on context.args.amount"),
+            ("when { context.privileged || (context.automated && !context.automated) }", "on context.automated"),
+            (r#"when { context.args.to == "x" && context.args.to != "x" }"#, "on context.args.to"),
+            ("when { context.action.bytes < 0 }", "on context.action.bytes"),
+            (r#"when { context.agent.status like "stop*" }"#, "active, restricted"),
+            (r#"when { context.time.date == "24.12.2026" }"#, "2026-12-24"),
+            (r#"when { context.hosts.containsAny(["Example.org"]) }"#, "lower case"),
+        ] {
+            let problems = Bundle::validate(&rule(conditions)).err().unwrap_or_default();
+            assert!(
+                problems.iter().any(|one| one.line == 2 && one.to_string().contains(says)),
+                "{conditions}: {problems:?}"
+            );
+            assert!(Bundle::parse(&rule(conditions)).is_ok(), "{conditions}");
+        }
+        assert!(Bundle::validate(&rule("").replace("\"b\"", "\"tenant:b\"")).is_err());
+    }
+
+    #[test]
+    fn what_may_hold_is_accepted() {
+        for conditions in [
+            "when { context.time.hour >= 22 || context.time.hour < 6 }",
+            "unless { context.time.hour >= 9 && context.time.hour < 17 }",
+            "when { context.args.amount >= 5 && context.args.amount <= 5 && context.args.debt < 0 }",
+            "when { context.args has order && context.args.order has id }",
+            r#"when { context.agent.tier like "h*" && context.time.date == "2026-12-24" }"#,
+            r#"when { principal in Tenant::"shop" || resource == Tool::"pay" || action == Action::"message" }"#,
+        ] {
+            assert_eq!(Bundle::validate(&rule(conditions)).err(), None, "{conditions}");
+        }
+        assert_eq!(Bundle::validate(default_bundle_text()).err(), None);
+    }
+}

@@ -1,0 +1,115 @@
+//! Collects the names that policies read in the context, and builds the schema that has them.
+
+use std::collections::BTreeSet;
+
+use nethical_analysis::detect;
+use nethical_analysis::{Danger, Questions};
+use nethical_protocol::fields::is_typo;
+use nethical_protocol::limits::POLICY_BANDS_MAX;
+
+use super::Parsed;
+use crate::SCHEMA;
+use crate::error::PolicyError;
+use crate::facts::Names;
+use crate::facts::given::{ATTRIBUTES_MAX, Clash, DEPTH_MAX, Uses};
+use crate::facts::tools::Tools;
+use crate::reads::names_in;
+
+/// Most names that a bundle has in each of `context.outside`, `context.changes_outside`,
+/// `context.returned` and `context.after`.
+const PLACES_MAX: usize = 16;
+
+/// Returns the names that policies read, and uses of arguments that contradict each other. The
+/// first policy that exceeds a bound is reported as a problem, and its names are left out.
+pub fn find(text: &str, parsed: &[Parsed], problems: &mut Vec<PolicyError>) -> (Names, BTreeSet<Clash>) {
+    let tools = Tools::of(text).unwrap_or_else(|mut faults| {
+        problems.append(&mut faults);
+        Tools::default()
+    });
+    let limits = bounded(text, parsed, ("quota", "limits", POLICY_BANDS_MAX), problems);
+    let places = bounded(text, parsed, ("outside", "places", PLACES_MAX), problems);
+    let kept = bounded(text, parsed, ("changes_outside", "directories", PLACES_MAX), problems);
+    let [returned, after] =
+        ["returned", "after"].map(|record| bounded(text, parsed, (record, "tools", PLACES_MAX), problems));
+    let mut uses = Uses::of(parsed.iter().map(|parsed| &parsed.json));
+    if let Some(parsed) = uses.overflow.and_then(|policy| parsed.get(policy)) {
+        let message = format!(
+            "a bundle names at most {ATTRIBUTES_MAX} arguments and properties, each at most {DEPTH_MAX} names deep"
+        );
+        problems.push(parsed.problem(text, "context", message));
+    }
+    uses.root.settle(&[], &|path| path.strip_prefix(&["args"]).and_then(|path| tools.kind(path)));
+    (Names { limits, places, kept, questions: Questions { returned, after }, given: uses.root, tools }, uses.clashes)
+}
+
+fn bounded(
+    text: &str,
+    parsed: &[Parsed],
+    (record, what, most): (&str, &str, usize),
+    problems: &mut Vec<PolicyError>,
+) -> Vec<String> {
+    let mut named = BTreeSet::new();
+    for parsed in parsed {
+        let mut more = named.clone();
+        names_in(record, &parsed.json, &mut more);
+        if more.len() > most {
+            let message = format!("a bundle names at most {most} {what} in context.{record}; this is one more");
+            problems.push(parsed.problem(text, "", message));
+            break;
+        }
+        named = more;
+    }
+    named.into_iter().collect()
+}
+
+/// Builds the schema for a bundle with these names.
+pub fn schema(names: &Names) -> String {
+    let fields = |names: &[String], kind: &str| {
+        names.iter().map(|name| format!("\"{}\": {kind}", name.escape_debug())).collect::<Vec<_>>().join(", ")
+    };
+    let given = |root: &str| names.given.under(root).map(|named| named.schema()).unwrap_or_default();
+    let detectors = detect::NAMES.map(str::to_owned);
+    let dangers = Danger::ALL.map(|danger| danger.name().to_owned());
+    SCHEMA
+        .replace("danger: {}", &format!("danger: {{ {} }}", fields(&dangers, "Bool")))
+        .replace("objects: {}", &format!("objects: {{ {} }}", fields(&dangers, "Set<String>")))
+        .replace("detect: {", &format!("detect: {{ {},", fields(&detectors, "Bool")))
+        .replace("severity: {}", &format!("severity: {{ {} }}", fields(&detectors, "Long")))
+        .replace("quota: {}", &format!("quota: {{ {} }}", fields(&names.limits, "String")))
+        .replace(" outside: {}", &format!(" outside: {{ {} }}", fields(&names.places, "Bool")))
+        .replace("changes_outside: {}", &format!("changes_outside: {{ {} }}", fields(&names.kept, "Bool")))
+        .replace("returned: {}", &format!("returned: {{ {} }}", fields(&names.questions.returned, "Bool")))
+        .replace("after: {}", &format!("after: {{ {} }}", fields(&names.questions.after, "Bool")))
+        .replace("args: {}", &format!("args: {{ {} }}", given("args")))
+        .replace("user: {}", &format!("user: {{ {} }}", given("user")))
+        .replace(
+            "resource: { type: String, id: String }",
+            &format!("resource: {{ type: String, id: String, {} }}", given("resource")),
+        )
+}
+
+/// Explains a type that the validator did not expect by the use that gave it.
+pub fn explained(problem: PolicyError, parsed: &[Parsed], clashes: &BTreeSet<Clash>) -> PolicyError {
+    let is_of_types = ["unexpected type", "not compatible"].iter().any(|words| problem.message.contains(words));
+    let of_rule = |clash: &&Clash| parsed.get(clash.policy).is_some_and(|parsed| parsed.id() == problem.rule);
+    match clashes.iter().find(of_rule).filter(|_| is_of_types) {
+        Some(clash) => problem.with_help(clash.help_text.clone()),
+        None => problem,
+    }
+}
+
+/// Names that are probably typing errors of usual ones. Such an attribute would always be empty.
+pub fn find_typos(text: &str, parsed: &Parsed) -> Vec<PolicyError> {
+    const USUAL: [(&str, &str); 3] = [("user", "groups"), ("user", "roles"), ("resource", "type")];
+    let mut problems = Vec::new();
+    for (record, usual) in USUAL {
+        let mut named = BTreeSet::new();
+        names_in(record, &parsed.json, &mut named);
+        // `role` and `group` are usual as well.
+        for name in named.iter().filter(|name| is_typo(name, usual) && !usual.starts_with(&***name)) {
+            let message = format!("context.{record} has no usual attribute `{name}`");
+            problems.push(parsed.problem(text, name, message).with_help(format!("did you mean `{usual}`?")));
+        }
+    }
+    problems
+}

@@ -1,0 +1,79 @@
+//! Holds a bundle's policies against the types of the tools that they name.
+
+use std::collections::BTreeSet;
+
+use nethical_analysis::names;
+use nethical_protocol::fields::{is_typo, nearest};
+
+use super::Parsed;
+use crate::error::PolicyError;
+use crate::facts::given::{AttributeShape, CENTS, Kind};
+use crate::facts::tools::{Arg, Is, ToolSignature, Tools, found as argument};
+use crate::reads::paths_in;
+
+/// Problems of one policy: tools that are probably misspelt, arguments that the tool does not have,
+/// and uses that contradict its types. A policy for any tool may read what some tools lack.
+pub fn check(text: &str, parsed: &Parsed, tools: &Tools, given: Option<&AttributeShape>) -> Vec<PolicyError> {
+    let scope = &parsed.json["resource"];
+    let Some(name) = scope["entity"]["id"].as_str().filter(|_| scope["entity"]["type"] == "Tool") else {
+        return Vec::new();
+    };
+    let meant: Vec<&ToolSignature> = tools.meant(name).collect();
+    if meant.is_empty() {
+        let typed = names::with_server(name);
+        let slip = tools.iter().find(|tool| is_typo(&typed, &tool.name));
+        let to_message = |tool: &ToolSignature| {
+            let message = format!("no imported tool is called {name:?}");
+            parsed.problem(text, "resource", message).with_help(format!("did you mean {:?}?", tool.name))
+        };
+        return slip.map(to_message).into_iter().collect();
+    }
+    let mut paths = BTreeSet::new();
+    paths_in(&parsed.json["conditions"], &mut paths);
+    paths.retain(|path| matches!(path[..], ["args", _, ..]));
+    paths.into_iter().filter_map(|path| fault(text, parsed, (name, &meant), &path[1..], given)).collect()
+}
+
+/// The problem of one argument, if it has one.
+fn fault(
+    text: &str,
+    parsed: &Parsed,
+    (name, meant): (&str, &[&ToolSignature]),
+    path: &[&str],
+    given: Option<&AttributeShape>,
+) -> Option<PolicyError> {
+    let last = path.last()?;
+    let to_message = |message: String| parsed.problem(text, last, message);
+    // `price_cents` may be read from `price`.
+    let whole = last.strip_suffix(CENTS).map(|whole| [&path[..path.len() - 1], &[whole]].concat());
+    let found = |args| argument(args, path).or_else(|| argument(args, whole.as_ref()?));
+    let known: Vec<&Arg> = meant.iter().filter_map(|tool| found(&tool.args)).collect();
+    let Some(arg) = known.first() else {
+        // Nobody says what is in some records.
+        let is_open =
+            |tool: &&ToolSignature| (1..path.len()).any(|length| is_open(argument(&tool.args, &path[..length])));
+        if meant.iter().any(is_open) {
+            return None;
+        }
+        let all: Vec<&str> = meant.iter().flat_map(|tool| tool.args.keys()).map(String::as_str).collect();
+        let near = nearest(last, all.iter().copied()).map(|near| format!("did you mean `{near}`?"));
+        let help = near.unwrap_or_else(|| format!("it has {}", all.join(", ")));
+        return Some(to_message(format!("{name} has no argument `{}`", path.join("."))).with_help(help));
+    };
+    let read = path.iter().try_fold(given?, |named, name| named.under(name))?.kind()?;
+    let contradicts = match arg.is {
+        Is::Text | Is::Record => false,
+        Is::Number => matches!(read, Kind::Flag | Kind::Texts),
+        Is::Flag => matches!(read, Kind::Number | Kind::Texts),
+        Is::Texts => matches!(read, Kind::Number | Kind::Flag),
+        Is::Any => true,
+    };
+    let word = ["a text", "a number", "a condition", "a list", "an object", "a list of objects"][arg.is as usize];
+    contradicts
+        .then(|| to_message(format!("`{}` of {name} is {word}, and is read as {}", path.join("."), read.description())))
+}
+
+/// True for an object whose fields nobody says.
+fn is_open(arg: Option<&Arg>) -> bool {
+    arg.is_some_and(|arg| arg.args.is_empty() && matches!(arg.is, Is::Record | Is::Any))
+}

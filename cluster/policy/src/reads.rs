@@ -1,0 +1,293 @@
+//! Determines the facts that a bundle can read. The evaluation builds only these, and the cache
+//! uses only them as key.
+//!
+//! The search walks through the policies' JSON form. An unknown element counts as reading
+//! everything, so the result may have too many facts, but not too few. Even a missing fact could
+//! not give a wrong cached result, because unread facts are blanked before policies see them (see
+//! [`super::request`]).
+
+use std::collections::BTreeSet;
+
+use cedar_policy::{Policy, PrincipalConstraint, ResourceConstraint};
+use serde_json::Value;
+
+use nethical_analysis::detect;
+use nethical_analysis::{Danger, Effects};
+
+/// A set of facts, one bit each.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Reads(u128);
+
+macro_rules! facts {
+    ($($(#[$doc:meta])* $name:ident = $bit:literal, $paths:expr;)*) => {
+        impl Reads {
+            $($(#[$doc])* pub(super) const $name: Reads = Reads(1 << $bit);)*
+            const TABLE: &[(Reads, &[&str])] = &[$((Reads::$name, $paths),)*];
+        }
+    };
+}
+
+facts! {
+    /// Agent, tenant and cohort of the principal.
+    PRINCIPAL = 0, &[];
+    /// Parents of the resource.
+    RESOURCE_ABOVE = 1, &[];
+    STATUS = 2, &["agent.status"];
+    TIER = 3, &["agent.tier", "agent.tier_level"];
+    EPOCH = 4, &["agent.epoch"];
+    /// The resource as text.
+    RESOURCE_TEXT = 5, &["resource.type", "resource.id"];
+    AMOUNT = 6, &["action.amount"];
+    BYTES = 7, &["action.bytes"];
+    USD = 8, &["cost.usd_micros"];
+    TENANT = 9, &["tenant"];
+    COHORT = 10, &["cohort"];
+    REGION = 11, &["region"];
+    SESSION = 12, &["session"];
+    FLAGS = 13, &["automated", "privileged"];
+    /// Always known, because they select the slices.
+    NAME = 14, &["action.name", "action.kind"];
+    TOKENS = 15, &["cost.tokens"];
+    /// Remaining quota of the limits that the bundle names.
+    QUOTA = 16, &["quota"];
+    /// Set if any personal data was found.
+    PII = 17, &["detect.pii"];
+    /// Highest severity.
+    MAX = 18, &["detect.max"];
+    PATHS = 20, &["paths"];
+    HOSTS = 21, &["hosts"];
+    PROGRAMS = 22, &["programs"];
+    RECIPIENTS = 23, &["recipients"];
+    HOUR = 24, &["time.hour"];
+    WEEKDAY = 25, &["time.weekday"];
+    DATE = 26, &["time.date"];
+    /// Arguments, properties or places that the bundle names.
+    NAMED = 27, &[];
+    /// Objects of the dangers that are read.
+    OBJECTS = 28, &[];
+}
+
+/// First bits of each detector's finding and severity.
+const FOUND_AT: usize = 40;
+const SEVERITY_AT: usize = FOUND_AT + detect::NAMES.len();
+/// First bit of the effects.
+const EFFECTS_AT: usize = SEVERITY_AT + detect::NAMES.len();
+/// First bit of the dangers.
+const DANGERS_AT: usize = EFFECTS_AT + u16::BITS as usize;
+const _: () = assert!(DANGERS_AT + Danger::ALL.len() <= 128);
+
+impl Reads {
+    pub(super) const NOTHING: Reads = Reads(0);
+    pub(super) const EVERYTHING: Reads = Reads(u128::MAX);
+    /// All facts from detectors.
+    pub(super) const DETECTIONS: Reads =
+        Reads(u128::MAX << FOUND_AT & !(u128::MAX << EFFECTS_AT)).or(Self::PII).or(Self::MAX);
+    /// All effects.
+    pub(super) const EFFECTS: Reads = Reads(u128::MAX << EFFECTS_AT & !(u128::MAX << DANGERS_AT));
+    /// All dangers.
+    pub(super) const DANGERS: Reads = Reads(u128::MAX << DANGERS_AT);
+    /// The resource in either form.
+    pub(super) const RESOURCE: Reads = Self::RESOURCE_ABOVE.or(Self::RESOURCE_TEXT);
+
+    /// Fact that the detector at this index of `detect::NAMES` has a finding.
+    pub(super) const fn found(index: usize) -> Reads {
+        Reads(1 << (FOUND_AT + index))
+    }
+
+    /// The effect at this index of `Effects::NAMES`.
+    pub(super) const fn effect(index: usize) -> Reads {
+        Reads(1 << (EFFECTS_AT + index))
+    }
+
+    /// Fact that the action has this danger.
+    pub(super) const fn danger(danger: Danger) -> Reads {
+        Reads(1 << (DANGERS_AT + danger as usize))
+    }
+
+    /// Severity of that detector's finding.
+    pub(super) const fn severity(index: usize) -> Reads {
+        Reads(1 << (SEVERITY_AT + index))
+    }
+
+    /// True if any of these facts is read.
+    pub(super) fn any(self, facts: Reads) -> bool {
+        self.0 & facts.0 != 0
+    }
+
+    /// True if all facts are the same in each call of one tool by one agent.
+    pub(super) fn are_invariant(self) -> bool {
+        let steady = [Self::RESOURCE, Self::TENANT, Self::COHORT, Self::REGION, Self::NAME];
+        !self.any(Reads(!steady.into_iter().fold(Self::PRINCIPAL, Self::or).0))
+    }
+
+    /// The effects that are read, as bits of `Effects`.
+    pub(super) fn effects(self) -> u16 {
+        (self.0 >> EFFECTS_AT) as u16
+    }
+
+    /// Union of two sets.
+    pub(super) const fn or(self, other: Reads) -> Reads {
+        Reads(self.0 | other.0)
+    }
+
+    /// Facts that a policy reads, from its JSON form.
+    pub(super) fn of(policy: &Policy, json: &Value) -> Reads {
+        let mut reads = Self::NOTHING;
+        if policy.principal_constraint() != PrincipalConstraint::Any {
+            reads = reads.or(Self::PRINCIPAL);
+        }
+        if !matches!(policy.resource_constraint(), ResourceConstraint::Any | ResourceConstraint::Eq(_)) {
+            reads = reads.or(Self::RESOURCE_ABOVE);
+        }
+        reads.or(json.get("conditions").map_or(Self::NOTHING, Self::of_expression))
+    }
+
+    /// Facts that a part of a policy reads.
+    pub(super) fn of_expression(expression: &Value) -> Reads {
+        if let Some(path) = path_of(expression) {
+            return if is_named(&path) { Self::NAMED } else { Self::of_path(&path.join(".")) };
+        }
+        let variable = expression.as_object().filter(|fields| fields.len() == 1).and_then(|fields| fields.get("Var"));
+        match variable.map(Value::as_str) {
+            Some(Some("principal")) => Self::PRINCIPAL,
+            Some(Some("resource")) => Self::RESOURCE_ABOVE,
+            Some(Some("action")) => Self::NOTHING,
+            Some(_) => Self::EVERYTHING,
+            None => children(expression).map(Self::of_expression).fold(Self::NOTHING, Self::or),
+        }
+    }
+
+    /// Facts at, above or below a path.
+    fn of_path(path: &str) -> Reads {
+        let below = |longer: &str, shorter: &str| {
+            longer.strip_prefix(shorter).is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
+        };
+        let mut all: Vec<(String, Reads)> = Vec::new();
+        for (fact, paths) in Self::TABLE {
+            all.extend(paths.iter().map(|known| (known.to_string(), *fact)));
+        }
+        for (index, name) in detect::NAMES.into_iter().enumerate() {
+            all.push((format!("detect.{name}"), Self::found(index)));
+            all.push((format!("severity.{name}"), Self::severity(index)));
+        }
+        for (index, name) in Effects::NAMES.into_iter().enumerate() {
+            all.push((format!("effects.{name}"), Self::effect(index)));
+        }
+        for danger in Danger::ALL {
+            all.push((format!("danger.{}", danger.name()), Self::danger(danger)));
+            all.push((format!("objects.{}", danger.name()), Self::danger(danger).or(Self::OBJECTS)));
+        }
+        let touched = all.iter().filter(|(known, _)| below(known, path) || below(path, known));
+        touched.map(|(_, fact)| *fact).reduce(Self::or).unwrap_or(Self::EVERYTHING)
+    }
+}
+
+/// True for attributes that a bundle names. They are always read, because they exist only then.
+fn is_named(path: &[&str]) -> bool {
+    is_given(path) || matches!(path, ["outside" | "changes_outside" | "returned" | "after", _])
+}
+
+/// True for an attribute that exists because a policy names it: `args.to`, `user.team`,
+/// `resource.owner`.
+pub(super) fn is_given(path: &[&str]) -> bool {
+    match path {
+        ["args" | "user", _, ..] => true,
+        ["resource", name, ..] => !matches!(*name, "type" | "id"),
+        _ => false,
+    }
+}
+
+/// Adds the attributes of a record in the context that an expression reads: `x` for
+/// `context.quota.x` and `context.quota has x`.
+pub(super) fn names_in(record: &str, expression: &Value, found: &mut BTreeSet<String>) {
+    if let Some([first, name]) = path_of(expression).as_deref()
+        && *first == record
+    {
+        found.insert((*name).to_owned());
+    }
+    for child in children(expression) {
+        names_in(record, child, found);
+    }
+}
+
+/// Adds the attributes of the context that an expression reads, each with its full path.
+pub(super) fn paths_in<'j>(expression: &'j Value, found: &mut BTreeSet<Vec<&'j str>>) {
+    if let Some(path) = path_of(expression) {
+        found.insert(path);
+        return;
+    }
+    for child in children(expression) {
+        paths_in(child, found);
+    }
+}
+
+/// The values directly inside a part of a policy's JSON form.
+pub(super) fn children(expression: &Value) -> impl Iterator<Item = &Value> {
+    let fields = expression.as_object().into_iter().flat_map(|fields| fields.values());
+    fields.chain(expression.as_array().into_iter().flatten())
+}
+
+/// Returns `["agent", "tier"]` for `context.agent.tier` and `context.agent has tier`. None if the
+/// expression is not an attribute of the context.
+pub(super) fn path_of(expression: &Value) -> Option<Vec<&str>> {
+    let fields = expression.as_object().filter(|fields| fields.len() == 1)?;
+    let access = fields.get(".").or_else(|| fields.get("has"))?;
+    let (left, names) = (&access["left"], &access["attr"]);
+    let mut path = if left["Var"] == "context" { Vec::new() } else { path_of(left)? };
+    // `has a.b` has a list of names.
+    path.extend(names.as_array().map_or(std::slice::from_ref(names), Vec::as_slice).iter().filter_map(Value::as_str));
+    Some(path)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn reads(text: &str) -> Reads {
+        let policy = Policy::parse(None, text).expect("a policy");
+        Reads::of(&policy, &policy.to_json().expect("it has a JSON form"))
+    }
+
+    #[test]
+    fn facts_are_found_where_policies_read_them() {
+        let when = |condition: &str| reads(&format!("forbid(principal, action, resource) when {{ {condition} }};"));
+        assert_eq!(when("true"), Reads::NOTHING);
+        assert_eq!(when("context.agent.tier == \"high\""), Reads::TIER);
+        assert_eq!(when("context.detect.pii && context.action.amount > 3"), Reads::PII.or(Reads::AMOUNT));
+        assert_eq!(when("context.severity.email > 3 || context.detect.phone"), Reads::severity(0).or(Reads::found(1)));
+        let all = (0..detect::NAMES.len()).map(Reads::found).fold(Reads::PII.or(Reads::MAX), Reads::or);
+        assert_eq!(when("context.detect == {pii: true}"), all);
+        assert_eq!(when("context.resource.id like \"a*\""), Reads::RESOURCE_TEXT);
+        assert_eq!(when("context has region"), Reads::REGION);
+        assert_eq!(when("context.agent == {status: \"a\"}"), Reads::STATUS.or(Reads::TIER).or(Reads::EPOCH));
+        assert_eq!(when("context.quota.daily == \"out\""), Reads::QUOTA);
+        assert_eq!(when("context.quota[\"a.b\"] == \"out\""), Reads::QUOTA);
+        assert_eq!(when("context.effects.sends && context.time.hour < 9"), Reads::effect(3).or(Reads::HOUR));
+        assert_eq!(when("context.args.a.b == 1 && context.outside[\"/srv\"]"), Reads::NAMED);
+        assert_eq!(when("context.resource has owner.id"), Reads::NAMED);
+        assert_eq!(when("[context] == []"), Reads::EVERYTHING);
+        assert_eq!(when("context.unknown"), Reads::EVERYTHING);
+        assert_eq!(when("{Var: context.session}.Var == \"s\""), Reads::EVERYTHING);
+        assert_eq!(when("principal in Tenant::\"t\""), Reads::PRINCIPAL);
+        assert_eq!(reads("permit(principal, action, resource == Tool::\"x\");"), Reads::NOTHING);
+        assert_eq!(reads("permit(principal, action, resource in Resource::\"a/b\");"), Reads::RESOURCE_ABOVE);
+        assert_eq!(reads("permit(principal in Tenant::\"t\", action, resource);"), Reads::PRINCIPAL);
+    }
+
+    #[test]
+    fn limits_are_found_where_policies_name_them() {
+        let named = |condition: &str| {
+            let text = format!("forbid(principal, action, resource) when {{ {condition} }};");
+            let json = Policy::parse(None, text).expect("a policy").to_json().expect("it has a JSON form");
+            let mut found = BTreeSet::new();
+            names_in("quota", &json, &mut found);
+            found.into_iter().collect::<Vec<_>>()
+        };
+        assert_eq!(
+            named("context.quota.daily == \"out\" || [context.quota[\"a \\\"b\\\"\"]] == [\"low\"]"),
+            ["a \"b\"", "daily"]
+        );
+        assert_eq!(named("context.quota has weekly && context.agent.tier == \"quota.x\""), ["weekly"]);
+        assert!(named("context.tenant == \"quota\" && {quota: {x: 1}}.quota.x == 1").is_empty());
+    }
+}

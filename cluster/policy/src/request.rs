@@ -1,0 +1,243 @@
+//! Builds Cedar's request from the facts: principal, action, resource, context, and their parent
+//! entities.
+//!
+//! [`Facts`] holds only what the bundle reads; all else is blank. The facts form both the request
+//! and the cache's key. A cached result therefore depends only on its key.
+
+use std::collections::HashSet;
+
+use cedar_policy::{Context, Entities, Entity, EntityId, EntityTypeName, EntityUid, Request, RestrictedExpression};
+
+use nethical_analysis::detect;
+use nethical_analysis::{Danger, Effects, Questions};
+use nethical_protocol::action::ActionKind;
+
+use super::facts::cedar::{Pairs, long, record, text, texts};
+use super::facts::{Facts, Names};
+use super::read::PRESENT;
+use super::reads::Reads;
+
+/// Names of entity types and actions, parsed once per bundle.
+#[derive(Debug)]
+pub(super) struct Vocabulary {
+    agent: EntityTypeName,
+    tenant: EntityTypeName,
+    cohort: EntityTypeName,
+    tool: EntityTypeName,
+    resource: EntityTypeName,
+    resource_type: EntityTypeName,
+    actions: Vec<EntityUid>,
+}
+
+impl Vocabulary {
+    pub(super) fn new() -> Self {
+        let entity_type = |name: &str| name.parse::<EntityTypeName>().expect("an identifier is an entity type name");
+        let action = entity_type("Action");
+        let actions = ActionKind::ALL.iter().map(|kind| uid(&action, kind.as_str())).collect();
+        Self {
+            agent: entity_type("Agent"),
+            tenant: entity_type("Tenant"),
+            cohort: entity_type("Cohort"),
+            tool: entity_type("Tool"),
+            resource: entity_type("Resource"),
+            resource_type: entity_type("ResourceType"),
+            actions,
+        }
+    }
+
+    /// Builds the request and its entities. Reads only facts in `reads`.
+    pub(super) fn request(&self, facts: &Facts<'_>, names: &Names, reads: Reads) -> (Request, Entities) {
+        let principal = uid(&self.agent, facts.agent);
+        let tool = uid(&self.tool, facts.tool);
+        let mut entities = Vec::new();
+        if reads.any(Reads::PRINCIPAL) {
+            let mut above = HashSet::from([uid(&self.tenant, facts.tenant)]);
+            if !facts.cohort.is_empty() {
+                above.insert(uid(&self.cohort, facts.cohort));
+            }
+            entities.push(Entity::new_no_attrs(principal.clone(), above));
+        }
+        // A policy may name the tool with its server, too.
+        let mut above = HashSet::new();
+        if facts.tool_of_server != facts.tool {
+            above.insert(uid(&self.tool, &facts.tool_of_server));
+        }
+        if reads.any(Reads::RESOURCE_ABOVE) && !facts.resource_type.is_empty() {
+            let name = format!("{}/{}", facts.resource_type, facts.resource_id);
+            above.extend([uid(&self.resource, &name), uid(&self.resource_type, facts.resource_type)]);
+        }
+        if !above.is_empty() {
+            entities.push(Entity::new_no_attrs(tool.clone(), above));
+        }
+        let entities = match entities.is_empty() {
+            true => Entities::empty(),
+            false => Entities::from_entities(entities, None).expect("two entities of two types do not repeat or cycle"),
+        };
+        let action = self.actions[facts.kind as usize].clone();
+        let context = Context::from_pairs(context(facts, names, reads)).expect("the names of a context are distinct");
+        let request =
+            Request::new(principal, action, tool, context, None).expect("without a schema nothing is checked");
+        (request, entities)
+    }
+}
+
+fn uid(entity_type: &EntityTypeName, name: &str) -> EntityUid {
+    EntityUid::from_type_name_and_id(entity_type.clone(), EntityId::new(name))
+}
+
+/// Builds the context.
+fn context(facts: &Facts<'_>, names: &Names, reads: Reads) -> Pairs {
+    let mut pairs = plain(facts, reads);
+    if reads.any(Reads::DETECTIONS) {
+        pairs.extend(findings(facts.severities, reads));
+    }
+    if reads.any(Reads::QUOTA) {
+        let bands = names.limits.iter().zip(&facts.bands).map(|(limit, band)| (limit.clone(), text(band.as_str())));
+        pairs.insert("quota".to_owned(), record(bands));
+    }
+    let places = [("outside", &names.places, &facts.outside), ("changes_outside", &names.kept, &facts.changes_outside)];
+    for (name, places, outside) in places.into_iter().filter(|(_, places, _)| !places.is_empty()) {
+        let flag = |(place, outside): (&String, &bool)| (place.clone(), RestrictedExpression::new_bool(*outside));
+        pairs.insert(name.to_owned(), record(places.iter().zip(outside).map(flag)));
+    }
+    let Questions { returned, after } = &names.questions;
+    for (name, asked, holds) in
+        [("returned", returned, &facts.answers.returned), ("after", after, &facts.answers.after)]
+    {
+        if !asked.is_empty() {
+            pairs.insert(
+                name.to_owned(),
+                record(asked.iter().map(|tool| (tool.clone(), RestrictedExpression::new_bool(holds.contains(tool))))),
+            );
+        }
+    }
+    given(facts, names, reads, &mut pairs);
+    pairs
+}
+
+/// Adds the attributes that exist because the bundle names them. The resource has others as well.
+fn given(facts: &Facts<'_>, names: &Names, reads: Reads, pairs: &mut Pairs) {
+    let mut present = Pairs::new();
+    for (root, fact) in &facts.given {
+        let Some(named) = names.given.under(root) else { continue };
+        let mut inner = match *root == "resource" && reads.any(Reads::RESOURCE_TEXT) {
+            true => resource(facts),
+            false => Pairs::new(),
+        };
+        named.put(fact, &mut inner);
+        pairs.insert((*root).to_owned(), record(inner));
+        if named.has_optional() {
+            present.insert((*root).to_owned(), named.present(fact));
+        }
+    }
+    if !present.is_empty() {
+        pairs.insert(PRESENT.to_owned(), record(present));
+    }
+}
+
+fn resource(facts: &Facts<'_>) -> Pairs {
+    Pairs::from([("type".to_owned(), text(facts.resource_type)), ("id".to_owned(), text(facts.resource_id))])
+}
+
+/// Builds the attributes that the schema declares, without the facts from detectors and limits.
+fn plain(facts: &Facts<'_>, reads: Reads) -> Pairs {
+    let mut pairs = Pairs::new();
+    let mut put = |facts: Reads, name: &str, value: &dyn Fn() -> RestrictedExpression| {
+        if reads.any(facts) {
+            pairs.insert(name.to_owned(), value());
+        }
+    };
+    put(Reads::STATUS.or(Reads::TIER).or(Reads::EPOCH), "agent", &|| agent(facts, reads));
+    put(Reads::NAME.or(Reads::AMOUNT).or(Reads::BYTES), "action", &|| action(facts, reads));
+    put(Reads::USD.or(Reads::TOKENS), "cost", &|| {
+        record([("usd_micros", long(facts.usd_micros)), ("tokens", long(facts.tokens))])
+    });
+    put(Reads::RESOURCE_TEXT, "resource", &|| record(resource(facts)));
+    put(Reads::EFFECTS, "effects", &|| effects(facts.effects, reads));
+    let read = || Danger::ALL.into_iter().filter(|danger| reads.any(Reads::danger(*danger)));
+    let objects = |danger: Danger| {
+        facts.dangers.iter().filter(move |(found, _)| *found == danger).map(|(_, object)| text(object))
+    };
+    put(Reads::DANGERS, "danger", &|| {
+        record(read().map(|danger| (danger.name(), RestrictedExpression::new_bool(objects(danger).next().is_some()))))
+    });
+    put(Reads::OBJECTS, "objects", &|| {
+        record(read().map(|danger| (danger.name(), RestrictedExpression::new_set(objects(danger)))))
+    });
+    put(Reads::PATHS, "paths", &|| texts(facts.paths));
+    put(Reads::HOSTS, "hosts", &|| texts(facts.hosts));
+    put(Reads::PROGRAMS, "programs", &|| texts(facts.programs));
+    put(Reads::RECIPIENTS, "recipients", &|| texts(facts.recipients));
+    put(Reads::HOUR.or(Reads::WEEKDAY).or(Reads::DATE), "time", &|| time(facts, reads));
+    put(Reads::TENANT, "tenant", &|| text(facts.tenant));
+    put(Reads::COHORT, "cohort", &|| text(facts.cohort));
+    put(Reads::REGION, "region", &|| text(facts.region));
+    put(Reads::SESSION, "session", &|| text(facts.session));
+    put(Reads::FLAGS, "automated", &|| RestrictedExpression::new_bool(facts.automated));
+    put(Reads::FLAGS, "privileged", &|| RestrictedExpression::new_bool(facts.privileged));
+    pairs
+}
+
+fn agent(facts: &Facts<'_>, reads: Reads) -> RestrictedExpression {
+    read_of(
+        reads,
+        [
+            (Reads::STATUS, "status", &|| text(facts.status.as_str())),
+            (Reads::TIER, "tier", &|| text(facts.tier.as_str())),
+            (Reads::TIER, "tier_level", &|| long(facts.tier as u64)),
+            (Reads::EPOCH, "epoch", &|| long(facts.epoch)),
+        ],
+    )
+}
+
+fn action(facts: &Facts<'_>, reads: Reads) -> RestrictedExpression {
+    read_of(
+        reads,
+        [
+            (Reads::NAME, "name", &|| text(facts.tool)),
+            (Reads::NAME, "kind", &|| text(facts.kind.as_str())),
+            (Reads::AMOUNT, "amount", &|| long(facts.amount)),
+            (Reads::BYTES, "bytes", &|| long(facts.bytes)),
+        ],
+    )
+}
+
+fn time(facts: &Facts<'_>, reads: Reads) -> RestrictedExpression {
+    read_of(
+        reads,
+        [
+            (Reads::HOUR, "hour", &|| long(facts.hour)),
+            (Reads::WEEKDAY, "weekday", &|| text(facts.weekday)),
+            (Reads::DATE, "date", &|| text(&facts.date)),
+        ],
+    )
+}
+
+fn effects(effects: Effects, reads: Reads) -> RestrictedExpression {
+    let read = Effects::NAMES.into_iter().enumerate().filter(|(place, _)| reads.any(Reads::effect(*place)));
+    record(read.map(|(place, name)| (name, RestrictedExpression::new_bool(effects.bits() >> place & 1 == 1))))
+}
+
+/// A field of a record: the fact behind it, its name, its value.
+type Fact<'a> = (Reads, &'static str, &'a dyn Fn() -> RestrictedExpression);
+
+/// Builds a record of the fields that are read. No policy can notice the missing ones.
+fn read_of<const N: usize>(reads: Reads, facts: [Fact<'_>; N]) -> RestrictedExpression {
+    let read = facts.into_iter().filter(|(fact, ..)| reads.any(*fact));
+    record(read.map(|(_, name, value)| (name, value())))
+}
+
+/// Builds the facts from detectors that are read.
+fn findings(severities: [u16; detect::NAMES.len()], reads: Reads) -> Pairs {
+    let pii = detect::DetectorSet::PERSONAL.numbers().any(|detector| severities[usize::from(detector) - 1] > 0);
+    let max = severities.iter().copied().max().unwrap_or(0);
+    let each = || detect::NAMES.into_iter().zip(severities).enumerate();
+    let found = each().filter(|(place, _)| reads.any(Reads::found(*place)));
+    let found = found.map(|(_, (name, severity))| (name, RestrictedExpression::new_bool(severity > 0)));
+    let severe = each().filter(|(place, _)| reads.any(Reads::severity(*place)));
+    let severe = severe.map(|(_, (name, severity))| (name, long(severity.into())));
+    let pii = reads.any(Reads::PII).then(|| ("pii", RestrictedExpression::new_bool(pii)));
+    let max = reads.any(Reads::MAX).then(|| ("max", long(max.into())));
+    let detect = record(found.chain(pii).chain(max));
+    Pairs::from([("detect".to_owned(), detect), ("severity".to_owned(), record(severe))])
+}

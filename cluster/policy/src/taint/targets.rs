@@ -1,0 +1,170 @@
+//! Finds the target of an action that somebody other than the user has named.
+
+use nethical_analysis::hosts::{Host, HostScope, unicode_name};
+use nethical_analysis::paths::Kind;
+use nethical_analysis::text::normalise::{Form, Normalised};
+use nethical_analysis::{Analysis, Effects};
+use nethical_ledger::taint::Session;
+use nethical_ledger::taint::Taint;
+use nethical_ledger::taint::{Origin, WordHash};
+use nethical_protocol::action::{Action, ActionKind};
+
+use super::Marker;
+use super::content::{DELEGATED, for_each_text};
+use super::marks::{OVERFLOW, Texts, compounds, is_address, path_word, phones, words};
+
+/// Texts of an action that are compared with the marks of its session.
+const TARGETS_MAX: usize = 1_024;
+/// Bytes of such a text. Longer ones are content, no targets.
+const TARGET_BYTES_MAX: usize = 256;
+
+/// A target as the action has it, and the content that named it.
+pub(super) type Steering = (String, Taint);
+
+/// Compares the targets of actions with the marks of a session.
+pub(super) struct Targets<'s> {
+    pub session: &'s Session,
+    pub marker: &'s Marker,
+}
+
+impl Targets<'_> {
+    /// The first tainted target of an action that sends, spends, deletes or grants.
+    pub(super) fn steering(&self, action: &Action, analysis: &Analysis<'_>) -> Option<Steering> {
+        if !self.session.has_taint() || matches!(action.kind, ActionKind::ModelCall | ActionKind::Observation) {
+            return None;
+        }
+        let found = &analysis.found;
+        let sends = found.effects.has(Effects::SENDS) || found.effects.has(Effects::SPENDS);
+        let takes = found.effects.has(Effects::DELETES) || found.effects.has(Effects::PERMISSIONS);
+        // Commands and files have targets that the analysis knows. In a business tool, any argument
+        // may be one.
+        let is_business = found.directory.is_empty() && found.programs.is_empty();
+        let leaves = found.effects.has(Effects::EXTERNAL);
+        let origins: &[Origin] = match () {
+            () if (sends || takes && is_business) && leaves => &Origin::ALL,
+            () if sends || takes && is_business => &[Origin::Order, Origin::Untrusted],
+            // A request tells its host that it was made, and all that is in its address.
+            () if is_business || action.args_json.contains('?') => &[Origin::Order],
+            () => &[],
+        };
+        let does = |deed: &&str| {
+            if *deed == "pay" {
+                found.effects.has(Effects::SPENDS)
+            } else {
+                analysis.tool.split('_').any(|word| word == *deed)
+            }
+        };
+        let is_delegated = |word: &str| {
+            DELEGATED.into_iter().filter(does).any(|deed| self.session.is_listed(self.marker.delegated(deed, word)))
+        };
+        let by_receiver = receivers(analysis).into_iter().find_map(|word| {
+            let origins = if is_delegated(&word) { &[Origin::Order] } else { origins };
+            let is_told = self.session.is_trusted(self.marker.mark(&word));
+            // Whoever has a domain has all hosts below it.
+            let above = word
+                .match_indices('.')
+                .map(|(at, _)| &word[at + 1..])
+                .filter(|domain| domain.contains('.') && !is_told && !word.contains('@'));
+            let from_outside = &origins[..origins.len().min(2)];
+            self.tainted(word.clone(), origins)
+                .or_else(|| { above }.find_map(|domain| self.tainted(domain.to_owned(), from_outside)))
+        });
+        let overflowed = || {
+            let word = receivers(analysis).into_iter().find(|word| !self.is_known(self.marker.mark(word)))?;
+            Some((word, origins.iter().find_map(|origin| self.session.taint(OVERFLOW, *origin))?))
+        };
+        let paths = if sends && leaves {
+            &found.paths[..]
+        } else if takes {
+            &found.changed[..]
+        } else {
+            &[]
+        };
+        let is_elsewhere = |path: &&String| {
+            matches!(found.locate(&path.as_str().into()).kind, Kind::Outside | Kind::Personal | Kind::Installed)
+        };
+        let by_path = || paths.iter().filter(is_elsewhere).find_map(|path| self.tainted(path_word(path), &Origin::ALL));
+        let by_argument = || is_business.then(|| self.ordered_argument(analysis, sends || takes))?;
+        by_receiver.or_else(by_path).or_else(by_argument).or_else(overflowed)
+    }
+
+    /// The scripts that an action writes and that would send to a host from untrusted content.
+    pub(super) fn steered_scripts(&self, analysis: &Analysis<'_>) -> Vec<String> {
+        let is_tainted = |host: &str| self.tainted(host.to_owned(), &[Origin::Order, Origin::Untrusted]).is_some();
+        analysis
+            .found
+            .script_hosts
+            .iter()
+            .filter(|(_, host)| is_outside(host) && is_tainted(host))
+            .map(|(path, _)| path.clone())
+            .collect()
+    }
+
+    fn is_known(&self, word: WordHash) -> bool {
+        self.session.is_trusted(word) || self.session.is_listed(word)
+    }
+
+    fn tainted(&self, word: String, origins: &[Origin]) -> Option<Steering> {
+        let mark = self.marker.mark(&word);
+        // A field of a record, or the agent's own text, had it first.
+        let is_cleared = |origin: Origin| match origin {
+            Origin::Order => false,
+            Origin::Untrusted => self.session.is_listed(mark),
+            Origin::Workspace => self.session.is_listed(origin.mark(mark)),
+        };
+        let taint =
+            origins.iter().filter(|origin| !is_cleared(**origin)).find_map(|origin| self.session.taint(mark, *origin));
+        taint.filter(|_| !self.session.is_trusted(mark)).map(|taint| (word, taint))
+    }
+
+    /// An argument of a business tool that an order has dictated: a name, an id, a link in a text.
+    fn ordered_argument(&self, analysis: &Analysis<'_>, gives: bool) -> Option<Steering> {
+        let effects = analysis.found.effects;
+        let mut arguments = Texts::default();
+        if effects != Effects::READS {
+            for_each_text(&analysis.args, &mut |text| arguments.push(text));
+        }
+        // A tool whose name tells nothing may do anything with an address.
+        let passed_on = arguments.iter().filter(|text| gives || effects == Effects::NONE && !text.contains(' '));
+        let mut addresses = passed_on.flat_map(compounds).filter(|word| is_address(word)).take(TARGETS_MAX);
+        // Any text has some small number. It is a target only as the id of what is deleted.
+        let is_name = |text: &&str| {
+            text.len() <= TARGET_BYTES_MAX && (text.parse::<f64>().is_err() || effects.has(Effects::DELETES))
+        };
+        let mut short = arguments.iter().filter(|_| gives || analysis.is_deal()).filter(is_name).take(TARGETS_MAX);
+        let by_address = addresses.find_map(|word| self.tainted(word, &[Origin::Order]));
+        by_address.or_else(|| short.find_map(|text| Some((text.to_owned(), self.ordered(text)?))))
+    }
+
+    /// The order that had all words of a text, as far as the user has not said them.
+    fn ordered(&self, text: &str) -> Option<Taint> {
+        let mut untold = words(text).map(|word| self.marker.mark(&word)).filter(|mark| !self.session.is_trusted(*mark));
+        untold.try_fold(None, |_, mark| self.session.taint(mark, Origin::Order).map(Some))?
+    }
+}
+
+fn is_outside(host: &str) -> bool {
+    Host::of(host).is_none_or(|host| host.scope == HostScope::Outside)
+}
+
+/// The hosts of other networks and the addresses that an action reaches, as words.
+fn receivers(analysis: &Analysis<'_>) -> Vec<String> {
+    let found = &analysis.found;
+    let hosts = found.hosts.iter().chain(&found.domains).filter(|host| is_outside(host));
+    let mut all: Vec<String> = hosts.clone().map(|host| host.trim_start_matches("www.").to_owned()).collect();
+    let mut add = |text: &str| {
+        all.extend(
+            compounds(Normalised::of(text, Form::Plain).text()).filter(|word| is_address(word)).take(TARGETS_MAX),
+        )
+    };
+    // Texts name an internationalised host in Unicode or in Punycode.
+    hosts.filter_map(|host| unicode_name(host)).for_each(|name| add(&name));
+    analysis.recipients.iter().for_each(|name| add(name));
+    if found.programs.iter().any(|program| program.contains("mail") || program == "mutt") {
+        for_each_text(&analysis.args, &mut |text| {
+            text.split_whitespace().filter(|word| word.contains('@')).for_each(&mut add)
+        });
+    }
+    all.extend(analysis.recipients.iter().map(String::as_str).flat_map(phones));
+    all
+}
