@@ -32,8 +32,16 @@ const _: () = assert!(
     "a released node has none of the simulator's probes: build it by itself, with `cargo build --release -p nethical`"
 );
 
+/// The parts of the program that the executable's build script provides.
+pub struct Build {
+    /// The files of the console and the documentation: URL paths, and contents in gzip. Empty if the
+    /// build had no Node.js.
+    pub console: &'static [(&'static str, &'static [u8])],
+}
+
 /// Runs the program.
-pub fn main() -> ExitCode {
+pub fn main(build: Build) -> ExitCode {
+    server::http::console::install(build.console);
     let cli = cli::Cli::from_arg_matches(&cli::definition().get_matches()).unwrap_or_else(|error| error.exit());
     let format = cli.format;
     match cli.run() {

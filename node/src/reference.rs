@@ -1,6 +1,6 @@
 //! Writes the pages in `docs/reference/` from the code, and compares the committed ones with it.
 //!
-//! `NETHICAL_WRITE=1 cargo test -p nethical reference` rewrites them.
+//! `NETHICAL_WRITE=1 cargo test -p nethical-node reference` rewrites them.
 #![allow(clippy::disallowed_methods, reason = "reads and writes this repository's own documents")]
 
 use std::path::Path;
@@ -18,7 +18,7 @@ fn compare(name: &str, text: &str) {
     let differs = committed.lines().zip(text.lines()).position(|(old, new)| old != new);
     assert!(
         committed == text,
-        "docs/reference/{name} is out of date from line {}: run NETHICAL_WRITE=1 cargo test -p nethical reference",
+        "docs/reference/{name} is out of date from line {}: run NETHICAL_WRITE=1 cargo test -p nethical-node reference",
         differs.unwrap_or_else(|| committed.lines().count().min(text.lines().count())) + 1
     );
 }

@@ -12,7 +12,7 @@ const COMMON_FROM: usize = 10;
 
 const HEAD: &str = "# Commands
 
-This page is made from the code: `NETHICAL_WRITE=1 cargo test -p nethical reference` writes it.
+This page is made from the code: `NETHICAL_WRITE=1 cargo test -p nethical-node reference` writes it.
 `nethical COMMAND --help` says the same on your machine. [Output for programs](../output.md) has the
 exit codes, the ways to write times, and what `-o json` prints.
 ";

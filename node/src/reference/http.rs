@@ -12,7 +12,7 @@ use crate::server::http::{openapi, routes};
 
 const HEAD: &str = "# HTTP reference
 
-This page is made from the code: `NETHICAL_WRITE=1 cargo test -p nethical reference` writes it. Each
+This page is made from the code: `NETHICAL_WRITE=1 cargo test -p nethical-node reference` writes it. Each
 node serves the same as OpenAPI 3.1 at `/openapi.json`; [openapi.json](openapi.json) is a copy.
 
 - A route's **access** is the verb that a caller's role must have; [Callers](#callers) lists them.

@@ -9,7 +9,7 @@ mod answer;
 mod audit;
 mod authentication;
 mod call;
-mod console;
+pub mod console;
 mod cookies;
 mod decide;
 mod described;

@@ -64,7 +64,7 @@ pub fn package_name(manifest: &str) -> String {
     manifest["package"]["name"].as_str().expect("a name").to_owned()
 }
 
-/// Packages are listed without their prefix. The package `nethical` is listed as `node`.
+/// Packages are listed without their prefix.
 fn real_edges(manifests: &[(String, String)]) -> Edges {
     let of = |text: &str| {
         let manifest: toml::Table = text.parse().expect("a manifest");
@@ -72,7 +72,7 @@ fn real_edges(manifests: &[(String, String)]) -> Edges {
         let names = tables.into_iter().flatten().filter_map(|table| table.as_table()).flat_map(|table| table.keys());
         names.filter_map(|name| name.strip_prefix("nethical-")).map(str::to_owned).collect()
     };
-    let name = |text: &str| package_name(text).strip_prefix("nethical-").unwrap_or("node").to_owned();
+    let name = |text: &str| package_name(text).trim_start_matches("nethical-").to_owned();
     manifests.iter().map(|(_, text)| (name(text), of(text))).collect()
 }
 
@@ -108,7 +108,7 @@ fn an_edge_that_only_one_side_knows_is_told() {
     let good = [
         ("protocol".to_owned(), manifest("nethical-protocol", &["serde"])),
         ("any/directory".to_owned(), manifest("nethical-audit", &["nethical-protocol"])),
-        ("node".to_owned(), manifest("nethical", &["nethical-protocol", "nethical-audit"])),
+        ("node".to_owned(), manifest("nethical-node", &["nethical-protocol", "nethical-audit"])),
     ];
     assert_eq!(differences(book, &good), Vec::<String>::new());
     let mut upward = good.clone();
@@ -118,7 +118,7 @@ fn an_edge_that_only_one_side_knows_is_told() {
     hidden[0].1.push_str("[dev-dependencies]\nnethical-audit.workspace = true\n");
     assert_eq!(differences(book, &hidden).len(), 1, "tests reach no further than the code");
     let mut unused = good.clone();
-    unused[2].1 = manifest("nethical", &["nethical-protocol"]);
+    unused[2].1 = manifest("nethical-node", &["nethical-protocol"]);
     assert_eq!(differences(book, &unused).len(), 1);
     assert_eq!(differences(book, &good[..2]).len(), 1, "a crate that is gone");
     assert!(!differences("", &good).is_empty());

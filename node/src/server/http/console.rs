@@ -2,6 +2,7 @@
 //! through the API.
 
 use std::io::Read;
+use std::sync::OnceLock;
 
 use flate2::read::GzDecoder;
 
@@ -34,16 +35,32 @@ const SECTIONS: [&str; 14] = [
     "spend",
 ];
 
-/// Paths and contents in gzip, from `build.rs`. Empty if the build had no Node.js.
-static FILES: &[(&str, &[u8])] = include!(concat!(env!("OUT_DIR"), "/console.rs"));
+/// URL paths, and contents in gzip.
+type Files = &'static [(&'static str, &'static [u8])];
 
-const MISSING: &str = "This binary was built without its console: install Node.js 20.19 or later, run \
-    `cargo clean --release -p nethical`, and build it again.\n";
+static FILES: OnceLock<Files> = OnceLock::new();
+
+const MISSING: &str =
+    "This binary was built without its console. Install Node.js 20.19 or later, and build it again.\n";
 
 /// Allows this node's own scripts and styles, and no markup that is made from text.
 const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
     connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; \
     require-trusted-types-for 'script'; trusted-types 'none'";
+
+/// Sets the files that this process serves. Only the first call has an effect.
+pub fn install(files: Files) {
+    FILES.get_or_init(|| files);
+}
+
+/// True if this binary has the console.
+pub fn is_available() -> bool {
+    !files().is_empty()
+}
+
+fn files() -> Files {
+    FILES.get().copied().unwrap_or_default()
+}
 
 /// Returns the paths for the router.
 pub fn paths() -> impl Iterator<Item = String> {
@@ -58,7 +75,7 @@ pub async fn serve(call: Call) -> Handled {
     if authentication::is_proxied(&call.headers) {
         return Err(missing());
     }
-    if FILES.is_empty() {
+    if !is_available() {
         return Ok(Reply::text("text/plain; charset=utf-8", MISSING));
     }
     let path = match asked {
@@ -66,7 +83,7 @@ pub async fn serve(call: Call) -> Handled {
         _ if asked.starts_with("/assets/") || asked.starts_with("/docs/") => asked,
         _ => "/index.html",
     };
-    let (_, gzip) = FILES.iter().find(|(known, _)| *known == path).ok_or_else(missing)?;
+    let (_, gzip) = files().iter().find(|(known, _)| *known == path).ok_or_else(missing)?;
     let reply = if call.header("accept-encoding").is_some_and(|codings| codings.contains("gzip")) {
         Reply::text(media_type(path), *gzip).header("content-encoding", "gzip")
     } else {

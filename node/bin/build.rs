@@ -1,4 +1,4 @@
-//! Builds the console in `console/` with npm, and writes the table of its files that the binary embeds.
+//! Builds the console in `node/console` with npm, and writes the table of its files that the binary embeds.
 //!
 //! All of it happens in `OUT_DIR`. If it cannot be done, the table is empty and the build warns, or
 //! fails where `NETHICAL_REQUIRE_CONSOLE` is set.
@@ -33,7 +33,7 @@ const SOURCES: [&str; 12] = [
 ];
 
 fn main() -> Result<()> {
-    SOURCES.iter().for_each(|source| println!("cargo::rerun-if-changed=../{source}"));
+    SOURCES.iter().for_each(|source| println!("cargo::rerun-if-changed=../../{source}"));
     println!("cargo::rerun-if-env-changed=NETHICAL_REQUIRE_CONSOLE");
     let out = PathBuf::from(env::var("OUT_DIR")?);
     let mut table = String::new();
@@ -54,7 +54,7 @@ fn main() -> Result<()> {
 fn build(tree: &Path) -> Result<PathBuf> {
     let console = tree.join("node/console");
     for source in SOURCES {
-        copy(&Path::new("..").join(source), &tree.join(source))?;
+        copy(&Path::new("../..").join(source), &tree.join(source))?;
     }
     let (lock, installed) = (fs::read(console.join("package-lock.json"))?, console.join("node_modules/.installed"));
     if fs::read(&installed).ok().as_ref() != Some(&lock) {

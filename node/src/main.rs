@@ -1,7 +1,0 @@
-//! The `nethical` binary.
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
-
-fn main() -> std::process::ExitCode {
-    nethical::main()
-}
