@@ -29,7 +29,7 @@ mod undrain;
 
 const _: () = assert!(
     !nethical_protocol::probe::ENABLED || cfg!(debug_assertions),
-    "a released node has none of the simulator's probes: build it by itself, with `cargo build --release -p nethical`"
+    "an optimised node must not have the simulator's probes: build it without the feature `probes`"
 );
 
 /// The parts of the program that the executable's build script provides.

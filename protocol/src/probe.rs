@@ -1,10 +1,10 @@
 //! Probes for the simulator. At these points of production code it can observe, inject faults and
 //! activate planted bugs.
 //!
-//! The simulator turns on the feature `probes`, for itself and for the tests that are built beside
-//! it. Without the feature, every function here is a constant and the compiler removes the call.
-//! With it, calls go to the probes that the thread has [`installed`](install). A release build of a
-//! node refuses the feature. Probes decide nothing in production.
+//! Probes are compiled into the `dev` profile, so that the node, the tests and the simulator share one
+//! build. An optimised simulator needs the feature `probes`. In all other builds, every function here
+//! is a constant and the compiler removes the call. With probes, calls go to those that the thread has
+//! [`installed`](install), and only the simulator installs any.
 //!
 //! The names of planted bugs, observations, constants and counted events are listed in
 //! `sim/src/catalog.rs`.
@@ -13,8 +13,8 @@ use std::cell::RefCell;
 use std::fmt;
 use std::rc::Rc;
 
-/// True in builds with the simulator. False in a released node.
-pub const ENABLED: bool = cfg!(feature = "probes");
+/// True in the `dev` profile and with the feature `probes`. False in an optimised node.
+pub const ENABLED: bool = cfg!(any(debug_assertions, feature = "probes"));
 
 /// Answer of the simulator at a point of the code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -49,8 +49,7 @@ thread_local! {
     static PROBES: RefCell<Option<Rc<dyn Probes>>> = const { RefCell::new(None) };
 }
 
-/// Sets the probes of this thread. `None` removes them.
-#[cfg(feature = "probes")]
+/// Sets the probes of this thread. `None` removes them. They are called only if [`ENABLED`] is true.
 pub fn install(probes: Option<Rc<dyn Probes>>) {
     PROBES.with(|held| *held.borrow_mut() = probes);
 }

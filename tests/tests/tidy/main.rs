@@ -7,6 +7,7 @@
 mod cycles;
 mod documents;
 mod edges;
+mod features;
 mod ignored;
 mod modules;
 mod purity;
@@ -95,6 +96,12 @@ fn crates_use_each_other_as_the_architecture_says() {
     let manifests = edges::manifests();
     assert!(manifests.len() >= 9, "only {} crates were found: the walk is broken", manifests.len());
     expect_none(edges::differences(&read("ARCHITECTURE.md"), &manifests));
+}
+
+#[test]
+fn every_package_resolves_the_same_features() {
+    let packages: Vec<String> = edges::manifests().iter().map(|(_, manifest)| edges::package_name(manifest)).collect();
+    expect_none(features::differences(&packages));
 }
 
 #[test]

@@ -1,0 +1,3 @@
+//! An empty build script, without which Cargo ignores the build dependencies.
+
+fn main() {}

@@ -1,0 +1,29 @@
+//! Checks that `cargo build` and `cargo test -p X` use the same features of dependencies as
+//! `cargo test --workspace`. Otherwise each of them compiles its own variant of many crates.
+
+use std::collections::BTreeSet;
+use std::process::Command;
+
+use crate::tree::ROOT;
+
+/// Returns the dependencies of a selection of packages, each with its features.
+fn resolved(selection: &[&str]) -> BTreeSet<String> {
+    let mut cargo = Command::new(env!("CARGO"));
+    cargo.args(["tree", "--locked", "--prefix=none", "--format={p} [{f}]"]).args(selection).current_dir(ROOT);
+    let output = cargo.output().expect("cargo runs");
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8_lossy(&output.stdout).lines().map(|line| line.trim_end_matches(" (*)").to_owned()).collect()
+}
+
+/// Finds dependencies whose features differ from those of the whole workspace.
+pub fn differences(packages: &[String]) -> Vec<String> {
+    let workspace = resolved(&["--workspace"]);
+    let selections = packages.iter().map(|package| format!("--package={package}"));
+    let mut complaints = Vec::new();
+    for selection in selections.chain(["--edges=no-dev".to_owned()]) {
+        for dependency in resolved(&[&selection]).difference(&workspace) {
+            complaints.push(format!("{selection} needs another variant of {dependency}; run `cargo hakari generate`"));
+        }
+    }
+    complaints
+}
