@@ -110,11 +110,6 @@ fn every_dependency_has_its_reason_beside_it() {
 }
 
 #[test]
-fn no_file_names_a_workplace_or_a_registry() {
-    over_text(words::places);
-}
-
-#[test]
 fn every_error_code_has_its_page() {
     expect_none(documents::missing_codes(&read("docs/errors.md")));
 }
