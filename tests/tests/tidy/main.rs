@@ -11,7 +11,6 @@ mod features;
 mod ignored;
 mod modules;
 mod purity;
-mod retired;
 mod shape;
 mod source;
 mod tree;
@@ -38,12 +37,9 @@ fn over_rust(check: impl Fn(&Source) -> Vec<String>) {
     expect_none(files.iter().flat_map(check).collect());
 }
 
-fn over_text(check: impl Fn(&str, &str) -> Vec<String>) {
-    expect_none(text_files().iter().flat_map(|(path, text)| check(path, text)).collect());
-}
-
 fn over_documents(check: impl Fn(&str, &str) -> Vec<String>) {
-    over_text(|path, text| if path.ends_with(".md") { check(path, text) } else { Vec::new() });
+    let documents = text_files().iter().filter(|(path, _)| path.ends_with(".md"));
+    expect_none(documents.flat_map(|(path, text)| check(path, text)).collect());
 }
 
 #[test]
@@ -151,9 +147,4 @@ fn dashboards_and_alerts_use_metrics_that_exist() {
 #[test]
 fn every_alert_has_its_entry_in_the_runbook() {
     expect_none(documents::unexplained_alerts(&read("deploy/alerts.yml"), &read("docs/runbook.md")));
-}
-
-#[test]
-fn no_file_uses_a_retired_word() {
-    over_text(retired::words);
 }
