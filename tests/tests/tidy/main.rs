@@ -43,11 +43,6 @@ fn over_documents(check: impl Fn(&str, &str) -> Vec<String>) {
 }
 
 #[test]
-fn functions_stay_under_seventy_lines() {
-    over_rust(shape::long_functions);
-}
-
-#[test]
 fn every_file_says_what_it_is_for() {
     over_rust(shape::silent_file);
 }

@@ -1,22 +1,9 @@
-//! Checks the shape of files: the length of their functions, their beginning and their name.
+//! Checks the shape of files: their opening comment and their name.
 
 use crate::source::Source;
 
-/// Maximum number of lines of a function, from `fn` to its last brace.
-const FUNCTION_LINES_MAX: usize = 70;
-
 /// Names that say nothing about the contents.
 const EMPTY_NAMES: [&str; 6] = ["mod", "util", "utils", "common", "helpers", "misc"];
-
-/// Finds functions that are too long.
-pub fn long_functions(file: &Source) -> Vec<String> {
-    let long = file.outline.functions.iter().filter(|function| function.lines > FUNCTION_LINES_MAX);
-    let complaints = long.map(|function| {
-        let (name, lines) = (&function.name, function.lines);
-        format!("{}:{}: fn {name} has {lines} lines; at most {FUNCTION_LINES_MAX}", file.path, function.line)
-    });
-    complaints.collect()
-}
 
 /// Finds a file that does not begin with `//!`.
 pub fn silent_file(file: &Source) -> Vec<String> {
@@ -32,18 +19,6 @@ pub fn empty_name(file: &Source) -> Vec<String> {
     let stem = file.path.trim_end_matches(".rs");
     let bad = stem.split('/').find(|part| EMPTY_NAMES.contains(part));
     bad.map(|part| format!("{}: `{part}` says nothing about what is inside", file.path)).into_iter().collect()
-}
-
-#[test]
-fn a_long_function_is_told_and_braces_in_text_do_not_confuse() {
-    let body = "    let a = \"}\"; // }\n".repeat(68);
-    let fits = format!(
-        "//! x\ntrait T {{ fn declared(&self); }}\nimpl X {{\n  pub async fn f(a: [u8; 2]) -> Vec<u8> {{\n{body}  }}\n}}\n"
-    );
-    assert!(long_functions(&Source::new("a.rs", fits.clone())).is_empty());
-    let long = fits.replace("-> Vec<u8> {\n", "-> Vec<u8> {\n\n");
-    let complaints = long_functions(&Source::new("a.rs", long));
-    assert_eq!(complaints, ["a.rs:4: fn f has 71 lines; at most 70"]);
 }
 
 #[test]

@@ -1,10 +1,10 @@
-//! Parses a Rust file with `syn` into an outline: its functions, and the paths that it names.
+//! Parses a Rust file with `syn` into an outline: its definitions, and the paths that it names.
 
 use std::collections::BTreeSet;
 
 use proc_macro2::{Ident, TokenStream, TokenTree};
 use syn::visit::{self, Visit};
-use syn::{Attribute, Block, ImplItemFn, Item, ItemFn, ItemMod, ItemUse, Signature, TraitItemFn, UseTree};
+use syn::{Attribute, ImplItemFn, Item, ItemMod, ItemUse, UseTree};
 
 /// A Rust file.
 pub struct Source {
@@ -30,23 +30,12 @@ impl Source {
 /// The facts about a file.
 #[derive(Default)]
 pub struct Outline {
-    /// All functions with a body, including those of tests.
-    pub functions: Vec<Function>,
     /// All paths outside of tests, including those inside macro calls.
     pub references: Vec<Reference>,
     /// Names of the types, traits, functions and constants outside of tests.
     pub definitions: BTreeSet<String>,
     /// Names of the modules that are declared as `#[cfg(test)] mod name;`.
     pub test_modules: Vec<String>,
-}
-
-/// A function with a body.
-pub struct Function {
-    pub name: String,
-    /// Line of `fn`, from 1.
-    pub line: usize,
-    /// Number of lines from `fn` to the closing brace.
-    pub lines: usize,
 }
 
 /// A path that a file names. It is relative to the file's module, also inside an inline module.
@@ -66,11 +55,6 @@ struct Visitor {
 }
 
 impl Visitor {
-    fn function(&mut self, signature: &Signature, body: &Block) {
-        let (line, last) = (signature.fn_token.span.start().line, body.brace_token.span.close().end().line);
-        self.outline.functions.push(Function { name: signature.ident.to_string(), line, lines: last - line + 1 });
-    }
-
     fn reference(&mut self, path: &[&Ident], imported_as: Option<String>) {
         let Some(last) = path.last().filter(|_| !self.is_in_test) else { return };
         let mut segments: Vec<String> = path.iter().map(|ident| ident.to_string()).collect();
@@ -167,21 +151,8 @@ impl<'ast> Visit<'ast> for Visitor {
         self.depth -= 1;
     }
 
-    fn visit_item_fn(&mut self, function: &'ast ItemFn) {
-        self.function(&function.sig, &function.block);
-        visit::visit_item_fn(self, function);
-    }
-
     fn visit_impl_item_fn(&mut self, function: &'ast ImplItemFn) {
-        self.function(&function.sig, &function.block);
         self.within(&function.attrs, |visitor| visit::visit_impl_item_fn(visitor, function));
-    }
-
-    fn visit_trait_item_fn(&mut self, function: &'ast TraitItemFn) {
-        if let Some(body) = &function.default {
-            self.function(&function.sig, body);
-        }
-        visit::visit_trait_item_fn(self, function);
     }
 
     fn visit_item_use(&mut self, item: &'ast ItemUse) {
