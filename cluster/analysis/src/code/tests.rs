@@ -109,12 +109,35 @@ fn everyday_code_passes() {
 
 #[test]
 fn work_is_bounded() {
-    for piece in ["(", "[", "a.", "a(", "-", "x=x+x;", "f'{f(", "eval('", "'a'+", "`${", "{a:", "a.a().", "for x in "] {
-        danger("python", &piece.repeat(60_000 / piece.len()));
-        danger("javascript", &piece.repeat(60_000 / piece.len()));
+    let is_incomplete = |language: &str, code: &str| {
+        let mut found = Footprint::default();
+        read(code, language, 0, &mut found);
+        found.is_incomplete
+    };
+
+    // The last piece exhausts the work budget. The others exceed the nesting limit.
+    for piece in ["(", "[", "a(", "-", "f'{f(", "eval('", "`${", "{a:", "x=x+x;"] {
+        for language in ["python", "javascript"] {
+            assert!(is_incomplete(language, &piece.repeat(60_000 / piece.len())), "{language}: {piece}");
+        }
     }
+
+    // Each use of a long value is charged to the budget.
     let doubled = format!("x = 'rm -rf /srv/x '\n{}", "x = x + x\n".repeat(50));
-    danger("python", &(doubled + &"os.system(x)\n".repeat(4_000)));
+    assert!(!is_incomplete("python", &doubled));
+    assert!(is_incomplete("python", &(doubled + &"os.system(x)\n".repeat(4_000))));
+}
+
+#[test]
+fn a_long_expression_does_not_hide_the_next_statement() {
+    for (language, deletion) in
+        [("python", "__import__('shutil').rmtree('/srv/x')"), ("javascript", "require('fs').rmSync('/srv/x')")]
+    {
+        for piece in ["a.", "'a'+", "a.a().", "for x in "] {
+            let code = format!("{}\n\n{deletion}", piece.repeat(60_000 / piece.len()));
+            assert!(danger(language, &code) > 0, "{language}: {piece}");
+        }
+    }
 }
 
 proptest! {

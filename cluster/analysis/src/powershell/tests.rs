@@ -3,7 +3,7 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::Danger;
+use crate::{Danger, Effects};
 
 fn seen(script: &str) -> Footprint {
     let mut found = Footprint::default();
@@ -79,9 +79,16 @@ fn everyday_scripts_pass() {
 
 #[test]
 fn work_is_bounded() {
+    // The parser stops at its limit on depth or on nodes, and reports the script as unread.
     for piece in ["(", "{", "$a.b", "\"$(", "[a]", "-", "a|", "$a=", "$a=$a+$a;", "@{a=", "a`b", "1+", "a,"] {
-        seen(&format!("$a='x';{}", piece.repeat(60_000 / piece.len())));
+        let found = seen(&format!("$a='x';{}", piece.repeat(60_000 / piece.len())));
+        assert!(found.effects.has(Effects::UNREAD), "{piece}");
     }
+
+    // A short script whose value grows exponentially is parsed, and then exhausts the work budget.
+    let growing = |steps: usize| seen(&format!("$a='x';{}", "$a=$a+$a;".repeat(steps)));
+    assert!(!growing(3).effects.has(Effects::UNREAD));
+    assert!(growing(20).is_incomplete);
 }
 
 proptest! {
