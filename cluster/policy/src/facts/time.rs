@@ -72,9 +72,7 @@ mod tests {
         assert_eq!(parts_of(LocalTime::default()), ("1970-01-01".into(), "thursday", 0));
         assert_eq!(LocalTime::from_text("2026-07-01T22:30"), Some(LocalTime::at(summer, "UTC")));
         assert!(is_zone("Asia/Tokyo") && !is_zone("Tokyo") && !is_zone(""));
-        assert_eq!(
-            parts_of(LocalTime::at(u64::MAX, "Asia/Tokyo")).1,
-            parts_of(LocalTime::at(u64::MAX, "Asia/Tokyo")).1
-        );
+        // The latest possible time is 2554-07-21T23:34:33Z.
+        assert_eq!(parts_of(LocalTime::at(u64::MAX, "Asia/Tokyo")), ("2554-07-22".into(), "monday", 8));
     }
 }
