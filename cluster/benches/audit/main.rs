@@ -22,7 +22,7 @@ mod text;
 mod traffic;
 mod write;
 
-use made_up::Prose;
+use made_up::{CORPUS, Prose};
 use traffic::Traffic;
 use write::{PARTS, Written};
 
@@ -52,7 +52,7 @@ fn look_for_space(directory: &Path, records: u64) {
 
 /// Writes all logs, two at a time. Returns the traffic of the first.
 fn write_all(directory: &Path, records: u64) -> (Traffic, Written) {
-    let prose = Prose::of(&["docs/behaviour.md", "docs/detect.md", "docs/correlation.md", "sim/README.md"]);
+    let prose = Prose::of(CORPUS);
     let (done, begun) = (AtomicU64::new(0), Instant::now());
     let tick = || {
         let done = done.fetch_add(1, Ordering::Relaxed) + 1;

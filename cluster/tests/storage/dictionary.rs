@@ -16,7 +16,7 @@ use nethical_audit::leaf::{DecisionLeaf, LeafEvent, LeafV1, QuotaLeaf};
 use nethical_audit::segment::{SegmentMeta, SegmentSeal, WarmWriter};
 use nethical_protocol::ids::{GroupId, KeyedId, LogId};
 
-use crate::made_up::Prose;
+use crate::made_up::{CORPUS, Prose};
 
 /// Size of a dictionary. This is zstd's own default.
 const DICTIONARY_BYTES: usize = 112 * 1024;
@@ -32,7 +32,10 @@ fn bodies(prose: &Prose, seed: u64, count: usize) -> Vec<Vec<u8>> {
 #[ignore = "needs NETHICAL_DICTIONARY: the file to write"]
 fn a_dictionary_is_trained_where_one_is_asked_for() {
     let path = std::env::var_os("NETHICAL_DICTIONARY").expect("NETHICAL_DICTIONARY names the file to write");
-    let prose = Prose::of(&["README.md", "ARCHITECTURE.md", "CONTRIBUTING.md", "docs/errors.md", "docs/policy.md"]);
+    let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+    let documents = ["README.md", "ARCHITECTURE.md", "CONTRIBUTING.md", "docs/errors.md", "docs/policy.md"];
+    let texts = documents.map(|document| std::fs::read_to_string(root.join(document)).expect("a document"));
+    let prose = Prose::of(&texts.join("\n"));
     let dictionary = zstd::dict::from_samples(&bodies(&prose, 1, 8_000), DICTIONARY_BYTES).expect("it trains");
     assert_eq!(dictionary.len(), DICTIONARY_BYTES);
     std::fs::write(path, &dictionary).expect("written");
@@ -41,7 +44,7 @@ fn a_dictionary_is_trained_where_one_is_asked_for() {
 #[test]
 fn bodies_of_actions_that_it_was_not_trained_on_take_less_than_half() {
     assert_eq!(DICTIONARY_1.len(), DICTIONARY_BYTES);
-    let prose = Prose::of(&["docs/behaviour.md", "docs/detect.md", "docs/correlation.md", "sim/README.md"]);
+    let prose = Prose::of(CORPUS);
     let (keys, bodies) = (BodyKeys::new(&[7; 32], None), bodies(&prose, 2, 2_000));
     let (mut raw, mut stored) = (0, 0);
     for (number, body) in bodies.iter().enumerate() {

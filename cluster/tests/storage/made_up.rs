@@ -1,9 +1,8 @@
-//! Generates actions for tests and benchmarks. Texts are drawn word by word from this project's
-//! documents, so that none repeats and none contains personal data. For load on a cluster, use
+//! Generates actions for tests and benchmarks. Texts are drawn word by word from a corpus (a Markov
+//! chain), so that none repeats and none contains personal data. For load on a cluster, use
 //! `nethical load`, which has its own generator.
 
 use std::collections::BTreeMap;
-use std::path::Path;
 
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
@@ -14,6 +13,10 @@ use nethical_audit_store::body::{BodyV1, PolicyFactsV1};
 use nethical_ledger::command::EvaluationV1;
 use nethical_protocol::action::{Action, ActionKind, Cost};
 use nethical_protocol::control::Redaction;
+
+/// Frozen excerpts of documents that the body dictionary was not trained on. Do not update them:
+/// the thresholds of the compression tests depend on this text.
+pub const CORPUS: &str = include_str!("corpus.txt");
 
 /// Tools with the names of their arguments.
 const TOOLS: [(&str, ActionKind, &[&str]); 12] = [
@@ -31,29 +34,28 @@ const TOOLS: [(&str, ActionKind, &[&str]); 12] = [
     ("think", ActionKind::ToolCall, &["thought"]),
 ];
 
-/// Word sequences of some documents.
+/// Word sequences of a corpus.
 pub struct Prose {
     /// All distinct words.
     words: Vec<String>,
-    /// Text of the documents, as numbers of words.
+    /// Text of the corpus, as numbers of words.
     text: Vec<u32>,
     /// Possible next words for each word, by number.
     after: Vec<Vec<u32>>,
 }
 
 impl Prose {
-    /// Reads documents of this project by their paths.
-    pub fn of(documents: &[&str]) -> Self {
-        let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the workspace");
+    /// Learns which words follow each other in a corpus.
+    pub fn of(corpus: &str) -> Self {
         let mut prose = Self { words: Vec::new(), text: Vec::new(), after: Vec::new() };
         let mut numbers = BTreeMap::new();
-        for document in documents {
-            let text = std::fs::read_to_string(root.join(document)).expect("a document of this project");
-            let words = text.split_whitespace().filter(|word| word.len() < 24);
-            let read: Vec<u32> = words.map(|word| prose.number(&mut numbers, word)).collect();
-            read.windows(2).for_each(|pair| prose.after[pair[0] as usize].push(pair[1]));
-            prose.text.extend(read);
+
+        let words = corpus.split_whitespace().filter(|word| word.len() < 24);
+        let text: Vec<u32> = words.map(|word| prose.number(&mut numbers, word)).collect();
+        for pair in text.windows(2) {
+            prose.after[pair[0] as usize].push(pair[1]);
         }
+        prose.text = text;
         prose
     }
 
@@ -66,7 +68,7 @@ impl Prose {
     }
 
     /// Generates a text with this number of words. One word in six jumps to another place, so that
-    /// no text equals the document.
+    /// no text equals the corpus.
     fn text(&self, rng: &mut StdRng, words: usize) -> String {
         let mut at = *self.text.choose(rng).expect("words");
         let mut text = self.words[at as usize].clone();

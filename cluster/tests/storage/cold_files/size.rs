@@ -10,11 +10,11 @@ use nethical_audit_store::cold::file::{Body, Record};
 
 use super::traffic::Traffic;
 use super::{decoded, encoded, footer_of};
-use crate::made_up::Prose;
+use crate::made_up::{CORPUS, Prose};
 
 /// Generates decisions with decrypted bodies, like the benchmark of the audit trail.
 pub fn traffic(count: u64) -> Vec<Record> {
-    let prose = Prose::of(&["docs/behaviour.md", "docs/detect.md", "docs/correlation.md", "sim/README.md"]);
+    let prose = Prose::of(CORPUS);
     let (mut traffic, mut rng) = (Traffic::new(2), StdRng::seed_from_u64(2));
     let record = |index| {
         let plaintext = prose.body(&mut rng);
