@@ -5,17 +5,13 @@ use bytes::Bytes;
 
 use nethical_audit_store::cold::file::{self, ColdError, Footer, Record, Tail};
 
-#[path = "../../benches/audit/traffic.rs"]
-#[allow(dead_code, reason = "the bench asks for more of it")]
-mod traffic;
+use crate::samples::KEY;
 
 mod damage;
 mod duckdb;
 mod records;
 mod roundtrip;
 mod size;
-
-const KEY: [u8; 32] = [7; 32];
 
 /// Encodes a file with records from this leaf on.
 fn encoded(first_index: u64, records: &[Record]) -> Bytes {

@@ -4,3 +4,4 @@
 mod cold_files;
 mod dictionary;
 mod made_up;
+mod samples;

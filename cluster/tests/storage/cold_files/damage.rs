@@ -7,8 +7,8 @@ use rand::{RngExt, SeedableRng};
 
 use nethical_audit_store::cold::file::{self, ColdError, Tail};
 
-use super::size::traffic;
 use super::{KEY, decoded, encoded, footer_of, part};
+use crate::samples::traffic;
 
 const CHANGED: usize = 2_000;
 const CUT: usize = 200;

@@ -10,7 +10,8 @@ use serde_json::json;
 
 use nethical_audit::leaf::{LeafEvent, LeafV1};
 
-use super::{KEY, encoded, size};
+use super::{KEY, encoded};
+use crate::samples::traffic;
 
 const VERDICTS: [&str; 5] = ["allow", "restrict", "escalate", "block", "terminate"];
 
@@ -18,7 +19,7 @@ const VERDICTS: [&str; 5] = ["allow", "restrict", "escalate", "block", "terminat
 #[ignore = "needs NETHICAL_PYTHON: a Python with duckdb 2"]
 fn duckdb_finds_in_a_cold_file_what_was_written_and_refuses_a_changed_one() {
     let python = std::env::var_os("NETHICAL_PYTHON").expect("NETHICAL_PYTHON names a Python with duckdb 2");
-    let records = size::traffic(9_000);
+    let records = traffic(9_000);
     let (mut risk, mut verdicts) = (0u64, BTreeMap::new());
     for record in &records {
         let leaf = LeafV1::decode(&record.leaf).expect("a leaf");

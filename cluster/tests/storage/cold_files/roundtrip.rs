@@ -6,8 +6,6 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use proptest::collection::vec;
 use proptest::prelude::*;
-use proptest::strategy::ValueTree;
-use proptest::test_runner::TestRunner;
 use sha2::{Digest, Sha256};
 
 use nethical_audit_store::cold::file::{
@@ -15,22 +13,11 @@ use nethical_audit_store::cold::file::{
 };
 
 use super::records::{any_record, renumbered};
-use super::size::traffic;
 use super::{KEY, decoded, encoded, footer_of, part};
+use crate::samples::{many, traffic};
 
 fn numbered(first_index: u64, records: &[Record]) -> Vec<(u64, Record)> {
     (first_index..).zip(records.iter().cloned()).collect()
-}
-
-/// Repeats a few kinds of records, so that columns change in the middle of a group.
-fn many(count: usize) -> Vec<Record> {
-    let some = traffic(64);
-    let record = |index: usize| {
-        let mut record = some[index % some.len()].clone();
-        record.leaf[10..18].copy_from_slice(&(index as u64).to_le_bytes());
-        record
-    };
-    (0..count).map(record).collect()
 }
 
 proptest! {
@@ -135,7 +122,7 @@ fn the_longest_bodies_come_back_and_longer_ones_are_refused() {
 }
 
 /// Reads a file written when this layout was new, with all kinds of leaves and forms of bodies.
-/// Later releases must still read it.
+/// Later releases must still read it. The example `storage_files` writes the next layout's file.
 #[test]
 fn a_file_of_this_layout_stays_readable() {
     let file = Bytes::from_static(include_bytes!("layout-1.parquet"));
@@ -155,18 +142,4 @@ fn a_file_of_this_layout_stays_readable() {
     assert!((1..=9).all(|kind| kinds.contains(&kind)), "{kinds:?}");
     let pinned = "280d2f540030f68840161adf568947906609557a45abf6b9f9cac524ab0348ef";
     assert_eq!(hex::encode(digest.finalize()), pinned);
-}
-
-/// Writes such a file to the path in `NETHICAL_COLD_LAYOUT`. Only for the next layout; released
-/// files are never written again.
-#[test]
-#[ignore = "needs NETHICAL_COLD_LAYOUT: the file to write"]
-fn a_file_of_this_layout_is_written_where_it_is_asked_for() {
-    let path = std::env::var_os("NETHICAL_COLD_LAYOUT").expect("NETHICAL_COLD_LAYOUT names the file to write");
-    let mut runner = TestRunner::deterministic();
-    let mut records: Vec<Record> =
-        (0..60).map(|_| any_record().new_tree(&mut runner).expect("a record").current()).collect();
-    records.extend(many(4));
-    let file = encoded(512, &renumbered(512, records));
-    std::fs::write(path, &file).expect("it is written");
 }

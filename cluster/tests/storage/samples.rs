@@ -1,0 +1,113 @@
+//! Generates bodies, leaves and records for the storage tests and the example `storage_files`.
+
+use rand::rngs::StdRng;
+use rand::{Rng, RngExt, SeedableRng};
+
+use nethical_audit::body::command_id;
+use nethical_audit::leaf::{DecisionLeaf, LeafEvent, LeafV1, QuotaLeaf};
+use nethical_audit_store::cold::file::{Body, Record};
+use nethical_protocol::ids::KeyedId;
+
+use crate::made_up::{CORPUS, Prose};
+
+#[path = "../../benches/audit/traffic.rs"]
+#[allow(dead_code, reason = "the bench asks for more of it")]
+mod bench_traffic;
+
+use bench_traffic::Traffic;
+
+/// Encryption key of the generated cold files.
+pub const KEY: [u8; 32] = [7; 32];
+/// Size of the dictionary for bodies. This is zstd's own default.
+pub const DICTIONARY_BYTES: usize = 112 * 1024;
+
+/// Generates the stored bodies of actions.
+pub fn bodies(prose: &Prose, seed: u64, count: usize) -> Vec<Vec<u8>> {
+    let mut rng = StdRng::seed_from_u64(seed);
+    (0..count).map(|_| prose.body(&mut rng)).collect()
+}
+
+/// Generates leaves as in a warm segment: many tenants, with few agents that act often.
+pub fn leaves(seed: u64, count: u64) -> Vec<Vec<u8>> {
+    let mut rng = StdRng::seed_from_u64(seed);
+    let id = |rng: &mut StdRng| KeyedId(std::array::from_fn(|_| rng.random()));
+    let names: Vec<KeyedId> = (0..400).map(|_| id(&mut rng)).collect();
+    let mut now_ns = 1_767_225_600_000_000_000;
+    let leaf = |index: u64| {
+        now_ns += rng.random_range(1_000_000..90_000_000u64);
+        let mut name = |count: usize| names[rng.random_range(0..count)];
+        let (tenant, agent, session, tool, resource) = (name(12), name(200), name(400), name(40), name(400));
+        let mut request = [0; 16];
+        rng.fill_bytes(&mut request);
+        let (mut mac, mut body_commitment) = ([0; 8], [0; 32]);
+        rng.fill_bytes(&mut mac);
+        rng.fill_bytes(&mut body_commitment);
+        let limit = |rng: &mut StdRng, limit: u32| QuotaLeaf {
+            limit,
+            cap: 1_000_000 * u64::from(limit),
+            remaining: rng.random_range(0..1_000_000),
+            reset_ns: rng.random_range(0..60_000_000_000),
+            flags: 0,
+        };
+        let decision = DecisionLeaf {
+            request: KeyedId(request),
+            request_content: mac,
+            issued_at_ms: now_ns / 1_000_000 - rng.random_range(0..200),
+            client_chosen: rng.random_ratio(9, 10),
+            slot: rng.random_range(0..4_096),
+            tenant,
+            agent,
+            session,
+            tool,
+            resource,
+            policy_rev: 7,
+            control_rev: 40 + index / 500,
+            epoch: rng.random_range(0..3),
+            risk: rng.random_range(0..400),
+            verdict: u8::from(rng.random_ratio(1, 10)),
+            rules: vec![rng.random_range(1..40u64).to_le_bytes()],
+            costs: vec![(names[1], rng.random_range(0..5_000))],
+            quota: vec![limit(&mut rng, 1), limit(&mut rng, 2)],
+            ..DecisionLeaf::default()
+        };
+        let event = LeafEvent::Decision(Box::new(decision));
+        LeafV1 { group: 3, era: 1, leaf_index: index, now_ns, term: 4, body_commitment, event }.encode()
+    };
+    (0..count).map(leaf).collect()
+}
+
+/// Generates decisions with decrypted bodies, like the benchmark of the audit trail.
+pub fn traffic(count: u64) -> Vec<Record> {
+    let prose = Prose::of(CORPUS);
+    let (mut traffic, mut rng) = (Traffic::new(2), StdRng::seed_from_u64(2));
+    let record = |index| {
+        let plaintext = prose.body(&mut rng);
+        // Uses a random commitment, because a real one is salted.
+        let mut commitment = [0; 32];
+        traffic.rng.fill_bytes(&mut commitment);
+        let leaf = traffic.leaf(index, commitment).encode();
+        let head = [&[1, 0, 0, 0, 0][..], &command_id(1, 2, index)].concat();
+        Record { leaf, body: Body::Clear { head, plaintext } }
+    };
+    (0..count).map(record).collect()
+}
+
+/// Total size of the leaves and bodies, before encoding.
+pub fn raw_bytes(records: &[Record]) -> usize {
+    let bytes = |record: &Record| match &record.body {
+        Body::Stored(stored) => record.leaf.len() + stored.len(),
+        Body::Clear { plaintext, .. } => record.leaf.len() + plaintext.len(),
+    };
+    records.iter().map(bytes).sum()
+}
+
+/// Repeats a few kinds of records, so that columns change in the middle of a group.
+pub fn many(count: usize) -> Vec<Record> {
+    let some = traffic(64);
+    let record = |index: usize| {
+        let mut record = some[index % some.len()].clone();
+        record.leaf[10..18].copy_from_slice(&(index as u64).to_le_bytes());
+        record
+    };
+    (0..count).map(record).collect()
+}
