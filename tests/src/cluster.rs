@@ -3,10 +3,10 @@
 //!
 //! It starts `nethical dev` in a temporary directory. Only processes that it started are ended.
 
+use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
@@ -45,14 +45,14 @@ pub fn nethical() -> Command {
 /// Returns the variables that keep the settings and the data of commands out of the user's own
 /// directories. Commands find the tokens of the tests' clusters there.
 pub fn own_directories() -> [(&'static str, PathBuf); 2] {
-    let own = std::env::temp_dir().join(format!("nethical-tests-{}", rustix::process::getuid().as_raw()));
+    let own = own_root();
     [("XDG_CONFIG_HOME", own.join("config")), ("XDG_DATA_HOME", own.join("data"))]
 }
 
-/// Arguments that build with the features of `cargo test --workspace`, which has then built
-/// everything already. Testing the command line builds the binary too.
-const TESTED: [&str; 4] = ["test", "--workspace", "--no-run", "--test=cli"];
-const RELEASED: [&str; 4] = ["build", "--release", "--package=nethical", "--bin=nethical"];
+/// Returns the directory that all test processes of this user share.
+fn own_root() -> PathBuf {
+    std::env::temp_dir().join(format!("nethical-tests-{}", rustix::process::getuid().as_raw()))
+}
 
 /// Returns cargo without the variables that describe the running test. The build script of ring
 /// watches them, so everything above it would be compiled a second time.
@@ -67,9 +67,9 @@ fn cargo() -> Command {
 
 fn build() -> anyhow::Result<PathBuf> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().context("the workspace")?;
-    let (how, directory) = if cfg!(debug_assertions) { (TESTED, "debug") } else { (RELEASED, "release") };
-    let status = cargo().args(how).args(["--quiet", "--locked"]).current_dir(root).status()?;
-    anyhow::ensure!(status.success(), "cargo {}: {status}", how.join(" "));
+    let (profile, directory) = if cfg!(debug_assertions) { ("dev", "debug") } else { ("release", "release") };
+    let status = cargo().args(["build", "--quiet", "--locked", "--profile", profile]).current_dir(root).status()?;
+    anyhow::ensure!(status.success(), "cargo build: {status}");
     let target = std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| root.join("target"), PathBuf::from);
     Ok(target.join(directory).join("nethical"))
 }
@@ -83,6 +83,8 @@ pub struct Cluster {
     quic_base: u16,
     /// Further arguments of `nethical dev`.
     more: Vec<String>,
+    /// Keeps other tests off the ports, also while the nodes are stopped.
+    _ports: File,
     /// `None` for the cluster that tests share. Dropped last.
     _turn: Option<ClusterPermit>,
 }
@@ -113,10 +115,18 @@ impl Cluster {
 
     fn start_in(turn: Option<ClusterPermit>, more: impl FnOnce(u16) -> Vec<String>) -> anyhow::Result<Self> {
         let data = tempfile::tempdir()?;
-        let base = free_base()?;
+        let (base, ports) = reserve_ports()?;
         let more = more(base + SPARE_PORT);
-        let mut cluster =
-            Self { _turn: turn, dev: None, single: Vec::new(), data, http_base: base, quic_base: base + 10, more };
+        let mut cluster = Self {
+            _turn: turn,
+            _ports: ports,
+            dev: None,
+            single: Vec::new(),
+            data,
+            http_base: base,
+            quic_base: base + 10,
+            more,
+        };
         cluster.run_dev()?;
         Ok(cluster)
     }
@@ -129,8 +139,8 @@ impl Cluster {
             .arg(self.data.path())
             .args(["--http-base", &self.http_base.to_string(), "--quic-base", &self.quic_base.to_string()])
             .args(&self.more)
-            .stdout(std::fs::File::create(&out_path)?)
-            .stderr(std::fs::File::create(&err_path)?)
+            .stdout(File::create(&out_path)?)
+            .stderr(File::create(&err_path)?)
             .spawn()?;
         self.dev = Some(child);
         for node in 1..=self.nodes() {
@@ -353,23 +363,25 @@ pub fn pause(wait: Duration) {
     std::thread::sleep(wait);
 }
 
-/// Returns the first port of a free block. Concurrent tests get different ones.
-fn free_base() -> anyhow::Result<u16> {
-    /// Ensures that two clusters of this process never try the same block, even if both search
-    /// before either listens.
-    static ATTEMPTS: AtomicU32 = AtomicU32::new(0);
-    let seed = std::process::id();
-    for _ in 0..200 {
-        let attempt = ATTEMPTS.fetch_add(1, Ordering::Relaxed);
-        let base = 20_000 + ((seed.wrapping_mul(131).wrapping_add(attempt * 977)) % 300) as u16 * 130;
+/// Reserves a free block of ports, and returns its first port with the lock that reserves it.
+///
+/// The lock is a file, because nextest runs each test in its own process. All blocks lie below the
+/// range from which Linux assigns the ports of clients.
+fn reserve_ports() -> anyhow::Result<(u16, File)> {
+    const BLOCKS: u32 = 90;
+    let locks = own_root().join("ports");
+    std::fs::create_dir_all(&locks)?;
+    for attempt in 0..BLOCKS {
+        let base = 20_000 + ((std::process::id() + attempt) % BLOCKS) as u16 * 130;
+        let lock = File::create(locks.join(base.to_string()))?;
         let wanted =
             (1..=4).flat_map(|node| [base + node, base + 10 + node, base + 110 + node]).chain([base + SPARE_PORT]);
         let free = |port: u16| {
             std::net::TcpListener::bind(("127.0.0.1", port)).is_ok()
                 && std::net::UdpSocket::bind(("127.0.0.1", port)).is_ok()
         };
-        if wanted.into_iter().all(free) {
-            return Ok(base);
+        if lock.try_lock().is_ok() && wanted.into_iter().all(free) {
+            return Ok((base, lock));
         }
     }
     bail!("no block of free ports was found")
