@@ -156,7 +156,10 @@ impl Command {
             Self::Hook(command) => hook::run(command, format),
             Self::Doctor => block_on(hook::doctor::run(format)),
             Self::Guard(args) => guard::run(args),
-            Self::Load(args) => block_on(load::run(args, format)),
+            Self::Load(args) => {
+                output::warn_if_unoptimised();
+                block_on(load::run(args, format))
+            }
             Self::Status(args) => block_on(status::run(args, format)),
             Self::Console(args) => block_on(console::run(args, format)),
             Self::Agent(command) => block_on(agent::run(command, format)),

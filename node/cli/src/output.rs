@@ -185,6 +185,16 @@ pub fn remark(text: &str) {
     let _ = writeln!(std::io::stderr().lock(), "{}", sanitize_lines(text));
 }
 
+/// Prints a warning in a `dev` build. Commands whose speed matters call it.
+pub fn warn_if_unoptimised() {
+    if cfg!(debug_assertions) {
+        remark(
+            "warning: this binary is not optimised, and is many times slower than a release build. \
+            For real workloads and measurements, use `cargo build --release`.",
+        );
+    }
+}
+
 /// Formats ids for a cell of a table: separated by spaces, or a dash for none.
 pub fn numbers(ids: &[impl Display]) -> String {
     if ids.is_empty() { "-".to_owned() } else { ids.iter().join(" ") }

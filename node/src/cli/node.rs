@@ -11,7 +11,7 @@ use clap::{Args, Subcommand};
 use rustix::process::{Signal, set_parent_process_death_signal};
 
 use nethical_cli::member::MemberCommand;
-use nethical_cli::output::{Exit, Format, remark, stop};
+use nethical_cli::output::{Exit, Format, remark, stop, warn_if_unoptimised};
 
 use super::block_on;
 use crate::config::check::open_listener;
@@ -159,6 +159,7 @@ fn run_joined(config: PathBuf) -> anyhow::Result<()> {
 
 /// Runs a node. Returns once it has stopped.
 fn run_node(args: NodeArgs) -> anyhow::Result<()> {
+    warn_if_unoptimised();
     if args.die_with_parent {
         set_parent_process_death_signal(Some(Signal::TERM)).context("asking to end with the parent")?;
     }
