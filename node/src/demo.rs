@@ -13,6 +13,7 @@ use clap::Args;
 use nethical_cli::output::{self, Exit, Format, stop};
 
 use crate::dev::{DevCluster, DevOptions};
+use crate::server::http::console;
 
 mod evidence;
 mod ledger;
@@ -63,7 +64,7 @@ pub async fn run(args: DemoArgs, format: Format) -> anyhow::Result<()> {
             output::print_json(&report)?;
         }
         Format::Table if broken.is_empty() => {
-            output::print_line(&format!("\nEvery promise was kept ({elapsed_s:.0} s). Next: nethical dev"))?;
+            output::print_line(&format!("\nEvery promise was kept ({elapsed_s:.0} s).\n\n{}", next_step()))?;
         }
         Format::Table => {}
     }
@@ -72,6 +73,22 @@ pub async fn run(args: DemoArgs, format: Format) -> anyhow::Result<()> {
     } else {
         Err(stop(Exit::Failed, format!("promises were broken: {}", broken.join("; "))))
     }
+}
+
+/// Explains how to open the console, with the command by which the user has started this binary.
+fn next_step() -> String {
+    let program = match std::env::var_os("CARGO_MANIFEST_DIR") {
+        Some(_) if cfg!(debug_assertions) => "cargo run --".to_owned(),
+        Some(_) => "cargo run --release --".to_owned(),
+        None => std::env::args_os().next().map_or("nethical".into(), |name| name.to_string_lossy().into_owned()),
+    };
+    let introduction = if console::is_available() {
+        "To open the web console, start a cluster with sample agents, and follow the link that it prints:"
+    } else {
+        "This binary was built without the web console, which needs Node.js 20.19 or later. Install it and\n\
+        build again. Then start a cluster with sample agents, and follow the link that it prints:"
+    };
+    format!("{introduction}\n\n  {program} dev --sample")
 }
 
 /// Starts the cluster, plays the scenes, and stops the cluster in any case. The last scene needs none.
