@@ -1,4 +1,4 @@
-# What people type. `just` alone lists this. CI runs .ci/run: `verify`, `slow` and the tests that need tools.
+# Common commands. `just` alone lists them. CI runs .ci/run.
 
 set shell := ["bash", "-euo", "pipefail", "-c"]
 
@@ -14,9 +14,9 @@ verify:
     RUSTDOCFLAGS=-Dwarnings cargo doc --workspace --no-deps --locked
     cargo test --workspace --locked
 
-# Run simulator campaigns and the slowest tests of real clusters.
-slow:
-    cargo test --workspace --locked -- --ignored slow_
+# Build the binary for shipping, into target/dist.
+dist:
+    NETHICAL_REQUIRE_CONSOLE=1 cargo build --profile dist --locked --no-default-features
 
 # Print the line coverage of each crate (needs cargo-llvm-cov).
 coverage:
@@ -40,7 +40,7 @@ sdk *args:
     sdk/test {{args}}
 
 # Build a wheel and an npm package, both with the `nethical` binary, into target/packages. Publishes nothing.
-packages binary='target/release/nethical':
+packages binary='target/dist/nethical':
     sdk/packages {{binary}}
 
 # Give every decoder this many hostile inputs. The tests give each a few hundred.
@@ -60,11 +60,11 @@ isolation:
 
 # A three-region cluster on this machine, until Ctrl-C.
 dev *args:
-    cargo run --release -- dev {{args}}
+    cargo run -- dev {{args}}
 
 # See it work: verdicts, a hijack, an approval, a budget, a killed leader, a verified proof.
 demo *args:
-    cargo run --release -- demo {{args}}
+    cargo run -- demo {{args}}
 
 # `bench` measures what the README states, with its conditions; about five minutes (bench 20 for a short run). `bench audit [RECORDS]`
 # measures the audit trail on a million records, `bench audit-10m` on ten million; they say how much of the disk they want.
@@ -81,8 +81,7 @@ bench what='' *args:
 
 # Run the cluster's code in a fake world (sim/README.md).
 sim *args:
-    cargo test --quiet --locked --workspace --test suite --no-run
-    target/debug/nethical-sim {{args}}
+    cargo run --quiet --locked --config .config/sim.toml --package nethical-sim --features probes -- {{args}}
 
 # Test a cluster by faults (chaos/README.md): just chaos run --plan kill-leaders --minutes 5
 chaos *args:

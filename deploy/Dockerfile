@@ -7,13 +7,13 @@ COPY --from=node /usr/local /opt/node
 ENV PATH=/opt/node/bin:$PATH NETHICAL_REQUIRE_CONSOLE=1
 WORKDIR /src
 COPY . .
-RUN cargo build --release --locked -p nethical && strip target/release/nethical
+RUN cargo build --profile dist --locked --no-default-features && strip target/dist/nethical
 
 FROM debian:bookworm-slim
 # Nodes trust the system's authorities when they call object stores, token issuers and receivers of notifications.
 RUN apt-get update && apt-get install --yes --no-install-recommends ca-certificates && rm -rf /var/lib/apt/lists/*
 RUN useradd --system --uid 10001 --home-dir /var/lib/nethical --create-home nethical
-COPY --from=build /src/target/release/nethical /usr/local/bin/nethical
+COPY --from=build /src/target/dist/nethical /usr/local/bin/nethical
 COPY config /usr/share/nethical/config
 USER nethical
 WORKDIR /var/lib/nethical

@@ -1,6 +1,7 @@
 //! The simulator's command line.
 //!
-//! Build it with the feature `probes`, as `just sim …` does. Other builds refuse to run.
+//! It needs the probes of the production code, which an optimised build has only with the feature
+//! `probes`. `just sim …` enables it.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -226,6 +227,10 @@ impl RunArguments {
 }
 
 fn main() -> anyhow::Result<ExitCode> {
+    anyhow::ensure!(
+        nethical_protocol::probe::ENABLED,
+        "this simulator has no probes; build it with `--features probes`"
+    );
     // Disable huge pages. The kernel would clear each one completely, which takes a third of a
     // short run's time.
     let _ = rustix::thread::disable_transparent_huge_pages(true);

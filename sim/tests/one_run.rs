@@ -20,7 +20,8 @@ fn what(report: &Report) -> Vec<&str> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_run_finds_no_violation_whatever_the_runtime_rolls() {
+#[ignore = "slow: needs the optimised simulator"]
+async fn slow_a_run_finds_no_violation_whatever_the_runtime_rolls() {
     let (at_ms, nodes) = (20_000, vec![1, 2, 3]);
     let plan = calm(1_000).with_faults(vec![Entry { id: 1, at_ms, for_ms: 400, fault: Fault::Power { nodes } }]);
     let report = run(&plan, Trace::new(false), None).await;
@@ -29,7 +30,8 @@ async fn a_run_finds_no_violation_whatever_the_runtime_rolls() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn nor_does_one_over_the_clusters_own_transport() {
+#[ignore = "slow: needs the optimised simulator"]
+async fn slow_nor_does_one_over_the_clusters_own_transport() {
     let (at_ms, nodes) = (20_000, vec![1, 2, 3]);
     let plan = calm(1_000).with_faults(vec![Entry { id: 1, at_ms, for_ms: 400, fault: Fault::Power { nodes } }]);
     let report = run(&Plan { net: Net::Quic, ..plan }, Trace::new(false), None).await;
@@ -38,7 +40,8 @@ async fn nor_does_one_over_the_clusters_own_transport() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn disks_that_lie_about_their_syncs_are_found_out() {
+#[ignore = "slow: needs the optimised simulator"]
+async fn slow_disks_that_lie_about_their_syncs_are_found_out() {
     let lie = Fault::LyingDisk { nodes: vec![1, 2, 3] };
     let plan = calm(1_000);
     assert!(plan.healed_at() <= Duration::ZERO);

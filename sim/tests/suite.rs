@@ -1,5 +1,7 @@
 //! The simulator's test suite: seeds determine runs, a swarm of seeds finds no violation, scenarios
 //! end as expected, fixed bugs stay fixed, and planted bugs are found.
+//!
+//! Tests that simulate a run are ignored, because they need the optimised simulator. `.ci/run` builds it.
 
 #![allow(clippy::disallowed_methods, reason = "tests are the outermost layer")]
 
@@ -26,15 +28,23 @@ fn succeeds(arguments: &[&str]) -> String {
 }
 
 #[test]
-fn five_seeds_have_the_same_digest_in_two_processes() {
+#[ignore = "slow: simulates five seeds twice"]
+fn slow_five_seeds_have_the_same_digest_in_two_processes() {
     assert!(succeeds(&["verify-determinism", "--from", "1", "--seeds", "5"]).contains("5 of 5 seeds"));
+}
+
+/// From seed 1,000 on, plans also have backups, disasters and webhooks.
+#[test]
+#[ignore = "slow: simulates ten seeds"]
+fn slow_ten_fixed_seeds_find_nothing() {
+    succeeds(&["fuzz", "--from", "1000", "--seeds", "10", "--seconds", "40"]);
 }
 
 /// The seeds differ each time. A failure is printed with its replay command. `just sim fuzz` draws
 /// more of them.
 #[test]
 #[ignore = "slow: simulates ten new seeds"]
-fn slow_ten_seeds_that_nobody_chose_find_nothing() {
+fn slow_ten_random_seeds_find_nothing() {
     succeeds(&["fuzz", "--seeds", "10", "--seconds", "40"]);
 }
 
