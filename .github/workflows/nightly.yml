@@ -35,7 +35,7 @@ jobs:
       - uses: actions/checkout@v5
       - uses: dtolnay/rust-toolchain@stable
       - uses: Swatinem/rust-cache@v2
-      - run: cargo build --release --locked --package nethical-sim --features porcupine
+      - run: cargo build --release --locked --package nethical-sim --features probes,porcupine
       # Each failure is printed with the command that replays it.
       - name: Run new seeds
         run: target/release/nethical-sim fuzz --seeds 1000 --jobs "$(nproc)"
@@ -58,8 +58,11 @@ jobs:
         with:
           node-version: 22
       - uses: mamba-org/setup-micromamba@v2
-      - name: Install Go's verifier of transparency logs
-        run: sudo apt-get update && sudo apt-get install --yes golang-go golang-golang-x-mod-dev
+      - uses: taiki-e/install-action@v2
+        with:
+          tool: cargo-nextest
+      - name: Install Go's verifier of transparency logs, and libfaketime
+        run: sudo apt-get update && sudo apt-get install --yes golang-go golang-golang-x-mod-dev libfaketime
       - run: .ci/run --all
       - run: cargo doc --workspace --no-deps --locked
         env:

@@ -7,8 +7,6 @@ use nethical_client::Code;
 
 /// The test command of people and of CI.
 const TEST_COMMAND: &str = "cargo test --workspace --locked";
-/// The command for the slow tests.
-const SLOW_COMMAND: &str = "cargo test --workspace --locked -- --ignored slow_";
 
 /// Finds codes without a correct page, and pages without a code.
 pub fn missing_codes(book: &str) -> Vec<String> {
@@ -76,22 +74,12 @@ fn anchors(text: &str) -> impl Iterator<Item = String> {
     })
 }
 
-/// Checks that the README and the justfile have both test commands, and that CI ends with the first
-/// one. CI runs the second one in two parts.
+/// Checks that the README, the justfile and CI have the same test command.
 pub fn test_command_differences(readme: &str, ci: &str, justfile: &str) -> Vec<String> {
-    let mut complaints = Vec::new();
-    for (name, text) in [("README.md", readme), ("justfile", justfile)] {
-        let has = |command: &str| text.lines().any(|line| line.trim() == command);
-        let missing = [TEST_COMMAND, SLOW_COMMAND].into_iter().filter(|command| !has(command));
-        complaints.extend(missing.map(|command| format!("{name}: has no line `{command}`")));
-    }
-    let last = ci.lines().rfind(|line| !line.trim().is_empty()).unwrap_or_default();
-    if !last.ends_with(TEST_COMMAND) {
-        complaints.push(
-            ".ci/run: the test command is not its last step, so cargo's summary is not its last output".to_owned(),
-        );
-    }
-    complaints
+    let has_command = |text: &str| text.lines().any(|line| line.trim().trim_start_matches("step ") == TEST_COMMAND);
+    let files = [("README.md", readme), (".ci/run", ci), ("justfile", justfile)];
+    let missing = files.into_iter().filter(|(_, text)| !has_command(text));
+    missing.map(|(name, _)| format!("{name}: has no line `{TEST_COMMAND}`")).collect()
 }
 
 /// Finds crates that are missing in the code map, and paths in it that do not exist.
@@ -189,11 +177,11 @@ fn a_link_to_nothing_is_told() {
 
 #[test]
 fn another_test_command_is_told() {
-    let good = format!("x\n{SLOW_COMMAND}\n{TEST_COMMAND}\n");
-    let step = format!("#!/bin/bash\nstep {SLOW_COMMAND}\nstep {TEST_COMMAND}\n");
+    let good = format!("x\n{TEST_COMMAND}\n");
+    let step = format!("#!/bin/bash\nstep {TEST_COMMAND}\n");
     assert!(test_command_differences(&good, &step, &good).is_empty());
-    assert_eq!(test_command_differences("cargo test\n", &step, &good).len(), 2);
-    assert_eq!(test_command_differences(&good, &format!("{step}rm -r target\n"), &good).len(), 1);
+    assert_eq!(test_command_differences("cargo test\n", &step, &good).len(), 1);
+    assert_eq!(test_command_differences(&good, "step cargo test\n", &good).len(), 1);
 }
 
 #[test]

@@ -1,9 +1,10 @@
 //! Tests of whole sessions: an agent is shown texts, writes files, and calls tools.
 
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock};
 
 use nethical_analysis::detect::Detectors;
 use nethical_analysis::{Danger, Finding};
+use nethical_ledger::taint::SOURCE_ELSEWHERE;
 use nethical_protocol::action::{Action, ActionKind};
 use nethical_protocol::decision::Verdict;
 use serde_json::{Value, json};

@@ -7,9 +7,9 @@ use std::ops::Range;
 
 use super::sentence::words_of;
 use super::{Order, words};
+use crate::Effects;
 use crate::text::lists::is_one_of;
 use crate::text::normalise::boundary_before;
-use crate::Effects;
 
 /// Marks around code.
 const FENCE: &str = "```";
