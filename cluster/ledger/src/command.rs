@@ -397,7 +397,8 @@ pub struct EvaluationV1 {
     /// Policy's verdict; `Allow` if no rule matched.
     pub verdict: VerdictOrAllow,
     /// Rules behind the verdict: first 8 bytes of SHA-256 of each rule's id, sorted, at most
-    /// `REASONS_MAX`.
+    /// `REASONS_MAX`. Unless policy blocks the action, they have the obligations and approver groups of
+    /// all matching rules.
     pub rules: Vec<[u8; 8]>,
     /// Detections, sorted by detector.
     pub detections: Vec<DetectionV1>,

@@ -43,8 +43,8 @@ pub struct Evaluated<'a> {
     pub analysis: Analysis<'a>,
     /// The part that the command carries.
     pub evaluation: EvaluationV1,
-    /// Obligations of the caller. `Bundle::describe` returns them again for the rules in the
-    /// evaluation.
+    /// Obligations of all matching rules. Unless the action is blocked, `Bundle::describe` returns
+    /// them again for the rules in the evaluation.
     pub obligations: Vec<Arc<str>>,
     /// Explanations of the rules.
     pub reasons: Vec<Arc<str>>,
@@ -60,6 +60,8 @@ pub struct Evaluated<'a> {
     pub marks: MarksV1,
     /// Leaf index of the content that has steered the action.
     pub tainted_by: Option<u64>,
+    /// Numbers of all matching rules in the bundle that evaluated the action.
+    pub(crate) matches: Arc<[u16]>,
 }
 
 /// Reads an action, and runs detectors and policy on it. Depends only on its arguments. `bands` are
@@ -114,6 +116,7 @@ pub fn evaluate_in_session<'a>(
         findings,
         marks,
         tainted_by,
+        matches: result.matches,
     }
 }
 

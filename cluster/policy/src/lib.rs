@@ -78,7 +78,7 @@ pub use read::find_mistakes;
 pub use rule::{BUILT_IN, DEFAULT_DENY, RuleText, rule_hash};
 pub use tenant::{Deciding, TENANT_PREFIX};
 
-use compose::compose;
+use compose::{TOO_MANY_REQUIREMENTS, compose};
 use facts::{Facts, Names};
 use knowledge::OwnKnowledge;
 use reads::Reads;
@@ -161,17 +161,20 @@ pub struct PolicyInput<'a> {
 pub struct PolicyResult {
     /// Most severe verdict of all matching rules.
     pub verdict: Verdict,
-    /// Hashes of the rules behind the verdict, sorted, at most `REASONS_MAX`.
+    /// Hashes of the rules that the leaf records, sorted, at most `REASONS_MAX`. Unless the action is
+    /// blocked, they have the obligations and approver groups of all matching rules.
     pub rules: Vec<[u8; 8]>,
-    /// Obligations of these rules, sorted, without duplicates.
+    /// Obligations of all matching rules, sorted, without duplicates.
     pub obligations: Vec<Arc<str>>,
-    /// Explanations of these rules, most severe first.
+    /// Explanations of the recorded rules, most severe first.
     pub reasons: Vec<Arc<str>>,
     /// Verdict after an approval of the escalation: allow, or restrict if a matching rule restricts
     /// or has obligations.
     pub lifted: Verdict,
-    /// Time for an approval in seconds: the shortest of all matching rules.
+    /// Time for an approval in seconds: the shortest of all escalating rules.
     pub approval_ttl_s: u32,
+    /// Numbers of all matching rules, for [`Bundle::matched`]. Empty in the joint result of two bundles.
+    matches: Arc<[u16]>,
 }
 
 /// A valid bundle, ready for evaluation. Created once per revision and shared by all actors.
@@ -309,11 +312,17 @@ impl Bundle {
 
     /// The rules that are not in the text.
     fn implied(&self) -> impl Iterator<Item = &RuleText> {
-        self.built_in.iter().map(|(_, rule)| rule).chain([&self.default_deny])
+        self.built_in.iter().map(|(_, rule)| rule).chain([&self.default_deny, &*TOO_MANY_REQUIREMENTS])
     }
 
-    /// Ids of all rules in the order of the text, then [`BUILT_IN`] and [`DEFAULT_DENY`]. Leaves under
-    /// this bundle can name only these.
+    /// Returns the rules with these numbers. Those of [`Bundle::implied`] follow the rules of the text.
+    fn matched(&self, numbers: &[u16]) -> Vec<&RuleText> {
+        let rule = |number: &u16| self.rules.iter().chain(self.implied()).nth(usize::from(*number));
+        numbers.iter().map(|number| rule(number).expect("the number is from an evaluation by this bundle")).collect()
+    }
+
+    /// Ids of all rules in the order of the text, then the built-in ones and [`DEFAULT_DENY`]. Leaves
+    /// under this bundle can name only these.
     pub fn rule_ids(&self) -> impl Iterator<Item = &str> {
         self.rules.iter().chain(self.implied()).map(|rule| &*rule.id)
     }
@@ -335,18 +344,30 @@ impl Bundle {
 
     fn compute(&self, facts: &Facts<'_>, reads: Reads, slices: &mut dyn Iterator<Item = &Slice>) -> PolicyResult {
         let (request, entities) = self.vocabulary.request(facts, &self.names, reads);
-        let (mut matched, mut permitted) = (Vec::new(), false);
+        let mut numbers = Vec::new();
         for slice in slices {
             for set in [&slice.permits, &slice.forbids] {
-                for number in self.matching(&request, set, &entities) {
-                    permitted |= !self.forbids[number];
-                    matched.push(&self.rules[number]);
-                }
+                numbers.extend(self.matching(&request, set, &entities));
             }
         }
-        let is_found = |danger: &Danger| facts.dangers.iter().any(|(found, _)| found == danger);
-        matched.extend(self.built_in.iter().filter(|(danger, _)| is_found(danger)).map(|(_, rule)| rule));
-        compose(matched, permitted, &self.default_deny)
+        let is_permitted = numbers.iter().any(|number| !self.forbids[*number]);
+
+        for (offset, (danger, _)) in self.built_in.iter().enumerate() {
+            if facts.dangers.iter().any(|(found, _)| found == danger) {
+                numbers.push(self.rules.len() + offset);
+            }
+        }
+        if !is_permitted {
+            let default_deny = self.rules.len() + self.built_in.len();
+            numbers.push(default_deny);
+        }
+        numbers.sort_unstable();
+        numbers.dedup();
+
+        let narrow = |number: usize| u16::try_from(number).expect("a bundle has at most POLICIES_MAX rules");
+        let matches: Arc<[u16]> = numbers.into_iter().map(narrow).collect();
+        let result = compose(self.matched(&matches));
+        PolicyResult { matches, ..result }
     }
 
     /// Returns the matching policies of a set, which has only permits or only forbids. Includes

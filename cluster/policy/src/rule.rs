@@ -87,6 +87,11 @@ impl RuleText {
         (Self { id: id.into(), reason: reason.into(), obligations, verdict, approval_ttl_s, approvers }, faults)
     }
 
+    /// True for a rule that every bundle has, other than [`DEFAULT_DENY`].
+    pub(super) fn is_built_in(&self) -> bool {
+        self.id.starts_with("built-in-")
+    }
+
     /// Hash of the rule in leaves: the first 8 bytes of SHA-256 of its id.
     pub fn hash(&self) -> [u8; 8] {
         rule_hash(&self.id)

@@ -10,8 +10,6 @@
 //! The ids of a tenant's rules get the prefix [`TENANT_PREFIX`]. Reasons and leaves thus say which
 //! bundle a rule is of, and both bundles may use the same id.
 
-use std::cmp::Reverse;
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use nethical_analysis::Analysis;
@@ -19,8 +17,8 @@ use nethical_ledger::command::{EvaluationV1, VerdictOrAllow};
 use nethical_ledger::quota::band::Band;
 use nethical_protocol::action::Action;
 use nethical_protocol::decision::Verdict;
-use nethical_protocol::limits::REASONS_MAX;
 
+use super::compose::compose;
 use super::{AgentFacts, Bundle, Evaluated, PolicyResult, RuleText, input};
 
 /// Begins the id of each rule of a tenant's bundle, as decisions name it.
@@ -80,7 +78,7 @@ impl Deciding {
     pub fn evaluate(&self, evaluate: impl Fn(&Bundle) -> PolicyResult) -> PolicyResult {
         let of_cluster = evaluate(&self.cluster);
         match &self.tenant {
-            Some(own) => self.combine(&of_cluster, &evaluate(own)),
+            Some(own) => self.combine(&of_cluster.matches, own, &evaluate(own).matches),
             None => of_cluster,
         }
     }
@@ -97,54 +95,26 @@ impl Deciding {
         let Some(own) = &self.tenant else { return };
         let bands = bands_for(own);
         let of_tenant = own.evaluate(&input(action, &evaluated.analysis, &evaluated.evaluation, agent, &bands));
-        let of_cluster = PolicyResult {
-            verdict: evaluated.evaluation.verdict.0,
-            rules: std::mem::take(&mut evaluated.evaluation.rules),
-            obligations: Vec::new(),
-            reasons: Vec::new(),
-            lifted: evaluated.lifted,
-            approval_ttl_s: evaluated.approval_ttl_s,
-        };
-        let joint = self.combine(&of_cluster, &of_tenant);
+        let joint = self.combine(&evaluated.matches, own, &of_tenant.matches);
         (evaluated.evaluation.verdict, evaluated.evaluation.rules) = (VerdictOrAllow(joint.verdict), joint.rules);
         (evaluated.obligations, evaluated.reasons) = (joint.obligations, joint.reasons);
         (evaluated.lifted, evaluated.approval_ttl_s) = (joint.lifted, joint.approval_ttl_s);
     }
 
-    /// Combines both results. Of more than [`REASONS_MAX`] rules, the cluster's are kept: otherwise
-    /// a tenant could displace an obligation of the cluster by many rules of its own.
-    fn combine(&self, of_cluster: &PolicyResult, of_tenant: &PolicyResult) -> PolicyResult {
-        let verdict = of_cluster.verdict.max(of_tenant.verdict);
-        // The stand-in for a permit in a bundle of forbids explains nothing.
-        let stand_in = self.tenant.as_ref().map(|own| &own.default_deny).filter(|rule| rule.verdict == Verdict::Allow);
-        let counts = |rule: &RuleText| {
-            Some(rule) != stand_in
-                && (rule.verdict == verdict || (verdict < Verdict::Block && !rule.obligations.is_empty()))
-        };
-        let described = |hash: &[u8; 8]| self.describe(*hash).filter(counts);
-        let own = of_tenant.rules.iter().filter(|hash| !of_cluster.rules.contains(*hash));
-        let mut own: Vec<RuleText> = own.filter_map(described).collect();
-        own.sort_by_key(|rule| Reverse(rule.verdict));
-        let mut matched: Vec<RuleText> =
-            of_cluster.rules.iter().filter_map(described).chain(own).take(REASONS_MAX).collect();
-        matched.sort_by_key(|rule| Reverse(rule.verdict));
-        let rules: BTreeSet<[u8; 8]> = matched.iter().map(RuleText::hash).collect();
-        let obligations: BTreeSet<Arc<str>> =
-            matched.iter().flat_map(|rule| rule.obligations.iter().cloned()).collect();
-        let escalating = [of_cluster, of_tenant].into_iter().filter(|result| result.verdict == Verdict::Escalate);
-        PolicyResult {
-            verdict,
-            rules: rules.into_iter().collect(),
-            obligations: obligations.into_iter().collect(),
-            reasons: matched.iter().map(|rule| rule.sentence().into()).collect(),
-            lifted: of_cluster.lifted.max(of_tenant.lifted),
-            approval_ttl_s: escalating.map(|result| result.approval_ttl_s).min().unwrap_or(of_cluster.approval_ttl_s),
-        }
+    /// Composes all matching rules of the cluster's bundle and of the tenant's bundle `own`.
+    fn combine(&self, of_cluster: &[u16], own: &Bundle, of_tenant: &[u16]) -> PolicyResult {
+        // In a bundle without permits, the default deny allows. It explains nothing.
+        let is_stand_in = |rule: &RuleText| rule.verdict == Verdict::Allow && *rule == own.default_deny;
+        let mut matched = self.cluster.matched(of_cluster);
+        matched.extend(own.matched(of_tenant).into_iter().filter(|rule| !is_stand_in(rule)));
+        compose(matched)
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use nethical_protocol::limits::REASONS_MAX;
+
     use super::*;
     use crate::tests::{bundle, called};
 
