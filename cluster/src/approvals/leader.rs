@@ -16,7 +16,7 @@ use nethical_protocol::api::Reach;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::fields::{JsonFields, unknown};
 use nethical_protocol::ids::{DecisionId, KeyedId, NodeId, Slot};
-use nethical_protocol::limits::{APPROVAL_ANY_MAX, APPROVALS_PAGE_MAX};
+use nethical_protocol::limits::{APPROVAL_ANY_MAX, APPROVALS_PAGE_MAX, REASONS_MAX};
 
 use crate::approvals::Approvals;
 use crate::approvals::messages::{ApprovalsRequestV1, ApprovalsResponseV1, ReviewRequestV1, ReviewResponseV1};
@@ -80,6 +80,7 @@ async fn reach_of(
         return Ok(exact);
     }
     let refuse = |why: &str| Problem::new(Code::InvalidControl, format!("this approval cannot be widened: {why}"));
+    check_rules_complete(escalated)?;
     let (_, body) = recorded(&approvals.reader, request.approval).await?;
     let Some(BodyV1::Decision { action, .. }) = body else { return Err(refuse("its action cannot be read any more")) };
     if *for_session && action.session.is_empty() {
@@ -98,6 +99,20 @@ async fn reach_of(
     open.iter_mut().zip(any).for_each(|(slot, name)| *slot = argument_id(tenant, name));
     let common = CommonV1 { digest: common_digest(tenant, &action, &open, &escalated.rules), any: open };
     Ok(ApprovalScopeV1 { common, ..exact })
+}
+
+/// Refuses to widen an approval whose leaf may omit matching rules.
+///
+/// A widened approval covers actions with the same recorded rules. If that list is full, an action that
+/// one more rule escalates can have the same list.
+fn check_rules_complete(escalated: &DecisionLeaf) -> Result<(), Problem> {
+    if escalated.rules.len() < REASONS_MAX {
+        return Ok(());
+    }
+    let detail = format!(
+        "this approval cannot be widened: {REASONS_MAX} or more rules apply to the action; approve the exact action"
+    );
+    Err(Problem::new(Code::InvalidControl, detail))
 }
 
 /// Creates the command. Person and reason are in its encrypted body.
@@ -248,5 +263,15 @@ mod tests {
         for state in [ApprovalState::Approved, ApprovalState::Denied] {
             assert_eq!(review_conflict(&leaf(state)).code, Code::ApprovalConflict);
         }
+    }
+
+    #[test]
+    fn an_approval_is_not_widened_if_its_leaf_may_omit_rules() {
+        let check = |count: usize| {
+            let escalated = DecisionLeaf { rules: vec![[1; 8]; count], ..DecisionLeaf::default() };
+            check_rules_complete(&escalated).map_err(|problem| problem.code)
+        };
+        assert_eq!(check(REASONS_MAX - 1), Ok(()));
+        assert_eq!(check(REASONS_MAX), Err(Code::InvalidControl));
     }
 }
