@@ -21,7 +21,7 @@ use nethical_ledger::quota::Subject;
 use nethical_ledger::quota::band::Band;
 use nethical_ledger::taint::Session;
 use nethical_policy::taint::{Marker, SessionView, SourceNames, classifier_score};
-use nethical_policy::{AgentFacts, Bundle, Deciding, LocalTime, evaluate_in_session, input};
+use nethical_policy::{AgentFacts, Bundle, Deciding, LocalTime, RuleText, evaluate_in_session, input};
 use nethical_protocol::action::Action;
 use nethical_protocol::decision::Verdict;
 use nethical_protocol::error::{Code, Problem};
@@ -32,7 +32,7 @@ use nethical_protocol::settings::model::score_in;
 use nethical_protocol::slot::slot_of;
 use nethical_protocol::{buggify, probe};
 
-use crate::decide::actor::content::{common_digest, request_key};
+use crate::decide::actor::content::{approval_digest, common_digest, request_key};
 use crate::decide::actor::costs::billed;
 use crate::decide::actor::redact::{self, Retention};
 use crate::decide::actor::request::ActionRequest;
@@ -149,7 +149,9 @@ impl Builder {
         seen.tainted_by = evaluated.tainted_by;
         leader_state.memo_counters.count(evaluated.remembered);
         let (lifted, ttl_s) = (VerdictOrAllow(evaluated.lifted), ttl(evaluated.approval_ttl_s));
-        let ((request, digest), named) = (request_key(tenant, action), named_in(log, action));
+        let (request, content) = request_key(tenant, action);
+        let digest = approval_digest(tenant, content, &escalating_rules(&bundles, &evaluated.evaluation));
+        let named = named_in(log, action);
         let covered = covering(leader_state, tenant, (&actor, named), action, &evaluated.evaluation);
         let grounds = bundles.grounds(&evaluated.evaluation, &evaluated.analysis, action.explain);
         let decide = DecideV1 {
@@ -399,6 +401,14 @@ fn shadow_of(view: &ControlView, deciding: &Deciding) -> Option<Deciding> {
 fn named_in(log: LogId, action: &Action) -> Option<u64> {
     let named: DecisionId = action.approval.parse().ok()?;
     Some(if named.log == log { named.leaf_index } else { 0 })
+}
+
+/// The recorded rules of an escalated action. Empty for any other verdict.
+fn escalating_rules(bundles: &Deciding, evaluation: &EvaluationV1) -> Vec<RuleText> {
+    if evaluation.verdict.0 != Verdict::Escalate {
+        return Vec::new();
+    }
+    evaluation.rules.iter().filter_map(|rule| bundles.describe(*rule)).collect()
 }
 
 /// The widened approval that covers an escalated action: the named one, or else the newest.

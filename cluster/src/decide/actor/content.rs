@@ -1,9 +1,10 @@
 //! Digests of an action's content: they recognise repeats of a request, and tell which actions an
 //! approval covers.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use nethical_ledger::command::RequestKey;
+use nethical_policy::RuleText;
 use nethical_protocol::action::Action;
 use nethical_protocol::fields::JsonFields;
 use nethical_protocol::ids::KeyedId;
@@ -60,6 +61,28 @@ pub fn request_key(tenant: &Tenant, action: &Action) -> (RequestKey, KeyedId) {
     (request, digest)
 }
 
+/// Digest that an approval is bound to: the action's `content` digest from [`request_key`], and the
+/// approver groups that its `rules` require.
+///
+/// Rules also read the time and the session. An action that any operator approved at noon must not go
+/// ahead in the evening, when a rule with `@approvers("finance")` matches it too.
+pub fn approval_digest(tenant: &Tenant, content: KeyedId, rules: &[RuleText]) -> KeyedId {
+    let mut lists = BTreeSet::new();
+    for rule in rules.iter().filter(|rule| !rule.approvers.is_empty()) {
+        let mut groups = rule.approvers.clone();
+        groups.sort_unstable();
+        // Group names in a rule cannot contain commas.
+        lists.insert(groups.join(","));
+    }
+    if lists.is_empty() {
+        return content;
+    }
+
+    let mut parts: Vec<&[u8]> = vec![b"approvers".as_slice(), content.0.as_slice()];
+    parts.extend(lists.iter().map(|list: &String| list.as_bytes()));
+    tenant.keys.content_digest(&parts)
+}
+
 /// Keyed id of an argument's name.
 pub fn argument_id(tenant: &Tenant, name: &str) -> KeyedId {
     tenant.keys.keyed_id("argument", name)
@@ -99,6 +122,7 @@ fn others(tenant: &Tenant, args_json: &str, any: &[KeyedId]) -> String {
 mod tests {
     use nethical_audit::keys::TenantKeys;
     use nethical_protocol::control::TenantSpec;
+    use nethical_protocol::decision::Verdict;
 
     use super::*;
 
@@ -143,5 +167,26 @@ mod tests {
             assert_ne!(digest(&other, &[]), wide);
         }
         assert_ne!(common_digest(&tenant, &first, &message, &[[1; 8], [2; 8]]), narrow, "another rule asks as well");
+    }
+
+    #[test]
+    fn an_approval_is_bound_to_the_required_approver_groups() {
+        let tenant = Tenant { spec: TenantSpec::named("t"), keys: TenantKeys::new(&[7; 32]), id: KeyedId([1; 16]) };
+        let content = KeyedId([2; 16]);
+        let rule = |groups: &[&str]| RuleText {
+            id: "ask".into(),
+            reason: "".into(),
+            obligations: Vec::new(),
+            verdict: Verdict::Escalate,
+            approval_ttl_s: 0,
+            approvers: groups.iter().map(|group| (*group).into()).collect(),
+        };
+        let digest = |rules: &[RuleText]| approval_digest(&tenant, content, rules);
+
+        assert_eq!(digest(&[rule(&[])]), content);
+        assert_ne!(digest(&[rule(&[]), rule(&["finance"])]), content);
+        let either = digest(&[rule(&["finance", "legal"])]);
+        assert_eq!(digest(&[rule(&["legal", "finance"]), rule(&[])]), either);
+        assert_ne!(digest(&[rule(&["finance"]), rule(&["legal"])]), either);
     }
 }
