@@ -25,6 +25,7 @@ use nethical_protocol::decision::{
     AgentStatus, AgentSummary, ApprovalRef, AuditPosition, Decision, Ethics, EthicsScore, LimitMode, Obligation,
     QuotaState, Reason, Reservation, Revision, Risk, RiskFactor, SettledQuota, Settlement, Verdict, legacy_verdict,
 };
+use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{ControlRevision, DecisionId, GroupId, KeyedId, LimitNumber, LogId};
 
 use crate::rules::view::ControlView;
@@ -50,6 +51,25 @@ pub struct NameSources<'a> {
     pub view: &'a ControlView,
     /// Taxonomy for explaining decisions.
     pub taxonomy: &'a Taxonomy,
+}
+
+/// Checks that this node can tell the caller the obligations of a recorded decision. A leaf has only
+/// the hashes of its rules, so without their bundles an allowed action would lose its obligations.
+///
+/// # Errors
+/// [`Code::OutcomeUnknown`] if the bundles have not reached this node yet, and [`Code::RequestTooOld`]
+/// if it no longer keeps them.
+pub fn check_obligations_known(view: &ControlView, recorded: &DecisionLeaf) -> Result<(), Problem> {
+    let may_have_obligations =
+        recorded.verdict == Verdict::Restrict as u8 && recorded.policy_verdict != Verdict::Allow as u8;
+    if !may_have_obligations || view.bundles_of(recorded).is_some() {
+        return Ok(());
+    }
+    if view.revision().0 < recorded.control_rev {
+        return Err(Problem::new(Code::OutcomeUnknown, "the decision's policy has not reached this node yet"));
+    }
+    let detail = "the request was decided under a policy bundle that is no longer kept, so its obligations are unknown";
+    Err(Problem::new(Code::RequestTooOld, detail))
 }
 
 /// Decision recorded in a leaf.
@@ -411,5 +431,18 @@ mod tests {
             let detail = "the action's risk is 700: 592 by the rules, blended with 1000 by a model";
             assert!(words.is_none_or(|reason| reason.detail == detail));
         }
+    }
+
+    #[test]
+    fn a_restricted_action_is_not_answered_without_its_bundles() {
+        let check = |verdict: Verdict, control_rev: u64| {
+            let verdict = verdict as u8;
+            let recorded = DecisionLeaf { verdict, policy_verdict: verdict, control_rev, ..DecisionLeaf::default() };
+            check_obligations_known(&ControlView::default(), &recorded).map_err(|problem| problem.code)
+        };
+        assert_eq!(check(Verdict::Restrict, 0), Err(Code::RequestTooOld));
+        assert_eq!(check(Verdict::Restrict, 5), Err(Code::OutcomeUnknown));
+        assert_eq!(check(Verdict::Allow, 0), Ok(()));
+        assert_eq!(check(Verdict::Block, 0), Ok(()));
     }
 }

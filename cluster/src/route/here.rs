@@ -24,7 +24,7 @@ use crate::decide::actor::redact;
 use crate::decide::actor::request::Settled;
 use crate::decide::actor::term::LeaderState;
 use crate::decide::apply::AppliedEntry;
-use crate::decide::reply::{NameSources, ReplyOptions, decision_of, name_unpriced};
+use crate::decide::reply::{NameSources, ReplyOptions, check_obligations_known, decision_of, name_unpriced};
 use crate::quota::lease;
 use crate::replicas::leaders::slot_elsewhere;
 use crate::route::Router;
@@ -286,6 +286,7 @@ fn decision(
         return Err(Problem::new(Code::Internal, format!("leaf {} is not a decision", leaf.leaf_index)));
     };
     let (cluster, view) = (&router.options.cluster, router.rules.view());
+    check_obligations_known(&view, recorded)?;
     let taxonomy = &router.prepared.taxonomy;
     let options = ReplyOptions { explain: asked.action.explain, replayed };
     Ok(decision_of(
