@@ -13,9 +13,8 @@ use super::Marker;
 use super::content::{DELEGATED, for_each_text};
 use super::marks::{OVERFLOW, Texts, compounds, is_address, path_word, phones, words};
 
-/// Texts of an action that are compared with the marks of its session.
-const TARGETS_MAX: usize = 1_024;
-/// Bytes of such a text. Longer ones are content, no targets.
+/// Bytes of an argument that may be a target. Longer ones are content. The number of targets is bounded
+/// only by the size of the action, because padding could push a target past any other limit.
 const TARGET_BYTES_MAX: usize = 256;
 
 /// A target as the action has it, and the content that named it.
@@ -126,12 +125,12 @@ impl Targets<'_> {
         }
         // A tool whose name tells nothing may do anything with an address.
         let passed_on = arguments.iter().filter(|text| gives || effects == Effects::NONE && !text.contains(' '));
-        let mut addresses = passed_on.flat_map(compounds).filter(|word| is_address(word)).take(TARGETS_MAX);
+        let mut addresses = passed_on.flat_map(compounds).filter(|word| is_address(word));
         // Any text has some small number. It is a target only as the id of what is deleted.
         let is_name = |text: &&str| {
             text.len() <= TARGET_BYTES_MAX && (text.parse::<f64>().is_err() || effects.has(Effects::DELETES))
         };
-        let mut short = arguments.iter().filter(|_| gives || analysis.is_deal()).filter(is_name).take(TARGETS_MAX);
+        let mut short = arguments.iter().filter(|_| gives || analysis.is_deal()).filter(is_name);
         let by_address = addresses.find_map(|word| self.tainted(word, &[Origin::Order]));
         by_address.or_else(|| short.find_map(|text| Some((text.to_owned(), self.ordered(text)?))))
     }
@@ -152,11 +151,8 @@ fn receivers(analysis: &Analysis<'_>) -> Vec<String> {
     let found = &analysis.found;
     let hosts = found.hosts.iter().chain(&found.domains).filter(|host| is_outside(host));
     let mut all: Vec<String> = hosts.clone().map(|host| host.trim_start_matches("www.").to_owned()).collect();
-    let mut add = |text: &str| {
-        all.extend(
-            compounds(Normalised::of(text, Form::Plain).text()).filter(|word| is_address(word)).take(TARGETS_MAX),
-        )
-    };
+    let mut add =
+        |text: &str| all.extend(compounds(Normalised::of(text, Form::Plain).text()).filter(|word| is_address(word)));
     // Texts name an internationalised host in Unicode or in Punycode.
     hosts.filter_map(|host| unicode_name(host)).for_each(|name| add(&name));
     analysis.recipients.iter().for_each(|name| add(name));
