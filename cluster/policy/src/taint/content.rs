@@ -162,8 +162,10 @@ impl Strangers<'_> {
         let named = named.chain(texts().filter(|_| is_page).flat_map(phones));
         let mut tainted = Marks::default();
         tainted.extend(self.untold(Origin::Order, ordered().filter(|word| is_address(word))));
+        // An address in an order also taints actions that only fetch it, so its overflow must too.
+        let dropped = if tainted.is_full() { Origin::Order } else { Origin::Untrusted };
         tainted.extend(self.untold(Origin::Untrusted, named.filter(|word| !fields.contains(word))));
-        overflow(&mut tainted, Origin::Untrusted);
+        overflow(&mut tainted, dropped);
         tainted.extend(self.untold(Origin::Order, ordered()));
         tainted
     }
