@@ -74,7 +74,7 @@ pub use error::PolicyError;
 pub use explain::{Explained, explain};
 pub use facts::time::{LocalTime, is_zone};
 pub use facts::tools;
-pub use read::find_mistakes;
+pub use read::{STACK_BYTES, find_mistakes};
 pub use rule::{BUILT_IN, DEFAULT_DENY, RuleText, rule_hash};
 pub use tenant::{Deciding, TENANT_PREFIX};
 
@@ -211,6 +211,10 @@ impl Bundle {
 
     /// Like [`Bundle::parse`], but returns all problems by line and column; at most 256.
     pub fn check(text: &str) -> Result<Self, Vec<PolicyError>> {
+        read::with_stack(|| Self::build(text))
+    }
+
+    fn build(text: &str) -> Result<Self, Vec<PolicyError>> {
         let (statements, names) = read::read(text)?;
         let each = || statements.iter().map(|statement| &statement.policy);
         let rules: Vec<RuleText> = statements.iter().map(|statement| statement.rule.clone()).collect();

@@ -1,13 +1,15 @@
 //! Parser for bundles. Returns the policies or all problems.
 //!
 //! Cedar checks the syntax and, in strict mode against the schema, the types. This module checks
-//! the annotations, and finds conditions that can never hold ([`guards`]). A text with a syntax
-//! error is read statement by statement, so that one missing bracket does not hide other problems.
+//! the annotations, and finds conditions that can never hold ([`guards`]). A text is parsed
+//! statement by statement, so that one missing bracket does not hide other problems, and only one
+//! concrete syntax tree is in memory at a time.
 
 mod guards;
 mod mistakes;
 mod names;
 mod prepare;
+mod size;
 mod text;
 mod tools;
 
@@ -15,16 +17,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use cedar_policy::ffi::DetailedError;
-use cedar_policy::{Policy, PolicyId, PolicySet, Schema, ValidationMode, Validator};
+use cedar_policy::{Policy, PolicyId, PolicySet, Schema, Template, ValidationMode, Validator};
 use serde_json::Value as Json;
 
 use nethical_protocol::limits::POLICY_BYTES_MAX;
 
+use super::POLICIES_MAX;
 use super::error::PolicyError;
 use super::facts::Names;
 use super::reads::Reads;
 use super::rule::RuleText;
-use super::{POLICIES_MAX, number_of};
 use prepare::prepared;
 
 pub use prepare::PRESENT;
@@ -32,8 +34,15 @@ pub use text::statements;
 
 /// Most problems reported for a bundle.
 pub(super) const PROBLEMS_MAX: usize = 256;
-/// Stack for reading the deepest policies. Only touched pages take memory.
-const STACK_BYTES: usize = 256 * 1024 * 1024;
+/// Stack for the deepest policies that [`size`] admits, in an unoptimised build. Only touched pages
+/// take memory.
+pub const STACK_BYTES: usize = 64 * 1024 * 1024;
+
+/// Runs work that recurses over policies. Its stack does not depend on the caller's thread, so a
+/// bundle that compiles in one place compiles in all.
+pub(super) fn with_stack<T>(work: impl FnOnce() -> T) -> T {
+    stacker::maybe_grow(STACK_BYTES / 2, STACK_BYTES, work)
+}
 
 /// A policy with its rule and position.
 pub(super) struct Statement {
@@ -48,19 +57,18 @@ pub(super) struct Statement {
     pub range: Range<usize>,
 }
 
-/// A policy without its annotations. Cedar's positions in it count from `base`.
+/// A policy without its annotations. Cedar's positions in it count from the start of `range`.
 struct Parsed {
     policy: Policy,
     json: Json,
     range: Range<usize>,
-    base: usize,
 }
 
 impl Parsed {
-    fn new(policy: Policy, range: Range<usize>, base: usize) -> Self {
+    fn new(policy: Policy, range: Range<usize>) -> Self {
         // A policy without a JSON form is refused when it is prepared.
         let json = policy.to_json().unwrap_or_default();
-        Self { policy, json, range, base }
+        Self { policy, json, range }
     }
 
     /// Prepares the policy for evaluation.
@@ -85,13 +93,13 @@ impl Parsed {
 /// Returns the policies in order, and the names that they read. An invalid bundle gives its
 /// problems in order of position: from one to [`PROBLEMS_MAX`].
 pub(super) fn read(text: &str) -> Result<(Vec<Statement>, Names), Vec<PolicyError>> {
-    stacker::grow(STACK_BYTES, || read_deep(text))
+    with_stack(|| read_deep(text))
 }
 
 /// Returns the mistakes for which a new bundle is refused although it parses, in order of position;
 /// at most 256. Call it only for a text that parses, because parsing checks the bounds.
 pub fn find_mistakes(text: &str) -> Vec<PolicyError> {
-    stacker::grow(STACK_BYTES, || {
+    with_stack(|| {
         let (parsed, mut problems) = parse(text, text::statements(text));
         let (names, _) = names::find(text, &parsed, &mut problems);
         problems.extend(mistakes::find(text, &parsed, &names));
@@ -112,11 +120,7 @@ fn read_deep(text: &str) -> Result<(Vec<Statement>, Names), Vec<PolicyError>> {
         let message = format!("a bundle holds 1 to {POLICIES_MAX} policies, this one {}", ranges.len());
         return Err(vec![PolicyError::at(text, 0, message)]);
     }
-    let deep = |range: &Range<usize>| text::too_deep(&text[range.clone()]).map(|(at, most)| (range.start + at, most));
-    if let Some((at, most)) = ranges.iter().find_map(deep) {
-        let error = PolicyError::at(text, at, format!("a policy has at most {most} of these operators and brackets"));
-        return Err(vec![error.with_help("compare with a set, [\"a\", \"b\"].contains(…), or write several policies")]);
-    }
+    size::check(text, &ranges).map_err(|problem| vec![problem])?;
     let (parsed, mut problems) = parse(text, ranges);
     let rules = rules_of(text, &parsed, &mut problems);
     let (names, clashes) = names::find(text, &parsed, &mut problems);
@@ -143,44 +147,28 @@ fn sort(problems: &mut [PolicyError]) {
 }
 
 fn parse(text: &str, ranges: Vec<Range<usize>>) -> (Vec<Parsed>, Vec<PolicyError>) {
-    let whole = match text.parse::<PolicySet>() {
-        Ok(set) => return of_set(text, &set, &ranges),
-        Err(errors) => errors,
-    };
-    let (mut parsed, mut problems) = (Vec::new(), Vec::new());
+    let mut parsed = Vec::new();
+    let mut problems = Vec::new();
     for (number, range) in ranges.into_iter().enumerate() {
         let source = &text[range.clone()];
         match Policy::parse(Some(PolicyId::new(format!("policy{number}"))), source) {
-            Ok(policy) => parsed.push(Parsed::new(policy, range.clone(), range.start)),
-            Err(errors) => problems.extend(errors.iter().map(|error| {
+            Ok(policy) => parsed.push(Parsed::new(policy, range.clone())),
+            Err(_) if Template::parse(None, source).is_ok() => {
+                let at = range.start + text::slot(source).unwrap_or(0);
+                let error = PolicyError::at(text, at, "templates (?principal, ?resource) are not supported");
+                problems
+                    .push(error.with_help("write the tenant, agent or tool in its place").of_rule(text::id(source)));
+            }
+            Err(errors) => problems.extend(errors.iter().take(PROBLEMS_MAX).map(|error| {
                 let error = PolicyError::from_cedar(text, &DetailedError::from(error), range.start, range.start);
                 error.of_rule(text::id(source))
             })),
         }
-    }
-    if problems.is_empty() {
-        problems.extend(whole.iter().map(|error| PolicyError::from_cedar(text, &DetailedError::from(error), 0, 0)));
+        if problems.len() >= PROBLEMS_MAX {
+            break;
+        }
     }
     (parsed, problems)
-}
-
-/// Returns the policies of a valid text. Cedar numbers policies and templates in the order of the
-/// text.
-fn of_set(text: &str, set: &PolicySet, ranges: &[Range<usize>]) -> (Vec<Parsed>, Vec<PolicyError>) {
-    let range_of = |id: &PolicyId| number_of(id).and_then(|number| ranges.get(number)).cloned();
-    let template = |range: Range<usize>| {
-        let source = &text[range.clone()];
-        let at = range.start + text::slot(source).unwrap_or(0);
-        let error = PolicyError::at(text, at, "templates (?principal, ?resource) are not supported");
-        error.with_help("write the tenant, agent or tool in its place").of_rule(text::id(source))
-    };
-    let templates = set.templates().filter_map(|found| range_of(found.id())).map(template).collect();
-    let numbered: BTreeMap<usize, &Policy> =
-        set.policies().filter_map(|policy| number_of(policy.id()).map(|number| (number, policy))).collect();
-    let parsed = numbered
-        .into_values()
-        .map(|policy| Parsed::new(policy.clone(), range_of(policy.id()).unwrap_or(0..text.len()), 0));
-    (parsed.collect(), templates)
 }
 
 /// Reads the annotations of each policy. Adds invalid annotations and duplicate ids to `problems`.
@@ -217,9 +205,9 @@ fn validate(text: &str, parsed: &[Parsed], names: &Names) -> Vec<PolicyError> {
     let result = Validator::new(schema).validate(&set, ValidationMode::Strict);
     let by_id: BTreeMap<&PolicyId, &Parsed> = parsed.iter().map(|parsed| (parsed.policy.id(), parsed)).collect();
     let problem = |detail: DetailedError, id: &PolicyId| {
-        let (start, base) = by_id.get(id).map_or((0, 0), |parsed| (parsed.range.start, parsed.base));
+        let start = by_id.get(id).map_or(0, |parsed| parsed.range.start);
         let rule = by_id.get(id).map_or("", |parsed| parsed.id());
-        PolicyError::from_cedar(text, &detail, base, start).of_rule(rule)
+        PolicyError::from_cedar(text, &detail, start, start).of_rule(rule)
     };
     let faulty: BTreeSet<&PolicyId> = result.validation_errors().map(|error| error.policy_id()).collect();
     let errors = result.validation_errors().map(|error| problem(DetailedError::from(error), error.policy_id()));

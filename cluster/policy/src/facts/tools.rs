@@ -21,6 +21,7 @@ use nethical_protocol::fields::letters;
 
 use super::given::{Kind, field, is_ambiguous, is_spelling};
 use crate::error::PolicyError;
+use crate::read::PROBLEMS_MAX;
 
 pub use schema::{Imported, Untyped, import};
 
@@ -104,6 +105,9 @@ impl Tools {
                         problems.push(PolicyError::at(text, at, format!("no type of a tool: {error}")).with_help(help));
                     }
                 }
+            }
+            if problems.len() >= PROBLEMS_MAX {
+                break;
             }
             at += line.len();
         }

@@ -1,7 +1,6 @@
 //! Finds statements and annotations in a bundle's text without parsing it.
 //!
-//! It understands only strings and comments. It gives positions for error messages; Cedar decides
-//! about validity.
+//! Strings and comments end where Cedar's lexer ends them. Cedar decides about validity.
 
 use std::ops::Range;
 
@@ -17,7 +16,7 @@ impl Iterator for Code<'_> {
 
     fn next(&mut self) -> Option<(usize, u8)> {
         while self.bytes[self.at..].starts_with(b"//") {
-            self.at += self.bytes[self.at..].iter().take_while(|byte| **byte != b'\n').count();
+            self.at += self.bytes[self.at..].iter().take_while(|byte| !matches!(**byte, b'\n' | b'\r')).count();
         }
         let (at, byte) = (self.at, *self.bytes.get(self.at)?);
         self.at += 1;
@@ -59,16 +58,20 @@ pub fn statements(text: &str) -> Vec<Range<usize>> {
     found
 }
 
-/// Signs that nest what follows, each with the number of them that a policy may have. They bound
-/// the depth of the policy, over which Cedar recurses.
-const NESTING: [(&[&str], usize); 2] =
-    [(&["||", "&&", "+", "-", "*", "!", "(", "[", "{", "if "], 400), (&["."], 4_000)];
-
-/// Offset of the first operator or bracket that is one too many, and the number that is permitted.
-pub fn too_deep(statement: &str) -> Option<(usize, usize)> {
-    NESTING.iter().find_map(|(signs, most)| {
-        let starts = |at: usize| signs.iter().any(|sign| statement.as_bytes()[at..].starts_with(sign.as_bytes()));
-        code(statement).filter(|(at, _)| starts(*at)).nth(*most).map(|(at, _)| (at, *most))
+/// Iterates over the tokens with their offsets: words, strings with their quotes, and operators.
+pub fn tokens(text: &str) -> impl Iterator<Item = (usize, &[u8])> {
+    const PAIRS: [&[u8]; 7] = [b"&&", b"||", b"==", b"!=", b"<=", b">=", b"::"];
+    let is_word = |byte: u8| byte == b'_' || byte.is_ascii_alphanumeric();
+    let mut code = code(text);
+    std::iter::from_fn(move || {
+        let (at, first) = code.find(|(_, byte)| !byte.is_ascii_whitespace())?;
+        let bytes = code.bytes;
+        if is_word(first) {
+            code.at = at + bytes[at..].iter().take_while(|byte| is_word(**byte)).count();
+        } else if PAIRS.iter().any(|pair| bytes[at..].starts_with(pair)) {
+            code.at = at + 2;
+        }
+        Some((at, &bytes[at..code.at]))
     })
 }
 
@@ -109,6 +112,13 @@ mod tests {
         let text = "// a; b\n@id(\"x;\\\"y\") permit(p); // c;\n  forbid(ü);\n\n half ";
         let found: Vec<&str> = statements(text).into_iter().map(|range| &text[range]).collect();
         assert_eq!(found, ["@id(\"x;\\\"y\") permit(p);", "forbid(ü);", "half "]);
+    }
+
+    #[test]
+    fn tokens_are_split_like_cedar_splits_them() {
+        let text = "if(a_1 != \"x\\\"(\") // (\r&& T::\"\"";
+        let found: Vec<_> = tokens(text).map(|(_, token)| String::from_utf8_lossy(token)).collect();
+        assert_eq!(found, ["if", "(", "a_1", "!=", "\"x\\\"(\"", ")", "&&", "T", "::", "\"\""]);
     }
 
     #[test]
