@@ -41,6 +41,8 @@ pub struct Uses {
     count: usize,
     policy: usize,
     is_settled: bool,
+    /// True while an operand is searched for the second time.
+    is_revisiting: bool,
 }
 
 impl Uses {
@@ -111,8 +113,15 @@ impl Uses {
     fn same(&mut self, left: &Json, right: &Json, needed: Option<Kind>) -> Option<Kind> {
         let first = self.see(left, needed);
         let second = self.see(right, needed.or(first));
+        // Revisits must not nest: each level would double the work.
+        if first == second || self.is_revisiting {
+            return first;
+        }
+
         // The right side may tell the type of the left one, or contradict it.
-        let again = if first == second { None } else { self.see(left, second) };
+        self.is_revisiting = true;
+        let again = self.see(left, second);
+        self.is_revisiting = false;
         first.or(again)
     }
 

@@ -172,3 +172,9 @@ fn a_bundle_names_a_bounded_number_of_arguments() {
     let deep = format!("context.args{}", ".a".repeat(20));
     assert!(problems(&deep)[0].message.contains("8 names deep"));
 }
+
+#[test]
+fn nested_type_mismatches_do_not_take_exponential_time() {
+    let nested = format!("{}\"a\"{}", "if context.automated then ".repeat(60), " else 1".repeat(60));
+    assert!(!problems(&nested).is_empty());
+}
