@@ -242,7 +242,7 @@ impl Bundle {
     }
 
     /// Like [`Bundle::check`], for a bundle that is new. If it has no other problems, it is also
-    /// refused for parts of conditions that never hold.
+    /// refused for parts of conditions that never hold, and if its evaluation can be too expensive.
     pub fn validate(text: &str) -> Result<Self, Vec<PolicyError>> {
         let bundle = Self::check(text)?;
         let mistakes = find_mistakes(text);

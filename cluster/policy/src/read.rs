@@ -5,6 +5,7 @@
 //! statement by statement, so that one missing bracket does not hide other problems, and only one
 //! concrete syntax tree is in memory at a time.
 
+mod cost;
 mod guards;
 mod mistakes;
 mod names;
@@ -103,6 +104,7 @@ pub fn find_mistakes(text: &str) -> Vec<PolicyError> {
         let (parsed, mut problems) = parse(text, text::statements(text));
         let (names, _) = names::find(text, &parsed, &mut problems);
         problems.extend(mistakes::find(text, &parsed, &names));
+        problems.extend(cost::check(text, &parsed, &names));
         sort(&mut problems);
         problems.dedup();
         problems.truncate(PROBLEMS_MAX);

@@ -1,0 +1,208 @@
+//! Bounds the cost of evaluating a bundle for the worst action.
+//!
+//! Cedar has no loops, and [`super::size`] bounds the number of operations. Some operations take
+//! time in proportion to their operands, though, and an argument can be as long as an action. This
+//! module adds up their worst cases in *steps*. One step reads one byte, in a nanosecond or two.
+
+use std::collections::BTreeMap;
+
+use serde_json::Value as Json;
+
+use nethical_analysis::names::with_server;
+use nethical_protocol::fields::letters;
+use nethical_protocol::limits::{ACTION_BYTES_MAX, NAME_BYTES_MAX, RESOURCE_BYTES_MAX};
+
+use super::Parsed;
+use crate::error::PolicyError;
+use crate::facts::Names;
+use crate::facts::given::AttributeShape;
+use crate::facts::tools::Arg;
+use crate::reads::{children, is_given, path_of};
+
+/// Most steps of one bundle for one action: about 85 searches such as `like "*x*"` in arguments.
+const STEPS_MAX: u64 = 100_000_000;
+/// Steps for each byte of a set that is built or compared. Its elements may be very short.
+const SET_STEPS: u64 = 8;
+/// Most attributes that read the same field, such as `user_id` and `userId`. Each copies its value.
+const SPELLINGS_MAX: usize = 4;
+/// Most `_` and `-` in a row in a name. Comparing it with each field of an action skips them again.
+const SEPARATORS_MAX: usize = 4;
+/// Most declared arguments of a tool, or fields of a record. Each is looked up in every call.
+const DECLARED_MAX: usize = 256;
+
+/// Returns the limits on evaluation that a bundle exceeds.
+pub fn check(text: &str, parsed: &[Parsed], names: &Names) -> Vec<PolicyError> {
+    let attributes = check_attributes(&names.given, "context", &mut BTreeMap::new());
+    let tools = names.tools.iter().try_for_each(|tool| check_declared(&tool.name, &tool.args));
+    let of_names = [attributes, tools].into_iter().filter_map(Result::err);
+    of_names.map(|message| PolicyError::at(text, 0, message)).chain(check_steps(text, parsed)).collect()
+}
+
+/// Reports the first policy at which the steps for one action exceed the limit.
+fn check_steps(text: &str, parsed: &[Parsed]) -> Option<PolicyError> {
+    let mut for_any_tool = 0;
+    let mut by_tool: BTreeMap<String, u64> = BTreeMap::new();
+    let mut for_one_tool = 0;
+    for policy in parsed {
+        let steps: u64 = children(&policy.json["conditions"]).map(|condition| estimate(&condition["body"]).steps).sum();
+        let entity = &policy.json["resource"]["entity"];
+        if let Some(tool) = entity["id"].as_str().filter(|_| entity["type"] == "Tool") {
+            let of_tool = by_tool.entry(with_server(tool)).or_default();
+            *of_tool += steps;
+            for_one_tool = u64::max(for_one_tool, *of_tool);
+        } else {
+            for_any_tool += steps;
+        }
+
+        // An action is in the slices of two tools: its name with and without its server.
+        if for_any_tool + 2 * for_one_tool > STEPS_MAX {
+            let message =
+                format!("a bundle takes at most {STEPS_MAX} steps for the largest action; this rule exceeds that");
+            let help =
+                "use fewer `like` patterns and set operations on arguments, or name the tool in each rule's head";
+            return Some(policy.problem(text, "", message).with_help(help));
+        }
+    }
+    None
+}
+
+/// Upper bounds for an expression.
+#[derive(Clone, Copy, Default)]
+struct Estimate {
+    /// Steps to evaluate it.
+    steps: u64,
+    /// Size of its value.
+    bytes: u64,
+}
+
+fn estimate(expression: &Json) -> Estimate {
+    let Some((operator, operands)) = expression.as_object().and_then(|fields| fields.iter().next()) else {
+        return Estimate::default();
+    };
+    let leaf = |bytes: usize| Estimate { steps: 0, bytes: bytes as u64 };
+    match operator.as_str() {
+        "Value" => leaf(operands.to_string().len()),
+        "Var" if *operands == "context" => leaf(attribute_bytes(&[])),
+        "Var" => leaf(NAME_BYTES_MAX),
+        "." => path_of(expression).map_or_else(|| estimate(&operands["left"]), |path| leaf(attribute_bytes(&path))),
+        _ if operator == "Record" || operands.is_array() => {
+            let mut all = Estimate::default();
+            for item in children(operands).map(estimate) {
+                all.steps += item.steps + SET_STEPS * item.bytes;
+                all.bytes += item.bytes;
+            }
+            all
+        }
+        _ => estimate_operation(operator, operands),
+    }
+}
+
+fn estimate_operation(operator: &str, operands: &Json) -> Estimate {
+    let parts = ["left", "right", "then", "else", "if", "arg", "in"].map(|name| estimate(&operands[name]));
+    let [left, right, then, otherwise, ..] = parts;
+    let comparison = SET_STEPS * left.bytes.min(right.bytes);
+    let own_steps = match operator {
+        "like" => left.bytes * passes(&operands["pattern"]),
+        "==" | "!=" => comparison,
+        "contains" => right.bytes + comparison,
+        "containsAll" | "containsAny" => left.bytes.max(right.bytes) + comparison,
+        // `e is T in f` evaluates `e` twice.
+        "is" if !operands["in"].is_null() => left.steps,
+        _ => 0,
+    };
+    let steps = own_steps + parts.iter().map(|part| part.steps).sum::<u64>();
+    Estimate { steps, bytes: then.bytes.max(otherwise.bytes).max(size_of::<i64>() as u64) }
+}
+
+/// Largest size of the attribute of the context at a path.
+fn attribute_bytes(path: &[&str]) -> usize {
+    match path {
+        [] | ["args" | "user" | "resource" | "objects"] => SPELLINGS_MAX * ACTION_BYTES_MAX,
+        ["paths" | "hosts" | "recipients" | "programs" | "objects", ..] => ACTION_BYTES_MAX,
+        ["resource", "id"] => RESOURCE_BYTES_MAX,
+        _ if is_given(path) => ACTION_BYTES_MAX,
+        _ => NAME_BYTES_MAX,
+    }
+}
+
+/// How often matching a `like` pattern can read each character of a text.
+///
+/// Cedar first copies the text. Behind a wildcard, it tries the following literal at each position.
+/// The attempts that match a given character all start at an occurrence of the literal's first
+/// character, so `*aaab` reads a text of `a`s three times more, and `*drop` any text once more.
+fn passes(pattern: &Json) -> u64 {
+    let elements = pattern.as_array().map_or(&[][..], Vec::as_slice);
+    let attempts = |literal: &[Json]| {
+        let text: String = literal.iter().filter_map(|element| element["Literal"].as_str()).collect();
+        text.chars().next().map_or(0, |first| 1 + text.matches(first).count() as u64)
+    };
+    1 + elements.split(|element| *element == "Wildcard").skip(1).map(attempts).max().unwrap_or(0)
+}
+
+/// Checks the names below an attribute. `spellings` counts the attributes by their normalized paths.
+fn check_attributes(shape: &AttributeShape, path: &str, spellings: &mut BTreeMap<String, usize>) -> Result<(), String> {
+    for (name, inner) in shape.attributes() {
+        check_name(name)?;
+        let path = format!("{path}.{}", letters(name).collect::<String>());
+        let count = spellings.entry(path.clone()).or_default();
+        *count += 1;
+        if *count > SPELLINGS_MAX {
+            return Err(format!("a bundle spells an attribute in at most {SPELLINGS_MAX} ways; {path} has more"));
+        }
+        check_attributes(inner, &path, spellings)?;
+    }
+    Ok(())
+}
+
+fn check_declared(tool: &str, args: &BTreeMap<String, Arg>) -> Result<(), String> {
+    if args.len() > DECLARED_MAX {
+        return Err(format!("a tool or a record declares at most {DECLARED_MAX} arguments; {tool} has more"));
+    }
+    args.iter().try_for_each(|(name, arg)| check_name(name).and_then(|()| check_declared(tool, &arg.args)))
+}
+
+fn check_name(name: &str) -> Result<(), String> {
+    if name.split(|letter: char| !matches!(letter, '_' | '-')).any(|run| run.len() > SEPARATORS_MAX) {
+        return Err(format!("a name has at most {SEPARATORS_MAX} of `_` and `-` in a row; {name:?} has more"));
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Bundle;
+
+    fn rule(id: usize, resource: &str, condition: &str) -> String {
+        format!("@id(\"r{id}\") forbid(principal, action, {resource}) when {{ {condition} }};\n")
+    }
+
+    fn any_of(count: usize, condition: impl Fn(usize) -> String) -> String {
+        rule(0, "resource", &(0..count).map(condition).collect::<Vec<_>>().join(" || "))
+    }
+
+    #[test]
+    fn an_expensive_bundle_is_refused_with_its_limit() {
+        let declared: Vec<String> = (0..=DECLARED_MAX).map(|n| format!(r#""a{n}": {{"is": "text"}}"#)).collect();
+        let tool = format!("//@tool {{\"name\": \"t\", \"args\": {{{}}}}}\n", declared.join(", "));
+        for (text, limit) in [
+            (any_of(1, |_| format!("context.args.a like \"*{}b\"", "a".repeat(300))), "steps"),
+            (any_of(100, |n| format!("context.args.a like \"*x{n}*\"")), "steps"),
+            (any_of(100, |_| "context.paths.containsAll(context.hosts)".to_owned()), "steps"),
+            (any_of(5, |n| format!("context.args.a{} == \"x\"", "_".repeat(n))), "at most 4 ways"),
+            (any_of(1, |_| "context.args._____a == \"x\"".to_owned()), "in a row"),
+            (tool + &rule(0, "resource", "context.automated"), "at most 256 arguments"),
+        ] {
+            let problems = Bundle::validate(&text).expect_err(limit);
+            assert!(problems[0].message.contains(limit), "{limit}: {problems:?}");
+        }
+    }
+
+    #[test]
+    fn short_attributes_and_rules_for_different_tools_are_cheap() {
+        let by_tool = (0..100).map(|n| rule(n, &format!("resource == Tool::\"t{n}\""), "context.args.a like \"*x*\""));
+        for text in [by_tool.collect::<String>(), any_of(100, |n| format!("context.session like \"*x{n}*\""))] {
+            assert_eq!(Bundle::validate(&text).err(), None);
+        }
+    }
+}
