@@ -19,8 +19,13 @@ const MARK: &str = "//@";
 const BYTES_MAX: usize = 64 * 1024;
 /// Most regular expressions. Each may read every text of every action.
 const PATTERNS_MAX: usize = 32;
-/// Most examples. Each costs an analysis whenever a node compiles the bundle.
+/// Most examples. Each costs an analysis whenever the bundle is checked.
 const EXAMPLES_MAX: usize = 256;
+/// Most bytes of the examples of all patterns, after forms such as `<h32>` are filled.
+const FILLED_BYTES_MAX: usize = 64 * 1024;
+/// Most bytes of keywords, prefixes of tokens and names of secrets. Each byte can be a state of an
+/// automaton, which takes up to 1 KB.
+const KEYWORDS_BYTES_MAX: usize = 8 * 1024;
 /// The working directory of examples.
 const WORKSPACE: &str = "/home/ann/shop";
 
@@ -51,6 +56,9 @@ impl OwnKnowledge {
             Ok(knowledge) => Arc::new(knowledge),
             Err(error) => return refuse(error.span().map_or(first, |span| span.start), error.message().to_owned()),
         };
+        if let Err(message) = check_limits(&knowledge.entries) {
+            return refuse(first, message);
+        }
         let own =
             Self { patterns: OwnPatterns::of(&knowledge.entries).map(Arc::new), knowledge: Some(knowledge.clone()) };
         let examples: Vec<Example<'_>> = own.examples(&knowledge, "Bash").take(EXAMPLES_MAX + 1).collect();
@@ -117,6 +125,29 @@ impl OwnKnowledge {
     pub fn environment(&self) -> Environment {
         Environment { knowledge: self.knowledge.clone(), files: None }
     }
+}
+
+/// Checks the limits that must hold before entries are compiled or their examples run.
+fn check_limits(entries: &Entries) -> Result<(), String> {
+    // TOML keys can have escapes, so counting `regex` in the text does not find all patterns.
+    if entries.pattern.len() > PATTERNS_MAX {
+        return Err(format!("a bundle's knowledge has at most {PATTERNS_MAX} patterns"));
+    }
+
+    let keywords = entries.pattern.iter().map(|entry| entry.keywords.len());
+    let prefixes = entries.token.iter().map(|entry| entry.prefixes.len());
+    let names = entries.name.iter().map(|entry| entry.words.len());
+    if keywords.chain(prefixes).chain(names).sum::<usize>() > KEYWORDS_BYTES_MAX {
+        return Err(format!(
+            "a bundle's knowledge has at most {KEYWORDS_BYTES_MAX} bytes of keywords, prefixes and names"
+        ));
+    }
+
+    let forms = entries.pattern.iter().flat_map(|entry| entry.examples.iter().chain(&entry.harmless));
+    if forms.map(|form| detect::examples::filled_bytes(form)).fold(0, usize::saturating_add) > FILLED_BYTES_MAX {
+        return Err(format!("the examples of a bundle's patterns expand to at most {FILLED_BYTES_MAX} bytes"));
+    }
+    Ok(())
 }
 
 /// An example, and what is wrong with it.
@@ -253,6 +284,7 @@ mod tests {
             ("why =", "whi =", 6, "unknown field"),
             ("\"secrets\"", "\"sekrets\"", 10, "no detector"),
             ("{6}", "{6", 11, "regex"),
+            ("VAULT-481516", "<h99999999999999>", 2, "at most 65536 bytes"),
         ] {
             let problem = Bundle::parse(&OWN.replace(old, new)).expect_err(new);
             assert!(problem.line == line && problem.message.contains(words), "{problem}");

@@ -139,7 +139,14 @@ fn finds(wanted: DetectorSet, detectors: &Detectors, text: &str) -> bool {
     spans.iter().any(|span| wanted.has(span.detector) && span.start < end && start < span.end)
 }
 
-/// Fills forms such as `<h32>` with random letters, the same for each seed.
+/// Upper bound for the length of [`filled`], in bytes.
+pub fn filled_bytes(form: &str) -> usize {
+    let counts = form.split('<').skip(1).filter_map(form_of).map(|(_, count, _)| count);
+    counts.fold(form.len(), usize::saturating_add)
+}
+
+/// Fills forms such as `<h32>` with random letters, the same for each seed. For an untrusted form,
+/// check [`filled_bytes`] first.
 pub fn filled(form: &str, seed: u64) -> String {
     let (mut text, mut rest, mut state) = (String::new(), form, seed + 1);
     while let Some((before, behind)) = rest.split_once('<') {
