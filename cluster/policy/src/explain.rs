@@ -26,9 +26,9 @@ pub struct Explained {
 /// [`DEFAULT_DENY`](super::DEFAULT_DENY), which reads nothing.
 ///
 /// # Errors
-/// The problems of a text that is not a valid bundle.
+/// The problems of a text that does not parse. Its types are not checked again.
 pub fn explain(text: &str, rules: &[[u8; 8]], input: &PolicyInput<'_>) -> Result<Vec<Explained>, Vec<PolicyError>> {
-    let (statements, names) = read::read(text)?;
+    let (statements, names) = read::read(text, read::Checks::Syntax)?;
     let facts = Facts::of(input, &names, Reads::EVERYTHING);
     let (request, _) = Vocabulary::new().request(&facts, &names, Reads::EVERYTHING);
     let context = request.context().expect("a request has a context");

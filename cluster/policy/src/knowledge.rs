@@ -13,6 +13,7 @@ use nethical_protocol::action::{Action, ActionKind};
 use serde_json::json;
 
 use super::error::PolicyError;
+use super::read::Checks;
 
 const MARK: &str = "//@";
 /// Most bytes of a bundle's entries.
@@ -39,8 +40,8 @@ pub(super) struct OwnKnowledge {
 }
 
 impl OwnKnowledge {
-    /// Reads the entries in a bundle's text, and runs their examples.
-    pub fn of(text: &str) -> Result<Self, Vec<PolicyError>> {
+    /// Reads the entries in a bundle's text, and with [`Checks::All`] runs their examples.
+    pub fn of(text: &str, checks: Checks) -> Result<Self, Vec<PolicyError>> {
         let toml = blanked(text);
         let Some(first) = toml.find(|letter: char| !letter.is_whitespace()) else { return Ok(Self::default()) };
         let refuse = |at: usize, message: String| Err(vec![PolicyError::at(text, at, message)]);
@@ -61,6 +62,9 @@ impl OwnKnowledge {
         }
         let own =
             Self { patterns: OwnPatterns::of(&knowledge.entries).map(Arc::new), knowledge: Some(knowledge.clone()) };
+        if checks == Checks::Syntax {
+            return Ok(own);
+        }
         let examples: Vec<Example<'_>> = own.examples(&knowledge, "Bash").take(EXAMPLES_MAX + 1).collect();
         if examples.len() > EXAMPLES_MAX {
             return refuse(first, format!("a bundle's knowledge has at most {EXAMPLES_MAX} examples"));
@@ -186,6 +190,11 @@ fn misnamed(entries: &Entries) -> impl Iterator<Item = (String, &str)> {
     unknown.map(|name| (format!("there is no detector {name:?}; there are {}", detect::NAMES.join(", ")), name))
 }
 
+/// Offset of the first entry in a bundle's text, if it has knowledge.
+pub(super) fn first_entry(text: &str) -> Option<usize> {
+    blanked(text).find(|letter: char| !letter.is_whitespace())
+}
+
 /// The text with spaces in place of all but the entries, so that positions stay the same.
 fn blanked(text: &str) -> String {
     let mut toml = String::with_capacity(text.len());
@@ -274,6 +283,14 @@ mod tests {
         let page = include_str!("../../../docs/knowledge.md");
         let text = page.split("```").find_map(|block| block.strip_prefix("cedar")).expect("a bundle");
         assert!(Bundle::parse(text).expect("it is valid").has_knowledge());
+    }
+
+    #[test]
+    fn examples_run_neither_for_a_tenant_nor_in_compilation() {
+        let wrong = OWN.replace("[\"shopctl wipe\"]", "[\"shopctl clear\"]");
+        let problems = Bundle::validate_for_tenant(&wrong).expect_err("it has knowledge");
+        assert!(problems.len() == 1 && problems[0].message.contains("the cluster's bundle"), "{problems:?}");
+        assert!(Bundle::compile(&wrong).expect("it parses").has_knowledge());
     }
 
     #[test]

@@ -81,6 +81,7 @@ pub use tenant::{Deciding, TENANT_PREFIX};
 use compose::{TOO_MANY_REQUIREMENTS, compose};
 use facts::{Facts, Names};
 use knowledge::OwnKnowledge;
+use read::Checks;
 use reads::Reads;
 use request::Vocabulary;
 use slice::{Slice, Slices};
@@ -211,11 +212,21 @@ impl Bundle {
 
     /// Like [`Bundle::parse`], but returns all problems by line and column; at most 256.
     pub fn check(text: &str) -> Result<Self, Vec<PolicyError>> {
-        read::with_stack(|| Self::build(text))
+        read::with_stack(|| Self::build(text, Checks::All))
     }
 
-    fn build(text: &str) -> Result<Self, Vec<PolicyError>> {
-        let (statements, names) = read::read(text)?;
+    /// Compiles a text that has passed [`Bundle::validate`] before. Skips the type checker and the
+    /// examples of knowledge, whose cost the limits on size do not bound.
+    ///
+    /// # Errors
+    /// The first problem of a text that does not parse.
+    pub fn compile(text: &str) -> Result<Self, PolicyError> {
+        let built = read::with_stack(|| Self::build(text, Checks::Syntax));
+        built.map_err(|problems| problems.into_iter().next().expect("a bundle is refused for a reason"))
+    }
+
+    fn build(text: &str, checks: Checks) -> Result<Self, Vec<PolicyError>> {
+        let (statements, names) = read::read(text, checks)?;
         let each = || statements.iter().map(|statement| &statement.policy);
         let rules: Vec<RuleText> = statements.iter().map(|statement| statement.rule.clone()).collect();
         Ok(Self {
@@ -235,7 +246,7 @@ impl Bundle {
             }),
             thresholds: Thresholds::of(statements.iter().map(|statement| &statement.json)),
             names,
-            own: OwnKnowledge::of(text)?,
+            own: OwnKnowledge::of(text, checks)?,
             vocabulary: Vocabulary::new(),
             memo: Memo::new(),
         })
@@ -247,6 +258,17 @@ impl Bundle {
         let bundle = Self::check(text)?;
         let mistakes = find_mistakes(text);
         if mistakes.is_empty() { Ok(bundle) } else { Err(mistakes) }
+    }
+
+    /// Like [`Bundle::validate`], for a tenant's bundle. Refuses knowledge before reading any of it:
+    /// an action is analysed once, so a tenant's entries could weaken the cluster's rules.
+    pub fn validate_for_tenant(text: &str) -> Result<Self, Vec<PolicyError>> {
+        match knowledge::first_entry(text) {
+            Some(at) => {
+                Err(vec![PolicyError::at(text, at, "knowledge (lines with `//@ `) belongs in the cluster's bundle")])
+            }
+            None => Self::validate(text).map(Self::for_tenant),
+        }
     }
 
     /// Evaluates an action.

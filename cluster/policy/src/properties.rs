@@ -191,7 +191,7 @@ proptest! {
     fn slicing_blanking_and_memory_change_no_result(text in bundles(), all in proptest::collection::vec(cases(), 1..24)) {
         let bundle = bundle(&text);
         let mut whole = Slice::default();
-        let (statements, _) = read::read(&text).expect("it was read before");
+        let (statements, _) = read::read(&text, read::Checks::All).expect("it was read before");
         statements.into_iter().for_each(|statement| whole.add(statement.policy));
         for case in all.iter().chain(&all) {
             let input = case.input();

@@ -45,6 +45,15 @@ pub(super) fn with_stack<T>(work: impl FnOnce() -> T) -> T {
     stacker::maybe_grow(STACK_BYTES / 2, STACK_BYTES, work)
 }
 
+/// How much of a text is checked while it is read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Checks {
+    /// Also types, values and the examples of knowledge.
+    All,
+    /// Only limits, syntax and annotations, for a text that has passed all checks before.
+    Syntax,
+}
+
 /// A policy with its rule and position.
 pub(super) struct Statement {
     /// The policy as it is evaluated.
@@ -93,8 +102,8 @@ impl Parsed {
 
 /// Returns the policies in order, and the names that they read. An invalid bundle gives its
 /// problems in order of position: from one to [`PROBLEMS_MAX`].
-pub(super) fn read(text: &str) -> Result<(Vec<Statement>, Names), Vec<PolicyError>> {
-    with_stack(|| read_deep(text))
+pub(super) fn read(text: &str, checks: Checks) -> Result<(Vec<Statement>, Names), Vec<PolicyError>> {
+    with_stack(|| read_deep(text, checks))
 }
 
 /// Returns the mistakes for which a new bundle is refused although it parses, in order of position;
@@ -112,7 +121,7 @@ pub fn find_mistakes(text: &str) -> Vec<PolicyError> {
     })
 }
 
-fn read_deep(text: &str) -> Result<(Vec<Statement>, Names), Vec<PolicyError>> {
+fn read_deep(text: &str, checks: Checks) -> Result<(Vec<Statement>, Names), Vec<PolicyError>> {
     if text.len() > POLICY_BYTES_MAX {
         let message = format!("the bundle has {} bytes; at most {POLICY_BYTES_MAX} are accepted", text.len());
         return Err(vec![PolicyError::at(text, 0, message)]);
@@ -126,12 +135,14 @@ fn read_deep(text: &str) -> Result<(Vec<Statement>, Names), Vec<PolicyError>> {
     let (parsed, mut problems) = parse(text, ranges);
     let rules = rules_of(text, &parsed, &mut problems);
     let (names, clashes) = names::find(text, &parsed, &mut problems);
-    let refused = validate(text, &parsed, &names);
-    problems.extend(refused.into_iter().map(|problem| names::explained(problem, &parsed, &clashes)));
-    problems.extend(parsed.iter().flat_map(|parsed| names::find_typos(text, parsed)));
-    problems.extend(parsed.iter().flat_map(|parsed| guards::check(text, parsed)));
-    let given = names.given.under("args");
-    problems.extend(parsed.iter().flat_map(|parsed| tools::check(text, parsed, &names.tools, given)));
+    if checks == Checks::All {
+        let refused = validate(text, &parsed, &names);
+        problems.extend(refused.into_iter().map(|problem| names::explained(problem, &parsed, &clashes)));
+        problems.extend(parsed.iter().flat_map(|parsed| names::find_typos(text, parsed)));
+        problems.extend(parsed.iter().flat_map(|parsed| guards::check(text, parsed)));
+        let given = names.given.under("args");
+        problems.extend(parsed.iter().flat_map(|parsed| tools::check(text, parsed, &names.tools, given)));
+    }
     if !problems.is_empty() {
         sort(&mut problems);
         problems.truncate(PROBLEMS_MAX);
