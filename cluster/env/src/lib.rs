@@ -18,6 +18,7 @@ use nethical_protocol::probe::{self, Point};
 
 pub mod clock;
 pub mod courier;
+pub mod sandbox;
 pub mod scope;
 
 pub use clock::RealClock;

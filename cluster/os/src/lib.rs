@@ -8,4 +8,5 @@ pub mod objects;
 pub mod presence;
 pub mod quic;
 pub mod read_ahead;
+pub mod sandbox;
 pub mod sled;

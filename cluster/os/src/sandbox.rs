@@ -1,0 +1,181 @@
+//! Implements [`Sandbox`] with a child process for each run.
+//!
+//! The parent starts its own executable with an internal argument, on which `main` calls [`serve`].
+//! The child sets its resource limits, reads its input from stdin and writes its output to stdout.
+//! The parent tells from the fatal signal which limit was exceeded. This contains resource use; it
+//! does not restrict system calls.
+//!
+//! Only Linux counts mapped memory against `RLIMIT_DATA`. Elsewhere, the other limits apply.
+
+use std::io::{self, Read, Write};
+use std::os::unix::process::ExitStatusExt;
+use std::path::PathBuf;
+use std::process::{ExitStatus, Stdio};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use rustix::process::{Resource, Rlimit, Signal, getrlimit, setrlimit};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
+use tokio::process::Command;
+use tokio::sync::Semaphore;
+
+use nethical_env::sandbox::{Sandbox, SandboxError};
+use nethical_env::{Clock, timeout};
+
+/// Most children at a time.
+const CHILDREN_MAX: usize = 2;
+/// Most bytes that are read of a child's output. A child that writes more fails.
+const OUTPUT_BYTES_MAX: u64 = 8 * 1024 * 1024;
+/// Most bytes that are read of a child's error messages.
+const STDERR_BYTES_MAX: u64 = 4 * 1024;
+
+/// Limits of one run.
+#[derive(Debug, Clone, Copy)]
+pub struct Limits {
+    /// CPU time.
+    pub cpu_s: u64,
+    /// Writable memory apart from the stack.
+    pub memory_bytes: u64,
+    /// Size of the stack that the function allocates for itself.
+    pub stack_bytes: u64,
+    /// Wall-clock time, including the wait for other runs.
+    pub timeout: Duration,
+}
+
+/// Starts a child process for each run.
+pub struct ProcessSandbox {
+    clock: Arc<dyn Clock>,
+    argument: &'static str,
+    limits: Limits,
+    permits: Arc<Semaphore>,
+}
+
+impl ProcessSandbox {
+    /// If this executable is started with `argument`, it must call [`serve`] with the same limits.
+    pub fn new(clock: Arc<dyn Clock>, argument: &'static str, limits: Limits) -> Self {
+        Self { clock, argument, limits, permits: Arc::new(Semaphore::new(CHILDREN_MAX)) }
+    }
+}
+
+impl Sandbox for ProcessSandbox {
+    fn run(&self, input: Bytes) -> BoxFuture<'static, Result<Bytes, SandboxError>> {
+        let clock = self.clock.clone();
+        let permits = self.permits.clone();
+        let argument = self.argument;
+        let limits = self.limits;
+        Box::pin(async move {
+            let run = async move {
+                let _permit = permits.acquire_owned().await;
+                run_child(argument, input).await
+            };
+            let ended = timeout(&*clock, limits.timeout, run).await.ok_or(SandboxError::Timeout(limits.timeout))?;
+            let ended = ended.map_err(|error| SandboxError::Failed(format!("running a child process: {error}")))?;
+            if ended.status.success() {
+                return Ok(Bytes::from(ended.stdout));
+            }
+            Err(failure(ended.status, &String::from_utf8_lossy(&ended.stderr), limits))
+        })
+    }
+}
+
+async fn run_child(argument: &'static str, input: Bytes) -> io::Result<std::process::Output> {
+    let mut child = Command::new(own_executable()?)
+        .arg0("nethical")
+        .arg(argument)
+        .env_clear()
+        // By default mimalloc maps 1 GiB as writable at its first allocation. That would exceed
+        // `RLIMIT_DATA` at once, and allocations inside of it would not be counted.
+        .env("MIMALLOC_ARENA_EAGER_COMMIT", "0")
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .kill_on_drop(true)
+        .spawn()?;
+    let (Some(mut stdin), Some(stdout), Some(stderr)) = (child.stdin.take(), child.stdout.take(), child.stderr.take())
+    else {
+        return Err(io::Error::other("the child has no pipes"));
+    };
+
+    // A write fails if the child has died. Its status then has the reason.
+    let write = async move { stdin.write_all(&input).await };
+    let (_, stdout, stderr) =
+        futures::future::join3(write, read_up_to(stdout, OUTPUT_BYTES_MAX), read_up_to(stderr, STDERR_BYTES_MAX)).await;
+    Ok(std::process::Output { status: child.wait().await?, stdout: stdout?, stderr: stderr? })
+}
+
+/// Path of the running executable. On Linux it stays valid after an upgrade has replaced the file.
+fn own_executable() -> io::Result<PathBuf> {
+    if cfg!(target_os = "linux") { Ok(PathBuf::from("/proc/self/exe")) } else { std::env::current_exe() }
+}
+
+/// Reads a pipe to its end or to the limit, and closes it.
+async fn read_up_to(pipe: impl AsyncRead + Unpin, bytes_max: u64) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    let mut limited = AsyncReadExt::take(pipe, bytes_max);
+    AsyncReadExt::read_to_end(&mut limited, &mut bytes).await?;
+    Ok(bytes)
+}
+
+/// The reason for which a child ended without success.
+fn failure(status: ExitStatus, stderr: &str, limits: Limits) -> SandboxError {
+    let died_of = |signal: Signal| status.signal() == Some(signal.as_raw());
+    if died_of(Signal::XCPU) {
+        SandboxError::CpuLimit { seconds: limits.cpu_s }
+    } else if stderr.contains("memory allocation") {
+        SandboxError::MemoryLimit { bytes: limits.memory_bytes }
+    } else if died_of(Signal::SEGV) || died_of(Signal::BUS) || stderr.contains("overflowed its stack") {
+        SandboxError::StackLimit { bytes: limits.stack_bytes }
+    } else {
+        SandboxError::Failed(format!("the child process ended with {status}: {}", stderr.trim()))
+    }
+}
+
+/// The child's side: limits this process, and applies `function` to its standard input.
+///
+/// # Errors
+/// Fails if a limit cannot be set, or if the parent has closed a pipe.
+pub fn serve(limits: Limits, function: fn(&[u8]) -> Vec<u8>) -> io::Result<()> {
+    lower_limit(Resource::Core, 0, 0)?;
+    // `RLIMIT_CORE` does not apply if core dumps are piped to a program.
+    #[cfg(target_os = "linux")]
+    rustix::process::set_dumpable_behavior(rustix::process::DumpableBehavior::NotDumpable)?;
+    // The soft limit sends SIGXCPU, and the hard one SIGKILL.
+    lower_limit(Resource::Cpu, limits.cpu_s, limits.cpu_s + 1)?;
+    if cfg!(target_os = "linux") {
+        let data_bytes = limits.memory_bytes + limits.stack_bytes;
+        lower_limit(Resource::Data, data_bytes, data_bytes)?;
+    }
+
+    let mut input = Vec::new();
+    Read::read_to_end(&mut io::stdin(), &mut input)?;
+    let mut stdout = io::stdout();
+    Write::write_all(&mut stdout, &function(&input))?;
+    Write::flush(&mut stdout)
+}
+
+/// Sets a resource limit, but not above the hard limit that this process has inherited.
+fn lower_limit(resource: Resource, soft: u64, hard: u64) -> io::Result<()> {
+    let inherited = getrlimit(resource).maximum.unwrap_or(u64::MAX);
+    Ok(setrlimit(resource, Rlimit { current: Some(soft.min(inherited)), maximum: Some(hard.min(inherited)) })?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_fatal_signal_names_the_exceeded_limit() {
+        let limits = Limits { cpu_s: 2, memory_bytes: 8 << 20, stack_bytes: 1 << 20, timeout: Duration::ZERO };
+        for (signal, stderr, reason) in [
+            (Signal::XCPU, "", "2 s of CPU time"),
+            (Signal::ABORT, "memory allocation of 52 bytes failed", "8 MiB of memory"),
+            (Signal::SEGV, "", "1 MiB of stack"),
+            (Signal::KILL, "", "the child process ended"),
+        ] {
+            let error = failure(ExitStatus::from_raw(signal.as_raw()), stderr, limits);
+            assert!(error.to_string().contains(reason), "{error}");
+        }
+    }
+}
