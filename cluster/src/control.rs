@@ -18,6 +18,7 @@ use crate::control::rate_limits::RateLimits;
 use crate::replicas::LocalReplicas;
 use crate::rules::cache::Rules;
 use crate::rules::compiled::Prepared;
+use crate::rules::validation::Validator;
 use crate::runtime::log_time::ClockMonitor;
 use crate::runtime::options::Options;
 use crate::runtime::rpc::{PendingResponse, Rpc, rpcs};
@@ -57,6 +58,11 @@ pub struct ControlClient {
 }
 
 impl ControlClient {
+    /// The validator for untrusted policy text.
+    pub fn validator(&self) -> Validator<'_> {
+        Validator { sandbox: &*self.env.policy_sandbox, prepared: &self.prepared }
+    }
+
     /// Requests the creation of a tenant in an open cluster. It happens in the background.
     pub fn ask_for_tenant(&self, name: &str) {
         let mut asked = self.asked_tenants.lock();

@@ -4,7 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hex::FromHex;
+use tokio::sync::OwnedMutexGuard;
 
+use nethical_env::timeout;
 use nethical_policy::digest_of;
 use nethical_protocol::api::*;
 use nethical_protocol::control::caller::Caller;
@@ -14,12 +16,12 @@ use nethical_protocol::error::{Code, Problem};
 use crate::api::Handlers;
 use crate::audit::reader::AuditReader;
 use crate::control::ControlClient;
-use crate::control::change::{check_policy, commit};
+use crate::control::change::commit;
 use crate::control::messages::ChangeRulesV1;
 use crate::policy::replay::{activation, explain};
 use crate::rules::cache::Rules;
-use crate::rules::compiled::Prepared;
-use crate::rules::tenant_policies::{BundleChangeV1, check_size};
+use crate::rules::compiled::{Owner, Prepared};
+use crate::rules::tenant_policies::BundleChangeV1;
 use crate::rules::{ControlCommandV1, invalid};
 use crate::runtime::report::reports;
 use crate::runtime::rpc::Rpc;
@@ -33,6 +35,9 @@ mod tenants;
 /// Time in which a change that another node has made usually reaches this node's view.
 const VIEW_LAG: Duration = Duration::from_millis(250);
 
+/// Longest wait for other drafts and replays.
+const TURN_WAIT: Duration = Duration::from_secs(10);
+
 /// Manages and replays policy bundles.
 pub struct Policies {
     pub topology: Arc<TopologyWatch>,
@@ -41,8 +46,17 @@ pub struct Policies {
     pub rules: Arc<Rules>,
     pub control: Arc<ControlClient>,
     pub reader: Arc<AuditReader>,
-    /// Locked while a draft is checked.
+    /// Locked while a draft is checked, or the candidate of a replay is compiled.
     pub draft_turn: Arc<tokio::sync::Mutex<()>>,
+}
+
+impl Policies {
+    /// Waits for the turn of a read-only request with a bundle. These run one at a time, so that
+    /// they leave capacity in the sandbox for changes.
+    async fn take_turn(&self) -> Result<OwnedMutexGuard<()>, Problem> {
+        let turn = timeout(&*self.reader.env.clock, TURN_WAIT, self.draft_turn.clone().lock_owned()).await;
+        turn.ok_or_else(|| Problem::new(Code::Overloaded, "this node checks other drafts").retry_after_ms(1_000))
+    }
 }
 
 /// Registers the handlers.
@@ -166,11 +180,8 @@ async fn replay_first(
     text: &str,
     percent: u8,
 ) -> Result<ReplaySummary, Problem> {
-    if tenant.is_some() {
-        check_size(text)?;
-    }
-    check_policy(&policy.prepared, text)?;
-    activation::check(policy, tenant, text, percent).await
+    let candidate = policy.control.validator().validate(Owner::of(tenant), text).await?;
+    activation::check(policy, tenant, candidate, percent).await
 }
 
 /// Changes the bundles of a tenant, or those of the cluster.
@@ -180,14 +191,16 @@ async fn change(
     tenant: Option<String>,
     change: BundleChangeV1,
 ) -> Result<ControlAck, Problem> {
-    // In an open cluster, a bundle may come before its tenant's first action.
-    if let (Some(name), BundleChangeV1::Put(text) | BundleChangeV1::Store(text)) = (&tenant, &change)
-        && policy.rules.view().tenant(name).is_none()
-    {
-        policy.rules.may_create(name)?;
-        check_size(text)?;
-        check_policy(&policy.prepared, text)?;
-        commit(policy.control.clone(), by.clone(), ChangeRulesV1::PutTenant(TenantSpec::named(name.as_str()))).await?;
+    if let BundleChangeV1::Put(text) | BundleChangeV1::Store(text) = &change {
+        // In an open cluster, a bundle may come before its tenant's first action.
+        let new_tenant = tenant.as_deref().filter(|name| policy.rules.view().tenant(name).is_none());
+        if let Some(name) = new_tenant {
+            policy.rules.may_create(name)?;
+        }
+        policy.control.validator().validate(Owner::of(tenant.as_deref()), text).await?;
+        if let Some(name) = new_tenant {
+            commit(policy.control.clone(), by.clone(), ChangeRulesV1::PutTenant(TenantSpec::named(name))).await?;
+        }
     }
     let request = match (tenant, change) {
         (Some(tenant), change) => ChangeRulesV1::TenantPolicy(tenant, change),

@@ -50,6 +50,7 @@ pub mod tenant_policies;
 pub mod tools;
 pub mod topology;
 pub mod undo;
+pub mod validation;
 pub mod view;
 
 pub use change::{ChangeV1, Changed, ControlEntryV1};

@@ -18,6 +18,7 @@ mod config;
 mod demo;
 mod dev;
 mod keyring;
+mod policy_sandbox;
 #[cfg(test)]
 mod reference;
 mod renewal;
@@ -41,6 +42,10 @@ pub struct Build {
 
 /// Runs the program.
 pub fn main(build: Build) -> ExitCode {
+    if policy_sandbox::is_child() {
+        return policy_sandbox::serve();
+    }
+
     server::http::console::install(build.console);
     let cli = cli::Cli::from_arg_matches(&cli::definition().get_matches()).unwrap_or_else(|error| error.exit());
     let format = cli.format;

@@ -272,6 +272,7 @@ fn env(
     let http = Arc::new(RealHttpClient::new().context("the client for witnesses")?);
     let blocking_pool = Arc::new(nethical_os::disk::RealBlockingPool::default());
     let evaluation_pool = Arc::new(nethical_os::disk::RealBlockingPool::new(worker_threads()));
+    let policy_sandbox = Arc::new(crate::policy_sandbox::new(clock.clone()));
     let objects = objects(config, &clock)?;
     let backup = config.backup_location().map(|location| backup::open_stores(&location, &clock)).transpose()?;
     let (scope, seen) = (scope.clone(), transport.clone());
@@ -289,6 +290,7 @@ fn env(
             directory,
             blocking_pool,
             evaluation_pool,
+            policy_sandbox,
             objects,
             backup,
         },

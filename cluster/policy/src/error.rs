@@ -4,7 +4,7 @@
 use std::fmt;
 
 use cedar_policy::ffi::DetailedError;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use nethical_analysis::text::normalise::boundary_before;
 
@@ -12,7 +12,7 @@ use nethical_analysis::text::normalise::boundary_before;
 const MESSAGE_BYTES_MAX: usize = 1_024;
 
 /// One problem of a bundle.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, thiserror::Error)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, thiserror::Error)]
 pub struct PolicyError {
     /// From 1.
     pub line: usize,

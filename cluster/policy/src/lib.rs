@@ -74,7 +74,7 @@ pub use error::PolicyError;
 pub use explain::{Explained, explain};
 pub use facts::time::{LocalTime, is_zone};
 pub use facts::tools;
-pub use read::{STACK_BYTES, find_mistakes};
+pub use read::STACK_BYTES;
 pub use rule::{BUILT_IN, DEFAULT_DENY, RuleText, rule_hash};
 pub use tenant::{Deciding, TENANT_PREFIX};
 
@@ -256,7 +256,7 @@ impl Bundle {
     /// refused for parts of conditions that never hold, and if its evaluation can be too expensive.
     pub fn validate(text: &str) -> Result<Self, Vec<PolicyError>> {
         let bundle = Self::check(text)?;
-        let mistakes = find_mistakes(text);
+        let mistakes = read::find_mistakes(text);
         if mistakes.is_empty() { Ok(bundle) } else { Err(mistakes) }
     }
 

@@ -14,7 +14,6 @@ use sha2::{Digest, Sha256};
 
 use nethical_audit::keys;
 use nethical_env::{Lane, TransportError, timeout};
-use nethical_policy::{Bundle, find_mistakes};
 use nethical_protocol::control::caller::{Caller, forbidden};
 use nethical_protocol::control::{AckState, ControlAck, EraseSpec};
 use nethical_protocol::error::{Code, Problem};
@@ -29,12 +28,12 @@ use crate::control::messages::{ChangeRequestV1, ChangeResponseV1, ChangeRulesV1,
 use crate::control::rate_limits::account_of;
 use crate::replicas::SystemReplica;
 use crate::replicas::leaders::{CALL_TIMEOUT, confirmed_leader, control_leader, update_control_hint};
-use crate::rules::compiled::Prepared;
+use crate::rules::compiled::Owner;
 use crate::rules::ended::TenantEndedV1;
 use crate::rules::homes;
 use crate::rules::legal_holds::LegalHoldV1;
 use crate::rules::policies::Bundles;
-use crate::rules::tenant_policies::{self, BundleChangeV1, TenantPolicyCommandV1};
+use crate::rules::tenant_policies::{BundleChangeV1, TenantPolicyCommandV1};
 use crate::rules::topology::{self, TopologyChangeV1};
 use crate::rules::view::Tenant;
 use crate::rules::{Awaited, ChangeV1, Changed, ControlCommandV1, ControlEntryV1, ControlMachine, ErasureV1};
@@ -57,7 +56,7 @@ impl ChangeRequestV1 {
         if let Some(account) = account_of(&self, tenant) {
             client.rate_limits.count(&account, client.env.clock.now())?;
         }
-        let change = complete(&client, &control, self.change, from)?;
+        let change = complete(&client, &control, self.change, from).await?;
         Ok(propose_here(&client, &control, &self.by, change).await?)
     }
 }
@@ -101,13 +100,12 @@ pub(crate) async fn propose_here(
 
 /// Adds the parts that only the leader can provide: new keys, and the validation of a policy
 /// bundle.
-fn complete(
+async fn complete(
     client: &ControlClient,
     control: &SystemReplica<ControlMachine>,
     request: ChangeRulesV1,
     from: NodeId,
 ) -> Result<ControlCommandV1, Problem> {
-    let prepared = &client.prepared;
     Ok(match request {
         ChangeRulesV1::Command(request) => {
             check_requestable(&request)?;
@@ -115,7 +113,7 @@ fn complete(
             | ControlCommandV1::ShadowPolicy { digest: Some(digest) }
             | ControlCommandV1::CanaryBundle { digest, .. } = &request
             {
-                check_kept(prepared, control, digest)?;
+                check_kept(client, control, digest).await?;
             }
             request
         }
@@ -125,11 +123,11 @@ fn complete(
             ControlCommandV1::PutTenant { spec, wrapped_key: fresh_wrapped_key(client)? }
         }
         ChangeRulesV1::PutPolicy(text) => {
-            check_policy(prepared, &text)?;
+            let text = client.validator().validate(Owner::Cluster, &text).await?.into_text();
             ControlCommandV1::PutPolicy { digest: Sha256::digest(&text).into(), text }
         }
         ChangeRulesV1::StoreBundle(text) => {
-            check_policy(prepared, &text)?;
+            let text = client.validator().validate(Owner::Cluster, &text).await?.into_text();
             ControlCommandV1::StoreBundle { digest: Sha256::digest(&text).into(), text }
         }
         ChangeRulesV1::Erase(id, erasure) => {
@@ -153,34 +151,26 @@ fn complete(
         }
         ChangeRulesV1::TenantPolicy(tenant, change) => {
             let id = client.rules.tenant(&tenant)?.id;
-            check_tenant_bundle(client, id, &change)?;
+            check_tenant_bundle(client, id, &change).await?;
             ControlCommandV1::TenantPolicy(TenantPolicyCommandV1 { tenant, id, change })
         }
     })
 }
 
 /// Refuses a tenant's bundle that is too large or invalid, also one that an older release stored.
-fn check_tenant_bundle(client: &ControlClient, tenant: KeyedId, change: &BundleChangeV1) -> Result<(), Problem> {
-    match change {
-        BundleChangeV1::Put(text) | BundleChangeV1::Store(text) => {
-            tenant_policies::check_size(text)?;
-            check_policy(&client.prepared, text)?;
-            // An action is analysed once, so a tenant's entries could weaken the cluster's rules.
-            match client.prepared.bundle(text).is_ok_and(|bundle| bundle.has_knowledge()) {
-                true => Err(Problem::new(
-                    Code::InvalidPolicy,
-                    "knowledge (lines with `//@ `) belongs in the cluster's bundle",
-                )),
-                false => Ok(()),
-            }
-        }
+async fn check_tenant_bundle(client: &ControlClient, tenant: KeyedId, change: &BundleChangeV1) -> Result<(), Problem> {
+    let view = client.rules.view();
+    let text = match change {
+        BundleChangeV1::Put(text) | BundleChangeV1::Store(text) => Some(text),
         BundleChangeV1::Activate(digest) => {
-            let view = client.rules.view();
-            let kept = view.tenant_bundles(tenant).and_then(|bundles| bundles.get(digest).ok());
-            kept.map_or(Ok(()), |kept| check_policy(&client.prepared, &kept.text))
+            view.tenant_bundles(tenant).and_then(|bundles| bundles.get(digest).ok()).map(|kept| &kept.text)
         }
-        BundleChangeV1::Rollback | BundleChangeV1::Remove(_) | BundleChangeV1::Deactivate => Ok(()),
+        BundleChangeV1::Rollback | BundleChangeV1::Remove(_) | BundleChangeV1::Deactivate => None,
+    };
+    if let Some(text) = text {
+        client.validator().validate(Owner::Tenant, text).await?;
     }
+    Ok(())
 }
 
 /// Refuses a change that only the leader may make.
@@ -188,23 +178,18 @@ fn check_requestable(request: &ControlCommandV1) -> Result<(), Problem> {
     if request.is_requestable() { Ok(()) } else { Err(forbidden("only the control group's leader makes this change")) }
 }
 
-/// Refuses an invalid policy bundle before anything is proposed. The active bundle stays active.
-pub(crate) fn check_policy(prepared: &Prepared, text: &str) -> Result<(), Problem> {
-    let problems = match prepared.bundle(text) {
-        Ok(_) => find_mistakes(text),
-        Err(first) => Bundle::check(text).err().unwrap_or_else(|| vec![first]),
-    };
-    let Some(first) = problems.first() else { return Ok(()) };
-    let rest = problems.len() - 1;
-    let more = if rest == 0 { String::new() } else { format!("; {rest} more: `nethical policy validate FILE`") };
-    Err(Problem::new(Code::InvalidPolicy, format!("{first}{more}")))
-}
-
 /// Refuses a stored bundle that an older release accepted and this one does not. Apply checks that
 /// the bundle is stored.
-fn check_kept(prepared: &Prepared, control: &SystemReplica<ControlMachine>, digest: &[u8; 32]) -> Result<(), Problem> {
+async fn check_kept(
+    client: &ControlClient,
+    control: &SystemReplica<ControlMachine>,
+    digest: &[u8; 32],
+) -> Result<(), Problem> {
     let kept = Bundles::of(control.machine.lock().state.events()).get(digest).cloned();
-    kept.map_or(Ok(()), |kept| check_policy(prepared, &kept.text))
+    if let Some(kept) = kept {
+        client.validator().validate(Owner::Cluster, &kept.text).await?;
+    }
+    Ok(())
 }
 
 /// Refuses keyed ids that were made with the keys of another tenant of the same name. They would
@@ -396,7 +381,6 @@ pub async fn await_revision(client: &ControlClient, revision: ControlRevision) {
 
 #[cfg(test)]
 mod tests {
-    use nethical_policy::default_bundle_text;
     use nethical_protocol::ring::RingNode;
     use nethical_protocol::topology::{Change, MemberState};
 
@@ -475,15 +459,5 @@ mod tests {
             |bytes: usize| ChangeRequestV1 { by: String::new(), change: ChangeRulesV1::PutPolicy("x".repeat(bytes)) };
         assert_eq!(check_size(&request(nethical_protocol::limits::POLICY_BYTES_MAX)), Ok(()));
         assert_eq!(check_size(&request(ENTRY_BYTES_MAX)).map_err(|problem| problem.code), Err(Code::TooLarge));
-    }
-
-    #[test]
-    fn a_bad_bundle_is_refused_with_a_code_and_the_number_of_problems_before_anything_is_proposed() {
-        let prepared = Prepared::default();
-        assert_eq!(check_policy(&prepared, default_bundle_text()), Ok(()));
-        let bad = "@id(\"a\") @verdict(\"no\") forbid(principal, action, resource);\nforbid(";
-        let problem = check_policy(&prepared, bad).expect_err("it is not a bundle");
-        assert_eq!(problem.code, Code::InvalidPolicy);
-        assert!(problem.detail.starts_with("1:10: @verdict(\"no\")") && problem.detail.contains("1 more"), "{problem}");
     }
 }

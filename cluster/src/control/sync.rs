@@ -10,6 +10,7 @@ use sha2::{Digest, Sha256};
 use nethical_audit::body;
 use nethical_env::timeout;
 use nethical_ledger::command::{ApplyControlV1, CommandV1, HeaderV1};
+use nethical_policy::default_bundle_text;
 use nethical_protocol::control::{RevisedFact, TenantSpec};
 use nethical_protocol::ids::{ControlRevision, GroupId, NodeId};
 use nethical_protocol::limits::{ENTRY_BYTES_MAX, FRAME_BYTES_MAX};
@@ -22,6 +23,7 @@ use crate::control::messages::{ChangeRulesV1, FetchRulesRequestV1, FetchRulesRes
 use crate::decide::replica::PartitionReplica;
 use crate::replicas::SystemReplica;
 use crate::replicas::leaders::{CALL_TIMEOUT, confirmed_leader, control_leader, control_led_here, update_control_hint};
+use crate::rules::compiled::Owner;
 use crate::rules::view::ControlView;
 use crate::rules::{ControlCommandV1, ControlMachine};
 
@@ -230,8 +232,10 @@ async fn activate_first_policy(client: &Arc<ControlClient>) {
         return;
     }
     let text = client.options.first_policy.clone();
-    if let Err(error) = client.prepared.bundle(&text) {
-        return tracing::error!(%error, "the first policy does not parse; no action can be decided until one is put in force");
+    if text != default_bundle_text()
+        && let Err(error) = client.validator().validate(Owner::Cluster, &text).await
+    {
+        return tracing::error!(%error, "the first policy is not valid; no action can be decided until one is put in force");
     }
     let Ok(control) = confirmed_leader(&client.replicas).await else { return };
     if lacks(&control) {

@@ -1,56 +1,67 @@
 //! Checks a bundle that somebody is writing, and tries an action on it. Only reads.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use nethical_analysis::detect::Detectors;
-use nethical_env::{run_blocking, timeout};
+use nethical_env::run_blocking;
 use nethical_ledger::outcome::RiskTier;
 use nethical_ledger::quota::band::Band;
 use nethical_policy::{AgentFacts, Bundle, Deciding, LocalTime, PolicyError, evaluate_action};
 use nethical_protocol::action::{Action, ActionKind};
-use nethical_protocol::api::{PolicyCheck, PolicyDraft, PolicyProblem, TrialAction, check_bytes};
+use nethical_protocol::api::{PolicyCheck, PolicyDraft, PolicyProblem, TrialAction};
 use nethical_protocol::decision::{AgentStatus, Verdict};
 use nethical_protocol::error::{Code, Problem};
-use nethical_protocol::limits::POLICY_BYTES_MAX;
 
 use crate::policy::Policies;
-use crate::rules::tenant_policies::check_size;
-
-/// Longest wait for the check of other drafts.
-const TURN_WAIT: Duration = Duration::from_secs(10);
+use crate::rules::compiled::Owner;
+use crate::rules::validation::{ValidBundle, Validated};
 
 const BLOCKS_EVERYTHING: &str = "This bundle blocks everything that was tried: a harmless action of every kind. \
     What no `permit` allows is blocked, and a `forbid` without a condition applies to every action.";
 
-/// Checks a draft of a tenant's bundle, or of the cluster's. A large one takes seconds, so a node
-/// checks one at a time, on a thread beside those that decide.
+/// Checks a draft of a tenant's bundle, or of the cluster's. A node checks one at a time: first in
+/// the sandbox, and then a valid one on the blocking pool.
 ///
 /// # Errors
 /// `overloaded`, `too-large`, `unknown-tenant`, or the problem of a malformed action.
 pub async fn check(policy: Arc<Policies>, tenant: Option<String>, draft: PolicyDraft) -> Result<PolicyCheck, Problem> {
-    let env = policy.reader.env.clone();
-    let busy = || Problem::new(Code::Overloaded, "this node checks other drafts").retry_after_ms(1_000);
-    let turn = timeout(&*env.clock, TURN_WAIT, policy.draft_turn.clone().lock_owned()).await.ok_or_else(busy)?;
-    // The work keeps the turn, also if its caller leaves.
-    let checked = run_blocking(&*env.blocking_pool, move || (check_now(&policy, tenant, draft), turn).0).await;
-    checked.unwrap_or_else(|| Err(Problem::new(Code::Internal, "the check of the draft has failed")))
-}
+    if let Some(name) = &tenant {
+        policy.rules.tenant(name)?;
+    }
+    let action =
+        draft.action.map(|asked| action_of(TrialAction { tenant: tenant.clone().or(asked.tenant.clone()), ..asked }));
+    if let Some(action) = &action {
+        action.check_bounds()?;
+    }
 
-fn check_now(policy: &Policies, tenant: Option<String>, draft: PolicyDraft) -> Result<PolicyCheck, Problem> {
-    check_bytes("the bundle", &draft.text, POLICY_BYTES_MAX)?;
-    let known = tenant.as_deref().map(|name| check_size(&draft.text).and_then(|()| policy.rules.tenant(name)));
-    let known = known.transpose()?;
-    let bundle = match Bundle::validate(&draft.text) {
-        Ok(bundle) => bundle,
-        Err(problems) => {
+    let turn = policy.take_turn().await?;
+    let validated = policy.control.validator().check(Owner::of(tenant.as_deref()), &draft.text, action.clone()).await?;
+    let valid = match validated {
+        Validated::Valid(valid) => valid,
+        Validated::Invalid(problems) => {
             return Ok(PolicyCheck { problems: problems.into_iter().map(view_of).collect(), ..Default::default() });
         }
     };
+
+    // The work keeps the turn, also if its caller leaves.
+    let pool = policy.reader.env.blocking_pool.clone();
+    let checked = run_blocking(&*pool, move || (try_out(&policy, tenant, &valid, action), turn).0).await;
+    checked.unwrap_or_else(|| Err(Problem::new(Code::Internal, "the check of the draft has failed")))
+}
+
+/// Evaluates some harmless actions with a valid draft, and the caller's action.
+fn try_out(
+    policy: &Policies,
+    tenant: Option<String>,
+    valid: &ValidBundle,
+    action: Option<Action>,
+) -> Result<PolicyCheck, Problem> {
+    let known = tenant.as_deref().map(|name| policy.rules.tenant(name)).transpose()?;
+    let bundle = valid.compile(&policy.prepared)?;
     let rules = Some(bundle.policy_count());
     let bundles = match policy.rules.view().policy() {
-        _ if known.is_none() => Deciding { cluster: Arc::new(bundle), tenant: None },
-        Some((_, cluster)) => Deciding { cluster, tenant: Some(Arc::new(bundle.for_tenant())) },
+        _ if known.is_none() => Deciding { cluster: bundle, tenant: None },
+        Some((_, cluster)) => Deciding { cluster, tenant: Some(bundle) },
         None => return Err(Problem::new(Code::NotReady, "the cluster has no policy yet").retry_after_ms(500)),
     };
     let zone = known.as_ref().map_or("", |known| known.time_zone());
@@ -60,9 +71,7 @@ fn check_now(policy: &Policies, tenant: Option<String>, draft: PolicyDraft) -> R
     if trial.blocks_everything(tenant.as_deref()) {
         check.warnings.push(BLOCKS_EVERYTHING.to_owned());
     }
-    if let Some(asked) = draft.action {
-        let mut action = action_of(TrialAction { tenant: tenant.or(asked.tenant.clone()), ..asked });
-        action.check_bounds()?;
+    if let Some(mut action) = action {
         known.iter().for_each(|known| known.resolve_alias(&mut action));
         let (verdict, reasons) = trial.judge(&action);
         (check.verdict, check.reasons) = (Some(verdict), reasons);

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use nethical_audit::leaf::codec::FLAG_CANARY;
 use nethical_audit::leaf::{DecisionLeaf, LeafEvent, LeafV1};
 use nethical_audit_store::body::BodyV1;
+use nethical_env::run_blocking;
 use nethical_policy::{AgentFacts, Bundle, Deciding, input};
 use nethical_protocol::api::{Flip, Lacking, ReplayPage, ReplayQuery};
 use nethical_protocol::control::Redaction;
@@ -23,7 +24,8 @@ use nethical_protocol::ids::{ControlRevision, DecisionId, GroupId, KeyedId, LogI
 use crate::audit::reader::leaves_within;
 use crate::audit::reader::open_body::{self, Opened};
 use crate::policy::Policies;
-use crate::rules::tenant_policies::check_size;
+use crate::rules::compiled::Owner;
+use crate::rules::validation::ValidBundle;
 use crate::rules::view::ControlView;
 
 pub mod activation;
@@ -40,7 +42,12 @@ type ReplayCursor = (GroupId, Option<u64>);
 
 /// One page of a replay.
 pub async fn replay(policy: Arc<Policies>, query: ReplayQuery, text: String) -> Result<ReplayPage, Problem> {
-    let (mut page, groups) = Page::of(&policy, query.tenant.as_deref(), &text)?;
+    let tenant = query.tenant.as_deref();
+    let turn = policy.take_turn().await?;
+    let candidate = policy.control.validator().validate(Owner::of(tenant), &text).await?;
+    let (mut page, groups) = Page::of(&policy, tenant, candidate).await?;
+    drop(turn);
+
     let start = place_of(query.cursor.as_deref(), &groups)?;
     let mut looked_at = 0;
     for group in groups.iter().filter(|group| **group >= start.0) {
@@ -105,17 +112,21 @@ struct Page {
 
 impl Page {
     /// An empty page for a candidate of a tenant or of the cluster, and the partitions to read.
-    fn of(policy: &Policies, tenant: Option<&str>, text: &str) -> Result<(Self, Vec<GroupId>), Problem> {
-        let (parsed, tenant, groups) = match tenant {
-            None => (policy.prepared.bundle(text), None, policy.topology.partitions().collect::<Vec<GroupId>>()),
+    async fn of(
+        policy: &Policies,
+        tenant: Option<&str>,
+        candidate: ValidBundle,
+    ) -> Result<(Self, Vec<GroupId>), Problem> {
+        let (tenant, groups) = match tenant {
+            None => (None, policy.topology.partitions().collect::<Vec<GroupId>>()),
             Some(name) => {
-                check_size(text)?;
                 let known = policy.rules.tenant(name)?;
-                let parsed = Bundle::parse(text).map(|bundle| Arc::new(bundle.for_tenant()));
-                (parsed, Some(known.id), policy.topology.now().partitions_of_tenant(&known.spec))
+                (Some(known.id), policy.topology.now().partitions_of_tenant(&known.spec))
             }
         };
-        let bundle = parsed.map_err(|error| Problem::new(Code::InvalidPolicy, error.to_string()))?;
+        let prepared = policy.prepared.clone();
+        let compiled = run_blocking(&*policy.reader.env.blocking_pool, move || candidate.compile(&prepared)).await;
+        let bundle = compiled.ok_or_else(|| Problem::new(Code::Internal, "compiling the bundle has failed"))??;
         Ok((Self { bundle, tenant, view: policy.rules.view(), out: ReplayPage::default() }, groups))
     }
 

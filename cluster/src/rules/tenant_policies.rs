@@ -109,7 +109,7 @@ impl TenantBundle {
     /// # Errors
     /// `invalid-policy` if this release cannot read what an older one accepted.
     pub fn parsed(&self) -> Result<Arc<Bundle>, Problem> {
-        let parse = || Bundle::parse(&self.text).map(|bundle| Arc::new(bundle.for_tenant()));
+        let parse = || Bundle::compile(&self.text).map(|bundle| Arc::new(bundle.for_tenant()));
         let parsed = self.parsed.get_or_init(|| parse().map_err(|error| error.to_string()));
         parsed.clone().map_err(|why| Problem::new(Code::InvalidPolicy, format!("the tenant's bundle: {why}")))
     }

@@ -252,3 +252,30 @@ async fn whatever_is_wrong_with_a_bundle_it_is_refused_with_a_code_and_nothing_c
     assert_eq!(cluster.get(3, "/v1/policies").expect("the bundles"), list);
     assert_eq!(decide(cluster, "find")["verdict"], "allow");
 }
+
+#[tokio::test]
+async fn a_policy_bomb_is_refused_with_its_limit_on_every_route_and_all_nodes_keep_serving() {
+    let cluster = shared::cluster();
+    let rule = |condition: &str| format!("@id(\"x\") forbid(principal, action, resource) when {{ {condition}\n}};");
+    let example =
+        "//@ [[pattern]]\n//@ detector = \"secrets\"\n//@ regex = \"a\"\n//@ examples = [\"<h99999999999999>\"]\n";
+    let bombs = [
+        (format!("{example}{ALLOWS}"), "at most 65536 bytes"),
+        (rule(&format!("//\r{}true{}", "(".repeat(20_000), ")".repeat(20_000))), "at most 32 brackets"),
+        (rule(&format!("{}principal{}", "(".repeat(30), " is Agent in principal)".repeat(30))), "tokens"),
+        (rule(&format!("context.args.a like \"*{}b\"", "a".repeat(1_000))), "steps"),
+    ];
+    for (node, (text, limit)) in (1..=3).cycle().zip(&bombs) {
+        let draft = json!({ "text": text }).to_string();
+        let (status, answer) = cluster.post(node, "/v1/policy/check", draft.as_bytes()).expect("an answer");
+        assert!(status == 200 && answer["problems"].to_string().contains(*limit), "{limit}: {status} {answer}");
+
+        for (method, path) in [("POST", "/v1/policies"), ("PUT", "/v1/policy"), ("POST", "/v1/policy/replay")] {
+            let (_, answer) = cluster.send(method, node, path, text.as_bytes()).expect("an answer");
+            assert!(answer["code"] == "invalid-policy" && answer.to_string().contains(*limit), "{path}: {answer}");
+        }
+    }
+    for node in 1..=3 {
+        assert_eq!(decide_for(cluster, node, "a", "find")["verdict"], "allow");
+    }
+}

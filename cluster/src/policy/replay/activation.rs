@@ -21,6 +21,7 @@ use super::Page;
 use crate::audit::reader::AuditReader;
 use crate::audit::reader::open_body::{self, Opened};
 use crate::policy::Policies;
+use crate::rules::validation::ValidBundle;
 
 /// Fewest replayed decisions by which a bundle is refused.
 const SAMPLE_MIN: u64 = 10;
@@ -39,12 +40,17 @@ const TIME_MAX: Duration = Duration::from_secs(2);
 /// decide for `percent` of the agents.
 ///
 /// # Errors
-/// `policy-blocks-most`. `invalid-policy` or `too-large` if the text is not a bundle.
-pub async fn check(policy: &Policies, tenant: Option<&str>, text: &str, percent: u8) -> Result<ReplaySummary, Problem> {
+/// `policy-blocks-most`.
+pub async fn check(
+    policy: &Policies,
+    tenant: Option<&str>,
+    candidate: ValidBundle,
+    percent: u8,
+) -> Result<ReplaySummary, Problem> {
     if tenant.is_some_and(|name| policy.rules.view().tenant(name).is_none()) {
         return Tally::default().judge(percent);
     }
-    let (candidate, groups) = Page::of(policy, tenant, text)?;
+    let (candidate, groups) = Page::of(policy, tenant, candidate).await?;
     let clock = policy.reader.env.clock.clone();
     let mut sampler = Sampler {
         present: present(&candidate),

@@ -1,0 +1,194 @@
+//! Validates untrusted policy text in the sandbox, before this process parses or proposes it.
+//!
+//! Only [`Validator`] creates a [`ValidBundle`], and handlers compile only through it. The node that
+//! receives a request validates it, so that a bad bundle never reaches the control group's leader.
+//! The leader validates again, because a `ValidBundle` cannot be sent. Committed bundles have passed
+//! here, and every node compiles them in its own process.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use rkyv::rancor::Error;
+use rkyv::util::AlignedVec;
+
+use nethical_analysis::detect::Detectors;
+use nethical_env::sandbox::{Sandbox, SandboxError};
+use nethical_policy::{AgentFacts, Bundle, PolicyError, digest_of, evaluate_action};
+use nethical_protocol::action::Action;
+use nethical_protocol::api::check_bytes;
+use nethical_protocol::error::{Code, Problem};
+use nethical_protocol::limits::POLICY_BYTES_MAX;
+
+use super::compiled::{Owner, Prepared};
+use super::tenant_policies::check_size;
+
+/// A bundle that has passed validation, and is therefore safe to compile and to evaluate.
+#[derive(Debug)]
+pub struct ValidBundle {
+    text: String,
+    owner: Owner,
+}
+
+impl ValidBundle {
+    /// The bundle's text.
+    pub fn into_text(self) -> String {
+        self.text
+    }
+
+    /// Compiles the bundle. A large one takes too long for an async worker.
+    pub fn compile(&self, prepared: &Prepared) -> Result<Arc<Bundle>, Problem> {
+        let compiled = match self.owner {
+            Owner::Cluster => prepared.bundle(&self.text),
+            Owner::Tenant => Bundle::compile(&self.text).map(|bundle| Arc::new(bundle.for_tenant())),
+        };
+        compiled.map_err(|error| Problem::new(Code::InvalidPolicy, error.to_string()))
+    }
+}
+
+/// The result of a validation that has finished.
+#[derive(Debug)]
+pub enum Validated {
+    /// The bundle is valid.
+    Valid(ValidBundle),
+    /// The bundle has these problems, at least one. An exceeded limit is a problem.
+    Invalid(Vec<PolicyError>),
+}
+
+/// The input of the sandbox. Its output is a list of [`PolicyError`]s in JSON.
+#[derive(rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+struct ValidationRequest {
+    text: String,
+    is_of_tenant: bool,
+    trial: Option<Action>,
+}
+
+/// Validates bundles.
+pub struct Validator<'a> {
+    /// Runs [`serve`].
+    pub sandbox: &'a dyn Sandbox,
+    /// Remembers the latest valid bundles.
+    pub prepared: &'a Prepared,
+}
+
+impl Validator<'_> {
+    /// Validates a bundle.
+    ///
+    /// # Errors
+    /// `invalid-policy` with the first problem, or an error of [`Validator::check`].
+    pub async fn validate(&self, owner: Owner, text: &str) -> Result<ValidBundle, Problem> {
+        let problems = match self.check(owner, text, None).await? {
+            Validated::Valid(bundle) => return Ok(bundle),
+            Validated::Invalid(problems) => problems,
+        };
+        let first = problems.first().map(ToString::to_string).unwrap_or_default();
+        let rest = problems.len().saturating_sub(1);
+        let more = if rest == 0 { String::new() } else { format!("; {rest} more: `nethical policy validate FILE`") };
+        Err(Problem::new(Code::InvalidPolicy, format!("{first}{more}")))
+    }
+
+    /// Finds all problems of a bundle. `trial` is an action that the caller wants to evaluate with
+    /// it. The sandbox tries that first, because no static limit bounds the bundle's own regexes.
+    ///
+    /// # Errors
+    /// `too-large`; `overloaded` or `internal` if the sandbox has no result.
+    pub async fn check(&self, owner: Owner, text: &str, trial: Option<Action>) -> Result<Validated, Problem> {
+        match owner {
+            Owner::Cluster => check_bytes("the bundle", text, POLICY_BYTES_MAX)?,
+            Owner::Tenant => check_size(text)?,
+        }
+
+        let digest = digest_of(text);
+        if trial.is_some() || !self.prepared.is_valid(owner, digest) {
+            let request = ValidationRequest { text: text.to_owned(), is_of_tenant: owner == Owner::Tenant, trial };
+            let problems = self.run(&request).await?;
+            if !problems.is_empty() {
+                return Ok(Validated::Invalid(problems));
+            }
+            self.prepared.remember_valid(owner, digest);
+        }
+        Ok(Validated::Valid(ValidBundle { text: text.to_owned(), owner }))
+    }
+
+    async fn run(&self, request: &ValidationRequest) -> Result<Vec<PolicyError>, Problem> {
+        let input = rkyv::to_bytes::<Error>(request).expect("encoding into memory cannot fail").to_vec();
+        let error = match self.sandbox.run(Bytes::from(input)).await {
+            Ok(output) => match serde_json::from_slice::<Vec<PolicyError>>(&output) {
+                Ok(problems) => return Ok(problems),
+                Err(error) => SandboxError::Failed(format!("invalid output: {error}")),
+            },
+            Err(error) => error,
+        };
+
+        let message = format!("validation of the bundle {error}");
+        match error {
+            SandboxError::CpuLimit { .. } | SandboxError::MemoryLimit { .. } | SandboxError::StackLimit { .. } => {
+                let help = "use fewer or simpler rules and patterns".to_owned();
+                Ok(vec![PolicyError { line: 1, column: 1, rule: String::new(), message, help }])
+            }
+            SandboxError::Timeout(_) => Err(Problem::new(Code::Overloaded, message).retry_after_ms(1_000)),
+            SandboxError::Failed(_) => {
+                // The child's output may name files of the node, so only the log gets it.
+                tracing::error!("{message}");
+                Err(Problem::new(Code::Internal, "validation of the bundle failed; the node's log has the reason"))
+            }
+        }
+    }
+}
+
+/// The function that runs in the sandbox. Its output is empty if the input is not a request.
+pub fn serve(input: &[u8]) -> Vec<u8> {
+    let mut aligned = AlignedVec::<16>::new();
+    aligned.extend_from_slice(input);
+    let Ok(request) = rkyv::from_bytes::<ValidationRequest, Error>(&aligned) else { return Vec::new() };
+
+    let validated =
+        if request.is_of_tenant { Bundle::validate_for_tenant(&request.text) } else { Bundle::validate(&request.text) };
+    if let (Ok(bundle), Some(action)) = (&validated, &request.trial)
+        && bundle.has_knowledge()
+    {
+        std::hint::black_box(evaluate_action(&Detectors::new(), bundle, action, AgentFacts::default(), &[]));
+    }
+    serde_json::to_vec(&validated.err().unwrap_or_default()).expect("plain data has a JSON form")
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::future::BoxFuture;
+
+    use nethical_env::sandbox::InlineSandbox;
+    use nethical_policy::default_bundle_text;
+
+    use super::*;
+
+    struct OutOfCpuTime;
+
+    impl Sandbox for OutOfCpuTime {
+        fn run(&self, _input: Bytes) -> BoxFuture<'static, Result<Bytes, SandboxError>> {
+            Box::pin(std::future::ready(Err(SandboxError::CpuLimit { seconds: 2 })))
+        }
+    }
+
+    #[tokio::test]
+    async fn a_bad_bundle_is_refused_with_a_code_and_the_number_of_problems() {
+        let prepared = Prepared::default();
+        let validator = Validator { sandbox: &InlineSandbox(serve), prepared: &prepared };
+        let bad = "@id(\"a\") @verdict(\"no\") forbid(principal, action, resource);\nforbid(";
+        let problem = validator.validate(Owner::Cluster, bad).await.expect_err("it is not a bundle");
+        assert_eq!(problem.code, Code::InvalidPolicy);
+        assert!(problem.detail.starts_with("1:10: @verdict(\"no\")") && problem.detail.contains("1 more"), "{problem}");
+    }
+
+    #[tokio::test]
+    async fn a_valid_bundle_is_remembered_for_its_owner_and_an_exceeded_limit_is_named() {
+        let prepared = Prepared::default();
+        let text = default_bundle_text();
+        let working = Validator { sandbox: &InlineSandbox(serve), prepared: &prepared };
+        working.validate(Owner::Cluster, text).await.expect("it is valid");
+
+        let exhausted = Validator { sandbox: &OutOfCpuTime, prepared: &prepared };
+        exhausted.validate(Owner::Cluster, text).await.expect("it is remembered");
+        let problem = exhausted.validate(Owner::Tenant, text).await.expect_err("it is not remembered for tenants");
+        assert_eq!(problem.code, Code::InvalidPolicy);
+        assert!(problem.detail.contains("2 s of CPU time"), "{problem}");
+    }
+}
