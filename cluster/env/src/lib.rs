@@ -311,6 +311,18 @@ pub async fn run_blocking<T: Send + 'static>(
     came.await.ok()
 }
 
+/// Runs long work in a caller that cannot await it. On a multi-threaded runtime, another thread takes
+/// over the tasks of the calling worker. Prefer [`run_blocking`], which bounds concurrency.
+pub fn block_in_place<T>(work: impl FnOnce() -> T) -> T {
+    use tokio::runtime::{Handle, RuntimeFlavor};
+
+    if Handle::try_current().is_ok_and(|runtime| runtime.runtime_flavor() == RuntimeFlavor::MultiThread) {
+        tokio::task::block_in_place(work)
+    } else {
+        work()
+    }
+}
+
 /// Reasons for a failed call to the object store.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ObjectError {

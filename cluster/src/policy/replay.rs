@@ -4,11 +4,12 @@
 //! All input comes from the encrypted bodies: the action, the original detections and the agent's
 //! state at that time. Missing data is reported, never guessed. Decisions by a canary are included
 //! and marked. Holds, limits and risk are not replayed, because different verdicts would have
-//! changed the agents' later state. Only reads; each page is bounded in leaves.
+//! changed the agents' later state. Only reads; each page is bounded in leaves and time.
 //!
 //! The candidate replaces the cluster's bundle or a tenant's. The other one is that of the time.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use nethical_audit::leaf::codec::FLAG_CANARY;
 use nethical_audit::leaf::{DecisionLeaf, LeafEvent, LeafV1};
@@ -35,6 +36,8 @@ pub mod explain;
 const READ_LEAVES: u64 = 256;
 /// Maximum number of leaves per page.
 const PAGE_LEAVES: u64 = 2_048;
+/// Time for evaluations after which a page ends.
+const PAGE_EVALUATION_TIME: Duration = Duration::from_millis(200);
 
 /// Start of a page: a group and a leaf index. Without a leaf index, the first leaf in the time
 /// range must be found.
@@ -50,6 +53,7 @@ pub async fn replay(policy: Arc<Policies>, query: ReplayQuery, text: String) -> 
 
     let start = place_of(query.cursor.as_deref(), &groups)?;
     let mut looked_at = 0;
+    let mut time_left = PAGE_EVALUATION_TIME;
     for group in groups.iter().filter(|group| **group >= start.0) {
         if *group > start.0 && policy.reader.replicas.residency().check_partition(*group).is_err() {
             // The request for the next page is redirected.
@@ -66,14 +70,17 @@ pub async fn replay(policy: Arc<Policies>, query: ReplayQuery, text: String) -> 
                 let found = policy.reader.leaves(*group, at, count).await?;
                 let stored = (at..).zip(&found.records).map(|(index, (_, stored))| (index, stored.as_slice()));
                 let opened = open_body::open(&policy.reader, *group, &stored.collect::<Vec<_>>()).await;
-                let seen = found.records.iter().zip(opened);
-                let read = seen.take_while(|((leaf, _), opened)| page.see(leaf, opened)).count();
-                (at, looked_at) = (at + read as u64, looked_at + read as u64);
-                if read < found.records.len().max(1) {
+                let records: Vec<Record> = found.records.iter().map(|(leaf, _)| leaf.to_vec()).zip(opened).collect();
+                let batch = replay_batch(&policy, page, records, time_left).await?;
+                page = batch.page;
+                time_left = batch.time_left;
+                at += batch.read;
+                looked_at += batch.read;
+                if batch.is_stuck {
                     let detail = format!("leaf {at} of group {group} does not read; see `nethical audit verify`");
                     return Err(Problem::new(Code::Internal, detail));
                 }
-                if looked_at >= PAGE_LEAVES {
+                if looked_at >= PAGE_LEAVES || time_left.is_zero() {
                     page.out.cursor = Some(format!("{}.{at}", group.0));
                     break 'group;
                 }
@@ -85,6 +92,47 @@ pub async fn replay(policy: Arc<Policies>, query: ReplayQuery, text: String) -> 
     }
     page.out.leaves = looked_at;
     Ok(page.out)
+}
+
+/// The bytes of a leaf, and its body.
+type Record = (Vec<u8>, Opened);
+
+/// The result of [`replay_batch`].
+struct Batch {
+    page: Page,
+    /// Number of records that were replayed.
+    read: u64,
+    /// True if the next record is missing or unreadable.
+    is_stuck: bool,
+    time_left: Duration,
+}
+
+/// Replays records on the blocking pool, until they end or `time_left` is used up.
+async fn replay_batch(
+    policy: &Policies,
+    page: Page,
+    records: Vec<Record>,
+    time_left: Duration,
+) -> Result<Batch, Problem> {
+    let clock = policy.reader.env.clock.clone();
+    let work = move || {
+        let deadline = clock.now() + time_left;
+        let mut batch = Batch { page, read: 0, is_stuck: records.is_empty(), time_left };
+        for (leaf, opened) in &records {
+            if !batch.page.see(leaf, opened) {
+                batch.is_stuck = true;
+                break;
+            }
+            batch.read += 1;
+            batch.time_left = deadline.saturating_sub(clock.now());
+            if batch.time_left.is_zero() {
+                break;
+            }
+        }
+        batch
+    };
+    let batch = run_blocking(&*policy.reader.env.blocking_pool, work).await;
+    batch.ok_or_else(|| Problem::new(Code::Internal, "the replay has failed"))
 }
 
 fn place_of(cursor: Option<&str>, groups: &[GroupId]) -> Result<ReplayCursor, Problem> {

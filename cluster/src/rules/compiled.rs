@@ -13,6 +13,7 @@ use sha2::{Digest, Sha256};
 
 use nethical_analysis::detect::Detectors;
 use nethical_analysis::detect::taxonomy::Taxonomy;
+use nethical_env::block_in_place;
 use nethical_policy::{Bundle, PolicyError};
 
 /// Number of the latest bundles that are kept. Each takes about as much memory as its text, plus a
@@ -87,7 +88,7 @@ impl Prepared {
         }
         // Parses without the lock, because it takes long. Two callers with the same text get equal
         // results.
-        let bundle = Arc::new(Bundle::compile(text)?);
+        let bundle = Arc::new(block_in_place(|| Bundle::compile(text))?);
         let mut bundles = self.bundles.lock();
         bundles.push_back(bundle.clone());
         if bundles.len() > BUNDLES_MAX {

@@ -10,6 +10,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
+use nethical_env::block_in_place;
 use nethical_policy::{Bundle, digest_of};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{ControlRevision, KeyedId};
@@ -110,7 +111,10 @@ impl TenantBundle {
     /// `invalid-policy` if this release cannot read what an older one accepted.
     pub fn parsed(&self) -> Result<Arc<Bundle>, Problem> {
         let parse = || Bundle::compile(&self.text).map(|bundle| Arc::new(bundle.for_tenant()));
-        let parsed = self.parsed.get_or_init(|| parse().map_err(|error| error.to_string()));
+        let parsed = match self.parsed.get() {
+            Some(parsed) => parsed,
+            None => block_in_place(|| self.parsed.get_or_init(|| parse().map_err(|error| error.to_string()))),
+        };
         parsed.clone().map_err(|why| Problem::new(Code::InvalidPolicy, format!("the tenant's bundle: {why}")))
     }
 }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nethical_audit::leaf::{DecisionLeaf, LeafEvent, LeafV1};
-use nethical_env::timeout;
+use nethical_env::{block_in_place, timeout};
 use nethical_protocol::action::ActionKind;
 use nethical_protocol::api::{ReplayPage, ReplaySummary};
 use nethical_protocol::decision::Verdict;
@@ -116,11 +116,13 @@ impl Sampler {
             }
             bodies.reverse();
             let opened = open_body::open(reader, group, &bodies).await;
-            for (leaf, opened) in leaves.iter().rev().zip(&opened) {
-                if reader.env.clock.now() < until {
-                    self.see(leaf, opened);
+            block_in_place(|| {
+                for (leaf, opened) in leaves.iter().rev().zip(&opened) {
+                    if reader.env.clock.now() < until {
+                        self.see(leaf, opened);
+                    }
                 }
-            }
+            });
             (end, wanted) = (start, wanted - leaves.len());
         }
         Ok(())

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use nethical_audit_store::body::BodyV1;
+use nethical_env::run_blocking;
 use nethical_ledger::taint::SOURCE_ELSEWHERE;
 use nethical_policy::{
     AgentFacts, Bundle, Explained, PolicyError, TENANT_PREFIX, explain as explained, input, rule_hash,
@@ -31,7 +32,13 @@ pub async fn explain(policy: Arc<Policies>, id: DecisionId) -> Result<Explanatio
         decision.reasons.push(source(&policy, policy.topology.now().id_of(id.log.group, leaf_index)).await);
     }
     let action = body.as_ref().map(BodyV1::to_json);
-    let (rules, lacking) = match rules(&policy.rules.view(), &decision.revision, body.as_ref()) {
+
+    // Explaining parses the bundles again.
+    let view = policy.rules.view();
+    let work = move || (rules(&view, &decision.revision, body.as_ref()), decision);
+    let done = run_blocking(&*policy.reader.env.blocking_pool, work).await;
+    let (found, decision) = done.ok_or_else(|| Problem::new(Code::Internal, "the explanation has failed"))?;
+    let (rules, lacking) = match found {
         Ok(rules) => (rules, None),
         Err(why) => (Vec::new(), Some(why)),
     };
