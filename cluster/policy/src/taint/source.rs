@@ -5,7 +5,7 @@ use nethical_analysis::environment::{FileState, OwnWork};
 use nethical_analysis::knowledge::Knowledge;
 use nethical_analysis::knowledge::entries::Trust;
 use nethical_analysis::text::lists::contains_any;
-use nethical_analysis::{self as analysis, Analysis, Effects, Environment, Footprint, Value};
+use nethical_analysis::{self as analysis, Analysis, Danger, Effects, Environment, Footprint, Value};
 use nethical_protocol::action::{Action, ActionKind};
 use nethical_protocol::error::{Code, Problem};
 
@@ -13,8 +13,8 @@ use nethical_protocol::error::{Code, Problem};
 pub const SELF_REPORTED: &str = "claimed.roles";
 /// Field of the context that marks the report of a hook, which the agent's shell could forge.
 pub const BY_HOOK: &str = "claimed.hook";
-/// Most places at which one edit is applied, which bounds the size of the new text.
-const REPLACEMENTS_MAX: usize = 8;
+/// Bytes that one edit may insert in total. The file of a larger edit counts as unread.
+const INSERTED_BYTES_MAX: usize = 256 * 1024;
 
 /// The origin of what an agent is shown.
 #[derive(Debug)]
@@ -106,7 +106,12 @@ impl Source {
 /// Claude Code's result has the old one. A forged result can only add a danger.
 fn edited(args_json: &str, found: &Footprint) -> Option<(String, FileState)> {
     let edit = serde_json::from_str::<EditResult>(args_json).ok()?.content;
-    let count = if edit.replace_all { REPLACEMENTS_MAX } else { 1 };
+    let count = if edit.replace_all { edit.original_file.matches(edit.old_string.as_str()).count() } else { 1 };
+    if count.saturating_mul(edit.new_string.len()) > INSERTED_BYTES_MAX {
+        let path = found.locate(&edit.file_path.as_str().into()).path;
+        return Some((path, FileState { danger: Some(Danger::Unread), ..FileState::default() }));
+    }
+
     let after = edit.original_file.replacen(edit.old_string.as_str(), &edit.new_string, count);
     analysis::edited(&edit.file_path, &edit.original_file, &after, found)
 }
@@ -163,4 +168,33 @@ pub fn classifier_score(context_json: &str) -> Result<Option<u16>, Problem> {
     };
     let refusal = || Problem::new(Code::MalformedRequest, "context.injection_score is a number from 0 to 1");
     share.map(|share| Some((share * 1_000.0).round() as u16)).ok_or_else(refusal)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    /// The danger of a script after every `echo` in it is replaced. Only the last one is a command.
+    fn danger_after_replacing(comments: usize, new: &str) -> Option<Danger> {
+        let script = format!("{}echo -rf /etc\n", "# echo\n".repeat(comments));
+        let edit = json!({
+            "filePath": "/home/ann/shop/run.sh",
+            "originalFile": script,
+            "oldString": "echo",
+            "newString": new,
+            "replaceAll": true,
+        });
+        let (_, state) = edited(&json!({ "content": edit }).to_string(), &Footprint::default())?;
+        state.danger
+    }
+
+    #[test]
+    fn every_replacement_of_an_edit_is_judged() {
+        let danger = danger_after_replacing(0, "rm");
+        assert!(danger.is_some());
+        assert_eq!(danger_after_replacing(20, "rm"), danger);
+        assert_eq!(danger_after_replacing(1_000, &"x".repeat(1_000)), Some(Danger::Unread));
+    }
 }
