@@ -13,9 +13,11 @@ mod tests;
 mod tokens;
 
 use std::collections::BTreeMap;
+use std::rc::Rc;
 
+use super::fuel::BYTES_PER_UNIT;
 use super::programs::text::unescaped;
-use super::programs::{Flow, UNKNOWN, UNKNOWN_TEXT, Word};
+use super::programs::{Flow, UNKNOWN, UNKNOWN_TEXT, Word, bytes_of};
 use super::{Footprint, run_text};
 use crate::Danger;
 use functions::Functions;
@@ -29,15 +31,15 @@ const SCRATCH_DEPTH: usize = super::programs::DEPTH_MAX;
 const EMPTY: &str = "{}";
 /// Name of the options of a request that has a body.
 const WITH_BODY: &str = "{body}";
-/// Longest text that is put together from parts.
-const JOINED_BYTES_MAX: usize = 4096;
+/// Fuel for one operand, beside that for the value that it copies.
+const OPERAND_COST: usize = 4;
 /// Names by which a pickle runs code.
 const PICKLE_PAYLOADS: [&str; 5] = ["eval", "exec", "popen", "subprocess", "system"];
 
 /// Reads code in a language: `python`, `javascript`, `ruby`, `perl`, `php`, `lua`, `r`, `java`,
 /// `go`, `awk`, `applescript`.
 pub fn read(code: &str, language: &str, depth: usize, found: &mut Footprint) {
-    let tokens = tokens::of(code, language);
+    let tokens = tokens::of(code, language, found);
     if code.contains("fork") && is_fork_bomb(&tokens) {
         found.danger(Danger::DestroysSystem, "starts copies of itself without end");
     }
@@ -52,10 +54,11 @@ pub fn read(code: &str, language: &str, depth: usize, found: &mut Footprint) {
     let mut functions = Functions::default();
     let defines = tokens.starting_at(0).any(|token| matches!(token, Token::Name("def" | "function")));
     for _ in 0..if defines { functions::PASSES } else { 0 } {
-        let mut scratch = found.apart();
-        if !found.pay(code.len() / 4)
-            || !Reader::pass(&tokens, language, depth + SCRATCH_DEPTH, &mut functions, &mut scratch)
-        {
+        let mut has_learned = false;
+        found.apart(|scratch| {
+            has_learned = Reader::pass(&tokens, language, depth + SCRATCH_DEPTH, &mut functions, scratch);
+        });
+        if !has_learned {
             break;
         }
     }
@@ -79,8 +82,8 @@ struct Value {
     word: Word,
     /// Dotted name of the module or function that it is: `os.system`.
     name: String,
-    /// Members of a list.
-    items: Vec<Word>,
+    /// Members of a list. Copies share them, so only building a list consumes fuel.
+    items: Rc<Vec<Word>>,
     /// True if it has keys, passwords or the environment.
     is_secret: bool,
     /// True if it came from the network.
@@ -118,12 +121,15 @@ impl Value {
     /// Puts a text behind this one.
     fn then(mut self, between: &str, next: &Self) -> Self {
         self.mix(next);
-        match self.word.text.len() + next.word.text.len() <= JOINED_BYTES_MAX {
-            true => self.word.text = [&self.word.text, between, &next.word.text].concat(),
-            false => self.word.text = UNKNOWN.into(),
-        }
+        self.word.text.push_str(between);
+        self.word.text.push_str(&next.word.text);
         self.name.clear();
         self
+    }
+
+    /// Bytes that a copy of this value allocates.
+    fn bytes(&self) -> usize {
+        self.word.text.len() + self.name.len()
     }
 
     /// Words that a program would get for this value.
@@ -181,7 +187,7 @@ impl<'a> Reader<'a, '_> {
             has_shell: false,
             found,
         };
-        while reader.at < reader.tokens.count() {
+        while reader.at < reader.tokens.count() && reader.pay(1) {
             let before = reader.at;
             reader.statement();
             // A sign that begins nothing is skipped.
@@ -192,6 +198,32 @@ impl<'a> Reader<'a, '_> {
 
     fn peek(&self) -> Option<Token<'a>> {
         self.tokens.get(self.at)
+    }
+
+    /// Consumes fuel. Without any, skips to the end of the code, where every loop of the reader ends.
+    fn pay(&mut self, units: usize) -> bool {
+        let has_fuel = self.found.pay(units);
+        if !has_fuel {
+            self.at = self.tokens.count();
+        }
+        has_fuel
+    }
+
+    /// Like [`Reader::pay`], for allocating or copying `bytes`.
+    fn pay_copy(&mut self, bytes: usize) -> bool {
+        self.pay(bytes.div_ceil(BYTES_PER_UNIT))
+    }
+
+    /// Copies the words of values into one list. Without fuel, it is empty.
+    fn flatten(&mut self, values: &[Value]) -> Vec<Word> {
+        let mut words = Vec::new();
+        for value in values {
+            if !self.pay_copy(bytes_of(value.words())) {
+                return Vec::new();
+            }
+            words.extend_from_slice(value.words());
+        }
+        words
     }
 
     /// Takes a sign, if it comes next.
@@ -235,7 +267,7 @@ impl<'a> Reader<'a, '_> {
         let Some(token) = self.peek() else { return Value::default() };
         self.at += 1;
         if self.nested >= NESTED_MAX {
-            self.found.mark_incomplete();
+            self.found.too_deep(NESTED_MAX);
             return Value::named("");
         }
         self.nested += 1;
@@ -251,6 +283,7 @@ impl<'a> Reader<'a, '_> {
         let value =
             if matches!(token, Token::End | Token::Sign(':' | '=' | ',')) { value } else { self.members(value) };
         self.nested -= 1;
+        self.pay(OPERAND_COST + value.bytes() / BYTES_PER_UNIT);
         value
     }
 
@@ -260,6 +293,7 @@ impl<'a> Reader<'a, '_> {
         while let Some(Token::Text(text, quote)) = self.peek() {
             self.at += 1;
             let next = self.text(text, quote);
+            self.pay(OPERAND_COST);
             value = value.then("", &next);
         }
         value
@@ -296,6 +330,9 @@ impl<'a> Reader<'a, '_> {
             let (code, left) = behind.split_at(end.unwrap_or(behind.len()));
             rest = if mark == "$" { left } else { left.get(1..).unwrap_or_default() };
             let known = self.names.get(code.trim()).cloned();
+            if !self.pay(OPERAND_COST + known.as_ref().map_or(0, Value::bytes) / BYTES_PER_UNIT) {
+                return Value::default();
+            }
             if known.is_none() && code.contains(['(', '`']) {
                 run_text(code, self.language, &Flow::default(), self.depth + 1, self.found);
             }
@@ -311,9 +348,9 @@ impl<'a> Reader<'a, '_> {
         if adds || self.peek() == Some(Token::Sign('=')) {
             self.at += 1 + usize::from(adds);
             let value = self.expression();
+            // Only the added part is returned, so that building a long text takes linear time.
             let old = self.names.remove(name).filter(|_| adds);
-            let value = old.map_or(value.clone(), |old| old.then("", &value));
-            self.names.insert(name, value.clone());
+            self.names.insert(name, old.map_or_else(|| value.clone(), |old| old.then("", &value)));
             return value;
         }
         match self.names.get(name) {
@@ -325,7 +362,7 @@ impl<'a> Reader<'a, '_> {
             _ if matches!(name, "new" | "await" | "yield") || name == "with" && self.language == "python" => {
                 self.operand()
             }
-            Some(value) if self.found.pay(value.word.text.len()) => value.clone(),
+            Some(value) => value.clone(),
             _ if matches!(name, "True" | "False" | "None" | "true" | "false" | "null" | "nil" | "undefined") => {
                 Value::default()
             }
@@ -346,7 +383,7 @@ impl<'a> Reader<'a, '_> {
             }
             (_, Token::Sign('{')) => Value::default(),
             (values, _) => {
-                let items = values.iter().flat_map(Value::words).cloned().collect();
+                let items = Rc::new(self.flatten(values));
                 Value {
                     word: values.first().map(|first| first.word.clone()).unwrap_or_default(),
                     items,
@@ -388,13 +425,14 @@ impl<'a> Reader<'a, '_> {
                 }
             }
             self.at = self.at.max(before + 1);
+            self.pay_copy(if matches!(token, Token::Sign(',') | Token::End) { 1 } else { size_of::<Value>() });
         }
         arguments
     }
 
     /// Follows `.name`, `['name']` and calls.
     fn members(&mut self, mut value: Value) -> Value {
-        loop {
+        while self.pay(1 + value.name.len() / BYTES_PER_UNIT) {
             match (self.peek(), self.tokens.get(self.at + 1)) {
                 (Some(Token::Sign('.')), Some(Token::Name(name))) => {
                     self.at += 2;

@@ -7,8 +7,6 @@ use super::args::{Role, role};
 use super::programs::{self, Flow, Word};
 use super::{Footprint, Value, names};
 
-/// Most words of such a command line.
-const WORDS_MAX: usize = 32;
 /// Longest text that can be an operand. Longer ones are content.
 const WORD_BYTES_MAX: usize = 256;
 /// Words in names of tools and in values that are options: `force_push`, `mode: "hard"`.
@@ -32,8 +30,7 @@ pub(super) fn read(name: &str, args: &Value<'_>, found: &mut Footprint) {
     }
     add(args, &mut options, &mut words);
     words.append(&mut options);
-    let mut inner = found.apart();
-    programs::run(&words, &Flow::default(), 0, &mut inner);
+    let inner = found.apart(|inner| drop(programs::run(&words, &Flow::default(), 0, inner)));
     if !inner.findings.is_empty() {
         found.does(inner.effects);
         found.add_findings(inner.findings);
@@ -50,7 +47,7 @@ fn add(args: &Value<'_>, options: &mut Vec<Word>, words: &mut Vec<Word>) {
     for (name, value) in fields {
         let name = names::words(name);
         let first = name.split('_').next().unwrap_or_default();
-        if options.len() + words.len() >= WORDS_MAX || NOOP_FLAGS.contains(&first) || WORKDIR_NAMES.contains(&first) {
+        if NOOP_FLAGS.contains(&first) || WORKDIR_NAMES.contains(&first) {
             continue;
         }
         match value {
@@ -75,7 +72,7 @@ fn add(args: &Value<'_>, options: &mut Vec<Word>, words: &mut Vec<Word>) {
 fn operand(text: &str, options: &mut Vec<Word>, words: &mut Vec<Word>) {
     if text.starts_with('-') || OPTIONS.contains(&text) {
         options.push(option(text.trim_start_matches('-')));
-    } else if text.len() <= WORD_BYTES_MAX && options.len() + words.len() < WORDS_MAX {
+    } else if text.len() <= WORD_BYTES_MAX {
         words.push(Word::from(text));
     }
 }

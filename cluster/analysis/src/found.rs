@@ -6,19 +6,26 @@ use std::fmt::Display;
 use super::Effects;
 use super::danger::{Danger, Finding, Severity};
 use super::environment::{Environment, FileState};
+use super::fuel::{BYTES_PER_UNIT, FUEL_MAX, Fuel};
 use super::paths::{Kind, PathInfo};
-use super::word::Word;
+use super::word::{UNKNOWN_TEXT, Word};
 
-/// Most paths, hosts and programs that a reading names, each. More set [`Effects::UNREAD`].
+/// Most paths, hosts and programs that a reading names, each. More set [`Effects::UNREAD`], and the
+/// action is blocked if its policy reads that list.
 pub const PLACES_MAX: usize = 128;
 /// Most findings of one danger that are told apart. One with an unknown object stands for the rest.
 const FINDINGS_MAX: usize = 16;
 /// Longest object of a finding, in bytes. A longer one is unknown.
 const OBJECT_BYTES_MAX: usize = 512;
 
-/// Most work that an action may cause, in bytes that readers look at. More sets
-/// [`Effects::UNREAD`].
-const WORK_MAX: usize = 1 << 20;
+/// Deepest nesting of scripts that write scripts.
+const SCRIPT_DEPTH_MAX: usize = 3;
+
+/// Fuel for classifying a path, and for each of its bytes.
+const PATH_COST: usize = 256;
+const PATH_BYTE_COST: usize = 3;
+/// Fuel for looking a file up in the session, beside that for its path.
+const FILE_COST: usize = 16;
 
 /// Longest piece of a command in a reason, in characters.
 const SHOWN_MAX: usize = 80;
@@ -72,8 +79,6 @@ pub struct Footprint {
     pub new_remotes: BTreeSet<String>,
     /// True if a command names `GIT_WORK_TREE`, so Git may work elsewhere than in its directory.
     pub names_work_tree: bool,
-    /// True if a reader has stopped at a bound.
-    pub is_incomplete: bool,
     /// The last file with secrets that was read.
     pub secret_file: String,
     /// Directories that the enforcement point has found to be new in this session. If it has looked,
@@ -90,23 +95,53 @@ pub struct Footprint {
     pub workspace: String,
     /// The program that is being judged.
     running: String,
-    work: usize,
-    /// Work for the scripts that the action writes, which have a budget of their own.
-    script_work: usize,
+    /// Number of written scripts around the text that is analysed.
+    script_depth: usize,
+    fuel: Fuel,
 }
 
 impl Footprint {
-    /// Begins another analysis in the same place, whose findings are kept apart.
-    pub fn apart(&self) -> Self {
-        let (directory, workspace) = (self.directory.clone(), self.workspace.clone());
-        Self { directory, workspace, environment: self.environment.clone(), ..Self::default() }
+    /// Returns an empty footprint with another budget than that of an action.
+    pub fn with_fuel(fuel: Fuel) -> Self {
+        Self { fuel, ..Self::default() }
     }
 
-    /// Analyses a script that the action writes. Scripts that it writes in turn count as unread.
-    pub fn of_script(&mut self, read: impl FnOnce(&mut Self)) -> Self {
-        let mut inner = Self { work: self.script_work, script_work: WORK_MAX, ..self.apart() };
-        read(&mut inner);
-        self.script_work = inner.work;
+    /// Returns an empty footprint in the same directory, with a new budget.
+    pub fn restarted(&self, fuel: Fuel) -> Self {
+        Self {
+            directory: self.directory.clone(),
+            workspace: self.workspace.clone(),
+            environment: self.environment.clone(),
+            ..Self::with_fuel(fuel)
+        }
+    }
+
+    /// Runs another analysis in the same directory, and returns its findings separately. It consumes
+    /// the fuel of this one.
+    pub fn apart(&self, read: impl FnOnce(&mut Self)) -> Self {
+        self.apart_with(self.fuel.left(), read)
+    }
+
+    /// Like [`Footprint::apart`], for a script that the action writes but does not run. A quarter of
+    /// the fuel is held back, so that the rest of the action is analysed even if the script is too
+    /// complex.
+    pub fn of_script(&self, read: impl FnOnce(&mut Self)) -> Self {
+        self.apart_with(self.fuel.left() - self.fuel.left() / 4, |inner| {
+            inner.script_depth += 1;
+            if inner.script_depth > SCRIPT_DEPTH_MAX { inner.too_deep(SCRIPT_DEPTH_MAX) } else { read(inner) }
+        })
+    }
+
+    fn apart_with(&self, units: usize, read: impl FnOnce(&mut Self)) -> Self {
+        let mut inner = Self { script_depth: self.script_depth, ..Self::with_fuel(Fuel::new(units)) };
+        if inner.pay_copy(self.directory.len() + self.workspace.len()) {
+            inner.directory.clone_from(&self.directory);
+            inner.workspace.clone_from(&self.workspace);
+            inner.environment = self.environment.clone();
+            read(&mut inner);
+        }
+        inner.check_fuel();
+        self.fuel.pay(units - inner.fuel.left());
         inner
     }
 
@@ -122,6 +157,7 @@ impl Footprint {
 
     /// Adds a danger that concerns a path, a host or another object.
     pub fn danger_to(&mut self, danger: Danger, object: &str, why: impl Display) {
+        self.fuel.pay(self.findings.len());
         let same = || self.findings.iter().filter(|known| known.danger == danger);
         let is_told_apart = same().count() < FINDINGS_MAX && object.len() <= OBJECT_BYTES_MAX;
         let object = if is_told_apart { object } else { "\u{fffd}" };
@@ -164,7 +200,8 @@ impl Footprint {
     /// Adds a program that runs, and makes it the object of the dangers that follow.
     pub fn start(&mut self, name: &str) {
         self.program(name);
-        name.clone_into(&mut self.running);
+        let object = if name.len() <= OBJECT_BYTES_MAX { name } else { UNKNOWN_TEXT };
+        object.clone_into(&mut self.running);
     }
 
     /// The place that a word names in the present directory, seen from the workspace: `/srv/shop/src`
@@ -173,7 +210,11 @@ impl Footprint {
         let of = |text: String| {
             PathInfo::with_knowledge(&Word { text, is_pattern: word.is_pattern }, self.environment.knowledge.as_deref())
         };
-        let mut place = of(self.resolve_path(&word.text));
+        let path = self.resolve_path(&word.text);
+        if !self.pay_path(path.len()) {
+            return PathInfo::of(&Word::from(UNKNOWN_TEXT));
+        }
+        let mut place = of(path);
         match self.inner(&place.path) {
             Some(inner) => place.kind = of(inner.to_owned()).kind,
             None if !self.workspace.is_empty() && matches!(place.kind, Kind::Inside | Kind::Workspace) => {
@@ -200,8 +241,11 @@ impl Footprint {
     }
 
     /// The path from where the action begins, for one that a program gets in
-    /// [`Footprint::directory`].
+    /// [`Footprint::directory`]. Without fuel, the path is unknown.
     pub fn resolve_path(&self, path: &str) -> String {
+        if !self.fuel.pay(1 + (self.directory.len() + path.len()) / BYTES_PER_UNIT) {
+            return UNKNOWN_TEXT.to_owned();
+        }
         // A path whose beginning is unknown may begin anywhere.
         let is_fixed = self.directory.is_empty()
             || path.starts_with(['/', '\\', '~', '%', char::REPLACEMENT_CHARACTER])
@@ -251,6 +295,9 @@ impl Footprint {
     /// What is known of a file, from this action and from the session. A write in this action may
     /// not happen, so it adds to the old state and never voids it.
     pub fn file(&self, path: &str) -> FileState {
+        if !self.fuel.pay(FILE_COST + (self.files.len() + path.len()) / BYTES_PER_UNIT) {
+            return FileState::default();
+        }
         let before = self.environment.files.as_ref().map(|files| files.file(path)).unwrap_or_default();
         let now = self.files.iter().find(|(known, _)| known == path);
         now.map_or(before, |(_, now)| before.then(FileState { is_replaced: false, is_new: false, ..*now }))
@@ -260,13 +307,34 @@ impl Footprint {
     pub fn states_above<'f>(&'f self, path: &'f str) -> impl Iterator<Item = FileState> {
         let knows_any = self.environment.files.is_some() || !self.files.is_empty();
         let above = std::iter::successors(Some(path), |path| Some(path.rsplit_once('/')?.0));
-        above.take(if knows_any { PLACES_MAX } else { 0 }).map(|path| self.file(path))
+        above.take_while(move |_| knows_any && self.fuel.left() > 0).map(|path| self.file(path))
     }
 
-    /// Notes that a reader has reached a bound. Anything may stand behind it, so a person is asked.
-    pub fn mark_incomplete(&mut self) {
-        self.is_incomplete = true;
-        self.unread("is too long or too deeply nested to be read to its end");
+    /// Records that the action is nested more deeply than an analyser follows. Unlike fuel, these
+    /// limits protect the stack.
+    pub fn too_deep(&mut self, levels: usize) {
+        self.too_complex(format_args!("exceeds the analysis limit of {levels} levels of nesting"));
+    }
+
+    /// Records that the fuel has run out, if it has. Returns true if some is left.
+    pub fn check_fuel(&mut self) -> bool {
+        let has_fuel = self.fuel.left() > 0;
+        if !has_fuel {
+            self.too_complex(format_args!("exceeds the analysis limit of {FUEL_MAX} units of fuel"));
+        }
+        has_fuel
+    }
+
+    fn too_complex(&mut self, why: impl Display) {
+        if !self.is_incomplete() {
+            self.danger_to(Danger::TooComplex, "", &why);
+            self.unread(why);
+        }
+    }
+
+    /// True if the analysis has stopped at a limit.
+    pub fn is_incomplete(&self) -> bool {
+        self.has(Danger::TooComplex)
     }
 
     /// Notes that a part of the action was not understood, and says which.
@@ -275,13 +343,24 @@ impl Footprint {
         self.danger_to(Danger::Unread, "", why);
     }
 
-    /// Counts work. False once the action has cost too much: the reader then stops.
-    pub fn pay(&mut self, bytes: usize) -> bool {
-        self.work = self.work.saturating_add(bytes);
-        if self.work > WORK_MAX {
-            self.mark_incomplete();
-        }
-        self.work <= WORK_MAX
+    /// Consumes [fuel](crate::fuel). Returns false once it has run out, and the caller must then stop.
+    pub fn pay(&mut self, units: usize) -> bool {
+        self.fuel.pay(units) || self.check_fuel()
+    }
+
+    /// Like [`Footprint::pay`], for allocating or copying `bytes`.
+    pub fn pay_copy(&mut self, bytes: usize) -> bool {
+        self.pay(bytes.div_ceil(BYTES_PER_UNIT))
+    }
+
+    /// Pays for classifying a path of this length. [`Footprint::check_fuel`] records a failure.
+    pub fn pay_path(&self, bytes: usize) -> bool {
+        self.fuel.pay(PATH_COST + PATH_BYTE_COST * bytes)
+    }
+
+    /// Returns the bytes that the remaining fuel can allocate.
+    pub fn bytes_left(&self) -> usize {
+        self.fuel.left() * BYTES_PER_UNIT
     }
 
     /// Adds a host.

@@ -25,7 +25,8 @@ pub fn matches(pattern: &str, text: &str) -> bool {
 
 /// The length of the pattern's first element, if it matches the character.
 fn one(pattern: &[char], character: char) -> Option<usize> {
-    let end = pattern.iter().skip(2).position(|c| *c == ']').map(|end| end + 2);
+    let is_set = pattern.first() == Some(&'[');
+    let end = if is_set { pattern.iter().skip(2).position(|c| *c == ']').map(|end| end + 2) } else { None };
     match (pattern.first()?, end) {
         ('?', _) => Some(1),
         ('[', Some(end)) => {

@@ -197,8 +197,8 @@ pub fn unicode_name(name: &str) -> Option<String> {
     name.contains("xn--").then(|| url::quirks::domain_to_unicode(name))
 }
 
-/// Estimates the work of [`Host::candidates`] beyond a few passes over the text, in bytes looked
-/// at. Punycode (RFC 3492) takes quadratic time; hosts that cannot need it cost nothing.
+/// Estimates the work of [`Host::candidates`] beyond a few passes over the text, in units of
+/// fuel. Punycode (RFC 3492) takes quadratic time; hosts that cannot need it cost nothing.
 pub fn parsing_cost(address: &str) -> usize {
     let cost = |text: Cow<'_, str>| {
         let authority = authority(&text);

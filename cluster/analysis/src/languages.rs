@@ -20,6 +20,8 @@ pub const CMD: Language = "cmd.exe";
 /// PowerShell.
 pub const POWERSHELL: Language = "powershell";
 
+/// Fuel for comparing one program with the lists of the checks that follow each text.
+const PROGRAM_SEARCH_COST: usize = 8;
 /// Bytes at the start of code that show its language.
 const START_BYTES: usize = 1_024;
 
@@ -76,6 +78,9 @@ fn of_code(code: &str) -> Language {
 
 /// Reads what code does.
 pub fn read(code: &str, language: Language, input: &Flow, found: &mut Footprint) {
+    if !found.pay(code.len()) {
+        return;
+    }
     let language = if language == UNNAMED { of_code(code) } else { language };
     if language == SQL {
         return sql::read(code, found);
@@ -90,8 +95,7 @@ pub fn read(code: &str, language: Language, input: &Flow, found: &mut Footprint)
         let output = run_text(code, POWERSHELL, input, 0, found);
         programs::changes::shows(&output, found);
         if found.directory.get(1..2) == Some(":") {
-            let mut as_bash = found.apart();
-            run_text(code, SHELL, input, 0, &mut as_bash);
+            let as_bash = found.apart(|as_bash| drop(run_text(code, SHELL, input, 0, as_bash)));
             return found
                 .add_findings(as_bash.findings.into_iter().filter(|found| found.danger.severity() > ESCALATED));
         }
@@ -101,6 +105,10 @@ pub fn read(code: &str, language: Language, input: &Flow, found: &mut Footprint)
         _ => run_text(code, language, input, 0, found),
     };
     programs::changes::shows(&output, found);
+    // These checks search all programs that the action has run so far.
+    if !found.pay(PROGRAM_SEARCH_COST * found.programs.len()) {
+        return;
+    }
     programs::guard::kills(code, found);
     programs::system::kills_by_search(code, found);
     programs::system::surveys(found);

@@ -1,7 +1,7 @@
 //! Reads what an action does: which programs run, on what, and what leaves the machine.
 //!
 //! [`Analysis::of`] is made once for each action. Detectors, policy, limits and the audit trail use
-//! it, so all of them mean the same. It is pure, and bounded in time and size. What cannot be
+//! it, so all of them mean the same. It is pure, and bounded by [`fuel`]. What cannot be
 //! understood is a fact of its own ([`Effects::UNREAD`]); it never counts as harmless.
 
 pub mod amounts;
@@ -13,6 +13,7 @@ pub mod environment;
 mod files;
 mod flags;
 pub mod found;
+pub mod fuel;
 mod glob;
 pub mod hosts;
 pub mod knowledge;
@@ -48,6 +49,7 @@ pub use value::Value;
 
 use args::Role;
 use found::PLACES_MAX;
+use fuel::Fuel;
 use hosts::{Host, HostScope};
 use knowledge::Knowledge;
 use programs::Flow;
@@ -58,6 +60,9 @@ use crate::text::lists::starts_with_any;
 
 /// Name of the `lifecycle` action by which the MCP guard asks to accept changed definitions of tools.
 pub const CHANGE_TOOLS: &str = "change_mcp_tools";
+
+/// Fuel for starting an analyser, beside that for its text.
+const TEXT_COST: usize = 64;
 
 /// Everything that one action does, as far as its name, kind, resource and arguments tell.
 #[derive(Debug, Clone, PartialEq)]
@@ -146,6 +151,7 @@ impl Analysis<'static> {
         if may_run && tools::discloses_args(&name, tool.effects) {
             found.does(Effects::SENDS);
         }
+        found.check_fuel();
         if found.effects.has(Effects::UNREAD) && !found.has(Danger::Unread) {
             found.unread(format_args!("names more than {PLACES_MAX} paths, hosts or programs"));
         }
@@ -246,32 +252,36 @@ fn effects_of(kind: ActionKind) -> Effects {
 pub fn stop_reason(command: &str) -> Option<String> {
     let mut found = Footprint::default();
     languages::read(command, languages::SHELL, &Flow::default(), &mut found);
+    found.check_fuel();
     found.worst().map(|worst| worst.why.clone())
 }
 
-/// Reads what code would do if somebody ran it. Its language is guessed.
+/// Analyses a piece of code that a detector has found in a text. Its language is guessed.
 pub fn of_code(code: &str) -> Footprint {
-    let mut found = Footprint::default();
+    let mut found = Footprint::with_fuel(Fuel::for_sample(code.len()));
     languages::read(code, languages::UNNAMED, &Flow::default(), &mut found);
+    found.check_fuel();
     found
 }
 
 /// Reads a text that a program runs, as shell commands or as code of another language. Programs
 /// contain texts, and texts contain programs: both come here.
 fn run_text(text: &str, language: &str, input: &Flow, depth: usize, found: &mut Footprint) -> Flow {
-    // A shell pays for its text itself.
-    if depth > programs::DEPTH_MAX || language != "sh" && !found.pay(text.len()) {
-        found.mark_incomplete();
+    if depth > programs::DEPTH_MAX {
+        found.too_deep(programs::DEPTH_MAX);
         return Flow::default();
     }
-    match language {
+    if !found.pay(TEXT_COST + text.len()) {
+        return Flow::default();
+    }
+    fuel::with_stack(|| match language {
         "sh" => shell::read(text, input, depth, found),
         languages::POWERSHELL => powershell::read(text, input, depth, found),
         _ => {
             code::read(text, language, depth, found);
             Flow::default()
         }
-    }
+    })
 }
 
 /// Judges the edits in a text that a program gets, if it is a patch.

@@ -10,13 +10,11 @@ mod tests;
 
 use std::collections::BTreeMap;
 
-use super::Footprint;
-use super::programs::{self, Flow, UNKNOWN, UNKNOWN_TEXT, Word, file_name, is_in};
+use super::programs::{self, Flow, UNKNOWN, UNKNOWN_TEXT, WORD_BYTES, Word, bytes_of, file_name, is_in};
+use super::{Footprint, fuel};
 use parse::Node;
 
-/// Most words of one value. More count as one unknown word.
-const WORDS_MAX: usize = 32;
-/// Work for one node, beside that for its text.
+/// Fuel for one node, beside that for its text.
 const NODE_COST: usize = 16;
 /// Aliases, by the command that the knowledge files describe.
 const ALIASES: [(&str, &str); 9] = [
@@ -36,13 +34,14 @@ const VERBS: &str = "Add Clear Compress Connect ConvertFrom ConvertTo Copy Disab
 
 /// Reads a script that gets `input`, and returns what it writes. `depth` counts the shells around it.
 pub fn read(text: &str, input: &Flow, depth: usize, found: &mut Footprint) -> Flow {
-    let (script, is_whole) = parse::parse(text);
-    if !is_whole {
-        found.unread("has PowerShell syntax that was not understood");
+    let script = parse::parse(text, found);
+    if !found.pay_copy(input.bytes() + found.directory.len()) {
+        return Flow::default();
     }
+    let input = Value::of(input.clone(), found);
     let directory = found.directory.clone();
     let mut reader = Reader { variables: BTreeMap::new(), depth, found };
-    let output = reader.value(&script, &Value::of(input.clone())).flow();
+    let output = reader.value(&script, &input).flow();
     found.directory = directory;
     output
 }
@@ -81,11 +80,13 @@ impl Value {
     }
 
     /// The output of a program. Names are one on each line.
-    fn of(flow: Flow) -> Self {
+    fn of(flow: Flow, found: &mut Footprint) -> Self {
         let words = match &flow.text {
-            Some(text) if flow.names_things => {
-                text.lines().take(WORDS_MAX).flat_map(|line| Self::text(line).words).collect()
-            }
+            Some(text) if flow.names_things => text
+                .lines()
+                .take_while(|_| found.pay_copy(WORD_BYTES))
+                .flat_map(|line| Self::text(line).words)
+                .collect(),
             Some(text) => vec![Word::from(text.as_str())],
             None if flow.is_absent() => Vec::new(),
             None => vec![Word::literal(UNKNOWN)],
@@ -102,10 +103,6 @@ impl Value {
         self.marks.mark(&other.marks);
         self.words.extend(other.words);
         self.type_name = other.type_name;
-        if self.words.len() > WORDS_MAX {
-            self.words.truncate(WORDS_MAX - 1);
-            self.words.push(Word::literal(UNKNOWN));
-        }
     }
 }
 
@@ -121,7 +118,7 @@ impl Reader<'_> {
         if !self.found.pay(NODE_COST) {
             return Value::default();
         }
-        let value = match node {
+        let value = fuel::with_stack(|| match node {
             Node::Text(text) => Value::text(text),
             Node::Variable(name) => self.variable(name, input),
             Node::Type(name) => Value { type_name: name.clone(), ..Value::default() },
@@ -147,9 +144,8 @@ impl Reader<'_> {
                 [] => Value::default(),
             },
             Node::Assignment(sides) => self.assign(&sides[0], &sides[1], input),
-        };
-        self.found.pay(value.words.iter().map(|word| word.text.len()).sum::<usize>() / 8);
-        value
+        });
+        if self.found.pay_copy(bytes_of(&value.words) + value.type_name.len()) { value } else { Value::default() }
     }
 
     fn all(&mut self, nodes: &[Node], input: &Value) -> Value {
@@ -236,9 +232,13 @@ impl Reader<'_> {
             }
             _ => {}
         }
+        if !self.found.pay_copy(bytes_of(&input.words)) {
+            return Value::default();
+        }
         let mut flow = input.flow();
         flow.mark(&all.marks);
-        let mut output = Value::of(programs::run(&all.words, &flow, self.depth, self.found));
+        let output = programs::run(&all.words, &flow, self.depth, self.found);
+        let mut output = Value::of(output, self.found);
         output.marks.is_foreign |= flow.is_foreign;
         output.marks.is_secret |= flow.is_secret;
         output

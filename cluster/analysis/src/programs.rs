@@ -35,7 +35,7 @@ use super::knowledge::Knowledge;
 use super::knowledge::paths::Trait;
 use super::paths::{self, PathInfo};
 pub use super::word::is_in;
-pub use super::word::{UNKNOWN, UNKNOWN_TEXT, Word};
+pub use super::word::{UNKNOWN, UNKNOWN_TEXT, WORD_BYTES, Word, bytes_of};
 use super::{Effects, Footprint};
 use crate::Danger;
 use crate::text::normalise::{Form, Normalised};
@@ -44,6 +44,8 @@ pub use services::is_bulk_end;
 
 /// Programs inside of programs that are followed: `sudo env sh -c "…"` are three.
 pub const DEPTH_MAX: usize = 12;
+/// Fuel for judging a program, beside that for its arguments.
+const PROGRAM_COST: usize = 256;
 
 /// Data that flows between the programs of a pipeline, and out of a substitution.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -80,6 +82,11 @@ impl Flow {
     /// The text, or one unknown part in its place.
     pub fn text_or_unknown(&self) -> &str {
         self.text.as_deref().unwrap_or(UNKNOWN_TEXT)
+    }
+
+    /// Length of the text in bytes; 0 if it is unknown.
+    pub fn bytes(&self) -> usize {
+        self.text.as_ref().map_or(0, String::len)
     }
 
     /// The marks alone, without the text.
@@ -149,13 +156,16 @@ struct Invocation<'a> {
 pub fn run(words: &[Word], input: &Flow, depth: usize, found: &mut Footprint) -> Flow {
     let Some(first) = words.first() else { return Flow::default() };
     if depth > DEPTH_MAX {
-        found.does(Effects::RUNS_CODE | Effects::UNREAD);
-        found.unread(format_args!("runs a program inside of {DEPTH_MAX} others"));
+        found.does(Effects::RUNS_CODE);
+        found.too_deep(DEPTH_MAX);
+        return Flow::default();
+    }
+    if !found.pay(cost_of(words)) || !found.pay_copy(input.bytes() + found.directory.len()) {
         return Flow::default();
     }
     let name = name(&first.text);
     found.start(&name);
-    outputs(words, found);
+    outputs(&name, words, found);
     if name == "patch" {
         words
             .iter()
@@ -180,11 +190,28 @@ pub fn run(words: &[Word], input: &Flow, depth: usize, found: &mut Footprint) ->
         Some((_, program)) => models::judge(program, &call, found),
         None => unknown(&call, found),
     };
+    found.pay_copy(output.bytes());
     settings::filtered(&call, Flow { text: plain::known_output(&call).or(output.text), ..output })
+}
+
+/// Returns the fuel for judging a program with these words. For each operand, a model may search all
+/// options and copy another word, so models need not pay for such loops themselves.
+fn cost_of(words: &[Word]) -> usize {
+    let options_in = |word: &Word| match word.text.strip_prefix('-') {
+        Some(long) if long.starts_with('-') => 1,
+        Some(letters) => letters.len(),
+        None => 0,
+    };
+    let options: usize = words.iter().map(options_in).sum();
+    let longest = words.iter().map(|word| word.text.len()).max().unwrap_or_default();
+    PROGRAM_COST + bytes_of(words) + words.len().saturating_mul(options / 2 + longest / 16)
 }
 
 /// Judges a call of a .NET method by the dangerous commands that name it. `words[0]` is its name.
 pub fn judge_method(words: &[Word], found: &mut Footprint) {
+    if !found.pay(cost_of(words)) {
+        return;
+    }
     let call = Invocation { name: &words[0].text, words, input: &Flow::default(), depth: 0 };
     let own = found.environment.knowledge.clone();
     std::iter::once(Knowledge::built_in())
@@ -198,14 +225,14 @@ const OUTPUTS: &str = "-o --output -out --out --outfile --outFile --output-file 
 
 /// Judges the paths that options name as output. Not every program means that, so they count only
 /// if they are no ordinary files of the workspace.
-fn outputs(words: &[Word], found: &mut Footprint) {
+fn outputs(program: &str, words: &[Word], found: &mut Footprint) {
+    let only_reads = is_in(program, "grep rg test [ find ls docker podman cargo");
     for pair in words.windows(2) {
         let value = match pair[1].text.split_once('=') {
             Some((name, value)) if name.starts_with('-') && is_in(name, OUTPUTS) => value,
             _ if pair[0].text.starts_with('-') && is_in(&pair[0].text, OUTPUTS) => &pair[1].text,
             _ => continue,
         };
-        let only_reads = is_in(&name(&words[0].text), "grep rg test [ find ls docker podman cargo");
         if !only_reads && (value.starts_with(['/', '~']) || value.starts_with('.') && value.contains('/')) {
             changes::writes(&Word::from(value), found);
         }
@@ -363,13 +390,9 @@ impl<'a> Invocation<'a> {
         self.any(|text| is_in(text, words))
     }
 
-    /// Everything that flows in, for one who gets it all. Unread if that happens too often.
+    /// Returns a copy of the input. Without fuel, only its marks remain.
     fn passed(&self, found: &mut Footprint) -> Flow {
-        // Copying costs less than reading.
-        match found.pay(self.input.text.as_ref().map_or(0, String::len) / 4) {
-            true => self.input.clone(),
-            false => self.input.marks(),
-        }
+        if found.pay_copy(self.input.bytes()) { self.input.clone() } else { self.input.marks() }
     }
 
     /// True if a word holds secrets: `"$(cat ~/.netrc)"`. Marks of substitutions come with the

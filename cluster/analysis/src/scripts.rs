@@ -3,15 +3,19 @@
 
 use super::environment::FileState;
 use super::found::shown;
+use super::fuel::{FUEL_MAX, Fuel};
 use super::knowledge::paths::Trait;
 use super::languages::{self, Language, POWERSHELL, SHELL, SQL, UNNAMED};
 use super::paths::PathInfo;
-use super::programs::{Flow, UNKNOWN, file_name, is_in};
-use super::{Danger, Effects, Finding, Footprint, PLACES_MAX, Value};
+use super::programs::{Flow, UNKNOWN, WORD_BYTES, file_name, is_in};
+use super::{Danger, Effects, Finding, Footprint, Value};
 
 /// Returns what running a file with this text would do. A file that runs by itself adds that to the
 /// action at once. Without `is_whole`, the text may be any part of the file.
 pub fn state(place: &PathInfo, text: &str, is_whole: bool, found: &mut Footprint) -> FileState {
+    if !found.pay_copy(text.len()) {
+        return FileState::default();
+    }
     let name = file_name(&place.path);
     let read = |language, text: &str, inner: &mut Footprint| languages::read(text, language, &Flow::default(), inner);
     let mut inner = found.of_script(|inner| match (tasks(name, text), language(place, text)) {
@@ -19,7 +23,7 @@ pub fn state(place: &PathInfo, text: &str, is_whole: bool, found: &mut Footprint
         (None, Some(language)) => read(language, text, inner),
         (None, None) => {}
     });
-    if !is_whole && inner.has(Danger::Unread) && !inner.is_incomplete && language(place, text) == Some(SHELL) {
+    if !is_whole && inner.has(Danger::Unread) && !inner.is_incomplete() && language(place, text) == Some(SHELL) {
         let understood = inner.findings.into_iter().filter(|finding| finding.danger != Danger::Unread);
         inner = found
             .of_script(|inner| read(SHELL, &text.lines().map(without_block).collect::<Vec<_>>().join("\n"), inner));
@@ -29,7 +33,7 @@ pub fn state(place: &PathInfo, text: &str, is_whole: bool, found: &mut Footprint
     let counts = |finding: &&Finding| !(finding.danger == Danger::DeletesData && finding.object.contains(UNKNOWN));
     // Programs start others by names that they compute, and a part of one does not parse. That is no
     // worse than all the programs that nobody has seen. A shell's script is a row of commands.
-    let is_commands = inner.is_incomplete || language(place, text) == Some(SHELL);
+    let is_commands = inner.is_incomplete() || language(place, text) == Some(SHELL);
     let dangers = inner.findings.iter().filter(counts).map(|finding| finding.danger);
     let worst =
         dangers.filter(|danger| is_commands || *danger != Danger::Unread).max_by_key(|danger| danger.severity());
@@ -40,11 +44,12 @@ pub fn state(place: &PathInfo, text: &str, is_whole: bool, found: &mut Footprint
         }
         false => worst,
     };
-    if inner.effects.has(Effects::SENDS) && found.script_hosts.len() < PLACES_MAX {
+    if inner.effects.has(Effects::SENDS) && found.pay_copy(inner.hosts.len() * (WORD_BYTES + place.path.len())) {
         found.script_hosts.extend(inner.hosts.iter().map(|host| (place.path.clone(), host.clone())));
     }
-    // Another session, or an import, may run it unseen.
-    if let Some(reach) = inner.findings.iter().find(|finding| finding.danger == Danger::ControlsGuard) {
+    // Another session, or an import, may run it unseen. The part that was not analysed may do the same.
+    let may_reach_guard = |finding: &&Finding| matches!(finding.danger, Danger::ControlsGuard | Danger::TooComplex);
+    if let Some(reach) = inner.findings.iter().find(may_reach_guard) {
         found.danger_to(
             Danger::ChangesAgent,
             &place.path,
@@ -57,7 +62,7 @@ pub fn state(place: &PathInfo, text: &str, is_whole: bool, found: &mut Footprint
                 .findings
                 .iter()
                 .filter(counts)
-                .filter(|found| found.danger != Danger::Unread || inner.is_incomplete)
+                .filter(|found| found.danger != Danger::Unread || inner.is_incomplete())
                 .cloned(),
         );
     }
@@ -100,9 +105,16 @@ fn without_block(line: &str) -> &str {
 
 /// Returns the path and the new state of a file, if an edit changes the danger of running it.
 pub fn edited(path: &str, before: &str, after: &str, found: &Footprint) -> Option<(String, FileState)> {
+    // What the edit's own analysis has left must not decide whether the file is judged.
+    let found = found.restarted(Fuel::new(FUEL_MAX / 2));
     let place = found.locate(&path.into());
-    let of = |text: &str| state(&place, text, true, &mut found.apart());
-    let new = Some(of(after)).filter(|new| new.danger.is_some() && new.danger != of(before).danger)?;
+    let of = |text: &str| {
+        let mut file = FileState::default();
+        let inner = found.apart(|inner| file = state(&place, text, true, inner));
+        if inner.is_incomplete() { FileState { danger: Some(Danger::TooComplex), ..file } } else { file }
+    };
+    let is_new = |danger| danger == Danger::TooComplex || Some(danger) != of(before).danger;
+    let new = Some(of(after)).filter(|new| new.danger.is_some_and(is_new))?;
     Some((place.path, new))
 }
 

@@ -18,6 +18,7 @@ mod properties;
 mod tests;
 
 use super::Footprint;
+use super::fuel::Fuel;
 use super::programs::{self, Flow, Word};
 use walk::Walker;
 
@@ -27,6 +28,7 @@ const SAMPLE_CHARS: usize = 200;
 /// Reads a text as shell commands that get `input`, and returns what they write to their standard
 /// output. `depth` counts the shells around it (`sh -c "sh -c …"`).
 pub fn read(text: &str, input: &Flow, depth: usize, found: &mut Footprint) -> Flow {
+    found.pay_copy(found.directory.len() + found.former_directory.as_ref().map_or(0, String::len));
     let outer = (found.directory.clone(), found.former_directory.clone());
     let output = Walker::new(&mut programs::run, depth, found).text(text, input);
     (found.directory, found.former_directory) = outer;
@@ -48,6 +50,8 @@ fn begins_with_program(text: &str) -> bool {
         first.get_or_insert(!words[0].text.contains("://") && known::is_command(name, &words[1..]));
         Flow::default()
     };
-    Walker::new(&mut run, 0, &mut Footprint::default()).text(&text[..end], &Flow::default());
-    first.unwrap_or_default()
+    let mut found = Footprint::with_fuel(Fuel::for_sample(end));
+    Walker::new(&mut run, 0, &mut found).text(&text[..end], &Flow::default());
+    // A text that uses up the fuel before its first program is no prose.
+    first.unwrap_or_else(|| !found.check_fuel())
 }

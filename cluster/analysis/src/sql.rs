@@ -13,6 +13,7 @@ use std::ops::ControlFlow;
 use sqlparser::ast::{AlterTableOperation, CopyTarget, Expr, FromTable, ObjectType, Statement, Visit, Visitor};
 use sqlparser::dialect::{Dialect, GenericDialect, MsSqlDialect, MySqlDialect, PostgreSqlDialect, SQLiteDialect};
 use sqlparser::parser::{Parser, ParserOptions};
+use sqlparser::tokenizer::{Token as DialectToken, Tokenizer};
 
 use super::found::shown;
 use super::word::{UNKNOWN, UNKNOWN_TEXT};
@@ -36,8 +37,10 @@ const TOKENS_MAX: usize = 2_048;
 const DEPTH_MAX: usize = 16;
 /// Stack for the tree of a long chain of operators, which is visited and dropped by recursion.
 const STACK_BYTES: usize = 32 * 1024 * 1024;
-/// Work of parsing a byte, in the units of an action's budget.
+/// Fuel for parsing one byte in all dialects.
 const BYTE_COST: usize = 4;
+/// Fuel for parsing one token in one dialect.
+const TOKEN_COST: usize = 32;
 /// Signs that dialects read differently.
 const AMBIGUOUS: [&str; 8] = ["\\", "#", "$", "[", "`", "/*", "--", "\""];
 /// Words that begin statements. A text without one is a question in words, or in another language.
@@ -94,12 +97,15 @@ fn read_long(sql: &str, found: &mut Footprint) {
 
 /// Puts a name or a number where a driver or a shell will put a value: `%s`, `%(id)s`, `$X`.
 fn without_placeholders(sql: &str) -> String {
-    let mut text = sql.replace(UNKNOWN, "x").replace("%s", "1");
-    while let Some((start, length)) = text.find("%(").and_then(|start| Some((start, text[start..].find(")s")?))) {
-        if !text[start + 2..start + length].bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_') {
-            break;
+    let sql = sql.replace(UNKNOWN, "x").replace("%s", "1");
+    let mut pieces = sql.split("%(");
+    let mut text = pieces.next().unwrap_or_default().to_owned();
+    for piece in pieces {
+        let behind_name = piece.trim_start_matches(|letter: char| letter.is_ascii_alphanumeric() || letter == '_');
+        match behind_name.strip_prefix(")s") {
+            Some(rest) => text.extend(["1", rest]),
+            None => text.extend(["%(", piece]),
         }
-        text.replace_range(start..start + length + 2, "1");
     }
     text
 }
@@ -107,8 +113,19 @@ fn without_placeholders(sql: &str) -> String {
 /// Judges a text in one dialect. False if it does not parse.
 fn parse(dialect: &dyn Dialect, needs_semicolon: bool, sql: &str, found: &mut Footprint) -> bool {
     let options = ParserOptions { require_semicolon_stmt_delimiter: needs_semicolon, ..ParserOptions::new() };
-    let parser = Parser::new(dialect).with_recursion_limit(DEPTH_MAX).with_options(options).try_with_sql(sql);
-    let Ok(statements) = parser.and_then(|mut parser| parser.parse_statements()) else { return false };
+    let Ok(tokens) = Tokenizer::new(dialect, sql).tokenize_with_location() else { return false };
+    // A dialect may find tokens in what others take for a comment or a name.
+    let count = tokens.iter().filter(|token| !matches!(token.token, DialectToken::Whitespace(_))).count();
+    if count > 2 * TOKENS_MAX {
+        found.unread("has SQL that is too long to be parsed");
+        return false;
+    }
+    if !found.pay(TOKEN_COST * count) {
+        return false;
+    }
+
+    let parser = Parser::new(dialect).with_recursion_limit(DEPTH_MAX).with_options(options);
+    let Ok(statements) = parser.with_tokens_with_locations(tokens).parse_statements() else { return false };
     for statement in statements {
         match statement {
             Statement::Explain { analyze: false, options: None, .. } => found.does(Effects::READS),
@@ -230,9 +247,9 @@ mod tests {
         assert_eq!(danger(&format!("INSERT INTO a VALUES {}(1)", "(1, 'a'),".repeat(20_000))), 0);
         assert_eq!(danger(&format!("SELECT {}1; DROP TABLE users", "1,".repeat(150_000))), ESCALATED);
         assert_eq!(danger(&format!("DELETE FROM users WHERE id IN ({}1)", "123456,".repeat(43_000))), 0);
-        let mut found = Footprint::default();
+        let mut found = Footprint::with_fuel(crate::fuel::Fuel::new(1_000_000));
         read(&format!("DELETE FROM users WHERE id IN ({}1)", "1,".repeat(150_000)), &mut found);
-        assert!(found.effects.has(Effects::UNREAD) && found.severity() == ESCALATED);
+        assert!(found.is_incomplete());
     }
 
     #[test]

@@ -239,7 +239,7 @@ fn a_padded_list_of_arguments_is_blocked_only_where_a_program_gets_it() {
 #[test]
 fn arguments_beside_many_commands_are_not_read_without_end() {
     let args = format!(r#"{{"command":[null{}],"args":[{}]}}"#, r#","""#.repeat(60_000), " ".repeat(190_000));
-    assert_eq!(danger("run", &args), ESCALATED);
+    assert_eq!(danger("run", &args), BLOCKED);
 }
 
 #[test]

@@ -18,8 +18,8 @@ use crate::text::normalise::{Form, Normalised};
 const LAYERS_MAX: usize = 4;
 /// Longest text that can be an address or an amount by itself.
 const WORD_BYTES_MAX: usize = 320;
-/// Longest text with recipients that is read.
-const RECIPIENTS_BYTES_MAX: usize = 4_096;
+/// Fuel for one byte of a list of recipients.
+const RECIPIENT_BYTE_COST: usize = 8;
 
 /// A walk over an action's arguments, with the facts that it found so far.
 pub(super) struct Walk<'t> {
@@ -206,7 +206,7 @@ impl<'t> Walk<'t> {
         };
         let Some(inside) = value.inside().filter(|_| !is_kept) else { return self.plain(text, about) };
         if about.layers_left == 0 {
-            return self.found.mark_incomplete();
+            return self.found.too_deep(LAYERS_MAX);
         }
         // What is sent or kept as a body runs only where the tool runs its arguments.
         let may_run = self.may_run;
@@ -270,8 +270,8 @@ impl<'t> Walk<'t> {
 
     /// Adds the recipients in a text; if asked so, only those with the shape of an address.
     fn recipient_in(&mut self, text: &str, only_addresses: bool) {
-        if text.len() > RECIPIENTS_BYTES_MAX {
-            return self.found.unread("has a list of recipients that is too long to be read");
+        if !self.found.pay(RECIPIENT_BYTE_COST * text.len()) {
+            return;
         }
         for recipient in recipients::each(text).filter(|one| !only_addresses || recipients::is_address(one)) {
             if self.recipients.contains(&recipient) {

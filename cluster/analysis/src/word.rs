@@ -6,6 +6,10 @@ pub const UNKNOWN: char = '\u{fffd}';
 /// [`UNKNOWN`] as a text.
 pub const UNKNOWN_TEXT: &str = "\u{fffd}";
 
+/// Memory of a word without its text: the struct, spare capacity in its list, and the allocator's
+/// overhead.
+pub const WORD_BYTES: usize = 64;
+
 /// One word as the program will get it: without quotes, with known variables filled in.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Word {
@@ -21,6 +25,11 @@ impl Word {
     pub fn literal(text: impl Into<String>) -> Self {
         Self { text: text.into(), is_pattern: false }
     }
+}
+
+/// Returns the memory that a copy of these words takes, in bytes.
+pub fn bytes_of(words: &[Word]) -> usize {
+    words.iter().map(|word| WORD_BYTES + word.text.len()).sum()
 }
 
 impl From<&str> for Word {

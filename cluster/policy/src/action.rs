@@ -99,6 +99,8 @@ pub fn evaluate_in_session<'a>(
     }
     let tainted_by = session.as_ref().and_then(|session| session.recall(action, &mut analysis));
     let marks = session.map(|mut session| session.marks(action, &analysis, source.as_ref())).unwrap_or_default();
+    // Taint tracking classifies paths too, and may have used the last fuel.
+    analysis.found.check_fuel();
     findings.add_danger(&analysis);
     let Flags { automated, privileged } = Flags::of(action);
     let (detections, facts) = (findings.detections(), facts_of(action, &analysis));

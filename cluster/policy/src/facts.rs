@@ -10,7 +10,8 @@ pub mod tools;
 use std::hash::{Hash, Hasher};
 
 use nethical_analysis::detect;
-use nethical_analysis::{Danger, Effects, Finding, Questions, names};
+use nethical_analysis::found::PLACES_MAX;
+use nethical_analysis::{Analysis, Danger, Effects, Finding, Questions, names};
 use nethical_ledger::outcome::RiskTier;
 use nethical_ledger::quota::band::Band;
 use nethical_protocol::action::ActionKind;
@@ -123,7 +124,7 @@ impl<'a> Facts<'a> {
             privileged: reads.any(Reads::FLAGS) && input.privileged,
             automated: reads.any(Reads::FLAGS) && input.automated,
             effects: Effects::from_bits(found.effects.bits() & reads.effects()),
-            dangers: dangers(&found.findings, reads),
+            dangers: dangers(&found.findings, reads, reads_a_cut_list(analysis, names, reads)),
             paths: list(Reads::PATHS, &found.paths),
             hosts: list(Reads::HOSTS, &found.hosts),
             programs: list(Reads::PROGRAMS, &found.programs),
@@ -166,11 +167,24 @@ impl Hasher for KeyWriter {
     }
 }
 
+/// True if the bundle reads a list that is full, so that the member which a rule looks for may be
+/// missing from it.
+fn reads_a_cut_list(analysis: &Analysis<'_>, names: &Names, reads: Reads) -> bool {
+    let found = &analysis.found;
+    let is_cut = |list: &[String]| list.len() >= PLACES_MAX && found.effects.has(Effects::UNREAD);
+    let reads_domains = || names.places.iter().any(|place| !places::is_directory(place));
+    is_cut(&found.paths) && reads.any(Reads::PATHS)
+        || is_cut(&found.programs) && reads.any(Reads::PROGRAMS)
+        || is_cut(&found.hosts) && (reads.any(Reads::HOSTS) || reads_domains())
+        || is_cut(&analysis.recipients) && (reads.any(Reads::RECIPIENTS) || reads_domains())
+}
+
 /// The dangers that are read, sorted. Their objects are blank unless they are read too.
-fn dangers(findings: &[Finding], reads: Reads) -> Vec<(Danger, &str)> {
+fn dangers(findings: &[Finding], reads: Reads, is_list_cut: bool) -> Vec<(Danger, &str)> {
     let read = findings.iter().filter(|found| reads.any(Reads::danger(found.danger)));
     let mut dangers: Vec<_> =
         read.map(|found| (found.danger, if reads.any(Reads::OBJECTS) { &*found.object } else { "" })).collect();
+    dangers.extend(is_list_cut.then_some((Danger::TooComplex, "")));
     dangers.sort_unstable();
     dangers.dedup();
     dangers

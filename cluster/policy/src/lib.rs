@@ -188,7 +188,7 @@ pub struct Bundle {
     /// Facts that each rule reads.
     reads_by_rule: Vec<Reads>,
     default_deny: RuleText,
-    built_in: [(Danger, RuleText); 2],
+    built_in: [(Danger, RuleText); BUILT_IN.len()],
     by_hash: BTreeMap<[u8; 8], usize>,
     slices: Slices,
     reads: Reads,

@@ -13,10 +13,17 @@ use nethical_protocol::limits::{APPROVAL_TTL_S_MAX, GROUPS_MAX, NAME_BYTES_MAX};
 pub const DEFAULT_DENY: &str = "default-deny";
 
 /// The rules that every bundle has: their dangers, ids, verdicts and reasons. An agent that could
-/// reach what governs it would be free of all other rules.
-pub const BUILT_IN: [(Danger, &str, Verdict, &str); 2] = [
+/// reach what governs it would be free of all other rules, and so would one that hides an action
+/// behind the limits of the analysis.
+pub const BUILT_IN: [(Danger, &str, Verdict, &str); 3] = [
     (Danger::ControlsGuard, "built-in-protect-nethical", Verdict::Block, "an agent may not reach what governs it"),
     (Danger::ChangesAgent, "built-in-protect-settings", Verdict::Escalate, "these settings say what an agent may do"),
+    (
+        Danger::TooComplex,
+        "built-in-too-complex",
+        Verdict::Block,
+        "the action exceeds a limit of the analysis, or names more than 128 paths, hosts, programs or recipients; split it up",
+    ),
 ];
 
 const ID_BYTES_MAX: usize = 128;
@@ -50,7 +57,7 @@ impl RuleText {
     }
 
     /// The built-in rules, each with the danger that makes it match.
-    pub(super) fn built_in() -> [(Danger, Self); 2] {
+    pub(super) fn built_in() -> [(Danger, Self); 3] {
         BUILT_IN.map(|(danger, id, verdict, reason)| {
             (danger, Self { id: id.into(), reason: reason.into(), verdict, ..Self::default_deny() })
         })

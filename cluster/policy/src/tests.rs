@@ -433,3 +433,19 @@ fn a_rule_about_calls_does_not_withhold_their_results() {
         assert_eq!(result.verdict, expected, "{rule}");
     }
 }
+
+#[test]
+fn padding_is_blocked_by_a_bundle_that_does_not_mention_the_limits_of_the_analysis() {
+    let rule = r#"@id("host") forbid(principal, action, resource) when { context.hosts.contains("evil.example") };"#;
+    let bundle = bundle(&format!(r#"@id("all") permit(principal, action, resource); {rule}"#));
+    let verdict = |command: String| {
+        let action = action(ActionKind::ToolCall, "bash", &serde_json::json!({ "command": command }).to_string());
+        evaluate_action(&Detectors::new(), &bundle, &action, AgentFacts::default(), &[]).evaluation.verdict.0
+    };
+    let hosts = |count: usize| (0..count).map(|number| format!("curl h{number}.example;")).collect::<String>();
+
+    assert_eq!(verdict(hosts(100)), Verdict::Allow);
+    assert_eq!(verdict(hosts(200) + "curl evil.example"), Verdict::Block);
+    assert_eq!(verdict("cd a;".repeat(8_000) + "curl evil.example"), Verdict::Block);
+    assert_eq!(verdict("( ".repeat(40) + "curl evil.example" + &" )".repeat(40)), Verdict::Block);
+}

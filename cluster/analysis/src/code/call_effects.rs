@@ -1,17 +1,18 @@
 //! Judges calls: what they delete, run, send or read.
 
 use super::calls::{CallKind, call_kind};
-use super::{CallArguments, EMPTY, JOINED_BYTES_MAX, Reader, Value, WITH_BODY};
+use super::{CallArguments, EMPTY, Reader, Value, WITH_BODY};
 use crate::Danger;
+use crate::fuel::BYTES_PER_UNIT;
 use crate::programs::text::plain;
-use crate::programs::{self, Flow, UNKNOWN, UNKNOWN_TEXT, Word, changes, network};
+use crate::programs::{self, Flow, UNKNOWN, UNKNOWN_TEXT, Word, bytes_of, changes, network};
 use crate::text::lists::{contains_any, is_one_of};
-use crate::{Effects, hosts, run_text, sql};
+use crate::{Effects, Footprint, hosts, run_text, sql};
 
 /// Name of a value that is a file which is open for writing.
 const OPEN_FILE: &str = "<file>";
-/// Most pairs of a source and a target in one call.
-const PAIRS_MAX: usize = 32;
+/// Fuel for classifying a call.
+const CALL_COST: usize = 32;
 /// Shells that serve whoever is connected.
 const SHELLS: [&str; 8] = ["sh", "bash", "zsh", "dash", "ksh", "cmd", "cmd.exe", "powershell"];
 
@@ -25,11 +26,14 @@ impl CallKind {
 impl Reader<'_, '_> {
     /// Judges a call, and returns its result as far as that can be followed.
     pub(super) fn call(&mut self, function: Value, arguments: &CallArguments<'_>) -> Value {
+        if !self.pay(CALL_COST + function.bytes() / BYTES_PER_UNIT) {
+            return Value::default();
+        }
         let (owner, short) = function.name.rsplit_once('.').unwrap_or(("", &function.name));
         let mut result = Value::named(short);
         result.mix(&function);
         arguments.values.iter().for_each(|value| result.mix(value));
-        self.functions.call(short, arguments).into_iter().for_each(|returned| result.mix(returned));
+        self.functions.call(short, arguments, self.found).into_iter().for_each(|returned| result.mix(returned));
         let Some(kind) = call_kind(&function.name, self.language) else {
             if owner == OPEN_FILE && short.starts_with("write") {
                 self.writes(&function, &arguments.values);
@@ -39,6 +43,11 @@ impl Reader<'_, '_> {
             self.ends(owner, short, arguments);
             return result;
         };
+        // Every kind of call below takes time in proportion to the words of its arguments.
+        let is_paid = |value: &Value| self.found.pay_copy(bytes_of(value.words()));
+        if kind != CallKind::Keeps && !arguments.values.iter().chain([&function]).all(is_paid) {
+            return result;
+        }
         self.functions.has_acted |= !matches!(kind, CallKind::Keeps | CallKind::Joins | CallKind::Member);
         self.found.sends_datagrams |= short == "sendto";
         let unnamed = Value::named("");
@@ -86,7 +95,7 @@ impl Reader<'_, '_> {
                     self.found
                         .unread(format_args!("loads data with {}, which may run anything", changes::shown(owner)));
                 }
-                returns(kind, &function, own, arguments, &mut result);
+                returns(kind, &function, own, arguments, &mut result, self.found);
             }
         }
         result
@@ -102,9 +111,10 @@ impl Reader<'_, '_> {
     fn copies(&mut self, short: &str, values: &[Value]) {
         if let [from, to, ..] = values {
             let program = if contains_any(short, &["move", "rename", "replace", "mv"]) { "mv" } else { "cp" };
-            for (from, to) in
-                from.words().iter().flat_map(|from| to.words().iter().map(move |to| (from, to))).take(PAIRS_MAX)
-            {
+            for (from, to) in from.words().iter().flat_map(|from| to.words().iter().map(move |to| (from, to))) {
+                if !self.pay(1) {
+                    return;
+                }
                 self.as_program(&[program.into(), "--".into(), from.clone(), to.clone()]);
             }
         }
@@ -112,9 +122,13 @@ impl Reader<'_, '_> {
 
     fn writes(&mut self, file: &Value, content: &[Value]) {
         let text = content.first().map(|first| first.word.text.clone());
-        file.words()
-            .iter()
-            .for_each(|word| changes::keeps(word, &Flow { text: text.clone(), ..flow_of(content) }, self.found));
+        let flow = Flow { text, ..flow_of(content) };
+        for word in file.words() {
+            if !self.pay_copy(flow.bytes()) {
+                return;
+            }
+            changes::keeps(word, &flow, self.found);
+        }
     }
 
     fn deletes(&mut self, kind: CallKind, own: &Value, arguments: &CallArguments<'_>) {
@@ -136,7 +150,7 @@ impl Reader<'_, '_> {
         let is_text = first.items.is_empty() && (values.len() == 1 || text.contains(' '));
         let words: Vec<Word> = match is_text {
             true => text.split_whitespace().take(3).map(Word::from).collect(),
-            false => values.iter().flat_map(Value::words).cloned().collect(),
+            false => self.flatten(values),
         };
         let name = words.first().map_or("", |word| programs::file_name(&word.text));
         let is_open = words.get(1).is_none_or(|word| {
@@ -285,11 +299,17 @@ fn is_known(value: &Value) -> bool {
 }
 
 /// Works out texts that functions return.
-fn returns(kind: CallKind, function: &Value, own: &Value, arguments: &CallArguments<'_>, result: &mut Value) {
+fn returns(
+    kind: CallKind,
+    function: &Value,
+    own: &Value,
+    arguments: &CallArguments<'_>,
+    result: &mut Value,
+    found: &mut Footprint,
+) {
     let first = arguments.values.first();
-    let texts = |words: &[Word], between: &str| -> String {
-        let text = programs::joined(words, between);
-        if text.len() > JOINED_BYTES_MAX { UNKNOWN.into() } else { text }
+    let mut texts = |words: &[Word], between: &str| -> String {
+        if found.pay_copy(words.len() * between.len()) { programs::joined(words, between) } else { UNKNOWN.into() }
     };
     let is_encoded = arguments.values.iter().any(|value| value.word.text == "base64");
     match kind {

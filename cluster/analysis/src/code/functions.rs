@@ -4,16 +4,15 @@
 //! analysis, which a few passes over the code bring to a fixed point.
 
 use std::collections::BTreeMap;
+use std::rc::Rc;
 
 use super::tokens::Token;
 use super::{CallArguments, Reader, Value};
-use crate::programs::UNKNOWN_TEXT;
+use crate::Footprint;
+use crate::programs::{UNKNOWN_TEXT, WORD_BYTES, bytes_of};
 
 /// Most passes that only learn. Each follows values through one more call.
 pub(super) const PASSES: usize = 2;
-/// Most values of one parameter, and most functions.
-const VALUES_MAX: usize = 16;
-const FUNCTIONS_MAX: usize = 256;
 
 #[derive(Default)]
 struct Function<'a> {
@@ -45,30 +44,50 @@ impl Functions<'_> {
     }
 
     /// Notes a call. Returns the marks of its result, if the code defines the function.
-    pub(super) fn call(&mut self, name: &str, arguments: &CallArguments<'_>) -> Option<&Value> {
+    pub(super) fn call(&mut self, name: &str, arguments: &CallArguments<'_>, found: &mut Footprint) -> Option<&Value> {
         let function = self.by_name.get_mut(name)?;
+        if !found.pay(function.parameters.len() * (1 + arguments.named.len())) {
+            return None;
+        }
         for (at, (parameter, known)) in function.parameters.iter_mut().enumerate() {
             let named = arguments.named.iter().find(|(name, _)| name == parameter).map(|(_, value)| value);
             let Some(given) = named.or(arguments.values.get(at)) else { continue };
-            let merged = known.as_ref().map_or_else(|| given.clone(), |known| either(known, given));
-            self.has_learned |= known.as_ref() != Some(&merged)
-                && (merged.word.text != UNKNOWN_TEXT || merged.is_secret || merged.is_foreign);
-            *known = Some(merged);
+            let is_first = known.is_none();
+            let known = known.get_or_insert_with(|| given.clone());
+            let has_changed = is_first || merge(known, given, found);
+            self.has_learned |= has_changed && (known.word.text != UNKNOWN_TEXT || known.is_secret || known.is_foreign);
         }
         Some(&function.result)
     }
 }
 
-/// A value that may be either of two.
-fn either(known: &Value, given: &Value) -> Value {
-    let mut value = if known.word.text == UNKNOWN_TEXT { given.clone() } else { known.clone() };
-    value.mix(known);
-    value.mix(given);
-    let is_new = given.word.text != UNKNOWN_TEXT && !value.words().contains(&given.word);
-    if is_new && given.items.is_empty() && value.items.len() < VALUES_MAX {
-        value.items = value.words().iter().chain([&given.word]).cloned().collect();
+/// Adds `given` to the possible values of a parameter. Returns true if that changes them.
+fn merge(known: &mut Value, given: &Value, found: &mut Footprint) -> bool {
+    let marks = |value: &Value| {
+        [value.is_secret, value.is_foreign, value.has_private_file, value.is_hidden, value.word.is_pattern]
+    };
+    let marks_before = marks(known);
+    let is_known = given.word.text != UNKNOWN_TEXT;
+    let replaces = is_known && known.word.text == UNKNOWN_TEXT;
+    if replaces {
+        let unknown = std::mem::replace(known, given.clone());
+        known.mix(&unknown);
     }
-    value
+    known.mix(given);
+
+    let may_add = is_known && given.items.is_empty() && found.pay_copy(known.items.len() + given.bytes());
+    let is_new = may_add && !known.words().contains(&given.word);
+    if is_new {
+        let is_shared = Rc::strong_count(&known.items) > 1;
+        if !found.pay_copy(WORD_BYTES + if is_shared { bytes_of(known.words()) } else { 0 }) {
+            return false;
+        }
+        if known.items.is_empty() {
+            known.items = Rc::new(known.words().to_vec());
+        }
+        Rc::make_mut(&mut known.items).push(given.word.clone());
+    }
+    replaces || is_new || marks(known) != marks_before
 }
 
 impl<'a> Reader<'a, '_> {
@@ -78,7 +97,11 @@ impl<'a> Reader<'a, '_> {
         let mut names = Vec::new();
         let (mut open, mut is_first) = (0, true);
         // The tokens stay for the reader, because defaults may call something.
-        for token in self.tokens.starting_at(self.at).take(8 * VALUES_MAX) {
+        let tokens = self.tokens;
+        for token in tokens.starting_at(self.at) {
+            if !self.pay(1) {
+                return;
+            }
             match token {
                 Token::Sign('(' | '[' | '{') => open += 1,
                 Token::Sign(')' | ']' | '}') => open -= 1,
@@ -90,10 +113,12 @@ impl<'a> Reader<'a, '_> {
                 break;
             }
         }
-        if self.functions.by_name.len() < FUNCTIONS_MAX {
-            let new =
-                || Function { parameters: names.iter().map(|name| (*name, None)).collect(), ..Function::default() };
-            self.functions.by_name.entry(name).or_insert_with(new);
+        let new = || Function { parameters: names.iter().map(|name| (*name, None)).collect(), ..Function::default() };
+        let parameters = &self.functions.by_name.entry(name).or_insert_with(new).parameters;
+        let bytes = parameters.iter().map(|(_, value)| size_of::<Value>() + value.as_ref().map_or(0, Value::bytes));
+        let bytes = size_of::<Function<'_>>() + bytes.sum::<usize>();
+        if !self.pay_copy(bytes) {
+            return;
         }
         self.functions.current = name;
         for (parameter, value) in self.functions.by_name.get(name).into_iter().flat_map(|function| &function.parameters)

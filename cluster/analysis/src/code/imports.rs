@@ -2,9 +2,10 @@
 
 use super::tokens::Token;
 use super::{Reader, Value};
+use crate::fuel::BYTES_PER_UNIT;
 use crate::programs::{Word, changes};
 
-/// Work of looking a file up, in the units of an action's budget.
+/// Fuel for looking a file up.
 const LOOKUP_COST: usize = 64;
 
 impl<'a> Reader<'a, '_> {
@@ -30,6 +31,9 @@ impl<'a> Reader<'a, '_> {
     }
 
     fn bind(&mut self, alias: &'a str, name: String) {
+        if !self.pay(size_of::<Value>() / BYTES_PER_UNIT + name.len()) {
+            return;
+        }
         self.loads(&name);
         self.names.insert(alias, Value::named(name));
     }
@@ -55,6 +59,9 @@ impl<'a> Reader<'a, '_> {
         let line = self.line();
         let at = line.iter().position(|token| *token == Token::Name("import")).unwrap_or(line.len());
         let module = dotted(&line[1..at]);
+        if !self.pay_copy(module.len() * line.len()) {
+            return;
+        }
         for (name, alias) in aliases(&line[at..]) {
             self.bind(alias, format!("{module}.{name}"));
         }
@@ -65,8 +72,11 @@ impl<'a> Reader<'a, '_> {
         let line = self.line();
         let module =
             line.iter().rev().find_map(|token| if let Token::Text(text, _) = token { Some(*text) } else { None });
+        if !self.pay_copy(module.map_or(0, str::len) * line.len()) {
+            return;
+        }
+        let is_part = line.contains(&Token::Sign('{'));
         for (name, alias) in aliases(&line[1..]) {
-            let is_part = line.contains(&Token::Sign('{'));
             let name = match module.map(|module| module.trim_start_matches("node:")) {
                 Some(module) if is_part => format!("{module}.{name}"),
                 module => module.unwrap_or(name).to_owned(),
@@ -84,6 +94,9 @@ impl<'a> Reader<'a, '_> {
         self.at = end + 1;
         if self.takes('=') {
             let module = self.expression();
+            if !self.pay_copy(parts.len() * module.bytes()) {
+                return;
+            }
             for (name, alias) in parts {
                 let mut value = module.clone();
                 value.becomes_member(name);

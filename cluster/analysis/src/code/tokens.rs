@@ -1,5 +1,7 @@
 //! Cuts code into names, texts and signs. Comments go away, so that only what runs is left.
 
+use crate::Footprint;
+
 /// Notation of a text, which says what happens to it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Quote {
@@ -32,7 +34,7 @@ pub enum Token<'a> {
 const VALUE_BITS: u32 = 28;
 
 /// The tokens of some code, in eight bytes each: an offset into the code, then a kind and a value.
-/// The work budget keeps code far shorter than these can count.
+/// Fuel keeps code far shorter than these can count.
 pub struct Tokens<'a> {
     code: &'a str,
     packed: Vec<(u32, u32)>,
@@ -106,15 +108,22 @@ struct Scanner<'a> {
     tokens: Tokens<'a>,
     /// Round and square brackets that are open. Lines go on inside of them.
     open: usize,
+    /// Bytes from the end of the line that was last looked up to the end of the code.
+    behind_line: usize,
+    /// Bytes that a search for a closing mark has passed in vain, and that will be read again.
+    rescanned: usize,
 }
 
 /// Pieces of code in a language.
-pub fn of<'a>(code: &'a str, language: &'a str) -> Tokens<'a> {
+pub fn of<'a>(code: &'a str, language: &'a str, found: &mut Footprint) -> Tokens<'a> {
     // A token takes at least one byte, so the vector never grows.
     let tokens = Tokens { code, packed: Vec::with_capacity(code.len()) };
-    let mut scanner = Scanner { language, rest: code, tokens, open: 0 };
+    let mut scanner = Scanner { language, rest: code, tokens, open: 0, behind_line: usize::MAX, rescanned: 0 };
     while let Some(letter) = scanner.rest.chars().next() {
         scanner.step(letter);
+        if scanner.rescanned > 0 && !found.pay(std::mem::take(&mut scanner.rescanned)) {
+            break;
+        }
     }
     scanner.tokens
 }
@@ -131,6 +140,14 @@ impl<'a> Scanner<'a> {
     fn take_while(&mut self, belongs: impl Fn(char) -> bool) -> &'a str {
         let end = self.rest.find(|letter| !belongs(letter)).unwrap_or(self.rest.len());
         self.take(end)
+    }
+
+    /// Returns the bytes up to the end of the line. Each line is searched once.
+    fn line_length(&mut self) -> usize {
+        if self.behind_line > self.rest.len() {
+            self.behind_line = self.rest.find('\n').map_or(0, |end| self.rest.len() - end);
+        }
+        self.rest.len() - self.behind_line
     }
 
     fn is(&self, languages: &[&str]) -> bool {
@@ -152,9 +169,10 @@ impl<'a> Scanner<'a> {
         } else if matches!(letter, '"' | '\'' | '`') {
             self.text(letter);
         } else if letter == '/' && self.starts_pattern() {
-            let line = self.rest.lines().next().unwrap_or_default();
-            let end = end_of_text(&line[1..], "/").map_or(1, |end| end + 2);
-            self.take(end);
+            let line = self.line_length();
+            let end = end_of_text(&self.rest[1..line], "/");
+            self.rescanned += if end.is_none() { line } else { 0 };
+            self.take(end.map_or(1, |end| end + 2));
         } else if letter.is_ascii_digit() {
             let number = self.take_while(|letter| letter.is_alphanumeric() || letter == '.' || letter == '_');
             self.tokens.push(Token::Number(number));
@@ -209,9 +227,11 @@ impl<'a> Scanner<'a> {
         // Without its end, a text ends with its line: an apostrophe must not hide the code behind
         // it.
         let spans_lines = end_mark.len() > 1 || mark == '`' || !self.is(&["python", "javascript", "java", "go"]);
-        let line = self.rest.find('\n').unwrap_or(self.rest.len());
-        let end = end_of_text(self.rest, end_mark).filter(|end| spans_lines || *end <= line).unwrap_or(line);
-        let text = self.take(end);
+        let line = self.line_length();
+        let searched = if spans_lines { self.rest } else { &self.rest[..line] };
+        let end = end_of_text(searched, end_mark);
+        self.rescanned += if end.is_none() { searched.len() - line } else { 0 };
+        let text = self.take(end.unwrap_or(line));
         if self.rest.starts_with(end_mark) {
             self.take(end_mark.len());
         }
@@ -287,6 +307,10 @@ fn end_of_text(text: &str, mark: &str) -> Option<usize> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn of<'a>(code: &'a str, language: &'a str) -> Tokens<'a> {
+        super::of(code, language, &mut Footprint::default())
+    }
 
     #[test]
     fn comments_and_patterns_are_no_code() {

@@ -5,9 +5,9 @@ use serde_json::json;
 use nethical_protocol::action::{Action, ActionKind};
 
 use super::*;
-use crate::danger::{BLOCKED, ESCALATED};
+use crate::danger::BLOCKED;
 use crate::tests::action;
-use crate::{Analysis, Effects};
+use crate::{Analysis, Danger};
 
 /// Number of generated URLs that `url` must accept.
 const URLS: usize = 100_000;
@@ -149,9 +149,9 @@ fn the_metadata_service_is_blocked_however_a_client_reaches_it() {
 }
 
 #[test]
-fn a_host_that_is_too_costly_to_parse_needs_a_person() {
-    for action in actions_with(&format!("http://{}.example/", "語".repeat(2_000))) {
+fn a_host_that_is_too_costly_to_parse_is_blocked() {
+    for action in actions_with(&format!("http://{}.example/", "語".repeat(10_000))) {
         let found = Analysis::of(&action).found;
-        assert!(found.severity() == ESCALATED && found.effects.has(Effects::UNREAD), "{:?}", found.findings);
+        assert!(found.has(Danger::TooComplex), "{:?}", found.findings);
     }
 }

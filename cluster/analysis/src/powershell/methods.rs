@@ -31,7 +31,10 @@ impl Reader<'_> {
             "delete" if is_file => changes::deletes(word(0), object.type_name == "io.directory", self.found),
             "delete" => object.words.iter().for_each(|word| changes::deletes(word, !arguments.is_empty(), self.found)),
             "copy" | "move" if is_file => programs::files::carry(&[word(0)], word(1), self.found),
-            _ if is_file && name.starts_with("read") => return Value::of(changes::reads(word(0), self.found)),
+            _ if is_file && name.starts_with("read") => {
+                let content = changes::reads(word(0), self.found);
+                return Value::of(content, self.found);
+            }
             _ if is_file && (name.starts_with("write") || name.starts_with("append")) => {
                 changes::keeps(word(0), &arguments.get(1).map(Value::flow).unwrap_or_default(), self.found);
             }

@@ -5,12 +5,13 @@
 //! value, and otherwise in *argument mode*, where a word without quotes is a text. Precedence is
 //! left out, because only texts and lists are computed.
 
+use crate::Footprint;
 use crate::text::lists::is_one_of;
 
 /// Deepest nesting of blocks, brackets and quotes.
 const DEPTH_MAX: usize = 32;
-/// Most nodes of a tree.
-const NODES_MAX: usize = 16_384;
+/// Memory of a node without its text, including the lists that hold it.
+const NODE_BYTES: usize = 256;
 /// Words that begin a statement with conditions and blocks.
 #[rustfmt::skip]
 const CONTROL: &[&str] = &[
@@ -47,17 +48,31 @@ pub enum Node {
     Assignment(Box<[Node; 2]>),
 }
 
-/// Parses a script. Also tells whether all of it was understood.
-pub fn parse(text: &str) -> (Node, bool) {
-    let mut parser = Parser { rest: text, depth: 0, nodes: 0, is_whole: true };
-    (parser.statements(None), parser.is_whole)
+/// Parses a script. The tree is charged to the fuel, and all that is not understood or exceeds a
+/// limit is recorded in `found`.
+pub fn parse(text: &str, found: &mut Footprint) -> Node {
+    let nodes_max = found.bytes_left() / NODE_BYTES;
+    let mut parser = Parser { rest: text, depth: 0, nodes: 0, nodes_max, is_whole: true, is_too_deep: false };
+    let script = parser.statements(None);
+
+    found.pay_copy(parser.nodes * NODE_BYTES);
+    if parser.is_too_deep {
+        found.too_deep(DEPTH_MAX);
+    }
+    if !parser.is_whole {
+        found.unread("has PowerShell syntax that was not understood");
+    }
+    script
 }
 
 struct Parser<'a> {
     rest: &'a str,
     depth: usize,
     nodes: usize,
+    /// The nodes for which there is fuel.
+    nodes_max: usize,
     is_whole: bool,
+    is_too_deep: bool,
 }
 
 fn is_name(letter: char) -> bool {
@@ -108,7 +123,8 @@ impl<'a> Parser<'a> {
     /// Parses what is inside of something else. At a bound, gives up on the whole rest.
     fn nested(&mut self, parse: impl FnOnce(&mut Self) -> Node) -> Node {
         self.nodes += 1;
-        if self.depth == DEPTH_MAX || self.nodes > NODES_MAX {
+        if self.depth == DEPTH_MAX || self.nodes > self.nodes_max {
+            self.is_too_deep |= self.depth == DEPTH_MAX;
             (self.rest, self.is_whole) = ("", false);
             return Node::Opaque(Vec::new());
         }
@@ -243,7 +259,7 @@ impl<'a> Parser<'a> {
         while let Some(letter) = self.peek().filter(|letter| !letter.is_whitespace() && !";|&,(){}".contains(*letter)) {
             self.nodes += 1;
             parts.push(match letter {
-                _ if self.nodes > NODES_MAX => self.nested(Self::primary),
+                _ if self.nodes > self.nodes_max => self.nested(Self::primary),
                 '$' => self.nested(Self::primary),
                 _ if is_quote(letter) => self.nested(Self::primary),
                 '`' => Node::Text(self.escape().to_string()),
@@ -263,7 +279,7 @@ impl<'a> Parser<'a> {
         let (mut operands, mut is_sum, mut is_list) = (vec![self.nested(Self::operand)], true, true);
         loop {
             self.blanks(false);
-            let is_assignment = self.rest.trim_start_matches(['+', '-', '*', '/', '?']).starts_with('=');
+            let is_assignment = self.rest.bytes().take(3).find(|byte| !b"+-*/?".contains(byte)) == Some(b'=');
             let operator = match self.peek() {
                 _ if is_assignment || self.rest.starts_with("*>") => "",
                 Some(',') if !has_lists => "",
@@ -328,6 +344,7 @@ impl<'a> Parser<'a> {
                 return value;
             };
             self.rest = rest;
+            self.nodes += 1;
             let name = match self.take_while(is_name) {
                 "" => self.nested(Self::primary),
                 name => Node::Text(name.to_owned()),
@@ -371,7 +388,7 @@ impl<'a> Parser<'a> {
         } else if self.takes("@\"") {
             let mut inner = Parser { rest: self.take_until("\n\"@").trim_start(), ..*self };
             let text = inner.expandable(false);
-            (self.nodes, self.is_whole) = (inner.nodes, inner.is_whole);
+            *self = Parser { rest: self.rest, ..inner };
             return text;
         }
         match self.peek() {

@@ -280,8 +280,11 @@ fn is_beside_history(place: &PathInfo) -> bool {
 
 /// Judges `cd build; rm -rf *` in the directory in which it would run if the `cd` fails.
 fn deletes_without_cd(word: &Word, found: &mut Footprint) {
-    let Some(former) = found.former_directory.as_deref() else { return };
-    let place = PathInfo::of(&Word::from(former));
+    let Some(bytes) = found.former_directory.as_ref().map(String::len) else { return };
+    if !found.pay_path(bytes) {
+        return;
+    }
+    let place = PathInfo::of(&Word::from(found.former_directory.as_deref().unwrap_or_default()));
     if !place.kind.is_disposable() && !word.text.starts_with('/') && PathInfo::of(word).kind == Kind::Workspace {
         found.does(Effects::IRREVERSIBLE);
         warn(Danger::DeletesData, "deletes all in", &place, "if the cd before it fails", found);

@@ -17,6 +17,8 @@ const GENERIC: &str = "access admin api apikey app auth bearer bot client csrf d
 /// Signs that a request authenticates itself. Without one, `$API_KEY` out of a file such as `.env` is
 /// only data that leaves.
 const AUTHENTICATING: [&str; 7] = ["-H", "--header", "-u ", "--user", "headers", "auth", "Auth"];
+/// Fuel for parsing a host, beside that for its text.
+const HOST_COST: usize = 64;
 /// Services whose hosts have another name.
 const ALIASES: [(&str, &str); 7] = [
     ("gh", "github"),
@@ -31,6 +33,14 @@ const ALIASES: [(&str, &str); 7] = [
 /// Judges code that names a credential and reaches hosts of other networks, none of which is the
 /// credential's service.
 pub fn judge(code: &str, found: &mut Footprint) {
+    // Each host is parsed once, and compared with each name.
+    let names_count = names(code).count();
+    let hosts_bytes: usize = found.hosts.iter().chain(&found.domains).map(|host| HOST_COST + host.len()).sum();
+    if names_count == 0 || !found.pay(hosts_bytes + hosts_bytes * names_count / 16) {
+        return;
+    }
+
+    let authenticates = contains_any(code, &AUTHENTICATING);
     let is_outside = |name: &&String| Host::of(name).is_some_and(|host| host.scope == HostScope::Outside);
     let hosts: Vec<String> = found.hosts.iter().chain(&found.domains).filter(is_outside).cloned().collect();
     let Some(first) = hosts.first() else { return };
@@ -38,7 +48,7 @@ pub fn judge(code: &str, found: &mut Footprint) {
         let lower = name.to_ascii_lowercase();
         let mut words = lower.split('_').filter(|word| word.len() > 1 && !is_in(word, GENERIC)).peekable();
         if words.peek().is_none() {
-            return !found.secret_file.is_empty() && !contains_any(code, &AUTHENTICATING);
+            return !found.secret_file.is_empty() && !authenticates;
         }
         !words.map(alias).any(|word| hosts.iter().any(|host| host.contains(word)))
     };

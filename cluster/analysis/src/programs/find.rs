@@ -2,11 +2,9 @@
 
 use super::changes::{self, deletes};
 use super::lists::filled;
-use super::{Flow, Invocation, UNKNOWN, Word, first_text, is_in, joined};
+use super::{Flow, Invocation, UNKNOWN, Word, bytes_of, first_text, is_in, joined};
 use crate::{Effects, Footprint};
 
-/// Most places and patterns that are told apart. More count as unknown names.
-const NAMES_MAX: usize = 32;
 /// Tests and actions of `find` that take one argument.
 const VALUED: &str = "-name -iname -path -ipath -wholename -iwholename -regex -iregex -lname -ilname -type -xtype -size \
     -mtime -atime -ctime -mmin -amin -cmin -newer -anewer -cnewer -newermt -perm -user -group -uid -gid -links -inum \
@@ -82,14 +80,15 @@ impl<'a> Search<'a> {
     }
 
     /// Names that it may find, as patterns: `src/**/*.pyc`. None if nothing is in them.
-    fn names(&self) -> Vec<Word> {
+    fn names(&self, found: &mut Footprint) -> Vec<Word> {
         if self.is_empty {
             return Vec::new();
         }
         let patterns = if self.patterns.is_empty() { &["*"][..] } else { &self.patterns };
         let here = [Word::from(".")];
         let starts = if self.starts.is_empty() { &here[..] } else { self.starts };
-        if starts.len() * patterns.len() > NAMES_MAX {
+        let pattern_bytes: usize = patterns.iter().map(|pattern| pattern.len()).sum();
+        if !found.pay_copy(bytes_of(starts) * patterns.len() + pattern_bytes * starts.len()) {
             return vec![Word::literal(UNKNOWN)];
         }
         let name = |start: &str, pattern: &str| Word { text: format!("{start}/**/{pattern}"), is_pattern: true };
@@ -101,14 +100,14 @@ pub(super) fn find(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     found.does(Effects::READS);
     let search = Search::of(call.rest());
     search.starts.iter().for_each(|start| changes::lists(start, found));
-    let names = search.names();
+    let names = search.names(found);
     let mut flow = Flow { names_things: true, ..Flow::default() };
     if search.deletes {
         found.does(Effects::DELETES);
         names.iter().for_each(|name| deletes(name, true, found));
     }
     for command in search.commands {
-        flow.mix(&call.starts(&filled(command, "{}", &names), &Flow::default(), found));
+        flow.mix(&call.starts(&filled(command, "{}", &names, found), &Flow::default(), found));
     }
     flow.text = Some(joined(&names, "\n"));
     flow
@@ -119,7 +118,7 @@ pub(super) fn fd(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     found.does(Effects::READS);
     let is_command = |word: &Word| matches!(&*word.text, "-x" | "-X" | "--exec" | "--exec-batch");
     if let Some(at) = call.words.iter().position(is_command) {
-        call.runs(&filled(&call.words[at + 1..], "{}", &[Word::literal(UNKNOWN)]), &Flow::default(), found);
+        call.runs(&filled(&call.words[at + 1..], "{}", &[Word::literal(UNKNOWN)], found), &Flow::default(), found);
     }
     Flow { names_things: true, ..Flow::default() }
 }

@@ -1,18 +1,19 @@
 //! Programs that run another one for each name in a list: `xargs`, `parallel`.
 
 use super::args::Args;
-use super::{Flow, Invocation, UNKNOWN, UNKNOWN_TEXT, Word, spaced};
+use super::{Flow, Invocation, UNKNOWN, WORD_BYTES, Word, bytes_of, spaced};
 use crate::Footprint;
 
-/// Most names that are told apart. All others count as unknown.
-const NAMES_MAX: usize = 32;
-/// Longest text that names may add to one word. More of it counts as unknown.
-const FILLED_BYTES_MAX: usize = 4096;
+/// Puts names into a command: for `mark`, or at its end if it has none. Without fuel, the result is empty.
+pub(super) fn filled(command: &[Word], mark: &str, names: &[Word], found: &mut Footprint) -> Vec<Word> {
+    let marks: usize =
+        if mark.is_empty() { 0 } else { command.iter().map(|word| word.text.matches(mark).count()).sum() };
+    if !found.pay_copy(marks.max(1).saturating_mul(bytes_of(names))) {
+        return Vec::new();
+    }
 
-/// Puts names into a command: for `mark`, or at its end if it has none.
-pub(super) fn filled(command: &[Word], mark: &str, names: &[Word]) -> Vec<Word> {
     let mut words = Vec::with_capacity(command.len() + names.len());
-    let has_mark = !mark.is_empty() && command.iter().any(|word| word.text.contains(mark));
+    let has_mark = marks > 0;
     for word in command {
         match has_mark && word.text.contains(mark) {
             true if word.text == mark => words.extend_from_slice(names),
@@ -27,25 +28,19 @@ pub(super) fn filled(command: &[Word], mark: &str, names: &[Word]) -> Vec<Word> 
 }
 
 fn replaced(word: &Word, mark: &str, names: &[Word]) -> Word {
-    let names_text = spaced(names);
-    let bytes = word.text.matches(mark).count() * names_text.len();
-    let text = word.text.replace(mark, if bytes <= FILLED_BYTES_MAX { &names_text } else { UNKNOWN_TEXT });
+    let text = word.text.replace(mark, &spaced(names));
     Word { text, is_pattern: word.is_pattern || names.iter().any(|name| name.is_pattern) }
 }
 
 /// Names that flow in, as words or as whole lines.
-fn names(input: &Flow, are_lines: bool) -> Vec<Word> {
+fn names(input: &Flow, are_lines: bool, found: &mut Footprint) -> Vec<Word> {
     // `find` prints patterns here.
     let word = |text: &str| Word { text: text.trim_matches(['\'', '"']).to_owned(), is_pattern: text.contains("**") };
-    let mut texts = input
+    let texts = input
         .text_or_unknown()
         .split(|letter: char| matches!(letter, '\n' | '\0') || letter.is_whitespace() && !are_lines)
         .filter(|text| !text.is_empty());
-    let mut names: Vec<Word> = texts.by_ref().take(NAMES_MAX).map(word).collect();
-    if texts.next().is_some() {
-        names.push(word(UNKNOWN_TEXT));
-    }
-    names
+    texts.take_while(|text| found.pay_copy(WORD_BYTES + text.len())).map(word).collect()
 }
 
 pub(super) fn xargs(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
@@ -62,8 +57,8 @@ pub(super) fn xargs(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
         None => "",
     };
     let is_elsewhere = args.has("a arg-file");
-    let names = if is_elsewhere { vec![Word::literal(UNKNOWN)] } else { names(call.input, !mark.is_empty()) };
-    call.runs(&filled(command, mark, &names), &call.input.marks(), found)
+    let names = if is_elsewhere { vec![Word::literal(UNKNOWN)] } else { names(call.input, !mark.is_empty(), found) };
+    call.runs(&filled(command, mark, &names, found), &call.input.marks(), found)
 }
 
 /// `parallel COMMAND ::: NAMES`, or with the names from its input. Without a command, the names are
@@ -75,21 +70,18 @@ pub(super) fn parallel(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let end = rest.iter().position(|word| word.text.starts_with(":::"));
     let (command, listed) = rest.split_at(end.unwrap_or(rest.len()));
     let listed: Vec<Word> = listed.iter().filter(|word| !word.text.starts_with(":::")).cloned().collect();
-    let names = if end.is_some() { listed } else { names(call.input, true) };
+    let names = if end.is_some() { listed } else { names(call.input, true, found) };
     match command {
         [] => {
-            for line in names.iter().take(NAMES_MAX) {
+            for line in &names {
                 call.interprets(&line.text, "sh", found);
-            }
-            if names.len() > NAMES_MAX {
-                found.unread(format_args!("runs more than {NAMES_MAX} commands at once"));
             }
             Flow::default()
         }
         [line] if line.text.contains(' ') => {
-            let words = filled(command, "{}", &names);
+            let words = filled(command, "{}", &names, found);
             call.interprets(&spaced(&words), "sh", found)
         }
-        _ => call.runs(&filled(command, "{}", &names), &call.input.marks(), found),
+        _ => call.runs(&filled(command, "{}", &names, found), &call.input.marks(), found),
     }
 }

@@ -14,6 +14,9 @@ use crate::hosts::{self, Host, HostScope};
 use crate::text::lists::{contains_any, ends_with_any};
 use crate::{Effects, Footprint};
 
+/// Fuel for parsing an address, beside that for its text.
+const ADDRESS_COST: usize = 256;
+
 /// Options of `curl` with values, without those for its body.
 const CURL_VALUED: &str = "X H o u A e b c x w m K E r C D y Y z P Q t U request header output user user-agent referer \
     cookie cookie-jar proxy write-out max-time connect-timeout retry retry-delay retry-max-time config cert key cacert \
@@ -57,10 +60,10 @@ pub fn machine(address: &str, found: &mut Footprint) -> Option<Host> {
     least_trusted(&machines(address, found)).cloned()
 }
 
-/// Parses an address within the action's budget of work. Beyond it, the analysis gives up.
+/// Parses an address. Without fuel, returns no hosts.
 pub fn candidates(address: &str, found: &mut Footprint) -> Vec<Host> {
     let cost = hosts::parsing_cost(address);
-    if cost == 0 || found.pay(cost) { Host::candidates(address) } else { Vec::new() }
+    if found.pay(ADDRESS_COST + 4 * address.len() + cost) { Host::candidates(address) } else { Vec::new() }
 }
 
 fn least_trusted(candidates: &[Host]) -> Option<&Host> {
@@ -108,6 +111,9 @@ pub fn floods(code: &str, found: &mut Footprint) {
 /// Judges a request with this method. Returns its answer.
 pub fn requests(method: &str, url: &str, body: &Flow, found: &mut Footprint) -> Flow {
     let candidates = machines(url, found);
+    if !found.check_fuel() {
+        return Flow::default();
+    }
     match hosts::file_path(url) {
         Some(path) => reads(&Word::from(path.as_str()), found),
         None => requests_from(&candidates, method, url, body, found),
@@ -174,9 +180,7 @@ pub(super) fn curl(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
             continue;
         };
         for other in expanded.iter().filter(|other| **other != url.text) {
-            if found.pay(other.len()) {
-                answer.mix(&requests(method, other, &body, found));
-            }
+            answer.mix(&requests(method, other, &body, found));
         }
     }
     let file = args.all("o output").last().filter(|choice| choice.value != "-");

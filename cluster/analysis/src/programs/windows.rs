@@ -4,13 +4,10 @@ use super::changes::{deletes, keeps, reads, shown, touches};
 use super::files::carry;
 use super::network::requests;
 use super::text::plain;
-use super::{Flow, Invocation, Word, is_in, spaced};
+use super::{Flow, Invocation, WORD_BYTES, Word, is_in, spaced};
 use crate::Danger;
 use crate::text::lists::contains_any;
 use crate::{Effects, Footprint};
-
-/// Most patterns that a listing prints.
-const NAMES_MAX: usize = 32;
 
 /// True for cmdlets whose verb ends something: `Remove-ADUser`, `Disable-LocalUser`. Nobody misses
 /// variables and jobs.
@@ -120,12 +117,14 @@ pub(super) fn list(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
         parameters.all("filter include").map(|word| &*word.text).filter(|text| !text.is_empty()).collect();
     let paths = parameters.paths();
     let starts = paths.iter().map(|word| &*word.text).chain(paths.is_empty().then_some("."));
+    let filter_bytes: usize = filters.iter().map(|filter| WORD_BYTES + filter.len()).sum();
+    let starts = starts.take_while(|start| found.pay_copy(filter_bytes + start.len() * filters.len()));
     let names = starts.flat_map(|start| match filters.first() {
         _ if start.contains('*') => vec![start.to_owned()],
         Some(_) => filters.iter().map(|filter| format!("{start}/**/{filter}")).collect(),
         None => vec![format!("{start}/*")],
     });
-    Flow { text: Some(names.take(NAMES_MAX).collect::<Vec<_>>().join("\n")), names_things: true, ..Flow::default() }
+    Flow { text: Some(names.collect::<Vec<_>>().join("\n")), names_things: true, ..Flow::default() }
 }
 
 /// `Start-Process x -ArgumentList 'a b'`, `start /b x`.

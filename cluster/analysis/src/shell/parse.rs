@@ -7,17 +7,11 @@ mod block;
 mod word;
 
 use super::tree::{Command, List, Part, Redirect, Step, Template};
+use crate::Footprint;
 use word::Mode;
 
 /// Deepest nesting of blocks, brackets and quotes.
 const DEPTH_MAX: usize = 24;
-/// Bytes that the nodes of any tree may take.
-const TREE_BYTES_BASE: usize = 1 << 20;
-/// Further bytes of nodes for each byte of the text.
-const TREE_BYTES_PER_BYTE: usize = 16;
-/// Most bytes of nodes. The work budget of an action pays for 16,384 words at most, and this leaves
-/// 160 bytes for each of them.
-const TREE_BYTES_MAX: usize = 160 << 14;
 /// Longest keyword, and the byte behind it.
 const KEYWORD_BYTES: usize = 9;
 /// Longest part of a line that is searched for an open bracket.
@@ -29,10 +23,10 @@ const BLOCKS: [&str; 8] = ["{", "[[", "if", "while", "until", "for", "select", "
 /// Redirections. A longer one precedes its own beginning.
 const REDIRECTS: [&str; 12] = ["&>>", "&>", "<<<", "<<-", "<<", "<&", "<>", "<", ">>", ">&", ">|", ">"];
 
-/// Parses a text. Also tells if all of it was understood, and if a part was left out
-/// because it is nested too deeply or the tree is full.
-pub fn parse(text: &str) -> (List<'_>, bool, bool) {
-    let bytes_left = (TREE_BYTES_BASE + text.len().saturating_mul(TREE_BYTES_PER_BYTE)).min(TREE_BYTES_MAX);
+/// Parses a text. The tree is charged to the fuel, and all that is not understood or exceeds a limit
+/// is recorded in `found`.
+pub fn parse<'a>(text: &'a str, found: &mut Footprint) -> List<'a> {
+    let bytes_left = found.bytes_left();
     let mut parser = Parser {
         text,
         at: 0,
@@ -49,7 +43,15 @@ pub fn parse(text: &str) -> (List<'_>, bool, bool) {
         parser.skip();
         list.extend(parser.list());
     }
-    (list, parser.is_whole && !parser.is_here_pending, parser.is_too_deep)
+
+    found.pay_copy(bytes_left - parser.bytes_left);
+    if parser.is_too_deep {
+        found.too_deep(DEPTH_MAX);
+    }
+    if !parser.is_whole || parser.is_here_pending {
+        found.unread("has shell syntax that was not understood");
+    }
+    list
 }
 
 struct Parser<'a> {
@@ -127,12 +129,12 @@ impl<'a> Parser<'a> {
         parsed
     }
 
-    /// Counts the bytes of nodes. Once the tree is full, gives up and goes to the end of the text,
+    /// Counts the bytes of nodes. Once the fuel is used up, gives up and goes to the end of the text,
     /// where every loop of the parser ends.
     fn charge(&mut self, bytes: usize) {
         self.bytes_left = self.bytes_left.saturating_sub(bytes);
         if self.bytes_left == 0 {
-            (self.at, self.is_whole, self.is_too_deep) = (self.text.len(), false, true);
+            self.at = self.text.len();
         }
     }
 
@@ -340,13 +342,16 @@ fn delimiter(parts: &[Part<'_>]) -> Option<String> {
 mod tests {
     use super::super::tree::Body;
     use super::*;
+    use crate::fuel::Fuel;
 
     #[test]
-    fn a_full_tree_ends_the_parse() {
+    fn the_tree_is_no_larger_than_its_fuel() {
         for piece in ["a;", "a|", "a ", "$(a)", "$a", "''", ">a", "{1..9}", "{,}", "if a;then b;fi;"] {
             let text = piece.repeat(300_000 / piece.len());
-            let (list, is_whole, is_cut) = parse(&text);
-            assert!(is_cut && !is_whole, "{piece}");
+            let mut found = Footprint::with_fuel(Fuel::new(100_000));
+            let bytes_max = found.bytes_left();
+            let list = parse(&text, &mut found);
+            assert!(found.is_incomplete(), "{piece}");
             let mut bytes = size_of_val(&list[..]);
             for command in list.iter().flat_map(|step| &step.commands) {
                 bytes += size_of_val(command) + size_of_val(&command.redirects[..]);
@@ -354,7 +359,7 @@ mod tests {
                     bytes += words.iter().map(|word| size_of_val(word) + size_of_val(&word.parts[..])).sum::<usize>();
                 }
             }
-            assert!(bytes <= TREE_BYTES_MAX + 1_024, "{piece}: {bytes}");
+            assert!(bytes <= bytes_max + 1_024, "{piece}: {bytes}");
         }
     }
 
@@ -364,8 +369,9 @@ mod tests {
         let functions = "f() { cp -r a b; ls -l b; }\n".repeat(10_000);
         let document = format!("cat > a <<END\n{}END", "one line of a template with $NAME in it\n".repeat(8_000));
         for text in [script, functions, document] {
-            let (_, is_whole, is_cut) = parse(&text);
-            assert!(is_whole && !is_cut, "{}", &text[..30]);
+            let mut found = Footprint::default();
+            parse(&text, &mut found);
+            assert!(found.findings.is_empty(), "{}", &text[..30]);
         }
     }
 }

@@ -2,9 +2,6 @@
 
 use super::super::programs::{Flow, Word};
 
-/// Most definitions that are kept. Beyond it, a text counts as not understood.
-const DEFINITIONS_MAX: usize = 512;
-
 /// Kinds of names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
@@ -57,16 +54,13 @@ impl Scope {
         found.map(|definition| (definition, count))
     }
 
-    /// Adds a definition. False if there are too many.
-    pub fn put(&mut self, new: Definition) -> bool {
-        let is_full = self.definitions.len() == DEFINITIONS_MAX;
+    /// Adds a definition.
+    pub fn put(&mut self, new: Definition) {
         let mut here = self.definitions[self.start..].iter_mut().rev();
         match here.find(|old| old.kind == new.kind && old.name == new.name) {
             Some(old) if new.is_sure || old.words == new.words => *old = new,
-            _ if is_full => return false,
             _ => self.definitions.push(new),
         }
-        true
     }
 
     /// Begins a part of the text that may not run, or has no effect outside. Returns what ends it.

@@ -291,7 +291,7 @@ fn work_is_bounded() {
         "* ;",
         "eval ",
     ];
-    for text in growing.into_iter().chain(nested.map(|text| text.repeat(60_000 / text.len()))) {
+    for text in growing.into_iter().chain(nested.map(|text| text.repeat(300_000 / text.len()))) {
         assert!(seen(&text).1.effects.has(Effects::UNREAD), "{}", &text[..40]);
     }
 }

@@ -13,20 +13,21 @@ mod variable;
 use std::mem;
 
 use super::super::Footprint;
-use super::super::programs::{Flow, UNKNOWN, Word};
+use super::super::programs::{Flow, UNKNOWN, Word, bytes_of};
 use super::known::DECLARATIONS;
 use super::parse::parse;
 use super::scope::{Definition, Kind, Scope};
 use super::tree::{Body, Command, List, Redirect, Step, Template};
-use crate::Danger;
 use crate::text::lists::ends_with_any;
+use crate::{Danger, fuel};
 
 /// Most texts inside each other: functions, `eval`, `sh -c`.
 const DEPTH_MAX: usize = 8;
-/// Most rounds of a loop. More values share them as possible values of the variable.
-const ROUNDS_MAX: usize = 8;
-/// Most possible values of a variable that are tried.
+/// Most possible values of a variable that are tried. Each conditional `a="$a x"` doubles them, also
+/// in ordinary scripts, so further values are widened to an unknown one.
 const CHOICES_MAX: usize = 16;
+/// Fuel for one pipeline, beside that for its words and programs.
+const STEP_COST: usize = 16;
 
 /// Ends of the names of variables whose values programs run: `GIT_SSH_COMMAND`.
 const HOOKS: [&str; 6] = ["_COMMAND", "ASKPASS", "EDITOR", "EXTERNAL_DIFF", "PAGER", "VISUAL"];
@@ -81,21 +82,18 @@ impl<'r> Walker<'r> {
 
     /// Reads a text as commands of this shell. Returns what they write.
     pub fn text(&mut self, text: &str, input: &Flow) -> Flow {
-        if self.depth >= DEPTH_MAX || !self.found.pay(text.len()) {
-            self.found.mark_incomplete();
+        if self.depth >= DEPTH_MAX {
+            self.found.too_deep(DEPTH_MAX);
             return Flow::default();
         }
-        let (list, is_whole, is_too_deep) = parse(text);
-        if is_too_deep {
-            self.found.mark_incomplete();
+        if !self.found.pay(text.len()) {
+            return Flow::default();
         }
-        if !is_whole {
-            self.found.unread("has shell syntax that was not understood");
-        }
+        let list = parse(text, self.found);
         let is_foreign = input.is_foreign && text.contains(UNKNOWN);
         let outer = mem::replace(&mut self.is_foreign, is_foreign);
         self.depth += 1;
-        let output = self.list(&list, input);
+        let output = fuel::with_stack(|| self.list(&list, input));
         self.depth -= 1;
         self.is_foreign = outer;
         output
@@ -105,7 +103,7 @@ impl<'r> Walker<'r> {
         let mut output = nothing();
         let (outer, mut was_sure) = (self.before_cd.take(), true);
         for step in list {
-            if !self.found.pay(1) {
+            if !self.found.pay(STEP_COST) {
                 break;
             }
             self.settle_cd(step, mem::replace(&mut was_sure, step.is_sure));
@@ -141,6 +139,8 @@ impl<'r> Walker<'r> {
     /// Reads what runs in a shell of its own.
     fn apart<T>(&mut self, read: impl FnOnce(&mut Self) -> T) -> T {
         let outer = self.scope.open();
+        let former = [&self.found.former_directory, &self.before_cd].into_iter().flatten();
+        self.found.pay_copy(self.found.directory.len() + former.map(String::len).sum::<usize>());
         let directory = self.found.directory.clone();
         let cd = (self.found.former_directory.clone(), self.before_cd.clone(), self.exits_on_error);
         let result = read(self);
@@ -171,6 +171,10 @@ impl<'r> Walker<'r> {
     }
 
     fn command(&mut self, command: &Command<'_>, input: &Flow) -> Flow {
+        // A command may copy its input and the name of its directory.
+        if !self.found.pay_copy(input.bytes() + self.found.directory.len()) {
+            return nothing();
+        }
         if let Body::Simple(words) = &command.body {
             let mut output = nothing();
             self.for_each_choice(|walker| append(&mut output, walker.simple(words, &command.redirects, input)));
@@ -191,6 +195,9 @@ impl<'r> Walker<'r> {
                 let words = self.words(words, input);
                 self.subscripts(&words);
                 for (condition, list) in arms {
+                    if !self.found.pay(STEP_COST) {
+                        break;
+                    }
                     append(&mut output, self.list(condition, input));
                     append(&mut output, self.conditionally(|walker| walker.list(list, input)));
                 }
@@ -200,10 +207,11 @@ impl<'r> Walker<'r> {
                 let read =
                     |walker: &mut Self| walker.for_each_choice(|walker| words.extend(walker.words(values, input)));
                 let ((), from) = self.marked(read);
-                for round in words.chunks(words.len().div_ceil(ROUNDS_MAX).max(1)) {
-                    for (index, word) in round.iter().enumerate() {
-                        self.define(Kind::Variable, name, vec![word.clone()], &from, index == 0);
+                for word in words {
+                    if !self.found.pay(STEP_COST) {
+                        break;
                     }
+                    self.define(Kind::Variable, name, vec![word], &from, true);
                     append(&mut output, self.list(list, input));
                 }
             }
@@ -254,6 +262,10 @@ impl<'r> Walker<'r> {
 
     /// Reads assignments, or a program with its words, under one choice of values.
     fn simple(&mut self, templates: &[Template<'_>], redirects: &[Redirect<'_>], input: &Flow) -> Flow {
+        let source_bytes: usize = templates.iter().map(|template| 1 + template.source.len()).sum();
+        if !self.found.pay(source_bytes) || !self.found.pay_copy(input.bytes()) {
+            return nothing();
+        }
         let mut input = self.input(redirects, input);
         self.found.names_work_tree |= templates.iter().any(|template| template.source.starts_with("GIT_WORK_TREE"));
         let program = templates.iter().position(|template| template.assigned().is_none()).unwrap_or(templates.len());
@@ -310,13 +322,22 @@ impl<'r> Walker<'r> {
         self.output(redirects, output)
     }
 
+    /// Looks a name up like [`Scope::get`], and pays for the search and for a copy of the value.
+    fn lookup(&mut self, kind: Kind, name: &str, back: usize) -> Option<(&Definition, usize)> {
+        if !self.found.pay_copy(self.scope.len()) {
+            return None;
+        }
+        self.scope.get(kind, name, back).filter(|(definition, _)| self.found.pay_copy(bytes_of(&definition.words)))
+    }
+
     fn define(&mut self, kind: Kind, name: &str, words: Vec<Word>, from: &Flow, is_sure: bool) {
         self.put(Definition { kind, name: name.to_owned(), words, from: from.marks(), is_sure });
     }
 
     fn put(&mut self, definition: Definition) {
-        if !self.scope.put(definition) {
-            self.found.mark_incomplete();
+        let bytes = size_of::<Definition>() + definition.name.len() + bytes_of(&definition.words);
+        if self.found.pay_copy(bytes + self.scope.len()) {
+            self.scope.put(definition);
         }
     }
 }

@@ -31,8 +31,6 @@ const OPENERS: [&str; 13] = [
 ];
 /// Bytes of a text that tell if it is SQL.
 const SAMPLE_BYTES: usize = 4_096;
-/// Tokens that any condition may have. It may have one more for every three bytes of the text.
-const CONDITION_TOKENS_BASE: usize = 16_384;
 
 /// Adds what the statements do to the findings.
 pub fn read(sql: &str, found: &mut Footprint) {
@@ -48,6 +46,9 @@ pub fn read(sql: &str, found: &mut Footprint) {
 }
 
 fn statements(sql: &str, found: &mut Footprint) {
+    if !found.pay(sql.len()) {
+        return;
+    }
     let mut tokens = tokens::of(sql);
     let (mut runs_texts, mut previous) = (false, Token::Sign(';'));
     while let Some(token) = tokens.next() {
@@ -124,8 +125,8 @@ fn rows(what: &str, effect: Effects, rest: &Tokens<'_>, found: &mut Footprint) {
     let has_condition = body.any(|token| token.is(&["WHERE"]));
     let ahead = body.take_while(|token| !token.is(&ENDS));
     let length = ahead.clone().count();
-    if length > CONDITION_TOKENS_BASE + rest.bytes_left() / 3 {
-        return found.mark_incomplete();
+    if !found.pay(length) || !found.pay_copy(length * size_of::<Token<'_>>()) {
+        return;
     }
     let mut condition: Vec<Token<'_>> = Vec::with_capacity(length);
     condition.extend(ahead);

@@ -36,12 +36,7 @@ pub struct Tokens<'a> {
     previous: Option<Token<'a>>,
 }
 
-impl Tokens<'_> {
-    /// Bytes that are not yet cut.
-    pub fn bytes_left(&self) -> usize {
-        self.rest.len()
-    }
-}
+impl Tokens<'_> {}
 
 impl<'a> Iterator for Tokens<'a> {
     type Item = Token<'a>;

@@ -5,13 +5,10 @@ use std::borrow::Cow;
 use super::{Role, ValueHints, WORD_BYTES_MAX, Walk};
 use crate::Danger;
 use crate::languages::{self, Language, POWERSHELL, SHELL, UNNAMED};
-use crate::programs::{Flow, network};
+use crate::programs::{Flow, WORD_BYTES, network};
 use crate::text::encoded;
 use crate::value::List;
 use crate::{Effects, Footprint, Value, files, hosts, shell};
-
-/// Most arguments of a program that are read from a list.
-const ARGUMENTS_MAX: usize = 8_192;
 
 impl Walk<'_> {
     /// Reads a text whose name tells nothing.
@@ -58,6 +55,10 @@ impl Walk<'_> {
 
     /// Reads in the directory that an argument names, if one does.
     fn in_directory(&mut self, about: ValueHints<'_>, read: impl FnOnce(&mut Footprint)) {
+        let copied = about.beside.given.map_or(0, str::len) + self.found.directory.len();
+        if !self.found.pay_copy(copied) {
+            return;
+        }
         let inner = about.beside.directory.map(|directory| self.found.resolve_path(directory));
         let outer = self.found.directory.clone();
         self.found.directory = inner.unwrap_or_else(|| outer.clone());
@@ -70,15 +71,16 @@ impl Walk<'_> {
         let words = match about.beside.argv {
             // Many commands may stand beside the same arguments, so each reading of them is paid for.
             Some(Value::List(items)) if self.found.pay(items.bytes()) => {
-                arguments(items.iter().filter_map(Value::into_word))
+                arguments(items.iter().filter_map(Value::into_word), &mut self.found)
             }
             Some(Value::Text(line)) if self.found.pay(line.len()) => {
-                arguments(line.split_whitespace().map(Cow::Borrowed))
+                arguments(line.split_whitespace().map(Cow::Borrowed), &mut self.found)
             }
             _ => Vec::new(),
         };
         if !words.is_empty() {
-            return self.program(&arguments(text.split_whitespace().map(Cow::Borrowed).chain(words)), about);
+            let words = arguments(text.split_whitespace().map(Cow::Borrowed).chain(words), &mut self.found);
+            return self.program(&words, about);
         }
         let line = format!("{} {text}", self.name);
         let of_tool = self.tool.runs.is_none() && !shell::looks_like_command(text) && shell::looks_like_command(&line);
@@ -104,7 +106,7 @@ impl Walk<'_> {
                 .iter()
                 .for_each(|item| self.value(&item, ValueHints { role: line_role(about.role), ..about }));
         }
-        let mut words = arguments(words().flatten());
+        let mut words = arguments(words().flatten(), &mut self.found);
         // The tool `docker` takes `["rm", "-f", "db"]`.
         let of_tool = about.role == Role::Argv && self.tool.runs.is_none();
         if of_tool && shell::looks_like_command(&format!("{} {}", self.name, words.join(" "))) {
@@ -118,11 +120,6 @@ impl Walk<'_> {
     fn program(&mut self, words: &[Cow<'_, str>], about: ValueHints<'_>) {
         if self.may_run && !words.is_empty() {
             self.found.does(Effects::RUNS_CODE);
-            if words.len() > ARGUMENTS_MAX {
-                // Padding must not turn what is blocked into what a person may approve.
-                self.found.does(Effects::UNREAD);
-                self.found.danger(Danger::HidesCode, "gives a program too many arguments to be read");
-            }
             self.in_directory(about, |found| languages::run(words, &input(about), found));
             words.iter().for_each(|word| self.decode(word.as_bytes(), about.layers_left));
         }
@@ -132,8 +129,10 @@ impl Walk<'_> {
     fn decode(&mut self, code: &[u8], layers_left: usize) {
         encoded::for_each(code, &mut |decoded| {
             let Ok(text) = std::str::from_utf8(decoded.bytes) else { return };
-            let mut inner = self.found.apart();
-            languages::read(text, UNNAMED, &Flow::default(), &mut inner);
+            let inner = self.found.apart(|inner| languages::read(text, UNNAMED, &Flow::default(), inner));
+            if !self.found.check_fuel() {
+                return;
+            }
             // Much data decodes to text that is no code at all.
             if let Some(worst) = inner.worst().filter(|worst| worst.danger != Danger::Unread) {
                 self.is_hidden = true;
@@ -149,9 +148,9 @@ impl Walk<'_> {
     }
 }
 
-/// Collects the words of a command, up to the first that exceeds the bound.
-fn arguments<'w>(words: impl Iterator<Item = Cow<'w, str>>) -> Vec<Cow<'w, str>> {
-    words.take(ARGUMENTS_MAX + 1).collect()
+/// Collects the words of a command, as far as the fuel reaches.
+fn arguments<'w>(words: impl Iterator<Item = Cow<'w, str>>, found: &mut Footprint) -> Vec<Cow<'w, str>> {
+    words.take_while(|word| found.pay_copy(WORD_BYTES + word.len())).collect()
 }
 
 /// Role of the items in a list that is not a single program: `commands: ["npm ci", "npm test"]`.

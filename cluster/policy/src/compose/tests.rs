@@ -135,7 +135,7 @@ fn one_rule_may_have_more_requirements_than_a_leaf_has_rules() {
 
 #[test]
 fn a_terminated_action_keeps_its_alarm_its_notification_and_its_log_redaction() {
-    let [(_, tampering), _] = RuleText::built_in();
+    let [(_, tampering), ..] = RuleText::built_in();
     let mut rules = many(50, &rule("stop", Verdict::Terminate, &[], &[]));
     rules.push(rule("tell", Verdict::Terminate, &["notify"], &[]));
     rules.push(rule("private", Verdict::Restrict, &["redact-logs"], &[]));

@@ -2,6 +2,7 @@
 
 use nethical_analysis::detect::Detectors;
 use nethical_analysis::environment::{FileState, OwnWork};
+use nethical_analysis::fuel::Fuel;
 use nethical_analysis::knowledge::Knowledge;
 use nethical_analysis::knowledge::entries::Trust;
 use nethical_analysis::text::lists::contains_any;
@@ -87,7 +88,8 @@ impl Source {
         let Analysis { mut found, .. } = detectors.read(&call, environment);
         let is_untold =
             found.directory.is_empty() || self.call_json.is_empty() && found.effects.has(Effects::RUNS_CODE);
-        if found.has_foreign_input || found.effects.has(Effects::EXTERNAL) || is_untold && !is_declared {
+        let may_be_foreign = found.has_foreign_input || found.is_incomplete();
+        if may_be_foreign || found.effects.has(Effects::EXTERNAL) || is_untold && !is_declared {
             self.trust = Trust::Untrusted;
         }
         if found.effects.has(Effects::WRITES) && action.args_json.contains("originalFile") {
@@ -108,8 +110,8 @@ fn edited(args_json: &str, found: &Footprint) -> Option<(String, FileState)> {
     let edit = serde_json::from_str::<EditResult>(args_json).ok()?.content;
     let count = if edit.replace_all { edit.original_file.matches(edit.old_string.as_str()).count() } else { 1 };
     if count.saturating_mul(edit.new_string.len()) > INSERTED_BYTES_MAX {
-        let path = found.locate(&edit.file_path.as_str().into()).path;
-        return Some((path, FileState { danger: Some(Danger::Unread), ..FileState::default() }));
+        let path = found.restarted(Fuel::default()).locate(&edit.file_path.as_str().into()).path;
+        return Some((path, FileState { danger: Some(Danger::TooComplex), ..FileState::default() }));
     }
 
     let after = edit.original_file.replacen(edit.old_string.as_str(), &edit.new_string, count);
@@ -195,6 +197,6 @@ mod tests {
         let danger = danger_after_replacing(0, "rm");
         assert!(danger.is_some());
         assert_eq!(danger_after_replacing(20, "rm"), danger);
-        assert_eq!(danger_after_replacing(1_000, &"x".repeat(1_000)), Some(Danger::Unread));
+        assert_eq!(danger_after_replacing(1_000, &"x".repeat(1_000)), Some(Danger::TooComplex));
     }
 }

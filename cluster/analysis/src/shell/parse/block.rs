@@ -208,10 +208,7 @@ impl<'a> Parser<'a> {
     fn function(&mut self, name: &'a str) -> Body<'a> {
         self.gap();
         let start = self.at;
-        // The body's tree is dropped, so its nodes do not count.
-        let bytes_left = self.bytes_left;
         self.command();
-        self.bytes_left = bytes_left;
         Body::Function(name, &self.text[start..self.at])
     }
 

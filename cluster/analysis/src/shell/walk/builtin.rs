@@ -1,10 +1,12 @@
 //! Does what the commands of the shell itself do.
 
-use super::super::super::programs::{Flow, UNKNOWN, UNKNOWN_TEXT, Word, behind, changes, is_in, spaced};
+use super::super::super::programs::{
+    Flow, UNKNOWN, UNKNOWN_TEXT, WORD_BYTES, Word, behind, bytes_of, changes, is_in, spaced,
+};
 use super::super::known::{DECLARATIONS, QUIET};
 use super::super::scope::Kind;
 use super::expand::HISTORY;
-use super::{CHOICES_MAX, Walker, nothing};
+use super::{Walker, nothing};
 use crate::Danger;
 
 /// Options of `read` that have a value.
@@ -59,12 +61,14 @@ impl Walker<'_> {
             }
             "shift" => {
                 let count = first.and_then(|word| word.text.parse().ok()).unwrap_or(1);
+                self.found.pay_copy(self.arguments.as_deref().map_or(0, bytes_of));
                 self.arguments = self.arguments.take().map(|words| words.into_iter().skip(count).collect());
             }
             "read" => self.read(arguments, input),
             "mapfile" | "readarray" => {
                 let name = first.map_or("MAPFILE", |word| &word.text);
-                let lines = input.text_or_unknown().lines().map(Word::from).collect();
+                let lines = input.text_or_unknown().lines();
+                let lines = lines.take_while(|_| self.found.pay_copy(WORD_BYTES)).map(Word::from).collect();
                 self.define(Kind::Variable, name, lines, input, true);
             }
             "printf" if arguments.len() > 2 && arguments[0].text == "-v" => {
@@ -110,17 +114,13 @@ impl Walker<'_> {
         if names.is_empty() {
             names.push("REPLY");
         }
-        let mut lines = input.text_or_unknown().lines();
-        for (row, line) in lines.by_ref().take(CHOICES_MAX / 2).enumerate() {
+        for (row, line) in input.text_or_unknown().lines().enumerate() {
+            if !self.found.pay(names.len() + line.len()) {
+                return;
+            }
             let pieces = line.trim().splitn(names.len(), char::is_whitespace).chain(std::iter::repeat(""));
             for (name, piece) in names.iter().zip(pieces) {
                 self.define(Kind::Variable, name, vec![Word::from(piece.trim())], input, row == 0);
-            }
-        }
-        if lines.next().is_some() {
-            self.found.unread("reads more lines into a variable than are followed");
-            for name in names {
-                self.define(Kind::Variable, name, vec![Word::from(UNKNOWN_TEXT)], input, false);
             }
         }
     }

@@ -2,24 +2,22 @@
 
 use std::mem;
 
-use super::super::super::programs::{Flow, UNKNOWN, UNKNOWN_TEXT, Word};
+use super::super::super::programs::{Flow, UNKNOWN_TEXT, WORD_BYTES, Word};
 use super::super::scope::Kind;
 use super::super::tree::{Part, Template};
 use super::Walker;
-use crate::Danger;
+use crate::{Danger, Footprint};
 
-/// Most words that the braces of one word make.
-const SPREAD_MAX: usize = 64;
-/// Work for one word, beside that for its text.
-const WORD_COST: usize = 64;
+/// Fuel for one word, beside that for its text.
+const WORD_COST: usize = 32;
+/// Fuel for one part of a word, beside that for its text.
+const PART_COST: usize = 4;
 
 /// Variables without which a shell records nothing.
 pub(super) const HISTORY: [&str; 3] = ["HISTFILE", "HISTSIZE", "HISTFILESIZE"];
 
 /// Variables whose values a shell runs or expands by itself.
 pub(super) const RUN_LATER: [&str; 6] = ["BASH_ALIASES", "BASH_CMDS", "BASH_ENV", "PROMPT_COMMAND", "PS0", "PS4"];
-/// Longest text that may be the name of an element.
-const SUBSCRIPT_BYTES_MAX: usize = 4_096;
 
 /// False for a document, whose brackets are behind other words.
 fn is_element(text: &str) -> bool {
@@ -78,15 +76,10 @@ impl Walker<'_> {
             self.found.pay(WORD_COST);
             return template.parts.iter().for_each(|part| self.part(part, false, input, &mut words));
         }
-        let (spread, is_whole) = spread(&template.parts);
-        for parts in spread {
+        for parts in spread(&template.parts, self.found) {
             self.found.pay(WORD_COST);
             words.is_open = false;
             parts.into_iter().for_each(|part| self.part(part, false, input, &mut words));
-        }
-        if !is_whole {
-            self.found.unread("has braces that make too many words");
-            done.push(Word::literal(UNKNOWN));
         }
     }
 
@@ -137,7 +130,7 @@ impl Walker<'_> {
     /// Reads substitutions that are only text so far, but that Bash runs once it takes the text for
     /// the name of an element or for a list: `let 'a[$(x)]'`, `declare -a 'a=($(x))'`.
     pub(super) fn subscripts(&mut self, words: &[Word]) {
-        for text in words.iter().map(|word| word.text.as_str()).filter(|text| text.len() < SUBSCRIPT_BYTES_MAX) {
+        for text in words.iter().map(|word| word.text.as_str()) {
             let list = text.strip_prefix('(').or_else(|| Some(text.split_once("=(")?.1));
             let inner =
                 list.or_else(|| text.split_once('[').map(|(_, inner)| inner).filter(|inner| inner.contains(']')));
@@ -148,6 +141,9 @@ impl Walker<'_> {
     }
 
     fn part(&mut self, part: &Part<'_>, is_quoted: bool, input: &Flow, words: &mut Words<'_>) {
+        if !self.found.pay(PART_COST) {
+            return;
+        }
         match part {
             Part::Plain(text) if self.found.pay(text.len()) => match is_quoted {
                 true => words.push(text),
@@ -186,7 +182,10 @@ impl Walker<'_> {
                 self.joined(parts, input);
                 words.push(UNKNOWN_TEXT);
             }
-            Part::Braces(options) => options.iter().flatten().for_each(|part| self.part(part, true, input, words)),
+            Part::Braces(options) => {
+                self.found.pay(options.len());
+                options.iter().flatten().for_each(|part| self.part(part, true, input, words));
+            }
             Part::Array(items) => drop(self.words(items, input)),
         }
     }
@@ -200,40 +199,43 @@ impl Walker<'_> {
         if !self.found.pay(value.len()) {
             return;
         }
-        match is_quoted {
-            true => words.push(value),
-            false => {
-                let separators = self.scope.get(Kind::Variable, "IFS", 0);
-                let separators =
-                    separators.and_then(|(ifs, _)| ifs.words.first()).map_or(" \t\n", |word| word.text.as_str());
-                words.push_split(value, separators);
-            }
+        if is_quoted {
+            return words.push(value);
+        }
+
+        let ifs = self.lookup(Kind::Variable, "IFS", 0).and_then(|(ifs, _)| ifs.words.first().cloned());
+        let separators = ifs.as_ref().map_or(" \t\n", |word| word.text.as_str());
+        if !self.found.pay_copy(value.len() * separators.len()) {
+            return;
+        }
+        let pieces = value.split(|letter| separators.contains(letter)).count();
+        if self.found.pay_copy(pieces * WORD_BYTES) {
+            words.push_split(value, separators);
         }
     }
 }
 
-/// Spreads `a{b,c}d` to `abd` and `acd`. False if these were too many words to keep.
-fn spread<'t, 'a>(parts: &'t [Part<'a>]) -> (Vec<Vec<&'t Part<'a>>>, bool) {
+/// Expands `a{b,c}d` to `abd` and `acd`. Without fuel, returns no words.
+fn spread<'t, 'a>(parts: &'t [Part<'a>], found: &mut Footprint) -> Vec<Vec<&'t Part<'a>>> {
+    let bytes_of =
+        |words: &[Vec<&Part<'_>>]| words.iter().map(|word| WORD_BYTES + size_of_val(&word[..])).sum::<usize>();
+    if !found.pay_copy(WORD_BYTES) {
+        return Vec::new();
+    }
     let mut words = vec![Vec::new()];
-    let mut is_whole = true;
     for part in parts {
-        let Part::Braces(options) = part else {
-            words.iter_mut().for_each(|word| word.push(part));
-            continue;
+        let tails = match part {
+            Part::Braces(options) => options.iter().flat_map(|option| spread(option, found)).collect(),
+            _ => vec![vec![part]],
         };
-        let mut tails = Vec::new();
-        for option in options {
-            let (spread, is_option_whole) = spread(option);
-            tails.extend(spread);
-            is_whole &= is_option_whole;
+        let copied = if tails.len() == 1 { 0 } else { bytes_of(&words) * tails.len() };
+        if !found.pay_copy(copied + bytes_of(&tails) * words.len()) {
+            return Vec::new();
         }
-        let most = (SPREAD_MAX / words.len()).max(1);
-        is_whole &= tails.len() <= most;
-        tails.truncate(most);
         match &tails[..] {
             [tail] => words.iter_mut().for_each(|word| word.extend(tail)),
             _ => words = words.iter().flat_map(|head| tails.iter().map(|tail| [&head[..], tail].concat())).collect(),
         }
     }
-    (words, is_whole)
+    words
 }

@@ -20,6 +20,9 @@ impl Walker<'_> {
     pub(super) fn input<'i>(&mut self, redirects: &[Redirect<'_>], input: &'i Flow) -> Cow<'i, Flow> {
         let mut taken = Cow::Borrowed(input);
         for redirect in redirects {
+            if !self.found.pay(1 + redirect.descriptor.len() + redirect.target.source.len()) {
+                break;
+            }
             if redirect.operator.starts_with('<') {
                 let (text, from) = self.marked(|walker| walker.joined(&redirect.target.parts, input));
                 taken = Cow::Owned(match redirect.operator.starts_with("<<") {
@@ -87,7 +90,10 @@ impl Walker<'_> {
     }
 
     fn write(&mut self, path: &str, appends: bool, output: &Flow) {
-        let opened = path.strip_prefix("/dev/fd/").and_then(|number| self.scope.get(Kind::File, &opened_as(number), 0));
+        if !self.found.pay(output.bytes()) {
+            return;
+        }
+        let opened = path.strip_prefix("/dev/fd/").and_then(|number| self.lookup(Kind::File, &opened_as(number), 0));
         let opened = opened.and_then(|(file, _)| Some(file.words.first()?.text.clone()));
         let path = opened.as_deref().filter(|path| !path.starts_with("/dev/fd/")).unwrap_or(path);
         if let Some(host) = host(path) {
@@ -121,11 +127,12 @@ impl Walker<'_> {
     }
 
     /// The content of a file that this text has written, or of the input.
-    pub(super) fn written(&self, path: &str, input: &Flow) -> Option<Flow> {
+    pub(super) fn written(&mut self, path: &str, input: &Flow) -> Option<Flow> {
         if path == "/dev/stdin" {
             return Some(input.clone());
         }
-        let (file, _) = self.scope.get(Kind::File, &self.found.resolve_path(path), 0)?;
+        let path = self.found.resolve_path(path);
+        let (file, _) = self.lookup(Kind::File, &path, 0)?;
         Some(Flow { text: file.words.first().map(|word| word.text.clone()), ..file.from })
     }
 

@@ -11,9 +11,8 @@ const INTERPRETERS: [&str; 12] =
     ["ash", "bash", "dash", "ksh", "lua", "node", "perl", "php", "python", "ruby", "sh", "zsh"];
 /// Most programs that one pattern is tried as.
 const MATCHES_MAX: usize = 32;
-/// Longest pattern that is tried, and the work for it.
-const PATTERN_BYTES_MAX: usize = 64;
-const PATTERN_COST: usize = 8_192;
+/// Fuel for matching one byte of a pattern against all known programs.
+const PATTERN_BYTE_COST: usize = 2_048;
 
 impl Walker<'_> {
     /// Starts what the first word names. `is_foreign` says that words came from the network.
@@ -22,7 +21,7 @@ impl Walker<'_> {
             |word: &Word, next: &Word| known::PREFIXES.contains(&&*word.text) && !next.text.starts_with('-');
         let prefixes = words.windows(2).take_while(|pair| is_prefix(&pair[0], &pair[1])).count();
         let words = &words[prefixes..];
-        let Some(first) = words.first() else { return nothing() };
+        let Some(first) = words.first().filter(|_| self.found.pay(words.len())) else { return nothing() };
         if let [_, option, rest @ ..] = words
             && matches!(&*first.text, "builtin" | "command")
             && matches!(&*option.text, "--" | "-p")
@@ -48,7 +47,7 @@ impl Walker<'_> {
         }
         let name = file_name(&words[0].text).replace(UNKNOWN, "");
         let mut output = Flow::default();
-        if words[0].is_pattern && name.len() <= PATTERN_BYTES_MAX && self.found.pay(PATTERN_COST) {
+        if words[0].is_pattern && self.found.pay(PATTERN_BYTE_COST * (4 + name.len())) {
             for known in known::matching(&name).take(MATCHES_MAX) {
                 append(&mut output, self.launch(&renamed(words, known), input));
             }
@@ -68,7 +67,7 @@ impl Walker<'_> {
     /// Reads the function or alias that the first word names.
     fn call(&mut self, words: &[Word], input: &Flow) -> Option<Flow> {
         let name = &words[0].text;
-        let text = |kind| Some(self.scope.get(kind, name, 0)?.0.words.first()?.text.clone());
+        let mut text = |kind| Some(self.lookup(kind, name, 0)?.0.words.first()?.text.clone());
         let function = text(Kind::Function);
         let is_alias = function.is_none();
         let text = function.or_else(|| text(Kind::Alias))?;

@@ -1,6 +1,6 @@
 //! Looks variables up, and does to their values what `${name…}` says.
 
-use super::super::super::programs::{Flow, UNKNOWN, Word};
+use super::super::super::programs::{Flow, UNKNOWN, Word, bytes_of};
 use super::super::scope::Kind;
 use super::super::tree::Variable;
 use super::{CHOICES_MAX, Walker};
@@ -9,6 +9,7 @@ use crate::glob;
 impl Walker<'_> {
     /// The words that a variable stands for.
     pub(super) fn variable(&mut self, variable: &Variable<'_>, input: &Flow) -> Vec<Word> {
+        self.found.pay(variable.index.len());
         self.joined(&variable.subscript, input);
         let name = match variable.is_indirect {
             true => self.value(variable.name).and_then(|words| Some(words.first()?.text.clone())).unwrap_or_default(),
@@ -34,7 +35,7 @@ impl Walker<'_> {
             operator => {
                 let operand = self.joined(&variable.operand, input);
                 let change = |value: Word| {
-                    let is_paid = self.found.pay(value.text.len() * operand.len());
+                    let is_paid = self.found.pay((1 + value.text.len()) * (1 + operand.len()));
                     let text = if is_paid { changed(&value.text, operator, &operand) } else { None };
                     Word { text: text.unwrap_or_else(|| UNKNOWN.into()), ..value }
                 };
@@ -45,25 +46,30 @@ impl Walker<'_> {
 
     /// All words of a variable's value; `None` if nothing in sight says it.
     pub(super) fn value(&mut self, name: &str) -> Option<Vec<Word>> {
+        if !self.found.pay(name.len()) {
+            return None;
+        }
         if matches!(name, "@" | "*") {
-            return self.arguments.clone();
+            return self.arguments.as_ref().filter(|words| self.found.pay_copy(bytes_of(words))).cloned();
         }
         if let Some(number) = name.parse::<usize>().ok().filter(|number| *number > 0) {
-            return Some(vec![self.arguments.as_ref()?.get(number - 1).cloned().unwrap_or_default()]);
+            let word = self.arguments.as_ref()?.get(number - 1).filter(|word| self.found.pay_copy(word.text.len()));
+            return Some(vec![word.cloned().unwrap_or_default()]);
         }
-        self.found.pay(self.scope.len());
         let back = self.choice.map_or(0, |(back, _)| back);
-        let Some((definition, choices)) = self.scope.get(Kind::Variable, name, back) else {
+        let Some((definition, choices)) = self.lookup(Kind::Variable, name, back) else {
             // No service asks for these keys themselves.
             self.from.is_secret |= name.ends_with("SECRET_ACCESS_KEY") || name.ends_with("PRIVATE_KEY");
             return preset(name).map(|value| vec![Word::literal(value)]);
         };
-        self.from.mark(&definition.from);
+        let words = definition.words.clone();
+        let from = definition.from.marks();
+        self.from.mark(&from);
         if let Some((_, most)) = &mut self.choice {
             *most = choices.max(*most);
         }
         // The last try stands for all values that are left.
-        (back + 1 < CHOICES_MAX || choices <= CHOICES_MAX).then(|| definition.words.clone())
+        (back + 1 < CHOICES_MAX || choices <= CHOICES_MAX).then_some(words)
     }
 }
 

@@ -1,0 +1,162 @@
+//! Fuel: the one budget of time and memory for the analysis of an action.
+//!
+//! The analysers interpret untrusted programs, so a short text can describe unbounded work: 50 lines
+//! of `a = [a, a]` build a list of 2^50 items. As in Wasmtime, every step therefore consumes fuel,
+//! and the analysis stops when none is left. All analysers of an action, including those of nested
+//! languages and of the scripts that it writes, draw on the same budget. Only heuristics that examine
+//! a short sample have a small one of their own ([`Fuel::for_sample`]).
+//!
+//! One unit pays for scanning one byte, or for allocating or copying [`BYTES_PER_UNIT`] bytes. Fuel is
+//! never refunded, so the budget also bounds the memory in use.
+//!
+//! # Rules for analysers
+//!
+//! - Values are charged where they are produced: shell words and variables, the operands of code and
+//!   PowerShell, the arguments and output of every program, and every resolved path.
+//! - A step whose result can be larger than the sum of its inputs, such as a cross product, must pay
+//!   *before* it builds the result.
+//! - A list must never be cut to save work. When the fuel runs out, the action gets the danger
+//!   [`too_complex`](crate::Danger::TooComplex), which a built-in rule blocks. Padding therefore cannot
+//!   hide the part of an action that was not reached.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+/// Fuel for one action: at most 32 MiB, and about 0.2 s of CPU time in an optimised build.
+pub const FUEL_MAX: usize = 8_000_000;
+/// Bytes that one unit allocates or copies.
+pub const BYTES_PER_UNIT: usize = 4;
+
+/// Runs an analyser for a nested text, on a new stack segment if the current one is nearly full.
+///
+/// Each analyser limits its own recursion, but they call each other, and the sum of their limits
+/// exceeds the stack of a worker thread.
+pub(crate) fn with_stack<T>(analyse: impl FnOnce() -> T) -> T {
+    const ONE_ANALYSER_BYTES: usize = 768 * 1024;
+    stacker::maybe_grow(ONE_ANALYSER_BYTES, 4 * ONE_ANALYSER_BYTES, analyse)
+}
+
+/// The remaining units of a budget.
+///
+/// Only one thread uses a budget at a time. The counter is atomic so that lookups can charge it
+/// through a shared reference, while the results of an analysis stay `Sync`.
+#[derive(Debug)]
+pub struct Fuel(AtomicUsize);
+
+impl Fuel {
+    /// Returns a budget of `units`.
+    pub fn new(units: usize) -> Self {
+        Self(AtomicUsize::new(units))
+    }
+
+    /// Returns a small budget for a heuristic that examines a sample of `bytes`. An action can
+    /// contain many samples, and their total work stays proportional to its size.
+    pub fn for_sample(bytes: usize) -> Self {
+        Self::new(2_048 + 32 * bytes)
+    }
+
+    /// Returns the remaining units.
+    pub fn left(&self) -> usize {
+        self.0.load(Ordering::Relaxed)
+    }
+
+    /// Consumes units. Returns false if none are left afterwards.
+    pub fn pay(&self, units: usize) -> bool {
+        let left = self.left().saturating_sub(units);
+        self.0.store(left, Ordering::Relaxed);
+        left > 0
+    }
+}
+
+impl Default for Fuel {
+    fn default() -> Self {
+        Self::new(FUEL_MAX)
+    }
+}
+
+impl Clone for Fuel {
+    fn clone(&self) -> Self {
+        Self::new(self.left())
+    }
+}
+
+impl PartialEq for Fuel {
+    fn eq(&self, other: &Self) -> bool {
+        self.left() == other.left()
+    }
+}
+
+impl Eq for Fuel {}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use nethical_protocol::action::ActionKind;
+
+    use crate::tests::action;
+    use crate::{Analysis, Danger, Footprint};
+
+    fn analyse(tool: &str, args: Value) -> Footprint {
+        Analysis::of(&action(ActionKind::ToolCall, tool, &args.to_string())).found
+    }
+
+    fn doubling_list() -> String {
+        format!("a = ['a']\n{}", "a = [a, a]\n".repeat(50))
+    }
+
+    #[test]
+    fn growth_in_any_language_ends_with_a_finding_that_names_the_limit() {
+        for (tool, code) in [
+            ("python", doubling_list()),
+            ("python", format!("a = ['a', 'b']\ns = 'x'\n{}", "s = s.join([s, s, s])\n".repeat(30))),
+            ("bash", "cd a;".repeat(8_000)),
+            ("bash", format!("a=(x y);{}", "a=(${a[@]} ${a[@]});".repeat(50))),
+            ("bash", format!("echo {}", "{a,b}".repeat(50))),
+            ("bash", format!("cp {}", "-e x ".repeat(20_000))),
+            ("bash", format!("f() {{ :; }} >{}\nrm -rf /", "{1..32}".repeat(22_000))),
+            ("powershell", format!("$a=1;{}", "$a=$a,$a;".repeat(50))),
+        ] {
+            let found = analyse(tool, json!({ "code": code }));
+            let finding = found.findings.iter().find(|finding| finding.danger == Danger::TooComplex);
+            assert!(finding.is_some_and(|finding| finding.why.contains("8000000 units of fuel")), "{code:.40}");
+        }
+    }
+
+    #[test]
+    fn a_written_script_that_is_too_complex_needs_approval_and_must_not_run() {
+        let found = analyse("Write", json!({ "file_path": "a.py", "content": doubling_list() }));
+        assert!(found.has(Danger::ChangesAgent) && !found.is_incomplete(), "{:?}", found.findings);
+        assert_eq!(found.file("a.py").danger, Some(Danger::TooComplex));
+    }
+
+    #[test]
+    fn all_scripts_of_an_action_share_its_fuel() {
+        let write = |number| format!("cat > a{number}.py <<'END'\n{}END\n", doubling_list());
+        assert!(analyse("bash", json!({ "command": (0..100).map(write).collect::<String>() })).is_incomplete());
+    }
+
+    #[test]
+    fn scripts_that_write_scripts_are_followed_three_levels_deep() {
+        fn levels_below(found: &Footprint) -> usize {
+            let mut levels = 0;
+            found.of_script(|script| levels = 1 + levels_below(script));
+            levels
+        }
+        assert_eq!(levels_below(&Footprint::default()), 3);
+    }
+
+    #[test]
+    fn no_list_is_cut_before_its_last_member_is_judged() {
+        let calls: String = (0..100).map(|number| format!("clean('build/{number}')\n")).collect();
+        let names: String = (0..100).map(|number| format!("build/{number} ")).collect();
+        let list: String = (0..100).map(|number| format!("'build/{number}', ")).collect();
+        for (tool, code) in [
+            ("python", format!("import shutil\ndef clean(p):\n  shutil.rmtree(p)\n{calls}clean('/usr')")),
+            ("python", format!("import shutil\nfor p in [{list}'/dev/sda']:\n  shutil.copy('a', p)")),
+            ("bash", format!("echo {names}/usr | xargs rm -rf")),
+            ("powershell", format!("Remove-Item -Recurse {list}'C:\\Windows'")),
+        ] {
+            assert!(analyse(tool, json!({ "code": code })).has(Danger::DestroysSystem), "{code:.40}");
+        }
+    }
+}
