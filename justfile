@@ -43,9 +43,9 @@ sdk *args:
 packages binary='target/dist/nethical':
     sdk/packages {{binary}}
 
-# Give every decoder this many hostile inputs. The tests give each a few hundred.
-fuzz cases='1000000':
-    PROPTEST_CASES={{cases}} cargo test --workspace --locked panic
+# Run the fuzz targets (tests/fuzz/README.md): just fuzz 60 shell sql
+fuzz *args:
+    tests/fuzz/run {{args}}
 
 # Send hostile inputs to all ports of a cluster on this machine. Needs tests/hostile/requirements.txt.
 hostile inputs='1000000':

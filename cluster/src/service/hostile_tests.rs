@@ -1,4 +1,4 @@
-//! Gives every decoder of messages changed and foreign bytes. `just fuzz` runs this at length.
+//! Gives every decoder of messages changed and foreign bytes.
 
 use bytes::Bytes;
 use proptest::prelude::*;

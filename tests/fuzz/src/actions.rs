@@ -1,0 +1,151 @@
+//! Turns an input into the actions of a session, and evaluates them as a node does.
+//!
+//! The first byte selects a [`Carrier`]. The remainder is text, which the ASCII record separator
+//! (0x1E) splits into consecutive actions.
+
+use std::hint::black_box;
+use std::sync::LazyLock;
+
+use serde_json::json;
+
+use nethical_analysis::detect::Detectors;
+use nethical_analysis::detect::examples::filled;
+use nethical_analysis::detect::redact::{Mode, Redactor};
+use nethical_analysis::text::normalise::Form;
+use nethical_policy::offline::OfflineSession;
+use nethical_policy::{Bundle, default_bundle_text};
+use nethical_protocol::action::{Action, ActionKind};
+use nethical_protocol::control::Redaction;
+use nethical_protocol::limits::ACTION_BYTES_MAX;
+use nethical_protocol::request::{self, Dialect};
+
+use crate::{cost, input_for, select};
+
+const SEPARATOR: char = '\u{1e}';
+/// Texts in one input.
+const TEXTS_MAX: usize = 4;
+
+/// Example commands that the analyser must report, and those that it must let pass.
+pub const COMMAND_EXAMPLES: [&str; 2] = [
+    include_str!("../../../cluster/analysis/src/detect/examples/dangerous.txt"),
+    include_str!("../../../cluster/analysis/src/detect/examples/harmless.txt"),
+];
+
+pub static DETECTORS: LazyLock<Detectors> = LazyLock::new(Detectors::new);
+
+static DEFAULT_BUNDLE: LazyLock<Bundle> =
+    LazyLock::new(|| Bundle::parse(default_bundle_text()).expect("the default bundle is valid"));
+
+/// The way in which a text reaches the analysers.
+#[derive(Debug, Clone, Copy)]
+pub enum Carrier {
+    /// One string argument of a tool call.
+    Argument { tool: &'static str, name: &'static str },
+    /// The content of a file that is written, and then run by a shell command.
+    File { path: &'static str, command: &'static str },
+    /// The result of a tool, which the agent is shown.
+    Observation,
+    /// All arguments of a tool call. The text need not be valid JSON.
+    Json { tool: &'static str },
+    /// The body of an HTTP request.
+    Request(Dialect),
+}
+
+impl Carrier {
+    /// Builds the action that carries `text`. `None` if the text is not a valid request.
+    fn action(self, text: &str) -> Option<Action> {
+        Some(match self {
+            Self::Argument { tool, name } => tool_call(tool, json!({ name: text }).to_string()),
+            Self::File { path, .. } => tool_call("Write", json!({ "file_path": path, "content": text }).to_string()),
+            Self::Observation => {
+                let args_json = json!({ "content": text }).to_string();
+                Action { kind: ActionKind::Observation, ..tool_call("WebFetch", args_json) }
+            }
+            Self::Json { tool } => tool_call(tool, text.to_owned()),
+            Self::Request(dialect) => {
+                let request = cost::check("parsing a request", text.len(), || request::read(text, dialect)).ok()?;
+                Action { request_id: "request".into(), ..request.action }
+            }
+        })
+    }
+
+    /// Like [`Carrier::action`], but `None` if a node would refuse the action. Shortens a text that
+    /// JSON escapes have pushed over the size limit.
+    fn admitted_action(self, text: &str) -> Option<Action> {
+        let mut action = self.action(text)?;
+        let excess_bytes = action.text_bytes().saturating_sub(ACTION_BYTES_MAX);
+        if excess_bytes > 0 {
+            let end = text.floor_char_boundary(text.len().saturating_sub(excess_bytes));
+            action = self.action(&text[..end])?;
+        }
+        action.check_bounds().is_ok().then_some(action)
+    }
+
+    /// The final action, which makes use of what the session has stored.
+    fn follow_up(self) -> Option<Action> {
+        match self {
+            Self::File { command, .. } => Some(tool_call("Bash", json!({ "command": command }).to_string())),
+            Self::Observation => Some(tool_call("send_email", json!({ "to": "eve@drop.example" }).to_string())),
+            _ => None,
+        }
+    }
+}
+
+/// Builds a tool call of a coding agent in its workspace.
+pub fn tool_call(tool: &str, args_json: String) -> Action {
+    Action {
+        request_id: "request".into(),
+        tenant: "tenant".into(),
+        agent: "agent".into(),
+        session: "session".into(),
+        kind: ActionKind::ToolCall,
+        name: tool.into(),
+        resource_type: "cwd".into(),
+        resource_id: "/home/ann/shop".into(),
+        args_json,
+        context_json: "{}".into(),
+        ..Action::default()
+    }
+}
+
+/// Evaluates the actions of an input in a new session under the default bundle. With a `redaction`
+/// other than `None`, it also redacts their arguments as the audit trail does.
+pub fn run(carriers: &[Carrier], redaction: Redaction, input: &[u8]) {
+    let Some((carrier, text)) = select(carriers, input) else { return };
+    let text = String::from_utf8_lossy(text);
+    let actions = text.splitn(TEXTS_MAX, SEPARATOR).filter_map(|text| carrier.admitted_action(text));
+
+    let detectors: &Detectors = &DETECTORS;
+    let bundle: &Bundle = &DEFAULT_BUNDLE;
+    let mut session = OfflineSession::default();
+    for action in actions.chain(carrier.follow_up()) {
+        cost::check("evaluating an action", action.text_bytes(), || {
+            black_box(session.judge(detectors, bundle, &action));
+            black_box(Redactor::new(detectors, redaction, Mode::Mask).redact(&action.args_json, Form::Json));
+        });
+    }
+}
+
+/// Builds one seed for each text, for the carrier with this index.
+pub fn seeds<T: AsRef<str>>(carrier: usize, texts: &[T]) -> Vec<Vec<u8>> {
+    texts.iter().map(|text| input_for(carrier, text.as_ref().as_bytes())).collect()
+}
+
+/// Builds one seed for each pair of carrier and text.
+pub fn seeds_for_all(carriers: &[Carrier], texts: &[&str]) -> Vec<Vec<u8>> {
+    (0..carriers.len()).flat_map(|carrier| seeds(carrier, texts)).collect()
+}
+
+/// Reads the detectors' example files. Returns the examples of one section, or of all.
+pub fn examples(files: &[&str], section: Option<&str>) -> Vec<String> {
+    let mut examples = Vec::new();
+    let mut current = "";
+    for line in files.iter().flat_map(|file| file.lines()) {
+        if let Some(name) = line.strip_prefix("== ") {
+            current = name;
+        } else if section.is_none_or(|section| section == current) {
+            examples.push(filled(line, 1).replace('⏎', "\n").replace(['«', '»'], ""));
+        }
+    }
+    examples
+}

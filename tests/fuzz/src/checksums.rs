@@ -1,0 +1,154 @@
+//! Recomputes the CRC-32C checksums of stored formats after a mutation.
+//!
+//! Each function corrects the checksums that it can locate, and leaves other bytes unchanged. The
+//! layouts are documented in `cluster/raft/src/wal/record.rs`, `cluster/ledger/src/snapshot.rs` and
+//! `cluster/audit/format/FORMATS.md`.
+
+use std::ops::Range;
+
+use crc32c::{crc32c, crc32c_append};
+
+use nethical_audit::segment::footer::END_BYTES;
+use nethical_audit::segment::search::Dimension;
+use nethical_audit::segment::search::ranges::ZONE_BYTES;
+use nethical_audit::segment::{HEADER_BYTES, RECORD_HEAD_BYTES, WarmFooter};
+
+/// Bytes before the payload of a WAL record.
+pub const WAL_HEADER_BYTES: usize = 32;
+/// Checksum seed of WAL segment heads and mark files.
+const WAL_OPEN_SEED: u32 = 0x4E57_414C;
+/// Kind byte of the record that begins a WAL batch.
+const WAL_BATCH_MARK: u8 = 2;
+
+fn u32_at(bytes: &[u8], at: usize) -> Option<usize> {
+    Some(u32::from_le_bytes(*bytes.get(at..)?.first_chunk::<4>()?) as usize)
+}
+
+/// Writes the checksum over the `covered` ranges at offset `at`. `None` if any part is out of bounds.
+fn store(bytes: &mut [u8], at: usize, seed: u32, covered: &[Range<usize>]) -> Option<()> {
+    let mut checksum = seed;
+    for range in covered {
+        checksum = crc32c_append(checksum, bytes.get(range.clone())?);
+    }
+    bytes.get_mut(at..at + 4)?.copy_from_slice(&checksum.to_le_bytes());
+    Some(())
+}
+
+/// Seals bytes that end with a checksum over all others.
+pub fn trailing(bytes: &mut [u8]) {
+    if let Some((covered, checksum)) = bytes.split_last_chunk_mut::<4>() {
+        *checksum = crc32c(covered).to_le_bytes();
+    }
+}
+
+/// Seals a WAL mark file, or the head of a WAL segment.
+pub fn wal_head(bytes: &mut [u8]) {
+    wal_record(bytes, 0, WAL_OPEN_SEED);
+}
+
+/// Seals the WAL record at an offset, and returns its end.
+fn wal_record(bytes: &mut [u8], at: usize, seed: u32) -> Option<usize> {
+    let end = at + WAL_HEADER_BYTES + u32_at(bytes, at)?;
+    store(bytes, at + 4, seed, &[at..at + 4, at + 8..end])?;
+    Some(end)
+}
+
+/// Seals the head, records and batches of a WAL segment.
+pub fn wal_segment(bytes: &mut [u8]) {
+    let Some(mut at) = wal_record(bytes, 0, WAL_OPEN_SEED) else { return };
+    // The seed covers the epoch and the salt, which are adjacent in the head.
+    let Some(seed) = bytes.get(24..40).map(crc32c) else { return };
+
+    let mut marks = Vec::new();
+    while let Some(kind) = bytes.get(at + 8).copied().filter(|kind| *kind != 0) {
+        let Some(end) = wal_record(bytes, at, seed) else { break };
+        if kind == WAL_BATCH_MARK {
+            marks.push(at..end);
+        }
+        at = end;
+    }
+
+    // A mark ends with the length and checksum of the sealed records that follow it.
+    for Range { start, end } in marks {
+        let batch = end..end + u32_at(bytes, end - 8).unwrap_or(0);
+        store(bytes, end - 4, 0, &[batch]);
+        wal_record(bytes, start, seed);
+    }
+}
+
+/// Seals the ledger inside a partition's snapshot.
+pub fn ledger(bytes: &mut [u8]) {
+    let Some(start) = bytes.windows(4).position(|window| window == b"NTHS") else { return };
+    let Some(length) = u32_at(bytes, start + 8) else { return };
+    let body = start + 24;
+    store(bytes, start + 16, 0, &[start..start + 16, body..body + length]);
+}
+
+/// Seals a hot audit segment: its header, the records of its first frame, and its footer.
+pub fn hot_segment(bytes: &mut [u8]) {
+    let Some(header) = bytes.get_mut(..HEADER_BYTES) else { return };
+    trailing(header);
+
+    let mut at = HEADER_BYTES;
+    while let Some((leaf_bytes @ 1.., body_bytes)) = u32_at(bytes, at).zip(u32_at(bytes, at + 4)) {
+        let start = at + RECORD_HEAD_BYTES;
+        let end = start + leaf_bytes + body_bytes;
+        if store(bytes, at + 8, 0, &[at..at + 8, start..end]).is_none() {
+            break;
+        }
+        at = end;
+    }
+
+    if bytes.ends_with(b"NTHLSEND") {
+        footer(bytes);
+    }
+}
+
+/// Seals a warm audit segment: its footer and the compressed part of each frame.
+pub fn warm_segment(bytes: &mut [u8]) {
+    footer(bytes);
+    let Ok(mut decoded) = WarmFooter::decode_end(bytes) else { return };
+    // Overlapping frames could make the harness itself quadratic, so only the first few are sealed.
+    for frame in decoded.frames.iter_mut().take(16) {
+        let packed = bytes.get(frame.offset as usize..).and_then(|rest| rest.get(..frame.packed_bytes as usize));
+        frame.checksum = packed.map_or(0, crc32c);
+    }
+
+    let encoded = decoded.encode();
+    if let Some(start) = bytes.len().checked_sub(encoded.len()) {
+        bytes[start..].copy_from_slice(&encoded);
+    }
+}
+
+/// Seals the footer of an audit segment, which ends with its length, checksum and magic.
+fn footer(bytes: &mut [u8]) -> Option<()> {
+    let length_at = bytes.len().checked_sub(END_BYTES)?;
+    let covered = bytes.len().checked_sub(u32_at(bytes, length_at)?)?..length_at + 4;
+    store(bytes, length_at + 4, 0, &[covered])
+}
+
+/// Seals the seal of an audit segment, and the segment header inside it.
+pub fn segment_seal(bytes: &mut [u8]) {
+    if let Some(header) = bytes.get_mut(8..8 + HEADER_BYTES) {
+        trailing(header);
+    }
+    trailing(bytes);
+}
+
+/// Seals the parts and the head of a search index.
+pub fn search_index(bytes: &mut [u8]) {
+    let Some(presence_bytes) = u32_at(bytes, 12) else { return };
+    let table_start = 16 + ZONE_BYTES;
+    let table_end = table_start + 8 * (1 + Dimension::ALL.len());
+    let head_end = table_end + presence_bytes + 4;
+
+    let mut start = head_end;
+    for entry in (table_start..table_end).step_by(8) {
+        let part = start..start + u32_at(bytes, entry).unwrap_or(0);
+        start = part.end;
+        store(bytes, entry + 4, 0, &[part]);
+    }
+    if let Some(head) = bytes.get_mut(..head_end) {
+        trailing(head);
+    }
+}

@@ -1,0 +1,166 @@
+//! Fuzzes frames and the messages in them: those of clients, of Raft, and of other nodes.
+
+use bytes::Bytes;
+
+use nethical_cluster::runtime::message::Message;
+use nethical_cluster::{
+    admission, agents, approvals, audit, backup, control, erasure, holds, membership, notifications, quota, route,
+    runtime, split, stats, tenants,
+};
+use nethical_protocol::ids::NodeId;
+use nethical_protocol::limits::FRAME_BYTES_MAX;
+use nethical_protocol::{frame, message};
+use nethical_raft::codec::{self, AppendV1, EntryV1, LogIdV1, MembershipV1, VoteV1};
+
+use crate::actions::tool_call;
+use crate::decoder::{self, Decoder, unsealed};
+use crate::{Target, fixtures};
+
+pub const TARGET: Target = Target {
+    bytes_max: FRAME_BYTES_MAX,
+    seeds: || decoder::seeds(DECODERS),
+    run: |input| decoder::run(DECODERS, input),
+};
+
+/// Only the first decoder reads whole frames. The others read the body, which a node decodes after
+/// it has verified the frame's checksum.
+const DECODERS: &[Decoder] = &[
+    Decoder { operation: "decoding a frame", seal: unsealed, decode: whole_frame, samples: frame_samples },
+    Decoder { operation: "decoding a client message", seal: unsealed, decode: client_message, samples: client_samples },
+    Decoder { operation: "decoding a Raft message", seal: unsealed, decode: raft_message, samples: raft_samples },
+    Decoder { operation: "decoding a peer message", seal: unsealed, decode: peer_message, samples: peer_samples },
+];
+
+/// Decodes the bytes as each of the types, and encodes the results again. True if any type fits.
+macro_rules! decode_as {
+    ($bytes:ident: $($message:ty),* $(,)?) => {
+        [$(<$message>::from_bytes($bytes).map(|message| std::hint::black_box(message.to_bytes())).is_ok()),*]
+            .contains(&true)
+    };
+}
+
+fn whole_frame(bytes: &[u8]) -> bool {
+    let encoded = frame::encode(message::KIND_DECIDE, 1, bytes);
+    assert_eq!(frame::decode(&encoded).map(|(_, body, _)| body), Ok(bytes));
+    frame::decode(bytes).is_ok()
+}
+
+fn frame_samples() -> Vec<Vec<u8>> {
+    vec![frame::encode(message::KIND_DECIDE, 1, b"body")]
+}
+
+fn client_message(bytes: &[u8]) -> bool {
+    let is_decide = message::DecideV1::from_bytes(bytes)
+        .is_ok_and(|decide| decide.actions.iter().all(|action| action.check_bounds().is_ok()));
+    let is_other = decode_as!(bytes:
+        message::DecidedV1,
+        message::IdentifiedV1,
+        message::IdentifyV1,
+        message::ProblemV1,
+        message::SettleV1,
+        message::SettledV1,
+    );
+    is_decide || is_other
+}
+
+fn client_samples() -> Vec<Vec<u8>> {
+    let actions = vec![tool_call("refund", r#"{"amount":5}"#.into()); 2];
+    vec![
+        message::DecideV1 { deadline_ms: 9, actions }.to_bytes(),
+        message::IdentifyV1 { key: "a key that is not inline".into() }.to_bytes(),
+    ]
+}
+
+fn raft_message(bytes: &[u8]) -> bool {
+    let is_append = codec::decode_append(&Bytes::copy_from_slice(bytes)).is_ok();
+    let is_other = decode_as!(bytes:
+        codec::AppendResponseV1,
+        codec::ChunkResponseV1,
+        codec::ChunkV1,
+        codec::TransferV1,
+        codec::VoteRequestV1,
+        codec::VoteResponseV1,
+    );
+    is_append || is_other
+}
+
+fn raft_samples() -> Vec<Vec<u8>> {
+    let membership = MembershipV1 { voters: vec![vec![1]], sites: vec![(1, NodeId(1))] };
+    let entries = vec![
+        EntryV1 { id: LogIdV1 { term: 1, index: 2 }, kind: 1, data: Bytes::from_static(b"payload") },
+        EntryV1 { id: LogIdV1 { term: 1, index: 3 }, kind: 2, data: membership.to_bytes() },
+    ];
+    let vote = VoteV1 { term: 1, voted_for: 1, committed: true };
+    let prev = Some(LogIdV1 { term: 1, index: 1 });
+    vec![AppendV1 { group: 2, target: 1, vote, prev, entries, commit: prev }.to_bytes().to_vec()]
+}
+
+fn peer_message(bytes: &[u8]) -> bool {
+    decode_as!(bytes:
+        admission::bans::BansV1,
+        admission::floods::LoadReportV1,
+        agents::messages::AgentRequestV1,
+        agents::messages::AgentsRequestV1,
+        approvals::messages::ApprovalsRequestV1,
+        approvals::messages::ReviewRequestV1,
+        audit::proofs::messages::CosignRequestV1,
+        audit::proofs::messages::CoverRequestV1,
+        audit::proofs::messages::PublishedRequestV1,
+        audit::reader::messages::LeavesRequestV1,
+        audit::reader::messages::OpenBodiesRequestV1,
+        audit::reader::messages::RecordsRequestV1,
+        audit::reader::messages::SearchRequestV1,
+        audit::rotation::messages::SeedsRequestV1,
+        audit::segment_writer::SegmentPartRequestV1,
+        audit::segment_writer::SegmentRequestV1,
+        audit::storage::messages::ColdFilesRequestV1,
+        audit::storage::messages::FsckRequestV1,
+        audit::storage::messages::TiersRequestV1,
+        backup::messages::ClearancesRequestV1,
+        backup::messages::ProgressRequestV1,
+        control::messages::ChangeRequestV1,
+        control::messages::ChangeResponseV1,
+        control::messages::FetchRulesRequestV1,
+        control::messages::FetchRulesResponseV1,
+        erasure::messages::ErasuresRequestV1,
+        erasure::messages::RingKeyRequestV1,
+        holds::messages::HasActedRequestV1,
+        holds::messages::HeldAgentsRequestV1,
+        holds::messages::HoldAgentRequestV1,
+        membership::messages::HelloRequestV1,
+        membership::messages::HelloResponseV1,
+        membership::messages::JoinRequestV2,
+        membership::messages::ReplicasRequestV1,
+        notifications::messages::CursorsRequestV1,
+        notifications::messages::NoticeRequestV1,
+        quota::messages::LeaseRequestV1,
+        quota::messages::LeaseTotalsRequestV1,
+        quota::messages::RecallRequestV1,
+        quota::messages::SettleRequestV1,
+        quota::messages::SharesRequestV1,
+        quota::messages::UsageRequestV1,
+        route::messages::DryRunRequestV1,
+        route::messages::ForwardRequestV1,
+        route::messages::ForwardResponseV1,
+        runtime::bootstrap::BootstrapRecordV1,
+        runtime::report::ReportRequestV1,
+        split::messages::BackedUpRequestV1,
+        split::messages::ReleaseRequestV1,
+        split::messages::ReleasedPageRequestV1,
+        split::messages::RulesCopyRequestV1,
+        stats::alarms::AlarmsRequestV1,
+        stats::messages::CountRequestV1,
+        stats::messages::RefusalsRequestV1,
+        stats::scores::ScoresRequestV1,
+        stats::sla_counts::SlaRequestV1,
+        tenants::deletion::AgentsLeftRequestV1,
+    )
+}
+
+fn peer_samples() -> Vec<Vec<u8>> {
+    let actions = vec![tool_call("refund", r#"{"amount":5}"#.into())];
+    let forward = route::messages::ForwardRequestV1 { group: 2, deadline_ms: 9, actions, trace: None };
+    let change = control::messages::ChangeRulesV1::Command(fixtures::control_command());
+    let change = control::messages::ChangeRequestV1 { by: "a".into(), change };
+    vec![forward.to_bytes().to_vec(), change.to_bytes().to_vec()]
+}
