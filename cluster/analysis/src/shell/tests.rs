@@ -332,3 +332,8 @@ fn commands_are_told_from_other_texts() {
         assert!(!looks_like_command(text), "{text}");
     }
 }
+
+#[test]
+fn a_substring_with_an_extreme_offset_does_not_overflow() {
+    assert!(seen("a=x; echo ${a:9223372036854775807:-9}").1.findings.is_empty());
+}

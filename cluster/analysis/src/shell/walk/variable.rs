@@ -130,7 +130,7 @@ fn slice(value: &str, operand: &str) -> Option<String> {
     let offset: i64 = offset.trim().parse().ok()?;
     let start = if offset < 0 { (count + offset).max(0) } else { offset };
     let length: i64 = if length.trim().is_empty() { count } else { length.trim().parse().ok()? };
-    let length = if length < 0 { (count - start + length).max(0) } else { length };
+    let length = if length < 0 { (count - start).saturating_add(length).max(0) } else { length };
     Some(value.chars().skip(usize::try_from(start).ok()?).take(usize::try_from(length).ok()?).collect())
 }
 
