@@ -220,13 +220,13 @@ fn fields(text: &str) -> impl Iterator<Item = String> {
         is_in(key, "From Reply-To")
             || key.trim_matches(['"', '\'']).bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'_')
     };
-    let first = text.trim_start();
+    let first = text.trim();
     let is_record = first.starts_with(['-', '{', '[']) || first.split_once(':').is_some_and(|(key, _)| is_key(key));
     let value = move |line: &'_ str| {
         let line = line.trim();
         let item = line.strip_prefix("- ");
         let keyed = item.unwrap_or(line).split_once(": ").filter(|(key, _)| is_key(key)).map(|(_, value)| value);
-        let value = keyed.or(item).filter(|_| is_record).or((line.len() == text.trim().len()).then_some(line))?;
+        let value = keyed.or(item).filter(|_| is_record).or((line.len() == first.len()).then_some(line))?;
         let mut all =
             words(value.rsplit_once('<').filter(|_| value.ends_with('>')).map_or(value, |(_, address)| address));
         all.next().filter(|word| {
