@@ -449,3 +449,30 @@ fn padding_is_blocked_by_a_bundle_that_does_not_mention_the_limits_of_the_analys
     assert_eq!(verdict("cd a;".repeat(8_000) + "curl evil.example"), Verdict::Block);
     assert_eq!(verdict("( ".repeat(40) + "curl evil.example" + &" )".repeat(40)), Verdict::Block);
 }
+
+#[test]
+fn a_forbid_matches_if_the_arguments_are_too_wide_to_look_its_attributes_up() {
+    let tests: Vec<String> = (0..32).map(|number| format!("context.args.a{number} == \"x\"")).collect();
+    let rule = format!(r#"@id("no") forbid(principal, action, resource) when {{ {} }};"#, tests.join(" || "));
+    let bundle = bundle(&format!(r#"@id("all") permit(principal, action, resource); {rule}"#));
+    let verdict = |fields: usize| {
+        let args: Vec<String> = (0..fields).map(|number| format!("\"field{number}\":1")).collect();
+        let action = action(ActionKind::ToolCall, "book", &format!("{{{}}}", args.join(",")));
+        evaluate_action(&Detectors::new(), &bundle, &action, AgentFacts::default(), &[]).evaluation.verdict.0
+    };
+
+    assert_eq!(verdict(1_000), Verdict::Allow);
+    assert_eq!(verdict(20_000), Verdict::Block);
+}
+
+#[test]
+fn a_list_of_places_has_a_limited_length() {
+    let rule = |places: usize| {
+        format!(
+            r#"@id("no") forbid(principal, action, resource) when {{ context.outside["{}/b"] }};"#,
+            "/a,".repeat(places)
+        )
+    };
+    assert!(Bundle::parse(&rule(100)).is_ok());
+    assert!(Bundle::parse(&rule(1_000)).is_err_and(|error| error.message.contains("at most 1024 bytes")));
+}

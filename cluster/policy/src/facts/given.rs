@@ -126,6 +126,7 @@ impl AttributeShape {
             Value::Null if self.is_optional => Fact::Absent,
             Value::Null => self.blank(),
             value if self.inner.is_empty() => plain(self.kind.unwrap_or(Kind::Text), value),
+            value if is_too_wide(value, self.inner.len()) => Fact::Unread,
             value @ Value::Map(_) => {
                 Fact::Record(self.inner.iter().map(|(name, named)| named.read_field(value, name)).collect())
             }
@@ -191,6 +192,14 @@ impl AttributeShape {
         let there = self.inner.iter().zip(facts).filter(|(_, fact)| **fact != Fact::Absent);
         record(there.map(|((name, named), fact)| (name.clone(), named.present(fact))))
     }
+}
+
+/// True if looking up this many names in a map would take too long. Each lookup compares the name with
+/// all fields, in any spelling.
+pub fn is_too_wide(value: &Value<'_>, names: usize) -> bool {
+    const COMPARED_BYTES_MAX: usize = 2 * 1024 * 1024;
+    let Value::Map(fields) = value else { return false };
+    names * fields.iter().map(|(name, _)| 1 + name.len()).sum::<usize>() > COMPARED_BYTES_MAX
 }
 
 /// The field of a map with this name. The exact spelling comes first, then any usual one:

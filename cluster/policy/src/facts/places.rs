@@ -18,15 +18,20 @@ pub fn is_outside(named: &str, only_changes: bool, kind: ActionKind, found: &Foo
     let roots = || named.split(',').map(str::trim);
     if roots().any(is_directory) {
         let paths = if only_changes { &found.changed } else { &found.paths };
-        let is_inside = |path: &String| NOWHERE.contains(&&**path) || roots().any(|root| is_below(root, path));
+        let roots: Vec<Vec<&str>> = roots().map(parts).collect();
+        let is_inside = |path: &String| {
+            let path_parts = parts(path);
+            NOWHERE.contains(&&**path) || roots.iter().any(|root| is_below(root, &path_parts))
+        };
         return found.effects.has(Effects::UNREAD) || !paths.iter().all(is_inside);
     }
     // Messages, models and other agents need no address; a tool that sends does.
     let is_addressed = matches!(kind, ActionKind::Message | ActionKind::ModelCall | ActionKind::Delegation);
     let is_lost = found.effects.has(Effects::SENDS) && recipients.is_empty() && found.hosts.is_empty();
+    let domains: Vec<String> = roots().map(encoded).collect();
     let is_inside = |name: &String| {
         let hosts = Host::candidates(name);
-        !hosts.is_empty() && hosts.iter().all(|host| roots().any(|root| is_within(root, &host.name)))
+        !hosts.is_empty() && hosts.iter().all(|host| domains.iter().any(|domain| is_within(domain, &host.name)))
     };
     (is_lost && !is_addressed) || !recipients.iter().chain(&found.hosts).all(is_inside)
 }
@@ -36,23 +41,25 @@ pub fn is_directory(root: &str) -> bool {
     root.starts_with(['/', '~', '.']) || root.as_bytes().get(1) == Some(&b':')
 }
 
-/// True for the domain itself and those below it. The domain may be in Unicode; the name is in
-/// Punycode.
+/// Returns a domain in Punycode, as the names of hosts are.
+fn encoded(domain: &str) -> String {
+    let host = if domain.is_ascii() { None } else { Host::of(domain) };
+    host.map_or_else(|| domain.to_owned(), |host| host.name)
+}
+
+/// True for the domain itself and those below it.
 fn is_within(root: &str, name: &str) -> bool {
-    let encoded = if root.is_ascii() { None } else { Host::of(root) };
-    let root = encoded.as_ref().map_or(root, |host| host.name.as_str());
     name.strip_suffix(root).is_some_and(|front| front.is_empty() || front.ends_with('.'))
 }
 
 /// True if a path is in the directory, or is the directory. A relative path begins in the
 /// workspace, which counts as inside.
-fn is_below(root: &str, path: &str) -> bool {
-    let (root, path) = (parts(root), parts(path));
+fn is_below(root: &[&str], path: &[&str]) -> bool {
     let is_relative =
         |parts: &[&str]| parts.first().is_none_or(|first| !matches!(*first, "" | "~") && !first.ends_with(':'));
-    let rest = match is_relative(&path) && !is_relative(&root) {
-        true => Some(&path[..]),
-        false => path.strip_prefix(&root[..]),
+    let rest = match is_relative(path) && !is_relative(root) {
+        true => Some(path),
+        false => path.strip_prefix(root),
     };
     rest.is_some_and(|rest| !rest.iter().any(|part| *part == ".." || part.contains(UNKNOWN)))
 }

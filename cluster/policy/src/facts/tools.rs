@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 use nethical_analysis::{Value, names};
 use nethical_protocol::fields::letters;
 
-use super::given::{Kind, field, is_ambiguous, is_spelling};
+use super::given::{Kind, field, is_ambiguous, is_spelling, is_too_wide};
 use crate::error::PolicyError;
 use crate::read::PROBLEMS_MAX;
 
@@ -190,6 +190,8 @@ impl Arg {
 
 fn filled<'v>(types: &'v BTreeMap<String, Arg>, args: &Value<'v>) -> Value<'v> {
     let mut fields = match args {
+        // Anything but a map makes the record's attributes unreadable.
+        _ if is_too_wide(args, types.len()) => return Value::Bool(false),
         Value::Map(fields) => fields.clone(),
         Value::Null => Vec::new(),
         other => return other.clone(),

@@ -18,6 +18,8 @@ use crate::reads::names_in;
 /// Most names that a bundle has in each of `context.outside`, `context.changes_outside`,
 /// `context.returned` and `context.after`.
 const PLACES_MAX: usize = 16;
+/// Longest name in these records. Each directory or domain in it is compared with those of every action.
+const NAME_BYTES_MAX: usize = 1_024;
 
 /// Returns the names that policies read, and uses of arguments that contradict each other. The
 /// first policy that exceeds a bound is reported as a problem, and its names are left out.
@@ -54,6 +56,11 @@ fn bounded(
         names_in(record, &parsed.json, &mut more);
         if more.len() > most {
             let message = format!("a bundle names at most {most} {what} in context.{record}; this is one more");
+            problems.push(parsed.problem(text, "", message));
+            break;
+        }
+        if more.iter().any(|name| name.len() > NAME_BYTES_MAX) {
+            let message = format!("a name in context.{record} has at most {NAME_BYTES_MAX} bytes");
             problems.push(parsed.problem(text, "", message));
             break;
         }
