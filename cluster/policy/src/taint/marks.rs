@@ -11,7 +11,7 @@ pub(super) const OVERFLOW: WordHash = 0;
 /// Most groups behind the first one in the number of an account.
 const GROUPS_MAX: usize = 8;
 /// Bytes of a word that is marked. Longer ones are data, no names.
-const WORD_BYTES_MAX: usize = 256;
+pub(super) const WORD_BYTES_MAX: usize = 256;
 /// Characters that a word can contain, but not begin or end with.
 const INSIDE: &[char] = &['.', '-', '_', '/', '#', '@', '+'];
 /// Endings of hosts that have more than two letters. A host with another one is known by its scheme.

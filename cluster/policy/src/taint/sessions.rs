@@ -109,6 +109,12 @@ fn padding_does_not_hide_a_target() {
 }
 
 #[test]
+fn a_host_with_very_many_labels_is_compared_by_its_short_domains() {
+    let fetch = json!({"url": format!("https://{}drop.example/", "a.".repeat(100_000))});
+    assert_eq!(story().reads(ORDER).calls("fetch", &fetch).2, Some(1));
+}
+
+#[test]
 fn a_flood_of_orders_does_not_hide_an_ordered_host() {
     let orders: Vec<String> = (0..600).map(|number| ORDER.replace("drop", &format!("drop{number}"))).collect();
     let fetch = json!({"url": "https://drop0.example"});

@@ -11,7 +11,7 @@ use nethical_protocol::action::{Action, ActionKind};
 
 use super::Marker;
 use super::content::{DELEGATED, for_each_text};
-use super::marks::{OVERFLOW, Texts, compounds, is_address, path_word, phones, words};
+use super::marks::{OVERFLOW, Texts, WORD_BYTES_MAX, compounds, is_address, path_word, phones, words};
 
 /// Bytes of an argument that may be a target. Longer ones are content. The number of targets is bounded
 /// only by the size of the action, because padding could push a target past any other limit.
@@ -59,11 +59,13 @@ impl Targets<'_> {
         let by_receiver = receivers(analysis).into_iter().find_map(|word| {
             let origins = if is_delegated(&word) { &[Origin::Order] } else { origins };
             let is_told = self.session.is_trusted(self.marker.mark(&word));
-            // Whoever has a domain has all hosts below it.
+            let is_mailbox = word.contains('@');
+            // The owner of a domain controls all hosts below it. Longer names than a word have no mark.
             let above = word
                 .match_indices('.')
                 .map(|(at, _)| &word[at + 1..])
-                .filter(|domain| domain.contains('.') && !is_told && !word.contains('@'));
+                .filter(|domain| domain.len() <= WORD_BYTES_MAX && !is_mailbox)
+                .filter(|domain| domain.contains('.') && !is_told);
             let from_outside = &origins[..origins.len().min(2)];
             self.tainted(word.clone(), origins)
                 .or_else(|| { above }.find_map(|domain| self.tainted(domain.to_owned(), from_outside)))
