@@ -476,3 +476,17 @@ fn a_list_of_places_has_a_limited_length() {
     assert!(Bundle::parse(&rule(100)).is_ok());
     assert!(Bundle::parse(&rule(1_000)).is_err_and(|error| error.message.contains("at most 1024 bytes")));
 }
+
+#[test]
+fn a_forbid_matches_if_a_set_has_too_many_members() {
+    let rule = r#"@id("no") forbid(principal, action, resource) when { context.args.ids.contains("x") };"#;
+    let bundle = bundle(&format!(r#"@id("all") permit(principal, action, resource); {rule}"#));
+    let verdict = |members: usize| {
+        let ids: Vec<String> = (0..members).map(|number| number.to_string()).collect();
+        let action = action(ActionKind::ToolCall, "book", &serde_json::json!({ "ids": ids }).to_string());
+        evaluate_action(&Detectors::new(), &bundle, &action, AgentFacts::default(), &[]).evaluation.verdict.0
+    };
+
+    assert_eq!(verdict(16_384), Verdict::Allow);
+    assert_eq!(verdict(16_385), Verdict::Block);
+}

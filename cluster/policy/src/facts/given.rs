@@ -59,6 +59,9 @@ pub struct AttributeShape {
     inner: BTreeMap<String, AttributeShape>,
 }
 
+/// Most distinct members of a set in the arguments. Cedar needs about 400 bytes for each.
+const SET_MEMBERS_MAX: usize = 16_384;
+
 /// Value of an attribute in one action. Its tag takes one byte in the cache's key.
 #[derive(Debug, Clone, PartialEq, Hash)]
 #[repr(u8)]
@@ -241,6 +244,9 @@ fn plain(kind: Kind, value: &Value<'_>) -> Fact {
             for item in items.iter() {
                 let Some(text) = word(&item) else { return Fact::Unread };
                 texts.insert(text);
+                if texts.len() > SET_MEMBERS_MAX {
+                    return Fact::Unread;
+                }
             }
             Some(Fact::Texts(texts.into_iter().collect()))
         }
