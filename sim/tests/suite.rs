@@ -7,6 +7,7 @@
 
 use std::path::Path;
 use std::process::{Command, Output};
+use std::sync::Mutex;
 
 fn workspace() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the crate is in the workspace")
@@ -68,15 +69,20 @@ fn slow_every_scenario_ends_as_expected() {
 #[test]
 #[ignore = "slow: replays every regression plan"]
 fn slow_kept_plans_stay_repaired() {
-    let directory = workspace().join("sim/regressions");
-    let mut plans: Vec<_> =
-        std::fs::read_dir(directory).expect("the directory is there").filter_map(Result::ok).collect();
-    plans.sort_by_key(std::fs::DirEntry::path);
-    for plan in
-        plans.iter().map(std::fs::DirEntry::path).filter(|path| path.extension().is_some_and(|end| end == "json"))
-    {
-        succeeds(&["replay", &plan.to_string_lossy()]);
-    }
+    let entries = std::fs::read_dir(workspace().join("sim/regressions")).expect("the directory is there");
+    let paths = entries.map(|entry| entry.expect("an entry").path());
+    let plans = Mutex::new(paths.filter(|path| path.extension().is_some_and(|end| end == "json")));
+    let next_plan = || plans.lock().expect("no thread panics with the lock").next();
+
+    std::thread::scope(|scope| {
+        for _ in 0..std::thread::available_parallelism().map_or(1, usize::from) {
+            scope.spawn(|| {
+                while let Some(plan) = next_plan() {
+                    succeeds(&["replay", &plan.to_string_lossy()]);
+                }
+            });
+        }
+    });
 }
 
 #[test]
