@@ -8,6 +8,9 @@ use serde::{Deserialize, Serialize};
 
 use nethical_analysis::text::normalise::boundary_before;
 
+/// Most problems reported for a bundle.
+pub(super) const PROBLEMS_MAX: usize = 256;
+
 /// Most bytes of a message or a hint. Longer ones are cut.
 const MESSAGE_BYTES_MAX: usize = 1_024;
 

@@ -75,8 +75,8 @@ pub use explain::{Explained, explain};
 pub use facts::time::{LocalTime, is_zone};
 pub use facts::tools;
 pub use read::STACK_BYTES;
-pub use rule::{BUILT_IN, DEFAULT_DENY, RuleText, rule_hash};
-pub use tenant::{Deciding, TENANT_PREFIX};
+pub use rule::{BUILT_IN, DEFAULT_DENY, RuleText, TENANT_PREFIX, rule_hash};
+pub use tenant::Deciding;
 
 use compose::{TOO_MANY_REQUIREMENTS, compose};
 use facts::{Facts, Names};

@@ -24,7 +24,7 @@ use serde_json::Value as Json;
 use nethical_protocol::limits::POLICY_BYTES_MAX;
 
 use super::POLICIES_MAX;
-use super::error::PolicyError;
+use super::error::{PROBLEMS_MAX, PolicyError};
 use super::facts::Names;
 use super::reads::Reads;
 use super::rule::RuleText;
@@ -33,8 +33,6 @@ use prepare::prepared;
 pub use prepare::PRESENT;
 pub use text::statements;
 
-/// Most problems reported for a bundle.
-pub(super) const PROBLEMS_MAX: usize = 256;
 /// Stack for the deepest policies that [`size`] admits, in an unoptimised build. Only touched pages
 /// take memory.
 pub const STACK_BYTES: usize = 64 * 1024 * 1024;

@@ -12,6 +12,9 @@ use nethical_protocol::limits::{APPROVAL_TTL_S_MAX, GROUPS_MAX, NAME_BYTES_MAX};
 /// Id of the rule for a missing permit. No policy may use it.
 pub const DEFAULT_DENY: &str = "default-deny";
 
+/// Begins the id of each rule of a tenant's bundle, as decisions name it.
+pub const TENANT_PREFIX: &str = "tenant:";
+
 /// The rules that every bundle has: their dangers, ids, verdicts and reasons. An agent that could
 /// reach what governs it would be free of all other rules, and so would one that hides an action
 /// behind the limits of the analysis.

@@ -19,10 +19,7 @@ use nethical_protocol::action::Action;
 use nethical_protocol::decision::Verdict;
 
 use super::compose::compose;
-use super::{AgentFacts, Bundle, Evaluated, PolicyResult, RuleText, input};
-
-/// Begins the id of each rule of a tenant's bundle, as decisions name it.
-pub const TENANT_PREFIX: &str = "tenant:";
+use super::{AgentFacts, Bundle, Evaluated, PolicyResult, RuleText, TENANT_PREFIX, input};
 
 impl Bundle {
     /// Makes this a tenant's bundle, for [`Deciding::tenant`]. It must not have evaluated anything.

@@ -20,8 +20,7 @@ use nethical_analysis::{Value, names};
 use nethical_protocol::fields::letters;
 
 use super::given::{Kind, field, is_ambiguous, is_spelling, is_too_wide};
-use crate::error::PolicyError;
-use crate::read::PROBLEMS_MAX;
+use crate::error::{PROBLEMS_MAX, PolicyError};
 
 pub use schema::{Imported, Untyped, import};
 
