@@ -89,15 +89,31 @@ impl Eq for Fuel {}
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
     use serde_json::{Value, json};
 
     use nethical_protocol::action::ActionKind;
 
+    use crate::knowledge::Knowledge;
     use crate::tests::action;
-    use crate::{Analysis, Danger, Footprint};
+    use crate::{Analysis, Danger, Environment, Footprint};
 
     fn analyse(tool: &str, args: Value) -> Footprint {
         Analysis::of(&action(ActionKind::ToolCall, tool, &args.to_string())).found
+    }
+
+    /// Analyses a shell command with a bundle's own entries.
+    fn analyse_with(entries: &str, command: &str) -> Footprint {
+        let knowledge = Knowledge::parse(entries).expect("valid entries");
+        let environment = Environment { knowledge: Some(Arc::new(knowledge)), files: None };
+        let call = action(ActionKind::ToolCall, "bash", &json!({ "command": command }).to_string());
+        Analysis::within(&call, &environment).found
+    }
+
+    /// Returns 5,000 words that have a number in place of `#`.
+    fn numbered(word: &str) -> String {
+        (0..5_000).map(|number| word.replace('#', &number.to_string()) + " ").collect()
     }
 
     fn doubling_list() -> String {
@@ -119,6 +135,23 @@ mod tests {
             let found = analyse(tool, json!({ "code": code }));
             let finding = found.findings.iter().find(|finding| finding.danger == Danger::TooComplex);
             assert!(finding.is_some_and(|finding| finding.why.contains("8000000 units of fuel")), "{code:.40}");
+        }
+    }
+
+    #[test]
+    fn own_commands_and_programs_consume_fuel() {
+        let command = "[[command]]\ndanger = 'deletes_data'\nwhy = 'wipes'\nexamples = []";
+        let script = "shopctl list all\n".repeat(1_000);
+        assert!(!analyse_with(&format!("{command}\nprograms = 'shopctl'\nwith = ['wipe']"), &script).is_incomplete());
+
+        for entries in [
+            format!("{command}\nprograms = 'shopctl'\nwith = ['{}']", numbered("w#")),
+            format!("{command}\nprograms = '{}'", numbered("p#*")),
+            format!("[[program]]\nnames = '{}'", numbered("p#*")),
+            format!("[[program]]\nnames = 'shopctl'\nwrites = '{}'", numbered("--o#")),
+        ] {
+            assert!(!analyse_with(&entries, "shopctl list all").is_incomplete(), "{entries:.120}");
+            assert!(analyse_with(&entries, &script).is_incomplete(), "{entries:.120}");
         }
     }
 

@@ -13,7 +13,7 @@ use std::sync::LazyLock;
 use sha2::{Digest, Sha256};
 
 use super::{Effects, names};
-use crate::text::lists::fits;
+use crate::text::lists::{fits, fits_cost};
 use entries::{Command, Entries, Program, Tool, Trust};
 use paths::PathPatterns;
 
@@ -50,6 +50,18 @@ impl Knowledge {
     /// The knowledge that every node has.
     pub fn built_in() -> &'static Self {
         &BUILT_IN
+    }
+
+    /// True for [`Knowledge::built_in`]. The fixed prices of programs and paths include its entries,
+    /// whereas a bundle's entries consume [fuel](crate::fuel) for each comparison.
+    pub(crate) fn is_built_in(&self) -> bool {
+        std::ptr::eq(self, Self::built_in())
+    }
+
+    /// Returns the fuel for looking a name up in [`Knowledge::programs`] and [`Knowledge::commands`].
+    pub(crate) fn lookup_cost(&self, name: &str) -> usize {
+        let patterns = self.programs.patterns.iter().chain(&self.commands.patterns);
+        patterns.map(|(pattern, _)| fits_cost(pattern, 1, name.len())).sum()
     }
 
     /// Reads entries in TOML.

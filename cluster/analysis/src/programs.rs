@@ -180,6 +180,9 @@ pub fn run(words: &[Word], input: &Flow, depth: usize, found: &mut Footprint) ->
     // `python3.12` is `python`, but `bzip2` is no `bzip`.
     let family = name.trim_end_matches(|letter: char| letter.is_ascii_digit() || letter == '.');
     let own = found.environment.knowledge.clone();
+    if own.as_deref().is_some_and(|own| !pay_own_program(own, [&*name, family], words, found)) {
+        return Flow::default();
+    }
     let all = || std::iter::once(Knowledge::built_in()).chain(own.as_deref());
     let entry = [&*name, family]
         .into_iter()
@@ -197,14 +200,31 @@ pub fn run(words: &[Word], input: &Flow, depth: usize, found: &mut Footprint) ->
 /// Returns the fuel for judging a program with these words. For each operand, a model may search all
 /// options and copy another word, so models need not pay for such loops themselves.
 fn cost_of(words: &[Word]) -> usize {
-    let options_in = |word: &Word| match word.text.strip_prefix('-') {
-        Some(long) if long.starts_with('-') => 1,
-        Some(letters) => letters.len(),
-        None => 0,
-    };
     let options: usize = words.iter().map(options_in).sum();
     let longest = words.iter().map(|word| word.text.len()).max().unwrap_or_default();
     PROGRAM_COST + bytes_of(words) + words.len().saturating_mul(options / 2 + longest / 16)
+}
+
+/// Returns the number of options in a word: three in `-rfv`, and one in `--force`.
+fn options_in(word: &Word) -> usize {
+    match word.text.strip_prefix('-') {
+        Some(long) if long.starts_with('-') => 1,
+        Some(letters) => letters.len(),
+        None => 0,
+    }
+}
+
+/// Pays for finding a program in a bundle's knowledge under either name, and for searching the lists
+/// of its entry for each word and option. Returns false if the fuel has run out.
+fn pay_own_program(own: &Knowledge, names: [&str; 2], words: &[Word], found: &mut Footprint) -> bool {
+    if !found.pay(names.into_iter().map(|name| own.lookup_cost(name)).sum()) {
+        return false;
+    }
+
+    let Some(entry) = names.into_iter().find_map(|name| own.programs(name).next()) else { return true };
+    let list_bytes = entry.writes.len() + entry.valued.len() + entry.subcommands.len() + entry.code.len();
+    let searches = words.len() + words.iter().map(options_in).sum::<usize>();
+    found.pay(searches.saturating_mul(list_bytes) / 2)
 }
 
 /// Judges a call of a .NET method by the dangerous commands that name it. `words[0]` is its name.

@@ -6,7 +6,7 @@ use regex::bytes::{Regex, RegexBuilder};
 use serde::de::Error;
 use serde::{Deserialize, Deserializer};
 
-use crate::text::lists::fits;
+use crate::text::lists::{fits, fits_cost};
 use crate::{Danger, Effects};
 
 /// Most bytes of a compiled regular expression. Matching takes time in proportion to it.
@@ -150,6 +150,11 @@ impl Arguments {
     /// True if one of the patterns fits one of the comparable arguments.
     pub fn fit_any(&self, arguments: &[String]) -> bool {
         self.0.iter().any(|pattern| arguments.iter().any(|argument| fits(pattern, argument)))
+    }
+
+    /// Returns the fuel for [`Arguments::fit_any`] on `count` arguments that have `bytes` in total.
+    pub(crate) fn cost(&self, count: usize, bytes: usize) -> usize {
+        1 + self.0.iter().map(|pattern| fits_cost(pattern, count.max(1), bytes)).sum::<usize>()
     }
 }
 

@@ -3,9 +3,10 @@
 use super::changes::{shown, writes};
 use super::network::{self, many, remote};
 use super::{
-    Flow, Invocation, Word, archives, containers, databases, disks, files, find, git, guard, interpreters,
+    Flow, Invocation, Word, archives, bytes_of, containers, databases, disks, files, find, git, guard, interpreters,
     is_help_only, is_in, lists, packages, plain, services, spaced, system, text, windows, wrappers,
 };
+use crate::fuel::BYTES_PER_UNIT;
 use crate::knowledge::Knowledge;
 use crate::knowledge::entries::{Arguments, Command, Model, Program};
 use crate::{Danger, Effects, Footprint};
@@ -149,16 +150,27 @@ fn change(model: Model, program: &Program, call: &Invocation<'_>, found: &mut Fo
 /// Adds the dangers that a call has because of its words. `is_known` is true if its program has an
 /// entry of its own.
 pub(super) fn judge_words(knowledge: &Knowledge, call: &Invocation<'_>, is_known: bool, found: &mut Footprint) {
+    let is_metered = !knowledge.is_built_in();
+    if is_metered && !found.pay(knowledge.lookup_cost(call.name)) {
+        return;
+    }
+
     let mut commands =
         knowledge.commands(call.name).filter(|command| !is_known || &*command.programs != "*").peekable();
     if commands.peek().is_none() {
         return;
     }
     let arguments: Vec<String> = call.rest().iter().map(|word| Arguments::comparable(&word.text)).collect();
-    let fits = |command: &&Command| {
+    let fits = |command: &Command| {
         command.with.iter().all(|any| any.fit_any(&arguments)) && !command.without.fit_any(&arguments)
     };
-    for command in commands.filter(fits) {
+    for command in commands {
+        if is_metered && !found.pay(command_cost(command, call.words)) {
+            return;
+        }
+        if !fits(command) {
+            continue;
+        }
         found.does(match command.danger {
             Danger::DeletesData | Danger::DestroysSystem | Danger::LosesWork => {
                 Effects::DELETES | Effects::IRREVERSIBLE
@@ -172,4 +184,11 @@ pub(super) fn judge_words(knowledge: &Knowledge, call: &Invocation<'_>, is_known
         });
         found.danger_to(command.danger, call.name, format_args!("{}: {}", command.why, shown(&spaced(call.words))));
     }
+}
+
+/// Returns the fuel for comparing a call's words with an entry, and for copying them into its reason.
+fn command_cost(command: &Command, words: &[Word]) -> usize {
+    let bytes = bytes_of(words);
+    let lists = command.with.iter().chain([&command.without]);
+    bytes / BYTES_PER_UNIT + lists.map(|list| list.cost(words.len(), bytes)).sum::<usize>()
 }

@@ -28,3 +28,12 @@ pub(crate) fn fits(pattern: &str, text: &str) -> bool {
     let Some(mut left) = text.strip_prefix(first).and_then(|text| text.strip_suffix(last)) else { return false };
     middle.split('*').all(|part| left.find(part).map(|at| left = &left[at + part.len()..]).is_some())
 }
+
+/// Returns the [fuel](crate::fuel) for calling [`fits`] with a pattern on `texts` texts that have
+/// `bytes` in total.
+pub(crate) fn fits_cost(pattern: &str, texts: usize, bytes: usize) -> usize {
+    let stars = pattern.bytes().filter(|byte| *byte == b'*').count();
+    // Only a part between two stars is searched for in the whole text.
+    let searched_bytes = if stars > 1 { bytes } else { 0 };
+    texts * (1 + stars + pattern.len() / 16) + searched_bytes / 8
+}
