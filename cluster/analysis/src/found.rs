@@ -207,9 +207,8 @@ impl Footprint {
     /// The place that a word names in the present directory, seen from the workspace: `/srv/shop/src`
     /// is inside of `/srv/shop`, and `~/photos` is not.
     pub fn locate(&self, word: &Word) -> PathInfo {
-        let of = |text: String| {
-            PathInfo::with_knowledge(&Word { text, is_pattern: word.is_pattern }, self.environment.knowledge.as_deref())
-        };
+        let own = self.environment.knowledge.as_deref();
+        let of = |text: String| PathInfo::with_fuel(&Word { text, is_pattern: word.is_pattern }, own, &self.fuel);
         let path = self.resolve_path(&word.text);
         if !self.pay_path(path.len()) {
             return PathInfo::of(&Word::from(UNKNOWN_TEXT));

@@ -156,6 +156,17 @@ mod tests {
     }
 
     #[test]
+    fn own_path_patterns_consume_fuel() {
+        let entry = |patterns: &str| format!("[[path]]\nis = ['secret']\nexamples = []\npatterns = '{patterns}'");
+        for (patterns, command) in [(numbered("*.e#"), "rm src/a.txt\n"), (numbered("name#"), "rm name*x\n")] {
+            let script = command.repeat(1_000);
+            assert!(!analyse_with(&entry("*.vault name1"), &script).is_incomplete(), "{command}");
+            assert!(!analyse_with(&entry(&patterns), command).is_incomplete(), "{command}");
+            assert!(analyse_with(&entry(&patterns), &script).is_incomplete(), "{command}");
+        }
+    }
+
+    #[test]
     fn a_written_script_that_is_too_complex_needs_approval_and_must_not_run() {
         let found = analyse("Write", json!({ "file_path": "a.py", "content": doubling_list() }));
         assert!(found.has(Danger::ChangesAgent) && !found.is_incomplete(), "{:?}", found.findings);

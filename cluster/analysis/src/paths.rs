@@ -9,6 +9,7 @@ mod names;
 use std::borrow::Cow;
 
 use super::word::{UNKNOWN, Word};
+use crate::fuel::Fuel;
 use crate::knowledge::Knowledge;
 use crate::knowledge::paths::{Trait, Traits};
 use names::Root;
@@ -93,6 +94,12 @@ impl PathInfo {
 
     /// Place that a word names, with what a bundle knows beside the built-in knowledge.
     pub fn with_knowledge(word: &Word, own: Option<&Knowledge>) -> Self {
+        Self::with_fuel(word, own, &Fuel::default())
+    }
+
+    /// Like [`PathInfo::with_knowledge`], but the bundle's patterns consume `fuel`. If it runs out, the
+    /// path is still correct, but traits may be missing.
+    pub(crate) fn with_fuel(word: &Word, own: Option<&Knowledge>, fuel: &Fuel) -> Self {
         let text = names::without_variables(&word.text);
         let (root, rest) = root(&text);
         let (mut above, mut parts) = (0, Vec::new());
@@ -111,9 +118,9 @@ impl PathInfo {
         }
         let last = parts.last().copied().unwrap_or_default();
         let (anchor, names) = names::anchored(root, above, &parts);
-        let known = std::iter::once(Knowledge::built_in()).chain(own);
-        let traits =
-            known.fold(Traits::default(), |all, known| all.with(known.paths.traits(anchor, names, word.is_pattern)));
+        let own_traits = own.map(|own| own.paths.traits(anchor, names, word.is_pattern, Some(fuel)));
+        let built_in_traits = Knowledge::built_in().paths.traits(anchor, names, word.is_pattern, None);
+        let traits = built_in_traits.with(own_traits.unwrap_or_default());
         Self {
             kind: names::kind(root, above, &parts, traits),
             traits,

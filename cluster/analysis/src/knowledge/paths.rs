@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 
 use super::entries::Path;
 pub use super::entries::Trait;
+use crate::fuel::Fuel;
 use crate::glob;
-use crate::text::lists::fits;
+use crate::text::lists::{fits, fits_cost};
 
 /// Letters before the first wildcard from which a shell's pattern counts as the name that it fits.
 const PREFIX_BYTES_MIN: usize = 3;
@@ -48,9 +49,12 @@ struct PathPattern {
 }
 
 impl PathPattern {
-    fn fits(&self, anchor: Anchor, names: &[String]) -> bool {
+    fn fits(&self, anchor: Anchor, names: &[String], fuel: Option<&Fuel>) -> bool {
         let Some(spare) = names.len().checked_sub(self.names.len()) else { return false };
-        let fits_at = |start: usize| self.names.iter().zip(&names[start..]).all(|(pattern, name)| fits(pattern, name));
+        let fits_name =
+            |pattern: &str, name: &str| pay(fuel, || fits_cost(pattern, 1, name.len())) && fits(pattern, name);
+        let fits_at =
+            |start: usize| self.names.iter().zip(&names[start..]).all(|(pattern, name)| fits_name(pattern, name));
         match (self.anchor, self.is_deep) {
             (Anchor::None, true) => (0..=spare).any(fits_at),
             (Anchor::None, false) => fits_at(spare),
@@ -89,30 +93,45 @@ impl PathPatterns {
 
     /// Traits of the path with these names. If it is a shell's pattern, `.bashr?` counts as
     /// `.bashrc`.
-    pub fn traits(&self, anchor: Anchor, names: &[&str], is_pattern: bool) -> Traits {
+    ///
+    /// Each comparison consumes `fuel`, if there is a budget. Traits may be missing once it has run out.
+    pub fn traits(&self, anchor: Anchor, names: &[&str], is_pattern: bool, fuel: Option<&Fuel>) -> Traits {
         let mut names: Vec<String> = names.iter().map(|name| name.to_lowercase()).collect();
-        let traits = self.of_names(anchor, &names);
+        let traits = self.of_names(anchor, &names, fuel);
         if !is_pattern {
             return traits;
         }
         for name in &mut names {
             let Some(at) = name.find(['*', '?', '[']).filter(|at| *at >= PREFIX_BYTES_MIN) else { continue };
             let known = self.by_name.range(name[..at].to_owned()..).map(|(known, _)| known);
-            let meant =
-                known.take_while(|known| known.starts_with(&name[..at])).find(|known| glob::matches(name, known));
+            let meant = known
+                .take_while(|known| known.starts_with(&name[..at]) && pay(fuel, || glob_cost(name, known)))
+                .find(|known| glob::matches(name, known));
             meant.cloned().into_iter().for_each(|meant| *name = meant);
         }
         // What only may be meant makes nothing harmless.
         let lenient = [Trait::Regenerable, Trait::Public, Trait::Project].map(|one| 1 << one as u16);
-        traits.with(Traits(self.of_names(anchor, &names).0 & !lenient.iter().sum::<u16>()))
+        traits.with(Traits(self.of_names(anchor, &names, fuel).0 & !lenient.iter().sum::<u16>()))
     }
 
-    fn of_names(&self, anchor: Anchor, names: &[String]) -> Traits {
+    fn of_names(&self, anchor: Anchor, names: &[String], fuel: Option<&Fuel>) -> Traits {
         // A long path may repeat a name, whose patterns are tried once.
         let distinct: std::collections::BTreeSet<&String> = names.iter().collect();
         let candidates = distinct.into_iter().filter_map(|name| self.by_name.get(name)).flatten().chain(&self.others);
         candidates
-            .filter(|pattern| pattern.fits(anchor, names))
+            .take_while(|_| pay(fuel, || 1))
+            .filter(|pattern| pattern.fits(anchor, names, fuel))
             .fold(Traits::default(), |all, found| all.with(found.traits))
     }
+}
+
+/// Consumes fuel if there is a budget. Returns false if it has run out.
+fn pay(fuel: Option<&Fuel>, cost: impl FnOnce() -> usize) -> bool {
+    fuel.is_none_or(|fuel| fuel.pay(cost()))
+}
+
+/// Returns the fuel for [`glob::matches`], which searches for the end of a set at each `[`.
+fn glob_cost(pattern: &str, text: &str) -> usize {
+    let sets = pattern.bytes().filter(|byte| *byte == b'[').count();
+    8 + (pattern.len() * text.len()).saturating_mul(1 + sets) / 8
 }
