@@ -7,7 +7,7 @@
 pub mod entries;
 pub mod paths;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
 
 use sha2::{Digest, Sha256};
@@ -27,6 +27,9 @@ const FILES: [&str; 6] = [
     include_str!("../../../config/knowledge/secrets.toml"),
 ];
 
+/// Longest domain name (RFC 1035).
+const DOMAIN_BYTES_MAX: usize = 253;
+
 static BUILT_IN: LazyLock<Knowledge> = LazyLock::new(|| {
     Knowledge::parse(&FILES.concat()).expect("the built-in files are part of the program, and tested")
 });
@@ -44,6 +47,7 @@ pub struct Knowledge {
     commands: NameIndex,
     tools: NameIndex,
     verbs: NameIndex,
+    domains: BTreeSet<String>,
 }
 
 impl Knowledge {
@@ -77,6 +81,7 @@ impl Knowledge {
             commands: NameIndex::new(entries.command.iter().map(|entry| entry.programs.iter().map(str::to_lowercase))),
             tools: NameIndex::new(entries.tool.iter().map(|entry| entry.names.iter().map(names::pattern))),
             verbs: NameIndex::new(entries.verb.iter().map(|entry| entry.words.iter().map(names::with_server))),
+            domains: entries.network.domains.iter().map(str::to_owned).collect(),
             entries,
         })
     }
@@ -110,9 +115,9 @@ impl Knowledge {
 
     /// True for a host in one of the domains that count as one's own network.
     pub fn is_own_host(&self, host: &str) -> bool {
-        let is_below =
-            |domain: &str| host.strip_suffix(domain).is_some_and(|rest| rest.is_empty() || rest.ends_with('.'));
-        self.entries.network.domains.iter().any(is_below)
+        let parents = host.rmatch_indices('.').map(|(at, _)| &host[at + 1..]);
+        let mut candidates = parents.chain([host]).take_while(|domain| domain.len() <= DOMAIN_BYTES_MAX);
+        candidates.any(|domain| self.domains.contains(domain))
     }
 }
 
@@ -139,5 +144,21 @@ impl NameIndex {
         let may_fit = |pattern: &str| pattern.starts_with('*') || pattern.as_bytes().first() == name.as_bytes().first();
         let fitting = self.patterns.iter().filter(move |(pattern, _)| may_fit(pattern) && fits(pattern, name));
         self.exact.get(name).into_iter().flatten().copied().chain(fitting.map(|(_, at)| *at))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_host_is_own_if_it_or_a_parent_is_a_listed_domain() {
+        let knowledge = Knowledge::parse("[network]\ndomains = 'shop.example corp'").expect("valid entries");
+        for host in ["shop.example", "a.b.shop.example", "corp", "wiki.corp"] {
+            assert!(knowledge.is_own_host(host), "{host}");
+        }
+        for host in ["", "example", "notshop.example", "shop.example.net"] {
+            assert!(!knowledge.is_own_host(host), "{host}");
+        }
     }
 }
