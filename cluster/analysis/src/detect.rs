@@ -9,6 +9,7 @@
 
 mod anchors;
 mod automaton;
+mod backtrack;
 pub mod content;
 mod context;
 pub mod entropy;
@@ -16,6 +17,7 @@ pub mod examples;
 pub mod injection;
 mod mail;
 mod numbers;
+mod own;
 mod patterns;
 mod phone;
 mod phrases;
@@ -36,17 +38,18 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use anchors::Anchors;
-pub use patterns::OwnPatterns;
+pub use own::OwnPatterns;
 
 use nethical_ledger::agent::behaviour;
 use nethical_ledger::command::DetectionV1;
 use nethical_protocol::action::{Action, ActionKind};
 
+use crate::fuel::Fuel;
 use crate::knowledge::Knowledge;
 use crate::text::bytes::ByteSet;
 use crate::text::encoded;
 use crate::text::normalise::{Form, Normalised, boundary_after, boundary_before};
-use crate::{Analysis, Environment, Repeats};
+use crate::{Analysis, Environment, Footprint, Repeats};
 
 /// Version of the detectors. Raised whenever the same text may give other findings.
 pub const DETECTORS_VERSION: u16 = 8;
@@ -232,6 +235,8 @@ pub struct Findings {
     spans_max: usize,
     off: DetectorSet,
     is_complete: bool,
+    /// The budget in steps, if a bundle's own patterns have exhausted it.
+    exceeded_steps: Option<usize>,
 }
 
 impl Default for Findings {
@@ -242,6 +247,7 @@ impl Default for Findings {
             spans_max: SPANS_MAX,
             off: DetectorSet::NONE,
             is_complete: true,
+            exceeded_steps: None,
         }
     }
 }
@@ -251,6 +257,14 @@ impl Findings {
     /// it too.
     pub fn is_complete(&self) -> bool {
         self.is_complete
+    }
+
+    /// Adds the danger `too_complex` if a bundle's own patterns ran out of steps, because a finding that
+    /// policy forbids may then be missing.
+    pub fn check_steps(&self, found: &mut Footprint) {
+        if let Some(steps) = self.exceeded_steps {
+            found.too_complex(format_args!("exceeds the limit of {steps} steps for the patterns of the policy bundle"));
+        }
     }
 
     /// Spans sorted by position. At most [`SPANS_MAX`], the first ones of each pass.
@@ -311,6 +325,11 @@ impl Findings {
 trait Report {
     fn found(&mut self, detector: u8, severity: u16, start: usize, end: usize);
 
+    /// Number of spans that one finding adds.
+    fn spans_per_finding(&self) -> usize {
+        1
+    }
+
     /// Announces a check of at most this many bytes. Tests add them up, because unlike time they
     /// are the same on every machine.
     fn count_scanned(&mut self, _bytes: usize) {}
@@ -343,6 +362,10 @@ impl Report for Hidden<'_> {
     fn found(&mut self, detector: u8, severity: u16, _start: usize, _end: usize) {
         self.outer.found(ENCODED, severity, self.run.start, self.run.end);
         self.outer.found(detector, severity, self.run.start, self.run.end);
+    }
+
+    fn spans_per_finding(&self) -> usize {
+        2 * self.outer.spans_per_finding()
     }
 
     fn count_scanned(&mut self, bytes: usize) {
@@ -435,30 +458,33 @@ impl Detectors {
 
     fn scan_fields(&self, spans_max: usize, fields: &[(Field, &str, Form)]) -> Findings {
         let mut findings = Findings { spans_max, off: self.off, ..Findings::default() };
+        let budget = own::steps_for(fields.iter().map(|(_, source, _)| source.len()).sum());
+        let steps = Fuel::new(budget);
         for &(field, source, form) in fields.iter().filter(|(_, source, _)| source.len() >= 3) {
             let normalised = Normalised::of(source, form);
             let text = normalised.text().as_bytes();
             let mut scan = Scan { findings: &mut findings, normalised: &normalised, field };
             let complete = self.tables.anchors.scan(text, &mut scan);
             scan_bytes(text, &mut scan);
-            self.own.iter().for_each(|own| own.scan(text, &mut scan));
-            let complete = self.scan_hidden(text, 0, &mut scan) && complete;
+            self.own.iter().for_each(|own| own.scan(text, &steps, &mut scan));
+            let complete = self.scan_hidden(text, 0, &steps, &mut scan) && complete && steps.left() > 0;
             size::judge(source.len(), &normalised, !complete, &mut scan);
             findings.is_complete &= complete;
         }
+        findings.exceeded_steps = (steps.left() == 0).then_some(budget);
         findings
     }
 
     /// Looks for secrets and phrases inside encoded text. False if the bound on checks was
     /// reached.
-    fn scan_hidden(&self, text: &[u8], depth: usize, report: &mut dyn Report) -> bool {
+    fn scan_hidden(&self, text: &[u8], depth: usize, steps: &Fuel, report: &mut dyn Report) -> bool {
         let mut complete = true;
         encoded::for_each(text, &mut |decoded| {
             let mut inner = Hidden { outer: &mut *report, run: decoded.run };
             complete &= self.tables.anchors.scan(decoded.bytes, &mut inner);
-            self.own.iter().for_each(|own| own.scan(decoded.bytes, &mut inner));
+            self.own.iter().for_each(|own| own.scan(decoded.bytes, steps, &mut inner));
             if decoded.may_hide_more && depth + 1 < encoded::DEPTH_MAX {
-                complete &= self.scan_hidden(decoded.bytes, depth + 1, &mut inner);
+                complete &= self.scan_hidden(decoded.bytes, depth + 1, steps, &mut inner);
             }
         });
         complete

@@ -324,7 +324,8 @@ impl Footprint {
         has_fuel
     }
 
-    fn too_complex(&mut self, why: impl Display) {
+    /// Records that the action exceeds a limit. `why` names the limit.
+    pub(crate) fn too_complex(&mut self, why: impl Display) {
         if !self.is_incomplete() {
             self.danger_to(Danger::TooComplex, "", &why);
             self.unread(why);

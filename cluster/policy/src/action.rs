@@ -88,6 +88,7 @@ pub fn evaluate_in_session<'a>(
     let environment = Environment { files: session.as_ref().and_then(SessionView::files), ..bundle.own.environment() };
     let mut analysis = detectors.read(action, &environment);
     let mut findings = bundle.detectors(detectors).scan_action(action);
+    findings.check_steps(&mut analysis.found);
     keep_secrets(&findings, &mut analysis.found);
     let shows = matches!(action.kind, ActionKind::Observation | ActionKind::ModelCall);
     let source = shows.then(|| Source::of(action, detectors, &environment));

@@ -60,8 +60,11 @@ impl OwnKnowledge {
         if let Err(message) = check_limits(&knowledge.entries) {
             return refuse(first, message);
         }
-        let own =
-            Self { patterns: OwnPatterns::of(&knowledge.entries).map(Arc::new), knowledge: Some(knowledge.clone()) };
+        let patterns = match OwnPatterns::of(&knowledge.entries) {
+            Ok(patterns) => patterns.map(Arc::new),
+            Err(message) => return refuse(first, message),
+        };
+        let own = Self { patterns, knowledge: Some(knowledge.clone()) };
         if checks == Checks::Syntax {
             return Ok(own);
         }
@@ -276,6 +279,17 @@ mod tests {
                 "{command}"
             );
         }
+    }
+
+    #[test]
+    fn an_action_that_exhausts_the_steps_of_own_patterns_is_blocked() {
+        let bundle = Bundle::parse(&OWN.replace("'VAULT-", "'[yz]*z[yz]{600}!|VAULT-")).expect("a bundle");
+        let action = call("note", json!({ "text": "z".repeat(2_000) }).to_string());
+
+        let evaluated = evaluate_action(&DETECTORS, &bundle, &action, AgentFacts::default(), &[]);
+        let findings = &evaluated.analysis.found.findings;
+        assert_eq!(evaluated.evaluation.verdict.0, Verdict::Block);
+        assert!(findings.iter().any(|finding| finding.why.contains("steps for the patterns")), "{findings:?}");
     }
 
     #[test]

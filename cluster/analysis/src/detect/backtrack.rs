@@ -1,0 +1,294 @@
+//! A regex search that counts its steps: backtracking over a Thompson NFA that visits each pair of a
+//! state and a position at most once, like `BitState` in RE2 (Cox, "Regular Expression Matching in the
+//! Wild", 2010).
+//!
+//! It finds the same matches as the crate `regex`. That crate cannot be given a budget, and its speed
+//! varies a thousandfold with the pattern, the text and the state of its caches. Here the number of
+//! steps depends only on the pattern and the text. A step takes about 5 ns.
+
+use std::ops::Range;
+
+use regex_automata::nfa::thompson::{NFA, State};
+use regex_automata::util::look::LookSet;
+use regex_automata::util::primitives::StateID;
+use regex_automata::util::syntax;
+
+use crate::fuel::Fuel;
+
+/// Bytes that one step skips if no match can begin with them.
+const SKIPPED_BYTES_PER_STEP: usize = 8;
+/// Steps for allocating the memory of a search.
+const ALLOCATION_STEPS: usize = 16;
+/// Words of that memory that one step clears.
+const CLEARED_WORDS_PER_STEP: usize = 16;
+/// Additional steps for a Unicode word boundary, which decodes and looks up two characters.
+const UNICODE_BOUNDARY_STEPS: usize = 16;
+/// Most frames on the stack (24 B each). A search that needs more consumes the whole budget.
+const FRAMES_MAX: usize = 65_536;
+
+/// A compiled regular expression over bytes.
+pub(super) struct Backtracker {
+    nfa: NFA,
+    /// True for the bytes with which a match can begin.
+    first_bytes: [bool; 256],
+}
+
+/// A match that is not empty.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Match {
+    pub whole: Range<usize>,
+    /// The last group that took part, or else the whole match.
+    pub group: Range<usize>,
+}
+
+impl Backtracker {
+    /// Compiles an expression. The caller must have checked its compiled size.
+    pub(super) fn new(expression: &str) -> Result<Self, String> {
+        let nfa = NFA::compiler()
+            .syntax(syntax::Config::new().unicode(false).utf8(false))
+            .configure(NFA::config().utf8(false))
+            .build(expression)
+            .map_err(|error| format!("cannot compile the regex {expression:?}: {error}"))?;
+        Ok(Self { first_bytes: first_bytes(&nfa), nfa })
+    }
+
+    /// Returns the successive leftmost-first matches that begin in the first `start_bytes` of a short
+    /// text. Takes one bit for each byte of the text and each state of the NFA.
+    ///
+    /// The iterator ends early if `steps` run out, so the caller must check them afterwards.
+    pub(super) fn matches<'a>(&'a self, text: &'a [u8], start_bytes: usize, steps: &'a Fuel) -> Matches<'a> {
+        Matches {
+            regex: self,
+            text,
+            starts: 0..start_bytes.min(text.len()),
+            steps,
+            row_words: self.nfa.states().len().div_ceil(64),
+            visited: Vec::new(),
+            slots: Vec::new(),
+            stack: Vec::new(),
+        }
+    }
+}
+
+/// Returns the bytes that the NFA can consume first, assuming that all assertions hold.
+fn first_bytes(nfa: &NFA) -> [bool; 256] {
+    let mut first = [false; 256];
+    let mut seen = vec![false; nfa.states().len()];
+    let mut pending = vec![nfa.start_anchored()];
+    while let Some(id) = pending.pop() {
+        if std::mem::replace(&mut seen[id.as_usize()], true) {
+            continue;
+        }
+        match nfa.state(id) {
+            State::Look { next, .. } | State::Capture { next, .. } => pending.push(*next),
+            State::Union { alternates } => pending.extend_from_slice(alternates),
+            State::BinaryUnion { alt1, alt2 } => pending.extend([*alt1, *alt2]),
+            state => {
+                for byte in 0..=u8::MAX {
+                    first[usize::from(byte)] |= transition(state, byte).is_some();
+                }
+            }
+        }
+    }
+    first
+}
+
+/// Returns the next state, if `state` consumes the byte.
+fn transition(state: &State, byte: u8) -> Option<StateID> {
+    match state {
+        State::ByteRange { trans } => trans.matches_byte(byte).then_some(trans.next),
+        State::Sparse(sparse) => sparse.matches_byte(byte),
+        State::Dense(dense) => dense.matches_byte(byte),
+        _ => None,
+    }
+}
+
+/// Work that remains if the current path through the NFA fails.
+enum Frame {
+    /// Try an alternative of lower priority.
+    Explore { id: StateID, at: usize },
+    /// Undo a capture.
+    Restore { slot: usize, offset: Option<usize> },
+}
+
+/// A search in one text.
+pub(super) struct Matches<'a> {
+    regex: &'a Backtracker,
+    text: &'a [u8],
+    /// Positions at which the next match may begin.
+    starts: Range<usize>,
+    steps: &'a Fuel,
+    /// Words in a row of `visited`.
+    row_words: usize,
+    /// One row for each position, with one bit for each state. Empty until a match is attempted.
+    visited: Vec<u64>,
+    /// Start and end of each group.
+    slots: Vec<Option<usize>>,
+    stack: Vec<Frame>,
+}
+
+impl Iterator for Matches<'_> {
+    type Item = Match;
+
+    fn next(&mut self) -> Option<Match> {
+        loop {
+            let start = self.next_start()?;
+            let Some(end) = self.match_at(start) else { continue };
+
+            let group =
+                self.slots.chunks_exact(2).rev().find_map(|pair| Some(pair[0]?..pair[1]?)).unwrap_or(start..end);
+
+            // Visits after `end` have all failed, and would fail again. Keeping them makes the search
+            // for all matches linear. Only those at `end` may be part of this match.
+            self.visited[end * self.row_words..(end + 1) * self.row_words].fill(0);
+            self.slots.fill(None);
+            self.stack.clear();
+            self.steps.pay(self.slots.len() + self.row_words);
+            if end > start {
+                self.starts.start = end;
+                return Some(Match { whole: start..end, group });
+            }
+        }
+    }
+}
+
+impl Matches<'_> {
+    /// Advances past the next position at which a match can begin, and returns it.
+    fn next_start(&mut self) -> Option<usize> {
+        let rest = self.text.get(self.starts.clone())?;
+        let skipped = rest.iter().position(|byte| self.regex.first_bytes[usize::from(*byte)]);
+        if !self.steps.pay(2 + skipped.unwrap_or(rest.len()) / SKIPPED_BYTES_PER_STEP) {
+            return None;
+        }
+
+        let start = self.starts.start + skipped?;
+        self.starts.start = start + 1;
+        Some(start)
+    }
+
+    /// Returns the end of the match that begins at `start`.
+    fn match_at(&mut self, start: usize) -> Option<usize> {
+        if self.visited.is_empty() {
+            let words = (self.text.len() + 1) * self.row_words;
+            let slots = self.regex.nfa.group_info().slot_len();
+            self.steps.pay(ALLOCATION_STEPS + (words + 2 * slots) / CLEARED_WORDS_PER_STEP);
+            self.visited = vec![0; words];
+            self.slots = vec![None; slots];
+        }
+
+        self.stack.push(Frame::Explore { id: self.regex.nfa.start_anchored(), at: start });
+        while let Some(frame) = self.stack.pop() {
+            match frame {
+                Frame::Explore { id, at } => {
+                    if let Some(end) = self.explore(id, at) {
+                        return Some(end);
+                    }
+                }
+                Frame::Restore { slot, offset } => self.slots[slot] = offset,
+            }
+        }
+        None
+    }
+
+    /// Follows the preferred path from a state, and pushes its alternatives. Returns the end of the
+    /// match, if the path leads to one.
+    fn explore(&mut self, mut id: StateID, mut at: usize) -> Option<usize> {
+        let regex = self.regex;
+        while self.steps.pay(1) && self.visit(id, at) {
+            if self.stack.len() > FRAMES_MAX {
+                self.steps.pay(usize::MAX);
+                return None;
+            }
+            match regex.nfa.state(id) {
+                State::Match { .. } => return Some(at),
+                State::Look { look, next } => {
+                    if LookSet::singleton(*look).contains_word_unicode() {
+                        self.steps.pay(UNICODE_BOUNDARY_STEPS);
+                    }
+                    if !regex.nfa.look_matcher().matches(*look, self.text, at) {
+                        return None;
+                    }
+                    id = *next;
+                }
+                State::Union { alternates } => {
+                    let (first, others) = alternates.split_first()?;
+                    self.steps.pay(others.len() / 2);
+                    self.stack.extend(others.iter().rev().map(|other| Frame::Explore { id: *other, at }));
+                    id = *first;
+                }
+                State::BinaryUnion { alt1, alt2 } => {
+                    self.stack.push(Frame::Explore { id: *alt2, at });
+                    id = *alt1;
+                }
+                State::Capture { next, slot, .. } => {
+                    let slot = slot.as_usize();
+                    let offset = self.slots[slot].replace(at);
+                    self.stack.push(Frame::Restore { slot, offset });
+                    id = *next;
+                }
+                state => {
+                    if let State::Sparse(sparse) = state {
+                        self.steps.pay(sparse.transitions.len() / 6);
+                    }
+                    id = transition(state, *self.text.get(at)?)?;
+                    at += 1;
+                }
+            }
+        }
+        None
+    }
+
+    /// Marks a state as visited at a position. Returns false if it was marked already.
+    fn visit(&mut self, id: StateID, at: usize) -> bool {
+        let word = &mut self.visited[at * self.row_words + id.as_usize() / 64];
+        let bit = 1u64 << (id.as_usize() % 64);
+        let is_new = *word & bit == 0;
+        *word |= bit;
+        is_new
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+    use regex::bytes::RegexBuilder;
+
+    use super::*;
+
+    const EXPRESSIONS: [&str; 9] = [
+        r"a-\d{2}",
+        r"(?i)ab[- ]\w+",
+        r"\b(a+)(1)?\b",
+        r"(a)1|(b)-|ab|B",
+        r"[^ ]{0,3}?(1+)",
+        r".*-|a",
+        r"a*",
+        r"^a|b$",
+        r"(?:(a)|b)+1",
+    ];
+
+    proptest! {
+        #[test]
+        fn the_matches_are_those_of_the_regex_crate(index in 0..EXPRESSIONS.len(), text in "[abB1 é-]{0,60}") {
+            let regex = RegexBuilder::new(EXPRESSIONS[index]).unicode(false).build().unwrap();
+            let mut expected = Vec::new();
+            for groups in regex.captures_iter(text.as_bytes()).filter(|groups| !groups.get_match().is_empty()) {
+                let group = groups.iter().flatten().last().unwrap().range();
+                expected.push(Match { whole: groups.get_match().range(), group });
+            }
+
+            let steps = Fuel::default();
+            let backtracker = Backtracker::new(EXPRESSIONS[index]).unwrap();
+            let found: Vec<Match> = backtracker.matches(text.as_bytes(), text.len(), &steps).collect();
+            prop_assert_eq!(found, expected);
+        }
+    }
+
+    #[test]
+    fn the_search_for_all_matches_is_linear() {
+        let text = [b'a'; 800];
+        let steps = Fuel::new(32 * text.len());
+        let backtracker = Backtracker::new(".*-|a").unwrap();
+        assert_eq!(backtracker.matches(&text, text.len(), &steps).count(), text.len());
+    }
+}

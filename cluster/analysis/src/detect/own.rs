@@ -1,0 +1,239 @@
+//! Finds a bundle's own tokens, names and patterns, within a budget of steps.
+//!
+//! Unlike the built-in entries, these can be arbitrarily slow: a regex may have thousands of states,
+//! and thousands of keywords may end at one byte. All work after the linear pass for keywords is
+//! therefore counted in the steps of [`backtrack`](super::backtrack). A scan that runs out of steps
+//! fails closed: policy blocks its action, and redaction cuts its whole text.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+
+use super::Report;
+use super::anchors::{CHECK_BYTES_MAX, Check};
+use super::automaton::Automaton;
+use super::backtrack::{Backtracker, Match};
+use super::patterns::{BEFORE_BYTES_MAX, severity_of, window_around};
+use crate::fuel::Fuel;
+use crate::knowledge::entries::{Entries, Words};
+
+/// Most steps of one scan: about 0.1 s of CPU time in an optimised build.
+const STEPS_MAX: usize = 20_000_000;
+/// Steps of a scan for each byte of its texts, and for a scan of no bytes. Redaction scans each path
+/// and reason of an action separately, so short texts must have small budgets.
+const STEPS_PER_BYTE: usize = 256;
+const STEPS_MIN: usize = 16_384;
+
+/// Steps for looking at one entry of a keyword that occurs.
+const KEYWORD_STEPS: usize = 4;
+/// Steps for checking a token or a name.
+const CHECK_STEPS: usize = 256;
+/// Steps for each span of a finding. This bounds the spans of a scan to 10 MB.
+const SPAN_STEPS: usize = 64;
+/// Steps for each byte of a matched value, which is compared with placeholders.
+const VALUE_BYTE_STEPS: usize = 8;
+
+/// Returns the steps for scanning texts that have `bytes` in total.
+pub(super) fn steps_for(bytes: usize) -> usize {
+    bytes.saturating_mul(STEPS_PER_BYTE).saturating_add(STEPS_MIN).min(STEPS_MAX)
+}
+
+/// A bundle's own tokens, names and patterns, compiled.
+pub struct OwnPatterns {
+    entries: Vec<Entry>,
+    keywords: Automaton,
+    /// Indexes into `entries` for each keyword, without duplicates.
+    by_keyword: Vec<Vec<usize>>,
+    /// Patterns without keywords, which read the whole text.
+    unanchored: Vec<OwnRegex>,
+}
+
+/// An entry that is tried near its keywords.
+enum Entry {
+    /// A token or a name, with the steps for checking it once.
+    Check { check: Arc<dyn Check>, cost: usize },
+    /// A pattern.
+    Regex(Box<OwnRegex>),
+}
+
+struct OwnRegex {
+    detector: u8,
+    regex: Backtracker,
+}
+
+impl OwnPatterns {
+    /// Compiles the entries. None if there are none of these kinds.
+    ///
+    /// # Errors
+    /// A regex cannot be compiled.
+    pub fn of(entries: &Entries) -> Result<Option<Self>, String> {
+        if entries.token.is_empty() && entries.name.is_empty() && entries.pattern.is_empty() {
+            return Ok(None);
+        }
+
+        let mut anchored: Vec<(&Words, Entry)> = Vec::new();
+        let mut unanchored = Vec::new();
+        for token in &entries.token {
+            // The check compares the keyword with all prefixes, because their case counts.
+            let cost = CHECK_STEPS + token.prefixes.len();
+            anchored.push((&token.prefixes, Entry::Check { check: Arc::new(token.clone()), cost }));
+        }
+        for name in &entries.name {
+            anchored.push((&name.words, Entry::Check { check: Arc::new(name.kind), cost: CHECK_STEPS }));
+        }
+        for pattern in &entries.pattern {
+            let regex = OwnRegex { detector: pattern.detector(), regex: Backtracker::new(pattern.regex.as_str())? };
+            if pattern.keywords.is_empty() {
+                unanchored.push(regex);
+            } else {
+                anchored.push((&pattern.keywords, Entry::Regex(Box::new(regex))));
+            }
+        }
+
+        let mut by_keyword: BTreeMap<String, Vec<usize>> = BTreeMap::new();
+        for (index, (words, _)) in anchored.iter().enumerate() {
+            for word in words.iter() {
+                let indexes = by_keyword.entry(word.replace('+', " ").to_ascii_lowercase()).or_default();
+                if indexes.last() != Some(&index) {
+                    indexes.push(index);
+                }
+            }
+        }
+
+        let keywords = Automaton::new(by_keyword.keys());
+        Ok(Some(Self {
+            entries: anchored.into_iter().map(|(_, entry)| entry).collect(),
+            keywords,
+            by_keyword: by_keyword.into_values().collect(),
+            unanchored,
+        }))
+    }
+
+    /// Reports everything that matches. If no `steps` are left afterwards, findings may be missing.
+    pub(super) fn scan(&self, text: &[u8], steps: &Fuel, report: &mut dyn Report) {
+        for hit in self.keywords.find(text) {
+            for &index in &self.by_keyword[hit.pattern().as_usize()] {
+                if !steps.pay(KEYWORD_STEPS) {
+                    return;
+                }
+                self.entries[index].scan_near(text, hit.range(), steps, report);
+            }
+        }
+
+        // The memory of a search grows with its text, so a long text is read in overlapping windows.
+        for start in (0..text.len()).step_by(CHECK_BYTES_MAX) {
+            let from = start.saturating_sub(BEFORE_BYTES_MAX);
+            let window = &text[from..text.len().min(start + CHECK_BYTES_MAX + BEFORE_BYTES_MAX)];
+            for own in &self.unanchored {
+                if steps.left() == 0 {
+                    return;
+                }
+                for found in own.regex.matches(window, start + CHECK_BYTES_MAX - from, steps) {
+                    if from + found.whole.start >= start {
+                        own.report(text, from, &found, steps, report);
+                    }
+                }
+            }
+        }
+    }
+}
+
+impl Entry {
+    /// Reports the finding at the keyword at `hit`, if there is one.
+    fn scan_near(&self, text: &[u8], hit: Range<usize>, steps: &Fuel, report: &mut dyn Report) {
+        match self {
+            Self::Check { check, cost } => {
+                if !check.can_begin(text, hit.start) || !steps.pay(*cost) {
+                    return;
+                }
+                if let Some((severity, found)) = check.find(text, hit) {
+                    steps.pay(SPAN_STEPS * report.spans_per_finding() + VALUE_BYTE_STEPS * found.len());
+                    report.found(check.detector(), severity, found.start, found.end);
+                }
+            }
+            Self::Regex(own) => {
+                let window = window_around(text, hit.start);
+                for found in own.regex.matches(&text[window.clone()], window.len(), steps) {
+                    if window.start + found.whole.end > hit.start
+                        && own.report(text, window.start, &found, steps, report)
+                    {
+                        return;
+                    }
+                }
+            }
+        }
+    }
+}
+
+impl OwnRegex {
+    /// Reports a match in the window that begins at `from`. Returns false if the match is no finding.
+    fn report(&self, text: &[u8], from: usize, found: &Match, steps: &Fuel, report: &mut dyn Report) -> bool {
+        let value = from + found.group.start..from + found.group.end;
+        steps.pay(SPAN_STEPS * report.spans_per_finding() + VALUE_BYTE_STEPS * value.len());
+
+        let Some(severity) = severity_of(self.detector, &text[value.clone()]) else { return false };
+        report.found(self.detector, severity, value.start, value.end);
+        true
+    }
+}
+
+impl std::fmt::Debug for OwnPatterns {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("OwnPatterns")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use nethical_protocol::control::Redaction;
+
+    use super::*;
+    use crate::detect::redact::{Mode, Redactor};
+    use crate::detect::{Detectors, SSN};
+    use crate::knowledge::Knowledge;
+    use crate::text::normalise::Form;
+
+    fn pattern(regex: &str, keywords: &str) -> String {
+        format!("[[pattern]]\ndetector = 'ssn'\nregex = '{regex}'\nkeywords = '{keywords}'\nexamples = []\n")
+    }
+
+    fn detectors(entries: &str) -> Detectors {
+        let knowledge = Knowledge::parse(entries).expect("valid entries");
+        Detectors::new().with(OwnPatterns::of(&knowledge.entries).expect("valid patterns").map(Arc::new))
+    }
+
+    #[test]
+    fn a_text_that_exhausts_the_steps_is_redacted_completely() {
+        let nested: String = (1..=100).map(|length| "z".repeat(length) + " ").collect();
+        let text = "z".repeat(2_000);
+        for entries in [
+            pattern("[yz]*z[yz]{600}!", ""),
+            pattern("z+!", &nested),
+            format!("[[name]]\nkind = 'secret'\nwords = '{nested}'"),
+        ] {
+            let detectors = detectors(&entries);
+            let redactor = Redactor::new(&detectors, Redaction::Minimal, Mode::Mask);
+            assert_eq!(redactor.redact(&text, Form::Plain).0, "[UNREAD]", "{entries:.60}");
+        }
+    }
+
+    #[test]
+    fn a_repeated_keyword_is_tried_once() {
+        let detectors = detectors(&pattern(r"EMP-\d{6}", &"emp EMP ".repeat(1_000)));
+        let findings = detectors.scan("badge EMP-481516");
+        assert!(findings.is_complete());
+        assert_eq!(findings.spans().iter().filter(|span| span.detector == SSN).count(), 1);
+    }
+
+    #[test]
+    fn ordinary_patterns_scan_a_megabyte() {
+        let regexes = [r"EMP-\d{6}", r"(?i)project[- ]\w+", "sk_[A-Za-z0-9]{32,}", r"[\w.]+@acme"];
+        let detectors = detectors(&regexes.map(|regex| pattern(regex, "")).concat());
+        let prose = "The shop opens at nine, and people queue for bread in the rain. ".repeat(16);
+        let text = format!("{prose}Ask EMP-481516 about Project Falcon. ").repeat(1_000);
+
+        let findings = detectors.scan_whole(&text, Form::Plain);
+        assert!(findings.is_complete());
+        assert_eq!(findings.spans().iter().filter(|span| span.detector == SSN).count(), 2_000);
+    }
+}
