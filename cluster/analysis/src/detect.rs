@@ -457,8 +457,14 @@ impl Detectors {
     }
 
     fn scan_fields(&self, spans_max: usize, fields: &[(Field, &str, Form)]) -> Findings {
+        self.scan_within(spans_max, fields, &Fuel::new(own::STEPS_MAX))
+    }
+
+    /// Scans texts, and deducts the steps of a bundle's own patterns from `total`, which several scans
+    /// may share.
+    fn scan_within(&self, spans_max: usize, fields: &[(Field, &str, Form)], total: &Fuel) -> Findings {
         let mut findings = Findings { spans_max, off: self.off, ..Findings::default() };
-        let budget = own::steps_for(fields.iter().map(|(_, source, _)| source.len()).sum());
+        let budget = own::steps_for(fields.iter().map(|(_, source, _)| source.len()).sum()).min(total.left());
         let steps = Fuel::new(budget);
         for &(field, source, form) in fields.iter().filter(|(_, source, _)| source.len() >= 3) {
             let normalised = Normalised::of(source, form);
@@ -471,6 +477,7 @@ impl Detectors {
             size::judge(source.len(), &normalised, !complete, &mut scan);
             findings.is_complete &= complete;
         }
+        total.pay(budget - steps.left());
         findings.exceeded_steps = (steps.left() == 0).then_some(budget);
         findings
     }

@@ -17,10 +17,10 @@ use super::patterns::{BEFORE_BYTES_MAX, severity_of, window_around};
 use crate::fuel::Fuel;
 use crate::knowledge::entries::{Entries, Words};
 
-/// Most steps of one scan: about 0.1 s of CPU time in an optimised build.
-const STEPS_MAX: usize = 20_000_000;
-/// Steps of a scan for each byte of its texts, and for a scan of no bytes. Redaction scans each path
-/// and reason of an action separately, so short texts must have small budgets.
+/// Most steps of one scan, and of all scans of one redactor: about 0.1 s of CPU time in an optimised build.
+pub(super) const STEPS_MAX: usize = 20_000_000;
+/// Steps of a scan for each byte of its texts, and for a scan of no bytes. A short text therefore
+/// cannot be expensive.
 const STEPS_PER_BYTE: usize = 256;
 const STEPS_MIN: usize = 16_384;
 
@@ -35,7 +35,7 @@ const VALUE_BYTE_STEPS: usize = 8;
 
 /// Returns the steps for scanning texts that have `bytes` in total.
 pub(super) fn steps_for(bytes: usize) -> usize {
-    bytes.saturating_mul(STEPS_PER_BYTE).saturating_add(STEPS_MIN).min(STEPS_MAX)
+    bytes.saturating_mul(STEPS_PER_BYTE).saturating_add(STEPS_MIN)
 }
 
 /// A bundle's own tokens, names and patterns, compiled.
@@ -215,6 +215,19 @@ mod tests {
             let redactor = Redactor::new(&detectors, Redaction::Minimal, Mode::Mask);
             assert_eq!(redactor.redact(&text, Form::Plain).0, "[UNREAD]", "{entries:.60}");
         }
+    }
+
+    #[test]
+    fn all_texts_of_a_redactor_share_its_steps() {
+        // Each of the 200 checks is charged for the 8,000 bytes of prefixes.
+        let prefixes = "zq_ ".repeat(2_000);
+        let detectors = detectors(&format!("[[token]]\nprefixes = '{prefixes}'\nalphabet = 'hex'\nlength = 32"));
+        let redactor = Redactor::new(&detectors, Redaction::Minimal, Mode::Mask);
+        let text = "zq_ is a short word that stands in a rather long line. ".repeat(200);
+
+        let redacted: Vec<_> = (0..20).map(|_| redactor.redact(&text, Form::Plain).0).collect();
+        assert_eq!(redacted[0], text.as_str());
+        assert_eq!(redacted[19], "[UNREAD]");
     }
 
     #[test]

@@ -12,7 +12,8 @@ use std::ops::Range;
 
 use nethical_protocol::control::Redaction;
 
-use crate::detect::{DetectorSet, Detectors, LABELS, SECRETS, Span, label};
+use crate::detect::{DetectorSet, Detectors, Field, LABELS, SECRETS, Span, label, own};
+use crate::fuel::Fuel;
 use crate::text::normalise::{Form, string_end};
 
 mod json;
@@ -126,10 +127,14 @@ pub struct Cut {
 }
 
 /// Redacts texts by one policy in one mode.
+///
+/// Create one for each action: all its texts share one budget for a bundle's own patterns, and are cut
+/// completely once that has run out.
 pub struct Redactor<'a> {
     detectors: Detectors,
     policy: Redaction,
     mode: Mode<'a>,
+    steps: Fuel,
 }
 
 /// A finding as a range of the source.
@@ -151,7 +156,7 @@ impl<'a> Redactor<'a> {
     /// Creates a redactor. It uses all detectors, also those that a tenant has switched off: that
     /// setting does not apply to stored or sent data.
     pub fn new(detectors: &Detectors, policy: Redaction, mode: Mode<'a>) -> Self {
-        Self { detectors: detectors.without(DetectorSet::NONE), policy, mode }
+        Self { detectors: detectors.without(DetectorSet::NONE), policy, mode, steps: Fuel::new(own::STEPS_MAX) }
     }
 
     /// Redacts a plain text. With `Form::Json`, redacts JSON if the text is valid.
@@ -176,7 +181,7 @@ impl<'a> Redactor<'a> {
     /// Returns the ranges to cut, sorted and without overlaps. `None` if the text was not checked
     /// completely.
     fn finds(&self, text: &str, form: Form) -> Option<Vec<Find>> {
-        let found = self.detectors.scan_whole(text, form);
+        let found = self.detectors.scan_within(usize::MAX, &[(Field::Text, text, form)], &self.steps);
         if !found.is_complete() {
             return None;
         }
