@@ -18,11 +18,17 @@ fn resolved(selection: &[&str]) -> BTreeSet<String> {
 /// Finds dependencies whose features differ from those of the whole workspace.
 pub fn differences(packages: &[String]) -> Vec<String> {
     let workspace = resolved(&["--workspace"]);
+    let at_run_time = |selection: &str| resolved(&[selection, "--edges=no-build,no-proc-macro"]);
+    let workspace_at_run_time = at_run_time("--workspace");
     let selections = packages.iter().map(|package| format!("--package={package}"));
     let mut complaints = Vec::new();
     for selection in selections.chain(["--edges=no-dev".to_owned()]) {
-        for dependency in resolved(&[&selection]).difference(&workspace) {
+        let dependencies = resolved(&[&selection]);
+        for dependency in dependencies.difference(&workspace) {
             complaints.push(format!("{selection} needs another variant of {dependency}; run `cargo hakari generate`"));
+        }
+        for dependency in (&dependencies - &at_run_time(&selection)).intersection(&workspace_at_run_time) {
+            complaints.push(format!("{selection} needs {dependency} only to build; add it to .config/workspace-hack"));
         }
     }
     complaints
