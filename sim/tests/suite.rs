@@ -152,8 +152,9 @@ fn what_cannot_be_run_is_refused_in_words() {
         assert!(!output.status.success(), "{arguments:?} was accepted");
         assert!(said(&output).contains(words), "{arguments:?} says: {}", said(&output));
     };
-    let directory = std::env::temp_dir();
-    let (other, broken) = (directory.join("nethical-sim-other.json"), directory.join("nethical-sim-broken.json"));
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let other = directory.path().join("other.json");
+    let broken = directory.path().join("broken.json");
     std::fs::write(&other, "{\"format\":\"nethical-sim-plan/9\"}").expect("a temporary file");
     std::fs::write(&broken, "not a plan").expect("a temporary file");
     refused(&["replay", &other.to_string_lossy()], "nethical-sim-plan/9");
