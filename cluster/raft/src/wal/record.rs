@@ -17,6 +17,8 @@ use nethical_protocol::probe;
 pub(super) const HEADER_BYTES: usize = 32;
 /// Version of the record layout written by this release.
 pub(super) const VERSION: u8 = 1;
+/// Largest valid `index`. No log grows this long, and readers can count on from it without overflow.
+const INDEX_MAX: u64 = u64::MAX / 2;
 
 /// Kinds of records. The numbers are stored on disk and must never change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -157,7 +159,8 @@ fn decode_checked(bytes: &Bytes, seed: Option<Seed>) -> Option<Record> {
         term: fixed.get_u64_le(),
         index: fixed.get_u64_le(),
     };
-    (version == VERSION).then(|| Record { header, payload: bytes.slice(HEADER_BYTES..record_bytes(payload.len())) })
+    let is_valid = version == VERSION && header.index <= INDEX_MAX;
+    is_valid.then(|| Record { header, payload: bytes.slice(HEADER_BYTES..record_bytes(payload.len())) })
 }
 
 /// Returns the header behind the checksum, and the payload. `None` if the record is cut short, or
@@ -311,6 +314,13 @@ mod tests {
     }
 
     #[test]
+    fn an_index_without_a_successor_is_not_valid() {
+        let mut out = BytesMut::new();
+        encode(&mut out, Seed::OPEN, Header { index: u64::MAX, ..Header::of(Kind::Purge) }, b"");
+        assert_eq!(decode(&out.freeze(), Seed::OPEN), None);
+    }
+
+    #[test]
     fn every_flipped_bit_is_noticed() {
         let seed = Seed::of(1, 2);
         let bytes = entry(b"some payload", seed);
@@ -323,7 +333,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_encoded_is_decoded(payload: Vec<u8>, group: u32, term: u64, index: u64, flags: u16) {
+        fn what_is_encoded_is_decoded(payload: Vec<u8>, group: u32, term: u64, index in 0..=INDEX_MAX, flags: u16) {
             let header = Header { kind: Kind::Entry, flags, group, term, index };
             let mut out = BytesMut::new();
             encode(&mut out, Seed::OPEN, header, &payload);
@@ -338,7 +348,7 @@ mod tests {
         }
 
         #[test]
-        fn heads_and_marks_read_back(a: u64, b: u64, c: u64, d: u64, e: u32, f: u32) {
+        fn heads_and_marks_read_back(a in 0..=INDEX_MAX, b: u64, c: u64, d: u64, e: u32, f: u32) {
             let head = SegmentHead { epoch: a, salt: b, previous_epoch: c, base_sequence: d };
             let mut out = BytesMut::new();
             head.encode(&mut out);
