@@ -14,7 +14,8 @@ fn workspace() -> &'static Path {
 }
 
 fn run(arguments: &[&str]) -> Output {
-    let simulator = env!("CARGO_BIN_EXE_nethical-sim");
+    // `.ci/run` names a copy, because other Cargo commands replace the binary while these tests run.
+    let simulator = std::env::var_os("NETHICAL_SIM_BIN").unwrap_or_else(|| env!("CARGO_BIN_EXE_nethical-sim").into());
     Command::new(simulator).current_dir(workspace()).args(arguments).output().expect("the simulator runs")
 }
 
