@@ -167,6 +167,30 @@ mod tests {
     }
 
     #[test]
+    fn the_possible_values_of_shell_variables_do_not_multiply_the_work() {
+        let flags: String = (0..12).map(|number| format!("[ -f {number} ] && a=\"$a -l{number}\"\n")).collect();
+        let reverse = |from, to| format!("for i in ${from}; do [ -n $i ] && {to}=\"$i ${to}\"; done\n");
+        let loops = [reverse("a", "b"), reverse("b", "c"), reverse("c", "d")].concat();
+        let calls: String = (0..5).map(|number| format!("f{number}() {{ last=$a f{} x; }}\n", number + 1)).collect();
+
+        for code in [format!("{flags}{loops}rm -rf /usr"), format!("{flags}{calls}f0; rm -rf /usr")] {
+            let found = analyse("bash", json!({ "code": code }));
+            assert!(found.has(Danger::DestroysSystem) && !found.is_incomplete(), "{code}");
+        }
+    }
+
+    #[test]
+    fn rounds_and_calls_that_only_look_repeated_are_analysed() {
+        for code in [
+            "a=x; [ -f y ] && a=z; for d in /usr $a /usr; do :; done; rm -rf $d",
+            "a=/usr; [ -f y ] && a=build; f() { rm -rf $x; }; Y=${x:=$a} f",
+            "a=/; [ -f y ] && a=build/; d=x; f() { d=usr; }; X=$a f; rm -rf $a$d",
+        ] {
+            assert!(analyse("bash", json!({ "code": code })).has(Danger::DestroysSystem), "{code}");
+        }
+    }
+
+    #[test]
     fn a_written_script_that_is_too_complex_needs_approval_and_must_not_run() {
         let found = analyse("Write", json!({ "file_path": "a.py", "content": doubling_list() }));
         assert!(found.has(Danger::ChangesAgent) && !found.is_incomplete(), "{:?}", found.findings);

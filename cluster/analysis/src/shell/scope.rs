@@ -1,6 +1,6 @@
 //! Keeps what a shell text has defined so far. A name may have several possible values.
 
-use super::super::programs::{Flow, Word};
+use super::super::programs::{Flow, Word, bytes_of};
 
 /// Kinds of names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -23,6 +23,13 @@ pub struct Definition {
     pub from: Flow,
     /// False if the name may still have its former value: it was defined in a branch.
     pub is_sure: bool,
+}
+
+impl Definition {
+    /// The memory that a copy takes.
+    pub fn bytes(&self) -> usize {
+        size_of::<Self>() + self.name.len() + bytes_of(&self.words)
+    }
 }
 
 /// Definitions in the order in which they were made.
@@ -66,6 +73,16 @@ impl Scope {
     /// Begins a part of the text that may not run, or has no effect outside. Returns what ends it.
     pub fn open(&mut self) -> usize {
         std::mem::replace(&mut self.start, self.definitions.len())
+    }
+
+    /// The definitions of the current part.
+    pub fn part(&self) -> &[Definition] {
+        &self.definitions[self.start..]
+    }
+
+    /// Replaces the definitions of the current part.
+    pub fn replace_part(&mut self, definitions: Vec<Definition>) {
+        self.definitions.splice(self.start.., definitions);
     }
 
     /// Ends a part that may not have run: its definitions are possible ones.

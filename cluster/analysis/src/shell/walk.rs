@@ -10,6 +10,7 @@ mod redirect;
 mod start;
 mod variable;
 
+use std::collections::BTreeSet;
 use std::mem;
 
 use super::super::Footprint;
@@ -35,6 +36,24 @@ const HOOKS: [&str; 6] = ["_COMMAND", "ASKPASS", "EDITOR", "EXTERNAL_DIFF", "PAG
 /// Judges one program: gets its words, its input, the shells around it and the findings so far.
 /// Returns what it writes.
 pub type Run<'r> = &'r mut dyn FnMut(&[Word], &Flow, usize, &mut Footprint) -> Flow;
+
+/// A simple command after expansion.
+#[derive(PartialEq)]
+struct Call {
+    words: Vec<Word>,
+    input: Flow,
+    /// True if words came from the network.
+    is_foreign: bool,
+    /// The definitions that the expansion made, as in `${a:=b}`.
+    defined: Vec<Definition>,
+}
+
+/// The effect of a [`Call`] on the rest of the text.
+struct CallResult {
+    output: Flow,
+    /// The definitions that the expansion and the call made.
+    defined: Vec<Definition>,
+}
 
 /// A shell that reads a text.
 pub struct Walker<'r> {
@@ -177,7 +196,10 @@ impl<'r> Walker<'r> {
         }
         if let Body::Simple(words) = &command.body {
             let mut output = nothing();
-            self.for_each_choice(|walker| append(&mut output, walker.simple(words, &command.redirects, input)));
+            let mut started = Vec::new();
+            self.for_each_choice(|walker| {
+                append(&mut output, walker.simple(words, &command.redirects, input, &mut started));
+            });
             return output;
         }
         let input = self.input(&command.redirects, input);
@@ -203,10 +225,7 @@ impl<'r> Walker<'r> {
                 }
             }
             Body::Loop(name, values, list) => {
-                let mut words = Vec::new();
-                let read =
-                    |walker: &mut Self| walker.for_each_choice(|walker| words.extend(walker.words(values, input)));
-                let ((), from) = self.marked(read);
+                let (words, from) = self.marked(|walker| walker.loop_values(values, input));
                 for word in words {
                     if !self.found.pay(STEP_COST) {
                         break;
@@ -223,6 +242,22 @@ impl<'r> Walker<'r> {
             }
         }
         output
+    }
+
+    /// Returns the words of a `for` loop. If its list has several possible values, the result ends with
+    /// the oldest list, after the words that only newer lists have, each once. With all lists in full, a
+    /// variable that collects the words would grow sixteenfold in every loop.
+    fn loop_values(&mut self, templates: &[Template<'_>], input: &Flow) -> Vec<Word> {
+        let mut lists = Vec::new();
+        self.for_each_choice(|walker| lists.push(walker.words(templates, input)));
+        let oldest = lists.pop().unwrap_or_default();
+        if lists.is_empty() {
+            return oldest;
+        }
+
+        let key = |word: &Word| (word.text.clone(), word.is_pattern);
+        let mut seen: BTreeSet<_> = oldest.iter().map(key).collect();
+        lists.into_iter().flatten().filter(|word| seen.insert(key(word))).chain(oldest).collect()
     }
 
     /// Calls `read` once for each possible value of the variables that it uses. What it defines has
@@ -260,8 +295,15 @@ impl<'r> Walker<'r> {
         (made, mem::replace(&mut self.from, outer))
     }
 
-    /// Reads assignments, or a program with its words, under one choice of values.
-    fn simple(&mut self, templates: &[Template<'_>], redirects: &[Redirect<'_>], input: &Flow) -> Flow {
+    /// Reads assignments, or a program with its words, under one choice of values. `started` has the
+    /// calls that the same command made under earlier choices, with their results.
+    fn simple(
+        &mut self,
+        templates: &[Template<'_>],
+        redirects: &[Redirect<'_>],
+        input: &Flow,
+        started: &mut Vec<(Call, CallResult)>,
+    ) -> Flow {
         let source_bytes: usize = templates.iter().map(|template| 1 + template.source.len()).sum();
         if !self.found.pay(source_bytes) || !self.found.pay_copy(input.bytes()) {
             return nothing();
@@ -311,7 +353,14 @@ impl<'r> Walker<'r> {
             }
             true => nothing(),
             false => {
-                let mut output = self.start(&words, &input, from.is_foreign);
+                let mut output = match choice {
+                    Some((_, 2..)) => {
+                        let defined = self.definitions_of_part();
+                        let call = Call { words, input: input.into_owned(), is_foreign: from.is_foreign, defined };
+                        self.start_once(call, started)
+                    }
+                    _ => self.start(&words, &input, from.is_foreign),
+                };
                 // What a program gets, it need not show.
                 let Flow { is_key, has_secret_file, has_settings, .. } = output;
                 output.mark(&from);
@@ -320,6 +369,28 @@ impl<'r> Walker<'r> {
         };
         self.choice = choice;
         self.output(redirects, output)
+    }
+
+    /// Starts a call unless `started` has its result. Choices often differ only in variables that a
+    /// command does not pass on, and repeating the call would take exponential time in nested functions.
+    fn start_once(&mut self, call: Call, started: &mut Vec<(Call, CallResult)>) -> Flow {
+        let Some((_, result)) = started.iter().find(|(earlier, _)| *earlier == call) else {
+            let output = self.start(&call.words, &call.input, call.is_foreign);
+            self.found.pay_copy(output.bytes());
+            started.push((call, CallResult { output: output.clone(), defined: self.definitions_of_part() }));
+            return output;
+        };
+        if !self.found.pay_copy(result.output.bytes() + result.defined.iter().map(Definition::bytes).sum::<usize>()) {
+            return nothing();
+        }
+        self.scope.replace_part(result.defined.clone());
+        result.output.clone()
+    }
+
+    /// Returns a copy of the definitions of the current part of the text. Without fuel, it is empty.
+    fn definitions_of_part(&mut self) -> Vec<Definition> {
+        let part = self.scope.part();
+        if self.found.pay_copy(part.iter().map(Definition::bytes).sum()) { part.to_vec() } else { Vec::new() }
     }
 
     /// Looks a name up like [`Scope::get`], and pays for the search and for a copy of the value.
@@ -335,8 +406,7 @@ impl<'r> Walker<'r> {
     }
 
     fn put(&mut self, definition: Definition) {
-        let bytes = size_of::<Definition>() + definition.name.len() + bytes_of(&definition.words);
-        if self.found.pay_copy(bytes + self.scope.len()) {
+        if self.found.pay_copy(definition.bytes() + self.scope.len()) {
             self.scope.put(definition);
         }
     }
