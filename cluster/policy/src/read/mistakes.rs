@@ -7,17 +7,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cedar_policy::{Policy, PolicyId, PolicySet, Schema, ValidationMode, ValidationWarning, Validator};
+use cedar_policy::{Policy, PolicySet, Schema, ValidationMode, ValidationWarning, Validator};
 use serde_json::{Value as Json, json};
 
+use nethical_protocol::action::ActionKind;
 use nethical_protocol::control::caller::fits;
 
 use super::guards::{self, Comparison};
 use super::{Parsed, names};
+use crate::TENANT_PREFIX;
 use crate::error::PolicyError;
 use crate::facts::Names;
 use crate::reads::{children, path_of};
-use crate::{TENANT_PREFIX, number_of};
 
 /// Returns the mistakes of all policies.
 pub fn find(text: &str, parsed: &[Parsed], names: &Names) -> Vec<PolicyError> {
@@ -60,33 +61,40 @@ fn visit<'j>(expression: &'j Json, visitor: &mut impl FnMut(&'j Json)) {
 /// Finds tests of attributes and entities that fail for every request, such as
 /// `context has colour`. Cedar's validator judges each test as a policy of its own.
 fn impossible_tests(text: &str, parsed: &[Parsed], names: &Names) -> Vec<PolicyError> {
-    let (mut tests, mut probes) = (Vec::<(&Parsed, &Json)>::new(), PolicySet::new());
+    let Ok((schema, _)) = Schema::from_cedarschema_str(&names::schema(names)) else { return Vec::new() };
+    let validator = Validator::new(schema);
+
+    let mut judged: BTreeMap<String, bool> = BTreeMap::new();
+    let mut problems = Vec::new();
     for one in parsed {
         visit(&one.json["conditions"], &mut |part| {
             let is_of_entity = |operator: &&str| part[*operator]["left"].get("Var").is_some();
-            if part.get("has").is_some() || ["hasTag", "is", "==", "in"].iter().any(is_of_entity) {
-                tests.push((one, part));
+            let is_test = part.get("has").is_some() || ["hasTag", "is", "==", "in"].iter().any(is_of_entity);
+            if is_test && *judged.entry(part.to_string()).or_insert_with(|| is_impossible(&validator, part)) {
+                problems.push(never_holds(text, one, part));
             }
         });
     }
-    for (number, (_, test)) in tests.iter().enumerate() {
-        let all = json!({ "op": "All" });
-        let conditions = json!([{ "kind": "when", "body": test }]);
-        let probe =
-            json!({ "effect": "permit", "principal": all, "action": all, "resource": all, "conditions": conditions });
-        if let Ok(probe) = Policy::from_json(Some(PolicyId::new(format!("policy{number}"))), probe) {
-            probes.add(probe).expect("probes are numbered, so their ids differ");
-        }
-    }
-    let Ok((schema, _)) = Schema::from_cedarschema_str(&names::schema(names)) else { return Vec::new() };
-    let result = Validator::new(schema).validate(&probes, ValidationMode::Strict);
+    problems
+}
+
+fn is_impossible(validator: &Validator, test: &Json) -> bool {
+    let all = json!({ "op": "All" });
+    let mut names_action = false;
+    visit(test, &mut |part| names_action |= part["Var"] == "action");
+    // All kinds of action have the same context, and the validator would check the test for each.
+    let one_kind = json!({ "op": "==", "entity": { "type": "Action", "id": ActionKind::ToolCall.as_str() } });
+    let action = if names_action { &all } else { &one_kind };
+    let conditions = json!([{ "kind": "when", "body": test }]);
+    let probe =
+        json!({ "effect": "permit", "principal": all, "action": action, "resource": all, "conditions": conditions });
+
+    let Ok(probe) = Policy::from_json(None, probe) else { return false };
+    let probes = PolicySet::from_policies([probe]).expect("one policy has no duplicate id");
+    let result = validator.validate(&probes, ValidationMode::Strict);
     // By itself, a test may lack the `has` that guards it in its policy.
-    let faulty: BTreeSet<usize> = result.validation_errors().filter_map(|error| number_of(error.policy_id())).collect();
-    let impossible =
-        result.validation_warnings().filter(|warning| matches!(warning, ValidationWarning::ImpossiblePolicy(_)));
-    let impossible: BTreeSet<usize> = impossible.filter_map(|warning| number_of(warning.policy_id())).collect();
-    let found = impossible.difference(&faulty).filter_map(|number| tests.get(*number));
-    found.map(|(one, test)| never_holds(text, one, test)).collect()
+    result.validation_passed()
+        && result.validation_warnings().any(|warning| matches!(warning, ValidationWarning::ImpossiblePolicy(_)))
 }
 
 /// The problem of a test that fails for every request.
