@@ -10,7 +10,7 @@ use super::text;
 use crate::error::PolicyError;
 
 /// Most tokens of a bundle, about 1,000 rules with four tests each. Compiling takes up to 1 KB for each.
-const BUNDLE_TOKENS_MAX: usize = 65_536;
+const BUNDLE_TOKENS_MAX: usize = 70_000;
 /// Most tokens of one policy. Parsing takes up to 2.5 KB for each, until the next policy is parsed.
 const POLICY_TOKENS_MAX: usize = 16_384;
 /// Most operators and brackets of one policy. Each can add a level to its syntax tree.
@@ -40,7 +40,7 @@ pub fn check(text: &str, statements: &[Range<usize>]) -> Result<(), PolicyError>
 /// Size of the part of a policy that has been read.
 #[derive(Default)]
 struct PolicySize {
-    /// Tokens, with those twice that Cedar duplicates.
+    /// Tokens, weighted by the memory that they take.
     tokens: usize,
     operators: usize,
     follows_like: bool,
@@ -70,6 +70,8 @@ impl PolicySize {
         self.follows_like = token == b"like";
         if matches!(token, b"||" | b"&&" | b"+" | b"-" | b"*" | b"!" | b"!=" | b"(" | b"[" | b"{" | b"if") {
             self.operators += 1;
+            // An operator is two objects in the JSON form of a policy.
+            self.tokens += usize::from(!matches!(token, b"(" | b"[" | b"{"));
         }
 
         match token {
@@ -104,7 +106,8 @@ impl PolicySize {
     /// The message and the advice for an exceeded limit. Earlier policies have `bundle_tokens`.
     fn exceeded(&self, bundle_tokens: usize) -> Option<(String, &'static str)> {
         const SPLIT: &str = "compare with a set, [\"a\", \"b\"].contains(…), or write several policies";
-        const TOKENS: &str = "each byte of a `like` pattern counts, and the left side of `is … in` counts twice";
+        const TOKENS: &str =
+            "each byte of a `like` pattern counts; operators and the left side of `is … in` count twice";
         if self.outer.len() > NESTING_MAX {
             Some((format!("a policy nests at most {NESTING_MAX} brackets"), SPLIT))
         } else if self.operators > OPERATORS_MAX {
@@ -145,7 +148,7 @@ mod tests {
             (rule(&nested("(", "context", ".a.a.a)", 20)), "at most 32 attributes"),
             (rule(&nested("(", "principal", " is Agent in principal)", 30)), "a policy has at most 16384 tokens"),
             (rule(&format!("context.args.a like \"{}\"", "a".repeat(20_000))), "a policy has at most 16384 tokens"),
-            (set(8_000).repeat(5), "a bundle has at most 65536 tokens"),
+            (set(8_000).repeat(5), "a bundle has at most 70000 tokens"),
         ] {
             let problem = Bundle::parse(&text).expect_err(limit);
             assert!(problem.message.contains(limit), "{limit}: {problem}");
