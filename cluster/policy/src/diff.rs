@@ -80,8 +80,11 @@ pub fn diff(old: &str, new: &str) -> Result<BundleDiff, DiffError> {
 }
 
 fn by_id(text: &str) -> Result<BTreeMap<String, Statement>, Vec<PolicyError>> {
-    let (statements, _) = read::read(text, read::Checks::All)?;
-    Ok(statements.into_iter().map(|statement| (statement.rule.id.to_string(), statement)).collect())
+    let mut statements = BTreeMap::new();
+    read::read(text, read::Checks::Types, |statement| {
+        statements.insert(statement.rule.id.to_string(), statement);
+    })?;
+    Ok(statements)
 }
 
 pub(super) fn view(statement: &Statement, text: &str) -> RuleView {

@@ -28,12 +28,17 @@ pub struct Explained {
 /// # Errors
 /// The problems of a text that does not parse. Its types are not checked again.
 pub fn explain(text: &str, rules: &[[u8; 8]], input: &PolicyInput<'_>) -> Result<Vec<Explained>, Vec<PolicyError>> {
-    let (statements, names) = read::read(text, read::Checks::Syntax)?;
+    let mut asked = Vec::new();
+    let names = read::read(text, read::Checks::Syntax, |statement| {
+        if rules.contains(&statement.rule.hash()) {
+            asked.push(statement);
+        }
+    })?;
+
     let facts = Facts::of(input, &names, Reads::EVERYTHING);
     let (request, _) = Vocabulary::new().request(&facts, &names, Reads::EVERYTHING);
     let context = request.context().expect("a request has a context");
-    let asked = statements.iter().filter(|statement| rules.contains(&statement.rule.hash()));
-    let explained = asked.map(|statement| {
+    let explained = asked.iter().map(|statement| {
         let mut paths = BTreeSet::new();
         paths_in(&statement.json["conditions"], &mut paths);
         let value = |path: Vec<&str>| (shown(&path), value_at(context, &path).map(|value| value.to_string()));

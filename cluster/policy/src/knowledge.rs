@@ -40,7 +40,7 @@ pub(super) struct OwnKnowledge {
 }
 
 impl OwnKnowledge {
-    /// Reads the entries in a bundle's text, and with [`Checks::All`] runs their examples.
+    /// Reads the entries in a bundle's text, and from [`Checks::Types`] on runs their examples.
     pub fn of(text: &str, checks: Checks) -> Result<Self, Vec<PolicyError>> {
         let toml = blanked(text);
         let Some(first) = toml.find(|letter: char| !letter.is_whitespace()) else { return Ok(Self::default()) };

@@ -56,7 +56,7 @@ pub(crate) mod tests;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use cedar_policy::{AuthorizationError, Authorizer, Effect, Entities, PolicyId, PolicySet, Request};
+use cedar_policy::{AuthorizationError, Authorizer, Effect, Entities, PolicyId, Request};
 use sha2::{Digest, Sha256};
 
 use nethical_analysis::detect::Detectors;
@@ -212,7 +212,7 @@ impl Bundle {
 
     /// Like [`Bundle::parse`], but returns all problems by line and column; at most 256.
     pub fn check(text: &str) -> Result<Self, Vec<PolicyError>> {
-        read::with_stack(|| Self::build(text, Checks::All))
+        read::with_stack(|| Self::build(text, Checks::Types))
     }
 
     /// Compiles a text that has passed [`Bundle::validate`] before. Skips the type checker and the
@@ -226,25 +226,39 @@ impl Bundle {
     }
 
     fn build(text: &str, checks: Checks) -> Result<Self, Vec<PolicyError>> {
-        let (statements, names) = read::read(text, checks)?;
-        let each = || statements.iter().map(|statement| &statement.policy);
-        let rules: Vec<RuleText> = statements.iter().map(|statement| statement.rule.clone()).collect();
+        let built_in_reads = BUILT_IN.iter().map(|(danger, ..)| Reads::danger(*danger)).fold(Reads::NOTHING, Reads::or);
+        let mut reads_by_kind = [built_in_reads; ActionKind::ALL.len()];
+        let mut reads_by_rule = Vec::new();
+        let mut rules = Vec::new();
+        let mut forbids = Vec::new();
+        let mut thresholds = Thresholds::new();
+        let mut slices = Slices::default();
+        let names = read::read(text, checks, |statement| {
+            let constraint = statement.policy.action_constraint();
+            for (kind, reads) in ActionKind::ALL.into_iter().zip(&mut reads_by_kind) {
+                if slice::applies(&constraint, kind) {
+                    *reads = reads.or(statement.reads);
+                }
+            }
+            reads_by_rule.push(statement.reads);
+            rules.push(statement.rule);
+            forbids.push(statement.policy.effect() == Effect::Forbid);
+            thresholds.add(&statement.json);
+            slices.add(statement.tool, statement.policy);
+        })?;
+
         Ok(Self {
             digest: digest_of(text),
             by_hash: rules.iter().enumerate().map(|(number, rule)| (rule.hash(), number)).collect(),
             rules,
-            forbids: each().map(|policy| policy.effect() == Effect::Forbid).collect(),
-            reads_by_rule: statements.iter().map(|statement| statement.reads).collect(),
+            forbids,
+            reads: reads_by_rule.iter().copied().fold(Reads::NOTHING, Reads::or),
+            reads_by_rule,
             default_deny: RuleText::default_deny(),
             built_in: RuleText::built_in(),
-            slices: Slices::new(each()),
-            reads: statements.iter().map(|statement| statement.reads).fold(Reads::NOTHING, Reads::or),
-            reads_by_kind: ActionKind::ALL.map(|kind| {
-                let applies = statements.iter().filter(|one| slice::applies(&one.policy.action_constraint(), kind));
-                let built_in = BUILT_IN.map(|(danger, ..)| Reads::danger(danger));
-                applies.map(|statement| statement.reads).chain(built_in).fold(Reads::NOTHING, Reads::or)
-            }),
-            thresholds: Thresholds::of(statements.iter().map(|statement| &statement.json)),
+            slices,
+            reads_by_kind,
+            thresholds,
             names,
             own: OwnKnowledge::of(text, checks)?,
             vocabulary: Vocabulary::new(),
@@ -255,9 +269,7 @@ impl Bundle {
     /// Like [`Bundle::check`], for a bundle that is new. If it has no other problems, it is also
     /// refused for parts of conditions that never hold, and if its evaluation can be too expensive.
     pub fn validate(text: &str) -> Result<Self, Vec<PolicyError>> {
-        let bundle = Self::check(text)?;
-        let mistakes = read::find_mistakes(text);
-        if mistakes.is_empty() { Ok(bundle) } else { Err(mistakes) }
+        read::with_stack(|| Self::build(text, Checks::All))
     }
 
     /// Like [`Bundle::validate`], for a tenant's bundle. Refuses knowledge before reading any of it:
@@ -293,7 +305,8 @@ impl Bundle {
         let has_no_permit = || {
             let (tool, of_server) = (canonical(&action.name), with_server(&action.name));
             let slices = self.slices.named(action.kind, [&tool, &of_server, &action.agent, &action.tenant]);
-            let permits = slices.flat_map(|slice| slice.permits.policies());
+            let permits =
+                slices.filter(|slice| slice.effect == Effect::Permit).flat_map(|slice| slice.policies.policies());
             permits.filter_map(|permit| number_of(permit.id())).all(is_steady)
         };
         decided_by.iter().filter_map(|rule| self.by_hash.get(rule)).any(blocks)
@@ -371,12 +384,12 @@ impl Bundle {
     fn compute(&self, facts: &Facts<'_>, reads: Reads, slices: &mut dyn Iterator<Item = &Slice>) -> PolicyResult {
         let (request, entities) = self.vocabulary.request(facts, &self.names, reads);
         let mut numbers = Vec::new();
+        let mut is_permitted = false;
         for slice in slices {
-            for set in [&slice.permits, &slice.forbids] {
-                numbers.extend(self.matching(&request, set, &entities));
-            }
+            let matching = matching(&request, slice, &entities);
+            is_permitted |= slice.effect == Effect::Permit && !matching.is_empty();
+            numbers.extend(matching);
         }
-        let is_permitted = numbers.iter().any(|number| !self.forbids[*number]);
 
         for (offset, (danger, _)) in self.built_in.iter().enumerate() {
             if facts.dangers.iter().any(|(found, _)| found == danger) {
@@ -395,20 +408,15 @@ impl Bundle {
         let result = compose(self.matched(&matches));
         PolicyResult { matches, ..result }
     }
+}
 
-    /// Returns the matching policies of a set, which has only permits or only forbids. Includes
-    /// forbids with an evaluation error.
-    fn matching(&self, request: &Request, set: &PolicySet, entities: &Entities) -> Vec<usize> {
-        if set.is_empty() {
-            return Vec::new();
-        }
-        let response = Authorizer::new().is_authorized(request, set, entities);
-        let broken = response.diagnostics().errors().map(|error| match error {
-            AuthorizationError::PolicyEvaluationError(error) => error.policy_id(),
-        });
-        let broken = broken.filter_map(number_of).filter(|number| self.forbids[*number]);
-        response.diagnostics().reason().filter_map(number_of).chain(broken).collect()
-    }
+/// Returns the numbers of the matching policies of a slice. Includes forbids with an evaluation error.
+fn matching(request: &Request, slice: &Slice, entities: &Entities) -> Vec<usize> {
+    let response = Authorizer::new().is_authorized(request, &slice.policies, entities);
+    let broken = response.diagnostics().errors().filter(|_| slice.effect == Effect::Forbid).map(|error| match error {
+        AuthorizationError::PolicyEvaluationError(error) => error.policy_id(),
+    });
+    response.diagnostics().reason().chain(broken).filter_map(number_of).collect()
 }
 
 /// Position in the text of the policy that Cedar calls `policy<n>`.

@@ -39,7 +39,7 @@ fn large_bundle() -> String {
 fn twenty_of_a_thousand_rules_are_asked_and_results_are_cached() {
     let bundle = Bundle::parse(&large_bundle()).expect("the large bundle parses");
     let base = PolicyInput { resource_type: "order", resource_id: "a/b/c", ..super::tests::called("tool7", 0) };
-    let asked = |slice: &Slice| slice.permits.num_of_policies() + slice.forbids.num_of_policies();
+    let asked = |slice: &Slice| slice.policies.num_of_policies();
     let in_slice: usize = bundle.slices.of(&facts(&bundle, &base)).map(asked).sum();
     assert!(bundle.policy_count() >= 1_000 && in_slice <= 20, "{in_slice} of {}", bundle.policy_count());
     for call in 0..100 {

@@ -1,6 +1,7 @@
 //! Property tests of bundles: slicing, blanking and caching never change a result, and no text
 //! causes a panic.
 
+use cedar_policy::{Policy, PolicySet};
 use proptest::prelude::*;
 
 use nethical_analysis::{Effects, Footprint, Value, names};
@@ -87,6 +88,22 @@ fn bundles() -> impl Strategy<Value = String> {
         }
         text
     })
+}
+
+/// All permits and all forbids of a bundle, with their tools in their heads.
+fn unsliced(text: &str) -> [Slice; 2] {
+    let empty = |effect| Slice { effect, kinds: [true; ActionKind::ALL.len()], policies: PolicySet::new() };
+    let mut whole = [Effect::Permit, Effect::Forbid].map(empty);
+    let add = |statement: read::Statement| {
+        let mut json = statement.policy.to_json().expect("a policy has a JSON form");
+        if let Some(tool) = statement.tool {
+            json["resource"] = serde_json::json!({ "op": "in", "entity": { "type": "Tool", "id": tool } });
+        }
+        let policy = Policy::from_json(Some(statement.policy.id().clone()), json).expect("it is a policy");
+        whole[usize::from(policy.effect() == Effect::Forbid)].policies.add(policy).expect("its id is unique");
+    };
+    read::read(text, Checks::Syntax, add).expect("it was read before");
+    whole
 }
 
 /// The facts of one input, with owned data.
@@ -190,13 +207,11 @@ proptest! {
     #[test]
     fn slicing_blanking_and_memory_change_no_result(text in bundles(), all in proptest::collection::vec(cases(), 1..24)) {
         let bundle = bundle(&text);
-        let mut whole = Slice::default();
-        let (statements, _) = read::read(&text, read::Checks::All).expect("it was read before");
-        statements.into_iter().for_each(|statement| whole.add(statement.policy));
+        let whole = unsliced(&text);
         for case in all.iter().chain(&all) {
             let input = case.input();
             let facts = Facts::of(&input, &bundle.names, Reads::EVERYTHING);
-            let naive = bundle.compute(&facts, Reads::EVERYTHING, &mut std::iter::once(&whole));
+            let naive = bundle.compute(&facts, Reads::EVERYTHING, &mut whole.iter());
             prop_assert_eq!(bundle.evaluate(&input), naive, "{}\n{:?}", text, input);
         }
     }

@@ -28,7 +28,7 @@ use super::error::{PROBLEMS_MAX, PolicyError};
 use super::facts::Names;
 use super::reads::Reads;
 use super::rule::RuleText;
-use prepare::prepared;
+use prepare::{prepared, tool_in_head};
 
 pub use prepare::PRESENT;
 pub use text::statements;
@@ -43,19 +43,23 @@ pub(super) fn with_stack<T>(work: impl FnOnce() -> T) -> T {
     stacker::maybe_grow(STACK_BYTES / 2, STACK_BYTES, work)
 }
 
-/// How much of a text is checked while it is read.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// How much of a text is checked while it is read. Each level includes the one before.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Checks {
-    /// Also types, values and the examples of knowledge.
-    All,
     /// Only limits, syntax and annotations, for a text that has passed all checks before.
     Syntax,
+    /// Also types, values and the examples of knowledge.
+    Types,
+    /// Also conditions that never hold and the cost of evaluation, for a bundle that is new.
+    All,
 }
 
 /// A policy with its rule and position.
 pub(super) struct Statement {
     /// The policy as it is evaluated.
     pub policy: Policy,
+    /// The tool that the head names. `policy` must be evaluated only for calls of it.
+    pub tool: Option<String>,
     /// JSON form of the policy as written.
     pub json: Json,
     /// Facts that it reads.
@@ -81,9 +85,10 @@ impl Parsed {
 
     /// Prepares the policy for evaluation.
     fn ready(self, text: &str, rule: RuleText) -> Result<Statement, PolicyError> {
-        let policy = prepared(&self.policy, &self.json).map_err(|error| self.problem(text, "", error.to_string()))?;
         let reads = Reads::of(&self.policy, &self.json);
-        Ok(Statement { policy, json: self.json, reads, rule, range: self.range })
+        let policy = prepared(self.policy, &self.json)
+            .map_err(|error| PolicyError::at(text, self.range.start, error.to_string()).of_rule(&rule.id))?;
+        Ok(Statement { policy, tool: tool_in_head(&self.json), json: self.json, reads, rule, range: self.range })
     }
 
     /// Builds a problem at the first place in the policy that has this code, or at its start.
@@ -98,28 +103,16 @@ impl Parsed {
     }
 }
 
-/// Returns the policies in order, and the names that they read. An invalid bundle gives its
-/// problems in order of position: from one to [`PROBLEMS_MAX`].
-pub(super) fn read(text: &str, checks: Checks) -> Result<(Vec<Statement>, Names), Vec<PolicyError>> {
-    with_stack(|| read_deep(text, checks))
+/// Passes the policies to `each` in order, and returns the names that they read. A JSON form takes
+/// several times the memory of its policy, so callers should keep only those that they need.
+///
+/// # Errors
+/// The problems of an invalid bundle in order of position: from one to [`PROBLEMS_MAX`].
+pub(super) fn read(text: &str, checks: Checks, mut each: impl FnMut(Statement)) -> Result<Names, Vec<PolicyError>> {
+    with_stack(|| read_deep(text, checks, &mut each))
 }
 
-/// Returns the mistakes for which a new bundle is refused although it parses, in order of position;
-/// at most 256. Call it only for a text that parses, because parsing checks the bounds.
-pub fn find_mistakes(text: &str) -> Vec<PolicyError> {
-    with_stack(|| {
-        let (parsed, mut problems) = parse(text, text::statements(text));
-        let (names, _) = names::find(text, &parsed, &mut problems);
-        problems.extend(mistakes::find(text, &parsed, &names));
-        problems.extend(cost::check(text, &parsed, &names));
-        sort(&mut problems);
-        problems.dedup();
-        problems.truncate(PROBLEMS_MAX);
-        problems
-    })
-}
-
-fn read_deep(text: &str, checks: Checks) -> Result<(Vec<Statement>, Names), Vec<PolicyError>> {
+fn read_deep(text: &str, checks: Checks, each: &mut dyn FnMut(Statement)) -> Result<Names, Vec<PolicyError>> {
     if text.len() > POLICY_BYTES_MAX {
         let message = format!("the bundle has {} bytes; at most {POLICY_BYTES_MAX} are accepted", text.len());
         return Err(vec![PolicyError::at(text, 0, message)]);
@@ -133,7 +126,7 @@ fn read_deep(text: &str, checks: Checks) -> Result<(Vec<Statement>, Names), Vec<
     let (parsed, mut problems) = parse(text, ranges);
     let rules = rules_of(text, &parsed, &mut problems);
     let (names, clashes) = names::find(text, &parsed, &mut problems);
-    if checks == Checks::All {
+    if checks >= Checks::Types {
         let refused = validate(text, &parsed, &names);
         problems.extend(refused.into_iter().map(|problem| names::explained(problem, &parsed, &clashes)));
         problems.extend(parsed.iter().flat_map(|parsed| names::find_typos(text, parsed)));
@@ -141,13 +134,21 @@ fn read_deep(text: &str, checks: Checks) -> Result<(Vec<Statement>, Names), Vec<
         let given = names.given.under("args");
         problems.extend(parsed.iter().flat_map(|parsed| tools::check(text, parsed, &names.tools, given)));
     }
+    if checks == Checks::All && problems.is_empty() {
+        problems.extend(mistakes::find(text, &parsed, &names));
+        problems.extend(cost::check(text, &parsed, &names));
+    }
     if !problems.is_empty() {
         sort(&mut problems);
+        problems.dedup();
         problems.truncate(PROBLEMS_MAX);
         return Err(problems);
     }
-    let statements = parsed.into_iter().zip(rules).map(|(parsed, rule)| parsed.ready(text, rule));
-    Ok((statements.collect::<Result<_, _>>().map_err(|problem| vec![problem])?, names))
+
+    for (parsed, rule) in parsed.into_iter().zip(rules) {
+        each(parsed.ready(text, rule).map_err(|problem| vec![problem])?);
+    }
+    Ok(names)
 }
 
 /// Sorts problems by position. At the same position, those with advice come first.

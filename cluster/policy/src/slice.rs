@@ -1,76 +1,54 @@
-//! Index of policies by kind of action and by the tool, agent or tenant in their heads.
+//! Index of policies by the tool, agent or tenant in their heads, and by kind of action.
 //!
-//! For each kind of action, a policy is in one slice: under the tool in its head, otherwise under
-//! the agent, otherwise under the tenant, otherwise under all. An action reads at most five slices.
-//! Permits and forbids are separate, because Cedar reports only the policies that determine its
-//! answer, so in a mixed set only one of the two kinds.
+//! A policy is stored once: under the tool in its head, otherwise under the agent, otherwise under
+//! the tenant, otherwise under all. There it shares a slice with the policies that have the same
+//! effect and apply to the same kinds of action. Permits and forbids are separate, because Cedar
+//! reports only the policies that determine its answer, so in a mixed set only one of the two.
 
 use std::collections::BTreeMap;
 
-use cedar_policy::{ActionConstraint, Effect, EntityUid, Policy, PolicySet, PrincipalConstraint, ResourceConstraint};
+use cedar_policy::{ActionConstraint, Effect, EntityUid, Policy, PolicySet, PrincipalConstraint};
 use nethical_protocol::action::ActionKind;
 
 use super::facts::Facts;
 
 /// Policies that are always evaluated together.
-#[derive(Debug, Default)]
-pub(super) struct Slice {
-    pub permits: PolicySet,
-    pub forbids: PolicySet,
-}
-
-impl Slice {
-    pub(super) fn add(&mut self, policy: Policy) {
-        let set = if policy.effect() == Effect::Permit { &mut self.permits } else { &mut self.forbids };
-        set.add(policy).expect("ids within a bundle are unique, and a policy is added to a slice once");
-    }
-}
-
-#[derive(Debug, Default)]
-struct KindSlices {
-    all: Slice,
-    tools: BTreeMap<String, Slice>,
-    agents: BTreeMap<String, Slice>,
-    tenants: BTreeMap<String, Slice>,
-}
-
-/// All slices of a bundle, by kind of action.
 #[derive(Debug)]
+pub(super) struct Slice {
+    pub effect: Effect,
+    /// Whether the policies apply, for each kind of action.
+    pub kinds: [bool; ActionKind::ALL.len()],
+    pub policies: PolicySet,
+}
+
+/// All slices of a bundle.
+#[derive(Debug, Default)]
 pub(super) struct Slices {
-    kinds: Vec<KindSlices>,
+    all: Vec<Slice>,
+    tools: BTreeMap<String, Vec<Slice>>,
+    agents: BTreeMap<String, Vec<Slice>>,
+    tenants: BTreeMap<String, Vec<Slice>>,
 }
 
 impl Slices {
-    pub(super) fn new<'a>(policies: impl Iterator<Item = &'a Policy>) -> Self {
-        let mut slices = Self { kinds: ActionKind::ALL.iter().map(|_| KindSlices::default()).collect() };
-        for policy in policies {
-            let tool = tool_of(policy);
-            let policy = if tool.is_some() { without_resource(policy) } else { policy.clone() };
-            for (kind, place) in ActionKind::ALL.iter().zip(&mut slices.kinds) {
-                if applies(&policy.action_constraint(), *kind) {
-                    place.at(tool.clone(), &policy).add(policy.clone());
-                }
-            }
-        }
-        slices
+    /// Adds a prepared policy. If its head named a tool, it is evaluated only for calls of `tool`.
+    pub(super) fn add(&mut self, tool: Option<String>, policy: Policy) {
+        let effect = policy.effect();
+        let constraint = policy.action_constraint();
+        let kinds = ActionKind::ALL.map(|kind| applies(&constraint, kind));
+
+        let slices = self.under(tool, &policy);
+        let position = slices.iter().position(|slice| slice.effect == effect && slice.kinds == kinds);
+        let position = position.unwrap_or_else(|| {
+            // A slice is large, and most tools and agents have only one.
+            slices.reserve_exact(1);
+            slices.push(Slice { effect, kinds, policies: PolicySet::new() });
+            slices.len() - 1
+        });
+        slices[position].policies.add(policy).expect("ids within a bundle are unique");
     }
 
-    /// The slices that may contain policies for an action.
-    pub(super) fn of<'a>(&'a self, facts: &Facts<'_>) -> impl Iterator<Item = &'a Slice> + use<'a> {
-        self.named(facts.kind, [facts.tool, &facts.tool_of_server, facts.agent, facts.tenant])
-    }
-
-    /// The same by the two names of a tool, its agent and its tenant.
-    pub(super) fn named<'a>(&'a self, kind: ActionKind, names: [&str; 4]) -> impl Iterator<Item = &'a Slice> + use<'a> {
-        let (kind, [tool, of_server, agent, tenant]) = (&self.kinds[kind as usize], names);
-        let of_server = (of_server != tool).then(|| kind.tools.get(of_server)).flatten();
-        let named = [kind.tools.get(tool), of_server, kind.agents.get(agent), kind.tenants.get(tenant)];
-        std::iter::once(&kind.all).chain(named.into_iter().flatten())
-    }
-}
-
-impl KindSlices {
-    fn at(&mut self, tool: Option<String>, policy: &Policy) -> &mut Slice {
+    fn under(&mut self, tool: Option<String>, policy: &Policy) -> &mut Vec<Slice> {
         if let Some(tool) = tool {
             return self.tools.entry(tool).or_default();
         }
@@ -82,24 +60,20 @@ impl KindSlices {
             _ => &mut self.all,
         }
     }
-}
 
-/// The tool in a policy's head. Prepared policies have `resource in Tool::"…"` for it.
-fn tool_of(policy: &Policy) -> Option<String> {
-    match policy.resource_constraint() {
-        ResourceConstraint::In(tool) if is_type(&tool, "Tool") => Some(name_of(&tool)),
-        _ => None,
+    /// The slices that may contain policies for an action.
+    pub(super) fn of<'a>(&'a self, facts: &Facts<'_>) -> impl Iterator<Item = &'a Slice> + use<'a> {
+        self.named(facts.kind, [facts.tool, &facts.tool_of_server, facts.agent, facts.tenant])
     }
-}
 
-/// The policy for every resource. In the slice of its tool, it need not ask for the tool again.
-fn without_resource(policy: &Policy) -> Policy {
-    let json = policy.to_json().map(|mut json| {
-        json["resource"] = serde_json::json!({ "op": "All" });
-        json
-    });
-    let bare = json.ok().and_then(|json| Policy::from_json(Some(policy.id().clone()), json).ok());
-    bare.unwrap_or_else(|| policy.clone())
+    /// The same by the two names of a tool, its agent and its tenant.
+    pub(super) fn named<'a>(&'a self, kind: ActionKind, names: [&str; 4]) -> impl Iterator<Item = &'a Slice> + use<'a> {
+        let [tool, of_server, agent, tenant] = names;
+        let of_server = (of_server != tool).then(|| self.tools.get(of_server)).flatten();
+        let named =
+            [Some(&self.all), self.tools.get(tool), of_server, self.agents.get(agent), self.tenants.get(tenant)];
+        named.into_iter().flatten().flatten().filter(move |slice| slice.kinds[kind as usize])
+    }
 }
 
 /// True if a policy with this constraint applies to actions of this kind.

@@ -30,11 +30,14 @@ pub(super) struct Thresholds {
 }
 
 impl Thresholds {
-    /// Finds the thresholds of policies in their JSON form.
-    pub(super) fn of<'a>(policies: impl Iterator<Item = &'a Value>) -> Self {
-        let mut found = Self { steps: Default::default(), exact: Reads::NOTHING };
-        policies.for_each(|policy| found.search(&policy["conditions"]));
-        found
+    /// The thresholds of a bundle without policies.
+    pub(super) fn new() -> Self {
+        Self { steps: Default::default(), exact: Reads::NOTHING }
+    }
+
+    /// Adds the thresholds of a policy in its JSON form.
+    pub(super) fn add(&mut self, policy: &Value) {
+        self.search(&policy["conditions"]);
     }
 
     fn search(&mut self, expression: &Value) {

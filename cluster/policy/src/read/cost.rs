@@ -8,11 +8,11 @@ use std::collections::BTreeMap;
 
 use serde_json::Value as Json;
 
-use nethical_analysis::names::with_server;
 use nethical_protocol::fields::letters;
 use nethical_protocol::limits::{ACTION_BYTES_MAX, NAME_BYTES_MAX, RESOURCE_BYTES_MAX};
 
 use super::Parsed;
+use super::prepare::tool_in_head;
 use crate::error::PolicyError;
 use crate::facts::Names;
 use crate::facts::given::AttributeShape;
@@ -45,9 +45,8 @@ fn check_steps(text: &str, parsed: &[Parsed]) -> Option<PolicyError> {
     let mut for_one_tool = 0;
     for policy in parsed {
         let steps: u64 = children(&policy.json["conditions"]).map(|condition| estimate(&condition["body"]).steps).sum();
-        let entity = &policy.json["resource"]["entity"];
-        if let Some(tool) = entity["id"].as_str().filter(|_| entity["type"] == "Tool") {
-            let of_tool = by_tool.entry(with_server(tool)).or_default();
+        if let Some(tool) = tool_in_head(&policy.json) {
+            let of_tool = by_tool.entry(tool).or_default();
             *of_tool += steps;
             for_one_tool = u64::max(for_one_tool, *of_tool);
         } else {

@@ -109,6 +109,7 @@ fn what_cannot_be_read_makes_a_forbid_match_and_a_permit_not() {
         ("context.args.amount > 500", r#"{"amount": [1, 2]}"#),
         ("context.args.amount > 500", "no json"),
         ("context.args has amount && context.args.amount > 500", r#"{"amount": "abc"}"#),
+        ("context has args.amount && context.args.amount > 500", r#"{"amount": "abc"}"#),
         (r#"context.args.to == "a""#, r#"{"to": {"name": "a"}}"#),
         (r#"context.args has to && context.args.to == "a""#, r#"{"to": ["a", "b"]}"#),
         ("context.args.force", r#"{"force": "perhaps"}"#),
