@@ -215,8 +215,8 @@ impl Bundle {
         read::with_stack(|| Self::build(text, Checks::Types))
     }
 
-    /// Compiles a text that has passed [`Bundle::validate`] before. Skips the type checker and the
-    /// examples of knowledge, whose cost the limits on size do not bound.
+    /// Compiles a text that has passed [`Bundle::validate`] before. Skips the limits on size, the type
+    /// checker and the examples of knowledge, so it must not be given untrusted text.
     ///
     /// # Errors
     /// The first problem of a text that does not parse.

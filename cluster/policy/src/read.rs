@@ -46,9 +46,9 @@ pub(super) fn with_stack<T>(work: impl FnOnce() -> T) -> T {
 /// How much of a text is checked while it is read. Each level includes the one before.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Checks {
-    /// Only limits, syntax and annotations, for a text that has passed all checks before.
+    /// Only syntax and annotations, for a text that has passed all checks before.
     Syntax,
-    /// Also types, values and the examples of knowledge.
+    /// Also sizes, types, values and the examples of knowledge.
     Types,
     /// Also conditions that never hold and the cost of evaluation, for a bundle that is new.
     All,
@@ -122,7 +122,10 @@ fn read_deep(text: &str, checks: Checks, each: &mut dyn FnMut(Statement)) -> Res
         let message = format!("a bundle holds 1 to {POLICIES_MAX} policies, this one {}", ranges.len());
         return Err(vec![PolicyError::at(text, 0, message)]);
     }
-    size::check(text, &ranges).map_err(|problem| vec![problem])?;
+    // A bundle that a release with other limits has committed must still load.
+    if checks > Checks::Syntax {
+        size::check(text, &ranges).map_err(|problem| vec![problem])?;
+    }
     let (parsed, mut problems) = parse(text, ranges);
     let rules = rules_of(text, &parsed, &mut problems);
     let (names, clashes) = names::find(text, &parsed, &mut problems);

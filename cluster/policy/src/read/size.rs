@@ -156,6 +156,13 @@ mod tests {
     }
 
     #[test]
+    fn a_committed_bundle_compiles_although_it_exceeds_a_limit() {
+        let text = rule(&format!("context.session like \"{}\"", "a".repeat(20_000)));
+        assert!(Bundle::validate(&text).is_err());
+        assert_eq!(Bundle::compile(&text).err(), None);
+    }
+
+    #[test]
     fn the_deepest_policies_fit_the_stack() {
         for condition in [
             nested("(", "context.automated", ")", 30),
