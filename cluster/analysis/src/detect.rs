@@ -263,7 +263,10 @@ impl Findings {
     /// policy forbids may then be missing.
     pub fn check_steps(&self, found: &mut Footprint) {
         if let Some(steps) = self.exceeded_steps {
-            found.too_complex(format_args!("exceeds the limit of {steps} steps for the patterns of the policy bundle"));
+            let advice = "give its slow patterns `keywords`";
+            found.too_complex(format_args!(
+                "exceeds the limit of {steps} steps for the patterns of the policy bundle; {advice}"
+            ));
         }
     }
 

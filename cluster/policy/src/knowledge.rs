@@ -283,7 +283,7 @@ mod tests {
 
     #[test]
     fn an_action_that_exhausts_the_steps_of_own_patterns_is_blocked() {
-        let bundle = Bundle::parse(&OWN.replace("'VAULT-", "'[yz]*z[yz]{600}!|VAULT-")).expect("a bundle");
+        let bundle = Bundle::parse(&OWN.replace("'VAULT-", r"'[yz]*z[yz]{600}\b\B|VAULT-")).expect("a bundle");
         let action = call("note", json!({ "text": "z".repeat(2_000) }).to_string());
 
         let evaluated = evaluate_action(&DETECTORS, &bundle, &action, AgentFacts::default(), &[]);

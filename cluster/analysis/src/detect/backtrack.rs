@@ -8,7 +8,7 @@
 
 use std::ops::Range;
 
-use regex_automata::nfa::thompson::{NFA, State};
+use regex_automata::nfa::thompson::{NFA, State, Transition};
 use regex_automata::util::look::LookSet;
 use regex_automata::util::primitives::StateID;
 use regex_automata::util::syntax;
@@ -93,6 +93,38 @@ fn first_bytes(nfa: &NFA) -> [bool; 256] {
     first
 }
 
+/// Returns false if every match needs a byte that the text lacks, such as the `@` of `\w{1,64}@acme` in
+/// base64. Counted repetitions would otherwise take hundreds of steps for each byte of such a text.
+fn may_match(nfa: &NFA, text: &[u8], steps: &Fuel) -> bool {
+    // `present[b]` is the number of different bytes below `b` in the text.
+    let mut present = [0_u16; 257];
+    text.iter().for_each(|byte| present[usize::from(*byte) + 1] = 1);
+    (1..present.len()).for_each(|byte| present[byte] += present[byte - 1]);
+    let occurs = |range: &&Transition| present[usize::from(range.end) + 1] > present[usize::from(range.start)];
+    steps.pay((text.len() + present.len() + nfa.states().len()) / SKIPPED_BYTES_PER_STEP);
+
+    let mut seen = vec![false; nfa.states().len()];
+    let mut pending = vec![nfa.start_anchored()];
+    while let Some(id) = pending.pop().filter(|_| steps.pay(1)) {
+        if std::mem::replace(&mut seen[id.as_usize()], true) {
+            continue;
+        }
+        match nfa.state(id) {
+            State::Match { .. } | State::Dense(_) => return true,
+            State::Fail => {}
+            State::Look { next, .. } | State::Capture { next, .. } => pending.push(*next),
+            State::Union { alternates } => pending.extend_from_slice(alternates),
+            State::BinaryUnion { alt1, alt2 } => pending.extend([*alt1, *alt2]),
+            State::ByteRange { trans } => pending.extend(Some(trans).filter(occurs).map(|range| range.next)),
+            State::Sparse(sparse) => {
+                steps.pay(sparse.transitions.len() / 6);
+                pending.extend(sparse.transitions.iter().filter(occurs).map(|range| range.next));
+            }
+        }
+    }
+    false
+}
+
 /// Returns the next state, if `state` consumes the byte.
 fn transition(state: &State, byte: u8) -> Option<StateID> {
     match state {
@@ -133,6 +165,9 @@ impl Iterator for Matches<'_> {
     fn next(&mut self) -> Option<Match> {
         loop {
             let start = self.next_start()?;
+            if self.visited.is_empty() && !may_match(&self.regex.nfa, self.text, self.steps) {
+                return None;
+            }
             let Some(end) = self.match_at(start) else { continue };
 
             let group =

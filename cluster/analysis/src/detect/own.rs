@@ -207,8 +207,8 @@ mod tests {
         let nested: String = (1..=100).map(|length| "z".repeat(length) + " ").collect();
         let text = "z".repeat(2_000);
         for entries in [
-            pattern("[yz]*z[yz]{600}!", ""),
-            pattern("z+!", &nested),
+            pattern(r"[yz]*z[yz]{600}\b\B", ""),
+            pattern(r"z+\b\B", &nested),
             format!("[[name]]\nkind = 'secret'\nwords = '{nested}'"),
         ] {
             let detectors = detectors(&entries);
@@ -236,6 +236,14 @@ mod tests {
         let findings = detectors.scan("badge EMP-481516");
         assert!(findings.is_complete());
         assert_eq!(findings.spans().iter().filter(|span| span.detector == SSN).count(), 1);
+    }
+
+    #[test]
+    fn counted_repetitions_pass_over_encoded_data() {
+        let regexes = [r"[\w.+-]{1,64}@acme\.com", "(?i)[a-z0-9+/]{40,200}=acme"];
+        let detectors = detectors(&regexes.map(|regex| pattern(regex, "")).concat());
+        let hex: String = (0..20_000_u32).map(|number| format!("{:08x}", number.wrapping_mul(2_654_435_761))).collect();
+        assert_eq!(detectors.scan(&hex).exceeded_steps, None);
     }
 
     #[test]
