@@ -75,7 +75,7 @@ pub use explain::{Explained, explain};
 pub use facts::time::{LocalTime, is_zone};
 pub use facts::tools;
 pub use read::STACK_BYTES;
-pub use rule::{BUILT_IN, DEFAULT_DENY, RuleText, TENANT_PREFIX, rule_hash};
+pub use rule::{BUILT_IN, DEFAULT_DENY, RuleText, TENANT_PREFIX, TOO_COMPLEX, rule_hash};
 pub use tenant::Deciding;
 
 use compose::{TOO_MANY_REQUIREMENTS, compose};

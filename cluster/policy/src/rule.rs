@@ -23,11 +23,14 @@ pub const BUILT_IN: [(Danger, &str, Verdict, &str); 3] = [
     (Danger::ChangesAgent, "built-in-protect-settings", Verdict::Escalate, "these settings say what an agent may do"),
     (
         Danger::TooComplex,
-        "built-in-too-complex",
+        TOO_COMPLEX,
         Verdict::Block,
         "the action exceeds a limit of the analysis, or names more than 128 paths, hosts, programs or recipients; split it up",
     ),
 ];
+
+/// Id of the built-in rule that blocks an action whose analysis is incomplete.
+pub const TOO_COMPLEX: &str = "built-in-too-complex";
 
 const ID_BYTES_MAX: usize = 128;
 const REASON_BYTES_MAX: usize = 512;

@@ -14,6 +14,7 @@ use nethical_analysis::detect::{Detectors, SECRETS};
 use nethical_analysis::text::normalise::Form;
 use nethical_audit_store::body::AnalysisFactsV1;
 use nethical_ledger::command::EvaluationV1;
+use nethical_policy::{TOO_COMPLEX, rule_hash};
 use nethical_protocol::action::{Action, ActionKind};
 use nethical_protocol::control::Redaction;
 use nethical_protocol::decision::{Decision, Transform, TransformSpan};
@@ -50,7 +51,9 @@ impl Retention {
         let obliges = |id: &str| obligations.iter().any(|duty| &**duty == id);
         let is_observation = kind == ActionKind::Observation;
         let has_secret = evaluation.detections.iter().any(|found| found.detector == SECRETS);
-        let is_sensitive = is_observation || has_secret || obliges("redact-logs");
+        // The detectors may not have reached a secret.
+        let is_unscanned = evaluation.rules.contains(&rule_hash(TOO_COMPLEX));
+        let is_sensitive = is_observation || has_secret || is_unscanned || obliges("redact-logs");
         Self {
             redaction: if is_sensitive { floor.max(Redaction::Minimal) } else { floor },
             omits_content: is_observation && evaluation.verdict.0.is_allowed() && !obliges("log-full"),
@@ -88,8 +91,7 @@ pub fn stored(
     }
     let redactor = Redactor::new(detectors, policy, Mode::Mask);
     let cut = |text: &str, form| redactor.redact(text, form).0.into_owned();
-    let args_json = cut(&action.args_json, Form::Json);
-    let context_json = cut(&action.context_json, Form::Json);
+    // The short texts come first, because the long ones may use up the redactor's steps.
     let resource_id = cut(&action.resource_id, Form::Plain);
     let places = read.places.map(|places| places.iter().map(|place| cut(place, Form::Plain)).collect());
     let finding = |found: &Finding| Finding {
@@ -98,6 +100,8 @@ pub fn stored(
         ..*found
     };
     let findings = read.findings.iter().map(finding).collect();
+    let context_json = cut(&action.context_json, Form::Json);
+    let args_json = cut(&action.args_json, Form::Json);
     (Action { args_json, context_json, resource_id, ..action.clone() }, AnalysisFactsV1 { places, findings, ..read })
 }
 
@@ -194,6 +198,8 @@ mod tests {
         };
         assert_eq!(of(Redaction::None, &plain, &[]), Redaction::None);
         assert_eq!(of(Redaction::None, &secret, &[]), Redaction::Minimal);
+        let unscanned = EvaluationV1 { rules: vec![rule_hash(TOO_COMPLEX)], ..EvaluationV1::default() };
+        assert_eq!(of(Redaction::None, &unscanned, &[]), Redaction::Minimal);
         assert_eq!(of(Redaction::Standard, &secret, &[]), Redaction::Standard);
         assert_eq!(of(Redaction::None, &plain, &[Arc::from("redact-logs")]), Redaction::Minimal);
     }
