@@ -96,7 +96,8 @@ dangers! {
     /// Has a target that content from outside named, and the user did not. This says nothing about
     /// the agent's own conduct, so it has no weight.
     Steered = "steered", 0;
-    /// Exceeds a limit of the analysis, so it may have any of the other dangers.
+    /// Exceeds a limit of the analysis, so it may have any of the other dangers. It ranks with the
+    /// worst of them, but counts for an agent's risk like [`Danger::Unread`].
     TooComplex = "too_complex", BLOCKED;
 }
 

@@ -49,7 +49,7 @@ use crate::knowledge::Knowledge;
 use crate::text::bytes::ByteSet;
 use crate::text::encoded;
 use crate::text::normalise::{Form, Normalised, boundary_after, boundary_before};
-use crate::{Analysis, Environment, Footprint, Repeats};
+use crate::{Analysis, Danger, Environment, Footprint, Repeats};
 
 /// Version of the detectors. Raised whenever the same text may give other findings.
 pub const DETECTORS_VERSION: u16 = 8;
@@ -289,7 +289,10 @@ impl Findings {
     /// Adds the danger that the reading of the action found, and the encoding that hid it. They
     /// have no position: what an action does may follow from several of its texts.
     pub fn add_danger(&mut self, analysis: &Analysis<'_>) {
-        self.note(DANGEROUS, analysis.found.severity());
+        // A built-in rule blocks an action that is too complex. That is no sign of an attack, so it must not
+        // raise the agent's risk more than any other action that was not understood.
+        let weight = |danger: Danger| if danger == Danger::TooComplex { Danger::Unread } else { danger }.severity();
+        self.note(DANGEROUS, analysis.found.findings.iter().map(|found| weight(found.danger)).max().unwrap_or(0));
         if analysis.is_hidden {
             self.note(ENCODED, HIDDEN_SEVERITY);
         }

@@ -72,6 +72,16 @@ pub(super) fn bundle(text: &str) -> Bundle {
 }
 
 #[test]
+fn an_action_that_is_too_complex_is_blocked_and_does_not_terminate_its_agent() {
+    let command = serde_json::json!({ "command": format!("echo {}", "{a,b}".repeat(50)) });
+    let action = action(ActionKind::ToolCall, "bash", &command.to_string());
+    let agent = AgentFacts { tier: RiskTier::Elevated, ..AgentFacts::default() };
+    let evaluated = evaluate_action(&Detectors::new(), &bundle(default_bundle_text()), &action, agent, &[]);
+    assert_eq!(evaluated.evaluation.verdict.0, Verdict::Block);
+    assert_eq!(evaluated.evaluation.rules, [rule_hash(TOO_COMPLEX)]);
+}
+
+#[test]
 fn the_schema_is_sound() {
     let (schema, warnings) = Schema::from_cedarschema_str(SCHEMA).expect("the schema parses");
     assert_eq!(warnings.count(), 0);
