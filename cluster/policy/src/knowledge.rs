@@ -42,6 +42,13 @@ pub(super) struct OwnKnowledge {
 impl OwnKnowledge {
     /// Reads the entries in a bundle's text, and from [`Checks::Types`] on runs their examples.
     pub fn of(text: &str, checks: Checks) -> Result<Self, Vec<PolicyError>> {
+        if checks == Checks::All
+            && let Some(at) = mistyped_mark(text)
+        {
+            let problem = PolicyError::at(text, at, "this line would be ignored, because `//@` lacks its space");
+            return Err(vec![problem.with_help("begin each line of knowledge with `//@ `, or a comment with `// @`")]);
+        }
+
         let toml = blanked(text);
         let Some(first) = toml.find(|letter: char| !letter.is_whitespace()) else { return Ok(Self::default()) };
         let refuse = |at: usize, message: String| Err(vec![PolicyError::at(text, at, message)]);
@@ -198,6 +205,24 @@ pub(super) fn first_entry(text: &str) -> Option<usize> {
     blanked(text).find(|letter: char| !letter.is_whitespace())
 }
 
+/// Offset of the first line that looks like an entry, but is a comment because no space follows the mark.
+fn mistyped_mark(text: &str) -> Option<usize> {
+    let mut at = 0;
+    for line in text.split_inclusive('\n') {
+        if line.trim_start().strip_prefix(MARK).is_some_and(|entry| entry.starts_with('[') || is_unspaced_pair(entry)) {
+            return Some(at);
+        }
+        at += line.len();
+    }
+    None
+}
+
+/// True for `key = value`, but not for the `id("x")` of a rule that is commented out.
+fn is_unspaced_pair(entry: &str) -> bool {
+    let key = entry.split_once('=').map_or("", |(key, _)| key.trim_end());
+    !key.is_empty() && key.chars().all(|letter| letter == '_' || letter.is_ascii_alphabetic())
+}
+
 /// The text with spaces in place of all but the entries, so that positions stay the same.
 fn blanked(text: &str) -> String {
     let mut toml = String::with_capacity(text.len());
@@ -290,6 +315,15 @@ mod tests {
         let findings = &evaluated.analysis.found.findings;
         assert_eq!(evaluated.evaluation.verdict.0, Verdict::Block);
         assert!(findings.iter().any(|finding| finding.why.contains("steps for the patterns")), "{findings:?}");
+    }
+
+    #[test]
+    fn an_entry_without_the_space_after_its_mark_is_refused() {
+        for text in [OWN.replace("//@ ", "//@"), OWN.replace("//@ with", "//@with")] {
+            let problems = Bundle::validate(&text).expect_err("it would be ignored");
+            assert!(problems[0].message.contains("lacks its space"), "{problems:?}");
+        }
+        assert!(Bundle::validate(&format!("//@id(\"a=b\")\n{OWN}")).is_ok());
     }
 
     #[test]
