@@ -125,7 +125,10 @@ impl Validator<'_> {
                 let help = "use fewer or simpler rules and patterns".to_owned();
                 Ok(vec![PolicyError { line: 1, column: 1, rule: String::new(), message, help }])
             }
-            SandboxError::Timeout(_) => Err(Problem::new(Code::Overloaded, message).retry_after_ms(1_000)),
+            SandboxError::Timeout(_) => {
+                tracing::warn!("{message}");
+                Err(Problem::new(Code::Overloaded, message).retry_after_ms(1_000))
+            }
             SandboxError::Failed(_) => {
                 // The child's output may name files of the node, so only the log gets it.
                 tracing::error!("{message}");
