@@ -80,6 +80,8 @@ pub async fn run(args: DevCommandArgs, format: Format) -> anyhow::Result<()> {
 
 /// Runs a cluster until it is told to stop.
 async fn run_cluster(options: DevOptions, with_sample: bool, format: Format) -> anyhow::Result<()> {
+    // The warnings of the nodes go to their logs.
+    output::warn_if_unoptimised();
     options.refuse_second_cluster()?;
     let mut cluster = DevCluster::start(options).await?;
     cluster.announce();
@@ -138,10 +140,14 @@ async fn report(cluster: &DevCluster, format: Format) -> anyhow::Result<()> {
         [place.id.to_string(), place.member().ring_node().place(), place.url(), format!("quic://{}", place.quic), pid]
     });
     output::print_rows(&["NODE", "REGION", "HTTP", "QUIC", "PID"], rows, "")?;
+    let about_console = if crate::server::http::console::is_available() {
+        format!("Console: {console}\nThe link works once, within ten minutes. `nethical console` makes another.")
+    } else {
+        "This binary was built without the web console, which needs Node.js 20.19 or later.".to_owned()
+    };
     output::print_line(&format!(
         "\nready. CA for QUIC: {}\nLogs: {}/node-*/log\nTry: nethical status --endpoint {endpoint}\n\
-        Ctrl-C stops every node. `nethical dev add-node` adds one.\n\n\
-        Console: {console}\nThe link works once, within ten minutes. `nethical console` makes another.",
+        Ctrl-C stops every node. `nethical dev add-node` adds one.\n\n{about_console}",
         cluster.ca_path().display(),
         cluster.data().display()
     ))
