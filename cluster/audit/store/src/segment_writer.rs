@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use nethical_audit::segment::{NewRecord, SegmentWriter};
+use nethical_audit::segment::{NewRecord, SegmentWriter, record_fits};
 use nethical_audit::tree::TILE_LEAVES;
 use nethical_env;
 use nethical_env::{Clock, timeout};
@@ -106,8 +106,14 @@ impl AuditStore {
         (*self.wanted.lock()).max(self.fetched.load(Ordering::SeqCst)) > self.sealed.borrow().durable
     }
 
-    /// Appends pairs of leaf and body that were not applied here.
+    /// Appends pairs of leaf and body that were not applied here, but came from a peer or a backup.
+    /// Writes none if one of them has a size that no record can have.
     pub(super) async fn write_pairs(&self, pairs: &[(&[u8], &[u8])], clock: &dyn Clock) -> io::Result<()> {
+        if let Some((leaf, body)) = pairs.iter().find(|(leaf, body)| !record_fits(leaf, body)) {
+            let message = format!("invalid audit record: a leaf of {} bytes with a body of {}", leaf.len(), body.len());
+            return Err(io::Error::new(io::ErrorKind::InvalidData, message));
+        }
+
         let records: Vec<_> = pairs.iter().map(|(leaf, body)| NewRecord::of(leaf, body)).collect();
         self.write_records(&records, clock).await
     }

@@ -77,6 +77,14 @@ async fn leaves_that_a_snapshot_covers_count_only_once_they_are_synced() {
     assert_eq!((store.gap(), store.durable_gap()), (None, Some((0, 1))));
 }
 
+#[tokio::test]
+async fn a_backup_with_an_empty_leaf_is_refused() {
+    let seed = crate::backup::Seed { seals: Vec::new(), tail: vec![(Vec::new(), vec![2; 8])] };
+    let clock = nethical_env::clock::RealClock::new();
+    let restored = AuditStore::restore(Arc::new(MemoryDisk::new()), "test", LOG, &seed, &clock).await;
+    assert_eq!(restored.err().map(|error| error.kind()), Some(std::io::ErrorKind::InvalidData));
+}
+
 /// Creates a disk with three closed segments and an open one. Also returns their size and root.
 async fn furnished() -> (Arc<MemoryDisk>, (u64, Hash)) {
     let disk = Arc::new(MemoryDisk::new());
