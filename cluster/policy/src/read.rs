@@ -15,10 +15,11 @@ mod text;
 mod tools;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::error::Error;
 use std::ops::Range;
 
 use cedar_policy::ffi::DetailedError;
-use cedar_policy::{Policy, PolicyId, PolicySet, Schema, Template, ValidationMode, Validator};
+use cedar_policy::{Policy, PolicyId, PolicySet, Schema, Template, ValidationMode, Validator, pst};
 use serde_json::Value as Json;
 
 use nethical_protocol::limits::POLICY_BYTES_MAX;
@@ -72,21 +73,24 @@ pub(super) struct Statement {
 /// A policy without its annotations. Cedar's positions in it count from the start of `range`.
 struct Parsed {
     policy: Policy,
+    /// The public syntax tree, from which the other forms are derived.
+    tree: pst::Policy,
     json: Json,
     range: Range<usize>,
 }
 
 impl Parsed {
-    fn new(policy: Policy, range: Range<usize>) -> Self {
-        // A policy without a JSON form is refused when it is prepared.
-        let json = policy.to_json().unwrap_or_default();
-        Self { policy, json, range }
+    fn new(policy: Policy, range: Range<usize>) -> Result<Self, Box<dyn Error>> {
+        let tree = policy.to_pst()?;
+        // `policy.to_json()` would parse the text once more, and parsing takes most of the time.
+        let json = Policy::from_pst(tree.clone())?.to_json()?;
+        Ok(Self { policy, tree, json, range })
     }
 
     /// Prepares the policy for evaluation.
     fn ready(self, text: &str, rule: RuleText) -> Result<Statement, PolicyError> {
         let reads = Reads::of(&self.policy, &self.json);
-        let policy = prepared(self.policy, &self.json)
+        let policy = prepared(&self.policy, &self.tree, &self.json)
             .map_err(|error| PolicyError::at(text, self.range.start, error.to_string()).of_rule(&rule.id))?;
         Ok(Statement { policy, tool: tool_in_head(&self.json), json: self.json, reads, rule, range: self.range })
     }
@@ -167,7 +171,12 @@ fn parse(text: &str, ranges: Vec<Range<usize>>) -> (Vec<Parsed>, Vec<PolicyError
     for (number, range) in ranges.into_iter().enumerate() {
         let source = &text[range.clone()];
         match Policy::parse(Some(PolicyId::new(format!("policy{number}"))), source) {
-            Ok(policy) => parsed.push(Parsed::new(policy, range.clone())),
+            Ok(policy) => match Parsed::new(policy, range.clone()) {
+                Ok(policy) => parsed.push(policy),
+                Err(error) => {
+                    problems.push(PolicyError::at(text, range.start, error.to_string()).of_rule(text::id(source)));
+                }
+            },
             Err(_) if Template::parse(None, source).is_ok() => {
                 let at = range.start + text::slot(source).unwrap_or(0);
                 let error = PolicyError::at(text, at, "templates (?principal, ?resource) are not supported");

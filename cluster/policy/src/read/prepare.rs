@@ -35,10 +35,9 @@ pub fn tool_in_head(json: &Json) -> Option<String> {
     entity["id"].as_str().filter(|_| entity["type"] == "Tool").map(names::with_server)
 }
 
-/// Returns the policy as it is evaluated. `json` is its JSON form.
-pub fn prepared(policy: Policy, json: &Json) -> Result<Policy, PstConstructionError> {
-    let excludes_observations = forbids_calls(&policy, json);
-    let mut template = policy.try_into_pst()?.body().clone();
+/// Returns the policy as it is evaluated. `tree` and `json` are its other forms.
+pub fn prepared(policy: &Policy, tree: &pst::Policy, json: &Json) -> Result<Policy, PstConstructionError> {
+    let mut template = tree.body().clone();
 
     template.resource = match template.resource {
         _ if tool_in_head(json).is_some() => ResourceConstraint::Any,
@@ -49,7 +48,7 @@ pub fn prepared(policy: Policy, json: &Json) -> Result<Policy, PstConstructionEr
         }
         other => other,
     };
-    if excludes_observations {
+    if forbids_calls(policy, json) {
         let action_type = EntityType::from_name(Name::unqualified("Action")?);
         let kinds = ActionKind::ALL.into_iter().filter(|kind| *kind != ActionKind::Observation);
         let actions = kinds.map(|kind| EntityUID { ty: action_type.clone(), eid: kind.as_str().into() });
