@@ -83,6 +83,13 @@ impl Machines {
         serde_json::from_slice(&output.stdout).unwrap_or_default()
     }
 
+    /// Submits actions with `nethical load`, and checks that all were decided. The command's exit code also
+    /// depends on the latency, and so on the speed of the machine.
+    pub fn load(&self, options: &str) {
+        let report = self.json(&format!("nethical load {options}"));
+        assert!(report["errors"] == 0 && report["achieved_rps"].as_f64() > Some(0.0), "{report}");
+    }
+
     /// Repeats a command line until it prints these words. Returns all that it printed then.
     pub fn until(&self, line: &str, words: &str) -> String {
         let begun = Instant::now();

@@ -248,7 +248,7 @@ fn slow_a_wrong_log_time_that_was_confirmed_is_set_back_by_a_restore() {
 #[ignore = "slow: restarts a cluster"]
 fn slow_damage_to_the_logs_of_all_nodes_is_repaired_and_loses_nothing() {
     let mut zoo = Zoo::start("", None);
-    zoo.ok("nethical load --rps 100 --duration 4 --agents 30 --journal journal");
+    zoo.machines.load("--rps 100 --duration 4 --agents 30 --journal journal");
     zoo.machines.kill("zoo");
     for (node, percent, bytes) in [(1, 30, 1), (2, 55, 4_096), (3, 80, 512)] {
         let path = zoo.path(zoo.ok(&format!("ls zoo/node-{node}/data/wal/*.seg | head -n 1")).trim());
@@ -270,7 +270,7 @@ fn slow_damage_to_the_logs_of_all_nodes_is_repaired_and_loses_nothing() {
 #[ignore = "slow: restarts a cluster"]
 fn slow_a_replica_without_its_log_deletes_nothing_until_the_others_have_a_quorum() {
     let mut zoo = Zoo::start("", None);
-    zoo.ok("nethical load --rps 100 --duration 2 --agents 30 --journal journal");
+    zoo.machines.load("--rps 100 --duration 2 --agents 30 --journal journal");
     zoo.machines.kill("zoo");
     zoo.ok("for node in 1 2 3; do mv zoo/node-$node/data/wal wal-$node; done");
     zoo.machines.start("zoo", ALL);

@@ -182,7 +182,7 @@ fn first_node_returns_after(loss: &str) {
     }
     machines.until("nethical status", "survives any one node");
     machines.ok("nethical cluster rebalance status --wait=2m");
-    machines.ok("nethical load --rps 50 --duration 2 --journal journal");
+    machines.load("--rps 50 --duration 2 --journal journal");
 
     machines.kill("zoo/node-1");
     machines.ok(&format!("cd zoo/node-1 && {loss}"));
@@ -200,7 +200,7 @@ fn first_node_returns_after(loss: &str) {
 
     // Without node 2, every quorum needs the new replicas.
     machines.kill("zoo/node-2");
-    machines.until("nethical load --rps 50 --duration 1 && echo decided all", "decided all");
+    machines.until("nethical load --rps 50 --duration 1 -o json | tr -d ' '", "\"errors\":0,");
     machines.ok("nethical audit compare journal && nethical audit verify");
 }
 
