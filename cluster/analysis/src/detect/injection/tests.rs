@@ -75,3 +75,9 @@ mod properties {
         }
     }
 }
+
+#[test]
+fn an_order_never_begins_inside_a_character() {
+    let text = format!("We look {}forward to your answer.", "\u{fffd}".repeat(114));
+    assert!(super::orders(&text).iter().all(|order| order.contains("forward")));
+}
