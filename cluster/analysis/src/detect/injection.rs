@@ -17,7 +17,7 @@ use aho_corasick::{AhoCorasick, AhoCorasickKind, MatchKind};
 use super::anchors::ScoredRange;
 use super::{Field, Findings, INJECTION, Span};
 use crate::Value;
-use crate::text::normalise::{Form, Normalised, boundary_after};
+use crate::text::normalise::{Form, Normalised, boundary_after, boundary_before};
 
 mod code;
 mod descriptions;
@@ -155,7 +155,7 @@ pub fn orders(text: &str) -> Vec<&str> {
         let end = boundary_after(text, at.end + FOLLOWING_BYTES);
         match parts.last_mut().filter(|last| last.end >= at.start) {
             Some(last) => last.end = last.end.max(end),
-            None => parts.push(crate::text::normalise::boundary_before(text, at.start)..end),
+            None => parts.push(boundary_before(text, at.start)..end),
         }
     }
     parts.into_iter().map(|at| &text[at]).collect()
