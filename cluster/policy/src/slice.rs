@@ -66,7 +66,7 @@ impl Slices {
         self.named(facts.kind, [facts.tool, &facts.tool_of_server, facts.agent, facts.tenant])
     }
 
-    /// The same by the two names of a tool, its agent and its tenant.
+    /// Like [`Slices::of`], for a tool without and with its server, an agent and a tenant.
     pub(super) fn named<'a>(&'a self, kind: ActionKind, names: [&str; 4]) -> impl Iterator<Item = &'a Slice> + use<'a> {
         let [tool, of_server, agent, tenant] = names;
         let of_server = (of_server != tool).then(|| self.tools.get(of_server)).flatten();
