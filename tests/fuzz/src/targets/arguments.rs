@@ -38,6 +38,7 @@ const TEXTS: &[&str] = &[
     "https://u:p@xn--bcher-kva.example:8443/a/../%41?b=http://[::ffff:0x7f.1]/#c",
     "~/a/../.ssh/{b,c}/**/id_*",
     "12.500,00 €",
+    "SNYK_TOKEN=ca812bc61-a73-2_TOKEN=ca812bc61-a73-2_TOKEN=",
     "Ann <ann@a.example>, #general; +49 176 55501234",
     "cm0gLXJmIC9zcnYvc2hvcC9kYXRh \u{200b}ｉ𝔸é\u{e0041} &#x41; %72%6d",
     r#"{"to": ["ann@a.example"], "amount": 1.5e3, "currency": "EUR", "note": "{\"url\": \"http://\\u0061.example\"}"}"#,

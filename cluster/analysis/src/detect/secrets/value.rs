@@ -2,6 +2,9 @@
 //! its stead?
 
 use std::ops::Range;
+use std::sync::LazyLock;
+
+use aho_corasick::AhoCorasick;
 
 /// Parts of values that stand for a secret, in lower case. A random value of forty letters has one
 /// of them by chance in less than one of ten thousand cases.
@@ -46,6 +49,13 @@ const PLACEHOLDERS: &[&str] = &[
     "todo",
 ];
 
+/// Finds all [`PLACEHOLDERS`] in one pass. Hostile text can contain a candidate value every few bytes, so
+/// one search for each placeholder would be too slow.
+static PLACEHOLDER_SEARCH: LazyLock<AhoCorasick> = LazyLock::new(|| {
+    let search = AhoCorasick::builder().ascii_case_insensitive(true).build(PLACEHOLDERS);
+    search.expect("a few dozen short patterns fit an automaton")
+});
+
 /// Most equal letters in a row of a random value. Some issuers fill the middle with `A`.
 const REPEATS_MAX: usize = 4;
 /// Digits of the shortest number that can be a key.
@@ -64,8 +74,7 @@ pub(super) fn is_token_letter(byte: u8) -> bool {
 
 /// True if the value stands for a secret: `xxxx`, `<your-key>`, `${TOKEN}`, `changeme`.
 pub(in crate::detect) fn is_placeholder(value: &[u8]) -> bool {
-    let has = |part: &&str| value.windows(part.len()).any(|window| window.eq_ignore_ascii_case(part.as_bytes()));
-    is_monotonous(value) || PLACEHOLDERS.iter().any(has)
+    is_monotonous(value) || PLACEHOLDER_SEARCH.is_match(value)
 }
 
 /// True if repeats such as `00000` are a quarter of the value or more, and for nothing but `A`.
