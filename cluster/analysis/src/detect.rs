@@ -52,7 +52,7 @@ use crate::text::normalise::{Form, Normalised, boundary_after, boundary_before};
 use crate::{Analysis, Danger, Environment, Footprint, Repeats};
 
 /// Version of the detectors. Raised whenever the same text may give other findings.
-pub const DETECTORS_VERSION: u16 = 8;
+pub const DETECTORS_VERSION: u16 = 9;
 
 /// Declares the text detectors, and derives their constants and tables from the declarations.
 macro_rules! detectors {

@@ -2,8 +2,8 @@
 //! text around each. A check is a small regex ([`Rule`]) or code ([`Check`]).
 //!
 //! The pass is linear. The text's length bounds the number of regexes that run. If a text has more
-//! hits, the caller reports it. An attacker can therefore not hide content by exhausting the bound.
-//! Checks in code are cheaper than a regex and have no such bound.
+//! hits, the remaining regexes are skipped and the caller reports the text as unusual. Checks in code,
+//! which find all secrets, are cheaper than a regex and always run, so decoys cannot hide a secret.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -115,6 +115,7 @@ impl Anchors {
     /// Reports everything that matches. False if the text has more hits than regexes may run.
     pub(super) fn scan(&self, text: &[u8], report: &mut dyn Report) -> bool {
         let mut checks_left = CHECKS_MIN + text.len() / BYTES_PER_CHECK;
+        let mut is_complete = true;
         let mut matched_until = [0u32; RULES_MAX];
         for hit in self.automaton.find(text) {
             let behind = &self.behind[hit.pattern().as_usize()];
@@ -131,7 +132,8 @@ impl Anchors {
                     continue;
                 }
                 if checks_left == 0 {
-                    return false;
+                    is_complete = false;
+                    break;
                 }
                 checks_left -= 1;
                 report.count_scanned(rule.back + rule.ahead);
@@ -146,7 +148,7 @@ impl Anchors {
                 }
             }
         }
-        true
+        is_complete
     }
 }
 
