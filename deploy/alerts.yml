@@ -138,7 +138,7 @@ groups:
           runbook: docs/runbook.md#nethicalauditdamaged
 
       - alert: NethicalAuditMovesFail
-        expr: sum by (instance) (increase(nethical_audit_warm_moves_failed_total[1h]) + increase(nethical_audit_cold_failed_total[1h])) > 3
+        expr: sum by (instance) (increase(nethical_audit_warm_moves_failed_total[1h]) + increase(nethical_audit_offload_failed_total[1h])) > 3
         labels: { severity: warn }
         annotations:
           summary: "{{ $labels.instance }} cannot move old audit segments"
@@ -170,7 +170,7 @@ groups:
         labels: { severity: warn }
         annotations:
           summary: "{{ $labels.instance }} will have twice its bytes within a week"
-          action: "Plan the disk. audit.warm_after_s, audit.cold_url and tenants' retention say what becomes of old segments; docs/audit-storage.md."
+          action: "Plan the disk. audit.warm_after_s, audit.cold_after_s and tenants' retention say what becomes of old segments; docs/audit-storage.md."
           runbook: docs/runbook.md#nethicalstoragegrows
 
       - alert: NethicalDiskFills

@@ -81,11 +81,6 @@ impl Residency {
         !group.is_partition() || self.topology.home_of(group).is_some_and(|home| self.is_inside(home, node))
     }
 
-    /// True if a partition's files may be in an object store in this region.
-    pub fn admits_store(&self, group: GroupId, region: &str) -> bool {
-        self.topology.home_of(group).is_some_and(|home| home.spec.allows(region))
-    }
-
     /// True if a node may see what this one has noted about a tenant's agents: it is within each
     /// home of the tenant that this one is within. For `None`, all homes count.
     pub fn admits_notes(&self, tenant: Option<&TenantSpec>, node: NodeId) -> bool {
@@ -320,13 +315,6 @@ mod tests {
         assert_eq!(code(residency.reach(None, Some("mars"))), Some(Code::MalformedRequest));
         assert_eq!(code(residency.reach(Some(&tenant("new", &[])), None)), Some(Code::NotReady));
         assert_eq!(code(at(IE, Topology::default()).reach(None, None)), Some(Code::NotReady));
-    }
-
-    #[test]
-    fn a_home_with_a_residency_uses_only_a_store_that_is_declared_to_be_inside() {
-        let residency = at(DE, topology());
-        let admitted = |home| ["unknown", "us", "ie"].map(|region| residency.admits_store(partition(home), region));
-        assert_eq!((admitted("de"), admitted("us")), ([false, false, true], [true; 3]));
     }
 
     #[test]

@@ -16,9 +16,8 @@ use parking_lot::Mutex;
 use nethical_audit::keys::Keyring;
 use nethical_audit_store::AuditStore;
 use nethical_audit_store::backup::Seed;
-use nethical_audit_store::cold::cache::Promoted;
 use nethical_audit_store::text::file::Texts;
-use nethical_env::{Env, Fault, Objects};
+use nethical_env::{Env, Fault};
 use nethical_protocol::ids::{GroupId, ReplicaId};
 use nethical_protocol::topology::{Placement, Topology};
 use nethical_protocol::{probe, sometimes};
@@ -34,8 +33,7 @@ use crate::agents::{self, names};
 use crate::audit::proofs::{cluster_log, witness};
 use crate::audit::rotation;
 use crate::audit::signing::signing_seeds::SigningSeeds;
-use crate::audit::storage::cold_tier::owner::OwnObjects;
-use crate::audit::storage::{cold_tier, scrub, text_index, warm_tier};
+use crate::audit::storage::{scrub, text_index, warm_tier};
 use crate::auth::issuer_keys;
 use crate::backup::source::{Source, StateMachine};
 use crate::backup::{self, fetch, writer};
@@ -80,7 +78,7 @@ const SURVEY_TIMEOUT: Duration = Duration::from_secs(2);
 type Start = fn(Arc<NodeHandles>) -> BoxFuture<'static, ()>;
 
 /// The supervised background tasks, under the names that operators see.
-const MAINTENANCE: [(&str, Kind, Start); 24] = [
+const MAINTENANCE: [(&str, Kind, Start); 23] = [
     ("control-events", Kind::Writes, |handles| sync::run(handles.control.clone()).boxed()),
     ("control-compaction", Kind::Talks, |handles| compact::run(handles.control.clone()).boxed()),
     ("closed-erasures", Kind::Talks, |handles| close::run(handles.erasure.clone()).boxed()),
@@ -94,7 +92,6 @@ const MAINTENANCE: [(&str, Kind, Start); 24] = [
     ("bans", Kind::Talks, |handles| gossip::share(handles.admission.clone()).boxed()),
     ("scrub", Kind::Writes, |handles| scrub::run(handles.storage.clone()).boxed()),
     ("warm-tier", Kind::Writes, |handles| warm_tier::run(handles.storage.clone()).boxed()),
-    ("cold-tier", Kind::Writes, |handles| cold_tier::run(handles.storage.clone()).boxed()),
     ("text-index", Kind::Writes, |handles| text_index::run(handles.storage.clone()).boxed()),
     ("agent-names", Kind::Writes, |handles| names::write(handles.agents.clone()).boxed()),
     ("cluster-log", Kind::Talks, |handles| cluster_log::gather(handles.proofs.clone()).boxed()),
@@ -130,7 +127,7 @@ pub fn start(
 }
 
 async fn begin(
-    (mut env, prepared): (Env, Arc<Prepared>),
+    (env, prepared): (Env, Arc<Prepared>),
     options: Options,
     mut keyring: Keyring,
     on_fatal: OnFatal,
@@ -146,9 +143,6 @@ async fn begin(
     let topology = first_topology(&env, bootstrap_record.as_ref(), &options).await.map_err(failed("the topology"))?;
     let mut identity =
         Identity::load(&env.disk, options.node, &keyring).await.map_err(failed("this node's identity"))?;
-    let own = |objects| OwnObjects::new(objects, env.clock.clone(), &options.cluster, cluster_id.clone());
-    let cold_store = env.objects.take().map(own);
-    env.objects = cold_store.clone().map(|objects| Arc::new(objects) as Arc<dyn Objects>);
     let (wal, recovered) =
         damage::open_log(&env, &mut identity, on_fatal.clone()).await.map_err(failed("the write-ahead log"))?;
     let ring_keys = RingKeys::open(env.disk.clone(), scope.clone(), &keyring, options.node)
@@ -156,8 +150,6 @@ async fn begin(
         .map_err(failed("the key-encryption keys"))?;
     let parts = (env.disk.clone(), env.blocking_pool.clone());
     let texts = Texts::open(parts, scope.clone(), &keyring, options.node).await.map_err(failed("the text indexes"))?;
-    let promoted =
-        Promoted::open(env.disk.clone(), options.promoted_bytes).await.map_err(failed("parts of cold files"))?;
     let seeds = SigningSeeds::open(env.disk.clone(), scope.clone(), &mut keyring, env.keyring.clone())
         .await
         .map_err(failed("the signing seeds"))?;
@@ -171,11 +163,9 @@ async fn begin(
         ring_keys,
         seeds,
         texts,
-        promoted,
         on_fatal,
         wal,
     });
-    cold_store.into_iter().for_each(|objects| objects.inherit(handles.topology.clone()));
     if let Some(record) = bootstrap_record {
         handles.topology.set_bootstrap_record(record, &handles.options);
     }

@@ -23,10 +23,9 @@ use nethical_cluster::runtime::options::Options;
 use nethical_cluster::runtime::topology;
 use nethical_cluster::start::handles::NodeHandles;
 use nethical_env::clock::RealClock;
-use nethical_env::{Clock, Env, KeyringFile, Objects, Scope};
+use nethical_env::{Clock, Env, KeyringFile, Scope};
 use nethical_os::disk::RealDisk;
 use nethical_os::http::RealHttpClient;
-use nethical_os::objects::StoreObjects;
 use nethical_os::presence::PresenceTable;
 use nethical_os::quic::{NetworkStack, QuicOptions, QuicPeerTransport, find_duplicate};
 use nethical_os::sled::SledKv;
@@ -40,7 +39,7 @@ use crate::ballast::{self, Ballast};
 use crate::bootstrap::LEFT;
 use crate::bootstrap::files::random;
 use crate::certs::Identity;
-use crate::config::{NodeConfig, PeerConfig, environment};
+use crate::config::{NodeConfig, PeerConfig};
 use crate::keyring::SealedKeyring;
 use crate::output::{Exit, stop};
 use crate::supervisor::tunnel::Tunnels;
@@ -273,7 +272,6 @@ fn env(
     let blocking_pool = Arc::new(nethical_os::disk::RealBlockingPool::default());
     let evaluation_pool = Arc::new(nethical_os::disk::RealBlockingPool::new(worker_threads()));
     let policy_sandbox = Arc::new(crate::policy_sandbox::new(clock.clone()));
-    let objects = objects(config, &clock)?;
     let backup = config.backup_location().map(|location| backup::open_stores(&location, &clock)).transpose()?;
     let (scope, seen) = (scope.clone(), transport.clone());
     let courier = Arc::new(nethical_os::courier::RealCourier::new(clock.clone(), config.private_networks.clone()));
@@ -291,21 +289,10 @@ fn env(
             blocking_pool,
             evaluation_pool,
             policy_sandbox,
-            objects,
             backup,
         },
         seen,
     ))
-}
-
-/// Opens the store of the cold tier. Its credentials come from the environment variables of its own
-/// tools.
-fn objects(config: &NodeConfig, clock: &Arc<dyn Clock>) -> anyhow::Result<Option<Arc<dyn Objects>>> {
-    let Some(place) = &config.cold else { return Ok(None) };
-    let store = StoreObjects::open(place, &environment(), clock.clone());
-    let store = store.map_err(|why| anyhow::anyhow!(why)).context("audit.cold_url")?;
-    tracing::info!(store = %place, after_s = config.cold_after_s, "old audit segments go to an object store");
-    Ok(Some(Arc::new(store)))
 }
 
 fn prepared(config: &NodeConfig) -> anyhow::Result<Prepared> {
@@ -342,8 +329,6 @@ fn options(config: &NodeConfig) -> Options {
         warm_after_s: config.warm_after_s,
         cold_after_s: config.cold_after_s,
         archive_after_s: config.archive_after_s,
-        cold_region: config.cold_region.clone(),
-        promoted_bytes: config.promoted_bytes,
         copy_bytes_per_s: config.copy_bytes_per_s,
         witnesses: config.witnesses.clone(),
         backup: config.backup_location(),

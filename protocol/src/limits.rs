@@ -291,9 +291,6 @@ pub const AGENTS_STOPPED_MAX: usize = 2 * AGENTS_PER_GROUP_MAX;
 /// Levels of the tree of seeds from which subjects' keys follow. An erased subject costs up to as
 /// many seeds (about 110 B each) in each partition that has records of it.
 pub const SEED_DEPTH: u8 = 48;
-/// Files of one partition in the cold tier (about 250 B each in state and snapshot). Enough for
-/// four thousand million records.
-pub const COLD_FILES_PER_GROUP_MAX: usize = 65_536;
 /// Erasures that are not known to be complete (about 150 B each on every node).
 pub const ERASURES_OPEN_MAX: usize = 65_536;
 /// Longest overlap of two signing keys of a cluster, in seconds: a year.

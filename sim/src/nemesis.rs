@@ -82,10 +82,7 @@ impl Nemesis {
     fn begin(&self, entry: &Entry) {
         let (fleet, id) = (&self.fleet, entry.id);
         let link = |from: &[u64], to: &[u64], effect| fleet.links().begin(id, from, to, effect);
-        let stores = |fault: StoreFault| {
-            fleet.objects().begin_fault(id, fault.clone());
-            fleet.backup().begin_fault(id, fault);
-        };
+        let store = |fault: StoreFault| fleet.backup().begin_fault(id, fault);
         match &entry.fault {
             Fault::Cut { from, to } => link(from, to, Effect::Cut(None)),
             Fault::Flap { from, to, period_ms } => {
@@ -134,9 +131,9 @@ impl Nemesis {
             Fault::LyingDisk { nodes } => {
                 nodes.iter().for_each(|node| fleet.disk(NodeId(*node)).lie_about_syncs(true));
             }
-            Fault::AwayStore { nodes } => stores(StoreFault::Away(nodes.clone())),
-            Fault::SlowStore { delay_ms } => stores(StoreFault::Slow(Duration::from_millis(*delay_ms))),
-            Fault::DoubtfulStore { permille } => stores(StoreFault::Doubtful(*permille)),
+            Fault::AwayStore { nodes } => store(StoreFault::Away(nodes.clone())),
+            Fault::SlowStore { delay_ms } => store(StoreFault::Slow(Duration::from_millis(*delay_ms))),
+            Fault::DoubtfulStore { permille } => store(StoreFault::Doubtful(*permille)),
             Fault::LostObject { part } => self.damage_object(id, part, ObjectDamage::Lost),
             Fault::ChangedObject { part } => self.damage_object(id, part, ObjectDamage::Changed),
             Fault::StopAt { .. } | Fault::WaitAt { .. } | Fault::Buggify { .. } => {
@@ -189,7 +186,6 @@ impl Nemesis {
                 fleet.power_on(NodeId(*node), id);
             }),
             Fault::AwayStore { .. } | Fault::SlowStore { .. } | Fault::DoubtfulStore { .. } => {
-                fleet.objects().recover(id);
                 fleet.backup().recover(id);
             }
             // Only the cluster itself repairs this.
@@ -238,7 +234,7 @@ impl Nemesis {
     /// Loses or changes one object of the store.
     fn damage_object(&self, id: u32, part: &str, damage: ObjectDamage) {
         let mut rng = rng::fork(self.seed, &format!("fault {id}"));
-        let harmed = self.fleet.objects().damage(part, damage, &mut rng);
+        let harmed = self.fleet.backup().damage(part, damage, &mut rng);
         sometimes!(harmed.is_some(), "an object of the store was harmed");
         if let Some(name) = harmed {
             self.fleet.event(None, "harmed", &[("what", Field::Text(&name))]);
@@ -277,7 +273,6 @@ fn kind_of(path: &str) -> &'static str {
         Some("audit") => "audit",
         Some("snap") => "snapshot",
         Some("text") => crate::plan::fault::TEXT,
-        Some("promoted") => crate::plan::fault::PROMOTED,
         _ => "other",
     }
 }

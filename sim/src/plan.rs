@@ -94,7 +94,8 @@ pub struct Plan {
     pub planted: Option<String>,
     /// Faults in the order of time.
     pub faults: Vec<Entry>,
-    /// The disaster that follows all other checks. Only a cluster that awaits one has a backup.
+    /// The disaster that follows all other checks. A cluster has a backup if it awaits one, or if
+    /// the knob `cold.after-ms` is set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disaster: Option<Disaster>,
 }

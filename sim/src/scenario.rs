@@ -256,7 +256,6 @@ mod tests {
                 match &entry.fault {
                     Fault::StopAt { place, .. } | Fault::WaitAt { place, .. } => {
                         let own = tier::PLACES.iter().chain(&cold::PLACES).chain(&keys::PLACES).chain(&text::PLACES);
-                        let own = own.chain(&disaster::PLACES);
                         let mut places = crate::plan::swarm::PLACES.iter().chain(own);
                         assert!(places.any(|known| known == place), "{}: {place}", scenario.name);
                     }

@@ -33,7 +33,6 @@ use crate::watch::Invariants;
 use crate::world::backup::SimBackup;
 use crate::world::keyring::SimKeyring;
 use crate::world::links::{Links, latencies};
-use crate::world::objects::SimStore;
 use crate::world::quic::QuicNetwork;
 use crate::world::receiver::Receiver;
 use crate::world::sightings::Sightings;
@@ -133,7 +132,6 @@ struct Inner {
     witness: SimWitness,
     /// The receiver of notifications.
     receiver: Receiver,
-    objects: SimStore,
     backup: SimBackup,
     /// Scope of tasks that affect machines whether they run or not.
     scope: Scope,
@@ -182,7 +180,6 @@ impl Fleet {
         let (machines, crash_rng) = (Mutex::new(machines), Mutex::new(rng::fork(seed, "crashes")));
         let (scope, troubles) = (Scope::new(rng::seed_of(seed, "fleet")), Mutex::default());
         let witness = SimWitness::new(seed, clock.clone());
-        let objects = SimStore::new(seed, clock.clone(), trace.clone());
         let backup = SimBackup::new(plan, clock.clone(), trace.clone());
         let homes = Arc::new(Homes::of(plan));
         let inner = Inner {
@@ -201,7 +198,6 @@ impl Fleet {
             scope,
             witness,
             receiver: Receiver::default(),
-            objects,
             backup,
             machines,
             crash_rng,
@@ -228,11 +224,6 @@ impl Fleet {
     /// Returns the outside witness.
     pub fn witness(&self) -> &SimWitness {
         &self.inner.witness
-    }
-
-    /// Returns the outside object store.
-    pub fn objects(&self) -> &SimStore {
-        &self.inner.objects
     }
 
     /// Returns the links between machines.
@@ -526,7 +517,6 @@ impl Fleet {
             keyring: Arc::new(machine.keyring.clone()),
             kv: machine.kv.clone(),
             directory: Arc::new(PresenceTable::new(node, clock)),
-            objects: Some(self.inner.objects.attach(node, scope.clone())),
             backup: self.inner.backup.attach(node, &scope),
             blocking_pool: Arc::new(nethical_env::InlinePool),
             evaluation_pool: Arc::new(nethical_env::InlinePool),

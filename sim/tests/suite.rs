@@ -102,7 +102,6 @@ fn slow_planted_bugs_that_seeds_seldom_show_are_found_by_scenarios() {
     for (bug, scenario, words) in [
         ("repair-believes-peers", "a-peer-repairs-with-other-bytes", "repaired-is-what-was-sealed"),
         ("source-goes-before-its-copy-is-durable", "power-goes-behind-each-move", ".warm is damaged"),
-        ("cold-file-kept", "erasures-reach-cold-files", "is to be gone"),
         ("tier-ages-ignored", "tenants-keep-bodies-at-home", "does not want it to"),
         ("erased-words-kept", "erased-words-leave-indexes", "has words of"),
         ("vote-without-audit-trail", "a-group-is-moved-by-hand", "new-voter"),

@@ -1,8 +1,8 @@
 //! Benchmarks the audit trail on logs of generated traffic with bodies, in a temporary directory.
 //!
 //! `cargo bench -p nethical-cluster --bench audit -- [RECORDS]` (`just bench audit`, `just bench
-//! audit-10m`) prints: bytes per record by purpose, the cost of tree and signatures, a segment as a
-//! cold file and its text index, first pages of searches, point reads, and a full verification.
+//! audit-10m`) prints: bytes per record by purpose, the cost of tree and signatures, a segment's
+//! text index, first pages of searches, point reads, and a full verification.
 //! Checks for enough disk space first. Asserts nothing about time.
 #![allow(clippy::disallowed_methods, reason = "a bench is the outermost layer: it measures time and writes files")]
 
@@ -15,7 +15,6 @@ use nethical_protocol::ids::{GroupId, LogId};
 #[path = "../../tests/storage/made_up.rs"]
 mod made_up;
 
-mod cold;
 mod prove;
 mod questions;
 mod text;
@@ -109,7 +108,6 @@ fn main() {
     prove::tree_and_signatures(LOGS[0]);
     let (traffic, written) = write_all(directory.path(), records);
     print_report(&written);
-    cold::measure(directory.path(), LOGS[0]);
     text::measure(directory.path(), LOGS[0]);
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
     let each = records / LOGS.len() as u64;

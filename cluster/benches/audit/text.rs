@@ -3,23 +3,41 @@
 
 use std::path::Path;
 
+use nethical_audit::body;
+use nethical_audit::keys::BodyKeys;
 use nethical_audit::leaf::LeafV1;
+use nethical_audit::segment::SegmentScan;
 use nethical_audit_store::body::BodyV1;
-use nethical_audit_store::cold::file::{Body, Record};
+use nethical_audit_store::dir_of;
 use nethical_audit_store::text::index::{Doc, TextIndex};
 use nethical_audit_store::text::words::{TextQuery, words_in};
 use nethical_protocol::ids::LogId;
 
-use crate::cold;
 use crate::prove::on_core_ns;
+
+/// A leaf with its decrypted body.
+struct Record {
+    leaf: Vec<u8>,
+    plaintext: Vec<u8>,
+}
+
+/// Reads the records of the first segment, closed or open.
+fn records(directory: &Path, log: LogId) -> Vec<Record> {
+    let file = directory.join(dir_of(log)).join(format!("{:020}.seg", 0));
+    let bytes = std::fs::read(file).expect("a segment");
+    let keys = BodyKeys::new(&[9; 32], None);
+    let decrypt = |stored: &[u8]| body::open(&keys, stored).expect("the key is right").0;
+
+    let scan = SegmentScan::new(&bytes).expect("a segment");
+    scan.map(|record| Record { leaf: record.leaf.to_vec(), plaintext: decrypt(record.body) }).collect()
+}
 
 /// Bodies of the segment. Each needs only its agent's key.
 fn docs(records: &[Record]) -> Vec<Doc> {
     let doc = |(position, record): (usize, &Record)| {
-        let Body::Clear { plaintext, .. } = &record.body else { return None };
         let leaf = LeafV1::decode(&record.leaf).ok()?;
         let (_, tenant, agent) = leaf.event.agent()?;
-        let words = words_in(&BodyV1::from_bytes(plaintext).ok()?);
+        let words = words_in(&BodyV1::from_bytes(&record.plaintext).ok()?);
         Some(Doc { place: position as u32, tenant, subjects: vec![agent.0.to_vec()], words })
     };
     records.iter().enumerate().filter_map(doc).collect()
@@ -28,7 +46,7 @@ fn docs(records: &[Record]) -> Vec<Doc> {
 /// Creates the index and prints size and time. Uses CPU time, so other processes do not affect the
 /// result.
 pub fn measure(directory: &Path, log: LogId) {
-    let records = cold::records(directory, log);
+    let records = records(directory, log);
     let begun = on_core_ns();
     let docs = docs(&records);
     let read = on_core_ns();

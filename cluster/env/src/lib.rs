@@ -52,8 +52,6 @@ pub struct Env {
     pub evaluation_pool: Arc<dyn BlockingPool>,
     /// Validates untrusted policy bundles.
     pub policy_sandbox: Arc<dyn sandbox::Sandbox>,
-    /// The cluster's object store, if it has one. Without it no segment moves to the cold tier.
-    pub objects: Option<Arc<dyn Objects>>,
     /// The object stores of the cluster's backup, if it has one.
     pub backup: Option<BackupStores>,
 }

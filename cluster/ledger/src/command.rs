@@ -15,7 +15,7 @@ use nethical_protocol::settings::quarantine::HoldEffect;
 
 use crate::delivery::{CursorV1, NoticeV1};
 use crate::file_state::FileState;
-use crate::subject::{ColdPutV1, KeyUseV1, PunctureV1, RewrapV1, RotationV1, SealingV1};
+use crate::subject::{KeyUseV1, PunctureV1, RewrapV1, RotationV1, SealingV1};
 
 /// Version of the apply rules that this release writes. Older rules are kept as long as a log may
 /// contain their entries.
@@ -40,7 +40,6 @@ impl HeaderV1 {
             | Self::RotateRing(_)
             | Self::Rewrap(_)
             | Self::SettleErasures(_)
-            | Self::PutCold(_)
             | Self::MoveCursor(..)
             | Self::RecordNotice(_)
             | Self::RecordReveal(_)
@@ -116,8 +115,6 @@ pub enum HeaderV1 {
     Rewrap(RewrapV1),
     /// Record that no replica has these past key-encryption keys any more.
     SettleErasures(Vec<u64>),
-    /// Record that a closed segment is in the object store, where all replicas can read it.
-    PutCold(Box<ColdPutV1>),
     /// Take a step in copying state from one partition to another.
     Transfer(TransferV1),
     /// Record how far the channel with this id has been served.

@@ -257,7 +257,6 @@ impl Ledger {
             HeaderV1::RotateRing(rotation) => keys_outcome(self.subjects.rotate(rotation, self.control_rev)),
             HeaderV1::Rewrap(rewrap) => keys_outcome(self.subjects.rewrap(rewrap)),
             HeaderV1::SettleErasures(past) => self.settle_erasures(past),
-            HeaderV1::PutCold(put) => keys_outcome(self.subjects.put_cold(put, self.next_leaf)),
             HeaderV1::Transfer(step) => self.transfer(step),
             HeaderV1::MoveCursor(channel, cursor) => {
                 self.deliveries.set(*channel, Some(cursor));

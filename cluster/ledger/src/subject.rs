@@ -17,10 +17,8 @@ use std::collections::BTreeMap;
 use nethical_protocol::ids::{ControlRevision, KeyedId};
 use nethical_protocol::limits::{RETIRED_RINGS_MAX, SEED_DEPTH};
 
-mod cold;
 mod seed;
 
-pub use cold::{ColdFile, ColdPutV1};
 pub use seed::{Seed, UsageBitmap, WrappedSecret};
 
 /// Bytes of a wrapped key.
@@ -44,8 +42,6 @@ pub enum KeyId {
     Subject(SubjectId),
     /// A seed.
     Seed(Seed),
-    /// Key of a file in the cold tier, by the SHA-256 of its object.
-    Cold([u8; 32]),
 }
 
 /// A wrapped key.
@@ -151,7 +147,7 @@ impl ErasureState {
     }
 }
 
-/// Keys of one group: about 110 B each. Their number grows with erasures and cold files alone.
+/// Keys of one group: about 110 B each. Their number grows with erasures alone.
 #[derive(Debug, Clone, Default)]
 pub struct Subjects {
     pub(crate) entries: BTreeMap<KeyId, Entry>,
@@ -160,8 +156,6 @@ pub struct Subjects {
     pub(crate) ring: Ring,
     /// Erased keys that no leaf has recorded yet, in order of erasure.
     pub(crate) erasing: Vec<(ControlRevision, ErasedV1)>,
-    /// Cold files by first leaf. Their keys are in `entries`.
-    pub(crate) cold: BTreeMap<u64, ColdFile>,
     /// Number of keys under another key-encryption key than the current one. Computed from
     /// `entries`.
     pub(crate) unrotated: usize,

@@ -278,7 +278,7 @@ async fn named_in(
         let Some((slot, tenant, agent)) = leaf.event.agent() else { continue };
         let key = AgentKey { slot: Slot(slot), tenant, agent };
         let is_word = matches!(leaf.event, LeafEvent::ApprovalDecided(_) | LeafEvent::Notice(_));
-        if lacking.contains(&key) && !is_word && body::keys_needed(stored).is_some() {
+        if lacking.contains(&key) && !is_word && body::sealed_for(stored).is_some() {
             newest.insert(key, (leaf, stored));
         }
     }

@@ -8,8 +8,6 @@ use itertools::Itertools;
 
 use nethical_audit::leaf::LeafV1;
 use nethical_audit_store::body::BodyV1;
-use nethical_audit_store::cold::cache::Promoted;
-use nethical_audit_store::cold::parts::ColdParts;
 use nethical_audit_store::search::SearchResult;
 use nethical_audit_store::text::file::Texts;
 use nethical_audit_store::{IndexCache, archive};
@@ -34,7 +32,6 @@ use crate::runtime::problem::not_found;
 use crate::runtime::rpc::{Rpc, rpcs};
 use crate::runtime::topology::TopologyWatch;
 
-pub mod cold_body;
 pub mod details;
 pub mod entry;
 pub mod messages;
@@ -69,10 +66,6 @@ pub struct AuditReader {
     pub index_cache: IndexCache,
     /// Text indexes for tenants that enabled them.
     pub texts: Texts,
-    /// Cold-file parts in memory.
-    pub cold_parts: ColdParts,
-    /// Cold-file parts cached on disk.
-    pub promoted: Promoted,
 }
 
 /// A record to be shown.

@@ -14,16 +14,13 @@ use crate::audit::Failure;
 use crate::audit::reader::AuditReader;
 use crate::audit::reader::messages::{LeavesV1, RecordsRequestV1};
 use crate::audit::segment_writer::SegmentWriterHost;
-use crate::audit::storage::cold_tier::files;
-use crate::audit::storage::messages::{ColdFilesRequestV1, ColdFilesResponseV1, FsckRequestV1, TiersRequestV1};
-use crate::decide::keys::Keys;
+use crate::audit::storage::messages::{FsckRequestV1, TiersRequestV1};
 use crate::replicas::LocalReplicas;
 use crate::rules::cache::Rules;
 use crate::runtime::options::Options;
 use crate::runtime::rpc::{Rpc, rpcs};
 use crate::runtime::topology::TopologyWatch;
 
-pub mod cold_tier;
 pub mod messages;
 pub mod scrub;
 pub mod segment_ages;
@@ -40,7 +37,6 @@ pub struct AuditStorage {
     pub topology: Arc<TopologyWatch>,
     pub rpc: Arc<Rpc>,
     pub rules: Arc<Rules>,
-    pub keys: Arc<Keys>,
     pub replicas: Arc<LocalReplicas>,
     pub reader: Arc<AuditReader>,
     pub segment_writer: Arc<SegmentWriterHost>,
@@ -54,20 +50,11 @@ async fn read_batch(store: &AuditStore, at: u64, next: u64) -> Result<Vec<Pair>,
     if found.is_empty() { Err(format!("leaf {at} is not here").into()) } else { Ok(found) }
 }
 
-impl AuditStorage {
-    /// True if the residency of a partition's home allows the object store.
-    fn may_store(&self, group: GroupId) -> bool {
-        self.replicas.residency().admits_store(group, &self.options.cold_region)
-    }
-}
-
 /// Registers the handlers of its operations.
 pub fn register(storage: &Arc<AuditStorage>, handlers: &mut Handlers) {
     handlers
         .of(storage)
         .on(async |storage, _, GetTiers {}| Ok(warm_tier::list(storage).await))
-        .on(|storage, _, ListColdFiles { query }| files::list(storage, query))
-        .on(|storage, _, GiveColdKey { partition: group, first }| files::key(storage, group, first))
         .on(async |storage, _, GetFsck {}| Ok(scrub::list(storage, false).await))
         .on(async |storage, _, BeginFsck {}| Ok(scrub::list(storage, true).await));
 }
@@ -77,6 +64,4 @@ rpcs! {
     87: FsckRequestV1 => FsckNode;
     88 on Bulk: RecordsRequestV1 => Option<LeavesV1>, carries |request| Partition(GroupId(request.group));
     97: TiersRequestV1 => TierList;
-    98: ColdFilesRequestV1 => ColdFilesResponseV1, carries |request|
-        if request.with_key { Partition(GroupId(request.group)) } else { Global };
 }

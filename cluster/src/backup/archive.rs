@@ -1,4 +1,5 @@
-//! Moves old audit segments to the archive tier, and fetches them from the backup for readers.
+//! Moves old audit segments to the cold and archive tiers, and fetches them from the backup for
+//! readers.
 //!
 //! Each replica decides alone, by reading the backup's file ([`nethical_audit_store::archive`]). No
 //! log records it: [`super::writer`] treats every segment of the backup as its only copy.
@@ -16,7 +17,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 
-use nethical_audit_store::archive::{AWAY, Archive};
+use nethical_audit_store::archive::{AWAY, Archive, FAILED_TOTAL};
 use nethical_audit_store::drop_rule::Stamps;
 use nethical_audit_store::scrub::RateLimit;
 use nethical_audit_store::{AuditStore, SegmentAge};
@@ -24,7 +25,7 @@ use nethical_env::{Clock, Env, Scope};
 use nethical_protocol::ids::GroupId;
 use nethical_protocol::{probe, sometimes};
 
-use crate::audit::storage::segment_ages::Ages;
+use crate::audit::storage::segment_ages::{Ages, ObjectStoreAges};
 use crate::backup::Backups;
 use crate::backup::repository::{BackupError, BackupResult, Era, GroupBackup, ManifestV1, Repository};
 use crate::backup::source::{rank, read_file};
@@ -137,6 +138,7 @@ pub(super) async fn run(backups: &Backups) {
             let group = replica.group.id();
             replica.store.release_fetched();
             if let Err(error) = reconcile(backups, &replica, memories.entry(group).or_default()).await {
+                metrics::counter!(FAILED_TOTAL).increment(1);
                 tracing::warn!(partition = %group, %error, "audit segments are archived later");
             }
         }
@@ -145,17 +147,22 @@ pub(super) async fn run(backups: &Backups) {
 
 /// The segments on this disk that are old enough for this node and for their tenants.
 async fn due(backups: &Backups, replica: &PartitionReplica) -> Vec<SegmentAge> {
-    let after_ms = probe::knob("archive.after-ms", backups.options.archive_after_s.saturating_mul(1_000));
+    let settings = ObjectStoreAges::of(&backups.options);
+    let Some(default_ns) = settings.offload_ns() else { return Vec::new() };
     let (now_ns, heard) = {
         let machine = replica.machine.lock();
         (machine.ledger.now_ns(), machine.ledger.control_revision())
     };
-    let (view, after_ns) = (backups.storage.rules.view(), after_ms.saturating_mul(1_000_000));
-    if after_ms == 0 || view.revision() < heard {
+    let view = backups.storage.rules.view();
+    if view.revision() < heard {
         return Vec::new();
     }
-    let old = replica.store.archivable_before(now_ns.saturating_sub(after_ns));
-    Ages::warm(&view, after_ns).due(&backups.storage, &replica.store, now_ns, old).await
+
+    let ages = Ages::warm(&view, default_ns);
+    // A tenant's shorter age moves segments to the cold tier, so it counts only if that is enabled.
+    let least_ns = if settings.cold_ns.is_some() { ages.least_ns() } else { default_ns };
+    let old = replica.store.archivable_before(now_ns.saturating_sub(least_ns));
+    ages.due(&backups.storage, &replica.store, now_ns, old).await
 }
 
 /// Archives a segment that has just come from the backup as `bytes`, if it is old enough. The disks
@@ -203,13 +210,20 @@ async fn reconcile(backups: &Backups, replica: &PartitionReplica, memory: &mut M
             continue;
         }
         memory.refused.remove(&first);
-        match place(backups, store, first, file_in(&backup, &manifest, first).await).await {
+        let placed = place(backups, store, first, file_in(&backup, &manifest, first).await).await;
+        if let Err(error) = &placed
+            && !was_archived
+        {
+            store.record_failed_move(first, error.to_string());
+        }
+        match placed {
             Ok(Placed::Archived) => memory.swept.note(first, &rule),
             Ok(Placed::Later) => {}
             Ok(Placed::OnDisk) if was_archived => drop(memory.recalled.insert(first)),
             Err(error @ BackupError::Unavailable(_)) => return Err(error),
             refused => {
                 if let Err(error) = refused {
+                    metrics::counter!(FAILED_TOTAL).increment(1);
                     tracing::error!(partition = %group, first, %error, "an audit segment cannot be archived");
                 }
                 memory.refused.insert(first, (blob.name.clone(), clock.now() + interval() * BACKOFF_ROUNDS));

@@ -8,7 +8,6 @@ use std::time::Duration;
 use futures::future::join_all;
 use parking_lot::{Mutex, RwLock};
 
-use nethical_audit_store::cold::state::ColdState;
 use nethical_audit_store::{AuditStore, drop_rule};
 use nethical_env::{self, timeout};
 use nethical_ledger::command::{CommandV1, HeaderV1};
@@ -44,8 +43,6 @@ pub struct PartitionReplica {
     had_leader_at: Mutex<Option<Duration>>,
     /// Reason why this replica could not begin its last term.
     pub obstacle: Mutex<Option<Problem>>,
-    /// Notes on the cold tier.
-    pub cold: ColdState,
     /// Nodes that may still hold key-encryption keys to be destroyed, as last reported to the
     /// leader.
     pub ring_awaiting: Mutex<Vec<NodeId>>,
@@ -61,7 +58,6 @@ impl PartitionReplica {
         store: Arc<AuditStore>,
     ) -> Arc<Self> {
         let (leader_state, retired, ring_awaiting) = (RwLock::default(), AtomicBool::new(false), Mutex::default());
-        let cold = ColdState::default();
         Arc::new(Self {
             group,
             machine,
@@ -71,7 +67,6 @@ impl PartitionReplica {
             retired,
             had_leader_at: Mutex::default(),
             obstacle: Mutex::default(),
-            cold,
             ring_awaiting,
         })
     }

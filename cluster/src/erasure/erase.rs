@@ -28,7 +28,7 @@ use nethical_protocol::{probe, sometimes};
 
 use crate::agents::names;
 use crate::audit::Failure;
-use crate::audit::storage::{cold_tier, text_index};
+use crate::audit::storage::text_index;
 use crate::decide::actor::seal;
 use crate::decide::actor::term::LeaderState;
 use crate::decide::replica::PartitionReplica;
@@ -51,8 +51,6 @@ const REWRAPPED_MAX: usize = 256;
 
 /// Shown while nobody can read the data any more but old key-encryption keys still exist.
 const DESTROYING: &str = "key-encryption keys to be destroyed";
-/// Shown before that, while cold files must be replaced.
-const RENEWING: &str = "files of the cold tier to be rebuilt";
 /// Shown while the backup may still have old key-encryption keys.
 const FORGETTING: &str = "key-encryption keys to be removed from the backup";
 /// Maximum number of erasures in one answer.
@@ -91,11 +89,6 @@ async fn reconcile(erasure: &Arc<Erasure>, replica: &Arc<PartitionReplica>) -> R
         (subjects.needs_rotation(), !subjects.unrotated(None, 1).is_empty(), subjects.past().to_vec())
     };
     if needs_rotation {
-        if !cold_tier::clear(&erasure.storage, replica, &leader_state).await {
-            // Files of the cold tier still contain erased bodies. A new key-encryption key now
-            // would also preserve their keys.
-            return Ok(ReconcileResult::Idle);
-        }
         rotate_key(erasure, replica, &leader_state).await?;
     } else if unrotated {
         rewrap(erasure, replica, &leader_state).await?;
@@ -381,7 +374,6 @@ impl ErasuresRequestV1 {
                 group: replica.group.id().0,
                 state,
                 awaiting: replica.ring_awaiting.lock().iter().map(|node| node.0).collect(),
-                in_files: cold_tier::holds_erased(&replica),
                 in_backup: !past.is_empty() && !erasure.replicas.backup.has_forgotten(replica.group.id(), &past),
             }
         };
@@ -482,7 +474,6 @@ pub(super) fn awaited(revision: ControlRevision, reports: &Reports) -> Vec<Erasu
             None => "its leader's answer",
             Some(report) if report.state.is_complete(revision) => return None,
             Some(report) if report.state.control_rev < revision => "to hear of it",
-            Some(report) if report.in_files => RENEWING,
             Some(report) if report.in_backup => FORGETTING,
             Some(_) => DESTROYING,
         };
@@ -494,7 +485,7 @@ pub(super) fn awaited(revision: ControlRevision, reports: &Reports) -> Vec<Erasu
 
 /// True if the group may not have heard of the erasure, so that its data may still be read.
 fn is_pending(awaits: &ErasureAwaits) -> bool {
-    ![DESTROYING, RENEWING, FORGETTING].contains(&awaits.what.as_str())
+    ![DESTROYING, FORGETTING].contains(&awaits.what.as_str())
 }
 
 fn broken(error: std::io::Error) -> Problem {

@@ -75,8 +75,6 @@ pub struct GroupErasureV1 {
     pub state: ErasureState,
     /// Nodes that still hold a key-encryption key to be destroyed, or that do not answer.
     pub awaiting: Vec<u64>,
-    /// True if files of the cold tier still contain erased bodies.
-    pub in_files: bool,
     /// True if the backup may still have a key-encryption key to be destroyed.
     pub in_backup: bool,
 }

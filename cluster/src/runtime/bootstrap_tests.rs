@@ -37,8 +37,6 @@ fn options(nodes: impl IntoIterator<Item = u64>) -> Options {
         warm_after_s: 0,
         cold_after_s: 0,
         archive_after_s: 0,
-        cold_region: String::new(),
-        promoted_bytes: 0,
         copy_bytes_per_s: 0,
         witnesses: Vec::new(),
         clock_gap_max_s: 0,

@@ -50,16 +50,12 @@ pub struct Options {
     /// Age in seconds of a segment's newest leaf at which the segment moves to the warm tier. 0
     /// means never.
     pub warm_after_s: u64,
-    /// Age in seconds of a segment's newest leaf at which its bodies move to the object store, if
-    /// there is one. 0 means never.
+    /// Age in seconds of a warm segment's newest leaf at which the segment leaves the disk for the
+    /// cold tier, if the backup has it. 0 disables the cold tier.
     pub cold_after_s: u64,
-    /// Age in seconds of a warm segment's newest leaf at which it leaves the disk, if the backup has
-    /// it. 0 means never.
+    /// Age in seconds at which a segment enters the archive tier, and loses its text index. 0
+    /// disables the archive tier.
     pub archive_after_s: u64,
-    /// Region of the object store, as the operator declares it.
-    pub cold_region: String,
-    /// Maximum bytes of cold-file parts cached on disk. 0 disables the cache.
-    pub promoted_bytes: u64,
     /// Maximum bytes per second of audit segments that this node copies from others.
     pub copy_bytes_per_s: u64,
     /// Witnesses for the checkpoints of the cluster log.

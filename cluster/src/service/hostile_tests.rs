@@ -18,7 +18,7 @@ use crate::audit::proofs::messages::{CosignRequestV1, CoverRequestV1, PublishedR
 use crate::audit::reader::messages::{LeavesRequestV1, OpenBodiesRequestV1, RecordsRequestV1, SearchRequestV1};
 use crate::audit::rotation::messages::SeedsRequestV1;
 use crate::audit::segment_writer::{SegmentPartRequestV1, SegmentRequestV1};
-use crate::audit::storage::messages::{ColdFilesRequestV1, FsckRequestV1, TiersRequestV1};
+use crate::audit::storage::messages::{FsckRequestV1, TiersRequestV1};
 use crate::control::messages::{
     ChangeRequestV1, ChangeResponseV1, ChangeRulesV1, FetchRulesRequestV1, FetchRulesResponseV1,
 };
@@ -97,7 +97,7 @@ fn read_as_everything(bytes: &[u8]) {
         LeavesRequestV1, RecordsRequestV1, HoldAgentRequestV1, HasActedRequestV1, HeldAgentsRequestV1, SettleRequestV1, ReviewRequestV1, ApprovalsRequestV1,
         LeaseRequestV1, RecallRequestV1, UsageRequestV1, SharesRequestV1, LeaseTotalsRequestV1, AgentRequestV1, AgentsRequestV1, CountRequestV1,
         ReportRequestV1, AlarmsRequestV1, SlaRequestV1, ScoresRequestV1, FsckRequestV1, TiersRequestV1, ErasuresRequestV1,
-        SearchRequestV1, PublishedRequestV1, CoverRequestV1, CosignRequestV1, OpenBodiesRequestV1, ColdFilesRequestV1, RingKeyRequestV1, SeedsRequestV1,
+        SearchRequestV1, PublishedRequestV1, CoverRequestV1, CosignRequestV1, OpenBodiesRequestV1, RingKeyRequestV1, SeedsRequestV1,
         ReplicasRequestV1, SegmentRequestV1, SegmentPartRequestV1, DryRunRequestV1, RefusalsRequestV1, BansV1, AgentsLeftRequestV1, BootstrapRecordV1,
         client::DecideV1, client::DecidedV1, client::ProblemV1, client::SettleV1, client::SettledV1,
         client::IdentifyV1, client::IdentifiedV1, crate::admission::floods::LoadReportV1,

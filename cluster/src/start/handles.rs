@@ -4,7 +4,6 @@ use std::sync::{Arc, OnceLock};
 
 use nethical_audit::keys::Keyring;
 use nethical_audit_store::IndexCache;
-use nethical_audit_store::cold::cache::Promoted;
 use nethical_audit_store::segment_writer::copy::Throttle;
 use nethical_audit_store::text::file::Texts;
 use nethical_env::Env;
@@ -110,7 +109,6 @@ pub(super) struct Opened {
     pub ring_keys: RingKeys,
     pub seeds: SigningSeeds,
     pub texts: Texts,
-    pub promoted: Promoted,
     pub on_fatal: OnFatal,
     pub wal: Wal,
 }
@@ -130,7 +128,7 @@ macro_rules! features {
 impl NodeHandles {
     /// Creates the features. Each has handles only of earlier ones, so they form no cycle.
     pub(super) fn assemble(opened: Opened) -> Arc<Self> {
-        let Opened { env, prepared, options, topology, keyring, ring_keys, seeds, texts, promoted, wal, .. } = opened;
+        let Opened { env, prepared, options, topology, keyring, ring_keys, seeds, texts, wal, .. } = opened;
         let Opened { cluster_id, on_fatal, .. } = opened;
         let mut random = [0; 8];
         env.scope.fill(&mut random);
@@ -157,7 +155,7 @@ impl NodeHandles {
             control = ControlClient { uses: env, options, topology, keyring, prepared, clock_monitor, rpc, rules,
                 replicas; defaults: asked_tenants, heard, rate_limits, tenants_wanted, nudged; }
             reader = AuditReader { uses: env, options, topology, prepared, rpc, rules, keys, replicas;
-                owns: index_cache, texts, promoted; defaults: cold_parts; }
+                owns: index_cache, texts; }
             signer = CheckpointSigner { uses: options, rules, backup; owns: seeds; defaults: cosigner; }
             proofs = Proofs { uses: env, options, topology, machine, rpc, replicas, signer;
                 defaults: gathered, witnessed, agreed; }
@@ -165,7 +163,7 @@ impl NodeHandles {
                 proofs; defaults: signing_awaits; }
             segment_writer = SegmentWriterHost { uses: env, options, topology, rpc, replicas, signer;
                 owns: copies, on_fatal; defaults: overshoot, correlation; }
-            storage = AuditStorage { uses: env, options, topology, rpc, rules, keys, replicas, reader, segment_writer;
+            storage = AuditStorage { uses: env, options, topology, rpc, rules, replicas, reader, segment_writer;
                 defaults: fsck; }
             agents = Agents { uses: env, topology, rules, keys, observers, replicas, control, reader; }
             erasure = Erasure { uses: env, options, topology, rpc, rules, keys, replicas, control, reader, storage,

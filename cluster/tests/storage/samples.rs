@@ -1,23 +1,13 @@
-//! Generates bodies, leaves and records for the storage tests and the example `storage_files`.
+//! Generates bodies and leaves for the storage tests and the example `storage_files`.
 
 use rand::rngs::StdRng;
 use rand::{Rng, RngExt, SeedableRng};
 
-use nethical_audit::body::command_id;
 use nethical_audit::leaf::{DecisionLeaf, LeafEvent, LeafV1, QuotaLeaf};
-use nethical_audit_store::cold::file::{Body, Record};
 use nethical_protocol::ids::KeyedId;
 
-use crate::made_up::{CORPUS, Prose};
+use crate::made_up::Prose;
 
-#[path = "../../benches/audit/traffic.rs"]
-#[allow(dead_code, reason = "the bench asks for more of it")]
-mod bench_traffic;
-
-use bench_traffic::Traffic;
-
-/// Encryption key of the generated cold files.
-pub const KEY: [u8; 32] = [7; 32];
 /// Size of the dictionary for bodies. This is zstd's own default.
 pub const DICTIONARY_BYTES: usize = 112 * 1024;
 
@@ -74,40 +64,4 @@ pub fn leaves(seed: u64, count: u64) -> Vec<Vec<u8>> {
         LeafV1 { group: 3, era: 1, leaf_index: index, now_ns, term: 4, body_commitment, event }.encode()
     };
     (0..count).map(leaf).collect()
-}
-
-/// Generates decisions with decrypted bodies, like the benchmark of the audit trail.
-pub fn traffic(count: u64) -> Vec<Record> {
-    let prose = Prose::of(CORPUS);
-    let (mut traffic, mut rng) = (Traffic::new(2), StdRng::seed_from_u64(2));
-    let record = |index| {
-        let plaintext = prose.body(&mut rng);
-        // Uses a random commitment, because a real one is salted.
-        let mut commitment = [0; 32];
-        traffic.rng.fill_bytes(&mut commitment);
-        let leaf = traffic.leaf(index, commitment).encode();
-        let head = [&[1, 0, 0, 0, 0][..], &command_id(1, 2, index)].concat();
-        Record { leaf, body: Body::Clear { head, plaintext } }
-    };
-    (0..count).map(record).collect()
-}
-
-/// Total size of the leaves and bodies, before encoding.
-pub fn raw_bytes(records: &[Record]) -> usize {
-    let bytes = |record: &Record| match &record.body {
-        Body::Stored(stored) => record.leaf.len() + stored.len(),
-        Body::Clear { plaintext, .. } => record.leaf.len() + plaintext.len(),
-    };
-    records.iter().map(bytes).sum()
-}
-
-/// Repeats a few kinds of records, so that columns change in the middle of a group.
-pub fn many(count: usize) -> Vec<Record> {
-    let some = traffic(64);
-    let record = |index: usize| {
-        let mut record = some[index % some.len()].clone();
-        record.leaf[10..18].copy_from_slice(&(index as u64).to_le_bytes());
-        record
-    };
-    (0..count).map(record).collect()
 }

@@ -30,7 +30,7 @@ secret: ""
 settings:
   log.format: json
 
-# More environment variables of the nodes, such as credentials of the cold tier's object store.
+# More environment variables of the nodes, such as credentials of the backup's object store.
 env: []
 
 # More volumes of the pods, such as a store that is a directory, or a file with credentials.

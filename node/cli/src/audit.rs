@@ -21,7 +21,6 @@ use crate::connect::endpoint::EndpointArgs;
 use crate::output::{self, Format};
 
 pub mod cluster_log;
-pub mod cold;
 pub mod compare;
 pub mod erase;
 pub mod export;
@@ -54,9 +53,6 @@ pub enum AuditCommand {
     /// Show the size and tier of all segments, and the bodies dropped from them.
     #[command(after_help = tiers::EXAMPLES)]
     Tiers(EndpointArgs),
-    /// List the files of the cold tier, and print the key of one for other programs.
-    #[command(subcommand)]
-    Cold(cold::ColdCommand),
     /// Fetch and check the proof of one decision.
     #[command(
         after_help = "Examples:\n  nethical audit prove 3.1.42\n  nethical audit prove 3.1.42 --save decision.tlog-proof"
@@ -203,8 +199,6 @@ pub struct BodyCounts {
     pub dropped: u64,
     /// Bodies that are no longer stored because their retention time was over.
     pub expired: u64,
-    /// Bodies that are only in the cold tier, which was not read.
-    pub away: u64,
 }
 
 impl VerifyReport {
@@ -215,7 +209,6 @@ impl VerifyReport {
         self.bodies.erased += bodies.erased;
         self.bodies.dropped += bodies.dropped;
         self.bodies.expired += bodies.expired;
-        self.bodies.away += bodies.away;
         self.groups += 1;
         self.ok &= ok;
         self.logs.push(LogReport { group: log.group.0, era: log.era, entries, root, bodies, ok });
@@ -248,7 +241,6 @@ pub async fn run(command: AuditCommand, format: Format) -> anyhow::Result<()> {
         AuditCommand::Verify(args) => verify(args, format).await,
         AuditCommand::Fsck(args) => fsck::run(args, format).await,
         AuditCommand::Tiers(args) => tiers::run(args, format).await,
-        AuditCommand::Cold(command) => cold::run(command, format).await,
         AuditCommand::Prove(args) => prove::run(args, format).await,
         AuditCommand::Key(command) => key::run(command, format).await,
         AuditCommand::Witness(args) => witness::run(args).await,
@@ -294,7 +286,7 @@ fn print(report: &VerifyReport) -> anyhow::Result<()> {
     });
     output::print_rows(&header, rows, "no logs found")?;
     let VerifyReport { entries, groups, copies, covered, beyond, bodies, .. } = *report;
-    let BodyCounts { erased, dropped, expired, away } = bodies;
+    let BodyCounts { erased, dropped, expired } = bodies;
     let unless_zero = |count: u64, text: String| if count > 0 { text } else { String::new() };
     if covered + beyond > 0 {
         let beyond = unless_zero(beyond, format!("; {beyond} cover more than the one copy that is here"));
@@ -308,8 +300,7 @@ fn print(report: &VerifyReport) -> anyhow::Result<()> {
     let dropped = unless_zero(dropped, format!(" ({dropped} of them dropped)"));
     let erased = unless_zero(erased, format!(", {erased} bodies are erased{dropped}"));
     let expired = unless_zero(expired, format!(", {expired} have expired"));
-    let away = unless_zero(away, format!(", {away} are in the cold tier"));
-    output::print_line(&format!("{entries} entries in {groups} logs{copies}: {verdict}{erased}{expired}{away}"))
+    output::print_line(&format!("{entries} entries in {groups} logs{copies}: {verdict}{erased}{expired}"))
 }
 
 /// Parses the verifier keys that a node serves.

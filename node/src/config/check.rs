@@ -128,9 +128,10 @@ fn contradictions(config: &NodeConfig, effective: &[Setting], problems: &mut Vec
         let message = "at least two heartbeats must fit into election_min_ms, or healthy leaders are voted out";
         add_problem(Severity::Error, "raft.heartbeat_ms", message);
     }
-    if config.cold.is_some() && config.cold_after_s > 0 && config.warm_after_s == 0 {
-        let message = "only warm segments become cold, and audit.warm_after_s is 0: nothing is ever moved there";
-        add_problem(Severity::Warning, "audit.cold_url", message);
+    let offloads = config.cold_after_s > 0 || config.archive_after_s > 0;
+    if config.backup.is_some() && offloads && config.warm_after_s == 0 {
+        let message = "0 also disables the cold and archive tiers, because only warm segments move to them";
+        add_problem(Severity::Warning, "audit.warm_after_s", message);
     }
     if config.backup.is_none() && (config.backup_keys.is_some() || !config.backup_homes.is_empty()) {
         let path = if config.backup_keys.is_some() { "backup.keys_url" } else { "backup.home_urls" };

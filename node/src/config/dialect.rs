@@ -50,7 +50,7 @@ pub const DIALECT: &[(&[&str], Meaning)] = &[
             "NETHICAL_COLD_STORAGE_DAYS",
             "NETHICAL_ENABLE_STORAGE_TIERING",
         ],
-        NoEffect("audit segments move by age: audit.warm_after_s, audit.cold_url and audit.cold_after_s"),
+        NoEffect("audit segments move by age: audit.warm_after_s, audit.cold_after_s and audit.archive_after_s"),
     ),
     (&["NETHICAL_ENABLE_QUOTA"], AlwaysOn("limits")),
     (&["NETHICAL_ENABLE_QUARANTINE"], AlwaysOn("holds")),

@@ -210,20 +210,14 @@ declare_settings! {
         "Who is shown the cluster log's checkpoints: `URL VKEY`, with commas between several. The same on every node.";
     warm_after_s: u64 = "audit.warm_after_s", Integer(0, 1 << 40), default("604800"),
         "Audit segments whose newest entry is older than this many seconds are moved to the warm tier; 0 never moves one.";
-    cold: Option<StoreLocation> = "audit.cold_url", Objects, default(""),
-        "Object store of the cold tier: file:///DIRECTORY, s3://, gs:// or az://BUCKET/PREFIX; empty for none. The same on every node.";
-    cold_region: String = "audit.cold_region", Text, default("unknown"),
-        "Region in which audit.cold_url keeps its objects. A home with a residency uses the store only if it allows this region.";
     cold_after_s: u64 = "audit.cold_after_s", Integer(0, 1 << 40), default("2592000"),
-        "Warm segments whose newest entry is older than this many seconds are moved to audit.cold_url; 0 never moves one.";
+        "Warm segments whose newest entry is older than this many seconds leave the disk and are read from the backup; 0 disables the cold tier.";
     archive_after_s: u64 = "audit.archive_after_s", Integer(0, 1 << 40), default("34560000"),
-        "Warm segments whose newest entry is older than this many seconds leave this node's disk, if backup.url has them; 0 keeps all.";
-    promoted_bytes: u64 = "audit.promoted_bytes", Integer(0, 1 << 50), default("1073741824"),
-        "Bytes of this node's disk for parts of cold files that were read again; 0 keeps none.";
+        "Segments older than this many seconds are only in the backup and have no text index; 0 disables the archive tier.";
     copy_bytes_per_s: u64 = "audit.copy_bytes_per_s", Integer(1, 1 << 40), default("67108864"),
         "Bytes per second at which this node copies audit segments from others, when it gets new partitions.";
     backup: Option<StoreLocation> = "backup.url", Objects, default(""),
-        "Object store of the backup, written like audit.cold_url; empty for none. The same on every node.";
+        "Object store of the backup and of the cold and archive tiers: file:///DIRECTORY, s3://, gs:// or az://BUCKET/PREFIX; empty for none. The same on every node.";
     backup_region: String = "backup.region", Text, default("unknown"),
         "Region in which backup.url keeps its objects. A home with a residency uses the store only if it allows this region.";
     backup_keys: Option<StoreLocation> = "backup.keys_url", Objects, default(""),

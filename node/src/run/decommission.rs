@@ -16,7 +16,7 @@ use crate::bootstrap::files::shred;
 use crate::config::NodeConfig;
 
 /// Directories with data or keys of partitions.
-const DIRECTORIES: [&str; 7] = ["wal", "snap", "audit", "text", "promoted", "keys", "sled"];
+const DIRECTORIES: [&str; 6] = ["wal", "snap", "audit", "text", "keys", "sled"];
 
 /// Deletes logs and keys. The next start completes what a crash has interrupted.
 pub fn clear(config: &NodeConfig) -> anyhow::Result<()> {

@@ -10,9 +10,7 @@ use std::time::{Duration, Instant};
 use Kind::{Counter, Gauge, Histogram};
 use metrics::{Label, counter, describe_counter, describe_gauge, describe_histogram, gauge, histogram};
 
-use nethical_audit_store::archive::{ARCHIVED_TOTAL, FETCHED_TOTAL};
-use nethical_audit_store::cold::cache::{BYTES as PROMOTED_BYTES, HITS_TOTAL, PROMOTED_TOTAL};
-use nethical_audit_store::cold::state::FAILED_TOTAL;
+use nethical_audit_store::archive::{ARCHIVED_TOTAL, FAILED_TOTAL, FETCHED_TOTAL};
 use nethical_audit_store::damage::{DAMAGED_LEAVES, REPAIRED_LEAVES_TOTAL, SCRUBBED_BYTES_TOTAL};
 use nethical_audit_store::search::INDEXES_REBUILT;
 use nethical_audit_store::text::file::DAMAGED_TOTAL as TEXT_DAMAGED_TOTAL;
@@ -20,8 +18,6 @@ use nethical_audit_store::warm::{DROPPED_TOTAL, MOVES_FAILED_TOTAL, MOVES_TOTAL}
 use nethical_cluster::audit::proofs::witness::{CONFLICTS_TOTAL, COSIGNED_TOTAL};
 use nethical_cluster::audit::segment_writer::correlation::ALARMS_TOTAL;
 use nethical_cluster::audit::segment_writer::overshoot::OVERSHOOT_TOTAL;
-use nethical_cluster::audit::storage::cold_tier::PUTS_TOTAL;
-use nethical_cluster::audit::storage::cold_tier::files::KEYS_GIVEN_TOTAL;
 use nethical_cluster::audit::storage::text_index::{
     BYTES as TEXT_BYTES, FAILED_TOTAL as TEXT_FAILED_TOTAL, INDEXED_TOTAL,
 };
@@ -46,7 +42,7 @@ use nethical_protocol::topology::MemberState;
 
 /// Metrics that `/metrics` always lists.
 #[cfg(test)]
-pub const PROMISED: [&str; 40] = [
+pub const PROMISED: [&str; 38] = [
     FREE_BYTES,
     SHORT,
     BANNED,
@@ -71,9 +67,7 @@ pub const PROMISED: [&str; 40] = [
     MOVES_TOTAL,
     MOVES_FAILED_TOTAL,
     DROPPED_TOTAL,
-    PUTS_TOTAL,
     FAILED_TOTAL,
-    KEYS_GIVEN_TOTAL,
     TEXT_BYTES,
     TEXT_DAMAGED_TOTAL,
     TEXT_FAILED_TOTAL,
@@ -174,12 +168,7 @@ declare_metrics! {
     Counter MOVES_TOTAL, "Audit segments moved to the warm tier, or rebuilt there", zero();
     Counter MOVES_FAILED_TOTAL, "Moves to the warm tier that failed; they are tried again", zero();
     Counter DROPPED_TOTAL, "Bodies dropped from this node's audit segments", zero();
-    Counter PUTS_TOTAL, "Files stored in the cold tier, or rebuilt there", zero();
-    Counter FAILED_TOTAL, "Moves to or from the object store that failed; they are tried again", zero();
-    Counter KEYS_GIVEN_TOTAL, "Keys of cold files that were given out", zero();
-    Gauge PROMOTED_BYTES, "Bytes of parts of cold files on this node's disk, since they were read again";
-    Counter PROMOTED_TOTAL, "Parts of cold files that were kept on this node's disk";
-    Counter HITS_TOTAL, "Reads of a part of a cold file that this node's disk answered";
+    Counter FAILED_TOTAL, "Moves to the object store that failed; they are tried again", zero();
     Gauge TEXT_BYTES, "Bytes of text indexes on this node", zero();
     Counter TEXT_DAMAGED_TOTAL, "Text indexes that did not read; they are made again", zero();
     Counter TEXT_FAILED_TOTAL, "Tries to make a text index that failed; they are repeated", zero();

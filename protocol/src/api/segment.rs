@@ -1,9 +1,8 @@
-//! Audit segments in the administration API: damage, tiers, and files of the cold tier.
+//! Audit segments in the administration API: damage and storage tiers.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::ids::GroupId;
 use crate::schema;
 
 operations! {
@@ -11,14 +10,6 @@ operations! {
 
     /// Show the tiers and sizes of all nodes' audit segments, and what was dropped from them.
     GetTiers: GET "/v1/audit/tiers" -> TierList, Read in cluster;
-
-    /// List the files of the cold tier, by partition and in order of their entries.
-    ListColdFiles: GET "/v1/audit/cold" query: ColdQuery, -> ColdList, Read in cluster;
-
-    /// Get the key that opens one file. It opens every body in the file. Refused while the file
-    /// holds bodies that must go.
-    GiveColdKey: POST "/v1/audit/cold/{partition}/{first}/key" (partition: GroupId, first: u64) -> ColdKeyView,
-        Operate in cluster;
 
     /// Show the damage in all nodes' audit segments.
     GetFsck: GET "/v1/audit/fsck" -> FsckList, Read in cluster;
@@ -140,7 +131,7 @@ pub struct TierList {
     pub under_way: u64,
     /// Failed moves. The nodes retry them.
     pub failed: Vec<FailedMove>,
-    /// Partitions that never become cold, because `audit.cold_region` is not within the residency
+    /// Partitions whose segments stay on the nodes, because no backup store is within the residency
     /// of their home.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub kept_on_nodes: Vec<u32>,
@@ -172,17 +163,13 @@ pub struct TierView {
     pub segments: u64,
     /// Leaves in these segments.
     pub leaves: u64,
-    /// Bytes of these segments' files on this node.
+    /// Bytes of these segments' files on this node. Cold and archive tier: bytes of their stubs.
     pub file_bytes: u64,
-    /// Cold tier only: bytes of the objects with the bodies. All replicas share the same objects.
-    pub object_bytes: u64,
-    /// Cold tier only: bytes of this node's disk that cache parts of these objects.
-    pub promoted_bytes: u64,
-    /// Bytes of the leaves and bodies before compression, dropped bodies included.
+    /// Hot and warm tier only: bytes of the leaves and bodies before compression, dropped bodies included.
     pub raw_bytes: u64,
-    /// Warm and cold tier only: bytes of the leaves before compression.
+    /// Warm tier only: bytes of the leaves before compression.
     pub leaf_bytes: u64,
-    /// Warm and cold tier only: bytes of the compressed leaves and body headers.
+    /// Warm tier only: bytes of the compressed leaves and body headers.
     pub packed_bytes: u64,
     /// Bodies dropped because of an erasure.
     pub erased: u64,
@@ -206,72 +193,4 @@ pub struct FailedMove {
     pub first: u64,
     /// Error message.
     pub why: String,
-}
-
-/// Filter for files of the cold tier.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(default, deny_unknown_fields)]
-pub struct ColdQuery {
-    /// Only this partition.
-    #[serde(rename = "partition")]
-    pub group: Option<u32>,
-    /// Starts at the file that contains this entry, or at the next file after it.
-    pub from: u64,
-    /// Files per partition. Default and maximum: 1000.
-    #[schema(minimum = 1, maximum = 1000)]
-    pub limit: Option<u32>,
-}
-
-/// Files of the cold tier.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct ColdList {
-    /// The files by partition, then by first entry.
-    pub files: Vec<ColdFileView>,
-    /// Partitions with more files.
-    pub more: Vec<u32>,
-    /// Partitions whose leader did not answer.
-    pub awaiting: Vec<u32>,
-}
-
-/// A file of the cold tier.
-#[derive(
-    Debug,
-    Clone,
-    Default,
-    PartialEq,
-    Eq,
-    Serialize,
-    Deserialize,
-    ToSchema,
-    rkyv::Archive,
-    rkyv::Serialize,
-    rkyv::Deserialize,
-)]
-pub struct ColdFileView {
-    /// Its partition.
-    #[serde(rename = "partition")]
-    pub group: u32,
-    /// Its first entry.
-    pub first: u64,
-    /// Its last one.
-    pub last: u64,
-    /// Entries with a body in this file.
-    pub bodies: u32,
-    /// Its bytes.
-    pub bytes: u64,
-    /// The object's name below `audit.cold_url`.
-    pub object: String,
-    /// Last defect that the partition's leader found in the file.
-    #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub flaw: String,
-}
-
-/// The key that opens a file of the cold tier.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct ColdKeyView {
-    /// The file.
-    #[serde(flatten)]
-    pub file: ColdFileView,
-    /// 32 bytes in base64: the footer key of Parquet Modular Encryption, which opens all columns.
-    pub key: String,
 }

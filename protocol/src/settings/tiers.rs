@@ -27,7 +27,7 @@ pub struct TierAges {
     /// Age until which records are hot, counted from their log time.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub hot: Option<Age>,
-    /// Age until which bodies stay on the nodes' disks, counted from their leaves' log time.
+    /// Age until which records stay on the nodes' disks, counted from their leaves' log time.
     /// `forever` keeps them out of the object store.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub warm: Option<Age>,

@@ -11,7 +11,7 @@ use nethical_audit::leaf::LeafV1;
 use nethical_audit::tree::leaf_hash;
 use nethical_audit_store::AuditStore;
 use nethical_audit_store::drop_rule::Rule;
-use nethical_cluster::audit::storage::{cold_tier, warm_tier};
+use nethical_cluster::audit::storage::warm_tier;
 use nethical_cluster::start::handles::NodeHandles;
 use nethical_env::{Clock, read_all};
 use nethical_protocol::settings::retention::Age;
@@ -29,8 +29,7 @@ pub async fn read(fleet: &Fleet) -> Segments {
         for replica in running.handles.replicas.partitions() {
             let (store, log) = (&replica.store, replica.store.log());
             for first in store.closed_segments() {
-                let rule = running.handles.replicas.drop_rule(store);
-                let copy = copy_of(fleet, node, (store, &rule), first).await.map_err(|error| error.to_string());
+                let copy = copy_of(fleet, node, store, first).await.map_err(|error| error.to_string());
                 found.entry((log.group, first)).or_default().insert(node, copy);
             }
         }
@@ -41,7 +40,7 @@ pub async fn read(fleet: &Fleet) -> Segments {
 async fn copy_of(
     fleet: &Fleet,
     node: nethical_protocol::ids::NodeId,
-    (store, rule): (&AuditStore, &Rule),
+    store: &AuditStore,
     first: u64,
 ) -> std::io::Result<Copy> {
     let (name, next) = store.closed_segment(first).ok_or_else(|| std::io::Error::other("it is gone"))?;
@@ -52,13 +51,9 @@ async fn copy_of(
         if read.is_empty() {
             return Err(std::io::Error::other(format!("leaf {at} is not there")));
         }
-        for (index, (leaf, stored)) in (at..).zip(&read) {
+        for (leaf, stored) in &read {
             records.update(leaf_hash(leaf));
-            // If a body is in a cold file, one replica may already have dropped its own copy and
-            // another one not yet.
-            if !rule.is_cold(index) {
-                records.update(stored_hash(stored));
-            }
+            records.update(stored_hash(stored));
             is_as_written &= dropped(stored).is_none();
         }
         at += read.len() as u64;
@@ -74,7 +69,7 @@ async fn copy_of(
     Ok(Copy { records: records.finalize().into(), file })
 }
 
-/// Finds dropped bodies that must exist, and bodies in warm segments and cold files that were to be
+/// Finds dropped bodies that must exist, and bodies in warm and cold segments that were to be
 /// dropped and still are there after a wait for the mover.
 pub async fn misplaced(fleet: &Fleet) -> Vec<String> {
     let mut left: Option<BTreeSet<String>> = None;
@@ -98,10 +93,7 @@ async fn check_placement(fleet: &Fleet) -> (Vec<String>, BTreeSet<String>) {
     for (node, running) in fleet.running_nodes() {
         let handles = &running.handles;
         for replica in handles.replicas.partitions() {
-            let (wrong, mut late) = check_store(handles, &replica.store).await;
-            if replica.leader_state().is_some() {
-                late.extend(cold_tier::examine(&handles.storage, &replica).await);
-            }
+            let (wrong, late) = check_store(handles, &replica.store).await;
             all_wrong.extend(wrong.into_iter().map(|what| format!("node {node}: {what}")));
             all_late.extend(late.into_iter().map(|what| format!("node {node}: {what}")));
         }
@@ -137,9 +129,9 @@ async fn check_store(handles: &NodeHandles, store: &AuditStore) -> (Vec<String>,
                         "the body of leaf {index} in {name} of partition {group} is gone and should not be"
                     ));
                 }
-                if rule.is_cold(index) && leaf.event.agent().is_some_and(|(_, tenant, _)| stays(tenant)) {
+                if name.ends_with(".stub") && leaf.event.agent().is_some_and(|(_, tenant, _)| stays(tenant)) {
                     wrong.push(format!(
-                        "leaf {index} of partition {group} is in a cold file, and its tenant does not want it to"
+                        "leaf {index} of partition {group} is in the object store, and its tenant does not want it to"
                     ));
                 }
                 if gone.is_none() && rule.may_drop(&leaf, sealed_for(stored)).is_some_and(must_go) {

@@ -246,10 +246,8 @@ pub const COPIES: [&str; 3] = ["audit", "segment", "snapshot"];
 pub const WARM: &str = "warm";
 /// Text indexes, which only exist if a plan has text search.
 pub const TEXT: &str = "text";
-/// Cached parts of cold files, which only exist if somebody reads cold bodies.
-pub const PROMOTED: &str = "promoted";
 /// Kinds of files that swarms do not draw.
-const SELDOM: [&str; 3] = [WARM, TEXT, PROMOTED];
+const SELDOM: [&str; 2] = [WARM, TEXT];
 
 impl Entry {
     /// Returns the end of the fault, in milliseconds.

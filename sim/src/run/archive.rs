@@ -1,5 +1,6 @@
 //! The check `archive`, in plans whose replicas leave old segments to the backup.
 
+use nethical_cluster::audit::storage::segment_ages::ObjectStoreAges;
 use nethical_protocol::ids::GroupId;
 use nethical_protocol::probe;
 
@@ -10,9 +11,13 @@ impl Run {
     /// Checks that no replica keeps a warm segment that is old enough to be archived. Its disk would
     /// grow with the years.
     pub(super) async fn check_archived(&mut self) {
-        let after_ns = probe::knob("archive.after-ms", 0) * 1_000_000;
+        // Other plans may have no backup, and their clocks may jump beyond the default ages.
+        if probe::knob("cold.after-ms", 0) == 0 && probe::knob("archive.after-ms", 0) == 0 {
+            return;
+        }
         let kept = |run: &Self| {
             run.workload.fleet.running_nodes().into_iter().find_map(|(node, running)| {
+                let after_ns = ObjectStoreAges::of(&running.handles.options).offload_ns()?;
                 running.handles.replicas.partitions().iter().find_map(|replica| {
                     let before_ns = replica.machine.lock().ledger.now_ns().saturating_sub(after_ns);
                     let first = replica.store.archivable_before(before_ns).first()?.first;
@@ -20,7 +25,7 @@ impl Run {
                 })
             })
         };
-        if after_ns > 0 && !self.workload.work.house.stays && !self.until(|run| kept(run).is_none()).await {
+        if !self.workload.work.house.stays && !self.until(|run| kept(run).is_none()).await {
             self.violated("archive", kept(self).unwrap_or_default());
         }
     }

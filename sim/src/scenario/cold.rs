@@ -1,25 +1,22 @@
-//! Scenarios of the cold tier: bodies move to the object store, and are removed when their subjects
-//! are erased. Meanwhile machines lose power at every step, and the store is unreachable, slow,
-//! unreliable or loses objects.
+//! Scenarios of the cold tier: segments move to the object store, and their subjects are erased.
+//! Meanwhile machines lose power at every step, and the store is unreachable, slow, unreliable or
+//! loses objects.
 
 use super::draft::{PlanBuilder, stop};
 use super::{Expected, LONG, Scenario};
 use crate::plan::OrderKind;
-use crate::plan::fault::{Fault, PROMOTED};
+use crate::plan::fault::Fault;
 
-const STORED: &str = "a segment's bodies went to the object store";
-const DROPPED: &str = "a replica dropped bodies that a cold file has";
-const RENEWED: &str = "a cold file was rebuilt";
-const WAS_REPAIRED: &str = "a cold file was rebuilt from bodies that were still here";
-const READ: &str = "a body was read from the cold tier";
-const PROMOTED_ONE: &str = "a part of a cold file was promoted";
-const HIT: &str = "a body was read from a promoted part";
+const MOVED: &str = "an audit segment was archived";
+const READ: &str = "an archived audit segment was read";
 const STAYED: &str = "a segment stayed because a tenant wants it to";
 const COMPLETE: &str = "an erasure was complete";
 
-/// The places at which a move can be interrupted: the file is encoded, stored, recorded, compared
-/// with the local copy, and that copy is dropped.
-pub const PLACES: [&str; 5] = ["cold.encoded", "cold.put", "cold.noted", "cold.checked", "cold.dropped"];
+/// Part of the names of segment files and seals in the object store.
+const SEGMENT_OBJECTS: &str = "/segments/";
+
+/// The places at which a move can be interrupted: the stub is written, and the file is removed.
+pub const PLACES: [&str; 2] = ["archive.noted", "archive.removed"];
 
 /// The scenarios in their usual order.
 pub const SCENARIOS: &[Scenario] = &[
@@ -27,19 +24,18 @@ pub const SCENARIOS: &[Scenario] = &[
         name: "cold-moves-survive-every-step",
         what: "Machines lose their power at every step of moves to the object store.",
         expected: Expected::Good,
-        seen: &[STORED, DROPPED, READ],
+        seen: &[MOVED, READ],
         bounds: LONG,
         build: |seed| stops(cooling(PlanBuilder::three(seed)), 9_000).done(),
     },
     Scenario {
-        name: "erasures-reach-cold-files",
+        name: "erasures-reach-cold-segments",
         what: "Agents are erased whose bodies are in the object store, while machines lose their power at every step.",
         expected: Expected::Good,
-        seen: &[STORED, DROPPED, RENEWED, COMPLETE],
+        seen: &[MOVED, COMPLETE],
         bounds: LONG,
         build: |seed| {
-            // With the next seed, a file has to be rebuilt.
-            let draft = stops(erasing(cooling(PlanBuilder::three(seed + 1))), 13_000);
+            let draft = stops(erasing(cooling(PlanBuilder::three(seed))), 13_000);
             draft.order(25_000, OrderKind::Erase { agent: 4 }).done()
         },
     },
@@ -47,7 +43,7 @@ pub const SCENARIOS: &[Scenario] = &[
         name: "the-object-store-is-away",
         what: "The object store cannot be reached, by all nodes and by some, while bodies move and agents are erased.",
         expected: Expected::Good,
-        seen: &[STORED, DROPPED, RENEWED, COMPLETE],
+        seen: &[MOVED, COMPLETE],
         bounds: LONG,
         build: |seed| {
             let draft = erasing(cooling(PlanBuilder::three(seed)));
@@ -63,7 +59,7 @@ pub const SCENARIOS: &[Scenario] = &[
         name: "the-object-store-is-in-doubt",
         what: "The object store takes seconds for a call, and does not acknowledge half of what it does.",
         expected: Expected::Good,
-        seen: &[STORED, DROPPED],
+        seen: &[MOVED],
         bounds: LONG,
         build: |seed| {
             let draft = erasing(cooling(PlanBuilder::three(seed)));
@@ -74,68 +70,36 @@ pub const SCENARIOS: &[Scenario] = &[
         },
     },
     Scenario {
-        name: "files-lost-before-they-are-read",
-        what: "The object store loses or changes files before any node has dropped what is in them: they are rebuilt.",
-        expected: Expected::Good,
-        seen: &[STORED, DROPPED, WAS_REPAIRED],
-        bounds: LONG,
-        build: |seed| {
-            // All nodes check at the same times, every six seconds: the first file is stored at one
-            // and dropped at the next.
-            let draft = cooling(PlanBuilder::three(seed)).knob("cold.every-ms", 6_000);
-            let is_even = seed.is_multiple_of(2);
-            let harm = if is_even { Fault::changed_object("parquet") } else { Fault::lost_object("parquet") };
-            draft.at(21_000, 300, harm).done()
-        },
-    },
-    Scenario {
         name: "lost-objects-are-told",
         what: "The object store loses objects once the nodes have dropped what is in them: whoever reads is told, and nothing else.",
-        expected: Expected::Violation("erasure"),
-        seen: &[STORED, DROPPED],
+        expected: Expected::Violation("audit-reads"),
+        seen: &[MOVED],
         bounds: LONG,
         build: |seed| {
-            let lose = |_| Fault::lost_object("parquet");
-            cooling(PlanBuilder::three(seed)).each(8, 22_000, 1_500, 500, lose).done()
+            let lose = |_| Fault::lost_object(SEGMENT_OBJECTS);
+            cooling(PlanBuilder::three(seed)).each(24, 22_000, 500, 200, lose).done()
         },
     },
     Scenario {
         name: "changed-objects-are-told",
         what: "Bytes change in the object store once the nodes have dropped what is in it: no reader gets another body.",
-        expected: Expected::Violation("erasure"),
-        seen: &[STORED, DROPPED],
+        expected: Expected::Violation("audit-reads"),
+        seen: &[MOVED],
         bounds: LONG,
         build: |seed| {
-            let change = |_| Fault::changed_object("parquet");
-            cooling(PlanBuilder::three(seed)).each(12, 22_000, 1_200, 500, change).done()
-        },
-    },
-    Scenario {
-        name: "promoted-parts-are-not-believed",
-        what: "Cold bodies are read again and again, and what nodes keep of them on their disks rots, is cut, or vanishes.",
-        expected: Expected::Good,
-        seen: &[STORED, DROPPED, PROMOTED_ONE, HIT, "a promoted part did not open and was fetched again"],
-        bounds: LONG,
-        build: |seed| {
-            let harm = |turn: u64| {
-                let (node, file) = (turn % 3 + 1, PROMOTED.to_owned());
-                match turn % 4 {
-                    2 => Fault::Truncated { node, file },
-                    3 => Fault::Vanished { node, file },
-                    _ => Fault::Rot { node, file },
-                }
-            };
-            reading(busy(cooling(PlanBuilder::three(seed)))).each(13, 14_000, 1_700, 400, harm).done()
+            let change = |_| Fault::changed_object(SEGMENT_OBJECTS);
+            cooling(PlanBuilder::three(seed)).each(24, 22_000, 500, 200, change).done()
         },
     },
     Scenario {
         name: "readers-outlive-the-store",
-        what: "The object store is away for long: what was read again before is read on, from the nodes' own disks, until it is erased.",
+        what: "The object store is unreachable for long while clients read cold records and agents are erased.",
         expected: Expected::Good,
-        seen: &[STORED, DROPPED, RENEWED, PROMOTED_ONE, HIT, COMPLETE],
+        seen: &[MOVED, READ, COMPLETE],
         bounds: LONG,
         build: |seed| {
-            reading(cooling(PlanBuilder::three(seed)))
+            cooling(PlanBuilder::three(seed))
+                .order(11_000, OrderKind::Read { for_ms: 24_000 })
                 .order(14_000, OrderKind::Erase { agent: 0 })
                 .at(18_000, 11_000, Fault::away_store(&[]))
                 .order(30_000, OrderKind::Erase { agent: 1 })
@@ -146,7 +110,7 @@ pub const SCENARIOS: &[Scenario] = &[
         name: "tenants-keep-bodies-at-home",
         what: "A tenant wants its bodies to stay on the nodes' disks: those of others go to the object store, while leaders fail.",
         expected: Expected::Good,
-        seen: &[STORED, DROPPED, STAYED],
+        seen: &[MOVED, STAYED],
         bounds: LONG,
         build: |seed| {
             let draft = busy(cooling(PlanBuilder::three(seed))).work(|work| work.house.stays = true);
@@ -157,19 +121,13 @@ pub const SCENARIOS: &[Scenario] = &[
 
 /// Makes segments warm after three seconds, and cold after six.
 pub(super) fn cooling(draft: PlanBuilder) -> PlanBuilder {
-    let knobs = [("warm.after-ms", 3_000), ("warm.every-ms", 400), ("cold.after-ms", 6_000), ("cold.every-ms", 500)];
+    let knobs = [("warm.after-ms", 3_000), ("warm.every-ms", 400), ("cold.after-ms", 6_000), ("archive.every-ms", 500)];
     knobs.into_iter().fold(draft.seconds(40), |draft, (knob, value)| draft.knob(knob, value))
 }
 
 /// Adds enough work that all groups have segments that become cold.
 fn busy(draft: PlanBuilder) -> PlanBuilder {
     draft.work(|work| (work.pause_ms, work.pace) = ((10, 60), (12, 24)))
-}
-
-/// Reads the oldest entries as soon as the first bodies are cold. Nodes cache nothing of cold files
-/// in memory.
-fn reading(draft: PlanBuilder) -> PlanBuilder {
-    draft.knob("cold.parts", 0).order(11_000, OrderKind::Read { for_ms: 24_000 })
 }
 
 /// Erases four agents, one after another.

@@ -12,10 +12,6 @@ const FETCHED: &str = "an audit segment came from the backup";
 const ARCHIVED: &str = "an audit segment was archived";
 const READ: &str = "an archived audit segment was read";
 
-/// Places between the steps of archiving a segment.
-#[cfg(test)]
-pub const PLACES: [&str; 2] = ["archive.noted", "archive.removed"];
-
 /// The scenarios in their usual order.
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
@@ -98,21 +94,14 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "archived-bodies-expire",
-        what: "Bodies expire and are erased in archived segments and their cold files, and then survivors are saved.",
+        what: "Bodies expire and are erased in archived segments, and then survivors are saved.",
         expected: Expected::Good,
-        seen: &[
-            ARCHIVED,
-            READ,
-            "an archived audit segment came back to lose expired bodies",
-            "a cold file was rebuilt",
-            "a survivor was saved",
-        ],
+        seen: &[ARCHIVED, READ, "an archived audit segment came back to lose expired bodies", "a survivor was saved"],
         bounds: LONG,
         build: |seed| {
-            let cold = [("cold.after-ms", 3_000), ("cold.every-ms", 3_000)];
             let retention = [("retention.age-s-min", 1), ("retention.grace-s", 2), ("retention.look-s", 1)];
-            let knobs = cold.into_iter().chain(retention);
-            knobs
+            retention
+                .into_iter()
                 .fold(archiving(seed), |draft, (name, value)| draft.knob(name, value))
                 .order(18_000, OrderKind::Erase { agent: 1 })
                 .order(24_000, OrderKind::Keep { routine_s: 14, notable_s: 1_000 })

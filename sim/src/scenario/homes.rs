@@ -72,7 +72,7 @@ fn records_stay(seed: u64) -> Plan {
     let draft = PlanBuilder::five(seed).homes().fleet(|fleet| {
         (fleet.homes[0].residency, fleet.homes[1].residency) = (names(&[US, EU]), names(&[EU]));
     });
-    let tiers = [("warm.after-ms", 3_000), ("warm.every-ms", 500), ("cold.after-ms", 6_000), ("cold.every-ms", 500)];
+    let tiers = [("warm.after-ms", 3_000), ("warm.every-ms", 500), ("cold.after-ms", 6_000), ("archive.every-ms", 500)];
     let draft = tiers.into_iter().fold(draft, |draft, (name, value)| draft.knob(name, value));
     let widen = OrderKind::Widen { home: EU.to_owned(), region: US.to_owned() };
     let draft = draft.order(8_000, OrderKind::Read { for_ms: 22_000 }).order(18_000, widen);

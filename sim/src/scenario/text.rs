@@ -22,7 +22,7 @@ pub const SCENARIOS: &[Scenario] = &[
         name: "words-are-found-in-every-tier",
         what: "Entries are looked for by their words while bodies move to warm segments and to the object store.",
         expected: Expected::Good,
-        seen: &[INDEXED, ASKED, FOUND, "a segment's bodies went to the object store"],
+        seen: &[INDEXED, ASKED, FOUND, "an audit segment was archived"],
         bounds: LONG,
         build: |seed| cooling(with_text_index(PlanBuilder::three(seed))).done(),
     },
@@ -63,10 +63,10 @@ pub const SCENARIOS: &[Scenario] = &[
         },
     },
     Scenario {
-        name: "words-are-found-in-cold-files",
+        name: "words-are-found-in-cold-segments",
         what: "Text indexes are gone once bodies are in the object store: they are made again from what is there.",
         expected: Expected::Good,
-        seen: &[INDEXED, FOUND, "bodies were indexed from the cold tier"],
+        seen: &[INDEXED, FOUND, "a cold segment was read for its text index"],
         bounds: LONG,
         build: |seed| {
             let gone = |turn: u64| Fault::Vanished { node: turn % 3 + 1, file: TEXT.to_owned() };

@@ -13,7 +13,6 @@ use nethical_protocol::ring::RingNode;
 
 use super::keyring::SimKeyring;
 use super::objects::SimStore;
-use super::sightings::STORE_BESIDE;
 use super::{CrashKind, Fleet, GONE, set_latency};
 use crate::engine::clock::SimClock;
 use crate::engine::rng;
@@ -22,6 +21,8 @@ use crate::trace::Trace;
 
 /// Fault id of the disaster.
 const DISASTER: u32 = u32::MAX - 3;
+/// The node in whose region the store is.
+const STORE_BESIDE: NodeId = NodeId(1);
 /// Name of the store in the nodes' settings.
 const URL: &str = "s3://backup.simulated";
 
@@ -39,7 +40,8 @@ impl SimBackup {
     pub fn new(plan: &Plan, clock: SimClock, trace: Trace) -> Self {
         let homes = plan.fleet.initial_homes().into_iter().map(|home| home.name);
         let homes = homes.chain(plan.work.created_homes().map(|home| home.name.clone()));
-        let location = plan.disaster.map(|_| BackupLocation {
+        let has_backup = plan.disaster.is_some() || plan.knobs.contains_key("cold.after-ms");
+        let location = has_backup.then(|| BackupLocation {
             url: URL.to_owned(),
             region: plan.fleet.member(STORE_BESIDE).region,
             keys_url: None,

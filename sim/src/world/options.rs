@@ -6,7 +6,6 @@ use nethical_protocol::ids::NodeId;
 use nethical_protocol::topology::Addresses;
 use nethical_raft::group::Timing;
 
-use super::sightings::STORE_BESIDE;
 use super::{CLUSTER, Fleet, udp};
 
 impl Fleet {
@@ -40,8 +39,6 @@ impl Fleet {
             warm_after_s: 7 * 24 * 60 * 60,
             cold_after_s: 30 * 24 * 60 * 60,
             archive_after_s: 400 * 24 * 60 * 60,
-            cold_region: spec.member(STORE_BESIDE).region,
-            promoted_bytes: 512 * 1024,
             copy_bytes_per_s: 1024 * 1024,
             // The witness knows only the first era.
             witnesses: restored.is_none().then(|| self.inner.witness.config()).into_iter().collect(),

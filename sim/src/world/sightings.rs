@@ -1,11 +1,10 @@
 //! Notes on which nodes the records of homes and partitions were seen, for the check `residency`.
 //!
-//! It stands between each node and its transport and object store, and so depends on nothing that
+//! It stands between each node and its transport, and so depends on nothing that
 //! the cluster reports. A message shows a home by the mark in a request id, and a Raft message
 //! shows its partition. Runs without a residency are not watched.
 
 use std::collections::BTreeMap;
-use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,15 +13,12 @@ use futures::future::BoxFuture;
 use futures::{FutureExt, TryFutureExt};
 use parking_lot::Mutex;
 
-use nethical_env::{Env, Lane, ObjectError, ObjectInfo, Objects, Service, Transport, TransportError};
+use nethical_env::{Env, Lane, Service, Transport, TransportError};
 use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_raft::codec::group_of;
 
 use crate::engine::clock::SimClock;
 use crate::plan::homes::Homes;
-
-/// The node in whose region the object store is.
-pub const STORE_BESIDE: NodeId = NodeId(1);
 
 /// The owner of what was seen.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -67,7 +63,7 @@ impl Sightings {
         self.first.lock().entry((owner, node)).or_insert_with(|| Sighting { at: self.clock.real(), what: what() });
     }
 
-    /// Notes a file on a node's disk, or an object that the node reads or writes.
+    /// Notes a file on a node's disk.
     pub fn note_file(&self, node: NodeId, path: &str) {
         if let Some(group) = group_of_file(path) {
             self.note(Owner::Group(group), node, || format!("the file {path}"));
@@ -84,21 +80,17 @@ impl Sightings {
         }
     }
 
-    /// Returns a node's environment with a transport and an object store that are watched.
+    /// Returns a node's environment with a transport that is watched.
     pub fn watching(&self, node: NodeId, env: Env) -> Env {
         if !self.homes.have_residency() {
             return env;
         }
         let transport = Arc::new(Watched { inner: env.transport.clone(), sightings: self.clone(), node });
-        let watched = |inner: Arc<dyn Objects>| -> Arc<dyn Objects> {
-            Arc::new(Watched { inner, sightings: self.clone(), node })
-        };
-        Env { transport, objects: env.objects.clone().map(watched), ..env }
+        Env { transport, ..env }
     }
 }
 
-/// Returns the group of a snapshot (`snap/7.snap`), of an audit segment (`audit/00007-1/…`) or of a
-/// cold file (`CLUSTER/00007-1/…`).
+/// Returns the group of a snapshot (`snap/7.snap`) or of an audit segment (`audit/00007-1/…`).
 fn group_of_file(path: &str) -> Option<GroupId> {
     let number = match path.split('/').collect::<Vec<_>>()[..] {
         ["snap", name] => name.split_once('.')?.0,
@@ -108,14 +100,14 @@ fn group_of_file(path: &str) -> Option<GroupId> {
     number.parse().ok().map(GroupId)
 }
 
-/// A node's transport or object store.
-struct Watched<T: ?Sized> {
-    inner: Arc<T>,
+/// A node's transport.
+struct Watched {
+    inner: Arc<dyn Transport>,
     sightings: Sightings,
     node: NodeId,
 }
 
-impl Transport for Watched<dyn Transport> {
+impl Transport for Watched {
     /// A call counts when it is made, whether it arrives or not.
     fn call(
         &self,
@@ -147,33 +139,9 @@ impl Transport for Watched<dyn Transport> {
     }
 }
 
-impl Objects for Watched<dyn Objects> {
-    fn put(&self, name: &str, bytes: Bytes) -> BoxFuture<'static, Result<(), ObjectError>> {
-        self.sightings.note_file(self.node, name);
-        if let Some(group) = group_of_file(name) {
-            self.sightings.note(Owner::Group(group), STORE_BESIDE, || format!("{name} in its region's object store"));
-        }
-        self.inner.put(name, bytes)
-    }
-
-    fn get(&self, name: &str, range: Range<u64>) -> BoxFuture<'static, Result<Bytes, ObjectError>> {
-        self.sightings.note_file(self.node, name);
-        self.inner.get(name, range)
-    }
-
-    fn list(&self, directory: &str) -> BoxFuture<'static, Result<Vec<ObjectInfo>, ObjectError>> {
-        self.inner.list(directory)
-    }
-
-    fn remove(&self, name: &str) -> BoxFuture<'static, Result<(), ObjectError>> {
-        self.inner.remove(name)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use nethical_audit_store::dir_of;
-    use nethical_cluster::audit::reader::cold_body::object_name;
     use nethical_protocol::ids::LogId;
 
     use super::*;
@@ -181,7 +149,7 @@ mod tests {
     #[test]
     fn the_names_of_files_tell_their_group() {
         let log = LogId { group: GroupId(7), era: 1 };
-        for path in [format!("{}/0.seg", dir_of(log)), object_name("a-b", log, 0, &[0; 32]), "snap/7.snap".to_owned()] {
+        for path in [format!("{}/0.seg", dir_of(log)), "snap/7.snap".to_owned()] {
             assert_eq!(group_of_file(&path), Some(log.group), "{path}");
         }
         assert_eq!(["wal/00007-1", "topology"].map(group_of_file), [None; 2]);

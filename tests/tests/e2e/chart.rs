@@ -78,7 +78,7 @@ fn variables(chart: &str, node: &str, files: &Path) -> Vec<(String, String)> {
 #[test]
 #[ignore = "needs helm"]
 fn a_node_accepts_its_settings_from_the_chart() {
-    let chart = rendered(&[IMAGE, "settings.audit\\.promoted_bytes=1073741824"]);
+    let chart = rendered(&[IMAGE, "settings.audit\\.copy_bytes_per_s=1073741824"]);
     let directory = tempfile::tempdir().expect("a directory");
     let (zoo, files) = (directory.path().join("zoo"), directory.path().join("files"));
     let mut init = nethical();
@@ -105,7 +105,7 @@ fn a_node_accepts_its_settings_from_the_chart() {
     assert_eq!((value("node.id"), value("node.undrain"), value("cluster.bootstrap")), ("2", "true", "false"));
     assert_eq!((value("node.data_dir"), value("listen.http")), ("/var/lib/nethical/data", "0.0.0.0:8000"));
     assert!(value("tls.http") == "true" && chart.contains("https://127.0.0.1:8000"), "commands in the pod use TLS");
-    assert_eq!(value("audit.promoted_bytes"), "1073741824");
+    assert_eq!(value("audit.copy_bytes_per_s"), "1073741824");
     for path in ["tls.ca", "tls.cert", "tls.key", "keys.kek"] {
         assert!(Path::new(value(path)).is_file(), "{path}: {}", value(path));
     }

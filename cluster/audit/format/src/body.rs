@@ -14,9 +14,8 @@
 //! 29|49 ciphertext    AES-256-GCM of codec ‖ body; associated data = everything before
 //! ..  tag         16
 //! ```
-//! A plain body is form ‖ codec ‖ body. Zero bytes mean that there never was a body. Form 3
 //! A plain body is form ‖ codec ‖ body. An empty value means that there never was a body. Form
-//! 3 marks a body that was dropped or moved to the cold tier ([`mod@dropped`], [`mod@offloaded`]).
+//! 3 marks a body that was dropped ([`mod@dropped`]).
 //! data key = HKDF(subject keys, "nethical body key 1" ‖ command id); salt = HKDF(subject keys,
 //! "nethical body salt 1" ‖ command id); commitment = SHA-256(salt ‖ body), for a plain body
 //! SHA-256(body). The codec names the compression ([`pack`]). It is outside the commitment, so that
@@ -33,11 +32,9 @@ use sha2::{Digest, Sha256};
 use nethical_protocol::ids::KeyedId;
 
 pub mod dropped;
-pub mod offloaded;
 pub mod pack;
 
-pub use dropped::{Dropped, Reason, drop_body, dropped, has_no_hash, offloaded, stored_hash};
-pub use offloaded::{commitment_to, keys_needed, offloaded_of};
+pub use dropped::{Dropped, Reason, drop_body, dropped, stored_hash};
 pub use pack::DICTIONARY;
 
 use crate::field::{Field, put};

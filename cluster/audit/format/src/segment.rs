@@ -33,7 +33,7 @@ pub mod stub;
 pub mod warm;
 pub mod writer;
 
-pub use bodies::{BodyRoots, NO_BODY_ROOT, may_be_bodies};
+pub use bodies::{BodyRoots, has_body_root};
 pub use check::{DefectKind, SegmentCheck, SegmentDefect, check_file};
 pub use footer::{SegmentFooter, footer_bytes};
 pub use index::{FrameSpan, SegmentIndex};

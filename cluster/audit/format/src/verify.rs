@@ -84,9 +84,6 @@ pub struct Report {
     /// Expired bodies that are no longer stored.
     #[serde(default)]
     pub bodies_expired: u64,
-    /// Bodies in the cold tier, which the verifier does not read.
-    #[serde(default)]
-    pub bodies_away: u64,
     /// Checkpoints of partitions in the cluster log, if it was among the logs. Not compared with
     /// the partitions yet.
     #[serde(skip)]
@@ -108,7 +105,6 @@ impl Report {
         self.bodies_erased += other.bodies_erased;
         self.bodies_dropped += other.bodies_dropped;
         self.bodies_expired += other.bodies_expired;
-        self.bodies_away += other.bodies_away;
         if other.claims.leaves() > 0 {
             self.claims = other.claims;
         }

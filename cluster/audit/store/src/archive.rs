@@ -1,5 +1,5 @@
-//! The archive tier: old warm segments whose files only the backup has. A replica keeps a stub of
-//! each, and fetches the file when somebody reads it.
+//! The cold and archive tiers: old warm segments whose files are only in the object store, as part
+//! of the backup. A replica keeps a stub of each, and fetches the file on demand.
 //!
 //! A file leaves the disk only after the backup's copy was read and compared with the seal. The
 //! stub is durable before the file is removed, and a start that finds both keeps the file. The
@@ -23,10 +23,12 @@ use super::backup::seal_for;
 use super::*;
 use crate::drop_rule::Rule;
 
-/// Number of segments whose files have left this node for the archive tier since the start.
+/// Number of segments whose files have left this node for the object store since the start.
 pub const ARCHIVED_TOTAL: &str = "nethical_audit_archived_total";
 /// Number of archived segments that were fetched for readers since the start.
 pub const FETCHED_TOTAL: &str = "nethical_audit_archive_fetched_total";
+/// Number of failed attempts to move segments to the object store since the start.
+pub const FAILED_TOTAL: &str = "nethical_audit_offload_failed_total";
 /// Kind of the error of a read that needs the backup's store while it is away.
 pub const AWAY: io::ErrorKind = io::ErrorKind::NotConnected;
 
@@ -145,6 +147,21 @@ impl AuditStore {
         warm.filter_map(|segment| segment.aged()).filter(|segment| segment.last_ns < before_ns).collect()
     }
 
+    /// The archived segments, in order.
+    pub fn archived_segments(&self) -> Vec<SegmentAge> {
+        let age_of = |segment: &Arc<Closed>| {
+            let last_ns = segment.archived.as_ref()?.head.zone.last_ns;
+            Some(SegmentAge { first: segment.first(), next: segment.next, last_ns })
+        };
+        self.inner.lock().closed.iter().filter_map(age_of).collect()
+    }
+
+    /// Records why a segment could not leave this disk. The status shows it until the segment has
+    /// been moved.
+    pub fn record_failed_move(&self, first: u64, why: String) {
+        self.moves.lock().failed.insert(first, why);
+    }
+
     /// First leaves of the archived segments that may have expired bodies.
     pub fn archived_with_expired(&self, rule: &Rule) -> Vec<u64> {
         let closed = self.inner.lock().closed.clone();
@@ -170,10 +187,6 @@ impl AuditStore {
         let is_ready = rule.is_current() && !self.moves.lock().unfinished.contains(&first);
         let target = self.target(first).filter(|target| is_ready && target.seal.warm.is_some()).ok_or_else(not_now)?;
         let fetched = self.check_fetched(first, bytes, rule, clock).await?;
-        // This replica gives bodies up only after it has read them in the cold file.
-        if target.segment.archived.is_none() && target.seal.warm.zip(fetched.segment.warm).is_some_and(loses_bodies) {
-            return Err(io::Error::other("this replica has bodies that the backup's file leaves to the cold tier"));
-        }
         let Some(stub) = stub_of(&fetched, &target.seal, rule).await?.map(|stub| stub.encode()) else {
             return Ok(false);
         };
@@ -193,6 +206,7 @@ impl AuditStore {
             self.inner.lock().replace(Closed { generation: target.segment.generation + 1, ..closed });
         }
         self.clear_damage(first);
+        self.moves.lock().failed.remove(&first);
         self.fetches.forget(first);
         nethical_env::pass(clock, "archive.removed").await;
         sometimes!(true, "an audit segment was archived");
@@ -263,12 +277,6 @@ impl AuditStore {
         let bytes = nethical_env::read_all(&*self.disk, &target.path).await.ok()?;
         Closed::of_stub(&bytes, Some(&target.seal)).map(|_| bytes)
     }
-}
-
-/// True if the backup's file leaves bodies to the cold tier that this replica's file still has, and
-/// has never compared with the cold file.
-fn loses_bodies((own, stored): (WarmSeal, WarmSeal)) -> bool {
-    own.offloaded == 0 && stored.offloaded > 0 && stored.dropped() > own.dropped()
 }
 
 /// The stub for a file. `None` if the file is a hot one, or has expired bodies.

@@ -3,8 +3,8 @@
 //! A restored store begins with the seals of all closed segments and without their files. The seals
 //! have their part of the tree, so the log can grow and be signed at once, however long it is.
 
+use nethical_audit::segment::WarmSeal;
 use nethical_audit::segment::warm::WARM_HEADER_BYTES;
-use nethical_audit::segment::{NO_BODY_ROOT, WarmSeal};
 use nethical_env::{BlockingPool, Clock, run_blocking};
 
 use super::open::{BODIES_UNKNOWN, MANIFEST};
@@ -34,15 +34,14 @@ pub struct Seed {
 
 /// The seal that another replica's file of a segment must match: the hashes of leaves and bodies
 /// in `own`, and the digests that a warm file states of itself. Those differ if a replica has got
-/// the records without some bodies. If either replica has no body root of a tile, the file's
-/// counts.
+/// the records without some bodies. If this replica has lost the body root of a tile, the
+/// file's root is used.
 pub(super) fn seal_for(file: &[u8], mut own: SegmentSeal) -> SegmentSeal {
     let header = file.get(..WARM_HEADER_BYTES).and_then(|header| WarmHeader::decode(header).ok());
     match header.zip(WarmFooter::decode_end(file).ok()) {
         Some((header, footer)) => {
             let roots = own.body_hashes.iter_mut().zip(&footer.body_hashes);
-            let is_unknown = |root: &Hash| [NO_BODY_ROOT, BODIES_UNKNOWN].contains(root);
-            for (own, stated) in roots.filter(|(own, stated)| is_unknown(own) || **stated == NO_BODY_ROOT) {
+            for (own, stated) in roots.filter(|(own, _)| **own == BODIES_UNKNOWN) {
                 *own = *stated;
             }
             SegmentSeal { content_digest: header.hot_digest, warm: Some(WarmSeal::of(&footer)), ..own }
@@ -86,6 +85,13 @@ impl AuditStore {
         let inner = self.inner.lock();
         let closed = inner.closed.iter().filter(|segment| segment.next <= durable);
         closed.map(|segment| ClosedFile { first: segment.first(), next: segment.next, warm: segment.warm }).collect()
+    }
+
+    /// Closed segments on this disk that are durable and undamaged. Each is given by its first leaf
+    /// and the index after its last.
+    pub fn whole_segments(&self) -> Vec<(u64, u64)> {
+        let inner = self.inner.lock();
+        self.undamaged(&inner).map(|segment| (segment.first(), segment.next)).collect()
     }
 
     /// Seal of the closed segment that begins with a leaf.

@@ -39,18 +39,14 @@ pub struct Rule {
     retention: Retention,
     now_ns: u64,
     is_current: bool,
-    /// Leaves whose bodies are in cold files: the first one of each file and the index after its
-    /// last.
-    cold: BTreeMap<u64, u64>,
 }
 
 impl Rule {
     /// Builds the rule from a group's applied state. Set `is_current` if that state includes the
     /// stored segments.
     pub fn new(ledger: &Ledger, is_current: bool) -> Self {
-        let cold = ledger.subjects().cold_files().map(|file| (file.first, file.next())).collect();
         let (retention, now_ns) = (ledger.retention().clone(), ledger.now_ns());
-        Self { gone: ledger.subjects().gone(), retention, now_ns, is_current, cold }
+        Self { gone: ledger.subjects().gone(), retention, now_ns, is_current }
     }
 
     /// True if the applied state includes this node's stored segments. Only then can a dropped body
@@ -79,18 +75,12 @@ impl Rule {
         match reason {
             Reason::Erased => sealed_for.is_some_and(|sealed_for| self.is_gone(leaf, sealed_for)),
             Reason::Expired => self.has_expired(leaf, sealed_for),
-            Reason::Offloaded => self.is_cold(leaf.leaf_index),
         }
     }
 
     /// True if a record's body may be dropped as expired, unless a legal hold keeps it.
     pub fn has_outlived(&self, record: &Oldest) -> bool {
         self.retention.has_outlived(record.tenant, record.class, record.at_ns, self.now_ns)
-    }
-
-    /// True if a cold file has, or may have, the leaf's body.
-    pub fn is_cold(&self, leaf_index: u64) -> bool {
-        self.cold.range(..=leaf_index).next_back().is_some_and(|(_, next)| leaf_index < *next)
     }
 
     /// A rule with destroyed keys for one subject.

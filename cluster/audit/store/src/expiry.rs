@@ -21,7 +21,7 @@ pub fn facts_of(leaf: &LeafV1, sealed_for: Option<SealedFor>) -> Option<BodyFact
 
 /// True if nobody may read the record's body any more, according to the group's applied state.
 pub fn is_expired(ledger: &Ledger, leaf: &LeafV1, stored: &[u8]) -> bool {
-    facts_of(leaf, body::keys_needed(stored)).is_some_and(|body| ledger.retention().is_expired(&body, ledger.now_ns()))
+    facts_of(leaf, body::sealed_for(stored)).is_some_and(|body| ledger.retention().is_expired(&body, ledger.now_ns()))
 }
 
 const _: () = assert!(RiskTier::High as u8 == retention::TIER_HIGH);

@@ -34,7 +34,6 @@ pub mod archive;
 pub mod backup;
 pub mod body;
 pub mod checkpoint;
-pub mod cold;
 pub mod damage;
 pub mod drop_rule;
 pub mod expiry;

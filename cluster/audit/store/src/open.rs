@@ -245,7 +245,7 @@ impl Start<'_> {
         // If the manifest does not record the move, a damaged segment is repaired in its earlier
         // form.
         let Some(mut seal) = self.seals.remove(&first) else { return Ok(false) };
-        let nothing = WarmSeal { digest: [0; 32], erased: 0, expired: 0, offloaded: 0 };
+        let nothing = WarmSeal { digest: [0; 32], erased: 0, expired: 0 };
         seal.warm = Some(seal.warm.unwrap_or(nothing));
         self.push_damaged(&seal, None, true);
         Ok(true)

@@ -8,7 +8,7 @@
 
 use std::collections::BTreeMap;
 
-use nethical_audit::segment::{SegmentScan, may_be_bodies, record_fits};
+use nethical_audit::segment::{SegmentScan, has_body_root, record_fits};
 use nethical_audit::tree::{leaf_hash, root_of};
 use nethical_env::read_all;
 use nethical_protocol::ids::NodeId;
@@ -40,7 +40,7 @@ impl AuditStore {
         let (Some(is_forged), Some(target)) = (is_forged, self.target(first)) else { return Ok(0) };
         let others = Peers { replicas, nodes: replicas.nodes(self.log) };
         // Rebuilds the file as a warm one from all readable records, local or not.
-        let how = Rewrite { rule, offloaded: None, rate_limit, others: Some(&others) };
+        let how = Rewrite { rule, rate_limit, others: Some(&others) };
         let after_repair = if target.seal.warm.is_some() {
             self.rewrite(&target, how).await.map(|moved| moved.fetched)
         } else {
@@ -187,7 +187,7 @@ impl AuditStore {
         };
         let fits = |records: &Records| {
             is_tile(records, root)
-                && may_be_bodies(records.values().map(|(_, stored)| stored.as_slice()), bodies)
+                && has_body_root(records.values().map(|(_, stored)| stored.as_slice()), bodies)
                 && (!rule.is_current() || records.values().all(|(leaf, stored)| may_be_stored(rule, leaf, stored)))
         };
         if fits(&here) {

@@ -11,10 +11,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use roaring::RoaringBitmap;
-
 use nethical_audit::body::dropped::split;
-use nethical_audit::body::{Reason, drop_body, offloaded_of, sealed_for};
+use nethical_audit::body::{Reason, drop_body, sealed_for};
 use nethical_audit::leaf::LeafV1;
 use nethical_audit::segment::warm::{WARM_HEADER_BYTES, WarmCheck};
 use nethical_audit::segment::{SegmentDefect, WarmHeader, WarmWriter};
@@ -46,7 +44,7 @@ pub(super) struct Moves {
     /// First leaf of the segment being moved.
     under_way: Option<u64>,
     /// Segments whose last move failed, with the reason.
-    failed: BTreeMap<u64, String>,
+    pub(super) failed: BTreeMap<u64, String>,
     /// Segments whose new file is in use, but whose move is not yet in the manifest or whose old
     /// file still exists.
     pub(super) unfinished: BTreeSet<u64>,
@@ -59,9 +57,6 @@ pub(super) struct Moves {
 pub(super) struct Rewrite<'a> {
     /// Decides which bodies are dropped for good.
     pub(super) rule: &'a Rule,
-    /// Places of bodies, counted from the segment's first leaf, that a cold file has. They are
-    /// removed here.
-    pub(super) offloaded: Option<&'a RoaringBitmap>,
     /// Limits the rate.
     pub(super) rate_limit: &'a RateLimit<'a>,
     /// Replicas that can replace unreadable records.
@@ -75,8 +70,6 @@ pub struct Moved {
     pub fetched: u64,
     /// Number of dropped bodies.
     pub dropped: u64,
-    /// Number of bodies that are now only in a cold file.
-    pub offloaded: u64,
 }
 
 /// State of the tiers of some logs. The caller fills in what only the node knows.
@@ -86,9 +79,9 @@ pub struct Tiers {
     pub hot: TierView,
     /// Segments in the warm tier.
     pub warm: TierView,
-    /// Warm segments with bodies that only a cold file has.
+    /// Segments in the object store that have not reached the archive age.
     pub cold: TierView,
-    /// Segments of which this node has only stubs.
+    /// Older segments in the object store.
     pub archive: TierView,
     /// Number of segments being moved.
     pub under_way: u64,
@@ -97,10 +90,10 @@ pub struct Tiers {
 }
 
 impl Tiers {
-    /// Adds up the current state of these logs.
+    /// Adds up the current state of these logs. All segments in the object store count as cold.
     pub fn of(stores: &[Arc<AuditStore>]) -> Self {
         let mut tiers = Self::default();
-        stores.iter().for_each(|store| store.add_to(&mut tiers));
+        stores.iter().for_each(|store| store.add_to(&mut tiers, 0));
         tiers
     }
 }
@@ -154,10 +147,7 @@ impl AuditStore {
         let durable = nethical_env::timeout(rate_limit.clock, BARRIER_TIMEOUT, self.barrier(self.trail.end())).await;
         durable.ok_or("the newest leaves are not in segments yet")?.map_err(to_message)?;
         self.moves.lock().under_way = Some(first);
-        let moved = self
-            .rewrite(&target, Rewrite { rule, offloaded: None, rate_limit, others: None })
-            .await
-            .map_err(to_message);
+        let moved = self.rewrite(&target, Rewrite { rule, rate_limit, others: None }).await.map_err(to_message);
         let mut moves = self.moves.lock();
         moves.under_way = None;
         match &moved {
@@ -231,11 +221,9 @@ impl AuditStore {
             let (records, fetched) = self.tile_to_move(target, how.rule, how.others, tile).await?;
             moved.fetched += fetched;
             let (at, mut bytes) = (writer.bytes_written(), Vec::new());
-            for (index, (leaf, stored)) in &records {
-                let gone = how.goes((index - target.seal.meta.first_index) as u32, leaf, stored);
-                let is_offloaded = gone.as_deref().is_some_and(|gone| offloaded_of(gone).is_some());
-                moved.offloaded += u64::from(is_offloaded);
-                moved.dropped += u64::from(gone.is_some() && !is_offloaded);
+            for (leaf, stored) in records.values() {
+                let gone = how.goes(leaf, stored);
+                moved.dropped += u64::from(gone.is_some());
                 bytes.extend(writer.push(leaf, gone.as_deref().unwrap_or(stored)).unwrap_or_default());
             }
             rate_limit.spend(records.values().map(|(leaf, stored)| leaf.len() + stored.len()).sum()).await;
@@ -353,17 +341,18 @@ impl AuditStore {
         self.path(&target.seal.meta.warm_file_name())
     }
 
-    /// Adds the current state of this log.
-    fn add_to(&self, tiers: &mut Tiers) {
+    /// Adds the current state of this log. A segment in the object store belongs to the archive
+    /// tier if its newest leaf is older than `archive_before_ns`, and otherwise to the cold tier.
+    pub fn add_to(&self, tiers: &mut Tiers, archive_before_ns: u64) {
         let (inner, moves) = (self.inner.lock(), self.moves.lock());
         tiers.under_way += u64::from(moves.under_way.is_some());
         tiers.failed.extend(moves.failed.iter().map(|(first, why)| (self.log.group, *first, why.clone())));
         for segment in &inner.closed {
-            let sums = match segment.warm {
-                _ if segment.archived.is_some() => &mut tiers.archive,
-                None => &mut tiers.hot,
-                Some(warm) if warm.offloaded == 0 => &mut tiers.warm,
-                Some(_) => &mut tiers.cold,
+            let sums = match (&segment.archived, segment.warm) {
+                (Some(summary), _) if summary.head.zone.last_ns < archive_before_ns => &mut tiers.archive,
+                (Some(_), _) => &mut tiers.cold,
+                (None, Some(_)) => &mut tiers.warm,
+                (None, None) => &mut tiers.hot,
             };
             sums.segments += 1;
             sums.leaves += segment.next - segment.first();
@@ -387,15 +376,9 @@ impl AuditStore {
 
 impl Rewrite<'_> {
     /// Bytes stored instead of a dropped body. `None` if the body stays.
-    fn goes(&self, position: u32, leaf: &[u8], stored: &[u8]) -> Option<Vec<u8>> {
+    fn goes(&self, leaf: &[u8], stored: &[u8]) -> Option<Vec<u8>> {
         let (head, rest) = split(stored);
-        match may_drop(self.rule, leaf, head, !rest.is_empty()) {
-            Some(reason) => drop_body(stored, reason),
-            None => self
-                .offloaded
-                .filter(|offloaded| offloaded.contains(position))
-                .and_then(|_| drop_body(stored, Reason::Offloaded)),
-        }
+        drop_body(stored, may_drop(self.rule, leaf, head, !rest.is_empty())?)
     }
 }
 

@@ -42,7 +42,6 @@ impl Ledger {
             table(subjects.entries.iter()),
             table(subjects.seen.0.iter()),
             section(subjects.erasing.iter(), |out, erased| out.put(erased)),
-            table(subjects.cold.iter()),
             table(self.retention.tenants.iter()),
             table(self.retention.holds.iter()),
             table(self.origins.iter()),

@@ -1,10 +1,10 @@
 //! Snapshot records of wrapped keys and of key-encryption keys by number.
 
 use nethical_protocol::ids::ControlRevision;
-use nethical_protocol::limits::{COLD_FILES_PER_GROUP_MAX, RETIRED_RINGS_MAX};
+use nethical_protocol::limits::RETIRED_RINGS_MAX;
 
 use super::{SnapshotError, contents, pairs};
-use crate::subject::{ColdFile, Entry, ErasedV1, KeyId, Ring, Subjects, UsageBitmap};
+use crate::subject::{Entry, ErasedV1, KeyId, Ring, Subjects, UsageBitmap};
 
 #[derive(Debug, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub(super) struct SubjectsV1 {
@@ -13,24 +13,17 @@ pub(super) struct SubjectsV1 {
     seen: Vec<(u32, u64)>,
     ring: Ring,
     erasing: Vec<(ControlRevision, ErasedV1)>,
-    cold: Vec<ColdFile>,
 }
 
 pub(super) fn record(subjects: &Subjects) -> SubjectsV1 {
-    let Subjects { entries, seen, ring, erasing, cold, .. } = subjects;
-    SubjectsV1 {
-        keys: pairs(entries.iter()),
-        seen: pairs(seen.0.iter()),
-        ring: ring.clone(),
-        erasing: erasing.clone(),
-        cold: cold.values().copied().collect(),
-    }
+    let Subjects { entries, seen, ring, erasing, .. } = subjects;
+    SubjectsV1 { keys: pairs(entries.iter()), seen: pairs(seen.0.iter()), ring: ring.clone(), erasing: erasing.clone() }
 }
 
 pub(super) fn read(record: SubjectsV1) -> Result<Subjects, SnapshotError> {
-    let SubjectsV1 { keys, seen, ring, erasing, cold } = record;
+    let SubjectsV1 { keys, seen, ring, erasing } = record;
     let are_valid = keys.iter().all(|(id, ..)| if let KeyId::Seed(seed) = id { seed.is_valid() } else { true });
-    let is_bounded = cold.len() <= COLD_FILES_PER_GROUP_MAX && ring.past.len() <= RETIRED_RINGS_MAX;
+    let is_bounded = ring.past.len() <= RETIRED_RINGS_MAX;
     if !are_valid || !is_bounded {
         return Err(contents("the subjects' keys are out of their bounds"));
     }
@@ -39,7 +32,6 @@ pub(super) fn read(record: SubjectsV1) -> Result<Subjects, SnapshotError> {
     }
     let mut subjects = Subjects { entries: keys.into_iter().collect(), ring, erasing, ..Subjects::default() };
     subjects.seen = UsageBitmap(seen.into_iter().collect());
-    subjects.cold = cold.into_iter().map(|file| (file.first, file)).collect();
     subjects.count_unrotated();
     Ok(subjects)
 }

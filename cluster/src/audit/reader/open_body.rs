@@ -24,8 +24,8 @@ use nethical_protocol::{always, sometimes};
 
 use crate::audit::Failure;
 use crate::audit::reader::messages::{OpenBodiesRequestV1, OpenBodiesResponseV1, OpenedBodyV1};
-use crate::audit::reader::subject_keys::{has_keys, keys_for};
-use crate::audit::reader::{AuditReader, StoredRecord, cold_body};
+use crate::audit::reader::subject_keys::keys_for;
+use crate::audit::reader::{AuditReader, StoredRecord};
 use crate::decide::replica::PartitionReplica;
 use crate::replicas::leaders::{call_leader, confirmed_local_leader};
 
@@ -80,7 +80,7 @@ impl Opened {
 /// Returns one result for each.
 pub async fn open(reader: &Arc<AuditReader>, group: GroupId, records: &[(u64, &[u8])]) -> Vec<Opened> {
     let mut opened: Vec<Opened> = records.iter().map(|(_, stored)| without_body(stored)).collect();
-    let sealed: Vec<usize> = (0..records.len()).filter(|at| body::keys_needed(records[*at].1).is_some()).collect();
+    let sealed: Vec<usize> = (0..records.len()).filter(|at| body::sealed_for(records[*at].1).is_some()).collect();
     let mut left = sealed.as_slice();
     while let Some(asked) = left.get(..left.len().min(ASKED_MAX)).filter(|asked| !asked.is_empty()) {
         let indexes: Vec<u64> = asked.iter().map(|at| records[*at].0).collect();
@@ -130,7 +130,7 @@ fn without_body(stored: &[u8]) -> Opened {
     match body::dropped(stored).map(|dropped| dropped.reason) {
         Some(body::Reason::Erased) => Opened::Erased,
         Some(body::Reason::Expired) => Opened::Expired,
-        Some(body::Reason::Offloaded) | None => Opened::None,
+        None => Opened::None,
     }
 }
 
@@ -147,7 +147,7 @@ impl OpenBodiesRequestV1 {
                         // If this fails, log time stays unchanged.
                         let _ = replica.propose(&leader_state, HeaderV1::Tick, Vec::new(), CONFIRM_TIMEOUT).await;
                     }
-                    opened(&reader, &replica, &leaf, &stored).await
+                    opened(&reader, &replica, &leaf, &stored)
                 }
                 Err(why) => Err(why),
             };
@@ -171,7 +171,7 @@ async fn read(reader: &AuditReader, group: u32, index: u64) -> Result<(LeafV1, V
 /// True if a body has expired by this node's clock but not by log time. Either log time has stood
 /// still, or the clock is wrong.
 fn is_due(reader: &AuditReader, replica: &PartitionReplica, leaf: &LeafV1, stored: &[u8]) -> bool {
-    let Some(body) = expiry::facts_of(leaf, body::keys_needed(stored)) else { return false };
+    let Some(body) = expiry::facts_of(leaf, body::sealed_for(stored)) else { return false };
     let machine = replica.machine.lock();
     let is_past = |now_ns: u64| machine.ledger.retention().is_expired(&body, now_ns);
     !is_past(machine.ledger.now_ns()) && is_past(reader.env.clock.wall_ns())
@@ -179,7 +179,7 @@ fn is_due(reader: &AuditReader, replica: &PartitionReplica, leaf: &LeafV1, store
 
 /// Opens one body with the keys and retention periods in the current state. Accepts it only if it
 /// matches the commitment in its leaf.
-async fn opened(
+fn opened(
     reader: &AuditReader,
     replica: &PartitionReplica,
     leaf: &LeafV1,
@@ -189,9 +189,9 @@ async fn opened(
     match body::dropped(stored).map(|dropped| dropped.reason) {
         Some(body::Reason::Erased) => return Ok(OpenedBodyV1::Erased),
         Some(body::Reason::Expired) => return Ok(OpenedBodyV1::Expired),
-        Some(body::Reason::Offloaded) | None => {}
+        None => {}
     }
-    let sealed_for = body::keys_needed(stored).filter(|_| leaf.event.agent().is_some());
+    let sealed_for = body::sealed_for(stored).filter(|_| leaf.event.agent().is_some());
     let sealed_for = sealed_for.ok_or("the leaf names no agent under whose key a body could be sealed")?;
     let Some(keys) = keys_for(reader, replica, leaf, sealed_for).map_err(|problem| problem.detail)? else {
         return Ok(OpenedBodyV1::Erased);
@@ -199,18 +199,6 @@ async fn opened(
     if expiry::is_expired(&replica.machine.lock().ledger, leaf, stored) {
         sometimes!(true, "a body had expired");
         return Ok(OpenedBodyV1::Expired);
-    }
-    if let Some(gone) = body::offloaded_of(stored) {
-        let plaintext = cold_body::body(reader, replica, leaf.leaf_index).await?;
-        // Checks the keys again, because an erasure may have been acknowledged during the fetch.
-        if !has_keys(replica, leaf, sealed_for) {
-            return Ok(OpenedBodyV1::Erased);
-        }
-        if body::commitment_to(&keys, gone.head(), &plaintext) != Ok(leaf.body_commitment) {
-            return Err("the cold tier has another body than the one that the leaf commits to".into());
-        }
-        sometimes!(true, "a body was read from the cold tier");
-        return Ok(OpenedBodyV1::Body(plaintext));
     }
     let (plaintext, commitment) = body::open(&keys, stored).inspect_err(|error| {
         let group = replica.group.id();

@@ -28,11 +28,6 @@ fn held(replica: &PartitionReplica, leaf: &LeafV1, of: SealedFor) -> Option<(Wra
     }
 }
 
-/// True if all keys of a body still exist, according to the state applied here.
-pub(crate) fn has_keys(replica: &PartitionReplica, leaf: &LeafV1, of: SealedFor) -> bool {
-    held(replica, leaf, of).is_some()
-}
-
 /// Keys of a leaf's body. `None` if one of them was erased.
 ///
 /// # Errors

@@ -21,7 +21,6 @@ use nethical_protocol::{buggify, probe};
 
 use crate::audit::reader::messages::{LeavesV1, RecordsRequestV1};
 use crate::audit::storage::AuditStorage;
-use crate::audit::storage::cold_tier;
 use crate::audit::storage::messages::FsckRequestV1;
 
 /// Time in milliseconds from the start of one pass to the start of the next.
@@ -64,8 +63,7 @@ pub async fn run(storage: Arc<AuditStorage>) {
     }
 }
 
-/// Reads every closed segment once and repairs damage. In a requested pass, also reads the files of
-/// the cold tier.
+/// Reads every closed segment once and repairs damage. A requested pass reads faster.
 async fn pass(storage: &AuditStorage, is_asked: bool) {
     let bytes_per_s = if is_asked { ASKED_BYTES_PER_S } else { BYTES_PER_S };
     let fsck = &storage.fsck;
@@ -80,9 +78,6 @@ async fn pass(storage: &AuditStorage, is_asked: bool) {
             }
             fsck.read.fetch_add(1, Ordering::SeqCst);
         }
-    }
-    if is_asked {
-        cold_tier::inspect(storage).await;
     }
     fsck.done.store(number, Ordering::SeqCst);
 }
@@ -151,9 +146,6 @@ pub fn report(storage: &AuditStorage) -> FsckNode {
             why: found.why,
             tried: found.tried,
         }));
-    }
-    for replica in storage.replicas.partitions() {
-        damage.extend(cold_tier::flaws(storage, &replica));
     }
     let shown = page_len::<FsckDamage>(&damage, MESSAGE_PAGE_BYTES_MAX).min(DAMAGE_MAX);
     let more = (damage.len() - shown) as u64;

@@ -15,6 +15,43 @@ use nethical_protocol::{probe, sometimes};
 
 use crate::audit::storage::AuditStorage;
 use crate::rules::view::ControlView;
+use crate::runtime::options::Options;
+
+/// A node's ages for the cold and archive tiers, in nanoseconds of log time. `None` disables a
+/// tier.
+///
+/// Both tiers keep a segment's file in the object store only. They differ in what stays on the
+/// node: a cold segment keeps its text index, and a segment in the archive tier does not.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ObjectStoreAges {
+    /// Age at which a segment becomes cold.
+    pub cold_ns: Option<u64>,
+    /// Age at which a segment enters the archive tier.
+    pub archive_ns: Option<u64>,
+}
+
+impl ObjectStoreAges {
+    /// Reads the ages from a node's settings.
+    pub fn of(options: &Options) -> Self {
+        let enabled_ns = |age_ms: u64| (age_ms > 0).then(|| age_ms.saturating_mul(1_000_000));
+        Self {
+            cold_ns: enabled_ns(probe::knob("cold.after-ms", options.cold_after_s.saturating_mul(1_000))),
+            archive_ns: enabled_ns(probe::knob("archive.after-ms", options.archive_after_s.saturating_mul(1_000))),
+        }
+    }
+
+    /// Age at which a segment leaves the node's disk, unless its tenants have their own ages.
+    /// `None` if both tiers are disabled.
+    pub fn offload_ns(self) -> Option<u64> {
+        self.cold_ns.into_iter().chain(self.archive_ns).min()
+    }
+
+    /// A segment in the object store is in the archive tier if its newest leaf is older than the
+    /// returned log time.
+    pub fn archive_before_ns(self, now_ns: u64) -> u64 {
+        self.archive_ns.map_or(0, |age_ns| now_ns.saturating_sub(age_ns))
+    }
+}
 
 /// Ages for one tier in nanoseconds of log time, as known to a node at one moment.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -43,7 +80,7 @@ impl Ages {
         Self::of(default_ns, wanted)
     }
 
-    /// Ages at which bodies leave the nodes' disks.
+    /// Ages at which segments leave the nodes' disks.
     pub fn warm(view: &ControlView, default_ns: u64) -> Self {
         let stay_ns = |ages: TierAges| ages.warm.map_or(default_ns, |age| age.ns());
         let wanted = view.tenants().map(|tenant| (key_of(tenant.id), stay_ns(tenant.tier_ages()), u64::MAX));
@@ -107,6 +144,22 @@ mod tests {
     fn ages() -> Ages {
         let wanted = [(1, 10, u64::MAX), (2, u64::MAX, u64::MAX), (3, 50, 20), (4, 30, u64::MAX)];
         Ages::of(30, wanted.into_iter())
+    }
+
+    #[test]
+    fn a_segment_leaves_the_disk_at_the_age_of_the_first_enabled_tier() {
+        let offload_ns = |cold_ns, archive_ns| ObjectStoreAges { cold_ns, archive_ns }.offload_ns();
+        assert_eq!(offload_ns(Some(30), Some(400)), Some(30));
+        assert_eq!(offload_ns(Some(30), None), Some(30));
+        assert_eq!(offload_ns(None, Some(400)), Some(400));
+        assert_eq!(offload_ns(None, None), None);
+    }
+
+    #[test]
+    fn segments_stay_cold_if_the_archive_tier_is_disabled() {
+        let ages = ObjectStoreAges { cold_ns: Some(30), archive_ns: Some(400) };
+        assert_eq!(ages.archive_before_ns(1_000), 600);
+        assert_eq!(ObjectStoreAges { archive_ns: None, ..ages }.archive_before_ns(1_000), 0);
     }
 
     #[test]

@@ -5,6 +5,8 @@
 //! key-encryption keys are destroyed after that ([`is_clean`]). Words of expired bodies are removed
 //! later, like the bodies. Searches never wait for an index; without one, bodies are decrypted one
 //! by one.
+//!
+//! Hot, warm and cold segments have an index. It is removed when the segment enters the archive tier.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,11 +14,10 @@ use std::time::Duration;
 
 use roaring::RoaringBitmap;
 
-use nethical_audit::body::{self, SealedFor, keys_needed, offloaded_of};
+use nethical_audit::body::{self, SealedFor, sealed_for};
 use nethical_audit::leaf::LeafV1;
 use nethical_audit::reader::Reader;
 use nethical_audit_store::body::BodyV1;
-use nethical_audit_store::cold::file::{Body, Record};
 use nethical_audit_store::drop_rule::Rule;
 use nethical_audit_store::scrub::RateLimit;
 use nethical_audit_store::text::file::{Covers, FileKey, TextState, Texts};
@@ -29,7 +30,7 @@ use nethical_protocol::{probe, sometimes};
 
 use crate::audit::Failure;
 use crate::audit::reader::subject_keys::keys_for;
-use crate::audit::storage::cold_tier::Tier;
+use crate::audit::storage::segment_ages::ObjectStoreAges;
 use crate::audit::storage::{AuditStorage, READ_LEAVES, read_batch};
 use crate::decide::replica::PartitionReplica;
 
@@ -147,7 +148,7 @@ impl<'a> Indexer<'a> {
     /// one segment does not stop the others.
     async fn reconcile(&self) -> Result<(), Failure> {
         let (log, mut came) = (self.replica.store.log(), Ok(()));
-        let segments = self.replica.store.whole_segments();
+        let segments = self.indexable_segments();
         for first in self.texts.of_log(log) {
             let next = segments.iter().find(|(known, _)| *known == first).map(|(_, next)| *next);
             came = came.and(self.prune(first, next).await);
@@ -156,6 +157,19 @@ impl<'a> Indexer<'a> {
             came = came.and(self.make_where_wanted(first, next).await);
         }
         came
+    }
+
+    /// The hot, warm and cold segments, each as its first leaf and the index after its last.
+    fn indexable_segments(&self) -> Vec<(u64, u64)> {
+        let store = &self.replica.store;
+        let now_ns = self.replica.machine.lock().ledger.now_ns();
+        let archive_before_ns = ObjectStoreAges::of(&self.storage.options).archive_before_ns(now_ns);
+
+        // Segments on the disk come first, so that an unreachable object store does not delay them.
+        let mut segments = store.whole_segments();
+        let cold = store.archived_segments().into_iter().filter(|segment| segment.last_ns >= archive_before_ns);
+        segments.extend(cold.map(|segment| (segment.first, segment.next)));
+        segments
     }
 
     /// Tenants with text search. `None` if this replica cannot judge which subjects are erased: it
@@ -191,18 +205,14 @@ impl<'a> Indexer<'a> {
     /// Creates a segment's index from its bodies.
     async fn make(&self, first: u64, next: u64, tenants: BTreeSet<KeyedId>) -> Result<(), Failure> {
         let rule = self.storage.replicas.drop_rule(&self.replica.store);
-        let cold = match self.replica.store.cold_segments().contains(&first) {
-            true => Tier::of(self.storage, self.replica)?.fetch(first).await?.1,
-            false => Vec::new(),
-        };
-        sometimes!(!cold.is_empty(), "bodies were indexed from the cold tier");
+        sometimes!(self.replica.store.is_archived(first), "a cold segment was read for its text index");
         let (rate_limit, mut at, mut builder) = (self.rate_limit(), first, Builder::default());
         while at < next {
             let found = read_batch(&self.replica.store, at, next).await?;
             let mut opened = Vec::new();
             for (position, (leaf, stored)) in ((at - first) as u32..).zip(&found) {
                 opened.extend(
-                    self.open(&rule, &tenants, leaf, stored, cold.get(position as usize))?
+                    self.open(&rule, &tenants, leaf, stored)?
                         .map(|(leaf, of, plaintext)| (position, leaf, of, plaintext)),
                 );
             }
@@ -233,9 +243,8 @@ impl<'a> Indexer<'a> {
         tenants: &BTreeSet<KeyedId>,
         leaf: &[u8],
         stored: &[u8],
-        in_cold: Option<&Record>,
     ) -> Result<Option<(LeafV1, SealedFor, Vec<u8>)>, Failure> {
-        let Some(of) = keys_needed(stored) else { return Ok(None) };
+        let Some(of) = sealed_for(stored) else { return Ok(None) };
         let leaf = LeafV1::decode(leaf)?;
         let is_wanted = leaf.event.agent().is_some_and(|(_, tenant, _)| tenants.contains(&tenant));
         if !is_wanted || rule.may_drop(&leaf, Some(of)).is_some() {
@@ -248,12 +257,6 @@ impl<'a> Indexer<'a> {
             }
             return Err(format!("the keys of leaf {} are not known here yet", leaf.leaf_index).into());
         };
-        if offloaded_of(stored).is_some() {
-            let Some(Record { body: Body::Clear { plaintext, .. }, .. }) = in_cold else {
-                return Err(format!("the cold file lacks the body of leaf {}", leaf.leaf_index).into());
-            };
-            return Ok(Some((leaf, of, plaintext.clone())));
-        }
         let opened = body::open(&keys, stored);
         let (opened_body, _) = opened.map_err(|error| format!("leaf {}: {error}", leaf.leaf_index))?;
         Ok(Some((leaf, of, opened_body)))
@@ -272,7 +275,8 @@ impl<'a> Indexer<'a> {
         for tenant in covers.tenants.difference(wanted) {
             dead |= index.of_tenant(*tenant)?;
         }
-        if !is_swept {
+        // Reading a cold segment costs a download, which its stub can often show to be unnecessary.
+        if !is_swept && !self.replica.store.is_archived_and_retained(first, &rule) {
             dead |= self.expired(first, covers.next, &rule, &index).await?;
         }
         if !dead.is_empty() || covers.tenants != kept {
@@ -304,7 +308,7 @@ impl<'a> Indexer<'a> {
     }
 
     fn may_retain(&self, rule: &Rule, leaf: &[u8], stored: &[u8]) -> Result<bool, Failure> {
-        let Some(of) = keys_needed(stored) else { return Ok(false) };
+        let Some(of) = sealed_for(stored) else { return Ok(false) };
         let leaf = LeafV1::decode(leaf)?;
         let is_kept = probe::planted("erased-words-kept");
         Ok(is_kept || (rule.may_drop(&leaf, Some(of)).is_none() && !self.is_erased(&leaf, of)))

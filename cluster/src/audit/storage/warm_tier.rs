@@ -13,16 +13,14 @@ use nethical_audit_store::AuditStore;
 use nethical_audit_store::scrub::RateLimit;
 use nethical_audit_store::warm::{MOVES_FAILED_TOTAL, Tiers};
 use nethical_protocol::api::{FailedMove, TierList, TierView};
-use nethical_protocol::ids::NodeId;
+use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::limits::MESSAGE_PAGE_BYTES_MAX;
 use nethical_protocol::probe;
 use nethical_protocol::size::page_len;
 
 use crate::audit::storage::AuditStorage;
 use crate::audit::storage::messages::TiersRequestV1;
-use crate::decide::replica::PartitionReplica;
-
-pub(crate) use crate::audit::storage::segment_ages::Ages;
+use crate::audit::storage::segment_ages::{Ages, ObjectStoreAges};
 
 pub use nethical_audit_store::drop_rule::Rule;
 
@@ -106,22 +104,23 @@ async fn old(storage: &AuditStorage, store: &AuditStore) -> Option<Vec<u64>> {
 }
 
 fn publish_metrics(storage: &AuditStorage) {
-    let Tiers { hot, warm, cold, archive, .. } = Tiers::of(&storage.replicas.audits());
+    let Tiers { hot, warm, cold, archive, .. } = tiers_of(storage);
     for (tier, sums) in [("hot", hot), ("warm", warm), ("cold", cold), ("archive", archive)] {
         metrics::gauge!(TIER_BYTES, "tier" => tier).set(sums.file_bytes as f64);
         metrics::gauge!(TIER_SEGMENTS, "tier" => tier).set(sums.segments as f64);
     }
 }
 
-/// Bytes of the objects with bodies that are no longer on this node.
-fn object_bytes(storage: &AuditStorage) -> u64 {
-    let of = |replica: &Arc<PartitionReplica>| {
-        let cold = replica.store.cold_segments();
-        let machine = replica.machine.lock();
-        let files = machine.ledger.subjects().cold_files();
-        files.filter(|file| cold.contains(&file.first)).map(|file| file.bytes).sum::<u64>()
-    };
-    storage.replicas.partitions().iter().map(of).sum()
+/// Adds up the tiers of all logs on this node.
+fn tiers_of(storage: &AuditStorage) -> Tiers {
+    let ages = ObjectStoreAges::of(&storage.options);
+    let mut tiers = Tiers::default();
+    for store in storage.replicas.audits() {
+        let replica = storage.replicas.partition(store.log().group);
+        let now_ns = replica.map_or(0, |replica| replica.machine.lock().ledger.now_ns());
+        store.add_to(&mut tiers, ages.archive_before_ns(now_ns));
+    }
+    tiers
 }
 
 impl TiersRequestV1 {
@@ -132,26 +131,23 @@ impl TiersRequestV1 {
 
 /// State of this node's tiers.
 fn report(storage: &AuditStorage) -> TierList {
-    let Tiers { hot, warm, cold, archive, under_way, mut failed } = Tiers::of(&storage.replicas.audits());
+    let Tiers { hot, warm, cold, archive, under_way, failed } = tiers_of(storage);
     let node = storage.options.node.0;
-    for replica in storage.replicas.partitions() {
-        failed.extend(replica.cold.failed().into_iter().map(|(first, why)| (replica.group.id(), first, why)));
-    }
     let mut failed: Vec<_> =
         failed.into_iter().map(|(group, first, why)| FailedMove { node, group: group.0, first, why }).collect();
     failed.truncate(page_len::<FailedMove>(&failed, MESSAGE_PAGE_BYTES_MAX).min(FAILED_MAX));
     let view = |tier: &str, sums: TierView| TierView { node, tier: tier.to_owned(), ..sums };
     let mut tiers = vec![view("hot", hot), view("warm", warm)];
     if cold.segments > 0 {
-        let (object_bytes, promoted_bytes) = (object_bytes(storage), storage.reader.promoted.sums().1);
-        tiers.push(TierView { object_bytes, promoted_bytes, ..view("cold", cold) });
+        tiers.push(view("cold", cold));
     }
     if archive.segments > 0 {
         tiers.push(view("archive", archive));
     }
-    let is_kept =
-        |replica: &&Arc<PartitionReplica>| storage.env.objects.is_some() && !storage.may_store(replica.group.id());
-    let kept_on_nodes = storage.replicas.partitions().iter().filter(is_kept).map(|it| it.group.id().0).collect();
+    let has_no_store =
+        |group: &GroupId| storage.replicas.backup.progress(*group).is_some_and(|progress| progress.is_excluded);
+    let groups = storage.replicas.partitions().into_iter().map(|replica| replica.group.id());
+    let kept_on_nodes = groups.filter(has_no_store).map(|group| group.0).collect();
     TierList { tiers, under_way, failed, kept_on_nodes, awaiting: Vec::new() }
 }
 

@@ -22,7 +22,7 @@ pub mod files;
 /// Interval between two looks at a pass.
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 /// The text below `nethical audit fsck --help`.
-pub const EXAMPLES: &str = "Asks all nodes to read their closed segments and cold files now, and waits for the end. Nodes \
+pub const EXAMPLES: &str = "Asks all nodes to read their closed segments now, and waits for the end. Nodes \
     also do this by themselves every six hours. They repair damage from other replicas.\n\n\
     With --data, reads the files of stopped nodes and changes nothing. A node starts with damaged \
     segments, and repairs them.\n\n\

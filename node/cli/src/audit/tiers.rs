@@ -7,12 +7,12 @@ use crate::connect::endpoint::EndpointArgs;
 use crate::output::{self, Exit, Format, stop};
 
 /// The text below `nethical audit tiers --help`.
-pub const EXAMPLES: &str = "Nodes move segments to the warm tier at the age audit.warm_after_s. There, leaves are packed \
-    together, and erased and expired bodies are left out. If there is an object store \
-    (audit.cold_url), bodies move there at the age audit.cold_after_s. That is the cold tier. With a backup, \
-    whole segments leave the nodes at the age audit.archive_after_s. That is the archive tier.\n\n\
-    RATIO compares the original size of entries with that of files and objects. PACKED does so for \
-    leaves alone.\n\n\
+pub const EXAMPLES: &str = "Segments move to the warm tier at the age audit.warm_after_s. There, leaves are compressed \
+    together, and erased and expired bodies are removed. With a backup (backup.url), segments leave the nodes' \
+    disks at the age audit.cold_after_s and are read from the object store. At the age audit.archive_after_s they \
+    enter the archive tier, which has no text index.\n\n\
+    RATIO compares the size of leaves and encrypted bodies with that of their files. PACKED does so for leaves \
+    alone.\n\n\
     Exits with 10 if a move failed or a node does not answer.\n\n\
     Examples:\n  nethical audit tiers\n  nethical audit tiers -o json --endpoint http://127.0.0.1:8002";
 
@@ -29,27 +29,22 @@ pub async fn run(endpoint: EndpointArgs, format: Format) -> anyhow::Result<()> {
 }
 
 fn print(found: &TierList) -> anyhow::Result<()> {
-    let header = ["NODE", "TIER", "SEGMENTS", "ENTRIES", "ON DISK", "OBJECTS", "RATIO", "PACKED", "DROPPED", "FREED"];
+    let header = ["NODE", "TIER", "SEGMENTS", "ENTRIES", "ON DISK", "RATIO", "PACKED", "DROPPED", "FREED"];
     let rows = found.tiers.iter().map(row_of);
     output::print_rows(&header, rows, "no nodes")?;
     if found.under_way > 0 {
         output::print_line(&format!("{} segments are being moved", found.under_way))?;
     }
     if !found.kept_on_nodes.is_empty() {
-        let why = "audit.cold_region is not within the residency of their home";
+        let why = "no backup store is within the residency of their home";
         output::print_line(&format!("segments of partitions {:?} stay on the nodes: {why}", found.kept_on_nodes))?;
-    }
-    let promoted: u64 = found.tiers.iter().map(|tier| tier.promoted_bytes).sum();
-    if promoted > 0 {
-        let words = format!("{} of objects are on nodes' disks, too, because they were read again", bytes(promoted));
-        output::print_line(&words)?;
     }
     let header = ["NODE", "PARTITION", "FROM ENTRY", "WHY THE MOVE FAILED"];
     let rows = found.failed.iter().map(|failed| row![failed.node, failed.group, failed.first, failed.why]);
     if found.failed.is_empty() { Ok(()) } else { output::print_rows(&header, rows, "") }
 }
 
-fn row_of(tier: &TierView) -> [String; 10] {
+fn row_of(tier: &TierView) -> [String; 9] {
     let dropped = tier.erased + tier.expired;
     row![
         tier.node,
@@ -57,8 +52,7 @@ fn row_of(tier: &TierView) -> [String; 10] {
         tier.segments,
         tier.leaves,
         bytes(tier.file_bytes),
-        if tier.object_bytes == 0 { "-".to_owned() } else { bytes(tier.object_bytes) },
-        ratio(tier.raw_bytes, tier.file_bytes + tier.object_bytes),
+        ratio(tier.raw_bytes, tier.file_bytes),
         ratio(tier.leaf_bytes, tier.packed_bytes),
         dropped,
         bytes(tier.freed_bytes)
@@ -70,7 +64,7 @@ fn ratio(of: u64, to: u64) -> String {
 }
 
 /// Formats a number of bytes for people.
-pub(super) fn bytes(count: u64) -> String {
+fn bytes(count: u64) -> String {
     match count {
         0..10_000 => format!("{count} B"),
         10_000..10_000_000 => format!("{:.1} kB", count as f64 / 1e3),
@@ -86,7 +80,7 @@ mod tests {
     #[test]
     fn a_row_tells_sizes_for_people_and_no_ratio_of_nothing() {
         let hot = TierView { node: 1, tier: "hot".to_owned(), ..TierView::default() };
-        assert_eq!(row_of(&hot), ["1", "hot", "0", "0", "0 B", "-", "-", "-", "0", "0 B"].map(str::to_owned));
+        assert_eq!(row_of(&hot), ["1", "hot", "0", "0", "0 B", "-", "-", "0", "0 B"].map(str::to_owned));
         let sums = TierView {
             tier: "warm".to_owned(),
             segments: 2,
@@ -100,10 +94,7 @@ mod tests {
             freed_bytes: 12_345,
             ..hot
         };
-        let wanted = ["1", "warm", "2", "131072", "61.2 MB", "-", "1.50", "3.00", "8", "12.3 kB"];
+        let wanted = ["1", "warm", "2", "131072", "61.2 MB", "1.50", "3.00", "8", "12.3 kB"];
         assert_eq!(row_of(&sums), wanted.map(str::to_owned));
-        let cold = TierView { tier: "cold".to_owned(), file_bytes: 11_200_000, object_bytes: 19_400_000, ..sums };
-        let wanted = ["1", "cold", "2", "131072", "11.2 MB", "19.4 MB", "3.00", "3.00", "8", "12.3 kB"];
-        assert_eq!(row_of(&cold), wanted.map(str::to_owned));
     }
 }

@@ -156,7 +156,6 @@ impl Log {
         match body::dropped(&stored).map(|dropped| dropped.reason) {
             Some(body::Reason::Erased) => self.bodies.dropped += 1,
             Some(body::Reason::Expired) => self.bodies.expired += 1,
-            Some(body::Reason::Offloaded) => self.bodies.away += 1,
             None => {}
         }
         self.tree.append(tree::leaf_hash(&bytes));

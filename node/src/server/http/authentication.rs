@@ -12,7 +12,7 @@ use axum::http::request::Parts;
 use axum::http::{HeaderMap, Version};
 
 use nethical_cluster::api::explains_outage;
-use nethical_protocol::api::{GiveColdKey, Operation, Route};
+use nethical_protocol::api::Route;
 use nethical_protocol::control::caller::{Caller, Role, Verb, forbidden};
 use nethical_protocol::control::{KEY_PREFIX, Proof};
 use nethical_protocol::error::{Code, Problem};
@@ -27,7 +27,7 @@ use crate::server::token;
 const PROXIED: [&str; 2] = ["x-original-uri", "x-forwarded-uri"];
 
 /// Routes that would take a session around its masks.
-const NOT_FOR_SESSIONS: [&str; 2] = ["TailEntries", GiveColdKey::ROUTE.name];
+const NOT_FOR_SESSIONS: [&str; 1] = ["TailEntries"];
 
 /// Returns the caller of a request; [`Caller::public`] if there is no credential.
 ///
@@ -185,6 +185,7 @@ fn names_loopback(host: &str) -> bool {
 mod tests {
     use axum::http::Request;
 
+    use nethical_protocol::api::{BeginFsck, Operation};
     use nethical_protocol::control::caller::{ANONYMOUS, DEVELOPER};
 
     use super::*;
@@ -209,7 +210,7 @@ mod tests {
             scope: nethical_env::Scope::new([7; 32]),
             stop: tokio::sync::watch::channel(false).1,
         });
-        let found = futures::FutureExt::now_or_never(identify(&server, &GiveColdKey::ROUTE, &request));
+        let found = futures::FutureExt::now_or_never(identify(&server, &BeginFsck::ROUTE, &request));
         found.expect("nothing waits").map(|caller| caller.name.clone()).map_err(|problem| problem.code)
     }
 

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use crate::plan::WorkSpec;
 
 /// Moves segments to the warm tier after three seconds in every third plan. In half of these,
-/// bodies move to the object store three seconds later; in every other one of those, a tenant keeps
-/// its bodies out of it. All other plans move nothing within a run.
+/// segments move to the object store three seconds later; in every other one of those, a tenant keeps
+/// its records out of it. All other plans move nothing within a run.
 pub fn draw(work: &mut WorkSpec, knobs: &mut BTreeMap<String, u64>, seed: u64) {
     work.house.stays = seed % 12 == 6;
     if seed.is_multiple_of(3) {
@@ -17,6 +17,6 @@ pub fn draw(work: &mut WorkSpec, knobs: &mut BTreeMap<String, u64>, seed: u64) {
         knobs.insert("text.every-ms".to_owned(), 900);
     }
     if seed.is_multiple_of(6) {
-        knobs.extend([("cold.after-ms".to_owned(), 6_000), ("cold.every-ms".to_owned(), 500)]);
+        knobs.extend([("cold.after-ms".to_owned(), 6_000), ("archive.every-ms".to_owned(), 500)]);
     }
 }

@@ -142,6 +142,6 @@ fn restore_seal(bytes: &[u8]) -> bool {
 
 fn stub_samples() -> Vec<Vec<u8>> {
     let (_, mut seal) = fixtures::hot_segment();
-    seal.warm = Some(WarmSeal { digest: [1; 32], erased: 0, expired: 0, offloaded: 0 });
+    seal.warm = Some(WarmSeal { digest: [1; 32], erased: 0, expired: 0 });
     vec![SegmentStub { seal, search_head: vec![1; 8], oldest: Vec::new() }.encode()]
 }

@@ -113,7 +113,6 @@ fn peer_message(bytes: &[u8]) -> bool {
         audit::rotation::messages::SeedsRequestV1,
         audit::segment_writer::SegmentPartRequestV1,
         audit::segment_writer::SegmentRequestV1,
-        audit::storage::messages::ColdFilesRequestV1,
         audit::storage::messages::FsckRequestV1,
         audit::storage::messages::TiersRequestV1,
         backup::messages::ClearancesRequestV1,

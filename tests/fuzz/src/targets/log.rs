@@ -13,7 +13,7 @@ use nethical_audit::leaf::LeafV1;
 use nethical_audit::segment::search::{self, Dimension, IndexSection, SearchHead};
 use nethical_audit::segment::warm::{WARM_HEADER_BYTES, check_warm};
 use nethical_audit::segment::{
-    NO_BODY_ROOT, ScanEnd, SegmentFooter, SegmentScan, SegmentSeal, SegmentWriter, WarmFooter, WarmHeader, WarmWriter,
+    ScanEnd, SegmentFooter, SegmentScan, SegmentSeal, SegmentWriter, WarmFooter, WarmHeader, WarmWriter,
     check_file,
 };
 use nethical_audit::tree::TILE_LEAVES;
@@ -218,7 +218,7 @@ fn hot_segment(bytes: &[u8]) -> bool {
     black_box(scan.is_damaged_inside());
 
     if let Ok(footer) = SegmentFooter::decode_end(bytes)
-        && let Some(seal) = SegmentSeal::of(*scan.meta(), &footer, vec![NO_BODY_ROOT; footer.tile_hashes.len()])
+        && let Some(seal) = SegmentSeal::of(*scan.meta(), &footer, vec![[0; 32]; footer.tile_hashes.len()])
     {
         black_box(check_file(&seal, bytes).is_ok());
     }

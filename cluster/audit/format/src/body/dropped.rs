@@ -4,8 +4,7 @@
 //! A stored body has a *head*, which names its keys, and a *rest*. Its stored hash is SHA-256(head
 //! ‖ SHA-256(rest)). The placeholder keeps the head and SHA-256(rest), so the stored hash stays
 //! the same. A segment's body roots therefore stay valid, and no placeholder can stand for another
-//! body. Exception: bodies in the cold tier have no hash ([`mod@super::offloaded`]). This module does not
-//! decide which bodies to drop.
+//! body. This module does not decide which bodies to drop.
 
 use sha2::{Digest, Sha256};
 
@@ -26,13 +25,11 @@ pub enum Reason {
     Erased = 1,
     /// Its retention time is over.
     Expired = 2,
-    /// It is in the cold tier.
-    Offloaded = 3,
 }
 
 impl Reason {
     fn of(byte: u8) -> Option<Self> {
-        [Self::Erased, Self::Expired, Self::Offloaded].into_iter().find(|reason| *reason as u8 == byte)
+        [Self::Erased, Self::Expired].into_iter().find(|reason| *reason as u8 == byte)
     }
 }
 
@@ -53,11 +50,6 @@ impl<'a> Dropped<'a> {
         Head::read(self.head).map(|head| head.sealed_for)
     }
 
-    /// The head of the encrypted body.
-    pub fn head(&self) -> &'a [u8] {
-        self.head
-    }
-
     /// Bytes that dropping the body has freed.
     pub fn freed(&self) -> u64 {
         u64::from(self.bytes).saturating_sub((FIXED_BYTES + self.head.len()) as u64)
@@ -76,27 +68,16 @@ pub fn dropped(stored: &[u8]) -> Option<Dropped<'_>> {
 
 /// Builds the placeholder that replaces a body. None if there is no body to drop.
 pub fn drop_body(stored: &[u8], reason: Reason) -> Option<Vec<u8>> {
-    if reason == Reason::Offloaded {
-        return offloaded(stored);
+    if stored.is_empty() || dropped(stored).is_some() {
+        return None;
     }
-    match dropped(stored) {
-        // The body was in the cold tier and is now gone there too.
-        Some(gone) if gone.reason == Reason::Offloaded => {
-            return Some(of_parts(reason, gone.bytes, &gone.rest_hash, gone.head));
-        }
-        Some(_) => return None,
-        None if stored.is_empty() => return None,
-        None => {}
-    }
-    let (head, rest) = split(stored);
-    Some(of_parts(reason, stored.len() as u32, &Sha256::digest(rest).into(), head))
-}
 
-pub(super) fn of_parts(reason: Reason, bytes: u32, rest_hash: &Hash, head: &[u8]) -> Vec<u8> {
+    let (head, rest) = split(stored);
+    let rest_hash: Hash = Sha256::digest(rest).into();
     let mut out = Vec::with_capacity(FIXED_BYTES + head.len());
-    put!(&mut out, FORM_DROPPED, reason as u8, bytes, rest_hash);
+    put!(&mut out, FORM_DROPPED, reason as u8, stored.len() as u32, rest_hash);
     out.extend_from_slice(head);
-    out
+    Some(out)
 }
 
 /// Splits a stored body into head and rest. A placeholder is all head. A plain body has no head.
@@ -106,11 +87,6 @@ pub fn split(stored: &[u8]) -> (&[u8], &[u8]) {
         None if dropped(stored).is_some() => (stored, &[]),
         None => (&[], stored),
     }
-}
-
-/// True for a placeholder without a hash, because its body went to the cold tier.
-pub fn has_no_hash(stored: &[u8]) -> bool {
-    dropped(stored).is_some_and(|gone| gone.rest_hash == [0; 32])
 }
 
 /// Stored hash of a body. Dropping the body does not change it.
@@ -123,12 +99,6 @@ pub fn stored_hash(stored: &[u8]) -> Hash {
         }
     };
     Sha256::new_with_prefix(head).chain_update(rest_hash).finalize().into()
-}
-
-/// Builds the placeholder for an encrypted body that a cold file holds. None for all other bodies.
-pub fn offloaded(stored: &[u8]) -> Option<Vec<u8>> {
-    let head = Head::read(stored)?;
-    Some(of_parts(Reason::Offloaded, stored.len() as u32, &[0; 32], head.bytes))
 }
 
 #[cfg(test)]

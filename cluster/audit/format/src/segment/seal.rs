@@ -20,7 +20,7 @@ const FIXED_BYTES: usize = 4 + 4 + HEADER_BYTES + 32 + 4;
 /// Bytes for each tile: root of its leaves, root of its bodies.
 const TILE_BYTES: usize = 64;
 /// Magic, first leaf, digest, counts of dropped bodies, checksum.
-const WARM_BYTES: usize = 4 + 8 + 32 + 4 + 4 + 4 + 4;
+const WARM_BYTES: usize = 4 + 8 + 32 + 4 + 4 + 4;
 
 /// Hashes of a closed segment.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -47,16 +47,14 @@ pub struct WarmSeal {
     pub erased: u32,
     /// Bodies dropped because they expired.
     pub expired: u32,
-    /// Bodies that are in the cold tier.
-    pub offloaded: u32,
 }
 
-layout!(WarmSeal: digest, erased, expired, offloaded);
+layout!(WarmSeal: digest, erased, expired);
 
 impl WarmSeal {
-    /// Number of bodies that the file lacks, for any of the three reasons.
+    /// Number of bodies that the file lacks, for either reason.
     pub fn dropped(&self) -> u64 {
-        u64::from(self.erased) + u64::from(self.expired) + u64::from(self.offloaded)
+        u64::from(self.erased) + u64::from(self.expired)
     }
 
     /// Encodes the record for the manifest. It follows the seal of the segment that starts at
@@ -157,7 +155,7 @@ mod tests {
             content_digest: [9; 32],
             tile_hashes: hashes(0),
             body_hashes: hashes(100),
-            warm: (first_index == 512).then_some(WarmSeal { digest: [4; 32], erased: 3, expired: 1, offloaded: 7 }),
+            warm: (first_index == 512).then_some(WarmSeal { digest: [4; 32], erased: 3, expired: 1 }),
         }
     }
 

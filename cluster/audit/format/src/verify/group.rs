@@ -239,7 +239,6 @@ impl<'a> GroupCheck<'a> {
                 // A missing erasure record is found at the end of the log.
                 body::Reason::Erased => self.report.bodies_dropped += 1,
                 body::Reason::Expired => self.report.bodies_expired += 1,
-                body::Reason::Offloaded => self.report.bodies_away += 1,
             }
             return Ok(());
         }

@@ -2,16 +2,17 @@
 
 use futures::FutureExt;
 
-use nethical_audit::body::{Reason, drop_body, offloaded};
 use nethical_audit::filter::Filter;
 use nethical_env::clock::RealClock;
 use nethical_fakes::MemoryDisk;
 use nethical_protocol::ids::KeyedId;
 
 use super::*;
+use crate::backup::Seed;
 use crate::scrub::RateLimit;
 use crate::search::{Order, Search};
-use crate::warm::tests::{furnished, furnished_with, gone, maintain, names, open, reads_as_written, stored};
+use crate::warm::Tiers;
+use crate::warm::tests::{furnished, furnished_with, gone, maintain, names, open, reads_as_written};
 
 const WARM: &str = "00000000000000000000.warm";
 const STUB: &str = "00000000000000000000.stub";
@@ -147,25 +148,53 @@ async fn the_backups_file_fits_a_replica_that_never_had_the_dropped_bodies() {
     assert_eq!(scrub(&store).await, Some(true));
 }
 
-/// Regression: seed 9945468237416170896.
 #[tokio::test]
-async fn the_backups_file_fits_a_replica_that_has_copied_placeholders_of_the_cold_tier() {
-    let (_, writer, file) = warm().await;
-    let mut copied = writer.read(0, 512).await.expect("it reads");
-    copied[3].1 = drop_body(&offloaded(&stored(3)).expect("it is sealed"), Reason::Erased).expect("it is dropped");
-    let copier = open(&furnished_with(|index| copied[index as usize].1.clone()).await).await;
-    maintain(&copier, 0, &gone()).await.expect("it is moved");
-    let other = file_of(&copier, WARM).await;
-    for (store, file) in [(copier, file), (writer, other)] {
-        assert!(store.archive(0, file, &gone(), &RealClock::new()).await.expect("it is archived"));
-    }
+async fn age_decides_whether_a_segment_in_the_object_store_is_cold_or_in_the_archive_tier() {
+    let (_, store, _) = archived().await;
+    assert_eq!(store.archived_segments(), [SegmentAge { first: 0, next: 256, last_ns: 255 }]);
+
+    let cold_and_archive = |archive_before_ns| {
+        let mut tiers = Tiers::default();
+        store.add_to(&mut tiers, archive_before_ns);
+        (tiers.cold.segments, tiers.archive.segments)
+    };
+    assert_eq!(cold_and_archive(255), (1, 0));
+    assert_eq!(cold_and_archive(256), (0, 1));
 }
 
-#[test]
-fn only_bodies_that_are_still_here_wait_for_the_cold_tier() {
-    let seal = |expired, offloaded| WarmSeal { digest: [0; 32], erased: 0, expired, offloaded };
-    let own = [seal(0, 0), seal(9, 0), seal(0, 9)];
-    assert_eq!(own.map(|own| loses_bodies((own, seal(0, 9)))), [true, false, false]);
+#[tokio::test]
+async fn a_failed_move_is_reported_until_the_segment_is_in_the_object_store() {
+    let (_, store, file) = warm().await;
+    let failures = || Tiers::of(std::slice::from_ref(&store)).failed.len();
+
+    store.record_failed_move(0, "the store is unreachable".to_owned());
+    assert_eq!(failures(), 1);
+
+    assert!(store.archive(0, file, &gone(), &RealClock::new()).await.expect("the segment moves"));
+    assert_eq!(failures(), 0);
+}
+
+#[tokio::test]
+async fn records_in_the_object_store_can_be_queried_and_proven_after_a_restore() {
+    let (_, original, backup) = archived().await;
+    let file = backup.file.lock().clone().expect("the backup has the file");
+    let seals = vec![original.seal_at(0).expect("the segment is closed")];
+    let tail = original.read(256, 444).await.expect("the tail is readable");
+
+    let disk = Arc::new(MemoryDisk::new());
+    let seed = Seed { seals, tail };
+    let restored = AuditStore::restore(disk, "test", original.log, &seed, &backup.clock).await;
+    let restored = restored.expect("the log is restored");
+    restored.read_from(backup.clone());
+    assert!(restored.install_file(0, file.clone(), &backup.clock).await.expect("the file is installed"));
+    assert!(restored.archive(0, file, &gone(), &backup.clock).await.expect("the segment leaves the disk"));
+
+    assert_eq!(restored.stored(), original.stored());
+    assert_eq!(restored.read(0, 700).await.expect("records"), original.read(0, 700).await.expect("records"));
+    assert_eq!(leaves_of(&restored, 2).await.expect("hits"), leaves_of(&original, 2).await.expect("hits"));
+    let proof = restored.prove_at(7, 700).await.expect("a proof");
+    assert!(proof.is_some());
+    assert_eq!(proof, original.prove_at(7, 700).await.expect("a proof"));
 }
 
 #[tokio::test]

@@ -188,8 +188,8 @@ async fn bodies_that_may_go_are_dropped_by_a_move_and_from_warm_segments_later()
     let before = tiers_of(&store).warm.file_bytes;
     let rule = gone();
     assert_eq!((hot_before(&store, 10_000), store.unswept(&rule)), (vec![256], vec![0]));
-    assert_eq!(maintain(&store, 0, &rule).await, Ok(Some(Moved { fetched: 0, dropped: 51, offloaded: 0 })));
-    assert_eq!(maintain(&store, 256, &rule).await, Ok(Some(Moved { fetched: 0, dropped: 51, offloaded: 0 })));
+    assert_eq!(maintain(&store, 0, &rule).await, Ok(Some(Moved { fetched: 0, dropped: 51 })));
+    assert_eq!(maintain(&store, 256, &rule).await, Ok(Some(Moved { fetched: 0, dropped: 51 })));
     assert!(hot_before(&store, 10_000).is_empty() && store.unswept(&rule).is_empty());
     assert_eq!(maintain(&store, 0, &rule).await, Ok(None), "nothing is left to drop");
     reads_as_written(&store, 512).await;

@@ -17,8 +17,7 @@ use parquet::schema::types::SchemaDescriptor;
 use nethical_protocol::api::EntryView;
 use nethical_protocol::decision::Decision;
 
-/// The columns as a Parquet schema. Names that the cold tier's files share have the same meaning
-/// there.
+/// The columns as a Parquet schema.
 pub const SCHEMA: &str = "message nethical_entries {
   required binary decision_id (STRING);
   required int32 log_group (INTEGER(32,false));

@@ -310,7 +310,6 @@ fn merge(copy: &Copy, checked: Checked, logs: &mut BTreeMap<LogId, Longest>, rep
     most.erased = most.erased.max(checked.bodies_erased);
     most.dropped = most.dropped.max(checked.bodies_dropped);
     most.expired = most.expired.max(checked.bodies_expired);
-    most.away = most.away.max(checked.bodies_away);
     if checked.claims.leaves() > longest.claims.leaves() {
         longest.claims = checked.claims;
     }

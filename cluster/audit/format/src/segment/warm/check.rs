@@ -71,7 +71,7 @@ impl<'a> WarmCheck<'a> {
         if findings.hashes.len() != seal.tile_hashes.len() * TILE_LEAVES as usize {
             findings.note(in_footer);
         }
-        findings.check_tiles(|tile| bodies.may_be(tile, seal.body_hashes.get(tile)));
+        findings.check_tiles(|tile| bodies.roots().get(tile) == seal.body_hashes.get(tile));
         if let Some(fault) = findings.fault {
             return Err(fault);
         }

@@ -16,7 +16,7 @@ use crate::tree::{Hash, TILE_LEAVES};
 const MAGIC: [u8; 4] = *b"WFO2";
 const END_MAGIC: [u8; 8] = *b"NTHLWEND";
 /// Magic, three counts, sums, digest, position of the search index.
-const HEAD_BYTES: usize = 16 + 44 + 32 + 16;
+const HEAD_BYTES: usize = 16 + 40 + 32 + 16;
 const FIXED_BYTES: usize = HEAD_BYTES + END_BYTES;
 
 /// Statistics of a warm segment.
@@ -30,8 +30,6 @@ pub struct WarmSums {
     pub erased: u32,
     /// Bodies dropped because they expired.
     pub expired: u32,
-    /// Bodies that are in the cold tier.
-    pub offloaded: u32,
     /// Bytes freed by these bodies.
     pub freed_bytes: u64,
     /// Bytes of the frames' compressed parts.
@@ -59,7 +57,6 @@ impl Summary {
             match dropped.reason {
                 Reason::Erased => sums.erased += 1,
                 Reason::Expired => sums.expired += 1,
-                Reason::Offloaded => sums.offloaded += 1,
             }
         }
     }
@@ -95,7 +92,7 @@ pub struct WarmSpan {
     pub checksum: u32,
 }
 
-layout!(WarmSums: leaf_bytes, body_bytes, freed_bytes, packed_bytes, erased, expired, offloaded);
+layout!(WarmSums: leaf_bytes, body_bytes, freed_bytes, packed_bytes, erased, expired);
 layout!(WarmSpan: offset, first_index, packed_bytes, checksum);
 
 /// A footer's contents.
@@ -171,8 +168,8 @@ impl WarmFooter {
 impl WarmSeal {
     /// Takes the hashes from a warm file's footer.
     pub fn of(footer: &WarmFooter) -> Self {
-        let WarmSums { erased, expired, offloaded, .. } = footer.sums;
-        Self { digest: footer.content_digest, erased, expired, offloaded }
+        let WarmSums { erased, expired, .. } = footer.sums;
+        Self { digest: footer.content_digest, erased, expired }
     }
 }
 
