@@ -1,0 +1,112 @@
+//! Tests the compression ratio of warm segment files, which the warm, cold and archive tiers use.
+
+use serde_json::{Map, Value};
+
+use nethical_analysis::detect::taxonomy::Taxonomy;
+use nethical_audit::body::{self, SealedFor};
+use nethical_audit::keys::BodyKeys;
+use nethical_audit::leaf::{LeafEvent, LeafV1};
+use nethical_audit::segment::{SegmentMeta, SegmentSeal, WarmWriter};
+use nethical_audit::tree::{TILE_LEAVES, leaf_hash};
+use nethical_audit_store::body::BodyV1;
+use nethical_cluster::audit::reader::details::{Describer, OpenRecord, id_of};
+use nethical_cluster::audit::reader::open_body::Opened;
+use nethical_cluster::decide::reply::{NameSources, ReplyOptions, decision_of};
+use nethical_cluster::rules::view::ControlView;
+use nethical_protocol::api::EntryView;
+use nethical_protocol::ids::{GroupId, LogId};
+
+use crate::made_up::{CORPUS, Prose};
+use crate::samples::{bodies, leaves};
+
+const CLUSTER: &str = "test";
+const RECORDS: u64 = 8_192;
+
+#[test]
+fn tool_calls_take_at_most_a_third_of_their_size_as_json() {
+    let leaves = leaves(2, RECORDS);
+    let bodies = bodies(&Prose::of(CORPUS), 2, leaves.len());
+    let tool_calls: Vec<Vec<u8>> = bodies.iter().map(|body| without_commentary(body)).collect();
+
+    let view = ControlView::default();
+    let taxonomy = Taxonomy::default();
+    let names = NameSources { cluster: CLUSTER, view: &view, taxonomy: &taxonomy };
+    let json_bytes: usize = leaves.iter().zip(&tool_calls).map(|(leaf, body)| json_of(names, leaf, body).len()).sum();
+
+    let ratio = json_bytes as f64 / warm_file_bytes(&leaves, &tool_calls) as f64;
+    println!("{} B per entry as JSON: {ratio:.2}:1", json_bytes / leaves.len());
+    assert!(ratio >= 3.0, "the compression ratio is {ratio:.2}:1");
+}
+
+#[test]
+fn actions_with_much_free_text_take_at_most_half_of_their_binary_size() {
+    let leaves = leaves(2, RECORDS);
+    let bodies = bodies(&Prose::of(CORPUS), 2, leaves.len());
+    let binary_bytes: usize = leaves.iter().chain(&bodies).map(Vec::len).sum();
+
+    let ratio = binary_bytes as f64 / warm_file_bytes(&leaves, &bodies) as f64;
+    println!("{} B per record in binary form: {ratio:.2}:1", binary_bytes / leaves.len());
+    assert!(ratio >= 2.0, "the compression ratio is {ratio:.2}:1");
+}
+
+/// Removes the two free-text fields that the generator adds to every action. The tool's own
+/// arguments stay, including messages and code.
+fn without_commentary(plaintext: &[u8]) -> Vec<u8> {
+    let mut body = BodyV1::from_bytes(plaintext).expect("a generated body");
+    let BodyV1::Decision { action, .. } = &mut body else { panic!("the body is not a decision") };
+    action.args_json = without_field(&action.args_json, "intent");
+    action.context_json = without_field(&action.context_json, "explain");
+    body.to_bytes()
+}
+
+fn without_field(json: &str, name: &str) -> String {
+    let mut object: Map<String, Value> = serde_json::from_str(json).expect("a JSON object");
+    object.remove(name);
+    Value::Object(object).to_string()
+}
+
+/// Returns a decision as the API and `audit export` give it.
+fn json_of(names: NameSources<'_>, leaf_bytes: &[u8], plaintext: &[u8]) -> String {
+    let leaf = LeafV1::decode(leaf_bytes).expect("a generated leaf");
+    let body = BodyV1::from_bytes(plaintext).expect("a generated body");
+    let LeafEvent::Decision(recorded) = &leaf.event else { panic!("the leaf is not a decision") };
+    let BodyV1::Decision { action, .. } = &body else { panic!("the body is not a decision") };
+
+    let hash = leaf_hash(leaf_bytes);
+    let options = ReplyOptions { explain: true, replayed: false };
+    let record = OpenRecord { leaf: leaf.clone(), body: Opened::Body(body.clone()) };
+    let entry = EntryView {
+        decision_id: id_of(&leaf),
+        kind: leaf.event.as_str().to_owned(),
+        at_ns: leaf.now_ns,
+        leaf_hash: hex::encode(hash),
+        decision: Some(decision_of(names, &action.request_id, &leaf, &hash, recorded, options)),
+        body: Some(body.to_json()),
+        body_state: None,
+        details: Describer::new(names.view).details(&record, None),
+    };
+    serde_json::to_string(&entry).expect("an entry is serializable")
+}
+
+/// Encrypts the bodies, and returns the size of the whole warm file of these records.
+fn warm_file_bytes(leaves: &[Vec<u8>], plaintexts: &[Vec<u8>]) -> u64 {
+    let seal = SegmentSeal {
+        meta: SegmentMeta::new(CLUSTER, LogId { group: GroupId(3), era: 1 }, 0),
+        content_digest: [0; 32],
+        tile_hashes: Vec::new(),
+        body_hashes: vec![[0; 32]; leaves.len() / TILE_LEAVES as usize],
+        warm: None,
+    };
+    let (mut writer, _) = WarmWriter::create(&seal);
+
+    let keys = BodyKeys::new(&[7; 32], None);
+    let sealed_for = SealedFor { generation: 0, person: None };
+    for (number, (leaf, plaintext)) in leaves.iter().zip(plaintexts).enumerate() {
+        let (stored, _) = body::seal(&keys, sealed_for, &body::command_id(1, 2, number as u64), plaintext);
+        writer.push(leaf, &stored);
+    }
+
+    let bytes_before_ending = writer.bytes_written();
+    let (ending, _) = writer.close();
+    bytes_before_ending + ending.len() as u64
+}
