@@ -5,6 +5,7 @@
 //! - nothing that was confirmed as backed up is undone, and the report's gaps have all that is lost;
 //! - no id means two things, no request is executed twice, and no approval can be used again;
 //! - all replicas begin alike, and a hold stops every agent until it is lifted;
+//! - records in the cold and archive tiers can still be queried and proven;
 //! - disks from the past and nodes of the former cluster decide nothing, and write nothing.
 
 use std::collections::BTreeMap;
@@ -13,18 +14,21 @@ use std::time::Duration;
 use rand::RngExt;
 use rand::seq::{IndexedRandom, IteratorRandom};
 
+use nethical_audit::checkpoint::Checkpoint;
 use nethical_audit::leaf::LeafEvent;
+use nethical_audit::proof::Proof;
+use nethical_audit::tree::{Hash, verify_inclusion};
 use nethical_cluster::backup::offline::Offline;
 use nethical_cluster::backup::repository::BackupResult;
 use nethical_cluster::backup::restore::{RestoreReport, Restored};
 use nethical_env::{Clock, Scope, timeout};
 use nethical_fakes::MemoryDisk;
 use nethical_protocol::action::Action;
-use nethical_protocol::api::{BackupQuery, GetBackup, LiftHold, PlaceHold};
+use nethical_protocol::api::{BackupQuery, GetBackup, GetReceipt, LiftHold, PlaceHold};
 use nethical_protocol::control::{HoldScope, HoldSpec};
 use nethical_protocol::decision::{AgentStatus, Decision};
 use nethical_protocol::error::{Code, Problem};
-use nethical_protocol::ids::{GroupId, NodeId};
+use nethical_protocol::ids::{DecisionId, GroupId, NodeId};
 use nethical_protocol::ring::RingNode;
 use nethical_protocol::topology::Topology;
 use nethical_protocol::topology::restore::Restore;
@@ -40,6 +44,7 @@ use crate::history::History;
 use crate::plan::tenants::SPREAD;
 use crate::plan::{Disaster, Order, OrderKind};
 use crate::workload::{Workload, agent_name};
+use crate::world::RunningNode;
 
 /// Time for which nodes that must not decide are watched.
 const WATCHED: Duration = Duration::from_secs(8);
@@ -127,7 +132,8 @@ impl Run {
             [earlier, &self.workload.history],
             (before.confirmed_at, &saved),
         )?;
-        self.check_bodies(findings).await
+        self.check_bodies(findings).await?;
+        self.check_old_records(findings).await
     }
 
     /// Holds an agent, has the backup confirmed, and lets clients and administrators work until
@@ -371,6 +377,35 @@ impl Run {
         Ok(logs)
     }
 
+    /// Checks that each partition's oldest decision in the object store can be queried and proven.
+    async fn check_old_records(&self, findings: &Findings<'_>) -> Checked {
+        let fleet = &self.workload.fleet;
+        for ((group, node), log) in &findings.logs {
+            let Some(running) = fleet.node(*node) else { continue };
+            let Some(replica) = running.handles.replicas.partition(*group) else { continue };
+            let Some(index) = log.leaves.iter().position(|leaf| matches!(leaf.event, LeafEvent::Decision(_))) else {
+                continue;
+            };
+            if replica.leader_state().is_none() || !replica.store.is_archived(index as u64) {
+                continue;
+            }
+
+            let id = running.handles.topology.now().id_of(*group, index as u64);
+            let mut result = query_and_prove(&running, id, &log.hashes[index]).await;
+            // A segment may be on its way back to the disk to lose expired bodies.
+            for _ in 0..ATTEMPTS {
+                if result.is_ok() {
+                    break;
+                }
+                fleet.clock().sleep(Duration::from_secs(1)).await;
+                result = query_and_prove(&running, id, &log.hashes[index]).await;
+            }
+            result.map_err(|why| format!("the old record {id} on node {node}: {why}"))?;
+            sometimes!(true, "an old record was queried and proven after a restore");
+        }
+        Ok(())
+    }
+
     /// Checks that bodies which were gone stay gone, and that the others can be read.
     async fn check_bodies(&self, findings: &Findings<'_>) -> Checked {
         let before: BTreeMap<_, _> = findings.entries.iter().map(|entry| (entry.id, &entry.body_state)).collect();
@@ -394,6 +429,19 @@ impl Run {
         }
         Ok(())
     }
+}
+
+/// Checks that a node's queries return a record, and that its receipt proves this leaf hash.
+async fn query_and_prove(running: &RunningNode, id: DecisionId, leaf_hash: &Hash) -> Checked {
+    let entries = read_entries(&running.service, id.log.group).await;
+    ensure!(entries.iter().any(|entry| entry.id == id), "a query does not return it");
+
+    let view = running.service.execute(GetReceipt { decision_id: id }).await.map_err(|error| error.to_string())?;
+    let proof = Proof::parse(&view.receipt).map_err(|error| error.to_string())?;
+    let checkpoint = Checkpoint::parse_unverified(&proof.checkpoint).map_err(|error| error.to_string())?;
+    let is_included = verify_inclusion(leaf_hash, id.leaf_index, checkpoint.size, &proof.hashes, &checkpoint.root);
+    ensure!(is_included, "its receipt does not prove the leaf from before the disaster");
+    Ok(())
 }
 
 /// Checks that each decision that a client has received is in its log, or in a gap of the report.

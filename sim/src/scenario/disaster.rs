@@ -79,6 +79,7 @@ pub const SCENARIOS: &[Scenario] = &[
             "an archived audit segment came as a stub",
             "a segment that no manifest named was found in the backup",
             RESTORED,
+            "an old record was queried and proven after a restore",
         ],
         bounds: LONG,
         build: |seed| {
