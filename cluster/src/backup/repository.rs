@@ -553,7 +553,79 @@ impl GroupBackup {
 
 #[cfg(test)]
 mod tests {
+    use std::ops::Range;
+
+    use futures::future::BoxFuture;
+
+    use nethical_env::{InlinePool, ObjectInfo};
+    use nethical_protocol::ids::NodeId;
+    use nethical_protocol::ring::RingNode;
+    use nethical_protocol::topology::home::HomeSpec;
+
     use super::*;
+
+    /// A store that tests only compare by identity.
+    struct UnusedStore;
+
+    impl Objects for UnusedStore {
+        fn put(&self, _: &str, _: Bytes) -> BoxFuture<'static, Result<(), ObjectError>> {
+            unreachable!("the test sends no requests")
+        }
+
+        fn get(&self, _: &str, _: Range<u64>) -> BoxFuture<'static, Result<Bytes, ObjectError>> {
+            unreachable!("the test sends no requests")
+        }
+
+        fn list(&self, _: &str) -> BoxFuture<'static, Result<Vec<ObjectInfo>, ObjectError>> {
+            unreachable!("the test sends no requests")
+        }
+
+        fn remove(&self, _: &str) -> BoxFuture<'static, Result<(), ObjectError>> {
+            unreachable!("the test sends no requests")
+        }
+    }
+
+    /// Home `us` has no residency. Homes `de` and `jp` must stay in their regions.
+    fn topology() -> Topology {
+        let node = |(id, region)| RingNode::in_region(NodeId(id), region);
+        let nodes = [(1, "us"), (2, "de"), (3, "jp")].map(node);
+        let resident = |region: &str| HomeSpec { residency: vec![region.to_owned()], ..HomeSpec::of_region(region) };
+        let homes = [HomeSpec::of_region("us"), resident("de"), resident("jp")];
+        Topology::initial(&nodes, 3).with_homes(&homes, None, Default::default()).expect("valid homes")
+    }
+
+    #[tokio::test]
+    async fn a_home_uses_only_a_store_within_its_residency() {
+        let main: Arc<dyn Objects> = Arc::new(UnusedStore);
+        let store_in_de: Arc<dyn Objects> = Arc::new(UnusedStore);
+        let homes = BTreeMap::from([("de".to_owned(), store_in_de.clone())]);
+        let repository = Repository {
+            cluster: "test".to_owned(),
+            location: BackupLocation {
+                url: String::new(),
+                region: "us".to_owned(),
+                keys_url: None,
+                home_urls: Vec::new(),
+            },
+            stores: BackupStores { main: main.clone(), keys: None, homes },
+            root: Directory {
+                objects: main.clone(),
+                path: "test/backup".to_owned(),
+                key: [0; KEY_BYTES],
+                scope: Scope::new([1; 32]),
+                pool: Arc::new(InlinePool),
+            },
+        };
+
+        let topology = topology();
+        let store_of = |home: &str| {
+            let partition = topology.partitions_of(home).next().expect("a partition");
+            repository.group(&topology, partition).map(|backup| backup.data.objects)
+        };
+        assert!(store_of("us").is_ok_and(|store| Arc::ptr_eq(&store, &main)));
+        assert!(store_of("de").is_ok_and(|store| Arc::ptr_eq(&store, &store_in_de)));
+        assert!(store_of("jp").is_err_and(|why| why.contains("outside its residency")));
+    }
 
     #[test]
     fn names_of_heads_sort_like_raft_logs() {
