@@ -142,7 +142,7 @@ groups:
         labels: { severity: warn }
         annotations:
           summary: "{{ $labels.instance }} cannot move old audit segments"
-          action: "`nethical audit tiers` says why: a full disk, or an object store that is away or has lost a file."
+          action: "`nethical audit storage` says why: a full disk, or an object store that is away or has lost a file."
           runbook: docs/runbook.md#nethicalauditmovesfail
 
       - alert: NethicalBackupLate
@@ -188,7 +188,7 @@ groups:
         labels: { severity: page }
         annotations:
           summary: "the disk of {{ $labels.instance }} is nearly full; a second one like it stops agents"
-          action: "Free space on it now; `df -h` and `nethical audit tiers` show what takes it."
+          action: "Free space on it now; `df -h` and `nethical audit storage` show what takes it."
           runbook: docs/runbook.md#nethicaldiskfull
 
       - alert: NethicalCertificateEnds

@@ -31,8 +31,8 @@ pub mod prove;
 pub mod query;
 pub mod recorded;
 pub mod refusals;
+pub mod storage;
 pub mod tail;
-pub mod tiers;
 pub mod verify;
 pub mod witness;
 
@@ -50,9 +50,9 @@ pub enum AuditCommand {
     /// Read all closed segments again, and repair those that disks have damaged.
     #[command(after_help = fsck::EXAMPLES)]
     Fsck(fsck::FsckArgs),
-    /// Show the size and tier of all segments, and the bodies dropped from them.
-    #[command(after_help = tiers::EXAMPLES)]
-    Tiers(EndpointArgs),
+    /// Show the size of each storage tier, or how long a tenant's records are kept.
+    #[command(after_help = storage::EXAMPLES)]
+    Storage(storage::StorageArgs),
     /// Fetch and check the proof of one decision.
     #[command(
         after_help = "Examples:\n  nethical audit prove 3.1.42\n  nethical audit prove 3.1.42 --save decision.tlog-proof"
@@ -83,10 +83,6 @@ pub enum AuditCommand {
     /// Keep records under a legal hold regardless of their age, and lift such holds.
     #[command(subcommand)]
     LegalHold(legal::LegalHoldCommand),
-    /// Show a tenant's retention times and legal holds.
-    #[command(after_help = "`nethical tenant put NAME --retention routine=30d,notable=7y` sets the times.\n\n\
-        Example:\n  nethical audit retention --tenant bank")]
-    Retention(legal::RetentionArgs),
     /// Find entries in the logs of all partitions.
     #[command(after_help = "Lists the newest entries first. Each page ends with a cursor. --cursor continues there, \
         and neither skips nor repeats an entry.\n\n\
@@ -240,14 +236,13 @@ pub async fn run(command: AuditCommand, format: Format) -> anyhow::Result<()> {
     match command {
         AuditCommand::Verify(args) => verify(args, format).await,
         AuditCommand::Fsck(args) => fsck::run(args, format).await,
-        AuditCommand::Tiers(args) => tiers::run(args, format).await,
+        AuditCommand::Storage(args) => storage::run(args, format).await,
         AuditCommand::Prove(args) => prove::run(args, format).await,
         AuditCommand::Key(command) => key::run(command, format).await,
         AuditCommand::Witness(args) => witness::run(args).await,
         AuditCommand::Erase(args) => erase::run(args, format).await,
         AuditCommand::Erasures(args) => erase::list(args, format).await,
         AuditCommand::LegalHold(command) => legal::run(command, format).await,
-        AuditCommand::Retention(args) => legal::retention(args, format).await,
         AuditCommand::Query(args) => query::run(args, format).await,
         AuditCommand::Refusals(args) => refusals::run(args, format).await,
         AuditCommand::Tail(args) => tail::run(args, format).await,

@@ -45,7 +45,7 @@ fn a_legal_hold_forbids_to_erase_what_it_keeps_until_it_is_lifted() {
     assert!(code == 0 && other["id"] != held["id"], "{other}");
     assert_eq!(run(cluster, 2, &set).1["id"], held["id"], "also after another hold was set");
     assert_eq!(run(cluster, 3, &["audit", "legal-hold", "lift", &other["id"].to_string()]).0, 0);
-    let (code, kept) = run(cluster, 2, &["audit", "retention", "--tenant", "bank"]);
+    let (code, kept) = run(cluster, 2, &["audit", "storage", "--tenant", "bank"]);
     assert_eq!((code, &kept["legal_holds"][0]["id"]), (0, &held["id"]), "{kept}");
     let ages = json!({ "routine": "1h", "notable": "forever", "administrative": "7y" });
     assert_eq!(kept["ages"], ages);

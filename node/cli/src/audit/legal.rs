@@ -1,13 +1,11 @@
-//! `nethical audit legal-hold` and `nethical audit retention`: set and lift legal holds, and show
-//! retention times.
+//! `nethical audit legal-hold`: sets, lifts and lists legal holds.
 
-use clap::{Args, Subcommand};
+use clap::Subcommand;
 
 use nethical_protocol::api::{
-    GetLegalHold, GetRetention, LegalHoldRequest, LegalHoldView, LiftLegalHold, LiftLegalHoldRequest, ListLegalHolds,
-    RetentionQuery, SetLegalHold, TenantQuery,
+    GetLegalHold, LegalHoldRequest, LegalHoldView, LiftLegalHold, LiftLegalHoldRequest, ListLegalHolds, SetLegalHold,
+    TenantQuery,
 };
-use nethical_protocol::settings::retention::RetentionClass;
 use nethical_protocol::time::rfc3339;
 
 use super::{EndpointArgs, time};
@@ -74,15 +72,6 @@ pub enum LegalHoldCommand {
     },
 }
 
-#[derive(Debug, Args)]
-pub struct RetentionArgs {
-    /// Tenant whose retention times are shown.
-    #[arg(long)]
-    tenant: String,
-    #[command(flatten)]
-    endpoint: EndpointArgs,
-}
-
 /// Runs `audit legal-hold`.
 pub async fn run(command: LegalHoldCommand, format: Format) -> anyhow::Result<()> {
     match command {
@@ -108,21 +97,6 @@ pub async fn run(command: LegalHoldCommand, format: Format) -> anyhow::Result<()
     }
 }
 
-/// Runs `audit retention`.
-pub async fn retention(args: RetentionArgs, format: Format) -> anyhow::Result<()> {
-    let view = args.endpoint.call(GetRetention { query: RetentionQuery { tenant: args.tenant } }).await?;
-    if format == Format::Json {
-        return output::print_json(&view);
-    }
-    let classes = RetentionClass::ALL.into_iter().zip(["allowed actions", "all other actions", "what people did"]);
-    let rows = classes.map(|(class, of)| row![class.as_str(), view.ages.of(class), of]);
-    output::print_rows(&["CLASS", "KEPT", "OF"], rows, "")?;
-    match view.legal_holds.as_slice() {
-        [] => output::print_line("no legal hold stands"),
-        holds => print(holds),
-    }
-}
-
 fn report(view: &LegalHoldView, format: Format) -> anyhow::Result<()> {
     format.print(view, || print(std::slice::from_ref(view)))?;
     if view.awaiting.is_empty() {
@@ -134,7 +108,8 @@ fn report(view: &LegalHoldView, format: Format) -> anyhow::Result<()> {
     Err(stop(Exit::Unhealthy, detail))
 }
 
-fn print(found: &[LegalHoldView]) -> anyhow::Result<()> {
+/// Prints legal holds as a table.
+pub(super) fn print(found: &[LegalHoldView]) -> anyhow::Result<()> {
     let rows = found.iter().map(|view| {
         let subject = view.subject.as_ref().map(|subject| format!(" {subject:.16}"));
         let scope = format!("{}{}", view.scope, subject.unwrap_or_default());

@@ -1,12 +1,16 @@
-//! `nethical audit tiers`: shows the size and tier of the audit trail's segments, and the bodies
-//! dropped from them.
+//! `nethical audit storage`: shows the size of each storage tier, or a tenant's retention periods
+//! and legal holds.
 
-use nethical_protocol::api::{GetTiers, TierList, TierView};
+use clap::Args;
 
+use nethical_protocol::api::{GetRetention, GetTiers, RetentionQuery, TierList, TierView};
+use nethical_protocol::settings::retention::RetentionClass;
+
+use super::legal;
 use crate::connect::endpoint::EndpointArgs;
 use crate::output::{self, Exit, Format, stop};
 
-/// The text below `nethical audit tiers --help`.
+/// The text below `nethical audit storage --help`.
 pub const EXAMPLES: &str = "Segments move to the warm tier at the age audit.warm_after_s. There, leaves are compressed \
     together, and erased and expired bodies are removed. With a backup (backup.url), segments leave the nodes' \
     disks at the age audit.cold_after_s and are read from the object store. At the age audit.archive_after_s they \
@@ -14,10 +18,42 @@ pub const EXAMPLES: &str = "Segments move to the warm tier at the age audit.warm
     RATIO compares the size of leaves and encrypted bodies with that of their files. PACKED does so for leaves \
     alone.\n\n\
     Exits with 10 if a move failed or a node does not answer.\n\n\
-    Examples:\n  nethical audit tiers\n  nethical audit tiers -o json --endpoint http://127.0.0.1:8002";
+    `nethical tenant put NAME --retention routine=30d,notable=7y` sets a tenant's retention periods.\n\n\
+    Examples:\n  nethical audit storage\n  nethical audit storage --tenant bank";
+
+#[derive(Debug, Args)]
+pub struct StorageArgs {
+    /// Show this tenant's retention periods and legal holds instead of the tiers.
+    #[arg(long)]
+    tenant: Option<String>,
+    #[command(flatten)]
+    endpoint: EndpointArgs,
+}
 
 /// Runs the command.
-pub async fn run(endpoint: EndpointArgs, format: Format) -> anyhow::Result<()> {
+pub async fn run(args: StorageArgs, format: Format) -> anyhow::Result<()> {
+    match args.tenant {
+        Some(tenant) => show_retention(args.endpoint, tenant, format).await,
+        None => show_tiers(args.endpoint, format).await,
+    }
+}
+
+async fn show_retention(endpoint: EndpointArgs, tenant: String, format: Format) -> anyhow::Result<()> {
+    let view = endpoint.call(GetRetention { query: RetentionQuery { tenant } }).await?;
+    if format == Format::Json {
+        return output::print_json(&view);
+    }
+
+    let classes = RetentionClass::ALL.into_iter().zip(["allowed actions", "all other actions", "what people did"]);
+    let rows = classes.map(|(class, of)| row![class.as_str(), view.ages.of(class), of]);
+    output::print_rows(&["CLASS", "KEPT", "OF"], rows, "")?;
+    match view.legal_holds.as_slice() {
+        [] => output::print_line("no active legal holds"),
+        holds => legal::print(holds),
+    }
+}
+
+async fn show_tiers(endpoint: EndpointArgs, format: Format) -> anyhow::Result<()> {
     let found = endpoint.call(GetTiers {}).await?;
     format.print(&found, || print(&found))?;
     output::require_answers("nodes", &found.awaiting, "")?;
