@@ -2,7 +2,7 @@
 //!
 //! - [`repository`] has the objects, and [`source`] turns a replica's state into them and back.
 //! - On a running node, [`writer`] writes them, `clearance` compares the disks with them, and
-//!   [`fetch`] reads what the node lacks. [`archive`] removes old segments that the backup has.
+//!   [`fetch`] reads what the node lacks. [`offload`] removes old segments that the backup has.
 //! - [`offline`] and [`restore`] run in a command, without a node.
 
 use std::sync::Arc;
@@ -25,11 +25,11 @@ use crate::runtime::options::Options;
 use crate::runtime::rpc::{Rpc, rpcs};
 use crate::runtime::topology::TopologyWatch;
 
-pub mod archive;
 mod clearance;
 pub mod fetch;
 pub mod messages;
 pub mod offline;
+pub mod offload;
 pub mod repository;
 pub mod restore;
 pub mod source;
@@ -112,7 +112,7 @@ pub async fn run(backups: Arc<Backups>) {
             clock.tick(writer::INTERVAL).await;
         }
     };
-    futures::future::join5(start, gauges, survey, fetch_segments(backups), archive::run(backups)).await;
+    futures::future::join5(start, gauges, survey, fetch_segments(backups), offload::run(backups)).await;
 }
 
 async fn fetch_segments(backups: &Backups) {

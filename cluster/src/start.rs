@@ -476,7 +476,7 @@ impl Starter {
             None => AuditStore::open(env.disk.clone(), cluster, log).await,
         };
         let store = store.map_err(|error| Fault(format!("audit segments of partition {group}: {error}")))?;
-        backup::archive::attach(&self.handles.backups, &store);
+        backup::offload::attach(&self.handles.backups, &store);
         self.handles.replicas.put_audit(store.clone());
         let sealing = store.clone();
         let barrier: SealBarrier = Arc::new(move |leaves| {

@@ -74,7 +74,7 @@ pub const PLANTED: &[(&str, &str)] = &[
     ("repair-forgets-the-end", "A repaired replica keeps its id, but only the first half of its log."),
     ("names-not-settled", "A start believes a snapshot whose name a killed process has left unsynced."),
     ("old-disks-unnoticed", "A leader does not notice that the backup knows more than its disk."),
-    ("only-copy-forgotten", "A leader without a manifest does not look for the files of archived segments."),
+    ("only-copy-forgotten", "A leader without a manifest does not look for the files of offloaded segments."),
 ];
 
 /// Events that production code reports to the simulator: the name and its facts in order. The
@@ -241,11 +241,11 @@ pub const SOMETIMES: &[&str] = &[
     "an agent was terminated",
     "an approval expired",
     "an approval was used",
-    "an archived audit segment came as a stub",
-    "an archived audit segment came back to lose expired bodies",
-    "an archived audit segment was read",
+    "an offloaded audit segment came as a stub",
+    "an offloaded audit segment came back to lose expired bodies",
+    "an offloaded audit segment was read",
     "an audit segment came from the backup",
-    "an audit segment was archived",
+    "an audit segment was offloaded",
     "an audit segment was closed",
     "an audit segment was moved to the warm tier",
     "an audit segment's torn tail was cut",

@@ -36,8 +36,8 @@ use crate::workload::callers::Callers;
 use crate::workload::{Workload, outages};
 use crate::world::{CrashKind, Fleet};
 
-mod archive;
 mod disaster;
+mod offload;
 
 /// Time between the end of the clients' work and the end of the run.
 const WORK_ENDS_BEFORE: Duration = Duration::from_secs(2);
@@ -178,7 +178,7 @@ impl Run {
         self.check_convergence().await;
         self.check_placement().await;
         self.check_segments_repair().await;
-        self.check_archived().await;
+        self.check_offloaded().await;
         let findings = gather(plan, &self.workload, &mut self.rng).await;
         let at_ms = self.now().as_millis() as u64;
         let found = findings.check(at_ms);

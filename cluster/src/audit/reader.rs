@@ -10,7 +10,7 @@ use nethical_audit::leaf::LeafV1;
 use nethical_audit_store::body::BodyV1;
 use nethical_audit_store::search::SearchResult;
 use nethical_audit_store::text::file::Texts;
-use nethical_audit_store::{IndexCache, archive};
+use nethical_audit_store::{IndexCache, offload};
 use nethical_env::Env;
 use nethical_protocol::action::Action;
 use nethical_protocol::api::*;
@@ -136,7 +136,7 @@ async fn first_at(reader: &AuditReader, group: GroupId, leaves: Range<u64>, from
 pub(crate) fn unreadable(group: GroupId, error: &std::io::Error) -> Problem {
     let detail = format!("audit of partition {group}: {error}");
     match error.kind() {
-        archive::AWAY => Problem::new(Code::NotReady, detail).retry_after_ms(1_000),
+        offload::AWAY => Problem::new(Code::NotReady, detail).retry_after_ms(1_000),
         _ => Problem::new(Code::Internal, detail),
     }
 }

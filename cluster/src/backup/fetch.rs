@@ -9,7 +9,7 @@ use nethical_protocol::ids::GroupId;
 use nethical_protocol::sometimes;
 
 use crate::backup::Backups;
-use crate::backup::archive::archive_if_due;
+use crate::backup::offload::offload_if_due;
 use crate::backup::repository::{BackupError, BackupResult, GroupBackup, ManifestV1, Repository};
 use crate::backup::source::{read_base, read_file};
 use crate::runtime::backup_state::Clearance;
@@ -82,7 +82,7 @@ pub(super) async fn segments(backups: &Backups, store: &Arc<AuditStore>) -> Back
             Ok(file) => match store.install_file(first, file.clone(), &*backups.env.clock).await? {
                 true => {
                     sometimes!(true, "an audit segment came from the backup");
-                    archive_if_due(backups, store, first, file).await;
+                    offload_if_due(backups, store, first, file).await;
                     continue;
                 }
                 false => other("the backup's file cannot replace it"),

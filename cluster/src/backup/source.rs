@@ -207,8 +207,8 @@ impl Source {
                 }
                 // The seal keeps the tree whole. The file follows once it is repaired.
                 (None, _) => {
-                    if self.store.is_archived(first) {
-                        tracing::error!(partition = %backup.group, first, "the backup lacks an archived audit segment");
+                    if self.store.is_offloaded(first) {
+                        tracing::error!(partition = %backup.group, first, "the backup lacks an offloaded audit segment");
                     }
                     (None, rank(warm), warm)
                 }

@@ -364,7 +364,7 @@ impl Writer<'_> {
         Ok(())
     }
 
-    /// True if an operator has put back the file of an archived segment that the manifest lacks.
+    /// True if an operator has put back the file of an offloaded segment that the manifest lacks.
     fn has_returned_file(&self, unnamed: &[String], manifest: &ManifestV1) -> bool {
         unnamed.iter().filter_map(|name| FileLabel::parse(name)).any(|(label, blob)| {
             let own = self.term.source.store.seal_at(label.first).map(|seal| FileLabel::of(&seal, label.rank));

@@ -111,7 +111,7 @@ pub async fn run(stats: Arc<Stats>) {
 /// Copies the next hour from another replica, if its leaves would have to come from the backup.
 /// Returns true if it did.
 async fn copy_hour(stats: &Stats, store: &AuditStore) -> bool {
-    let Some(first) = store.archived_hour().await else { return false };
+    let Some(first) = store.offloaded_hour().await else { return false };
     let request = HourRequestV1 { log: store.log(), first };
     for node in stats.topology.other_holders(request.log.group) {
         if let Ok(Some(Some(file))) = stats.rpc.call(node, &request, HOUR_TIMEOUT).await {

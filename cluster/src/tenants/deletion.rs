@@ -57,7 +57,7 @@ leader_responses! {
 }
 
 /// First leaf that is still to be searched, by the revision that ended a tenant and by partition. A
-/// search continues there, because an archived segment may take longer than one call.
+/// search continues there, because an offloaded segment may take longer than one call.
 type Cursors = BTreeMap<(ControlRevision, GroupId), u64>;
 
 /// Completes the ends of tenants while this node leads the control group. Runs until the node

@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 use Kind::{Counter, Gauge, Histogram};
 use metrics::{Label, counter, describe_counter, describe_gauge, describe_histogram, gauge, histogram};
 
-use nethical_audit_store::archive::{ARCHIVED_TOTAL, FAILED_TOTAL, FETCHED_TOTAL};
 use nethical_audit_store::damage::{DAMAGED_LEAVES, REPAIRED_LEAVES_TOTAL, SCRUBBED_BYTES_TOTAL};
+use nethical_audit_store::offload::{FAILED_TOTAL, FETCHED_TOTAL, OFFLOADED_TOTAL};
 use nethical_audit_store::search::INDEXES_REBUILT;
 use nethical_audit_store::text::file::DAMAGED_TOTAL as TEXT_DAMAGED_TOTAL;
 use nethical_audit_store::warm::{DROPPED_TOTAL, MOVES_FAILED_TOTAL, MOVES_TOTAL};
@@ -163,8 +163,8 @@ declare_metrics! {
     Counter SCRUBBED_BYTES_TOTAL, "Bytes of closed audit segments that were read again", zero();
     Gauge TIER_BYTES, "Bytes in files of closed audit segments, by tier", zero("tier" => ["hot", "warm", "cold", "archive"]);
     Gauge TIER_SEGMENTS, "Closed audit segments, by tier", zero("tier" => ["hot", "warm", "cold", "archive"]);
-    Counter ARCHIVED_TOTAL, "Audit segments that left this node because the backup has them", zero();
-    Counter FETCHED_TOTAL, "Archived audit segments that were fetched from the backup for readers", zero();
+    Counter OFFLOADED_TOTAL, "Audit segments that left this node because the backup has them", zero();
+    Counter FETCHED_TOTAL, "Offloaded audit segments that were fetched from the backup for readers", zero();
     Counter MOVES_TOTAL, "Audit segments moved to the warm tier, or rebuilt there", zero();
     Counter MOVES_FAILED_TOTAL, "Moves to the warm tier that failed; they are tried again", zero();
     Counter DROPPED_TOTAL, "Bodies dropped from this node's audit segments", zero();

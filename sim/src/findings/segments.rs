@@ -113,7 +113,7 @@ async fn check_store(handles: &NodeHandles, store: &AuditStore) -> (Vec<String>,
         let Some((name, next)) = store.closed_segment(first).filter(|(name, _)| !name.ends_with(".seg")) else {
             continue;
         };
-        // An erased body may stay in an archived segment, as ciphertext without a key.
+        // An erased body may stay in an offloaded segment, as ciphertext without a key.
         let must_go = |reason: Reason| reason == Reason::Expired || name.ends_with(".warm");
         let mut at = first;
         while at < next {

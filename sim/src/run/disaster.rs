@@ -119,7 +119,7 @@ impl Run {
         self.check_holds(&before).await?;
         self.check_convergence().await;
         self.check_segments_repair().await;
-        self.check_archived().await;
+        self.check_offloaded().await;
         let logs = self.restored_logs(&restored.report).await?;
         let mut report = restored.report.clone();
         if disaster == Disaster::Rollback {
@@ -386,7 +386,7 @@ impl Run {
             let Some(index) = log.leaves.iter().position(|leaf| matches!(leaf.event, LeafEvent::Decision(_))) else {
                 continue;
             };
-            if replica.leader_state().is_none() || !replica.store.is_archived(index as u64) {
+            if replica.leader_state().is_none() || !replica.store.is_offloaded(index as u64) {
                 continue;
             }
 

@@ -7,8 +7,8 @@ use super::{Expected, LONG, Scenario};
 use crate::plan::OrderKind;
 use crate::plan::fault::Fault;
 
-const MOVED: &str = "an audit segment was archived";
-const READ: &str = "an archived audit segment was read";
+const MOVED: &str = "an audit segment was offloaded";
+const READ: &str = "an offloaded audit segment was read";
 const STAYED: &str = "a segment stayed because a tenant wants it to";
 const COMPLETE: &str = "an erasure was complete";
 

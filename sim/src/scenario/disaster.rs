@@ -9,8 +9,8 @@ use crate::plan::{Disaster, OrderKind};
 const RESTORED: &str = "a cluster was restored";
 const LOST: &str = "a restore lost a decision";
 const FETCHED: &str = "an audit segment came from the backup";
-const ARCHIVED: &str = "an audit segment was archived";
-const READ: &str = "an archived audit segment was read";
+const OFFLOADED: &str = "an audit segment was offloaded";
+const READ: &str = "an offloaded audit segment was read";
 
 /// The scenarios in their usual order.
 pub const SCENARIOS: &[Scenario] = &[
@@ -69,21 +69,21 @@ pub const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "old-segments-leave-the-disks",
-        what: "Segments are archived while machines lose their power, a disk is wiped and the backup loses its heads.",
+        what: "Segments are offloaded while machines lose their power, a disk is wiped and the backup loses its heads.",
         expected: Expected::Good,
         seen: &[
-            ARCHIVED,
+            OFFLOADED,
             READ,
             "archive.noted",
             "archive.removed",
-            "an archived audit segment came as a stub",
+            "an offloaded audit segment came as a stub",
             "a segment that no manifest named was found in the backup",
             RESTORED,
             "an old record was queried and proven after a restore",
         ],
         bounds: LONG,
         build: |seed| {
-            archiving(seed)
+            offloading(seed)
                 .at(7_000, 15_000, stop(1, "archive.noted", 1, 900))
                 .at(7_000, 15_000, stop(2, "archive.removed", 1, 900))
                 .order(20_000, OrderKind::Erase { agent: 1 })
@@ -94,16 +94,16 @@ pub const SCENARIOS: &[Scenario] = &[
         },
     },
     Scenario {
-        name: "archived-bodies-expire",
-        what: "Bodies expire and are erased in archived segments, and then survivors are saved.",
+        name: "offloaded-bodies-expire",
+        what: "Bodies expire and are erased in offloaded segments, and then survivors are saved.",
         expected: Expected::Good,
-        seen: &[ARCHIVED, READ, "an archived audit segment came back to lose expired bodies", "a survivor was saved"],
+        seen: &[OFFLOADED, READ, "an offloaded audit segment came back to lose expired bodies", "a survivor was saved"],
         bounds: LONG,
         build: |seed| {
             let retention = [("retention.age-s-min", 1), ("retention.grace-s", 2), ("retention.look-s", 1)];
             retention
                 .into_iter()
-                .fold(archiving(seed), |draft, (name, value)| draft.knob(name, value))
+                .fold(offloading(seed), |draft, (name, value)| draft.knob(name, value))
                 .order(18_000, OrderKind::Erase { agent: 1 })
                 .order(24_000, OrderKind::Keep { routine_s: 14, notable_s: 1_000 })
                 .disaster(Disaster::Survivors)
@@ -112,8 +112,8 @@ pub const SCENARIOS: &[Scenario] = &[
     },
 ];
 
-/// Archives segments after four seconds.
-fn archiving(seed: u64) -> PlanBuilder {
+/// Offloads segments after four seconds.
+fn offloading(seed: u64) -> PlanBuilder {
     let ages = PlanBuilder::three(seed).seconds(40).knob("warm.after-ms", 1_500).knob("archive.after-ms", 4_000);
     ages.knob("warm.every-ms", 400).knob("archive.every-ms", 500)
 }

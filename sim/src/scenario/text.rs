@@ -22,7 +22,7 @@ pub const SCENARIOS: &[Scenario] = &[
         name: "words-are-found-in-every-tier",
         what: "Entries are looked for by their words while bodies move to warm segments and to the object store.",
         expected: Expected::Good,
-        seen: &[INDEXED, ASKED, FOUND, "an audit segment was archived"],
+        seen: &[INDEXED, ASKED, FOUND, "an audit segment was offloaded"],
         bounds: LONG,
         build: |seed| cooling(with_text_index(PlanBuilder::three(seed))).done(),
     },

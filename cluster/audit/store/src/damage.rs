@@ -82,7 +82,7 @@ impl AuditStore {
             let inner = self.inner.lock();
             match inner.closed_with(index) {
                 // The next reader fetches it again.
-                Some(closed) if closed.archived.is_some() => return self.fetches.forget(closed.first()),
+                Some(closed) if closed.offloaded.is_some() => return self.fetches.forget(closed.first()),
                 Some(closed) => (closed.next <= durable).then_some(closed.first()),
                 None => inner.writer_of(index).filter(|_| index < durable).map(|writer| writer.meta().first_index),
             }

@@ -29,7 +29,7 @@ pub struct Offer {
     pub proof: Vec<Hash>,
     /// Bytes of the file.
     pub file_bytes: u64,
-    /// Stub of the segment, if it is archived. The replica has no file to give then.
+    /// Stub of the segment, if it is offloaded. The replica has no file to give then.
     pub stub: Option<Vec<u8>>,
 }
 

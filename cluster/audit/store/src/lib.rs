@@ -3,7 +3,7 @@
 //! The [`segment_writer`] writes each committed record once, in leaf order. Readers find records by
 //! index or through a [`search`]. Segments only grow and are equal on all replicas. A file is
 //! rewritten only to repair damage ([`repair`]) or to move an old segment to the warm tier
-//! ([`warm`]), and removed once the backup has it and it is older still ([`archive`]). A store starts
+//! ([`warm`]), and removed once the backup has it and it is older still ([`offload`]). A store starts
 //! even if segments are damaged or missing, because the manifest has their part of the tree
 //! ([`open`]).
 
@@ -30,7 +30,6 @@ use crate::host::Pair;
 use crate::tail::Trail;
 
 pub mod append;
-pub mod archive;
 pub mod backup;
 pub mod body;
 pub mod checkpoint;
@@ -39,6 +38,7 @@ pub mod drop_rule;
 pub mod expiry;
 pub mod frames;
 pub mod host;
+pub mod offload;
 pub mod open;
 pub mod repair;
 pub mod scrub;
@@ -88,8 +88,8 @@ pub struct AuditStore {
     sums: tokio::sync::Mutex<Option<sums::Sums>>,
     /// State of moves to the warm tier.
     moves: Mutex<warm::Moves>,
-    /// State of reads from the archive tier.
-    fetches: archive::Fetches,
+    /// State of reads from the object store.
+    fetches: offload::Fetches,
     /// Largest size for which this replica has vouched; it never vouches for less. Earlier vouched
     /// leaves were durable, so recovery finds at least as many.
     pub vouched: Mutex<u64>,
@@ -132,7 +132,7 @@ struct Closed {
     /// Positions in the file. `None` if the file is missing or its footer is unreadable.
     layout: Option<Arc<SegmentLayout>>,
     /// Summary of the segment, if only the backup has its file. It has no layout then.
-    archived: Option<Arc<archive::Summary>>,
+    offloaded: Option<Arc<offload::Summary>>,
 }
 
 /// A closed segment and its age.
@@ -199,7 +199,7 @@ impl Closed {
             warm: seal.warm,
             generation: 0,
             layout: layout.map(Arc::new),
-            archived: None,
+            offloaded: None,
         }
     }
 
@@ -211,7 +211,7 @@ impl Closed {
         let search = Searchable::of(footer.index, &ending);
         let layout = Some(Arc::new(SegmentLayout::hot(&footer, meta.first_index, at + ending.len() as u64, search)));
         let digest = footer.content_digest;
-        (Self { meta, next, digest, bodies, warm: None, generation: 0, layout, archived: None }, ending)
+        (Self { meta, next, digest, bodies, warm: None, generation: 0, layout, offloaded: None }, ending)
     }
 
     fn first(&self) -> u64 {
@@ -219,7 +219,7 @@ impl Closed {
     }
 
     fn file_name(&self) -> String {
-        match (&self.archived, self.warm) {
+        match (&self.offloaded, self.warm) {
             (Some(_), _) => SegmentStub::file_name(self.first()),
             (None, Some(_)) => self.meta.warm_file_name(),
             (None, None) => self.meta.file_name(),
@@ -306,7 +306,7 @@ impl AuditStore {
             rewriting: tokio::sync::Mutex::new(()),
             sums: tokio::sync::Mutex::new(None),
             moves: Mutex::default(),
-            fetches: archive::Fetches::default(),
+            fetches: offload::Fetches::default(),
             vouched: Mutex::new(size),
         })
     }
@@ -432,10 +432,10 @@ impl AuditStore {
     /// stored here.
     async fn open_at(&self, index: u64) -> io::Result<Option<(String, io::Result<Arc<dyn File>>, FrameLocation)>> {
         let held = self.files.read().await;
-        let archived = self.inner.lock().archived_with(index);
-        if let Some(segment) = archived {
+        let offloaded = self.inner.lock().offloaded_with(index);
+        if let Some(segment) = offloaded {
             drop(held);
-            let (name, fetched) = (segment.file_name(), self.fetch_archived(&segment).await?);
+            let (name, fetched) = (segment.file_name(), self.fetch_offloaded(&segment).await?);
             let span = fetched.layout.frame_of(index).ok_or_else(|| damaged(&name, index))?;
             return Ok(Some((name, Ok(fetched.file), span)));
         }
@@ -458,11 +458,11 @@ impl AuditStore {
         Ok(Some((name, frame_span)))
     }
 
-    /// Opens the file of a closed segment. `None` if the segment is archived, or was rewritten
+    /// Opens the file of a closed segment. `None` if the segment is offloaded, or was rewritten
     /// meanwhile.
     async fn open_closed(&self, segment: &Arc<Closed>) -> io::Result<Option<Arc<dyn File>>> {
         let _held = self.files.read().await;
-        if segment.archived.is_some() || !self.inner.lock().is_current(segment) {
+        if segment.offloaded.is_some() || !self.inner.lock().is_current(segment) {
             return Ok(None);
         }
         self.disk.open(&self.path(&segment.file_name()), false).await.map(Some)

@@ -148,7 +148,7 @@ impl Start<'_> {
         }
     }
 
-    /// Adds an archived segment. Returns false unless it has an intact stub and no file.
+    /// Adds an offloaded segment. Returns false unless it has an intact stub and no file.
     async fn take_stub(&mut self, first: u64) -> io::Result<bool> {
         if !self.stubs.contains(&first) || self.files.contains_key(&first) {
             return Ok(false);

@@ -113,7 +113,7 @@ impl AuditStore {
     /// it was moved or deleted meanwhile. `rule` decides whether missing bodies are permitted.
     pub async fn scrub(&self, first: u64, rule: &Rule, rate_limit: &RateLimit<'_>) -> Option<(u64, bool)> {
         let target = self.target(first).filter(|_| !self.inner.lock().awaited.contains(&first))?;
-        if target.segment.archived.is_some() {
+        if target.segment.offloaded.is_some() {
             return self.scrub_stub(&target).await;
         }
         let explained = |defect: SegmentDefect| (defect, defect.flaw.to_string());
@@ -142,7 +142,7 @@ impl AuditStore {
         Some((bytes, found.is_ok()))
     }
 
-    /// Like [`AuditStore::scrub`], for an archived segment. One with a damaged stub is repaired
+    /// Like [`AuditStore::scrub`], for an offloaded segment. One with a damaged stub is repaired
     /// like a missing file.
     async fn scrub_stub(&self, target: &Target) -> Option<(u64, bool)> {
         let _turn = self.begin_rewrite().await.ok()?;
@@ -153,7 +153,7 @@ impl AuditStore {
         if !inner.is_current(&target.segment) {
             return None;
         }
-        inner.replace(Closed { archived: None, ..Closed::clone(&target.segment) });
+        inner.replace(Closed { offloaded: None, ..Closed::clone(&target.segment) });
         inner.record_damage(self.log, first, first..=target.segment.next - 1, false, "its stub is damaged");
         Some((0, false))
     }

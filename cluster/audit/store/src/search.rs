@@ -154,7 +154,7 @@ struct Walk<'a> {
     text_filter: Option<TextFilter<'a>>,
     /// Bytes of the text indexes used so far.
     text_bytes: usize,
-    /// True after enough text indexes were used, or an archived segment. The search then ends after
+    /// True after enough text indexes were used, or an offloaded segment. The search then ends after
     /// the current segment.
     has_asked: bool,
     found: SearchResult,
@@ -212,12 +212,12 @@ impl AuditStore {
     async fn search_closed(&self, cache: &IndexCache, walk: &mut Walk<'_>, segment: Arc<Closed>) -> io::Result<()> {
         let (name, filter) = (segment.file_name(), walk.search.filter);
         let end = if walk.is_ascending() { segment.next } else { segment.first() };
-        let (segment, fetched) = match &segment.archived {
+        let (segment, fetched) = match &segment.offloaded {
             Some(summary) if !summary.head.admits(&filter) => {
                 walk.pass(end, Some(summary.head.zone));
                 return Ok(());
             }
-            Some(_) => self.fetch_archived(&segment).await.map(|fetched| (fetched.segment, Some(fetched.file)))?,
+            Some(_) => self.fetch_offloaded(&segment).await.map(|fetched| (fetched.segment, Some(fetched.file)))?,
             None => (segment, None),
         };
         walk.has_asked |= fetched.is_some();

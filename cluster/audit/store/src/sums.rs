@@ -4,7 +4,7 @@
 //! They follow from the leaves alone, so they hold keyed ids and no names. Log time never goes back,
 //! so each hour is one range of leaves. A closed hour is a file, and so is a closed day, which makes
 //! long periods cheap. The open hour is in memory. A file that is missing or damaged is made again
-//! from its leaves. A new replica copies the hours of archived leaves from another one.
+//! from its leaves. A new replica copies the hours of offloaded leaves from another one.
 
 use std::io;
 use std::ops::Range;
@@ -66,10 +66,10 @@ impl AuditStore {
         Ok(tokio::sync::MutexGuard::map(guard, |sums| sums.as_mut().expect("they are loaded")))
     }
 
-    /// First leaf of the open hour, if the next leaf to be summed up is archived.
-    pub async fn archived_hour(&self) -> Option<u64> {
+    /// First leaf of the open hour, if the next leaf to be summed up is offloaded.
+    pub async fn offloaded_hour(&self) -> Option<u64> {
         let leaves = self.lock_sums().await.ok()?.open.leaves.clone();
-        self.is_archived(leaves.end).then_some(leaves.start)
+        self.is_offloaded(leaves.end).then_some(leaves.start)
     }
 
     /// The file of the closed hour that begins with a leaf, if this replica has one.

@@ -114,9 +114,9 @@ impl AuditStore {
             (segment.clone(), *root)
         };
         let name = segment.file_name();
-        let (layout, file) = if segment.archived.is_some() {
+        let (layout, file) = if segment.offloaded.is_some() {
             drop(held);
-            self.fetch_archived(&segment).await.map(|fetched| (fetched.layout, fetched.file))?
+            self.fetch_offloaded(&segment).await.map(|fetched| (fetched.layout, fetched.file))?
         } else {
             let layout = segment.layout.clone().ok_or_else(|| damaged(&name, first))?;
             let file = self.disk.open(&self.path(&name), false).await?;

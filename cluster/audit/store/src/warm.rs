@@ -348,7 +348,7 @@ impl AuditStore {
         tiers.under_way += u64::from(moves.under_way.is_some());
         tiers.failed.extend(moves.failed.iter().map(|(first, why)| (self.log.group, *first, why.clone())));
         for segment in &inner.closed {
-            let sums = match (&segment.archived, segment.warm) {
+            let sums = match (&segment.offloaded, segment.warm) {
                 (Some(summary), _) if summary.head.zone.last_ns < archive_before_ns => &mut tiers.archive,
                 (Some(_), _) => &mut tiers.cold,
                 (None, Some(_)) => &mut tiers.warm,
@@ -356,7 +356,7 @@ impl AuditStore {
             };
             sums.segments += 1;
             sums.leaves += segment.next - segment.first();
-            sums.file_bytes += segment.archived.as_ref().map_or(0, |summary| summary.file_bytes);
+            sums.file_bytes += segment.offloaded.as_ref().map_or(0, |summary| summary.file_bytes);
             let Some(layout) = &segment.layout else { continue };
             sums.file_bytes += layout.file_bytes;
             let Some(warm) = &layout.warm else {

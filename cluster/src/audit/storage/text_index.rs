@@ -167,7 +167,7 @@ impl<'a> Indexer<'a> {
 
         // Segments on the disk come first, so that an unreachable object store does not delay them.
         let mut segments = store.whole_segments();
-        let cold = store.archived_segments().into_iter().filter(|segment| segment.last_ns >= archive_before_ns);
+        let cold = store.offloaded_segments().into_iter().filter(|segment| segment.last_ns >= archive_before_ns);
         segments.extend(cold.map(|segment| (segment.first, segment.next)));
         segments
     }
@@ -205,7 +205,7 @@ impl<'a> Indexer<'a> {
     /// Creates a segment's index from its bodies.
     async fn make(&self, first: u64, next: u64, tenants: BTreeSet<KeyedId>) -> Result<(), Failure> {
         let rule = self.storage.replicas.drop_rule(&self.replica.store);
-        sometimes!(self.replica.store.is_archived(first), "a cold segment was read for its text index");
+        sometimes!(self.replica.store.is_offloaded(first), "a cold segment was read for its text index");
         let (rate_limit, mut at, mut builder) = (self.rate_limit(), first, Builder::default());
         while at < next {
             let found = read_batch(&self.replica.store, at, next).await?;
@@ -276,7 +276,7 @@ impl<'a> Indexer<'a> {
             dead |= index.of_tenant(*tenant)?;
         }
         // Reading a cold segment costs a download, which its stub can often show to be unnecessary.
-        if !is_swept && !self.replica.store.is_archived_and_retained(first, &rule) {
+        if !is_swept && !self.replica.store.is_offloaded_and_retained(first, &rule) {
             dead |= self.expired(first, covers.next, &rule, &index).await?;
         }
         if !dead.is_empty() || covers.tenants != kept {

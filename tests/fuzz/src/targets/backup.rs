@@ -70,7 +70,7 @@ const DECODERS: &[Decoder] = &[
         samples: || vec![fixtures::hot_segment().1.encode()],
     },
     Decoder {
-        operation: "decoding the stub of an archived segment",
+        operation: "decoding the stub of an offloaded segment",
         seal: checksums::trailing,
         decode: |bytes| SegmentStub::decode(bytes).is_some(),
         samples: stub_samples,

@@ -1,4 +1,4 @@
-//! Stubs: what a replica keeps of an archived segment, whose file only the backup has (FORMATS.md,
+//! Stubs: what a replica keeps of an offloaded segment, whose file only the backup has (FORMATS.md,
 //! section 4). A stub is enough to rebuild the log's tree, to check the file when it is fetched,
 //! and to tell when it need not be fetched.
 
@@ -14,7 +14,7 @@ pub const STUB_ENDING: &str = ".stub";
 /// First bytes of a stub.
 const MAGIC: [u8; 4] = *b"STB1";
 
-/// The stub of an archived segment.
+/// The stub of an offloaded segment.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SegmentStub {
     /// Hashes of the segment.

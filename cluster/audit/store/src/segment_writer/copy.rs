@@ -6,7 +6,7 @@
 //! part, and compared with these hashes. Bodies that the source has dropped stay dropped: the
 //! scrubber judges later if they may be missing.
 //!
-//! Of an archived segment, only the stub is copied.
+//! Of an offloaded segment, only the stub is copied.
 //!
 //! An interrupted copy continues where it stopped, also from another replica if that one has the
 //! same file.
@@ -133,7 +133,7 @@ impl AuditStore {
                 None => self.fetch(host, node, &seal, offer.file_bytes).await?,
             };
             let Some((path, closed)) = copied else { continue };
-            sometimes!(closed.archived.is_some(), "an archived audit segment came as a stub");
+            sometimes!(closed.offloaded.is_some(), "an offloaded audit segment came as a stub");
             self.install(&path, &seal, closed, host.clock()).await?;
             sometimes!(true, "an audit segment came as a file");
             sometimes!(seal.warm.is_some(), "a warm audit segment came as a file");

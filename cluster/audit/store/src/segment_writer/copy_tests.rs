@@ -13,8 +13,8 @@ use nethical_fakes::MemoryDisk;
 use nethical_protocol::ids::{GroupId, LogId};
 
 use super::*;
-use crate::archive::tests::archived;
 use crate::host::{Pair, Replicas};
+use crate::offload::tests::offloaded;
 use crate::tail::Record;
 use crate::warm::tests::{furnished, gone, maintain, names, open, reads_as_written};
 
@@ -130,13 +130,13 @@ async fn closed_segments_come_as_files_whatever_their_form_and_the_rest_as_recor
 }
 
 #[tokio::test]
-async fn an_archived_segment_comes_as_its_stub_without_the_backup() {
-    let ((_, source, backup), here) = (archived().await, Arc::new(MemoryDisk::new()));
+async fn an_offloaded_segment_comes_as_its_stub_without_the_backup() {
+    let ((_, source, backup), here) = (offloaded().await, Arc::new(MemoryDisk::new()));
     let store = newcomer(&here, source.stored()).await;
     store.fill_gap(&Peer::new(source.clone())).await.expect("filled");
     assert_eq!(backup.reads.load(Ordering::SeqCst), 0);
     let again = open(&here).await;
-    assert_eq!((again.stored(), again.damages(), again.is_archived(0)), (source.stored(), Vec::new(), true));
+    assert_eq!((again.stored(), again.damages(), again.is_offloaded(0)), (source.stored(), Vec::new(), true));
     again.read_from(backup);
     assert_eq!(again.read(0, 700).await.expect("it reads"), source.read(0, 700).await.expect("it reads"));
 }

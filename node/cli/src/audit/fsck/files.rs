@@ -13,7 +13,7 @@ use nethical_audit::segment::stub::SegmentStub;
 use nethical_audit::segment::warm::check_warm;
 use nethical_audit::segment::{ScanEnd, SegmentScan, SegmentSeal, check_file};
 
-use crate::audit::verify::files::{archived_stub, is_segment, log_directories, paths_in, warm_seal};
+use crate::audit::verify::files::{is_segment, log_directories, offloaded_stub, paths_in, warm_seal};
 use crate::output::{self, Format};
 
 /// The output of `audit fsck --data -o json`.
@@ -28,7 +28,7 @@ pub struct Report {
     /// Number of segments that were checked against a seal.
     pub sealed: u64,
     /// Number of segments that only the backup has. Their stubs were checked.
-    pub archived: u64,
+    pub offloaded: u64,
     /// The damaged segments.
     pub damage: Vec<DamagedSegment>,
 }
@@ -80,7 +80,7 @@ pub fn check(dir: &Path) -> anyhow::Result<Report> {
 fn check_directory(directory: &Path, report: &mut Report) -> anyhow::Result<()> {
     let seals = SegmentSeal::decode_all(&std::fs::read(directory.join("manifest")).unwrap_or_default());
     let mut seals: BTreeMap<u64, SegmentSeal> = seals.into_iter().map(|seal| (seal.meta.first_index, seal)).collect();
-    let (mut hot, mut archived) = (BTreeSet::new(), BTreeSet::new());
+    let (mut hot, mut offloaded) = (BTreeSet::new(), BTreeSet::new());
     for path in paths_in(directory).with_context(|| format!("reading {}", directory.display()))? {
         let name = path.file_name().unwrap_or_default().to_string_lossy();
         hot.extend(name.strip_suffix(".seg").and_then(|first| first.parse::<u64>().ok()));
@@ -90,9 +90,9 @@ fn check_directory(directory: &Path, report: &mut Report) -> anyhow::Result<()> 
         {
             seals.entry(seal.meta.first_index).or_insert(seal);
         }
-        if let Some(SegmentStub { seal, .. }) = archived_stub(&path) {
+        if let Some(SegmentStub { seal, .. }) = offloaded_stub(&path) {
             let sealed = seals.entry(seal.meta.first_index).or_insert_with(|| seal.clone());
-            archived.extend((*sealed == SegmentSeal { warm: sealed.warm, ..seal }).then_some(sealed.meta.first_index));
+            offloaded.extend((*sealed == SegmentSeal { warm: sealed.warm, ..seal }).then_some(sealed.meta.first_index));
         }
     }
     let damaged = |segment: String, first: u64, last: Option<u64>, why: String| DamagedSegment {
@@ -125,8 +125,8 @@ fn check_directory(directory: &Path, report: &mut Report) -> anyhow::Result<()> 
             continue;
         };
         end = seal.next_index();
-        if archived.contains(&first) {
-            report.archived += 1;
+        if offloaded.contains(&first) {
+            report.offloaded += 1;
             continue;
         }
         report.sealed += 1;
@@ -170,9 +170,9 @@ fn print(report: &Report) -> anyhow::Result<()> {
         row![found.directory, found.segment, entries, found.why]
     });
     output::print_rows(&["DIRECTORY", "SEGMENT", "ENTRIES", "WHAT"], rows, "no damage found")?;
-    let Report { copies, segments, sealed, archived, .. } = report;
-    if *archived > 0 {
-        output::print_line(&format!("{archived} segments are archived: `nethical backup verify` reads their files"))?;
+    let Report { copies, segments, sealed, offloaded, .. } = report;
+    if *offloaded > 0 {
+        output::print_line(&format!("{offloaded} segments are offloaded: `nethical backup verify` reads their files"))?;
     }
     output::print_line(&format!(
         "{segments} segments of {copies} copies were read, {sealed} of them held against their seals"

@@ -57,8 +57,8 @@ pub fn verify(dir: &Path) -> anyhow::Result<VerifyReport> {
     let mut logs: BTreeMap<LogId, Longest> = BTreeMap::new();
     let mut copies: Vec<Copy> = Vec::new();
     for directory in &log_directories(dir, is_segment)? {
-        if paths_in(directory).unwrap_or_default().iter().any(|path| archived_stub(path).is_some()) {
-            let why = "has archived segments, which only the backup has; verify the running cluster, without --data";
+        if paths_in(directory).unwrap_or_default().iter().any(|path| offloaded_stub(path).is_some()) {
+            let why = "has offloaded segments, which only the backup has; verify the running cluster, without --data";
             return Err(stop(Exit::Usage, format!("{} {why}", directory.display())));
         }
         match open(directory, dir) {
@@ -191,7 +191,7 @@ pub(crate) fn is_segment(path: &Path) -> bool {
 }
 
 /// Reads the stub at a path. `None` if it is damaged or no stub, or if its segment has a file.
-pub(crate) fn archived_stub(path: &Path) -> Option<SegmentStub> {
+pub(crate) fn offloaded_stub(path: &Path) -> Option<SegmentStub> {
     let has_file = || ["seg", "warm"].iter().any(|ending| path.with_extension(ending).exists());
     let is_stub = path.to_string_lossy().ends_with(STUB_ENDING) && !has_file();
     SegmentStub::decode(&is_stub.then(|| std::fs::read(path).ok())??)

@@ -84,7 +84,7 @@ fn flip(path: &Path, at: usize) {
 }
 
 #[test]
-fn an_archived_segment_is_no_damage_unless_its_stub_is() {
+fn an_offloaded_segment_is_no_damage_unless_its_stub_is() {
     let dir = directory();
     let (hot, stub) = (file(&dir, 0), file(&dir, 0).with_extension("stub"));
     let seal = SegmentSeal::decode_all(&std::fs::read(hot.with_file_name("manifest")).expect("reads")).remove(0);
@@ -94,7 +94,7 @@ fn an_archived_segment_is_no_damage_unless_its_stub_is() {
     std::fs::write(&stub, bytes).expect("written");
     std::fs::remove_file(hot).expect("removed");
     let report = check(dir.path()).expect("it reads");
-    assert_eq!((report.ok, report.archived, report.sealed), (true, 1, 1));
+    assert_eq!((report.ok, report.offloaded, report.sealed), (true, 1, 1));
     let refusal = crate::audit::verify::files::verify(dir.path()).expect_err("it lacks entries");
     assert!(refusal.to_string().contains("only the backup has"), "{refusal}");
     flip(&stub, 30);

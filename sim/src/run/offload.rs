@@ -8,9 +8,9 @@ use super::Run;
 use crate::world::objects::ObjectDamage;
 
 impl Run {
-    /// Checks that no replica keeps a warm segment that is old enough to be archived. Its disk would
+    /// Checks that no replica keeps a warm segment that is old enough to be offloaded. Its disk would
     /// grow with the years.
-    pub(super) async fn check_archived(&mut self) {
+    pub(super) async fn check_offloaded(&mut self) {
         // Other plans may have no backup, and their clocks may jump beyond the default ages.
         if probe::knob("cold.after-ms", 0) == 0 && probe::knob("archive.after-ms", 0) == 0 {
             return;
@@ -20,7 +20,7 @@ impl Run {
                 let after_ns = ObjectStoreAges::of(&running.handles.options).offload_ns()?;
                 running.handles.replicas.partitions().iter().find_map(|replica| {
                     let before_ns = replica.machine.lock().ledger.now_ns().saturating_sub(after_ns);
-                    let first = replica.store.archivable_before(before_ns).first()?.first;
+                    let first = replica.store.offloadable_before(before_ns).first()?.first;
                     Some(format!("node {node} keeps the segment from leaf {first} of partition {}", replica.group.id()))
                 })
             })
@@ -31,7 +31,7 @@ impl Run {
     }
 
     /// Loses the heads of a partition while no node runs. Its next leader then knows no manifest, and
-    /// must neither forget nor remove the files of archived segments.
+    /// must neither forget nor remove the files of offloaded segments.
     pub(super) async fn lose_heads(&mut self) {
         let (fleet, heads) = (self.workload.fleet.clone(), format!("/{:05}/heads/", GroupId::FIRST_PARTITION));
         fleet.power_off_all();

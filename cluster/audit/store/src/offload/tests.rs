@@ -1,4 +1,4 @@
-//! Tests archived segments: reading them, starting with them, and backups that are away or wrong.
+//! Tests offloaded segments: reading them, starting with them, and backups that are away or wrong.
 
 use futures::FutureExt;
 
@@ -25,7 +25,7 @@ pub(crate) struct Backup {
     pub(crate) reads: AtomicU64,
 }
 
-impl Archive for Backup {
+impl SegmentSource for Backup {
     fn clock(&self) -> &dyn Clock {
         &self.clock
     }
@@ -53,11 +53,11 @@ async fn warm() -> (Arc<MemoryDisk>, Arc<AuditStore>, Bytes) {
     (disk, store, file)
 }
 
-/// Creates a log whose first segment is archived.
-pub(crate) async fn archived() -> (Arc<MemoryDisk>, Arc<AuditStore>, Arc<Backup>) {
+/// Creates a log whose first segment is offloaded.
+pub(crate) async fn offloaded() -> (Arc<MemoryDisk>, Arc<AuditStore>, Arc<Backup>) {
     let (disk, store, file) = warm().await;
     let (clock, scope) = (RealClock::new(), Scope::new([1; 32]));
-    assert!(store.archive(0, file.clone(), &gone(), &clock).await.expect("it is archived"));
+    assert!(store.offload(0, file.clone(), &gone(), &clock).await.expect("it is offloaded"));
     let backup = Arc::new(Backup { clock, scope, file: Mutex::new(Some(file)), reads: AtomicU64::new(0) });
     store.read_from(backup.clone());
     (disk, store, backup)
@@ -84,8 +84,8 @@ async fn leaves_of(store: &AuditStore, agent: u8) -> io::Result<Vec<u64>> {
 }
 
 #[tokio::test]
-async fn an_archived_segment_reads_as_before_from_one_fetch_also_after_a_start() {
-    let ((_, before, _), (disk, _, backup)) = (warm().await, archived().await);
+async fn an_offloaded_segment_reads_as_before_from_one_fetch_also_after_a_start() {
+    let ((_, before, _), (disk, _, backup)) = (warm().await, offloaded().await);
     let store = open(&disk).await;
     store.read_from(backup.clone());
     assert_eq!((store.stored(), scrub(&store).await), (before.stored(), Some(true)));
@@ -98,7 +98,7 @@ async fn an_archived_segment_reads_as_before_from_one_fetch_also_after_a_start()
 
 #[tokio::test]
 async fn a_backup_that_is_away_or_wrong_fails_only_the_reads_that_need_it_and_is_no_damage() {
-    let (_, store, backup) = archived().await;
+    let (_, store, backup) = offloaded().await;
     let file = backup.file.lock().take().expect("a file");
     let errors = [store.read(0, 700).await.err(), store.prove_at(7, 700).await.err(), leaves_of(&store, 2).await.err()];
     for error in errors.map(|error| error.expect("it fails")) {
@@ -126,7 +126,7 @@ async fn a_segment_stays_unless_the_backup_has_all_of_it() {
     for (bytes, rule) in
         [(changed.into(), gone()), (other, gone()), (file.clone(), nobody_erased), (file, Rule::default())]
     {
-        assert!(store.archive(0, bytes, &rule, &clock).await.is_err());
+        assert!(store.offload(0, bytes, &rule, &clock).await.is_err());
     }
     assert!(names(&disk).await.contains(&WARM.to_owned()));
     reads_as_written(&store, 256).await;
@@ -141,7 +141,7 @@ async fn the_backups_file_fits_a_replica_that_never_had_the_dropped_bodies() {
     maintain(&store, 0, &gone()).await.expect("it is moved");
     let digest = |store: &AuditStore| store.seal_at(0).expect("it is closed").content_digest;
     assert_ne!(digest(&store), digest(&writer));
-    assert!(store.archive(0, file.clone(), &gone(), &clock).await.expect("it is archived"));
+    assert!(store.offload(0, file.clone(), &gone(), &clock).await.expect("it is offloaded"));
     assert!(store.install_file(0, file, &clock).await.expect("it is taken back"));
     let store = open(&disk).await;
     reads_as_written(&store, 256).await;
@@ -150,8 +150,8 @@ async fn the_backups_file_fits_a_replica_that_never_had_the_dropped_bodies() {
 
 #[tokio::test]
 async fn age_decides_whether_a_segment_in_the_object_store_is_cold_or_in_the_archive_tier() {
-    let (_, store, _) = archived().await;
-    assert_eq!(store.archived_segments(), [SegmentAge { first: 0, next: 256, last_ns: 255 }]);
+    let (_, store, _) = offloaded().await;
+    assert_eq!(store.offloaded_segments(), [SegmentAge { first: 0, next: 256, last_ns: 255 }]);
 
     let cold_and_archive = |archive_before_ns| {
         let mut tiers = Tiers::default();
@@ -170,13 +170,13 @@ async fn a_failed_move_is_reported_until_the_segment_is_in_the_object_store() {
     store.record_failed_move(0, "the store is unreachable".to_owned());
     assert_eq!(failures(), 1);
 
-    assert!(store.archive(0, file, &gone(), &RealClock::new()).await.expect("the segment moves"));
+    assert!(store.offload(0, file, &gone(), &RealClock::new()).await.expect("the segment moves"));
     assert_eq!(failures(), 0);
 }
 
 #[tokio::test]
 async fn records_in_the_object_store_can_be_queried_and_proven_after_a_restore() {
-    let (_, original, backup) = archived().await;
+    let (_, original, backup) = offloaded().await;
     let file = backup.file.lock().clone().expect("the backup has the file");
     let seals = vec![original.seal_at(0).expect("the segment is closed")];
     let tail = original.read(256, 444).await.expect("the tail is readable");
@@ -187,7 +187,7 @@ async fn records_in_the_object_store_can_be_queried_and_proven_after_a_restore()
     let restored = restored.expect("the log is restored");
     restored.read_from(backup.clone());
     assert!(restored.install_file(0, file.clone(), &backup.clock).await.expect("the file is installed"));
-    assert!(restored.archive(0, file, &gone(), &backup.clock).await.expect("the segment leaves the disk"));
+    assert!(restored.offload(0, file, &gone(), &backup.clock).await.expect("the segment leaves the disk"));
 
     assert_eq!(restored.stored(), original.stored());
     assert_eq!(restored.read(0, 700).await.expect("records"), original.read(0, 700).await.expect("records"));
@@ -199,7 +199,7 @@ async fn records_in_the_object_store_can_be_queried_and_proven_after_a_restore()
 
 #[tokio::test]
 async fn a_start_that_finds_the_file_beside_its_stub_keeps_the_file() {
-    let (disk, store, backup) = archived().await;
+    let (disk, store, backup) = offloaded().await;
     let file = backup.file.lock().take().expect("a file");
     nethical_env::replace(&*disk, &dir_of(store.log), WARM, file).await.expect("written");
     reads_as_written(&*open(&disk).await, 256).await;
@@ -209,7 +209,7 @@ async fn a_start_that_finds_the_file_beside_its_stub_keeps_the_file() {
 #[tokio::test]
 async fn a_damaged_stub_is_repaired_like_a_missing_file() {
     for restarts in [false, true] {
-        let (disk, mut store, backup) = archived().await;
+        let (disk, mut store, backup) = offloaded().await;
         assert!(disk.flip(&store.path(STUB), 200, 1));
         if restarts {
             store = open(&disk).await;

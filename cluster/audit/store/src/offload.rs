@@ -24,9 +24,9 @@ use super::*;
 use crate::drop_rule::Rule;
 
 /// Number of segments whose files have left this node for the object store since the start.
-pub const ARCHIVED_TOTAL: &str = "nethical_audit_archived_total";
-/// Number of archived segments that were fetched for readers since the start.
-pub const FETCHED_TOTAL: &str = "nethical_audit_archive_fetched_total";
+pub const OFFLOADED_TOTAL: &str = "nethical_audit_offloaded_total";
+/// Number of offloaded segments that were fetched for readers since the start.
+pub const FETCHED_TOTAL: &str = "nethical_audit_offload_fetched_total";
 /// Number of failed attempts to move segments to the object store since the start.
 pub const FAILED_TOTAL: &str = "nethical_audit_offload_failed_total";
 /// Kind of the error of a read that needs the backup's store while it is away.
@@ -37,8 +37,8 @@ const FETCHED_MAX: usize = 2;
 /// Maximum wait of a reader for a file. The fetch goes on without it.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Gives the files of one log's archived segments.
-pub trait Archive: Send + Sync {
+/// Gives the files of one log's offloaded segments.
+pub trait SegmentSource: Send + Sync {
     /// The node's clock.
     fn clock(&self) -> &dyn Clock;
     /// The node's tasks.
@@ -68,7 +68,7 @@ pub(super) struct Fetched {
 /// State of a log's reads from the backup.
 #[derive(Default)]
 pub(super) struct Fetches {
-    source: OnceLock<(Weak<AuditStore>, Arc<dyn Archive>)>,
+    source: OnceLock<(Weak<AuditStore>, Arc<dyn SegmentSource>)>,
     /// Locked during a fetch.
     turn: Arc<tokio::sync::Mutex<()>>,
     /// The last files, most recently used first. The flag is set by each use.
@@ -97,14 +97,14 @@ impl Fetches {
 }
 
 impl Closed {
-    /// An archived segment, from the bytes of its stub. `None` if they are damaged, or if they are
+    /// An offloaded segment, from the bytes of its stub. `None` if they are damaged, or if they are
     /// not about the segment with this seal.
     pub(super) fn of_stub(bytes: &[u8], expected: Option<&SegmentSeal>) -> Option<(SegmentSeal, Self)> {
         let SegmentStub { seal, search_head, oldest } = SegmentStub::decode(bytes)?;
         let fits = expected.is_none_or(|expected| *expected == SegmentSeal { warm: expected.warm, ..seal.clone() });
         let head = SearchHead::decode(&search_head).ok().filter(|_| fits)?;
-        let archived = Some(Arc::new(Summary { head, oldest, file_bytes: bytes.len() as u64 }));
-        let closed = Self { archived, ..Self::new(&seal, None) };
+        let offloaded = Some(Arc::new(Summary { head, oldest, file_bytes: bytes.len() as u64 }));
+        let closed = Self { offloaded, ..Self::new(&seal, None) };
         Some((seal, closed))
     }
 }
@@ -117,40 +117,40 @@ impl Summary {
 }
 
 impl Inner {
-    /// Archived segment that contains a leaf.
-    pub(super) fn archived_with(&self, index: u64) -> Option<Arc<Closed>> {
-        self.closed_with(index).filter(|segment| segment.archived.is_some()).cloned()
+    /// Offloaded segment that contains a leaf.
+    pub(super) fn offloaded_with(&self, index: u64) -> Option<Arc<Closed>> {
+        self.closed_with(index).filter(|segment| segment.offloaded.is_some()).cloned()
     }
 }
 
 impl AuditStore {
-    /// Lets readers fetch archived segments.
-    pub fn read_from(self: &Arc<Self>, archive: Arc<dyn Archive>) {
-        self.fetches.source.get_or_init(|| (Arc::downgrade(self), archive));
+    /// Lets readers fetch offloaded segments.
+    pub fn read_from(self: &Arc<Self>, source: Arc<dyn SegmentSource>) {
+        self.fetches.source.get_or_init(|| (Arc::downgrade(self), source));
     }
 
-    /// True if a leaf is in an archived segment.
-    pub fn is_archived(&self, index: u64) -> bool {
-        self.inner.lock().archived_with(index).is_some()
+    /// True if a leaf is in an offloaded segment.
+    pub fn is_offloaded(&self, index: u64) -> bool {
+        self.inner.lock().offloaded_with(index).is_some()
     }
 
-    /// True if a leaf is in an archived segment of which no record has reached its retention time.
-    pub fn is_archived_and_retained(&self, index: u64, rule: &Rule) -> bool {
-        let summary = self.inner.lock().archived_with(index).and_then(|segment| segment.archived.clone());
+    /// True if a leaf is in an offloaded segment of which no record has reached its retention time.
+    pub fn is_offloaded_and_retained(&self, index: u64, rule: &Rule) -> bool {
+        let summary = self.inner.lock().offloaded_with(index).and_then(|segment| segment.offloaded.clone());
         summary.is_some_and(|summary| summary.outlived(rule).next().is_none())
     }
 
     /// Warm segments on this disk whose newest leaf is older than `before_ns`.
-    pub fn archivable_before(&self, before_ns: u64) -> Vec<SegmentAge> {
+    pub fn offloadable_before(&self, before_ns: u64) -> Vec<SegmentAge> {
         let inner = self.inner.lock();
         let warm = self.undamaged(&inner).filter(|segment| segment.warm.is_some());
         warm.filter_map(|segment| segment.aged()).filter(|segment| segment.last_ns < before_ns).collect()
     }
 
-    /// The archived segments, in order.
-    pub fn archived_segments(&self) -> Vec<SegmentAge> {
+    /// The offloaded segments, in order.
+    pub fn offloaded_segments(&self) -> Vec<SegmentAge> {
         let age_of = |segment: &Arc<Closed>| {
-            let last_ns = segment.archived.as_ref()?.head.zone.last_ns;
+            let last_ns = segment.offloaded.as_ref()?.head.zone.last_ns;
             Some(SegmentAge { first: segment.first(), next: segment.next, last_ns })
         };
         self.inner.lock().closed.iter().filter_map(age_of).collect()
@@ -162,11 +162,11 @@ impl AuditStore {
         self.moves.lock().failed.insert(first, why);
     }
 
-    /// First leaves of the archived segments that may have expired bodies.
-    pub fn archived_with_expired(&self, rule: &Rule) -> Vec<u64> {
+    /// First leaves of the offloaded segments that may have expired bodies.
+    pub fn offloaded_with_expired(&self, rule: &Rule) -> Vec<u64> {
         let closed = self.inner.lock().closed.clone();
         let is_due = |summary: &Arc<Summary>| summary.outlived(rule).any(|oldest| oldest.has_body);
-        closed.iter().filter(|segment| segment.archived.as_ref().is_some_and(is_due)).map(|it| it.first()).collect()
+        closed.iter().filter(|segment| segment.offloaded.as_ref().is_some_and(is_due)).map(|it| it.first()).collect()
     }
 
     /// Releases the fetched files that nobody has read since the last call.
@@ -181,7 +181,7 @@ impl AuditStore {
     /// # Errors
     /// Fails if the disk fails, if the file is not this segment, or if it lacks a body that `rule`
     /// does not permit it to lack. `WouldBlock` if the next attempt may succeed.
-    pub async fn archive(&self, first: u64, bytes: Bytes, rule: &Rule, clock: &dyn Clock) -> io::Result<bool> {
+    pub async fn offload(&self, first: u64, bytes: Bytes, rule: &Rule, clock: &dyn Clock) -> io::Result<bool> {
         let not_now =
             || io::Error::new(io::ErrorKind::WouldBlock, "the segment is being moved, or its replica is behind");
         let is_ready = rule.is_current() && !self.moves.lock().unfinished.contains(&first);
@@ -199,9 +199,9 @@ impl AuditStore {
         nethical_env::pass(clock, "archive.noted").await;
         {
             let _alone = self.files.write().await;
-            if target.segment.archived.is_none() {
+            if target.segment.offloaded.is_none() {
                 self.disk.remove(&target.path).await?;
-                metrics::counter!(ARCHIVED_TOTAL).increment(1);
+                metrics::counter!(OFFLOADED_TOTAL).increment(1);
             }
             self.inner.lock().replace(Closed { generation: target.segment.generation + 1, ..closed });
         }
@@ -209,12 +209,12 @@ impl AuditStore {
         self.moves.lock().failed.remove(&first);
         self.fetches.forget(first);
         nethical_env::pass(clock, "archive.removed").await;
-        sometimes!(true, "an audit segment was archived");
+        sometimes!(true, "an audit segment was offloaded");
         self.disk.sync_dir(&dir).await.map(|()| true)
     }
 
-    /// Gets the file of an archived segment.
-    pub(super) async fn fetch_archived(&self, segment: &Closed) -> io::Result<Fetched> {
+    /// Gets the file of an offloaded segment.
+    pub(super) async fn fetch_offloaded(&self, segment: &Closed) -> io::Result<Fetched> {
         let first = segment.first();
         if let Some(fetched) = self.fetches.get(first) {
             return Ok(fetched);
@@ -223,27 +223,27 @@ impl AuditStore {
             let last = segment.next - 1;
             io::Error::new(error.kind(), format!("entries {first} to {last} are only in the backup: {error}"))
         };
-        let source = self.fetches.source.get().and_then(|(store, archive)| Some((store.upgrade()?, archive)));
-        let (store, archive) = source.ok_or_else(|| explained(io::Error::other("backup.url is not set")))?;
+        let source = self.fetches.source.get().and_then(|(store, source)| Some((store.upgrade()?, source)));
+        let (store, source) = source.ok_or_else(|| explained(io::Error::other("backup.url is not set")))?;
         let fetch = async {
             let turn = self.fetches.turn.clone().lock_owned().await;
             if let Some(fetched) = self.fetches.get(first) {
                 return Ok(fetched);
             }
             // A task of its own lets a reader with a short time limit succeed when it asks again.
-            let source = archive.clone();
-            let task = archive.scope().spawn(async move {
-                let (_turn, bytes) = (turn, source.file(first).await?);
-                let fetched = store.check_fetched(first, bytes, &Rule::default(), source.clock()).await?;
+            let task_source = source.clone();
+            let task = source.scope().spawn(async move {
+                let (_turn, bytes) = (turn, task_source.file(first).await?);
+                let fetched = store.check_fetched(first, bytes, &Rule::default(), task_source.clock()).await?;
                 metrics::counter!(FETCHED_TOTAL).increment(1);
-                sometimes!(true, "an archived audit segment was read");
+                sometimes!(true, "an offloaded audit segment was read");
                 store.fetches.put(fetched.clone());
                 Ok(fetched)
             });
             task.await.map_err(io::Error::other)?
         };
         let late = || Err(io::Error::new(AWAY, "the backup's store has not given them yet"));
-        timeout(archive.clock(), FETCH_TIMEOUT, fetch).await.unwrap_or_else(late).map_err(explained)
+        timeout(source.clock(), FETCH_TIMEOUT, fetch).await.unwrap_or_else(late).map_err(explained)
     }
 
     /// Compares a file from the backup with the segment's seal.
@@ -272,7 +272,7 @@ impl AuditStore {
         Ok(Fetched { layout: segment.layout.clone().ok_or_else(wrong)?, segment, file })
     }
 
-    /// Reads the stub of an archived segment. `None` if it is damaged.
+    /// Reads the stub of an offloaded segment. `None` if it is damaged.
     pub(super) async fn read_stub(&self, target: &scrub::Target) -> Option<Bytes> {
         let bytes = nethical_env::read_all(&*self.disk, &target.path).await.ok()?;
         Closed::of_stub(&bytes, Some(&target.seal)).map(|_| bytes)

@@ -1,11 +1,11 @@
 //! Moves old audit segments to the cold and archive tiers, and fetches them from the backup for
 //! readers.
 //!
-//! Each replica decides alone, by reading the backup's file ([`nethical_audit_store::archive`]). No
+//! Each replica decides alone, by reading the backup's file ([`nethical_audit_store::offload`]). No
 //! log records it: [`super::writer`] treats every segment of the backup as its only copy.
 //!
 //! Expired bodies must leave the backup too. The leader takes a segment with such bodies back onto
-//! its disk. The warm tier rewrites it there, the next base stores it, and it is archived again.
+//! its disk. The warm tier rewrites it there, the next base stores it, and it is offloaded again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -17,8 +17,8 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 
-use nethical_audit_store::archive::{AWAY, Archive, FAILED_TOTAL};
 use nethical_audit_store::drop_rule::Stamps;
+use nethical_audit_store::offload::{AWAY, FAILED_TOTAL, SegmentSource};
 use nethical_audit_store::scrub::RateLimit;
 use nethical_audit_store::{AuditStore, SegmentAge};
 use nethical_env::{Clock, Env, Scope};
@@ -56,7 +56,7 @@ async fn file_in(backup: &GroupBackup, manifest: &ManifestV1, first: u64) -> Bac
     read_file(backup, manifest.segments.get(&first).ok_or_else(unnamed)?).await
 }
 
-/// Fetches the archived segments of one log.
+/// Fetches the offloaded segments of one log.
 struct Reader {
     env: Env,
     topology: Arc<TopologyWatch>,
@@ -66,7 +66,7 @@ struct Reader {
     manifest: Mutex<Arc<ManifestV1>>,
 }
 
-/// Lets a store read its archived segments, if the node has a backup.
+/// Lets a store read its offloaded segments, if the node has a backup.
 pub fn attach(backups: &Backups, store: &Arc<AuditStore>) {
     if let Some(repository) = backups.repository.clone() {
         let (env, topology, group) = (backups.env.clone(), backups.topology.clone(), store.log().group);
@@ -99,7 +99,7 @@ impl Reader {
     }
 }
 
-impl Archive for Reader {
+impl SegmentSource for Reader {
     fn clock(&self) -> &dyn Clock {
         &*self.env.clock
     }
@@ -122,13 +122,13 @@ impl Archive for Reader {
 struct Memory {
     /// Segments whose file in the backup was refused: its name, and the time of the next attempt.
     refused: BTreeMap<u64, (String, Duration)>,
-    /// The drop rule with which archived segments were last searched for expired bodies.
+    /// The drop rule with which offloaded segments were last searched for expired bodies.
     swept: Stamps,
     /// Segments that are back on this disk to lose their expired bodies.
     recalled: BTreeSet<u64>,
 }
 
-/// Archives the segments of this node's partitions. Runs until the node stops.
+/// Offloads the segments of this node's partitions. Runs until the node stops.
 pub(super) async fn run(backups: &Backups) {
     let mut memories = BTreeMap::<GroupId, Memory>::new();
     loop {
@@ -139,7 +139,7 @@ pub(super) async fn run(backups: &Backups) {
             replica.store.release_fetched();
             if let Err(error) = reconcile(backups, &replica, memories.entry(group).or_default()).await {
                 metrics::counter!(FAILED_TOTAL).increment(1);
-                tracing::warn!(partition = %group, %error, "audit segments are archived later");
+                tracing::warn!(partition = %group, %error, "audit segments are offloaded later");
             }
         }
     }
@@ -161,17 +161,17 @@ async fn due(backups: &Backups, replica: &PartitionReplica) -> Vec<SegmentAge> {
     let ages = Ages::warm(&view, default_ns);
     // A tenant's shorter age moves segments to the cold tier, so it counts only if that is enabled.
     let least_ns = if settings.cold_ns.is_some() { ages.least_ns() } else { default_ns };
-    let old = replica.store.archivable_before(now_ns.saturating_sub(least_ns));
+    let old = replica.store.offloadable_before(now_ns.saturating_sub(least_ns));
     ages.due(&backups.storage, &replica.store, now_ns, old).await
 }
 
-/// Archives a segment that has just come from the backup as `bytes`, if it is old enough. The disks
+/// Offloads a segment that has just come from the backup as `bytes`, if it is old enough. The disks
 /// of a restored cluster then need no more space than those before it.
-pub(super) async fn archive_if_due(backups: &Backups, store: &AuditStore, first: u64, bytes: Bytes) {
+pub(super) async fn offload_if_due(backups: &Backups, store: &AuditStore, first: u64, bytes: Bytes) {
     let Some(replica) = backups.replicas.partition(store.log().group) else { return };
     if due(backups, &replica).await.iter().any(|segment| segment.first == first) {
         // The next round tries again, and reports a failure.
-        let _ = store.archive(first, bytes, &backups.replicas.drop_rule(store), &*backups.env.clock).await;
+        let _ = store.offload(first, bytes, &backups.replicas.drop_rule(store), &*backups.env.clock).await;
     }
 }
 
@@ -184,7 +184,7 @@ async fn reconcile(backups: &Backups, replica: &PartitionReplica, memory: &mut M
         return Ok(());
     };
     let is_leader = replica.leader_state().is_some();
-    let mut wanted = if is_leader { store.archived_with_expired(&rule) } else { Vec::new() };
+    let mut wanted = if is_leader { store.offloaded_with_expired(&rule) } else { Vec::new() };
     wanted.retain(|first| !memory.swept.is_checked(*first, &rule));
     let due: BTreeSet<u64> = due(backups, replica).await.iter().map(|segment| segment.first).collect();
     memory.recalled.retain(|first| due.contains(first));
@@ -194,37 +194,37 @@ async fn reconcile(backups: &Backups, replica: &PartitionReplica, memory: &mut M
     }
     let manifest = newest_manifest(&backup, backups.era()).await?;
     for first in wanted {
-        let (stored, was_archived) = (manifest.segments.get(&first), store.is_archived(first));
+        let (stored, was_offloaded) = (manifest.segments.get(&first), store.is_offloaded(first));
         let own_rank = rank(store.seal_at(first).and_then(|seal| seal.warm));
-        if is_leader && !was_archived && stored.is_none_or(|stored| stored.rank < own_rank) {
+        if is_leader && !was_offloaded && stored.is_none_or(|stored| stored.rank < own_rank) {
             state.request_base(group);
             continue;
         }
         // A replica first drops by itself what the backup's file lacks.
-        let is_ready = |rank: u64| rank > 0 && (was_archived || rank <= own_rank);
+        let is_ready = |rank: u64| rank > 0 && (was_offloaded || rank <= own_rank);
         let Some(blob) = stored.filter(|stored| is_ready(stored.rank)).and_then(|stored| stored.file.as_ref()) else {
             continue;
         };
         let is_refused = memory.refused.get(&first).is_some_and(|(name, at)| *name == blob.name && clock.now() < *at);
-        if is_refused || (was_archived && memory.recalled.len() >= RECALLED_MAX) {
+        if is_refused || (was_offloaded && memory.recalled.len() >= RECALLED_MAX) {
             continue;
         }
         memory.refused.remove(&first);
         let placed = place(backups, store, first, file_in(&backup, &manifest, first).await).await;
         if let Err(error) = &placed
-            && !was_archived
+            && !was_offloaded
         {
             store.record_failed_move(first, error.to_string());
         }
         match placed {
-            Ok(Placed::Archived) => memory.swept.note(first, &rule),
+            Ok(Placed::Offloaded) => memory.swept.note(first, &rule),
             Ok(Placed::Later) => {}
-            Ok(Placed::OnDisk) if was_archived => drop(memory.recalled.insert(first)),
+            Ok(Placed::OnDisk) if was_offloaded => drop(memory.recalled.insert(first)),
             Err(error @ BackupError::Unavailable(_)) => return Err(error),
             refused => {
                 if let Err(error) = refused {
                     metrics::counter!(FAILED_TOTAL).increment(1);
-                    tracing::error!(partition = %group, first, %error, "an audit segment cannot be archived");
+                    tracing::error!(partition = %group, first, %error, "an audit segment cannot be offloaded");
                 }
                 memory.refused.insert(first, (blob.name.clone(), clock.now() + interval() * BACKOFF_ROUNDS));
             }
@@ -234,25 +234,25 @@ async fn reconcile(backups: &Backups, replica: &PartitionReplica, memory: &mut M
     Ok(())
 }
 
-/// Result of an attempt to archive a segment.
+/// Result of an attempt to offload a segment.
 enum Placed {
-    Archived,
+    Offloaded,
     /// The backup's file has expired bodies, so the segment is on this disk.
     OnDisk,
     /// The segment was busy. The next round tries again.
     Later,
 }
 
-/// Archives a segment, given its file in the backup.
+/// Offloads a segment, given its file in the backup.
 async fn place(backups: &Backups, store: &AuditStore, first: u64, file: BackupResult<Bytes>) -> BackupResult<Placed> {
     let (bytes, clock) = (file?, &*backups.env.clock);
-    match store.archive(first, bytes.clone(), &backups.replicas.drop_rule(store), clock).await {
-        Ok(true) => return Ok(Placed::Archived),
+    match store.offload(first, bytes.clone(), &backups.replicas.drop_rule(store), clock).await {
+        Ok(true) => return Ok(Placed::Offloaded),
         Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(Placed::Later),
         other => other?,
     };
-    if store.is_archived(first) {
-        sometimes!(true, "an archived audit segment came back to lose expired bodies");
+    if store.is_offloaded(first) {
+        sometimes!(true, "an offloaded audit segment came back to lose expired bodies");
         store.install_file(first, bytes, clock).await?;
     }
     Ok(Placed::OnDisk)
