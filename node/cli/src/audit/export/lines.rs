@@ -1,4 +1,4 @@
-//! Writes entries as lines of JSON, CSV, CloudEvents or OCSF, to a file or standard output.
+//! Writes entries as lines of JSON, CSV or OCSF, to a file or standard output.
 //!
 //! A file grows a page at a time. A continued export first cuts what lies behind its place: at most
 //! half a page.
@@ -8,7 +8,6 @@ use std::io::{ErrorKind, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
-use serde_json::json;
 
 use nethical_protocol::api::EntryView;
 
@@ -94,16 +93,6 @@ pub fn line(entry: &EntryView, form: Form, cluster: &str) -> anyhow::Result<Stri
         Form::Ndjson | Form::Parquet => serde_json::to_string(entry)?,
         Form::Csv => sheet::line(entry),
         Form::Ocsf => serde_json::to_string(&ocsf::event(entry, cluster))?,
-        // An id is unique within its source: the leaf's index in its log.
-        Form::Cloudevents => serde_json::to_string(&json!({
-            "specversion": "1.0",
-            "id": entry.decision_id.to_string(),
-            "source": entry.decision_id.log.origin(cluster),
-            "type": format!("nethical.audit.{}", entry.kind),
-            "time": jiff::Timestamp::from_nanosecond(i128::from(entry.at_ns))?.to_string(),
-            "datacontenttype": "application/json",
-            "data": entry,
-        }))?,
     };
     Ok(text)
 }
@@ -116,18 +105,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_is_an_entry_or_a_cloud_event_around_it() {
+    fn an_ndjson_line_parses_back_into_its_entry() {
         let entry = control();
         let plain: EntryView =
             serde_json::from_str(&line(&entry, Form::Ndjson, "demo").expect("a line")).expect("an entry");
         assert_eq!(plain, entry);
-        let event: serde_json::Value =
-            serde_json::from_str(&line(&entry, Form::Cloudevents, "demo").expect("a line")).expect("an event");
-        let wanted = json!({
-            "specversion": "1.0", "id": "3.1.42", "source": "demo/p/3/1", "type": "nethical.audit.control",
-            "time": "2026-01-01T00:00:00Z", "datacontenttype": "application/json", "data": entry,
-        });
-        assert_eq!(event, wanted);
     }
 
     #[test]
