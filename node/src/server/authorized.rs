@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use nethical_cluster::api::Service;
 use nethical_protocol::action::Action;
-use nethical_protocol::api::{ApprovalView, GetApproval, Operation, RefusedCall};
+use nethical_protocol::api::{Operation, RefusedCall};
 use nethical_protocol::control::caller::{Caller, Role, Verb};
 use nethical_protocol::decision::{ActionOutcome, Settlement};
 use nethical_protocol::error::{Class, Code, Problem};
@@ -182,20 +182,6 @@ impl Authorized {
     async fn check_record(&self, verb: Verb, id: DecisionId) -> Result<(), Problem> {
         self.check(verb, self.caller.tenant.as_deref())?;
         self.service.check_record(&self.caller, id).await
-    }
-
-    /// Returns an approval of an agent for which the caller asks.
-    ///
-    /// # Errors
-    /// `not-found` for the approvals of other agents.
-    pub async fn approval(&self, id: DecisionId) -> Result<ApprovalView, Problem> {
-        self.check_record(Verb::Decide, id).await?;
-        let approval = self.service.handlers().execute(&self.caller, GetApproval { decision_id: id }).await?;
-        match self.caller.role.may(Verb::Read) || approval.agent.as_ref().is_some_and(|it| self.caller.may_act_for(it))
-        {
-            true => Ok(approval),
-            false => Err(Problem::new(Code::NotFound, format!("there is no approval {id}"))),
-        }
     }
 
     /// Returns the action of a decision about an agent for which the caller vouches.

@@ -116,7 +116,7 @@ impl Api {
         match status {
             _ if status == 401 || has("unauthenticated") => 'U',
             _ if has("forbidden") => 'F',
-            404 if ["no record", "no credential", "no task"].iter().any(|text| answer.contains(text)) => 'N',
+            404 if ["no record", "no credential"].iter().any(|text| answer.contains(text)) => 'N',
             _ => '+',
         }
     }
@@ -135,11 +135,6 @@ fn body_of(method: &str, path: &str) -> Value {
         "/v1/decisions:batch" => json!({ "actions": [action] }),
         "/v1/decisions/{decision_id}/outcome" => json!({ "release": true }),
         "/v1/observations" => json!({ "tenant": OWN, "agent_id": "bot", "source": "web", "content": "text" }),
-        "/access/v1/requests" => {
-            let mut request = evaluation;
-            request["denial"] = json!({ "evaluation_id": "2.1.0" });
-            request
-        }
         _ if path.starts_with("/access") => evaluation,
         "/v1/data/{path}" => json!({ "input": action }),
         "/v1/batch/data/{path}" => json!({ "inputs": { "a": action } }),

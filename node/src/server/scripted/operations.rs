@@ -30,10 +30,6 @@ pub(super) fn handlers(script: &Weak<Scripted>) -> Handlers {
             executed.and_then(|()| script.trail.lock().page(&operation.query))
         }
     });
-    recorder.0.on(|script, caller, operation: GetApproval| {
-        let script = script.upgrade().expect("the script is alive");
-        ready(script.execute(&caller, &operation).map(|()| approval(operation.decision_id, "pending")))
-    });
     handlers
 }
 

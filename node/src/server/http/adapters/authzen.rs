@@ -10,7 +10,6 @@ use nethical_protocol::control::caller::Verb;
 use nethical_protocol::decision::ItemAnswer;
 use nethical_protocol::decision::dry_run::DryRunAnswer;
 use nethical_protocol::error::{Code, Problem};
-use nethical_protocol::ids::DecisionId;
 use nethical_protocol::schema::{EvaluationMode, Object};
 
 use super::super::answer::{self, PREFER_STRICT};
@@ -19,7 +18,6 @@ use super::super::endpoint::endpoints;
 use crate::server::submit::{self, Item, refuse};
 
 pub mod discovery;
-pub mod requests;
 pub mod search;
 
 mod evaluation;
@@ -73,24 +71,6 @@ endpoints! {
     /// this node have named since it started.
     SearchActions: POST "/access/v1/search/action" Json, Decide => search::action,
         |description| { description.body::<AuthZenSearch>().json::<AuthZenResults>(200, "A page of results."); };
-
-    /// Follow the approval that a denied evaluation waits for.
-    ///
-    /// The denial has opened the approval. People decide about the action as it was sent, and see
-    /// nothing of this request.
-    RequestAccess: POST "/access/v1/requests" Json, Decide => requests::create,
-        |description| {
-            description.body::<AccessRequest>().json::<AccessTask>(201, "A person has already answered.");
-            description.json::<AccessTask>(202, "The task; its id is that of the approval.");
-            description.response::<AccessProblem>("default", "application/problem+json", "A problem.");
-        };
-
-    /// Show if a person has approved.
-    AccessStatus: GET "/access/v1/requests/{decision_id}" None, Decide => requests::status,
-        |description| {
-            description.path::<DecisionId>("decision_id").json::<AccessTask>(200, "The task.");
-            description.response::<AccessProblem>("default", "application/problem+json", "A problem.");
-        };
 
     /// List the endpoints for OpenID AuthZEN.
     AuthZenConfiguration: GET "/.well-known/authzen-configuration" None, Open => discovery::configuration,
@@ -150,7 +130,7 @@ async fn one(call: &Call, mode: Mode, text: &str) -> Handled {
         return Ok(Reply::json(&Evaluation::of_dry_run(&question, &answer))?.header("x-request-id", echo(call)));
     }
     let answer = decide(call, &read).await.remove(0);
-    let evaluation = Evaluation::decided(&question, &answer, &discovery::base(call));
+    let evaluation = Evaluation::decided(&question, &answer);
     match &answer.result {
         // A leader repeats a denial from memory. Clients need not know.
         Err(problem) if problem.code == Code::DenialRepeated => {
@@ -171,9 +151,9 @@ async fn judge(call: &Call, mode: Mode, read: &[Read]) -> Vec<Evaluation> {
         let all = read.iter().zip(&answers);
         return all.map(|(read, answer)| or_failed(read, &|asked| Evaluation::of_dry_run(asked, answer))).collect();
     }
-    let (answers, base) = (decide(call, read).await, discovery::base(call));
+    let answers = decide(call, read).await;
     let all = read.iter().zip(&answers);
-    all.map(|(read, answer)| or_failed(read, &|asked| Evaluation::decided(asked, answer, &base))).collect()
+    all.map(|(read, answer)| or_failed(read, &|asked| Evaluation::decided(asked, answer))).collect()
 }
 
 /// Has actions decided.

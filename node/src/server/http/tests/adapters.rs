@@ -104,16 +104,7 @@ async fn authzen_gets_obligations_approvals_and_its_own_id_back() {
     let reply = rig.post("/access/v1/evaluation", &evaluation("agent-1", "pay", "7")).await.json();
     let context = &reply["context"];
     assert_eq!((&reply["decision"], &context["reason"]), (&json!(false), &json!("approval_required")));
-    assert_eq!(context["access_request"]["expires_at"], "2023-11-14T22:13:20Z");
-    let mut request = evaluation("agent-1", "pay", "7");
-    request["denial"] = json!({ "evaluation_id": context["evaluation_id"] });
-    let task = rig.post("/access/v1/requests", &request).await;
-    assert_eq!((task.status, &task.json()["task"]["status"]), (202, &json!("pending")));
-    assert_eq!(task.header("location"), Some("http://localhost/access/v1/requests/2.1.42"));
-    request["resource"]["id"] = json!("8");
-    assert_eq!(rig.post("/access/v1/requests", &request).await.status, 400, "another bill was denied");
-    assert_eq!(rig.get("/access/v1/requests/2.1.42").await.json()["task"]["id"], "2.1.42");
-    assert_eq!(rig.get("/access/v1/requests/nine").await.status, 404);
+    assert_eq!(context["approval"]["id"], "2.1.42");
     let mut again = evaluation("agent-1", "pay", "7");
     again["context"] = json!({ "approval": { "id": "2.1.42", "approved_until": "later" } });
     rig.post("/access/v1/evaluation", &again).await;

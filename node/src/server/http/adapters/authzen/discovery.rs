@@ -16,15 +16,13 @@ pub async fn configuration(call: Call) -> Handled {
         "search_subject_endpoint": at("search/subject"),
         "search_resource_endpoint": at("search/resource"),
         "search_action_endpoint": at("search/action"),
-        "access_request_endpoint": at("requests"),
-        "capabilities": ["urn:openid:authzen:capability:access-request"],
         "supported_obligations": [CUSTOM, STOP],
     }))
 }
 
 /// Returns the address under which the client reached this node. A proxy that terminates TLS says
 /// so in `X-Forwarded-Proto`.
-pub fn base(call: &Call) -> String {
+fn base(call: &Call) -> String {
     let scheme = if call.link.has_tls || call.header("x-forwarded-proto") == Some("https") { "https" } else { "http" };
     // HTTP/2 has the name in the address.
     let host = call.header("host").or_else(|| call.uri.authority().map(|authority| authority.as_str()));

@@ -1,14 +1,13 @@
 //! Writes answers as AuthZEN's decisions: a boolean, and everything else in its context.
 //!
-//! The context has the whole decision, and what AuthZEN's profiles for obligations and access
-//! requests ask for.
+//! The context has the whole decision, and what AuthZEN's profile for obligations asks for.
 
 use serde::Serialize;
 use serde_json::value::RawValue;
 
 use nethical_client::ruling::{Capabilities, FULFILLED, fulfils, rule};
 use nethical_protocol::decision::dry_run::{DryRunAnswer, DryRunResult};
-use nethical_protocol::decision::{ApprovalRef, Decision, ItemAnswer, Obligation, Reason, Verdict};
+use nethical_protocol::decision::{Decision, ItemAnswer, Obligation, Reason, Verdict};
 use nethical_protocol::error::Problem;
 use nethical_protocol::fields::{JsonField, JsonFields};
 use nethical_protocol::ids::DecisionId;
@@ -47,8 +46,6 @@ struct Beside<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     obligations: Option<Vec<Duty<'a>>>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    access_request: Option<AccessRequest>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     error: Option<Failure<'a>>,
 }
 
@@ -73,13 +70,6 @@ enum Properties<'a> {
     Subject(&'a str),
 }
 
-/// Tells the client where it can ask a person.
-#[derive(Serialize)]
-struct AccessRequest {
-    endpoint: String,
-    expires_at: String,
-}
-
 #[derive(Serialize)]
 struct Failure<'a> {
     status: u16,
@@ -87,8 +77,8 @@ struct Failure<'a> {
 }
 
 impl Evaluation {
-    /// Writes a decision. `base` is the address under which the client knows this node.
-    pub fn decided(question: &EvaluationRequest, answer: &ItemAnswer, base: &str) -> Self {
+    /// Writes a decision.
+    pub fn decided(question: &EvaluationRequest, answer: &ItemAnswer) -> Self {
         let decision = match &answer.result {
             Ok(decision) => decision,
             Err(problem) => return Self::failed(problem),
@@ -97,16 +87,15 @@ impl Evaluation {
         let agent = &question.action.agent;
         let is_over = decision.verdict == Verdict::Terminate;
         let stop = is_over.then_some(Duty { id: "stop", kind: STOP, properties: Properties::Subject(agent) });
-        let access_request = decision.approval.as_ref().and_then(|approval| requestable(approval, base));
+        let is_pending = decision.approval.as_ref().is_some_and(|approval| approval.state == "pending");
         let beside = Beside {
             tenant: &question.action.tenant,
             evaluation_id: Some(decision.decision_id),
             evaluated_at: Some(timestamp(decision.decided_at_ns)),
-            reason: if access_request.is_some() { "approval_required" } else { code(&decision.reasons) },
+            reason: if is_pending { "approval_required" } else { code(&decision.reasons) },
             reason_admin: English { en: describe_reasons(&decision.reasons) },
             reason_user: English { en: text },
             obligations: Some(duties(decision).chain(stop).collect()),
-            access_request,
             error: None,
         };
         Self { decision: ruling.allows(), context: with(&beside, decision) }
@@ -161,11 +150,6 @@ fn duties(decision: &Decision) -> impl Iterator<Item = Duty<'_>> {
 pub fn custom(obligations: &[Obligation]) -> impl Iterator<Item = Duty<'_>> {
     let own = obligations.iter().map(|duty| duty.id.as_str()).filter(|id| !FULFILLED.contains(id));
     own.map(|id| Duty { id, kind: CUSTOM, properties: Properties::Name(id) })
-}
-
-fn requestable(approval: &ApprovalRef, base: &str) -> Option<AccessRequest> {
-    let expires_at = timestamp(approval.expires_at_ns?);
-    (approval.state == "pending").then(|| AccessRequest { endpoint: format!("{base}/access/v1/requests"), expires_at })
 }
 
 fn code(reasons: &[Reason]) -> &str {

@@ -3,7 +3,6 @@
 
 use serde_json::Value;
 
-use nethical_protocol::ids::DecisionId;
 use nethical_protocol::schema::{EvaluationMode, Name, Object};
 
 nethical_protocol::schemas! {
@@ -62,7 +61,7 @@ nethical_protocol::schemas! {
         decision: bool,
         /// The [decision](#decision), with `tenant`, `evaluation_id`, `evaluated_at`, `reason` (the
         /// code of the first one, or `approval_required`), `reason_user`, `reason_admin`, and with
-        /// `obligations`, `access_request` and `error` in the form of AuthZEN's profiles.
+        /// `obligations` and `error` in the form of AuthZEN's profiles.
         context: Object,
     }
 
@@ -94,24 +93,4 @@ nethical_protocol::schemas! {
         /// Each has `type` and `id`, or `name`, and may have `obligations`.
         results: Vec<Object>,
     }
-
-    /// An evaluation that was denied until a person approves.
-    pub struct AccessRequest {
-        #[serde(flatten)]
-        evaluation: AuthZenEvaluation,
-        denial: AccessDenial,
-    }
-
-    struct AccessDenial { evaluation_id: DecisionId }
-
-    pub struct AccessTask {
-        /// Has the approval's `id`, `status_endpoint`, `expires_at`, and a `status`: `pending`,
-        /// `approved`, `denied`, `expired` or `cancelled`.
-        task: Object,
-        /// Present once it is approved: evaluate again, with this `approval` in the context.
-        result: Option<Object>,
-    }
-
-    /// A problem of AuthZEN's profile for access requests, or one of this API.
-    pub struct AccessProblem { r#type: String, title: String, status: u16, detail: String }
 }
