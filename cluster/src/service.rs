@@ -29,7 +29,7 @@ use crate::auth::{Auth, credentials, tickets};
 use crate::membership::Membership;
 use crate::quota::{self, Quota};
 use crate::route::Decider;
-use crate::stats::{Stats, aggregate};
+use crate::stats::{Stats, privacy};
 
 pub mod peers;
 
@@ -65,7 +65,7 @@ impl Service for ClusterService {
     }
 
     fn aggregate(&self, query: AggregateQuery) -> Answer<'_, AggregateResult> {
-        aggregate::export(self.stats.clone(), self.decider.clone(), query).boxed()
+        privacy::export(self.stats.clone(), self.decider.clone(), query).boxed()
     }
 
     fn answered(&self, answered: &Answered) {

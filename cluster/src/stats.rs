@@ -21,9 +21,9 @@ use crate::stats::refusal_counts::Refusals;
 use crate::stats::scores::{ScoresRequestV1, ScoresResponseV1};
 use crate::stats::sla_counts::{Monitor, SlaCountsV1, SlaRequestV1};
 
-pub mod aggregate;
 pub mod alarms;
 pub mod messages;
+pub mod privacy;
 pub mod refusal_counts;
 pub mod refusals;
 pub mod scores;

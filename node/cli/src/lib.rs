@@ -10,7 +10,8 @@ use callers::{console, issuer, key, login};
 use govern::{guard, hook};
 use member::{MemberCommand, home};
 use output::Format;
-use watch::{aggregate, alarm, risk, sla, status};
+use stats::{alarm, privacy, risk, sla};
+use watch::status;
 
 #[macro_use]
 pub mod output;
@@ -127,7 +128,7 @@ pub enum MonitorCommand {
     #[command(subcommand)]
     Risk(risk::RiskCommand),
     /// Count a tenant's decisions, exactly or with differential privacy.
-    Aggregate(aggregate::AggregateArgs),
+    Aggregate(privacy::AggregateArgs),
 }
 
 /// The commands of `nethical auth`.
@@ -179,7 +180,7 @@ impl Command {
             Self::Monitor(MonitorCommand::Sla(args)) => block_on(sla::run(args, format)),
             Self::Monitor(MonitorCommand::Alarm(command)) => block_on(alarm::run(command, format)),
             Self::Monitor(MonitorCommand::Risk(command)) => block_on(risk::run(command, format)),
-            Self::Monitor(MonitorCommand::Aggregate(args)) => block_on(aggregate::run(args, format)),
+            Self::Monitor(MonitorCommand::Aggregate(args)) => block_on(privacy::run(args, format)),
             Self::Auth(AuthCommand::Issuer(command)) => block_on(issuer::run(command, format)),
             Self::Auth(AuthCommand::WhoAmI(args)) => block_on(issuer::whoami(args, format)),
             Self::Auth(AuthCommand::Logout(args)) => block_on(login::logout(args, format)),

@@ -14,6 +14,11 @@ use crate::one_of;
 use crate::output::{self, Format, remark};
 use crate::when::TimeArg;
 
+pub mod alarm;
+pub mod privacy;
+pub mod risk;
+pub mod sla;
+
 /// See `nethical stats --help`.
 #[derive(Debug, Args)]
 #[command(after_help = "The period is widened to whole hours. A refusal is the verdict block or terminate.\n\n\

@@ -1,7 +1,3 @@
-//! Commands that show the state of a cluster, its service levels and its agents.
+//! Commands that show the state of a cluster.
 
-pub mod aggregate;
-pub mod alarm;
-pub mod risk;
-pub mod sla;
 pub mod status;
