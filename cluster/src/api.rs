@@ -23,7 +23,6 @@ use nethical_protocol::decision::dry_run::DryRunAnswer;
 use nethical_protocol::decision::{ActionOutcome, ItemAnswer, Settlement};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{DecisionId, GroupId};
-use nethical_protocol::settings::privacy::{AggregateQuery, AggregateResult};
 use nethical_protocol::status::ReadyCheck;
 use nethical_protocol::topology::Addresses;
 
@@ -46,9 +45,6 @@ pub trait Service: Send + Sync + 'static {
     fn dry_run(&self, actions: Vec<Action>, deadline: Duration) -> BoxFuture<'_, Vec<DryRunAnswer>>;
     /// Reports the actual usage of an action with a reservation. A repeat returns the first record.
     fn settle(&self, decision: DecisionId, outcome: ActionOutcome) -> Answer<'_, Settlement>;
-    /// Counts a tenant's decisions. The export is decided and charged as an action of a reserved
-    /// subject.
-    fn aggregate(&self, query: AggregateQuery) -> Answer<'_, AggregateResult>;
     /// Counts a listener's answer to a tenant. Never waits.
     fn answered(&self, answered: &Answered);
     /// Keeps a trace of a call that a listener refused. Never waits.

@@ -17,7 +17,6 @@ use nethical_protocol::decision::dry_run::DryRunAnswer;
 use nethical_protocol::decision::{ActionOutcome, ItemAnswer, Settlement};
 use nethical_protocol::error::Problem;
 use nethical_protocol::ids::{DecisionId, GroupId};
-use nethical_protocol::settings::privacy::{AggregateQuery, AggregateResult};
 use nethical_protocol::status::ReadyCheck;
 use nethical_protocol::topology::Addresses;
 
@@ -29,7 +28,7 @@ use crate::auth::{Auth, credentials, tickets};
 use crate::membership::Membership;
 use crate::quota::{self, Quota};
 use crate::route::Decider;
-use crate::stats::{Stats, privacy};
+use crate::stats::Stats;
 
 pub mod peers;
 
@@ -62,10 +61,6 @@ impl Service for ClusterService {
 
     fn settle(&self, decision: DecisionId, outcome: ActionOutcome) -> Answer<'_, Settlement> {
         quota::settle(&self.quota, decision, outcome).boxed()
-    }
-
-    fn aggregate(&self, query: AggregateQuery) -> Answer<'_, AggregateResult> {
-        privacy::export(self.stats.clone(), self.decider.clone(), query).boxed()
     }
 
     fn answered(&self, answered: &Answered) {

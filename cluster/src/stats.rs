@@ -1,4 +1,4 @@
-//! Handles the operations that show statistics. They decide nothing.
+//! Handles the operations that show statistics.
 
 use std::sync::Arc;
 
@@ -11,12 +11,14 @@ use crate::audit::reader::AuditReader;
 use crate::audit::segment_writer::SegmentWriterHost;
 use crate::decide::observers::Observers;
 use crate::replicas::LocalReplicas;
+use crate::route::Decider;
 use crate::rules::cache::Rules;
 use crate::runtime::options::Options;
 use crate::runtime::rpc::{Rpc, rpcs};
 use crate::runtime::topology::TopologyWatch;
 use crate::stats::alarms::{AlarmsRequestV1, AlarmsResponseV1};
-use crate::stats::messages::{CountRequestV1, CountResponseV1, RefusalsRequestV1, RefusalsResponseV1};
+use crate::stats::messages::{RefusalsRequestV1, RefusalsResponseV1};
+use crate::stats::privacy::bound::{BoundedSumsRequestV1, BoundedSumsResponseV1};
 use crate::stats::refusal_counts::Refusals;
 use crate::stats::scores::{ScoresRequestV1, ScoresResponseV1};
 use crate::stats::sla_counts::{Monitor, SlaCountsV1, SlaRequestV1};
@@ -50,11 +52,12 @@ pub struct Stats {
 }
 
 /// Registers the handlers.
-pub fn register(stats: &Arc<Stats>, handlers: &mut Handlers) {
+pub fn register(stats: &Arc<Stats>, decider: Decider, handlers: &mut Handlers) {
     handlers
         .of(stats)
         .on(|stats, _, ListAlarms { query }| alarms::list(stats, query))
         .on(|stats, _, GetStats { query }| sums::answer(stats, query))
+        .on(move |stats, _, ExportNoisyStats { query, body }| privacy::answer(stats, decider.clone(), query, body))
         .on(|stats, _, GetScores { query }| scores::report(stats, query))
         .on(|stats, _, ListRefusals { query }| refusals::list(stats, query))
         .on(async |stats, _, GetSla { query }| {
@@ -95,7 +98,7 @@ rpcs! {
     67: AlarmsRequestV1 => AlarmsResponseV1;
     68: SlaRequestV1 => Vec<SlaCountsV1>;
     69: ScoresRequestV1 => ScoresResponseV1;
-    72: CountRequestV1 => CountResponseV1;
+    72: BoundedSumsRequestV1 => BoundedSumsResponseV1;
     115: RefusalsRequestV1 => RefusalsResponseV1;
     163: sums::SumsRequestV1 => sums::SumsResponseV1, carries |request| Partition(request.group);
     191 on Bulk: sums::HourRequestV1 => Option<nethical_audit_store::sums::HourFile>, carries |request| Partition(request.log.group);

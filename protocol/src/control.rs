@@ -104,7 +104,7 @@ pub struct TenantSpec {
     pub sla: Option<SlaTargets>,
     /// Use of scores from its callers' models. Default: off.
     pub model_blending: Option<ModelBlending>,
-    /// Privacy of exported aggregates. Default: exact counts.
+    /// Privacy mode of its statistics. Default: exact counts.
     pub privacy_mode: Option<PrivacyMode>,
     /// Retention times of the bodies of its records. Absent for the defaults.
     pub retention: Option<RetentionSpec>,

@@ -134,8 +134,10 @@ codes! {
     ApprovalConflict = "approval-conflict", Refused, 409, "The first word stands; its record is in the audit trail.";
     /// The approval expired before anybody decided.
     ApprovalExpired = "approval-expired", Refused, 409, "Have the agent ask again; decide sooner, or let the rule give more time with @approval_ttl.";
-    /// The tenant exports aggregates with noise, but no limit counts their privacy cost.
+    /// Noisy counts were requested, but no limit counts their privacy cost.
     NoPrivacyBudget = "no-privacy-budget", Refused, 422, "Set an enforced limit in the unit epsilon_micros that binds every export of the tenant; docs/privacy.md shows one.";
+    /// A policy, hold or limit denied an export of noisy counts.
+    ExportDenied = "export-denied", Refused, 403, "If the privacy budget is exhausted, request a smaller epsilon or wait for it to reset.";
     /// A legal hold covers data that the request would erase.
     LegalHold = "legal-hold", Refused, 409, "Erase it once the hold that the detail names is lifted: `nethical audit legal-hold list`.";
     /// The hold matches nobody.

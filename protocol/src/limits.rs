@@ -211,16 +211,13 @@ pub const SLA_TENANTS_MAX: usize = 1_024;
 pub const SCORED_TENANTS_MAX: usize = 1_024;
 /// Tenants in one page of service levels (up to 12 KB each between nodes).
 pub const SLA_PAGE_MAX: usize = 100;
-/// Cells that one aggregate query may name. Each may be as long as a name.
-pub const AGGREGATE_CELLS_MAX: usize = 64;
-/// Leaves of one partition that one aggregate reads (about 2 s of its leader's disk and processor).
-pub const AGGREGATE_LEAVES_MAX: u64 = 200_000;
-/// Highest contribution of one agent to the counts of an aggregate. The noise grows with it.
-pub const AGGREGATE_PER_AGENT_MAX: u32 = 1_000;
-/// Time that must pass after an aggregate's window. All actions with a timestamp inside it are
-/// applied by then.
-pub const AGGREGATE_CLOSED_AFTER_MS: u64 = 10_000;
-/// Lowest privacy cost of an aggregate with noise, in millionths of ε: a thousandth.
+/// Groups that one request for noisy counts may name. Each may be as long as a name.
+pub const NOISY_GROUPS_MAX: usize = 64;
+/// Highest bound on one agent's contribution to noisy counts. The noise grows with the bound.
+pub const PER_AGENT_MAX: u32 = 1_000;
+/// Time after the end of an hour by which all of its actions have been applied.
+pub const STATS_FINAL_AFTER_MS: u64 = 60_000;
+/// Lowest privacy cost of noisy counts, in millionths of ε: a thousandth.
 pub const EPSILON_MICROS_MIN: u64 = 1_000;
 /// Highest privacy cost, in millionths of ε: ten. Beyond it there is hardly any noise.
 pub const EPSILON_MICROS_MAX: u64 = 10_000_000;
@@ -343,7 +340,7 @@ const _: () = {
     assert!(DEADLINE_MAX_MS < CLIENT_RETRY_MS_MAX);
     // Partitions' clocks may differ by the clock error. An entry may be under way for a whole
     // deadline.
-    assert!(AGGREGATE_CLOSED_AFTER_MS > 2 * CLOCK_ERROR_MS_MAX + DEADLINE_DEFAULT_MS);
+    assert!(STATS_FINAL_AFTER_MS > 2 * CLOCK_ERROR_MS_MAX + DEADLINE_DEFAULT_MS);
     assert!(SLA_PAGE_MAX * 13 * 1024 < FRAME_BYTES_MAX);
     assert!(SEGMENT_LEAVES_MAX.is_power_of_two());
     assert!(SEARCH_BYTES_MAX + ENTRY_BYTES_MAX + SEARCH_PAGE_MAX * 64 < FRAME_BYTES_MAX);

@@ -35,7 +35,8 @@ use crate::runtime::message::Message;
 use crate::runtime::report::ReportRequestV1;
 use crate::runtime::spans::TraceParentV1;
 use crate::stats::alarms::AlarmsRequestV1;
-use crate::stats::messages::{CountRequestV1, RefusalsRequestV1};
+use crate::stats::messages::RefusalsRequestV1;
+use crate::stats::privacy::bound::BoundedSumsRequestV1;
 use crate::stats::scores::ScoresRequestV1;
 use crate::stats::sla_counts::SlaRequestV1;
 use crate::tenants::deletion::AgentsLeftRequestV1;
@@ -95,7 +96,7 @@ fn read_as_everything(bytes: &[u8]) {
     read_as!(bytes:
         ForwardRequestV1, ForwardResponseV1, FetchRulesRequestV1, FetchRulesResponseV1, ChangeRequestV1, ChangeResponseV1, HelloRequestV1, HelloResponseV1, JoinRequestV2,
         LeavesRequestV1, RecordsRequestV1, HoldAgentRequestV1, HasActedRequestV1, HeldAgentsRequestV1, SettleRequestV1, ReviewRequestV1, ApprovalsRequestV1,
-        LeaseRequestV1, RecallRequestV1, UsageRequestV1, SharesRequestV1, LeaseTotalsRequestV1, AgentRequestV1, AgentsRequestV1, CountRequestV1,
+        LeaseRequestV1, RecallRequestV1, UsageRequestV1, SharesRequestV1, LeaseTotalsRequestV1, AgentRequestV1, AgentsRequestV1, BoundedSumsRequestV1,
         ReportRequestV1, AlarmsRequestV1, SlaRequestV1, ScoresRequestV1, FsckRequestV1, TiersRequestV1, ErasuresRequestV1,
         SearchRequestV1, PublishedRequestV1, CoverRequestV1, CosignRequestV1, OpenBodiesRequestV1, RingKeyRequestV1, SeedsRequestV1,
         ReplicasRequestV1, SegmentRequestV1, SegmentPartRequestV1, DryRunRequestV1, RefusalsRequestV1, BansV1, AgentsLeftRequestV1, BootstrapRecordV1,

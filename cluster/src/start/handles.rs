@@ -245,7 +245,7 @@ impl NodeHandles {
         quota::register(&self.quota, &mut handlers);
         notifications::register(&self.notifications, &mut handlers);
         tenants::register(&self.tenants, &mut handlers);
-        stats::register(&self.stats, &mut handlers);
+        stats::register(&self.stats, self.decider.clone(), &mut handlers);
         report::register(&Arc::new(Reports { stats: self.stats.clone(), proofs: self.proofs.clone() }), &mut handlers);
         revert::register(
             &Arc::new(Reverts { control: self.control.clone(), policy: self.policy.clone() }),

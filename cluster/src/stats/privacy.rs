@@ -1,106 +1,185 @@
-//! Exports counts of a tenant's decisions from the cluster, exact or with noise. Every export is
-//! first decided and charged like an action.
+//! Answers `POST /v1/stats`: decision counts with ε-differential privacy (the Laplace mechanism).
 //!
-//! An export is an action of kind `data_access`, named `aggregate.export`, by a reserved subject of
-//! the tenant. Policy, holds, limits and approvals therefore apply, its ε is a cost that
-//! limits count, and it makes a leaf. The order is fixed: count, charge, then draw noise. The
-//! charged action includes the counts, and the noise depends only on the tenant's key and the
-//! charge's leaf. The same request id therefore always gives one charge and one answer, from any
-//! node. If the tenant requires noise, no exact count leaves this module.
+//! The steps have a fixed order:
+//!
+//! 1. **Count.** Each partition reads its hourly sums and bounds every agent's contribution. The
+//!    set of groups comes from the request, never from the data.
+//! 2. **Charge.** The export is decided as an action of a reserved agent, with ε as its cost.
+//!    Policies, holds, limits and approvals therefore apply, and the audit trail records it.
+//! 3. **Add noise**, derived from the tenant's key and the audit record of the charge.
+//!
+//! Exact counts never leave this module. `docs/privacy.md` states the guarantee.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use noise::Scale;
+use itertools::Itertools;
 use rand::SeedableRng;
 use rand_chacha::ChaCha12Rng;
 
+use nethical_audit_store::sums::HOUR_NS;
+use nethical_audit_store::sums::query::{GroupKey, SumsQuery};
+use nethical_audit_store::sums::table::Ground;
 use nethical_protocol::action::{Action, ActionKind, Cost};
+use nethical_protocol::api::{NoiseRequest, NoiseView, NoisyRow, NoisyStats, StatsBy, StatsQuery, check_name};
 use nethical_protocol::control::{KeyPart, LimitKind, LimitSpec};
-use nethical_protocol::decision::{Decision, LimitMode};
+use nethical_protocol::decision::{Decision, LimitMode, Verdict};
 use nethical_protocol::error::{Code, Problem};
-use nethical_protocol::ids::GroupId;
-use nethical_protocol::limits::AGGREGATE_CELLS_MAX;
-use nethical_protocol::settings::privacy::{
-    AggregateBy, AggregateCell, AggregateQuery, AggregateResult, AggregateView, EPSILON_MICROS_DEFAULT, EPSILON_UNIT,
-    EXPORT_ACTION, EXPORT_SUBJECT, NoiseView, PER_AGENT_DEFAULT, PrivacyMode,
-};
+use nethical_protocol::limits::STATS_FINAL_AFTER_MS;
+use nethical_protocol::request::time_in;
+use nethical_protocol::settings::privacy::{EPSILON_UNIT, EXPORT_ACTION, EXPORT_SUBJECT, OTHER_GROUP};
+use nethical_protocol::time::rfc3339;
 
 use crate::replicas::leaders::call_leader;
 use crate::route::Decider;
-use crate::rules::view::{ControlView, Tenant};
+use crate::rules::tools::canonical_id;
+use crate::rules::view::Tenant;
 use crate::stats::Stats;
-use crate::stats::messages::CountRequestV1;
+use crate::stats::sums::{self, malformed};
+use bound::BoundedSumsRequestV1;
+use noise::Scale;
 
-pub mod count;
+pub mod bound;
 mod noise;
 
-/// Time limit for counting in all groups.
+/// Time limit for counting in all partitions.
 const COUNT_TIMEOUT: Duration = Duration::from_secs(20);
 /// Time limit for the decision on the export.
 const DECIDE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Parameters of the noise: cost in millionths of ε, and the maximum contribution of one agent.
-type Noise = Option<(u64, u32)>;
-
-/// Counts, charges and answers.
+/// Counts decisions, charges the privacy budget and returns the counts with noise.
 ///
 /// # Errors
-/// Returns a coded problem; nothing was exported. After `outcome-unknown`, repeat the request with
-/// the same id.
-pub async fn export(stats: Arc<Stats>, decider: Decider, query: AggregateQuery) -> Result<AggregateResult, Problem> {
-    query.check()?;
-    query.check_closed(stats.env.clock.wall_ns())?;
-    let (tenant, view) = (stats.rules.tenant(&query.tenant)?, stats.rules.view());
-    let noise = noise_of(&view, &tenant, &query)?;
-    let named = named_cells(&view, &query)?;
-    let counts = count(&stats, &tenant, &query, &named, noise).await?;
-    let action = action_of(&tenant, &query, &named, &counts, noise);
-    let bound = action.args_json.clone();
-    let answer = decider.decide(vec![action], DECIDE_TIMEOUT).await.pop();
-    let missing = || Problem::new(Code::OutcomeUnknown, "the export's decision was not answered");
-    let decision = answer.ok_or_else(missing)?.result?;
-    if !decision.allowed {
-        return Ok(AggregateResult::Denied(Box::new(decision)));
+/// `malformed-request`, `no-privacy-budget` or `export-denied`. After `outcome-unknown` the budget
+/// may have been charged. No error contains a count.
+pub async fn answer(
+    stats: Arc<Stats>,
+    decider: Decider,
+    asked: StatsQuery,
+    request: NoiseRequest,
+) -> Result<NoisyStats, Problem> {
+    request.check()?;
+    let name = check_query(&asked)?;
+    let tenant = stats.rules.tenant(name)?;
+    let view = stats.rules.view();
+    let now_ns = stats.env.clock.wall_ns();
+    let query = sums::query_of(&view, &asked, std::slice::from_ref(&tenant), now_ns)?;
+    let groups = Groups::new(&tenant, &query.by, &request.groups)?;
+    if request.request_id.is_some() {
+        check_final(query.hours.1, now_ns)?;
     }
-    if noise.is_some() && !is_charged(&decision) {
-        return Err(no_budget(&query.tenant));
+    if !view.limits().any(|(_, limit)| limit.tenant == name && is_budget(limit)) {
+        return Err(no_budget(name));
     }
-    let counts = match noise {
-        None => counts.into_iter().map(|count| i64::try_from(count).unwrap_or(i64::MAX)).collect(),
-        Some(noise) => add_noise(&tenant, &decision.audit.leaf_hash, &bound, &counts, noise),
-    };
-    let cells = count::cells(query.by, &named).into_iter().zip(counts);
-    Ok(AggregateResult::Exported(Box::new(AggregateView {
-        mode: tenant.privacy_mode(),
-        by: query.by,
-        from_ns: query.from_ns,
-        to_ns: query.to_ns,
-        cells: cells.map(|(cell, count)| AggregateCell { cell, count }).collect(),
-        noise: noise.map(noise_view),
-        tenant: query.tenant,
+
+    let mut counts = count(&stats, &tenant, &query, &groups.keys, request.per_agent_max).await?;
+    counts.truncate(groups.labels.len());
+
+    let mut action = action_of(&tenant, &asked, query.hours, &request, &counts);
+    if !action.client_chosen {
+        let mut random = [0; 16];
+        stats.env.scope.fill(&mut random);
+        action.request_id = format!("stats-{}", hex::encode(random));
+        action.issued_at_ms = now_ns / 1_000_000;
+    }
+    let arguments = action.args_json.clone();
+    let decision = charge(&decider, action).await?;
+
+    let scale = Scale::new(request.per_agent_max, request.epsilon_micros);
+    let mut rows = Vec::new();
+    if decision.allowed {
+        let noisy = add_noise(&tenant, &decision.audit.leaf_hash, &arguments, &counts, scale);
+        rows.extend(groups.labels.into_iter().zip(noisy).map(|(group, decisions)| NoisyRow { group, decisions }));
+    }
+    Ok(NoisyStats {
+        from: rfc3339(query.hours.0.saturating_mul(HOUR_NS)),
+        to: rfc3339(query.hours.1.saturating_mul(HOUR_NS)),
+        rows,
+        noise: NoiseView {
+            epsilon_micros: request.epsilon_micros,
+            per_agent_max: request.per_agent_max,
+            scale_thousandths: scale.thousandths(),
+            half_width_95: scale.half_width_95(),
+        },
         decision,
-    })))
+    })
 }
 
-/// Noise required by the tenant's privacy mode. With noise, a limit must exist to which its cost is
-/// charged.
-fn noise_of(view: &ControlView, tenant: &Tenant, query: &AggregateQuery) -> Result<Noise, Problem> {
-    if tenant.privacy_mode() == PrivacyMode::Standard {
-        return match query.epsilon_micros.is_none() && query.per_agent_max.is_none() {
-            true => Ok(None),
-            false => Err(Problem::new(
-                Code::MalformedRequest,
-                "epsilon_micros and per_agent_max are for tenants in mode differential; this one's counts are exact",
-            )),
+/// Rejects the parameters that only exact counts support. Returns the tenant's name.
+fn check_query(asked: &StatsQuery) -> Result<&str, Problem> {
+    let unsupported = [
+        ("agent", asked.agent.is_some()),
+        ("home", asked.home.is_some()),
+        ("step", asked.step.is_some()),
+        ("sort", asked.sort.is_some()),
+        ("limit", asked.limit.is_some()),
+    ];
+    if let Some((name, _)) = unsupported.iter().find(|(_, is_set)| *is_set) {
+        return Err(malformed(format!("{name} cannot be used with differential privacy")));
+    }
+    if let Some(tool) = &asked.tool {
+        check_name("tool", tool)?;
+    }
+    asked.tenant.as_deref().ok_or_else(|| malformed("differential privacy requires a tenant"))
+}
+
+/// Checks that the counts before `end_hour` can no longer change.
+///
+/// A repeated request is free and draws the same noise. If its counts could change, the difference
+/// between two responses, or the resulting `request-conflict`, would reveal new decisions exactly.
+fn check_final(end_hour: u64, now_ns: u64) -> Result<(), Problem> {
+    let final_hour = now_ns.saturating_sub(STATS_FINAL_AFTER_MS * 1_000_000) / HOUR_NS;
+    if end_hour > final_hour {
+        let latest = rfc3339(final_hour * HOUR_NS);
+        return Err(malformed(format!("request_id requires a period that has ended: end it at {latest} or earlier")));
+    }
+    Ok(())
+}
+
+/// The rows of a response. They depend only on the request.
+#[derive(Debug)]
+struct Groups {
+    /// The key of each row in the hourly sums.
+    keys: Vec<GroupKey>,
+    /// The label of each key, followed by [`OTHER_GROUP`] if the keys do not cover every decision.
+    labels: Vec<String>,
+}
+
+impl Groups {
+    fn new(tenant: &Tenant, by: &[StatsBy], names: &[String]) -> Result<Self, Problem> {
+        let total = GroupKey { tenant: tenant.id.0, ..GroupKey::default() };
+        let keys: Vec<GroupKey> = match by {
+            [] | [StatsBy::Verdict] if !names.is_empty() => {
+                return Err(malformed("groups can be named only when counting by tool, model, rule or region"));
+            }
+            [] => return Ok(Self { keys: vec![total], labels: vec!["total".to_owned()] }),
+            [StatsBy::Verdict] => {
+                let keys = Verdict::ALL.map(|verdict| GroupKey { verdict: verdict as u8, ..total });
+                let labels = Verdict::ALL.map(|verdict| verdict.as_str().to_owned());
+                return Ok(Self { keys: keys.into(), labels: labels.into() });
+            }
+            [StatsBy::Tool | StatsBy::Model] => {
+                names.iter().map(|name| GroupKey { tool: canonical_id(&tenant.keys, name).0, ..total }).collect()
+            }
+            [StatsBy::Region] => {
+                names.iter().map(|name| GroupKey { region: tenant.keys.keyed_id("region", name).0, ..total }).collect()
+            }
+            [StatsBy::Rule] => {
+                let grounds = names.iter().map(|name| Ground::Rule(nethical_policy::rule_hash(name)));
+                grounds.map(|ground| GroupKey { ground: Some(ground), ..total }).collect()
+            }
+            _ => return Err(malformed("with differential privacy, by is one of verdict, tool, model, rule or region")),
         };
+        if keys.is_empty() {
+            return Err(malformed("name the groups to count: a list of those that occur would not be private"));
+        }
+        if keys.iter().sorted().dedup().count() < keys.len() {
+            return Err(malformed("a group is named twice"));
+        }
+        let labels = names.iter().cloned().chain([OTHER_GROUP.to_owned()]).collect();
+        Ok(Self { keys, labels })
     }
-    if !view.limits().any(|(_, limit)| limit.tenant == query.tenant && is_budget(limit)) {
-        return Err(no_budget(&query.tenant));
-    }
-    let epsilon_micros = query.epsilon_micros.unwrap_or(EPSILON_MICROS_DEFAULT);
-    Ok(Some((epsilon_micros, query.per_agent_max.unwrap_or(PER_AGENT_DEFAULT))))
 }
 
 /// True if the limit counts the ε of all the tenant's exports in one counter.
@@ -119,59 +198,29 @@ fn is_budget(limit: &LimitSpec) -> bool {
 }
 
 fn no_budget(tenant: &str) -> Problem {
-    let detail =
-        format!("tenant {tenant} exports with noise, and no enforced limit in {EPSILON_UNIT} binds its exports");
+    let detail = format!("tenant {tenant} has no enforced limit in {EPSILON_UNIT} that covers all of its exports");
     Problem::new(Code::NoPrivacyBudget, detail)
 }
 
-/// Checks in the decision itself that a limit was charged. The limit may have been removed after
-/// the first check.
-fn is_charged(decision: &Decision) -> bool {
-    decision.quota.iter().any(|quota| quota.unit == EPSILON_UNIT && quota.mode == LimitMode::Enforce)
-}
-
-/// Names of cells that the counting mode alone does not determine: those given by the caller, or
-/// the rules of the active bundles.
-fn named_cells(view: &ControlView, query: &AggregateQuery) -> Result<Vec<String>, Problem> {
-    if query.by != AggregateBy::Rule || !query.cells.is_empty() {
-        return Ok(query.cells.clone());
-    }
-    let missing = || Problem::new(Code::NotReady, "no policy is in force on this node yet").retry_after_ms(500);
-    let (_, bundle) = view.policy().ok_or_else(missing)?;
-    let own = view.tenant(&query.tenant).and_then(|tenant| view.tenant_bundle_at(tenant.id, view.revision()));
-    let own = own.map_or(Ok(None), |own| own.parsed())?;
-    let ids: Vec<&str> = bundle.rule_ids().chain(own.iter().flat_map(|own| own.rule_ids())).collect();
-    match ids.len() {
-        rules if rules > AGGREGATE_CELLS_MAX => Err(Problem::new(
-            Code::MalformedRequest,
-            format!("cells: the bundle in force has {rules} rules; name up to {AGGREGATE_CELLS_MAX} of them"),
-        )),
-        _ => Ok(ids.into_iter().map(str::to_owned).collect()),
-    }
-}
-
-/// Counts of all groups that host the tenant's agents. Fails if one does not answer.
+/// Adds up the bounded counts of the tenant's partitions: one for each key, and a last one for all
+/// other decisions. Fails unless every partition responds.
 async fn count(
-    stats: &Arc<Stats>,
+    stats: &Stats,
     tenant: &Tenant,
-    query: &AggregateQuery,
-    named: &[String],
-    noise: Noise,
+    query: &SumsQuery,
+    keys: &[GroupKey],
+    per_agent_max: u32,
 ) -> Result<Vec<u64>, Problem> {
-    let groups = stats.topology.now().partitions_of_tenant(&tenant.spec);
-    let request = |group: GroupId| CountRequestV1 {
-        group,
-        tenant: query.tenant.clone(),
-        by: query.by,
-        cells: named.to_vec(),
-        from_ns: query.from_ns,
-        to_ns: query.to_ns,
-        per_agent_max: noise.map(|(_, most)| most),
-    };
-    let asks: Vec<CountRequestV1> = groups.into_iter().map(request).collect();
-    let asked = asks.iter().map(|request| call_leader(&stats.replicas, request.group, request, COUNT_TIMEOUT));
-    let mut sums = vec![0u64; count::cells(query.by, named).len()];
-    for counts in join_all(asked).await {
+    let partitions = stats.topology.now().partitions_of_tenant(&tenant.spec);
+    let exporter = tenant.keys.keyed_id("agent", EXPORT_SUBJECT).0;
+    let requests: Vec<BoundedSumsRequestV1> = partitions
+        .into_iter()
+        .map(|group| BoundedSumsRequestV1 { group, query: query.clone(), keys: keys.to_vec(), exporter, per_agent_max })
+        .collect();
+    let calls = requests.iter().map(|request| call_leader(&stats.replicas, request.group, request, COUNT_TIMEOUT));
+
+    let mut sums = vec![0u64; keys.len() + 1];
+    for counts in join_all(calls).await {
         for (sum, count) in sums.iter_mut().zip(counts?) {
             *sum = sum.saturating_add(count);
         }
@@ -179,66 +228,78 @@ async fn count(
     Ok(sums)
 }
 
-/// Describes the export as an action. Its arguments contain everything that determines the answer,
-/// and a keyed digest of the counts.
-fn action_of(tenant: &Tenant, query: &AggregateQuery, named: &[String], counts: &[u64], noise: Noise) -> Action {
-    let numbers: Vec<u8> = counts.iter().flat_map(|count| count.to_le_bytes()).collect();
+/// Describes the export as an action. Its request id is empty unless the client chose one.
+///
+/// A request that can be repeated also carries a keyed digest of the counts. If the counts differ
+/// on a repeat, for example after a restore, the result is `request-conflict` instead of different
+/// counts with the same noise.
+fn action_of(tenant: &Tenant, asked: &StatsQuery, hours: (u64, u64), request: &NoiseRequest, counts: &[u64]) -> Action {
     let mut args = serde_json::json!({
-        "mode": tenant.privacy_mode().as_str(),
-        "by": query.by.as_str(),
-        "cells": named,
-        "from_ns": query.from_ns,
-        "to_ns": query.to_ns,
-        "counted": tenant.keys.content_digest(&[b"aggregate", &numbers]).to_string(),
+        "by": asked.by,
+        "groups": request.groups,
+        "tool": asked.tool,
+        "verdict": asked.verdict,
+        "from": rfc3339(hours.0.saturating_mul(HOUR_NS)),
+        "to": rfc3339(hours.1.saturating_mul(HOUR_NS)),
+        "epsilon_micros": request.epsilon_micros,
+        "per_agent_max": request.per_agent_max,
     });
-    if let Some((epsilon_micros, per_agent_max)) = noise {
-        args["epsilon_micros"] = epsilon_micros.into();
-        args["per_agent_max"] = per_agent_max.into();
+    if request.request_id.is_some() {
+        let bytes: Vec<u8> = counts.iter().flat_map(|count| count.to_le_bytes()).collect();
+        args["counted"] = tenant.keys.content_digest(&[b"stats", &bytes]).to_string().into();
     }
     Action {
-        request_id: query.request_id.clone(),
-        client_chosen: query.client_chosen,
-        issued_at_ms: query.issued_at_ms,
-        tenant: query.tenant.clone(),
+        request_id: request.request_id.clone().unwrap_or_default(),
+        client_chosen: request.request_id.is_some(),
+        issued_at_ms: request.request_id.as_deref().and_then(time_in).unwrap_or(0),
+        tenant: tenant.spec.tenant.clone(),
         agent: EXPORT_SUBJECT.to_owned(),
         kind: ActionKind::DataAccess,
         name: EXPORT_ACTION.to_owned(),
-        resource_type: "aggregate".to_owned(),
-        resource_id: query.by.as_str().to_owned(),
+        resource_type: "stats".to_owned(),
+        resource_id: "decisions".to_owned(),
         args_json: args.to_string(),
         context_json: "{}".to_owned(),
-        cost: noise.map(|(epsilon_micros, _)| Cost::charged(EPSILON_UNIT, epsilon_micros)).into_iter().collect(),
-        approval: query.approval.clone(),
+        cost: vec![Cost::charged(EPSILON_UNIT, request.epsilon_micros)],
+        approval: request.approval.map(|id| id.to_string()).unwrap_or_default(),
         ..Action::default()
     }
 }
 
-/// Adds noise to the counts. The random numbers are derived from the tenant's key, the charge's
-/// leaf and the charged content. Any node can therefore repeat the same answer; two different
-/// answers for one charge would halve the noise. The owner of the key can remove the noise, but can
-/// also read the whole audit trail.
-fn add_noise(
-    tenant: &Tenant,
-    leaf_hash: &str,
-    bound: &str,
-    counts: &[u64],
-    (epsilon_micros, most): (u64, u32),
-) -> Vec<i64> {
-    let context = [leaf_hash.as_bytes(), bound.as_bytes()].concat();
-    let mut rng = ChaCha12Rng::from_seed(tenant.keys.derive(b"nethical/aggregate-noise/v1", &context));
-    let scale = Scale::new(most, epsilon_micros);
-    let exact = counts.iter().map(|count| i64::try_from(*count).unwrap_or(i64::MAX));
-    exact.map(|count| count.saturating_add(scale.draw(&mut rng))).collect()
+/// Submits the export for a decision. The returned decision is either allowed and charged to a
+/// privacy budget, or escalated.
+async fn charge(decider: &Decider, action: Action) -> Result<Decision, Problem> {
+    action.check_bounds()?;
+    let tenant = action.tenant.clone();
+    let answer = decider.decide(vec![action], DECIDE_TIMEOUT).await.pop();
+    let missing = || Problem::new(Code::OutcomeUnknown, "no decision on the export was received");
+    let decision = answer.ok_or_else(missing)?.result?;
+
+    if !decision.allowed && decision.verdict != Verdict::Escalate {
+        let reasons = decision.reasons.iter().map(|reason| format!("{}: {}", reason.code, reason.detail)).join("; ");
+        let mut problem = Problem::new(Code::ExportDenied, format!("the export was denied ({reasons})"));
+        if let Some(wait_ms) = decision.retry_after_ms {
+            problem = problem.retry_after_ms(wait_ms);
+        }
+        return Err(problem);
+    }
+
+    // The limit may have been removed since it was first checked.
+    let is_charged = decision.quota.iter().any(|quota| quota.unit == EPSILON_UNIT && quota.mode == LimitMode::Enforce);
+    if decision.allowed && !is_charged {
+        return Err(no_budget(&tenant));
+    }
+    Ok(decision)
 }
 
-fn noise_view((epsilon_micros, per_agent_max): (u64, u32)) -> NoiseView {
-    let scale = Scale::new(per_agent_max, epsilon_micros);
-    NoiseView {
-        epsilon_micros,
-        per_agent_max,
-        scale_thousandths: scale.thousandths(),
-        half_width_95: scale.half_width_95(),
-    }
+/// Adds noise that is a pseudorandom function of the charge's audit record and arguments, under the
+/// tenant's key. Every node therefore gives the same response to a repeated request, which prevents
+/// a client from averaging out the noise.
+fn add_noise(tenant: &Tenant, leaf_hash: &str, arguments: &str, counts: &[u64], scale: Scale) -> Vec<i64> {
+    let context = [leaf_hash.as_bytes(), arguments.as_bytes()].concat();
+    let mut rng = ChaCha12Rng::from_seed(tenant.keys.derive(b"nethical/stats-noise/v1", &context));
+    let exact = counts.iter().map(|count| i64::try_from(*count).unwrap_or(i64::MAX));
+    exact.map(|count| count.saturating_add(scale.draw(&mut rng))).collect()
 }
 
 #[cfg(test)]

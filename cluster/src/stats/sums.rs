@@ -11,7 +11,7 @@ use itertools::Itertools;
 
 use nethical_analysis::names::canonical;
 use nethical_audit_store::AuditStore;
-use nethical_audit_store::sums::query::{GroupKey, SumsQuery, Totals};
+use nethical_audit_store::sums::query::{GroupKey, Grouped, SumsQuery, Totals};
 use nethical_audit_store::sums::table::Id;
 use nethical_audit_store::sums::{HOUR_NS, HourFile};
 use nethical_protocol::api::{StatsBy, StatsQuery, StatsStep, StatsView};
@@ -132,13 +132,7 @@ impl SumsRequestV1 {
     /// Answers from this replica's sums, if this node leads the group.
     pub(crate) async fn handle(self, stats: Arc<Stats>, _: NodeId) -> SumsResponseV1 {
         let (replica, _) = local_leader(&stats.replicas, self.group)?;
-        let (pool, clock, store) = (&*stats.env.blocking_pool, &stats.env.clock, &replica.store);
-        let (until, mut advanced) = (clock.now() + CATCH_UP_TIMEOUT, Ok(false));
-        while matches!(advanced, Ok(false)) && clock.now() < until {
-            advanced = store.advance_sums(pool).await;
-        }
-        let failed = |error| Problem::new(Code::Internal, format!("the sums of partition {}: {error}", self.group));
-        let grouped = store.query_sums(pool, self.query.clone()).await.map_err(failed)?;
+        let (grouped, is_complete) = read_local(&stats, &replica.store, self.query.clone()).await?;
         let more = grouped.groups.len() > GROUPS_MAX;
         let largest = grouped.groups.into_iter().sorted_by_cached_key(|(_, totals)| Reverse(totals.rank(&self.query)));
         let bounded = |(key, mut totals): (GroupKey, Totals)| {
@@ -147,8 +141,26 @@ impl SumsRequestV1 {
             (key, totals)
         };
         let (groups, totals) = (largest.take(GROUPS_MAX).map(bounded).collect(), grouped.totals.into_iter().collect());
-        Ok(SumsV1 { log: store.log(), groups, totals, more, is_complete: matches!(advanced, Ok(true)) })
+        Ok(SumsV1 { log: replica.store.log(), groups, totals, more, is_complete })
     }
+}
+
+/// Brings a replica's sums up to date and queries them. The flag is true if they cover the whole log.
+pub(super) async fn read_local(
+    stats: &Stats,
+    store: &AuditStore,
+    query: SumsQuery,
+) -> Result<(Grouped, bool), Problem> {
+    let pool = &*stats.env.blocking_pool;
+    let until = stats.env.clock.now() + CATCH_UP_TIMEOUT;
+    let mut advanced = Ok(false);
+    while matches!(advanced, Ok(false)) && stats.env.clock.now() < until {
+        advanced = store.advance_sums(pool).await;
+    }
+
+    let failed = |error| Problem::new(Code::Internal, format!("the sums of partition {}: {error}", store.log().group));
+    let grouped = store.query_sums(pool, query).await.map_err(failed)?;
+    Ok((grouped, matches!(advanced, Ok(true))))
 }
 
 /// Counts over a period.
@@ -195,7 +207,7 @@ pub async fn answer(stats: Arc<Stats>, asked: StatsQuery) -> Result<StatsView, P
     })
 }
 
-fn malformed(detail: impl Into<String>) -> Problem {
+pub(super) fn malformed(detail: impl Into<String>) -> Problem {
     Problem::new(Code::MalformedRequest, detail)
 }
 
@@ -211,13 +223,13 @@ fn tenants_of(
         all.into_iter().partition(|tenant| tenant.privacy_mode() == PrivacyMode::Standard);
     if named.is_some() && !noisy.is_empty() {
         return Err(forbidden(
-            "this tenant's counts leave the cluster only with noise; use `nethical monitor aggregate`",
+            "this tenant requires differential privacy; use `nethical stats --epsilon` or POST /v1/stats",
         ));
     }
     Ok((exact, noisy.iter().map(|tenant| tenant.spec.tenant.clone()).collect()))
 }
 
-fn query_of(
+pub(super) fn query_of(
     view: &ControlView,
     asked: &StatsQuery,
     tenants: &[Arc<Tenant>],

@@ -10,7 +10,7 @@ use callers::{console, issuer, key, login};
 use govern::{guard, hook};
 use member::{MemberCommand, home};
 use output::Format;
-use stats::{alarm, privacy, risk, sla};
+use stats::{alarm, risk, sla};
 use watch::status;
 
 #[macro_use]
@@ -107,7 +107,7 @@ pub enum Command {
     /// Operate the cluster as a whole, for example its partitions.
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),
-    /// Show service levels, alarms, risk and aggregates.
+    /// Show service levels, alarms and risk.
     #[command(subcommand)]
     Monitor(MonitorCommand),
     /// Manage identity providers, show who you are, and log out.
@@ -127,8 +127,6 @@ pub enum MonitorCommand {
     /// Compare alternative risk scorers with the rules in force.
     #[command(subcommand)]
     Risk(risk::RiskCommand),
-    /// Count a tenant's decisions, exactly or with differential privacy.
-    Aggregate(privacy::AggregateArgs),
 }
 
 /// The commands of `nethical auth`.
@@ -180,7 +178,6 @@ impl Command {
             Self::Monitor(MonitorCommand::Sla(args)) => block_on(sla::run(args, format)),
             Self::Monitor(MonitorCommand::Alarm(command)) => block_on(alarm::run(command, format)),
             Self::Monitor(MonitorCommand::Risk(command)) => block_on(risk::run(command, format)),
-            Self::Monitor(MonitorCommand::Aggregate(args)) => block_on(privacy::run(args, format)),
             Self::Auth(AuthCommand::Issuer(command)) => block_on(issuer::run(command, format)),
             Self::Auth(AuthCommand::WhoAmI(args)) => block_on(issuer::whoami(args, format)),
             Self::Auth(AuthCommand::Logout(args)) => block_on(login::logout(args, format)),

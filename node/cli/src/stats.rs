@@ -15,18 +15,19 @@ use crate::output::{self, Format, remark};
 use crate::when::TimeArg;
 
 pub mod alarm;
-pub mod privacy;
+mod privacy;
 pub mod risk;
 pub mod sla;
 
 /// See `nethical stats --help`.
 #[derive(Debug, Args)]
 #[command(after_help = "The period is widened to whole hours. A refusal is the verdict block or terminate.\n\n\
-    Exits with 10 if a partition's entries are missing.\n\n\
+    Exits with 10 if a partition's entries are missing, and with 3 if an export with --epsilon is denied.\n\n\
     Examples:\n  nethical stats --tenant shop --since 7d --by agent --sort refusals\n  \
     nethical stats --tenant shop --agent clerk --by rule --verdict block\n  \
     nethical stats --since 2026-11-01 --until 2026-12-01 --by tenant,model --sort spend\n  \
-    nethical stats --tenant shop --since 30d --step day")]
+    nethical stats --tenant shop --since 30d --step day\n  \
+    nethical stats --tenant shop --by verdict --epsilon 0.5")]
 pub struct StatsArgs {
     /// Count only this tenant.
     #[arg(long)]
@@ -62,22 +63,25 @@ pub struct StatsArgs {
     #[arg(long, value_name = "N")]
     limit: Option<usize>,
     #[command(flatten)]
+    privacy: privacy::PrivacyArgs,
+    #[command(flatten)]
     endpoint: EndpointArgs,
 }
 
 /// Runs the command.
 pub async fn run(args: StatsArgs, format: Format) -> anyhow::Result<()> {
-    let StatsArgs { tenant, agent, tool, verdict, home, since, until, by, step, sort, limit, endpoint } = args;
+    let StatsArgs { tenant, agent, tool, verdict, home, since, until, by, step, sort, limit, privacy, endpoint } = args;
     let (from_ns, to_ns) = (Some(since.at_ns), until.map(|until| until.at_ns));
     let by = Some(by.iter().map(|by| by.as_str()).join(",")).filter(|by| !by.is_empty());
-    let view = endpoint
-        .call(GetStats {
-            query: StatsQuery { tenant, home, agent, tool, verdict, from_ns, to_ns, by, step, sort, limit },
-        })
-        .await?;
+    let query = StatsQuery { tenant, home, agent, tool, verdict, from_ns, to_ns, by, step, sort, limit };
+    if let Some(request) = privacy.request() {
+        return privacy::run(&endpoint, query, request, format).await;
+    }
+
+    let view = endpoint.call(GetStats { query }).await?;
     format.print(&view, || print(&view))?;
     if !view.withheld.is_empty() {
-        remark(&format!("left out, because their counts need noise: {}", view.withheld.join(", ")));
+        remark(&format!("left out, because they require --epsilon: {}", view.withheld.join(", ")));
     }
     for home in &view.elsewhere {
         remark(&format!(

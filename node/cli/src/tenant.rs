@@ -106,7 +106,7 @@ pub struct PutArgs {
     /// Use of risk scores that callers' models provide, in the gray zone.
     #[arg(long, value_parser = one_of(ModelBlending::ALL, ModelBlending::as_str), value_name = "SETTING")]
     model_blending: Option<ModelBlending>,
-    /// Mode of aggregate exports: exact, or with noise that is charged to a limit in
+    /// Mode of `nethical stats`: exact, or with noise that is charged to a limit in
     /// epsilon_micros.
     #[arg(long, value_parser = one_of(PrivacyMode::ALL, PrivacyMode::as_str), value_name = "MODE")]
     privacy_mode: Option<PrivacyMode>,

@@ -4,7 +4,6 @@
 //! The server turns requests into calls of the service. It decides nothing and stores nothing.
 
 mod adapters;
-mod aggregates;
 mod answer;
 mod audit;
 mod authentication;

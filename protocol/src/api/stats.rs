@@ -6,8 +6,13 @@ use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
 use utoipa::ToSchema;
 
-use super::RemoteHome;
-use crate::decision::Verdict;
+use super::{RemoteHome, check_name};
+use crate::decision::{Decision, Verdict};
+use crate::error::{Code, Problem};
+use crate::ids::DecisionId;
+use crate::limits::{EPSILON_MICROS_MAX, EPSILON_MICROS_MIN, NOISY_GROUPS_MAX, PER_AGENT_MAX};
+use crate::request::time_in;
+use crate::settings::privacy::{OTHER_GROUP, PER_AGENT_DEFAULT};
 
 operations! {
     "audit";
@@ -17,6 +22,14 @@ operations! {
     /// The numbers come from hourly sums, so the period is widened to whole hours. Each audit entry
     /// counts at its own log time.
     GetStats: GET "/v1/stats" query: StatsQuery, -> StatsView, Read in (query.tenant);
+
+    /// Count a tenant's decisions with differential privacy.
+    ///
+    /// The query is that of `GET /v1/stats`, without `agent`, `home`, `step`, `sort` and `limit`.
+    /// `by` is absent or one of `verdict`, `tool`, `model`, `rule` and `region`. The method is POST
+    /// because each request is charged to the tenant's privacy budget.
+    ExportNoisyStats: POST "/v1/stats" query: StatsQuery, body: Json NoiseRequest, -> NoisyStats,
+        Read in (query.tenant), pending if NoisyStats::is_pending;
 }
 
 word_enum! {
@@ -170,4 +183,132 @@ pub struct StatsCounts {
     pub expired: u64,
     /// Amounts charged, by unit, such as `usd_micros` and `tokens`.
     pub spend: BTreeMap<String, i64>,
+}
+
+/// The differential privacy parameters of a request for counts.
+#[skip_serializing_none]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct NoiseRequest {
+    /// Privacy cost, in millionths of ε. A higher cost gives less noise.
+    #[schema(minimum = 1000, maximum = 10000000)]
+    pub epsilon_micros: u64,
+    /// Maximum contribution of one agent to all counts together. A higher bound gives more noise.
+    #[serde(default = "per_agent_default")]
+    #[schema(minimum = 1, maximum = 1000, default = 10)]
+    pub per_agent_max: u32,
+    /// The tools, models, rules or regions to count separately. All others are counted as `(other)`.
+    #[serde(default)]
+    #[schema(max_items = 64)]
+    pub groups: Vec<String>,
+    /// An idempotency key: a UUIDv7 or ULID. A repeated request returns the same counts and is not
+    /// charged again. Requires a period that has ended.
+    pub request_id: Option<String>,
+    /// The approval to use, if a policy escalated the export.
+    pub approval: Option<DecisionId>,
+}
+
+fn per_agent_default() -> u32 {
+    PER_AGENT_DEFAULT
+}
+
+impl NoiseRequest {
+    /// Validates the parameters.
+    ///
+    /// # Errors
+    /// `malformed-request` or `too-large`, with the name of the field.
+    pub fn check(&self) -> Result<(), Problem> {
+        let malformed = |detail: String| Err(Problem::new(Code::MalformedRequest, detail));
+        if !(EPSILON_MICROS_MIN..=EPSILON_MICROS_MAX).contains(&self.epsilon_micros) {
+            return malformed(format!("epsilon_micros must be {EPSILON_MICROS_MIN} to {EPSILON_MICROS_MAX}"));
+        }
+        if !(1..=PER_AGENT_MAX).contains(&self.per_agent_max) {
+            return malformed(format!("per_agent_max must be 1 to {PER_AGENT_MAX}"));
+        }
+        if self.request_id.as_deref().is_some_and(|id| time_in(id).is_none()) {
+            return malformed("request_id must be a UUIDv7 or a ULID".to_owned());
+        }
+        if self.groups.len() > NOISY_GROUPS_MAX {
+            let detail = format!("groups has {} names; the maximum is {NOISY_GROUPS_MAX}", self.groups.len());
+            return Err(Problem::new(Code::TooLarge, detail));
+        }
+        if self.groups.iter().any(|name| name == OTHER_GROUP) {
+            return malformed(format!("groups: the name {OTHER_GROUP} is reserved"));
+        }
+        self.groups.iter().try_for_each(|name| check_name("a name in groups", name))
+    }
+}
+
+/// Decision counts with differential privacy.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct NoisyStats {
+    /// Start of the period in RFC 3339: a whole hour.
+    pub from: String,
+    /// End of the period, exclusive.
+    pub to: String,
+    /// The counts, in an order that depends only on the request. Empty while approval is pending.
+    pub rows: Vec<NoisyRow>,
+    /// The parameters of the noise.
+    pub noise: NoiseView,
+    /// The decision on the export, with the remaining budget or the pending approval.
+    pub decision: Decision,
+}
+
+impl NoisyStats {
+    /// True if a policy escalated the export, so that nothing has been exported or charged yet.
+    pub fn is_pending(&self) -> bool {
+        !self.decision.allowed
+    }
+}
+
+/// One count with noise.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct NoisyRow {
+    /// A verdict, a name from the request, `(other)` or `total`.
+    pub group: String,
+    /// Number of decisions. Noise can make it negative.
+    pub decisions: i64,
+}
+
+/// Parameters of the noise in the counts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct NoiseView {
+    /// Privacy cost of the export, in millionths of ε.
+    pub epsilon_micros: u64,
+    /// Maximum contribution of one agent to all counts together (the sensitivity).
+    pub per_agent_max: u32,
+    /// Scale of the discrete Laplace noise in each count, in thousandths: `per_agent_max`/ε.
+    pub scale_thousandths: u64,
+    /// Half the width of the 95 % confidence interval of each count.
+    pub half_width_95: u64,
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    #[test]
+    fn noise_parameters_out_of_bounds_are_rejected() {
+        let check = |field: &str, value: Value| {
+            let mut body = json!({ "epsilon_micros": 500_000 });
+            body[field] = value;
+            let request: NoiseRequest = serde_json::from_value(body).expect("a request");
+            request.check().map_err(|problem| problem.code)
+        };
+        assert_eq!(check("groups", json!(["shell"])), Ok(()));
+        assert_eq!(check("groups", json!(vec!["shell"; NOISY_GROUPS_MAX + 1])), Err(Code::TooLarge));
+        for (field, value) in [
+            ("epsilon_micros", json!(EPSILON_MICROS_MIN - 1)),
+            ("epsilon_micros", json!(EPSILON_MICROS_MAX + 1)),
+            ("per_agent_max", json!(0)),
+            ("per_agent_max", json!(PER_AGENT_MAX + 1)),
+            ("groups", json!([""])),
+            ("groups", json!([OTHER_GROUP])),
+            ("request_id", json!("order-17")),
+        ] {
+            assert_eq!(check(field, value), Err(Code::MalformedRequest), "{field}");
+        }
+    }
 }

@@ -158,7 +158,7 @@ fn body_of(method: &str, path: &str) -> Value {
         "/v1/rules/revert" => json!({ "tenant": OWN, "to": "2020-01-01", "dry_run": true }),
         "/v1/quarantine-rules" => json!({ "tenant": OWN, "rules": [] }),
         _ if path.starts_with("/v1/approvals") => json!({ "approver": "ann" }),
-        "/v1/aggregates" => json!({ "tenant": OWN, "by": "verdict", "from_ns": 1, "to_ns": 2 }),
+        "/v1/stats" => json!({ "epsilon_micros": 500_000 }),
         "/v1/reports" => json!({ "tenant": OWN, "from": "2026-01-01", "to": "2026-01-02" }),
         "/v1/audit/erasures" => json!({ "tenant": OWN, "agent": "gone" }),
         "/v1/audit/legal-holds" => json!({ "tenant": OWN, "agent": "clerk" }),

@@ -1,7 +1,7 @@
-//! Tests on real processes that aggregates are decided and charged, and that reservations can be
+//! Tests on real processes that noisy counts are decided and charged, and that reservations can be
 //! settled over both protocols.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use serde_json::{Value, json};
 
@@ -19,13 +19,13 @@ fn now_ns() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970").as_nanos() as u64
 }
 
-fn decide(cluster: &Cluster, node: u16, count: usize) {
+fn decide(cluster: &Cluster, tenant: &str, count: usize) {
     let line = |number: usize| {
         let name = if number.is_multiple_of(3) { "shell" } else { "find" };
-        json!({ "tenant": "p", "agent_id": format!("a{}", number % 20), "kind": "tool_call", "name": name, "args": {} })
+        json!({ "tenant": tenant, "agent_id": format!("a{}", number % 20), "kind": "tool_call", "name": name, "args": {} })
     };
     let body = json!({ "actions": (0..count).map(line).collect::<Vec<_>>() }).to_string();
-    let (status, answer) = cluster.post(node, "/v1/decisions:batch", body.as_bytes()).expect("an answer");
+    let (status, answer) = cluster.post(1, "/v1/decisions:batch", body.as_bytes()).expect("an answer");
     assert_eq!(status, 200, "{answer}");
 }
 
@@ -35,91 +35,89 @@ fn ran(cluster: &Cluster, args: &[&str]) -> Value {
     answer
 }
 
-fn export(cluster: &Cluster, node: u16, body: &Value) -> (u16, Value) {
-    cluster.post(node, "/v1/aggregates", body.to_string().as_bytes()).expect("an answer")
+fn export(cluster: &Cluster, node: u16, query: &str, body: &Value) -> (u16, Value) {
+    cluster.post(node, &format!("/v1/stats?{query}"), body.to_string().as_bytes()).expect("an answer")
 }
 
-/// Returns the count of a cell.
-fn count(view: &Value, cell: &str) -> i64 {
-    let cells = view["cells"].as_array().expect("cells").iter();
-    cells.filter(|found| found["cell"] == cell).map(|found| found["count"].as_i64().expect("a number")).sum()
-}
-
-fn exact_counts(cluster: &Cluster, to_ns: u64) {
-    let view = ran(cluster, &["monitor", "aggregate", "--tenant", "p", "--by", "verdict", "--since", "1h"]);
-    assert_eq!((&view["mode"], count(&view, "allow"), count(&view, "block")), (&json!("standard"), 60, 0), "{view}");
-    assert_eq!(view["noise"], Value::Null);
-    let (status, view) =
-        export(cluster, 3, &json!({ "tenant": "p", "by": "tool", "cells": ["shell"], "from_ns": 0, "to_ns": to_ns }));
-    assert_eq!(
-        (status, count(&view, "shell"), count(&view, "(other)")),
-        (200, 20, 40),
-        "exports are not counted: {view}"
+fn set_budget(cluster: &Cluster, tenant: &str, micros: &str) {
+    ran(
+        cluster,
+        &["limit", "set", tenant, "privacy", "--lifetime", micros, "--unit", "epsilon_micros", "--key", "agent"],
     );
-    let refused = [
-        (json!({ "tenant": "p", "by": "verdict", "from_ns": 0, "to_ns": now_ns() }), 400, "malformed-request"),
-        (
-            json!({ "tenant": "p", "by": "verdict", "from_ns": 0, "to_ns": to_ns, "epsilon_micros": 500_000 }),
-            400,
-            "malformed-request",
-        ),
-        (json!({ "tenant": "nobody", "by": "verdict", "from_ns": 0, "to_ns": to_ns }), 404, "unknown-tenant"),
-    ];
-    for (body, status, code) in refused {
-        let (found, answer) = export(cluster, 1, &body);
-        assert_eq!((found, &answer["code"]), (status, &json!(code)), "{body}");
+}
+
+/// At ε = 10 and a bound of 1, each count has noise with a probability of only 1 in 11,000.
+#[test]
+fn noisy_counts_are_close_to_the_bounded_counts_and_have_no_other_figures() {
+    let cluster = shared::cluster();
+    ran(cluster, &["tenant", "put", "bounded", "--privacy-mode", "differential"]);
+    set_budget(cluster, "bounded", "20000000");
+    decide(cluster, "bounded", 60);
+
+    let stats = ["stats", "--tenant", "bounded"];
+    assert_eq!(cluster.cli(1, &stats).expect("it runs").0, 3, "exact counts are forbidden");
+
+    let noise = ["--epsilon", "10", "--per-agent", "1"];
+    let view = ran(cluster, &[&stats[..], &noise[..], &["--by", "verdict"][..]].concat());
+    let fields: Vec<&String> = view.as_object().expect("an object").keys().collect();
+    assert!(fields.iter().all(|field| ["from", "to", "rows", "noise", "decision"].contains(&field.as_str())), "{view}");
+    assert_counts(&view, &[("allow", 20), ("restrict", 0), ("escalate", 0), ("block", 0), ("terminate", 0)]);
+
+    let by_tool = ["--by", "tool", "--tool", "shell", "--group", "shell", "--group", "unused"];
+    let view = ran(cluster, &[&stats[..], &noise[..], &by_tool[..]].concat());
+    assert_counts(&view, &[("shell", 20), ("unused", 0), ("(other)", 0)]);
+}
+
+fn assert_counts(view: &Value, expected: &[(&str, i64)]) {
+    let rows = view["rows"].as_array().expect("rows");
+    assert_eq!(rows.len(), expected.len(), "{view}");
+    for (row, (group, count)) in rows.iter().zip(expected) {
+        assert_eq!(row["group"], *group, "{view}");
+        assert!(row["decisions"].as_i64().expect("a count").abs_diff(*count) <= 2, "{view}");
     }
 }
 
-#[tokio::test]
-async fn noise_is_charged_before_it_is_drawn_and_a_retry_gets_the_same_answer() {
+#[test]
+fn noise_is_charged_before_it_is_drawn_and_a_retry_gets_the_same_answer() {
     let cluster = shared::cluster();
-    ran(cluster, &["tenant", "put", "p"]);
-    decide(cluster, 1, 60);
-    tokio::time::sleep(Duration::from_millis(11_500)).await;
-    let to_ns = now_ns() - 10_100_000_000;
-    exact_counts(cluster, to_ns);
-
     ran(cluster, &["tenant", "put", "p", "--privacy-mode", "differential"]);
-    let body = |number: u32| {
-        json!({ "tenant": "p", "by": "verdict", "from_ns": 0, "to_ns": to_ns, "epsilon_micros": 400_000,
-                "request_id": fresh_id(number) })
-    };
-    let (status, problem) = export(cluster, 1, &body(1));
+    decide(cluster, "p", 60);
+
+    let past = "tenant=p&by=verdict&to=2020-01-01";
+    let body = |number: u32| json!({ "epsilon_micros": 400_000, "request_id": fresh_id(number) });
+    assert_eq!(export(cluster, 1, "tenant=nobody", &body(1)).1["code"], "unknown-tenant");
+    let (status, problem) = export(cluster, 1, past, &body(1));
     assert_eq!((status, &problem["code"]), (422, &json!("no-privacy-budget")), "{problem}");
-    let limit = ["limit", "set", "p", "privacy", "--lifetime", "1000000", "--unit", "epsilon_micros", "--key", "agent"];
-    ran(cluster, &limit);
+    set_budget(cluster, "p", "1000000");
+    assert_eq!(export(cluster, 1, "tenant=p", &body(1)).0, 400, "a request id needs a period that has ended");
+
     let first = body(2);
-    let (status, view) = export(cluster, 1, &first);
+    let (status, view) = export(cluster, 1, past, &first);
     assert_eq!(status, 200, "{view}");
     assert_eq!((&view["noise"]["scale_thousandths"], &view["noise"]["half_width_95"]), (&json!(25_000), &json!(75)));
     let left = |view: &Value| view["decision"]["quota"][0]["remaining"].as_u64();
     assert_eq!(left(&view), Some(600_000));
     for node in [2, 3, 1] {
-        let (status, again) = export(cluster, node, &first);
-        assert_eq!((status, &again["cells"], left(&again)), (200, &view["cells"], Some(600_000)), "{again}");
+        let (status, again) = export(cluster, node, past, &first);
+        assert_eq!((status, &again["rows"], left(&again)), (200, &view["rows"], Some(600_000)), "{again}");
         assert_eq!(again["decision"]["replayed"], true);
     }
     let mut other = first.clone();
     other["epsilon_micros"] = 1_000.into();
-    assert_eq!(export(cluster, 2, &other).0, 409, "one request id has one answer");
+    assert_eq!(export(cluster, 2, past, &other).0, 409, "one request id has one answer");
 
-    let (status, second) = export(cluster, 3, &body(3));
+    let (status, second) = export(cluster, 3, "tenant=p", &json!({ "epsilon_micros": 400_000 }));
     assert_eq!((status, left(&second)), (200, Some(200_000)), "{second}");
-    let (status, denied) = export(cluster, 3, &body(4));
-    let kind = "https://iana.org/assignments/http-problem-types#quota-exceeded";
-    assert_eq!((status, &denied["type"], &denied["cells"]), (429, &json!(kind), &Value::Null), "{denied}");
-    let (code, _) =
-        cluster.cli(1, &["monitor", "aggregate", "--tenant", "p", "--by", "risk", "--since", "1h"]).expect("it runs");
+    let (status, denied) = export(cluster, 3, past, &body(4));
+    assert_eq!((status, &denied["code"], &denied["rows"]), (403, &json!("export-denied"), &Value::Null), "{denied}");
+    let (code, _) = cluster.cli(1, &["stats", "--tenant", "p", "--epsilon", "0.5"]).expect("it runs");
     assert_eq!(code, 3, "0.2 is left and 0.5 was asked for");
 
     let thief = json!({ "tenant": "p", "agent_id": "nethical:export", "kind": "data_access", "name": "x", "args": {} });
     assert_eq!(cluster.post(1, "/v1/decisions", thief.to_string().as_bytes()).expect("an answer").0, 400);
     ran(cluster, &["agent", "quarantine", "p", "nethical:export", "--reason", "audit"]);
-    let mut small = body(5);
-    small["epsilon_micros"] = 1_000.into();
-    let (status, held) = export(cluster, 1, &small);
-    assert_eq!((status, &held["reasons"][0]["code"]), (403, &json!("agent-state")), "{held}");
+    let (status, held) = export(cluster, 1, past, &json!({ "epsilon_micros": 1_000 }));
+    assert!(status == 403 && held.to_string().contains("agent-state"), "{held}");
 }
 
 /// Reserves tokens. Returns the decision's id.

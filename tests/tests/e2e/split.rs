@@ -86,7 +86,6 @@ fn slow_agents_keep_their_counters_holds_requests_and_names_while_their_partitio
         (is_balanced, loaded.join().expect("no request fails"))
     });
     assert!(is_balanced && logs.len() > 1, "{logs:?}");
-    let grown = std::time::UNIX_EPOCH.elapsed().expect("a clock");
 
     let begun = Instant::now();
     let named = || {
@@ -105,22 +104,17 @@ fn slow_agents_keep_their_counters_holds_requests_and_names_while_their_partitio
         assert_eq!(act(&cluster, 3, &format!("idle-{agent}"), None)["allowed"], false);
     }
     cli(&cluster, &["audit", "verify"]);
-    assert_no_noisy_export(&cluster, grown);
+    assert_no_noisy_export(&cluster);
 }
 
-/// Checks that counts with noise are refused for a window that ends after agents have moved.
-fn assert_no_noisy_export(cluster: &Cluster, grown: Duration) {
+/// Checks that counts with noise are refused for a period in which agents moved.
+fn assert_no_noisy_export(cluster: &Cluster) {
     cli(cluster, &["tenant", "put", "t", "--privacy-mode", "differential"]);
     cli(
         cluster,
         &["limit", "set", "t", "privacy", "--lifetime", "1000000", "--unit", "epsilon_micros", "--key", "agent"],
     );
-    // Only windows that ended ten seconds ago can be exported.
-    let closed = grown + Duration::from_millis(10_100);
-    pause(closed.saturating_sub(std::time::UNIX_EPOCH.elapsed().expect("a clock")));
-    let query = json!({
-        "tenant": "t", "by": "verdict", "from_ns": 0, "to_ns": grown.as_nanos() as u64, "epsilon_micros": 400_000,
-    });
-    let (status, problem) = cluster.post(1, "/v1/aggregates", query.to_string().as_bytes()).expect("an answer");
+    let body = json!({ "epsilon_micros": 400_000 }).to_string();
+    let (status, problem) = cluster.post(1, "/v1/stats?tenant=t&by=verdict", body.as_bytes()).expect("an answer");
     assert!(status == 400 && problem.to_string().contains("agents moved between partitions"), "{problem}");
 }

@@ -90,7 +90,7 @@ impl Tenant {
         self.spec.retention.unwrap_or_default().ages()
     }
 
-    /// Mode for exporting aggregates.
+    /// Privacy mode of its statistics.
     pub fn privacy_mode(&self) -> PrivacyMode {
         self.spec.privacy_mode.unwrap_or_default()
     }

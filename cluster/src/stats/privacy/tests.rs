@@ -1,5 +1,5 @@
-//! Tests of exports without a cluster: recognising budgets, binding the charged action, and
-//! repeating the noise.
+//! Tests of differential privacy without a cluster: request validation, budgets, the charged action
+//! and repeatable noise.
 
 use nethical_audit::keys::TenantKeys;
 use nethical_protocol::control::TenantSpec;
@@ -8,24 +8,21 @@ use nethical_protocol::ids::KeyedId;
 use super::*;
 use crate::decide::actor::content::request_key;
 
-fn tenant(mode: PrivacyMode) -> Tenant {
-    let spec = TenantSpec { privacy_mode: Some(mode), ..TenantSpec::named("t") };
-    Tenant { spec, keys: TenantKeys::new(&[7; 32]), id: KeyedId([1; 16]) }
+fn tenant() -> Tenant {
+    Tenant { spec: TenantSpec::named("t"), keys: TenantKeys::new(&[7; 32]), id: KeyedId([1; 16]) }
 }
 
-fn query() -> AggregateQuery {
-    AggregateQuery {
-        tenant: "t".into(),
-        by: AggregateBy::Verdict,
-        cells: vec![],
-        from_ns: 1,
-        to_ns: 2,
-        epsilon_micros: None,
-        per_agent_max: None,
-        request_id: "r".into(),
-        client_chosen: true,
-        issued_at_ms: 1,
-        approval: String::new(),
+fn query() -> StatsQuery {
+    StatsQuery { tenant: Some("t".into()), by: Some("verdict".into()), ..StatsQuery::default() }
+}
+
+fn request() -> NoiseRequest {
+    NoiseRequest {
+        epsilon_micros: 500_000,
+        per_agent_max: 10,
+        groups: Vec::new(),
+        request_id: Some("017f22e2-79b0-7cc3-98c4-dc0c0c07398f".into()),
+        approval: None,
     }
 }
 
@@ -57,54 +54,88 @@ fn a_budget_is_enforced_and_binds_every_export() {
 }
 
 #[test]
-fn without_a_budget_nothing_is_exported_and_exact_counts_cost_no_epsilon() {
-    let view = ControlView::default();
-    let code = |mode, query| noise_of(&view, &tenant(mode), &query).map_err(|problem| problem.code);
-    assert_eq!(code(PrivacyMode::Standard, query()), Ok(None));
-    assert_eq!(code(PrivacyMode::Differential, query()), Err(Code::NoPrivacyBudget));
-    let with_epsilon = AggregateQuery { epsilon_micros: Some(500_000), ..query() };
-    assert_eq!(code(PrivacyMode::Standard, with_epsilon), Err(Code::MalformedRequest));
+fn the_rows_follow_from_the_request_alone() {
+    let labels = |by: &[StatsBy], names: &[&str]| {
+        let names: Vec<String> = names.iter().map(|name| (*name).to_owned()).collect();
+        Groups::new(&tenant(), by, &names).map(|groups| groups.labels.join(" ")).ok()
+    };
+    assert_eq!(labels(&[], &[]).as_deref(), Some("total"));
+    assert_eq!(labels(&[StatsBy::Verdict], &[]).as_deref(), Some("allow restrict escalate block terminate"));
+    for by in [StatsBy::Tool, StatsBy::Model, StatsBy::Rule, StatsBy::Region] {
+        assert_eq!(labels(&[by], &["b", "a"]).as_deref(), Some("b a (other)"));
+        assert_eq!(labels(&[by], &[]), None);
+        assert_eq!(labels(&[by], &["a", "a"]), None);
+    }
+    assert_eq!(labels(&[StatsBy::Verdict], &["allow"]), None);
+    assert_eq!(labels(&[StatsBy::Agent], &["a"]), None);
+    assert_eq!(labels(&[StatsBy::Tool, StatsBy::Agent], &["a"]), None);
 }
 
-/// A repeated request must give the same action in every byte. Anything that changes the answer
+#[test]
+fn parameters_of_exact_counts_are_rejected() {
+    assert_eq!(check_query(&query()), Ok("t"));
+    let invalid = [
+        StatsQuery { tenant: None, ..query() },
+        StatsQuery { agent: Some("a".into()), ..query() },
+        StatsQuery { limit: Some(1), ..query() },
+    ];
+    assert!(invalid.iter().all(|query| check_query(query).is_err()));
+}
+
+#[test]
+fn only_a_period_that_has_ended_can_be_requested_repeatably() {
+    let final_ns = 5 * HOUR_NS + STATS_FINAL_AFTER_MS * 1_000_000;
+    assert_eq!(check_final(5, final_ns), Ok(()));
+    assert!(check_final(5, final_ns - 1).is_err());
+    assert!(check_final(6, final_ns).is_err());
+}
+
+/// A repeated request must give the same action in every byte. Anything that changes the response
 /// must give a different action.
 #[test]
 fn the_charged_action_is_bound_to_the_counts_and_to_the_query() {
-    let tenant = tenant(PrivacyMode::Differential);
-    let noise = Some((500_000, 10));
-    let content = |query: &AggregateQuery, counts: &[u64], noise: Noise| {
-        let action = action_of(&tenant, query, &query.cells, counts, noise);
+    let tenant = tenant();
+    let content = |query: StatsQuery, end_hour: u64, request: NoiseRequest, counts: &[u64]| {
+        let action = action_of(&tenant, &query, (1, end_hour), &request, counts);
         assert_eq!(action.check_bounds(), Ok(()));
         request_key(&tenant, &action).0.content
     };
-    let first = content(&query(), &[1, 2], noise);
-    assert_eq!(content(&query(), &[1, 2], noise), first);
+    let first = content(query(), 2, request(), &[1, 2]);
+    assert_eq!(content(query(), 2, request(), &[1, 2]), first);
+
+    let most_groups: Vec<String> = (0..64).map(|n| format!("{n:0>256}")).collect();
     let others = [
-        content(&query(), &[1, 3], noise),
-        content(&query(), &[1, 2], Some((500_001, 10))),
-        content(&query(), &[1, 2], Some((500_000, 11))),
-        content(&query(), &[1, 2], None),
-        content(&AggregateQuery { to_ns: 3, ..query() }, &[1, 2], noise),
-        content(&AggregateQuery { by: AggregateBy::Kind, ..query() }, &[1, 2], noise),
+        content(query(), 2, request(), &[1, 3]),
+        content(query(), 3, request(), &[1, 2]),
+        content(query(), 2, NoiseRequest { epsilon_micros: 500_001, ..request() }, &[1, 2]),
+        content(query(), 2, NoiseRequest { per_agent_max: 11, ..request() }, &[1, 2]),
+        content(query(), 2, NoiseRequest { groups: most_groups, ..request() }, &[1, 2]),
+        content(StatsQuery { by: None, ..query() }, 2, request(), &[1, 2]),
+        content(StatsQuery { tool: Some("shell".into()), ..query() }, 2, request(), &[1, 2]),
+        content(StatsQuery { verdict: Some(Verdict::Block), ..query() }, 2, request(), &[1, 2]),
     ];
     assert!(others.iter().all(|other| *other != first));
-    let action = action_of(&tenant, &query(), &[], &[1, 2], noise);
+
+    let action = action_of(&tenant, &query(), (1, 2), &request(), &[1, 2]);
     assert_eq!(action.cost, [Cost::charged(EPSILON_UNIT, 500_000)]);
     assert!(!action.args_json.contains("[1,2]"), "counts are not in the clear: {}", action.args_json);
-    let largest: Vec<String> = (0..64).map(|n| format!("{n:0>256}")).collect();
-    let action = action_of(&tenant, &query(), &largest, &[0; 65], noise);
-    assert_eq!(action.check_bounds(), Ok(()), "as many cells as there may be fit an action");
+}
+
+/// Otherwise, the audit record or a mismatch with an approval would reveal that the counts changed.
+#[test]
+fn the_action_of_a_request_without_an_id_does_not_depend_on_the_counts() {
+    let request = NoiseRequest { request_id: None, ..request() };
+    let arguments = |counts: &[u64]| action_of(&tenant(), &query(), (1, 2), &request, counts).args_json;
+    assert_eq!(arguments(&[1, 2]), arguments(&[1, 3]));
 }
 
 #[test]
 fn noise_is_the_same_for_the_same_charge_and_unrelated_for_another() {
-    let tenant = tenant(PrivacyMode::Differential);
-    let noisy =
-        |leaf_hash: &str, bound: &str, counts: &[u64]| add_noise(&tenant, leaf_hash, bound, counts, (100_000, 10));
     let counts = [1_000u64; 32];
-    assert_eq!(noisy("aa", "x", &counts), noisy("aa", "x", &counts));
-    assert_ne!(noisy("aa", "x", &counts), noisy("ab", "x", &counts));
-    assert_ne!(noisy("aa", "x", &counts), noisy("aa", "y", &counts));
-    assert_ne!(noisy("aa", "x", &counts), counts.map(|count| count as i64));
-    assert_eq!(noise_view((500_000, 10)).scale_thousandths, 20_000);
+    let scale = Scale::new(10, 100_000);
+    let noisy = |leaf_hash: &str, arguments: &str| add_noise(&tenant(), leaf_hash, arguments, &counts, scale);
+    assert_eq!(noisy("aa", "x"), noisy("aa", "x"));
+    assert_ne!(noisy("aa", "x"), noisy("ab", "x"));
+    assert_ne!(noisy("aa", "x"), noisy("aa", "y"));
+    assert_ne!(noisy("aa", "x"), counts.map(|count| count as i64));
 }

@@ -288,14 +288,6 @@ impl Request {
         Ok(String::from_utf8_lossy(&self.bytes().await?).into_owned())
     }
 
-    /// Sends the request. Returns the JSON of a success, or of a denial that the status reports.
-    pub async fn decided(self) -> anyhow::Result<serde_json::Value> {
-        let (status, text) = self.raw().await?;
-        let value: Option<serde_json::Value> = serde_json::from_str(&text).ok();
-        let is_answer = |value: &serde_json::Value| (200..300).contains(&status) || value["verdict"].is_string();
-        value.filter(is_answer).ok_or_else(|| refusal(status, &text))
-    }
-
     /// Sends the request. Returns the JSON of a success.
     pub async fn json<T: DeserializeOwned>(self) -> anyhow::Result<T> {
         parsed(&self.text().await?)

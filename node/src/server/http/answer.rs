@@ -128,11 +128,6 @@ fn with_preference(reply: Reply, strict: bool) -> Reply {
     if strict { reply.header("preference-applied", "status=strict") } else { reply }
 }
 
-/// Replies to a denied request that asked for data. The status is always that of the verdict.
-pub fn denied(decision: &Decision, echo: &str) -> Handled {
-    Ok(decided(decision, true, decision)?.header("x-request-id", echo))
-}
-
 /// Replies with a decision. A denial that fits a registered problem type becomes a document of that
 /// type.
 fn decided<'a>(answer: impl Into<AnswerBody<'a>>, strict: bool, body: &impl Serialize) -> Handled {
@@ -258,7 +253,7 @@ mod tests {
     #[test]
     fn an_agent_that_is_held_for_what_it_did_is_told_so_by_type() {
         let body = |decision: &Decision| -> serde_json::Value {
-            let reply = denied(decision, "r").expect("it serialises");
+            let reply = decided(decision, true, decision).expect("it serialises");
             serde_json::from_slice(&reply.body()).expect("JSON")
         };
         let reason = |code: &str, detail: &str| Reason { code: code.to_owned(), detail: detail.to_owned() };

@@ -19,7 +19,6 @@ use crate::server::scripted::{Scripted, admission};
 
 mod adapters;
 mod admission_control;
-mod aggregates;
 mod bounds;
 mod console;
 mod control;

@@ -18,13 +18,10 @@ use nethical_protocol::decision::dry_run::{DryRunAnswer, DryRunResult};
 use nethical_protocol::decision::{ActionOutcome, AuditPosition, Decision, ItemAnswer, Settlement};
 use nethical_protocol::error::{Code, Problem, Redirect};
 use nethical_protocol::ids::{DecisionId, GroupId};
-use nethical_protocol::settings::privacy::{
-    AggregateCell, AggregateQuery, AggregateResult, AggregateView, PrivacyMode,
-};
 use nethical_protocol::status::ReadyCheck;
 use nethical_protocol::topology::Addresses;
 
-use super::{Scripted, decision};
+use super::Scripted;
 
 impl Service for Scripted {
     fn decide(&self, actions: Vec<Action>, deadline: Duration) -> BoxFuture<'_, Vec<ItemAnswer>> {
@@ -98,23 +95,6 @@ impl Service for Scripted {
 
     fn ready(&self) -> Vec<ReadyCheck> {
         self.checks.lock().clone()
-    }
-
-    fn aggregate(&self, query: AggregateQuery) -> Answer<'_, AggregateResult> {
-        let call = format!("aggregate {query:?}");
-        let denied = self.decisions.lock().pop_front().and_then(Result::ok);
-        let view = AggregateView {
-            tenant: query.tenant,
-            mode: PrivacyMode::Standard,
-            by: query.by,
-            from_ns: query.from_ns,
-            to_ns: query.to_ns,
-            cells: vec![AggregateCell { cell: "allow".into(), count: 7 }],
-            noise: None,
-            decision: decision(&query.request_id),
-        };
-        let exported = AggregateResult::Exported(Box::new(view));
-        self.answer(call, denied.map_or(exported, |denied| AggregateResult::Denied(Box::new(denied))))
     }
 
     fn identify(&self, proof: &Proof) -> Result<Caller, Problem> {

@@ -78,13 +78,13 @@ pub fn check(action: &Action) -> Result<(), Problem> {
     score_in(&action.context_json).map(|_| ())
 }
 
-/// Refuses actions that use the subject or the unit reserved for exports of aggregates: only
+/// Refuses actions that use the subject or the unit reserved for exports of noisy counts: only
 /// exports may spend the privacy budget.
 fn check_reserved(action: &Action) -> Result<(), Problem> {
     let detail = if action.agent == EXPORT_SUBJECT {
-        format!("agent_id {EXPORT_SUBJECT:?} is kept for exports of aggregates; use /v1/aggregates")
+        format!("agent_id {EXPORT_SUBJECT:?} is kept for exports of noisy counts; use POST /v1/stats")
     } else if action.cost.iter().any(|cost| cost.unit == EPSILON_UNIT) {
-        format!("cost: {EPSILON_UNIT} is spent by exports of aggregates alone; use /v1/aggregates")
+        format!("cost: {EPSILON_UNIT} is spent by exports of noisy counts alone; use POST /v1/stats")
     } else {
         return Ok(());
     };

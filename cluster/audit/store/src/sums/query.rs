@@ -115,16 +115,19 @@ pub struct Grouped {
     pub groups: BTreeMap<GroupKey, Totals>,
     /// All matching rows by tenant, each counted once.
     pub totals: BTreeMap<Id, Totals>,
+    /// True if a table was full, so that some decisions of the queried tenants were counted without
+    /// their agent, tool and rules.
+    pub has_overflowed: bool,
 }
 
 impl Grouped {
     pub(super) fn new(query: SumsQuery) -> Self {
-        Self { query, groups: BTreeMap::new(), totals: BTreeMap::new() }
+        Self { query, groups: BTreeMap::new(), totals: BTreeMap::new(), has_overflowed: false }
     }
 
     /// Adds the encoded rows of a block that begins at this hour.
     pub(super) fn add(&mut self, hour: u64, bytes: &[u8]) -> io::Result<()> {
-        let Self { query, groups, totals } = self;
+        let Self { query, groups, totals, has_overflowed } = self;
         let rows = rkyv::access::<rkyv::Archived<Rows>, Error>(bytes).map_err(io::Error::other)?;
         let [agent, tool, model, region, verdict, rule] =
             [StatsBy::Agent, StatsBy::Tool, StatsBy::Model, StatsBy::Region, StatsBy::Verdict, StatsBy::Rule]
@@ -138,6 +141,7 @@ impl Grouped {
             }
             let total = totals.entry(tenant).or_default();
             for (key, counts) in of_tenant.iter().map(|row| (&row.0, &row.1)) {
+                *has_overflowed |= key.agent == Id::default();
                 let is_wanted = query.agent.is_none_or(|agent| agent == key.agent)
                     && query.tool.is_none_or(|tool| tool == key.tool)
                     && query.verdict.is_none_or(|verdict| verdict == key.verdict)
@@ -167,5 +171,24 @@ impl Grouped {
             }
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::files::encode;
+    use super::super::table::{Counts, Key};
+    use super::*;
+
+    #[test]
+    fn rows_without_an_agent_are_reported_even_if_a_filter_excludes_them() {
+        let query = SumsQuery { tenants: vec![[1; 16]], tool: Some([3; 16]), ..SumsQuery::default() };
+        let mut grouped = Grouped::new(query);
+        for (tenant, agent, expected) in [(1, 7, false), (2, 0, false), (1, 0, true)] {
+            let key = Key { tenant: [tenant; 16], agent: [agent; 16], ..Key::default() };
+            let rows: Rows = vec![(key, Counts::default())];
+            grouped.add(0, &encode(&rows)).expect("valid rows");
+            assert_eq!(grouped.has_overflowed, expected);
+        }
     }
 }

@@ -1,0 +1,172 @@
+//! Contribution bounding: limits what one agent adds to the counts of a partition.
+//!
+//! The noise is calibrated to this bound (the L1 sensitivity), so the leader refuses any period for
+//! which it cannot enforce it.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use nethical_audit_store::sums::HOUR_NS;
+use nethical_audit_store::sums::query::{GroupKey, SumsQuery, Totals};
+use nethical_audit_store::sums::table::Id;
+use nethical_protocol::api::StatsBy;
+use nethical_protocol::error::{Code, Problem};
+use nethical_protocol::ids::{GroupId, NodeId};
+use nethical_protocol::time::rfc3339;
+
+use crate::replicas::leaders::local_leader;
+use crate::runtime::message::message;
+use crate::runtime::rpc::leader_responses;
+use crate::stats::Stats;
+use crate::stats::sums::{self, malformed};
+
+message! {
+    /// Requests a partition's decision counts, with each agent's contribution bounded.
+    struct BoundedSumsRequestV1 {
+        /// The partition.
+        pub group: GroupId,
+        /// The query, for one tenant and not grouped by agent.
+        pub query: SumsQuery,
+        /// The groups to count separately.
+        pub keys: Vec<GroupKey>,
+        /// The reserved agent of exports, whose decisions are not counted.
+        pub exporter: Id,
+        /// Maximum contribution of one agent to all counts together.
+        pub per_agent_max: u32,
+    }
+}
+
+leader_responses! {
+    /// One count for each key, and a last one for all other decisions.
+    BoundedSumsResponseV1 = Vec<u64>;
+}
+
+impl BoundedSumsRequestV1 {
+    /// Responds from this replica's hourly sums, if this node leads the partition.
+    pub(crate) async fn handle(self, stats: Arc<Stats>, _: NodeId) -> BoundedSumsResponseV1 {
+        let (replica, _) = local_leader(&stats.replicas, self.group)?;
+        let mut by_agent = self.query.clone();
+        by_agent.by.push(StatsBy::Agent);
+        let (grouped, is_complete) = sums::read_local(&stats, &replica.store, by_agent).await?;
+
+        if !is_complete {
+            let detail = format!("partition {} is still computing its hourly sums", self.group);
+            return Err(Problem::new(Code::NotReady, detail).retry_after_ms(1_000).into());
+        }
+        if grouped.has_overflowed {
+            let detail = "an hour of this period has too many distinct rows to attribute every decision to its \
+                          agent, which differential privacy requires; choose another period";
+            return Err(Problem::new(Code::TooLarge, detail).into());
+        }
+        check_no_arrival(&replica.machine.lock().ledger.ownership().arrivals_ns, self.query.hours)?;
+        Ok(self.bounded_counts(&grouped.groups))
+    }
+
+    /// Adds up groups that are split by agent, after scaling down each agent that exceeds the bound.
+    fn bounded_counts(&self, groups: &BTreeMap<GroupKey, Totals>) -> Vec<u64> {
+        let other = self.keys.len();
+        let mut by_agent: BTreeMap<Id, BTreeMap<usize, u128>> = BTreeMap::new();
+        for (key, totals) in groups.iter().filter(|(key, _)| key.agent != self.exporter) {
+            let without_agent = GroupKey { agent: Id::default(), ..*key };
+            let position = self.keys.iter().position(|known| *known == without_agent).unwrap_or(other);
+            let decisions: u128 = totals.verdicts.iter().map(|count| u128::from(*count)).sum();
+            *by_agent.entry(key.agent).or_default().entry(position).or_default() += decisions;
+        }
+
+        let mut counts = vec![0u64; other + 1];
+        for own in by_agent.values() {
+            let total: u128 = own.values().sum();
+            let bounded = total.min(u128::from(self.per_agent_max));
+            // Rounding the running total, not each share, makes the shares add up to `bounded`.
+            let mut running: u128 = 0;
+            let mut added: u128 = 0;
+            for (position, decisions) in own {
+                running += *decisions;
+                let scaled = (running * bounded).checked_div(total).unwrap_or(0);
+                counts[*position] += (scaled - added) as u64;
+                added = scaled;
+            }
+        }
+        counts
+    }
+}
+
+/// Refuses a period in which agents arrived from another partition. Both partitions would apply the
+/// bound separately, so such an agent could contribute twice as much as the noise hides.
+///
+/// The hour before the period is checked too, because the previous partition may record an agent's
+/// repeated denials shortly after the move.
+fn check_no_arrival(arrivals_ns: &[u64], hours: (u64, u64)) -> Result<(), Problem> {
+    let checked = hours.0.saturating_sub(1)..hours.1;
+    let Some(at_ns) = arrivals_ns.iter().find(|at_ns| checked.contains(&(**at_ns / HOUR_NS))) else { return Ok(()) };
+    let hour = *at_ns / HOUR_NS;
+    Err(malformed(format!(
+        "agents moved between partitions at {}, so their contributions cannot be bounded; \
+         choose a period that ends by {} or starts at {} or later",
+        rfc3339(*at_ns),
+        rfc3339(hour * HOUR_NS),
+        rfc3339((hour + 2).saturating_mul(HOUR_NS)),
+    )))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const EXPORTER: u8 = 99;
+
+    /// Counts rows of (agent, tool, decisions), with tools 1 and 2 as the named groups.
+    fn counts(rows: &[(u8, u8, u64)], per_agent_max: u32) -> Vec<u64> {
+        let key = |tool: u8| GroupKey { tool: [tool; 16], ..GroupKey::default() };
+        let groups = rows.iter().map(|&(agent, tool, decisions)| {
+            let totals = Totals { verdicts: [decisions, 0, 0, 0, 0], ..Totals::default() };
+            (GroupKey { agent: [agent; 16], ..key(tool) }, totals)
+        });
+        let request = BoundedSumsRequestV1 {
+            group: GroupId(2),
+            query: SumsQuery::default(),
+            keys: vec![key(1), key(2)],
+            exporter: [EXPORTER; 16],
+            per_agent_max,
+        };
+        request.bounded_counts(&groups.collect())
+    }
+
+    #[test]
+    fn agents_within_the_bound_count_fully_and_exports_do_not_count() {
+        let rows = [(1, 1, 3), (1, 7, 2), (1, 8, 1), (2, 1, 4), (3, 2, 0), (EXPORTER, 1, 5)];
+        assert_eq!(counts(&rows, 10), [7, 0, 3]);
+    }
+
+    #[test]
+    fn an_agent_above_the_bound_is_scaled_down_proportionally() {
+        assert_eq!(counts(&[(1, 1, 700), (1, 2, 200), (1, 7, 100)], 10), [7, 2, 1]);
+    }
+
+    #[test]
+    fn one_agent_changes_all_counts_together_by_at_most_the_bound() {
+        let others = [(1, 1, 40), (1, 2, 3), (2, 7, 9)];
+        for decisions in [[1, 1, 1_000], [333, 333, 334], [u64::MAX, 0, u64::MAX]] {
+            let mut rows = others.to_vec();
+            rows.extend([(5, 1, decisions[0]), (5, 2, decisions[1]), (5, 7, decisions[2])]);
+            for bound in [1, 3, 8, 1_000] {
+                let with = counts(&rows, bound);
+                let without = counts(&others, bound);
+                let change: u64 = with.iter().zip(without).map(|(one, other)| one.abs_diff(other)).sum();
+                assert_eq!(change, u64::from(bound), "{decisions:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_period_in_which_agents_arrived_is_refused_with_the_time() {
+        let arrivals_ns = [5 * HOUR_NS + 1_000_000_000];
+        for hours in [(0, 5), (7, 100)] {
+            assert_eq!(check_no_arrival(&arrivals_ns, hours), Ok(()));
+        }
+        for hours in [(0, 6), (5, 6), (6, 7)] {
+            let detail = check_no_arrival(&arrivals_ns, hours).expect_err("agents arrived").detail;
+            assert!(detail.contains("at 1970-01-01T05:00:01Z"), "{detail}");
+        }
+    }
+}
