@@ -214,7 +214,7 @@ groups:
         labels: { severity: warn }
         annotations:
           summary: "{{ $labels.instance }} breaks what tenants are promised"
-          action: "`nethical monitor sla` names the tenants, over all nodes, and whether it is availability or latency."
+          action: "`nethical stats sla` names the tenants, over all nodes, and whether it is availability or latency."
           runbook: docs/runbook.md#nethicalslabreached
 
       - alert: NethicalActorPanics

@@ -22,7 +22,7 @@ const HELP_GROUPS: [(&str, &[&str]); 6] = [
     ("Get started", &["demo", "dev", "console", "status"]),
     ("Connect agents", &["preview", "hook", "doctor", "guard", "submit"]),
     ("Govern", &["policy", "limit", "price", "approval", "agent", "hold", "channel"]),
-    ("Audit and monitor", &["stats", "report", "audit", "monitor"]),
+    ("Audit and monitor", &["stats", "report", "audit"]),
     ("Manage access", &["tenant", "key", "login", "auth"]),
     ("Operate", &["init", "node", "home", "cluster", "backup", "config", "load"]),
 ];

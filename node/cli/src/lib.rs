@@ -10,7 +10,6 @@ use callers::{console, issuer, key, login};
 use govern::{guard, hook};
 use member::{MemberCommand, home};
 use output::Format;
-use stats::{alarm, risk, sla};
 use watch::status;
 
 #[macro_use]
@@ -94,7 +93,7 @@ pub enum Command {
     /// Test and activate policies; inspect tools and detectors.
     #[command(subcommand)]
     Policy(policy::PolicyCommand),
-    /// Count decisions, refusals, approvals and spending.
+    /// Count decisions and spending; show service levels and alarms.
     Stats(stats::StatsArgs),
     /// Make a signed report for auditors, or verify one.
     Report(report::ReportArgs),
@@ -107,26 +106,9 @@ pub enum Command {
     /// Operate the cluster as a whole, for example its partitions.
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),
-    /// Show service levels, alarms and risk.
-    #[command(subcommand)]
-    Monitor(MonitorCommand),
     /// Manage identity providers, show who you are, and log out.
     #[command(subcommand)]
     Auth(AuthCommand),
-}
-
-/// The commands of `nethical monitor`.
-#[allow(clippy::large_enum_variant, reason = "parsed once a process")]
-#[derive(Debug, Subcommand)]
-pub enum MonitorCommand {
-    /// Show availability and latency against each tenant's service level.
-    Sla(sla::SlaArgs),
-    /// Show alarms about unusual behaviour across many of a tenant's agents.
-    #[command(subcommand)]
-    Alarm(alarm::AlarmCommand),
-    /// Compare alternative risk scorers with the rules in force.
-    #[command(subcommand)]
-    Risk(risk::RiskCommand),
 }
 
 /// The commands of `nethical auth`.
@@ -175,9 +157,6 @@ impl Command {
             Self::Report(args) => block_on(report::run(args, format)),
             Self::Home(command) => block_on(home::run(command, format)),
             Self::Cluster(command) => block_on(cluster::run(command, format)),
-            Self::Monitor(MonitorCommand::Sla(args)) => block_on(sla::run(args, format)),
-            Self::Monitor(MonitorCommand::Alarm(command)) => block_on(alarm::run(command, format)),
-            Self::Monitor(MonitorCommand::Risk(command)) => block_on(risk::run(command, format)),
             Self::Auth(AuthCommand::Issuer(command)) => block_on(issuer::run(command, format)),
             Self::Auth(AuthCommand::WhoAmI(args)) => block_on(issuer::whoami(args, format)),
             Self::Auth(AuthCommand::Logout(args)) => block_on(login::logout(args, format)),

@@ -1,34 +1,40 @@
-//! `nethical stats`: counts decisions, refusals, approvals and spending.
+//! `nethical stats`: counts decisions, refusals, approvals and spending. Its subcommands show
+//! service levels, alarms and the quality of risk scorers.
 
 use std::collections::BTreeSet;
 
-use clap::Args;
+use clap::{Args, Subcommand};
 use itertools::Itertools;
 
 use nethical_protocol::action::{money, price};
 use nethical_protocol::api::{GetStats, StatsBy, StatsCounts, StatsQuery, StatsRow, StatsSort, StatsStep, StatsView};
 use nethical_protocol::decision::Verdict;
 
-use crate::connect::endpoint::EndpointArgs;
+use crate::connect::endpoint::{EndpointArgs, TenantArgs};
 use crate::one_of;
 use crate::output::{self, Format, remark};
 use crate::when::TimeArg;
 
-pub mod alarm;
+mod alarm;
 mod privacy;
-pub mod risk;
+mod risk;
 pub mod sla;
 
 /// See `nethical stats --help`.
 #[derive(Debug, Args)]
-#[command(after_help = "The period is widened to whole hours. A refusal is the verdict block or terminate.\n\n\
+#[command(
+    args_conflicts_with_subcommands = true,
+    after_help = "The period is widened to whole hours. A refusal is the verdict block or terminate.\n\n\
     Exits with 10 if a partition's entries are missing, and with 3 if an export with --epsilon is denied.\n\n\
     Examples:\n  nethical stats --tenant shop --since 7d --by agent --sort refusals\n  \
     nethical stats --tenant shop --agent clerk --by rule --verdict block\n  \
     nethical stats --since 2026-11-01 --until 2026-12-01 --by tenant,model --sort spend\n  \
     nethical stats --tenant shop --since 30d --step day\n  \
-    nethical stats --tenant shop --by verdict --epsilon 0.5")]
+    nethical stats --tenant shop --by verdict --epsilon 0.5"
+)]
 pub struct StatsArgs {
+    #[command(subcommand)]
+    command: Option<StatsCommand>,
     /// Count only this tenant.
     #[arg(long)]
     tenant: Option<String>,
@@ -68,9 +74,33 @@ pub struct StatsArgs {
     endpoint: EndpointArgs,
 }
 
+/// The subcommands of `nethical stats`.
+#[derive(Debug, Subcommand)]
+enum StatsCommand {
+    /// Show availability and latency against each tenant's service level.
+    Sla(sla::SlaArgs),
+    /// List alarms about unusual behaviour across many of a tenant's agents.
+    #[command(after_help = alarm::HELP)]
+    Alarms(TenantArgs),
+    /// Compare alternative risk scorers with the active rules.
+    #[command(after_help = risk::HELP)]
+    Scorers(TenantArgs),
+}
+
 /// Runs the command.
-pub async fn run(args: StatsArgs, format: Format) -> anyhow::Result<()> {
-    let StatsArgs { tenant, agent, tool, verdict, home, since, until, by, step, sort, limit, privacy, endpoint } = args;
+pub async fn run(mut args: StatsArgs, format: Format) -> anyhow::Result<()> {
+    match args.command.take() {
+        None => count(args, format).await,
+        Some(StatsCommand::Sla(args)) => sla::run(args, format).await,
+        Some(StatsCommand::Alarms(args)) => alarm::run(args, format).await,
+        Some(StatsCommand::Scorers(args)) => risk::run(args, format).await,
+    }
+}
+
+async fn count(args: StatsArgs, format: Format) -> anyhow::Result<()> {
+    let StatsArgs {
+        tenant, agent, tool, verdict, home, since, until, by, step, sort, limit, privacy, endpoint, ..
+    } = args;
     let (from_ns, to_ns) = (Some(since.at_ns), until.map(|until| until.at_ns));
     let by = Some(by.iter().map(|by| by.as_str()).join(",")).filter(|by| !by.is_empty());
     let query = StatsQuery { tenant, home, agent, tool, verdict, from_ns, to_ns, by, step, sort, limit };

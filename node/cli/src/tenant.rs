@@ -101,7 +101,7 @@ pub struct PutArgs {
     detectors_off: Option<String>,
     /// Promised service level: percentage of answers that are decisions, then the 95th and 99th
     /// percentile of latency in milliseconds.
-    #[arg(long, value_parser = crate::watch::sla::targets, value_name = "PERCENT,P95,P99")]
+    #[arg(long, value_parser = crate::stats::sla::targets, value_name = "PERCENT,P95,P99")]
     sla: Option<SlaTargets>,
     /// Use of risk scores that callers' models provide, in the gray zone.
     #[arg(long, value_parser = one_of(ModelBlending::ALL, ModelBlending::as_str), value_name = "SETTING")]

@@ -82,7 +82,7 @@ pub const DIALECT: &[(&[&str], Meaning)] = &[
         &["NETHICAL_ENABLE_ANOMALY_DETECTION"],
         NoEffect("what is usual for an agent is always watched (docs/behaviour.md)"),
     ),
-    (&["NETHICAL_ENABLE_SLA_MONITORING"], AlwaysOn("`nethical monitor sla`")),
+    (&["NETHICAL_ENABLE_SLA_MONITORING"], AlwaysOn("`nethical stats sla`")),
     (
         &[
             "NETHICAL_ENABLE_ML_BLENDING",

@@ -40,7 +40,7 @@ async fn slow_what_all_listeners_answer_is_added_up_and_an_outage_breaks_the_pro
     let refused = json!({ "tenant": "t", "agent_id": "a", "kind": "no-such-kind", "name": "find" }).to_string();
     assert_eq!(cluster.post(3, "/v1/decisions", refused.as_bytes()).expect("an answer").0, 400);
 
-    let (code, list) = cluster.cli(3, &["monitor", "sla"]).expect("it runs");
+    let (code, list) = cluster.cli(3, &["stats", "sla"]).expect("it runs");
     assert_eq!((code, &list["nodes"], &list["awaiting"]), (0, &json!([1, 2, 3]), &json!([])), "{list}");
     let view = only(&list);
     assert_eq!((&view["tenant"], &view["status"]), (&json!("t"), &json!("ok")), "{view}");
@@ -60,7 +60,7 @@ async fn slow_what_all_listeners_answer_is_added_up_and_an_outage_breaks_the_pro
         let (status, answer) = cluster.post(1, "/v1/decisions", line.to_string().as_bytes()).expect("an answer");
         assert!([503, 504].contains(&status), "{answer}");
     }
-    let (code, list) = cluster.cli(1, &["monitor", "sla", "t"]).expect("it runs");
+    let (code, list) = cluster.cli(1, &["stats", "sla", "t"]).expect("it runs");
     assert_eq!((code, &list["nodes"], &list["awaiting"]), (10, &json!([1]), &json!([2, 3])), "{list}");
     let view = only(&list);
     assert_eq!(counts(&view), [(123, 3); 3]);

@@ -206,7 +206,7 @@ fn notice_text(view: &ControlView, notice: &NoticeLeaf) -> String {
         NoticeKind::Alarm => {
             let pattern = Pattern::ALL.get(notice.number as usize).map_or("unknown", |pattern| pattern.as_str());
             return format!(
-                "alarm {pattern} about {} of the agents; `nethical monitor alarm list` explains it",
+                "alarm {pattern} about {} of the agents; `nethical stats alarms` explains it",
                 notice.amount
             );
         }

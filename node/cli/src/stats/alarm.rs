@@ -1,6 +1,4 @@
-//! `nethical monitor alarm`: shows unusual behaviour across many of a tenant's agents.
-
-use clap::Subcommand;
+//! `nethical stats alarms`: shows unusual behaviour across many of a tenant's agents.
 
 use nethical_protocol::api::{AlarmQuery, AlarmView, ListAlarms};
 
@@ -8,20 +6,14 @@ use crate::connect::endpoint::TenantArgs;
 use crate::output::{self, Format};
 use crate::when::time;
 
-/// Show alarms about unusual behaviour across many of a tenant's agents.
-#[derive(Debug, Subcommand)]
-pub enum AlarmCommand {
-    /// List alarms, oldest first.
-    #[command(after_help = "Asks every node. Alarms advise, and change no verdict. Nodes remember them until they \
-        restart.\n\n\
-        Exits with 10 if a node did not answer. Alarms that only it raised are missing.\n\n\
-        Examples:\n  nethical monitor alarm list\n  nethical monitor alarm list --tenant airline -o json")]
-    List(TenantArgs),
-}
+/// The text below the command's help.
+pub const HELP: &str = "Asks every node. Alarms advise, and change no verdict. Nodes remember them until they \
+    restart.\n\n\
+    Exits with 10 if a node did not answer. Alarms that only it raised are missing.\n\n\
+    Examples:\n  nethical stats alarms\n  nethical stats alarms --tenant airline -o json";
 
 /// Runs the command.
-pub async fn run(command: AlarmCommand, format: Format) -> anyhow::Result<()> {
-    let AlarmCommand::List(args) = command;
+pub async fn run(args: TenantArgs, format: Format) -> anyhow::Result<()> {
     let found = args.endpoint.call(ListAlarms { query: AlarmQuery { tenant: args.tenant } }).await?;
     let header = ["TENANT", "PATTERN", "SEVERITY", "AGENTS", "USUAL", "FIRST", "LAST", "SOME OF THEM", "WHY"];
     format.list(&found, &header, found.alarms.iter().map(row), "no alarms")?;

@@ -1,31 +1,23 @@
-//! `nethical monitor risk shadow`: compares alternative risk scorers with the rules, by the counts
+//! `nethical stats scorers`: compares alternative risk scorers with the rules, by the counts
 //! of all nodes.
-
-use clap::Subcommand;
 
 use nethical_protocol::api::{ConfusionView, GetScores, ScoreQuery, ScoreReport, ScorerView};
 
 use crate::connect::endpoint::TenantArgs;
 use crate::output::{self, Format, percent};
 
-/// Compare alternative risk scorers with the rules in force.
-#[derive(Debug, Subcommand)]
-pub enum RiskCommand {
-    /// Show agreement, confusion, calibration and promotion gate of each scorer.
-    #[command(after_help = "Compares three scorers with the rules: 'heuristic' is our own. 'client' is the score \
-        that callers put into the context (model_score or features.ml_score). 'blended' combines \
-        that score with the rules' in the gray zone.\n\n\
-        A score of 700 or more counts as a denial. Policy's block or terminate counts as the \
-        truth. Each node counts since its process started. These scores take no part in \
-        decisions.\n\n\
-        Exits with 10 if a node did not answer. What it counted is missing.\n\n\
-        Examples:\n  nethical monitor risk shadow\n  nethical monitor risk shadow --tenant airline -o json")]
-    Shadow(TenantArgs),
-}
+/// The text below the command's help.
+pub const HELP: &str = "Compares three scorers with the rules: 'heuristic' is our own. 'client' is the score \
+    that callers put into the context (model_score or features.ml_score). 'blended' combines \
+    that score with the rules' in the gray zone.\n\n\
+    A score of 700 or more counts as a denial. Policy's block or terminate counts as the \
+    truth. Each node counts since its process started. These scores take no part in \
+    decisions.\n\n\
+    Exits with 10 if a node did not answer. What it counted is missing.\n\n\
+    Examples:\n  nethical stats scorers\n  nethical stats scorers --tenant airline -o json";
 
 /// Runs the command.
-pub async fn run(command: RiskCommand, format: Format) -> anyhow::Result<()> {
-    let RiskCommand::Shadow(args) = command;
+pub async fn run(args: TenantArgs, format: Format) -> anyhow::Result<()> {
     let found = args.endpoint.call(GetScores { query: ScoreQuery { tenant: args.tenant } }).await?;
     format.print(&found, || print(&found))?;
     output::require_answers("nodes", &found.awaiting, "what they counted is missing")

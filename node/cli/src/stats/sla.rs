@@ -1,4 +1,4 @@
-//! `nethical monitor sla`: compares availability and latency with each tenant's service level, by
+//! `nethical stats sla`: compares availability and latency with each tenant's service level, by
 //! the answers of all nodes.
 
 use clap::Args;
@@ -11,13 +11,13 @@ use crate::connect::endpoint::EndpointArgs;
 use crate::fixed_point;
 use crate::output::{self, Exit, Format, or_dash, stop};
 
-/// See `nethical monitor sla --help`.
+/// See `nethical stats sla --help`.
 #[derive(Debug, Args)]
 #[command(after_help = "Compares availability over 30 days, and latency over the last hour, with what the tenant was \
     promised. `nethical tenant put --sla` sets the promise. Each node counts since its process \
     started.\n\n\
     Exits with 10 if a promise is broken.\n\n\
-    Examples:\n  nethical monitor sla\n  nethical monitor sla airline\n  nethical monitor sla airline --here -o json")]
+    Examples:\n  nethical stats sla\n  nethical stats sla airline\n  nethical stats sla airline --here -o json")]
 pub struct SlaArgs {
     /// Show only this tenant, with its windows; all tenants if omitted.
     tenant: Option<String>,
