@@ -24,6 +24,7 @@ mod problem;
 mod providers;
 pub mod routes;
 mod session;
+mod spreadsheet;
 mod state;
 mod tail;
 mod topics;

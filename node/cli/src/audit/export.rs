@@ -28,7 +28,7 @@ pub mod lines;
 pub mod ocsf;
 pub mod parts;
 pub mod progress;
-mod sheet;
+pub mod sheet;
 
 /// Number of entries of a page.
 const PAGE: usize = 500;
@@ -180,14 +180,7 @@ impl Sink {
         match self {
             Self::Parts(parts) => parts.take(&page.entries, &page.cursor).map(|()| true),
             Self::Lines { lines, progress, form, cluster } => {
-                let mut text = String::new();
-                if *form == Form::Csv && progress.bytes == 0 {
-                    text.push_str(sheet::HEADER);
-                }
-                for entry in &page.entries {
-                    text.push_str(&lines::line(entry, *form, cluster)?);
-                    text.push('\n');
-                }
+                let text = lines::format(&page.entries, *form, cluster, progress.bytes == 0)?;
                 progress.cursor = Some(page.cursor.clone());
                 progress.bytes += text.len() as u64;
                 progress.entries += page.entries.len() as u64;

@@ -272,7 +272,7 @@ pub fn cells(entry: &EntryView) -> [String; 8] {
         action,
         or_dash(decision.map(|decision| decision.risk.score)),
         or_dash(decision.map(|decision| decision.verdict.as_str()).or(details.outcome.as_deref())),
-        said.chain(arguments(entry)).join("; ")
+        said.chain(arguments(entry, ARGUMENTS_CHARS_MAX)).join("; ")
     ]
 }
 
@@ -282,10 +282,10 @@ pub fn reasons(entry: &EntryView) -> Vec<String> {
 }
 
 /// Returns the arguments of the entry's action, or of the one that it approves: short and masked.
-pub fn arguments(entry: &EntryView) -> Option<String> {
+pub fn arguments(entry: &EntryView, chars_max: usize) -> Option<String> {
     static DETECTORS: LazyLock<Detectors> = LazyLock::new(Detectors::new);
     let args = entry.details.action.as_deref().or(entry.body.as_deref())?.get("args")?.to_string();
-    (args != "null" && args != "{}").then(|| excerpt(&DETECTORS, &args, ARGUMENTS_CHARS_MAX))
+    (args != "null" && args != "{}").then(|| excerpt(&DETECTORS, &args, chars_max))
 }
 
 /// Says what an entry is about, who answered and why, and what it has charged.

@@ -47,7 +47,7 @@ export function useHolds(tenant: string | undefined) {
   return usePages(["holds", tenant], read, (page) => page.cursor);
 }
 
-export function readEntries(query: EntryQuery) {
+function readEntries(query: EntryQuery) {
   return exact<Schemas["EntryPage"]>(api.GET("/v1/audit/entries", { params: { query }, parseAs: "text" }));
 }
 
@@ -61,6 +61,34 @@ export function useEntries(query: EntryQuery, every: number | false = false) {
     return page;
   }
   return usePages(["entries", query], read, (page) => (page.more ? page.cursor : undefined), every);
+}
+
+/** Maximum number of rows in a CSV download, which the browser holds in memory. */
+const CSV_ROWS_MAX = 100_000;
+
+/** Downloads all pages of a query as the parts of one CSV file. Decisions are followed by their repeated denials. */
+export async function readCsv(query: EntryQuery, onProgress: (rows: number) => void): Promise<string[]> {
+  const kinds = query.kind === "decision" ? (["decision", "denials-repeated"] as const) : [query.kind];
+  const parts: string[] = [];
+  let rows = 0;
+  for (const kind of kinds) {
+    let cursor: string | undefined;
+    do {
+      const params = { query: { ...query, kind, cursor, limit: 1_000 } };
+      const call = api.GET("/v1/audit/entries.csv", { params, parseAs: "text" });
+      const page: string = await ok(call);
+      cursor = (await call).response.headers.get("nethical-next-cursor") ?? undefined;
+
+      // Every page starts with the header row. Cells contain no line breaks.
+      const body = page.slice(page.indexOf("\n") + 1);
+      parts.push(parts.length === 0 ? page : body);
+      rows += body.split("\n").length - 1;
+      if (rows > CSV_ROWS_MAX)
+        throw new Error("More than 100,000 entries match. Narrow the search, or use `nethical audit export`");
+      onProgress(rows);
+    } while (cursor);
+  }
+  return parts;
 }
 
 /** The counters of one tenant's limits, or of the first tenants that have limits. `more` says that some are left out. */

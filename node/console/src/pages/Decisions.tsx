@@ -3,7 +3,7 @@ import { Download } from "lucide-react";
 import { useState } from "react";
 import { Link, useLocation, useSearch } from "wouter";
 import { useChange } from "../api/client";
-import { type EntryQuery, useEntries } from "../api/reads";
+import { type EntryQuery, readCsv, useEntries } from "../api/reads";
 import { EntryTable, KIND_OPTIONS, rowOf } from "../components/Entries";
 import { Input, Select, submitted, TenantField, type Values } from "../components/Form";
 import { Card, Page } from "../components/Layout";
@@ -106,8 +106,7 @@ function Export({ query }: { query: EntryQuery }) {
   const [count, setCount] = useState(0);
   const save = useChange(async () => {
     setCount(0);
-    const { exportEntries } = await import("../lib/export");
-    download("decisions.csv", "text/csv", await exportEntries(query, setCount));
+    download("decisions.csv", "text/csv", await readCsv(query, setCount));
   });
   return (
     <>

@@ -16,7 +16,7 @@ use super::adapters::{authzen, envoy, ext_mcp, forward, guardrail, hooks, legacy
 use super::call::{Call, Handled, Reply, Routed};
 use super::endpoint::{Endpoint, endpoints};
 use super::state::HttpServer;
-use super::{audit, console, decide, feed, health, layers, mask, not_found, openapi, session, tail};
+use super::{audit, console, decide, feed, health, layers, mask, not_found, openapi, session, spreadsheet, tail};
 
 endpoints! {
     "health";
@@ -32,8 +32,17 @@ static ALL: LazyLock<Vec<Endpoint>> = LazyLock::new(|| {
     let grpc = [envoy::ENDPOINTS, ext_mcp::ENDPOINTS];
     let mut all = Endpoints([decide::ENDPOINTS, &adapters.concat(), &grpc.concat(), legacy::ENDPOINTS].concat());
     visit_operations(&mut all);
-    [&all.0, session::ENDPOINTS, feed::ENDPOINTS, tail::ENDPOINTS, audit::ENDPOINTS, health::ENDPOINTS, ENDPOINTS]
-        .concat()
+    [
+        &all.0,
+        session::ENDPOINTS,
+        feed::ENDPOINTS,
+        tail::ENDPOINTS,
+        spreadsheet::ENDPOINTS,
+        audit::ENDPOINTS,
+        health::ENDPOINTS,
+        ENDPOINTS,
+    ]
+    .concat()
 });
 
 /// Collects an endpoint for each operation.

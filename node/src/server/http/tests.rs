@@ -30,6 +30,7 @@ mod members;
 mod names;
 mod quota;
 mod residency;
+mod spreadsheet;
 mod tail;
 
 /// A listener on a free port, with its scripted service.

@@ -87,13 +87,21 @@ fn progress_file(path: &Path) -> PathBuf {
     with_suffix(path, ".place")
 }
 
-/// Formats an entry as a line, without the line end.
-pub fn line(entry: &EntryView, form: Form, cluster: &str) -> anyhow::Result<String> {
-    let text = match form {
-        Form::Ndjson | Form::Parquet => serde_json::to_string(entry)?,
-        Form::Csv => sheet::line(entry),
-        Form::Ocsf => serde_json::to_string(&ocsf::event(entry, cluster))?,
-    };
+/// Formats a page of entries, one on each line. The first page of a CSV file has the header row.
+pub fn format(entries: &[EntryView], form: Form, cluster: &str, is_first: bool) -> anyhow::Result<String> {
+    if form == Form::Csv {
+        return sheet::write(entries, is_first);
+    }
+    let mut text = String::new();
+    for entry in entries {
+        let line = if form == Form::Ocsf {
+            serde_json::to_string(&ocsf::event(entry, cluster))?
+        } else {
+            serde_json::to_string(entry)?
+        };
+        text.push_str(&line);
+        text.push('\n');
+    }
     Ok(text)
 }
 
@@ -106,10 +114,8 @@ mod tests {
 
     #[test]
     fn an_ndjson_line_parses_back_into_its_entry() {
-        let entry = control();
-        let plain: EntryView =
-            serde_json::from_str(&line(&entry, Form::Ndjson, "demo").expect("a line")).expect("an entry");
-        assert_eq!(plain, entry);
+        let text = format(&[control()], Form::Ndjson, "demo", true).expect("a line");
+        assert_eq!(serde_json::from_str::<EntryView>(&text).expect("an entry"), control());
     }
 
     #[test]

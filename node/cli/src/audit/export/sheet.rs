@@ -1,6 +1,10 @@
-//! Exports entries as CSV (RFC 4180) that is safe to open in a spreadsheet: no text can become a
-//! formula (OWASP, "CSV Injection").
+//! Writes audit entries as CSV (RFC 4180), for `nethical audit export` and for the node's
+//! `GET /v1/audit/entries.csv`.
+//!
+//! Agents control much of the text, so it is escaped against spreadsheet formula injection (OWASP,
+//! "CSV Injection").
 
+use csv::{QuoteStyle, Terminator, WriterBuilder};
 use itertools::Itertools;
 
 use nethical_protocol::action::{money, price};
@@ -10,13 +14,52 @@ use nethical_protocol::time::rfc3339;
 use crate::audit::query::{arguments, changes, meaning, reasons};
 use crate::output::sanitize;
 
-/// The first line. Append new columns at the end.
-pub const HEADER: &str = "time,id,kind,tenant,agent,action_kind,action,arguments,verdict,about,outcome,approver,details,charged,usd,tokens\n";
+/// The header row. Append new columns at the end.
+const COLUMNS: [&str; 18] = [
+    "time",
+    "id",
+    "kind",
+    "tenant",
+    "agent",
+    "session",
+    "action_kind",
+    "action",
+    "arguments",
+    "verdict",
+    "about",
+    "outcome",
+    "approver",
+    "details",
+    "charged",
+    "usd",
+    "tokens",
+    "decisions",
+];
+/// Longer arguments are truncated.
+const ARGUMENTS_CHARS_MAX: usize = 4_000;
 
-/// Formats an entry as a line, without the line end.
-pub fn line(entry: &EntryView) -> String {
+/// Formats entries as rows, optionally after the header row.
+///
+/// # Errors
+/// If a row does not match the columns, which is a bug in this file.
+pub fn write(entries: &[EntryView], with_header: bool) -> anyhow::Result<String> {
+    let mut writer =
+        WriterBuilder::new().quote_style(QuoteStyle::NonNumeric).terminator(Terminator::CRLF).from_writer(Vec::new());
+    if with_header {
+        writer.write_record(COLUMNS)?;
+    }
+    for entry in entries {
+        writer.write_record(row(entry))?;
+    }
+    let bytes = writer.into_inner().map_err(|error| error.into_error())?;
+    Ok(String::from_utf8(bytes)?)
+}
+
+fn row(entry: &EntryView) -> Vec<String> {
     let details = &entry.details;
-    let body = |name: &str| entry.body.as_deref().and_then(|body| body[name].as_str()).unwrap_or_default().to_owned();
+    let action = if entry.kind == "decision" { entry.body.as_deref() } else { details.action.as_deref() };
+    let of_action = |name: &str| action.and_then(|action| action[name].as_str()).unwrap_or_default().to_owned();
+    let approver = entry.body.as_deref().and_then(|body| body["approver"].as_str());
     let hidden = entry.body_state.as_ref().map(|state| format!("({state})"));
     let texts = [
         rfc3339(entry.at_ns),
@@ -24,44 +67,68 @@ pub fn line(entry: &EntryView) -> String {
         entry.kind.clone(),
         details.tenant.clone().unwrap_or_default(),
         details.agent.clone().or(hidden).unwrap_or_default(),
-        body("kind"),
+        of_action("session"),
+        of_action("kind"),
         details.name.clone().unwrap_or_default(),
-        arguments(entry).unwrap_or_default(),
+        arguments(entry, ARGUMENTS_CHARS_MAX).unwrap_or_default(),
         entry.decision.as_ref().map_or("", |decision| decision.verdict.as_str()).to_owned(),
         details.decision.map(|id| id.to_string()).unwrap_or_default(),
         details.outcome.clone().unwrap_or_default(),
-        body("approver"),
+        approver.unwrap_or_default().to_owned(),
         reasons(entry).into_iter().chain(meaning(entry)).chain(changes(entry).map(|(_, text)| text)).join("; "),
         details.charged.iter().map(|(unit, amount)| format!("{unit} {amount}")).join(", "),
     ];
-    let amounts = ["usd_micros", price::TOKENS]
-        .map(|unit| money::written_signed(unit, details.charged.get(unit).copied().unwrap_or(0)));
-    texts.iter().map(|text| cell(text)).chain(amounts).join(",")
+
+    // Numbers are not escaped, so that a negative amount stays a number.
+    let amount = |unit: &str| money::written_signed(unit, details.charged.get(unit).copied().unwrap_or(0));
+    let decisions = match entry.kind.as_str() {
+        "decision" => 1,
+        "denials-repeated" => details.count.unwrap_or(0),
+        _ => 0,
+    };
+    let numbers = [amount("usd_micros"), amount(price::TOKENS), decisions.to_string()];
+    texts.iter().map(|text| escape_formulas(text)).chain(numbers).collect()
 }
 
-/// Quotes a text, with an apostrophe before what would start a formula. In some countries a
-/// spreadsheet also starts a cell at each semicolon.
-fn cell(text: &str) -> String {
-    let guarded = |part: &str| {
+/// Puts an apostrophe before text that a spreadsheet would evaluate as a formula, and replaces
+/// control characters. In some locales, a semicolon also starts a new cell.
+fn escape_formulas(text: &str) -> String {
+    let escape = |part: &str| {
         let start = part.trim_start_matches(|letter: char| letter.is_whitespace() || letter == '"');
         let is_formula = start.starts_with(['=', '+', '-', '@', '＝', '＋', '－', '＠']);
         format!("{}{part}", if is_formula { "'" } else { "" })
     };
-    format!("\"{}\"", sanitize(text).split(';').map(guarded).join(";").replace('"', "\"\""))
+    sanitize(text).split(';').map(escape).join(";")
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::entries::control;
+    use std::collections::BTreeMap;
+
+    use super::super::entries;
     use super::*;
+
+    fn parsed(entries: &[EntryView]) -> Vec<BTreeMap<String, String>> {
+        let text = write(entries, true).expect("CSV");
+        csv::Reader::from_reader(text.as_bytes()).into_deserialize().map(|row| row.expect("all columns")).collect()
+    }
 
     #[test]
     fn a_name_is_never_a_formula_and_an_amount_stays_a_number() {
-        let mut entry = control();
+        let mut entry = entries::control();
         entry.details.agent = Some(" =cmd|\"a\",b;@c\n".into());
         entry.details.charged.insert("usd_micros".into(), -1_500_001);
-        let text = format!("{HEADER}{}\n", line(&entry));
-        let row = csv::Reader::from_reader(text.as_bytes()).records().next().expect("a row").expect("all columns");
-        assert_eq!((&row[4], &row[14]), ("' =cmd|\"a\",b;'@c\u{fffd}", "-1.500001"));
+        let rows = parsed(&[entry]);
+        assert_eq!(rows[0]["agent"], "' =cmd|\"a\",b;'@c\u{fffd}");
+        assert_eq!(rows[0]["usd"], "-1.500001");
+    }
+
+    #[test]
+    fn every_kind_of_entry_is_one_row() {
+        let all = entries::all();
+        let rows = parsed(&all);
+        assert_eq!(rows.len(), all.len());
+        let first = ["session", "arguments", "decisions"].map(|column| rows[0][column].as_str());
+        assert_eq!(first, ["s-1", r#"{"amount":5}"#, "1"]);
     }
 }

@@ -1,0 +1,41 @@
+//! Serves audit entries as CSV, with the same writer as `nethical audit export`.
+
+use nethical_cli::audit::export::sheet;
+use nethical_protocol::api::{EntryQuery, ListEntries};
+use nethical_protocol::error::{Code, Problem};
+
+use super::call::{Call, Handled, Reply};
+use super::endpoint::endpoints;
+use super::mask;
+
+endpoints! {
+    "audit";
+
+    /// Get a page of audit entries as CSV.
+    ///
+    /// The parameters are those of `GET /v1/audit/entries`. Every page starts with a header row.
+    /// `Nethical-Next-Cursor` is present if there is another page. The request fails if a partition
+    /// cannot be read from this node.
+    ListEntriesCsv: GET "/v1/audit/entries.csv" None, Read => entries,
+        |description| {
+            description.query::<EntryQuery>().response::<String>("200", "text/csv", "One row for each entry.");
+            description.response_headers(200, &["Nethical-Next-Cursor"]);
+        };
+}
+
+/// `GET /v1/audit/entries.csv`
+pub async fn entries(call: Call) -> Handled {
+    let query: EntryQuery = call.query()?;
+    let mut page = call.api.call(ListEntries { query }).await?;
+    if !page.incomplete.is_empty() {
+        let detail = format!("partitions {:?} cannot be read from this node, so nothing was exported", page.incomplete);
+        return Err(Problem::new(Code::NotReady, detail));
+    }
+    if call.server.cookies.session(&call.headers).is_some() {
+        mask::response(&mut page);
+    }
+
+    let text = sheet::write(&page.entries, true).map_err(|error| Problem::new(Code::Internal, error.to_string()))?;
+    let reply = Reply::text("text/csv; charset=utf-8", text);
+    Ok(if page.more { reply.header("nethical-next-cursor", &page.cursor) } else { reply })
+}

@@ -1,0 +1,26 @@
+//! Tests the CSV route: paging, and that it never returns an incomplete page.
+
+use super::*;
+
+#[tokio::test]
+async fn every_page_has_a_header_row_and_all_but_the_last_have_a_cursor() {
+    let rig = rig(Scripted::deciding(vec![])).await;
+    rig.script.append(3);
+
+    let first = rig.get("/v1/audit/entries.csv?limit=2").await;
+    assert_eq!(first.header("content-type"), Some("text/csv; charset=utf-8"), "{first:?}");
+    assert_eq!(first.header("nethical-next-cursor"), Some("c2"));
+    assert_eq!(first.body.lines().count(), 3);
+
+    let last = rig.get("/v1/audit/entries.csv?limit=2&cursor=c2").await;
+    assert_eq!(last.header("nethical-next-cursor"), None);
+    assert_eq!(last.body.lines().next(), first.body.lines().next());
+    assert!(last.body.lines().nth(1).is_some_and(|row| row.contains("2.1.2")), "{last:?}");
+}
+
+#[tokio::test]
+async fn a_missing_partition_fails_the_request() {
+    let rig = rig(Scripted::deciding(vec![])).await;
+    rig.script.silence(vec![4]);
+    assert_eq!(rig.get("/v1/audit/entries.csv").await.problem().0, "not-ready");
+}
