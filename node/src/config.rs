@@ -10,11 +10,11 @@ use nethical_protocol::ids::NodeId;
 use nethical_protocol::ring::RingNode;
 
 pub mod check;
-pub mod dialect;
 pub mod file;
 pub mod keys;
 pub mod load;
 pub mod networks;
+pub mod variables;
 
 pub use keys::NodeConfig;
 pub use load::{Layers, UNREAD};
