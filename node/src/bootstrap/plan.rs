@@ -297,13 +297,13 @@ mod tests {
             "us-east-1 GLOBAL_DEFAULT standard standard 3",
             "eu-west-1 EU_GDPR aggressive differential 1",
             "ap-south-1 GLOBAL_DEFAULT standard standard 3",
-            "us-west-2 us-east-1,us-west-2 none standard 1",
-            "ca-central-1 ca-central-1 none standard 1",
-            "sa-east-1 sa-east-1 none standard 1",
+            "us-west-2 GLOBAL_DEFAULT standard standard 3",
+            "ca-central-1 ca-central-1 standard standard 1",
+            "sa-east-1 sa-east-1 standard standard 1",
             "eu-central-1 EU_GDPR aggressive differential 1",
-            "me-south-1 me-south-1 none standard 1",
-            "ap-northeast-1 ap-northeast-1 none standard 1",
-            "ap-southeast-1 ap-southeast-1 none standard 1",
+            "me-south-1 me-south-1 standard standard 1",
+            "ap-northeast-1 ap-northeast-1 standard standard 1",
+            "ap-southeast-1 ap-southeast-1 standard standard 1",
         ];
         assert_eq!(homes.iter().map(describe).collect::<Vec<_>>(), expected);
     }

@@ -170,6 +170,15 @@ mod tests {
     }
 
     #[test]
+    fn every_setting_in_the_region_files_has_an_effect() {
+        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../config");
+        for region in crate::dev::REGIONS {
+            let problems = Layers::check_env_file(&root.join(format!("{region}.env")));
+            assert!(problems.is_empty(), "{problems:#?}");
+        }
+    }
+
+    #[test]
     fn the_reference_explains_every_setting_with_its_default() {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../config");
         let path = root.join("reference.toml");

@@ -186,7 +186,7 @@ fn slow_the_ten_region_files_start_as_one_cluster() {
         status = serde_json::from_slice(&output.stdout).unwrap_or_default();
         output.status.success()
     });
-    assert_eq!(status["sentence"], "All agents are being governed, but 8 homes have only 1 copy");
+    assert_eq!(status["sentence"], "All agents are being governed, but 7 homes have only 1 copy");
     assert_eq!(status["warnings"], json!([]));
     let (ireland, canada) = (&status["homes"][1], &status["homes"][4]);
     assert_eq!(
