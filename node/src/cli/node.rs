@@ -56,7 +56,7 @@ pub struct NodeArgs {
     /// TOML configuration file; `config/reference.toml` lists every setting.
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
-    /// Env file, which overrides the TOML file. Region files of the older system are understood.
+    /// Env file, which overrides the TOML file.
     #[arg(long, value_name = "FILE")]
     pub env_file: Option<PathBuf>,
     #[command(flatten)]

@@ -16,7 +16,7 @@ use super::{ConfigProblem, NodeConfig, Origin, Severity, check};
 pub struct Layers {
     /// The TOML file.
     pub config: Option<PathBuf>,
-    /// The env file: ours, or a region file of the older system.
+    /// The env file.
     pub env_file: Option<PathBuf>,
     /// The process environment.
     pub environment: Vec<(String, String)>,
@@ -184,7 +184,7 @@ quic = "c:9000"
         let dir = tempfile::tempdir().expect("temporary directory");
         let layers = Layers {
             config: Some(write(dir.path(), "n.toml", &format!("[log]\nlevel = \"warn\"\n{GOOD}"))),
-            env_file: Some(write(dir.path(), "n.env", "LOG_LEVEL=ERROR\nNETHICAL_RAFT_HEARTBEAT_MS=150\n")),
+            env_file: Some(write(dir.path(), "n.env", "NETHICAL_LOG_LEVEL=error\nNETHICAL_RAFT_HEARTBEAT_MS=150\n")),
             environment: vec![("NETHICAL_LOG_LEVEL".into(), "debug".into())],
             flags: vec![("raft.heartbeat_ms".into(), "100".into(), "--set".into())],
         };
