@@ -141,7 +141,7 @@ mod tests {
     fn an_edited_setting_is_told_with_the_command_that_would_apply_it() {
         assert_eq!(warning(&topology(), NodeId(1), &resident()), None);
         let told = warning(&topology(), NodeId(1), &HomeSpec::of_region("a")).expect("it differs");
-        assert!(told.contains(": home.residency is GLOBAL_DEFAULT there, and a in force. "), "{told}");
+        assert!(told.contains(": home.residency is ANYWHERE there, and a in force. "), "{told}");
         assert!(told.ends_with("`nethical home set a`"), "{told}");
     }
 

@@ -216,7 +216,7 @@ impl Plan {
             nodes: Some(nodes),
             partitions: None,
             survive: None,
-            residency: "EU_STRICT".parse().expect("a preset"),
+            residency: "EU_GDPR".parse().expect("a preset"),
             admin_token: "0123456789abcdef0123456789abcdef".into(),
             aliases: Vec::new(),
             no_tls: false,
@@ -294,10 +294,10 @@ mod tests {
             format!("{} {} {redaction} {privacy} {copies}", spec.name, residency_text(&spec.residency))
         };
         let expected = [
-            "us-east-1 GLOBAL_DEFAULT standard standard 3",
+            "us-east-1 ANYWHERE standard standard 3",
             "eu-west-1 EU_GDPR aggressive differential 1",
-            "ap-south-1 GLOBAL_DEFAULT standard standard 3",
-            "us-west-2 GLOBAL_DEFAULT standard standard 3",
+            "ap-south-1 ANYWHERE standard standard 3",
+            "us-west-2 ANYWHERE standard standard 3",
             "ca-central-1 ca-central-1 standard standard 1",
             "sa-east-1 sa-east-1 standard standard 1",
             "eu-central-1 EU_GDPR aggressive differential 1",

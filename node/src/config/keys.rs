@@ -135,7 +135,7 @@ declare_settings! {
     survive: Option<SurvivalGoal> = "home.survive", Word(&["region", "zone"]), OPTIONAL,
         "The failure that the home of this node's region must survive; absent for a region, or the best that its nodes can give.";
     residency: Residency = "home.residency", Regions, REQUIRED,
-        "Regions that the home's records never leave, or presets such as EU_GDPR; GLOBAL_DEFAULT for any.";
+        "Regions that the home's records never leave, or presets such as EU_GDPR; ANYWHERE for any.";
     storage_redaction: Redaction = "home.storage_redaction", Word(&["none", "minimal", "standard", "aggressive"]), default("none"),
         "Least redaction of the actions that the home stores.";
     privacy_mode: PrivacyMode = "home.privacy_mode", Word(&["standard", "differential"]), default("standard"),

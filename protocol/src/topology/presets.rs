@@ -9,8 +9,8 @@ use std::str::FromStr;
 use super::home::check_place_name;
 
 /// The preset that allows every region.
-pub const ANYWHERE: &str = "GLOBAL_DEFAULT";
-/// The first preset that stands for [`EU`].
+pub const ANYWHERE: &str = "ANYWHERE";
+/// The preset that stands for [`EU`].
 const EU_PRESET: &str = "EU_GDPR";
 
 /// Regions in member states of the European Union. London, Zurich and Oslo are in none.
@@ -53,19 +53,7 @@ const EU: &[&str] = &[
 ];
 
 /// Each preset with its regions. One without regions allows transfers to any region.
-pub const PRESETS: [(&str, &[&str]); 11] = [
-    (ANYWHERE, &[]),
-    ("US_CCPA", &[]),
-    ("AI_ACT", &[]),
-    (EU_PRESET, EU),
-    ("EU_STRICT", EU),
-    ("US_WEST", &["us-east-1", "us-west-2"]),
-    ("CANADA_STRICT", &["ca-central-1"]),
-    ("BRAZIL_STRICT", &["sa-east-1"]),
-    ("MIDDLE_EAST_STRICT", &["me-south-1"]),
-    ("JAPAN_STRICT", &["ap-northeast-1"]),
-    ("SINGAPORE", &["ap-southeast-1"]),
-];
+pub const PRESETS: [(&str, &[&str]); 2] = [(ANYWHERE, &[]), (EU_PRESET, EU)];
 
 /// A residency as an operator wrote it, such as `EU_GDPR,eu-central-2`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -140,7 +128,7 @@ mod tests {
     #[test]
     fn the_eu_has_regions_of_three_clouds_and_neither_london_nor_zurich() {
         for region in ["eu-west-3", "europe-west4", "swedencentral"] {
-            assert_eq!(read("EU_STRICT").check_region(region), Ok(()));
+            assert_eq!(read("EU_GDPR").check_region(region), Ok(()));
         }
         for region in ["eu-west-2", "eu-central-2", "europe-west2", "europe-west6", "uksouth", "switzerlandnorth"] {
             assert_eq!(read("EU_GDPR").check_region(region), Err(format!("{region} is outside the residency EU_GDPR")));
@@ -150,14 +138,14 @@ mod tests {
     #[test]
     fn a_mistake_never_allows_more() {
         assert!(read("eu_gdpr").check_region("eu-west-1").is_err_and(|why| why.contains("the presets are")));
-        for bad in ["", "a,,b", "a b", "US_CCPA,eu-west-1"] {
+        for bad in ["", "a,,b", "a b", "ANYWHERE,eu-west-1"] {
             assert!(bad.parse::<Residency>().is_err(), "{bad}");
         }
     }
 
     #[test]
     fn a_residency_reads_back_from_its_text() {
-        for (text, brief) in [("AI_ACT", ANYWHERE), ("b, a,b", "a,b"), ("zurich,EU_STRICT", "EU_GDPR,zurich")] {
+        for (text, brief) in [("ANYWHERE", ANYWHERE), ("b, a,b", "a,b"), ("zurich,EU_GDPR", "EU_GDPR,zurich")] {
             assert_eq!(residency_text(&read(text).regions), brief);
             assert_eq!(read(brief).regions, read(text).regions);
         }

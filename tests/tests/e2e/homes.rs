@@ -75,7 +75,7 @@ fn a_home_is_created_used_and_widened_and_what_cannot_work_is_refused_in_words()
     assert_eq!(decided_by(&cluster, "clerk"), home["partitions"][0].as_u64());
     assert_eq!(decided_by(&cluster, "in-clerk"), before["homes"][2]["partitions"][0].as_u64());
 
-    succeed(&cluster, "home set us --residency GLOBAL_DEFAULT");
+    succeed(&cluster, "home set us --residency ANYWHERE");
     until("copies in the other regions", || nodes_of(&cluster, "us")[0][2].is_u64());
     let trail = cluster.get(1, "/v1/audit/entries?kind=control").expect("a page").to_string();
     assert!(trail.contains("home us changed without a residency"), "{trail}");
@@ -88,9 +88,9 @@ fn an_edited_residency_moves_nothing_and_is_told() {
     cluster.kill(2).expect("it ends");
     let config = cluster.dir(2).join("config.toml");
     let written = std::fs::read_to_string(&config).expect("its configuration");
-    let edit = |residency| std::fs::write(&config, written.replace("GLOBAL_DEFAULT", residency)).expect("edited");
+    let edit = |residency| std::fs::write(&config, written.replace("ANYWHERE", residency)).expect("edited");
 
-    edit("CANADA_STRICT");
+    edit("ca-central-1");
     let refused = nethical().args(["node", "--config", text(&config)]).output().expect("it runs");
     let remarks = String::from_utf8_lossy(&refused.stderr);
     assert!(refused.status.code() == Some(3) && remarks.contains("eu-west-1 is outside the residency"), "{remarks}");

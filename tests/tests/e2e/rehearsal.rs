@@ -143,7 +143,7 @@ fn slow_a_node_that_is_set_up_again_does_not_replace_an_only_copy_by_an_empty_on
         Running(node.stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("it starts"))
     };
     let own = cluster.dir(2);
-    let _others = [1, 3].map(|node| start(&cluster.dir(node), "GLOBAL_DEFAULT"));
+    let _others = [1, 3].map(|node| start(&cluster.dir(node), "ANYWHERE"));
     let resident = start(&own, "eu-west-1");
     (1..=3).for_each(|node| cluster.wait_ready(node).expect("it is ready"));
     // The cluster log takes checkpoints every ten seconds.

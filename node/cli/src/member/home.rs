@@ -35,7 +35,7 @@ pub enum HomeCommand {
     },
     /// Change the settings of a home. Omitted settings stay as they are.
     #[command(after_help = "The audit trail records the change, and replicas move by themselves. --residency must \
-        have all regions that the home has now; GLOBAL_DEFAULT ends the residency for ever.\n\n\
+        have all regions that the home has now; ANYWHERE ends the residency for ever.\n\n\
         Exits with 3 if the residency would be narrower, or if the nodes cannot meet the survival goal.\n\n\
         Examples:\n  nethical home set eu --residency EU_GDPR,eu-central-2\n  \
         nethical home set eu-west-1 --survive zone")]
