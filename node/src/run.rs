@@ -158,7 +158,7 @@ async fn serve_in(scope: &Scope, (disk, ballast): (RealDisk, Ballast), config: &
     refuse_twin(config, &disk, files.peer()?).await?;
     let (env, transport) = env(config, scope, disk, (keyring.id, Arc::new(file)), files.peer()?)?;
     let (env, tunnels) = Tunnels::through(env);
-    let prepared = Arc::new(prepared(config)?);
+    let prepared = Arc::new(Prepared::default());
     let handles =
         scope.enter(nethical_cluster::start::start(env, prepared, options, keyring, Arc::new(end_process))).await;
     let handles = handles.map_err(|fault| anyhow::anyhow!("{fault}")).context("starting the cluster half")?;
@@ -293,13 +293,6 @@ fn env(
         },
         seen,
     ))
-}
-
-fn prepared(config: &NodeConfig) -> anyhow::Result<Prepared> {
-    let Some(path) = &config.taxonomy_path else { return Ok(Prepared::default()) };
-    let taxonomy = nethical_cli::detect::taxonomy::read(path)?;
-    tracing::info!(file = %path.display(), version = taxonomy.version, "decisions are explained by a taxonomy of your own");
-    Ok(Prepared::explained_by(taxonomy))
 }
 
 fn options(config: &NodeConfig) -> Options {

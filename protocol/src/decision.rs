@@ -167,35 +167,6 @@ pub struct Risk {
     pub factors: Vec<RiskFactor>,
 }
 
-/// Ethical relevance of a decision's findings, by the ethical taxonomy. Does not influence the
-/// decision.
-#[skip_serializing_none]
-#[derive(
-    Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, ToSchema,
-)]
-pub struct Ethics {
-    /// The dimension with the highest score, if that score is high enough.
-    #[schema(value_type = Option<schema::EthicsDimension>)]
-    pub primary: Option<String>,
-    /// All dimensions together, 0..1000.
-    #[schema(maximum = 1000)]
-    pub overall: u16,
-    /// The relevant dimensions, highest score first.
-    pub dimensions: Vec<EthicsScore>,
-}
-
-/// One dimension of the ethical taxonomy.
-#[derive(
-    Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, ToSchema,
-)]
-pub struct EthicsScore {
-    /// `privacy`, `manipulation`, `fairness` or `safety`.
-    #[schema(value_type = schema::EthicsDimension)]
-    pub name: String,
-    /// 0..1000.
-    pub score: u16,
-}
-
 /// State of one limit after the decision.
 #[derive(
     Debug, Clone, PartialEq, Eq, Serialize, Deserialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, ToSchema,
@@ -436,9 +407,6 @@ pub struct Decision {
     pub replayed: bool,
     /// Position of the record.
     pub audit: AuditPosition,
-    /// Ethical relevance of the findings. Absent without findings, and unless the request set
-    /// `explain`.
-    pub ethics: Option<Ethics>,
 }
 
 /// The older upper-case word for a verdict and the agent's state.

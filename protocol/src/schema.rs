@@ -58,7 +58,6 @@ words! {
         SubjectsErased, Notice
     }
     ErasureState { Pending, Erasing, Erased }
-    EthicsDimension { Privacy, Manipulation, Fairness, Safety }
     LimitPlan { Standard, Premium }
     PromotionCheck { FalsePositives, TruePositives, GraySamples }
     Scorer { Heuristic, Client, Blended }

@@ -25,7 +25,6 @@ pub mod redact;
 pub mod score;
 mod secrets;
 mod size;
-pub mod taxonomy;
 
 #[cfg(test)]
 mod corpus;

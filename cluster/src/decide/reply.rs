@@ -8,11 +8,9 @@ use std::sync::Arc;
 
 use itertools::Itertools;
 
-use nethical_analysis::detect::taxonomy::{self, Taxonomy};
-use nethical_analysis::detect::{self};
+use nethical_analysis::detect;
 use nethical_audit::leaf::codec::FLAG_CANARY;
 use nethical_audit::leaf::{DecisionLeaf, LeafV1, ReservationLeaf, reason};
-use nethical_ledger::agent::risk::{BLOCKED_SEVERITY, TERMINATED_SEVERITY};
 use nethical_ledger::outcome::{EndV1, RiskTier, Unapproved};
 use nethical_ledger::scores::Class;
 use nethical_policy::Deciding;
@@ -22,8 +20,8 @@ use nethical_protocol::api::EventType;
 use nethical_protocol::control::LimitKind;
 use nethical_protocol::decision::dry_run::DryRunResult;
 use nethical_protocol::decision::{
-    AgentStatus, AgentSummary, ApprovalRef, AuditPosition, Decision, Ethics, EthicsScore, LimitMode, Obligation,
-    QuotaState, Reason, Reservation, Revision, Risk, RiskFactor, SettledQuota, Settlement, Verdict, legacy_verdict,
+    AgentStatus, AgentSummary, ApprovalRef, AuditPosition, Decision, LimitMode, Obligation, QuotaState, Reason,
+    Reservation, Revision, Risk, RiskFactor, SettledQuota, Settlement, Verdict, legacy_verdict,
 };
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{ControlRevision, DecisionId, GroupId, KeyedId, LimitNumber, LogId};
@@ -49,8 +47,6 @@ pub struct NameSources<'a> {
     pub cluster: &'a str,
     /// Names of rules, limits and holds.
     pub view: &'a ControlView,
-    /// Taxonomy for explaining decisions.
-    pub taxonomy: &'a Taxonomy,
 }
 
 /// Checks that this node can tell the caller the obligations of a recorded decision. A leaf has only
@@ -110,7 +106,6 @@ pub fn decision_of(
             leaf_hash: hex_of(hash),
             receipt: None,
         },
-        ethics: options.explain.then(|| ethics(words.taxonomy, recorded)).flatten(),
     }
 }
 
@@ -271,24 +266,6 @@ fn risk(recorded: &DecisionLeaf, explain: bool) -> Risk {
 /// The two blended scores: of the rules and of the model.
 fn blended(number: u64) -> (u16, u16) {
     ((number >> 16) as u16, number as u16)
-}
-
-/// Classifies detections and policy denials by the taxonomy.
-fn ethics(taxonomy: &Taxonomy, recorded: &DecisionLeaf) -> Option<Ethics> {
-    let found = recorded.detections.iter().map(|(detector, severity)| (detect::name(*detector), *severity));
-    let by_policy = match Verdict::ALL[usize::from(recorded.policy_verdict).min(4)] {
-        Verdict::Block => Some((taxonomy::POLICY, BLOCKED_SEVERITY)),
-        Verdict::Terminate => Some((taxonomy::POLICY, TERMINATED_SEVERITY)),
-        Verdict::Allow | Verdict::Restrict | Verdict::Escalate => None,
-    };
-    let (privileged, automated) = (recorded.flags & 1 != 0, recorded.flags & 2 != 0);
-    let meaning = taxonomy.meaning(found.chain(by_policy), automated, privileged)?;
-    let score = |(name, score): (&str, u16)| EthicsScore { name: name.to_owned(), score };
-    Some(Ethics {
-        primary: meaning.primary.map(|position| taxonomy::DIMENSIONS[position].to_owned()),
-        overall: meaning.overall,
-        dimensions: taxonomy.involved(&meaning).into_iter().map(score).collect(),
-    })
 }
 
 /// Text for a reason. `None` if another part of the answer already contains it.

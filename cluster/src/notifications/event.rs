@@ -209,8 +209,8 @@ impl Writer<'_> {
             _ => {}
         }
         let Some(decided) = self.source.decided() else { return (text, format!("/holds?tenant={tenant}")) };
-        let (cluster, taxonomy) = (&self.notifications.options.cluster, &self.notifications.reader.prepared.taxonomy);
-        let answer = dry_run_of(NameSources { cluster, view: self.view, taxonomy }, "", decided, false);
+        let cluster = &self.notifications.options.cluster;
+        let answer = dry_run_of(NameSources { cluster, view: self.view }, "", decided, false);
         let id = id_of(&self.source.leaf);
         event.add("verdict", "", answer.verdict.as_str());
         event.add("reasons", "Why", answer.reasons.into_iter().map(|reason| reason.detail).collect::<Vec<_>>());

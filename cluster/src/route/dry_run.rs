@@ -158,9 +158,9 @@ fn judge(router: &Router, leader_state: &LeaderState, action: &Action, now_ns: u
         let judged = leader_state.machine().lock().ledger.dry_run(now_ns, &asked);
         match judged {
             Ok(decided) => {
-                let (cluster, taxonomy) = (&router.options.cluster, &router.prepared.taxonomy);
+                let cluster = &router.options.cluster;
                 let foretold = leaf::decision(&asked, &decided);
-                let words = NameSources { cluster, view: &view, taxonomy };
+                let words = NameSources { cluster, view: &view };
                 let mut dry_run = dry_run_of(words, &action.request_id, &foretold, action.explain);
                 name_unpriced(&mut dry_run.reasons, &view, &action.name);
                 add_grounds(&mut dry_run.reasons, grounds);

@@ -287,16 +287,8 @@ fn decision(
     };
     let (cluster, view) = (&router.options.cluster, router.rules.view());
     check_obligations_known(&view, recorded)?;
-    let taxonomy = &router.prepared.taxonomy;
     let options = ReplyOptions { explain: asked.action.explain, replayed };
-    Ok(decision_of(
-        NameSources { cluster, view: &view, taxonomy },
-        &asked.action.request_id,
-        leaf,
-        hash,
-        recorded,
-        options,
-    ))
+    Ok(decision_of(NameSources { cluster, view: &view }, &asked.action.request_id, leaf, hash, recorded, options))
 }
 
 /// Problem for an action of a new agent that the tenant has no capacity for.

@@ -1,5 +1,5 @@
 //! Cache of objects that take milliseconds to create and are independent of any node's state:
-//! detectors, the taxonomy and parsed policy bundles.
+//! detectors and parsed policy bundles.
 //!
 //! The same bundle is parsed when it is accepted, when its event is applied, and by every node in a
 //! process; a simulator starts many nodes. The cached objects never change, so nodes can share
@@ -12,7 +12,6 @@ use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 
 use nethical_analysis::detect::Detectors;
-use nethical_analysis::detect::taxonomy::Taxonomy;
 use nethical_env::block_in_place;
 use nethical_policy::{Bundle, PolicyError};
 
@@ -39,13 +38,11 @@ impl Owner {
     }
 }
 
-/// Detectors, taxonomy and parsed bundles.
+/// Detectors and parsed bundles.
 #[derive(Default)]
 pub struct Prepared {
     /// Compiled detectors.
     pub detectors: Detectors,
-    /// Taxonomy for explaining decisions.
-    pub taxonomy: Taxonomy,
     /// Parsed bundles, the latest one last.
     bundles: Mutex<VecDeque<Arc<Bundle>>>,
     /// Digests of bundles that have passed validation, the latest one last.
@@ -55,12 +52,7 @@ pub struct Prepared {
 impl Prepared {
     /// Uses existing detectors.
     pub fn with(detectors: Detectors) -> Self {
-        Self { detectors, taxonomy: Taxonomy::default(), bundles: Mutex::default(), valid: Mutex::default() }
-    }
-
-    /// Uses an operator's taxonomy.
-    pub fn explained_by(taxonomy: Taxonomy) -> Self {
-        Self { detectors: Detectors::default(), taxonomy, bundles: Mutex::default(), valid: Mutex::default() }
+        Self { detectors, bundles: Mutex::default(), valid: Mutex::default() }
     }
 
     /// True if the bundle with this digest has recently passed validation.

@@ -2,7 +2,6 @@
 
 use serde_json::{Map, Value};
 
-use nethical_analysis::detect::taxonomy::Taxonomy;
 use nethical_audit::body::{self, SealedFor};
 use nethical_audit::keys::BodyKeys;
 use nethical_audit::leaf::{LeafEvent, LeafV1};
@@ -29,8 +28,7 @@ fn tool_calls_take_at_most_a_third_of_their_size_as_json() {
     let tool_calls: Vec<Vec<u8>> = bodies.iter().map(|body| without_commentary(body)).collect();
 
     let view = ControlView::default();
-    let taxonomy = Taxonomy::default();
-    let names = NameSources { cluster: CLUSTER, view: &view, taxonomy: &taxonomy };
+    let names = NameSources { cluster: CLUSTER, view: &view };
     let json_bytes: usize = leaves.iter().zip(&tool_calls).map(|(leaf, body)| json_of(names, leaf, body).len()).sum();
 
     let ratio = json_bytes as f64 / warm_file_bytes(&leaves, &tool_calls) as f64;

@@ -12,7 +12,6 @@ use crate::output::Format;
 
 mod explain;
 mod score;
-pub mod taxonomy;
 
 /// Measure the detectors, or run them on one text. Needs no cluster.
 #[derive(Debug, Subcommand)]

@@ -8,7 +8,7 @@ use clap::Subcommand;
 
 use nethical_protocol::limits::POLICY_BYTES_MAX;
 
-use crate::detect::{self, taxonomy};
+use crate::detect;
 use crate::files::read_within;
 use crate::output::Format;
 
@@ -82,9 +82,6 @@ pub enum PolicyCommand {
     /// Make the types of tools' arguments known to policies.
     #[command(subcommand)]
     Tool(tool::ToolCommand),
-    /// Show the ethical taxonomy that explains decisions.
-    #[command(subcommand)]
-    Taxonomy(taxonomy::TaxonomyCommand),
     /// Measure the detectors on labelled texts, or run them on one text.
     #[command(subcommand)]
     Detect(detect::DetectCommand),
@@ -111,7 +108,6 @@ pub async fn run(command: PolicyCommand, format: Format) -> anyhow::Result<()> {
         PolicyCommand::Remove(args) => bundles::remove(args, format).await,
         PolicyCommand::Show(args) => bundles::show(args, format).await,
         PolicyCommand::Tool(command) => tool::run(command, format).await,
-        PolicyCommand::Taxonomy(command) => taxonomy::run(command, format),
         PolicyCommand::Detect(command) => detect::run(command, format),
     }
 }

@@ -204,8 +204,6 @@ declare_settings! {
         "64 hex digits: the key under which the keyring is encrypted. Keep it apart from the keyring.";
     kek_command: Option<String> = "keys.kek_command", Text, OPTIONAL,
         "A shell command that prints that key, for example by asking a KMS. Takes the place of keys.kek.";
-    taxonomy_path: Option<PathBuf> = "taxonomy.file", Path, OPTIONAL,
-        "The ethical taxonomy that explains decisions; absent takes the built-in one.";
     witnesses: Vec<Witness> = "audit.witnesses", Witnesses, default(""),
         "Who is shown the cluster log's checkpoints: `URL VKEY`, with commas between several. The same on every node.";
     warm_after_s: u64 = "audit.warm_after_s", Integer(0, 1 << 40), default("604800"),

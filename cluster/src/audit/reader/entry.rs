@@ -152,8 +152,8 @@ fn decision_in(
         _ => "",
     };
     let options = ReplyOptions { explain: true, replayed: false };
-    let (cluster, taxonomy) = (&reader.options.cluster, &reader.prepared.taxonomy);
-    Some(decision_of(NameSources { cluster, view, taxonomy }, request_id, leaf, hash, found, options))
+    let cluster = &reader.options.cluster;
+    Some(decision_of(NameSources { cluster, view }, request_id, leaf, hash, found, options))
 }
 
 pub(crate) fn internal(error: impl std::fmt::Display) -> Problem {

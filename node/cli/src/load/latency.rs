@@ -197,7 +197,6 @@ pub mod tests {
                 leaf_hash: format!("{leaf_index:064x}"),
                 receipt: None,
             },
-            ethics: None,
         };
         ItemAnswer { request_id: request_id.to_owned(), result: Ok(decision) }
     }
