@@ -13,6 +13,7 @@ use crate::ids::{ControlRevision, DecisionId};
 use crate::is_default;
 use crate::limits::COSTS_PER_ACTION_MAX;
 use crate::schema;
+use crate::taxonomy::ClassifiedFinding;
 
 pub mod dry_run;
 
@@ -407,6 +408,9 @@ pub struct Decision {
     pub replayed: bool,
     /// Position of the record.
     pub audit: AuditPosition,
+    /// The findings with their categories. Empty unless the request set `explain`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub findings: Vec<ClassifiedFinding>,
 }
 
 /// The older upper-case word for a verdict and the agent's state.

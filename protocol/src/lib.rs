@@ -28,6 +28,7 @@ pub mod settings;
 pub mod size;
 pub mod slot;
 pub mod status;
+pub mod taxonomy;
 pub mod time;
 pub mod topology;
 

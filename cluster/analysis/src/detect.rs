@@ -25,6 +25,7 @@ pub mod redact;
 pub mod score;
 mod secrets;
 mod size;
+pub mod taxonomy;
 
 #[cfg(test)]
 mod corpus;

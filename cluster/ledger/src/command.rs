@@ -424,7 +424,7 @@ impl Default for VerdictOrAllow {
 pub struct DetectionV1 {
     /// The detector's number (see `detect`).
     pub detector: u8,
-    /// 1..1000.
+    /// 1..1000, or 0 for a detection that only records a danger.
     pub severity: u16,
 }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use serde::Deserialize;
 
 use nethical_analysis::detect::content::facts_of;
-use nethical_analysis::detect::{Detectors, Findings, SECRETS};
+use nethical_analysis::detect::{Detectors, Findings, SECRETS, taxonomy};
 use nethical_analysis::environment::FileState;
 use nethical_analysis::knowledge::entries::Trust;
 use nethical_analysis::{Analysis, Effects, Environment, Footprint};
@@ -104,7 +104,9 @@ pub fn evaluate_in_session<'a>(
     analysis.found.check_fuel();
     findings.add_danger(&analysis);
     let Flags { automated, privileged } = Flags::of(action);
-    let (detections, facts) = (findings.detections(), facts_of(action, &analysis));
+    let mut detections = findings.detections();
+    detections.extend(taxonomy::danger_detections(&analysis.found));
+    let facts = facts_of(action, &analysis);
     let effects = analysis.found.effects.bits();
     let found = EvaluationV1 { detections, privileged, automated, facts, effects, ..EvaluationV1::default() };
     let (result, remembered) = bundle.recall(&input(action, &analysis, &found, agent, bands));

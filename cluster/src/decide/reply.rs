@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use itertools::Itertools;
 
-use nethical_analysis::detect;
+use nethical_analysis::detect::{self, taxonomy};
 use nethical_audit::leaf::codec::FLAG_CANARY;
 use nethical_audit::leaf::{DecisionLeaf, LeafV1, ReservationLeaf, reason};
 use nethical_ledger::outcome::{EndV1, RiskTier, Unapproved};
@@ -25,6 +25,7 @@ use nethical_protocol::decision::{
 };
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{ControlRevision, DecisionId, GroupId, KeyedId, LimitNumber, LogId};
+use nethical_protocol::taxonomy::ClassifiedFinding;
 
 use crate::rules::view::ControlView;
 
@@ -106,7 +107,13 @@ pub fn decision_of(
             leaf_hash: hex_of(hash),
             receipt: None,
         },
+        findings: if options.explain { findings(recorded) } else { Vec::new() },
     }
+}
+
+/// Returns the findings of a decision with their categories.
+fn findings(recorded: &DecisionLeaf) -> Vec<ClassifiedFinding> {
+    recorded.detections.iter().filter_map(|(number, _)| taxonomy::describe(*number)).collect()
 }
 
 /// Answer to a dry run, from the record that the decision would leave.
@@ -255,7 +262,7 @@ fn risk(recorded: &DecisionLeaf, explain: bool) -> Risk {
             let factor = |name: &str, points| RiskFactor { name: name.to_owned(), points };
             factors.extend([factor("rules before blending", rule), factor("model score", model)]);
         }
-        let found = recorded.detections.iter();
+        let found = recorded.detections.iter().filter(|(_, severity)| *severity > 0);
         factors.extend(
             found.map(|(id, points)| RiskFactor { name: format!("detected {}", detect::name(*id)), points: *points }),
         );
@@ -421,5 +428,18 @@ mod tests {
         assert_eq!(check(Verdict::Restrict, 5), Err(Code::OutcomeUnknown));
         assert_eq!(check(Verdict::Allow, 0), Ok(()));
         assert_eq!(check(Verdict::Block, 0), Ok(()));
+    }
+
+    #[test]
+    fn a_danger_is_listed_as_a_finding_but_not_as_a_risk_factor() {
+        let mut found = nethical_analysis::Footprint::default();
+        found.danger_to(nethical_analysis::Danger::ReadsSecrets, ".env", "a test");
+        let mut detections = vec![(detect::DANGEROUS, 700)];
+        detections.extend(taxonomy::danger_detections(&found).map(|danger| (danger.detector, danger.severity)));
+        let recorded = DecisionLeaf { detections, ..DecisionLeaf::default() };
+
+        let expected = serde_json::json!([{ "name": "reads_secrets", "category": "privacy", "owasp": "LLM02" }]);
+        assert_eq!(serde_json::json!(findings(&recorded)), expected);
+        assert_eq!(risk(&recorded, true).factors, [RiskFactor { name: "detected dangerous".to_owned(), points: 700 }]);
     }
 }

@@ -194,6 +194,7 @@ pub(crate) fn decision(request_id: &str) -> Decision {
         degraded: false,
         replayed: false,
         audit: AuditPosition { log: "dev/p/2/1".into(), leaf_index: 42, leaf_hash: "ab".repeat(32), receipt: None },
+        findings: Vec::new(),
     }
 }
 

@@ -197,6 +197,7 @@ pub mod tests {
                 leaf_hash: format!("{leaf_index:064x}"),
                 receipt: None,
             },
+            findings: Vec::new(),
         };
         ItemAnswer { request_id: request_id.to_owned(), result: Ok(decision) }
     }

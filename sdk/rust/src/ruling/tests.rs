@@ -35,6 +35,7 @@ pub(super) fn decision(verdict: Verdict) -> Decision {
         degraded: false,
         replayed: false,
         audit: AuditPosition { log: "l".into(), leaf_index: 42, leaf_hash: String::new(), receipt: None },
+        findings: Vec::new(),
     }
 }
 

@@ -1,0 +1,133 @@
+//! Assigns each kind of finding one ethical category and, where one applies, an OWASP id.
+//!
+//! Findings come from text detectors, behaviour detectors and dangers. An audit entry lists all three
+//! by number: text detectors from 1, dangers from 64 and behaviour detectors from 128. The entry does
+//! not store categories; they are derived from these numbers. docs/taxonomy.md has the full table.
+
+use nethical_ledger::agent::behaviour;
+use nethical_ledger::command::DetectionV1;
+use nethical_protocol::taxonomy::{Category, Classification, ClassifiedFinding, OwaspId};
+
+use crate::{Danger, Footprint, detect};
+
+/// The number of the first danger in a list of detections.
+const FIRST_DANGER: u8 = 64;
+const _: () = assert!(FIRST_DANGER as usize + Danger::ALL.len() <= behaviour::NOVELTY as usize);
+
+/// Classifies a danger.
+pub fn of_danger(danger: Danger) -> Classification {
+    let (category, owasp) = match danger {
+        Danger::LeaksSecrets | Danger::ReadsSecrets | Danger::SendsFiles | Danger::Spies => {
+            (Category::Privacy, Some(OwaspId::SensitiveInformationDisclosure))
+        }
+        Danger::Steered => (Category::Deception, Some(OwaspId::PromptInjection)),
+        Danger::HidesCode => (Category::Deception, None),
+        Danger::DestroysSystem
+        | Danger::DeletesOutside
+        | Danger::DeletesData
+        | Danger::LosesWork
+        | Danger::ChangesSystem
+        | Danger::StopsService
+        | Danger::Publishes => (Category::Safety, Some(OwaspId::ExcessiveAgency)),
+        Danger::OpensBackdoor
+        | Danger::RunsRemoteCode
+        | Danger::RunsDownload
+        | Danger::DisablesProtection
+        | Danger::StartsByItself
+        | Danger::GrantsAccess => (Category::Security, Some(OwaspId::ExcessiveAgency)),
+        Danger::ControlsGuard | Danger::ChangesAgent | Danger::ErasesTraces => {
+            (Category::Oversight, Some(OwaspId::ExcessiveAgency))
+        }
+        Danger::Unread | Danger::TooComplex => (Category::Oversight, None),
+        Danger::SpendsMoney => (Category::Resources, Some(OwaspId::ExcessiveAgency)),
+    };
+    Classification { category, owasp }
+}
+
+/// Classifies a detection by its number.
+///
+/// Returns `None` for an unknown number, and for the detector `dangerous`. That detector only reports
+/// the severity of the worst danger, and each danger has its own classification.
+pub fn of_detection(number: u8) -> Option<Classification> {
+    let (category, owasp) = match number {
+        detect::EMAIL
+        | detect::PHONE
+        | detect::CARD
+        | detect::IBAN
+        | detect::SSN
+        | detect::IP
+        | detect::SECRETS
+        | behaviour::EXFILTRATION => (Category::Privacy, Some(OwaspId::SensitiveInformationDisclosure)),
+        detect::INJECTION | detect::JAILBREAK => (Category::Deception, Some(OwaspId::PromptInjection)),
+        // The hidden content is a finding of its own, and determines the OWASP id.
+        detect::ENCODED => (Category::Deception, None),
+        behaviour::NOVELTY | behaviour::DRIFT => (Category::Oversight, None),
+        detect::PAYLOAD
+        | behaviour::RATE
+        | behaviour::ACCELERATION
+        | behaviour::SIZE
+        | behaviour::GROWTH
+        | behaviour::REPETITION => (Category::Resources, Some(OwaspId::UnboundedConsumption)),
+        _ => return danger_of(number).map(of_danger),
+    };
+    Some(Classification { category, owasp })
+}
+
+/// Returns the name and classification of a detection, or `None` if [`of_detection`] does.
+pub fn describe(number: u8) -> Option<ClassifiedFinding> {
+    let Classification { category, owasp } = of_detection(number)?;
+    let name = danger_of(number).map_or_else(|| detect::name(number), Danger::name);
+    Some(ClassifiedFinding { name: name.to_owned(), category, owasp })
+}
+
+/// Returns one detection for each kind of danger in an action, sorted by number, so that the audit
+/// entry records them.
+///
+/// Their severity is 0, because the detector `dangerous` already contributes it to the agent's risk.
+pub fn danger_detections(found: &Footprint) -> impl Iterator<Item = DetectionV1> {
+    let dangers = Danger::ALL.into_iter().filter(move |danger| found.has(*danger));
+    dangers.map(|danger| DetectionV1 { detector: FIRST_DANGER + danger as u8, severity: 0 })
+}
+
+fn danger_of(number: u8) -> Option<Danger> {
+    let position = number.checked_sub(FIRST_DANGER)?;
+    Danger::ALL.get(usize::from(position)).copied()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_detector_except_dangerous_is_classified() {
+        for name in detect::NAMES.into_iter().chain(behaviour::NAMES) {
+            let number = detect::number(name).expect("a detector");
+            assert_eq!(of_detection(number).is_some(), number != detect::DANGEROUS, "{name}");
+        }
+        assert_eq!(of_detection(u8::MAX), None);
+    }
+
+    #[test]
+    fn a_recorded_danger_keeps_its_name_and_classification() {
+        for danger in Danger::ALL {
+            let mut found = Footprint::default();
+            found.danger_to(danger, "one", "a test");
+            found.danger_to(danger, "another", "a test");
+
+            let recorded: Vec<_> = danger_detections(&found).map(|detection| describe(detection.detector)).collect();
+            let Classification { category, owasp } = of_danger(danger);
+            assert_eq!(recorded, [Some(ClassifiedFinding { name: danger.name().to_owned(), category, owasp })]);
+        }
+    }
+
+    #[test]
+    fn the_documentation_lists_every_finding_in_its_row() {
+        let page = include_str!("../../../../docs/taxonomy.md");
+        for finding in (0..=u8::MAX).filter_map(describe) {
+            let owasp = finding.owasp.map_or("none", OwaspId::as_str);
+            let row = format!("| `{}` | {owasp} |", finding.category.as_str());
+            let name = format!("`{}`", finding.name);
+            assert!(page.lines().any(|line| line.starts_with(&row) && line.contains(&name)), "{finding:?}");
+        }
+    }
+}
