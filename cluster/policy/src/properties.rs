@@ -31,9 +31,11 @@ const RESOURCES: [&str; 6] = [
     "resource is Tool",
     "resource == Tool::\"till/Book\"",
 ];
-const CONDITIONS: [&str; 38] = [
+const CONDITIONS: [&str; 40] = [
     "true",
     "context.detect.pii",
+    "context.category.privacy",
+    "context.owasp.LLM01 && !context.category.resources",
     "context.severity.injection >= 500",
     "context.agent.tier == \"high\"",
     "context.agent.status != \"active\"",

@@ -11,8 +11,9 @@ use std::collections::BTreeSet;
 use cedar_policy::{Policy, PrincipalConstraint, ResourceConstraint};
 use serde_json::Value;
 
-use nethical_analysis::detect;
+use nethical_analysis::detect::{self, taxonomy};
 use nethical_analysis::{Danger, Effects};
+use nethical_protocol::taxonomy::Classification;
 
 /// A set of facts, one bit each.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -65,6 +66,8 @@ facts! {
     NAMED = 27, &[];
     /// Objects of the dangers that are read.
     OBJECTS = 28, &[];
+    /// Categories and OWASP ids. Reading one also reads every finding that belongs to it.
+    TAXONOMY = 29, &[];
 }
 
 /// First bits of each detector's finding and severity.
@@ -169,6 +172,9 @@ impl Reads {
         for (index, name) in detect::NAMES.into_iter().enumerate() {
             all.push((format!("detect.{name}"), Self::found(index)));
             all.push((format!("severity.{name}"), Self::severity(index)));
+            if let Some(classification) = taxonomy::of_detection(index as u8 + 1) {
+                all.extend(taxonomy_paths(classification, Self::found(index)));
+            }
         }
         for (index, name) in Effects::NAMES.into_iter().enumerate() {
             all.push((format!("effects.{name}"), Self::effect(index)));
@@ -176,10 +182,18 @@ impl Reads {
         for danger in Danger::ALL {
             all.push((format!("danger.{}", danger.name()), Self::danger(danger)));
             all.push((format!("objects.{}", danger.name()), Self::danger(danger).or(Self::OBJECTS)));
+            all.extend(taxonomy_paths(taxonomy::of_danger(danger), Self::danger(danger)));
         }
         let touched = all.iter().filter(|(known, _)| below(known, path) || below(path, known));
         touched.map(|(_, fact)| *fact).reduce(Self::or).unwrap_or(Self::EVERYTHING)
     }
+}
+
+/// Returns the paths in `context.category` and `context.owasp` whose values depend on a finding.
+fn taxonomy_paths(classification: Classification, finding: Reads) -> impl Iterator<Item = (String, Reads)> {
+    let category = format!("category.{}", classification.category.as_str());
+    let owasp = classification.owasp.map(|id| format!("owasp.{}", id.as_str()));
+    std::iter::once(category).chain(owasp).map(move |path| (path, finding.or(Reads::TAXONOMY)))
 }
 
 /// True for attributes that a bundle names. They are always read, because they exist only then.
@@ -257,6 +271,9 @@ mod tests {
         assert_eq!(when("context.severity.email > 3 || context.detect.phone"), Reads::severity(0).or(Reads::found(1)));
         let all = (0..detect::NAMES.len()).map(Reads::found).fold(Reads::PII.or(Reads::MAX), Reads::or);
         assert_eq!(when("context.detect == {pii: true}"), all);
+        let payload = Reads::found(usize::from(detect::PAYLOAD) - 1).or(Reads::TAXONOMY);
+        assert_eq!(when("context.owasp.LLM10"), payload);
+        assert_eq!(when("context.category.resources"), payload.or(Reads::danger(Danger::SpendsMoney)));
         assert_eq!(when("context.resource.id like \"a*\""), Reads::RESOURCE_TEXT);
         assert_eq!(when("context has region"), Reads::REGION);
         assert_eq!(when("context.agent == {status: \"a\"}"), Reads::STATUS.or(Reads::TIER).or(Reads::EPOCH));

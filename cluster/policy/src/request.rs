@@ -8,9 +8,10 @@ use std::collections::HashSet;
 
 use cedar_policy::{Context, Entities, Entity, EntityId, EntityTypeName, EntityUid, Request, RestrictedExpression};
 
-use nethical_analysis::detect;
+use nethical_analysis::detect::{self, taxonomy};
 use nethical_analysis::{Danger, Effects, Questions};
 use nethical_protocol::action::ActionKind;
+use nethical_protocol::taxonomy::{Category, Classification, OwaspId};
 
 use super::facts::cedar::{Pairs, long, record, text, texts};
 use super::facts::{Facts, Names};
@@ -90,6 +91,9 @@ fn context(facts: &Facts<'_>, names: &Names, reads: Reads) -> Pairs {
     let mut pairs = plain(facts, reads);
     if reads.any(Reads::DETECTIONS) {
         pairs.extend(findings(facts.severities, reads));
+    }
+    if reads.any(Reads::TAXONOMY) {
+        pairs.extend(classifications(facts));
     }
     if reads.any(Reads::QUOTA) {
         let bands = names.limits.iter().zip(&facts.bands).map(|(limit, band)| (limit.clone(), text(band.as_str())));
@@ -240,4 +244,22 @@ fn findings(severities: [u16; detect::NAMES.len()], reads: Reads) -> Pairs {
     let max = reads.any(Reads::MAX).then(|| ("max", long(max.into())));
     let detect = record(found.chain(pii).chain(max));
     Pairs::from([("detect".to_owned(), detect), ("severity".to_owned(), record(severe))])
+}
+
+/// Builds `context.category` and `context.owasp`. Only the attributes that the bundle reads are
+/// accurate, because the findings behind the others may be blank.
+fn classifications(facts: &Facts<'_>) -> Pairs {
+    let detectors = (1u8..).zip(facts.severities).filter(|(_, severity)| *severity > 0);
+    let mut found: Vec<Classification> = detectors.filter_map(|(number, _)| taxonomy::of_detection(number)).collect();
+    found.extend(facts.dangers.iter().map(|(danger, _)| taxonomy::of_danger(*danger)));
+
+    let categories = Category::ALL.map(|category| {
+        let is_found = found.iter().any(|finding| finding.category == category);
+        (category.as_str(), RestrictedExpression::new_bool(is_found))
+    });
+    let owasp_ids = OwaspId::ALL.map(|id| {
+        let is_found = found.iter().any(|finding| finding.owasp == Some(id));
+        (id.as_str(), RestrictedExpression::new_bool(is_found))
+    });
+    Pairs::from([("category".to_owned(), record(categories)), ("owasp".to_owned(), record(owasp_ids))])
 }

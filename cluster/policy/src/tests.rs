@@ -82,6 +82,17 @@ fn an_action_that_is_too_complex_is_blocked_and_does_not_terminate_its_agent() {
 }
 
 #[test]
+fn a_misspelt_category_and_an_owasp_id_without_findings_are_refused() {
+    let is_valid = |condition: &str| {
+        let text = format!("@id(\"a\") forbid(principal, action, resource) when {{ {condition} }};");
+        Bundle::parse(&text).is_ok()
+    };
+    assert!(is_valid("context.category.privacy || context.owasp.LLM01"));
+    assert!(!is_valid("context.category.privacey"));
+    assert!(!is_valid("context.owasp.LLM04"));
+}
+
+#[test]
 fn the_schema_is_sound() {
     let (schema, warnings) = Schema::from_cedarschema_str(SCHEMA).expect("the schema parses");
     assert_eq!(warnings.count(), 0);

@@ -6,6 +6,7 @@ use nethical_analysis::detect;
 use nethical_analysis::{Danger, Questions};
 use nethical_protocol::fields::is_typo;
 use nethical_protocol::limits::POLICY_BANDS_MAX;
+use nethical_protocol::taxonomy::{Category, OwaspId};
 
 use super::Parsed;
 use crate::SCHEMA;
@@ -77,7 +78,11 @@ pub fn schema(names: &Names) -> String {
     let given = |root: &str| names.given.under(root).map(|named| named.schema()).unwrap_or_default();
     let detectors = detect::NAMES.map(str::to_owned);
     let dangers = Danger::ALL.map(|danger| danger.name().to_owned());
+    let categories = Category::ALL.map(|category| category.as_str().to_owned());
+    let owasp_ids = OwaspId::ALL.map(|id| id.as_str().to_owned());
     SCHEMA
+        .replace("category: {}", &format!("category: {{ {} }}", fields(&categories, "Bool")))
+        .replace("owasp: {}", &format!("owasp: {{ {} }}", fields(&owasp_ids, "Bool")))
         .replace("danger: {}", &format!("danger: {{ {} }}", fields(&dangers, "Bool")))
         .replace("objects: {}", &format!("objects: {{ {} }}", fields(&dangers, "Set<String>")))
         .replace("detect: {", &format!("detect: {{ {},", fields(&detectors, "Bool")))
