@@ -135,6 +135,8 @@ fn labels(row: &StatsRow) -> Vec<(&'static str, String)> {
         ("RULE", &row.rule),
         ("VERDICT", &verdict),
         ("REGION", &row.region),
+        ("CATEGORY", &row.category),
+        ("OWASP", &row.owasp),
     ];
     all.into_iter().filter_map(|(heading, value)| Some((heading, output::sanitize(value.as_ref()?)))).collect()
 }

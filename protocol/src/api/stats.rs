@@ -49,6 +49,10 @@ word_enum! {
         Verdict = "verdict",
         /// The region that the action names, or else that of the node that decided.
         Region = "region",
+        /// The ethical category of a finding. A decision counts once for each of its categories.
+        Category = "category",
+        /// The OWASP id of a finding. A decision counts once for each of its ids.
+        Owasp = "owasp",
     }
 }
 
@@ -101,7 +105,7 @@ pub struct StatsQuery {
     #[schema(value_type = Option<String>)]
     pub to_ns: Option<u64>,
     /// Properties by which to group, with commas between them: `tenant`, `agent`, `tool`, `model`,
-    /// `rule`, `verdict`, `region`.
+    /// `rule`, `verdict`, `region`, `category`, `owasp`.
     pub by: Option<String>,
     /// Also groups by time. Rows are then in order of time, and steps without entries are left out.
     pub step: Option<StatsStep>,
@@ -157,6 +161,10 @@ pub struct StatsRow {
     pub verdict: Option<Verdict>,
     /// Its region.
     pub region: Option<String>,
+    /// Its ethical category, or `(none)` for decisions without findings.
+    pub category: Option<String>,
+    /// Its OWASP id, or `(none)` for decisions without findings or with a finding that has no id.
+    pub owasp: Option<String>,
     /// The numbers.
     #[serde(flatten)]
     pub counts: StatsCounts,

@@ -1,5 +1,5 @@
-//! Hourly sums of a log: decisions, approvals and spending by tenant, agent, tool, region, verdict and
-//! rule.
+//! Hourly sums of a log: decisions, approvals and spending by tenant, agent, tool, region, verdict,
+//! rule and classification of findings.
 //!
 //! They follow from the leaves alone, so they hold keyed ids and no names. Log time never goes back,
 //! so each hour is one range of leaves. A closed hour is a file, and so is a closed day, which makes

@@ -17,6 +17,7 @@ use nethical_audit_store::sums::table::{Ground, Id};
 use nethical_protocol::api::{StatsBy, StatsCounts, StatsRow};
 use nethical_protocol::decision::Verdict;
 use nethical_protocol::ids::{DecisionId, KeyedId, LimitNumber};
+use nethical_protocol::taxonomy::{Category, OwaspId};
 use nethical_protocol::time::rfc3339;
 
 use crate::agents::listing;
@@ -186,6 +187,8 @@ impl Names {
             rule: by(StatsBy::Rule).then(rule),
             verdict: Verdict::ALL.get(usize::from(key.verdict)).copied().filter(|_| by(StatsBy::Verdict)),
             region: by(StatsBy::Region).then(|| self.name(&key.region)),
+            category: by(StatsBy::Category).then(|| key.category.map_or("(none)", Category::as_str).to_owned()),
+            owasp: by(StatsBy::Owasp).then(|| key.owasp.map_or("(none)", OwaspId::as_str).to_owned()),
             counts: StatsCounts::default(),
         }
     }

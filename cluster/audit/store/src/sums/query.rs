@@ -7,6 +7,7 @@ use rkyv::rancor::Error;
 
 use nethical_protocol::action::ActionKind;
 use nethical_protocol::api::{StatsBy, StatsSort};
+use nethical_protocol::taxonomy::{Category, Classification, OwaspId};
 
 use super::table::{ArchivedCounts, ArchivedKey, Ground, Id, Rows, add_spend};
 
@@ -48,6 +49,8 @@ pub struct GroupKey {
     pub region: Id,
     pub verdict: u8,
     pub ground: Option<Ground>,
+    pub category: Option<Category>,
+    pub owasp: Option<OwaspId>,
     /// First hour of its step.
     pub hour: u64,
 }
@@ -134,6 +137,7 @@ impl Grouped {
                 .map(|by| query.by.contains(&by));
         let hour = hour.checked_div(query.step_hours).map_or(0, |steps| steps * query.step_hours);
         let pick = |is_asked: bool, id: Id| if is_asked { id } else { Id::default() };
+        let mut split = Vec::new();
         for of_tenant in rows.chunk_by(|one, other| one.0.tenant == other.0.tenant) {
             let tenant = of_tenant[0].0.tenant;
             if query.tenants.binary_search(&tenant).is_err() {
@@ -158,19 +162,42 @@ impl Grouped {
                     tool,
                     region,
                     verdict: if verdict { key.verdict } else { 0 },
-                    ground: None,
                     hour,
+                    ..GroupKey::default()
                 };
-                if !rule || key.grounds.is_empty() {
-                    groups.entry(group).or_default().add_row(key, counts);
-                    continue;
-                }
-                for ground in key.grounds.iter().filter_map(|ground| rkyv::deserialize::<Ground, Error>(ground).ok()) {
-                    groups.entry(GroupKey { ground: Some(ground), ..group }).or_default().add_row(key, counts);
+                split_by_taxonomy(group, key, &query.by, &mut split);
+                for &group in &split {
+                    if !rule || key.grounds.is_empty() {
+                        groups.entry(group).or_default().add_row(key, counts);
+                        continue;
+                    }
+                    for ground in
+                        key.grounds.iter().filter_map(|ground| rkyv::deserialize::<Ground, Error>(ground).ok())
+                    {
+                        groups.entry(GroupKey { ground: Some(ground), ..group }).or_default().add_row(key, counts);
+                    }
                 }
             }
         }
         Ok(())
+    }
+}
+
+/// Fills `split` with the groups that a row counts for: one for each of its categories and OWASP ids
+/// if the query groups by them, and otherwise only `group`. The caller reuses the buffer for all rows.
+fn split_by_taxonomy(group: GroupKey, key: &ArchivedKey, by: &[StatsBy], split: &mut Vec<GroupKey>) {
+    split.clear();
+    for archived in key.classifications.iter() {
+        let Ok(classification) = rkyv::deserialize::<Classification, Error>(archived) else { continue };
+        let category = by.contains(&StatsBy::Category).then_some(classification.category);
+        let owasp = classification.owasp.filter(|_| by.contains(&StatsBy::Owasp));
+        let classified = GroupKey { category, owasp, ..group };
+        if !split.contains(&classified) {
+            split.push(classified);
+        }
+    }
+    if split.is_empty() {
+        split.push(group);
     }
 }
 

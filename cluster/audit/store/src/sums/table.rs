@@ -5,8 +5,10 @@ use std::io;
 
 use rkyv::rancor::Error;
 
+use nethical_analysis::detect::taxonomy;
 use nethical_audit::leaf::{LeafEvent, LeafV1, reason};
 use nethical_ledger::outcome::ApprovalState;
+use nethical_protocol::taxonomy::Classification;
 
 /// Most rows of one tenant, and of all. Beyond them, leaves are counted under their tenant and
 /// verdict alone.
@@ -42,6 +44,8 @@ pub struct Key {
     /// Position in `Verdict::ALL`.
     pub verdict: u8,
     pub grounds: Vec<Ground>,
+    /// The distinct classifications of the findings, sorted.
+    pub classifications: Vec<Classification>,
 }
 
 impl Key {
@@ -62,8 +66,23 @@ impl Key {
         let mut grounds: Vec<Ground> = rules.chain(others).collect();
         grounds.sort_unstable();
         grounds.dedup();
+
+        let mut classifications: Vec<Classification> =
+            decided.detections.iter().filter_map(|(number, _)| taxonomy::of_detection(*number)).collect();
+        classifications.sort_unstable();
+        classifications.dedup();
+
         let (tenant, agent, tool, region) = (decided.tenant.0, decided.agent.0, decided.tool.0, decided.region.0);
-        Some(Self { tenant, agent, tool, region, kind: decided.action_kind, verdict: decided.verdict, grounds })
+        Some(Self {
+            tenant,
+            agent,
+            tool,
+            region,
+            kind: decided.action_kind,
+            verdict: decided.verdict,
+            grounds,
+            classifications,
+        })
     }
 }
 

@@ -3,12 +3,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use nethical_analysis::detect;
 use nethical_audit::leaf::{ApprovalLeaf, DecisionLeaf, LeafEvent, LeafV1, RepeatsLeaf, ReservationLeaf, reason};
 use nethical_env::clock::RealClock;
 use nethical_env::{Disk, InlinePool};
 use nethical_fakes::MemoryDisk;
 use nethical_protocol::api::StatsBy;
 use nethical_protocol::ids::{GroupId, KeyedId, LogId};
+use nethical_protocol::taxonomy::{Category, OwaspId};
 
 use super::query::SumsQuery;
 use super::{HOUR_NS, files};
@@ -202,4 +204,40 @@ async fn hours_from_another_replica_count_like_its_own() {
     }
     assert!(first > 500, "only {first} leaves came in files");
     traffic.assert_counted(&store, "after the copy").await;
+}
+
+#[tokio::test]
+async fn a_decision_counts_once_for_each_of_its_categories_and_owasp_ids() {
+    let findings: [&[u8]; 3] =
+        [&[], &[detect::EMAIL, detect::SSN], &[detect::EMAIL, detect::INJECTION, detect::ENCODED]];
+    let mut traffic = Traffic::default();
+    for detectors in findings {
+        let detections = detectors.iter().map(|detector| (*detector, 500)).collect();
+        let decided = DecisionLeaf { tenant: TENANT, agent: agent_of(0), detections, ..DecisionLeaf::default() };
+        traffic.push(0, 0, (LeafEvent::Decision(Box::new(decided)), Count::default()));
+    }
+    let store = open(&Arc::new(MemoryDisk::new())).await;
+    traffic.write(&store, findings.len()).await;
+    while !store.advance_sums(&InlinePool).await.expect("it sums up") {}
+
+    let privacy = Some(Category::Privacy);
+    let deception = Some(Category::Deception);
+    let llm01 = Some(OwaspId::PromptInjection);
+    let llm02 = Some(OwaspId::SensitiveInformationDisclosure);
+    for (by, expected) in [
+        (vec![StatsBy::Tenant], vec![(None, None, 3)]),
+        (vec![StatsBy::Category], vec![(None, None, 1), (privacy, None, 2), (deception, None, 1)]),
+        (vec![StatsBy::Owasp], vec![(None, None, 2), (None, llm01, 1), (None, llm02, 2)]),
+        (
+            vec![StatsBy::Category, StatsBy::Owasp],
+            vec![(None, None, 1), (privacy, llm02, 2), (deception, None, 1), (deception, llm01, 1)],
+        ),
+    ] {
+        let query = SumsQuery { hours: (0, u64::MAX), tenants: vec![TENANT.0], by, ..SumsQuery::default() };
+        let grouped = store.query_sums(&InlinePool, query).await.expect("it answers");
+        let rows: Vec<_> =
+            grouped.groups.iter().map(|(key, totals)| (key.category, key.owasp, totals.verdicts[0])).collect();
+        assert_eq!(rows, expected);
+        assert_eq!(grouped.totals[&TENANT.0].verdicts[0], 3);
+    }
 }
