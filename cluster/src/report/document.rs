@@ -7,6 +7,7 @@ use nethical_audit::report::section_mark;
 use nethical_audit_store::sums::HOUR_NS;
 use nethical_protocol::action::{money, price};
 use nethical_protocol::api::{StatsCounts, StatsRow, StatsView};
+use nethical_protocol::taxonomy::{Category, OwaspId};
 use nethical_protocol::time::rfc3339;
 
 use crate::report::html::{number, plot, table, text, warning};
@@ -16,9 +17,10 @@ const DAY_NS: u64 = 24 * HOUR_NS;
 const TIME: (&str, &str) = ("Time (UTC)", "time");
 
 /// Name, title, and the articles of the EU AI Act and criteria of SOC 2 of each section.
-const SECTIONS: [[&str; 4]; 7] = [
+const SECTIONS: [[&str; 4]; 8] = [
     ["totals", "Totals", "Art. 12 (record-keeping), Art. 26(5) (monitoring)", "CC7.2 (monitoring)"],
     ["refusals", "Refusals", "Art. 9 (risk management), Art. 26(5) (monitoring)", "CC6.1, CC6.3 (logical access)"],
+    ["findings", "Findings", "Art. 9 (risk management), Art. 15(5) (cybersecurity)", "CC7.2 (monitoring)"],
     ["approvals", "Approvals", "Art. 14, Art. 26(2) (human oversight)", "CC6.3 (authorization, segregation of duties)"],
     ["holds", "Holds", "Art. 14(4)(e) (stopping a system), Art. 26(5) (suspending use)", "CC7.4 (incident response)"],
     ["changes", "Changes of rules and keys", "Art. 17(1)(a) (modifications)", "CC8.1 (changes), CC6.2 (credentials)"],
@@ -32,6 +34,8 @@ pub struct Counts {
     pub days: StatsView,
     pub refused_agents: StatsView,
     pub refusing_rules: StatsView,
+    pub categories: StatsView,
+    pub owasp_ids: StatsView,
     pub models: StatsView,
     pub spenders: StatsView,
 }
@@ -94,6 +98,12 @@ fn refusals(title: &str, heading: &str, view: &StatsView) -> String {
     if view.more && rows.len() == view.rows.len() { shown + &warning(&cut) } else { shown }
 }
 
+/// The cells of a row of findings. A category or OWASP id without a row had no findings.
+fn finding_cells(name: String, row: Option<&StatsRow>) -> Vec<String> {
+    let counts = row.map(|row| row.counts.clone()).unwrap_or_default();
+    vec![name, number(counts.decisions), number(counts.allowed), number(counts.escalated), number(counts.refused)]
+}
+
 fn spending(title: &str, heading: &str, view: &StatsView, units: &[&str]) -> String {
     let cells = |name: String, counts: &StatsCounts| -> Vec<String> {
         std::iter::once(name).chain(units.iter().map(|&unit| amount(unit, spent(counts, unit)))).collect()
@@ -130,8 +140,16 @@ impl Document {
         let refused = "<p>A decision counts for each rule, limit or hold behind its verdict.</p>\n".to_owned()
             + &refusals("By agent", "Agent", refused_agents)
             + &refusals("By rule", "Rule", refusing_rules);
-        let bodies =
-            [self.totals(), refused, self.approvals(), self.holds(), self.changes(), self.spend(), self.integrity()];
+        let bodies = [
+            self.totals(),
+            refused,
+            self.findings(),
+            self.approvals(),
+            self.holds(),
+            self.changes(),
+            self.spend(),
+            self.integrity(),
+        ];
         for (at, ([name, title, act, soc], body)) in SECTIONS.into_iter().zip(bodies).enumerate() {
             out += &format!(
                 "{}\n<h2>{}. {title}</h2>\n<p class=\"evidence\">Evidence for EU AI Act {act}; SOC 2 {soc}.</p>\n{body}",
@@ -196,6 +214,34 @@ impl Document {
             plot("Decisions by day", "decided", &self.daily(|counts| counts.decisions), number),
             plot("Refusals by day", "refused", &self.daily(|counts| counts.refused), number)
         )
+    }
+
+    fn findings(&self) -> String {
+        let Counts { categories, owasp_ids, .. } = &self.counts;
+        let by_category = Category::ALL.map(|category| {
+            let row = categories.rows.iter().find(|row| row.category.as_deref() == Some(category.as_str()));
+            finding_cells(category.as_str().to_owned(), row)
+        });
+        let by_owasp_id = OwaspId::ALL.map(|id| {
+            let row = owasp_ids.rows.iter().find(|row| row.owasp.as_deref() == Some(id.as_str()));
+            finding_cells(format!("{} {}", id.as_str(), id.title()), row)
+        });
+
+        let columns = |heading: &'static str| {
+            [
+                (heading, "text"),
+                ("Decisions", "number"),
+                ("Allowed", "number"),
+                ("Escalated", "number"),
+                ("Refused", "number"),
+            ]
+        };
+        "<p>A finding is something that a detector or the analysis of an action reported. It does not prove harm. \
+         A decision counts once for each of its categories and risks. Risks of the OWASP list that are not shown \
+         were not assessed.</p>\n"
+            .to_owned()
+            + &table("By ethical category", &columns("Category"), &by_category)
+            + &table("By OWASP Top 10 for LLM Applications (2025)", &columns("Risk"), &by_owasp_id)
     }
 
     fn approvals(&self) -> String {
@@ -289,5 +335,17 @@ mod tests {
         let html = Document { tenant: name.to_owned(), to_ns: DAY_NS, counts, ..Default::default() }.render();
         assert!(html.contains(">1,234.000050<") && !html.contains("<script"), "{html}");
         assert_eq!(html.matches("<!--").count(), SECTIONS.len() + 1);
+    }
+
+    #[test]
+    fn findings_are_listed_for_every_category_and_owasp_id() {
+        let counts = StatsCounts { decisions: 1_234, refused: 1_234, ..Default::default() };
+        let row = StatsRow { owasp: Some("LLM01".to_owned()), counts, ..Default::default() };
+        let owasp_ids = StatsView { rows: vec![row], ..Default::default() };
+        let html = Document { counts: Counts { owasp_ids, ..Default::default() }, ..Default::default() }.findings();
+
+        assert!(html.contains(">LLM01 Prompt Injection</td><td class=\"number\">1,234<"), "{html}");
+        assert!(html.contains(">LLM06 Excessive Agency</td><td class=\"number\">0<"), "{html}");
+        assert!(html.contains(">privacy</td><td class=\"number\">0<"), "{html}");
     }
 }
