@@ -51,72 +51,37 @@ impl Class {
     }
 }
 
-/// Inputs of the heuristic, each 0..1000; none if unknown. Policy's verdict is not an input.
+/// Inputs of the heuristic, each 0..1000. Policy's verdict is not an input.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Features {
-    /// 1000 if any finding is a violation.
-    pub violation_count: Option<u16>,
-    /// Severity of the worst finding.
-    pub severity_max: Option<u16>,
-    /// Recency of the agent's violations before this action.
-    pub recency_score: Option<u16>,
-    /// Number of violations within an hour before this action, as a score.
-    pub frequency_score: Option<u16>,
-    /// Risk from the context of the action.
-    pub context_risk: Option<u16>,
+    /// Severity of the worst finding in the action.
+    pub severity: u16,
+    /// How recently and how often the agent had violations before this action. `None` for a new agent.
+    pub history: Option<u16>,
 }
 
 /// A score with its confidence.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Scored {
-    /// 0..865, because the curve ends at `1 − e^(−2)`.
+    /// 0..1000.
     pub score: u16,
-    /// 800 if every input is known, 160 less for each unknown one.
+    /// The share of the inputs that are known, in thousandths.
     pub confidence: u16,
 }
 
-/// Weights of the inputs in hundredths, in the order of [`Features`].
-const WEIGHTS: [u32; 5] = [30, 25, 20, 15, 10];
-/// Sum with all inputs at their maximum. The unit is 1/100,000.
-const SUM_MAX: u32 = 100_000;
-/// Distance between two points of the curve.
-const STEP: u32 = SUM_MAX / 40;
-/// 1 − e^(−2x) for x = 0, 1/40 … 1 in 1/65,536, rounded to nearest. Values between are
-/// interpolated.
-const CURVE: [u32; 41] = [
-    0, 3196, 6237, 9129, 11880, 14497, 16986, 19354, 21606, 23748, 25786, 27725, 29569, 31323, 32992, 34579, 36089,
-    37525, 38891, 40191, 41427, 42602, 43721, 44785, 45797, 46760, 47675, 48546, 49375, 50163, 50913, 51626, 52305,
-    52950, 53564, 54148, 54703, 55231, 55734, 56212, 56667,
-];
-
 impl Features {
-    fn all(&self) -> [Option<u16>; 5] {
-        [self.violation_count, self.severity_max, self.recency_score, self.frequency_score, self.context_risk]
-    }
-
-    /// Returns `1 − e^(−2·Σ weight·feature)` with its confidence. Unknown inputs add
-    /// nothing.
+    /// Combines the inputs as independent evidence (noisy-OR): `1 − (1 − severity)·(1 − history/2)`.
+    ///
+    /// The history counts half, so that it cannot reach [`DENY_SCORE_MIN`] without a finding.
     pub fn score(&self) -> Scored {
-        let known = self.all().into_iter().zip(WEIGHTS).filter_map(|(feature, weight)| Some((feature?, weight)));
-        let (sum, count) = known.fold((0, 0), |(sum, count), (feature, weight)| {
-            (sum + weight * u32::from(feature.min(MODEL_SCORE_MAX)), count + 1)
-        });
-        Scored { score: curve(sum), confidence: 800 * count / 5 }
+        let severity = self.severity.min(MODEL_SCORE_MAX);
+        let history = self.history.unwrap_or(0).min(MODEL_SCORE_MAX) / 2;
+        let remaining = MODEL_SCORE_MAX - severity;
+        let added = u32::from(remaining) * u32::from(history) / u32::from(MODEL_SCORE_MAX);
+
+        let confidence = if self.history.is_some() { 1_000 } else { 500 };
+        Scored { score: severity + added as u16, confidence }
     }
-}
-
-/// Value of the curve at a sum in 1/100,000, as a score rounded to nearest.
-fn curve(sum: u32) -> u16 {
-    let sum = sum.min(SUM_MAX);
-    let at = (sum / STEP) as usize;
-    let (left, right) = (CURVE[at], CURVE[(at + 1).min(CURVE.len() - 1)]);
-    let height = left + (right - left) * (sum % STEP) / STEP;
-    ((height * u32::from(MODEL_SCORE_MAX) + (1 << 15)) >> 16) as u16
-}
-
-/// Risk from the context: 500 for a privileged action, plus 500 for an unsupervised agent.
-pub fn context_risk(privileged: bool, automated: bool) -> u16 {
-    500 * u16::from(privileged) + 500 * u16::from(automated)
 }
 
 #[cfg(test)]
@@ -151,54 +116,24 @@ mod tests {
     }
 
     #[test]
-    fn the_curve_is_within_a_thousandth_of_the_exponential_and_never_falls() {
-        let (mut worst, mut last) = (0f64, 0);
-        for sum in 0..=SUM_MAX {
-            let exact = 1_000.0 * (1.0 - (-2.0 * f64::from(sum) / f64::from(SUM_MAX)).exp());
-            worst = worst.max((exact - f64::from(curve(sum))).abs());
-            assert!(curve(sum) >= last, "{sum}");
-            last = curve(sum);
-        }
-        println!("the curve is off by at most {worst:.3} thousandths");
-        assert!(worst <= 1.0, "{worst}");
-        assert_eq!((curve(0), curve(SUM_MAX), curve(u32::MAX)), (0, 865, 865));
+    fn an_unknown_history_adds_nothing_and_costs_confidence() {
+        assert_eq!(Features { severity: 600, history: None }.score(), Scored { score: 600, confidence: 500 });
+        assert_eq!(Features { severity: 600, history: Some(500) }.score(), Scored { score: 700, confidence: 1_000 });
     }
 
     #[test]
-    fn a_feature_that_is_not_known_adds_nothing_and_costs_confidence() {
-        let known = Features { severity_max: Some(1_000), context_risk: Some(500), ..Features::default() };
-        assert_eq!(known.score(), Scored { score: 451, confidence: 320 });
-        assert_eq!(Features::default().score(), Scored { score: 0, confidence: 0 });
-        let worst = Features {
-            violation_count: Some(u16::MAX),
-            severity_max: Some(1_000),
-            recency_score: Some(1_000),
-            frequency_score: Some(1_000),
-            context_risk: Some(context_risk(true, true)),
-        };
-        assert_eq!(worst.score(), Scored { score: 865, confidence: 800 });
-    }
-
-    fn any_features() -> impl Strategy<Value = [Option<u16>; 5]> {
-        prop::array::uniform5(prop::option::of(any::<u16>()))
-    }
-
-    fn features(
-        [violation_count, severity_max, recency_score, frequency_score, context_risk]: [Option<u16>; 5],
-    ) -> Features {
-        Features { violation_count, severity_max, recency_score, frequency_score, context_risk }
+    fn the_history_alone_is_never_a_denial() {
+        let scored = Features { severity: 0, history: Some(u16::MAX) }.score();
+        assert_eq!(Class::of(scored.score), Class::Warn);
     }
 
     proptest! {
         #[test]
-        fn any_features_give_the_naive_score_within_a_thousandth(given in any_features()) {
-            let scored = features(given).score();
-            let weights = [0.3, 0.25, 0.2, 0.15, 0.1];
-            let part = |(feature, weight): (Option<u16>, f64)| weight * f64::from(feature.unwrap_or(0).min(1_000)) / 1_000.0;
-            let sum: f64 = given.into_iter().zip(weights).map(part).sum();
-            prop_assert!((1_000.0 * (1.0 - (-2.0 * sum).exp()) - f64::from(scored.score)).abs() <= 1.0);
-            let known = given.iter().flatten().count() as u16;
-            prop_assert_eq!(scored.confidence, known * 160);
+        fn the_score_matches_the_formula_in_floating_point(severity in 0..1_200u16, history in 0..1_200u16) {
+            let share = |value: u16| f64::from(value.min(1_000)) / 1_000.0;
+            let exact = 1_000.0 * (1.0 - (1.0 - share(severity)) * (1.0 - share(history) / 2.0));
+            let scored = Features { severity, history: Some(history) }.score();
+            prop_assert!((exact - f64::from(scored.score)).abs() < 2.0);
         }
 
         #[test]

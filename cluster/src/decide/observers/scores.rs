@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 
 use parking_lot::Mutex;
 
-use nethical_ledger::agent::risk::{HistoryTerms, VIOLATION_SEVERITY_MIN, score_of};
+use nethical_ledger::agent::risk::{HistoryTerms, score_of};
 use nethical_ledger::command::{DetectionV1, EvaluationV1};
 use nethical_ledger::outcome::DecidedV1;
 use nethical_ledger::scores::tally::{Tally, Truth};
-use nethical_ledger::scores::{Features, blend, context_risk};
+use nethical_ledger::scores::{Features, blend};
 use nethical_protocol::decision::Verdict;
 use nethical_protocol::ids::KeyedId;
 use nethical_protocol::limits::SCORED_TENANTS_MAX;
@@ -34,8 +34,8 @@ pub struct ScorerInput {
     pub model: Option<u16>,
     /// History of the agent.
     pub past: Option<HistoryTerms>,
-    context_risk: u16,
-    found: ScoreFindings,
+    /// Severity of the worst finding of the text detectors.
+    severity: u16,
     refused: bool,
 }
 
@@ -47,20 +47,15 @@ impl ScorerInput {
         past: Option<HistoryTerms>,
         evaluation: &EvaluationV1,
     ) -> Self {
-        let context_risk = context_risk(evaluation.privileged, evaluation.automated);
         let refused = matches!(evaluation.verdict.0, Verdict::Block | Verdict::Terminate);
-        let found = ScoreFindings::default().with(&evaluation.detections);
-        Self { tenant, blending, model, past, context_risk, found, refused }
+        let severity = worst_severity(&evaluation.detections);
+        Self { tenant, blending, model, past, severity, refused }
     }
 
     pub(crate) fn features(&self, of_behaviour: &[DetectionV1]) -> Features {
-        let found = self.found.with(of_behaviour);
         Features {
-            violation_count: Some(if found.violates { 1_000 } else { 0 }),
-            severity_max: Some(found.severity),
-            recency_score: self.past.map(|past| past.recency),
-            frequency_score: self.past.map(|past| past.frequency),
-            context_risk: Some(self.context_risk),
+            severity: self.severity.max(worst_severity(of_behaviour)),
+            history: self.past.map(|past| past.recency.midpoint(past.frequency)),
         }
     }
 
@@ -74,18 +69,8 @@ impl ScorerInput {
     }
 }
 
-/// Findings of the detectors, without those of the policy.
-#[derive(Debug, Clone, Copy, Default)]
-struct ScoreFindings {
-    severity: u16,
-    violates: bool,
-}
-
-impl ScoreFindings {
-    fn with(self, more: &[DetectionV1]) -> Self {
-        let severity = more.iter().map(|found| found.severity).max().unwrap_or(0).max(self.severity).min(1_000);
-        Self { severity, violates: severity >= VIOLATION_SEVERITY_MIN }
-    }
+fn worst_severity(detections: &[DetectionV1]) -> u16 {
+    detections.iter().map(|found| found.severity).max().unwrap_or(0)
 }
 
 /// Counts of this node for all tenants together, and for single tenants while there is capacity.
@@ -178,12 +163,10 @@ mod tests {
     fn policys_verdict_is_no_feature_and_findings_of_behaviour_are() {
         let blocked = scorer_input(ModelBlending::Off, None, Verdict::Terminate);
         assert_eq!(blocked.features(&[]), scorer_input(ModelBlending::Off, None, Verdict::Allow).features(&[]));
-        let odd = [DetectionV1 { detector: 9, severity: VIOLATION_SEVERITY_MIN }];
-        let features = blocked.features(&odd);
-        assert_eq!((features.violation_count, features.severity_max), (Some(1_000), Some(VIOLATION_SEVERITY_MIN)));
-        assert_eq!((features.recency_score, features.score().confidence), (None, 480));
+        let odd = [DetectionV1 { detector: 9, severity: 250 }];
+        assert_eq!(blocked.features(&odd), Features { severity: 250, history: None });
         let known = ScorerInput { past: Some(HistoryTerms { recency: 1_000, frequency: 100 }), ..blocked };
-        assert_eq!(known.features(&odd).score().confidence, 800);
+        assert_eq!(known.features(&odd), Features { severity: 250, history: Some(550) });
     }
 
     #[test]
