@@ -140,7 +140,7 @@ fn body_of(method: &str, path: &str) -> Value {
         "/v1/batch/data/{path}" => json!({ "inputs": { "a": action } }),
         "/request" => json!({ "body": { "messages": [{ "role": "user", "content": "hello" }] } }),
         "/response" => json!({ "body": { "choices": [{ "message": { "role": "assistant", "content": "hello" } }] } }),
-        "/process_action" | "/evaluate" => json!({ "agent_id": "bot", "action": "search", "tenant": OWN }),
+        "/process_action" => json!({ "agent_id": "bot", "action": "search", "tenant": OWN }),
         _ if path.starts_with("/hooks") => {
             json!({ "hook_event_name": "PreToolUse", "session_id": "s", "tool_name": "Read", "tool_input": {} })
         }

@@ -1,4 +1,4 @@
-//! `POST /process_action` and `POST /evaluate`: the older system's flat request and answer, with
+//! `POST /process_action`: the older system's flat request and answer, with
 //! the same decisions.
 //!
 //! Fields of the older answer that this system does not compute are omitted, not set to zero.
@@ -51,9 +51,6 @@ endpoints! {
 
     /// Decide one action in the older form.
     ProcessAction: POST "/process_action" Json, Decide => process_action, describe;
-
-    /// The same as `/process_action`.
-    Evaluate: POST "/evaluate" Json, Decide => process_action, describe;
 }
 
 nethical_protocol::schemas! {

@@ -212,7 +212,7 @@ async fn the_older_routes_take_the_flat_body_and_answer_in_its_words() {
     let answer = response.json();
     assert_eq!((response.status, &answer["decision"], &answer["agent_id"]), (200, &json!("ALLOW"), &json!("a")));
     assert_eq!((&answer["decision_id"], &answer["risk_score"]), (&json!("2.1.42"), &json!(0.12)));
-    let answer = rig.post("/evaluate", &body).await.json();
+    let answer = rig.post("/process_action", &body).await.json();
     assert_eq!((&answer["decision"], &answer["blocked_by_quota"]), (&json!("BLOCK"), &json!(true)));
     for bad in [json!({}), json!({ "agent_id": "a" }), json!({ "agent_id": "a", "action": 1 }), json!([])] {
         assert_eq!(rig.post("/process_action", &bad).await.problem().0, "malformed-request");
@@ -224,7 +224,7 @@ async fn the_older_routes_take_the_flat_body_and_answer_in_its_words() {
         assert_eq!(refused["detail"], "context.features.ml_score: a number from 0 to 1");
     }
     let dance = json!({ "agent_id": "a", "action": "x", "action_type": "dance", "request_id": ID });
-    assert_eq!(rig.post("/evaluate", &dance).await.problem(), ("unknown-kind".into(), ID.into()));
+    assert_eq!(rig.post("/process_action", &dance).await.problem(), ("unknown-kind".into(), ID.into()));
 }
 
 #[tokio::test]

@@ -45,7 +45,7 @@ async fn every_route_refuses_a_member_that_it_does_not_have() {
     for route in own_routes().filter(|route| takes_json(route) && !route.path.starts_with("/access/")) {
         let mut body = match route.path {
             "/v1/decisions" => json!({ "tenant": "t", "agent_id": "a", "kind": "message", "name": "n" }),
-            "/process_action" | "/evaluate" => json!({ "agent_id": "a", "action": "x" }),
+            "/process_action" => json!({ "agent_id": "a", "action": "x" }),
             "/v1/decisions:batch" => json!({ "actions": [] }),
             _ => json!({}),
         };
