@@ -29,7 +29,7 @@ const TITLES: [(&str, &str); 6] = [
     ("administration", "Administration"),
     ("audit", "Audit trail and published logs"),
     ("health", "Health and metrics"),
-    ("older", "Routes of the older system"),
+    ("legacy", "Routes of the older system"),
 ];
 
 fn document() -> Value {

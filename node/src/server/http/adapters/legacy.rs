@@ -47,7 +47,7 @@ const CONTEXT_FIELDS: [&str; 13] = [
 ];
 
 endpoints! {
-    "older";
+    "legacy";
 
     /// Decide one action in the older form.
     ProcessAction: POST "/process_action" Json, Decide => process_action, describe;
@@ -58,12 +58,12 @@ nethical_protocol::schemas! {
     /// context: `action_id`, `violation_detected`, `violation_type`, `violation_severity`,
     /// `features`, `rule_risk_score`, `rule_classification`, `compliance_requirements`,
     /// `stated_intent`, `priority`, `detector_invocations` and `require_explanation`.
-    struct OlderRequest {
+    struct LegacyRequest {
         agent_id: Name,
         /// A text, or an object with the call.
         action: Value,
         /// Default: `query`.
-        action_type: Option<OlderActionType>,
+        action_type: Option<LegacyActionType>,
         /// As in other requests for decisions.
         context: Option<Object>,
         /// Default: the caller's, or `default`. The answer names it.
@@ -79,15 +79,15 @@ nethical_protocol::schemas! {
     }
 
     #[serde(rename_all = "snake_case")]
-    enum OlderActionType {
+    enum LegacyActionType {
         Query, Response, FunctionCall, DataAccess, ModelUpdate, SystemCommand, ExternalApi, CodeGeneration, Command,
         ToolCall, UserInput, GeneratedContent, Message, ModelCall, CodeExecution, Delegation, Lifecycle,
     }
 }
 
 fn describe(description: &mut Description) {
-    description.header("Prefer", PREFER_STRICT).body::<OlderRequest>();
-    description.json::<Older<'static>>(200, "The decision in the older format.");
+    description.header("Prefer", PREFER_STRICT).body::<LegacyRequest>();
+    description.json::<LegacyAnswer<'static>>(200, "The decision in the older format.");
 }
 
 /// Handles a request of the older kind.
@@ -101,7 +101,7 @@ pub async fn process_action(call: Call) -> Handled {
     let echo = echo_of(&call, &decoded);
     let answer = submit_one(&call, decoded).await;
     let latency_ms = started.elapsed().as_secs_f64() * 1_000.0;
-    answer::single(&answer, call.wants_strict_status(), &echo, |decision| older(decision, &asked, latency_ms))
+    answer::single(&answer, call.wants_strict_status(), &echo, |decision| legacy_answer(decision, &asked, latency_ms))
 }
 
 /// Returns the kind of an older action type. The names of the eight kinds are accepted too.
@@ -195,8 +195,7 @@ fn context_of(given: Option<&RawValue>, beside: &[JsonField<'_>]) -> Result<Stri
 
 /// The answer in the older format.
 #[derive(Serialize, ToSchema)]
-#[schema(as = OlderAnswer)]
-struct Older<'a> {
+struct LegacyAnswer<'a> {
     #[schema(value_type = LegacyVerdict)]
     decision: &'a str,
     decision_id: String,
@@ -229,7 +228,7 @@ struct Older<'a> {
     details: &'a Decision,
 }
 
-fn older(decision: &Decision, [tenant, agent, region]: &[String; 3], latency_ms: f64) -> Value {
+fn legacy_answer(decision: &Decision, [tenant, agent, region]: &[String; 3], latency_ms: f64) -> Value {
     let reason_of = |code: &str| decision.reasons.iter().find(|reason| reason.code == code).map(|r| r.detail.as_str());
     let quota_allowed = !decision.quota.iter().any(|quota| quota.violated && quota.mode.is_enforce());
     let quarantined = matches!(decision.agent.state, AgentStatus::Quarantined | AgentStatus::Terminated);
@@ -238,7 +237,7 @@ fn older(decision: &Decision, [tenant, agent, region]: &[String; 3], latency_ms:
     let audit = &decision.audit;
     // Clients of the older system know no obligations, and take ALLOW as it stands.
     let is_conditional = decision.allowed && !fulfils(&decision.obligations, &Capabilities::default());
-    let older = Older {
+    let answer = LegacyAnswer {
         decision: if is_conditional { "RESTRICT" } else { decision.decision.as_str() },
         decision_id: decision.decision_id.to_string(),
         request_id: &decision.request_id,
@@ -269,7 +268,7 @@ fn older(decision: &Decision, [tenant, agent, region]: &[String; 3], latency_ms:
         latency_ms,
         details: decision,
     };
-    serde_json::to_value(&older).expect("a struct of texts and numbers serialises")
+    serde_json::to_value(&answer).expect("a struct of texts and numbers serialises")
 }
 
 fn quota_enforcement(decision: &Decision, allowed: bool, reason: Option<&str>) -> Value {
@@ -310,7 +309,7 @@ mod tests {
     use crate::server::scripted::{decision, over_quota};
 
     #[test]
-    fn older_action_types_map_onto_kinds() {
+    fn legacy_action_types_map_onto_kinds() {
         for (word, kind) in [
             ("query", ActionKind::Message),
             ("response", ActionKind::Message),
@@ -331,7 +330,7 @@ mod tests {
     }
 
     #[test]
-    fn the_older_body_becomes_an_action() {
+    fn the_legacy_body_becomes_an_action() {
         let text = r#"{"agent_id":"a","action":"say hi","action_type":"response","cohort":"c","region_id":"eu-west-1",
             "context":{"sensitive":true,"priority":"own"},"features":{"ml_score":0.3},"priority":"theirs","violation_type":null}"#;
         let action = decode(text, None).item.expect("a whole body");
@@ -355,25 +354,25 @@ mod tests {
     }
 
     #[test]
-    fn the_older_answer_never_allows_what_has_an_obligation() {
+    fn the_legacy_answer_never_allows_what_has_an_obligation() {
         for (id, word) in [("sandbox", "RESTRICT"), ("redact", "RESTRICT"), ("notify", "ALLOW")] {
             let obligations = vec![nethical_protocol::decision::Obligation { id: id.into() }];
-            let value = older(&Decision { obligations, ..decision("r") }, &Default::default(), 1.0);
+            let value = legacy_answer(&Decision { obligations, ..decision("r") }, &Default::default(), 1.0);
             assert_eq!(value["decision"], word, "{id}");
         }
     }
 
     #[test]
-    fn the_older_answer_has_its_words_and_numbers() {
+    fn the_legacy_answer_has_its_words_and_numbers() {
         let asked = |region: &str| ["default", "a", region].map(str::to_owned);
-        let value = older(&decision("r"), &asked(""), 1.0);
+        let value = legacy_answer(&decision("r"), &asked(""), 1.0);
         assert_eq!(value["decision"], "ALLOW");
         assert_eq!(value["timestamp"], "2023-11-14T22:13:20Z");
         assert_eq!(value["risk_score"], 0.12);
         assert_eq!(value["audit"]["seq"], 42);
         assert_eq!(value["quota_allowed"], true);
         assert!(value.get("region_id").is_none());
-        let value = older(&over_quota(), &asked("eu"), 1.0);
+        let value = legacy_answer(&over_quota(), &asked("eu"), 1.0);
         assert_eq!((&value["decision"], &value["blocked_by_quota"]), (&"BLOCK".into(), &true.into()));
         assert_eq!(value["quota_enforcement"]["usage"]["per-minute"]["utilization"], 1.0);
     }

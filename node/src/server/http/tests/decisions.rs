@@ -205,7 +205,7 @@ async fn authzen_evaluations_answer_a_boolean_with_the_decision_as_context() {
 }
 
 #[tokio::test]
-async fn the_older_routes_take_the_flat_body_and_answer_in_its_words() {
+async fn the_legacy_route_takes_the_flat_body_and_answers_in_its_format() {
     let rig = rig(Scripted::deciding(vec![Ok(decision("")), Ok(over_quota())])).await;
     let body = json!({ "agent_id": "a", "action": "hello", "action_type": "response", "cohort": "c", "features": { "ml_score": 0.1 } });
     let response = rig.post("/process_action", &body).await;

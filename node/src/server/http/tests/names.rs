@@ -67,10 +67,10 @@ async fn who_names_no_tenant_is_told_whose_rules_were_asked() {
         "subject": { "type": "user", "id": "a" }, "action": { "name": "n" }, "resource": { "type": "page", "id": "7" }
     });
     assert_eq!(rig.post("/access/v1/evaluation", &evaluation).await.json()["context"]["tenant"], "default");
-    let older = json!({ "agent_id": "a", "action": "x" });
-    assert_eq!(rig.post("/process_action", &older).await.json()["tenant"], "default");
-    let older = json!({ "agent_id": "a", "action": "x", "tenant": "shop" });
-    assert_eq!(rig.post("/process_action", &older).await.json()["tenant"], "shop");
+    let legacy = json!({ "agent_id": "a", "action": "x" });
+    assert_eq!(rig.post("/process_action", &legacy).await.json()["tenant"], "default");
+    let legacy = json!({ "agent_id": "a", "action": "x", "tenant": "shop" });
+    assert_eq!(rig.post("/process_action", &legacy).await.json()["tenant"], "shop");
     let nobody = json!({ "agent_id": "a", "kind": "message", "name": "n" });
     assert_eq!(rig.post("/v1/decisions", &nobody).await.json()["detail"], "tenant is missing");
 }
