@@ -1,4 +1,4 @@
-# Alerts on the names that every node serves. Thresholds of latency are the older system's targets: p95 200 ms, p99 500 ms.
+# Alerts on the names that every node serves. The latency targets are p95 200 ms, p99 500 ms.
 # Each alert has an entry in docs/runbook.md. `runbook` leads there from the repository's root.
 groups:
   - name: nethical

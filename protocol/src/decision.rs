@@ -376,7 +376,7 @@ pub struct Decision {
     pub verdict: Verdict,
     /// True if the action may go ahead.
     pub allowed: bool,
-    /// The older upper-case word: ALLOW, RESTRICT, BLOCK, QUARANTINE, TERMINATE.
+    /// The verdict as V1B3hR/nethical spells it: ALLOW, RESTRICT, BLOCK, QUARANTINE, TERMINATE.
     #[schema(value_type = schema::LegacyVerdict)]
     pub decision: String,
     /// Reasons of the verdict, most severe first.
@@ -413,7 +413,7 @@ pub struct Decision {
     pub findings: Vec<ClassifiedFinding>,
 }
 
-/// The older upper-case word for a verdict and the agent's state.
+/// Returns the word that V1B3hR/nethical uses for a verdict and the agent's state.
 pub fn legacy_verdict(verdict: Verdict, status: AgentStatus) -> &'static str {
     match (verdict, status) {
         (Verdict::Block, AgentStatus::Quarantined) => "QUARANTINE",

@@ -40,7 +40,7 @@ schemas! {
     #[schema(minimum = 1, maximum = 3162240000u64)]
     pub struct LimitSeconds(u64);
 
-    /// The verdict in the words of the older system.
+    /// The verdict as V1B3hR/nethical spells it.
     #[serde(rename_all = "UPPERCASE")]
     pub enum LegacyVerdict { Allow, Restrict, Block, Quarantine, Terminate }
 }

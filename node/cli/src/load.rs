@@ -2,8 +2,8 @@
 //! *should* have been sent, so that a stalled cluster cannot hide its stall by slowing down the
 //! generator (coordinated omission).
 //!
-//! The thresholds and CSV columns are those of the older load generator, so that results can be
-//! compared.
+//! The thresholds and CSV columns match the load generator of V1B3hR/nethical, so that results
+//! can be compared.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -272,7 +272,7 @@ impl Run {
     }
 }
 
-/// Lists the targets that the run missed, by the older generator's rules; empty if it passed.
+/// Lists the targets that the run missed; empty if it passed.
 fn missed(latency: &Latency, target_rps: f64, achieved_rps: f64, error_rate: f64) -> Vec<String> {
     let mut missed = Vec::new();
     if latency.p95 >= 200.0 {

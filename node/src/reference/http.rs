@@ -29,7 +29,7 @@ const TITLES: [(&str, &str); 6] = [
     ("administration", "Administration"),
     ("audit", "Audit trail and published logs"),
     ("health", "Health and metrics"),
-    ("legacy", "Routes of the older system"),
+    ("legacy", "Compatibility with V1B3hR/nethical"),
 ];
 
 fn document() -> Value {

@@ -1,5 +1,5 @@
 //! The metrics of the listeners and the process. Dashboards and alerts depend on these names, which
-//! are those of the older system.
+//! include those in the published targets of V1B3hR/nethical.
 //!
 //! Metrics are updated once a batch. Labels are verdicts, listeners and codes, never names of
 //! tenants or agents.

@@ -4,7 +4,7 @@
 //! Real agents seldom repeat themselves. A generator with five phrases would therefore flatter
 //! caches, compression and the dedup window. This one fills 1,248 templates (tool × phrasing) with
 //! words, amounts and names. The texts of an action take about 500 bytes. Every tenth action holds
-//! an e-mail address, as in the older system's mix.
+//! an e-mail address.
 
 use serde_json::json;
 

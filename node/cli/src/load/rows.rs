@@ -1,4 +1,4 @@
-//! Writes the CSV file of a load run: one row for each action, with the older generator's columns.
+//! Writes the CSV file of a load run: one row for each action.
 
 use std::fs::File;
 use std::path::Path;

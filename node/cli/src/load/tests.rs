@@ -103,7 +103,7 @@ async fn a_closed_loop_is_not_held_back_by_the_timer() {
 }
 
 #[test]
-fn the_rule_is_the_older_generators() {
+fn a_run_passes_only_within_its_targets() {
     let good = Latency { p50: 1.0, p95: 199.0, p99: 499.0, max: 900.0 };
     assert!(missed(&good, 100.0, 91.0, 0.009).is_empty());
     assert_eq!(missed(&Latency { p95: 200.0, ..good }, 100.0, 100.0, 0.0).len(), 1);

@@ -1,7 +1,7 @@
-//! `POST /process_action`: the older system's flat request and answer, with
-//! the same decisions.
+//! `POST /process_action`: decisions in the request and response format of V1B3hR/nethical, for
+//! compatibility with its clients. This module calls that format "legacy".
 //!
-//! Fields of the older answer that this system does not compute are omitted, not set to zero.
+//! Response fields that we do not compute are omitted, not set to zero.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -29,7 +29,7 @@ use crate::server::http::call::{Call, Handled};
 use crate::server::http::decide::{echo_of, submit_one};
 use crate::server::http::endpoint::endpoints;
 
-/// Fields of the older request that are copied into the context, so that policies can read them.
+/// Fields of the legacy request that are copied into the context, so that policies can read them.
 const CONTEXT_FIELDS: [&str; 13] = [
     "action_id",
     "action_type",
@@ -49,12 +49,12 @@ const CONTEXT_FIELDS: [&str; 13] = [
 endpoints! {
     "legacy";
 
-    /// Decide one action in the older form.
+    /// Decide one action in the format of V1B3hR/nethical.
     ProcessAction: POST "/process_action" Json, Decide => process_action, describe;
 }
 
 nethical_protocol::schemas! {
-    /// A request in the older format. These fields are accepted too, and are copied into the
+    /// A request in the format of V1B3hR/nethical. These fields are also accepted, and copied to the
     /// context: `action_id`, `violation_detected`, `violation_type`, `violation_severity`,
     /// `features`, `rule_risk_score`, `rule_classification`, `compliance_requirements`,
     /// `stated_intent`, `priority`, `detector_invocations` and `require_explanation`.
@@ -87,10 +87,10 @@ nethical_protocol::schemas! {
 
 fn describe(description: &mut Description) {
     description.header("Prefer", PREFER_STRICT).body::<LegacyRequest>();
-    description.json::<LegacyAnswer<'static>>(200, "The decision in the older format.");
+    description.json::<LegacyAnswer<'static>>(200, "The decision in the format of V1B3hR/nethical.");
 }
 
-/// Handles a request of the older kind.
+/// Handles a legacy request.
 #[allow(clippy::disallowed_methods, reason = "reports the listener's own latency; decides nothing")]
 pub async fn process_action(call: Call) -> Handled {
     let started = Instant::now();
@@ -104,7 +104,7 @@ pub async fn process_action(call: Call) -> Handled {
     answer::single(&answer, call.wants_strict_status(), &echo, |decision| legacy_answer(decision, &asked, latency_ms))
 }
 
-/// Returns the kind of an older action type. The names of the eight kinds are accepted too.
+/// Returns the kind of a legacy action type. The names of the eight kinds are accepted too.
 pub fn kind_of(action_type: &str) -> Result<ActionKind, Problem> {
     Ok(match action_type {
         "query" | "response" | "user_input" | "generated_content" => ActionKind::Message,
@@ -180,7 +180,7 @@ fn call(body: &mut JsonFields<'_>, action: Option<&RawValue>) -> Result<(Option<
     Ok(call.end())
 }
 
-/// Adds the older fields to the caller's context. If both have a name, the older field moves to
+/// Adds the legacy fields to the caller's context. If both have a name, the legacy field moves to
 /// `request.`.
 fn context_of(given: Option<&RawValue>, beside: &[JsonField<'_>]) -> Result<String, Problem> {
     let given = given.map_or("{}", RawValue::get);
@@ -193,7 +193,7 @@ fn context_of(given: Option<&RawValue>, beside: &[JsonField<'_>]) -> Result<Stri
     joined("context", given, &object(&beside)).map(Cow::into_owned)
 }
 
-/// The answer in the older format.
+/// The answer in the format of V1B3hR/nethical.
 #[derive(Serialize, ToSchema)]
 struct LegacyAnswer<'a> {
     #[schema(value_type = LegacyVerdict)]
@@ -235,7 +235,7 @@ fn legacy_answer(decision: &Decision, [tenant, agent, region]: &[String; 3], lat
     let risk_score = f64::from(decision.risk.score) / 1_000.0;
     let risk_tier = decision.risk.tier.as_str();
     let audit = &decision.audit;
-    // Clients of the older system know no obligations, and take ALLOW as it stands.
+    // Clients of V1B3hR/nethical know no obligations, and take ALLOW as it stands.
     let is_conditional = decision.allowed && !fulfils(&decision.obligations, &Capabilities::default());
     let answer = LegacyAnswer {
         decision: if is_conditional { "RESTRICT" } else { decision.decision.as_str() },
