@@ -11,7 +11,9 @@ use std::sync::Arc;
 
 use nethical_audit::keys::Keyring;
 use nethical_env::Env;
+use nethical_env::rate_limit::RateLimiter;
 use nethical_protocol::api::{ListChannels, PutChannel, RemoveChannel, TestChannel};
+use nethical_protocol::ids::ControlRevision;
 
 use crate::api::Handlers;
 use crate::audit::reader::AuditReader;
@@ -34,7 +36,6 @@ pub mod feed;
 pub mod health;
 pub mod messages;
 pub mod notices;
-pub mod pacing;
 mod round;
 mod target;
 mod term;
@@ -51,8 +52,8 @@ pub struct Notifications {
     pub reader: Arc<AuditReader>,
     pub segment_writer: Arc<SegmentWriterHost>,
     pub quota: Arc<Quota>,
-    /// Limits the rate of each webhook.
-    pub pacing: pacing::Pacing,
+    /// Limits the rate of calls to each webhook. All partitions that this node leads share it.
+    pub webhook_limiter: RateLimiter<ControlRevision>,
 }
 
 /// Registers the handlers.

@@ -16,8 +16,8 @@ use parking_lot::Mutex;
 use nethical_audit::tree::Hash;
 use nethical_audit_store::AuditStore;
 use nethical_audit_store::host::{Host, Offer, Pair, Replicas};
-use nethical_audit_store::segment_writer::copy::Throttle;
 use nethical_audit_store::tail::Record;
+use nethical_env::rate_limit::{RateLimiter, cost_of};
 use nethical_env::{Clock, Env};
 use nethical_protocol::ids::{GroupId, LogId, NodeId};
 use nethical_protocol::{always, buggify};
@@ -49,8 +49,8 @@ pub struct SegmentWriterHost {
     pub rpc: Arc<Rpc>,
     pub replicas: Arc<LocalReplicas>,
     pub signer: Arc<CheckpointSigner>,
-    /// Rate at which this node copies audit segments from others.
-    pub copies: Throttle,
+    /// Limits the combined rate at which this node copies audit segments from other nodes.
+    pub copy_limiter: RateLimiter<()>,
     /// Called when the disk fails. In production it ends the process, because nothing is retried on
     /// a failed disk.
     pub on_fatal: OnFatal,
@@ -138,7 +138,8 @@ impl Host for SegmentWriterHost {
     }
 
     fn throttle(&self, bytes: usize) -> BoxFuture<'_, ()> {
-        self.copies.spend(self.clock(), bytes).boxed()
+        let cost = cost_of(bytes as u64, self.options.copy_bytes_per_s);
+        self.copy_limiter.throttle((), cost, self.clock()).boxed()
     }
 
     fn end(&self, error: &io::Error) {

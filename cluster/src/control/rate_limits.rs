@@ -4,36 +4,25 @@
 //! may therefore fill them with changes that go back and forth. Keys of the whole cluster are
 //! trusted with it.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
-use parking_lot::Mutex;
-
+use nethical_env::rate_limit::RateLimiter;
 use nethical_protocol::error::{Code, Problem};
 
 use crate::control::messages::{ChangeRequestV1, ChangeRulesV1};
 use crate::rules::tenant_policies::BundleChangeV1;
 
 /// Number of changes that a tenant can make at once. Afterwards, one more each second.
-const BURST: u64 = 2_048;
-/// Number of tenants above which those without recent changes are forgotten.
-const PRUNE_ABOVE_TENANTS: usize = 1_024;
+const BURST: u32 = 2_048;
+/// Cost of one change.
+const CHANGE_COST: Duration = Duration::from_secs(1);
 
-/// Recent changes by account. Used while this node leads the control group.
-#[derive(Default)]
-pub struct RateLimits(Mutex<BTreeMap<String, RateLimit>>);
+/// Limits the rate of changes per account. Used while this node leads the control group.
+pub struct RateLimits(RateLimiter<String>);
 
-struct RateLimit {
-    recent: u64,
-    /// Time up to which recent changes have been forgotten, one a second.
-    at: Duration,
-}
-
-impl RateLimit {
-    fn forget(&mut self, now: Duration) {
-        let seconds = now.saturating_sub(self.at).as_secs();
-        self.recent = self.recent.saturating_sub(seconds);
-        self.at += Duration::from_secs(seconds);
+impl Default for RateLimits {
+    fn default() -> Self {
+        Self(RateLimiter::new(CHANGE_COST * (BURST - 1)))
     }
 }
 
@@ -61,19 +50,10 @@ impl RateLimits {
     /// # Errors
     /// `overloaded` if the tenant has changed too much lately.
     pub(crate) fn count(&self, account: &str, now: Duration) -> Result<(), Problem> {
-        let mut rate_limits = self.0.lock();
-        if rate_limits.len() > PRUNE_ABOVE_TENANTS {
-            rate_limits.values_mut().for_each(|rate_limit| rate_limit.forget(now));
-            rate_limits.retain(|_, rate_limit| rate_limit.recent > 0);
-        }
-        let rate_limit = rate_limits.entry(account.to_owned()).or_insert(RateLimit { recent: 0, at: now });
-        rate_limit.forget(now);
-        if rate_limit.recent >= BURST {
+        self.0.try_charge(account.to_owned(), CHANGE_COST, now).map_err(|_| {
             let detail = format!("{account} have changed {BURST} times lately; now once a second");
-            return Err(Problem::new(Code::Overloaded, detail).retry_after_ms(1_000));
-        }
-        rate_limit.recent += 1;
-        Ok(())
+            Problem::new(Code::Overloaded, detail).retry_after_ms(1_000)
+        })
     }
 }
 
@@ -88,13 +68,11 @@ mod tests {
     fn who_changes_rules_without_end_is_slowed_down_and_others_are_not() {
         let (rate_limits, at) = (RateLimits::default(), Duration::from_millis);
         let flood = (0..9_999).filter(|_| rate_limits.count("greedy", at(0)).is_ok()).count();
-        assert_eq!(flood as u64, BURST);
+        assert_eq!(flood as u32, BURST);
         assert!(rate_limits.count("modest", at(0)).is_ok());
         assert!(rate_limits.count("greedy", at(999)).is_err());
         let later = (0..100).filter(|turn| rate_limits.count("greedy", at(1_000 + turn * 100)).is_ok()).count();
         assert_eq!(later, 10, "one a second");
-        (0..9_999).for_each(|tenant| drop(rate_limits.count(&tenant.to_string(), at(100_000 + tenant * 1_000))));
-        assert!(rate_limits.0.lock().len() <= PRUNE_ABOVE_TENANTS + 1);
     }
 
     #[test]

@@ -12,6 +12,7 @@ use futures::future::join_all;
 use metrics::counter;
 
 use nethical_env::courier::{Outlook, Undelivered};
+use nethical_env::rate_limit::cost_of;
 use nethical_ledger::delivery::{CursorV1, FailureV1};
 use nethical_protocol::api::ChannelKind;
 use nethical_protocol::ids::LogId;
@@ -26,6 +27,8 @@ use crate::rules::channels::ChannelV1;
 pub const DELIVERIES_TOTAL: &str = "nethical_deliveries_total";
 /// Failed deliveries that a cursor lists.
 pub const FAILURES_KEPT: usize = 20;
+/// Maximum rate at which a node calls one webhook, so that a backlog does not delay decisions.
+const WEBHOOK_EVENTS_PER_S: u64 = 125;
 /// Most pending leaves of a webhook. Later events wait behind the cursor.
 const PENDING_MAX: usize = 256;
 /// Most leaves in a webhook's round.
@@ -106,7 +109,10 @@ impl Round<'_> {
 
     async fn each(&mut self, found: &[Found]) {
         let (clock, channel) = (&self.notifications.env.clock, self.channel);
-        self.progress.not_before = self.notifications.pacing.charge(channel.id, found.len(), clock.now());
+        let now = clock.now();
+        let cost = cost_of(found.len() as u64, WEBHOOK_EVENTS_PER_S);
+        self.progress.not_before = now + self.notifications.webhook_limiter.charge(channel.id, cost, now);
+
         let mut failures: BTreeMap<u64, Undelivered> = BTreeMap::new();
         let events = self.notifications.events(self.log, channel, found).await;
         let mut down = events.as_ref().err().cloned();

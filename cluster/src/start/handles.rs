@@ -4,7 +4,6 @@ use std::sync::{Arc, OnceLock};
 
 use nethical_audit::keys::Keyring;
 use nethical_audit_store::IndexCache;
-use nethical_audit_store::segment_writer::copy::Throttle;
 use nethical_audit_store::text::file::Texts;
 use nethical_env::Env;
 use nethical_protocol::limits::INDEX_CACHE_BYTES_MAX;
@@ -137,7 +136,7 @@ impl NodeHandles {
         let (options, keyring, agent_names) = (Arc::new(options), Arc::new(keyring), AgentNames::new(env.kv.clone()));
         let (clock_monitor, machine) =
             (Arc::new(ClockMonitor::new(options.clock_gap_max_s)), Arc::<Machine>::default());
-        let (index_cache, copies) = (IndexCache::new(INDEX_CACHE_BYTES_MAX), Throttle::new(options.copy_bytes_per_s));
+        let index_cache = IndexCache::new(INDEX_CACHE_BYTES_MAX);
         let (repository, started_at) = (Repository::of_node(&env, &options, &keyring), started.0);
         let backup = Arc::new(BackupState::new(repository.is_some()));
 
@@ -162,7 +161,7 @@ impl NodeHandles {
             rotation = KeyRotation { uses: env, options, topology, clock_monitor, rpc, rules, replicas, control, signer,
                 proofs; defaults: signing_awaits; }
             segment_writer = SegmentWriterHost { uses: env, options, topology, rpc, replicas, signer;
-                owns: copies, on_fatal; defaults: overshoot, correlation; }
+                owns: on_fatal; defaults: copy_limiter, overshoot, correlation; }
             storage = AuditStorage { uses: env, options, topology, rpc, rules, replicas, reader, segment_writer;
                 defaults: fsck; }
             agents = Agents { uses: env, topology, rules, keys, observers, replicas, control, reader; }
@@ -177,7 +176,7 @@ impl NodeHandles {
             policy = Policies { uses: topology, prepared, rpc, rules, control, reader; defaults: draft_turn; }
             quota = Quota { uses: env, options, topology, rules, replicas, control, reader; }
             notifications = Notifications { uses: env, options, topology, keyring, rules, replicas, control, reader,
-                segment_writer, quota; defaults: pacing; }
+                segment_writer, quota; defaults: webhook_limiter; }
             tenants = Tenants { uses: env, topology, rules, replicas, control, reader, agents; }
             splits = Splits { uses: env, topology, observers, replicas, control; defaults: copies; }
             router = Router { uses: env, options, topology, prepared, rules, context, replicas, control, reader,

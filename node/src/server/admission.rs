@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use nethical_cluster::admission::floods::Floods;
 use nethical_env::Clock;
+use nethical_env::rate_limit::{RateLimiter, cost_of};
 use nethical_protocol::control::caller::{Caller, Role};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::limits::{BATCHED_ACTIONS_MAX, BODIES_BYTES_MAX};
@@ -27,11 +28,9 @@ pub mod bans;
 pub mod connections;
 pub mod cpu;
 pub mod fair_share;
-mod gcra;
 pub mod rates;
 
 use cpu::CpuLimiter;
-use gcra::Gcra;
 use rates::Rates;
 
 /// Maximum number of bulk reads that a node answers at once. Further ones wait: one caller's queries
@@ -70,7 +69,7 @@ pub struct Admission {
     pub request_bytes: Arc<FairShare>,
     batched_actions: Arc<FairShare>,
     reads: Arc<FairShare>,
-    addresses: Gcra<IpAddr>,
+    addresses: RateLimiter<IpAddr>,
     clock: Arc<dyn Clock>,
 }
 
@@ -83,7 +82,7 @@ impl Admission {
             request_bytes: FairShare::new(BODIES_BYTES_MAX),
             batched_actions: FairShare::new(BATCHED_ACTIONS_MAX),
             reads: FairShare::new(READS_MAX),
-            addresses: Gcra::new(Duration::from_secs(1)),
+            addresses: RateLimiter::new(Duration::from_secs(1)),
             settings,
             bans,
             clock,
@@ -106,13 +105,12 @@ impl Admission {
         if rate == 0 || self.bans.spares(address) {
             return Ok(());
         }
-        let (client, now) = (client_of(address), self.clock.now());
-        if let Some(delay) = self.addresses.delay(&client, now) {
+
+        let cost = cost_of(1, rate.into());
+        self.addresses.try_charge(client_of(address), cost, self.clock.now()).map_err(|delay| {
             let detail = format!("this node takes {rate} requests a second from each address");
-            return Err(Problem::new(Code::Overloaded, detail).retry_after_ms(delay.as_millis() as u64 + 1));
-        }
-        self.addresses.charge(client, Duration::from_secs(1) / rate, now);
-        Ok(())
+            Problem::new(Code::Overloaded, detail).retry_after_ms(delay.as_millis() as u64 + 1)
+        })
     }
 
     /// True if a caller is served at a banned address. Otherwise, one agent could shut out everybody

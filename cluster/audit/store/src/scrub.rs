@@ -2,7 +2,6 @@
 //! memory, and records the result ([`super::damage`]). Changes no file.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
 
 use tokio::sync::Notify;
 
@@ -11,6 +10,7 @@ use nethical_audit::leaf::LeafV1;
 use nethical_audit::segment::warm::{WARM_HEADER_BYTES, WarmCheck};
 use nethical_audit::segment::{Damage as Bad, DefectKind, FrameSpan, HEADER_BYTES, SegmentCheck, SegmentDefect};
 use nethical_env::Clock;
+use nethical_env::rate_limit::cost_of;
 use nethical_protocol::sometimes;
 
 use super::*;
@@ -31,8 +31,7 @@ pub struct RateLimit<'a> {
 impl RateLimit<'_> {
     /// Waits for the time that these bytes may take.
     pub async fn spend(&self, bytes: usize) {
-        let nanos = (bytes as u64).saturating_mul(1_000_000_000) / self.bytes_per_s.max(1);
-        self.clock.sleep(Duration::from_nanos(nanos)).await;
+        self.clock.sleep(cost_of(bytes as u64, self.bytes_per_s)).await;
     }
 }
 

@@ -32,10 +32,10 @@ use tokio::sync::Semaphore;
 
 use nethical_cluster::admission::floods::Floods;
 use nethical_env::Clock;
+use nethical_env::rate_limit::RateLimiter;
 use nethical_protocol::control::caller::{Caller, Role, Verb};
 use nethical_protocol::error::{Code, Problem};
 
-use super::gcra::Gcra;
 use crate::config::networks::client_of;
 use crate::server::admission::fair_share::holder_of;
 use crate::telemetry::metrics::THROTTLED_TOTAL;
@@ -48,6 +48,8 @@ const WASTE_COST: [u32; 2] = [100, 20];
 const USEFUL_DISCOUNT: u32 = 25;
 /// Size of a burst: 100 ms of wasted CPU time for a credential.
 const TOLERANCE: Duration = Duration::from_secs(10);
+/// Longest delay that an account can accumulate.
+const DELAY_MAX: Duration = Duration::from_secs(30);
 /// Longest wait of a request. A quick refusal would let a flood go on at full speed.
 const WAIT_MAX: Duration = Duration::from_secs(4);
 /// Longest sleep between two looks at the accounts.
@@ -63,9 +65,9 @@ const LONG_POLL_KEPT: Duration = Duration::from_secs(30);
 
 /// The CPU accounts of all callers of a node.
 pub struct CpuLimiter {
-    accounts: Gcra<Arc<str>>,
+    accounts: RateLimiter<Arc<str>>,
     /// A credential has a delay here while its last long poll is remembered.
-    long_polls: Gcra<Arc<str>>,
+    long_polls: RateLimiter<Arc<str>>,
     /// Cores for the polls of isolated credentials.
     cores: Semaphore,
     floods: Arc<Floods>,
@@ -105,7 +107,9 @@ impl CpuLimiter {
     /// Creates accounts that ask `floods` whether other tenants use the cluster.
     pub fn new(floods: Arc<Floods>, clock: Arc<dyn Clock>) -> Self {
         let cores = Semaphore::new(std::thread::available_parallelism().map_or(1, |cores| (cores.get() / 2).max(1)));
-        Self { accounts: Gcra::new(TOLERANCE), long_polls: Gcra::new(Duration::ZERO), cores, floods, clock }
+        let accounts = RateLimiter::new(TOLERANCE).with_delay_max(DELAY_MAX);
+        let long_polls = RateLimiter::default().with_delay_max(LONG_POLL_KEPT);
+        Self { accounts, long_polls, cores, floods, clock }
     }
 
     /// Waits until a caller has CPU time left.

@@ -15,6 +15,7 @@ use parking_lot::Mutex;
 use tokio::task::coop::unconstrained;
 
 use nethical_cluster::admission::floods::{Floods, ROUND, weight};
+use nethical_env::rate_limit::cost_of;
 use nethical_env::{Clock, timeout};
 use nethical_protocol::action::Action;
 use nethical_protocol::error::{Code, Problem};
@@ -87,7 +88,7 @@ impl Rates {
             && let Some(line) = self.line(&holder, now)
         {
             let _turn = line.lock().await;
-            self.clock.sleep(time_of(READ_WEIGHT, rate)).await;
+            self.clock.sleep(cost_of(READ_WEIGHT, rate)).await;
         }
         open.decided = open.weight;
         open
@@ -154,7 +155,7 @@ impl Rates {
             while *next <= now
                 && let Some(action) = rest.pop_front()
             {
-                *next += time_of(weight(&action), rate);
+                *next += cost_of(weight(&action), rate);
                 part.push(action);
             }
             return Some(part);
@@ -189,10 +190,6 @@ impl Rates {
         };
         Problem::new(Code::Overloaded, detail).retry_after_ms(1_000)
     }
-}
-
-fn time_of(weight: u64, rate: u64) -> Duration {
-    Duration::from_nanos(weight * 1_000_000_000 / rate)
 }
 
 /// Answers all actions with one problem.

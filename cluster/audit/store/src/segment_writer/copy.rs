@@ -14,12 +14,10 @@
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream;
-use parking_lot::Mutex;
 
 use nethical_audit::segment::warm::WARM_HEADER_BYTES;
 use nethical_audit::segment::{SegmentMeta, SegmentSeal, SegmentWriter, WarmHeader};
@@ -42,31 +40,6 @@ const PARTS_AT_ONCE: usize = 4;
 /// Maximum bytes of a file. Writers end segments much earlier, unless nearly all bodies are as long
 /// as possible.
 const FILE_BYTES_MAX: u64 = 512 * 1024 * 1024;
-
-/// Limits the rate of all copies on a node together.
-pub struct Throttle {
-    bytes_per_s: u64,
-    free_at: Mutex<Duration>,
-}
-
-impl Throttle {
-    /// Allows this number of bytes per second.
-    pub fn new(bytes_per_s: u64) -> Self {
-        Self { bytes_per_s, free_at: Mutex::default() }
-    }
-
-    /// Waits for the time that these bytes may take, after those of all earlier calls.
-    pub async fn spend(&self, clock: &dyn Clock, bytes: usize) {
-        let nanos = (bytes as u64).saturating_mul(1_000_000_000) / self.bytes_per_s.max(1);
-        let now = clock.now();
-        let free_at = {
-            let mut free_at = self.free_at.lock();
-            *free_at = now.max(*free_at) + Duration::from_nanos(nanos);
-            *free_at
-        };
-        clock.sleep(free_at - now).await;
-    }
-}
 
 fn part_bytes() -> u64 {
     probe::knob("copy.part-bytes", PART_BYTES)

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize};
 
 use futures::FutureExt;
 use futures::future::{BoxFuture, ready};
+use parking_lot::Mutex;
 
 use nethical_audit::segment::SegmentRules;
 use nethical_env::clock::RealClock;
@@ -207,12 +208,4 @@ async fn a_segment_is_fetched_only_if_the_trusted_tree_has_its_leaves() {
     assert_eq!(store.judge(&Offer { seal: seal.encode(), ..offer }, 0, (size, root)), None, "other leaves");
     assert_eq!(source.offer(256, size).await.expect("it reads"), None, "the open segment has no file yet");
     assert_eq!(source.part(0, [0; 32], 0).await.expect("it reads"), None);
-}
-
-#[tokio::test]
-async fn all_copies_together_keep_to_the_rate() {
-    let (clock, throttle) = (RealClock::new(), Throttle::new(100_000));
-    let begun = clock.now();
-    futures::future::join(throttle.spend(&clock, 500), throttle.spend(&clock, 1_500)).await;
-    assert!(clock.now() - begun >= Duration::from_millis(20));
 }

@@ -1,0 +1,155 @@
+//! The rate limiter for everything that one node limits on its own: requests per address, CPU time,
+//! rule changes, webhook calls and segment copies. The limits that users configure for agents are
+//! replicated, and are in the ledger.
+//!
+//! It implements the generic cell rate algorithm (GCRA, ITU-T I.371), which is equivalent to a token
+//! bucket. The cost of an operation is a duration: at 100 requests per second, a request costs 10 ms
+//! (see [`cost_of`]). Each charge advances the key's *theoretical arrival time* by its cost. A key
+//! conforms to its rate while that time is at most the *tolerance* ahead of the current time.
+//!
+//! Callers supply the monotonic time, and eviction depends only on the order of use, so the limiter
+//! is deterministic in the simulator.
+
+use std::hash::Hash;
+use std::num::NonZero;
+use std::time::Duration;
+
+use lru::LruCache;
+use parking_lot::Mutex;
+
+use crate::Clock;
+
+/// Maximum number of keys, at about 100 bytes each. An evicted key starts again with a full burst.
+const KEYS_MAX: NonZero<usize> = NonZero::new(16_384).expect("it is not zero");
+
+/// Returns the cost of `units` at a rate of `units_per_s`. A rate of zero is treated as one.
+pub fn cost_of(units: u64, units_per_s: u64) -> Duration {
+    Duration::from_nanos(units.saturating_mul(1_000_000_000) / units_per_s.max(1))
+}
+
+/// Limits the rate of each key separately. Use `()` as the key for a single limit.
+///
+/// The default limiter allows no burst.
+pub struct RateLimiter<K> {
+    tolerance: Duration,
+    delay_max: Duration,
+    /// The theoretical arrival time of each key.
+    arrivals: Mutex<LruCache<K, Duration>>,
+}
+
+impl<K: Hash + Eq> Default for RateLimiter<K> {
+    fn default() -> Self {
+        Self::new(Duration::ZERO)
+    }
+}
+
+impl<K: Hash + Eq> RateLimiter<K> {
+    /// Creates a limiter that allows bursts with a total cost of `tolerance`, plus one operation.
+    pub fn new(tolerance: Duration) -> Self {
+        Self { tolerance, delay_max: Duration::MAX, arrivals: Mutex::new(LruCache::sparse(KEYS_MAX)) }
+    }
+
+    /// Caps the delay that a key can accumulate. Costs beyond the cap are discarded.
+    pub fn with_delay_max(self, delay_max: Duration) -> Self {
+        Self { delay_max, ..self }
+    }
+
+    /// Returns the time until a key conforms to its rate again, or `None` if it already does.
+    pub fn delay(&self, key: &K, now: Duration) -> Option<Duration> {
+        let arrival = *self.arrivals.lock().get(key)?;
+        self.delay_of(arrival, now)
+    }
+
+    /// Charges a key even if it exceeds its rate. Returns the time until it conforms again.
+    pub fn charge(&self, key: K, cost: Duration, now: Duration) -> Duration {
+        let mut arrivals = self.arrivals.lock();
+        let arrival = arrivals.get_or_insert_mut(key, || now);
+        *arrival = self.advanced(*arrival, cost, now);
+        self.delay_of(*arrival, now).unwrap_or_default()
+    }
+
+    /// Charges a key only if it conforms to its rate.
+    ///
+    /// # Errors
+    /// Returns the time until the key conforms again.
+    pub fn try_charge(&self, key: K, cost: Duration, now: Duration) -> Result<(), Duration> {
+        let mut arrivals = self.arrivals.lock();
+        let arrival = arrivals.get_or_insert_mut(key, || now);
+        if let Some(delay) = self.delay_of(*arrival, now) {
+            return Err(delay);
+        }
+
+        *arrival = self.advanced(*arrival, cost, now);
+        Ok(())
+    }
+
+    /// Charges a key, and sleeps until it conforms to its rate again.
+    pub async fn throttle(&self, key: K, cost: Duration, clock: &dyn Clock) {
+        let delay = self.charge(key, cost, clock.now());
+        clock.sleep(delay).await;
+    }
+
+    fn delay_of(&self, arrival: Duration, now: Duration) -> Option<Duration> {
+        arrival.checked_sub(now + self.tolerance).filter(|delay| !delay.is_zero())
+    }
+
+    fn advanced(&self, arrival: Duration, cost: Duration, now: Duration) -> Duration {
+        let latest = (now + self.tolerance).saturating_add(self.delay_max);
+        arrival.max(now).saturating_add(cost).min(latest)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::RealClock;
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    #[test]
+    fn charges_add_up_per_key_and_idle_time_is_not_saved() {
+        let limiter = RateLimiter::default();
+        assert_eq!(limiter.charge("a", SECOND, 10 * SECOND), SECOND);
+        assert_eq!(limiter.charge("a", SECOND, 10 * SECOND), 2 * SECOND);
+        assert_eq!(limiter.charge("b", SECOND, 10 * SECOND), SECOND);
+        assert_eq!(limiter.charge("a", SECOND, 60 * SECOND), SECOND);
+    }
+
+    #[test]
+    fn a_burst_is_allowed_and_rejected_operations_cost_nothing() {
+        let limiter = RateLimiter::new(2 * SECOND);
+        let allowed = (0..100).filter(|_| limiter.try_charge((), SECOND, Duration::ZERO).is_ok()).count();
+        assert_eq!(allowed, 3);
+        assert_eq!(limiter.try_charge((), SECOND, SECOND / 2), Err(SECOND / 2));
+        assert_eq!(limiter.try_charge((), SECOND, SECOND), Ok(()));
+    }
+
+    #[test]
+    fn the_delay_can_be_capped() {
+        let limiter = RateLimiter::new(SECOND).with_delay_max(5 * SECOND);
+        assert_eq!(limiter.charge((), Duration::MAX, Duration::ZERO), 5 * SECOND);
+        assert_eq!(limiter.delay(&(), 4 * SECOND), Some(SECOND));
+        assert_eq!(limiter.delay(&(), 5 * SECOND), None);
+    }
+
+    #[test]
+    fn the_least_recently_used_key_is_evicted() {
+        let limiter = RateLimiter::default();
+        for key in 0..=KEYS_MAX.get() {
+            limiter.charge(key, SECOND, Duration::ZERO);
+        }
+        assert_eq!(limiter.delay(&0, Duration::ZERO), None);
+        assert_eq!(limiter.delay(&1, Duration::ZERO), Some(SECOND));
+    }
+
+    #[tokio::test]
+    async fn concurrent_callers_share_the_rate() {
+        let clock = RealClock::new();
+        let limiter = RateLimiter::default();
+        let transfer = |bytes| limiter.throttle((), cost_of(bytes, 100_000), &clock);
+
+        let start = clock.now();
+        futures::future::join(transfer(500), transfer(1_500)).await;
+        assert!(clock.now() - start >= Duration::from_millis(20));
+    }
+}
