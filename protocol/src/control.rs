@@ -23,6 +23,7 @@ use crate::settings::quarantine::{HoldEffect, QuarantineFact};
 use crate::settings::retention::{LegalHoldFact, RetentionAges, RetentionSpec};
 use crate::settings::sla::SlaTargets;
 use crate::settings::tiers::TierAges;
+use crate::wildcard;
 
 pub mod caller;
 mod credential;
@@ -141,7 +142,7 @@ impl TenantSpec {
     }
 
     fn home_by<'a>(&'a self, rules: &'a [AgentHome], agent: &str) -> &'a str {
-        let rule = rules.iter().find(|rule| caller::fits(&rule.agents, agent));
+        let rule = rules.iter().find(|rule| wildcard::matches(&rule.agents, agent));
         rule.map_or(self.own_home(), |rule| &rule.home)
     }
 

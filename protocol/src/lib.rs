@@ -31,6 +31,7 @@ pub mod status;
 pub mod taxonomy;
 pub mod time;
 pub mod topology;
+pub mod wildcard;
 
 /// True for 0, `false` and default variants. Fields name it in `skip_serializing_if`.
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {

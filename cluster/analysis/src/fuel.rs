@@ -35,6 +35,15 @@ pub(crate) fn with_stack<T>(analyse: impl FnOnce() -> T) -> T {
     stacker::maybe_grow(ONE_ANALYSER_BYTES, 4 * ONE_ANALYSER_BYTES, analyse)
 }
 
+/// Returns the fuel for matching a [wildcard pattern](nethical_protocol::wildcard) against `texts`
+/// texts that have `bytes` in total.
+pub(crate) fn wildcard_cost(pattern: &str, texts: usize, bytes: usize) -> usize {
+    let stars = pattern.bytes().filter(|byte| *byte == b'*').count();
+    // Only a part between two stars is searched for in the whole text.
+    let searched_bytes = if stars > 1 { bytes } else { 0 };
+    texts * (1 + stars + pattern.len() / 16) + searched_bytes / 8
+}
+
 /// The remaining units of a budget.
 ///
 /// Only one thread uses a budget at a time. The counter is atomic so that lookups can charge it

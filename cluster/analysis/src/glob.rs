@@ -1,4 +1,7 @@
 //! Matches the patterns of shells: `*`, `?`, `[a-z]` and `[^a-z]`.
+//!
+//! This models what a shell does with a pattern in an analysed command. Patterns in configuration
+//! have only `*`, and use the linear-time matcher in [`nethical_protocol::wildcard`].
 
 /// True if `pattern` matches all of `text`. Takes at most the product of their lengths.
 pub fn matches(pattern: &str, text: &str) -> bool {

@@ -12,8 +12,10 @@ use std::sync::LazyLock;
 
 use sha2::{Digest, Sha256};
 
+use nethical_protocol::wildcard;
+
 use super::{Effects, names};
-use crate::text::lists::{fits, fits_cost};
+use crate::fuel::wildcard_cost;
 use entries::{Command, Entries, Program, Tool, Trust};
 use paths::PathPatterns;
 
@@ -65,7 +67,7 @@ impl Knowledge {
     /// Returns the fuel for looking a name up in [`Knowledge::programs`] and [`Knowledge::commands`].
     pub(crate) fn lookup_cost(&self, name: &str) -> usize {
         let patterns = self.programs.patterns.iter().chain(&self.commands.patterns);
-        patterns.map(|(pattern, _)| fits_cost(pattern, 1, name.len())).sum()
+        patterns.map(|(pattern, _)| wildcard_cost(pattern, 1, name.len())).sum()
     }
 
     /// Reads entries in TOML.
@@ -142,7 +144,8 @@ impl NameIndex {
 
     fn get(&self, name: &str) -> impl Iterator<Item = usize> {
         let may_fit = |pattern: &str| pattern.starts_with('*') || pattern.as_bytes().first() == name.as_bytes().first();
-        let fitting = self.patterns.iter().filter(move |(pattern, _)| may_fit(pattern) && fits(pattern, name));
+        let fitting =
+            self.patterns.iter().filter(move |(pattern, _)| may_fit(pattern) && wildcard::matches(pattern, name));
         self.exact.get(name).into_iter().flatten().copied().chain(fitting.map(|(_, at)| *at))
     }
 }

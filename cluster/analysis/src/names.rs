@@ -8,7 +8,8 @@
 
 use std::borrow::Cow;
 
-use crate::text::lists::fits;
+use nethical_protocol::wildcard;
+
 use crate::text::normalise::{Form, Normalised};
 
 /// Words in front of a name that say only that it is a tool: `functions.search`, `mcp__…`.
@@ -66,7 +67,8 @@ pub fn matches(pattern: &str, name: &str) -> bool {
     let (rule, name) = (Name::of(pattern, true), Name::of(name, false));
     // `mcp__*` means all tools of servers.
     let needs_server = rule.words == "*" && pattern.trim() != "*";
-    (!needs_server || name.tool > 0) && (fits(&rule.words, &name.words) || fits(&rule.words, &name.words[name.tool..]))
+    (!needs_server || name.tool > 0)
+        && (wildcard::matches(&rule.words, &name.words) || wildcard::matches(&rule.words, &name.words[name.tool..]))
 }
 
 /// Gap between two words of a name.

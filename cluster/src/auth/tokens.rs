@@ -15,9 +15,10 @@ use tokio::sync::{Notify, watch};
 
 use nethical_env::Clock;
 use nethical_protocol::control::IssuerSpec;
-use nethical_protocol::control::caller::{Caller, Token, fits};
+use nethical_protocol::control::caller::{Caller, Token};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::ControlRevision;
+use nethical_protocol::wildcard;
 
 use crate::auth::tokens::jwt::{Claimed, Key};
 use crate::rules::credentials::issuers::Declared;
@@ -313,7 +314,7 @@ fn check_bearer(claims: &Claims, issuer: &IssuerSpec) -> Result<(), Problem> {
     let party = party.as_str().filter(|party| !party.is_empty());
     let party = party.ok_or_else(|| refused("the token's `azp` names no client"))?;
     let is_own = issuer.client_id == party || issuer.audience.iter().any(|audience| audience == party);
-    match is_own || issuer.authorized_parties.iter().any(|pattern| fits(pattern, party)) {
+    match is_own || issuer.authorized_parties.iter().any(|pattern| wildcard::matches(pattern, party)) {
         true => Ok(()),
         false => Err(refused(format!("the token's `azp` {:?} is not an authorized party of its issuer", short(party)))),
     }

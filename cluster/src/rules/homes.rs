@@ -4,12 +4,12 @@
 //! Rules that are added to an existing tenant are therefore *pending* at first. They are settled
 //! once the partitions have said whether they know such an agent ([`crate::agents::homes`]).
 
-use nethical_protocol::control::caller::fits;
 use nethical_protocol::control::{AgentHome, Placement, TenantSpec};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{ControlRevision, NodeId};
 use nethical_protocol::settings::privacy::PrivacyMode;
 use nethical_protocol::topology::{Change, Topology};
+use nethical_protocol::wildcard;
 
 use super::{ControlState, EventV1, RevisedEventV1, check_name, check_tenant, invalid, last_tenant_event, tenants};
 
@@ -88,8 +88,8 @@ pub fn merge(spec: &mut TenantSpec, old: Option<&TenantSpec>) -> Result<(), Prob
 fn insert(rules: &mut Vec<AgentHome>, new: &AgentHome) -> Result<(), Problem> {
     check_name("a pattern of agents", &new.agents)?;
     // A pattern includes another one if it fits that one's text, because only a `*` fits a `*`.
-    let wider = rules.iter().position(|rule| fits(&rule.agents, &new.agents));
-    match wider.map(|at| &rules[at]).filter(|rule| fits(&new.agents, &rule.agents)) {
+    let wider = rules.iter().position(|rule| wildcard::matches(&rule.agents, &new.agents));
+    match wider.map(|at| &rules[at]).filter(|rule| wildcard::matches(&new.agents, &rule.agents)) {
         Some(same) if same.home == new.home => Ok(()),
         Some(same) => {
             Err(invalid(format!("agents {:?} are at home in {}, which never changes", same.agents, same.home)))

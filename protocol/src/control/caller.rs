@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::{Code, Problem};
 use crate::ids::ControlRevision;
+use crate::wildcard;
 
 word_enum! {
     /// Role of a caller, which determines the verbs that it has.
@@ -240,26 +241,13 @@ impl Caller {
 
     /// True if the caller may ask for this agent of its tenant.
     pub fn may_act_for(&self, agent: &str) -> bool {
-        self.agents.is_empty() || self.agents.iter().any(|pattern| fits(pattern, agent))
+        self.agents.is_empty() || self.agents.iter().any(|pattern| wildcard::matches(pattern, agent))
     }
 }
 
 /// Builds the problem of a caller that is known and may not do this.
 pub fn forbidden(detail: impl Into<String>) -> Problem {
     Problem::new(Code::Forbidden, detail)
-}
-
-/// True if a name fits a pattern, in which `*` stands for any text.
-pub fn fits(pattern: &str, name: &str) -> bool {
-    let Some((first, rest)) = pattern.split_once('*') else { return pattern == name };
-    let Some(mut left) = name.strip_prefix(first) else { return false };
-    let mut parts: Vec<&str> = rest.split('*').collect();
-    let last = parts.pop().unwrap_or_default();
-    for part in parts {
-        let Some(at) = left.find(part) else { return false };
-        left = &left[at + part.len()..];
-    }
-    left.ends_with(last)
 }
 
 #[cfg(test)]

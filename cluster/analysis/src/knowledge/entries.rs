@@ -6,7 +6,9 @@ use regex::bytes::{Regex, RegexBuilder};
 use serde::de::Error;
 use serde::{Deserialize, Deserializer};
 
-use crate::text::lists::{fits, fits_cost};
+use nethical_protocol::wildcard;
+
+use crate::fuel::wildcard_cost;
 use crate::{Danger, Effects};
 
 /// Most bytes of a compiled regular expression. Matching takes time in proportion to it.
@@ -149,12 +151,12 @@ impl Arguments {
 
     /// True if one of the patterns fits one of the comparable arguments.
     pub fn fit_any(&self, arguments: &[String]) -> bool {
-        self.0.iter().any(|pattern| arguments.iter().any(|argument| fits(pattern, argument)))
+        self.0.iter().any(|pattern| arguments.iter().any(|argument| wildcard::matches(pattern, argument)))
     }
 
     /// Returns the fuel for [`Arguments::fit_any`] on `count` arguments that have `bytes` in total.
     pub(crate) fn cost(&self, count: usize, bytes: usize) -> usize {
-        1 + self.0.iter().map(|pattern| fits_cost(pattern, count.max(1), bytes)).sum::<usize>()
+        1 + self.0.iter().map(|pattern| wildcard_cost(pattern, count.max(1), bytes)).sum::<usize>()
     }
 }
 

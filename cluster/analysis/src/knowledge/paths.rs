@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use nethical_protocol::wildcard;
+
 use super::entries::Path;
 pub use super::entries::Trait;
-use crate::fuel::Fuel;
+use crate::fuel::{Fuel, wildcard_cost};
 use crate::glob;
-use crate::text::lists::{fits, fits_cost};
 
 /// Letters before the first wildcard from which a shell's pattern counts as the name that it fits.
 const PREFIX_BYTES_MIN: usize = 3;
@@ -51,8 +52,9 @@ struct PathPattern {
 impl PathPattern {
     fn fits(&self, anchor: Anchor, names: &[String], fuel: Option<&Fuel>) -> bool {
         let Some(spare) = names.len().checked_sub(self.names.len()) else { return false };
-        let fits_name =
-            |pattern: &str, name: &str| pay(fuel, || fits_cost(pattern, 1, name.len())) && fits(pattern, name);
+        let fits_name = |pattern: &str, name: &str| {
+            pay(fuel, || wildcard_cost(pattern, 1, name.len())) && wildcard::matches(pattern, name)
+        };
         let fits_at =
             |start: usize| self.names.iter().zip(&names[start..]).all(|(pattern, name)| fits_name(pattern, name));
         match (self.anchor, self.is_deep) {

@@ -1,10 +1,12 @@
 //! Nethical's own commands and routes. An agent may look at what governs it, and change nothing.
 
+use nethical_protocol::wildcard;
+
 use super::args::Args;
 use super::changes::shown;
 use super::{Invocation, is_in, spaced};
 use crate::paths::PathInfo;
-use crate::text::lists::{ends_with_any, fits};
+use crate::text::lists::ends_with_any;
 use crate::{Danger, Effects, Footprint};
 
 /// Options with values that may stand before a subcommand.
@@ -64,7 +66,7 @@ pub(super) fn request(url: &str, is_outside: bool, found: &mut Footprint) {
             collection != "decisions" || path.matches('/').count() > 2
         }
         () if ends_with_any(host, &DEV_PORTS) && is_in(collection, COLLECTIONS) => true,
-        () => (!is_outside || host.contains("nethical")) && ROUTES.iter().any(|route| fits(route, &path)),
+        () => (!is_outside || host.contains("nethical")) && ROUTES.iter().any(|route| wildcard::matches(route, &path)),
     };
     if is_own || HOOKS.contains(&&*path) {
         found.danger_to(Danger::ControlsGuard, &path, format_args!("calls a route of what governs it: {}", shown(url)));

@@ -11,7 +11,7 @@ use cedar_policy::{Policy, PolicySet, Schema, ValidationMode, ValidationWarning,
 use serde_json::{Value as Json, json};
 
 use nethical_protocol::action::ActionKind;
-use nethical_protocol::control::caller::fits;
+use nethical_protocol::wildcard;
 
 use super::guards::{self, Comparison};
 use super::{Parsed, names};
@@ -131,7 +131,7 @@ fn unknown_values(text: &str, parsed: &Parsed, part: &Json) -> Vec<PolicyError> 
     for Comparison { path, operator, value } in comparisons {
         let Some(word) = value.as_str() else { continue };
         let help = match guards::words(&path) {
-            Some(known) if operator == "like" && !known.iter().any(|one| fits(word, one)) => {
+            Some(known) if operator == "like" && !known.iter().any(|one| wildcard::matches(word, one)) => {
                 format!("there are {}", known.join(", "))
             }
             None if path == ["time", "date"] && operator != "like" && !is_date(word) => {

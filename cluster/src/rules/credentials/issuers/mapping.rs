@@ -3,10 +3,11 @@
 use serde_json::{Map, Value};
 use sha2::{Digest, Sha256};
 
-use nethical_protocol::control::caller::{Caller, fits};
+use nethical_protocol::control::caller::Caller;
 use nethical_protocol::control::{Grant, IssuerSpec, claim_of};
 use nethical_protocol::ids::ControlRevision;
 use nethical_protocol::limits::NAME_BYTES_MAX;
+use nethical_protocol::wildcard;
 
 use crate::rules::check_name;
 
@@ -76,7 +77,7 @@ fn one(claims: &Claims, name: &str) -> Result<String, String> {
 }
 
 fn has(claims: &Claims, name: &str, value: &str) -> bool {
-    texts_of(claims, name).iter().any(|text| fits(value, text))
+    texts_of(claims, name).iter().any(|text| wildcard::matches(value, text))
 }
 
 /// Returns the texts of a claim: one, those of a list, or the words of a scope.

@@ -1,0 +1,62 @@
+//! Matches wildcard patterns, in which `*` stands for any text and every other character is literal.
+//!
+//! API keys, token issuers, home rules and knowledge files all use this syntax.
+
+/// Returns true if `pattern` matches the whole of `text`. Takes linear time and does not allocate.
+#[inline]
+pub fn matches(pattern: &str, text: &str) -> bool {
+    let Some((prefix, rest)) = pattern.split_once('*') else { return pattern == text };
+    let (middle, suffix) = rest.rsplit_once('*').unwrap_or(("", rest));
+    let Some(mut text) = text.strip_prefix(prefix).and_then(|text| text.strip_suffix(suffix)) else { return false };
+
+    // The leftmost match of each part leaves the most text for later parts, so there is no need to
+    // backtrack.
+    for part in middle.split('*') {
+        let Some(start) = text.find(part) else { return false };
+        text = &text[start + part.len()..];
+    }
+    true
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Matches by backtracking, in exponential time.
+    fn model(pattern: &[u8], text: &[u8]) -> bool {
+        match pattern.split_first() {
+            None => text.is_empty(),
+            Some((b'*', rest)) => (0..=text.len()).any(|skipped| model(rest, &text[skipped..])),
+            Some((byte, rest)) => text.first() == Some(byte) && model(rest, &text[1..]),
+        }
+    }
+
+    /// Returns all strings of up to five characters from an alphabet.
+    fn strings(alphabet: &str) -> Vec<String> {
+        let mut all = vec![String::new()];
+        let mut next = 0;
+        while all[next].len() < 5 {
+            let prefix = all[next].clone();
+            all.extend(alphabet.chars().map(|character| format!("{prefix}{character}")));
+            next += 1;
+        }
+        all
+    }
+
+    #[test]
+    fn agrees_with_a_backtracking_matcher() {
+        let texts = strings("ab");
+        for pattern in strings("ab*") {
+            for text in &texts {
+                assert_eq!(matches(&pattern, text), model(pattern.as_bytes(), text.as_bytes()), "{pattern} {text}");
+            }
+        }
+    }
+
+    #[test]
+    fn other_shell_metacharacters_are_literal() {
+        assert!(matches("a?[b]*", "a?[b]c"));
+        assert!(!matches("a?", "ab"));
+        assert!(!matches("[ab]", "a"));
+    }
+}
