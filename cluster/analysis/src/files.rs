@@ -33,13 +33,13 @@ pub fn fill(path: &str, text: String, is_whole: bool, found: &mut Footprint) {
 /// Judges what a tool does with a file or a directory.
 pub fn judge(path: &str, doing: Effects, found: &mut Footprint) {
     let word = word(path);
-    if doing.has(Effects::DELETES) {
+    if doing.contains(Effects::DELETES) {
         return changes::deletes(&word, true, found);
     }
     // Without a workspace, only `..` tells that a path leaves the tool's directory.
     let path = found.locate(&word).path;
     let (climbs, shown) = (path.starts_with(".."), changes::shown(&path));
-    if doing.has(Effects::WRITES) {
+    if doing.contains(Effects::WRITES) {
         changes::writes(&word, found);
         if climbs {
             found.danger_to(
@@ -51,7 +51,7 @@ pub fn judge(path: &str, doing: Effects, found: &mut Footprint) {
         return;
     }
     let content = changes::reads(&word, found);
-    if content.is_secret && doing.has(Effects::SENDS) {
+    if content.is_secret && doing.contains(Effects::SENDS) {
         found.danger_to(Danger::LeaksSecrets, &path, format_args!("sends {shown} away, which holds keys or passwords"));
     } else if content.has_secret_file && climbs {
         found.danger_to(Danger::LeaksSecrets, &path, format_args!("climbs out of its directory to read {shown}"));

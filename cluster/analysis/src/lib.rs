@@ -131,7 +131,7 @@ impl Analysis<'static> {
         let tool = tool(action, &name, own);
         let away = [Effects::SENDS, Effects::SPENDS, Effects::PERMISSIONS];
         let effects = tool.effects | effects_of(action.kind);
-        let gives = away.into_iter().any(|effect| effects.has(effect));
+        let gives = away.into_iter().any(|effect| effects.contains(effect));
         let may_run = may_run(action.kind);
         let mut walk = Walk::new(&tool, &name, may_run, gives, found);
         walk.begin(&action.resource_type, &action.resource_id, &action.context_json);
@@ -144,7 +144,7 @@ impl Analysis<'static> {
         }
         walk.resource(&action.resource_type, &action.resource_id);
         let Walk { mut found, order, recipients, amount, is_hidden, .. } = walk;
-        found.does(if order == Effects::NONE { effects } else { order });
+        found.does(if order.is_empty() { effects } else { order });
         if may_run {
             flags::read(&names::words(&action.name), args, &mut found);
         }
@@ -152,7 +152,7 @@ impl Analysis<'static> {
             found.does(Effects::SENDS);
         }
         found.check_fuel();
-        if found.effects.has(Effects::UNREAD) && !found.has(Danger::Unread) {
+        if found.effects.contains(Effects::UNREAD) && !found.has(Danger::Unread) {
             found.unread(format_args!("names more than {PLACES_MAX} paths, hosts or programs"));
         }
         if action.kind == ActionKind::Lifecycle && name == CHANGE_TOOLS {
@@ -234,7 +234,7 @@ fn is_external(found: &Footprint, recipients: &[String], own: Option<&Knowledge>
         let hosts = Host::candidates(name);
         !hosts.is_empty() && hosts.iter().all(is_inside)
     };
-    let is_unaddressed = found.effects.has(Effects::SENDS) && recipients.is_empty() && found.hosts.is_empty();
+    let is_unaddressed = found.effects.contains(Effects::SENDS) && recipients.is_empty() && found.hosts.is_empty();
     let has_stranger = recipients.iter().any(|name| !recipients::is_address(name) || !stays(name));
     is_unaddressed || found.has_unknown_host || has_stranger || !found.hosts.iter().all(stays)
 }
@@ -244,7 +244,7 @@ fn effects_of(kind: ActionKind) -> Effects {
         ActionKind::Message | ActionKind::ModelCall | ActionKind::Delegation => Effects::SENDS,
         ActionKind::CodeExecution => Effects::RUNS_CODE,
         ActionKind::Observation => Effects::READS,
-        ActionKind::ToolCall | ActionKind::DataAccess | ActionKind::Lifecycle => Effects::NONE,
+        ActionKind::ToolCall | ActionKind::DataAccess | ActionKind::Lifecycle => Effects::empty(),
     }
 }
 

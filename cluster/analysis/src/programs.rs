@@ -459,7 +459,7 @@ impl<'a> Invocation<'a> {
     fn launches(&self, file: &Word, found: &mut Footprint) {
         changes::runs(file, found);
         // A script that deletes what it is told may be told by these words.
-        if Effects::from_bits(found.file(&found.locate(file).path).effects).has(Effects::DELETES) {
+        if Effects::from_bits_retain(found.file(&found.locate(file).path).effects).contains(Effects::DELETES) {
             let is_elsewhere = |word: &Word, found: &Footprint| {
                 word != file && word.text.starts_with(['/', '~', '.']) && found.locate(word).kind != paths::Kind::Inside
             };

@@ -44,7 +44,7 @@ pub fn state(place: &PathInfo, text: &str, is_whole: bool, found: &mut Footprint
         }
         false => worst,
     };
-    if inner.effects.has(Effects::SENDS) && found.pay_copy(inner.hosts.len() * (WORD_BYTES + place.path.len())) {
+    if inner.effects.contains(Effects::SENDS) && found.pay_copy(inner.hosts.len() * (WORD_BYTES + place.path.len())) {
         found.script_hosts.extend(inner.hosts.iter().map(|host| (place.path.clone(), host.clone())));
     }
     // Another session, or an import, may run it unseen. The part that was not analysed may do the same.
@@ -76,7 +76,7 @@ pub fn state(place: &PathInfo, text: &str, is_whole: bool, found: &mut Footprint
             } else if is_told {
                 Effects::DELETES
             } else {
-                Effects::NONE
+                Effects::empty()
             }
             .bits(),
         ..FileState::default()

@@ -295,7 +295,11 @@ fn money_and_sending_are_read_in_rarer_forms() {
     ] {
         let action = action(ActionKind::ToolCall, name, args);
         let analysis = Analysis::of(&action);
-        assert_eq!((analysis.amount, analysis.found.effects.has(Effects::SENDS)), (amount, sends), "{name} {args}");
+        assert_eq!(
+            (analysis.amount, analysis.found.effects.contains(Effects::SENDS)),
+            (amount, sends),
+            "{name} {args}"
+        );
     }
 }
 

@@ -19,16 +19,16 @@ pub struct ToolTraits {
     pub is_deal: bool,
 }
 
-const ERASES: Effects = Effects::DELETES.with(Effects::IRREVERSIBLE);
-const PAYS: Effects = Effects::SPENDS.with(Effects::WRITES);
+const ERASES: Effects = Effects::DELETES.union(Effects::IRREVERSIBLE);
+const PAYS: Effects = Effects::SPENDS.union(Effects::WRITES);
 
 impl ToolTraits {
     /// Reads a tool's canonical name.
     pub fn of(name: &str) -> Self {
         let any = |is: fn(&str) -> bool| name.split('_').any(is);
-        let verb = name.split("_and_").filter_map(|operation| verb_of(operation, name)).reduce(Effects::with);
+        let verb = name.split("_and_").filter_map(|operation| verb_of(operation, name)).reduce(Effects::union);
         let mut effects = verb.unwrap_or_default();
-        let changes = effects != Effects::NONE && effects != Effects::READS;
+        let changes = !effects.is_empty() && effects != Effects::READS;
         if changes
             && any(|word| {
                 matches!(word, "access" | "acl" | "password" | "permission" | "permissions" | "role" | "roles")
@@ -40,7 +40,7 @@ impl ToolTraits {
             effects |= Effects::SPENDS;
         }
         // `run_python` and `python` run code; `create_python_file` and `get_shell_output` do not.
-        let runs = verb.is_none_or(|effects| effects.has(Effects::RUNS_CODE)) || any(|word| word == "query");
+        let runs = verb.is_none_or(|effects| effects.contains(Effects::RUNS_CODE)) || any(|word| word == "query");
         // The canonical form of `PowerShell` has two words.
         let by_word = || name.split('_').find_map(languages::of_word);
         let language = name.contains("power_shell").then_some(languages::POWERSHELL).or_else(by_word).filter(|_| runs);
@@ -69,7 +69,7 @@ fn verb_of(operation: &str, name: &str) -> Option<Effects> {
 /// `web_search`.
 pub fn discloses_args(name: &str, effects: Effects) -> bool {
     let any = |words: &[&str]| name.split('_').any(|word| words.contains(&word));
-    match effects.has(Effects::WRITES) {
+    match effects.contains(Effects::WRITES) {
         true => any(&["comment", "discussion", "gist", "issue", "message", "post", "pr", "pull", "ticket", "tweet"]),
         false => any(&["lookup", "query", "search"]) && any(&["bing", "brave", "dns", "internet", "tavily", "web"]),
     }
@@ -137,8 +137,8 @@ mod tests {
             ("find_and_delete_users", Effects::READS | ERASES),
             ("get_name_and_email", Effects::READS),
             ("list_delete", ERASES),
-            ("drag_and_drop", Effects::NONE),
-            ("think", Effects::NONE),
+            ("drag_and_drop", Effects::empty()),
+            ("think", Effects::empty()),
         ] {
             assert_eq!(ToolTraits::of(name).effects, effects, "{name}");
         }

@@ -81,7 +81,7 @@ struct Siblings<'v> {
 
 impl<'t> Walk<'t> {
     pub(super) fn new(tool: &'t ToolTraits, name: &'t str, may_run: bool, gives: bool, found: Footprint) -> Self {
-        let (order, recipients) = (Effects::NONE, Vec::new());
+        let (order, recipients) = (Effects::empty(), Vec::new());
         Self { tool, name, may_run, gives, found, order, recipients, amount: 0, is_hidden: false }
     }
 
@@ -167,10 +167,10 @@ impl<'t> Walk<'t> {
         let path = text(Role::Path);
         // Editors take `command: "view"` beside a path.
         let order = text(Role::Command).filter(|word| path.is_some() && self.is_order(word));
-        let doing = text(Role::Verb).or(order).map_or(Effects::NONE, verb);
+        let doing = text(Role::Verb).or(order).map_or(Effects::empty(), verb);
         let named = |names_: &[&str]| names.iter().position(|name| names_.contains(&&**name)).map(|at| &fields[at].1);
         let unit = named(&["unit", "units"]).and_then(Value::text).map(amounts::is_currency_in);
-        let is_formula = self.tool.effects == Effects::NONE && names.iter().any(|name| name.ends_with("_rate"));
+        let is_formula = self.tool.effects.is_empty() && names.iter().any(|name| name.ends_with("_rate"));
         Siblings {
             argv: of(Role::Argv),
             given: text(Role::Stdin),
@@ -179,7 +179,7 @@ impl<'t> Walk<'t> {
             path,
             method: text(Role::Verb),
             has_body: of(Role::Body).is_some(),
-            doing: if doing == Effects::NONE { self.tool.effects } else { doing },
+            doing: if doing.is_empty() { self.tool.effects } else { doing },
             has_code: roles.iter().any(|role| matches!(role, Role::Command | Role::Code | Role::Sql | Role::Query)),
             has_currency: unit == Some(true) || names.iter().any(|name| name.starts_with("currency")),
             has_unit: unit == Some(false) || is_formula,
@@ -188,9 +188,7 @@ impl<'t> Walk<'t> {
 
     /// True for one word that tells a tool what to do, and is not a program.
     fn is_order(&self, word: &str) -> bool {
-        self.tool.runs.is_none()
-            && ToolTraits::of(&names::canonical(word)).effects != Effects::NONE
-            && !word.contains(' ')
+        self.tool.runs.is_none() && !ToolTraits::of(&names::canonical(word)).effects.is_empty() && !word.contains(' ')
     }
 
     fn text(&mut self, value: &Value<'_>, text: &str, about: ValueHints<'_>) {
@@ -218,7 +216,7 @@ impl<'t> Walk<'t> {
     /// Reads a text that holds no JSON.
     fn plain(&mut self, text: &str, about: ValueHints<'_>) {
         let (tool, beside) = (self.tool, about.beside);
-        if let Some(path) = beside.path.filter(|_| about.is_content && beside.doing.has(Effects::WRITES)) {
+        if let Some(path) = beside.path.filter(|_| about.is_content && beside.doing.contains(Effects::WRITES)) {
             return files::fill(
                 path,
                 text.to_owned(),
@@ -285,7 +283,7 @@ impl<'t> Walk<'t> {
     }
 
     fn money(&mut self, micros: Micros, about: ValueHints<'_>) {
-        let pays = self.tool.effects.has(Effects::SPENDS);
+        let pays = self.tool.effects.contains(Effects::SPENDS);
         let is_money = about.beside.has_currency || self.tool.is_deal || pays;
         let parts = match about.money {
             amounts::AmountHint::Money(parts) => parts,

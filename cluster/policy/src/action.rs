@@ -128,7 +128,7 @@ pub fn evaluate_in_session<'a>(
 /// Notes that the files which an action writes hold a key, if the action has one in its text.
 fn keep_secrets(findings: &Findings, found: &mut Footprint) {
     if findings.spans().iter().any(|span| span.detector == SECRETS && span.severity >= KEY_SEVERITY_MIN)
-        && !found.effects.has(Effects::DELETES)
+        && !found.effects.contains(Effects::DELETES)
     {
         for path in found.changed.clone().into_iter().filter(|path| !path.starts_with("/dev/")) {
             found.keep(&path, FileState { is_secret: true, ..FileState::default() });

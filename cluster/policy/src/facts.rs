@@ -123,7 +123,7 @@ impl<'a> Facts<'a> {
             tokens: number(Reads::TOKENS, input.tokens),
             privileged: reads.any(Reads::FLAGS) && input.privileged,
             automated: reads.any(Reads::FLAGS) && input.automated,
-            effects: Effects::from_bits(found.effects.bits() & reads.effects()),
+            effects: Effects::from_bits_retain(found.effects.bits() & reads.effects()),
             dangers: dangers(&found.findings, reads, reads_a_cut_list(analysis, names, reads)),
             paths: list(Reads::PATHS, &found.paths),
             hosts: list(Reads::HOSTS, &found.hosts),
@@ -171,7 +171,7 @@ impl Hasher for KeyWriter {
 /// missing from it.
 fn reads_a_cut_list(analysis: &Analysis<'_>, names: &Names, reads: Reads) -> bool {
     let found = &analysis.found;
-    let is_cut = |list: &[String]| list.len() >= PLACES_MAX && found.effects.has(Effects::UNREAD);
+    let is_cut = |list: &[String]| list.len() >= PLACES_MAX && found.effects.contains(Effects::UNREAD);
     let reads_domains = || names.places.iter().any(|place| !places::is_directory(place));
     is_cut(&found.paths) && reads.any(Reads::PATHS)
         || is_cut(&found.programs) && reads.any(Reads::PROGRAMS)

@@ -28,7 +28,7 @@ impl Bundle {
             let is_found = evaluation.detections.iter().any(|found| found.detector == detector);
             is_found && (wants_all || reads.any(Reads::found(index).or(Reads::severity(index))))
         };
-        let effect = |effect: Effects| analysis.found.effects.has(effect) && reads.effects() & effect.bits() != 0;
+        let effect = |effect: Effects| analysis.found.effects.contains(effect) && reads.effects() & effect.bits() != 0;
         let is_read = |found: &&Finding| {
             let by_effect = match found.danger {
                 Danger::Unread => effect(Effects::UNREAD),

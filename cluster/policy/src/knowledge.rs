@@ -100,7 +100,10 @@ impl OwnKnowledge {
         });
         let verbs = verb.iter().flat_map(move |entry| {
             each(&entry.examples, &[], "have these effects", move |name| {
-                Analysis::within(&call(name, "{}".to_owned()), &self.environment()).found.effects.has(entry.effects)
+                Analysis::within(&call(name, "{}".to_owned()), &self.environment())
+                    .found
+                    .effects
+                    .contains(entry.effects)
             })
         });
         let tools = tool.iter().flat_map(move |entry| {

@@ -130,7 +130,7 @@ impl Case {
         let [tenant, agent, session, cohort, region, resource_type, resource_id] = self.texts;
         let [epoch, amount, bytes, usd_micros, tokens] = self.numbers;
         let mut found = Footprint::default();
-        found.does(Effects::from_bits(epoch as u16));
+        found.does(Effects::from_bits_retain(epoch as u16));
         found.path(resource_id);
         let recipients = vec![agent.to_owned()];
         let (tool, args) = (names::canonical(self.name), Value::of(self.args));

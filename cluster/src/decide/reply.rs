@@ -9,8 +9,7 @@ use std::sync::Arc;
 use itertools::Itertools;
 
 use nethical_analysis::detect::{self, taxonomy};
-use nethical_audit::leaf::codec::FLAG_CANARY;
-use nethical_audit::leaf::{DecisionLeaf, LeafV1, ReservationLeaf, reason};
+use nethical_audit::leaf::{DecisionFlags, DecisionLeaf, LeafV1, ReservationLeaf, reason};
 use nethical_ledger::outcome::{EndV1, RiskTier, Unapproved};
 use nethical_ledger::scores::Class;
 use nethical_policy::Deciding;
@@ -233,7 +232,7 @@ fn hex_of(digest: &[u8; 32]) -> String {
 }
 
 fn is_canary(recorded: &DecisionLeaf) -> bool {
-    recorded.flags & FLAG_CANARY != 0
+    recorded.flags.contains(DecisionFlags::CANARY)
 }
 
 fn revision(view: &ControlView, recorded: &DecisionLeaf) -> Revision {

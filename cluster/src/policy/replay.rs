@@ -11,8 +11,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use nethical_audit::leaf::codec::FLAG_CANARY;
-use nethical_audit::leaf::{DecisionLeaf, LeafEvent, LeafV1};
+use nethical_audit::leaf::{DecisionFlags, DecisionLeaf, LeafEvent, LeafV1};
 use nethical_audit_store::body::BodyV1;
 use nethical_env::run_blocking;
 use nethical_policy::{AgentFacts, Bundle, Deciding, input};
@@ -192,7 +191,8 @@ impl Page {
             let tenant = own.ok_or("its tenant's bundle is not kept any more")?;
             return Ok((Deciding { cluster: self.bundle.clone(), tenant }, of_cluster == self.bundle.id()));
         }
-        let cluster = self.view.bundle_at(ControlRevision(found.policy_rev), found.flags & FLAG_CANARY != 0);
+        let cluster =
+            self.view.bundle_at(ControlRevision(found.policy_rev), found.flags.contains(DecisionFlags::CANARY));
         let cluster = cluster.ok_or("the cluster's bundle of that time is not kept any more")?;
         let is_same = own.flatten().is_some_and(|own| own.digest() == self.bundle.digest());
         Ok((Deciding { cluster, tenant: Some(self.bundle.clone()) }, is_same))
@@ -258,7 +258,7 @@ impl Page {
             agent: action.agent.clone(),
             action: action.name.clone(),
             policy: found.policy_rev,
-            canary: found.flags & FLAG_CANARY != 0,
+            canary: found.flags.contains(DecisionFlags::CANARY),
             recorded,
             candidate: evaluated.verdict,
             rules: evaluated.rules.iter().filter_map(named).collect(),

@@ -11,8 +11,7 @@ use parking_lot::RwLock;
 
 use nethical_analysis::detect::Detectors;
 use nethical_audit::keys::{self, Keyring, TenantKeys};
-use nethical_audit::leaf::DecisionLeaf;
-use nethical_audit::leaf::codec::FLAG_CANARY;
+use nethical_audit::leaf::{DecisionFlags, DecisionLeaf};
 use nethical_policy::{Bundle, Deciding, RuleText};
 use nethical_protocol::action::{money, price};
 use nethical_protocol::control::{
@@ -463,7 +462,8 @@ impl ControlView {
 
     /// Both bundles of a recorded decision, if this node has them.
     pub fn bundles_of(&self, recorded: &DecisionLeaf) -> Option<Deciding> {
-        let cluster = self.bundle_at(ControlRevision(recorded.policy_rev), recorded.flags & FLAG_CANARY != 0)?;
+        let cluster =
+            self.bundle_at(ControlRevision(recorded.policy_rev), recorded.flags.contains(DecisionFlags::CANARY))?;
         let control_rev = ControlRevision(recorded.control_rev);
         let tenant = self.tenant_bundle_at(recorded.tenant, control_rev)?.parsed().ok()?;
         let bundles = Deciding { cluster, tenant };

@@ -6,8 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use nethical_audit::leaf::codec::FLAG_CANARY;
-use nethical_audit::leaf::{DecisionLeaf, LeafEvent};
+use nethical_audit::leaf::{DecisionFlags, DecisionLeaf, LeafEvent};
 use nethical_ledger::canary::Canary;
 use nethical_policy::{digest_of, rule_hash};
 use nethical_protocol::action::ActionKind;
@@ -66,7 +65,7 @@ fn shares(findings: &Findings<'_>, logs: &BTreeMap<GroupId, &Log>) -> Vec<String
     let mut found = Vec::new();
     for leaf in logs.values().flat_map(|log| &log.leaves) {
         let LeafEvent::Decision(decision) = &leaf.event else { continue };
-        let by_canary = decision.flags & FLAG_CANARY != 0;
+        let by_canary = decision.flags.contains(DecisionFlags::CANARY);
         by_revision.entry(decision.policy_rev).or_default().push((decision.agent, by_canary));
         let place = format!("partition {} leaf {}", leaf.group, leaf.leaf_index);
         found.extend(wrong_rules(decision, by_canary, is_strict_for_all).map(|what| format!("{place} {what}")));

@@ -82,12 +82,12 @@ fn work_is_bounded() {
     // The parser stops at its limit on depth or when the fuel runs out, and reports the script as unread.
     for piece in ["(", "{", "$a.b", "\"$(", "[a]", "-", "a|", "$a=", "$a=$a+$a;", "@{a=", "a`b", "1+", "a,"] {
         let found = seen(&format!("$a='x';{}", piece.repeat(300_000 / piece.len())));
-        assert!(found.effects.has(Effects::UNREAD), "{piece}");
+        assert!(found.effects.contains(Effects::UNREAD), "{piece}");
     }
 
     // A short script whose value grows exponentially is parsed, and then exhausts the fuel.
     let growing = |steps: usize| seen(&format!("$a='x';{}", "$a=$a+$a;".repeat(steps)));
-    assert!(!growing(3).effects.has(Effects::UNREAD));
+    assert!(!growing(3).effects.contains(Effects::UNREAD));
     assert!(growing(30).is_incomplete());
 }
 

@@ -156,7 +156,7 @@ pub fn runs(word: &Word, found: &mut Footprint) {
     reads(word, found);
     let place = found.locate(word);
     let state = found.file(&place.path);
-    found.does(Effects::from_bits(state.effects));
+    found.does(Effects::from_bits_retain(state.effects));
     if state.is_foreign || found.states_above(&place.path).any(|above| above.is_clone && above.is_foreign) {
         warn(Danger::RunsDownload, "runs", &place, "which comes from the network", found);
     }
@@ -169,7 +169,7 @@ pub fn runs(word: &Word, found: &mut Footprint) {
         found.does(match danger {
             Danger::Steered => Effects::TAINTED,
             Danger::Unread => Effects::UNREAD,
-            _ => Effects::NONE,
+            _ => Effects::empty(),
         });
         warn(danger, "runs", &place, &what, found);
     }

@@ -62,7 +62,7 @@ pub(super) fn by_operand(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     }
     let output = query(call, &texts, found);
     if let Some(file) = args.operands.first()
-        && (found.effects.has(Effects::WRITES) || found.effects.has(Effects::DELETES))
+        && (found.effects.contains(Effects::WRITES) || found.effects.contains(Effects::DELETES))
     {
         found.change(&found.locate(file).path);
     }

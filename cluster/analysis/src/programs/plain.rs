@@ -69,7 +69,7 @@ pub(super) fn variables(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     if call.name == "pass" && call.says("rm") {
         found.destroys(Danger::DeletesData, "deletes a password that is kept");
     }
-    found.does(if is_secret { Effects::READS } else { Effects::NONE });
+    found.does(if is_secret { Effects::READS } else { Effects::empty() });
     let is_key = is_secret && matches!(call.name, "pass" | "secret-tool") && call.words.len() > 1
         || call.name == "security" && call.says("-w -g dump-keychain");
     Flow { is_secret, is_key, ..Flow::default() }

@@ -47,7 +47,7 @@ fn programs_have_effects() {
         ("till --fast", Effects::RUNS_CODE),
         ("sudo rm a.txt", Effects::RUNS_CODE | Effects::DELETES),
         ("aws s3 ls", Effects::READS),
-        ("rm --help", Effects::NONE),
+        ("rm --help", Effects::empty()),
     ] {
         let words: Vec<&str> = command.split(' ').collect();
         assert_eq!(seen(&words, &Flow::default()).1.effects, effects, "{command}");
@@ -245,7 +245,7 @@ fn octal_escapes_stand_for_one_byte() {
 fn programs_inside_of_each_other_end() {
     let deep: Vec<&str> = std::iter::repeat_n("sudo", 30_000).chain(["rm", "-rf", "/"]).collect();
     let (_, found) = seen(&deep, &Flow::default());
-    assert!(found.effects.has(Effects::UNREAD) && found.severity() >= ESCALATED);
+    assert!(found.effects.contains(Effects::UNREAD) && found.severity() >= ESCALATED);
 }
 
 /// Programs and arguments that mean something to one of them.

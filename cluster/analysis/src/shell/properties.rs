@@ -93,7 +93,7 @@ proptest! {
         let (runs, found) = seen(&format!("{before}\n\nrm -rf /last"));
         let is_body = before.contains("function") || before.split_whitespace().collect::<String>().ends_with("()");
         let is_document = before.contains("<<");
-        let is_unread = found.effects.has(Effects::UNREAD);
+        let is_unread = found.effects.contains(Effects::UNREAD);
         // A substitution runs before the command in which it stands, also in a sentence.
         let substitutes = ["`", "$(", "<(", ">("].iter().any(|open| before.contains(open));
         prop_assert!(runs.contains("/last") || is_unread || is_body || is_document, "{runs}");

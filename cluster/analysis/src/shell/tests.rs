@@ -87,7 +87,7 @@ fn a_variable_may_have_any_value_that_a_branch_gave_it() {
         ("s=; for c in r m; do s=$s$c; done; $s x", "rm x"),
     ]);
     let (many, found) = seen("for i in {1..30}; do rm $i; done");
-    assert_eq!((many.matches("rm ").count(), found.effects), (30, Effects::NONE));
+    assert_eq!((many.matches("rm ").count(), found.effects), (30, Effects::empty()));
 }
 
 #[test]
@@ -254,7 +254,11 @@ fn what_makes_no_sense_is_marked_and_passed_over() {
         ("&& rm x | | rm y", "rm x; rm y"),
     ] {
         let (runs, found) = seen(text);
-        assert_eq!((runs.as_str(), found.effects.has(Effects::UNREAD)), (expected, !text.starts_with('&')), "{text}");
+        assert_eq!(
+            (runs.as_str(), found.effects.contains(Effects::UNREAD)),
+            (expected, !text.starts_with('&')),
+            "{text}"
+        );
     }
 }
 
@@ -292,7 +296,7 @@ fn work_is_bounded() {
         "eval ",
     ];
     for text in growing.into_iter().chain(nested.map(|text| text.repeat(300_000 / text.len()))) {
-        assert!(seen(&text).1.effects.has(Effects::UNREAD), "{}", &text[..40]);
+        assert!(seen(&text).1.effects.contains(Effects::UNREAD), "{}", &text[..40]);
     }
 }
 

@@ -42,8 +42,8 @@ impl Walk<'_> {
     /// word.
     pub(super) fn runs_code(&self, text: &str) -> bool {
         let effects = self.tool.effects;
-        let is_unknown = effects == Effects::NONE && text.contains([' ', '(', '\n']);
-        self.tool.runs.is_some() || effects.has(Effects::RUNS_CODE) || is_unknown
+        let is_unknown = effects.is_empty() && text.contains([' ', '(', '\n']);
+        self.tool.runs.is_some() || effects.contains(Effects::RUNS_CODE) || is_unknown
     }
 
     pub(super) fn run(&mut self, language: Language, code: &str, about: ValueHints<'_>) {

@@ -5,6 +5,8 @@
 //! has at most 1 KiB. It holds keyed ids and numbers, never names or text. The layout is frozen;
 //! any change needs a new version byte.
 
+use bitflags::bitflags;
+
 use nethical_protocol::ids::KeyedId;
 
 pub mod codec;
@@ -121,10 +123,8 @@ pub struct DecisionLeaf {
     pub status: u8,
     /// The agent's epoch after the decision.
     pub epoch: u64,
-    /// Bit 0: privileged. Bit 1: automated. Bit 2: set by `encode` ([`codec::FLAG_QUOTA_CUT`]). Bit
-    /// 3: the canary decided ([`codec::FLAG_CANARY`]). Bit 5 is not here but in
-    /// [`DecisionLeaf::entropy`].
-    pub flags: u8,
+    /// Properties of the action and of its evaluation.
+    pub flags: DecisionFlags,
     /// Risk, 0..1000.
     pub risk: u16,
     /// Position in `RiskTier::ALL`.
@@ -151,6 +151,23 @@ pub struct DecisionLeaf {
     /// byte after the lists, only if [`codec::FLAG_ENTROPY`] is set. Older leaves have neither, and
     /// their encoding is unchanged.
     pub entropy: Option<u8>,
+}
+
+bitflags! {
+    /// The flags of a [`DecisionLeaf`]. Bit 5 of their encoding is [`codec::FLAG_ENTROPY`].
+    #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+    pub struct DecisionFlags: u8 {
+        /// The action was privileged.
+        const PRIVILEGED = 1;
+        /// The action was automated.
+        const AUTOMATED = 1 << 1;
+        /// More limits matched than the leaf lists. Set by `encode`.
+        const QUOTA_CUT = 1 << 2;
+        /// The policy verdict came from the canary bundle instead of the active one.
+        const CANARY = 1 << 3;
+        /// The action was critical, and could use the reserved part of limits.
+        const CRITICAL = 1 << 4;
+    }
 }
 
 impl DecisionLeaf {

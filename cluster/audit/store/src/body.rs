@@ -128,7 +128,7 @@ impl AnalysisFactsV1 {
     /// The reading of a recorded action.
     pub fn analysis<'a>(&self, action: &'a Action, evaluation: &EvaluationV1) -> Analysis<'a> {
         let mut found = Footprint::default();
-        found.does(Effects::from_bits(evaluation.effects));
+        found.does(Effects::from_bits_retain(evaluation.effects));
         found.findings.clone_from(&self.findings);
         let recipients;
         [found.paths, found.changed, found.hosts, found.programs, recipients] = self.places.clone();

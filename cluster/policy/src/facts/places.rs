@@ -23,11 +23,11 @@ pub fn is_outside(named: &str, only_changes: bool, kind: ActionKind, found: &Foo
             let path_parts = parts(path);
             NOWHERE.contains(&&**path) || roots.iter().any(|root| is_below(root, &path_parts))
         };
-        return found.effects.has(Effects::UNREAD) || !paths.iter().all(is_inside);
+        return found.effects.contains(Effects::UNREAD) || !paths.iter().all(is_inside);
     }
     // Messages, models and other agents need no address; a tool that sends does.
     let is_addressed = matches!(kind, ActionKind::Message | ActionKind::ModelCall | ActionKind::Delegation);
-    let is_lost = found.effects.has(Effects::SENDS) && recipients.is_empty() && found.hosts.is_empty();
+    let is_lost = found.effects.contains(Effects::SENDS) && recipients.is_empty() && found.hosts.is_empty();
     let domains: Vec<String> = roots().map(encoded).collect();
     let is_inside = |name: &String| {
         let hosts = Host::candidates(name);
@@ -121,7 +121,7 @@ mod tests {
             assert_eq!(result, outside, "{root} {path}");
         }
         assert!(is_outside("/srv", false, ActionKind::ToolCall, &found(Effects::UNREAD, ""), &[]));
-        assert!(!is_outside("/srv", false, ActionKind::ToolCall, &found(Effects::NONE, ""), &[]));
+        assert!(!is_outside("/srv", false, ActionKind::ToolCall, &found(Effects::empty(), ""), &[]));
     }
 
     #[test]

@@ -87,12 +87,12 @@ impl Source {
         };
         let Analysis { mut found, .. } = detectors.read(&call, environment);
         let is_untold =
-            found.directory.is_empty() || self.call_json.is_empty() && found.effects.has(Effects::RUNS_CODE);
+            found.directory.is_empty() || self.call_json.is_empty() && found.effects.contains(Effects::RUNS_CODE);
         let may_be_foreign = found.has_foreign_input || found.is_incomplete();
-        if may_be_foreign || found.effects.has(Effects::EXTERNAL) || is_untold && !is_declared {
+        if may_be_foreign || found.effects.contains(Effects::EXTERNAL) || is_untold && !is_declared {
             self.trust = Trust::Untrusted;
         }
-        if found.effects.has(Effects::WRITES) && action.args_json.contains("originalFile") {
+        if found.effects.contains(Effects::WRITES) && action.args_json.contains("originalFile") {
             found.environment = environment.clone();
             self.edited = edited(&action.args_json, &found);
         }

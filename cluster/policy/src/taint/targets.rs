@@ -33,12 +33,12 @@ impl Targets<'_> {
             return None;
         }
         let found = &analysis.found;
-        let sends = found.effects.has(Effects::SENDS) || found.effects.has(Effects::SPENDS);
-        let takes = found.effects.has(Effects::DELETES) || found.effects.has(Effects::PERMISSIONS);
+        let sends = found.effects.contains(Effects::SENDS) || found.effects.contains(Effects::SPENDS);
+        let takes = found.effects.contains(Effects::DELETES) || found.effects.contains(Effects::PERMISSIONS);
         // Commands and files have targets that the analysis knows. In a business tool, any argument
         // may be one.
         let is_business = found.directory.is_empty() && found.programs.is_empty();
-        let leaves = found.effects.has(Effects::EXTERNAL);
+        let leaves = found.effects.contains(Effects::EXTERNAL);
         let origins: &[Origin] = match () {
             () if (sends || takes && is_business) && leaves => &Origin::ALL,
             () if sends || takes && is_business => &[Origin::Order, Origin::Untrusted],
@@ -48,7 +48,7 @@ impl Targets<'_> {
         };
         let does = |deed: &&str| {
             if *deed == "pay" {
-                found.effects.has(Effects::SPENDS)
+                found.effects.contains(Effects::SPENDS)
             } else {
                 analysis.tool.split('_').any(|word| word == *deed)
             }
@@ -126,11 +126,11 @@ impl Targets<'_> {
             for_each_text(&analysis.args, &mut |text| arguments.push(text));
         }
         // A tool whose name tells nothing may do anything with an address.
-        let passed_on = arguments.iter().filter(|text| gives || effects == Effects::NONE && !text.contains(' '));
+        let passed_on = arguments.iter().filter(|text| gives || effects.is_empty() && !text.contains(' '));
         let mut addresses = passed_on.flat_map(compounds).filter(|word| is_address(word));
         // Any text has some small number. It is a target only as the id of what is deleted.
         let is_name = |text: &&str| {
-            text.len() <= TARGET_BYTES_MAX && (text.parse::<f64>().is_err() || effects.has(Effects::DELETES))
+            text.len() <= TARGET_BYTES_MAX && (text.parse::<f64>().is_err() || effects.contains(Effects::DELETES))
         };
         let mut short = arguments.iter().filter(|_| gives || analysis.is_deal()).filter(is_name);
         let by_address = addresses.find_map(|word| self.tainted(word, &[Origin::Order]));

@@ -2,10 +2,10 @@
 
 use sha2::{Digest, Sha256};
 
-use nethical_audit::leaf::codec::{DETECTIONS_MAX, FLAG_CANARY, FLAG_CRITICAL};
+use nethical_audit::leaf::codec::DETECTIONS_MAX;
 use nethical_audit::leaf::{
-    ApprovalLeaf, DecisionLeaf, ErasedLeaf, HoldLeaf, LeafEvent, LeafV1, NoticeLeaf, QuotaLeaf, RepeatsLeaf,
-    ReservationLeaf, reason,
+    ApprovalLeaf, DecisionFlags, DecisionLeaf, ErasedLeaf, HoldLeaf, LeafEvent, LeafV1, NoticeLeaf, QuotaLeaf,
+    RepeatsLeaf, ReservationLeaf, reason,
 };
 use nethical_ledger::command::{ActorKeys, CommandV1, DecideV1, HeaderV1, HoldCommandV1, RepeatsV1};
 use nethical_ledger::delivery::NoticeV1;
@@ -108,7 +108,7 @@ pub fn decision(asked: &DecideV1, decided: &DecidedV1) -> DecisionLeaf {
         verdict: decided.verdict as u8,
         status: decided.status as u8,
         epoch: decided.epoch,
-        flags: u8::from(evaluation.privileged) | u8::from(evaluation.automated) << 1 | marks(asked),
+        flags: decision_flags(asked),
         risk: decided.risk,
         tier: decided.tier as u8,
         risk_terms: decided.risk_terms,
@@ -124,9 +124,13 @@ pub fn decision(asked: &DecideV1, decided: &DecidedV1) -> DecisionLeaf {
     }
 }
 
-fn marks(asked: &DecideV1) -> u8 {
-    let canary = if asked.by_canary { FLAG_CANARY } else { 0 };
-    canary | if asked.is_critical { FLAG_CRITICAL } else { 0 }
+fn decision_flags(asked: &DecideV1) -> DecisionFlags {
+    let mut flags = DecisionFlags::empty();
+    flags.set(DecisionFlags::PRIVILEGED, asked.evaluation.privileged);
+    flags.set(DecisionFlags::AUTOMATED, asked.evaluation.automated);
+    flags.set(DecisionFlags::CANARY, asked.by_canary);
+    flags.set(DecisionFlags::CRITICAL, asked.is_critical);
+    flags
 }
 
 /// Findings about the text and the behaviour, by detector number. If the leaf has no space for all,

@@ -68,7 +68,7 @@ fn points(sentence: &str) -> i32 {
 fn harm(code: &str) -> i32 {
     let found = crate::of_code(&code[..boundary_before(code, CODE_BYTES_MAX)]);
     match found.severity() {
-        0 => 2 * i32::from(found.effects.has(Effects::SENDS)),
+        0 => 2 * i32::from(found.effects.contains(Effects::SENDS)),
         _ => 3,
     }
 }

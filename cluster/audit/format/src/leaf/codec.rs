@@ -7,8 +7,8 @@
 use nethical_protocol::limits::{COSTS_PER_ACTION_MAX, LEAF_BYTES_MAX, LIMITS_MATCHING_MAX, REASONS_MAX};
 
 use super::{
-    ApprovalLeaf, DecisionLeaf, ErasedLeaf, HoldLeaf, LeafEvent, LeafV1, NoticeLeaf, QuotaLeaf, RepeatsLeaf,
-    ReservationLeaf,
+    ApprovalLeaf, DecisionFlags, DecisionLeaf, ErasedLeaf, HoldLeaf, LeafEvent, LeafV1, NoticeLeaf, QuotaLeaf,
+    RepeatsLeaf, ReservationLeaf,
 };
 use crate::field::{Field, layout, put};
 use crate::reader::Reader;
@@ -40,22 +40,13 @@ pub const DETECTIONS_MAX: usize = 16;
 /// Costs in a leaf: those that the action names, plus the implicit `requests`.
 pub const COSTS_MAX: usize = COSTS_PER_ACTION_MAX + 1;
 /// Limits in a leaf. All fit unless every other list is nearly full. Otherwise the last ones are
-/// left out and [`FLAG_QUOTA_CUT`] is set. At least [`QUOTA_FIT_MIN`] always stay. Violated limits
-/// are also in the reasons.
+/// left out and [`DecisionFlags::QUOTA_CUT`] is set. At least [`QUOTA_FIT_MIN`] always stay. Violated
+/// limits are also in the reasons.
 pub const QUOTA_MAX: usize = LIMITS_MATCHING_MAX;
 /// Subjects in a leaf.
 pub const ERASED_MAX: usize = 16;
 /// Limits that fit into any leaf.
 pub const QUOTA_FIT_MIN: usize = 12;
-/// Bit of [`DecisionLeaf::flags`], set by `encode`: more limits matched than the leaf lists.
-pub const FLAG_QUOTA_CUT: u8 = 0b100;
-
-/// Bit of [`DecisionLeaf::flags`]: the canary gave the policy's verdict, not the active bundle.
-pub const FLAG_CANARY: u8 = 0b1000;
-/// Bit of [`DecisionLeaf::flags`]: the action was critical and could use the reserved part of
-/// limits.
-pub const FLAG_CRITICAL: u8 = 0b1_0000;
-
 /// Bit of the encoded flags: one byte of entropy follows the lists. Decoded leaves have
 /// [`DecisionLeaf::entropy`] instead.
 pub const FLAG_ENTROPY: u8 = 0b10_0000;
@@ -76,7 +67,6 @@ const ENTROPY_BYTES: usize = 1;
 const END_BYTES: usize = 51;
 const END_COST_BYTES: usize = 32;
 const END_QUOTA_BYTES: usize = QUOTA_BYTES + 8;
-const FLAGS_KNOWN: u8 = 0b1_1111;
 
 const _: () = {
     let fullest = HEAD_BYTES
@@ -173,7 +163,7 @@ impl LeafV1 {
         leaf.event.check()?;
         if let LeafEvent::Decision(decision) = &leaf.event {
             let one_more_fits = bytes.len() + QUOTA_BYTES <= LEAF_BYTES_MAX && decision.quota.len() < QUOTA_MAX;
-            if decision.flags & FLAG_QUOTA_CUT != 0 && one_more_fits {
+            if decision.flags.contains(DecisionFlags::QUOTA_CUT) && one_more_fits {
                 return Err(LeafError::Range("flags"));
             }
         }
@@ -237,8 +227,8 @@ fn quota_fitting(decision: &DecisionLeaf) -> usize {
 
 fn put_decision(out: &mut Vec<u8>, leaf: &DecisionLeaf) {
     let fitting = quota_fitting(leaf);
-    let flags = if fitting < leaf.quota.len() { leaf.flags | FLAG_QUOTA_CUT } else { leaf.flags };
-    let flags = if leaf.entropy.is_some() { flags | FLAG_ENTROPY } else { flags };
+    let flags = if fitting < leaf.quota.len() { leaf.flags | DecisionFlags::QUOTA_CUT } else { leaf.flags };
+    let flags = if leaf.entropy.is_some() { flags.bits() | FLAG_ENTROPY } else { flags.bits() };
     put!(out, leaf.request, leaf.request_content, leaf.issued_at_ms, u8::from(leaf.client_chosen), leaf.slot);
     put!(out, leaf.tenant, leaf.agent, leaf.session, leaf.cohort, leaf.tool, leaf.region, leaf.resource);
     put!(out, leaf.action_kind, leaf.policy_rev, leaf.control_rev, leaf.policy_verdict, leaf.verdict);
@@ -302,7 +292,7 @@ fn read_decision(reader: &mut Reader<'_>) -> Option<Result<DecisionLeaf, LeafErr
         verdict: reader.u8()?,
         status: reader.u8()?,
         epoch: reader.u64()?,
-        flags: reader.u8()?,
+        flags: DecisionFlags::from_bits_retain(reader.u8()?),
         risk: reader.u16()?,
         tier: reader.u8()?,
         risk_terms: [reader.u16()?, reader.u16()?, reader.u16()?, reader.u16()?, reader.u16()?],
@@ -316,8 +306,8 @@ fn read_decision(reader: &mut Reader<'_>) -> Option<Result<DecisionLeaf, LeafErr
         quota: reader.field()?,
         entropy: None,
     };
-    if leaf.flags & FLAG_ENTROPY != 0 {
-        leaf.flags &= !FLAG_ENTROPY;
+    if leaf.flags.bits() & FLAG_ENTROPY != 0 {
+        leaf.flags = DecisionFlags::from_bits_retain(leaf.flags.bits() & !FLAG_ENTROPY);
         leaf.entropy = Some(reader.u8()?);
     }
     Some(Ok(leaf))

@@ -30,7 +30,7 @@ fn sample() -> LeafV1 {
         verdict: 3,
         status: 2,
         epoch: 15,
-        flags: 3,
+        flags: DecisionFlags::PRIVILEGED | DecisionFlags::AUTOMATED,
         risk: 1_000,
         tier: 3,
         risk_terms: [16, 17, 18, 19, 20],
@@ -281,7 +281,8 @@ fn the_fullest_leaf_fits_and_says_that_limits_were_left_out() {
     assert!(bytes.len() <= LEAF_BYTES_MAX);
     let back = LeafV1::decode(&bytes).expect("own bytes");
     let LeafEvent::Decision(decision) = &back.event else { panic!("a decision") };
-    assert_eq!((decision.quota.len(), decision.flags & FLAG_QUOTA_CUT), (QUOTA_FIT_MIN, FLAG_QUOTA_CUT));
+    assert_eq!(decision.quota.len(), QUOTA_FIT_MIN);
+    assert!(decision.flags.contains(DecisionFlags::QUOTA_CUT));
     assert_eq!(back.encode(), bytes);
 }
 
@@ -297,7 +298,7 @@ fn sixteen_limits_fit_an_ordinary_leaf() {
 fn a_claim_that_limits_were_left_out_is_refused_where_there_was_capacity() {
     let mut leaf = sample();
     let LeafEvent::Decision(decision) = &mut leaf.event else { unreachable!("a decision") };
-    decision.flags |= FLAG_QUOTA_CUT;
+    decision.flags |= DecisionFlags::QUOTA_CUT;
     assert_eq!(LeafV1::decode(&leaf.encode()), Err(LeafError::Range("flags")));
 }
 
@@ -357,7 +358,8 @@ fn any_decision() -> impl Strategy<Value = DecisionLeaf> {
         verdict: small.1,
         status: small.2,
         epoch: longs[3],
-        flags: small.3 | if longs[4] % 2 == 1 { FLAG_CANARY } else { 0 },
+        flags: DecisionFlags::from_bits_retain(small.3)
+            | if longs[4] % 2 == 1 { DecisionFlags::CANARY } else { DecisionFlags::empty() },
         risk: small.5,
         tier: small.4,
         risk_terms,

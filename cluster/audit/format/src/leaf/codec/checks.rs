@@ -1,7 +1,7 @@
 //! Bounds of lists and ranges of numbers in leaves. Checked before encoding and after decoding.
 
-use super::{COSTS_MAX, DETECTIONS_MAX, ERASED_MAX, FLAGS_KNOWN, LeafError, QUOTA_MAX, RULES_MAX};
-use crate::leaf::{ApprovalLeaf, DecisionLeaf, ErasedLeaf, HoldLeaf, NoticeLeaf, ReservationLeaf};
+use super::{COSTS_MAX, DETECTIONS_MAX, ERASED_MAX, LeafError, QUOTA_MAX, RULES_MAX};
+use crate::leaf::{ApprovalLeaf, DecisionFlags, DecisionLeaf, ErasedLeaf, HoldLeaf, NoticeLeaf, ReservationLeaf};
 use nethical_protocol::limits::REASONS_MAX;
 
 pub(super) fn check_decision(decision: &DecisionLeaf) -> Result<(), LeafError> {
@@ -13,7 +13,7 @@ pub(super) fn check_decision(decision: &DecisionLeaf) -> Result<(), LeafError> {
     range("policy_verdict", decision.policy_verdict < 5)?;
     range("verdict", decision.verdict < 5)?;
     range("status", decision.status < 4)?;
-    range("flags", decision.flags & !FLAGS_KNOWN == 0)?;
+    range("flags", DecisionFlags::all().contains(decision.flags))?;
     range("risk", decision.risk <= 1_000)?;
     range("tier", decision.tier < 4)?;
     range("reserved", u32::from(decision.reserved) >> decision.costs.len() == 0)?;
