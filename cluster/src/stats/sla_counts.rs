@@ -13,7 +13,6 @@ use crate::runtime::message::{encoded, message};
 use crate::stats::sla_counts::judge::WindowTotals;
 use crate::stats::sla_counts::ring::{Counts, Ring};
 
-pub mod histogram;
 pub mod judge;
 pub mod ring;
 
@@ -131,8 +130,8 @@ message! {
         pub answered: u64,
         /// Number of failures.
         pub failed: u64,
-        /// Non-empty bins with their counts.
-        pub bins: Vec<(u8, u64)>,
+        /// The non-empty bins, each as its highest latency in microseconds and its count.
+        pub bins: Vec<(u64, u64)>,
     }
 }
 
@@ -143,7 +142,7 @@ impl SlaCountsV1 {
         let wire = |counts: &Counts| SlaWindowV1 {
             answered: counts.answered,
             failed: counts.failed,
-            bins: counts.filled().collect(),
+            bins: counts.bins().collect(),
         };
         Self { tenant, since_s: counted.since_s, windows: counted.windows.iter().map(wire).collect() }
     }

@@ -11,8 +11,7 @@ use nethical_protocol::settings::sla::{SlaStatus, SlaTargets};
 
 use super::*;
 use crate::runtime::message::Message;
-use crate::stats::sla_counts::histogram::{bin_of, fastest, percentile, slowest};
-use crate::stats::sla_counts::ring::Counts;
+use crate::stats::sla_counts::ring::{Counts, LATENCY_MAX_US};
 use crate::stats::sla_counts::{Monitor, SLOTS};
 
 /// One sample of the model.
@@ -76,12 +75,12 @@ proptest! {
                     prop_assert_eq!((window.answered, window.failed), (all, bad));
                     for percent in [50, 95, 99] {
                         let rank = (latencies.len() * percent).div_ceil(100).max(1);
-                        let exact = latencies.get(rank - 1).copied();
-                        let bin = percentile(&window.bins, percent as u64);
-                        prop_assert_eq!(bin, exact.map(bin_of));
-                        if let (Some(bin), Some(exact)) = (bin, exact.filter(|us| *us < 33_000_000)) {
-                            prop_assert!(fastest(bin) <= exact && exact <= slowest(bin));
-                            prop_assert!(slowest(bin) - exact < 64.max(exact / 16 + 1), "{} for {}", slowest(bin), exact);
+                        let exact = latencies.get(rank - 1).map(|us| LATENCY_MAX_US.min(*us));
+                        let bin = window.percentile_us(percent as u8);
+                        prop_assert_eq!(bin.is_some(), exact.is_some());
+                        if let (Some(bin), Some(exact)) = (bin, exact) {
+                            prop_assert!(bin.contains(&exact), "{:?} for {}", bin, exact);
+                            prop_assert!(*bin.end() - exact < 64.max(exact / 16 + 1), "{:?} for {}", bin, exact);
                         }
                     }
                 }
@@ -111,6 +110,15 @@ proptest! {
             merge(&[page.clone(), page]);
         }
     }
+}
+
+#[test]
+fn an_empty_window_has_no_percentile_and_huge_counts_do_not_overflow() {
+    let mut counts = Counts::default();
+    assert_eq!(counts.percentile_us(50), None);
+
+    counts.add(0, 0, [(0, u64::MAX), (64, u64::MAX), (u64::MAX, u64::MAX)]);
+    assert_eq!(counts.percentile_us(99), Some(0..=63));
 }
 
 #[test]
@@ -199,7 +207,7 @@ fn pages_follow_each_other_through_all_names_of_all_nodes() {
 fn with(month: (u64, u64), hour: (u64, u64), short: (u64, u64), us: u64) -> WindowTotals {
     let counts = |(answered, failed): (u64, u64)| {
         let mut counts = Counts::default();
-        counts.add(answered, failed, [(bin_of(us), answered - failed)]);
+        counts.add(answered, failed, [(us, answered - failed)]);
         counts
     };
     WindowTotals { windows: [counts(short), counts(hour), counts(month)], since_s: 100 }
@@ -242,7 +250,7 @@ fn latency_is_broken_only_where_it_is_so_for_certain() {
     assert_eq!((status((100, 0), 200_000), status((100, 0), 203_000)), (SlaStatus::Warning, SlaStatus::Warning));
     assert_eq!(status((100, 0), 205_000), SlaStatus::Breached);
     let mut slow = with((1_000, 0), (98, 0), (0, 0), 10_000);
-    slow.windows[1].add(2, 0, [(bin_of(600_000), 2)]);
+    slow.windows[1].add(2, 0, [(600_000, 2)]);
     let view = judge::judge("t".into(), &slow, SlaTargets::default());
     assert_eq!((view.latency, view.status), (SlaStatus::Breached, SlaStatus::Breached), "two of a hundred are the p99");
     assert!(view.windows[1].p95_us < Some(11_000) && view.windows[1].p99_us >= Some(600_000));

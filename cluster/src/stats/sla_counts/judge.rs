@@ -1,9 +1,8 @@
-//! Compares the counts with the promised service levels, using only integers. A latency near the
-//! edge of a bin counts as a breach only if it is certain.
+//! Compares the counts with the promised service levels. A latency near the edge of a bin
+//! counts as a breach only if it is certain.
 
 use nethical_protocol::settings::sla::{SlaBudget, SlaStatus, SlaTargets, SlaView, SlaWindow};
 
-use crate::stats::sla_counts::histogram::{fastest, percentile, slowest};
 use crate::stats::sla_counts::ring::Counts;
 use crate::stats::sla_counts::{WINDOWS, WINDOWS_S};
 
@@ -18,7 +17,7 @@ const BURN_WARNING: u64 = 14_400;
 const LATENCY_WARNING_PERCENT: u64 = 90;
 
 /// Counts of a tenant, and the time that they cover.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq)]
 pub struct WindowTotals {
     /// Windows of 5 minutes, 1 hour and 30 days.
     pub windows: [Counts; WINDOWS],
@@ -72,9 +71,9 @@ fn latency(hour: &Counts, targets: SlaTargets) -> SlaStatus {
     }
     let judged = [(95, targets.p95_ms), (99, targets.p99_ms)].map(|(percent, target_ms)| {
         let target_us = u64::from(target_ms) * 1_000;
-        match percentile(&hour.bins, percent) {
-            Some(bin) if fastest(bin) > target_us => SlaStatus::Breached,
-            Some(bin) if slowest(bin) * 100 > target_us * LATENCY_WARNING_PERCENT => SlaStatus::Warning,
+        match hour.percentile_us(percent) {
+            Some(bin) if *bin.start() > target_us => SlaStatus::Breached,
+            Some(bin) if *bin.end() * 100 > target_us * LATENCY_WARNING_PERCENT => SlaStatus::Warning,
             Some(_) => SlaStatus::Ok,
             None => SlaStatus::Unknown,
         }
@@ -84,7 +83,7 @@ fn latency(hour: &Counts, targets: SlaTargets) -> SlaStatus {
 
 fn window(counts: &Counts, window_s: u64, since_s: u64) -> SlaWindow {
     let decided = u128::from(counts.answered.saturating_sub(counts.failed));
-    let at = |percent| percentile(&counts.bins, percent).map(slowest);
+    let at = |percent| counts.percentile_us(percent).map(|bin| *bin.end());
     SlaWindow {
         window_s,
         counted_s: since_s.min(window_s),

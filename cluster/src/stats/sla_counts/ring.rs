@@ -3,50 +3,83 @@
 //! A time before the newest slot counts in the newest slot, so windows never go back. A jump
 //! forward clears at most the whole ring.
 
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use crate::stats::sla_counts::histogram::{BINS, bin_of};
+use hdrhistogram::{Counter, Histogram};
+
+use nethical_protocol::limits::DEADLINE_MAX_MS;
+
+/// Width of the narrowest histogram bin.
+const RESOLUTION_US: u64 = 64;
+/// Highest latency that is measured. Higher latencies count as this one.
+pub const LATENCY_MAX_US: u64 = (1 << 25) - 1;
+
+// The histogram must cover the slowest response of a listener, including its grace period.
+const _: () = assert!(LATENCY_MAX_US > (DEADLINE_MAX_MS + 2_000) * 1_000);
+
+/// Returns an empty latency histogram. One significant digit gives 16 bins per octave, and 256 bins
+/// in total.
+fn histogram<T: Counter>() -> Histogram<T> {
+    Histogram::new_with_bounds(RESOLUTION_US, LATENCY_MAX_US, 1).expect("the bounds are constant and valid")
+}
+
+/// Returns the non-empty bins, each as its highest latency and its count.
+fn bins_of<T: Counter>(histogram: &Histogram<T>) -> impl Iterator<Item = (u64, u64)> {
+    histogram.iter_recorded().map(|bin| (bin.value_iterated_to(), bin.count_at_value().as_u64()))
+}
 
 /// Counts of answers.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq)]
 pub struct Counts {
     /// Number of decisions and failures.
     pub answered: u64,
     /// Number of failures.
     pub failed: u64,
-    /// Number of decisions, by latency bin.
-    pub bins: [u64; BINS],
+    /// Latencies of the decisions.
+    latency_us: Histogram<u64>,
 }
 
 impl Default for Counts {
     fn default() -> Self {
-        Self { answered: 0, failed: 0, bins: [0; BINS] }
+        Self { answered: 0, failed: 0, latency_us: histogram() }
     }
 }
 
 impl Counts {
-    /// Adds the counts of another window or node.
-    pub fn add(&mut self, answered: u64, failed: u64, bins: impl IntoIterator<Item = (u8, u64)>) {
+    /// Adds the counts of another window or node. Each bin is a latency in microseconds and a count.
+    pub fn add(&mut self, answered: u64, failed: u64, bins: impl IntoIterator<Item = (u64, u64)>) {
         self.answered = self.answered.saturating_add(answered);
         self.failed = self.failed.saturating_add(failed);
-        for (bin, count) in bins {
-            let held = &mut self.bins[usize::from(bin)];
-            *held = held.saturating_add(count);
+        for (us, count) in bins {
+            // Counts can come from a peer, and the histogram sums its bins without saturating.
+            let count = count.min(u64::MAX - self.latency_us.len());
+            self.latency_us.saturating_record_n(us, count);
         }
     }
 
-    /// Non-empty bins.
-    pub fn filled(&self) -> impl Iterator<Item = (u8, u64)> {
-        (0..=u8::MAX).zip(self.bins).filter(|(_, count)| *count > 0)
+    /// Returns the non-empty bins, in the form that [`Counts::add`] takes.
+    pub fn bins(&self) -> impl Iterator<Item = (u64, u64)> {
+        bins_of(&self.latency_us)
+    }
+
+    /// Returns the range of microseconds that contains a percentile (by nearest rank), or `None` if
+    /// there were no decisions.
+    pub fn percentile_us(&self, percent: u8) -> Option<RangeInclusive<u64>> {
+        if self.latency_us.is_empty() {
+            return None;
+        }
+        let highest = self.latency_us.value_at_quantile(f64::from(percent) / 100.0);
+        Some(self.latency_us.lowest_equivalent(highest)..=highest)
     }
 }
 
-/// One time slot. Its bins take one kilobyte after the first decision.
+/// One time slot. Its histogram takes one kilobyte after the first decision.
 #[derive(Debug, Default)]
 struct Slot {
     answered: u64,
     failed: u64,
-    bins: Option<Box<[u32; BINS]>>,
+    latency_us: Option<Box<Histogram<u32>>>,
 }
 
 /// A sliding window.
@@ -71,9 +104,8 @@ impl Ring {
         slot.answered = slot.answered.saturating_add(decided).saturating_add(failed);
         slot.failed = slot.failed.saturating_add(failed);
         if decided > 0 {
-            let bins = slot.bins.get_or_insert_with(|| Box::new([0; BINS]));
-            let held = &mut bins[usize::from(bin_of(us))];
-            *held = held.saturating_add(u32::try_from(decided).unwrap_or(u32::MAX));
+            let latency_us = slot.latency_us.get_or_insert_with(|| Box::new(histogram()));
+            latency_us.saturating_record_n(us, u32::try_from(decided).unwrap_or(u32::MAX));
         }
     }
 
@@ -84,12 +116,7 @@ impl Ring {
         let mut counts = Counts::default();
         for tick in oldest..=self.newest {
             let slot = &self.slots[self.place(tick)];
-            counts.add(slot.answered, slot.failed, []);
-            // A simple loop over integers, because it runs for every tenant every few seconds. The
-            // sum of all slots cannot overflow.
-            if let Some(bins) = &slot.bins {
-                counts.bins.iter_mut().zip(bins.iter()).for_each(|(held, count)| *held += u64::from(*count));
-            }
+            counts.add(slot.answered, slot.failed, slot.latency_us.as_deref().into_iter().flat_map(bins_of));
         }
         counts
     }
