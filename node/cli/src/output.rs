@@ -13,6 +13,7 @@ use std::time::Duration;
 use comfy_table::{ColumnConstraint, ContentArrangement, Row, Table, Width, presets};
 use indicatif::{ProgressBar, ProgressStyle};
 use itertools::Itertools;
+use textwrap::WordSplitter;
 
 use nethical_protocol::control::{AckState, ControlAck};
 use nethical_protocol::error::Class;
@@ -296,15 +297,17 @@ fn folded(table: &Table, widths: &[u16], last_word: u16, width: usize) -> String
 
 /// Breaks a line into lines of at most `width`, only between words.
 pub fn wrapped(line: &str, width: usize) -> String {
-    let (mut line_now, mut lines) = (String::new(), Vec::new());
-    for word in line.split_inclusive(' ') {
-        if letters(&line_now) > INDENT && letters(&line_now) + letters(word.trim_end()) > width {
-            lines.push(std::mem::replace(&mut line_now, " ".repeat(INDENT)));
-        }
-        line_now.push_str(word);
-    }
-    lines.push(line_now);
-    lines.iter().map(|line| line.trim_end()).join("\n")
+    // Leading spaces stay in front of the first word, even if that word is too long for the line.
+    let text = line.trim_start();
+    let head = &line[..line.len() - text.len()];
+    hanging(head, &" ".repeat(INDENT), text, width)
+}
+
+/// Wraps `text` between words. The first line begins with `head`, and the others with `indent`.
+pub fn hanging(head: &str, indent: &str, text: &str, width: usize) -> String {
+    // Names and URLs must stay whole so that they can be copied.
+    let options = textwrap::Options::new(width).break_words(false).word_splitter(WordSplitter::NoHyphenation);
+    textwrap::fill(text, options.initial_indent(head).subsequent_indent(indent))
 }
 
 /// Indentation of a continued line.

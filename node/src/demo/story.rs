@@ -113,9 +113,7 @@ impl Story {
 
 /// Breaks `text` between words so that it fits `width` behind `head`, and indents it that far.
 fn hanging(head: &str, text: &str, width: usize) -> String {
-    let wrapped = output::wrapped(text, width.saturating_sub(head.len()));
-    let lines: Vec<&str> = wrapped.lines().map(str::trim_start).collect();
-    format!("{head}{}", lines.join(&format!("\n{}", " ".repeat(head.len()))))
+    output::hanging(head, &" ".repeat(head.len()), text, width)
 }
 
 #[cfg(test)]
