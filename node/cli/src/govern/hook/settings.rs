@@ -4,6 +4,7 @@ use jsonc_parser::ParseOptions;
 use jsonc_parser::cst::{CstArray, CstInputValue, CstNode, CstRootNode};
 use reqwest::Url;
 use serde_json::Value;
+use similar::{ChangeTag, TextDiff};
 
 /// Returns the settings with these hooks in place of all earlier ones of the same route. Without
 /// hooks, only removes the earlier ones.
@@ -98,17 +99,11 @@ fn input(value: &Value) -> CstInputValue {
     }
 }
 
-/// Returns the lines that differ, marked with `-` and `+`. They are one piece, because only one
-/// piece is edited.
+/// Returns the removed and added lines, marked with `-` and `+`.
 pub fn differences(old: &str, new: &str) -> Vec<String> {
-    let (old, new): (Vec<&str>, Vec<&str>) = (old.lines().collect(), new.lines().collect());
-    let start = old.iter().zip(&new).take_while(|(old, new)| old == new).count();
-    let rest = old.len().min(new.len()) - start;
-    let end = old.iter().rev().zip(new.iter().rev()).take(rest).take_while(|(old, new)| old == new).count();
-    let marked = |lines: &[&str], mark: char| -> Vec<String> {
-        lines[start..lines.len() - end].iter().map(|line| format!("{mark} {line}")).collect()
-    };
-    [marked(&old, '-'), marked(&new, '+')].concat()
+    let diff = TextDiff::from_lines(old, new);
+    let changes = diff.iter_all_changes().filter(|change| change.tag() != ChangeTag::Equal);
+    changes.map(|change| format!("{} {}", change.tag(), change.value().trim_end_matches(['\r', '\n']))).collect()
 }
 
 #[cfg(test)]
@@ -173,6 +168,7 @@ mod tests {
     fn only_changed_lines_are_shown() {
         assert_eq!(differences("a\nb\nc\n", "a\nx\ny\nc\n"), ["- b", "+ x", "+ y"]);
         assert_eq!(differences("a\na\n", "a\na\na\n"), ["+ a"]);
+        assert_eq!(differences("a\nb\nc\n", "x\nb\ny\n"), ["- a", "+ x", "- c", "+ y"]);
         assert!(differences("a\n", "a\n").is_empty());
     }
 }
