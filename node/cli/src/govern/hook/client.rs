@@ -250,11 +250,9 @@ impl Hook {
 
 /// Quotes a word for a POSIX shell, if it needs that.
 pub fn quoted(word: &str) -> String {
-    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "/.,:_-".contains(letter);
-    match !word.is_empty() && word.chars().all(is_plain) {
-        true => word.to_owned(),
-        false => format!("'{}'", word.split('\'').join(r"'\''")),
-    }
+    // The words are paths and command-line arguments, which cannot contain NUL.
+    let quoter = shlex::Quoter::new().allow_nul(true);
+    quoter.quote(word).expect("quoting fails only if NUL is forbidden").into_owned()
 }
 
 #[cfg(test)]
@@ -329,9 +327,9 @@ mod tests {
         let options = HookOptions { agent: Some("ann's $x".into()), observe: true, ..HookOptions::default() };
         let command =
             Hook { options, ..hook(vec!["http://a:1".into(), "http://b:2".into()]) }.command("/a b/n".as_ref());
-        assert_eq!(
-            command,
-            r"'/a b/n' hook run codex --endpoint http://a:1,http://b:2 --agent='ann'\''s $x' --observe"
-        );
+        let endpoints = "http://a:1,http://b:2";
+        let words = ["/a b/n", "hook", "run", "codex", "--endpoint", endpoints, "--agent=ann's $x", "--observe"];
+        assert_eq!(shlex::split(&command).expect("valid shell syntax"), words);
+        assert!(command.contains("'$x'"), "the variable is not expanded: {command}");
     }
 }
