@@ -1,11 +1,10 @@
 //! Writes the report as JSON, and as one HTML page without scripts that needs no network.
-//!
-//! Every text goes through `escaped`, because reasons quote what other programs have written.
 #![allow(clippy::disallowed_methods, reason = "writes the files that the user asks for")]
 
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
+use maud::{DOCTYPE, Markup, PreEscaped, html};
 use serde_json::Value;
 
 use crate::goals::Status;
@@ -13,9 +12,8 @@ use crate::report::{FIGURES, Report, Table, cells, figures};
 
 mod chart;
 
-/// The page without its contents, and the places for title and contents.
-const PAGE: &str = include_str!("page/page.html");
-const PLACEHOLDERS: [&str; 2] = ["@@TITLE@@", "@@CONTENTS@@"];
+/// The page has no scripts and loads nothing.
+const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; style-src 'unsafe-inline'; img-src data:; base-uri 'none'";
 
 /// Writes `PATH.json` and `PATH.html`. Returns the path of the page.
 pub fn write(report: &Report, path: &Path) -> anyhow::Result<PathBuf> {
@@ -32,33 +30,36 @@ pub fn write(report: &Report, path: &Path) -> anyhow::Result<PathBuf> {
 
 /// Renders the page.
 fn render(report: &Report) -> String {
-    let title = escaped(&format!("{}: {}", report.plan.name, report.verdict.as_str()));
-    let reasons: String = report.reasons.iter().map(|reason| format!("<li>{}</li>\n", escaped(reason))).collect();
-    let contents = [
-        format!(
-            "<h1>{} <b class=\"{}\">{}</b></h1>\n",
-            escaped(&report.plan.name),
-            report.verdict.as_str(),
-            report.verdict.as_str()
-        ),
-        format!("<p>{}</p>\n<ul>\n{reasons}</ul>\n", escaped(&report.plan.about)),
-        facts(report),
-        table("Regions", "regions", &report.region_table()),
-        table("Goals", "goals", &report.goal_table()),
-        chart::draw(&report.findings.answers, &report.findings.steps),
-        table("Steps", "steps", &steps(report)),
-    ];
-    let (head, rest) = PAGE.split_once(PLACEHOLDERS[0]).unwrap_or((PAGE, ""));
-    let (middle, tail) = rest.split_once(PLACEHOLDERS[1]).unwrap_or((rest, ""));
-    [head, &title, middle, &contents.concat(), tail].concat()
+    let verdict = report.verdict.as_str();
+    let page = html! {
+        (DOCTYPE)
+        html lang="en" {
+            head {
+                meta charset="utf-8";
+                meta name="viewport" content="width=device-width, initial-scale=1";
+                meta http-equiv="Content-Security-Policy" content=(CONTENT_SECURITY_POLICY);
+                link rel="icon" href="data:,";
+                title { (report.plan.name) ": " (verdict) }
+                style { (PreEscaped(include_str!("page/style.css"))) }
+            }
+            body {
+                h1 { (report.plan.name) " " b class=(verdict) { (verdict) } }
+                p { (report.plan.about) }
+                ul {
+                    @for reason in &report.reasons { li { (reason) } }
+                }
+                (facts(report))
+                (table("Regions", "regions", &report.region_table()))
+                (table("Goals", "goals", &report.goal_table()))
+                (chart::draw(&report.findings.answers, &report.findings.steps))
+                (table("Steps", "steps", &steps(report)))
+            }
+        }
+    };
+    page.into_string()
 }
 
-/// Returns text that cannot be markup.
-fn escaped(text: &str) -> String {
-    text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
-}
-
-fn facts(report: &Report) -> String {
+fn facts(report: &Report) -> Markup {
     let (plan, findings) = (&report.plan, &report.findings);
     let begun =
         jiff::Timestamp::from_millisecond(report.from_ms).map_or_else(|_| String::new(), |at| format!("{at:.0}"));
@@ -83,8 +84,11 @@ fn facts(report: &Report) -> String {
         ("Entries in the audit trail", number(trail, "entries")),
         ("Copies of logs that were verified", number(trail, "copies")),
     ];
-    let facts = facts.into_iter().map(|(name, value)| format!("<dt>{name}</dt><dd>{}</dd>\n", escaped(&value)));
-    format!("<dl>\n{}</dl>\n", facts.collect::<String>())
+    html! {
+        dl {
+            @for (name, value) in facts { dt { (name) } dd { (value) } }
+        }
+    }
 }
 
 fn steps(report: &Report) -> Table {
@@ -103,19 +107,22 @@ fn steps(report: &Report) -> Table {
 }
 
 /// Renders a table below its title. Rows of goals that are not met stand out.
-fn table(title: &str, class: &str, table: &[Vec<String>]) -> String {
-    let rows = table.iter().enumerate().map(|(index, row)| {
-        let has = |status: Status| row.iter().any(|cell| cell == status.as_str());
-        let class = match (has(Status::Missed), has(Status::NotTested)) {
-            (true, _) => " class=\"missed\"",
-            (_, true) => " class=\"untested\"",
-            _ => "",
-        };
-        let tag = if index == 0 { "th" } else { "td" };
-        let cells: String = row.iter().map(|cell| format!("<{tag}>{}</{tag}>", escaped(cell))).collect();
-        format!("<tr{class}>{cells}</tr>\n")
-    });
-    format!("<h2>{title}</h2>\n<table class=\"{class}\">\n{}</table>\n", rows.collect::<String>())
+fn table(title: &str, class: &str, table: &[Vec<String>]) -> Markup {
+    let has = |row: &[String], status: Status| row.iter().any(|cell| cell == status.as_str());
+    html! {
+        h2 { (title) }
+        table class=(class) {
+            @for (index, row) in table.iter().enumerate() {
+                @let missed = has(row, Status::Missed).then_some("missed");
+                @let untested = has(row, Status::NotTested).then_some("untested");
+                tr class=[missed.or(untested)] {
+                    @for cell in row {
+                        @if index == 0 { th { (cell) } } @else { td { (cell) } }
+                    }
+                }
+            }
+        }
+    }
 }
 
 #[cfg(test)]
@@ -147,14 +154,14 @@ mod tests {
     #[test]
     fn the_page_shows_the_run_and_no_text_becomes_markup() {
         let page = render(&report());
-        assert!(page.starts_with("<!doctype html>") && page.trim_end().ends_with("</html>"));
+        assert!(page.starts_with("<!DOCTYPE html>") && page.trim_end().ends_with("</html>"));
         for shown in ["kill-leaders: VIOLATED", "1 &lt; 2", "&lt;script&gt;", "<td>77</td>", "2345", "1 of 1"] {
             assert!(page.contains(shown), "{shown}");
         }
         for shown in ["<th>p95 ms</th>", "<td>eu</td><td>calm times</td>", "not tested", "<tr class=\"missed\">"] {
             assert!(page.contains(shown), "{shown}");
         }
-        assert!(!page.contains("<script") && !page.contains("@@"));
+        assert!(!page.contains("<script"));
     }
 
     #[test]

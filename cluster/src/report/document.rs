@@ -1,6 +1,6 @@
 //! The text and layout of a report.
 
-use itertools::Itertools;
+use maud::{DOCTYPE, Markup, PreEscaped, html};
 
 use nethical_audit::checkpoint::Checkpoint;
 use nethical_audit::report::section_mark;
@@ -10,10 +10,13 @@ use nethical_protocol::api::{StatsCounts, StatsRow, StatsView};
 use nethical_protocol::taxonomy::{Category, OwaspId};
 use nethical_protocol::time::rfc3339;
 
-use crate::report::html::{number, plot, table, text, warning};
+use crate::report::html::{number, plot, table, visible, warning};
 use crate::report::lists::{List, Lists};
 
 const DAY_NS: u64 = 24 * HOUR_NS;
+/// The report has no scripts and loads nothing.
+const CONTENT_SECURITY_POLICY: &str =
+    "default-src 'none'; style-src 'unsafe-inline'; base-uri 'none'; form-action 'none'";
 const TIME: (&str, &str) = ("Time (UTC)", "time");
 
 /// Name, title, and the articles of the EU AI Act and criteria of SOC 2 of each section.
@@ -81,21 +84,27 @@ fn unit_heading(unit: &str) -> String {
     if money::is_money(unit) { money::written(unit, 0).1.to_uppercase() } else { "Tokens".to_owned() }
 }
 
-fn listed(title: &str, columns: &[(&str, &str)], list: &List) -> String {
+fn listed(title: &str, columns: &[(&str, &str)], list: &List) -> Markup {
     let cut = format!("This list is cut after its first {} rows. `nethical audit export` has all.", list.rows.len());
-    match list.is_cut {
-        true if list.rows.is_empty() => format!("<h3>{}</h3>\n{}", text(title), warning(&cut)),
-        true => table(title, columns, &list.rows) + &warning(&cut),
-        false => table(title, columns, &list.rows),
+    html! {
+        @if list.is_cut && list.rows.is_empty() {
+            h3 { (title) }
+        } @else {
+            (table(title, columns, &list.rows))
+        }
+        @if list.is_cut { (warning(&cut)) }
     }
 }
 
-fn refusals(title: &str, heading: &str, view: &StatsView) -> String {
+fn refusals(title: &str, heading: &str, view: &StatsView) -> Markup {
     let cells = |row: &StatsRow| vec![label(row), number(row.counts.refused), number(row.counts.decisions)];
     let rows: Vec<Vec<String>> = view.rows.iter().filter(|row| row.counts.refused > 0).map(cells).collect();
-    let shown = table(title, &[(heading, "text"), ("Refused", "number"), ("Decisions", "number")], &rows);
-    let cut = format!("This list is cut: it has the {} with the most refusals.", rows.len());
-    if view.more && rows.len() == view.rows.len() { shown + &warning(&cut) } else { shown }
+    html! {
+        (table(title, &[(heading, "text"), ("Refused", "number"), ("Decisions", "number")], &rows))
+        @if view.more && rows.len() == view.rows.len() {
+            (warning(&format!("This list is cut: it has the {} with the most refusals.", rows.len())))
+        }
+    }
 }
 
 /// The cells of a row of findings. A category or OWASP id without a row had no findings.
@@ -104,7 +113,7 @@ fn finding_cells(name: String, row: Option<&StatsRow>) -> Vec<String> {
     vec![name, number(counts.decisions), number(counts.allowed), number(counts.escalated), number(counts.refused)]
 }
 
-fn spending(title: &str, heading: &str, view: &StatsView, units: &[&str]) -> String {
+fn spending(title: &str, heading: &str, view: &StatsView, units: &[&str]) -> Markup {
     let cells = |name: String, counts: &StatsCounts| -> Vec<String> {
         std::iter::once(name).chain(units.iter().map(|&unit| amount(unit, spent(counts, unit)))).collect()
     };
@@ -118,28 +127,20 @@ fn spending(title: &str, heading: &str, view: &StatsView, units: &[&str]) -> Str
     columns.extend(headings.iter().map(|unit| (unit.as_str(), "number")));
     let in_rows = |unit: &str| view.rows.iter().map(|row| i128::from(spent(&row.counts, unit))).sum::<i128>();
     let is_cut = view.more && units.iter().any(|&unit| in_rows(unit) != i128::from(spent(&view.total, unit)));
-    let shown = format!("<div class=\"summed\">{}</div>\n", table(title, &columns, &rows));
-    if is_cut { shown + &warning("This list is cut: it has the largest rows. The total includes all.") } else { shown }
+    html! {
+        div class="summed" { (table(title, &columns, &rows)) }
+        @if is_cut { (warning("This list is cut: it has the largest rows. The total includes all.")) }
+    }
 }
 
 impl Document {
     /// The file without its signature.
     pub fn render(&self) -> String {
-        let mut out = format!(
-            "<!doctype html>\n<html lang=\"en\"><head><meta charset=\"utf-8\">\n\
-             <meta http-equiv=\"Content-Security-Policy\" \
-             content=\"default-src 'none'; style-src 'unsafe-inline'; base-uri 'none'; form-action 'none'\">\n\
-             <meta name=\"viewport\" content=\"width=device-width, initial-scale=1\">\n\
-             <title>AI agent governance report: {}</title>\n<style>\n{}</style></head><body>\n{}\n{}",
-            text(&self.tenant),
-            include_str!("style.css"),
-            section_mark("cover"),
-            self.cover()
-        );
-        let Counts { refused_agents, refusing_rules, .. } = &self.counts;
-        let refused = "<p>A decision counts for each rule, limit or hold behind its verdict.</p>\n".to_owned()
-            + &refusals("By agent", "Agent", refused_agents)
-            + &refusals("By rule", "Rule", refusing_rules);
+        let refused = html! {
+            p { "A decision counts for each rule, limit or hold behind its verdict." }
+            (refusals("By agent", "Agent", &self.counts.refused_agents))
+            (refusals("By rule", "Rule", &self.counts.refusing_rules))
+        };
         let bodies = [
             self.totals(),
             refused,
@@ -150,38 +151,57 @@ impl Document {
             self.spend(),
             self.integrity(),
         ];
-        for (at, ([name, title, act, soc], body)) in SECTIONS.into_iter().zip(bodies).enumerate() {
-            out += &format!(
-                "{}\n<h2>{}. {title}</h2>\n<p class=\"evidence\">Evidence for EU AI Act {act}; SOC 2 {soc}.</p>\n{body}",
-                section_mark(name),
-                at + 1
-            );
-        }
-        out + "</body></html>\n"
+
+        let page = html! {
+            (DOCTYPE)
+            html lang="en" {
+                head {
+                    meta charset="utf-8";
+                    meta http-equiv="Content-Security-Policy" content=(CONTENT_SECURITY_POLICY);
+                    meta name="viewport" content="width=device-width, initial-scale=1";
+                    title { "AI agent governance report: " (visible(&self.tenant)) }
+                    style { (PreEscaped(include_str!("style.css"))) }
+                }
+                body {
+                    (PreEscaped(section_mark("cover")))
+                    (self.cover())
+                    @for (at, ([name, title, act, soc], body)) in SECTIONS.into_iter().zip(bodies).enumerate() {
+                        (PreEscaped(section_mark(name)))
+                        h2 { (at + 1) ". " (title) }
+                        p class="evidence" { "Evidence for EU AI Act " (act) "; SOC 2 " (soc) "." }
+                        (body)
+                    }
+                }
+            }
+        };
+        page.into_string() + "\n"
     }
 
-    fn cover(&self) -> String {
-        let mut out = format!(
-            "<h1>AI agent governance report</h1>\n<dl><dt>Tenant</dt><dd><b>{}</b></dd>\n\
-             <dt>Period</dt><dd>{} up to {} UTC</dd>\n<dt>Cluster</dt><dd>{}</dd>\n<dt>Made</dt><dd>{} UTC</dd></dl>\n\
-             <p>Nethical decides whether an AI agent may take an action, and records each decision in an audit \
-             trail. This report summarizes that trail. Actions that were never submitted are not in it.</p>\n\
-             <p>Each part names the articles of the EU AI Act (Regulation (EU) 2024/1689) and the SOC 2 Trust \
-             Services Criteria for which it may serve as evidence. The report does not state that they apply, \
-             or that they are complied with.</p>\n",
-            text(&self.tenant),
-            minute(self.from_ns),
-            minute(self.to_ns),
-            text(&self.cluster),
-            minute(self.made_ns)
-        );
-        if let Some(home) = &self.home {
-            out += &warning(&format!("This report covers only the home {home}. Agents in other homes are left out."));
+    fn cover(&self) -> Markup {
+        html! {
+            h1 { "AI agent governance report" }
+            dl {
+                dt { "Tenant" } dd { b { (visible(&self.tenant)) } }
+                dt { "Period" } dd { (minute(self.from_ns)) " up to " (minute(self.to_ns)) " UTC" }
+                dt { "Cluster" } dd { (visible(&self.cluster)) }
+                dt { "Made" } dd { (minute(self.made_ns)) " UTC" }
+            }
+            p {
+                "Nethical decides whether an AI agent may take an action, and records each decision in an audit "
+                "trail. This report summarizes that trail. Actions that were never submitted are not in it."
+            }
+            p {
+                "Each part names the articles of the EU AI Act (Regulation (EU) 2024/1689) and the SOC 2 Trust "
+                "Services Criteria for which it may serve as evidence. The report does not state that they apply, "
+                "or that they are complied with."
+            }
+            @if let Some(home) = &self.home {
+                (warning(&format!("This report covers only the home {home}. Agents in other homes are left out.")))
+            }
+            @if self.to_ns > self.made_ns {
+                (warning("The period had not ended when this report was made. Its numbers are not final."))
+            }
         }
-        if self.to_ns > self.made_ns {
-            out += &warning("The period had not ended when this report was made. Its numbers are not final.");
-        }
-        out
     }
 
     /// A value for each day of the period.
@@ -195,7 +215,7 @@ impl Document {
         (self.from_ns / DAY_NS..self.to_ns.div_ceil(DAY_NS)).map(of_day).collect()
     }
 
-    fn totals(&self) -> String {
+    fn totals(&self) -> Markup {
         let total = &self.counts.days.total;
         let tiles = [
             ("Decisions", total.decisions),
@@ -207,16 +227,16 @@ impl Document {
             ("Approvals denied", total.denied),
             ("Approvals expired", total.expired),
         ];
-        let tiles = tiles.map(|(name, count)| format!("<div><b>{}</b><span>{name}</span></div>", number(count)));
-        format!(
-            "<div class=\"tiles\">\n{}\n</div>\n{}{}",
-            tiles.join("\n"),
-            plot("Decisions by day", "decided", &self.daily(|counts| counts.decisions), number),
-            plot("Refusals by day", "refused", &self.daily(|counts| counts.refused), number)
-        )
+        html! {
+            div class="tiles" {
+                @for (name, count) in tiles { div { b { (number(count)) } span { (name) } } }
+            }
+            (plot("Decisions by day", "decided", &self.daily(|counts| counts.decisions), number))
+            (plot("Refusals by day", "refused", &self.daily(|counts| counts.refused), number))
+        }
     }
 
-    fn findings(&self) -> String {
+    fn findings(&self) -> Markup {
         let Counts { categories, owasp_ids, .. } = &self.counts;
         let by_category = Category::ALL.map(|category| {
             let row = categories.rows.iter().find(|row| row.category.as_deref() == Some(category.as_str()));
@@ -236,15 +256,18 @@ impl Document {
                 ("Refused", "number"),
             ]
         };
-        "<p>A finding is something that a detector or the analysis of an action reported. It does not prove harm. \
-         A decision counts once for each of its categories and risks. Risks of the OWASP list that are not shown \
-         were not assessed.</p>\n"
-            .to_owned()
-            + &table("By ethical category", &columns("Category"), &by_category)
-            + &table("By OWASP Top 10 for LLM Applications (2025)", &columns("Risk"), &by_owasp_id)
+        html! {
+            p {
+                "A finding is something that a detector or the analysis of an action reported. It does not prove "
+                "harm. A decision counts once for each of its categories and risks. Risks of the OWASP list that are "
+                "not shown were not assessed."
+            }
+            (table("By ethical category", &columns("Category"), &by_category))
+            (table("By OWASP Top 10 for LLM Applications (2025)", &columns("Risk"), &by_owasp_id))
+        }
     }
 
-    fn approvals(&self) -> String {
+    fn approvals(&self) -> Markup {
         let columns = [
             TIME,
             ("Entry", "word"),
@@ -254,11 +277,13 @@ impl Document {
             ("Approver", "text"),
             ("Reason", "text"),
         ];
-        "<p>Arguments are shortened. Secrets and personal data that were detected in them are masked.</p>\n".to_owned()
-            + &listed("Approvals that ended in the period", &columns, &self.lists.approvals)
+        html! {
+            p { "Arguments are shortened. Secrets and personal data that were detected in them are masked." }
+            (listed("Approvals that ended in the period", &columns, &self.lists.approvals))
+        }
     }
 
-    fn holds(&self) -> String {
+    fn holds(&self) -> Markup {
         let columns = [
             TIME,
             ("Entry", "word"),
@@ -267,28 +292,29 @@ impl Document {
             ("By", "text"),
             ("Reason", "text"),
         ];
-        "<p>A hold stops agents until it is lifted or expires. These are the holds that were ordered for single \
-         agents. Wider holds are among the changes of rules. A quarantine that a rule imposed during a decision \
-         shows only in the refusals.</p>\n"
-            .to_owned()
-            + &listed("Holds placed", &columns, &self.lists.placed)
-            + &listed("Releases", &columns, &self.lists.lifted)
-    }
-
-    fn changes(&self) -> String {
-        let columns = [TIME, ("Revision", "word"), ("Change", "text"), ("Values", "code"), ("By credential", "text")];
-        let shown = listed("Changes of the tenant, and of the cluster that bind it", &columns, &self.lists.changes);
-        match self.lists.unknown_changes {
-            0 => shown,
-            count => {
-                let lack =
-                    format!("This list may be incomplete: the cluster cannot tell whom {count} changes concerned.");
-                warning(&lack) + &shown
+        html! {
+            p {
+                "A hold stops agents until it is lifted or expires. These are the holds that were ordered for single "
+                "agents. Wider holds are among the changes of rules. A quarantine that a rule imposed during a "
+                "decision shows only in the refusals."
             }
+            (listed("Holds placed", &columns, &self.lists.placed))
+            (listed("Releases", &columns, &self.lists.lifted))
         }
     }
 
-    fn spend(&self) -> String {
+    fn changes(&self) -> Markup {
+        let columns = [TIME, ("Revision", "word"), ("Change", "text"), ("Values", "code"), ("By credential", "text")];
+        let count = self.lists.unknown_changes;
+        let incomplete =
+            format!("This list may be incomplete: the cluster cannot tell whom {count} changes concerned.");
+        html! {
+            @if count > 0 { (warning(&incomplete)) }
+            (listed("Changes of the tenant, and of the cluster that bind it", &columns, &self.lists.changes))
+        }
+    }
+
+    fn spend(&self) -> Markup {
         let Counts { days, models, spenders, .. } = &self.counts;
         let units = days.total.spend.keys().map(String::as_str);
         let (currencies, others): (Vec<&str>, Vec<&str>) = units.partition(|unit| money::is_money(unit));
@@ -297,27 +323,34 @@ impl Document {
             let written = |value: u64| money::written(unit, value).0;
             plot(&format!("{} by day", unit_heading(unit)), "spent", &daily, written)
         };
-        let plots = currencies.iter().map(of_currency).join("");
+        let plots: Vec<Markup> = currencies.iter().map(of_currency).collect();
         let units: Vec<&str> =
             currencies.into_iter().chain(others.into_iter().filter(|unit| *unit == price::TOKENS)).collect();
-        "<p>Amounts count when they were charged. A late settlement corrects an earlier charge, so a row may be \
-         negative.</p>\n"
-            .to_owned()
-            + &plots
-            + &spending("By model", "Model", models, &units)
-            + &spending("By agent", "Agent", spenders, &units)
-            + &spending("By day", "Day (UTC)", days, &units)
+        html! {
+            p {
+                "Amounts count when they were charged. A late settlement corrects an earlier charge, so a row may be "
+                "negative."
+            }
+            @for figure in plots { (figure) }
+            (spending("By model", "Model", models, &units))
+            (spending("By agent", "Agent", spenders, &units))
+            (spending("By day", "Day (UTC)", days, &units))
+        }
     }
 
-    fn integrity(&self) -> String {
+    fn integrity(&self) -> Markup {
         let cells = |log: &Checkpoint| vec![log.origin.clone(), number(log.size), hex::encode(log.root)];
         let rows: Vec<Vec<String>> = self.logs.iter().map(cells).collect();
         let columns = [("Log", "word"), ("Entries", "number"), ("Root hash (SHA-256)", "code")];
-        "<p>The cluster has signed every section of this file. A printout cannot be verified: ask for the file, get \
-         the cluster's key by another way, and run <code>nethical report verify FILE --key KEY</code>. The logs \
-         below may also hold entries of other tenants and periods.</p>\n"
-            .to_owned()
-            + &table("The audit logs when the report was made", &columns, &rows)
+        html! {
+            p {
+                "The cluster has signed every section of this file. A printout cannot be verified: ask for the file, "
+                "get the cluster's key by another way, and run "
+                code { "nethical report verify FILE --key KEY" }
+                ". The logs below may also hold entries of other tenants and periods."
+            }
+            (table("The audit logs when the report was made", &columns, &rows))
+        }
     }
 }
 
@@ -342,7 +375,8 @@ mod tests {
         let counts = StatsCounts { decisions: 1_234, refused: 1_234, ..Default::default() };
         let row = StatsRow { owasp: Some("LLM01".to_owned()), counts, ..Default::default() };
         let owasp_ids = StatsView { rows: vec![row], ..Default::default() };
-        let html = Document { counts: Counts { owasp_ids, ..Default::default() }, ..Default::default() }.findings();
+        let document = Document { counts: Counts { owasp_ids, ..Default::default() }, ..Default::default() };
+        let html = document.findings().into_string();
 
         assert!(html.contains(">LLM01 Prompt Injection</td><td class=\"number\">1,234<"), "{html}");
         assert!(html.contains(">LLM06 Excessive Agency</td><td class=\"number\">0<"), "{html}");

@@ -132,7 +132,7 @@ fn unit(words: &[&str]) -> String {
 
 /// Returns a launchd job (launchd.plist(5)).
 fn property_list(words: &[&str], log: &str) -> String {
-    let string = |text: &str| format!("<string>{}</string>", text.replace('&', "&amp;").replace('<', "&lt;"));
+    let string = |text: &str| maud::html! { string { (text) } }.into_string();
     let (arguments, log, (name, value)) = (words.iter().map(|word| string(word)).join(""), string(log), THREADS);
     format!(
         "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<plist version=\"1.0\"><dict>\n\
@@ -152,7 +152,7 @@ mod tests {
     fn both_managers_read_a_path_as_it_is() {
         let words = ["/a b/100%$&<\"", "node"];
         assert!(unit(&words).contains("\nExecStart=\"/a b/100%%$$&<\\\"\" \"node\"\n"), "{}", unit(&words));
-        let array = "<array><string>/a b/100%$&amp;&lt;\"</string><string>node</string></array>";
+        let array = "<array><string>/a b/100%$&amp;&lt;&quot;</string><string>node</string></array>";
         assert!(property_list(&words, "log").contains(array));
     }
 }
