@@ -108,6 +108,14 @@ fn is_rounded(number: &str) -> bool {
     !is_whole && (digits > DIGITS_KEPT || !number.parse::<f64>().is_ok_and(f64::is_finite))
 }
 
+/// Removes the top-level fields of an object that are `null`.
+pub fn without_nulls(mut value: Value) -> Value {
+    if let Value::Object(fields) = &mut value {
+        fields.retain(|_, field| !field.is_null());
+    }
+    value
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::json;

@@ -19,8 +19,9 @@ use nethical_protocol::api::{Flip, Lacking, ReplayPage, ReplayQuery};
 use nethical_protocol::control::Redaction;
 use nethical_protocol::decision::Verdict;
 use nethical_protocol::error::{Code, Problem};
-use nethical_protocol::ids::{ControlRevision, DecisionId, GroupId, KeyedId, LogId};
+use nethical_protocol::ids::{ControlRevision, GroupId, KeyedId};
 
+use crate::audit::reader::details::id_of;
 use crate::audit::reader::leaves_within;
 use crate::audit::reader::open_body::{self, Opened};
 use crate::policy::Policies;
@@ -265,10 +266,6 @@ impl Page {
             decided: Verdict::ALL.get(usize::from(found.verdict)).copied().unwrap_or(Verdict::Block),
         }))
     }
-}
-
-fn id_of(leaf: &LeafV1) -> DecisionId {
-    DecisionId { log: LogId { group: GroupId(leaf.group), era: leaf.era }, leaf_index: leaf.leaf_index }
 }
 
 #[cfg(test)]

@@ -169,8 +169,9 @@ fn options(net: Net, runtime: Runtime) -> String {
     options
 }
 
-fn shortened(text: &str) -> String {
-    const WIDTH: usize = 160;
+/// Truncates the description of a violation for printing.
+pub(super) fn shortened(text: &str) -> String {
+    const WIDTH: usize = 180;
     if text.chars().count() <= WIDTH { text.to_owned() } else { text.chars().take(WIDTH).collect::<String>() + "…" }
 }
 

@@ -17,8 +17,6 @@ use crate::Output;
 
 /// Maximum number of reasons printed for a run. Further ones are mostly consequences.
 const REASONS_SHOWN: usize = 3;
-/// Maximum length of a printed reason.
-const REASON_WIDTH: usize = 180;
 
 /// The options of `scenarios`.
 #[derive(Args, Clone)]
@@ -191,7 +189,7 @@ fn print(rows: &[Row]) {
     }
     for failure in rows.iter().flat_map(|row| &row.failures) {
         println!("FAILED  {}  commit {}", failure.replay, fuzz::commit());
-        failure.wrong.iter().take(REASONS_SHOWN).for_each(|wrong| println!("    {}", shortened(wrong)));
+        failure.wrong.iter().take(REASONS_SHOWN).for_each(|wrong| println!("    {}", fuzz::shortened(wrong)));
         if failure.wrong.len() > REASONS_SHOWN {
             println!("    … and {} more", failure.wrong.len() - REASONS_SHOWN);
         }
@@ -201,13 +199,6 @@ fn print(rows: &[Row]) {
     let failed = rows.iter().filter(|row| !row.as_expected).count();
     let verdict = if failed == 0 { "all as expected".to_owned() } else { format!("{failed} NOT AS EXPECTED") };
     println!("{} scenarios, {simulated_s:.0} simulated s in {cpu_s:.1} s of CPU: {verdict}", rows.len());
-}
-
-fn shortened(text: &str) -> String {
-    if text.chars().count() <= REASON_WIDTH {
-        return text.to_owned();
-    }
-    text.chars().take(REASON_WIDTH).collect::<String>() + "…"
 }
 
 fn progress(length: u64, output: Output) -> ProgressBar {

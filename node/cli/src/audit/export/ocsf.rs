@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 
 use nethical_protocol::api::EntryView;
 use nethical_protocol::decision::Decision;
+use nethical_protocol::json::without_nulls;
 
 pub mod scale;
 
@@ -73,14 +74,6 @@ pub fn event(entry: &EntryView, cluster: &str) -> Value {
         event["resources"] = resources.into();
     }
     event
-}
-
-/// Omits the attributes of an object that have no value.
-fn without_nulls(mut object: Value) -> Value {
-    if let Value::Object(attributes) = &mut object {
-        attributes.retain(|_, value| !value.is_null());
-    }
-    object
 }
 
 /// Returns the text at a JSON pointer into a body, unless it is absent or empty.

@@ -20,6 +20,7 @@ use nethical_protocol::api::openapi::Description;
 use nethical_protocol::decision::{AgentStatus, Decision, Reason};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::fields::{JsonField, JsonFields};
+use nethical_protocol::json::without_nulls;
 use nethical_protocol::request::{self, TENANT_DEFAULT, joined, kind_from, missing, object};
 use nethical_protocol::schema::{LegacyVerdict, Name, Object};
 
@@ -286,13 +287,6 @@ fn quota_enforcement(decision: &Decision, allowed: bool, reason: Option<&str>) -
         "usage": usage.collect::<BTreeMap<_, _>>(),
         "retry_after_ms": decision.retry_after_ms,
     }))
-}
-
-fn without_nulls(mut value: Value) -> Value {
-    if let Value::Object(fields) = &mut value {
-        fields.retain(|_, field| !field.is_null());
-    }
-    value
 }
 
 /// Summarises the risk factors about personal data.
