@@ -25,6 +25,7 @@ use nethical_cli::connect::http::Admin;
 use nethical_cli::connect::local;
 use nethical_cli::output::{self, Exit, stop};
 use nethical_cli::when;
+use nethical_launcher::process::{Process, log_tail};
 use nethical_protocol::ids::NodeId;
 
 use crate::bootstrap::host;
@@ -37,7 +38,6 @@ mod grow;
 pub mod provision;
 pub mod sample;
 
-use child::NodeProcess;
 use directory::DevDirectory;
 use provision::Shape;
 
@@ -218,7 +218,7 @@ pub struct DevCluster {
     directory: DevDirectory,
     shape: Shape,
     places: BTreeMap<u64, NodePlace>,
-    running: BTreeMap<u64, NodeProcess>,
+    running: BTreeMap<u64, Process>,
 }
 
 impl DevCluster {
@@ -288,12 +288,12 @@ impl DevCluster {
 
     /// Returns the process id of a running node.
     pub fn pid(&self, id: u64) -> Option<u32> {
-        self.running.get(&id)?.pid()
+        self.running.get(&id).map(Process::id)
     }
 
     /// Starts a node that is not running.
     pub fn start_node(&mut self, id: u64) -> anyhow::Result<()> {
-        let process = NodeProcess::start(self.place(id)?, &self.options.settings)?;
+        let process = child::start(self.place(id)?, &self.options.settings)?;
         self.running.insert(id, process);
         Ok(())
     }
@@ -323,7 +323,7 @@ impl DevCluster {
         while let Some(id) = awaited.first().copied() {
             if let Some((who, end)) = self.ended().into_iter().find(|(who, _)| ids.contains(who)) {
                 let detail =
-                    format!("node {who} ended before it was ready ({end}):\n{}", child::log_tail(self.place(who)?));
+                    format!("node {who} ended before it was ready ({end}):\n{}", log_tail(&self.place(who)?.log()));
                 awaited.retain(|id| *id != who);
                 anyhow::ensure!(self.running.len() * 2 > ids.len() && ids.len() > 1, "{detail}");
                 // A node that has left, or has another cluster's disk, never starts again.
@@ -349,7 +349,10 @@ impl DevCluster {
     /// Returns the nodes that ended unexpectedly, with their exit status. Reports each of them
     /// once.
     pub fn ended(&mut self) -> Vec<(u64, String)> {
-        let ends = self.running.iter_mut().filter_map(|(id, process)| Some((*id, process.ended()?)));
+        let ends = self.running.iter_mut().filter_map(|(id, process)| {
+            let status = process.try_wait().ok()??;
+            Some((*id, status.to_string()))
+        });
         let ended: Vec<(u64, String)> = ends.collect();
         for (id, _) in &ended {
             self.running.remove(id);
@@ -359,10 +362,13 @@ impl DevCluster {
 
     /// Asks all nodes to stop, and kills those that still run after five seconds.
     pub async fn stop(self) -> anyhow::Result<()> {
-        self.running.values().for_each(NodeProcess::terminate);
+        self.running.values().for_each(Process::terminate);
         let deadline = Instant::now() + STOP_WAIT;
-        for process in self.running.into_values() {
-            process.stopped_by(deadline).await?;
+        for (id, process) in self.running {
+            let was_killed = process.wait_or_kill(deadline.saturating_duration_since(Instant::now())).await?;
+            if was_killed {
+                output::remark(&format!("node {id} did not stop within {} s and was killed", STOP_WAIT.as_secs()));
+            }
         }
         Ok(())
     }
