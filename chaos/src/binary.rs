@@ -1,12 +1,13 @@
 //! Runs commands of the `nethical` binary, as an operator types them.
 
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use serde_json::Value;
-use tokio::process::Command;
+
+use nethical_launcher::process::clear_inherited_settings;
 
 use crate::names::Names;
 
@@ -54,7 +55,9 @@ impl Binary {
     }
 
     fn program(&self, program: &Path) -> Command {
-        self.names.as_ref().map_or_else(|| Command::new(program), |names| names.command(program))
+        let mut command = self.names.as_ref().map_or_else(|| Command::new(program), |names| names.command(program));
+        clear_inherited_settings(&mut command);
+        command
     }
 
     /// Uses the token for all further commands.
@@ -66,14 +69,12 @@ impl Binary {
     pub fn node(&self) -> Command {
         let mut command = self.program(Path::new("sh"));
         command.args(["-c", WITHOUT_SIGNAL, "sh"]).arg(&self.path).arg("node");
-        without_settings(&mut command);
         command
     }
 
     /// Returns a command that is a client of these HTTP listeners, separated by commas.
-    pub fn client(&self, servers: &str) -> Command {
-        let mut command = self.program(&self.path);
-        without_settings(&mut command);
+    pub fn client(&self, servers: &str) -> tokio::process::Command {
+        let mut command = tokio::process::Command::from(self.program(&self.path));
         if !servers.is_empty() {
             command.env("NETHICAL_ENDPOINT", servers);
         }
@@ -103,12 +104,6 @@ impl Answer {
     pub fn into_json(self) -> anyhow::Result<Value> {
         ensure!(self.code == 0, "{} (exit code {})", self.why, self.code);
         Ok(self.value)
-    }
-}
-
-fn without_settings(command: &mut Command) {
-    for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("NETHICAL_")) {
-        command.env_remove(name);
     }
 }
 

@@ -12,11 +12,12 @@ use anyhow::Context;
 use serde::Serialize;
 use serde_json::Value;
 
+use nethical_launcher::process::Process;
+
 use crate::binary::Answer;
 use crate::fleet::{COMMAND_WAIT, Fleet};
 use crate::gaps::{self, Losses, Restore};
 use crate::load::TENANT;
-use crate::process::Process;
 use crate::steps::{is_settled, leader};
 
 /// Time in which the cluster must recover after the last step.

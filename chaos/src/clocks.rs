@@ -4,9 +4,9 @@
 #![allow(clippy::disallowed_methods, reason = "the outermost layer of a tool that starts processes")]
 
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use anyhow::Context;
-use tokio::process::Command;
 
 /// Directories that have the library, directly or in a subdirectory for the architecture.
 const PREFIXES: [&str; 3] = ["/usr/lib", "/usr/lib64", "/usr/local/lib"];
@@ -49,8 +49,8 @@ impl Clocks {
 
     /// Notes a process that has the library. It leaves shared memory behind, which is removed
     /// at the end.
-    pub fn note_user(&mut self, process: Option<u32>) {
-        self.users.extend(process);
+    pub fn note_user(&mut self, process: u32) {
+        self.users.push(process);
     }
 
     fn file(&self, id: u64) -> PathBuf {

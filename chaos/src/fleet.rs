@@ -19,6 +19,8 @@ use anyhow::{Context, ensure};
 use serde_json::Value;
 use tokio::process::Command;
 
+use nethical_launcher::process::{Process, log_tail};
+
 use crate::binary::{Answer, Binary};
 use crate::clocks::Clocks;
 use crate::gaps::Restore;
@@ -26,7 +28,6 @@ use crate::link::Link;
 use crate::names::Names;
 use crate::plan::{Location, Plan};
 use crate::ports::Ports;
-use crate::process::Process;
 use crate::relay::Relay;
 
 mod addresses;
@@ -282,7 +283,7 @@ impl Fleet {
         for (flag, listen) in ["--http", "--quic", "--peer"].iter().zip(&member.listen).filter(|_| has_moved) {
             command.arg(flag).arg(with_host(listen, &address));
         }
-        let process = member.process.insert(Process::start(command, &log)?).id();
+        let process = member.process.insert(Process::spawn_in_background(&mut command, &log)?).id();
         self.clocks.iter_mut().for_each(|clocks| clocks.note_user(process));
         Ok(())
     }
@@ -414,7 +415,7 @@ impl Fleet {
         let dir = home.join(format!("node-{id}"));
         let mut command = self.binary.node();
         command.arg("join").arg(&file).arg("--data").arg(&dir);
-        let process = Some(Process::start(command, &self.log(id))?);
+        let process = Some(Process::spawn_in_background(&mut command, &self.log(id))?);
         let (http, config) = (ports[0].clone(), dir.join("config.toml"));
         self.members.insert(id, Member { http, location, config, listen: ports, process, relay: None });
         Ok(id)
@@ -429,7 +430,10 @@ impl Fleet {
     pub async fn stop(&mut self) {
         for member in self.members.values_mut() {
             if let Some(process) = member.process.take() {
-                process.stop(STOP_WAIT).await;
+                process.terminate();
+                if let Err(error) = process.wait_or_kill(STOP_WAIT).await {
+                    eprintln!("cannot stop a node: {error:#}");
+                }
             }
         }
     }
@@ -455,6 +459,5 @@ fn path(path: &Path) -> anyhow::Result<&str> {
 }
 
 fn last_line(log: &Path) -> String {
-    let text = std::fs::read(log).unwrap_or_default();
-    String::from_utf8_lossy(&text).lines().last().unwrap_or("its log is empty").to_owned()
+    log_tail(log).lines().last().unwrap_or("its log is empty").to_owned()
 }

@@ -5,9 +5,9 @@
 #![allow(clippy::disallowed_methods, reason = "the outermost layer of a tool that starts processes")]
 
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use anyhow::Context;
-use tokio::process::Command;
 
 use crate::plan::NODES_MAX;
 

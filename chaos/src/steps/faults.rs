@@ -9,6 +9,7 @@ use rustix::process::Signal;
 
 use crate::fleet::Fleet;
 use crate::plan::Step;
+use crate::process::{is_frozen, refuse_writes};
 use crate::relay::Relay;
 use crate::steps::Effect;
 
@@ -38,7 +39,7 @@ pub async fn kill_at_once(fleet: &mut Fleet, ids: &[u64]) -> anyhow::Result<()> 
 
 /// Waits for the end of a process that was killed.
 pub async fn wait_for_exit(fleet: &mut Fleet, id: u64) -> anyhow::Result<()> {
-    let status = fleet.process(id)?.end(SIGNAL_WAIT).await.context("the process still runs")?;
+    let status = fleet.process(id)?.wait_timeout(SIGNAL_WAIT).await.context("the process still runs")?;
     // A node that had crashed before stays down, so that the last check finds it.
     ensure!(status.signal() == Some(Signal::KILL.as_raw()), "node {id} had ended by itself: {status}");
     Ok(())
@@ -74,7 +75,7 @@ pub async fn new_addresses(fleet: &mut Fleet) -> anyhow::Result<Effect> {
         fleet.process(*id)?.signal(Signal::TERM)?;
     }
     for id in &ids {
-        let end = fleet.process(*id)?.end(STOP_WAIT).await;
+        let end = fleet.process(*id)?.wait_timeout(STOP_WAIT).await;
         ensure!(end.is_some_and(|status| status.success()), "node {id} did not stop in order: {end:?}");
     }
     fleet.move_all()?;
@@ -86,20 +87,20 @@ pub async fn new_addresses(fleet: &mut Fleet) -> anyhow::Result<Effect> {
 pub async fn freeze(fleet: &mut Fleet, id: u64, lasts: Duration) -> anyhow::Result<String> {
     let process = fleet.process(id)?;
     process.signal(Signal::STOP)?;
-    let is_frozen = process.is_frozen(SIGNAL_WAIT).await;
+    let was_frozen = is_frozen(process, SIGNAL_WAIT).await;
     tokio::time::sleep(lasts).await;
     process.signal(Signal::CONT)?;
-    ensure!(is_frozen, "the process went on");
+    ensure!(was_frozen, "the process went on");
     Ok(format!("node {id} stood still for {} s", lasts.as_secs()))
 }
 
 /// Lets the writes of a node fail for this time.
 pub async fn fill_disk(fleet: &mut Fleet, id: u64, lasts: Duration) -> anyhow::Result<Effect> {
     let process = fleet.process(id)?;
-    process.refuse_writes(true)?;
+    refuse_writes(process, true)?;
     let begun = Instant::now();
-    let Some(status) = process.end(lasts).await else {
-        process.refuse_writes(false)?;
+    let Some(status) = process.wait_timeout(lasts).await else {
+        refuse_writes(process, false)?;
         bail!("node {id} wrote nothing for {} s, or did not notice that it could not", lasts.as_secs());
     };
     let ended_s = begun.elapsed().as_secs_f64();

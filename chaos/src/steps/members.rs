@@ -102,7 +102,7 @@ async fn remove(fleet: &mut Fleet, id: u64, order: &[&str], timed_kill: Option<T
     let (begun, asked) = (Instant::now(), fleet.other_than(Some(id))?);
     fleet.run_command(asked, order, COMMAND_WAIT).await?.into_json()?;
     let (_, timed_kill) = follow(fleet, id, timed_kill, |found| member(found, id)["state"] == "left").await?;
-    let end = fleet.process(id)?.end(END_WAIT).await;
+    let end = fleet.process(id)?.wait_timeout(END_WAIT).await;
     let code = end.and_then(|status| status.code());
     ensure!(code == Some(LEFT), "node {id} has left, and its process ended with {code:?} instead of {LEFT}");
     fleet.remove(id);
@@ -123,7 +123,7 @@ pub async fn restart(fleet: &mut Fleet, id: u64) -> anyhow::Result<Effect> {
     }
     let process = fleet.process(id)?;
     process.signal(Signal::TERM)?;
-    let end = process.end(END_WAIT).await;
+    let end = process.wait_timeout(END_WAIT).await;
     // A node that has crashed stays down, so that the last check finds it.
     ensure!(end.is_some_and(|status| status.success()), "node {id} did not stop in order: {end:?}");
     fleet.start(id)?;
