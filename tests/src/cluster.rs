@@ -5,7 +5,7 @@
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
@@ -13,6 +13,7 @@ use anyhow::{Context, bail};
 use serde_json::Value;
 
 use nethical_client::{Client, Protocol};
+use nethical_launcher::process::{Process, clear_inherited_settings, log_tail, state};
 
 use crate::turn::ClusterPermit;
 
@@ -35,11 +36,14 @@ pub fn binary() -> &'static Path {
 /// Returns a command that runs the binary without the settings of whoever runs the tests.
 pub fn nethical() -> Command {
     let mut command = Command::new(binary());
-    for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("NETHICAL_")) {
-        command.env_remove(name);
-    }
+    clear_inherited_settings(&mut command);
     command.envs(own_directories());
     command
+}
+
+/// Starts a command and discards its output. Dropping the result kills the process.
+pub fn spawn_quietly(command: &mut Command) -> anyhow::Result<Process> {
+    Process::spawn(command.stdout(Stdio::null()).stderr(Stdio::null()))
 }
 
 /// Returns the variables that keep the settings and the data of commands out of the user's own
@@ -76,8 +80,8 @@ fn build() -> anyhow::Result<PathBuf> {
 
 /// A running development cluster. Dropping it stops the cluster and removes its directory.
 pub struct Cluster {
-    dev: Option<Child>,
-    single: Vec<Child>,
+    dev: Option<Process>,
+    single: Vec<Process>,
     data: tempfile::TempDir,
     http_base: u16,
     quic_base: u16,
@@ -134,15 +138,14 @@ impl Cluster {
     /// Starts the cluster, possibly again, in the same directory. Waits until every node is ready.
     pub fn run_dev(&mut self) -> anyhow::Result<()> {
         let (out_path, err_path) = (self.data.path().join("dev.out"), self.data.path().join("dev.err"));
-        let child = nethical()
-            .args(["dev", "-o", "json", "--data"])
+        let mut dev = nethical();
+        dev.args(["dev", "-o", "json", "--data"])
             .arg(self.data.path())
             .args(["--http-base", &self.http_base.to_string(), "--quic-base", &self.quic_base.to_string()])
             .args(&self.more)
             .stdout(File::create(&out_path)?)
-            .stderr(File::create(&err_path)?)
-            .spawn()?;
-        self.dev = Some(child);
+            .stderr(File::create(&err_path)?);
+        self.dev = Some(Process::spawn(&mut dev)?);
         for node in 1..=self.nodes() {
             self.wait_ready(node)?;
         }
@@ -170,10 +173,9 @@ impl Cluster {
                 return Ok(());
             }
             if begun.elapsed() > READY_WAIT {
-                let log = std::fs::read_to_string(self.dir(node).join("log")).unwrap_or_default();
-                let tail: Vec<&str> = log.lines().rev().take(20).collect();
+                let tail = log_tail(&self.dir(node).join("log"));
                 let dev = std::fs::read_to_string(self.data.path().join("dev.err")).unwrap_or_default();
-                bail!("node {node} is not ready: {:?}\n{dev}{}", self.get(node, "/readyz?verbose"), tail.join("\n"));
+                bail!("node {node} is not ready: {:?}\n{dev}{tail}", self.get(node, "/readyz?verbose"));
             }
             pause(Duration::from_millis(100));
         }
@@ -246,7 +248,7 @@ impl Cluster {
 
     /// Returns the id of the `nethical dev` process, which ends its nodes when it ends.
     pub(crate) fn dev_pid(&self) -> Option<u32> {
-        self.dev.as_ref().map(Child::id)
+        self.dev.as_ref().map(Process::id)
     }
 
     /// Returns the process id of a node, from the file that `nethical dev` writes.
@@ -286,23 +288,16 @@ impl Cluster {
 
     /// Returns false for a process that has ended, even if its parent has not collected it yet.
     fn is_running(&self, pid: rustix::process::Pid) -> bool {
-        let stat = std::fs::read_to_string(format!("/proc/{}/stat", pid.as_raw_nonzero())).unwrap_or_default();
         // The first thread may end before the others, which still hold the sockets and the lock.
         let threads = std::fs::read_dir(format!("/proc/{}/task", pid.as_raw_nonzero())).map_or(0, Iterator::count);
-        threads > 1
-            || !matches!(stat.rsplit_once(") ").and_then(|(_, rest)| rest.chars().next()), None | Some('Z' | 'X'))
+        threads > 1 || !matches!(state(pid), None | Some('Z' | 'X'))
     }
 
     /// Restarts a killed node.
     pub fn restart(&mut self, node: u16) -> anyhow::Result<()> {
-        let child = nethical()
-            .args(["node", "--config"])
-            .arg(self.dir(node).join("config.toml"))
-            .stdout(Stdio::null())
-            .stderr(Stdio::null())
-            .spawn()?;
-        std::fs::write(self.dir(node).join("pid"), child.id().to_string())?;
-        self.single.push(child);
+        let process = spawn_quietly(nethical().args(["node", "--config"]).arg(self.dir(node).join("config.toml")))?;
+        std::fs::write(self.dir(node).join("pid"), process.id().to_string())?;
+        self.single.push(process);
         self.wait_ready(node)
     }
 
@@ -325,22 +320,17 @@ impl Cluster {
 
     /// Stops all nodes in order.
     pub fn stop(&mut self) -> anyhow::Result<()> {
-        for child in self.dev.iter().chain(&self.single) {
-            if let Some(pid) = rustix::process::Pid::from_raw(child.id() as i32) {
-                let _ = rustix::process::kill_process(pid, rustix::process::Signal::TERM);
-            }
-        }
-        for mut child in self.dev.take().into_iter().chain(self.single.drain(..)) {
-            child.wait()?;
+        self.dev.iter().chain(&self.single).for_each(Process::terminate);
+        for mut process in self.dev.take().into_iter().chain(self.single.drain(..)) {
+            process.wait_blocking()?;
         }
         Ok(())
     }
 
+    /// Kills `nethical dev` and the restarted nodes, by dropping their handles.
     fn reap(&mut self) {
-        for mut child in self.dev.take().into_iter().chain(self.single.drain(..)) {
-            let _ = child.kill();
-            let _ = child.wait();
-        }
+        self.dev = None;
+        self.single.clear();
     }
 }
 

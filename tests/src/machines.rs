@@ -3,11 +3,13 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
+
+use nethical_launcher::process::{Process, clear_inherited_settings};
 
 use crate::cluster::{binary, own_directories, pause};
 use crate::turn::ClusterPermit;
@@ -17,7 +19,8 @@ const WAIT: Duration = Duration::from_secs(90);
 
 /// A temporary directory, and the nodes that run in it. Dropping it kills them.
 pub struct Machines {
-    nodes: BTreeMap<String, Child>,
+    /// Declared before `dir`, so that the nodes are killed before their files are removed.
+    nodes: BTreeMap<String, Process>,
     variables: BTreeMap<&'static str, String>,
     dir: tempfile::TempDir,
     _turn: ClusterPermit,
@@ -49,8 +52,8 @@ impl Machines {
 
     fn shell(&self, line: &str) -> Command {
         let mut shell = Command::new("sh");
-        let inherited = std::env::vars_os().filter(|(name, _)| !name.to_string_lossy().starts_with("NETHICAL_"));
-        shell.env_clear().envs(inherited).envs(own_directories()).envs(&self.variables).env("BINARY", binary());
+        clear_inherited_settings(&mut shell);
+        shell.envs(own_directories()).envs(&self.variables).env("BINARY", binary());
         shell.arg("-c").arg(format!("nethical() {{ \"$BINARY\" \"$@\"; }}\n{line}")).current_dir(self.dir.path());
         shell
     }
@@ -112,26 +115,13 @@ impl Machines {
         for node in nodes {
             let name = format!("{cluster}/node-{node}");
             let line = format!("exec \"$BINARY\" node --config {name}/config.toml 2>>{cluster}-{node}.log");
-            let child = self.shell(&line).stdout(Stdio::null()).spawn().expect("it starts");
-            self.nodes.insert(name, child);
+            let process = Process::spawn(self.shell(&line).stdout(Stdio::null())).expect("it starts");
+            self.nodes.insert(name, process);
         }
     }
 
     /// Kills the nodes whose directories are below `prefix` (`kill -9`).
     pub fn kill(&mut self, prefix: &str) {
-        self.nodes.retain(|name, child| {
-            let is_meant = Path::new(name).starts_with(prefix);
-            if is_meant {
-                let _ = child.kill();
-                let _ = child.wait();
-            }
-            !is_meant
-        });
-    }
-}
-
-impl Drop for Machines {
-    fn drop(&mut self) {
-        self.kill("");
+        self.nodes.retain(|name, _| !Path::new(name).starts_with(prefix));
     }
 }

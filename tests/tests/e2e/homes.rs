@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use nethical_tests::cluster::{Cluster, nethical, pause};
 use nethical_tests::turn::ClusterPermit;
 
-use crate::members::{Node, text, until};
+use crate::members::{start_node, text, until};
 
 /// Runs a command against node 1. Returns its exit code, its JSON and its remarks.
 fn run(cluster: &Cluster, line: &str) -> (i32, Value, String) {
@@ -111,7 +111,7 @@ fn a_node_that_an_eu_cluster_invites_to_virginia_makes_a_home_of_its_own_and_kee
     let invite = format!("node invite --cluster {} --region us-east-1 --out {}", text(cluster.data()), text(&file));
     let invited = succeed(&cluster, &invite);
     assert_eq!((&invited["homes"], &invited["home"]["residency"]), (&json!([]), &json!([])), "{invited}");
-    let node = Node::start(&["node", "join", text(&file), "--data", text(&dir)]);
+    let node = start_node(&["node", "join", text(&file), "--data", text(&dir)]);
     until("a home in Virginia", || succeed(&cluster, "home list")["homes"][1]["partitions"][0].is_u64());
     assert_eq!(nodes_of(&cluster, "eu-west-1"), [json!([1])]);
 
@@ -174,9 +174,9 @@ fn slow_the_ten_region_files_start_as_one_cluster() {
         let (config, data) = (dir.join(format!("node-{node}/config.toml")), dir.join(format!("node-{node}/data")));
         let env_file = format!("{}/../config/{region}.env", env!("CARGO_MANIFEST_DIR"));
         let own = ["--config", text(&config), "--env-file", &env_file, "--data-dir", text(&data)];
-        Node::start(&[&["node", "--set", "node.ballast_bytes=0"], &own[..]].concat())
+        start_node(&[&["node", "--set", "node.ballast_bytes=0"], &own[..]].concat())
     };
-    let _nodes: Vec<Node> = (1..).zip(REGIONS.split(',')).map(start).collect();
+    let _nodes: Vec<_> = (1..).zip(REGIONS.split(',')).map(start).collect();
 
     let token = std::fs::read_to_string(dir.join("admin-token")).expect("a token");
     let (endpoint, mut status) = (format!("http://{}:8000", hosts[0]), Value::Null);

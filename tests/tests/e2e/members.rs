@@ -2,33 +2,21 @@
 
 use std::collections::BTreeSet;
 use std::path::Path;
-use std::process::{Child, Output, Stdio};
+use std::process::Output;
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
-use nethical_tests::cluster::{Cluster, nethical, pause};
+use nethical_launcher::process::Process;
+use nethical_tests::cluster::{Cluster, nethical, pause, spawn_quietly};
 use nethical_tests::machines::Machines;
 
 /// Time limit for a step of a cluster on a busy machine.
 const WAIT: Duration = Duration::from_secs(180);
 
-/// A node that ends with its test.
-pub struct Node(Child);
-
-impl Node {
-    pub fn start(arguments: &[&str]) -> Self {
-        let mut command = nethical();
-        command.args(arguments).stdout(Stdio::null()).stderr(Stdio::null());
-        Self(command.spawn().expect("it starts"))
-    }
-}
-
-impl Drop for Node {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
+/// Starts a node with these arguments. Dropping the result kills it.
+pub fn start_node(arguments: &[&str]) -> Process {
+    spawn_quietly(nethical().args(arguments)).expect("it starts")
 }
 
 pub fn until(what: &str, mut is_done: impl FnMut() -> bool) {
@@ -55,7 +43,7 @@ fn slow_a_node_joins_gets_its_share_and_leaves_without_a_trace() {
     assert_eq!((code, &output["id"], &output["host"]), (0, &json!(4), &json!("127.0.0.1")), "{output}");
     assert_eq!(output["homes"], json!(["us-east-1", "eu-west-1", "ap-south-1"]), "none has a residency");
 
-    let node = Node::start(&["node", "join", text(&file), "--data", text(&dir)]);
+    let node = start_node(&["node", "join", text(&file), "--data", text(&dir)]);
     let list = || cluster.cli(2, &["node", "list"]).expect("it runs").1;
     let home = || cluster.get(2, "/v1/homes").expect("the homes")["homes"][3].clone();
     until("a home in its region", || home()["name"] == "us-west-2" && home()["partitions"][0].is_u64());
@@ -68,9 +56,9 @@ fn slow_a_node_joins_gets_its_share_and_leaves_without_a_trace() {
     let copy = directory.path().join("copy");
     nethical().args(["node", "join", text(&file), "--data", text(&copy), "--no-start"]).output().expect("it runs");
     let elsewhere = ["--http", "127.0.0.2:0", "--quic", "127.0.0.3:0", "--peer", "127.0.0.4:0"];
-    let mut twin = Node::start(&[&["node", "--config", text(&copy.join("config.toml"))], &elsewhere[..]].concat());
-    until("the end of a second node 4", || twin.0.try_wait().expect("a child").is_some());
-    assert_eq!(twin.0.wait().expect("ended").code(), Some(3));
+    let mut twin = start_node(&[&["node", "--config", text(&copy.join("config.toml"))], &elsewhere[..]].concat());
+    until("the end of a second node 4", || !twin.is_running());
+    assert_eq!(twin.wait_blocking().expect("ended").code(), Some(3));
 
     let (code, _) = cluster.cli(1, &["node", "drain", "4", "--wait=2m"]).expect("it runs");
     assert_eq!(code, 0, "the others lead its partitions: {}", list());
@@ -81,7 +69,7 @@ fn slow_a_node_joins_gets_its_share_and_leaves_without_a_trace() {
     assert_eq!((code, &list()["members"][3]["state"]), (0, &json!("draining")));
     drop(node);
     let config = dir.join("config.toml");
-    let mut node = Node::start(&["node", "--config", text(&config), "--set", "node.undrain=true"]);
+    let mut node = start_node(&["node", "--config", text(&config), "--set", "node.undrain=true"]);
     until("the end of its drain after a restart", || list()["members"][3]["state"] == "up");
 
     let (code, _) = cluster.cli(1, &["node", "leave", "4"]).expect("it runs");
@@ -90,8 +78,8 @@ fn slow_a_node_joins_gets_its_share_and_leaves_without_a_trace() {
     assert_eq!((code, drained, state), (0, 0, &json!("leaving")), "a drain does not end a leave: {output}");
     let (code, output) = cluster.cli(1, &["node", "leave", "4", "--wait=3m"]).expect("it runs");
     assert_eq!((code, &output["members"][3]["state"]), (0, &json!("left")), "{output}");
-    until("the end of node 4", || node.0.try_wait().expect("a child").is_some());
-    assert_eq!(node.0.wait().expect("ended").code(), Some(3));
+    until("the end of node 4", || !node.is_running());
+    assert_eq!(node.wait_blocking().expect("ended").code(), Some(3));
     let kept =
         std::fs::read_dir(dir.join("data")).expect("a directory").map(|entry| entry.expect("an entry").file_name());
     assert_eq!(kept.collect::<BTreeSet<_>>(), ["left", "lock", "state"].map(Into::into).into());
@@ -219,7 +207,7 @@ fn a_cluster_is_bootstrapped_with_one_node() {
         listener.local_addr().expect("bound").to_string()
     };
     let (http, quic, peer, config) = (address(), address(), address(), dir.join("node-1/config.toml"));
-    let _node = Node::start(&["node", "--config", text(&config), "--http", &http, "--quic", &quic, "--peer", &peer]);
+    let _node = start_node(&["node", "--config", text(&config), "--http", &http, "--quic", &quic, "--peer", &peer]);
     let token = std::fs::read_to_string(dir.join("admin-token")).expect("a token");
     let endpoint = format!("http://{http}");
     until("the bootstrap", || run(&["status", "--endpoint", &endpoint, "--token", &token]).status.code() == Some(0));
@@ -259,7 +247,7 @@ fn a_cluster_beyond_loopback_is_reached_over_tls_as_init_prints_it() {
         listener.local_addr().expect("bound").to_string()
     };
     let (http, quic, peer, config) = (address(), address(), address(), dir.join("node-1/config.toml"));
-    let _node = Node::start(&["node", "--config", text(&config), "--http", &http, "--quic", &quic, "--peer", &peer]);
+    let _node = start_node(&["node", "--config", text(&config), "--http", &http, "--quic", &quic, "--peer", &peer]);
     let token = std::fs::read_to_string(dir.join("admin-token")).expect("a token");
     let answers = |scheme: &str| {
         let mut status = nethical();

@@ -2,11 +2,12 @@
 //! wrote.
 
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
+use nethical_launcher::process::Process;
 use nethical_tests::cluster::{Cluster, pause};
 use nethical_tests::required_path;
 
@@ -18,7 +19,7 @@ const WAIT: Duration = Duration::from_secs(40);
 
 /// The script `receivers.py`.
 struct Receivers {
-    process: Child,
+    _process: Process,
     output: PathBuf,
     /// The webhook is down while this file exists.
     flag: PathBuf,
@@ -30,7 +31,7 @@ impl Receivers {
         let mut script = Command::new(required_path("NETHICAL_PYTHON"));
         script.arg("-B").arg(concat!(env!("CARGO_MANIFEST_DIR"), "/acceptance/receivers.py")).arg(SECRET).arg(&flag);
         script.stdin(Stdio::piped()).stdout(std::fs::File::create(&output).expect("a file"));
-        Self { process: script.spawn().expect("Python runs"), output, flag }
+        Self { _process: Process::spawn(&mut script).expect("Python runs"), output, flag }
     }
 
     /// Waits for a fitting line of a kind.
@@ -50,13 +51,6 @@ impl Receivers {
 
     fn webhook(&self, kind: &str, approval: &str, within: Duration) -> Value {
         self.wait_for("webhook", within, |event| event["type"] == kind && event["data"]["approval"] == approval)
-    }
-}
-
-impl Drop for Receivers {
-    fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
     }
 }
 

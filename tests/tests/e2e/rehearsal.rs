@@ -1,12 +1,13 @@
 //! Tests two clusters that are bootstrapped from one directory: a rehearsal, and the real one.
 
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
-use nethical_tests::cluster::{Cluster, nethical, pause};
+use nethical_launcher::process::Process;
+use nethical_tests::cluster::{Cluster, nethical, pause, spawn_quietly};
 
 /// Time limit for a node to refuse or to reconnect, on a busy machine.
 const WAIT: Duration = Duration::from_secs(60);
@@ -44,13 +45,14 @@ fn refusal(dir: &Path) -> String {
     let log = dir.join("refusal");
     let mut node = nethical();
     node.args(["node", "--config"]).arg(dir.join("config.toml")).stdout(Stdio::null());
-    let mut node = node.stderr(std::fs::File::create(&log).expect("a file")).spawn().expect("it starts");
+    node.stderr(std::fs::File::create(&log).expect("a file"));
+    let mut node = Process::spawn(&mut node).expect("it starts");
     let begun = Instant::now();
-    while node.try_wait().expect("a child").is_none() && begun.elapsed() < WAIT {
+    while node.is_running() && begun.elapsed() < WAIT {
         pause(Duration::from_millis(50));
     }
-    let _ = node.kill();
-    let (code, words) = (node.wait().expect("it ends").code(), std::fs::read_to_string(log).expect("its words"));
+    let code = node.try_wait().expect("a child").and_then(|status| status.code());
+    let words = std::fs::read_to_string(log).expect("its words");
     assert_eq!(code, Some(3), "{words}");
     words
 }
@@ -116,16 +118,6 @@ fn a_second_cluster_from_one_directory_is_another_cluster_and_refuses_the_first_
     assert_eq!(cluster.cli(2, &["audit", "verify"]).expect("it runs").0, 0);
 }
 
-/// The process of a node. It is killed when this is dropped.
-struct Running(Child);
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
 #[test]
 #[ignore = "slow: waits for the cluster log"]
 fn slow_a_node_that_is_set_up_again_does_not_replace_an_only_copy_by_an_empty_one() {
@@ -140,7 +132,7 @@ fn slow_a_node_that_is_set_up_again_does_not_replace_an_only_copy_by_an_empty_on
     let start = |dir: &Path, residency: &str| {
         let mut node = nethical();
         node.args(["node", "--config"]).arg(dir.join("config.toml")).env("NETHICAL_HOME_RESIDENCY", residency);
-        Running(node.stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("it starts"))
+        spawn_quietly(&mut node).expect("it starts")
     };
     let own = cluster.dir(2);
     let _others = [1, 3].map(|node| start(&cluster.dir(node), "ANYWHERE"));

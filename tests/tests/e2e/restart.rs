@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
-use nethical_tests::cluster::{Cluster, nethical, pause};
+use nethical_tests::cluster::{Cluster, nethical, pause, spawn_quietly};
 
 fn assert_decides(cluster: &Cluster, node: u16) {
     let action = json!({ "tenant": "shop", "agent_id": "a", "kind": "tool_call", "name": "search" }).to_string();
@@ -118,15 +118,13 @@ fn a_node_that_crashes_during_its_first_start_creates_its_remaining_groups() {
     cluster.stop().expect("it stops");
     std::fs::remove_dir_all(cluster.data()).and_then(|()| std::fs::create_dir(cluster.data())).expect("it is empty");
     let port: u16 = cluster.http(1).rsplit(':').next().and_then(|port| port.parse().ok()).expect("a port");
-    let mut dev = nethical()
+    let mut command = nethical();
+    command
         .args(["dev", "--data"])
         .arg(cluster.data())
         .args(["--http-base", &(port - 1).to_string(), "--quic-base", &(port + 9).to_string()])
-        .args(arguments)
-        .stdout(std::process::Stdio::null())
-        .stderr(std::process::Stdio::null())
-        .spawn()
-        .expect("it starts");
+        .args(arguments);
+    let dev = spawn_quietly(&mut command).expect("it starts");
     let begun = Instant::now();
     let wait_until = |is_done: &dyn Fn() -> bool| {
         while !is_done() && begun.elapsed() < Duration::from_secs(90) {
@@ -140,8 +138,7 @@ fn a_node_that_crashes_during_its_first_start_creates_its_remaining_groups() {
     let unmarked = keyring();
     let is_marked = wait_until(&|| keyring() != unmarked);
     let killed = cluster.kill(1);
-    dev.kill().expect("it is killed");
-    dev.wait().expect("it ends");
+    drop(dev);
     assert!(is_marked && killed.is_ok(), "{killed:?}");
     cluster.run_dev().expect("it is ready after the crash");
     assert_decides(&cluster, 1);

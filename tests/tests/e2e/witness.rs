@@ -2,38 +2,24 @@
 //! stops a cluster that was put back to an older state.
 
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use serde_json::json;
 
-use nethical_tests::cluster::{Cluster, nethical, pause};
+use nethical_launcher::process::Process;
+use nethical_tests::cluster::{Cluster, nethical, pause, spawn_quietly};
 
 /// Time limit for steps that need rounds of ten seconds and pauses after failures, on a busy
 /// machine.
 const WAIT: Duration = Duration::from_secs(180);
 const NAME: &str = "w.example/1";
 
-/// A witness process. Dropping it kills the process.
-struct Witness(Child);
-
-impl Witness {
-    fn start(data: &Path, port: u16, log: &str) -> Self {
-        let child = nethical()
-            .args(["audit", "witness", "--listen", &format!("127.0.0.1:{port}"), "--log", log, "--data"])
-            .arg(data)
-            .stdout(Stdio::null())
-            .stderr(Stdio::null())
-            .spawn();
-        Self(child.expect("it starts"))
-    }
-}
-
-impl Drop for Witness {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
+/// Starts a witness. Dropping the result kills it.
+fn start_witness(data: &Path, port: u16, log: &str) -> Process {
+    let mut command = nethical();
+    command.args(["audit", "witness", "--listen", &format!("127.0.0.1:{port}"), "--log", log, "--data"]).arg(data);
+    spawn_quietly(&mut command).expect("it starts")
 }
 
 /// Creates the witness's key, before any node knows of it.
@@ -108,7 +94,7 @@ fn slow_a_witness_remembers_through_its_death_and_catches_a_cluster_that_was_set
     let (_, logs) = cluster.cli(1, &["audit", "key", "vkey", "--cluster"]).expect("it runs");
     let log = logs[0].as_str().expect("the cluster log's key").to_owned();
     decide(&cluster, 1, "a");
-    let witness = Witness::start(&data, port, &log);
+    let witness = start_witness(&data, port, &log);
     let first = until("every node shows what the witness signed", || {
         (1..=3).map(|node| witnessed(&cluster, node)).collect::<Option<Vec<u64>>>()
     });
@@ -116,7 +102,7 @@ fn slow_a_witness_remembers_through_its_death_and_catches_a_cluster_that_was_set
     // The cluster works without the killed witness, which continues where it was after a restart.
     drop(witness);
     decide(&cluster, 2, "b");
-    let witness = Witness::start(&data, port, &log);
+    let witness = start_witness(&data, port, &log);
     let second = until("the witness signs more", || witnessed(&cluster, 2).filter(|size| *size > first[1]));
 
     // Restore the whole cluster to its present state later, so that it continues with another
@@ -137,7 +123,7 @@ fn slow_a_witness_remembers_through_its_death_and_catches_a_cluster_that_was_set
     // `nethical dev` ends nodes that never become ready.
     drop(witness);
     cluster.run_dev().expect("it starts");
-    let witness = Witness::start(&data, port, &log);
+    let witness = start_witness(&data, port, &log);
     until("the witness is found to know another history", || Some(conflicts(&cluster)).filter(|count| *count > 0));
     let action = json!({ "tenant": "t", "agent_id": "d", "kind": "tool_call", "name": "find" }).to_string();
     for node in 1..=3 {
