@@ -19,6 +19,7 @@ use anyhow::{Context, ensure};
 use serde_json::Value;
 use tokio::process::Command;
 
+use nethical_launcher::ports::Ports;
 use nethical_launcher::process::{Process, log_tail};
 
 use crate::binary::{Answer, Binary};
@@ -27,7 +28,6 @@ use crate::gaps::Restore;
 use crate::link::Link;
 use crate::names::Names;
 use crate::plan::{Location, Plan};
-use crate::ports::Ports;
 use crate::relay::Relay;
 
 mod addresses;
@@ -48,8 +48,9 @@ pub struct Fleet {
     binary: Binary,
     plan: Plan,
     directory: PathBuf,
-    ports: Ports,
     members: BTreeMap<u64, Member>,
+    /// Declared after `members`, so that the ports are released after the nodes have exited.
+    ports: Ports,
     /// Names of the nodes, if their addresses change.
     names: Option<Names>,
     /// Number of changes of all addresses.
@@ -85,7 +86,7 @@ impl Fleet {
             binary,
             plan,
             directory: directory.to_owned(),
-            ports: Ports::begin(),
+            ports: Ports::default(),
             members: BTreeMap::new(),
             names: None,
             moves: 0,
@@ -111,7 +112,7 @@ impl Fleet {
         }
         let mut listens = Vec::new();
         for _ in 0..self.plan.nodes {
-            listens.push([self.ports.free()?, self.ports.free()?, self.ports.free()?]);
+            listens.push(self.ports.reserve_node_addresses()?);
         }
         for (index, listen) in listens.iter().cloned().enumerate() {
             let id = index as u64 + 1;
@@ -398,7 +399,7 @@ impl Fleet {
     /// Invites a new node, in the zone of `beside` or the next in turn, and starts it. Returns
     /// its id.
     pub async fn join(&mut self, beside: Option<u64>) -> anyhow::Result<u64> {
-        let ports = [self.ports.free()?, self.ports.free()?, self.ports.free()?];
+        let ports = self.ports.reserve_node_addresses()?;
         let [http, quic, peer] = ports.each_ref().map(|address| address.rsplit(':').next().unwrap_or_default());
         let file = self.directory.join(format!("invitation-{http}"));
         let location = match beside {

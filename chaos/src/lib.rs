@@ -19,7 +19,6 @@ pub mod orders;
 pub mod page;
 pub mod plan;
 pub mod plans;
-pub mod ports;
 pub mod process;
 pub mod relay;
 pub mod report;

@@ -13,6 +13,7 @@ use anyhow::{Context, bail};
 use serde_json::Value;
 
 use nethical_client::{Client, Protocol};
+use nethical_launcher::ports::Ports;
 use nethical_launcher::process::{Process, clear_inherited_settings, log_tail, state};
 
 use crate::turn::ClusterPermit;
@@ -20,6 +21,9 @@ use crate::turn::ClusterPermit;
 /// Time limit for a cluster to become ready on a busy machine.
 const READY_WAIT: Duration = Duration::from_secs(90);
 
+/// Number of consecutive ports for up to ten nodes. Node k uses the offsets k (HTTP), 10 + k (QUIC)
+/// and 110 + k (peers).
+const CLUSTER_PORTS: u16 = 121;
 /// Offset of a port in a cluster's block that the cluster does not use.
 const SPARE_PORT: u16 = 8;
 
@@ -49,13 +53,8 @@ pub fn spawn_quietly(command: &mut Command) -> anyhow::Result<Process> {
 /// Returns the variables that keep the settings and the data of commands out of the user's own
 /// directories. Commands find the tokens of the tests' clusters there.
 pub fn own_directories() -> [(&'static str, PathBuf); 2] {
-    let own = own_root();
+    let own = std::env::temp_dir().join(format!("nethical-tests-{}", rustix::process::getuid().as_raw()));
     [("XDG_CONFIG_HOME", own.join("config")), ("XDG_DATA_HOME", own.join("data"))]
-}
-
-/// Returns the directory that all test processes of this user share.
-fn own_root() -> PathBuf {
-    std::env::temp_dir().join(format!("nethical-tests-{}", rustix::process::getuid().as_raw()))
 }
 
 /// Returns cargo without the variables that describe the running test. The build script of ring
@@ -88,7 +87,7 @@ pub struct Cluster {
     /// Further arguments of `nethical dev`.
     more: Vec<String>,
     /// Keeps other tests off the ports, also while the nodes are stopped.
-    _ports: File,
+    _ports: Ports,
     /// `None` for the cluster that tests share. Dropped last.
     _turn: Option<ClusterPermit>,
 }
@@ -119,7 +118,8 @@ impl Cluster {
 
     fn start_in(turn: Option<ClusterPermit>, more: impl FnOnce(u16) -> Vec<String>) -> anyhow::Result<Self> {
         let data = tempfile::tempdir()?;
-        let (base, ports) = reserve_ports()?;
+        let mut ports = Ports::default();
+        let base = ports.reserve(CLUSTER_PORTS)?;
         let more = more(base + SPARE_PORT);
         let mut cluster = Self {
             _turn: turn,
@@ -351,30 +351,6 @@ fn in_zones(_spare_port: u16) -> Vec<String> {
 /// Pauses between two looks at another process.
 pub fn pause(wait: Duration) {
     std::thread::sleep(wait);
-}
-
-/// Reserves a free block of ports, and returns its first port with the lock that reserves it.
-///
-/// The lock is a file, because nextest runs each test in its own process. All blocks lie below the
-/// range from which Linux assigns the ports of clients.
-fn reserve_ports() -> anyhow::Result<(u16, File)> {
-    const BLOCKS: u32 = 90;
-    let locks = own_root().join("ports");
-    std::fs::create_dir_all(&locks)?;
-    for attempt in 0..BLOCKS {
-        let base = 20_000 + ((std::process::id() + attempt) % BLOCKS) as u16 * 130;
-        let lock = File::create(locks.join(base.to_string()))?;
-        let wanted =
-            (1..=4).flat_map(|node| [base + node, base + 10 + node, base + 110 + node]).chain([base + SPARE_PORT]);
-        let free = |port: u16| {
-            std::net::TcpListener::bind(("127.0.0.1", port)).is_ok()
-                && std::net::UdpSocket::bind(("127.0.0.1", port)).is_ok()
-        };
-        if lock.try_lock().is_ok() && wanted.into_iter().all(free) {
-            return Ok((base, lock));
-        }
-    }
-    bail!("no block of free ports was found")
 }
 
 /// Sends a request over a new connection. Writes HTTP/1.1 by hand, so that tests can send invalid

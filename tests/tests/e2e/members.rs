@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
+use nethical_launcher::ports::Ports;
 use nethical_launcher::process::Process;
 use nethical_tests::cluster::{Cluster, nethical, pause, spawn_quietly};
 use nethical_tests::machines::Machines;
@@ -202,11 +203,9 @@ fn a_cluster_is_bootstrapped_with_one_node() {
     assert_eq!(run(&init).status.code(), Some(0));
     assert_eq!(run(&init).status.code(), Some(3), "the directory is in use");
 
-    let address = || {
-        let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
-        listener.local_addr().expect("bound").to_string()
-    };
-    let (http, quic, peer, config) = (address(), address(), address(), dir.join("node-1/config.toml"));
+    let mut ports = Ports::default();
+    let [http, quic, peer] = ports.reserve_node_addresses().expect("free ports");
+    let config = dir.join("node-1/config.toml");
     let _node = start_node(&["node", "--config", text(&config), "--http", &http, "--quic", &quic, "--peer", &peer]);
     let token = std::fs::read_to_string(dir.join("admin-token")).expect("a token");
     let endpoint = format!("http://{http}");
@@ -242,11 +241,9 @@ fn a_cluster_beyond_loopback_is_reached_over_tls_as_init_prints_it() {
     assert!(printed.contains(&variables), "{printed}");
 
     // This machine does not have that address. The certificate also names 127.0.0.1.
-    let address = || {
-        let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
-        listener.local_addr().expect("bound").to_string()
-    };
-    let (http, quic, peer, config) = (address(), address(), address(), dir.join("node-1/config.toml"));
+    let mut ports = Ports::default();
+    let [http, quic, peer] = ports.reserve_node_addresses().expect("free ports");
+    let config = dir.join("node-1/config.toml");
     let _node = start_node(&["node", "--config", text(&config), "--http", &http, "--quic", &quic, "--peer", &peer]);
     let token = std::fs::read_to_string(dir.join("admin-token")).expect("a token");
     let answers = |scheme: &str| {
