@@ -104,7 +104,7 @@ fn mistakes_end_with_their_code_and_say_what_is_wrong() {
     };
     let (empty, binary) = (&*file("empty.jsonl", b""), &*file("binary.jsonl", b"\xff\xfe"));
     let stranger = &*no_node();
-    let cases: [(&[&str], i32, &str); 16] = [
+    let cases: [(&[&str], i32, &str); 17] = [
         (&["bogus"], 2, "bogus"),
         (&["staus"], 2, "'status'"),
         (&["agent", "show", "airline"], 2, "<AGENT>"),
@@ -116,6 +116,7 @@ fn mistakes_end_with_their_code_and_say_what_is_wrong() {
         (&["audit", "query", "--from", "noon"], 2, "2026-12-11"),
         (&["agent", "quarantine", "t", "a", "--ttl", "soon"], 2, "12h"),
         (&["status", "--endpoint", "quic://127.0.0.1:1"], 2, "http://host:port"),
+        (&["status", "--wait", "--watch"], 2, "cannot be used with"),
         (&["status", "--endpoint", stranger], 1, "name the HTTP listener"),
         (&["status", "--endpoint", "127.0.0.1:1,127.0.0.1:2"], 1, "answers at 127.0.0.1:1 or at 127.0.0.1:2"),
         (&["audit", "query", "--endpoint", "127.0.0.1:1"], 1, "nethical dev"),

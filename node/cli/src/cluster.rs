@@ -7,7 +7,7 @@ use nethical_protocol::api::{
 };
 
 use crate::connect::endpoint::EndpointArgs;
-use crate::member::{partition, rebalance};
+use crate::member::partition;
 use crate::output::{Format, numbers, report};
 use crate::{revert, when};
 
@@ -17,9 +17,6 @@ pub enum ClusterCommand {
     /// Show partitions with their replicas, and move replicas between nodes.
     #[command(subcommand)]
     Partition(partition::PartitionCommand),
-    /// Follow the moves by which all nodes get equal shares.
-    #[command(subcommand)]
-    Rebalance(rebalance::RebalanceCommand),
     /// Block networks at all listeners, list them, and unblock them.
     #[command(subcommand)]
     Block(BlockCommand),
@@ -75,7 +72,6 @@ pub enum BlockCommand {
 pub async fn run(command: ClusterCommand, format: Format) -> anyhow::Result<()> {
     match command {
         ClusterCommand::Partition(command) => partition::run(command, format).await,
-        ClusterCommand::Rebalance(command) => rebalance::run(command, format).await,
         ClusterCommand::Block(command) => block(command, format).await,
         ClusterCommand::Confirm(command) => confirm(command, format).await,
         ClusterCommand::Revert(args) => revert::run(args, format).await,

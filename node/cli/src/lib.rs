@@ -60,8 +60,7 @@ pub enum Command {
     /// Put load on a cluster and measure its latency.
     Load(load::LoadArgs),
     /// Show the health of nodes and partitions.
-    #[command(after_help = status::HELP)]
-    Status(connect::endpoint::EndpointArgs),
+    Status(status::StatusArgs),
     /// Open the console in a browser.
     Console(console::ConsoleArgs),
     /// Show, quarantine and release agents.

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
 
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use nethical_protocol::api::{
     DrainMember, DryRun, ForgetMember, GetStatus, ListMembers, MemberList, MemberView, MoveView, Operation,
@@ -29,7 +29,7 @@ pub mod rebalance;
 mod servers;
 mod tasks;
 mod wait;
-mod watch;
+pub mod watch;
 
 use servers::ServerPool;
 
@@ -80,10 +80,6 @@ pub enum MemberCommand {
         Exits with 3 if the node can be reached, or if the other nodes could not hold all replicas.\n\n\
         Example:\n  nethical node forget 2 --wait")]
     Forget(OrderArgs),
-    /// Tell live when nodes join, leave, restart or fail, and when partitions move.
-    #[command(after_help = "Runs until Ctrl-C. With -o json, prints one document a line.\n\n\
-        Examples:\n  nethical node watch\n  nethical node watch -o json")]
-    Watch(EndpointArgs),
     /// List the background tasks of nodes, and how often each was started again.
     #[command(after_help = "Any node answers for all, and names those that it does not reach.\n\n\
         Example:\n  nethical node tasks")]
@@ -137,7 +133,6 @@ pub async fn run(command: MemberCommand, format: Format) -> anyhow::Result<()> {
         MemberCommand::Forget(OrderArgs { member, wait }) => {
             order(&member, "forget", |node, body| ForgetMember { node, body }, wait, format).await
         }
-        MemberCommand::Watch(endpoint) => watch::run(&endpoint, format).await,
         MemberCommand::Tasks(endpoint) => tasks::list(&endpoint, format).await,
         MemberCommand::RestartTask(args) => tasks::restart(&args, format).await,
     }

@@ -107,8 +107,8 @@ fn slow_a_running_development_cluster_grows_moves_groups_and_shrinks() {
     // of the four partitions.
     let home = || cluster.get(1, "/v1/homes").expect("the homes")["homes"][1].clone();
     until("a partition for node 4", || home()["partitions"][1].is_u64());
-    let (code, printed) = cluster.cli(1, &["cluster", "rebalance", "status", "--wait=3m"]).expect("it runs");
-    assert_eq!((code, &printed["balanced"]), (0, &json!(true)), "{printed}");
+    let (code, printed) = cluster.cli(1, &["status", "--wait=3m"]).expect("it runs");
+    assert_eq!((code, &printed["exit"]), (0, &json!(0)), "{printed}");
     assert_eq!(cluster.cli(1, &["node", "list"]).expect("it runs").1["members"][3]["replicas"], 2);
     let (code, printed) = cluster.cli(2, &["audit", "verify"]).expect("it runs");
     assert_eq!(code, 0, "a node verifies the partitions that it does not have: {printed}");
@@ -170,7 +170,7 @@ fn first_node_returns_after(loss: &str) {
         machines.start("zoo", &[node]);
     }
     machines.until("nethical status", "survives any one node");
-    machines.ok("nethical cluster rebalance status --wait=2m");
+    machines.ok("nethical status --wait=2m");
     machines.load("--rps 50 --duration 2 --journal journal");
 
     machines.kill("zoo/node-1");

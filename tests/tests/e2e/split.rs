@@ -59,7 +59,7 @@ fn grow(cluster: &Cluster, region: &str) -> bool {
     let mut add = nethical();
     add.args(["dev", "add-node", "--region", region, "--wait", "3m", "--data"]).arg(cluster.data());
     add.output().is_ok_and(|output| output.status.success())
-        && cluster.cli(1, &["cluster", "rebalance", "status", "--wait=3m"]).is_ok_and(|(code, _)| code == 0)
+        && cluster.cli(1, &["status", "--wait=3m"]).is_ok_and(|(code, _)| code == 0)
 }
 
 #[test]

@@ -1,61 +1,35 @@
-//! `nethical cluster rebalance status`: says if all nodes have their shares of replicas and
-//! leaders.
+//! `nethical status --wait`: waits until the cluster is healthy and every node has its share of
+//! replicas and leaders.
 
 use nethical_protocol::api::{ListMembers, ListPartitions, MoveStep, PartitionList, PartitionQuery, PartitionView};
+use nethical_protocol::status::Condition;
 
 use super::*;
 
-/// Follow the moves by which all nodes get equal shares.
-#[derive(Debug, Subcommand)]
-pub enum RebalanceCommand {
-    /// Say if the cluster is balanced, and list the moves that remain.
-    #[command(after_help = "The cluster balances itself. Exits with 10 while it is not balanced.\n\n\
-        Examples:\n  nethical cluster rebalance status\n  nethical cluster rebalance status --wait=10m")]
-    Status {
-        /// Wait until it is balanced, for at most an hour or for --wait=TIME.
-        #[arg(long, value_name = "TIME", num_args = 0..=1, require_equals = true, default_missing_value = "1h",
-            value_parser = when::seconds)]
-        wait: Option<u64>,
-        #[command(flatten)]
-        endpoint: EndpointArgs,
-    },
+/// Waits until no replica or leader has to move any more, and then until the cluster is healthy.
+///
+/// # Errors
+/// Fails with exit code 10 and the reason for waiting if that takes longer than `timeout`.
+pub async fn until_settled(admin: &Admin, timeout: Duration) -> anyhow::Result<()> {
+    let deadline = Instant::now() + timeout;
+    let members = admin.call(ListMembers {}).await?;
+
+    let servers = ServerPool::new(admin.clone(), &members);
+    let members = wait::until(servers, ListMembers {}, deadline, pending_move).await?;
+
+    let servers = ServerPool::new(admin.clone(), &members);
+    let list_partitions = ListPartitions { query: PartitionQuery::default() };
+    wait::until(servers, list_partitions, deadline, |partitions| pending_leader(partitions, &members)).await?;
+
+    let servers = ServerPool::new(admin.clone(), &members);
+    wait::until(servers, GetStatus {}, deadline, health_problem).await?;
+    Ok(())
 }
 
-/// Runs the command.
-pub async fn run(RebalanceCommand::Status { wait, endpoint }: RebalanceCommand, format: Format) -> anyhow::Result<()> {
-    let admin = endpoint.connect()?;
-    let mut found = admin.call(ListMembers {}).await?;
-    let list_groups = ListPartitions { query: PartitionQuery::default() };
-    let groups = match wait.map(|wait_s| Instant::now() + Duration::from_secs(wait_s)) {
-        None => admin.call(list_groups).await?,
-        Some(end) => {
-            found = wait::until(ServerPool::new(admin, &found), ListMembers {}, end, pending_move).await?;
-            let servers = ServerPool::new(endpoint.connect()?, &found);
-            wait::until(servers, list_groups, end, |groups| pending_leader(groups, &found)).await?
-        }
-    };
-    let why = pending_move(&found).or_else(|| pending_leader(&groups, &found));
-    format.print(&json!({ "balanced": why.is_none(), "waits": why, "moves": found.moves }), || {
-        print_shares(&found, &groups)
-    })?;
-    match why {
-        Some(why) => Err(stop(Exit::Unhealthy, format!("not balanced yet: {why}"))),
-        None if format == Format::Table => output::print_line("The cluster is balanced."),
-        None => Ok(()),
-    }
-}
-
-fn print_shares(found: &MemberList, groups: &PartitionList) -> anyhow::Result<()> {
-    let mut table = output::table(&["NODE", "REGION", "STATE", "REPLICAS", "LEADS"]);
-    for MemberView { member, replicas, .. } in
-        found.members.iter().filter(|view| view.member.state != MemberState::Left)
-    {
-        let leads = groups.groups.iter().filter(|group| group.leader == Some(member.node)).count().to_string();
-        table.add_row(row![member.node, member.region, member.state.as_str(), replicas, leads]);
-    }
-    output::print_table(&table, "no members")?;
-    output::print_line("")?;
-    if found.moves.is_empty() { Ok(()) } else { print_moves(&found.moves).and_then(|()| output::print_line("")) }
+/// Returns the summary of a cluster that is not healthy.
+fn health_problem(status: &ClusterStatus) -> Option<String> {
+    let diagnosis = &status.diagnosis;
+    (diagnosis.condition != Condition::Healthy).then(|| diagnosis.sentence.clone())
 }
 
 /// Returns the reason why replicas are not in their places yet. Old copies on dead nodes are none.

@@ -1,5 +1,7 @@
 //! Tests the reasons and sentences about members.
 
+use serde_json::json;
+
 use nethical_protocol::api::MoveStep;
 use nethical_protocol::topology::{Addresses, Member};
 

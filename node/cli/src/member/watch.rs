@@ -1,7 +1,9 @@
-//! `nethical node watch`: tells live what happens to members and partitions, by comparing one look
-//! at the cluster with the next one.
+//! `nethical status --watch`: prints changes to members and partitions as they happen. It polls the
+//! cluster and compares each result with the previous one.
 
 use std::collections::BTreeMap;
+
+use serde_json::json;
 
 use nethical_protocol::api::{GetStatus, ListMembers, ListTasks, MoveStep, TaskList, TaskView};
 use nethical_protocol::status::NodeStatus;
@@ -28,8 +30,7 @@ struct Event {
 }
 
 /// Runs until the output is closed.
-pub async fn run(endpoint: &EndpointArgs, format: Format) -> anyhow::Result<()> {
-    let first = endpoint.connect()?;
+pub async fn run(first: Admin, format: Format) -> anyhow::Result<()> {
     let members = first.call(ListMembers {}).await?;
     let mut servers = ServerPool::new(first, &members);
     output::remark(&format!("watching {} members; Ctrl-C ends this", members.members.len()));

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use clap::Args;
 use futures::future::join_all;
 use itertools::Itertools;
 use serde::Serialize;
@@ -14,17 +15,37 @@ use nethical_protocol::topology::presets::residency_text;
 use crate::connect::endpoint::EndpointArgs;
 use crate::connect::http::{self, Admin};
 use crate::connect::local::LAPTOP_ENDPOINT;
+use crate::member::{rebalance, watch};
 use crate::output::{self, Exit, Format, numbers, or_dash, stop, text_or_dash};
+use crate::when;
 
 /// Time limit of a listener. Nodes ask each other for at most a second.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The text below `nethical status --help`.
-pub const HELP: &str = "The first line says if agents are being governed, and the second one which failures they \
+const HELP: &str = "The first line says if agents are being governed, and the second one which failures they \
     survive. `next:` names the next command, if one is needed.\n\n\
     If --endpoint lists several listeners, separated by commas, the first that answers is used.\n\n\
     Exits with 10 if a node is missing or not ready, or a partition decides nothing, and with 1 if no node answers.\n\n\
-    Examples:\n  nethical status\n  nethical status --endpoint http://127.0.0.1:8002 -o json";
+    Examples:\n  nethical status\n  nethical status --endpoint http://127.0.0.1:8002 -o json\n  \
+    nethical status --wait=10m\n  nethical status --watch";
+
+/// See `nethical status --help`.
+#[derive(Debug, Args)]
+#[command(after_help = HELP)]
+pub struct StatusArgs {
+    /// First wait until the cluster is healthy and has finished rebalancing, for at most an hour or
+    /// for --wait=TIME. Exits with 10 on timeout.
+    #[arg(long, value_name = "TIME", num_args = 0..=1, require_equals = true, default_missing_value = "1h",
+        value_parser = when::seconds)]
+    wait: Option<u64>,
+    /// Print a line whenever a node joins, leaves, restarts or fails, or a partition moves. Runs
+    /// until interrupted.
+    #[arg(long, conflicts_with = "wait")]
+    watch: bool,
+    #[command(flatten)]
+    endpoint: EndpointArgs,
+}
 
 /// The output as JSON.
 #[derive(Serialize)]
@@ -36,9 +57,16 @@ struct StatusOutput<'a> {
 }
 
 /// Runs the command.
-pub async fn run(endpoint: EndpointArgs, format: Format) -> anyhow::Result<()> {
-    let first = fetch_status(&endpoint).await?;
-    let client = endpoint.connect()?;
+pub async fn run(args: StatusArgs, format: Format) -> anyhow::Result<()> {
+    let (client, mut first) = fetch_status(&args.endpoint).await?;
+    if args.watch {
+        return watch::run(client, format).await;
+    }
+    if let Some(wait_s) = args.wait {
+        rebalance::until_settled(&client, Duration::from_secs(wait_s)).await?;
+        first = fetch_status(&args.endpoint).await?.1;
+    }
+
     let mut status = widest(first, &client).await;
     // Nodes report their addresses without a scheme. All have TLS if one has.
     if let Some(next) = status.diagnosis.next.as_mut().filter(|_| client.origin().starts_with("https://")) {
@@ -50,12 +78,13 @@ pub async fn run(endpoint: EndpointArgs, format: Format) -> anyhow::Result<()> {
     if is_healthy { Ok(()) } else { Err(stop(Exit::Unhealthy, status.diagnosis.sentence)) }
 }
 
-/// Asks the listed listeners in turn, until one answers.
-async fn fetch_status(endpoint: &EndpointArgs) -> anyhow::Result<ClusterStatus> {
+/// Asks the listed listeners in turn, until one answers. Returns that listener and its answer.
+async fn fetch_status(endpoint: &EndpointArgs) -> anyhow::Result<(Admin, ClusterStatus)> {
     let mut tried = Vec::new();
     for server in endpoint.servers()? {
-        match probe(&server).await {
-            Ok((200, text)) => return http::parsed(&text),
+        let answer = probe(&server).await;
+        match answer {
+            Ok((200, text)) => return Ok((server, http::parsed(&text)?)),
             Ok((status, text)) => return Err(http::refusal(status, &text)),
             Err(error) => tried.push((server.address(), http::cause(&error))),
         }
