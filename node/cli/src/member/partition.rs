@@ -18,16 +18,15 @@ pub enum PartitionCommand {
     #[command(
         after_help = "BEHIND lists replicas that lack more than 64 entries of the leader's log, as NODE:ENTRIES. Partition 0 is \
         the meta group, partition 1 the control group. The others host agents.\n\n\
-        Examples:\n  nethical cluster partition list\n  nethical cluster partition list -o json"
+        Examples:\n  nethical cluster partition list\n  nethical cluster partition list --tenant airline --agent booking-bot"
     )]
-    List(EndpointArgs),
-    /// Show the partition that decides about an agent.
-    #[command(after_help = "Example:\n  nethical cluster partition where airline booking-bot")]
-    Where {
-        /// Tenant of the agent.
-        tenant: String,
-        /// Name of the agent.
-        agent: String,
+    List {
+        /// Tenant of --agent.
+        #[arg(long, requires = "agent")]
+        tenant: Option<String>,
+        /// List only the partition that hosts this agent.
+        #[arg(long, requires = "tenant")]
+        agent: Option<String>,
         #[command(flatten)]
         endpoint: EndpointArgs,
     },
@@ -81,9 +80,8 @@ pub struct PartitionArgs {
 /// Runs the command.
 pub async fn run(command: PartitionCommand, format: Format) -> anyhow::Result<()> {
     match command {
-        PartitionCommand::List(endpoint) => list(&endpoint, PartitionQuery::default(), format).await,
-        PartitionCommand::Where { tenant, agent, endpoint } => {
-            list(&endpoint, PartitionQuery { tenant: Some(tenant), agent: Some(agent) }, format).await
+        PartitionCommand::List { tenant, agent, endpoint } => {
+            list(&endpoint, PartitionQuery { tenant, agent }, format).await
         }
         PartitionCommand::Move { group, to, from, wait } => {
             let body = MoveRequest { to: NodeId(to), from: from.map(NodeId), dry_run: group.dry_run };
