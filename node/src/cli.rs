@@ -66,7 +66,7 @@ enum Command {
     /// Show and verify the backup, and save a stopped node to it.
     #[command(subcommand)]
     Backup(backup::BackupCommand),
-    /// Check and print configuration; generate completions and man pages.
+    /// Check and print configuration; generate shell completions.
     #[command(subcommand)]
     Config(config::ConfigCommand),
 }

@@ -57,20 +57,6 @@ fn completions_know_nested_commands_in_every_shell() {
     }
 }
 
-#[test]
-fn every_command_gets_a_man_page() {
-    let dir = tempfile::tempdir().expect("temporary directory");
-    let pages = dir.path().join("man/man1");
-    assert!(nethical(&["config", "man", pages.to_str().expect("UTF-8")]).status.success());
-    let mut commands = Vec::new();
-    leaves(&[], &mut commands);
-    assert!(!commands.is_empty() && pages.join("nethical.1").exists());
-    for (command, _) in commands {
-        let page = std::fs::read_to_string(pages.join(format!("nethical-{}.1", command.replace(' ', "-"))));
-        assert!(page.expect(&command).contains(".SH SYNOPSIS"), "{command}");
-    }
-}
-
 /// Returns the address of a server that answers one request and is not a node.
 fn no_node() -> String {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");

@@ -1,9 +1,8 @@
 //! `nethical config`: reports all problems of a file at once, and prints the effective settings
-//! with their sources. It also generates shell completions and man pages.
+//! with their sources. It also generates shell completions.
 
 use std::path::{Path, PathBuf};
 
-use anyhow::Context;
 use clap::{Args, Subcommand};
 use serde::Serialize;
 
@@ -31,13 +30,6 @@ pub enum ConfigCommand {
         #[arg(value_enum)]
         shell: clap_complete::Shell,
     },
-    /// Write a man page for every command.
-    #[command(after_help = "Example:\n  nethical config man ~/.local/share/man/man1")]
-    Man {
-        /// Directory for the pages. It is created if it does not exist.
-        #[arg(value_name = "DIR")]
-        dir: PathBuf,
-    },
 }
 
 /// See `nethical config check --help`.
@@ -64,16 +56,7 @@ pub fn run(command: ConfigCommand, format: Format) -> anyhow::Result<()> {
             clap_complete::generate(shell, &mut super::definition(), "nethical", &mut script);
             output::print_line(String::from_utf8_lossy(&script).trim_end())
         }
-        ConfigCommand::Man { dir } => write_man_pages(&dir, format),
     }
-}
-
-#[allow(clippy::disallowed_methods, reason = "the command line writes to the directory that its user names")]
-fn write_man_pages(dir: &Path, format: Format) -> anyhow::Result<()> {
-    let name = dir.display().to_string();
-    let written = std::fs::create_dir_all(dir).and_then(|()| clap_mangen::generate_to(super::definition(), dir));
-    written.with_context(|| format!("writing man pages to {name}"))?;
-    format.line(&serde_json::json!({ "dir": name }), &format!("wrote man pages to {name}"))
 }
 
 /// Returns all problems of one file. Ignores the process environment.
