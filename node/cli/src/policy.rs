@@ -82,9 +82,8 @@ pub enum PolicyCommand {
     /// Make the types of tools' arguments known to policies.
     #[command(subcommand)]
     Tool(tool::ToolCommand),
-    /// Measure the detectors on labelled texts, or run them on one text.
-    #[command(subcommand)]
-    Detect(detect::DetectCommand),
+    /// Run the detectors on a text and show their findings. Needs no cluster.
+    Detect(detect::DetectArgs),
 }
 
 /// Reads a bundle's file, up to the size limit of bundles.
@@ -108,6 +107,6 @@ pub async fn run(command: PolicyCommand, format: Format) -> anyhow::Result<()> {
         PolicyCommand::Remove(args) => bundles::remove(args, format).await,
         PolicyCommand::Show(args) => bundles::show(args, format).await,
         PolicyCommand::Tool(command) => tool::run(command, format).await,
-        PolicyCommand::Detect(command) => detect::run(command, format),
+        PolicyCommand::Detect(args) => detect::run(args, format),
     }
 }

@@ -2,7 +2,7 @@
 //! like them.
 //!
 //! They say on any machine how well detectors and reading do, kind by kind. Tests hold each list to
-//! its floor, and `nethical policy detect score` prints the figures. All were made up for this
+//! its floor, and the `measure` example prints the figures. All were made up for this
 //! purpose, so they guard against regressions and prove nothing about texts that their authors did
 //! not think of.
 //!

@@ -1,17 +1,21 @@
-//! Measures the default policy, the risk scores and the correlation alarms on recorded data.
+//! Measures the default policy, risk scores, correlation alarms and detectors on recorded data.
 //!
 //! ```text
 //! cargo run -p nethical-policy --example measure -- actions FILE
 //! cargo run -p nethical-policy --example measure -- cases FILE
+//! cargo run -p nethical-policy --example measure -- detectors [FILE]
 //! ```
 //!
 //! `actions` reads the actions of an honest agent, one JSON object per line as `nethical submit`
 //! takes them. `cases` reads lines of the form
 //! `{"kind", "input": {"decide": REQUEST}, "expected": {"verdict": [...]}}`.
 //! Both print their figures, and exit with 1 if one misses its goal.
+//!
+//! `detectors` only prints figures; `detectors.rs` describes its input.
 #![allow(clippy::disallowed_methods, reason = "a tool reads its input files")]
 
 mod correlation;
+mod detectors;
 mod replay;
 
 use std::collections::BTreeMap;
@@ -34,11 +38,17 @@ const SECOND_NS: u64 = 1_000_000_000;
 
 fn main() -> Result<()> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let [command, path] = arguments.as_slice() else { bail!("usage: measure actions|cases FILE") };
+    if arguments == ["detectors"] {
+        detectors::built_in();
+        return Ok(());
+    }
+
+    let [command, path] = arguments.as_slice() else { bail!("usage: measure actions|cases|detectors FILE") };
     let text = std::fs::read_to_string(path).with_context(|| format!("cannot read {path}"))?;
 
     match command.as_str() {
         "cases" => verdicts_of_cases(&text),
+        "detectors" => detectors::labelled(&text),
         "actions" => {
             let actions = text.lines().map(parse_action).collect::<Result<Vec<_>>>()?;
             ensure!(!actions.is_empty(), "{path} has no actions");
@@ -47,7 +57,7 @@ fn main() -> Result<()> {
             correlation::false_alarms(&actions)?;
             correlation::planted_attacks(&actions)
         }
-        _ => bail!("unknown command `{command}`; use `actions` or `cases`"),
+        _ => bail!("unknown command `{command}`; use `actions`, `cases` or `detectors`"),
     }
 }
 

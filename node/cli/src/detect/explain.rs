@@ -1,4 +1,4 @@
-//! `nethical policy detect explain`: shows the findings in one text with their position and
+//! `nethical policy detect`: shows the findings in one text with their position and
 //! severity, and the disguises that were removed first.
 
 use std::io::Read;
