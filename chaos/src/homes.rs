@@ -32,7 +32,7 @@ pub async fn wait_for_leaders(fleet: &mut Fleet) -> anyhow::Result<()> {
     loop {
         let found = async {
             let asked = fleet.other_than(None)?;
-            let homes = fleet.run_command(asked, &["home", "list"], COMMAND_WAIT).await?.into_json()?;
+            let homes = fleet.run_command(asked, &["cluster", "home", "list"], COMMAND_WAIT).await?.into_json()?;
             require_at_home(&homes, &fleet.run_command(asked, &["status"], COMMAND_WAIT).await?.value)
         };
         match found.await {
@@ -42,7 +42,7 @@ pub async fn wait_for_leaders(fleet: &mut Fleet) -> anyhow::Result<()> {
     }
 }
 
-/// Fails with the first partition in the output of `home list` that is not led from its region.
+/// Fails with the first partition in the output of `cluster home list` that is not led from its region.
 fn require_at_home(homes: &Value, status: &Value) -> anyhow::Result<()> {
     let nodes = status["nodes"].as_array().context("the status has no nodes")?;
     for home in homes["homes"].as_array().context("there is no list of homes")? {

@@ -13,37 +13,26 @@ use crate::demo;
 pub mod backup;
 pub mod config;
 pub mod dev;
+pub mod hook;
 pub mod init;
 pub mod node;
 pub mod preview;
 
 /// The headings of `nethical --help`, each with its commands.
-const HELP_GROUPS: [(&str, &[&str]); 6] = [
-    ("Get started", &["demo", "dev", "console", "status"]),
-    ("Connect agents", &["preview", "hook", "doctor", "guard", "submit"]),
-    ("Govern", &["policy", "limit", "price", "approval", "agent", "hold", "channel"]),
-    ("Audit and monitor", &["stats", "report", "audit"]),
-    ("Manage access", &["tenant", "key", "login", "auth"]),
-    ("Operate", &["init", "node", "home", "cluster", "backup", "config", "load"]),
+const HELP_GROUPS: [(&str, &[&str]); 3] = [
+    ("Get started", &["demo", "dev", "status", "console", "hook", "doctor", "guard", "submit"]),
+    ("Govern", &["policy", "limit", "approval", "agent", "hold", "channel", "tenant", "stats", "audit"]),
+    ("Operate", &["init", "node", "cluster", "key", "auth", "backup", "config", "load"]),
 ];
 
-/// Govern AI agents: decide on each action before it happens, charge it to its limits and record it
-/// in the audit trail.
+/// Authorize, limit and audit the actions of AI agents.
 #[derive(Debug, Parser)]
-#[command(
-    name = "nethical",
-    version,
-    arg_required_else_help = true,
-    after_help = "Start here:\n  nethical demo      see it work, and survive a killed node, in half a minute\n  \
-        nethical dev       run a cluster of three nodes on this machine\n  \
-        nethical status    see how that cluster is\n  \
-        nethical init      bootstrap a cluster for real use (docs/run.md)\n\n\
-        Exit codes: 0 done, 1 failed, 2 wrong usage, 3 refused by a safety check, 4 outcome unknown, \
-        5 hold matches nobody, 10 unhealthy"
-)]
+#[command(name = "nethical", version, arg_required_else_help = true)]
 pub struct Cli {
-    /// Print tables for people or JSON for programs.
+    /// Output format: table or json.
+    // If clap lists the values, it switches `--help` to its long layout of several lines per option.
     #[arg(short = 'o', long = "format", global = true, value_enum, default_value_t, value_name = "FORMAT")]
+    #[arg(hide_possible_values = true)]
     pub format: Format,
     #[command(subcommand)]
     command: Command,
@@ -59,8 +48,9 @@ enum Command {
     Dev(dev::DevCommandArgs),
     /// Watch agents being allowed, blocked and stopped, while a node dies.
     Demo(demo::DemoArgs),
-    /// Show what a policy would have interrupted in your own transcripts.
-    Preview(preview::PreviewArgs),
+    /// Let a coding agent, such as Claude Code, ask before it runs a tool.
+    #[command(subcommand)]
+    Hook(hook::HookCommand),
     #[command(flatten)]
     Client(nethical_cli::Command),
     /// Show and verify the backup, and save a stopped node to it.
@@ -84,7 +74,7 @@ pub fn definition() -> clap::Command {
             template += &format!("  {literal}{:<8}{literal:#}  {about}\n", command.get_name());
         }
     }
-    root.help_template(format!("{template}\n{header}Options:{header:#}\n{{options}}{{after-help}}"))
+    root.help_template(format!("{template}\n{header}Options:{header:#}\n{{options}}"))
 }
 
 impl Cli {
@@ -98,7 +88,7 @@ impl Cli {
             Command::Config(command) => config::run(command, format),
             Command::Dev(args) => block_on(dev::run(args, format)),
             Command::Demo(args) => block_on(demo::run(args, format)),
-            Command::Preview(args) => preview::run(&args, format),
+            Command::Hook(command) => hook::run(command, format),
             Command::Client(command) => command.run(format),
         }
     }
@@ -122,6 +112,13 @@ mod tests {
         // Clap does not wrap the text of a template.
         let is_command = |line: &&str| commands.iter().any(|name| line.starts_with(&format!("  {name} ")));
         assert_eq!(help.lines().filter(is_command).filter(|line| line.len() <= 80).count(), commands.len(), "{help}");
+    }
+
+    #[test]
+    fn the_help_fits_on_one_screen() {
+        let error = definition().term_width(100).try_get_matches_from(["nethical", "--help"]).expect_err("help");
+        let help = error.to_string();
+        assert!(help.contains("--version") && help.lines().count() <= 40, "{help}");
     }
 
     #[test]

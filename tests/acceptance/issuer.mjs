@@ -1,5 +1,5 @@
 // An identity provider for tests: oidc-provider, which is certified for OpenID Connect, with one client for
-// `nethical login`. Whoever comes is logged in as NAME at once.
+// `nethical auth login`. Whoever comes is logged in as NAME at once.
 //
 //   node issuer.mjs serve PORT NAME     prints "ready", and serves until its input ends
 //   node issuer.mjs browse URL          follows a login like a browser, forms included

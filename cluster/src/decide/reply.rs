@@ -181,7 +181,7 @@ fn not_counted(view: &ControlView, recorded: &DecisionLeaf) -> Option<Reason> {
 pub fn name_unpriced(reasons: &mut [Reason], view: &ControlView, model: &str) {
     for reason in reasons.iter_mut().filter(|reason| reason.code == UNPRICED) {
         reason.detail += &match view.prices().of(model) {
-            None => format!(": the model {model} has no price; give it one with `nethical price set`"),
+            None => format!(": the model {model} has no price; give it one with `nethical limit price set`"),
             Some(price) => {
                 let currency = money::written(&price.unit, 0).1;
                 format!(": the model {model} has a price in {currency}, for calls that state their tokens")

@@ -102,7 +102,7 @@ fn warning(topology: &Topology, node: NodeId, configured: &HomeSpec) -> Option<S
     (!differences.is_empty()).then(|| {
         format!(
             "the configuration of node {node} differs from home {name}, and has no effect on it: {}. \
-             Correct the configuration, or change the home with `nethical home set {name}`",
+             Correct the configuration, or change the home with `nethical cluster home set {name}`",
             differences.join("; ")
         )
     })
@@ -142,7 +142,7 @@ mod tests {
         assert_eq!(warning(&topology(), NodeId(1), &resident()), None);
         let told = warning(&topology(), NodeId(1), &HomeSpec::of_region("a")).expect("it differs");
         assert!(told.contains(": home.residency is ANYWHERE there, and a in force. "), "{told}");
-        assert!(told.ends_with("`nethical home set a`"), "{told}");
+        assert!(told.ends_with("`nethical cluster home set a`"), "{told}");
     }
 
     #[test]

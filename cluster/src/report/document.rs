@@ -346,7 +346,7 @@ impl Document {
             p {
                 "The cluster has signed every section of this file. A printout cannot be verified: ask for the file, "
                 "get the cluster's key by another way, and run "
-                code { "nethical report verify FILE --key KEY" }
+                code { "nethical audit report verify FILE --key KEY" }
                 ". The logs below may also hold entries of other tenants and periods."
             }
             (table("The audit logs when the report was made", &columns, &rows))

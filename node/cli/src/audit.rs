@@ -100,6 +100,8 @@ pub enum AuditCommand {
     /// Export entries as NDJSON, CSV, OCSF or Parquet.
     #[command(after_help = export::EXAMPLES)]
     Export(export::ExportArgs),
+    /// Make a signed report for auditors, or verify one.
+    Report(crate::report::ReportArgs),
     /// Compare a client's journal (`nethical load --journal`) with the audit trail.
     #[command(after_help = "Exits with 1 if a decision is not recorded as the client was told, or if a request was \
         executed twice.\n\n\
@@ -247,6 +249,7 @@ pub async fn run(command: AuditCommand, format: Format) -> anyhow::Result<()> {
         AuditCommand::Refusals(args) => refusals::run(args, format).await,
         AuditCommand::Tail(args) => tail::run(args, format).await,
         AuditCommand::Export(args) => export::run(args, format).await,
+        AuditCommand::Report(args) => crate::report::run(args, format).await,
         AuditCommand::Compare { journal, endpoint } => compare::run(&journal, &endpoint, format).await,
     }
 }

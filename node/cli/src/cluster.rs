@@ -7,13 +7,16 @@ use nethical_protocol::api::{
 };
 
 use crate::connect::endpoint::EndpointArgs;
-use crate::member::partition;
+use crate::member::{home, partition};
 use crate::output::{Format, numbers, report};
 use crate::{revert, when};
 
 /// The commands of `nethical cluster`.
 #[derive(Debug, Subcommand)]
 pub enum ClusterCommand {
+    /// List, create and change homes, which keep agents in their regions.
+    #[command(subcommand)]
+    Home(home::HomeCommand),
     /// Show partitions with their replicas, and move replicas between nodes.
     #[command(subcommand)]
     Partition(partition::PartitionCommand),
@@ -71,6 +74,7 @@ pub enum BlockCommand {
 /// Runs the command.
 pub async fn run(command: ClusterCommand, format: Format) -> anyhow::Result<()> {
     match command {
+        ClusterCommand::Home(command) => home::run(command, format).await,
         ClusterCommand::Partition(command) => partition::run(command, format).await,
         ClusterCommand::Block(command) => block(command, format).await,
         ClusterCommand::Confirm(command) => confirm(command, format).await,

@@ -8,7 +8,7 @@ use clap::builder::{PossibleValuesParser, TypedValueParser};
 use callers::{console, issuer, key, login};
 
 use govern::{guard, hook};
-use member::{MemberCommand, home};
+use member::MemberCommand;
 use output::Format;
 use watch::status;
 
@@ -49,9 +49,6 @@ pub mod when;
 pub enum Command {
     /// Submit the actions in a file.
     Submit(submit::SubmitArgs),
-    /// Let a coding agent, such as Claude Code, ask before it runs a tool.
-    #[command(subcommand)]
-    Hook(hook::HookCommand),
     /// Check the hooks of coding agents and their nodes.
     #[command(after_help = hook::doctor::HELP)]
     Doctor,
@@ -81,31 +78,21 @@ pub enum Command {
     /// Create, list, renew and revoke credentials of callers.
     #[command(subcommand)]
     Key(key::KeyCommand),
-    /// Log in at the identity provider. All commands then use your token.
-    Login(login::LoginArgs),
-    /// Set and list limits, show their usage, and settle reservations.
+    /// Manage rate limits, budgets and model prices.
     #[command(subcommand)]
     Limit(limit::LimitCommand),
-    /// List, set and import the prices of models.
-    #[command(subcommand)]
-    Price(price::PriceCommand),
     /// Test and activate policies; inspect tools and detectors.
     #[command(subcommand)]
     Policy(policy::PolicyCommand),
     /// Count decisions and spending; show service levels and alarms.
     Stats(stats::StatsArgs),
-    /// Make a signed report for auditors, or verify one.
-    Report(report::ReportArgs),
-    /// Read, prove and verify the audit trail.
+    /// Query, verify and export the audit trail, and create reports.
     #[command(subcommand)]
     Audit(audit::AuditCommand),
-    /// List, create and change homes, which keep agents in their regions.
-    #[command(subcommand)]
-    Home(home::HomeCommand),
-    /// Operate the cluster as a whole, for example its partitions.
+    /// Manage homes, partitions and blocked networks; revert changes.
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),
-    /// Manage identity providers, show who you are, and log out.
+    /// Log in and out, and manage identity providers.
     #[command(subcommand)]
     Auth(AuthCommand),
 }
@@ -117,10 +104,12 @@ pub enum AuthCommand {
     /// Declare, list and remove identity providers whose tokens count as credentials.
     #[command(subcommand)]
     Issuer(issuer::IssuerCommand),
+    /// Log in at the identity provider. All commands then use your token.
+    Login(login::LoginArgs),
     /// Show who the caller is for the cluster, and what its credential grants.
     #[command(name = "whoami", after_help = "Example:\n  nethical auth whoami")]
     WhoAmI(connect::endpoint::EndpointArgs),
-    /// Forget the token of `nethical login`, and give it back to its issuer.
+    /// Forget the token of `nethical auth login`, and give it back to its issuer.
     #[command(after_help = "Example:\n  nethical auth logout")]
     Logout(connect::endpoint::EndpointArgs),
 }
@@ -133,7 +122,6 @@ impl Command {
     pub fn run(self, format: Format) -> anyhow::Result<()> {
         match self {
             Self::Submit(args) => block_on(submit::run(args, format)),
-            Self::Hook(command) => hook::run(command, format),
             Self::Doctor => block_on(hook::doctor::run(format)),
             Self::Guard(args) => guard::run(args),
             Self::Load(args) => {
@@ -148,15 +136,12 @@ impl Command {
             Self::Channel(command) => block_on(channel::run(command, format)),
             Self::Tenant(command) => block_on(tenant::run(command, format)),
             Self::Key(command) => block_on(key::run(command, format)),
-            Self::Login(args) => block_on(login::login(args, format)),
             Self::Limit(command) => block_on(limit::run(command, format)),
-            Self::Price(command) => block_on(price::run(command, format)),
             Self::Policy(command) => block_on(policy::run(command, format)),
             Self::Stats(args) => block_on(stats::run(args, format)),
-            Self::Report(args) => block_on(report::run(args, format)),
-            Self::Home(command) => block_on(home::run(command, format)),
             Self::Cluster(command) => block_on(cluster::run(command, format)),
             Self::Auth(AuthCommand::Issuer(command)) => block_on(issuer::run(command, format)),
+            Self::Auth(AuthCommand::Login(args)) => block_on(login::login(args, format)),
             Self::Auth(AuthCommand::WhoAmI(args)) => block_on(issuer::whoami(args, format)),
             Self::Auth(AuthCommand::Logout(args)) => block_on(login::logout(args, format)),
             Self::Audit(command) => block_on(audit::run(command, format)),

@@ -14,7 +14,7 @@ use nethical_protocol::time;
 
 use crate::connect::endpoint::{EndpointArgs, TenantArgs};
 use crate::output::{Exit, Format, remark, report, stop, text_or_dash};
-use crate::{one_of, settle, when};
+use crate::{one_of, price, settle, when};
 
 /// Set, list and remove limits, and show what is left of them.
 #[derive(Debug, Subcommand)]
@@ -78,6 +78,9 @@ pub enum LimitCommand {
     },
     /// Report the actual usage of an action that reserved costs.
     Settle(Box<settle::SettleArgs>),
+    /// List, set and import the model prices that budgets use.
+    #[command(subcommand)]
+    Price(price::PriceCommand),
 }
 
 #[derive(Debug, Args)]
@@ -269,6 +272,7 @@ pub async fn run(command: LimitCommand, format: Format) -> anyhow::Result<()> {
             report(&endpoint.call(RemoveLimit { tenant, id }).await?, &what, format)
         }
         LimitCommand::Settle(args) => Box::pin(settle::run(*args, format)).await,
+        LimitCommand::Price(command) => price::run(command, format).await,
         LimitCommand::List(args) => {
             let admin = args.endpoint.connect()?;
             let limits = admin.call(ListLimits { query: TenantQuery { tenant: args.tenant.clone() } }).await?;

@@ -1,4 +1,4 @@
-//! `nethical price`: lists, sets and imports the prices of models.
+//! `nethical limit price`: lists, sets and imports the prices of models.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -25,7 +25,7 @@ const MODELS_PER_CHANGE: usize = 500;
 #[derive(Debug, Subcommand)]
 pub enum PriceCommand {
     /// List what a million tokens of each model cost.
-    #[command(after_help = "Example:\n  nethical price list gpt-4o")]
+    #[command(after_help = "Example:\n  nethical limit price list gpt-4o")]
     List {
         /// List only models with this text in their names.
         #[arg(default_value = "")]
@@ -34,13 +34,15 @@ pub enum PriceCommand {
         endpoint: EndpointArgs,
     },
     /// Set or remove the price of a model. Calls that have begun keep the old one.
-    #[command(after_help = "Examples:\n  nethical price set gpt-4o-mini --in 0.15 --out 0.60 --cache-read 0.075\n  \
-        nethical price set our-own-model --in 0 --out 0\n  nethical price set old-model --remove")]
+    #[command(
+        after_help = "Examples:\n  nethical limit price set gpt-4o-mini --in 0.15 --out 0.60 --cache-read 0.075\n  \
+        nethical limit price set our-own-model --in 0 --out 0\n  nethical limit price set old-model --remove"
+    )]
     Set(Box<SetArgs>),
     /// Set the prices in a file that has the format of LiteLLM's model_prices_and_context_window.json.
     #[command(after_help = "Models that the file does not have keep their prices. Entries without a price for tokens \
         are left out and counted. A broken entry stops the import, and nothing changes.\n\n\
-        Example:\n  nethical price import model_prices_and_context_window.json")]
+        Example:\n  nethical limit price import model_prices_and_context_window.json")]
     Import {
         /// The file.
         file: PathBuf,
@@ -150,7 +152,7 @@ pub async fn run(command: PriceCommand, format: Format) -> anyhow::Result<()> {
                 })
             });
             let header = ["MODEL", "A MILLION TOKENS IN", "INPUT", "OUTPUT", "CACHE READ", "CACHE WRITE"];
-            format.list(&table, &header, rows, "no such prices; set some with `nethical price set` or `import`")
+            format.list(&table, &header, rows, "no such prices; set some with `nethical limit price set` or `import`")
         }
     }
 }

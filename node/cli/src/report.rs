@@ -1,4 +1,4 @@
-//! `nethical report`: saves a signed report, and verifies one without a cluster.
+//! `nethical audit report`: saves a signed report, and verifies one without a cluster.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -20,12 +20,12 @@ use crate::when::TimeArg;
 /// Time limit for the node to make a report.
 const WAIT: Duration = Duration::from_secs(120);
 
-/// See `nethical report --help`.
+/// See `nethical audit report --help`.
 #[derive(Debug, Args)]
 #[command(subcommand_negates_reqs = true)]
 #[command(after_help = "The period is widened to whole hours.\n\n\
-    Examples:\n  nethical report --tenant shop --since 2026-11-01 --until 2026-12-01 --out november.html\n  \
-    nethical report verify november.html --key cluster.vkey")]
+    Examples:\n  nethical audit report --tenant shop --since 2026-11-01 --until 2026-12-01 --out november.html\n  \
+    nethical audit report verify november.html --key cluster.vkey")]
 pub struct ReportArgs {
     #[command(subcommand)]
     command: Option<ReportCommand>,
@@ -52,7 +52,7 @@ pub struct ReportArgs {
 enum ReportCommand {
     /// Check that a report is as the cluster signed it. Needs no cluster.
     #[command(after_help = "Exits with 1 and names the section if anything was changed.\n\n\
-        Example:\n  nethical report verify november.html --key cluster.vkey")]
+        Example:\n  nethical audit report verify november.html --key cluster.vkey")]
     Verify {
         /// The report.
         #[arg(value_name = "FILE")]

@@ -1,4 +1,4 @@
-//! `nethical preview`: replays transcripts of coding agents against a bundle, without a cluster, and
+//! `nethical hook preview`: replays transcripts of coding agents against a bundle, without a cluster, and
 //! prints what would have been interrupted and why. It reads only, and sends nothing anywhere.
 
 mod transcript;
@@ -32,9 +32,11 @@ const PLACES: [(&str, &str, &str); 2] =
 /// Arguments that say best what a call is about.
 const TELLING: [&str; 5] = ["command", "file_path", "url", "path", "prompt"];
 
-/// Arguments of `nethical preview`.
+/// Arguments of `nethical hook preview`.
 #[derive(Debug, Args)]
-#[command(after_help = "Examples:\n  nethical preview\n  nethical preview ~/.claude/projects/shop --policy mine.cedar")]
+#[command(
+    after_help = "Examples:\n  nethical hook preview\n  nethical hook preview ~/.claude/projects/shop --policy mine.cedar"
+)]
 pub struct PreviewArgs {
     /// Transcripts of Claude Code or Codex, or directories with them. By default, all of yours.
     #[arg(value_name = "PATH")]

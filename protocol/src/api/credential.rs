@@ -39,7 +39,7 @@ operations! {
 
     /// List the issuers at which people can log in.
     ///
-    /// `nethical login` asks for them.
+    /// `nethical auth login` asks for them.
     ListLogins: GET "/v1/login" -> LoginOffers, Open in any;
 
     /// List the issuers whose tokens count, with the state of their keys on this node.

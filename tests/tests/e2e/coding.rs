@@ -117,7 +117,7 @@ fn a_preview_reads_the_transcripts_of_both_agents() {
             .and_then(|()| std::fs::write(&path, lines))
             .expect("written");
     }
-    let output = nethical().arg("preview").env_clear().env("HOME", home.path()).output().expect("it runs");
+    let output = nethical().args(["hook", "preview"]).env_clear().env("HOME", home.path()).output().expect("it runs");
     let text = [output.stdout, output.stderr].map(|bytes| String::from_utf8_lossy(&bytes).into_owned()).concat();
     for part in ["2 of 3 sessions", "~/photos, which is outside of the workspace", "target b.example", "a.jsonl:2"] {
         assert!(text.contains(part), "{part}: {text}");

@@ -25,11 +25,11 @@ fn succeed(cluster: &Cluster, line: &str) -> Value {
     printed
 }
 
-/// Waits until node 1 reaches all three nodes. Returns the output of `home list`.
+/// Waits until node 1 reaches all three nodes. Returns the output of `cluster home list`.
 fn homes_when_whole(cluster: &Cluster) -> Value {
     let mut listed = Value::Null;
     until("the presence of all nodes", || {
-        listed = succeed(cluster, "home list");
+        listed = succeed(cluster, "cluster home list");
         listed["homes"][0]["survival"] == "survives any one region"
     });
     listed
@@ -55,27 +55,28 @@ fn a_home_is_created_used_and_widened_and_what_cannot_work_is_refused_in_words()
     let before = homes_when_whole(&cluster);
     until("the second line of the status", || run(&cluster, "status").1["survival"] == "survives any one region");
     for (line, words) in [
-        ("home create x --region mars-1", "region mars-1 has no nodes"),
-        ("home create x --region us-east-1 --residency EU_GDPR", "its residency allows only"),
-        ("home create x --region eu-west-1 --survive zone", "cannot survive the loss of a zone"),
-        ("home create x --region eu-west-1 --survive region --residency EU_GDPR", "the loss of a region"),
-        ("home create eu-west-1 --region eu-west-1 --residency EU_GDPR", "exists with other settings"),
-        ("home set eu-west-1 --residency EU_GDPR", "can only be widened"),
-        ("home set x --survive region", "the homes are us-east-1, eu-west-1, ap-south-1"),
+        ("cluster home create x --region mars-1", "region mars-1 has no nodes"),
+        ("cluster home create x --region us-east-1 --residency EU_GDPR", "its residency allows only"),
+        ("cluster home create x --region eu-west-1 --survive zone", "cannot survive the loss of a zone"),
+        ("cluster home create x --region eu-west-1 --survive region --residency EU_GDPR", "the loss of a region"),
+        ("cluster home create eu-west-1 --region eu-west-1 --residency EU_GDPR", "exists with other settings"),
+        ("cluster home set eu-west-1 --residency EU_GDPR", "can only be widened"),
+        ("cluster home set x --survive region", "the homes are us-east-1, eu-west-1, ap-south-1"),
     ] {
         let (code, _, remarks) = run(&cluster, line);
         assert!(code == 3 && remarks.contains(words), "{line}: {code}: {remarks}");
     }
     assert_eq!(homes_when_whole(&cluster), before, "nothing is left half done");
 
-    let (code, home, remarks) = run(&cluster, "home create us --region us-east-1 --residency us-east-1,us-wset-2");
+    let (code, home, remarks) =
+        run(&cluster, "cluster home create us --region us-east-1 --residency us-east-1,us-wset-2");
     assert!(code == 0 && remarks.contains("names us-wset-2, where no node is"), "{code}: {remarks}");
     assert_eq!((nodes_of(&cluster, "us"), &home["survival"]), (vec![json!([1])], &json!("does not survive node 1")));
     succeed(&cluster, "tenant put shop --home us --agent-home in-*=ap-south-1");
     assert_eq!(decided_by(&cluster, "clerk"), home["partitions"][0].as_u64());
     assert_eq!(decided_by(&cluster, "in-clerk"), before["homes"][2]["partitions"][0].as_u64());
 
-    succeed(&cluster, "home set us --residency ANYWHERE");
+    succeed(&cluster, "cluster home set us --residency ANYWHERE");
     until("copies in the other regions", || nodes_of(&cluster, "us")[0][2].is_u64());
     let trail = cluster.get(1, "/v1/audit/entries?kind=control").expect("a page").to_string();
     assert!(trail.contains("home us changed without a residency"), "{trail}");
@@ -97,7 +98,7 @@ fn an_edited_residency_moves_nothing_and_is_told() {
 
     edit("EU_GDPR");
     cluster.restart(2).expect("it starts");
-    let is_told = |details: &Value| details.to_string().contains("`nethical home set eu-west-1`");
+    let is_told = |details: &Value| details.to_string().contains("`nethical cluster home set eu-west-1`");
     until("the warning", || is_told(&run(&cluster, "status").1["details"]));
     assert!(is_told(&cluster.get(2, "/readyz?verbose").expect("it is ready")));
     assert_eq!((homes_when_whole(&cluster), nodes_of(&cluster, "eu-west-1")), before);
@@ -112,7 +113,7 @@ fn a_node_that_an_eu_cluster_invites_to_virginia_makes_a_home_of_its_own_and_kee
     let invited = succeed(&cluster, &invite);
     assert_eq!((&invited["homes"], &invited["home"]["residency"]), (&json!([]), &json!([])), "{invited}");
     let node = start_node(&["node", "join", text(&file), "--data", text(&dir)]);
-    until("a home in Virginia", || succeed(&cluster, "home list")["homes"][1]["partitions"][0].is_u64());
+    until("a home in Virginia", || succeed(&cluster, "cluster home list")["homes"][1]["partitions"][0].is_u64());
     assert_eq!(nodes_of(&cluster, "eu-west-1"), [json!([1])]);
 
     drop(node);

@@ -78,13 +78,13 @@ impl Person<'_> {
         let text = format!("#!/bin/sh\nexec node '{}' browse \"$1\"\n", script().display());
         std::fs::write(&browser, text).expect("a script");
         std::fs::set_permissions(&browser, std::fs::Permissions::from_mode(0o700)).expect("a script");
-        let output = self.command(&["login"]).env("BROWSER", &browser).output().expect("it runs");
+        let output = self.command(&["auth", "login"]).env("BROWSER", &browser).output().expect("it runs");
         (output.status.code().unwrap_or(-1), serde_json::from_slice(&output.stdout).unwrap_or_default())
     }
 
     /// Logs in with a code in another machine's browser.
     fn log_in_elsewhere(&self) -> Value {
-        let mut login = self.command(&["login", "--device"]);
+        let mut login = self.command(&["auth", "login", "--device"]);
         let mut login = login.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("it runs");
         let mut stderr = BufReader::new(login.stderr.take().expect("its remarks")).lines().map_while(Result::ok);
         let page = stderr.find_map(|line| line.strip_prefix("or open ").map(str::to_owned));

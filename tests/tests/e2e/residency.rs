@@ -37,7 +37,7 @@ fn cluster() -> Cluster {
     let status = cluster.get(OUTSIDE, "/v1/status").expect("a status");
     for (home, node) in RESIDENTS {
         let region = status["nodes"][usize::from(node) - 1]["region"].as_str().expect("a region");
-        run(&cluster, &["home", "create", home, "--region", region, "--residency", region]);
+        run(&cluster, &["cluster", "home", "create", home, "--region", region, "--residency", region]);
         run(&cluster, &["tenant", "put", home, "--home", home]);
     }
     run(&cluster, &["tenant", "put", "free"]);

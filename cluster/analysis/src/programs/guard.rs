@@ -13,10 +13,12 @@ use crate::{Danger, Effects, Footprint};
 const VALUED: &str = "o format endpoint token ca timeout";
 /// Commands that change nothing, with all their subcommands. Everything else counts as a change,
 /// so that a new command is protected before anybody thinks of it.
-const READING: &str = "status doctor preview help completions man detect demo sla";
+const READING: &str = "status doctor help completions detect demo sla";
 /// Subcommands that change nothing.
 const READING_BELOW: &str =
     "list show usage validate test diff explain replay preview query verify prove tail check help";
+/// Command groups on the second level, whose own subcommands are looked up in [`READING_BELOW`].
+const NESTED: [[&str; 2]; 3] = [["audit", "report"], ["cluster", "home"], ["limit", "price"]];
 /// Routes that say what agents may do. On one's own network, no other service is likely to have them.
 const ROUTES: [&str; 8] = [
     "/v1/policy",
@@ -47,12 +49,17 @@ pub(super) fn command(call: &Invocation<'_>, found: &mut Footprint) {
         [] => true,
         [first, ..] if is_in(&first.text, READING) => true,
         [_, second, ..] if is_in(&second.text, READING_BELOW) => true,
+        [first, second, third, ..] if is_nested(&first.text, &second.text) && is_in(&third.text, READING_BELOW) => true,
         _ => matches!(call.last(), "-h" | "--help") && !args.has_ended,
     };
     if !only_reads {
         found.does(Effects::WRITES | Effects::PERMISSIONS);
         found.danger(Danger::ControlsGuard, format_args!("changes what governs it: {}", shown(&spaced(call.words))));
     }
+}
+
+fn is_nested(first: &str, second: &str) -> bool {
+    NESTED.contains(&[first, second])
 }
 
 /// Judges a request that may change something. `url` has neither scheme nor query.

@@ -67,7 +67,7 @@ pub struct PutArgs {
     /// Claim that names callers in records. People must not be able to change it.
     #[arg(long, value_name = "CLAIM", default_value = "sub")]
     name_claim: String,
-    /// Client under which people log in with `nethical login`.
+    /// Client under which people log in with `nethical auth login`.
     #[arg(long, value_name = "ID")]
     client_id: Option<String>,
     /// Other client whose tokens count, as `azp` names it; `*` for any text. May be repeated.
@@ -140,7 +140,7 @@ pub async fn whoami(endpoint: EndpointArgs, format: Format) -> anyhow::Result<()
 /// Returns a caller in words.
 pub fn shown(me: &WhoAmI) -> String {
     if me.role == Role::Public {
-        return "nobody: no credential was shown; `nethical login` or --token shows one".to_owned();
+        return "nobody: no credential was shown; `nethical auth login` or --token shows one".to_owned();
     }
     let of = me.tenant.as_ref().map_or("all tenants".to_owned(), |tenant| format!("tenant {tenant}"));
     let agents = if me.agents.is_empty() { String::new() } else { format!(", for {}", me.agents.join(", ")) };

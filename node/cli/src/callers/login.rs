@@ -1,4 +1,4 @@
-//! `nethical login` and `nethical auth logout`: a person's own token for all commands.
+//! `nethical auth login` and `nethical auth logout`: a person's own token for all commands.
 
 use clap::Args;
 use itertools::Itertools;
@@ -17,7 +17,7 @@ mod flow;
 
 #[derive(Debug, Args)]
 #[command(after_help = "Opens your browser. On a machine without one, it shows a code that you type on another \
-    one.\n\nExamples:\n  nethical login --endpoint https://n1.example.org:8000\n  nethical login --device")]
+    one.\n\nExamples:\n  nethical auth login --endpoint https://n1.example.org:8000\n  nethical auth login --device")]
 pub struct LoginArgs {
     /// Short name of the issuer, if the cluster offers several.
     #[arg(long, value_name = "NAME")]

@@ -140,7 +140,7 @@ pub async fn token_for(server: &str) -> Option<String> {
         Ok(token) => Some(token),
         Err(_) if found.is_valid_for(0) => Some(found.token),
         Err(error) => {
-            remark(&format!("your login at {server} has ended ({error:#}); log in again with `nethical login`"));
+            remark(&format!("your login at {server} has ended ({error:#}); log in again with `nethical auth login`"));
             None
         }
     }

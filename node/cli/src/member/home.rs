@@ -1,4 +1,4 @@
-//! `nethical home`: lists, creates and changes homes, the sets of partitions whose leaders stand in
+//! `nethical cluster home`: lists, creates and changes homes, the sets of partitions whose leaders stand in
 //! one region.
 
 use nethical_protocol::api::{ChangeHome, CreateHome, HomeChange, HomeList, ListHomes};
@@ -18,14 +18,14 @@ const OPEN_WAIT: Duration = Duration::from_secs(120);
 #[derive(Debug, Subcommand)]
 pub enum HomeCommand {
     /// List the homes with their settings, their partitions and the failures that they survive.
-    #[command(after_help = "Examples:\n  nethical home list\n  nethical home list -o json")]
+    #[command(after_help = "Examples:\n  nethical cluster home list\n  nethical cluster home list -o json")]
     List(EndpointArgs),
     /// Create a home, and wait until tenants can use it.
     #[command(after_help = "Each region has a home of its name already. Create another one for tenants that need \
         other settings. A home is never removed, and its residency can only be widened.\n\n\
         Exits with 3 if the region has no nodes, or if the nodes cannot meet the settings.\n\n\
-        Examples:\n  nethical home create eu --region eu-west-1 --residency EU_GDPR\n  \
-        nethical home create trading --region us-east-1 --survive zone")]
+        Examples:\n  nethical cluster home create eu --region eu-west-1 --residency EU_GDPR\n  \
+        nethical cluster home create trading --region us-east-1 --survive zone")]
     Create {
         /// Region of its leaders.
         #[arg(long, value_name = "REGION")]
@@ -37,8 +37,8 @@ pub enum HomeCommand {
     #[command(after_help = "The audit trail records the change, and replicas move by themselves. --residency must \
         have all regions that the home has now; ANYWHERE ends the residency for ever.\n\n\
         Exits with 3 if the residency would be narrower, or if the nodes cannot meet the survival goal.\n\n\
-        Examples:\n  nethical home set eu --residency EU_GDPR,eu-central-2\n  \
-        nethical home set eu-west-1 --survive zone")]
+        Examples:\n  nethical cluster home set eu --residency EU_GDPR,eu-central-2\n  \
+        nethical cluster home set eu-west-1 --survive zone")]
     Set(HomeArgs),
 }
 

@@ -1,5 +1,5 @@
 // Verifies a signed report offline: an HTML file in sections, which ends with a signed note of their SHA-256 digests.
-// cluster/audit/format/src/report.rs defines the format. `nethical report verify` does the same.
+// cluster/audit/format/src/report.rs defines the format. `nethical audit report verify` does the same.
 import { sha256 } from "@noble/hashes/sha2.js";
 import { bytesToHex, utf8ToBytes } from "@noble/hashes/utils.js";
 import { exceeds, parseNote, type VerifierKey, verifyNote } from "./note.ts";

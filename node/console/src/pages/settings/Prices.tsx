@@ -87,7 +87,7 @@ export function Prices() {
             update themselves.
           </p>
           <Snippet label="The command that imports prices">
-            nethical price import model_prices_and_context_window.json
+            nethical limit price import model_prices_and_context_window.json
           </Snippet>
         </Card>
       )}
