@@ -98,7 +98,7 @@ pub struct DevOptions {
     #[arg(long = "set", value_name = "PATH=VALUE")]
     pub settings: Vec<String>,
     /// Time limit for all nodes to become ready: 60, 2m.
-    #[arg(long = "ready-timeout", alias = "ready-timeout-s", default_value = "60", value_name = "TIME", value_parser = when::seconds)]
+    #[arg(long = "ready-timeout", default_value = "60", value_name = "TIME", value_parser = when::seconds)]
     pub ready_timeout_s: u64,
 }
 

@@ -99,7 +99,7 @@ fn mistakes_end_with_their_code_and_say_what_is_wrong() {
         (&["submit", binary], 2, "UTF-8"),
         (&["submit", empty], 2, "has no actions"),
         (&["audit", "compare", "/nonexistent"], 2, "correct the path"),
-        (&["audit", "query", "--from", "noon"], 2, "2026-12-11"),
+        (&["audit", "query", "--since", "noon"], 2, "2026-12-11"),
         (&["agent", "quarantine", "t", "a", "--ttl", "soon"], 2, "12h"),
         (&["status", "--endpoint", "quic://127.0.0.1:1"], 2, "http://host:port"),
         (&["status", "--wait", "--watch"], 2, "cannot be used with"),

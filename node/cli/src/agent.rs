@@ -89,7 +89,7 @@ pub struct HoldArgs {
     #[arg(long)]
     pub unseen: bool,
     /// Time until the hold ends by itself, such as 90s, 30m or 7d; 0 for never.
-    #[arg(long = "ttl", alias = "ttl-s", default_value = "0", value_name = "TIME", value_parser = when::seconds)]
+    #[arg(long = "ttl", default_value = "0", value_name = "TIME", value_parser = when::seconds)]
     pub ttl_s: u64,
     /// Effect on actions in the hold's scope.
     #[arg(long, default_value = "block", value_parser = one_of(HoldEffect::ALL, HoldEffect::as_str))]

@@ -88,7 +88,7 @@ pub enum AuditCommand {
         and neither skips nor repeats an entry.\n\n\
         Exits with 10 if a partition did not answer. It is named, and its entries are missing.\n\n\
         Examples:\n  nethical audit query --tenant airline --agent gpt-4o-airline-00 --limit 20\n  \
-        nethical audit query --verdict block --from 7d -o json\n  \
+        nethical audit query --verdict block --since 7d -o json\n  \
         nethical audit query --tenant airline --tool refund --risk-min 700 --all")]
     Query(query::QueryArgs),
     /// Show calls that were refused before anything was decided.

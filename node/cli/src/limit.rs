@@ -92,14 +92,14 @@ pub struct SetArgs {
     #[command(flatten)]
     kind: KindArgs,
     /// Length of the period: 60, 90s, 5m.
-    #[arg(long = "period", alias = "period-s", value_name = "TIME", default_value = "60", value_parser = when::seconds)]
+    #[arg(long = "period", value_name = "TIME", default_value = "60", value_parser = when::seconds)]
     period_s: u64,
     /// Units that may be used at once; the rate if omitted.
     #[arg(long, value_name = "N", conflicts_with_all = ["budget", "rolling", "lifetime", "concurrency"])]
     burst: Option<String>,
     /// Length of the window: 3600, 1h, 7d; 1d is a UTC day. A budget may also have day, week or
     /// month, by the clocks of --timezone.
-    #[arg(long, alias = "window-s", value_name = "TIME", default_value = "1d", value_parser = WindowArg::parse)]
+    #[arg(long, value_name = "TIME", default_value = "1d", value_parser = WindowArg::parse)]
     window: WindowArg,
     /// Time zone of a day, week or month: Asia/Tokyo. UTC if omitted.
     #[arg(long, value_name = "NAME", default_value = "", requires = "budget")]
@@ -370,7 +370,7 @@ mod tests {
     #[test]
     fn the_examples_make_the_specs_that_they_promise() {
         let line =
-            Line::parse_from(["x", "airline", "per-agent", "--rate", "60", "--period-s", "60", "--key", "agent,tool"]);
+            Line::parse_from(["x", "airline", "per-agent", "--rate", "60", "--period", "60", "--key", "agent,tool"]);
         let spec = line.set.spec().expect("a limit");
         assert_eq!(spec.kind, LimitKind::Rate { amount: 60, period_s: 60, burst: 60 });
         assert_eq!(spec.key, [KeyPart::Agent, KeyPart::Tool]);
@@ -381,8 +381,8 @@ mod tests {
             "a burst of no rate"
         );
         for (words, kind) in [
-            ("--rolling 5 --window-s 60", LimitKind::Rolling { cap: 5, window_s: 60 }),
-            ("--budget 5 --window-s 60", LimitKind::Budget { cap: 5, window_s: 60 }),
+            ("--rolling 5 --window 60", LimitKind::Rolling { cap: 5, window_s: 60 }),
+            ("--budget 5 --window 60", LimitKind::Budget { cap: 5, window_s: 60 }),
             ("--concurrency 5", LimitKind::Concurrency { cap: 5 }),
             ("--lifetime 5", LimitKind::Lifetime { cap: 5 }),
             ("--budget 5 --window week", LimitKind::Calendar { cap: 5, window: CalendarWindow::Week }),

@@ -24,11 +24,8 @@ pub mod validate;
 #[derive(Debug, Subcommand)]
 pub enum PolicyCommand {
     /// Validate a bundle here, without a cluster, and report all problems at once.
-    #[command(
-        alias = "check",
-        after_help = "Exits with 1 if the bundle has problems.\n\n\
-            Examples:\n  nethical policy validate airline.cedar\n  nethical policy validate airline.cedar -o json"
-    )]
+    #[command(after_help = "Exits with 1 if the bundle has problems.\n\n\
+            Examples:\n  nethical policy validate airline.cedar\n  nethical policy validate airline.cedar -o json")]
     Validate(validate::ValidateArgs),
     /// Show the rules that differ between two bundles.
     #[command(after_help = "Compares rules by @id and by meaning. Spaces and comments are no change.\n\n\

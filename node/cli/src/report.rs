@@ -36,10 +36,10 @@ pub struct ReportArgs {
     #[arg(long)]
     home: Option<String>,
     /// Start of the period: a date, RFC 3339, or a time back from now.
-    #[arg(long, alias = "from", value_name = "TIME", default_value = "30d", allow_hyphen_values = true)]
+    #[arg(long, value_name = "TIME", default_value = "30d", allow_hyphen_values = true)]
     since: TimeArg,
     /// End of the period; now if omitted.
-    #[arg(long, alias = "to", value_name = "TIME", allow_hyphen_values = true)]
+    #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
     until: Option<TimeArg>,
     /// File to write.
     #[arg(long, value_name = "FILE", default_value = "report.html")]

@@ -41,7 +41,7 @@ pub struct PutRulesArgs {
     #[arg(long, default_value = "block", value_parser = one_of(HoldEffect::ALL, HoldEffect::as_str))]
     effect: HoldEffect,
     /// Time until the quarantine ends by itself, such as 90s, 30m or 7d; 0 for never.
-    #[arg(long = "ttl", alias = "ttl-s", default_value = "0", value_name = "TIME", value_parser = when::seconds)]
+    #[arg(long = "ttl", default_value = "0", value_name = "TIME", value_parser = when::seconds)]
     ttl_s: u64,
     #[command(flatten)]
     endpoint: EndpointArgs,

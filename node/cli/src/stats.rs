@@ -42,7 +42,7 @@ pub struct StatsArgs {
     #[arg(long)]
     agent: Option<String>,
     /// Count only this tool or model.
-    #[arg(long, visible_alias = "model")]
+    #[arg(long)]
     tool: Option<String>,
     /// Count only this verdict.
     #[arg(long, value_parser = one_of(Verdict::ALL, Verdict::as_str))]
@@ -51,10 +51,10 @@ pub struct StatsArgs {
     #[arg(long)]
     home: Option<String>,
     /// Start of the period: a date, RFC 3339, or a time back from now.
-    #[arg(long, alias = "from", value_name = "TIME", default_value = "7d", allow_hyphen_values = true)]
+    #[arg(long, value_name = "TIME", default_value = "7d", allow_hyphen_values = true)]
     since: TimeArg,
     /// End of the period; now if omitted.
-    #[arg(long, alias = "to", value_name = "TIME", allow_hyphen_values = true)]
+    #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
     until: Option<TimeArg>,
     /// Show one row for each combination of these.
     #[arg(long, value_delimiter = ',', value_parser = one_of(StatsBy::ALL, StatsBy::as_str))]

@@ -66,7 +66,7 @@ fn conditions(cluster: &Cluster) -> anyhow::Result<()> {
             id,
             "--rate",
             "1000000000",
-            "--period-s",
+            "--period",
             "1",
             "--burst",
             "1000000000",

@@ -235,7 +235,7 @@ fn slow_a_wrong_log_time_that_was_confirmed_is_set_back_by_a_restore() {
     assert_eq!(zoo.ask("late", "read", leaked["key"].as_str().expect("a key"))["status"], 401);
     assert!(zoo.ok("nethical cluster revert --to $(date +%s%N)").contains("are as they were"));
     zoo.ok("nethical policy show >now.cedar");
-    let replayed = zoo.ok("nethical policy replay --bundle now.cedar --from 1h -o json | tail -n 1");
+    let replayed = zoo.ok("nethical policy replay --bundle now.cedar --since 1h -o json | tail -n 1");
     let replayed: Value = serde_json::from_str(&replayed).expect("a summary");
     assert!(replayed["summary"]["decisions"].as_u64() >= Some(2), "{replayed}");
     let decided_s =

@@ -101,7 +101,7 @@ fn every_hold_in_force_is_listed_with_who_ordered_it_and_why() {
     let (status, rules) = cluster.send("PUT", 1, "/v1/quarantine-rules", rule).expect("an answer");
     assert_eq!(status, 200, "{rules}");
     say(&cluster, "rogue-bot", "shell", "rm -rf / --no-preserve-root");
-    ran(&["agent", "quarantine", "airline", "booking-bot", "--reason", "odd", "--by", "ann", "--ttl-s", "3600"]);
+    ran(&["agent", "quarantine", "airline", "booking-bot", "--reason", "odd", "--by", "ann", "--ttl", "3600"]);
     ran(&["hold", "place", "--tenant", "airline", "--session", "trip-17", "--reason", "wild", "--by", "ben"]);
     ran(&["hold", "place", "--tenant", "bank", "--unseen", "--reason", "drill"]);
     let all = ran(&["hold", "list"]);

@@ -133,7 +133,7 @@ fn reserve(cluster: &Cluster) -> DecisionId {
 async fn a_reservation_is_settled_over_either_protocol_and_from_the_command_line() {
     let cluster = shared::cluster();
     ran(cluster, &["tenant", "put", "s"]);
-    ran(cluster, &["limit", "set", "s", "tokens", "--budget", "1000", "--window-s", "86400", "--unit", "tokens"]);
+    ran(cluster, &["limit", "set", "s", "tokens", "--budget", "1000", "--window", "86400", "--unit", "tokens"]);
     let used = |amount| ActionOutcome::Used(vec![("tokens".to_owned(), amount)]);
     for protocol in [Protocol::Quic, Protocol::Http] {
         let client = cluster.client(protocol, &[2, 3]).expect("a client");

@@ -191,7 +191,7 @@ async fn all_nodes_killed_and_restarted_keep_all_state_even_without_the_local_in
     let answers = client.decide((0..100).map(|n| action("bank", &format!("a{}", n % 10), "pay", "x")).collect()).await;
     let responses: Vec<ClientResponse> = answers.iter().filter_map(ClientResponse::of).collect();
     assert_eq!(responses.len(), 100);
-    let limit = ["limit", "set", "bank", "few", "--budget", "3", "--window-s", "315360000", "--key", "agent"];
+    let limit = ["limit", "set", "bank", "few", "--budget", "3", "--window", "315360000", "--key", "agent"];
     assert_eq!(cluster.cli(1, &limit).expect("limit").0, 0);
     assert_eq!(cluster.cli(2, &["agent", "quarantine", "bank", "a3", "--reason", "test"]).expect("quarantine").0, 0);
     let before = trail(&cluster, 1);
@@ -247,7 +247,7 @@ async fn slow_a_node_that_lost_its_disk_comes_back_under_a_new_life_with_everyth
 async fn an_exhausted_budget_never_admits_more_through_any_node() {
     let cluster = shared::cluster();
     assert_eq!(cluster.cli(1, &["tenant", "put", "shop", "--placement", "single"]).expect("tenant").0, 0);
-    let limit = ["limit", "set", "shop", "total", "--budget", "25", "--window-s", "315360000", "--key", "tenant"];
+    let limit = ["limit", "set", "shop", "total", "--budget", "25", "--window", "315360000", "--key", "tenant"];
     assert_eq!(cluster.cli(2, &limit).expect("limit").0, 0);
     let mut responses = Vec::new();
     for node in 1..=3 {

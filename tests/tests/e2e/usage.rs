@@ -31,16 +31,16 @@ fn act(cluster: &Cluster) -> Vec<Value> {
 fn what_is_said_of_a_shared_limit_is_true_over_all_partitions() {
     let cluster = Cluster::start_in_zones().expect("a cluster");
     assert_eq!(cluster.cli(1, &["tenant", "put", "t"]).expect("it runs").0, 0);
-    let budget = ["--budget", "1000", "--window-s", "315360000"];
+    let budget = ["--budget", "1000", "--window", "315360000"];
     for key in ["tenant", "cluster", "cohort"] {
         for mode in ["enforce", "shadow", "soft"] {
             set(&cluster, &format!("budget-{key}-{mode}"), &[&budget[..], &["--key", key, "--mode", mode]].concat());
         }
     }
-    set(&cluster, "rolling", &["--rolling", "1000", "--window-s", "86400", "--key", "tenant"]);
-    set(&cluster, "rate", &["--rate", "1", "--period-s", "3600", "--burst", "1000", "--key", "tenant"]);
+    set(&cluster, "rolling", &["--rolling", "1000", "--window", "86400", "--key", "tenant"]);
+    set(&cluster, "rate", &["--rate", "1", "--period", "3600", "--burst", "1000", "--key", "tenant"]);
     set(&cluster, "lifetime", &["--lifetime", "1000", "--key", "tenant", "--mode", "soft"]);
-    set(&cluster, "tokens", &["--budget", "1000", "--window-s", "315360000", "--unit", "tokens", "--key", "tenant"]);
+    set(&cluster, "tokens", &["--budget", "1000", "--window", "315360000", "--unit", "tokens", "--key", "tenant"]);
     set(&cluster, "live", &["--concurrency", "1000", "--key", "tenant"]);
     set(&cluster, "own", &[&budget[..], &["--key", "agent"]].concat());
     let decision = act(&cluster);

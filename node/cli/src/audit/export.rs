@@ -35,7 +35,7 @@ const PAGE: usize = 500;
 
 /// The examples below `nethical audit export --help`.
 pub const EXAMPLES: &str = "Writes the oldest entries first. Run it again with the same --out, and it continues where it \
-    ended. FILE.place or DIR/export.place remembers the place, and what `--from 7d` meant the first \
+    ended. FILE.place or DIR/export.place remembers the place, and what `--since 7d` meant the first \
     time.\n\n\
     Parquet becomes a directory of parts with about 50,000 entries each. A part appears once it is \
     complete.\n\n\
@@ -143,8 +143,9 @@ fn query_of(args: &ExportArgs) -> ExportQuery {
     let form = args.lines.to_possible_value().expect("no form is hidden").get_name().to_owned();
     let mut question = args.filter.query();
     question.push(("lines".to_owned(), form));
+    // Times are stored as they were typed, so that a later run with `--since 7d` is the same export.
+    question.retain(|(key, _)| key != "from" && key != "to");
     for (name, time) in args.filter.clone().times() {
-        question.retain(|(key, _)| key != name);
         question.push((name.to_owned(), time.text.clone()));
         question.extend(time.moves.then(|| (format!("{name}{MEANT}"), time.at_ns.to_string())));
     }
@@ -227,15 +228,15 @@ mod tests {
     fn an_export_of_a_week_goes_on_with_the_week_of_its_first_run() {
         let dir = tempfile::tempdir().expect("a directory");
         let (file, of) = (dir.path().join("trail.place"), dir.path().join("trail"));
-        let first = Line::parse_from(["x", "--from", "7d"]).export;
+        let first = Line::parse_from(["x", "--since", "7d"]).export;
         ExportProgress { question: query_of(&first), ..ExportProgress::default() }.save(&file).expect("kept");
-        let mut later = Line::parse_from(["x", "--from", "7d"]).export;
+        let mut later = Line::parse_from(["x", "--since", "7d"]).export;
         assert_ne!(later.filter.query(), first.filter.query(), "the clock goes on");
         let progress =
             ExportProgress::read(&file, &of, &query_of(&later)).expect("the same question").expect("a place");
         take_times(&mut later.filter, &progress.question);
         assert_eq!(later.filter.query(), first.filter.query());
-        let other = Line::parse_from(["x", "--from", "8d"]).export;
+        let other = Line::parse_from(["x", "--since", "8d"]).export;
         assert!(ExportProgress::read(&file, &of, &query_of(&other)).is_err());
     }
 }

@@ -20,7 +20,7 @@ pub enum LegalHoldCommand {
         what was erased, or what expired more than an hour ago.\n\n\
         Exits with 10 if a partition has not heard of the hold yet.\n\n\
         Examples:\n  nethical audit legal-hold set --tenant bank --reason 'file 12-345' --by counsel\n  \
-        nethical audit legal-hold set --tenant bank --agent assistant-7 --from 2026-01-01 --to 2026-02-01")]
+        nethical audit legal-hold set --tenant bank --agent assistant-7 --since 2026-01-01 --until 2026-02-01")]
     Set {
         /// Tenant whose records are held.
         #[arg(long)]
@@ -32,11 +32,11 @@ pub enum LegalHoldCommand {
         #[arg(long)]
         person: Option<String>,
         /// Hold only records from this log time on: 7d (ago), 2026-01-31, 2026-01-31T09:00, yesterday.
-        #[arg(long, alias = "since", value_name = "TIME", allow_hyphen_values = true)]
-        from: Option<TimeArg>,
+        #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
+        since: Option<TimeArg>,
         /// Hold only records before this log time, in the same formats.
-        #[arg(long, alias = "until", value_name = "TIME", allow_hyphen_values = true)]
-        to: Option<TimeArg>,
+        #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
+        until: Option<TimeArg>,
         /// Reason for the hold, for the record. It is stored unencrypted, so name no person in it.
         #[arg(long, default_value = "")]
         reason: String,
@@ -75,8 +75,8 @@ pub enum LegalHoldCommand {
 /// Runs `audit legal-hold`.
 pub async fn run(command: LegalHoldCommand, format: Format) -> anyhow::Result<()> {
     match command {
-        LegalHoldCommand::Set { tenant, agent, person, from, to, reason, by, endpoint } => {
-            let [from, to] = [from, to].map(|time| time.map(|time| rfc3339(time.at_ns)));
+        LegalHoldCommand::Set { tenant, agent, person, since, until, reason, by, endpoint } => {
+            let [from, to] = [since, until].map(|time| time.map(|time| rfc3339(time.at_ns)));
             let body = LegalHoldRequest { tenant, agent, person, from, to, reason, by };
             report(&endpoint.call(SetLegalHold { body }).await?, format)
         }

@@ -49,11 +49,11 @@ pub struct FilterArgs {
     #[arg(long, requires = "tenant")]
     tool: Option<String>,
     /// Select entries from this log time on: 7d (ago), 2026-01-31, 2026-01-31T09:00, yesterday.
-    #[arg(long, alias = "since", value_name = "TIME", allow_hyphen_values = true)]
-    from: Option<TimeArg>,
+    #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
+    since: Option<TimeArg>,
     /// Select entries before this log time, in the same formats.
-    #[arg(long, alias = "until", value_name = "TIME", allow_hyphen_values = true)]
-    to: Option<TimeArg>,
+    #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
+    until: Option<TimeArg>,
     /// Select only this verdict: allow, restrict, escalate, block or terminate.
     #[arg(long)]
     verdict: Option<String>,
@@ -107,9 +107,23 @@ impl FilterArgs {
     }
 
     fn entry_query(&self) -> EntryQuery {
-        let Self { group, home, tenant, agent, session, tool, from, to, verdict, risk_min, risk_max, rule, kind, text } =
-            self.clone();
-        let [from_ns, to_ns] = [from, to].map(|time| time.map(|time| time.at_ns));
+        let Self {
+            group,
+            home,
+            tenant,
+            agent,
+            session,
+            tool,
+            since,
+            until,
+            verdict,
+            risk_min,
+            risk_max,
+            rule,
+            kind,
+            text,
+        } = self.clone();
+        let [from_ns, to_ns] = [since, until].map(|time| time.map(|time| time.at_ns));
         EntryQuery {
             group,
             tenant,
@@ -131,7 +145,7 @@ impl FilterArgs {
 
     /// Lists the times that were given, by the name of their flag.
     pub fn times(&mut self) -> impl Iterator<Item = (&'static str, &mut TimeArg)> {
-        let times = [("from", &mut self.from), ("to", &mut self.to)];
+        let times = [("since", &mut self.since), ("until", &mut self.until)];
         times.into_iter().filter_map(|(name, time)| Some((name, time.as_mut()?)))
     }
 
@@ -358,7 +372,7 @@ mod tests {
 
     #[test]
     fn a_cursor_is_gone_on_with_at_the_times_that_were_asked() {
-        let filter = |from| Line::parse_from(["x", "--from", from]).filter;
+        let filter = |since| Line::parse_from(["x", "--since", since]).filter;
         assert_eq!(filter("2026-12-11").continuation_flags("c"), "--cursor c");
         let week = filter("7d");
         let (asked, continued) = (week.query(), week.continuation_flags("c"));

@@ -27,11 +27,11 @@ use line::Printer;
 use sse::ReadError;
 
 /// The text below `nethical audit tail --help`.
-pub const EXAMPLES: &str = "Starts now. --from starts earlier, --cursor where another tail ended. Ctrl-C ends it and prints \
+pub const EXAMPLES: &str = "Starts now. --since starts earlier, --cursor where another tail ended. Ctrl-C ends it and prints \
     the cursor.\n\n\
     If the connection is lost, the command connects again. No entry is missing or comes twice.\n\n\
     Examples:\n  nethical audit tail\n  nethical audit tail --tenant airline --verdict block\n  \
-    nethical audit tail --from 1h -o json | jq -c .decision.reasons\n  \
+    nethical audit tail --since 1h -o json | jq -c .decision.reasons\n  \
     nethical audit tail --cursor AgHgd9NRq8KMyO28mvUYDAIDAwME...";
 
 /// Longest silence of a healthy connection. A node sends a sign of life at least every 15 s.

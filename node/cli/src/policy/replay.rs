@@ -19,8 +19,8 @@ use crate::when::{TimeArg, now_ns};
 /// The text below `nethical policy replay --help`.
 pub const HELP: &str = "Compares verdicts by policy. It does not replay holds, limits and risk.\n\n\
     With -o json, prints one object a line: flip, lacking, and at the end summary.\n\n\
-    Examples:\n  nethical policy replay --bundle airline.cedar --from 24h\n  \
-    nethical policy replay --bundle airline.cedar --from 2026-11-01 --to 2026-11-02 -o json";
+    Examples:\n  nethical policy replay --bundle airline.cedar --since 24h\n  \
+    nethical policy replay --bundle airline.cedar --since 2026-11-01 --until 2026-11-02 -o json";
 
 #[derive(Debug, Args)]
 pub struct ReplayArgs {
@@ -29,11 +29,11 @@ pub struct ReplayArgs {
     bundle: PathBuf,
     /// Replay decisions from this time on: 24h (ago), 2026-01-31, 2026-01-31T09:00, yesterday; all
     /// if omitted.
-    #[arg(long, alias = "since", value_name = "TIME", allow_hyphen_values = true)]
-    from: Option<TimeArg>,
+    #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
+    since: Option<TimeArg>,
     /// Replay decisions up to this time, in the same formats; up to now if omitted.
-    #[arg(long, alias = "until", value_name = "TIME", allow_hyphen_values = true)]
-    to: Option<TimeArg>,
+    #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
+    until: Option<TimeArg>,
     /// Replay this tenant's decisions, with the candidate as its own bundle.
     #[arg(long, value_name = "NAME")]
     tenant: Option<String>,
@@ -63,9 +63,10 @@ enum Line<'a> {
 pub async fn run(args: ReplayArgs, format: Format) -> anyhow::Result<()> {
     let text = super::read(&args.bundle)?;
     Bundle::check(&text).map_err(|problems| validate::refusal(&args.bundle.display().to_string(), &problems))?;
-    let (from, to) = (args.from.map_or(0, |from| from.at_ns), args.to.map_or_else(now_ns, |to| to.at_ns));
+    let from = args.since.map_or(0, |since| since.at_ns);
+    let to = args.until.map_or_else(now_ns, |until| until.at_ns);
     if from > to {
-        return Err(stop(Exit::Usage, "--from is later than --to"));
+        return Err(stop(Exit::Usage, "--since is later than --until"));
     }
     let admin = args.endpoint.connect()?;
     // The sizes only serve the progress bar, and a tenant's credential may not read them.
