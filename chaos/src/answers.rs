@@ -11,7 +11,7 @@ use crate::steps::Done;
 /// Maximum number of sections of the curve.
 const SECTIONS_MAX: i64 = 300;
 
-/// A row that `nethical load --output` has written.
+/// A row that `nethical load --out` has written.
 #[derive(Deserialize)]
 struct Row {
     /// Time of the answer, as in RFC 3339.

@@ -45,7 +45,7 @@ impl Load {
         command.args(["load", "--rps", &rps, "--duration", &seconds, "--seed", &seed, "-o", "json"]);
         command.args(["--tenant", TENANT, "--agents", &agents, "--agent-prefix", &prefix]);
         command.args(plan.regions.are_several().then_some("--in-order"));
-        command.arg("--journal").arg(journal(directory, region)).arg("--output").arg(rows(directory, region));
+        command.arg("--journal").arg(journal(directory, region)).arg("--out").arg(rows(directory, region));
         let log = directory.join(format!("load-{region}.log"));
         let errors = File::create(&log).context("making the load's log")?;
         let process = command.stdout(Stdio::piped()).stderr(errors).process_group(0).spawn();

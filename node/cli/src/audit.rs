@@ -55,7 +55,7 @@ pub enum AuditCommand {
     Storage(storage::StorageArgs),
     /// Fetch and check the proof of one decision.
     #[command(
-        after_help = "Examples:\n  nethical audit prove 3.1.42\n  nethical audit prove 3.1.42 --save decision.tlog-proof"
+        after_help = "Examples:\n  nethical audit prove 3.1.42\n  nethical audit prove 3.1.42 --out decision.tlog-proof"
     )]
     Prove(prove::ProveArgs),
     /// Show and rotate the keys that sign logs and cosign checkpoints.
@@ -127,7 +127,7 @@ pub struct VerifyArgs {
     /// Verify only these partitions (online).
     #[arg(long = "partition", value_delimiter = ',', value_name = "PARTITION", conflicts_with = "data")]
     group: Vec<u32>,
-    /// Verify only this file of `audit prove --save`, without a cluster.
+    /// Verify only this file of `audit prove --out`, without a cluster.
     #[arg(long, value_name = "FILE", requires = "key", conflicts_with_all = ["data", "endpoint", "group"])]
     proof: Option<PathBuf>,
     /// For --proof: a key that `nethical audit key vkey` printed, or a file of such keys.

@@ -18,7 +18,7 @@ pub enum ChannelCommand {
     /// Create a channel, or replace one. Events that wait for it stay.
     #[command(after_help = "In place of a URL or a secret, `env:NAME` reads it from that variable.\n\n\
         Examples:\n  nethical channel put ops --tenant shop --webhook https://ops.example/nethical\n  \
-        nethical channel put money --tenant shop --slack env:SLACK_URL --approvers finance\n  \
+        nethical channel put money --tenant shop --slack env:SLACK_URL --group finance\n  \
         nethical channel put on-call --mail env:SMTP_URL --from nethical@example.com --to ops@example.com \
         --events cluster.degraded,alarm.raised")]
     Put(Box<PutArgs>),
@@ -73,7 +73,7 @@ pub struct PutArgs {
     #[arg(long, value_name = "EVENT", value_delimiter = ',', value_parser = one_of(EventType::ALL, EventType::as_str))]
     events: Vec<EventType>,
     /// Send only the approvals that rules leave to these groups by @approvers.
-    #[arg(long, value_name = "GROUP", value_delimiter = ',')]
+    #[arg(long = "group", value_name = "GROUP", value_delimiter = ',')]
     approvers: Vec<String>,
     /// Include the arguments of actions, masked. No erasure reaches a message that was sent.
     #[arg(long)]

@@ -46,7 +46,7 @@ pub enum LimitCommand {
         after_help = "With an agent, it shows the counters that bind this agent. For limits by cohort, session, \
         tool or region, they are those of its last action.\n\n\
         Exits with 10 if a partition did not answer. What it holds is neither used nor left.\n\n\
-        Examples:\n  nethical limit usage airline\n  nethical limit usage airline --limit per-agent --top 100\n  \
+        Examples:\n  nethical limit usage airline\n  nethical limit usage airline --id per-agent --limit 100\n  \
         nethical limit usage airline gpt-4o-airline-00"
     )]
     Usage {
@@ -59,10 +59,10 @@ pub enum LimitCommand {
         user: Option<String>,
         /// Show only this limit.
         #[arg(long, value_name = "ID")]
-        limit: Option<String>,
+        id: Option<String>,
         /// Show this many counters of each limit; 20 if omitted, and at most 200.
         #[arg(long, value_name = "N", conflicts_with = "agent")]
-        top: Option<usize>,
+        limit: Option<usize>,
         #[command(flatten)]
         endpoint: EndpointArgs,
     },
@@ -281,9 +281,10 @@ pub async fn run(command: LimitCommand, format: Format) -> anyhow::Result<()> {
             }
             print_limits(&limits, format)
         }
-        LimitCommand::Usage { tenant, agent, user, limit, top, endpoint } => {
+        LimitCommand::Usage { tenant, agent, user, id, limit, endpoint } => {
             let (agent, user) = (agent.unwrap_or_default(), user.unwrap_or_default());
-            let usage = endpoint.call(GetLimitUsage { query: UsageQuery { tenant, agent, user, limit, top } }).await?;
+            let query = UsageQuery { tenant, agent, user, limit: id, top: limit };
+            let usage = endpoint.call(GetLimitUsage { query }).await?;
             print_usage(&usage, format)?;
             require_all(&usage)
         }
@@ -325,7 +326,7 @@ fn print_usage(usage: &[LimitUsage], format: Format) -> anyhow::Result<()> {
     let header = ["LIMIT", "UNIT", "AMOUNT", "SPENT", "RESERVED", "LEFT", "RESETS IN"];
     format.list(&usage, &header, rows, "no limit binds this tenant")?;
     for entry in usage.iter().filter(|entry| entry.more) {
-        remark(&format!("limit {0} has more counters; see them with --limit {0} --top 200", entry.limit.id));
+        remark(&format!("limit {0} has more counters; see them with --id {0} --limit 200", entry.limit.id));
     }
     Ok(())
 }

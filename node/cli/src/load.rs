@@ -54,7 +54,7 @@ const IN_FLIGHT_OPEN: u64 = 1_024;
 #[command(after_help = "Passes (exit 0) if p95 is below 200 ms, p99 is below 500 ms, the rate is within 10 % of the \
     target and fewer than 1 % of the requests fail.\n\n\
     --rps 0 sends as fast as --in-flight requests allow. The rate is then no criterion.\n\n\
-    Examples:\n  nethical load --agents 1000 --rps 500 --duration 60 --output perf_results.csv\n  \
+    Examples:\n  nethical load --agents 1000 --rps 500 --duration 60 --out perf_results.csv\n  \
     nethical load --rps 20000 --batch 100 --protocol quic --endpoint http://127.0.0.1:8001 --endpoint http://127.0.0.1:8002\n  \
     nethical load --rps 0 --in-flight 32 --batch 256 --duration 30 -o json")]
 pub struct LoadArgs {
@@ -92,7 +92,7 @@ pub struct LoadArgs {
     seed: u64,
     /// CSV file to write, with one row for each action.
     #[arg(long, value_name = "FILE.csv")]
-    output: Option<PathBuf>,
+    out: Option<PathBuf>,
     /// Journal to write, for `nethical audit compare`.
     #[arg(long, value_name = "FILE")]
     journal: Option<PathBuf>,
@@ -315,7 +315,7 @@ fn report(driven: LoadResult, target_rps: f64) -> LoadReport {
 pub async fn run(args: LoadArgs, format: Format) -> anyhow::Result<()> {
     let notes = LoadFiles {
         journal: args.journal.as_deref().map(Journal::create).transpose()?,
-        rows: args.output.as_deref().map(Rows::create).transpose()?,
+        rows: args.out.as_deref().map(Rows::create).transpose()?,
     };
     let tenant = prepare_tenant(&args).await?;
     let in_flight = args.in_flight.unwrap_or(if args.rps > 0.0 { IN_FLIGHT_OPEN } else { IN_FLIGHT_CLOSED });

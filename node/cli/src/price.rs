@@ -35,8 +35,8 @@ pub enum PriceCommand {
     },
     /// Set or remove the price of a model. Calls that have begun keep the old one.
     #[command(
-        after_help = "Examples:\n  nethical limit price set gpt-4o-mini --in 0.15 --out 0.60 --cache-read 0.075\n  \
-        nethical limit price set our-own-model --in 0 --out 0\n  nethical limit price set old-model --remove"
+        after_help = "Examples:\n  nethical limit price set gpt-4o-mini --input 0.15 --output 0.60 --cache-read 0.075\n  \
+        nethical limit price set our-own-model --input 0 --output 0\n  nethical limit price set old-model --remove"
     )]
     Set(Box<SetArgs>),
     /// Set the prices in a file that has the format of LiteLLM's model_prices_and_context_window.json.
@@ -56,15 +56,15 @@ pub struct SetArgs {
     /// Name of the model, as calls name it.
     model: String,
     /// Price of a million input tokens.
-    #[arg(long = "in", value_name = "PRICE", required_unless_present = "remove")]
+    #[arg(long, value_name = "PRICE", required_unless_present = "remove")]
     input: Option<String>,
     /// Price of a million output tokens.
-    #[arg(long = "out", value_name = "PRICE", required_unless_present = "remove")]
+    #[arg(long = "output", value_name = "PRICE", required_unless_present = "remove")]
     output_price: Option<String>,
-    /// Price of a million input tokens that are read from the cache; as --in if omitted.
+    /// Price of a million input tokens that are read from the cache; as --input if omitted.
     #[arg(long, value_name = "PRICE")]
     cache_read: Option<String>,
-    /// Price of a million input tokens that are written to the cache; as --in if omitted.
+    /// Price of a million input tokens that are written to the cache; as --input if omitted.
     #[arg(long, value_name = "PRICE")]
     cache_write: Option<String>,
     /// The most input tokens that the model accepts. A call of unknown size reserves these.

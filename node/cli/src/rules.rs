@@ -16,17 +16,17 @@ pub const HELP: &str = "The rules replace the tenant's earlier ones. Without any
     The action that triggers a rule is itself blocked or restricted. `nethical agent release` ends \
     the quarantine.\n\n\
     Examples:\n  nethical tenant put-rules airline --finding exfiltration:500 --elevated 3\n  \
-    nethical tenant put-rules --cluster --violations 5:500:60s --effect restrict --ttl 1h\n  \
+    nethical tenant put-rules --all --violations 5:500:60s --effect restrict --ttl 1h\n  \
     nethical tenant put-rules airline";
 
 #[derive(Debug, Args)]
 pub struct PutRulesArgs {
     /// Tenant whose agents the rules apply to.
-    #[arg(required_unless_present = "cluster", conflicts_with = "cluster")]
+    #[arg(required_unless_present = "all", conflicts_with = "all")]
     tenant: Option<String>,
     /// Apply the rules to the agents of all tenants.
     #[arg(long)]
-    cluster: bool,
+    all: bool,
     /// Quarantine after this many judged actions in a row with an elevated risk tier.
     #[arg(long, value_name = "ACTIONS")]
     elevated: Vec<u16>,
@@ -72,7 +72,7 @@ pub async fn put(args: PutRulesArgs, format: Format) -> anyhow::Result<()> {
     let rule = |when| QuarantineRule { when, effect: args.effect, ttl_s: args.ttl_s };
     let rules = args.finding.into_iter().chain(args.violations).chain(elevated).map(rule).collect();
     let spec = QuarantineSpec { tenant: args.tenant.unwrap_or_default(), rules };
-    let whose = if args.cluster { "all tenants".to_owned() } else { format!("tenant {}", spec.tenant) };
+    let whose = if args.all { "all tenants".to_owned() } else { format!("tenant {}", spec.tenant) };
     let what = format!("{} rules of {whose}", spec.rules.len());
     report(&args.endpoint.call(PutQuarantineRules { body: spec }).await?, &what, format)
 }

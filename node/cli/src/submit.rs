@@ -46,7 +46,7 @@ pub struct SubmitArgs {
     target: TargetArgs,
     /// Maximum number of requests in flight; those of one agent are sent one after another.
     #[arg(long, default_value_t = 8, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=1024))]
-    concurrency: u64,
+    in_flight: u64,
     /// Claim this approval. The file must then hold only the approved action.
     #[arg(long, value_name = "ID")]
     approval: Option<String>,
@@ -169,7 +169,7 @@ pub async fn run(args: SubmitArgs, format: Format) -> anyhow::Result<()> {
     }
     args.target.create_tenants(&tenants, args.create_tenants).await?;
     let decider = args.target.connect().await?;
-    let summary = send_all(decider, actions, args.target.batch as usize, args.concurrency as usize).await?;
+    let summary = send_all(decider, actions, args.target.batch as usize, args.in_flight as usize).await?;
     format.list(&summary, &["", ""], latency::rows(&summary), "")?;
     verdict_of(&summary)
 }

@@ -43,7 +43,7 @@ pub enum TenantCommand {
             nethical tenant put bank --placement single --tier-ages hot=1d,warm=forever\n  \
             nethical tenant put airline --detectors-off ip,phone\n  nethical tenant put airline --detectors-off ''\n  \
             nethical tenant put airline --model-blending shadow\n  \
-            nethical tenant put airline --time-zone Europe/Berlin"
+            nethical tenant put airline --timezone Europe/Berlin"
     )]
     Put(PutArgs),
     /// Delete a tenant: stop its agents, revoke its credentials and erase all of its records.
@@ -122,7 +122,7 @@ pub struct PutArgs {
     tier_ages: Option<TierAges>,
     /// Time zone of the tenant's clocks by its IANA name, such as Europe/Berlin. Policies see the
     /// time there. A new tenant has UTC.
-    #[arg(long, value_name = "ZONE")]
+    #[arg(long = "timezone", value_name = "ZONE")]
     time_zone: Option<String>,
     /// Other names of tools, such as wire=pay_invoice,post=send_mail. They replace all earlier
     /// ones; without a value, none is left.

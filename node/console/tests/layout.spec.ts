@@ -18,7 +18,7 @@ async function fill(cluster: Cluster): Promise<string[]> {
     long("model", 120),
   ];
   const { act } = await cluster.tenant(tenant);
-  await cluster.admin("limit", "price", "set", model, "--in", "2.5", "--out", "10");
+  await cluster.admin("limit", "price", "set", model, "--input", "2.5", "--output", "10");
   await cluster.admin(
     "limit",
     "set",

@@ -79,7 +79,7 @@ pub struct OverrideArgs {
     #[arg(long, value_name = "REGION")]
     pub region: Option<String>,
     /// Data directory [node.data_dir].
-    #[arg(long, value_name = "DIR")]
+    #[arg(long = "data", value_name = "DIR")]
     pub data_dir: Option<String>,
     /// Address of the HTTP listener [listen.http].
     #[arg(long, value_name = "IP:PORT")]
@@ -114,7 +114,7 @@ impl OverrideArgs {
         let named = [
             ("node.id", "--node-id", self.node_id.map(|id| id.to_string())),
             ("node.region", "--region", self.region.clone()),
-            ("node.data_dir", "--data-dir", self.data_dir.clone()),
+            ("node.data_dir", "--data", self.data_dir.clone()),
             ("listen.http", "--http", self.http.clone()),
             ("listen.quic", "--quic", self.quic.clone()),
             ("listen.peer", "--peer", self.peer.clone()),

@@ -35,7 +35,7 @@ const TELLING: [&str; 5] = ["command", "file_path", "url", "path", "prompt"];
 /// Arguments of `nethical hook preview`.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Examples:\n  nethical hook preview\n  nethical hook preview ~/.claude/projects/shop --policy mine.cedar"
+    after_help = "Examples:\n  nethical hook preview\n  nethical hook preview ~/.claude/projects/shop --bundle mine.cedar"
 )]
 pub struct PreviewArgs {
     /// Transcripts of Claude Code or Codex, or directories with them. By default, all of yours.
@@ -43,7 +43,7 @@ pub struct PreviewArgs {
     paths: Vec<PathBuf>,
     /// File of Cedar policies. By default, the policy that `nethical hook install` activates.
     #[arg(long, value_name = "FILE")]
-    policy: Option<PathBuf>,
+    bundle: Option<PathBuf>,
 }
 
 /// The output of `-o json`.
@@ -75,7 +75,7 @@ struct Interruption {
 
 /// Replays the transcripts and prints the report.
 pub fn run(args: &PreviewArgs, format: Format) -> anyhow::Result<()> {
-    let text = args.policy.as_deref().map_or_else(|| Ok(CODING_POLICY.to_owned()), read_text)?;
+    let text = args.bundle.as_deref().map_or_else(|| Ok(CODING_POLICY.to_owned()), read_text)?;
     let bundle =
         Bundle::parse(&text).context("the policy is not valid; `nethical policy validate` lists all problems")?;
     let (roots, mut files) = (if args.paths.is_empty() { usual_places() } else { args.paths.clone() }, Vec::new());

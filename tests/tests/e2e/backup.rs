@@ -67,7 +67,7 @@ impl Zoo {
         let key = key["key"].as_str().unwrap_or_else(|| panic!("{key}"));
         let verdicts = [("maria", "read"), ("rogue", "read"), ("payer", "pay"), ("payer", "pay"), ("payer", "pay")];
         assert_eq!(verdicts.map(|(agent, tool)| self.verdict(agent, tool)), ["allow"; 5]);
-        self.ok("nethical audit prove --save kept.proof $(nethical audit query --tenant bank --agent rogue -o json \
+        self.ok("nethical audit prove --out kept.proof $(nethical audit query --tenant bank --agent rogue -o json \
              | grep -o -m1 '[0-9]*\\.1\\.[0-9]*') && nethical audit key vkey >old.vkeys");
         self.ok(&format!("nethical key revoke {}", key.split('_').nth(1).expect("a key has an id")));
         self.ok(
@@ -295,7 +295,7 @@ fn a_wrong_change_of_rules_is_reverted_and_orders_stay() {
     zoo.machines.set("TIME", time.trim());
     let revoked = zoo.give_orders();
     zoo.ok("nethical limit set bank cap --lifetime 300 --key agent --tool pay && nethical limit remove bank mails");
-    zoo.ok("nethical tenant put bank --time-zone Asia/Tokyo");
+    zoo.ok("nethical tenant put bank --timezone Asia/Tokyo");
     zoo.ok(r#"echo '@id("no") forbid(principal, action, resource == Tool::"read");' >wrong.cedar"#);
     zoo.ok("nethical policy put wrong.cedar --activate --force && nethical policy put wrong.cedar --activate --force --tenant bank");
     assert_eq!(zoo.verdict("other", "read"), "deny");

@@ -174,7 +174,7 @@ fn slow_the_ten_region_files_start_as_one_cluster() {
     let start = |(node, region): (u32, &str)| {
         let (config, data) = (dir.join(format!("node-{node}/config.toml")), dir.join(format!("node-{node}/data")));
         let env_file = format!("{}/../config/{region}.env", env!("CARGO_MANIFEST_DIR"));
-        let own = ["--config", text(&config), "--env-file", &env_file, "--data-dir", text(&data)];
+        let own = ["--config", text(&config), "--env-file", &env_file, "--data", text(&data)];
         start_node(&[&["node", "--set", "node.ballast_bytes=0"], &own[..]].concat())
     };
     let _nodes: Vec<_> = (1..).zip(REGIONS.split(',')).map(start).collect();

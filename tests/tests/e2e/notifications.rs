@@ -90,9 +90,9 @@ fn approvers_are_told_at_once_and_no_event_dies_with_its_leader() {
     ok(&cluster, &format!("policy put {} --activate", bundle.display()));
     ok(&cluster, "tenant put bank");
     let webhook = format!("--webhook http://127.0.0.1:{}/ --secret {SECRET}", ports["http"]);
-    ok(&cluster, &format!("channel put ops --tenant bank --approvers finance {webhook}"));
+    ok(&cluster, &format!("channel put ops --tenant bank --group finance {webhook}"));
     let mail = format!("--mail smtp://127.0.0.1:{} --from nethical@example.com --to ann@example.com", ports["smtp"]);
-    ok(&cluster, &format!("channel put ann --tenant bank --approvers finance {mail}"));
+    ok(&cluster, &format!("channel put ann --tenant bank --group finance {mail}"));
 
     let id = escalate(&cluster, "clerk");
     let opened = receivers.webhook("approval.opened", &id, Duration::from_secs(2));

@@ -33,7 +33,7 @@ pub struct ProveArgs {
     /// Write the C2SP tlog-proof with its leaf to this file, for `audit verify --proof` and other
     /// verifiers. The cluster log's proof goes to FILE.cluster, if there is one.
     #[arg(long, value_name = "FILE")]
-    save: Option<PathBuf>,
+    out: Option<PathBuf>,
     #[command(flatten)]
     endpoint: EndpointArgs,
 }
@@ -46,7 +46,7 @@ pub async fn run(args: ProveArgs, format: Format) -> anyhow::Result<()> {
     let keys = admin.call(GetVerifierKeys {}).await?;
     let proven = check_receipt(&view, args.decision_id, &keys);
     let proven = proven.with_context(|| format!("the receipt of {id} does not hold"))?;
-    if let Some(path) = &args.save {
+    if let Some(path) = &args.out {
         save(path, &with_leaf(&view.receipt, STANDARD.decode(&view.leaf)?)?)?;
         if let Some(cluster) = &view.cluster {
             save(&with_suffix(path, ".cluster"), &with_leaf(&cluster.proof, cluster.leaf.clone().into_bytes())?)?;
@@ -228,7 +228,7 @@ fn with_leaf(proof: &str, leaf: Vec<u8>) -> anyhow::Result<String> {
 /// Verifies a proof that has its leaf. Returns the leaf's index, the leaf and the checkpoint.
 fn check_saved(text: &str, keys: &[VerifierKey]) -> anyhow::Result<(u64, Vec<u8>, Checkpoint)> {
     let proof = Proof::parse(text)?;
-    let leaf = proof.extra.clone().context("it has no leaf; save it again with `nethical audit prove --save`")?;
+    let leaf = proof.extra.clone().context("it has no leaf; save it again with `nethical audit prove --out`")?;
     let origin = Checkpoint::parse_unverified(&proof.checkpoint)?.origin;
     let checkpoint = proof.verify(&leaf, &origin, &renamed(keys, &origin))?;
     Ok((proof.index, leaf, checkpoint))

@@ -54,7 +54,7 @@ type Proof = { leaf?: Uint8Array; index: bigint; hashes: Uint8Array[]; checkpoin
 type Checkpoint = { origin: string; size: bigint; root: Uint8Array };
 
 /**
- * Verifies a proof that has its leaf in the `extra` line, as `nethical audit prove --save` writes it.
+ * Verifies a proof that has its leaf in the `extra` line, as `nethical audit prove --out` writes it.
  *
  * Throws if it is malformed, if none of `keys` signed its checkpoint, if the leaf is not in the checkpoint's tree, or
  * if the leaf names another position than the one that is proven.
@@ -63,7 +63,7 @@ export function verifyProof(text: string, keys: VerifierKey[]): ProvenRecord {
   if (exceeds(text, PROOF_BYTES_MAX)) throw new Error("This file is too large to be a proof.");
   const { leaf, index, hashes, checkpoint } = parseProof(text);
   if (!leaf)
-    throw new Error('The proof does not contain its record: save it again with "nethical audit prove --save".');
+    throw new Error('The proof does not contain its record: save it again with "nethical audit prove --out".');
   const { origin, size, root } = openCheckpoint(checkpoint, keys);
   const leafHash = sha256(concatBytes(Uint8Array.of(0), leaf));
   if (!isIncluded(leafHash, index, size, hashes, root)) {
@@ -73,7 +73,7 @@ export function verifyProof(text: string, keys: VerifierKey[]): ProvenRecord {
 }
 
 /**
- * Returns the file that `nethical audit prove --save` writes, from the fields `receipt` and `leaf` of
+ * Returns the file that `nethical audit prove --out` writes, from the fields `receipt` and `leaf` of
  * `GET /v1/audit/receipts/{id}`. It verifies nothing. Throws if either is malformed.
  */
 export function withLeaf(receipt: string, leafBase64: string): string {
