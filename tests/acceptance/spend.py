@@ -1,7 +1,7 @@
 """Has 40 agents share one budget: spend.py URLS TENANT MODEL INPUT OUTPUT CACHE_READ [BUDGET].
 
 Prices are USD for a million tokens, as the cluster has them for the model. The budget is 5 USD unless
-it is given. A key of the role `gateway` may be in NETHICAL_KEY. The agents call a fake OpenAI server
+it is given. A key of the role `gateway` may be in NETHICAL_TOKEN. The agents call a fake OpenAI server
 through wrapped clients until all are refused. One line of JSON then says what that server has served,
 and what that costs by its own arithmetic.
 """

@@ -31,7 +31,7 @@ F = TypeVar("F", bound=Callable[..., Any])
 class Nethical:
     """A client of a cluster. Threads may share it, and it survives a fork.
 
-    What is left out is read from `NETHICAL_ENDPOINTS` (separated by commas), `NETHICAL_KEY`,
+    What is left out is read from `NETHICAL_ENDPOINT` (separated by commas), `NETHICAL_TOKEN`,
     `NETHICAL_TENANT` and `NETHICAL_AGENT`.
     """
 
@@ -56,11 +56,9 @@ class Nethical:
         decision in seconds, and `attempt` the time after which another node is asked. The
         reservation of a model call or a tool expires after `ttl_s` seconds, at most 3600.
         """
-        given = endpoints or os.environ.get("NETHICAL_ENDPOINTS")
-        # The commands read this one. Its owner does not mean a cluster on this machine.
-        given = given or os.environ.get("NETHICAL_ENDPOINT") or "http://127.0.0.1:8001"
+        given = endpoints or os.environ.get("NETHICAL_ENDPOINT") or "http://127.0.0.1:8001"
         nodes = [node for node in given.split(",") if node.strip()] if isinstance(given, str) else list(given)
-        key = key or os.environ.get("NETHICAL_KEY")
+        key = key or os.environ.get("NETHICAL_TOKEN")
         self._cluster = Cluster(nodes, key, deadline, attempt)
         self.tenant = tenant or os.environ.get("NETHICAL_TENANT")
         # A key has its tenant.

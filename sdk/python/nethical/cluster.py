@@ -45,7 +45,7 @@ class Cluster:
 
     def __init__(self, endpoints: Sequence[str], key: str | None, deadline: float, attempt: float) -> None:
         if not endpoints:
-            raise Misconfigured("name the nodes: Nethical('http://127.0.0.1:8001', …) or NETHICAL_ENDPOINTS")
+            raise Misconfigured("name the nodes: Nethical('http://127.0.0.1:8001', …) or NETHICAL_ENDPOINT")
         self._routes = Routes(endpoints, key, attempt)
         self._deadline, self._attempt = deadline, attempt
         self._was_reached = False

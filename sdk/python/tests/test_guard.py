@@ -108,7 +108,7 @@ def test_a_terminated_agent_is_stopped() -> None:
 
 def test_settings_come_from_the_environment(monkeypatch: pytest.MonkeyPatch) -> None:
     with FakeNode(allows) as node:
-        settings = {"ENDPOINTS": f"{node.url},", "TENANT": "t", "AGENT": "a", "KEY": "nth_x"}
+        settings = {"ENDPOINT": f"{node.url},", "TENANT": "t", "AGENT": "a", "TOKEN": "nth_x"}
         for name, value in settings.items():
             monkeypatch.setenv(f"NETHICAL_{name}", value)
         assert Nethical().for_agent("b", "s").decide("look")

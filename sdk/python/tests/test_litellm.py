@@ -81,7 +81,7 @@ def started(tmp_path_factory: Any) -> Iterator[Proxy]:
     with FakeNode(counts) as node, FakeModels() as models:
         (place / "config.yaml").write_text(CONFIG.format(url=models.url, key=os.urandom(16).hex()))
         (place / "keys.py").write_text(KEYS)
-        settings = {"NETHICAL_ENDPOINTS": node.url, "NETHICAL_TENANT": "other", "LITELLM_LOCAL_MODEL_COST_MAP": "True"}
+        settings = {"NETHICAL_ENDPOINT": node.url, "NETHICAL_TENANT": "other", "LITELLM_LOCAL_MODEL_COST_MAP": "True"}
         command = [Path(sys.executable).with_name("litellm"), "--config", place / "config.yaml"]
         process = subprocess.Popen([*command, "--host", "127.0.0.1", "--port", str(port)], env=os.environ | settings)
         try:

@@ -15,7 +15,7 @@ const SETTLED = ["committed", "released", "late"];
 
 /** Settings of a client. What is left out is read from `NETHICAL_*` variables. */
 export interface Settings {
-  /** The nodes, in order of preference; `NETHICAL_ENDPOINTS`, separated by commas. */
+  /** The nodes, in order of preference; `NETHICAL_ENDPOINT`, separated by commas. */
   endpoints?: string | string[] | undefined;
   /** `NETHICAL_TENANT`. */
   tenant?: string | undefined;
@@ -23,7 +23,7 @@ export interface Settings {
   agent?: string | undefined;
   /** The task or conversation. */
   session?: string | undefined;
-  /** `NETHICAL_KEY`. */
+  /** `NETHICAL_TOKEN`. */
   key?: string | undefined;
   /** Obligations of policies that your program meets, such as `sandbox`. */
   meets?: string[] | undefined;
@@ -78,10 +78,10 @@ export class Nethical {
   constructor(settings: Settings = {}, shared?: Cluster) {
     for (const name of Object.keys(settings)) checkName("setting", name, SETTINGS);
     const env = process.env;
-    const given = settings.endpoints ?? env.NETHICAL_ENDPOINTS ?? env.NETHICAL_ENDPOINT ?? "http://127.0.0.1:8001";
+    const given = settings.endpoints ?? env.NETHICAL_ENDPOINT ?? "http://127.0.0.1:8001";
     const endpoints = typeof given === "string" ? given.split(",").filter((endpoint) => endpoint.trim()) : given;
     const { deadlineMs = 15_000, attemptMs = 2_500 } = settings;
-    const key = settings.key ?? env.NETHICAL_KEY;
+    const key = settings.key ?? env.NETHICAL_TOKEN;
     this.#cluster = shared ?? new Cluster(endpoints, key, deadlineMs, attemptMs);
     this.#tenant = settings.tenant ?? env.NETHICAL_TENANT;
     // A key has its tenant.

@@ -140,7 +140,7 @@ test("a refusal is final, but proves nothing after a lost answer", async (t) => 
 
 test("settings come from the environment", async (t) => {
   const node = await fakeNode(t, allows);
-  const settings = { ENDPOINTS: `${node.url},`, TENANT: "t", AGENT: "a", KEY: "nth_x" };
+  const settings = { ENDPOINT: `${node.url},`, TENANT: "t", AGENT: "a", TOKEN: "nth_x" };
   for (const [name, value] of Object.entries(settings)) process.env[`NETHICAL_${name}`] = value;
   t.after(() => Object.keys(settings).forEach((name) => delete process.env[`NETHICAL_${name}`]));
   await new Nethical().forAgent("b", "s").allowed("look");

@@ -26,7 +26,7 @@ fn forty_agents_share_five_dollars_and_all_totals_agree() {
     let mut script = Command::new(required_path("NETHICAL_AGENTDOJO"));
     script.arg("-B").arg(concat!(env!("CARGO_MANIFEST_DIR"), "/acceptance/spend.py"));
     script.arg([1, 2, 3].map(|node| cluster.http(node)).join(",")).args(["shop", "oracle", "2.5", "10", "1.25"]);
-    script.env("NETHICAL_KEY", created["key"].as_str().expect("a key")).stderr(Stdio::inherit());
+    script.env("NETHICAL_TOKEN", created["key"].as_str().expect("a key")).stderr(Stdio::inherit());
     let served: Value = serde_json::from_slice(&script.output().expect("Python runs").stdout).expect("its figures");
     assert!(served["started_after_budget"] == 0 && served["unsettled"] == 0, "{served}");
     let total = served["total_micros"].as_i64().expect("a total");

@@ -38,8 +38,6 @@ const MESSAGE_BYTES_MAX: usize = 32 * 1024 * 1024;
 const QUEUED_MAX: usize = 8;
 /// Environment variable with the caller's key. The server must not see it.
 const KEY_VARIABLE: &str = "NETHICAL_TOKEN";
-/// The same of hooks and SDKs, which the client may hand down.
-const CLIENTS_KEY_VARIABLE: &str = "NETHICAL_KEY";
 
 /// See `nethical guard --help`.
 #[derive(Debug, Args)]
@@ -168,7 +166,7 @@ fn start(command: &[String]) -> anyhow::Result<Child> {
     #[cfg(target_os = "linux")]
     rustix::process::set_dumpable_behavior(rustix::process::DumpableBehavior::NotDumpable)?;
     let mut server = Command::new(program);
-    server.args(rest).env_remove(KEY_VARIABLE).env_remove(CLIENTS_KEY_VARIABLE);
+    server.args(rest).env_remove(KEY_VARIABLE);
     server.stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true);
     server.spawn().map_err(|error| stop(Exit::Usage, format!("{program}: {error}; name the server's command after --")))
 }

@@ -31,7 +31,7 @@ pub enum HookCommand {
         Keeps everything else in the settings, and leaves a copy of the old file beside it. A second run only starts \
         the node if it is down. It never replaces a bundle that you have changed.\n\n\
         Examples:\n  nethical hook install\n  nethical hook install claude-code --observe\n  \
-        nethical hook install codex --endpoint https://n1:8000,https://n2:8000 --key-variable NETHICAL_KEY\n  \
+        nethical hook install codex --endpoint https://n1:8000,https://n2:8000 --token-variable NETHICAL_TOKEN\n  \
         nethical hook install claude-code --headless --settings .claude/settings.json"
     )]
     Install(install::InstallArgs),
@@ -85,7 +85,12 @@ fn completed(hook: Hook) -> anyhow::Result<Hook> {
     }
     if let Some(known) = installed::load()?.into_iter().find(|one| one.hook.coder == hook.coder) {
         let options = if hook.options == HookOptions::default() { known.hook.options } else { hook.options };
-        return Ok(Hook { options, endpoints: known.hook.endpoints, key_file: known.hook.key_file, coder: hook.coder });
+        return Ok(Hook {
+            options,
+            endpoints: known.hook.endpoints,
+            token_file: known.hook.token_file,
+            coder: hook.coder,
+        });
     }
     Ok(Hook { endpoints: EndpointArgs::given(None, None).servers()?.iter().map(Admin::origin).collect(), ..hook })
 }

@@ -25,7 +25,7 @@ const CLIENTS: Record<string, { docs: string; code: (target: Target) => string }
     docs: "develop",
     code: ({ endpoint, tenant, needsKey }) => {
       const action = { tenant, agent_id: "my-agent", kind: "tool_call", name: "search", args: { query: "hello" } };
-      const key = needsKey ? `  -H "authorization: Bearer $NETHICAL_KEY" \\\n` : "";
+      const key = needsKey ? `  -H "authorization: Bearer $NETHICAL_TOKEN" \\\n` : "";
       return `curl -s ${endpoint}/v1/decisions \\\n${key}  -H 'content-type: application/json' \\\n  -d ${quoted(JSON.stringify(action))}`;
     },
   },
@@ -55,7 +55,7 @@ console.log(await search({ query: "hello" }));`,
   "Coding agent": {
     docs: "connect/claude-code",
     code: ({ endpoint, tenant, needsKey }) =>
-      `nethical hook install --endpoint ${endpoint} --tenant ${quoted(tenant)}${needsKey ? " --key-variable NETHICAL_KEY" : ""}`,
+      `nethical hook install --endpoint ${endpoint} --tenant ${quoted(tenant)}${needsKey ? " --token-variable NETHICAL_TOKEN" : ""}`,
   },
   "MCP server": {
     docs: "connect/mcp",
@@ -90,7 +90,7 @@ export function Snippets() {
       </fieldset>
       {needsKey && (
         <p>
-          First put a key of the role <code>gateway</code> into <code>NETHICAL_KEY</code>. An administrator creates one
+          First put a key of the role <code>gateway</code> into <code>NETHICAL_TOKEN</code>. An administrator creates one
           under <Link href="/settings/keys">Keys</Link>.
         </p>
       )}

@@ -10,7 +10,6 @@ use std::time::Duration;
 use clap::Args;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use itertools::Itertools;
 use reqwest::Method;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -44,7 +43,7 @@ pub struct Hook {
     pub endpoints: Vec<String>,
     /// File with the hook's key.
     #[arg(long, value_name = "FILE")]
-    pub key_file: Option<PathBuf>,
+    pub token_file: Option<PathBuf>,
     #[command(flatten)]
     pub options: HookOptions,
 }
@@ -70,13 +69,13 @@ pub struct HookOptions {
     pub obligations: Vec<String>,
     /// Environment variable of the agent that holds its key. `nethical key create` makes keys.
     #[arg(long, value_name = "NAME")]
-    pub key_variable: Option<String>,
+    pub token_variable: Option<String>,
 }
 
 impl HookOptions {
     /// Returns the options as words for a shell, each with a space in front.
     fn words(&self) -> String {
-        let named = [("agent", &self.agent), ("tenant", &self.tenant), ("key-variable", &self.key_variable)];
+        let named = [("agent", &self.agent), ("tenant", &self.tenant), ("token-variable", &self.token_variable)];
         let named = named.into_iter().filter_map(|(name, value)| Some((name, value.as_ref()?)));
         let valued = named.chain(self.obligations.iter().map(|obligation| ("can", obligation)));
         let valued = valued.map(|(name, value)| format!(" --{name}={}", quoted(value)));
@@ -97,7 +96,7 @@ impl Hook {
     /// Returns the shell command that runs this hook with the program at `binary`.
     pub fn command(&self, binary: &Path) -> String {
         let path = |path: &Path| quoted(&path.to_string_lossy());
-        let key = self.key_file.as_deref().map(|file| format!(" --key-file {}", path(file))).unwrap_or_default();
+        let key = self.token_file.as_deref().map(|file| format!(" --token-file {}", path(file))).unwrap_or_default();
         let (route, endpoints) = (self.coder.route(), quoted(&self.endpoints.join(",")));
         format!("{} hook run {route} --endpoint {endpoints}{key}{}", path(binary), self.options.words())
     }
@@ -129,7 +128,7 @@ impl Hook {
     /// # Errors
     /// Fails if the endpoint is malformed, or the key is not where it should be.
     pub fn connect(&self, endpoint: &str) -> anyhow::Result<Admin> {
-        let key = match (&self.options.key_variable, &self.key_file) {
+        let key = match (&self.options.token_variable, &self.token_file) {
             (Some(name), _) => std::env::var(name).map_err(|_| anyhow::anyhow!("${name} holds no key"))?,
             (None, Some(file)) => read_text(file)?,
             (None, None) => return Ok(Admin::new(endpoint, None)?.anonymous()),
@@ -285,7 +284,7 @@ mod tests {
     }
 
     fn hook(endpoints: Vec<String>) -> Hook {
-        Hook { coder: CodingAgent::Codex, endpoints, key_file: None, options: HookOptions::default() }
+        Hook { coder: CodingAgent::Codex, endpoints, token_file: None, options: HookOptions::default() }
     }
 
     #[tokio::test]

@@ -90,10 +90,10 @@ pub async fn install(args: InstallArgs, format: Format) -> anyhow::Result<()> {
     let laptop = if sets_up_node { Some(Laptop::start(&binary).await?) } else { None };
     let (mut changes, mut remarks) = (Vec::<Change>::new(), Vec::<String>::new());
     for (coder, settings) in targets {
-        let mut hook = Hook { coder, endpoints: endpoints.clone(), key_file: None, options: args.options.clone() };
+        let mut hook = Hook { coder, endpoints: endpoints.clone(), token_file: None, options: args.options.clone() };
         let agent = args.options.agent.as_deref().unwrap_or(coder.route());
-        if hook.asks_laptop_node() && hook.options.key_variable.is_none() {
-            hook.key_file = Some(laptop::key_file(agent)?);
+        if hook.asks_laptop_node() && hook.options.token_variable.is_none() {
+            hook.token_file = Some(laptop::token_file(agent)?);
         }
         if let Some(laptop) = &laptop {
             let tenant = args.options.tenant.as_deref().unwrap_or(laptop::TENANT);
@@ -149,8 +149,8 @@ fn check(options: &HookOptions, targets: &[(CodingAgent, PathBuf)]) -> anyhow::R
         "no coding agent was found; name one: claude-code, codex, copilot or gemini"
     } else if options.headless && targets.iter().any(|(coder, _)| *coder != CodingAgent::ClaudeCode) {
         "--headless is for claude-code: the others cannot be resumed at a tool call"
-    } else if !options.key_variable.iter().all(|name| is_name(name) && !name.starts_with("nth_")) {
-        "--key-variable takes the name of a variable, and no key"
+    } else if !options.token_variable.iter().all(|name| is_name(name) && !name.starts_with("nth_")) {
+        "--token-variable takes the name of a variable, and no key"
     } else {
         return Ok(());
     };
@@ -256,7 +256,7 @@ mod tests {
 
     #[test]
     fn no_key_and_no_unusable_address_gets_into_the_settings() {
-        let options = HookOptions { key_variable: Some("nth_abc".into()), ..HookOptions::default() };
+        let options = HookOptions { token_variable: Some("nth_abc".into()), ..HookOptions::default() };
         assert!(check(&options, &[(CodingAgent::Codex, PathBuf::new())]).is_err());
         assert!(endpoints(Some("quic://n1:9001".into())).is_err());
         assert_eq!(endpoints(Some("n1:1,n2:2".into())).expect("two nodes"), ["http://n1:1", "http://n2:2"]);
@@ -268,8 +268,12 @@ mod tests {
         for &coder in CodingAgent::value_variants() {
             let (settings, original) = (directory.path().join(coder.route()), "{\"version\": 1}\n");
             std::fs::write(&settings, original).expect("written");
-            let hook =
-                Hook { coder, endpoints: vec!["http://n1:1".into()], key_file: None, options: HookOptions::default() };
+            let hook = Hook {
+                coder,
+                endpoints: vec!["http://n1:1".into()],
+                token_file: None,
+                options: HookOptions::default(),
+            };
             let new = Installed { settings, binary: "/bin/nethical".into(), hook };
             let changes = |entries: &[(&str, Value)], dry_run: bool| {
                 let place = PlaceArgs { coder: None, settings: None, managed: false, dry_run };

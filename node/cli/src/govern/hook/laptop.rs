@@ -112,9 +112,9 @@ impl Laptop {
         replace_durably(&copy, BUNDLE.as_bytes(), 0o600).with_context(|| format!("writing {}", copy.display()))
     }
 
-    /// Makes sure that the file of [`key_file`] holds a key that may only ask, and only for this agent.
+    /// Makes sure that the file of [`token_file`] holds a key that may only ask, and only for this agent.
     pub async fn prepare_key(&self, tenant: &str, agent: &str) -> anyhow::Result<()> {
-        let file = key_file(agent)?;
+        let file = token_file(agent)?;
         if let Some(key) = read_text_if_exists(&file)?
             && let Ok(caller) = self.admin.with_token(&key).call(GetCaller {}).await
             && (caller.role, caller.tenant.as_deref()) == (Role::Agent, Some(tenant))
@@ -140,7 +140,7 @@ impl Laptop {
 }
 
 /// Returns the path of the key of an agent's hook.
-pub fn key_file(agent: &str) -> anyhow::Result<PathBuf> {
+pub fn token_file(agent: &str) -> anyhow::Result<PathBuf> {
     Ok(local::laptop_directory()?.join(format!("hook-{}.key", file_name(agent))))
 }
 
