@@ -42,7 +42,8 @@ pub async fn wait_for_leaders(fleet: &mut Fleet) -> anyhow::Result<()> {
     }
 }
 
-/// Fails with the first partition in the output of `cluster home list` that is not led from its region.
+/// Fails with the first partition in the output of `cluster home list` that is not led from its
+/// region.
 fn require_at_home(homes: &Value, status: &Value) -> anyhow::Result<()> {
     let nodes = status["nodes"].as_array().context("the status has no nodes")?;
     for home in homes["homes"].as_array().context("there is no list of homes")? {

@@ -30,7 +30,7 @@ const HELP_GROUPS: [(&str, &[&str]); 3] = [
 #[command(name = "nethical", version, arg_required_else_help = true)]
 pub struct Cli {
     /// Output format: table or json.
-    // If clap lists the values, it switches `--help` to its long layout of several lines per option.
+    // Listed values switch `--help` to clap's long layout, with several lines per option.
     #[arg(short = 'o', long = "format", global = true, value_enum, default_value_t, value_name = "FORMAT")]
     #[arg(hide_possible_values = true)]
     pub format: Format,

@@ -34,10 +34,9 @@ pub enum PriceCommand {
         endpoint: EndpointArgs,
     },
     /// Set or remove the price of a model. Calls that have begun keep the old one.
-    #[command(
-        after_help = "Examples:\n  nethical limit price set gpt-4o-mini --input 0.15 --output 0.60 --cache-read 0.075\n  \
-        nethical limit price set our-own-model --input 0 --output 0\n  nethical limit price set old-model --remove"
-    )]
+    #[command(after_help = "Examples:\n  \
+        nethical limit price set gpt-4o-mini --input 0.15 --output 0.60 --cache-read 0.075\n  \
+        nethical limit price set our-own-model --input 0 --output 0\n  nethical limit price set old-model --remove")]
     Set(Box<SetArgs>),
     /// Set the prices in a file that has the format of LiteLLM's model_prices_and_context_window.json.
     #[command(after_help = "Models that the file does not have keep their prices. Entries without a price for tokens \

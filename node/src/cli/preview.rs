@@ -1,5 +1,6 @@
-//! `nethical hook preview`: replays transcripts of coding agents against a bundle, without a cluster, and
-//! prints what would have been interrupted and why. It reads only, and sends nothing anywhere.
+//! `nethical hook preview`: replays transcripts of coding agents against a bundle, without a
+//! cluster, and prints what would have been interrupted and why. It reads only, and sends nothing
+//! anywhere.
 
 mod transcript;
 
@@ -34,9 +35,8 @@ const TELLING: [&str; 5] = ["command", "file_path", "url", "path", "prompt"];
 
 /// Arguments of `nethical hook preview`.
 #[derive(Debug, Args)]
-#[command(
-    after_help = "Examples:\n  nethical hook preview\n  nethical hook preview ~/.claude/projects/shop --bundle mine.cedar"
-)]
+#[command(after_help = "Examples:\n  nethical hook preview\n  \
+    nethical hook preview ~/.claude/projects/shop --bundle mine.cedar")]
 pub struct PreviewArgs {
     /// Transcripts of Claude Code or Codex, or directories with them. By default, all of yours.
     #[arg(value_name = "PATH")]

@@ -42,8 +42,8 @@ pub struct IssuerSpec {
     /// Claim that names callers in records. Empty for `sub`.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub name_claim: String,
-    /// Client under which people log in with `nethical auth login`. Its own tokens count whatever the
-    /// audiences are. Empty if nobody can log in.
+    /// Client under which people log in with `nethical auth login`. Its own tokens count whatever
+    /// the audiences are. Empty if nobody can log in.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub client_id: String,
     /// Other clients whose tokens count, as `azp` names them. `*` stands for any text. A token with

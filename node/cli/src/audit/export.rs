@@ -143,7 +143,7 @@ fn query_of(args: &ExportArgs) -> ExportQuery {
     let form = args.lines.to_possible_value().expect("no form is hidden").get_name().to_owned();
     let mut question = args.filter.query();
     question.push(("lines".to_owned(), form));
-    // Times are stored as they were typed, so that a later run with `--since 7d` is the same export.
+    // Times are stored as typed, so that a later run with `--since 7d` is the same export.
     question.retain(|(key, _)| key != "from" && key != "to");
     for (name, time) in args.filter.clone().times() {
         question.push((name.to_owned(), time.text.clone()));

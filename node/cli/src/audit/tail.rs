@@ -27,8 +27,8 @@ use line::Printer;
 use sse::ReadError;
 
 /// The text below `nethical audit tail --help`.
-pub const EXAMPLES: &str = "Starts now. --since starts earlier, --cursor where another tail ended. Ctrl-C ends it and prints \
-    the cursor.\n\n\
+pub const EXAMPLES: &str = "Starts now. --since starts earlier, --cursor where another tail ended. Ctrl-C ends it \
+    and prints the cursor.\n\n\
     If the connection is lost, the command connects again. No entry is missing or comes twice.\n\n\
     Examples:\n  nethical audit tail\n  nethical audit tail --tenant airline --verdict block\n  \
     nethical audit tail --since 1h -o json | jq -c .decision.reasons\n  \

@@ -1,5 +1,5 @@
-//! `nethical cluster home`: lists, creates and changes homes, the sets of partitions whose leaders stand in
-//! one region.
+//! `nethical cluster home`: lists, creates and changes homes, the sets of partitions whose leaders
+//! stand in one region.
 
 use nethical_protocol::api::{ChangeHome, CreateHome, HomeChange, HomeList, ListHomes};
 use nethical_protocol::control::Redaction;

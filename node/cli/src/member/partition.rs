@@ -18,7 +18,8 @@ pub enum PartitionCommand {
     #[command(
         after_help = "BEHIND lists replicas that lack more than 64 entries of the leader's log, as NODE:ENTRIES. Partition 0 is \
         the meta group, partition 1 the control group. The others host agents.\n\n\
-        Examples:\n  nethical cluster partition list\n  nethical cluster partition list --tenant airline --agent booking-bot"
+        Examples:\n  nethical cluster partition list\n  \
+        nethical cluster partition list --tenant airline --agent booking-bot"
     )]
     List {
         /// Tenant of --agent.

@@ -90,8 +90,8 @@ export function Snippets() {
       </fieldset>
       {needsKey && (
         <p>
-          First put a key of the role <code>gateway</code> into <code>NETHICAL_TOKEN</code>. An administrator creates one
-          under <Link href="/settings/keys">Keys</Link>.
+          First put a key of the role <code>gateway</code> into <code>NETHICAL_TOKEN</code>. An administrator creates
+          one under <Link href="/settings/keys">Keys</Link>.
         </p>
       )}
       <Snippet label={`Snippet for ${client}`}>{code({ endpoint: location.origin, tenant, needsKey })}</Snippet>

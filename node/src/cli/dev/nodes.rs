@@ -23,11 +23,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 #[derive(Debug, Subcommand)]
 pub enum DevCommand {
     /// Add a node to the cluster that `nethical dev` runs in another terminal.
-    #[command(
-        after_help = "The node gets its share of the partitions while the cluster decides: `nethical status --watch`. It \
-        lives and ends with the cluster, and starts with it the next time.\n\n\
-        Examples:\n  nethical dev add-node\n  nethical dev add-node --region eu-west-1 --data /tmp/five"
-    )]
+    #[command(after_help = "The node gets its share of the partitions while the cluster decides: \
+        `nethical status --watch`. It lives and ends with the cluster, and starts with it the next time.\n\n\
+        Examples:\n  nethical dev add-node\n  nethical dev add-node --region eu-west-1 --data /tmp/five")]
     AddNode {
         /// Region of the new node; if omitted, the next of ten, or that of `dev --region`.
         #[arg(long, value_name = "REGION", value_parser = host::region)]

@@ -112,7 +112,8 @@ impl Laptop {
         replace_durably(&copy, BUNDLE.as_bytes(), 0o600).with_context(|| format!("writing {}", copy.display()))
     }
 
-    /// Makes sure that the file of [`token_file`] holds a key that may only ask, and only for this agent.
+    /// Makes sure that the file of [`token_file`] holds a key that may only ask, and only for this
+    /// agent.
     pub async fn prepare_key(&self, tenant: &str, agent: &str) -> anyhow::Result<()> {
         let file = token_file(agent)?;
         if let Some(key) = read_text_if_exists(&file)?
