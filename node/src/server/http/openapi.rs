@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 
 use nethical_protocol::api::openapi::Description;
 use nethical_protocol::api::{BodyKind, Route};
+use nethical_protocol::control::caller::{Role, Verb};
 use nethical_protocol::limits::POLICY_BYTES_MAX;
 
 use super::problem::Document;
@@ -26,13 +27,24 @@ pub fn document(routes: &[Route]) -> String {
         schemas.append(&mut description.schemas);
     }
     let license = json!({ "name": "Apache-2.0", "identifier": "Apache-2.0" });
+    let key = json!({ "type": "http", "scheme": "bearer", "x-roles": roles() });
     let document = json!({
         "openapi": "3.1.0",
         "info": { "title": "Nethical", "version": "1", "license": license, "description": ABOUT },
         "paths": paths,
-        "components": { "securitySchemes": { "key": { "type": "http", "scheme": "bearer" } }, "schemas": schemas },
+        "components": { "securitySchemes": { "key": key }, "schemas": schemas },
     });
     document.to_string()
+}
+
+/// Returns the verbs of each role. The security requirement of an operation names the verb that it needs.
+fn roles() -> Value {
+    let mut roles = json!({});
+    for role in Role::ALL {
+        let verbs: Vec<&str> = Verb::ALL.into_iter().filter(|verb| role.may(*verb)).map(Verb::as_str).collect();
+        roles[role.as_str()] = json!(verbs);
+    }
+    roles
 }
 
 /// Returns a route's path in the document. Only the router marks a parameter that takes the rest of
@@ -45,7 +57,7 @@ fn operation(route: &Route, description: &Description) -> Value {
     let unwrapped = |text: &str| text.split_whitespace().collect::<Vec<_>>().join(" ");
     let (summary, details) = route.doc.split_once("\n\n").unwrap_or((route.doc, ""));
     let (initial, rest) = route.name.split_at(1);
-    let security = if route.verb.is_some() { json!([{ "key": [] }]) } else { json!([]) };
+    let security = route.verb.map_or_else(|| json!([]), |verb| json!([{ "key": [verb.as_str()] }]));
     let mut operation = json!({
         "operationId": initial.to_ascii_lowercase() + rest,
         "tags": [route.tag],
@@ -121,6 +133,13 @@ mod tests {
         let schemas = parsed()["components"]["schemas"].take();
         assert_eq!(schemas["Code"]["enum"], json!(Code::ALL));
         assert_eq!(schemas["Verdict"]["enum"], json!(Verdict::ALL));
+    }
+
+    #[test]
+    fn operations_name_their_verb_and_roles_list_theirs() {
+        let document = parsed();
+        assert_eq!(document["paths"]["/v1/decisions"]["post"]["security"], json!([{ "key": ["decide"] }]));
+        assert_eq!(document["components"]["securitySchemes"]["key"]["x-roles"]["auditor"], json!(["read"]));
     }
 
     #[test]
