@@ -1,12 +1,9 @@
-// Builds the console and the documentation into dist/. `npm run dev` serves the sources instead, in front of the node
-// at NETHICAL_ENDPOINT.
+// Builds the console into dist/. `npm run dev` serves the sources instead, in front of the node at NETHICAL_ENDPOINT.
 import { defineConfig } from "vite";
-import { docs } from "./docs/plugin.ts";
 
 const node = { target: process.env.NETHICAL_ENDPOINT ?? "http://127.0.0.1:8001", ws: true };
 
 export default defineConfig({
-  plugins: [docs()],
   oxc: { jsx: { runtime: "automatic" } },
   // The content security policy allows no data: URLs.
   build: {

@@ -46,7 +46,7 @@ class Decision:
     retry_after: float | None = None
     #: True if costs are reserved until they are settled.
     is_reserved: bool = False
-    #: The whole answer, as docs/reference/http.md describes it.
+    #: The whole answer, as the HTTP reference describes it.
     answer: Mapping[str, Any] = field(default_factory=dict, repr=False)
     #: The request that was decided.
     request: Mapping[str, Any] = field(default_factory=dict, repr=False)

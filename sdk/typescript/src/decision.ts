@@ -29,7 +29,7 @@ export interface Decision {
   readonly retryAfterMs?: number | undefined;
   /** True if costs are reserved until they are settled. */
   readonly isReserved: boolean;
-  /** The whole answer, as docs/reference/http.md describes it. */
+  /** The whole answer, as the HTTP reference describes it. */
   readonly answer: Json;
   /** The request that was decided. */
   readonly request: Json;

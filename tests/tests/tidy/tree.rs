@@ -12,7 +12,7 @@ pub const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 /// Directories at the root without sources: build output, and data of `nethical dev`.
 const SKIPPED: [&str; 5] = [".git", "target", "target-sim", "dev-data", "nethical-data"];
 /// Directories anywhere that tools for Python and JavaScript write.
-const WRITTEN: [&str; 5] = ["node_modules", "dist", "__pycache__", ".pytest_cache", ".mypy_cache"];
+const WRITTEN: [&str; 6] = ["node_modules", "dist", ".staging", "__pycache__", ".pytest_cache", ".mypy_cache"];
 /// Maximum depth of directories, as a guard against loops of links.
 const DEPTH_MAX: usize = 12;
 

@@ -4,6 +4,7 @@
 use std::io::Read;
 use std::sync::OnceLock;
 
+use axum::http::StatusCode;
 use flate2::read::GzDecoder;
 
 use nethical_protocol::api::Route;
@@ -48,6 +49,11 @@ const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; script-src 'self'; st
     connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; \
     require-trusted-types-for 'script'; trusted-types 'none'";
 
+/// The policy below `/docs/`. The theme of VitePress needs inline styles and `data:` icons, and
+/// assigns to `innerHTML`, which rules out Trusted Types. Scripts must still come from this node.
+const DOCS_CONTENT_SECURITY_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self' 'unsafe-inline'; \
+    img-src 'self' data:; connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
+
 /// Sets the files that this process serves. Only the first call has an effect.
 pub fn install(files: Files) {
     FILES.get_or_init(|| files);
@@ -79,7 +85,9 @@ pub async fn serve(call: Call) -> Handled {
         return Ok(Reply::text("text/plain; charset=utf-8", MISSING));
     }
     let path = match asked {
-        "/docs" | "/docs/" => "/docs/index.html",
+        // The documentation's router needs the trailing slash.
+        "/docs" => return Ok(Reply::text("text/plain", "").status(StatusCode::FOUND).header("location", "/docs/")),
+        "/docs/" => "/docs/index.html",
         _ if asked.starts_with("/assets/") || asked.starts_with("/docs/") => asked,
         _ => "/index.html",
     };
@@ -94,9 +102,11 @@ pub async fn serve(call: Call) -> Handled {
         Reply::text(media_type(path), plain)
     };
     // The name of an asset has a hash of its content.
-    let cache = if path.starts_with("/assets/") { "public, max-age=31536000, immutable" } else { "no-cache" };
+    let is_asset = path.starts_with("/assets/") || path.starts_with("/docs/assets/");
+    let cache = if is_asset { "public, max-age=31536000, immutable" } else { "no-cache" };
     let reply = reply.header("cache-control", cache).header("vary", "accept-encoding");
-    Ok(reply.header("content-security-policy", CONTENT_SECURITY_POLICY))
+    let policy = if path.starts_with("/docs/") { DOCS_CONTENT_SECURITY_POLICY } else { CONTENT_SECURITY_POLICY };
+    Ok(reply.header("content-security-policy", policy))
 }
 
 fn media_type(path: &str) -> &'static str {
@@ -104,6 +114,7 @@ fn media_type(path: &str) -> &'static str {
         Some("html") => "text/html; charset=utf-8",
         Some("js") => "text/javascript; charset=utf-8",
         Some("css") => "text/css; charset=utf-8",
+        Some("json") => "application/json",
         Some("svg") => "image/svg+xml",
         Some("png") => "image/png",
         _ => "text/plain; charset=utf-8",

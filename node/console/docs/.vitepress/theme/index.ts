@@ -1,0 +1,25 @@
+// The default theme of VitePress, with the system's fonts and with search options for queries in natural language.
+import type { Theme } from "vitepress";
+import DefaultTheme from "vitepress/theme-without-fonts";
+
+const STOP_WORDS = new Set("a an and can do does for how i in is it my of on or the to what with".split(" "));
+
+/** These long pages mention almost every term, and would otherwise outrank the guides. */
+const LOW_PRIORITY_PAGES = /\/(architecture|changelog|reference\/commands|reference\/http)\.html/;
+
+// MiniSearch options. They are not in config.ts, because VitePress restores functions from there with `new Function`,
+// which the Content-Security-Policy forbids.
+const searchOptions = {
+  processTerm: (term: string) => (STOP_WORDS.has(term.toLowerCase()) ? null : term.toLowerCase()),
+  prefix: (term: string) => term.length > 2,
+  fuzzy: (term: string) => (term.length > 4 ? 0.2 : false),
+  boostDocument: (url: string) => (LOW_PRIORITY_PAGES.test(url) ? 0.3 : 1),
+};
+
+export default {
+  extends: DefaultTheme,
+  enhanceApp({ siteData }) {
+    const search = { provider: "local", options: { detailedView: true, miniSearch: { searchOptions } } };
+    siteData.value = { ...siteData.value, themeConfig: { ...siteData.value.themeConfig, search } };
+  },
+} satisfies Theme;
