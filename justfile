@@ -14,8 +14,17 @@ verify:
     RUSTDOCFLAGS=-Dwarnings cargo doc --workspace --no-deps --locked
     cargo test --workspace --locked
 
+# Generate docs/reference/commands.md. Later builds of the binary embed it.
+commands:
+    cargo run --quiet --locked --package nethical-node --example commands
+
+# Build the documentation as a static site, into node/console/dist/docs.
+docs: commands
+    npm ci --silent --ignore-scripts --no-audit --no-fund --prefix node/console
+    npm run --silent docs --prefix node/console
+
 # Build the binary for shipping, into target/dist.
-dist:
+dist: commands
     NETHICAL_REQUIRE_CONSOLE=1 cargo build --profile dist --locked --no-default-features
 
 # Print the line coverage of each crate (needs cargo-llvm-cov).

@@ -7,6 +7,8 @@ COPY --from=node /usr/local /opt/node
 ENV PATH=/opt/node/bin:$PATH NETHICAL_REQUIRE_CONSOLE=1
 WORKDIR /src
 COPY . .
+# The binary embeds the command reference that this generates.
+RUN cargo run --locked --package nethical-node --example commands
 RUN cargo build --profile dist --locked --no-default-features && strip target/dist/nethical
 
 FROM debian:bookworm-slim

@@ -51,7 +51,7 @@ const HEADINGS: Record<string, string> = {
   administration: "Administration",
   audit: "Audit trail and published logs",
   health: "Health and metrics",
-  older: "Routes compatible with V1B3hR/nethical",
+  legacy: "Routes compatible with V1B3hR/nethical",
 };
 
 /** Returns the page as Markdown. Throws if the tag of a route has no heading. */

@@ -8,6 +8,10 @@ use nethical_client::Code;
 /// The test command of people and of CI.
 const TEST_COMMAND: &str = "cargo test --workspace --locked";
 
+/// Pages that the documentation build generates. `node/console/tests/docs.spec.ts` checks the links
+/// to their headings.
+const GENERATED_PAGES: [&str; 2] = ["docs/reference/commands.md", "docs/reference/http.md"];
+
 /// Finds codes without a correct page, and pages without a code.
 pub fn missing_codes(book: &str) -> Vec<String> {
     let mut complaints = Vec::new();
@@ -48,9 +52,18 @@ pub fn broken_links(path: &str, text: &str, read: impl Fn(&str) -> Option<String
     let broken = targets.filter(|target| !target.contains("://") && !target.contains(' ')).filter(|target| {
         let (file, heading) = target.split_once('#').unwrap_or((target, ""));
         let file = if file.is_empty() { path.to_owned() } else { resolved(directory, file) };
-        !read(&file).is_some_and(|text| heading.is_empty() || anchors(&text).any(|anchor| anchor == heading))
+        !GENERATED_PAGES.contains(&file.as_str())
+            && !read(&file).is_some_and(|text| heading.is_empty() || anchors(&text).any(|anchor| anchor == heading))
     });
     broken.map(|target| format!("{path}: links to `{target}`, which does not exist")).collect()
+}
+
+/// Finds links in a source file of the console, such as `/docs/errors.html`, to pages that do not exist.
+pub fn broken_console_links(path: &str, text: &str, exists: impl Fn(&str) -> bool) -> Vec<String> {
+    let urls = text.split("/docs/").skip(1).filter_map(|rest| rest.split(['"', '`', '#', '\n']).next());
+    let pages = urls.filter_map(|url| url.strip_suffix(".html")).map(|name| format!("docs/{name}.md"));
+    let broken = pages.filter(|page| !GENERATED_PAGES.contains(&page.as_str()) && !exists(page));
+    broken.map(|page| format!("{path}: links to `{page}`, which does not exist")).collect()
 }
 
 /// Returns a path from the root for one that is relative to a directory.
@@ -173,6 +186,19 @@ fn a_link_to_nothing_is_told() {
     let good = "[a](../README.md#try-it-now) [b](#one-two) [c](a.md) [d](https://example.org/x)";
     assert!(broken_links("docs/a.md", good, read).is_empty());
     assert_eq!(broken_links("docs/a.md", "[a](README.md) [b](#three) [c](../README.md#try)", read).len(), 3);
+}
+
+#[test]
+fn only_the_generated_pages_may_be_missing() {
+    let links = "[a](reference/http.md#callers) [b](reference/commands.md) [c](reference/other.md) [d](http.md)";
+    assert_eq!(broken_links("docs/a.md", links, |_| None).len(), 2);
+}
+
+#[test]
+fn a_console_link_to_a_moved_page_is_reported() {
+    let source = "<a href={`/docs/errors.html#${code}`}> <a href=\"/docs/\">";
+    assert!(broken_console_links("A.tsx", source, |page| page == "docs/errors.md").is_empty());
+    assert_eq!(broken_console_links("A.tsx", source, |page| page == "docs/reference/errors.md").len(), 1);
 }
 
 #[test]

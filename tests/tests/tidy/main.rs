@@ -116,6 +116,13 @@ fn links_in_documents_lead_somewhere() {
 }
 
 #[test]
+fn links_from_the_console_lead_to_pages() {
+    let exists = |path: &str| Path::new(ROOT).join(path).exists();
+    let sources = text_files().iter().filter(|(path, _)| path.starts_with("node/console/src/"));
+    expect_none(sources.flat_map(|(path, text)| documents::broken_console_links(path, text, exists)).collect());
+}
+
+#[test]
 fn the_readme_and_ci_test_alike() {
     expect_none(documents::test_command_differences(&read("README.md"), &read(".ci/run"), &read("justfile")));
 }

@@ -22,7 +22,7 @@ const quoted = (text: string) => `'${text.replaceAll("'", "'\\''")}'`;
 
 const CLIENTS: Record<string, { docs: string; code: (target: Target) => string }> = {
   curl: {
-    docs: "develop",
+    docs: "/docs/develop.html",
     code: ({ endpoint, tenant, needsKey }) => {
       const action = { tenant, agent_id: "my-agent", kind: "tool_call", name: "search", args: { query: "hello" } };
       const key = needsKey ? `  -H "authorization: Bearer $NETHICAL_TOKEN" \\\n` : "";
@@ -30,7 +30,7 @@ const CLIENTS: Record<string, { docs: string; code: (target: Target) => string }
     },
   },
   Python: {
-    docs: "connect/python",
+    docs: "/docs/connect/python.html",
     code: ({ endpoint, tenant }) => `# pip install ./sdk/python
 from nethical import Nethical
 
@@ -43,7 +43,7 @@ def search(query: str) -> str:
 print(search("hello"))`,
   },
   TypeScript: {
-    docs: "connect/typescript",
+    docs: "/docs/connect/typescript.html",
     code: ({ endpoint, tenant }) => `// npm install ./sdk/typescript
 import { Nethical } from "nethical";
 
@@ -53,12 +53,12 @@ const search = guard.tool("search", async ({ query }) => "results for " + query)
 console.log(await search({ query: "hello" }));`,
   },
   "Coding agent": {
-    docs: "connect/claude-code",
+    docs: "/docs/connect/claude-code.html",
     code: ({ endpoint, tenant, needsKey }) =>
       `nethical hook install --endpoint ${endpoint} --tenant ${quoted(tenant)}${needsKey ? " --token-variable NETHICAL_TOKEN" : ""}`,
   },
   "MCP server": {
-    docs: "connect/mcp",
+    docs: "/docs/connect/mcp.html",
     code: ({ endpoint, tenant }) =>
       `nethical guard --endpoint ${endpoint} --tenant ${quoted(tenant)} -- npx YOUR-SERVER`,
   },
@@ -95,7 +95,7 @@ export function Snippets() {
         </p>
       )}
       <Snippet label={`Snippet for ${client}`}>{code({ endpoint: location.origin, tenant, needsKey })}</Snippet>
-      <a href={`/docs/${docs}.html`}>Read the guide</a>
+      <a href={docs}>Read the guide</a>
     </>
   );
 }

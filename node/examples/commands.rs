@@ -1,25 +1,35 @@
-//! Writes `docs/reference/commands.md` from the definition of the command line.
+//! Generates `docs/reference/commands.md` from the definition of the command line. `just commands` runs it.
+//!
+//! The page is not committed. The next build of the binary embeds it with the other pages.
+#![allow(clippy::disallowed_methods, reason = "writes one of this repository's own documents")]
 
 use std::collections::BTreeMap;
 
-use clap::{Arg, Command, CommandFactory};
+use anyhow::Context;
+use clap::{Arg, Command};
 
-use super::{compare, sentence, table};
-use crate::cli::Cli;
+const PATH: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/commands.md");
 
 /// Number of commands from which on an option is described once, at the top of the page.
 const COMMON_FROM: usize = 10;
 
 const HEAD: &str = "# Commands
 
-This page is made from the code: `NETHICAL_WRITE=1 cargo test -p nethical-node reference` writes it.
-`nethical COMMAND --help` says the same on your machine. [Output for programs](../output.md) has the
-exit codes, the ways to write times, and what `-o json` prints.
+This page is generated from the same definitions as `nethical COMMAND --help`.
+[Output for programs](../output.md) describes exit codes, time formats and the output of `-o json`.
 ";
 
-#[test]
-fn the_page_of_commands_says_what_the_command_line_is() {
-    let mut whole = Cli::command();
+fn main() -> anyhow::Result<()> {
+    let page = render();
+    // Writing an unchanged page would make Cargo build the documentation again.
+    if std::fs::read_to_string(PATH).is_ok_and(|old| old == page) {
+        return Ok(());
+    }
+    std::fs::write(PATH, page).with_context(|| format!("cannot write {PATH}"))
+}
+
+fn render() -> String {
+    let mut whole = nethical_node::command_line();
     whole.build();
     let mut leaves = Vec::new();
     collect(&whole, &mut leaves);
@@ -34,7 +44,7 @@ fn the_page_of_commands_says_what_the_command_line_is() {
     page += "## Common options\n\nMany commands take these. Each command below names those that it takes.\n\n";
     page += &table(&["Option", "Meaning"], &common);
     page.extend(leaves.iter().map(|command| section(command, &common)));
-    compare("commands.md", &format!("{}\n", page.trim_end()));
+    format!("{}\n", page.trim_end())
 }
 
 /// Collects the commands that do something by themselves.
@@ -126,4 +136,31 @@ fn meaning(argument: &Arg) -> String {
         text += &format!(" Environment: `{}`.", variable.to_string_lossy());
     }
     text
+}
+
+/// Returns a table with these columns, or nothing if it has no rows.
+fn table(columns: &[&str], rows: &[Vec<String>]) -> String {
+    if rows.is_empty() {
+        return String::new();
+    }
+    let line = |cells: Vec<String>| format!("| {} |\n", cells.join(" | "));
+    let head = line(columns.iter().map(ToString::to_string).collect());
+    let rule = format!("|{}\n", "---|".repeat(columns.len()));
+    let body = rows.iter().map(|row| line(row.iter().map(|cell| escaped(cell)).collect()));
+    format!("{head}{rule}{}\n", body.collect::<String>())
+}
+
+/// Returns a text for a cell of a table. There, a bar would end the cell, and `<x>` outside of code
+/// would be a tag.
+fn escaped(text: &str) -> String {
+    let line = text.split_whitespace().collect::<Vec<_>>().join(" ").replace('|', "\\|");
+    let parts = line.split('`').enumerate();
+    let parts = parts.map(|(index, part)| if index % 2 == 0 { part.replace('<', "\\<") } else { part.to_owned() });
+    parts.collect::<Vec<_>>().join("`")
+}
+
+/// Returns a text as a sentence with a full stop.
+fn sentence(text: &str) -> String {
+    let text = text.trim();
+    if text.is_empty() || text.ends_with(['.', '!', '?', ':']) { text.to_owned() } else { format!("{text}.") }
 }
