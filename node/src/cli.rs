@@ -13,6 +13,8 @@ use crate::demo;
 pub mod backup;
 pub mod config;
 pub mod dev;
+#[cfg(test)]
+mod documented;
 pub mod hook;
 pub mod init;
 pub mod node;
