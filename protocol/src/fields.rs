@@ -285,7 +285,8 @@ struct Name<'a>(#[serde(borrow)] Cow<'a, str>);
 
 /// Reads the fields of an object. Refuses duplicates.
 fn entries<'de, A: MapAccess<'de>, V: Deserialize<'de>>(mut map: A) -> Result<Vec<(Cow<'de, str>, V)>, A::Error> {
-    let (mut fields, mut later) = (Vec::<(Cow<'de, str>, V)>::with_capacity(SCANNED_FIELDS), BTreeSet::new());
+    let mut fields = Vec::<(Cow<'de, str>, V)>::with_capacity(SCANNED_FIELDS);
+    let mut later = BTreeSet::new();
     while let Some(Name(name)) = map.next_key()? {
         let is_early = fields.iter().take(SCANNED_FIELDS).any(|(seen, _)| *seen == name);
         if is_early || (fields.len() >= SCANNED_FIELDS && !later.insert(name.clone())) {

@@ -165,7 +165,9 @@ impl FromStr for DecisionId {
         let refuse = || DecisionIdError(text.chars().take(80).collect());
         let mut parts = text.split('.');
         let mut next = || parts.next().filter(|part| !part.is_empty() && part.bytes().all(|b| b.is_ascii_digit()));
-        let (group, era, leaf) = (next(), next(), next());
+        let group = next();
+        let era = next();
+        let leaf = next();
         let (Some(group), Some(era), Some(leaf), None) = (group, era, leaf, parts.next()) else { return Err(refuse()) };
         Ok(DecisionId {
             log: LogId {

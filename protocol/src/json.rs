@@ -67,7 +67,8 @@ pub(crate) fn compact(json: &str) -> Box<RawValue> {
 
 /// Removes spaces. If asked to, puts quotes around the numbers that a [`Value`] would round.
 fn rewritten(json: &str, quotes_long_numbers: bool) -> String {
-    let (mut out, mut rest) = (String::with_capacity(json.len()), json);
+    let mut out = String::with_capacity(json.len());
+    let mut rest = json;
     while let Some(first) = rest.chars().next() {
         let length = match first {
             '"' => text_length(rest),

@@ -90,9 +90,13 @@ pub fn read(text: &str, dialect: Dialect) -> Result<Request, Problem> {
 /// As [`read`].
 pub fn read_for(text: &str, dialect: Dialect, own: Option<&str>) -> Result<Request, Problem> {
     let mut line = JsonFields::of("", text)?;
-    let (subject, resource, what) = (line.object("subject")?, line.object("resource")?, line.object("action")?);
-    let (context, cost) = (line.take("context"), line.object("cost")?);
-    let (request_id, issued_at) = (line.read::<String>("request_id")?, line.read("issued_at")?);
+    let subject = line.object("subject")?;
+    let resource = line.object("resource")?;
+    let what = line.object("action")?;
+    let context = line.take("context");
+    let cost = line.object("cost")?;
+    let request_id = line.read::<String>("request_id")?;
+    let issued_at = line.read("issued_at")?;
     let options = line.read::<options::Options>("options")?.unwrap_or_default();
     let mut beside = ExtraFields { is_free: dialect == Dialect::AuthZen, kept: Vec::new() };
     if beside.is_free {
@@ -103,7 +107,8 @@ pub fn read_for(text: &str, dialect: Dialect, own: Option<&str>) -> Result<Reque
     let action = who(action, &mut line, subject, &mut beside, (dialect, own))?;
     let action = on(action, &mut line, resource, &mut beside)?;
     let (action, has_kind) = called(action, &mut line, what, &mut beside)?;
-    let (deadline_ms, mode) = (options.deadline_ms()?, options.mode()?);
+    let deadline_ms = options.deadline_ms()?;
+    let mode = options.mode()?;
     let action = options.onto(action, &mut line)?;
     // Report a misspelt field before the required one that it leaves missing.
     line.end()?;
@@ -247,7 +252,8 @@ fn amount(place: &str, unit: &str, raw: &RawValue) -> Result<Cost, Problem> {
         return counted(raw).map(|amount| of(amount, 0));
     }
     let mut reserved = JsonFields::of(place, raw.get())?;
-    let (reserve, ttl_s) = (reserved.take("reserve"), reserved.whole("ttl_s")?);
+    let reserve = reserved.take("reserve");
+    let ttl_s = reserved.whole("ttl_s")?;
     reserved.end()?;
     match (reserve, ttl_s) {
         (Some(reserve), Some(ttl_s @ 1..)) => counted(reserve).map(|amount| of(amount, ttl_s)),

@@ -43,7 +43,8 @@ mod tests {
         for agent in 0..SLOTS as u32 * 64 {
             counts[slot_of("t", &format!("agent-{agent}"), Placement::Spread).0 as usize] += 1;
         }
-        let (least, most) = (counts.iter().min().expect("slots"), counts.iter().max().expect("slots"));
+        let least = counts.iter().min().expect("slots");
+        let most = counts.iter().max().expect("slots");
         assert!(*least > 30 && *most < 105, "64 expected in each, got {least}..{most}");
     }
 }

@@ -144,7 +144,8 @@ pub struct Placement {
 impl Placement {
     /// Placement of a group that its nodes have yet to bootstrap.
     pub fn new(group: GroupId, home: &str, wanted: Vec<NodeId>) -> Self {
-        let (home, former) = (home.to_owned(), Vec::new());
+        let home = home.to_owned();
+        let former = Vec::new();
         Self { group, home, is_open: false, wanted, is_settled: false, former, moves: 0, is_pinned: false }
     }
 
@@ -453,7 +454,8 @@ impl Topology {
             return Err(format!("partition {group} cannot be on nodes {wanted:?}"));
         }
         if let Some(node) = wanted.iter().find(|node| !self.may_hold(&placement.home, **node)) {
-            let (home, region) = (&placement.home, self.region(*node));
+            let home = &placement.home;
+            let region = self.region(*node);
             return Err(format!(
                 "node {node} is in {region}, outside the residency of home {home} with partition {group}"
             ));
@@ -538,7 +540,9 @@ impl Topology {
                 self.round_trips.entry(self.region(*node).to_owned()).or_default().extend(round_trips_ms.clone());
             }
             Change::HomeCreated(spec) => {
-                let (spec, slots, first_partitions) = (spec.clone(), Vec::new(), Vec::new());
+                let spec = spec.clone();
+                let slots = Vec::new();
+                let first_partitions = Vec::new();
                 self.homes.push(Home { spec, slots, first_partitions, grows: true, handoff: None });
             }
             Change::HomeChanged { spec, .. } => {
@@ -591,7 +595,8 @@ impl Topology {
 impl Placement {
     fn place(&mut self, wanted: &[NodeId]) {
         if !self.has_exactly(wanted) {
-            (self.is_settled, self.is_pinned) = (false, false);
+            self.is_settled = false;
+            self.is_pinned = false;
             self.moves = self.moves.saturating_add(u16::from(wanted.iter().any(|node| !self.wanted.contains(node))));
         }
         self.former.extend(self.wanted.iter().copied());

@@ -219,7 +219,8 @@ mod tests {
             cache_write: Some(187_500 * times),
         };
         let long_context = Some(LongContext { above_tokens: 2_000, per_million: rates(2) });
-        let (input_tokens_max, output_tokens_max) = (None, None);
+        let input_tokens_max = None;
+        let output_tokens_max = None;
         Price { unit: "usd_micros".into(), per_million: rates(1), long_context, input_tokens_max, output_tokens_max }
     }
 

@@ -205,8 +205,8 @@ impl From<Credential> for KeyView {
             CredentialMatch::Certificate(name) => Some(name),
         };
         let Credential { id, name, role, tenant, agents, groups, until_ns, since_ns, by, .. } = of;
-        let (tenant, until_ns) =
-            (Some(tenant).filter(|tenant| !tenant.is_empty()), Some(until_ns).filter(|until_ns| *until_ns != 0));
+        let tenant = Some(tenant).filter(|tenant| !tenant.is_empty());
+        let until_ns = Some(until_ns).filter(|until_ns| *until_ns != 0);
         Self { id, name, role, tenant, agents, groups, certificate, since_ns, until_ns, by }
     }
 }

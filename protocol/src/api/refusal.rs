@@ -95,7 +95,8 @@ impl RefusedCall {
                 | Code::Unauthenticated
                 | Code::Forbidden
         );
-        let (code, request_id) = (problem.code, request_id.to_owned());
+        let code = problem.code;
+        let request_id = request_id.to_owned();
         let (route, tenant, agent, credential, address) = Default::default();
         leaves_trace.then_some(Self { code, route, tenant, agent, credential, address, request_id })
     }

@@ -144,7 +144,8 @@ impl std::fmt::Debug for Token {
 impl Caller {
     /// A caller that may do everything. `name` says why: `admin-token` or `developer`.
     pub fn root(name: &str) -> Self {
-        let (credential, name) = (name.to_owned(), name.to_owned());
+        let credential = name.to_owned();
+        let name = name.to_owned();
         let (tenant, agents, groups, token, minted_at) = Default::default();
         Self { credential, name, role: Role::Root, tenant, agents, groups, token, minted_at }
     }
@@ -192,7 +193,8 @@ impl Caller {
         }
         self.check_known()?;
         let others: Vec<&str> = Role::all_with(verb).map(Role::as_str).collect();
-        let (role, verb) = (self.role.as_str(), verb.as_str());
+        let role = self.role.as_str();
+        let verb = verb.as_str();
         Err(forbidden(format!("role {role} may not {verb}; {} may", others.join(", "))))
     }
 

@@ -203,7 +203,9 @@ impl LimitSpec {
     /// An enforced limit on requests, with one counter for all that it binds.
     pub fn new(tenant: impl Into<String>, id: impl Into<String>, kind: LimitKind) -> Self {
         let (key, mode, overrun, reserve, agent, tool, tools, cohort, except, timezone, offsets) = Default::default();
-        let (id, tenant, unit) = (id.into(), tenant.into(), Self::requests());
+        let id = id.into();
+        let tenant = tenant.into();
+        let unit = Self::requests();
         Self {
             id,
             tenant,

@@ -19,7 +19,8 @@ pub fn object(fields: &[JsonField<'_>]) -> String {
 
 /// Merges two objects. Refuses a field with two different values, because one would be lost.
 pub fn joined<'a>(what: &str, one: &'a str, other: &'a str) -> Result<Cow<'a, str>, Problem> {
-    let (first, second) = (JsonFields::of(what, one)?, JsonFields::of(what, other)?);
+    let first = JsonFields::of(what, one)?;
+    let second = JsonFields::of(what, other)?;
     if first.left().is_empty() || second.left().is_empty() {
         return Ok(Cow::Borrowed(if first.left().is_empty() { other } else { one }));
     }
@@ -30,7 +31,8 @@ pub fn joined<'a>(what: &str, one: &'a str, other: &'a str) -> Result<Cow<'a, st
         let detail = format!("`{}` comes twice in the {what}: send it once", shown(twice));
         return Err(Problem::new(Code::MalformedRequest, detail));
     }
-    let (one, other) = (one.trim(), object(&new));
+    let one = one.trim();
+    let other = object(&new);
     let comma = if new.is_empty() { "" } else { "," };
     Ok(Cow::Owned(format!("{}{comma}{}", &one[..one.len() - 1], &other[1..])))
 }

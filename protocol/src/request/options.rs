@@ -67,7 +67,9 @@ impl Options {
     /// Sets the options on the action, together with the options of a flat line.
     pub(super) fn onto(self, action: Action, line: &mut JsonFields<'_>) -> Result<Action, Problem> {
         let mut says = |name: &'static str| line.read::<bool>(name).map(Option::unwrap_or_default);
-        let (explain, critical, receipt) = (says("explain")?, says("critical")?, says("receipt")?);
+        let explain = says("explain")?;
+        let critical = says("critical")?;
+        let receipt = says("receipt")?;
         let approval = single_value("approvals", [self.approval, line.read("approval")?])?;
         Ok(Action {
             explain: self.explain.unwrap_or_default() || explain,

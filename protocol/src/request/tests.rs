@@ -16,7 +16,8 @@ fn error_of(text: &str) -> String {
 
 #[test]
 fn arguments_are_taken_as_protocols_of_agents_send_them() {
-    let (object, text) = (r#"{"command": "rm -rf /"}"#, r#""{\"command\": \"rm -rf /\"}""#);
+    let object = r#"{"command": "rm -rf /"}"#;
+    let text = r#""{\"command\": \"rm -rf /\"}""#;
     for call in [
         format!(r#""name":"bash","args":{object}"#),
         format!(r#""name":"bash","Args":{object}"#),

@@ -278,7 +278,9 @@ impl Topology {
                 (near.map(|member| member.zone.as_str()).collect(), format!(" of {}", spec.region))
             }
         };
-        let (name, what, found) = (&spec.name, goal.as_str(), domains.len());
+        let name = &spec.name;
+        let what = goal.as_str();
+        let found = domains.len();
         let refusal = |why: String| Err(format!("home {name} cannot survive the loss of a {what}: {why}"));
         if (self.replicas as usize) < FAILURE_DOMAINS_MIN {
             return refusal(format!("partitions have only {} replicas", self.replicas));
@@ -293,7 +295,8 @@ impl Topology {
         for Member { region, zone, .. } in &members {
             let fails =
                 |other: &&&Member| other.region == *region && (goal == SurvivalGoal::Region || other.zone == *zone);
-            let (lost, all) = (members.iter().filter(fails).count(), members.len());
+            let lost = members.iter().filter(fails).count();
+            let all = members.len();
             let is_domain = goal == SurvivalGoal::Region || !zone.is_empty();
             if is_domain && !has_clock_quorum(all - lost, all) {
                 let zone = if goal == SurvivalGoal::Zone { format!("zone {zone} of ") } else { String::new() };
@@ -357,7 +360,8 @@ impl Topology {
     pub(super) fn open_partition(&mut self, group: GroupId) {
         self.with_placement(group, |placement| placement.is_open = true);
         if let Some(home) = self.home_of_mut(group).filter(|home| home.slots.is_empty()) {
-            (home.slots, home.first_partitions) = (vec![group; usize::from(SLOTS)], vec![group]);
+            home.slots = vec![group; usize::from(SLOTS)];
+            home.first_partitions = vec![group];
         }
     }
 

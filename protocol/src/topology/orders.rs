@@ -161,7 +161,8 @@ impl Topology {
         let moves = |one: &&Placement| one.wanted.contains(&node) && !one.wanted.contains(&with);
         for placement in self.groups.iter().filter(moves) {
             if let Some(harm) = self.harm(placement, &with_swapped(&placement.wanted, node, with)) {
-                let (group, region) = (placement.group, self.region(node));
+                let group = placement.group;
+                let region = self.region(node);
                 return Err(format!(
                     "with node {with} in place of node {node}, partition {group} would {harm}: add a node in {region}"
                 ));

@@ -328,7 +328,8 @@ impl Balancer<'_> {
     /// Nodes of a group after a replica has moved. `None` if it may not, or if that makes the
     /// voters worse.
     fn swapped(&self, placement: &Placement, from: NodeId, to: NodeId) -> Option<Vec<NodeId>> {
-        let (topology, home) = (self.topology, &placement.home);
+        let topology = self.topology;
+        let home = &placement.home;
         let may_move = placement.may_move()
             && !placement.is_pinned
             && !topology.is_single_for_now(placement.wanted.len())

@@ -68,7 +68,8 @@ impl FromStr for Residency {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let (mut regions, mut written) = (BTreeSet::new(), Vec::new());
+        let mut regions = BTreeSet::new();
+        let mut written = Vec::new();
         for word in text.split(',').map(str::trim) {
             match PRESETS.iter().find(|(name, _)| *name == word) {
                 Some((_, [])) if text.contains(',') => return Err(format!("{word} allows any region: write it alone")),

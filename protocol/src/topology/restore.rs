@@ -66,7 +66,8 @@ impl Topology {
         next.homes = self.homes.iter().map(|home| Home { handoff: None, ..home.clone() }).collect();
         for spec in self.homes.iter().map(|home| &home.spec) {
             if !nodes.iter().any(|node| spec.allows(&node.region)) {
-                let (name, regions) = (&spec.name, spec.residency.join(", "));
+                let name = &spec.name;
+                let regions = spec.residency.join(", ");
                 return Err(format!("home {name} must stay within {regions}, and no node would be there"));
             }
             next.check_home_settings(spec)?;
@@ -77,7 +78,8 @@ impl Topology {
             next.bootstrap_groups(&placement.home, 1);
         }
         next.balance_at_once();
-        (next.epoch, next.next_group) = (self.epoch + 1, self.next_group);
+        next.epoch = self.epoch + 1;
+        next.next_group = self.next_group;
         next.restores = self.restores.iter().cloned().chain([restore]).collect();
         Ok(next)
     }

@@ -44,7 +44,8 @@ fn join(topology: &mut Topology, place: &str) -> NodeId {
 /// the nodes that received them.
 fn settle(topology: &mut Topology) -> (usize, BTreeSet<NodeId>) {
     let present: BTreeSet<NodeId> = topology.active().filter(|one| !one.is_silent).map(|one| one.node).collect();
-    let (mut moved, mut receivers) = (0, BTreeSet::new());
+    let mut moved = 0;
+    let mut receivers = BTreeSet::new();
     for _ in 0..10_000 {
         if let Some(change) = topology.next(&present, NONE) {
             if let Change::Placed { group, wanted } = &change {
@@ -248,7 +249,8 @@ fn wanted(topology: &Topology, group: GroupId) -> Vec<NodeId> {
 
 #[test]
 fn a_group_that_was_moved_by_hand_stays_until_one_of_its_nodes_leaves() {
-    let (group, mut topology) = (GroupId(4), bootstrapped(5, 1, 13));
+    let group = GroupId(4);
+    let mut topology = bootstrapped(5, 1, 13);
     let before = wanted(&topology, group);
     let to = (1..=5).map(NodeId).find(|node| !before.contains(node)).expect("a free node");
     let moved = topology.moved(group, Some(before[2]), to, &all(&topology)).expect("it may move");
@@ -269,9 +271,11 @@ fn a_group_that_was_moved_by_hand_stays_until_one_of_its_nodes_leaves() {
 #[test]
 fn a_move_by_hand_is_refused_in_words() {
     let mut topology = bootstrapped(5, 5, 6);
-    let (group, nodes) = (GroupId(3), wanted(&topology, GroupId(3)));
+    let group = GroupId(3);
+    let nodes = wanted(&topology, GroupId(3));
     let mut others = (1..=5).map(NodeId).filter(|node| !nodes.contains(node));
-    let (free, other) = (others.next().expect("a free node"), others.next().expect("another one"));
+    let free = others.next().expect("a free node");
+    let other = others.next().expect("another one");
     let refused = |topology: &Topology, from: Option<NodeId>, to, present: &BTreeSet<NodeId>| {
         topology.moved(group, from, to, present).expect_err("refused")
     };
@@ -301,7 +305,8 @@ fn a_move_by_hand_is_refused_in_words() {
 #[test]
 fn replicas_that_are_moved_by_hand_stay_in_as_many_regions() {
     let topology = bootstrapped(6, 3, 4);
-    let (group, nodes) = (GroupId(2), wanted(&topology, GroupId(2)));
+    let group = GroupId(2);
+    let nodes = wanted(&topology, GroupId(2));
     let to = (1..=6).map(NodeId).find(|node| !nodes.contains(node)).expect("a free node");
     let near = nodes.iter().copied().find(|node| topology.region(*node) == topology.region(to)).expect("its region");
     let moved = topology.moved(group, None, to, &all(&topology)).expect("it may move");
@@ -314,7 +319,8 @@ fn replicas_that_are_moved_by_hand_stay_in_as_many_regions() {
 #[test]
 fn a_node_is_replaced_by_the_one_that_was_named() {
     let mut topology = bootstrapped(5, 1, 23);
-    let (old, new) = (NodeId(2), join(&mut topology, "region-0"));
+    let old = NodeId(2);
+    let new = join(&mut topology, "region-0");
     let left = topology.groups.iter().filter(|one| one.wanted.contains(&old)).map(|one| one.group).collect::<Vec<_>>();
     let change = Change::Replaced { node: old, with: new };
     let foreseen = topology.foresee(&change, &all(&topology), NONE);
@@ -328,7 +334,8 @@ fn a_node_is_replaced_by_the_one_that_was_named() {
 
 #[test]
 fn a_repeated_order_to_remove_a_node_is_never_refused() {
-    let (node, with) = (NodeId(2), NodeId(5));
+    let node = NodeId(2);
+    let with = NodeId(5);
     let became = |node, state| Change::Became { node, state };
     for order in [Change::Replaced { node, with }, became(node, MemberState::Leaving), became(node, MemberState::Lost)]
     {
@@ -406,7 +413,8 @@ fn a_cluster_that_grows_into_three_regions_survives_the_loss_of_each() {
 #[test]
 fn nothing_moves_to_a_node_that_is_away_or_has_no_capacity() {
     let mut topology = bootstrapped(3, 1, 4);
-    let (old, four) = (all(&topology), join(&mut topology, "region-0"));
+    let old = all(&topology);
+    let four = join(&mut topology, "region-0");
     assert_eq!(topology.next(&old, NONE), None);
     assert_eq!(topology.next(&all(&topology), &[four].into()), None);
     assert!(topology.next(&all(&topology), &old).is_some(), "a new node relieves full ones");
@@ -439,7 +447,8 @@ fn moves_to_a_dead_node_go_to_the_one_that_replaces_it() {
 
 #[test]
 fn no_group_begins_to_move_without_a_quorum_or_a_place() {
-    let (mut topology, present) = (bootstrapped(5, 1, 12), [3, 4, 5].map(NodeId).into());
+    let mut topology = bootstrapped(5, 1, 12);
+    let present = [3, 4, 5].map(NodeId).into();
     let leave = Change::Became { node: NodeId(1), state: MemberState::Leaving };
     make(&mut topology, &leave);
     for placement in topology.clone().at_rest(&present, NONE).groups.split_off(2) {

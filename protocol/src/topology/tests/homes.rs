@@ -219,7 +219,8 @@ fn a_home_that_cannot_be_placed_is_refused_in_words() {
 fn a_new_partition_that_loses_a_node_begins_again_under_another_id() {
     let mut topology = default_cluster(&["a", "b", "c", "d"]);
     make(&mut topology, &Change::HomeCreated(HomeSpec { name: "new".to_owned(), ..HomeSpec::of_region("a") }));
-    let (first, added) = (topology.next_group, topology.next(&all(&topology), NONE).expect("it has no partition"));
+    let first = topology.next_group;
+    let added = topology.next(&all(&topology), NONE).expect("it has no partition");
     make(&mut topology, &added);
     make(&mut topology, &Change::Silent { node: NodeId(2), is_silent: true });
     settle(&mut topology);
