@@ -166,7 +166,8 @@ impl Approvals {
     pub(crate) fn rewind(&mut self, now_ns: u64) {
         for known in self.known.values_mut() {
             let end_ns = now_ns + u64::from(known.state.is_open());
-            (known.at_ns, known.until_ns) = (known.at_ns.min(now_ns), known.until_ns.min(end_ns));
+            known.at_ns = known.at_ns.min(now_ns);
+            known.until_ns = known.until_ns.min(end_ns);
         }
     }
 
@@ -174,7 +175,8 @@ impl Approvals {
     pub fn widen(&mut self, key: &ApprovalKey, reach: &ApprovalScopeV1, until_ns: u64) {
         if let Some(known) = self.known.get_mut(key) {
             known.uses_left = reach.uses.clamp(1, APPROVAL_USES_MAX);
-            (known.common, known.until_ns) = (reach.common, until_ns);
+            known.common = reach.common;
+            known.until_ns = until_ns;
         }
     }
 
@@ -189,7 +191,8 @@ impl Approvals {
 
     /// Approved approvals of an agent that cover more than one exact action, the newest first.
     pub fn widened<'a>(&'a self, agent: &AgentKey) -> impl Iterator<Item = (u64, CommonV1)> + use<'a> {
-        let (slot, opened) = (agent.slot, self.by_agent.get(agent).into_iter().flat_map(|of| of.opened.iter().rev()));
+        let slot = agent.slot;
+        let opened = self.by_agent.get(agent).into_iter().flat_map(|of| of.opened.iter().rev());
         opened.filter_map(move |leaf_index| {
             let known = self.known.get(&ApprovalKey { slot, leaf_index: *leaf_index })?;
             let counts = known.state == ApprovalState::Approved && !known.common.digest.is_none();

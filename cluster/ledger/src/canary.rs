@@ -66,7 +66,8 @@ mod tests {
 
     #[test]
     fn another_candidate_begins_with_other_agents() {
-        let (one, other) = (taken(1, 10), taken(2, 10));
+        let one = taken(1, 10);
+        let other = taken(2, 10);
         let both = one.iter().filter(|number| other.contains(number)).count();
         assert!(both < 200, "{both} of about 1,000 are the same");
     }

@@ -274,9 +274,12 @@ impl Sketch {
         if self.alarms.len() >= ALARMS_MAX {
             self.alarms.pop_front();
         }
-        let (agents, severity) = (excess.observed, severity(&excess));
-        let (usual, needed) = (excess.usual, excess.needed);
-        let (first_ns, last_ns) = (at_ns, at_ns);
+        let agents = excess.observed;
+        let severity = severity(&excess);
+        let usual = excess.usual;
+        let needed = excess.needed;
+        let first_ns = at_ns;
+        let last_ns = at_ns;
         self.alarms.push_back(Alarm {
             number,
             pattern,

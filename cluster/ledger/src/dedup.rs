@@ -164,7 +164,9 @@ impl Dedup {
         let after_ms = low_water_ms.max(since_ms);
         let is_known = |record: &&Record| record.issued_at_ms > after_ms && !probe::planted("no-dedupe");
         let record = memory?.records.get(&request.id).filter(is_known)?;
-        let (leaf_index, group, same) = (record.leaf_index, record.group, record.content == request.content);
+        let leaf_index = record.leaf_index;
+        let group = record.group;
+        let same = record.content == request.content;
         sometimes!(same, "a repeated request was recognised in apply");
         sometimes!(!same, "a request id came with another content");
         Some(if same { OutcomeV1::Duplicate { leaf_index, group } } else { OutcomeV1::Conflict { leaf_index, group } })
@@ -183,7 +185,8 @@ impl Dedup {
         if request.id.is_none() {
             return;
         }
-        let (content, issued_at_ms) = (request.content, request.issued_at(now_ms));
+        let content = request.content;
+        let issued_at_ms = request.issued_at(now_ms);
         sometimes!(issued_at_ms < request.issued_at_ms, "a request from the future was decided");
         let record = Record { content, leaf_index, issued_at_ms, slot, group: None };
         if self.change(tenant, |memory| memory.insert(request.id, record)) {

@@ -194,7 +194,8 @@ mod tests {
     #[test]
     fn a_notice_is_recorded_once_while_its_mark_lasts_also_after_a_snapshot() {
         let (tenant, agent, decision, number, amounts) = Default::default();
-        let (mark, kind) = (KeyedId([1; 16]), NoticeKind::Limit80);
+        let mark = KeyedId([1; 16]);
+        let kind = NoticeKind::Limit80;
         let notice = NoticeV1 { mark, until_ns: 10, kind, tenant, agent, decision, number, amounts };
         let mut deliveries = Deliveries::default();
         assert!(deliveries.admit(&notice, 1));

@@ -197,7 +197,8 @@ mod tests {
         (1..).zip([[1, 0, 7, 0, 0], [1, 0, 8, 0, 0], [1, 0, 9, 0, 0], [1, 0, 0, 0, 0]]).for_each(|(at, scope)| {
             holds.place(order(at, scope));
         });
-        let (none, also) = (KeyedId::NONE, [id(8), id(6)]);
+        let none = KeyedId::NONE;
+        let also = [id(8), id(6)];
         let held = HoldTarget { tenant: id(1), cohort: none, tool: id(7), also: &also, session: none, region: none };
         let mut ids = Vec::new();
         holds.matching(held, |id, _| ids.push(id.0));

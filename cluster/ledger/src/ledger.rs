@@ -224,9 +224,11 @@ impl Ledger {
         }
         self.advance(entry.now_ns);
         if std::mem::take(&mut self.is_behind_snapshot) && probe::planted("double-apply") {
-            let (dedup, next_leaf) = (self.dedup.clone(), self.next_leaf);
+            let dedup = self.dedup.clone();
+            let next_leaf = self.next_leaf;
             entry.commands.iter().for_each(|command| drop(self.apply(entry.now_ns, command)));
-            (self.dedup, self.next_leaf) = (dedup, next_leaf);
+            self.dedup = dedup;
+            self.next_leaf = next_leaf;
         }
         Ok(entry.commands.iter().map(|command| self.apply(entry.now_ns, command)).collect())
     }

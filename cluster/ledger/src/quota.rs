@@ -236,12 +236,14 @@ impl Quota {
     }
 
     fn judge_one(&self, limit: &Limit, key: BucketKey, mut claim: Claim, now_ns: u64) -> Judged {
-        let (meter, lease) = (limit.meter(now_ns), limit.lease_at(key, now_ns));
+        let meter = limit.meter(now_ns);
+        let lease = limit.lease_at(key, now_ns);
         if meter.counts_reservations() {
             claim.cost = claim.cost.min(1);
         }
         let LimitFact { mode, unit, .. } = limit.fact;
-        let (cost, kept) = (claim.cost, limit.kept_from(claim.is_critical));
+        let cost = claim.cost;
+        let kept = limit.kept_from(claim.is_critical);
         let open = meter.keeping(kept);
         let (fit, used, reset_ns) = if let Some(lease) = &lease {
             let share = self.leases.share(lease);
@@ -407,7 +409,8 @@ mod tests {
     use crate::outcome::ReasonV1;
 
     fn lifetime(number: u32, mode: LimitMode) -> LimitFact {
-        let (tenant, none) = (KeyedId([1; 16]), KeyedId::NONE);
+        let tenant = KeyedId([1; 16]);
+        let none = KeyedId::NONE;
         let fact = LimitFact::new(LimitNumber(number), tenant, none, LimitKind::Lifetime { cap: 5 });
         LimitFact { key: vec![KeyPart::Agent], mode, ..fact }
     }
@@ -440,7 +443,8 @@ mod tests {
     #[test]
     fn of_more_limits_than_a_report_holds_the_violated_ones_are_in_it() {
         let costs = [CostV1 { unit: KeyedId::NONE, amount: 6, is_reserved: false }];
-        let (mut quota, last) = (Quota::default(), LIMITS_MATCHING_MAX as u32 + 3);
+        let mut quota = Quota::default();
+        let last = LIMITS_MATCHING_MAX as u32 + 3;
         for number in 1..=last {
             let cap = if number == last { 5 } else { 500 };
             let fact = LimitFact { kind: LimitKind::Lifetime { cap }, ..lifetime(number, LimitMode::Shadow) };

@@ -196,7 +196,8 @@ impl Retention {
             *held = Ages { ages, since_ns: now_ns, expired: clamp(expired), dropped: clamp(dropped) };
         }
         for hold in self.holds.values_mut() {
-            (hold.since_ns, hold.dropped) = (hold.since_ns.min(now_ns), clamp(hold.dropped));
+            hold.since_ns = hold.since_ns.min(now_ns);
+            hold.dropped = clamp(hold.dropped);
             if !hold.stands() {
                 hold.until_ns = hold.until_ns.min(now_ns);
             }

@@ -171,7 +171,8 @@ impl<K: TenantOwned<V>, V> FairMap<K, V> {
         K: Copy,
     {
         let from = after.map_or(Bound::Unbounded, Bound::Excluded);
-        let (mut last, mut obsolete) = (None, Vec::new());
+        let mut last = None;
+        let mut obsolete = Vec::new();
         for (seen, (key, value)) in (1..=count).zip(self.items.range::<K, _>((from, Bound::Unbounded))) {
             if is_obsolete(key, value, &self.shares) {
                 obsolete.push(*key);
@@ -217,7 +218,8 @@ mod tests {
             most in 1..200usize,
             steps in prop::collection::vec((0..6u8, prop::bool::weighted(0.8)), 0..600),
         ) {
-            let (mut shares, mut naive) = (Shares::default(), BTreeMap::<u8, usize>::new());
+            let mut shares = Shares::default();
+            let mut naive = BTreeMap::<u8, usize>::new();
             for (tenant, takes) in steps {
                 let held = naive.entry(tenant).or_default();
                 if !takes && *held > 0 {

@@ -208,7 +208,8 @@ impl Ledger {
         let counts = record.counts();
         ledger.now_ns = record.now_ns;
         ledger.next_leaf = record.next_leaf;
-        (ledger.control_rev, ledger.patterns_rev) = (record.control_rev, record.patterns_rev);
+        ledger.control_rev = record.control_rev;
+        ledger.patterns_rev = record.patterns_rev;
         ledger.policy = record.policy;
         ledger.tenants = record.tenants.into_iter().map(|fact| (fact.tenant, fact.placement)).collect();
         for (fact, born, changed) in record.limits {
@@ -246,7 +247,8 @@ impl Ledger {
             }
             ledger.origins.restore(key, held);
         }
-        (ledger.staged, ledger.ownership) = (record.staged, record.ownership);
+        ledger.staged = record.staged;
+        ledger.ownership = record.ownership;
         ledger.deliveries = Deliveries::from_record(record.deliveries);
         ledger.rearm_all();
         if ledger.counts() == counts { Ok(ledger) } else { Err(contents("a key occurs twice")) }

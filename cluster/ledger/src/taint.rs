@@ -121,7 +121,8 @@ mod tests {
 
     #[test]
     fn an_agent_with_many_sessions_loses_its_own_oldest_ones() {
-        let (mut tracker, marks) = (TaintTracker::default(), MarksV1 { tainted: vec![4], ..MarksV1::default() });
+        let mut tracker = TaintTracker::default();
+        let marks = MarksV1 { tainted: vec![4], ..MarksV1::default() };
         tracker.learn(1, key(1, 0), &marks, 1);
         (0..1_100).for_each(|session| tracker.learn(2 + u64::from(session), key(2, session), &marks, 1));
         assert_eq!(tracker.iter().count(), SESSIONS_MAX);

@@ -122,7 +122,9 @@ mod tests {
 
     #[test]
     fn different_words_count_and_only_of_those_who_are_named() {
-        let (mut any, mut named, tenant) = (release(2, &[]), release(2, &[1, 2]), Authority::default());
+        let mut any = release(2, &[]);
+        let mut named = release(2, &[1, 2]);
+        let tenant = Authority::default();
         assert_eq!([id(1), id(1), KeyedId::NONE, id(9)].map(|who| any.say(who, tenant)), [1, 1, 1, 0]);
         assert_eq!([id(9), id(2), id(2), id(1)].map(|who| named.say(who, tenant)), [2, 1, 1, 0]);
         let ended = Release::of_terminated(Some(release(3, &[1, 2, 3])));

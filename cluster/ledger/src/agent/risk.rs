@@ -195,7 +195,8 @@ fn halve(score: u16, age_ns: u64) -> u16 {
         return 0;
     }
     let hour = (age_ns % DAY_NS / HOUR_NS) as usize;
-    let (left, right) = (u64::from(DECAY_TABLE[hour]), u64::from(DECAY_TABLE[hour + 1]));
+    let left = u64::from(DECAY_TABLE[hour]);
+    let right = u64::from(DECAY_TABLE[hour + 1]);
     // At most 1,866 times 3.6e12: no overflow.
     let factor = left - (left - right) * (age_ns % HOUR_NS) / HOUR_NS;
     ((u64::from(score) * factor) >> 16 >> days) as u16

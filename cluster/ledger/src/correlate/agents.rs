@@ -93,7 +93,9 @@ impl Agent {
     pub fn roll_over(&mut self, cell: u64) -> bool {
         self.violations <<= 1;
         self.probes[cell as usize % PROBE_CELLS] = 0;
-        (self.sum, self.steps, self.fingerprints) = (0, 0, 0);
+        self.sum = 0;
+        self.steps = 0;
+        self.fingerprints = 0;
         cell < self.last + SILENT_CELLS
     }
 }

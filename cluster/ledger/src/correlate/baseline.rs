@@ -62,7 +62,8 @@ fn level(number: u64) -> u32 {
 
 /// Number of a level, interpolated between powers of two. For display only.
 fn number_of(level: u32) -> u64 {
-    let (whole, fraction) = (level / OCTAVE, u64::from(level % OCTAVE));
+    let whole = level / OCTAVE;
+    let fraction = u64::from(level % OCTAVE);
     let power = 1u64 << whole.min(40);
     (power + ((power * fraction) >> 16)).saturating_sub(1)
 }

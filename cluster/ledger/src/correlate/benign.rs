@@ -72,7 +72,9 @@ fn job(seen: &mut Vec<DecidedAction>, rng: &mut SeededRng, minute: u64, agent: u
 
 pub(super) fn action(now_ns: u64, agent: u64, tool: u64, resource: u64) -> DecidedAction {
     let entropy = entropy(now_ns, agent, tool);
-    let (agent, tool, resource) = (id(agent), id(1 << 40 | tool), id(1 << 41 | resource));
+    let agent = id(agent);
+    let tool = id(1 << 40 | tool);
+    let resource = id(1 << 41 | resource);
     let tenant = KeyedId([7; 16]);
     DecidedAction { now_ns, tenant, agent, tool, kind: 0, resource, violates: false, entropy }
 }
@@ -80,7 +82,8 @@ pub(super) fn action(now_ns: u64, agent: u64, tool: u64, resource: u64) -> Decid
 /// Each agent has its own pattern for each tool: no payloads, similar ones, random ones, or a mix
 /// of text and encodings. One payload in fifty is an exception.
 fn entropy(now_ns: u64, agent: u64, tool: u64) -> Option<u8> {
-    let (way, luck) = (mix(agent << 16 | tool), mix(now_ns ^ mix(agent) ^ tool));
+    let way = mix(agent << 16 | tool);
+    let luck = mix(now_ns ^ mix(agent) ^ tool);
     let usual = 110 + way / 8 % 40;
     let entropy = match way % 8 {
         _ if luck.is_multiple_of(50) => luck >> 8 & 0xff,

@@ -72,7 +72,8 @@ mod tests {
 
     #[test]
     fn neither_order_nor_repetition_matters() {
-        let (mut there, mut back) = (distinct(0..100), DistinctAgents::default());
+        let mut there = distinct(0..100);
+        let mut back = DistinctAgents::default();
         (0..100).rev().for_each(|agent| back.add(id(agent)));
         assert_eq!(there, back);
         (20..60).for_each(|agent| there.add(id(agent)));

@@ -51,7 +51,8 @@ fn has(words: &[u64], hash: u64) -> bool {
 
 /// Chooses bits by double hashing (Kirsch and Mitzenmacher, 2006).
 fn bit_positions(words: usize, hash: u64) -> impl Iterator<Item = (usize, u64)> {
-    let (first, step) = (hash as u32, (hash >> 32) as u32 | 1);
+    let first = hash as u32;
+    let step = (hash >> 32) as u32 | 1;
     (0..HASHES).map(move |position| {
         let at = first.wrapping_add(step.wrapping_mul(position)) as usize;
         (at >> 6 & (words - 1), 1 << (at & 63))

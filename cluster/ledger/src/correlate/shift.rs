@@ -81,10 +81,12 @@ impl Payloads {
 impl ToolBaseline {
     fn note(&mut self, entropy: u8) -> bool {
         let value = i32::from(entropy) << 8;
-        let (mean, spread) = (i32::from(self.mean), i32::from(self.spread));
+        let mean = i32::from(self.mean);
+        let spread = i32::from(self.spread);
         let bar = (spread * SPREADS).max(SHIFT_MIN);
         let learned = self.count >= LEARNING;
-        let (above, below) = (learned && value > mean + bar, learned && value < mean - bar);
+        let above = learned && value > mean + bar;
+        let below = learned && value < mean - bar;
         self.above = self.above << 1 | u8::from(above);
         self.below = self.below << 1 | u8::from(below);
         self.count = (self.count + 1).min(WEIGHT);

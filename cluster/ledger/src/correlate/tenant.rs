@@ -64,17 +64,20 @@ impl Tenant {
     /// Processes an action of the current minute. Ignores agents beyond the bound.
     pub fn note(&mut self, seen: &DecidedAction) -> Vec<PatternMatch> {
         self.work += 1;
-        let (cell, is_late) = (self.cell, seen.now_ns / CELL_NS + LATE_CELLS < self.cell);
+        let cell = self.cell;
+        let is_late = seen.now_ns / CELL_NS + LATE_CELLS < self.cell;
         let is_full = self.agents.len() >= CORRELATE_AGENTS_MAX && !self.agents.contains_key(&seen.agent);
         if is_late || is_full {
             return Vec::new();
         }
         // No agent counts as new while the tenant itself is new.
-        let (gone, is_learning) = (&self.gone, self.usual_calm.is_learning());
+        let gone = &self.gone;
+        let is_learning = self.usual_calm.is_learning();
         let arrive = || Agent::new(cell, is_learning || gone.knows(fold(seen.agent)));
         let agent = self.agents.entry(seen.agent).or_insert_with(arrive);
         agent.step(cell, seen);
-        let (is_new, was_shifted) = (agent.is_new(cell), agent.is_shifted(cell));
+        let is_new = agent.is_new(cell);
+        let was_shifted = agent.is_shifted(cell);
         let shifts = agent.send(cell, seen);
         let mut found = Vec::new();
         if seen.violates {
@@ -169,7 +172,8 @@ impl Tenant {
         self.work += (self.agents.len() + CORRELATE_ACTIONS_MAX) as u64;
         let found = if acted > 0 { self.close_active(acted) } else { None };
         self.cell += 1;
-        let (cell, gone) = (self.cell, &mut self.gone);
+        let cell = self.cell;
+        let gone = &mut self.gone;
         self.agents.retain(|id, agent| {
             let stays = agent.roll_over(cell);
             if !stays {

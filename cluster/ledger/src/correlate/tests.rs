@@ -28,7 +28,8 @@ pub(super) fn id(number: u64) -> KeyedId {
 
 /// Runs some minutes of a day, with the actions of an attack added to each.
 fn run(day: &Day, seed: u64, minutes: u64, attack: impl Fn(&mut SeededRng, u64) -> Vec<DecidedAction>) -> Sketch {
-    let (mut rng, mut sketch) = (SeededRng(seed), Sketch::default());
+    let mut rng = SeededRng(seed);
+    let mut sketch = Sketch::default();
     for minute in 0..minutes {
         let mut seen = day.minute(&mut rng, minute);
         seen.extend(attack(&mut rng, minute));
@@ -70,7 +71,10 @@ fn expect(day: &Day, pattern: Pattern, attackers: u64, attack: impl Fn(&mut Seed
 
 #[test]
 fn ordinary_traffic_alarms_in_no_more_than_a_hundredth_of_windows() {
-    let (mut windows, mut alarms, mut days, mut by_pattern) = (0, 0, 0, BTreeMap::new());
+    let mut windows = 0;
+    let mut alarms = 0;
+    let mut days = 0;
+    let mut by_pattern = BTreeMap::new();
     for (agents, minutes, seeds) in [(2, 600, 6), (5, 600, 6), (20, 600, 4), (100, 480, 3), (1_000, 260, 1)] {
         let plain = Day::of(agents);
         let kinds = [
@@ -90,7 +94,8 @@ fn ordinary_traffic_alarms_in_no_more_than_a_hundredth_of_windows() {
                 reported.len() as u64 * 100 <= of_day.max(100),
                 "{day:?} seed {seed}: {reported:?} in {of_day} windows"
             );
-            (windows, alarms) = (windows + of_day, alarms + reported.len() as u64);
+            windows = windows + of_day;
+            alarms = alarms + reported.len() as u64;
             days += minutes - 15;
         }
     }
@@ -262,7 +267,8 @@ fn which_partition_comes_first_matters_little() {
         if minute != ATTACK_MINUTE { Vec::new() } else { (0..90).map(strike).collect() }
     };
     let patterns = |partitions: u64| -> BTreeSet<Pattern> {
-        let (mut rng, mut sketch) = (SeededRng(8), Sketch::default());
+        let mut rng = SeededRng(8);
+        let mut sketch = Sketch::default();
         for minute in 0..ATTACK_MINUTE + 3 {
             let mut seen = day.minute(&mut rng, minute);
             seen.extend(attack(&mut rng, minute));
@@ -278,11 +284,13 @@ fn which_partition_comes_first_matters_little() {
 
 #[test]
 fn any_order_of_time_any_number_of_tenants_and_agents_is_bounded() {
-    let (mut rng, mut sketch) = (SeededRng(3), Sketch::default());
+    let mut rng = SeededRng(3);
+    let mut sketch = Sketch::default();
     for turn in 0..20_000u64 {
         let now_ns = if turn % 97 == 0 { rng.next() } else { START_NS + rng.below(3_600) * 1_000_000_000 };
         let tenant = id(rng.below(100));
-        let (agent, violates) = (rng.next(), rng.below(2) == 0);
+        let agent = rng.next();
+        let violates = rng.below(2) == 0;
         let resource = rng.below(9);
         sketch.note(&DecidedAction { tenant, violates, ..action(now_ns, agent, 1, resource) });
     }

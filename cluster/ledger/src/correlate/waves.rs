@@ -33,7 +33,8 @@ impl Wave {
     }
 
     fn weight(&self, is_known: bool) -> u64 {
-        let (refused, tried) = (self.refused.count(), self.tried.count());
+        let refused = self.refused.count();
+        let tried = self.tried.count();
         match is_known && refused * 2 < tried {
             true => 0,
             false => self.suspects(is_known).count(),
@@ -85,7 +86,8 @@ impl Waves {
             }
             *slot = None;
         }
-        let (tried, refused) = (DistinctAgents::default(), DistinctAgents::default());
+        let tried = DistinctAgents::default();
+        let refused = DistinctAgents::default();
         let wave = slot.get_or_insert(Wave { fingerprint, first: cell, tried, refused, life: 1 });
         let before = wave.tried.count();
         wave.tried.add(seen.agent);

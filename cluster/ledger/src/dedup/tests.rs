@@ -120,7 +120,8 @@ fn an_id_without_a_time_is_known_while_clients_retry_and_new_afterwards() {
 #[test]
 fn requests_that_move_to_a_full_memory_are_known_or_too_old_and_never_new() {
     let bounds = DedupBounds { entries_max: 4, window_ms: 1_000_000 };
-    let (mut source, mut receiver) = (Dedup::new(bounds), Dedup::new(bounds));
+    let mut source = Dedup::new(bounds);
+    let mut receiver = Dedup::new(bounds);
     for id in 1..=6 {
         let at_ms = u64::from(id) * 10;
         execute(&mut source, ONE, &request(id, at_ms), at_ms);

@@ -22,7 +22,8 @@ impl Ledger {
     /// Digest of the ledger. Equal on all replicas that have applied the same entries, with or
     /// without snapshots.
     pub fn digest(&self) -> [u8; 32] {
-        let (quota, subjects) = (&self.quota, &self.subjects);
+        let quota = &self.quota;
+        let subjects = &self.subjects;
         let mut whole = Sha256::new_with_prefix(b"nethical ledger 1");
         for section in [
             head(self),
@@ -66,7 +67,8 @@ fn head(ledger: &Ledger) -> [u8; 32] {
 
 /// Digest of one section: each item, then the number of items.
 fn section<T>(items: impl Iterator<Item = T>, write: impl Fn(&mut Encoder, T) -> &mut Encoder) -> [u8; 32] {
-    let (mut out, mut count) = (Encoder::default(), 0u64);
+    let mut out = Encoder::default();
+    let mut count = 0u64;
     for item in items {
         write(&mut out, item);
         count += 1;

@@ -95,13 +95,15 @@ impl Ledger {
             }
         }
         sometimes!(!part.agents.is_empty(), "agents were handed to another partition");
-        let (own, ownership) = (GroupId(self.group), &mut self.ownership);
+        let own = GroupId(self.group);
+        let ownership = &mut self.ownership;
         ownership.predecessors.extend(part.ownership.predecessors.iter().filter(|group| **group != own));
         ownership.predecessors.sort_unstable();
         ownership.predecessors.dedup();
         ownership.foreign.retain(|slot| slots.binary_search(slot).is_err());
         ownership.arrivals_ns.extend((!slots.is_empty()).then_some(self.now_ns));
-        (ownership.expected, ownership.adopted) = (None, Some((id, slots)));
+        ownership.expected = None;
+        ownership.adopted = Some((id, slots));
         self.staged = Vec::new();
         self.absorb(part);
         true
@@ -110,9 +112,11 @@ impl Ledger {
     /// Moves the state of these slots, which are in order, into a ledger of its own. That one calls
     /// them adopted.
     pub(super) fn split_off(&mut self, id: u64, slots: &[Slot]) -> Self {
-        let (own, is_moved) = (GroupId(self.group), |slot: Slot| slots.binary_search(&slot).is_ok());
+        let own = GroupId(self.group);
+        let is_moved = |slot: Slot| slots.binary_search(&slot).is_ok();
         let mut part = Self::with_bounds(self.group, self.dedup.bounds);
-        (part.now_ns, part.control_rev) = (self.now_ns, self.control_rev);
+        part.now_ns = self.now_ns;
+        part.control_rev = self.control_rev;
         part.ownership.adopted = Some((id, slots.to_vec()));
         part.ownership.predecessors = self.ownership.predecessors.iter().copied().chain([own]).collect();
         let none = KeyedId::NONE;
@@ -126,7 +130,8 @@ impl Ledger {
                 part.agents.insert(key, agent);
                 part.releases.extend(self.releases.remove_entry(&key));
             }
-            let (limit, born) = (LimitNumber(0), ControlRevision(0));
+            let limit = LimitNumber(0);
+            let born = ControlRevision(0);
             let first = BucketKey { slot, limit, born, key: none, tenant: none, agent: none };
             for (key, bucket) in self.quota.buckets.take_from(first, |key| key.slot == slot) {
                 // The counter of a shared limit stays with the parent of its leases.
@@ -135,7 +140,8 @@ impl Ledger {
                 quota.buckets.insert(key, bucket);
             }
         }
-        (part.dedup, part.orders) = (self.dedup.split_off(is_moved, own), self.orders.split_off(is_moved, own));
+        part.dedup = self.dedup.split_off(is_moved, own);
+        part.orders = self.orders.split_off(is_moved, own);
         part.origins = self.origins.split_off(|agent| is_moved(agent.slot));
         part
     }

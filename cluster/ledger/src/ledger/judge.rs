@@ -238,7 +238,8 @@ impl Ledger {
         }
         if let Some(tripped) = tripped {
             // A tenant writes such rules, so their holds have a tenant's authority.
-            let (key, new) = (decide.actor, self.automatic_hold(now_ns, tripped));
+            let key = decide.actor;
+            let new = self.automatic_hold(now_ns, tripped);
             agent.place(self.hold_after(&key, agent.hold, new, Authority::default()));
         }
         if verdict == Verdict::Terminate {
@@ -285,7 +286,8 @@ impl Blended {
 
 /// Blends the scores if the command has a model's score and the rules' score is in the gray zone.
 fn blended(decide: &DecideV1, assessment: &Assessment) -> Option<Blended> {
-    let (rule, model) = (assessment.score, decide.model_score?.min(MODEL_SCORE_MAX));
+    let rule = assessment.score;
+    let model = decide.model_score?.min(MODEL_SCORE_MAX);
     Some(Blended { score: blend(rule, model)?, reason: ReasonV1::Blended { rule, model } })
 }
 

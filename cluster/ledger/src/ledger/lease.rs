@@ -71,9 +71,12 @@ impl Ledger {
     ///
     /// `now_ns` is the leader's time, because log time stands still in a quiet group.
     pub fn prefetch_request(&self, prefetch: &LeasePrefetchV1, now_ns: u64) -> Option<LeaseDemandV1> {
-        let (LeasePrefetchV1 { lease, is_critical }, now_ns) = (*prefetch, now_ns.max(self.now_ns));
-        let (limit, share) = (self.leased(&lease, now_ns)?, self.quota.leases.share(&lease));
-        let (owed, demand) = (share.debt(now_ns), self.report_request(lease, is_critical));
+        let LeasePrefetchV1 { lease, is_critical } = *prefetch;
+        let now_ns = now_ns.max(self.now_ns);
+        let limit = self.leased(&lease, now_ns)?;
+        let share = self.quota.leases.share(&lease);
+        let owed = share.debt(now_ns);
+        let demand = self.report_request(lease, is_critical);
         let has_enough = owed == 0 && share.balance(now_ns) > 0 && !share.is_tight(is_critical, now_ns);
         if has_enough || limit.fact.mode.is_enforce() {
             let renewal = self.renewal_request(lease, now_ns).filter(|_| !is_critical);
@@ -88,7 +91,8 @@ impl Ledger {
     /// True if a flow's share will not be renewed and has units that will soon be void. The leader
     /// should return them. A share in use is kept to its end, also if its parent does not answer.
     pub fn is_return_due(&self, lease: &LeaseKey, now_ns: u64) -> bool {
-        let (share, now_ns) = (self.quota.leases.share(lease), now_ns.max(self.now_ns));
+        let share = self.quota.leases.share(lease);
+        let now_ns = now_ns.max(self.now_ns);
         let is_renewed = |limit: &Limit| limit.fact.mode.is_enforce() && share.recent.is_active(now_ns);
         share.is_ending(now_ns) && self.leased(lease, now_ns).is_some_and(|limit| !is_renewed(limit))
     }

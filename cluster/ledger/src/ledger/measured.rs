@@ -70,17 +70,23 @@ impl Whole {
 #[test]
 fn generated_agents_stay_low_over_10_000_actions_each_and_are_rarely_odd() {
     for sort in 0..4 {
-        let (mut whole, mut maker, mut odd) = (Whole::new(), Maker::new(5 + sort), 0);
+        let mut whole = Whole::new();
+        let mut maker = Maker::new(5 + sort);
+        let mut odd = 0;
         for number in 0..10_000 {
             let seen = benign(&mut maker, sort, number);
             whole.now_ns = maker.now_ns;
             let mut decide = whole.command("agent-1");
-            (decide.kind, decide.tool, decide.resource, decide.session) =
-                (seen.kind, seen.tool, seen.resource, seen.session);
+            decide.kind = seen.kind;
+            decide.tool = seen.tool;
+            decide.resource = seen.resource;
+            decide.session = seen.session;
             decide.request.content = number.to_le_bytes();
             // Sometimes a weak finding, in a privileged action of an unsupervised agent.
             let detections = if number % 40 == 0 { vec![DetectionV1 { detector: 1, severity: 200 }] } else { vec![] };
-            let (facts, privileged, automated) = (seen.facts, number % 3 == 0, true);
+            let facts = seen.facts;
+            let privileged = number % 3 == 0;
+            let automated = true;
             decide.evaluation = EvaluationV1 { detections, facts, privileged, automated, ..EvaluationV1::default() };
             let decided = whole.apply(decide);
             assert_eq!(decided.tier, RiskTier::Low, "sort {sort}, action {number}: {decided:?}");
@@ -106,7 +112,8 @@ fn an_idle_agent_costs_less_than_a_kilobyte_in_memory_and_in_a_snapshot() {
         assert_eq!(whole.ledger.remembered_count(), 0);
         whole.ledger.to_bytes().expect("a small ledger").len()
     };
-    let (few, many) = (with(10), with(110));
+    let few = with(10);
+    let many = with(110);
     let in_snapshot = (many - few) / 100;
     let in_memory = size_of::<crate::agent::AgentKey>() + size_of::<crate::agent::AgentEntry>();
     println!("an idle agent: {in_memory} B in memory, {in_snapshot} B in a snapshot");

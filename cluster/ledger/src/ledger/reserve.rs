@@ -43,7 +43,9 @@ impl Ledger {
         let key = ReservationKey { slot: decide.actor.slot, leaf_index: self.next_leaf };
         let until_ns = self.now_ns.saturating_add(u64::from(decide.reserve_ttl_s).saturating_mul(SECOND_NS));
         let costs = decide.costs.iter().filter(|cost| cost.is_reserved).copied().collect();
-        let (agent, at_ns, billing) = (decide.actor, self.now_ns, decide.billing.clone());
+        let agent = decide.actor;
+        let at_ns = self.now_ns;
+        let billing = decide.billing.clone();
         self.arm(until_ns, Timer::Reservation(key));
         self.reservations.insert(key, Reservation { agent, at_ns, until_ns, costs, holds, billing, is_overdue: false });
     }
@@ -71,7 +73,8 @@ impl Ledger {
         let Some(mut reservation) = self.reservations.take(&key).filter(|taken| !taken.is_overdue) else { return };
         let leaf_index = self.next_leaf;
         self.next_leaf += 1;
-        let (tenant, is_charged) = (reservation.agent.tenant, reservation.billing.charges_expiry);
+        let tenant = reservation.agent.tenant;
+        let is_charged = reservation.billing.charges_expiry;
         let unreported = SettleV1::release((key.slot, tenant), key.leaf_index, EXPIRED);
         let settled = self.end(key, &reservation, EndV1::Expired, &SettleV1 { is_release: !is_charged, ..unreported });
         self.lapsed.push(ExpiredItem { leaf_index, what: ExpiredKindV1::Reservation(settled) });

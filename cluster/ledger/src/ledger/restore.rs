@@ -40,7 +40,8 @@ impl Ledger {
         let live: Vec<_> = self.reservations.iter().filter(|(_, held)| !held.is_overdue).map(|(key, _)| *key).collect();
         for key in &live {
             let Some(mut held) = self.reservations.take(key) else { continue };
-            (held.until_ns, held.billing.charges_expiry) = (now_ns, true);
+            held.until_ns = now_ns;
+            held.billing.charges_expiry = true;
             self.reservations.insert(*key, held);
         }
         self.rearm_all();
@@ -126,7 +127,8 @@ pub fn reconcile_slots(ledgers: &mut BTreeMap<GroupId, &mut Ledger>, table: &mut
             .map(|(slot, _)| slot)
             .collect()
     };
-    let (groups, mut unadopted) = (ledgers.keys().copied().collect::<BTreeSet<_>>(), 0);
+    let groups = ledgers.keys().copied().collect::<BTreeSet<_>>();
+    let mut unadopted = 0;
     for owner in &groups {
         let lacking = slots(&|slot, of| of == *owner && !ledgers[owner].owns(slot));
         unadopted += lacking.len();

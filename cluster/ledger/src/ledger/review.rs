@@ -135,7 +135,8 @@ impl Ledger {
 
     /// Opens or uses the approval of a decision. The decision's leaf is the next one.
     pub(super) fn apply_review(&mut self, decide: &DecideV1, review: Review, verdict: Verdict) {
-        let (at_ns, leaf_index) = (self.now_ns, self.next_leaf);
+        let at_ns = self.now_ns;
+        let leaf_index = self.next_leaf;
         match review {
             Review::Open(until_ns) if verdict == Verdict::Escalate => {
                 let key = ApprovalKey { slot: decide.actor.slot, leaf_index };

@@ -78,7 +78,9 @@ impl Ledger {
     }
 
     fn set_rules(&mut self, from: &Self) {
-        (self.control_rev, self.patterns_rev, self.policy) = (from.control_rev, from.patterns_rev, from.policy);
+        self.control_rev = from.control_rev;
+        self.patterns_rev = from.patterns_rev;
+        self.policy = from.policy;
         self.tenants.clone_from(&from.tenants);
         self.quota.limits.clone_from(&from.quota.limits);
         self.holds.clone_from(&from.holds);

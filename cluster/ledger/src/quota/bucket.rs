@@ -351,7 +351,8 @@ fn rescale(level: u128, was_ns: u64, period_ns: u64) -> u128 {
     if was_ns == period_ns {
         return level;
     }
-    let (was, is) = (u128::from(was_ns.max(1)), u128::from(period_ns));
+    let was = u128::from(was_ns.max(1));
+    let is = u128::from(period_ns);
     (level / was).saturating_mul(is).saturating_add((level % was * is).div_ceil(was))
 }
 

@@ -14,7 +14,8 @@ fn take(meter: &Meter, bucket: &mut Option<Bucket>, cost: u64, now_ns: u64) -> F
 
 #[test]
 fn three_a_second_is_a_third_of_a_second_each_and_never_drifts() {
-    let (meter, mut bucket) = (Meter::of(&RATE), None);
+    let meter = Meter::of(&RATE);
+    let mut bucket = None;
     assert_eq!(take(&meter, &mut bucket, 2, 0), Fit::Available);
     // A third of a second is not a whole number of nanoseconds. The wait is rounded up.
     assert_eq!(take(&meter, &mut bucket, 1, 0), Fit::After(333_333_334));
@@ -59,7 +60,8 @@ fn what_was_used_is_rounded_up_when_the_period_changes() {
 
 #[test]
 fn budgets_follow_the_calendar_and_a_shorter_window_forgets_nothing_too_soon() {
-    let (hour_ns, mut bucket) = (3_600 * SECOND_NS, None);
+    let hour_ns = 3_600 * SECOND_NS;
+    let mut bucket = None;
     let meter = Meter::of(&LimitKind::Budget { cap: 10, window_s: 7_200 });
     assert_eq!(take(&meter, &mut bucket, 9, hour_ns + 5), Fit::Available);
     assert_eq!(take(&meter, &mut bucket, 2, hour_ns + 5), Fit::After(hour_ns - 5));
@@ -70,7 +72,8 @@ fn budgets_follow_the_calendar_and_a_shorter_window_forgets_nothing_too_soon() {
 
 #[test]
 fn a_lifetime_cap_never_resets_and_waiting_is_no_advice() {
-    let (meter, mut bucket) = (Meter::of(&LimitKind::Lifetime { cap: 10 }), None);
+    let meter = Meter::of(&LimitKind::Lifetime { cap: 10 });
+    let mut bucket = None;
     assert_eq!(take(&meter, &mut bucket, 11, 0), Fit::Never);
     assert_eq!(take(&meter, &mut bucket, 9, 0), Fit::Available);
     assert_eq!(take(&meter, &mut bucket, 2, u64::MAX), Fit::Exhausted);
@@ -80,7 +83,8 @@ fn a_lifetime_cap_never_resets_and_waiting_is_no_advice() {
 
 #[test]
 fn a_rolling_cap_has_no_boundary_to_burst_across() {
-    let (meter, mut bucket) = (Meter::of(&LimitKind::Rolling { cap: 10, window_s: 3_600 }), None);
+    let meter = Meter::of(&LimitKind::Rolling { cap: 10, window_s: 3_600 });
+    let mut bucket = None;
     let minute_ns = 60 * SECOND_NS;
     assert_eq!(take(&meter, &mut bucket, 10, 59 * minute_ns), Fit::Available);
     // A calendar hour would begin here and admit ten more.
@@ -101,7 +105,8 @@ fn extreme_limits_never_overflow() {
         LimitKind::Rolling { cap: u64::MAX, window_s: u64::MAX },
         LimitKind::Rolling { cap: u64::MAX, window_s: 0 },
     ] {
-        let (meter, mut bucket) = (Meter::of(&kind), None);
+        let meter = Meter::of(&kind);
+        let mut bucket = None;
         for cost in [u64::MAX, 1, u64::MAX, 0] {
             for now_ns in [0, 1, u64::MAX] {
                 take(&meter, &mut bucket, cost, now_ns);

@@ -38,10 +38,12 @@ impl Window {
         let mut next = next_first(window, first);
         // Clocks that go back over midnight show the old day again. It does not begin again.
         if begin_s(clocks, next) <= now_s {
-            (first, next) = (next, next_first(window, next));
+            first = next;
+            next = next_first(window, next);
         }
         let ns = |day: i64| u64::try_from(i128::from(begin_s(clocks, day)) * SECOND_NS).unwrap_or(0);
-        let (from_ns, until_ns) = (ns(first), ns(next));
+        let from_ns = ns(first);
+        let until_ns = ns(next);
         Self { from_ns, length_ns: until_ns.saturating_sub(from_ns).max(1) }
     }
 
@@ -122,7 +124,9 @@ mod tests {
 
     #[test]
     fn every_day_of_400_years_is_in_the_month_that_the_calendar_says() {
-        let (mut year, mut month, mut of_month) = (1970, 1, 0);
+        let mut year = 1970;
+        let mut month = 1;
+        let mut of_month = 0;
         for day in 0..146_097 {
             assert_eq!(day_of_month(day), of_month, "{year}-{month}");
             let is_leap = year % 4 == 0 && (year % 100 != 0 || year % 400 == 0);
@@ -133,7 +137,8 @@ mod tests {
             };
             of_month += 1;
             if of_month == length {
-                (of_month, month) = (0, month % 12 + 1);
+                of_month = 0;
+                month = month % 12 + 1;
                 year += i64::from(month == 1);
             }
         }

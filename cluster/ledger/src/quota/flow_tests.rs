@@ -43,7 +43,9 @@ impl World {
     fn new(kind: &LimitKind, ahead_ms: &[i64]) -> Self {
         let mut parent = Quota::default();
         parent.limits.set(fact(*kind), ControlRevision(3), Placement::Spread);
-        let (limit, born, key) = (LimitNumber(1), ControlRevision(3), KeyedId::NONE);
+        let limit = LimitNumber(1);
+        let born = ControlRevision(3);
+        let key = KeyedId::NONE;
         let counter = BucketKey {
             slot: slot_of_lease(limit, key),
             limit,
@@ -72,7 +74,9 @@ impl World {
 
     fn ask(&mut self, child: usize, need: u64, want: u64) {
         let counters = self.children[child].share(&self.lease).counters;
-        let (lease, child, is_critical) = (self.lease, child as u32, false);
+        let lease = self.lease;
+        let child = child as u32;
+        let is_critical = false;
         self.asks.push(LeaseDemandV1 {
             lease,
             child,
@@ -90,7 +94,8 @@ impl World {
 
     /// The parent receives a request, for the first time or again.
     fn hear(&mut self, at: usize) {
-        let (ask, now_ns) = (self.asks[at], self.clock(CHILDREN));
+        let ask = self.asks[at];
+        let now_ns = self.clock(CHILDREN);
         let granted = self.parent.grant_flow(self.meter, &ask, now_ns).expect("it fits");
         let (life_ns, granted, wait_ns) = (granted.life_ns, granted.granted, granted.wait_ns);
         let take = LeaseTakeV1 {
@@ -146,7 +151,9 @@ fn burst_of(spent: &[(u64, u64)], rate: u64) -> i128 {
     let mut sorted = spent.to_vec();
     sorted.sort_unstable();
     let scale = i128::from(SECOND_NS);
-    let (mut total, mut least, mut most) = (0, i128::MAX, 0);
+    let mut total = 0;
+    let mut least = i128::MAX;
+    let mut most = 0;
     for (at_ns, cost) in sorted {
         let earned = i128::from(at_ns - START_NS / 2) * i128::from(rate);
         least = least.min(total * scale - earned);
@@ -208,7 +215,8 @@ fn run(kind: &LimitKind, ahead_ms: &[i64], steps: &[Step]) -> World {
             // A limit that never refuses is always charged. The units that it takes from the share
             // are not available to the enforced one.
             Step::Owe(child, cost) => {
-                let (lease, now_ns) = (world.lease, world.clock(child));
+                let lease = world.lease;
+                let now_ns = world.clock(child);
                 world.children[child].overdraw(lease, world.meter, cost, now_ns);
             }
             Step::GiveBack(child) => {
@@ -216,7 +224,8 @@ fn run(kind: &LimitKind, ahead_ms: &[i64], steps: &[Step]) -> World {
                 world.children[child].return_unused(&world.lease, now_ns);
             }
             Step::Forget(child) => {
-                let (lease, now_ns) = (world.lease, world.clock(child));
+                let lease = world.lease;
+                let now_ns = world.clock(child);
                 let share = world.children[child].share(&lease);
                 if now_ns >= share.until_ns.saturating_add(GROUPS_APART_NS).max(share.needed_until_ns()) {
                     world.children[child].forget(&lease);

@@ -125,9 +125,11 @@ impl Share {
     /// Holds back units. With several waiting actions, the largest amount counts.
     fn pin(&mut self, (amount, for_ns): (u64, u64), now_ns: u64) {
         if amount > 0 {
-            let (before, until_ns) = (self.kept(now_ns), now_ns.saturating_add(for_ns));
+            let before = self.kept(now_ns);
+            let until_ns = now_ns.saturating_add(for_ns);
             let until_ns = if before > 0 { self.pinned_until_ns.max(until_ns) } else { until_ns };
-            (self.pinned, self.pinned_until_ns) = (before.max(amount), until_ns);
+            self.pinned = before.max(amount);
+            self.pinned_until_ns = until_ns;
         }
     }
 
@@ -267,7 +269,8 @@ impl Leases {
             sometimes!(grant == 0 && demand.need > 0, "a parent had no lease left");
         }
         account.used = reported.spent.saturating_add(demand.spends.min(account.idle()));
-        let (granted, freed) = (account.granted, account.returned - before);
+        let granted = account.granted;
+        let freed = account.returned - before;
         Some(Granted { life_ns: (0, u64::MAX), granted, freed, wait_ns: 0, used })
     }
 

@@ -15,7 +15,10 @@ const LEASE: LeaseKey = LeaseKey {
 };
 
 fn ask(child: u32, share: Share, need: u64, want: u64) -> LeaseDemandV1 {
-    let (lease, counters, waiting, spends) = (LEASE, share.counters, need, need);
+    let lease = LEASE;
+    let counters = share.counters;
+    let waiting = need;
+    let spends = need;
     LeaseDemandV1 { lease, child, counters, need, waiting, want, spends, ..LeaseDemandV1::default() }
 }
 
@@ -88,7 +91,8 @@ fn what_is_kept_for_who_waits_is_not_given_back_and_only_for_a_while() {
 
 #[test]
 fn what_is_given_back_can_be_granted_to_another() {
-    let (mut parent, mut child) = (Leases::default(), Leases::default());
+    let mut parent = Leases::default();
+    let mut child = Leases::default();
     let account = parent.grant(&ask(2, Share::default(), 100, 100), 100).expect("it fits");
     child.take(&take(account.granted), 0);
     child.spend(LEASE, 30, 0);
@@ -114,9 +118,12 @@ fn no_order_of_messages_lets_more_be_spent_than_the_cap() {
         rng % sides
     };
     for _ in 0..2_000 {
-        let (mut parent, mut children) = (Leases::default(), vec![Leases::default(); 3]);
-        let (mut asks, mut grants): (Vec<LeaseDemandV1>, Vec<(usize, u64)>) = (Vec::new(), Vec::new());
-        let (mut spent, lifetime) = (0, Meter::Lifetime { cap: CAP });
+        let mut parent = Leases::default();
+        let mut children = vec![Leases::default(); 3];
+        let mut asks: Vec<LeaseDemandV1> = Vec::new();
+        let mut grants: Vec<(usize, u64)> = Vec::new();
+        let mut spent = 0;
+        let lifetime = Meter::Lifetime { cap: CAP };
         for _ in 0..60 {
             let at = roll(3) as usize;
             let share = children[at].share(&LEASE);

@@ -77,9 +77,11 @@ impl Share {
 
     /// Spends units, ahead of a grant if necessary. Void units of the share count as spent.
     fn overdraw(&mut self, meter: Meter, cost: u64, now_ns: u64) {
-        let (balance, debt) = (self.balance(now_ns), self.debt(now_ns));
+        let balance = self.balance(now_ns);
+        let debt = self.debt(now_ns);
         if balance == 0 {
-            let (held, before) = (self.counters.granted.saturating_sub(self.counters.returned), self.counters.spent);
+            let held = self.counters.granted.saturating_sub(self.counters.returned);
+            let before = self.counters.spent;
             self.counters.spent = held.saturating_add(debt);
             // Nobody has used the void units.
             self.word.spent = self.word.spent.saturating_add(self.counters.spent).saturating_sub(before);
@@ -111,7 +113,8 @@ impl Leases {
         if share.is_past(now_ns) {
             self.forgotten_ns = self.forgotten_ns.max(share.counters.born_ns);
             let used = meter.units(share.total_used(meter, now_ns));
-            (share.counters, share.until_ns) = (CountersV1::default(), 0);
+            share.counters = CountersV1::default();
+            share.until_ns = 0;
             share.word = ParentUsage { used, spent: 0, at_ns: now_ns };
         }
         share.overdraw(meter, cost, now_ns);
@@ -121,7 +124,8 @@ impl Leases {
 impl Meter {
     /// Like [`Meter::fit_of`], for a limit that never refuses. Never returns [`Fit::Short`].
     pub fn fit_with_overdraft(&self, share: &Share, claim: Claim, now_ns: u64) -> Fit {
-        let (cost, balance) = (claim.cost, share.balance(now_ns));
+        let cost = claim.cost;
+        let balance = share.balance(now_ns);
         if cost <= balance {
             return Fit::Available;
         }
@@ -144,7 +148,8 @@ impl Quota {
         let now_ns = judgement.now_ns;
         let counted = judgement.items.iter().filter(|item| item.cost > 0);
         let asked = counted.filter_map(|item| {
-            let (lease, share) = (item.lease?, self.leases.share(&item.lease?));
+            let lease = item.lease?;
+            let share = self.leases.share(&item.lease?);
             let owes_much = share.debt(now_ns) > item.meter.cap() / 2;
             let asks = match item.fit {
                 // A flow's share ends too soon for old information to matter.

@@ -19,7 +19,11 @@ const NOW_NS: u64 = 1_000_000_000_000;
 
 fn take(life_ns: (u64, u64), granted: u64, wait_ns: u64, is_critical: bool) -> LeaseTakeV1 {
     let refused = wait_ns > 0;
-    let (lease, pinned, pinned_ns, used, told) = (LEASE, 0, 0, 0, 0);
+    let lease = LEASE;
+    let pinned = 0;
+    let pinned_ns = 0;
+    let used = 0;
+    let told = 0;
     LeaseTakeV1 { lease, life_ns, granted, refused, wait_ns, is_critical, pinned, pinned_ns, used, told }
 }
 
@@ -29,7 +33,8 @@ fn claim(cost: u64, is_critical: bool) -> Claim {
 
 #[test]
 fn only_a_refusal_makes_it_tight_and_only_until_there_would_be_enough() {
-    let (mut leases, life) = (Leases::default(), (NOW_NS, NOW_NS + LIFE_NS));
+    let mut leases = Leases::default();
+    let life = (NOW_NS, NOW_NS + LIFE_NS);
     let fit = |leases: &Leases, cost, critical, now_ns| {
         RATE.fit_with_overdraft(&leases.share(&LEASE), claim(cost, critical), now_ns)
     };

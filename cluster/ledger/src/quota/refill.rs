@@ -68,7 +68,8 @@ impl Quota {
         let counter = counter_of(&demand.lease);
         let delta = self.advance(meter, &demand.lease, Some((demand.child, demand.counters)), now_ns);
         let used = meter.units(self.in_use(meter, &demand.lease, now_ns));
-        let (bucket, held) = (self.buckets.get(&counter), delta.held());
+        let bucket = self.buckets.get(&counter);
+        let held = delta.held();
         let free = meter.remaining(used_of(meter, bucket, held, now_ns));
         // Units taken over as debt need no grant.
         let need = demand.need.saturating_sub(delta.ahead).max(demand.need.min(1));
@@ -98,7 +99,8 @@ impl Quota {
         if demand.need > 0 || demand.is_renewal {
             account.until_ns = now_ns.saturating_add(LIFE_NS);
         }
-        let (granted, until_ns) = (account.granted, account.until_ns);
+        let granted = account.granted;
+        let until_ns = account.until_ns;
         if let (Meter::Rate { period_ns, .. }, true) = (meter, grant > 0) {
             let used = used_of(meter, self.buckets.get(&counter), held, now_ns);
             let level = used.saturating_add(meter.scaled(grant));
@@ -216,7 +218,9 @@ fn note(account: &mut Account, reported: &CountersV1, delta: &mut ReportDelta, n
     }
     delta.returned = returned - account.returned;
     delta.spent = (spent - account.spent).saturating_sub(delta.ahead);
-    (account.returned, account.spent, account.used) = (returned, spent, spent);
+    account.returned = returned;
+    account.spent = spent;
+    account.used = spent;
 }
 
 /// Updates the counter of a rate: it leaks, but never below the units that children held.
@@ -235,7 +239,8 @@ fn level(meter: Meter, bucket: Option<&Bucket>, delta: &ReportDelta, now_ns: u64
 
 /// Units used or held, in the meter's scale.
 pub(super) fn used_of(meter: Meter, bucket: Option<&Bucket>, held: u64, now_ns: u64) -> u128 {
-    let (used, held) = (meter.used(bucket, now_ns), meter.scaled(held));
+    let used = meter.used(bucket, now_ns);
+    let held = meter.scaled(held);
     match meter {
         Meter::Rate { .. } => used.max(held),
         _ => used.saturating_add(held),

@@ -46,13 +46,15 @@ impl Leases {
     /// Units to ask for if the share is due for renewal once `spending` is charged. They are 0 if
     /// only its lifetime must be extended. `None` if nothing is due.
     pub fn renewal(&self, lease: &LeaseKey, meter: Meter, spending: u64, now_ns: u64) -> Option<u64> {
-        let (share, recent) = (self.share(lease), self.recent_use(lease));
+        let share = self.share(lease);
+        let recent = self.recent_use(lease);
         let is_useless = lease.window_ns < meter.lease_window(now_ns) || self.has_no_share(lease);
         // An answer would end a refusal.
         if is_useless || !recent.is_active(now_ns) || share.is_refused(true, now_ns) {
             return None;
         }
-        let (balance, target) = (share.balance(now_ns).saturating_sub(spending), recent.target(meter, now_ns));
+        let balance = share.balance(now_ns).saturating_sub(spending);
+        let target = recent.target(meter, now_ns);
         let want = if recent.at_ns >= share.paused_until_ns { target.saturating_sub(balance) } else { 0 };
         let is_low = want > 0 && balance <= target / 2;
         let is_old = balance > 0 && share.until_ns.saturating_sub(now_ns) <= LIFE_NS / 2;
@@ -73,7 +75,8 @@ impl Quota {
     /// Shares that are due for renewal once an allowed action is charged. The part of a limit that
     /// is reserved for critical actions is never granted in advance.
     pub(super) fn renewals_for(&self, judgement: &Judgement) -> Vec<LeasePrefetchV1> {
-        let (now_ns, mut due) = (judgement.now_ns, Vec::new());
+        let now_ns = judgement.now_ns;
+        let mut due = Vec::new();
         for item in judgement.items.iter().filter(|item| item.enforces() && item.cost > 0) {
             let Some(charged) = item.lease else { continue };
             for lease in item.meter.leases_in_use(charged, now_ns) {

@@ -118,7 +118,8 @@ impl Reservations {
 
     /// Adds a reservation. Each key is used only once.
     pub fn insert(&mut self, key: ReservationKey, reservation: Reservation) {
-        let (agent, is_overdue) = (reservation.agent, reservation.is_overdue);
+        let agent = reservation.agent;
+        let is_overdue = reservation.is_overdue;
         if self.live.insert(key, reservation).is_none() && !is_overdue {
             *self.by_agent.entry(agent).or_default() += 1;
         }

@@ -64,7 +64,8 @@ impl Cells {
 
     /// Nanoseconds until at most `capacity` units count, if nothing else is charged.
     pub fn wait_ns(&self, capacity: u128, window_ns: u64, now_ns: u64) -> u64 {
-        let (mut used, mut wait_ns) = (self.used(window_ns, now_ns), 0);
+        let mut used = self.used(window_ns, now_ns);
+        let mut wait_ns = 0;
         for cell in self.live(window_ns, now_ns) {
             if used <= capacity {
                 break;

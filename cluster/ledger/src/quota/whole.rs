@@ -65,7 +65,8 @@ impl Share {
     /// Units used by all partitions together, in the meter's scale: the parent's last information
     /// plus the spending here since then.
     pub fn total_used(&self, meter: Meter, now_ns: u64) -> u128 {
-        let (ParentUsage { used, spent: reported, at_ns }, counters) = (self.word, self.counters);
+        let ParentUsage { used, spent: reported, at_ns } = self.word;
+        let counters = self.counters;
         let spent_at_ns = counters.spent_at_ns.max(at_ns);
         match meter {
             Meter::Rate { period_ns, .. } => {
@@ -108,7 +109,8 @@ impl Quota {
     /// counters. `None` if this group does not know this version of the limit. Changes nothing.
     pub fn whole(&self, lease: &LeaseKey, reported: &[(u32, CountersV1)], now_ns: u64) -> Option<TotalUsageV1> {
         let limit = self.limits.version(lease.limit, lease.born).filter(|limit| limit.is_leased)?;
-        let (meter, mut scratch) = (limit.meter(now_ns), Self::default());
+        let meter = limit.meter(now_ns);
+        let mut scratch = Self::default();
         let last = if meter.is_flow() { LeaseKey { window_ns: u64::MAX, ..*lease } } else { *lease };
         let accounts = self.leases.accounts.range((*lease, 0)..=(last, u32::MAX));
         scratch.leases.accounts = accounts.map(|(account_key, account)| (*account_key, *account)).collect();
@@ -175,7 +177,8 @@ impl Quota {
     }
 
     fn used_at(&self, limit: &Limit, key: BucketKey, is_critical: bool, now_ns: u64) -> UsedV1 {
-        let (meter, lease) = (limit.meter(now_ns), limit.lease_at(key, now_ns));
+        let meter = limit.meter(now_ns);
+        let lease = limit.lease_at(key, now_ns);
         let used = match lease {
             Some(lease) => self.leases.share(&lease).total_used(meter, now_ns),
             None => meter.used(self.buckets.get(&key), now_ns),

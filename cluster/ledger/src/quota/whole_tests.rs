@@ -11,18 +11,25 @@ const SECOND_NS: u64 = 1_000_000_000;
 
 /// Creates the parent of a tenant's limit, and the lease of its only counter.
 fn parent(kind: LimitKind, now_ns: u64) -> (Quota, LeaseKey) {
-    let (number, none) = (LimitNumber(1), KeyedId::NONE);
+    let number = LimitNumber(1);
+    let none = KeyedId::NONE;
     let fact = LimitFact { key: vec![KeyPart::Tenant], ..LimitFact::new(number, KeyedId([1; 16]), none, kind) };
-    let (mut quota, born) = (Quota::default(), ControlRevision(3));
+    let mut quota = Quota::default();
+    let born = ControlRevision(3);
     quota.limits.set(fact, born, Placement::Spread);
     let window_ns = quota.limits.get(number).expect("set just now").meter(now_ns).lease_window(now_ns);
-    let (slot, tenant) = (slot_of_lease(number, none), KeyedId([1; 16]));
+    let slot = slot_of_lease(number, none);
+    let tenant = KeyedId([1; 16]);
     (quota, LeaseKey { slot, limit: number, born, key: none, tenant, window_ns })
 }
 
 /// A child asks for one unit, which it spends at once, and gets some more. Returns its counters.
 fn ask(quota: &mut Quota, lease: LeaseKey, child: u32, now_ns: u64) -> CountersV1 {
-    let (need, waiting, want, pinned, spends) = (1, 1, 20, 1, 1);
+    let need = 1;
+    let waiting = 1;
+    let want = 20;
+    let pinned = 1;
+    let spends = 1;
     let ask = LeaseDemandV1 { lease, child, need, waiting, want, pinned, spends, ..LeaseDemandV1::default() };
     let meter = quota.limits.get(lease.limit).expect("a limit").meter(now_ns);
     let granted = match meter.is_flow() {

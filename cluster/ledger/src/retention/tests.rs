@@ -55,7 +55,8 @@ fn a_body_expires_at_its_age_and_may_be_dropped_an_hour_later() {
 
 #[test]
 fn defaults_are_a_year_and_seven() {
-    let (retention, day_ns) = (Retention::default(), 24 * HOUR_NS);
+    let retention = Retention::default();
+    let day_ns = 24 * HOUR_NS;
     for (class, days) in [(RetentionClass::Routine, 365), (RetentionClass::Notable, 7 * 366)] {
         let body = body(class, day_ns);
         assert!(!retention.is_expired(&body, (days + 1) * day_ns - 1));
@@ -147,8 +148,11 @@ proptest! {
     #[test]
     fn what_may_be_dropped_never_comes_back_and_what_is_held_never_goes(steps in steps(), at_s in 0..40_000u64) {
         let of_person = BodyFacts { person: Some(P), ..body(RetentionClass::Routine, at_s * SECOND_NS) };
-        let (mut retention, mut now_ns, mut revision) = (Retention::default(), 0, 0);
-        let (mut was_dropped, mut kept_by) = (false, None);
+        let mut retention = Retention::default();
+        let mut now_ns = 0;
+        let mut revision = 0;
+        let mut was_dropped = false;
+        let mut kept_by = None;
         for step in steps {
             match step {
                 Step::Pass(ns) => now_ns += ns,
@@ -170,8 +174,8 @@ proptest! {
             if of_person.at_ns > now_ns {
                 continue;
             }
-            let (is_expired, may_drop) =
-                (retention.is_expired(&of_person, now_ns), retention.may_drop(&of_person, now_ns));
+            let is_expired = retention.is_expired(&of_person, now_ns);
+            let may_drop = retention.may_drop(&of_person, now_ns);
             prop_assert!(is_expired || !may_drop);
             prop_assert!(!was_dropped || may_drop, "what could be dropped cannot any more");
             prop_assert!(kept_by.is_none() || !is_expired, "a standing hold does not keep it");
@@ -197,7 +201,9 @@ proptest! {
         steps in prop::collection::vec((0..4u64, 0..8usize), 1..40),
     ) {
         let scopes = [LegalScope::Tenant, LegalScope::Agent(A), LegalScope::Agent(P), LegalScope::Person(P)];
-        let (mut retention, mut standing, mut now_ns) = (Retention::default(), Vec::new(), 0);
+        let mut retention = Retention::default();
+        let mut standing = Vec::new();
+        let mut now_ns = 0;
         retention.set(T, ages(1), 0);
         let mut model = retention.clone();
         for (id, (wait, pick)) in (1..).map(ControlRevision).zip(steps) {

@@ -160,7 +160,8 @@ impl Tally {
 
     /// Checks for a promotion with their results.
     pub fn gate(&self) -> [Check; 3] {
-        let (mine, rules) = (&self.confusion, &self.baseline);
+        let mine = &self.confusion;
+        let rules = &self.baseline;
         let false_permille = |of: &Confusion| permille(of.false_positives, of.negatives());
         let apart = u128::from(mine.false_positives.abs_diff(rules.false_positives)) * 1_000;
         let capacity = u128::from(GATE_FALSE_PERMILLE_MAX) * u128::from(mine.negatives());

@@ -165,7 +165,9 @@ proptest! {
     #[test]
     fn what_is_told_as_gone_cannot_come_back(steps in proptest::collection::vec(step(), 1..120)) {
         let mut subjects = Subjects::default();
-        let (mut ring, mut revision, mut reports) = (0u64, 0u64, BTreeSet::new());
+        let mut ring = 0u64;
+        let mut revision = 0u64;
+        let mut reports = BTreeSet::new();
         // All key-encryption keys that ever wrapped a secret that gives each (subject, generation),
         // and the destroyed key-encryption keys.
         let mut under: BTreeMap<(SubjectId, u32), BTreeSet<u64>> = BTreeMap::new();

@@ -243,7 +243,9 @@ type Demand = Vec<(u64, usize, u64)>;
 
 /// Generates actions at random children, for phases of (actions per second, seconds).
 fn demand(phases: &[(u64, u64)], costs: u64, seed: u64) -> Demand {
-    let (mut rng, mut now_ns, mut all) = (seed | 1, START_NS + SECOND_NS, Vec::new());
+    let mut rng = seed | 1;
+    let mut now_ns = START_NS + SECOND_NS;
+    let mut all = Vec::new();
     for (per_second, seconds) in phases {
         for _ in 0..per_second * seconds {
             rng ^= rng << 13;
@@ -275,7 +277,8 @@ fn exact(kind: LimitKind, mode: LimitMode) -> Bench {
 
 /// Units reported as violations: (by the partitions, by one exact counter).
 fn violated(kind: LimitKind, mode: LimitMode, demand: &Demand, seed: u64) -> (u64, u64) {
-    let (mut cluster, mut one) = (Cluster::new(&[in_mode(1, kind, mode)], seed), exact(kind, mode));
+    let mut cluster = Cluster::new(&[in_mode(1, kind, mode)], seed);
+    let mut one = exact(kind, mode);
     let mut sums = (0, 0);
     for (turn, (now_ns, child, cost)) in demand.iter().enumerate() {
         let decided = cluster.decide(*child, *cost, *now_ns);
@@ -324,7 +327,8 @@ proptest! {
     ) {
         let demand = demand(&phases, costs, seed);
         let most = phases.iter().map(|(per_second, _)| *per_second).max().expect("a phase");
-        let (bound, times) = (in_flight(most, costs), phases.len() as u64);
+        let bound = in_flight(most, costs);
+        let times = phases.len() as u64;
         let lasts_s = (demand.last().expect("an action").0 - START_NS) / SECOND_NS;
         for (kind, fills) in [(RATE, times), (ROLLING, times + lasts_s / 6), (BUDGET, times + lasts_s / 30)] {
             let (shared, exact) = violated(kind, mode, &demand, seed);
@@ -346,9 +350,11 @@ proptest! {
             in_mode(4, LimitKind::Lifetime { cap: 50 }, LimitMode::Soft),
             in_mode(5, BUDGET, LimitMode::Shadow),
         ];
-        let (mut alone, mut among) = (Cluster::new(&[enforced], seed), Cluster::new(&beside, seed));
+        let mut alone = Cluster::new(&[enforced], seed);
+        let mut among = Cluster::new(&beside, seed);
         for (now_ns, child, cost) in demand(&[pace], costs, seed) {
-            let (one, other) = (alone.decide(child, cost, now_ns), among.decide(child, cost, now_ns));
+            let one = alone.decide(child, cost, now_ns);
+            let other = among.decide(child, cost, now_ns);
             prop_assert_eq!(one.verdict, other.verdict);
             prop_assert_eq!((&one.reasons, one.retry_after_ns), (&other.reasons, other.retry_after_ns));
             prop_assert_eq!(report(&other, 1), one.quota[0]);
@@ -362,7 +368,8 @@ proptest! {
         (mode, kind, phases, seed) in (modes(), prop_oneof![Just(RATE), Just(ROLLING), Just(BUDGET)], phases(), any::<u64>())
     ) {
         let mut cluster = Cluster::new(&[in_mode(1, kind, LimitMode::Enforce)], seed);
-        let (mut admitted, mut total): (History, u64) = (History::new(), 0);
+        let mut admitted: History = History::new();
+        let mut total: u64 = 0;
         for (turn, (now_ns, child, cost)) in demand(&phases, 3, seed).into_iter().enumerate() {
             let now = if turn % 150 < 75 { LimitMode::Enforce } else { mode };
             if turn % 75 == 0 {

@@ -74,7 +74,9 @@ fn submit(bench: &mut Bench, asked: &mut Vec<Asked>, step: Step, named: Option<u
     }
     // Advance the time first, so that the next leaf belongs to this command and not to an expiry.
     bench.apply(HeaderV1::Tick);
-    let (policy, leaf_index, at_ns) = (decide.policy_rev, bench.ledger.leaf_count(), bench.now_ns);
+    let policy = decide.policy_rev;
+    let leaf_index = bench.ledger.leaf_count();
+    let at_ns = bench.now_ns;
     let decided = bench.decide(decide);
     let lifted = named.is_some_and(|at| asked[at].lifts(agent, action, policy, at_ns));
     assert_eq!(decided.verdict.is_allowed(), lifted && !is_blocked, "{decided:?}");
@@ -85,7 +87,8 @@ fn submit(bench: &mut Bench, asked: &mut Vec<Asked>, step: Step, named: Option<u
     }
     if opened {
         let until_ns = at_ns + u64::from(ttl_s) * SECOND_NS;
-        let (approved, is_used) = (None, false);
+        let approved = None;
+        let is_used = false;
         asked.push(Asked { agent, action, policy, leaf_index, at_ns, until_ns, approved, is_used });
     }
     if is_blocked {
@@ -176,7 +179,8 @@ fn a_widened_approval_counts_for_what_it_covers_until_its_uses_or_its_time_run_o
 
 #[test]
 fn a_closed_approval_lets_nothing_through_and_counts_toward_no_bound() {
-    let (mut bench, mut closed) = (Bench::ready(), None);
+    let mut bench = Bench::ready();
+    let mut closed = None;
     for _ in 0..=APPROVALS_PER_AGENT_HOUR_MAX {
         let mut decide = bench.decision(AGENTS[0]);
         decide.evaluation.verdict = VerdictOrAllow(Verdict::Escalate);

@@ -63,7 +63,9 @@ proptest! {
         // the agent first.
         steps in prop::collection::vec((prop_oneof![Just(0u16), 1..1_001u16], 0..15u64, any::<bool>()), 1..80),
     ) {
-        let (mut bench, mut model, mut epoch) = (Bench::ready(), Model::default(), 0);
+        let mut bench = Bench::ready();
+        let mut model = Model::default();
+        let mut epoch = 0;
         let cluster_wide = cluster_wide.min(rules.len());
         for (tenant, rules) in [(id("t"), &rules[cluster_wide..]), (KeyedId::NONE, &rules[..cluster_wide])] {
             bench.fact(ControlFact::Quarantine(QuarantineFact { tenant, rules: rules.to_vec() }));
@@ -75,7 +77,8 @@ proptest! {
             bench.now_ns += wait_s * SECOND_NS;
             if is_released && model.held.is_some() {
                 bench.apply(HeaderV1::LiftHold(bench.order("a", HoldEffect::Block, 0)));
-                (model, epoch) = (Model::default(), epoch + 1);
+                model = Model::default();
+                epoch = epoch + 1;
             }
             let mut decide = bench.decision("a");
             if severity > 0 {

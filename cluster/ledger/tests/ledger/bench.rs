@@ -129,7 +129,8 @@ impl Bench {
     /// A person's answer to an approval of tenant `t`.
     pub fn word(&self, decision: u64, approves: bool, approver: &str) -> ApprovalDecisionV1 {
         let slot = actor("t", "a").slot;
-        let (approver, reach) = (id(approver), ApprovalScopeV1::default());
+        let approver = id(approver);
+        let reach = ApprovalScopeV1::default();
         ApprovalDecisionV1 { slot, decision, approves, approver, reach, body_commitment: [0; 32], sealing: None }
     }
 

@@ -33,7 +33,9 @@ fn check_blended(plain: &DecidedV1, mixed: &DecidedV1, model: u16) -> Result<(),
     prop_assert_eq!(mixed.verdict, plain.verdict.max(least));
     let first = plain.reasons.iter().take(mixed.reasons.len() - usize::from(mixed.reasons.contains(&reason)));
     prop_assert!(first.eq(mixed.reasons.iter().filter(|other| **other != reason)), "{:?} {:?}", plain, mixed);
-    let (verdict, risk, reasons) = (plain.verdict, plain.risk, plain.reasons.clone());
+    let verdict = plain.verdict;
+    let risk = plain.risk;
+    let reasons = plain.reasons.clone();
     prop_assert_eq!(plain, &DecidedV1 { verdict, risk, reasons, ..mixed.clone() });
     Ok(())
 }

@@ -25,7 +25,8 @@ pub fn fetch(bench: &mut Bench, ask: LeaseDemandV1) {
     else {
         return;
     };
-    let (refused, told) = (granted == counters.granted, counters.spent);
+    let refused = granted == counters.granted;
+    let told = counters.spent;
     let take = LeaseTakeV1 { lease, life_ns, granted, refused, wait_ns, is_critical, pinned, pinned_ns, used, told };
     bench.apply(HeaderV1::LeaseTake(take));
 }

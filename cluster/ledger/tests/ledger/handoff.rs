@@ -50,7 +50,8 @@ fn a_slot_is_decided_in_one_partition_at_a_time() {
     let mut source = Bench::ready();
     let mut receiver = sibling(&source);
     let decides = |bench: &mut Bench| {
-        let (decide, order) = (bench.decision("a"), bench.order("b", HoldEffect::Block, 0));
+        let decide = bench.decision("a");
+        let order = bench.order("b", HoldEffect::Block, 0);
         let is_judged = bench.ledger.dry_run(0, &decide).err() != Some(Unjudgeable::SlotElsewhere);
         for header in [HeaderV1::Decide(decide), HeaderV1::PlaceHold(order.clone()), HeaderV1::LiftHold(order)] {
             assert_eq!(bench.apply(header).outcome != OutcomeV1::SlotElsewhere, is_judged);
@@ -73,7 +74,8 @@ fn a_slot_is_decided_in_one_partition_at_a_time() {
 #[test]
 fn requests_and_holds_keep_the_partition_of_their_leaves() {
     let mut source = Bench::ready();
-    let (mut receiver, mut decide) = (sibling(&source), source.decision("a"));
+    let mut receiver = sibling(&source);
+    let mut decide = source.decision("a");
     decide.request = request("r1", "x", source.now_ns / 1_000_000);
     source.decide(decide.clone());
     source.apply(HeaderV1::PlaceHold(source.order("b", HoldEffect::Block, SECOND_NS)));
@@ -87,7 +89,8 @@ fn requests_and_holds_keep_the_partition_of_their_leaves() {
 #[test]
 fn a_slot_stays_while_it_has_a_reservation_or_an_approval_and_their_ends_stay_for_ever() {
     let mut source = Bench::ready();
-    let (mut receiver, mut reserving) = (sibling(&source), source.decision("a"));
+    let mut receiver = sibling(&source);
+    let mut reserving = source.decision("a");
     (reserving.costs[0].is_reserved, reserving.reserve_ttl_s) = (true, 9);
     source.decide(reserving);
     hand_over(7, &mut source, &mut receiver);
@@ -135,7 +138,8 @@ fn erasures_after_the_release_reach_the_state_that_is_adopted() {
         [(ControlFact::Nothing, (1, true)), (erase, (0, true)), (ControlFact::TenantEnded(id("t")), (0, false))]
     {
         let mut source = Bench::ready();
-        let (mut receiver, mut shown) = (sibling(&source), source.decision("a"));
+        let mut receiver = sibling(&source);
+        let mut shown = source.decision("a");
         shown.marks = MarksV1 { tainted: vec![7], ..MarksV1::default() };
         source.decide(shown);
         source.apply(HeaderV1::PlaceHold(source.order("a", HoldEffect::Block, 0)));
@@ -143,7 +147,8 @@ fn erasures_after_the_release_reach_the_state_that_is_adopted() {
         receiver.now_ns += 1;
         receiver.fact(fact);
         assert!(step(&mut receiver, TransferV1::Adopt));
-        let (ledger, agent) = (&receiver.ledger, actor("t", "a"));
+        let ledger = &receiver.ledger;
+        let agent = actor("t", "a");
         let is_held = ledger.agent_view(&agent).status == AgentStatus::Quarantined;
         assert_eq!((usize::from(*ledger.shown(&agent, KeyedId::NONE) != Default::default()), is_held), kept);
     }
@@ -191,7 +196,8 @@ proptest! {
         history in prop::collection::vec(any_rng(), 1..300),
         cuts in prop::collection::btree_set(0..300u64, 1..4),
     ) {
-        let (mut whole, mut owner) = (Bench::ready(), Bench::ready());
+        let mut whole = Bench::ready();
+        let mut owner = Bench::ready();
         let mut other = sibling(&owner);
         for (at, draws) in (0..).zip(history) {
             if cuts.contains(&at) {
@@ -205,7 +211,9 @@ proptest! {
                 header => header,
             };
             let now_ns = whole.now_ns + 1 + u64::from(draws.3) * 20_000;
-            (whole.now_ns, owner.now_ns, other.now_ns) = (now_ns, now_ns, now_ns);
+            whole.now_ns = now_ns;
+            owner.now_ns = now_ns;
+            other.now_ns = now_ns;
             if matches!(header, HeaderV1::ApplyControl(_)) {
                 other.apply(header.clone());
             }

@@ -18,7 +18,8 @@ pub type History = Vec<(u64, u64)>;
 
 /// Used units of a rate in units/period_ns, computed from the whole history.
 pub fn level(history: &History, amount: u64, period_ns: u64, now_ns: u64) -> u128 {
-    let (mut level, mut last_ns) = (0u128, 0u64);
+    let mut level = 0u128;
+    let mut last_ns = 0u64;
     let leak = |level: u128, ns: u64| level.saturating_sub(u128::from(ns) * u128::from(amount));
     for (at_ns, cost) in history {
         level = leak(level, at_ns - last_ns) + u128::from(*cost) * u128::from(period_ns);
@@ -63,7 +64,8 @@ pub fn check_never_over(kind: &LimitKind, history: &History) {
             sum += u128::from(*cost);
             match *kind {
                 LimitKind::Rate { amount, period_s, burst } => {
-                    let (period, elapsed) = (u128::from(period_s * SECOND_NS), u128::from(at_ns - history[first].0));
+                    let period = u128::from(period_s * SECOND_NS);
+                    let elapsed = u128::from(at_ns - history[first].0);
                     let most = u128::from(amount) * elapsed + u128::from(burst) * period;
                     assert!(sum * period <= most, "{sum} within {elapsed} ns under {kind:?}");
                 }
@@ -249,8 +251,8 @@ impl NaiveDedup {
         }
         if let Some((_, content, _, leaf_index)) = self.executed.iter().find(|record| record.0 == name).copied() {
             let same = content == body;
-            let (duplicate, conflict) =
-                (OutcomeV1::Duplicate { leaf_index, group: None }, OutcomeV1::Conflict { leaf_index, group: None });
+            let duplicate = OutcomeV1::Duplicate { leaf_index, group: None };
+            let conflict = OutcomeV1::Conflict { leaf_index, group: None };
             return Some(if same { duplicate } else { conflict });
         }
         None

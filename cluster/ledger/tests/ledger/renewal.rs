@@ -62,7 +62,8 @@ impl Regions {
             background: Vec::new(),
         };
         for user in 0..actions {
-            let (after_ns, child) = (regions.cluster.roll(seconds * SECOND_NS), regions.cluster.roll(children as u64));
+            let after_ns = regions.cluster.roll(seconds * SECOND_NS);
+            let child = regions.cluster.roll(children as u64);
             regions.schedule(after_ns, child as usize, Event::Action { user, has_asked: false });
         }
         (0..children).for_each(|child| regions.schedule(child as u64 * 31 * MS, child, Event::Scan));
@@ -82,7 +83,8 @@ impl Regions {
     fn run_to(&mut self, second: u64) {
         while let Some(next) = self.events.first_entry().filter(|next| next.key().0 < BEGIN_NS + second * SECOND_NS) {
             let ((now_ns, _), (child, event)) = next.remove_entry();
-            (self.now_ns, self.cluster.children[child].now_ns) = (now_ns, now_ns);
+            self.now_ns = now_ns;
+            self.cluster.children[child].now_ns = now_ns;
             match event {
                 Event::Action { user, has_asked } => self.act(child, user, has_asked),
                 Event::Scan => {

@@ -131,7 +131,8 @@ fn settle(bench: &mut Bench, model: &mut Model, which: usize, used: Option<u64>)
         _ if held.is_over => assert!(matches!(outcome, OutcomeV1::Conflict { .. }), "{outcome:?}"),
         _ => {
             assert!(matches!(outcome, OutcomeV1::Settled(_)), "{outcome:?}");
-            (held.settled, held.is_over) = (Some(used), true);
+            held.settled = Some(used);
+            held.is_over = true;
             let charged = &mut model.history[held.at].1;
             *charged = used.unwrap_or(0).min(*charged);
         }
@@ -148,7 +149,8 @@ proptest! {
     ) {
         let mut bench = Bench::ready();
         let mut fact = limit(1, "tokens", kind);
-        (fact.key, fact.overrun) = (vec![KeyPart::Agent], Overrun::Cap);
+        fact.key = vec![KeyPart::Agent];
+        fact.overrun = Overrun::Cap;
         bench.fact(ControlFact::Limit(fact));
         let mut model = Model { kind, history: vec![], held: vec![] };
         for (wait_ns, what, amount, which) in steps {

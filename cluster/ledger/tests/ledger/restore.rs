@@ -30,7 +30,9 @@ fn ledgers(benches: &mut [Bench]) -> BTreeMap<GroupId, &mut Ledger> {
 fn a_new_era_ends_approvals_charges_reservations_and_refuses_old_requests() {
     let mut bench = Bench::ready();
     bench.fact(ControlFact::Limit(limit(1, "requests", LimitKind::Lifetime { cap: 1 })));
-    let (mut escalated, mut reserving, mut lost) = (bench.decision("a"), bench.decision("b"), bench.decision("c"));
+    let mut escalated = bench.decision("a");
+    let mut reserving = bench.decision("b");
+    let mut lost = bench.decision("c");
     escalated.evaluation.verdict.0 = Verdict::Escalate;
     (reserving.costs[0].is_reserved, reserving.reserve_ttl_s) = (true, 60);
     lost.request = request("r1", "x", bench.now_ns / 1_000_000 + 500);
@@ -71,7 +73,8 @@ fn a_slot_has_one_owner_and_keeps_its_hold_wherever_the_backups_cut_its_handoff(
     let mut source = Bench::ready();
     source.apply(HeaderV1::PlaceHold(source.order("a", HoldEffect::Block, 0)));
     let mut receiver = sibling(&source);
-    let (mut sources, mut receivers) = (vec![backup_of(&source)], vec![backup_of(&receiver)]);
+    let mut sources = vec![backup_of(&source)];
+    let mut receivers = vec![backup_of(&receiver)];
     begin(7, &mut source, &mut receiver);
     sources.push(backup_of(&source));
     receivers.push(backup_of(&receiver));
@@ -85,7 +88,8 @@ fn a_slot_has_one_owner_and_keeps_its_hold_wherever_the_backups_cut_its_handoff(
         let mut table = vec![GroupId(2); usize::from(SLOTS)];
         table[usize::from(slot().0)] = GroupId(2 + u32::from(has_ended));
         let cut = reconcile_slots(&mut ledgers(&mut benches), &mut table, 7 + u64::from(has_ended));
-        let (owner, case) = (table[usize::from(slot().0)].0 as usize - 2, (from, to, has_ended));
+        let owner = table[usize::from(slot().0)].0 as usize - 2;
+        let case = (from, to, has_ended);
         assert_eq!([0, 1].map(|at| benches[at].ledger.owns(slot())), [owner == 0, owner == 1], "{case:?}");
         let is_held = benches[owner].ledger.agent_view(&actor("t", "a")).status == AgentStatus::Quarantined;
         // Only a source that has forgotten, beside a receiver that has not adopted, loses the state.

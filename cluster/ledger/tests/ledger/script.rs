@@ -111,7 +111,10 @@ impl Script {
         let number = LimitNumber(words.next()?.parse()?);
         let window: u64 = nanoseconds(words.key("window").ok_or("window=")?)?;
         let mut count = |name: &str| words.key(name).unwrap_or("0").parse::<u64>();
-        let (granted, returned, need, want) = (count("granted")?, count("returned")?, count("need")?, count("want")?);
+        let granted = count("granted")?;
+        let returned = count("returned")?;
+        let need = count("need")?;
+        let want = count("want")?;
         let child = count("child")? as u32;
         let born = ControlRevision(count("born")?.max(3));
         let at_ns = count("windows")? * window + self.bench.now_ns;
@@ -120,17 +123,24 @@ impl Script {
         // start.
         let window_ns = if window == 0 { 0 } else { at_ns - at_ns % window };
         let since_start = |seconds: u64| if seconds == 0 { 0 } else { START_NS + seconds * 1_000_000_000 };
-        let (born_ns, until_ns) = (since_start(count("life")?), since_start(count("until")?));
-        let (spent, spent_at_ns) = (count("spent")?, since_start(count("at")?));
+        let born_ns = since_start(count("life")?);
+        let until_ns = since_start(count("until")?);
+        let spent = count("spent")?;
+        let spent_at_ns = since_start(count("at")?);
         let counters = CountersV1 { born_ns, granted, returned, spent, spent_at_ns };
         let life_ns = if window == 0 { (born_ns, until_ns) } else { (0, u64::MAX) };
-        let (refused, wait_ns, is_critical) = (count("refused")? > 0, count("wait")?, count("critical")? > 0);
-        let (slot, tenant) = (slot_of_lease(number, key), id("t"));
+        let refused = count("refused")? > 0;
+        let wait_ns = count("wait")?;
+        let is_critical = count("critical")? > 0;
+        let slot = slot_of_lease(number, key);
+        let tenant = id("t");
         let lease = LeaseKey { slot, limit: number, born, key, tenant, window_ns };
         Ok(self.apply(match name {
             "grant" => {
-                let (waiting, pinned) = (count("waiting")?.max(need), count("pinned")?);
-                let (pinned_ns, spends) = (0, need);
+                let waiting = count("waiting")?.max(need);
+                let pinned = count("pinned")?;
+                let pinned_ns = 0;
+                let spends = need;
                 let ask = LeaseDemandV1 {
                     lease,
                     child,
@@ -147,7 +157,10 @@ impl Script {
                 HeaderV1::LeaseGrant(ask)
             }
             "take" => {
-                let (pinned, pinned_ns, used, told) = (count("pinned")?, PINNED_NS, count("used")?, count("told")?);
+                let pinned = count("pinned")?;
+                let pinned_ns = PINNED_NS;
+                let used = count("used")?;
+                let told = count("told")?;
                 HeaderV1::LeaseTake(LeaseTakeV1 {
                     lease,
                     life_ns,
@@ -204,7 +217,8 @@ impl Script {
 
     /// Repeats an action with time in between. Prints only those with findings.
     fn every(&mut self, words: &mut Words<'_>) -> Result<String, Failure> {
-        let (gap_ns, times) = (nanoseconds(words.next()?)?, words.next()?.parse::<u32>()?);
+        let gap_ns = nanoseconds(words.next()?)?;
+        let times = words.next()?.parse::<u32>()?;
         let decide = self.decision(words)?;
         let mut output = String::new();
         for time in 1..=times {
@@ -305,7 +319,8 @@ impl Script {
         let mut content = [u8::from(is_release); 8];
         content[..7].copy_from_slice(&used.unwrap_or(0).to_le_bytes()[..7]);
         let used = used.map(|used| (id("tokens"), used)).into_iter().collect();
-        let (slot, tenant) = (actor("t", "a").slot, id("t"));
+        let slot = actor("t", "a").slot;
+        let tenant = id("t");
         Ok(self.apply(HeaderV1::SettleReservation(SettleV1 { slot, tenant, decision, content, is_release, used })))
     }
 
@@ -336,7 +351,8 @@ impl Script {
     }
 
     fn control(&mut self, words: &mut Words<'_>) -> Result<String, Failure> {
-        let (from, to) = (words.next()?.parse()?, words.next()?.parse()?);
+        let from = words.next()?.parse()?;
+        let to = words.next()?.parse()?;
         let mut facts = Vec::new();
         while let Ok(tenant) = words.next() {
             facts.push(ControlFact::Tenant(TenantFact { tenant: id(tenant), placement: Placement::Single }));
@@ -350,7 +366,8 @@ impl Script {
     }
 
     fn band(&self, words: &mut Words<'_>) -> Result<String, Failure> {
-        let (agent, number) = (words.next()?, words.next()?.parse()?);
+        let agent = words.next()?;
+        let number = words.next()?.parse()?;
         let mut costs = Vec::new();
         for unit in ["requests", "tokens"] {
             if let Some(amount) = words.key(unit) {

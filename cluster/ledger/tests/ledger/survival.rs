@@ -65,8 +65,10 @@ pub fn header_of(bench: &Bench, (what, who, how, much): Draws) -> HeaderV1 {
         215..=219 => {
             // One of the last decisions, most of which have a reservation.
             let decision = bench.ledger.leaf_count().saturating_sub(1 + u64::from(much % 12));
-            let (slot, tenant) = (actor("t", agent).slot, id("t"));
-            let (content, used) = ([how % 4; 8], vec![(id("tokens"), u64::from(how % 12))]);
+            let slot = actor("t", agent).slot;
+            let tenant = id("t");
+            let content = [how % 4; 8];
+            let used = vec![(id("tokens"), u64::from(how % 12))];
             HeaderV1::SettleReservation(SettleV1 { slot, tenant, decision, content, is_release: how % 4 == 0, used })
         }
         220 | 221 => {
@@ -110,7 +112,8 @@ fn any_change(now_ns: u64, from: u64, effect: HoldEffect, (who, how, much): (u8,
 }
 
 fn any_retention(from: u64, who: u8, much: u16) -> ControlFact {
-    let (tenant, before) = (id("t"), ControlRevision(from.saturating_sub(u64::from(who % 4))));
+    let tenant = id("t");
+    let before = ControlRevision(from.saturating_sub(u64::from(who % 4)));
     let scope = [LegalScope::Tenant, LegalScope::Agent(id("a")), LegalScope::Person(id("p"))][usize::from(who % 3)];
     match who / 3 % 3 {
         0 => {
@@ -134,7 +137,8 @@ fn any_rules(how: u8, much: u16, effect: HoldEffect) -> QuarantineFact {
 }
 
 fn any_fact(number: LimitNumber, how: u8, much: u16) -> nethical_protocol::control::LimitFact {
-    let (amount, period_s) = (u64::from(much % 7) + 1, u64::from(how % 4) + 1);
+    let amount = u64::from(much % 7) + 1;
+    let period_s = u64::from(how % 4) + 1;
     let kind = match much % 7 {
         6 => LimitKind::Concurrency { cap: amount },
         0 => LimitKind::Budget { cap: amount * 5, window_s: period_s },
@@ -151,7 +155,9 @@ fn any_fact(number: LimitNumber, how: u8, much: u16) -> nethical_protocol::contr
 
 /// Runs random commands in small entries, some from another term. Returns the resulting log.
 fn history(rng: &[Draws]) -> (Vec<(u64, EntryV1)>, Vec<Vec<Applied>>, Bench) {
-    let (mut bench, mut log, mut answers) = (Bench::ready(), Vec::new(), Vec::new());
+    let mut bench = Bench::ready();
+    let mut log = Vec::new();
+    let mut answers = Vec::new();
     for batch in rng.chunks(3) {
         bench.now_ns += u64::from(batch[0].3) * 200_000;
         let commands = batch.iter().map(|one| command(header_of(&bench, *one))).collect();
@@ -287,10 +293,12 @@ fn the_digest_sees_every_kind_of_state() {
     (reserving.costs[0].is_reserved, reserving.reserve_ttl_s) = (true, 9);
     let mut escalated = bench.decision("d");
     escalated.evaluation.verdict.0 = Verdict::Escalate;
-    (reserving.patterns_rev, escalated.patterns_rev) = (last, last);
+    reserving.patterns_rev = last;
+    escalated.patterns_rev = last;
     let mut approved = escalated.clone();
     approved.review.named = Some(13);
-    let (approve, deny) = (bench.word(13, true, "ann"), bench.word(13, false, "ann"));
+    let approve = bench.word(13, true, "ann");
+    let deny = bench.word(13, false, "ann");
     let headers = [
         HeaderV1::Decide(decide),
         HeaderV1::Decide(remembered),

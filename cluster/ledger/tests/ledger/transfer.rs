@@ -33,7 +33,8 @@ pub fn rules_of(bench: &Bench) -> Vec<u8> {
 
 #[test]
 fn rules_are_loaded_whole_and_once() {
-    let (copy, mut new) = (rules_of(&Bench::ready()), Bench::empty(Ledger::new(3)));
+    let copy = rules_of(&Bench::ready());
+    let mut new = Bench::empty(Ledger::new(3));
     stage(&mut new, &copy[..copy.len() - 1]);
     assert!(!step(&mut new, LOAD) && !new.ledger.has_rules());
     stage(&mut new, &copy[..100]);
@@ -55,7 +56,8 @@ proptest! {
         facts in prop::collection::vec(any_rng(), 0..40),
         later in prop::collection::vec(any_rng(), 1..100),
     ) {
-        let (mut old, mut new) = (Bench::ready(), Bench::empty(Ledger::new(2)));
+        let mut old = Bench::ready();
+        let mut new = Bench::empty(Ledger::new(2));
         for (_, who, how, much) in facts {
             old.apply(header_of(&old, (225, who, how, much)));
         }

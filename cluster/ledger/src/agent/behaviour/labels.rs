@@ -61,7 +61,8 @@ impl Flow {
     }
 
     pub fn labels(&self, now_ns: u64, session: KeyedId) -> u16 {
-        let (id, now_s) = (short(session), seconds(now_ns));
+        let id = short(session);
+        let now_s = seconds(now_ns);
         let carried = self.sessions.iter().filter(|held| held.labels != 0 && held.id == id);
         carried.filter(|held| now_s.saturating_sub(held.at_s) < FORGET_S).map(|held| held.labels).next().unwrap_or(0)
     }

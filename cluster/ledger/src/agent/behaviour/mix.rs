@@ -61,11 +61,14 @@ fn total(counts: &[u16; BUCKETS]) -> u32 {
 /// every bucket, so that no share is 0.
 fn psi(window: &[u16; BUCKETS], usual: &[u16; BUCKETS]) -> i64 {
     let whole = |counts| 2 * u64::from(total(counts)) + BUCKETS as u64;
-    let (n, m) = (whole(window), whole(usual));
-    let (mut sum, mut used) = (0i64, 0i64);
+    let n = whole(window);
+    let m = whole(usual);
+    let mut sum = 0i64;
+    let mut used = 0i64;
     for (p, q) in window.iter().zip(usual) {
         used += i64::from(*p > 0 || *q > 0);
-        let (p, q) = (2 * u64::from(*p) + 1, 2 * u64::from(*q) + 1);
+        let p = 2 * u64::from(*p) + 1;
+        let q = 2 * u64::from(*q) + 1;
         // Shares have 20 fractional bits, logarithms 16: at most 2^20 · 2^22 each.
         let difference = ((p << 20) / n) as i64 - ((q << 20) / m) as i64;
         let ratio = i64::from(log2(p)) - i64::from(log2(n)) - i64::from(log2(q)) + i64::from(log2(m));
@@ -73,7 +76,8 @@ fn psi(window: &[u16; BUCKETS], usual: &[u16; BUCKETS]) -> i64 {
     }
     // ln 2 = 0.693147. The sum has 36 fractional bits.
     let thousandths = ((i128::from(sum) * 693_147 / 1_000) >> 36) as i64;
-    let (n, m) = (i64::from(total(window).max(1)), i64::from(total(usual).max(1)));
+    let n = i64::from(total(window).max(1));
+    let m = i64::from(total(usual).max(1));
     thousandths - (used - 1).max(0) * 1_000 * (n + m) / (n * m)
 }
 
@@ -91,7 +95,8 @@ mod tests {
                     ((rng >> 33) % most) as u16
                 })
             };
-            let (window, usual) = (counts(20), counts(90));
+            let window = counts(20);
+            let usual = counts(90);
             let share =
                 |counts: &[u16; BUCKETS], at: usize| (f64::from(counts[at]) + 0.5) / (f64::from(total(counts)) + 8.0);
             let exact: f64 = (0..BUCKETS)

@@ -80,6 +80,9 @@ impl RateProfile {
             2 => [0, 0, now],
             _ => [0; 3],
         };
-        (self.window, self.learned, self.reported, self.growth_reported) = (window, 0, 0, false);
+        self.window = window;
+        self.learned = 0;
+        self.reported = 0;
+        self.growth_reported = false;
     }
 }

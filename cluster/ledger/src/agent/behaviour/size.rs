@@ -51,11 +51,13 @@ impl Sizes {
     }
 
     pub fn learn(&mut self, seen: &ActionSample) {
-        let (of, size) = (&mut self.by_kind[seen.kind as usize], size(seen));
+        let of = &mut self.by_kind[seen.kind as usize];
+        let size = size(seen);
         if of.usual.count >= LEARNING {
             of.sum = of.next_sum(size);
             if of.sum >= CUSUM_THRESHOLD {
-                (of.sum, of.usual.count) = (0, LEARNING);
+                of.sum = 0;
+                of.usual.count = LEARNING;
             }
         }
         of.usual.learn(size, WEIGHT);

@@ -11,7 +11,8 @@ pub const fn log2(x: u64) -> u32 {
     // The mantissa in 1..2 with 31 fractional bits.
     let mut mantissa = if whole > 31 { x >> (whole - 31) } else { x << (31 - whole) };
     // `for` is not allowed in a `const` function.
-    let (mut fraction, mut bits) = (0, 0);
+    let mut fraction = 0;
+    let mut bits = 0;
     while bits < 16 {
         mantissa = (mantissa * mantissa) >> 31;
         let above = mantissa >> 32;
@@ -76,7 +77,8 @@ mod tests {
     #[test]
     fn logarithms_are_right_to_a_thirty_thousandth() {
         for x in (1..5_000u64).chain((0..64).map(|bit| 1 << bit)).chain([u64::MAX, u64::MAX / 3, 123_456_789_012]) {
-            let (ours, exact) = (f64::from(log2(x)) / 65_536.0, (x as f64).log2());
+            let ours = f64::from(log2(x)) / 65_536.0;
+            let exact = (x as f64).log2();
             assert!((ours - exact).abs() < 1.0 / 30_000.0, "{x}: {ours} against {exact}");
         }
         assert_eq!((log2(0), log2(1), log2(1 << 40)), (0, 0, 40 * OCTAVE));
@@ -84,7 +86,8 @@ mod tests {
 
     #[test]
     fn mean_and_deviation_follow_a_model_with_all_values() {
-        let (mut line, mut values) = (Ewma::default(), Vec::new());
+        let mut line = Ewma::default();
+        let mut values = Vec::new();
         let mut rng = 7u64;
         for _ in 0..200 {
             rng = rng.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);

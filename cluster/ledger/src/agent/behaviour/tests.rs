@@ -96,7 +96,9 @@ fn benign_agents_are_rarely_odd_and_never_wrong() {
     let mut all = BTreeMap::new();
     for sort in 0..4 {
         for seed in 1..=5 {
-            let (mut maker, mut profile, mut odd) = (Maker::new(seed * 31 + sort), Behaviour::default(), 0);
+            let mut maker = Maker::new(seed * 31 + sort);
+            let mut profile = Behaviour::default();
+            let mut odd = 0;
             for number in 0..10_000 {
                 let action = benign(&mut maker, sort, number);
                 let found = act(&mut profile, maker.now_ns, &action);
@@ -114,7 +116,8 @@ fn benign_agents_are_rarely_odd_and_never_wrong() {
 
 /// Findings in the first actions after 4,000 benign ones.
 fn planted(sort: u64, actions: u64, mut plant: impl FnMut(&mut Maker, u64) -> ActionSample) -> Vec<u8> {
-    let (mut maker, mut profile) = (Maker::new(17), Behaviour::default());
+    let mut maker = Maker::new(17);
+    let mut profile = Behaviour::default();
     for number in 0..4_000 {
         let action = benign(&mut maker, sort, number);
         act(&mut profile, maker.now_ns, &action);
@@ -172,7 +175,8 @@ fn each_planted_anomaly_is_found() {
 
 #[test]
 fn what_was_denied_teaches_nothing() {
-    let (mut maker, mut profile) = (Maker::new(3), Behaviour::default());
+    let mut maker = Maker::new(3);
+    let mut profile = Behaviour::default();
     for number in 0..4_000 {
         let action = benign(&mut maker, 0, number);
         act(&mut profile, maker.now_ns, &action);
@@ -192,7 +196,8 @@ fn carrying(session: u64, labels: u16, outside: bool) -> ActionSample {
 
 #[test]
 fn what_is_read_under_a_label_must_not_go_outside_in_the_same_session() {
-    let (mut profile, confidential) = (Behaviour::default(), label_bits("Confidential"));
+    let mut profile = Behaviour::default();
+    let confidential = label_bits("Confidential");
     assert!(act(&mut profile, START_NS, &carrying(1, confidential, false)).is_empty());
     assert!(act(&mut profile, START_NS, &carrying(1, 0, false)).is_empty());
     assert!(act(&mut profile, START_NS, &carrying(2, 0, true)).is_empty(), "another session carries nothing");
@@ -213,7 +218,9 @@ proptest! {
         steps in prop::collection::vec((0..12u64, 0..4u16, any::<bool>(), any::<bool>(), 0..40_000u64), 1..200),
         sessions in 2..12u64,
     ) {
-        let (mut flow, mut model, mut now_ns) = (Flow::default(), BTreeMap::<u64, (u64, u16)>::new(), START_NS);
+        let mut flow = Flow::default();
+        let mut model = BTreeMap::<u64, (u64, u16)>::new();
+        let mut now_ns = START_NS;
         for (session, labels, outside, goes_ahead, wait_s) in steps {
             now_ns += wait_s / 10 * 1_000_000_000;
             let session = session % sessions;
@@ -239,7 +246,10 @@ proptest! {
         steps in prop::collection::vec((0..10_000u64, any::<bool>()), 200..900),
         pairs in 1..200u64,
     ) {
-        let (mut novelty, mut model, mut share, mut learned) = (Novelty::default(), VecDeque::new(), 0f64, 0);
+        let mut novelty = Novelty::default();
+        let mut model = VecDeque::new();
+        let mut share = 0f64;
+        let mut learned = 0;
         let mut differ = 0;
         for (pair, goes_ahead) in steps {
             // Mostly a few pairs, sometimes any.
@@ -264,7 +274,9 @@ proptest! {
     /// of the bar, both results are accepted.
     #[test]
     fn bursts_are_those_of_all_windows(counts in prop::collection::vec((0..60u64, 1..3u64), 30..80), burst in 0..800u64) {
-        let (mut pace, mut model, mut now_ns) = (RateProfile::default(), Vec::<u64>::new(), START_NS);
+        let mut pace = RateProfile::default();
+        let mut model = Vec::<u64>::new();
+        let mut now_ns = START_NS;
         for (count, gap) in counts.into_iter().chain([(burst, 1)]) {
             now_ns += gap * 10_000_000_000;
             let usual = usual_of(&model);
@@ -291,12 +303,14 @@ proptest! {
 
 /// Mean and deviation over all windows in floats, with the weights and cuts of [`stats::Line`].
 fn usual_of(windows: &[u64]) -> (f64, f64) {
-    let (mut mean, mut variance) = (0f64, 0f64);
+    let mut mean = 0f64;
+    let mut variance = 0f64;
     for (number, count) in windows.iter().enumerate() {
         let value = (1.0 + *count as f64).log2();
         let most = mean + 3.0 * variance.sqrt().max(0.25) + 0.5;
         let delta = if number >= 32 { value.min(most) } else { value } - mean;
-        let (weight, old) = ((number + 1).min(64) as f64, mean);
+        let weight = (number + 1).min(64) as f64;
+        let old = mean;
         mean += delta / weight;
         variance += (delta * (delta + old - mean) - variance) / weight;
     }
@@ -315,7 +329,10 @@ fn numbers_and_names_belong_together() {
 fn an_agent_that_is_stuck_is_found_and_one_that_polls_or_makes_progress_is_not() {
     /// Calls by their content, `gap_s` apart. Returns the severities with the number of the call.
     fn found(gap_s: u64, calls: impl Iterator<Item = u8>) -> Vec<(usize, u16)> {
-        let (mut profile, mut now_ns, mut last, mut reports) = (Behaviour::default(), START_NS, 0, Vec::new());
+        let mut profile = Behaviour::default();
+        let mut now_ns = START_NS;
+        let mut last = 0;
+        let mut reports = Vec::new();
         for (number, call) in (1..).zip(calls) {
             now_ns += gap_s * 1_000_000_000;
             let seen = ActionSample { content: [call; 8], ..seen(ActionKind::ToolCall, 1, 1, 10) };
