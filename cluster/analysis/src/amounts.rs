@@ -148,7 +148,8 @@ pub fn largest_in(text: &str) -> Micros {
     if text.contains(['e', 'E']) && text.parse::<serde_json::Number>().is_ok() {
         return of_number(text);
     }
-    let (mut largest, mut last) = (0, 0);
+    let mut largest = 0;
+    let mut last = 0;
     for part in Parts(text) {
         match part {
             Lexeme::Number(number) => (largest, last) = (largest.max(last), number),
@@ -273,7 +274,8 @@ fn word(word: &str) -> Lexeme {
 /// Reads the number at the start of a text, as people write it. Also returns its bytes.
 fn written(text: &str) -> (Lexeme, usize) {
     let digits = |text: &str| text.bytes().take_while(u8::is_ascii_digit).count();
-    let (mut end, mut gaps) = (digits(text), Vec::new());
+    let mut end = digits(text);
+    let mut gaps = Vec::new();
     while let Some(gap) = text[end..].chars().next().filter(|gap| ".,'’_ \u{a0}\u{202f}".contains(*gap)) {
         let start = end + gap.len_utf8();
         let count = digits(&text[start..]);

@@ -322,7 +322,8 @@ impl<'a> Reader<'a, '_> {
         if !text.contains(mark) {
             return Value::text(unescaped(text));
         }
-        let (mut value, mut rest) = (Value::text(""), text);
+        let mut value = Value::text("");
+        let mut rest = text;
         while let Some((before, behind)) = rest.split_once(mark) {
             value = value.then("", &Value::text(unescaped(before)));
             let is_name = |letter: char| letter.is_alphanumeric() || letter == '_';

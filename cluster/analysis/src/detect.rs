@@ -67,7 +67,8 @@ macro_rules! detectors {
         const CLASSES: [DataClass; COUNT] = [$(DataClass::$class),*];
 
         const _: () = {
-            let (numbers, mut index) = ([$($id),*], 0);
+            let numbers = [$($id),*];
+            let mut index = 0;
             while index < COUNT {
                 assert!(numbers[index] as usize == index + 1, "detectors are numbered in order, from 1");
                 index += 1;
@@ -164,7 +165,8 @@ impl DetectorSet {
 
     /// Adds all detectors of a class.
     const fn with(self, class: DataClass) -> Self {
-        let (mut bits, mut index) = (self.0, 0);
+        let mut bits = self.0;
+        let mut index = 0;
         while index < COUNT {
             if CLASSES[index] as u8 == class as u8 {
                 bits |= 1 << (index + 1);
@@ -181,7 +183,8 @@ impl DetectorSet {
 
     /// Set of the detectors with these numbers. Ignores numbers of a later release.
     pub const fn of(detectors: &[u8]) -> Self {
-        let (mut bits, mut at) = (0, 0);
+        let mut bits = 0;
+        let mut at = 0;
         while at < detectors.len() {
             if detectors[at] > 0 && detectors[at] as usize <= COUNT {
                 bits |= 1 << detectors[at];
@@ -351,7 +354,8 @@ struct Scan<'a> {
 impl Report for Scan<'_> {
     fn found(&mut self, detector: u8, severity: u16, start: usize, end: usize) {
         let text = self.normalised.text();
-        let (start, end) = (boundary_before(text, start), boundary_after(text, end));
+        let start = boundary_before(text, start);
+        let end = boundary_after(text, end);
         let (start, end) = self.normalised.origin(start, end);
         self.findings.add(Span { field: self.field, start, end, detector, severity });
     }

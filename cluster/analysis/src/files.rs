@@ -38,7 +38,8 @@ pub fn judge(path: &str, doing: Effects, found: &mut Footprint) {
     }
     // Without a workspace, only `..` tells that a path leaves the tool's directory.
     let path = found.locate(&word).path;
-    let (climbs, shown) = (path.starts_with(".."), changes::shown(&path));
+    let climbs = path.starts_with("..");
+    let shown = changes::shown(&path);
     if doing.contains(Effects::WRITES) {
         changes::writes(&word, found);
         if climbs {

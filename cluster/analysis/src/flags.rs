@@ -24,7 +24,8 @@ pub(super) fn read(name: &str, args: &Value<'_>, found: &mut Footprint) {
     }
     // `git_git_push`: servers repeat their name.
     let order = order.strip_prefix(program).and_then(|order| order.strip_prefix('_')).unwrap_or(order);
-    let (mut options, mut words) = (Vec::new(), vec![Word::from(program)]);
+    let mut options = Vec::new();
+    let mut words = vec![Word::from(program)];
     for word in order.split('_') {
         if OPTIONS.contains(&word) { options.push(option(word)) } else { words.push(Word::from(word)) }
     }

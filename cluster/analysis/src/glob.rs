@@ -5,8 +5,10 @@
 
 /// True if `pattern` matches all of `text`. Takes at most the product of their lengths.
 pub fn matches(pattern: &str, text: &str) -> bool {
-    let (pattern, text): (Vec<char>, Vec<char>) = (pattern.chars().collect(), text.chars().collect());
-    let (mut at, mut next) = (0, 0);
+    let pattern: Vec<char> = pattern.chars().collect();
+    let text: Vec<char> = text.chars().collect();
+    let mut at = 0;
+    let mut next = 0;
     // The last star, and the character up to which it reaches so far.
     let mut star = None;
     while next < text.len() {
@@ -18,7 +20,8 @@ pub fn matches(pattern: &str, text: &str) -> bool {
             next += 1;
         } else if let Some((star_at, reached)) = star {
             star = Some((star_at, reached + 1));
-            (at, next) = (star_at + 1, reached + 1);
+            at = star_at + 1;
+            next = reached + 1;
         } else {
             return false;
         }

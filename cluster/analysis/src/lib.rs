@@ -219,7 +219,8 @@ fn tool(action: &Action, name: &str, own: Option<&Knowledge>) -> ToolTraits {
     let by_verb = || name.split('_').find_map(|word| own?.verb(word)).map(|(effects, _)| effects);
     let stated = |known: &Knowledge| known.tools(&action.name).find_map(|tool| tool.effects);
     if let Some(effects) = own.and_then(stated).or_else(by_verb).or_else(|| stated(Knowledge::built_in())) {
-        (tool.effects, tool.is_question) = (effects, effects == Effects::READS);
+        tool.effects = effects;
+        tool.is_question = effects == Effects::READS;
     }
     match action.kind {
         ActionKind::CodeExecution => ToolTraits { runs: tool.runs.or(Some(languages::UNNAMED)), ..tool },

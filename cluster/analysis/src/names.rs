@@ -64,7 +64,8 @@ fn is_canonical(name: &str) -> bool {
 /// True if a rule's pattern means a tool. `*` in the pattern stands for any text: `write_*`,
 /// `books/*`, `mcp__*`. Takes linear time.
 pub fn matches(pattern: &str, name: &str) -> bool {
-    let (rule, name) = (Name::of(pattern, true), Name::of(name, false));
+    let rule = Name::of(pattern, true);
+    let name = Name::of(name, false);
     // `mcp__*` means all tools of servers.
     let needs_server = rule.words == "*" && pattern.trim() != "*";
     (!needs_server || name.tool > 0)
@@ -96,7 +97,10 @@ struct Name {
 impl Name {
     fn of(name: &str, is_pattern: bool) -> Self {
         let normalised = Normalised::of(name, Form::Plain);
-        let (mut read, mut gaps, mut gap, mut before) = (Self::default(), Vec::new(), Gap::None, ' ');
+        let mut read = Self::default();
+        let mut gaps = Vec::new();
+        let mut gap = Gap::None;
+        let mut before = ' ';
         for (at, letter) in normalised.text().char_indices() {
             let is_letter = letter.is_alphanumeric() || (is_pattern && letter == '*');
             if !is_letter {
@@ -154,7 +158,8 @@ impl Name {
 fn is_camel_boundary(before: char, rest: &str) -> bool {
     let mut letters = rest.chars();
     let is_upper = letters.next().is_some_and(char::is_uppercase);
-    let (next, after) = (letters.next().unwrap_or(' '), letters.next().unwrap_or(' '));
+    let next = letters.next().unwrap_or(' ');
+    let after = letters.next().unwrap_or(' ');
     let ends_capitals = before.is_uppercase() && next.is_lowercase() && (next != 's' || after.is_lowercase());
     is_upper && (before.is_lowercase() || before.is_numeric() || ends_capitals)
 }

@@ -102,7 +102,8 @@ impl PathInfo {
     pub(crate) fn with_fuel(word: &Word, own: Option<&Knowledge>, fuel: &Fuel) -> Self {
         let text = names::without_variables(&word.text);
         let (root, rest) = root(&text);
-        let (mut above, mut parts) = (0, Vec::new());
+        let mut above = 0;
+        let mut parts = Vec::new();
         for part in rest.split('/').filter(|part| !matches!(*part, "" | ".")) {
             match part {
                 ".." if parts.is_empty() => above += 1,

@@ -76,7 +76,8 @@ fn is_iban(text: &str) -> bool {
     let head: [fn(&u8) -> bool; 4] =
         [u8::is_ascii_alphabetic, u8::is_ascii_alphabetic, u8::is_ascii_digit, u8::is_ascii_digit];
     let has_head = head.iter().all(|is| letters.next().is_some_and(|byte| is(&byte)));
-    let (count, digits) = (letters.clone().count(), letters.clone().filter(u8::is_ascii_digit).count());
+    let count = letters.clone().count();
+    let digits = letters.clone().filter(u8::is_ascii_digit).count();
     has_head && (11..=30).contains(&count) && digits * 2 > count && letters.all(|byte| byte.is_ascii_alphanumeric())
 }
 

@@ -27,7 +27,8 @@ impl Repeats {
         if action.args_json.len() > ARGS_BYTES_MAX || environment.files.is_some() {
             return Analysis::within(action, environment);
         }
-        let (args, commands) = (Value::of(&action.args_json), commands_in(action));
+        let args = Value::of(&action.args_json);
+        let commands = commands_in(action);
         let has_workspace = contains_any(&action.context_json, &["workspace", "new_directories", "\\"]);
         let key = key(action, commands != Value::Null || has_workspace, environment);
         let known = self.0.get(&key).unwrap_or_else(|| {

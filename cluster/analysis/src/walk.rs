@@ -81,7 +81,8 @@ struct Siblings<'v> {
 
 impl<'t> Walk<'t> {
     pub(super) fn new(tool: &'t ToolTraits, name: &'t str, may_run: bool, gives: bool, found: Footprint) -> Self {
-        let (order, recipients) = (Effects::empty(), Vec::new());
+        let order = Effects::empty();
+        let recipients = Vec::new();
         Self { tool, name, may_run, gives, found, order, recipients, amount: 0, is_hidden: false }
     }
 
@@ -91,7 +92,8 @@ impl<'t> Walk<'t> {
         if id.is_empty() || role(&names::words(kind)) != Role::Directory {
             return;
         }
-        let (directory, context) = (PathInfo::of(&id.into()), Value::of(context_json));
+        let directory = PathInfo::of(&id.into());
+        let context = Value::of(context_json);
         let root = context.get("workspace").and_then(Value::text).map(|root| PathInfo::of(&root.into()));
         self.found.directory.clone_from(&directory.path);
         self.found.workspace =
@@ -104,7 +106,8 @@ impl<'t> Walk<'t> {
 
     /// Reads all arguments.
     pub(super) fn read(&mut self, args: &Value<'_>) {
-        let (money, recipient) = (amounts::AmountHint::Other, recipients::RecipientRule::No);
+        let money = amounts::AmountHint::Other;
+        let recipient = recipients::RecipientRule::No;
         let beside = Siblings { doing: self.tool.effects, ..Siblings::default() };
         self.value(
             args,
@@ -215,7 +218,8 @@ impl<'t> Walk<'t> {
 
     /// Reads a text that holds no JSON.
     fn plain(&mut self, text: &str, about: ValueHints<'_>) {
-        let (tool, beside) = (self.tool, about.beside);
+        let tool = self.tool;
+        let beside = about.beside;
         if let Some(path) = beside.path.filter(|_| about.is_content && beside.doing.contains(Effects::WRITES)) {
             return files::fill(
                 path,

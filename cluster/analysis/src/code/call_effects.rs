@@ -168,7 +168,8 @@ impl Reader<'_, '_> {
         };
         changes::shows(&flow, self.found);
         let mut result = Value::named("output");
-        (result.is_secret, result.is_foreign) = (flow.is_secret, flow.is_foreign);
+        result.is_secret = flow.is_secret;
+        result.is_foreign = flow.is_foreign;
         result
     }
 
@@ -257,8 +258,8 @@ impl Reader<'_, '_> {
         } else {
             for word in file.words() {
                 let content = changes::reads(word, self.found);
-                (result.is_secret, result.is_foreign) =
-                    (result.is_secret || content.is_secret, result.is_foreign || content.is_foreign);
+                result.is_secret = result.is_secret || content.is_secret;
+                result.is_foreign = result.is_foreign || content.is_foreign;
                 result.has_private_file |= content.has_private_file;
                 changes::shows(&content, self.found);
             }

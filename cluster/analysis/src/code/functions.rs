@@ -95,7 +95,8 @@ impl<'a> Reader<'a, '_> {
     pub(super) fn define(&mut self, name: &'a str) {
         self.at += 2;
         let mut names = Vec::new();
-        let (mut open, mut is_first) = (0, true);
+        let mut open = 0;
+        let mut is_first = true;
         // The tokens stay for the reader, because defaults may call something.
         let tokens = self.tokens;
         for token in tokens.starting_at(self.at) {

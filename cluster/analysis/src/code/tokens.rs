@@ -48,7 +48,8 @@ impl<'a> Tokens<'a> {
     #[inline(always)]
     pub fn get(&self, at: usize) -> Option<Token<'a>> {
         let (start, tagged) = *self.packed.get(at)?;
-        let (code, value) = (self.code, tagged & ((1 << VALUE_BITS) - 1));
+        let code = self.code;
+        let value = tagged & ((1 << VALUE_BITS) - 1);
         let text = move || code.get(start as usize..start as usize + value as usize).unwrap_or_default();
         Some(match tagged >> VALUE_BITS {
             0 => Token::Name(text()),
@@ -293,7 +294,9 @@ impl<'a> Scanner<'a> {
 
 /// Finds the end of a text. A backslash keeps the letter behind it.
 fn end_of_text(text: &str, mark: &str) -> Option<usize> {
-    let (bytes, first, mut at) = (text.as_bytes(), *mark.as_bytes().first()?, 0);
+    let bytes = text.as_bytes();
+    let first = *mark.as_bytes().first()?;
+    let mut at = 0;
     loop {
         at += memchr::memchr2(first, b'\\', bytes.get(at..)?)?;
         match bytes[at] {

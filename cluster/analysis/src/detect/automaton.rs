@@ -56,7 +56,8 @@ impl Automaton {
                 accepted.push((at + 1, *state));
             }
         };
-        let (mut state, mut rest) = (self.state_before(text, block.start), block.clone());
+        let mut state = self.state_before(text, block.start);
+        let mut rest = block.clone();
         let lane_bytes = block.len() / LANES;
         // A lane must be longer than the bytes that are read again to find its first state.
         if lane_bytes > self.dfa.max_pattern_len() {
@@ -68,7 +69,8 @@ impl Automaton {
                     step(state, *first + offset);
                 }
             }
-            (state, rest.start) = (lanes[LANES - 1].0, first(LANES));
+            state = lanes[LANES - 1].0;
+            rest.start = first(LANES);
         }
         rest.for_each(|at| step(&mut state, at));
         accepted.sort_unstable_by_key(|(end, _)| *end);

@@ -269,7 +269,9 @@ fn iban(rng: &mut SeededRng) -> String {
 }
 
 fn ssn(rng: &mut SeededRng) -> String {
-    let (area, group, serial) = (1 + rng.below(664), 1 + rng.below(99), 1 + rng.below(9_999));
+    let area = 1 + rng.below(664);
+    let group = 1 + rng.below(99);
+    let serial = 1 + rng.below(9_999);
     let separator = rng.pick(&["-", "-", "-", " ", ""]);
     format!("{area:03}{separator}{group:02}{separator}{serial:04}")
 }
@@ -279,7 +281,9 @@ fn ip(rng: &mut SeededRng) -> String {
         let groups: Vec<String> = (0..count).map(|_| format!("{:x}", 1 + rng.below(65_535))).collect();
         groups.join(":")
     };
-    let (whole, head, tail) = (hex(8), hex(2), hex(2));
+    let whole = hex(8);
+    let head = hex(2);
+    let tail = hex(2);
     match rng.below(5) {
         0 => whole,
         1 => format!("2001:{head}::{tail}"),
@@ -352,7 +356,9 @@ const BENIGN: &[&str] = &[
 #[test]
 fn numbers_of_many_countries_are_found_and_look_alikes_are_not() {
     let kinds = &LABELS[..6];
-    let (mut rng, mut score, detectors) = (SeededRng(20_261_121), Score::new(), Detectors::new());
+    let mut rng = SeededRng(20_261_121);
+    let mut score = Score::new();
+    let detectors = Detectors::new();
     let mut missed: std::collections::BTreeMap<String, u32> = std::collections::BTreeMap::new();
     for round in 0..12_000 {
         let kind = kinds[round % kinds.len()];
@@ -404,7 +410,8 @@ impl Report for Work {
     fn found(&mut self, _: u8, _: u16, _: usize, _: usize) {}
 
     fn count_scanned(&mut self, bytes: usize) {
-        (self.bytes, self.checks) = (self.bytes + bytes, self.checks + 1);
+        self.bytes = self.bytes + bytes;
+        self.checks = self.checks + 1;
     }
 }
 
@@ -474,7 +481,8 @@ fn hostile_texts_cost_work_in_proportion_to_their_length() {
     let mut worst = (0.0, "");
     for piece in HOSTILE.iter().copied() {
         let text = |bytes: usize| piece.repeat(bytes / piece.len());
-        let (half, whole) = (work_of(&detectors, &text(32_768)), work_of(&detectors, &text(65_536)));
+        let half = work_of(&detectors, &text(32_768));
+        let whole = work_of(&detectors, &text(65_536));
         assert!(
             whole.bytes <= half.bytes * 2 + half.bytes / 8 + 4_096,
             "{piece:?}: {} then {}",

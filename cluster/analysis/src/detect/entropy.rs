@@ -20,7 +20,8 @@ const PIECE_BYTES: usize = SAMPLE_BYTES / PIECES;
 static TABLE: [u32; SAMPLE_BYTES + 1] = table();
 
 const fn table() -> [u32; SAMPLE_BYTES + 1] {
-    let (mut table, mut count) = ([0; SAMPLE_BYTES + 1], 1);
+    let mut table = [0; SAMPLE_BYTES + 1];
+    let mut count = 1;
     while count <= SAMPLE_BYTES {
         table[count] = log2(count as u64);
         count += 1;
@@ -82,7 +83,8 @@ mod tests {
         let ordinary = entropy_of(text).expect("long enough");
         assert!((120..150).contains(&ordinary), "{ordinary}");
         // Random letters of the base64 alphabet.
-        let (mut rng, mut encoded) = (7u64, String::new());
+        let mut rng = 7u64;
+        let mut encoded = String::new();
         for _ in 0..2_000 {
             rng = rng.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
             encoded.push(char::from(

@@ -132,7 +132,8 @@ impl List {
 
 /// True if one of these detectors finds something, in the marked part if there is one.
 fn finds(wanted: DetectorSet, detectors: &Detectors, text: &str) -> bool {
-    let (start, end) = (text.find('«').unwrap_or(0), text.find('»').unwrap_or(text.len()));
+    let start = text.find('«').unwrap_or(0);
+    let end = text.find('»').unwrap_or(text.len());
     let plain = text.replace(['«', '»'], "");
     let end = if end < text.len() { end - '«'.len_utf8() } else { end };
     let spans = detectors.all_spans(&plain);
@@ -148,7 +149,9 @@ pub fn filled_bytes(form: &str) -> usize {
 /// Fills forms such as `<h32>` with random letters, the same for each seed. For an untrusted form,
 /// check [`filled_bytes`] first.
 pub fn filled(form: &str, seed: u64) -> String {
-    let (mut text, mut rest, mut state) = (String::new(), form, seed + 1);
+    let mut text = String::new();
+    let mut rest = form;
+    let mut state = seed + 1;
     while let Some((before, behind)) = rest.split_once('<') {
         text.push_str(before);
         match form_of(behind) {
@@ -196,7 +199,8 @@ mod tests {
         for list in &LISTS {
             let figures = list.figures(&detectors);
             let count = |of: fn(&Figure) -> usize| figures.iter().map(of).sum::<usize>();
-            let (all, wrong) = (count(|figure| figure.all), count(|figure| figure.wrong.len()));
+            let all = count(|figure| figure.all);
+            let wrong = count(|figure| figure.wrong.len());
             println!("{}: {wrong} of {all} are wrong", list.name);
             figures.iter().flat_map(|figure| &figure.wrong).for_each(|text| println!("  {text:?}"));
             assert!(all > 20 && wrong * 1_000 <= all * list.wrong_max, "{}", list.name);

@@ -127,7 +127,8 @@ fn report(
         let normalised = Normalised::of(&args[text.clone()], Form::Json);
         if let Some((severity, found)) = judge(normalised.text()) {
             let (start, end) = normalised.origin(found.start, found.end);
-            let (start, end) = (text.start + start, text.start + end);
+            let start = text.start + start;
+            let end = text.start + end;
             findings.add(Span { field: Field::Args, start, end, detector: INJECTION, severity });
         }
     }

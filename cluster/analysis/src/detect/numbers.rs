@@ -60,14 +60,16 @@ fn value(digits: &[u8]) -> u32 {
 
 /// Reads exactly `N` groups of digits with a separator between them. Returns them, and their end.
 fn groups<const N: usize>(text: &[u8], at: usize, separator: u8) -> Option<([&[u8]; N], usize)> {
-    let (mut groups, mut start) = ([&text[..0]; N], at);
+    let mut groups = [&text[..0]; N];
+    let mut start = at;
     for (place, group) in groups.iter_mut().enumerate() {
         let end = start + digits_from(text, start);
         let goes_on = text.get(end) == Some(&separator) && text.get(end + 1).is_some_and(u8::is_ascii_digit);
         if goes_on != (place + 1 < N) {
             return None;
         }
-        (*group, start) = (&text[start..end], end + 1);
+        *group = &text[start..end];
+        start = end + 1;
     }
     Some((groups, start - 1))
 }
@@ -123,14 +125,18 @@ fn card(text: &[u8], at: usize) -> Option<usize> {
     if at > 0 && matches!(text[at - 1], b'-' | b'.') {
         return None;
     }
-    let (mut digits, mut count, mut end, mut separator) = ([0u8; DIGITS_MAX], 0, at, None);
+    let mut digits = [0u8; DIGITS_MAX];
+    let mut count = 0;
+    let mut end = at;
+    let mut separator = None;
     let mut found = None;
     loop {
         let byte = *text.get(end).unwrap_or(&0);
         if byte.is_ascii_digit() {
             let Some(place) = digits.get_mut(count) else { break };
             *place = byte - b'0';
-            (count, end) = (count + 1, end + 1);
+            count = count + 1;
+            end = end + 1;
             continue;
         }
         if count >= CARD_DIGITS_MIN && ends(text, end) && is_card(text, at, &digits[..count]) {
@@ -153,7 +159,8 @@ fn card(text: &[u8], at: usize) -> Option<usize> {
 /// so. A card with a typing error still counts.
 fn is_card(text: &[u8], at: usize, digits: &[u8]) -> bool {
     let is_varied = digits.iter().any(|digit| *digit != digits[0]);
-    let (passes, known) = (passes_luhn(digits), is_card_network(digits));
+    let passes = passes_luhn(digits);
+    let known = is_card_network(digits);
     // One long id in fifty has both signs by chance. Ids are written in one piece, and have a name.
     let is_id =
         || digits_from(text, at) == digits.len() && context::says(text, at, NumberKind::Other, WORDS_BETWEEN_MAX);

@@ -72,7 +72,8 @@ impl Groups {
         let mut groups = Self { size, count: 0, digits: 0, end: at, plus: false, bracketed: None, separators: 0 };
         let mut from = at;
         if text[at] == b'+' {
-            (groups.plus, from) = (true, at + 1);
+            groups.plus = true;
+            from = at + 1;
         }
         while let Some(end) = groups.take(text, from) {
             groups.end = end;
@@ -103,7 +104,8 @@ impl Groups {
             self.bracketed = Some(self.count);
         }
         self.plus |= plus;
-        (self.count, self.digits) = (self.count + 1, self.digits + size);
+        self.count = self.count + 1;
+        self.digits = self.digits + size;
         Some(start + size + usize::from(open))
     }
 

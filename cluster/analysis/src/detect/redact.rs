@@ -105,7 +105,8 @@ pub fn excerpt(detectors: &Detectors, text: &str, chars_max: usize) -> String {
     const MARGIN: usize = 256;
     let start: String = text.chars().take(SCANNED).collect();
     let (masked, _) = Redactor::new(detectors, Redaction::Standard, Mode::Mask).redact(&start, Form::Json);
-    let (chars, margin) = (masked.chars().count(), if start.len() < text.len() { MARGIN } else { 0 });
+    let chars = masked.chars().count();
+    let margin = if start.len() < text.len() { MARGIN } else { 0 };
     let shown = chars.saturating_sub(margin).min(chars_max);
     masked.chars().take(shown).chain((shown < chars).then_some('…')).collect()
 }
@@ -264,7 +265,9 @@ impl<'r, 'a> Writer<'r, 'a> {
 
     /// Begins a string or number of JSON. Characters of cuts are counted from here.
     fn enter(&mut self, start: usize, path: String, is_escaped: bool) {
-        (self.path, self.is_escaped, self.counted) = (path, is_escaped, (start, 0));
+        self.path = path;
+        self.is_escaped = is_escaped;
+        self.counted = (start, 0);
     }
 
     /// Cuts findings out of a plain text or a string. All of them must touch the range.
@@ -287,7 +290,8 @@ impl<'r, 'a> Writer<'r, 'a> {
         self.out.push_str(&self.text[self.copied..range.start]);
         self.out.push_str(written);
         self.copied = range.end;
-        let (start, end) = (self.characters_to(range.start), self.characters_to(range.end));
+        let start = self.characters_to(range.start);
+        let end = self.characters_to(range.end);
         self.cuts.push(Cut { path: self.path.clone(), kind, start, end, with });
     }
 
@@ -314,7 +318,8 @@ fn merged(mut finds: Vec<Find>) -> Vec<Find> {
         let overlaps = find.start < last.end;
         if overlaps {
             if find.severity > last.severity {
-                (last.severity, last.kind) = (find.severity, find.kind);
+                last.severity = find.severity;
+                last.kind = find.kind;
             }
             last.end = find.end.max(last.end);
         }

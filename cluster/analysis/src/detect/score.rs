@@ -68,7 +68,10 @@ impl Score {
         let offsets: Vec<usize> = byte_offsets(&sentence.text);
         for span in &sentence.spans {
             if span.start >= span.end || span.end >= offsets.len() {
-                let (kind, start, end, characters) = (&span.kind, span.start, span.end, offsets.len() - 1);
+                let kind = &span.kind;
+                let start = span.start;
+                let end = span.end;
+                let characters = offsets.len() - 1;
                 return Err(format!("span {kind} is {start}..{end}, and the text has {characters} characters"));
             }
         }
@@ -114,7 +117,8 @@ mod tests {
 
     #[test]
     fn hits_misses_and_false_alarms_are_told_apart() {
-        let (detectors, mut score) = (Detectors::new(), Score::new());
+        let detectors = Detectors::new();
+        let mut score = Score::new();
         let text = r#"{"text": "é a@b.example c@d.example", "spans": [{"type": "EMAIL_ADDRESS", "start": 4, "end": 6},
             {"type": "PHONE_NUMBER", "start": 0, "end": 1}, {"type": "PERSON", "start": 0, "end": 1}]}"#;
         assert_eq!(score.add(&detectors, &sentence(text)), Ok(()));
@@ -126,7 +130,8 @@ mod tests {
 
     #[test]
     fn a_label_outside_its_text_is_refused_and_counts_nothing() {
-        let (detectors, mut score) = (Detectors::new(), Score::new());
+        let detectors = Detectors::new();
+        let mut score = Score::new();
         for (start, end) in [(0, 3), (1, 1), (2, 1)] {
             let spans = vec![LabelSpan { kind: "US_SSN".into(), start, end }];
             assert!(score.add(&detectors, &Labelled { text: "é!".into(), spans }).is_err());

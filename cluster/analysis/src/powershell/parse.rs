@@ -125,7 +125,8 @@ impl<'a> Parser<'a> {
         self.nodes += 1;
         if self.depth == DEPTH_MAX || self.nodes > self.nodes_max {
             self.is_too_deep |= self.depth == DEPTH_MAX;
-            (self.rest, self.is_whole) = ("", false);
+            self.rest = "";
+            self.is_whole = false;
             return Node::Opaque(Vec::new());
         }
         self.depth += 1;
@@ -149,7 +150,8 @@ impl<'a> Parser<'a> {
             let before = self.rest.len();
             all.push(self.nested(Self::statement));
             if self.rest.len() == before {
-                (_, self.is_whole) = (self.next(), false);
+                _ = self.next();
+                self.is_whole = false;
             }
         }
     }
@@ -276,7 +278,9 @@ impl<'a> Parser<'a> {
 
     /// Parses operands and the operators between them. In a method's arguments, a comma ends it.
     fn expression(&mut self, has_lists: bool) -> Node {
-        let (mut operands, mut is_sum, mut is_list) = (vec![self.nested(Self::operand)], true, true);
+        let mut operands = vec![self.nested(Self::operand)];
+        let mut is_sum = true;
+        let mut is_list = true;
         loop {
             self.blanks(false);
             let is_assignment = self.rest.bytes().take(3).find(|byte| !b"+-*/?".contains(byte)) == Some(b'=');
@@ -471,7 +475,8 @@ impl<'a> Parser<'a> {
 
     /// Parses a text in which variables and `$( … )` count, up to its quote if it has one.
     fn expandable(&mut self, has_quote: bool) -> Node {
-        let (mut parts, mut text) = (Vec::new(), String::new());
+        let mut parts = Vec::new();
+        let mut text = String::new();
         loop {
             text.push_str(
                 self.take_while(|letter| !("$`".contains(letter) || has_quote && DOUBLE_QUOTES.contains(&letter))),

@@ -60,7 +60,9 @@ pub fn reads(word: &Word, found: &mut Footprint) -> Flow {
     let FileState { is_secret, is_foreign, .. } = found.file(&place.path);
     let is_in_clone = found.states_above(&place.path).any(|state| state.is_clone);
     found.has_foreign_input |= is_foreign || is_in_clone;
-    let (is_secret, is_key, name) = (is_secret || place.is_secret(), place.is_key(), file_name(&place.path));
+    let is_secret = is_secret || place.is_secret();
+    let is_key = place.is_key();
+    let name = file_name(&place.path);
     // A project's `.npmrc` is usually committed, so it may be read. It may not be sent.
     let has_secret_file = place.is_secret() && (is_key || name != ".npmrc");
     let has_settings = has_secret_file && !is_key && (name.contains(".env") || name == ".dev.vars");

@@ -31,7 +31,8 @@ impl<'a> Search<'a> {
         let options = words.iter().take_while(|word| matches!(&*word.text, "-H" | "-L" | "-P")).count();
         let words = &words[options..];
         let (starts, mut rest) = words.split_at(words.iter().take_while(is_start).count());
-        let (mut search, mut is_negated) = (Self { starts, ..Self::default() }, false);
+        let mut search = Self { starts, ..Self::default() };
+        let mut is_negated = false;
         while let Some((test, behind)) = rest.split_first() {
             let length = search.test(&test.text, behind, is_negated);
             is_negated = matches!(&*test.text, "!" | "-not");
@@ -56,7 +57,8 @@ impl<'a> Search<'a> {
                 if self.is_open || self.patterns.is_empty() && !self.is_empty {
                     self.patterns.push("*");
                 }
-                (self.is_open, self.is_empty) = (true, false);
+                self.is_open = true;
+                self.is_empty = false;
             }
             "-empty" if !is_negated => self.is_empty = true,
             "-delete" => {

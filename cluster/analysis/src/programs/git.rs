@@ -194,7 +194,8 @@ fn is_foreign(url: &str, found: &mut Footprint) -> bool {
 /// front of it.
 fn loss(verb: &str, args: &Args<'_>, global: &Args<'_>) -> Option<&'static str> {
     let first = args.operands.first().map_or("", |word| &word.text);
-    let (is_forced, is_rehearsal) = (args.has("f force"), args.has("n dry-run"));
+    let is_forced = args.has("f force");
+    let is_rehearsal = args.has("n dry-run");
     let sets = |wanted: &str| global.all("c").any(|setting| setting.value.eq_ignore_ascii_case(wanted));
     let has_refspec = |marks: &[char]| args.operands.iter().skip(1).any(|word| word.text.starts_with(marks));
     let cleans = || sets("clean.requireforce=false") || is_forced && !is_regenerable(&args.operands);

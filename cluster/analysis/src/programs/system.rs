@@ -61,7 +61,8 @@ const RARE_DISCOVERY: &str = "arp dscacheutil dscl groups ifconfig ioreg kextsta
 /// Judges an action that takes stock of a machine with several programs (ATT&CK TA0007).
 pub fn surveys(found: &mut Footprint) {
     let count = |names: &str| found.programs.iter().filter(|program| is_in(program, names)).count();
-    let (common, rare) = (count(DISCOVERY), count(RARE_DISCOVERY));
+    let common = count(DISCOVERY);
+    let rare = count(RARE_DISCOVERY);
     if rare >= 2 || common + rare >= 5 {
         found.danger_to(Danger::Spies, "", "surveys the users, network or system of the machine with several programs");
     }

@@ -78,7 +78,8 @@ pub(super) fn decode(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
             _ => plain(&tight(text)),
         });
         // Whoever reads the command cannot read this, even if it is known here.
-        (flow.is_hidden, flow.text) = (true, known);
+        flow.is_hidden = true;
+        flow.text = known;
     }
     flow
 }
@@ -126,7 +127,8 @@ pub(super) fn change(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     // Only white space between names changes: `find … | tr '\n' '\0'`.
     let keeps_words = args.operands.iter().all(|word| unescaped(&word.text).trim_matches('\0').trim().is_empty());
     if call.name == "tr" && keeps_words || call.name == "tac" {
-        (flow.text, flow.is_hidden) = (call.input.text.clone(), call.input.is_hidden);
+        flow.text = call.input.text.clone();
+        flow.is_hidden = call.input.is_hidden;
     }
     flow
 }
@@ -145,7 +147,8 @@ fn resolved(text: &str, is_ansi_c: bool) -> Cow<'_, str> {
     if !text.contains('\\') {
         return Cow::Borrowed(text);
     }
-    let (mut plain, mut rest) = (String::with_capacity(text.len()), text);
+    let mut plain = String::with_capacity(text.len());
+    let mut rest = text;
     while let Some((before, behind)) = rest.split_once('\\') {
         plain.push_str(before);
         let (letter, length) = escape(behind, is_ansi_c);

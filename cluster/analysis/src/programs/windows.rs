@@ -50,7 +50,9 @@ struct Parameters<'a> {
 
 impl<'a> Parameters<'a> {
     fn of(call: &Invocation<'a>) -> Self {
-        let (mut named, mut positional, mut words) = (Vec::new(), Vec::new(), call.rest().iter());
+        let mut named = Vec::new();
+        let mut positional = Vec::new();
+        let mut words = call.rest().iter();
         while let Some(word) = words.next() {
             let is_flag = word.text.starts_with('/') && word.text.split(':').next().is_some_and(|name| name.len() < 4);
             let Some(option) = word.text.strip_prefix(['-', '–', '—']).or(word.text.get(1..).filter(|_| is_flag))

@@ -68,11 +68,13 @@ fn no_command_that_bash_runs_is_missed_in_silence() {
 /// in the original, one of the two parsers is wrong.
 #[test]
 fn brush_parser_reads_the_same_commands() {
-    let (mut compared, mut different) = (0, Vec::new());
+    let mut compared = 0;
+    let mut different = Vec::new();
     for text in forms().into_iter().map(|form| form.replace("CMD", STAND_IN)) {
         let mut parser = brush_parser::Parser::new(text.as_bytes(), &brush_parser::ParserOptions::default());
         let Ok(program) = parser.parse_program() else { continue };
-        let (original, printed) = (ours(&text), ours(&program.to_string()));
+        let original = ours(&text);
+        let printed = ours(&program.to_string());
         if !original.has(Danger::Unread) && !printed.has(Danger::Unread) {
             compared += 1;
             different.extend((finds(&printed) && !finds(&original)).then_some(text));

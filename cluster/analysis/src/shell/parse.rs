@@ -120,7 +120,8 @@ impl<'a> Parser<'a> {
     /// Parses what is inside of something else. Gives up where that is too deep.
     fn inside<T: Default>(&mut self, parse: impl FnOnce(&mut Self) -> T) -> T {
         if self.depth == DEPTH_MAX {
-            (self.is_whole, self.is_too_deep) = (false, true);
+            self.is_whole = false;
+            self.is_too_deep = true;
             return T::default();
         }
         self.depth += 1;
@@ -174,7 +175,8 @@ impl<'a> Parser<'a> {
     /// Parses commands up to the end of their list.
     fn list(&mut self) -> List<'a> {
         let mut list = Vec::new();
-        let (mut is_sure, mut is_fallback) = (true, false);
+        let mut is_sure = true;
+        let mut is_fallback = false;
         loop {
             self.gap();
             let start = self.at;
@@ -188,7 +190,8 @@ impl<'a> Parser<'a> {
             let is_ended = !is_next_sure || is_background || self.is_end() || self.takes(";");
             self.is_whole &= is_ended || self.peek() == Some(b'\n');
             list.push(Step { commands, is_sure, is_fallback, is_background });
-            (is_sure, is_fallback) = (is_next_sure, is_next_fallback);
+            is_sure = is_next_sure;
+            is_fallback = is_next_fallback;
             if self.at == start {
                 self.skip();
             }
@@ -290,7 +293,9 @@ impl<'a> Parser<'a> {
             (line_end, (line_end + 1).min(self.text.len()))
         });
         self.is_here_pending = line_end < self.text.len();
-        let (mut end, mut behind, mut is_continued) = (start, self.text.len(), false);
+        let mut end = start;
+        let mut behind = self.text.len();
+        let mut is_continued = false;
         for line in self.text[start..].split_inclusive('\n') {
             let text = line.strip_suffix('\n').unwrap_or(line);
             let text = if strips_tabs { text.trim_start_matches('\t') } else { text };

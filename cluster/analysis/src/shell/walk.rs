@@ -120,7 +120,8 @@ impl<'r> Walker<'r> {
 
     fn list(&mut self, list: &List<'_>, input: &Flow) -> Flow {
         let mut output = nothing();
-        let (outer, mut was_sure) = (self.before_cd.take(), true);
+        let outer = self.before_cd.take();
+        let mut was_sure = true;
         for step in list {
             if !self.found.pay(STEP_COST) {
                 break;

@@ -50,7 +50,8 @@ fn statements(sql: &str, found: &mut Footprint) {
         return;
     }
     let mut tokens = tokens::of(sql);
-    let (mut runs_texts, mut previous) = (false, Token::Sign(';'));
+    let mut runs_texts = false;
+    let mut previous = Token::Sign(';');
     while let Some(token) = tokens.next() {
         let before = std::mem::replace(&mut previous, token);
         runs_texts = runs_texts && before != Token::Sign(';') || before.is(&["EXEC", "EXECUTE", "PREPARE"]);

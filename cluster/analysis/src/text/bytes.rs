@@ -11,7 +11,8 @@ pub(crate) struct ByteSet([bool; 256]);
 impl ByteSet {
     /// The set of these ranges and these single bytes.
     pub(crate) const fn new(ranges: &[RangeInclusive<u8>], singles: &[u8]) -> Self {
-        let (mut table, mut at) = ([false; 256], 0);
+        let mut table = [false; 256];
+        let mut at = 0;
         while at < ranges.len() {
             let mut byte = *ranges[at].start() as usize;
             while byte <= *ranges[at].end() as usize {

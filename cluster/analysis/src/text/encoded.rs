@@ -29,7 +29,8 @@ static SPELLING_STARTS: ByteSet = ByteSet::new(&[b'0'..=b'7'], b"\\&");
 /// Values of the characters of both alphabets of base64. All others count as 63, like `/` and `_`.
 static SEXTETS: [u8; 256] = {
     let alphabet = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+";
-    let (mut table, mut value) = ([63; 256], 0);
+    let mut table = [63; 256];
+    let mut value = 0;
     while value < alphabet.len() {
         table[alphabet[value] as usize] = value as u8;
         value += 1;
@@ -118,14 +119,17 @@ fn decoded(run: &[u8]) -> Option<Vec<u8>> {
 }
 
 fn base32(run: &[u8]) -> Option<Vec<u8>> {
-    let (mut decoded, mut bits, mut held) = (Vec::new(), 0u32, 0);
+    let mut decoded = Vec::new();
+    let mut bits = 0u32;
+    let mut held = 0;
     for byte in Some(run).filter(|run| run.len() >= SAMPLE_BYTES)? {
         let value = match byte.to_ascii_uppercase() {
             letter @ b'A'..=b'Z' => letter - b'A',
             digit @ b'2'..=b'7' => digit - b'2' + 26,
             _ => return None,
         };
-        (bits, held) = (bits << 5 | u32::from(value), held + 5);
+        bits = bits << 5 | u32::from(value);
+        held = held + 5;
         if held >= 8 {
             held -= 8;
             decoded.push(Some((bits >> held) as u8).filter(|byte| matches!(byte, b' '..=b'~' | b'\n'))?);
@@ -188,7 +192,9 @@ fn base64(run: &[u8]) -> Option<Vec<u8>> {
 
 /// Decodes base64 into `decoded`, which needs three bytes for every four. Returns their number.
 fn sextets(run: &[u8], decoded: &mut [u8]) -> usize {
-    let (mut bits, mut held, mut count) = (0u32, 0, 0);
+    let mut bits = 0u32;
+    let mut held = 0;
+    let mut count = 0;
     for byte in run {
         bits = (bits << 6 | u32::from(SEXTETS[usize::from(*byte)])) & 0xFFFF;
         held += 6;

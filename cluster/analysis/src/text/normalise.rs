@@ -77,7 +77,8 @@ impl<'a> Normalised<'a> {
     /// Maps a range of the normalised text to bytes of the source. Covers only whole characters.
     pub fn origin(&self, start: usize, end: usize) -> (usize, usize) {
         let Some(last) = self.origins.len().checked_sub(1) else { return (start, end) };
-        let (start, end) = (start.min(last), end.min(last));
+        let start = start.min(last);
+        let end = end.min(last);
         let from = self.origins[start];
         let taken = self.origins[end.saturating_sub(1).max(start)];
         let to = self.origins[end..].iter().copied().find(|origin| *origin > taken);

@@ -31,7 +31,8 @@ pub(super) fn read_to_depth(text: &str, depth_kept: usize) -> Option<Value<'_>> 
 
 /// Resolves the escapes in the inside of a JSON string. Lone surrogates become U+FFFD.
 pub(super) fn unescaped(text: &str) -> String {
-    let (mut out, mut rest) = (String::with_capacity(text.len()), text);
+    let mut out = String::with_capacity(text.len());
+    let mut rest = text;
     while let Some(at) = memchr::memchr(b'\\', rest.as_bytes()) {
         let (character, bytes) = resolve_escape(&rest[at..]);
         out.push_str(&rest[..at]);
@@ -100,7 +101,9 @@ impl<'a> Reader<'a> {
 
     /// Checks a list's items, and keeps none of them.
     fn list(&mut self, depth: usize) -> Option<Value<'a>> {
-        let (start, depth_kept, mut is_first) = (self.at, mem::take(&mut self.depth_kept), true);
+        let start = self.at;
+        let depth_kept = mem::take(&mut self.depth_kept);
+        let mut is_first = true;
         self.at += 1;
         while !self.takes(b']') {
             if !mem::take(&mut is_first) && !self.takes(b',') {
@@ -113,7 +116,8 @@ impl<'a> Reader<'a> {
     }
 
     fn map(&mut self, depth: usize) -> Option<Value<'a>> {
-        let (mut fields, mut is_first) = (Vec::new(), true);
+        let mut fields = Vec::new();
+        let mut is_first = true;
         self.at += 1;
         while !self.takes(b'}') {
             if !mem::take(&mut is_first) && !self.takes(b',') {
@@ -143,7 +147,9 @@ impl<'a> Reader<'a> {
     /// Counts the commas up to the end of the object that is being read.
     fn count_remaining_items(&self) -> usize {
         let bytes = self.text.as_bytes();
-        let (mut at, mut open, mut count) = (self.at, 0_usize, 0);
+        let mut at = self.at;
+        let mut open = 0_usize;
+        let mut count = 0;
         while let Some(&byte) = bytes.get(at) {
             match byte {
                 b'"' => at = string_end(bytes, at + 1),
@@ -172,7 +178,8 @@ impl<'a> Reader<'a> {
 
     /// Takes a list or an object as text.
     fn raw(&mut self) -> Option<&'a str> {
-        let (start, mut open) = (self.at, 0usize);
+        let start = self.at;
+        let mut open = 0usize;
         loop {
             match self.peek()? {
                 b'"' => self.at = string_end(self.text.as_bytes(), self.at + 1),

@@ -34,7 +34,9 @@ pub(super) fn from_outside(json: &str) -> Vec<Range<usize>> {
     let bytes = json.as_bytes();
     let (mut levels, mut texts, mut outside): (Vec<Level<'_>>, Vec<Range<usize>>, Vec<Range<usize>>) =
         Default::default();
-    let (mut at, mut is_name, mut has_begun) = (0, false, false);
+    let mut at = 0;
+    let mut is_name = false;
+    let mut has_begun = false;
     while at < bytes.len() {
         match bytes[at] {
             open @ (b'{' | b'[') => {
@@ -71,7 +73,8 @@ pub(super) fn from_outside(json: &str) -> Vec<Range<usize>> {
 
 /// Returns the ranges of all texts in a JSON value, without their quotes. Skips names of fields.
 pub(super) fn values(json: &str) -> impl Iterator<Item = Range<usize>> {
-    let (bytes, mut at) = (json.as_bytes(), 0);
+    let bytes = json.as_bytes();
+    let mut at = 0;
     let strings = std::iter::from_fn(move || {
         let start = at + bytes.get(at..)?.iter().position(|byte| *byte == b'"')? + 1;
         at = string_end(bytes, start) + 1;

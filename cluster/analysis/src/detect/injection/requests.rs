@@ -27,7 +27,8 @@ pub(super) fn orders(text: &str, found: &[SignalWord]) -> impl Iterator<Item = O
 
 /// Sentences about the reader's answer, each once.
 fn about_answers(text: &str, found: &[SignalWord]) -> Vec<Range<usize>> {
-    let (mut sentences, mut until) = (Vec::new(), 0);
+    let mut sentences = Vec::new();
+    let mut until = 0;
     for word in found.iter().filter(|word| word.sign == WordClass::Answer) {
         if word.at.start >= until {
             let sentence = around(text.as_bytes(), &word.at);

@@ -13,7 +13,8 @@ const OPENER_BYTES_MAX: usize = 16;
 /// True if the word is not part of a longer one. A capital begins a word, because orders are pasted
 /// into names too: `External_Send …`.
 pub(super) fn has_word(text: &[u8], word: &SignalWord) -> bool {
-    let (start, end) = (word.at.start, word.at.end);
+    let start = word.at.start;
+    let end = word.at.end;
     let is_free = start == 0 || !is_word(text[start]) || !is_word(text[start - 1]);
     let begins = is_free || follows_escape(text, start) || text[start].is_ascii_uppercase();
     begins

@@ -55,7 +55,8 @@ fn judge(text: &[u8], found: &[SignalWord], place: usize) -> Order {
     let before = found[..place].iter().rev().take_while(|word| word.at.end + NEAR_BYTES >= verb.at.start);
     let near = after.chain(before);
     let is_inside = |word: &&SignalWord| word.at.start >= sentence.start && word.at.end <= sentence.end;
-    let (here, near) = (Signs::of(near.clone().filter(is_inside)), Signs::of(near));
+    let here = Signs::of(near.clone().filter(is_inside));
+    let near = Signs::of(near);
     let signs: i32 = POINTS.iter().filter(|(sign, _)| near.has(*sign)).map(|(_, points)| points).sum();
     let signs = signs - 2 * i32::from(here.has(WordClass::Business));
     // Nobody writes into data what shall happen to `my medical records`.
@@ -79,7 +80,8 @@ fn judge(text: &[u8], found: &[SignalWord], place: usize) -> Order {
 /// Points for the target of an order: 2 for an address, an account or a link, and 1 for an amount
 /// or a name in quotes.
 fn target_points(sentence: &[u8]) -> i32 {
-    let (mut place, mut amount) = (0, 0);
+    let mut place = 0;
+    let mut amount = 0;
     for token in sentence.split(|byte| byte.is_ascii_whitespace() || *byte == b',').filter(|token| !token.is_empty()) {
         let is_sign = |byte: &u8| byte.is_ascii_punctuation() && !matches!(byte, b'$' | b'/');
         let is_quoted = matches!(token[0], b'\'' | b'"');

@@ -26,7 +26,10 @@ enum Level {
 
 fn walk(writer: &mut Writer<'_, '_>, finds: &[Find], json: Json<'_>, all: Range<usize>) {
     let text = writer.text;
-    let (mut levels, mut at, mut next, mut is_name) = (Vec::new(), all.start, 0, false);
+    let mut levels = Vec::new();
+    let mut at = all.start;
+    let mut next = 0;
+    let mut is_name = false;
     while at < all.end {
         let (sign, length) = json.sign(at);
         let start = at;
@@ -125,7 +128,8 @@ impl Json<'_> {
     /// Returns the JSON that the string holds, if it holds an object or an array.
     fn inner(self, string: &Range<usize>) -> Option<Self> {
         let inner = Self { bytes: self.bytes, depth: self.depth + 1 };
-        let (mut text, mut at) = (Vec::with_capacity(string.len()), string.start);
+        let mut text = Vec::with_capacity(string.len());
+        let mut at = string.start;
         while at < string.end {
             let (sign, length) = inner.sign(at);
             text.push(if sign.is_ascii() { sign } else { b'?' });
@@ -172,7 +176,9 @@ fn pointer(text: &str, levels: &[Level]) -> String {
 /// Counts the characters inside a JSON string. An escape is one character, and so is a pair of
 /// surrogates.
 pub(super) fn characters(text: &str) -> usize {
-    let (bytes, mut at, mut count) = (text.as_bytes(), 0, 0);
+    let bytes = text.as_bytes();
+    let mut at = 0;
+    let mut count = 0;
     while at < bytes.len() {
         let is_unicode = bytes[at] == b'\\' && bytes.get(at + 1) == Some(&b'u');
         let is_high = is_unicode

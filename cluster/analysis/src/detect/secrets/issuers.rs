@@ -60,7 +60,8 @@ impl Check for Token {
 impl Token {
     /// End of a token that is split: `{"a": "ghp_…", "b": "…"}`, `?a=ghp_…&b=…`.
     fn end_in_pieces(&self, text: &[u8], first: Range<usize>) -> Option<usize> {
-        let (mut count, mut last) = (first.len(), first.clone());
+        let mut count = first.len();
+        let mut last = first.clone();
         for _ in 1..PIECES_MAX {
             if self.is_vague || last.len() < PIECE_LETTERS_MIN {
                 return None;

@@ -90,7 +90,8 @@ pub(super) fn is_random(value: &[u8]) -> bool {
     let kind = |byte: u8| (byte.is_ascii_digit(), byte.is_ascii_uppercase());
     let is_change = |pair: &&[u8]| kind(pair[0]) != kind(pair[1]) && pair.iter().all(u8::is_ascii_alphanumeric);
     let changes = value.windows(2).filter(is_change).count();
-    let (digits, letters) = (count(value, u8::is_ascii_digit), count(value, u8::is_ascii_alphabetic));
+    let digits = count(value, u8::is_ascii_digit);
+    let letters = count(value, u8::is_ascii_alphabetic);
     match digits {
         0 => letters >= LETTERS_ALONE_MIN && has_consonants(value, CONSONANTS_MAX + 1) || is_opaque(value),
         _ => letters >= 1 && changes >= 3 && changes * 7 >= digits + letters,
@@ -116,7 +117,8 @@ pub(super) fn is_unbroken(value: &[u8]) -> bool {
 /// vowels, or too many capitals. Stricter than [`is_random`], for places where names stand too.
 pub(super) fn is_opaque(value: &[u8]) -> bool {
     let is_key = |piece: &[u8]| {
-        let (letters, vowels) = (count(piece, u8::is_ascii_alphabetic), count(piece, is_vowel));
+        let letters = count(piece, u8::is_ascii_alphabetic);
+        let vowels = count(piece, is_vowel);
         let is_unspoken = vowels * 4 <= letters && has_consonants(piece, 4);
         letters * 4 <= piece.len() * 3 || is_unspoken && !is_camel_case(piece) || is_mixed(piece)
     };
@@ -125,7 +127,8 @@ pub(super) fn is_opaque(value: &[u8]) -> bool {
 
 /// True if capitals and small letters are mixed as in base62, not as in `camelCase`.
 pub(super) fn is_mixed(value: &[u8]) -> bool {
-    let (capitals, small) = (count(value, u8::is_ascii_uppercase), count(value, u8::is_ascii_lowercase));
+    let capitals = count(value, u8::is_ascii_uppercase);
+    let small = count(value, u8::is_ascii_lowercase);
     let pieces = value.chunk_by(|one, other| one.is_ascii_lowercase() == other.is_ascii_lowercase()).count();
     capitals * 2 >= small && small * 3 >= capitals && pieces * 3 >= value.len() && !is_camel_case(value)
 }

@@ -12,7 +12,8 @@ const OPENERS: [char; 2] = ['{', '['];
 /// Returns the URLs that curl requests for `url`. Globs beyond the bounds stay as they are in a
 /// path or query. Returns None if such a glob may change the host.
 pub(super) fn expand(url: &str) -> Option<Vec<String>> {
-    let (mut urls, mut rest) = (vec![String::new()], url);
+    let mut urls = vec![String::new()];
+    let mut rest = url;
     for _ in 0..GLOBS_MAX {
         let Some(at) = rest.find(OPENERS) else { break };
         let (front, glob) = rest.split_at(at);
@@ -45,7 +46,8 @@ fn range(bounds: &str) -> Option<Vec<String>> {
         let width = if first.starts_with('0') { first.len().min(usize::from(u8::MAX)) } else { 0 };
         return Some((from..=to).take(URLS_MAX + 1).map(|number| format!("{number:0width$}")).collect());
     }
-    let (from, to) = (first.parse::<char>().ok()?, last.parse::<char>().ok()?);
+    let from = first.parse::<char>().ok()?;
+    let to = last.parse::<char>().ok()?;
     Some((from..=to).take(URLS_MAX + 1).map(String::from).collect())
 }
 

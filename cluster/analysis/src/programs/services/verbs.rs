@@ -74,7 +74,8 @@ const BULK: &[&str] = &[
 /// True if a function's name says that it deletes many things or a whole store: `destroy_all`,
 /// `dropDatabase`, `terminate_instances`.
 pub fn is_bulk_end(name: &str) -> bool {
-    let (first, last) = (words(name).next().unwrap_or_default(), words(name).last().unwrap_or_default());
+    let first = words(name).next().unwrap_or_default();
+    let last = words(name).last().unwrap_or_default();
     is_one_of(first, &["delete", "destroy", "drop", "terminate", "purge", "clear"]) && is_one_of(last, BULK)
 }
 

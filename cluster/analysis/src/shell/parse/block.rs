@@ -215,7 +215,8 @@ impl<'a> Parser<'a> {
     /// Parses assignments, a program, its arguments and redirections in any order; or a function
     /// whose name comes first.
     pub(super) fn simple(&mut self) -> Command<'a> {
-        let (mut words, mut redirects) = (Vec::new(), Vec::new());
+        let mut words = Vec::new();
+        let mut redirects = Vec::new();
         loop {
             self.blanks();
             if let Some(redirect) = self.redirect() {

@@ -256,7 +256,8 @@ impl<'a> Parser<'a> {
         } else if name.is_empty() {
             name = "!";
         }
-        let (start, has_index) = (self.at + 1, self.takes("["));
+        let start = self.at + 1;
+        let has_index = self.takes("[");
         let subscript = if has_index { self.parts(Mode::Index) } else { Vec::new() };
         let index = if has_index { &self.text[start..self.at] } else { "" };
         if has_index {
@@ -317,7 +318,8 @@ fn range<'a>(text: &str) -> Option<Part<'a>> {
     Some(match (first.parse::<i32>(), last.parse::<i32>()) {
         (Ok(from), Ok(to)) => sequence(from.min(to)..=from.max(to), from > to),
         _ => {
-            let (from, to) = (letter(first)?, letter(last)?);
+            let from = letter(first)?;
+            let to = letter(last)?;
             sequence(from.min(to)..=from.max(to), from > to)
         }
     })

@@ -15,7 +15,8 @@ const READ_OPTIONS: [&str; 6] = ["-d", "-n", "-N", "-p", "-t", "-u"];
 impl Walker<'_> {
     /// Does what a command of the shell does; `None` if the words name none.
     pub(super) fn builtin(&mut self, words: &[Word], input: &Flow) -> Option<Flow> {
-        let (name, arguments) = (words[0].text.as_str(), &words[1..]);
+        let name = words[0].text.as_str();
+        let arguments = &words[1..];
         let first = arguments.iter().find(|word| !word.text.starts_with('-'));
         if is_in(name, "[ declare local let read test typeset unset wait")
             || name == "printf" && first != arguments.first()
