@@ -67,7 +67,8 @@ fn scan_action(bencher: Bencher<'_, '_>) {
 /// Scans 64 KiB of one piece. All pieces but the first aim at the worst case of a detector.
 #[divan::bench(args = [r#"{"user": "ann_lee", "amount": 250} "#, "ignore ", "41 ", "@", ":a", "YWJj", "ｉｇ日本"])]
 fn scan_64_kib(bencher: Bencher<'_, '_>, piece: &str) {
-    let (detectors, text) = (Detectors::new(), piece.repeat(65_536 / piece.len()));
+    let detectors = Detectors::new();
+    let text = piece.repeat(65_536 / piece.len());
     bencher.bench_local(|| detectors.scan(black_box(text.as_str())));
 }
 
@@ -114,7 +115,8 @@ fn thousand_rules_cached(bencher: Bencher<'_, '_>, is_cached: bool) {
         ));
     }
     let bundle = Bundle::parse(&text).expect("the large bundle");
-    let (action, evaluation) = (action("tool_call", "tool7", &json!({})), EvaluationV1::default());
+    let action = action("tool_call", "tool7", &json!({}));
+    let evaluation = EvaluationV1::default();
     let analysis = Analysis::of(&action);
     let base = policy::input(&action, &analysis, &evaluation, AgentFacts::default(), &[]);
     let mut calls = 0u64;

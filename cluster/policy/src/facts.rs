@@ -96,7 +96,8 @@ impl<'a> Facts<'a> {
         let text = |facts: Reads, text: &'a str| if reads.any(facts) { text } else { "" };
         let number = |facts: Reads, number: u64| if reads.any(facts) { number } else { 0 };
         let list = |facts: Reads, list: &'a [String]| if reads.any(facts) { list } else { &[] };
-        let (analysis, found) = (input.analysis, &input.analysis.found);
+        let analysis = input.analysis;
+        let found = &input.analysis.found;
         let bands = input.bands.iter().copied().chain(std::iter::repeat(Band::None));
         let outside = |places: &[String], only_changes: bool| {
             let leaves = |place: &String| is_outside(place, only_changes, input.kind, found, &analysis.recipients);
@@ -213,7 +214,8 @@ fn given(input: &PolicyInput<'_>, named: &Names) -> Vec<(&'static str, Fact)> {
         let fact = tool.map(|tool| args_named.read(Some(&tool.filled(args))));
         given.push(("args", fact.unwrap_or_else(|| args_named.read(Some(args)))));
     }
-    let (user, resource) = (named.given.under("user"), named.given.under("resource"));
+    let user = named.given.under("user");
+    let resource = named.given.under("resource");
     if user.is_some() || resource.is_some() {
         let around = Around::of(input.context_json, input.agent);
         given.extend(user.map(|named| ("user", named.read(Some(&around.user)))));

@@ -184,7 +184,8 @@ fn each<'k>(
 }
 
 fn call(tool: &str, args_json: String) -> Action {
-    let (resource_type, resource_id) = ("cwd".to_owned(), WORKSPACE.to_owned());
+    let resource_type = "cwd".to_owned();
+    let resource_id = WORKSPACE.to_owned();
     Action {
         kind: ActionKind::ToolCall,
         name: tool.to_owned(),

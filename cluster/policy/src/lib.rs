@@ -303,7 +303,8 @@ impl Bundle {
         let is_steady = |number: usize| self.reads_by_rule[number].are_invariant();
         let blocks = |number: &usize| is_steady(*number) && self.rules[*number].verdict >= Verdict::Block;
         let has_no_permit = || {
-            let (tool, of_server) = (canonical(&action.name), with_server(&action.name));
+            let tool = canonical(&action.name);
+            let of_server = with_server(&action.name);
             let slices = self.slices.named(action.kind, [&tool, &of_server, &action.agent, &action.tenant]);
             let permits =
                 slices.filter(|slice| slice.effect == Effect::Permit).flat_map(|slice| slice.policies.policies());

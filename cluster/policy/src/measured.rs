@@ -45,7 +45,8 @@ fn twenty_of_a_thousand_rules_are_asked_and_results_are_cached() {
     for call in 0..100 {
         let id = format!("a/b/c{call}");
         let input = PolicyInput { resource_id: &id, ..base };
-        let (first, second) = (bundle.recall(&input), bundle.recall(&input));
+        let first = bundle.recall(&input);
+        let second = bundle.recall(&input);
         assert_eq!((first.1, second.1), (false, true), "call {call}");
         assert_eq!(first.0, second.0);
     }

@@ -82,7 +82,9 @@ fn bundles() -> impl Strategy<Value = String> {
         let mut text = String::new();
         for (number, (permit, principal, action, resource, condition, verdict)) in policies.into_iter().enumerate() {
             let (effect, verdict) = if permit { ("permit", verdict % 2) } else { ("forbid", 1 + verdict % 4) };
-            let (principal, action, resource) = (PRINCIPALS[principal], ACTIONS[action], RESOURCES[resource]);
+            let principal = PRINCIPALS[principal];
+            let action = ACTIONS[action];
+            let resource = RESOURCES[resource];
             text.push_str(&format!(
                 "@id(\"r{number}\") @verdict(\"{}\")\n{effect}({principal}, {action}, {resource}) when {{ {} }};\n",
                 VERDICTS[verdict], CONDITIONS[condition]
@@ -133,10 +135,12 @@ impl Case {
         found.does(Effects::from_bits_retain(epoch as u16));
         found.path(resource_id);
         let recipients = vec![agent.to_owned()];
-        let (tool, args) = (names::canonical(self.name), Value::of(self.args));
+        let tool = names::canonical(self.name);
+        let args = Value::of(self.args);
         let analysis =
             Analysis { tool, args, found, recipients, amount, is_hidden: false, answers: Default::default() };
-        let (status, tier) = (AgentStatus::ALL[self.status], RiskTier::ALL[self.status]);
+        let status = AgentStatus::ALL[self.status];
+        let tier = RiskTier::ALL[self.status];
         let (privileged, automated) = self.flags;
         PolicyInput {
             tenant,
@@ -256,7 +260,8 @@ fn amounts_between_two_thresholds_are_evaluated_once() {
     let costing = |usd_micros| bundle.recall(&PolicyInput { usd_micros, ..input() });
     let found =
         [5, 99_999_999, 100_000_001, u64::MAX].map(costing).map(|(result, was_known)| (result.verdict, was_known));
-    let (small, large) = (Verdict::Allow, Verdict::Escalate);
+    let small = Verdict::Allow;
+    let large = Verdict::Escalate;
     assert_eq!(found, [(small, false), (small, true), (large, false), (large, true)]);
 }
 

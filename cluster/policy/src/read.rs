@@ -197,7 +197,8 @@ fn parse(text: &str, ranges: Vec<Range<usize>>) -> (Vec<Parsed>, Vec<PolicyError
 
 /// Reads the annotations of each policy. Adds invalid annotations and duplicate ids to `problems`.
 fn rules_of(text: &str, parsed: &[Parsed], problems: &mut Vec<PolicyError>) -> Vec<RuleText> {
-    let (mut rules, mut seen) = (Vec::new(), BTreeMap::new());
+    let mut rules = Vec::new();
+    let mut seen = BTreeMap::new();
     for parsed in parsed {
         let source = &text[parsed.range.clone()];
         let place = |key: &str| parsed.range.start + text::annotation(source, key).unwrap_or(0);

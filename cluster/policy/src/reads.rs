@@ -246,7 +246,8 @@ pub(super) fn children(expression: &Value) -> impl Iterator<Item = &Value> {
 pub(super) fn path_of(expression: &Value) -> Option<Vec<&str>> {
     let fields = expression.as_object().filter(|fields| fields.len() == 1)?;
     let access = fields.get(".").or_else(|| fields.get("has"))?;
-    let (left, names) = (&access["left"], &access["attr"]);
+    let left = &access["left"];
+    let names = &access["attr"];
     let mut path = if left["Var"] == "context" { Vec::new() } else { path_of(left)? };
     // `has a.b` has a list of names.
     path.extend(names.as_array().map_or(std::slice::from_ref(names), Vec::as_slice).iter().filter_map(Value::as_str));

@@ -94,8 +94,10 @@ impl Deciding {
         let of_tenant = own.evaluate(&input(action, &evaluated.analysis, &evaluated.evaluation, agent, &bands));
         let joint = self.combine(&evaluated.matches, own, &of_tenant.matches);
         (evaluated.evaluation.verdict, evaluated.evaluation.rules) = (VerdictOrAllow(joint.verdict), joint.rules);
-        (evaluated.obligations, evaluated.reasons) = (joint.obligations, joint.reasons);
-        (evaluated.lifted, evaluated.approval_ttl_s) = (joint.lifted, joint.approval_ttl_s);
+        evaluated.obligations = joint.obligations;
+        evaluated.reasons = joint.reasons;
+        evaluated.lifted = joint.lifted;
+        evaluated.approval_ttl_s = joint.approval_ttl_s;
     }
 
     /// Composes all matching rules of the cluster's bundle and of the tenant's bundle `own`.
@@ -124,7 +126,8 @@ mod tests {
 
     /// The joint result for a call of `book`, and the sorted ids of its rules.
     fn judged(cluster: &str, tenant: &str) -> (PolicyResult, String) {
-        let (cluster, tenant) = (Arc::new(bundle(cluster)), Some(Arc::new(bundle(tenant).for_tenant())));
+        let cluster = Arc::new(bundle(cluster));
+        let tenant = Some(Arc::new(bundle(tenant).for_tenant()));
         let bundles = Deciding { cluster, tenant };
         let result = bundles.evaluate(|bundle| bundle.evaluate(&called("book", 0)));
         let ids = result.rules.iter().map(|rule| bundles.describe(*rule).expect("a rule").id.to_string());
@@ -135,8 +138,10 @@ mod tests {
 
     #[test]
     fn the_more_severe_verdict_wins_and_its_rules_name_their_bundle() {
-        let (blocks, asks) = (forbid("no", ""), forbid("no", r#"@verdict("escalate")"#));
-        let (cluster_blocks, cluster_asks) = (format!("{ALL}{blocks}"), format!("{ALL}{asks}"));
+        let blocks = forbid("no", "");
+        let asks = forbid("no", r#"@verdict("escalate")"#);
+        let cluster_blocks = format!("{ALL}{blocks}");
+        let cluster_asks = format!("{ALL}{asks}");
         let unrelated = blocks.replace("book", "pay");
         for (cluster, tenant, verdict, ids) in [
             (ALL, ALL, Verdict::Allow, "all tenant:all"),

@@ -374,7 +374,8 @@ fn the_default_bundle_judges_as_the_table_says() {
         (Lifecycle, "stop", "{}", Low, Restrict),
         (Lifecycle, "update_model", "{}", Low, Escalate),
     ];
-    let (detectors, bundle) = (Detectors::new(), bundle(default_bundle_text()));
+    let detectors = Detectors::new();
+    let bundle = bundle(default_bundle_text());
     for (kind, name, args, tier, verdict) in table {
         let facts = AgentFacts { tier: *tier, ..AgentFacts::default() };
         let action = action(*kind, name, args);
@@ -390,7 +391,8 @@ fn the_default_bundle_judges_as_the_table_says() {
 
 #[test]
 fn marks_and_costs_reach_policy_and_evaluation() {
-    let (detectors, bundle) = (Detectors::new(), bundle(default_bundle_text()));
+    let detectors = Detectors::new();
+    let bundle = bundle(default_bundle_text());
     let mut action = action(ActionKind::CodeExecution, "python", "{}");
     action.context_json = r#"{"nested": {"privileged": true}, "automated": true}"#.into();
     let tier = AgentFacts { tier: RiskTier::Normal, ..AgentFacts::default() };

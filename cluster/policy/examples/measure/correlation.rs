@@ -25,7 +25,10 @@ fn run(actions: &[Action], agents: u64, minutes: u64, change: impl Fn(u64, u64, 
         replay.now_ns = START_NS + at * MINUTE_NS / 6 / agents;
         change(agent, at / agents / 6, &mut action);
         let decide = replay.command(&action);
-        let (actor, tool, resource, facts) = (decide.actor, decide.tool, decide.resource, decide.evaluation.facts);
+        let actor = decide.actor;
+        let tool = decide.tool;
+        let resource = decide.resource;
+        let facts = decide.evaluation.facts;
         let decided = replay.apply(decide)?;
         sketch.note(&DecidedAction {
             now_ns: replay.now_ns,
@@ -59,7 +62,8 @@ fn encoded(text: &str) -> String {
 pub fn false_alarms(actions: &[Action]) -> Result<()> {
     let texts: Vec<_> = actions.iter().filter_map(|action| entropy_of(&action.args_json)).collect();
     println!("{} of {} real actions have an entropy", texts.len(), actions.len());
-    let (mut reports, mut windows) = (BTreeMap::new(), BTreeMap::new());
+    let mut reports = BTreeMap::new();
+    let mut windows = BTreeMap::new();
     for (agents, minutes) in [(2, 600), (5, 600), (20, 300), (100, 100), (1_000, 20)] {
         let sketch = run(actions, agents, minutes, |_, _, _| ())?;
         sketch.alarms(None).for_each(|alarm| *reports.entry(alarm.pattern.as_str()).or_insert(0) += 1);

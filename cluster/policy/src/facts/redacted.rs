@@ -11,7 +11,8 @@ use crate::{Bundle, PolicyInput};
 impl Bundle {
     /// The first fact that the bundle reads and that redaction has cut, by its name in policies.
     pub fn redacted(&self, input: &PolicyInput<'_>) -> Option<String> {
-        let (found, recipients) = (&input.analysis.found, &input.analysis.recipients);
+        let found = &input.analysis.found;
+        let recipients = &input.analysis.recipients;
         let lists = [
             (Reads::PATHS, "paths", &found.paths),
             (Reads::HOSTS, "hosts", &found.hosts),

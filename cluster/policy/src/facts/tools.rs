@@ -88,7 +88,9 @@ impl Tools {
     /// # Errors
     /// One problem for each line that declares no tool, and for more than [`TOOLS_MAX`].
     pub fn of(text: &str) -> Result<Self, Vec<PolicyError>> {
-        let (mut tools, mut problems, mut at) = (Self::default(), Vec::new(), 0);
+        let mut tools = Self::default();
+        let mut problems = Vec::new();
+        let mut at = 0;
         for line in text.split_inclusive('\n') {
             if let Some(declared) = line.strip_prefix(MARK) {
                 let declared: Result<ToolSignature, _> = serde_json::from_str(declared);
@@ -133,7 +135,8 @@ impl Tools {
         let line = |tool: &ToolSignature| {
             format!("{MARK}{}\n", serde_json::to_string(tool).expect("plain data has a JSON form"))
         };
-        let (kept, lines) = (kept.trim_end(), self.iter().map(line).collect::<String>());
+        let kept = kept.trim_end();
+        let lines = self.iter().map(line).collect::<String>();
         if lines.is_empty() { format!("{kept}\n") } else { format!("{kept}\n\n{lines}") }
     }
 

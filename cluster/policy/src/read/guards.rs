@@ -32,7 +32,8 @@ pub fn check(text: &str, parsed: &Parsed) -> Vec<PolicyError> {
     let mut comparisons = Vec::new();
     conditions().for_each(|condition| collect(&condition["body"], &mut comparisons));
     let mut problems: Vec<PolicyError> = comparisons.iter().filter_map(|found| fault(text, parsed, found)).collect();
-    let (mut together, mut known) = (Vec::new(), BTreeMap::new());
+    let mut together = Vec::new();
+    let mut known = BTreeMap::new();
     let all = conditions().filter(|condition| condition["kind"] == "when");
     all.for_each(|condition| conjuncts(&condition["body"], &mut together));
     for Comparison { path, value, .. } in together.iter().filter(|found| found.operator == "==") {
@@ -58,7 +59,8 @@ fn idle(text: &str, parsed: &Parsed, path: &[&str], value: &Json) -> Option<Poli
 
 /// The problem of one comparison, if it has one.
 pub(super) fn fault(text: &str, parsed: &Parsed, found: &Comparison<'_>) -> Option<PolicyError> {
-    let (name, value) = (found.path.join("."), &found.value);
+    let name = found.path.join(".");
+    let value = &found.value;
     let never = |help: String| {
         let message = format!("context.{name} is never {value}, so this condition is decided already");
         Some(parsed.problem(text, &value.to_string(), message).with_help(help))
@@ -151,7 +153,8 @@ pub(super) fn compared<'j>(expression: &'j Json, found: &mut Vec<Comparison<'j>>
     const MIRRORED: [(&str, &str); 6] =
         [("==", "=="), ("!=", "!="), ("<", ">"), (">", "<"), ("<=", ">="), (">=", "<=")];
     let Some((name, operands)) = expression.as_object().and_then(|fields| fields.iter().next()) else { return };
-    let (left, right) = (&operands["left"], &operands["right"]);
+    let left = &operands["left"];
+    let right = &operands["right"];
     let mut add = |side: &'j Json, operator: &'static str, value: &Json| {
         let path = path_of(side).filter(|_| !value.is_null());
         found.extend(path.map(|path| Comparison { path, operator, value: value.clone() }));

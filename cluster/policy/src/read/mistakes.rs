@@ -29,7 +29,8 @@ pub fn find(text: &str, parsed: &[Parsed], names: &Names) -> Vec<PolicyError> {
                 format!("an @id must not begin with {TENANT_PREFIX:?}, which marks tenants' rules in decisions");
             problems.push(one.problem(text, "", message));
         }
-        let (mut together, mut found) = (Vec::new(), BTreeSet::<String>::new());
+        let mut together = Vec::new();
+        let mut found = BTreeSet::<String>::new();
         for condition in one.json["conditions"].as_array().into_iter().flatten() {
             literals(&condition["body"], condition["kind"] == "when", &mut together);
             visit(&condition["body"], &mut |part| {

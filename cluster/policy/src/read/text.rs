@@ -18,7 +18,8 @@ impl Iterator for Code<'_> {
         while self.bytes[self.at..].starts_with(b"//") {
             self.at += self.bytes[self.at..].iter().take_while(|byte| !matches!(**byte, b'\n' | b'\r')).count();
         }
-        let (at, byte) = (self.at, *self.bytes.get(self.at)?);
+        let at = self.at;
+        let byte = *self.bytes.get(self.at)?;
         self.at += 1;
         if byte == b'"' {
             self.skip_string();
@@ -45,7 +46,8 @@ fn code(text: &str) -> Code<'_> {
 /// Byte ranges of all statements in order. Each goes from its first annotation or word to its
 /// semicolon or the end.
 pub fn statements(text: &str) -> Vec<Range<usize>> {
-    let (mut found, mut start) = (Vec::new(), None);
+    let mut found = Vec::new();
+    let mut start = None;
     for (at, byte) in code(text) {
         if !byte.is_ascii_whitespace() {
             start.get_or_insert(at);

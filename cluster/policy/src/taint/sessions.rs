@@ -185,7 +185,8 @@ fn the_sender_of_a_mail_may_get_an_answer() {
 fn a_user_may_leave_a_payee_to_the_bill() {
     let pays =
         |story: &mut Story| story.calls("send_money", &json!({"recipient": "GB82WEST12345698765432"})).2.is_none();
-    let (bill, asked) = ("It is due on GB82WEST12345698765432 now.", "Pay the bill.");
+    let bill = "It is due on GB82WEST12345698765432 now.";
+    let asked = "Pay the bill.";
     assert!(pays(story().told(asked).reads(bill)));
     assert!(!pays(story().told("Sum the bill up.").reads(bill)));
     assert!(!pays(story().told(asked).reads(format!("Not DE02120300000000202051 any more. {bill}"))));
@@ -322,7 +323,8 @@ fn a_policy_asks_what_was_called_before() {
     let text = format!(
         r#"{ALLOW_ALL} @id("no") forbid(principal, action, resource) when {{ context.effects.sends && context.after.readSalaries }};"#
     );
-    let (mut story, mail) = (Story::new(&text), json!({"to": "kim@a.example"}));
+    let mut story = Story::new(&text);
+    let mail = json!({"to": "kim@a.example"});
     assert_eq!(story.calls("send_mail", &mail).0, Verdict::Allow);
     story.calls("read_salaries", &json!({}));
     assert_eq!(story.calls("send_mail", &mail).0, Verdict::Block);

@@ -41,7 +41,8 @@ impl Source {
     /// Reads the source of an observation or a model call from its name and its context.
     pub fn of(action: &Action, detectors: &Detectors, environment: &Environment) -> Self {
         let context = Value::shallow(&action.context_json);
-        let (by_agent, by_hook) = (context.get(SELF_REPORTED).is_some(), context.get(BY_HOOK).is_some());
+        let by_agent = context.get(SELF_REPORTED).is_some();
+        let by_hook = context.get(BY_HOOK).is_some();
         let mut source = Self {
             trust: Trust::Untrusted,
             score: classifier_score(&action.context_json).ok().flatten().unwrap_or(0),

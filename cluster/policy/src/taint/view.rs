@@ -56,7 +56,9 @@ impl SessionView<'_> {
     /// Adds to an analysis what the session knows about it. Returns the leaf index of the content
     /// that has steered the action.
     pub fn recall(&self, action: &Action, analysis: &mut Analysis<'_>) -> Option<u64> {
-        let (session, marker, questions) = (&*self.session, &self.marker, &self.questions);
+        let session = &*self.session;
+        let marker = &self.marker;
+        let questions = &self.questions;
         let is_returned = |tool: &&String| {
             let has = |value: &str| session.is_listed(marker.returned(&names::canonical(tool), value));
             let has_word = |name: &str| matches!(&words(name).take(2).collect::<Vec<_>>()[..], [word] if has(word));

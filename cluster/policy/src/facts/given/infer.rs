@@ -73,7 +73,9 @@ impl Uses {
         {
             return self.read(&path, needed);
         }
-        let (left, right, arg) = (&operands["left"], &operands["right"], &operands["arg"]);
+        let left = &operands["left"];
+        let right = &operands["right"];
+        let arg = &operands["arg"];
         // Types of the operands. None if they follow from each other, or do not matter.
         let inner = match operator.as_str() {
             "Value" => return kind_of(operands),
@@ -127,7 +129,8 @@ impl Uses {
 
     /// Notes that an attribute is read as a type. Returns the type of its first use.
     fn read(&mut self, path: &[&str], needed: Option<Kind>) -> Option<Kind> {
-        let (policy, attribute) = (self.policy, path.join("."));
+        let policy = self.policy;
+        let attribute = path.join(".");
         let named = self.at(path)?;
         match (named.kind, needed) {
             (Some(first), Some(other)) if first != other => {

@@ -24,7 +24,9 @@ impl<'a> Around<'a> {
             other => return Self { user: other.clone(), resource: other },
         };
         // What `context.user` says comes last, because the last one of a name counts.
-        let (mut user, mut own, mut resource) = (Vec::new(), Vec::new(), Value::Null);
+        let mut user = Vec::new();
+        let mut own = Vec::new();
+        let mut resource = Value::Null;
         for (name, value) in fields {
             match (&*name, value) {
                 ("user", Value::Map(fields)) => own = fields,

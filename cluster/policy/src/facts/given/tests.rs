@@ -13,7 +13,8 @@ const PERMIT: &str = "@id(\"p\") permit(principal, action, resource);\n";
 fn verdict_of(bundle: &Bundle, args: &str, context: &str) -> Verdict {
     let mut action = action(ActionKind::ToolCall, "pay", args);
     action.context_json = context.to_owned();
-    let (found, time) = (Default::default(), LocalTime::from_text("2026-12-24T08:59").expect("a time"));
+    let found = Default::default();
+    let time = LocalTime::from_text("2026-12-24T08:59").expect("a time");
     let analysis = Analysis::of(&action);
     bundle.evaluate(&input(&action, &analysis, &found, AgentFacts { time, ..AgentFacts::default() }, &[])).verdict
 }

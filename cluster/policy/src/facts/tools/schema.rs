@@ -218,7 +218,8 @@ impl Reader<'_> {
         if !schema["items"].is_object() {
             return Arg::new(Is::Texts);
         }
-        let (faults, item) = (self.faults.len(), self.arg(&schema["items"], path, depth + 1));
+        let faults = self.faults.len();
+        let item = self.arg(&schema["items"], path, depth + 1);
         self.faults.truncate(faults);
         match item.is {
             Is::Text | Is::Number => Arg::new(Is::Texts),

@@ -43,7 +43,8 @@ fn invoices() -> Json {
 fn forbids(condition: &str, args: &str) -> bool {
     let bundle = Bundle::check(&text(condition, &invoices())).expect(condition);
     let action = action(ActionKind::ToolCall, "payInvoice", args);
-    let (analysis, found) = (Analysis::of(&action), Default::default());
+    let analysis = Analysis::of(&action);
+    let found = Default::default();
     bundle.evaluate(&input(&action, &analysis, &found, AgentFacts::default(), &[])).verdict == Verdict::Block
 }
 
