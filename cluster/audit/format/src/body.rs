@@ -113,7 +113,8 @@ impl<'a> Head<'a> {
     fn read(stored: &'a [u8]) -> Option<Self> {
         let mut reader = Reader::new(stored);
         let form = reader.u8().filter(|form| [FORM_AGENT, FORM_PERSON].contains(form))?;
-        let (generation, command_id) = (reader.u32()?, reader.array()?);
+        let generation = reader.u32()?;
+        let command_id = reader.array()?;
         let person = match form {
             FORM_PERSON => Some(reader.field()?),
             _ => None,

@@ -151,7 +151,8 @@ mod tests {
 
     #[test]
     fn another_log_another_key_and_changed_text_are_refused() {
-        let (signed, keys) = (checkpoint().sign(&signer()), [signer().verifier_key()]);
+        let signed = checkpoint().sign(&signer());
+        let keys = [signer().verifier_key()];
         assert!(matches!(Checkpoint::open(&signed, "demo/p/3/1", &keys), Err(CheckpointError::Origin { .. })));
         let other = [Signer::from_seed("demo/p/2/1", &[8; 32]).expect("a good name").verifier_key()];
         assert_eq!(Checkpoint::open(&signed, "demo/p/2/1", &other), Err(NoteError::NoKnownKey.into()));

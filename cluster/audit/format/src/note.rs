@@ -210,7 +210,8 @@ impl Note {
         }
         check_text(note)?;
         let split = note.rfind("\n\n").ok_or(refuse("there is no blank line"))?;
-        let (text, lines) = (&note[..=split], &note[split + 2..]);
+        let text = &note[..=split];
+        let lines = &note[split + 2..];
         let signatures =
             lines.lines().take(SIGNATURES_MAX + 1).map(parse_signature).collect::<Result<Vec<_>, NoteError>>()?;
         match signatures.len() {
@@ -332,7 +333,8 @@ mod tests {
 
     #[test]
     fn unknown_keys_are_ignored_and_known_ones_must_fit() {
-        let (ours, other) = (signer(), Signer::from_seed("other", &[8; 32]).expect("a good name"));
+        let ours = signer();
+        let other = Signer::from_seed("other", &[8; 32]).expect("a good name");
         let signed = ours.sign("text\n");
         let both = signed.clone() + other.sign("text\n").lines().last().expect("a signature") + "\n";
         let note = Note::parse(&both).expect("two signatures");

@@ -100,7 +100,8 @@ impl Resource {
 
 /// Builds `x001/x234/067`, with `.p/<width>` appended for a partial tile.
 fn place(index: u64, width: u16) -> String {
-    let (mut path, mut more) = (format!("{:03}", index % 1_000), index / 1_000);
+    let mut path = format!("{:03}", index % 1_000);
+    let mut more = index / 1_000;
     while more > 0 {
         path = format!("{MORE}{:03}/{path}", more % 1_000);
         more /= 1_000;

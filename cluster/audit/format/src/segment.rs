@@ -239,8 +239,10 @@ impl SegmentMeta {
     fn read_fields(reader: &mut Reader<'_>) -> Option<Self> {
         reader.u16()?;
         let log = LogId { group: nethical_protocol::ids::GroupId(reader.u32()?), era: reader.u32()? };
-        let (frame_raw_bytes, first_index) = (reader.u32()?, reader.u64()?);
-        let (segment_raw_bytes, segment_leaves) = (reader.u64()?, reader.u32()?);
+        let frame_raw_bytes = reader.u32()?;
+        let first_index = reader.u64()?;
+        let segment_raw_bytes = reader.u64()?;
+        let segment_leaves = reader.u32()?;
         let rules = SegmentRules { frame_raw_bytes, segment_leaves, segment_raw_bytes };
         Some(Self { log, rules, first_index, cluster_hash: reader.array()? })
     }
@@ -262,12 +264,14 @@ fn put_record(out: &mut Vec<u8>, leaf: &[u8], body: &[u8]) {
 fn read_record(bytes: &[u8]) -> Result<(&[u8], &[u8], usize), Damage> {
     let mut reader = Reader::new(bytes);
     let fault = Damage::Truncated;
-    let (leaf_bytes, body_bytes) = (reader.u32().ok_or(fault)? as usize, reader.u32().ok_or(fault)? as usize);
+    let leaf_bytes = reader.u32().ok_or(fault)? as usize;
+    let body_bytes = reader.u32().ok_or(fault)? as usize;
     if !(1..=LEAF_BYTES_MAX).contains(&leaf_bytes) || body_bytes > BODY_BYTES_MAX {
         return Err(Damage::Length);
     }
     let checksum = reader.u32().ok_or(fault)?;
-    let (leaf, body) = (reader.take(leaf_bytes).ok_or(fault)?, reader.take(body_bytes).ok_or(fault)?);
+    let leaf = reader.take(leaf_bytes).ok_or(fault)?;
+    let body = reader.take(body_bytes).ok_or(fault)?;
     if record_checksum(&bytes[..8], leaf, body) != checksum {
         return Err(Damage::Checksum);
     }

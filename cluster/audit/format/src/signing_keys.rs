@@ -111,7 +111,8 @@ mod tests {
 
     #[test]
     fn a_generation_signs_between_its_turn_and_its_end_and_two_do_while_they_overlap() {
-        let ((one, old), (two, new)) = (generation(1, 0, Some(9)), generation(2, 5, None));
+        let (one, old) = generation(1, 0, Some(9));
+        let (two, new) = generation(2, 5, None);
         let known = Generations(vec![one, two]);
         for (key, leaf, may) in [(old, 4, true), (old, 8, true), (old, 9, false), (new, 4, false), (new, 900, true)] {
             assert_eq!(known.may_have_signed(ORIGIN, key, leaf).is_ok(), may, "{key:08x} at {leaf}");

@@ -77,7 +77,8 @@ pub fn verify_consistency(old_size: u64, new_size: u64, proof: &[Hash], old_root
     };
     // The path starts at the largest complete subtree that ends with the old tree.
     let level = old_size.trailing_zeros();
-    let (mut old_hash, mut new_hash) = (first, first);
+    let mut old_hash = first;
+    let mut new_hash = first;
     let is_whole = fold_path((old_size - 1) >> level, (new_size - 1) >> level, rest, |sibling, is_left| {
         if is_left {
             old_hash = node_hash(sibling, &old_hash);

@@ -37,10 +37,13 @@ mod tests {
     #[test]
     fn a_frame_that_does_not_read_spoils_none_after_it_and_no_dictionary_is_taken_for_another() {
         let words = |first: u8| (0..2_000u32).map(|at| first.wrapping_add((at * at / 7) as u8)).collect::<Vec<_>>();
-        let (one, other) = (words(1), words(90));
-        let (reads_one, reads_other) = (DDict::create(&one), DDict::create(&other));
+        let one = words(1);
+        let other = words(90);
+        let reads_one = DDict::create(&one);
+        let reads_other = DDict::create(&other);
         let mut packer = Compressor::with_dictionary(3, &one).unwrap();
-        let (text, mut packed) = (one[300..1_500].to_vec(), packer.compress(&one[300..1_500]).unwrap());
+        let text = one[300..1_500].to_vec();
+        let mut packed = packer.compress(&one[300..1_500]).unwrap();
         assert!(packed.len() < text.len() / 4, "it needs its dictionary");
         for _ in 0..2 {
             assert_eq!(unpack(&packed, &reads_one, 1_200), Some(text.clone()));

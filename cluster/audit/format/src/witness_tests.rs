@@ -58,7 +58,8 @@ fn a_submission_reads_back_as_written() {
 
 #[test]
 fn what_extends_is_let_pass_also_for_a_second_time() {
-    let (five, nine) = (tree(5, None), tree(9, None));
+    let five = tree(5, None);
+    let nine = tree(9, None);
     assert_eq!(decide(&submission(&five, 0), CosignedTree::nothing()), Ok(seen(&five)));
     assert_eq!(decide(&submission(&nine, 5), seen(&five)), Ok(seen(&nine)));
     assert_eq!(decide(&submission(&nine, 9), seen(&nine)), Ok(seen(&nine)));
@@ -66,7 +67,8 @@ fn what_extends_is_let_pass_also_for_a_second_time() {
 
 #[test]
 fn refusals_are_those_of_the_specification() {
-    let (five, nine) = (tree(5, None), tree(9, None));
+    let five = tree(5, None);
+    let nine = tree(9, None);
     assert_eq!(decide(&submission(&nine, 0), seen(&five)), Err(Refusal::Conflict { size: 5 }), "another old size");
     assert_eq!(decide(&submission(&five, 5), seen(&nine)), Err(Refusal::Conflict { size: 9 }), "a smaller tree");
     let other = tree(9, Some(2));
@@ -91,7 +93,8 @@ fn only_lines_of_the_known_witness_for_this_checkpoint_are_kept() {
     let witness = Cosigner::from_seed("witness.example/w", &[3; 32]).expect("a good name");
     let stranger = Cosigner::from_seed("witness.example/x", &[4; 32]).expect("a good name");
     let nine = checkpoint(&tree(9, None));
-    let (note, key) = (nine.sign(&signer()), witness.verifier_key());
+    let note = nine.sign(&signer());
+    let key = witness.verifier_key();
     let line = witness.cosign(&nine.text(), 1);
     let answer = stranger.cosign(&nine.text(), 1) + &line;
     assert_eq!(lines_of(answer.as_bytes(), &note, &key), Some(line));

@@ -103,10 +103,12 @@ impl AuditStore {
     /// does not have the digest with which it was sealed.
     pub async fn read_file(&self, first: u64, pool: &dyn BlockingPool) -> Option<(Bytes, Option<WarmSeal>)> {
         let target = self.target(first).filter(|_| !self.inner.lock().damages.contains_key(&first))?;
-        let (layout, digest) = (target.segment.layout.clone()?, digest_of(&target.seal));
+        let layout = target.segment.layout.clone()?;
+        let digest = digest_of(&target.seal);
         let file = self.open_closed(&target.segment).await.ok()??;
         let bytes = file.read_at(0, layout.file_bytes as usize).await.ok()?;
-        let (content, is_warm) = (bytes.clone(), target.seal.warm.is_some());
+        let content = bytes.clone();
+        let is_warm = target.seal.warm.is_some();
         let is_whole = move || {
             let has_footer = if is_warm {
                 WarmFooter::decode_end(&content).is_ok()

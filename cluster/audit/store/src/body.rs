@@ -288,7 +288,9 @@ mod tests {
             places: [vec!["/srv".into()], vec![], vec![], vec![], vec!["a@x.example".into()]],
             ..AnalysisFactsV1::default()
         };
-        let (status, tier, time) = (AgentStatus::Restricted, RiskTier::High, LocalTime { seconds: 3_600 });
+        let status = AgentStatus::Restricted;
+        let tier = RiskTier::High;
+        let time = LocalTime { seconds: 3_600 };
         let seen = PolicyFactsV1 { status, tier, epoch: 7, time, bands, bundle: [3; 8], read, tainted_by: Some(4) };
         let shadow = ShadowV1 { digest: [1; 32], verdict: Verdict::Escalate, rules: vec![[2; 8]] };
         let redaction = Redaction::Minimal;

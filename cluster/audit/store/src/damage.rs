@@ -50,14 +50,16 @@ impl AuditStore {
     /// Leaves covered by a snapshot but not stored here yet, as start and end. They are being
     /// fetched.
     pub fn gap(&self) -> Option<(u64, u64)> {
-        let (stored, expected) = (self.stored().0, self.trail.first());
+        let stored = self.stored().0;
+        let expected = self.trail.first();
         (stored < expected).then_some((stored, expected))
     }
 
     /// Like [`AuditStore::gap`], but fetched leaves count only once they are synced.
     pub fn durable_gap(&self) -> Option<(u64, u64)> {
         self.gap().or_else(|| {
-            let (durable, fetched) = (self.sealed.borrow().durable, self.fetched.load(Ordering::SeqCst));
+            let durable = self.sealed.borrow().durable;
+            let fetched = self.fetched.load(Ordering::SeqCst);
             (durable < fetched).then_some((durable, fetched))
         })
     }
@@ -128,7 +130,8 @@ impl Inner {
             }
             Damage { segment, first, last, why: why.to_owned(), is_forged: false, tried: String::new() }
         });
-        (held.first, held.last) = (held.first.min(first), held.last.max(last));
+        held.first = held.first.min(first);
+        held.last = held.last.max(last);
         held.is_forged |= is_forged;
         held
     }

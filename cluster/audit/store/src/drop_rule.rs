@@ -45,7 +45,8 @@ impl Rule {
     /// Builds the rule from a group's applied state. Set `is_current` if that state includes the
     /// stored segments.
     pub fn new(ledger: &Ledger, is_current: bool) -> Self {
-        let (retention, now_ns) = (ledger.retention().clone(), ledger.now_ns());
+        let retention = ledger.retention().clone();
+        let now_ns = ledger.now_ns();
         Self { gone: ledger.subjects().gone(), retention, now_ns, is_current }
     }
 

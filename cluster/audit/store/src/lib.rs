@@ -205,7 +205,9 @@ impl Closed {
 
     /// Closes a full segment whose records were all written. Returns the bytes that follow them.
     fn close(writer: SegmentWriter) -> (Self, Vec<u8>) {
-        let (meta, next, at) = (*writer.meta(), writer.next_index(), writer.bytes_written());
+        let meta = *writer.meta();
+        let next = writer.next_index();
+        let at = writer.bytes_written();
         let bodies: Arc<[Hash]> = writer.body_roots().into();
         let (ending, footer) = writer.close();
         let search = Searchable::of(footer.index, &ending);
@@ -264,9 +266,11 @@ impl Inner {
 
     /// Seal of a closed segment.
     fn seal_of(&self, segment: &Closed) -> SegmentSeal {
-        let (tile, tiles) = (segment.first() / TILE_LEAVES, (segment.next - segment.first()) / TILE_LEAVES);
+        let tile = segment.first() / TILE_LEAVES;
+        let tiles = (segment.next - segment.first()) / TILE_LEAVES;
         let tile_hashes = self.tree.level(1, tile, tiles as usize).map(<[Hash]>::to_vec).unwrap_or_default();
-        let (body_hashes, warm) = (segment.bodies.to_vec(), segment.warm);
+        let body_hashes = segment.bodies.to_vec();
+        let warm = segment.warm;
         SegmentSeal { meta: segment.meta, content_digest: segment.digest, tile_hashes, body_hashes, warm }
     }
 }
@@ -388,7 +392,8 @@ impl AuditStore {
     /// Reads like [`AuditStore::read`], but at most this number of bytes. Returns at least one
     /// record if there is any.
     pub async fn read_within(&self, from: u64, count: u64, bytes_max: usize) -> io::Result<Vec<Pair>> {
-        let (mut found, mut bytes) = (Vec::new(), 0usize);
+        let mut found = Vec::new();
+        let mut bytes = 0usize;
         let end = from.saturating_add(count);
         while from + (found.len() as u64) < end && bytes < bytes_max {
             let index = from + found.len() as u64;
@@ -435,7 +440,8 @@ impl AuditStore {
         let offloaded = self.inner.lock().offloaded_with(index);
         if let Some(segment) = offloaded {
             drop(held);
-            let (name, fetched) = (segment.file_name(), self.fetch_offloaded(&segment).await?);
+            let name = segment.file_name();
+            let fetched = self.fetch_offloaded(&segment).await?;
             let span = fetched.layout.frame_of(index).ok_or_else(|| damaged(&name, index))?;
             return Ok(Some((name, Ok(fetched.file), span)));
         }

@@ -191,7 +191,8 @@ impl AuditStore {
             return Ok(false);
         };
         let (_, closed) = Closed::of_stub(&stub, None).ok_or_else(|| damaged(&target.path, first))?;
-        let (_turn, dir) = (self.begin_rewrite().await?, dir_of(self.log));
+        let _turn = self.begin_rewrite().await?;
+        let dir = dir_of(self.log);
         if !self.inner.lock().is_current(&target.segment) {
             return Err(not_now());
         }
@@ -233,7 +234,8 @@ impl AuditStore {
             // A task of its own lets a reader with a short time limit succeed when it asks again.
             let task_source = source.clone();
             let task = source.scope().spawn(async move {
-                let (_turn, bytes) = (turn, task_source.file(first).await?);
+                let _turn = turn;
+                let bytes = task_source.file(first).await?;
                 let fetched = store.check_fetched(first, bytes, &Rule::default(), task_source.clock()).await?;
                 metrics::counter!(FETCHED_TOTAL).increment(1);
                 sometimes!(true, "an offloaded audit segment was read");

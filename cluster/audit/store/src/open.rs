@@ -41,7 +41,9 @@ pub(super) async fn recover(disk: &dyn Disk, cluster: &str, log: LogId, inner: I
     let dir = dir_of(log);
     disk.create_dir(&dir).await?;
     nethical_env::settle_dir(disk, &dir).await?;
-    let (mut files, mut warm, mut parts) = (BTreeMap::new(), BTreeSet::new(), Vec::new());
+    let mut files = BTreeMap::new();
+    let mut warm = BTreeSet::new();
+    let mut parts = Vec::new();
     let mut stubs = BTreeSet::new();
     for name in disk.list(&dir).await? {
         if [ENDING, WARM_ENDING, STUB_ENDING].iter().any(|ending| name.ends_with(&format!("{ending}.tmp"))) {

@@ -57,7 +57,8 @@ impl AuditStore {
             Ok(fetched) => {
                 sometimes!(true, "a damaged audit segment was repaired");
                 metrics::counter!(damage::REPAIRED_LEAVES_TOTAL).increment(*fetched);
-                let (group, segment) = (self.log.group, &target.path);
+                let group = self.log.group;
+                let segment = &target.path;
                 tracing::warn!(partition = %group, segment, fetched, "a damaged audit segment is whole again");
                 self.clear_damage(first);
                 // Records of other replicas may have brought back a body that was dropped here.
@@ -131,7 +132,8 @@ impl AuditStore {
         for root in &target.seal.tile_hashes {
             let (records, foreign) = self.tile_of(others, target, own, writer.next_index(), root).await?;
             fetched += foreign;
-            let (at, mut bytes) = (writer.bytes_written(), Vec::new());
+            let at = writer.bytes_written();
+            let mut bytes = Vec::new();
             for (leaf, body) in records.values() {
                 if writer.is_full() {
                     return Err(unfilled());
@@ -250,7 +252,8 @@ impl AuditStore {
 
     /// Readable records of a tile in the file.
     async fn own_records(&self, target: &Target, layout: &SegmentLayout, from: u64) -> Records {
-        let (mut found, end) = (Records::new(), from + TILE_LEAVES);
+        let mut found = Records::new();
+        let end = from + TILE_LEAVES;
         let Ok(Some(file)) = self.open_closed(&target.segment).await else { return found };
         for span in layout.frames_over(from..end) {
             let Ok(frame) = span.read(&*file, from..end).await else { continue };
@@ -262,7 +265,8 @@ impl AuditStore {
 
     /// Like [`AuditStore::own_records`], for a hot file whose footer may be lost.
     async fn salvaged_records(&self, target: &Target, index: &SegmentIndex, from: u64) -> Records {
-        let (mut found, end) = (Records::new(), from + TILE_LEAVES);
+        let mut found = Records::new();
+        let end = from + TILE_LEAVES;
         let Ok(file) = self.disk.open(&target.path, false).await else { return found };
         for (span, _) in index.spans().filter(|(span, next)| span.first_index < end && *next > from) {
             let frame = file.read_at(span.offset, span.length as usize).await.unwrap_or_default();

@@ -58,7 +58,8 @@ pub(super) async fn check_file(
         return (header.len() as u64 + bytes, check.finish(&behind));
     };
     let header = file.read_at(0, WARM_HEADER_BYTES).await.unwrap_or_default();
-    let (mut check, mut unexplained) = (WarmCheck::begin(seal, &warm.footer, &header), None);
+    let mut check = WarmCheck::begin(seal, &warm.footer, &header);
+    let mut unexplained = None;
     let read = read_frames(file, layout, rate_limit, |span, next, frame| {
         check.frame(span, next, frame, |index, leaf, stored| {
             if rule.is_current() && !may_be_stored(rule, leaf, stored) {
@@ -148,7 +149,8 @@ impl AuditStore {
         if let Some(bytes) = self.read_stub(target).await {
             return Some((bytes.len() as u64, true));
         }
-        let (mut inner, first) = (self.inner.lock(), target.segment.first());
+        let mut inner = self.inner.lock();
+        let first = target.segment.first();
         if !inner.is_current(&target.segment) {
             return None;
         }

@@ -210,7 +210,8 @@ impl AuditStore {
 
     /// Searches a closed segment. Does nothing if it was moved meanwhile, and must be looked up again.
     async fn search_closed(&self, cache: &IndexCache, walk: &mut Walk<'_>, segment: Arc<Closed>) -> io::Result<()> {
-        let (name, filter) = (segment.file_name(), walk.search.filter);
+        let name = segment.file_name();
+        let filter = walk.search.filter;
         let end = if walk.is_ascending() { segment.next } else { segment.first() };
         let (segment, fetched) = match &segment.offloaded {
             Some(summary) if !summary.head.admits(&filter) => {
@@ -236,7 +237,8 @@ impl AuditStore {
     }
 
     fn stretch(&self, walk: &Walk<'_>) -> LeafSource {
-        let (index, filter) = (walk.next_index(), &walk.search.filter);
+        let index = walk.next_index();
+        let filter = &walk.search.filter;
         if index >= self.trail.first() {
             let limit = walk.search.limit - walk.found.hits.len();
             let (first, records) =
@@ -254,7 +256,8 @@ impl AuditStore {
         }
         let inner = self.inner.lock();
         if let Some(writer) = inner.writer_of(index) {
-            let (first, written) = (writer.meta().first_index, self.sealed.borrow().written);
+            let first = writer.meta().first_index;
+            let written = self.sealed.borrow().written;
             if index >= written {
                 return LeafSource::Missing;
             }

@@ -168,7 +168,8 @@ impl AuditStore {
         let mut inner = self.inner.lock();
         let inner = &mut *inner;
         let writer = &mut inner.open.as_mut().expect("there is always an open segment").writer;
-        let (at, before) = (writer.bytes_written(), writer.leaf_hashes().len());
+        let at = writer.bytes_written();
+        let before = writer.leaf_hashes().len();
         let (taken, bytes) = writer.push_all(records);
         sometimes!(taken == 0, "a full segment got its footer after a crash");
         writer.leaf_hashes()[before..].iter().for_each(|hash| inner.tree.append(*hash));
@@ -212,7 +213,8 @@ impl AuditStore {
             if self.copy_segment(host).await? {
                 continue;
             }
-            let (from, until) = (self.next_index(), self.trail.first());
+            let from = self.next_index();
+            let until = self.trail.first();
             self.fetched.fetch_max(until, Ordering::SeqCst);
             let count = (until - from).min(if buggify!("seal.fetch-one") { 1 } else { FETCH_LEAVES });
             let Some(found) = self.ask_replicas(host, from, count).await else {
@@ -233,7 +235,8 @@ impl AuditStore {
     async fn write_fetched(&self, found: &[Pair], clock: &dyn Clock) -> io::Result<()> {
         let pairs: Vec<(&[u8], &[u8])> = found.iter().map(|(leaf, body)| (&leaf[..], &body[..])).collect();
         let first = || self.inner.lock().open.as_ref().map(|open| open.writer.meta().first_index);
-        let (segment, mut rest) = (first(), &pairs[..]);
+        let segment = first();
+        let mut rest = &pairs[..];
         while !rest.is_empty() && first() == segment {
             // Segments end only with a tile.
             let left = (TILE_LEAVES - self.next_index() % TILE_LEAVES) as usize;

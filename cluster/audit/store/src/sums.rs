@@ -148,8 +148,11 @@ impl AuditStore {
     }
 
     async fn load_sums(&self) -> io::Result<Sums> {
-        let (mut hours, mut days, mut next) = (Vec::new(), Vec::new(), 0);
-        let (size, blocks) = (self.trail.end(), files::list(self).await?);
+        let mut hours = Vec::new();
+        let mut days = Vec::new();
+        let mut next = 0;
+        let size = self.trail.end();
+        let blocks = files::list(self).await?;
         for block in blocks.into_iter().filter(|block| block.leaves.end <= size) {
             if block.is_day() {
                 days.push(block);
@@ -197,7 +200,8 @@ impl AuditStore {
             return Ok(bytes);
         }
         tracing::warn!(partition = self.log.group.0, leaves = ?block.leaves, "a file of sums does not read, and is made again");
-        let (mut table, mut next) = (Table::default(), block.leaves.start);
+        let mut table = Table::default();
+        let mut next = block.leaves.start;
         while next < block.leaves.end {
             for leaf in self.leaves_in(next..block.leaves.end).await? {
                 self.add_to_sums(&mut table, &leaf).await?;

@@ -110,7 +110,8 @@ impl AuditStore {
     /// First leaves of warm segments not yet checked with this rule, and of segments with an
     /// unfinished move.
     pub fn unswept(&self, rule: &Rule) -> Vec<u64> {
-        let (inner, moves) = (self.inner.lock(), self.moves.lock());
+        let inner = self.inner.lock();
+        let moves = self.moves.lock();
         let is_unswept =
             |segment: &&Arc<Closed>| segment.warm.is_some() && moves.swept.get(&segment.first()) != Some(&rule.stamp());
         let unswept = self.undamaged(&inner).filter(is_unswept).map(|segment| segment.first());
@@ -220,7 +221,8 @@ impl AuditStore {
         for tile in 0..target.seal.tile_hashes.len() {
             let (records, fetched) = self.tile_to_move(target, how.rule, how.others, tile).await?;
             moved.fetched += fetched;
-            let (at, mut bytes) = (writer.bytes_written(), Vec::new());
+            let at = writer.bytes_written();
+            let mut bytes = Vec::new();
             for (leaf, stored) in records.values() {
                 let gone = how.goes(leaf, stored);
                 moved.dropped += u64::from(gone.is_some());
@@ -275,7 +277,8 @@ impl AuditStore {
 
     /// Replaces the old file by the new one.
     async fn switch(&self, target: &Target, closed: Closed, rate_limit: &RateLimit<'_>) -> io::Result<()> {
-        let (clock, first) = (rate_limit.clock, closed.first());
+        let clock = rate_limit.clock;
+        let first = closed.first();
         let path = self.warm_path(target);
         {
             // The lock keeps readers from opening a file in between and using the other file's
@@ -344,7 +347,8 @@ impl AuditStore {
     /// Adds the current state of this log. A segment in the object store belongs to the archive
     /// tier if its newest leaf is older than `archive_before_ns`, and otherwise to the cold tier.
     pub fn add_to(&self, tiers: &mut Tiers, archive_before_ns: u64) {
-        let (inner, moves) = (self.inner.lock(), self.moves.lock());
+        let inner = self.inner.lock();
+        let moves = self.moves.lock();
         tiers.under_way += u64::from(moves.under_way.is_some());
         tiers.failed.extend(moves.failed.iter().map(|(first, why)| (self.log.group, *first, why.clone())));
         for segment in &inner.closed {

@@ -60,7 +60,9 @@ impl<'a> Dropped<'a> {
 pub fn dropped(stored: &[u8]) -> Option<Dropped<'_>> {
     let mut reader = Reader::new(stored);
     reader.u8().filter(|form| *form == FORM_DROPPED)?;
-    let (reason, bytes, rest_hash) = (Reason::of(reader.u8()?)?, reader.u32()?, reader.array()?);
+    let reason = Reason::of(reader.u8()?)?;
+    let bytes = reader.u32()?;
+    let rest_hash = reader.array()?;
     let head = reader.take(reader.remaining())?;
     let is_head = head.is_empty() || Head::read(head).is_some_and(|read| read.sealed.is_empty());
     is_head.then_some(Dropped { reason, bytes, rest_hash, head })

@@ -31,7 +31,9 @@ pub fn open(kind: Kind, bytes: &[u8], at_rest: &[u8; KEY_BYTES]) -> Option<(Vec<
     let (head, rest) = bytes.split_at_checked(HEAD_BYTES)?;
     let mut reader = Reader::new(head);
     let known = reader.array() == Some(kind.magic) && reader.u16() == Some(kind.version);
-    let (sequence, nonce, length) = (reader.u64()?, reader.array()?, reader.u32()? as usize);
+    let sequence = reader.u64()?;
+    let nonce = reader.array()?;
+    let length = reader.u32()? as usize;
     let (sealed, behind) = rest.split_at_checked(length)?;
     let checksum = crc32c::crc32c_append(crc32c::crc32c(head), sealed);
     if !known || behind.first_chunk() != Some(&checksum.to_le_bytes()) {

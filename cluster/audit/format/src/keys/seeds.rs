@@ -102,7 +102,9 @@ impl Seeds {
             return None;
         }
         let published = (0..count).map(|_| {
-            let (number, public, since_leaf) = (reader.u32()?, reader.array()?, reader.u64()?);
+            let number = reader.u32()?;
+            let public = reader.array()?;
+            let since_leaf = reader.u64()?;
             let until_leaf = Some(reader.u64()?).filter(|until| *until != IN_FORCE);
             Some(Generation { number, public, since_leaf, until_leaf })
         });
@@ -156,7 +158,8 @@ mod tests {
     fn the_newer_whole_slot_counts_and_a_torn_one_does_not() {
         let keyring = Keyring { ring_keys: [(1, [8; 32])].into(), ..Keyring::default() };
         let at_rest = at_rest(&keyring).expect("a key-encryption key");
-        let (old, new) = (Seeds::default(), seeds());
+        let old = Seeds::default();
+        let new = seeds();
         let slots = [
             key_slot::seal(KIND, 6, &at_rest, [1; 12], &new.encode()),
             key_slot::seal(KIND, 5, &at_rest, [2; 12], &old.encode()),

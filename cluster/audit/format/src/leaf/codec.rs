@@ -243,8 +243,11 @@ fn put_decision(out: &mut Vec<u8>, leaf: &DecisionLeaf) {
 
 /// `None` if the bytes are too short. The inner error reports an impossible value.
 fn read_fields(reader: &mut Reader<'_>, kind: u8) -> Option<Result<LeafV1, LeafError>> {
-    let (group, era) = (reader.u32()?, reader.u32()?);
-    let (leaf_index, now_ns, term) = (reader.u64()?, reader.u64()?, reader.u64()?);
+    let group = reader.u32()?;
+    let era = reader.u32()?;
+    let leaf_index = reader.u64()?;
+    let now_ns = reader.u64()?;
+    let term = reader.u64()?;
     let body_commitment = reader.array()?;
     let event = match kind {
         1 => match read_decision(reader)? {
@@ -265,7 +268,9 @@ fn read_fields(reader: &mut Reader<'_>, kind: u8) -> Option<Result<LeafV1, LeafE
 }
 
 fn read_decision(reader: &mut Reader<'_>) -> Option<Result<DecisionLeaf, LeafError>> {
-    let (request, request_content, issued_at_ms) = (reader.field()?, reader.array()?, reader.u64()?);
+    let request = reader.field()?;
+    let request_content = reader.array()?;
+    let issued_at_ms = reader.u64()?;
     let client_chosen = match reader.u8()? {
         0 => false,
         1 => true,

@@ -90,7 +90,9 @@ mod tests {
 
     #[test]
     fn those_who_vouched_are_found_with_their_times() {
-        let (one, two, three) = (replica(1), replica(2), replica(3));
+        let one = replica(1);
+        let two = replica(2);
+        let three = replica(3);
         let text = "demo/p/2/1\n5\nroot\n";
         let note = note(&[one.cosign(text, AT_S), three.cosign(text, AT_S + 1), one.cosign(text, AT_S + 2)]);
         let keys = [one, two, three].map(|cosigner| cosigner.verifier_key());
@@ -100,7 +102,8 @@ mod tests {
 
     #[test]
     fn another_text_time_or_key_counts_for_nothing() {
-        let (one, text) = (replica(1), "demo/p/2/1\n5\nroot\n");
+        let one = replica(1);
+        let text = "demo/p/2/1\n5\nroot\n";
         let keys = [one.verifier_key()];
         let elsewhere = note(&[one.cosign("demo/p/2/1\n6\nroot\n", AT_S)]);
         assert_eq!((elsewhere.cosigned_by(&keys), elsewhere.verify(&keys).is_err()), (Vec::new(), true));

@@ -56,7 +56,8 @@ impl<'a> Findings<'a> {
     /// Records a defect. The first one keeps its flaw, and its range grows to cover all others.
     pub(super) fn note(&mut self, defect: SegmentDefect) {
         let held = self.fault.get_or_insert(defect);
-        (held.first, held.last) = (held.first.min(defect.first), held.last.max(defect.last));
+        held.first = held.first.min(defect.first);
+        held.last = held.last.max(defect.last);
     }
 
     /// Records that the leaves of a frame from `first` up to `next_index` could not be read.
@@ -117,7 +118,8 @@ impl<'a> SegmentCheck<'a> {
     /// Checks the next frame. `next_index` is the index of the leaf after the frame. `bytes` may be
     /// incomplete if the file could not be read.
     pub fn frame(&mut self, span: &FrameSpan, next_index: u64, bytes: &[u8]) {
-        let (mut reached, mut wanted) = (span.first_index, Vec::new());
+        let mut reached = span.first_index;
+        let mut wanted = Vec::new();
         for record in span.records(bytes, span.first_index).take_while(|record| record.leaf_index < next_index) {
             self.findings.hashes.push(Some(leaf_hash(record.leaf)));
             reached += 1;

@@ -27,7 +27,8 @@ fn closed(body: u8) -> (Vec<u8>, SegmentSeal, SegmentIndex) {
 
 fn examine(file: &[u8], seal: &SegmentSeal, index: &SegmentIndex) -> Result<(), SegmentDefect> {
     let part = |from: u64, length: u64| {
-        let (from, length) = (from as usize, length as usize);
+        let from = from as usize;
+        let length = length as usize;
         file.get(from.min(file.len())..(from + length).min(file.len())).unwrap_or_default()
     };
     let mut check = SegmentCheck::begin(seal, part(0, HEADER_BYTES as u64));
@@ -61,7 +62,8 @@ fn a_whole_file_passes_and_changed_bytes_are_found_everywhere() {
 fn each_kind_of_byte_is_named_with_the_leaves_that_it_concerns() {
     let (file, seal, index) = closed(7);
     let (second, behind) = index.spans().nth(1).expect("a second frame");
-    let (whole, rest) = ((FIRST, FIRST + 255), (second.first_index, behind - 1));
+    let whole = (FIRST, FIRST + 255);
+    let rest = (second.first_index, behind - 1);
     let at = second.offset as usize;
     let bytes = |damage| DefectKind::Bytes(damage);
     let cases = [

@@ -117,7 +117,9 @@ impl SegmentFooter {
 
     fn read_fields(footer: &[u8]) -> Option<Self> {
         let mut reader = Reader::new(footer.strip_prefix(&MAGIC)?);
-        let (leaves, frames, tiles) = (reader.u32()? as usize, reader.u32()? as usize, reader.u32()? as usize);
+        let leaves = reader.u32()? as usize;
+        let frames = reader.u32()? as usize;
+        let tiles = reader.u32()? as usize;
         let read = Self {
             content_digest: reader.field()?,
             index: reader.field()?,

@@ -96,11 +96,13 @@ impl FrameSpan {
     /// The records of a frame from a leaf onwards, up to the frame's end or the first wrong
     /// checksum.
     pub fn records<'a>(&self, frame: &'a [u8], leaf_index: u64) -> impl Iterator<Item = Record<'a>> + use<'a> {
-        let (mut rest, mut next) = (frame, self.first_index);
+        let mut rest = frame;
+        let mut next = self.first_index;
         let all = std::iter::from_fn(move || {
             let (leaf, body, length) = read_record(rest).ok()?;
             let record = Record { leaf_index: next, leaf, body };
-            (rest, next) = (&rest[length..], next + 1);
+            rest = &rest[length..];
+            next = next + 1;
             Some(record)
         });
         // A leaf before the frame is not in it.

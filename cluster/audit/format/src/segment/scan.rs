@@ -106,7 +106,8 @@ impl<'a> SegmentScan<'a> {
     }
 
     fn stop_damaged(&mut self, damage: Damage) {
-        let (offset, leaf_index) = (self.state.bytes, self.state.next_index());
+        let offset = self.state.bytes;
+        let leaf_index = self.state.next_index();
         self.end = Some(ScanEnd::Damaged { offset, leaf_index, damage });
     }
 
@@ -128,7 +129,8 @@ impl<'a> SegmentScan<'a> {
     /// Compares the bytes after the last frame of a full segment with the expected index and
     /// footer.
     fn check_ending(&mut self) {
-        let ((index, footer), rest) = (self.state.ending(), self.rest());
+        let (index, footer) = self.state.ending();
+        let rest = self.rest();
         let footer = footer.encode();
         if rest.is_empty() {
             self.end = Some(ScanEnd::Open);

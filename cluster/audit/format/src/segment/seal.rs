@@ -76,7 +76,8 @@ impl SegmentSeal {
     pub fn of(meta: SegmentMeta, footer: &SegmentFooter, body_hashes: Vec<Hash>) -> Option<Self> {
         let leaves = footer.leaf_hashes.len() as u64;
         let is_full = leaves > 0 && leaves == footer.tile_hashes.len() as u64 * TILE_LEAVES;
-        let (content_digest, tile_hashes) = (footer.content_digest, footer.tile_hashes.clone());
+        let content_digest = footer.content_digest;
+        let tile_hashes = footer.tile_hashes.clone();
         let is_full = is_full && body_hashes.len() == tile_hashes.len();
         is_full.then_some(Self { meta, content_digest, tile_hashes, body_hashes, warm: None })
     }
@@ -118,7 +119,8 @@ impl SegmentSeal {
         let meta = SegmentMeta::decode(reader.take(HEADER_BYTES)?).ok()?;
         let content_digest = reader.array()?;
         let tiles = (bytes.len() - FIXED_BYTES) / TILE_BYTES;
-        let (tile_hashes, body_hashes) = (reader.list(tiles)?, reader.list(tiles)?);
+        let tile_hashes = reader.list(tiles)?;
+        let body_hashes = reader.list(tiles)?;
         Some(Self { meta, content_digest, tile_hashes, body_hashes, warm: None })
     }
 }

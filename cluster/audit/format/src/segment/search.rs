@@ -120,7 +120,9 @@ impl SearchHead {
 
     fn read(bytes: &[u8]) -> Option<Self> {
         let mut reader = Reader::new(bytes.strip_prefix(&MAGIC)?);
-        let (leaves, frames, presence_bytes) = (reader.u32()?, reader.u32()?, reader.u32()? as usize);
+        let leaves = reader.u32()?;
+        let frames = reader.u32()?;
+        let presence_bytes = reader.u32()? as usize;
         if presence_bytes > bloom::BYTES_MAX {
             return None;
         }

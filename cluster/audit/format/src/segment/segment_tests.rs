@@ -84,7 +84,8 @@ fn a_segment_ends_at_its_leaves_or_at_the_first_tile_after_its_bytes() {
 #[test]
 fn released_rules_end_a_segment_after_64_mib() {
     let (mut writer, header) = SegmentWriter::create(meta(0, SegmentRules::RELEASED));
-    let (mut bytes, body) = (header.len() as u64, vec![3; 100_000]);
+    let mut bytes = header.len() as u64;
+    let body = vec![3; 100_000];
     while !writer.is_full() {
         bytes += writer.push(b"leaf", &body).map_or(0, |frame| frame.len() as u64);
     }
@@ -145,7 +146,8 @@ fn a_crash_at_any_byte_and_going_on_gives_the_same_closed_file() {
         let mut file = whole[..cut].to_vec();
         let mut scan = SegmentScan::new(&file).expect("own header");
         let end = scan.finish();
-        let (valid, next) = (scan.valid_bytes() as usize, scan.next_index());
+        let valid = scan.valid_bytes() as usize;
+        let next = scan.next_index();
         let Some(mut writer) = scan.into_writer() else {
             assert_eq!((end, cut), (ScanEnd::Closed, whole.len()));
             continue;

@@ -84,7 +84,8 @@ impl State {
 
     /// True if the last record ended the segment.
     pub(super) fn is_full(&self) -> bool {
-        let (next, rules) = (self.next_index(), &self.meta.rules);
+        let next = self.next_index();
+        let rules = &self.meta.rules;
         let at_leaves = next.is_multiple_of(u64::from(rules.segment_leaves));
         let at_bytes = next.is_multiple_of(TILE_LEAVES) && self.raw_bytes >= rules.segment_raw_bytes;
         !self.leaf_hashes.is_empty() && (at_leaves || at_bytes)

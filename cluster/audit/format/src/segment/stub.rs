@@ -44,7 +44,8 @@ impl Field for Oldest {
     }
 
     fn read_from(reader: &mut Reader<'_>) -> Option<Self> {
-        let (tenant, class) = (reader.field()?, *RetentionClass::ALL.get(usize::from(reader.u8()?))?);
+        let tenant = reader.field()?;
+        let class = *RetentionClass::ALL.get(usize::from(reader.u8()?))?;
         Some(Self { tenant, class, has_body: reader.u8()? != 0, at_ns: reader.u64()? })
     }
 }
@@ -57,7 +58,8 @@ impl SegmentStub {
 
     /// Encodes the stub.
     pub fn encode(&self) -> Vec<u8> {
-        let (mut out, seal) = (MAGIC.to_vec(), self.seal.encode());
+        let mut out = MAGIC.to_vec();
+        let seal = self.seal.encode();
         put!(&mut out, seal.len() as u32, self.search_head.len() as u32, self.oldest.len() as u32);
         out.extend(seal.iter().chain(&self.search_head));
         self.oldest.iter().for_each(|oldest| oldest.write_to(&mut out));
@@ -68,9 +70,12 @@ impl SegmentStub {
     /// Decodes a stub. `None` if it is damaged.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let mut reader = Reader::new(super::seal::checked(bytes)?.strip_prefix(&MAGIC)?);
-        let (seal_bytes, head_bytes, count) = (reader.u32()?, reader.u32()?, reader.u32()?);
+        let seal_bytes = reader.u32()?;
+        let head_bytes = reader.u32()?;
+        let count = reader.u32()?;
         let seal = SegmentSeal::decode_all(reader.take(seal_bytes as usize)?).pop()?;
-        let (search_head, oldest) = (reader.take(head_bytes as usize)?.to_vec(), reader.list(count as usize)?);
+        let search_head = reader.take(head_bytes as usize)?.to_vec();
+        let oldest = reader.list(count as usize)?;
         (reader.is_empty() && seal.warm.is_some()).then_some(Self { seal, search_head, oldest })
     }
 }

@@ -39,7 +39,9 @@ impl Batch {
         if index < self.before.size() || index >= self.size() {
             return None;
         }
-        let (mut path, mut from, mut to) = (Vec::new(), 0, self.size());
+        let mut path = Vec::new();
+        let mut from = 0;
+        let mut to = self.size();
         while to - from > 1 {
             let middle = from + split_at(to - from);
             let sibling = if index < middle { (middle, to) } else { (from, middle) };

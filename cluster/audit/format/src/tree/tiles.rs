@@ -100,8 +100,10 @@ impl TileTree {
         if index >= size {
             return Err(TreeError::OutOfRange { asked: index, size });
         }
-        let (mut tiles, mut proof) = (Tiles::new(source), Vec::new());
-        let (mut from, mut to) = (0, size);
+        let mut tiles = Tiles::new(source);
+        let mut proof = Vec::new();
+        let mut from = 0;
+        let mut to = size;
         while to - from > 1 {
             let middle = from + split_at(to - from);
             let sibling = if index < middle { (middle, to) } else { (from, middle) };
@@ -121,8 +123,10 @@ impl TileTree {
         if old == 0 || old == new {
             return Ok(Vec::new());
         }
-        let (mut tiles, mut proof) = (Tiles::new(source), Vec::new());
-        let (mut from, mut to) = (0, new);
+        let mut tiles = Tiles::new(source);
+        let mut proof = Vec::new();
+        let mut from = 0;
+        let mut to = new;
         while old != to {
             let middle = from + split_at(to - from);
             let sibling = if old <= middle { (middle, to) } else { (from, middle) };
@@ -170,14 +174,16 @@ impl TileTree {
 
     /// Root of the complete subtree of 2^level leaves that starts at leaf `from`.
     fn subtree(&self, tiles: &mut Tiles<'_>, level: u32, from: u64) -> Result<Hash, TreeError> {
-        let (stored, above) = (level / TILE_LEVEL, level % TILE_LEVEL);
+        let stored = level / TILE_LEVEL;
+        let above = level % TILE_LEVEL;
         let count = 1usize << above;
         let at = (from >> (stored * TILE_LEVEL)) as usize;
         if stored > 0 {
             let hashes = &self.levels[stored as usize - 1];
             return Ok(root_of(&hashes[at..at + count]));
         }
-        let (tile, inside) = (from / TILE_LEAVES, (from % TILE_LEAVES) as usize);
+        let tile = from / TILE_LEAVES;
+        let inside = (from % TILE_LEAVES) as usize;
         let complete = (self.size() / TILE_LEAVES) * TILE_LEAVES;
         let hashes = if from >= complete { self.tail.as_slice() } else { tiles.get(tile)? };
         Ok(root_of(&hashes[inside..inside + count]))

@@ -94,7 +94,8 @@ fn published_roots_come_out() {
 #[test]
 fn every_root_and_inclusion_proof_up_to_300_leaves_equals_the_definition() {
     let leaves = leaves(300);
-    let (tree, source) = (tree_of(&leaves), source(&leaves));
+    let tree = tree_of(&leaves);
+    let source = source(&leaves);
     for size in 1..=leaves.len() {
         let root = naive_root(&leaves[..size]);
         assert_eq!(tree.root_at(size as u64, &source), Ok(root));
@@ -111,7 +112,8 @@ fn every_root_and_inclusion_proof_up_to_300_leaves_equals_the_definition() {
 #[test]
 fn consistency_proofs_up_to_300_leaves_equal_the_definition() {
     let leaves = leaves(300);
-    let (tree, source) = (tree_of(&leaves), source(&leaves));
+    let tree = tree_of(&leaves);
+    let source = source(&leaves);
     let roots: Vec<Hash> = (0..=leaves.len()).map(|size| naive_root(&leaves[..size])).collect();
     for new in 0..=leaves.len() {
         for old in (0..=new).step_by(if new < 40 { 1 } else { 5 }) {
@@ -129,7 +131,8 @@ fn consistency_proofs_up_to_300_leaves_equal_the_definition() {
 #[test]
 fn proofs_in_large_trees_equal_the_definition() {
     let leaves = leaves(70_500);
-    let (tree, source) = (tree_of(&leaves), source(&leaves));
+    let tree = tree_of(&leaves);
+    let source = source(&leaves);
     for size in [65_535, 65_536, 65_537, 69_999, 70_144, 70_500] {
         let root = naive_root(&leaves[..size]);
         assert_eq!(tree.root_at(size as u64, &source), Ok(root));
@@ -165,7 +168,8 @@ proptest! {
         all[..count].iter().for_each(|leaf| frontier.append(*leaf));
         let mut back = Frontier::from_hashes(frontier.size(), frontier.to_hashes()).expect("own hashes");
         all[count..].iter().for_each(|leaf| back.append(*leaf));
-        let (tiles, mut tree) = (all[..count].chunks_exact(256), TileTree::default());
+        let tiles = all[..count].chunks_exact(256);
+        let mut tree = TileTree::default();
         tiles.for_each(|tile| tree.append_tile(root_of(tile)));
         all[count / 256 * 256..].iter().for_each(|leaf| tree.append(*leaf));
         prop_assert_eq!(back.root(), naive_root(&all));
@@ -176,7 +180,8 @@ proptest! {
     #[test]
     fn a_changed_proof_is_refused(size in 2usize..400, index in any::<prop::sample::Index>(), bit in 0usize..256, part in any::<prop::sample::Index>()) {
         let all = leaves(size);
-        let (tree, source) = (tree_of(&all), source(&all));
+        let tree = tree_of(&all);
+        let source = source(&all);
         let index = index.index(size);
         let mut proof = tree.inclusion_proof(index as u64, size as u64, &source).expect("in range");
         let root = tree.root();

@@ -89,7 +89,8 @@ impl Claims {
     /// # Errors
     /// The first claim with a wrong root.
     pub fn hold(&self, log: LogId, hashes: &[Hash]) -> Result<&[Claim], FalseClaim> {
-        let (mut tree, claims) = (Frontier::default(), self.of(log));
+        let mut tree = Frontier::default();
+        let claims = self.of(log);
         for (at, claim) in claims.iter().enumerate() {
             let Some(next) = usize::try_from(claim.size).ok().and_then(|size| hashes.get(tree.size() as usize..size))
             else {

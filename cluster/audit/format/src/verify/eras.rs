@@ -26,7 +26,9 @@ impl Eras {
     /// # Errors
     /// Explains to a person why the leaf cannot stand there.
     pub fn admit(&mut self, leaf: &LeafV1, tree: &Frontier) -> Result<(), String> {
-        let (era, current, size) = (leaf.era, self.current(), tree.size());
+        let era = leaf.era;
+        let current = self.current();
+        let size = tree.size();
         let LeafEvent::EraOpened { old_size, old_root } = &leaf.event else {
             return match era == current {
                 true => Ok(()),
@@ -55,7 +57,8 @@ mod tests {
 
     #[test]
     fn an_era_begins_only_with_a_leaf_that_names_the_tree_before_it() {
-        let (mut eras, mut tree) = (Eras::default(), Frontier::default());
+        let mut eras = Eras::default();
+        let mut tree = Frontier::default();
         let opened = |era, old_size, old_root| leaf(era, LeafEvent::EraOpened { old_size, old_root });
         eras.admit(&opened(1, 0, [0; 32]), &tree).expect("the first leaf");
         tree.append(leaf_hash(b"first"));

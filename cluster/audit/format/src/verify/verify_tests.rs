@@ -60,7 +60,8 @@ fn records(group: u32, count: u64) -> Stored {
 
 /// Builds segments from any records, like an attacker with access to the disk.
 fn segments(group: u32, records: &Stored) -> Vec<(String, Vec<u8>)> {
-    let (mut files, mut first) = (Vec::new(), 0);
+    let mut files = Vec::new();
+    let mut first = 0;
     let create =
         |first| SegmentWriter::create(SegmentMeta { rules: RULES, ..SegmentMeta::new(CLUSTER, log(group), first) });
     let (mut writer, mut file) = {
@@ -74,7 +75,9 @@ fn segments(group: u32, records: &Stored) -> Vec<(String, Vec<u8>)> {
             file.extend(writer.close().0);
             files.push((format!("{group}/{first}"), std::mem::take(&mut file)));
             let (fresh, header) = create(next);
-            (writer, file, first) = (fresh, header.to_vec(), next);
+            writer = fresh;
+            file = header.to_vec();
+            first = next;
         }
     }
     file.extend(writer.flush_frame().unwrap_or_default());
@@ -185,7 +188,8 @@ fn a_changed_leaf_under_a_kept_footer_is_named() {
     let mut log = group_log(3, &records(3, 600));
     let mut forged = records(3, 600);
     edit(&mut forged[20], |leaf| leaf.now_ns += 1);
-    let (honest_file, forged_file) = (&log.segments[0].1, &segments(3, &forged)[0].1);
+    let honest_file = &log.segments[0].1;
+    let forged_file = &segments(3, &forged)[0].1;
     let footer = crate::segment::footer_bytes(honest_file.last_chunk().expect("long enough")).expect("closed");
     let at = honest_file.len() - footer;
     log.segments[0].1 = [&forged_file[..at], &honest_file[at..]].concat();
@@ -209,14 +213,17 @@ fn a_second_decision_of_one_request_is_named() {
 
 #[test]
 fn the_same_request_id_twice_is_fine_where_it_stands_for_another_request() {
-    let (by_the_server, undated, ahead, dated_again) =
-        ((false, [1, 1]), (true, [0, 0]), (true, [5_000; 2]), (true, [1, 2]));
+    let by_the_server = (false, [1, 1]);
+    let undated = (true, [0, 0]);
+    let ahead = (true, [5_000; 2]);
+    let dated_again = (true, [1, 2]);
     for (client_chosen, times) in [by_the_server, undated, ahead, dated_again] {
         let mut stored = records(2, 50);
         for (index, issued_at_ms) in [7, 44].into_iter().zip(times) {
             edit(&mut stored[index], |leaf| {
                 let LeafEvent::Decision(decision) = &mut leaf.event else { panic!() };
-                (decision.client_chosen, decision.request) = (client_chosen, KeyedId([1; 16]));
+                decision.client_chosen = client_chosen;
+                decision.request = KeyedId([1; 16]);
                 decision.issued_at_ms = issued_at_ms;
             });
         }
@@ -252,7 +259,9 @@ fn a_leaf_of_another_group_and_a_late_era_opening_are_named() {
 #[test]
 fn a_missing_a_repeated_and_a_foreign_segment_are_named() {
     let honest = || group_log(3, &records(3, 600));
-    let (mut missing, mut repeated, mut foreign) = (honest(), honest(), honest());
+    let mut missing = honest();
+    let mut repeated = honest();
+    let mut foreign = honest();
     missing.segments.remove(1);
     repeated.segments[1] = repeated.segments[0].clone();
     foreign.segments[1] = group_log(2, &records(2, 600)).segments[1].clone();
@@ -305,7 +314,10 @@ proptest! {
 
 #[test]
 fn bodies_whose_keys_the_log_says_are_gone_are_erased_and_every_proof_stays_valid() {
-    let (tenant, agent, other, person) = (KeyedId([2; 16]), KeyedId([3; 16]), KeyedId([4; 16]), KeyedId([5; 16]));
+    let tenant = KeyedId([2; 16]);
+    let agent = KeyedId([3; 16]);
+    let other = KeyedId([4; 16]);
+    let person = KeyedId([5; 16]);
     let decided = |index: u64, agent: KeyedId, generation: u32, person: Option<(KeyedId, u32)>| {
         let decision = DecisionLeaf { tenant, agent, ..DecisionLeaf::default() };
         let sealed_for = SealedFor { generation, person };
@@ -339,11 +351,13 @@ fn bodies_whose_keys_the_log_says_are_gone_are_erased_and_every_proof_stays_vali
 /// named if the byte changes.
 fn kinds_of_bytes(file: &[u8]) -> Vec<(&'static str, usize, u64)> {
     let footer = crate::segment::footer_bytes(file.last_chunk().expect("long enough")).expect("closed");
-    let (behind, end) = (file.len() - footer, file.len());
+    let behind = file.len() - footer;
+    let end = file.len();
     let index = SegmentFooter::decode_end(file).expect("closed");
     let index = SegmentIndex::from_footer(&index, 0);
     let (frame, next) = index.spans().nth(1).expect("a second frame");
-    let (at, leaf) = (frame.offset as usize, frame.first_index);
+    let at = frame.offset as usize;
+    let leaf = frame.first_index;
     let leaf_bytes = record(3, leaf).0.len();
     vec![
         ("magic", 0, 0),

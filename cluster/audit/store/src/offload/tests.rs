@@ -56,7 +56,8 @@ async fn warm() -> (Arc<MemoryDisk>, Arc<AuditStore>, Bytes) {
 /// Creates a log whose first segment is offloaded.
 pub(crate) async fn offloaded() -> (Arc<MemoryDisk>, Arc<AuditStore>, Arc<Backup>) {
     let (disk, store, file) = warm().await;
-    let (clock, scope) = (RealClock::new(), Scope::new([1; 32]));
+    let clock = RealClock::new();
+    let scope = Scope::new([1; 32]);
     assert!(store.offload(0, file.clone(), &gone(), &clock).await.expect("it is offloaded"));
     let backup = Arc::new(Backup { clock, scope, file: Mutex::new(Some(file)), reads: AtomicU64::new(0) });
     store.read_from(backup.clone());
@@ -85,7 +86,8 @@ async fn leaves_of(store: &AuditStore, agent: u8) -> io::Result<Vec<u64>> {
 
 #[tokio::test]
 async fn an_offloaded_segment_reads_as_before_from_one_fetch_also_after_a_start() {
-    let ((_, before, _), (disk, _, backup)) = (warm().await, offloaded().await);
+    let (_, before, _) = warm().await;
+    let (disk, _, backup) = offloaded().await;
     let store = open(&disk).await;
     store.read_from(backup.clone());
     assert_eq!((store.stored(), scrub(&store).await), (before.stored(), Some(true)));
@@ -118,7 +120,8 @@ async fn a_backup_that_is_away_or_wrong_fails_only_the_reads_that_need_it_and_is
 
 #[tokio::test]
 async fn a_segment_stays_unless_the_backup_has_all_of_it() {
-    let ((disk, store, file), clock) = (warm().await, RealClock::new());
+    let (disk, store, file) = warm().await;
+    let clock = RealClock::new();
     let mut changed = file.to_vec();
     changed[file.len() / 2] ^= 1;
     let nobody_erased = Rule::for_tests(KeyedId([9; 16]), KeyedId([9; 16]), 1);
@@ -134,7 +137,8 @@ async fn a_segment_stays_unless_the_backup_has_all_of_it() {
 
 #[tokio::test]
 async fn the_backups_file_fits_a_replica_that_never_had_the_dropped_bodies() {
-    let ((_, writer, file), clock) = (warm().await, RealClock::new());
+    let (_, writer, file) = warm().await;
+    let clock = RealClock::new();
     let copied = writer.read(0, 512).await.expect("it reads");
     let disk = furnished_with(|index| copied[index as usize].1.clone()).await;
     let store = open(&disk).await;

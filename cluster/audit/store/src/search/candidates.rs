@@ -93,7 +93,8 @@ impl<'a> Frames<'a> {
             let start = |number: usize| self.index.frames().get(number).map_or(u64::MAX, |frame| frame.first_index);
             let from = self.rest.partition_point(|position| *position < start(number));
             let to = self.rest.partition_point(|position| *position < start(number + 1));
-            let (span, wanted) = (self.index.frame_of(*pivot)?, &self.rest[from..to]);
+            let span = self.index.frame_of(*pivot)?;
+            let wanted = &self.rest[from..to];
             self.rest = if self.ascending { &self.rest[to..] } else { &self.rest[..from] };
             if self.zones.get(number).is_none_or(|zone| zone.admits(self.filter)) {
                 taken.push((span, wanted));

@@ -15,7 +15,8 @@ pub(super) fn hot_index(bytes: &[u8]) -> Option<Vec<u8>> {
 
 /// Rebuilds the index of a warm segment.
 pub(super) fn warm_index(bytes: &[u8]) -> Option<Vec<u8>> {
-    let (header, footer) = (WarmHeader::decode(bytes).ok()?, WarmFooter::decode_end(bytes).ok()?);
+    let header = WarmHeader::decode(bytes).ok()?;
+    let footer = WarmFooter::decode_end(bytes).ok()?;
     let mut rows = Rows::default();
     for span in &footer.frames {
         let from = usize::try_from(span.offset).ok()?;

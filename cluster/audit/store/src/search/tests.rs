@@ -77,7 +77,8 @@ async fn rig() -> Rig {
     let pairs: Vec<(&[u8], &[u8])> = open.iter().map(|(leaf, body)| (&leaf[..], &body[..])).collect();
     store.write_pairs(&pairs, &clock).await.expect("it is written");
     for index in CLOSED + OPEN..CLOSED + OPEN + TAIL {
-        let (leaf, body) = (leaf(index), Bytes::from(vec![index as u8; 20]));
+        let leaf = leaf(index);
+        let body = Bytes::from(vec![index as u8; 20]);
         let bytes = Bytes::from(leaf.encode());
         store.trail.push(Arc::new(Record::new(index, bytes, body, Some(Arc::new(leaf)))));
     }
@@ -88,7 +89,8 @@ async fn rig() -> Rig {
 impl Rig {
     /// Collects all results of a search, page by page.
     async fn pages(&self, filter: Filter, order: Order, limit: usize) -> Vec<u64> {
-        let (mut all, mut from) = (Vec::new(), None);
+        let mut all = Vec::new();
+        let mut from = None;
         loop {
             let search = Search { filter, order, from, limit, bytes_max: 1 << 20 };
             let found = self.store.search(&self.cache, &search).await.expect("it searches");
@@ -189,7 +191,9 @@ async fn a_log_that_grows_between_pages_neither_repeats_nor_skips() {
     let rig = rig().await;
     let filter = Filter { tenant: Some(id(1, 1)), ..Filter::default() };
     let wanted = rig.naive(&filter, Order::Descending);
-    let (mut all, mut from, mut next) = (Vec::new(), None, CLOSED + OPEN + TAIL);
+    let mut all = Vec::new();
+    let mut from = None;
+    let mut next = CLOSED + OPEN + TAIL;
     loop {
         let search = Search { filter, order: Order::Descending, from, limit: 9, bytes_max: 1 << 20 };
         let found = rig.store.search(&rig.cache, &search).await.expect("it searches");

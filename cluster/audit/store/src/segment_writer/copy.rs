@@ -144,7 +144,8 @@ impl AuditStore {
         seal: &SegmentSeal,
         file_bytes: u64,
     ) -> io::Result<Option<(String, Closed)>> {
-        let (first, digest) = (seal.meta.first_index, digest_of(seal));
+        let first = seal.meta.first_index;
+        let digest = digest_of(seal);
         let name = format!("{first:020}-{}{PART_ENDING}", hex::encode(&digest[..8]));
         self.drop_parts(Some(&name)).await?;
         let path = self.path(&name);
@@ -219,7 +220,8 @@ impl AuditStore {
     /// Puts a checked file in the place of the open segment, which is empty, and opens the next
     /// one. A start after a crash finds either of them whole.
     async fn install(&self, path: &str, seal: &SegmentSeal, closed: Closed, clock: &dyn Clock) -> io::Result<()> {
-        let (dir, next) = (dir_of(self.log), closed.next);
+        let dir = dir_of(self.log);
+        let next = closed.next;
         {
             let _alone = self.files.write().await;
             self.disk.rename(path, &self.path(&closed.file_name())).await?;
@@ -256,7 +258,8 @@ impl AuditStore {
 /// True if the positions in a foreign footer are in order and within the segment. A check may then
 /// follow them.
 fn is_valid_layout(layout: &SegmentLayout, seal: &SegmentSeal) -> bool {
-    let (frames, end) = (layout.index.frames(), layout.index.frames_end());
+    let frames = layout.index.frames();
+    let end = layout.index.frames_end();
     let is_ordered =
         frames.windows(2).all(|pair| pair[0].offset < pair[1].offset && pair[0].first_index < pair[1].first_index);
     let begins = frames.first().is_some_and(|frame| frame.first_index == seal.meta.first_index);

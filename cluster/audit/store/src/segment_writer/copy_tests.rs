@@ -36,7 +36,8 @@ struct Peer {
 
 impl Peer {
     fn new(source: Arc<AuditStore>) -> Self {
-        let (parts_left, is_faulty) = (AtomicUsize::new(usize::MAX), AtomicBool::new(false));
+        let parts_left = AtomicUsize::new(usize::MAX);
+        let is_faulty = AtomicBool::new(false);
         Self { clock: RealClock::new(), source, parts_left, is_faulty, asked: Mutex::default() }
     }
 }
@@ -113,7 +114,8 @@ async fn files(disk: &Arc<MemoryDisk>) -> BTreeMap<String, Bytes> {
 
 #[tokio::test]
 async fn closed_segments_come_as_files_whatever_their_form_and_the_rest_as_records() {
-    let (there, here) = (furnished().await, Arc::new(MemoryDisk::new()));
+    let there = furnished().await;
+    let here = Arc::new(MemoryDisk::new());
     let source = open(&there).await;
     assert!(maintain(&source, 0, &gone()).await.expect("it is moved").expect("due").dropped > 0);
     let peer = Peer::new(source.clone());
@@ -121,7 +123,8 @@ async fn closed_segments_come_as_files_whatever_their_form_and_the_rest_as_recor
     store.fill_gap(&peer).await.expect("filled");
     assert_eq!((store.stored(), peer.asked.lock().1), (source.stored(), Some(512)));
     reads_as_written(&store, 256).await;
-    let (theirs, ours) = (files(&there).await, files(&here).await);
+    let theirs = files(&there).await;
+    let ours = files(&here).await;
     assert!(ours.keys().eq(theirs.keys()), "{:?} and {:?}", ours.keys(), theirs.keys());
     for name in ["00000000000000000000.warm", "00000000000000000256.seg"] {
         assert!(ours[name] == theirs[name], "{name} differs");
@@ -132,7 +135,8 @@ async fn closed_segments_come_as_files_whatever_their_form_and_the_rest_as_recor
 
 #[tokio::test]
 async fn an_offloaded_segment_comes_as_its_stub_without_the_backup() {
-    let ((_, source, backup), here) = (offloaded().await, Arc::new(MemoryDisk::new()));
+    let (_, source, backup) = offloaded().await;
+    let here = Arc::new(MemoryDisk::new());
     let store = newcomer(&here, source.stored()).await;
     store.fill_gap(&Peer::new(source.clone())).await.expect("filled");
     assert_eq!(backup.reads.load(Ordering::SeqCst), 0);
@@ -151,7 +155,8 @@ async fn long_log() -> Arc<AuditStore> {
     let (mut writer, header) = SegmentWriter::create(meta);
     let mut bytes = header.to_vec();
     while !writer.is_full() {
-        let (leaf, body) = (writer.next_index().to_le_bytes(), [writer.next_index() as u8; 20_000]);
+        let leaf = writer.next_index().to_le_bytes();
+        let body = [writer.next_index() as u8; 20_000];
         bytes.extend(writer.push(&leaf, &body).unwrap_or_default());
     }
     bytes.extend(writer.close().0);
@@ -164,7 +169,8 @@ async fn long_log() -> Arc<AuditStore> {
 
 #[tokio::test]
 async fn an_interrupted_copy_goes_on_where_it_stopped() {
-    let (source, here) = (long_log().await, Arc::new(MemoryDisk::new()));
+    let source = long_log().await;
+    let here = Arc::new(MemoryDisk::new());
     let peer = Peer::new(source.clone());
     peer.parts_left.store(2, Ordering::SeqCst);
     let store = newcomer(&here, source.stored()).await;
@@ -183,7 +189,8 @@ async fn an_interrupted_copy_goes_on_where_it_stopped() {
 
 #[tokio::test]
 async fn a_file_that_is_not_what_was_offered_is_thrown_away() {
-    let (source, here) = (long_log().await, Arc::new(MemoryDisk::new()));
+    let source = long_log().await;
+    let here = Arc::new(MemoryDisk::new());
     let peer = Peer::new(source.clone());
     peer.is_faulty.store(true, Ordering::SeqCst);
     let store = newcomer(&here, source.stored()).await;

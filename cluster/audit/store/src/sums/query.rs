@@ -74,7 +74,8 @@ impl Totals {
         *decisions = decisions.saturating_add(counts.decisions.to_native());
         self.approvals.iter_mut().zip(&counts.approvals).for_each(|(sum, count)| *sum += count.to_native());
         counts.spend.iter().for_each(|spent| add_spend(&mut self.spend, spent.0, spent.1.to_native()));
-        let (example, is_full) = (counts.example.to_native(), self.examples.len() >= EXAMPLES_MAX);
+        let example = counts.example.to_native();
+        let is_full = self.examples.len() >= EXAMPLES_MAX;
         match self.examples.iter_mut().find(|(agent, _)| *agent == key.agent) {
             Some((_, known)) => *known = example.max(*known),
             None if is_full => self
@@ -154,8 +155,9 @@ impl Grouped {
                     continue;
                 }
                 total.add_row(key, counts);
-                let (agent, tool, region) =
-                    (pick(agent, key.agent), pick(tool || model, key.tool), pick(region, key.region));
+                let agent = pick(agent, key.agent);
+                let tool = pick(tool || model, key.tool);
+                let region = pick(region, key.region);
                 let group = GroupKey {
                     tenant,
                     agent,

@@ -72,7 +72,10 @@ impl Key {
         classifications.sort_unstable();
         classifications.dedup();
 
-        let (tenant, agent, tool, region) = (decided.tenant.0, decided.agent.0, decided.tool.0, decided.region.0);
+        let tenant = decided.tenant.0;
+        let agent = decided.agent.0;
+        let tool = decided.tool.0;
+        let region = decided.region.0;
         Some(Self {
             tenant,
             agent,
@@ -176,8 +179,8 @@ impl Table {
     pub fn merge(&mut self, bytes: &[u8]) -> io::Result<()> {
         for (key, more) in rkyv::from_bytes::<Rows, Error>(bytes).map_err(io::Error::other)? {
             let counts = self.row(key);
-            (counts.decisions, counts.example) =
-                (counts.decisions.saturating_add(more.decisions), counts.example.max(more.example));
+            counts.decisions = counts.decisions.saturating_add(more.decisions);
+            counts.example = counts.example.max(more.example);
             counts.approvals.iter_mut().zip(more.approvals).for_each(|(sum, count)| *sum += count);
             more.spend.into_iter().for_each(|(unit, amount)| add_spend(&mut counts.spend, unit, amount));
         }

@@ -32,7 +32,8 @@ struct Traffic(Vec<(LeafV1, KeyedId, Count)>);
 impl Traffic {
     /// A decision every ten minutes. Each ends 90 minutes later, and late settlements take five hours.
     fn generate() -> Self {
-        let (mut traffic, mut decisions) = (Self::default(), Vec::new());
+        let mut traffic = Self::default();
+        let mut decisions = Vec::new();
         for step in 0..600 {
             decisions.push(traffic.0.len() as u64);
             traffic.push(step, step, decision(step));
@@ -48,7 +49,8 @@ impl Traffic {
     }
 
     fn push(&mut self, step: u64, of: u64, (event, count): (LeafEvent, Count)) {
-        let (leaf_index, now_ns) = (self.0.len() as u64, FIRST_HOUR * HOUR_NS + step * (HOUR_NS / 6));
+        let leaf_index = self.0.len() as u64;
+        let now_ns = FIRST_HOUR * HOUR_NS + step * (HOUR_NS / 6);
         let leaf = LeafV1 { group: LOG.group.0, era: 1, leaf_index, now_ns, term: 1, body_commitment: [0; 32], event };
         self.0.push((leaf, agent_of(of), count));
     }
@@ -67,7 +69,8 @@ impl Traffic {
         while !store.advance_sums(&InlinePool).await.expect("it sums up") {}
         let periods = [(0, u64::MAX), (FIRST_HOUR + 7, FIRST_HOUR + 70), (FIRST_HOUR + 19, FIRST_HOUR + 43)];
         for (hours, step_hours) in periods.into_iter().flat_map(|hours| [0, 1, 24].map(|step| (hours, step))) {
-            let (tenants, by) = (vec![TENANT.0], vec![StatsBy::Agent]);
+            let tenants = vec![TENANT.0];
+            let by = vec![StatsBy::Agent];
             let query = SumsQuery { hours, tenants, by, step_hours, ..SumsQuery::default() };
             let counted = self.count(store.stored().0 as usize, &query);
             let groups = store.query_sums(&InlinePool, query).await.expect("it answers").groups;
@@ -115,12 +118,16 @@ fn decision(step: u64) -> (LeafEvent, Count) {
 
 /// What follows the decision of a step: a settlement, an expiry, an answer, or repeats.
 fn ending(step: u64, decision: u64) -> (LeafEvent, Count) {
-    let (slot, tenant, agent) = (0, TENANT, agent_of(step));
+    let slot = 0;
+    let tenant = TENANT;
+    let agent = agent_of(step);
     match step % 8 {
         0 => (settlement(step, decision, 0, 40), ([0; 5], [0; 4], 40)),
         4 => (settlement(step, decision, 2, 100), ([0; 5], [0; 4], 100)),
         2 | 6 => {
-            let (state, digest, approver) = (1 + (step % 3) as u8, KeyedId::NONE, KeyedId::NONE);
+            let state = 1 + (step % 3) as u8;
+            let digest = KeyedId::NONE;
+            let approver = KeyedId::NONE;
             let decided = ApprovalLeaf { slot, tenant, agent, decision, state, digest, approver };
             (LeafEvent::ApprovalDecided(decided), ([0; 5], [0, 1, 2, 3].map(|at| u64::from(at == state)), 0))
         }
@@ -132,7 +139,9 @@ fn ending(step: u64, decision: u64) -> (LeafEvent, Count) {
 }
 
 fn settlement(step: u64, decision: u64, end: u8, used: u64) -> LeafEvent {
-    let (agent, costs, quota) = (agent_of(step), vec![(MONEY, 100, used)], Vec::new());
+    let agent = agent_of(step);
+    let costs = vec![(MONEY, 100, used)];
+    let quota = Vec::new();
     let ended = ReservationLeaf { slot: 0, tenant: TENANT, agent, decision, end, content: [0; 8], costs, quota };
     LeafEvent::ReservationEnded(Box::new(ended))
 }
@@ -143,7 +152,8 @@ async fn open(disk: &Arc<MemoryDisk>) -> Arc<AuditStore> {
 
 #[tokio::test]
 async fn sums_equal_a_count_of_the_leaves_also_after_reopening() {
-    let (traffic, disk) = (Traffic::generate(), Arc::new(MemoryDisk::new()));
+    let traffic = Traffic::generate();
+    let disk = Arc::new(MemoryDisk::new());
     for size in [500, 503, traffic.0.len()] {
         let store = open(&disk).await;
         traffic.assert_counted(&store, "after opening").await;
@@ -154,7 +164,8 @@ async fn sums_equal_a_count_of_the_leaves_also_after_reopening() {
 
 #[tokio::test]
 async fn damaged_and_deleted_files_are_made_again() {
-    let (traffic, disk) = (Traffic::generate(), Arc::new(MemoryDisk::new()));
+    let traffic = Traffic::generate();
+    let disk = Arc::new(MemoryDisk::new());
     let mut store = open(&disk).await;
     traffic.write(&store, traffic.0.len()).await;
     traffic.assert_counted(&store, "at first").await;
@@ -178,7 +189,8 @@ async fn damaged_and_deleted_files_are_made_again() {
 
 #[tokio::test]
 async fn sums_are_right_although_log_time_was_set_back() {
-    let (mut traffic, disk) = (Traffic::generate(), Arc::new(MemoryDisk::new()));
+    let mut traffic = Traffic::generate();
+    let disk = Arc::new(MemoryDisk::new());
     traffic.0[100..300].iter_mut().for_each(|(leaf, ..)| leaf.now_ns += 40 * HOUR_NS);
     let store = AuditStore::open(disk.clone(), "test", LOG).await.expect("it opens");
     for size in [200, 301, 600, traffic.0.len()] {
@@ -191,8 +203,10 @@ async fn sums_are_right_although_log_time_was_set_back() {
 
 #[tokio::test]
 async fn hours_from_another_replica_count_like_its_own() {
-    let (traffic, disks) = (Traffic::generate(), [(); 2].map(|()| Arc::new(MemoryDisk::new())));
-    let (source, store) = (open(&disks[0]).await, open(&disks[1]).await);
+    let traffic = Traffic::generate();
+    let disks = [(); 2].map(|()| Arc::new(MemoryDisk::new()));
+    let source = open(&disks[0]).await;
+    let store = open(&disks[1]).await;
     traffic.write(&source, traffic.0.len()).await;
     traffic.write(&store, traffic.0.len()).await;
     traffic.assert_counted(&source, "at the source").await;

@@ -181,7 +181,8 @@ impl Texts {
             self.remove(key).await?;
             return Ok(None);
         }
-        let (bytes, at_rest) = (read?, self.at_rest);
+        let bytes = read?;
+        let at_rest = self.at_rest;
         let opened = run_blocking(&*self.heavy, move || open_all(&bytes, &at_rest)).await.flatten();
         let Some(index) = opened.map(Arc::new) else {
             drop(held);
@@ -214,8 +215,10 @@ impl Texts {
     }
 
     async fn write(&self, clock: &dyn Clock, key: FileKey, covers: Covers, index: Arc<TextIndex>) -> io::Result<()> {
-        let (name, at_rest) = (name_of(key), self.at_rest);
-        let (mut file_key, mut nonces) = ([0; 32], [[0; 12]; 2]);
+        let name = name_of(key);
+        let at_rest = self.at_rest;
+        let mut file_key = [0; 32];
+        let mut nonces = [[0; 12]; 2];
         self.scope.fill(&mut file_key);
         nonces.iter_mut().for_each(|nonce| self.scope.fill(nonce));
         let head = Head { key: file_key, covers: covers.clone(), length: 0 };
@@ -320,7 +323,8 @@ impl Texts {
     /// # Errors
     /// Fails if the disk fails or if the keyring has no key for these files.
     pub async fn remembered(disk: &dyn Disk, keyring: &Keyring, node: NodeId) -> io::Result<Vec<(LogId, Vec<u8>)>> {
-        let (at_rest, mut found) = (at_rest(keyring, node)?, Vec::new());
+        let at_rest = at_rest(keyring, node)?;
+        let mut found = Vec::new();
         for name in disk.list(DIR).await? {
             let Some((log, _)) = key_of(name.trim_end_matches(".tmp")) else { continue };
             let bytes = nethical_env::read_all(disk, &format!("{DIR}/{name}")).await?;
@@ -365,7 +369,9 @@ fn open_head(bytes: &[u8], at_rest: &[u8; 32]) -> Option<Head> {
     let length = u32::from_le_bytes(*length) as usize;
     let (contents, _) = key_slot::open(HEAD, rest.get(..length)?, at_rest)?;
     let mut reader = Reader::new(&contents);
-    let (key, next, count) = (reader.array()?, reader.u64()?, reader.u32()?);
+    let key = reader.array()?;
+    let next = reader.u64()?;
+    let count = reader.u32()?;
     let tenants = (0..count).map(|_| Some(KeyedId(reader.array()?))).collect::<Option<_>>()?;
     reader.is_empty().then_some(Head { key, covers: Covers { next, tenants }, length: length + 4 })
 }

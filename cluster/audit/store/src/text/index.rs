@@ -138,7 +138,8 @@ impl Writer {
             _ => term.iter().zip(&self.last).take_while(|(left, right)| left == right).count(),
         };
         positions.optimize();
-        let (gaps, roaring) = (gaps(&positions), positions.serialized_size());
+        let gaps = gaps(&positions);
+        let roaring = positions.serialized_size();
         // A bitmap of a segment's places takes little more than 8 KiB, so 15 bits are enough for
         // the smaller encoding.
         let length = if roaring < gaps.len() { roaring as u16 | IS_ROARING } else { gaps.len() as u16 };
@@ -170,7 +171,9 @@ impl<'a> Iterator for Terms<'a> {
     type Item = (Vec<u8>, EncodedPositions<'a>);
 
     fn next(&mut self) -> Option<Self::Item> {
-        let (shared, own, length) = (self.rest.u8()?, self.rest.u8()?, self.rest.u16()?);
+        let shared = self.rest.u8()?;
+        let own = self.rest.u8()?;
+        let length = self.rest.u16()?;
         let term = [self.last.get(..usize::from(shared))?, self.rest.take(usize::from(own))?].concat();
         let bytes = self.rest.take(usize::from(length & !IS_ROARING))?;
         self.last.clone_from(&term);
@@ -196,7 +199,8 @@ impl EncodedPositions<'_> {
 
 /// Encodes places as gaps, with seven bits per byte.
 fn gaps(positions: &RoaringBitmap) -> Vec<u8> {
-    let (mut bytes, mut last) = (Vec::with_capacity(2 * positions.len() as usize), 0);
+    let mut bytes = Vec::with_capacity(2 * positions.len() as usize);
+    let mut last = 0;
     for position in positions {
         let mut gap = position - last;
         while gap >= 0x80 {
@@ -211,7 +215,10 @@ fn gaps(positions: &RoaringBitmap) -> Vec<u8> {
 
 /// Decodes the places written by [`gaps`]. `None` if the bytes are invalid.
 fn from_gaps(bytes: &[u8]) -> Option<RoaringBitmap> {
-    let (mut positions, mut last, mut gap, mut shift) = (Vec::new(), 0u32, 0, 0);
+    let mut positions = Vec::new();
+    let mut last = 0u32;
+    let mut gap = 0;
+    let mut shift = 0;
     for byte in bytes {
         gap |= u32::from(byte & 0x7f).checked_shl(shift)?;
         if byte & 0x80 != 0 {
@@ -220,7 +227,8 @@ fn from_gaps(bytes: &[u8]) -> Option<RoaringBitmap> {
         }
         last = last.checked_add(gap)?;
         positions.push(last);
-        (gap, shift) = (0, 0);
+        gap = 0;
+        shift = 0;
     }
     RoaringBitmap::from_sorted_iter(positions).ok().filter(|_| shift == 0)
 }
@@ -368,7 +376,9 @@ fn check(bytes: &[u8]) -> Option<(RoaringBitmap, Vec<u32>)> {
     let mut rest = Reader::new(bytes);
     let length = rest.u32()? as usize;
     let positions = RoaringBitmap::deserialize_from(rest.take(length)?).ok()?;
-    let (count, mut whole, mut last) = (rest.u32()?, Vec::new(), Vec::new());
+    let count = rest.u32()?;
+    let mut whole = Vec::new();
+    let mut last = Vec::new();
     let mut terms = Terms { rest, last: Vec::new() };
     for _ in 0..count {
         let at = bytes.len() - terms.rest.remaining();

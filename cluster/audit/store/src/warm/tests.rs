@@ -238,7 +238,8 @@ async fn a_start_behind_any_change_to_the_disk_finds_all_leaves_and_bodies_once(
                 *read == leaf(index) && (*body == stored(index) || (may_be_gone && body::dropped(body).is_some()))
             };
             assert!((0..).zip(&all).all(intact) && all.len() as u64 == LEAVES, "change {number}");
-            let (names, is_twice) = (names(&copy).await, |name: &String| name.ends_with(".tmp"));
+            let names = names(&copy).await;
+            let is_twice = |name: &String| name.ends_with(".tmp");
             assert!(names.len() == 3 && !names.iter().any(is_twice), "change {number}: {names:?}");
         }
     }
@@ -300,8 +301,11 @@ impl Replicas for Peer {
 
 #[tokio::test]
 async fn a_repair_brings_nothing_back_into_a_deleted_log() {
-    let (disk, clock, rule) = (furnished().await, RealClock::new(), Rule::default());
-    let (store, rate_limit) = (open(&disk).await, RateLimit { clock: &clock, bytes_per_s: u64::MAX });
+    let disk = furnished().await;
+    let clock = RealClock::new();
+    let rule = Rule::default();
+    let store = open(&disk).await;
+    let rate_limit = RateLimit { clock: &clock, bytes_per_s: u64::MAX };
     for first in [0, 256] {
         disk.remove(&store.closed_segment(first).expect("a segment").0).await.expect("removed");
         assert_eq!(store.scrub(first, &rule, &rate_limit).await, Some((0, false)));

@@ -56,7 +56,8 @@ impl Presence {
     /// only separates the dimensions.
     fn bits(&self, dimension: Dimension, key: u64) -> [usize; PROBES] {
         let mixed = (key ^ (dimension as u64 + 1)).wrapping_mul(0x9e37_79b9_7f4a_7c15);
-        let (start, step) = (mixed >> 32, (mixed & 0xffff_ffff) | 1);
+        let start = mixed >> 32;
+        let step = (mixed & 0xffff_ffff) | 1;
         let bits = self.bytes.len() as u64 * 8;
         std::array::from_fn(|probe| ((start + step * probe as u64) % bits) as usize)
     }

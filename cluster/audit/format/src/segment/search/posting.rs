@@ -65,7 +65,8 @@ fn encode_keyed(pairs: &[(u64, u16)], bytes_max: usize) -> Option<Vec<u8>> {
     if places_at > bytes_max {
         return None;
     }
-    let (mut out, mut positions) = (Vec::with_capacity(places_at), Vec::<u8>::new());
+    let mut out = Vec::with_capacity(places_at);
+    let mut positions = Vec::<u8>::new();
     put!(&mut out, KEYED, keys as u32);
     for of_key in pairs.chunk_by(|left, right| left.0 == right.0) {
         let bitmap = bitmap_of(of_key);
@@ -121,7 +122,8 @@ impl Postings {
     /// Decodes a dimension after its checksum was verified. `None` if its numbers are inconsistent.
     pub(super) fn decode(bytes: Vec<u8>) -> Option<Self> {
         let mut reader = Reader::new(&bytes);
-        let (form, count) = (reader.u32()?, reader.u32()? as usize);
+        let form = reader.u32()?;
+        let count = reader.u32()? as usize;
         let rest = bytes.len() - HEAD_BYTES;
         let fits = match form {
             KEYED => count.checked_mul(KEY_BYTES)? <= rest,
@@ -177,7 +179,8 @@ impl Postings {
     fn find_hashed(&self, hash: u32) -> Option<RoaringBitmap> {
         let start = |bucket: usize| Reader::new(self.bytes.get(HEAD_BYTES + bucket * 4..)?).u32();
         let bucket = (hash >> 16) as usize;
-        let (from, to) = (start(bucket)? as usize, start(bucket + 1)? as usize);
+        let from = start(bucket)? as usize;
+        let to = start(bucket + 1)? as usize;
         if from > to || to > self.count {
             return None;
         }
@@ -197,7 +200,8 @@ fn plain(bytes: &[u8]) -> Option<RoaringBitmap> {
 
 /// Returns the first of `count` numbers for which `is_before` is false.
 fn partition_point(count: usize, is_before: impl Fn(usize) -> bool) -> usize {
-    let (mut from, mut to) = (0, count);
+    let mut from = 0;
+    let mut to = count;
     while from < to {
         let middle = from + (to - from) / 2;
         if is_before(middle) { from = middle + 1 } else { to = middle }

@@ -66,11 +66,15 @@ impl Rows {
         let mut row = Row { risk: NO_RISK, verdict: NO_VERDICT, ..Row::default() };
         if let Some(leaf) = leaf {
             let (tenant, agent) = owner_of(&leaf.event);
-            (row.at_ns, row.kind) = (leaf.now_ns, leaf.event.kind_byte());
-            (row.tenant, row.agent) = (key_of(tenant), key_of(agent));
+            row.at_ns = leaf.now_ns;
+            row.kind = leaf.event.kind_byte();
+            row.tenant = key_of(tenant);
+            row.agent = key_of(agent);
             if let LeafEvent::Decision(found) = &leaf.event {
-                (row.session, row.tool) = (key_of(found.session), key_of(found.tool));
-                (row.risk, row.verdict) = (found.risk, found.verdict);
+                row.session = key_of(found.session);
+                row.tool = key_of(found.tool);
+                row.risk = found.risk;
+                row.verdict = found.verdict;
                 let position = self.rows.len() as u32;
                 self.rules.extend(found.rules.iter().map(|rule| (position, rule_key(*rule))));
             }

@@ -27,7 +27,8 @@ fn rule(number: u16) -> [u8; 8] {
 type Draw = (u8, u16, u16, u16, u16, u8, Vec<u16>);
 
 fn leaf((kind, agent, session, tool, risk, verdict, rules): &Draw, index: u64) -> LeafV1 {
-    let (tenant, agent) = (id(1, agent % 3 + 1), id(2, *agent));
+    let tenant = id(1, agent % 3 + 1);
+    let agent = id(2, *agent);
     let event = match kind {
         0..7 => LeafEvent::Decision(Box::new(DecisionLeaf {
             tenant,

@@ -49,7 +49,8 @@ impl Summary {
     /// Adds a leaf with its stored body or placeholder.
     pub(super) fn push(&mut self, leaf: &[u8], stored: &[u8]) {
         self.rows.push(leaf);
-        let (sums, dropped) = (&mut self.sums, dropped(stored));
+        let sums = &mut self.sums;
+        let dropped = dropped(stored);
         sums.leaf_bytes += leaf.len() as u64;
         sums.body_bytes += dropped.map_or(stored.len() as u64, |dropped| u64::from(dropped.bytes));
         if let Some(dropped) = dropped {
@@ -150,7 +151,9 @@ impl WarmFooter {
 
     fn read_fields(footer: &[u8]) -> Option<Self> {
         let mut reader = Reader::new(footer.strip_prefix(&MAGIC)?);
-        let (leaves, frames, tiles) = (reader.u32()?, reader.u32()? as usize, reader.u32()? as usize);
+        let leaves = reader.u32()?;
+        let frames = reader.u32()? as usize;
+        let tiles = reader.u32()? as usize;
         let read = Self {
             leaves,
             sums: reader.field()?,

@@ -142,20 +142,28 @@ impl WarmLeaves {
 fn read_rows(raw: &[u8]) -> Option<Vec<RecordOffsets>> {
     let mut reader = Reader::new(raw);
     let count = reader.u32()? as usize;
-    let (leaves, heads) = (reader.list::<u16>(count)?, reader.take(count)?);
-    let (rests, checksums) = (reader.list::<u32>(count)?, reader.list::<u32>(count)?);
+    let leaves = reader.list::<u16>(count)?;
+    let heads = reader.take(count)?;
+    let rests = reader.list::<u32>(count)?;
+    let checksums = reader.list::<u32>(count)?;
     let heads_at = raw.len() - reader.remaining();
-    let (mut head_at, mut leaf_at) = (heads_at, heads_at + heads.iter().map(|head| usize::from(*head)).sum::<usize>());
-    let (mut rest_at, mut records) = (0u64, Vec::with_capacity(count));
+    let mut head_at = heads_at;
+    let mut leaf_at = heads_at + heads.iter().map(|head| usize::from(*head)).sum::<usize>();
+    let mut rest_at = 0u64;
+    let mut records = Vec::with_capacity(count);
     for (row, checksum) in checksums.into_iter().enumerate() {
-        let (leaf, head, rest) = (usize::from(leaves[row]), usize::from(heads[row]), u64::from(rests[row]));
+        let leaf = usize::from(leaves[row]);
+        let head = usize::from(heads[row]);
+        let rest = u64::from(rests[row]);
         records.push(RecordOffsets {
             leaf: leaf_at..leaf_at + leaf,
             head: head_at..head_at + head,
             rest: rest_at..rest_at + rest,
             checksum,
         });
-        (leaf_at, head_at, rest_at) = (leaf_at + leaf, head_at + head, rest_at + rest);
+        leaf_at = leaf_at + leaf;
+        head_at = head_at + head;
+        rest_at = rest_at + rest;
     }
     (leaf_at == raw.len() && count > 0).then_some(records)
 }

@@ -23,7 +23,8 @@ fn leaf(index: u64) -> Vec<u8> {
         ..DecisionLeaf::default()
     };
     let event = LeafEvent::Decision(Box::new(decision));
-    let (now_ns, body_commitment) = (1_000 * index, [index as u8; 32]);
+    let now_ns = 1_000 * index;
+    let body_commitment = [index as u8; 32];
     LeafV1 { group: 2, era: 1, leaf_index: index, now_ns, term: 1, body_commitment, event }.encode()
 }
 

@@ -73,8 +73,10 @@ impl WarmWriter {
 
     fn end_frame(&mut self) -> Vec<u8> {
         let (mut bytes, rests) = self.frame.finish();
-        let (offset, first_index) = (self.bytes, self.frame_first);
-        let (packed_bytes, checksum) = (bytes.len() as u32, crc32c::crc32c(&bytes));
+        let offset = self.bytes;
+        let first_index = self.frame_first;
+        let packed_bytes = bytes.len() as u32;
+        let checksum = crc32c::crc32c(&bytes);
         self.frames.push(WarmSpan { offset, first_index, packed_bytes, checksum });
         self.summary.sums.packed_bytes += u64::from(packed_bytes);
         self.frame_first = self.next_index();
