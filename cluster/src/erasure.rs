@@ -106,8 +106,10 @@ async fn set_legal_hold(
         let refuse = || Problem::new(Code::MalformedRequest, format!("{name} must be {}", time::ABSOLUTE));
         text.map_or(Ok(0), |text| time::absolute(&text).ok_or_else(refuse))
     };
-    let (from_ns, to_ns) = (time_of("from", from)?, time_of("to", to)?);
-    let (agent, person) = (agent.unwrap_or_default(), person.unwrap_or_default());
+    let from_ns = time_of("from", from)?;
+    let to_ns = time_of("to", to)?;
+    let agent = agent.unwrap_or_default();
+    let person = person.unwrap_or_default();
     check_name("tenant", &tenant)?;
     check_bytes("agent", &agent, NAME_BYTES_MAX)?;
     check_bytes("person", &person, DATA_SUBJECT_BYTES_MAX)?;

@@ -73,7 +73,8 @@ fn checked(caller: &Caller, spec: HoldSpec) -> Result<HoldSpec, Problem> {
     spec.check_release()?;
     let tenant = required_tenant(&spec.scope).map(|tenant| ("tenant", tenant));
     tenant.into_iter().chain(spec.scope.target()).try_for_each(|(what, name)| check_name(what, name))?;
-    let (by, approver) = (caller.person("by", spec.by)?, caller.person("approver", spec.approver)?);
+    let by = caller.person("by", spec.by)?;
+    let approver = caller.person("approver", spec.approver)?;
     Ok(HoldSpec { by, approver, authority: caller.authority(), ..spec })
 }
 

@@ -138,7 +138,8 @@ async fn activate(
     if query.tenant.is_some() && query.canary_percent.is_some() {
         return Err(Problem::new(Code::InvalidControl, "only a bundle of the cluster can be a canary"));
     }
-    let (tenant, percent) = (query.tenant.as_deref(), query.canary_percent.unwrap_or(100));
+    let tenant = query.tenant.as_deref();
+    let percent = query.canary_percent.unwrap_or(100);
     let replay = match query.force {
         true => forced(),
         false => replay_stored(&policy, tenant, &digest, percent).await?,

@@ -82,7 +82,8 @@ rpcs! {
 
 impl InventoryRequestV1 {
     async fn handle(self, repair: Arc<LogRepair>, _: NodeId) -> Option<Inventory> {
-        let (group, wal) = (self.group, &repair.replicas.wal);
+        let group = self.group;
+        let wal = &repair.replicas.wal;
         let inventory = match repair.salvage(group) {
             Some((replica, salvage)) => salvage.inventory(replica),
             None => {
@@ -129,7 +130,8 @@ impl LogRepair {
     }
 
     fn snapshots(&self, group: GroupId) -> SnapshotStore {
-        let (env, no_barrier): (_, SealBarrier) = (&self.env, Arc::new(|_| async { Ok(()) }.boxed()));
+        let env = &self.env;
+        let no_barrier: SealBarrier = Arc::new(|_| async { Ok(()) }.boxed());
         SnapshotStore::new(env.disk.clone(), env.clock.clone(), env.blocking_pool.clone(), group, no_barrier)
     }
 
@@ -167,7 +169,8 @@ impl LogRepair {
 
     /// The nodes that have answered with their inventories. This node comes first.
     async fn inventories(&self, group: GroupId) -> io::Result<(Vec<NodeId>, Vec<Inventory>)> {
-        let (own, request) = (self.options.node, InventoryRequestV1 { group });
+        let own = self.options.node;
+        let request = InventoryRequestV1 { group };
         let mut nodes = self.topology.holders(group);
         nodes.retain(|node| *node != own);
         if nodes.is_empty() {
@@ -175,7 +178,8 @@ impl LogRepair {
         }
         nodes.insert(0, own);
         let answers = join_all(nodes.iter().map(|node| self.rpc.call_any(*node, &request, REQUEST_TIMEOUT))).await;
-        let (placed, mut found) = (self.topology.placed(group), Vec::new());
+        let placed = self.topology.placed(group);
+        let mut found = Vec::new();
         for (node, answer) in nodes.into_iter().zip(answers) {
             match answer.flatten() {
                 Some(inventory) => found.push((node, inventory)),

@@ -43,14 +43,17 @@ pub fn register(reports: &Arc<Reports>, handlers: &mut Handlers) {
 }
 
 async fn create(reports: Arc<Reports>, asked: ReportRequest) -> Result<ReportView, Problem> {
-    let (stats, signer) = (&reports.stats, &reports.proofs.signer);
+    let stats = &reports.stats;
+    let signer = &reports.proofs.signer;
     let made_ns = stats.env.clock.wall_ns();
     let (from_ns, to_ns) = period_of(&asked, made_ns)?;
     let partitions = partitions_of(stats, &asked)?;
     // Fail before the work if this node cannot sign.
     signing::signers_named(signer, KEY_NAME)?;
     let ReportRequest { tenant, home, .. } = asked;
-    let (named, from, to) = (Some(tenant.clone()), Some(from_ns), Some(to_ns));
+    let named = Some(tenant.clone());
+    let from = Some(from_ns);
+    let to = Some(to_ns);
     let all = StatsQuery { tenant: named.clone(), home: home.clone(), from_ns: from, to_ns: to, ..Default::default() };
     let counts = Box::pin(counts_of(stats, all)).await?;
     let own = EntryQuery { tenant: named, home: home.clone(), from_ns: from, to_ns: to, ..Default::default() };
@@ -77,8 +80,10 @@ fn malformed(detail: impl Into<String>) -> Problem {
 /// The period, widened to whole hours.
 fn period_of(asked: &ReportRequest, now_ns: u64) -> Result<(u64, u64), Problem> {
     let time = |text: &str| absolute(text).ok_or_else(|| malformed(format!("a time must be {ABSOLUTE}")));
-    let (from_ns, to_ns) = (time(&asked.from)?, asked.to.as_deref().map_or(Ok(now_ns), time)?);
-    let (from, to) = (from_ns / HOUR_NS, to_ns.div_ceil(HOUR_NS));
+    let from_ns = time(&asked.from)?;
+    let to_ns = asked.to.as_deref().map_or(Ok(now_ns), time)?;
+    let from = from_ns / HOUR_NS;
+    let to = to_ns.div_ceil(HOUR_NS);
     if from_ns >= to_ns || to - from > HOURS_MAX {
         return Err(malformed(format!("from must be before to, by at most {} days", HOURS_MAX / 24)));
     }

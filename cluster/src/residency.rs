@@ -151,7 +151,8 @@ impl Residency {
     /// `not-ready` while this node does not know the homes. `malformed-request` if there is no home
     /// of that name.
     pub fn reach(&self, tenant: Option<&TenantSpec>, home: Option<&str>) -> Result<Reach, Problem> {
-        let (homes, mut reach) = (self.homes_of(tenant)?, Reach::default());
+        let homes = self.homes_of(tenant)?;
+        let mut reach = Reach::default();
         let named = home.map(|name| self.topology.expect_home(name)).transpose();
         let named = named.map_err(|why| Problem::new(Code::MalformedRequest, why))?;
         for home in homes.into_iter().filter(|home| named.is_none_or(|named| named.spec.name == home.spec.name)) {
@@ -159,7 +160,8 @@ impl Residency {
             if self.may_read(home) {
                 reach.partitions.extend(partitions);
             } else {
-                let (partitions, endpoints) = (partitions.map(|group| group.0).collect(), self.endpoints(&home.spec));
+                let partitions = partitions.map(|group| group.0).collect();
+                let endpoints = self.endpoints(&home.spec);
                 reach.elsewhere.push(RemoteHome { home: home.spec.name.clone(), partitions, endpoints });
             }
         }
@@ -192,7 +194,9 @@ impl Residency {
 
     /// The detail names an endpoint too, because the protocols of other systems carry only a text.
     fn redirect(&self, home: &HomeSpec, whole_tenant: bool) -> Problem {
-        let (name, regions, endpoints) = (&home.name, residency_text(&home.residency), self.endpoints(home));
+        let name = &home.name;
+        let regions = residency_text(&home.residency);
+        let endpoints = self.endpoints(home);
         let advice = endpoints.first().map(|first| format!(": ask {first}")).unwrap_or_default();
         let detail = format!("the data of home {name} stays in {regions}, and this node is outside{advice}");
         let redirect = Some(Box::new(Redirect { home: name.clone(), endpoints, whole_tenant }));
@@ -294,7 +298,8 @@ mod tests {
 
     #[test]
     fn actions_are_redirected_by_agent_and_unread_only_if_no_home_of_the_tenant_is_open() {
-        let (residency, mixed) = (at(US, topology()), tenant("us", &["jp"]));
+        let residency = at(US, topology());
+        let mixed = tenant("us", &["jp"]);
         assert_eq!(target(residency.check_agent(&mixed, Some("jp-1"))), Some(("jp".to_owned(), false)));
         assert!(residency.check_agent(&mixed, Some("a")).is_ok() && residency.check_agent(&mixed, None).is_ok());
         assert_eq!(target(residency.check_agent(&tenant("de", &[]), Some("a"))), Some(("de".to_owned(), true)));
@@ -319,7 +324,9 @@ mod tests {
 
     #[test]
     fn notes_about_agents_go_only_where_their_homes_allow() {
-        let (residency, resident, free) = (at(DE, topology()), tenant("de", &["jp"]), tenant("us", &[]));
+        let residency = at(DE, topology());
+        let resident = tenant("de", &["jp"]);
+        let free = tenant("us", &[]);
         let admitted = |tenant| [US, IE, DE, JP].map(|node| residency.admits_notes(tenant, NodeId(node)));
         assert_eq!(admitted(Some(&resident)), [false, true, true, false]);
         assert_eq!((admitted(Some(&free)), admitted(None)), ([true; 4], [false, true, true, false]));

@@ -48,7 +48,8 @@ pub fn register(reverts: &Arc<Reverts>, handlers: &mut Handlers) {
 impl Reverts {
     async fn page(&self, caller: &Arc<Caller>, request: &RevertRequest) -> Result<RevertPage, Problem> {
         let Self { control, .. } = self;
-        let (clock, at_ns) = (&control.env.clock, self.time_of(request)?);
+        let clock = &control.env.clock;
+        let at_ns = self.time_of(request)?;
         request.tenant.iter().try_for_each(|tenant| check_name("tenant", tenant))?;
         let cursor = request.cursor.clone().unwrap_or_default();
         let asked = UndoRequestV1 { at_ns, tenant: request.tenant.clone(), cursor };

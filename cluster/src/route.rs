@@ -179,7 +179,9 @@ impl Decider {
 
     /// Groups actions by partition. `may_appear` checks that an unknown tenant is being created.
     fn split(&self, actions: Vec<Action>, may_appear: impl Fn(&str) -> Result<(), Problem>) -> Split {
-        let (view, topology, mut split) = (self.router.rules.view(), self.router.topology.now(), Split::default());
+        let view = self.router.rules.view();
+        let topology = self.router.topology.now();
+        let mut split = Split::default();
         let is_ready = check_joined(&topology).and_then(|()| self.router.context.check_clock());
         let residency = self.router.replicas.residency();
         let mut parts: BTreeMap<GroupId, GroupBatch> = BTreeMap::new();
@@ -247,7 +249,8 @@ impl Decider {
     /// Says which nodes of a group are heard. A group that moves counts as heard, because its voters
     /// are not known.
     fn heard(&self, group: GroupId) -> Heard {
-        let (topology, present) = (self.router.topology.now(), self.router.env.directory.present());
+        let topology = self.router.topology.now();
+        let present = self.router.env.directory.present();
         let Some(placement) = topology.placement(group).filter(|one| one.is_settled) else { return Heard::Majority };
         let heard = || placement.wanted.iter().filter(|node| present.contains(node));
         match heard().count() > placement.wanted.len() / 2 {
@@ -275,7 +278,8 @@ impl Decider {
     /// Notes the leader named by the last answer. If it names none, the next holder of the group is
     /// asked: the known leader may be gone for ever. Also opens or closes the group's breaker.
     fn note_leader(&self, group: GroupId, attempt: &Attempt) {
-        let (named, is_reached) = (attempt.leader, !attempt.answers.iter().any(is_unreached));
+        let named = attempt.leader;
+        let is_reached = !attempt.answers.iter().any(is_unreached);
         if attempt.answers.iter().any(|answer| answer.result.is_ok()) {
             self.breakers.close(group);
         } else if !is_reached && self.heard(group) != Heard::Majority {
@@ -472,7 +476,8 @@ fn lost(id: &str) -> ItemAnswer {
 /// Starts deciding forwarded actions, in order, or refuses them. Never forwards them again.
 fn handle_forward(router: &Arc<Router>, from: NodeId, body: &[u8]) -> PendingResponse {
     let request = ForwardRequestV1::from_bytes(body).ok()?;
-    let (router, group) = (router.clone(), GroupId(request.group));
+    let router = router.clone();
+    let group = GroupId(request.group);
     let until = router.env.clock.now() + Duration::from_millis(request.deadline_ms);
     let replica = router.replicas.partition(group);
     observe_forwarded("forward.taken", group, from, &request.actions);

@@ -716,7 +716,9 @@ impl RevisedEventV1 {
         /// Summaries of many revisions stay in memory, and a limit can name kilobytes of tools.
         const DETAIL_CHARS_MAX: usize = 400;
         let Self { revision, by, event } = self;
-        let (what, tenant, mut detail) = (event.describe(), event.tenant().to_owned(), event.detail());
+        let what = event.describe();
+        let tenant = event.tenant().to_owned();
+        let mut detail = event.detail();
         if let Some((end, _)) = detail.char_indices().nth(DETAIL_CHARS_MAX) {
             detail = format!("{}…", &detail[..end]);
         }

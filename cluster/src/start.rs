@@ -208,8 +208,10 @@ fn spawn_task(
     kind: Kind,
     start: impl Fn(Arc<NodeHandles>) -> BoxFuture<'static, ()> + Send + Sync + 'static,
 ) {
-    let (env, own) = (&handles.env, handles.clone());
-    let (task, runs_in) = ((handles.options.node, name, kind), (env.scope.clone(), env.clock.clone()));
+    let env = &handles.env;
+    let own = handles.clone();
+    let task = (handles.options.node, name, kind);
+    let runs_in = (env.scope.clone(), env.clock.clone());
     handles.supervision.tasks.spawn(task, runs_in, move || start(own.clone()).map(Ok).boxed());
 }
 
@@ -229,7 +231,8 @@ impl Starter {
         let lacks_vote = |group: &GroupId| recovered.get(group).is_none_or(|log| log.vote.is_none());
         let without_log = identity.live_groups().into_iter().filter(lacks_vote).collect();
         recovered.retain(|_, log| !is_blank(log));
-        let (without_log, recovered) = (Mutex::new(without_log), Mutex::new(recovered));
+        let without_log = Mutex::new(without_log);
+        let recovered = Mutex::new(recovered);
         Self { handles, identity: tokio::sync::Mutex::new(identity), recovered, without_log }
     }
 
@@ -420,8 +423,9 @@ impl Starter {
         machine: Arc<Mutex<dyn Machine>>,
         barrier: SealBarrier,
     ) -> Result<Group, Fault> {
-        let (timing, env, snapshot_store) =
-            (self.handles.options.timing, self.handles.env.clone(), self.snapshot_store(id, barrier));
+        let timing = self.handles.options.timing;
+        let env = self.handles.env.clone();
+        let snapshot_store = self.snapshot_store(id, barrier);
         Group::start(GroupParts { id, replica, timing, env, log, snapshot_store, machine }).await
     }
 
@@ -470,7 +474,8 @@ impl Starter {
             former.retire();
         }
         let log = self.handles.topology.now().log(group);
-        let (env, cluster) = (&self.handles.env, &self.handles.options.cluster);
+        let env = &self.handles.env;
+        let cluster = &self.handles.options.cluster;
         let store = match seed {
             Some(seed) => AuditStore::restore(env.disk.clone(), cluster, log, &seed, &*env.clock).await,
             None => AuditStore::open(env.disk.clone(), cluster, log).await,
@@ -527,7 +532,9 @@ async fn restart_stopped(starter: &Arc<Starter>) {
         sometimes!(true, "a replica whose core had stopped was started again");
         tracing::error!(partition = %id, "the replica's core has stopped; it is started again from its log");
         starter.handles.replicas.starting.lock().insert(id, "is starting again".to_owned());
-        let (own, replica, log) = (starter.clone(), group.replica(), group.log().clone());
+        let own = starter.clone();
+        let replica = group.replica();
+        let log = group.log().clone();
         // The end may wait for the disk, which must not delay the rounds of other groups.
         starter.handles.env.scope.spawn(async move {
             own.handles.replicas.end_replica(id).await;

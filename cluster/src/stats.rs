@@ -78,14 +78,17 @@ impl Stats {
     pub fn hook_fell_silent(&self, tenant: &str, agent: &str) {
         let view = self.rules.view();
         let Some(tenant) = view.tenant(tenant) else { return };
-        let (agent, now_ns) = (tenant.keys.keyed_id("agent", agent), self.env.clock.wall_ns());
+        let agent = tenant.keys.keyed_id("agent", agent);
+        let now_ns = self.env.clock.wall_ns();
         self.segment_writer.correlation.lock().hook_fell_silent(tenant.id, agent, now_ns);
     }
 
     /// Keeps a trace of a refused call.
     pub fn refused(&self, call: &RefusedCall) {
-        let (view, mut call) = (self.rules.view(), call.clone());
-        let (tenant, agent) = (view.tenant(&call.tenant), Some(call.agent.as_str()).filter(|agent| !agent.is_empty()));
+        let view = self.rules.view();
+        let mut call = call.clone();
+        let tenant = view.tenant(&call.tenant);
+        let agent = Some(call.agent.as_str()).filter(|agent| !agent.is_empty());
         if tenant.is_some_and(|tenant| self.replicas.residency().check_agent(&tenant.spec, agent).is_err()) {
             refusals::withhold(&mut call);
         }

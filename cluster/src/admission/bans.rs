@@ -129,7 +129,8 @@ impl Record {
         }
         let quiet = now.saturating_sub(self.since);
         if quiet >= MINUTE {
-            (self.bad, self.since) = (0, now);
+            self.bad = 0;
+            self.since = now;
         }
         if quiet >= RECORD_TTL {
             self.bans = 0;
@@ -139,7 +140,9 @@ impl Record {
             return None;
         }
         let ban = (MINUTE * (1 << self.bans.min(8))).min(BAN_MAX);
-        (self.bad, self.bans, self.until) = (0, self.bans.saturating_add(1), now + ban);
+        self.bad = 0;
+        self.bans = self.bans.saturating_add(1);
+        self.until = now + ban;
         Some(ban)
     }
 
@@ -176,7 +179,8 @@ mod tests {
 
     #[test]
     fn bans_grow_and_are_forgotten_after_a_day() {
-        let (bans, mut now) = (Bans::default(), MINUTE);
+        let bans = Bans::default();
+        let mut now = MINUTE;
         for minutes in [1, 2, 4, 8, 16, 32, 60, 60] {
             let ban = annoy(&bans, now);
             assert_eq!(ban, MINUTE * minutes);
@@ -188,13 +192,16 @@ mod tests {
 
     #[test]
     fn nodes_share_bans_and_their_growth_and_do_not_prolong_them() {
-        let (one, other) = (Bans::default(), Bans::default());
+        let one = Bans::default();
+        let other = Bans::default();
         // The clocks of two nodes begin at different times.
-        let (here, there) = (Duration::from_secs(5_000), Duration::from_secs(70));
+        let here = Duration::from_secs(5_000);
+        let there = Duration::from_secs(70);
         annoy(&one, here);
         other.merge_gossip(&one.export_gossip(here), there);
         assert!(other.is_banned(address(1), there + MINUTE / 2) && !other.is_banned(address(2), there));
-        let (here, there) = (here + MINUTE / 2, there + MINUTE * 2 / 3);
+        let here = here + MINUTE / 2;
+        let there = there + MINUTE * 2 / 3;
         other.merge_gossip(&one.export_gossip(here), there);
         one.merge_gossip(&other.export_gossip(there), here);
         assert!(!other.is_banned(address(1), there + MINUTE / 3), "the same ban, told again");
@@ -204,7 +211,8 @@ mod tests {
 
     #[test]
     fn slow_mistakes_are_no_attack_and_the_table_has_an_end() {
-        let (bans, begin) = (Bans::default(), MINUTE);
+        let bans = Bans::default();
+        let begin = MINUTE;
         assert!((0..100).all(|turn| bans.count(address(1), begin + MINUTE / 10 * turn).is_none()));
         for number in 0..ADDRESSES_MAX as u32 + 9 {
             bans.count(IpAddr::from(number.to_be_bytes()), begin);
@@ -217,7 +225,9 @@ mod tests {
 
     #[test]
     fn a_ban_by_a_node_that_has_forgotten_earlier_ones_counts_everywhere() {
-        let (restarted, other, later) = (Bans::default(), Bans::default(), 9 * MINUTE);
+        let restarted = Bans::default();
+        let other = Bans::default();
+        let later = 9 * MINUTE;
         annoy(&other, MINUTE);
         annoy(&restarted, later);
         other.merge_gossip(&restarted.export_gossip(later), later);

@@ -30,17 +30,22 @@ impl LoadReportRequestV1 {
 /// Runs until the node stops. A flood keeps `percent` of its rate. `busy` tells the mean time for
 /// which the node's threads have had work since their start.
 pub async fn judge(admission: Arc<AdmissionState>, percent: u64, busy: impl Fn() -> Duration) {
-    let (clock, floods) = (&admission.env.clock, &admission.floods);
-    let (mut since, mut worked, mut slowed) = (clock.now(), busy(), BTreeMap::new());
+    let clock = &admission.env.clock;
+    let floods = &admission.floods;
+    let mut since = clock.now();
+    let mut worked = busy();
+    let mut slowed = BTreeMap::new();
     loop {
         clock.sleep((since + ROUND).saturating_sub(clock.now())).await;
-        let (now, before) = (clock.now(), std::mem::replace(&mut worked, busy()));
+        let now = clock.now();
+        let before = std::mem::replace(&mut worked, busy());
         let is_saturated = worked.saturating_sub(before) * 100 >= (now - since) * SATURATED_PERCENT;
         let load_reports =
             if floods.measure(since, now, is_saturated) { load_reports(&admission).await } else { Vec::new() };
         let judged = floods.judge(&load_reports, percent, clock.now());
         report(&slowed, &judged);
-        (since, slowed) = (now, judged);
+        since = now;
+        slowed = judged;
     }
 }
 

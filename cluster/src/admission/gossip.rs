@@ -29,7 +29,8 @@ impl BansV1 {
 
 /// Exchanges bans with all other nodes. Runs until the node stops.
 pub async fn share(admission: Arc<AdmissionState>) {
-    let (clock, bans) = (admission.env.clock.clone(), &admission.bans);
+    let clock = admission.env.clock.clone();
+    let bans = &admission.bans;
     loop {
         let _ = timeout(&*clock, ROUND, bans.fresh.notified()).await;
         let own = BansV1 { bans: bans.export_gossip(clock.now()) };

@@ -44,7 +44,8 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(8);
 /// `invalid-control` names an agent that prevents the rules. After `outcome-unknown` they may still
 /// come into force.
 pub async fn put_tenant(agents: &Agents, caller: Arc<Caller>, spec: TenantSpec) -> Result<ControlAck, Problem> {
-    let (tenant, asked) = (spec.tenant.clone(), spec.agent_homes.clone().unwrap_or_default());
+    let tenant = spec.tenant.clone();
+    let asked = spec.agent_homes.clone().unwrap_or_default();
     let view = agents.rules.view();
     // Most refusals come from this first check, and so stop no agent.
     if let Some(old) = view.tenant(&tenant).filter(|_| !asked.is_empty()) {
@@ -133,13 +134,17 @@ impl CheckHomesRequestV1 {
     pub(crate) async fn handle(self, agents: Arc<Agents>, from: NodeId) -> CheckHomesResponseV1 {
         let Self { group, spec, revision } = self;
         let (replica, _) = confirmed_local_leader(&agents.replicas, group, REQUEST_TIMEOUT).await?;
-        let (topology, again) = (agents.topology.now(), || LeaderError::NotLeader(None));
+        let topology = agents.topology.now();
+        let again = || LeaderError::NotLeader(None);
         let has_applied = replica.machine.lock().ledger.control_revision() >= revision;
         let tenant = agents.rules.view().tenant(&spec.tenant).filter(|_| has_applied).cloned().ok_or_else(again)?;
         let home = &topology.home_of(group).ok_or_else(again)?.spec.name;
         let search = || {
             let names = Names::new(agents.clone(), replica.clone());
-            let (replica, tenant, spec, home) = (replica.clone(), tenant.clone(), spec.clone(), home.clone());
+            let replica = replica.clone();
+            let tenant = tenant.clone();
+            let spec = spec.clone();
+            let home = home.clone();
             run_blocking(&*agents.env.blocking_pool, move || {
                 let census = replica.machine.lock().ledger.census(tenant.id);
                 let named = census.into_iter().map(|key| (key, names.of(&key)));
@@ -218,7 +223,8 @@ mod tests {
 
     #[test]
     fn an_agent_without_a_name_prevents_every_rule_that_may_fit_it() {
-        let (known, by_slot) = (key_of("jp-1"), AgentKey { agent: KeyedId::NONE, ..key_of("jp-1") });
+        let known = key_of("jp-1");
+        let by_slot = AgentKey { agent: KeyedId::NONE, ..key_of("jp-1") };
         for (pattern, home, key, prevents) in [
             ("in-*", "mumbai", known, true),
             ("in-*", "us", known, false),

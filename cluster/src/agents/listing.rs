@@ -79,7 +79,8 @@ pub async fn names(agents: &Arc<Agents>, only: Vec<KeyedId>, timeout: Duration) 
     if only.is_empty() {
         return BTreeMap::new();
     }
-    let (sort, count) = (AgentSort::default(), only.len() as u64);
+    let sort = AgentSort::default();
+    let count = only.len() as u64;
     let request = AgentsRequestV1 {
         group: GroupId::default(),
         ended_below: 0,
@@ -112,7 +113,8 @@ async fn all(
 impl AgentsRequestV1 {
     /// Answers with a group's first agents, if a quorum has confirmed this node as its leader.
     pub(crate) async fn handle(self, agents: Arc<Agents>, _: NodeId) -> AgentsResponseV1 {
-        let (group, ended_below) = (self.group, self.ended_below);
+        let group = self.group;
+        let ended_below = self.ended_below;
         let (replica, _) = confirmed_local_leader(&agents.replicas, group, REQUEST_TIMEOUT).await?;
         let names = Names::new(agents.clone(), replica.clone());
         let machine = replica.machine.clone();
@@ -134,7 +136,8 @@ fn first(
     name: impl Fn(&AgentKey) -> Option<String>,
 ) -> Vec<ListedAgentV1> {
     let count = (request.count as usize).min(ANSWER_MAX);
-    let (mut first, mut from) = (BTreeMap::new(), None);
+    let mut first = BTreeMap::new();
+    let mut from = None;
     loop {
         let read = next(from);
         let Some((last, _)) = read.last() else { break };
@@ -190,7 +193,9 @@ fn place_in(sort: AgentSort, cursor: &str) -> Result<AgentPlaceV1, Problem> {
     let place = || {
         let mut parts = cursor.splitn(5, '.');
         (parts.next()? == sort.as_str()).then_some(())?;
-        let (rank, tenant, agent) = (parts.next()?.parse().ok()?, id(parts.next()?)?, id(parts.next()?)?);
+        let rank = parts.next()?.parse().ok()?;
+        let tenant = id(parts.next()?)?;
+        let agent = id(parts.next()?)?;
         Some(AgentPlaceV1 { rank, name: parts.next()?.to_owned(), tenant, agent })
     };
     let detail = "invalid cursor: send the cursor of the previous page, with the same sort";
@@ -205,7 +210,8 @@ mod tests {
     use super::*;
 
     fn agents() -> Vec<(AgentKey, AgentFacts)> {
-        let (tenant, nobody) = (KeyedId([9; 16]), KeyedId::NONE);
+        let tenant = KeyedId([9; 16]);
+        let nobody = KeyedId::NONE;
         let fresh =
             Ledger::new(2).agent_view(&nethical_ledger::command::ActorKeys { slot: Slot(0), tenant, agent: nobody });
         let of = |agent: u8, risk, denied| {
@@ -241,7 +247,8 @@ mod tests {
             (AgentSort::Last, [4, 3, 2, 1]),
             (AgentSort::Name, [3, 2, 1, 4]),
         ] {
-            let (mut listed, mut after) = (Vec::new(), None);
+            let mut listed = Vec::new();
+            let mut after = None;
             while let Some(place) = page(sort, after, 1).pop() {
                 listed.push(place.agent.0[0]);
                 after = Some(place_in(sort, &cursor_of(sort, &place)).expect("a cursor reads back"));

@@ -68,7 +68,8 @@ async fn keep_all(agents: &Arc<Agents>, noted: Vec<NameSighting>) {
 
 /// Seals and stores a name. Does nothing if the agent has no key, or if the name is there.
 fn keep(agents: &Agents, named: &NameSighting) -> Option<()> {
-    let (names, replica) = (&agents.observers.agent_names, agents.replicas.partition(named.group)?);
+    let names = &agents.observers.agent_names;
+    let replica = agents.replicas.partition(named.group)?;
     let (generation, keys) = keys_of(agents, &replica, &named.key)?;
     let is_new = |kept: &SealedName| {
         let age_ns = named.seen.at_ns.saturating_sub(kept.seen.at_ns);
@@ -147,7 +148,8 @@ impl Names {
 
     /// Agents of the group whose names are not known.
     fn lacking(&self) -> BTreeSet<AgentKey> {
-        let (mut lacking, mut after) = (BTreeSet::new(), None);
+        let mut lacking = BTreeSet::new();
+        let mut after = None;
         loop {
             let found = self.replica.machine.lock().ledger.agents_after(after, AGENTS_READ);
             let Some((last, _)) = found.last() else { return lacking };
@@ -161,7 +163,9 @@ impl Names {
 /// until the replica is retired.
 pub async fn run(agents: Arc<Agents>, replica: Arc<PartitionReplica>) {
     let clock = agents.env.clock.clone();
-    let (mut filled, mut next, mut forgot) = (0, (Duration::ZERO, FILL_AGAIN), clock.now());
+    let mut filled = 0;
+    let mut next = (Duration::ZERO, FILL_AGAIN);
+    let mut forgot = clock.now();
     while !replica.has_retired() {
         clock.tick(POLL_INTERVAL).await;
         let is_crowded = agents.observers.agent_names.stored(replica.group.id()) > AGENTS_PER_GROUP_MAX;
@@ -174,7 +178,8 @@ pub async fn run(agents: Arc<Agents>, replica: Arc<PartitionReplica>) {
         if is_new || (clock.now() >= next.0 && agents.observers.agent_names.take_lacking(replica.group.id())) {
             let wait = if is_new { FILL_AGAIN } else { next.1 };
             fill(&agents, &replica).await;
-            (filled, next) = (term, (clock.now() + wait, FILL_EVERY.min(wait * 2)));
+            filled = term;
+            next = (clock.now() + wait, FILL_EVERY.min(wait * 2));
         }
     }
 }
@@ -209,7 +214,8 @@ pub(super) async fn fill(agents: &Arc<Agents>, replica: &Arc<PartitionReplica>) 
 /// Copies names from the directory of a partition's leader, and takes their agents out of
 /// `lacking`. The records of an idle agent are soon too far back in a busy partition's trail.
 async fn take_over(agents: &Arc<Agents>, replica: &PartitionReplica, from: GroupId, lacking: &mut BTreeSet<AgentKey>) {
-    let (group, asked): (GroupId, Vec<AgentKey>) = (replica.group.id(), lacking.iter().copied().collect());
+    let group: GroupId = replica.group.id();
+    let asked: Vec<AgentKey> = lacking.iter().copied().collect();
     for keys in asked.chunks(AGENTS_READ) {
         let request = NamesRequestV1 { group: from, keys: keys.to_vec() };
         let Ok(names) = call_leader(&agents.replicas, from, &request, REQUEST_TIMEOUT).await else { return };
@@ -264,7 +270,8 @@ async fn named_in(
     range: std::ops::Range<u64>,
     lacking: &BTreeSet<AgentKey>,
 ) -> Vec<NameSighting> {
-    let (mut found, mut next) = (Vec::new(), range.start);
+    let mut found = Vec::new();
+    let mut next = range.start;
     while next < range.end
         && let Ok(page) = agents.reader.leaves(group, next, range.end - next).await
         && !page.records.is_empty()

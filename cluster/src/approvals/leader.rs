@@ -124,7 +124,8 @@ fn review_command(
     reach: ApprovalScopeV1,
 ) -> Result<(ApprovalDecisionV1, Vec<u8>), Problem> {
     let widened = Some(request.reach.clone()).filter(|widened| request.approves && *widened != Reach::default());
-    let (approver, reason) = (request.approver.clone(), request.reason.clone());
+    let approver = request.approver.clone();
+    let reason = request.reason.clone();
     let words = ApprovalBodyV1 { approves: request.approves, approver, reason, reach: widened };
     let plaintext = BodyV1::Word(words).to_bytes();
     let actor = ActorKeys { slot: Slot(escalated.slot), tenant: escalated.tenant, agent: escalated.agent };

@@ -30,7 +30,8 @@ const PAGE_DEFAULT: usize = 50;
 /// One page of approvals, sorted by id.
 pub async fn list(approvals: Arc<Approvals>, query: ApprovalQuery) -> Result<ApprovalList, Problem> {
     let limit = query.limit.unwrap_or(PAGE_DEFAULT).clamp(1, APPROVALS_PAGE_MAX);
-    let (tenant, state) = (approvals.rules.tenant_filter(query.tenant.as_deref())?, state_of(&query)?);
+    let tenant = approvals.rules.tenant_filter(query.tenant.as_deref())?;
+    let state = state_of(&query)?;
     let after: Option<DecisionId> = match &query.cursor {
         None => None,
         Some(cursor) => {
@@ -62,7 +63,8 @@ pub async fn list(approvals: Arc<Approvals>, query: ApprovalQuery) -> Result<App
 /// One approval.
 pub async fn one(approvals: Arc<Approvals>, id: DecisionId) -> Result<ApprovalView, Problem> {
     check_group(&approvals, id)?;
-    let (group, only) = (id.log.group, Some(id.leaf_index));
+    let group = id.log.group;
+    let only = Some(id.leaf_index);
     let request = ApprovalsRequestV1 { group, after: 0, only, tenant: None, state: None, count: 1 };
     let (policy, found) = call_leader(&approvals.replicas, group, &request, TIMEOUT).await?;
     let (_, approval) = found.first().filter(|(found, _)| *found == id).ok_or_else(|| leader::no_approval(id))?;
@@ -118,7 +120,8 @@ async fn check_approver(approvals: &Approvals, caller: &Caller, id: DecisionId) 
 /// Closes a pending approval that nobody waits for any more. It lets nothing through afterwards.
 pub async fn close(approvals: &Arc<Approvals>, id: DecisionId) -> Result<(), Problem> {
     check_group(approvals, id)?;
-    let (approver, reason) = (String::new(), "the hook reports that the agent's user has dealt with it".to_owned());
+    let approver = String::new();
+    let reason = "the hook reports that the agent's user has dealt with it".to_owned();
     let request = ReviewRequestV1 { approval: id, approves: false, approver, reason, reach: Reach::default() };
     call_leader(&approvals.replicas, id.log.group, &request, TIMEOUT).await?;
     Ok(())
@@ -168,14 +171,17 @@ async fn approval_view(
     if let Ok((decision, body)) = recorded(&approvals.reader, id).await {
         view.reasons = decision.map(|decision| decision.reasons).unwrap_or_default();
         if let Some(body @ BodyV1::Decision { action, .. }) = &body {
-            (view.tenant, view.agent) = (Some(action.tenant.clone()), Some(action.agent.clone()));
+            view.tenant = Some(action.tenant.clone());
+            view.agent = Some(action.agent.clone());
             view.action = Some(body.to_json());
         }
     }
     if let Some(word) = view.decided_in
         && let Ok((_, Some(BodyV1::Word(words)))) = recorded(&approvals.reader, word).await
     {
-        (view.approver, view.reason, view.reach) = (Some(words.approver), Some(words.reason), words.reach);
+        view.approver = Some(words.approver);
+        view.reason = Some(words.reason);
+        view.reach = words.reach;
     }
     view
 }

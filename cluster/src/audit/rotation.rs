@@ -83,7 +83,8 @@ pub struct KeyRotation {
 /// also rotates keys. Runs until the node stops.
 pub async fn run(rotation: Arc<KeyRotation>) {
     let clock = rotation.env.clock.clone();
-    let (mut changed, mut signed_by) = (rotation.rules.revision(), in_force(&rotation.signer));
+    let mut changed = rotation.rules.revision();
+    let mut signed_by = in_force(&rotation.signer);
     loop {
         let result = reconcile(&rotation).await;
         if let Err(problem) = &result {
@@ -269,7 +270,8 @@ async fn rotate_key(
     signing: &Signing,
 ) -> Result<(), Problem> {
     let seeds = &rotation.signer.seeds;
-    let (generation, term) = (signing.newest() + 1, control.group.leadership().borrow().term);
+    let generation = signing.newest() + 1;
+    let term = control.group.leadership().borrow().term;
     // Reuses a seed that reached too few nodes. Otherwise a leader without a quorum would keep
     // creating new ones.
     let made = match seeds.created_in(generation, term) {
@@ -282,7 +284,8 @@ async fn rotate_key(
     };
     nethical_env::pass(&*rotation.env.clock, "seeds.made").await;
     let peers = signing_peers(rotation);
-    let (signing_nodes, request) = (peers.len() + 1, SeedsRequestV1::Put(made));
+    let signing_nodes = peers.len() + 1;
+    let request = SeedsRequestV1::Put(made);
     let answers = join_all(peers.iter().map(|node| call(rotation, *node, &request))).await;
     let kept = peers.iter().zip(&answers).filter(|(_, answer)| **answer == Some(SeedsResponseV1::Kept));
     let mut holders: BTreeSet<NodeId> = kept.map(|(node, _)| *node).collect();
@@ -335,7 +338,8 @@ async fn settle(
     let past: Vec<Public> = retiring.iter().map(|key| key.generation.public).collect();
     // Generations are retired in order.
     let least = retiring.iter().map(|key| key.generation.number + 1).max().unwrap_or(0);
-    let (peers, request) = (rotation.topology.peers(), SeedsRequestV1::Held { past: past.clone(), least });
+    let peers = rotation.topology.peers();
+    let request = SeedsRequestV1::Held { past: past.clone(), least };
     let answers = join_all(peers.iter().map(|node| call(rotation, *node, &request))).await;
     let none = Some(SeedsResponseV1::Held(Vec::new()));
     let mut awaits: Vec<NodeId> =
@@ -451,7 +455,8 @@ pub async fn rotate_node_key(
 /// Rotates this node's own key. The seed never leaves the node. It is used after the control group
 /// has recorded its public key.
 async fn rotate_local_key(rotation: &Arc<KeyRotation>, by: &str, reason: String) -> Result<ControlAck, Problem> {
-    let (seeds, node) = (&rotation.signer.seeds, rotation.options.node.0);
+    let seeds = &rotation.signer.seeds;
+    let node = rotation.options.node.0;
     rotation.rules.check_caught_up()?;
     let turned = rotation.rules.view().signing().cosigners().get(&node).map_or(1, Vec::len);
     let before =
@@ -501,7 +506,8 @@ async fn rotate_keys(
     caller: Arc<Caller>,
     request: RotateKeys,
 ) -> Result<VerifierKeys, Problem> {
-    let (overlap_s, RotateSpec { node, reason, .. }) = (request.body.overlap_s(), request.body);
+    let overlap_s = request.body.overlap_s();
+    let RotateSpec { node, reason, .. } = request.body;
     let ack = match node {
         Some(node) => rotate_node_key(&rotation, &caller.credential, NodeId(node), reason).await?,
         None => {
@@ -520,7 +526,8 @@ async fn rotate_keys(
 /// Verifier keys of all partition logs and of the cluster log, current and earlier. Contains the
 /// keys of those nodes that ever rotated theirs.
 fn known_keys(rotation: &KeyRotation, awaits: &[u64]) -> Result<VerifierKeys, Problem> {
-    let (cluster, view) = (rotation.options.cluster.clone(), rotation.rules.view());
+    let cluster = rotation.options.cluster.clone();
+    let view = rotation.rules.view();
     let newest = view.signing().generations().0.pop();
     let newest = newest.ok_or_else(signing::no_key)?;
     let origin = |group: GroupId| rotation.topology.now().log(group).origin(&cluster);

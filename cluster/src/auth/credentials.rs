@@ -55,7 +55,8 @@ fn check<'a>(auth: &Auth, found: Option<&'a Credential>) -> Result<&'a Credentia
 
 /// Credentials in force, by tenant and name.
 pub fn list(auth: &Auth, tenant: Option<&str>) -> KeyList {
-    let (view, now_ns) = (auth.rules.view(), auth.env.clock.wall_ns());
+    let view = auth.rules.view();
+    let now_ns = auth.env.clock.wall_ns();
     let wanted = |held: &&Credential| held.is_valid(now_ns) && tenant.is_none_or(|tenant| held.tenant == tenant);
     let mut credentials: Vec<KeyView> =
         view.credentials().all().filter(wanted).map(|held| held.clone().into()).collect();
@@ -73,7 +74,8 @@ pub async fn create(auth: Arc<Auth>, caller: Arc<Caller>, spec: KeySpec) -> Resu
         Some(name) => (CredentialMatch::Certificate(name), None),
         None => (mark_of(&key), Some(key)),
     };
-    let (by, lineage) = (caller.credential.clone(), Lineage::default());
+    let by = caller.credential.clone();
+    let lineage = Lineage::default();
     let credential = Credential { id, name, role, tenant, agents, groups, mark, until_ns: 0, since_ns: 0, by, lineage };
     if let Some(home) = home {
         give_home(&auth, caller, &credential, &home).await?;
@@ -119,7 +121,8 @@ pub async fn rotate(auth: Arc<Auth>, by: &str, old: String, spec: RotateKeySpec)
 /// Returns the answer to a revocation that this node has seen. `cause` is as in
 /// [`crate::rules::EventV1::CredentialRevoked`].
 pub fn revocation(auth: &Auth, cause: &str, ack: ControlAck) -> Revocation {
-    let (view, now_ns) = (auth.rules.view(), auth.env.clock.wall_ns());
+    let view = auth.rules.view();
+    let now_ns = auth.env.clock.wall_ns();
     let taken = view.credentials().revoked_with(cause).iter().filter(|held| held.is_valid(now_ns));
     let revoked = taken.cloned().map(KeyView::from).collect();
     Revocation { ack, revoked }
@@ -146,7 +149,8 @@ async fn put(
 
 /// Returns a new id, and a key that contains it.
 fn fresh(auth: &Auth) -> (String, String) {
-    let (mut id, mut secret) = ([0; 6], [0; 32]);
+    let mut id = [0; 6];
+    let mut secret = [0; 32];
     auth.env.scope.fill(&mut id);
     auth.env.scope.fill(&mut secret);
     let id = hex::encode(id);

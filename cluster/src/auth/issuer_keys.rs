@@ -29,7 +29,8 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 /// Keeps the keys of all issuers up to date. Runs until the node stops.
 pub async fn run(auth: Arc<Auth>) {
     loop {
-        let (view, now) = (auth.rules.view(), auth.env.clock.now());
+        let view = auth.rules.view();
+        let now = auth.env.clock.now();
         auth.tokens.retain(&view);
         let fetched = view.issuers().all().filter(|issuer| issuer.spec.jwks.is_empty());
         for issuer in fetched {
@@ -57,7 +58,8 @@ fn is_due(known: &IssuerKeys, now: Duration) -> bool {
 }
 
 async fn refresh(auth: Arc<Auth>, issuer: Arc<Declared>) {
-    let (clock, http) = (&*auth.env.clock, &*auth.env.http);
+    let clock = &*auth.env.clock;
+    let http = &*auth.env.http;
     let answer = fetch(http, &issuer).await;
     let known = IssuerKeys { is_in_flight: false, is_wanted: false, ..auth.tokens.known(&issuer) };
     let learnt = known.with_answer(answer, clock.now());

@@ -74,7 +74,8 @@ pub fn issue(auth: &Auth, credential: &str, secret: String) -> String {
     let mut random = [0; 16];
     auth.env.scope.fill(&mut random);
     let text = format!("{}-{}", auth.rules.options.node, hex::encode(random));
-    let (digest, until) = (Sha256::digest(&text).into(), auth.env.clock.now() + TICKET_LIFETIME);
+    let digest = Sha256::digest(&text).into();
+    let until = auth.env.clock.now() + TICKET_LIFETIME;
     auth.tickets.keep(Ticket { digest, credential: credential.to_owned(), secret, until });
     text
 }
@@ -103,9 +104,11 @@ mod tests {
 
     #[test]
     fn a_ticket_counts_once_until_its_end_and_a_flood_displaces_only_its_own() {
-        let (tickets, at) = (Tickets::default(), Duration::from_secs);
+        let tickets = Tickets::default();
+        let at = Duration::from_secs;
         let keep = |number: u8, credential: &str| {
-            let (credential, secret) = (credential.to_owned(), number.to_string());
+            let credential = credential.to_owned();
+            let secret = number.to_string();
             tickets.keep(Ticket { digest: [number; 32], credential, secret, until: at(10) });
         };
         keep(0, "ann");

@@ -79,7 +79,8 @@ pub struct IssuerKeys {
 impl IssuerKeys {
     fn nothing(issuer: &Arc<Declared>) -> Self {
         let (keys, text, fetched, asked, why, missed) = Default::default();
-        let (is_wanted, is_in_flight) = (false, false);
+        let is_wanted = false;
+        let is_in_flight = false;
         Self { issuer: issuer.clone(), keys, text, fetched, asked, why, missed, is_wanted, is_in_flight }
     }
 
@@ -272,7 +273,8 @@ impl Tokens {
         let mut held = self.issuers.lock();
         let known = held.entry(issuer.spec.name.clone()).or_insert_with(|| IssuerKeys::nothing(issuer));
         if !known.is_wanted {
-            (known.is_wanted, known.missed) = (true, Some(now));
+            known.is_wanted = true;
+            known.missed = Some(now);
             self.wanted.notify_one();
         }
     }

@@ -35,7 +35,8 @@ const WAY_OUT: &str = "stop all nodes, and run `nethical init NEW --restore URL 
 /// Compares a new leader's state with its group's backup, and clears or refuses the replica.
 /// Returns the newest head.
 pub(super) async fn compare(term: &Term<'_>, backup: &GroupBackup) -> BackupResult<Option<(HeadId, HeadV1)>> {
-    let (state, compared) = (&term.backups.replicas.backup, compare_heads(term, backup).await);
+    let state = &term.backups.replicas.backup;
+    let compared = compare_heads(term, backup).await;
     let clearance = match &compared {
         Ok(_) => Clearance::Compared,
         Err(error) => Clearance::Pending(format!(
@@ -56,7 +57,8 @@ pub(super) async fn compare(term: &Term<'_>, backup: &GroupBackup) -> BackupResu
 /// Waits until all groups were compared, unless this replica is cleared. Returns the reason if one
 /// was refused.
 async fn refusal_of_others(term: &Term<'_>) -> Option<String> {
-    let (backups, clock) = (term.backups, &term.backups.env.clock);
+    let backups = term.backups;
+    let clock = &term.backups.env.clock;
     let until = clock.now() + OTHERS_WAIT_MAX;
     while backups.replicas.backup.check_cleared(term.group.id()).is_err() && clock.now() < until {
         let answers = ask(backups, false).await;
@@ -117,7 +119,8 @@ fn refuse(term: &Term<'_>, why: String) -> BackupError {
 async fn read_catalog(term: &Term<'_>) -> BackupResult<Option<CatalogV1>> {
     let record = term.backups.record();
     let Some(catalog) = term.repository.catalog().await? else { return Ok(None) };
-    let (own, found) = (record.cluster_id, catalog.record.cluster_id);
+    let own = record.cluster_id;
+    let found = catalog.record.cluster_id;
     if found == own {
         return Ok(Some(catalog));
     }
@@ -129,7 +132,8 @@ async fn read_catalog(term: &Term<'_>) -> BackupResult<Option<CatalogV1>> {
         let why = format!("this cluster was restored elsewhere, and goes on there in era {era}; stop these nodes");
         return Err(refuse(term, why));
     }
-    let (found, own) = (short(&found), short(&own));
+    let found = short(&found);
+    let own = short(&own);
     let why = format!(
         "the store has the backup of cluster {found}, and this is cluster {own} of the same name; give each its own \
          backup.url. To continue the former cluster, {WAY_OUT}"
@@ -142,7 +146,8 @@ async fn read_catalog(term: &Term<'_>) -> BackupResult<Option<CatalogV1>> {
 /// Checks that the stores are this cluster's. The control leader writes the catalog if there is
 /// none, or if the settings have changed.
 pub(super) async fn check_catalog(term: &Term<'_>) -> BackupResult<()> {
-    let (backups, own) = (term.backups, &term.repository.location);
+    let backups = term.backups;
+    let own = &term.repository.location;
     // Nodes may reach the main store by different paths.
     let fits = |catalog: &CatalogV1| {
         (&catalog.location.keys_url, &catalog.location.home_urls) == (&own.keys_url, &own.home_urls)
@@ -194,7 +199,8 @@ async fn ask(backups: &Backups, clears: bool) -> BTreeMap<u64, ClearancesRespons
 
 impl ClearancesRequestV1 {
     pub(crate) async fn handle(self, backups: Arc<Backups>, _: NodeId) -> ClearancesResponseV1 {
-        let (state, mut answer) = (&backups.replicas.backup, ClearancesResponseV1::default());
+        let state = &backups.replicas.backup;
+        let mut answer = ClearancesResponseV1::default();
         // While a backup is set up node by node, those without one vouch for having kept running.
         if !state.is_configured() && backups.uptime() > Duration::from_millis(self.uptime_ms) + HEAD_START_MIN {
             answer.cleared = backups.replicas.replicas().iter().map(Group::id).collect();

@@ -66,7 +66,8 @@ pub async fn first_state(backups: &Backups, group: GroupId) -> BackupResult<(See
 /// Replaces the missing and damaged segments of a log by the backup's files, the newest first.
 /// Returns false if one is left.
 pub(super) async fn segments(backups: &Backups, store: &Arc<AuditStore>) -> BackupResult<bool> {
-    let (group, lacking) = (store.log().group, store.lacking_files());
+    let group = store.log().group;
+    let lacking = store.lacking_files();
     if lacking.is_empty() {
         return Ok(true);
     }

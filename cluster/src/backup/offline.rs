@@ -107,7 +107,8 @@ impl Offline {
         catalog: &CatalogV1,
         reads_files: bool,
     ) -> BackupResult<Option<Replayed>> {
-        let (era, mut attempts) = (Era::of(&catalog.record), 0);
+        let era = Era::of(&catalog.record);
+        let mut attempts = 0;
         loop {
             let Some((_, head)) = backup.newest(era).await? else { return Ok(None) };
             if head.cluster_id != catalog.record.cluster_id {
@@ -130,7 +131,8 @@ impl Offline {
         head: HeadV1,
         reads_files: bool,
     ) -> BackupResult<Replayed> {
-        let (cluster, group) = (&self.repository.cluster, backup.group);
+        let cluster = &self.repository.cluster;
+        let group = backup.group;
         let (manifest, seed, snapshot) = read_base(backup, &head.base).await?;
         let store = AuditStore::restore(self.disk.clone(), cluster, LogId { group, era }, &seed, &*self.clock).await?;
         let differs = |what| refused(format!("the backup of partition {group} contradicts itself: {what}"));
@@ -171,7 +173,8 @@ impl Offline {
 
     /// The rules of a control group with all names. This opens every tenant's key.
     pub(super) fn view_of(&self, machine: &ControlMachine) -> BackupResult<ControlView> {
-        let (mut view, page) = (ControlView::default(), machine.state.page_after(ControlRevision(0), usize::MAX));
+        let mut view = ControlView::default();
+        let page = machine.state.page_after(ControlRevision(0), usize::MAX);
         view.apply_page(&page, &self.keyring, &Prepared::default()).map_err(|error| refused(error.to_string()))?;
         Ok(view)
     }
@@ -285,12 +288,14 @@ struct Survivor<'a> {
 
 impl Survivor<'_> {
     async fn save(&self, group: GroupId) -> BackupResult<GroupReport> {
-        let (Offline { repository, clock, pool, .. }, era) = (self.offline, self.era);
+        let Offline { repository, clock, pool, .. } = self.offline;
+        let era = self.era;
         let backup = repository.group(&self.topology, group).map_err(refused)?;
         let control = repository.control().newest(era).await?;
         let revision_max = control.map(|(_, head)| head.summary.revision).unwrap_or_default();
         let (source, left_out) = self.replay(group, revision_max).await?;
-        let (summary, newest) = (source.summary(), backup.newest(era).await?);
+        let summary = source.summary();
+        let newest = backup.newest(era).await?;
         if let Some((_, head)) = newest.as_ref().filter(|(id, _)| id.position >= summary.position) {
             let result = "the backup has as much already".to_owned();
             return Ok(GroupReport { partition: group, entries: head.summary.tree.0, result, ok: true });
@@ -315,8 +320,8 @@ impl Survivor<'_> {
         }
         // Nobody knows how long this replica had been behind, so it vouches only for its log time.
         let at_ns = newest.map_or(0, |(_, head)| head.at_ns).max(source.now_ns());
-        let (id, entries) =
-            (HeadId { era: era.number, position: summary.position, serial: HeadId::SAVED }, summary.tree.0);
+        let id = HeadId { era: era.number, position: summary.position, serial: HeadId::SAVED };
+        let entries = summary.tree.0;
         backup.put_head(id, &HeadV1 { cluster_id: self.cluster_id, summary, at_ns, base, batches: Vec::new() }).await?;
         let mut remark = left_out.map(|why| format!(", but not the end of its log: {why}")).unwrap_or_default();
         let lacking = manifest.segments.values().filter(|segment| segment.file.is_none()).count();

@@ -69,7 +69,9 @@ struct Reader {
 /// Lets a store read its offloaded segments, if the node has a backup.
 pub fn attach(backups: &Backups, store: &Arc<AuditStore>) {
     if let Some(repository) = backups.repository.clone() {
-        let (env, topology, group) = (backups.env.clone(), backups.topology.clone(), store.log().group);
+        let env = backups.env.clone();
+        let topology = backups.topology.clone();
+        let group = store.log().group;
         store.read_from(Arc::new(Reader { env, topology, repository, group, manifest: Mutex::default() }));
     }
 }
@@ -177,8 +179,11 @@ pub(super) async fn offload_if_due(backups: &Backups, store: &AuditStore, first:
 
 /// Does all due work for a log.
 async fn reconcile(backups: &Backups, replica: &PartitionReplica, memory: &mut Memory) -> BackupResult<()> {
-    let (group, store, clock) = (replica.group.id(), &replica.store, &*backups.env.clock);
-    let (state, rule) = (&backups.replicas.backup, backups.replicas.drop_rule(store));
+    let group = replica.group.id();
+    let store = &replica.store;
+    let clock = &*backups.env.clock;
+    let state = &backups.replicas.backup;
+    let rule = backups.replicas.drop_rule(store);
     let backup = backups.repository.as_ref().and_then(|it| it.group(&backups.topology.now(), group).ok());
     let Some(backup) = backup.filter(|_| rule.is_current() && state.check_cleared(group).is_ok()) else {
         return Ok(());
@@ -194,7 +199,8 @@ async fn reconcile(backups: &Backups, replica: &PartitionReplica, memory: &mut M
     }
     let manifest = newest_manifest(&backup, backups.era()).await?;
     for first in wanted {
-        let (stored, was_offloaded) = (manifest.segments.get(&first), store.is_offloaded(first));
+        let stored = manifest.segments.get(&first);
+        let was_offloaded = store.is_offloaded(first);
         let own_rank = rank(store.seal_at(first).and_then(|seal| seal.warm));
         if is_leader && !was_offloaded && stored.is_none_or(|stored| stored.rank < own_rank) {
             state.request_base(group);
@@ -245,7 +251,8 @@ enum Placed {
 
 /// Offloads a segment, given its file in the backup.
 async fn place(backups: &Backups, store: &AuditStore, first: u64, file: BackupResult<Bytes>) -> BackupResult<Placed> {
-    let (bytes, clock) = (file?, &*backups.env.clock);
+    let bytes = file?;
+    let clock = &*backups.env.clock;
     match store.offload(first, bytes.clone(), &backups.replicas.drop_rule(store), clock).await {
         Ok(true) => return Ok(Placed::Offloaded),
         Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(Placed::Later),

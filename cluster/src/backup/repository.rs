@@ -283,7 +283,9 @@ impl Directory {
     }
 
     async fn put_bytes(&self, name: &str, bytes: Bytes) -> BackupResult<()> {
-        let (path, key, mut nonce) = (self.path_of(name), self.key, [0; 12]);
+        let path = self.path_of(name);
+        let key = self.key;
+        let mut nonce = [0; 12];
         self.scope.fill(&mut nonce);
         let owner = path.clone();
         let sealed = run_blocking(&*self.pool, move || seal_secret(&key, VERSION, nonce, &owner, &bytes)).await;
@@ -292,7 +294,8 @@ impl Directory {
     }
 
     async fn get_bytes(&self, name: &str) -> BackupResult<Vec<u8>> {
-        let (path, key) = (self.path_of(name), self.key);
+        let path = self.path_of(name);
+        let key = self.key;
         let sealed = self.objects.get(&path, 0..OBJECT_BYTES_MAX).await.map_err(|error| failure(error, &path))?;
         let owner = path.clone();
         let opened = run_blocking(&*self.pool, move || open_secret(&key, &owner, &sealed)).await;
@@ -332,7 +335,8 @@ impl Directory {
 
     /// Like [`Directory::put_blob`], for the file of a segment.
     pub async fn put_file(&self, directory: &str, era: u32, label: FileLabel, bytes: Bytes) -> BackupResult<BlobV1> {
-        let (name, FileLabel { first, digest, rank }) = (self.new_name(directory, era), label);
+        let name = self.new_name(directory, era);
+        let FileLabel { first, digest, rank } = label;
         self.put_parts(format!("{name}-{first}-{digest}-{rank}-{}", bytes.len()), bytes).await
     }
 
@@ -413,7 +417,8 @@ impl Repository {
         pool: Arc<dyn BlockingPool>,
     ) -> Self {
         let first_key = keyring.ring_keys.values().next().expect("a keyring has a key from its beginning");
-        let (key, path) = (TenantKeys::new(first_key).derive(PURPOSE, &[]), format!("{}/backup", keyring.cluster));
+        let key = TenantKeys::new(first_key).derive(PURPOSE, &[]);
+        let path = format!("{}/backup", keyring.cluster);
         let root = Directory { objects: stores.main.clone(), path, key, scope, pool };
         Self { cluster: keyring.cluster.clone(), location, stores, root }
     }
@@ -464,7 +469,8 @@ impl Repository {
         };
         let main = home.allows(&self.location.region).then_some(&self.stores.main);
         let store = self.stores.homes.get(&home.name).or(main).ok_or_else(|| {
-            let (name, region) = (&home.name, &self.location.region);
+            let name = &home.name;
+            let region = &self.location.region;
             format!(
                 "home {name} is not backed up: backup.region ({region}) is outside its residency, and \
                  backup.home_urls gives it no store of its own"

@@ -102,7 +102,8 @@ impl Offline {
     /// Fails if the cluster still writes its backup. Waits until its last head is old enough to
     /// tell.
     pub async fn check_stopped(&self, control: &ReplayedControl) -> BackupResult<()> {
-        let (head, silence) = (&control.replayed.head, 2 * writer::INTERVAL);
+        let head = &control.replayed.head;
+        let silence = 2 * writer::INTERVAL;
         let age = Duration::from_nanos(self.clock.wall_ns().saturating_sub(head.at_ns));
         self.clock.sleep(silence.saturating_sub(age)).await;
         match self.repository.control().newest(Era::of(&control.catalog.record)).await? {
@@ -122,7 +123,8 @@ impl Offline {
         nodes: &[RingNode],
         empty: &[GroupId],
     ) -> BackupResult<Restored> {
-        let (mut before, now_ns) = (control.topology.clone(), self.clock.wall_ns());
+        let mut before = control.topology.clone();
+        let now_ns = self.clock.wall_ns();
         if let Some(unknown) = empty.iter().find(|group| !before.partitions().any(|known| known == **group)) {
             return Err(refused(format!("the cluster has no partition {unknown}")));
         }
@@ -137,7 +139,9 @@ impl Offline {
         let latest_ns = replayed.values().map(|of| of.source.now_ns()).fold(control.replayed.source.now_ns(), u64::max);
         let rewound_from_ns = Some(latest_ns).filter(|latest_ns| *latest_ns > now_ns + CLOCK_ERROR_MS_MAX * 1_000_000);
 
-        let (mut machines, mut gaps, mut groups) = (Machines::new(), Vec::new(), Vec::new());
+        let mut machines = Machines::new();
+        let mut gaps = Vec::new();
+        let mut groups = Vec::new();
         for group in control.topology.partitions() {
             let (source, manifest, head) = match replayed.remove(&group) {
                 Some(replayed) => (replayed.source, replayed.manifest, Some(replayed.head)),
@@ -227,7 +231,8 @@ impl Offline {
 
     /// Stores the first state of every group. No node uses it before [`Offline::commit`].
     pub async fn write(&self, restored: &mut Restored) -> BackupResult<()> {
-        let (era, cluster_id) = (Era::of(&restored.record), restored.record.cluster_id);
+        let era = Era::of(&restored.record);
+        let cluster_id = restored.record.cluster_id;
         for (backup, source, manifest) in &mut restored.groups {
             source.with(|machine| machine.passed(RESTORED_POSITION.0, RESTORED_POSITION.1));
             let base = source.write_base(backup, era.number, manifest, (&*self.clock, &*self.pool)).await?;

@@ -116,7 +116,8 @@ impl Source {
 
     /// True if this replica lacks a part of a committed state, or has another history.
     pub async fn lacks(&self, committed: &SummaryV1) -> bool {
-        let (own, (leaves, root)) = (self.summary(), committed.tree);
+        let own = self.summary();
+        let (leaves, root) = committed.tree;
         // Old segments may be damaged or still on their way, so only a root that is known counts.
         let is_forked = matches!(self.store.root_at(leaves).await, Ok(Some(own)) if own != root);
         is_forked || own.tree.0 < leaves || own.revision < committed.revision || own.position.1 < committed.position.1
@@ -155,7 +156,8 @@ impl Source {
         // A first backup takes long, and segments close meanwhile. The tail must stay short.
         while self.write_segments(backup, era, manifest, &files, pool).await? > 1 {}
         // The state comes after the segments, so it explains every body that they lack.
-        let (at_ns, (summary, encoder)) = (clock.wall_ns(), self.capture());
+        let at_ns = clock.wall_ns();
+        let (summary, encoder) = self.capture();
         let failed = || BackupError::Other("the snapshot was not encoded".to_owned());
         let snapshot = run_blocking(pool, encoder).await.ok_or_else(failed)??;
         let snapshot = backup.data.put_blob(STATE, era, snapshot.into()).await?;
@@ -177,7 +179,8 @@ impl Source {
         files: &Files,
         pool: &dyn BlockingPool,
     ) -> BackupResult<usize> {
-        let (before, applied) = (manifest.segments.len(), self.summary().tree.0);
+        let before = manifest.segments.len();
+        let applied = self.summary().tree.0;
         manifest.segments.retain(|_, segment| segment.next <= applied);
         for ClosedFile { first, next, warm } in self.store.closed_files() {
             let known = manifest.segments.get(&first);
@@ -265,7 +268,8 @@ pub async fn read_seal(backup: &GroupBackup, segment: &SegmentV1) -> BackupResul
 /// Reads the file of a segment.
 pub async fn read_file(backup: &GroupBackup, segment: &SegmentV1) -> BackupResult<Bytes> {
     let lacks = || {
-        let (group, last) = (backup.group, segment.next - 1);
+        let group = backup.group;
+        let last = segment.next - 1;
         BackupError::Other(format!(
             "the backup lacks the segment up to entry {last} of partition {group}: it was damaged or lost"
         ))

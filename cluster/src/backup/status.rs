@@ -44,14 +44,17 @@ impl ProgressRequestV1 {
     }
 
     async fn progress(&self, backups: &Backups, group: Group) -> (u64, PartitionBackup) {
-        let (id, state, clock) = (group.id(), &backups.replicas.backup, &backups.env.clock);
+        let id = group.id();
+        let state = &backups.replicas.backup;
+        let clock = &backups.env.clock;
         let is_confirmed =
             !self.waits || matches!(timeout(&**clock, CONFIRM_TIMEOUT, group.confirm()).await, Some(Ok(())));
         let asked = group.progress();
         if self.waits {
             state.catch_up(id, asked.applied, &**clock).await;
         }
-        let (progress, node) = (state.progress(id).unwrap_or_default(), backups.options.node.0);
+        let progress = state.progress(id).unwrap_or_default();
+        let node = backups.options.node.0;
         let unset = (!state.is_configured()).then(|| format!("node {node} has no backup.url"));
         let backup = PartitionBackup {
             partition: id.0,
@@ -94,7 +97,8 @@ pub async fn status(backups: &Backups, waits: bool) -> BackupStatus {
 
 /// Sets the gauges of this node's replicas. A group that has no backup yet is as old as the node.
 pub(super) fn publish(backups: &Backups) {
-    let (led, clock) = (led(backups), &backups.env.clock);
+    let led = led(backups);
+    let clock = &backups.env.clock;
     let age = |at_ns: u64| match at_ns {
         0 => backups.uptime().as_secs_f64(),
         _ => Duration::from_nanos(clock.wall_ns().saturating_sub(at_ns)).as_secs_f64(),

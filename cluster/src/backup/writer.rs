@@ -58,7 +58,9 @@ pub fn start(backups: &Arc<Backups>, group: Group, source: Source) {
 }
 
 async fn run(backups: Arc<Backups>, repository: Repository, group: Group, source: Source) {
-    let (id, state, clock) = (group.id(), &backups.replicas.backup, &backups.env.clock);
+    let id = group.id();
+    let state = &backups.replicas.backup;
+    let clock = &backups.env.clock;
     let mut leadership = group.leadership();
     while group.is_running() {
         let now = *leadership.borrow_and_update();
@@ -81,7 +83,9 @@ async fn run(backups: Arc<Backups>, repository: Repository, group: Group, source
 impl Term<'_> {
     /// Writes the backup until the future is dropped.
     async fn lead(&self) {
-        let (id, state, clock) = (self.group.id(), &self.backups.replicas.backup, &self.backups.env.clock);
+        let id = self.group.id();
+        let state = &self.backups.replicas.backup;
+        let clock = &self.backups.env.clock;
         let mut writer = loop {
             match self.begin().await {
                 Ok(writer) => break writer,
@@ -104,7 +108,8 @@ impl Term<'_> {
     }
 
     async fn fail(&self, error: &BackupError) {
-        let (id, why) = (self.group.id(), error.to_string());
+        let id = self.group.id();
+        let why = error.to_string();
         self.backups.replicas.backup.update(id, |progress| {
             if progress.problem.replace(why.clone()).is_none() {
                 tracing::warn!(partition = %id, why, "the backup fails, and is tried again");
@@ -115,7 +120,9 @@ impl Term<'_> {
 
     /// Compares the replica with the backup, and continues from the newest head.
     async fn begin(&self) -> BackupResult<Writer<'_>> {
-        let (id, state, topology) = (self.group.id(), &self.backups.replicas.backup, self.backups.topology.now());
+        let id = self.group.id();
+        let state = &self.backups.replicas.backup;
+        let topology = self.backups.topology.now();
         let backup = self.repository.group(&topology, id);
         state.update(id, |progress| progress.is_excluded = backup.is_err());
         let backup = backup.map_err(|why| {
@@ -179,8 +186,8 @@ struct Writer<'a> {
 impl Writer<'_> {
     fn is_due(&self) -> bool {
         let (Some((_, head)), Some(written_at)) = (&self.head, self.written_at) else { return true };
-        let (summary, since) =
-            (self.term.source.summary(), self.term.backups.env.clock.now().saturating_sub(written_at));
+        let summary = self.term.source.summary();
+        let since = self.term.backups.env.clock.now().saturating_sub(written_at);
         let is_urgent = summary.revision != head.summary.revision || summary.rings != head.summary.rings;
         let is_busy = summary.position != head.summary.position || self.backup.group == GroupId::CONTROL;
         is_urgent
@@ -197,7 +204,8 @@ impl Writer<'_> {
 
     /// Stores what the backup lacks, then a head, and then removes what is no longer needed.
     async fn round(&mut self) -> BackupResult<()> {
-        let (began, clock) = (self.term.backups.env.clock.now(), &self.term.backups.env.clock);
+        let began = self.term.backups.env.clock.now();
+        let clock = &self.term.backups.env.clock;
         let at_ns = clock.wall_ns();
         self.term.confirm().await?;
         clearance::check_catalog(self.term).await?;
@@ -225,14 +233,17 @@ impl Writer<'_> {
         {
             self.collect_garbage().await?;
         }
-        (self.has_garbage, self.written_at) = (false, Some(began));
+        self.has_garbage = false;
+        self.written_at = Some(began);
         Ok(())
     }
 
     fn publish(&self, head: &HeadV1) {
         self.term.backups.replicas.backup.update(self.backup.group, |progress| {
-            (progress.index, progress.leaves) = (head.summary.position.1, head.summary.tree.0);
-            (progress.control_revision, progress.at_ns) = (head.summary.revision, head.at_ns);
+            progress.index = head.summary.position.1;
+            progress.leaves = head.summary.tree.0;
+            progress.control_revision = head.summary.revision;
+            progress.at_ns = head.at_ns;
         });
     }
 
@@ -242,7 +253,8 @@ impl Writer<'_> {
 
     /// True if a further batch is better than a new base, and the log has its entries.
     fn may_extend(&self, head: &HeadV1, summary: &SummaryV1, now_ns: u64) -> bool {
-        let (log, index) = (self.term.group.log(), head.summary.position.1);
+        let log = self.term.group.log();
+        let index = head.summary.position.1;
         let bytes = head.batches.iter().map(|batch| batch.bytes).sum::<u64>() + log.bytes_after(index);
         let progress = self.term.backups.replicas.backup.progress(self.backup.group);
         !self.is_damaged
@@ -256,7 +268,8 @@ impl Writer<'_> {
     }
 
     async fn extend(&self, head: &HeadV1, summary: SummaryV1, at_ns: u64) -> BackupResult<HeadV1> {
-        let (mut commands, end) = (Vec::new(), summary.position.1 + 1);
+        let mut commands = Vec::new();
+        let end = summary.position.1 + 1;
         for from in (head.summary.position.1 + 1..end).step_by(ENTRIES_AT_ONCE as usize) {
             let read = self.term.group.log().commands(from..end.min(from + ENTRIES_AT_ONCE)).await?;
             commands.extend(read.into_iter().map(|(term, index, payload)| (term, index, payload.to_vec())));
@@ -272,17 +285,20 @@ impl Writer<'_> {
     async fn rebase(&mut self) -> BackupResult<HeadV1> {
         sometimes!(self.head.is_some(), "a backup got a new base");
         let Term { backups, source, .. } = self.term;
-        (self.has_garbage, self.is_damaged) = (true, false);
+        self.has_garbage = true;
+        self.is_damaged = false;
         backups.replicas.backup.update(self.backup.group, |progress| progress.wants_base = false);
         let tools = (&*backups.env.clock, &*backups.env.blocking_pool);
         let base = source.write_base(&self.backup, self.era.number, &mut self.manifest, tools).await?;
-        let (summary, at_ns) = (base.summary.clone(), base.at_ns);
+        let summary = base.summary.clone();
+        let at_ns = base.at_ns;
         Ok(HeadV1 { cluster_id: backups.record().cluster_id, summary, at_ns, base, batches: Vec::new() })
     }
 
     /// Stores the key-encryption keys that a state needs.
     async fn put_rings(&mut self, summary: &SummaryV1) -> BackupResult<()> {
-        let (id, backups) = (self.backup.group, self.term.backups);
+        let id = self.backup.group;
+        let backups = self.term.backups;
         for number in
             summary.rings.iter().filter(|number| !self.needs(**number) || self.rings.is_none()).collect::<Vec<_>>()
         {
@@ -299,7 +315,8 @@ impl Writer<'_> {
     /// Waits until the backup of the control group has a revision. A restore could not explain the
     /// rules of a partition that is ahead of it.
     async fn await_control(&mut self, revision: ControlRevision) -> BackupResult<()> {
-        let (clock, control) = (&self.term.backups.env.clock, self.term.repository.control());
+        let clock = &self.term.backups.env.clock;
+        let control = self.term.repository.control();
         let until = clock.now() + INTERVAL;
         while self.backup.group != GroupId::CONTROL && self.control_revision < revision {
             let newest = control.newest(self.era).await?;
@@ -318,7 +335,8 @@ impl Writer<'_> {
     /// Removes the objects and keys that the head does not need.
     async fn collect_garbage(&mut self) -> BackupResult<()> {
         let Some((id, head)) = &self.head else { return Ok(()) };
-        let (data, base) = (&self.backup.data, &head.base);
+        let data = &self.backup.data;
+        let base = &head.base;
         // A base that failed may have added to `self.manifest`, so the head's own one is read.
         let named = data.read::<ManifestV1>(&base.manifest).await;
         self.is_damaged |= matches!(named, Err(BackupError::Missing(_) | BackupError::Unreadable(_)));
@@ -399,7 +417,8 @@ mod tests {
             let segment = SegmentV1 { next: 512, rank: 2, seal: blob("segments/1-5ea1"), file };
             ManifestV1 { segments: [(256, segment)].into() }
         };
-        let (new, found) = (blob("segments/1-bb-256-7-2-9"), ["segments/1-bb-256-7-2-9-0".to_owned()]);
+        let new = blob("segments/1-bb-256-7-2-9");
+        let found = ["segments/1-bb-256-7-2-9-0".to_owned()];
         let listed = ["state/1-cc-0", "segments/1-aa-256-7-1-9-0", "segments/1-dd-512-8-1-9-0"].map(str::to_owned);
         let garbage = |manifest: ManifestV1, found: &[String]| without_only_copies(listed.to_vec(), &manifest, found);
         assert_eq!(garbage(manifest(Some(new.clone())), &found), listed[..2]);

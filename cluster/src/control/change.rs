@@ -65,7 +65,8 @@ impl ChangeRequestV1 {
 /// hold could expire before it is acknowledged. Permanent changes need no time and get 0 if
 /// the clock is not reliable.
 fn stamp(client: &ControlClient, change: &ControlCommandV1) -> Result<u64, Problem> {
-    let (clock, nodes) = (&*client.env.clock, client.topology.size());
+    let clock = &*client.env.clock;
+    let nodes = client.topology.size();
     let lapses = match change {
         ControlCommandV1::PlaceHold(spec) => spec.ttl_s > 0,
         ControlCommandV1::PutCredential { ttl_s, replaces, .. } => *ttl_s > 0 || replaces.is_some(),
@@ -85,7 +86,8 @@ pub(crate) async fn propose_here(
     by: &str,
     change: ControlCommandV1,
 ) -> Result<ControlAck, Problem> {
-    let (now_ns, awaited) = (stamp(client, &change)?, change.awaited());
+    let now_ns = stamp(client, &change)?;
+    let awaited = change.awaited();
     let entry = ControlEntryV1::Change(ChangeV1 { now_ns, by: by.to_owned(), change });
     let unknown = || Problem::new(Code::OutcomeUnknown, "the control group did not answer in time");
     let reply = control.group.propose(entry.to_bytes()).await.map_err(|_| unknown())?;
@@ -118,7 +120,8 @@ async fn complete(
             request
         }
         ChangeRulesV1::PutTenant(mut spec) => {
-            let (topology, machine) = (topology_of(client, control), control.machine.lock());
+            let topology = topology_of(client, control);
+            let machine = control.machine.lock();
             homes::complete(&mut spec, &machine.state, &topology, from)?;
             ControlCommandV1::PutTenant { spec, wrapped_key: fresh_wrapped_key(client)? }
         }
@@ -204,7 +207,8 @@ fn check_tenant_id(client: &ControlClient, tenant: &str, id: KeyedId) -> Result<
 
 /// Converts an erasure to keyed ids, because names must not leave the node that was asked.
 pub(crate) fn erasure_of(known: &Tenant, spec: EraseSpec) -> Result<ErasureV1, Problem> {
-    let (EraseSpec { tenant, agent, person, reason }, keys) = (spec, &known.keys);
+    let EraseSpec { tenant, agent, person, reason } = spec;
+    let keys = &known.keys;
     let (subject, is_person) = match (agent.as_str(), person.as_str()) {
         (agent, "") if !agent.is_empty() => (keys.keyed_id("agent", agent), false),
         ("", person) if !person.is_empty() => (keys.keyed_id("person", person), true),
@@ -216,7 +220,8 @@ pub(crate) fn erasure_of(known: &Tenant, spec: EraseSpec) -> Result<ErasureV1, P
 fn fresh_wrapped_key(client: &ControlClient) -> Result<Vec<u8>, Problem> {
     let newest = client.keyring.ring_keys.last_key_value();
     let (id, ring_key) = newest.ok_or_else(|| Problem::new(Code::NotReady, "this node has no key-encryption key"))?;
-    let (mut key, mut nonce) = ([0; 32], [0; 12]);
+    let mut key = [0; 32];
+    let mut nonce = [0; 12];
     client.env.scope.fill(&mut key);
     client.env.scope.fill(&mut nonce);
     Ok(keys::wrap(ring_key, *id, nonce, &key))
@@ -253,8 +258,10 @@ fn missing(
     revision: ControlRevision,
     awaited: Awaited,
 ) -> (Vec<u32>, Vec<u64>) {
-    let (term, now) = (control.group.leadership().borrow().term, client.env.clock.now());
-    let (mut groups, mut nodes) = (Vec::new(), Vec::new());
+    let term = control.group.leadership().borrow().term;
+    let now = client.env.clock.now();
+    let mut groups = Vec::new();
+    let mut nodes = Vec::new();
     if awaited == Awaited::Nobody {
         return (groups, nodes);
     }
@@ -394,7 +401,8 @@ mod tests {
         let nodes = [1, 2, 3].map(|node| RingNode::in_region(NodeId(node), "eu-west-1"));
         let mut topology = Topology::initial(&nodes, 1);
         topology.fold(&Change::Became { node: NodeId(3), state: MemberState::Lost });
-        let (heard, at) = (PartitionProgress::default(), Duration::from_secs);
+        let heard = PartitionProgress::default();
+        let at = Duration::from_secs;
         let awaiting = |now| heard.awaiting_nodes(7, 5, admitting(&topology), now);
         heard.note(7, (1, 5), &[], at(100));
         heard.note(7, (2, 5), &[], at(100));
@@ -404,7 +412,9 @@ mod tests {
 
     #[test]
     fn a_peer_cannot_request_what_only_the_leader_may_make() {
-        let (digest, text, name) = ([0; 32], String::new, || "bank".to_owned());
+        let digest = [0; 32];
+        let text = String::new;
+        let name = || "bank".to_owned();
         let id = nethical_protocol::ids::KeyedId::NONE;
         let scope = LegalScope::Tenant;
         for request in [

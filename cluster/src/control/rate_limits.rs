@@ -66,7 +66,8 @@ mod tests {
 
     #[test]
     fn who_changes_rules_without_end_is_slowed_down_and_others_are_not() {
-        let (rate_limits, at) = (RateLimits::default(), Duration::from_millis);
+        let rate_limits = RateLimits::default();
+        let at = Duration::from_millis;
         let flood = (0..9_999).filter(|_| rate_limits.count("greedy", at(0)).is_ok()).count();
         assert_eq!(flood as u32, BURST);
         assert!(rate_limits.count("modest", at(0)).is_ok());

@@ -106,7 +106,8 @@ fn applied_here(client: &ControlClient) -> Vec<(u32, u64)> {
 /// revisions. Returns true if there is more to fetch, and `None` after a failure.
 async fn fetch_once(client: &Arc<ControlClient>) -> Option<bool> {
     let clock = &client.env.clock;
-    let (after, known) = (client.rules.fetched_revision(), client.rules.view().revision());
+    let after = client.rules.fetched_revision();
+    let known = client.rules.view().revision();
     let applied = applied_here(client);
     // Changes are acknowledged without a partition that is not open. Its contact therefore counts
     // only from its opening on, so that it decides nothing before it has applied them all.

@@ -19,11 +19,14 @@ impl UndoRequestV1 {
     /// Returns the next records. Refuses a time before the log's start.
     pub(crate) async fn handle(self, client: Arc<ControlClient>, _: NodeId) -> UndoResponseV1 {
         let control = confirmed_leader(&client.replicas).await?;
-        let (machine, now_ns) = (control.machine.lock(), client.env.clock.wall_ns());
-        let (undo, tenant) = (machine.state.undo(), self.tenant.as_deref());
+        let machine = control.machine.lock();
+        let now_ns = client.env.clock.wall_ns();
+        let undo = machine.state.undo();
+        let tenant = self.tenant.as_deref();
         let start_ns = undo.start_ns(now_ns);
         if self.at_ns < start_ns {
-            let (days, start) = (UNDO_AGE_S / 86_400, time::rfc3339(start_ns));
+            let days = UNDO_AGE_S / 86_400;
+            let start = time::rfc3339(start_ns);
             return Err(
                 invalid(format!("earlier rules are kept for {days} days, so they go back only to {start}")).into()
             );

@@ -152,8 +152,9 @@ impl AgentState {
             Err(problem) => return request.settle(Settled::Problem(problem)),
         };
         request.span.propose(&request.action.request_id);
-        let (leader_state, denials, is_named) =
-            (self.leader_state.clone(), self.denials.clone(), self.is_named.clone());
+        let leader_state = self.leader_state.clone();
+        let denials = self.denials.clone();
+        let is_named = self.is_named.clone();
         // The ask travels with the proposal. If its evaluation was stale, it returns to this actor.
         let done = move |result: ProposalResult| {
             note(&leader_state, counted, &result);

@@ -90,8 +90,10 @@ impl PartitionMachine {
     /// Like [`PartitionMachine::new`], for a log that may have begun before a restore. A new replica
     /// stores its first leaf before it gets a snapshot.
     pub fn begun_in(era: u32, store: Arc<AuditStore>) -> Result<Self, Fault> {
-        let (position, log) = (watch::channel((0, 0)).0, store.log());
-        let (ledger, growth) = (Ledger::new(log.group.0), LogAppender::new(store));
+        let position = watch::channel((0, 0)).0;
+        let log = store.log();
+        let ledger = Ledger::new(log.group.0);
+        let growth = LogAppender::new(store);
         let mut machine = Self { log, ledger, growth, made: Vec::new(), position };
         let (opened, _) = record_of(leaf::era_opened(LogId { era, ..log }), Bytes::new());
         machine.keep(&opened);
@@ -102,7 +104,8 @@ impl PartitionMachine {
     /// Continues the log in a new era, with a leaf that names the tree so far. Only a restore does
     /// this, while no node runs.
     pub fn open_era(&mut self, era: u32, now_ns: u64) -> Result<EraOpened, Fault> {
-        let ((old_size, old_root), revision) = (self.tree(), self.ledger.control_revision());
+        let (old_size, old_root) = self.tree();
+        let revision = self.ledger.control_revision();
         let ended = self.ledger.open_era(now_ns);
         self.log.era = era;
         let event = LeafEvent::EraOpened { old_size, old_root };
@@ -178,7 +181,8 @@ impl PartitionMachine {
 }
 
 fn record_of(leaf: LeafV1, body: Bytes) -> (Arc<Record>, Arc<LeafV1>) {
-    let (index, leaf) = (leaf.leaf_index, Arc::new(leaf));
+    let index = leaf.leaf_index;
+    let leaf = Arc::new(leaf);
     let record = Record::new(index, Bytes::from(leaf.encode()), body, Some(leaf.clone()));
     (Arc::new(record), leaf)
 }
@@ -190,12 +194,14 @@ impl Machine for PartitionMachine {
         if wanted && probe::planted("apply-knows-who-waits") {
             entry.now_ns += 1;
         }
-        let (first_leaf, before_ns) = (self.growth.size(), self.ledger.now_ns());
+        let first_leaf = self.growth.size();
+        let before_ns = self.ledger.now_ns();
         let before = if wanted { self.growth.frontier().clone() } else { Frontier::default() };
         self.made.clear();
         let rises = entry.now_ns > before_ns || entry.term != term;
         always!(rises, "log-time-rises", "partition {} {index}: {} after {before_ns}", self.log.group, entry.now_ns);
-        let (proposed_in, stamp_ns) = (entry.term, entry.now_ns);
+        let proposed_in = entry.term;
+        let stamp_ns = entry.now_ns;
         let revision_before = self.ledger.control_revision();
         // One entry may change control revisions several times. Each change starts at the revision
         // of the one before.
@@ -213,10 +219,13 @@ impl Machine for PartitionMachine {
             results.push(self.record(term, control_before, applied, command)?);
         }
         self.position.send_replace((term, index));
-        let (leaves, counted) = (self.growth.size(), self.ledger.leaf_count());
+        let leaves = self.growth.size();
+        let counted = self.ledger.leaf_count();
         always!(leaves == counted, "tree-fits-ledger", "partition {}: {leaves} and {counted}", self.log.group);
         if probe::ENABLED {
-            let (group, made, crc) = (u64::from(self.log.group.0), leaves - first_leaf, crc32c::crc32c(payload));
+            let group = u64::from(self.log.group.0);
+            let made = leaves - first_leaf;
+            let crc = crc32c::crc32c(payload);
             // Facts: group, log term, index, proposer's term, proposer's stamp, leaves before,
             // leaves made, crc32c.
             let facts = [group, term, index, proposed_in, stamp_ns, first_leaf, made, u64::from(crc)];
@@ -235,12 +244,15 @@ impl Machine for PartitionMachine {
     }
 
     fn snapshot(&mut self) -> SnapshotEncoder {
-        let (log, ledger, frontier) = (self.log, self.ledger.to_copy(), self.growth.frontier().clone());
+        let log = self.log;
+        let ledger = self.ledger.to_copy();
+        let frontier = self.growth.frontier().clone();
         Box::new(move || {
             let encoded = ledger.to_bytes().map_err(|error| Fault(error.to_string()))?;
             drop(ledger);
             let out = Vec::with_capacity(encoded.len() + 4_096);
-            let (leaves, frontier) = (frontier.size(), frontier.to_hashes());
+            let leaves = frontier.size();
+            let frontier = frontier.to_hashes();
             let snapshot = SnapshotV1 { group: log.group.0, era: log.era, ledger: encoded, leaves, frontier };
             Ok(rkyv::api::high::to_bytes_in::<_, Error>(&snapshot, out).expect("encoding into memory cannot fail"))
         })

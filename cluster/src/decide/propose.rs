@@ -178,7 +178,8 @@ impl Batcher {
         metrics::histogram!("nethical_entry_commands").record(entry.commands.len() as f64);
         sometimes!(entry.commands.len() > 1, "an entry held several commands");
         nethical_env::pass(&*self.clock, "propose.before").await;
-        let (dones, sent) = (batch.dones, self.clock.now());
+        let dones = batch.dones;
+        let sent = self.clock.now();
         self.pacing.note_sent(sent);
         match self.group.propose(Bytes::from(bytes)).await {
             Ok(reply) => Box::pin(async move { (reply.await, dones, sent) }),

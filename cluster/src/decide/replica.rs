@@ -57,7 +57,9 @@ impl PartitionReplica {
         machine: Arc<Mutex<PartitionMachine>>,
         store: Arc<AuditStore>,
     ) -> Arc<Self> {
-        let (leader_state, retired, ring_awaiting) = (RwLock::default(), AtomicBool::new(false), Mutex::default());
+        let leader_state = RwLock::default();
+        let retired = AtomicBool::new(false);
+        let ring_awaiting = Mutex::default();
         Arc::new(Self {
             group,
             machine,
@@ -131,7 +133,8 @@ impl PartitionReplica {
     /// could decide: this leader must not stamp entries, and the others see no reason for an
     /// election.
     async fn step_down_if_skewed(&self) -> bool {
-        let (clock, nodes) = (&*self.context.env.clock, self.context.topology.size());
+        let clock = &*self.context.env.clock;
+        let nodes = self.context.topology.size();
         if !self.context.clock_monitor.is_skewed(clock, nodes) {
             return false;
         }

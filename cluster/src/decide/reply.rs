@@ -238,7 +238,8 @@ fn is_canary(recorded: &DecisionLeaf) -> bool {
 fn revision(view: &ControlView, recorded: &DecisionLeaf) -> Revision {
     let digests = |found: Deciding| (hex_of(&found.cluster.digest()), found.tenant.map(|own| hex_of(&own.digest())));
     let (bundle, tenant_bundle) = view.bundles_of(recorded).map(digests).unwrap_or_default();
-    let (policy, state) = (ControlRevision(recorded.policy_rev), ControlRevision(recorded.control_rev));
+    let policy = ControlRevision(recorded.policy_rev);
+    let state = ControlRevision(recorded.control_rev);
     Revision { policy, state, bundle, canary: is_canary(recorded), tenant_bundle }
 }
 
@@ -309,7 +310,8 @@ fn reason_text(view: &ControlView, recorded: &DecisionLeaf, (kind, number): (u8,
             ("reservations-full", detail.to_owned())
         }
         reason::AUTOMATIC_HOLD => {
-            let (position, revision) = (number & 0xff, number >> 8);
+            let position = number & 0xff;
+            let revision = number >> 8;
             let detail =
                 format!("automatic quarantine: rule {position} of control revision {revision} holds the agent");
             ("automatic-hold", detail)

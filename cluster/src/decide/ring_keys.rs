@@ -69,7 +69,8 @@ impl RingKeys {
         let slots = Slots { disk, scope, kind: ring_keys::KIND, at_rest, dir: DIR, names: SLOTS };
         let whole = read(slots.whole().await?);
         let (rings, sequence) = whole.into_iter().max_by_key(|(_, sequence)| *sequence).unwrap_or_default();
-        let (held, writing) = (RwLock::new(KeyFileState::of(rings)), tokio::sync::Mutex::new(sequence));
+        let held = RwLock::new(KeyFileState::of(rings));
+        let writing = tokio::sync::Mutex::new(sequence);
         let keys = Self { slots, held, closed: Mutex::default(), writing };
         // After a crash between the two writes, one slot may still contain destroyed keys. Writes
         // both again.

@@ -20,7 +20,8 @@ fn key(order: u64, byte: u8) -> (u64, RingKey) {
 async fn who_says_that_it_has_no_past_key_takes_none_that_was_on_its_way() {
     let disk = MemoryDisk::new();
     let keys = open(&disk).await;
-    let ((past, first), (number, second)) = (key(1, 1), key(2, 2));
+    let (past, first) = key(1, 1);
+    let (number, second) = key(2, 2);
     assert!(keys.promise(GROUP, &[past], 2).await.expect("promised").is_empty(), "it was on its way here");
     assert!(keys.put(first).await.is_err(), "and comes late");
     keys.put(second).await.expect("the key in force");
@@ -32,7 +33,9 @@ async fn who_says_that_it_has_no_past_key_takes_none_that_was_on_its_way() {
 #[tokio::test]
 async fn nothing_is_promised_while_a_past_key_is_here() {
     let keys = open(&MemoryDisk::new()).await;
-    let ((past, first), (_, in_vain), (number, second)) = (key(1, 1), key(1, 3), key(2, 2));
+    let (past, first) = key(1, 1);
+    let (_, in_vain) = key(1, 3);
+    let (number, second) = key(2, 2);
     for kept in [first, in_vain, second] {
         keys.put(kept).await.expect("kept");
     }

@@ -26,7 +26,8 @@ pub async fn run(erasure: Arc<Erasure>) {
         else {
             continue;
         };
-        let (reports_of, mut by_tenant) = (erase::reports(&erasure).await, BTreeMap::new());
+        let reports_of = erase::reports(&erasure).await;
+        let mut by_tenant = BTreeMap::new();
         let mut complete = Vec::new();
         for (id, order) in view.open_erasures() {
             let reports = by_tenant.entry(&order.tenant).or_insert_with(|| reports_of(&order.tenant));

@@ -157,7 +157,8 @@ async fn puncture(erasure: &Erasure, replica: &PartitionReplica, leader_state: &
         (machine.ledger.subjects().to_puncture(), machine.ledger.subjects().ring())
     };
     let (Some((subject, seed, held)), Some(ring)) = (due, ring) else { return Ok(false) };
-    let (mut secret, mut beside) = (seal::open(&erasure.keys, group, &held.wrapped)?, Vec::new());
+    let mut secret = seal::open(&erasure.keys, group, &held.wrapped)?;
+    let mut beside = Vec::new();
     for turn in held.path_bits() {
         beside.push(seal::wrap(&erasure.keys, group, ring, &descend(secret, [!turn].into_iter()))?);
         secret = descend(secret, [turn].into_iter());
@@ -183,7 +184,8 @@ async fn rotate_key(erasure: &Erasure, replica: &PartitionReplica, leader_state:
         }
     };
     nethical_env::pass(&*erasure.env.clock, "ring.made").await;
-    let (own, placed) = (erasure.options.node, erasure.topology.placed(group));
+    let own = erasure.options.node;
+    let placed = erasure.topology.placed(group);
     let request = RingKeyRequestV1::Put { group: group.0, order, key };
     let others = placed.iter().filter(|node| **node != own);
     let kept = join_all(others.map(|node| call(erasure, *node, &request))).await;
@@ -311,7 +313,8 @@ async fn answer(
     from: NodeId,
     request: RingKeyRequestV1,
 ) -> Result<RingKeyResponseV1, Failure> {
-    let (keys, holders) = (&erasure.keys.ring_keys, erasure.topology.holders(group));
+    let keys = &erasure.keys.ring_keys;
+    let holders = erasure.topology.holders(group);
     if !holders.contains(&from) {
         return Err(format!("node {from} keeps no replica of partition {group}").into());
     }
@@ -368,7 +371,8 @@ impl ErasuresRequestV1 {
         let led = erasure.replicas.partitions().into_iter().filter(|replica| replica.leader_state().is_some());
         let of = |replica: Arc<PartitionReplica>| {
             let machine = replica.machine.lock();
-            let (state, past) = (machine.ledger.erasure_state(), machine.ledger.subjects().past().to_vec());
+            let state = machine.ledger.erasure_state();
+            let past = machine.ledger.subjects().past().to_vec();
             drop(machine);
             GroupErasureV1 {
                 group: replica.group.id().0,
@@ -425,7 +429,8 @@ fn view_of_end(ending: &Ending, reports: &Reports) -> ErasureView {
     let state = match (awaiting.is_empty(), last) {
         (false, _) => "pending",
         (true, None) => {
-            let (group, what) = (GroupId::CONTROL.0, "all agents with records to be found".to_owned());
+            let group = GroupId::CONTROL.0;
+            let what = "all agents with records to be found".to_owned();
             awaiting.push(ErasureAwaits { group, what, nodes: Vec::new() });
             "erasing"
         }

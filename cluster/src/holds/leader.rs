@@ -99,7 +99,8 @@ fn check_release(
     if machine.ledger.has_executed(order) {
         return Ok(());
     }
-    let (agent, release) = (machine.ledger.agent_view(&order.actor), machine.ledger.release_of(&order.actor));
+    let agent = machine.ledger.agent_view(&order.actor);
+    let release = machine.ledger.release_of(&order.actor);
     if !request.lift {
         // A hold that has lapsed stays in the ledger until the next entry.
         let has_lapsed = agent.hold.is_some_and(|hold| hold.until_ns != 0 && hold.until_ns <= now_ns);

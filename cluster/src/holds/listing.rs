@@ -65,8 +65,10 @@ impl After {
 /// One page of active holds.
 pub async fn list(holds: Arc<Holds>, query: HoldQuery) -> Result<HoldList, Problem> {
     let limit = query.limit.unwrap_or(PAGE_DEFAULT).clamp(1, HOLDS_PAGE_MAX);
-    let (view, after) = (holds.rules.view(), After::parse(query.cursor.as_deref())?);
-    let (reach, tenant) = (reach_of(&holds, &query)?, holds.rules.tenant_filter(query.tenant.as_deref())?);
+    let view = holds.rules.view();
+    let after = After::parse(query.cursor.as_deref())?;
+    let reach = reach_of(&holds, &query)?;
+    let tenant = holds.rules.tenant_filter(query.tenant.as_deref())?;
     // Partitions elsewhere name no agent, but they say which holds of the rules they enforce.
     let remote: Vec<GroupId> = reach.missing(Vec::new()).into_iter().map(GroupId).collect();
     let request = |group, ended_below| {

@@ -81,7 +81,8 @@ pub async fn check(holds: &Arc<Holds>, spec: &HoldSpec) -> Result<Option<String>
         HoldScope::Region { region, .. } if is_ours(region) => return Ok(None),
         // In a home that has grown, the agent may have acted in another partition before it moved.
         HoldScope::Agent { tenant, agent } => {
-            let (group, topology) = (group_of_agent(&holds.replicas, tenant, agent)?, holds.topology.now());
+            let group = group_of_agent(&holds.replicas, tenant, agent)?;
+            let topology = holds.topology.now();
             let home = topology.home_of(group).ok_or_else(unknown_home)?;
             let all: Vec<GroupId> = topology.partitions_of(&home.spec.name).collect();
             if all == home.first_partitions { vec![group] } else { all }
@@ -129,8 +130,8 @@ fn filters(holds: &Holds, scope: &HoldScope, tenant: Option<&Tenant>) -> Vec<Fil
         let of = |tenant: &Arc<Tenant>| Filter { region: Some(tenant.keys.keyed_id("region", region)), ..decision };
         return view.tenants().map(of).collect();
     };
-    let (all, id) =
-        (Filter { tenant: Some(tenant.id), ..decision }, |what, name| Some(tenant.keys.keyed_id(what, name)));
+    let all = Filter { tenant: Some(tenant.id), ..decision };
+    let id = |what, name| Some(tenant.keys.keyed_id(what, name));
     vec![match scope {
         HoldScope::Agent { agent, .. } => Filter { agent: id("agent", agent), ..all },
         HoldScope::Cohort { cohort, .. } => Filter { cohort: id("cohort", cohort), ..all },
@@ -266,7 +267,9 @@ mod tests {
 
     #[tokio::test]
     async fn an_order_fails_only_where_every_partition_has_looked_and_found_nobody() {
-        let (seen, never, unsure) = (Some(true), Some(false), None);
+        let seen = Some(true);
+        let never = Some(false);
+        let unsure = None;
         assert_eq!(word(&[(2, never), (3, never)]).await, MatchResult::Never);
         assert_eq!(word(&[(2, unsure), (3, seen), (4, never)]).await, MatchResult::Seen);
         assert_eq!(word(&[(4, unsure), (3, never), (2, unsure)]).await, MatchResult::Unsure(vec![2, 4]));

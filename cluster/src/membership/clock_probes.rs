@@ -38,7 +38,8 @@ pub(super) async fn probe_all(membership: &Membership) -> bool {
 
 /// Probes one peer. Returns false if it did not answer.
 async fn probe_clock(membership: &Membership, peer: NodeId) -> bool {
-    let (clock, sent) = (&membership.env.clock, membership.env.clock.now());
+    let clock = &membership.env.clock;
+    let sent = membership.env.clock.now();
     let call = membership.env.transport.call(peer, Lane::Pulse, KIND_PROBE, Bytes::new(), PROBE_TIMEOUT);
     let answer = call.await.unwrap_or_default();
     let Some(wall) = answer.first_chunk::<8>() else { return false };

@@ -171,13 +171,15 @@ impl<'a> Triage<'a> {
             1 => "; add 1 node".to_owned(),
             more => format!("; add {more} nodes"),
         };
-        let (thin, all) = (thin().count(), self.status.groups.len());
+        let thin = thin().count();
+        let all = self.status.groups.len();
         Some(format!("{thin} of {all} partitions lack copies: the worst has {fewest} of {copies}{more}"))
     }
 
     /// The next command, by the most urgent of the details.
     fn next(&self) -> Option<String> {
-        let (status, unwell) = (self.status, self.unready.first().copied().or_else(|| self.leader_of_standing()));
+        let status = self.status;
+        let unwell = self.unready.first().copied().or_else(|| self.leader_of_standing());
         let draining = status.nodes.iter().find(|node| node.state == MemberState::Draining);
         let missing = self.gone.iter().copied().filter(|node| node.state != MemberState::Leaving);
         let hosts = missing.map(host).dedup().join(", ");

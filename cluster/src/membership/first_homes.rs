@@ -52,7 +52,8 @@ fn combine(
     answers: BTreeMap<NodeId, SettingsResponseV1>,
     partitions: Option<u32>,
 ) -> Result<Topology, String> {
-    let (mut homes, mut round_trips) = (Vec::<(NodeId, HomeSpec)>::new(), RoundTrips::new());
+    let mut homes = Vec::<(NodeId, HomeSpec)>::new();
+    let mut round_trips = RoundTrips::new();
     for (node, SettingsResponseV1 { home, round_trips_ms }) in answers {
         round_trips.entry(initial.region(node).to_owned()).or_insert(round_trips_ms);
         match homes.iter().find(|(_, known)| known.name == home.name) {

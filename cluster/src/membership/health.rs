@@ -44,7 +44,8 @@ impl Health {
     /// Sets all gauges. Call this every few seconds: a replica is behind if it still lacks what its
     /// leader had at the call before.
     pub fn publish(&mut self, membership: &Membership) {
-        let (topology, now) = (membership.topology.now(), membership.env.clock.now());
+        let topology = membership.topology.now();
+        let now = membership.env.clock.now();
         for state in MemberState::ALL {
             let members = topology.members.iter().filter(|member| member.state == state).count();
             gauge!(MEMBERS, "state" => state.as_str()).set(members as f64);
@@ -58,14 +59,18 @@ impl Health {
 
     fn publish_groups(&mut self, membership: &Membership, topology: &Topology) {
         let present: BTreeSet<NodeId> = membership.env.directory.present().into_iter().collect();
-        let (replicas, mut led) = (membership.replicas.replicas(), BTreeMap::new());
-        let (mut headless, mut thin, mut behind) = (0, 0, 0);
+        let replicas = membership.replicas.replicas();
+        let mut led = BTreeMap::new();
+        let mut headless = 0;
+        let mut thin = 0;
+        let mut behind = 0;
         for group in &replicas {
             headless += u32::from(is_leaderless(membership, group, &present));
             if !membership.replicas.has_quorum(group) {
                 continue;
             }
-            let (progress, copies) = (group.progress(), topology.copies_wanted(group.id()));
+            let progress = group.progress();
+            let copies = topology.copies_wanted(group.id());
             thin += u32::from(progress.voters.iter().filter(|node| present.contains(node)).count() < copies);
             let before = self.led.get(&group.id()).filter(|(term, _)| *term == progress.term);
             behind = behind.max(before.map_or(0, |(_, last)| lag(&progress, *last, membership.options.node, &present)));

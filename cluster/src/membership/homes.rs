@@ -57,7 +57,8 @@ async fn order(
     spec.residency.dedup();
     let name = spec.name.clone();
     change_by(&membership.control, &by.credential, ChangeRulesV1::Topology(change(spec))).await?;
-    let (topology, present) = (current(membership).await?, present(membership));
+    let topology = current(membership).await?;
+    let present = present(membership);
     let topology = as_reached(&topology, |node| present.contains(&node));
     Ok(HomeStatus::of(&topology, topology.expect_home(&name).map_err(invalid)?))
 }

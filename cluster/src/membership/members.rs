@@ -26,7 +26,8 @@ pub async fn list(membership: Arc<Membership>) -> MemberList {
 }
 
 fn listed(membership: &Membership, moves: Vec<MoveView>) -> MemberList {
-    let (topology, present) = (membership.topology.now(), present(membership));
+    let topology = membership.topology.now();
+    let present = present(membership);
     let view = |member: &Member| MemberView {
         member: member.clone(),
         present: present.contains(&member.node),
@@ -74,7 +75,8 @@ pub async fn order(
     order: MemberOperation,
     dry_run: bool,
 ) -> Result<MemberList, Problem> {
-    let (topology, present) = (current(&membership).await?, present(&membership));
+    let topology = current(&membership).await?;
+    let present = present(&membership);
     let became = |state| Change::Became { node, state };
     let ordered = match order {
         MemberOperation::Drain => became(MemberState::Draining),

@@ -48,7 +48,8 @@ impl ReplicasRequestV1 {
 }
 
 fn report(membership: &Membership, group: &Group, starting: Option<String>) -> ReplicaV1 {
-    let (id, leads) = (group.id(), membership.replicas.has_quorum(group));
+    let id = group.id();
+    let leads = membership.replicas.has_quorum(group);
     let Progress { term, voting, replicas, matched, is_joint, .. } = group.progress();
     let last = group.log().last_index();
     // Ids rise with each incarnation, so the newest replica of a node comes last.
@@ -110,7 +111,8 @@ impl Reports {
     }
 
     fn view(&self, placement: &Placement, present: &BTreeSet<NodeId>) -> PartitionView {
-        let (group, leader) = (placement.group, self.leader(placement.group));
+        let group = placement.group;
+        let leader = self.leader(placement.group);
         let best = leader.or_else(|| self.of(group).max_by_key(|(_, replica)| replica.term));
         let behind = leader.iter().flat_map(|(_, replica)| &replica.behind);
         PartitionView {
@@ -132,7 +134,8 @@ impl Reports {
             true => (MoveStep::Open, "the new partition loads the cluster's rules".to_owned()),
             false => (MoveStep::Open, self.reached(placement, present).1),
         };
-        let (from, to) = (placement.former.clone(), placement.wanted.clone());
+        let from = placement.former.clone();
+        let to = placement.wanted.clone();
         MoveView { group: placement.group, from, to, step, waits }
     }
 
@@ -190,7 +193,8 @@ pub(super) async fn current(membership: &Arc<Membership>) -> Result<Arc<Topology
 
 /// Refuses to do without a node that a group needs for its quorum.
 pub(super) async fn check_quorum_without(membership: &Arc<Membership>, node: NodeId) -> Result<(), Problem> {
-    let (reports, topology) = (Reports::collect(membership).await, membership.topology.now());
+    let reports = Reports::collect(membership).await;
+    let topology = membership.topology.now();
     let is_drained = |member: &&Member| member.state == MemberState::Draining && !probe::planted("veto-judges-alone");
     let drained: Vec<NodeId> = topology.active().filter(is_drained).map(|member| member.node).collect();
     topology
@@ -215,7 +219,9 @@ fn plan(before: &Placement, to: Vec<NodeId>, waits: String) -> MoveView {
 
 /// Moves and changes of leaders that the balance needs, and that have not begun.
 pub(super) fn queued(membership: &Membership) -> Vec<MoveView> {
-    let (topology, present, full) = (membership.topology.now(), present(membership), membership.machine.short());
+    let topology = membership.topology.now();
+    let present = present(membership);
+    let full = membership.machine.short();
     let all: BTreeSet<NodeId> = topology.active().map(|member| member.node).collect();
     let away = all.difference(&present).find(|node| topology.load(**node) > 0);
     let queued = |(before, after): (&Placement, Placement)| {
@@ -254,7 +260,8 @@ pub(super) async fn moves(membership: &Arc<Membership>) -> Vec<MoveView> {
     if moving.is_empty() {
         return handoffs;
     }
-    let (reports, present) = (Reports::collect(membership).await, present(membership));
+    let reports = Reports::collect(membership).await;
+    let present = present(membership);
     moving.into_iter().map(|placement| reports.open_move(placement, &present)).chain(handoffs).collect()
 }
 
@@ -275,8 +282,9 @@ pub async fn list(membership: Arc<Membership>, query: PartitionQuery) -> Result<
         }
         _ => return Err(Problem::new(Code::MalformedRequest, "an agent is named by `tenant` and `agent` together")),
     };
-    let (reports, topology, present) =
-        (Reports::collect(&membership).await, membership.topology.now(), present(&membership));
+    let reports = Reports::collect(&membership).await;
+    let topology = membership.topology.now();
+    let present = present(&membership);
     let wanted = topology.groups.iter().filter(|placement| only.is_none_or(|only| placement.group == only));
     let groups = wanted.map(|placement| reports.view(placement, &present)).collect();
     Ok(PartitionList { epoch: topology.epoch, groups })
@@ -291,7 +299,8 @@ pub async fn order(
     dry_run: bool,
 ) -> Result<PartitionView, Problem> {
     let topology = current(&membership).await?;
-    let (reports, present) = (Reports::collect(&membership).await, present(&membership));
+    let reports = Reports::collect(&membership).await;
+    let present = present(&membership);
     let placement = topology.placement(group).ok_or_else(|| invalid(format!("there is no partition {group}")))?;
     let ordered = match order {
         GroupOperation::Move { to, from } => {
@@ -344,12 +353,15 @@ mod tests {
 
     fn placement(wanted: &[u64], former: &[u64], is_settled: bool) -> Placement {
         let nodes = |nodes: &[u64]| nodes.iter().copied().map(NodeId).collect();
-        let (wanted, former) = (nodes(wanted), nodes(former));
+        let wanted = nodes(wanted);
+        let former = nodes(former);
         Placement { is_open: true, is_settled, former, moves: 1, ..Placement::new(GROUP, "a", wanted) }
     }
 
     fn replica(leads: bool, voters: &[u64], waits: &str) -> ReplicaV1 {
-        let (voters, waits, term) = (voters.iter().copied().map(NodeId).collect(), waits.to_owned(), 3);
+        let voters = voters.iter().copied().map(NodeId).collect();
+        let waits = waits.to_owned();
+        let term = 3;
         ReplicaV1 { group: GROUP, leads, term, voters, is_joint: false, behind: Vec::new(), waits }
     }
 
@@ -359,7 +371,8 @@ mod tests {
 
     #[test]
     fn a_move_waits_for_its_first_incomplete_step() {
-        let (moving, all) = (placement(&[1, 2, 4], &[3], false), (1..=4).map(NodeId).collect::<BTreeSet<_>>());
+        let moving = placement(&[1, 2, 4], &[3], false);
+        let all = (1..=4).map(NodeId).collect::<BTreeSet<_>>();
         let old = replica(true, &[1, 2, 3], "");
         let with = |lead: ReplicaV1, new: Option<ReplicaV1>| {
             reports([(1, lead)].into_iter().chain(new.map(|new| (4, new))).collect())
@@ -393,7 +406,8 @@ mod tests {
         let mut now = first.expect("a valid home");
         now.homes[0].grows = true;
         let all: BTreeSet<NodeId> = (1..=3).map(NodeId).collect();
-        let (group, at_rest) = (now.next_group, now.clone().at_rest(&all, &BTreeSet::new()));
+        let group = now.next_group;
+        let at_rest = now.clone().at_rest(&all, &BTreeSet::new());
         let waits = |now: &Topology| queued_splits(now, &at_rest).into_iter().map(|one| one.waits).collect::<Vec<_>>();
         assert_eq!(waits(&now), ["its turn to be added to home a"]);
         now.groups.push(Placement { group, ..placement(&[1, 2, 3], &[4], true) });

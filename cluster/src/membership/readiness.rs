@@ -50,7 +50,8 @@ impl Membership {
     /// Fails until this node knows its cluster, and the cluster counts it as a member.
     pub(crate) fn check_bootstrap(&self) -> Result<String, String> {
         let state = self.topology.now().member(self.options.node).map(|member| member.state);
-        let (peers, present) = (self.topology.peers(), self.env.directory.present());
+        let peers = self.topology.peers();
+        let present = self.env.directory.present();
         match self.topology.bootstrap_record() {
             Some(_) if matches!(state, None | Some(MemberState::Invited)) => Err("this node is joining".to_owned()),
             Some(_) => Ok(format!("epoch {}", self.topology.now().epoch)),

@@ -66,7 +66,8 @@ impl Absences {
 
 /// Runs until the node stops.
 pub async fn run(membership: Arc<Membership>) {
-    let (mut invitations, mut absences) = (Invitations::default(), Absences::default());
+    let mut invitations = Invitations::default();
+    let mut absences = Absences::default();
     let replace_after = Duration::from_secs(membership.options.replace_after_s);
     let mut warned = None;
     // A new node is not ready before its report.
@@ -79,7 +80,8 @@ pub async fn run(membership: Arc<Membership>) {
         warning.iter().filter(|_| warning != warned).for_each(|warning| tracing::warn!("{warning}"));
         warned = warning;
         report_region(&membership).await;
-        let (topology, now) = (membership.topology.now(), membership.env.clock.now());
+        let topology = membership.topology.now();
+        let now = membership.env.clock.now();
         let ended = invitations.stale(&topology, now).map(|node| Change::Became { node, state: MemberState::Left });
         if control_led_here(&membership.replicas).is_none() || membership.topology.bootstrap_record().is_none() {
             // Absences count only while this node leads: otherwise it may be cut off itself.
@@ -94,7 +96,9 @@ pub async fn run(membership: Arc<Membership>) {
 /// Reports the round trips from this node's region, and then gives the region a home if it has
 /// none. Of the region's nodes, the first that can be reached does this.
 async fn report_region(membership: &Arc<Membership>) {
-    let (topology, present, options) = (membership.topology.now(), present(membership), &membership.options);
+    let topology = membership.topology.now();
+    let present = present(membership);
+    let options = &membership.options;
     let mut near =
         topology.active().filter(|member| member.region == options.region() && present.contains(&member.node));
     if !membership.topology.is_current()
@@ -121,7 +125,8 @@ async fn report_region(membership: &Arc<Membership>) {
 
 /// Reports this node's addresses if the others have other ones. An invited node joins with this.
 async fn report(membership: &Arc<Membership>) {
-    let (topology, options) = (membership.topology.now(), &membership.options);
+    let topology = membership.topology.now();
+    let options = &membership.options;
     let Some(member) = topology.member(options.node).filter(|_| topology.epoch > 0) else { return };
     let own = options.addresses.iter().find(|(node, _)| *node == options.node);
     let Some((node, addresses)) = own.filter(|(_, addresses)| *addresses != Addresses::default()) else { return };
@@ -175,7 +180,8 @@ mod tests {
             let member = Member::new(&RingNode::in_region(NodeId(4), "a"), state);
             Topology { members: vec![member], ..Topology::default() }
         };
-        let (mut invitations, open) = (Invitations::default(), with(MemberState::Invited));
+        let mut invitations = Invitations::default();
+        let open = with(MemberState::Invited);
         let found = [ROUND, INVITED_FOR, ROUND + INVITED_FOR].map(|now| invitations.stale(&open, now));
         assert_eq!(found, [None, None, Some(NodeId(4))]);
         assert_eq!(invitations.stale(&with(MemberState::Up), INVITED_FOR * 2), None);

@@ -32,7 +32,8 @@ impl TopologyRequestV1 {
 /// Asks the others if this node is still a member, while it leaves and whenever the control group
 /// is silent. Runs until the node stops.
 pub async fn run(membership: Arc<Membership>) {
-    let (clock, own) = (membership.env.clock.clone(), membership.options.node);
+    let clock = membership.env.clock.clone();
+    let own = membership.options.node;
     loop {
         clock.tick(ROUND).await;
         let topology = membership.topology.now();

@@ -13,7 +13,8 @@ use crate::runtime::report::{GroupReportV1, NodeReportV1, ReportRequestV1};
 impl ReportRequestV1 {
     pub(crate) async fn handle(self, membership: Arc<Membership>, _: NodeId) -> NodeReportV1 {
         let leaves = |group| membership.replicas.partition(group).map_or(0, |replica| replica.machine.lock().tree().0);
-        let ((started, started_ns), env) = (membership.started, &membership.env);
+        let (started, started_ns) = membership.started;
+        let env = &membership.env;
         let ms = |time: Duration| time.as_millis() as u64;
         let waiting = membership.check_replicas().err().map(|why| format!("node {}: {why}", membership.options.node));
         NodeReportV1 {
@@ -40,7 +41,8 @@ impl ReportRequestV1 {
 
 fn group_report(membership: &Membership, group: &Group, leaves: u64) -> GroupReportV1 {
     let Progress { term, applied, voters, .. } = group.progress();
-    let (leads, voters) = (membership.replicas.has_quorum(group), voters.into_iter().map(|node| node.0).collect());
+    let leads = membership.replicas.has_quorum(group);
+    let voters = voters.into_iter().map(|node| node.0).collect();
     let refuses = if leads { refusal(membership, group) } else { None };
     GroupReportV1 { group: group.id().0, leads, refuses, term, applied, leaves, voters }
 }

@@ -37,7 +37,8 @@ impl RoundTripMonitor {
 
     /// Milliseconds to the nearest member of each other region that was measured.
     pub(super) fn by_region(&self, topology: &Topology, own: NodeId) -> BTreeMap<String, u32> {
-        let (all, mut found) = (self.0.lock(), BTreeMap::new());
+        let all = self.0.lock();
+        let mut found = BTreeMap::new();
         for member in topology.active().filter(|member| member.region != topology.region(own)) {
             let samples = all.get(&member.node).filter(|samples| samples.len() >= SAMPLES_MIN);
             if let Some(ms) = samples.into_iter().flatten().min().map(|least| least.as_millis() as u32) {
@@ -73,7 +74,9 @@ mod tests {
 
     #[test]
     fn only_a_lasting_and_large_difference_is_recorded() {
-        let (own, far, monitor) = (NodeId(1), NodeId(2), RoundTripMonitor::default());
+        let own = NodeId(1);
+        let far = NodeId(2);
+        let monitor = RoundTripMonitor::default();
         let mut topology = Topology::initial(&[RingNode::in_region(own, "a"), RingNode::in_region(far, "b")], 3);
         let mut after = |samples: &[u64]| {
             samples.iter().for_each(|ms| monitor.record(far, Duration::from_millis(*ms)));

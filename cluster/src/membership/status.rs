@@ -65,7 +65,8 @@ pub async fn cluster_status(membership: &Arc<Membership>) -> ClusterStatus {
 
 /// Status of a member. `now_ms` is the present time in milliseconds since 1970.
 fn node_status(member: &Member, groups: &[PartitionStatus], reports: &[NodeReportV1], now_ms: u64) -> NodeStatus {
-    let (id, report) = (member.node.0, reports.iter().find(|report| report.node == member.node.0));
+    let id = member.node.0;
+    let report = reports.iter().find(|report| report.node == member.node.0);
     NodeStatus {
         id,
         region: member.region.clone(),
@@ -127,8 +128,12 @@ mod tests {
     fn report(node: u64, leads: bool, term: u64) -> NodeReportV1 {
         let voters = vec![1, 2, 3];
         let group = GroupReportV1 { group: 4, leads, refuses: None, term, applied: 7, leaves: 5, voters };
-        let (shadow, canary, cosigner) = (None, None, String::new());
-        let (started_ms, up_ms, heard) = (1, node * 1_000, vec![(8, node * 100)]);
+        let shadow = None;
+        let canary = None;
+        let cosigner = String::new();
+        let started_ms = 1;
+        let up_ms = node * 1_000;
+        let heard = vec![(8, node * 100)];
         NodeReportV1 {
             node,
             pid: 9,

@@ -236,7 +236,8 @@ async fn step_down_without_quorum(membership: &Membership, group: &Group, progre
 
 /// Gives up the leadership of a leader whose disk is nearly full: it could only write on.
 async fn step_down_if_disk_full(membership: &Membership, group: &Group, progress: &Progress) {
-    let (present, machine) = (membership.env.directory.present(), &membership.machine);
+    let present = membership.env.directory.present();
+    let machine = &membership.machine;
     let has_capacity = |(_, node): &(&u64, &NodeId)| present.contains(node) && !machine.is_short(**node);
     let others = progress.voting.iter().filter(has_capacity);
     let Some((successor, _)) = others.max_by_key(|(replica, _)| progress.matched.get(replica)) else { return };
@@ -260,7 +261,8 @@ fn successor(membership: &Membership, group: &Group, progress: &Progress, index_
     if membership.machine.is_short(preferred) {
         return None;
     }
-    let (clock, nodes) = (&*membership.env.clock, membership.topology.size());
+    let clock = &*membership.env.clock;
+    let nodes = membership.topology.size();
     if !membership.clock_monitor.trusts(preferred, clock, nodes) {
         return None;
     }
@@ -325,8 +327,8 @@ mod tests {
 
     #[test]
     fn a_large_snapshot_waits_for_as_many_bytes_of_log_unless_it_pins_segments() {
-        let (progress, size) =
-            (Progress { applied: 301, snapshot: 300, ..Progress::default() }, 3 * SNAPSHOT_LOG_BYTES);
+        let progress = Progress { applied: 301, snapshot: 300, ..Progress::default() };
+        let size = 3 * SNAPSHOT_LOG_BYTES;
         assert!(!needs_snapshot(GroupId(2), &progress, size, size, false));
         assert!(needs_snapshot(GroupId(2), &progress, size + 1, size, false));
         assert!(needs_snapshot(GroupId(2), &progress, size, size, true));

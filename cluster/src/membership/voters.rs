@@ -34,7 +34,9 @@ pub fn settle(membership: &Arc<Membership>, group: &Group, changing: &Reconfigur
     if !changing.lock().insert(group.id()) {
         return;
     }
-    let (membership, group, changing) = (membership.clone(), group.clone(), changing.clone());
+    let membership = membership.clone();
+    let group = group.clone();
+    let changing = changing.clone();
     membership.env.scope.clone().spawn(async move {
         let stepped = timeout(&*membership.env.clock, CHANGE_TIMEOUT, step(&membership, &group)).await;
         if let Some(Err(fault)) = stepped {
@@ -45,7 +47,8 @@ pub fn settle(membership: &Arc<Membership>, group: &Group, changing: &Reconfigur
 }
 
 async fn step(membership: &Arc<Membership>, group: &Group) -> Result<(), Fault> {
-    let (id, topology) = (group.id(), membership.topology.now());
+    let id = group.id();
+    let topology = membership.topology.now();
     let Some(placement) = topology.placement(id) else { return Ok(()) };
     let progress = group.progress();
     if !progress.is_membership_committed {

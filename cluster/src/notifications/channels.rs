@@ -45,7 +45,8 @@ pub async fn put(
 ) -> Result<ChannelAck, Problem> {
     let malformed = |detail: String| Problem::new(Code::MalformedRequest, detail);
     let ChannelRequest { tenant, name, kind, url, secret, from, to, events, approvers, arguments } = asked;
-    let (env, tenant) = (&notifications.env, tenant.unwrap_or_default());
+    let env = &notifications.env;
+    let tenant = tenant.unwrap_or_default();
     [&url]
         .into_iter()
         .chain(&from)
@@ -112,7 +113,8 @@ fn test_event(notifications: &Notifications, spec: &ChannelSpec) -> Event {
 /// The channels of a tenant, or all, with the state of their deliveries.
 pub async fn list(notifications: Arc<Notifications>, tenant: Option<String>) -> Result<ChannelList, Problem> {
     notifications.rules.tenant_filter(tenant.as_deref())?;
-    let (view, mut list) = (notifications.rules.view(), ChannelList::default());
+    let view = notifications.rules.view();
+    let mut list = ChannelList::default();
     let is_wanted = |channel: &&Arc<ChannelV1>| tenant.as_ref().is_none_or(|tenant| *tenant == channel.spec.tenant);
     let channels: Vec<Arc<ChannelV1>> = view.channels().all().filter(is_wanted).cloned().collect();
     for some in channels.chunks(CURSORS_PER_MESSAGE) {

@@ -97,8 +97,10 @@ struct Dispatcher {
 
 impl Dispatcher {
     async fn run(mut self) {
-        let (term, mut running) = (self.term.clone(), FuturesUnordered::<Work>::new());
-        let (notifications, trail) = (&term.notifications, &term.replica.store.trail);
+        let term = self.term.clone();
+        let mut running = FuturesUnordered::<Work>::new();
+        let notifications = &term.notifications;
+        let trail = &term.replica.store.trail;
         let clock = &*notifications.env.clock;
         while !term.leader.has_ended() && !notifications.rules.view().channels().is_empty() {
             if self.feed.next < trail.end() {
@@ -137,7 +139,8 @@ impl Dispatcher {
 
     fn finish(&mut self, id: ControlRevision, progress: Progress, saved: Option<CursorV1>) {
         let Some(slot) = self.slots.get_mut(&id) else { return };
-        (slot.progress, slot.is_busy) = (progress, false);
+        slot.progress = progress;
+        slot.is_busy = false;
         if let Some(saved) = saved {
             slot.saved.0 = saved;
         }
@@ -166,7 +169,8 @@ impl Dispatcher {
         id: ControlRevision,
         channel: Option<&Arc<ChannelV1>>,
     ) -> Option<Work> {
-        let (term, now) = (self.term.clone(), self.term.notifications.env.clock.now());
+        let term = self.term.clone();
+        let now = self.term.notifications.env.clock.now();
         if let Entry::Vacant(vacant) = self.slots.entry(id) {
             let machine = term.replica.machine.lock();
             let first = view.channels().all().map(|channel| channel.id).min()?;
@@ -200,7 +204,8 @@ impl Dispatcher {
         let has_new = capacity > 0 && new.as_ref().is_none_or(|new| !new.is_empty());
         let may_begin = now >= slot.progress.not_before && slot.progress.cursor.gone != Some(version);
         let is_due = may_begin && (has_new || channel.is_none() || !slot.progress.due(now).is_empty());
-        let (cursor, (saved, saved_at)) = (&slot.progress.cursor, &mut slot.saved);
+        let cursor = &slot.progress.cursor;
+        let (saved, saved_at) = &mut slot.saved;
         let has_changed =
             *cursor != CursorV1 { next: cursor.next, ..saved.clone() } || cursor.next >= saved.next + SAVE_AFTER_LEAVES;
         let unsaved = (has_changed && now >= *saved_at + SAVE_INTERVAL).then(|| cursor.clone());
@@ -226,7 +231,8 @@ impl Dispatcher {
 
 /// The events of at most `leaves` leaves, and the index of the first leaf after them.
 fn limited(found: impl Iterator<Item = Found>, leaves: usize, end: u64) -> (Vec<Found>, u64) {
-    let (mut taken, mut count) = (Vec::<Found>::new(), 0);
+    let mut taken = Vec::<Found>::new();
+    let mut count = 0;
     for found in found {
         count += usize::from(taken.last().is_none_or(|last| last.index != found.index));
         if count > leaves {
@@ -275,7 +281,8 @@ impl Term {
         batch: Option<(Vec<Found>, u64)>,
         capacity: usize,
     ) {
-        let (notifications, now) = (&*self.notifications, self.notifications.env.clock.now());
+        let notifications = &*self.notifications;
+        let now = self.notifications.env.clock.now();
         let (new, next) = match batch {
             Some(batch) => batch,
             None => self.read(selection, progress.cursor.next, capacity).await,
@@ -301,7 +308,9 @@ impl Term {
 
     /// Reads the events that a slot takes, from a leaf on.
     async fn read(&self, selection: &Selection, from: u64, capacity: usize) -> (Vec<Found>, u64) {
-        let (mut found, mut next, end) = (Vec::new(), from, self.replica.store.trail.end());
+        let mut found = Vec::new();
+        let mut next = from;
+        let end = self.replica.store.trail.end();
         for _ in 0..READS_PER_ROUND {
             if found.len() >= capacity || next >= end {
                 break;

@@ -154,7 +154,8 @@ struct Writer<'a> {
 
 impl Writer<'_> {
     fn event(&self, found: &Found, details: &EntryDetails, with_arguments: bool) -> Option<Event> {
-        let (kind, entry) = (found.kind()?, id_of(&self.record.leaf));
+        let kind = found.kind()?;
+        let entry = id_of(&self.record.leaf);
         let part = if let Topic::Change(_, revision) = found.topic { revision } else { kind as u64 };
         let id = format!("evt_{}_{part}", hex::encode(&self.record.leaf.hash()[..12]));
         let mut event = Event::unlogged(kind, id, found.at_ns, String::new(), String::new());
@@ -164,7 +165,8 @@ impl Writer<'_> {
         event.add("action", "", details.name.clone());
         event.add("outcome", "", details.outcome.clone());
         let (text, path) = self.tell(&mut event, found, details);
-        (event.text, event.link) = (visible(&text), self.notifications.link(&path));
+        event.text = visible(&text);
+        event.link = self.notifications.link(&path);
         if let Some(action) = self.source.action().filter(|_| with_arguments) {
             let detectors = self.view.detectors(&self.notifications.reader.prepared.detectors);
             let masked =
@@ -180,7 +182,8 @@ impl Writer<'_> {
         let unknown = |name: &Option<String>, what: &str| {
             name.clone().unwrap_or_else(|| format!("({what} whose name cannot be read)"))
         };
-        let (agent, action) = (unknown(&details.agent, "an agent"), unknown(&details.name, "an action"));
+        let agent = unknown(&details.agent, "an agent");
+        let action = unknown(&details.name, "an action");
         let tenant: String = url::form_urlencoded::byte_serialize(found.tenant.as_bytes()).collect();
         let outcome = details.outcome.as_deref().unwrap_or_default();
         let text = match (event.kind, &found.topic) {

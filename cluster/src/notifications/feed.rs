@@ -116,7 +116,9 @@ impl Feed {
 /// a leaf whose rules this node does not know yet.
 pub async fn scan(reader: &AuditReader, group: GroupId, from: u64, to: u64) -> Result<(Vec<Found>, u64), Problem> {
     let records = reader.leaves(group, from, to.saturating_sub(from).min(SCANNED_AT_ONCE)).await?.records;
-    let (view, mut found, mut next) = (reader.rules.view(), Vec::new(), from);
+    let view = reader.rules.view();
+    let mut found = Vec::new();
+    let mut next = from;
     let mut last_tenant: Option<(KeyedId, Option<Arc<str>>)> = None;
     for (bytes, _) in records {
         let leaf = LeafV1::decode(&bytes).map_err(internal)?;
@@ -182,7 +184,8 @@ async fn topics_of(reader: &AuditReader, view: &ControlView, leaf: &LeafV1) -> R
 /// True if the state of a limit in a leaf may call for a notice. Rates and calls in flight fill up
 /// and empty all the time. A leaf may miss what other partitions have lately spent of a shared budget.
 fn is_worth_a_look(view: &ControlView, quota: &QuotaLeaf) -> bool {
-    let (is_violated, left) = (quota.flags & 1 == 1, u128::from(quota.remaining));
+    let is_violated = quota.flags & 1 == 1;
+    let left = u128::from(quota.remaining);
     let Some(spec) = view.limit(LimitNumber(quota.limit)).filter(|_| is_violated || left * 2 <= u128::from(quota.cap))
     else {
         return false;

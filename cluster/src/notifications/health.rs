@@ -35,19 +35,23 @@ struct State {
 /// Watches the cluster. Runs until the node ends.
 pub async fn run(notifications: Arc<Notifications>) {
     let clock = &notifications.env.clock;
-    let (mut told, mut seen, mut since) = (State::default(), State::default(), clock.now());
+    let mut told = State::default();
+    let mut seen = State::default();
+    let mut since = clock.now();
     let mut unsent: Vec<(Arc<ChannelV1>, Event)> = Vec::new();
     loop {
         notifications.await_channels().await;
         clock.tick(INTERVAL).await;
         let (state, is_first) = look(&notifications);
         if state != seen {
-            (seen, since) = (state, clock.now());
+            seen = state;
+            since = clock.now();
         }
         // The node that has told of the trouble also tells of its end.
         if seen != told && clock.now() - since >= SETTLED_AFTER && (is_first || seen == State::default()) {
             told = seen.clone();
-            let (view, event) = (notifications.rules.view(), event_of(&notifications, &told));
+            let view = notifications.rules.view();
+            let event = event_of(&notifications, &told);
             let channels = view
                 .channels()
                 .of_tenant("")
@@ -66,7 +70,8 @@ pub async fn run(notifications: Arc<Notifications>) {
 
 /// The state, and true if this node is the one to tell it.
 fn look(notifications: &Notifications) -> (State, bool) {
-    let (present, topology) = (notifications.env.directory.present(), notifications.topology.now());
+    let present = notifications.env.directory.present();
+    let topology = notifications.topology.now();
     let missing = topology.active().map(|member| member.node).filter(|node| !present.contains(node)).collect();
     let silent_for = notifications.rules.contact.silent_for(notifications.env.clock.now());
     let is_stalled = silent_for.is_none_or(|silent_for| silent_for >= SETTLED_AFTER / 2);
@@ -74,7 +79,8 @@ fn look(notifications: &Notifications) -> (State, bool) {
 }
 
 fn event_of(notifications: &Notifications, state: &State) -> Event {
-    let (cluster, node) = (&notifications.options.cluster, notifications.options.node);
+    let cluster = &notifications.options.cluster;
+    let node = notifications.options.node;
     let missing = match state.missing.len() {
         0 => "it reaches all nodes".to_owned(),
         _ => format!("these nodes are missing: {}", state.missing.iter().join(", ")),

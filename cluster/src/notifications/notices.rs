@@ -68,7 +68,8 @@ pub(super) async fn watch(term: &Term, progress: &mut Progress, found: &[Found],
             .into_iter()
             .any(|kind| view.channels().taking(kind, tenant).next().is_some())
     };
-    let (mut counters, mut next) = (BTreeMap::new(), next);
+    let mut counters = BTreeMap::new();
+    let mut next = next;
     for found in found.iter().filter(|found| is_told(&found.tenant)) {
         let Topic::Usage(limit, is_refused) = found.topic else { continue };
         if counters.len() >= LOOKED_AT_MAX {
@@ -94,7 +95,8 @@ async fn look(
     id: DecisionId,
     (limit, is_refused): (LimitNumber, bool),
 ) -> Result<(), Problem> {
-    let (notifications, reader) = (&term.notifications, &term.notifications.reader);
+    let notifications = &term.notifications;
+    let reader = &term.notifications.reader;
     let (Some(fact), (leaf, _)) = (view.limit_fact(limit), reader.leaf(id.log.group, id.leaf_index).await?) else {
         return Ok(());
     };
@@ -123,7 +125,8 @@ async fn look(
         // The total's time is rounded up, and the mark must not reach into the next window.
         let reset_ns = counter.reset_ns.max(usage.reset_s.saturating_sub(1).saturating_mul(1_000_000_000));
         let until_ns = now_ns.saturating_add(reset_ns);
-        let (agent, decision) = ((subject.actor.slot, subject.actor.agent), (id.log.group.0, id.leaf_index));
+        let agent = (subject.actor.slot, subject.actor.agent);
+        let decision = (id.log.group.0, id.leaf_index);
         let notice = NoticeV1 {
             mark,
             until_ns,
@@ -146,7 +149,8 @@ fn reached(
     usage: &LimitUsage,
     refused_cost: Option<u64>,
 ) -> impl Iterator<Item = NoticeKind> + use<> {
-    let (spent, cap) = (u128::from(usage.spent), u128::from(counter.cap));
+    let spent = u128::from(usage.spent);
+    let cap = u128::from(counter.cap);
     let has_ended = spent >= cap || refused_cost.is_some_and(|cost| spent * 2 >= cap && spent + u128::from(cost) > cap);
     let all = [
         (NoticeKind::Limit80, spent * 100 >= cap * 80),
@@ -158,8 +162,10 @@ fn reached(
 
 /// Records a notice for each pending approval that has a fifth of its time left.
 async fn remind(term: &Term) {
-    let (notifications, now_ns) = (&term.notifications, term.notifications.env.clock.wall_ns());
-    let (view, kind) = (notifications.rules.view(), NoticeKind::ApprovalExpiring);
+    let notifications = &term.notifications;
+    let now_ns = term.notifications.env.clock.wall_ns();
+    let view = notifications.rules.view();
+    let kind = NoticeKind::ApprovalExpiring;
     let is_told = |tenant| {
         view.tenant_of(tenant).is_ok_and(|tenant| {
             view.channels().taking(EventType::ApprovalExpiring, &tenant.spec.tenant).next().is_some()
@@ -192,11 +198,13 @@ async fn remind(term: &Term) {
 
 /// Records a notice for each alarm that this node raises. Runs until the node ends.
 pub async fn watch_alarms(notifications: Arc<Notifications>) {
-    let (clock, mut next) = (&notifications.env.clock, 0);
+    let clock = &notifications.env.clock;
+    let mut next = 0;
     loop {
         notifications.await_channels().await;
         clock.tick(INTERVAL).await;
-        let (view, alarms) = (notifications.rules.view(), notifications.segment_writer.correlation.lock().alarms());
+        let view = notifications.rules.view();
+        let alarms = notifications.segment_writer.correlation.lock().alarms();
         for alarm in alarms.into_iter().filter(move |alarm| alarm.number >= next) {
             let tenant = view.tenant_of(alarm.tenant).ok();
             let tenant = tenant

@@ -108,7 +108,8 @@ impl Round<'_> {
     }
 
     async fn each(&mut self, found: &[Found]) {
-        let (clock, channel) = (&self.notifications.env.clock, self.channel);
+        let clock = &self.notifications.env.clock;
+        let channel = self.channel;
         let now = clock.now();
         let cost = cost_of(found.len() as u64, WEBHOOK_EVENTS_PER_S);
         self.progress.not_before = now + self.notifications.webhook_limiter.charge(channel.id, cost, now);
@@ -131,7 +132,8 @@ impl Round<'_> {
             failures.extend(some.iter().zip(results).filter_map(|(found, result)| Some((found.index, result.err()?))));
         }
         for leaf in found.chunk_by(|one, other| one.index == other.index) {
-            let (index, at_ns) = (leaf[0].index, leaf[0].at_ns);
+            let index = leaf[0].index;
+            let at_ns = leaf[0].at_ns;
             self.progress.cursor.pending.retain(|(pending, _)| *pending != index);
             self.progress.retry_at.remove(&index);
             let pause = self.note(leaf, failures.remove(&index).map_or(Ok(()), Err));
@@ -143,7 +145,8 @@ impl Round<'_> {
     }
 
     async fn together(&mut self, found: &[Found], next: u64) {
-        let (notifications, is_storm) = (self.notifications, found.len() > SINGLES_MAX);
+        let notifications = self.notifications;
+        let is_storm = found.len() > SINGLES_MAX;
         let sample = &found[..found.len().min(SUMMARY_SAMPLE)];
         let sent = async {
             let mut events = notifications.events(self.log, self.channel, sample).await?;
@@ -156,7 +159,8 @@ impl Round<'_> {
             Ok(events.len())
         };
         let sent: Result<usize, Undelivered> = sent.await;
-        let (now, messages) = (notifications.env.clock.now(), *sent.as_ref().unwrap_or(&0));
+        let now = notifications.env.clock.now();
+        let messages = *sent.as_ref().unwrap_or(&0);
         // A message that fails counts for the events of its first hour, so that later ones are not given up with them.
         let is_early = |one: &Found| one.at_ns < found[0].at_ns + GIVE_UP_REJECTED_AFTER.as_nanos() as u64;
         let (found, later) = found.split_at(if sent.is_ok() { found.len() } else { found.partition_point(is_early) });
@@ -169,17 +173,22 @@ impl Round<'_> {
         sent_at.retain(|at| now - *at < QUIET);
         sent_at.extend(std::iter::repeat_n(now, messages));
         *not_before = now + if is_storm || sent_at.len() >= MESSAGES_PER_QUIET_MAX { QUIET } else { GAP };
-        (cursor.next, cursor.pending) = (next, Vec::new());
+        cursor.next = next;
+        cursor.pending = Vec::new();
     }
 
     /// Counts the result of an attempt for some events. Returns the pause if they are tried again.
     fn note(&mut self, found: &[Found], result: Result<(), Undelivered>) -> Option<Duration> {
-        let (env, cursor, count) = (&self.notifications.env, &mut self.progress.cursor, found.len() as u64);
-        let (first, now) = (found.first()?, env.clock.now());
+        let env = &self.notifications.env;
+        let cursor = &mut self.progress.cursor;
+        let count = found.len() as u64;
+        let first = found.first()?;
+        let now = env.clock.now();
         let rejected_since = self.progress.rejected_since.remove(&first.index).unwrap_or(now);
         let Err(Undelivered { why, outlook }) = result else {
             counter!(DELIVERIES_TOTAL, "result" => "delivered").increment(count);
-            (cursor.delivered, cursor.error) = (cursor.delivered + count, String::new());
+            cursor.delivered = cursor.delivered + count;
+            cursor.error = String::new();
             return None;
         };
         let age = Duration::from_nanos(env.clock.wall_ns().saturating_sub(first.at_ns));

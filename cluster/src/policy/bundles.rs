@@ -39,7 +39,8 @@ fn agreement(digest: BundleDigest, reports: &[NodeReportV1]) -> Agreement {
 fn listed(view: &ControlView) -> Vec<KeptPolicy> {
     let entry = |(digest, kept): (&BundleDigest, &StoredBundle)| {
         let (state, since) = view.store().status(digest);
-        let (rules, bytes) = (rule_count(&kept.text), kept.text.len());
+        let rules = rule_count(&kept.text);
+        let bytes = kept.text.len();
         KeptPolicy { digest: hex::encode(digest), rules, bytes, state: state.to_owned(), since: since.0 }
     };
     let mut bundles: Vec<KeptPolicy> = view.store().all().map(entry).collect();
@@ -56,7 +57,8 @@ pub(super) fn sort(bundles: &mut [KeptPolicy]) {
 pub fn kept(view: &ControlView, digest: &BundleDigest) -> Result<PolicyView, Problem> {
     view.store().check_kept(digest)?;
     let kept = view.store().get(digest).cloned().unwrap_or_default();
-    let (policies, text) = (rule_count(&kept.text), kept.text.to_string());
+    let policies = rule_count(&kept.text);
+    let text = kept.text.to_string();
     Ok(PolicyView { revision: kept.stored.0, digest: hex::encode(digest), policies, text, canary: None })
 }
 
@@ -64,7 +66,8 @@ pub fn kept(view: &ControlView, digest: &BundleDigest) -> Result<PolicyView, Pro
 pub fn in_force(view: &ControlView, reports: &[NodeReportV1]) -> Result<PolicyView, Problem> {
     let missing = || Problem::new(Code::NotReady, "no policy is in force yet").retry_after_ms(500);
     let (revision, bundle) = view.policy().ok_or_else(missing)?;
-    let (policies, text) = (bundle.policy_count(), view.policy_text().to_owned());
+    let policies = bundle.policy_count();
+    let text = view.policy_text().to_owned();
     let canary = view.store().canary().map(|canary| canary_view(bundle.digest(), canary, reports));
     Ok(PolicyView { revision: revision.0, digest: hex::encode(bundle.digest()), policies, text, canary })
 }
@@ -76,7 +79,8 @@ fn canary_view(
     reports: &[NodeReportV1],
 ) -> CanaryView {
     let counted = reports.iter().filter_map(|report| report.canary.as_ref());
-    let (mut by_active, mut by_canary) = ([0; 5], [0; 5]);
+    let mut by_active = [0; 5];
+    let mut by_canary = [0; 5];
     for counts in counted.filter(|counts| (counts.active, counts.canary) == (active, canary.digest)) {
         (0..5).for_each(|verdict| by_active[verdict] += counts.by_active[verdict]);
         (0..5).for_each(|verdict| by_canary[verdict] += counts.by_canary[verdict]);

@@ -74,7 +74,8 @@ fn try_out(
     if let Some(mut action) = action {
         known.iter().for_each(|known| known.resolve_alias(&mut action));
         let (verdict, reasons) = trial.judge(&action);
-        (check.verdict, check.reasons) = (Some(verdict), reasons);
+        check.verdict = Some(verdict);
+        check.reasons = reasons;
     }
     Ok(check)
 }
@@ -85,7 +86,8 @@ fn view_of(PolicyError { line, column, message, help, .. }: PolicyError) -> Poli
 
 fn action_of(TrialAction { tenant, agent, kind, name, args }: TrialAction) -> Action {
     let args_json = args.and_then(|args| serde_json::to_string(&args).ok()).unwrap_or_else(|| "{}".to_owned());
-    let (request_id, tenant) = ("trial".to_owned(), tenant.unwrap_or_else(|| "default".to_owned()));
+    let request_id = "trial".to_owned();
+    let tenant = tenant.unwrap_or_else(|| "default".to_owned());
     Action { request_id, tenant, agent, kind, name, args_json, context_json: "{}".to_owned(), ..Action::default() }
 }
 
@@ -114,7 +116,9 @@ impl Trial<'_> {
 
     fn blocks_everything(&self, tenant: Option<&str>) -> bool {
         ActionKind::ALL.into_iter().all(|kind| {
-            let (tenant, agent, name) = (tenant.map(str::to_owned), "agent".to_owned(), "search".to_owned());
+            let tenant = tenant.map(str::to_owned);
+            let agent = "agent".to_owned();
+            let name = "search".to_owned();
             self.judge(&action_of(TrialAction { tenant, agent, kind, name, args: None })).0 >= Verdict::Block
         })
     }
@@ -128,7 +132,8 @@ mod tests {
     fn a_lone_forbid_blocks_everything_for_the_cluster_and_only_its_tool_for_a_tenant() {
         let forbid = r#"@id("no-wire") @reason("too risky") forbid(principal, action, resource == Tool::"wire");"#;
         let parsed = |text: &str| Bundle::parse(text).expect("a valid bundle");
-        let (detectors, permit) = (Detectors::default(), r#"@id("all") permit(principal, action, resource);"#);
+        let detectors = Detectors::default();
+        let permit = r#"@id("all") permit(principal, action, resource);"#;
         let trial = |cluster: &str, tenant: Option<&str>| {
             let tenant = tenant.map(|text| Arc::new(parsed(text).for_tenant()));
             let bundles = Deciding { cluster: Arc::new(parsed(cluster)), tenant };

@@ -234,7 +234,8 @@ impl Page {
                 "the remaining capacity under limit {limit} was not recorded: no bundle named it then"
             ));
         }
-        let (agent, analysis) = (AgentFacts::from(seen), seen.read.analysis(action, evaluation));
+        let agent = AgentFacts::from(seen);
+        let analysis = seen.read.analysis(action, evaluation);
         if *redaction != Redaction::None
             && let Some(what) =
                 bundles.each().find_map(|bundle| bundle.redacted(&input(action, &analysis, evaluation, agent, &[])))

@@ -18,14 +18,16 @@ fn bundles_of(rules: &Rules, tenant: &str) -> Result<Arc<TenantBundles>, Problem
 
 /// All stored bundles.
 pub fn list(rules: &Rules, tenant: &str) -> Result<PolicyList, Problem> {
-    let (own, mut bundles) = (bundles_of(rules, tenant)?, Vec::new());
+    let own = bundles_of(rules, tenant)?;
+    let mut bundles = Vec::new();
     for (digest, kept) in own.all() {
         let (state, since) = match own.active() {
             Some((active, since)) if active == *digest => ("active", since),
             _ if own.previous() == Some(*digest) => ("previous", kept.stored),
             _ => ("stored", kept.stored),
         };
-        let (rules, bytes) = (rule_count(&kept.text), kept.text.len());
+        let rules = rule_count(&kept.text);
+        let bytes = kept.text.len();
         bundles.push(KeptPolicy { digest: hex::encode(digest), rules, bytes, state: state.to_owned(), since: since.0 });
     }
     sort(&mut bundles);
@@ -36,7 +38,8 @@ pub fn list(rules: &Rules, tenant: &str) -> Result<PolicyList, Problem> {
 pub fn kept(rules: &Rules, tenant: &str, digest: &BundleDigest) -> Result<PolicyView, Problem> {
     let own = bundles_of(rules, tenant)?;
     let kept = own.get(digest)?;
-    let (policies, text) = (rule_count(&kept.text), kept.text.clone());
+    let policies = rule_count(&kept.text);
+    let text = kept.text.clone();
     Ok(PolicyView { revision: kept.stored.0, digest: hex::encode(digest), policies, text, canary: None })
 }
 

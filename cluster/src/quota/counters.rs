@@ -43,8 +43,10 @@ const NAMED_AT_ONCE: usize = 8;
 
 /// The fullest counters of a tenant's limits. A limit that nobody has used has one row without names.
 pub async fn of(quota: Arc<Quota>, query: UsageQuery) -> Result<Vec<LimitUsage>, Problem> {
-    let (view, tenant) = (quota.rules.view(), quota.rules.tenant(&query.tenant)?);
-    let (limit, top) = (named_limit(&view, &query)?, query.top.unwrap_or(TOP_DEFAULT));
+    let view = quota.rules.view();
+    let tenant = quota.rules.tenant(&query.tenant)?;
+    let limit = named_limit(&view, &query)?;
+    let top = query.top.unwrap_or(TOP_DEFAULT);
     if !(1..=TOP_MAX).contains(&top) {
         return Err(Problem::new(Code::MalformedRequest, format!("top must be 1 to {TOP_MAX}")));
     }
@@ -125,7 +127,8 @@ pub fn values_of(key: &[KeyPart], action: &Action) -> BTreeMap<String, String> {
 /// Finds the values by which a counter counts.
 async fn names(quota: &Quota, tenant: &Tenant, limit: &LimitFact, counter: &UsedV1) -> BTreeMap<String, String> {
     let parts: Vec<KeyPart> = limit.key.iter().copied().filter(|part| *part != KeyPart::Tenant).collect();
-    let (key, agent) = (Some(counter.key), Some(counter.agent).filter(|agent| !agent.is_none()));
+    let key = Some(counter.key);
+    let agent = Some(counter.agent).filter(|agent| !agent.is_none());
     let of_tenant = Filter { tenant: Some(tenant.id), agent, kind: Some(DECISION), ..Filter::default() };
     let (filter, count) = match parts[..] {
         [] => return BTreeMap::new(),

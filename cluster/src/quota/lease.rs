@@ -271,7 +271,11 @@ async fn freed_by(
 ) -> Option<Answered> {
     let recall = RecallRequestV1 { group: GroupId(child), lease: request.lease };
     let counters = call_leader(&quota.replicas, recall.group, &recall, RECALL_TIMEOUT).await.ok()?;
-    let (need, waiting, want, pinned, spends) = (0, 0, 0, 0, 0);
+    let need = 0;
+    let waiting = 0;
+    let want = 0;
+    let pinned = 0;
+    let spends = 0;
     let noted = LeaseDemandV1 { child, counters, need, waiting, want, pinned, spends, ..request };
     granted_in(replica, leader_state, noted).await.ok()
 }
@@ -360,7 +364,8 @@ async fn give_back(replica: &PartitionReplica, leader_state: &LeaderState, lease
     let until = leader_state.now() + KEPT_TIMEOUT;
     loop {
         let is_renewing = leader_state.fetches.is_renewing(&lease) && leader_state.now() < until;
-        let (share, clock) = (replica.machine.lock().ledger.share(&lease), &leader_state.context().env.clock);
+        let share = replica.machine.lock().ledger.share(&lease);
+        let clock = &leader_state.context().env.clock;
         if !is_renewing && share.counters.balance() == 0 {
             return Some(share.counters);
         }

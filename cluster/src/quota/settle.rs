@@ -112,7 +112,8 @@ fn settle_of(
 ) -> Result<SettleV1, Problem> {
     let malformed = |detail: String| Problem::new(Code::MalformedRequest, detail);
     let is_release = request.outcome == ActionOutcome::Released;
-    let (mut used, mut text) = (Vec::new(), Vec::new());
+    let mut used = Vec::new();
+    let mut text = Vec::new();
     for (name, amount) in reported(request) {
         let unit = tenant.keys.keyed_id("unit", name);
         let Some((_, reserved, _)) = decided.each_cost().find(|(of, _, is_reserved)| *of == unit && *is_reserved)
@@ -133,7 +134,9 @@ fn settle_of(
     }
     let index = request.decision.leaf_index.to_le_bytes();
     let content = tenant.keys.content_mac(&[b"settle", &index, &[u8::from(is_release)], &text]);
-    let (slot, tenant, decision) = (Slot(decided.slot), decided.tenant, request.decision.leaf_index);
+    let slot = Slot(decided.slot);
+    let tenant = decided.tenant;
+    let decision = request.decision.leaf_index;
     Ok(SettleV1 { slot, tenant, decision, content, is_release, used })
 }
 

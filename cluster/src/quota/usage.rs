@@ -213,7 +213,9 @@ async fn last_decision(
     replica: &PartitionReplica,
     actor: &ActorKeys,
 ) -> Option<(DecisionId, DecisionLeaf)> {
-    let (tenant, agent, kind) = (Some(actor.tenant), Some(actor.agent), Some(DECISION));
+    let tenant = Some(actor.tenant);
+    let agent = Some(actor.agent);
+    let kind = Some(DECISION);
     let filter = Filter { tenant, agent, kind, ..Filter::default() };
     let search = Search { filter, order: Order::Descending, from: None, limit: 1, bytes_max: 1 };
     let found = replica.store.search(&quota.reader.index_cache, &search);
@@ -238,7 +240,8 @@ impl SharesRequestV1 {
     /// Answers with a group's shares of leases, if a quorum has confirmed this node as its leader.
     pub(crate) async fn handle(self, quota: Arc<Quota>, _: NodeId) -> SharesResponseV1 {
         let (replica, _) = confirmed_local_leader(&quota.replicas, self.group, RPC_TIMEOUT).await?;
-        let (machine, now_ns) = (replica.machine.lock(), quota.env.clock.wall_ns());
+        let machine = replica.machine.lock();
+        let now_ns = quota.env.clock.wall_ns();
         // Debts older than the allowed period are dropped, here as in the parent.
         let lives = |share: &Share| share.counters.debt() == share.debt(now_ns);
         let shares = self.leases.iter().map(|lease| machine.ledger.share(lease));
@@ -255,7 +258,8 @@ impl LeaseTotalsRequestV1 {
     /// their parent group.
     pub(crate) async fn handle(self, quota: Arc<Quota>, _: NodeId) -> LeaseTotalsResponseV1 {
         let (replica, _) = confirmed_local_leader(&quota.replicas, self.group, RPC_TIMEOUT).await?;
-        let (machine, now_ns) = (replica.machine.lock(), quota.env.clock.wall_ns());
+        let machine = replica.machine.lock();
+        let now_ns = quota.env.clock.wall_ns();
         let wholes = self.told.iter().map(|(lease, reported)| machine.ledger.whole(lease, reported, now_ns));
         Ok(wholes.collect())
     }

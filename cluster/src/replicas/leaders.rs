@@ -136,7 +136,8 @@ pub(crate) fn known_peers(replicas: &LocalReplicas) -> BTreeSet<NodeId> {
 
 /// Other nodes that may lead the control group or know who does, the likely ones first.
 fn candidates(replicas: &LocalReplicas) -> impl Iterator<Item = NodeId> + use<> {
-    let (own, holders) = (replicas.options.node, replicas.topology.holders(GroupId::CONTROL));
+    let own = replicas.options.node;
+    let holders = replicas.topology.holders(GroupId::CONTROL);
     let rest: Vec<NodeId> = known_peers(replicas).into_iter().filter(|node| !holders.contains(node)).collect();
     holders.into_iter().chain(rest).filter(move |node| *node != own)
 }
@@ -182,9 +183,11 @@ async fn call_leader_of<T, Q: RpcRequest<Response = LeaderResponse<T>>>(
     request: &Q,
     max_wait: Duration,
 ) -> Result<T, Problem> {
-    let (clock, own) = (&replicas.env.clock, replicas.options.node);
+    let clock = &replicas.env.clock;
+    let own = replicas.options.node;
     let until = clock.now() + max_wait;
-    let (mut group, mut hint): (GroupId, Option<NodeId>) = (group_of()?, None);
+    let mut group: GroupId = group_of()?;
+    let mut hint: Option<NodeId> = None;
     // An agent moves only within its home.
     if request.carries() != Carries::Global {
         replicas.residency().check_partition(group)?;
@@ -204,7 +207,9 @@ async fn call_leader_of<T, Q: RpcRequest<Response = LeaderResponse<T>>>(
         clock.sleep(PAUSE).await;
         let owner = group_of()?;
         if owner != group {
-            (group, hint, holders) = (owner, None, replicas.topology.holders(owner).into_iter().cycle());
+            group = owner;
+            hint = None;
+            holders = replicas.topology.holders(owner).into_iter().cycle();
         }
     }
     Err(Problem::new(Code::NoQuorum, format!("partition {group} has no leader that answers")).retry_after_ms(1_000))
@@ -219,7 +224,8 @@ pub async fn call_leaders<T, Q: RpcRequest<Response = LeaderResponse<T>>>(
 ) -> (BTreeMap<GroupId, T>, Vec<u32>) {
     let asked = requests.iter().map(|(group, request)| call_leader(replicas, *group, request, max_wait));
     let responses = join_all(asked).await;
-    let (mut answers, mut awaiting) = (BTreeMap::new(), Vec::new());
+    let mut answers = BTreeMap::new();
+    let mut awaiting = Vec::new();
     for (group, response) in requests.into_keys().zip(responses) {
         if let Ok(answer) = response {
             answers.insert(group, answer);
@@ -261,7 +267,8 @@ impl LocalReplicas {
     /// Awaits an answer of a group's leader. `None` once the group has elected another one: a node
     /// that is frozen or cut off would let the whole time limit pass. The outcome is then unknown.
     pub async fn while_leading<T>(&self, group: GroupId, leader: NodeId, answer: impl Future<Output = T>) -> Option<T> {
-        let (mut answer, mut wait) = (std::pin::pin!(answer), GRACE);
+        let mut answer = std::pin::pin!(answer);
+        let mut wait = GRACE;
         loop {
             if let Some(answer) = timeout(&*self.env.clock, wait, &mut answer).await {
                 return Some(answer);

@@ -69,7 +69,8 @@ fn label(row: &StatsRow) -> String {
 
 /// An amount. Money has all six digits behind the point.
 fn amount(unit: &str, value: i64) -> String {
-    let (sign, size) = (if value < 0 { "-" } else { "" }, value.unsigned_abs());
+    let sign = if value < 0 { "-" } else { "" };
+    let size = value.unsigned_abs();
     match money::is_money(unit) {
         true => format!("{sign}{}.{:06}", number(size / 1_000_000), size % 1_000_000),
         false => format!("{sign}{}", number(size)),

@@ -70,12 +70,14 @@ async fn list(
     mut rows_of: impl FnMut(&EntryView) -> Vec<Vec<String>>,
 ) -> Result<List, Problem> {
     let mut asked = EntryQuery { order: Some("asc".to_owned()), limit: Some(PAGE), ..asked };
-    let (mut rows, mut more) = (Vec::new(), true);
+    let mut rows = Vec::new();
+    let mut more = true;
     for _ in 0..PAGES_MAX {
         let page = Box::pin(query::entries(reader.clone(), asked.clone())).await?;
         require_all(&page.incomplete)?;
         rows.extend(page.entries.iter().flat_map(&mut rows_of));
-        (asked.cursor, more) = (Some(page.cursor), page.more);
+        asked.cursor = Some(page.cursor);
+        more = page.more;
         if !more || rows.len() > ROWS_MAX {
             break;
         }
@@ -103,17 +105,21 @@ fn or_unreadable(name: Option<&str>) -> String {
 }
 
 fn approval(reader: &AuditReader, entry: &EntryView) -> Vec<String> {
-    let (details, [time, id]) = (&entry.details, place(entry));
+    let details = &entry.details;
+    let [time, id] = place(entry);
     let masked = |text: &str| excerpt(&reader.prepared.detectors, text, ARGUMENTS_CHARS_MAX);
     let arguments = details.action.as_deref().map(|action| masked(&action["args"].to_string())).unwrap_or_default();
-    let (agent, name) = (or_unreadable(details.agent.as_deref()), or_unreadable(details.name.as_deref()));
+    let agent = or_unreadable(details.agent.as_deref());
+    let name = or_unreadable(details.name.as_deref());
     let outcome = details.outcome.clone().unwrap_or_default();
-    let (approver, reason) = (field(entry, "approver"), masked(&field(entry, "reason")));
+    let approver = field(entry, "approver");
+    let reason = masked(&field(entry, "reason"));
     vec![time, id, agent, format!("{name} {arguments}"), outcome, approver, reason]
 }
 
 fn hold(entry: &EntryView) -> Vec<String> {
-    let (details, [time, id]) = (&entry.details, place(entry));
+    let details = &entry.details;
+    let [time, id] = place(entry);
     let state = details.outcome.clone().unwrap_or_default();
     let by = Some(field(entry, "by")).filter(|by| !by.is_empty()).unwrap_or_else(|| field(entry, "approver"));
     vec![time, id, or_unreadable(details.agent.as_deref()), state, by, field(entry, "reason")]
@@ -138,7 +144,8 @@ impl Audience {
     fn of(view: &ControlView, tenant: &str) -> Self {
         let owners = view.credentials().all().map(|known| (known.id.clone(), known.tenant.clone())).collect();
         let mut audience = Self { tenant: tenant.to_owned(), owners, ..Self::default() };
-        let (newest, deleted) = (view.revision().0, format!("tenant {tenant} deleted"));
+        let newest = view.revision().0;
+        let deleted = format!("tenant {tenant} deleted");
         for change in (newest.saturating_sub(REVISIONS_MAX)..=newest).filter_map(|revision| view.change(revision)) {
             if change.what == deleted {
                 audience.deleted = change.revision.0;
@@ -161,7 +168,8 @@ impl Audience {
     }
 
     fn rows(&mut self, entry: &EntryView) -> Vec<Vec<String>> {
-        let (mut rows, [time, _]) = (Vec::new(), place(entry));
+        let mut rows = Vec::new();
+        let [time, _] = place(entry);
         for change in entry.body.as_deref().and_then(|body| body["changes"].as_array()).into_iter().flatten() {
             let [tenant, what, detail, by] =
                 ["tenant", "what", "detail", "by"].map(|name| change[name].as_str().unwrap_or_default().to_owned());

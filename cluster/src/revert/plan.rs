@@ -132,13 +132,15 @@ fn cluster_policy(
     canary: Option<Canary>,
     shadow: Option<BundleDigest>,
 ) -> Vec<Step> {
-    let (now, mut steps) = (view.store(), Vec::new());
+    let now = view.store();
+    let mut steps = Vec::new();
     let mut add = |rule, values, digest: Option<BundleDigest>, change: ControlCommandV1| {
         let is_gone = digest.is_some_and(|digest| now.get(&digest).is_none());
         steps.push(Step::new(rule, values, change).refuse_if(is_gone, NOT_KEPT));
     };
     // An activation ends the canary.
-    let (activate, is_other) = (ControlCommandV1::ActivateBundle { digest: active }, now.active() != Some(active));
+    let activate = ControlCommandV1::ActivateBundle { digest: active };
+    let is_other = now.active() != Some(active);
     if is_other {
         add(POLICY, (bundle(now.active()), bundle(Some(active))), Some(active), activate.clone());
     }
@@ -183,12 +185,14 @@ fn settings(now: &TenantSpec, then: &TenantSpec) -> Vec<Step> {
         time_zone,
         tool_aliases,
     } = then.clone();
-    let (unchanged, mut steps) = (TenantSpec { placement, ..TenantSpec::named(tenant) }, Vec::new());
+    let unchanged = TenantSpec { placement, ..TenantSpec::named(tenant) };
+    let mut steps = Vec::new();
     macro_rules! revert {
         ($($setting:ident or $default:expr),+) => {$(
             let (from, to) = (now.$setting.clone().unwrap_or_else($default), $setting.unwrap_or_else($default));
             if from != to {
-                let (values, spec) = (shown(&from, &to), TenantSpec { $setting: Some(to), ..unchanged.clone() });
+                let values = shown(&from, &to);
+                let spec = TenantSpec { $setting: Some(to), ..unchanged.clone() };
                 steps.push(Step::new(stringify!($setting), values, ChangeRulesV1::PutTenant(spec)));
             }
         )+};
@@ -208,7 +212,9 @@ fn settings(now: &TenantSpec, then: &TenantSpec) -> Vec<Step> {
 
 fn retention_steps(unchanged: &TenantSpec, now: RetentionSpec, then: RetentionSpec) -> impl Iterator<Item = Step> {
     RetentionClass::ALL.into_iter().filter_map(move |class| {
-        let (from, to, mut ages) = (now.ages().of(class), then.ages().of(class), RetentionSpec::default());
+        let from = now.ages().of(class);
+        let to = then.ages().of(class);
+        let mut ages = RetentionSpec::default();
         *match class {
             RetentionClass::Routine => &mut ages.routine,
             RetentionClass::Notable => &mut ages.notable,

@@ -45,7 +45,8 @@ impl Breakers {
     ) -> Result<(), Problem> {
         let mut open = self.0.lock();
         let Some(probe_at) = open.get_mut(&group) else { return Ok(()) };
-        let (now, heard) = (now(), heard());
+        let now = now();
+        let heard = heard();
         if heard == Heard::Majority {
             open.remove(&group);
         } else if heard == Heard::Minority && now >= *probe_at {
@@ -80,7 +81,8 @@ mod tests {
 
     #[test]
     fn an_open_breaker_lets_one_probe_through_and_closes_with_the_quorum() {
-        let (breakers, group) = (Breakers::default(), GroupId(2));
+        let breakers = Breakers::default();
+        let group = GroupId(2);
         let admits = |at_ms, heard| breakers.admit(group, || Duration::from_millis(at_ms), || heard).is_ok();
         assert!(admits(0, Heard::Nobody), "silence alone opens nothing");
         breakers.open(group, Duration::ZERO);

@@ -36,9 +36,11 @@ impl Decider {
     /// Judges a batch without deciding it. Returns one answer for each action, in order. Like a
     /// decision, it follows an agent whose slot moves to another partition.
     pub fn dry_run(&self, actions: Vec<Action>, max_wait: Duration) -> BoxFuture<'static, Vec<DryRunAnswer>> {
-        let (decider, until) = (self.clone(), self.router.env.clock.now() + max_wait);
+        let decider = self.clone();
+        let until = self.router.env.clock.now() + max_wait;
         async move {
-            let (clock, moving) = (&decider.router.env.clock, slot_elsewhere());
+            let clock = &decider.router.env.clock;
+            let moving = slot_elsewhere();
             let mut results = decider.query(actions.clone(), until).await;
             loop {
                 let is_moving = |at: &usize| results[*at].as_ref().err() == Some(&moving);
@@ -89,7 +91,8 @@ async fn query_group(
     let GroupBatch { group, positions, actions } = part;
     let mut results: Vec<Result<DryRunResult, Problem>> = Vec::with_capacity(actions.len());
     while results.len() < actions.len() {
-        let (open, left) = (&actions[results.len()..], until.saturating_sub(router.env.clock.now()));
+        let open = &actions[results.len()..];
+        let left = until.saturating_sub(router.env.clock.now());
         let page = open[..page_len(open, MESSAGE_PAGE_BYTES_MAX)].to_vec();
         let request = DryRunRequestV1 { group: group.0, deadline_ms: left.as_millis() as u64, actions: page };
         match call_leader(&router.replicas, group, &request, left).await {

@@ -285,7 +285,8 @@ fn decision(
     let LeafEvent::Decision(recorded) = &leaf.event else {
         return Err(Problem::new(Code::Internal, format!("leaf {} is not a decision", leaf.leaf_index)));
     };
-    let (cluster, view) = (&router.options.cluster, router.rules.view());
+    let cluster = &router.options.cluster;
+    let view = router.rules.view();
     check_obligations_known(&view, recorded)?;
     let options = ReplyOptions { explain: asked.action.explain, replayed };
     Ok(decision_of(NameSources { cluster, view: &view }, &asked.action.request_id, leaf, hash, recorded, options))

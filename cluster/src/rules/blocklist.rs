@@ -31,7 +31,9 @@ impl Blocklist {
         if let EventV1::Blocked { network, reason, at_ns } = &event.event
             && let Ok(key) = network.parse::<Network>()
         {
-            let (network, reason, by) = (network.clone(), reason.clone(), event.by.clone());
+            let network = network.clone();
+            let reason = reason.clone();
+            let by = event.by.clone();
             self.0.insert(key, BlockedNetwork { network, reason, by, since_ns: *at_ns });
         } else if let EventV1::Unblocked(network) = &event.event
             && let Ok(key) = network.parse::<Network>()
@@ -74,7 +76,8 @@ pub fn check_proxies(text: &str, proxies: &[Network]) -> Result<(), Problem> {
 
 /// Event for a new block or a new reason. `None` if the network is listed with this reason.
 pub(super) fn add(state: &ControlState, text: &str, reason: &str) -> Result<Option<EventV1>, Problem> {
-    let (network, list) = (parse(text)?, Blocklist::of(state));
+    let network = parse(text)?;
+    let list = Blocklist::of(state);
     check_bytes("the reason", reason, NAME_BYTES_MAX)?;
     match list.0.get(&network) {
         Some(listed) if listed.reason == reason => Ok(None),
@@ -91,7 +94,8 @@ pub(super) fn add(state: &ControlState, text: &str, reason: &str) -> Result<Opti
 
 /// Event for the end of a block.
 pub(super) fn remove(state: &ControlState, text: &str) -> Result<Option<EventV1>, Problem> {
-    let (network, list) = (parse(text)?, Blocklist::of(state));
+    let network = parse(text)?;
+    let list = Blocklist::of(state);
     if list.0.contains_key(&network) {
         return Ok(Some(EventV1::Unblocked(network.to_string())));
     }
@@ -161,7 +165,8 @@ mod tests {
     fn addresses_of_a_blocked_network_are_refused_unless_they_are_proxies() {
         let mut state = ControlState::default();
         submit(&mut state, block("10.0.0.0/8", "")).expect("it is valid");
-        let (list, proxies) = (Blocklist::of(&state), Network::parse_list("10.0.0.1").expect("a network"));
+        let list = Blocklist::of(&state);
+        let proxies = Network::parse_list("10.0.0.1").expect("a network");
         let passes = |address: &str| list.check(address.parse().expect("an address"), &proxies).is_ok();
         assert_eq!(["10.0.0.7", "::ffff:10.0.0.7", "10.0.0.1", "11.0.0.7"].map(passes), [false, false, true, true]);
     }

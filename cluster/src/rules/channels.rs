@@ -106,7 +106,8 @@ impl Channels {
 
 /// Event for a new or changed channel.
 pub(super) fn put(state: &ControlState, asked: &ChannelV1) -> Result<Option<EventV1>, Problem> {
-    let (ChannelSpec { tenant, name, approvers, .. }, channels) = (&asked.spec, Channels::of(state));
+    let ChannelSpec { tenant, name, approvers, .. } = &asked.spec;
+    let channels = Channels::of(state);
     check_name("a channel's name", name)?;
     check_groups(None, approvers)?;
     if !tenant.is_empty() {

@@ -53,7 +53,8 @@ fn check_patterns(state: &ControlState, tenant: &str, new: &BTreeSet<&str>) -> R
     if new.is_empty() {
         return Ok(());
     }
-    let (limits, holds) = (limit::limits(state), holds(state));
+    let limits = limit::limits(state);
+    let holds = holds(state);
     let of_limits = limits.values().map(|(_, spec)| *spec).filter(|spec| spec.tenant == tenant);
     let of_holds = holds.values().map(|held| held.spec).filter(|spec| spec.scope.tenant() == Some(tenant));
     let all = of_limits.flat_map(tools::patterns_of).chain(of_holds.filter_map(tools::pattern_of));
@@ -208,7 +209,8 @@ pub(super) fn lift_hold(state: &ControlState, spec: &HoldSpec) -> Result<Option<
 
 /// Event for a person's request to release an order. `None` if the same person requested it before.
 fn release_event(id: ControlRevision, held: &ActiveHold<'_>, request: &HoldSpec) -> Result<Option<EventV1>, Problem> {
-    let (approver, names) = (request.approver.as_str(), &held.spec.approver_names);
+    let approver = request.approver.as_str();
+    let names = &held.spec.approver_names;
     let is_cluster_wide = held.spec.authority.is_cluster_wide;
     if names.is_empty() && is_cluster_wide && !request.authority.is_cluster_wide {
         return Err(forbidden(format!("a cluster-wide credential placed hold {id}, and only such a one lifts it")));

@@ -226,7 +226,8 @@ fn of_tenant(minted_at: u64) -> Authority {
 
 /// A hold on the tenant `t`.
 fn hold(authority: Authority, names: &[&str], approver: &str) -> HoldSpec {
-    let (approver_names, approver) = (names.iter().map(|name| (*name).to_owned()).collect(), approver.to_owned());
+    let approver_names = names.iter().map(|name| (*name).to_owned()).collect();
+    let approver = approver.to_owned();
     HoldSpec { authority, approver_names, approver, ..HoldSpec::new(HoldScope::Tenant { tenant: "t".into() }) }
 }
 

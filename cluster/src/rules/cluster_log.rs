@@ -72,7 +72,8 @@ impl ClusterLog {
         let before = self.growth.size();
         for note in notes.iter().take(CHECKPOINTS_MAX) {
             let Ok(leaf) = ClusterLeaf::decode(&self.cluster, note.as_bytes()) else { continue };
-            let (index, size) = (self.growth.size(), leaf.checkpoint.size);
+            let index = self.growth.size();
+            let size = leaf.checkpoint.size;
             let is_old = self.newest.get(&leaf.log).is_some_and(|newest| newest.size >= size);
             let may_stand = generations.may_have_signed(&leaf.checkpoint.origin, leaf.key_id, index).is_ok();
             if is_old || !may_stand {

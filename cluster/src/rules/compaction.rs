@@ -59,7 +59,8 @@ impl ControlState {
     pub fn compact(&mut self, through: ControlRevision, retained: u64) {
         self.compacted = self.compacted.max(through.min(self.revision));
         self.horizon = self.horizon.max(ControlRevision(self.compacted.0.saturating_sub(retained)));
-        let (compacted, horizon) = (self.compacted, self.horizon);
+        let compacted = self.compacted;
+        let horizon = self.horizon;
         let covered = self.events.partition_point(|event| event.revision <= compacted);
         super::credentials::record_adoptions(&mut self.events[..covered]);
         super::topology::fold_into_last(&mut self.events[..covered]);
@@ -112,7 +113,8 @@ fn dispositions(events: &[RevisedEventV1], horizon: ControlRevision, now_ns: u64
             later.insert(RuleKey::Hold(event.revision));
         }
     }
-    let (mut planned, mut policies) = (Vec::with_capacity(events.len()), LaterPolicies::before(events));
+    let mut planned = Vec::with_capacity(events.len());
+    let mut policies = LaterPolicies::before(events);
     for event in events.iter().rev() {
         let of_policy = policies.disposition(&event.event, event.revision > horizon);
         planned.push(of_policy.unwrap_or_else(|| disposition(event, &mut later, horizon)));

@@ -36,8 +36,12 @@ fn limit(tenant: &str, id: &str, cap: u64) -> LimitSpec {
 }
 
 fn credential(tenant: &str, id: String, ttl_s: u64, replaces: Option<(String, u64)>) -> ControlCommandV1 {
-    let (name, tenant, agents, by) = ("ann".to_owned(), tenant.to_owned(), Vec::new(), String::new());
-    let (role, mark) = (Role::Operator, CredentialMatch::Key([1; 32]));
+    let name = "ann".to_owned();
+    let tenant = tenant.to_owned();
+    let agents = Vec::new();
+    let by = String::new();
+    let role = Role::Operator;
+    let mark = CredentialMatch::Key([1; 32]);
     let credential = Credential {
         id,
         name,
@@ -63,7 +67,8 @@ fn created_by(creator: String, mut change: ControlCommandV1) -> ControlCommandV1
 
 /// A change of one of few rules, so that changes often supersede each other.
 fn change(step: usize, kind: u8, pick: u8, known: &[String]) -> ControlCommandV1 {
-    let (of, name) = (if pick < 6 { "bank" } else { "shop" }, format!("n{}", pick % 3));
+    let of = if pick < 6 { "bank" } else { "shop" };
+    let name = format!("n{}", pick % 3);
     let hold = HoldSpec::new(HoldScope::Cohort { tenant: of.into(), cohort: name.clone() });
     let old = known.get(usize::from(pick) % known.len().max(1)).cloned().unwrap_or_default();
     match kind {
@@ -76,7 +81,8 @@ fn change(step: usize, kind: u8, pick: u8, known: &[String]) -> ControlCommandV1
         7 => credential(of, format!("k{step}"), 0, Some((old, u64::from(pick) * 600))),
         8 => ControlCommandV1::RevokeCredential { id: old, keep_children: step.is_multiple_of(2) },
         9 => {
-            let (url, audience) = (format!("https://{name}.example"), vec![step.to_string()]);
+            let url = format!("https://{name}.example");
+            let audience = vec![step.to_string()];
             ControlCommandV1::PutIssuer(IssuerSpec { name, url, audience, ..IssuerSpec::default() })
         }
         10 => ControlCommandV1::RemoveIssuer { name, keep_children: false },
@@ -135,11 +141,13 @@ proptest! {
         steps in prop::collection::vec((0..15u8, 0..8u8, prop::option::weighted(0.2, 0..4u64), 0..10u8), 1..120),
         retained in prop::sample::select(vec![0u64, 6, 1_000]),
     ) {
-        let (mut whole, mut state) = (ControlState::default(), ControlState::default());
+        let mut whole = ControlState::default();
+        let mut state = ControlState::default();
         let mut views: Vec<ControlView> = std::iter::repeat_with(ControlView::default).take(3).collect();
         for (step, (kind, pick, lag, reader)) in steps.into_iter().enumerate() {
             let known: Vec<String> = Credentials::of(&whole).all().map(|held| held.id.clone()).collect();
-            let (asked, now_s) = (change(step, kind, pick, &known), 300 * (step as u64 + 1));
+            let asked = change(step, kind, pick, &known);
+            let now_s = 300 * (step as u64 + 1);
             let results = [submit(&mut whole, now_s, asked.clone()), submit(&mut state, now_s, asked)];
             prop_assert_eq!(whole.revision(), state.revision(), "{:?}", results);
             if let Some(lag) = lag {

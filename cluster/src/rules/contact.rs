@@ -163,7 +163,8 @@ mod tests {
 
     #[test]
     fn a_node_out_of_touch_stops_admitting_callers_before_it_stops_deciding() {
-        let (contact, known) = (Contact::default(), ControlRevision(5));
+        let contact = Contact::default();
+        let known = ControlRevision(5);
         contact.confirmed(at(1), known, std::iter::empty());
         assert!(contact.check_admission(known, at(7)).is_ok());
         assert!(contact.check_admission(known, at(8)).is_err() && contact.check(known, at(8)).is_ok());

@@ -155,7 +155,8 @@ pub(super) fn put(
     replaces: Option<&(String, u64)>,
 ) -> Result<Option<EventV1>, Problem> {
     check(Some(&tenants(state)), asked)?;
-    let (held, now_ns) = (Credentials::of(state), state.now_ns());
+    let held = Credentials::of(state);
+    let now_ns = state.now_ns();
     if held.get(&asked.id).is_some() {
         return Ok(None);
     }
@@ -218,7 +219,8 @@ pub(super) fn evictions(state: &ControlState, new: &Credential) -> Vec<EventV1> 
 /// Returns the credential of the new one's tenant that expired first, among those that no cascade
 /// passes through: it has no children, and is not in the middle of a chain of rotations.
 fn evictable<'a>(held: &'a Credentials, new: &Credential, now_ns: u64) -> Option<&'a Credential> {
-    let (mut parents, mut replaced) = (BTreeSet::new(), BTreeSet::new());
+    let mut parents = BTreeSet::new();
+    let mut replaced = BTreeSet::new();
     for lineage in held.all().map(|other| &other.lineage).chain([&new.lineage]) {
         parents.insert(lineage.parent.as_str());
         replaced.extend(lineage.replaces.as_deref());

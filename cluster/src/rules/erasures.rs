@@ -69,7 +69,8 @@ mod tests {
     }
 
     fn erase(state: &mut ControlState) -> Option<ControlRevision> {
-        let (tenant, subject) = ("bank".to_owned(), KeyedId(u128::from(state.revision().0).to_le_bytes()));
+        let tenant = "bank".to_owned();
+        let subject = KeyedId(u128::from(state.revision().0).to_le_bytes());
         let erasure = ErasureV1 { tenant, subject, is_person: true, reason: String::new(), at_ns: 0 };
         submit(state, ControlCommandV1::Erase(erasure))
     }

@@ -68,7 +68,8 @@ pub fn merge(spec: &mut TenantSpec, old: Option<&TenantSpec>) -> Result<(), Prob
     }
     let changed = Some(rules).filter(|rules| rules != in_force);
     let Some(old) = old else {
-        (spec.agent_homes, spec.pending_agent_homes) = (changed, None);
+        spec.agent_homes = changed;
+        spec.pending_agent_homes = None;
         return Ok(());
     };
     if spec.home.is_some() && spec.home != old.home {
@@ -78,7 +79,8 @@ pub fn merge(spec: &mut TenantSpec, old: Option<&TenantSpec>) -> Result<(), Prob
         let detail = format!("other rules for the homes of the agents of {} are being checked", spec.tenant);
         return Err(Problem::new(Code::NotReady, detail).retry_after_ms(1_000));
     }
-    (spec.home, spec.agent_homes) = (old.home.clone(), old.agent_homes.clone());
+    spec.home = old.home.clone();
+    spec.agent_homes = old.agent_homes.clone();
     spec.pending_agent_homes = changed.or_else(|| old.pending_agent_homes.clone());
     Ok(())
 }

@@ -26,7 +26,8 @@ fn subject(number: u8) -> KeyedId {
 }
 
 fn hold(scope: LegalScope) -> ControlCommandV1 {
-    let (tenant, reason) = ("bank".to_owned(), "file 12".to_owned());
+    let tenant = "bank".to_owned();
+    let reason = "file 12".to_owned();
     ControlCommandV1::SetLegalHold(LegalHoldV1 {
         tenant,
         scope,

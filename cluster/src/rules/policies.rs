@@ -144,7 +144,8 @@ impl Bundles {
         let superseded = |(digest, kept): &(&BundleDigest, &StoredBundle)| kept.was_active && !self.is_needed(digest);
         let mut superseded: Vec<_> = self.kept.iter().filter(superseded).collect();
         superseded.sort_by_key(|(_, kept)| std::cmp::Reverse(kept.stored));
-        let (mut count, mut held) = (self.kept.len() + 1, self.bytes() + bytes);
+        let mut count = self.kept.len() + 1;
+        let mut held = self.bytes() + bytes;
         let mut leaving = Vec::new();
         while count > POLICY_BUNDLES_MAX || held > POLICY_STORE_BYTES_MAX {
             let Some((digest, kept)) = superseded.pop() else { return Err(self.full()) };
@@ -160,7 +161,8 @@ impl Bundles {
     }
 
     fn full(&self) -> Problem {
-        let (count, bytes) = (self.kept.len(), self.bytes());
+        let count = self.kept.len();
+        let bytes = self.bytes();
         let detail = format!(
             "{count} bundles of {bytes} bytes are kept; at most {POLICY_BUNDLES_MAX} of {POLICY_STORE_BYTES_MAX} bytes are"
         );

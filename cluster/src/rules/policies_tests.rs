@@ -194,7 +194,8 @@ fn a_canary_stands_beside_the_bundle_in_force_until_it_is_promoted_ended_or_pass
 #[test]
 fn a_node_knows_both_bundles_of_every_canary_revision_and_tells_partitions_of_each() {
     let mut state = ControlState::default();
-    let ((first, first_text), (second, second_text)) = (real(1), real(2));
+    let (first, first_text) = real(1);
+    let (second, second_text) = real(2);
     submit(&mut state, ControlCommandV1::PutPolicy { digest: first, text: first_text });
     submit(&mut state, ControlCommandV1::StoreBundle { digest: second, text: second_text });
     submit(&mut state, ControlCommandV1::CanaryBundle { digest: second, percent: 10 });
@@ -226,7 +227,8 @@ fn real(number: usize) -> (BundleDigest, String) {
 
 /// View of a node that applies the whole history, like one with an empty disk.
 fn view(state: &ControlState) -> crate::rules::view::ControlView {
-    let (ring, prepared) = (nethical_audit::keys::Keyring::default(), crate::rules::compiled::Prepared::default());
+    let ring = nethical_audit::keys::Keyring::default();
+    let prepared = crate::rules::compiled::Prepared::default();
     let mut view = crate::rules::view::ControlView::default();
     for event in state.events() {
         view.fold(event, &ring, &prepared).expect("every event is taken in");
@@ -246,7 +248,8 @@ fn a_node_that_comes_late_knows_the_bundles_in_force_and_in_the_shadow_though_ol
     submit(&mut state, ControlCommandV1::StoreBundle { digest: candidate, text });
     submit(&mut state, ControlCommandV1::ShadowPolicy { digest: Some(candidate) });
     submit(&mut state, ControlCommandV1::RollbackPolicy);
-    let (known, in_force) = (view(&state), real(POLICY_BUNDLES_MAX + 2));
+    let known = view(&state);
+    let in_force = real(POLICY_BUNDLES_MAX + 2);
     let (revision, bundle) = known.policy().expect("a policy");
     assert_eq!((revision, bundle.digest(), known.policy_text()), (state.revision(), in_force.0, &*in_force.1));
     assert_eq!(known.shadow().map(|bundle| bundle.digest()), Some(candidate));
@@ -258,7 +261,8 @@ fn a_node_that_comes_late_knows_the_bundles_in_force_and_in_the_shadow_though_ol
 
 /// The active bundle and the canary at each of the newest policy revisions.
 fn newest_revisions(state: &ControlState) -> Vec<(ControlRevision, Option<BundleDigest>, Option<Canary>)> {
-    let (mut bundles, mut found) = (Bundles::default(), Vec::new());
+    let mut bundles = Bundles::default();
+    let mut found = Vec::new();
     for revised in state.events() {
         bundles.fold(revised);
         if let EventV1::Policy { .. }
@@ -277,11 +281,14 @@ proptest! {
     fn compaction_changes_no_bundle_for_a_new_node_or_one_that_lags(
         steps in prop::collection::vec((0..12u8, 0..6u8, prop::option::weighted(0.3, 0..4u64), 0..40u8), 1..200),
     ) {
-        let (mut whole, mut state) = (ControlState::default(), ControlState::default());
-        let (mut lagging, mut known) = (Bundles::default(), ControlRevision(0));
+        let mut whole = ControlState::default();
+        let mut state = ControlState::default();
+        let mut lagging = Bundles::default();
+        let mut known = ControlRevision(0);
         for (kind, number, lag, reads) in steps {
             // Two bundles are activated seldom, so that their last activations are old.
-            let (often, digest) = (number % 4, digest(number));
+            let often = number % 4;
+            let digest = digest(number);
             let change = match kind {
                 0 => put(number, 1),
                 1..=4 => put(often, 1),

@@ -42,7 +42,8 @@ impl Prices {
 
 /// Checks a change. Returns `None` if the table stays as it is.
 pub(super) fn event_of(state: &ControlState, asked: &PriceChange) -> Result<Option<EventV1>, Problem> {
-    let (mut prices, mut change) = (Prices::default(), asked.clone());
+    let mut prices = Prices::default();
+    let mut change = asked.clone();
     state.events().iter().for_each(|event| prices.fold(&event.event));
     for model in &change.remove {
         prices.table.remove(model).ok_or_else(|| Problem::new(Code::NotFound, format!("{model:?} has no price")))?;

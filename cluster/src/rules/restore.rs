@@ -41,7 +41,8 @@ impl ControlState {
     /// Events that end what an earlier log time would bring back: the holds that partitions have
     /// let expire by the wrong time, and the credentials that were replaced.
     fn endings(&self, wrong_ns: u64) -> Vec<EventV1> {
-        let (mut holds, mut replaced) = (BTreeMap::new(), BTreeMap::new());
+        let mut holds = BTreeMap::new();
+        let mut replaced = BTreeMap::new();
         for RevisedEventV1 { revision, event, .. } in self.events() {
             match event {
                 EventV1::Hold { until_ns, .. } if (self.now_ns + 1..=wrong_ns).contains(until_ns) => {

@@ -294,7 +294,8 @@ pub(super) fn event_of(
     command: &SigningCommandV1,
     position: EventPosition,
 ) -> Result<Option<EventV1>, Problem> {
-    let (signing, at_ns) = (Signing::of(state.events()), state.now_ns());
+    let signing = Signing::of(state.events());
+    let at_ns = state.now_ns();
     let event = match command {
         SigningCommandV1::Rotate { reason, overlap_s } => rotate(&signing, reason, *overlap_s, position, at_ns)?,
         SigningCommandV1::Turn { generation, public, term } => {
@@ -302,7 +303,9 @@ pub(super) fn event_of(
             if !is_next || *term != position.term {
                 return Ok(None);
             }
-            let (generation, public, leaf) = (*generation, *public, position.leaves);
+            let generation = *generation;
+            let public = *public;
+            let leaf = position.leaves;
             Some(SigningEventV1::Turned { generation, public, leaf, at_ns })
         }
         SigningCommandV1::Retire { generation } => {

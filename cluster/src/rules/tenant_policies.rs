@@ -191,7 +191,8 @@ impl TenantBundles {
     /// it cannot tell.
     pub(super) fn at(&self, revision: ControlRevision, known: ControlRevision) -> Option<InForce> {
         let (before, after) = self.history.split_at(self.history.partition_point(|one| one.revision <= revision));
-        let (last, next) = (before.last(), after.first());
+        let last = before.last();
+        let next = after.first();
         let since = last.map_or(ControlRevision(0), |last| last.revision);
         let has_gap = next.is_some_and(|next| next.follows != since);
         let lacks_text = last.is_some_and(|last| last.digest.is_some() && last.bundle.is_none());

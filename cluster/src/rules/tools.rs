@@ -126,7 +126,8 @@ mod tests {
             ("mcp__books__*", "pay_invoice", false),
         ] {
             let spec = LimitSpec { tool: named.into(), ..LimitSpec::new("t", "l", LimitKind::Lifetime { cap: 1 }) };
-            let (fact, tool) = (fact_of(&keys, &spec), patterns.tool("t", &keys, called));
+            let fact = fact_of(&keys, &spec);
+            let tool = patterns.tool("t", &keys, called);
             let names = [&[tool.id][..], &tool.also].concat();
             assert_eq!(fact.ids.iter().any(|id| names.contains(id)), is_meant, "{named} {called}");
             assert_eq!(fact.has_pattern, named.contains('*'));

@@ -132,7 +132,9 @@ mod tests {
     #[test]
     fn compaction_leaves_one_event_from_which_new_and_lagging_nodes_get_the_topology() {
         let nodes: Vec<RingNode> = (1..=3).map(|node| RingNode::in_region(NodeId(node), "eu-west-1")).collect();
-        let (mut state, mut whole, mut lagging) = (ControlState::default(), Topology::initial(&nodes, 3), None);
+        let mut state = ControlState::default();
+        let mut whole = Topology::initial(&nodes, 3);
+        let mut lagging = None;
         for turn in 0..101 {
             let change = Change::Silent { node: NodeId(2), is_silent: turn % 2 == 0 };
             let request = TopologyChangeV1 { bootstrapped: Some(whole.clone()), change: change.clone() };

@@ -158,7 +158,8 @@ impl TenantLog {
             }
         }
         if self.dropped_ns > at_ns {
-            let (from_ns, until_ns) = (self.dropped_ns, self.dropped_ns);
+            let from_ns = self.dropped_ns;
+            let until_ns = self.dropped_ns;
             return vec![UndoV1 { tenant: tenant.to_owned(), from_ns, until_ns, before: BeforeV1::Dropped }];
         }
         first.into_values().cloned().collect()

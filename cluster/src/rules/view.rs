@@ -262,7 +262,10 @@ impl ControlView {
     fn fold_hold(&mut self, event: &RevisedEventV1) {
         match &event.event {
             EventV1::Hold { spec, at_ns, until_ns } => {
-                let (spec, at_ns, until_ns, approved_by) = (spec.clone(), *at_ns, *until_ns, BTreeSet::new());
+                let spec = spec.clone();
+                let at_ns = *at_ns;
+                let until_ns = *until_ns;
+                let approved_by = BTreeSet::new();
                 let pattern_of = tools::pattern_of(&spec).and(spec.scope.tenant()).map(str::to_owned);
                 self.holds.retain(|_, held| !is_long_expired(held.until_ns, at_ns));
                 self.holds.insert(event.revision, HeldScope { spec, at_ns, until_ns, approved_by });

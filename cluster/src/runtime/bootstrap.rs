@@ -139,7 +139,8 @@ pub fn differences(record: &BootstrapRecordV1, options: &Options) -> Vec<String>
     let places = |nodes: &[RingNode]| -> BTreeMap<NodeId, String> {
         nodes.iter().map(|node| (node.node, node.place())).collect()
     };
-    let (initial_members, members) = (places(&record.topology.ring()), places(&options.nodes));
+    let initial_members = places(&record.topology.ring());
+    let members = places(&options.nodes);
     for (node, region) in &members {
         match initial_members.get(node) {
             None => found.push(format!(
@@ -161,7 +162,8 @@ pub fn differences(record: &BootstrapRecordV1, options: &Options) -> Vec<String>
 
 /// Describes the difference if the record is of another cluster than the one that this node knows.
 pub fn other_bootstrap(record: &BootstrapRecordV1, cluster_id: Option<&[u8; 32]>) -> Option<String> {
-    let (own, bootstrapped) = (short(cluster_id.filter(|own| **own != record.cluster_id)?), short(&record.cluster_id));
+    let own = short(cluster_id.filter(|own| **own != record.cluster_id)?);
+    let bootstrapped = short(&record.cluster_id);
     Some(format!("the cluster's id is {own} on this node, but was {bootstrapped} when the cluster was bootstrapped"))
 }
 

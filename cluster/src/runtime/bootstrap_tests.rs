@@ -177,7 +177,8 @@ async fn another_clusters_disk_is_refused_though_both_have_one_name() {
 
 #[tokio::test]
 async fn a_disk_from_before_the_id_was_made_is_refused_by_a_node_that_has_a_cluster() {
-    let (disk, of_init): (Arc<dyn Disk>, _) = (Arc::new(MemoryDisk::new()), Keyring { cluster_id: None, ..keyring(1) });
+    let disk: Arc<dyn Disk> = Arc::new(MemoryDisk::new());
+    let of_init = Keyring { cluster_id: None, ..keyring(1) };
     Identity::load(&disk, NodeId(1), &of_init).await.unwrap().save(&disk).await.unwrap();
     assert_eq!(check_cluster(&*disk, &of_init).await, Ok(None));
     let told = check_cluster(&*disk, &keyring(1)).await.unwrap_err().to_string();

@@ -71,7 +71,9 @@ impl Identity {
     /// [`crate::runtime::bootstrap::check_cluster`] compares the ids.
     pub async fn load(disk: &Arc<dyn Disk>, node: NodeId, keyring: &Keyring) -> io::Result<Self> {
         let Some(found) = Self::read(&**disk).await? else {
-            let (cluster, keyring_id, cluster_id) = (keyring.cluster.clone(), keyring.id, keyring.cluster_id);
+            let cluster = keyring.cluster.clone();
+            let keyring_id = keyring.id;
+            let cluster_id = keyring.cluster_id;
             return Ok(Self {
                 node,
                 cluster,

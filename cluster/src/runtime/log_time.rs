@@ -68,7 +68,8 @@ impl ClockMonitor {
 
     /// Notes this node's clock if it is plausible. A node without partitions sees no log time.
     pub fn note_clock(&self, clock: &dyn Clock) {
-        let (latest_ns, wall_ns) = (self.latest_ns.load(Ordering::Relaxed), clock.wall_ns());
+        let latest_ns = self.latest_ns.load(Ordering::Relaxed);
+        let wall_ns = clock.wall_ns();
         if latest_ns > 0 && wall_ns.saturating_sub(latest_ns) <= self.gap_max_ns {
             self.note_past(wall_ns);
         }
@@ -171,7 +172,8 @@ impl ClockMonitor {
     }
 
     fn walls(&self, clock: &dyn Clock, cluster_nodes: usize) -> WallClocks {
-        let (now, own_ns) = (clock.now(), clock.wall_ns());
+        let now = clock.now();
+        let own_ns = clock.wall_ns();
         let ahead = |probe: &Probe| probe.origin_ns + now.as_nanos() as i128 - i128::from(own_ns);
         let probes = self.probes.lock();
         let fresh = probes.iter().filter(|(_, probe)| now.saturating_sub(probe.at) <= PROBE_AGE_MAX);
@@ -259,7 +261,8 @@ impl Stamp {
 
     /// Next timestamp in nanoseconds since 1970. Always greater than all before.
     pub fn next(&mut self, clock: &dyn Clock) -> u64 {
-        let (now, wall_ns) = (clock.now(), clock.wall_ns());
+        let now = clock.now();
+        let wall_ns = clock.wall_ns();
         self.advance(now, wall_ns);
         let is_behind = is_far(i128::from(wall_ns.saturating_sub(self.estimate_ns)));
         if !self.is_confirmed || (is_behind && (self.cluster_nodes)() == 1) {
@@ -288,7 +291,8 @@ impl Stamp {
         let Some(majority_ns) = self.monitor.majority_ns(clock, cluster_nodes) else { return };
         self.is_confirmed = cluster_nodes > 1;
         if majority_ns > self.estimate_ns {
-            (self.estimate_ns, self.at) = (majority_ns, clock.now());
+            self.estimate_ns = majority_ns;
+            self.at = clock.now();
         }
     }
 }
@@ -318,7 +322,8 @@ mod tests {
     fn a_wall_that_jumps_after_the_others_were_asked_is_not_believed() {
         const WALL_NS: u64 = 1_700_000_000_000_000_000;
         let clock_monitor = ClockMonitor::default();
-        let (sent, answered) = (Duration::from_millis(900), Duration::from_millis(1_100));
+        let sent = Duration::from_millis(900);
+        let answered = Duration::from_millis(1_100);
         for peer in [2, 3] {
             // The answer took a tenth of a second to arrive.
             clock_monitor.probed(NodeId(peer), WALL_NS - 100_000_000, sent, answered);
@@ -348,7 +353,8 @@ mod tests {
     fn the_one_wall_that_is_off_is_told_from_those_that_are_not() {
         const WALL_NS: u64 = 1_700_000_000_000_000_000;
         let clock_monitor = ClockMonitor::default();
-        let (sent, answered) = (Duration::from_millis(998), Duration::from_secs(1));
+        let sent = Duration::from_millis(998);
+        let answered = Duration::from_secs(1);
         let clock = Still(answered, WALL_NS);
         assert!(!clock_monitor.is_skewed(&clock, 3), "nobody else is known");
         clock_monitor.probed(NodeId(2), WALL_NS + 40_000_000, sent, answered);
@@ -372,7 +378,8 @@ mod tests {
     #[test]
     fn a_wall_that_is_behind_the_only_other_one_dates_nothing_that_expires() {
         const WALL_NS: u64 = 1_700_000_000_000_000_000;
-        let (monitor, clock) = (ClockMonitor::default(), Still(Duration::ZERO, WALL_NS));
+        let monitor = ClockMonitor::default();
+        let clock = Still(Duration::ZERO, WALL_NS);
         monitor.probed(NodeId(2), WALL_NS + 50_000_000_000, Duration::ZERO, Duration::ZERO);
         assert_eq!(monitor.base_ns(&clock, 3), Ok(WALL_NS));
         assert_eq!(monitor.agreed_ns(&clock, 3).expect_err("one of them is wrong").code, Code::ClockUncertain);
@@ -383,7 +390,8 @@ mod tests {
     #[test]
     fn clocks_that_agree_on_a_date_far_ahead_need_an_operators_word() {
         const DAY_NS: u64 = 86_400_000_000_000;
-        let (monitor, at) = (ClockMonitor::new(2 * 86_400), |day| Still(Duration::ZERO, day * DAY_NS));
+        let monitor = ClockMonitor::new(2 * 86_400);
+        let at = |day| Still(Duration::ZERO, day * DAY_NS);
         assert!(monitor.check_gap(&at(20_000), 3).is_ok(), "a new cluster has no log time");
         monitor.note_past(20_000 * DAY_NS);
         monitor.probed(NodeId(2), 20_365 * DAY_NS, Duration::ZERO, Duration::ZERO);
@@ -415,7 +423,8 @@ mod tests {
     /// Stamps an entry `second` seconds into a [`term`], after the two clocks were set ahead by these
     /// amounts. Returns by how much log time is ahead then.
     fn lead_ns(stamp: &mut Stamp, second: u64, own_ahead_ns: u64, peer_ahead_ns: u64) -> u64 {
-        let (now, straight_ns) = (Duration::from_secs(second), DAWN_NS + second * SECOND_NS);
+        let now = Duration::from_secs(second);
+        let straight_ns = DAWN_NS + second * SECOND_NS;
         stamp.monitor.probed(NodeId(2), straight_ns + peer_ahead_ns, now, now);
         stamp.next(&Still(now, straight_ns + own_ahead_ns)) - straight_ns
     }

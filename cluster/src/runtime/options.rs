@@ -155,7 +155,8 @@ mod tests {
 
     #[test]
     fn witnesses_are_read_from_one_line_and_nonsense_is_refused() {
-        let (one, two) = (key("w.example/1"), key("w.example/2"));
+        let one = key("w.example/1");
+        let two = key("w.example/2");
         let list = Witness::parse_list(&format!("http://127.0.0.1:1/w/ {one}, http://127.0.0.1:2 {two}")).expect("two");
         assert_eq!(
             list.iter().map(|witness| witness.url.as_str()).collect::<Vec<_>>(),

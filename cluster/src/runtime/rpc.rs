@@ -226,7 +226,8 @@ impl Rpc {
         request: &Q,
         timeout: Duration,
     ) -> (BTreeMap<u64, Q::Response>, Vec<u64>) {
-        let (mut answers, mut awaiting) = (BTreeMap::new(), Vec::new());
+        let mut answers = BTreeMap::new();
+        let mut awaiting = Vec::new();
         for (node, answer) in self.call_all(request, timeout).await {
             if let Some(answer) = answer {
                 answers.insert(node.0, answer);

@@ -79,7 +79,8 @@ pub(crate) fn forward(leader: NodeId, partition: GroupId) -> (Span, Option<Trace
 /// The span of answering that RPC.
 pub(crate) fn forwarded(parent: Option<TraceParentV1>) -> Span {
     let Some(TraceParentV1 { trace_id, span_id }) = parent else { return Span::none() };
-    let (trace_id, span_id) = (TraceId::from_bytes(trace_id), SpanId::from_bytes(span_id));
+    let trace_id = TraceId::from_bytes(trace_id);
+    let span_id = SpanId::from_bytes(span_id);
     let remote = SpanContext::new(trace_id, span_id, TraceFlags::SAMPLED, true, TraceState::NONE);
     root(debug_span!(target: TARGET, parent: None, "forwarded", otel.kind = "server"), Some(remote))
 }

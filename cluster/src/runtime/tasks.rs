@@ -254,9 +254,12 @@ mod tests {
     impl Fixture {
         /// Spawns the task. `run` gets the number of earlier runs.
         fn new(run: fn(usize, &dyn Clock) -> TaskFuture) -> Self {
-            let (tasks, scope) = (Tasks::default(), Scope::labelled([0; 32], 7));
-            let (clock, starts): (Arc<dyn Clock>, Arc<Mutex<Vec<u64>>>) = (Arc::new(RealClock::new()), Arc::default());
-            let (own_clock, own_starts) = (clock.clone(), starts.clone());
+            let tasks = Tasks::default();
+            let scope = Scope::labelled([0; 32], 7);
+            let clock: Arc<dyn Clock> = Arc::new(RealClock::new());
+            let starts: Arc<Mutex<Vec<u64>>> = Arc::default();
+            let own_clock = clock.clone();
+            let own_starts = starts.clone();
             tasks.spawn((NodeId(1), "mover", Kind::Talks), (scope.clone(), clock.clone()), move || {
                 assert_eq!(Scope::current().map(|scope| scope.label()), Some(7));
                 let earlier = own_starts.lock().len();

@@ -211,7 +211,8 @@ impl TopologyWatch {
     /// True if the group belongs on this node and is not moving. A node stays ready while replicas
     /// come and go.
     pub fn is_settled_here(&self, group: GroupId) -> bool {
-        let (topology, own) = (self.now(), self.own);
+        let topology = self.now();
+        let own = self.own;
         topology
             .placement(group)
             .is_some_and(|placement| placement.is_open && placement.is_settled && placement.wanted.contains(&own))

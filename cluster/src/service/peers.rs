@@ -28,7 +28,8 @@ pub struct PeerService {
 
 impl Service for PeerService {
     fn handle(&self, from: NodeId, lane: Lane, kind: u16, body: Bytes) -> BoxFuture<'static, Bytes> {
-        let (env, has_left) = (&self.replicas.env, self.replicas.topology.now().has_left(from));
+        let env = &self.replicas.env;
+        let has_left = self.replicas.topology.now().has_left(from);
         if !has_left {
             env.directory.record_contact(from, env.clock.now());
         }

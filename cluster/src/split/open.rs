@@ -68,7 +68,8 @@ impl RulesCopyRequestV1 {
             0 => copy_rules(&splits, self.group).await?,
             _ => splits.copies.lock().remove(&self.reader).ok_or_else(|| not_yet("the copy is not here"))?,
         };
-        let (page, topology) = (copy::page_of(&rules, self.offset), splits.topology.now());
+        let page = copy::page_of(&rules, self.offset);
+        let topology = splits.topology.now();
         let mut copies = splits.copies.lock();
         copies.retain(|reader, _| topology.placement(*reader).is_some_and(|placement| !placement.is_open));
         if self.offset.saturating_add(page.bytes.len() as u64) < page.total {

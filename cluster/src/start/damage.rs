@@ -132,7 +132,8 @@ impl Starter {
 
     /// Returns the state of the repaired log, or `None` if the replica is to be replaced.
     async fn attempt_repairs(&self, group: GroupId, replica: ReplicaId, salvage: Salvage) -> Option<RecoveredGroup> {
-        let (handles, begun) = (&self.handles, self.handles.env.clock.now());
+        let handles = &self.handles;
+        let begun = self.handles.env.clock.now();
         handles.repair.damaged.lock().insert(group, (replica, Arc::new(salvage)));
         while !handles.topology.was_dropped(group) {
             let why = match handles.repair.attempt(group).await {

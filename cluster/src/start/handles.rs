@@ -131,13 +131,17 @@ impl NodeHandles {
         let Opened { cluster_id, on_fatal, .. } = opened;
         let mut random = [0; 8];
         env.scope.fill(&mut random);
-        let (process_random, started) = (u64::from_le_bytes(random), (env.clock.now(), env.clock.wall_ns()));
+        let process_random = u64::from_le_bytes(random);
+        let started = (env.clock.now(), env.clock.wall_ns());
         let topology = Arc::new(TopologyWatch::new(topology, options.node));
-        let (options, keyring, agent_names) = (Arc::new(options), Arc::new(keyring), AgentNames::new(env.kv.clone()));
-        let (clock_monitor, machine) =
-            (Arc::new(ClockMonitor::new(options.clock_gap_max_s)), Arc::<Machine>::default());
+        let options = Arc::new(options);
+        let keyring = Arc::new(keyring);
+        let agent_names = AgentNames::new(env.kv.clone());
+        let clock_monitor = Arc::new(ClockMonitor::new(options.clock_gap_max_s));
+        let machine = Arc::<Machine>::default();
         let index_cache = IndexCache::new(INDEX_CACHE_BYTES_MAX);
-        let (repository, started_at) = (Repository::of_node(&env, &options, &keyring), started.0);
+        let repository = Repository::of_node(&env, &options, &keyring);
+        let started_at = started.0;
         let backup = Arc::new(BackupState::new(repository.is_some()));
 
         features! {
@@ -199,7 +203,8 @@ impl NodeHandles {
 
     /// The service for other nodes. Also lets the RPC client reach this node's own handlers.
     pub(super) fn peer_service(&self) -> Arc<PeerService> {
-        let (rules, topology) = (self.rules.clone(), self.topology.clone());
+        let rules = self.rules.clone();
+        let topology = self.topology.clone();
         let mut handlers = RpcHandlers::new(move |from, carries| admits_request(&rules, &topology, from, carries));
         repair::register_rpcs(&self.repair, &mut handlers);
         control::register_rpcs(&self.control, &mut handlers);

@@ -61,7 +61,8 @@ impl Starter {
     ) -> PeerSurvey {
         let clock = &self.handles.env.clock;
         let own = self.handles.options.node;
-        let (begun, mut survey) = (clock.now(), PeerSurvey::default());
+        let begun = clock.now();
+        let mut survey = PeerSurvey::default();
         loop {
             // The group may have moved since the last round.
             let peers: Vec<NodeId> =
@@ -227,8 +228,8 @@ impl Starter {
             if placed.first() != Some(&self.handles.options.node) {
                 // Whoever bootstraps first wins the first election. That should be the preferred
                 // leader, or agents would be decided far from home until leadership has moved.
-                let (mut leadership, head_start_ms) =
-                    (group.leadership(), self.handles.options.timing.election_min_ms / 2);
+                let mut leadership = group.leadership();
+                let head_start_ms = self.handles.options.timing.election_min_ms / 2;
                 let elected = leadership.wait_for(|now| now.leader.is_some()).map(drop);
                 nethical_env::timeout(&*self.handles.env.clock, Duration::from_millis(head_start_ms), elected).await;
             }
@@ -268,7 +269,8 @@ impl Starter {
     }
 
     async fn request_join(&self, group: &Group) {
-        let (id, own) = (group.id(), self.handles.options.node);
+        let id = group.id();
+        let own = self.handles.options.node;
         // The position is read first: it must not include a snapshot that the report does not.
         let Progress { applied, applied_term, .. } = group.progress();
         let is_ready = self.is_ready_to_vote(group);

@@ -33,7 +33,8 @@ fn changed_place(options: &Options, topology: &Topology) -> Option<String> {
     let known = topology.member(options.node)?;
     let known = RingNode { node: known.node, region: known.region.clone(), zone: known.zone.clone() };
     (known != *configured).then(|| {
-        let (configured, known) = (configured.place(), known.place());
+        let configured = configured.place();
+        let known = known.place();
         format!("this node is in {configured} by its configuration, but joined in {known}: invite a new node there")
     })
 }
@@ -72,7 +73,8 @@ impl Starter {
                     Err(error) => tracing::warn!(%error, "the topology is not kept on disk yet"),
                 }
             }
-            let (env, is_current) = (&self.handles.env, self.handles.topology.is_current());
+            let env = &self.handles.env;
+            let is_current = self.handles.topology.is_current();
             // All addresses may have changed while this node was down. Tries those in its
             // configuration in turn with those that it knew.
             let turn = env.clock.now().as_secs() / ADDRESS_SWITCH_S % 2 == 1;

@@ -40,7 +40,8 @@ impl AlarmsRequestV1 {
     /// Answers with all alarms. Their counts are global, but their agents stay within their homes.
     pub(crate) async fn handle(self, stats: Arc<Stats>, from: NodeId) -> AlarmsResponseV1 {
         let mut alarms = stats.segment_writer.correlation.lock().alarms();
-        let (view, residency) = (stats.rules.view(), stats.replicas.residency());
+        let view = stats.rules.view();
+        let residency = stats.replicas.residency();
         let tenants: BTreeMap<KeyedId, _> = view.tenants().map(|tenant| (tenant.id, &tenant.spec)).collect();
         for alarm in &mut alarms {
             if !residency.admits_notes(tenants.get(&alarm.tenant).copied(), from) {

@@ -22,7 +22,8 @@ impl RefusalsRequestV1 {
     pub(crate) async fn handle(self, stats: Arc<Stats>, from: NodeId) -> RefusalsResponseV1 {
         let count = (self.count as usize).min(REFUSALS_PAGE_MAX);
         let mut refusals = stats.refusals.newest(self.tenant.as_deref(), count);
-        let (view, residency) = (stats.rules.view(), stats.replicas.residency());
+        let view = stats.rules.view();
+        let residency = stats.replicas.residency();
         for RefusalV1 { call, .. } in &mut refusals {
             if !residency.admits_notes(view.tenant(&call.tenant).map(|tenant| &tenant.spec), from) {
                 withhold(call);

@@ -73,7 +73,9 @@ fn view(stats: &Stats, name: String, counted: &WindowTotals) -> SlaView {
 /// Sets the gauges from this node's counts: the largest used budget, and the number of tenants by
 /// status.
 pub fn publish(stats: &Stats) {
-    let (mut used, mut by_status, mut after) = (0, [0u32; SlaStatus::ALL.len()], String::new());
+    let mut used = 0;
+    let mut by_status = [0u32; SlaStatus::ALL.len()];
+    let mut after = String::new();
     let now = stats.env.clock.now();
     while let Some((name, counted)) = stats.sla.next(now, &after) {
         let view = view(stats, name.clone(), &counted);

@@ -140,7 +140,8 @@ impl SumsRequestV1 {
             totals.spend.truncate(UNITS_MAX);
             (key, totals)
         };
-        let (groups, totals) = (largest.take(GROUPS_MAX).map(bounded).collect(), grouped.totals.into_iter().collect());
+        let groups = largest.take(GROUPS_MAX).map(bounded).collect();
+        let totals = grouped.totals.into_iter().collect();
         Ok(SumsV1 { log: replica.store.log(), groups, totals, more, is_complete })
     }
 }
@@ -180,7 +181,8 @@ pub async fn answer(stats: Arc<Stats>, asked: StatsQuery) -> Result<StatsView, P
     let (answers, mut silent) = call_leaders(&stats.replicas, requests.collect(), TIMEOUT).await;
     silent.extend(answers.iter().filter(|(_, sums)| !sums.is_complete).map(|(group, _)| group.0));
     let more = answers.values().any(|sums| sums.more);
-    let (mut groups, mut totals) = (BTreeMap::<GroupKey, Group>::new(), BTreeMap::<GroupKey, Group>::new());
+    let mut groups = BTreeMap::<GroupKey, Group>::new();
+    let mut totals = BTreeMap::<GroupKey, Group>::new();
     for sums in answers.into_values() {
         let add = |group: &mut Group, more: Totals| {
             group.totals.add(&more);
@@ -245,7 +247,8 @@ pub(super) fn query_of(
         (None, _) => Ok(None),
     };
     // Log time may be a little ahead of this node's clock.
-    let (from_ns, to_ns) = (asked.from_ns.unwrap_or(0), asked.to_ns.unwrap_or(now_ns.saturating_add(1_000_000_000)));
+    let from_ns = asked.from_ns.unwrap_or(0);
+    let to_ns = asked.to_ns.unwrap_or(now_ns.saturating_add(1_000_000_000));
     if from_ns >= to_ns {
         return Err(malformed("from must be before to"));
     }

@@ -115,7 +115,8 @@ async fn give_up_agents_of(
 }
 
 async fn give_up(tenants: &Arc<Tenants>, ending: &Ending, agents: Vec<KeyedId>, is_last: bool) -> Result<(), Problem> {
-    let (tenant, id) = (ending.event.tenant.clone(), ending.event.id);
+    let tenant = ending.event.tenant.clone();
+    let id = ending.event.id;
     let part = TenantErasedV1 { tenant, id, agents, is_last };
     change(&tenants.control, ControlCommandV1::EraseTenant(part)).await.map(drop)
 }
@@ -138,7 +139,8 @@ fn not_yet() -> LeaderError {
 
 async fn left(tenants: &Tenants, replica: &PartitionReplica, request: &AgentsLeftRequestV1) -> AgentsLeftResponseV1 {
     let filter = Filter { tenant: Some(request.tenant), ..Filter::default() };
-    let (from, order) = (Some(request.from), Order::Ascending);
+    let from = Some(request.from);
+    let order = Order::Ascending;
     let search = Search { filter, order, from, limit: RECORDS_MAX, bytes_max: BYTES_MAX };
     let Ok(found) = replica.store.search(&tenants.reader.index_cache, &search).await else {
         return Err(not_yet());

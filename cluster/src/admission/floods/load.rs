@@ -93,14 +93,17 @@ impl Load {
     fn set_open(&mut self, weight: u64, now: Duration) {
         let (before, since) = self.open;
         self.area += before * now.saturating_sub(since).as_micros() as u64;
-        (self.open, self.peak) = ((weight, now.max(since)), self.peak.max(weight));
+        self.open = (weight, now.max(since));
+        self.peak = self.peak.max(weight);
     }
 
     pub(super) fn measure(&mut self, since: Duration, now: Duration) {
         self.set_open(self.open.0, now);
         let micros = now.saturating_sub(since).max(ROUND).as_micros() as u64;
         self.last = Round { rate: self.answered * 1_000_000 / micros, mean: self.area / micros, peak: self.peak };
-        (self.answered, self.area, self.peak) = (0, 0, self.open.0);
+        self.answered = 0;
+        self.area = 0;
+        self.peak = self.open.0;
     }
 
     pub(super) fn judge(&mut self, around: ClusterLoad<'_>, percent: u64, now: Duration) {
@@ -138,7 +141,9 @@ impl Load {
     }
 
     fn exempt(&mut self, until: Duration) {
-        (self.surge, self.slowed, self.exempt_until) = (Surge::default(), None, until);
+        self.surge = Surge::default();
+        self.slowed = None;
+        self.exempt_until = until;
     }
 
     fn rest(&mut self) {

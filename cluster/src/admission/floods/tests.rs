@@ -19,7 +19,8 @@ impl Fixture {
     fn run(&mut self, rounds: u32, (open, rate): (u64, u64), is_saturated: bool) -> Option<u64> {
         let tenant = "bulk".into();
         for _ in 0..rounds {
-            let (since, calls) = (self.now, (rate / 8 / open).max(1) as u32);
+            let since = self.now;
+            let calls = (rate / 8 / open).max(1) as u32;
             for _ in 0..calls {
                 self.floods.open(&tenant, open, self.now);
                 self.floods.stay(&tenant, self.now);

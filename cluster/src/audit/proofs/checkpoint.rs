@@ -44,7 +44,8 @@ const NANOS: u64 = 1_000_000_000;
 pub async fn at_least(proofs: &Arc<Proofs>, store: &Arc<AuditStore>, size: u64) -> Result<Announced, Problem> {
     proofs.signer.rules.check_caught_up()?;
     let is_witnessed = store.log().group == GroupId::CONTROL;
-    let (now, end) = (proofs.env.clock.now(), store.trail.end());
+    let now = proofs.env.clock.now();
+    let end = store.trail.end();
     let by = signing::in_force(&proofs.signer);
     let best = if is_witnessed { proofs.witnessed.best(size, end, now, &by) } else { None };
     match best {

@@ -36,7 +36,8 @@ pub async fn cover(proofs: &Arc<Proofs>, id: DecisionId) -> Option<CoverV1> {
 impl CoverRequestV1 {
     pub(crate) async fn handle(self, proofs: Arc<Proofs>, _: NodeId) -> Option<CoverV1> {
         let log = LogId { group: GroupId(self.group), era: self.era };
-        let (control, store) = (control_here(&proofs.replicas)?, proofs.replicas.audit(GroupId::CONTROL)?);
+        let control = control_here(&proofs.replicas)?;
+        let store = proofs.replicas.audit(GroupId::CONTROL)?;
         let Newest { size, index } = newest(&control, log).filter(|newest| newest.size > self.leaf_index)?;
         // A receipt needs cosignatures of a quorum. A new leader has collected them after one
         // round.

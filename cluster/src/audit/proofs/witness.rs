@@ -63,7 +63,8 @@ pub async fn run(proofs: Arc<Proofs>, witness: Witness) {
 
 async fn submit_all(proofs: Arc<Proofs>, witness: Witness) {
     let clock = proofs.env.clock.clone();
-    let (mut old, mut pause) = (0, POLL_INTERVAL);
+    let mut old = 0;
+    let mut pause = POLL_INTERVAL;
     loop {
         clock.sleep(pause).await;
         if let Some(why) = proofs.replicas.backup.witness_refusal.get() {

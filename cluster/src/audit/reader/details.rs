@@ -109,7 +109,9 @@ impl<'v> Describer<'v> {
 
     /// The meaning of a record. `decision` is the one that it is about.
     pub fn details(&mut self, record: &OpenRecord, decision: Option<&OpenRecord>) -> EntryDetails {
-        let (view, event, source) = (self.view, &record.leaf.event, decision.unwrap_or(record));
+        let view = self.view;
+        let event = &record.leaf.event;
+        let source = decision.unwrap_or(record);
         let mut details = EntryDetails {
             at: rfc3339(record.leaf.now_ns),
             agent: source.action().map(|action| action.agent.clone()),
@@ -199,7 +201,8 @@ fn outcome_of(event: &LeafEvent) -> Option<&'static str> {
 fn notice_text(view: &ControlView, notice: &NoticeLeaf) -> String {
     let limit = LimitNumber(notice.number);
     let unit = view.limit(limit).map_or("units", |spec| &spec.unit);
-    let ((spent, _), (cap, unit)) = (money::written(unit, notice.amount), money::written(unit, notice.bound));
+    let (spent, _) = money::written(unit, notice.amount);
+    let (cap, unit) = money::written(unit, notice.bound);
     let state = match NoticeKind::ALL[usize::from(notice.kind)] {
         NoticeKind::ApprovalExpiring => return "the approval is about to expire".to_owned(),
         NoticeKind::Revealed => return "personal data was revealed".to_owned(),

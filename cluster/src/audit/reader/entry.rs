@@ -80,7 +80,8 @@ pub async fn entry_views(reader: &Arc<AuditReader>, view: &ControlView, found: V
     let opened = open_body::open_all(reader, &found).await;
     let open = |(found, body): (StoredRecord, Opened)| (found.bytes, OpenRecord { leaf: found.leaf, body });
     let (bytes, records): (Vec<_>, Vec<_>) = found.into_iter().zip(opened).map(open).unzip();
-    let (decisions, mut describer) = (details::decisions_of(reader, &records).await, Describer::new(view));
+    let decisions = details::decisions_of(reader, &records).await;
+    let mut describer = Describer::new(view);
     let convert = |(bytes, record): (Vec<u8>, OpenRecord)| {
         let details = describer.details(&record, details::about(view, &record.leaf).and_then(|id| decisions.get(&id)));
         view_of(reader, view, (&bytes, record), details)
@@ -101,7 +102,8 @@ fn view_of(
     (bytes, record): (&[u8], OpenRecord),
     details: EntryDetails,
 ) -> EntryView {
-    let (leaf, opened) = (&record.leaf, record.body);
+    let leaf = &record.leaf;
+    let opened = record.body;
     let hash = leaf_hash(bytes);
     let body_state = match &opened {
         Opened::Erased => Some("erased".to_owned()),

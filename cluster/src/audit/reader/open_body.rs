@@ -114,7 +114,8 @@ pub async fn open_all(reader: &Arc<AuditReader>, found: &[StoredRecord]) -> Vec<
     });
     // Groups take turns, so that one page does not occupy all cores. A slow group does not hold up
     // the next one, so that groups without a leader do not add up their time limits.
-    let (mut pending, mut all) = (FuturesUnordered::new(), BTreeMap::new());
+    let mut pending = FuturesUnordered::new();
+    let mut all = BTreeMap::new();
     for next in asked {
         pending.push(next);
         all.extend(timeout(&*reader.env.clock, STAGGER, pending.next()).await.flatten().into_iter().flatten());
@@ -138,7 +139,9 @@ impl OpenBodiesRequestV1 {
     pub(crate) async fn handle(self, reader: Arc<AuditReader>, _: NodeId) -> OpenBodiesResponseV1 {
         let (replica, leader_state) =
             confirmed_local_leader(&reader.replicas, GroupId(self.group), CONFIRM_TIMEOUT).await?;
-        let (mut bodies, mut bytes, mut has_passed) = (Vec::new(), 0, false);
+        let mut bodies = Vec::new();
+        let mut bytes = 0;
+        let mut has_passed = false;
         for index in self.indexes.iter().take(ASKED_MAX) {
             let response = match read(&reader, self.group, *index).await {
                 Ok((leaf, stored)) => {

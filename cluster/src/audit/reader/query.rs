@@ -161,7 +161,8 @@ async fn all(
     request: &SearchRequestV1,
     positions: &BTreeMap<u32, u64>,
 ) -> (BTreeMap<u32, SearchResult>, Vec<u32>) {
-    let (mut answers, mut incomplete) = (BTreeMap::new(), Vec::new());
+    let mut answers = BTreeMap::new();
+    let mut incomplete = Vec::new();
     for some in groups.chunks(GROUPS_AT_ONCE) {
         let ask_of = |group: &GroupId| SearchRequestV1 {
             group: group.0,
@@ -306,7 +307,8 @@ async fn here(reader: &AuditReader, request: &SearchRequestV1) -> Option<SearchR
     let replica = reader.replicas.partition(GroupId(request.group))?;
     if request.from.is_none() {
         // A follower hears of a commit a little after the caller, who may now look for its record.
-        let (last, mut position) = (replica.group.log().last_index(), replica.machine.lock().position());
+        let last = replica.group.log().last_index();
+        let mut position = replica.machine.lock().position();
         timeout(&*reader.env.clock, APPLY_TIMEOUT, position.wait_for(|(_, applied)| *applied >= last).map(drop)).await;
     }
     let order = if request.ascending { Order::Ascending } else { Order::Descending };

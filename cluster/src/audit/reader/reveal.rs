@@ -49,7 +49,8 @@ impl RevealRequestV1 {
         if is_recorded() {
             return Ok(());
         }
-        let (actor, body) = (ActorKeys { slot: Slot(slot), tenant, agent }, RevealBodyV1 { by, credential });
+        let actor = ActorKeys { slot: Slot(slot), tenant, agent };
+        let body = RevealBodyV1 { by, credential };
         let sealed = BodyEncryptor::default().seal(&leader, &actor, None, &BodyV1::Reveal(body).to_bytes())?;
         let notice = NoticeV1 {
             mark,

@@ -81,11 +81,15 @@ mod tests {
         let minute = 60_000_000_000;
         let mut index = 0;
         let mut note = |correlation: &mut Correlation, now_ns: u64, agent: u8, severity: u16| {
-            let (agent, tenant) = (KeyedId([agent; 16]), KeyedId([9; 16]));
+            let agent = KeyedId([agent; 16]);
+            let tenant = KeyedId([9; 16]);
             let decision =
                 DecisionLeaf { agent, tenant, risk_terms: [0, severity, 0, 0, 0], ..DecisionLeaf::default() };
             let event = LeafEvent::Decision(Box::new(decision));
-            let (group, era, term, body_commitment) = (2, 1, 1, [0; 32]);
+            let group = 2;
+            let era = 1;
+            let term = 1;
+            let body_commitment = [0; 32];
             let leaf = LeafV1 { group, era, leaf_index: index, now_ns, term, body_commitment, event };
             index += 1;
             correlation.note(GroupId(2), [&leaf, &leaf].into_iter());

@@ -197,12 +197,16 @@ impl Sum {
     /// This is a maximum subarray problem, which Kadane's algorithm solves in one pass. Units are
     /// multiplied by the period, so that a slot earns exactly `amount`.
     fn burst_needed(&self, amount: u64, period_s: u64) -> u64 {
-        let (amount, period_s) = (u128::from(amount), u128::from(period_s.max(1)));
-        let (mut previous, mut level, mut highest) = (0u64, 0u128, 0u128);
+        let amount = u128::from(amount);
+        let period_s = u128::from(period_s.max(1));
+        let mut previous = 0u64;
+        let mut level = 0u128;
+        let mut highest = 0u128;
         for &(slot, units) in &self.slots {
             let carried = level.saturating_sub(amount * u128::from(slot - previous));
             level = carried.saturating_add(u128::from(units) * period_s);
-            (previous, highest) = (slot, highest.max(level));
+            previous = slot;
+            highest = highest.max(level);
         }
         u64::try_from(highest.saturating_sub(amount) / period_s).unwrap_or(u64::MAX)
     }
@@ -267,7 +271,10 @@ mod tests {
     fn one_pass_finds_the_same_excess_over_a_rate_as_a_search_of_all_ranges() {
         for seed in 0..500u64 {
             let adds: Vec<(u64, u64)> = (1..=seed % 40).map(|at| (at * seed % 47, (at * at + seed) % 11)).collect();
-            let (all, amount, period_s, burst) = (sum(&adds), seed % 13, 1 + seed % 7, seed % 5);
+            let all = sum(&adds);
+            let amount = seed % 13;
+            let period_s = 1 + seed % 7;
+            let burst = seed % 5;
             let expected = all.worst(|slots| Some(burst + (amount * slots).div_ceil(period_s)));
             assert_eq!(all.beyond(&LimitKind::Rate { amount, period_s, burst }), expected, "seed {seed}");
         }
@@ -307,7 +314,8 @@ mod tests {
 
     fn reserved(leaf_index: u64) -> LeafV1 {
         let quota = vec![QuotaLeaf { limit: 1, cap: 1, remaining: 0, reset_ns: 0, flags: 0 }];
-        let (costs, tenant) = (vec![(UNIT, 1)], KeyedId([1; 16]));
+        let costs = vec![(UNIT, 1)];
+        let tenant = KeyedId([1; 16]);
         let decision = DecisionLeaf { tenant, control_rev: 1, reserved: 1, costs, quota, ..DecisionLeaf::default() };
         leaf(leaf_index, LeafEvent::Decision(Box::new(decision)))
     }

@@ -12,8 +12,10 @@ pub(crate) fn cluster_keys(signing: &Signing, newest: &Generation, awaits: &[u64
     if let Some(asked) = signing.asked() {
         let next = Generation { number: signing.newest() + 1, ..*newest };
         let turning = bare(next, "turning");
-        let (reason, awaits) = (asked.reason.clone(), awaits.to_vec());
-        let (public, since_ns) = (String::new(), asked.at_ns);
+        let reason = asked.reason.clone();
+        let awaits = awaits.to_vec();
+        let public = String::new();
+        let since_ns = asked.at_ns;
         views.push(ClusterKeyView { public, since_ns, since_leaf: 0, reason, awaits, ..turning });
     }
     views
@@ -27,7 +29,9 @@ fn cluster_key(key: &ClusterKey, newest: u32, awaits: &[u64]) -> ClusterKeyView 
         (false, true) => "retired",
     };
     let awaits = if state == "retiring" { awaits.to_vec() } else { Vec::new() };
-    let (since_ns, until_ns, reason) = (key.since_ns, key.retired_ns.or(key.retires_ns), key.reason.clone());
+    let since_ns = key.since_ns;
+    let until_ns = key.retired_ns.or(key.retires_ns);
+    let reason = key.reason.clone();
     ClusterKeyView { since_ns, until_ns, reason, awaits, ..bare(key.generation, state) }
 }
 
@@ -51,7 +55,9 @@ pub(crate) fn cosigner_keys(node: u64, name: &str, keys: &[CosignerKey]) -> Vec<
     let view = |(at, key): (usize, &CosignerKey)| {
         let vkey = VerifierKey::new(name, KeyKind::Cosigner, key.public).ok()?.to_string();
         let state = if key.until_ns.is_some() { "retired" } else { "current" }.to_owned();
-        let (since_ns, until_ns, reason) = (key.since_ns, key.until_ns, key.reason.clone());
+        let since_ns = key.since_ns;
+        let until_ns = key.until_ns;
+        let reason = key.reason.clone();
         Some(CosignerKeyView { node, generation: at as u32 + 1, state, vkey, since_ns, until_ns, reason })
     };
     keys.iter().enumerate().filter_map(view).collect()

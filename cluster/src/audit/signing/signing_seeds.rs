@@ -45,15 +45,19 @@ struct SeedFileState {
 
 impl SeedFileState {
     fn contents(&self) -> Vec<u8> {
-        let (cluster, own) = (self.cluster.iter().map(|(_, seed)| *seed), self.own.iter().map(|(_, seed)| *seed));
-        let (cluster, own, published) = (cluster.collect(), own.collect(), self.published.clone());
+        let cluster = self.cluster.iter().map(|(_, seed)| *seed);
+        let own = self.own.iter().map(|(_, seed)| *seed);
+        let cluster = cluster.collect();
+        let own = own.collect();
+        let published = self.published.clone();
         Seeds { cluster, own, published, least: self.least }.encode()
     }
 
     fn take(&mut self, seeds: Seeds) {
         self.cluster = seeds.cluster.into_iter().map(|held| (public_of(&held.seed), held)).collect();
         self.own = seeds.own.into_iter().map(|held| (public_of(&held.seed), held)).collect();
-        (self.published, self.least) = (seeds.published, seeds.least);
+        self.published = seeds.published;
+        self.least = seeds.least;
     }
 
     fn cluster(&self) -> impl Iterator<Item = &(Public, ClusterSeed)> {

@@ -32,7 +32,8 @@ fn keyring() -> Keyring {
 
 async fn open(disk: &MemoryDisk, file: &File) -> SigningSeeds {
     let mut keyring = file.0.lock().clone();
-    let (disk, scope) = (Arc::new(disk.clone()), Scope::new([5; 32]));
+    let disk = Arc::new(disk.clone());
+    let scope = Scope::new([5; 32]);
     SigningSeeds::open(disk, scope, &mut keyring, Arc::new(file.clone())).await.expect("it opens")
 }
 
@@ -51,7 +52,8 @@ fn public(byte: u8) -> Public {
 
 #[tokio::test]
 async fn a_node_makes_its_own_first_seed_once_and_keeps_it_when_its_disk_is_lost() {
-    let (disk, file) = (MemoryDisk::new(), File(Arc::new(Mutex::new(Keyring { cosigning_seed: None, ..keyring() }))));
+    let disk = MemoryDisk::new();
+    let file = File(Arc::new(Mutex::new(Keyring { cosigning_seed: None, ..keyring() })));
     let made = open(&disk, &file).await.first_own().expect("a new seed");
     assert_eq!(file.0.lock().cosigning_seed.as_ref().map(public_of), Some(made));
     assert!(remembered(&disk, &file).await.is_empty(), "only the control leader makes a seed of the cluster");
@@ -61,7 +63,8 @@ async fn a_node_makes_its_own_first_seed_once_and_keeps_it_when_its_disk_is_lost
 
 #[tokio::test]
 async fn a_later_leaders_seed_takes_the_place_of_an_earlier_ones_and_never_the_other_way_round() {
-    let (disk, file) = (MemoryDisk::new(), File(Arc::new(Mutex::new(keyring()))));
+    let disk = MemoryDisk::new();
+    let file = File(Arc::new(Mutex::new(keyring())));
     let seeds = open(&disk, &file).await;
     seeds.put(seed(2, 4, 2)).await.expect("kept");
     seeds.put(seed(2, 5, 3)).await.expect("kept");
@@ -75,7 +78,8 @@ async fn a_later_leaders_seed_takes_the_place_of_an_earlier_ones_and_never_the_o
 
 #[tokio::test]
 async fn what_is_destroyed_is_in_no_slot_and_not_in_the_keyring_file() {
-    let (disk, file) = (MemoryDisk::new(), File(Arc::new(Mutex::new(keyring()))));
+    let disk = MemoryDisk::new();
+    let file = File(Arc::new(Mutex::new(keyring())));
     let seeds = open(&disk, &file).await;
     for kept in [seed(2, 4, 2), seed(3, 5, 3)] {
         seeds.put(kept).await.expect("kept");
@@ -102,7 +106,8 @@ async fn cut_off(disk: &MemoryDisk, work: impl Future<Output = ()>) -> Vec<DiskI
 
 #[tokio::test]
 async fn a_power_loss_at_any_step_loses_nothing_that_was_kept_and_the_next_start_forgets_what_was_to_go() {
-    let (disk, file) = (MemoryDisk::new(), File(Arc::new(Mutex::new(keyring()))));
+    let disk = MemoryDisk::new();
+    let file = File(Arc::new(Mutex::new(keyring())));
     let seeds = open(&disk, &file).await;
     seeds.put(seed(2, 4, 2)).await.expect("kept");
     let turned = cut_off(&disk, async { seeds.put(seed(3, 5, 3)).await.expect("kept") }).await;
@@ -130,7 +135,8 @@ async fn a_power_loss_at_any_step_loses_nothing_that_was_kept_and_the_next_start
 
 #[tokio::test]
 async fn who_says_that_it_has_no_retired_seed_takes_none_that_was_on_its_way() {
-    let (disk, file) = (MemoryDisk::new(), File(Arc::new(Mutex::new(keyring()))));
+    let disk = MemoryDisk::new();
+    let file = File(Arc::new(Mutex::new(keyring())));
     let seeds = open(&disk, &file).await;
     seeds.put(seed(1, 1, 1)).await.expect("kept");
     seeds.put(seed(2, 4, 2)).await.expect("kept");

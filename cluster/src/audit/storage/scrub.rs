@@ -44,9 +44,11 @@ const RECORDS_BYTES_MAX: usize = 2 * 1024 * 1024;
 
 /// Runs the scrubber until the node stops.
 pub async fn run(storage: Arc<AuditStorage>) {
-    let (clock, fsck) = (storage.env.clock.clone(), &storage.fsck);
+    let clock = storage.env.clock.clone();
+    let fsck = &storage.fsck;
     let every = Duration::from_millis(probe::knob("scrub.every-ms", EVERY_MS));
-    let (mut due, mut repair_at) = (clock.now() + FIRST_AFTER.min(every), clock.now());
+    let mut due = clock.now() + FIRST_AFTER.min(every);
+    let mut repair_at = clock.now();
     loop {
         let _ = timeout(&*clock, clock.until_tick(REPAIR_EVERY.min(every)), fsck.demand.notified()).await;
         let is_asked = fsck.begun.load(Ordering::SeqCst) < fsck.wanted.load(Ordering::SeqCst);
@@ -131,7 +133,9 @@ impl FsckRequestV1 {
 /// State of this node's segments.
 pub fn report(storage: &AuditStorage) -> FsckNode {
     let fsck = &storage.fsck;
-    let (mut segments, mut damage, mut gaps) = (0, Vec::new(), Vec::new());
+    let mut segments = 0;
+    let mut damage = Vec::new();
+    let mut gaps = Vec::new();
     for store in storage.replicas.audits() {
         let log = store.log();
         segments += store.closed_segments().len() as u64;
@@ -150,9 +154,11 @@ pub fn report(storage: &AuditStorage) -> FsckNode {
     let shown = page_len::<FsckDamage>(&damage, MESSAGE_PAGE_BYTES_MAX).min(DAMAGE_MAX);
     let more = (damage.len() - shown) as u64;
     damage.truncate(shown);
-    let (begun, done) = (fsck.begun.load(Ordering::SeqCst), fsck.done.load(Ordering::SeqCst));
+    let begun = fsck.begun.load(Ordering::SeqCst);
+    let done = fsck.done.load(Ordering::SeqCst);
     let read = if begun == done { segments } else { fsck.read.load(Ordering::SeqCst).min(segments) };
-    let (wanted, repaired) = (fsck.wanted.load(Ordering::SeqCst), fsck.repaired.load(Ordering::SeqCst));
+    let wanted = fsck.wanted.load(Ordering::SeqCst);
+    let repaired = fsck.repaired.load(Ordering::SeqCst);
     FsckNode { node: storage.options.node.0, begun, done, wanted, segments, read, repaired, damage, more, gaps }
 }
 

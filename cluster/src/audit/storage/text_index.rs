@@ -147,7 +147,8 @@ impl<'a> Indexer<'a> {
     /// Does all due work for a replica's segments, first removals, then new indexes. A failure with
     /// one segment does not stop the others.
     async fn reconcile(&self) -> Result<(), Failure> {
-        let (log, mut came) = (self.replica.store.log(), Ok(()));
+        let log = self.replica.store.log();
+        let mut came = Ok(());
         let segments = self.indexable_segments();
         for first in self.texts.of_log(log) {
             let next = segments.iter().find(|(known, _)| *known == first).map(|(_, next)| *next);
@@ -206,7 +207,9 @@ impl<'a> Indexer<'a> {
     async fn make(&self, first: u64, next: u64, tenants: BTreeSet<KeyedId>) -> Result<(), Failure> {
         let rule = self.storage.replicas.drop_rule(&self.replica.store);
         sometimes!(self.replica.store.is_offloaded(first), "a cold segment was read for its text index");
-        let (rate_limit, mut at, mut builder) = (self.rate_limit(), first, Builder::default());
+        let rate_limit = self.rate_limit();
+        let mut at = first;
+        let mut builder = Builder::default();
         while at < next {
             let found = read_batch(&self.replica.store, at, next).await?;
             let mut opened = Vec::new();
@@ -289,7 +292,9 @@ impl<'a> Indexer<'a> {
 
     /// Places of bodies that may be dropped according to their leaves.
     async fn expired(&self, first: u64, next: u64, rule: &Rule, index: &TextIndex) -> Result<RoaringBitmap, Failure> {
-        let (rate_limit, mut dead, mut at) = (self.rate_limit(), RoaringBitmap::new(), first);
+        let rate_limit = self.rate_limit();
+        let mut dead = RoaringBitmap::new();
+        let mut at = first;
         let mut positions = index.places().iter().peekable();
         while at < next && positions.peek().is_some() {
             let found = read_batch(&self.replica.store, at, next).await?;
@@ -392,7 +397,8 @@ fn subjects_of(leaf: &LeafV1, of: SealedFor) -> Vec<(SubjectId, u32)> {
 /// Reverses `subject_bytes`. `None` if the bytes are invalid.
 pub fn read_subject(bytes: &[u8]) -> Option<(SubjectId, u32)> {
     let mut reader = Reader::new(bytes);
-    let (tenant, subject) = (KeyedId(reader.array()?), KeyedId(reader.array()?));
+    let tenant = KeyedId(reader.array()?);
+    let subject = KeyedId(reader.array()?);
     let generation = reader.u32()?;
     reader.is_empty().then_some((SubjectId { tenant, subject }, generation))
 }
@@ -403,7 +409,8 @@ mod tests {
 
     #[test]
     fn a_subject_reads_back() {
-        let (tenant, agent) = (KeyedId([1; 16]), KeyedId([2; 16]));
+        let tenant = KeyedId([1; 16]);
+        let agent = KeyedId([2; 16]);
         let id = SubjectId { tenant, subject: agent };
         let bytes = subject_bytes(&id, 70_000);
         assert_eq!(read_subject(&bytes), Some((id, 70_000)));

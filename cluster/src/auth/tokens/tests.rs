@@ -108,7 +108,9 @@ fn issuer(jwks: String) -> IssuerSpec {
         grant(("groups", "readers"), Some(Role::Auditor), "", &[]),
         grant(("/org/unit", "bots"), Some(Role::Agent), "{team}", &["{sub}"]),
     ];
-    let (name, url, audience) = ("corp".to_owned(), URL.to_owned(), vec!["nethical".to_owned()]);
+    let name = "corp".to_owned();
+    let url = URL.to_owned();
+    let audience = vec!["nethical".to_owned()];
     // `RSA_TOKEN` lasts for decades.
     IssuerSpec { name, url, audience, grants, jwks, lifetime_s_max: Some(u64::MAX), ..IssuerSpec::default() }
 }
@@ -132,7 +134,8 @@ fn why(found: Result<Caller, Problem>) -> String {
 
 #[test]
 fn tokens_of_all_three_kinds_prove_their_bearers() {
-    let (maker, tokens) = (Maker::new(), Tokens::default());
+    let maker = Maker::new();
+    let tokens = Tokens::default();
     let view = view_with(&[issuer(maker.jwks())]);
     let ann = tokens.caller(&view, &at(0), &maker.token(&json!({}))).expect("it counts");
     assert_eq!((ann.name.as_str(), ann.role, ann.tenant.as_deref()), ("corp:ann", Role::Operator, Some("bank")));
@@ -146,7 +149,8 @@ fn tokens_of_all_three_kinds_prove_their_bearers() {
 
 #[test]
 fn what_is_signed_wrongly_or_for_others_or_at_another_time_is_refused() {
-    let (maker, tokens) = (Maker::new(), Tokens::default());
+    let maker = Maker::new();
+    let tokens = Tokens::default();
     let view = view_with(&[issuer(maker.jwks())]);
     let refusal_of = |token: &str| why(tokens.caller(&view, &at(0), token));
     let good = maker.token(&json!({}));
@@ -185,8 +189,10 @@ fn what_is_signed_wrongly_or_for_others_or_at_another_time_is_refused() {
 
 #[test]
 fn tokens_that_last_too_long_or_belong_to_another_client_or_key_are_refused() {
-    let (maker, tokens) = (Maker::new(), Tokens::default());
-    let (client_id, authorized_parties) = ("cli".to_owned(), vec!["deploy-*".to_owned()]);
+    let maker = Maker::new();
+    let tokens = Tokens::default();
+    let client_id = "cli".to_owned();
+    let authorized_parties = vec!["deploy-*".to_owned()];
     let view = view_with(&[IssuerSpec { client_id, authorized_parties, lifetime_s_max: None, ..issuer(maker.jwks()) }]);
     for (other, reason) in [
         (json!({ "exp": NOW_S + 2 * LIFETIME_S_DEFAULT }), "lifetime"),
@@ -206,7 +212,8 @@ fn tokens_that_last_too_long_or_belong_to_another_client_or_key_are_refused() {
 
 #[test]
 fn a_claim_names_one_agent_of_a_tenant_that_exists() {
-    let (maker, tokens) = (Maker::new(), Tokens::default());
+    let maker = Maker::new();
+    let tokens = Tokens::default();
     let view = view_with(&[issuer(maker.jwks())]);
     let bot = |team: Value, sub: &str| {
         let claims = json!({ "groups": null, "org": { "unit": "bots" }, "team": team, "sub": sub });
@@ -223,7 +230,8 @@ fn a_claim_names_one_agent_of_a_tenant_that_exists() {
 
 #[test]
 fn a_caller_stays_until_its_token_ends_or_its_issuer_grants_something_else() {
-    let (maker, tokens) = (Maker::new(), Tokens::default());
+    let maker = Maker::new();
+    let tokens = Tokens::default();
     let first = issuer(maker.jwks());
     let view = view_with(std::slice::from_ref(&first));
     let caller = tokens.caller(&view, &at(0), &maker.token(&json!({}))).expect("it counts");
@@ -241,14 +249,16 @@ fn a_caller_stays_until_its_token_ends_or_its_issuer_grants_something_else() {
 
 #[test]
 fn keys_are_asked_for_once_in_a_while_and_not_by_every_token() {
-    let (maker, tokens) = (Maker::new(), Tokens::default());
+    let maker = Maker::new();
+    let tokens = Tokens::default();
     let view = view_with(&[issuer(String::new())]);
     let declared = view.issuers().get("corp").expect("the issuer");
     let code = |at: &Still, token: &str| tokens.caller(&view, at, token).map(|_| ()).map_err(|problem| problem.code);
     let good = maker.token(&json!({}));
     assert_eq!(code(&at(0), &good), Err(Code::NotReady), "nothing was fetched yet");
     let answer = |seconds: u64| {
-        let (text, keys) = (Bytes::from(maker.jwks()), Arc::new(jwt::keys_of(maker.jwks().as_bytes()).expect("keys")));
+        let text = Bytes::from(maker.jwks());
+        let keys = Arc::new(jwt::keys_of(maker.jwks().as_bytes()).expect("keys"));
         let now = Some(Duration::from_secs(seconds));
         tokens.learn(IssuerKeys { keys, text, fetched: now, asked: now, is_wanted: false, ..tokens.known(declared) });
     };
@@ -270,7 +280,8 @@ fn keys_are_asked_for_once_in_a_while_and_not_by_every_token() {
 
 #[test]
 fn a_claim_that_nobody_has_verified_grants_nothing() {
-    let (maker, tokens) = (Maker::new(), Tokens::default());
+    let maker = Maker::new();
+    let tokens = Tokens::default();
     let grants = vec![grant(("email", "*@example.org"), Some(Role::ClusterAdmin), "", &[])];
     let view = view_with(&[IssuerSpec { grants, ..issuer(maker.jwks()) }]);
     for (verified, counts) in [(json!(true), true), (json!(false), false), (json!("false"), false)] {
@@ -281,8 +292,10 @@ fn a_claim_that_nobody_has_verified_grants_nothing() {
 
 #[test]
 fn a_caller_stays_when_tokens_of_others_take_the_memory() {
-    let (maker, tokens) = (Maker::new(), Tokens::default());
-    let (view, text) = (view_with(&[issuer(maker.jwks())]), maker.token(&json!({})));
+    let maker = Maker::new();
+    let tokens = Tokens::default();
+    let view = view_with(&[issuer(maker.jwks())]);
+    let text = maker.token(&json!({}));
     let caller = tokens.caller(&view, &at(0), &text).expect("it counts");
     tokens.seen.lock().clear();
     assert_eq!(tokens.check(&view, &at(1), &caller, caller.token.as_ref().expect("its token")), Ok(()));
@@ -291,7 +304,9 @@ fn a_caller_stays_when_tokens_of_others_take_the_memory() {
 
 #[test]
 fn a_remembered_token_ends_with_the_keys_of_its_issuer() {
-    let (maker, tokens, view) = (Maker::new(), Tokens::default(), view_with(&[issuer(String::new())]));
+    let maker = Maker::new();
+    let tokens = Tokens::default();
+    let view = view_with(&[issuer(String::new())]);
     let declared = view.issuers().get("corp").expect("the issuer");
     let counts_after = |text: &str, seconds| {
         tokens.learn(tokens.known(declared).with_answer(Ok(text.to_owned().into()), Duration::from_secs(seconds)));
@@ -310,7 +325,8 @@ proptest::proptest! {
         let at = at % parts[part].len();
         parts[part][at] ^= bits;
         let text = parts.iter().map(|part| BASE64.encode(part)).collect::<Vec<_>>().join(".");
-        let (tokens, clock) = (Tokens::default(), Still(Duration::ZERO, NOW_S * SECOND_NS));
+        let tokens = Tokens::default();
+        let clock = Still(Duration::ZERO, NOW_S * SECOND_NS);
         static VIEW: LazyLock<ControlView> = LazyLock::new(|| view_with(&[issuer(Maker::new().jwks())]));
         assert!(tokens.caller(&VIEW, &clock, &text).is_err(), "{text}");
     }

@@ -89,10 +89,12 @@ pub struct Built {
 impl Builder {
     /// Builds the command for an ask, evaluated against the applied state.
     pub fn build(&mut self, leader_state: &LeaderState, request: &ActionRequest) -> Result<Built, Problem> {
-        let (action, tenant) = (&*request.action, &*request.tenant);
+        let action = &*request.action;
+        let tenant = &*request.tenant;
         let Evaluated { mut decide, grounds, analysis, obligations, seen, policy, candidate, model, past, person } =
             self.evaluate(leader_state, tenant, action)?;
-        let (evaluation, facts) = (&decide.evaluation, AgentFacts::from(&seen));
+        let evaluation = &decide.evaluation;
+        let facts = AgentFacts::from(&seen);
         let scorer_input = Some(ScorerInput::of((tenant.id, tenant.model_blending()), model, past, evaluation));
         let shadow = candidate.map(|named| {
             shadow_policy::shadow_verdict(&named, |bundle| {
@@ -108,7 +110,9 @@ impl Builder {
         let person = person.map(|name| self.id(tenant, "person", &name));
         let EncryptedBody { bytes, commitment, sealing } =
             self.encryptor.seal(leader_state, &decide.actor, person, &plaintext)?;
-        (decide.body_commitment, decide.sealing, decide.has_asked) = (commitment, Some(sealing), request.has_asked);
+        decide.body_commitment = commitment;
+        decide.sealing = Some(sealing);
+        decide.has_asked = request.has_asked;
         Ok(Built { command: CommandV1 { header: HeaderV1::Decide(decide), body: bytes }, counted, grounds })
     }
 
@@ -119,7 +123,8 @@ impl Builder {
         tenant: &Tenant,
         action: &'a Action,
     ) -> Result<Evaluated<'a>, Problem> {
-        let (model, person) = (score_in(&action.context_json)?, person_in(&action.context_json)?);
+        let model = score_in(&action.context_json)?;
+        let person = person_in(&action.context_json)?;
         classifier_score(&action.context_json)?;
         let actor = *self.agent.get_or_insert_with(|| actor_keys(tenant, &action.agent));
         let view = leader_state.context().rules.view();
@@ -132,23 +137,27 @@ impl Builder {
         let AppliedFacts { log, policy, control_rev, agent_version, agent, shown, past } =
             AppliedFacts::read(leader_state, &subject, now_ns);
         let (policy, bundles, patterns_rev) = bundles_in_force(&view, policy, control_rev, &actor)?;
-        let (by_canary, candidate) = (policy.is_canary_for(actor.agent), shadow_of(&view, &bundles));
+        let by_canary = policy.is_canary_for(actor.agent);
+        let candidate = shadow_of(&view, &bundles);
         let capacity =
             QuotaHeadroom { leader_state, view: &view, tenant: &tenant.spec.tenant, subject: &subject, costs: &costs };
         // Includes the revision's other bundle, so that a replay can compare both.
         let other = view.bundle_at(policy.revision, !by_canary);
         let bands = capacity.under(bundles.each().chain(&other).chain(view.shadow()));
-        let (marker, time) = (Marker::new(self.id(tenant, "marks", "key")), LocalTime::at(now_ns, tenant.time_zone()));
+        let marker = Marker::new(self.id(tenant, "marks", "key"));
+        let time = LocalTime::at(now_ns, tenant.time_zone());
         let mut seen = PolicyFactsV1 { time, bands, bundle: bundles.cluster.id(), ..agent };
         let wanted = leader_state.context().prepared.detectors.without(tenant.detectors_off());
-        let (facts, bands) = (AgentFacts::from(&seen), seen.bands_for(&bundles.cluster));
+        let facts = AgentFacts::from(&seen);
+        let bands = seen.bands_for(&bundles.cluster);
         let questions = Bundle::questions(bundles.each().chain(&other).chain(view.shadow()).map(Arc::as_ref));
         let session = SessionView { session: shown, marker, questions, sources: &mut self.sources };
         let mut evaluated = evaluate_in_session(&wanted, &bundles.cluster, action, facts, &bands, Some(session));
         bundles.tighten(&mut evaluated, action, facts, |own| seen.bands_for(own));
         seen.tainted_by = evaluated.tainted_by;
         leader_state.memo_counters.count(evaluated.remembered);
-        let (lifted, ttl_s) = (VerdictOrAllow(evaluated.lifted), ttl(evaluated.approval_ttl_s));
+        let lifted = VerdictOrAllow(evaluated.lifted);
+        let ttl_s = ttl(evaluated.approval_ttl_s);
         let (request, content) = request_key(tenant, action);
         let digest = approval_digest(tenant, content, &escalating_rules(&bundles, &evaluated.evaluation));
         let named = named_in(log, action);
@@ -182,7 +191,8 @@ impl Builder {
             also: tool.also,
             patterns_rev,
         };
-        let (analysis, obligations) = (evaluated.analysis, evaluated.obligations);
+        let analysis = evaluated.analysis;
+        let obligations = evaluated.obligations;
         Ok(Evaluated { decide, grounds, analysis, obligations, seen, policy, candidate, model, past, person })
     }
 
@@ -276,9 +286,13 @@ struct AppliedFacts {
 
 impl AppliedFacts {
     fn read(leader_state: &LeaderState, subject: &Subject<'_>, now_ns: u64) -> Self {
-        let (machine, actor) = (leader_state.machine().lock(), &subject.actor);
-        let (ledger, facts) = (&machine.ledger, machine.ledger.agent_view(actor));
-        let (status, tier, epoch) = (facts.status, facts.tier, facts.epoch);
+        let machine = leader_state.machine().lock();
+        let actor = &subject.actor;
+        let ledger = &machine.ledger;
+        let facts = machine.ledger.agent_view(actor);
+        let status = facts.status;
+        let tier = facts.tier;
+        let epoch = facts.epoch;
         Self {
             log: machine.log(),
             policy: ledger.policy(),
@@ -309,7 +323,8 @@ pub struct Observations {
 
 impl Observations {
     fn of(policy: &PolicyInForce, by_canary: bool, found: &EvaluationV1, shadow: Option<&ShadowV1>) -> Self {
-        let (active, verdict) = (policy.digest, found.verdict.0);
+        let active = policy.digest;
+        let verdict = found.verdict.0;
         let canary = policy.canary.map(|canary| Judged { active, canary: canary.digest, by_canary, verdict });
         let pair = |shadow_verdict: &ShadowV1| Pair {
             digest: shadow_verdict.digest,
@@ -360,7 +375,8 @@ fn body_plaintext(
     drop(analysis);
     let shortened = omits_content.then(|| redact::without_content(action));
     let (action, read) = redact::stored(detectors, redaction, shortened.as_ref().unwrap_or(action), read);
-    let (evaluation, price) = (decide.evaluation.clone(), decide.billing.price.clone());
+    let evaluation = decide.evaluation.clone();
+    let price = decide.billing.price.clone();
     let seen = PolicyFactsV1 { read, ..seen };
     BodyV1::Decision { action, evaluation, seen, shadow, detectors: DETECTORS_VERSION, redaction, price }.to_bytes()
 }

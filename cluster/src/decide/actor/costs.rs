@@ -87,7 +87,8 @@ mod tests {
     /// Costs as `unit=amount`, with `?` behind reserved ones.
     fn metered(stated: &str, is_priced: bool) -> String {
         let per_million = Rates { input: 1_000_000, output: 4_000_000, cache_read: None, cache_write: Some(2_000_000) };
-        let (input_tokens_max, output_tokens_max) = (Some(1_000), Some(100));
+        let input_tokens_max = Some(1_000);
+        let output_tokens_max = Some(100);
         let price =
             Price { unit: "usd_micros".into(), per_million, long_context: None, input_tokens_max, output_tokens_max };
         let cost = |(unit, amount): (&str, &str)| Cost {

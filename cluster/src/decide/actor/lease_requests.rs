@@ -147,7 +147,8 @@ mod tests {
 
     #[test]
     fn a_lease_is_being_renewed_until_its_request_is_done() {
-        let (fetches, request) = (Fetches::default(), renewal(1, 0));
+        let fetches = Fetches::default();
+        let request = renewal(1, 0);
         assert!(fetches.join_ahead(request) && fetches.next(&place_of(&request)).is_some());
         assert!(fetches.is_renewing(&request.lease));
         assert!(fetches.next(&place_of(&request)).is_none() && !fetches.is_renewing(&request.lease));

@@ -192,7 +192,8 @@ mod tests {
     #[test]
     fn an_action_with_a_secret_is_redacted_whatever_the_tenant_has_set() {
         let detections = vec![DetectionV1 { detector: SECRETS, severity: 900 }];
-        let (secret, plain) = (EvaluationV1 { detections, ..EvaluationV1::default() }, EvaluationV1::default());
+        let secret = EvaluationV1 { detections, ..EvaluationV1::default() };
+        let plain = EvaluationV1::default();
         let of = |floor, evaluation: &EvaluationV1, obligations: &[Arc<str>]| {
             Retention::of(floor, ActionKind::ToolCall, evaluation, obligations).redaction
         };

@@ -64,7 +64,8 @@ impl Denials {
         }
         let basis = Basis { policy_rev: decision.policy_rev, control_rev: decision.control_rev, agent_version };
         let wait = Duration::from_nanos(decision.retry_after_ns);
-        let (valid_until, retry_at) = (asked + wait.min(DENIAL_TTL), asked + wait);
+        let valid_until = asked + wait.min(DENIAL_TTL);
+        let retry_at = asked + wait;
         let content = decision.request_content;
         denials.push(Denial { content, id, basis, times: times.saturating_add(1), valid_until, retry_at });
         if denials.len() > DENIALS_MAX {

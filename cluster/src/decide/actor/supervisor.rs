@@ -114,8 +114,10 @@ mod tests {
     fn send(actor: &ActorRef<Envelope>, pending: &Pending, name: &str) -> oneshot::Receiver<Settled> {
         let tenant = Tenant { spec: TenantSpec::named("t"), keys: TenantKeys::new(&[7; 32]), id: KeyedId([1; 16]) };
         let permits = (Waiting::default().enter(tenant.id).expect("capacity"), pending.enter().expect("capacity"));
-        let (action, tenant) = (Arc::new(Action { name: name.into(), ..Action::default() }), Arc::new(tenant));
-        let ((reply, answer), span) = (oneshot::channel(), Default::default());
+        let action = Arc::new(Action { name: name.into(), ..Action::default() });
+        let tenant = Arc::new(tenant);
+        let (reply, answer) = oneshot::channel();
+        let span = Default::default();
         let request =
             ActionRequest { action, tenant, deadline: Duration::MAX, has_asked: false, stale: 0, reply, permits, span };
         Envelope::send(request, actor);
@@ -133,9 +135,11 @@ mod tests {
     async fn a_panic_fails_its_own_action_refuses_the_waiting_ones_and_spares_other_actors() {
         let panics = PanicCount::default();
         let _recording = metrics::set_default_local_recorder(&panics);
-        let (supervisor, pending) = (start(GroupId(2)).expect("it starts"), Pending::default());
+        let supervisor = start(GroupId(2)).expect("it starts");
+        let pending = Pending::default();
         let spawn = || ActorRuntime::spawn_linked_instant(None, FragileActor, (), supervisor.clone());
-        let (failing, other) = (spawn().expect("it starts").0, spawn().expect("it starts").0);
+        let failing = spawn().expect("it starts").0;
+        let other = spawn().expect("it starts").0;
         let [before, poison, behind] = ["read", "poison", "write"].map(|name| send(&failing, &pending, name));
         assert_eq!(refusal(before).await, None);
         assert_eq!(refusal(poison).await, Some(Code::Internal));

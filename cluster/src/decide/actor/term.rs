@@ -180,7 +180,8 @@ impl LeaderState {
 
     /// Checks that there is capacity for further decisions on the disks of most replicas.
     fn check_space(&self) -> Result<(), Problem> {
-        let (topology, env) = (self.context.topology.now(), &self.context.env);
+        let topology = self.context.topology.now();
+        let env = &self.context.env;
         let members = topology.placement(self.group()).map_or(&[][..], |placement| &placement.wanted);
         self.context.machine.check_space(members, || env.directory.present())
     }

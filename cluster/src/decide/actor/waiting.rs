@@ -88,7 +88,8 @@ mod tests {
 
     #[test]
     fn a_tenant_that_floods_a_leader_leaves_places_to_others() {
-        let (waiting, id) = (Waiting::default(), |tenant| KeyedId([tenant; 16]));
+        let waiting = Waiting::default();
+        let id = |tenant| KeyedId([tenant; 16]);
         let flood: Vec<QueuePermit> = std::iter::from_fn(|| waiting.enter(id(1)).ok()).collect();
         assert_eq!(flood.len(), WAITING_PER_GROUP_MAX / 2);
         let other: Vec<QueuePermit> = (0..1_000).filter_map(|_| waiting.enter(id(2)).ok()).collect();

@@ -32,7 +32,8 @@ fn control() -> HeaderV1 {
 
 fn decide(ledger: &Ledger, amount: u64, ttl_s: u32) -> HeaderV1 {
     let actor = ActorKeys { slot: Slot(0), tenant: ID, agent: ID };
-    let (request, content) = (KeyedId::NONE, [0; 8]);
+    let request = KeyedId::NONE;
+    let content = [0; 8];
     let (session, cohort, tool, region, resource, user) = Default::default();
     HeaderV1::Decide(DecideV1 {
         request: RequestKey { id: request, content, issued_at_ms: 0, client_chosen: false },

@@ -179,7 +179,8 @@ fn bytes_of(group: GroupId, key: &AgentKey) -> Vec<u8> {
 fn key_in(bytes: &[u8]) -> Option<AgentKey> {
     let mut reader = Reader::new(bytes);
     let slot = Slot(u16::from_be_bytes(reader.array()?));
-    let (tenant, agent) = (KeyedId(reader.array()?), KeyedId(reader.array()?));
+    let tenant = KeyedId(reader.array()?);
+    let agent = KeyedId(reader.array()?);
     reader.is_empty().then_some(AgentKey { slot, tenant, agent })
 }
 

@@ -45,7 +45,8 @@ struct VerdictPairs {
 impl ShadowCounts {
     /// Counts a decision here and in the metrics.
     pub fn note(&self, pair: Pair) {
-        let (enforced, shadow) = (pair.enforced.as_str(), pair.shadow.as_str());
+        let enforced = pair.enforced.as_str();
+        let shadow = pair.shadow.as_str();
         metrics::counter!("nethical_shadow_verdicts_total", "enforced" => enforced, "shadow" => shadow).increment(1);
         let mut held = self.0.lock();
         if held.as_ref().is_none_or(|counted| counted.digest != pair.digest) {

@@ -40,7 +40,8 @@ impl Pacing {
     /// Records that an entry which left at `sent` is committed and applied.
     pub(super) fn note_committed(&mut self, sent: Duration, now: Duration) {
         if now.saturating_sub(self.period_began) >= PERIOD {
-            (self.shortest, self.period_began) = ([None, self.shortest[0]], now);
+            self.shortest = [None, self.shortest[0]];
+            self.period_began = now;
         }
         let latency = now.saturating_sub(sent);
         self.shortest[0] = Some(self.shortest[0].map_or(latency, |shortest| shortest.min(latency)));
@@ -95,7 +96,9 @@ mod tests {
 
     #[test]
     fn a_thousand_commands_a_second_do_not_queue_at_200_ms() {
-        let (mut pacing, mut flights, mut oldest) = (after_commit_of(ms(200)), VecDeque::new(), None);
+        let mut pacing = after_commit_of(ms(200));
+        let mut flights = VecDeque::new();
+        let mut oldest = None;
         for now in (200..5_000).map(ms) {
             if let Some(sent) = flights.front().copied().filter(|sent| now >= *sent + ms(200)) {
                 flights.pop_front();

@@ -91,7 +91,8 @@ mod tests {
 
     #[test]
     fn tenants_take_turns_and_each_keeps_its_order() {
-        let (mut turns, id) = (Turns::default(), |tenant| KeyedId([tenant; 16]));
+        let mut turns = Turns::default();
+        let id = |tenant| KeyedId([tenant; 16]);
         (0..1_000).for_each(|number| turns.push(id(1), (1, number)));
         turns.push(id(2), (2, 0));
         turns.push(id(3), (3, 0));

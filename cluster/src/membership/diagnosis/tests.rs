@@ -132,7 +132,10 @@ fn one_node_has_one_copy_and_is_told_how_to_get_three() {
 fn a_home_that_its_residency_confines_to_one_node_is_named_and_lacks_no_copy() {
     let mut status = cluster(3, 3, &[]);
     let confined = &mut status.groups[3];
-    (confined.home, confined.copies, confined.replicas, confined.reached) = ("ca".into(), 1, vec![1], vec![1]);
+    confined.home = "ca".into();
+    confined.copies = 1;
+    confined.replicas = vec![1];
+    confined.reached = vec![1];
     let details = expect(&status, "All agents are being governed, but home ca has only 1 copy", None, Healthy);
     assert!(details.is_empty(), "{details:?}");
 }
@@ -141,7 +144,9 @@ fn a_home_that_its_residency_confines_to_one_node_is_named_and_lacks_no_copy() {
 fn a_control_group_of_five_lacks_copies_with_four() {
     let mut status = cluster(5, 1, &[5]);
     let control = &mut status.groups[1];
-    (control.copies, control.replicas, control.reached) = (5, vec![1, 2, 3, 4, 5], vec![1, 2, 3, 4]);
+    control.copies = 5;
+    control.replicas = vec![1, 2, 3, 4, 5];
+    control.reached = vec![1, 2, 3, 4];
     status.groups.truncate(2);
     assert_eq!(of(&status).details[1], "1 of 2 partitions lack copies: the worst has 4 of 5");
 }

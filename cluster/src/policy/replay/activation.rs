@@ -58,7 +58,8 @@ pub async fn check(
         from_ns: clock.wall_ns().saturating_sub(AGE_NS_MAX),
         tally: Tally { partitions_unread: groups.len(), ..Tally::default() },
     };
-    let (share, until) = (SAMPLE_DECISIONS.div_ceil(groups.len().max(1)), clock.now() + TIME_MAX);
+    let share = SAMPLE_DECISIONS.div_ceil(groups.len().max(1));
+    let until = clock.now() + TIME_MAX;
     for group in groups {
         let left = until.saturating_sub(clock.now());
         if left.is_zero() {
@@ -73,7 +74,8 @@ pub async fn check(
 
 /// A replay with the bundle that the candidate would replace, if there is one.
 fn present(candidate: &Page) -> Option<Page> {
-    let (view, tenant) = (candidate.view.clone(), candidate.tenant);
+    let view = candidate.view.clone();
+    let tenant = candidate.tenant;
     let bundle = match tenant {
         Some(tenant) => view.tenant_bundle_at(tenant, view.revision())?.parsed().ok()??,
         None => view.policy()?.1,
@@ -104,7 +106,8 @@ impl Sampler {
         while end > first && wanted > 0 && reader.env.clock.now() < until {
             let start = end.saturating_sub(STEP_LEAVES).max(first);
             let found = reader.leaves(group, start, end - start).await?;
-            let (mut leaves, mut bodies) = (Vec::new(), Vec::new());
+            let mut leaves = Vec::new();
+            let mut bodies = Vec::new();
             for (bytes, body) in found.records.iter().rev() {
                 let Ok(leaf) = LeafV1::decode(bytes) else { continue };
                 if leaf.now_ns < self.from_ns {
@@ -123,7 +126,8 @@ impl Sampler {
                     }
                 }
             });
-            (end, wanted) = (start, wanted - leaves.len());
+            end = start;
+            wanted = wanted - leaves.len();
         }
         Ok(())
     }
@@ -185,7 +189,8 @@ impl Tally {
             }
         }
         let [actions, observations] = self.counts;
-        let (allowed, blocked) = (actions.0 + observations.0, actions.1 + observations.1);
+        let allowed = actions.0 + observations.0;
+        let blocked = actions.1 + observations.1;
         let mut remark = match allowed {
             0 => "no recent allowed decision could be replayed, so the bundle was not checked".to_owned(),
             _ => format!("the bundle blocks {blocked} of {allowed} decisions that were allowed lately{by}"),

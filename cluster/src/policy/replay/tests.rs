@@ -74,7 +74,8 @@ fn recorded_inputs_decide_and_nothing_else_does() {
     assert!(cases.iter().all(|(leaf, opened)| page.see(leaf, opened)));
     assert_eq!((page.out.decisions, page.out.same, page.out.lacking.len()), (4, 1, 0));
     let flips: Vec<_> = page.out.flips.iter().map(|flip| (flip.at_ns, flip.recorded, flip.candidate)).collect();
-    let (allow, block) = (Verdict::Allow, Verdict::Block);
+    let allow = Verdict::Allow;
+    let block = Verdict::Block;
     assert_eq!(flips, [(2, allow, Verdict::Escalate), (3, allow, block), (4, block, allow)]);
     assert_eq!(page.out.flips[0].rules, ["tier"]);
 }
@@ -135,10 +136,10 @@ fn what_policy_read_stays_and_what_was_cut_is_said_unless_the_same_bundle_decide
     page.bundle = Arc::new(Bundle::parse(candidate).expect("the candidate parses"));
     let id = page.bundle.id();
     let mut see = |args: &str, amount, bundle, now_ns| {
-        let (allowed, read) =
-            (evaluation(Verdict::Allow, vec![]), AnalysisFactsV1 { amount, ..AnalysisFactsV1::default() });
-        let (seen, action) =
-            (PolicyFactsV1 { bundle, read, ..PolicyFactsV1::default() }, Action { args_json: args.into(), ..action() });
+        let allowed = evaluation(Verdict::Allow, vec![]);
+        let read = AnalysisFactsV1 { amount, ..AnalysisFactsV1::default() };
+        let seen = PolicyFactsV1 { bundle, read, ..PolicyFactsV1::default() };
+        let action = Action { args_json: args.into(), ..action() };
         let (leaf, opened) = recorded_as(action, allowed, seen, Redaction::Aggressive, now_ns);
         assert!(page.see(&leaf, &opened));
         (page.out.same, page.out.flips.len(), page.out.lacking.len())
@@ -153,7 +154,8 @@ fn what_policy_read_stays_and_what_was_cut_is_said_unless_the_same_bundle_decide
 #[test]
 fn omitted_content_is_lacking_only_for_a_bundle_that_reads_it() {
     let args_json = r#"{"from":"outside","content":"[OMITTED]"}"#.to_owned();
-    let (shown, allowed) = (Action { args_json, ..action() }, evaluation(Verdict::Allow, vec![]));
+    let shown = Action { args_json, ..action() };
+    let allowed = evaluation(Verdict::Allow, vec![]);
     let (leaf, opened) = recorded_as(shown, allowed, PolicyFactsV1::default(), Redaction::Minimal, 1);
     let mut page = page();
     assert!(page.see(&leaf, &opened));

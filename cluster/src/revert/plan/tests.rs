@@ -71,15 +71,16 @@ impl Control {
 
     fn view(&self) -> ControlView {
         static PREPARED: LazyLock<Prepared> = LazyLock::new(Prepared::default);
-        let (mut view, ring) =
-            (ControlView::default(), Keyring { ring_keys: [(1, [7; 32])].into(), ..Keyring::default() });
+        let mut view = ControlView::default();
+        let ring = Keyring { ring_keys: [(1, [7; 32])].into(), ..Keyring::default() };
         view.apply_page(&self.state.page_after(ControlRevision(0), usize::MAX), &ring, &PREPARED).expect("it applies");
         view
     }
 
     /// Takes all steps back to a time. Returns those that have a remark.
     fn revert(&mut self, at_ns: u64, tenant: Option<&str>) -> Vec<String> {
-        let (records, mut remarks) = (self.state.undo().since(at_ns, tenant, "").collect::<Vec<_>>(), Vec::new());
+        let records = self.state.undo().since(at_ns, tenant, "").collect::<Vec<_>>();
+        let mut remarks = Vec::new();
         for record in records {
             for Step { rule, change, remark, .. } in steps(&self.view(), &record, at_ns) {
                 let state = if change.is_some() { "" } else { " refused" };
@@ -107,8 +108,10 @@ impl Control {
 }
 
 fn change(kind: u8, pick: u8) -> ChangeRulesV1 {
-    let (tenant, number) = (if pick < 6 { "bank" } else { "shop" }, pick % 3);
-    let (digest, named) = (digest_of(&text(number)), TenantSpec::named(tenant));
+    let tenant = if pick < 6 { "bank" } else { "shop" };
+    let number = pick % 3;
+    let digest = digest_of(&text(number));
+    let named = TenantSpec::named(tenant);
     match kind {
         0 | 1 => put_limit(tenant, number, u64::from(kind + pick) + 1),
         2 => ControlCommandV1::RemoveLimit { tenant: tenant.into(), id: number.to_string() }.into(),
@@ -175,7 +178,8 @@ fn what_cannot_go_back_is_named_and_stays() {
     control.submit(ControlCommandV1::RemoveBundle { digest: digest_of(&text(0)) }.into());
     control.submit(own_policy(BundleChangeV1::Remove(digest_of(&text(0)))));
     let retention = RetentionSpec { routine: Some(Age::FOREVER), notable: Some(Age::days(1)), administrative: None };
-    let (retention, tier_ages) = (Some(retention), Some(TierAges { hot: Some(Age::days(1)), warm: None }));
+    let retention = Some(retention);
+    let tier_ages = Some(TierAges { hot: Some(Age::days(1)), warm: None });
     control.submit(ChangeRulesV1::PutTenant(TenantSpec { retention, tier_ages, ..TenantSpec::named("bank") }));
     control.submit(ChangeRulesV1::PutTenant(TenantSpec::named("new")));
     control.submit(put_limit("new", 1, 1));

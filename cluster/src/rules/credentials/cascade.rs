@@ -32,7 +32,8 @@ pub(in crate::rules) fn events(state: &ControlState, entry: &ChangeV1) -> Result
         ControlCommandV1::RemoveIssuer { name, keep_children } => (issuer_prefix(name), *keep_children),
         _ => return Ok(Vec::new()),
     };
-    let (credentials, by) = (Credentials::of(state), entry.by.as_str());
+    let credentials = Credentials::of(state);
+    let by = entry.by.as_str();
     let is_bearer =
         |id: &str| matches!(entry.change, ControlCommandV1::RemoveIssuer { .. }) && id.starts_with(cause.as_str());
     let mut roots = generations(&credentials, &cause);

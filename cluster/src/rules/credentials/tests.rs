@@ -129,7 +129,9 @@ fn a_certificate_is_free_again_once_its_credential_has_ended() {
 #[test]
 fn no_name_stands_for_somebody_else() {
     let mut state = initial_state();
-    let (name, url, audience) = ("corp".into(), "https://a.example".into(), vec!["nethical".into()]);
+    let name = "corp".into();
+    let url = "https://a.example".into();
+    let audience = vec!["nethical".into()];
     submit(&mut state, 1, ControlCommandV1::PutIssuer(IssuerSpec { name, url, audience, ..IssuerSpec::default() }));
     for (name, is_refused) in [("admin-token", true), ("corp:ann", true), ("night:ann", true), ("night-ann", false)] {
         let named = Credential { name: name.into(), ..credential("a", Role::Operator, "bank") };
@@ -152,7 +154,9 @@ fn create(state: &mut ControlState, by: &str, id: &str, old: Option<&str>) -> Ch
 /// A cluster with the issuer `corp` and these keys, each after its creator.
 fn family(keys: &[(&str, &str)]) -> ControlState {
     let mut state = initial_state();
-    let (name, url, audience) = ("corp".into(), "https://a.example".into(), vec!["nethical".into()]);
+    let name = "corp".into();
+    let url = "https://a.example".into();
+    let audience = vec!["nethical".into()];
     submit(&mut state, 1, ControlCommandV1::PutIssuer(IssuerSpec { name, url, audience, ..IssuerSpec::default() }));
     for (by, id) in keys {
         assert!(matches!(create(&mut state, by, id, None), Changed::Revision(_)), "{id}");
@@ -282,9 +286,11 @@ fn no_flood_of_keys_evicts_an_expired_key_that_has_descendants() {
 
 #[test]
 fn expired_keys_that_have_descendants_are_bounded() {
-    let (mut state, mut parent) = (initial_state(), "admin-token".to_owned());
+    let mut state = initial_state();
+    let mut parent = "admin-token".to_owned();
     for turn in 1..=CREDENTIALS_KEPT_MAX {
-        let (id, until_ns) = (format!("k{turn}"), u64::from(turn < CREDENTIALS_KEPT_MAX));
+        let id = format!("k{turn}");
+        let until_ns = u64::from(turn < CREDENTIALS_KEPT_MAX);
         let lineage = Lineage { parent, ..Lineage::default() };
         let credential = Credential { until_ns, lineage, ..credential(&id, Role::TenantAdmin, "bank") };
         state.push(EventV1::Credential { credential, replaces: None }, "");

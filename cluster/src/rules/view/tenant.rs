@@ -50,7 +50,8 @@ impl Tenant {
 
     /// Aliases that mean this tool.
     pub(super) fn aliases_of(&self, name: &str) -> impl Iterator<Item = &String> {
-        let (aliases, name) = (self.spec.tool_aliases.iter().flatten(), with_server(name));
+        let aliases = self.spec.tool_aliases.iter().flatten();
+        let name = with_server(name);
         aliases.filter(move |(_, tool)| with_server(tool) == name).map(|(alias, _)| alias)
     }
 

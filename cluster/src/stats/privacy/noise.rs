@@ -105,13 +105,18 @@ mod tests {
         let mut seen: BTreeMap<i64, f64> = BTreeMap::new();
         (0..draws).for_each(|_| *seen.entry(scale.draw(&mut rng)).or_default() += 1.0);
         let wide = (0..).take_while(|x| probability(scale, *x) * draws as f64 >= 10.0).last().expect("zero is likely");
-        let (mut statistic, mut inside, mut inside_expected) = (0.0, 0.0, 0.0);
+        let mut statistic = 0.0;
+        let mut inside = 0.0;
+        let mut inside_expected = 0.0;
         for x in -wide..=wide {
-            let (found, expected) = (seen.get(&x).copied().unwrap_or(0.0), probability(scale, x) * draws as f64);
+            let found = seen.get(&x).copied().unwrap_or(0.0);
+            let expected = probability(scale, x) * draws as f64;
             statistic += (found - expected).powi(2) / expected;
-            (inside, inside_expected) = (inside + found, inside_expected + expected);
+            inside = inside + found;
+            inside_expected = inside_expected + expected;
         }
-        let (beyond, expected) = (draws as f64 - inside, draws as f64 - inside_expected);
+        let beyond = draws as f64 - inside;
+        let expected = draws as f64 - inside_expected;
         (statistic + (beyond - expected).powi(2) / expected, 2 * wide as usize + 1)
     }
 
@@ -132,7 +137,8 @@ mod tests {
     #[test]
     fn a_scale_that_is_a_little_off_is_found_out() {
         let mut rng = ChaCha12Rng::from_seed([9; 32]);
-        let (scale, wrong) = (Scale::new(10, 1_000_000), Scale::new(11, 1_000_000));
+        let scale = Scale::new(10, 1_000_000);
+        let wrong = Scale::new(11, 1_000_000);
         let mean = |scale: Scale, rng: &mut ChaCha12Rng| {
             (0..50_000).map(|_| scale.draw(rng).unsigned_abs() as f64).sum::<f64>() / 50_000.0
         };

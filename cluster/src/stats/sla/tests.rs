@@ -62,7 +62,8 @@ proptest! {
     #[test]
     fn every_window_is_that_of_a_model_with_all_samples(steps in samples(), later in 0..5_000u64) {
         let monitor = Monitor::default();
-        let (mut kept, mut at_s) = (Vec::new(), 7);
+        let mut kept = Vec::new();
+        let mut at_s = 7;
         for (step, decided, failed, us) in steps {
             at_s += step;
             let sample = Sample { at_s, decided, failed, us };
@@ -90,12 +91,14 @@ proptest! {
 
     #[test]
     fn nodes_add_up_to_what_one_node_would_have_counted(parts in prop::collection::vec((0..3usize, 0..5u64, 0..3u64, 0..900_000u64), 1..60)) {
-        let (whole, nodes) = (Monitor::default(), [Monitor::default(), Monitor::default(), Monitor::default()]);
+        let whole = Monitor::default();
+        let nodes = [Monitor::default(), Monitor::default(), Monitor::default()];
         for (number, decided, failed, us) in parts {
             note(&whole, "t", 1_000, decided, failed, us);
             note(&nodes[number], "t", 1_000, decided, failed, us);
         }
-        let (now, request) = (Duration::from_secs(1_001), SlaRequestV1 { tenant: None, after: String::new() });
+        let now = Duration::from_secs(1_001);
+        let request = SlaRequestV1 { tenant: None, after: String::new() };
         let sent: Vec<_> = nodes.iter().map(|node| node.page(now, &request).to_bytes()).collect();
         let pages: Vec<_> = sent.iter().map(|bytes| Vec::<SlaCountsV1>::from_bytes(bytes).expect("it reads")).collect();
         let (sums, more) = merge(&pages);
@@ -187,7 +190,8 @@ fn pages_follow_each_other_through_all_names_of_all_nodes() {
         note(&nodes[(number % 3 == 0) as usize], &format!("t{number:03}"), 1, 1, 0, 100);
         note(&nodes[0], &format!("t{number:03}"), 1, 0, u64::from(number % 7 == 0), 100);
     }
-    let (mut after, mut seen) = (String::new(), Vec::new());
+    let mut after = String::new();
+    let mut seen = Vec::new();
     loop {
         let request = SlaRequestV1 { tenant: None, after: after.clone() };
         let pages: Vec<_> = nodes.iter().map(|node| node.page(Duration::from_secs(2), &request)).collect();

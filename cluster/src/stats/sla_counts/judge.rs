@@ -33,7 +33,8 @@ pub fn judge(tenant: String, counted: &WindowTotals, targets: SlaTargets) -> Sla
         burn_1h_permille: used_permille(hour, targets),
         burn_5m_permille: used_permille(short, targets),
     };
-    let (availability, latency) = (availability(month, budget), latency(hour, targets));
+    let availability = availability(month, budget);
+    let latency = latency(hour, targets);
     let windows =
         counted.windows.iter().zip(WINDOWS_S).map(|(counts, window_s)| window(counts, window_s, counted.since_s));
     SlaView {

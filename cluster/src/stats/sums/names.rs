@@ -66,7 +66,8 @@ pub async fn rows(
 ) -> (StatsCounts, Vec<StatsRow>, bool) {
     // Groups of several tenants merge by their names. Those of agents never do.
     let merges = query.tenants.len() > 1 && !query.by.contains(&StatsBy::Agent);
-    let (count, named) = (groups.len(), if merges { NAMED_MAX } else { limit });
+    let count = groups.len();
+    let named = if merges { NAMED_MAX } else { limit };
     let largest = groups.into_iter().sorted_by_cached_key(|(_, group)| Reverse(group.totals.rank(query)));
     let groups: Vec<(GroupKey, Group)> = largest.take(named).collect();
     let names = Names::find(stats, view, &totals, &groups).await;
@@ -194,8 +195,8 @@ impl Names {
     }
 
     fn add_to(&self, counts: &mut StatsCounts, totals: &Totals) {
-        let ([allow, restrict, escalate, block, terminate], [opened, approved, denied, expired]) =
-            (totals.verdicts, totals.approvals);
+        let [allow, restrict, escalate, block, terminate] = totals.verdicts;
+        let [opened, approved, denied, expired] = totals.approvals;
         for (sum, more) in [
             (&mut counts.decisions, &totals.verdicts[..]),
             (&mut counts.allowed, &[allow, restrict]),

@@ -31,7 +31,8 @@ pub(super) fn merge(ascending: bool, limit: usize, mut parts: BTreeMap<u32, Sear
     let early = parts.values().filter(|found| !found.is_end && found.hits.len() < limit).map(|found| found.reached_ns);
     let horizon = if ascending { early.min() } else { early.max() };
     let is_known = |at_ns: u64| horizon.is_none_or(|at| if ascending { at_ns <= at } else { at_ns >= at });
-    let (mut merged, mut hits) = (Merged::default(), BTreeMap::new());
+    let mut merged = Merged::default();
+    let mut hits = BTreeMap::new();
     for (group, found) in parts {
         merged.more |= !found.is_end;
         merged.positions.insert(group, found.reached);

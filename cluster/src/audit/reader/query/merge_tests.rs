@@ -48,7 +48,8 @@ proptest! {
         logs in prop::collection::btree_map(2u32..6, prop::collection::vec((0u64..9, any::<bool>()), 0..30), 1..4),
         ascending: bool, limit in 1usize..9, budget in 1usize..30,
     ) {
-        let (mut positions, mut seen) = (BTreeMap::new(), Vec::new());
+        let mut positions = BTreeMap::new();
+        let mut seen = Vec::new();
         for _ in 0..200 {
             let ask = |(group, log): (&u32, &Vec<_>)| (*group, search(log, ascending, positions.get(group).copied(), limit, budget));
             let page = merge(ascending, limit, logs.iter().map(ask).collect());

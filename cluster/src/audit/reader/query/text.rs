@@ -58,7 +58,10 @@ pub(super) async fn page(
     text: &TextQuery,
 ) -> Result<EntryPage, Problem> {
     let Page { groups, mut request, mut cursor, limit, with_cursors } = page;
-    let (mut found, mut cursors, mut whole, mut opened) = (Vec::new(), Vec::new(), EntryPage::default(), 0);
+    let mut found = Vec::new();
+    let mut cursors = Vec::new();
+    let mut whole = EntryPage::default();
+    let mut opened = 0;
     let clock = reader.env.clock.clone();
     let until = clock.now() + TIMEOUT;
     for _ in 0..ROUNDS_MAX {

@@ -23,8 +23,12 @@ fn initial_state() -> ControlState {
         submit(&mut state, ControlCommandV1::PutTenant { spec: TenantSpec::named(tenant), wrapped_key: vec![1] });
         let scope = HoldScope::Tenant { tenant: tenant.into() };
         submit(&mut state, ControlCommandV1::PlaceHold(HoldSpec::new(scope)));
-        let (name, agents, by) = ("ann".to_owned(), Vec::new(), String::new());
-        let (id, role, mark) = (tenant.to_owned(), Role::Operator, CredentialMatch::Key([tenant.len() as u8; 32]));
+        let name = "ann".to_owned();
+        let agents = Vec::new();
+        let by = String::new();
+        let id = tenant.to_owned();
+        let role = Role::Operator;
+        let mark = CredentialMatch::Key([tenant.len() as u8; 32]);
         let (until_ns, since_ns, lineage) = Default::default();
         let credential = Credential {
             id,
@@ -45,7 +49,8 @@ fn initial_state() -> ControlState {
 }
 
 fn end(state: &mut ControlState, tenant: &str) -> Changed {
-    let (tenant, reason) = (tenant.to_owned(), String::new());
+    let tenant = tenant.to_owned();
+    let reason = String::new();
     submit(state, ControlCommandV1::EndTenant(TenantEndedV1 { tenant, id: ID, reason, at_ns: 0, homes: Vec::new() }))
 }
 
@@ -76,8 +81,10 @@ fn a_name_is_never_given_again() {
 #[test]
 fn a_legal_hold_keeps_its_tenant() {
     let mut state = initial_state();
-    let (tenant, scope) = ("bank".to_owned(), LegalScope::Agent(KeyedId([1; 16])));
-    let (reason, by) = (String::new(), String::new());
+    let tenant = "bank".to_owned();
+    let scope = LegalScope::Agent(KeyedId([1; 16]));
+    let reason = String::new();
+    let by = String::new();
     let hold = LegalHoldV1 { tenant, scope, from_ns: 0, to_ns: 0, reason, by, at_ns: 0 };
     let Changed::Revision(id) = submit(&mut state, ControlCommandV1::SetLegalHold(hold)) else {
         panic!("the hold is set")
@@ -92,7 +99,8 @@ fn a_legal_hold_keeps_its_tenant() {
 fn the_tenants_key_goes_with_the_last_of_its_agents() {
     let mut state = initial_state();
     let erase = |state: &mut ControlState, is_last: bool| {
-        let (tenant, agents) = ("bank".to_owned(), vec![KeyedId([1; 16])]);
+        let tenant = "bank".to_owned();
+        let agents = vec![KeyedId([1; 16])];
         submit(state, ControlCommandV1::EraseTenant(TenantErasedV1 { tenant, id: ID, agents, is_last }))
     };
     assert!(matches!(erase(&mut state, false), Changed::Refused(_)), "it has not ended");

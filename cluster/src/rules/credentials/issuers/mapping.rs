@@ -38,7 +38,8 @@ pub fn caller_of(issuer: &IssuerSpec, claims: &Claims) -> Result<Caller, String>
         None => Ok(agent.clone()),
     });
     let agents = agents.collect::<Result<Vec<_>, _>>()?;
-    let (credential, name) = (id_of(issuer, &subject), name_of(issuer, claims)?);
+    let credential = id_of(issuer, &subject);
+    let name = name_of(issuer, claims)?;
     let values = |group: &String| claim_of(group).map_or_else(|| vec![group.clone()], |claim| texts_of(claims, claim));
     let groups = groups.iter().flat_map(values).collect();
     Ok(Caller { credential, name, role, tenant, agents, groups, token: None, minted_at: ControlRevision(0) })

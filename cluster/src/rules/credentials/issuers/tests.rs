@@ -17,7 +17,9 @@ fn initial_state() -> ControlState {
 }
 
 fn spec(name: &str, url: &str) -> IssuerSpec {
-    let (name, url, audience) = (name.to_owned(), url.to_owned(), vec!["nethical".to_owned()]);
+    let name = name.to_owned();
+    let url = url.to_owned();
+    let audience = vec!["nethical".to_owned()];
     IssuerSpec { name, url, audience, ..IssuerSpec::default() }
 }
 
