@@ -71,7 +71,8 @@ fn decision(log: LogId, rng: &mut ChaCha12Rng) -> LeafEvent {
 fn write(directory: &Path, log: LogId, decisions: u64) {
     let directory = directory.join(dir_of(log));
     std::fs::create_dir_all(&directory).expect("a directory");
-    let (mut rng, pause_ns) = (ChaCha12Rng::seed_from_u64(u64::from(log.group.0)), HOURS * HOUR_NS / decisions);
+    let mut rng = ChaCha12Rng::seed_from_u64(u64::from(log.group.0));
+    let pause_ns = HOURS * HOUR_NS / decisions;
     let mut next = 0;
     while next < decisions {
         let (mut writer, header) = SegmentWriter::create(SegmentMeta::new(CLUSTER, log, next));
@@ -79,8 +80,10 @@ fn write(directory: &Path, log: LogId, decisions: u64) {
         let mut append = |bytes: &[u8]| file.write_all(bytes).expect("the disk has space");
         append(&header);
         while next < decisions && !writer.is_full() {
-            let (now_ns, event) = (FIRST_HOUR * HOUR_NS + next * pause_ns, decision(log, &mut rng));
-            let (group, body_commitment) = (log.group.0, [0; 32]);
+            let now_ns = FIRST_HOUR * HOUR_NS + next * pause_ns;
+            let event = decision(log, &mut rng);
+            let group = log.group.0;
+            let body_commitment = [0; 32];
             let leaf = LeafV1 { group, era: 1, leaf_index: next, now_ns, term: 1, body_commitment, event };
             append(&writer.push(&leaf.encode(), &[]).unwrap_or_default());
             next += 1;
@@ -95,13 +98,16 @@ fn write(directory: &Path, log: LogId, decisions: u64) {
 
 /// Asks all logs at once, as a node asks their leaders.
 async fn ask(stores: &[Arc<AuditStore>], by: &[StatsBy], step_hours: u64, decisions: u64) {
-    let (hours, begun) = ((FIRST_HOUR, FIRST_HOUR + HOURS), Instant::now());
+    let hours = (FIRST_HOUR, FIRST_HOUR + HOURS);
+    let begun = Instant::now();
     let query = SumsQuery { hours, tenants: vec![TENANT.0], by: by.to_vec(), step_hours, ..SumsQuery::default() };
     let tasks = stores.iter().map(|store| {
-        let (store, query) = (store.clone(), query.clone());
+        let store = store.clone();
+        let query = query.clone();
         tokio::spawn(async move { store.query_sums(&InlinePool, query).await.expect("it answers") })
     });
-    let (mut groups, mut counted) = (0, 0);
+    let mut groups = 0;
+    let mut counted = 0;
     for grouped in join_all(tasks).await.into_iter().map(|task| task.expect("it ends")) {
         groups += grouped.groups.len();
         counted += grouped.totals.values().flat_map(|totals| totals.verdicts).sum::<u64>();
@@ -111,7 +117,8 @@ async fn ask(stores: &[Arc<AuditStore>], by: &[StatsBy], step_hours: u64, decisi
 }
 
 async fn measure(directory: &Path, decisions: u64) {
-    let (disk, mut stores) = (Arc::new(RealDisk::new(directory).expect("a directory")), Vec::new());
+    let disk = Arc::new(RealDisk::new(directory).expect("a directory"));
+    let mut stores = Vec::new();
     for log in LOGS {
         stores.push(AuditStore::open(disk.clone(), CLUSTER, log).await.expect("it opens"));
     }
@@ -134,8 +141,10 @@ async fn measure(directory: &Path, decisions: u64) {
 
 fn main() {
     let asked = std::env::var("NETHICAL_BENCH_DECISIONS").map_or(10_000_000u64, |text| text.parse().expect("a number"));
-    let (temporary, begun) = (tempfile::tempdir().expect("a temporary directory"), Instant::now());
-    let (directory, each) = (temporary.path(), asked.max(1).div_ceil(LOGS.len() as u64));
+    let temporary = tempfile::tempdir().expect("a temporary directory");
+    let begun = Instant::now();
+    let directory = temporary.path();
+    let each = asked.max(1).div_ceil(LOGS.len() as u64);
     std::thread::scope(|scope| {
         for log in LOGS {
             scope.spawn(move || write(directory, log, each));

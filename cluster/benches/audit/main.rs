@@ -41,7 +41,8 @@ const fn log(group: u32) -> LogId {
 /// Stops if the disk has too little space.
 fn look_for_space(directory: &Path, records: u64) {
     let stat = rustix::fs::statvfs(directory).expect("the file system tells");
-    let (free, wanted) = (stat.f_bavail * stat.f_frsize, records * CAPACITY_BYTES);
+    let free = stat.f_bavail * stat.f_frsize;
+    let wanted = records * CAPACITY_BYTES;
     if free < wanted {
         let gib = |bytes: u64| bytes as f64 / f64::from(1 << 30);
         println!("{} has {:.1} GiB free, {records} records want {:.1}", directory.display(), gib(free), gib(wanted));
@@ -52,7 +53,8 @@ fn look_for_space(directory: &Path, records: u64) {
 /// Writes all logs, two at a time. Returns the traffic of the first.
 fn write_all(directory: &Path, records: u64) -> (Traffic, Written) {
     let prose = Prose::of(CORPUS);
-    let (done, begun) = (AtomicU64::new(0), Instant::now());
+    let done = AtomicU64::new(0);
+    let begun = Instant::now();
     let tick = || {
         let done = done.fetch_add(1, Ordering::Relaxed) + 1;
         if done.is_multiple_of(PROGRESS) {

@@ -36,7 +36,9 @@ pub fn tree_and_signatures(log: LogId) {
     let origin = log.origin(CLUSTER);
     let signer = Signer::from_seed(&origin, &SEED).expect("a name");
     for batch in [16, 64, 256] {
-        let (mut tree, mut signed, begun) = (Frontier::default(), 0, on_core_ns());
+        let mut tree = Frontier::default();
+        let mut signed = 0;
+        let begun = on_core_ns();
         for batch in leaves.chunks(batch) {
             batch.iter().for_each(|leaf| tree.append(leaf_hash(leaf)));
             let note = Checkpoint { origin: origin.clone(), size: tree.size(), root: tree.root() }.sign(&signer);

@@ -32,13 +32,15 @@ fn milliseconds(duration: Duration) -> f64 {
 
 fn print_report(what: &str, mut times: Vec<Duration>, found: usize) {
     times.sort_unstable();
-    let (median, most) = (times[times.len() / 2], times[times.len() - 1]);
+    let median = times[times.len() / 2];
+    let most = times[times.len() - 1];
     println!("{what:<52} median {:>8.3} ms, worst {:>8.3} ms, {found} found", milliseconds(median), milliseconds(most));
 }
 
 async fn run_query(stores: &[Arc<AuditStore>], what: &str, cold: bool, filters: &[Filter], limit: usize) {
     let mut cache = IndexCache::new(INDEX_CACHE_BYTES_MAX);
-    let (mut times, mut found) = (Vec::new(), 0);
+    let mut times = Vec::new();
+    let mut found = 0;
     for filter in filters {
         if cold {
             cache = IndexCache::new(INDEX_CACHE_BYTES_MAX);
@@ -72,7 +74,8 @@ async fn read_some(store: &AuditStore, traffic: &mut Traffic, records: u64, what
 async fn make_warm(stores: &[Arc<AuditStore>]) {
     let clock = RealClock::new();
     let rate_limit = RateLimit { clock: &clock, bytes_per_s: u64::MAX };
-    let (hot, started) = (Tiers::of(stores).hot, Instant::now());
+    let hot = Tiers::of(stores).hot;
+    let started = Instant::now();
     for store in stores {
         // All written records are durable. This is set here because no segment writer runs.
         store.trail.release(store.stored().0);

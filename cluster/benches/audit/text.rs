@@ -54,13 +54,15 @@ pub fn measure(directory: &Path, log: LogId) {
         println!("as a text index: no body has words");
         return;
     }
-    let (count, words) = (docs.len(), docs.iter().map(|doc| doc.words.len()).sum::<usize>());
+    let count = docs.len();
+    let words = docs.iter().map(|doc| doc.words.len()).sum::<usize>();
     let agent = docs[0].subjects[0].clone();
     let asked: Vec<String> =
         docs.iter().step_by(count.div_ceil(500)).filter_map(|doc| doc.words.last().cloned()).collect();
     let making = on_core_ns();
     let bytes = TextIndex::build(docs).expect("it is made").bytes().to_vec();
-    let (made, length) = (on_core_ns(), bytes.len());
+    let made = on_core_ns();
+    let length = bytes.len();
     let index = TextIndex::decode(bytes).expect("it reads");
     let opened = on_core_ns();
     let mut found = 0;

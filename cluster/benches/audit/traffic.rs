@@ -58,7 +58,8 @@ impl Traffic {
         let agent = self.skewed(AGENTS);
         let ends = self.rng.random_range(0..12) == 0;
         self.sessions[agent] += u64::from(ends);
-        let (session, tool) = (self.sessions[agent], self.skewed(TOOLS));
+        let session = self.sessions[agent];
+        let tool = self.skewed(TOOLS);
         let keys = &self.tenants[agent % TENANTS];
         let session = keys.keyed_id("session", format!("session {session} of {agent}"));
         let tool = keys.keyed_id("tool", format!("tool {tool}"));

@@ -100,9 +100,12 @@ impl Open {
 pub fn log(directory: &Path, log: LogId, prose: &Prose, records: u64, tick: &dyn Fn()) -> (Traffic, Written) {
     let directory = directory.join(dir_of(log));
     std::fs::create_dir_all(&directory).expect("a directory");
-    let (mut traffic, mut written) = (Traffic::new(log.group.0), Written { records, ..Written::default() });
-    let (mut rng, keys) = (StdRng::seed_from_u64(u64::from(log.group.0)), BodyKeys::new(&[9; 32], None));
-    let (mut tree, mut open) = (Frontier::default(), Open::create(&directory, log, 0));
+    let mut traffic = Traffic::new(log.group.0);
+    let mut written = Written { records, ..Written::default() };
+    let mut rng = StdRng::seed_from_u64(u64::from(log.group.0));
+    let keys = BodyKeys::new(&[9; 32], None);
+    let mut tree = Frontier::default();
+    let mut open = Open::create(&directory, log, 0);
     for index in 0..records {
         let raw = prose.body(&mut rng);
         let id = body::command_id(1, u64::from(log.group.0), index);

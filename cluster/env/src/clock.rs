@@ -48,7 +48,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn ticks_fall_on_multiples_of_their_period_and_are_never_close() {
-        let (clock, mut woken_ms) = (RealClock::new(), Vec::new());
+        let clock = RealClock::new();
+        let mut woken_ms = Vec::new();
         for work_ms in [130, 0, 490] {
             clock.sleep(Duration::from_millis(work_ms)).await;
             clock.tick(Duration::from_millis(500)).await;

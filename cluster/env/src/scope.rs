@@ -197,7 +197,8 @@ mod tests {
         };
         drop(runtime);
         let held = std::sync::Arc::new(());
-        let (task, inner) = (held.clone(), scope.clone());
+        let task = held.clone();
+        let inner = scope.clone();
         // A value held by a task may itself spawn when it is dropped.
         let last = Last(inner);
         let ended = scope.spawn(async move { drop((task, last)) });

@@ -122,7 +122,8 @@ impl RealCourier {
             .send()
             .await
             .map_err(|error| Undelivered::transient(first_cause(&error.without_url())))?;
-        let (status, pause) = (answer.status().as_u16(), answer.headers().get("retry-after").cloned());
+        let status = answer.status().as_u16();
+        let pause = answer.headers().get("retry-after").cloned();
         if answer.content_length().is_some_and(|bytes| bytes <= DRAINED_BYTES_MAX) {
             timeout(&*self.clock, DRAIN_TIMEOUT, answer.bytes()).await;
         }
@@ -196,7 +197,8 @@ fn prepare(url: &str, parcel: &Parcel) -> Result<(Url, Option<Message>), String>
 
 impl Courier for RealCourier {
     fn check(&self, url: &str, parcel: Parcel) -> BoxFuture<'static, Result<(), String>> {
-        let (courier, prepared) = (self.clone(), prepare(url, &parcel));
+        let courier = self.clone();
+        let prepared = prepare(url, &parcel);
         async move {
             let (url, _) = prepared?;
             let Some(host) = url.host() else { return Ok(()) };
@@ -206,7 +208,8 @@ impl Courier for RealCourier {
     }
 
     fn send(&self, url: &str, parcel: Parcel) -> BoxFuture<'static, Result<(), Undelivered>> {
-        let (courier, prepared) = (self.clone(), prepare(url, &parcel));
+        let courier = self.clone();
+        let prepared = prepare(url, &parcel);
         async move {
             let delivery = match (prepared.map_err(|why| Undelivered { why, outlook: Outlook::Rejected })?, parcel) {
                 ((url, None), Parcel::Post { headers, body }) => courier.post(url, headers, body).boxed(),

@@ -223,7 +223,8 @@ impl Disk for RealDisk {
     }
 
     fn create_dir(&self, dir: &str) -> BoxFuture<'static, io::Result<()>> {
-        let (root, reserve) = (self.root.clone(), self.reserve.clone());
+        let root = self.root.clone();
+        let reserve = self.reserve.clone();
         self.unblock(dir, move |path| with_spare_capacity(&reserve, || create_directories(&root, &path)))
     }
 
@@ -371,7 +372,8 @@ mod tests {
     async fn a_file_is_filled_with_zeros_to_the_byte() {
         let directory = tempfile::tempdir().unwrap();
         let disk = RealDisk::new(directory.path()).unwrap();
-        let (file, length) = (disk.open("file", true).await.unwrap(), ZEROS_SYNCED_BYTES + ZEROS_BYTES + 5);
+        let file = disk.open("file", true).await.unwrap();
+        let length = ZEROS_SYNCED_BYTES + ZEROS_BYTES + 5;
         file.write_at(ZEROS_BYTES - 2, Bytes::from_static(b"former")).await.unwrap();
         file.fill_with_zeros(length).await.unwrap();
         assert!(nethical_env::read_all(&disk, "file").await.unwrap() == vec![0u8; length as usize]);

@@ -64,7 +64,8 @@ fn client(authorities: rustls::RootCertStore) -> Result<reqwest::Client, reqwest
 /// Sends a request and reads a bounded answer.
 async fn answer(request: reqwest::RequestBuilder) -> Result<HttpResponse, String> {
     let mut answer = request.send().await.map_err(|error| cause(&error))?;
-    let (status, mut body) = (answer.status().as_u16(), BytesMut::new());
+    let status = answer.status().as_u16();
+    let mut body = BytesMut::new();
     while let Some(chunk) = answer.chunk().await.map_err(|error| cause(&error))? {
         if body.len() + chunk.len() > HTTP_RESPONSE_BYTES_MAX {
             return Err(format!("the answer has more than {HTTP_RESPONSE_BYTES_MAX} bytes"));

@@ -104,7 +104,8 @@ impl StoreObjects {
 
 impl Objects for StoreObjects {
     fn put(&self, name: &str, bytes: Bytes) -> BoxFuture<'static, Result<(), ObjectError>> {
-        let (inner, name) = (self.inner.clone(), name.to_owned());
+        let inner = self.inner.clone();
+        let name = name.to_owned();
         self.call(PUT_TIMEOUT, async move {
             let put = inner.store.put(&inner.path(&name)?, PutPayload::from(bytes)).await;
             put.map(drop).map_err(refusal)
@@ -112,17 +113,20 @@ impl Objects for StoreObjects {
     }
 
     fn get(&self, name: &str, range: Range<u64>) -> BoxFuture<'static, Result<Bytes, ObjectError>> {
-        let (inner, name) = (self.inner.clone(), name.to_owned());
+        let inner = self.inner.clone();
+        let name = name.to_owned();
         self.call(GET_TIMEOUT, async move { inner.get(&inner.path(&name)?, range).await })
     }
 
     fn list(&self, directory: &str) -> BoxFuture<'static, Result<Vec<ObjectInfo>, ObjectError>> {
-        let (inner, directory) = (self.inner.clone(), directory.trim_end_matches('/').to_owned());
+        let inner = self.inner.clone();
+        let directory = directory.trim_end_matches('/').to_owned();
         self.call(LIST_TIMEOUT, async move { inner.list(&directory, LISTED_MAX).await })
     }
 
     fn remove(&self, name: &str) -> BoxFuture<'static, Result<(), ObjectError>> {
-        let (inner, name) = (self.inner.clone(), name.to_owned());
+        let inner = self.inner.clone();
+        let name = name.to_owned();
         self.call(REMOVE_TIMEOUT, async move { inner.remove(&name).await })
     }
 }
@@ -162,14 +166,16 @@ impl Inner {
             Ok(got) => got,
             Err(error) => return self.empty_if_past_end(path, range.start, error).await,
         };
-        let (length, asked) = (got.range.end - got.range.start, range.end - range.start);
+        let length = got.range.end - got.range.start;
+        let asked = range.end - range.start;
         if got.range.start != range.start || length > asked {
             return Err(unavailable(format!("asked for bytes {range:?}, it gives {:?}", got.range)));
         }
         if let GetResultPayload::File(..) = &got.payload {
             return got.bytes().await.map_err(fault);
         }
-        let (mut chunks, mut bytes) = (got.into_stream(), BytesMut::with_capacity(length as usize));
+        let mut chunks = got.into_stream();
+        let mut bytes = BytesMut::with_capacity(length as usize);
         while let Some(chunk) = chunks.try_next().await.map_err(fault)? {
             if (bytes.len() + chunk.len()) as u64 > length {
                 return Err(unavailable("it gives more bytes than it says".to_owned()));
@@ -196,7 +202,8 @@ impl Inner {
 
     async fn list(&self, directory: &str, count_max: usize) -> Result<Vec<ObjectInfo>, ObjectError> {
         let place = if directory.is_empty() { self.prefix.clone() } else { self.path(directory)? };
-        let (mut found, mut objects) = (self.store.list(Some(&place)), Vec::new());
+        let mut found = self.store.list(Some(&place));
+        let mut objects = Vec::new();
         while let Some(object) = found.try_next().await.map_err(refusal)? {
             if objects.len() == count_max {
                 return Err(unavailable(format!("more than {count_max} objects in {directory:?}")));

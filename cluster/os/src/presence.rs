@@ -40,7 +40,8 @@ impl Directory for PresenceTable {
     }
 
     fn silence(&self) -> BTreeMap<NodeId, Duration> {
-        let (now, heard) = (self.clock.now(), self.heard.lock());
+        let now = self.clock.now();
+        let heard = self.heard.lock();
         let others = heard.iter().filter(|(node, _)| **node != self.own);
         others.map(|(node, at)| (*node, now.saturating_sub(*at))).collect()
     }

@@ -225,7 +225,8 @@ impl QuicPeerTransport {
         let Some(service) = self.service.get() else {
             return refuse(to, "this node does not serve yet");
         };
-        let (work, sleep) = (service.handle(to, lane, kind, body), self.local.clock.sleep(deadline));
+        let work = service.handle(to, lane, kind, body);
+        let sleep = self.local.clock.sleep(deadline);
         async move {
             tokio::select! {
                 biased;

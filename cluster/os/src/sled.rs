@@ -139,7 +139,8 @@ mod tests {
     #[test]
     fn sled_and_the_map_in_memory_answer_alike() {
         let directory = tempfile::tempdir().unwrap();
-        let (sled, memory) = (SledKv::open(directory.path(), "kv").unwrap(), MemoryKv::default());
+        let sled = SledKv::open(directory.path(), "kv").unwrap();
+        let memory = MemoryKv::default();
         for kv in [&sled as &dyn Kv, &memory] {
             for key in ["a", "a1", "a2", "ab", "b", "c"] {
                 kv.put(key.as_bytes(), key.as_bytes());

@@ -331,7 +331,8 @@ pub fn encode_append(group: u32, target: u64, request: &AppendEntriesRequest<Typ
             EntryV1 { id: entry.log_id.into(), kind, data }
         })
         .collect();
-    let (prev, commit) = (request.prev_log_id.map(Into::into), request.leader_commit.map(Into::into));
+    let prev = request.prev_log_id.map(Into::into);
+    let commit = request.leader_commit.map(Into::into);
     let bytes: usize = entries.iter().map(|entry: &EntryV1| entry.data.len() + 64).sum();
     let message = AppendV1 { group, target, vote: request.vote.into(), prev, entries, commit };
     let headroom = Vec::with_capacity(bytes + 256);

@@ -451,7 +451,8 @@ impl Group {
     }
 
     async fn on_heartbeat(self, request: openraft::raft::AppendEntriesRequest<Types>) -> Bytes {
-        let (prev, arrived) = (request.prev_log_id.map(Into::into), self.inner.timers.now());
+        let prev = request.prev_log_id.map(Into::into);
+        let arrived = self.inner.timers.now();
         let response = self.inner.raft.append_entries(request).await;
         if matches!(response, Ok(AppendEntriesResponse::Success)) {
             self.inner.timers.heard(arrived);
@@ -489,7 +490,8 @@ impl Group {
             leadership_transfer: message.transfer,
         };
         let Vote { leader_id, .. } = request.vote;
-        let (rival_term, rival) = (leader_id.term, (request.last_log_id, leader_id.voted_for));
+        let rival_term = leader_id.term;
+        let rival = (request.last_log_id, leader_id.voted_for);
         let answer = match kind {
             codec::KIND_PRE_VOTE => self.inner.raft.pre_vote(request).await,
             _ => self.inner.raft.vote(request).await,

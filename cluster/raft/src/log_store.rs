@@ -86,7 +86,8 @@ impl LogStore {
 
     /// Reports the replica's initial state to a simulator.
     pub fn observe_start(&self, replica: ReplicaId) {
-        let (group, inner) = (u64::from(self.group.0), self.inner.lock());
+        let group = u64::from(self.group.0);
+        let inner = self.inner.lock();
         let (term, voted_for) = inner.vote.map_or((0, 0), |vote| (vote.leader_id.term, vote.leader_id.voted_for));
         let (last_term, last) = inner.last.map_or((0, 0), |id| (term_of(&id), id.index));
         let purged = inner.purged.map_or(0, |id| id.index);
@@ -280,7 +281,8 @@ impl RaftLogStorage<Types> for LogStore {
         if !probe::planted("vote-not-synced") {
             saved.await?;
         }
-        let (term, before) = (vote.leader_id.term, self.inner.lock().vote.replace(*vote));
+        let term = vote.leader_id.term;
+        let before = self.inner.lock().vote.replace(*vote);
         let rises = before.is_none_or(|before| before.leader_id.term <= term);
         always!(rises, "vote-rises", "partition {}: vote {vote} after {before:?}", self.group);
         // Facts: group, term, replica voted for.
@@ -311,7 +313,9 @@ impl RaftLogStorage<Types> for LogStore {
         self.remember(&entries);
         let last = entries.last().map_or(0, |entry| entry.log_id.index);
         let last_term = entries.last().map_or(0, |entry| term_of(&entry.log_id));
-        let (durable, inner, group) = (self.durable.clone(), self.inner.clone(), u64::from(self.group.0));
+        let durable = self.durable.clone();
+        let inner = self.inner.clone();
+        let group = u64::from(self.group.0);
         let cuts = if probe::ENABLED { self.inner.lock().cuts } else { 0 };
         let done = Box::new(move |result: io::Result<()>| {
             if result.is_ok() {

@@ -68,7 +68,8 @@ impl Adapter {
         snapshot_store: SnapshotStore,
     ) -> Result<(Self, Option<Arc<Snapshot>>), Fault> {
         let found = snapshot_store.load().await.map_err(|error| Fault(error.to_string()))?.map(Arc::new);
-        let (membership, restored) = (StoredMembership::default(), Weak::new());
+        let membership = StoredMembership::default();
+        let restored = Weak::new();
         let mut adapter = Self { machine, snapshot_store, applied: None, membership, restored };
         if let Some(found) = &found {
             restore(&mut *adapter.machine.lock(), &found.meta, &found.snapshot)?;
@@ -80,7 +81,8 @@ impl Adapter {
     }
 
     fn apply_one(&mut self, id: LogId, payload: &EntryPayload, wanted: bool) -> Result<Reply, Fault> {
-        let (term, index) = (term_of(&id), id.index);
+        let term = term_of(&id);
+        let index = id.index;
         let follows = self.applied.is_none_or(|applied| applied.index + 1 == index && term_of(&applied) <= term);
         always!(follows, "entries-apply-in-order", "{id} after {:?}", self.applied);
         let mut machine = self.machine.lock();

@@ -232,11 +232,16 @@ impl RaftNetworkV2<Types> for Peer {
     where
         S: Stream<Item = AppendEntriesRequest<Types>> + Send + Unpin + 'static,
     {
-        let (transport, group, target, node, lane) =
-            (self.transport.clone(), self.group, self.target, self.node, self.lane);
+        let transport = self.transport.clone();
+        let group = self.group;
+        let target = self.target;
+        let node = self.node;
+        let lane = self.lane;
         let window = Arc::new(Semaphore::new(APPENDS_IN_FLIGHT_MAX));
-        let (guard, clock) = (Arc::new(NoticeGuard::new(self.lease)), self.clock.clone());
-        let (input_guard, input_clock) = (guard.clone(), clock.clone());
+        let guard = Arc::new(NoticeGuard::new(self.lease));
+        let clock = self.clock.clone();
+        let input_guard = guard.clone();
+        let input_clock = clock.clone();
         let input = input.map(move |request: AppendEntriesRequest<Types>| {
             if request.entries.is_empty() {
                 input_guard.note_notice(input_clock.now());
@@ -301,7 +306,8 @@ impl RaftNetworkV2<Types> for Peer {
         req: TransferLeaderRequest<Types>,
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<Types>, RPCError<Types>> {
-        let (from, last) = ((*req.from_leader()).into(), req.last_log_id().map(|id| (*id).into()));
+        let from = (*req.from_leader()).into();
+        let last = req.last_log_id().map(|id| (*id).into());
         let body = TransferV1 { group: self.group, target: *req.to_node_id(), from, last }.to_bytes();
         self.send_request(Lane::Pulse, codec::KIND_TRANSFER, body, option.soft_ttl()).await?;
         Ok(Ok(()))
@@ -314,7 +320,8 @@ mod tests {
 
     #[test]
     fn an_answer_does_not_stand_for_a_notice_that_was_made_a_lease_later() {
-        let (guard, sent) = (NoticeGuard::new(Duration::from_millis(900)), Duration::from_secs(10));
+        let guard = NoticeGuard::new(Duration::from_millis(900));
+        let sent = Duration::from_secs(10);
         assert!(!guard.is_stale(sent), "without a notice, an answer may take any time");
         guard.note_notice(sent + Duration::from_millis(899));
         assert!(!guard.is_stale(sent));

@@ -61,7 +61,8 @@ mod tests {
         let appends = futures::stream::iter((1..).zip(offered.to_vec())).then(move |(index, (pause_ms, has_entry))| {
             let pause = pauses.sleep(Duration::from_millis(pause_ms));
             let entry = has_entry.then(|| Entry { log_id: log_id(1, index + 1), payload: EntryPayload::Blank });
-            let (entries, position) = (Vec::from_iter(entry), Some(log_id(1, index)));
+            let entries = Vec::from_iter(entry);
+            let position = Some(log_id(1, index));
             async move {
                 pause.await;
                 Append { vote: vote(1, 1, true), prev_log_id: position, entries, leader_commit: position }

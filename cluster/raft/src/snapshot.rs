@@ -84,7 +84,8 @@ impl SnapshotStore {
 
     /// Saves a local snapshot after audit segments cover its `leaves`.
     pub async fn save(&self, found: &Snapshot, leaves: u64) -> io::Result<()> {
-        let (meta, body) = (found.meta.clone(), found.snapshot.clone());
+        let meta = found.meta.clone();
+        let body = found.snapshot.clone();
         let file = self.in_pool(move || encode(&meta, &body)).await?;
         (self.barrier)(leaves).await?;
         self.write(found.meta.last_log_id, file).await?;

@@ -124,7 +124,8 @@ impl WalOptions {
     }
 
     fn check(&self) -> Result<(), WalError> {
-        let (segment, batch) = (self.segment_bytes, self.batch_bytes_max as u64);
+        let segment = self.segment_bytes;
+        let batch = self.batch_bytes_max as u64;
         let refuse = |why: &str| Err(WalError::Options(why.to_owned()));
         if !(2_048..=1 << 30).contains(&segment) {
             return refuse("a segment has 2 KiB to 1 GiB");
@@ -303,7 +304,8 @@ impl Wal {
     /// `InvalidData` error and end the log; the next start finds the rot and repairs
     /// it. Entries purged meanwhile give `NotFound`.
     pub fn read(&self, group: GroupId, range: Range<u64>) -> BoxFuture<'static, io::Result<Vec<WalEntry>>> {
-        let (reading, on_fatal) = (read::read(self.shared.clone(), group, range), self.on_fatal.clone());
+        let reading = read::read(self.shared.clone(), group, range);
+        let on_fatal = self.on_fatal.clone();
         Box::pin(async move {
             let found = reading.await;
             if let Err(error) = &found

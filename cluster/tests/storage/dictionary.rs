@@ -14,14 +14,17 @@ use crate::samples::{DICTIONARY_BYTES, bodies, leaves};
 fn bodies_of_actions_that_it_was_not_trained_on_take_less_than_half() {
     assert_eq!(DICTIONARY_1.len(), DICTIONARY_BYTES);
     let prose = Prose::of(CORPUS);
-    let (keys, bodies) = (BodyKeys::new(&[7; 32], None), bodies(&prose, 2, 2_000));
-    let (mut raw, mut stored) = (0, 0);
+    let keys = BodyKeys::new(&[7; 32], None);
+    let bodies = bodies(&prose, 2, 2_000);
+    let mut raw = 0;
+    let mut stored = 0;
     for (number, body) in bodies.iter().enumerate() {
         let (sealed, _) =
             body::seal(&keys, SealedFor { generation: 0, person: None }, &body::command_id(1, 2, number as u64), body);
         assert!(sealed.len() <= body.len() + OVERHEAD_BYTES);
         assert_eq!(body::open(&keys, &sealed).map(|(opened, _)| opened).as_ref(), Ok(body));
-        (raw, stored) = (raw + body.len(), stored + sealed.len());
+        raw = raw + body.len();
+        stored = stored + sealed.len();
     }
     let mean = raw / bodies.len();
     println!("{} bodies of {mean} B: {:.2}:1 with keys and tags", bodies.len(), raw as f64 / stored as f64);

@@ -102,7 +102,8 @@ impl Prose {
         let (name, kind, arguments) = TOOLS.choose(rng).expect("tools");
         let mut args: Map<String, Value> =
             arguments.iter().map(|name| ((*name).to_owned(), self.value(rng, name))).collect();
-        let (intent, explain) = (rng.random_range(30..110), rng.random_range(5..40));
+        let intent = rng.random_range(30..110);
+        let explain = rng.random_range(5..40);
         args.insert("intent".to_owned(), self.text(rng, intent).into());
         let trace = format!("{:016x}{:016x}", rng.next_u64(), rng.next_u64());
         let context = json!({ "trace_id": trace, "step": rng.random_range(0..40), "explain": self.text(rng, explain) });

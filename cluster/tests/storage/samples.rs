@@ -26,10 +26,15 @@ pub fn leaves(seed: u64, count: u64) -> Vec<Vec<u8>> {
     let leaf = |index: u64| {
         now_ns += rng.random_range(1_000_000..90_000_000u64);
         let mut name = |count: usize| names[rng.random_range(0..count)];
-        let (tenant, agent, session, tool, resource) = (name(12), name(200), name(400), name(40), name(400));
+        let tenant = name(12);
+        let agent = name(200);
+        let session = name(400);
+        let tool = name(40);
+        let resource = name(400);
         let mut request = [0; 16];
         rng.fill_bytes(&mut request);
-        let (mut mac, mut body_commitment) = ([0; 8], [0; 32]);
+        let mut mac = [0; 8];
+        let mut body_commitment = [0; 32];
         rng.fill_bytes(&mut mac);
         rng.fill_bytes(&mut body_commitment);
         let limit = |rng: &mut StdRng, limit: u32| QuotaLeaf {

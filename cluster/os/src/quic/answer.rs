@@ -60,7 +60,9 @@ pub(super) struct Stream {
 impl Stream {
     /// Serves the stream to its end, then closes the connection.
     pub(super) async fn run(self, send: SendStream, receive: RecvStream) {
-        let (connection, counters, from) = (&self.connection, &self.local.counters, self.from);
+        let connection = &self.connection;
+        let counters = &self.local.counters;
+        let from = self.from;
         let mut frames = FrameReader::new(receive);
         // A refused stream lives until the connection is closed. Otherwise the peer might see the
         // stream's end first, and not the reason.

@@ -88,7 +88,8 @@ impl Dialer {
     async fn run(self, mut name: watch::Receiver<Arc<str>>, link: watch::Sender<Link>, mut rng: ChaCha12Rng) {
         let mut addresses =
             Addresses::new(self.local.scope.clone(), self.local.clock.clone(), self.local.resolve.clone());
-        let (mut failed, mut failed_in_a_row) = (0, 0u32);
+        let mut failed = 0;
+        let mut failed_in_a_row = 0u32;
         loop {
             let target = name.borrow_and_update().clone();
             let dial_error = match self.dial(&target, &mut addresses).await {
@@ -142,7 +143,8 @@ impl Dialer {
     }
 
     async fn connect(&self, address: SocketAddr) -> Result<Connection, DialError> {
-        let (client, name) = (self.local.client.read().clone(), tls::name_of_node(self.to));
+        let client = self.local.client.read().clone();
+        let name = tls::name_of_node(self.to);
         let connecting = self.local.endpoint.connect_with(client, address, &name).map_err(failed)?;
         let connected = nethical_env::timeout(&*self.local.clock, DIAL_TIMEOUT, connecting).await;
         let connection = connected

@@ -27,7 +27,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// longer than a live connection stays silent.
 pub(super) async fn find_alive(clock: &dyn Clock, connections: &[Connection]) -> Option<SocketAddr> {
     let heard = |connection: &Connection| connection.stats().frame_rx.acks;
-    let (before, end) = (connections.iter().map(heard).collect::<Vec<_>>(), clock.now() + KEEP_ALIVE * 3 / 2);
+    let before = connections.iter().map(heard).collect::<Vec<_>>();
+    let end = clock.now() + KEEP_ALIVE * 3 / 2;
     let open = || connections.iter().zip(&before).filter(|(connection, _)| connection.close_reason().is_none());
     while open().next().is_some() && clock.now() < end {
         clock.sleep(POLL_INTERVAL).await;

@@ -131,7 +131,8 @@ mod tests {
     #[tokio::test]
     async fn a_call_that_ran_out_of_time_is_either_written_or_not_sent() {
         let (queue, mut receiver) = LaneQueue::new(QueueBounds::default());
-        let (one, two) = (queue.push(1, Bytes::new()).expect("it fits"), queue.push(2, Bytes::new()).expect("it fits"));
+        let one = queue.push(1, Bytes::new()).expect("it fits");
+        let two = queue.push(2, Bytes::new()).expect("it fits");
         assert!(receiver.recv().await.expect("queued").ticket.claim());
         let over = || futures::future::ready(()).boxed();
         assert!(matches!(two.answer(NodeId(2), over()).await, Err(TransportError::NotSent { .. })));

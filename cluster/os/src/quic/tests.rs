@@ -136,7 +136,9 @@ impl Service for Echo {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn calls_of_one_lane_arrive_in_the_order_in_which_they_were_made() {
     let authority = Authority::new();
-    let (one, two, three) = (Node::start(&authority, 1), Node::start(&authority, 2), Node::start(&authority, 3));
+    let one = Node::start(&authority, 1);
+    let two = Node::start(&authority, 2);
+    let three = Node::start(&authority, 3);
     let mut heard = Echo::serve(&two);
     introduce(&[&one, &two, &three], &[]);
     let mut answers = Vec::new();
@@ -178,7 +180,8 @@ async fn a_call_to_nobody_is_not_sent() {
 #[tokio::test]
 async fn a_call_that_was_sent_and_not_answered_is_lost() {
     let authority = Authority::new();
-    let (one, two) = (Node::start(&authority, 1), Node::start(&authority, 2));
+    let one = Node::start(&authority, 1);
+    let two = Node::start(&authority, 2);
     let mut heard = Echo::serve(&two);
     introduce(&[&one, &two], &[]);
     let by_deadline = one.transport.call(NodeId(2), Lane::Log, 7, Bytes::from_static(b"never"), Duration::from_secs(1));
@@ -231,7 +234,8 @@ async fn a_peer_that_restarts_is_reached_again() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn large_bodies_pass_while_pulses_go_on() {
     let authority = Authority::new();
-    let (one, two) = (Node::start(&authority, 1), Node::start(&authority, 2));
+    let one = Node::start(&authority, 1);
+    let two = Node::start(&authority, 2);
     let _heard = Echo::serve(&two);
     introduce(&[&one, &two], &[]);
     let large = Bytes::from(vec![5; 1024 * 1024]);
@@ -262,7 +266,8 @@ async fn large_bodies_pass_while_pulses_go_on() {
 
 #[tokio::test]
 async fn who_has_no_certificate_of_the_cluster_is_refused() {
-    let (authority, foreign) = (Authority::new(), Authority::new());
+    let authority = Authority::new();
+    let foreign = Authority::new();
     let two = Node::start(&authority, 2);
     let mut heard = Echo::serve(&two);
     let (chain, key) = foreign.issue("node-1.nethical");
@@ -317,7 +322,8 @@ fn closed_with(error: quinn::ConnectionError) -> Option<quinn::VarInt> {
 #[tokio::test]
 async fn garbage_closes_its_connection_and_nothing_else() {
     let authority = Authority::new();
-    let (one, two) = (Node::start(&authority, 1), Node::start(&authority, 2));
+    let one = Node::start(&authority, 1);
+    let two = Node::start(&authority, 2);
     let mut heard = Echo::serve(&two);
     introduce(&[&one, &two], &[3]);
     assert!(one.call(2, Lane::Log, b"before", LONG).await.is_ok());

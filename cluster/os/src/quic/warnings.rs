@@ -35,7 +35,8 @@ mod tests {
 
     #[test]
     fn a_node_is_named_once_a_minute_and_not_everybody_is() {
-        let (warnings, second) = (Warnings::default(), Duration::from_secs(1));
+        let warnings = Warnings::default();
+        let second = Duration::from_secs(1);
         assert!(warnings.is_due(NodeId(1), second));
         assert!(!warnings.is_due(NodeId(1), 60 * second));
         assert!(warnings.is_due(NodeId(1), 61 * second));

@@ -82,7 +82,8 @@ impl Salvage {
                 Step::Gap => groups.values_mut().for_each(|reader| reader.doubtful_below = u64::MAX),
                 Step::Entry(group, entry) => groups.entry(group).or_default().append(entry),
                 Step::Vote(group, vote) => {
-                    let (reader, vote) = (groups.entry(group).or_default(), VoteV1::from_bytes(&vote)?);
+                    let reader = groups.entry(group).or_default();
+                    let vote = VoteV1::from_bytes(&vote)?;
                     reader.vote = reader.vote.filter(|known| known.term > vote.term).or(Some(vote));
                 }
                 Step::Committed(group, position) => {
@@ -145,13 +146,15 @@ impl Salvage {
         if first == 0 && self.entries.first().is_none_or(|entry| entry.id.index > 0) {
             return Err(io::Error::other("it has neither a snapshot nor the beginning of its log"));
         }
-        let (mut commands, mut next) = (Vec::new(), first);
+        let mut commands = Vec::new();
+        let mut next = first;
         for run in self.inventory(ReplicaId(0)).runs.into_iter().filter(|run| run.last >= first) {
             if run.first > next || (next > first && run.previous_term.is_none()) {
                 break;
             }
             for entry in self.entries(next).take_while(|entry| entry.index <= run.last) {
-                let (term, index) = (entry.term, entry.index);
+                let term = entry.term;
+                let index = entry.index;
                 if let EntryPayload::Normal(payload) = entry_of(entry)?.payload {
                     commands.push((term, index, payload.0));
                 }

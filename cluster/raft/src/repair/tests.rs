@@ -103,7 +103,8 @@ fn a_replica_never_votes_again_in_a_term_in_which_it_may_have() {
 
 /// Writes 40 entries of two terms with one batch each, over several segments.
 async fn written() -> Arc<MemoryDisk> {
-    let (disk, scope) = (Arc::new(MemoryDisk::new()), Scope::new([1; 32]));
+    let disk = Arc::new(MemoryDisk::new());
+    let scope = Scope::new([1; 32]);
     let options = WalOptions::new(Arc::new(|error| panic!("{error}")), Arc::new(RealClock::new()));
     let options = WalOptions { segment_bytes: 2_048, batch_bytes_max: 1_024, ..options };
     let (wal, _) = Wal::open(disk.clone(), scope.clone(), options).await.unwrap();

@@ -43,7 +43,8 @@ fn script_options() -> WalOptions {
 
 /// Runs appends, votes, truncations and purges, and forgets a group, so that segments are recycled.
 async fn play_script(driver: &Driver) {
-    let (a, b) = (GroupId(0), GroupId(7));
+    let a = GroupId(0);
+    let b = GroupId(7);
     let latest = || driver.history.lock().latest().clone();
     let last = |group| latest().get(&group).map_or(0, |group| group.next()).saturating_sub(1);
     driver.submit(Step::Vote(a, 1)).await;
@@ -68,17 +69,21 @@ async fn play_script(driver: &Driver) {
 }
 
 async fn record_script() -> (Vec<Moment>, History) {
-    let (disk, scope) = (MemoryDisk::new(), Scope::new([3; 32]));
+    let disk = MemoryDisk::new();
+    let scope = Scope::new([3; 32]);
     // Syncs take time, so that the log and its mark are written simultaneously.
     let micros = Duration::from_micros;
     let latency = DiskLatency { access: micros(0)..micros(200), sync: micros(100)..micros(900) };
     disk.set_latency(Arc::new(RealClock::new()), latency, 3);
     let history = Arc::new(Mutex::new(History::new(State::new())));
     let moments = Arc::new(Mutex::new(Vec::new()));
-    let (seen, progress) = (moments.clone(), history.clone());
+    let seen = moments.clone();
+    let progress = history.clone();
     disk.watch(move |image| {
         let history = progress.lock();
-        let (asked, acked, flushed) = (history.asked(), history.acked, history.flushed.clone());
+        let asked = history.asked();
+        let acked = history.acked;
+        let flushed = history.flushed.clone();
         seen.lock().push(Moment { image, asked, acked, flushed });
     });
     let wal = scope.enter(open(&disk, &scope, script_options())).await.0;
@@ -104,7 +109,8 @@ async fn survive(image: DiskImage, history: &mut History, moment: &Moment, conte
     assert!(!recovered.has_lost(), "{context}: an honest disk was called a liar: {recovered:?}");
     let found = read_state(&wal, &recovered).await;
     let states = history.states.split_off(moment.asked + 1);
-    (history.acked, history.flushed) = (moment.acked, moment.flushed.clone());
+    history.acked = moment.acked;
+    history.flushed = moment.flushed.clone();
     history.matched(&found, &recovered, context);
     history.states.extend(states);
 
@@ -140,7 +146,8 @@ async fn every_legal_crash_of_a_script_leaves_all_that_was_acknowledged_and_noth
 
 /// Appends one entry. Returns the disk after every change on the way.
 async fn append_watched(disk: &MemoryDisk, entry: WalEntry) -> Vec<DiskImage> {
-    let (scope, images) = (Scope::new([6; 32]), Arc::new(Mutex::new(Vec::new())));
+    let scope = Scope::new([6; 32]);
+    let images = Arc::new(Mutex::new(Vec::new()));
     let (wal, _) = open(disk, &scope, script_options()).await;
     let seen = images.clone();
     disk.watch(move |image| seen.lock().push(image));
@@ -159,7 +166,8 @@ async fn a_torn_batch_that_was_cut_never_completes_the_one_written_in_its_place(
     // new one.
     let first = WalEntry { term: 1, index: 0, payload: Bytes::from(vec![0; 512 - 56 - 64 - 32 - 64]) };
     append_watched(&disk, first).await;
-    let (mut cut, mut seen) = (0, 0);
+    let mut cut = 0;
+    let mut seen = 0;
     for torn in append_watched(&disk, entry(1, 1)).await.iter().flat_map(DiskImage::crashes) {
         let disk = MemoryDisk::from_image(torn);
         let (wal, _) = open(&disk, &Scope::new([7; 32]), script_options()).await;
@@ -195,13 +203,16 @@ async fn live(driver: &Driver, clock: &RealClock, rng: &mut ChaCha12Rng, term: u
 
 async fn many_incarnations(seed: u64) -> (u64, u64) {
     let mut rng = ChaCha12Rng::seed_from_u64(seed);
-    let (mut disk, clock) = (MemoryDisk::new(), Arc::new(RealClock::new()));
+    let mut disk = MemoryDisk::new();
+    let clock = Arc::new(RealClock::new());
     let latency = DiskLatency {
         access: Duration::ZERO..Duration::from_micros(300),
         sync: Duration::from_micros(100)..Duration::from_millis(5),
     };
     disk.set_latency(clock.clone(), latency, seed);
-    let (mut state, mut sequence, mut segments) = (State::new(), 0, 0);
+    let mut state = State::new();
+    let mut sequence = 0;
+    let mut segments = 0;
     let mut committed = Vec::new();
     for incarnation in 0..6 {
         let context = format!("seed {seed}, life {incarnation}");
@@ -224,7 +235,8 @@ async fn many_incarnations(seed: u64) -> (u64, u64) {
         scope.enter(driver.settle()).await;
         scope.enter(live(&driver, &clock, &mut rng, incarnation)).await;
         let stats = driver.wal.stats();
-        (sequence, segments) = (stats.sequence, stats.live_segments + stats.free_segments);
+        sequence = stats.sequence;
+        segments = stats.live_segments + stats.free_segments;
         scope.kill();
         // Otherwise only the process dies, and the page cache survives.
         if rng.random_ratio(3, 4) {
@@ -245,7 +257,8 @@ async fn many_incarnations(seed: u64) -> (u64, u64) {
 
 #[tokio::test(start_paused = true)]
 async fn random_lives_and_crashes_agree_with_the_naive_model() {
-    let (mut sequences, mut segments) = (0, 0);
+    let mut sequences = 0;
+    let mut segments = 0;
     for seed in 0..150 {
         let (sequence, most) = many_incarnations(seed).await;
         sequences += sequence;
@@ -258,15 +271,18 @@ async fn random_lives_and_crashes_agree_with_the_naive_model() {
 #[tokio::test(start_paused = true)]
 async fn the_same_seed_writes_the_same_bytes() {
     async fn run() -> (State, u64, u64) {
-        let (disk, clock) = (MemoryDisk::new(), RealClock::new());
-        let (scope, mut rng) = (Scope::new([8; 32]), ChaCha12Rng::seed_from_u64(5));
+        let disk = MemoryDisk::new();
+        let clock = RealClock::new();
+        let scope = Scope::new([8; 32]);
+        let mut rng = ChaCha12Rng::seed_from_u64(5);
         let (wal, _) = open(&disk, &scope, small_options()).await;
         let history = Arc::new(Mutex::new(History::new(State::new())));
         let driver = Driver { wal, history };
         scope.enter(live(&driver, &clock, &mut rng, 1)).await;
         scope.enter(driver.settle()).await;
         scope.kill();
-        let (state, counts) = (driver.history.lock().latest().clone(), disk.counts());
+        let state = driver.history.lock().latest().clone();
+        let counts = disk.counts();
         (state, counts.written_bytes, counts.syncs)
     }
     assert_eq!(run().await, run().await);

@@ -181,7 +181,8 @@ impl Index {
     /// Existing entries of `range`.
     pub(super) fn find(&self, group: GroupId, range: Range<u64>) -> Vec<IndexedEntry> {
         let Some(entries) = self.groups.get(&group) else { return Vec::new() };
-        let (from, to) = (range.start.max(entries.first), range.end.min(entries.end()));
+        let from = range.start.max(entries.first);
+        let to = range.end.min(entries.end());
         let indexes = from..to.max(from);
         indexes
             .filter_map(|index| {

@@ -99,7 +99,8 @@ impl History {
     pub(super) fn matched(&self, found: &State, recovered: &Recovered, context: &str) -> usize {
         let matched = (self.acked..=self.asked()).rev().find(|number| is_same(&self.states[*number], found));
         let Some(number) = matched else {
-            let (acked, asked) = (self.acked, self.asked());
+            let acked = self.acked;
+            let asked = self.asked();
             panic!("{context}: {found:#?}\nis no state from {acked} to {asked}: {:#?}", &self.states[acked..])
         };
         for (group, found) in &recovered.groups {

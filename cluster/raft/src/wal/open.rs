@@ -26,7 +26,8 @@ pub(super) async fn open(disk: Arc<dyn Disk>, scope: Scope, options: WalOptions)
     let files = readable(&found);
     let index = std::mem::take(&mut found.index);
     let shared = Arc::new(Shared::new(index, files, options.queue_bytes_max));
-    let (batch_bytes_max, clock) = (options.batch_bytes_max, options.clock.clone());
+    let batch_bytes_max = options.batch_bytes_max;
+    let clock = options.clock.clone();
     let on_fatal = options.on_fatal.clone();
     let wal = Wal { shared: shared.clone(), batch_bytes_max, clock, on_fatal };
     sometimes!(recovered.torn_bytes > 0, "a start cut the log's torn tail");
@@ -52,8 +53,10 @@ async fn start(
     shared: Arc<Shared>,
     wal: &Wal,
 ) -> Result<(), WalError> {
-    let (on_fatal, reset) = (options.on_fatal.clone(), options.reset);
-    let (mark, end) = (found.mark, found.end);
+    let on_fatal = options.on_fatal.clone();
+    let reset = options.reset;
+    let mark = found.mark;
+    let end = found.end;
     // After a loss the marks may be unreadable. They are written again only after the new beginning
     // is durable. Otherwise a crash between the two steps would make the old log look intact.
     let wanted: Arc<Wanted> = Arc::default();
@@ -94,7 +97,8 @@ fn build(
     found.free.into_iter().for_each(|file| pool.add_free(file));
     let mut current = None;
     for segment in found.chain {
-        let (epoch, seed) = (segment.head.epoch, segment.head.seed());
+        let epoch = segment.head.epoch;
+        let seed = segment.head.seed();
         if epoch == end.epoch {
             current = Some(Current { epoch, seed, file: segment.file.clone(), end: end.position });
         }
@@ -124,7 +128,9 @@ fn drop_everything(found: &mut RecoveredLog) {
     found.index = Index::default();
     found.heads.clear();
     found.free.extend(found.chain.drain(..).map(Segment::into_file));
-    (found.lost_tail, found.rot, found.torn_bytes) = (false, None, 0);
+    found.lost_tail = false;
+    found.rot = None;
+    found.torn_bytes = 0;
 }
 
 fn readable(found: &RecoveredLog) -> BTreeMap<u64, SegmentFile> {
@@ -136,12 +142,15 @@ fn describe(found: &RecoveredLog) -> Recovered {
     let mut groups: BTreeMap<GroupId, RecoveredGroup> = BTreeMap::new();
     for (group, Heads { vote, committed, purged }) in &found.heads {
         let entry = groups.entry(*group).or_default();
-        (entry.vote, entry.committed, entry.purged) = (vote.clone(), committed.clone(), purged.clone());
+        entry.vote = vote.clone();
+        entry.committed = committed.clone();
+        entry.purged = purged.clone();
     }
     for group in found.index.groups() {
         let Some(bounds) = found.index.bounds(group) else { continue };
         let entry = groups.entry(group).or_default();
-        (entry.first_index, entry.last_index) = (Some(bounds.first), Some(bounds.last));
+        entry.first_index = Some(bounds.first);
+        entry.last_index = Some(bounds.last);
         entry.last_term = Some(bounds.last_term);
     }
     Recovered { groups, lost_tail: found.lost_tail, torn_bytes: found.torn_bytes, rot: found.rot.clone() }

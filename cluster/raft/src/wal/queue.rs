@@ -73,7 +73,9 @@ pub(super) struct SegmentFile {
 
 /// Splits entries into pieces of at most `piece_bytes`. A larger entry gets its own piece.
 fn split(entries: Vec<WalEntry>, piece_bytes: usize) -> Vec<Vec<WalEntry>> {
-    let (mut pieces, mut piece, mut bytes) = (Vec::new(), Vec::new(), 0);
+    let mut pieces = Vec::new();
+    let mut piece = Vec::new();
+    let mut bytes = 0;
     for entry in entries {
         let entry_bytes = record_bytes(entry.payload.len());
         if bytes + entry_bytes > piece_bytes && !piece.is_empty() {

@@ -151,7 +151,8 @@ pub(super) fn decode_in_batch(bytes: &Bytes, seed: Seed) -> Option<Record> {
 /// Decodes a record. Without a seed, the checksum is not compared.
 fn decode_checked(bytes: &Bytes, seed: Option<Seed>) -> Option<Record> {
     let (mut fixed, payload) = split(bytes, seed)?;
-    let (kind, version) = (Kind::from_byte(fixed.get_u8())?, fixed.get_u8());
+    let kind = Kind::from_byte(fixed.get_u8())?;
+    let version = fixed.get_u8();
     let header = Header {
         kind,
         flags: fixed.get_u16_le(),
@@ -167,7 +168,8 @@ fn decode_checked(bytes: &Bytes, seed: Option<Seed>) -> Option<Record> {
 /// if its checksum does not match under a given seed.
 fn split(bytes: &[u8], seed: Option<Seed>) -> Option<(&[u8], &[u8])> {
     let (mut fixed, rest) = bytes.split_at_checked(HEADER_BYTES)?;
-    let (length, crc) = (fixed.get_u32_le(), fixed.get_u32_le());
+    let length = fixed.get_u32_le();
+    let crc = fixed.get_u32_le();
     let payload = rest.get(..length as usize)?;
     seed.is_none_or(|seed| crc == checksum(seed, length, fixed, payload)).then_some((fixed, payload))
 }

@@ -155,7 +155,8 @@ impl RecoveredLog {
                 self.rot = Some(format!("segment {previous} is missing before segment {epoch}"));
                 break;
             };
-            (epoch, previous) = (segment.head.epoch, segment.head.previous_epoch);
+            epoch = segment.head.epoch;
+            previous = segment.head.previous_epoch;
             self.chain.push(segment);
         }
         self.chain.reverse();
@@ -171,14 +172,16 @@ impl RecoveredLog {
             let segment = &self.chain[number];
             let ended = self.end.map_or(0, |end| end.sequence);
             if number > 0 && ended + 1 != segment.head.base_sequence {
-                let (epoch, base) = (segment.head.epoch, segment.head.base_sequence);
+                let epoch = segment.head.epoch;
+                let base = segment.head.base_sequence;
                 self.rot.get_or_insert(format!(
                     "segment {epoch} begins with batch {base}, the one before ends with {ended}"
                 ));
                 return Ok(());
             }
             let bytes = segment.file.read_at(0, segment.bytes as usize).await?;
-            let (head, mut at) = (segment.head, SegmentHead::BYTES);
+            let head = segment.head;
+            let mut at = SegmentHead::BYTES;
             while let Some(batch) = Batch::at(&bytes, &head, at, self.end) {
                 if let Err(why) = self.replay(&batch, head.epoch) {
                     let sequence = batch.mark.sequence;
@@ -239,7 +242,8 @@ impl RecoveredLog {
     /// Checks the result for missing entries and lost batches.
     fn judge(&mut self) {
         for group in self.index.groups().collect::<BTreeSet<_>>() {
-            let (bounds, purged) = (self.index.bounds(group), self.index.purged(group));
+            let bounds = self.index.bounds(group);
+            let purged = self.index.purged(group);
             if let (Some(bounds), Some(purged)) = (bounds, purged)
                 && bounds.first > purged + 1
             {
@@ -267,7 +271,8 @@ struct Scan {
 
 /// Reads a segment's batches and searches the bytes after them for later ones.
 fn scan(bytes: &Bytes, head: &SegmentHead) -> Scan {
-    let (mut end, mut at) = (None, SegmentHead::BYTES);
+    let mut end = None;
+    let mut at = SegmentHead::BYTES;
     while let Some(batch) = Batch::at(bytes, head, at, end) {
         at = batch.end;
         end = Some(batch.end_of(head.epoch));

@@ -61,7 +61,8 @@ pub(crate) async fn steps(disk: &dyn Disk) -> io::Result<Option<Vec<Step>>> {
             return Ok(None);
         }
     }
-    let (mut newest_first, mut last) = (Vec::new(), None::<BatchMark>);
+    let mut newest_first = Vec::new();
+    let mut last = None::<BatchMark>;
     for (head, path) in segments.values().rev() {
         if last.is_some_and(|last| head.epoch < last.oldest_epoch) {
             break;
@@ -82,7 +83,8 @@ pub(crate) async fn steps(disk: &dyn Disk) -> io::Result<Option<Vec<Step>>> {
 
 /// All whole records of a segment.
 fn records(bytes: &Bytes, head: &SegmentHead) -> Vec<Found> {
-    let (mut found, mut at) = (Vec::new(), SegmentHead::BYTES);
+    let mut found = Vec::new();
+    let mut at = SegmentHead::BYTES;
     while at < bytes.len() {
         let record = record::may_begin(&bytes[at..]).then(|| record::decode(&bytes.slice(at..), head.seed()));
         let Some(record) = record.flatten() else {
@@ -118,7 +120,8 @@ fn in_order(found: impl Iterator<Item = Found>) -> Vec<Step> {
         }
         kept.push(one);
     }
-    let (mut steps, mut end) = (Vec::new(), None);
+    let mut steps = Vec::new();
+    let mut end = None;
     for one in kept {
         let follows = one.mark.map_or((one.epoch, one.start), |mark| (mark.previous_epoch, mark.previous_end));
         if end.is_some_and(|end| end != follows) {
@@ -132,7 +135,8 @@ fn in_order(found: impl Iterator<Item = Found>) -> Vec<Step> {
 
 fn step_of(Record { header, payload }: &Record) -> Option<Step> {
     // Copies the payload. A slice would keep the whole segment in memory.
-    let (group, payload) = (GroupId(header.group), Bytes::copy_from_slice(payload));
+    let group = GroupId(header.group);
+    let payload = Bytes::copy_from_slice(payload);
     Some(match header.kind {
         Kind::Entry => Step::Entry(group, WalEntry { term: header.term, index: header.index, payload }),
         Kind::Vote => Step::Vote(group, payload),

@@ -143,7 +143,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_file_that_found_no_capacity_ahead_is_made_once_there_is_some() {
-        let (disk, scope) = (MemoryDisk::new(), Scope::new([1; 32]));
+        let disk = MemoryDisk::new();
+        let scope = Scope::new([1; 32]);
         disk.create_dir(DIRECTORY).await.unwrap();
         disk.set_bytes_max(Some(10));
         let mut pool = Pool::new(Arc::new(disk.clone()), scope, 4_096, 1);

@@ -43,7 +43,8 @@ async fn append_apart(wal: &Wal, group: GroupId, indexes: Range<u64>, payload: &
 
 #[tokio::test]
 async fn entries_can_be_read_before_they_are_durable_and_after_a_restart() {
-    let (disk, scope) = (MemoryDisk::new(), scope());
+    let disk = MemoryDisk::new();
+    let scope = scope();
     let (wal, recovered) = open(&disk, &scope, small_options()).await;
     assert_eq!(recovered, Recovered::default());
     let syncs = disk.counts().syncs;
@@ -67,7 +68,8 @@ async fn entries_can_be_read_before_they_are_durable_and_after_a_restart() {
 
 #[tokio::test]
 async fn a_lone_vote_is_synced_at_once_and_riders_force_nothing() {
-    let (disk, scope) = (MemoryDisk::new(), scope());
+    let disk = MemoryDisk::new();
+    let scope = scope();
     let (wal, _) = open(&disk, &scope, small_options()).await;
     wal.save_vote(A, Bytes::from_static(b"v1")).await.unwrap();
     wal.save_committed(A, Bytes::from_static(b"c1"));
@@ -88,7 +90,8 @@ async fn a_lone_vote_is_synced_at_once_and_riders_force_nothing() {
 
 #[tokio::test]
 async fn an_append_that_leaves_a_hole_or_is_too_large_is_refused_whole() {
-    let (disk, scope) = (MemoryDisk::new(), scope());
+    let disk = MemoryDisk::new();
+    let scope = scope();
     let (wal, _) = open(&disk, &scope, small_options()).await;
     append(&wal, A, 5, b"first").await;
     for wrong in [vec![entry(7, b"")], vec![entry(6, b""), entry(8, b"")], vec![entry(6, &[0; 2_000])]] {
@@ -106,7 +109,8 @@ async fn an_append_that_leaves_a_hole_or_is_too_large_is_refused_whole() {
 
 #[tokio::test]
 async fn a_large_append_is_cut_into_batches_and_calls_back_once() {
-    let (disk, scope) = (MemoryDisk::new(), scope());
+    let disk = MemoryDisk::new();
+    let scope = scope();
     let (wal, _) = open(&disk, &scope, small_options()).await;
     let calls = Arc::new(AtomicUsize::new(0));
     let counted = calls.clone();
@@ -125,9 +129,11 @@ async fn a_large_append_is_cut_into_batches_and_calls_back_once() {
 
 #[tokio::test(start_paused = true)]
 async fn a_full_queue_makes_appends_wait() {
-    let (disk, scope) = (MemoryDisk::new(), scope());
+    let disk = MemoryDisk::new();
+    let scope = scope();
     let (wal, _) = open(&disk, &scope, small_options()).await;
-    let (clock, second) = (Arc::new(RealClock::new()), Duration::from_secs(1));
+    let clock = Arc::new(RealClock::new());
+    let second = Duration::from_secs(1);
     disk.set_latency(clock, DiskLatency { access: Duration::ZERO..Duration::ZERO, sync: second..second }, 1);
     let mut index = 0;
     let fill = async {
@@ -146,7 +152,8 @@ async fn a_full_queue_makes_appends_wait() {
 
 #[tokio::test]
 async fn a_failed_sync_ends_the_log_and_is_told_to_everybody() {
-    let (disk, scope) = (MemoryDisk::new(), scope());
+    let disk = MemoryDisk::new();
+    let scope = scope();
     let fatal_errors = Arc::new(Mutex::new(Vec::new()));
     let fatal = fatal_errors.clone();
     let on_fatal: OnFatal = Arc::new(move |error| fatal.lock().push(error.to_string()));
@@ -170,9 +177,11 @@ async fn a_failed_sync_ends_the_log_and_is_told_to_everybody() {
 
 #[tokio::test(start_paused = true)]
 async fn nothing_is_called_back_after_the_scope_was_killed() {
-    let (disk, scope) = (MemoryDisk::new(), scope());
+    let disk = MemoryDisk::new();
+    let scope = scope();
     let (wal, _) = open(&disk, &scope, small_options()).await;
-    let (clock, milli) = (Arc::new(RealClock::new()), Duration::from_millis(1));
+    let clock = Arc::new(RealClock::new());
+    let milli = Duration::from_millis(1);
     disk.set_latency(clock, DiskLatency { access: milli..milli, sync: milli..milli }, 1);
     let held = Arc::new(());
     for index in 0..2 {
@@ -192,7 +201,8 @@ async fn nothing_is_called_back_after_the_scope_was_killed() {
 
 #[tokio::test]
 async fn segments_are_used_again_and_never_resurrect_what_they_held() {
-    let (disk, scope) = (MemoryDisk::new(), scope());
+    let disk = MemoryDisk::new();
+    let scope = scope();
     let (wal, _) = open(&disk, &scope, small_options()).await;
     for index in 0..200 {
         append_apart(&wal, A, index..index + 1, &[0xAA; 400]).await;
@@ -217,7 +227,8 @@ async fn segments_are_used_again_and_never_resurrect_what_they_held() {
 
 #[tokio::test]
 async fn a_cold_group_pins_segments_until_it_is_purged_or_forgotten() {
-    let (disk, scope) = (MemoryDisk::new(), scope());
+    let disk = MemoryDisk::new();
+    let scope = scope();
     let (wal, _) = open(&disk, &scope, small_options()).await;
     for cold in [GroupId(8), GroupId(9)] {
         append_apart(&wal, cold, 0..1, b"cold").await;
@@ -237,7 +248,8 @@ async fn a_cold_group_pins_segments_until_it_is_purged_or_forgotten() {
 
 /// Creates a log of several segments on a disk that lost power. Returns its number of batches too.
 async fn written_log() -> (MemoryDisk, u64) {
-    let (disk, scope) = (MemoryDisk::new(), scope());
+    let disk = MemoryDisk::new();
+    let scope = scope();
     let (wal, _) = open(&disk, &scope, WalOptions { mark_every: 1, ..small_options() }).await;
     append_apart(&wal, A, 0..9, &[7; 300]).await;
     for _ in 0..20 {
@@ -253,11 +265,14 @@ async fn written_log() -> (MemoryDisk, u64) {
 async fn every_damaged_byte_is_harmless_or_reported_and_nothing_is_cut_silently() {
     let (disk, _) = written_log().await;
     let image = disk.image();
-    let (mut rotten, mut lost, mut harmless) = (0, 0, 0);
+    let mut rotten = 0;
+    let mut lost = 0;
+    let mut harmless = 0;
     for name in disk.list("wal").await.unwrap() {
         let path = format!("wal/{name}");
         for at in 0..read_all(&disk, &path).await.unwrap().len() as u64 {
-            let (disk, scope) = (MemoryDisk::from_image(image.clone()), scope());
+            let disk = MemoryDisk::from_image(image.clone());
+            let scope = scope();
             assert!(disk.flip(&path, at, 0x10));
             let (wal, recovered) = open(&disk, &scope, small_options()).await;
             match (recovered.rot.is_some(), recovered.lost_tail) {
@@ -346,7 +361,8 @@ async fn a_crash_while_a_lost_log_is_started_over_is_never_silent() {
 
 #[tokio::test]
 async fn a_log_of_a_newer_release_is_refused_rather_than_called_damaged() {
-    let (disk, scope) = (MemoryDisk::new(), scope());
+    let disk = MemoryDisk::new();
+    let scope = scope();
     let (wal, _) = open(&disk, &scope, small_options()).await;
     append_apart(&wal, A, 0..1, b"x").await;
     let file = disk.open("wal/00000000.seg", false).await.unwrap();

@@ -141,7 +141,9 @@ impl Writer {
         }
         nethical_env::pass(&*self.options.clock, "wal.sync.after").await;
         current.end = encoded.at + bytes;
-        let (sequence, epoch, position) = (self.end.sequence + 1, current.epoch, current.end);
+        let sequence = self.end.sequence + 1;
+        let epoch = current.epoch;
+        let position = current.end;
         self.end = End { sequence, epoch, position, oldest_epoch: self.floor };
         self.shared.state.lock().stats.written_bytes += bytes;
         Ok(encoded.placed)
@@ -174,7 +176,9 @@ impl Writer {
         lazy_commits: Vec<(GroupId, Bytes)>,
     ) -> io::Result<Encoded> {
         let current = self.current.as_ref().ok_or_else(|| io::Error::other("a batch needs a segment"))?;
-        let (at, epoch, seed) = (current.end, current.epoch, current.seed);
+        let at = current.end;
+        let epoch = current.epoch;
+        let seed = current.seed;
         let size: usize = ops.iter().map(|op| op.change.bytes()).sum();
         let mut out = BytesMut::with_capacity(size + 4096);
         if let Some(head) = head {
@@ -194,7 +198,8 @@ impl Writer {
             body.put(Header { group: group.0, ..Header::of(Kind::Committed) }, &committed);
             self.heads.entry(group).or_default().committed = Some(committed);
         }
-        let (mut out, placed) = (body.out, body.placed);
+        let mut out = body.out;
+        let placed = body.placed;
         if at + out.len() as u64 > self.options.segment_bytes {
             let message = "the partitions' votes and positions leave no space in a log segment";
             return Err(io::Error::new(io::ErrorKind::StorageFull, message));
@@ -249,7 +254,9 @@ impl Writer {
             state.files.remove(&epoch);
         }
         let stats = &mut state.stats;
-        (stats.live_segments, stats.free_segments, stats.prepared_bytes) = (live, free, self.pool.prepared_bytes);
+        stats.live_segments = live;
+        stats.free_segments = free;
+        stats.prepared_bytes = self.pool.prepared_bytes;
     }
 }
 

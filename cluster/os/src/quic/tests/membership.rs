@@ -55,7 +55,8 @@ async fn why_no_answer(from: &Node, to: u64) -> String {
 #[tokio::test]
 async fn a_stranger_with_a_good_certificate_is_refused_by_name() {
     let authority = Authority::new();
-    let (one, two) = (Node::start(&authority, 1), Node::start(&authority, 2));
+    let one = Node::start(&authority, 1);
+    let two = Node::start(&authority, 2);
     let mut heard = Echo::serve(&two);
     introduce(&[&two], &[3]);
     one.transport.set_members(&BTreeMap::from([(NodeId(2), two.address.to_string())]));
@@ -71,7 +72,9 @@ async fn a_stranger_with_a_good_certificate_is_refused_by_name() {
 #[tokio::test]
 async fn a_second_process_of_a_node_is_refused_while_the_first_one_answers() {
     let authority = Authority::new();
-    let (one, two, duplicate) = (Node::start(&authority, 1), Node::start(&authority, 2), Node::start(&authority, 1));
+    let one = Node::start(&authority, 1);
+    let two = Node::start(&authority, 2);
+    let duplicate = Node::start(&authority, 1);
     let _heard = Echo::serve(&two);
     introduce(&[&one, &two], &[]);
     assert!(one.call(2, Lane::Decide, b"x", LONG).await.is_ok());
@@ -86,8 +89,10 @@ async fn a_second_process_of_a_node_is_refused_while_the_first_one_answers() {
 #[tokio::test]
 async fn a_removed_member_is_cut_off_and_may_come_back() {
     let authority = Authority::new();
-    let (one, two) = (Node::start(&authority, 1), Node::start(&authority, 2));
-    let (_heard_by_one, mut heard) = (Echo::serve(&one), Echo::serve(&two));
+    let one = Node::start(&authority, 1);
+    let two = Node::start(&authority, 2);
+    let _heard_by_one = Echo::serve(&one);
+    let mut heard = Echo::serve(&two);
     introduce(&[&one, &two], &[]);
     assert!(one.call(2, Lane::Decide, b"x", LONG).await.is_ok());
     assert!(two.call(1, Lane::Decide, b"x", LONG).await.is_ok());
@@ -109,7 +114,8 @@ async fn a_removed_member_is_cut_off_and_may_come_back() {
 
 #[tokio::test]
 async fn a_name_that_nobody_knows_yet_is_asked_for_again() {
-    let (authority, names) = (Authority::new(), Names::default());
+    let authority = Authority::new();
+    let names = Names::default();
     let one = start_with_names(&authority, &names);
     let two = Node::start(&authority, 2);
     let _heard = Echo::serve(&two);
@@ -122,7 +128,8 @@ async fn a_name_that_nobody_knows_yet_is_asked_for_again() {
 
 #[tokio::test]
 async fn a_peer_that_moved_is_found_behind_its_name() {
-    let (authority, names) = (Authority::new(), Names::default());
+    let authority = Authority::new();
+    let names = Names::default();
     let one = start_with_names(&authority, &names);
     let start = || {
         let two = Node::start(&authority, 2);
@@ -186,8 +193,10 @@ async fn nodes_with_the_same_keys_are_told_apart_once_they_know_their_clusters()
 
 #[tokio::test]
 async fn a_renewed_certificate_is_shown_without_a_restart() {
-    let (old, new) = (Authority::new(), Authority::new());
-    let (one, two) = (Node::start(&old, 1), Node::start(&new, 2));
+    let old = Authority::new();
+    let new = Authority::new();
+    let one = Node::start(&old, 1);
+    let two = Node::start(&new, 2);
     let _heard = [Echo::serve(&one), Echo::serve(&two)];
     introduce(&[&one, &two], &[]);
     assert!(why_no_answer(&one, 2).await.contains("certificate"), "they trust different authorities");
