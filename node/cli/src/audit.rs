@@ -202,7 +202,8 @@ pub struct BodyCounts {
 impl VerifyReport {
     /// Adds the result of one log, of which the leaves in `tree` are valid.
     fn add(&mut self, log: LogId, tree: &Frontier, bodies: BodyCounts, ok: bool) {
-        let (entries, root) = (tree.size(), hex::encode(tree.root()));
+        let entries = tree.size();
+        let root = hex::encode(tree.root());
         self.entries += entries;
         self.bodies.erased += bodies.erased;
         self.bodies.dropped += bodies.dropped;

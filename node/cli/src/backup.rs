@@ -56,7 +56,8 @@ fn print(status: &BackupStatus, url: &str, has_waited: bool) -> anyhow::Result<(
         None => "It was never verified: run `nethical backup verify --config CONFIG` daily.\n".to_owned(),
     })?;
     let rows = status.partitions.iter().map(|of| {
-        let (until, state) = (or_dash(of.until_ns.map(second)), fault(of, has_waited).unwrap_or("ok"));
+        let until = or_dash(of.until_ns.map(second));
+        let state = fault(of, has_waited).unwrap_or("ok");
         row![of.partition, or_dash(of.leader), of.entries, until, state]
     });
     output::print_rows(&["PARTITION", "LEADER", "ENTRIES", "COMPLETE UNTIL", "STATE"], rows, "")

@@ -127,7 +127,9 @@ async fn put(args: PutArgs, format: Format) -> anyhow::Result<()> {
         (_, Some(url)) => (ChannelKind::Slack, url),
         _ => (ChannelKind::Mail, mail.unwrap_or_default()),
     };
-    let (what, url, secret) = (format!("channel {name}"), resolved(url)?, secret.map(resolved).transpose()?);
+    let what = format!("channel {name}");
+    let url = resolved(url)?;
+    let secret = secret.map(resolved).transpose()?;
     let keeps_secret = kind == ChannelKind::Webhook && secret.is_none();
     let body = ChannelRequest { tenant, name, kind, url, secret, from, to, events, approvers, arguments };
     let answer = endpoint.call(PutChannel { body }).await?;

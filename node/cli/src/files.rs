@@ -66,7 +66,8 @@ mod tests {
     #[test]
     fn a_leftover_temporary_file_does_not_pass_on_its_permissions() {
         let dir = tempfile::tempdir().expect("temporary directory");
-        let (path, leftover) = (dir.path().join("key"), dir.path().join("key.tmp"));
+        let path = dir.path().join("key");
+        let leftover = dir.path().join("key.tmp");
         fs::write(&leftover, "old").expect("written");
         fs::set_permissions(&leftover, fs::Permissions::from_mode(0o644)).expect("set");
         replace_durably(&path, b"secret", 0o600).expect("replaced");
@@ -76,7 +77,8 @@ mod tests {
     #[test]
     fn a_link_in_place_of_the_temporary_file_is_not_followed() {
         let dir = tempfile::tempdir().expect("temporary directory");
-        let (path, other) = (dir.path().join("key"), dir.path().join("other"));
+        let path = dir.path().join("key");
+        let other = dir.path().join("other");
         fs::write(&other, "untouched").expect("written");
         symlink(&other, with_suffix(&path, ".tmp")).expect("linked");
         replace_durably(&path, b"secret", 0o600).expect("replaced");

@@ -152,6 +152,7 @@ fn scope_of(args: ScopeArgs) -> anyhow::Result<HoldScope> {
 }
 
 fn print(view: &HoldView, what: &str, format: Format) -> anyhow::Result<()> {
-    let (state, revision) = (state_of(&view.ack), view.ack.revision);
+    let state = state_of(&view.ack);
+    let revision = view.ack.revision;
     format.line(view, &format!("{what}: {state} (control revision {revision})"))
 }

@@ -225,7 +225,8 @@ impl SetArgs {
         };
         Ok(match &self.kind {
             KindArgs { rate: Some(rate), .. } => {
-                let (amount, burst) = (self.amount(rate)?, self.amount(self.burst.as_ref().unwrap_or(rate))?);
+                let amount = self.amount(rate)?;
+                let burst = self.amount(self.burst.as_ref().unwrap_or(rate))?;
                 LimitKind::Rate { amount, period_s, burst }
             }
             KindArgs { plan: Some(plan), .. } => *plan,
@@ -282,7 +283,8 @@ pub async fn run(command: LimitCommand, format: Format) -> anyhow::Result<()> {
             print_limits(&limits, format)
         }
         LimitCommand::Usage { tenant, agent, user, id, limit, endpoint } => {
-            let (agent, user) = (agent.unwrap_or_default(), user.unwrap_or_default());
+            let agent = agent.unwrap_or_default();
+            let user = user.unwrap_or_default();
             let query = UsageQuery { tenant, agent, user, limit: id, top: limit };
             let usage = endpoint.call(GetLimitUsage { query }).await?;
             print_usage(&usage, format)?;

@@ -188,7 +188,9 @@ pub async fn drive(decider: Arc<dyn Decider>, plan: Plan, notes: Arc<LoadFiles>)
     let end = counted_from + plan.duration;
     let mut schedule = (plan.rps > 0.0).then(|| schedule(started, end, plan.batch as f64 / plan.rps));
     let run = Arc::new(Run { decider, plan, notes, tally: Mutex::default() });
-    let (mut tasks, mut kept, mut sequence) = (JoinSet::new(), ScheduleDelays::default(), run.plan.first);
+    let mut tasks = JoinSet::new();
+    let mut kept = ScheduleDelays::default();
+    let mut sequence = run.plan.first;
     loop {
         // An open loop measures from the time when a request is due, a closed one from sending.
         let mut due = None;
@@ -204,7 +206,8 @@ pub async fn drive(decider: Arc<dyn Decider>, plan: Plan, notes: Arc<LoadFiles>)
             break;
         }
         kept.sent_late += u64::from(now > intended + LATE);
-        let (first, run) = (sequence, run.clone());
+        let first = sequence;
+        let run = run.clone();
         sequence += run.plan.batch;
         tasks.spawn(async move {
             let _place = permit;

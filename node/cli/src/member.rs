@@ -189,7 +189,8 @@ async fn order<O: Operation<Response = MemberList>>(
     wait: Option<u64>,
     format: Format,
 ) -> anyhow::Result<()> {
-    let (admin, node) = (args.endpoint.connect()?, NodeId(args.id));
+    let admin = args.endpoint.connect()?;
+    let node = NodeId(args.id);
     let mut found = send(&admin, operation(node, DryRun { dry_run: args.dry_run })).await?;
     if let Some(region) = emptied_region(&found, node).filter(|_| verb == "leave") {
         output::remark(&format!("node {node} is the last one in {region}: no partition will have a copy there"));
@@ -268,7 +269,8 @@ pub async fn send<O: Operation>(admin: &Admin, operation: O) -> anyhow::Result<O
 
 /// Returns why no order can be carried out, if this is the control group and it cannot elect.
 fn no_majority(group: &PartitionStatus) -> Option<String> {
-    let (reached, all) = (group.reached.len(), group.replicas.len());
+    let reached = group.reached.len();
+    let all = group.replicas.len();
     let why = format!("only {reached} of the control group's {all} nodes answer: start the others (nethical status)");
     (group.id == GroupId::CONTROL.0 && all > 0 && reached * 2 <= all).then_some(why)
 }
@@ -277,7 +279,8 @@ fn refused(status: u16, text: &str) -> anyhow::Error {
     let problem: Value = serde_json::from_str(text).unwrap_or_default();
     match (problem["code"].as_str(), problem["detail"].as_str()) {
         (Some(code), Some(detail)) if code == Code::InvalidControl.as_str() => {
-            let (message, code) = (detail.to_owned(), Some(code.to_owned()));
+            let message = detail.to_owned();
+            let code = Some(code.to_owned());
             ExitError { exit: Exit::Refused, message, code, retry_after_ms: None }.into()
         }
         _ => refusal(status, text),

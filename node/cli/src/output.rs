@@ -138,8 +138,8 @@ pub fn unreadable(path: &Path, error: &io::Error) -> anyhow::Error {
 pub fn failure(error: &anyhow::Error, format: Format) -> String {
     let message = format!("{error:#}");
     let stop = error.chain().find_map(|cause| cause.downcast_ref::<ExitError>());
-    let (code, retry_after_ms) =
-        (stop.and_then(|stop| stop.code.as_deref()), stop.and_then(|stop| stop.retry_after_ms));
+    let code = stop.and_then(|stop| stop.code.as_deref());
+    let retry_after_ms = stop.and_then(|stop| stop.retry_after_ms);
     let json =
         || serde_json::to_string(&Failure { error: message.clone(), exit: exit_code(error), code, retry_after_ms });
     match format {
@@ -280,7 +280,8 @@ fn one_word_a_line(table: &Table) -> Table {
 /// line.
 fn folded(table: &Table, widths: &[u16], last_word: u16, width: usize) -> String {
     let of_row = |row: &Row| {
-        let (mut line, mut lines) = (" ".to_owned(), Vec::new());
+        let mut line = " ".to_owned();
+        let mut lines = Vec::new();
         for (position, (cell, column)) in (1..).zip(row.cell_iter().zip(widths)) {
             let (column, least) = (usize::from(*column), if position == widths.len() { last_word } else { *column });
             if letters(&line) > INDENT && letters(&line) + usize::from(least) > width {
@@ -388,7 +389,8 @@ mod tests {
     #[test]
     fn tables_break_between_words_and_never_within_one() {
         let mut table = table(&["NODE", "HTTP", "QUIC", "WHY"]);
-        let (http, quic) = ("http://node-1.eu-west-1.example:8001", "quic://10.0.0.1:9001");
+        let http = "http://node-1.eu-west-1.example:8001";
+        let quic = "quic://10.0.0.1:9001";
         table.add_row(["1", http, quic, "the disk is full and nothing was written for a while"]);
         assert!(!folded(&table, &[4, 100, 21, 90], 7, 60).contains("\n\n"), "no line is empty");
         let words = ["NODE", "WHY", http, quic, "written"];

@@ -125,7 +125,9 @@ pub async fn run(command: PriceCommand, format: Format) -> anyhow::Result<()> {
             let read = litellm::read(&files::read_within(&file, FILE_BYTES_MAX)?);
             let read = read.map_err(|why| stop(Exit::Usage, format!("{}: {why}", file.display())))?;
             read.remarks().for_each(|text| remark(&text));
-            let (count, mut prices, admin) = (read.prices.len(), read.prices.into_iter(), endpoint.connect()?);
+            let count = read.prices.len();
+            let mut prices = read.prices.into_iter();
+            let admin = endpoint.connect()?;
             loop {
                 let done = count - prices.len();
                 let body = PriceChange { set: prices.by_ref().take(MODELS_PER_CHANGE).collect(), remove: Vec::new() };

@@ -69,7 +69,8 @@ pub async fn run(args: ReportArgs, format: Format) -> anyhow::Result<()> {
     if let Some(ReportCommand::Verify { file, key }) = command {
         return verify(&file, &key, format);
     }
-    let (from, to) = (rfc3339(since.at_ns), until.map(|until| rfc3339(until.at_ns)));
+    let from = rfc3339(since.at_ns);
+    let to = until.map(|until| rfc3339(until.at_ns));
     let body = ReportRequest { tenant: tenant.unwrap_or_default(), home, from, to };
     let view: ReportView = endpoint.connect()?.prepare(&CreateReport { body }).within(WAIT).json().await?;
     std::fs::write(&out, &view.html).with_context(|| format!("writing {}", out.display()))?;

@@ -43,7 +43,8 @@ pub async fn run(args: RevertArgs, format: Format) -> anyhow::Result<()> {
         match endpoint.call(RevertRules { body: request.clone() }).await {
             Ok(page) => {
                 all.steps.extend(page.steps);
-                (all.earliest_ns, request.cursor) = (page.earliest_ns, page.cursor);
+                all.earliest_ns = page.earliest_ns;
+                request.cursor = page.cursor;
             }
             Err(error) if all.steps.is_empty() => return Err(error),
             Err(error) => {

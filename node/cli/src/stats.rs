@@ -101,7 +101,8 @@ async fn count(args: StatsArgs, format: Format) -> anyhow::Result<()> {
     let StatsArgs {
         tenant, agent, tool, verdict, home, since, until, by, step, sort, limit, privacy, endpoint, ..
     } = args;
-    let (from_ns, to_ns) = (Some(since.at_ns), until.map(|until| until.at_ns));
+    let from_ns = Some(since.at_ns);
+    let to_ns = until.map(|until| until.at_ns);
     let by = Some(by.iter().map(|by| by.as_str()).join(",")).filter(|by| !by.is_empty());
     let query = StatsQuery { tenant, home, agent, tool, verdict, from_ns, to_ns, by, step, sort, limit };
     if let Some(request) = privacy.request() {

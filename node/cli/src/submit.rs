@@ -84,7 +84,9 @@ fn read(path: &Path) -> anyhow::Result<Vec<Numbered>> {
 fn checked(mut action: Action) -> Result<Action, Problem> {
     let stated_ms = Some(action.issued_at_ms).filter(|ms| *ms > 0);
     let id = id::resolve(Some(action.request_id), stated_ms);
-    (action.request_id, action.client_chosen, action.issued_at_ms) = (id.text, id.client_chosen, id.issued_at_ms);
+    action.request_id = id.text;
+    action.client_chosen = id.client_chosen;
+    action.issued_at_ms = id.issued_at_ms;
     request::check(&action).map(|()| action)
 }
 
@@ -141,9 +143,12 @@ pub async fn send_all(
     lanes: usize,
 ) -> anyhow::Result<Summary> {
     let bar = output::bar(actions.len() as u64, "submitting");
-    let (mut tasks, tally) = (JoinSet::new(), Arc::new(Mutex::new(Tally::default())));
+    let mut tasks = JoinSet::new();
+    let tally = Arc::new(Mutex::new(Tally::default()));
     for lane in split_into_lanes(actions, lanes) {
-        let (decider, tally, bar) = (decider.clone(), tally.clone(), bar.clone());
+        let decider = decider.clone();
+        let tally = tally.clone();
+        let bar = bar.clone();
         tasks.spawn(async move { send_lane(&*decider, lane, batch, &tally, &bar).await });
     }
     while let Some(done) = tasks.join_next().await {

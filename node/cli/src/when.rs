@@ -122,7 +122,9 @@ mod tests {
         for (text, back_ns) in
             [("7d", 7 * DAY_NS), ("90m", 5_400 * SECOND_NS), ("2h ago", 7_200 * SECOND_NS), ("now", 0)]
         {
-            let (before, read, after) = (now_ns(), moment(text), now_ns());
+            let before = now_ns();
+            let read = moment(text);
+            let after = now_ns();
             assert!((before - back_ns..=after - back_ns).contains(&read.at_ns) && read.moves, "{text}");
         }
         assert_eq!(moment("today").at_ns - moment("yesterday").at_ns, DAY_NS);

@@ -62,7 +62,8 @@ async fn read(
         _ => return Ok(Some(format!("the cluster log's checkpoint is of {}", checkpoint.origin))),
     }
     while reading.tree.size() < checkpoint.size {
-        let (index, left) = (reading.tree.size() / TILE_LEAVES, checkpoint.size - reading.tree.size());
+        let index = reading.tree.size() / TILE_LEAVES;
+        let left = checkpoint.size - reading.tree.size();
         let width = left.min(TILE_LEAVES);
         let path = Resource::Entries { index, width: width as u16 }.path();
         let segments: Vec<&str> = ["log", "cluster"].into_iter().chain(path.split('/')).collect();

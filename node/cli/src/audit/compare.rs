@@ -40,8 +40,11 @@ pub async fn run(journal: &Path, endpoint: &EndpointArgs, format: Format) -> any
     let known: BTreeSet<&str> = told.iter().map(|told| told.request_id.as_str()).collect();
     let untold = own.iter().filter(|record| !known.contains(record.request_id.as_str())).count();
     let broken = recorded::told_decisions_are_recorded_once(&told, &own);
-    let (ok, allowed) = (broken.is_empty(), own.iter().filter(|record| record.verdict.is_allowed()).count());
-    let (sent, told, recorded) = (sent.len(), told.len(), own.len());
+    let ok = broken.is_empty();
+    let allowed = own.iter().filter(|record| record.verdict.is_allowed()).count();
+    let sent = sent.len();
+    let told = told.len();
+    let recorded = own.len();
     let report = Report { ok, sent, told, recorded, allowed, untold, broken };
     let text =
         format!("{sent} sent, {told} acknowledged, {recorded} recorded ({untold} of them without an acknowledgement)");
@@ -67,7 +70,8 @@ fn split(records: &[Record]) -> (BTreeSet<&str>, Vec<DecisionRecord>) {
 /// Reads all decisions in the audit trail, page by page through one node.
 pub async fn recorded(admin: &Admin) -> anyhow::Result<Vec<DecisionRecord>> {
     let query = EntryQuery { limit: Some(1_000), order: Some("asc".to_owned()), ..Default::default() };
-    let (mut records, mut pages) = (Vec::new(), Pages::of(admin.clone(), query));
+    let mut records = Vec::new();
+    let mut pages = Pages::of(admin.clone(), query);
     for _ in 0..PAGES_MAX {
         let page = pages.next().await?;
         complete(&page)?;

@@ -51,7 +51,8 @@ pub struct ErasuresArgs {
 
 /// Runs `audit erase`.
 pub async fn run(args: EraseArgs, format: Format) -> anyhow::Result<()> {
-    let (agent, person) = (args.agent.unwrap_or_default(), args.person.unwrap_or_default());
+    let agent = args.agent.unwrap_or_default();
+    let person = args.person.unwrap_or_default();
     let body = EraseSpec { tenant: args.tenant, agent, person, reason: args.reason };
     let client = args.endpoint.connect()?;
     let view = client.call(EraseSubject { body }).await?;

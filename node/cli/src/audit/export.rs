@@ -98,7 +98,8 @@ pub async fn run(mut args: ExportArgs, format: Format) -> anyhow::Result<()> {
     let cluster = admin.call(GetVerifierKeys {}).await?.cluster;
     let mut sink = Sink::open(&args, cluster)?;
     take_times(&mut args.filter, &sink.progress().question);
-    let (before, cursor) = (sink.entries(), sink.progress().cursor.clone());
+    let before = sink.entries();
+    let cursor = sink.progress().cursor.clone();
     let mut pages = Pages::new(admin, &args.filter, "asc", PAGE, cursor);
     let spinner = output::spinner("exporting");
     let all = write_all(&mut pages, &mut sink, &spinner).await;
@@ -162,7 +163,8 @@ fn take_times(filter: &mut FilterArgs, question: &ExportQuery) {
 
 impl Sink {
     fn open(args: &ExportArgs, cluster: String) -> anyhow::Result<Self> {
-        let (question, form) = (query_of(args), args.lines);
+        let question = query_of(args);
+        let form = args.lines;
         if form == Form::Parquet {
             let dir = args.out.as_deref().unwrap_or(Path::new("."));
             return Parts::open(dir, question).map(Self::Parts);
@@ -227,7 +229,8 @@ mod tests {
     #[test]
     fn an_export_of_a_week_goes_on_with_the_week_of_its_first_run() {
         let dir = tempfile::tempdir().expect("a directory");
-        let (file, of) = (dir.path().join("trail.place"), dir.path().join("trail"));
+        let file = dir.path().join("trail.place");
+        let of = dir.path().join("trail");
         let first = Line::parse_from(["x", "--since", "7d"]).export;
         ExportProgress { question: query_of(&first), ..ExportProgress::default() }.save(&file).expect("kept");
         let mut later = Line::parse_from(["x", "--since", "7d"]).export;

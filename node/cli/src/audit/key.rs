@@ -162,7 +162,9 @@ fn rows(keys: &VerifierKeys) -> anyhow::Result<Vec<KeyRow>> {
 fn log_row(origin: &str, view: &ClusterKeyView) -> Option<KeyRow> {
     let generation = generation_of(view)?;
     let key = VerifierKey::new(origin, KeyKind::Log, generation.public).ok()?;
-    let (state, since_ns, until_ns) = (view.state.clone(), view.since_ns, view.until_ns);
+    let state = view.state.clone();
+    let since_ns = view.since_ns;
+    let until_ns = view.until_ns;
     Some(KeyRow { state, since_ns, until_ns, ..KeyRow::of(&key, "log", generation.number) })
 }
 
@@ -173,8 +175,8 @@ fn list(keys: &VerifierKeys, format: Format) -> anyhow::Result<()> {
     }
     let header = ["NAME", "KIND", "GENERATION", "ID", "STATE", "SINCE", "UNTIL"];
     let rows = rows.iter().map(|row| {
-        let (generation, since) =
-            ((row.generation > 0).then_some(row.generation), (row.since_ns > 0).then(|| time(row.since_ns)));
+        let generation = (row.generation > 0).then_some(row.generation);
+        let since = (row.since_ns > 0).then(|| time(row.since_ns));
         row![
             row.name,
             row.kind,
@@ -191,7 +193,8 @@ fn list(keys: &VerifierKeys, format: Format) -> anyhow::Result<()> {
 
 /// Describes the step that a generation waits for.
 fn pending(view: &ClusterKeyView) -> Option<String> {
-    let (generation, nodes) = (view.generation, view.awaits.iter().join(", "));
+    let generation = view.generation;
+    let nodes = view.awaits.iter().join(", ");
     let waits = if nodes.is_empty() { nodes } else { format!("; nodes {nodes} are waited for") };
     let step = match view.state.as_str() {
         "turning" => format!("is turning: nodes are given it{waits}"),
@@ -233,7 +236,8 @@ mod tests {
         };
         let found = rows(&keys).expect("they read");
         let listed: Vec<_> = found.iter().map(|row| (row.name.as_str(), row.generation, row.state.as_str())).collect();
-        let (partition, cluster) = ("demo/p/2/1", "demo/cluster/1");
+        let partition = "demo/p/2/1";
+        let cluster = "demo/cluster/1";
         assert_eq!(
             listed,
             [(partition, 2, "current"), (partition, 1, "retiring"), (cluster, 2, "current"), (cluster, 1, "retiring")]

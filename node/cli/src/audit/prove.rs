@@ -147,7 +147,8 @@ struct Voucher {
 /// for.
 fn check_receipt(view: &ReceiptView, asked: DecisionId, keys: &VerifierKeys) -> anyhow::Result<Proven> {
     let leaf = STANDARD.decode(&view.leaf).context("the receipt's leaf is not base64")?;
-    let (known, proof) = (LogKeys::of(keys)?, Proof::parse(&view.receipt)?);
+    let known = LogKeys::of(keys)?;
+    let proof = Proof::parse(&view.receipt)?;
     // After a restore, a checkpoint of the new era covers the leaves that were kept.
     let claimed = LogId::of_origin(&keys.cluster, &Checkpoint::parse_unverified(&proof.checkpoint)?.origin);
     let later = claimed.filter(|log| log.group == asked.log.group && log.era > asked.log.era);
@@ -239,7 +240,8 @@ pub fn verify_saved(file: &Path, keys: &[VerifierKey], format: Format) -> anyhow
     let checked = check_saved(&read_within(file, 2 * NOTE_BYTES_MAX)?, keys);
     let (index, leaf, Checkpoint { origin, size, .. }) =
         checked.with_context(|| format!("{} does not verify", file.display()))?;
-    let (hash, decoded) = (hex::encode(leaf_hash(&leaf)), LeafV1::decode(&leaf).ok());
+    let hash = hex::encode(leaf_hash(&leaf));
+    let decoded = LeafV1::decode(&leaf).ok();
     // A leaf of the cluster log is a checkpoint, not an entry.
     let what = decoded.map_or("checkpoint".to_owned(), |leaf| {
         let verdict = match &leaf.event {
@@ -274,7 +276,8 @@ mod tests {
         let hashes = tree.inclusion_proof(4, 6, &|_| None).expect("in range");
         let note = checkpoint.sign(&signer) + &replica.cosign(&checkpoint.text(), 1_767_225_600);
         let receipt = Proof { extra: None, index: 4, hashes, checkpoint: note }.encode();
-        let (vkeys, cosigners) = (vec![signer.verifier_key().to_string()], vec![replica.verifier_key().to_string()]);
+        let vkeys = vec![signer.verifier_key().to_string()];
+        let cosigners = vec![replica.verifier_key().to_string()];
         let above = Signer::from_seed("demo/cluster/1", &[5; 32]).expect("a good name");
         let cluster = Some(covered(&above, &replica, checkpoint.sign(&signer)));
         let view = ReceiptView { decision_id, leaf: STANDARD.encode([4]), receipt, cluster };

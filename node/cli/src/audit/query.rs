@@ -182,13 +182,15 @@ impl Pages {
     pub async fn next(&mut self) -> anyhow::Result<EntryPage> {
         let mut page = self.admin.call(ListEntries { query: self.query.clone() }).await?;
         for remote in std::mem::take(&mut page.elsewhere) {
-            let (home, cursor) = (Some(remote.home.clone()), Some(page.cursor.clone()));
+            let home = Some(remote.home.clone());
+            let cursor = Some(page.cursor.clone());
             let asked = self.admin.call(ListEntries { query: EntryQuery { home, cursor, ..self.query.clone() } });
             let Some(part) = answer_of(&remote.home, asked.await) else { continue };
             page.incomplete.retain(|group| !remote.partitions.contains(group));
             page.incomplete.extend(part.incomplete);
             page.entries.extend(part.entries);
-            (page.cursor, page.more) = (part.cursor, page.more || part.more);
+            page.cursor = part.cursor;
+            page.more = page.more || part.more;
             match self.query.order.as_deref() {
                 Some("asc") => page.entries.sort_by_key(|entry| entry.at_ns),
                 _ => page.entries.sort_by_key(|entry| Reverse(entry.at_ns)),
@@ -207,7 +209,9 @@ async fn collect(pages: &mut Pages, wanted: usize, spinner: &ProgressBar) -> any
         pages.query.limit = Some((wanted - page.entries.len()).min(PAGE_MAX));
         let next = pages.next().await?;
         page.entries.extend(next.entries);
-        (page.cursor, page.more, page.incomplete) = (next.cursor, next.more, next.incomplete);
+        page.cursor = next.cursor;
+        page.more = next.more;
+        page.incomplete = next.incomplete;
         spinner.set_message(format!("searching: {} found", page.entries.len()));
     }
     Ok(page)
@@ -250,7 +254,8 @@ fn print(page: &EntryPage, filter: FilterArgs) -> anyhow::Result<()> {
 
 /// One row an event. Every partition records a change of rules; only the first record is shown.
 fn rows(entries: &[EntryView]) -> Vec<[String; 8]> {
-    let (mut rows, mut revisions) = (Vec::new(), BTreeSet::new());
+    let mut rows = Vec::new();
+    let mut revisions = BTreeSet::new();
     for entry in entries {
         if changes(entry).next().is_none() {
             rows.push(cells(entry));
@@ -269,7 +274,8 @@ pub const COLUMNS: [&str; 8] = ["TIME", "DECISION", "TENANT", "AGENT", "ACTION",
 
 /// Formats an entry for [`COLUMNS`]. An entry that is not a decision shows its kind beside its action.
 pub fn cells(entry: &EntryView) -> [String; 8] {
-    let (decision, details) = (entry.decision.as_ref(), &entry.details);
+    let decision = entry.decision.as_ref();
+    let details = &entry.details;
     let named = |known: Option<&String>, name: &str| known.cloned().unwrap_or_else(|| word(entry, name));
     let action = match (entry.kind.as_str(), &details.name) {
         ("decision", _) if word(entry, "kind") == "observation" => format!("{} (result)", word(entry, "name")),
@@ -375,7 +381,8 @@ mod tests {
         let filter = |since| Line::parse_from(["x", "--since", since]).filter;
         assert_eq!(filter("2026-12-11").continuation_flags("c"), "--cursor c");
         let week = filter("7d");
-        let (asked, continued) = (week.query(), week.continuation_flags("c"));
+        let asked = week.query();
+        let continued = week.continuation_flags("c");
         let again = filter(continued.split(' ').nth(1).expect("a time")).query();
         assert_eq!((asked, continued.ends_with(" --cursor c")), (again, true), "{continued}");
     }

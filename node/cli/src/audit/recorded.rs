@@ -51,7 +51,8 @@ pub fn told_decisions_are_recorded_once(answered: &[DecisionRecord], recorded: &
                 ));
             }
             Some(record) if record.verdict != answered.verdict => {
-                let (answered, recorded) = (answered.verdict.as_str(), record.verdict.as_str());
+                let answered = answered.verdict.as_str();
+                let recorded = record.verdict.as_str();
                 broken.push(format!("request {id} was answered {answered}, recorded {recorded}"));
             }
             Some(_) => {}

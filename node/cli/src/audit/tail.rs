@@ -74,7 +74,8 @@ enum Ended {
 /// Runs the command.
 pub async fn run(args: TailArgs, format: Format) -> anyhow::Result<()> {
     let admin = args.endpoint.connect()?;
-    let (query, cursor) = (args.filter.query(), args.cursor.clone());
+    let query = args.filter.query();
+    let cursor = args.cursor.clone();
     let mut tail = Tail { admin, query, cursor, printer: Printer::new(format, output::width()) };
     let ended = tokio::select! {
         ended = tail.run() => ended,
@@ -88,12 +89,14 @@ pub async fn run(args: TailArgs, format: Format) -> anyhow::Result<()> {
 
 impl Tail {
     async fn run(&mut self) -> anyhow::Result<()> {
-        let (mut wait, mut has_begun) = (WAIT_MIN, false);
+        let mut wait = WAIT_MIN;
+        let mut has_begun = false;
         loop {
             let why = match self.open().await {
                 Ok(stream) => {
                     output::remark(&format!("following at {}", self.admin.address()));
-                    (wait, has_begun) = (WAIT_MIN, true);
+                    wait = WAIT_MIN;
+                    has_begun = true;
                     match self.read(stream).await? {
                         Ended::Unread => return Ok(()),
                         Ended::Lost(why) => why,

@@ -64,7 +64,9 @@ async fn logs(keys: &[VerifierKey], admin: &Admin) -> anyhow::Result<Vec<u32>> {
 /// Parses partition and era of an origin `<cluster>/p/<partition>/<era>`.
 fn log_of(origin: &str) -> Option<(u32, u32)> {
     let mut parts = origin.rsplit('/');
-    let (era, group, p) = (parts.next()?, parts.next()?, parts.next()?);
+    let era = parts.next()?;
+    let group = parts.next()?;
+    let p = parts.next()?;
     if p == "p" { Some((group.parse().ok()?, era.parse().ok()?)) } else { None }
 }
 
@@ -96,7 +98,8 @@ async fn verify_log(admin: &Admin, log: &mut Log, keys: &LogKeys) -> anyhow::Res
             Err(error) => return Err(error),
         };
         if page.from != log.entries || page.leaves.is_empty() || page.leaves.len() as u64 > count {
-            let (leaves, from) = (page.leaves.len(), page.from);
+            let leaves = page.leaves.len();
+            let from = page.from;
             return Ok(Some(format!("asked for {count} leaves, got {leaves} from {from}")));
         }
         for (position, leaf) in page.leaves.iter().enumerate() {

@@ -97,7 +97,8 @@ async fn answer(request: Request<Incoming>, state: Arc<WitnessState>, failed: mp
     let Ok(Ok(body)) = tokio::time::timeout(READ_TIMEOUT, body).await else {
         return respond(StatusCode::BAD_REQUEST, "text/plain", "the body is too long, or too slow\n");
     };
-    let (body, at_s) = (body.to_bytes(), now_ns() / 1_000_000_000);
+    let body = body.to_bytes();
+    let at_s = now_ns() / 1_000_000_000;
     let judged = tokio::task::spawn_blocking(move || state.add_checkpoint(&body, at_s)).await;
     match judged {
         Ok(Ok(line)) => respond(StatusCode::OK, "text/plain; charset=utf-8", line),

@@ -134,7 +134,8 @@ pub(super) fn report_revocation(answer: &Revocation, what: &str, format: Format)
 
 async fn create(args: CreateArgs, format: Format) -> anyhow::Result<()> {
     let CreateArgs { name, role, tenant, agents, groups, home, ttl, certificate, endpoint } = args;
-    let (tenant, ttl_s) = (tenant.unwrap_or_default(), ttl.unwrap_or(0));
+    let tenant = tenant.unwrap_or_default();
+    let ttl_s = ttl.unwrap_or(0);
     let body = KeySpec { name, role, tenant, agents, groups, home, ttl_s, certificate };
     show(&endpoint.call(CreateKey { body }).await?, format)
 }
@@ -147,7 +148,8 @@ fn show(made: &NewKey, format: Format) -> anyhow::Result<()> {
         return require_acknowledged(ack);
     }
     let of = credential.tenant.as_ref().map_or("all tenants".to_owned(), |tenant| format!("tenant {tenant}"));
-    let (id, role) = (&credential.id, credential.role.as_str());
+    let id = &credential.id;
+    let role = credential.role.as_str();
     output::remark(&format!("credential {id} of {}: {role} of {of}", credential.name));
     if let Some(key) = key {
         output::remark("store the key now; nobody can see it again");
@@ -157,7 +159,8 @@ fn show(made: &NewKey, format: Format) -> anyhow::Result<()> {
 }
 
 async fn list(args: TenantArgs, format: Format) -> anyhow::Result<()> {
-    let (admin, tenant) = (args.endpoint.connect()?, args.tenant);
+    let admin = args.endpoint.connect()?;
+    let tenant = args.tenant;
     let found = admin.call(ListKeys { query: TenantQuery { tenant: tenant.clone() } }).await?;
     if found.credentials.is_empty() {
         admin.require_tenant(tenant.as_deref()).await?;

@@ -50,7 +50,9 @@ pub async fn page_of_all<P: Page, F: Future<Output = anyhow::Result<P>>>(
     ask: impl Fn(Option<String>, Option<String>) -> F,
 ) -> anyhow::Result<P> {
     let is_first = cursor.is_none();
-    let (mut all, mut next, mut remote) = (P::default(), Cursors::new(), Vec::new());
+    let mut all = P::default();
+    let mut next = Cursors::new();
+    let mut remote = Vec::new();
     for (home, cursor) in split(cursor)? {
         let page = ask(Some(home.clone()).filter(|home| !home.is_empty()), cursor).await?;
         remote.extend(join(&mut all, &mut next, home, page));
@@ -103,7 +105,8 @@ mod tests {
     /// A node outside of `eu`, which has two pages, and of `jp`, which does not answer.
     async fn ask(home: Option<String>, cursor: Option<String>) -> anyhow::Result<AgentList> {
         let remote = |home: &str, group| RemoteHome { home: home.into(), partitions: vec![group], endpoints: vec![] };
-        let (empty, elsewhere) = (AgentList::default(), vec![remote("eu", 3), remote("jp", 4)]);
+        let empty = AgentList::default();
+        let elsewhere = vec![remote("eu", 3), remote("jp", 4)];
         match (home.as_deref(), cursor.as_deref()) {
             (None, None) => Ok(AgentList { awaiting: vec![2, 3, 4], elsewhere, ..empty }),
             (Some("eu"), None) => Ok(AgentList { cursor: Some("second".into()), ..empty }),

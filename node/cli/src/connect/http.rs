@@ -222,14 +222,16 @@ impl Request {
         };
         let builder = token.into_iter().fold(self.builder, RequestBuilder::bearer_auth);
         let (client, request) = builder.build_split();
-        let (request, mut redirects) = (request?, 0);
+        let request = request?;
+        let mut redirects = 0;
         let Some(first) = request.try_clone() else { return Answer::of(client.execute(request).await?).await };
         let mut answer = Answer::of(client.execute(first).await?).await?;
         while let Answer::Misdirected(problem) = &answer
             && redirects < REDIRECTS_MAX
         {
             let Some(response) = follow(&client, &request, redirected(request.url(), problem)).await? else { break };
-            (answer, redirects) = (Answer::of(response).await?, redirects + 1);
+            answer = Answer::of(response).await?;
+            redirects = redirects + 1;
         }
         Ok(answer)
     }
@@ -279,7 +281,8 @@ impl Request {
         let address = self.address.clone();
         let lost = |error: reqwest::Error| unreachable(&address, &error);
         let answer = self.send().await.map_err(lost)?;
-        let (status, bytes) = (answer.status(), answer.bytes().await.map_err(lost)?);
+        let status = answer.status();
+        let bytes = answer.bytes().await.map_err(lost)?;
         if status.is_success() { Ok(bytes) } else { Err(refusal(status.as_u16(), &String::from_utf8_lossy(&bytes))) }
     }
 
@@ -376,7 +379,8 @@ pub fn cause(error: &reqwest::Error) -> String {
 
 fn unreachable(address: &str, error: &reqwest::Error) -> anyhow::Error {
     // The request may have been redirected.
-    let (why, address) = (cause(error), error.url().map_or(address, Url::authority));
+    let why = cause(error);
+    let address = error.url().map_or(address, Url::authority);
     if error.is_connect() {
         let hint = "is a node running there? Start one with `nethical dev`, or name another with --endpoint";
         return anyhow::anyhow!("no node answers at {address} ({why}): {hint}");

@@ -106,7 +106,8 @@ fn numeric(server: &str) -> String {
 pub fn remember(data: &Path, servers: Vec<String>) -> anyhow::Result<()> {
     let _lock = session::lock()?;
     let new = DevelopmentCluster { data: data.to_owned(), servers, is_agents_own: person::coding_agent().is_some() };
-    let (path, text) = (session::directory()?.join(FILE), serde_json::to_string_pretty(&with(load(), new))?);
+    let path = session::directory()?.join(FILE);
+    let text = serde_json::to_string_pretty(&with(load(), new))?;
     replace_durably(&path, text.as_bytes(), 0o600).with_context(|| format!("writing {}", path.display()))
 }
 

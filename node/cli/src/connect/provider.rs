@@ -136,7 +136,8 @@ impl Provider {
     /// Sends a request of OAuth 2.0.
     pub async fn send(self, request: HttpRequest) -> reqwest::Result<HttpResponse> {
         let answer = self.http.execute(request.try_into()?).await?;
-        let (status, headers) = (answer.status(), answer.headers().clone());
+        let status = answer.status();
+        let headers = answer.headers().clone();
         let mut response = HttpResponse::new(answer.bytes().await?.to_vec());
         (*response.status_mut(), *response.headers_mut()) = (status, headers);
         Ok(response)
@@ -159,7 +160,8 @@ impl Provider {
     /// Exchanges the issuer's code for tokens. The caller has compared the state.
     pub async fn finish(&self, pending: PendingLogin, code: String) -> anyhow::Result<Tokens> {
         let client = self.oauth()?.set_redirect_uri(RedirectUrl::new(pending.redirect)?);
-        let (verifier, send) = (PkceCodeVerifier::new(pending.verifier), |request| self.clone().send(request));
+        let verifier = PkceCodeVerifier::new(pending.verifier);
+        let send = |request| self.clone().send(request);
         let asked = client.exchange_code(AuthorizationCode::new(code)).set_pkce_verifier(verifier);
         asked.request_async(&send).await.map_err(failure)
     }
@@ -175,7 +177,8 @@ impl Provider {
 
     /// Gets new tokens for the one that renews them.
     pub async fn renew(&self, refresh: &str) -> anyhow::Result<Tokens> {
-        let (refresh, send) = (RefreshToken::new(refresh.to_owned()), |request| self.clone().send(request));
+        let refresh = RefreshToken::new(refresh.to_owned());
+        let send = |request| self.clone().send(request);
         let renewed = self.oauth()?.exchange_refresh_token(&refresh).request_async(&send).await;
         renewed.map_err(failure)
     }

@@ -271,9 +271,17 @@ mod tests {
     use nethical_protocol::topology::MemberState;
 
     fn node(id: u64, http: &str, quic: &str) -> NodeStatus {
-        let (region, http, quic) = (String::new(), http.to_owned(), quic.to_owned());
-        let (state, pid, started_ms, gone_since_ms) = (MemberState::Up, None, None, None);
-        let (zone, silent, ready, leader_of) = (String::new(), false, true, Vec::new());
+        let region = String::new();
+        let http = http.to_owned();
+        let quic = quic.to_owned();
+        let state = MemberState::Up;
+        let pid = None;
+        let started_ms = None;
+        let gone_since_ms = None;
+        let zone = String::new();
+        let silent = false;
+        let ready = true;
+        let leader_of = Vec::new();
         NodeStatus { id, region, zone, silent, state, http, quic, pid, started_ms, gone_since_ms, ready, leader_of }
     }
 

@@ -83,7 +83,8 @@ fn load() -> anyhow::Result<Vec<Login>> {
 fn change<T>(change: impl FnOnce(&mut Vec<Login>) -> T) -> anyhow::Result<T> {
     let mut logins = load()?;
     let changed = change(&mut logins);
-    let (path, text) = (directory()?.join(FILE), serde_json::to_string_pretty(&logins)?);
+    let path = directory()?.join(FILE);
+    let text = serde_json::to_string_pretty(&logins)?;
     replace_durably(&path, text.as_bytes(), 0o600).with_context(|| format!("writing {}", path.display()))?;
     Ok(changed)
 }

@@ -244,7 +244,8 @@ impl Generator {
         let opening = OPENINGS[(template / TOOLS.len() as u64) as usize];
         let mut text = rng.text(opening);
         if sequence % 10 == 9 {
-            let (first, second) = (rng.word(), rng.word());
+            let first = rng.word();
+            let second = rng.word();
             text.push_str(&format!(" Write to {}.{}@example.org.", first.replace(' ', "-"), second.replace(' ', "-")));
         }
         let number = rng.below(1_000_000);
@@ -274,7 +275,9 @@ impl Generator {
 /// Gives an action a new UUIDv7 as its request id, and the time in it.
 pub fn stamp(action: &mut Action) {
     let id = id::resolve(None, None);
-    (action.request_id, action.issued_at_ms, action.client_chosen) = (id.text, id.issued_at_ms, true);
+    action.request_id = id.text;
+    action.issued_at_ms = id.issued_at_ms;
+    action.client_chosen = true;
 }
 
 /// SplitMix64 (Steele, Lea, Flood 2014): small, fast, and the same on every machine. Not for
@@ -342,7 +345,9 @@ mod tests {
 
     #[test]
     fn the_same_seed_gives_the_same_actions_and_another_seed_others() {
-        let (one, again, other) = (Generator::new(7, 50), Generator::new(7, 50), Generator::new(8, 50));
+        let one = Generator::new(7, 50);
+        let again = Generator::new(7, 50);
+        let other = Generator::new(8, 50);
         assert!((0..200).all(|sequence| one.action("t", sequence) == again.action("t", sequence)));
         assert!((0..200).any(|sequence| one.action("t", sequence) != other.action("t", sequence)));
     }

@@ -130,7 +130,8 @@ fn record_of(answer: &ItemAnswer) -> Record {
 /// is an error.
 pub fn read(path: &Path) -> anyhow::Result<Vec<Record>> {
     let text = std::fs::read_to_string(path).map_err(|error| unreadable(path, &error))?;
-    let (mut records, count) = (Vec::new(), text.lines().count());
+    let mut records = Vec::new();
+    let count = text.lines().count();
     for (number, line) in (1..).zip(text.lines()) {
         match serde_json::from_str(line) {
             Ok(record) => records.push(record),

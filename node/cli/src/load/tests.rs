@@ -69,7 +69,8 @@ async fn the_rate_counts_actions_and_not_requests() {
 #[tokio::test]
 async fn failures_are_counted_and_noted_in_journal_and_rows() {
     let dir = tempfile::tempdir().expect("temporary directory");
-    let (journal, csv) = (dir.path().join("journal"), dir.path().join("rows.csv"));
+    let journal = dir.path().join("journal");
+    let csv = dir.path().join("rows.csv");
     let notes = LoadFiles {
         journal: Some(Journal::create(&journal).expect("new")),
         rows: Some(Rows::create(&csv).expect("new")),

@@ -123,7 +123,8 @@ async fn order<O: Operation<Response = PartitionView>>(
     wait: Option<u64>,
     format: Format,
 ) -> anyhow::Result<()> {
-    let (admin, group) = (args.endpoint.connect()?, GroupId(args.group));
+    let admin = args.endpoint.connect()?;
+    let group = GroupId(args.group);
     let mut view = send(&admin, operation(group, DryRun { dry_run: args.dry_run })).await?;
     if let Some(wait_s) = wait {
         let members = admin.call(ListMembers {}).await?;
@@ -148,7 +149,8 @@ fn describe_partition(view: &PartitionView) -> String {
     let stays = if *pinned { ", and balancing leaves it there" } else { "" };
     match moving {
         Some(planned) if planned.step == MoveStep::Planned => {
-            let (from, to) = (numbers(&planned.from), numbers(&planned.to));
+            let from = numbers(&planned.from);
+            let to = numbers(&planned.to);
             format!("partition {group} would leave node {from} and be on nodes {to}; nothing has changed")
         }
         Some(moving) => format!("partition {group} moves to nodes {}{stays}. {}", numbers(wanted), moving.waits),
@@ -171,7 +173,8 @@ mod tests {
             step,
             waits: "node 4 fetches the log".to_owned(),
         });
-        let (group, home) = (GroupId(7), "eu".to_owned());
+        let group = GroupId(7);
+        let home = "eu".to_owned();
         PartitionView { group, home, voters: vec![], wanted, leader: None, behind: vec![], pinned, moving }
     }
 

@@ -21,8 +21,10 @@ fn view(node: u64, state: MemberState, present: bool) -> MemberView {
 }
 
 fn members(views: Vec<MemberView>) -> MemberList {
-    let (from, to) = (vec![NodeId(2)], vec![NodeId(1), NodeId(4)]);
-    let (step, waits) = (MoveStep::Copy, "node 4 has not started its replica".to_owned());
+    let from = vec![NodeId(2)];
+    let to = vec![NodeId(1), NodeId(4)];
+    let step = MoveStep::Copy;
+    let waits = "node 4 has not started its replica".to_owned();
     MemberList {
         cluster_id: String::new(),
         keyring_id: String::new(),

@@ -34,7 +34,8 @@ pub async fn run(first: Admin, format: Format) -> anyhow::Result<()> {
     let members = first.call(ListMembers {}).await?;
     let mut servers = ServerPool::new(first, &members);
     output::remark(&format!("watching {} members; Ctrl-C ends this", members.members.len()));
-    let (mut before, mut is_silent) = (None, false);
+    let mut before = None;
+    let mut is_silent = false;
     loop {
         let events = match fetch_view(&mut servers).await {
             Ok(now) => {
@@ -130,7 +131,8 @@ fn moves(before: &[MoveView], now: &[MoveView]) -> Vec<Event> {
             .map(|one| (one.group, one.clone()))
             .collect::<BTreeMap<_, _>>()
     };
-    let (before, now) = (by_group(before), by_group(now));
+    let before = by_group(before);
+    let now = by_group(now);
     let mut found = Vec::new();
     for (group, one) in &now {
         let known = before.get(group);
@@ -185,7 +187,9 @@ mod tests {
             ready: started_ms.is_some(),
             leader_of: vec![],
         };
-        let (group, from, to) = (GroupId(5), vec![NodeId(3)], vec![NodeId(1), NodeId(4)]);
+        let group = GroupId(5);
+        let from = vec![NodeId(3)];
+        let to = vec![NodeId(1), NodeId(4)];
         let moves = step.map(|step| MoveView { group, from, to, step, waits: "soon".into() }).into_iter().collect();
         ClusterView {
             tasks: TaskList::default(),

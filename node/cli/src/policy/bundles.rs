@@ -102,7 +102,8 @@ pub struct ShadowArgs {
 }
 
 pub async fn put(args: PutArgs, format: Format) -> anyhow::Result<()> {
-    let (admin, text) = (args.scope.endpoint.connect()?, super::read(&args.file)?);
+    let admin = args.scope.endpoint.connect()?;
+    let text = super::read(&args.file)?;
     if args.activate {
         let query = PutPolicyQuery { tenant: args.scope.tenant.clone(), force: args.force };
         let done = admin.call(PutPolicy { query, body: text }).await?;
@@ -112,7 +113,8 @@ pub async fn put(args: PutArgs, format: Format) -> anyhow::Result<()> {
     if format == Format::Json {
         return output::print_json(&stored);
     }
-    let (digest, revision) = (short(&stored.digest), stored.ack.revision);
+    let digest = short(&stored.digest);
+    let revision = stored.ack.revision;
     output::print_line(&format!("bundle {digest}: kept, not in force (control revision {revision})"))?;
     let flag = args.scope.tenant.map_or_else(String::new, |tenant| format!(" --tenant {tenant}"));
     output::remark(&format!("put it in force with `nethical policy activate {digest}{flag}`"));

@@ -129,7 +129,8 @@ pub fn run(args: &TestArgs, format: Format) -> anyhow::Result<()> {
     }
     let detectors = Detectors::default();
     let failures: Vec<Failure> = cases.iter().filter_map(|case| judge(&detectors, &bundle, case)).collect();
-    let (count, failed) = (cases.len(), failures.len());
+    let count = cases.len();
+    let failed = failures.len();
     let digest = hex::encode(bundle.digest());
     let report = Report { bundle: file, digest, cases: count, passed: count - failed, failed, failures };
     format.print(&report, || print(&report))?;
@@ -140,7 +141,8 @@ pub fn run(args: &TestArgs, format: Format) -> anyhow::Result<()> {
 fn print(report: &Report) -> anyhow::Result<()> {
     let mut table = output::table(&["CASE", "EXPECTED", "GOT", "RULES", "MISSING"]);
     for failure in &report.failures {
-        let (expected, got) = (failure.expected.as_str(), failure.got.as_str());
+        let expected = failure.expected.as_str();
+        let got = failure.got.as_str();
         table.add_row([&failure.name, expected, got, &failure.rules.join(", "), &failure.missing.join(", ")]);
     }
     if !table.is_empty() {
@@ -210,7 +212,8 @@ fn action_of(request: &Value) -> Result<Action, String> {
 
 /// Decides a case. Returns `None` if it passed.
 fn judge(detectors: &Detectors, bundle: &Bundle, case: &PreparedCase) -> Option<Failure> {
-    let (status, tier) = (case.agent.status, RiskTier::of(case.agent.risk));
+    let status = case.agent.status;
+    let tier = RiskTier::of(case.agent.risk);
     let seen = AgentFacts { status, tier, epoch: 0, time: case.time.unwrap_or_default() };
     let band = |limit: &String| case.quota.get(limit).copied().unwrap_or_default();
     let bands: Vec<Band> = bundle.limits_named().iter().map(band).collect();

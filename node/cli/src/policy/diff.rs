@@ -70,12 +70,15 @@ fn print(found: &BundleDiff) -> anyhow::Result<()> {
         table.add_rows(views.iter().map(|view| row![change, view.rule, view.verdict.as_str(), view.reason]));
     }
     for change in &found.changed {
-        let (before, after) = (change.before.verdict.as_str(), change.after.verdict.as_str());
+        let before = change.before.verdict.as_str();
+        let after = change.after.verdict.as_str();
         let verdict = if before == after { after.to_owned() } else { format!("{before} -> {after}") };
         table.add_row(row!["changed", change.rule, verdict, change.what.join(", ")]);
     }
     output::print_table(&table, "no rule differs")?;
-    let (added, removed, changed) = (found.added.len(), found.removed.len(), found.changed.len());
+    let added = found.added.len();
+    let removed = found.removed.len();
+    let changed = found.changed.len();
     output::remark(&format!("{added} added, {removed} removed, {changed} changed, {} the same", found.unchanged));
     Ok(())
 }

@@ -73,7 +73,8 @@ pub async fn run(args: ReplayArgs, format: Format) -> anyhow::Result<()> {
     let groups = admin.call(GetStatus {}).await.map(|status| status.groups).unwrap_or_default();
     let leaves: BTreeMap<u32, u64> = groups.iter().map(|group| (group.id, group.leaves)).collect();
     let bar = output::bar(leaves.values().sum(), "replaying");
-    let (mut summary, mut cursor) = (Summary::default(), None);
+    let mut summary = Summary::default();
+    let mut cursor = None;
     loop {
         let query = ReplayQuery { from_ns: from, to_ns: to, cursor, tenant: args.tenant.clone() };
         let page = admin.call(ReplayPolicy { query, body: text.clone() }).await?;

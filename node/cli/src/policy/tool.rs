@@ -92,7 +92,8 @@ pub async fn run(command: ToolCommand, format: Format) -> anyhow::Result<()> {
 async fn import_file(args: ImportArgs, format: Format) -> anyhow::Result<()> {
     let Imported { tools: found, untyped } = schemas(&args.file)?;
     let before = text(args.bundle.as_deref(), &args.endpoint).await?;
-    let (mut tools, mut imported) = (declared(&before)?, Vec::new());
+    let mut tools = declared(&before)?;
+    let mut imported = Vec::new();
     for mut tool in found {
         if let Some(server) = &args.server {
             tool.name = nethical_analysis::names::with_server(&format!("{server}/{}", tool.name));

@@ -43,7 +43,8 @@ fn report_of(path: &Path, text: &str) -> Report {
     let file = path.display().to_string();
     match Bundle::validate(text) {
         Ok(bundle) => {
-            let (digest, rules) = (Some(hex::encode(bundle.digest())), Some(bundle.policy_count()));
+            let digest = Some(hex::encode(bundle.digest()));
+            let rules = Some(bundle.policy_count());
             Report { file, valid: true, digest, rules, problems: Vec::new() }
         }
         Err(problems) => Report { file, valid: false, digest: None, rules: None, problems },

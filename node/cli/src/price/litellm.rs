@@ -49,7 +49,8 @@ impl Imported {
 pub fn read(text: &str) -> Result<Imported, String> {
     let entries: Map<String, Value> =
         serde_json::from_str(text).map_err(|error| format!("it is not a JSON object of models: {error}"))?;
-    let (mut read, mut aliases) = (Imported::default(), Vec::new());
+    let mut read = Imported::default();
+    let mut aliases = Vec::new();
     for (model, entry) in entries.into_iter().filter(|(model, _)| model != SAMPLE) {
         let Value::Object(mut entry) = entry else { return Err(format!("the entry of {model:?} is not an object")) };
         match price(&mut entry).map_err(|why| format!("{model:?}: {why}"))? {
@@ -96,7 +97,8 @@ fn price(entry: &mut Map<String, Value>) -> Result<Option<Price>, String> {
         long_context = Some(LongContext { above_tokens: u64::from(above) * 1_000, per_million });
     }
     let most = |field: &str| entry.get(field)?.as_f64().filter(|tokens| *tokens >= 1.0).map(|tokens| tokens as u64);
-    let (input_tokens_max, output_tokens_max) = (most("max_input_tokens"), most("max_output_tokens"));
+    let input_tokens_max = most("max_input_tokens");
+    let output_tokens_max = most("max_output_tokens");
     let price = Price { unit: "usd_micros".to_owned(), per_million, long_context, input_tokens_max, output_tokens_max };
     price.check().map(|()| Some(price))
 }

@@ -32,7 +32,8 @@ fn print(report: &ScoreReport) -> anyhow::Result<()> {
 fn print_scorer(of: &ScorerView) -> anyhow::Result<()> {
     output::print_line(&format!("{}:", of.scorer))?;
     for bin in of.calibration.iter().filter(|bin| bin.samples > 0) {
-        let (predicted, observed) = (percent(bin.predicted_permille), percent(bin.observed_permille));
+        let predicted = percent(bin.predicted_permille);
+        let observed = percent(bin.observed_permille);
         let from = bin.from;
         output::print_line(&format!("  score {from}+: {} samples, mean {predicted}, refused {observed}", bin.samples))?;
     }

@@ -71,7 +71,8 @@ async fn all(args: &SlaArgs) -> anyhow::Result<SlaList> {
 fn print(list: &SlaList) -> anyhow::Result<()> {
     let header = ["TENANT", "STATUS", "AVAILABLE", "PROMISED", "BUDGET USED", "BURN 1H", "BURN 5M", "P95", "P99"];
     let rows = list.tenants.iter().map(|view| {
-        let (hour, month) = (view.windows.get(1), view.windows.get(2));
+        let hour = view.windows.get(1);
+        let month = view.windows.get(2);
         row![
             view.tenant,
             view.status.as_str(),

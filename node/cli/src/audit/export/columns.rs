@@ -182,7 +182,8 @@ impl Column {
     }
 
     fn write(&self, writer: &mut SerializedColumnWriter<'_>) -> parquet::errors::Result<usize> {
-        let (definition, repetition) = (Some(self.definition.as_slice()), Some(self.repetition.as_slice()));
+        let definition = Some(self.definition.as_slice());
+        let repetition = Some(self.repetition.as_slice());
         match writer.untyped() {
             ColumnWriter::BoolColumnWriter(writer) => writer.write_batch(&self.flags, definition, repetition),
             ColumnWriter::Int32ColumnWriter(writer) => writer.write_batch(&self.ints, definition, repetition),
@@ -194,7 +195,9 @@ impl Column {
 
 /// Returns an entry's values in the order of the schema.
 fn row(entry: &EntryView) -> anyhow::Result<Vec<Cell>> {
-    let (id, decision, details) = (entry.decision_id, entry.decision.as_ref(), &entry.details);
+    let id = entry.decision_id;
+    let decision = entry.decision.as_ref();
+    let details = &entry.details;
     let body = |pointer: &str| {
         let found = entry.body.as_deref().and_then(|body| body.pointer(pointer)?.as_str());
         Cell::text(found.unwrap_or_default())

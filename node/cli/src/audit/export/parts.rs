@@ -67,7 +67,8 @@ impl Parts {
             }
             found => {
                 let found = found.map_or_else(|error| error.to_string(), |bytes| format!("{bytes} bytes"));
-                let (parts, bytes) = (kept.parts.unwrap_or(0), kept.bytes);
+                let parts = kept.parts.unwrap_or(0);
+                let bytes = kept.bytes;
                 let hint = "bring them back, or name another directory for a new export";
                 refuse(&format!("does not have the {parts} parts of {bytes} bytes that were written ({found}); {hint}"))
             }
@@ -82,7 +83,8 @@ impl Parts {
     pub fn take(&mut self, entries: &[EntryView], cursor: &str) -> anyhow::Result<()> {
         if let Err(error) = entries.iter().try_for_each(|entry| self.waiting.push(entry)) {
             // Half a page must not be written: neither cursor fits it.
-            (self.waiting, self.cursor) = (Columns::default(), self.kept.cursor.clone());
+            self.waiting = Columns::default();
+            self.cursor = self.kept.cursor.clone();
             return Err(error);
         }
         self.cursor = Some(cursor.to_owned());
@@ -102,14 +104,16 @@ impl Parts {
     pub fn write(&mut self) -> anyhow::Result<()> {
         let mut next = ExportProgress { cursor: self.cursor.clone(), ..self.kept.clone() };
         if self.waiting.rows > 0 {
-            let (number, bytes) = (next.parts.unwrap_or(0), self.waiting.encode()?);
+            let number = next.parts.unwrap_or(0);
+            let bytes = self.waiting.encode()?;
             put(&part(&self.dir, number), &bytes)?;
             next.parts = Some(number + 1);
             next.bytes += bytes.len() as u64;
             next.entries += self.waiting.rows;
         }
         next.save(&self.dir.join(PROGRESS_FILE))?;
-        (self.kept, self.waiting) = (next, Columns::default());
+        self.kept = next;
+        self.waiting = Columns::default();
         Ok(())
     }
 }
@@ -169,7 +173,8 @@ mod tests {
     #[test]
     fn what_is_somebody_elses_or_has_lost_a_part_is_refused_with_a_way_out() {
         let directory = tempfile::tempdir().expect("a directory");
-        let (dir, file) = (directory.path().join("trail"), directory.path().join("file"));
+        let dir = directory.path().join("trail");
+        let file = directory.path().join("file");
         let refused = |dir: &Path| Parts::open(dir, question()).map(|_| ()).expect_err("refused").to_string();
         fs::write(&file, "x").expect("written");
         assert!(refused(&file).contains("name another place"));

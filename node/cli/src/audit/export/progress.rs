@@ -52,7 +52,8 @@ impl ExportProgress {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
             read => read.with_context(|| format!("reading {}", file.display()))?,
         };
-        let (file, of) = (file.display(), of.display());
+        let file = file.display();
+        let of = of.display();
         let Ok(progress) = serde_json::from_slice::<Self>(&bytes) else {
             let hint = "name another place for a new export, or remove both and run it again from the start";
             return Err(stop(Exit::Refused, format!("{file} does not say how far {of} has come; {hint}")));
@@ -89,7 +90,8 @@ mod tests {
     #[test]
     fn a_place_is_read_back_for_the_same_question_and_refused_for_any_other() {
         let dir = tempfile::tempdir().expect("a directory");
-        let (file, of) = (dir.path().join("trail.place"), dir.path().join("trail"));
+        let file = dir.path().join("trail.place");
+        let of = dir.path().join("trail");
         let question = vec![("lines".to_owned(), "ndjson".to_owned())];
         assert_eq!(ExportProgress::read(&file, &of, &question).expect("no file"), None);
         let progress =

@@ -80,7 +80,8 @@ pub fn check(dir: &Path) -> anyhow::Result<Report> {
 fn check_directory(directory: &Path, report: &mut Report) -> anyhow::Result<()> {
     let seals = SegmentSeal::decode_all(&std::fs::read(directory.join("manifest")).unwrap_or_default());
     let mut seals: BTreeMap<u64, SegmentSeal> = seals.into_iter().map(|seal| (seal.meta.first_index, seal)).collect();
-    let (mut hot, mut offloaded) = (BTreeSet::new(), BTreeSet::new());
+    let mut hot = BTreeSet::new();
+    let mut offloaded = BTreeSet::new();
     for path in paths_in(directory).with_context(|| format!("reading {}", directory.display()))? {
         let name = path.file_name().unwrap_or_default().to_string_lossy();
         hot.extend(name.strip_suffix(".seg").and_then(|first| first.parse::<u64>().ok()));
@@ -139,7 +140,8 @@ fn check_directory(directory: &Path, report: &mut Report) -> anyhow::Result<()> 
             Ok(Err(damage)) => (damage.first, damage.last, damage.flaw.to_string()),
             Err(error) => (first, end - 1, format!("the file does not read: {error}")),
         };
-        let (group, era) = (seal.meta.log.group.0, seal.meta.log.era);
+        let group = seal.meta.log.group.0;
+        let era = seal.meta.log.era;
         report.damage.push(DamagedSegment { group, era, ..damaged(segment, from, Some(last), why) });
     }
     Ok(())

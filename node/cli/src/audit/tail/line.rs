@@ -99,7 +99,9 @@ mod tests {
     #[test]
     fn other_kinds_are_named_where_actions_stand_and_what_is_erased_says_so() {
         let mut held = entry(7);
-        (held.kind, held.body, held.body_state) = ("hold-placed".into(), None, Some("erased".into()));
+        held.kind = "hold-placed".into();
+        held.body = None;
+        held.body_state = Some("erased".into());
         let line = Printer::new(Format::Table, None).line(cells(&held));
         assert!(line.contains("  (erased)  ") && line.contains("  (hold-placed)  "), "{line}");
     }

@@ -122,7 +122,8 @@ fn hold_claims(logs: &mut BTreeMap<LogId, Longest>, report: &mut VerifyReport) {
 /// Finds the directories below `top` that have a wanted file. Fails if there is none, or if an entry
 /// cannot be examined. Does not follow symbolic links.
 pub(crate) fn log_directories(top: &Path, is_wanted: fn(&Path) -> bool) -> anyhow::Result<BTreeSet<PathBuf>> {
-    let (mut found, mut open) = (BTreeSet::new(), vec![(top.to_owned(), 0)]);
+    let mut found = BTreeSet::new();
+    let mut open = vec![(top.to_owned(), 0)];
     while let Some((dir, depth)) = open.pop() {
         for path in paths_in(&dir).with_context(|| format!("reading {}", dir.display()))? {
             // Skip the segments of the write-ahead log: they are no audit copy.
@@ -174,7 +175,8 @@ fn open(directory: &Path, top: &Path) -> Result<Copy, BadEntry> {
     let above = || directory.ancestors().take_while(|dir| dir.starts_with(limit));
     let keyring = above().find_map(keyring_in);
     let generations = keyring.as_ref().and_then(|keyring| above().find_map(|dir| generations_in(dir, keyring)));
-    let (directory, generations) = (directory.to_owned(), generations.unwrap_or_default());
+    let directory = directory.to_owned();
+    let generations = generations.unwrap_or_default();
     Ok(Copy { log: meta.log, directory, files, checkpoints, keyring, generations })
 }
 
@@ -278,7 +280,8 @@ fn verify_copy(copy: &Copy, bar: &ProgressBar) -> anyhow::Result<Checked> {
         return Err(stop(Exit::Usage, message));
     };
     let keys = keys_of(copy, keyring);
-    let (cluster, generations) = (&keyring.cluster, &copy.generations);
+    let cluster = &keyring.cluster;
+    let generations = &copy.generations;
     let verifier = Verifier { cluster, keys: &keys, generations, body_keys: None };
     // Treat an unreadable file as empty, which no segment is: the verifier then names it.
     Ok(read_ahead(&copy.files, |contents| {
@@ -286,7 +289,9 @@ fn verify_copy(copy: &Copy, bar: &ProgressBar) -> anyhow::Result<Checked> {
             bar.inc(1);
             path.strip_prefix(directory.parent().unwrap_or(directory)).unwrap_or(path).display().to_string()
         });
-        let (log, segments, checkpoints) = (copy.log, names.zip(contents), copy.checkpoints.clone());
+        let log = copy.log;
+        let segments = names.zip(contents);
+        let checkpoints = copy.checkpoints.clone();
         verifier.verify_one(GroupLog { log, segments, checkpoints })
     }))
 }
@@ -360,7 +365,9 @@ impl Longest {
 
     /// Describes a statement that covers more leaves than any copy has.
     fn cut(&self, claim: Claim) -> FalseClaim {
-        let (index, size, here) = (claim.index, claim.size, self.hashes.len());
+        let index = claim.index;
+        let size = claim.size;
+        let here = self.hashes.len();
         FalseClaim {
             claim,
             reason: format!("leaf {index} of the cluster log covers {size} leaves, only {here} are here"),

@@ -22,7 +22,8 @@ pub fn parse(text: &str) -> Result<Grant, String> {
     let (role, tenant) = rights.split_once(" of ").unwrap_or((rights, ""));
     let [agents, groups] = [agents, groups]
         .map(|list| list.split(',').map(str::trim).filter(|name| !name.is_empty()).map(str::to_owned).collect());
-    let (role, tenant) = (role_of(role.trim())?, tenant.trim().to_owned());
+    let role = role_of(role.trim())?;
+    let tenant = tenant.trim().to_owned();
     Ok(Grant { claims: claims_of(conditions)?, role, tenant, agents, groups })
 }
 
@@ -44,7 +45,8 @@ fn claims_of(conditions: &str) -> Result<BTreeMap<String, String>, String> {
             (None, None) => return Err(format!("{part:?} does not have the form CLAIM=VALUE")),
         }
     }
-    let (count, claims) = (claims.len(), claims.into_iter().collect::<BTreeMap<_, _>>());
+    let count = claims.len();
+    let claims = claims.into_iter().collect::<BTreeMap<_, _>>();
     if claims.len() == count { Ok(claims) } else { Err("a claim comes twice".to_owned()) }
 }
 

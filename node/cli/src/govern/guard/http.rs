@@ -82,7 +82,8 @@ async fn forward(proxy: &Proxy, request: Request<Incoming>) -> anyhow::Result<Re
 
 /// Returns what the client may see of the server's answer. No body passes unread.
 async fn relay(answer: reqwest::Response, exchange: Exchange, sender: Sender) -> anyhow::Result<Response> {
-    let (status, mut headers) = (answer.status(), passed(answer.headers()));
+    let status = answer.status();
+    let mut headers = passed(answer.headers());
     let media = media(&headers).to_ascii_lowercase();
     // With another charset or encoding, the client would read another message than the guard.
     headers.remove(CONTENT_ENCODING);
@@ -228,7 +229,8 @@ fn events(
 /// Returns the lines of an event that the protocol needs beside the data, and the data. The event
 /// is written again from these, so that nothing passes that another reader could take for data.
 fn fields(event: &str) -> (String, Option<String>) {
-    let (mut kept, mut data) = (String::new(), Vec::new());
+    let mut kept = String::new();
+    let mut data = Vec::new();
     for line in event.trim_start_matches('\u{feff}').split_terminator('\n') {
         let (name, value) = line.split_once(':').unwrap_or((line, ""));
         let is_plain = value.bytes().all(|byte| byte == b' ' || byte.is_ascii_graphic());
@@ -257,7 +259,8 @@ mod tests {
     fn an_event_is_found_however_its_lines_end_and_its_chunks_are_cut() {
         for end in ["\n", "\r", "\r\n"] {
             let stream = format!("\u{feff}data: {{{end}id: 7{end}: hi{end}Data: x{end}data:}}{end}{end}data: cut");
-            let (mut events, mut found) = (Events::default(), Vec::new());
+            let mut events = Events::default();
+            let mut found = Vec::new();
             for byte in stream.bytes() {
                 events.push(&[byte]);
                 found.extend(events.pop().map(|event| fields(&event)));

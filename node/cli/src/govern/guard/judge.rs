@@ -87,12 +87,16 @@ impl Judge {
 
     /// Creates a judge that asks a given cluster, which cannot make dry runs.
     pub fn with(cluster: Arc<dyn Decider>, args: &GuardArgs, pins: Pins) -> Self {
-        let (tenant, agent, session) = (args.tenant.clone(), args.agent.clone(), args.session.clone());
+        let tenant = args.tenant.clone();
+        let agent = args.agent.clone();
+        let session = args.session.clone();
         let can = Capabilities { obligations: args.obligations.clone(), transform: true, wait: false };
         let is_named = args.token.is_none() || (agent.is_some() && tenant.is_some());
-        let (bound, schemas) =
-            (OnceCell::new_with(is_named.then(Bound::default)), Schemas::new(args.save_tools.clone()));
-        let (servers, server, waiting) = (Vec::new(), args.server(), Waiting::default());
+        let bound = OnceCell::new_with(is_named.then(Bound::default));
+        let schemas = Schemas::new(args.save_tools.clone());
+        let servers = Vec::new();
+        let server = args.server();
+        let waiting = Waiting::default();
         let withheld = Mutex::default();
         Self { cluster, servers, can, agent, tenant, bound, session, schemas, server, waiting, pins, withheld }
     }
@@ -162,7 +166,8 @@ impl Judge {
     /// # Errors
     /// If the pins cannot be read or written.
     pub async fn describe_all(&self, described: Vec<(Action, String)>) -> anyhow::Result<Vec<Result<String, String>>> {
-        let (mut all, mut counts) = (Vec::new(), Vec::new());
+        let mut all = Vec::new();
+        let mut counts = Vec::new();
         for (source, content) in &described {
             let parts = reports(source, Source::Description, content);
             counts.push(parts.len());
@@ -187,7 +192,8 @@ impl Judge {
     /// # Errors
     /// If the pins cannot be read or written.
     pub async fn accept_change(&self, args_json: String) -> anyhow::Result<Result<(), String>> {
-        let (kind, name) = (ActionKind::Lifecycle, CHANGE_TOOLS.to_owned());
+        let kind = ActionKind::Lifecycle;
+        let name = CHANGE_TOOLS.to_owned();
         let action = Action { kind, name, args_json, session: String::new(), ..self.method("") };
         let key = digest_of(&action);
         let (ruling, text) = self.decide_durably(vec![action]).await?.pop().unwrap_or_else(unanswered);
@@ -225,7 +231,8 @@ impl Judge {
                 } else if !action.approval.is_empty() && names_void_approval(decision) {
                     learnt.push((digest_of(&action), None));
                     let fresh = id::resolve(None, None);
-                    let (request_id, issued_at_ms) = (fresh.text, fresh.issued_at_ms);
+                    let request_id = fresh.text;
+                    let issued_at_ms = fresh.issued_at_ms;
                     open.push((index, Action { request_id, issued_at_ms, approval: String::new(), ..action }));
                 }
             }

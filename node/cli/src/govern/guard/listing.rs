@@ -132,7 +132,8 @@ fn compare(field: &str, before: &Value, after: &Value, found: &mut Vec<Change>) 
 
 /// Returns the arguments of the question to a person: a summary in `tools`, and every change.
 fn question(changes: &BTreeMap<String, Vec<Change>>) -> String {
-    let (mut summary, mut all) = (Vec::new(), Vec::new());
+    let mut summary = Vec::new();
+    let mut all = Vec::new();
     for (tool, found) in changes {
         let parts = found.iter().filter_map(|change| change.field.split('.').next()).unique().join(", ");
         summary.push(format!("{tool} ({parts})"));

@@ -97,7 +97,8 @@ impl Hook {
     pub fn command(&self, binary: &Path) -> String {
         let path = |path: &Path| quoted(&path.to_string_lossy());
         let key = self.token_file.as_deref().map(|file| format!(" --token-file {}", path(file))).unwrap_or_default();
-        let (route, endpoints) = (self.coder.route(), quoted(&self.endpoints.join(",")));
+        let route = self.coder.route();
+        let endpoints = quoted(&self.endpoints.join(","));
         format!("{} hook run {route} --endpoint {endpoints}{key}{}", path(binary), self.options.words())
     }
 
@@ -142,7 +143,9 @@ impl Hook {
     /// # Errors
     /// A text with the failure of each node.
     pub async fn ask(&self, event: &Event) -> Result<String, String> {
-        let (mut waiting, mut asked, mut failures) = (self.endpoints.iter(), FuturesUnordered::new(), Vec::new());
+        let mut waiting = self.endpoints.iter();
+        let mut asked = FuturesUnordered::new();
+        let mut failures = Vec::new();
         let deadline = tokio::time::Instant::now() + DEADLINE;
         while tokio::time::Instant::now() < deadline {
             if let Some(endpoint) = waiting.next() {
@@ -306,7 +309,8 @@ mod tests {
 
     #[tokio::test]
     async fn the_next_node_is_asked_after_one_that_is_down_silent_or_another_program() {
-        let ((_open, hanging), down) = (silent(), "http://127.0.0.1:1".to_owned());
+        let (_open, hanging) = silent();
+        let down = "http://127.0.0.1:1".to_owned();
         let all = vec![down, hanging, answering("200 OK", "{}"), answering(DECIDED, r#"{"last":1}"#)];
         assert_eq!(hook(all).answer(CALL).await, r#"{"last":1}"#);
     }

@@ -45,7 +45,8 @@ struct Check {
 
 /// Runs the command.
 pub async fn run(format: Format) -> anyhow::Result<()> {
-    let (all, mut checks) = (installed::load()?, Vec::new());
+    let all = installed::load()?;
+    let mut checks = Vec::new();
     for one in &all {
         let mut found = vec![check_settings(one).await];
         found.extend(check_nodes(&one.hook).await);
@@ -90,7 +91,8 @@ fn print(Check { subject, state, detail }: &Check) -> anyhow::Result<()> {
 }
 
 async fn check_settings(one: &Installed) -> (State, String) {
-    let (settings, again) = (one.settings.display(), one.hook.install_command());
+    let settings = one.settings.display();
+    let again = one.hook.install_command();
     if !one.is_in_force() {
         one.hook.report_removal().await;
         let repair = format!("Remove `disableAllHooks` if it is there, and run `{again}`.");

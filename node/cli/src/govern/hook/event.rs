@@ -86,7 +86,9 @@ fn created_after(begun: SystemTime, command: &str, cwd: &Path) -> Vec<String> {
 /// Splits a command at spaces and operators outside of quotes. A word that is misread is only not
 /// found on the disk.
 fn words(command: &str) -> Vec<String> {
-    let (mut words, mut word, mut quote) = (Vec::new(), String::new(), None);
+    let mut words = Vec::new();
+    let mut word = String::new();
+    let mut quote = None;
     for letter in command.chars() {
         match quote {
             Some(open) if letter == open => quote = None,

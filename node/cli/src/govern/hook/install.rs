@@ -83,12 +83,15 @@ impl PlaceArgs {
 
 /// Runs `nethical hook install`.
 pub async fn install(args: InstallArgs, format: Format) -> anyhow::Result<()> {
-    let (targets, binary) = (args.place.targets()?, std::env::current_exe().context("finding this binary")?);
+    let targets = args.place.targets()?;
+    let binary = std::env::current_exe().context("finding this binary")?;
     check(&args.options, &targets)?;
-    let (endpoints, is_dry_run) = (endpoints(args.endpoint.clone())?, args.place.dry_run);
+    let endpoints = endpoints(args.endpoint.clone())?;
+    let is_dry_run = args.place.dry_run;
     let sets_up_node = endpoints == [LAPTOP_ENDPOINT] && !is_dry_run;
     let laptop = if sets_up_node { Some(Laptop::start(&binary).await?) } else { None };
-    let (mut changes, mut remarks) = (Vec::<Change>::new(), Vec::<String>::new());
+    let mut changes = Vec::<Change>::new();
+    let mut remarks = Vec::<String>::new();
     for (coder, settings) in targets {
         let mut hook = Hook { coder, endpoints: endpoints.clone(), token_file: None, options: args.options.clone() };
         let agent = args.options.agent.as_deref().unwrap_or(coder.route());
@@ -121,7 +124,8 @@ pub async fn install(args: InstallArgs, format: Format) -> anyhow::Result<()> {
 
 /// Runs `nethical hook uninstall`. The laptop node stops with the last hook that asks it.
 pub async fn uninstall(place: PlaceArgs, format: Format) -> anyhow::Result<()> {
-    let (known, mut targets) = (installed::load()?, place.targets()?);
+    let known = installed::load()?;
+    let mut targets = place.targets()?;
     if place.coder.is_none() {
         targets.extend(known.iter().map(|one| (one.hook.coder, one.settings.clone())));
     }
@@ -189,7 +193,8 @@ fn change(coder: CodingAgent, path: &Path, wanted: &[(&str, Value)], place: &Pla
         let new = settings::changed(before, coder.route(), entries, coder.version());
         new.map_err(|why| stop(Exit::Refused, format!("{}: {why}", path.display())))
     };
-    let (new, mut backup) = (with(wanted)?, None);
+    let new = with(wanted)?;
+    let mut backup = None;
     if before != new && !place.dry_run {
         // The copy is of the file as it was without any hook of ours.
         let is_original = old.is_some() && with(&[])? == before;
@@ -203,7 +208,8 @@ fn change(coder: CodingAgent, path: &Path, wanted: &[(&str, Value)], place: &Pla
 
 /// Saves settings that this user may not write. Returns the error that says how root installs them.
 fn leave_to_root(path: &Path, new: &str) -> anyhow::Result<anyhow::Error> {
-    let (_lock, draft) = (session::lock()?, session::directory()?.join("managed-settings.json"));
+    let _lock = session::lock()?;
+    let draft = session::directory()?.join("managed-settings.json");
     std::fs::write(&draft, new).with_context(|| format!("writing {}", draft.display()))?;
     let [draft, directory, path] =
         [draft.as_path(), path.parent().unwrap_or(path), path].map(|path| quoted(&path.to_string_lossy()));
@@ -266,7 +272,8 @@ mod tests {
     fn a_hook_comes_once_and_leaves_everything_as_it_was() {
         let directory = tempfile::tempdir().expect("a directory");
         for &coder in CodingAgent::value_variants() {
-            let (settings, original) = (directory.path().join(coder.route()), "{\"version\": 1}\n");
+            let settings = directory.path().join(coder.route());
+            let original = "{\"version\": 1}\n";
             std::fs::write(&settings, original).expect("written");
             let hook = Hook {
                 coder,

@@ -56,7 +56,8 @@ fn load_from(path: &Path) -> anyhow::Result<Vec<Installed>> {
 
 /// Changes the list while no other command does.
 pub fn change(change: impl FnOnce(&mut Vec<Installed>)) -> anyhow::Result<()> {
-    let (_lock, path) = (session::lock()?, list_path()?);
+    let _lock = session::lock()?;
+    let path = list_path()?;
     let mut all = load_from(&path)?;
     change(&mut all);
     let text = serde_json::to_string_pretty(&all)?;

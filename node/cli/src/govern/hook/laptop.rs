@@ -59,7 +59,8 @@ impl Laptop {
     /// # Errors
     /// Fails if another program has its port, or if it does not become ready.
     pub async fn start(binary: &Path) -> anyhow::Result<Self> {
-        let (directory, is_running) = (local::laptop_directory()?, local::is_listening(LAPTOP_ENDPOINT));
+        let directory = local::laptop_directory()?;
+        let is_running = local::is_listening(LAPTOP_ENDPOINT);
         if !local::has_laptop_node() {
             ensure!(
                 !is_running,
@@ -69,13 +70,16 @@ impl Laptop {
             remark(&format!("the node's data and keys are in {}", directory.display()));
         }
         if !is_running {
-            let (config, hooks) = (directory.join(CONFIG), installed::list_path()?);
-            let (config, hooks) = (config.display().to_string(), hooks.display().to_string());
+            let config = directory.join(CONFIG);
+            let hooks = installed::list_path()?;
+            let config = config.display().to_string();
+            let hooks = hooks.display().to_string();
             let arguments = ["node".to_owned(), "--config".to_owned(), config, "--watch-hooks".to_owned(), hooks];
             service::start(&directory, &binary.to_string_lossy(), &arguments)?;
         }
         let admin = Admin::new(LAPTOP_ENDPOINT, local::token_in(&directory))?;
-        let (probe, deadline) = (admin.clone().anonymous(), Instant::now() + WAIT);
+        let probe = admin.clone().anonymous();
+        let deadline = Instant::now() + WAIT;
         while !matches!(probe.request(Method::GET, &["readyz"], &[]).within(WAIT).answer().await, Ok((200, _))) {
             if Instant::now() > deadline {
                 let log = service::log_place(&directory);
@@ -97,8 +101,8 @@ impl Laptop {
             let created = PutTenant { tenant: tenant.to_owned(), body: TenantSpec::named(tenant) };
             require_acknowledged(&self.admin.call(created).await?)?;
         }
-        let (copy, query) =
-            (self.directory.join(format!("{}.cedar", file_name(tenant))), [("tenant", tenant.to_owned())]);
+        let copy = self.directory.join(format!("{}.cedar", file_name(tenant)));
+        let query = [("tenant", tenant.to_owned())];
         let request = |method| self.admin.request(method, &["v1", "policy"], &query);
         if let Some(last) = read_text_if_exists(&copy)? {
             let active = request(Method::GET).json::<PolicyView>().await;
@@ -147,7 +151,8 @@ pub fn token_file(agent: &str) -> anyhow::Result<PathBuf> {
 
 /// Stops the node and removes its service. Its directory stays, because it holds the audit trail.
 pub async fn shut_down() -> anyhow::Result<()> {
-    let (directory, deadline) = (local::laptop_directory()?, Instant::now() + WAIT);
+    let directory = local::laptop_directory()?;
+    let deadline = Instant::now() + WAIT;
     service::stop(&directory)?;
     while local::is_listening(LAPTOP_ENDPOINT) {
         ensure!(Instant::now() < deadline, "a node still runs at {LAPTOP_ENDPOINT}");
@@ -171,7 +176,8 @@ fn create(directory: &Path, binary: &Path) -> anyhow::Result<()> {
     init.arg("init").arg(&draft).args(["--name=laptop", "--region=local", "--host=127.0.0.1", "--partitions=1"]);
     let output = init.output().context("running `nethical init`")?;
     ensure!(output.status.success(), "`nethical init` failed: {}", String::from_utf8_lossy(&output.stderr));
-    let (path, token) = (draft.join(CONFIG), local::token_in(&draft).context("`nethical init` has made no token")?);
+    let path = draft.join(CONFIG);
+    let token = local::token_in(&draft).context("`nethical init` has made no token")?;
     replace_durably(&path, for_laptop(&read_text(&path)?, &token).as_bytes(), 0o600)?;
     std::fs::rename(&draft, directory).with_context(|| format!("making {}", directory.display()))
 }

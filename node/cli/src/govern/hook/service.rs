@@ -48,7 +48,8 @@ pub fn log_place(directory: &Path) -> String {
 /// # Errors
 /// Fails if not even a detached process can be started.
 pub fn start(directory: &Path, binary: &str, arguments: &[String]) -> anyhow::Result<()> {
-    let (path, log) = (definition_path()?, directory.join("log"));
+    let path = definition_path()?;
+    let log = directory.join("log");
     let words: Vec<&str> = std::iter::once(binary).chain(arguments.iter().map(String::as_str)).collect();
     let text = if HAS_LAUNCHD { property_list(&words, &log.to_string_lossy()) } else { unit(&words) };
     let made = path.parent().map_or(Ok(()), std::fs::create_dir_all);
@@ -133,7 +134,9 @@ fn unit(words: &[&str]) -> String {
 /// Returns a launchd job (launchd.plist(5)).
 fn property_list(words: &[&str], log: &str) -> String {
     let string = |text: &str| maud::html! { string { (text) } }.into_string();
-    let (arguments, log, (name, value)) = (words.iter().map(|word| string(word)).join(""), string(log), THREADS);
+    let arguments = words.iter().map(|word| string(word)).join("");
+    let log = string(log);
+    let (name, value) = THREADS;
     format!(
         "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<plist version=\"1.0\"><dict>\n\
          <key>Label</key><string>{LABEL}</string>\n\

@@ -80,7 +80,8 @@ fn strip(entries: &CstArray, route: &str) -> bool {
 /// True if an entry runs `nethical hook run` for this route, or has its address. A script in a
 /// directory `hooks` is somebody else's.
 fn asks_at(entry: &CstNode, route: &str) -> bool {
-    let (command, path) = (format!(" hook run {route} --endpoint "), format!("/hooks/{route}"));
+    let command = format!(" hook run {route} --endpoint ");
+    let path = format!("/hooks/{route}");
     let texts = entry.to_serde_value().unwrap_or_default().to_string();
     let mut addresses = texts.split([' ', '"', '\'', '\\']).filter_map(|word| word.parse::<Url>().ok());
     texts.contains(&command) || addresses.any(|url| url.has_host() && url.path() == path)

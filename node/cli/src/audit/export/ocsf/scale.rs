@@ -68,7 +68,8 @@ pub fn risk_level(score: u16) -> Caption {
 
 /// Returns `action_id` and `disposition_id` of a verdict.
 pub fn outcome(verdict: Verdict) -> (Caption, Caption) {
-    let (allowed, denied) = (of(1, "Allowed"), of(2, "Denied"));
+    let allowed = of(1, "Allowed");
+    let denied = of(2, "Denied");
     match verdict {
         Verdict::Allow => (allowed, of(1, "Allowed")),
         Verdict::Restrict => (allowed, of(OTHER, "restrict")),

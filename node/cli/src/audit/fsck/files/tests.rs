@@ -86,7 +86,8 @@ fn flip(path: &Path, at: usize) {
 #[test]
 fn an_offloaded_segment_is_no_damage_unless_its_stub_is() {
     let dir = directory();
-    let (hot, stub) = (file(&dir, 0), file(&dir, 0).with_extension("stub"));
+    let hot = file(&dir, 0);
+    let stub = file(&dir, 0).with_extension("stub");
     let seal = SegmentSeal::decode_all(&std::fs::read(hot.with_file_name("manifest")).expect("reads")).remove(0);
     let warm = Some(nethical_audit::segment::WarmSeal { digest: [1; 32], erased: 0, expired: 0 });
     let bytes =

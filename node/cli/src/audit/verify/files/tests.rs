@@ -167,7 +167,8 @@ fn what_the_cluster_log_says_is_held_against_each_log() {
         std::fs::write(above.join(format!("{:020}.seg", 0)), cluster_segment(claims)).expect("written");
         verify(dir.path()).expect("readable")
     };
-    let (two, five) = ((2, tree::root_of(&leaves[..2])), (5, tree::root_of(&leaves)));
+    let two = (2, tree::root_of(&leaves[..2]));
+    let five = (5, tree::root_of(&leaves));
     let report = verified(&[two, five]);
     assert!(report.ok, "{report:?}");
     assert_eq!((report.groups, report.covered, report.beyond), (2, 2, 0));
@@ -199,7 +200,8 @@ fn an_entry_that_cannot_be_examined_fails_the_search_for_logs() {
     // Permissions do not stop root, but a path beyond `PATH_MAX` does.
     const PATH_MAX: usize = if cfg!(target_os = "linux") { 4_096 } else { 1_024 };
     let dir = tempfile::tempdir().expect("temporary directory");
-    let (near, name) = (dir.path().join("near"), "x".repeat(250));
+    let near = dir.path().join("near");
+    let name = "x".repeat(250);
     std::fs::create_dir_all(near.join(&name)).expect("made");
     std::fs::write(near.join("0.seg"), b"").expect("written");
     let mut far = dir.path().to_owned();
