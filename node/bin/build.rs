@@ -56,7 +56,8 @@ fn build(tree: &Path) -> Result<PathBuf> {
     for source in SOURCES {
         copy(&Path::new("../..").join(source), &tree.join(source))?;
     }
-    let (lock, installed) = (fs::read(console.join("package-lock.json"))?, console.join("node_modules/.installed"));
+    let lock = fs::read(console.join("package-lock.json"))?;
+    let installed = console.join("node_modules/.installed");
     if fs::read(&installed).ok().as_ref() != Some(&lock) {
         npm(&console, &["ci", "--omit=dev", "--ignore-scripts", "--no-audit", "--no-fund"])?;
         fs::write(installed, lock)?;
@@ -92,7 +93,8 @@ fn list(directory: &Path, prefix: &str, table: &mut String) -> Result<()> {
     let mut entries = fs::read_dir(directory)?.collect::<std::io::Result<Vec<_>>>()?;
     entries.sort_by_key(fs::DirEntry::file_name);
     for entry in entries {
-        let (file, path) = (entry.path(), format!("{prefix}/{}", entry.file_name().to_string_lossy()));
+        let file = entry.path();
+        let path = format!("{prefix}/{}", entry.file_name().to_string_lossy());
         if file.is_dir() {
             list(&file, &path, table)?;
             continue;

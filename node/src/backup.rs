@@ -36,7 +36,8 @@ pub fn offline(location: BackupLocation, keyring: Keyring, dir: &Path) -> anyhow
     let clock: Arc<dyn Clock> = Arc::new(RealClock::new());
     let mut seed = [0; 32];
     SystemRandom::new().fill(&mut seed).ok().context("the system gives no random numbers")?;
-    let (scope, pool) = (Scope::new(seed), Arc::new(RealBlockingPool::default()));
+    let scope = Scope::new(seed);
+    let pool = Arc::new(RealBlockingPool::default());
     let repository =
         Repository::new((open_stores(&location, &clock)?, location), &keyring, scope.clone(), pool.clone());
     let disk = Arc::new(RealDisk::new(dir).with_context(|| format!("opening {}", dir.display()))?);

@@ -60,7 +60,8 @@ impl Ballast {
     /// # Errors
     /// Errors of the disk.
     pub fn refresh(&mut self) -> io::Result<bool> {
-        let (free, left) = (self.free()?, self.left());
+        let free = self.free()?;
+        let left = self.left();
         self.is_short = is_short(free, self.bytes, self.is_short);
         self.is_full = left == 0 && free < self.bytes / 4;
         gauge!(FREE_BYTES).set(free as f64);

@@ -129,7 +129,8 @@ mod tests {
     /// Issues a certificate that names no node.
     fn issue_client(ca: &CaFiles, name: &str) -> anyhow::Result<(String, String)> {
         let issuer = Issuer::from_ca_cert_pem(&ca.cert_pem, KeyPair::from_pem(&ca.key_pem)?)?;
-        let (key, mut params) = (KeyPair::generate()?, CertificateParams::default());
+        let key = KeyPair::generate()?;
+        let mut params = CertificateParams::default();
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
         name_and_date(&mut params, name);
         Ok((params.signed_by(&key, &issuer)?.pem(), key.serialize_pem()))
@@ -185,7 +186,8 @@ mod tests {
 
     #[test]
     fn another_authority_is_not_trusted_and_no_key_is_made_twice() {
-        let (ca, other) = (make_ca().expect("an authority"), make_ca().expect("an authority"));
+        let ca = make_ca().expect("an authority");
+        let other = make_ca().expect("an authority");
         let (cert, key) = issue_node(&ca, 1, &[]).expect("issued");
         assert!(verify_server(&other, &cert, "node-1.nethical").is_err());
         assert!(verify_client(&other, &cert).is_err());

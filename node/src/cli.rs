@@ -67,7 +67,8 @@ enum Command {
 /// Clap itself has headings only for options.
 pub fn definition() -> clap::Command {
     let root = Cli::command();
-    let (header, literal) = (*root.get_styles().get_header(), *root.get_styles().get_literal());
+    let header = *root.get_styles().get_header();
+    let literal = *root.get_styles().get_literal();
     let mut template = "{about-with-newline}\n{usage-heading} {usage}\n".to_owned();
     for (heading, names) in HELP_GROUPS {
         template += &format!("\n{header}{heading}:{header:#}\n");

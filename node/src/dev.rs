@@ -308,7 +308,8 @@ impl DevCluster {
 
     /// Waits until all nodes are ready, and shows the progress.
     pub async fn wait_all_ready(&mut self) -> anyhow::Result<()> {
-        let (ids, spinner): (Vec<u64>, _) = (self.places.keys().copied().collect(), output::spinner("starting"));
+        let ids: Vec<u64> = self.places.keys().copied().collect();
+        let spinner = output::spinner("starting");
         let ready = self.wait_ready(&ids, |text| spinner.set_message(text)).await;
         spinner.finish_and_clear();
         ready

@@ -130,7 +130,8 @@ fn directory_of(file: &Path) -> &Path {
 /// Runs a shell command in the directory of a keyring, and returns what it prints. Its errors go to
 /// the node's own.
 fn output_of(command: &str, keyring: &Path) -> anyhow::Result<String> {
-    let (mut shell, directory) = (Command::new("sh"), directory_of(keyring));
+    let mut shell = Command::new("sh");
+    let directory = directory_of(keyring);
     let ran = shell.args(["-c", command]).current_dir(directory).stdin(Stdio::null()).stderr(Stdio::inherit()).output();
     let output = ran.with_context(|| format!("starting keys.kek_command in {}", directory.display()))?;
     anyhow::ensure!(output.status.success(), "keys.kek_command has failed ({})", output.status);

@@ -74,7 +74,8 @@ impl Files {
     /// Fails if other nodes would refuse the node's certificate, or a new one of the HTTP listener
     /// has ended. An old one that has ended must not keep the node's own from being renewed.
     fn check(&self, old: &Self) -> anyhow::Result<()> {
-        let (Identity { chain, authorities, .. }, now) = (self.peer()?, UnixTime::now());
+        let Identity { chain, authorities, .. } = self.peer()?;
+        let now = UnixTime::now();
         let mut roots = rustls::RootCertStore::empty();
         roots.add_parsable_certificates(authorities);
         let provider = Arc::new(rustls::crypto::ring::default_provider());
@@ -124,7 +125,8 @@ pub struct TlsEndpoints {
 impl TlsEndpoints {
     fn renew(&self, files: &Files) -> anyhow::Result<()> {
         // Make all of them before any is used.
-        let (peer, quic) = (files.peer()?, quic::configured(&files.quic()?)?);
+        let peer = files.peer()?;
+        let quic = quic::configured(&files.quic()?)?;
         let http = http_tls(files)?;
         self.transport.renew(peer.chain, peer.key, peer.authorities)?;
         self.quic.set_server_config(Some(quic));
@@ -147,7 +149,8 @@ pub async fn watch_files(config: NodeConfig, mut files: Files, shown: TlsEndpoin
             Ok(new) => match new.check(&files).and_then(|()| shown.renew(&new)) {
                 Ok(()) => {
                     tracing::info!("new certificates are in use");
-                    (files, warning) = (new, ExpiryWarning::default());
+                    files = new;
+                    warning = ExpiryWarning::default();
                 }
                 Err(error) => tracing::warn!("the new certificates cannot be used yet: {error:#}"),
             },
@@ -168,7 +171,8 @@ impl ExpiryWarning {
     pub fn announce(&mut self, files: &Files) -> i64 {
         let now_s = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |now| now.as_secs() as i64);
         let ends_s = |identity: anyhow::Result<Identity>| identity.ok().and_then(|identity| identity.ends_s());
-        let (node, http) = (ends_s(files.peer()), ends_s(files.http()));
+        let node = ends_s(files.peer());
+        let http = ends_s(files.http());
         for (used_for, ends_s) in [("node", node), ("http", http)] {
             if let Some(ends_s) = ends_s {
                 gauge!(SECONDS_LEFT, "certificate" => used_for).set((ends_s - now_s) as f64);
@@ -200,7 +204,8 @@ mod tests {
 
     #[test]
     fn a_certificate_of_another_authority_is_not_taken_over() {
-        let (own, other) = (make_ca().expect("made"), make_ca().expect("made"));
+        let own = make_ca().expect("made");
+        let other = make_ca().expect("made");
         let is_taken = |issuer| {
             let node = issue_node(issuer, 1, &[]).expect("issued");
             let files = Files { authority: own.cert_pem.clone(), node, http: None, clients: None };

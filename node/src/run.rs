@@ -179,7 +179,8 @@ async fn serve_in(scope: &Scope, (disk, ballast): (RealDisk, Ballast), config: &
         scope.spawn(undrain::until_up(Arc::new(handles.service(|_| ())), config.node));
     }
     tracing::info!(node = %config.node, region = %config.region, zone = %config.zone, http = %config.http_listen, quic = %config.quic_listen, "listeners are open");
-    let (mut refusal, clock) = (handles.membership.refusal.subscribe(), handles.env.clock.clone());
+    let mut refusal = handles.membership.refusal.subscribe();
+    let clock = handles.env.clock.clone();
     let ended = tokio::select! {
         Some(words) = nethical_env::timeout(&*clock, TWIN_WAIT, transport.refused_as_duplicate()) => Err(twin(&words)),
         Some(refusal) = refused_as_foreign(&handles, &transport) => Err(refused(refusal)),
@@ -217,10 +218,12 @@ async fn refused_as_foreign(handles: &NodeHandles, transport: &QuicPeerTransport
 
 /// Fails if this node runs already, at its configured address or at the one that its disk knows.
 async fn refuse_twin(config: &NodeConfig, disk: &RealDisk, identity: Identity) -> anyhow::Result<()> {
-    let (node, known) = (config.node, topology::load(disk).await.context("the topology")?);
+    let node = config.node;
+    let known = topology::load(disk).await.context("the topology")?;
     let former = known.and_then(|known| Some(known.member(node)?.addresses.peer.clone()));
     let own = config.peers.iter().filter(|peer| peer.id == node).map(|peer| peer.peer.clone());
-    let (names, clock): (Vec<String>, Arc<dyn Clock>) = (own.chain(former).collect(), Arc::new(RealClock::new()));
+    let names: Vec<String> = own.chain(former).collect();
+    let clock: Arc<dyn Clock> = Arc::new(RealClock::new());
     let found = find_duplicate(&clock, node, &names, (identity.chain, identity.key, identity.authorities)).await?;
     found.map_or(Ok(()), |address| Err(twin(&format!("node {node} runs already at {address}"))))
 }
@@ -267,13 +270,15 @@ fn env(
     let transport = QuicPeerTransport::bind(scope.clone(), clock.clone(), quic)?;
     let kv = SledKv::open(&config.data_dir.join("sled"), "directory").context("the local index (it may be deleted)")?;
     let directory = Arc::new(PresenceTable::new(config.node, clock.clone()));
-    let (disk, kv) = (Arc::new(disk), Arc::new(kv));
+    let disk = Arc::new(disk);
+    let kv = Arc::new(kv);
     let http = Arc::new(RealHttpClient::new().context("the client for witnesses")?);
     let blocking_pool = Arc::new(nethical_os::disk::RealBlockingPool::default());
     let evaluation_pool = Arc::new(nethical_os::disk::RealBlockingPool::new(worker_threads()));
     let policy_sandbox = Arc::new(crate::policy_sandbox::new(clock.clone()));
     let backup = config.backup_location().map(|location| backup::open_stores(&location, &clock)).transpose()?;
-    let (scope, seen) = (scope.clone(), transport.clone());
+    let scope = scope.clone();
+    let seen = transport.clone();
     let courier = Arc::new(nethical_os::courier::RealCourier::new(clock.clone(), config.private_networks.clone()));
     Ok((
         Env {

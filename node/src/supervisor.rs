@@ -43,7 +43,8 @@ impl TaskSupervisor {
 
     /// Lists the tasks of all members whose task supervisors answer, and names the others.
     pub async fn tasks(&self) -> TaskList {
-        let (topology, mut list) = (self.0.topology.now(), TaskList::default());
+        let topology = self.0.topology.now();
+        let mut list = TaskList::default();
         for reply in join_all(topology.active().map(|member| self.ask(member.node, Request::List))).await {
             match reply {
                 Ok(tasks) => list.tasks.extend(tasks),

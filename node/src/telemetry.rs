@@ -116,7 +116,8 @@ mod tests {
 
     #[test]
     fn every_metric_in_the_code_is_in_the_table() {
-        let (root, mut files) = (Path::new(env!("CARGO_MANIFEST_DIR")), Vec::new());
+        let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+        let mut files = Vec::new();
         for directory in ["src", "../cluster"] {
             sources(&root.join(directory), &mut files);
         }

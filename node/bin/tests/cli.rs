@@ -88,7 +88,8 @@ fn mistakes_end_with_their_code_and_say_what_is_wrong() {
         std::fs::write(&path, bytes).expect("written");
         path.display().to_string()
     };
-    let (empty, binary) = (&*file("empty.jsonl", b""), &*file("binary.jsonl", b"\xff\xfe"));
+    let empty = &*file("empty.jsonl", b"");
+    let binary = &*file("binary.jsonl", b"\xff\xfe");
     let stranger = &*no_node();
     let cases: [(&[&str], i32, &str); 17] = [
         (&["bogus"], 2, "bogus"),

@@ -73,7 +73,9 @@ mod tests {
         home.cluster_keys.cosigning_seed = Some([1; 32]);
         let members: Vec<Member> = initial_members.iter().map(member).collect();
         // The residency in the other nodes' files would keep this node from starting.
-        let (region, zone, abroad) = ("virginia".to_owned(), "a".to_owned(), HomeSpec::of_region("virginia"));
+        let region = "virginia".to_owned();
+        let zone = "a".to_owned();
+        let abroad = HomeSpec::of_region("virginia");
         let invited =
             Invitation { node: NodeId(3), region, zone, home: abroad.clone(), members, ..Invitation::default() };
         let ports = ports(invited.node, "n3.example.org", &invited.members).expect("free ports");

@@ -58,7 +58,8 @@ pub fn hosts(node: &PeerConfig) -> Vec<String> {
 /// Issues a node's certificate if its directory has none yet, and copies the authority's.
 pub fn ensure_certificate(dir: &Path, authority: &CaFiles, node: &PeerConfig) -> anyhow::Result<()> {
     replace(&dir.join("ca.pem"), authority.cert_pem.as_bytes())?;
-    let (cert_path, key_path) = (dir.join("cert.pem"), dir.join("key.pem"));
+    let cert_path = dir.join("cert.pem");
+    let key_path = dir.join("key.pem");
     if cert_path.exists() && key_path.exists() {
         return Ok(());
     }
@@ -72,7 +73,8 @@ pub fn ensure_certificate(dir: &Path, authority: &CaFiles, node: &PeerConfig) ->
 /// # Errors
 /// Fails if a file is damaged.
 pub fn read_keyring(dir: &Path) -> anyhow::Result<Option<Keyring>> {
-    let (keyring_path, kek_path) = (dir.join("keyring"), dir.join("kek"));
+    let keyring_path = dir.join("keyring");
+    let kek_path = dir.join("kek");
     let (Ok(sealed), Ok(kek)) = (std::fs::read(&keyring_path), std::fs::read_to_string(&kek_path)) else {
         return Ok(None);
     };
@@ -85,7 +87,8 @@ pub fn cluster_keys(first: &Path, cluster: &str) -> anyhow::Result<Keyring> {
     if let Some(kept) = read_keyring(first)? {
         return Ok(kept);
     }
-    let (cluster, id) = (cluster.to_owned(), random()?);
+    let cluster = cluster.to_owned();
+    let id = random()?;
     let ring_keys = BTreeMap::from([(RING_KEY_FIRST, random()?)]);
     Ok(Keyring { cluster, id, ring_keys, cosigning_seed: None, cluster_id: None })
 }
@@ -106,7 +109,8 @@ pub fn seal(cluster_keys: &Keyring, kek: [u8; KEY_BYTES]) -> anyhow::Result<Seal
 
 /// Writes the keyring, sealed with the node's own key, if the node has none.
 pub fn ensure_keyring(dir: &Path, cluster_keys: &Keyring) -> anyhow::Result<()> {
-    let (keyring_path, kek_path) = (dir.join("keyring"), dir.join("kek"));
+    let keyring_path = dir.join("keyring");
+    let kek_path = dir.join("kek");
     let kek = match std::fs::read_to_string(&kek_path) {
         Ok(kek) => parse_kek(&kek).with_context(|| format!("{} is damaged", kek_path.display()))?,
         Err(_) => random()?,

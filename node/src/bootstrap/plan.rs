@@ -169,7 +169,8 @@ impl Plan {
                 let host = turns(&self.hosts, turn);
                 let before = (0..turn).filter(|earlier| turns(&self.hosts, *earlier) == host).count() as u16;
                 let [http, quic, peer] = PORTS.map(|port| host::with_port(&host, port + before));
-                let (region, zone) = (turns(&self.regions, turn), self.zone(turn as usize, nodes as usize));
+                let region = turns(&self.regions, turn);
+                let zone = self.zone(turn as usize, nodes as usize);
                 PeerConfig { id: NodeId(turn + 1), region, zone, peer, http, quic }
             })
             .collect()
@@ -238,7 +239,9 @@ mod tests {
     /// Returns a plan without a residency. Regions and zones are separated by commas.
     fn spread(regions: &str, zones: &str, nodes: u64) -> Plan {
         let list = |text: &str| text.split_terminator(',').map(str::to_owned).collect();
-        let (regions, zones, residency) = (list(regions), list(zones), Residency::default());
+        let regions = list(regions);
+        let zones = list(zones);
+        let residency = Residency::default();
         Plan { regions, zones, residency, ..Plan::sample(&["127.0.0.1"], nodes) }
     }
 
@@ -290,7 +293,8 @@ mod tests {
         let topology = Topology::initial(&nodes, 3).with_homes(&homes, None, RoundTrips::new()).expect("one cluster");
         let describe = |spec: &HomeSpec| {
             let copies = topology.groups.iter().find(|one| one.home == spec.name).map_or(0, |one| one.wanted.len());
-            let (redaction, privacy) = (spec.storage_redaction.as_str(), spec.privacy_mode.as_str());
+            let redaction = spec.storage_redaction.as_str();
+            let privacy = spec.privacy_mode.as_str();
             format!("{} {} {redaction} {privacy} {copies}", spec.name, residency_text(&spec.residency))
         };
         let expected = [
@@ -355,7 +359,8 @@ mod tests {
     #[test]
     fn what_cannot_work_is_refused_in_words_before_anything_is_written() {
         let dir = tempfile::tempdir().expect("temporary directory");
-        let (region, zone) = (Some(SurvivalGoal::Region), Some(SurvivalGoal::Zone));
+        let region = Some(SurvivalGoal::Region);
+        let zone = Some(SurvivalGoal::Zone);
         for (plan, words) in [
             (Plan { regions: vec!["eu-west-2".into()], ..Plan::sample(&["a"], 1) }, "outside the residency EU_GDPR"),
             (spread("a,b", "", 1), "region b would have no node"),

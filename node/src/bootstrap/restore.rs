@@ -161,7 +161,8 @@ async fn open(url: &StoreLocation, former: &ClusterDirectory, scratch: &Path) ->
 
 /// Fails if a former member answers at its address.
 async fn check_gone(member: &Member, former: &ClusterDirectory, clock: &Arc<dyn Clock>) -> anyhow::Result<()> {
-    let (node, authority) = (member.node, &former.authority);
+    let node = member.node;
+    let authority = &former.authority;
     let authorities = load_certificates(&authority.cert_pem)?;
     let (cert, key) = certs::issue_node(authority, node.0, &[])?;
     // A topology has addresses only once it has changed.

@@ -69,7 +69,8 @@ fn of_node(node: &PeerConfig) -> Settings {
 
 /// Returns the TOML file with a comment at the top, these settings and these members.
 fn text(head: &str, settings: &Settings, members: &[PeerConfig]) -> String {
-    let (mut text, mut section) = (format!("# {head}\n"), "");
+    let mut text = format!("# {head}\n");
+    let mut section = "";
     for key in KEYS {
         let Some(value) = settings.get(key.path) else { continue };
         let (place, name) = key.path.split_once('.').expect("every setting is in a section");

@@ -97,7 +97,8 @@ async fn verify(config: &NodeConfig) -> anyhow::Result<Vec<GroupReport>> {
     let location = config.backup_location().ok_or_else(|| stop(Exit::Usage, "backup.url is not set"))?;
     let scratch = tempfile::tempdir().context("making a temporary directory")?;
     let offline = offline(location, SealedKeyring::of(config)?.read()?, scratch.path())?;
-    let (began_ns, spinner) = (offline.clock.wall_ns(), output::spinner("verifying the backup"));
+    let began_ns = offline.clock.wall_ns();
+    let spinner = output::spinner("verifying the backup");
     let reports = offline.verify().await;
     spinner.finish_and_clear();
     let reports = reports.map_err(failure)?;
@@ -113,7 +114,8 @@ async fn save(config: &NodeConfig, to: Option<StoreLocation>) -> anyhow::Result<
     let url = to
         .or(config.backup.clone())
         .ok_or_else(|| stop(Exit::Usage, "backup.url is not set: name a store with --to"))?;
-    let (keyring, data) = (SealedKeyring::of(config)?.read()?, config.data_dir.display());
+    let keyring = SealedKeyring::of(config)?.read()?;
+    let data = config.data_dir.display();
     let disk = RealDisk::new(&config.data_dir).with_context(|| format!("data directory {data}"))?;
     let _lock = disk.lock().map_err(|error| match error.kind() {
         ErrorKind::ResourceBusy => stop(Exit::Refused, format!("{data} is in use: stop the node first")),

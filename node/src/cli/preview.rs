@@ -78,9 +78,11 @@ pub fn run(args: &PreviewArgs, format: Format) -> anyhow::Result<()> {
     let text = args.bundle.as_deref().map_or_else(|| Ok(CODING_POLICY.to_owned()), read_text)?;
     let bundle =
         Bundle::parse(&text).context("the policy is not valid; `nethical policy validate` lists all problems")?;
-    let (roots, mut files) = (if args.paths.is_empty() { usual_places() } else { args.paths.clone() }, Vec::new());
+    let roots = if args.paths.is_empty() { usual_places() } else { args.paths.clone() };
+    let mut files = Vec::new();
     roots.iter().try_for_each(|root| collect(root, &mut files))?;
-    let (detectors, mut report) = (bundle.detectors(&Detectors::new()), Report::default());
+    let detectors = bundle.detectors(&Detectors::new());
+    let mut report = Report::default();
     let progress = output::bar(files.len() as u64, "transcripts");
     for file in progress.wrap_iter(files.iter()) {
         report.replay(file, &detectors, &bundle);
@@ -132,8 +134,10 @@ impl Report {
             Ok(transcript) => transcript,
             Err(error) => return self.skipped.push(format!("{error:#}")),
         };
-        let (file, before) = (path.display().to_string(), (self.calls, self.interruptions.len()));
-        let (mut reader, mut session) = (transcript::Reader::default(), OfflineSession::default());
+        let file = path.display().to_string();
+        let before = (self.calls, self.interruptions.len());
+        let mut reader = transcript::Reader::default();
+        let mut session = OfflineSession::default();
         for (line, text) in (1..).zip(transcript.lines()).filter(|(_, text)| !text.trim().is_empty()) {
             let actions = reader.events(text).and_then(|events| {
                 let of =

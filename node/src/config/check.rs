@@ -102,7 +102,8 @@ fn contradictions(config: &NodeConfig, effective: &[Setting], problems: &mut Vec
             add_problem(Severity::Error, "node.id", &message);
         }
         Some(listed) if listed != configured => {
-            let (configured, listed) = (configured.place(), listed.place());
+            let configured = configured.place();
+            let listed = listed.place();
             let message = format!("node.region and node.zone say {configured}, its [[peers]] entry says {listed}");
             add_problem(Severity::Error, "node.region", &message);
         }

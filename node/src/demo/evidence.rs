@@ -37,7 +37,8 @@ impl Evidence {
     /// Verifies the proof, and that it fails for a changed record.
     pub fn verify(&self, story: &mut Story) -> anyhow::Result<()> {
         let Self { decision, leaf, proof, keys } = self;
-        let (id, log) = (decision.decision_id, &decision.audit.log);
+        let id = decision.decision_id;
+        let log = &decision.audit.log;
         story.say(&format!("All nodes are stopped. An auditor has a proof of the blocked action, decision {id}."))?;
         let is_same = proof.index == id.leaf_index && hex::encode(leaf_hash(leaf)) == decision.audit.leaf_hash;
         story.check(is_same, "the proof is about another record than the agent's answer")?;

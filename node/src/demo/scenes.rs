@@ -211,7 +211,8 @@ impl Demo<'_> {
         let started = Instant::now();
         let hold = self.admin(2)?.call(order).await.context("placing the quarantine")?;
         require_acknowledged(&hold.ack)?;
-        let (acknowledged_ns, took_ms) = (self.ledger.now_ns(), started.elapsed().as_millis());
+        let acknowledged_ns = self.ledger.now_ns();
+        let took_ms = started.elapsed().as_millis();
         let id = hold.decision_id.context("a quarantine has a record")?;
         self.story.show("HELD", &format!("acknowledged after {took_ms} ms, recorded as {id}"))?;
 
@@ -228,7 +229,8 @@ impl Demo<'_> {
         let asked = self.act(1, &payment, (Verdict::Escalate, "escalate-large-amounts")).await?;
         let decision_id = asked.approval.context("the payment has opened no approval")?.id;
 
-        let (approver, reason) = ("ann".to_owned(), "matches the contract".to_owned());
+        let approver = "ann".to_owned();
+        let reason = "matches the contract".to_owned();
         let body = ApproveRequest { approver, reason, reach: Reach::default() };
         let approval = self.admin(2)?.call(ApproveAction { decision_id, body }).await.context("approving")?;
         self.story.say(&format!("Ann approves {}. The agent asks again, and names the approval.", approval.id))?;
@@ -249,7 +251,8 @@ impl Demo<'_> {
             dollars(RATES.input),
             dollars(RATES.output)
         ))?;
-        let (call, mut spent) = (model_call(), 0);
+        let call = model_call();
+        let mut spent = 0;
         for _ in 0..CALLS_MAX {
             let decision = self.act(1, &call, ALLOWED).await?;
             let used = vec![(INPUT.to_owned(), INPUT_TOKENS), (OUTPUT.to_owned(), OUTPUT_TOKENS_USED)];
@@ -269,7 +272,8 @@ impl Demo<'_> {
 
     /// Sets the model's price, and a budget without a window, which cannot start over during a demo.
     async fn set_budget(&self) -> anyhow::Result<()> {
-        let (admin, unit) = (self.admin(1)?, USD_MICROS.to_owned());
+        let admin = self.admin(1)?;
+        let unit = USD_MICROS.to_owned();
         let price = Price {
             unit: unit.clone(),
             per_million: RATES,
@@ -303,7 +307,8 @@ impl Demo<'_> {
 
         let probes =
             [(order_lookup("support-bot"), ALLOWED), (order_lookup(HIJACKED), HELD), (model_call(), OVER_BUDGET)];
-        let (killed_at, mut decisions) = (Instant::now(), Vec::new());
+        let killed_at = Instant::now();
+        let mut decisions = Vec::new();
         for (action, _) in &probes {
             decisions.push(self.decide(survivor, action).await?);
         }
@@ -320,7 +325,9 @@ impl Demo<'_> {
             self.judged(survivor, action, decision, *wanted)?;
         }
         self.story.say(&format!("Node {victim} is restarted, and is ready again."))?;
-        let (decided, submitted, slowest_ms) = (summary.decided, summary.submitted, summary.latency_ms.max);
+        let decided = summary.decided;
+        let submitted = summary.submitted;
+        let slowest_ms = summary.latency_ms.max;
         self.story.show("load", &format!("{decided} of {submitted} actions decided; slowest in {slowest_ms:.0} ms"))?;
         self.story.check(decided > 0, "nothing was decided while the load ran")?;
         Ok(survivor)

@@ -154,8 +154,8 @@ mod tests {
 
     #[test]
     fn a_taken_port_is_named_with_its_use() {
-        let (tcp, udp) =
-            (TcpListener::bind("127.0.0.1:0").expect("free"), UdpSocket::bind("127.0.0.1:0").expect("free"));
+        let tcp = TcpListener::bind("127.0.0.1:0").expect("free");
+        let udp = UdpSocket::bind("127.0.0.1:0").expect("free");
         let place = NodePlace {
             http_ca: None,
             id: 4,

@@ -53,7 +53,9 @@ impl Shape {
     /// Reads the shape of the cluster in a directory, and creates it for a new one. Refuses options
     /// of another shape, because the directory's data depends on it.
     pub fn keep(dir: &Path, options: &DevOptions) -> anyhow::Result<Self> {
-        let (nodes, region, partitions) = (options.nodes, options.region.clone(), options.partitions);
+        let nodes = options.nodes;
+        let region = options.region.clone();
+        let partitions = options.partitions;
         let path = dir.join(FILE);
         let Some(text) = read_text_if_exists(&path)? else {
             let new = Self { nodes, region, partitions, joined: BTreeMap::new(), left: BTreeSet::new() };

@@ -130,7 +130,8 @@ impl Sample {
 
     /// Denies the approvals that are pending from an earlier run. No agent waits for them any more.
     async fn deny_abandoned(&self, tenant: &Tenant) -> Option<()> {
-        let (tenant, state) = (Some(tenant.name.clone()), Some("pending".to_owned()));
+        let tenant = Some(tenant.name.clone());
+        let state = Some("pending".to_owned());
         let query = ApprovalQuery { tenant, state, ..ApprovalQuery::default() };
         for approval in self.call(ListApprovals { query }).await?.approvals {
             let body = DenyRequest { approver: OPERATOR.to_owned(), reason: "the agent was restarted".to_owned() };

@@ -36,7 +36,8 @@ pub async fn update(stats: Arc<Stats>) {
 
 async fn read<T>(replica: &PartitionReplica, count: impl FnOnce(&Ledger) -> T) -> T {
     let (counted, held_for) = {
-        let (machine, begun) = (replica.machine.lock(), Instant::now());
+        let machine = replica.machine.lock();
+        let begun = Instant::now();
         (count(&machine.ledger), begun.elapsed())
     };
     // A shorter rest is not worth a wake-up.
@@ -47,7 +48,9 @@ async fn read<T>(replica: &PartitionReplica, count: impl FnOnce(&Ledger) -> T) -
 }
 
 async fn count_approvals_and_holds(stats: &Stats, led: &[Arc<PartitionReplica>]) {
-    let (now_ns, mut opened_ns, mut held) = (stats.env.clock.wall_ns(), Vec::<u64>::new(), 0);
+    let now_ns = stats.env.clock.wall_ns();
+    let mut opened_ns = Vec::<u64>::new();
+    let mut held = 0;
     for replica in led {
         let waiting = read(replica, |ledger| {
             let waiting =
@@ -70,7 +73,8 @@ async fn count_approvals_and_holds(stats: &Stats, led: &[Arc<PartitionReplica>])
 /// A budget of money hardly ever reaches its cap, because the last call does not fit. So it counts as
 /// exhausted from 99 % on.
 async fn count_budgets(stats: &Stats, led: &[Arc<PartitionReplica>]) {
-    let (view, mut percents) = (stats.rules.view(), BTreeMap::new());
+    let view = stats.rules.view();
+    let mut percents = BTreeMap::new();
     let budgets: BTreeMap<_, _> = view
         .limits()
         .filter(|(_, spec)| !matches!(spec.kind, LimitKind::Rate { .. } | LimitKind::Concurrency { .. }))

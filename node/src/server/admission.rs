@@ -163,8 +163,10 @@ mod tests {
 
     #[test]
     fn only_a_strong_admin_token_passes_a_block_from_another_machine() {
-        let (near, far) = (IpAddr::from([127, 0, 0, 1]), IpAddr::from([10, 0, 0, 7]));
-        let (root, key) = (Caller::root("admin-token"), Caller { role: Role::ClusterAdmin, ..Caller::root("a1") });
+        let near = IpAddr::from([127, 0, 0, 1]);
+        let far = IpAddr::from([10, 0, 0, 7]);
+        let root = Caller::root("admin-token");
+        let key = Caller { role: Role::ClusterAdmin, ..Caller::root("a1") };
         for (token, is_strong) in [("sesame".to_owned(), false), ("x".repeat(STRONG_TOKEN_BYTES), true)] {
             let admission = Admission::standalone(Settings { admin_token: Some(token), ..Settings::default() });
             assert_eq!(admission.passes_blocks(&root, far), is_strong);

@@ -73,7 +73,9 @@ impl Drop for CpuMeter<'_> {
 impl Authorized {
     /// Binds the service to a caller.
     pub fn new(service: &Arc<dyn Service>, admission: &Arc<Admission>, caller: Arc<Caller>, origin: Origin) -> Self {
-        let (service, admission, account) = (service.clone(), admission.clone(), Account::of(&caller, origin.address));
+        let service = service.clone();
+        let admission = admission.clone();
+        let account = Account::of(&caller, origin.address);
         Self { service, caller, admission, origin, account, weight: Arc::default() }
     }
 

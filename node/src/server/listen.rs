@@ -160,7 +160,8 @@ struct Host {
 impl Host {
     /// Serves one client until it leaves, breaks a bound or loses its permit to somebody else.
     async fn connection(self, stream: TcpStream, peer: SocketAddr, permit: Arc<ConnectionPermit>) {
-        let (bans, mut stop) = (self.options.bans.clone(), self.stop.clone());
+        let bans = self.options.bans.clone();
+        let mut stop = self.stop.clone();
         let begun = tokio::select! {
             begun = tokio::time::timeout(self.options.header_wait, self.begin(stream)) => begun,
             () = permit.taken() => return,
@@ -220,7 +221,8 @@ impl Host {
         (permit, names): (&Arc<ConnectionPermit>, Vec<String>),
     ) -> Result<(), Box<dyn Error + Send + Sync>> {
         let Self { router, options, mut stop, scope } = self;
-        let (names, has_tls) = (names.into(), options.tls.is_some());
+        let names = names.into();
+        let has_tls = options.tls.is_some();
         let link =
             Link { address: peer, permit: permit.clone(), names, is_banned: false, has_tls, scope, stop: stop.clone() };
         let service = ConnectionService { router, link, bans: options.bans.clone() };

@@ -83,7 +83,8 @@ impl QuicServer {
         let address = connection.remote_address().ip();
         let budget =
             if caller.role == Role::Public { &self.unauthenticated_bytes } else { &self.admission.request_bytes };
-        let (budget, holder) = (budget.clone(), holder_of(&caller, Some(address)));
+        let budget = budget.clone();
+        let holder = holder_of(&caller, Some(address));
         let origin = Origin { listener: "quic", route: ("", ""), address };
         frames::User { api: Authorized::new(&self.service, &self.admission, caller, origin), budget, holder }
     }
@@ -157,7 +158,8 @@ pub async fn serve(
     mut stop: Stop,
 ) {
     let permits = ConnectionTable::new("quic", CONNECTIONS_MAX);
-    let (first, unauthenticated_bytes) = (Arc::new(Caller::public()), FairShare::new(UNAUTHENTICATED_BYTES_MAX));
+    let first = Arc::new(Caller::public());
+    let unauthenticated_bytes = FairShare::new(UNAUTHENTICATED_BYTES_MAX);
     let server =
         QuicServer { service, admission, first, unauthenticated_bytes, scope: scope.clone(), stop: stop.clone() };
     loop {
@@ -195,7 +197,8 @@ fn admit(incoming: Incoming, permits: &Arc<ConnectionTable>) -> Option<(Incoming
 }
 
 async fn handshake(server: QuicServer, incoming: Incoming, permit: Arc<ConnectionPermit>) {
-    let (address, bans) = (incoming.remote_address().ip(), server.admission.bans.clone());
+    let address = incoming.remote_address().ip();
+    let bans = server.admission.bans.clone();
     let connected = async { incoming.accept()?.await };
     let connection = match tokio::time::timeout(HANDSHAKE_WAIT, connected).await {
         Ok(Ok(connection)) => connection,
@@ -253,7 +256,8 @@ async fn watch_activity(Client { connection, permit, passes }: &Client, bans: &B
 
 /// Serves one client until it leaves or breaks the framing, or the process stops.
 async fn run(server: QuicServer, client: &Arc<Client>) {
-    let (connection, mut stop) = (&client.connection, server.stop.clone());
+    let connection = &client.connection;
+    let mut stop = server.stop.clone();
     let mut streams = FuturesUnordered::new();
     loop {
         tokio::select! {

@@ -89,7 +89,8 @@ async fn check(client: Client, script: Arc<Scripted>) {
 
 #[tokio::test]
 async fn the_sdk_speaks_with_the_http_listener() {
-    let (scope, (_keep, stop)) = (Scope::new([1; 32]), watch::channel(false));
+    let scope = Scope::new([1; 32]);
+    let (_keep, stop) = watch::channel(false);
     let script = script();
     let endpoint = http_server(script.clone(), &scope, stop).await;
     let client = Client::builder().endpoints([endpoint]).build().expect("a client");
@@ -98,7 +99,8 @@ async fn the_sdk_speaks_with_the_http_listener() {
 
 #[tokio::test]
 async fn the_sdk_speaks_with_the_quic_listener() {
-    let (scope, (_keep, stop)) = (Scope::new([2; 32]), watch::channel(false));
+    let scope = Scope::new([2; 32]);
+    let (_keep, stop) = watch::channel(false);
     let script = script();
     let (endpoint, certificate) = quic_server(script.clone(), &scope, stop);
     let client = Client::builder().endpoints([endpoint]).protocol(Protocol::Quic);
@@ -107,7 +109,8 @@ async fn the_sdk_speaks_with_the_quic_listener() {
 
 #[tokio::test]
 async fn the_sdk_passes_over_a_node_that_is_down() {
-    let (scope, (_keep, stop)) = (Scope::new([3; 32]), watch::channel(false));
+    let scope = Scope::new([3; 32]);
+    let (_keep, stop) = watch::channel(false);
     let script = Scripted::deciding(vec![Ok(over_quota())]);
     let up = http_server(script.clone(), &scope, stop).await;
     let free = TcpListener::bind("127.0.0.1:0").await.expect("a free port");

@@ -46,7 +46,8 @@ pub fn names_in(chain: &[CertificateDer<'_>]) -> Vec<String> {
     let Some(leaf) = chain.first().filter(|leaf| node_of_certificate(leaf).is_none()) else { return Vec::new() };
     let Ok((_, parsed)) = X509Certificate::from_der(leaf) else { return Vec::new() };
     let Ok(Some(names)) = parsed.subject_alternative_name() else { return Vec::new() };
-    let (mut uris, mut hosts) = (Vec::new(), Vec::new());
+    let mut uris = Vec::new();
+    let mut hosts = Vec::new();
     for name in &names.value.general_names {
         match name {
             GeneralName::URI(uri) => uris.push((*uri).to_owned()),

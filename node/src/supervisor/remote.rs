@@ -62,7 +62,8 @@ fn name(node: NodeId) -> String {
 /// Runs ractor_cluster as a supervised background task of the node.
 pub fn spawn(supervisor: TaskSupervisor, tunnels: Arc<Tunnels>) {
     let supervision = supervisor.0.clone();
-    let (task, env) = ((supervision.options.node, "ractor-cluster", Kind::Talks), &supervision.env);
+    let task = (supervision.options.node, "ractor-cluster", Kind::Talks);
+    let env = &supervision.env;
     let start = move || run(supervisor.clone(), tunnels.clone()).boxed();
     supervision.tasks.spawn(task, (env.scope.clone(), env.clock.clone()), start);
 }
@@ -80,7 +81,8 @@ impl Drop for KillOnDrop {
 async fn run(supervisor: TaskSupervisor, tunnels: Arc<Tunnels>) -> Result<(), ActorProcessingErr> {
     let supervision = supervisor.0.clone();
     // The cookie protects nothing. Certificates and membership guard the tunnels.
-    let (cookie, own) = (hex::encode(supervision.keyring.id), name(supervision.options.node));
+    let cookie = hex::encode(supervision.keyring.id);
+    let own = name(supervision.options.node);
     let server = NodeServer::new(0, cookie, own.clone(), own, None, None);
     let server = server.with_listen_addr(Ipv4Addr::LOCALHOST.into()).with_max_inbound_frame_size(MESSAGE_BYTES_MAX);
     let (server, _) = Actor::spawn(None, server, ()).await?;

@@ -75,10 +75,12 @@ impl Tunnels {
         else {
             return;
         };
-        let ((ours, theirs), (parts, mut came)) = (tokio::io::duplex(PART_BYTES), mpsc::channel::<Bytes>(PARTS_MAX));
+        let (ours, theirs) = tokio::io::duplex(PART_BYTES);
+        let (parts, mut came) = mpsc::channel::<Bytes>(PARTS_MAX);
         self.open.lock().insert(peer, (number, parts));
         opened(theirs, is_called);
-        let (env, (read, mut write)) = (supervision.env.clone(), tokio::io::split(ours));
+        let env = supervision.env.clone();
+        let (read, mut write) = tokio::io::split(ours);
         supervision.env.scope.spawn(async move {
             let receive = async {
                 while let Some(part) = came.recv().await

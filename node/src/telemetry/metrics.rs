@@ -240,7 +240,8 @@ impl Batch {
     /// Counts the answers to a request's decisions, and to its dry runs. Only decisions have a
     /// latency.
     pub fn finish(self, outcomes: impl Iterator<Item = (Mode, Result<Verdict, Code>)>) {
-        let (mut verdicts, mut codes) = ([[0; Verdict::ALL.len()]; 2], BTreeMap::<&'static str, u64>::new());
+        let mut verdicts = [[0; Verdict::ALL.len()]; 2];
+        let mut codes = BTreeMap::<&'static str, u64>::new();
         let mut decides = false;
         for (mode, outcome) in outcomes {
             decides |= mode == Mode::Enforce;

@@ -39,7 +39,8 @@ pub fn refresh() {
 /// Returns the CPU usage since the last call, in percent of one core; `None` on the first call.
 #[allow(clippy::disallowed_methods, reason = "measures this process from its outermost layer; decides nothing")]
 fn cpu_percent() -> Option<f64> {
-    let (cpu_s, now) = (collector::collect().cpu_seconds_total?, Instant::now());
+    let cpu_s = collector::collect().cpu_seconds_total?;
+    let now = Instant::now();
     let (before, cpu_before_s) = LAST_CPU.lock().replace((now, cpu_s))?;
     let elapsed_s = now.duration_since(before).as_secs_f64();
     (elapsed_s > 0.0).then(|| (cpu_s - cpu_before_s).max(0.0) / elapsed_s * 100.0)

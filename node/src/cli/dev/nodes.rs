@@ -66,7 +66,9 @@ pub async fn run(command: DevCommand, format: Format) -> anyhow::Result<()> {
             let done = send_command(&of.data, &Order::Add(region)).await?;
             until_ready(&done, Duration::from_secs(of.wait)).await?;
             let place = &done.place;
-            let (id, region, http) = (place.id, &place.region, place.url());
+            let id = place.id;
+            let region = &place.region;
+            let http = place.url();
             format.line(&done.place, &format!("node {id} is ready: {region}, {http}, log in {}", place.dir.display()))
         }
         DevCommand::RemoveNode { id, of } => {
@@ -78,7 +80,8 @@ pub async fn run(command: DevCommand, format: Format) -> anyhow::Result<()> {
 }
 
 async fn until_ready(done: &Done, wait: Duration) -> anyhow::Result<()> {
-    let (end, spinner) = (Instant::now() + wait, output::spinner("starting"));
+    let end = Instant::now() + wait;
+    let spinner = output::spinner("starting");
     while let Err(why) = readiness(&done.place).await {
         if Instant::now() > end {
             let message = format!("node {} is not ready yet: {why}. Its log says more", done.place.id);

@@ -152,7 +152,8 @@ fn describe_homes(Invitation { region, home, homes, .. }: &Invitation) -> String
     if homes.contains(&home.name) {
         return users;
     }
-    let (residency, redaction) = (residency_text(&home.residency), home.storage_redaction.as_str());
+    let residency = residency_text(&home.residency);
+    let redaction = home.storage_redaction.as_str();
     format!(
         "{users}\nIt makes the home {region} with the residency {residency}, the redaction {redaction} and the privacy \
          mode {}. For other settings, join with --no-start and edit [home] in its config.toml.",
@@ -166,7 +167,8 @@ fn report(file: &JoinFile, invited: &Invitation, path: &Path, format: Format) ->
         "file": path.to_string_lossy(), "id": id, "region": region, "zone": zone, "host": host, "ports": ports,
         "home": invited.home, "homes": invited.homes,
     });
-    let (place, homes) = (file.node().ring_node().place(), describe_homes(invited));
+    let place = file.node().ring_node().place();
+    let homes = describe_homes(invited);
     let Ports { http, quic, peer } = ports;
     format.line(
         &report,

@@ -85,7 +85,8 @@ impl Reader {
         let parsed = item["arguments"].as_str().map(|text| serde_json::from_str(text).unwrap_or_else(|_| text.into()));
         let args =
             parsed.or_else(|| item.get("action").cloned()).unwrap_or_else(|| json!({ "command": item["input"] }));
-        let (id, name) = (&item["call_id"], item["name"].as_str().unwrap_or("shell"));
+        let id = &item["call_id"];
+        let name = item["name"].as_str().unwrap_or("shell");
         if !matches!(name, "shell" | "shell_command" | "exec_command" | "container.exec") {
             return self.call(id, name, args, None);
         }

@@ -180,7 +180,8 @@ mod tests {
     /// A frequent task that policy refuses would make its agent risky, or leave it waiting.
     #[test]
     fn policy_allows_the_frequent_tasks_and_refuses_some_others() {
-        let (fleet, detectors) = (Fleet::built_in().expect("it parses"), Detectors::new());
+        let fleet = Fleet::built_in().expect("it parses");
+        let detectors = Detectors::new();
         for tenant in &fleet.tenants {
             let both = Bundle::parse(&format!("{DEFAULT_POLICY}\n{}", tenant.policy)).expect("a bundle");
             let mut refusals = 0;

@@ -91,7 +91,8 @@ impl Bans {
             return;
         }
         if let Some(ban) = self.table.count(client_of(address), self.clock.now()) {
-            let (why, for_s) = (why.as_str(), ban.as_secs());
+            let why = why.as_str();
+            let for_s = ban.as_secs();
             tracing::warn!(%address, why, for_s, "the listeners ignore an address after {BAD_MAX} bad requests");
         }
     }
@@ -121,7 +122,8 @@ mod tests {
     fn one_address_is_banned_and_no_other() {
         let address = |last: u8| IpAddr::from([10, 0, 0, last]);
         let spared = vec!["10.0.0.2".parse().expect("a network")];
-        let (bans, elsewhere) = (Bans { spared, ..Bans::default() }, Bans::default());
+        let bans = Bans { spared, ..Bans::default() };
+        let elsewhere = Bans::default();
         for _ in 0..BAD_MAX {
             bans.count(address(1), Bad::Credential);
             bans.count(address(2), Bad::Credential);

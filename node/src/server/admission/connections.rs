@@ -144,7 +144,8 @@ impl Table {
     }
 
     fn enter(&mut self, holder: Holder) -> (u64, Arc<Notify>) {
-        let (id, taken) = (self.next_turn(), Arc::new(Notify::new()));
+        let id = self.next_turn();
+        let taken = Arc::new(Notify::new());
         let held = self.holders.entry(holder.clone()).or_default();
         held.permits += 1;
         held.resting.insert(id, id);
@@ -421,7 +422,8 @@ mod tests {
         let permits = ConnectionTable::new("test", 2);
         let first = take(&permits, GREEDY).expect("free");
         let other = take(&permits, "10.0.0.9").expect("free");
-        let (work, more) = (first.work(), other.work());
+        let work = first.work();
+        let more = other.work();
         let mut waiting = Box::pin(permits.wait(MODEST.parse().expect("an address")));
         assert!(waiting.as_mut().now_or_never().is_none(), "both connections work");
         drop(work);

@@ -224,7 +224,8 @@ mod tests {
 
     fn limiter_beside(tenant: &str) -> CpuLimiter {
         let limiter = CpuLimiter::new(Arc::default(), Arc::new(RealClock::new()));
-        let (holder, now) = (crate::server::admission::fair_share::holder_for(tenant), limiter.clock.now());
+        let holder = crate::server::admission::fair_share::holder_for(tenant);
+        let now = limiter.clock.now();
         limiter.floods.open(&holder, 1, now);
         (0..5).for_each(|_| limiter.floods.stay(&holder, now));
         limiter
@@ -244,7 +245,8 @@ mod tests {
 
     #[test]
     fn actions_and_useful_work_are_cheaper_than_waste() {
-        let (limiter, account) = (limiter_beside("quiet"), account("a", Role::Gateway, "busy"));
+        let limiter = limiter_beside("quiet");
+        let account = account("a", Role::Gateway, "busy");
         limiter.charge(&account, 900 * MS, 1_000, true);
         limiter.charge(&account, 2_000 * MS, 0, false);
         assert_eq!(limiter.delay(&account), None);
@@ -253,7 +255,8 @@ mod tests {
     }
 
     async fn long_poll(limiter: &CpuLimiter, account: &Account) {
-        let (mut used, begun) = (Duration::ZERO, thread_time());
+        let mut used = Duration::ZERO;
+        let begun = thread_time();
         let work = async {
             while thread_time() < begun + 10 * LONG_POLL {
                 std::hint::spin_loop();
@@ -265,7 +268,8 @@ mod tests {
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
     async fn other_tasks_run_during_the_poll_of_an_isolated_credential() {
         let request = async {
-            let (limiter, account) = (limiter_beside("quiet"), account("a", Role::Agent, "noisy"));
+            let limiter = limiter_beside("quiet");
+            let account = account("a", Role::Agent, "noisy");
             long_poll(&limiter, &account).await;
             assert!(!limiter.is_isolated(&account), "long polls within its share are honest work");
             limiter.charge(&account, 900 * MS, 0, true);
@@ -282,7 +286,8 @@ mod tests {
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
     async fn an_isolated_request_waits_for_a_core_unless_it_could_be_overtaken() {
-        let (limiter, account) = (limiter_beside("quiet"), account("a", Role::Agent, "noisy"));
+        let limiter = limiter_beside("quiet");
+        let account = account("a", Role::Agent, "noisy");
         long_poll(&limiter, &account).await;
         limiter.charge(&account, 900 * MS, 0, true);
         let held: Vec<_> = std::iter::from_fn(|| limiter.cores.try_acquire().ok()).collect();
@@ -298,7 +303,8 @@ mod tests {
 
     #[test]
     fn a_tenant_that_is_alone_is_not_throttled() {
-        let (limiter, account) = (limiter_beside("noisy"), account("a", Role::Agent, "noisy"));
+        let limiter = limiter_beside("noisy");
+        let account = account("a", Role::Agent, "noisy");
         limiter.charge(&account, 900 * MS, 0, true);
         assert_eq!(limiter.delay(&account), None);
     }

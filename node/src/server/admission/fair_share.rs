@@ -41,7 +41,8 @@ impl FairShare {
     /// Returns a portion of the capacity. `None` if the holder has as much as is free.
     pub fn take(self: &Arc<Self>, holder: &Arc<str>, size: usize) -> Option<Permit> {
         let mut held = self.held.lock();
-        let (free, own) = (self.most - held.total, held.by_holder.get(holder).copied().unwrap_or(0));
+        let free = self.most - held.total;
+        let own = held.by_holder.get(holder).copied().unwrap_or(0);
         if own >= free || size > free {
             return None;
         }
@@ -115,7 +116,8 @@ mod tests {
 
     #[test]
     fn whoever_holds_little_finds_capacity_beside_a_greedy_caller() {
-        let (budget, [greedy, modest]) = (FairShare::new(64), ["greedy", "modest"].map(Arc::<str>::from));
+        let budget = FairShare::new(64);
+        let [greedy, modest] = ["greedy", "modest"].map(Arc::<str>::from);
         let taken: Vec<Permit> = std::iter::from_fn(|| budget.take(&greedy, 1)).collect();
         assert_eq!(taken.len(), 32);
         let own: Vec<Permit> = std::iter::from_fn(|| budget.take(&modest, 1)).collect();

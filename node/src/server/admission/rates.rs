@@ -64,7 +64,8 @@ impl Rates {
         (actions, mode, deadline): (Vec<Action>, Mode, Duration),
         ask: &Ask<'a>,
     ) -> Vec<Answer> {
-        let (begun, count) = (self.clock.now(), actions.len().max(1) as u64);
+        let begun = self.clock.now();
+        let count = actions.len().max(1) as u64;
         let mut open = self.open(holder.clone(), actions.iter().map(weight).sum(), begun);
         self.floods.stay(&holder, begun);
         let answers = match self.line(&holder, begun) {
@@ -82,7 +83,8 @@ impl Rates {
     /// Waits for the turn of a question about records. It counts until the result is dropped. A
     /// tenant's questions never wait behind its actions.
     pub async fn read(&self, holder: &str) -> impl Sized + use<'_> {
-        let (holder, now): (Arc<str>, _) = (format!("readers of {holder}").into(), self.clock.now());
+        let holder: Arc<str> = format!("readers of {holder}").into();
+        let now = self.clock.now();
         let mut open = self.open(holder.clone(), READ_WEIGHT, now);
         if let Some(rate) = self.floods.rate(&holder)
             && let Some(line) = self.line(&holder, now)

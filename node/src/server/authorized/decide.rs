@@ -62,7 +62,9 @@ impl Authorized {
     pub async fn submit(&self, items: Vec<(Item, Mode)>, deadline: Duration) -> Vec<Answer> {
         let batch = Batch::start(self.origin.listener);
         let permit = self.admission.admit_batch(&self.caller, items.len());
-        let (total, mut answers, mut positions) = (items.len(), Vec::<Answer>::new(), Vec::<usize>::new());
+        let total = items.len();
+        let mut answers = Vec::<Answer>::new();
+        let mut positions = Vec::<usize>::new();
         let mut split: BTreeMap<(String, Mode), SubBatch> = BTreeMap::new();
         for (position, (item, mode)) in items.into_iter().enumerate() {
             match item.and_then(|action| self.admissible(action)) {
@@ -123,7 +125,8 @@ impl Authorized {
         answers: impl IntoIterator<Item = &'a ItemAnswer>,
         listener: fn(Addresses) -> String,
     ) -> Vec<(GroupId, String)> {
-        let (mut leaders, mut last) = (Vec::<(GroupId, String)>::new(), None);
+        let mut leaders = Vec::<(GroupId, String)>::new();
+        let mut last = None;
         let groups = answers.into_iter().filter_map(|answer| Some(answer.result.as_ref().ok()?.decision_id.log.group));
         for group in groups.filter(|group| last.replace(*group) != Some(*group)) {
             if leaders.len() < LEADERS_MAX && leaders.iter().all(|(known, _)| *known != group) {

@@ -219,7 +219,8 @@ async fn each_tenant_is_counted_once_with_what_it_was_answered() {
 
 #[tokio::test]
 async fn a_shed_batch_counts_as_failed() {
-    let (admission, script) = (Admission::standalone(Settings::default()), Scripted::deciding(vec![]));
+    let admission = Admission::standalone(Settings::default());
+    let script = Scripted::deciding(vec![]);
     let api = script.as_caller_under(&admission, "gateway.airline");
     let _held: Vec<_> = std::iter::from_fn(|| admission.admit_batch(&api.caller, 2).ok()).take(100_000).collect();
     let answers = api.decide(vec![Ok(action("a")), Ok(action("b"))], deadline(None)).await;
@@ -254,7 +255,9 @@ async fn what_is_kept_for_exports_is_refused_to_agents() {
 
 /// Returns a caller of the tenant `airline`, while another tenant uses the cluster for ten seconds.
 fn beside_a_neighbour() -> (Authorized, Arc<Floods>, Arc<RealClock>) {
-    let (floods, clock, neighbour) = (Arc::<Floods>::default(), Arc::new(RealClock::new()), holder_for("bank"));
+    let floods = Arc::<Floods>::default();
+    let clock = Arc::new(RealClock::new());
+    let neighbour = holder_for("bank");
     floods.open(&neighbour, 1, clock.now());
     (0..5).for_each(|_| floods.stay(&neighbour, clock.now()));
     let admission = Admission::new(Settings::default(), Arc::default(), floods.clone(), clock.clone());
@@ -272,7 +275,8 @@ async fn large_responses_use_up_cpu_time_however_cheap_they_are_to_make() {
 
 #[tokio::test(start_paused = true)]
 async fn a_flood_stays_slowed_while_its_requests_wait_for_cpu_time() {
-    let ((api, floods, clock), holder) = (beside_a_neighbour(), holder_for("airline"));
+    let (api, floods, clock) = beside_a_neighbour();
+    let holder = holder_for("airline");
     let rounds = async |count: u32| {
         for _ in 0..count {
             let since = clock.now();

@@ -173,7 +173,8 @@ fn item(answer: &Answer, strict: bool) -> BatchItem<'_> {
         }
         Answer::Decided(ItemAnswer { request_id, result: Err(refusal) })
         | Answer::DryRun(DryRunAnswer { request_id, result: Err(refusal) }) => {
-            let (class, problem) = (Some(refusal.code.class()), Some(Document::new(refusal, request_id)));
+            let class = Some(refusal.code.class());
+            let problem = Some(Document::new(refusal, request_id));
             BatchItem { class, problem, ..blank(request_id, refusal.code.status()) }
         }
     }

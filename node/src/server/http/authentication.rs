@@ -43,7 +43,8 @@ pub async fn identify(server: &HttpServer, route: &Route, request: &Parts) -> Re
             found => return found.map(Arc::new),
         }
     }
-    let (settings, names) = (&server.admission.settings, certificate_names(request));
+    let settings = &server.admission.settings;
+    let names = certificate_names(request);
     let found = match presented(&request.headers)? {
         None if names.is_empty() => Ok(by_address(settings, request)),
         None => {
@@ -195,7 +196,8 @@ mod tests {
     use crate::server::scripted::Scripted;
 
     fn asked(token: Option<&str>, address: &str, headers: &[(&str, &str)]) -> Result<String, Code> {
-        let (admin_token, developer_token) = (token.map(str::to_owned), Some("mine".to_owned()));
+        let admin_token = token.map(str::to_owned);
+        let developer_token = Some("mine".to_owned());
         let admission = Admission::standalone(Settings { admin_token, developer_token, ..Settings::default() });
         let server = HttpServer::new(Scripted::deciding(vec![]), admission, Default::default(), Options::default());
         let request = headers.iter().fold(Request::builder(), |request, (name, value)| request.header(*name, *value));

@@ -213,7 +213,10 @@ impl Call {
             check_json_type(&parts.headers, route)?;
             check_depth("the body", &body, JSON_DEPTH_MAX + ENVELOPE_DEPTH_MAX)?;
         }
-        let (server, caller, headers, uri) = (routed.server.clone(), api.caller.clone(), parts.headers, parts.uri);
+        let server = routed.server.clone();
+        let caller = api.caller.clone();
+        let headers = parts.headers;
+        let uri = parts.uri;
         Ok(Self { server, api, caller, correlation, headers, uri, params, body, message, socket, link, routed })
     }
 

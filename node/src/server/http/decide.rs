@@ -81,7 +81,8 @@ pub async fn one(call: Call) -> Handled {
 pub async fn batch(call: Call) -> Handled {
     let (texts, own_deadline_ms) = split_batch(&call.body)?;
     let own = call.own_tenant();
-    let (mut items, mut shortest_ms) = (Vec::with_capacity(texts.len()), None::<u64>);
+    let mut items = Vec::with_capacity(texts.len());
+    let mut shortest_ms = None::<u64>;
     for text in texts {
         let (decoded, mode) = decode_any(text.get(), Dialect::Native, own);
         shortest_ms = shortest_ms.into_iter().chain(decoded.deadline_ms).min();
@@ -133,7 +134,8 @@ fn observed(body: &str) -> Result<String, Problem> {
     let mut line = JsonFields::of("", body)?;
     // A tool that returns nothing has the result null.
     let null = line.left().iter().any(|(name, _)| name == "content").then_some(RawValue::NULL);
-    let (content, source) = (line.take("content").or(null), line.take("source"));
+    let content = line.take("content").or(null);
+    let source = line.take("source");
     let from: Option<String> = line.read("from")?;
     let from = from.unwrap_or_else(|| "outside".to_owned());
     if !matches!(from.as_str(), "user" | "outside" | "description") {

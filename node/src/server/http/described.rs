@@ -66,7 +66,8 @@ impl Fields {
         if !given.starts_with('{') {
             return Ok(());
         }
-        let (fields, mut known) = (JsonFields::of(place, given)?, BTreeMap::new());
+        let fields = JsonFields::of(place, given)?;
+        let mut known = BTreeMap::new();
         self.collect(schema, fields.left(), &mut known);
         fields.left().iter().try_for_each(|(name, value)| match known.get(&**name) {
             Some(schema) => self.check(schema, value.get(), name),

@@ -48,7 +48,8 @@ async fn feed(call: Call) -> Handled {
         let text = frame.ok_or_else(|| Problem::new(Code::NotReady, "the node stops"))??;
         return Ok(Reply::text("application/json", bytes::Bytes::from(text)));
     };
-    let (reader, link) = (Reader { api: call.api, correlation: call.correlation, frames }, call.link);
+    let reader = Reader { api: call.api, correlation: call.correlation, frames };
+    let link = call.link;
     Ok(Reply::live(socket::upgrade_in(&link.scope.clone(), upgrade, |open| reader.serve(open, link))))
 }
 

@@ -74,8 +74,10 @@ async fn admit(routed: Arc<Routed>, request: Request) -> Response {
         body = Body::new(Limited::new(body, BODY_BYTES_MAX));
     }
     let link = request.extensions.get::<Link>().cloned().expect("the listener attaches the connection");
-    let (address, shows_credential) = (link.address.ip(), request.headers.contains_key(AUTHORIZATION));
-    let (correlation, is_probe) = (correlation_of(&request.headers), health::is_probe(route));
+    let address = link.address.ip();
+    let shows_credential = request.headers.contains_key(AUTHORIZATION);
+    let correlation = correlation_of(&request.headers);
+    let is_probe = health::is_probe(route);
     let mut identified = authentication::identify(server, route, &request).await;
     // A wrong credential counts at once. Its sender may leave early, or be refused as overloaded.
     if let (Err(problem), false) = (&identified, link.is_banned) {
@@ -184,10 +186,12 @@ async fn buffered(response: Response) -> Result<Response, Problem> {
 }
 
 async fn read(admitted: Admitted, request: Request) -> Handled {
-    let (routed, caller) = (admitted.routed.clone(), admitted.api.caller.clone());
+    let routed = admitted.routed.clone();
+    let caller = admitted.api.caller.clone();
     let Routed { server, route, .. } = &*routed;
     let (parts, body) = request.into_parts();
-    let (mut bytes, mut memory) = (Vec::new(), None);
+    let mut bytes = Vec::new();
+    let mut memory = None;
     // `{"dry_run": true}` must not be ignored by an operation that then makes its change.
     if route.body == BodyKind::None && route.verb.is_some() && route.method != "GET" {
         let is_empty = |bytes: &[u8]| matches!(bytes.trim_ascii(), b"" | b"{}" | b"null");
@@ -230,7 +234,9 @@ async fn collect(
     (server, caller): (&HttpServer, &Caller),
     memory: &mut Option<Permit>,
 ) -> Result<Vec<u8>, Problem> {
-    let (holder, mut stream, mut bytes) = (holder_of(caller, None), body.into_data_stream(), Vec::new());
+    let holder = holder_of(caller, None);
+    let mut stream = body.into_data_stream();
+    let mut bytes = Vec::new();
     while let Some(chunk) = stream.next().await {
         let chunk = chunk.map_err(|error| malformed(format!("the body broke off: {error}")))?;
         if bytes.len() + chunk.len() > bytes_max {

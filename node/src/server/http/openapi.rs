@@ -17,7 +17,8 @@ const ABOUT: &str = "Decisions on what AI agents want to do. A denied action is 
 
 /// Returns the document that `/openapi.json` serves.
 pub fn document(routes: &[Route]) -> String {
-    let (mut paths, mut schemas) = (Value::Null, BTreeMap::new());
+    let mut paths = Value::Null;
+    let mut schemas = BTreeMap::new();
     for route in routes {
         let mut description = route.description();
         if !description.responses.contains_key("default") {
@@ -117,7 +118,8 @@ mod tests {
     #[test]
     fn every_route_describes_its_path_its_body_and_a_success() {
         for route in routes::all() {
-            let (description, path) = (route.description(), path(&route));
+            let description = route.description();
+            let path = path(&route);
             let in_path: Vec<&str> =
                 path.split('/').filter_map(|part| part.strip_prefix('{')?.strip_suffix('}')).collect();
             let described = description.parameters.iter().filter(|parameter| parameter["in"] == "path");

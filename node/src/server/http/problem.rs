@@ -84,7 +84,8 @@ pub struct Document {
 impl Document {
     /// Creates the document of a problem.
     pub fn new(problem: &Problem, request_id: &str) -> Self {
-        let (code, redirect) = (problem.code, problem.redirect.as_deref());
+        let code = problem.code;
+        let redirect = problem.redirect.as_deref();
         let wait = problem.retry_after_ms.or((code.class() == Class::Retry).then_some(RETRY_AFTER_DEFAULT_MS));
         Self {
             kind: kind_of(code),

@@ -52,7 +52,8 @@ impl Providers {
     }
 
     async fn provider(&self, LoginOffer { url, client_id, .. }: LoginOffer) -> Result<Provider, Problem> {
-        let (key, now_s) = ((url, client_id), jiff::Timestamp::now().as_second());
+        let key = (url, client_id);
+        let now_s = jiff::Timestamp::now().as_second();
         let known = self.described.lock().get(&key).cloned();
         if let Some((_, provider)) = known.filter(|(at_s, _)| now_s - at_s < DESCRIPTION_LIFETIME_S) {
             return Ok(provider);

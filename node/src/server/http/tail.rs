@@ -45,8 +45,10 @@ endpoints! {
 pub async fn tail(call: Call) -> Handled {
     let query = question(&call)?;
     let permit = call.server.tails.take(&holder_of(&call.caller, None), 1).ok_or_else(full)?;
-    let (socket, permits) = (call.socket.transpose()?, (permit, call.link.permit.work()));
-    let (scope, stop) = (call.link.scope.clone(), call.link.stop.clone());
+    let socket = call.socket.transpose()?;
+    let permits = (permit, call.link.permit.work());
+    let scope = call.link.scope.clone();
+    let stop = call.link.stop.clone();
     let follow = Follow::begin(call.api, query, call.correlation, Intervals::default(), scope, stop, permits).await?;
     Ok(match socket {
         Some(upgrade) => {

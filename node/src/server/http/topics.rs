@@ -75,9 +75,13 @@ impl LiveDecision {
     fn of(EntryView { decision_id: id, decision, body, details, .. }: EntryView) -> Option<Self> {
         let decision = decision?;
         let kind = body.as_ref().and_then(|body| body["kind"].as_str()).map(str::to_owned);
-        let (verdict, arguments) = (decision.verdict, body.map(|body| mask::excerpt(&body, ARGUMENTS_CHARS_MAX)));
+        let verdict = decision.verdict;
+        let arguments = body.map(|body| mask::excerpt(&body, ARGUMENTS_CHARS_MAX));
         let reason = decision.reasons.into_iter().next().filter(|_| verdict != Verdict::Allow).map(|it| it.detail);
-        let (at, tenant, agent, name) = (details.at, details.tenant, details.agent, details.name);
+        let at = details.at;
+        let tenant = details.tenant;
+        let agent = details.agent;
+        let name = details.name;
         Some(Self { id, at, tenant, agent, kind, name, arguments, verdict, reason })
     }
 }
@@ -114,11 +118,14 @@ impl Topics {
         }
         let full = || Problem::new(Code::Overloaded, "this node has live feeds of too many tenants; ask another one");
         let permit = self.permits.take(&holder_of(caller, None), 1).ok_or_else(full)?;
-        let ((sender, receiver), topics) = (watch::channel(None), self.open.clone());
+        let (sender, receiver) = watch::channel(None);
+        let topics = self.open.clone();
         open.insert(tenant.clone(), sender.clone());
         let mut topic = Topic { service: service.clone(), tenant, totals: None, rates: VecDeque::new() };
         scope.spawn(async move {
-            let (_permit, mut ticks, mut unread) = (permit, tokio::time::interval(INTERVAL), 0);
+            let _permit = permit;
+            let mut ticks = tokio::time::interval(INTERVAL);
+            let mut unread = 0;
             ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
             loop {
                 ticks.tick().await;
@@ -155,7 +162,8 @@ struct Topic {
 impl Topic {
     async fn frame(&mut self) -> Result<Utf8Bytes, Problem> {
         let reader = Arc::new(Caller::root("live-feed"));
-        let (tenant, kind) = (self.tenant.clone(), Some("decision".to_owned()));
+        let tenant = self.tenant.clone();
+        let kind = Some("decision".to_owned());
         let query = EntryQuery { tenant, kind, limit: Some(DECISIONS), ..EntryQuery::default() };
         let (page, totals) = tokio::join!(self.service.call(&reader, ListEntries { query }), self.totals(&reader));
         let before = std::mem::replace(&mut self.totals, totals);

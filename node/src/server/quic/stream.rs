@@ -50,7 +50,8 @@ type Answer = (Vec<u8>, Option<Permit>);
 
 /// Serves a stream to its end.
 pub(super) async fn run(server: QuicServer, client: Arc<Client>, mut send: SendStream, receive: RecvStream) {
-    let (connection, mut stop) = (&client.connection, server.stop.clone());
+    let connection = &client.connection;
+    let mut stop = server.stop.clone();
     let user = Arc::new(Mutex::new(server.user(server.first.clone(), connection)));
     let frames = frames(receive, user.clone());
     tokio::pin!(frames);
@@ -140,7 +141,8 @@ fn malformed_body(expected: &str, error: impl std::fmt::Display) -> Problem {
 /// Reads the client's key. Later frames of the stream ask in its name. After a refused key, the
 /// stream has the rights that it had.
 fn identify(server: &QuicServer, client: &Client, frame: &Frame, user: &Mutex<User>) -> Result<Vec<u8>, Problem> {
-    let (admission, address) = (&server.admission, client.connection.remote_address().ip());
+    let admission = &server.admission;
+    let address = client.connection.remote_address().ip();
     let key = IdentifyV1::from_bytes(&frame.body).map_err(|error| malformed_body("an IdentifyV1", error));
     let mut caller = key.and_then(|IdentifyV1 { key }| token::caller_of(&server.service, &admission.settings, &key));
     if admission.bans.is_banned(address) && !caller.as_ref().is_ok_and(|caller| admission.passes_bans(caller)) {
@@ -233,7 +235,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_client_that_does_not_read_keeps_no_lock_from_others() {
-        let ((mut send, mut client), shared) = (tokio::io::duplex(4), Mutex::new(()));
+        let (mut send, mut client) = tokio::io::duplex(4);
+        let shared = Mutex::new(());
         let held = shared.lock().await;
         let mut in_flight = FuturesUnordered::from_iter([shared.lock().map(|_| (b", second".to_vec(), None))]);
         let other_client = async {

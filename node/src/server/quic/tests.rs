@@ -297,7 +297,8 @@ async fn strangers_at_its_address_keep_no_caller_from_showing_its_key() {
 
 #[tokio::test]
 async fn strangers_that_waste_cpu_time_keep_no_caller_from_showing_its_key() {
-    let (floods, clock) = (Arc::<Floods>::default(), Arc::new(RealClock::new()));
+    let floods = Arc::<Floods>::default();
+    let clock = Arc::new(RealClock::new());
     let settings = Settings { admin_token: Some("sesame".into()), ..Settings::default() };
     let admission = Admission::new(settings, Arc::default(), floods.clone(), clock.clone());
     admission.cpu.charge(&Account::of(&Caller::public(), [10, 0, 0, 1].into()), Duration::from_secs(60), 0, true);

@@ -19,7 +19,8 @@ use super::{Scripted, approval, decision};
 
 /// Returns a handler for each declared operation.
 pub(super) fn handlers(script: &Weak<Scripted>) -> Handlers {
-    let (mut handlers, script) = (Handlers::default(), Arc::new(script.clone()));
+    let mut handlers = Handlers::default();
+    let script = Arc::new(script.clone());
     let mut recorder = Recorder(handlers.of(&script));
     visit_operations(&mut recorder);
     recorder.0.on(|script, caller, operation: ListEntries| {
@@ -63,7 +64,8 @@ impl Scripted {
 
     /// Returns the samples that are pending if the script says so.
     fn acknowledged(&self) -> Vec<Box<dyn Any>> {
-        let (hold, decision_id) = (HoldSpec::new(HoldScope::All), Some(decision("x").decision_id));
+        let hold = HoldSpec::new(HoldScope::All);
+        let decision_id = Some(decision("x").decision_id);
         let key = KeyView {
             groups: Vec::new(),
             id: "k4".into(),
@@ -103,12 +105,15 @@ impl Scripted {
 }
 
 fn views() -> Vec<Box<dyn Any>> {
-    let (decision_id, tenant) = (decision("x").decision_id, || "t".to_owned());
+    let decision_id = decision("x").decision_id;
+    let tenant = || "t".to_owned();
     let agent = json!({
         "tenant": "t", "agent": "a", "partition": 2, "known": true, "state": decision("x").agent.state, "epoch": 1,
         "risk": 10, "tier": "low", "actions": 3, "denied": 1, "violations": 0
     });
-    let (group, wanted, voters) = (GroupId(4), vec![NodeId(1)], vec![NodeId(1)]);
+    let group = GroupId(4);
+    let wanted = vec![NodeId(1)];
+    let voters = vec![NodeId(1)];
     vec![
         Box::new(vec![TenantSpec::named("airline")]),
         Box::new(approval(decision_id, "pending")),

@@ -64,7 +64,8 @@ impl Service for Scripted {
 
     fn settle(&self, decision: DecisionId, outcome: ActionOutcome) -> Answer<'_, Settlement> {
         let audit = AuditPosition { log: "dev/p/2/1".into(), leaf_index: 43, leaf_hash: String::new(), receipt: None };
-        let (state, quota) = ("committed".to_owned(), vec![]);
+        let state = "committed".to_owned();
+        let quota = vec![];
         let settlement = Settlement {
             decision_id: decision,
             state,

@@ -35,7 +35,8 @@ fn authorities(ca: &CaFiles) -> Vec<CertificateDer<'static>> {
 /// Issues a certificate as SPIFFE has them.
 fn workload(ca: &CaFiles, uri: &str) -> Own {
     let issuer = Issuer::from_ca_cert_pem(&ca.cert_pem, KeyPair::from_pem(&ca.key_pem).expect("own PEM"));
-    let (key, mut params) = (KeyPair::generate().expect("a key"), CertificateParams::default());
+    let key = KeyPair::generate().expect("a key");
+    let mut params = CertificateParams::default();
     params.subject_alt_names = vec![SanType::URI(uri.try_into().expect("ASCII"))];
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
     let certificate = params.signed_by(&key, &issuer.expect("an authority")).expect("signed");
@@ -47,7 +48,8 @@ async fn server(ca: &CaFiles, scope: &Scope) -> (SocketAddr, watch::Sender<Arc<S
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let address = listener.local_addr().expect("bound");
     let config = configured(&identity(ca), &listen::PROTOCOLS).expect("sound");
-    let ((tls, shown), (stop, stopping)) = (watch::channel(Arc::new(config)), watch::channel(false));
+    let (tls, shown) = watch::channel(Arc::new(config));
+    let (stop, stopping) = watch::channel(false);
     let server = http::HttpServer::new(
         Scripted::deciding(vec![]),
         admission(Some("sesame")),
@@ -75,7 +77,9 @@ async fn ask(address: SocketAddr, trusted: &CaFiles, own: Option<Own>) -> std::i
 
 #[tokio::test]
 async fn a_certificate_says_who_a_client_is() {
-    let (ca, other, scope) = (make_ca().expect("made"), make_ca().expect("made"), Scope::new([7; 32]));
+    let ca = make_ca().expect("made");
+    let other = make_ca().expect("made");
+    let scope = Scope::new([7; 32]);
     let (address, _tls, _stop) = server(&ca, &scope).await;
     for (own, status) in [
         (Some(workload(&ca, "spiffe://zoo/operator.airline")), "HTTP/1.1 200"),
@@ -92,7 +96,8 @@ async fn a_certificate_says_who_a_client_is() {
 
 #[tokio::test]
 async fn a_listener_shows_its_new_certificate_and_no_clear_text() {
-    let (ca, scope) = (make_ca().expect("made"), Scope::new([7; 32]));
+    let ca = make_ca().expect("made");
+    let scope = Scope::new([7; 32]);
     let (address, tls, _stop) = server(&ca, &scope).await;
     let before = ask(address, &ca, None).await.expect("an answer").1;
     tls.send_replace(Arc::new(configured(&identity(&ca), &listen::PROTOCOLS).expect("sound")));
@@ -106,7 +111,8 @@ async fn a_listener_shows_its_new_certificate_and_no_clear_text() {
 
 #[tokio::test]
 async fn the_quic_listener_knows_the_same_certificates() {
-    let (ca, scope) = (make_ca().expect("made"), Scope::new([7; 32]));
+    let ca = make_ca().expect("made");
+    let scope = Scope::new([7; 32]);
     let (_stop, stopping) = watch::channel(false);
     let endpoint = quic::bind("127.0.0.1:0".parse().expect("address"), &identity(&ca)).expect("bound");
     let address = endpoint.local_addr().expect("bound");
@@ -125,7 +131,8 @@ async fn the_quic_listener_knows_the_same_certificates() {
 
 #[tokio::test]
 async fn discovery_names_the_scheme_of_its_listener() {
-    let (ca, scope) = (make_ca().expect("made"), Scope::new([7; 32]));
+    let ca = make_ca().expect("made");
+    let scope = Scope::new([7; 32]);
     let (address, _tls, _stop) = server(&ca, &scope).await;
     let config = config_with_roots(&authorities(&ca), None).expect("sound");
     let client = reqwest::Client::builder().tls_backend_preconfigured(config).no_proxy().build().expect("a client");

@@ -84,7 +84,8 @@ fn collector(answer: impl FnMut(TcpStream) + Send + 'static) -> String {
 
 /// Reads one request. Returns the body.
 fn body(stream: &mut TcpStream) -> Vec<u8> {
-    let (mut read, mut chunk) = (Vec::new(), [0; 4_096]);
+    let mut read = Vec::new();
+    let mut chunk = [0; 4_096];
     loop {
         let count = stream.read(&mut chunk).expect("the exporter writes");
         assert!(count > 0, "the exporter broke off");
@@ -153,7 +154,8 @@ fn a_request_that_is_not_sampled_has_no_spans() {
 fn a_collector_gets_each_decision_below_the_callers_span() {
     let (url, spans) = working();
     let traces = Traces::to(&url, 7).expect("a way");
-    let (_subscribed, parent) = (subscribe(&traces), caller("01"));
+    let _subscribed = subscribe(&traces);
+    let parent = caller("01");
     decide(Some(parent.clone()), &[action("a"), action("b")]);
     decide(None, &[action("a")]);
     traces.provider.force_flush().expect("the collector answers");

@@ -60,7 +60,8 @@ struct Query {
 pub async fn auth(call: Call) -> Handled {
     let Query { agent, agent_header, tenant } = call.query()?;
     let header = |names: &[&str]| names.iter().find_map(|name| text(call.headers.get(*name)?));
-    let (target, method) = (agreed(&call.headers, &TARGET)?, agreed(&call.headers, &METHOD)?);
+    let target = agreed(&call.headers, &TARGET)?;
+    let method = agreed(&call.headers, &METHOD)?;
     let host = host_of(&call.headers, target)?.to_ascii_lowercase();
     let from = Line {
         tenant: tenant.as_deref().unwrap_or_default(),
@@ -73,7 +74,9 @@ pub async fn auth(call: Call) -> Handled {
     let tool = tool.map(decoded).transpose()?;
     let tool = tool.as_deref();
     let id = format!("{host}/{}", tool.unwrap_or_default());
-    let (kind, resource_type, resource_id) = ("tool_call", "mcp_tool", id.as_str());
+    let kind = "tool_call";
+    let resource_type = "mcp_tool";
+    let resource_id = id.as_str();
     let tool = tool.map(|name| Line { kind, name, resource_type, resource_id, ..from });
     let proxied = ProxiedRequest { method, host: &host, target, from };
     let ruled = proxied.judge(&call, tool, deadline(None)).await;

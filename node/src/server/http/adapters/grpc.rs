@@ -48,7 +48,8 @@ impl Layout {
     /// Counts the fields of an encoded message, at any depth. `None` if it is malformed.
     fn count_fields(&self, mut bytes: &[u8], depth: usize) -> Option<usize> {
         let varint = |bytes: &mut &[u8]| prost::decode_length_delimiter(bytes).ok();
-        let (mut count, depth) = (0, depth.checked_sub(1)?);
+        let mut count = 0;
+        let depth = depth.checked_sub(1)?;
         while !bytes.is_empty() {
             let key = varint(&mut bytes)?;
             let length = match key & 7 {
@@ -127,7 +128,8 @@ where
     let mut grpc = Grpc::new(RawRequests::<A>(PhantomData))
         .accept_compressed(CompressionEncoding::Gzip)
         .max_decoding_message_size(call.server.options.body_bytes_max);
-    let (mut call, failure) = (Some(call), &Mutex::new(None));
+    let mut call = Some(call);
+    let failure = &Mutex::new(None);
     let service = tower::service_fn(move |request: tonic::Request<Bytes>| {
         let call = call.take().expect("a unary call has one message");
         let bytes = request.get_ref();

@@ -117,7 +117,8 @@ impl<'a> McpCall<'a> {
 impl McpCall<'_> {
     /// Completes a line with the call.
     pub fn on<'s>(&'s self, line: Line<'s>) -> Line<'s> {
-        let (resource_type, resource_id) = (self.resource.0, self.resource.1.as_str());
+        let resource_type = self.resource.0;
+        let resource_id = self.resource.1.as_str();
         let reads = matches!(resource_type, "mcp_resource" | "mcp_prompt");
         let kind = if reads { "data_access" } else { "tool_call" };
         let name = if self.method == CALL { self.tool.as_str() } else { &*self.method };

@@ -130,7 +130,8 @@ fn item(input: &RawValue, path: &str, own: Option<&str>) -> Result<Item, Problem
     let agent = name(&["agent", "user", "subject"], "id")?;
     let rule = path.strip_suffix(ALLOW).map_or(path, |package| package.trim_end_matches('/'));
     let action = name(&["action"], "name")?.unwrap_or_else(|| rule.to_owned());
-    let (resource, tenant) = (name(&["resource"], "id")?, name(&["tenant"], "id")?);
+    let resource = name(&["resource"], "id")?;
+    let tenant = name(&["tenant"], "id")?;
     let is_typed = fields.left().iter().any(|(name, raw)| name == "resource" && raw.get().starts_with('{'));
     let kind = if is_typed { name(&["resource"], "type")? } else { None };
     let line = Line {
@@ -182,7 +183,8 @@ impl<'a> Answer<'a> {
         if let Ruling::Fault(problem) = ruling {
             return Err(problem);
         }
-        let (allow, decision) = (ruling.allows(), answer.result.as_ref().ok());
+        let allow = ruling.allows();
+        let decision = answer.result.as_ref().ok();
         let result = match is_rule_of(path, &YES) {
             true => Outcome::Allow(allow),
             false => Outcome::Whole { allow, reason, decision },

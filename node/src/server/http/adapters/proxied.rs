@@ -67,7 +67,8 @@ impl ProxiedRequest<'_> {
     /// Has the request decided, by the tool that it calls if there is one. Once a person has
     /// approved it, the same request passes.
     pub async fn judge(&self, call: &Call, tool: Option<Line<'_>>, deadline: Duration) -> Ruled {
-        let (own, can) = (call.own_tenant(), Capabilities::default());
+        let own = call.own_tenant();
+        let can = Capabilities::default();
         let decide = |item| enforce_with_approval(call, item, deadline, &can);
         let Some(tool) = tool else { return decide(self.item(own)).await };
         let plain = self.item(own);
@@ -96,7 +97,8 @@ impl ProxiedRequest<'_> {
         let (path, query) = self.target.split_once('?').unwrap_or((self.target, ""));
         let path = &plain_path(path).map_err(|problem| submit::refuse(id::mint(), problem))?;
         let args = to_raw_value(&Rest { host: self.host, query }).expect("texts serialise");
-        let (kind, resource_type) = ("tool_call", "route");
+        let kind = "tool_call";
+        let resource_type = "route";
         let line = Line { kind, name: self.method, resource_type, resource_id: path, args: Some(&args), ..self.from };
         line.item(own)
     }

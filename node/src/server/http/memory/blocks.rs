@@ -116,7 +116,8 @@ impl Counter {
         let mut state = self.state.lock();
         state.expire(now);
         if let Some(refused) = state.refused.as_ref().filter(|refused| refused.hits <= hits) {
-            let (retry_after_ms, limit) = (refused.retry_after_ms, state.limit.clone());
+            let retry_after_ms = refused.retry_after_ms;
+            let limit = state.limit.clone();
             return Some(TakeResult { passes: false, retry_after_ms, limit, runs_low: false });
         }
         state.grants.iter_mut().find(|grant| grant.left >= hits)?.left -= hits;
@@ -139,7 +140,8 @@ impl Counter {
         let mut state = self.state.lock();
         let until = now + BLOCK_TTL;
         state.grants.push_back(Grant { left: size - hits, until });
-        let (grants, until) = (std::mem::take(&mut state.grants), Some(until));
+        let grants = std::mem::take(&mut state.grants);
+        let until = Some(until);
         *state = State { grants, size, until, limit, ..State::default() };
         state.passing()
     }
@@ -196,7 +198,10 @@ mod tests {
 
     /// Takes one hit after another from a limit with this cap, and returns how many passed.
     fn passed(cap: u64, hits: u64, between: Duration) -> (u64, u64) {
-        let (counter, mut now, mut charged, mut passed) = (Counter::default(), now(), 0, 0);
+        let counter = Counter::default();
+        let mut now = now();
+        let mut charged = 0;
+        let mut passed = 0;
         for _ in 0..hits {
             now += between;
             let taken = counter.take(1, now).unwrap_or_else(|| {

@@ -62,7 +62,8 @@ impl Questions {
 
     /// Returns the approvals of a call that has run without them.
     pub fn ran(&self, session: Session, call: &str) -> Vec<DecisionId> {
-        let (call, mut entries) = (Some(digest(call)), self.0.lock());
+        let call = Some(digest(call));
+        let mut entries = self.0.lock();
         let own = entries.iter_mut().filter(|entry| entry.session == session && entry.call == call);
         own.filter_map(|entry| entry.pending.take()).map(|pending| pending.id).collect()
     }
@@ -70,7 +71,8 @@ impl Questions {
     /// True if nobody asked about a call, although a prompt of its session is remembered, and with
     /// it everything since.
     pub fn was_never_asked(&self, session: Session, call: &str) -> bool {
-        let (wanted, entries) = (Some(digest(call)), self.0.lock());
+        let wanted = Some(digest(call));
+        let entries = self.0.lock();
         let has = |call: Option<u64>| entries.iter().rev().any(|entry| entry.session == session && entry.call == call);
         !has(wanted) && has(None)
     }
@@ -96,7 +98,8 @@ mod tests {
 
     #[test]
     fn a_forgotten_question_is_not_taken_for_a_missing_one() {
-        let (questions, session) = (Questions::default(), Session::of(&Action::default(), "s"));
+        let questions = Questions::default();
+        let session = Session::of(&Action::default(), "s");
         assert!(!questions.was_never_asked(session, "0"), "the node may just have started");
         questions.prompted(session);
         assert!(questions.was_never_asked(session, "0"));

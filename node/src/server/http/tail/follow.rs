@@ -142,7 +142,9 @@ impl Follow {
         self.ready.extend(entries.map(|(id, entry)| Event::Entry { id, entry: Box::new(entry) }));
         if page.incomplete != self.missing {
             self.missing.clone_from(&page.incomplete);
-            let (id, groups, elsewhere) = (page.cursor.clone(), page.incomplete, page.elsewhere);
+            let id = page.cursor.clone();
+            let groups = page.incomplete;
+            let elsewhere = page.elsewhere;
             self.ready.push_back(Event::Incomplete { id, groups, elsewhere });
         }
         self.query.cursor = Some(page.cursor);
@@ -154,7 +156,9 @@ impl Follow {
     /// a reader is slow to take a sign of life, and the query holds locks of the audit store.
     #[allow(clippy::disallowed_methods, reason = "the node's outermost layer waits for more to come")]
     fn fetch_page(&self, wait: Duration) -> PageFuture {
-        let (api, query, scope) = (self.api.clone(), self.query.clone(), self.scope.clone());
+        let api = self.api.clone();
+        let query = self.query.clone();
+        let scope = self.scope.clone();
         async move {
             if !wait.is_zero() {
                 tokio::time::sleep(wait).await;

@@ -202,8 +202,10 @@ async fn proxies_get_statuses_that_they_understand() {
 
 #[tokio::test]
 async fn a_visitor_does_not_choose_the_host_that_a_proxy_asks_about() {
-    let (nginx, caddy) = (("x-original-uri", "/"), ("x-forwarded-uri", "/"));
-    let (chosen, own) = (("x-forwarded-host", "chosen.example"), ("x-forwarded-host", "Shop.example"));
+    let nginx = ("x-original-uri", "/");
+    let caddy = ("x-forwarded-uri", "/");
+    let chosen = ("x-forwarded-host", "chosen.example");
+    let own = ("x-forwarded-host", "Shop.example");
     for (mut headers, host) in [
         (vec![nginx, chosen], Some("localhost")),
         (vec![("x-original-url", "https://shop.example/"), chosen], Some("shop.example")),

@@ -16,7 +16,8 @@ async fn gzip_is_read_and_written() {
     let request = http2_client().get(format!("http://{}/openapi.json", rig.address));
     let large = request.header("accept-encoding", "gzip").send().await.expect("a response");
     assert_eq!(large.headers()["content-encoding"], "gzip");
-    let (compressed, mut text) = (large.bytes().await.expect("a body"), String::new());
+    let compressed = large.bytes().await.expect("a body");
+    let mut text = String::new();
     std::io::Read::read_to_string(&mut flate2::read::GzDecoder::new(&compressed[..]), &mut text).expect("gzip");
     assert_eq!(text, rig.get("/openapi.json").await.body);
 }
@@ -88,7 +89,8 @@ async fn evaluations_and_candidates_may_not_multiply_a_large_context() {
 
 /// Returns the status line of a GET with a token. It is empty if the connection ends without one.
 async fn status_line(rig: &Rig, path: &str, token: &str) -> String {
-    let (mut stream, mut response) = (TcpStream::connect(rig.address).await.expect("the server listens"), Vec::new());
+    let mut stream = TcpStream::connect(rig.address).await.expect("the server listens");
+    let mut response = Vec::new();
     let head = format!("GET {path} HTTP/1.1\r\nconnection: close\r\nauthorization: Bearer {token}\r\n\r\n");
     stream.write_all(head.as_bytes()).await.expect("written");
     let _ = stream.read_to_end(&mut response).await;
@@ -108,7 +110,8 @@ async fn a_banned_address_gets_probes_and_may_use_only_a_strong_admin_token() {
         assert_eq!(status_line(&rig, "/v1/tenants", "guess").await, "");
         for probe in ["/livez", "/readyz", "/health"] {
             assert_eq!(rig.get(probe).await.status, 200);
-            let (right, wrong) = (status_line(&rig, probe, token).await, status_line(&rig, probe, "guess").await);
+            let right = status_line(&rig, probe, token).await;
+            let wrong = status_line(&rig, probe, "guess").await;
             assert_eq!([right, wrong], [OK, OK], "a probe does not tell a right guess from a wrong one");
         }
     }
@@ -131,7 +134,8 @@ async fn a_key_that_sends_junk_is_throttled_beside_another_tenant() {
     let post = async |key: &str, body: &str| {
         rig.send("POST", "/v1/decisions", &[("authorization", key)], body.as_bytes()).await.status
     };
-    let (action, junk) = (line(None).to_string(), format!("{{\"args\":[{}", "1,".repeat(400_000)));
+    let action = line(None).to_string();
+    let junk = format!("{{\"args\":[{}", "1,".repeat(400_000));
     let neighbour = async {
         let mut ticks = tokio::time::interval(Duration::from_millis(50));
         for _ in 0..2_000 {

@@ -118,7 +118,8 @@ fn decisions() -> Vec<Decision> {
                             approval.map(|state| ApprovalRef { id, state: state.into(), expires_at_ns: None });
                         found.obligations = duties.iter().map(|id| Obligation { id: (*id).into() }).collect();
                         found.revision.bundle = bundle.into();
-                        (found.allowed, found.transform) = (allowed, transform.clone());
+                        found.allowed = allowed;
+                        found.transform = transform.clone();
                         all.push(found);
                     }
                 }
@@ -167,7 +168,8 @@ async fn goes_over_grpc(found: Result<Decision, Problem>) -> [bool; 4] {
     let tool = check(&rig, post(CALL, &[])).await;
     let plain = check(&rig, post("", &[])).await;
     let limit = call::<RateLimitResponse>(&rig, LIMIT, &hits("ann")).await;
-    let (services, method) = (vec!["shop".to_owned()], "tools/call".to_owned());
+    let services = vec!["shop".to_owned()];
+    let method = "tools/call".to_owned();
     let content = Some(br#"{"name":"pay","arguments":{"to":"x"}}"#.to_vec());
     let passing = Passing { services, method, content, ..Passing::default() };
     let outcome = call::<Outcome>(&rig, "agentgateway.dev.ext_mcp.ExtMcp/CheckRequest", &passing).await;
@@ -186,7 +188,8 @@ async fn goes_over_grpc(found: Result<Decision, Problem>) -> [bool; 4] {
 #[tokio::test]
 async fn nothing_is_leave_over_grpc_either() {
     for found in decisions() {
-        let (plain, able) = (may_allow(&found, false, false), may_allow(&found, false, true));
+        let plain = may_allow(&found, false, false);
+        let able = may_allow(&found, false, true);
         let gone = goes_over_grpc(Ok(found.clone())).await;
         assert_eq!(gone, [plain, plain, plain, able], "{found:?}");
     }
@@ -238,7 +241,8 @@ async fn redacted_parameters_of_other_mcp_methods_replace_the_original_ones() {
     let value = r#"{"uri":"card://***"}"#;
     let transform = Some(Transform { path: "args".into(), value: value.into(), spans: vec![], spans_omitted: 0 });
     let rig = rig(Scripted::deciding(vec![Ok(Decision { transform, ..obliged(Verdict::Restrict, "redact") })])).await;
-    let (services, method) = (vec!["shop".to_owned()], "resources/read".to_owned());
+    let services = vec!["shop".to_owned()];
+    let method = "resources/read".to_owned();
     let content = Some(br#"{"uri":"card://4539148803436467"}"#.to_vec());
     let passing = Passing { services, method, content, ..Passing::default() };
     let outcome = call::<Outcome>(&rig, "agentgateway.dev.ext_mcp.ExtMcp/CheckRequest", &passing).await;

@@ -50,7 +50,9 @@ pub(super) async fn check(rig: &Rig, http: HttpRequest) -> CheckResponse {
 
 pub(super) fn post(body: &str, headers: &[(&str, &str)]) -> HttpRequest {
     let headers = headers.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
-    let (method, path, host) = ("POST".into(), "/mcp".into(), "shop".into());
+    let method = "POST".into();
+    let path = "/mcp".into();
+    let host = "shop".into();
     HttpRequest { method, path, host, headers, raw_body: body.into(), ..HttpRequest::default() }
 }
 
@@ -135,7 +137,8 @@ async fn agentgateway_gets_a_pass_other_parameters_or_a_refusal() {
     let redacted = Decision { transform: Some(transform), ..redacted };
     let rig = rig(Scripted::deciding(vec![Ok(redacted), Ok(with_verdict(Verdict::Block))])).await;
     let ask = async |path: &str, method: &str, content: &str| {
-        let (services, content) = (vec!["shop".to_owned()], Some(content.as_bytes().to_vec()));
+        let services = vec!["shop".to_owned()];
+        let content = Some(content.as_bytes().to_vec());
         let passing = Passing { services, method: method.to_owned(), content, ..Passing::default() };
         let answer = call::<Outcome>(&rig, &format!("agentgateway.dev.ext_mcp.ExtMcp/{path}"), &passing).await;
         answer.expect("an outcome")
@@ -153,7 +156,8 @@ async fn agentgateway_gets_a_pass_other_parameters_or_a_refusal() {
 #[tokio::test]
 async fn agentgateway_reports_a_list_of_tools_as_a_description() {
     let rig = rig(Scripted::deciding(vec![Ok(with_verdict(Verdict::Allow))])).await;
-    let (method, content) = ("tools/list".to_owned(), Some(br#"{"tools":[]}"#.to_vec()));
+    let method = "tools/list".to_owned();
+    let content = Some(br#"{"tools":[]}"#.to_vec());
     let passing = Passing { services: vec!["shop".to_owned()], method, content, ..Passing::default() };
     call::<Outcome>(&rig, "agentgateway.dev.ext_mcp.ExtMcp/CheckResponse", &passing).await.expect("an outcome");
     assert_eq!(rig.script.actions()[0].args_json, r#"{"from":"description","content":{"tools":[]}}"#);

@@ -70,10 +70,8 @@ async fn every_agent_is_answered_in_its_own_words() {
     let deny = |reason: &str| json!({ "permissionDecision": "deny", "permissionDecisionReason": reason });
     let waits = "A person must approve this first: rule r1 (approval 2.1.42).";
     let later = "Denied until a person approves it: rule r1 (approval 2.1.42).";
-    let (asks, defers) = (
-        json!({ "permissionDecision": "ask", "permissionDecisionReason": waits }),
-        json!({ "permissionDecision": "defer", "permissionDecisionReason": waits }),
-    );
+    let asks = json!({ "permissionDecision": "ask", "permissionDecisionReason": waits });
+    let defers = json!({ "permissionDecision": "defer", "permissionDecisionReason": waits });
     let changed = || restricted("redact", Some(r#"{"command":"x"}"#));
     for (path, found, expected) in [
         ("claude-code", decision(""), json!({})),

@@ -9,7 +9,8 @@ async fn single_items_of_a_batch_are_redirected() {
     let mut abroad = line(None);
     abroad["tenant"] = "abroad".into();
     let answers = rig.post("/v1/decisions:batch", &json!({ "actions": [abroad, line(None)] })).await.json();
-    let (moved, decided) = (&answers["answers"][0], &answers["answers"][1]);
+    let moved = &answers["answers"][0];
+    let decided = &answers["answers"][1];
     assert_eq!((&moved["status"], &decided["status"]), (&json!(421), &json!(200)), "{answers}");
     assert_eq!(moved["problem"]["endpoints"], json!(["https://eu.test:8001"]));
 }

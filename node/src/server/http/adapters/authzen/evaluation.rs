@@ -163,7 +163,8 @@ fn describe_reasons(reasons: &[Reason]) -> String {
 
 /// Returns an object with the fields of both. Where both have one, the first one's counts.
 fn with(first: &impl Serialize, second: &impl Serialize) -> Box<RawValue> {
-    let (first, second) = (written(first), written(second));
+    let first = written(first);
+    let second = written(second);
     let own = JsonFields::of("", &first).unwrap_or_default();
     let rest = JsonFields::of("", &second).unwrap_or_default();
     let is_new = |name: &str| !own.left().iter().any(|(given, _)| given == name);

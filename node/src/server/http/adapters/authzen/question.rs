@@ -118,7 +118,8 @@ impl EvaluationRequest {
         let options = fields.object("options")?.take_where(|name, _| OPTIONS.contains(&name));
         let mut context = fields.object("context")?;
         let passing = context.take_where(|name, _| PASSING.contains(&name));
-        let (options, context) = (raw(&options), raw(context.left()));
+        let options = raw(&options);
+        let context = raw(context.left());
         let rewritten: [JsonField<'_>; 2] =
             [(Cow::Borrowed("options"), &options), (Cow::Borrowed("context"), &context)];
         let text = object(&[fields.left(), &rewritten].concat());

@@ -52,7 +52,8 @@ pub async fn should_rate_limit(call: Call, request: RateLimitRequest) -> Result<
         response.statuses.push(status(code, taken.limit));
     }
     if let Some(wait_ms) = wait_ms {
-        let (key, value) = ("retry-after".to_owned(), retry_after_s(wait_ms).to_string());
+        let key = "retry-after".to_owned();
+        let value = retry_after_s(wait_ms).to_string();
         response.response_headers_to_add.push(HeaderValue { key, value, raw_value: Vec::new() });
     }
     Ok(response)

@@ -51,7 +51,8 @@ struct Permission<'a> {
 }
 
 fn before(ruled: &Ruled, setup: &Setup) -> Json {
-    let (hook_event_name, permission_decision_reason) = ("PreToolUse", ruled.text.as_str());
+    let hook_event_name = "PreToolUse";
+    let permission_decision_reason = ruled.text.as_str();
     let says = |permission_decision| {
         let output =
             Permission { hook_event_name, permission_decision, permission_decision_reason, ..Permission::default() };

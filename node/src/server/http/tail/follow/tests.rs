@@ -95,7 +95,8 @@ async fn silence_is_broken_by_heartbeats_with_the_cursor() {
 async fn a_reader_that_stops_at_a_heartbeat_keeps_no_lock_from_others() {
     let script = Scripted::deciding(vec![]);
     let (mut follow, _keep) = follow(&script, asked(Some("c0"), 3), Duration::from_millis(5)).await;
-    let (held, queries) = (script.store_lock.lock().await, script.calls().len());
+    let held = script.store_lock.lock().await;
+    let queries = script.calls().len();
     while script.calls().len() == queries {
         assert_eq!(follow.next().await, Some(Event::Alive { id: "c0".into() }));
     }
