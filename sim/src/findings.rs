@@ -43,11 +43,14 @@ const PROOFS: usize = 6;
 pub async fn gather<'a>(plan: &'a Plan, workload: &Workload, rng: &mut ChaCha12Rng) -> Findings<'a> {
     let fleet = &workload.fleet;
     // Wait before reading: waiting adds leaves, and all copies must have the same age.
-    let (unfinished, signing) = (unfinished(fleet).await, keys::gather(fleet).await);
+    let unfinished = unfinished(fleet).await;
+    let signing = keys::gather(fleet).await;
     // Read statements about logs before the logs, which keep growing.
     let witnessed = fleet.witness().signed();
     let cluster = read_cluster_logs(fleet).await;
-    let (mut logs, mut entries, mut log_keys) = (BTreeMap::new(), Vec::new(), BTreeMap::new());
+    let mut logs = BTreeMap::new();
+    let mut entries = Vec::new();
+    let mut log_keys = BTreeMap::new();
     let mut kept = ReadTimes::default();
     for group in fleet.partitions() {
         let mut reader = None;
@@ -89,7 +92,8 @@ pub async fn gather<'a>(plan: &'a Plan, workload: &Workload, rng: &mut ChaCha12R
     let texts = texts::gather(fleet).await;
     name_erased(fleet, &mut entries, &logs, &operations);
     let misplaced = segments::misplaced(fleet).await;
-    let (segments, history) = (segments::read(fleet).await, workload.history.clone());
+    let segments = segments::read(fleet).await;
+    let history = workload.history.clone();
     Findings {
         plan,
         history,
@@ -138,7 +142,8 @@ pub fn replicas_of(fleet: &Fleet, group: GroupId) -> Vec<(NodeId, (u64, u64))> {
 }
 
 async fn request_proof(fleet: &Fleet, response: DecisionResponse) -> Option<ProofResponse> {
-    let (group, id) = (response.id.log.group, response.id);
+    let group = response.id.log.group;
+    let id = response.id;
     let holds = |running: &RunningNode| running.handles.replicas.partition(group).is_some();
     let (node, running) = fleet.running_nodes().into_iter().find(|(_, running)| holds(running))?;
     let answer = running.service.execute(GetReceipt { decision_id: id }).await;
@@ -154,8 +159,11 @@ pub async fn read_log(handles: &NodeHandles, group: GroupId) -> Result<Option<Lo
         let (size, root) = machine.tree();
         (size, root, (*machine.position().borrow(), machine.ledger.digest()))
     };
-    let (mut leaves, mut hashes, frontier) = (Vec::new(), Vec::new(), &mut Frontier::default());
-    let (mut facts, mut copied_rev): (Vec<RevisedFact>, u64) = (Vec::new(), 0);
+    let mut leaves = Vec::new();
+    let mut hashes = Vec::new();
+    let frontier = &mut Frontier::default();
+    let mut facts: Vec<RevisedFact> = Vec::new();
+    let mut copied_rev: u64 = 0;
     while (leaves.len() as u64) < size {
         let at = leaves.len() as u64;
         let found = replica.store.read(at, size - at).await.map_err(|error| format!("leaf {at} of {size}: {error}"))?;
@@ -200,7 +208,8 @@ async fn read_cluster_logs(fleet: &Fleet) -> BTreeMap<NodeId, Vec<Vec<u8>>> {
 
 /// Reads all entries of a group through one node's API.
 pub async fn read_entries(service: &dyn Service, group: GroupId) -> Vec<Entry> {
-    let (mut entries, mut cursor) = (Vec::new(), None);
+    let mut entries = Vec::new();
+    let mut cursor = None;
     loop {
         let query = EntryQuery {
             group: Some(group.0),

@@ -97,10 +97,12 @@ fn units(events: &[Value]) -> (Vec<Unit>, usize) {
         let around = [next.checked_sub(1), Some(next)].into_iter().flatten();
         around.filter_map(|i| wrong.get(i)).map(|other| (at - other).abs()).reduce(f64::min)
     };
-    let (mut units, mut distant) = (Vec::<Unit>::new(), 0);
+    let mut units = Vec::<Unit>::new();
+    let mut distant = 0;
     let mut requests: BTreeMap<&str, usize> = BTreeMap::new();
     for (index, event) in events.iter().enumerate() {
-        let (rank, near) = (rank(event), nearest(at(event)));
+        let rank = rank(event);
+        let near = nearest(at(event));
         if rank == MESSAGE && near.is_none_or(|near| near > NEAR) {
             distant += 1;
             continue;
@@ -124,7 +126,9 @@ fn units(events: &[Value]) -> (Vec<Unit>, usize) {
 /// missing ones.
 fn fitting(mut units: Vec<Unit>, mut distant: usize, capacity: usize) -> (Vec<String>, Vec<String>) {
     units.sort_by(|a, b| a.rank.cmp(&b.rank).then(a.far.total_cmp(&b.far)));
-    let (mut used, mut messages, mut full) = (0, 0, false);
+    let mut used = 0;
+    let mut messages = 0;
+    let mut full = false;
     let mut dropped = [0; RANKS.len()];
     let mut kept: Vec<(usize, String)> = Vec::new();
     for unit in units {
@@ -164,8 +168,10 @@ mod tests {
     use super::*;
 
     fn shown(events: &[Value], violations: &[String]) -> (String, Value) {
-        let (title, replay, commit, summary) =
-            ("</title>", "sim --seed 7", "c0ffee", &[("Seed".into(), "7 <b>".into())]);
+        let title = "</title>";
+        let replay = "sim --seed 7";
+        let commit = "c0ffee";
+        let summary = &[("Seed".into(), "7 <b>".into())];
         let page = page(&Page { title, replay, commit, summary, events, violations });
         let data = page.split_once(r#"id="run">"#).unwrap().1.split_once("</script>").unwrap().0;
         let data = serde_json::from_str(data).unwrap();
@@ -206,7 +212,8 @@ mod tests {
     fn a_long_run_loses_its_ticks_first_and_no_half_of_an_operation() {
         let mut events = vec![json!({"at": 0.0, "node": null, "kind": "fleet", "regions": {}, "length": 60.0})];
         for i in 0..30_000 {
-            let (at, request) = (f64::from(i) / 500.0, format!("{i}-{}", "x".repeat(70)));
+            let at = f64::from(i) / 500.0;
+            let request = format!("{i}-{}", "x".repeat(70));
             events.push(json!({"at": at, "node": 1, "kind": "call", "request": request, "client": 0, "attempt": 1}));
             events.push(json!({"at": at, "node": 1, "kind": "sometimes", "what": "snapshot installed"}));
             events.push(json!({"at": at, "node": 1, "kind": "decided", "request": request, "verdict": "allow"}));

@@ -69,7 +69,8 @@ impl Monitor {
                 }
             }
             for replica in running.handles.replicas.partitions() {
-                let (group, machine) = (replica.group.id(), replica.machine.lock());
+                let group = replica.group.id();
+                let machine = replica.machine.lock();
                 if inner.sizes.get(&(node, group)) != Some(&machine.leaves()) {
                     let (size, root) = machine.tree();
                     inner.note_root(fleet, node, group, size, root);
@@ -138,7 +139,8 @@ impl Inner {
         self.sizes.insert((node, group), size);
         let (first, seen_on) = *self.roots.entry((group, size)).or_insert((root, node));
         if first != root {
-            let (first, root) = (hex::encode(first), hex::encode(root));
+            let first = hex::encode(first);
+            let root = hex::encode(root);
             let what =
                 format!("partition {group} at {size} leaves: root {first} on node {seen_on}, {root} on node {node}");
             fleet.watch().violated("one-root", what);

@@ -65,7 +65,8 @@ impl Nemesis {
     }
 
     fn note(&self, entry: &Entry, begins: bool) {
-        let (words, nodes) = (entry.fault.words(), entry.fault.nodes(self.fleet.spec()));
+        let words = entry.fault.words();
+        let nodes = entry.fault.nodes(self.fleet.spec());
         self.fleet.event(
             None,
             "fault",
@@ -80,7 +81,8 @@ impl Nemesis {
     }
 
     fn begin(&self, entry: &Entry) {
-        let (fleet, id) = (&self.fleet, entry.id);
+        let fleet = &self.fleet;
+        let id = entry.id;
         let link = |from: &[u64], to: &[u64], effect| fleet.links().begin(id, from, to, effect);
         let store = |fault: StoreFault| fleet.backup().begin_fault(id, fault);
         match &entry.fault {
@@ -143,7 +145,8 @@ impl Nemesis {
     }
 
     fn end(&self, entry: &Entry) {
-        let (fleet, id) = (&self.fleet, entry.id);
+        let fleet = &self.fleet;
+        let id = entry.id;
         match &entry.fault {
             Fault::Cut { .. }
             | Fault::Flap { .. }
@@ -205,7 +208,8 @@ impl Nemesis {
         let nodes = entry.fault.nodes(self.fleet.spec());
         let mut rng = rng::fork(self.seed, &format!("fault {} end", entry.id));
         for node in &nodes {
-            let (id, node) = (entry.id, NodeId(*node));
+            let id = entry.id;
+            let node = NodeId(*node);
             let late = Duration::from_millis(if nodes.len() > 1 { rng.random_range(0..800) } else { 0 });
             self.fleet.after(late, move |fleet| fleet.power_on(node, id));
         }

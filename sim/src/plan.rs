@@ -210,7 +210,8 @@ pub struct Order {
 impl Order {
     /// Draws rules for automatic quarantine, at some time.
     pub fn any_rules(rng: &mut ChaCha12Rng, at_ms: std::ops::Range<u64>) -> Self {
-        let (count, within_s) = (rng.random_range(1..4), rng.random_range(5..40));
+        let count = rng.random_range(1..4);
+        let within_s = rng.random_range(5..40);
         let order = OrderKind::Rules { count, within_s, ttl_s: rng.random_range(1..8) };
         Self { at_ms: rng.random_range(at_ms), order }
     }

@@ -56,7 +56,8 @@ struct Active {
 impl SimProbes {
     /// Creates the answers that a plan asks for from the start.
     pub fn new(plan: &Plan, clock: SimClock, trace: Trace, watch: Invariants) -> Self {
-        let (planted, knobs) = (plan.planted.clone(), plan.knobs.clone());
+        let planted = plan.planted.clone();
+        let knobs = plan.knobs.clone();
         let (active, seen, stopper, onlooker) = Default::default();
         Self { inner: Arc::new(Inner { clock, trace, planted, knobs, active, seen, watch, stopper, onlooker }) }
     }

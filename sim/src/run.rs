@@ -110,7 +110,9 @@ pub async fn run(plan: &Plan, trace: Trace, incarnations: Option<Incarnations>) 
     let fleet = Fleet::new(plan, clock, trace.clone(), watch, incarnations);
     let known = fleet.clone();
     sim_probes.on_observe(move |node, name, facts| members::observe(&known, node, name, facts));
-    let (work, history, callers) = (plan.work.clone(), History::default(), Callers::default());
+    let work = plan.work.clone();
+    let history = History::default();
+    let callers = Callers::default();
     let workload = Workload { fleet, work, history, callers, seed: plan.seed };
     let run = Run {
         nemesis: Nemesis::new(plan, workload.fleet.clone(), sim_probes.clone()),
@@ -195,7 +197,8 @@ impl Run {
             self.outside.kill();
             Box::pin(self.check_restore(disaster, &findings)).await;
             report.seen.extend(self.sim_probes.seen().into_iter().map(|(goal, count)| (goal.to_owned(), count)));
-            (report.seconds, report.violations) = (self.now().as_secs_f64(), fleet.watch().violations());
+            report.seconds = self.now().as_secs_f64();
+            report.violations = fleet.watch().violations();
         }
         report.violations.extend(found);
         self.outside.kill();
@@ -216,7 +219,8 @@ impl Run {
 
     /// Starts everybody who asks the cluster for something, by name.
     fn start_clients(&self, plan: &Plan) -> Vec<(String, JoinHandle<()>)> {
-        let (until, work) = (plan.length() - WORK_ENDS_BEFORE, &plan.work);
+        let until = plan.length() - WORK_ENDS_BEFORE;
+        let work = &plan.work;
         let mut tasks = Vec::new();
         let mut start = |who, task| tasks.push((who, task));
         for number in 0..work.clients {
@@ -414,7 +418,8 @@ impl Run {
         let fleet = &self.workload.fleet;
         let views = fleet.running_nodes().into_iter().map(|(_, running)| running.handles.rules.view());
         let Some(view) = views.max_by_key(|view| view.revision()) else { return };
-        let (expected, until) = (notifications::expected(findings, &view), self.now() + DELIVERY_MAX);
+        let expected = notifications::expected(findings, &view);
+        let until = self.now() + DELIVERY_MAX;
         let undelivered = || notifications::undelivered(&expected, &fleet.receiver().events());
         while !undelivered().is_empty() && self.now() < until {
             fleet.clock().sleep(Duration::from_secs(1)).await;

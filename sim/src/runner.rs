@@ -71,10 +71,12 @@ pub fn execute(plan: &Plan) -> anyhow::Result<Done> {
 pub fn execute_here(plan: &Plan, keep: bool) -> anyhow::Result<Done> {
     plan.check().context("the plan cannot be run")?;
     detectors();
-    let (plan, trace) = (plan.clone(), Trace::new(keep));
+    let plan = plan.clone();
+    let trace = Trace::new(keep);
     let name = format!("seed {}", plan.seed);
     let thread = std::thread::Builder::new().name(name.clone()).stack_size(STACK_BYTES);
-    let (watched, (alive, ended)) = (trace.clone(), mpsc::sync_channel::<()>(1));
+    let watched = trace.clone();
+    let (alive, ended) = mpsc::sync_channel::<()>(1);
     let running = thread.spawn(move || {
         let _alive = alive;
         on_this_thread(&plan, &trace)
@@ -156,7 +158,8 @@ mod tests {
 
     #[test]
     fn a_run_that_adds_no_event_stands_still_and_one_that_ended_does_not() {
-        let (trace, still) = (Trace::new(false), Duration::from_millis(1));
+        let trace = Trace::new(false);
+        let still = Duration::from_millis(1);
         let (alive, ended) = mpsc::sync_channel(1);
         trace.event(Duration::ZERO, None, "begun", &[]);
         let message = wait_while_it_moves(&trace, &ended, still).expect_err("it stands still").to_string();

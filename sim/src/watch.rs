@@ -368,8 +368,10 @@ mod tests {
     #[test]
     fn a_number_that_had_voted_is_never_used_again() {
         let begins = |incarnation| (ONE, "vote.loaded", incarnation);
-        let (old, new): (&[u64], &[u64]) = (&[2, 9, 0, 0], &[2, 10, 0, 0]);
-        let (votes, lost): ((_, _, &[u64]), _) = ((ONE, "vote.saved", &[2, 5, 9]), (ONE, "forget", &[][..]));
+        let old: &[u64] = &[2, 9, 0, 0];
+        let new: &[u64] = &[2, 10, 0, 0];
+        let votes: (_, _, &[u64]) = (ONE, "vote.saved", &[2, 5, 9]);
+        let lost = (ONE, "forget", &[][..]);
         assert_eq!(found(&[begins(old), votes, lost, begins(old)]), ["lives"]);
         assert_eq!(found(&[begins(old), votes, lost, begins(new)]), Vec::<&str>::new());
         assert_eq!(found(&[begins(old), lost, begins(old)]), Vec::<&str>::new(), "nobody has heard of it");
@@ -385,28 +387,33 @@ mod tests {
     #[test]
     fn entries_that_differ_run_backwards_or_come_from_another_term_are_found() {
         let at = |index, ms: u64| [2, 5, index, 5, EPOCH_NS + ms * 1_000_000, 7, 1, 0xabc];
-        let (first, second) = (at(10, 1), at(11, 2));
+        let first = at(10, 1);
+        let second = at(11, 2);
         assert_eq!(found(&[(ONE, "entry.applied", &first), (ONE, "entry.applied", &second)]), Vec::<&str>::new());
         assert_eq!(found(&[(ONE, "entry.applied", &first), (TWO, "entry.applied", &first)]), Vec::<&str>::new());
         assert_eq!(found(&[(ONE, "entry.applied", &first), (ONE, "entry.applied", &first)]), ["applied-once"]);
         assert_eq!(found(&[(ONE, "entry.applied", &second), (TWO, "entry.applied", &at(10, 3))]), ["log-time"]);
         assert_eq!(found(&[(ONE, "entry.applied", &at(1, 5_000))]), ["log-time"]);
-        let (mut other, mut stale) = (first, first);
-        (other[7], stale[3]) = (0xdef, 4);
+        let mut other = first;
+        let mut stale = first;
+        other[7] = 0xdef;
+        stale[3] = 4;
         assert_eq!(found(&[(ONE, "entry.applied", &first), (TWO, "entry.applied", &other)]), ["state-machine"]);
         assert_eq!(found(&[(ONE, "entry.applied", &stale)]), ["fencing"]);
     }
 
     #[test]
     fn two_leaders_of_a_term_and_two_contents_of_an_entry_are_found() {
-        let (entry, torn) = ([2, 5, 9, 0xabc], [2, 5, 9, 0xabd]);
+        let entry = [2, 5, 9, 0xabc];
+        let torn = [2, 5, 9, 0xabd];
         assert_eq!(found(&[(ONE, "entry.appended", &entry), (TWO, "entry.read", &entry)]), Vec::<&str>::new());
         assert_eq!(found(&[(ONE, "entry.appended", &entry), (ONE, "entry.read", &torn)]), ["log-matching"]);
         let leads = |node, term: u64| (node, term);
         for ((one, first), (two, second), wanted) in
             [(leads(ONE, 5), leads(TWO, 6), 0), (leads(ONE, 5), leads(TWO, 5), 1)]
         {
-            let (first, second) = ([2, first], [2, second]);
+            let first = [2, first];
+            let second = [2, second];
             assert_eq!(found(&[(one, "leader.begun", &first), (two, "leader.begun", &second)]).len(), wanted);
         }
     }

@@ -144,7 +144,9 @@ impl Workload {
     /// Sends actions to one node after another, until each has its decision or the client gives up.
     /// Returns the decisions with reservations.
     pub async fn settle(&self, client: u32, actions: Vec<Action>, rng: &mut ChaCha12Rng) -> Vec<Decision> {
-        let (mut open, begun, mut node) = (actions, self.now(), self.any_node(rng));
+        let mut open = actions;
+        let begun = self.now();
+        let mut node = self.any_node(rng);
         let mut reserved = Vec::new();
         loop {
             node = open.first().map_or(node, |action| self.mostly_inside(node, &action.request_id, rng));
@@ -240,7 +242,8 @@ impl Workload {
     }
 
     fn cost(&self, tenant: &str, rng: &mut ChaCha12Rng) -> Vec<Cost> {
-        let (shared, house) = (&self.work.shared, &self.work.house);
+        let shared = &self.work.shared;
+        let house = &self.work.house;
         let mut costs = Vec::new();
         if tenant == SINGLE {
             let is_huge = house.huge_permille > 0 && rng.random_ratio(house.huge_permille.min(1_000), 1_000);
@@ -416,7 +419,8 @@ fn is_retryable(problem: &Problem) -> bool {
 
 /// Creates a request id in the form of a UUIDv7, from simulated time and seeded random numbers.
 fn request_id(issued_at_ms: u64, rng: &mut ChaCha12Rng) -> String {
-    let (high, low) = (rng.next_u32() & 0xfff, rng.next_u64());
+    let high = rng.next_u32() & 0xfff;
+    let low = rng.next_u64();
     let variant = 0x8000 | (low >> 48) & 0x3fff;
     format!(
         "{:08x}-{:04x}-7{high:03x}-{variant:04x}-{:012x}",

@@ -149,7 +149,8 @@ impl Fleet {
         watch: Invariants,
         incarnations: Option<Incarnations>,
     ) -> Self {
-        let (seed, spec) = (plan.seed, plan.fleet.clone());
+        let seed = plan.seed;
+        let spec = plan.fleet.clone();
         let links = Links::new(clock.clone(), latencies(&spec));
         let network = Network::new(clock.clone(), trace.clone(), rng::fork(seed, "wire"), links.clone());
         let quic = (plan.net == Net::Quic).then(|| quic::network(plan, &clock, &trace, &links));
@@ -177,8 +178,10 @@ impl Fleet {
                 },
             );
         }
-        let (machines, crash_rng) = (Mutex::new(machines), Mutex::new(rng::fork(seed, "crashes")));
-        let (scope, troubles) = (Scope::new(rng::seed_of(seed, "fleet")), Mutex::default());
+        let machines = Mutex::new(machines);
+        let crash_rng = Mutex::new(rng::fork(seed, "crashes"));
+        let scope = Scope::new(rng::seed_of(seed, "fleet"));
+        let troubles = Mutex::default();
         let witness = SimWitness::new(seed, clock.clone());
         let backup = SimBackup::new(plan, clock.clone(), trace.clone());
         let homes = Arc::new(Homes::of(plan));
@@ -380,7 +383,8 @@ impl Fleet {
         let (env, scope) = self.begin(node);
         let fleet = self.clone();
         self.inner.scope.spawn(async move {
-            let (watched, notified) = (scope.clone(), fleet.clone());
+            let watched = scope.clone();
+            let notified = fleet.clone();
             let on_fatal = Arc::new(move |error: &std::io::Error| {
                 if !watched.is_dead() {
                     notified.on_node_exit(node, &watched, &format!("its disk failed: {error}"));
@@ -438,7 +442,8 @@ impl Fleet {
         self.inner.quic.iter().for_each(|quic| quic.detach(node));
         let mut machines = self.inner.machines.lock();
         let machine = machines.get_mut(&node).expect("looked up above");
-        let (running, scope) = (machine.node.take(), machine.scope.take());
+        let running = machine.node.take();
+        let scope = machine.scope.take();
         self.crash_disk(machine, crash_kind);
         drop(machines);
         if crash_kind == CrashKind::Wipe {

@@ -60,7 +60,10 @@ enum Case {
 /// Returns three nodes side by side, with the timers of production and a limit that denies nothing.
 fn plan() -> Plan {
     let builder = PlanBuilder::three(1).fleet(|fleet| {
-        (fleet.partitions, fleet.heartbeat_ms, fleet.election_ms, fleet.sync_ms) = (1, 200, (600, 900), (1, 1));
+        fleet.partitions = 1;
+        fleet.heartbeat_ms = 200;
+        fleet.election_ms = (600, 900);
+        fleet.sync_ms = (1, 1);
         fleet.latency_ms.iter_mut().for_each(|row| row.fill(0));
     });
     let builder =
@@ -119,7 +122,8 @@ async fn measure(workload: &Workload, case: Case, rng: &mut ChaCha12Rng) -> [f64
             let (_, any) = fleet.running_nodes().remove(0);
             let group = decide(&any, calls_of(workload, AGENTS, 1, rng)).await.decision_id.log.group;
             let leader = any.handles.replicas.known_leader(group).and_then(|node| fleet.node(node));
-            let (actions, before) = (calls_of(workload, batch, calls, rng), totals(fleet));
+            let actions = calls_of(workload, batch, calls, rng);
+            let before = totals(fleet);
             decide(&leader.expect("the group has a leader"), actions).await;
             (before, (batch * calls) as f64)
         }
@@ -130,7 +134,8 @@ async fn measure(workload: &Workload, case: Case, rng: &mut ChaCha12Rng) -> [f64
 
 #[tokio::test(start_paused = true)]
 async fn decisions_and_idle_seconds_cost_no_more_than_their_ceilings() {
-    let (plan, clock) = (plan(), SimClock::begin());
+    let plan = plan();
+    let clock = SimClock::begin();
     let fleet = Fleet::new(&plan, clock.clone(), Trace::new(false), Invariants::new(clock), None);
     fleet.nodes().into_iter().for_each(|node| fleet.start(node));
     let mut rng = rng::fork(plan.seed, "cost");

@@ -22,7 +22,8 @@ fn what(report: &Report) -> Vec<&str> {
 #[tokio::test(start_paused = true)]
 #[ignore = "slow: needs the optimised simulator"]
 async fn slow_a_run_finds_no_violation_whatever_the_runtime_rolls() {
-    let (at_ms, nodes) = (20_000, vec![1, 2, 3]);
+    let at_ms = 20_000;
+    let nodes = vec![1, 2, 3];
     let plan = calm(1_000).with_faults(vec![Entry { id: 1, at_ms, for_ms: 400, fault: Fault::Power { nodes } }]);
     let report = run(&plan, Trace::new(false), None).await;
     assert_eq!(what(&report), Vec::<&str>::new(), "{:?}", report.violations);
@@ -32,7 +33,8 @@ async fn slow_a_run_finds_no_violation_whatever_the_runtime_rolls() {
 #[tokio::test(start_paused = true)]
 #[ignore = "slow: needs the optimised simulator"]
 async fn slow_nor_does_one_over_the_clusters_own_transport() {
-    let (at_ms, nodes) = (20_000, vec![1, 2, 3]);
+    let at_ms = 20_000;
+    let nodes = vec![1, 2, 3];
     let plan = calm(1_000).with_faults(vec![Entry { id: 1, at_ms, for_ms: 400, fault: Fault::Power { nodes } }]);
     let report = run(&Plan { net: Net::Quic, ..plan }, Trace::new(false), None).await;
     assert_eq!(what(&report), Vec::<&str>::new(), "{:?}", report.violations);

@@ -39,14 +39,16 @@ impl MemoryDisk {
         let (Some(from), Some(to)) = (self.written_byte(path, rng), self.written_byte(path, rng)) else {
             return false;
         };
-        let (from, to) = (from / SECTOR * SECTOR, to / SECTOR * SECTOR);
+        let from = from / SECTOR * SECTOR;
+        let to = to / SECTOR * SECTOR;
         let mut inner = self.inner.lock();
         let store = &mut inner.store;
         let Some(inode) = store.durable_names.get(path).and_then(|inode| store.inodes.get_mut(inode)) else {
             return false;
         };
         let length = inode.durable.len();
-        let (mut sector, bytes) = ([0; SECTOR as usize], SECTOR.min(length - from.max(to)) as usize);
+        let mut sector = [0; SECTOR as usize];
+        let bytes = SECTOR.min(length - from.max(to)) as usize;
         inode.durable.read(from, &mut sector[..bytes]);
         inode.durable.write(to, &sector[..bytes]);
         from != to

@@ -221,7 +221,8 @@ impl MemoryDisk {
 
 impl Disk for MemoryDisk {
     fn open(&self, path: &str, create: bool) -> BoxFuture<'static, io::Result<Arc<dyn File>>> {
-        let (disk, path) = (self.clone(), path.to_owned());
+        let disk = self.clone();
+        let path = path.to_owned();
         Box::pin(async move {
             let inode = disk.change(|inner| inner.store.open(&path, create))?;
             let file: Arc<dyn File> = Arc::new(MemoryFile { disk, inode });
@@ -230,12 +231,14 @@ impl Disk for MemoryDisk {
     }
 
     fn list(&self, dir: &str) -> BoxFuture<'static, io::Result<Vec<String>>> {
-        let (disk, dir) = (self.clone(), dir.to_owned());
+        let disk = self.clone();
+        let dir = dir.to_owned();
         Box::pin(async move { disk.with(|inner| Ok(inner.store.list(&dir))) })
     }
 
     fn create_dir(&self, dir: &str) -> BoxFuture<'static, io::Result<()>> {
-        let (disk, dir) = (self.clone(), dir.to_owned());
+        let disk = self.clone();
+        let dir = dir.to_owned();
         Box::pin(async move {
             disk.with(|inner| {
                 inner.store.create_dir(&dir);
@@ -245,7 +248,9 @@ impl Disk for MemoryDisk {
     }
 
     fn rename(&self, from: &str, to: &str) -> BoxFuture<'static, io::Result<()>> {
-        let (disk, from, to) = (self.clone(), from.to_owned(), to.to_owned());
+        let disk = self.clone();
+        let from = from.to_owned();
+        let to = to.to_owned();
         Box::pin(async move {
             disk.change(|inner| {
                 let inode = inner.store.open(&from, false)?;
@@ -256,7 +261,8 @@ impl Disk for MemoryDisk {
     }
 
     fn remove(&self, path: &str) -> BoxFuture<'static, io::Result<()>> {
-        let (disk, path) = (self.clone(), path.to_owned());
+        let disk = self.clone();
+        let path = path.to_owned();
         Box::pin(async move {
             disk.change(|inner| {
                 inner.store.open(&path, false)?;
@@ -267,7 +273,8 @@ impl Disk for MemoryDisk {
     }
 
     fn sync_dir(&self, dir: &str) -> BoxFuture<'static, io::Result<()>> {
-        let (disk, dir) = (self.clone(), dir.to_owned());
+        let disk = self.clone();
+        let dir = dir.to_owned();
         Box::pin(async move {
             disk.wait_for_sync().await;
             disk.change(|inner| {
@@ -334,12 +341,14 @@ impl MemoryFile {
 
 impl File for MemoryFile {
     fn len(&self) -> BoxFuture<'static, io::Result<u64>> {
-        let (disk, inode) = (self.disk.clone(), self.inode);
+        let disk = self.disk.clone();
+        let inode = self.inode;
         Box::pin(async move { disk.with(|inner| Ok(inner.store.inodes.get(&inode).map_or(0, |inode| inode.len()))) })
     }
 
     fn read_at(&self, at: u64, length: usize) -> BoxFuture<'static, io::Result<Bytes>> {
-        let (disk, inode) = (self.disk.clone(), self.inode);
+        let disk = self.disk.clone();
+        let inode = self.inode;
         Box::pin(async move {
             disk.wait(|latency| latency.access.clone()).await;
             disk.with(|inner| Ok(inner.store.inodes.get(&inode).map_or_else(Bytes::new, |file| file.read(at, length))))
@@ -347,7 +356,8 @@ impl File for MemoryFile {
     }
 
     fn write_at(&self, at: u64, data: Bytes) -> BoxFuture<'static, io::Result<()>> {
-        let (disk, inode) = (self.disk.clone(), self.inode);
+        let disk = self.disk.clone();
+        let inode = self.inode;
         Box::pin(async move {
             disk.wait(|latency| latency.access.clone()).await;
             Self::apply(&disk, inode, Change::Write { at, data })
@@ -359,7 +369,8 @@ impl File for MemoryFile {
     }
 
     fn write_and_sync(&self, at: u64, data: Bytes) -> BoxFuture<'static, io::Result<()>> {
-        let (disk, inode) = (self.disk.clone(), self.inode);
+        let disk = self.disk.clone();
+        let inode = self.inode;
         Box::pin(async move {
             disk.wait(|latency| latency.access.clone()).await;
             Self::apply(&disk, inode, Change::Write { at, data })?;
@@ -368,7 +379,8 @@ impl File for MemoryFile {
     }
 
     fn set_len(&self, length: u64) -> BoxFuture<'static, io::Result<()>> {
-        let (disk, inode) = (self.disk.clone(), self.inode);
+        let disk = self.disk.clone();
+        let inode = self.inode;
         Box::pin(async move { Self::apply(&disk, inode, Change::SetLen(length)) })
     }
 }

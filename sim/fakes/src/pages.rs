@@ -95,7 +95,8 @@ mod tests {
     proptest! {
         #[test]
         fn sparse_pages_equal_a_plain_vector(steps in prop::collection::vec((0u64..20_000, 0usize..9_000, any::<u8>(), any::<bool>()), 1..12)) {
-            let (mut pages, mut plain) = (Pages::default(), Vec::new());
+            let mut pages = Pages::default();
+            let mut plain = Vec::new();
             for (at, length, byte, cut) in steps {
                 if cut {
                     pages.set_len(at);

@@ -58,7 +58,8 @@ impl Inode {
         for pending in &self.pending {
             match &pending.change {
                 Change::Write { at: start, data } => {
-                    let (from, to) = (at.max(*start), end.min(start + data.len() as u64));
+                    let from = at.max(*start);
+                    let to = end.min(start + data.len() as u64);
                     if from < to {
                         let source = &data[(from - start) as usize..(to - start) as usize];
                         buffer[(from - at) as usize..(to - at) as usize].copy_from_slice(source);
@@ -126,7 +127,8 @@ impl Inode {
 
 /// Sectors of a write. Each reaches the disk independently.
 pub(super) fn sectors(at: u64, data: &Bytes) -> Vec<(u64, Bytes)> {
-    let (mut parts, mut done) = (Vec::new(), 0);
+    let mut parts = Vec::new();
+    let mut done = 0;
     while done < data.len() {
         let position = at + done as u64;
         let take = (SECTOR - position % SECTOR).min((data.len() - done) as u64) as usize;

@@ -14,7 +14,9 @@ fn rng(seed: u64) -> ChaCha12Rng {
 
 #[tokio::test]
 async fn what_was_synced_survives_every_crash_and_the_rest_may_not() {
-    let (mut lost, mut kept, mut torn) = (0, 0, 0);
+    let mut lost = 0;
+    let mut kept = 0;
+    let mut torn = 0;
     for seed in 0..200 {
         let disk = MemoryDisk::new();
         let one = file(&disk, "one").await;
@@ -117,16 +119,18 @@ async fn a_full_disk_and_a_lying_disk_can_be_played() {
 
 #[tokio::test(start_paused = true)]
 async fn a_sync_takes_its_time_and_covers_what_came_before_it() {
-    let (disk, clock) = (MemoryDisk::new(), Arc::new(RealClock::new()));
+    let disk = MemoryDisk::new();
+    let clock = Arc::new(RealClock::new());
     let one = file(&disk, "one").await;
     disk.sync_dir("").await.unwrap();
     let millis = Duration::from_millis;
     disk.set_latency(clock.clone(), DiskLatency { access: millis(0)..millis(0), sync: millis(4)..millis(8) }, 1);
     one.write_at(0, Bytes::from_static(b"early")).await.unwrap();
-    let (sync, late) = (one.sync(), async {
+    let sync = one.sync();
+    let late = async {
         clock.sleep(millis(1)).await;
         one.write_at(5, Bytes::from_static(b"late")).await
-    });
+    };
     let (synced, written) = futures::join!(sync, late);
     synced.unwrap();
     written.unwrap();

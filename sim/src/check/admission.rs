@@ -11,12 +11,15 @@ const SECOND_NS: u128 = 1_000_000_000;
 
 /// Finds limits that admitted too much.
 pub fn check(findings: &Findings<'_>) -> Vec<String> {
-    let (mut times, mut spent): (BTreeMap<String, Vec<u64>>, u64) = (BTreeMap::new(), 0);
+    let mut times: BTreeMap<String, Vec<u64>> = BTreeMap::new();
+    let mut spent: u64 = 0;
     let mut shared: BTreeMap<u64, u64> = BTreeMap::new();
-    let (mut everybody, mut coins): (Vec<u64>, u64) = (Vec::new(), 0);
+    let mut everybody: Vec<u64> = Vec::new();
+    let mut coins: u64 = 0;
     let mut strides: BTreeMap<String, Vec<u64>> = BTreeMap::new();
     let house = &findings.plan.work.house;
-    let (fleet, limits) = (findings.plan.work.fleet, &findings.plan.work.shared);
+    let fleet = findings.plan.work.fleet;
+    let limits = &findings.plan.work.shared;
     for recorded in findings.all_decisions().into_iter().filter(|recorded| recorded.decision.verdict < 2) {
         let Some(operation) = recorded.operation else { continue };
         if operation.tenant == SPREAD {
@@ -78,7 +81,8 @@ fn too_many_within(times: &[u64], (cap, window_s): (u64, u64)) -> Option<String>
 /// For n actions allowed up to time t, n·s − rate·t may never exceed an earlier minimum by more
 /// than burst·s.
 fn over(agent: &str, times: &[u64], (rate, burst): (u64, u64)) -> Option<String> {
-    let (rate, capacity) = (i128::from(rate), (u128::from(burst) * SECOND_NS) as i128);
+    let rate = i128::from(rate);
+    let capacity = (u128::from(burst) * SECOND_NS) as i128;
     let first = *times.first()?;
     let mut least = i128::MAX;
     for (number, time) in (0i128..).zip(times) {

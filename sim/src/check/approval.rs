@@ -29,7 +29,8 @@ type Approvals<'a> = BTreeMap<u64, ApprovalRecord<'a>>;
 
 /// Finds approvals that counted by mistake, or were ignored by mistake.
 pub fn check(findings: &Findings<'_>) -> Vec<String> {
-    let (mut found, mut resolutions) = (Vec::new(), BTreeMap::new());
+    let mut found = Vec::new();
+    let mut resolutions = BTreeMap::new();
     for (group, log) in findings.longest() {
         found.extend(in_log(findings, group, log, &mut resolutions));
     }
@@ -48,7 +49,8 @@ fn in_log(
     log: &Log,
     resolutions: &mut BTreeMap<DecisionId, u8>,
 ) -> Vec<String> {
-    let (mut all, mut found) = (Approvals::new(), Vec::new());
+    let mut all = Approvals::new();
+    let mut found = Vec::new();
     let mut decisions = findings.decisions(log).peekable();
     for leaf in &log.leaves {
         let wrong = match &leaf.event {
@@ -94,7 +96,9 @@ fn judge<'a>(all: &mut Approvals<'a>, recorded: Recorded<'a>) -> Option<String> 
     let number = |kind: u8| decision.reasons.iter().find(|(found, _)| *found == kind).map(|(_, number)| *number);
     let is_allowed = decision.verdict <= Verdict::Restrict as u8;
     if let Some(until_ns) = number(reason::APPROVAL_OPENED) {
-        let (word, is_expired, is_used) = (None, false, false);
+        let word = None;
+        let is_expired = false;
+        let is_used = false;
         all.insert(recorded.leaf.leaf_index, ApprovalRecord { opened: recorded, until_ns, word, is_expired, is_used });
     }
     let escalated = decision.policy_verdict == Verdict::Escalate as u8;
@@ -115,7 +119,8 @@ fn judge<'a>(all: &mut Approvals<'a>, recorded: Recorded<'a>) -> Option<String> 
 
 /// Returns the reason why an approval must not count.
 fn why_invalid(known: &ApprovalRecord<'_>, recorded: &Recorded<'_>) -> Option<&'static str> {
-    let (opened, used) = (known.opened.decision, recorded.decision);
+    let opened = known.opened.decision;
+    let used = recorded.decision;
     let ids = |leaf: &nethical_audit::leaf::DecisionLeaf| {
         [leaf.tenant, leaf.agent, leaf.session, leaf.cohort, leaf.tool, leaf.region, leaf.resource]
     };

@@ -7,7 +7,8 @@ use super::{Findings, Recorded};
 
 /// Finds agents that lost something in a move, or were decided in two partitions at once.
 pub fn check(findings: &Findings<'_>) -> Vec<String> {
-    let (mut last, mut found) = (BTreeMap::new(), Vec::new());
+    let mut last = BTreeMap::new();
+    let mut found = Vec::new();
     for recorded in findings.all_decisions() {
         let Recorded { leaf, decision, .. } = recorded;
         let Some(before) = last.insert((decision.tenant, decision.agent), recorded) else { continue };

@@ -42,7 +42,8 @@ fn in_real_time(findings: &Findings<'_>, quarantine: &Quarantine, all: &[Quarant
         .iter()
         .filter(|(_, operation)| is_held(&quarantine.agent, operation) && operation.invoked >= placed);
     held.filter_map(|(request, operation)| {
-        let (response, answered) = (operation.response.as_ref()?, operation.answered?);
+        let response = operation.response.as_ref()?;
+        let answered = operation.answered?;
         let wrongly = response.verdict.is_allowed() && answered <= until;
         wrongly.then(|| format!("{request} of {} was allowed as {} during a hold", operation.agent, response.id))
     })
@@ -82,7 +83,8 @@ fn in_logs(findings: &Findings<'_>) -> Vec<String> {
             LeafEvent::Decision(decision)
                 if decision.verdict < 2 && held.contains(&(decision.tenant, decision.agent)) =>
             {
-                let (group, index) = (leaf.group, leaf.leaf_index);
+                let group = leaf.group;
+                let index = leaf.leaf_index;
                 found.push(format!("partition {group} leaf {index} allows an action of an agent that is held"));
             }
             _ => {}

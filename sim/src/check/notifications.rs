@@ -55,7 +55,8 @@ fn type_of(leaf: &LeafV1) -> Option<EventType> {
 
 /// Finds events that are missing among the bodies that have arrived, or that have several ids.
 pub fn undelivered(expected: &BTreeSet<EventKey>, arrived: &BTreeMap<String, String>) -> Vec<String> {
-    let (mut ids, mut found) = (BTreeMap::new(), Vec::new());
+    let mut ids = BTreeMap::new();
+    let mut found = Vec::new();
     for (id, body) in arrived {
         let Some(key) = key_of(body) else { continue };
         if let Some(other) = ids.insert(key.clone(), id) {
@@ -79,7 +80,8 @@ fn key_of(body: &str) -> Option<EventKey> {
 
 /// Finds thresholds of shared budgets that were recorded twice in one window, in whichever logs.
 pub fn repeated_notices(findings: &Findings<'_>, view: &ControlView) -> Vec<String> {
-    let (mut first, mut found) = (BTreeMap::new(), Vec::new());
+    let mut first = BTreeMap::new();
+    let mut found = Vec::new();
     for leaf in findings.timeline() {
         let LeafEvent::Notice(notice) = &leaf.event else { continue };
         let Some(spec) = view.limit(LimitNumber(notice.number)).filter(|_| (1..=3).contains(&notice.kind)) else {

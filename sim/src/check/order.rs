@@ -125,7 +125,8 @@ fn is_explained(history: &[BudgetOperation]) -> Option<bool> {
 /// other open requests before it, in every order. Returns `None` if there are too many states.
 fn happened(position: usize, open: &[Option<&BudgetOperation>], from: BTreeSet<State>) -> Option<BTreeSet<State>> {
     let mut todo: Vec<State> = from.iter().copied().collect();
-    let (mut seen, mut after) = (from, BTreeSet::new());
+    let mut seen = from;
+    let mut after = BTreeSet::new();
     while let Some((done, spent)) = todo.pop() {
         if done & (1 << position) != 0 {
             after.insert((done & !(1 << position), spent));
@@ -146,7 +147,8 @@ mod tests {
     use super::*;
 
     fn asked(called: u64, answered: Option<u64>, credits: u64, outcome: Outcome) -> BudgetOperation {
-        let (called, answered) = (Duration::from_secs(called), answered.map(Duration::from_secs));
+        let called = Duration::from_secs(called);
+        let answered = answered.map(Duration::from_secs);
         BudgetOperation { called, answered, credits, cap: 10, outcome }
     }
 

@@ -17,7 +17,8 @@ const VIOLATED: u8 = 1;
 
 /// Finds budgets whose record contradicts itself.
 pub fn check(findings: &Findings<'_>) -> Vec<String> {
-    let (mut found, keep) = (Vec::new(), findings.plan.work.house.keep);
+    let mut found = Vec::new();
+    let keep = findings.plan.work.house.keep;
     let mut spent: BTreeMap<KeyedId, u64> = BTreeMap::new();
     for recorded in findings.all_decisions() {
         let Some(operation) = recorded.operation else { continue };
@@ -39,7 +40,8 @@ pub fn check(findings: &Findings<'_>) -> Vec<String> {
 
 /// Checks that every exhausted enforced limit is named as a reason, and no limit in shadow mode.
 fn named(recorded: &Recorded<'_>) -> Option<String> {
-    let (decision, leaf_index) = (recorded.decision, recorded.leaf.leaf_index);
+    let decision = recorded.decision;
+    let leaf_index = recorded.leaf.leaf_index;
     let wrong = decision.quota.iter().find(|quota| {
         let enforced = quota.flags >> 1 == 0;
         is_named(decision, quota.limit) != (enforced && quota.flags & VIOLATED != 0)
@@ -53,7 +55,8 @@ fn named(recorded: &Recorded<'_>) -> Option<String> {
 
 /// Checks that a limit that refuses nothing is never a reason to deny.
 fn denies(recorded: &Recorded<'_>) -> Option<String> {
-    let (decision, leaf_index) = (recorded.decision, recorded.leaf.leaf_index);
+    let decision = recorded.decision;
+    let leaf_index = recorded.leaf.leaf_index;
     let mut counts = decision.quota.iter().filter(|quota| quota.flags >> 1 != 0);
     let denies = counts.find(|quota| is_named(decision, quota.limit))?;
     let request = recorded.request;
@@ -69,7 +72,8 @@ fn is_named(decision: &DecisionLeaf, limit: u32) -> bool {
 
 /// Checks that a decision's record of its budget follows from the earlier spending.
 fn judge(recorded: &Recorded<'_>, (credits, is_critical): (u64, bool), spent: u64, keep: u64) -> Option<String> {
-    let (request, leaf_index) = (recorded.request, recorded.leaf.leaf_index);
+    let request = recorded.request;
+    let leaf_index = recorded.leaf.leaf_index;
     // The tenant's first limit is the purse.
     let budget = recorded.decision.quota.first()?;
     let allowed = recorded.decision.verdict < 2;

@@ -137,7 +137,8 @@ fn check_acknowledged(findings: &Findings<'_>, all: &BTreeMap<(GroupId, u64), Lo
 fn too_many(all: &BTreeMap<(GroupId, u64), LoggedReservation>, cap: u64) -> Option<String> {
     let mut steps: Vec<(u64, i64)> = Vec::new();
     for held in all.values() {
-        let (from_ns, until_ns) = (held.from_ns + APART_NS, held.end.map_or(u64::MAX, |(at_ns, ..)| at_ns - APART_NS));
+        let from_ns = held.from_ns + APART_NS;
+        let until_ns = held.end.map_or(u64::MAX, |(at_ns, ..)| at_ns - APART_NS);
         if from_ns < until_ns {
             steps.extend([(from_ns, 1), (until_ns, -1)]);
         }

@@ -70,7 +70,8 @@ struct Times {
 impl Times {
     /// The rules that a log has copied are those of `history`, and count from its beginning.
     fn of(log: &Log, history: &[RevisedFact]) -> Self {
-        let (mut ages, mut holds) = (Vec::new(), BTreeMap::new());
+        let mut ages = Vec::new();
+        let mut holds = BTreeMap::new();
         let applied = log.leaves.iter().filter_map(|leaf| match leaf.event {
             LeafEvent::Control { from_rev, to_rev } => Some((leaf.now_ns, from_rev, to_rev, &log.facts[..])),
             _ => None,
@@ -109,7 +110,8 @@ impl Times {
 
     /// Returns the first time at which a body exceeds the retention time in force.
     fn aged_ns(&self, leaf: &LeafV1, tenant: KeyedId, class: RetentionClass) -> u64 {
-        let (mut since_ns, mut ages) = (0, RetentionAges::default());
+        let mut since_ns = 0;
+        let mut ages = RetentionAges::default();
         let ends_ns =
             |since_ns: u64, ages: &RetentionAges| leaf.now_ns.saturating_add(ages.of(class).ns()).max(since_ns);
         for (at_ns, _, new) in self.ages.iter().filter(|(_, whose, _)| *whose == tenant) {
@@ -117,7 +119,8 @@ impl Times {
             if ends_ns(since_ns, &ages) <= *at_ns {
                 break;
             }
-            (since_ns, ages) = (*at_ns, *new);
+            since_ns = *at_ns;
+            ages = *new;
         }
         ends_ns(since_ns, &ages)
     }

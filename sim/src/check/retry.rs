@@ -49,7 +49,8 @@ fn judge(recorded: &Recorded<'_>, told_ns: u64) -> Option<String> {
     let is_refused = recorded.decision.quota.first()?.flags & VIOLATED != 0;
     let now_ns = recorded.leaf.now_ns;
     (is_refused != (now_ns < told_ns)).then(|| {
-        let (request, leaf_index) = (recorded.request, recorded.leaf.leaf_index);
+        let request = recorded.request;
+        let leaf_index = recorded.leaf.leaf_index;
         format!(
             "{request} at leaf {leaf_index}, {now_ns} ns: refused {is_refused}, \
              and was told to come back at {told_ns} ns"

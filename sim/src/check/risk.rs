@@ -21,11 +21,13 @@ pub fn check(findings: &Findings<'_>) -> Vec<String> {
 }
 
 fn judge(decision: &DecisionLeaf) -> Option<String> {
-    let (rule, risk) = (score_of(decision.risk_terms), decision.risk);
+    let rule = score_of(decision.risk_terms);
+    let risk = decision.risk;
     let Some((_, number)) = decision.reasons.iter().find(|(kind, _)| *kind == reason::BLENDED) else {
         return (risk != rule).then(|| format!("has risk {risk}, and the rules give {rule}"));
     };
-    let (named, model) = ((number >> 16) as u16, *number as u16);
+    let named = (number >> 16) as u16;
+    let model = *number as u16;
     if (named, blend(rule, model)) != (rule, Some(risk)) {
         return Some(format!("has risk {risk}, blended from {named} and {model}; the rules give {rule}"));
     }

@@ -7,13 +7,15 @@ use super::Findings;
 
 /// Compares an answer that was given after the last action with the logs.
 pub fn check(findings: &Findings<'_>, stats: &StatsView) -> Option<String> {
-    let (mut verdicts, mut approvals) = ([0u64; 5], 0);
+    let mut verdicts = [0u64; 5];
+    let mut approvals = 0;
     for leaf in findings.timeline() {
         let LeafEvent::Decision(decided) = &leaf.event else { continue };
         verdicts[usize::from(decided.verdict)] += 1;
         approvals += u64::from(decided.reason(reason::APPROVAL_OPENED).is_some());
     }
-    let (total, counted) = (&stats.total, (verdicts[0] + verdicts[1], verdicts[2], approvals));
+    let total = &stats.total;
+    let counted = (verdicts[0] + verdicts[1], verdicts[2], approvals);
     // Refusals also have the denials that were repeated from memory, which are recorded late.
     let fits =
         (total.allowed, total.escalated, total.approvals) == counted && total.refused >= verdicts[3] + verdicts[4];

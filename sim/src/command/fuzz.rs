@@ -86,7 +86,9 @@ pub fn fuzz(arguments: &FuzzArguments) -> anyhow::Result<ExitCode> {
 /// repeats the runs.
 pub fn seeds(arguments: &FuzzArguments, command: &str) -> Range<u64> {
     let first = arguments.from.unwrap_or_else(|| {
-        let (first, count, seconds) = (drawn(), arguments.seeds, arguments.seconds);
+        let first = drawn();
+        let count = arguments.seeds;
+        let seconds = arguments.seconds;
         let options = options(arguments.net, arguments.runtime);
         let again = format!("nethical-sim {command} --from {first} --seeds {count} --seconds {seconds}{options}");
         match arguments.output {
@@ -113,7 +115,8 @@ pub fn sweep(
     bar: &ProgressBar,
     plan_of: impl Fn(u64) -> Plan + Sync,
 ) -> Campaign {
-    let (next, end) = (AtomicU64::new(seeds.start), seeds.end);
+    let next = AtomicU64::new(seeds.start);
+    let end = seeds.end;
     let campaign = Mutex::new(Campaign { commit: commit(), ..Campaign::default() });
     let work = || {
         while until.is_none_or(|until| now() < until) {

@@ -88,7 +88,9 @@ impl Clean {
 
 fn find_planted_bug(bug: &'static str, arguments: &MutantArguments, clean: &Clean) -> anyhow::Result<Verdict> {
     let begun = now();
-    let (next, runs, is_found) = (AtomicU64::new(arguments.from), AtomicU64::new(0), AtomicBool::new(false));
+    let next = AtomicU64::new(arguments.from);
+    let runs = AtomicU64::new(0);
+    let is_found = AtomicBool::new(false);
     let found: Mutex<Option<(u64, String, String)>> = Mutex::new(None);
     let unclean: Mutex<Vec<u64>> = Mutex::default();
     let work = || {
@@ -140,7 +142,8 @@ fn print(verdicts: &[Verdict]) {
         let what: String = verdict.what.as_deref().unwrap_or("NOT FOUND").chars().take(120).collect();
         let seed = verdict.seed.map_or_else(|| "-".to_owned(), |seed| seed.to_string());
         let check = verdict.check.as_deref().unwrap_or("-");
-        let (runs, seconds) = (verdict.runs.to_string(), format!("{:.0}", verdict.seconds));
+        let runs = verdict.runs.to_string();
+        let seconds = format!("{:.0}", verdict.seconds);
         table.add_row([verdict.bug, check, &seed, &runs, &seconds, &what]);
     }
     println!("{table}");

@@ -69,7 +69,9 @@ fn page(plan: &Plan, done: &Done) -> String {
     let summary: Vec<(String, String)> = summary.into_iter().map(|(label, value)| (label.to_owned(), value)).collect();
     let violations: Vec<String> =
         report.violations.iter().map(|violation| format!("{}: {}", violation.check, violation.what)).collect();
-    let (title, replay, commit) = (format!("seed {}", report.seed), super::fuzz::replay(plan), super::fuzz::commit());
+    let title = format!("seed {}", report.seed);
+    let replay = super::fuzz::replay(plan);
+    let commit = super::fuzz::commit();
     let events = events_of(plan, done);
     let page = Page {
         title: &title,

@@ -184,7 +184,8 @@ fn print(rows: &[Row]) {
     println!("{:<34} {:<24} {:<16} {:>11} {:>7}", "scenario", "expected", "outcome", "simulated s", "CPU s");
     for row in rows {
         let outcome = if row.as_expected { "as expected" } else { "NOT AS EXPECTED" };
-        let (simulated_s, cpu_s) = (row.simulated_s, row.cpu_s);
+        let simulated_s = row.simulated_s;
+        let cpu_s = row.cpu_s;
         println!("{:<34} {:<24} {outcome:<16} {simulated_s:>11.1} {cpu_s:>7.2}", row.name, row.expected);
     }
     for failure in rows.iter().flat_map(|row| &row.failures) {

@@ -24,7 +24,8 @@ pub fn verify(arguments: &FuzzArguments) -> anyhow::Result<ExitCode> {
             let two = digests(arguments, &backwards);
             (one.join().expect("it returns its errors"), two)
         });
-        let (first, mut second) = (first?, second?);
+        let first = first?;
+        let mut second = second?;
         second.reverse();
         for (seed, (one, two)) in chunk.iter().zip(first.iter().zip(&second)) {
             if one != two {
@@ -71,7 +72,8 @@ fn digests(arguments: &FuzzArguments, seeds: &[u64]) -> anyhow::Result<Vec<Strin
 /// Runs a seed twice with its events, and returns the first difference.
 fn first_difference(arguments: &FuzzArguments, seed: u64) -> anyhow::Result<String> {
     let directory = std::env::temp_dir().join(format!("nethical-sim-{}", std::process::id()));
-    let (first, second) = (trace(arguments, &directory, "first", seed)?, trace(arguments, &directory, "second", seed)?);
+    let first = trace(arguments, &directory, "first", seed)?;
+    let second = trace(arguments, &directory, "second", seed)?;
     let mut lines = first.lines().zip(second.lines()).zip(1u64..);
     let found = match lines.find(|((one, two), _)| one != two) {
         Some(((one, two), number)) => format!("seed {seed}, event {number}:\n  first   {one}\n  second  {two}"),
@@ -87,8 +89,10 @@ fn trace(arguments: &FuzzArguments, directory: &Path, name: &str, seed: u64) -> 
     std::fs::create_dir_all(directory).with_context(|| format!("making {}", directory.display()))?;
     let path: PathBuf = directory.join(format!("{seed}-{name}.ndjson"));
     let program = std::env::current_exe().context("finding this program")?;
-    let (seed, seconds) = (seed.to_string(), arguments.seconds.to_string());
-    let (net, runtime) = (arguments.net.as_str(), arguments.runtime.as_str());
+    let seed = seed.to_string();
+    let seconds = arguments.seconds.to_string();
+    let net = arguments.net.as_str();
+    let runtime = arguments.runtime.as_str();
     let mut command = Command::new(program);
     command
         .args(["run", "--seed", &seed, "--seconds", &seconds, "--net", net, "--runtime", runtime])

@@ -193,7 +193,8 @@ mod tests {
         let clock = SimClock::begin();
         let fast = clock.machine(0);
         fast.drift(250_000);
-        let (begun, counted) = (clock.real(), fast.now());
+        let begun = clock.real();
+        let counted = fast.now();
         fast.sleep(Duration::from_secs(10)).await;
         assert_eq!(clock.real() - begun, Duration::from_secs(8));
         assert_eq!(fast.now() - counted, Duration::from_secs(10));

@@ -27,7 +27,8 @@ pub async fn read(fleet: &Fleet) -> Segments {
     let mut found = Segments::new();
     for (node, running) in fleet.running_nodes() {
         for replica in running.handles.replicas.partitions() {
-            let (store, log) = (&replica.store, replica.store.log());
+            let store = &replica.store;
+            let log = replica.store.log();
             for first in store.closed_segments() {
                 let copy = copy_of(fleet, node, store, first).await.map_err(|error| error.to_string());
                 found.entry((log.group, first)).or_default().insert(node, copy);
@@ -45,7 +46,8 @@ async fn copy_of(
 ) -> std::io::Result<Copy> {
     let (name, next) = store.closed_segment(first).ok_or_else(|| std::io::Error::other("it is gone"))?;
     let mut records = Sha256::new();
-    let (mut at, mut is_as_written) = (first, name.ends_with(".seg"));
+    let mut at = first;
+    let mut is_as_written = name.ends_with(".seg");
     while at < next {
         let read = store.read(at, next - at).await?;
         if read.is_empty() {
@@ -89,7 +91,8 @@ pub async fn misplaced(fleet: &Fleet) -> Vec<String> {
 
 /// Returns what is gone and should not be, and what is there and should be gone.
 async fn check_placement(fleet: &Fleet) -> (Vec<String>, BTreeSet<String>) {
-    let (mut all_wrong, mut all_late) = (Vec::new(), BTreeSet::new());
+    let mut all_wrong = Vec::new();
+    let mut all_late = BTreeSet::new();
     for (node, running) in fleet.running_nodes() {
         let handles = &running.handles;
         for replica in handles.replicas.partitions() {
@@ -102,8 +105,10 @@ async fn check_placement(fleet: &Fleet) -> (Vec<String>, BTreeSet<String>) {
 }
 
 async fn check_store(handles: &NodeHandles, store: &AuditStore) -> (Vec<String>, Vec<String>) {
-    let (rule, group) = (handles.replicas.drop_rule(store), store.log().group);
-    let (mut wrong, mut late) = (Vec::new(), Vec::new());
+    let rule = handles.replicas.drop_rule(store);
+    let group = store.log().group;
+    let mut wrong = Vec::new();
+    let mut late = Vec::new();
     let view = handles.rules.view();
     let stays = |tenant| view.tenants().any(|known| known.id == tenant && known.tier_ages().warm == Some(Age::FOREVER));
     if !rule.is_current() {

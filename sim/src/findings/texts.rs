@@ -99,7 +99,8 @@ fn split(text: &str, words: &mut BTreeSet<String>) {
 }
 
 async fn pages(service: &dyn Service, text: Option<String>, ascending: bool) -> Result<Vec<EntryView>, String> {
-    let (mut entries, mut cursor) = (Vec::new(), None);
+    let mut entries = Vec::new();
+    let mut cursor = None;
     for _ in 0..PAGES_MAX {
         let query = EntryQuery {
             tenant: Some(SPREAD.to_owned()),

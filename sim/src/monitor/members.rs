@@ -39,7 +39,8 @@ fn new_voter(fleet: &Fleet, group: GroupId, (replica, node): (u64, NodeId), last
         return Some(format!("node {node} gets a vote in partition {group}, and has {found} of {last} entries"));
     }
     let store = fleet.node(node)?.handles.replicas.audit(group)?;
-    let (stored, wanted) = (store.stored().0, store.trail.first());
+    let stored = store.stored().0;
+    let wanted = store.trail.first();
     (stored < wanted)
         .then(|| format!("node {node} gets a vote in partition {group}, and has {stored} of {wanted} leaves"))
 }
@@ -52,7 +53,8 @@ fn purged(fleet: &Fleet, group: GroupId, leader: NodeId, up_to: u64) -> Option<S
     if own.log().pinned_segments() >= HELD_SEGMENTS_MAX {
         return None;
     }
-    let (progress, present) = (own.progress(), handles.env.directory.present());
+    let progress = own.progress();
+    let present = handles.env.directory.present();
     let is_new = |replica: &u64, node: &NodeId| !progress.voting.contains_key(replica) && present.contains(node);
     let new = progress.replicas.iter().filter(|(replica, node)| is_new(replica, node));
     let mut lacking = new.filter_map(|(replica, node)| {

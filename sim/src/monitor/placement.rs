@@ -22,7 +22,8 @@ pub fn flaws(fleet: &Fleet) -> Vec<String> {
     for (node, running) in fleet.running_nodes() {
         for (group, _) in leaderships(&running).into_iter().filter(|(_, leadership)| leadership.here) {
             let (Some(placement), Some(home)) = (topology.placement(group), topology.home_of(group)) else { continue };
-            let (voters, region) = (voters_of(&topology, placement), &home.spec.region);
+            let voters = voters_of(&topology, placement);
+            let region = &home.spec.region;
             let could_be_home = voters.iter().all(|one| is_up(one)) && voters.iter().any(|one| one.region == *region);
             if could_be_home && topology.region(node) != region.as_str() {
                 found.push(format!("node {node} leads partition {group} from outside of {region}"));
@@ -36,7 +37,8 @@ pub fn flaws(fleet: &Fleet) -> Vec<String> {
 fn flaw(topology: &Topology, placement: &Placement) -> Option<String> {
     let home = topology.home(&placement.home).map_or_else(HomeSpec::default, |home| home.spec.clone());
     let allowed: Vec<&Member> = topology.members.iter().filter(|one| is_up(one) && home.allows(&one.region)).collect();
-    let (voters, replicas) = (voters_of(topology, placement), topology.replicas as usize);
+    let voters = voters_of(topology, placement);
+    let replicas = topology.replicas as usize;
     if voters.len() < replicas && allowed.len() >= replicas {
         return Some(format!("has fewer than {replicas} voters"));
     }

@@ -131,7 +131,8 @@ impl Homes {
 
 /// Checks that tenants and orders name homes which exist when they are needed.
 pub(super) fn check(plan: &Plan) -> anyhow::Result<()> {
-    let (all, tenants) = (Homes::of(plan).specs, &plan.work.homes);
+    let all = Homes::of(plan).specs;
+    let tenants = &plan.work.homes;
     ensure!(all.len() <= 256, "{} homes; 256 are possible", all.len());
     let are_named = tenants.spread.is_some() && tenants.single.is_some();
     ensure!(all.is_empty() || are_named, "in a fleet with homes, both tenants must name theirs");
@@ -166,7 +167,8 @@ mod tests {
 
     #[test]
     fn a_mark_is_found_among_other_bytes_and_names_the_home_of_its_agent() {
-        let (homes, plain) = (homes(), "01234567-89ab-7000-8000-000000000000");
+        let homes = homes();
+        let plain = "01234567-89ab-7000-8000-000000000000";
         let [one, two] = ["agent-1", "agent-2"].map(|agent| homes.mark(plain.to_owned(), SPREAD, agent));
         assert_eq!(one, "01234567-89ab-7000-8000-ca5a1d010000");
         let message = [&b"\xff-"[..], one.as_bytes(), plain.as_bytes(), two.as_bytes(), b"-ca5a1d"].concat();

@@ -17,7 +17,8 @@ pub struct Shrunk {
 /// Shrinks a plan. `fails` runs a plan and returns true if it fails like the original one. It may
 /// return false to give up.
 pub fn shrink(plan: &Plan, mut fails: impl FnMut(&Plan) -> bool) -> Shrunk {
-    let (mut faults, mut runs) = (plan.faults.clone(), 0);
+    let mut faults = plan.faults.clone();
+    let mut runs = 0;
     let mut still_fails = |faults: &[Entry]| {
         runs += 1;
         fails(&plan.with_faults(faults.to_vec()))
@@ -46,7 +47,8 @@ pub fn shrink(plan: &Plan, mut fails: impl FnMut(&Plan) -> bool) -> Shrunk {
 
 /// Finds the smallest number of first faults that still fail, by bisection.
 fn shortest_prefix(faults: Vec<Entry>, still_fails: &mut impl FnMut(&[Entry]) -> bool) -> Vec<Entry> {
-    let (mut too_few, mut enough) = (0, faults.len());
+    let mut too_few = 0;
+    let mut enough = faults.len();
     while enough - too_few > 1 {
         let middle = too_few + (enough - too_few) / 2;
         match still_fails(&faults[..middle]) {

@@ -145,7 +145,8 @@ pub fn draw_within(seed: u64, seconds: u64, shape: &Shape) -> Plan {
     }
     let mut faults = drawing.finish();
     members::delay(&mut faults, seed, length_ms);
-    let (net, runtime) = (shape.net, shape.runtime);
+    let net = shape.net;
+    let runtime = shape.runtime;
     people::draw(&mut work, &mut knobs, seed, length_ms);
     members::draw(&mut fleet, &mut work, seed, length_ms);
     callers::draw(&mut work, &mut knobs, seed, length_ms);
@@ -200,9 +201,11 @@ fn draw_fleet(rng: &mut ChaCha12Rng, shape: &Shape) -> FleetSpec {
 }
 
 fn draw_work(rng: &mut ChaCha12Rng, length_ms: u64, shape: &Shape) -> WorkSpec {
-    let (spread_agents, pace) = (rng.random_range(4..24), (rng.random_range(1..4), rng.random_range(2..8)));
+    let spread_agents = rng.random_range(4..24);
+    let pace = (rng.random_range(1..4), rng.random_range(2..8));
     let purse = length_ms / 1_000 * rng.random_range(4..40);
-    let (first, last) = (BOOTSTRAPPED_BY_MS + 1_000, length_ms - CALM.as_millis() as u64);
+    let first = BOOTSTRAPPED_BY_MS + 1_000;
+    let last = length_ms - CALM.as_millis() as u64;
     let mut orders = Vec::new();
     for _ in 0..rng.random_range(2..=2 + length_ms / 15_000) {
         let at_ms = rng.random_range(first..last);
@@ -224,9 +227,11 @@ fn draw_work(rng: &mut ChaCha12Rng, length_ms: u64, shape: &Shape) -> WorkSpec {
         orders.push(Order::any_rules(rng, first..length_ms / 2));
     }
     orders.sort_by_key(|order| order.at_ms);
-    let (a_second, window_s) = (rng.random_range(2..12), rng.random_range(4..20));
+    let a_second = rng.random_range(2..12);
+    let window_s = rng.random_range(4..20);
     let fleet = rng.random_bool(0.7).then_some((a_second * window_s, window_s));
-    let (shared, house) = (limits::draw_shared(rng), limits::draw_house(rng));
+    let shared = limits::draw_shared(rng);
+    let house = limits::draw_house(rng);
     orders.extend([erasures::draw(&orders, spread_agents, length_ms), keys::draw(&orders, length_ms)].concat());
     orders.sort_by_key(|order| order.at_ms);
     WorkSpec {
@@ -325,7 +330,8 @@ impl FaultGenerator {
             Kind::VoteStop => return self.vote_stop(at_ms, span),
             Kind::WaitAt => {
                 let place = (*PLACES.choose(&mut self.rng).expect("not empty")).to_owned();
-                let (permille, wait_ms) = (self.rng.random_range(20..500), range(&mut self.rng, 1, 60));
+                let permille = self.rng.random_range(20..500);
+                let wait_ms = range(&mut self.rng, 1, 60);
                 (span, Fault::WaitAt { node: self.node_or_any(), place, permille, wait_ms })
             }
             Kind::Buggify => {
@@ -402,7 +408,8 @@ impl FaultGenerator {
     /// election ends.
     fn vote_stop(&mut self, at_ms: u64, span: u64) {
         let place = if self.rng.random_bool(0.7) { "vote.after" } else { "vote.before" };
-        let (node, nth) = (self.node_or_any(), self.rng.random_range(1..4));
+        let node = self.node_or_any();
+        let nth = self.rng.random_range(1..4);
         let dark_ms = self.rng.random_range(5..120);
         self.push(at_ms, span, Fault::StopAt { node, place: place.to_owned(), nth, dark_ms });
         // Cut a node off, so that there is an election.
@@ -469,14 +476,16 @@ mod tests {
 
     #[test]
     fn a_seed_is_a_plan_and_its_faults_are_over_before_the_calm() {
-        let (mut faults, mut seconds) = (0, 0);
+        let mut faults = 0;
+        let mut seconds = 0;
         for seed in 0..300 {
             let plan = draw(seed, 60);
             assert_eq!(plan, draw(seed, 60));
             assert!(plan.healed_at() + Duration::from_secs(2) <= plan.length(), "seed {seed}");
             let is_lying = |entry: &Entry| matches!(entry.fault, Fault::LyingDisk { .. });
             assert!(!plan.faults.iter().any(is_lying), "a disk may lose more than the cluster promises to survive");
-            (faults, seconds) = (faults + plan.faults.len(), seconds + 60);
+            faults = faults + plan.faults.len();
+            seconds = seconds + 60;
         }
         assert!(faults >= 3 * seconds / 2, "{faults} faults in {seconds} s are too few to find anything");
     }

@@ -94,7 +94,8 @@ impl Run {
         past: (&Findings<'_>, &History),
         scope: &Scope,
     ) -> Checked {
-        let (fleet, (findings, earlier)) = (self.workload.fleet.clone(), past);
+        let fleet = self.workload.fleet.clone();
+        let (findings, earlier) = past;
         if disaster == Disaster::DisksLost && probe::knob("archive.after-ms", 0) > 0 {
             self.lose_heads().await;
         }
@@ -139,7 +140,8 @@ impl Run {
     /// Holds an agent, has the backup confirmed, and lets clients and administrators work until
     /// all machines lose their power.
     async fn work_until_disaster(&mut self, scope: &Scope) -> Checked<Before> {
-        let (workload, scope_of_work) = (self.workload.clone(), Scope::new(rng::seed_of(self.workload.seed, "work")));
+        let workload = self.workload.clone();
+        let scope_of_work = Scope::new(rng::seed_of(self.workload.seed, "work"));
         let agent = HoldScope::Agent { tenant: SPREAD.to_owned(), agent: HELD.to_owned() };
         let hold = HoldSpec { reason: "before the disaster".to_owned(), unseen: true, ..HoldSpec::new(agent) };
         let placed =
@@ -160,7 +162,8 @@ impl Run {
     }
 
     fn start_work(&mut self, scope: &Scope, for_ms: u64) {
-        let (Workload { work, .. }, now) = (&self.workload, self.now());
+        let Workload { work, .. } = &self.workload;
+        let now = self.now();
         for number in 0..work.clients {
             scope.spawn(self.workload.clone().client(number, Duration::MAX));
         }
@@ -195,7 +198,8 @@ impl Run {
         let offline = fleet.offline(NodeId(1), MemoryDisk::new(), scope).expect("the plan has a backup");
         for (_, running) in fleet.running_nodes() {
             for replica in running.handles.replicas.partitions().iter().filter(|one| one.leader_state().is_some()) {
-                let (group, subjects) = (replica.group.id(), replica.machine.lock().ledger.subjects().clone());
+                let group = replica.group.id();
+                let subjects = replica.machine.lock().ledger.subjects().clone();
                 let backup = offline.repository.group(&running.handles.topology.now(), group)?;
                 let stored = backup.rings().await.map_err(|error| error.to_string())?;
                 let later = replica.machine.lock().ledger.subjects().ring();
@@ -247,7 +251,8 @@ impl Run {
     /// Saves some disks. Returns the partitions that had a replica on each of them, if all were
     /// saved: those must lose nothing.
     async fn save_survivors(&mut self, scope: &Scope) -> Checked<Vec<GroupId>> {
-        let (fleet, mut saved) = (&self.workload.fleet, Vec::new());
+        let fleet = &self.workload.fleet;
+        let mut saved = Vec::new();
         let count = *[1, 2, usize::MAX].choose(&mut self.rng).expect("not empty");
         let survivors = fleet.nodes().into_iter().sample(&mut self.rng, count.min(fleet.nodes().len()));
         // A partition may be ahead of the rules that the first disks have, as the command says.
@@ -342,7 +347,8 @@ impl Run {
         }
         for (node, running) in workload.fleet.running_nodes() {
             for replica in running.handles.replicas.partitions() {
-                let (machine, topology) = (replica.machine.lock(), running.handles.topology.now());
+                let machine = replica.machine.lock();
+                let topology = running.handles.topology.now();
                 let id_of = |leaf_index| topology.id_of(replica.group.id(), leaf_index);
                 let mut open = machine.ledger.approvals().filter(|(_, approval)| approval.state.is_open());
                 let old =
@@ -359,7 +365,8 @@ impl Run {
     async fn restored_logs(&self, report: &RestoreReport) -> Checked<BTreeMap<GroupId, Log>> {
         let mut logs = BTreeMap::<GroupId, Log>::new();
         for gap in &report.partitions {
-            let (group, kept) = (gap.partition, gap.kept as usize);
+            let group = gap.partition;
+            let kept = gap.kept as usize;
             for (node, running) in self.workload.fleet.running_nodes() {
                 let Some(log) = read_log(&running.handles, group).await? else { continue };
                 ensure!(log.root == log.recomputed, "partition {group} on node {node} does not have its own root");
@@ -454,7 +461,8 @@ fn check_gaps(
 ) -> Checked {
     for operation in histories.into_iter().flat_map(|history| history.operations().into_values()) {
         let Some((response, answered)) = operation.response.zip(operation.answered) else { continue };
-        let (id, group) = (response.id, response.id.log.group);
+        let id = response.id;
+        let group = response.id.log.group;
         if !topology.was_lost(id) {
             let found = logs.get(&group).and_then(|log| log.hashes.get(id.leaf_index as usize)).map(hex::encode);
             ensure!(found.as_ref() == Some(&response.leaf_hash), "{id} is another record after the restore");

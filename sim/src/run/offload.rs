@@ -33,7 +33,8 @@ impl Run {
     /// Loses the heads of a partition while no node runs. Its next leader then knows no manifest, and
     /// must neither forget nor remove the files of offloaded segments.
     pub(super) async fn lose_heads(&mut self) {
-        let (fleet, heads) = (self.workload.fleet.clone(), format!("/{:05}/heads/", GroupId::FIRST_PARTITION));
+        let fleet = self.workload.fleet.clone();
+        let heads = format!("/{:05}/heads/", GroupId::FIRST_PARTITION);
         fleet.power_off_all();
         while fleet.backup().damage(&heads, ObjectDamage::Lost, &mut self.rng).is_some() {}
         fleet.power_on_all();

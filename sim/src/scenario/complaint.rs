@@ -168,7 +168,9 @@ pub const SCENARIOS: &[Scenario] = &[
 
 /// Adds more work than shared limits have capacity for.
 fn busy(work: &mut WorkSpec) {
-    (work.clients, work.pause_ms, work.pace) = (12, (20, 120), (20, 40));
+    work.clients = 12;
+    work.pause_ms = (20, 120);
+    work.pace = (20, 40);
     work.shared = SharedSpec::default();
 }
 

@@ -205,7 +205,8 @@ pub const SCENARIOS: &[Scenario] = &[
         build: |seed| {
             // Clients pause for long, so that some first ask after the hold was acknowledged.
             let draft = PlanBuilder::five(seed).seconds(30).work(|work| {
-                (work.clients, work.pause_ms) = (100, (1_000, 12_000));
+                work.clients = 100;
+                work.pause_ms = (1_000, 12_000);
             });
             // The remaining replica's node keeps its contact with the control group.
             let mut nodes = draft.placed(GroupId(GroupId::FIRST_PARTITION));

@@ -53,7 +53,8 @@ impl PlanBuilder {
 
     /// Creates a plan with a node for each of `regions`, which are positions in [`REGIONS`].
     pub fn of(seed: u64, regions: &[usize], partitions: u32) -> Self {
-        let (nodes, region) = (regions.len(), |node: usize| regions[node]);
+        let nodes = regions.len();
+        let region = |node: usize| regions[node];
         let latency = |from: usize, to: usize| match (from == to, region(from) == region(to)) {
             (true, _) => 0,
             (_, true) => NEAR_MS,
@@ -73,7 +74,9 @@ impl PlanBuilder {
             sync_ms: (1, 4),
             wall_off_ms: (0..nodes as i64).map(|node| node * 8 - 10).collect(),
         };
-        let (net, runtime, faults) = (Net::Message, Runtime::One, Vec::new());
+        let net = Net::Message;
+        let runtime = Runtime::One;
+        let faults = Vec::new();
         let plan = Plan {
             drawn_for_s: None,
             format: FORMAT.to_owned(),
@@ -113,7 +116,8 @@ impl PlanBuilder {
     pub fn region_latency(self, latency_ms: u64) -> Self {
         self.fleet(|fleet| {
             fleet.latency_ms.iter_mut().flatten().filter(|ms| **ms == FAR_MS).for_each(|ms| *ms = latency_ms);
-            (fleet.heartbeat_ms, fleet.election_ms) = (500, (1_500, 2_250));
+            fleet.heartbeat_ms = 500;
+            fleet.election_ms = (1_500, 2_250);
         })
     }
 
@@ -123,7 +127,8 @@ impl PlanBuilder {
         let Plan { fleet, work, .. } = &mut self.plan;
         let regions = REGIONS.into_iter().filter(|region| fleet.regions.iter().any(|of| of == region));
         fleet.homes = regions.map(HomeSpec::of_region).collect();
-        let (name, count) = (|at: usize| fleet.homes[at].name.clone(), fleet.homes.len());
+        let name = |at: usize| fleet.homes[at].name.clone();
+        let count = fleet.homes.len();
         let agents = vec![AgentHome { agents: "*1".to_owned(), home: name(count - 1) }];
         work.homes = TenantHomes { spread: Some(name(0)), single: Some(name(count / 2)), agents };
         self

@@ -76,8 +76,10 @@ pub const SCENARIOS: &[Scenario] = &[
         bounds: Bounds { healed_ms_max: 6_000, leader_changes: (7, u64::MAX), ..USUAL },
         build: |seed| {
             let draft = PlanBuilder::three(seed);
-            let (leader, next) = (draft.leader(0), draft.leader(1));
-            let (others, rest) = (draft.others(&[leader]), draft.others(&[next]));
+            let leader = draft.leader(0);
+            let next = draft.leader(1);
+            let others = draft.others(&[leader]);
+            let rest = draft.others(&[next]);
             draft
                 .at(8_000, 5_000, slow(&[leader], &others, 5_000))
                 .at(18_000, 4_000, slow(&[next], &rest, 5_000))

@@ -154,7 +154,9 @@ pub const SCENARIOS: &[Scenario] = &[
             let draft = flows(PlanBuilder::three(seed).region_latency(55), Some((4, 14)), Some((30, 4)));
             draft
                 .work(|work| {
-                    (work.clients, work.fleet, work.again_permille) = (2, Some((24, 4)), 0);
+                    work.clients = 2;
+                    work.fleet = Some((24, 4));
+                    work.again_permille = 0;
                 })
                 .done()
         },
@@ -189,7 +191,9 @@ pub const SCENARIOS: &[Scenario] = &[
 /// Adds enough work to exhaust the budget.
 fn shared(draft: PlanBuilder, cap: u64, window_s: u64) -> PlanBuilder {
     draft.work(|work| {
-        (work.clients, work.pause_ms, work.pace) = (12, (20, 120), (20, 40));
+        work.clients = 12;
+        work.pause_ms = (20, 120);
+        work.pace = (20, 40);
         work.fleet = Some((cap, window_s));
     })
 }
@@ -197,7 +201,9 @@ fn shared(draft: PlanBuilder, cap: u64, window_s: u64) -> PlanBuilder {
 /// Adds enough work that a rate or a rolling window never has capacity for all of it.
 fn flows(draft: PlanBuilder, tide: Option<(u64, u64)>, pond: Option<(u64, u64)>) -> PlanBuilder {
     draft.work(|work| {
-        (work.clients, work.pause_ms, work.pace) = (12, (20, 120), (20, 40));
+        work.clients = 12;
+        work.pause_ms = (20, 120);
+        work.pace = (20, 40);
         work.shared = SharedSpec { tide, pond, ..SharedSpec::default() };
     })
 }
@@ -205,7 +211,9 @@ fn flows(draft: PlanBuilder, tide: Option<(u64, u64)>, pond: Option<(u64, u64)>)
 /// Lets half of all requests reserve tokens.
 pub fn reserving(draft: PlanBuilder, hall: Option<u64>, pot: Option<u64>) -> PlanBuilder {
     draft.work(|work| {
-        (work.clients, work.pause_ms, work.pace) = (12, (20, 120), (20, 40));
+        work.clients = 12;
+        work.pause_ms = (20, 120);
+        work.pace = (20, 40);
         work.shared = SharedSpec { hall, pot, reserve_permille: 500, ..SharedSpec::default() };
     })
 }

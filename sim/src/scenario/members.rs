@@ -48,7 +48,8 @@ fn lives_on(seed: u64) -> Plan {
 fn moves_by_hand(seed: u64) -> Plan {
     let draft = PlanBuilder::five(seed).fleet(|fleet| fleet.partitions = 1).work(|work| work.pause_ms = (5, 100));
     let group = GroupId(GroupId::FIRST_PARTITION);
-    let (to, begun_ms) = (draft.others(&draft.placed(group))[0], 17_000);
+    let to = draft.others(&draft.placed(group))[0];
+    let begun_ms = 17_000;
     let install = Fault::WaitAt { node: to, place: "snapshot.install".to_owned(), permille: 1_000, wait_ms: 3_000 };
     let draft = draft.knob("copy.part-bytes", 8 * 1024).order(begun_ms, OrderKind::Move { group: group.0, to });
     let draft = draft.at(begun_ms, 5_000, stop(to, "copy.part", 12, 700));
@@ -71,7 +72,8 @@ fn in_joint(seed: u64, fault: impl Fn(u64) -> Fault) -> Plan {
 fn learns_slowly(seed: u64) -> Plan {
     let draft = PlanBuilder::five(seed).fleet(|fleet| fleet.partitions = 1).work(|work| work.pause_ms = (5, 100));
     let group = GroupId(GroupId::FIRST_PARTITION);
-    let (from, to) = (draft.placed(group), draft.others(&draft.placed(group))[0]);
+    let from = draft.placed(group);
+    let to = draft.others(&draft.placed(group))[0];
     let narrow = Fault::Bandwidth { from, to: vec![to], bytes_per_s: 128 * 1024 };
     draft.order(12_000, OrderKind::Move { group: group.0, to }).at(11_000, 16_000, narrow).done()
 }

@@ -42,7 +42,8 @@ pub const SCENARIOS: &[Scenario] = &[
         bounds: LONG,
         build: |seed| {
             let harm = |turn: u64| {
-                let (node, file) = (turn % 3 + 1, TEXT.to_owned());
+                let node = turn % 3 + 1;
+                let file = TEXT.to_owned();
                 match turn % 2 {
                     0 => Fault::Rot { node, file },
                     _ => Fault::Vanished { node, file },

@@ -52,9 +52,12 @@ impl Workload {
 
     fn wire(&self, tenant: &str, agent: &str, rng: &mut ChaCha12Rng) -> Action {
         let mut action = self.action(tenant, agent, rng);
-        (action.kind, action.name) = (ActionKind::ToolCall, "wire".to_owned());
-        (action.session, action.region) = (SESSION.to_owned(), REGION.to_owned());
-        (action.resource_type, action.resource_id) = ("account".to_owned(), rng.random_range(0..50).to_string());
+        action.kind = ActionKind::ToolCall;
+        action.name = "wire".to_owned();
+        action.session = SESSION.to_owned();
+        action.region = REGION.to_owned();
+        action.resource_type = "account".to_owned();
+        action.resource_id = rng.random_range(0..50).to_string();
         action.args_json = format!("{{\"page\":{}}}", rng.random_range(0..1_000));
         action
     }
@@ -112,9 +115,13 @@ impl Workload {
         let approves = rng.random_ratio(3, 4);
         let times = if rng.random_ratio(1, 4) { 2 } else { 1 };
         for _ in 0..times {
-            let (approver, reason) = (format!("person-{number}"), "the drill of this run".to_owned());
+            let approver = format!("person-{number}");
+            let reason = "the drill of this run".to_owned();
             let answer = self.administer(rng, move |service| {
-                let (decision_id, approver, reason, reach) = (id, approver.clone(), reason.clone(), Reach::default());
+                let decision_id = id;
+                let approver = approver.clone();
+                let reason = reason.clone();
+                let reach = Reach::default();
                 async move {
                     match approves {
                         true => {

@@ -80,7 +80,8 @@ impl Workload {
         let made = made.await;
         self.note_key("key", made.as_ref().map(|made| made.credential.id.as_str()));
         let Ok(NewKey { key: Some(key), credential, .. }) = made else { return };
-        let (id, proof) = (credential.id, Proof::Key(key));
+        let id = credential.id;
+        let proof = Proof::Key(key);
         self.callers.0.lock().insert(id.clone(), (proof.clone(), KeyState::Issued));
         self.fleet.clock().sleep(Duration::from_millis(for_ms)).await;
         self.callers.0.lock().remove(&id);
@@ -110,7 +111,8 @@ impl Workload {
 }
 
 fn spec() -> KeySpec {
-    let (name, tenant) = ("courier".to_owned(), SPREAD.to_owned());
+    let name = "courier".to_owned();
+    let tenant = SPREAD.to_owned();
     KeySpec {
         groups: Vec::new(),
         name,

@@ -33,7 +33,9 @@ const ENTRIES_CHECKED: usize = 100;
 impl Workload {
     /// Erases an agent, and follows the erasure until it is complete or the run ends.
     pub async fn erase(self, agent: String, rng: &mut ChaCha12Rng) {
-        let (decisions, before, begun) = (self.decisions_of(&agent), self.ring_keys(), self.now());
+        let decisions = self.decisions_of(&agent);
+        let before = self.ring_keys();
+        let begun = self.now();
         let spec = EraseSpec { tenant: SPREAD.to_owned(), agent: agent.clone(), ..EraseSpec::default() };
         let asked = self.administer(rng, move |service| {
             let spec = spec.clone();
@@ -100,7 +102,8 @@ impl Workload {
     /// Reads the agent's decisions on every node. None may show the bodies of the earlier ones.
     async fn check_bodies_erased(&self, agent: &str, decisions: &[DecisionId]) {
         for (node, running) in self.fleet.running_nodes() {
-            let (tenant, agent) = (Some(SPREAD.to_owned()), Some(agent.to_owned()));
+            let tenant = Some(SPREAD.to_owned());
+            let agent = Some(agent.to_owned());
             let query = EntryQuery { tenant, agent, limit: Some(ENTRIES_CHECKED), ..EntryQuery::default() };
             let service = running.service.clone();
             let asked = running.scope.spawn(async move { service.execute(ListEntries { query }).await });

@@ -34,7 +34,8 @@ impl Workload {
     /// True if a node must decide for an agent, and may not redirect it. This asks the cluster,
     /// because an order to widen a residency may have failed.
     pub fn must_serve(&self, node: NodeId, tenant: &str, agent: &str) -> bool {
-        let (topology, home) = (self.fleet.newest_topology(), self.fleet.homes().of_agent(tenant, agent));
+        let topology = self.fleet.newest_topology();
+        let home = self.fleet.homes().of_agent(tenant, agent);
         let home = topology.as_ref().and_then(|topology| topology.home(home));
         home.is_none_or(|home| home.spec.allows(&self.fleet.spec().member(node).region))
     }
@@ -42,7 +43,8 @@ impl Workload {
     /// Creates a home. Does nothing if it exists.
     pub(super) async fn create_home(&self, spec: &HomeSpec, rng: &mut ChaCha12Rng) -> Result<(), Problem> {
         let created = self.administer_node(rng, |running| {
-            let (control, order) = (running.handles.control.clone(), Change::HomeCreated(spec.clone()));
+            let control = running.handles.control.clone();
+            let order = Change::HomeCreated(spec.clone());
             async move { change(&control, ChangeRulesV1::Topology(order)).await }
         });
         created.await?;
@@ -54,7 +56,8 @@ impl Workload {
     pub(super) async fn widen(&self, home: &str, region: &str, rng: &mut ChaCha12Rng) -> Result<(), Problem> {
         let widened = self.administer_node(rng, |running| {
             let known = running.handles.topology.now().home(home).map(|home| home.spec.clone());
-            let (control, region) = (running.handles.control.clone(), region.to_owned());
+            let control = running.handles.control.clone();
+            let region = region.to_owned();
             async move {
                 let mut spec = known.ok_or_else(|| Problem::new(Code::NotReady, "the node does not know the home"))?;
                 let before = Box::new(spec.clone());

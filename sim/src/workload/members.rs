@@ -184,7 +184,8 @@ impl Workload {
         rng: &mut ChaCha12Rng,
     ) -> Result<MemberList, Problem> {
         let ordered = self.administer(rng, move |service| async move {
-            let (node, body) = (NodeId(node), DryRun::default());
+            let node = NodeId(node);
+            let body = DryRun::default();
             match order {
                 MemberOperation::Drain => service.execute(DrainMember { node, body }).await,
                 MemberOperation::Undrain => service.execute(UndrainMember { node, body }).await,

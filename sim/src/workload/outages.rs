@@ -73,7 +73,8 @@ impl Workload {
         let mut rng = rng::fork(self.seed, &format!("fault {} {tenant} {agent}", entry.id));
         let until = Duration::from_millis(entry.until_ms());
         while self.now() < until {
-            let (asked, action) = (self.now(), self.action(tenant, agent, &mut rng));
+            let asked = self.now();
+            let action = self.action(tenant, agent, &mut rng);
             self.settle(CLIENT, vec![action], &mut rng).await;
             let stalled_ms = (self.now().min(until) - asked).as_millis() as u64;
             if stalled_ms > self.fleet.spec().stall_ms_max() {

@@ -24,7 +24,8 @@ impl Workload {
     /// Reads the oldest entries repeatedly for `for_ms`, each page through any node.
     pub async fn read_repeatedly(self, for_ms: u64, rng: &mut ChaCha12Rng) {
         let until = self.fleet.clock().now() + Duration::from_millis(for_ms);
-        let (mut cursor, mut pages) = (None, 0);
+        let mut cursor = None;
+        let mut pages = 0;
         while self.fleet.clock().now() < until {
             self.fleet.clock().sleep(PAUSE).await;
             let query = EntryQuery {

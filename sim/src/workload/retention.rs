@@ -26,7 +26,8 @@ const ENTRIES_CHECKED: usize = 200;
 impl Workload {
     /// Sets the retention times of the spread tenant's bodies, and watches them for some time.
     pub async fn keep(self, routine_s: u64, notable_s: u64, rng: &mut ChaCha12Rng) {
-        let (routine, notable) = (Some(Age::seconds(routine_s)), Some(Age::seconds(notable_s)));
+        let routine = Some(Age::seconds(routine_s));
+        let notable = Some(Age::seconds(notable_s));
         let retention = Some(RetentionSpec { routine, notable, administrative: None });
         let spec = TenantSpec { placement: Placement::Spread, retention, ..TenantSpec::named(SPREAD) };
         let put =
@@ -88,9 +89,11 @@ impl Workload {
     async fn check_expired(&self, rng: &mut ChaCha12Rng) {
         let node = self.any_node(rng);
         let Some(running) = self.fleet.node(node) else { return };
-        let (tenant, order) = (Some(SPREAD.to_owned()), Some("asc".to_owned()));
+        let tenant = Some(SPREAD.to_owned());
+        let order = Some("asc".to_owned());
         let query = EntryQuery { tenant, order, limit: Some(ENTRIES_CHECKED), ..EntryQuery::default() };
-        let (before, service) = (self.history.all_expired(), running.service.clone());
+        let before = self.history.all_expired();
+        let service = running.service.clone();
         let asked = running.scope.spawn(async move { service.execute(ListEntries { query }).await });
         let Ok(Ok(page)) = asked.await else { return };
         for entry in &page.entries {

@@ -50,15 +50,18 @@ impl Workload {
     /// Reports an outcome to one node after another, until one gives a final answer or the client
     /// gives up.
     async fn report_outcome(&self, decision: &Decision, outcome: ActionOutcome, rng: &mut ChaCha12Rng) {
-        let (request_id, decision) = (&decision.request_id, decision.decision_id);
-        let (begun, mut node) = (self.now(), self.any_node(rng));
+        let request_id = &decision.request_id;
+        let decision = decision.decision_id;
+        let begun = self.now();
+        let mut node = self.any_node(rng);
         let number = self.history.settle_called(decision, outcome.clone());
         while self.now().saturating_sub(begun) < TIMEOUT {
             node = self.mostly_inside(node, request_id, rng);
             let down = Err(Problem::new(Code::OutcomeUnknown, "the node is down"));
             let answer = match self.fleet.node(node) {
                 Some(running) => {
-                    let (service, outcome) = (running.service.clone(), outcome.clone());
+                    let service = running.service.clone();
+                    let outcome = outcome.clone();
                     let response = running.scope.spawn(async move { service.settle(decision, outcome).await });
                     response.await.unwrap_or(down)
                 }

@@ -60,7 +60,8 @@ impl SimBackup {
 
     /// Returns the stores as one incarnation of a node reaches them.
     pub fn attach(&self, node: NodeId, scope: &Scope) -> Option<BackupStores> {
-        let (location, main) = (self.location.as_ref()?, self.store.attach(node, scope.clone()));
+        let location = self.location.as_ref()?;
+        let main = self.store.attach(node, scope.clone());
         let homes = location.home_urls.iter().map(|(home, _)| (home.clone(), main.clone())).collect();
         Some(BackupStores { main, keys: None, homes })
     }
@@ -75,10 +76,13 @@ impl Fleet {
     /// Prepares a command that works on the backup and on `disk`, with a node's keyring. Returns
     /// `None` if the plan has no backup.
     pub fn offline(&self, node: NodeId, disk: MemoryDisk, scope: &Scope) -> Option<Offline> {
-        let (backup, keyring, pool) = (&self.inner.backup, self.keyring(node), Arc::new(InlinePool));
+        let backup = &self.inner.backup;
+        let keyring = self.keyring(node);
+        let pool = Arc::new(InlinePool);
         let stores = backup.attach(node, scope).zip(backup.location())?;
         let repository = Repository::new(stores, &keyring, scope.clone(), pool.clone());
-        let (clock, disk) = (Arc::new(self.clock().clone()), Arc::new(disk));
+        let clock = Arc::new(self.clock().clone());
+        let disk = Arc::new(disk);
         Some(Offline { repository, keyring, clock, scope: scope.clone(), pool, disk })
     }
 
@@ -102,7 +106,8 @@ impl Fleet {
         self.watch().forget_all();
         for (node, image) in copies {
             self.with(node, |machine| {
-                (machine.disk, machine.kv) = (MemoryDisk::from_image(image), Arc::new(MemoryKv::new()));
+                machine.disk = MemoryDisk::from_image(image);
+                machine.kv = Arc::new(MemoryKv::new());
                 let seed = rng::seed_of(self.inner.seed, &format!("copy of disk {node}"));
                 set_latency(&machine.disk, &self.inner.spec, &machine.clock, u64::from(seed[0]));
             });

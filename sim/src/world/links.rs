@@ -121,7 +121,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn faults_add_up_and_end_one_by_one() {
         let clock = SimClock::begin();
-        let (one, two) = (NodeId(1), NodeId(2));
+        let one = NodeId(1);
+        let two = NodeId(2);
         let links = Links::new(clock.clone(), BTreeMap::from([((one, two), 40)]));
         links.begin(1, &[1], &[2], Effect::Cut(None));
         links.begin(2, &[1], &[2], Effect::Cut(Some(Duration::from_millis(100))));

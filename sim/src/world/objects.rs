@@ -221,12 +221,15 @@ impl Attached {
         &self,
         read_objects: impl FnOnce(&BTreeMap<String, Bytes>) -> Result<T, ObjectError> + Send + 'static,
     ) -> BoxFuture<'static, Result<T, ObjectError>> {
-        let (store, node, scope) = (self.store.clone(), self.node, self.scope.clone());
+        let store = self.store.clone();
+        let node = self.node;
+        let scope = self.scope.clone();
         Box::pin(async move {
             if scope.is_dead() {
                 return Err(away());
             }
-            let (randomness, clock) = (store.draw_randomness(), store.inner.clock.clone());
+            let randomness = store.draw_randomness();
+            let clock = store.inner.clock.clone();
             let found = timeout(&clock, TIMEOUT, async {
                 clock.sleep(randomness.half).await;
                 let found = if store.is_unavailable(node) {
@@ -242,12 +245,15 @@ impl Attached {
     }
 
     fn change(&self, change: Change) -> BoxFuture<'static, Result<(), ObjectError>> {
-        let (store, node, scope) = (self.store.clone(), self.node, self.scope.clone());
+        let store = self.store.clone();
+        let node = self.node;
+        let scope = self.scope.clone();
         Box::pin(async move {
             if scope.is_dead() {
                 return Err(away());
             }
-            let (randomness, clock) = (store.draw_randomness(), store.inner.clock.clone());
+            let randomness = store.draw_randomness();
+            let clock = store.inner.clock.clone();
             let done = timeout(&clock, TIMEOUT, async {
                 let arrives = randomness.arrives && !store.is_unavailable(node);
                 let mut sent = InFlightChange { store: store.clone(), node, change: Some(change), arrives };

@@ -53,7 +53,8 @@ impl Courier for SimCourier {
     }
 
     fn send(&self, _: &str, parcel: Parcel) -> BoxFuture<'static, Result<(), Undelivered>> {
-        let (receiver, clock) = (self.receiver.clone(), self.clock.clone());
+        let receiver = self.receiver.clone();
+        let clock = self.clock.clone();
         async move {
             clock.sleep(ROUND_TRIP).await;
             let Parcel::Post { headers, body } = parcel else { return Ok(()) };

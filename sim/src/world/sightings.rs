@@ -117,7 +117,8 @@ impl Transport for Watched {
         body: Bytes,
         deadline: Duration,
     ) -> BoxFuture<'static, Result<Bytes, TransportError>> {
-        let (sightings, own) = (self.sightings.clone(), self.node);
+        let sightings = self.sightings.clone();
+        let own = self.node;
         if to == own {
             return self.inner.call(to, lane, kind, body, deadline);
         }

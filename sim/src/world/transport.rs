@@ -316,7 +316,8 @@ pub fn lane_name(lane: Lane) -> &'static str {
 
 impl State {
     fn of(rng: ChaCha12Rng) -> Self {
-        let (ends, lanes) = (BTreeMap::new(), BTreeMap::new());
+        let ends = BTreeMap::new();
+        let lanes = BTreeMap::new();
         Self { rng, ends, lanes, heard: BTreeMap::new(), busy: BTreeMap::new() }
     }
 
@@ -374,7 +375,8 @@ impl SimTransport {
             let error = TransportError::NotSent { to, why: "this node does not serve yet".to_owned() };
             return async move { Err(error) }.boxed();
         };
-        let (work, clock) = (service.handle(to, lane, kind, body), self.network.inner.clock.clone());
+        let work = service.handle(to, lane, kind, body);
+        let clock = self.network.inner.clock.clone();
         async move {
             let answer = nethical_env::timeout(&clock, deadline, work).await;
             answer.ok_or_else(|| TransportError::Lost { to, why: "the deadline ran out".to_owned() })
@@ -395,7 +397,8 @@ impl Transport for SimTransport {
         if to == self.node {
             return self.call_self(lane, kind, body, deadline);
         }
-        let (posted, clock) = (self.network.post(self, to, lane, kind, body), self.network.inner.clock.clone());
+        let posted = self.network.post(self, to, lane, kind, body);
+        let clock = self.network.inner.clock.clone();
         let timeout = deadline.min(IDLE_TIMEOUT);
         async move {
             let answer = match posted {

@@ -118,7 +118,8 @@ impl UdpNetwork {
         let mut state = self.inner.state.lock();
         let host = state.hosts.entry(node).or_default();
         host.incarnation += 1;
-        (host.listens, host.reader) = (true, None);
+        host.listens = true;
+        host.reader = None;
         let timer = Mutex::new(Box::pin(sleep_until(self.inner.clock.instant(Duration::ZERO))));
         Arc::new(SimSocket { network: self.clone(), node, incarnation: host.incarnation, scope, timer })
     }
@@ -128,7 +129,8 @@ impl UdpNetwork {
         let mut state = self.inner.state.lock();
         let host = state.hosts.entry(node).or_default();
         host.incarnation += 1;
-        (host.listens, host.reader) = (false, None);
+        host.listens = false;
+        host.reader = None;
     }
 
     /// Returns the number of datagrams so far, without those that were lost when they were sent.

@@ -94,7 +94,8 @@ impl SimWitness {
     fn draw_randomness(&self) -> (bool, bool, u64) {
         let rng = &mut self.inner.state.lock().rng;
         let mut lost = || rng.random_range(0..1_000) < LOST_PERMILLE;
-        let (question, answer) = (lost(), lost());
+        let question = lost();
+        let answer = lost();
         (question, answer, rng.random_range(10..LATE_MS_MAX))
     }
 

@@ -57,7 +57,8 @@ mod tests {
     #[test]
     fn a_refusal_must_overlap_or_follow_the_request_that_explains_it() {
         let request = |called: u64, answered: u64, outcome: Outcome| {
-            let (called, answered) = (Duration::from_secs(called), Some(Duration::from_secs(answered)));
+            let called = Duration::from_secs(called);
+            let answered = Some(Duration::from_secs(answered));
             BudgetOperation { called, answered, credits: 6, cap: 10, outcome }
         };
         assert_eq!(is_linearizable(&[request(0, 3, Outcome::OverBudget), request(2, 4, Outcome::Allowed)]), Some(true));

@@ -57,7 +57,8 @@ fn judge(findings: &Findings<'_>, given: &ProofResponse) -> Result<(), String> {
     let holds = |log: &Log| log.leaves.len() as u64 > given.id.leaf_index;
     let logs = findings.logs.iter().filter(|((group, _), _)| *group == given.id.log.group);
     let left = logs.filter(|(_, log)| holds(log)).count();
-    let (vouched, wanted) = (note.cosigned_by(&cosigners).len(), left.min(findings.plan.fleet.replicas / 2 + 1));
+    let vouched = note.cosigned_by(&cosigners).len();
+    let wanted = left.min(findings.plan.fleet.replicas / 2 + 1);
     match vouched >= wanted {
         true => Ok(()),
         false => Err(format!(

@@ -26,7 +26,8 @@ pub fn check(findings: &Findings<'_>) -> Vec<String> {
         if common < first.hashes.len().min(log.hashes.len()) {
             found.push(format!("partition {group}: nodes {first_node} and {node} differ from leaf {common} on"));
         }
-        let ((position, digest), (other_position, other_digest)) = (first.ledger, log.ledger);
+        let (position, digest) = first.ledger;
+        let (other_position, other_digest) = log.ledger;
         if position == other_position && digest != other_digest {
             let (term, index) = position;
             let nodes = format!("nodes {first_node} and {node}");

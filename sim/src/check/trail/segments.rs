@@ -8,7 +8,8 @@ use crate::check::Findings;
 pub fn check(findings: &Findings<'_>) -> Vec<String> {
     let mut found = Vec::new();
     for ((group, first), copies) in &findings.segments {
-        let (mut whole, mut file) = (None, None);
+        let mut whole = None;
+        let mut file = None;
         for (node, copy) in copies {
             let copy = match copy {
                 Ok(copy) => copy,

@@ -34,8 +34,8 @@ pub(super) fn draw(plan: &mut Plan) {
             _ => Fault::DoubtfulStore { permille: rng.random_range(100..600) },
         };
         let id = plan.faults.iter().map(|entry| entry.id).max().unwrap_or(0) + 1;
-        let (at_ms, for_ms) =
-            (rng.random_range(BOOTSTRAPPED_BY_MS..last_ms - FAULT_MS_MAX), rng.random_range(500..FAULT_MS_MAX));
+        let at_ms = rng.random_range(BOOTSTRAPPED_BY_MS..last_ms - FAULT_MS_MAX);
+        let for_ms = rng.random_range(500..FAULT_MS_MAX);
         plan.faults.push(Entry { id, at_ms, for_ms, fault });
     }
     plan.faults.sort_by_key(|entry| entry.at_ms);

@@ -50,10 +50,12 @@ impl HomeGenerator {
         let is_far = rng.random_ratio(1, 3);
         if is_far {
             // Clients wait most of the time, so it takes more of them to show as much.
-            (shape.heartbeat_ms, shape.clients) = (shape.heartbeat_ms.or(Some(500)), shape.clients.or(Some(14)));
+            shape.heartbeat_ms = shape.heartbeat_ms.or(Some(500));
+            shape.clients = shape.clients.or(Some(14));
         }
         if rng.random_ratio(1, LARGE_EVERY) {
-            (shape.nodes, shape.partitions) = ([10, 12, 15, 20].choose(&mut rng).copied(), Some(2));
+            shape.nodes = [10, 12, 15, 20].choose(&mut rng).copied();
+            shape.partitions = Some(2);
             shape.clients = shape.clients.or(Some(6));
         }
         Some(Self { rng, is_far })
@@ -82,7 +84,8 @@ impl HomeGenerator {
     /// Draws outages among the other faults, each with its start and duration. Some are long enough
     /// for silent nodes to be replaced.
     pub(super) fn draw_outages(&mut self, fleet: &FleetSpec, length_ms: u64) -> Vec<(u64, u64, Fault)> {
-        let (times, count) = (BOOTSTRAPPED_BY_MS..length_ms - CALM.as_millis() as u64, self.rng.random_range(0..3));
+        let times = BOOTSTRAPPED_BY_MS..length_ms - CALM.as_millis() as u64;
+        let count = self.rng.random_range(0..3);
         (0..count)
             .map(|_| (self.rng.random_range(times.clone()), self.rng.random_range(500..9_000), self.outage(fleet)))
             .collect()
@@ -90,7 +93,8 @@ impl HomeGenerator {
 
     fn outage(&mut self, fleet: &FleetSpec) -> Fault {
         let at = self.rng.random_range(0..fleet.regions.len());
-        let (region, zone) = (fleet.regions[at].clone(), fleet.zones[at].clone());
+        let region = fleet.regions[at].clone();
+        let zone = fleet.zones[at].clone();
         let is_only = fleet.regions.iter().all(|other| *other == region);
         if is_only || self.rng.random_bool(0.5) {
             Fault::ZoneLost { region, zone }
@@ -135,7 +139,8 @@ impl HomeGenerator {
 
     /// Draws the homes of tenants and agents, and orders about homes.
     fn draw_work(&mut self, plan: &mut Plan) {
-        let (homes, rng) = (plan.fleet.initial_homes(), &mut self.rng);
+        let homes = plan.fleet.initial_homes();
+        let rng = &mut self.rng;
         let any = |rng: &mut ChaCha12Rng| homes[rng.random_range(0..homes.len())].clone();
         let rules = rng.random_range(0..4);
         let agents = (0..rules).map(|digit| AgentHome { agents: format!("*{digit}"), home: any(rng).name }).collect();
@@ -163,7 +168,8 @@ impl HomeGenerator {
 
     /// Lengthens the run by an outage that comes alone, so that the check `survival` judges it.
     fn append_outage(&mut self, plan: &mut Plan) {
-        let (at_ms, for_ms) = (plan.length_ms, plan.fleet.stall_ms_max() + OUTLASTS_MS);
+        let at_ms = plan.length_ms;
+        let for_ms = plan.fleet.stall_ms_max() + OUTLASTS_MS;
         let id = plan.faults.iter().map(|entry| entry.id).max().unwrap_or(0) + 1;
         plan.faults.push(Entry { id, at_ms, for_ms, fault: self.outage(&plan.fleet) });
         plan.length_ms += for_ms + CALM.as_millis() as u64 / 2;
@@ -173,7 +179,9 @@ impl HomeGenerator {
 /// Removes the faults that could cost a single voter its memory. A home has one if its residency
 /// allows fewer nodes than a partition has replicas.
 fn protect_single_voters(plan: &mut Plan) {
-    let (fleet, initial, homes) = (&plan.fleet, plan.fleet.initial_members(), Homes::of(plan));
+    let fleet = &plan.fleet;
+    let initial = plan.fleet.initial_members();
+    let homes = Homes::of(plan);
     let is_single = |home: &&HomeSpec| initial.iter().filter(|one| home.allows(&one.region)).count() < fleet.replicas;
     // The voter may move to any node that the residency ever allows.
     let may_be_single = |node: &u64| {

@@ -33,7 +33,8 @@ pub(super) fn draw(fleet: &mut FleetSpec, work: &mut WorkSpec, seed: u64, length
     if surplus > 0 && nodes <= GROWING_NODES_MAX && !rng.random_bool(0.5) {
         fleet.spares = rng.random_range(1..=surplus.min(2));
     }
-    let (first, last) = (BOOTSTRAPPED_BY_MS + 1_000, length_ms - CALM.as_millis() as u64);
+    let first = BOOTSTRAPPED_BY_MS + 1_000;
+    let last = length_ms - CALM.as_millis() as u64;
     for _ in 0..fleet.spares {
         work.orders.push(Order { at_ms: rng.random_range(first..last), order: OrderKind::Join });
     }
@@ -70,7 +71,7 @@ pub(super) fn delay(faults: &mut Vec<Entry>, seed: u64, length_ms: u64) {
     let Some(place) = STEPS.get(rng.random_range(0..2 * STEPS.len())) else { return };
     let wait_ms = rng.random_range(500..5_000);
     let fault = Fault::WaitAt { node: 0, place: (*place).to_owned(), permille: 1_000, wait_ms };
-    let (id, for_ms) =
-        (faults.last().map_or(1, |last| last.id + 1), length_ms - CALM.as_millis() as u64 - BOOTSTRAPPED_BY_MS);
+    let id = faults.last().map_or(1, |last| last.id + 1);
+    let for_ms = length_ms - CALM.as_millis() as u64 - BOOTSTRAPPED_BY_MS;
     faults.insert(0, Entry { id, at_ms: BOOTSTRAPPED_BY_MS, for_ms, fault });
 }

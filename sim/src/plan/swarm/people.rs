@@ -26,9 +26,11 @@ pub(super) fn draw(work: &mut WorkSpec, knobs: &mut BTreeMap<String, u64>, seed:
     }
     work.approvals = rng.random_range(2..5);
     knobs.insert("approval.ttl-s".to_owned(), rng.random_range(3..20));
-    let (first, last) = (BOOTSTRAPPED_BY_MS + 1_000, length_ms - CALM.as_millis() as u64);
+    let first = BOOTSTRAPPED_BY_MS + 1_000;
+    let last = length_ms - CALM.as_millis() as u64;
     for _ in 0..rng.random_range(0..3) {
-        let (at_ms, for_ms) = (rng.random_range(first..last), rng.random_range(1_000..6_000));
+        let at_ms = rng.random_range(first..last);
+        let for_ms = rng.random_range(1_000..6_000);
         let approvers = if rng.random_bool(0.5) { 2 } else { 0 };
         let order = match rng.random_range(0..3) {
             0 => OrderKind::Guarded { agent: rng.random_range(0..work.spread_agents), for_ms },

@@ -19,14 +19,16 @@ pub(super) fn draw(work: &mut WorkSpec, knobs: &mut BTreeMap<String, u64>, seed:
     knobs.insert("retention.age-s-min".to_owned(), 1);
     knobs.insert("retention.grace-s".to_owned(), rng.random_range(1..4));
     knobs.insert("retention.look-s".to_owned(), 2);
-    let (first, last) = (BOOTSTRAPPED_BY_MS + 1_000, length_ms - CALM.as_millis() as u64);
+    let first = BOOTSTRAPPED_BY_MS + 1_000;
+    let last = length_ms - CALM.as_millis() as u64;
     let begun_ms = rng.random_range(first..first + 3_000);
     let later_ms = rng.random_range(begun_ms + 6_000..last.max(begun_ms + 6_001));
     let keep = |routine_s, notable_s| OrderKind::Keep { routine_s, notable_s };
     let short = keep(rng.random_range(3..8), rng.random_range(3..20));
     let mut orders = vec![(begun_ms, short), (later_ms, keep(rng.random_range(20..2_000), rng.random_range(3..2_000)))];
     for _ in 0..rng.random_range(0..3) {
-        let (agent, for_ms) = (rng.random_range(0..work.spread_agents), rng.random_range(2_000..20_000));
+        let agent = rng.random_range(0..work.spread_agents);
+        let for_ms = rng.random_range(2_000..20_000);
         let at_ms = rng.random_range(first..last);
         orders.push((at_ms, OrderKind::LegalHold { agent, for_ms }));
         if rng.random_bool(0.5) {

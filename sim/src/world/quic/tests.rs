@@ -36,7 +36,8 @@ struct Pair {
 }
 
 fn pair(seed: u64) -> Pair {
-    let (clock, trace) = (SimClock::begin(), Trace::new(false));
+    let clock = SimClock::begin();
+    let trace = Trace::new(false);
     let link = Arc::new(Mutex::new(Link { latency_ms: 40, ..Link::default() }));
     let shown = link.clone();
     let conditions = Arc::new(move |_, _| *shown.lock());

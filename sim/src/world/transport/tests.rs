@@ -19,7 +19,8 @@ struct EchoService(Echo, SimClock);
 impl Service for EchoService {
     fn handle(&self, _from: NodeId, _lane: Lane, _kind: u16, body: Bytes) -> BoxFuture<'static, Bytes> {
         self.0.got.lock().push(body.clone());
-        let (clock, work) = (self.1.clone(), self.0.work);
+        let clock = self.1.clone();
+        let work = self.0.work;
         async move {
             clock.sleep(work).await;
             body

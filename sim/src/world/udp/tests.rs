@@ -30,8 +30,10 @@ fn pair() -> Pair {
     let shown = link.clone();
     let conditions = Arc::new(move |_, _| *shown.lock());
     let network = UdpNetwork::new(clock.clone(), Trace::new(true), rng::fork(1, "udp"), conditions);
-    let (a_scope, b_scope) = (Scope::new([1; 32]), Scope::new([2; 32]));
-    let (a, b) = (network.attach(A, a_scope), network.attach(B, b_scope.clone()));
+    let a_scope = Scope::new([1; 32]);
+    let b_scope = Scope::new([2; 32]);
+    let a = network.attach(A, a_scope);
+    let b = network.attach(B, b_scope.clone());
     Pair { network, clock, link, a, b, b_scope }
 }
 
@@ -200,7 +202,8 @@ async fn a_socket_dies_with_its_incarnation_and_the_address_lives_on() {
     pair.b_scope.kill();
     assert_eq!(pair.heard_bytes().await, NOTHING, "a dead socket hears nothing");
     pair.send(&[2]);
-    let (dead, scope) = (pair.b.clone(), Scope::new([3; 32]));
+    let dead = pair.b.clone();
+    let scope = Scope::new([3; 32]);
     pair.b = pair.network.attach(B, scope.clone());
     assert_eq!(pair.heard_bytes().await, [2], "what arrived before is lost, what was under way is heard");
     let hello = Transmit { destination: address_of(B), ecn: None, contents: &[3], segment_size: None, src_ip: None };
