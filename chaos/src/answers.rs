@@ -86,7 +86,10 @@ impl Samples {
         // The nearest rank: the smallest latency that this share of the requests did not exceed.
         let rank = |percent: usize| all.get((all.len() * percent).div_ceil(100).max(1) - 1);
         let at = |percent| rank(percent).copied().map_or(0.0, f64::from);
-        let (p50_ms, p95_ms, p99_ms, worst_ms) = (at(50), at(95), at(99), at(100));
+        let p50_ms = at(50);
+        let p95_ms = at(95);
+        let p99_ms = at(99);
+        let worst_ms = at(100);
         Period { requests: all.len() as u64, failed: self.failed, p50_ms, p95_ms, p99_ms, worst_ms }
     }
 }
@@ -102,7 +105,8 @@ pub fn read(files: Vec<impl Read>, steps: &[Done]) -> anyhow::Result<Answers> {
     for row in files.into_iter().flat_map(|file| csv::Reader::from_reader(file).into_deserialize::<Row>()) {
         let Row { timestamp, latency_ms, status } = row.context("reading the answers")?;
         let answered: jiff::Timestamp = timestamp.parse().context("reading the time of an answer")?;
-        let (answered_ms, is_failed) = (answered.as_millisecond(), status != "success");
+        let answered_ms = answered.as_millisecond();
+        let is_failed = status != "success";
         let sent_ms = answered_ms - latency_ms as i64;
         let last = steps.partition_point(|step| step.from_ms <= answered_ms).checked_sub(1);
         let step = last.filter(|last| sent_ms <= steps[*last].until_ms);
@@ -143,7 +147,9 @@ mod tests {
     use crate::plan::Deed;
 
     fn step(from_s: i64, until_s: i64) -> Done {
-        let (from_ms, until_ms, told) = (from_s * 1_000, until_s * 1_000, String::new());
+        let from_ms = from_s * 1_000;
+        let until_ms = until_s * 1_000;
+        let told = String::new();
         Done { deed: Deed::Kill, node: Some(1), from_ms, until_ms, took_effect: true, told, back_s: None }
     }
 

@@ -144,10 +144,14 @@ pub struct Restored {
 /// Does the checks of [`journal`] and [`quota`] for a cluster that was restored. Only what lies in
 /// the reported gaps may be missing.
 pub async fn restored(fleet: &mut Fleet, whole: &Path) -> anyhow::Result<(Checked, Checked, Restored)> {
-    let (kept, lost, restores) = (whole.with_extension("kept"), whole.with_extension("lost"), fleet.restores.clone());
+    let kept = whole.with_extension("kept");
+    let lost = whole.with_extension("lost");
+    let restores = fleet.restores.clone();
     let create = |path| File::create(path).map(BufWriter::new);
     let losses = gaps::split(BufReader::new(File::open(whole)?), &restores, create(&kept)?, create(&lost)?)?;
-    let (kept, lost, usage) = (journal(fleet, &kept).await, journal(fleet, &lost).await, usage(fleet).await);
+    let kept = journal(fleet, &kept).await;
+    let lost = journal(fleet, &lost).await;
+    let usage = usage(fleet).await;
     let number = |value: &Value, of: &Checked| value.as_u64().with_context(|| format!("no count: {}", of.why));
     let gaps = Checked::unless(number(&lost.report["recorded"], &lost).and_then(|found| losses.require_lost(found)));
     let counted = number(&usage.report[0]["used"], &usage)

@@ -127,7 +127,8 @@ impl Fleet {
             relay.iter().for_each(|relay| known_as[2] = relay.address().to_string());
             self.places.insert(id, NodeAddresses { listen: listen.clone(), known_as: known_as.clone() });
             let config = home.join(format!("node-{id}/config.toml"));
-            let (location, [http, ..]) = (self.plan.location(index), known_as);
+            let location = self.plan.location(index);
+            let [http, ..] = known_as;
             self.members.insert(id, Member { http, location, config, listen, process: None, relay });
         }
         self.write_addresses()?;
@@ -150,8 +151,11 @@ impl Fleet {
 
     /// Makes the files of the initial nodes.
     async fn init(&self) -> anyhow::Result<()> {
-        let (plan, home, store) = (&self.plan, self.home(), self.store());
-        let (placement, partitions) = (self.placement(), plan.partitions.to_string());
+        let plan = &self.plan;
+        let home = self.home();
+        let store = self.store();
+        let placement = self.placement();
+        let partitions = plan.partitions.to_string();
         let mut init = vec!["init", path(&home)?, "--name", "chaos", "--partitions", &partitions];
         init.extend(placement.iter().map(String::as_str));
         init.extend(plan.survive.iter().flat_map(|survive| ["--survive", survive.as_str()]));
@@ -166,7 +170,9 @@ impl Fleet {
     fn placement(&self) -> [String; 8] {
         let locations = (0..self.plan.nodes as usize).map(|index| self.plan.location(index));
         let (regions, zones): (Vec<_>, Vec<_>) = locations.map(|Location { region, zone }| (region, zone)).unzip();
-        let (nodes, regions, zones) = (self.plan.nodes.to_string(), regions.join(","), zones.join(","));
+        let nodes = self.plan.nodes.to_string();
+        let regions = regions.join(",");
+        let zones = zones.join(",");
         ["--host", "127.0.0.1", "--nodes", &nodes, "--region", &regions, "--zone", &zones].map(str::to_owned)
     }
 
@@ -198,7 +204,8 @@ impl Fleet {
     /// Starts the relay in front of the initial node at `index`. A node calls others from the
     /// address on which it listens for them, and so the relay knows how far away each caller is.
     async fn relay(&self, index: usize, listens: &[[String; 3]]) -> anyhow::Result<Relay> {
-        let (own, mut link) = (self.plan.location(index), Link::default());
+        let own = self.plan.location(index);
+        let mut link = Link::default();
         for (other, [.., peer]) in listens.iter().enumerate() {
             let other = self.plan.location(other);
             if let Some(round_trip) = self.plan.regions.round_trip(&other.region, &own.region) {
@@ -274,7 +281,9 @@ impl Fleet {
 
     /// Starts a node that does not run.
     pub fn start(&mut self, id: u64) -> anyhow::Result<()> {
-        let (mut command, log, address) = (self.binary.node(), self.log(id), self.address());
+        let mut command = self.binary.node();
+        let log = self.log(id);
+        let address = self.address();
         let has_moved = self.moves > 0;
         if let Some(clocks) = &self.clocks {
             clocks.apply(id, &mut command)?;
@@ -406,7 +415,8 @@ impl Fleet {
             Some(id) => self.member(id)?.location.clone(),
             None => self.plan.location(self.members.len()),
         };
-        let (home, asked) = (self.home(), self.other_than(None)?);
+        let home = self.home();
+        let asked = self.other_than(None)?;
         let place = ["--region", &location.region, "--zone", &location.zone, "--host", "127.0.0.1"];
         let listen = ["--http-port", http, "--quic-port", quic, "--peer-port", peer];
         let files = ["--cluster", path(&home)?, "--out", path(&file)?];
@@ -417,7 +427,8 @@ impl Fleet {
         let mut command = self.binary.node();
         command.arg("join").arg(&file).arg("--data").arg(&dir);
         let process = Some(Process::spawn_in_background(&mut command, &self.log(id))?);
-        let (http, config) = (ports[0].clone(), dir.join("config.toml"));
+        let http = ports[0].clone();
+        let config = dir.join("config.toml");
         self.members.insert(id, Member { http, location, config, listen: ports, process, relay: None });
         Ok(id)
     }

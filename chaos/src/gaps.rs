@@ -75,7 +75,8 @@ pub fn split(
     mut kept: impl Write,
     mut lost: impl Write,
 ) -> anyhow::Result<Losses> {
-    let (mut losses, mut open) = (Losses::default(), BTreeSet::new());
+    let mut losses = Losses::default();
+    let mut open = BTreeSet::new();
     let last_era = restores.iter().map(|restore| restore.report.era).max();
     for line in journal.lines() {
         let record: Value = serde_json::from_str(&line?).context("reading the journal")?;
@@ -99,7 +100,8 @@ pub fn split(
             continue;
         };
         let decided_ns = record["decided_at_ns"].as_u64().context("a decision has no time")?;
-        (losses.decisions, losses.allowed) = (losses.decisions + 1, losses.allowed + allowed);
+        losses.decisions = losses.decisions + 1;
+        losses.allowed = losses.allowed + allowed;
         losses.longest_s = losses.longest_s.max(restore.disaster_ms as f64 / 1e3 - decided_ns as f64 / 1e9);
         if gap.until_ns.is_some_and(|until_ns| decided_ns + COMMIT_NS < until_ns) {
             losses.too_early.get_or_insert_with(|| id.to_owned());
@@ -150,7 +152,8 @@ mod tests {
                 + "\n"
         };
         let journal: String = decisions.iter().map(line).collect();
-        let (mut kept, mut lost) = (Vec::new(), Vec::new());
+        let mut kept = Vec::new();
+        let mut lost = Vec::new();
         let losses = split(journal.as_bytes(), &restores("9 actions"), &mut kept, &mut lost).expect("a good journal");
         (losses, String::from_utf8(kept).expect("text"), String::from_utf8(lost).expect("text"))
     }

@@ -122,9 +122,11 @@ pub fn evaluate(plan: &Plan, findings: &Findings) -> Vec<Outcome> {
 
 /// Compares what a region's client has noticed with the plan's bounds.
 fn bounds(plan: &Plan, region: &RegionFindings, has_all_steps: bool) -> Vec<Outcome> {
-    let (goals, Answers { all, calm, moving, outages, .. }) = (&plan.goals, &region.answers);
-    let (failed, requests, most) =
-        (all.failed - outages.failed, all.requests - outages.requests, goals.failed_percent_max);
+    let goals = &plan.goals;
+    let Answers { all, calm, moving, outages, .. } = &region.answers;
+    let failed = all.failed - outages.failed;
+    let requests = all.requests - outages.requests;
+    let most = goals.failed_percent_max;
     let is_met = failed as f64 * 100.0 <= most * requests as f64;
     let when = if outages.requests > 0 { " outside of outages" } else { "" };
     let failures =
@@ -139,12 +141,15 @@ fn bounds(plan: &Plan, region: &RegionFindings, has_all_steps: bool) -> Vec<Outc
         ("longest wait", all.worst_ms, goals.worst_ms_max, has_decisions(all) && has_all_steps),
     ] {
         let Some(most_ms) = most_ms else { continue };
-        let (goal, result) = (format!("{name} at most {most_ms:.1} ms"), format!("{found_ms:.1} ms"));
+        let goal = format!("{name} at most {most_ms:.1} ms");
+        let result = format!("{found_ms:.1} ms");
         outcomes.push(Outcome::new(goal, result, found_ms <= most_ms).tested_if(is_exercised));
     }
     if let Some(most) = goals.rate_off_percent_max {
-        let (achieved, target) = (region.load.achieved_rps, plan.region_rps());
-        let (goal, result) = (format!("within {most} % of {target:.1} actions/s"), format!("{achieved:.1} actions/s"));
+        let achieved = region.load.achieved_rps;
+        let target = plan.region_rps();
+        let goal = format!("within {most} % of {target:.1} actions/s");
+        let result = format!("{achieved:.1} actions/s");
         outcomes.push(Outcome::new(goal, result, (achieved - target).abs() * 100.0 <= target * most));
     }
     outcomes.into_iter().map(|outcome| Outcome { region: Some(region.name.clone()), ..outcome }).collect()

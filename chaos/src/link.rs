@@ -59,7 +59,8 @@ impl FromStr for Cut {
             let (from, until) = times.split_once("..")?;
             let direction = Direction::ALL.into_iter().find(|direction| direction.as_str() == word)?;
             let seconds = |text: &str| text.parse::<u32>().ok().map(|seconds| Duration::from_secs(seconds.into()));
-            let (from, until) = (seconds(from)?, seconds(until)?);
+            let from = seconds(from)?;
+            let until = seconds(until)?;
             (from < until).then_some(Cut { direction, from, until })
         };
         read().ok_or_else(|| BadCut(text.to_owned()))
@@ -147,7 +148,8 @@ mod tests {
 
     #[test]
     fn delays_stay_between_latency_and_latency_plus_jitter() {
-        let (latency, jitter) = (Duration::from_millis(40), Duration::from_millis(10));
+        let latency = Duration::from_millis(40);
+        let jitter = Duration::from_millis(10);
         let plan = Link { latency, jitter, ..Link::default() };
         let delays: Vec<Delivery> =
             (0..1_000).map(|position| plan.delivery(Direction::ToTarget, 0, position)).collect();

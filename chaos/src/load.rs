@@ -38,9 +38,12 @@ impl Load {
     /// Starts a region's share of the load. With several regions it asks the nearest node that
     /// answers, and else all nodes in turns. Different seeds give different actions.
     pub fn start(fleet: &Fleet, region: &str, seed: u64, length: Duration, directory: &Path) -> anyhow::Result<Self> {
-        let (plan, prefix) = (fleet.plan(), agent_prefix(region));
+        let plan = fleet.plan();
+        let prefix = agent_prefix(region);
         let agents = plan.load.agents.div_ceil(plan.regions.names().len() as u64).to_string();
-        let (rps, seconds, seed) = (plan.region_rps().to_string(), length.as_secs().to_string(), seed.to_string());
+        let rps = plan.region_rps().to_string();
+        let seconds = length.as_secs().to_string();
+        let seed = seed.to_string();
         let mut command = fleet.binary().client(&fleet.servers(region));
         command.args(["load", "--rps", &rps, "--duration", &seconds, "--seed", &seed, "-o", "json"]);
         command.args(["--tenant", TENANT, "--agents", &agents, "--agent-prefix", &prefix]);

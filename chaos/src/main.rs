@@ -122,7 +122,8 @@ async fn main() -> ExitCode {
 async fn test(args: RunArgs) -> anyhow::Result<ExitCode> {
     let RunArgs { plan, minutes, binary, report: path, keep } = args;
     let length = minutes.unwrap_or(Duration::from_secs(plan.round_s));
-    let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    let mut terminate = signal(SignalKind::terminate())?;
     let interrupted = async {
         tokio::select! {
             _ = interrupt.recv() => {}
@@ -164,7 +165,8 @@ async fn relay(args: RelayArgs) -> anyhow::Result<ExitCode> {
     }
     let counts = *relay.counts().borrow();
     for direction in Direction::ALL {
-        let (name, count) = (direction.as_str(), counts[direction as usize]);
+        let name = direction.as_str();
+        let count = counts[direction as usize];
         println!(
             "{name}: taken {}, passed {}, lost {}, cut {}, overflowed {}",
             count.taken, count.passed, count.lost, count.cut, count.overflowed

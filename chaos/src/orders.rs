@@ -119,14 +119,16 @@ pub struct Orders {
 impl Orders {
     /// Creates the tenant, and gives one order of each kind. Later ones are spread over `length`.
     pub async fn begin(fleet: &mut Fleet, directory: &Path, length: Duration) -> anyhow::Result<Self> {
-        let (asked, directory) = (fleet.other_than(None)?, directory.join("orders"));
+        let asked = fleet.other_than(None)?;
+        let directory = directory.join("orders");
         let policy = directory.join("policy.cedar");
         std::fs::create_dir(&directory)?;
         std::fs::write(&policy, POLICY)?;
         fleet.change_rules(asked, &["tenant", "put", TENANT, "--home", fleet.plan().regions.names()[0]]).await?;
         let put = ["policy", "put", &policy.to_string_lossy(), "--tenant", TENANT, "--activate"];
         fleet.change_rules(asked, &put).await?;
-        let (binary, listeners) = (fleet.binary().clone(), Vec::new());
+        let binary = fleet.binary().clone();
+        let listeners = Vec::new();
         let interval = ORDER_INTERVAL.max(length / ORDERS_MAX);
         let mut orders = Self { binary, directory, listeners, commands: 0, begun: 0, interval, given: Vec::new() };
         orders.give_each(fleet.listeners()).await?;
@@ -149,7 +151,8 @@ impl Orders {
 
     /// Waits for up to [`READY_WAIT`] until an agent without an order is allowed to act.
     pub async fn wait_until_allowed(&mut self) -> anyhow::Result<()> {
-        let (begun, file) = (Instant::now(), self.directory.join("free.jsonl"));
+        let begun = Instant::now();
+        let file = self.directory.join("free.jsonl");
         std::fs::write(&file, action("free", "find").to_string())?;
         loop {
             let answer = self.command(&["submit", &file.to_string_lossy()]).await;
@@ -185,7 +188,8 @@ impl Orders {
     }
 
     async fn keep_going(&mut self) -> Infallible {
-        let (mut last_order, mut turn) = (Instant::now(), 0);
+        let mut last_order = Instant::now();
+        let mut turn = 0;
         loop {
             if last_order.elapsed() >= self.interval {
                 // Faults let orders fail, and then nothing was promised.
@@ -244,9 +248,11 @@ impl Orders {
 
     /// Submits the action of an order. Two nodes race for an approval that is not used yet.
     async fn attempt(&mut self, index: usize, within: Duration) {
-        let (one, order) = (self.next_listener(), &self.given[index]);
+        let one = self.next_listener();
+        let order = &self.given[index];
         let answers = if order.kind == Kind::Approval && order.passed.is_empty() {
-            let (other, order) = (self.next_listener(), &self.given[index]);
+            let other = self.next_listener();
+            let order = &self.given[index];
             let (one, other) = tokio::join!(self.submit(order, &one, within), self.submit(order, &other, within));
             vec![one, other]
         } else {

@@ -22,7 +22,8 @@ pub fn write(report: &Report, path: &Path) -> anyhow::Result<PathBuf> {
         name.push(ending);
         PathBuf::from(name)
     };
-    let (json, html) = (with(".json"), with(".html"));
+    let json = with(".json");
+    let html = with(".html");
     std::fs::write(&json, serde_json::to_vec_pretty(report)?).with_context(|| format!("writing {}", json.display()))?;
     std::fs::write(&html, render(report)).with_context(|| format!("writing {}", html.display()))?;
     Ok(html)
@@ -60,12 +61,14 @@ fn render(report: &Report) -> String {
 }
 
 fn facts(report: &Report) -> Markup {
-    let (plan, findings) = (&report.plan, &report.findings);
+    let plan = &report.plan;
+    let findings = &report.findings;
     let begun =
         jiff::Timestamp::from_millisecond(report.from_ms).map_or_else(|_| String::new(), |at| format!("{at:.0}"));
     let number =
         |report: &Value, field: &str| report[field].as_u64().map_or("?".to_owned(), |number| number.to_string());
-    let (journal, trail) = (&findings.journal.report, &findings.trail.report);
+    let journal = &findings.journal.report;
+    let trail = &findings.trail.report;
     let wrong = journal["broken"].as_array().map_or("?".to_owned(), |broken| broken.len().to_string());
     let recovery = findings.recovery.seconds.map_or("none".to_owned(), |seconds| format!("{seconds:.1} s"));
     let achieved_rps: f64 = findings.regions.iter().map(|region| region.load.achieved_rps).sum();
@@ -92,7 +95,8 @@ fn facts(report: &Report) -> Markup {
 }
 
 fn steps(report: &Report) -> Table {
-    let (answers, steps) = (&report.findings.answers, &report.findings.steps);
+    let answers = &report.findings.answers;
+    let steps = &report.findings.steps;
     let mut rows = vec![
         cells(&[&["Time", "Step", "Effect", "Seen"], &FIGURES[..]].concat()),
         [cells(&["", "whole run", "", ""]), figures(&answers.all)].concat(),
@@ -139,7 +143,10 @@ mod tests {
 
     fn report() -> Report {
         let told = "</td><script>alert(1)</script>".to_owned();
-        let (from_ms, until_ms, took_effect, back_s) = (5_000, 9_000, true, None);
+        let from_ms = 5_000;
+        let until_ms = 9_000;
+        let took_effect = true;
+        let back_s = None;
         let step = Done { deed: Deed::Kill, node: Some(2), from_ms, until_ms, took_effect, told, back_s };
         let period = Period { requests: 77, worst_ms: 2_345.0, ..Period::default() };
         let curve = vec![Section { worst_ms: 10.0, failed: 0 }, Section { worst_ms: 2_345.0, failed: 1 }];
@@ -147,7 +154,8 @@ mod tests {
         let regions = vec![RegionFindings { name: "eu".to_owned(), ..RegionFindings::default() }];
         let findings = Findings { steps: vec![step], answers, regions, ..Findings::default() };
         let plan = plans::find("kill-leaders").expect("a built-in plan");
-        let (reasons, goals) = (vec!["1 < 2".to_owned()], evaluate(&plan, &findings));
+        let reasons = vec!["1 < 2".to_owned()];
+        let goals = evaluate(&plan, &findings);
         Report { verdict: Verdict::Violated, reasons, goals, from_ms: 0, plan, findings }
     }
 

@@ -55,7 +55,8 @@ mod tests {
     #[tokio::test]
     async fn writes_fail_while_they_are_refused() {
         let directory = tempfile::tempdir().expect("a directory");
-        let (log, file) = (directory.path().join("log"), directory.path().join("file"));
+        let log = directory.path().join("log");
+        let file = directory.path().join("file");
         let script = "trap '' XFSZ; until [ -e go ]; do sleep 0.02; done; echo more 2>/dev/null >> file; exit $?";
         let mut command = Command::new("sh");
         command.args(["-c", script]).current_dir(directory.path());

@@ -105,7 +105,8 @@ impl Relay {
         let at = |source| RelayError::Socket { address: listen, source };
         let listener = UdpSocket::bind(listen).await.map_err(at)?;
         let address = listener.local_addr().map_err(at)?;
-        let (held, counts) = (watch::Sender::new(ActiveFaults::default()), watch::Sender::new([Counts::default(); 2]));
+        let held = watch::Sender::new(ActiveFaults::default());
+        let counts = watch::Sender::new([Counts::default(); 2]);
         let shared = Arc::new(Shared { link, started: Instant::now(), listener, target, held, counts });
         let mut tasks = JoinSet::new();
         tasks.spawn(listen_on(shared.clone()));
@@ -158,7 +159,8 @@ struct Session {
 /// Receives datagrams from all senders, until the relay ends.
 async fn listen_on(shared: Arc<Shared>) {
     let mut sessions: BTreeMap<SocketAddr, Session> = BTreeMap::new();
-    let (mut opened, mut clock) = (0u64, 0u64);
+    let mut opened = 0u64;
+    let mut clock = 0u64;
     let mut buffer = vec![0; DATAGRAM_BYTES_MAX];
     loop {
         // An error here reports an earlier datagram that was refused; later ones may succeed.

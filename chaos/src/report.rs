@@ -64,7 +64,9 @@ impl Report {
 
     /// Returns the result in one line.
     pub fn summary(&self) -> String {
-        let (verdict, effects, steps) = (self.verdict.as_str(), self.effects(), self.findings.steps.len());
+        let verdict = self.verdict.as_str();
+        let effects = self.effects();
+        let steps = self.findings.steps.len();
         let all = &self.findings.answers.all;
         let count = |status: Status| self.goals.iter().filter(|goal| goal.status == status).count();
         let [met, missed, untested] = [Status::Met, Status::Missed, Status::NotTested].map(count);

@@ -45,7 +45,8 @@ pub async fn run(options: Options, interrupted: impl Future<Output = ()>) -> any
     if options.keep {
         eprintln!("logs, data and the journal stay in {}", directory.path().display());
     }
-    let (mut fleet, from_ms) = (Fleet::new(binary, options.plan.clone(), directory.path()), now_ms());
+    let mut fleet = Fleet::new(binary, options.plan.clone(), directory.path());
+    let from_ms = now_ms();
     let found = tokio::select! {
         found = run_plan(&mut fleet, &options, directory.path()) => found,
         () = interrupted => Err(anyhow!("interrupted")),
@@ -71,7 +72,8 @@ async fn run_plan(fleet: &mut Fleet, options: &Options, directory: &Path) -> any
         false => Some(Orders::begin(fleet, directory, *length).await.context("giving the first orders")?),
     };
     eprintln!("{} nodes are ready; {} actions a second for {} s", plan.nodes, plan.load.rps, length.as_secs());
-    let (names, mut loads) = (plan.regions.names(), Vec::new());
+    let names = plan.regions.names();
+    let mut loads = Vec::new();
     for (seed, region) in (1..).zip(&names) {
         loads.push(Load::start(fleet, region, seed, *length, directory)?);
     }
@@ -110,7 +112,8 @@ async fn run_plan(fleet: &mut Fleet, options: &Options, directory: &Path) -> any
         (journal, quota, Some(restored))
     };
     let times = plan.moves_clocks().then(|| check::times(&joined));
-    let (length_s, trail) = (length.as_secs(), Checked::default());
+    let length_s = length.as_secs();
+    let trail = Checked::default();
     Ok(Findings {
         length_s,
         steps,
@@ -141,12 +144,15 @@ async fn prepare(fleet: &mut Fleet) -> anyhow::Result<()> {
 
 /// Carries out all steps at their times, and gives orders meanwhile.
 async fn take_steps(fleet: &mut Fleet, orders: &mut Orders, Options { plan, length, .. }: &Options) -> Vec<Done> {
-    let (begun, begun_ms, mut steps) = (Instant::now(), now_ms(), Vec::new());
+    let begun = Instant::now();
+    let begun_ms = now_ms();
+    let mut steps = Vec::new();
     for (at, step) in plan.schedule(*length) {
         let due = tokio::time::sleep(at.saturating_sub(begun.elapsed()));
         let done =
             if begun.elapsed() < *length { take_step(fleet, orders, step, due).await } else { Done::missed(step) };
-        let (from_s, word) = ((done.from_ms - begun_ms) / 1_000, if done.took_effect { "done" } else { "NO EFFECT" });
+        let from_s = (done.from_ms - begun_ms) / 1_000;
+        let word = if done.took_effect { "done" } else { "NO EFFECT" };
         eprintln!("{from_s:>5} s  {}: {word}: {}", done.deed.as_str(), done.told);
         steps.push(done);
     }
@@ -158,7 +164,8 @@ async fn take_steps(fleet: &mut Fleet, orders: &mut Orders, Options { plan, leng
 async fn take_step(fleet: &mut Fleet, orders: &mut Orders, step: &Step, due: impl Future<Output = ()>) -> Done {
     let mut done = perform(fleet, orders, step, due).await;
     if let Some(back_s) = done.back_s.filter(|_| fleet.plan().regions.are_several()) {
-        let (begun, found) = (Instant::now(), homes::wait_for_leaders(fleet).await);
+        let begun = Instant::now();
+        let found = homes::wait_for_leaders(fleet).await;
         let back_s = back_s + begun.elapsed().as_secs_f64();
         let seen = found.map_or_else(|why| format!("{why:#}"), |()| "all leaders are at home".to_owned());
         let told = format!("{}; {seen} after {back_s:.1} s", done.told);

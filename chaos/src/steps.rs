@@ -65,7 +65,10 @@ impl Done {
     pub fn missed(step: &Step) -> Self {
         let now_ms = now_ms();
         let told = "no time was left: earlier steps took too long".to_owned();
-        let (from_ms, until_ms, took_effect, back_s) = (now_ms, now_ms, false, None);
+        let from_ms = now_ms;
+        let until_ms = now_ms;
+        let took_effect = false;
+        let back_s = None;
         Self { deed: step.deed, node: step.node, from_ms, until_ms, took_effect, told, back_s }
     }
 }
@@ -95,7 +98,8 @@ pub async fn perform(fleet: &mut Fleet, orders: &mut Orders, step: &Step, due: i
     let listeners = fleet.listeners();
     let (from_ms, node, result) = if step.deed.restores() {
         orders.during(listeners, due).await;
-        let (lasts, kills) = (Duration::from_secs(step.for_s), step.deed == Deed::KillsInRestore);
+        let lasts = Duration::from_secs(step.for_s);
+        let kills = step.deed == Deed::KillsInRestore;
         (now_ms(), None, restore::restore(fleet, orders, lasts, kills).await)
     } else {
         let taken = async {
@@ -144,7 +148,8 @@ fn busiest(status: &Value) -> Option<u64> {
 
 /// Does the deed. Returns the proof of its effect.
 async fn act(fleet: &mut Fleet, step: &Step, node: Option<u64>) -> anyhow::Result<Effect> {
-    let (id, lasts) = (node.unwrap_or_default(), Duration::from_secs(step.for_s));
+    let id = node.unwrap_or_default();
+    let lasts = Duration::from_secs(step.for_s);
     let timed_kill = step.kill.map(|part| TimedKill::new(part, step.during, lasts));
     match step.deed {
         Deed::Join => members::join(fleet, timed_kill).await,

@@ -92,7 +92,8 @@ mod tests {
     use crate::steps::Done;
 
     fn done(took_effect: bool) -> Done {
-        let (told, back_s) = ("it went on".to_owned(), Some(3.0));
+        let told = "it went on".to_owned();
+        let back_s = Some(3.0);
         Done { deed: Deed::Kill, node: Some(1), from_ms: 0, until_ms: 1, took_effect, told, back_s }
     }
 
@@ -137,7 +138,8 @@ mod tests {
         let status = |found: &Findings, goal: &str| {
             evaluate(&plan, found).iter().find(|outcome| outcome.goal.contains(goal)).expect("a goal").status
         };
-        let (hour, mut found) = ("100 actions/s, 3600 s", findings(&[true]));
+        let hour = "100 actions/s, 3600 s";
+        let mut found = findings(&[true]);
         assert_eq!([hour, "longest wait"].map(|goal| status(&found, goal)), [Status::NotTested, Status::Met]);
         assert_eq!(status(&findings(&[false]), "longest wait"), Status::NotTested, "no region was lost");
         found.length_s = 3_600;

@@ -42,7 +42,8 @@ async fn taken(relay: &Relay, direction: Direction, count: u64) {
 #[tokio::test]
 async fn bytes_pass_both_ways_and_senders_are_told_apart() {
     let (target, relay) = link(Link::default()).await;
-    let (first, second) = (socket().await, socket().await);
+    let first = socket().await;
+    let second = socket().await;
     let large: Vec<u8> = (0..9_000u32).map(|n| n as u8).collect();
     first.send_to(&large, relay.address()).await.expect("sent");
     let (got, from_first) = next(&target).await;
@@ -105,7 +106,8 @@ async fn one_seed_loses_the_same_datagrams_twice() {
     let plan = Link { seed: 42, loss_percent: 30, ..Link::default() };
     let expected: Vec<u8> =
         (0..100).filter(|n| plan.delivery(Direction::ToTarget, 0, u64::from(*n)) != Delivery::Lost).collect();
-    let (first, second) = (arrivals(&plan).await, arrivals(&plan).await);
+    let first = arrivals(&plan).await;
+    let second = arrivals(&plan).await;
     assert_eq!(first, expected);
     assert_eq!(first, second);
     assert!(first.len() < 100, "thirty percent of a hundred are some");
@@ -126,7 +128,8 @@ async fn latency_is_at_least_what_was_asked_for() {
 #[tokio::test]
 #[allow(clippy::disallowed_methods, reason = "a delay is what is tested; only its lower bound is")]
 async fn a_link_is_slowed_down_while_it_is_in_use_and_recovers() {
-    let (delay, (target, relay)) = (Duration::from_millis(300), link(Link::default()).await);
+    let delay = Duration::from_millis(300);
+    let (target, relay) = link(Link::default()).await;
     let sender = socket().await;
     relay.slow(delay);
     let started = tokio::time::Instant::now();
@@ -142,7 +145,9 @@ async fn a_link_is_slowed_down_while_it_is_in_use_and_recovers() {
 #[tokio::test]
 #[allow(clippy::disallowed_methods, reason = "a delay is what is tested; only its lower bound is")]
 async fn each_sender_has_its_own_round_trip() {
-    let (far, near, round_trip) = (socket().await, socket().await, Duration::from_millis(600));
+    let far = socket().await;
+    let near = socket().await;
+    let round_trip = Duration::from_millis(600);
     let round_trips = [(far.local_addr().expect("bound"), round_trip)].into();
     let (target, relay) = link(Link { round_trips, ..Link::default() }).await;
     let started = tokio::time::Instant::now();

@@ -78,7 +78,8 @@ impl Regions {
     /// those of one region take its `zones` in turns.
     pub fn location(&self, index: usize, zones: usize) -> Location {
         let names = self.names();
-        let (region, zone) = (names[index % names.len()], index / names.len() % zones + 1);
+        let region = names[index % names.len()];
+        let zone = index / names.len() % zones + 1;
         Location { region: region.to_owned(), zone: format!("{region}-az{zone}") }
     }
 

@@ -18,7 +18,8 @@ const KILLS_MAX: u32 = 5;
 /// Makes the store unreachable for this time.
 pub async fn store_away(fleet: &mut Fleet, lasts: Duration) -> anyhow::Result<Effect> {
     // A file takes its place at once. Nodes would create a missing directory again.
-    let (store, aside) = (fleet.store(), fleet.store().with_extension("aside"));
+    let store = fleet.store();
+    let aside = fleet.store().with_extension("aside");
     let exchange = || renameat_with(CWD, &store, CWD, &aside, RenameFlags::EXCHANGE).context("moving the store");
     std::fs::write(&aside, "")?;
     exchange()?;
@@ -37,7 +38,8 @@ pub async fn store_away(fleet: &mut Fleet, lasts: Duration) -> anyhow::Result<Ef
 /// that names it. Starts it again after this time.
 pub async fn kill_writer(fleet: &mut Fleet, lasts: Duration) -> anyhow::Result<Effect> {
     let objects = fleet.store().join(format!("chaos/backup/{PARTITION:05}"));
-    let (state, heads) = (objects.join("state"), objects.join("heads"));
+    let state = objects.join("state");
+    let heads = objects.join("heads");
     for _ in 0..KILLS_MAX {
         let asked = fleet.other_than(None)?;
         let status = fleet.run_command(asked, &["status"], COMMAND_WAIT).await?.value;

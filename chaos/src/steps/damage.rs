@@ -15,13 +15,15 @@ use crate::steps::{Effect, faults, files_in};
 pub async fn damage(fleet: &mut Fleet, ids: &[u64]) -> anyhow::Result<Effect> {
     faults::kill_at_once(fleet, ids).await?;
     let flip_both = |(part, id): (usize, &u64)| {
-        let (data, share) = (fleet.data(*id), (part, ids.len() + 1));
+        let data = fleet.data(*id);
+        let share = (part, ids.len() + 1);
         let log = segments(&data.join("wal")).min().context("there is no write-ahead log")?;
         let logs = files_in(&data.join("audit"));
         let all = logs.iter().flat_map(|log| segments(log));
         let audit = all.max_by_key(|path| path.metadata().map_or(0, |found| found.len()));
         let audit = audit.context("there is no audit segment")?;
-        let (in_log, in_audit) = (flip(&log, share)?, flip(&audit, share)?);
+        let in_log = flip(&log, share)?;
+        let in_audit = flip(&audit, share)?;
         let [log, audit] = [&log, &audit].map(|path| path.strip_prefix(&data).unwrap_or(path).display());
         Ok(format!("node {id} has wrong bits in {log} at {in_log} and in {audit} at {in_audit}"))
     };

@@ -70,7 +70,8 @@ fn named(ids: &[u64]) -> String {
 
 /// Stops all nodes, and starts them under another address. Nobody changes a file of theirs.
 pub async fn new_addresses(fleet: &mut Fleet) -> anyhow::Result<Effect> {
-    let (ids, former) = (fleet.ids(), fleet.address());
+    let ids = fleet.ids();
+    let former = fleet.address();
     for id in &ids {
         fleet.process(*id)?.signal(Signal::TERM)?;
     }

@@ -26,11 +26,13 @@ const LEFT: i32 = 3;
 
 /// Lets a new node join, and waits until it has its share of the groups.
 pub async fn join(fleet: &mut Fleet, timed_kill: Option<TimedKill>) -> anyhow::Result<Effect> {
-    let (begun, id) = (Instant::now(), fleet.join(None).await?);
+    let begun = Instant::now();
+    let id = fleet.join(None).await?;
     let replicas = |found: &Value| member(found, id)["replicas"].as_u64().unwrap_or(0);
     let is_done = |found: &Value| member(found, id)["state"] == "up" && replicas(found) > 0 && is_settled(found);
     let (found, timed_kill) = follow(fleet, id, timed_kill, is_done).await?;
-    let (replicas, took_s) = (replicas(&found), begun.elapsed().as_secs());
+    let replicas = replicas(&found);
+    let took_s = begun.elapsed().as_secs();
     with_kill(timed_kill, format!("node {id} joined and has {replicas} replicas after {took_s} s"))
 }
 
@@ -99,7 +101,8 @@ pub async fn replace(fleet: &mut Fleet, id: u64, timed_kill: Option<TimedKill>) 
 
 /// Gives an order that ends a node's membership, and waits for the end of its process.
 async fn remove(fleet: &mut Fleet, id: u64, order: &[&str], timed_kill: Option<TimedKill>) -> anyhow::Result<Effect> {
-    let (begun, asked) = (Instant::now(), fleet.other_than(Some(id))?);
+    let begun = Instant::now();
+    let asked = fleet.other_than(Some(id))?;
     fleet.run_command(asked, order, COMMAND_WAIT).await?.into_json()?;
     let (_, timed_kill) = follow(fleet, id, timed_kill, |found| member(found, id)["state"] == "left").await?;
     let end = fleet.process(id)?.wait_timeout(END_WAIT).await;
@@ -111,7 +114,9 @@ async fn remove(fleet: &mut Fleet, id: u64, order: &[&str], timed_kill: Option<T
 
 /// Drains a node, restarts it and undrains it, as in an upgrade.
 pub async fn restart(fleet: &mut Fleet, id: u64) -> anyhow::Result<Effect> {
-    let (begun, asked, node) = (Instant::now(), fleet.other_than(Some(id))?, id.to_string());
+    let begun = Instant::now();
+    let asked = fleet.other_than(Some(id))?;
+    let node = id.to_string();
     loop {
         let drained =
             fleet.run_command(asked, &["node", "drain", &node, "--wait=1m"], COMMAND_WAIT + DRAIN_WAIT).await?;

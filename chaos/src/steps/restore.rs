@@ -32,7 +32,9 @@ pub async fn restore(fleet: &mut Fleet, orders: &mut Orders, lasts: Duration, ki
     tokio::time::sleep(lasts).await;
     // The backup has this approval as open.
     orders.use_approval(approval).await;
-    let (ids, disaster_ms, begun) = (fleet.ids(), now_ms(), Instant::now());
+    let ids = fleet.ids();
+    let disaster_ms = now_ms();
+    let begun = Instant::now();
     faults::kill_at_once(fleet, &ids).await?;
     for id in &ids {
         std::fs::remove_dir_all(fleet.data(*id)).context("deleting a disk")?;
@@ -42,7 +44,8 @@ pub async fn restore(fleet: &mut Fleet, orders: &mut Orders, lasts: Duration, ki
         fleet.restores.retain(|earlier| earlier.report.era != report.era);
         fleet.restores.push(Restore { disaster_ms, first_verdict_s: None, report });
     };
-    let (home, mut killed) = (fleet.next_home(), 0);
+    let home = fleet.next_home();
+    let mut killed = 0;
     for phase in [Phase::Replay, Phase::Objects, Phase::Directories].into_iter().filter(|_| kills) {
         killed += u32::from(kill_in(fleet, phase).await?);
         report(&home).into_iter().for_each(|report| note(fleet, report));
@@ -70,7 +73,8 @@ pub async fn restore(fleet: &mut Fleet, orders: &mut Orders, lasts: Duration, ki
 
 /// Starts a restore, and kills it in a phase. Returns false if it was complete before.
 async fn kill_in(fleet: &Fleet, phase: Phase) -> anyhow::Result<bool> {
-    let (home, state) = (fleet.next_home(), fleet.store().join("chaos/backup/00002/state"));
+    let home = fleet.next_home();
+    let state = fleet.store().join("chaos/backup/00002/state");
     let before = files_in(&state);
     let has_begun = || match phase {
         Phase::Replay => home.exists(),

@@ -47,7 +47,8 @@ impl TimedKill {
     pub async fn poll(&mut self, fleet: &mut Fleet, asked: u64, found: &Value) -> anyhow::Result<()> {
         let begun = found["moves"].as_array().into_iter().flatten().filter(|one| one["step"] != "planned");
         let fitting = begun.filter(|one| self.during.is_none_or(|during| one["step"] == json!(during)));
-        let (now, moves) = (Instant::now(), fitting.collect::<Vec<_>>());
+        let now = Instant::now();
+        let moves = fitting.collect::<Vec<_>>();
         match self.state {
             State::Waits(None) if !moves.is_empty() => self.state = State::Waits(Some(now + any_below(LATEST))),
             State::Waits(Some(at)) if now >= at && !moves.is_empty() => {
