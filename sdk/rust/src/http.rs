@@ -173,7 +173,8 @@ impl HttpTransport {
         let request = self.client.post(format!("{}{path}", self.base)).header("content-type", "application/json");
         let request = self.key.iter().fold(request, |request, key| request.bearer_auth(key));
         let response = request.body(body).timeout(deadline).send().await.map_err(|error| failed(&error))?;
-        let (status, leaders) = (response.status(), leaders_in(response.headers()));
+        let status = response.status();
+        let leaders = leaders_in(response.headers());
         let bytes = read(response).await?;
         if status == StatusCode::OK { Ok((bytes, leaders)) } else { Err(refused(status, &bytes)) }
     }

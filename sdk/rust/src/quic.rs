@@ -121,7 +121,8 @@ impl QuicTransport {
         };
         let mut endpoint = Endpoint::client(local).map_err(|error| ClientError::NotSent(error.to_string()))?;
         endpoint.set_default_client_config(config);
-        let (server_name, key) = (server_name.to_owned(), credential.key);
+        let server_name = server_name.to_owned();
+        let key = credential.key;
         let reconnector = Reconnector { endpoint: endpoint.clone(), address, server_name, key };
         let server = Self { endpoint, link: reconnector.start(), permits: Semaphore::new(IN_FLIGHT_MAX) };
         server.stream_for(0).await?;

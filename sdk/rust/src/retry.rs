@@ -131,7 +131,8 @@ impl ServerPool {
                 }
                 continue;
             }
-            let (asked, begun) = (part.open.iter().map(|item| item.action.clone()).collect(), now());
+            let asked = part.open.iter().map(|item| item.action.clone()).collect();
+            let begun = now();
             let deadline = until.saturating_duration_since(begun).min(self.policy.attempt);
             let outcome = part.walk.server().transport.decide(asked, deadline).await;
             let failure = match &outcome {
@@ -194,7 +195,8 @@ impl ServerPool {
             Ok(_) => (vec![Err(Problem::new(Code::OutcomeUnknown, "answers are missing")); part.open.len()], vec![]),
             Err(error) => (vec![Err(problem_of(error)); part.open.len()], vec![]),
         };
-        let (mut wait_ms, mut redirected) = (None, Vec::new());
+        let mut wait_ms = None;
+        let mut redirected = Vec::new();
         for (mut item, result) in std::mem::take(&mut part.open).into_iter().zip(results) {
             if let Ok(decision) = &result {
                 self.learn(&part.walk, &item.action, decision, &leaders);

@@ -68,7 +68,8 @@ pub fn rule(answer: &ItemAnswer, can: &Capabilities) -> (Ruling, String) {
 }
 
 fn decided(decision: &Decision, can: &Capabilities) -> (Ruling, String) {
-    let (id, why) = (decision.decision_id, reasons(decision));
+    let id = decision.decision_id;
+    let why = reasons(decision);
     let refusal = Ruling::No { retry_after_ms: decision.retry_after_ms };
     let is_over = decision.agent.state == AgentStatus::Terminated;
     match (decision.verdict, waiting(decision)) {

@@ -147,7 +147,8 @@ impl Shared {
     /// Encodes the calls that are still wanted; none once the stream has ended.
     fn encode(&self, calls: &mut Vec<QueuedRequest>) -> Vec<Bytes> {
         let mut table = self.table();
-        let (mut writes, mut out) = (Vec::new(), Vec::new());
+        let mut writes = Vec::new();
+        let mut out = Vec::new();
         if table.over {
             calls.clear();
         }

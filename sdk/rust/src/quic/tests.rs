@@ -85,7 +85,8 @@ fn echo(number: u32, call: DecideV1) -> Vec<u8> {
 /// Settles released reservations, and answers all others with no-reservation.
 fn settled(number: u32, call: &SettleV1) -> Vec<u8> {
     let audit = AuditPosition { log: "dev/p/2/1".into(), leaf_index: 9, leaf_hash: String::new(), receipt: None };
-    let (decision_id, state) = (call.decision, "released".to_owned());
+    let decision_id = call.decision;
+    let state = "released".to_owned();
     let settlement = Settlement {
         decision_id,
         state,
@@ -107,7 +108,8 @@ fn settled(number: u32, call: &SettleV1) -> Vec<u8> {
 /// Serves connections until the endpoint closes. Counts the calls.
 fn serve(node: &Endpoint, script: Script) -> Arc<AtomicU64> {
     let calls = Arc::new(AtomicU64::new(0));
-    let (node, counter) = (node.clone(), calls.clone());
+    let node = node.clone();
+    let counter = calls.clone();
     tokio::spawn(async move {
         while let Some(incoming) = node.accept().await {
             let Ok(connection) = incoming.await else { continue };
@@ -150,7 +152,8 @@ async fn pipelined_calls_get_their_own_answers() {
     let calls = (0..3_000).map(|number| {
         let server = server.clone();
         tokio::spawn(async move {
-            let (agent, id) = (format!("agent-{}", number % 50), format!("request-{number}"));
+            let agent = format!("agent-{}", number % 50);
+            let id = format!("request-{number}");
             let answers = server.decide(vec![action(&agent, &id)], LONG).await.expect("answered");
             assert_eq!((answers.len(), &answers[0].request_id), (1, &id));
             assert_eq!(answers[0].result, Err(Problem::new(Code::NotReady, agent)));
@@ -267,7 +270,8 @@ async fn bytes_that_are_no_frame_end_the_connection_and_not_the_listener() {
 
 #[tokio::test]
 async fn a_node_of_another_authority_is_not_spoken_to() {
-    let (authority, foreign) = (Authority::new(), Authority::new());
+    let authority = Authority::new();
+    let foreign = Authority::new();
     let node = foreign.listen(anywhere()).expect("a free port");
     let calls = serve(&node, echo);
     let refused = authority.server(&node).await.map(drop);

@@ -9,7 +9,9 @@ use nethical_protocol::limits::JSON_DEPTH_MAX;
 /// Returns the nesting depth of brackets outside of strings. Correct for valid JSON, meaningless
 /// for other text.
 pub fn depth(text: &str) -> usize {
-    let (mut depth, mut deepest, mut rest) = (0usize, 0usize, text.as_bytes());
+    let mut depth = 0usize;
+    let mut deepest = 0usize;
+    let mut rest = text.as_bytes();
     while let Some((byte, after)) = rest.split_first() {
         rest = after;
         match byte {

@@ -70,7 +70,8 @@ impl Breaker {
         }
         let is_half_open = self.open_until <= Some(now);
         if is_half_open {
-            (self.probed_at, self.open_until) = (Some(now), Some(now + attempt));
+            self.probed_at = Some(now);
+            self.open_until = Some(now + attempt);
         }
         is_half_open
     }
@@ -92,7 +93,8 @@ impl Breaker {
         if failure == Failure::Problem {
             *self = Self::default();
         } else {
-            (self.failures, self.why) = (self.failures.saturating_add(1), why);
+            self.failures = self.failures.saturating_add(1);
+            self.why = why;
         }
         self.rests_until = Some(now + rest.max(interval));
         // The end of an older attempt does not end the probe.

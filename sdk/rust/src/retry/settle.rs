@@ -20,14 +20,16 @@ impl ServerPool {
     /// The refusal, or the reason why no node answered.
     pub async fn settle(&self, decision: DecisionId, outcome: ActionOutcome) -> Result<Settlement, Problem> {
         let until = now() + self.policy.overall;
-        let (key, mut failures) = (Key::partition(decision.log.group), Failures::new());
+        let key = Key::partition(decision.log.group);
+        let mut failures = Failures::new();
         let mut walk = self.routes.begin(self.routes.route(&[key]), std::iter::empty())?;
         loop {
             let left = until.saturating_duration_since(now());
             if left.is_zero() || !self.routes.advance(&mut walk) {
                 break;
             }
-            let (begun, deadline) = (now(), left.min(self.policy.attempt));
+            let begun = now();
+            let deadline = left.min(self.policy.attempt);
             let attempt = walk.server().transport.settle(decision, outcome.clone(), deadline).await;
             let failure = failure_of(&attempt);
             let problem = match attempt.map_err(problem_of) {
@@ -41,7 +43,8 @@ impl ServerPool {
             if let Some(next) = problem.redirect.as_deref().and_then(|redirect| self.routes.follow(&walk, redirect)) {
                 walk.server().answered();
                 self.routes.remember(key, &next.route);
-                (walk, failures.last) = (next, problem);
+                walk = next;
+                failures.last = problem;
                 continue;
             }
             // A node that reports no quorum may have forwarded the settlement to a leader that

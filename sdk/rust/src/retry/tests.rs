@@ -56,7 +56,8 @@ impl Transport for Scripted {
 
 fn settlement(decision_id: DecisionId) -> Settlement {
     let audit = AuditPosition { log: "dev/p/2/1".into(), leaf_index: 2, leaf_hash: String::new(), receipt: None };
-    let (state, quota) = ("committed".to_owned(), vec![]);
+    let state = "committed".to_owned();
+    let quota = vec![];
     Settlement { decision_id, state, quota, settled_at_ns: 1, replayed: false, charged: Default::default(), audit }
 }
 
@@ -118,7 +119,8 @@ fn servers(scripts: Vec<Script>, overall_ms: u64) -> (ServerPool, Log) {
 fn cluster(scripts: Vec<Script>, configured: usize, leader: Option<usize>, policy: Policy) -> (ServerPool, Log) {
     let log = Log::default();
     let mut all = scripts.into_iter().enumerate().map(|(number, script)| {
-        let (script, leader) = (Mutex::new(script), leader.filter(|leader| *leader != number));
+        let script = Mutex::new(script);
+        let leader = leader.filter(|leader| *leader != number);
         let server: Box<dyn Transport> = Box::new(Scripted { number, script, log: log.clone(), leader });
         (format!("http://node:{number}"), server)
     });

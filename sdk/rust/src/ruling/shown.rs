@@ -64,7 +64,8 @@ pub fn rule_report(answers: &[ItemAnswer], can_change: bool) -> (Ruling, String)
 
 /// Cuts a JSON text into JSON strings that fit a report.
 fn parts(content: &str) -> Vec<String> {
-    let (mut rest, mut parts) = (content, Vec::new());
+    let mut rest = content;
+    let mut parts = Vec::new();
     while !rest.is_empty() {
         let mut end = rest.len().min(PART_BYTES_MAX / 2);
         while !rest.is_char_boundary(end) {

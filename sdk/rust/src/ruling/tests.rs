@@ -70,7 +70,8 @@ fn every_case(mut see: impl FnMut(&Decision, &Capabilities)) {
                 for approval in approvals() {
                     let mut found = Decision { allowed, obligations: duties(list), ..decision(verdict) };
                     found.revision.bundle = bundle.into();
-                    (found.transform, found.approval) = (transform.clone(), approval);
+                    found.transform = transform.clone();
+                    found.approval = approval;
                     callers().iter().for_each(|can| see(&found, can));
                 }
             }
@@ -98,7 +99,8 @@ fn leave(decision: &Decision, can: &Capabilities) -> Option<Ruling> {
 
 #[test]
 fn nothing_becomes_leave_to_act_that_is_none() {
-    let (mut gone, mut all) = (0, 0);
+    let mut gone = 0;
+    let mut all = 0;
     every_case(|decision, can| {
         let answer = ItemAnswer { request_id: "r".into(), result: Ok(decision.clone()) };
         let (ruling, text) = rule(&answer, can);

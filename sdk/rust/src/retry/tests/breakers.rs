@@ -57,14 +57,17 @@ impl Rig {
     }
 
     fn with_configured(modes: &[Mode], configured: usize) -> Self {
-        let (modes, log) = (Arc::new(Mutex::new(modes.to_vec())), Log::default());
+        let modes = Arc::new(Mutex::new(modes.to_vec()));
+        let log = Log::default();
         let shared = (modes.clone(), log.clone());
         let listener = move |number| -> Box<dyn Transport> {
             Box::new(Switched { number, modes: shared.0.clone(), log: shared.1.clone() })
         };
         let servers = (0..configured).map(|number| (format!("http://node:{number}"), listener(number))).collect();
         let connect: Connect = Box::new(move |endpoint| Some(listener(endpoint.rsplit_once(':')?.1.parse().ok()?)));
-        let (overall, attempt, pause) = (30 * SECOND, 5 * SECOND, SECOND / 20);
+        let overall = 30 * SECOND;
+        let attempt = 5 * SECOND;
+        let pause = SECOND / 20;
         let policy = Policy { overall, attempt, pause, pause_max: SECOND, rest: SECOND, follows_leaders: false };
         Self { pool: ServerPool::new(servers, connect, policy), modes, log }
     }
@@ -129,7 +132,8 @@ async fn one_call_probes_at_a_time_and_its_lost_attempt_is_unknown() {
 
 #[test]
 fn the_failure_of_an_older_attempt_does_not_admit_a_second_probe() {
-    let (mut breaker, start) = (breaker::Breaker::default(), now());
+    let mut breaker = breaker::Breaker::default();
+    let start = now();
     for _ in 0..3 {
         breaker.fail(Failure::Lost, String::new(), start, start, SECOND);
     }
