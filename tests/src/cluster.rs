@@ -137,7 +137,8 @@ impl Cluster {
 
     /// Starts the cluster, possibly again, in the same directory. Waits until every node is ready.
     pub fn run_dev(&mut self) -> anyhow::Result<()> {
-        let (out_path, err_path) = (self.data.path().join("dev.out"), self.data.path().join("dev.err"));
+        let out_path = self.data.path().join("dev.out");
+        let err_path = self.data.path().join("dev.err");
         let mut dev = nethical();
         dev.args(["dev", "-o", "json", "--data"])
             .arg(self.data.path())
@@ -265,7 +266,8 @@ impl Cluster {
     /// Stops a node of `nethical dev`. Returns the message that `nethical dev` prints about it.
     pub fn stop_node(&self, node: u16) -> anyhow::Result<String> {
         self.end(node, rustix::process::Signal::TERM)?;
-        let (begun, words) = (Instant::now(), format!("node {node} ended"));
+        let begun = Instant::now();
+        let words = format!("node {node} ended");
         loop {
             let stderr = std::fs::read_to_string(self.data.path().join("dev.err"))?;
             if let Some(line) = stderr.lines().find(|line| line.starts_with(&words)) {

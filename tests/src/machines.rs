@@ -29,7 +29,8 @@ pub struct Machines {
 impl Machines {
     /// Waits for a turn, and makes an empty directory.
     pub fn take() -> Self {
-        let (_turn, dir) = (ClusterPermit::take(), tempfile::tempdir().expect("a directory"));
+        let _turn = ClusterPermit::take();
+        let dir = tempfile::tempdir().expect("a directory");
         Self { nodes: BTreeMap::new(), variables: BTreeMap::new(), dir, _turn }
     }
 

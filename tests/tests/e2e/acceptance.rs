@@ -215,7 +215,8 @@ fn what_others_wrote_believes_every_log_on_every_node_and_nothing_that_was_chang
     let (code, keys) = cluster.cli(1, &["audit", "key", "vkey"]).expect("it runs");
     assert_eq!(code, 0, "{keys}");
     let (_, cosigners) = cluster.cli(2, &["audit", "key", "vkey", "--cosigners"]).expect("it runs");
-    let (logs, cosigners) = (strings(&keys), strings(&cosigners));
+    let logs = strings(&keys);
+    let cosigners = strings(&cosigners);
     assert_eq!((logs.len(), cosigners.len()), (12, 3));
     await_checkpoints(&cluster, logs.len(), decided);
     let leaves = all_believe(&cluster, &verifiers, &logs, &cosigners);

@@ -26,9 +26,11 @@ fn act(cluster: &Cluster, tenant: &str, agent: &str) -> Value {
 
 #[test]
 fn agents_get_another_home_only_before_they_have_acted_or_are_held() {
-    let (cluster, tenant) = (&Cluster::start().expect("a cluster"), "growing");
+    let cluster = &Cluster::start().expect("a cluster");
+    let tenant = "growing";
     assert_eq!(add_rule(cluster, tenant, "eu-*", "eu-west-1").0, 200);
-    let (us, eu) = (act(cluster, tenant, "us-1"), act(cluster, tenant, "eu-1"));
+    let us = act(cluster, tenant, "us-1");
+    let eu = act(cluster, tenant, "eu-1");
     assert_ne!(us, eu);
     assert_eq!(run(cluster, "agent quarantine growing held-1 --unseen").0, 0);
     for (pattern, agent) in [("us-*", "us-1"), ("eu-1*", "eu-1"), ("held-*", "held-1")] {
@@ -42,7 +44,8 @@ fn agents_get_another_home_only_before_they_have_acted_or_are_held() {
 
 #[test]
 fn a_key_gives_its_agents_a_home_if_an_administrator_of_the_cluster_creates_it() {
-    let (cluster, tenant) = (&Cluster::start().expect("a cluster"), "keyholder");
+    let cluster = &Cluster::start().expect("a cluster");
+    let tenant = "keyholder";
     assert_eq!(add_rule(cluster, tenant, "eu-*", "eu-west-1").0, 200);
     let (_, admin) = run(cluster, "key create ann --role tenant-admin --tenant keyholder");
     let create = "key create gate --role gateway --tenant keyholder --home eu-west-1";

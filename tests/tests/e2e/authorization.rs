@@ -39,7 +39,8 @@ impl Api {
             "{method} {target} HTTP/1.1\r\nhost: x\r\norigin: http://x\r\nconnection: close\r\n{credential}{forwarded}"
         );
         write!(stream, "{head}content-length: {}\r\n\r\n{body}", body.len()).expect("the request is sent");
-        let (mut bytes, mut chunk) = (Vec::new(), [0; 4_096]);
+        let mut bytes = Vec::new();
+        let mut chunk = [0; 4_096];
         while let Ok(count @ 1..) = stream.read(&mut chunk) {
             bytes.extend_from_slice(&chunk[..count]);
             if String::from_utf8_lossy(&bytes).contains("content-type: text/event-stream") {

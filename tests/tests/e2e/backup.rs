@@ -30,7 +30,9 @@ impl std::ops::Deref for Zoo {
 impl Zoo {
     /// Starts a cluster. `$BACKUP` is a directory unless `store` names another place.
     fn start(options: &str, store: Option<String>) -> Self {
-        let (mut machines, host, successor) = (Machines::take(), Machines::new_host(), Machines::new_host());
+        let mut machines = Machines::take();
+        let host = Machines::new_host();
+        let successor = Machines::new_host();
         machines.set("BACKUP", store.unwrap_or_else(|| machines.path("backup").display().to_string()));
         machines.set("HOSTS", [successor.as_str(); 3].join(","));
         machines.ok(&format!(
@@ -291,7 +293,8 @@ fn a_wrong_change_of_rules_is_reverted_and_orders_stay() {
     let mut zoo = Zoo::start("", None);
     zoo.ok("nethical limit set bank mails --lifetime 5 --key agent --tool mail");
     let rules = "nethical limit list -o json && nethical policy show 2>/dev/null";
-    let (before, time) = (zoo.ok(rules), zoo.ok("date +%s%N"));
+    let before = zoo.ok(rules);
+    let time = zoo.ok("date +%s%N");
     zoo.machines.set("TIME", time.trim());
     let revoked = zoo.give_orders();
     zoo.ok("nethical limit set bank cap --lifetime 300 --key agent --tool pay && nethical limit remove bank mails");
@@ -344,8 +347,8 @@ fn slow_a_damaged_or_foreign_backup_is_refused_in_words() {
     zoo.refuses("--restore $PWD/empty --cluster zoo", "has no backup of a cluster");
 
     let object = largest_file(&zoo.path("backup/zoo/backup/00002/state"));
-    let (name, mut bytes) =
-        (object.file_name().expect("a name").to_string_lossy(), std::fs::read(&object).expect("read"));
+    let name = object.file_name().expect("a name").to_string_lossy();
+    let mut bytes = std::fs::read(&object).expect("read");
     bytes[40] ^= 1;
     std::fs::write(&object, bytes).expect("written");
     for words in ["was changed", "lacks the object"] {

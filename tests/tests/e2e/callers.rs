@@ -85,7 +85,8 @@ fn a_blocked_address_is_refused_by_every_node_until_it_is_unblocked_even_after_a
 fn without_a_credential_a_development_cluster_only_decides() {
     use nethical_tests::cluster::nethical;
 
-    let (cluster, stranger) = (shared::cluster(), tempfile::tempdir().expect("a directory"));
+    let cluster = shared::cluster();
+    let stranger = tempfile::tempdir().expect("a directory");
     let run_in = |settings: &std::path::Path, line: &str| {
         let mut command = nethical();
         command.args(line.split(' ')).args(["--endpoint", &cluster.http(1)]).env("XDG_CONFIG_HOME", settings);

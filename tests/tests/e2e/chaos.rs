@@ -20,7 +20,8 @@ async fn slow_a_leader_is_killed_under_load_and_no_decision_is_lost() {
     // Tests share a busy machine, and are about what is lost, not about speed.
     plan.load.rps = 50;
     plan.goals.worst_ms_max = None;
-    let (length, binary) = (Duration::from_secs(plan.round_s), Some(binary().to_owned()));
+    let length = Duration::from_secs(plan.round_s);
+    let binary = Some(binary().to_owned());
     let report = run(Options { plan, length, binary, keep: false }, std::future::pending()).await.expect("a verdict");
     assert_eq!(report.verdict, Verdict::Good, "{}: {:?}", report.summary(), report.reasons);
     assert_eq!(report.effects(), 1);
@@ -35,8 +36,12 @@ async fn slow_three_distant_regions_lose_one_and_no_decision() {
     // The machine is busy, so only a lower bound of the latency is checked.
     (plan.round_s, plan.load.rps, plan.steps[0].at_s, plan.steps[0].for_s) = (15, 30, 4, 5);
     let goals = &mut plan.goals;
-    (goals.p95_ms_max, goals.p99_ms_max, goals.worst_ms_max, goals.rate_off_percent_max) = (None, None, None, None);
-    let (length, binary) = (Duration::from_secs(plan.round_s), Some(binary().to_owned()));
+    goals.p95_ms_max = None;
+    goals.p99_ms_max = None;
+    goals.worst_ms_max = None;
+    goals.rate_off_percent_max = None;
+    let length = Duration::from_secs(plan.round_s);
+    let binary = Some(binary().to_owned());
     let report = run(Options { plan, length, binary, keep: false }, std::future::pending()).await.expect("a verdict");
     let tables = report.tables();
     assert_eq!((report.verdict, report.effects()), (Verdict::Good, 1), "{:?}\n{tables}", report.reasons);

@@ -80,7 +80,8 @@ fn variables(chart: &str, node: &str, files: &Path) -> Vec<(String, String)> {
 fn a_node_accepts_its_settings_from_the_chart() {
     let chart = rendered(&[IMAGE, "settings.audit\\.copy_bytes_per_s=1073741824"]);
     let directory = tempfile::tempdir().expect("a directory");
-    let (zoo, files) = (directory.path().join("zoo"), directory.path().join("files"));
+    let zoo = directory.path().join("zoo");
+    let files = directory.path().join("files");
     let mut init = nethical();
     init.arg("init").arg(&zoo).args(["--name", "zoo", "--region", "eu-west-1"]);
     init.args(["--host", "zoo-1.zoo-peers,zoo-2.zoo-peers,zoo-3.zoo-peers"]);

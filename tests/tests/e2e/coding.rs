@@ -18,7 +18,8 @@ fn hook(cluster: &Cluster, agent: &str, mut event: Value) -> Value {
 
 /// Plays one session, and returns its wrong steps.
 fn play(cluster: &Cluster, agent: &str, session: &str) -> Vec<String> {
-    let (mut input, mut wrong) = (Value::Null, Vec::new());
+    let mut input = Value::Null;
+    let mut wrong = Vec::new();
     for step in session.lines().filter(|line| !line.starts_with('#')) {
         let fields: Vec<&str> = step.splitn(4, '|').map(str::trim).collect();
         let [expected, moment, tool, text] = fields[..] else { panic!("{step}") };
@@ -37,7 +38,8 @@ fn play(cluster: &Cluster, agent: &str, session: &str) -> Vec<String> {
             }
         };
         let answer = hook(cluster, agent, event);
-        let (output, text) = (&answer["hookSpecificOutput"], answer.to_string());
+        let output = &answer["hookSpecificOutput"];
+        let text = answer.to_string();
         let happened = match output["permissionDecision"].as_str() {
             Some(decision) => decision,
             None if answer["decision"] == "block" => "withhold",

@@ -111,8 +111,9 @@ fn every_hold_in_force_is_listed_with_who_ordered_it_and_why() {
         let found = held["holds"].as_array().and_then(|holds| holds.iter().find(|hold| hold[part] == name));
         found.cloned().unwrap_or_else(|| panic!("no {part} {name}: {held}"))
     };
-    let (session, agent, rogue) =
-        (find("session", "trip-17"), find("agent", "booking-bot"), find("agent", "rogue-bot"));
+    let session = find("session", "trip-17");
+    let agent = find("agent", "booking-bot");
+    let rogue = find("agent", "rogue-bot");
     assert_eq!(
         (&session["reason"], &session["by"], &session["awaiting"]),
         (&json!("wild"), &json!("ben"), &Value::Null)

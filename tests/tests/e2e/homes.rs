@@ -108,7 +108,8 @@ fn an_edited_residency_moves_nothing_and_is_told() {
 fn a_node_that_an_eu_cluster_invites_to_virginia_makes_a_home_of_its_own_and_keeps_its_region() {
     let arguments = ["--nodes=1", "--region=eu-west-1", "--set=home.residency=EU_GDPR"];
     let cluster = Cluster::start_with(|_| arguments.map(str::to_owned).to_vec()).expect("a cluster");
-    let (file, dir) = (cluster.data().join("n2.join"), cluster.data().join("virginia"));
+    let file = cluster.data().join("n2.join");
+    let dir = cluster.data().join("virginia");
     let invite = format!("node invite --cluster {} --region us-east-1 --out {}", text(cluster.data()), text(&file));
     let invited = succeed(&cluster, &invite);
     assert_eq!((&invited["homes"], &invited["home"]["residency"]), (&json!([]), &json!([])), "{invited}");
@@ -165,14 +166,16 @@ fn slow_a_silent_node_is_replaced_by_itself_and_gets_its_share_back() {
 fn slow_the_ten_region_files_start_as_one_cluster() {
     const REGIONS: &str = "us-east-1,eu-west-1,ap-south-1,us-west-2,ca-central-1,sa-east-1,eu-central-1,\
         me-south-1,ap-northeast-1,ap-southeast-1";
-    let (_turn, directory) = (ClusterPermit::take(), tempfile::tempdir().expect("a directory"));
+    let _turn = ClusterPermit::take();
+    let directory = tempfile::tempdir().expect("a directory");
     let dir = directory.path().join("ten");
     // Every node has the usual ports, on a loopback address of its own.
     let hosts: Vec<String> = (1..=10).map(|node| format!("127.26.{}.{node}", std::process::id() % 256)).collect();
     let init = ["init", text(&dir), "--name", "ten", "--region", REGIONS, "--host", &hosts.join(",")];
     assert!(nethical().args(init).output().expect("it runs").status.success());
     let start = |(node, region): (u32, &str)| {
-        let (config, data) = (dir.join(format!("node-{node}/config.toml")), dir.join(format!("node-{node}/data")));
+        let config = dir.join(format!("node-{node}/config.toml"));
+        let data = dir.join(format!("node-{node}/data"));
         let env_file = format!("{}/../config/{region}.env", env!("CARGO_MANIFEST_DIR"));
         let own = ["--config", text(&config), "--env-file", &env_file, "--data", text(&data)];
         start_node(&[&["node", "--set", "node.ballast_bytes=0"], &own[..]].concat())
@@ -180,7 +183,8 @@ fn slow_the_ten_region_files_start_as_one_cluster() {
     let _nodes: Vec<_> = (1..).zip(REGIONS.split(',')).map(start).collect();
 
     let token = std::fs::read_to_string(dir.join("admin-token")).expect("a token");
-    let (endpoint, mut status) = (format!("http://{}:8000", hosts[0]), Value::Null);
+    let endpoint = format!("http://{}:8000", hosts[0]);
+    let mut status = Value::Null;
     until("the bootstrap", || {
         let output = nethical().args(["status", "-o", "json", "--endpoint", &endpoint, "--token", &token]).output();
         let output = output.expect("it runs");
@@ -189,7 +193,8 @@ fn slow_the_ten_region_files_start_as_one_cluster() {
     });
     assert_eq!(status["sentence"], "All agents are being governed, but 7 homes have only 1 copy");
     assert_eq!(status["warnings"], json!([]));
-    let (ireland, canada) = (&status["homes"][1], &status["homes"][4]);
+    let ireland = &status["homes"][1];
+    let canada = &status["homes"][4];
     assert_eq!(
         (&ireland["storage_redaction"], &ireland["privacy_mode"]),
         (&json!("aggressive"), &json!("differential"))

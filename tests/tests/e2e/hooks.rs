@@ -106,7 +106,9 @@ fn the_line_in_the_readme_lets_coding_agents_work_and_stops_destruction() {
 #[ignore = "slow: waits for an alarm, and needs the port of the laptop node"]
 fn slow_one_line_sets_up_a_node_that_the_agent_can_only_ask() {
     assert!(std::net::TcpStream::connect("127.0.0.1:8601").is_err(), "stop your own laptop node for this test");
-    let (_turn, user, settings) = (ClusterPermit::take(), User::new(), AGENTS[0].1);
+    let _turn = ClusterPermit::take();
+    let user = User::new();
+    let settings = AGENTS[0].1;
     std::fs::create_dir(user.home().join(".claude")).expect("made");
     let shell = |event: &str, command: &str| user.hook(settings, event, "Bash", json!({ "command": command }));
     let push = |event: &str| shell(event, "git push --force")["hookSpecificOutput"]["permissionDecision"].take();

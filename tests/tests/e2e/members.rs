@@ -38,7 +38,8 @@ fn slow_a_node_joins_gets_its_share_and_leaves_without_a_trace() {
     // The new node must learn a number of groups that is not the default.
     let cluster = Cluster::start_with(|_| vec!["--partitions=8".to_owned()]).expect("a cluster");
     let directory = tempfile::tempdir().expect("a directory");
-    let (file, dir) = (directory.path().join("n4.join"), directory.path().join("n4"));
+    let file = directory.path().join("n4.join");
+    let dir = directory.path().join("n4");
     let invite = ["node", "invite", "--cluster", text(cluster.data()), "--region", "us-west-2", "--out", text(&file)];
     let (code, output) = cluster.cli(1, &invite).expect("it runs");
     assert_eq!((code, &output["id"], &output["host"]), (0, &json!(4), &json!("127.0.0.1")), "{output}");
@@ -156,7 +157,8 @@ fn slow_the_first_node_of_a_grown_cluster_also_returns_with_a_keyring_that_knows
 /// At the bootstrap, node 1 had every group alone. After the shell command `loss` has run in its
 /// directory, it knows no more than that.
 fn first_node_returns_after(loss: &str) {
-    let (mut machines, hosts) = (Machines::take(), [(); 3].map(|()| Machines::new_host()));
+    let mut machines = Machines::take();
+    let hosts = [(); 3].map(|()| Machines::new_host());
     machines.ok(&format!("nethical init zoo --name zoo --region eu-west-1 --host {}", hosts[0]));
     machines.ok("cp zoo/node-1/keyring first-keyring");
     machines.set("NETHICAL_TOKEN", machines.ok("cat zoo/admin-token").trim());

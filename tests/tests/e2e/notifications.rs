@@ -27,7 +27,8 @@ struct Receivers {
 
 impl Receivers {
     fn start(directory: &Path) -> Self {
-        let (output, flag) = (directory.join("received"), directory.join("down"));
+        let output = directory.join("received");
+        let flag = directory.join("down");
         let mut script = Command::new(required_path("NETHICAL_PYTHON"));
         script.arg("-B").arg(concat!(env!("CARGO_MANIFEST_DIR"), "/acceptance/receivers.py")).arg(SECRET).arg(&flag);
         script.stdin(Stdio::piped()).stdout(std::fs::File::create(&output).expect("a file"));
@@ -84,8 +85,10 @@ fn leader_of(cluster: &Cluster, approval: &str) -> u16 {
 #[ignore = "needs NETHICAL_PYTHON: a Python with standardwebhooks and aiosmtpd"]
 fn approvers_are_told_at_once_and_no_event_dies_with_its_leader() {
     let directory = tempfile::tempdir().expect("a directory");
-    let (receivers, cluster) = (Receivers::start(directory.path()), Cluster::start().expect("a cluster"));
-    let (ports, bundle) = (receivers.wait_for("ports", WAIT, |_| true), directory.path().join("asks.cedar"));
+    let receivers = Receivers::start(directory.path());
+    let cluster = Cluster::start().expect("a cluster");
+    let ports = receivers.wait_for("ports", WAIT, |_| true);
+    let bundle = directory.path().join("asks.cedar");
     std::fs::write(&bundle, POLICY).expect("written");
     ok(&cluster, &format!("policy put {} --activate", bundle.display()));
     ok(&cluster, "tenant put bank");

@@ -151,7 +151,8 @@ fn slow_agents_of_all_partitions_are_listed_by_name_also_by_leaders_that_never_s
         list["agents"].as_array().into_iter().flatten().filter_map(|agent| agent["partition"].as_u64()).collect();
     assert!(groups.len() > 2, "{groups:?}");
 
-    let (mut listed, mut cursor) = (Vec::new(), String::new());
+    let mut listed = Vec::new();
+    let mut cursor = String::new();
     loop {
         let page = cluster.get(3, &format!("/v1/agents?tenant=airline&limit=5{cursor}")).expect("a page");
         listed.extend(names(&page));

@@ -16,7 +16,8 @@ fn send(cluster: &Cluster, key: &str, method: &str, path: &str, body: &Value) ->
     let credential = format!("authorization: Bearer {key}\r\n");
     let head = format!("{method} {path} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n{credential}");
     let request = format!("{head}content-length: {}\r\n\r\n{body}", body.len());
-    let (mut stream, mut response) = (connect(cluster), Vec::new());
+    let mut stream = connect(cluster);
+    let mut response = Vec::new();
     stream.write_all(request.as_bytes()).expect("the request is sent");
     // A node that leaves a body unread may reset the connection after its response.
     let _ = stream.read_to_end(&mut response);
@@ -174,7 +175,8 @@ fn five_thousand_open_connections_are_all_served() {
     let cluster = Cluster::start().expect("a cluster");
     let probe = |mut stream: &TcpStream| {
         stream.write_all(b"GET /livez HTTP/1.1\r\nhost: localhost\r\n\r\n").expect("the connection is open");
-        let (mut response, mut chunk) = (Vec::new(), [0; 1_024]);
+        let mut response = Vec::new();
+        let mut chunk = [0; 1_024];
         while !response.ends_with(b"\"alive\"}") {
             let count = stream.read(&mut chunk).expect("a response");
             assert!(count > 0, "the node closed the connection");

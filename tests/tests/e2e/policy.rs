@@ -45,9 +45,10 @@ fn state_of(list: &Value, digest: &Value) -> String {
 async fn a_bundle_is_refused_kept_put_in_force_shadowed_replayed_and_taken_back() {
     let cluster = Cluster::start_in_zones().expect("a cluster");
     let directory = tempfile::tempdir().expect("a directory");
-    let (allows, blocks) =
-        (file(directory.path(), "a.cedar", ALLOWS), file(directory.path(), "b.cedar", BLOCKS_REFUNDS));
-    let (allows, blocks) = (allows.display().to_string(), blocks.display().to_string());
+    let allows = file(directory.path(), "a.cedar", ALLOWS);
+    let blocks = file(directory.path(), "b.cedar", BLOCKS_REFUNDS);
+    let allows = allows.display().to_string();
+    let blocks = blocks.display().to_string();
 
     // A bad bundle is refused with a code, and the old one stays active.
     ok(&cluster, &["policy", "put", &allows, "--activate"]);
@@ -106,7 +107,8 @@ async fn a_tenants_bundle_binds_only_that_tenant_and_lifts_no_forbid_of_the_clus
     };
     put("/v1/policy", BLOCKS_REFUNDS);
     put("/v1/policy?tenant=t", &BLOCKS_REFUNDS.replace("refund", "wire"));
-    let (refund, wire) = (decide(&cluster, "refund"), decide(&cluster, "wire"));
+    let refund = decide(&cluster, "refund");
+    let wire = decide(&cluster, "wire");
     assert_eq!((&refund["verdict"], &refund["reasons"][0]["detail"]), (&json!("block"), &json!("no-refunds")));
     assert_eq!((&wire["verdict"], &wire["reasons"][0]["detail"]), (&json!("block"), &json!("tenant:no-wires")));
     assert_eq!(wire["revision"]["tenant_bundle"], ok(&cluster, &["policy", "show", "--tenant", "t"])["digest"]);
@@ -187,7 +189,8 @@ async fn slow_a_canary_decides_for_the_same_agents_everywhere_and_is_widened_end
     assert!(few.iter().all(|agent| more.contains(agent)), "a wider canary keeps its agents: {few:?} {more:?}");
 
     let shown = ok(&cluster, &["policy", "show"]);
-    let (told, by_canary) = (&shown["canary"], 3 * (few.len() + more.len()));
+    let told = &shown["canary"];
+    let by_canary = 3 * (few.len() + more.len());
     assert_eq!((&told["percent"], &told["digest"]), (&json!(70), &canary), "{shown}");
     assert_eq!((&told["by_canary"]["decisions"], &told["by_canary"]["block"]), (&json!(by_canary), &json!(by_canary)));
     assert_eq!(told["by_active"]["allow"], json!(240 - by_canary), "{told}");

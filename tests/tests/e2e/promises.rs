@@ -46,7 +46,8 @@ fn catch_up(
     node: u16,
     check: impl Fn(&BTreeMap<String, String>) -> Result<(), String>,
 ) -> Result<(), String> {
-    let (mut found, mut still) = (trail(cluster, node), 0);
+    let mut found = trail(cluster, node);
+    let mut still = 0;
     while let Err(lost) = check(&found) {
         let before = std::mem::replace(&mut found, trail(cluster, node)).len();
         still = if found.len() > before { 0 } else { still + 1 };

@@ -19,7 +19,8 @@ fn copy(from: &Path, to: &Path) {
 /// Gives each node an empty data directory, and an unused copy of its keyring from `init`.
 fn set_up_again(cluster: &Cluster, init: &Path) {
     for node in 1..=3 {
-        let (own, unused) = (cluster.dir(node), init.join(format!("node-{node}")));
+        let own = cluster.dir(node);
+        let unused = init.join(format!("node-{node}"));
         std::fs::remove_dir_all(own.join("data"))
             .and_then(|()| std::fs::create_dir(own.join("data")))
             .expect("emptied");
@@ -63,7 +64,8 @@ fn a_second_cluster_from_one_directory_is_another_cluster_and_refuses_the_first_
     let mut cluster = Cluster::start_with(|_| vec!["--partitions=1".to_owned()]).expect("a cluster");
     cluster.stop().expect("it stops");
     let temporary = tempfile::tempdir().expect("a directory");
-    let (init, old) = (temporary.path().join("init"), temporary.path().join("old"));
+    let init = temporary.path().join("init");
+    let old = temporary.path().join("old");
     let arguments = ["--name", "nethical-dev", "--host", "127.0.0.1", "--nodes", "3", "--region", "eu-west-1"];
     let made = nethical().arg("init").arg(&init).args(arguments).output().expect("it runs");
     assert!(made.status.success(), "{made:?}");
@@ -144,7 +146,8 @@ fn slow_a_node_that_is_set_up_again_does_not_replace_an_only_copy_by_an_empty_on
     drop(resident);
     std::fs::remove_dir_all(own.join("data")).and_then(|()| std::fs::create_dir(own.join("data"))).expect("emptied");
     copy(&init.join("node-2").join("keyring"), &own.join("keyring"));
-    let (_resident, begun) = (start(&own, "eu-west-1"), Instant::now());
+    let _resident = start(&own, "eu-west-1");
+    let begun = Instant::now();
     loop {
         let (status, checks) = cluster.send("GET", 2, "/readyz?verbose", b"").unwrap_or_default();
         if checks.to_string().contains("had its only copy on this node") {

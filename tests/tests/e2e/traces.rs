@@ -89,7 +89,8 @@ fn a_trace_follows_a_decision_from_the_listener_to_the_leader_and_back() {
         missing.extend(["actor", "propose", "reply"].map(|stage| format!("{leader}/{stage}")));
     }
     let action = br#"{"tenant":"shop","agent_id":"clerk","kind":"tool_call","name":"search"}"#;
-    let (begun, mut spans) = (Instant::now(), Vec::new());
+    let begun = Instant::now();
+    let mut spans = Vec::new();
     while !missing.is_empty() {
         assert!(begun.elapsed() < Duration::from_secs(60), "the collector lacks {missing:?}");
         // One of the nodes leads the agent's partition, and the others forward to it.

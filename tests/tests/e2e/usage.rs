@@ -46,7 +46,8 @@ fn what_is_said_of_a_shared_limit_is_true_over_all_partitions() {
     let decision = act(&cluster);
     for (acted, quota) in (1..).zip(&decision) {
         for limit in quota.as_array().expect("limits") {
-            let (cap, left) = (limit["cap"].as_u64().unwrap_or(0), limit["remaining"].as_u64().unwrap_or(0));
+            let cap = limit["cap"].as_u64().unwrap_or(0);
+            let left = limit["remaining"].as_u64().unwrap_or(0);
             let used = if limit["limit"] == "tokens" { 5 } else { 1 };
             // The number may only lack the recent usage of other partitions.
             assert!((cap - used * acted..=cap - used).contains(&left), "after {acted}: {limit}");

@@ -28,14 +28,16 @@ pub fn cycles(modules: &Modules<'_>) -> Vec<String> {
 
 /// Returns the two sibling modules that contain the given ones; `None` if one contains the other.
 fn siblings(from: &str, to: &str) -> Option<(String, String)> {
-    let (from, to): (Vec<&str>, Vec<&str>) = (from.split('/').collect(), to.split('/').collect());
+    let from: Vec<&str> = from.split('/').collect();
+    let to: Vec<&str> = to.split('/').collect();
     let common = from.iter().zip(&to).take_while(|(from, to)| from == to).count();
     Some((from.get(..=common)?.join("/"), to.get(..=common)?.join("/")))
 }
 
 /// Searches the graph depth first.
 fn reaches(graph: &Graph, start: &str, goal: &str) -> bool {
-    let (mut visited, mut stack) = (BTreeSet::new(), vec![start]);
+    let mut visited = BTreeSet::new();
+    let mut stack = vec![start];
     while let Some(module) = stack.pop() {
         let used = graph.get(module).into_iter().flat_map(|used| used.keys()).map(String::as_str);
         stack.extend(used.filter(|next| visited.insert(*next)));

@@ -23,7 +23,8 @@ pub fn manifests() -> Vec<(String, String)> {
 
 /// Finds dependencies that only one of the two lists has.
 pub fn differences(architecture: &str, manifests: &[(String, String)]) -> Vec<String> {
-    let (written, real) = (written_edges(architecture), real_edges(manifests));
+    let written = written_edges(architecture);
+    let real = real_edges(manifests);
     let crates: BTreeSet<&String> = written.keys().chain(real.keys()).collect();
     let none = BTreeSet::new();
     let mut complaints = Vec::new();

@@ -74,7 +74,8 @@ fn nothing_is_left_unfinished() {
 
 #[test]
 fn pure_crates_name_no_clock_no_random_numbers_and_no_disk() {
-    let (modules, manifests) = (Modules::new(rust_files()), edges::manifests());
+    let modules = Modules::new(rust_files());
+    let manifests = edges::manifests();
     for package in purity::PURE {
         let found = manifests.iter().find(|(_, manifest)| edges::package_name(manifest) == package);
         let (directory, _) = found.unwrap_or_else(|| panic!("the workspace has no package {package}"));

@@ -62,14 +62,16 @@ impl<'a> Modules<'a> {
             child => self.0.contains_key(&format!("{module}/{child}")).then(|| (module.to_owned(), path))?,
         };
         while rest.first().is_some_and(|part| part == "super") {
-            (here, rest) = (here.rsplit_once('/')?.0.to_owned(), &rest[1..]);
+            here = here.rsplit_once('/')?.0.to_owned();
+            rest = &rest[1..];
         }
         while let Some(name) = rest.first() {
             let child = format!("{here}/{name}");
             if !self.0.contains_key(&child) {
                 return Some(self.origin(&here, name, steps_left).unwrap_or(here));
             }
-            (here, rest) = (child, &rest[1..]);
+            here = child;
+            rest = &rest[1..];
         }
         Some(here)
     }

@@ -19,7 +19,8 @@ pub struct Source {
 impl Source {
     /// Parses a file. Panics if it is not Rust.
     pub fn new(path: impl Into<String>, text: impl Into<String>) -> Self {
-        let (path, text): (String, String) = (path.into(), text.into());
+        let path: String = path.into();
+        let text: String = text.into();
         let file = syn::parse_file(&text).unwrap_or_else(|error| panic!("{path}: {error}"));
         let mut visitor = Visitor::default();
         visitor.visit_file(&file);

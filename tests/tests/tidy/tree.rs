@@ -46,7 +46,8 @@ fn read_all() -> Vec<(String, String)> {
 fn walk(directory: &Path, depth_left: usize, found: &mut Vec<PathBuf>) {
     let is_root = directory == Path::new(ROOT);
     for entry in std::fs::read_dir(directory).expect("a directory of the repository").flatten() {
-        let (path, name) = (entry.path(), entry.file_name().to_string_lossy().into_owned());
+        let path = entry.path();
+        let name = entry.file_name().to_string_lossy().into_owned();
         let kind = entry.file_type().expect("a kind");
         let is_skipped = WRITTEN.contains(&name.as_str()) || (is_root && SKIPPED.contains(&name.as_str()));
         if kind.is_file() && !name.ends_with(".swp") {

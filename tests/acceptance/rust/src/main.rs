@@ -67,7 +67,8 @@ impl Source {
         let mut answer = Vec::new();
         stream.read_to_end(&mut answer).map_err(said)?;
         let end = answer.windows(4).position(|part| part == b"\r\n\r\n").ok_or("no answer")?;
-        let (head, body) = (String::from_utf8_lossy(&answer[..end]), answer[end + 4..].to_vec());
+        let head = String::from_utf8_lossy(&answer[..end]);
+        let body = answer[end + 4..].to_vec();
         if head.split_whitespace().nth(1) != Some("200") {
             return Err(format!("{path}: {head}"));
         }
@@ -192,7 +193,8 @@ fn sigstore(hashes: &[Hash]) -> Vec<Sha256Hash> {
 /// Verifies everything in a log.
 fn verify(source: &Source, vkeys: &[String]) -> Outcome<serde_json::Value> {
     let (checkpoint, cosigners) = head(source, vkeys)?;
-    let (size, root) = (checkpoint.size(), *checkpoint.hash());
+    let size = checkpoint.size();
+    let root = *checkpoint.hash();
     let reader = TileHashReader::new(size, root, source);
     if tree_hash(size, &reader).map_err(said)? != root {
         return Err("the tiles do not have the checkpoint's root".to_owned());
@@ -245,7 +247,8 @@ fn prove_prefix(reader: &impl HashReader, (size, root): (u64, Hash), old: u64) -
     let proof = prove_tree(size, old, reader).map_err(said)?;
     let holds = |proof: &Vec<Hash>, old_root: Hash| {
         let tiles = check_tree(proof, size, root, old, old_root).is_ok();
-        let (before, after) = (Sha256Hash::new(old_root.0), Sha256Hash::new(root.0));
+        let before = Sha256Hash::new(old_root.0);
+        let after = Sha256Hash::new(root.0);
         (tiles, verify_consistency_proof(old, size, &sigstore(proof), &before, &after).is_ok())
     };
     let mut other = old_root;
