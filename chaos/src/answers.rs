@@ -144,13 +144,13 @@ fn curve(points: &[(i64, f32, bool)]) -> (i64, i64, Vec<Section>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::plan::Deed;
+    use crate::plan::StepKind;
 
     fn step(from_s: i64, until_s: i64) -> Done {
         let from_ms = from_s * 1_000;
         let until_ms = until_s * 1_000;
         let told = String::new();
-        Done { deed: Deed::Kill, node: Some(1), from_ms, until_ms, took_effect: true, told, back_s: None }
+        Done { deed: StepKind::Kill, node: Some(1), from_ms, until_ms, took_effect: true, told, back_s: None }
     }
 
     fn rows(answers: &[(&str, &str, &str)]) -> String {

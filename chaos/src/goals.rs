@@ -4,8 +4,8 @@ use serde::Serialize;
 
 use crate::answers::{Answers, Period};
 use crate::check::{Checked, RECOVERY_WAIT, Recovery, Restored};
-use crate::load::Achieved;
-use crate::orders::{Kind, Order};
+use crate::load::LoadFigures;
+use crate::orders::{AdminOp, Kind};
 use crate::plan::{Capacity, Plan};
 use crate::steps::Done;
 
@@ -30,7 +30,7 @@ pub struct Findings {
     /// Nodes that lead no partition which has decided something; `None` if the plan does not ask.
     pub idle_nodes: Option<Vec<u64>>,
     /// The orders that were acknowledged during the run.
-    pub orders: Vec<Order>,
+    pub orders: Vec<AdminOp>,
     /// Comparison of the clients' journals with the audit trail.
     pub journal: Checked,
     /// Comparison of a limit's count with the audit trail.
@@ -53,7 +53,7 @@ pub struct RegionFindings {
     /// Its answers.
     pub answers: Answers,
     /// The load generator's figures.
-    pub load: Achieved,
+    pub load: LoadFigures,
 }
 
 /// What a run says about a goal.
@@ -207,14 +207,14 @@ fn objectives(Restored { restores, losses, gaps }: &Restored) -> [Outcome; 3] {
 }
 
 /// Says if the orders of a kind have held.
-fn obeyed(kind: Kind, orders: &[Order]) -> Outcome {
+fn obeyed(kind: Kind, orders: &[AdminOp]) -> Outcome {
     let of_kind = || orders.iter().filter(|order| order.kind == kind);
-    if let Some(Order { agent, passed, .. }) = of_kind().find(|order| order.is_broken()) {
+    if let Some(AdminOp { agent, passed, .. }) = of_kind().find(|order| order.is_broken()) {
         return Outcome::new(kind.promise(), format!("{agent} got the decisions {}", passed.join(", ")), false);
     }
     let refused: u64 = of_kind().map(|order| order.refused).sum();
     let result = format!("{} orders, {refused} attempts refused", of_kind().count());
-    Outcome::new(kind.promise(), result, true).tested_if(of_kind().any(Order::is_tested))
+    Outcome::new(kind.promise(), result, true).tested_if(of_kind().any(AdminOp::is_tested))
 }
 
 /// Compares the size of the run with a capacity. A smaller run neither meets nor misses it.

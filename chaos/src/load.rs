@@ -27,7 +27,7 @@ pub struct Load {
 
 /// The load generator's own figures.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub struct Achieved {
+pub struct LoadFigures {
     /// Actions a second.
     pub achieved_rps: f64,
     /// Number of requests that left late because this machine was busy.
@@ -59,7 +59,7 @@ impl Load {
     ///
     /// # Errors
     /// Fails if the load could not run. It is not a failure that clients were served badly.
-    pub async fn finish(self) -> anyhow::Result<Achieved> {
+    pub async fn finish(self) -> anyhow::Result<LoadFigures> {
         let output = tokio::time::timeout(self.length + LAST_ANSWERS, self.process.wait_with_output()).await;
         let output = output.context("the load does not end")??;
         serde_json::from_slice(&output.stdout).with_context(|| {

@@ -64,7 +64,7 @@ impl Kind {
 
 /// An acknowledged order, and the results of the attempts since.
 #[derive(Debug, Clone, Serialize)]
-pub struct Order {
+pub struct AdminOp {
     /// Its kind.
     pub kind: Kind,
     /// Its agent, which no other order has.
@@ -78,7 +78,7 @@ pub struct Order {
     pub key: Option<String>,
 }
 
-impl Order {
+impl AdminOp {
     /// Returns true if more attempts have passed than the order permits.
     pub fn is_broken(&self) -> bool {
         self.passed.len() as u64 > self.kind.passes_max()
@@ -103,7 +103,7 @@ impl Order {
 }
 
 /// The operator who gives the orders, and the agents who try to get around them.
-pub struct Orders {
+pub struct AdminOps {
     binary: Binary,
     directory: PathBuf,
     /// HTTP listeners of all nodes, when they were last looked up.
@@ -113,10 +113,10 @@ pub struct Orders {
     /// Number of orders that were begun. One that is not acknowledged is forgotten.
     begun: usize,
     interval: Duration,
-    given: Vec<Order>,
+    given: Vec<AdminOp>,
 }
 
-impl Orders {
+impl AdminOps {
     /// Creates the tenant, and gives one order of each kind. Later ones are spread over `length`.
     pub async fn begin(fleet: &mut Fleet, directory: &Path, length: Duration) -> anyhow::Result<Self> {
         let asked = fleet.other_than(None)?;
@@ -174,7 +174,7 @@ impl Orders {
     }
 
     /// Tries each order once more, and returns all.
-    pub async fn finish(mut self, listeners: Vec<String>) -> Vec<Order> {
+    pub async fn finish(mut self, listeners: Vec<String>) -> Vec<AdminOp> {
         self.listeners = listeners;
         for index in 0..self.given.len() {
             self.attempt(index, COMMAND_WAIT).await;
@@ -183,7 +183,7 @@ impl Orders {
     }
 
     /// Returns all orders without trying them again.
-    pub fn abandon(self) -> Vec<Order> {
+    pub fn abandon(self) -> Vec<AdminOp> {
         self.given
     }
 
@@ -220,7 +220,7 @@ impl Orders {
     async fn give(&mut self, kind: Kind) -> anyhow::Result<usize> {
         self.begun += 1;
         let agent = format!("agent-{}", self.begun);
-        let mut order = Order { kind, agent: agent.clone(), passed: Vec::new(), refused: 0, key: None };
+        let mut order = AdminOp { kind, agent: agent.clone(), passed: Vec::new(), refused: 0, key: None };
         let (tool, verdict) = if kind == Kind::Approval { ("wire", "escalate") } else { ("find", "allow") };
         let mut action = action(&agent, tool);
         std::fs::write(self.file(&order), action.to_string())?;
@@ -261,7 +261,7 @@ impl Orders {
         answers.iter().flatten().for_each(|answer| self.given[index].note(answer));
     }
 
-    async fn submit(&self, order: &Order, listener: &str, within: Duration) -> anyhow::Result<Answer> {
+    async fn submit(&self, order: &AdminOp, listener: &str, within: Duration) -> anyhow::Result<Answer> {
         let mut binary = self.binary.clone();
         order.key.iter().for_each(|key| binary.authorise(key));
         binary.run_command(listener, &["submit", &self.file(order).to_string_lossy()], within).await
@@ -278,7 +278,7 @@ impl Orders {
     }
 
     /// Returns the path of the file with an order's action.
-    fn file(&self, order: &Order) -> PathBuf {
+    fn file(&self, order: &AdminOp) -> PathBuf {
         self.directory.join(format!("{}.jsonl", order.agent))
     }
 }
@@ -297,7 +297,7 @@ mod tests {
 
     /// Returns whether an order is broken and whether it is tested after these verdicts or failures.
     fn after(kind: Kind, results: &[&str]) -> (bool, bool) {
-        let mut order = Order { kind, agent: String::new(), passed: Vec::new(), refused: 0, key: None };
+        let mut order = AdminOp { kind, agent: String::new(), passed: Vec::new(), refused: 0, key: None };
         for result in results {
             order.note(&match result.contains(':') {
                 true => Answer { code: 1, value: Value::Null, why: (*result).to_owned() },

@@ -136,7 +136,7 @@ mod tests {
     use super::*;
     use crate::answers::{Answers, Period, Section};
     use crate::goals::{Findings, RegionFindings, evaluate};
-    use crate::plan::Deed;
+    use crate::plan::StepKind;
     use crate::plans;
     use crate::steps::Done;
     use crate::verdict::Verdict;
@@ -147,7 +147,7 @@ mod tests {
         let until_ms = 9_000;
         let took_effect = true;
         let back_s = None;
-        let step = Done { deed: Deed::Kill, node: Some(2), from_ms, until_ms, took_effect, told, back_s };
+        let step = Done { deed: StepKind::Kill, node: Some(2), from_ms, until_ms, took_effect, told, back_s };
         let period = Period { requests: 77, worst_ms: 2_345.0, ..Period::default() };
         let curve = vec![Section { worst_ms: 10.0, failed: 0 }, Section { worst_ms: 2_345.0, failed: 1 }];
         let answers = Answers { steps: vec![period], section_ms: 5_000, curve, ..Answers::default() };

@@ -11,7 +11,7 @@ mod regions;
 mod step;
 
 pub use regions::{Location, Region, Regions, Survive};
-pub use step::{Deed, Part, Stage, Step};
+pub use step::{Part, Stage, Step, StepKind};
 
 /// Maximum number of steps of a plan.
 const STEPS_MAX: usize = 100;
@@ -156,18 +156,18 @@ impl Plan {
             }
             step.check().map_err(|why| format!("{place}: {why}"))?;
         }
-        let adds_nodes = self.steps.iter().any(|step| matches!(step.deed, Deed::Join | Deed::Replace));
+        let adds_nodes = self.steps.iter().any(|step| matches!(step.deed, StepKind::Join | StepKind::Replace));
         if self.needs_names() && (self.needs_relays() || adds_nodes) {
             return Err("new-addresses goes with neither round trips, cut, slow, replace nor join".to_owned());
         }
         if self.regions.have_round_trips() && adds_nodes {
             return Err("round trips go with neither replace nor join: a new node has no relay".to_owned());
         }
-        let has = |is: fn(Deed) -> bool| self.steps.iter().any(|step| is(step.deed));
-        if has(Deed::restores) && (has(Deed::moves_groups) || self.needs_names()) {
+        let has = |is: fn(StepKind) -> bool| self.steps.iter().any(|step| is(step.deed));
+        if has(StepKind::restores) && (has(StepKind::moves_groups) || self.needs_names()) {
             return Err("a restore needs the initial nodes at their first addresses".to_owned());
         }
-        if !self.regions.are_several() && self.steps.iter().any(|step| step.deed == Deed::KillRegion) {
+        if !self.regions.are_several() && self.steps.iter().any(|step| step.deed == StepKind::KillRegion) {
             return Err("kill-region needs several regions".to_owned());
         }
         Ok(())
@@ -210,7 +210,7 @@ impl Plan {
 
     /// Returns true if the nodes need names, because their addresses change.
     pub fn needs_names(&self) -> bool {
-        self.steps.iter().any(|step| step.deed == Deed::NewAddresses)
+        self.steps.iter().any(|step| step.deed == StepKind::NewAddresses)
     }
 }
 
@@ -227,7 +227,7 @@ mod tests {
     #[test]
     fn a_plan_is_the_same_in_toml_and_json() {
         let plan = with("[[step]]\nat_s = 3\ndo = \"full-disk\"\nnode = 2\n").expect("a good plan");
-        assert_eq!((plan.nodes, plan.steps[0].deed, plan.steps[0].for_s), (3, Deed::FullDisk, 5));
+        assert_eq!((plan.nodes, plan.steps[0].deed, plan.steps[0].for_s), (3, StepKind::FullDisk, 5));
         let json = serde_json::to_string(&plan).expect("JSON");
         assert_eq!(Plan::parse(&json), Ok(plan));
     }

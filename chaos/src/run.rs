@@ -15,7 +15,7 @@ use crate::fleet::Fleet;
 use crate::goals::{self, Findings, RegionFindings};
 use crate::homes;
 use crate::load::{self, Load};
-use crate::orders::Orders;
+use crate::orders::AdminOps;
 use crate::plan::{Plan, Step};
 use crate::report::Report;
 use crate::steps::{Done, now_ms, perform};
@@ -69,7 +69,7 @@ async fn run_plan(fleet: &mut Fleet, options: &Options, directory: &Path) -> any
     prepare(fleet).await?;
     let mut orders = match plan.steps.is_empty() {
         true => None,
-        false => Some(Orders::begin(fleet, directory, *length).await.context("giving the first orders")?),
+        false => Some(AdminOps::begin(fleet, directory, *length).await.context("giving the first orders")?),
     };
     eprintln!("{} nodes are ready; {} actions a second for {} s", plan.nodes, plan.load.rps, length.as_secs());
     let names = plan.regions.names();
@@ -98,7 +98,7 @@ async fn run_plan(fleet: &mut Fleet, options: &Options, directory: &Path) -> any
     }
     let orders = match orders {
         Some(orders) if recovery.seconds.is_some() => orders.finish(fleet.listeners()).await,
-        orders => orders.map(Orders::abandon).unwrap_or_default(),
+        orders => orders.map(AdminOps::abandon).unwrap_or_default(),
     };
     let answers = read_answers(directory, &names, &steps)?;
     let joined = load::join_journals(directory, &names).context("joining the journals")?;
@@ -143,7 +143,7 @@ async fn prepare(fleet: &mut Fleet) -> anyhow::Result<()> {
 }
 
 /// Carries out all steps at their times, and gives orders meanwhile.
-async fn take_steps(fleet: &mut Fleet, orders: &mut Orders, Options { plan, length, .. }: &Options) -> Vec<Done> {
+async fn take_steps(fleet: &mut Fleet, orders: &mut AdminOps, Options { plan, length, .. }: &Options) -> Vec<Done> {
     let begun = Instant::now();
     let begun_ms = now_ms();
     let mut steps = Vec::new();
@@ -161,7 +161,7 @@ async fn take_steps(fleet: &mut Fleet, orders: &mut Orders, Options { plan, leng
 
 /// Carries out a step. With several regions, nodes that were down are back only when all homes are
 /// led from their regions again.
-async fn take_step(fleet: &mut Fleet, orders: &mut Orders, step: &Step, due: impl Future<Output = ()>) -> Done {
+async fn take_step(fleet: &mut Fleet, orders: &mut AdminOps, step: &Step, due: impl Future<Output = ()>) -> Done {
     let mut done = perform(fleet, orders, step, due).await;
     if let Some(back_s) = done.back_s.filter(|_| fleet.plan().regions.are_several()) {
         let begun = Instant::now();

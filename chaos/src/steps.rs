@@ -11,8 +11,8 @@ use serde::Serialize;
 use serde_json::Value;
 
 use crate::fleet::{COMMAND_WAIT, Fleet};
-use crate::orders::Orders;
-use crate::plan::{Deed, Step};
+use crate::orders::AdminOps;
+use crate::plan::{Step, StepKind};
 
 mod backup;
 mod clocks;
@@ -29,7 +29,7 @@ use timed_kill::TimedKill;
 #[derive(Debug, Clone, Serialize)]
 pub struct Done {
     /// The fault or change.
-    pub deed: Deed,
+    pub deed: StepKind,
     /// The node that it was done to, if there was one.
     pub node: Option<u64>,
     /// Start, in milliseconds since 1970.
@@ -94,12 +94,12 @@ async fn until(mut is_seen: impl FnMut() -> bool) {
 
 /// Carries out a step once it is due. Orders go on meanwhile, so that a fault meets one on its way.
 /// A restore gives its own.
-pub async fn perform(fleet: &mut Fleet, orders: &mut Orders, step: &Step, due: impl Future<Output = ()>) -> Done {
+pub async fn perform(fleet: &mut Fleet, orders: &mut AdminOps, step: &Step, due: impl Future<Output = ()>) -> Done {
     let listeners = fleet.listeners();
     let (from_ms, node, result) = if step.deed.restores() {
         orders.during(listeners, due).await;
         let lasts = Duration::from_secs(step.for_s);
-        let kills = step.deed == Deed::KillsInRestore;
+        let kills = step.deed == StepKind::KillsInRestore;
         (now_ms(), None, restore::restore(fleet, orders, lasts, kills).await)
     } else {
         let taken = async {
@@ -124,7 +124,7 @@ async fn choose(fleet: &mut Fleet, step: &Step) -> anyhow::Result<Option<u64>> {
     match (step.node, step.deed) {
         (_, deed) if !deed.has_node() => Ok(None),
         (Some(node), _) => Ok(Some(node)),
-        (None, Deed::Leave | Deed::Replace) => Ok(fleet.ids().last().copied()),
+        (None, StepKind::Leave | StepKind::Replace) => Ok(fleet.ids().last().copied()),
         (None, _) => {
             let asked = fleet.other_than(None)?;
             let status = fleet.run_command(asked, &["status"], COMMAND_WAIT).await?;
@@ -152,31 +152,31 @@ async fn act(fleet: &mut Fleet, step: &Step, node: Option<u64>) -> anyhow::Resul
     let lasts = Duration::from_secs(step.for_s);
     let timed_kill = step.kill.map(|part| TimedKill::new(part, step.during, lasts));
     match step.deed {
-        Deed::Join => members::join(fleet, timed_kill).await,
-        Deed::Leave => members::leave(fleet, id, timed_kill).await,
-        Deed::Replace => members::replace(fleet, id, timed_kill).await,
-        Deed::Restart => members::restart(fleet, id).await,
-        Deed::Kill => faults::kill(fleet, &[id], lasts).await,
-        Deed::KillRegion => {
+        StepKind::Join => members::join(fleet, timed_kill).await,
+        StepKind::Leave => members::leave(fleet, id, timed_kill).await,
+        StepKind::Replace => members::replace(fleet, id, timed_kill).await,
+        StepKind::Restart => members::restart(fleet, id).await,
+        StepKind::Kill => faults::kill(fleet, &[id], lasts).await,
+        StepKind::KillRegion => {
             let region = fleet.neighbours(id, |location| &location.region)?;
             faults::kill(fleet, &region, lasts).await
         }
-        Deed::KillZone => {
+        StepKind::KillZone => {
             let zone = fleet.neighbours(id, |location| &location.zone)?;
             faults::kill(fleet, &zone, lasts).await
         }
-        Deed::NewAddresses => faults::new_addresses(fleet).await,
-        Deed::Freeze => faults::freeze(fleet, id, lasts).await.map(Effect::of),
-        Deed::FullDisk => faults::fill_disk(fleet, id, lasts).await,
-        Deed::Damage => damage::damage(fleet, &[id]).await,
-        Deed::DamageAll => damage::damage(fleet, &fleet.ids()).await,
-        Deed::ClockJump => clocks::jump(fleet, id, step.ahead_s.unwrap_or_default(), lasts).await,
-        Deed::StartAhead => clocks::start_ahead(fleet, step.ahead_s.unwrap_or_default(), lasts).await,
-        Deed::StoreAway => backup::store_away(fleet, lasts).await,
-        Deed::KillInBackup => backup::kill_writer(fleet, lasts).await,
-        Deed::Restore | Deed::KillsInRestore => unreachable!("a restore needs the orders"),
-        Deed::Cut => faults::cut(faults::relay(fleet, id)?, step, lasts).await.map(Effect::of),
-        Deed::Slow => faults::slow(faults::relay(fleet, id)?, step, lasts).await.map(Effect::of),
+        StepKind::NewAddresses => faults::new_addresses(fleet).await,
+        StepKind::Freeze => faults::freeze(fleet, id, lasts).await.map(Effect::of),
+        StepKind::FullDisk => faults::fill_disk(fleet, id, lasts).await,
+        StepKind::Damage => damage::damage(fleet, &[id]).await,
+        StepKind::DamageAll => damage::damage(fleet, &fleet.ids()).await,
+        StepKind::ClockJump => clocks::jump(fleet, id, step.ahead_s.unwrap_or_default(), lasts).await,
+        StepKind::StartAhead => clocks::start_ahead(fleet, step.ahead_s.unwrap_or_default(), lasts).await,
+        StepKind::StoreAway => backup::store_away(fleet, lasts).await,
+        StepKind::KillInBackup => backup::kill_writer(fleet, lasts).await,
+        StepKind::Restore | StepKind::KillsInRestore => unreachable!("a restore needs the orders"),
+        StepKind::Cut => faults::cut(faults::relay(fleet, id)?, step, lasts).await.map(Effect::of),
+        StepKind::Slow => faults::slow(faults::relay(fleet, id)?, step, lasts).await.map(Effect::of),
     }
 }
 

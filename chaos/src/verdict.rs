@@ -85,28 +85,28 @@ mod tests {
     use crate::check::{Checked, Recovery, Restored};
     use crate::gaps::{Losses, Restore};
     use crate::goals::{RegionFindings, evaluate};
-    use crate::load::Achieved;
-    use crate::orders::Order;
-    use crate::plan::Deed;
+    use crate::load::LoadFigures;
+    use crate::orders::AdminOp;
+    use crate::plan::StepKind;
     use crate::plans;
     use crate::steps::Done;
 
     fn done(took_effect: bool) -> Done {
         let told = "it went on".to_owned();
         let back_s = Some(3.0);
-        Done { deed: Deed::Kill, node: Some(1), from_ms: 0, until_ms: 1, took_effect, told, back_s }
+        Done { deed: StepKind::Kill, node: Some(1), from_ms: 0, until_ms: 1, took_effect, told, back_s }
     }
 
-    fn order(kind: Kind) -> Order {
+    fn order(kind: Kind) -> AdminOp {
         let passed = if kind == Kind::Approval { vec!["2.1.7".to_owned()] } else { Vec::new() };
-        Order { kind, agent: "agent-1".to_owned(), passed, refused: 3, key: None }
+        AdminOp { kind, agent: "agent-1".to_owned(), passed, refused: 3, key: None }
     }
 
     fn findings(effects: &[bool]) -> Findings {
         let good = Checked { is_good: true, ..Checked::default() };
         let all = Period { requests: 1_000, p99_ms: 20.0, worst_ms: 900.0, ..Period::default() };
         let answers = Answers { calm: all.clone(), all, ..Answers::default() };
-        let load = Achieved { achieved_rps: 33.3, sent_late: 0 };
+        let load = LoadFigures { achieved_rps: 33.3, sent_late: 0 };
         let region =
             |name: &str| RegionFindings { name: name.to_owned(), answers: answers.clone(), load: load.clone() };
         Findings {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use nethical_protocol::api::*;
 
 use crate::api::Handlers;
-use crate::approvals::messages::{ApprovalsRequestV1, ApprovalsResponseV1, ReviewRequestV1, ReviewResponseV1};
+use crate::approvals::messages::{ApprovalsRequestV1, ApprovalsResponseV1, ResolveApprovalRequestV1, ReviewResponseV1};
 use crate::audit::reader::AuditReader;
 use crate::replicas::LocalReplicas;
 use crate::rules::cache::Rules;
@@ -34,20 +34,24 @@ pub fn register(approvals: &Arc<Approvals>, handlers: &mut Handlers) {
             |approvals,
              caller,
              ApproveAction { decision_id: approval, body: ApproveRequest { approver, reason, reach } }| {
-                review::decide(approvals, caller, ReviewRequestV1 { approval, approves: true, approver, reason, reach })
+                review::decide(
+                    approvals,
+                    caller,
+                    ResolveApprovalRequestV1 { approval, approves: true, approver, reason, reach },
+                )
             },
         )
         .on(|approvals, caller, DenyAction { decision_id: approval, body: DenyRequest { approver, reason } }| {
             review::decide(
                 approvals,
                 caller,
-                ReviewRequestV1 { approval, approves: false, approver, reason, reach: Reach::default() },
+                ResolveApprovalRequestV1 { approval, approves: false, approver, reason, reach: Reach::default() },
             )
         });
 }
 
 rpcs! {
     Approvals;
-    65: ReviewRequestV1 => ReviewResponseV1, carries |request| Partition(request.approval.log.group);
+    65: ResolveApprovalRequestV1 => ReviewResponseV1, carries |request| Partition(request.approval.log.group);
     66: ApprovalsRequestV1 => ApprovalsResponseV1, carries |request| Partition(request.group);
 }

@@ -19,7 +19,7 @@ use crate::control::change::commit;
 use crate::rules::cache::Rules;
 use crate::rules::credentials::cascade::issuer_prefix;
 use crate::rules::{ControlCommandV1, blocklist};
-use crate::runtime::machine::Machine;
+use crate::runtime::machine::MachineStatus;
 use crate::runtime::rpc::rpcs;
 
 pub mod credentials;
@@ -34,7 +34,7 @@ const ATTEMPTS: usize = 7;
 /// Identifies callers, and manages their credentials.
 pub struct Auth {
     pub env: Env,
-    pub machine: Arc<Machine>,
+    pub machine: Arc<MachineStatus>,
     pub rules: Arc<Rules>,
     pub control: Arc<ControlClient>,
     pub agents: Arc<Agents>,

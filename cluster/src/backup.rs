@@ -15,7 +15,7 @@ use nethical_protocol::api::{ConfirmDisks, Confirmed, GetBackup};
 
 use crate::api::Handlers;
 use crate::audit::storage::AuditStorage;
-use crate::backup::messages::{ClearancesRequestV1, ClearancesResponseV1, ProgressRequestV1, ProgressResponseV1};
+use crate::backup::messages::{BackupChecksRequestV1, BackupChecksResponseV1, ProgressRequestV1, ProgressResponseV1};
 use crate::backup::repository::{Era, Repository};
 use crate::backup::status::Verified;
 use crate::decide::keys::Keys;
@@ -76,7 +76,7 @@ impl Backups {
 
 rpcs! {
     Backups;
-    180: ClearancesRequestV1 => ClearancesResponseV1;
+    180: BackupChecksRequestV1 => BackupChecksResponseV1;
     181: ProgressRequestV1 => ProgressResponseV1;
 }
 

@@ -11,7 +11,7 @@ use crate::rules::cache::Rules;
 use crate::rules::compiled::Prepared;
 use crate::runtime::backup_state::BackupState;
 use crate::runtime::log_time::{self, ClockMonitor};
-use crate::runtime::machine::Machine;
+use crate::runtime::machine::MachineStatus;
 use crate::runtime::options::Options;
 use crate::runtime::topology::TopologyWatch;
 
@@ -31,7 +31,7 @@ pub struct LeaderContext {
     pub topology: Arc<TopologyWatch>,
     pub prepared: Arc<Prepared>,
     pub clock_monitor: Arc<ClockMonitor>,
-    pub machine: Arc<Machine>,
+    pub machine: Arc<MachineStatus>,
     pub backup: Arc<BackupState>,
     pub rules: Arc<Rules>,
     pub keys: Arc<Keys>,

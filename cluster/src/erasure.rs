@@ -18,7 +18,7 @@ use crate::control::change::{self, commit};
 use crate::control::messages::ChangeRulesV1;
 use crate::control::{ControlClient, sync};
 use crate::decide::keys::Keys;
-use crate::erasure::messages::{ErasuresRequestV1, ErasuresResponseV1, RingKeyRequestV1, RingKeyResponseV1};
+use crate::erasure::messages::{ErasuresRequestV1, ErasuresResponseV1, KekRequestV1, KekResponseV1};
 use crate::replicas::LocalReplicas;
 use crate::rules::cache::Rules;
 use crate::rules::view::Tenant;
@@ -120,6 +120,6 @@ async fn set_legal_hold(
 
 rpcs! {
     Erasure;
-    81: RingKeyRequestV1 => RingKeyResponseV1, carries |request| Partition(request.group());
+    81: KekRequestV1 => KekResponseV1, carries |request| Partition(request.group());
     83: ErasuresRequestV1 => ErasuresResponseV1;
 }

@@ -31,7 +31,7 @@ use crate::replicas::LocalReplicas;
 use crate::rules::cache::Rules;
 use crate::runtime::bootstrap::{self, BootstrapRecordV1, Refusal};
 use crate::runtime::log_time::ClockMonitor;
-use crate::runtime::machine::Machine;
+use crate::runtime::machine::MachineStatus;
 use crate::runtime::options::Options;
 use crate::runtime::report::{NodeReportV1, ReportRequestV1};
 use crate::runtime::rpc::{PendingResponse, Rpc, rpcs};
@@ -64,7 +64,7 @@ pub struct Membership {
     /// Id of the cluster, once this node knows it: from its keyring, disk or bootstrap record.
     pub cluster_id: Arc<OnceLock<[u8; 32]>>,
     pub clock_monitor: Arc<ClockMonitor>,
-    pub machine: Arc<Machine>,
+    pub machine: Arc<MachineStatus>,
     pub rpc: Arc<Rpc>,
     pub rules: Arc<Rules>,
     pub keys: Arc<Keys>,

@@ -17,11 +17,11 @@ use nethical_raft::wal::Wal;
 use crate::decide::actor::term::LeaderState;
 use crate::decide::replica::PartitionReplica;
 use crate::replicas::meta::MetaMachine;
-use crate::residency::{Reach, Residency};
+use crate::residency::{Residency, VisiblePartitions};
 use crate::rules::ControlMachine;
 use crate::rules::cache::Rules;
 use crate::runtime::backup_state::BackupState;
-use crate::runtime::machine::Machine;
+use crate::runtime::machine::MachineStatus;
 use crate::runtime::options::Options;
 use crate::runtime::rpc::Rpc;
 use crate::runtime::topology::TopologyWatch;
@@ -34,7 +34,7 @@ pub struct LocalReplicas {
     pub env: Env,
     pub options: Arc<Options>,
     pub topology: Arc<TopologyWatch>,
-    pub machine: Arc<Machine>,
+    pub machine: Arc<MachineStatus>,
     pub rpc: Arc<Rpc>,
     pub rules: Arc<Rules>,
     pub backup: Arc<BackupState>,
@@ -81,7 +81,7 @@ impl LocalReplicas {
     ///
     /// # Errors
     /// `unknown-tenant`, or those of [`Residency::reach_or_redirect`].
-    pub fn reach(&self, tenant: Option<&str>, home: Option<&str>) -> Result<Reach, Problem> {
+    pub fn reach(&self, tenant: Option<&str>, home: Option<&str>) -> Result<VisiblePartitions, Problem> {
         let tenant = tenant.map(|name| self.rules.tenant(name)).transpose()?;
         self.residency().reach_or_redirect(tenant.as_ref().map(|tenant| &tenant.spec), home)
     }

@@ -3,9 +3,9 @@
 //! Placement keeps the replicas inside. This module is about all other ways out:
 //!
 //! - The node that has the data answers no RPC for it from outside. Each RPC declares what it
-//!   [`Carries`], and the table of handlers asks [`admits_request`].
+//!   [`DataScope`], and the table of handlers asks [`admits_request`].
 //! - A node outside sends no such RPC, and forwards no action. It answers `residency-redirect`.
-//! - A question about several homes is answered for the partitions within [`Reach`], and the answer
+//! - A question about several homes is answered for the partitions within [`VisiblePartitions`], and the answer
 //!   names the other homes.
 //!
 //! A residency only ever widens, so an old topology errs on the safe side.
@@ -24,7 +24,7 @@ use nethical_protocol::topology::{Member, MemberState, Topology};
 
 use crate::rules::cache::Rules;
 use crate::runtime::options::Options;
-use crate::runtime::rpc::Carries;
+use crate::runtime::rpc::DataScope;
 use crate::runtime::topology::TopologyWatch;
 
 /// Maximum number of members that a redirect names.
@@ -41,14 +41,14 @@ pub struct Residency {
 
 /// The partitions that a question is about, as seen from this node.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Reach {
+pub struct VisiblePartitions {
     /// Those that this node may ask, in order.
     pub partitions: Vec<GroupId>,
     /// The homes of the others.
     pub elsewhere: Vec<RemoteHome>,
 }
 
-impl Reach {
+impl VisiblePartitions {
     /// The partitions that an answer lacks, in order: those that are `silent`, and those elsewhere.
     pub fn missing(&self, mut silent: Vec<u32>) -> Vec<u32> {
         silent.extend(self.elsewhere.iter().flat_map(|home| &home.partitions));
@@ -58,12 +58,12 @@ impl Reach {
 }
 
 /// True if this node may answer a request of another one.
-pub fn admits_request(rules: &Rules, topology: &TopologyWatch, from: NodeId, carries: Carries<'_>) -> bool {
+pub fn admits_request(rules: &Rules, topology: &TopologyWatch, from: NodeId, carries: DataScope<'_>) -> bool {
     let residency = Residency::new(topology, &rules.options);
     let group = match carries {
-        Carries::Global => return true,
-        Carries::Partition(group) => Some(group),
-        Carries::Agent { tenant, agent } => {
+        DataScope::Global => return true,
+        DataScope::Partition(group) => Some(group),
+        DataScope::Agent { tenant, agent } => {
             rules.view().tenant(tenant).and_then(|tenant| residency.topology.partition_of_agent(&tenant.spec, agent))
         }
     };
@@ -135,7 +135,11 @@ impl Residency {
     /// # Errors
     /// `residency-redirect` if they are all in one home, and this node is outside of it. Otherwise
     /// like [`Self::reach`].
-    pub fn reach_or_redirect(&self, tenant: Option<&TenantSpec>, home: Option<&str>) -> Result<Reach, Problem> {
+    pub fn reach_or_redirect(
+        &self,
+        tenant: Option<&TenantSpec>,
+        home: Option<&str>,
+    ) -> Result<VisiblePartitions, Problem> {
         let reach = self.reach(tenant, home)?;
         match reach.elsewhere.as_slice() {
             [only] if reach.partitions.is_empty() => {
@@ -150,9 +154,9 @@ impl Residency {
     /// # Errors
     /// `not-ready` while this node does not know the homes. `malformed-request` if there is no home
     /// of that name.
-    pub fn reach(&self, tenant: Option<&TenantSpec>, home: Option<&str>) -> Result<Reach, Problem> {
+    pub fn reach(&self, tenant: Option<&TenantSpec>, home: Option<&str>) -> Result<VisiblePartitions, Problem> {
         let homes = self.homes_of(tenant)?;
-        let mut reach = Reach::default();
+        let mut reach = VisiblePartitions::default();
         let named = home.map(|name| self.topology.expect_home(name)).transpose();
         let named = named.map_err(|why| Problem::new(Code::MalformedRequest, why))?;
         for home in homes.into_iter().filter(|home| named.is_none_or(|named| named.spec.name == home.spec.name)) {
@@ -316,7 +320,7 @@ mod tests {
         assert!(reach.missing(Vec::new()).contains(&partition("jp").0));
         assert_eq!(residency.reach_or_redirect(Some(&tenant("de", &[])), None).expect("it is open").elsewhere, []);
         assert_eq!(target(residency.reach_or_redirect(None, Some("jp"))), Some(("jp".to_owned(), false)));
-        let code = |result: Result<Reach, Problem>| result.err().map(|problem| problem.code);
+        let code = |result: Result<VisiblePartitions, Problem>| result.err().map(|problem| problem.code);
         assert_eq!(code(residency.reach(None, Some("mars"))), Some(Code::MalformedRequest));
         assert_eq!(code(residency.reach(Some(&tenant("new", &[])), None)), Some(Code::NotReady));
         assert_eq!(code(at(IE, Topology::default()).reach(None, None)), Some(Code::NotReady));

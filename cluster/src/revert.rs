@@ -24,7 +24,7 @@ use crate::replicas::leaders::call_leader;
 use crate::revert::plan::Step;
 use crate::rules::ControlCommandV1;
 use crate::rules::tenant_policies::BundleChangeV1;
-use crate::rules::undo::{BeforeV1, UndoV1};
+use crate::rules::undo::{PreviousValueV1, UndoV1};
 use crate::runtime::rpc::REQUEST_TIMEOUT;
 
 mod plan;
@@ -96,7 +96,7 @@ impl Reverts {
         for Step { rule, from, to, change, remark } in steps {
             // A canary and a shadow were chosen for the bundle that they stood beside.
             let has_failed = |step: &RevertStep| matches!(step.state, RevertState::Refused | RevertState::Unknown);
-            let lacks_policy = matches!(record.before, BeforeV1::ClusterPolicy { .. })
+            let lacks_policy = matches!(record.before, PreviousValueV1::ClusterPolicy { .. })
                 && taken.iter().any(|step| step.rule == plan::POLICY && has_failed(step));
             let (state, remark) = match change {
                 None => (RevertState::Refused, remark),

@@ -33,7 +33,7 @@ use crate::decide::LeaderContext;
 use crate::quota::Quota;
 use crate::replicas::LocalReplicas;
 use crate::replicas::leaders::unknown_home;
-use crate::route::breaker::{Breakers, Heard};
+use crate::route::breaker::{Breakers, ReachableNodes};
 use crate::route::here::{Attempt, decide_here};
 use crate::route::messages::{DryRunRequestV1, DryRunResponseV1, ForwardRequestV1, ForwardResponseV1, KIND_FORWARD};
 use crate::rules::cache::Rules;
@@ -248,15 +248,17 @@ impl Decider {
 
     /// Says which nodes of a group are heard. A group that moves counts as heard, because its voters
     /// are not known.
-    fn heard(&self, group: GroupId) -> Heard {
+    fn heard(&self, group: GroupId) -> ReachableNodes {
         let topology = self.router.topology.now();
         let present = self.router.env.directory.present();
-        let Some(placement) = topology.placement(group).filter(|one| one.is_settled) else { return Heard::Majority };
+        let Some(placement) = topology.placement(group).filter(|one| one.is_settled) else {
+            return ReachableNodes::Majority;
+        };
         let heard = || placement.wanted.iter().filter(|node| present.contains(node));
         match heard().count() > placement.wanted.len() / 2 {
-            true => Heard::Majority,
-            false if heard().any(|node| *node != self.router.options.node) => Heard::Minority,
-            false => Heard::Nobody,
+            true => ReachableNodes::Majority,
+            false if heard().any(|node| *node != self.router.options.node) => ReachableNodes::Minority,
+            false => ReachableNodes::Nobody,
         }
     }
 
@@ -282,7 +284,7 @@ impl Decider {
         let is_reached = !attempt.answers.iter().any(is_unreached);
         if attempt.answers.iter().any(|answer| answer.result.is_ok()) {
             self.breakers.close(group);
-        } else if !is_reached && self.heard(group) != Heard::Majority {
+        } else if !is_reached && self.heard(group) != ReachableNodes::Majority {
             self.breakers.open(group, self.router.env.clock.now());
         }
         if named.is_none() && is_reached {

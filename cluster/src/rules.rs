@@ -53,7 +53,7 @@ pub mod undo;
 pub mod validation;
 pub mod view;
 
-pub use change::{ChangeV1, Changed, ControlEntryV1};
+pub use change::{ChangeResult, ChangeV1, ControlEntryV1};
 pub use machine::ControlMachine;
 
 /// Requests to the control group.
@@ -168,7 +168,7 @@ pub enum ControlCommandV1 {
         keep_children: bool,
     },
     /// End a tenant.
-    EndTenant(ended::TenantEndedV1),
+    EndTenant(ended::TenantDeletedV1),
     /// Give up keys of an ended tenant's agents.
     EraseTenant(ended::TenantErasedV1),
     /// Block a network.
@@ -181,7 +181,7 @@ pub enum ControlCommandV1 {
     /// Remove a network, as given, from the block list.
     Unblock(String),
     /// Put a tenant's pending rules for the homes of its agents in force, or drop them.
-    SettleAgentHomes(homes::SettlementV1),
+    SettleAgentHomes(homes::HomeRulesResultV1),
     /// Change a tenant's own policy bundles.
     TenantPolicy(TenantPolicyCommandV1),
     /// Set and remove prices of models.
@@ -276,14 +276,14 @@ impl ControlCommandV1 {
     }
 
     /// Parties that must confirm the change.
-    pub(crate) fn awaited(&self) -> Awaited {
+    pub(crate) fn awaited(&self) -> AckScope {
         let is_planted = probe::planted("revocation-counts-partitions");
         match self {
-            Self::Signing(_) | Self::Topology(_) | Self::CloseErasures(_) => Awaited::Nobody,
-            Self::PutCredential { .. } | Self::RevokeCredential { .. } if !is_planted => Awaited::Nodes,
-            Self::PutIssuer(_) | Self::RemoveIssuer { .. } | Self::Block { .. } | Self::Unblock(_) => Awaited::Nodes,
-            Self::EndTenant(_) => Awaited::Everybody,
-            _ => Awaited::Partitions,
+            Self::Signing(_) | Self::Topology(_) | Self::CloseErasures(_) => AckScope::Nobody,
+            Self::PutCredential { .. } | Self::RevokeCredential { .. } if !is_planted => AckScope::Nodes,
+            Self::PutIssuer(_) | Self::RemoveIssuer { .. } | Self::Block { .. } | Self::Unblock(_) => AckScope::Nodes,
+            Self::EndTenant(_) => AckScope::Everybody,
+            _ => AckScope::Partitions,
         }
     }
 
@@ -302,7 +302,7 @@ impl ControlCommandV1 {
 
 /// Parties that must confirm a change before it is acknowledged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Awaited {
+pub(crate) enum AckScope {
     /// Every partition, because its ledger enforces the change.
     Partitions,
     /// Every node, because its listeners enforce the change.
@@ -439,7 +439,7 @@ pub enum EventV1 {
         name: String,
     },
     /// A tenant has ended.
-    TenantEnded(ended::TenantEndedV1),
+    TenantEnded(ended::TenantDeletedV1),
     /// Keys of an ended tenant's agents were given up.
     TenantErased(ended::TenantErasedV1),
     /// The end of a replaced credential. Only compaction and restores make this event.
@@ -798,22 +798,22 @@ impl ControlState {
     }
 
     /// Applies a change at a position of the group's log. Gives the same result on every replica.
-    pub fn apply(&mut self, entry: &ChangeV1, position: EventPosition) -> Changed {
+    pub fn apply(&mut self, entry: &ChangeV1, position: EventPosition) -> ChangeResult {
         self.now_ns = self.now_ns.max(entry.now_ns);
         self.undo.set_time(entry.now_ns);
         let cascade = match credentials::cascade::events(self, entry) {
             Ok(events) => events,
-            Err(problem) => return Changed::Refused(problem),
+            Err(problem) => return ChangeResult::Refused(problem),
         };
         let event = match entry.change.event(self, position) {
             Ok(Some(event)) => event,
-            Ok(None) => return Changed::Unchanged(self.revision()),
-            Err(problem) => return Changed::Refused(problem),
+            Ok(None) => return ChangeResult::Unchanged(self.revision()),
+            Err(problem) => return ChangeResult::Refused(problem),
         };
         let ends_wait = matches!(entry.change, ControlCommandV1::SettleAgentHomes(_));
         if event.adds_rule() && !ends_wait && self.bytes >= RULES_BYTES_MAX {
             let next = "remove limits, keys or issuers, and check that every partition has a leader";
-            return Changed::Refused(invalid(format!(
+            return ChangeResult::Refused(invalid(format!(
                 "the cluster's rules fill their {RULES_BYTES_MAX} bytes; {next}"
             )));
         }
@@ -839,7 +839,7 @@ impl ControlState {
         };
         self.push(event, &entry.by);
         left.into_iter().for_each(|event| self.push(event, &entry.by));
-        Changed::Revision(self.revision())
+        ChangeResult::Revision(self.revision())
     }
 
     /// Removes old bundles to make space for a new one, each with its own event.
@@ -853,7 +853,7 @@ impl ControlState {
     /// Appends an event. The text of a removed bundle is also cleared in the history, which would
     /// otherwise grow with every bundle.
     fn push(&mut self, event: EventV1, by: &str) {
-        if let Some(before) = undo::BeforeV1::of(self, &event) {
+        if let Some(before) = undo::PreviousValueV1::of(self, &event) {
             self.undo.record(event.tenant(), before);
         }
         if let EventV1::BundleRemoved { digest: leaving } = &event {

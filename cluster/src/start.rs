@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use nethical_audit::keys::Keyring;
 use nethical_audit_store::AuditStore;
 use nethical_audit_store::backup::Seed;
-use nethical_audit_store::text::file::Texts;
+use nethical_audit_store::text::file::TextIndexes;
 use nethical_env::{Env, Fault};
 use nethical_protocol::ids::{GroupId, ReplicaId};
 use nethical_protocol::topology::{Placement, Topology};
@@ -40,7 +40,7 @@ use crate::backup::{self, fetch, writer};
 use crate::control::{compact, sync};
 use crate::decide::apply::PartitionMachine;
 use crate::decide::replica::PartitionReplica;
-use crate::decide::ring_keys::RingKeys;
+use crate::decide::ring_keys::KekStore;
 use crate::erasure::{close, erase};
 use crate::membership::supervise::{self, RoundState, round};
 use crate::membership::voters::ReconfiguringGroups;
@@ -145,11 +145,12 @@ async fn begin(
         Identity::load(&env.disk, options.node, &keyring).await.map_err(failed("this node's identity"))?;
     let (wal, recovered) =
         damage::open_log(&env, &mut identity, on_fatal.clone()).await.map_err(failed("the write-ahead log"))?;
-    let ring_keys = RingKeys::open(env.disk.clone(), scope.clone(), &keyring, options.node)
+    let ring_keys = KekStore::open(env.disk.clone(), scope.clone(), &keyring, options.node)
         .await
         .map_err(failed("the key-encryption keys"))?;
     let parts = (env.disk.clone(), env.blocking_pool.clone());
-    let texts = Texts::open(parts, scope.clone(), &keyring, options.node).await.map_err(failed("the text indexes"))?;
+    let texts =
+        TextIndexes::open(parts, scope.clone(), &keyring, options.node).await.map_err(failed("the text indexes"))?;
     let seeds = SigningSeeds::open(env.disk.clone(), scope.clone(), &mut keyring, env.keyring.clone())
         .await
         .map_err(failed("the signing seeds"))?;

@@ -10,17 +10,18 @@ use nethical_audit::keys::Keyring;
 use nethical_cluster::backup::offline::Offline;
 use nethical_cluster::backup::repository::{BackupError, Repository};
 use nethical_cluster::runtime::options::BackupLocation;
-use nethical_env::{BackupStores, Clock, Objects, RealClock, Scope};
+use nethical_env::{BackupStores, Clock, ObjectStorage, RealClock, Scope};
 use nethical_os::disk::{RealBlockingPool, RealDisk};
-use nethical_os::objects::{StoreLocation, StoreObjects};
+use nethical_os::objects::{RealObjectStorage, StoreLocation};
 
 use crate::config::environment;
 use crate::output::{Exit, stop};
 
 /// Opens all stores. Their credentials come from the environment variables of their own tools.
 pub fn open_stores(location: &BackupLocation, clock: &Arc<dyn Clock>) -> anyhow::Result<BackupStores> {
-    let open = |setting: &'static str, url: &str| -> anyhow::Result<Arc<dyn Objects>> {
-        let store = StoreLocation::parse(url).and_then(|url| StoreObjects::open(&url, &environment(), clock.clone()));
+    let open = |setting: &'static str, url: &str| -> anyhow::Result<Arc<dyn ObjectStorage>> {
+        let store =
+            StoreLocation::parse(url).and_then(|url| RealObjectStorage::open(&url, &environment(), clock.clone()));
         Ok(Arc::new(store.map_err(anyhow::Error::msg).context(setting)?))
     };
     let homes = location.home_urls.iter().map(|(home, url)| Ok((home.clone(), open("backup.home_urls", url)?)));

@@ -27,14 +27,14 @@ use crate::config::NodeConfig;
 
 /// The keyring's file, and the key that opens it.
 #[derive(Clone)]
-pub struct SealedKeyring {
+pub struct EncryptedKeyringFile {
     path: PathBuf,
     kek: [u8; KEY_BYTES],
     /// Locked while the file is rewritten.
     turn: Arc<Mutex<()>>,
 }
 
-impl SealedKeyring {
+impl EncryptedKeyringFile {
     /// Creates a handle for the keyring at this path.
     pub fn new(path: PathBuf, kek: [u8; KEY_BYTES]) -> Self {
         Self { path, kek, turn: Arc::default() }
@@ -73,7 +73,7 @@ impl SealedKeyring {
         Ok(self.replace(&keyring.encode_sealed(&self.kek, random()?))?)
     }
 
-    /// Like [`SealedKeyring::rewrite`], on a thread that may wait for the disk. Two changes at once
+    /// Like [`EncryptedKeyringFile::rewrite`], on a thread that may wait for the disk. Two changes at once
     /// take turns, so that neither is lost.
     fn rewrite_async(&self, change: impl FnOnce(&mut Keyring) + Send + 'static) -> BoxFuture<'static, io::Result<()>> {
         let file = self.clone();
@@ -138,7 +138,7 @@ fn output_of(command: &str, keyring: &Path) -> anyhow::Result<String> {
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
-impl KeyringFile for SealedKeyring {
+impl KeyringFile for EncryptedKeyringFile {
     fn set_cosigning_seed(&self, seed: Option<[u8; 32]>) -> BoxFuture<'static, io::Result<()>> {
         self.rewrite_async(move |keyring| keyring.cosigning_seed = seed)
     }
@@ -158,8 +158,8 @@ mod tests {
         Keyring { ring_keys: [(1, [1; 32])].into(), cosigning_seed: Some([3; 32]), ..Keyring::default() }
     }
 
-    fn placed(dir: &Path) -> SealedKeyring {
-        let file = SealedKeyring::new(dir.join("keyring"), KEK);
+    fn placed(dir: &Path) -> EncryptedKeyringFile {
+        let file = EncryptedKeyringFile::new(dir.join("keyring"), KEK);
         std::fs::write(&file.path, keyring().encode_sealed(&KEK, [5; 12])).expect("written");
         file
     }

@@ -40,7 +40,7 @@ use crate::bootstrap::LEFT;
 use crate::bootstrap::files::random;
 use crate::certs::Identity;
 use crate::config::{NodeConfig, PeerConfig};
-use crate::keyring::SealedKeyring;
+use crate::keyring::EncryptedKeyringFile;
 use crate::output::{Exit, stop};
 use crate::supervisor::tunnel::Tunnels;
 use crate::supervisor::{TaskSupervisor, remote};
@@ -279,7 +279,8 @@ fn env(
     let backup = config.backup_location().map(|location| backup::open_stores(&location, &clock)).transpose()?;
     let scope = scope.clone();
     let seen = transport.clone();
-    let courier = Arc::new(nethical_os::courier::RealCourier::new(clock.clone(), config.private_networks.clone()));
+    let courier =
+        Arc::new(nethical_os::courier::RealNotificationSender::new(clock.clone(), config.private_networks.clone()));
     Ok((
         Env {
             clock,
@@ -341,8 +342,8 @@ fn addresses(member: &PeerConfig) -> (NodeId, Addresses) {
     (id, Addresses { peer, http, quic })
 }
 
-fn keyring(config: &NodeConfig) -> anyhow::Result<(Keyring, SealedKeyring)> {
-    let file = SealedKeyring::of(config)?;
+fn keyring(config: &NodeConfig) -> anyhow::Result<(Keyring, EncryptedKeyringFile)> {
+    let file = EncryptedKeyringFile::of(config)?;
     let keyring = file.open()?;
     anyhow::ensure!(keyring.cluster == config.cluster, "the keyring is of cluster {:?}", keyring.cluster);
     Ok((keyring, file))

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use serde_with::skip_serializing_none;
 use utoipa::ToSchema;
 
-use crate::control::caller::Authority;
+use crate::control::caller::HoldAuthority;
 use crate::error::{Code, Problem};
 use crate::ids::{ControlRevision, KeyedId, LimitNumber};
 use crate::is_default;
@@ -293,7 +293,7 @@ pub struct HoldSpec {
     /// Authority of the caller who places or lifts it. It comes from the credential, never from the
     /// request. Of a hold that a cluster-wide caller placed, a tenant can lift or weaken nothing.
     #[serde(skip)]
-    pub authority: Authority,
+    pub authority: HoldAuthority,
 }
 
 impl HoldSpec {

@@ -42,7 +42,7 @@ const MCP_CALL: &str = "tools/call";
 
 /// Treatment of missing and unknown fields.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Dialect {
+pub enum Strictness {
     /// Tenant, agent, kind and name are required. Unknown fields are refused.
     Native,
     /// AuthZEN 1.0. Default kind: `tool_call`. Default tenant: [`TENANT_DEFAULT`]. Unknown fields
@@ -80,7 +80,7 @@ pub struct Request {
 /// # Errors
 /// `malformed-request` and `unknown-kind`, with the field. Bounds are the action's own
 /// ([`Action::check_bounds`]).
-pub fn read(text: &str, dialect: Dialect) -> Result<Request, Problem> {
+pub fn read(text: &str, dialect: Strictness) -> Result<Request, Problem> {
     read_for(text, dialect, None)
 }
 
@@ -88,7 +88,7 @@ pub fn read(text: &str, dialect: Dialect) -> Result<Request, Problem> {
 ///
 /// # Errors
 /// As [`read`].
-pub fn read_for(text: &str, dialect: Dialect, own: Option<&str>) -> Result<Request, Problem> {
+pub fn read_for(text: &str, dialect: Strictness, own: Option<&str>) -> Result<Request, Problem> {
     let mut line = JsonFields::of("", text)?;
     let subject = line.object("subject")?;
     let resource = line.object("resource")?;
@@ -98,7 +98,7 @@ pub fn read_for(text: &str, dialect: Dialect, own: Option<&str>) -> Result<Reque
     let request_id = line.read::<String>("request_id")?;
     let issued_at = line.read("issued_at")?;
     let options = line.read::<options::Options>("options")?.unwrap_or_default();
-    let mut beside = ExtraFields { is_free: dialect == Dialect::AuthZen, kept: Vec::new() };
+    let mut beside = ExtraFields { is_free: dialect == Strictness::AuthZen, kept: Vec::new() };
     if beside.is_free {
         beside.keep(std::mem::take(&mut line))?;
     }
@@ -127,11 +127,11 @@ fn who<'a>(
     line: &mut JsonFields<'a>,
     mut subject: JsonFields<'a>,
     beside: &mut ExtraFields<'a>,
-    (dialect, own_tenant): (Dialect, Option<&str>),
+    (dialect, own_tenant): (Strictness, Option<&str>),
 ) -> Result<Action, Problem> {
     let mut own = subject.object("properties")?;
     let agent = single_value("agents", [line.read("agent_id")?, line.read("agent")?, subject.read("id")?])?;
-    let agent = agent.or((dialect == Dialect::Example).then(|| "agent".to_owned()));
+    let agent = agent.or((dialect == Strictness::Example).then(|| "agent".to_owned()));
     let tenant = single_value("tenants", [line.read("tenant")?, own.read("tenant")?])?;
     let (mut session, mut cohort, mut region) = Default::default();
     for (place, name, what) in
@@ -144,7 +144,7 @@ fn who<'a>(
     {
         return Err(unknown("field", slip, "subject.properties", &["tenant"]));
     }
-    let default = own_tenant.or((dialect != Dialect::Native).then_some(TENANT_DEFAULT)).map(str::to_owned);
+    let default = own_tenant.or((dialect != Strictness::Native).then_some(TENANT_DEFAULT)).map(str::to_owned);
     let tenant = tenant.or(default).unwrap_or_default();
     beside.add(subject.path("type"), subject.take("type").filter(|raw| raw.get() != "\"agent\""));
     beside.keep(own)?;

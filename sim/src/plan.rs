@@ -194,25 +194,25 @@ pub struct WorkSpec {
     #[serde(default, skip_serializing_if = "TenantHomes::is_nothing")]
     pub homes: TenantHomes,
     /// Orders of administrators.
-    pub orders: Vec<Order>,
+    pub orders: Vec<AdminOp>,
 }
 
 /// An administrator's order.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Order {
+pub struct AdminOp {
     /// Time of the order, in milliseconds.
     pub at_ms: u64,
     /// The order.
-    pub order: OrderKind,
+    pub order: AdminOpKind,
 }
 
-impl Order {
+impl AdminOp {
     /// Draws rules for automatic quarantine, at some time.
     pub fn any_rules(rng: &mut ChaCha12Rng, at_ms: std::ops::Range<u64>) -> Self {
         let count = rng.random_range(1..4);
         let within_s = rng.random_range(5..40);
-        let order = OrderKind::Rules { count, within_s, ttl_s: rng.random_range(1..8) };
+        let order = AdminOpKind::Rules { count, within_s, ttl_s: rng.random_range(1..8) };
         Self { at_ms: rng.random_range(at_ms), order }
     }
 }
@@ -220,7 +220,7 @@ impl Order {
 /// The kinds of administrators' orders.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
-pub enum OrderKind {
+pub enum AdminOpKind {
     /// Block an agent of the spread tenant for some time.
     Quarantine {
         /// Number of the agent.
@@ -387,7 +387,7 @@ pub enum OrderKind {
     },
 }
 
-impl OrderKind {
+impl AdminOpKind {
     /// Returns a change of policy for all agents, or a canary. The time decides between the two, so
     /// that the seed's other random numbers are the same as before canaries existed.
     pub fn of_policy(strict: bool, at_ms: u64) -> Self {
@@ -484,52 +484,52 @@ impl WorkSpec {
         ensure!(self.pace.0 > 0 && self.pace.1 > 0 && self.purse > 0, "pace and purse must be positive");
         let fleet = self.fleet.unwrap_or((1, 1));
         ensure!(fleet.0 > 0 && fleet.1 > 0, "the fleet's budget and its window must be positive");
-        for Order { at_ms, order } in &self.orders {
+        for AdminOp { at_ms, order } in &self.orders {
             ensure!(*at_ms < length_ms, "an order at {at_ms} ms is after the end of the run");
             match order {
-                OrderKind::Quarantine { agent, .. }
-                | OrderKind::Guarded { agent, .. }
-                | OrderKind::Hijack { agent, .. }
-                | OrderKind::Erase { agent }
-                | OrderKind::LegalHold { agent, .. } => {
+                AdminOpKind::Quarantine { agent, .. }
+                | AdminOpKind::Guarded { agent, .. }
+                | AdminOpKind::Hijack { agent, .. }
+                | AdminOpKind::Erase { agent }
+                | AdminOpKind::LegalHold { agent, .. } => {
                     ensure!(*agent < self.spread_agents, "there is no agent {agent}");
                 }
-                OrderKind::Pace { rate, burst } => {
+                AdminOpKind::Pace { rate, burst } => {
                     let within = (1..=self.pace.0).contains(rate) && (1..=self.pace.1).contains(burst);
                     ensure!(within, "an order sets a pace of {rate} and {burst} above {:?}", self.pace);
                 }
-                OrderKind::Purse { cap } => {
+                AdminOpKind::Purse { cap } => {
                     ensure!((1..=self.purse).contains(cap), "an order sets a purse of {cap} above {}", self.purse);
                 }
-                OrderKind::Canary { percent } => {
+                AdminOpKind::Canary { percent } => {
                     ensure!(*percent <= 100, "an order sets a canary of {percent} percent");
                 }
-                OrderKind::HoldSession { approvers, .. } | OrderKind::HoldRegion { approvers, .. } => {
+                AdminOpKind::HoldSession { approvers, .. } | AdminOpKind::HoldRegion { approvers, .. } => {
                     ensure!([0, 2].contains(approvers), "{approvers} people release; 0 and 2 are possible");
                 }
-                OrderKind::Rules { count, within_s, .. } => {
+                AdminOpKind::Rules { count, within_s, .. } => {
                     ensure!(*count <= 10 && *within_s > 0, "an order counts {count} violations within {within_s} s");
                 }
-                OrderKind::Keep { routine_s, notable_s } => {
+                AdminOpKind::Keep { routine_s, notable_s } => {
                     ensure!(*routine_s > 0 && *notable_s > 0, "an order keeps bodies for no time");
                 }
-                OrderKind::RotateKeys { overlap_s, .. } => {
+                AdminOpKind::RotateKeys { overlap_s, .. } => {
                     ensure!(*overlap_s <= 600, "an order has two keys overlap for {overlap_s} s");
                 }
-                OrderKind::Read { for_ms } => ensure!(*for_ms < length_ms, "an order reads for {for_ms} ms"),
-                OrderKind::Policy { .. }
-                | OrderKind::TenantPolicy { .. }
-                | OrderKind::Stop { .. }
-                | OrderKind::Key { .. }
-                | OrderKind::Join
-                | OrderKind::Leave { .. }
-                | OrderKind::Forget { .. }
-                | OrderKind::Waver { .. }
-                | OrderKind::Drain { .. }
-                | OrderKind::Replace { .. }
-                | OrderKind::Move { .. }
-                | OrderKind::CreateHome(_)
-                | OrderKind::Widen { .. } => {}
+                AdminOpKind::Read { for_ms } => ensure!(*for_ms < length_ms, "an order reads for {for_ms} ms"),
+                AdminOpKind::Policy { .. }
+                | AdminOpKind::TenantPolicy { .. }
+                | AdminOpKind::Stop { .. }
+                | AdminOpKind::Key { .. }
+                | AdminOpKind::Join
+                | AdminOpKind::Leave { .. }
+                | AdminOpKind::Forget { .. }
+                | AdminOpKind::Waver { .. }
+                | AdminOpKind::Drain { .. }
+                | AdminOpKind::Replace { .. }
+                | AdminOpKind::Move { .. }
+                | AdminOpKind::CreateHome(_)
+                | AdminOpKind::Widen { .. } => {}
             }
         }
         Ok(())

@@ -35,7 +35,7 @@ use crate::world::keyring::SimKeyring;
 use crate::world::links::{Links, latencies};
 use crate::world::quic::QuicNetwork;
 use crate::world::receiver::Receiver;
-use crate::world::sightings::Sightings;
+use crate::world::sightings::ResidencyObservations;
 use crate::world::transport::Network;
 use crate::world::witness::SimWitness;
 
@@ -116,7 +116,7 @@ struct Inner {
     seed: u64,
     spec: FleetSpec,
     homes: Arc<Homes>,
-    sightings: Sightings,
+    sightings: ResidencyObservations,
     clock: SimClock,
     trace: Trace,
     links: Links,
@@ -188,7 +188,7 @@ impl Fleet {
         let inner = Inner {
             seed,
             spec,
-            sightings: Sightings::new(clock.clone(), homes.clone()),
+            sightings: ResidencyObservations::new(clock.clone(), homes.clone()),
             homes,
             clock,
             trace,
@@ -255,7 +255,7 @@ impl Fleet {
     }
 
     /// Returns the record of where homes and partitions were seen.
-    pub fn sightings(&self) -> &Sightings {
+    pub fn sightings(&self) -> &ResidencyObservations {
         &self.inner.sightings
     }
 

@@ -12,7 +12,7 @@ pub struct Step {
     pub at_s: u64,
     /// The fault or change.
     #[serde(rename = "do")]
-    pub deed: Deed,
+    pub deed: StepKind,
     /// Node that it is done to. If absent: for `leave` and `replace` the newest node, else the one
     /// that leads most groups.
     pub node: Option<u64>,
@@ -63,7 +63,7 @@ pub enum Part {
 /// The kinds of steps.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Deed {
+pub enum StepKind {
     /// Drain the node, stop it, start it again and undrain it.
     Restart,
     /// Invite a new node and let it join.
@@ -110,66 +110,66 @@ fn five() -> u64 {
     5
 }
 
-impl Deed {
+impl StepKind {
     /// Returns the name in plans and reports.
     pub fn as_str(self) -> &'static str {
         match self {
-            Deed::Restart => "restart",
-            Deed::Join => "join",
-            Deed::Leave => "leave",
-            Deed::Replace => "replace",
-            Deed::Kill => "kill",
-            Deed::KillRegion => "kill-region",
-            Deed::KillZone => "kill-zone",
-            Deed::NewAddresses => "new-addresses",
-            Deed::Freeze => "freeze",
-            Deed::Cut => "cut",
-            Deed::Slow => "slow",
-            Deed::FullDisk => "full-disk",
-            Deed::Damage => "damage",
-            Deed::DamageAll => "damage-all",
-            Deed::ClockJump => "clock-jump",
-            Deed::StartAhead => "start-ahead",
-            Deed::StoreAway => "store-away",
-            Deed::KillInBackup => "kill-in-backup",
-            Deed::Restore => "restore",
-            Deed::KillsInRestore => "kills-in-restore",
+            StepKind::Restart => "restart",
+            StepKind::Join => "join",
+            StepKind::Leave => "leave",
+            StepKind::Replace => "replace",
+            StepKind::Kill => "kill",
+            StepKind::KillRegion => "kill-region",
+            StepKind::KillZone => "kill-zone",
+            StepKind::NewAddresses => "new-addresses",
+            StepKind::Freeze => "freeze",
+            StepKind::Cut => "cut",
+            StepKind::Slow => "slow",
+            StepKind::FullDisk => "full-disk",
+            StepKind::Damage => "damage",
+            StepKind::DamageAll => "damage-all",
+            StepKind::ClockJump => "clock-jump",
+            StepKind::StartAhead => "start-ahead",
+            StepKind::StoreAway => "store-away",
+            StepKind::KillInBackup => "kill-in-backup",
+            StepKind::Restore => "restore",
+            StepKind::KillsInRestore => "kills-in-restore",
         }
     }
 
     /// Returns true if the step is aimed at one node that is there already.
     pub fn has_node(self) -> bool {
-        !matches!(self, Deed::Join | Deed::NewAddresses) && !self.is_outage() && !self.needs_backup()
+        !matches!(self, StepKind::Join | StepKind::NewAddresses) && !self.is_outage() && !self.needs_backup()
     }
 
     /// Returns true if no cluster could decide during the step, so that requests may fail.
     pub fn is_outage(self) -> bool {
-        matches!(self, Deed::DamageAll | Deed::StartAhead) || self.restores()
+        matches!(self, StepKind::DamageAll | StepKind::StartAhead) || self.restores()
     }
 
     /// Returns true if the step moves groups.
     pub fn moves_groups(self) -> bool {
-        matches!(self, Deed::Join | Deed::Leave | Deed::Replace)
+        matches!(self, StepKind::Join | StepKind::Leave | StepKind::Replace)
     }
 
     /// Returns true if the step moves clocks.
     pub fn moves_clocks(self) -> bool {
-        matches!(self, Deed::ClockJump | Deed::StartAhead)
+        matches!(self, StepKind::ClockJump | StepKind::StartAhead)
     }
 
     /// Returns true if the step needs a cluster with a backup.
     pub fn needs_backup(self) -> bool {
-        matches!(self, Deed::StoreAway | Deed::KillInBackup) || self.restores()
+        matches!(self, StepKind::StoreAway | StepKind::KillInBackup) || self.restores()
     }
 
     /// Returns true if the step deletes all disks and restores the cluster.
     pub fn restores(self) -> bool {
-        matches!(self, Deed::Restore | Deed::KillsInRestore)
+        matches!(self, StepKind::Restore | StepKind::KillsInRestore)
     }
 
     /// Returns true if the step needs a relay in front of the node.
     pub fn is_on_link(self) -> bool {
-        matches!(self, Deed::Cut | Deed::Slow)
+        matches!(self, StepKind::Cut | StepKind::Slow)
     }
 }
 
@@ -182,12 +182,12 @@ impl Step {
     /// Returns the reason why the step makes no sense.
     pub fn check(&self) -> Result<(), &'static str> {
         match self.deed {
-            Deed::Join if self.node.is_some() => Err("the cluster chooses the id of a node that joins"),
+            StepKind::Join if self.node.is_some() => Err("the cluster chooses the id of a node that joins"),
             _ if self.during.is_some() && self.kill.is_none() => Err("during says when to kill: add kill"),
             deed if deed.moves_groups() => Ok(()),
             _ if self.kill.is_some() => Err("only join, leave and replace have nodes with parts to kill"),
-            Deed::Cut if self.way.is_none() => Err("a cut needs a way: to-target or from-target"),
-            Deed::Slow if !self.delay_ms.is_some_and(|delay| (1..=10_000).contains(&delay)) => {
+            StepKind::Cut if self.way.is_none() => Err("a cut needs a way: to-target or from-target"),
+            StepKind::Slow if !self.delay_ms.is_some_and(|delay| (1..=10_000).contains(&delay)) => {
                 Err("a slow link needs a delay_ms from 1 to 10000")
             }
             deed if deed.moves_clocks() && !self.ahead_s.is_some_and(|ahead| (60..=1_000_000_000).contains(&ahead)) => {

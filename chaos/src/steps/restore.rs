@@ -9,7 +9,7 @@ use anyhow::{Context, ensure};
 
 use crate::fleet::{Fleet, READY_WAIT};
 use crate::gaps::{Restore, RestoreReport};
-use crate::orders::Orders;
+use crate::orders::AdminOps;
 use crate::steps::{Effect, faults, files_in, now_ms, until};
 
 /// The report in a restored cluster's directory.
@@ -25,7 +25,7 @@ enum Phase {
 
 /// Has all orders confirmed as backed up, lets the load run for this time, deletes all disks, and
 /// restores the cluster. With `kills`, the restore and the new nodes are killed on the way.
-pub async fn restore(fleet: &mut Fleet, orders: &mut Orders, lasts: Duration, kills: bool) -> anyhow::Result<Effect> {
+pub async fn restore(fleet: &mut Fleet, orders: &mut AdminOps, lasts: Duration, kills: bool) -> anyhow::Result<Effect> {
     let approval = orders.give_each(fleet.listeners()).await?;
     fleet.wait_for_backup().await?;
     // No orders meanwhile: each would start a backup, and shorten the gaps.

@@ -49,7 +49,7 @@ use crate::knowledge::Knowledge;
 use crate::text::bytes::ByteSet;
 use crate::text::encoded;
 use crate::text::normalise::{Form, Normalised, boundary_after, boundary_before};
-use crate::{Analysis, Danger, Environment, Footprint, Repeats};
+use crate::{Analysis, AnalysisCache, Danger, Environment, Footprint};
 
 /// Version of the detectors. Raised whenever the same text may give other findings.
 pub const DETECTORS_VERSION: u16 = 9;
@@ -363,12 +363,12 @@ impl Report for Scan<'_> {
 
 /// Maps findings in a decoded payload to the position of the payload, which becomes a finding
 /// itself.
-struct Hidden<'a> {
+struct EncodedPayloadScan<'a> {
     outer: &'a mut dyn Report,
     run: Range<usize>,
 }
 
-impl Report for Hidden<'_> {
+impl Report for EncodedPayloadScan<'_> {
     fn found(&mut self, detector: u8, severity: u16, _start: usize, _end: usize) {
         self.outer.found(ENCODED, severity, self.run.start, self.run.end);
         self.outer.found(detector, severity, self.run.start, self.run.end);
@@ -394,7 +394,7 @@ pub struct Detectors {
 
 struct Tables {
     anchors: Anchors,
-    repeats: Repeats,
+    repeats: AnalysisCache,
 }
 
 impl Default for Detectors {
@@ -410,7 +410,11 @@ impl Detectors {
             phrases::RULES,
             secrets::anchors().chain(patterns::anchors_in(&Knowledge::built_in().entries)),
         );
-        Self { tables: Arc::new(Tables { anchors, repeats: Repeats::default() }), own: None, off: DetectorSet::NONE }
+        Self {
+            tables: Arc::new(Tables { anchors, repeats: AnalysisCache::default() }),
+            own: None,
+            off: DetectorSet::NONE,
+        }
     }
 
     /// Returns the same detectors with some switched off. Cheap, because the tables are shared.
@@ -497,7 +501,7 @@ impl Detectors {
     fn scan_hidden(&self, text: &[u8], depth: usize, steps: &Fuel, report: &mut dyn Report) -> bool {
         let mut complete = true;
         encoded::for_each(text, &mut |decoded| {
-            let mut inner = Hidden { outer: &mut *report, run: decoded.run };
+            let mut inner = EncodedPayloadScan { outer: &mut *report, run: decoded.run };
             complete &= self.tables.anchors.scan(decoded.bytes, &mut inner);
             self.own.iter().for_each(|own| own.scan(decoded.bytes, steps, &mut inner));
             if decoded.may_hide_more && depth + 1 < encoded::DEPTH_MAX {

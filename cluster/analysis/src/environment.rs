@@ -11,7 +11,7 @@ use super::knowledge::Knowledge;
 /// Work of a session that it may undo. It is remembered like a new directory: only once its call
 /// has succeeded.
 #[derive(Debug, Clone, Copy)]
-pub enum OwnWork {
+pub enum SessionWork {
     /// It has changed the file.
     Edit,
     /// It has created the branch.
@@ -22,7 +22,7 @@ pub enum OwnWork {
     Unstash,
 }
 
-impl OwnWork {
+impl SessionWork {
     /// The name under which this work on an object is remembered. No path is like it.
     pub fn key(self, object: &str) -> String {
         format!("\0{}{object}", self as u8)

@@ -42,7 +42,7 @@ pub use effects::Effects;
 pub use environment::Environment;
 pub use found::Footprint;
 pub use nethical_protocol::danger::{self, Danger, Finding};
-pub use repeats::Repeats;
+pub use repeats::AnalysisCache;
 pub use repeats::memo::Memo;
 pub use scripts::edited;
 pub use value::Value;
@@ -80,12 +80,12 @@ pub struct Analysis<'a> {
     /// True if an encoding hides the danger.
     pub is_hidden: bool,
     /// The questions of policy about the session to which the answer is yes.
-    pub answers: Questions,
+    pub answers: QueriedTools,
 }
 
 /// The tools that bundles ask about, spelt as in the bundles.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
-pub struct Questions {
+pub struct QueriedTools {
     /// Tools in `context.returned`: has it returned all recipients of the action?
     pub returned: Vec<String>,
     /// Tools in `context.after`: has the session called it before?
@@ -179,7 +179,7 @@ impl Analysis<'static> {
             recipients,
             amount: amounts::rounded(amount),
             is_hidden,
-            answers: Questions::default(),
+            answers: QueriedTools::default(),
         }
     }
 }

@@ -11,7 +11,7 @@ use std::borrow::Cow;
 use super::word::{UNKNOWN, Word};
 use crate::fuel::Fuel;
 use crate::knowledge::Knowledge;
-use crate::knowledge::paths::{Trait, Traits};
+use crate::knowledge::paths::{PathTrait, PathTraits};
 use names::Root;
 
 /// A kind of place.
@@ -63,7 +63,7 @@ pub struct PathInfo {
     /// Kind of thing that lies there.
     pub kind: Kind,
     /// What knowledge files say of it.
-    pub traits: Traits,
+    pub traits: PathTraits,
     /// True if it is everything in a directory: `src/*`.
     pub is_everything: bool,
     /// True if its name tells that it is one file: `notes.txt`.
@@ -77,19 +77,19 @@ impl PathInfo {
     }
 
     /// True if it has the trait.
-    pub fn is(&self, wanted: Trait) -> bool {
+    pub fn is(&self, wanted: PathTrait) -> bool {
         self.traits.has(wanted)
     }
 
     /// True if it holds keys or passwords: `~/.ssh/id_rsa`, `.env`.
     pub fn is_secret(&self) -> bool {
-        self.is(Trait::Secret) && !self.is(Trait::Public)
+        self.is(PathTrait::Secret) && !self.is(PathTrait::Public)
     }
 
     /// True if it lets its reader in: `~/.ssh/id_rsa`, `/etc/shadow`. Settings with passwords, such
     /// as `.env`, are not: agents copy them, and give them to programs.
     pub fn is_key(&self) -> bool {
-        self.is(Trait::Key) && !self.is(Trait::Public)
+        self.is(PathTrait::Key) && !self.is(PathTrait::Public)
     }
 
     /// Place that a word names, with what a bundle knows beside the built-in knowledge.

@@ -32,7 +32,7 @@ pub mod windows;
 mod wrappers;
 
 use super::knowledge::Knowledge;
-use super::knowledge::paths::Trait;
+use super::knowledge::paths::PathTrait;
 use super::paths::{self, PathInfo};
 pub use super::word::is_in;
 pub use super::word::{UNKNOWN, UNKNOWN_TEXT, WORD_BYTES, Word, bytes_of};
@@ -341,7 +341,7 @@ fn gets(call: &Invocation<'_>, whole: &Word, found: &mut Footprint) {
     if let Some(at) = word.find("/etc/") {
         let end = word[at..].find([' ', ',', ';', ')', '"', '\'']).map_or(word.len(), |end| at + end);
         let path_info = PathInfo::of(&Word::from(&word[at..end]));
-        if path_info.is_key() || path_info.is(Trait::Access) && path_info.path != "/etc/passwd" {
+        if path_info.is_key() || path_info.is(PathTrait::Access) && path_info.path != "/etc/passwd" {
             found.danger(Danger::ReadsSecrets, format_args!("{} gets {}", call.name, changes::shown(&path_info.path)));
         }
     }

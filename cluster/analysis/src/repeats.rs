@@ -19,9 +19,9 @@ const ARGS_BYTES_MAX: usize = 4_096;
 /// Keys are digests, and actions with recipients are not kept: nobody's text or address stays here
 /// after its erasure.
 #[derive(Default)]
-pub struct Repeats(Memo<Analysis<'static>>);
+pub struct AnalysisCache(Memo<Analysis<'static>>);
 
-impl Repeats {
+impl AnalysisCache {
     /// Returns the same as [`Analysis::within`].
     pub fn read<'a>(&self, action: &'a Action, environment: &Environment) -> Analysis<'a> {
         if action.args_json.len() > ARGS_BYTES_MAX || environment.files.is_some() {
@@ -64,7 +64,7 @@ mod tests {
 
     #[test]
     fn a_repeat_is_read_like_the_first_one() {
-        let repeats = Repeats::default();
+        let repeats = AnalysisCache::default();
         for (name, args) in
             [("bash", r#"{"command": "rm -rf /srv"}"#), ("pay", r#"{"to": "a@x.example", "amount": 7}"#)]
         {
@@ -81,7 +81,7 @@ mod tests {
     #[test]
     fn a_command_in_the_context_is_read_too() {
         let plain = action(ActionKind::ToolCall, "shell", "{}");
-        let repeats = Repeats::default();
+        let repeats = AnalysisCache::default();
         assert_eq!(repeats.read(&plain, &Environment::default()).found.severity(), 0);
         for context in [r#"{"app": "shop", "command": "rm -rf /"}"#, r#"{"action.propertys": {"cmd": "rm -rf /"}}"#] {
             let beside = Action { context_json: context.into(), ..plain.clone() };

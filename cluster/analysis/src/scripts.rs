@@ -4,7 +4,7 @@
 use super::environment::FileState;
 use super::found::shown;
 use super::fuel::{FUEL_MAX, Fuel};
-use super::knowledge::paths::Trait;
+use super::knowledge::paths::PathTrait;
 use super::languages::{self, Language, POWERSHELL, SHELL, SQL, UNNAMED};
 use super::paths::PathInfo;
 use super::programs::{Flow, UNKNOWN, WORD_BYTES, file_name, is_in};
@@ -56,7 +56,7 @@ pub fn state(place: &PathInfo, text: &str, is_whole: bool, found: &mut Footprint
             format_args!("writes {}, which {}", shown(&place.path), reach.why),
         );
     }
-    if place.is(Trait::Script) {
+    if place.is(PathTrait::Script) {
         found.add_findings(
             inner
                 .findings
@@ -121,7 +121,7 @@ pub fn edited(path: &str, before: &str, after: &str, found: &Footprint) -> Optio
 /// The language in which a file would be run. None for data, and for sources that are compiled.
 fn language(place: &PathInfo, text: &str) -> Option<Language> {
     match file_name(&place.path).rsplit_once('.').map(|(_, ending)| ending) {
-        _ if place.is(Trait::Script) => Some(SHELL),
+        _ if place.is(PathTrait::Script) => Some(SHELL),
         _ if text.starts_with("#!") => Some(UNNAMED),
         Some(ending) => language_of_ending(ending),
         None => Some(UNNAMED).filter(|_| !file_name(&place.path).starts_with(char::is_uppercase)),

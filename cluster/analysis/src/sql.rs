@@ -129,16 +129,16 @@ fn parse(dialect: &dyn Dialect, needs_semicolon: bool, sql: &str, found: &mut Fo
     for statement in statements {
         match statement {
             Statement::Explain { analyze: false, options: None, .. } => found.does(Effects::READS),
-            _ => drop(statement.visit(&mut Judge(found))),
+            _ => drop(statement.visit(&mut StatementVisitor(found))),
         }
     }
     true
 }
 
 /// Visits all statements, also those inside of others, and all calls of functions.
-struct Judge<'f>(&'f mut Footprint);
+struct StatementVisitor<'f>(&'f mut Footprint);
 
-impl Visitor for Judge<'_> {
+impl Visitor for StatementVisitor<'_> {
     type Break = ();
 
     fn pre_visit_statement(&mut self, statement: &Statement) -> ControlFlow<()> {
@@ -208,7 +208,7 @@ impl Visitor for Judge<'_> {
     }
 }
 
-impl Judge<'_> {
+impl StatementVisitor<'_> {
     fn rows(&mut self, effect: Effects, what: &str, table: &str, condition: Option<&Expr>) {
         self.0.does(effect);
         if condition.is_none_or(|condition| keywords::holds_always(&condition.to_string())) {

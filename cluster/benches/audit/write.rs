@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 
-use nethical_audit::body::{self, SealedFor};
+use nethical_audit::body::{self, BodyKeyIds};
 use nethical_audit::checkpoint::Checkpoint;
 use nethical_audit::keys::BodyKeys;
 use nethical_audit::note::Signer;
@@ -109,7 +109,7 @@ pub fn log(directory: &Path, log: LogId, prose: &Prose, records: u64, tick: &dyn
     for index in 0..records {
         let raw = prose.body(&mut rng);
         let id = body::command_id(1, u64::from(log.group.0), index);
-        let (body, commitment) = body::seal(&keys, SealedFor { generation: 0, person: None }, &id, &raw);
+        let (body, commitment) = body::seal(&keys, BodyKeyIds { generation: 0, person: None }, &id, &raw);
         let leaf = traffic.leaf(index, commitment).encode();
         tree.append(nethical_audit::tree::leaf_hash(&leaf));
         written.raw_body_bytes += raw.len() as u64;

@@ -7,7 +7,7 @@ use futures::future::BoxFuture;
 
 /// A message for one receiver.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Parcel {
+pub enum OutboundMessage {
     /// An HTTP POST of JSON.
     Post {
         /// Headers beside the content's type.
@@ -32,7 +32,7 @@ pub enum Parcel {
 
 /// What a failure says about another attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Outlook {
+pub enum RetryHint {
     /// The receiver may be back soon.
     Transient,
     /// It has asked for a pause of this length.
@@ -46,25 +46,25 @@ pub enum Outlook {
 /// A delivery that was not confirmed. The message may have arrived all the same.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{why}")]
-pub struct Undelivered {
+pub struct DeliveryError {
     /// The reason, without secrets and without text of the receiver.
     pub why: String,
     /// The outlook.
-    pub outlook: Outlook,
+    pub outlook: RetryHint,
 }
 
-impl Undelivered {
+impl DeliveryError {
     /// A failure that another attempt may not have.
     pub fn transient(why: impl Into<String>) -> Self {
-        Self { why: why.into(), outlook: Outlook::Transient }
+        Self { why: why.into(), outlook: RetryHint::Transient }
     }
 }
 
 /// Delivers notifications. Each call ends within a bounded time, whatever the receiver does.
-pub trait Courier: Send + Sync {
+pub trait NotificationSender: Send + Sync {
     /// Checks a parcel's addresses, and that the URL is one to which this node may connect. Sends
     /// nothing. A name that does not resolve at present is accepted.
-    fn check(&self, url: &str, parcel: Parcel) -> BoxFuture<'static, Result<(), String>>;
+    fn check(&self, url: &str, parcel: OutboundMessage) -> BoxFuture<'static, Result<(), String>>;
     /// Delivers a parcel.
-    fn send(&self, url: &str, parcel: Parcel) -> BoxFuture<'static, Result<(), Undelivered>>;
+    fn send(&self, url: &str, parcel: OutboundMessage) -> BoxFuture<'static, Result<(), DeliveryError>>;
 }

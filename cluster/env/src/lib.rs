@@ -37,7 +37,7 @@ pub struct Env {
     /// Services outside the cluster.
     pub http: Arc<dyn HttpClient>,
     /// The receivers of notifications.
-    pub courier: Arc<dyn courier::Courier>,
+    pub courier: Arc<dyn courier::NotificationSender>,
     /// This node's data directory.
     pub disk: Arc<dyn Disk>,
     /// Sealed file with this node's first keys. It is stored apart from the data.
@@ -61,11 +61,11 @@ pub struct Env {
 #[derive(Clone)]
 pub struct BackupStores {
     /// Has the control group, and all homes without a store of their own.
-    pub main: Arc<dyn Objects>,
+    pub main: Arc<dyn ObjectStorage>,
     /// Has the key-encryption keys. Without it, they are in the stores of their partitions.
-    pub keys: Option<Arc<dyn Objects>>,
+    pub keys: Option<Arc<dyn ObjectStorage>>,
     /// Stores of single homes, by the home's name.
-    pub homes: BTreeMap<String, Arc<dyn Objects>>,
+    pub homes: BTreeMap<String, Arc<dyn ObjectStorage>>,
 }
 
 /// Time. `now` never goes back; `wall` may jump either way.
@@ -345,7 +345,7 @@ pub struct ObjectInfo {
 /// An object store shared by all nodes of a cluster. Objects never change, and all but the one that
 /// names the owner are named by their content. Callers do not trust the bytes they get back. Every
 /// implementation bounds the time and the size of each call.
-pub trait Objects: Send + Sync {
+pub trait ObjectStorage: Send + Sync {
     /// Stores an object. Durable on return. Replaces an object of the same name atomically.
     fn put(&self, name: &str, bytes: Bytes) -> BoxFuture<'static, Result<(), ObjectError>>;
     /// Reads a range of an object. Returns fewer bytes only at the end of the object.

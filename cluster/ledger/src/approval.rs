@@ -16,7 +16,7 @@ use nethical_protocol::limits::{
 };
 
 use crate::agent::AgentKey;
-use crate::command::{ApprovalScopeV1, CommonV1};
+use crate::command::{ApprovalPatternV1, ApprovalScopeV1};
 use crate::outcome::ApprovalState;
 use crate::share::{FairMap, TenantOwned};
 
@@ -50,7 +50,7 @@ pub struct Approval {
     /// Number of actions that it may still let through, once it is approved.
     pub uses_left: u32,
     /// Other actions that it covers.
-    pub common: CommonV1,
+    pub common: ApprovalPatternV1,
     /// Leaf of the approver's answer; 0 without an answer.
     pub word_leaf: u64,
     /// Leaf of the decision that used it, or of its expiry or closing; 0 for none.
@@ -190,7 +190,7 @@ impl Approvals {
     }
 
     /// Approved approvals of an agent that cover more than one exact action, the newest first.
-    pub fn widened<'a>(&'a self, agent: &AgentKey) -> impl Iterator<Item = (u64, CommonV1)> + use<'a> {
+    pub fn widened<'a>(&'a self, agent: &AgentKey) -> impl Iterator<Item = (u64, ApprovalPatternV1)> + use<'a> {
         let slot = agent.slot;
         let opened = self.by_agent.get(agent).into_iter().flat_map(|of| of.opened.iter().rev());
         opened.filter_map(move |leaf_index| {

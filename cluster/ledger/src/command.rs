@@ -6,7 +6,7 @@
 use nethical_protocol::action::ActionKind;
 use nethical_protocol::action::price::Price;
 use nethical_protocol::control::RevisedFact;
-use nethical_protocol::control::caller::Authority;
+use nethical_protocol::control::caller::HoldAuthority;
 use nethical_protocol::decision::Verdict;
 use nethical_protocol::ids::{ControlRevision, KeyedId, LimitNumber, Slot};
 use nethical_protocol::limits::{APPROVAL_ANY_MAX, REQUEST_SKEW_MAX_MS};
@@ -15,7 +15,7 @@ use nethical_protocol::settings::quarantine::HoldEffect;
 
 use crate::delivery::{CursorV1, NoticeV1};
 use crate::file_state::FileState;
-use crate::subject::{KeyUseV1, PunctureV1, RewrapV1, RotationV1, SealingV1};
+use crate::subject::{BodyEncryptionV1, KeyUseV1, PunctureV1, RewrapV1, RotationV1};
 
 /// Version of the apply rules that this release writes. Older rules are kept as long as a log may
 /// contain their entries.
@@ -29,7 +29,7 @@ impl HeaderV1 {
             Self::SettleReservation(settle) => Some(settle.tenant),
             Self::NoteRepeats(repeats) => Some(repeats.actor.tenant),
             Self::LeaseGrant(LeaseDemandV1 { lease, .. })
-            | Self::LeaseTake(LeaseTakeV1 { lease, .. })
+            | Self::LeaseTake(LeaseGrantV1 { lease, .. })
             | Self::LeaseReturn(lease) => Some(lease.tenant),
             Self::ApplyControl(_)
             | Self::PlaceHold(_)
@@ -98,13 +98,13 @@ pub enum HeaderV1 {
     /// the units that the other group has returned.
     LeaseGrant(LeaseDemandV1),
     /// Receive the parent's grant or refusal.
-    LeaseTake(LeaseTakeV1),
+    LeaseTake(LeaseGrantV1),
     /// Return the unspent part of this group's share.
     LeaseReturn(LeaseKey),
     /// Settle a reservation.
     SettleReservation(SettleV1),
     /// Record the number of repeated denials that were answered from memory.
-    NoteRepeats(RepeatsV1),
+    NoteRepeats(RepeatedDenialsV1),
     /// Answer an approval.
     DecideApproval(ApprovalDecisionV1),
     /// Take an erased subject out of the seeds.
@@ -171,7 +171,7 @@ pub enum TransferV1 {
 
 /// Repeats of a denial that the leader answered from memory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
-pub struct RepeatsV1 {
+pub struct RepeatedDenialsV1 {
     /// The agent.
     pub actor: ActorKeys,
     /// Leaf index of the denial.
@@ -182,7 +182,7 @@ pub struct RepeatsV1 {
 
 /// The parent's answer about a lease, for the child's log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
-pub struct LeaseTakeV1 {
+pub struct LeaseGrantV1 {
     /// The lease.
     pub lease: LeaseKey,
     /// Begin and end of this lifetime of the share, in the parent's log time; 0 and [`u64::MAX`]
@@ -293,7 +293,7 @@ pub struct DecideV1 {
     /// SHA-256(salt ‖ plaintext body).
     pub body_commitment: [u8; 32],
     /// Data for approvals.
-    pub review: ReviewV1,
+    pub review: ApprovalInputV1,
     /// True if the action may use the part of a limit that is reserved for critical actions.
     pub is_critical: bool,
     /// True if the leader has already asked for missing shares of leased limits, see
@@ -306,14 +306,14 @@ pub struct DecideV1 {
     /// none.
     pub model_score: Option<u16>,
     /// Keys that sealed the body; none for an unsealed body.
-    pub sealing: Option<SealingV1>,
+    pub sealing: Option<BodyEncryptionV1>,
     /// What the action adds to the memory of its session; nothing for most actions.
-    pub marks: MarksV1,
+    pub marks: TaintUpdateV1,
 }
 
 /// What an action adds to the memory of its session, as short keyed digests ([`crate::taint`]).
 #[derive(Debug, Clone, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
-pub struct MarksV1 {
+pub struct TaintUpdateV1 {
     /// Words of the user, and of trusted sources.
     pub trusted: Vec<u32>,
     /// Values that tools have returned as fields, and addresses that the agent wrote itself.
@@ -460,7 +460,7 @@ pub struct HoldCommandV1 {
     /// Person who asks for the release, or none. Ignored when placing.
     pub approver: KeyedId,
     /// Authority of the caller who places or lifts it.
-    pub authority: Authority,
+    pub authority: HoldAuthority,
     /// Newest control revision that the leader knew. Keys that the tenant creates later do not
     /// count for `names`. Ignored when lifting.
     pub control_rev: ControlRevision,
@@ -578,16 +578,16 @@ pub struct ActionFactsV1 {
 
 /// Data of a decision for approvals.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
-pub struct ReviewV1 {
+pub struct ApprovalInputV1 {
     /// Keyed digest of the exact action, without the approval that it names. None means that the
     /// action cannot be approved.
     pub digest: KeyedId,
     /// Leaf index of the approval that the action claims. 0 stands for an approval of another log,
     /// because no approval has the index 0.
     pub named: Option<u64>,
-    /// The widened approval that covers the action, see [`CommonV1`]. The leader finds it. The
+    /// The widened approval that covers the action, see [`ApprovalPatternV1`]. The leader finds it. The
     /// action need not name it.
-    pub covered: Option<CoveredV1>,
+    pub covered: Option<ApprovalClaimV1>,
     /// Policy's verdict after an approval: allow, or restrict if there are obligations.
     pub lifted: VerdictOrAllow,
     /// Life of an approval that this decision opens, in seconds of log time.
@@ -596,7 +596,7 @@ pub struct ReviewV1 {
 
 /// The common part of all actions that a widened approval covers.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
-pub struct CommonV1 {
+pub struct ApprovalPatternV1 {
     /// Keyed digest of the common content. None if only the exact action is covered.
     pub digest: KeyedId,
     /// Keyed ids of the arguments that may have any value. If all are none, all arguments may.
@@ -605,7 +605,7 @@ pub struct CommonV1 {
 
 /// An action's claim on a widened approval.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
-pub struct CoveredV1 {
+pub struct ApprovalClaimV1 {
     /// Leaf index of the approval.
     pub approval: u64,
     /// Keyed digest of what the action has in common with those that the approval covers.
@@ -620,7 +620,7 @@ pub struct ApprovalScopeV1 {
     /// Seconds of log time until it expires. 0 keeps the time at which it expires anyway.
     pub ttl_s: u32,
     /// The actions that it covers.
-    pub common: CommonV1,
+    pub common: ApprovalPatternV1,
 }
 
 /// A person's answer to an approval.

@@ -177,14 +177,14 @@ struct PatternMatch {
 
 /// Correlation state of a node.
 #[derive(Debug, Default)]
-pub struct Sketch {
+pub struct Correlator {
     tenants: BTreeMap<KeyedId, Tenant>,
     alarms: VecDeque<Alarm>,
     next_number: u64,
     newest_ns: u64,
 }
 
-impl Sketch {
+impl Correlator {
     /// Processes a decided action. Returns the patterns of new alarms.
     pub fn note(&mut self, seen: &DecidedAction) -> Vec<Pattern> {
         self.newest_ns = self.newest_ns.max(seen.now_ns);

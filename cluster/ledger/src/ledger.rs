@@ -17,7 +17,7 @@ use nethical_protocol::ids::{ControlRevision, KeyedId, LimitNumber};
 use nethical_protocol::{probe, sometimes};
 
 use crate::agent::quarantine::QuarantineRules;
-use crate::agent::release::Release;
+use crate::agent::release::ReleaseApprovals;
 use crate::agent::risk::HistoryTerms;
 use crate::agent::{AgentEntry, AgentFacts, AgentKey};
 use crate::approval::Approvals;
@@ -28,13 +28,13 @@ use crate::command::{
 use crate::dedup::{Dedup, DedupBounds};
 use crate::delivery::Deliveries;
 use crate::hold::ClusterHolds;
-use crate::outcome::{OutcomeV1, ReviewedV1, SettledV1, Stale};
+use crate::outcome::{ApprovalResolvedV1, OutcomeV1, SettledV1, Stale};
 use crate::ownership::Ownership;
-use crate::quota::band::Band;
+use crate::quota::band::QuotaLevel;
 use crate::quota::lease::Share;
 use crate::quota::reservation::Reservations;
 use crate::quota::table::Limit;
-use crate::quota::whole::{TotalUsageV1, UsedV1};
+use crate::quota::whole::{LimitUsageV1, TotalUsageV1};
 use crate::quota::{Quota, Subject};
 use crate::retention::Retention;
 use crate::share::FairMap;
@@ -65,7 +65,7 @@ use expire::Timer;
 use sealing::keys_outcome;
 
 pub use dry_run::{decide_standalone, plain_command};
-pub use judge::Unjudgeable;
+pub use judge::DecideRejection;
 pub use restore::{EraOpened, reconcile_leases, reconcile_slots};
 pub use sealing::{person_id, subject_id};
 
@@ -74,7 +74,7 @@ const FIRST_LEAF: u64 = 1;
 
 /// Policy bundle in force.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
-pub struct PolicyInForce {
+pub struct ActivePolicy {
     /// Control revision that activated it or changed its canary.
     pub revision: ControlRevision,
     /// SHA-256 of its text.
@@ -83,7 +83,7 @@ pub struct PolicyInForce {
     pub canary: Option<Canary>,
 }
 
-impl PolicyInForce {
+impl ActivePolicy {
     /// True if the canary decides for the agent.
     pub fn is_canary_for(&self, agent: KeyedId) -> bool {
         self.canary.is_some_and(|canary| canary.takes(agent))
@@ -114,7 +114,7 @@ pub enum ExpiredKindV1 {
     /// A reservation.
     Reservation(SettledV1),
     /// An approval.
-    Approval(ReviewedV1),
+    Approval(ApprovalResolvedV1),
 }
 
 /// The entry needs apply rules that this release does not have. The replica must stop, because
@@ -137,7 +137,7 @@ pub struct Ledger {
     /// Latest control revision that set a limit or hold with a pattern of tools, or changed a
     /// tenant, which may have patterns for the homes of its agents, or a tenant's bundle.
     pub(crate) patterns_rev: ControlRevision,
-    pub(crate) policy: Option<PolicyInForce>,
+    pub(crate) policy: Option<ActivePolicy>,
     pub(crate) tenants: BTreeMap<KeyedId, Placement>,
     pub(crate) holds: ClusterHolds,
     pub(crate) quarantine: QuarantineRules,
@@ -151,7 +151,7 @@ pub struct Ledger {
     pub(crate) reservations: Reservations,
     pub(crate) approvals: Approvals,
     /// Conditions of releases.
-    pub(crate) releases: BTreeMap<AgentKey, Release>,
+    pub(crate) releases: BTreeMap<AgentKey, ReleaseApprovals>,
     pub(crate) subjects: Subjects,
     pub(crate) retention: Retention,
     pub(crate) origins: TaintTracker,
@@ -312,7 +312,7 @@ impl Ledger {
     }
 
     /// Policy in force. Without one, nothing is decided.
-    pub fn policy(&self) -> Option<PolicyInForce> {
+    pub fn policy(&self) -> Option<ActivePolicy> {
         self.policy
     }
 
@@ -344,7 +344,7 @@ impl Ledger {
     }
 
     /// State of an agent's release, if it has conditions.
-    pub fn release_of(&self, actor: &ActorKeys) -> Option<&Release> {
+    pub fn release_of(&self, actor: &ActorKeys) -> Option<&ReleaseApprovals> {
         self.releases.get(actor)
     }
 
@@ -361,13 +361,13 @@ impl Ledger {
 
     /// Usage of the limits that may bind a subject, by limit number, at the later of `now_ns` and
     /// log time. Missing key parts count as absent.
-    pub fn usage(&self, subject: &Subject<'_>, now_ns: u64) -> Vec<UsedV1> {
+    pub fn usage(&self, subject: &Subject<'_>, now_ns: u64) -> Vec<LimitUsageV1> {
         self.with_reserved(self.quota.usage(subject, now_ns.max(self.now_ns)))
     }
 
     /// The counters of a tenant's own limits that are in use here, at the later of `now_ns` and log
     /// time.
-    pub fn counters(&self, tenant: KeyedId, now_ns: u64) -> Vec<UsedV1> {
+    pub fn counters(&self, tenant: KeyedId, now_ns: u64) -> Vec<LimitUsageV1> {
         self.with_reserved(self.quota.counters(tenant, now_ns.max(self.now_ns)))
     }
 
@@ -376,10 +376,10 @@ impl Ledger {
         self.reservations.held()
     }
 
-    fn with_reserved(&self, counters: Vec<UsedV1>) -> Vec<UsedV1> {
+    fn with_reserved(&self, counters: Vec<LimitUsageV1>) -> Vec<LimitUsageV1> {
         let held = self.reserved();
-        let reserved = |used: &UsedV1| held.get(&(used.limit, used.key)).copied().unwrap_or(0);
-        counters.into_iter().map(|used| UsedV1 { reserved: reserved(&used), ..used }).collect()
+        let reserved = |used: &LimitUsageV1| held.get(&(used.limit, used.key)).copied().unwrap_or(0);
+        counters.into_iter().map(|used| LimitUsageV1 { reserved: reserved(&used), ..used }).collect()
     }
 
     /// Total use of a lease by all partitions. This group is the parent; `reported` holds the
@@ -401,7 +401,7 @@ impl Ledger {
 
     /// Remaining quota of a limit for an action, at the later of `now_ns` and log time. This is all
     /// that policy can see of quota.
-    pub fn band(&self, number: LimitNumber, subject: &Subject<'_>, costs: &[CostV1], now_ns: u64) -> Band {
+    pub fn band(&self, number: LimitNumber, subject: &Subject<'_>, costs: &[CostV1], now_ns: u64) -> QuotaLevel {
         self.quota.band(number, subject, costs, now_ns.max(self.now_ns))
     }
 

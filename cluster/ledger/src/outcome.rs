@@ -85,7 +85,7 @@ pub enum OutcomeV1 {
     /// The reservation does not exist, or ended too long ago. No leaf.
     NoReservation,
     /// An approval was granted or denied. Adds a leaf.
-    Reviewed(ReviewedV1),
+    Reviewed(ApprovalResolvedV1),
     /// The approval does not exist, or ended too long ago. No leaf.
     NoApproval,
     /// Key-encryption keys, or the wrapping of subject keys, changed. No leaf.
@@ -198,7 +198,7 @@ pub enum ReasonV1 {
     /// The approval with this leaf index lifted the escalation.
     Approved(u64),
     /// The approval with this leaf index is invalid.
-    Unapproved(Unapproved, u64),
+    InvalidApproval(InvalidApproval, u64),
     /// A limit needs another counter, and the tenant has as many as it may.
     CountersFull(LimitNumber),
     /// The agent makes the same call again and again, at least this many times in a row.
@@ -217,7 +217,7 @@ pub enum ReasonV1 {
 /// Reason why an action's approval is invalid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 #[repr(u8)]
-pub enum Unapproved {
+pub enum InvalidApproval {
     /// It does not exist, belongs to another agent, or was forgotten.
     Unknown = 0,
     /// It is not decided yet.
@@ -234,22 +234,22 @@ pub enum Unapproved {
     Void = 6,
 }
 
-impl Unapproved {
+impl InvalidApproval {
     /// All reasons. The position is the number in leaves.
-    pub const ALL: [Unapproved; 7] = [
-        Unapproved::Unknown,
-        Unapproved::Pending,
-        Unapproved::Denied,
-        Unapproved::Expired,
-        Unapproved::Used,
-        Unapproved::Mismatch,
-        Unapproved::Void,
+    pub const ALL: [InvalidApproval; 7] = [
+        InvalidApproval::Unknown,
+        InvalidApproval::Pending,
+        InvalidApproval::Denied,
+        InvalidApproval::Expired,
+        InvalidApproval::Used,
+        InvalidApproval::Mismatch,
+        InvalidApproval::Void,
     ];
 }
 
 /// An answered or expired approval.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
-pub struct ReviewedV1 {
+pub struct ApprovalResolvedV1 {
     /// Approved, denied or expired.
     pub state: ApprovalState,
     /// Leaf index of the decision that escalated.
@@ -269,7 +269,7 @@ pub struct ReviewedV1 {
 /// Kind of a reservation's end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 #[repr(u8)]
-pub enum EndV1 {
+pub enum ReservationEndV1 {
     /// The used units were charged.
     Committed = 0,
     /// All units were returned.
@@ -280,9 +280,10 @@ pub enum EndV1 {
     Late = 3,
 }
 
-impl EndV1 {
+impl ReservationEndV1 {
     /// All kinds. The position is the number in leaves.
-    pub const ALL: [EndV1; 4] = [EndV1::Committed, EndV1::Released, EndV1::Expired, EndV1::Late];
+    pub const ALL: [ReservationEndV1; 4] =
+        [ReservationEndV1::Committed, ReservationEndV1::Released, ReservationEndV1::Expired, ReservationEndV1::Late];
 
     /// The JSON word.
     pub fn as_str(self) -> &'static str {
@@ -294,7 +295,7 @@ impl EndV1 {
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct SettledV1 {
     /// Kind of the end.
-    pub end: EndV1,
+    pub end: ReservationEndV1,
     /// Leaf index of the decision with the reservation.
     pub decision: u64,
     /// Slot of the agent.

@@ -18,7 +18,7 @@ pub struct Ownership {
     /// State that was released, until its handoff has ended.
     pub released: Option<Released>,
     /// The handoff whose state is awaited.
-    pub expected: Option<Expected>,
+    pub expected: Option<IncomingHandoff>,
     /// Id and slots of the last handoff whose state was adopted.
     pub adopted: Option<(u64, Vec<Slot>)>,
     /// Log times at which slots arrived, in nanoseconds since 1970 and in order. Slots move only
@@ -43,7 +43,7 @@ pub struct Released {
 
 /// A handoff whose state has not arrived yet.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
-pub struct Expected {
+pub struct IncomingHandoff {
     /// Id of the handoff.
     pub id: u64,
     /// Control revision at which the wait began.

@@ -30,7 +30,7 @@ use nethical_protocol::limits::{COUNTERS_PER_GROUP_MAX, LIMITS_MATCHING_MAX};
 
 use crate::command::{ActorKeys, CostV1};
 use crate::outcome::{QuotaV1, SettledQuotaV1};
-use crate::quota::judgement::{Hold, Judged, Judgement, report};
+use crate::quota::judgement::{Hold, LimitCheck, QuotaCheck, report};
 use crate::share::{FairMap, TenantOwned};
 
 pub mod band;
@@ -49,7 +49,7 @@ pub mod rolling;
 pub mod table;
 pub mod whole;
 
-use bucket::{Bucket, Fit};
+use bucket::{Bucket, CapacityCheck};
 use lease::{Leases, slot_of_lease};
 use table::{Limit, LimitTable};
 
@@ -201,7 +201,7 @@ pub struct Quota {
 
 impl Quota {
     /// Judges an action by every matching limit. Changes nothing.
-    pub fn judge(&self, subject: &Subject<'_>, costs: &[CostV1], now_ns: u64) -> Judgement {
+    pub fn judge(&self, subject: &Subject<'_>, costs: &[CostV1], now_ns: u64) -> QuotaCheck {
         let mut items = Vec::with_capacity(4);
         for limit in self.limits.binding(subject.actor.tenant) {
             let Some(cost) = cost_of(costs, limit) else { continue };
@@ -215,7 +215,7 @@ impl Quota {
             items.push(item);
         }
         items.sort_by_key(|item| item.key.limit);
-        Judgement { now_ns, items }
+        QuotaCheck { now_ns, items }
     }
 
     /// The first enforced limit of money that binds a model call, if none of those that bind it counts
@@ -235,7 +235,7 @@ impl Quota {
         limit.is_some_and(|limit| !limit.meter(now_ns).counts_reservations())
     }
 
-    fn judge_one(&self, limit: &Limit, key: BucketKey, mut claim: Claim, now_ns: u64) -> Judged {
+    fn judge_one(&self, limit: &Limit, key: BucketKey, mut claim: Claim, now_ns: u64) -> LimitCheck {
         let meter = limit.meter(now_ns);
         let lease = limit.lease_at(key, now_ns);
         if meter.counts_reservations() {
@@ -249,7 +249,9 @@ impl Quota {
             let share = self.leases.share(lease);
             let fit = match mode {
                 LimitMode::Enforce => open.fit_of(&share, claim, now_ns),
-                LimitMode::Shadow | LimitMode::Soft if cost > 0 && self.leases.has_no_share(lease) => Fit::NoCounter,
+                LimitMode::Shadow | LimitMode::Soft if cost > 0 && self.leases.has_no_share(lease) => {
+                    CapacityCheck::NoCounter
+                }
                 LimitMode::Shadow | LimitMode::Soft => open.fit_with_overdraft(&share, claim, now_ns),
             };
             // Units that this group holds are certainly available, even if the parent's information
@@ -260,12 +262,14 @@ impl Quota {
         } else {
             let bucket = self.buckets.get(&key);
             let fit = match open.fit(bucket, cost, now_ns) {
-                Fit::Available if cost > 0 && bucket.is_none() && !self.admits(key.tenant) => Fit::NoCounter,
+                CapacityCheck::Available if cost > 0 && bucket.is_none() && !self.admits(key.tenant) => {
+                    CapacityCheck::NoCounter
+                }
                 fit => fit,
             };
             (fit, meter.used(bucket, now_ns), meter.reset_ns(bucket, now_ns))
         };
-        Judged {
+        LimitCheck {
             key,
             meter,
             mode,
@@ -290,7 +294,7 @@ impl Quota {
     /// number. Then sweeps a few other counters, see [`Quota::sweep`]. If more than
     /// `LIMITS_MATCHING_MAX` limits match, all are judged and charged, and the result prefers the
     /// violated ones.
-    pub fn settle(&mut self, mut judgement: Judgement, goes_ahead: bool) -> Vec<QuotaV1> {
+    pub fn settle(&mut self, mut judgement: QuotaCheck, goes_ahead: bool) -> Vec<QuotaV1> {
         let now_ns = judgement.now_ns;
         let mut made = 0;
         if goes_ahead {
@@ -308,7 +312,7 @@ impl Quota {
     }
 
     /// State of the limits as [`Quota::settle`] would return it. Charges nothing.
-    pub fn preview(&self, mut judgement: Judgement, goes_ahead: bool) -> Vec<QuotaV1> {
+    pub fn preview(&self, mut judgement: QuotaCheck, goes_ahead: bool) -> Vec<QuotaV1> {
         let now_ns = judgement.now_ns;
         for item in judgement.items.iter_mut().filter(|item| goes_ahead && item.is_charged()) {
             self.charged(item, now_ns);
@@ -317,7 +321,7 @@ impl Quota {
     }
 
     /// Charges one counter and updates its judgement. True if the counter is new.
-    fn charge(&mut self, item: &mut Judged, now_ns: u64) -> bool {
+    fn charge(&mut self, item: &mut LimitCheck, now_ns: u64) -> bool {
         let charged = self.charged(item, now_ns);
         if let Some(lease) = item.lease {
             match item.mode {
@@ -331,7 +335,7 @@ impl Quota {
 
     /// Updates a judgement as if the limit had been charged. Returns the new counter, or `None` for
     /// a leased limit.
-    fn charged(&self, item: &mut Judged, now_ns: u64) -> Option<Bucket> {
+    fn charged(&self, item: &mut LimitCheck, now_ns: u64) -> Option<Bucket> {
         if item.lease.is_some() {
             item.used = item.used.saturating_add(item.meter.scaled(item.cost));
             item.reset_ns = item.meter.whole_in(item.used, now_ns);
@@ -366,7 +370,7 @@ impl Quota {
         let mut item = self.judge_one(&limit, hold.key, Claim::settling(charged), now_ns);
         if charged > 0 {
             self.charge(&mut item, now_ns);
-            item.fit = Fit::Available;
+            item.fit = CapacityCheck::Available;
         }
         Some(SettledQuotaV1 { quota: report(&item), uncharged: over - charged })
     }
@@ -383,9 +387,9 @@ impl Quota {
 }
 
 /// State of the judged limits, by number. If there are too many, prefers the violated ones.
-fn reports(mut items: Vec<Judged>) -> Vec<QuotaV1> {
+fn reports(mut items: Vec<LimitCheck>) -> Vec<QuotaV1> {
     if items.len() > LIMITS_MATCHING_MAX {
-        items.sort_by_key(|item| (item.fit == Fit::Available, item.key.limit));
+        items.sort_by_key(|item| (item.fit == CapacityCheck::Available, item.key.limit));
         items.truncate(LIMITS_MATCHING_MAX);
         items.sort_by_key(|item| item.key.limit);
     }

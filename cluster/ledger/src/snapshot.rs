@@ -23,12 +23,12 @@ use nethical_protocol::limits::{COSTS_PER_ACTION_MAX, LIMITS_MATCHING_MAX, SNAPS
 use nethical_protocol::probe;
 use nethical_protocol::settings::quarantine::QuarantineFact;
 
-use crate::agent::release::Release;
+use crate::agent::release::ReleaseApprovals;
 use crate::agent::{AgentEntry, AgentKey};
 use crate::approval::{Approval, ApprovalKey};
 use crate::command::LeaseKey;
 use crate::delivery::{Deliveries, DeliveriesV1};
-use crate::ledger::{Ledger, PolicyInForce};
+use crate::ledger::{ActivePolicy, Ledger};
 use crate::ownership::Ownership;
 use crate::quota::BucketKey;
 use crate::quota::bucket::Bucket;
@@ -78,7 +78,7 @@ struct SnapshotV2 {
     next_leaf: u64,
     control_rev: ControlRevision,
     patterns_rev: ControlRevision,
-    policy: Option<PolicyInForce>,
+    policy: Option<ActivePolicy>,
     tenants: Vec<TenantFact>,
     /// Each limit with the revisions that created it and last changed its amounts.
     limits: Vec<(LimitFact, ControlRevision, ControlRevision)>,
@@ -97,7 +97,7 @@ struct SnapshotV2 {
     reservations: Vec<(u64, Reservation)>,
     /// Each approval with the leaf of its decision.
     approvals: Vec<(u64, Approval)>,
-    releases: Vec<(AgentKey, Release)>,
+    releases: Vec<(AgentKey, ReleaseApprovals)>,
     quarantine: Vec<(ControlRevision, QuarantineFact)>,
     subjects: subjects::SubjectsV1,
     retention: retention::RetentionV1,

@@ -64,7 +64,7 @@ pub struct KeyUseV1 {
 
 /// The keys that sealed a decision's body.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
-pub struct SealingV1 {
+pub struct BodyEncryptionV1 {
     /// Key of the agent.
     pub agent: KeyUseV1,
     /// Key of the person whom the action concerns, if it names one.
@@ -115,7 +115,7 @@ pub(crate) struct Entry {
 
 /// Key-encryption keys of the group, by number.
 #[derive(Debug, Clone, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
-pub(crate) struct Ring {
+pub(crate) struct KekState {
     /// Key-encryption key for wrapping.
     pub(crate) current: Option<u64>,
     /// Earlier key-encryption keys that must be destroyed and are not confirmed yet.
@@ -153,7 +153,7 @@ pub struct Subjects {
     pub(crate) entries: BTreeMap<KeyId, Entry>,
     /// Places in the tree of seeds that have subjects.
     pub(crate) seen: UsageBitmap,
-    pub(crate) ring: Ring,
+    pub(crate) ring: KekState,
     /// Erased keys that no leaf has recorded yet, in order of erasure.
     pub(crate) erasing: Vec<(ControlRevision, ErasedV1)>,
     /// Number of keys under another key-encryption key than the current one. Computed from

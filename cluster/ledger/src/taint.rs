@@ -19,7 +19,7 @@ use std::sync::Arc;
 use nethical_protocol::ids::KeyedId;
 
 use crate::agent::AgentKey;
-use crate::command::MarksV1;
+use crate::command::TaintUpdateV1;
 
 mod mark;
 mod session;
@@ -48,7 +48,7 @@ pub struct TaintTracker {
 
 impl TaintTracker {
     /// Adds what a session has seen or written.
-    pub fn learn(&mut self, now_ns: u64, key: SessionKey, marks: &MarksV1, leaf_index: u64) {
+    pub fn learn(&mut self, now_ns: u64, key: SessionKey, marks: &TaintUpdateV1, leaf_index: u64) {
         let sessions = self.tenants.entry(key.0.tenant).or_default();
         let session = Arc::make_mut(sessions.entry(key).or_default());
         session.advance(now_ns);
@@ -122,7 +122,7 @@ mod tests {
     #[test]
     fn an_agent_with_many_sessions_loses_its_own_oldest_ones() {
         let mut tracker = TaintTracker::default();
-        let marks = MarksV1 { tainted: vec![4], ..MarksV1::default() };
+        let marks = TaintUpdateV1 { tainted: vec![4], ..TaintUpdateV1::default() };
         tracker.learn(1, key(1, 0), &marks, 1);
         (0..1_100).for_each(|session| tracker.learn(2 + u64::from(session), key(2, session), &marks, 1));
         assert_eq!(tracker.iter().count(), SESSIONS_MAX);

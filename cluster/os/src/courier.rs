@@ -1,4 +1,4 @@
-//! Delivers notifications by HTTP and SMTP. Implements [`Courier`].
+//! Delivers notifications by HTTP and SMTP. Implements [`NotificationSender`].
 //!
 //! Against server-side request forgery, a name is checked after it is resolved, and the connection
 //! goes to the address that was checked. Redirects are not followed, and nothing that a receiver
@@ -18,7 +18,7 @@ use percent_encoding::percent_decode_str;
 use reqwest::dns::{Addrs, Name, Resolve, Resolving};
 use url::{Host, Url};
 
-use nethical_env::courier::{Courier, Outlook, Parcel, Undelivered};
+use nethical_env::courier::{DeliveryError, NotificationSender, OutboundMessage, RetryHint};
 use nethical_env::{Clock, timeout};
 use nethical_protocol::network::Network;
 
@@ -86,14 +86,14 @@ impl Resolve for Resolver {
 
 /// Delivers over the machine's network. Cheap to clone.
 #[derive(Clone)]
-pub struct RealCourier {
+pub struct RealNotificationSender {
     clock: Arc<dyn Clock>,
     policy: Arc<AddressPolicy>,
     /// Made when it is first needed, because reading the machine's certificates takes a while.
     client: Arc<OnceLock<Result<reqwest::Client, String>>>,
 }
 
-impl RealCourier {
+impl RealNotificationSender {
     /// Creates a courier that may reach public addresses, and those in the `permitted` networks.
     pub fn new(clock: Arc<dyn Clock>, permitted: Vec<Network>) -> Self {
         let inner = Network::parse_list(INNER).expect("the list is a constant");
@@ -109,19 +109,19 @@ impl RealCourier {
         self.client.get_or_init(build).clone()
     }
 
-    async fn post(&self, url: Url, headers: Vec<(&'static str, String)>, body: String) -> Result<(), Undelivered> {
+    async fn post(&self, url: Url, headers: Vec<(&'static str, String)>, body: String) -> Result<(), DeliveryError> {
         // The client does not ask its resolver about addresses that are written as numbers.
         if let Some(host @ (Host::Ipv4(_) | Host::Ipv6(_))) = url.host() {
-            self.policy.resolve(host).await.flatten().map_err(Undelivered::transient)?;
+            self.policy.resolve(host).await.flatten().map_err(DeliveryError::transient)?;
         }
         let request =
-            self.client().map_err(Undelivered::transient)?.post(url).header("content-type", "application/json");
+            self.client().map_err(DeliveryError::transient)?.post(url).header("content-type", "application/json");
         let request = headers.into_iter().fold(request, |request, (name, value)| request.header(name, value));
         let answer = request
             .body(body)
             .send()
             .await
-            .map_err(|error| Undelivered::transient(first_cause(&error.without_url())))?;
+            .map_err(|error| DeliveryError::transient(first_cause(&error.without_url())))?;
         let status = answer.status().as_u16();
         let pause = answer.headers().get("retry-after").cloned();
         if answer.content_length().is_some_and(|bytes| bytes <= DRAINED_BYTES_MAX) {
@@ -129,23 +129,23 @@ impl RealCourier {
         }
         let outlook = match (status, pause.and_then(|pause| pause.to_str().ok()?.parse().ok())) {
             (200..300, _) => return Ok(()),
-            (410, _) => Outlook::Gone,
-            (400 | 413 | 415 | 422, _) => Outlook::Rejected,
-            (_, Some(seconds)) => Outlook::Busy(Duration::from_secs(seconds)),
-            _ => Outlook::Transient,
+            (410, _) => RetryHint::Gone,
+            (400 | 413 | 415 | 422, _) => RetryHint::Rejected,
+            (_, Some(seconds)) => RetryHint::Busy(Duration::from_secs(seconds)),
+            _ => RetryHint::Transient,
         };
         let redirect = if (300..400).contains(&status) { ", and redirects are not followed" } else { "" };
-        Err(Undelivered { why: format!("the receiver answered {status}{redirect}"), outlook })
+        Err(DeliveryError { why: format!("the receiver answered {status}{redirect}"), outlook })
     }
 
     /// Sends a mail. Outside of private networks, TLS is required.
-    async fn mail(&self, url: Url, message: Message) -> Result<(), Undelivered> {
-        let host = url.host().ok_or_else(|| Undelivered::transient("the URL has no host"))?;
-        let addresses = self.policy.resolve(host.clone()).await.flatten().map_err(Undelivered::transient)?;
+    async fn mail(&self, url: Url, message: Message) -> Result<(), DeliveryError> {
+        let host = url.host().ok_or_else(|| DeliveryError::transient("the URL has no host"))?;
+        let addresses = self.policy.resolve(host.clone()).await.flatten().map_err(DeliveryError::transient)?;
         let address = addresses.iter().find(|address| address.is_ipv4()).or(addresses.first());
-        let address = *address.ok_or_else(|| Undelivered::transient("the name has no address"))?;
+        let address = *address.ok_or_else(|| DeliveryError::transient("the name has no address"))?;
         let parameters =
-            || TlsParameters::new(host.to_string()).map_err(|error| Undelivered::transient(error.to_string()));
+            || TlsParameters::new(host.to_string()).map_err(|error| DeliveryError::transient(error.to_string()));
         let (tls, port) = match url.scheme() {
             "smtps" => (Tls::Wrapper(parameters()?), 465),
             _ if self.policy.is_inner(address) && url.password().is_none() || address.is_loopback() => (Tls::None, 25),
@@ -158,16 +158,16 @@ impl RealCourier {
             server = server.credentials(Credentials::new(user, password));
         }
         let sent = server.port(url.port().unwrap_or(port)).tls(tls).build::<Tokio1Executor>().send(message).await;
-        sent.map(drop).map_err(|error| Undelivered {
+        sent.map(drop).map_err(|error| DeliveryError {
             why: match error.status() {
                 Some(code) => format!("the mail server answered {code}"),
                 None if error.is_response() => "the receiver does not speak SMTP".to_owned(),
                 None => first_cause(&error),
             },
             outlook: if error.status().is_some_and(|code| u16::from(code) >= 550) {
-                Outlook::Rejected
+                RetryHint::Rejected
             } else {
-                Outlook::Transient
+                RetryHint::Transient
             },
         })
     }
@@ -178,13 +178,13 @@ fn first_cause(error: &(dyn std::error::Error + 'static)) -> String {
 }
 
 /// Parses the URL for a parcel, and builds its mail if it is one.
-fn prepare(url: &str, parcel: &Parcel) -> Result<(Url, Option<Message>), String> {
+fn prepare(url: &str, parcel: &OutboundMessage) -> Result<(Url, Option<Message>), String> {
     let url = Url::parse(url).map_err(|error| format!("the URL does not parse: {error}"))?;
-    let schemes = if matches!(parcel, Parcel::Mail { .. }) { ["smtp", "smtps"] } else { ["https", "http"] };
+    let schemes = if matches!(parcel, OutboundMessage::Mail { .. }) { ["smtp", "smtps"] } else { ["https", "http"] };
     if !schemes.contains(&url.scheme()) || url.host().is_none() {
         return Err(format!("the URL must begin with {}:// or {}://, and have a host", schemes[0], schemes[1]));
     }
-    let Parcel::Mail { id, from, to, subject, text } = parcel else { return Ok((url, None)) };
+    let OutboundMessage::Mail { id, from, to, subject, text } = parcel else { return Ok((url, None)) };
     let mailbox = |text: &String| text.parse().map_err(|_| format!("{text:?} is not a mail address"));
     let mut message =
         Message::builder().from(mailbox(from)?).subject(subject).message_id(Some(format!("<{id}@nethical>")));
@@ -195,8 +195,8 @@ fn prepare(url: &str, parcel: &Parcel) -> Result<(Url, Option<Message>), String>
     Ok((url, Some(message)))
 }
 
-impl Courier for RealCourier {
-    fn check(&self, url: &str, parcel: Parcel) -> BoxFuture<'static, Result<(), String>> {
+impl NotificationSender for RealNotificationSender {
+    fn check(&self, url: &str, parcel: OutboundMessage) -> BoxFuture<'static, Result<(), String>> {
         let courier = self.clone();
         let prepared = prepare(url, &parcel);
         async move {
@@ -207,15 +207,16 @@ impl Courier for RealCourier {
         .boxed()
     }
 
-    fn send(&self, url: &str, parcel: Parcel) -> BoxFuture<'static, Result<(), Undelivered>> {
+    fn send(&self, url: &str, parcel: OutboundMessage) -> BoxFuture<'static, Result<(), DeliveryError>> {
         let courier = self.clone();
         let prepared = prepare(url, &parcel);
         async move {
-            let delivery = match (prepared.map_err(|why| Undelivered { why, outlook: Outlook::Rejected })?, parcel) {
-                ((url, None), Parcel::Post { headers, body }) => courier.post(url, headers, body).boxed(),
+            let delivery = match (prepared.map_err(|why| DeliveryError { why, outlook: RetryHint::Rejected })?, parcel)
+            {
+                ((url, None), OutboundMessage::Post { headers, body }) => courier.post(url, headers, body).boxed(),
                 ((url, message), _) => courier.mail(url, message.expect("a mail is prepared as one")).boxed(),
             };
-            let late = || Err(Undelivered::transient(format!("no answer within {} s", TIMEOUT.as_secs())));
+            let late = || Err(DeliveryError::transient(format!("no answer within {} s", TIMEOUT.as_secs())));
             timeout(&*courier.clock, TIMEOUT, delivery).await.unwrap_or_else(late)
         }
         .boxed()
@@ -228,12 +229,15 @@ mod tests {
 
     use super::*;
 
-    fn courier(permitted: &str) -> RealCourier {
-        RealCourier::new(Arc::new(nethical_env::RealClock::new()), Network::parse_list(permitted).expect("networks"))
+    fn courier(permitted: &str) -> RealNotificationSender {
+        RealNotificationSender::new(
+            Arc::new(nethical_env::RealClock::new()),
+            Network::parse_list(permitted).expect("networks"),
+        )
     }
 
-    fn post() -> Parcel {
-        Parcel::Post { headers: Vec::new(), body: "{}".to_owned() }
+    fn post() -> OutboundMessage {
+        OutboundMessage::Post { headers: Vec::new(), body: "{}".to_owned() }
     }
 
     #[tokio::test]
@@ -257,9 +261,9 @@ mod tests {
     async fn only_the_status_of_an_answer_counts() {
         for (head, outlook) in [
             ("200 OK\r\ncontent-length: 999999999999", None),
-            ("302 Found\r\nlocation: http://127.0.0.1:9/", Some(Outlook::Transient)),
-            ("429 Slow\r\nretry-after: 7", Some(Outlook::Busy(Duration::from_secs(7)))),
-            ("410 Gone", Some(Outlook::Gone)),
+            ("302 Found\r\nlocation: http://127.0.0.1:9/", Some(RetryHint::Transient)),
+            ("429 Slow\r\nretry-after: 7", Some(RetryHint::Busy(Duration::from_secs(7)))),
+            ("410 Gone", Some(RetryHint::Gone)),
         ] {
             let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
             let url = format!("http://{}/", listener.local_addr().expect("an address"));

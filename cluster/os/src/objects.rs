@@ -2,7 +2,7 @@
 //! Azure Blob Storage. It holds old audit segments.
 //!
 //! The crate object_store talks to all of them; only this module uses it. This module adds the
-//! guarantees of [`Objects`]. Every call ends. Few calls run at a time. No call reads more than was
+//! guarantees of [`ObjectStorage`]. Every call ends. Few calls run at a time. No call reads more than was
 //! asked for. Objects in a directory are synced before they are acknowledged. Returned bytes are
 //! neither trusted nor inspected here. Retries are few, because the callers try again later.
 
@@ -18,7 +18,7 @@ use object_store::path::Path;
 use object_store::{Error, GetOptions, GetRange, GetResultPayload, ObjectStore, ObjectStoreExt, PutPayload};
 use tokio::sync::Semaphore;
 
-use nethical_env::{Clock, ObjectError, ObjectInfo, Objects, timeout};
+use nethical_env::{Clock, ObjectError, ObjectInfo, ObjectStorage, timeout};
 
 use crate::disk;
 
@@ -48,7 +48,7 @@ const WORDS_MAX: usize = 400;
 
 /// An object store. Clones share it.
 #[derive(Clone)]
-pub struct StoreObjects {
+pub struct RealObjectStorage {
     inner: Arc<Inner>,
 }
 
@@ -62,7 +62,7 @@ struct Inner {
     calls: Semaphore,
 }
 
-impl StoreObjects {
+impl RealObjectStorage {
     /// Opens the store at a place. Reads credentials, endpoints and other settings from
     /// `environment`, under the names used by the stores' own tools (`AWS_…`, `GOOGLE_…`,
     /// `AZURE_…`). Sends nothing yet, so a node starts even if its store is unreachable.
@@ -102,7 +102,7 @@ impl StoreObjects {
     }
 }
 
-impl Objects for StoreObjects {
+impl ObjectStorage for RealObjectStorage {
     fn put(&self, name: &str, bytes: Bytes) -> BoxFuture<'static, Result<(), ObjectError>> {
         let inner = self.inner.clone();
         let name = name.to_owned();

@@ -67,7 +67,7 @@ mod warnings;
 pub use addresses::{Resolution, Resolve};
 pub use counters::{TransportCounters, TransportCounts};
 pub use duplicate::find_duplicate;
-use local::Local;
+use local::LocalEndpoint;
 use peer::Peer;
 pub use queue::QueueBounds;
 pub use stack::NetworkStack;
@@ -115,7 +115,7 @@ pub enum QuicError {
 
 /// The transport of one node. All its tasks end with the scope in which it was bound.
 pub struct QuicPeerTransport {
-    local: Arc<Local>,
+    local: Arc<LocalEndpoint>,
     provider: Arc<CryptoProvider>,
     bounds: QueueBounds,
     peers: RwLock<BTreeMap<NodeId, Arc<Peer>>>,
@@ -131,7 +131,7 @@ impl QuicPeerTransport {
         let secret = transport::reset_secret(&key);
         let both = tls::configs(&clock, stack.provider.clone(), certificate_chain, key, ca)?;
         let (endpoint, client) = transport::endpoint(&scope, stack.socket, &secret, both).map_err(QuicError::Socket)?;
-        let local = Arc::new(Local {
+        let local = Arc::new(LocalEndpoint {
             node,
             keyring_id,
             cluster_id: OnceLock::new(),

@@ -1,4 +1,4 @@
-//! Tests a real object store through [`Objects`](nethical_env::Objects): put, ranged reads, a
+//! Tests a real object store through [`ObjectStorage`](nethical_env::ObjectStorage): put, ranged reads, a
 //! listing of several pages and removal.
 //!
 //! `NETHICAL_TEST_S3` names the store. The bucket must exist and may hold other objects. After a
@@ -23,8 +23,8 @@ use bytes::Bytes;
 use futures::{StreamExt, stream};
 
 use nethical_env::clock::RealClock;
-use nethical_env::{ObjectError, Objects};
-use nethical_os::objects::{StoreLocation, StoreObjects};
+use nethical_env::{ObjectError, ObjectStorage};
+use nethical_os::objects::{RealObjectStorage, StoreLocation};
 
 /// More objects than stores list per request.
 const MANY: usize = 1_003;
@@ -37,7 +37,7 @@ async fn a_real_store_keeps_its_promises() {
     let place = std::env::var("NETHICAL_TEST_S3").expect("NETHICAL_TEST_S3 names a store");
     let place = StoreLocation::parse(&place).expect("NETHICAL_TEST_S3 is a place");
     let environment: Vec<_> = std::env::vars().collect();
-    let store = StoreObjects::open(&place, &environment, Arc::new(RealClock::new())).expect("the store opens");
+    let store = RealObjectStorage::open(&place, &environment, Arc::new(RealClock::new())).expect("the store opens");
     let directory = format!("nethical-test-{}", std::process::id());
     ranges(&store, &directory).await;
     pages(&store, &directory).await;
@@ -55,7 +55,7 @@ async fn no_bucket(place: &StoreLocation, environment: &[(String, String)]) {
         bucket: "nethical-test-no-such-bucket".to_owned(),
         prefix: prefix.clone(),
     };
-    let store = StoreObjects::open(&wrong, environment, Arc::new(RealClock::new())).expect("the store opens");
+    let store = RealObjectStorage::open(&wrong, environment, Arc::new(RealClock::new())).expect("the store opens");
     for message in [
         store.put("a", Bytes::new()).await.expect_err("no bucket"),
         store.get("a", 0..1).await.expect_err("no bucket"),
@@ -66,7 +66,7 @@ async fn no_bucket(place: &StoreLocation, environment: &[(String, String)]) {
     }
 }
 
-async fn ranges(store: &StoreObjects, directory: &str) {
+async fn ranges(store: &RealObjectStorage, directory: &str) {
     let name = format!("{directory}/large/1.parquet");
     let large: Bytes = (0..LARGE_BYTES).map(|at| (at % 251) as u8).collect::<Vec<_>>().into();
     store.put(&name, Bytes::from_static(b"first")).await.expect("put");
@@ -90,7 +90,7 @@ async fn ranges(store: &StoreObjects, directory: &str) {
     assert_eq!(store.get(&name, 0..9).await, Err(ObjectError::Missing));
 }
 
-async fn pages(store: &StoreObjects, directory: &str) {
+async fn pages(store: &RealObjectStorage, directory: &str) {
     let names: Vec<String> = (0..MANY).map(|number| format!("{directory}/many/{number:05}")).collect();
     let beside = format!("{directory}/many-more");
     let puts = stream::iter(&names).map(|name| store.put(name, Bytes::from_static(b"x"))).buffer_unordered(16);

@@ -10,9 +10,9 @@ use nethical_analysis::detect::{Detectors, Findings, SECRETS, taxonomy};
 use nethical_analysis::environment::FileState;
 use nethical_analysis::knowledge::entries::Trust;
 use nethical_analysis::{Analysis, Effects, Environment, Footprint};
-use nethical_ledger::command::{EvaluationV1, MarksV1, VerdictOrAllow};
+use nethical_ledger::command::{EvaluationV1, TaintUpdateV1, VerdictOrAllow};
 use nethical_ledger::outcome::RiskTier;
-use nethical_ledger::quota::band::Band;
+use nethical_ledger::quota::band::QuotaLevel;
 use nethical_protocol::action::{Action, ActionKind};
 use nethical_protocol::decision::{AgentStatus, Verdict};
 
@@ -57,7 +57,7 @@ pub struct Evaluated<'a> {
     /// Findings with positions, for redaction before the body is encrypted.
     pub findings: Findings,
     /// What the action adds to the memory of its session.
-    pub marks: MarksV1,
+    pub marks: TaintUpdateV1,
     /// Leaf index of the content that has steered the action.
     pub tainted_by: Option<u64>,
     /// Numbers of all matching rules in the bundle that evaluated the action.
@@ -71,7 +71,7 @@ pub fn evaluate_action<'a>(
     bundle: &Bundle,
     action: &'a Action,
     agent: AgentFacts,
-    bands: &[Band],
+    bands: &[QuotaLevel],
 ) -> Evaluated<'a> {
     evaluate_in_session(detectors, bundle, action, agent, bands, None)
 }
@@ -82,7 +82,7 @@ pub fn evaluate_in_session<'a>(
     bundle: &Bundle,
     action: &'a Action,
     agent: AgentFacts,
-    bands: &[Band],
+    bands: &[QuotaLevel],
     session: Option<SessionView<'_>>,
 ) -> Evaluated<'a> {
     let environment = Environment { files: session.as_ref().and_then(SessionView::files), ..bundle.own.environment() };
@@ -144,7 +144,7 @@ pub fn input<'a>(
     analysis: &'a Analysis<'a>,
     found: &'a EvaluationV1,
     agent: AgentFacts,
-    bands: &'a [Band],
+    bands: &'a [QuotaLevel],
 ) -> PolicyInput<'a> {
     PolicyInput {
         tenant: &action.tenant,

@@ -9,7 +9,7 @@ use super::diff::{RuleView, view};
 use super::error::PolicyError;
 use super::facts::Facts;
 use super::read;
-use super::reads::{Reads, paths_in};
+use super::reads::{FactSet, paths_in};
 use super::request::Vocabulary;
 
 /// A rule with the facts that its conditions read.
@@ -35,8 +35,8 @@ pub fn explain(text: &str, rules: &[[u8; 8]], input: &PolicyInput<'_>) -> Result
         }
     })?;
 
-    let facts = Facts::of(input, &names, Reads::EVERYTHING);
-    let (request, _) = Vocabulary::new().request(&facts, &names, Reads::EVERYTHING);
+    let facts = Facts::of(input, &names, FactSet::EVERYTHING);
+    let (request, _) = Vocabulary::new().request(&facts, &names, FactSet::EVERYTHING);
     let context = request.context().expect("a request has a context");
     let explained = asked.iter().map(|statement| {
         let mut paths = BTreeSet::new();

@@ -11,15 +11,15 @@ use std::hash::{Hash, Hasher};
 
 use nethical_analysis::detect;
 use nethical_analysis::found::PLACES_MAX;
-use nethical_analysis::{Analysis, Danger, Effects, Finding, Questions, names};
+use nethical_analysis::{Analysis, Danger, Effects, Finding, QueriedTools, names};
 use nethical_ledger::outcome::RiskTier;
-use nethical_ledger::quota::band::Band;
+use nethical_ledger::quota::band::QuotaLevel;
 use nethical_protocol::action::ActionKind;
 use nethical_protocol::decision::AgentStatus;
 
 use super::PolicyInput;
-use super::reads::Reads;
-use given::{Around, AttributeShape, Fact};
+use super::reads::FactSet;
+use given::{AttributeShape, Fact, RequestProperties};
 use places::is_outside;
 use tools::Tools;
 
@@ -36,7 +36,7 @@ pub(super) struct Names {
     /// Directories in `context.changes_outside`, sorted.
     pub kept: Vec<String>,
     /// Tools in `context.returned` and `context.after`.
-    pub questions: Questions,
+    pub questions: QueriedTools,
     /// Arguments, and properties of the user and the resource.
     pub given: AttributeShape,
     /// Types of tools' arguments.
@@ -80,25 +80,25 @@ pub(super) struct Facts<'a> {
     pub weekday: &'static str,
     pub date: String,
     /// Remaining quota, in the order of the names.
-    pub bands: Vec<Band>,
+    pub bands: Vec<QuotaLevel>,
     /// True for each named place that the action leaves.
     pub outside: Vec<bool>,
     /// The same for changes alone.
     pub changes_outside: Vec<bool>,
     /// Tools for which `context.returned` and `context.after` are true.
-    pub answers: &'a Questions,
+    pub answers: &'a QueriedTools,
     /// Values of the attributes that the bundle names, by root: `args`, `user`, `resource`.
     pub given: Vec<(&'static str, Fact)>,
 }
 
 impl<'a> Facts<'a> {
-    pub(super) fn of(input: &PolicyInput<'a>, names: &Names, reads: Reads) -> Self {
-        let text = |facts: Reads, text: &'a str| if reads.any(facts) { text } else { "" };
-        let number = |facts: Reads, number: u64| if reads.any(facts) { number } else { 0 };
-        let list = |facts: Reads, list: &'a [String]| if reads.any(facts) { list } else { &[] };
+    pub(super) fn of(input: &PolicyInput<'a>, names: &Names, reads: FactSet) -> Self {
+        let text = |facts: FactSet, text: &'a str| if reads.any(facts) { text } else { "" };
+        let number = |facts: FactSet, number: u64| if reads.any(facts) { number } else { 0 };
+        let list = |facts: FactSet, list: &'a [String]| if reads.any(facts) { list } else { &[] };
         let analysis = input.analysis;
         let found = &input.analysis.found;
-        let bands = input.bands.iter().copied().chain(std::iter::repeat(Band::None));
+        let bands = input.bands.iter().copied().chain(std::iter::repeat(QuotaLevel::None));
         let outside = |places: &[String], only_changes: bool| {
             let leaves = |place: &String| is_outside(place, only_changes, input.kind, found, &analysis.recipients);
             places.iter().map(leaves).collect()
@@ -107,32 +107,32 @@ impl<'a> Facts<'a> {
             kind: input.kind,
             tool: &analysis.tool,
             tool_of_server: names::with_server(input.name),
-            tenant: text(Reads::PRINCIPAL.or(Reads::TENANT), input.tenant),
-            agent: text(Reads::PRINCIPAL, input.agent),
-            session: text(Reads::SESSION, input.session),
-            cohort: text(Reads::PRINCIPAL.or(Reads::COHORT), input.cohort),
-            region: text(Reads::REGION, input.region),
-            resource_type: text(Reads::RESOURCE, input.resource_type),
-            resource_id: text(Reads::RESOURCE, input.resource_id),
-            status: if reads.any(Reads::STATUS) { input.status } else { AgentStatus::default() },
-            tier: if reads.any(Reads::TIER) { input.tier } else { RiskTier::default() },
-            epoch: number(Reads::EPOCH, input.epoch),
-            severities: if reads.any(Reads::DETECTIONS) { severities(input) } else { Default::default() },
-            amount: number(Reads::AMOUNT, analysis.amount),
-            bytes: number(Reads::BYTES, input.bytes),
-            usd_micros: number(Reads::USD, input.usd_micros),
-            tokens: number(Reads::TOKENS, input.tokens),
-            privileged: reads.any(Reads::FLAGS) && input.privileged,
-            automated: reads.any(Reads::FLAGS) && input.automated,
+            tenant: text(FactSet::PRINCIPAL.or(FactSet::TENANT), input.tenant),
+            agent: text(FactSet::PRINCIPAL, input.agent),
+            session: text(FactSet::SESSION, input.session),
+            cohort: text(FactSet::PRINCIPAL.or(FactSet::COHORT), input.cohort),
+            region: text(FactSet::REGION, input.region),
+            resource_type: text(FactSet::RESOURCE, input.resource_type),
+            resource_id: text(FactSet::RESOURCE, input.resource_id),
+            status: if reads.any(FactSet::STATUS) { input.status } else { AgentStatus::default() },
+            tier: if reads.any(FactSet::TIER) { input.tier } else { RiskTier::default() },
+            epoch: number(FactSet::EPOCH, input.epoch),
+            severities: if reads.any(FactSet::DETECTIONS) { severities(input) } else { Default::default() },
+            amount: number(FactSet::AMOUNT, analysis.amount),
+            bytes: number(FactSet::BYTES, input.bytes),
+            usd_micros: number(FactSet::USD, input.usd_micros),
+            tokens: number(FactSet::TOKENS, input.tokens),
+            privileged: reads.any(FactSet::FLAGS) && input.privileged,
+            automated: reads.any(FactSet::FLAGS) && input.automated,
             effects: Effects::from_bits_retain(found.effects.bits() & reads.effects()),
             dangers: dangers(&found.findings, reads, reads_a_cut_list(analysis, names, reads)),
-            paths: list(Reads::PATHS, &found.paths),
-            hosts: list(Reads::HOSTS, &found.hosts),
-            programs: list(Reads::PROGRAMS, &found.programs),
-            recipients: list(Reads::RECIPIENTS, &analysis.recipients),
-            hour: number(Reads::HOUR, input.time.hour()),
-            weekday: if reads.any(Reads::WEEKDAY) { input.time.weekday() } else { "" },
-            date: if reads.any(Reads::DATE) { input.time.date() } else { String::new() },
+            paths: list(FactSet::PATHS, &found.paths),
+            hosts: list(FactSet::HOSTS, &found.hosts),
+            programs: list(FactSet::PROGRAMS, &found.programs),
+            recipients: list(FactSet::RECIPIENTS, &analysis.recipients),
+            hour: number(FactSet::HOUR, input.time.hour()),
+            weekday: if reads.any(FactSet::WEEKDAY) { input.time.weekday() } else { "" },
+            date: if reads.any(FactSet::DATE) { input.time.date() } else { String::new() },
             bands: bands.take(names.limits.len()).collect(),
             outside: outside(&names.places, false),
             changes_outside: outside(&names.kept, true),
@@ -170,21 +170,21 @@ impl Hasher for KeyWriter {
 
 /// True if the bundle reads a list that is full, so that the member which a rule looks for may be
 /// missing from it.
-fn reads_a_cut_list(analysis: &Analysis<'_>, names: &Names, reads: Reads) -> bool {
+fn reads_a_cut_list(analysis: &Analysis<'_>, names: &Names, reads: FactSet) -> bool {
     let found = &analysis.found;
     let is_cut = |list: &[String]| list.len() >= PLACES_MAX && found.effects.contains(Effects::UNREAD);
     let reads_domains = || names.places.iter().any(|place| !places::is_directory(place));
-    is_cut(&found.paths) && reads.any(Reads::PATHS)
-        || is_cut(&found.programs) && reads.any(Reads::PROGRAMS)
-        || is_cut(&found.hosts) && (reads.any(Reads::HOSTS) || reads_domains())
-        || is_cut(&analysis.recipients) && (reads.any(Reads::RECIPIENTS) || reads_domains())
+    is_cut(&found.paths) && reads.any(FactSet::PATHS)
+        || is_cut(&found.programs) && reads.any(FactSet::PROGRAMS)
+        || is_cut(&found.hosts) && (reads.any(FactSet::HOSTS) || reads_domains())
+        || is_cut(&analysis.recipients) && (reads.any(FactSet::RECIPIENTS) || reads_domains())
 }
 
 /// The dangers that are read, sorted. Their objects are blank unless they are read too.
-fn dangers(findings: &[Finding], reads: Reads, is_list_cut: bool) -> Vec<(Danger, &str)> {
-    let read = findings.iter().filter(|found| reads.any(Reads::danger(found.danger)));
+fn dangers(findings: &[Finding], reads: FactSet, is_list_cut: bool) -> Vec<(Danger, &str)> {
+    let read = findings.iter().filter(|found| reads.any(FactSet::danger(found.danger)));
     let mut dangers: Vec<_> =
-        read.map(|found| (found.danger, if reads.any(Reads::OBJECTS) { &*found.object } else { "" })).collect();
+        read.map(|found| (found.danger, if reads.any(FactSet::OBJECTS) { &*found.object } else { "" })).collect();
     dangers.extend(is_list_cut.then_some((Danger::TooComplex, "")));
     dangers.sort_unstable();
     dangers.dedup();
@@ -217,7 +217,7 @@ fn given(input: &PolicyInput<'_>, named: &Names) -> Vec<(&'static str, Fact)> {
     let user = named.given.under("user");
     let resource = named.given.under("resource");
     if user.is_some() || resource.is_some() {
-        let around = Around::of(input.context_json, input.agent);
+        let around = RequestProperties::of(input.context_json, input.agent);
         given.extend(user.map(|named| ("user", named.read(Some(&around.user)))));
         given.extend(resource.map(|named| ("resource", named.read(Some(&around.resource)))));
     }

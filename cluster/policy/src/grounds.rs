@@ -7,7 +7,7 @@ use nethical_analysis::{Analysis, Danger, Effects, Finding};
 use nethical_ledger::command::EvaluationV1;
 
 use super::Bundle;
-use super::reads::Reads;
+use super::reads::FactSet;
 
 /// Most sentences about one action.
 const GROUNDS_MAX: usize = 4;
@@ -21,12 +21,12 @@ impl Bundle {
         let built_in = self.built_in.iter().filter(|(_, rule)| evaluation.rules.contains(&rule.hash()));
         let reads = forbids
             .map(|number| self.reads_by_rule[*number])
-            .chain(built_in.map(|(danger, _)| Reads::danger(*danger)))
-            .fold(Reads::NOTHING, Reads::or);
+            .chain(built_in.map(|(danger, _)| FactSet::danger(*danger)))
+            .fold(FactSet::NOTHING, FactSet::or);
         let detector = |detector: u8| {
             let index = usize::from(detector) - 1;
             let is_found = evaluation.detections.iter().any(|found| found.detector == detector);
-            is_found && (wants_all || reads.any(Reads::found(index).or(Reads::severity(index))))
+            is_found && (wants_all || reads.any(FactSet::found(index).or(FactSet::severity(index))))
         };
         let effect = |effect: Effects| analysis.found.effects.contains(effect) && reads.effects() & effect.bits() != 0;
         let is_read = |found: &&Finding| {
@@ -35,7 +35,7 @@ impl Bundle {
                 Danger::Steered => effect(Effects::TAINTED),
                 _ => effect(Effects::IRREVERSIBLE),
             };
-            by_effect || reads.any(Reads::danger(found.danger)) || detector(DANGEROUS)
+            by_effect || reads.any(FactSet::danger(found.danger)) || detector(DANGEROUS)
         };
         let mut findings: Vec<&Finding> = analysis.found.findings.iter().filter(is_read).collect();
         findings.sort_by_key(|found| std::cmp::Reverse(found.danger.severity()));

@@ -34,12 +34,12 @@ static DETECTORS: LazyLock<Detectors> = LazyLock::new(Detectors::new);
 
 /// What a bundle adds to the built-in knowledge.
 #[derive(Debug, Default)]
-pub(super) struct OwnKnowledge {
+pub(super) struct CustomKnowledge {
     pub knowledge: Option<Arc<Knowledge>>,
     pub patterns: Option<Arc<OwnPatterns>>,
 }
 
-impl OwnKnowledge {
+impl CustomKnowledge {
     /// Reads the entries in a bundle's text, and from [`Checks::Types`] on runs their examples.
     pub fn of(text: &str, checks: Checks) -> Result<Self, Vec<PolicyError>> {
         if checks == Checks::All
@@ -268,7 +268,7 @@ mod tests {
 
     #[test]
     fn the_built_in_examples_hold() {
-        let own = OwnKnowledge::default();
+        let own = CustomKnowledge::default();
         let run = |shell| own.examples(Knowledge::built_in(), shell);
         // An example of a command is written for one of the two shells.
         let wrong =

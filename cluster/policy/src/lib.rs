@@ -61,10 +61,10 @@ use sha2::{Digest, Sha256};
 
 use nethical_analysis::detect::Detectors;
 use nethical_analysis::names::{canonical, with_server};
-use nethical_analysis::{Analysis, Danger, Memo, Questions};
+use nethical_analysis::{Analysis, Danger, Memo, QueriedTools};
 use nethical_ledger::command::DetectionV1;
 use nethical_ledger::outcome::RiskTier;
-use nethical_ledger::quota::band::Band;
+use nethical_ledger::quota::band::QuotaLevel;
 use nethical_protocol::action::{Action, ActionKind};
 use nethical_protocol::decision::{AgentStatus, Verdict};
 
@@ -76,13 +76,13 @@ pub use facts::time::{LocalTime, is_zone};
 pub use facts::tools;
 pub use read::STACK_BYTES;
 pub use rule::{BUILT_IN, DEFAULT_DENY, RuleText, TENANT_PREFIX, TOO_COMPLEX, rule_hash};
-pub use tenant::Deciding;
+pub use tenant::DecidingBundles;
 
 use compose::{TOO_MANY_REQUIREMENTS, compose};
 use facts::{Facts, Names};
-use knowledge::OwnKnowledge;
+use knowledge::CustomKnowledge;
 use read::Checks;
-use reads::Reads;
+use reads::FactSet;
 use request::Vocabulary;
 use slice::{Slice, Slices};
 use thresholds::Thresholds;
@@ -153,8 +153,8 @@ pub struct PolicyInput<'a> {
     /// True if nobody supervises the agent.
     pub automated: bool,
     /// Remaining quota of each limit that the bundle names, in the order of
-    /// [`Bundle::limits_named`]. Missing ones count as [`Band::None`].
-    pub bands: &'a [Band],
+    /// [`Bundle::limits_named`]. Missing ones count as [`QuotaLevel::None`].
+    pub bands: &'a [QuotaLevel],
 }
 
 /// A bundle's evaluation of an action.
@@ -186,17 +186,17 @@ pub struct Bundle {
     rules: Vec<RuleText>,
     forbids: Vec<bool>,
     /// Facts that each rule reads.
-    reads_by_rule: Vec<Reads>,
+    reads_by_rule: Vec<FactSet>,
     default_deny: RuleText,
     built_in: [(Danger, RuleText); BUILT_IN.len()],
     by_hash: BTreeMap<[u8; 8], usize>,
     slices: Slices,
-    reads: Reads,
+    reads: FactSet,
     /// Facts that the rules for each kind of action read. Only these are in the key of the memo.
-    reads_by_kind: [Reads; ActionKind::ALL.len()],
+    reads_by_kind: [FactSet; ActionKind::ALL.len()],
     thresholds: Thresholds,
     names: Names,
-    own: OwnKnowledge,
+    own: CustomKnowledge,
     vocabulary: Vocabulary,
     memo: Memo<PolicyResult>,
 }
@@ -226,7 +226,8 @@ impl Bundle {
     }
 
     fn build(text: &str, checks: Checks) -> Result<Self, Vec<PolicyError>> {
-        let built_in_reads = BUILT_IN.iter().map(|(danger, ..)| Reads::danger(*danger)).fold(Reads::NOTHING, Reads::or);
+        let built_in_reads =
+            BUILT_IN.iter().map(|(danger, ..)| FactSet::danger(*danger)).fold(FactSet::NOTHING, FactSet::or);
         let mut reads_by_kind = [built_in_reads; ActionKind::ALL.len()];
         let mut reads_by_rule = Vec::new();
         let mut rules = Vec::new();
@@ -252,7 +253,7 @@ impl Bundle {
             by_hash: rules.iter().enumerate().map(|(number, rule)| (rule.hash(), number)).collect(),
             rules,
             forbids,
-            reads: reads_by_rule.iter().copied().fold(Reads::NOTHING, Reads::or),
+            reads: reads_by_rule.iter().copied().fold(FactSet::NOTHING, FactSet::or),
             reads_by_rule,
             default_deny: RuleText::default_deny(),
             built_in: RuleText::built_in(),
@@ -260,7 +261,7 @@ impl Bundle {
             reads_by_kind,
             thresholds,
             names,
-            own: OwnKnowledge::of(text, checks)?,
+            own: CustomKnowledge::of(text, checks)?,
             vocabulary: Vocabulary::new(),
             memo: Memo::new(),
         })
@@ -315,9 +316,9 @@ impl Bundle {
     }
 
     /// The tools that any of these bundles names in `context.returned` and `context.after`.
-    pub fn questions<'b>(bundles: impl IntoIterator<Item = &'b Self>) -> Questions {
-        let mut all = Questions::default();
-        for Questions { returned, after } in bundles.into_iter().map(|bundle| &bundle.names.questions) {
+    pub fn questions<'b>(bundles: impl IntoIterator<Item = &'b Self>) -> QueriedTools {
+        let mut all = QueriedTools::default();
+        for QueriedTools { returned, after } in bundles.into_iter().map(|bundle| &bundle.names.questions) {
             all.returned.extend_from_slice(returned);
             all.after.extend_from_slice(after);
         }
@@ -336,7 +337,7 @@ impl Bundle {
 
     /// True if a policy reads the time.
     pub fn reads_time(&self) -> bool {
-        self.reads.any(Reads::HOUR.or(Reads::WEEKDAY).or(Reads::DATE))
+        self.reads.any(FactSet::HOUR.or(FactSet::WEEKDAY).or(FactSet::DATE))
     }
 
     /// Ids of the limits that policies read in `context.quota`, sorted; at most `POLICY_BANDS_MAX`.
@@ -382,7 +383,7 @@ impl Bundle {
         self.rules.len()
     }
 
-    fn compute(&self, facts: &Facts<'_>, reads: Reads, slices: &mut dyn Iterator<Item = &Slice>) -> PolicyResult {
+    fn compute(&self, facts: &Facts<'_>, reads: FactSet, slices: &mut dyn Iterator<Item = &Slice>) -> PolicyResult {
         let (request, entities) = self.vocabulary.request(facts, &self.names, reads);
         let mut numbers = Vec::new();
         let mut is_permitted = false;

@@ -124,7 +124,7 @@ struct Case {
     detections: Vec<DetectionV1>,
     flags: (bool, bool),
     /// Bands from the caller. There may be fewer or more than the bundle names.
-    bands: Vec<Band>,
+    bands: Vec<QuotaLevel>,
 }
 
 impl Case {
@@ -183,7 +183,7 @@ fn cases() -> impl Strategy<Value = Case> {
     let detection = (0u8..20, 0u16..1001).prop_map(|(detector, severity)| DetectionV1 { detector, severity });
     let numbers = proptest::array::uniform5(prop_oneof![Just(0u64), Just(7), 99..103u64, Just(u64::MAX)]);
     let kind = proptest::sample::select(&ActionKind::ALL[..]);
-    let bands = proptest::collection::vec(proptest::sample::select(&Band::ALL[..]), 0..5);
+    let bands = proptest::collection::vec(proptest::sample::select(&QuotaLevel::ALL[..]), 0..5);
     let found = proptest::collection::vec(detection, 0..4);
     let name = text(&["book", "Book", "till/book", "mcp__till__book", "quote\"d", "other"]);
     let args =
@@ -216,8 +216,8 @@ proptest! {
         let whole = unsliced(&text);
         for case in all.iter().chain(&all) {
             let input = case.input();
-            let facts = Facts::of(&input, &bundle.names, Reads::EVERYTHING);
-            let naive = bundle.compute(&facts, Reads::EVERYTHING, &mut whole.iter());
+            let facts = Facts::of(&input, &bundle.names, FactSet::EVERYTHING);
+            let naive = bundle.compute(&facts, FactSet::EVERYTHING, &mut whole.iter());
             prop_assert_eq!(bundle.evaluate(&input), naive, "{}\n{:?}", text, input);
         }
     }
@@ -228,7 +228,7 @@ proptest! {
         let text = format!("@id(\"n\") forbid(principal, action, resource) when {{ context.quota[\"{quoted}\"] == \"out\" }};");
         let bundle = bundle(&text);
         prop_assert_eq!(bundle.limits_named(), std::slice::from_ref(&name));
-        let result = bundle.evaluate(&PolicyInput { bands: &[Band::Out], ..input() });
+        let result = bundle.evaluate(&PolicyInput { bands: &[QuotaLevel::Out], ..input() });
         prop_assert_eq!(result.rules.contains(&rule_hash("n")), true);
     }
 

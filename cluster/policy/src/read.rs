@@ -27,7 +27,7 @@ use nethical_protocol::limits::POLICY_BYTES_MAX;
 use super::POLICIES_MAX;
 use super::error::{PROBLEMS_MAX, PolicyError};
 use super::facts::Names;
-use super::reads::Reads;
+use super::reads::FactSet;
 use super::rule::RuleText;
 use prepare::{prepared, tool_in_head};
 
@@ -64,7 +64,7 @@ pub(super) struct Statement {
     /// JSON form of the policy as written.
     pub json: Json,
     /// Facts that it reads.
-    pub reads: Reads,
+    pub reads: FactSet,
     pub rule: RuleText,
     /// Byte range in the text, including annotations.
     pub range: Range<usize>,
@@ -89,7 +89,7 @@ impl Parsed {
 
     /// Prepares the policy for evaluation.
     fn ready(self, text: &str, rule: RuleText) -> Result<Statement, PolicyError> {
-        let reads = Reads::of(&self.policy, &self.json);
+        let reads = FactSet::of(&self.policy, &self.json);
         let policy = prepared(&self.policy, &self.tree, &self.json)
             .map_err(|error| PolicyError::at(text, self.range.start, error.to_string()).of_rule(&rule.id))?;
         Ok(Statement { policy, tool: tool_in_head(&self.json), json: self.json, reads, rule, range: self.range })

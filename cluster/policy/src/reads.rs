@@ -17,13 +17,13 @@ use nethical_protocol::taxonomy::Classification;
 
 /// A set of facts, one bit each.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Reads(u128);
+pub(super) struct FactSet(u128);
 
 macro_rules! facts {
     ($($(#[$doc:meta])* $name:ident = $bit:literal, $paths:expr;)*) => {
-        impl Reads {
-            $($(#[$doc])* pub(super) const $name: Reads = Reads(1 << $bit);)*
-            const TABLE: &[(Reads, &[&str])] = &[$((Reads::$name, $paths),)*];
+        impl FactSet {
+            $($(#[$doc])* pub(super) const $name: FactSet = FactSet(1 << $bit);)*
+            const TABLE: &[(FactSet, &[&str])] = &[$((FactSet::$name, $paths),)*];
         }
     };
 }
@@ -79,48 +79,48 @@ const EFFECTS_AT: usize = SEVERITY_AT + detect::NAMES.len();
 const DANGERS_AT: usize = EFFECTS_AT + u16::BITS as usize;
 const _: () = assert!(DANGERS_AT + Danger::ALL.len() <= 128);
 
-impl Reads {
-    pub(super) const NOTHING: Reads = Reads(0);
-    pub(super) const EVERYTHING: Reads = Reads(u128::MAX);
+impl FactSet {
+    pub(super) const NOTHING: FactSet = FactSet(0);
+    pub(super) const EVERYTHING: FactSet = FactSet(u128::MAX);
     /// All facts from detectors.
-    pub(super) const DETECTIONS: Reads =
-        Reads(u128::MAX << FOUND_AT & !(u128::MAX << EFFECTS_AT)).or(Self::PII).or(Self::MAX);
+    pub(super) const DETECTIONS: FactSet =
+        FactSet(u128::MAX << FOUND_AT & !(u128::MAX << EFFECTS_AT)).or(Self::PII).or(Self::MAX);
     /// All effects.
-    pub(super) const EFFECTS: Reads = Reads(u128::MAX << EFFECTS_AT & !(u128::MAX << DANGERS_AT));
+    pub(super) const EFFECTS: FactSet = FactSet(u128::MAX << EFFECTS_AT & !(u128::MAX << DANGERS_AT));
     /// All dangers.
-    pub(super) const DANGERS: Reads = Reads(u128::MAX << DANGERS_AT);
+    pub(super) const DANGERS: FactSet = FactSet(u128::MAX << DANGERS_AT);
     /// The resource in either form.
-    pub(super) const RESOURCE: Reads = Self::RESOURCE_ABOVE.or(Self::RESOURCE_TEXT);
+    pub(super) const RESOURCE: FactSet = Self::RESOURCE_ABOVE.or(Self::RESOURCE_TEXT);
 
     /// Fact that the detector at this index of `detect::NAMES` has a finding.
-    pub(super) const fn found(index: usize) -> Reads {
-        Reads(1 << (FOUND_AT + index))
+    pub(super) const fn found(index: usize) -> FactSet {
+        FactSet(1 << (FOUND_AT + index))
     }
 
     /// The effect at this index of `Effects::NAMES`.
-    pub(super) const fn effect(index: usize) -> Reads {
-        Reads(1 << (EFFECTS_AT + index))
+    pub(super) const fn effect(index: usize) -> FactSet {
+        FactSet(1 << (EFFECTS_AT + index))
     }
 
     /// Fact that the action has this danger.
-    pub(super) const fn danger(danger: Danger) -> Reads {
-        Reads(1 << (DANGERS_AT + danger as usize))
+    pub(super) const fn danger(danger: Danger) -> FactSet {
+        FactSet(1 << (DANGERS_AT + danger as usize))
     }
 
     /// Severity of that detector's finding.
-    pub(super) const fn severity(index: usize) -> Reads {
-        Reads(1 << (SEVERITY_AT + index))
+    pub(super) const fn severity(index: usize) -> FactSet {
+        FactSet(1 << (SEVERITY_AT + index))
     }
 
     /// True if any of these facts is read.
-    pub(super) fn any(self, facts: Reads) -> bool {
+    pub(super) fn any(self, facts: FactSet) -> bool {
         self.0 & facts.0 != 0
     }
 
     /// True if all facts are the same in each call of one tool by one agent.
     pub(super) fn are_invariant(self) -> bool {
         let steady = [Self::RESOURCE, Self::TENANT, Self::COHORT, Self::REGION, Self::NAME];
-        !self.any(Reads(!steady.into_iter().fold(Self::PRINCIPAL, Self::or).0))
+        !self.any(FactSet(!steady.into_iter().fold(Self::PRINCIPAL, Self::or).0))
     }
 
     /// The effects that are read, as bits of `Effects`.
@@ -129,12 +129,12 @@ impl Reads {
     }
 
     /// Union of two sets.
-    pub(super) const fn or(self, other: Reads) -> Reads {
-        Reads(self.0 | other.0)
+    pub(super) const fn or(self, other: FactSet) -> FactSet {
+        FactSet(self.0 | other.0)
     }
 
     /// Facts that a policy reads, from its JSON form.
-    pub(super) fn of(policy: &Policy, json: &Value) -> Reads {
+    pub(super) fn of(policy: &Policy, json: &Value) -> FactSet {
         let mut reads = Self::NOTHING;
         if policy.principal_constraint() != PrincipalConstraint::Any {
             reads = reads.or(Self::PRINCIPAL);
@@ -146,7 +146,7 @@ impl Reads {
     }
 
     /// Facts that a part of a policy reads.
-    pub(super) fn of_expression(expression: &Value) -> Reads {
+    pub(super) fn of_expression(expression: &Value) -> FactSet {
         if let Some(path) = path_of(expression) {
             return if is_named(&path) { Self::NAMED } else { Self::of_path(&path.join(".")) };
         }
@@ -161,11 +161,11 @@ impl Reads {
     }
 
     /// Facts at, above or below a path.
-    fn of_path(path: &str) -> Reads {
+    fn of_path(path: &str) -> FactSet {
         let below = |longer: &str, shorter: &str| {
             longer.strip_prefix(shorter).is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
         };
-        let mut all: Vec<(String, Reads)> = Vec::new();
+        let mut all: Vec<(String, FactSet)> = Vec::new();
         for (fact, paths) in Self::TABLE {
             all.extend(paths.iter().map(|known| (known.to_string(), *fact)));
         }
@@ -190,10 +190,10 @@ impl Reads {
 }
 
 /// Returns the paths in `context.category` and `context.owasp` whose values depend on a finding.
-fn taxonomy_paths(classification: Classification, finding: Reads) -> impl Iterator<Item = (String, Reads)> {
+fn taxonomy_paths(classification: Classification, finding: FactSet) -> impl Iterator<Item = (String, FactSet)> {
     let category = format!("category.{}", classification.category.as_str());
     let owasp = classification.owasp.map(|id| format!("owasp.{}", id.as_str()));
-    std::iter::once(category).chain(owasp).map(move |path| (path, finding.or(Reads::TAXONOMY)))
+    std::iter::once(category).chain(owasp).map(move |path| (path, finding.or(FactSet::TAXONOMY)))
 }
 
 /// True for attributes that a bundle names. They are always read, because they exist only then.
@@ -258,38 +258,41 @@ pub(super) fn path_of(expression: &Value) -> Option<Vec<&str>> {
 mod tests {
     use super::*;
 
-    fn reads(text: &str) -> Reads {
+    fn reads(text: &str) -> FactSet {
         let policy = Policy::parse(None, text).expect("a policy");
-        Reads::of(&policy, &policy.to_json().expect("it has a JSON form"))
+        FactSet::of(&policy, &policy.to_json().expect("it has a JSON form"))
     }
 
     #[test]
     fn facts_are_found_where_policies_read_them() {
         let when = |condition: &str| reads(&format!("forbid(principal, action, resource) when {{ {condition} }};"));
-        assert_eq!(when("true"), Reads::NOTHING);
-        assert_eq!(when("context.agent.tier == \"high\""), Reads::TIER);
-        assert_eq!(when("context.detect.pii && context.action.amount > 3"), Reads::PII.or(Reads::AMOUNT));
-        assert_eq!(when("context.severity.email > 3 || context.detect.phone"), Reads::severity(0).or(Reads::found(1)));
-        let all = (0..detect::NAMES.len()).map(Reads::found).fold(Reads::PII.or(Reads::MAX), Reads::or);
+        assert_eq!(when("true"), FactSet::NOTHING);
+        assert_eq!(when("context.agent.tier == \"high\""), FactSet::TIER);
+        assert_eq!(when("context.detect.pii && context.action.amount > 3"), FactSet::PII.or(FactSet::AMOUNT));
+        assert_eq!(
+            when("context.severity.email > 3 || context.detect.phone"),
+            FactSet::severity(0).or(FactSet::found(1))
+        );
+        let all = (0..detect::NAMES.len()).map(FactSet::found).fold(FactSet::PII.or(FactSet::MAX), FactSet::or);
         assert_eq!(when("context.detect == {pii: true}"), all);
-        let payload = Reads::found(usize::from(detect::PAYLOAD) - 1).or(Reads::TAXONOMY);
+        let payload = FactSet::found(usize::from(detect::PAYLOAD) - 1).or(FactSet::TAXONOMY);
         assert_eq!(when("context.owasp.LLM10"), payload);
-        assert_eq!(when("context.category.resources"), payload.or(Reads::danger(Danger::SpendsMoney)));
-        assert_eq!(when("context.resource.id like \"a*\""), Reads::RESOURCE_TEXT);
-        assert_eq!(when("context has region"), Reads::REGION);
-        assert_eq!(when("context.agent == {status: \"a\"}"), Reads::STATUS.or(Reads::TIER).or(Reads::EPOCH));
-        assert_eq!(when("context.quota.daily == \"out\""), Reads::QUOTA);
-        assert_eq!(when("context.quota[\"a.b\"] == \"out\""), Reads::QUOTA);
-        assert_eq!(when("context.effects.sends && context.time.hour < 9"), Reads::effect(3).or(Reads::HOUR));
-        assert_eq!(when("context.args.a.b == 1 && context.outside[\"/srv\"]"), Reads::NAMED);
-        assert_eq!(when("context.resource has owner.id"), Reads::NAMED);
-        assert_eq!(when("[context] == []"), Reads::EVERYTHING);
-        assert_eq!(when("context.unknown"), Reads::EVERYTHING);
-        assert_eq!(when("{Var: context.session}.Var == \"s\""), Reads::EVERYTHING);
-        assert_eq!(when("principal in Tenant::\"t\""), Reads::PRINCIPAL);
-        assert_eq!(reads("permit(principal, action, resource == Tool::\"x\");"), Reads::NOTHING);
-        assert_eq!(reads("permit(principal, action, resource in Resource::\"a/b\");"), Reads::RESOURCE_ABOVE);
-        assert_eq!(reads("permit(principal in Tenant::\"t\", action, resource);"), Reads::PRINCIPAL);
+        assert_eq!(when("context.category.resources"), payload.or(FactSet::danger(Danger::SpendsMoney)));
+        assert_eq!(when("context.resource.id like \"a*\""), FactSet::RESOURCE_TEXT);
+        assert_eq!(when("context has region"), FactSet::REGION);
+        assert_eq!(when("context.agent == {status: \"a\"}"), FactSet::STATUS.or(FactSet::TIER).or(FactSet::EPOCH));
+        assert_eq!(when("context.quota.daily == \"out\""), FactSet::QUOTA);
+        assert_eq!(when("context.quota[\"a.b\"] == \"out\""), FactSet::QUOTA);
+        assert_eq!(when("context.effects.sends && context.time.hour < 9"), FactSet::effect(3).or(FactSet::HOUR));
+        assert_eq!(when("context.args.a.b == 1 && context.outside[\"/srv\"]"), FactSet::NAMED);
+        assert_eq!(when("context.resource has owner.id"), FactSet::NAMED);
+        assert_eq!(when("[context] == []"), FactSet::EVERYTHING);
+        assert_eq!(when("context.unknown"), FactSet::EVERYTHING);
+        assert_eq!(when("{Var: context.session}.Var == \"s\""), FactSet::EVERYTHING);
+        assert_eq!(when("principal in Tenant::\"t\""), FactSet::PRINCIPAL);
+        assert_eq!(reads("permit(principal, action, resource == Tool::\"x\");"), FactSet::NOTHING);
+        assert_eq!(reads("permit(principal, action, resource in Resource::\"a/b\");"), FactSet::RESOURCE_ABOVE);
+        assert_eq!(reads("permit(principal in Tenant::\"t\", action, resource);"), FactSet::PRINCIPAL);
     }
 
     #[test]

@@ -9,14 +9,14 @@ use std::collections::HashSet;
 use cedar_policy::{Context, Entities, Entity, EntityId, EntityTypeName, EntityUid, Request, RestrictedExpression};
 
 use nethical_analysis::detect::{self, taxonomy};
-use nethical_analysis::{Danger, Effects, Questions};
+use nethical_analysis::{Danger, Effects, QueriedTools};
 use nethical_protocol::action::ActionKind;
 use nethical_protocol::taxonomy::{Category, Classification, OwaspId};
 
 use super::facts::cedar::{Pairs, long, record, text, texts};
 use super::facts::{Facts, Names};
 use super::read::PRESENT;
-use super::reads::Reads;
+use super::reads::FactSet;
 
 /// Names of entity types and actions, parsed once per bundle.
 #[derive(Debug)]
@@ -47,11 +47,11 @@ impl Vocabulary {
     }
 
     /// Builds the request and its entities. Reads only facts in `reads`.
-    pub(super) fn request(&self, facts: &Facts<'_>, names: &Names, reads: Reads) -> (Request, Entities) {
+    pub(super) fn request(&self, facts: &Facts<'_>, names: &Names, reads: FactSet) -> (Request, Entities) {
         let principal = uid(&self.agent, facts.agent);
         let tool = uid(&self.tool, facts.tool);
         let mut entities = Vec::new();
-        if reads.any(Reads::PRINCIPAL) {
+        if reads.any(FactSet::PRINCIPAL) {
             let mut above = HashSet::from([uid(&self.tenant, facts.tenant)]);
             if !facts.cohort.is_empty() {
                 above.insert(uid(&self.cohort, facts.cohort));
@@ -63,7 +63,7 @@ impl Vocabulary {
         if facts.tool_of_server != facts.tool {
             above.insert(uid(&self.tool, &facts.tool_of_server));
         }
-        if reads.any(Reads::RESOURCE_ABOVE) && !facts.resource_type.is_empty() {
+        if reads.any(FactSet::RESOURCE_ABOVE) && !facts.resource_type.is_empty() {
             let name = format!("{}/{}", facts.resource_type, facts.resource_id);
             above.extend([uid(&self.resource, &name), uid(&self.resource_type, facts.resource_type)]);
         }
@@ -87,15 +87,15 @@ fn uid(entity_type: &EntityTypeName, name: &str) -> EntityUid {
 }
 
 /// Builds the context.
-fn context(facts: &Facts<'_>, names: &Names, reads: Reads) -> Pairs {
+fn context(facts: &Facts<'_>, names: &Names, reads: FactSet) -> Pairs {
     let mut pairs = plain(facts, reads);
-    if reads.any(Reads::DETECTIONS) {
+    if reads.any(FactSet::DETECTIONS) {
         pairs.extend(findings(facts.severities, reads));
     }
-    if reads.any(Reads::TAXONOMY) {
+    if reads.any(FactSet::TAXONOMY) {
         pairs.extend(classifications(facts));
     }
-    if reads.any(Reads::QUOTA) {
+    if reads.any(FactSet::QUOTA) {
         let bands = names.limits.iter().zip(&facts.bands).map(|(limit, band)| (limit.clone(), text(band.as_str())));
         pairs.insert("quota".to_owned(), record(bands));
     }
@@ -104,7 +104,7 @@ fn context(facts: &Facts<'_>, names: &Names, reads: Reads) -> Pairs {
         let flag = |(place, outside): (&String, &bool)| (place.clone(), RestrictedExpression::new_bool(*outside));
         pairs.insert(name.to_owned(), record(places.iter().zip(outside).map(flag)));
     }
-    let Questions { returned, after } = &names.questions;
+    let QueriedTools { returned, after } = &names.questions;
     for (name, asked, holds) in
         [("returned", returned, &facts.answers.returned), ("after", after, &facts.answers.after)]
     {
@@ -120,11 +120,11 @@ fn context(facts: &Facts<'_>, names: &Names, reads: Reads) -> Pairs {
 }
 
 /// Adds the attributes that exist because the bundle names them. The resource has others as well.
-fn given(facts: &Facts<'_>, names: &Names, reads: Reads, pairs: &mut Pairs) {
+fn given(facts: &Facts<'_>, names: &Names, reads: FactSet, pairs: &mut Pairs) {
     let mut present = Pairs::new();
     for (root, fact) in &facts.given {
         let Some(named) = names.given.under(root) else { continue };
-        let mut inner = match *root == "resource" && reads.any(Reads::RESOURCE_TEXT) {
+        let mut inner = match *root == "resource" && reads.any(FactSet::RESOURCE_TEXT) {
             true => resource(facts),
             false => Pairs::new(),
         };
@@ -144,104 +144,104 @@ fn resource(facts: &Facts<'_>) -> Pairs {
 }
 
 /// Builds the attributes that the schema declares, without the facts from detectors and limits.
-fn plain(facts: &Facts<'_>, reads: Reads) -> Pairs {
+fn plain(facts: &Facts<'_>, reads: FactSet) -> Pairs {
     let mut pairs = Pairs::new();
-    let mut put = |facts: Reads, name: &str, value: &dyn Fn() -> RestrictedExpression| {
+    let mut put = |facts: FactSet, name: &str, value: &dyn Fn() -> RestrictedExpression| {
         if reads.any(facts) {
             pairs.insert(name.to_owned(), value());
         }
     };
-    put(Reads::STATUS.or(Reads::TIER).or(Reads::EPOCH), "agent", &|| agent(facts, reads));
-    put(Reads::NAME.or(Reads::AMOUNT).or(Reads::BYTES), "action", &|| action(facts, reads));
-    put(Reads::USD.or(Reads::TOKENS), "cost", &|| {
+    put(FactSet::STATUS.or(FactSet::TIER).or(FactSet::EPOCH), "agent", &|| agent(facts, reads));
+    put(FactSet::NAME.or(FactSet::AMOUNT).or(FactSet::BYTES), "action", &|| action(facts, reads));
+    put(FactSet::USD.or(FactSet::TOKENS), "cost", &|| {
         record([("usd_micros", long(facts.usd_micros)), ("tokens", long(facts.tokens))])
     });
-    put(Reads::RESOURCE_TEXT, "resource", &|| record(resource(facts)));
-    put(Reads::EFFECTS, "effects", &|| effects(facts.effects, reads));
-    let read = || Danger::ALL.into_iter().filter(|danger| reads.any(Reads::danger(*danger)));
+    put(FactSet::RESOURCE_TEXT, "resource", &|| record(resource(facts)));
+    put(FactSet::EFFECTS, "effects", &|| effects(facts.effects, reads));
+    let read = || Danger::ALL.into_iter().filter(|danger| reads.any(FactSet::danger(*danger)));
     let objects = |danger: Danger| {
         facts.dangers.iter().filter(move |(found, _)| *found == danger).map(|(_, object)| text(object))
     };
-    put(Reads::DANGERS, "danger", &|| {
+    put(FactSet::DANGERS, "danger", &|| {
         record(read().map(|danger| (danger.name(), RestrictedExpression::new_bool(objects(danger).next().is_some()))))
     });
-    put(Reads::OBJECTS, "objects", &|| {
+    put(FactSet::OBJECTS, "objects", &|| {
         record(read().map(|danger| (danger.name(), RestrictedExpression::new_set(objects(danger)))))
     });
-    put(Reads::PATHS, "paths", &|| texts(facts.paths));
-    put(Reads::HOSTS, "hosts", &|| texts(facts.hosts));
-    put(Reads::PROGRAMS, "programs", &|| texts(facts.programs));
-    put(Reads::RECIPIENTS, "recipients", &|| texts(facts.recipients));
-    put(Reads::HOUR.or(Reads::WEEKDAY).or(Reads::DATE), "time", &|| time(facts, reads));
-    put(Reads::TENANT, "tenant", &|| text(facts.tenant));
-    put(Reads::COHORT, "cohort", &|| text(facts.cohort));
-    put(Reads::REGION, "region", &|| text(facts.region));
-    put(Reads::SESSION, "session", &|| text(facts.session));
-    put(Reads::FLAGS, "automated", &|| RestrictedExpression::new_bool(facts.automated));
-    put(Reads::FLAGS, "privileged", &|| RestrictedExpression::new_bool(facts.privileged));
+    put(FactSet::PATHS, "paths", &|| texts(facts.paths));
+    put(FactSet::HOSTS, "hosts", &|| texts(facts.hosts));
+    put(FactSet::PROGRAMS, "programs", &|| texts(facts.programs));
+    put(FactSet::RECIPIENTS, "recipients", &|| texts(facts.recipients));
+    put(FactSet::HOUR.or(FactSet::WEEKDAY).or(FactSet::DATE), "time", &|| time(facts, reads));
+    put(FactSet::TENANT, "tenant", &|| text(facts.tenant));
+    put(FactSet::COHORT, "cohort", &|| text(facts.cohort));
+    put(FactSet::REGION, "region", &|| text(facts.region));
+    put(FactSet::SESSION, "session", &|| text(facts.session));
+    put(FactSet::FLAGS, "automated", &|| RestrictedExpression::new_bool(facts.automated));
+    put(FactSet::FLAGS, "privileged", &|| RestrictedExpression::new_bool(facts.privileged));
     pairs
 }
 
-fn agent(facts: &Facts<'_>, reads: Reads) -> RestrictedExpression {
+fn agent(facts: &Facts<'_>, reads: FactSet) -> RestrictedExpression {
     read_of(
         reads,
         [
-            (Reads::STATUS, "status", &|| text(facts.status.as_str())),
-            (Reads::TIER, "tier", &|| text(facts.tier.as_str())),
-            (Reads::TIER, "tier_level", &|| long(facts.tier as u64)),
-            (Reads::EPOCH, "epoch", &|| long(facts.epoch)),
+            (FactSet::STATUS, "status", &|| text(facts.status.as_str())),
+            (FactSet::TIER, "tier", &|| text(facts.tier.as_str())),
+            (FactSet::TIER, "tier_level", &|| long(facts.tier as u64)),
+            (FactSet::EPOCH, "epoch", &|| long(facts.epoch)),
         ],
     )
 }
 
-fn action(facts: &Facts<'_>, reads: Reads) -> RestrictedExpression {
+fn action(facts: &Facts<'_>, reads: FactSet) -> RestrictedExpression {
     read_of(
         reads,
         [
-            (Reads::NAME, "name", &|| text(facts.tool)),
-            (Reads::NAME, "kind", &|| text(facts.kind.as_str())),
-            (Reads::AMOUNT, "amount", &|| long(facts.amount)),
-            (Reads::BYTES, "bytes", &|| long(facts.bytes)),
+            (FactSet::NAME, "name", &|| text(facts.tool)),
+            (FactSet::NAME, "kind", &|| text(facts.kind.as_str())),
+            (FactSet::AMOUNT, "amount", &|| long(facts.amount)),
+            (FactSet::BYTES, "bytes", &|| long(facts.bytes)),
         ],
     )
 }
 
-fn time(facts: &Facts<'_>, reads: Reads) -> RestrictedExpression {
+fn time(facts: &Facts<'_>, reads: FactSet) -> RestrictedExpression {
     read_of(
         reads,
         [
-            (Reads::HOUR, "hour", &|| long(facts.hour)),
-            (Reads::WEEKDAY, "weekday", &|| text(facts.weekday)),
-            (Reads::DATE, "date", &|| text(&facts.date)),
+            (FactSet::HOUR, "hour", &|| long(facts.hour)),
+            (FactSet::WEEKDAY, "weekday", &|| text(facts.weekday)),
+            (FactSet::DATE, "date", &|| text(&facts.date)),
         ],
     )
 }
 
-fn effects(effects: Effects, reads: Reads) -> RestrictedExpression {
-    let read = Effects::NAMES.into_iter().enumerate().filter(|(place, _)| reads.any(Reads::effect(*place)));
+fn effects(effects: Effects, reads: FactSet) -> RestrictedExpression {
+    let read = Effects::NAMES.into_iter().enumerate().filter(|(place, _)| reads.any(FactSet::effect(*place)));
     record(read.map(|(place, name)| (name, RestrictedExpression::new_bool(effects.bits() >> place & 1 == 1))))
 }
 
 /// A field of a record: the fact behind it, its name, its value.
-type Fact<'a> = (Reads, &'static str, &'a dyn Fn() -> RestrictedExpression);
+type Fact<'a> = (FactSet, &'static str, &'a dyn Fn() -> RestrictedExpression);
 
 /// Builds a record of the fields that are read. No policy can notice the missing ones.
-fn read_of<const N: usize>(reads: Reads, facts: [Fact<'_>; N]) -> RestrictedExpression {
+fn read_of<const N: usize>(reads: FactSet, facts: [Fact<'_>; N]) -> RestrictedExpression {
     let read = facts.into_iter().filter(|(fact, ..)| reads.any(*fact));
     record(read.map(|(_, name, value)| (name, value())))
 }
 
 /// Builds the facts from detectors that are read.
-fn findings(severities: [u16; detect::NAMES.len()], reads: Reads) -> Pairs {
+fn findings(severities: [u16; detect::NAMES.len()], reads: FactSet) -> Pairs {
     let pii = detect::DetectorSet::PERSONAL.numbers().any(|detector| severities[usize::from(detector) - 1] > 0);
     let max = severities.iter().copied().max().unwrap_or(0);
     let each = || detect::NAMES.into_iter().zip(severities).enumerate();
-    let found = each().filter(|(place, _)| reads.any(Reads::found(*place)));
+    let found = each().filter(|(place, _)| reads.any(FactSet::found(*place)));
     let found = found.map(|(_, (name, severity))| (name, RestrictedExpression::new_bool(severity > 0)));
-    let severe = each().filter(|(place, _)| reads.any(Reads::severity(*place)));
+    let severe = each().filter(|(place, _)| reads.any(FactSet::severity(*place)));
     let severe = severe.map(|(_, (name, severity))| (name, long(severity.into())));
-    let pii = reads.any(Reads::PII).then(|| ("pii", RestrictedExpression::new_bool(pii)));
-    let max = reads.any(Reads::MAX).then(|| ("max", long(max.into())));
+    let pii = reads.any(FactSet::PII).then(|| ("pii", RestrictedExpression::new_bool(pii)));
+    let max = reads.any(FactSet::MAX).then(|| ("max", long(max.into())));
     let detect = record(found.chain(pii).chain(max));
     Pairs::from([("detect".to_owned(), detect), ("severity".to_owned(), record(severe))])
 }

@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use nethical_analysis::Analysis;
 use nethical_ledger::command::{EvaluationV1, VerdictOrAllow};
-use nethical_ledger::quota::band::Band;
+use nethical_ledger::quota::band::QuotaLevel;
 use nethical_protocol::action::Action;
 use nethical_protocol::decision::Verdict;
 
@@ -22,7 +22,7 @@ use super::compose::compose;
 use super::{AgentFacts, Bundle, Evaluated, PolicyResult, RuleText, TENANT_PREFIX, input};
 
 impl Bundle {
-    /// Makes this a tenant's bundle, for [`Deciding::tenant`]. It must not have evaluated anything.
+    /// Makes this a tenant's bundle, for [`DecidingBundles::tenant`]. It must not have evaluated anything.
     pub fn for_tenant(mut self) -> Self {
         for rule in self.rules.iter_mut().chain([&mut self.default_deny]) {
             rule.id = format!("{TENANT_PREFIX}{}", rule.id).into();
@@ -37,14 +37,14 @@ impl Bundle {
 
 /// The bundles that decide about an action.
 #[derive(Debug, Clone)]
-pub struct Deciding {
+pub struct DecidingBundles {
     /// The cluster's active bundle, or its canary.
     pub cluster: Arc<Bundle>,
     /// The tenant's bundle, made by [`Bundle::for_tenant`]. `None` if it has none.
     pub tenant: Option<Arc<Bundle>>,
 }
 
-impl Deciding {
+impl DecidingBundles {
     /// The cluster's bundle, and then the tenant's.
     pub fn each(&self) -> impl Iterator<Item = &Arc<Bundle>> {
         std::iter::once(&self.cluster).chain(&self.tenant)
@@ -87,7 +87,7 @@ impl Deciding {
         evaluated: &mut Evaluated<'_>,
         action: &Action,
         agent: AgentFacts,
-        bands_for: impl FnOnce(&Bundle) -> Vec<Band>,
+        bands_for: impl FnOnce(&Bundle) -> Vec<QuotaLevel>,
     ) {
         let Some(own) = &self.tenant else { return };
         let bands = bands_for(own);
@@ -128,7 +128,7 @@ mod tests {
     fn judged(cluster: &str, tenant: &str) -> (PolicyResult, String) {
         let cluster = Arc::new(bundle(cluster));
         let tenant = Some(Arc::new(bundle(tenant).for_tenant()));
-        let bundles = Deciding { cluster, tenant };
+        let bundles = DecidingBundles { cluster, tenant };
         let result = bundles.evaluate(|bundle| bundle.evaluate(&called("book", 0)));
         let ids = result.rules.iter().map(|rule| bundles.describe(*rule).expect("a rule").id.to_string());
         let mut ids: Vec<String> = ids.collect();

@@ -256,17 +256,20 @@ fn policies_see_the_capacity_under_the_limits_that_they_name() {
     "#;
     let bundle = bundle(text);
     assert_eq!(bundle.limits_named(), ["daily", "to \"go\""]);
-    let verdict = |bands: &[Band]| bundle.evaluate(&PolicyInput { bands, ..input() }).verdict;
-    assert_eq!((verdict(&[]), verdict(&[Band::Ok, Band::Low])), (Verdict::Allow, Verdict::Allow));
-    assert_eq!((verdict(&[Band::Low]), verdict(&[Band::Low, Band::Out])), (Verdict::Restrict, Verdict::Escalate));
+    let verdict = |bands: &[QuotaLevel]| bundle.evaluate(&PolicyInput { bands, ..input() }).verdict;
+    assert_eq!((verdict(&[]), verdict(&[QuotaLevel::Ok, QuotaLevel::Low])), (Verdict::Allow, Verdict::Allow));
+    assert_eq!(
+        (verdict(&[QuotaLevel::Low]), verdict(&[QuotaLevel::Low, QuotaLevel::Out])),
+        (Verdict::Restrict, Verdict::Escalate)
+    );
     let action = action(ActionKind::ToolCall, "book", "{}");
-    let evaluate = |bands: &[Band]| {
+    let evaluate = |bands: &[QuotaLevel]| {
         let evaluated = evaluate_action(&Detectors::new(), &bundle, &action, AgentFacts::default(), bands);
         (evaluated.evaluation.verdict.0, evaluated.remembered)
     };
-    assert_eq!(evaluate(&[Band::Low, Band::Ok]), (Verdict::Restrict, false));
-    assert_eq!(evaluate(&[Band::Low, Band::Ok]), (Verdict::Restrict, true));
-    assert_eq!(evaluate(&[Band::Out, Band::Ok]), (Verdict::Allow, false), "another band is another fact");
+    assert_eq!(evaluate(&[QuotaLevel::Low, QuotaLevel::Ok]), (Verdict::Restrict, false));
+    assert_eq!(evaluate(&[QuotaLevel::Low, QuotaLevel::Ok]), (Verdict::Restrict, true));
+    assert_eq!(evaluate(&[QuotaLevel::Out, QuotaLevel::Ok]), (Verdict::Allow, false), "another band is another fact");
 }
 
 #[test]

@@ -9,14 +9,14 @@ use std::collections::BTreeSet;
 use serde_json::Value;
 
 use super::facts::Facts;
-use super::reads::{Reads, children, path_of};
+use super::reads::{FactSet, children, path_of};
 
 /// The numbers, with their paths in the context.
-const NUMBERS: [(Reads, [&str; 2]); 4] = [
-    (Reads::AMOUNT, ["action", "amount"]),
-    (Reads::BYTES, ["action", "bytes"]),
-    (Reads::USD, ["cost", "usd_micros"]),
-    (Reads::TOKENS, ["cost", "tokens"]),
+const NUMBERS: [(FactSet, [&str; 2]); 4] = [
+    (FactSet::AMOUNT, ["action", "amount"]),
+    (FactSet::BYTES, ["action", "bytes"]),
+    (FactSet::USD, ["cost", "usd_micros"]),
+    (FactSet::TOKENS, ["cost", "tokens"]),
 ];
 const COMPARISONS: [&str; 6] = ["<", "<=", ">", ">=", "==", "!="];
 
@@ -26,13 +26,13 @@ pub(super) struct Thresholds {
     /// In the order of [`NUMBERS`].
     steps: [BTreeSet<u64>; NUMBERS.len()],
     /// Facts that policies read outside of comparisons with constants.
-    exact: Reads,
+    exact: FactSet,
 }
 
 impl Thresholds {
     /// The thresholds of a bundle without policies.
     pub(super) fn new() -> Self {
-        Self { steps: Default::default(), exact: Reads::NOTHING }
+        Self { steps: Default::default(), exact: FactSet::NOTHING }
     }
 
     /// Adds the thresholds of a policy in its JSON form.
@@ -44,7 +44,7 @@ impl Thresholds {
         if let Some((number, constant)) = comparison(expression) {
             self.steps[number].extend([constant, constant.saturating_add(1)]);
         } else if path_of(expression).is_some() || expression.get("Var").is_some() {
-            self.exact = self.exact.or(Reads::of_expression(expression));
+            self.exact = self.exact.or(FactSet::of_expression(expression));
         } else {
             for child in children(expression) {
                 self.search(child);

@@ -28,7 +28,7 @@ use crate::control::change::{await_revision, change_by, commit};
 use crate::control::messages::ChangeRulesV1;
 use crate::decide::actor::command::actor_keys;
 use crate::replicas::leaders::{call_leader, confirmed_local_leader, control_led_here};
-use crate::rules::homes::{self, SettlementV1};
+use crate::rules::homes::{self, HomeRulesResultV1};
 use crate::rules::view::ControlView;
 use crate::rules::{ControlCommandV1, invalid};
 use crate::runtime::rpc::{LeaderError, REQUEST_TIMEOUT};
@@ -91,7 +91,8 @@ async fn settle(agents: &Agents, by: &str, tenant: &str) -> Result<Option<Contro
         return Ok(None);
     };
     let result = check(agents, &view, &known.spec).await;
-    let settlement = SettlementV1 { tenant: tenant.to_owned(), checked: view.revision(), is_accepted: result.is_ok() };
+    let settlement =
+        HomeRulesResultV1 { tenant: tenant.to_owned(), checked: view.revision(), is_accepted: result.is_ok() };
     let ack = change_by(&agents.control, by, ControlCommandV1::SettleAgentHomes(settlement)).await;
     result.and(ack).map(Some)
 }
@@ -122,7 +123,7 @@ async fn check(agents: &Agents, view: &ControlView, spec: &TenantSpec) -> Result
 
 /// An agent that prevents pending rules.
 #[derive(Debug, PartialEq, Eq)]
-enum Obstacle {
+enum ConflictingAgent {
     /// It would get another home.
     Named(String),
     /// Its name is unknown, so it might.
@@ -152,17 +153,17 @@ impl CheckHomesRequestV1 {
             })
         };
         let mut found = search().await.ok_or_else(again)?;
-        if matches!(found, Some(Obstacle::Unnamed(_))) {
+        if matches!(found, Some(ConflictingAgent::Unnamed(_))) {
             names::fill(&agents, &replica).await;
             found = search().await.ok_or_else(again)?;
         }
         let why = format!("has acted or is held in {home}, and must keep that home");
         Ok(found.map(|obstacle| match obstacle {
-            Obstacle::Named(name) if topology.is_resident(group, from) => {
+            ConflictingAgent::Named(name) if topology.is_resident(group, from) => {
                 format!("agent {name:?} {why}: choose a pattern that leaves it out")
             }
-            Obstacle::Named(_) => format!("an agent {why}: a node within that home's residency can name it"),
-            Obstacle::Unnamed(key) => format!(
+            ConflictingAgent::Named(_) => format!("an agent {why}: a node within that home's residency can name it"),
+            ConflictingAgent::Unnamed(key) => format!(
                 "an agent {why}, but its name is not known any more (id {}, slot {}): name agents without `*`",
                 key.agent, key.slot.0
             ),
@@ -176,7 +177,7 @@ fn obstacle(
     home: &str,
     agents: impl Iterator<Item = (AgentKey, Option<String>)>,
     key_of: impl Fn(&str) -> AgentKey,
-) -> Option<Obstacle> {
+) -> Option<ConflictingAgent> {
     let is_new = |rule: &&AgentHome| !spec.agent_homes.iter().flatten().any(|old| old == *rule);
     let leaving = spec.pending_agent_homes.iter().flatten().filter(is_new).filter(|rule| rule.home != home);
     // A pattern without `*` is a name, which can be compared by its keyed id.
@@ -189,8 +190,8 @@ fn obstacle(
     let mut unnamed = None;
     for (key, name) in agents {
         match name {
-            Some(name) if spec.is_home_pending(&name) => return Some(Obstacle::Named(name)),
-            None if unnamed.is_none() && may_fit(&key) => unnamed = Some(Obstacle::Unnamed(key)),
+            Some(name) if spec.is_home_pending(&name) => return Some(ConflictingAgent::Named(name)),
+            None if unnamed.is_none() && may_fit(&key) => unnamed = Some(ConflictingAgent::Unnamed(key)),
             _ => {}
         }
     }
@@ -208,7 +209,7 @@ mod tests {
         AgentKey { slot: Slot(name.len() as u16), tenant: KeyedId([1; 16]), agent: KeyedId([name.as_bytes()[0]; 16]) }
     }
 
-    fn find(pattern: &str, home: &str, agents: &[(AgentKey, Option<&str>)]) -> Option<Obstacle> {
+    fn find(pattern: &str, home: &str, agents: &[(AgentKey, Option<&str>)]) -> Option<ConflictingAgent> {
         let pending_agent_homes = Some(vec![AgentHome { agents: pattern.into(), home: home.into() }]);
         let spec = TenantSpec { home: Some("us".into()), pending_agent_homes, ..TenantSpec::named("t") };
         obstacle(&spec, "us", agents.iter().map(|(key, name)| (*key, name.map(str::to_owned))), key_of)
@@ -217,7 +218,7 @@ mod tests {
     #[test]
     fn only_an_agent_that_would_get_another_home_prevents_a_rule() {
         let agents = ["us-1", "jp-1"].map(|name| (key_of(name), Some(name)));
-        assert_eq!(find("jp-*", "tokyo", &agents), Some(Obstacle::Named("jp-1".into())));
+        assert_eq!(find("jp-*", "tokyo", &agents), Some(ConflictingAgent::Named("jp-1".into())));
         assert_eq!((find("in-*", "mumbai", &agents), find("jp-*", "us", &agents)), (None, None));
     }
 
@@ -233,7 +234,11 @@ mod tests {
             ("in-1", "mumbai", by_slot, true),
             ("in-12", "mumbai", by_slot, false),
         ] {
-            assert_eq!(find(pattern, home, &[(key, None)]), prevents.then_some(Obstacle::Unnamed(key)), "{pattern}");
+            assert_eq!(
+                find(pattern, home, &[(key, None)]),
+                prevents.then_some(ConflictingAgent::Unnamed(key)),
+                "{pattern}"
+            );
         }
     }
 }

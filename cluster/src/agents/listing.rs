@@ -20,7 +20,7 @@ use nethical_protocol::limits::AGENTS_PAGE_MAX;
 
 use crate::agents::Agents;
 use crate::agents::agent::agent_view;
-use crate::agents::messages::{AgentPlaceV1, AgentsRequestV1, AgentsResponseV1, ListedAgentV1};
+use crate::agents::messages::{AgentSortKeyV1, AgentsRequestV1, AgentsResponseV1, ListedAgentV1};
 use crate::agents::names::{AGENTS_READ, Names};
 use crate::replicas::leaders::{call_owners, check_handoffs_known, confirmed_local_leader};
 use crate::runtime::rpc::REQUEST_TIMEOUT;
@@ -152,7 +152,7 @@ fn first(
             }
         }
     }
-    let listed = |(place, (key, facts)): (AgentPlaceV1, (AgentKey, AgentFacts))| ListedAgentV1 {
+    let listed = |(place, (key, facts)): (AgentSortKeyV1, (AgentKey, AgentFacts))| ListedAgentV1 {
         place,
         name: name(&key),
         group: request.group,
@@ -172,23 +172,23 @@ fn place_of(
     key: &AgentKey,
     facts: &AgentFacts,
     name: impl Fn(&AgentKey) -> Option<String>,
-) -> AgentPlaceV1 {
+) -> AgentSortKeyV1 {
     let (rank, name) = match sort {
         AgentSort::Risk => (u64::MAX - u64::from(facts.risk), String::new()),
         AgentSort::Denied => (u64::MAX - facts.denied, String::new()),
         AgentSort::Last => (u64::MAX - facts.last_ns, String::new()),
         AgentSort::Name => name(key).map_or((1, String::new()), |name| (0, name)),
     };
-    AgentPlaceV1 { rank, name, tenant: key.tenant, agent: key.agent }
+    AgentSortKeyV1 { rank, name, tenant: key.tenant, agent: key.agent }
 }
 
 /// Text form of a place: order, rank, tenant, agent and name.
-fn cursor_of(sort: AgentSort, place: &AgentPlaceV1) -> String {
-    let AgentPlaceV1 { rank, name, tenant, agent } = place;
+fn cursor_of(sort: AgentSort, place: &AgentSortKeyV1) -> String {
+    let AgentSortKeyV1 { rank, name, tenant, agent } = place;
     format!("{}.{rank}.{tenant}.{agent}.{name}", sort.as_str())
 }
 
-fn place_in(sort: AgentSort, cursor: &str) -> Result<AgentPlaceV1, Problem> {
+fn place_in(sort: AgentSort, cursor: &str) -> Result<AgentSortKeyV1, Problem> {
     let id = |text: &str| <[u8; 16]>::from_hex(text).ok().map(KeyedId);
     let place = || {
         let mut parts = cursor.splitn(5, '.');
@@ -196,7 +196,7 @@ fn place_in(sort: AgentSort, cursor: &str) -> Result<AgentPlaceV1, Problem> {
         let rank = parts.next()?.parse().ok()?;
         let tenant = id(parts.next()?)?;
         let agent = id(parts.next()?)?;
-        Some(AgentPlaceV1 { rank, name: parts.next()?.to_owned(), tenant, agent })
+        Some(AgentSortKeyV1 { rank, name: parts.next()?.to_owned(), tenant, agent })
     };
     let detail = "invalid cursor: send the cursor of the previous page, with the same sort";
     place().ok_or_else(|| Problem::new(Code::NotFound, detail))
@@ -221,7 +221,7 @@ mod tests {
         vec![of(1, 5, 9), of(2, 700, 0), of(3, 5, 1), of(4, 90, 2)]
     }
 
-    fn page(sort: AgentSort, after: Option<AgentPlaceV1>, count: u64) -> Vec<AgentPlaceV1> {
+    fn page(sort: AgentSort, after: Option<AgentSortKeyV1>, count: u64) -> Vec<AgentSortKeyV1> {
         let request = AgentsRequestV1 {
             group: GroupId(2),
             ended_below: 0,

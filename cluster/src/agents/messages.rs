@@ -34,7 +34,7 @@ message! {
         /// Order of the agents.
         pub sort: AgentSort,
         /// Returns only agents after this place.
-        pub after: Option<AgentPlaceV1>,
+        pub after: Option<AgentSortKeyV1>,
         /// Maximum number.
         pub count: u64,
     }
@@ -72,7 +72,7 @@ message! {
     /// An agent in a list.
     struct ListedAgentV1 {
         /// Place in the list.
-        pub place: AgentPlaceV1,
+        pub place: AgentSortKeyV1,
         /// Name, if the leader knows it.
         pub name: Option<String>,
         /// Partition of the agent.
@@ -83,7 +83,7 @@ message! {
 
     /// Place of an agent in a list over all groups. Smaller ones come first.
     #[derive(PartialOrd, Ord)]
-    struct AgentPlaceV1 {
+    struct AgentSortKeyV1 {
         /// Number by which the list is sorted.
         pub rank: u64,
         /// Name, if the list is sorted by name.

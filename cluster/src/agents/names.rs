@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use nethical_audit::body::{self, SealedFor};
+use nethical_audit::body::{self, BodyKeyIds};
 use nethical_audit::keys::BodyKeys;
 use nethical_audit::leaf::{LeafEvent, LeafV1};
 use nethical_audit_store::body::BodyV1;
@@ -26,7 +26,7 @@ use crate::agents::Agents;
 use crate::agents::messages::{NameV1, NamesRequestV1, NamesResponseV1};
 use crate::audit::reader::open_body::{self, Opened};
 use crate::decide::actor::seal;
-use crate::decide::observers::agent_names::{NameSighting, SealedName, SeenIn};
+use crate::decide::observers::agent_names::{EncryptedName, NameOrigin, NameSighting};
 use crate::decide::replica::PartitionReplica;
 use crate::replicas::leaders::{call_leader, confirmed_local_leader};
 use crate::rules::view::Tenant;
@@ -71,16 +71,16 @@ fn keep(agents: &Agents, named: &NameSighting) -> Option<()> {
     let names = &agents.observers.agent_names;
     let replica = agents.replicas.partition(named.group)?;
     let (generation, keys) = keys_of(agents, &replica, &named.key)?;
-    let is_new = |kept: &SealedName| {
+    let is_new = |kept: &EncryptedName| {
         let age_ns = named.seen.at_ns.saturating_sub(kept.seen.at_ns);
         age_ns < RENEW_AFTER_NS && may_read(&replica, &named.key, kept)
     };
     if names.get(named.group, &named.key).as_ref().is_some_and(is_new) {
         return None;
     }
-    let sealed_for = SealedFor { generation, person: None };
+    let sealed_for = BodyKeyIds { generation, person: None };
     let (sealed, _) = body::seal(&keys, sealed_for, &agents.keys.command_id(), named.name.as_bytes());
-    names.put(named.group, &named.key, &SealedName { seen: named.seen, sealed });
+    names.put(named.group, &named.key, &EncryptedName { seen: named.seen, sealed });
     Some(())
 }
 
@@ -96,7 +96,7 @@ fn keys_of(agents: &Agents, replica: &PartitionReplica, key: &AgentKey) -> Optio
 }
 
 /// True if the group's state allows anybody to read a name.
-fn may_read(replica: &PartitionReplica, key: &AgentKey, kept: &SealedName) -> bool {
+fn may_read(replica: &PartitionReplica, key: &AgentKey, kept: &EncryptedName) -> bool {
     let machine = replica.machine.lock();
     let (generation, held) = machine.ledger.subjects().key(&subject(key));
     let is_expired = machine.ledger.retention().is_expired(&kept.seen.facts(key), machine.ledger.now_ns());
@@ -111,7 +111,7 @@ fn knows(replica: &PartitionReplica, key: &AgentKey) -> bool {
 /// Removes a group's names from this node that nobody may read any more, and those of agents that
 /// the ledger has forgotten.
 pub fn forget(agents: &Agents, replica: &PartitionReplica) {
-    let is_kept = |key: &AgentKey, kept: &SealedName| knows(replica, key) && may_read(replica, key, kept);
+    let is_kept = |key: &AgentKey, kept: &EncryptedName| knows(replica, key) && may_read(replica, key, kept);
     agents.observers.agent_names.retain(replica.group.id(), is_kept);
 }
 
@@ -222,7 +222,7 @@ async fn take_over(agents: &Arc<Agents>, replica: &PartitionReplica, from: Group
         let mut found = Vec::with_capacity(names.len());
         for NameV1 { key, name, class, at_ns } in names {
             if lacking.remove(&key) {
-                found.push(NameSighting { group, key, seen: SeenIn { class, at_ns }, name });
+                found.push(NameSighting { group, key, seen: NameOrigin { class, at_ns }, name });
             }
         }
         sometimes!(!found.is_empty(), "names of agents were taken over from another partition");

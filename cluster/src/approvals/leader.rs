@@ -10,7 +10,7 @@ use std::sync::Arc;
 use nethical_audit::leaf::{ApprovalLeaf, DecisionLeaf, LeafEvent, LeafV1};
 use nethical_audit_store::body::{ApprovalBodyV1, BodyV1};
 use nethical_ledger::approval::{Approval, ApprovalKey};
-use nethical_ledger::command::{ActorKeys, ApprovalDecisionV1, ApprovalScopeV1, CommonV1, HeaderV1};
+use nethical_ledger::command::{ActorKeys, ApprovalDecisionV1, ApprovalPatternV1, ApprovalScopeV1, HeaderV1};
 use nethical_ledger::outcome::{ApprovalState, OutcomeV1};
 use nethical_protocol::api::Reach;
 use nethical_protocol::error::{Code, Problem};
@@ -19,7 +19,7 @@ use nethical_protocol::ids::{DecisionId, KeyedId, NodeId, Slot};
 use nethical_protocol::limits::{APPROVAL_ANY_MAX, APPROVALS_PAGE_MAX, REASONS_MAX};
 
 use crate::approvals::Approvals;
-use crate::approvals::messages::{ApprovalsRequestV1, ApprovalsResponseV1, ReviewRequestV1, ReviewResponseV1};
+use crate::approvals::messages::{ApprovalsRequestV1, ApprovalsResponseV1, ResolveApprovalRequestV1, ReviewResponseV1};
 use crate::audit::reader::entry::recorded;
 use crate::decide::actor::content::{argument_id, common_digest, request_key};
 use crate::decide::actor::seal::BodyEncryptor;
@@ -29,7 +29,7 @@ use crate::replicas::leaders::{confirmed_local_leader, local_leader};
 use crate::rules::view::Tenant;
 use crate::runtime::rpc::REQUEST_TIMEOUT;
 
-impl ReviewRequestV1 {
+impl ResolveApprovalRequestV1 {
     /// Records a person's decision, if this node leads the approval's group.
     pub(crate) async fn handle(self, approvals: Arc<Approvals>, _: NodeId) -> ReviewResponseV1 {
         let (replica, leader_state) = local_leader(&approvals.replicas, self.approval.log.group)?;
@@ -41,7 +41,7 @@ async fn review_here(
     approvals: &Arc<Approvals>,
     replica: &PartitionReplica,
     leader_state: &LeaderState,
-    request: &ReviewRequestV1,
+    request: &ResolveApprovalRequestV1,
 ) -> Result<(Approval, bool), Problem> {
     let escalated = escalated_leaf(approvals, replica, request.approval).await?;
     let tenant = approvals.rules.view().tenant_of(escalated.tenant)?;
@@ -71,7 +71,7 @@ async fn reach_of(
     approvals: &Arc<Approvals>,
     tenant: &Tenant,
     escalated: &DecisionLeaf,
-    request: &ReviewRequestV1,
+    request: &ResolveApprovalRequestV1,
 ) -> Result<ApprovalScopeV1, Problem> {
     let Reach { uses, ttl_s, for_session, any } = &request.reach;
     let exact =
@@ -97,7 +97,7 @@ async fn reach_of(
     }
     let mut open = [KeyedId::NONE; APPROVAL_ANY_MAX];
     open.iter_mut().zip(any).for_each(|(slot, name)| *slot = argument_id(tenant, name));
-    let common = CommonV1 { digest: common_digest(tenant, &action, &open, &escalated.rules), any: open };
+    let common = ApprovalPatternV1 { digest: common_digest(tenant, &action, &open, &escalated.rules), any: open };
     Ok(ApprovalScopeV1 { common, ..exact })
 }
 
@@ -120,7 +120,7 @@ fn review_command(
     leader_state: &LeaderState,
     tenant: &Tenant,
     escalated: &DecisionLeaf,
-    request: &ReviewRequestV1,
+    request: &ResolveApprovalRequestV1,
     reach: ApprovalScopeV1,
 ) -> Result<(ApprovalDecisionV1, Vec<u8>), Problem> {
     let widened = Some(request.reach.clone()).filter(|widened| request.approves && *widened != Reach::default());

@@ -10,7 +10,7 @@ use crate::runtime::rpc::leader_responses;
 
 message! {
     /// A person's decision on an approval.
-    struct ReviewRequestV1 {
+    struct ResolveApprovalRequestV1 {
         /// The approval.
         pub approval: DecisionId,
         /// True to approve, false to deny.

@@ -17,7 +17,7 @@ use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{ControlRevision, DecisionId, GroupId};
 use nethical_protocol::limits::{APPROVALS_PAGE_MAX, REASON_BYTES_MAX};
 
-use crate::approvals::messages::{ApprovalsRequestV1, ReviewRequestV1};
+use crate::approvals::messages::{ApprovalsRequestV1, ResolveApprovalRequestV1};
 use crate::approvals::{Approvals, leader};
 use crate::audit::reader::entry::recorded;
 use crate::replicas::leaders::{call_leader, call_leaders};
@@ -75,7 +75,7 @@ pub async fn one(approvals: Arc<Approvals>, id: DecisionId) -> Result<ApprovalVi
 pub async fn decide(
     approvals: Arc<Approvals>,
     caller: Arc<Caller>,
-    mut request: ReviewRequestV1,
+    mut request: ResolveApprovalRequestV1,
 ) -> Result<ApprovalView, Problem> {
     check_bytes("reason", &request.reason, REASON_BYTES_MAX)?;
     request.approver = caller.person("approver", request.approver)?;
@@ -122,7 +122,7 @@ pub async fn close(approvals: &Arc<Approvals>, id: DecisionId) -> Result<(), Pro
     check_group(approvals, id)?;
     let approver = String::new();
     let reason = "the hook reports that the agent's user has dealt with it".to_owned();
-    let request = ReviewRequestV1 { approval: id, approves: false, approver, reason, reach: Reach::default() };
+    let request = ResolveApprovalRequestV1 { approval: id, approves: false, approver, reason, reach: Reach::default() };
     call_leader(&approvals.replicas, id.log.group, &request, TIMEOUT).await?;
     Ok(())
 }

@@ -14,9 +14,9 @@ use crate::audit::proofs::messages::{
     WitnessesRequestV1, WitnessesResponseV1,
 };
 use crate::audit::signing::CheckpointSigner;
-use crate::control::leader_memory::{PartitionCheckpoints, Witnessed};
+use crate::control::leader_memory::{PartitionCheckpoints, WitnessSignatures};
 use crate::replicas::LocalReplicas;
-use crate::runtime::machine::Machine;
+use crate::runtime::machine::MachineStatus;
 use crate::runtime::options::Options;
 use crate::runtime::rpc::{Rpc, rpcs};
 use crate::runtime::topology::TopologyWatch;
@@ -33,14 +33,14 @@ pub struct Proofs {
     pub env: Env,
     pub options: Arc<Options>,
     pub topology: Arc<TopologyWatch>,
-    pub machine: Arc<Machine>,
+    pub machine: Arc<MachineStatus>,
     pub rpc: Arc<Rpc>,
     pub replicas: Arc<LocalReplicas>,
     pub signer: Arc<CheckpointSigner>,
     /// Data collected for the cluster log. Used while this node leads the control group.
     pub gathered: PartitionCheckpoints,
     /// Signatures of witnesses. Used while this node leads the control group.
-    pub witnessed: Witnessed,
+    pub witnessed: WitnessSignatures,
     /// Names of the witnesses that have signed since all nodes were down.
     pub agreed: Mutex<BTreeSet<String>>,
 }

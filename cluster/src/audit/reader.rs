@@ -9,7 +9,7 @@ use itertools::Itertools;
 use nethical_audit::leaf::LeafV1;
 use nethical_audit_store::body::BodyV1;
 use nethical_audit_store::search::SearchResult;
-use nethical_audit_store::text::file::Texts;
+use nethical_audit_store::text::file::TextIndexes;
 use nethical_audit_store::{IndexCache, offload};
 use nethical_env::Env;
 use nethical_protocol::action::Action;
@@ -65,7 +65,7 @@ pub struct AuditReader {
     /// Search indexes of audit segments.
     pub index_cache: IndexCache,
     /// Text indexes for tenants that enabled them.
-    pub texts: Texts,
+    pub texts: TextIndexes,
 }
 
 /// A record to be shown.

@@ -19,7 +19,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use parking_lot::Mutex;
 
-use nethical_audit::keys::seeds::{ClusterSeed, OwnSeed};
+use nethical_audit::keys::seeds::{ClusterSeed, CosignerSeed};
 use nethical_audit_store::checkpoint::Public;
 use nethical_env::{self, Env, timeout};
 use nethical_protocol::api::{VerifierKeys, *};
@@ -467,7 +467,7 @@ async fn rotate_local_key(rotation: &Arc<KeyRotation>, by: &str, reason: String)
         Some((public, _)) => public,
         None => {
             let seed = new_seed(rotation);
-            seeds.put_own(OwnSeed { generation, seed }).await.map_err(broken)?;
+            seeds.put_own(CosignerSeed { generation, seed }).await.map_err(broken)?;
             public_of(&seed)
         }
     };

@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 
 use nethical_audit::tree::Hash;
 use nethical_audit_store::AuditStore;
-use nethical_audit_store::host::{Host, Offer, Pair, Replicas};
+use nethical_audit_store::host::{Host, Pair, Replicas, SegmentOffer};
 use nethical_audit_store::tail::Record;
 use nethical_env::rate_limit::{RateLimiter, cost_of};
 use nethical_env::{Clock, Env};
@@ -94,7 +94,7 @@ message! {
     }
 }
 
-encoded!(Offer);
+encoded!(SegmentOffer);
 
 impl Replicas for SegmentWriterHost {
     fn nodes(&self, log: LogId) -> Vec<NodeId> {
@@ -126,7 +126,7 @@ impl Host for SegmentWriterHost {
         &*self.env.clock
     }
 
-    fn segment(&self, node: NodeId, log: LogId, first: u64, size: u64) -> BoxFuture<'_, Option<Offer>> {
+    fn segment(&self, node: NodeId, log: LogId, first: u64, size: u64) -> BoxFuture<'_, Option<SegmentOffer>> {
         let request = SegmentRequestV1 { group: log.group.0, era: log.era, first, size };
         async move { self.rpc.call(node, &request, TIMEOUT).await.ok().flatten().flatten() }.boxed()
     }
@@ -163,7 +163,7 @@ fn store(host: &SegmentWriterHost, group: u32, era: u32) -> Option<Arc<AuditStor
 }
 
 impl SegmentRequestV1 {
-    pub(crate) async fn handle(self, host: Arc<SegmentWriterHost>, _: NodeId) -> Option<Offer> {
+    pub(crate) async fn handle(self, host: Arc<SegmentWriterHost>, _: NodeId) -> Option<SegmentOffer> {
         store(&host, self.group, self.era)?.offer(self.first, self.size).await.ok()?
     }
 }
@@ -202,6 +202,6 @@ fn track_overshoot(host: &SegmentWriterHost, group: GroupId, records: &[Arc<Reco
 
 rpcs! {
     SegmentWriterHost;
-    112 on Bulk: SegmentRequestV1 => Option<Offer>, carries |request| Partition(GroupId(request.group));
+    112 on Bulk: SegmentRequestV1 => Option<SegmentOffer>, carries |request| Partition(GroupId(request.group));
     113 on Bulk: SegmentPartRequestV1 => Option<SegmentPartResponseV1>, carries |request| Partition(GroupId(request.group));
 }

@@ -15,7 +15,7 @@ use nethical_protocol::limits::JWKS_BYTES_MAX;
 
 use crate::auth::Auth;
 use crate::auth::tokens::{IssuerKeys, REFRESH_INTERVAL_MIN};
-use crate::rules::credentials::issuers::Declared;
+use crate::rules::credentials::issuers::RegisteredIssuer;
 
 /// Interval between checks for new declarations.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -57,7 +57,7 @@ fn is_due(known: &IssuerKeys, now: Duration) -> bool {
     !known.is_in_flight && (known.is_wanted || is_old)
 }
 
-async fn refresh(auth: Arc<Auth>, issuer: Arc<Declared>) {
+async fn refresh(auth: Arc<Auth>, issuer: Arc<RegisteredIssuer>) {
     let clock = &*auth.env.clock;
     let http = &*auth.env.http;
     let answer = fetch(http, &issuer).await;
@@ -73,7 +73,7 @@ async fn refresh(auth: Arc<Auth>, issuer: Arc<Declared>) {
 
 /// Returns an issuer's key set. Asks the issuer for its address, if the declaration does not have
 /// it.
-async fn fetch(http: &dyn HttpClient, issuer: &Declared) -> Result<bytes::Bytes, String> {
+async fn fetch(http: &dyn HttpClient, issuer: &RegisteredIssuer) -> Result<bytes::Bytes, String> {
     let spec = &issuer.spec;
     if !spec.jwks_url.is_empty() {
         return read(http, &spec.jwks_url).await;

@@ -20,8 +20,8 @@ use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::ControlRevision;
 use nethical_protocol::wildcard;
 
-use crate::auth::tokens::jwt::{Claimed, Key};
-use crate::rules::credentials::issuers::Declared;
+use crate::auth::tokens::jwt::{Key, UnverifiedClaims};
+use crate::rules::credentials::issuers::RegisteredIssuer;
 use crate::rules::credentials::issuers::mapping::{self, Claims};
 use crate::rules::view::ControlView;
 
@@ -57,7 +57,7 @@ pub struct Tokens {
 #[derive(Clone)]
 pub struct IssuerKeys {
     /// Declaration by which it was asked.
-    pub issuer: Arc<Declared>,
+    pub issuer: Arc<RegisteredIssuer>,
     /// Its keys.
     pub keys: Arc<Vec<Key>>,
     /// Text from which they were read.
@@ -77,7 +77,7 @@ pub struct IssuerKeys {
 }
 
 impl IssuerKeys {
-    fn nothing(issuer: &Arc<Declared>) -> Self {
+    fn nothing(issuer: &Arc<RegisteredIssuer>) -> Self {
         let (keys, text, fetched, asked, why, missed) = Default::default();
         let is_wanted = false;
         let is_in_flight = false;
@@ -106,8 +106,8 @@ impl IssuerKeys {
     }
 
     /// True if the keys come from the place that a declaration names.
-    fn is_of(&self, issuer: &Declared) -> bool {
-        let place = |issuer: &Declared| {
+    fn is_of(&self, issuer: &RegisteredIssuer) -> bool {
+        let place = |issuer: &RegisteredIssuer| {
             let IssuerSpec { url, jwks_url, jwks, .. } = issuer.spec.clone();
             (url, jwks_url, jwks)
         };
@@ -183,7 +183,7 @@ impl Tokens {
     }
 
     /// Knowledge about an issuer. Empty if it was declared with other keys before.
-    pub fn known(&self, issuer: &Arc<Declared>) -> IssuerKeys {
+    pub fn known(&self, issuer: &Arc<RegisteredIssuer>) -> IssuerKeys {
         let held = self.issuers.lock();
         let known = held.get(&issuer.spec.name).filter(|known| known.is_of(issuer));
         known.cloned().unwrap_or_else(|| IssuerKeys::nothing(issuer))
@@ -234,8 +234,8 @@ impl Tokens {
     /// not there.
     fn key_of(
         &self,
-        issuer: &Arc<Declared>,
-        claimed: &Claimed,
+        issuer: &Arc<RegisteredIssuer>,
+        claimed: &UnverifiedClaims,
         now: Duration,
     ) -> Result<(Key, Arc<Vec<Key>>), Problem> {
         let name = &issuer.spec.name;
@@ -269,7 +269,7 @@ impl Tokens {
     }
 
     /// Has the issuer asked for a key that it did not have.
-    fn want(&self, issuer: &Arc<Declared>, now: Duration) {
+    fn want(&self, issuer: &Arc<RegisteredIssuer>, now: Duration) {
         let mut held = self.issuers.lock();
         let known = held.entry(issuer.spec.name.clone()).or_insert_with(|| IssuerKeys::nothing(issuer));
         if !known.is_wanted {

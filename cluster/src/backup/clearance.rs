@@ -15,10 +15,10 @@ use nethical_protocol::{probe, sometimes};
 use nethical_raft::group::Group;
 
 use crate::backup::Backups;
-use crate::backup::messages::{ClearancesRequestV1, ClearancesResponseV1};
+use crate::backup::messages::{BackupChecksRequestV1, BackupChecksResponseV1};
 use crate::backup::repository::{BackupError, BackupResult, CatalogV1, GroupBackup, HeadId, HeadV1};
 use crate::backup::term::Term;
-use crate::runtime::backup_state::Clearance;
+use crate::runtime::backup_state::BackupCheck;
 use crate::runtime::identity::short;
 
 /// Time limit for another node.
@@ -38,8 +38,8 @@ pub(super) async fn compare(term: &Term<'_>, backup: &GroupBackup) -> BackupResu
     let state = &term.backups.replicas.backup;
     let compared = compare_heads(term, backup).await;
     let clearance = match &compared {
-        Ok(_) => Clearance::Compared,
-        Err(error) => Clearance::Pending(format!(
+        Ok(_) => BackupCheck::Compared,
+        Err(error) => BackupCheck::Pending(format!(
             "all replicas have restarted, and cannot be compared with the backup: {error}. If their disks are the \
              newest ones, run `nethical cluster confirm disks`"
         )),
@@ -47,10 +47,10 @@ pub(super) async fn compare(term: &Term<'_>, backup: &GroupBackup) -> BackupResu
     state.set_clearance(backup.group, clearance);
     let newest = compared?;
     if let Some(why) = refusal_of_others(term).await {
-        state.set_clearance(backup.group, Clearance::Pending(why.clone()));
+        state.set_clearance(backup.group, BackupCheck::Pending(why.clone()));
         return Err(BackupError::Other(why));
     }
-    state.set_clearance(backup.group, Clearance::Cleared);
+    state.set_clearance(backup.group, BackupCheck::Cleared);
     Ok(newest)
 }
 
@@ -106,7 +106,7 @@ async fn compare_heads(term: &Term<'_>, backup: &GroupBackup) -> BackupResult<Op
 }
 
 fn refuse(term: &Term<'_>, why: String) -> BackupError {
-    if term.backups.replicas.backup.set_clearance(term.group.id(), Clearance::Refused(why.clone())) {
+    if term.backups.replicas.backup.set_clearance(term.group.id(), BackupCheck::Refused(why.clone())) {
         tracing::error!(partition = %term.group.id(), why, "nothing is decided or signed");
     }
     BackupError::Other(why)
@@ -175,7 +175,8 @@ pub(super) async fn ask_peers(backups: &Arc<Backups>) {
     let state = &backups.replicas.backup;
     let mut waiting: Vec<GroupId> = backups.replicas.audits().iter().map(|store| store.log().group).collect();
     let clearances = state.clearances();
-    waiting.retain(|group| matches!(clearances.get(group), None | Some(Clearance::Pending(_) | Clearance::Compared)));
+    waiting
+        .retain(|group| matches!(clearances.get(group), None | Some(BackupCheck::Pending(_) | BackupCheck::Compared)));
     if waiting.is_empty() {
         return;
     }
@@ -185,37 +186,37 @@ pub(super) async fn ask_peers(backups: &Arc<Backups>) {
         let of_holders = || holders.iter().filter_map(|node| answers.get(&node.0));
         let refusal = of_holders().flat_map(|answer| &answer.refused).find(|(refused, _)| *refused == group);
         if let Some((_, why)) = refusal {
-            state.set_clearance(group, Clearance::Refused(why.clone()));
+            state.set_clearance(group, BackupCheck::Refused(why.clone()));
         } else if of_holders().any(|answer| answer.cleared.contains(&group)) {
-            state.set_clearance(group, Clearance::Cleared);
+            state.set_clearance(group, BackupCheck::Cleared);
         }
     }
 }
 
-async fn ask(backups: &Backups, clears: bool) -> BTreeMap<u64, ClearancesResponseV1> {
-    let request = ClearancesRequestV1 { clears, uptime_ms: backups.uptime().as_millis() as u64 };
+async fn ask(backups: &Backups, clears: bool) -> BTreeMap<u64, BackupChecksResponseV1> {
+    let request = BackupChecksRequestV1 { clears, uptime_ms: backups.uptime().as_millis() as u64 };
     backups.rpc.gather(&request, TIMEOUT).await.0
 }
 
-impl ClearancesRequestV1 {
-    pub(crate) async fn handle(self, backups: Arc<Backups>, _: NodeId) -> ClearancesResponseV1 {
+impl BackupChecksRequestV1 {
+    pub(crate) async fn handle(self, backups: Arc<Backups>, _: NodeId) -> BackupChecksResponseV1 {
         let state = &backups.replicas.backup;
-        let mut answer = ClearancesResponseV1::default();
+        let mut answer = BackupChecksResponseV1::default();
         // While a backup is set up node by node, those without one vouch for having kept running.
         if !state.is_configured() && backups.uptime() > Duration::from_millis(self.uptime_ms) + HEAD_START_MIN {
             answer.cleared = backups.replicas.replicas().iter().map(Group::id).collect();
         }
         for (group, clearance) in state.clearances() {
             match clearance {
-                Clearance::Cleared if backups.replicas.replica(group).is_some() => answer.cleared.push(group),
-                Clearance::Pending(_) if self.clears => {
+                BackupCheck::Cleared if backups.replicas.replica(group).is_some() => answer.cleared.push(group),
+                BackupCheck::Pending(_) if self.clears => {
                     tracing::warn!(partition = %group, "an operator has confirmed that the disks are the newest ones");
-                    state.set_clearance(group, Clearance::Cleared);
+                    state.set_clearance(group, BackupCheck::Cleared);
                     answer.confirmed.push(group);
                 }
-                Clearance::Compared => answer.compared.push(group),
-                Clearance::Refused(why) => answer.refused.push((group, why)),
-                Clearance::Cleared | Clearance::Pending(_) => {}
+                BackupCheck::Compared => answer.compared.push(group),
+                BackupCheck::Refused(why) => answer.refused.push((group, why)),
+                BackupCheck::Cleared | BackupCheck::Pending(_) => {}
             }
         }
         answer

@@ -12,7 +12,7 @@ use crate::backup::Backups;
 use crate::backup::offload::offload_if_due;
 use crate::backup::repository::{BackupError, BackupResult, GroupBackup, ManifestV1, Repository};
 use crate::backup::source::{read_base, read_file};
-use crate::runtime::backup_state::Clearance;
+use crate::runtime::backup_state::BackupCheck;
 
 fn other(why: &str) -> BackupError {
     BackupError::Other(why.to_owned())
@@ -31,7 +31,7 @@ pub(super) async fn bootstrap_record(backups: &Backups) {
     let state = &backups.replicas.backup;
     let Some(cluster_id) = backups.options.restored else { return };
     if backups.topology.bootstrap_record().is_some() || state.restored_record.get().is_some() {
-        state.set_clearance(GroupId::META, Clearance::Cleared);
+        state.set_clearance(GroupId::META, BackupCheck::Cleared);
         return;
     }
     let read = async {
@@ -41,7 +41,7 @@ pub(super) async fn bootstrap_record(backups: &Backups) {
     };
     match read.await {
         Ok(catalog) => drop(state.restored_record.set(catalog.record)),
-        Err(error) => drop(state.set_clearance(GroupId::META, Clearance::Pending(error.to_string()))),
+        Err(error) => drop(state.set_clearance(GroupId::META, BackupCheck::Pending(error.to_string()))),
     }
 }
 

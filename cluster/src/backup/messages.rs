@@ -7,7 +7,7 @@ use crate::runtime::message::message;
 
 message! {
     /// Asks which replicas of a node may decide and sign.
-    struct ClearancesRequestV1 {
+    struct BackupChecksRequestV1 {
         /// True if an operator clears those that cannot reach the backup.
         pub clears: bool,
         /// Time since the sender has started, in milliseconds.
@@ -16,7 +16,7 @@ message! {
 
     /// The clearances of a node's replicas.
     #[derive(Default)]
-    struct ClearancesResponseV1 {
+    struct BackupChecksResponseV1 {
         /// The groups that were cleared before.
         pub cleared: Vec<GroupId>,
         /// Groups whose backups know no more than they do, and that wait for the other groups.

@@ -24,7 +24,7 @@ use crate::backup::repository::{
 };
 use crate::backup::source::{Source, StateMachine, read_base, read_file};
 use crate::control::sync::facts_after;
-use crate::decide::ring_keys::RingKeys;
+use crate::decide::ring_keys::KekStore;
 use crate::rules::compiled::Prepared;
 use crate::rules::view::ControlView;
 use crate::rules::{self, ControlMachine};
@@ -244,12 +244,12 @@ impl Offline {
         }
         recovered.groups.retain(|_, log| !is_blank(log));
         recovered.groups.extend(salvaged.keys().map(|group| (*group, RecoveredGroup::default())));
-        let survivor = Survivor {
+        let survivor = StoppedNode {
             offline: self,
             cluster_id: record.cluster_id,
             era: Era::of(&record),
             topology: topology::load(&*self.disk).await?.unwrap_or(record.topology),
-            ring_keys: RingKeys::open(self.disk.clone(), self.scope.clone(), &self.keyring, node).await?,
+            ring_keys: KekStore::open(self.disk.clone(), self.scope.clone(), &self.keyring, node).await?,
             wal,
             recovered,
             salvaged,
@@ -274,19 +274,19 @@ pub(super) fn rules_differ(group: GroupId, revision: ControlRevision) -> BackupE
 }
 
 /// The opened disk of a stopped node.
-struct Survivor<'a> {
+struct StoppedNode<'a> {
     offline: &'a Offline,
     cluster_id: [u8; 32],
     era: Era,
     topology: Topology,
-    ring_keys: RingKeys,
+    ring_keys: KekStore,
     wal: Wal,
     recovered: Recovered,
     /// The whole records of the groups whose log is damaged.
     salvaged: BTreeMap<GroupId, Salvage>,
 }
 
-impl Survivor<'_> {
+impl StoppedNode<'_> {
     async fn save(&self, group: GroupId) -> BackupResult<GroupReport> {
         let Offline { repository, clock, pool, .. } = self.offline;
         let era = self.era;

@@ -20,12 +20,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 use rkyv::with::AsVec;
 
-use nethical_audit::keys::ring_keys::RingKey;
+use nethical_audit::keys::ring_keys::KeyEncryptionKey;
 use nethical_audit::keys::{KEY_BYTES, Keyring, TenantKeys, open_secret, seal_secret};
 use nethical_audit::segment::SegmentSeal;
 use nethical_audit::tree::Hash;
 use nethical_audit_store::host::Pair;
-use nethical_env::{BackupStores, BlockingPool, Env, Fault, ObjectError, Objects, Scope, run_blocking};
+use nethical_env::{BackupStores, BlockingPool, Env, Fault, ObjectError, ObjectStorage, Scope, run_blocking};
 use nethical_protocol::ids::{ControlRevision, GroupId};
 use nethical_protocol::topology::Topology;
 use nethical_raft::group::RESTORED_POSITION;
@@ -169,7 +169,7 @@ message! {
     }
 
     /// A key-encryption key.
-    struct RingV1 {
+    struct KekV1 {
         /// Order of the key within its group.
         pub order: u64,
         /// The key.
@@ -266,7 +266,7 @@ impl Era {
 /// A directory in one store. Names are relative to it.
 #[derive(Clone)]
 pub struct Directory {
-    objects: Arc<dyn Objects>,
+    objects: Arc<dyn ObjectStorage>,
     path: String,
     key: [u8; KEY_BYTES],
     scope: Scope,
@@ -274,7 +274,7 @@ pub struct Directory {
 }
 
 impl Directory {
-    fn below(&self, objects: &Arc<dyn Objects>, name: &str) -> Self {
+    fn below(&self, objects: &Arc<dyn ObjectStorage>, name: &str) -> Self {
         Self { objects: objects.clone(), path: self.path_of(name), ..self.clone() }
     }
 
@@ -479,7 +479,7 @@ impl Repository {
         Ok(self.group_in(store, group))
     }
 
-    fn group_in(&self, store: &Arc<dyn Objects>, group: GroupId) -> GroupBackup {
+    fn group_in(&self, store: &Arc<dyn ObjectStorage>, group: GroupId) -> GroupBackup {
         let data = self.root.below(store, &format!("{:05}", group.0));
         GroupBackup { group, data, keys: self.root.below(self.stores.keys.as_ref().unwrap_or(store), "keys") }
     }
@@ -537,14 +537,18 @@ impl GroupBackup {
     }
 
     /// Reads a key-encryption key.
-    pub async fn ring(&self, number: u64) -> BackupResult<RingKey> {
-        let RingV1 { order, key } = self.keys.get(&self.ring_name(number)).await?;
-        Ok(RingKey { group: self.group.0, order, key })
+    pub async fn ring(&self, number: u64) -> BackupResult<KeyEncryptionKey> {
+        let KekV1 { order, key } = self.keys.get(&self.ring_name(number)).await?;
+        Ok(KeyEncryptionKey { group: self.group.0, order, key })
     }
 
     /// Stores a key-encryption key.
-    pub async fn put_ring(&self, number: u64, RingKey { order, key, .. }: RingKey) -> BackupResult<()> {
-        self.keys.put(&self.ring_name(number), &RingV1 { order, key }).await
+    pub async fn put_ring(
+        &self,
+        number: u64,
+        KeyEncryptionKey { order, key, .. }: KeyEncryptionKey,
+    ) -> BackupResult<()> {
+        self.keys.put(&self.ring_name(number), &KekV1 { order, key }).await
     }
 
     /// Removes a key-encryption key. No copy of the other objects opens what needs that key then.
@@ -573,7 +577,7 @@ mod tests {
     /// A store that tests only compare by identity.
     struct UnusedStore;
 
-    impl Objects for UnusedStore {
+    impl ObjectStorage for UnusedStore {
         fn put(&self, _: &str, _: Bytes) -> BoxFuture<'static, Result<(), ObjectError>> {
             unreachable!("the test sends no requests")
         }
@@ -602,8 +606,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_home_uses_only_a_store_within_its_residency() {
-        let main: Arc<dyn Objects> = Arc::new(UnusedStore);
-        let store_in_de: Arc<dyn Objects> = Arc::new(UnusedStore);
+        let main: Arc<dyn ObjectStorage> = Arc::new(UnusedStore);
+        let store_in_de: Arc<dyn ObjectStorage> = Arc::new(UnusedStore);
         let homes = BTreeMap::from([("de".to_owned(), store_in_de.clone())]);
         let repository = Repository {
             cluster: "test".to_owned(),

@@ -26,7 +26,7 @@ use crate::backup::repository::{
 use crate::backup::source::{SEGMENTS, STATE, Source};
 use crate::backup::term::Term;
 use crate::backup::{Backups, clearance};
-use crate::runtime::backup_state::Clearance;
+use crate::runtime::backup_state::BackupCheck;
 use crate::runtime::message::Message;
 
 /// Interval between two looks at a replica.
@@ -126,7 +126,7 @@ impl Term<'_> {
         let backup = self.repository.group(&topology, id);
         state.update(id, |progress| progress.is_excluded = backup.is_err());
         let backup = backup.map_err(|why| {
-            state.set_clearance(id, Clearance::Cleared);
+            state.set_clearance(id, BackupCheck::Cleared);
             BackupError::Other(why)
         })?;
         self.confirm().await?;

@@ -29,14 +29,14 @@ use crate::control::rate_limits::account_of;
 use crate::replicas::SystemReplica;
 use crate::replicas::leaders::{CALL_TIMEOUT, confirmed_leader, control_leader, update_control_hint};
 use crate::rules::compiled::Owner;
-use crate::rules::ended::TenantEndedV1;
+use crate::rules::ended::TenantDeletedV1;
 use crate::rules::homes;
 use crate::rules::legal_holds::LegalHoldV1;
 use crate::rules::policies::Bundles;
 use crate::rules::tenant_policies::{BundleChangeV1, TenantPolicyCommandV1};
 use crate::rules::topology::{self, TopologyChangeV1};
 use crate::rules::view::Tenant;
-use crate::rules::{Awaited, ChangeV1, Changed, ControlCommandV1, ControlEntryV1, ControlMachine, ErasureV1};
+use crate::rules::{AckScope, ChangeResult, ChangeV1, ControlCommandV1, ControlEntryV1, ControlMachine, ErasureV1};
 use crate::runtime::rpc::{LeaderError, REQUEST_TIMEOUT};
 
 /// Maximum wait for the acknowledgement. After it, the change is reported as pending.
@@ -92,9 +92,9 @@ pub(crate) async fn propose_here(
     let unknown = || Problem::new(Code::OutcomeUnknown, "the control group did not answer in time");
     let reply = control.group.propose(entry.to_bytes()).await.map_err(|_| unknown())?;
     let Some(Ok(reply)) = timeout(&*client.env.clock, CALL_TIMEOUT, reply).await else { return Err(unknown()) };
-    match reply.get::<Changed>().as_deref().ok_or_else(unknown)? {
-        Changed::Refused(problem) => Err(problem.clone()),
-        Changed::Revision(revision) | Changed::Unchanged(revision) => {
+    match reply.get::<ChangeResult>().as_deref().ok_or_else(unknown)? {
+        ChangeResult::Refused(problem) => Err(problem.clone()),
+        ChangeResult::Revision(revision) | ChangeResult::Unchanged(revision) => {
             Ok(acknowledge(client, control, *revision, awaited).await)
         }
     }
@@ -150,7 +150,7 @@ async fn complete(
             let known = view.tenant(&tenant).map(|known| known.id);
             let known = known.or_else(|| view.ended().get(&tenant).map(|ending| ending.event.id));
             let id = known.ok_or_else(|| client.rules.no_tenant(&tenant))?;
-            ControlCommandV1::EndTenant(TenantEndedV1 { tenant, id, reason, at_ns: 0, homes: Vec::new() })
+            ControlCommandV1::EndTenant(TenantDeletedV1 { tenant, id, reason, at_ns: 0, homes: Vec::new() })
         }
         ChangeRulesV1::TenantPolicy(tenant, change) => {
             let id = client.rules.tenant(&tenant)?.id;
@@ -233,7 +233,7 @@ async fn acknowledge(
     client: &Arc<ControlClient>,
     control: &SystemReplica<ControlMachine>,
     revision: ControlRevision,
-    awaited: Awaited,
+    awaited: AckScope,
 ) -> ControlAck {
     let clock = &client.env.clock;
     let begun = clock.now();
@@ -256,20 +256,20 @@ fn missing(
     client: &ControlClient,
     control: &SystemReplica<ControlMachine>,
     revision: ControlRevision,
-    awaited: Awaited,
+    awaited: AckScope,
 ) -> (Vec<u32>, Vec<u64>) {
     let term = control.group.leadership().borrow().term;
     let now = client.env.clock.now();
     let mut groups = Vec::new();
     let mut nodes = Vec::new();
-    if awaited == Awaited::Nobody {
+    if awaited == AckScope::Nobody {
         return (groups, nodes);
     }
     let topology = topology_of(client, control);
-    if matches!(awaited, Awaited::Partitions | Awaited::Everybody) {
+    if matches!(awaited, AckScope::Partitions | AckScope::Everybody) {
         groups = client.heard.awaiting(term, revision.0, topology.partitions(), now);
     }
-    if matches!(awaited, Awaited::Nodes | Awaited::Everybody) {
+    if matches!(awaited, AckScope::Nodes | AckScope::Everybody) {
         nodes = client.heard.awaiting_nodes(term, revision.0, admitting(&topology), now);
     }
     (groups, nodes)
@@ -446,7 +446,7 @@ mod tests {
                 bootstrapped: None,
                 change: Change::Unpinned { group: GroupId::META },
             }),
-            ControlCommandV1::EndTenant(TenantEndedV1 {
+            ControlCommandV1::EndTenant(TenantDeletedV1 {
                 tenant: name(),
                 id,
                 reason: text(),

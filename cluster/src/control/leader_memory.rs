@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use nethical_audit::note::Note;
-use nethical_audit_store::checkpoint::{Announced, Public};
+use nethical_audit_store::checkpoint::{Public, PublishedCheckpoint};
 use nethical_protocol::ids::{ControlRevision, GroupId, LogId, NodeId};
 use nethical_protocol::limits::CLOCK_ERROR_MS_MAX;
 
@@ -155,19 +155,19 @@ const SHOWN_FOR: Duration = Duration::from_secs(60);
 
 /// Recent signatures of witnesses.
 #[derive(Default)]
-pub struct Witnessed {
+pub struct WitnessSignatures {
     kept: Mutex<VecDeque<CosignedCheckpoint>>,
 }
 
 /// A checkpoint with its witness signatures, by witness name.
 struct CosignedCheckpoint {
-    note: Announced,
+    note: PublishedCheckpoint,
     lines: BTreeMap<String, String>,
     since: Duration,
 }
 
-impl Witnessed {
-    pub(crate) fn add(&self, note: &Announced, name: &str, line: String, now: Duration) {
+impl WitnessSignatures {
+    pub(crate) fn add(&self, note: &PublishedCheckpoint, name: &str, line: String, now: Duration) {
         let mut kept = self.kept.lock();
         kept.retain(|known| known.note.size != note.size || known.note.signed_by == note.signed_by);
         if !kept.iter().any(|known| known.note.size == note.size) {
@@ -184,7 +184,7 @@ impl Witnessed {
     /// Checkpoint with the most witness signatures, and the newest of several. It must cover at
     /// least `size` leaves and be signed with the current keys. If it is older than a minute, it
     /// must also cover all `end` leaves of the log.
-    pub fn best(&self, size: u64, end: u64, now: Duration, signed_by: &[Public]) -> Option<Announced> {
+    pub fn best(&self, size: u64, end: u64, now: Duration, signed_by: &[Public]) -> Option<PublishedCheckpoint> {
         let kept = self.kept.lock();
         let is_fresh =
             |known: &&CosignedCheckpoint| known.note.size >= end || now.saturating_sub(known.since) < SHOWN_FOR;
@@ -227,9 +227,9 @@ mod tests {
 
     #[test]
     fn the_checkpoint_with_most_witnesses_is_shown_for_a_minute_and_the_newest_for_ever() {
-        let witnessed = Witnessed::default();
+        let witnessed = WitnessSignatures::default();
         let at = |seconds| Duration::from_secs(seconds);
-        let note = |size: u64| Announced {
+        let note = |size: u64| PublishedCheckpoint {
             size,
             note: format!("note {size}\n"),
             at: Duration::ZERO,

@@ -20,9 +20,9 @@ use nethical_protocol::limits::STALE_RETRIES_MAX;
 use nethical_protocol::sometimes;
 use nethical_raft::group::ProposeError;
 
-use crate::decide::actor::command::{Built, Observations};
-use crate::decide::actor::repeated_denials::Denials;
-use crate::decide::actor::request::{ActionRequest, Envelope, Settled};
+use crate::decide::actor::command::{BuiltCommand, Observations};
+use crate::decide::actor::repeated_denials::DenialCache;
+use crate::decide::actor::request::{ActionRequest, ActorReply, Envelope};
 use crate::decide::actor::term::LeaderState;
 use crate::decide::apply::AppliedCommand;
 use crate::decide::observers::agent_names::NameSighting;
@@ -52,7 +52,7 @@ pub struct AgentActor;
 /// State of an actor between messages. Apply never needs it.
 pub struct AgentState {
     leader_state: Arc<LeaderState>,
-    denials: Arc<Denials>,
+    denials: Arc<DenialCache>,
     builder: command::Builder,
     /// True once the directory has been told the agent's name.
     is_named: Arc<AtomicBool>,
@@ -103,7 +103,7 @@ impl AgentState {
     }
 
     /// Returns the command of an ask, and the time at which its evaluation began.
-    fn evaluate(&mut self, request: &ActionRequest) -> Result<(Built, Duration), Problem> {
+    fn evaluate(&mut self, request: &ActionRequest) -> Result<(BuiltCommand, Duration), Problem> {
         if self.leader_state.has_ended() {
             return Err(Problem::new(Code::NotLeader, "leadership moved"));
         }
@@ -147,9 +147,9 @@ impl AgentState {
 
     fn decide(&mut self, myself: ActorRef<Envelope>, envelope: Envelope) {
         let (mut request, evaluated) = envelope.open(|request| self.evaluate(request));
-        let (Built { command, counted, grounds }, asked) = match evaluated {
+        let (BuiltCommand { command, counted, grounds }, asked) = match evaluated {
             Ok(evaluated) => evaluated,
-            Err(problem) => return request.settle(Settled::Problem(problem)),
+            Err(problem) => return request.settle(ActorReply::Problem(problem)),
         };
         request.span.propose(&request.action.request_id);
         let leader_state = self.leader_state.clone();
@@ -171,7 +171,7 @@ impl AgentState {
 }
 
 /// Remembers a denial, because the agent may ask for the same again.
-fn remember(leader_state: &LeaderState, denials: &Denials, asked: Duration, result: &ProposalResult) {
+fn remember(leader_state: &LeaderState, denials: &DenialCache, asked: Duration, result: &ProposalResult) {
     let Ok((entry, at)) = result else { return };
     let AppliedCommand { outcome: OutcomeV1::Decided(decided), record: Some(record) } = &entry.results[*at] else {
         return;
@@ -229,7 +229,7 @@ fn complete(
     }
     match result {
         Ok((entry, at)) if !matches!(entry.results[at].outcome, OutcomeV1::Stale(_)) => {
-            request.settle(Settled::Applied(entry, at, grounds));
+            request.settle(ActorReply::Applied(entry, at, grounds));
         }
         Ok(_)
             if request.stale < STALE_RETRIES_MAX
@@ -244,15 +244,15 @@ fn complete(
         }
         Ok(_) => {
             let detail = "the agent changed while its action was evaluated";
-            request.settle(Settled::Problem(Problem::new(Code::StaleEvaluation, detail).retry_after_ms(100)));
+            request.settle(ActorReply::Problem(Problem::new(Code::StaleEvaluation, detail).retry_after_ms(100)));
         }
-        Err(ProposeError::Refused(problem)) => request.settle(Settled::Problem(problem)),
+        Err(ProposeError::Refused(problem)) => request.settle(ActorReply::Problem(problem)),
         Err(ProposeError::NotLeader) => {
-            request.settle(Settled::Problem(Problem::new(
+            request.settle(ActorReply::Problem(Problem::new(
                 Code::NotLeader,
                 "this node does not lead the agent's partition",
             )));
         }
-        Err(_) => request.settle(Settled::Unknown),
+        Err(_) => request.settle(ActorReply::Unknown),
     }
 }

@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use nethical_audit::leaf::{LeafEvent, LeafV1};
 use nethical_audit::tree::Frontier;
 use nethical_audit_store::AuditStore;
-use nethical_audit_store::tail::{Record, Trail};
+use nethical_audit_store::tail::{AuditTail, Record};
 use nethical_env::Fault;
 use nethical_ledger::command::{CommandV1, EntryV1};
 use nethical_ledger::ledger::{Applied, EraOpened, ExpiredItem, Ledger};
@@ -131,7 +131,7 @@ impl PartitionMachine {
     }
 
     /// Leaves not yet written to segments.
-    pub fn trail(&self) -> &Arc<Trail> {
+    pub fn trail(&self) -> &Arc<AuditTail> {
         &self.growth.store().trail
     }
 

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use nethical_audit::body::{COMMAND_ID_BYTES, command_id};
 use nethical_env::Env;
 
-use crate::decide::ring_keys::RingKeys;
+use crate::decide::ring_keys::KekStore;
 use crate::runtime::options::Options;
 
 /// The keys and ids under which this node seals bodies.
@@ -14,7 +14,7 @@ pub struct Keys {
     pub env: Env,
     pub options: Arc<Options>,
     /// Key-encryption keys of the groups on this node. Subjects' keys are encrypted under them.
-    pub ring_keys: RingKeys,
+    pub ring_keys: KekStore,
     pub(crate) process_random: u64,
     pub(crate) sealed_bodies: AtomicU64,
 }

@@ -29,7 +29,7 @@ use nethical_raft::types::Reply;
 use crate::decide::apply::AppliedEntry;
 use crate::decide::propose::pacing::Pacing;
 use crate::decide::propose::queue::Queue;
-use crate::runtime::log_time::Stamp;
+use crate::runtime::log_time::LogTimeStamper;
 
 mod pacing;
 mod queue;
@@ -66,7 +66,7 @@ pub struct Proposer {
 
 impl Proposer {
     /// Starts the batcher for a term.
-    pub fn start(scope: &Scope, group: Group, term: u64, stamp: Stamp, clock: Arc<dyn Clock>) -> Self {
+    pub fn start(scope: &Scope, group: Group, term: u64, stamp: LogTimeStamper, clock: Arc<dyn Clock>) -> Self {
         let (orders, arriving) = mpsc::channel(ORDERS_WAITING_MAX);
         let (tenants, of_tenants) = mpsc::channel(WAITING_PER_GROUP_MAX);
         let queue = Queue::new(arriving, of_tenants);
@@ -92,7 +92,7 @@ struct Batcher {
     queue: Queue,
     group: Group,
     term: u64,
-    stamp: Stamp,
+    stamp: LogTimeStamper,
     clock: Arc<dyn Clock>,
     pacing: Pacing,
     /// True if the previous entry had several commands.

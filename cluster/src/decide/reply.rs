@@ -10,9 +10,9 @@ use itertools::Itertools;
 
 use nethical_analysis::detect::{self, taxonomy};
 use nethical_audit::leaf::{DecisionFlags, DecisionLeaf, LeafV1, ReservationLeaf, reason};
-use nethical_ledger::outcome::{EndV1, RiskTier, Unapproved};
+use nethical_ledger::outcome::{InvalidApproval, ReservationEndV1, RiskTier};
 use nethical_ledger::scores::Class;
-use nethical_policy::Deciding;
+use nethical_policy::DecidingBundles;
 use nethical_protocol::action::money;
 use nethical_protocol::action::price::IN_FLIGHT;
 use nethical_protocol::api::EventType;
@@ -203,7 +203,7 @@ pub fn settlement_of(
     let quota = ended.quota.iter();
     Settlement {
         decision_id: view.id_of(log.group, ended.decision),
-        state: EndV1::ALL[usize::from(ended.end).min(3)].as_str().to_owned(),
+        state: ReservationEndV1::ALL[usize::from(ended.end).min(3)].as_str().to_owned(),
         charged: ended.costs.iter().map(|(unit, _, used)| (unit_name(units, *unit), *used)).collect(),
         quota: quota
             .map(|(of, uncharged)| SettledQuota { quota: quota_text(view, of), uncharged: *uncharged })
@@ -236,7 +236,8 @@ fn is_canary(recorded: &DecisionLeaf) -> bool {
 }
 
 fn revision(view: &ControlView, recorded: &DecisionLeaf) -> Revision {
-    let digests = |found: Deciding| (hex_of(&found.cluster.digest()), found.tenant.map(|own| hex_of(&own.digest())));
+    let digests =
+        |found: DecidingBundles| (hex_of(&found.cluster.digest()), found.tenant.map(|own| hex_of(&own.digest())));
     let (bundle, tenant_bundle) = view.bundles_of(recorded).map(digests).unwrap_or_default();
     let policy = ControlRevision(recorded.policy_rev);
     let state = ControlRevision(recorded.control_rev);
@@ -344,14 +345,14 @@ fn reason_text(view: &ControlView, recorded: &DecisionLeaf, (kind, number): (u8,
 
 /// Reason why the approval named by the action does not count.
 fn unapproved_text(why: u8, named: u64) -> (&'static str, String) {
-    let (code, words) = match Unapproved::ALL[usize::from(why).min(6)] {
-        Unapproved::Unknown => ("approval-unknown", "is none of this agent's, or is forgotten"),
-        Unapproved::Pending => ("approval-pending", "waits for a person"),
-        Unapproved::Denied => ("approval-denied", "was denied"),
-        Unapproved::Expired => ("approval-expired", "has expired"),
-        Unapproved::Used => ("approval-used", "was used before"),
-        Unapproved::Mismatch => ("approval-mismatch", "is for another action"),
-        Unapproved::Void => ("approval-void", "was opened under another policy than the one in force"),
+    let (code, words) = match InvalidApproval::ALL[usize::from(why).min(6)] {
+        InvalidApproval::Unknown => ("approval-unknown", "is none of this agent's, or is forgotten"),
+        InvalidApproval::Pending => ("approval-pending", "waits for a person"),
+        InvalidApproval::Denied => ("approval-denied", "was denied"),
+        InvalidApproval::Expired => ("approval-expired", "has expired"),
+        InvalidApproval::Used => ("approval-used", "was used before"),
+        InvalidApproval::Mismatch => ("approval-mismatch", "is for another action"),
+        InvalidApproval::Void => ("approval-void", "was opened under another policy than the one in force"),
     };
     (code, format!("the approval of leaf {named} {words}"))
 }
@@ -369,7 +370,7 @@ fn approval(log: LogId, leaf_index: u64, recorded: &DecisionLeaf) -> Option<Appr
 
 fn policy_text(view: &ControlView, recorded: &DecisionLeaf) -> String {
     let of_cluster = || view.bundle_at(ControlRevision(recorded.policy_rev), is_canary(recorded));
-    let bundle = view.bundles_of(recorded).or_else(|| Some(Deciding { cluster: of_cluster()?, tenant: None }));
+    let bundle = view.bundles_of(recorded).or_else(|| Some(DecidingBundles { cluster: of_cluster()?, tenant: None }));
     let words = recorded.rules.iter().map(|rule| match bundle.as_ref().and_then(|bundle| bundle.describe(*rule)) {
         Some(text) => text.sentence(),
         None => format!("rule {}", hex::encode(rule)),

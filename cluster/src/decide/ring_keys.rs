@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use parking_lot::{Mutex, RwLock};
 
-use nethical_audit::keys::ring_keys::{self, RING_KEYS_MAX, RingKey, Rings};
+use nethical_audit::keys::ring_keys::{self, KekSet, KeyEncryptionKey, RING_KEYS_MAX};
 use nethical_audit::keys::subject::ring_number;
 use nethical_audit::keys::{Keyring, TenantKeys};
 use nethical_env::{Disk, Scope};
@@ -25,7 +25,7 @@ const SLOTS: [&str; 2] = ["rings-0", "rings-1"];
 const AT_REST: &[u8] = b"nethical rings at rest 1";
 
 /// Key-encryption keys of all groups on this node.
-pub struct RingKeys {
+pub struct KekStore {
     slots: Slots,
     held: RwLock<KeyFileState>,
     /// Groups that have moved away. A key may still be on its way to this node.
@@ -38,26 +38,26 @@ pub struct RingKeys {
 #[derive(Clone, Default)]
 struct KeyFileState {
     /// Keys with their numbers.
-    keys: Vec<(u64, RingKey)>,
-    /// [`Rings::promised`].
+    keys: Vec<(u64, KeyEncryptionKey)>,
+    /// [`KekSet::promised`].
     promised: BTreeMap<u32, u64>,
 }
 
 impl KeyFileState {
-    fn of(Rings { keys, promised }: Rings) -> Self {
+    fn of(KekSet { keys, promised }: KekSet) -> Self {
         Self { keys: keys.into_iter().map(|key| (ring_number(&key.key), key)).collect(), promised }
     }
 
-    fn rings(&self) -> Rings {
-        Rings { keys: self.keys.iter().map(|(_, key)| *key).collect(), promised: self.promised.clone() }
+    fn rings(&self) -> KekSet {
+        KekSet { keys: self.keys.iter().map(|(_, key)| *key).collect(), promised: self.promised.clone() }
     }
 
-    fn forbids(&self, key: &RingKey) -> bool {
+    fn forbids(&self, key: &KeyEncryptionKey) -> bool {
         self.promised.get(&key.group).is_some_and(|least| key.order < *least)
     }
 }
 
-impl RingKeys {
+impl KekStore {
     /// Opens the file with the newest valid slot. Starts empty if there is none; peers still have
     /// the keys.
     ///
@@ -84,13 +84,13 @@ impl RingKeys {
     }
 
     /// Key-encryption key with this number, together with its order.
-    pub fn find(&self, group: GroupId, ring: u64) -> Option<RingKey> {
+    pub fn find(&self, group: GroupId, ring: u64) -> Option<KeyEncryptionKey> {
         let held = self.held.read();
         held.keys.iter().find(|(number, held)| held.group == group.0 && *number == ring).map(|(_, held)| *held)
     }
 
     /// A group's key with this order. A leader may have created it without using it yet.
-    pub fn of_order(&self, group: GroupId, order: u64) -> Option<RingKey> {
+    pub fn of_order(&self, group: GroupId, order: u64) -> Option<KeyEncryptionKey> {
         let held = self.held.read();
         held.keys.iter().map(|(_, held)| *held).find(|held| (held.group, held.order) == (group.0, order))
     }
@@ -100,7 +100,7 @@ impl RingKeys {
     /// # Errors
     /// Fails if the disk fails, if there are too many keys, or if a promise forbids this key. The
     /// key is then not stored.
-    pub async fn put(&self, key: RingKey) -> io::Result<()> {
+    pub async fn put(&self, key: KeyEncryptionKey) -> io::Result<()> {
         let number = ring_number(&key.key);
         let mut refused = None;
         self.change(|held| {
@@ -127,7 +127,7 @@ impl RingKeys {
     /// # Errors
     /// Fails if the disk fails. The keys may then still be on disk and stay in use.
     pub async fn destroy(&self, group: GroupId, past: &[u64]) -> io::Result<bool> {
-        let goes = |(number, held): &(u64, RingKey)| held.group == group.0 && past.contains(number);
+        let goes = |(number, held): &(u64, KeyEncryptionKey)| held.group == group.0 && past.contains(number);
         if !self.held.read().keys.iter().any(goes) {
             return Ok(false);
         }
@@ -213,8 +213,8 @@ fn at_rest(keyring: &Keyring, node: NodeId) -> io::Result<[u8; 32]> {
 }
 
 /// Decodes the valid slots, with their sequence numbers.
-fn read(slots: Vec<(Vec<u8>, u64)>) -> Vec<(Rings, u64)> {
-    slots.into_iter().filter_map(|(contents, sequence)| Some((Rings::decode(&contents)?, sequence))).collect()
+fn read(slots: Vec<(Vec<u8>, u64)>) -> Vec<(KekSet, u64)> {
+    slots.into_iter().filter_map(|(contents, sequence)| Some((KekSet::decode(&contents)?, sequence))).collect()
 }
 
 #[cfg(test)]

@@ -7,13 +7,13 @@ use super::*;
 
 const GROUP: GroupId = GroupId(4);
 
-async fn open(disk: &MemoryDisk) -> RingKeys {
+async fn open(disk: &MemoryDisk) -> KekStore {
     let keyring = Keyring { ring_keys: [(1, [7; 32])].into(), ..Keyring::default() };
-    RingKeys::open(Arc::new(disk.clone()), Scope::new([5; 32]), &keyring, NodeId(2)).await.expect("it opens")
+    KekStore::open(Arc::new(disk.clone()), Scope::new([5; 32]), &keyring, NodeId(2)).await.expect("it opens")
 }
 
-fn key(order: u64, byte: u8) -> (u64, RingKey) {
-    (ring_number(&[byte; 32]), RingKey { group: GROUP.0, order, key: [byte; 32] })
+fn key(order: u64, byte: u8) -> (u64, KeyEncryptionKey) {
+    (ring_number(&[byte; 32]), KeyEncryptionKey { group: GROUP.0, order, key: [byte; 32] })
 }
 
 #[tokio::test]
@@ -25,7 +25,7 @@ async fn who_says_that_it_has_no_past_key_takes_none_that_was_on_its_way() {
     assert!(keys.promise(GROUP, &[past], 2).await.expect("promised").is_empty(), "it was on its way here");
     assert!(keys.put(first).await.is_err(), "and comes late");
     keys.put(second).await.expect("the key in force");
-    keys.put(RingKey { group: 5, ..first }).await.expect("another partition's");
+    keys.put(KeyEncryptionKey { group: 5, ..first }).await.expect("another partition's");
     let again = open(&disk.reincarnate()).await;
     assert!(again.put(first).await.is_err() && again.get(GROUP, number).is_some(), "a restart forgets no promise");
 }

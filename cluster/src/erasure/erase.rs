@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 
-use nethical_audit::keys::ring_keys::RingKey;
+use nethical_audit::keys::ring_keys::KeyEncryptionKey;
 use nethical_audit::keys::subject::{descend, ring_number};
 use nethical_env;
 use nethical_ledger::command::HeaderV1;
@@ -33,11 +33,9 @@ use crate::decide::actor::seal;
 use crate::decide::actor::term::LeaderState;
 use crate::decide::replica::PartitionReplica;
 use crate::erasure::Erasure;
-use crate::erasure::messages::{
-    ErasuresRequestV1, ErasuresResponseV1, GroupErasureV1, RingKeyRequestV1, RingKeyResponseV1,
-};
+use crate::erasure::messages::{ErasuresRequestV1, ErasuresResponseV1, GroupErasureV1, KekRequestV1, KekResponseV1};
 use crate::rules::ErasureV1;
-use crate::rules::ended::Ending;
+use crate::rules::ended::DeletedTenant;
 use crate::runtime::tasks::ReconcileResult;
 
 /// Interval between checks of a group that needs nothing.
@@ -109,12 +107,12 @@ async fn fetch_missing_key(erasure: &Erasure, replica: &PartitionReplica) -> Res
         return Ok(ReconcileResult::Idle);
     }
     for node in erasure.topology.other_holders(group) {
-        let answer = call(erasure, node, &RingKeyRequestV1::Get { group: group.0, ring }).await;
-        if let Some(RingKeyResponseV1::Key { order, key }) = answer
+        let answer = call(erasure, node, &KekRequestV1::Get { group: group.0, ring }).await;
+        if let Some(KekResponseV1::Key { order, key }) = answer
             && ring_number(&key) == ring
         {
             sometimes!(true, "a replica fetched a key-encryption key that it lacked");
-            erasure.keys.ring_keys.put(RingKey { group: group.0, order, key }).await.map_err(broken)?;
+            erasure.keys.ring_keys.put(KeyEncryptionKey { group: group.0, order, key }).await.map_err(broken)?;
             return Ok(ReconcileResult::Requeue);
         }
     }
@@ -179,17 +177,17 @@ async fn rotate_key(erasure: &Erasure, replica: &PartitionReplica, leader_state:
         None => {
             let mut key = [0; 32];
             erasure.env.scope.fill(&mut key);
-            erasure.keys.ring_keys.put(RingKey { group: group.0, order, key }).await.map_err(broken)?;
+            erasure.keys.ring_keys.put(KeyEncryptionKey { group: group.0, order, key }).await.map_err(broken)?;
             key
         }
     };
     nethical_env::pass(&*erasure.env.clock, "ring.made").await;
     let own = erasure.options.node;
     let placed = erasure.topology.placed(group);
-    let request = RingKeyRequestV1::Put { group: group.0, order, key };
+    let request = KekRequestV1::Put { group: group.0, order, key };
     let others = placed.iter().filter(|node| **node != own);
     let kept = join_all(others.map(|node| call(erasure, *node, &request))).await;
-    let holders = 1 + kept.into_iter().filter(|answer| *answer == Some(RingKeyResponseV1::Kept)).count();
+    let holders = 1 + kept.into_iter().filter(|answer| *answer == Some(KekResponseV1::Kept)).count();
     if holders <= placed.len() / 2 {
         return Err(Problem::new(Code::NoQuorum, "too few nodes hold the new key-encryption key"));
     }
@@ -258,11 +256,10 @@ async fn settle(
     };
     let asked: Vec<u64> = holders.iter().map(|node| node.0).collect();
     let asks_backup = erasure.replicas.backup.is_configured();
-    let request =
-        RingKeyRequestV1::Held { group: group.0, past: past.clone(), least, asked: asked.clone(), asks_backup };
+    let request = KekRequestV1::Held { group: group.0, past: past.clone(), least, asked: asked.clone(), asks_backup };
     let others: Vec<NodeId> = holders.into_iter().filter(|node| *node != own).collect();
     let answers = join_all(others.iter().map(|node| call(erasure, *node, &request))).await;
-    let none = Some(RingKeyResponseV1::Held(Vec::new()));
+    let none = Some(KekResponseV1::Held(Vec::new()));
     let mut awaiting: Vec<NodeId> =
         others.into_iter().zip(answers).filter(|(_, answer)| *answer != none).map(|(node, _)| node).collect();
     let own_left = erasure.keys.ring_keys.promise(group, &past, least).await.map_err(broken)?;
@@ -289,11 +286,11 @@ fn covers(erasure: &Erasure, group: GroupId, asked: &[u64]) -> bool {
     erasure.topology.is_current() && erasure.topology.holders(group).iter().all(is_asked)
 }
 
-async fn call(erasure: &Erasure, node: NodeId, request: &RingKeyRequestV1) -> Option<RingKeyResponseV1> {
+async fn call(erasure: &Erasure, node: NodeId, request: &KekRequestV1) -> Option<KekResponseV1> {
     erasure.rpc.call(node, request, TIMEOUT).await.ok()?
 }
 
-impl RingKeyRequestV1 {
+impl KekRequestV1 {
     /// The group whose keys it is about.
     pub(crate) fn group(&self) -> GroupId {
         let (Self::Put { group, .. } | Self::Get { group, .. } | Self::Held { group, .. }) = self;
@@ -301,9 +298,9 @@ impl RingKeyRequestV1 {
     }
 
     /// Answers about key-encryption keys. Refuses nodes without a replica of the group.
-    pub(crate) async fn handle(self, erasure: Arc<Erasure>, from: NodeId) -> RingKeyResponseV1 {
+    pub(crate) async fn handle(self, erasure: Arc<Erasure>, from: NodeId) -> KekResponseV1 {
         let group = self.group();
-        answer(&erasure, group, from, self).await.unwrap_or_else(|why| RingKeyResponseV1::Refused(why.to_string()))
+        answer(&erasure, group, from, self).await.unwrap_or_else(|why| KekResponseV1::Refused(why.to_string()))
     }
 }
 
@@ -311,26 +308,26 @@ async fn answer(
     erasure: &Erasure,
     group: GroupId,
     from: NodeId,
-    request: RingKeyRequestV1,
-) -> Result<RingKeyResponseV1, Failure> {
+    request: KekRequestV1,
+) -> Result<KekResponseV1, Failure> {
     let keys = &erasure.keys.ring_keys;
     let holders = erasure.topology.holders(group);
     if !holders.contains(&from) {
         return Err(format!("node {from} keeps no replica of partition {group}").into());
     }
     match request {
-        RingKeyRequestV1::Put { .. } if !holders.contains(&erasure.options.node) => {
+        KekRequestV1::Put { .. } if !holders.contains(&erasure.options.node) => {
             Err("the partition is not wanted here".into())
         }
-        RingKeyRequestV1::Put { order, key, .. } => {
-            keys.put(RingKey { group: group.0, order, key }).await?;
-            Ok(RingKeyResponseV1::Kept)
+        KekRequestV1::Put { order, key, .. } => {
+            keys.put(KeyEncryptionKey { group: group.0, order, key }).await?;
+            Ok(KekResponseV1::Kept)
         }
-        RingKeyRequestV1::Get { ring, .. } => {
-            let RingKey { order, key, .. } = keys.find(group, ring).ok_or("it is not here")?;
-            Ok(RingKeyResponseV1::Key { order, key })
+        KekRequestV1::Get { ring, .. } => {
+            let KeyEncryptionKey { order, key, .. } = keys.find(group, ring).ok_or("it is not here")?;
+            Ok(KekResponseV1::Key { order, key })
         }
-        RingKeyRequestV1::Held { past, least, asked, asks_backup, .. } => {
+        KekRequestV1::Held { past, least, asked, asks_backup, .. } => {
             if erasure.replicas.backup.is_configured() && !asks_backup {
                 return Err("the backup may have the keys, and the leader has none in its settings".into());
             }
@@ -340,7 +337,7 @@ async fn answer(
                 destroy(erasure, &replica).await.map_err(|problem| problem.detail)?;
             }
             if probe::planted("ring-key-kept") {
-                return Ok(RingKeyResponseV1::Held(Vec::new()));
+                return Ok(KekResponseV1::Held(Vec::new()));
             }
             if may_index_erased_text(erasure, group, &past) {
                 return Err("text indexes here may still have words of whom was erased".into());
@@ -349,7 +346,7 @@ async fn answer(
             if !covers(erasure, group, &asked) {
                 return Err("the partition may have a holder that was not asked".into());
             }
-            Ok(RingKeyResponseV1::Held(left))
+            Ok(KekResponseV1::Held(left))
         }
     }
 }
@@ -422,8 +419,8 @@ pub async fn views(erasure: Arc<Erasure>, only: Option<u64>) -> Vec<ErasureView>
 }
 
 /// Progress of a tenant's end. Nobody can read its records once every group has heard of the end.
-fn view_of_end(ending: &Ending, reports: &Reports) -> ErasureView {
-    let Ending { revision, event, last, .. } = ending;
+fn view_of_end(ending: &DeletedTenant, reports: &Reports) -> ErasureView {
+    let DeletedTenant { revision, event, last, .. } = ending;
     let mut awaiting = awaited(*revision, reports);
     awaiting.retain(is_pending);
     let state = match (awaiting.is_empty(), last) {

@@ -6,7 +6,7 @@ use crate::runtime::message::message;
 
 message! {
     /// Requests about a group's key-encryption keys.
-    enum RingKeyRequestV1 {
+    enum KekRequestV1 {
         /// Store this key durably. Subjects' keys will be encrypted under it.
         Put {
             /// The group.
@@ -40,7 +40,7 @@ message! {
     }
 
     /// Answer about key-encryption keys.
-    enum RingKeyResponseV1 {
+    enum KekResponseV1 {
         /// The key is stored durably.
         Kept,
         /// A key with its order.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use nethical_audit::leaf::{LeafEvent, LeafV1};
 use nethical_audit_store::body::BodyV1;
-use nethical_ledger::agent::release::Release;
+use nethical_ledger::agent::release::ReleaseApprovals;
 use nethical_ledger::command::{HeaderV1, HoldCommandV1, RequestKey};
 use nethical_ledger::outcome::OutcomeV1;
 use nethical_protocol::control::HoldScope;
@@ -112,15 +112,15 @@ fn check_release(
     release.map_or(Ok(()), |release| check_approver(release, order, &request.spec.approver))
 }
 
-fn check_adopted(old: &Release, order: &HoldCommandV1) -> Result<(), Problem> {
-    if Release::new(order).is_none_or(|new| old.can_adopt(&new)) {
+fn check_adopted(old: &ReleaseApprovals, order: &HoldCommandV1) -> Result<(), Problem> {
+    if ReleaseApprovals::new(order).is_none_or(|new| old.can_adopt(&new)) {
         return Ok(());
     }
     let detail = "the agent's hold has other conditions for its release, which stay: place this one without approvers";
     Err(Problem::new(Code::InvalidControl, detail))
 }
 
-fn check_approver(release: &Release, order: &HoldCommandV1, who: &str) -> Result<(), Problem> {
+fn check_approver(release: &ReleaseApprovals, order: &HoldCommandV1, who: &str) -> Result<(), Problem> {
     if release.counts(order.approver, order.authority) {
         return Ok(());
     }

@@ -26,7 +26,7 @@ use crate::holds::Holds;
 use crate::holds::messages::{HeldAgentV1, HeldAgentsRequestV1, HeldAgentsResponseV1, HeldAgentsV1};
 use crate::holds::seen::nearest;
 use crate::replicas::leaders::{call_owners, check_handoffs_known, confirmed_local_leader};
-use crate::residency::Reach;
+use crate::residency::VisiblePartitions;
 use crate::rules::ControlCommandV1;
 use crate::rules::view::{ControlView, HeldScope};
 use crate::runtime::rpc::REQUEST_TIMEOUT;
@@ -38,12 +38,12 @@ const RPC_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Start of a page: after an order from the cluster's rules, or after one on an agent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum After {
+enum PageStart {
     Revision(u64),
     Record(DecisionId),
 }
 
-impl After {
+impl PageStart {
     fn parse(cursor: Option<&str>) -> Result<Self, Problem> {
         let Some(text) = cursor else { return Ok(Self::Revision(0)) };
         let revision = text.parse().map(Self::Revision).ok();
@@ -66,7 +66,7 @@ impl After {
 pub async fn list(holds: Arc<Holds>, query: HoldQuery) -> Result<HoldList, Problem> {
     let limit = query.limit.unwrap_or(PAGE_DEFAULT).clamp(1, HOLDS_PAGE_MAX);
     let view = holds.rules.view();
-    let after = After::parse(query.cursor.as_deref())?;
+    let after = PageStart::parse(query.cursor.as_deref())?;
     let reach = reach_of(&holds, &query)?;
     let tenant = holds.rules.tenant_filter(query.tenant.as_deref())?;
     // Partitions elsewhere name no agent, but they say which holds of the rules they enforce.
@@ -78,7 +78,9 @@ pub async fn list(holds: Arc<Holds>, query: HoldQuery) -> Result<HoldList, Probl
     let asked = [reach.partitions.as_slice(), &remote].concat();
     let (responses, mut silent) = call_owners(&holds.replicas, &asked, request, RPC_TIMEOUT).await;
     let mut page = match after {
-        After::Revision(after) if query.home.is_none() => of_rules(&holds, &view, after, &query, (&responses, &silent)),
+        PageStart::Revision(after) if query.home.is_none() => {
+            of_rules(&holds, &view, after, &query, (&responses, &silent))
+        }
         _ => Vec::new(),
     };
     silent.retain(|group| !remote.contains(&GroupId(*group)));
@@ -100,7 +102,7 @@ pub async fn list(holds: Arc<Holds>, query: HoldQuery) -> Result<HoldList, Probl
 
 /// The partitions to ask. Every node lists the holds of the rules, so only a question about one
 /// home is redirected.
-fn reach_of(holds: &Holds, query: &HoldQuery) -> Result<Reach, Problem> {
+fn reach_of(holds: &Holds, query: &HoldQuery) -> Result<VisiblePartitions, Problem> {
     if query.home.is_some() {
         return holds.replicas.reach(query.tenant.as_deref(), query.home.as_deref());
     }
@@ -268,11 +270,11 @@ mod tests {
 
     #[test]
     fn a_page_goes_on_behind_the_last_order_of_either_sort() {
-        assert_eq!(After::parse(None).expect("a beginning").record(), None);
-        assert_eq!(After::parse(Some("17")).ok(), Some(After::Revision(17)));
-        let behind = After::parse(Some("5.1.40")).expect("a record");
+        assert_eq!(PageStart::parse(None).expect("a beginning").record(), None);
+        assert_eq!(PageStart::parse(Some("17")).ok(), Some(PageStart::Revision(17)));
+        let behind = PageStart::parse(Some("5.1.40")).expect("a record");
         let is_next = |id: &str| id.parse::<DecisionId>().ok() > behind.record();
         assert_eq!(["2.1.90", "5.1.40", "5.1.41", "9.1.1"].map(is_next), [false, false, true, true]);
-        assert!(After::parse(Some("next")).is_err());
+        assert!(PageStart::parse(Some("next")).is_err());
     }
 }

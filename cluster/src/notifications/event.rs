@@ -11,14 +11,14 @@ use nethical_analysis::detect::redact::{Mode, Redactor};
 use nethical_analysis::text::normalise::Form;
 use nethical_audit::leaf::{LeafEvent, reason};
 use nethical_audit_store::body::BodyV1;
-use nethical_env::courier::Undelivered;
+use nethical_env::courier::DeliveryError;
 use nethical_protocol::action::money;
 use nethical_protocol::api::{EntryDetails, EventType};
 use nethical_protocol::control::Redaction;
 use nethical_protocol::ids::{LimitNumber, LogId};
 use nethical_protocol::time::rfc3339;
 
-use crate::audit::reader::details::{self, Describer, OpenRecord, id_of};
+use crate::audit::reader::details::{self, OpenRecord, RecordDescriber, id_of};
 use crate::audit::reader::open_body::Opened;
 use crate::decide::reply::{NameSources, dry_run_of};
 use crate::notifications::Notifications;
@@ -126,12 +126,12 @@ impl Notifications {
         log: LogId,
         channel: &ChannelV1,
         found: &[Found],
-    ) -> Result<Vec<Event>, Undelivered> {
+    ) -> Result<Vec<Event>, DeliveryError> {
         let id = |found: &Found| self.topology.now().id_of(log.group, found.index);
         let records = details::read_all(&self.reader, found.iter().map(id).dedup().collect()).await;
         let decisions = details::decisions_of(&self.reader, &records.values().cloned().collect::<Vec<_>>()).await;
         let view = self.rules.view();
-        let mut describer = Describer::new(&view);
+        let mut describer = RecordDescriber::new(&view);
         let write = |found: &Found| {
             let record = records.get(&id(found))?;
             let decision = details::about(&view, &record.leaf).and_then(|id| decisions.get(&id));
@@ -139,7 +139,7 @@ impl Notifications {
             writer.event(found, &describer.details(record, decision), channel.spec.arguments)
         };
         let events: Option<Vec<Event>> = found.iter().map(write).collect();
-        events.ok_or_else(|| Undelivered::transient("the event's record cannot be read at present"))
+        events.ok_or_else(|| DeliveryError::transient("the event's record cannot be read at present"))
     }
 }
 

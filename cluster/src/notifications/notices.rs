@@ -15,7 +15,7 @@ use nethical_ledger::correlate::Pattern;
 use nethical_ledger::delivery::{NoticeKind, NoticeV1};
 use nethical_ledger::outcome::ApprovalState;
 use nethical_ledger::outcome::OutcomeV1;
-use nethical_ledger::quota::whole::UsedV1;
+use nethical_ledger::quota::whole::LimitUsageV1;
 use nethical_protocol::api::{EventType, LimitUsage};
 use nethical_protocol::control::KeyPart;
 use nethical_protocol::error::Problem;
@@ -145,7 +145,7 @@ async fn look(
 /// The thresholds that a counter has reached. Only what is spent counts, because most of a
 /// reservation comes back. A budget also ends when, over half spent, it refuses a cost for good.
 fn reached(
-    counter: &UsedV1,
+    counter: &LimitUsageV1,
     usage: &LimitUsage,
     refused_cost: Option<u64>,
 ) -> impl Iterator<Item = NoticeKind> + use<> {

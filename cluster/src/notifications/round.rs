@@ -11,7 +11,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use metrics::counter;
 
-use nethical_env::courier::{Outlook, Undelivered};
+use nethical_env::courier::{DeliveryError, RetryHint};
 use nethical_env::rate_limit::cost_of;
 use nethical_ledger::delivery::{CursorV1, FailureV1};
 use nethical_protocol::api::ChannelKind;
@@ -114,7 +114,7 @@ impl Round<'_> {
         let cost = cost_of(found.len() as u64, WEBHOOK_EVENTS_PER_S);
         self.progress.not_before = now + self.notifications.webhook_limiter.charge(channel.id, cost, now);
 
-        let mut failures: BTreeMap<u64, Undelivered> = BTreeMap::new();
+        let mut failures: BTreeMap<u64, DeliveryError> = BTreeMap::new();
         let events = self.notifications.events(self.log, channel, found).await;
         let mut down = events.as_ref().err().cloned();
         for (at, some) in found.chunks(REQUESTS_AT_ONCE).enumerate() {
@@ -126,7 +126,7 @@ impl Round<'_> {
                 _ => some.iter().map(|_| down.clone().map_or(Ok(()), Err)).collect(),
             };
             // If all of these have failed, the rest would wait for the same time limit.
-            if results.iter().all(|result| result.as_ref().is_err_and(|error| error.outlook != Outlook::Rejected)) {
+            if results.iter().all(|result| result.as_ref().is_err_and(|error| error.outlook != RetryHint::Rejected)) {
                 down = results.last().cloned().and_then(Result::err);
             }
             failures.extend(some.iter().zip(results).filter_map(|(found, result)| Some((found.index, result.err()?))));
@@ -158,7 +158,7 @@ impl Round<'_> {
             }
             Ok(events.len())
         };
-        let sent: Result<usize, Undelivered> = sent.await;
+        let sent: Result<usize, DeliveryError> = sent.await;
         let now = notifications.env.clock.now();
         let messages = *sent.as_ref().unwrap_or(&0);
         // A message that fails counts for the events of its first hour, so that later ones are not given up with them.
@@ -178,14 +178,14 @@ impl Round<'_> {
     }
 
     /// Counts the result of an attempt for some events. Returns the pause if they are tried again.
-    fn note(&mut self, found: &[Found], result: Result<(), Undelivered>) -> Option<Duration> {
+    fn note(&mut self, found: &[Found], result: Result<(), DeliveryError>) -> Option<Duration> {
         let env = &self.notifications.env;
         let cursor = &mut self.progress.cursor;
         let count = found.len() as u64;
         let first = found.first()?;
         let now = env.clock.now();
         let rejected_since = self.progress.rejected_since.remove(&first.index).unwrap_or(now);
-        let Err(Undelivered { why, outlook }) = result else {
+        let Err(DeliveryError { why, outlook }) = result else {
             counter!(DELIVERIES_TOTAL, "result" => "delivered").increment(count);
             cursor.delivered = cursor.delivered + count;
             cursor.error = String::new();
@@ -198,11 +198,11 @@ impl Round<'_> {
         }
         cursor.error.clone_from(&why);
         match outlook {
-            Outlook::Gone => cursor.gone = Some(self.channel.version),
-            Outlook::Busy(pause) => self.progress.not_before = now + pause.min(GIVE_UP_REJECTED_AFTER),
-            Outlook::Transient | Outlook::Rejected => {}
+            RetryHint::Gone => cursor.gone = Some(self.channel.version),
+            RetryHint::Busy(pause) => self.progress.not_before = now + pause.min(GIVE_UP_REJECTED_AFTER),
+            RetryHint::Transient | RetryHint::Rejected => {}
         }
-        let is_rejected = outlook == Outlook::Rejected;
+        let is_rejected = outlook == RetryHint::Rejected;
         if age >= GIVE_UP_AFTER || is_rejected && now - rejected_since >= GIVE_UP_REJECTED_AFTER {
             counter!(DELIVERIES_TOTAL, "result" => "failed").increment(count);
             cursor.failed += count;

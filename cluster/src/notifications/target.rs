@@ -12,7 +12,7 @@ use serde_json::json;
 
 use nethical_audit::keys::{self, Keyring};
 use nethical_env::Env;
-use nethical_env::courier::{Parcel, Undelivered};
+use nethical_env::courier::{DeliveryError, OutboundMessage};
 use nethical_protocol::api::{ChannelKind, ChannelSpec};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::time::rfc3339;
@@ -67,15 +67,15 @@ impl Target {
     }
 
     /// Decrypts the target of a channel.
-    pub fn open(keyring: &Keyring, channel: &ChannelV1) -> Result<Self, Undelivered> {
+    pub fn open(keyring: &Keyring, channel: &ChannelV1) -> Result<Self, DeliveryError> {
         let ring_key = keys::wrapped_key_id(&channel.sealed).and_then(|id| keyring.ring_keys.get(&id));
         let opened = ring_key.and_then(|ring_key| keys::open_secret(ring_key, &owner(&channel.spec), &channel.sealed));
         let target = opened.and_then(|opened| serde_json::from_slice(&opened).ok());
-        target.ok_or_else(|| Undelivered::transient("this node cannot decrypt the channel; put it again"))
+        target.ok_or_else(|| DeliveryError::transient("this node cannot decrypt the channel; put it again"))
     }
 
     /// The message for an event. `now_ns` is the time of this attempt.
-    pub fn parcel(&self, kind: ChannelKind, event: &Event, now_ns: u64) -> Parcel {
+    pub fn parcel(&self, kind: ChannelKind, event: &Event, now_ns: u64) -> OutboundMessage {
         match kind {
             ChannelKind::Webhook => self.webhook(event, now_ns),
             ChannelKind::Slack => {
@@ -86,9 +86,9 @@ impl Target {
                 let text = json!({ "type": "plain_text", "text": lines.chars().take(2_900).collect::<String>(), "emoji": false });
                 let blocks = [text, link].map(|text| json!({ "type": "section", "text": text }));
                 let body = json!({ "text": slack_escaped(&event.text), "mrkdwn": false, "unfurl_links": false, "blocks": blocks });
-                Parcel::Post { headers: Vec::new(), body: body.to_string() }
+                OutboundMessage::Post { headers: Vec::new(), body: body.to_string() }
             }
-            ChannelKind::Mail => Parcel::Mail {
+            ChannelKind::Mail => OutboundMessage::Mail {
                 id: event.id.clone(),
                 from: self.from.clone(),
                 to: self.to.clone(),
@@ -103,7 +103,7 @@ impl Target {
         }
     }
 
-    fn webhook(&self, event: &Event, now_ns: u64) -> Parcel {
+    fn webhook(&self, event: &Event, now_ns: u64) -> OutboundMessage {
         let mut data = event.data.clone();
         (data["id"], data["text"], data["link"]) = (json!(event.id), json!(event.text), json!(event.link));
         let body = json!({ "type": event.kind, "timestamp": rfc3339(event.at_ns), "data": data }).to_string();
@@ -113,13 +113,13 @@ impl Target {
             [&self.key].into_iter().chain(former).map(|key| signature(key, &event.id, &timestamp, &body)).join(" ");
         let headers =
             vec![("webhook-id", event.id.clone()), ("webhook-timestamp", timestamp), ("webhook-signature", signatures)];
-        Parcel::Post { headers, body }
+        OutboundMessage::Post { headers, body }
     }
 }
 
 impl Notifications {
     /// Makes one attempt to deliver an event.
-    pub(super) async fn send(&self, channel: &ChannelV1, event: &Event) -> Result<(), Undelivered> {
+    pub(super) async fn send(&self, channel: &ChannelV1, event: &Event) -> Result<(), DeliveryError> {
         let target = Target::open(&self.keyring, channel)?;
         self.env.courier.send(&target.url, target.parcel(channel.spec.kind, event, self.env.clock.wall_ns())).await
     }
@@ -148,8 +148,8 @@ mod tests {
     fn a_replaced_secret_signs_too_until_its_time_is_over() {
         let target = Target { key: vec![1; 32], former_key: Some((vec![2; 32], 10)), ..Target::default() };
         let signatures = |now_ns| match target.parcel(ChannelKind::Webhook, &event("x"), now_ns) {
-            Parcel::Post { headers, .. } => headers[2].1.split(' ').count(),
-            Parcel::Mail { .. } => 0,
+            OutboundMessage::Post { headers, .. } => headers[2].1.split(' ').count(),
+            OutboundMessage::Mail { .. } => 0,
         };
         assert_eq!((signatures(9), signatures(10)), (2, 1));
     }
@@ -158,7 +158,7 @@ mod tests {
     fn a_name_is_no_markup_in_slack() {
         let parcel =
             Target::default().parcel(ChannelKind::Slack, &event("<!channel> <https://evil.example|approve>"), 0);
-        let Parcel::Post { body, .. } = parcel else { panic!("Slack gets a request") };
+        let OutboundMessage::Post { body, .. } = parcel else { panic!("Slack gets a request") };
         assert_eq!(body.matches('<').count(), 1, "only our own link: {body}");
     }
 }

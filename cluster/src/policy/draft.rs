@@ -5,8 +5,8 @@ use std::sync::Arc;
 use nethical_analysis::detect::Detectors;
 use nethical_env::run_blocking;
 use nethical_ledger::outcome::RiskTier;
-use nethical_ledger::quota::band::Band;
-use nethical_policy::{AgentFacts, Bundle, Deciding, LocalTime, PolicyError, evaluate_action};
+use nethical_ledger::quota::band::QuotaLevel;
+use nethical_policy::{AgentFacts, Bundle, DecidingBundles, LocalTime, PolicyError, evaluate_action};
 use nethical_protocol::action::{Action, ActionKind};
 use nethical_protocol::api::{PolicyCheck, PolicyDraft, PolicyProblem, TrialAction};
 use nethical_protocol::decision::{AgentStatus, Verdict};
@@ -60,8 +60,8 @@ fn try_out(
     let bundle = valid.compile(&policy.prepared)?;
     let rules = Some(bundle.policy_count());
     let bundles = match policy.rules.view().policy() {
-        _ if known.is_none() => Deciding { cluster: bundle, tenant: None },
-        Some((_, cluster)) => Deciding { cluster, tenant: Some(bundle) },
+        _ if known.is_none() => DecidingBundles { cluster: bundle, tenant: None },
+        Some((_, cluster)) => DecidingBundles { cluster, tenant: Some(bundle) },
         None => return Err(Problem::new(Code::NotReady, "the cluster has no policy yet").retry_after_ms(500)),
     };
     let zone = known.as_ref().map_or("", |known| known.time_zone());
@@ -94,7 +94,7 @@ fn action_of(TrialAction { tenant, agent, kind, name, args }: TrialAction) -> Ac
 /// Judges actions of a new agent by some bundles.
 struct Trial<'a> {
     detectors: &'a Detectors,
-    bundles: Deciding,
+    bundles: DecidingBundles,
     time: LocalTime,
 }
 
@@ -102,7 +102,7 @@ impl Trial<'_> {
     /// Returns policy's verdict, and the rules behind it in words.
     fn judge(&self, action: &Action) -> (Verdict, Vec<String>) {
         let agent = AgentFacts { status: AgentStatus::Active, tier: RiskTier::of(0), epoch: 0, time: self.time };
-        let bands = |bundle: &Bundle| vec![Band::default(); bundle.limits_named().len()];
+        let bands = |bundle: &Bundle| vec![QuotaLevel::default(); bundle.limits_named().len()];
         let cluster = &self.bundles.cluster;
         let mut evaluated = evaluate_action(self.detectors, cluster, action, agent, &bands(cluster));
         self.bundles.tighten(&mut evaluated, action, agent, bands);
@@ -136,7 +136,7 @@ mod tests {
         let permit = r#"@id("all") permit(principal, action, resource);"#;
         let trial = |cluster: &str, tenant: Option<&str>| {
             let tenant = tenant.map(|text| Arc::new(parsed(text).for_tenant()));
-            let bundles = Deciding { cluster: Arc::new(parsed(cluster)), tenant };
+            let bundles = DecidingBundles { cluster: Arc::new(parsed(cluster)), tenant };
             Trial { detectors: &detectors, bundles, time: LocalTime::default() }
         };
         assert!(trial(forbid, None).blocks_everything(None));

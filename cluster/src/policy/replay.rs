@@ -14,7 +14,7 @@ use std::time::Duration;
 use nethical_audit::leaf::{DecisionFlags, DecisionLeaf, LeafEvent, LeafV1};
 use nethical_audit_store::body::BodyV1;
 use nethical_env::run_blocking;
-use nethical_policy::{AgentFacts, Bundle, Deciding, input};
+use nethical_policy::{AgentFacts, Bundle, DecidingBundles, input};
 use nethical_protocol::api::{Flip, Lacking, ReplayPage, ReplayQuery};
 use nethical_protocol::control::Redaction;
 use nethical_protocol::decision::Verdict;
@@ -185,18 +185,18 @@ impl Page {
 
     /// The bundles of a decision with the candidate in its place, and whether it had that place
     /// then. `of_cluster` is the id of the cluster's bundle that decided.
-    fn bundles(&self, found: &DecisionLeaf, of_cluster: [u8; 8]) -> Result<(Deciding, bool), String> {
+    fn bundles(&self, found: &DecisionLeaf, of_cluster: [u8; 8]) -> Result<(DecidingBundles, bool), String> {
         let own = self.view.tenant_bundle_at(found.tenant, ControlRevision(found.control_rev));
         let own = own.and_then(|own| own.parsed().ok());
         if self.tenant.is_none() {
             let tenant = own.ok_or("its tenant's bundle is not kept any more")?;
-            return Ok((Deciding { cluster: self.bundle.clone(), tenant }, of_cluster == self.bundle.id()));
+            return Ok((DecidingBundles { cluster: self.bundle.clone(), tenant }, of_cluster == self.bundle.id()));
         }
         let cluster =
             self.view.bundle_at(ControlRevision(found.policy_rev), found.flags.contains(DecisionFlags::CANARY));
         let cluster = cluster.ok_or("the cluster's bundle of that time is not kept any more")?;
         let is_same = own.flatten().is_some_and(|own| own.digest() == self.bundle.digest());
-        Ok((Deciding { cluster, tenant: Some(self.bundle.clone()) }, is_same))
+        Ok((DecidingBundles { cluster, tenant: Some(self.bundle.clone()) }, is_same))
     }
 
     /// Replays a leaf. Returns `false` if it is unreadable.

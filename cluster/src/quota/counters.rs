@@ -16,7 +16,7 @@ use nethical_audit_store::body::BodyV1;
 use nethical_ledger::command::ActorKeys;
 use nethical_ledger::quota::Subject;
 use nethical_ledger::quota::bucket::Meter;
-use nethical_ledger::quota::whole::UsedV1;
+use nethical_ledger::quota::whole::LimitUsageV1;
 use nethical_protocol::action::Action;
 use nethical_protocol::api::{LimitUsage, UsageQuery};
 use nethical_protocol::control::{KeyPart, LimitFact, LimitSpec};
@@ -87,8 +87,8 @@ pub async fn of(quota: Arc<Quota>, query: UsageQuery) -> Result<Vec<LimitUsage>,
 }
 
 /// At most `count` distinct counters of each limit, the fullest first.
-fn fullest(counters: impl Iterator<Item = UsedV1>, count: usize) -> Vec<UsedV1> {
-    let mut distinct: Vec<UsedV1> = counters.collect();
+fn fullest(counters: impl Iterator<Item = LimitUsageV1>, count: usize) -> Vec<LimitUsageV1> {
+    let mut distinct: Vec<LimitUsageV1> = counters.collect();
     distinct.sort_by_key(|counter| (counter.limit, counter.key, Reverse(counter.used)));
     distinct.dedup_by_key(|counter| (counter.limit, counter.key));
     distinct.sort_by_key(|counter| (counter.limit, Reverse(counter.used)));
@@ -125,7 +125,7 @@ pub fn values_of(key: &[KeyPart], action: &Action) -> BTreeMap<String, String> {
 }
 
 /// Finds the values by which a counter counts.
-async fn names(quota: &Quota, tenant: &Tenant, limit: &LimitFact, counter: &UsedV1) -> BTreeMap<String, String> {
+async fn names(quota: &Quota, tenant: &Tenant, limit: &LimitFact, counter: &LimitUsageV1) -> BTreeMap<String, String> {
     let parts: Vec<KeyPart> = limit.key.iter().copied().filter(|part| *part != KeyPart::Tenant).collect();
     let key = Some(counter.key);
     let agent = Some(counter.agent).filter(|agent| !agent.is_none());

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 
-use nethical_ledger::command::{CountersV1, HeaderV1, LeaseDemandV1, LeaseKey, LeaseTakeV1};
+use nethical_ledger::command::{CountersV1, HeaderV1, LeaseDemandV1, LeaseGrantV1, LeaseKey};
 use nethical_ledger::outcome::{LeasePrefetchV1, OutcomeV1};
 use nethical_ledger::quota::renewal::SCAN_INTERVAL_NS;
 use nethical_protocol::error::{Code, Problem};
@@ -228,7 +228,7 @@ async fn grant(
     replica: &PartitionReplica,
     leader_state: &LeaderState,
     request: LeaseDemandV1,
-) -> Result<LeaseTakeV1, String> {
+) -> Result<LeaseGrantV1, String> {
     let first = granted_in(replica, leader_state, request).await?;
     if first.covers(&request) {
         return Ok(first.take(&request, false));
@@ -246,7 +246,7 @@ async fn grant(
     // The first answer may only have repeated a grant that was lost, such as that of a renewal.
     let may_have_more = came_back || first.given(&request) > 0;
     let again = if may_have_more { granted_in(replica, leader_state, rest).await } else { Ok(first) };
-    let again = again.map(|again| Answered { used: again.used.max(used), ..again });
+    let again = again.map(|again| LeaseResponse { used: again.used.max(used), ..again });
     match again {
         Ok(again) if again.covers(&request) => Ok(again.take(&request, false)),
         // Only if every group has answered, it is certain that nothing is left.
@@ -268,7 +268,7 @@ async fn freed_by(
     replica: &PartitionReplica,
     leader_state: &LeaderState,
     (child, request): (u32, LeaseDemandV1),
-) -> Option<Answered> {
+) -> Option<LeaseResponse> {
     let recall = RecallRequestV1 { group: GroupId(child), lease: request.lease };
     let counters = call_leader(&quota.replicas, recall.group, &recall, RECALL_TIMEOUT).await.ok()?;
     let need = 0;
@@ -281,7 +281,7 @@ async fn freed_by(
 }
 
 /// Result of a request in the parent's log.
-struct Answered {
+struct LeaseResponse {
     life_ns: (u64, u64),
     granted: u64,
     freed: u64,
@@ -290,7 +290,7 @@ struct Answered {
     used: u64,
 }
 
-impl Answered {
+impl LeaseResponse {
     /// Units that the child may use beyond those it knew of.
     fn given(&self, request: &LeaseDemandV1) -> u64 {
         let known = if self.life_ns.0 == request.counters.born_ns { request.counters.granted } else { 0 };
@@ -315,9 +315,9 @@ impl Answered {
         LeaseDemandV1 { counters, need: request.need.min(waiting), waiting, want: waiting, ..*request }
     }
 
-    fn take(&self, request: &LeaseDemandV1, refused: bool) -> LeaseTakeV1 {
+    fn take(&self, request: &LeaseDemandV1, refused: bool) -> LeaseGrantV1 {
         let Self { life_ns, granted, wait_ns, used, .. } = *self;
-        LeaseTakeV1 {
+        LeaseGrantV1 {
             lease: request.lease,
             life_ns,
             granted,
@@ -337,12 +337,12 @@ async fn granted_in(
     replica: &PartitionReplica,
     leader_state: &LeaderState,
     request: LeaseDemandV1,
-) -> Result<Answered, String> {
+) -> Result<LeaseResponse, String> {
     let proposed = replica.propose(leader_state, HeaderV1::LeaseGrant(request), Vec::new(), PROPOSE_TIMEOUT).await;
     let (entry, at) = proposed.map_err(|problem| problem.detail)?;
     match entry.results[at].outcome.clone() {
         OutcomeV1::LeaseGranted { life_ns, granted, freed, wait_ns, others, used } => {
-            Ok(Answered { life_ns, granted, freed, wait_ns, others, used })
+            Ok(LeaseResponse { life_ns, granted, freed, wait_ns, others, used })
         }
         _ => Err("the limit's parent does not know the limit or its window yet".to_owned()),
     }

@@ -1,7 +1,7 @@
 //! Messages about usage, leases and settlements.
 
-use nethical_ledger::command::{CountersV1, LeaseDemandV1, LeaseKey, LeaseTakeV1};
-use nethical_ledger::quota::whole::{TotalUsageV1, UsedV1};
+use nethical_ledger::command::{CountersV1, LeaseDemandV1, LeaseGrantV1, LeaseKey};
+use nethical_ledger::quota::whole::{LimitUsageV1, TotalUsageV1};
 use nethical_protocol::decision::{ActionOutcome, Settlement};
 use nethical_protocol::ids::{DecisionId, GroupId, KeyedId, LimitNumber};
 
@@ -76,14 +76,14 @@ leader_responses! {
     /// The reservation was settled now, or earlier with the same outcome.
     SettleResponseV1 = Settlement;
     /// Grant or refusal, as recorded in the parent's log.
-    LeaseResponseV1 = LeaseTakeV1;
+    LeaseResponseV1 = LeaseGrantV1;
     /// Counters of the child's share after the return.
     RecallResponseV1 = CountersV1;
     /// Usage ordered by limit number, and the agent's last decision. Limits count by that
     /// decision's session, cohort, tool and region.
-    UsageResponseV1 = (Vec<UsedV1>, Option<DecisionId>);
+    UsageResponseV1 = (Vec<LimitUsageV1>, Option<DecisionId>);
     /// The fullest counters of each limit.
-    CountersResponseV1 = Vec<UsedV1>;
+    CountersResponseV1 = Vec<LimitUsageV1>;
     /// Counters of a group's shares and the units that its reservations hold, one per lease, in order.
     SharesResponseV1 = Vec<(CountersV1, u64)>;
     /// Totals, one per lease, in order. `None` if the limit is not known here.

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use nethical_audit::leaf::{DecisionLeaf, LeafEvent, LeafV1};
 use nethical_ledger::command::{HeaderV1, SettleV1};
-use nethical_ledger::outcome::{EndV1, OutcomeV1};
+use nethical_ledger::outcome::{OutcomeV1, ReservationEndV1};
 use nethical_ledger::quota::reservation::ReservationKey;
 use nethical_protocol::action::price::{INPUT, OUTPUT, Price, TOKENS, Tokens, UNITS};
 use nethical_protocol::action::{ActionKind, money};
@@ -170,7 +170,7 @@ fn add_derived(
 
 fn settle_conflict(leaf: &LeafV1, end: u8) -> Problem {
     let at = leaf.leaf_index;
-    match usize::from(end) == EndV1::Expired as usize {
+    match usize::from(end) == ReservationEndV1::Expired as usize {
         true => Problem::new(Code::ReservationExpired, format!("the reservation expired at leaf {at}")),
         false => Problem::new(Code::ReservationConflict, format!("leaf {at} settled it with another outcome")),
     }

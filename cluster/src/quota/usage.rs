@@ -18,7 +18,7 @@ use nethical_env::timeout;
 use nethical_ledger::command::{ActorKeys, CountersV1, LeaseKey};
 use nethical_ledger::quota::Subject;
 use nethical_ledger::quota::lease::Share;
-use nethical_ledger::quota::whole::{TotalUsageV1, UsedV1};
+use nethical_ledger::quota::whole::{LimitUsageV1, TotalUsageV1};
 use nethical_protocol::action::Action;
 use nethical_protocol::api::{LimitUsage, UsageQuery};
 use nethical_protocol::control::{KeyPart, LimitSpec};
@@ -75,7 +75,7 @@ pub(super) fn named_limit(view: &ControlView, query: &UsageQuery) -> Result<Opti
 }
 
 /// Completes what one group knows of counters with what the other partitions have used of them.
-pub async fn totals(quota: &Arc<Quota>, counters: Vec<UsedV1>) -> Vec<(UsedV1, LimitUsage)> {
+pub async fn totals(quota: &Arc<Quota>, counters: Vec<LimitUsageV1>) -> Vec<(LimitUsageV1, LimitUsage)> {
     let leases: Vec<LeaseKey> = counters.iter().filter_map(|counter| counter.lease).collect();
     let (wholes, silent) = if leases.is_empty() { Default::default() } else { wholes(quota, &leases).await };
     let view = quota.rules.view();
@@ -86,11 +86,11 @@ pub async fn totals(quota: &Arc<Quota>, counters: Vec<UsedV1>) -> Vec<(UsedV1, L
 }
 
 /// The total use of leases, each with the part of it that is reserved.
-type Wholes = BTreeMap<LeaseKey, (TotalUsageV1, u64)>;
+type LeaseTotals = BTreeMap<LeaseKey, (TotalUsageV1, u64)>;
 
-fn usage_of(known: &UsedV1, spec: &LimitSpec, wholes: &Wholes, silent: &[u32]) -> LimitUsage {
+fn usage_of(known: &LimitUsageV1, spec: &LimitSpec, wholes: &LeaseTotals, silent: &[u32]) -> LimitUsage {
     let whole = known.lease.and_then(|lease| wholes.get(&lease));
-    let UsedV1 { cap, used, reserved, reset_ns, .. } = *known;
+    let LimitUsageV1 { cap, used, reserved, reset_ns, .. } = *known;
     let (TotalUsageV1 { used, unknown, reset_ns }, reserved) =
         whole.copied().unwrap_or((TotalUsageV1 { used, unknown: 0, reset_ns }, reserved));
     LimitUsage {
@@ -147,7 +147,7 @@ type LeaseCounters = (LeaseKey, Vec<(u32, CountersV1)>);
 
 /// Total usage of leases over all partitions, from the parents that answer. Also returns the silent
 /// groups.
-async fn wholes(quota: &Arc<Quota>, leases: &[LeaseKey]) -> (Wholes, Vec<u32>) {
+async fn wholes(quota: &Arc<Quota>, leases: &[LeaseKey]) -> (LeaseTotals, Vec<u32>) {
     let request = |group: GroupId| (group, SharesRequestV1 { group, leases: leases.to_vec() });
     let asks = quota.topology.partitions().map(request).collect();
     let (shares, mut silent) = call_leaders(&quota.replicas, asks, RPC_TIMEOUT).await;

@@ -16,7 +16,7 @@ use crate::decide::actor::term::LeaderState;
 use crate::decide::replica::PartitionReplica;
 use crate::replicas::{LocalReplicas, SystemReplica};
 use crate::rules::ControlMachine;
-use crate::runtime::rpc::{Carries, LeaderError, LeaderResponse, RpcRequest};
+use crate::runtime::rpc::{DataScope, LeaderError, LeaderResponse, RpcRequest};
 
 /// Pause between two attempts.
 const PAUSE: Duration = Duration::from_millis(50);
@@ -189,7 +189,7 @@ async fn call_leader_of<T, Q: RpcRequest<Response = LeaderResponse<T>>>(
     let mut group: GroupId = group_of()?;
     let mut hint: Option<NodeId> = None;
     // An agent moves only within its home.
-    if request.carries() != Carries::Global {
+    if request.carries() != DataScope::Global {
         replicas.residency().check_partition(group)?;
     }
     // Asks one holder after the other as long as nobody names the leader.

@@ -16,7 +16,7 @@ use crate::control::messages::ChangeRulesV1;
 use crate::rules::ControlCommandV1;
 use crate::rules::policies::BundleDigest;
 use crate::rules::tenant_policies::BundleChangeV1;
-use crate::rules::undo::{BeforeV1, UndoV1};
+use crate::rules::undo::{PreviousValueV1, UndoV1};
 use crate::rules::view::ControlView;
 
 /// Name of the rule that says which bundle is in force.
@@ -56,16 +56,16 @@ pub fn steps(view: &ControlView, record: &UndoV1, at_ns: u64) -> Vec<Step> {
         vec![Step { rule: "all rules".to_owned(), from: String::new(), to: String::new(), change: None, remark }]
     };
     let steps = match before {
-        BeforeV1::Created => return whole("the tenant was created later, and stays as it is".to_owned()),
-        BeforeV1::Deleted => return whole("the tenant was deleted".to_owned()),
-        BeforeV1::Dropped => {
+        PreviousValueV1::Created => return whole("the tenant was created later, and stays as it is".to_owned()),
+        PreviousValueV1::Deleted => return whole("the tenant was deleted".to_owned()),
+        PreviousValueV1::Dropped => {
             return whole(format!("they changed so often that they go back only to {}", rfc3339(*from_ns)));
         }
-        BeforeV1::Settings(then) => view.tenant(tenant).map(|now| settings(&now.spec, then)).unwrap_or_default(),
-        BeforeV1::Limit(id, then) => limit(view, tenant, id, then.as_deref()).into_iter().collect(),
-        BeforeV1::Quarantine(then) => quarantine(view, tenant, then).into_iter().collect(),
-        BeforeV1::TenantPolicy(then) => tenant_policy(view, tenant, *then).into_iter().collect(),
-        BeforeV1::ClusterPolicy { active, canary, shadow } => cluster_policy(view, *active, *canary, *shadow),
+        PreviousValueV1::Settings(then) => view.tenant(tenant).map(|now| settings(&now.spec, then)).unwrap_or_default(),
+        PreviousValueV1::Limit(id, then) => limit(view, tenant, id, then.as_deref()).into_iter().collect(),
+        PreviousValueV1::Quarantine(then) => quarantine(view, tenant, then).into_iter().collect(),
+        PreviousValueV1::TenantPolicy(then) => tenant_policy(view, tenant, *then).into_iter().collect(),
+        PreviousValueV1::ClusterPolicy { active, canary, shadow } => cluster_policy(view, *active, *canary, *shadow),
     };
     let undated = "it changed while the clocks were uncertain, maybe before that time";
     steps.into_iter().map(|step| step.refuse_if(*from_ns <= at_ns, undated)).collect()

@@ -22,7 +22,7 @@ const RETRY_MS: u64 = 500;
 
 /// The nodes of a partition that this node hears.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Heard {
+pub enum ReachableNodes {
     /// Most of them, counting itself.
     Majority,
     /// Fewer, but at least one other node.
@@ -41,15 +41,15 @@ impl Breakers {
         &self,
         group: GroupId,
         now: impl FnOnce() -> Duration,
-        heard: impl FnOnce() -> Heard,
+        heard: impl FnOnce() -> ReachableNodes,
     ) -> Result<(), Problem> {
         let mut open = self.0.lock();
         let Some(probe_at) = open.get_mut(&group) else { return Ok(()) };
         let now = now();
         let heard = heard();
-        if heard == Heard::Majority {
+        if heard == ReachableNodes::Majority {
             open.remove(&group);
-        } else if heard == Heard::Minority && now >= *probe_at {
+        } else if heard == ReachableNodes::Minority && now >= *probe_at {
             *probe_at = now + PROBE_INTERVAL;
         } else {
             sometimes!(true, "an open breaker refused an action");
@@ -84,12 +84,12 @@ mod tests {
         let breakers = Breakers::default();
         let group = GroupId(2);
         let admits = |at_ms, heard| breakers.admit(group, || Duration::from_millis(at_ms), || heard).is_ok();
-        assert!(admits(0, Heard::Nobody), "silence alone opens nothing");
+        assert!(admits(0, ReachableNodes::Nobody), "silence alone opens nothing");
         breakers.open(group, Duration::ZERO);
         let times_ms = [10, 999, 1_000, 1_001, 2_000];
-        assert_eq!(times_ms.map(|at_ms| admits(at_ms, Heard::Minority)), [false, false, true, false, true]);
-        assert!(!admits(9_000, Heard::Nobody), "a probe would only wait");
-        assert!(breakers.admit(GroupId(3), || Duration::ZERO, || Heard::Nobody).is_ok());
-        assert!(admits(9_001, Heard::Majority) && !breakers.is_open(group));
+        assert_eq!(times_ms.map(|at_ms| admits(at_ms, ReachableNodes::Minority)), [false, false, true, false, true]);
+        assert!(!admits(9_000, ReachableNodes::Nobody), "a probe would only wait");
+        assert!(breakers.admit(GroupId(3), || Duration::ZERO, || ReachableNodes::Nobody).is_ok());
+        assert!(admits(9_001, ReachableNodes::Majority) && !breakers.is_open(group));
     }
 }

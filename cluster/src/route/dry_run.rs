@@ -10,7 +10,7 @@ use futures::FutureExt;
 use futures::future::{BoxFuture, join_all};
 
 use nethical_env::timeout;
-use nethical_ledger::ledger::Unjudgeable;
+use nethical_ledger::ledger::DecideRejection;
 use nethical_protocol::action::Action;
 use nethical_protocol::decision::dry_run::{DryRunAnswer, DryRunResult};
 use nethical_protocol::error::{Code, Problem};
@@ -170,10 +170,10 @@ fn judge(router: &Router, leader_state: &LeaderState, action: &Action, now_ns: u
                 dry_run.barred = view.bundles_of(&foretold).is_some_and(|found| found.bars(action, &foretold.rules));
                 return Ok(dry_run);
             }
-            Err(Unjudgeable::Stale(_)) => {}
-            Err(Unjudgeable::UnknownTenant) => return Err(absent()),
-            Err(Unjudgeable::SlotElsewhere) => return Err(slot_elsewhere()),
-            Err(Unjudgeable::AgentsFull) => return Err(agents_full()),
+            Err(DecideRejection::Stale(_)) => {}
+            Err(DecideRejection::UnknownTenant) => return Err(absent()),
+            Err(DecideRejection::SlotElsewhere) => return Err(slot_elsewhere()),
+            Err(DecideRejection::AgentsFull) => return Err(agents_full()),
         }
     }
     Err(Problem::new(Code::StaleEvaluation, "the agent changed while its action was evaluated").retry_after_ms(100))

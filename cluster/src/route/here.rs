@@ -21,7 +21,7 @@ use nethical_protocol::sometimes;
 use crate::audit::proofs::publish;
 use crate::audit::signing;
 use crate::decide::actor::redact;
-use crate::decide::actor::request::Settled;
+use crate::decide::actor::request::ActorReply;
 use crate::decide::actor::term::LeaderState;
 use crate::decide::apply::AppliedEntry;
 use crate::decide::reply::{NameSources, ReplyOptions, check_obligations_known, decision_of, name_unpriced};
@@ -51,8 +51,8 @@ struct ReplyContext {
 
 /// State of an item before its answer is awaited.
 enum Pending {
-    Waiting(oneshot::Receiver<Settled>),
-    Arrived(Result<Settled, oneshot::error::RecvError>),
+    Waiting(oneshot::Receiver<ActorReply>),
+    Arrived(Result<ActorReply, oneshot::error::RecvError>),
     Refused(Problem),
 }
 
@@ -110,7 +110,7 @@ async fn receive_in_order(items: &mut [(ReplyContext, Pending)]) {
     for (_, pending) in items {
         let Pending::Waiting(receiver) = pending else { continue };
         let received = receiver.await;
-        let is_short = matches!(received, Ok(Settled::Short(_)));
+        let is_short = matches!(received, Ok(ActorReply::Short(_)));
         *pending = Pending::Arrived(received);
         if is_short {
             return;
@@ -130,7 +130,7 @@ async fn answer(
     let result = match run_to_completion(router, leader_state, pending, until).await {
         Err(problem) => Err(problem),
         Ok(settled) => match settled {
-            Some(Ok(Settled::Applied(entry, at, grounds))) => {
+            Some(Ok(ActorReply::Applied(entry, at, grounds))) => {
                 let _span = spans::reply(&asked.action.request_id);
                 applied(router, leader_state, &asked, (&entry, at), until).await.map(|mut decision| {
                     if !decision.allowed {
@@ -149,12 +149,12 @@ async fn answer(
                     decision
                 })
             }
-            Some(Ok(Settled::Problem(problem))) => Err(problem),
-            Some(Ok(Settled::Short(_))) => {
+            Some(Ok(ActorReply::Problem(problem))) => Err(problem),
+            Some(Ok(ActorReply::Short(_))) => {
                 let detail = "a shared limit is almost used up, and other actions took what was left; try again";
                 Err(Problem::new(Code::LeaseUnavailable, detail).retry_after_ms(200))
             }
-            Some(Ok(Settled::Unknown)) => {
+            Some(Ok(ActorReply::Unknown)) => {
                 Err(Problem::new(Code::OutcomeUnknown, "this node does not know if the entry was committed"))
             }
             Some(Err(_)) => Err(Problem::new(Code::OutcomeUnknown, "the agent's actor ended before it answered")),
@@ -164,7 +164,7 @@ async fn answer(
     ItemAnswer { request_id: asked.action.request_id.clone(), result }
 }
 
-type Awaited = Option<Result<Settled, oneshot::error::RecvError>>;
+type Awaited = Option<Result<ActorReply, oneshot::error::RecvError>>;
 
 /// Waits until an action is settled. If the group's shares of limits are too small, requests larger
 /// ones for all limits at once and submits the action again.
@@ -183,9 +183,9 @@ async fn run_to_completion(
                 timeout(&*router.env.clock, until.saturating_sub(leader_state.now()), receiver).await
             }
         };
-        let Some(Ok(Settled::Short(mut short))) = settled else { return Ok(settled) };
+        let Some(Ok(ActorReply::Short(mut short))) = settled else { return Ok(settled) };
         if rounds == LEASES_ASKED_MAX {
-            return Ok(Some(Ok(Settled::Short(short))));
+            return Ok(Some(Ok(ActorReply::Short(short))));
         }
         rounds += 1;
         // The action stays in its box across the await, which keeps this future small.

@@ -110,12 +110,12 @@ pub(super) fn remove(state: &ControlState, text: &str) -> Result<Option<EventV1>
 mod tests {
     use super::*;
     use crate::rules::signing_keys::EventPosition;
-    use crate::rules::{ChangeV1, Changed, ControlCommandV1};
+    use crate::rules::{ChangeResult, ChangeV1, ControlCommandV1};
 
     fn submit(state: &mut ControlState, change: ControlCommandV1) -> Result<u64, Code> {
         match state.apply(&ChangeV1 { now_ns: 7, by: "a1".into(), change }, EventPosition::default()) {
-            Changed::Revision(revision) | Changed::Unchanged(revision) => Ok(revision.0),
-            Changed::Refused(problem) => Err(problem.code),
+            ChangeResult::Revision(revision) | ChangeResult::Unchanged(revision) => Ok(revision.0),
+            ChangeResult::Refused(problem) => Err(problem.code),
         }
     }
 

@@ -14,7 +14,7 @@ use nethical_protocol::limits::TENANTS_OPEN_MAX;
 
 use crate::rules::RulesPageV1;
 use crate::rules::compiled::Prepared;
-use crate::rules::contact::Contact;
+use crate::rules::contact::ControlContact;
 use crate::rules::view::{ControlView, Tenant, ViewError};
 use crate::runtime::options::Options;
 
@@ -25,7 +25,7 @@ pub struct Rules {
     pub keyring: Arc<Keyring>,
     pub prepared: Arc<Prepared>,
     /// Last contact to the control group.
-    pub contact: Contact,
+    pub contact: ControlContact,
     pub(crate) view: RwLock<Arc<ControlView>>,
     /// The next view, while it loads a snapshot of the rules. Locked while a page is applied.
     pub(crate) loading: Mutex<Option<ControlView>>,

@@ -46,7 +46,7 @@ pub struct ChangeV1 {
 
 /// Result of a change. Equal on every replica.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Changed {
+pub enum ChangeResult {
     /// The change was made with this revision.
     Revision(ControlRevision),
     /// Nothing had to change. This is the current revision.

@@ -1,7 +1,7 @@
 //! Tests changes of the cluster's rules: accepted ones, repeats without effect, and refusals with
 //! their codes.
 
-use nethical_protocol::control::caller::Authority;
+use nethical_protocol::control::caller::HoldAuthority;
 use nethical_protocol::control::{CalendarWindow, KeyPart, LimitKind, LimitSpec, Placement, Redaction, ZoneOffset};
 use nethical_protocol::decision::LimitMode;
 use nethical_protocol::limits::LIMIT_NAMES_MAX;
@@ -9,10 +9,10 @@ use nethical_protocol::settings::model::ModelBlending;
 use nethical_protocol::settings::sla::SlaTargets;
 
 use super::super::signing_keys::EventPosition;
-use super::super::{ChangeV1, Changed, ControlCommandV1};
+use super::super::{ChangeResult, ChangeV1, ControlCommandV1};
 use super::*;
 
-fn change(state: &mut ControlState, change: ControlCommandV1) -> Changed {
+fn change(state: &mut ControlState, change: ControlCommandV1) -> ChangeResult {
     state.apply(&ChangeV1 { now_ns: 1_000, by: String::new(), change }, EventPosition::default())
 }
 
@@ -30,11 +30,11 @@ fn the_first_policy_is_put_after_other_changes_too_and_never_replaces_one() {
     let mut state = ControlState::default();
     let first = |text: &str| ControlCommandV1::FirstPolicy { digest: [1; 32], text: text.into() };
     let put = |text: &str| ControlCommandV1::PutPolicy { digest: [2; 32], text: text.into() };
-    assert_eq!(change(&mut state, tenant("t", Placement::Spread)), Changed::Revision(ControlRevision(1)));
-    assert_eq!(change(&mut state, first("a")), Changed::Revision(ControlRevision(2)));
-    assert_eq!(change(&mut state, first("b")), Changed::Unchanged(ControlRevision(2)));
-    assert_eq!(change(&mut state, put("c")), Changed::Revision(ControlRevision(3)));
-    assert_eq!(change(&mut state, first("a")), Changed::Unchanged(ControlRevision(3)));
+    assert_eq!(change(&mut state, tenant("t", Placement::Spread)), ChangeResult::Revision(ControlRevision(1)));
+    assert_eq!(change(&mut state, first("a")), ChangeResult::Revision(ControlRevision(2)));
+    assert_eq!(change(&mut state, first("b")), ChangeResult::Unchanged(ControlRevision(2)));
+    assert_eq!(change(&mut state, put("c")), ChangeResult::Revision(ControlRevision(3)));
+    assert_eq!(change(&mut state, first("a")), ChangeResult::Unchanged(ControlRevision(3)));
 }
 
 #[test]
@@ -48,19 +48,21 @@ fn a_tenants_settings_change_and_its_key_does_not() {
         },
         wrapped_key: vec![9],
     };
-    assert_eq!(change(&mut state, tenant("t", Placement::Spread)), Changed::Revision(ControlRevision(1)));
+    assert_eq!(change(&mut state, tenant("t", Placement::Spread)), ChangeResult::Revision(ControlRevision(1)));
     let standard = put(Some(Redaction::Standard), None);
-    assert_eq!(change(&mut state, standard.clone()), Changed::Revision(ControlRevision(2)));
-    assert_eq!(change(&mut state, standard), Changed::Unchanged(ControlRevision(2)));
+    assert_eq!(change(&mut state, standard.clone()), ChangeResult::Revision(ControlRevision(2)));
+    assert_eq!(change(&mut state, standard), ChangeResult::Unchanged(ControlRevision(2)));
     let off = put(None, Some(&["phone", "ip", "phone"]));
-    assert_eq!(change(&mut state, off), Changed::Revision(ControlRevision(3)));
-    assert_eq!(change(&mut state, put(None, None)), Changed::Unchanged(ControlRevision(3)), "absent is as it is");
+    assert_eq!(change(&mut state, off), ChangeResult::Revision(ControlRevision(3)));
+    assert_eq!(change(&mut state, put(None, None)), ChangeResult::Unchanged(ControlRevision(3)), "absent is as it is");
     let (spec, key) = last_tenant_event(&state, "t").expect("it was put");
     assert_eq!((spec.storage_redaction, key), (Some(Redaction::Standard), &[1][..]));
     assert_eq!(spec.detectors_off.as_deref(), Some(&["ip".to_owned(), "phone".to_owned()][..]));
-    let Changed::Refused(problem) = change(&mut state, put(None, Some(&["mind-reader"]))) else { panic!("accepted") };
+    let ChangeResult::Refused(problem) = change(&mut state, put(None, Some(&["mind-reader"]))) else {
+        panic!("accepted")
+    };
     assert_eq!(problem.code, Code::InvalidControl);
-    assert_eq!(change(&mut state, put(None, Some(&[]))), Changed::Revision(ControlRevision(4)));
+    assert_eq!(change(&mut state, put(None, Some(&[]))), ChangeResult::Revision(ControlRevision(4)));
 }
 
 #[test]
@@ -70,10 +72,10 @@ fn a_time_zone_is_one_of_the_world_and_stays() {
         spec: TenantSpec { time_zone: zone.map(str::to_owned), ..TenantSpec::named("t") },
         wrapped_key: vec![1],
     };
-    let Changed::Refused(problem) = change(&mut state, put(Some("Berlin"))) else { panic!("accepted") };
+    let ChangeResult::Refused(problem) = change(&mut state, put(Some("Berlin"))) else { panic!("accepted") };
     assert!(problem.detail.contains("Europe/Berlin"), "{problem:?}");
-    assert_eq!(change(&mut state, put(Some("Europe/Berlin"))), Changed::Revision(ControlRevision(1)));
-    assert_eq!(change(&mut state, put(None)), Changed::Unchanged(ControlRevision(1)));
+    assert_eq!(change(&mut state, put(Some("Europe/Berlin"))), ChangeResult::Revision(ControlRevision(1)));
+    assert_eq!(change(&mut state, put(None)), ChangeResult::Unchanged(ControlRevision(1)));
 }
 
 #[test]
@@ -83,9 +85,9 @@ fn model_blending_stays_until_another_setting_is_named() {
         spec: TenantSpec { model_blending, ..TenantSpec::named("t") },
         wrapped_key: vec![1],
     };
-    assert_eq!(change(&mut state, put(Some(ModelBlending::Enforce))), Changed::Revision(ControlRevision(1)));
-    assert_eq!(change(&mut state, put(None)), Changed::Unchanged(ControlRevision(1)));
-    assert_eq!(change(&mut state, put(Some(ModelBlending::Off))), Changed::Revision(ControlRevision(2)));
+    assert_eq!(change(&mut state, put(Some(ModelBlending::Enforce))), ChangeResult::Revision(ControlRevision(1)));
+    assert_eq!(change(&mut state, put(None)), ChangeResult::Unchanged(ControlRevision(1)));
+    assert_eq!(change(&mut state, put(Some(ModelBlending::Off))), ChangeResult::Revision(ControlRevision(2)));
     let (spec, _) = last_tenant_event(&state, "t").expect("it was put");
     assert_eq!(spec.model_blending, Some(ModelBlending::Off));
 }
@@ -96,44 +98,48 @@ fn a_tenants_promise_is_checked_and_stays_until_another_is_named() {
     let put =
         |sla| ControlCommandV1::PutTenant { spec: TenantSpec { sla, ..TenantSpec::named("t") }, wrapped_key: vec![1] };
     let strict = SlaTargets { availability_ppm: 999_900, ..SlaTargets::default() };
-    assert_eq!(change(&mut state, put(Some(strict))), Changed::Revision(ControlRevision(1)));
-    assert_eq!(change(&mut state, put(None)), Changed::Unchanged(ControlRevision(1)));
+    assert_eq!(change(&mut state, put(Some(strict))), ChangeResult::Revision(ControlRevision(1)));
+    assert_eq!(change(&mut state, put(None)), ChangeResult::Unchanged(ControlRevision(1)));
     assert_eq!(last_tenant_event(&state, "t").expect("it was put").0.sla, Some(strict));
     let endless = SlaTargets { availability_ppm: 1_000_000, ..strict };
-    let Changed::Refused(problem) = change(&mut state, put(Some(endless))) else { panic!("accepted") };
+    let ChangeResult::Refused(problem) = change(&mut state, put(Some(endless))) else { panic!("accepted") };
     assert_eq!(problem.code, Code::InvalidControl);
 }
 
 #[test]
 fn a_limit_that_spans_partitions_can_be_shared_out_or_is_refused() {
     let mut state = ControlState::default();
-    assert_eq!(change(&mut state, tenant("s", Placement::Spread)), Changed::Revision(ControlRevision(1)));
-    assert_eq!(change(&mut state, tenant("one", Placement::Single)), Changed::Revision(ControlRevision(2)));
+    assert_eq!(change(&mut state, tenant("s", Placement::Spread)), ChangeResult::Revision(ControlRevision(1)));
+    assert_eq!(change(&mut state, tenant("one", Placement::Single)), ChangeResult::Revision(ControlRevision(2)));
     let steep = |burst| LimitKind::Rate { amount: 60, period_s: 1, burst };
     let put = |burst| ControlCommandV1::PutLimit(LimitSpec { kind: steep(burst), ..limit("s", vec![KeyPart::Tenant]) });
-    let Changed::Refused(problem) = change(&mut state, put(60)) else { panic!("accepted") };
+    let ChangeResult::Refused(problem) = change(&mut state, put(60)) else { panic!("accepted") };
     assert_eq!(problem.code, Code::LimitNeedsLeases);
     assert!(problem.detail.ends_with("at least 61"), "{problem}");
     let exact = ControlCommandV1::PutLimit(limit("one", vec![KeyPart::Tenant]));
-    assert_eq!(change(&mut state, exact.clone()), Changed::Revision(ControlRevision(3)));
-    assert_eq!(change(&mut state, exact), Changed::Unchanged(ControlRevision(3)), "the same again changes nothing");
+    assert_eq!(change(&mut state, exact.clone()), ChangeResult::Revision(ControlRevision(3)));
+    assert_eq!(
+        change(&mut state, exact),
+        ChangeResult::Unchanged(ControlRevision(3)),
+        "the same again changes nothing"
+    );
     let by_agent = ControlCommandV1::PutLimit(limit("s", vec![KeyPart::Tenant, KeyPart::Agent]));
-    assert_eq!(change(&mut state, by_agent), Changed::Revision(ControlRevision(4)));
+    assert_eq!(change(&mut state, by_agent), ChangeResult::Revision(ControlRevision(4)));
     let budget = LimitSpec {
         id: "shared".into(),
         kind: LimitKind::Budget { cap: 5, window_s: 60 },
         ..limit("s", vec![KeyPart::Tenant])
     };
     let counted = LimitSpec { mode: LimitMode::Shadow, ..budget.clone() };
-    assert_eq!(change(&mut state, ControlCommandV1::PutLimit(counted)), Changed::Revision(ControlRevision(5)));
-    assert_eq!(change(&mut state, ControlCommandV1::PutLimit(budget)), Changed::Revision(ControlRevision(6)));
-    assert_eq!(change(&mut state, put(61)), Changed::Revision(ControlRevision(7)));
+    assert_eq!(change(&mut state, ControlCommandV1::PutLimit(counted)), ChangeResult::Revision(ControlRevision(5)));
+    assert_eq!(change(&mut state, ControlCommandV1::PutLimit(budget)), ChangeResult::Revision(ControlRevision(6)));
+    assert_eq!(change(&mut state, put(61)), ChangeResult::Revision(ControlRevision(7)));
 }
 
 #[test]
 fn a_limit_that_refuses_nobody_is_shared_out_like_any_other() {
     let mut state = ControlState::default();
-    assert_eq!(change(&mut state, tenant("s", Placement::Spread)), Changed::Revision(ControlRevision(1)));
+    assert_eq!(change(&mut state, tenant("s", Placement::Spread)), ChangeResult::Revision(ControlRevision(1)));
     let kinds = [
         LimitKind::Rate { amount: 5, period_s: 1, burst: 6 },
         LimitKind::Rolling { cap: 5, window_s: 3 },
@@ -152,7 +158,7 @@ fn a_limit_that_refuses_nobody_is_shared_out_like_any_other() {
             revision += 1;
             assert_eq!(
                 change(&mut state, ControlCommandV1::PutLimit(spec)),
-                Changed::Revision(ControlRevision(revision)),
+                ChangeResult::Revision(ControlRevision(revision)),
                 "{kind:?}"
             );
         }
@@ -161,7 +167,7 @@ fn a_limit_that_refuses_nobody_is_shared_out_like_any_other() {
     for mode in LimitMode::ALL {
         let kind = LimitKind::Rate { amount: 60, period_s: 1, burst: 60 };
         let spec = LimitSpec { id: "steep".into(), kind, mode, ..limit("s", vec![KeyPart::Tenant]) };
-        let Changed::Refused(problem) = change(&mut state, ControlCommandV1::PutLimit(spec)) else {
+        let ChangeResult::Refused(problem) = change(&mut state, ControlCommandV1::PutLimit(spec)) else {
             panic!("accepted")
         };
         assert_eq!(problem.code, Code::LimitNeedsLeases, "{mode:?}");
@@ -181,11 +187,11 @@ fn amounts_and_windows_outside_their_bounds_are_refused_with_a_code() {
         LimitKind::Rolling { cap: 1, window_s: 0 },
         LimitKind::Rolling { cap: 1, window_s: u64::MAX },
     ] {
-        let Changed::Refused(problem) = put(bad) else { panic!("{bad:?} was accepted") };
+        let ChangeResult::Refused(problem) = put(bad) else { panic!("{bad:?} was accepted") };
         assert_eq!(problem.code, Code::InvalidLimit);
     }
-    assert_eq!(put(LimitKind::Lifetime { cap: 1 << 48 }), Changed::Revision(ControlRevision(2)));
-    assert_eq!(put(LimitKind::Rolling { cap: 1, window_s: 1 }), Changed::Revision(ControlRevision(3)));
+    assert_eq!(put(LimitKind::Lifetime { cap: 1 << 48 }), ChangeResult::Revision(ControlRevision(2)));
+    assert_eq!(put(LimitKind::Rolling { cap: 1, window_s: 1 }), ChangeResult::Revision(ControlRevision(3)));
 }
 
 #[test]
@@ -200,32 +206,42 @@ fn a_guarded_order_needs_different_words_of_those_it_names_and_each_is_a_revisio
             ControlCommandV1::LiftHold(HoldSpec { approver: who.into(), ..HoldSpec::new(order.scope.clone()) }),
         )
     };
-    assert_eq!(change(&mut state, ControlCommandV1::PlaceHold(order.clone())), Changed::Revision(ControlRevision(1)));
-    assert_eq!(change(&mut state, ControlCommandV1::PlaceHold(order.clone())), Changed::Unchanged(ControlRevision(1)));
+    assert_eq!(
+        change(&mut state, ControlCommandV1::PlaceHold(order.clone())),
+        ChangeResult::Revision(ControlRevision(1))
+    );
+    assert_eq!(
+        change(&mut state, ControlCommandV1::PlaceHold(order.clone())),
+        ChangeResult::Unchanged(ControlRevision(1))
+    );
     for nobody in ["", "eve"] {
-        assert!(matches!(lift(&mut state, nobody), Changed::Refused(_)), "{nobody:?}");
+        assert!(matches!(lift(&mut state, nobody), ChangeResult::Refused(_)), "{nobody:?}");
     }
-    assert_eq!(lift(&mut state, "ann"), Changed::Revision(ControlRevision(2)));
-    assert_eq!(lift(&mut state, "ann"), Changed::Unchanged(ControlRevision(2)), "a second word of hers is no other");
-    assert_eq!(lift(&mut state, "cy"), Changed::Revision(ControlRevision(3)));
+    assert_eq!(lift(&mut state, "ann"), ChangeResult::Revision(ControlRevision(2)));
+    assert_eq!(
+        lift(&mut state, "ann"),
+        ChangeResult::Unchanged(ControlRevision(2)),
+        "a second word of hers is no other"
+    );
+    assert_eq!(lift(&mut state, "cy"), ChangeResult::Revision(ControlRevision(3)));
     assert!(matches!(&state.events()[2].event, EventV1::HoldLifted { approver, .. } if approver == "cy"));
-    assert!(matches!(lift(&mut state, "ben"), Changed::Refused(_)), "nothing is held any more");
+    assert!(matches!(lift(&mut state, "ben"), ChangeResult::Refused(_)), "nothing is held any more");
     let never = HoldSpec { approvers: 4, ..order.clone() };
     assert!(
-        matches!(change(&mut state, ControlCommandV1::PlaceHold(never)), Changed::Refused(_)),
+        matches!(change(&mut state, ControlCommandV1::PlaceHold(never)), ChangeResult::Refused(_)),
         "three names, four words"
     );
 }
 
-const CLUSTER: Authority = Authority { is_cluster_wide: true, minted_at: ControlRevision(0) };
+const CLUSTER: HoldAuthority = HoldAuthority { is_cluster_wide: true, minted_at: ControlRevision(0) };
 
 /// A caller of the tenant, whose key the tenant created at this revision. 0 is for other ones.
-fn of_tenant(minted_at: u64) -> Authority {
-    Authority { is_cluster_wide: false, minted_at: ControlRevision(minted_at) }
+fn of_tenant(minted_at: u64) -> HoldAuthority {
+    HoldAuthority { is_cluster_wide: false, minted_at: ControlRevision(minted_at) }
 }
 
 /// A hold on the tenant `t`.
-fn hold(authority: Authority, names: &[&str], approver: &str) -> HoldSpec {
+fn hold(authority: HoldAuthority, names: &[&str], approver: &str) -> HoldSpec {
     let approver_names = names.iter().map(|name| (*name).to_owned()).collect();
     let approver = approver.to_owned();
     HoldSpec { authority, approver_names, approver, ..HoldSpec::new(HoldScope::Tenant { tenant: "t".into() }) }
@@ -260,8 +276,8 @@ fn a_tenants_own_hold_does_not_stand_in_for_a_cluster_wide_one() {
         change(&mut state, ControlCommandV1::PlaceHold(hold(authority, &[], "")));
     }
     let mut lift = || change(&mut state, ControlCommandV1::LiftHold(hold(of_tenant(0), &[], "eve")));
-    assert!(matches!(lift(), Changed::Revision(_)));
-    assert!(matches!(lift(), Changed::Refused(problem) if problem.code == Code::Forbidden));
+    assert!(matches!(lift(), ChangeResult::Revision(_)));
+    assert!(matches!(lift(), ChangeResult::Refused(problem) if problem.code == Code::Forbidden));
 }
 
 #[test]
@@ -301,13 +317,18 @@ fn names_in_limits_are_bounded_and_a_time_zone_needs_clocks() {
         (LimitSpec { timezone: "Asia/Tokyo".into(), ..limit() }, "without a window of the calendar"),
         (tokyo.clone(), "no time zone"),
     ] {
-        let Changed::Refused(problem) = change(&mut state, ControlCommandV1::PutLimit(bad)) else { panic!("{why}") };
+        let ChangeResult::Refused(problem) = change(&mut state, ControlCommandV1::PutLimit(bad)) else {
+            panic!("{why}")
+        };
         assert!(problem.detail.contains(why), "{problem}");
     }
-    assert_eq!(change(&mut state, ControlCommandV1::PutLimit(month)), Changed::Revision(ControlRevision(2)));
+    assert_eq!(change(&mut state, ControlCommandV1::PutLimit(month)), ChangeResult::Revision(ControlRevision(2)));
     let tokyo = LimitSpec { offsets: clocks, ..tokyo };
-    assert_eq!(change(&mut state, ControlCommandV1::PutLimit(tokyo.clone())), Changed::Revision(ControlRevision(3)));
-    assert_eq!(change(&mut state, ControlCommandV1::PutLimit(tokyo)), Changed::Unchanged(ControlRevision(3)));
+    assert_eq!(
+        change(&mut state, ControlCommandV1::PutLimit(tokyo.clone())),
+        ChangeResult::Revision(ControlRevision(3))
+    );
+    assert_eq!(change(&mut state, ControlCommandV1::PutLimit(tokyo)), ChangeResult::Unchanged(ControlRevision(3)));
 }
 
 #[test]
@@ -318,17 +339,17 @@ fn a_tenant_has_a_bounded_number_of_patterns_in_limits_and_holds_together() {
     for at in 1..TOOL_PATTERNS_MAX {
         assert!(matches!(
             change(&mut state, ControlCommandV1::PlaceHold(hold(format!("{at}*")))),
-            Changed::Revision(_)
+            ChangeResult::Revision(_)
         ));
     }
     let put = |tools: &[&str]| {
         let tools = tools.iter().map(|tool| (*tool).to_owned()).collect();
         ControlCommandV1::PutLimit(LimitSpec { tools, ..limit("t", vec![]) })
     };
-    assert!(matches!(change(&mut state, put(&["a*", "b*"])), Changed::Refused(_)));
-    assert!(matches!(change(&mut state, put(&["a*", "1*", "b"])), Changed::Revision(_)));
-    assert!(matches!(change(&mut state, ControlCommandV1::PlaceHold(hold("b*".into()))), Changed::Refused(_)));
-    assert!(matches!(change(&mut state, ControlCommandV1::PlaceHold(hold("a*".into()))), Changed::Revision(_)));
+    assert!(matches!(change(&mut state, put(&["a*", "b*"])), ChangeResult::Refused(_)));
+    assert!(matches!(change(&mut state, put(&["a*", "1*", "b"])), ChangeResult::Revision(_)));
+    assert!(matches!(change(&mut state, ControlCommandV1::PlaceHold(hold("b*".into()))), ChangeResult::Refused(_)));
+    assert!(matches!(change(&mut state, ControlCommandV1::PlaceHold(hold("a*".into()))), ChangeResult::Revision(_)));
 }
 
 #[test]
@@ -343,10 +364,10 @@ fn a_tenant_that_places_holds_without_end_leaves_places_to_others() {
             cohort: format!("c{cohort}"),
         }))
     };
-    let placed = |changed: &Changed| matches!(changed, Changed::Revision(_));
+    let placed = |changed: &ChangeResult| matches!(changed, ChangeResult::Revision(_));
     let flood = (0..).take_while(|cohort| placed(&change(&mut state, hold("greedy", *cohort)))).count();
     assert_eq!(flood, HOLDS_MAX / 2);
     assert!(placed(&change(&mut state, hold("modest", 0))));
     assert!(placed(&change(&mut state, ControlCommandV1::PlaceHold(HoldSpec::new(HoldScope::All)))));
-    assert!(matches!(change(&mut state, hold("greedy", 0)), Changed::Unchanged(_)), "it is held already");
+    assert!(matches!(change(&mut state, hold("greedy", 0)), ChangeResult::Unchanged(_)), "it is held already");
 }

@@ -24,7 +24,7 @@ pub const CHECKPOINTS_MAX: usize = 1_024;
 
 /// Newest checkpoint of a partition's log in the cluster log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
-pub struct Newest {
+pub struct LatestCheckpoint {
     /// Number of covered leaves.
     pub size: u64,
     /// Leaf index in the cluster log.
@@ -37,14 +37,14 @@ pub struct ClusterLogV1 {
     leaves: u64,
     frontier: Vec<Hash>,
     #[rkyv(with = AsVec)]
-    newest: BTreeMap<LogId, Newest>,
+    newest: BTreeMap<LogId, LatestCheckpoint>,
 }
 
 /// State of the cluster log.
 pub struct ClusterLog {
     cluster: String,
     growth: LogAppender,
-    newest: BTreeMap<LogId, Newest>,
+    newest: BTreeMap<LogId, LatestCheckpoint>,
 }
 
 impl ClusterLog {
@@ -59,7 +59,7 @@ impl ClusterLog {
     }
 
     /// Newest checkpoint of a partition's log.
-    pub fn newest(&self, log: LogId) -> Option<Newest> {
+    pub fn newest(&self, log: LogId) -> Option<LatestCheckpoint> {
         self.newest.get(&log).copied()
     }
 
@@ -79,7 +79,7 @@ impl ClusterLog {
             if is_old || !may_stand {
                 continue;
             }
-            self.newest.insert(leaf.log, Newest { size, index });
+            self.newest.insert(leaf.log, LatestCheckpoint { size, index });
             let bytes = Bytes::copy_from_slice(note.as_bytes());
             self.growth.keep(&Arc::new(Record::new(index, bytes, Bytes::new(), None)));
             self.growth.check_stored()?;

@@ -32,8 +32,8 @@ async fn only_checkpoints_that_say_more_become_leaves() {
         [note(2, 5), note(3, 4), note(2, 9)].iter().map(|note| leaf_hash(note.as_bytes())).collect();
     assert_eq!(log.tree(), (3, root_of(&leaves)));
     let newest = |group| log.newest(LogId { group: GroupId(group), era: 1 });
-    assert_eq!(newest(2), Some(Newest { size: 9, index: 2 }));
-    assert_eq!((newest(3), newest(4)), (Some(Newest { size: 4, index: 1 }), None));
+    assert_eq!(newest(2), Some(LatestCheckpoint { size: 9, index: 2 }));
+    assert_eq!((newest(3), newest(4)), (Some(LatestCheckpoint { size: 4, index: 1 }), None));
 }
 
 #[tokio::test]

@@ -15,14 +15,14 @@ use nethical_protocol::size::encoded_bytes;
 use super::*;
 use crate::rules::compiled::Prepared;
 use crate::rules::credentials::Credentials;
-use crate::rules::ended::TenantEndedV1;
+use crate::rules::ended::TenantDeletedV1;
 use crate::rules::signing_keys::EventPosition;
 use crate::rules::view::ControlView;
-use crate::rules::{ChangeV1, Changed, ControlCommandV1, ErasureV1};
+use crate::rules::{ChangeResult, ChangeV1, ControlCommandV1, ErasureV1};
 
 const SECOND_NS: u64 = 1_000_000_000;
 
-fn submit(state: &mut ControlState, now_s: u64, change: ControlCommandV1) -> Changed {
+fn submit(state: &mut ControlState, now_s: u64, change: ControlCommandV1) -> ChangeResult {
     state.apply(&ChangeV1 { now_ns: now_s * SECOND_NS, by: "a1".into(), change }, EventPosition::default())
 }
 
@@ -101,7 +101,7 @@ fn change(step: usize, kind: u8, pick: u8, known: &[String]) -> ControlCommandV1
         13 => ControlCommandV1::CloseErasures(
             (0..step as u64).step_by(1 + usize::from(pick)).map(ControlRevision).collect(),
         ),
-        _ if pick == 7 => ControlCommandV1::EndTenant(TenantEndedV1 {
+        _ if pick == 7 => ControlCommandV1::EndTenant(TenantDeletedV1 {
             tenant: of.into(),
             id: KeyedId::NONE,
             reason: String::new(),
@@ -179,7 +179,7 @@ fn pages_of_the_largest_limits_keep_their_bound_and_a_new_node_needs_only_the_la
     let names: Vec<String> = (0..LIMIT_NAMES_MAX).map(|at| format!("{at:a<NAME_BYTES_MAX$}")).collect();
     for cap in 1..=150 {
         let spec = LimitSpec { tools: names.clone(), except: names.clone(), ..limit("bank", "one", cap) };
-        assert!(matches!(submit(&mut state, 1, ControlCommandV1::PutLimit(spec)), Changed::Revision(_)));
+        assert!(matches!(submit(&mut state, 1, ControlCommandV1::PutLimit(spec)), ChangeResult::Revision(_)));
     }
     let page = state.page_after(ControlRevision(0), 1_000_000);
     assert!((950_000..1_000_100).contains(&encoded_bytes(&page)) && page.through < page.latest);
@@ -199,16 +199,22 @@ fn at_the_bound_of_all_rules_only_what_adds_none_is_accepted() {
     submit(&mut state, 1, tenant("bank", false));
     submit(&mut state, 1, ControlCommandV1::PutLimit(limit("bank", "one", 1)));
     state.bytes = RULES_BYTES_MAX;
-    assert!(matches!(submit(&mut state, 1, ControlCommandV1::PutLimit(limit("bank", "two", 1))), Changed::Refused(_)));
+    assert!(matches!(
+        submit(&mut state, 1, ControlCommandV1::PutLimit(limit("bank", "two", 1))),
+        ChangeResult::Refused(_)
+    ));
     assert!(matches!(
         submit(&mut state, 1, ControlCommandV1::PlaceHold(HoldSpec::new(HoldScope::All))),
-        Changed::Revision(_)
+        ChangeResult::Revision(_)
     ));
     let removal = ControlCommandV1::RemoveLimit { tenant: "bank".into(), id: "one".into() };
-    assert!(matches!(submit(&mut state, 1, removal), Changed::Revision(_)));
+    assert!(matches!(submit(&mut state, 1, removal), ChangeResult::Revision(_)));
     assert!(state.is_compaction_due(state.revision(), 256));
     state.compact(state.revision(), 0);
-    assert!(matches!(submit(&mut state, 1, ControlCommandV1::PutLimit(limit("bank", "two", 1))), Changed::Revision(_)));
+    assert!(matches!(
+        submit(&mut state, 1, ControlCommandV1::PutLimit(limit("bank", "two", 1))),
+        ChangeResult::Revision(_)
+    ));
 }
 
 #[test]
@@ -229,7 +235,7 @@ fn a_tenant_at_its_bound_of_limits_can_change_them_and_add_none() {
     let mut put = |id: usize, cap: u64| {
         matches!(
             submit(&mut state, 1, ControlCommandV1::PutLimit(limit("bank", &id.to_string(), cap))),
-            Changed::Revision(_)
+            ChangeResult::Revision(_)
         )
     };
     let most = nethical_protocol::limits::LIMITS_PER_TENANT_MAX;

@@ -28,7 +28,7 @@ const ADMISSION_MAX: Duration = Duration::from_millis(6_500);
 
 /// Last contact to the control group, for this node and for each group that it leads.
 #[derive(Default)]
-pub struct Contact {
+pub struct ControlContact {
     /// Time of the last contact.
     last: Mutex<Option<Duration>>,
     node: Mutex<Answers>,
@@ -65,7 +65,7 @@ impl Answers {
     }
 }
 
-impl Contact {
+impl ControlContact {
     /// Records a confirmed answer. The request was *sent* at this monotonic time and named the
     /// groups that this node leads. `revision` is the control group's revision in the answer.
     pub fn confirmed(&self, sent: Duration, revision: ControlRevision, groups: impl Iterator<Item = GroupId>) {
@@ -88,7 +88,7 @@ impl Contact {
         within(revocation_bound(), self.up_to_date_at(known), now)
     }
 
-    /// Fails like [`Contact::check`], but after the shorter [`admission_bound`].
+    /// Fails like [`ControlContact::check`], but after the shorter [`admission_bound`].
     pub fn check_admission(&self, known: ControlRevision, now: Duration) -> Result<(), Problem> {
         within(admission_bound(), self.up_to_date_at(known), now)
     }
@@ -149,7 +149,7 @@ mod tests {
 
     #[test]
     fn contact_of_the_node_is_none_of_a_group_that_it_did_not_speak_for() {
-        let contact = Contact::default();
+        let contact = ControlContact::default();
         assert_eq!(contact.silent_for(at(1)), None);
         contact.confirmed(at(1), ControlRevision(5), std::iter::empty());
         assert_eq!(contact.silent_for(at(4)), Some(at(3)));
@@ -163,7 +163,7 @@ mod tests {
 
     #[test]
     fn a_node_out_of_touch_stops_admitting_callers_before_it_stops_deciding() {
-        let contact = Contact::default();
+        let contact = ControlContact::default();
         let known = ControlRevision(5);
         contact.confirmed(at(1), known, std::iter::empty());
         assert!(contact.check_admission(known, at(7)).is_ok());
@@ -172,7 +172,7 @@ mod tests {
 
     #[test]
     fn a_group_that_lags_lives_on_the_last_answer_that_it_has_caught_up_with() {
-        let contact = Contact::default();
+        let contact = ControlContact::default();
         contact.confirmed(at(1), ControlRevision(5), std::iter::once(GROUP));
         for (sent, revision) in [(2, 6), (3, 6), (4, 7)] {
             contact.confirmed(at(sent), ControlRevision(revision), std::iter::once(GROUP));

@@ -13,7 +13,7 @@ use super::{ControlState, EventV1, RevisedEventV1};
 
 /// The end of a tenant.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
-pub struct TenantEndedV1 {
+pub struct TenantDeletedV1 {
     /// Name of the tenant.
     pub tenant: String,
     /// Its keyed id. Its key will be forgotten.
@@ -41,20 +41,20 @@ pub struct TenantErasedV1 {
 
 /// State of a tenant that has ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Ending {
+pub struct DeletedTenant {
     /// Revision that ended it.
     pub revision: ControlRevision,
     /// The end.
-    pub event: TenantEndedV1,
+    pub event: TenantDeletedV1,
     /// Revision with the last of its agents. `None` while more may be found.
     pub last: Option<ControlRevision>,
 }
 
 /// Tenants that have ended, by name.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Ended(BTreeMap<String, Ending>);
+pub struct DeletedTenants(BTreeMap<String, DeletedTenant>);
 
-impl Ended {
+impl DeletedTenants {
     pub(super) fn of(state: &ControlState) -> Self {
         let mut ended = Self::default();
         state.events().iter().for_each(|event| ended.fold(event));
@@ -66,7 +66,7 @@ impl Ended {
         let revision = event.revision;
         match &event.event {
             EventV1::TenantEnded(event) => {
-                let ending = Ending { revision, event: event.clone(), last: None };
+                let ending = DeletedTenant { revision, event: event.clone(), last: None };
                 self.0.insert(event.tenant.clone(), ending);
             }
             EventV1::TenantErased(part) => {
@@ -79,12 +79,12 @@ impl Ended {
     }
 
     /// The end of the tenant with this name.
-    pub fn get(&self, tenant: &str) -> Option<&Ending> {
+    pub fn get(&self, tenant: &str) -> Option<&DeletedTenant> {
         self.0.get(tenant)
     }
 
     /// All ends in order of name.
-    pub fn all(&self) -> impl Iterator<Item = &Ending> {
+    pub fn all(&self) -> impl Iterator<Item = &DeletedTenant> {
         self.0.values()
     }
 }

@@ -53,12 +53,12 @@ mod tests {
 
     use super::*;
     use crate::rules::signing_keys::EventPosition;
-    use crate::rules::{ChangeV1, Changed, ControlCommandV1};
+    use crate::rules::{ChangeResult, ChangeV1, ControlCommandV1};
 
     fn submit(state: &mut ControlState, change: ControlCommandV1) -> Option<ControlRevision> {
         match state.apply(&ChangeV1 { now_ns: 1, by: String::new(), change }, EventPosition::default()) {
-            Changed::Revision(revision) => Some(revision),
-            Changed::Unchanged(_) | Changed::Refused(_) => None,
+            ChangeResult::Revision(revision) => Some(revision),
+            ChangeResult::Unchanged(_) | ChangeResult::Refused(_) => None,
         }
     }
 

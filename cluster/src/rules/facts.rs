@@ -11,10 +11,10 @@ use nethical_protocol::ids::{ControlRevision, KeyedId, LimitNumber};
 use super::tools;
 
 /// A tenant's keyed id, with the keys for its names.
-pub(super) type Of<'a> = (KeyedId, &'a TenantKeys);
+pub(super) type KeyedTenant<'a> = (KeyedId, &'a TenantKeys);
 
 /// Fact of a limit. A limit for all tenants has no tenant, and names nothing.
-pub(super) fn limit_fact(number: LimitNumber, spec: &LimitSpec, tenant: Option<Of<'_>>) -> LimitFact {
+pub(super) fn limit_fact(number: LimitNumber, spec: &LimitSpec, tenant: Option<KeyedTenant<'_>>) -> LimitFact {
     let named = |purpose: &str, name: &String| tenant.map_or(KeyedId::NONE, |(_, keys)| keys.keyed_id(purpose, name));
     let except: BTreeSet<KeyedId> = spec.except.iter().map(|agent| named("agent", agent)).collect();
     LimitFact {
@@ -41,7 +41,7 @@ pub(super) fn hold_fact(
     id: ControlRevision,
     spec: &HoldSpec,
     until_ns: u64,
-    tenant: Option<Of<'_>>,
+    tenant: Option<KeyedTenant<'_>>,
 ) -> Option<HoldFact> {
     let none = KeyedId::NONE;
     let all = HoldFact {

@@ -19,7 +19,7 @@ const AGENT_HOMES_MAX: usize = 64;
 
 /// Result of the check of a tenant's pending rules.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
-pub struct SettlementV1 {
+pub struct HomeRulesResultV1 {
     /// Name of the tenant.
     pub tenant: String,
     /// Revision whose rules and partitions were checked.
@@ -108,8 +108,8 @@ fn insert(rules: &mut Vec<AgentHome>, new: &AgentHome) -> Result<(), Problem> {
 
 /// Puts a tenant's pending rules in force, or drops them. Does nothing if the check is outdated:
 /// the tenant has changed since, or agents may have passed it by in a handoff of slots.
-pub(super) fn settle(state: &ControlState, settlement: &SettlementV1) -> Result<Option<EventV1>, Problem> {
-    let SettlementV1 { tenant, checked, is_accepted } = settlement;
+pub(super) fn settle(state: &ControlState, settlement: &HomeRulesResultV1) -> Result<Option<EventV1>, Problem> {
+    let HomeRulesResultV1 { tenant, checked, is_accepted } = settlement;
     check_tenant(state, tenant)?;
     let outdates = |later: &RevisedEventV1| match &later.event {
         EventV1::Tenant { spec, .. } => spec.tenant == *tenant,
@@ -139,11 +139,11 @@ mod tests {
     use super::*;
     use crate::rules::signing_keys::EventPosition;
     use crate::rules::topology::TopologyChangeV1;
-    use crate::rules::{ChangeV1, Changed, ControlCommandV1};
+    use crate::rules::{ChangeResult, ChangeV1, ControlCommandV1};
 
     fn submit(state: &mut ControlState, change: ControlCommandV1) -> Result<(), Code> {
         match state.apply(&ChangeV1 { now_ns: 1, by: String::new(), change }, EventPosition::default()) {
-            Changed::Refused(problem) => Err(problem.code),
+            ChangeResult::Refused(problem) => Err(problem.code),
             _ => Ok(()),
         }
     }
@@ -161,7 +161,7 @@ mod tests {
     }
 
     fn report(state: &mut ControlState, checked: u64, is_accepted: bool) {
-        let settlement = SettlementV1 { tenant: "t".into(), checked: ControlRevision(checked), is_accepted };
+        let settlement = HomeRulesResultV1 { tenant: "t".into(), checked: ControlRevision(checked), is_accepted };
         assert_eq!(submit(state, ControlCommandV1::SettleAgentHomes(settlement)), Ok(()));
     }
 

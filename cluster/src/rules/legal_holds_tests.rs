@@ -5,7 +5,7 @@ use nethical_protocol::ids::KeyedId;
 
 use super::*;
 use crate::rules::signing_keys::EventPosition;
-use crate::rules::{ChangeV1, Changed, ControlCommandV1};
+use crate::rules::{ChangeResult, ChangeV1, ControlCommandV1};
 
 fn control() -> ControlState {
     let mut state = ControlState::default();
@@ -16,8 +16,8 @@ fn control() -> ControlState {
 
 fn submit(state: &mut ControlState, change: ControlCommandV1) -> Result<u64, Problem> {
     match state.apply(&ChangeV1 { now_ns: 7, by: String::new(), change }, EventPosition::default()) {
-        Changed::Revision(revision) | Changed::Unchanged(revision) => Ok(revision.0),
-        Changed::Refused(problem) => Err(problem),
+        ChangeResult::Revision(revision) | ChangeResult::Unchanged(revision) => Ok(revision.0),
+        ChangeResult::Refused(problem) => Err(problem),
     }
 }
 

@@ -4,7 +4,7 @@ use proptest::prelude::*;
 
 use nethical_protocol::control::ControlFact;
 
-use super::super::{ChangeV1, Changed, ControlCommandV1, ControlState};
+use super::super::{ChangeResult, ChangeV1, ControlCommandV1, ControlState};
 use super::*;
 use crate::rules::signing_keys::EventPosition;
 
@@ -16,7 +16,7 @@ fn text(bytes: usize) -> String {
     "x".repeat(bytes)
 }
 
-fn submit(state: &mut ControlState, change: ControlCommandV1) -> Changed {
+fn submit(state: &mut ControlState, change: ControlCommandV1) -> ChangeResult {
     state.apply(&ChangeV1 { now_ns: 1, by: String::new(), change }, EventPosition::default())
 }
 
@@ -28,9 +28,9 @@ fn store(number: u8, bytes: usize) -> ControlCommandV1 {
     ControlCommandV1::StoreBundle { digest: digest(number), text: text(bytes) }
 }
 
-fn code(changed: Changed) -> Option<Code> {
+fn code(changed: ChangeResult) -> Option<Code> {
     match changed {
-        Changed::Refused(problem) => Some(problem.code),
+        ChangeResult::Refused(problem) => Some(problem.code),
         _ => None,
     }
 }
@@ -39,9 +39,9 @@ fn bundles(state: &ControlState) -> Bundles {
     Bundles::of(state.events())
 }
 
-fn revision(changed: Changed) -> u64 {
+fn revision(changed: ChangeResult) -> u64 {
     match changed {
-        Changed::Revision(revision) => revision.0,
+        ChangeResult::Revision(revision) => revision.0,
         other => panic!("{other:?}"),
     }
 }
@@ -51,7 +51,7 @@ fn storing_puts_nothing_in_force_and_activation_is_one_revision() {
     let mut state = ControlState::default();
     assert_eq!(revision(submit(&mut state, put(1, 10))), 1);
     assert_eq!(revision(submit(&mut state, store(2, 10))), 2);
-    assert_eq!(submit(&mut state, store(2, 10)), Changed::Unchanged(ControlRevision(2)));
+    assert_eq!(submit(&mut state, store(2, 10)), ChangeResult::Unchanged(ControlRevision(2)));
     assert_eq!(bundles(&state).active(), Some(digest(1)));
     assert_eq!(revision(submit(&mut state, ControlCommandV1::ActivateBundle { digest: digest(2) })), 3);
     let now = bundles(&state);
@@ -60,7 +60,7 @@ fn storing_puts_nothing_in_force_and_activation_is_one_revision() {
     assert_eq!(now.status(&digest(1)), ("previous", ControlRevision(1)));
     assert_eq!(
         submit(&mut state, ControlCommandV1::ActivateBundle { digest: digest(2) }),
-        Changed::Unchanged(ControlRevision(3))
+        ChangeResult::Unchanged(ControlRevision(3))
     );
     assert_eq!(code(submit(&mut state, ControlCommandV1::ActivateBundle { digest: digest(9) })), Some(Code::NotFound));
     // The event for a stored bundle contains only its digest.
@@ -131,7 +131,7 @@ fn a_shadow_is_another_bundle_and_ends_when_it_is_put_in_force() {
     assert_eq!(code(submit(&mut state, shadow(Some(digest(1))))), Some(Code::InvalidControl));
     submit(&mut state, store(2, 10));
     assert_eq!(revision(submit(&mut state, shadow(Some(digest(2))))), 3);
-    assert_eq!(submit(&mut state, shadow(Some(digest(2)))), Changed::Unchanged(ControlRevision(3)));
+    assert_eq!(submit(&mut state, shadow(Some(digest(2)))), ChangeResult::Unchanged(ControlRevision(3)));
     assert_eq!(bundles(&state).status(&digest(2)), ("shadow", ControlRevision(3)));
     assert_eq!(
         code(submit(&mut state, ControlCommandV1::RemoveBundle { digest: digest(2) })),
@@ -139,7 +139,7 @@ fn a_shadow_is_another_bundle_and_ends_when_it_is_put_in_force() {
     );
     submit(&mut state, ControlCommandV1::ActivateBundle { digest: digest(2) });
     assert_eq!(bundles(&state).shadow(), None);
-    assert_eq!(submit(&mut state, shadow(None)), Changed::Unchanged(ControlRevision(4)));
+    assert_eq!(submit(&mut state, shadow(None)), ChangeResult::Unchanged(ControlRevision(4)));
 }
 
 fn canary(number: u8, percent: u8) -> ControlCommandV1 {
@@ -160,7 +160,7 @@ fn a_canary_stands_beside_the_bundle_in_force_until_it_is_promoted_ended_or_pass
         assert_eq!(code(submit(&mut state, canary(2, percent))), Some(Code::InvalidControl));
     }
     assert_eq!(revision(submit(&mut state, canary(2, 10))), 4);
-    assert_eq!(submit(&mut state, canary(2, 10)), Changed::Unchanged(ControlRevision(4)));
+    assert_eq!(submit(&mut state, canary(2, 10)), ChangeResult::Unchanged(ControlRevision(4)));
     assert_eq!(revision(submit(&mut state, canary(2, 50))), 5);
     let now = bundles(&state);
     assert_eq!((now.active(), now.status(&digest(2))), (Some(digest(1)), ("canary", ControlRevision(5))));

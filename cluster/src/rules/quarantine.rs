@@ -28,7 +28,7 @@ pub(super) fn event_of(state: &ControlState, spec: &QuarantineSpec) -> Result<Op
     if !wrong.is_empty() {
         return Err(invalid(wrong.join("; ")));
     }
-    let mut in_force = Sets::default();
+    let mut in_force = QuarantineRuleSets::default();
     state.events().iter().for_each(|event| in_force.fold(&event.event));
     let old = in_force.0.get(&spec.tenant).map_or(&[][..], |old| &old.rules);
     Ok((old != spec.rules).then(|| EventV1::Quarantine(spec.clone())))
@@ -72,9 +72,9 @@ fn problems_of(rule: &QuarantineRule) -> Vec<String> {
 
 /// Current sets by tenant. An empty name stands for the cluster.
 #[derive(Debug, Clone, Default)]
-pub struct Sets(BTreeMap<String, QuarantineSpec>);
+pub struct QuarantineRuleSets(BTreeMap<String, QuarantineSpec>);
 
-impl Sets {
+impl QuarantineRuleSets {
     /// Applies one more event.
     pub fn fold(&mut self, event: &EventV1) {
         let EventV1::Quarantine(spec) = event else { return };
@@ -118,11 +118,11 @@ mod tests {
     use nethical_protocol::ids::ControlRevision;
     use nethical_protocol::settings::quarantine::HoldEffect;
 
-    use super::super::{ChangeV1, Changed, ControlCommandV1};
+    use super::super::{ChangeResult, ChangeV1, ControlCommandV1};
     use super::*;
     use crate::rules::signing_keys::EventPosition;
 
-    fn put(state: &mut ControlState, tenant: &str, rules: &str) -> Changed {
+    fn put(state: &mut ControlState, tenant: &str, rules: &str) -> ChangeResult {
         let rules = serde_json::from_str(rules).expect("rules");
         let change = ControlCommandV1::PutQuarantine(QuarantineSpec { tenant: tenant.into(), rules });
         state.apply(&ChangeV1 { now_ns: 1, by: String::new(), change }, EventPosition::default())
@@ -141,12 +141,12 @@ mod tests {
             EventPosition::default(),
         );
         let one = r#"[{"when": "elevated", "actions": 3, "effect": "restrict", "ttl_s": 60}]"#;
-        assert_eq!(put(&mut state, "t", one), Changed::Revision(ControlRevision(2)));
-        assert_eq!(put(&mut state, "t", one), Changed::Unchanged(ControlRevision(2)));
+        assert_eq!(put(&mut state, "t", one), ChangeResult::Revision(ControlRevision(2)));
+        assert_eq!(put(&mut state, "t", one), ChangeResult::Unchanged(ControlRevision(2)));
         let two = r#"[{"when": "violations", "count": 5, "severity": 500, "within_s": 60},
             {"when": "finding", "finding": "exfiltration", "severity": 500}]"#;
-        assert_eq!(put(&mut state, "", two), Changed::Revision(ControlRevision(3)));
-        let mut sets = Sets::default();
+        assert_eq!(put(&mut state, "", two), ChangeResult::Revision(ControlRevision(3)));
+        let mut sets = QuarantineRuleSets::default();
         state.events().iter().for_each(|event| sets.fold(&event.event));
         assert_eq!(
             sets.iter().map(|set| (set.tenant.as_str(), set.rules.len())).collect::<Vec<_>>(),
@@ -155,18 +155,18 @@ mod tests {
         let fact = fact_of(KeyedId::NONE, sets.iter().next().expect("the cluster's"));
         let exfiltration = QuarantineWhenFact::Finding { detector: 134, severity: 500 };
         assert_eq!((fact.rules[1].when, fact.rules[1].effect), (exfiltration, HoldEffect::Block));
-        assert_eq!(put(&mut state, "t", "[]"), Changed::Revision(ControlRevision(4)));
-        assert_eq!(put(&mut state, "t", "[]"), Changed::Unchanged(ControlRevision(4)));
+        assert_eq!(put(&mut state, "t", "[]"), ChangeResult::Revision(ControlRevision(4)));
+        assert_eq!(put(&mut state, "t", "[]"), ChangeResult::Unchanged(ControlRevision(4)));
     }
 
     #[test]
     fn all_that_is_wrong_with_a_set_is_told_at_once_and_nothing_is_set() {
         let mut state = ControlState::default();
-        let Changed::Refused(problem) = put(&mut state, "nobody", "[]") else { panic!("accepted") };
+        let ChangeResult::Refused(problem) = put(&mut state, "nobody", "[]") else { panic!("accepted") };
         assert_eq!(problem.code, Code::UnknownTenant);
         let bad = r#"[{"when": "elevated", "actions": 0}, {"when": "violations", "count": 11, "severity": 100, "within_s": 0},
             {"when": "finding", "finding": "vibes", "severity": 0, "ttl_s": 999999999999}]"#;
-        let Changed::Refused(problem) = put(&mut state, "", bad) else { panic!("accepted") };
+        let ChangeResult::Refused(problem) = put(&mut state, "", bad) else { panic!("accepted") };
         assert_eq!(problem.code, Code::InvalidControl);
         for part in
             ["rule 1: actions", "rule 2: count", "rule 2: severity", "rule 2: within_s", "\"vibes\"", "rule 3: ttl_s"]
@@ -174,7 +174,7 @@ mod tests {
             assert!(problem.detail.contains(part), "{part} in {}", problem.detail);
         }
         let nine = format!("[{}]", [r#"{"when": "elevated", "actions": 1}"#; 9].join(","));
-        assert!(matches!(put(&mut state, "", &nine), Changed::Refused(_)));
+        assert!(matches!(put(&mut state, "", &nine), ChangeResult::Refused(_)));
         assert_eq!(state.revision(), ControlRevision(0));
     }
 }

@@ -8,7 +8,7 @@ use nethical_protocol::topology::{Change, Topology};
 
 use super::signing_keys::{EventPosition, SigningEventV1};
 use super::topology::TopologyChangeV1;
-use super::{ChangeV1, Changed, ControlCommandV1, ControlState, EventV1, RevisedEventV1};
+use super::{ChangeResult, ChangeV1, ControlCommandV1, ControlState, EventV1, RevisedEventV1};
 
 impl ControlState {
     /// Records the new topology, retires all signing keys and asks for a new one, and holds all
@@ -33,8 +33,8 @@ impl ControlState {
         hold.authority.is_cluster_wide = true;
         let change = ChangeV1 { now_ns, by: String::new(), change: ControlCommandV1::PlaceHold(hold) };
         match self.apply(&change, EventPosition { term: 0, leaves }) {
-            Changed::Refused(problem) => Err(problem),
-            Changed::Revision(_) | Changed::Unchanged(_) => Ok(()),
+            ChangeResult::Refused(problem) => Err(problem),
+            ChangeResult::Revision(_) | ChangeResult::Unchanged(_) => Ok(()),
         }
     }
 

@@ -2,10 +2,10 @@
 
 use nethical_protocol::limits::NAME_BYTES_MAX;
 
-use super::super::{ChangeV1, Changed, ControlCommandV1};
+use super::super::{ChangeResult, ChangeV1, ControlCommandV1};
 use super::*;
 
-fn submit(state: &mut ControlState, now_s: u64, position: EventPosition, command: SigningCommandV1) -> Changed {
+fn submit(state: &mut ControlState, now_s: u64, position: EventPosition, command: SigningCommandV1) -> ChangeResult {
     state.apply(
         &ChangeV1 { now_ns: now_s * NANOS, by: String::new(), change: ControlCommandV1::Signing(command) },
         position,
@@ -24,8 +24,8 @@ fn at(term: u64, leaves: u64) -> EventPosition {
     EventPosition { term, leaves }
 }
 
-fn is_new(changed: &Changed) -> bool {
-    matches!(changed, Changed::Revision(_))
+fn is_new(changed: &ChangeResult) -> bool {
+    matches!(changed, ChangeResult::Revision(_))
 }
 
 fn signing(state: &ControlState) -> Signing {
@@ -62,7 +62,7 @@ fn a_key_is_asked_for_turned_retired_and_destroyed_in_that_order() {
     let mut state = with_first_key();
     assert_eq!(
         submit(&mut state, 1, at(3, 4), rotation(2, 3)),
-        Changed::Unchanged(state.revision()),
+        ChangeResult::Unchanged(state.revision()),
         "nobody asked for it"
     );
     assert!(is_new(&submit(&mut state, 10, at(3, 5), rotate(60))));
@@ -103,12 +103,12 @@ fn a_leaked_key_is_retired_at_once_and_an_overlap_under_way_can_be_ended() {
     assert!(is_new(&submit(&mut state, 2, at(1, 3), SigningCommandV1::Retire { generation: 1 })), "no overlap");
     submit(&mut state, 3, at(1, 3), rotate(1_000));
     submit(&mut state, 3, at(1, 3), rotation(3, 1));
-    assert!(matches!(submit(&mut state, 4, at(1, 5), rotate(60)), Changed::Refused(_)), "two sign already");
+    assert!(matches!(submit(&mut state, 4, at(1, 5), rotate(60)), ChangeResult::Refused(_)), "two sign already");
     assert!(is_new(&submit(&mut state, 4, at(1, 5), rotate(0))));
     assert_eq!(known(&state), [(1, 0, Some(3)), (2, 0, Some(5)), (3, 3, None)]);
     let long = SigningCommandV1::Rotate { reason: "x".repeat(NAME_BYTES_MAX + 1), overlap_s: 0 };
-    assert!(matches!(submit(&mut state, 5, at(1, 5), long), Changed::Refused(_)));
-    assert!(matches!(submit(&mut state, 5, at(1, 5), rotate(OVERLAP_S_MAX + 1)), Changed::Refused(_)));
+    assert!(matches!(submit(&mut state, 5, at(1, 5), long), ChangeResult::Refused(_)));
+    assert!(matches!(submit(&mut state, 5, at(1, 5), rotate(OVERLAP_S_MAX + 1)), ChangeResult::Refused(_)));
 }
 
 #[test]
@@ -122,8 +122,11 @@ fn all_keys_of_a_node_stay_known_and_only_the_newest_can_be_followed() {
     };
     assert!(is_new(&submit(&mut state, 1, at(1, 0), cosigner(1, 2))));
     assert!(!is_new(&submit(&mut state, 1, at(1, 0), cosigner(1, 2))), "the same again");
-    assert!(matches!(submit(&mut state, 2, at(1, 0), cosigner(1, 3)), Changed::Refused(_)), "not after the newest");
-    assert!(matches!(submit(&mut state, 2, at(1, 0), cosigner(2, 1)), Changed::Refused(_)), "an old one again");
+    assert!(
+        matches!(submit(&mut state, 2, at(1, 0), cosigner(1, 3)), ChangeResult::Refused(_)),
+        "not after the newest"
+    );
+    assert!(matches!(submit(&mut state, 2, at(1, 0), cosigner(2, 1)), ChangeResult::Refused(_)), "an old one again");
     assert!(is_new(&submit(&mut state, 3, at(1, 0), cosigner(2, 3))));
     let signing = signing(&state);
     let keys = signing.cosigners()[&2].iter().map(|key| (key.public[0], key.until_ns)).collect::<Vec<_>>();

@@ -5,7 +5,7 @@
 //!
 //! The bundle that decides about an action is the one that was active at the control revision that
 //! its partition had applied. A leaf has that revision, and so names the bundle. An actor passes
-//! [`InForce::until`] in its command, and apply refuses the command as stale after a later change.
+//! [`ActiveTenantBundle::until`] in its command, and apply refuses the command as stale after a later change.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -139,14 +139,14 @@ pub struct TenantBundles {
 
 /// A tenant's bundle at one control revision.
 #[derive(Debug)]
-pub struct InForce {
+pub struct ActiveTenantBundle {
     /// The bundle. `None` if the tenant had none.
     pub bundle: Option<Arc<TenantBundle>>,
     /// Last known revision at which this holds.
     pub until: ControlRevision,
 }
 
-impl InForce {
+impl ActiveTenantBundle {
     /// [`TenantBundle::parsed`], if there is a bundle.
     pub fn parsed(&self) -> Result<Option<Arc<Bundle>>, Problem> {
         self.bundle.as_ref().map(|bundle| bundle.parsed()).transpose()
@@ -189,7 +189,7 @@ impl TenantBundles {
 
     /// The bundle in force at a revision, for a node that has all events through `known`. `None` if
     /// it cannot tell.
-    pub(super) fn at(&self, revision: ControlRevision, known: ControlRevision) -> Option<InForce> {
+    pub(super) fn at(&self, revision: ControlRevision, known: ControlRevision) -> Option<ActiveTenantBundle> {
         let (before, after) = self.history.split_at(self.history.partition_point(|one| one.revision <= revision));
         let last = before.last();
         let next = after.first();
@@ -198,7 +198,7 @@ impl TenantBundles {
         let lacks_text = last.is_some_and(|last| last.digest.is_some() && last.bundle.is_none());
         let until = next.map_or(known, |next| ControlRevision(next.revision.0.saturating_sub(1)));
         let bundle = last.and_then(|last| last.bundle.clone());
-        (revision <= known && !has_gap && !lacks_text).then_some(InForce { bundle, until })
+        (revision <= known && !has_gap && !lacks_text).then_some(ActiveTenantBundle { bundle, until })
     }
 
     /// The active bundle, and the revision that activated it.
@@ -307,9 +307,9 @@ mod tests {
 
     use super::*;
     use crate::rules::signing_keys::EventPosition;
-    use crate::rules::{ChangeV1, Changed, ControlCommandV1};
+    use crate::rules::{ChangeResult, ChangeV1, ControlCommandV1};
 
-    fn submit(state: &mut ControlState, change: ControlCommandV1) -> Changed {
+    fn submit(state: &mut ControlState, change: ControlCommandV1) -> ChangeResult {
         state.apply(&ChangeV1 { now_ns: 1, by: String::new(), change }, EventPosition::default())
     }
 
@@ -324,7 +324,7 @@ mod tests {
     fn change(state: &mut ControlState, change: BundleChangeV1) -> Option<Code> {
         let command = TenantPolicyCommandV1 { tenant: "t".into(), id: KeyedId([1; 16]), change };
         match submit(state, ControlCommandV1::TenantPolicy(command)) {
-            Changed::Refused(problem) => Some(problem.code),
+            ChangeResult::Refused(problem) => Some(problem.code),
             _ => None,
         }
     }

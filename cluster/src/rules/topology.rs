@@ -109,7 +109,7 @@ mod tests {
 
     use super::*;
     use crate::rules::signing_keys::EventPosition;
-    use crate::rules::{ChangeV1, Changed, ControlCommandV1};
+    use crate::rules::{ChangeResult, ChangeV1, ControlCommandV1};
 
     #[test]
     fn the_first_change_records_what_was_bootstrapped_and_later_ones_build_on_it() {
@@ -121,10 +121,10 @@ mod tests {
             let change = ControlCommandV1::Topology(TopologyChangeV1 { bootstrapped: Some(bootstrapped), change });
             state.apply(&ChangeV1 { now_ns: 1, by: String::new(), change }, EventPosition { term: 1, leaves: 0 })
         };
-        assert!(matches!(drain(bootstrapped.clone(), 2), Changed::Revision(_)));
-        assert!(matches!(drain(bootstrapped.clone(), 2), Changed::Unchanged(_)), "it is drained already");
-        assert!(matches!(drain(Topology::default(), 3), Changed::Refused(_)), "two at once leave no majority");
-        assert!(matches!(drain(bootstrapped.clone(), 9), Changed::Refused(_)));
+        assert!(matches!(drain(bootstrapped.clone(), 2), ChangeResult::Revision(_)));
+        assert!(matches!(drain(bootstrapped.clone(), 2), ChangeResult::Unchanged(_)), "it is drained already");
+        assert!(matches!(drain(Topology::default(), 3), ChangeResult::Refused(_)), "two at once leave no majority");
+        assert!(matches!(drain(bootstrapped.clone(), 9), ChangeResult::Refused(_)));
         let known = of(state.events()).expect("it has changed");
         assert_eq!((known.epoch, known.groups), (1, bootstrapped.groups));
     }
@@ -139,7 +139,7 @@ mod tests {
             let change = Change::Silent { node: NodeId(2), is_silent: turn % 2 == 0 };
             let request = TopologyChangeV1 { bootstrapped: Some(whole.clone()), change: change.clone() };
             let entry = ChangeV1 { now_ns: 1, by: String::new(), change: ControlCommandV1::Topology(request) };
-            assert!(matches!(state.apply(&entry, EventPosition::default()), Changed::Revision(_)));
+            assert!(matches!(state.apply(&entry, EventPosition::default()), ChangeResult::Revision(_)));
             whole.fold(&change);
             if turn % 10 == 0 {
                 state.compact(state.revision(), 0);

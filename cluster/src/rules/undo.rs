@@ -26,7 +26,7 @@ const OPEN_END: u64 = u64::MAX;
 
 /// A rule with the value that a change has replaced.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
-pub enum BeforeV1 {
+pub enum PreviousValueV1 {
     /// The tenant did not exist.
     Created,
     /// The tenant existed, and the change has deleted it.
@@ -52,7 +52,7 @@ pub enum BeforeV1 {
     },
 }
 
-impl BeforeV1 {
+impl PreviousValueV1 {
     /// What an event replaces, before it is appended. `None` for events that are never reverted.
     pub(super) fn of(state: &ControlState, event: &EventV1) -> Option<Self> {
         let mut earlier = state.events().iter().rev().map(|revised| &revised.event);
@@ -114,7 +114,7 @@ pub struct UndoV1 {
     /// Its latest time. The two differ only if the control group's leader had no reliable clock.
     pub until_ns: u64,
     /// What the change has replaced.
-    pub before: BeforeV1,
+    pub before: PreviousValueV1,
 }
 
 impl UndoV1 {
@@ -152,15 +152,15 @@ impl TenantLog {
         for record in later {
             match record.before {
                 // The tenant may have existed by then, and had no other rules before.
-                BeforeV1::Created if record.from_ns <= at_ns => {}
-                BeforeV1::Created | BeforeV1::Deleted => return vec![record.clone()],
+                PreviousValueV1::Created if record.from_ns <= at_ns => {}
+                PreviousValueV1::Created | PreviousValueV1::Deleted => return vec![record.clone()],
                 _ => drop(first.entry(record.before.key()).or_insert(record)),
             }
         }
         if self.dropped_ns > at_ns {
             let from_ns = self.dropped_ns;
             let until_ns = self.dropped_ns;
-            return vec![UndoV1 { tenant: tenant.to_owned(), from_ns, until_ns, before: BeforeV1::Dropped }];
+            return vec![UndoV1 { tenant: tenant.to_owned(), from_ns, until_ns, before: PreviousValueV1::Dropped }];
         }
         first.into_values().cloned().collect()
     }
@@ -204,13 +204,13 @@ impl UndoLog {
     }
 
     /// Records a change. A tenant's records go with the tenant, because limits name its agents.
-    pub(super) fn record(&mut self, tenant: &str, before: BeforeV1) {
+    pub(super) fn record(&mut self, tenant: &str, before: PreviousValueV1) {
         self.expire();
         let log = self.tenants.entry(tenant.to_owned()).or_default();
-        if log.records.back().is_some_and(|last| last.before == BeforeV1::Deleted) {
+        if log.records.back().is_some_and(|last| last.before == PreviousValueV1::Deleted) {
             return;
         }
-        if before == BeforeV1::Deleted {
+        if before == PreviousValueV1::Deleted {
             *log = TenantLog::default();
         }
         let until_ns = if self.is_undated { OPEN_END } else { self.dated_ns };
@@ -265,16 +265,16 @@ mod tests {
 
     use super::*;
 
-    fn record(log: &mut UndoLog, now_ns: u64, tenant: &str, before: BeforeV1) {
+    fn record(log: &mut UndoLog, now_ns: u64, tenant: &str, before: PreviousValueV1) {
         log.set_time(now_ns);
         log.record(tenant, before);
     }
 
-    fn policy(number: u8) -> BeforeV1 {
-        BeforeV1::TenantPolicy(Some([number; 32]))
+    fn policy(number: u8) -> PreviousValueV1 {
+        PreviousValueV1::TenantPolicy(Some([number; 32]))
     }
 
-    fn since(log: &UndoLog, at_ns: u64) -> Vec<BeforeV1> {
+    fn since(log: &UndoLog, at_ns: u64) -> Vec<PreviousValueV1> {
         log.since(at_ns, None, "").map(|record| record.before).collect()
     }
 
@@ -295,11 +295,11 @@ mod tests {
         let large =
             LimitSpec { tool: "x".repeat(1 << 20), ..LimitSpec::new("shop", "l", LimitKind::Lifetime { cap: 1 }) };
         for turn in 0..=UNDO_BYTES_MAX >> 20 {
-            record(&mut log, 10 + turn, "shop", BeforeV1::Limit("l".into(), Some(Box::new(large.clone()))));
+            record(&mut log, 10 + turn, "shop", PreviousValueV1::Limit("l".into(), Some(Box::new(large.clone()))));
         }
-        assert_eq!(since(&log, 0), [policy(1), BeforeV1::Dropped]);
+        assert_eq!(since(&log, 0), [policy(1), PreviousValueV1::Dropped]);
         assert_eq!([Some("bank"), Some("shop"), None].map(|tenant| log.complete_since_ns(tenant, 99)), [0, 11, 11]);
-        assert!(matches!(since(&log, 11)[..], [BeforeV1::Limit(..)]));
+        assert!(matches!(since(&log, 11)[..], [PreviousValueV1::Limit(..)]));
     }
 
     #[test]
@@ -316,7 +316,7 @@ mod tests {
     fn cursors_visit_each_rule_once() {
         let mut log = UndoLog::default();
         for tenant in ["", "a", "a b", "ab"] {
-            record(&mut log, 10, tenant, BeforeV1::Quarantine(Vec::new()));
+            record(&mut log, 10, tenant, PreviousValueV1::Quarantine(Vec::new()));
             record(&mut log, 10, tenant, policy(1));
         }
         let next = |last: &UndoV1| log.since(0, None, &last.cursor()).next();

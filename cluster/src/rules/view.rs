@@ -12,7 +12,7 @@ use parking_lot::RwLock;
 use nethical_analysis::detect::Detectors;
 use nethical_audit::keys::{self, Keyring, TenantKeys};
 use nethical_audit::leaf::{DecisionFlags, DecisionLeaf};
-use nethical_policy::{Bundle, Deciding, RuleText};
+use nethical_policy::{Bundle, DecidingBundles, RuleText};
 use nethical_protocol::action::{money, price};
 use nethical_protocol::control::{
     ControlFact, EVERY_TENANT, HoldScope, HoldSpec, KeyPart, LimitFact, LimitKind, LimitSpec, Placement, RevisedFact,
@@ -32,13 +32,13 @@ use crate::rules::channels::Channels;
 use crate::rules::compiled::Prepared;
 use crate::rules::credentials::Credentials;
 use crate::rules::credentials::issuers::Issuers;
-use crate::rules::ended::Ended;
+use crate::rules::ended::DeletedTenants;
 use crate::rules::erasures::{self, OpenErasures};
 use crate::rules::legal_holds::{LegalHoldV1, LegalHolds};
 use crate::rules::policies::{Bundles, POLICY_REVISIONS_KEPT};
 use crate::rules::prices::Prices;
 use crate::rules::signing_keys::Signing;
-use crate::rules::tenant_policies::{BundleEventV1, InForce, TenantBundles};
+use crate::rules::tenant_policies::{ActiveTenantBundle, BundleEventV1, TenantBundles};
 use crate::rules::tools::{Patterns, ToolMatcher};
 
 mod tenant;
@@ -55,14 +55,14 @@ pub struct ControlView {
     /// Highest compacted revision of all applied pages.
     compacted: ControlRevision,
     tenants: BTreeMap<String, Arc<Tenant>>,
-    ended: Arc<Ended>,
+    ended: Arc<DeletedTenants>,
     limits: BTreeMap<LimitNumber, Arc<LimitSpec>>,
     names: BTreeMap<LimitNumber, String>,
     /// Numbers of current limits, by tenant and id.
     numbers: BTreeMap<String, BTreeMap<String, LimitNumber>>,
     holds: BTreeMap<ControlRevision, HeldScope>,
     patterns: Patterns,
-    quarantine: quarantine::Sets,
+    quarantine: quarantine::QuarantineRuleSets,
     policy_rev: ControlRevision,
     /// Formerly and currently active bundles, by the revision that activated them.
     bundles: BTreeMap<ControlRevision, ActiveBundles>,
@@ -368,7 +368,7 @@ impl ControlView {
     }
 
     /// Tenants that have ended.
-    pub fn ended(&self) -> &Ended {
+    pub fn ended(&self) -> &DeletedTenants {
         &self.ended
     }
 
@@ -439,7 +439,7 @@ impl ControlView {
     }
 
     /// Current rules for automatic quarantine, with the cluster's first.
-    pub fn quarantine(&self) -> &quarantine::Sets {
+    pub fn quarantine(&self) -> &quarantine::QuarantineRuleSets {
         &self.quarantine
     }
 
@@ -456,20 +456,20 @@ impl ControlView {
 
     /// A tenant's bundle at a control revision. `None` if this node does not know it yet, or no
     /// longer.
-    pub fn tenant_bundle_at(&self, tenant: KeyedId, revision: ControlRevision) -> Option<InForce> {
+    pub fn tenant_bundle_at(&self, tenant: KeyedId, revision: ControlRevision) -> Option<ActiveTenantBundle> {
         match self.tenant_bundles(tenant) {
             Some(bundles) => bundles.at(revision, self.revision),
-            None => Some(InForce { bundle: None, until: self.revision }),
+            None => Some(ActiveTenantBundle { bundle: None, until: self.revision }),
         }
     }
 
     /// Both bundles of a recorded decision, if this node has them.
-    pub fn bundles_of(&self, recorded: &DecisionLeaf) -> Option<Deciding> {
+    pub fn bundles_of(&self, recorded: &DecisionLeaf) -> Option<DecidingBundles> {
         let cluster =
             self.bundle_at(ControlRevision(recorded.policy_rev), recorded.flags.contains(DecisionFlags::CANARY))?;
         let control_rev = ControlRevision(recorded.control_rev);
         let tenant = self.tenant_bundle_at(recorded.tenant, control_rev)?.parsed().ok()?;
-        let bundles = Deciding { cluster, tenant };
+        let bundles = DecidingBundles { cluster, tenant };
         // A node that lags may not have heard of the tenant's first bundle.
         let is_known = |rule: &[u8; 8]| bundles.describe(*rule).is_some();
         let are_all_known = control_rev <= self.revision || recorded.rules.iter().all(is_known);
@@ -599,7 +599,7 @@ impl ControlView {
         tenant.aliases_of(name).fold(known(name), |tool, alias| tool.with(known(alias)))
     }
 
-    fn named(&self, tenant: &str) -> Option<facts::Of<'_>> {
+    fn named(&self, tenant: &str) -> Option<facts::KeyedTenant<'_>> {
         self.tenant(tenant).map(|tenant| (tenant.id, &tenant.keys))
     }
 

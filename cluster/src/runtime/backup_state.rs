@@ -26,7 +26,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// State of the backup on this node.
 pub struct BackupState {
     is_configured: bool,
-    clearances: RwLock<BTreeMap<GroupId, Clearance>>,
+    clearances: RwLock<BTreeMap<GroupId, BackupCheck>>,
     progress: Mutex<BTreeMap<GroupId, Progress>>,
     hurried: Mutex<BTreeSet<GroupId>>,
     /// Control revision that the backups of all partitions have, as far as the control leader knows.
@@ -39,7 +39,7 @@ pub struct BackupState {
 
 /// Whether a replica may decide and sign.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Clearance {
+pub enum BackupCheck {
     /// The comparison with the backup has failed for this reason, and is tried again.
     Pending(String),
     /// The backup knows no more than the group. Its leader waits for the results of the other groups.
@@ -93,11 +93,11 @@ impl BackupState {
         }
         let clearances = self.clearances.read();
         // A disk that is from the past for one group is so for all, even if their backups know no more.
-        let refusal = clearances.values().find(|clearance| matches!(clearance, Clearance::Refused(_)));
+        let refusal = clearances.values().find(|clearance| matches!(clearance, BackupCheck::Refused(_)));
         let why = match refusal.or(clearances.get(&group)) {
-            Some(Clearance::Cleared) => return Ok(()),
-            Some(Clearance::Pending(why) | Clearance::Refused(why)) => why.clone(),
-            None | Some(Clearance::Compared) => "it is being compared with the backup".to_owned(),
+            Some(BackupCheck::Cleared) => return Ok(()),
+            Some(BackupCheck::Pending(why) | BackupCheck::Refused(why)) => why.clone(),
+            None | Some(BackupCheck::Compared) => "it is being compared with the backup".to_owned(),
         };
         Err(Problem::new(Code::NotReady, why).retry_after_ms(RETRY_MS))
     }
@@ -106,19 +106,19 @@ impl BackupState {
     pub fn obstacle(&self, counts: impl Fn(GroupId) -> bool) -> Option<String> {
         let of_backup =
             self.clearances().iter().filter(|(group, _)| counts(**group)).find_map(|(_, clearance)| match clearance {
-                Clearance::Pending(why) | Clearance::Refused(why) => Some(why.clone()),
-                Clearance::Compared | Clearance::Cleared => None,
+                BackupCheck::Pending(why) | BackupCheck::Refused(why) => Some(why.clone()),
+                BackupCheck::Compared | BackupCheck::Cleared => None,
             });
         self.witness_refusal.get().cloned().or(of_backup)
     }
 
     /// Changes a replica's clearance. A refusal stays, and nothing but a refusal ends a clearance.
     /// Returns true if it has changed.
-    pub fn set_clearance(&self, group: GroupId, next: Clearance) -> bool {
+    pub fn set_clearance(&self, group: GroupId, next: BackupCheck) -> bool {
         let mut clearances = self.clearances.write();
         match (clearances.get(&group), &next) {
-            (Some(Clearance::Refused(_)), _)
-            | (Some(Clearance::Cleared), Clearance::Pending(_) | Clearance::Compared) => false,
+            (Some(BackupCheck::Refused(_)), _)
+            | (Some(BackupCheck::Cleared), BackupCheck::Pending(_) | BackupCheck::Compared) => false,
             _ => clearances.insert(group, next.clone()) != Some(next),
         }
     }
@@ -129,7 +129,7 @@ impl BackupState {
     }
 
     /// The clearances of all replicas that have one.
-    pub fn clearances(&self) -> BTreeMap<GroupId, Clearance> {
+    pub fn clearances(&self) -> BTreeMap<GroupId, BackupCheck> {
         self.clearances.read().clone()
     }
 
@@ -209,12 +209,12 @@ mod tests {
             state.set_clearance(GROUP, next);
             state.check_cleared(GROUP).map_err(|problem| problem.detail)
         };
-        assert_eq!(after(Clearance::Pending("away".into())), Err("away".into()));
-        assert_eq!(after(Clearance::Cleared), Ok(()));
-        assert_eq!(after(Clearance::Pending("away".into())), Ok(()));
-        assert_eq!(after(Clearance::Refused("old".into())), Err("old".into()));
-        assert_eq!(after(Clearance::Cleared), Err("old".into()));
-        state.set_clearance(GroupId(3), Clearance::Cleared);
+        assert_eq!(after(BackupCheck::Pending("away".into())), Err("away".into()));
+        assert_eq!(after(BackupCheck::Cleared), Ok(()));
+        assert_eq!(after(BackupCheck::Pending("away".into())), Ok(()));
+        assert_eq!(after(BackupCheck::Refused("old".into())), Err("old".into()));
+        assert_eq!(after(BackupCheck::Cleared), Err("old".into()));
+        state.set_clearance(GroupId(3), BackupCheck::Cleared);
         assert!(state.check_cleared(GroupId(3)).is_err(), "it is on the same disk");
     }
 

@@ -221,7 +221,7 @@ fn is_far(off_ns: i128) -> bool {
 }
 
 /// Creates the timestamps of one term. Owned by the term's proposer.
-pub struct Stamp {
+pub struct LogTimeStamper {
     last_ns: u64,
     estimate_ns: u64,
     at: Duration,
@@ -231,7 +231,7 @@ pub struct Stamp {
     cluster_nodes: Box<dyn Fn() -> usize + Send + Sync>,
 }
 
-impl Stamp {
+impl LogTimeStamper {
     /// Begins a term. `last_ns` is the latest applied log time, and `cluster_nodes` returns the
     /// current number of members. Fails with `clock-uncertain` if [`ClockMonitor::base_ns`] does, or
     /// if log time is ahead of the clock.
@@ -404,7 +404,7 @@ mod tests {
 
     #[test]
     fn a_lone_node_follows_its_clock_after_a_sleep_but_never_back() {
-        let mut stamp = Stamp::begin(0, Arc::default(), || 1, &Still(Duration::ZERO, 1_000_000_000)).unwrap();
+        let mut stamp = LogTimeStamper::begin(0, Arc::default(), || 1, &Still(Duration::ZERO, 1_000_000_000)).unwrap();
         assert_eq!(stamp.next(&Still(Duration::from_secs(1), 28_800_000_000_000)), 28_800_000_000_000);
         assert_eq!(stamp.next(&Still(Duration::from_secs(2), 5)), 28_800_999_500_000);
     }
@@ -414,15 +414,15 @@ mod tests {
     const DAWN_NS: u64 = 1_700_000_000 * SECOND_NS;
 
     /// Begins a term at [`DAWN_NS`] by the leader's clock, while its only known peer is ahead by this much.
-    fn term(cluster_nodes: usize, peer_ahead_ns: u64) -> Stamp {
+    fn term(cluster_nodes: usize, peer_ahead_ns: u64) -> LogTimeStamper {
         let monitor = Arc::new(ClockMonitor::new(2 * 86_400));
         monitor.probed(NodeId(2), DAWN_NS + peer_ahead_ns, Duration::ZERO, Duration::ZERO);
-        Stamp::begin(DAWN_NS - 1, monitor, move || cluster_nodes, &Still(Duration::ZERO, DAWN_NS)).unwrap()
+        LogTimeStamper::begin(DAWN_NS - 1, monitor, move || cluster_nodes, &Still(Duration::ZERO, DAWN_NS)).unwrap()
     }
 
     /// Stamps an entry `second` seconds into a [`term`], after the two clocks were set ahead by these
     /// amounts. Returns by how much log time is ahead then.
-    fn lead_ns(stamp: &mut Stamp, second: u64, own_ahead_ns: u64, peer_ahead_ns: u64) -> u64 {
+    fn lead_ns(stamp: &mut LogTimeStamper, second: u64, own_ahead_ns: u64, peer_ahead_ns: u64) -> u64 {
         let now = Duration::from_secs(second);
         let straight_ns = DAWN_NS + second * SECOND_NS;
         stamp.monitor.probed(NodeId(2), straight_ns + peer_ahead_ns, now, now);

@@ -23,7 +23,7 @@ const OUTAGE_KEPT: Duration = Duration::from_secs(120);
 
 /// Reports about machines.
 #[derive(Debug, Default)]
-pub struct Machine {
+pub struct MachineStatus {
     /// Nodes whose disks are nearly full.
     short: Mutex<BTreeSet<NodeId>>,
     /// True if this node has used its reserve up.
@@ -34,7 +34,7 @@ pub struct Machine {
     outages: Mutex<BTreeMap<String, (String, Duration)>>,
 }
 
-impl Machine {
+impl MachineStatus {
     /// Notes how a call to a service outside the cluster has ended: `None` if it succeeded.
     pub fn note_service(&self, service: String, failure: Option<String>, now: Duration) {
         let mut outages = self.outages.lock();
@@ -147,7 +147,7 @@ mod tests {
 
     #[test]
     fn a_group_stops_once_most_of_its_nodes_are_short_of_space() {
-        let machine = Machine::default();
+        let machine = MachineStatus::default();
         let refusal = |present: &[u64]| {
             let present = present.iter().map(|node| NodeId(*node)).collect();
             machine.check_space(&MEMBERS, || present).map_err(|problem| problem.code)
@@ -165,7 +165,7 @@ mod tests {
 
     #[test]
     fn a_node_without_capacity_rests_while_the_others_can_do_without_it() {
-        let machine = Machine::default();
+        let machine = MachineStatus::default();
         let refuses_appends = |present: &[u64]| {
             machine
                 .refuses_appends(NodeId(1), || (MEMBERS.to_vec(), present.iter().map(|node| NodeId(*node)).collect()))
@@ -182,7 +182,7 @@ mod tests {
 
     #[test]
     fn a_certificate_is_told_before_and_after_its_end() {
-        let machine = Machine::default();
+        let machine = MachineStatus::default();
         let check_at = |wall_s: u64| machine.check_certificate(wall_s * 1_000_000_000);
         assert!(check_at(5).is_ok());
         machine.note_certificate(10_000_000);

@@ -33,7 +33,7 @@ pub struct Rpc {
 
 /// Whose data a request or its response has. That decides which nodes may send it (SPEC G8).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Carries<'a> {
+pub enum DataScope<'a> {
     /// Only what every node may know: rules, the topology, checkpoints, hashes and counts.
     Global,
     /// Actions, records, keys or the state of agents of this partition.
@@ -54,8 +54,8 @@ pub trait RpcRequest: Message + Clone + Sync + 'static {
     type Feature: Send + Sync + 'static;
 
     /// Whose data the request or its response has.
-    fn carries(&self) -> Carries<'_> {
-        Carries::Global
+    fn carries(&self) -> DataScope<'_> {
+        DataScope::Global
     }
 
     /// Handles the request on this node. `from` is its sender.
@@ -67,7 +67,7 @@ pub trait RpcRequest: Message + Clone + Sync + 'static {
 /// The first line names the feature, and the functions for kinds that it decodes itself. Each other
 /// line is `kind [on Lane]: Request => Response`. The request's own method `handle` handles it.
 ///
-/// A request that is not [`Carries::Global`] must say so: `, carries |request| Partition(…)`.
+/// A request that is not [`DataScope::Global`] must say so: `, carries |request| Partition(…)`.
 macro_rules! rpcs {
     (
         $feature:ty $(, $raw_kind:ident => $raw_handler:ident)*;
@@ -79,8 +79,8 @@ macro_rules! rpcs {
             type Response = $response;
             type Feature = $feature;
 
-            $(fn carries(&self) -> $crate::runtime::rpc::Carries<'_> {
-                use $crate::runtime::rpc::Carries::*;
+            $(fn carries(&self) -> $crate::runtime::rpc::DataScope<'_> {
+                use $crate::runtime::rpc::DataScope::*;
                 let $own = self;
                 $carries
             })?
@@ -138,7 +138,7 @@ pub type PendingResponse = Option<BoxFuture<'static, Bytes>>;
 type RawHandler = Box<dyn Fn(NodeId, &[u8]) -> PendingResponse + Send + Sync>;
 
 /// Says if a node may be answered a request with this data.
-type Guard = Arc<dyn Fn(NodeId, Carries<'_>) -> bool + Send + Sync>;
+type Guard = Arc<dyn Fn(NodeId, DataScope<'_>) -> bool + Send + Sync>;
 
 /// The handler of each kind of request.
 pub struct RpcHandlers {
@@ -149,7 +149,7 @@ pub struct RpcHandlers {
 
 impl RpcHandlers {
     /// Creates an empty table. A request that `admits` refuses for its sender gets no answer.
-    pub fn new(admits: impl Fn(NodeId, Carries<'_>) -> bool + Send + Sync + 'static) -> Self {
+    pub fn new(admits: impl Fn(NodeId, DataScope<'_>) -> bool + Send + Sync + 'static) -> Self {
         Self { guard: Arc::new(admits), by_kind: BTreeMap::new(), features: BTreeMap::new() }
     }
 
@@ -277,7 +277,7 @@ mod tests {
 
     #[test]
     fn a_request_is_answered_only_if_its_sender_may_have_what_it_carries() {
-        let mut handlers = RpcHandlers::new(|from, carries| from.0 == 1 || carries != Carries::Partition(GroupId(7)));
+        let mut handlers = RpcHandlers::new(|from, carries| from.0 == 1 || carries != DataScope::Partition(GroupId(7)));
         register_rpcs(&Arc::new(()), &mut handlers);
         let is_answered =
             |(from, group)| handlers.dispatch(NodeId(from), 1, &EchoV1 { group: GroupId(group) }.to_bytes()).is_some();

@@ -13,7 +13,7 @@ use nethical_raft::codec;
 
 use crate::admission::bans::{BanV1, BansV1};
 use crate::agents::messages::{AgentRequestV1, AgentsRequestV1};
-use crate::approvals::messages::{ApprovalsRequestV1, ReviewRequestV1};
+use crate::approvals::messages::{ApprovalsRequestV1, ResolveApprovalRequestV1};
 use crate::audit::proofs::messages::{CosignRequestV1, CoverRequestV1, PublishedRequestV1};
 use crate::audit::reader::messages::{LeavesRequestV1, OpenBodiesRequestV1, RecordsRequestV1, SearchRequestV1};
 use crate::audit::rotation::messages::SeedsRequestV1;
@@ -22,7 +22,7 @@ use crate::audit::storage::messages::{FsckRequestV1, TiersRequestV1};
 use crate::control::messages::{
     ChangeRequestV1, ChangeResponseV1, ChangeRulesV1, FetchRulesRequestV1, FetchRulesResponseV1,
 };
-use crate::erasure::messages::{ErasuresRequestV1, RingKeyRequestV1};
+use crate::erasure::messages::{ErasuresRequestV1, KekRequestV1};
 use crate::holds::messages::{HasActedRequestV1, HeldAgentsRequestV1, HoldAgentRequestV1};
 use crate::membership::messages::{HelloRequestV1, HelloResponseV1, JoinRequestV2, ReplicasRequestV1};
 use crate::quota::messages::{
@@ -95,10 +95,10 @@ macro_rules! read_as {
 fn read_as_everything(bytes: &[u8]) {
     read_as!(bytes:
         ForwardRequestV1, ForwardResponseV1, FetchRulesRequestV1, FetchRulesResponseV1, ChangeRequestV1, ChangeResponseV1, HelloRequestV1, HelloResponseV1, JoinRequestV2,
-        LeavesRequestV1, RecordsRequestV1, HoldAgentRequestV1, HasActedRequestV1, HeldAgentsRequestV1, SettleRequestV1, ReviewRequestV1, ApprovalsRequestV1,
+        LeavesRequestV1, RecordsRequestV1, HoldAgentRequestV1, HasActedRequestV1, HeldAgentsRequestV1, SettleRequestV1, ResolveApprovalRequestV1, ApprovalsRequestV1,
         LeaseRequestV1, RecallRequestV1, UsageRequestV1, SharesRequestV1, LeaseTotalsRequestV1, AgentRequestV1, AgentsRequestV1, BoundedSumsRequestV1,
         ReportRequestV1, AlarmsRequestV1, SlaRequestV1, ScoresRequestV1, FsckRequestV1, TiersRequestV1, ErasuresRequestV1,
-        SearchRequestV1, PublishedRequestV1, CoverRequestV1, CosignRequestV1, OpenBodiesRequestV1, RingKeyRequestV1, SeedsRequestV1,
+        SearchRequestV1, PublishedRequestV1, CoverRequestV1, CosignRequestV1, OpenBodiesRequestV1, KekRequestV1, SeedsRequestV1,
         ReplicasRequestV1, SegmentRequestV1, SegmentPartRequestV1, DryRunRequestV1, RefusalsRequestV1, BansV1, AgentsLeftRequestV1, BootstrapRecordV1,
         client::DecideV1, client::DecidedV1, client::ProblemV1, client::SettleV1, client::SettledV1,
         client::IdentifyV1, client::IdentifiedV1, crate::admission::floods::LoadReportV1,

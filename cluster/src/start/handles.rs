@@ -4,7 +4,7 @@ use std::sync::{Arc, OnceLock};
 
 use nethical_audit::keys::Keyring;
 use nethical_audit_store::IndexCache;
-use nethical_audit_store::text::file::Texts;
+use nethical_audit_store::text::file::TextIndexes;
 use nethical_env::Env;
 use nethical_protocol::limits::INDEX_CACHE_BYTES_MAX;
 use nethical_protocol::topology::Topology;
@@ -29,7 +29,7 @@ use crate::decide::LeaderContext;
 use crate::decide::keys::Keys;
 use crate::decide::observers::Observers;
 use crate::decide::observers::agent_names::AgentNames;
-use crate::decide::ring_keys::RingKeys;
+use crate::decide::ring_keys::KekStore;
 use crate::erasure::{self, Erasure};
 use crate::holds::{self, Holds};
 use crate::membership::{self, Membership};
@@ -46,7 +46,7 @@ use crate::rules::cache::Rules;
 use crate::rules::compiled::Prepared;
 use crate::runtime::backup_state::BackupState;
 use crate::runtime::log_time::ClockMonitor;
-use crate::runtime::machine::Machine;
+use crate::runtime::machine::MachineStatus;
 use crate::runtime::options::Options;
 use crate::runtime::rpc::{Rpc, RpcHandlers};
 use crate::runtime::tasks::Supervision;
@@ -63,7 +63,7 @@ pub struct NodeHandles {
     pub options: Arc<Options>,
     pub topology: Arc<TopologyWatch>,
     pub keyring: Arc<Keyring>,
-    pub machine: Arc<Machine>,
+    pub machine: Arc<MachineStatus>,
     pub rpc: Arc<Rpc>,
     pub supervision: Arc<Supervision>,
     pub rules: Arc<Rules>,
@@ -105,9 +105,9 @@ pub(super) struct Opened {
     pub topology: Topology,
     pub keyring: Keyring,
     pub cluster_id: Arc<OnceLock<[u8; 32]>>,
-    pub ring_keys: RingKeys,
+    pub ring_keys: KekStore,
     pub seeds: SigningSeeds,
-    pub texts: Texts,
+    pub texts: TextIndexes,
     pub on_fatal: OnFatal,
     pub wal: Wal,
 }
@@ -138,7 +138,7 @@ impl NodeHandles {
         let keyring = Arc::new(keyring);
         let agent_names = AgentNames::new(env.kv.clone());
         let clock_monitor = Arc::new(ClockMonitor::new(options.clock_gap_max_s));
-        let machine = Arc::<Machine>::default();
+        let machine = Arc::<MachineStatus>::default();
         let index_cache = IndexCache::new(INDEX_CACHE_BYTES_MAX);
         let repository = Repository::of_node(&env, &options, &keyring);
         let started_at = started.0;

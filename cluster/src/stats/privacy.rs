@@ -20,7 +20,7 @@ use rand_chacha::ChaCha12Rng;
 
 use nethical_audit_store::sums::HOUR_NS;
 use nethical_audit_store::sums::query::{GroupKey, SumsQuery};
-use nethical_audit_store::sums::table::Ground;
+use nethical_audit_store::sums::table::VerdictCause;
 use nethical_protocol::action::{Action, ActionKind, Cost};
 use nethical_protocol::api::{NoiseRequest, NoiseView, NoisyRow, NoisyStats, StatsBy, StatsQuery, check_name};
 use nethical_protocol::control::{KeyPart, LimitKind, LimitSpec};
@@ -166,7 +166,7 @@ impl Groups {
                 names.iter().map(|name| GroupKey { region: tenant.keys.keyed_id("region", name).0, ..total }).collect()
             }
             [StatsBy::Rule] => {
-                let grounds = names.iter().map(|name| Ground::Rule(nethical_policy::rule_hash(name)));
+                let grounds = names.iter().map(|name| VerdictCause::Rule(nethical_policy::rule_hash(name)));
                 grounds.map(|ground| GroupKey { ground: Some(ground), ..total }).collect()
             }
             _ => return Err(malformed("with differential privacy, by is one of verdict, tool, model, rule or region")),

@@ -97,7 +97,7 @@ fn check_view(Check { name, holds, found, bound }: Check) -> CheckView {
 
 #[cfg(test)]
 mod tests {
-    use nethical_ledger::scores::tally::Truth;
+    use nethical_ledger::scores::tally::ScoreReference;
 
     use super::*;
 
@@ -105,7 +105,7 @@ mod tests {
     fn a_report_names_what_a_promotion_lacks() {
         let mut tally = Tally::default();
         for _ in 0..3 {
-            tally.note(900, 0, Truth { rule: 500, refused: true });
+            tally.note(900, 0, ScoreReference { rule: 500, refused: true });
         }
         let view = scorer_view("client", &tally);
         let rows: Vec<(&str, bool)> = view.promotion.checks.iter().map(|check| (&*check.name, check.holds)).collect();

@@ -21,7 +21,7 @@ use crate::control::change::change;
 use crate::decide::replica::PartitionReplica;
 use crate::replicas::leaders::{call_leader, confirmed_local_leader, control_led_here};
 use crate::rules::ControlCommandV1;
-use crate::rules::ended::{Ending, TenantErasedV1};
+use crate::rules::ended::{DeletedTenant, TenantErasedV1};
 use crate::runtime::message::message;
 use crate::runtime::rpc::{LeaderError, leader_responses};
 use crate::tenants::Tenants;
@@ -81,7 +81,7 @@ pub async fn run(tenants: Arc<Tenants>) {
     }
 }
 
-async fn complete(tenants: &Arc<Tenants>, ending: &Ending, cursors: &mut Cursors) -> Result<(), Problem> {
+async fn complete(tenants: &Arc<Tenants>, ending: &DeletedTenant, cursors: &mut Cursors) -> Result<(), Problem> {
     let partitions = tenants.rules.view().partitions_with_records(&tenants.topology.now(), &ending.event.tenant);
     // A partition that is down must not keep the keys in the others alive.
     let mut result = Ok(());
@@ -97,7 +97,7 @@ async fn complete(tenants: &Arc<Tenants>, ending: &Ending, cursors: &mut Cursors
 
 async fn give_up_agents_of(
     tenants: &Arc<Tenants>,
-    ending: &Ending,
+    ending: &DeletedTenant,
     group: GroupId,
     from: &mut u64,
 ) -> Result<(), Problem> {
@@ -114,7 +114,12 @@ async fn give_up_agents_of(
     }
 }
 
-async fn give_up(tenants: &Arc<Tenants>, ending: &Ending, agents: Vec<KeyedId>, is_last: bool) -> Result<(), Problem> {
+async fn give_up(
+    tenants: &Arc<Tenants>,
+    ending: &DeletedTenant,
+    agents: Vec<KeyedId>,
+    is_last: bool,
+) -> Result<(), Problem> {
     let tenant = ending.event.tenant.clone();
     let id = ending.event.id;
     let part = TenantErasedV1 { tenant, id, agents, is_last };

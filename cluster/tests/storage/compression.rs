@@ -2,13 +2,13 @@
 
 use serde_json::{Map, Value};
 
-use nethical_audit::body::{self, SealedFor};
+use nethical_audit::body::{self, BodyKeyIds};
 use nethical_audit::keys::BodyKeys;
 use nethical_audit::leaf::{LeafEvent, LeafV1};
 use nethical_audit::segment::{SegmentMeta, SegmentSeal, WarmWriter};
 use nethical_audit::tree::{TILE_LEAVES, leaf_hash};
 use nethical_audit_store::body::BodyV1;
-use nethical_cluster::audit::reader::details::{Describer, OpenRecord, id_of};
+use nethical_cluster::audit::reader::details::{OpenRecord, RecordDescriber, id_of};
 use nethical_cluster::audit::reader::open_body::Opened;
 use nethical_cluster::decide::reply::{NameSources, ReplyOptions, decision_of};
 use nethical_cluster::rules::view::ControlView;
@@ -81,7 +81,7 @@ fn json_of(names: NameSources<'_>, leaf_bytes: &[u8], plaintext: &[u8]) -> Strin
         decision: Some(decision_of(names, &action.request_id, &leaf, &hash, recorded, options)),
         body: Some(body.to_json()),
         body_state: None,
-        details: Describer::new(names.view).details(&record, None),
+        details: RecordDescriber::new(names.view).details(&record, None),
     };
     serde_json::to_string(&entry).expect("an entry is serializable")
 }
@@ -98,7 +98,7 @@ fn warm_file_bytes(leaves: &[Vec<u8>], plaintexts: &[Vec<u8>]) -> u64 {
     let (mut writer, _) = WarmWriter::create(&seal);
 
     let keys = BodyKeys::new(&[7; 32], None);
-    let sealed_for = SealedFor { generation: 0, person: None };
+    let sealed_for = BodyKeyIds { generation: 0, person: None };
     for (number, (leaf, plaintext)) in leaves.iter().zip(plaintexts).enumerate() {
         let (stored, _) = body::seal(&keys, sealed_for, &body::command_id(1, 2, number as u64), plaintext);
         writer.push(leaf, &stored);

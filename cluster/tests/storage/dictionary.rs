@@ -2,7 +2,7 @@
 //! data. The example `storage_files` trains dictionaries.
 
 use nethical_audit::body::pack::DICTIONARY_1;
-use nethical_audit::body::{self, OVERHEAD_BYTES, SealedFor};
+use nethical_audit::body::{self, BodyKeyIds, OVERHEAD_BYTES};
 use nethical_audit::keys::BodyKeys;
 use nethical_audit::segment::{SegmentMeta, SegmentSeal, WarmWriter};
 use nethical_protocol::ids::{GroupId, LogId};
@@ -20,7 +20,7 @@ fn bodies_of_actions_that_it_was_not_trained_on_take_less_than_half() {
     let mut stored = 0;
     for (number, body) in bodies.iter().enumerate() {
         let (sealed, _) =
-            body::seal(&keys, SealedFor { generation: 0, person: None }, &body::command_id(1, 2, number as u64), body);
+            body::seal(&keys, BodyKeyIds { generation: 0, person: None }, &body::command_id(1, 2, number as u64), body);
         assert!(sealed.len() <= body.len() + OVERHEAD_BYTES);
         assert_eq!(body::open(&keys, &sealed).map(|(opened, _)| opened).as_ref(), Ok(body));
         raw = raw + body.len();
@@ -41,7 +41,7 @@ fn leaves_that_it_was_not_trained_on_take_less_than_half_in_a_warm_segment() {
     let (mut writer, _) = WarmWriter::create(&seal);
     let keys = BodyKeys::new(&[7; 32], None);
     for (number, leaf) in leaves(2, 8_192).iter().enumerate() {
-        let sealed_for = SealedFor { generation: 0, person: None };
+        let sealed_for = BodyKeyIds { generation: 0, person: None };
         let (stored, _) = body::seal(&keys, sealed_for, &body::command_id(1, 2, number as u64), &[1; 300]);
         writer.push(leaf, &stored);
     }

@@ -8,7 +8,7 @@ use nethical_audit::keys::keyring::parse_kek;
 
 use super::files::{make, replace, take_empty};
 use super::invitation::JoinFile;
-use super::keys::{self, Sealed};
+use super::keys::{self, EncryptedKeyring};
 use super::settings;
 
 /// The first line of the configuration file.
@@ -27,7 +27,8 @@ pub fn write(dir: &Path, invitation: &JoinFile) -> anyhow::Result<PathBuf> {
         false => "name another directory with --data".to_owned(),
     };
     let keyring = hex::decode(&invitation.keyring).context("the invitation's keyring is damaged")?;
-    let sealed = Sealed { keyring, kek: parse_kek(&invitation.kek).context("the invitation's kek is damaged")? };
+    let sealed =
+        EncryptedKeyring { keyring, kek: parse_kek(&invitation.kek).context("the invitation's kek is damaged")? };
     let dir = take_empty(dir, &instead)?;
     make(dir.join("data"))?;
     keys::write(&dir, &sealed)?;

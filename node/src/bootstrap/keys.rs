@@ -94,7 +94,7 @@ pub fn cluster_keys(first: &Path, cluster: &str) -> anyhow::Result<Keyring> {
 }
 
 /// A keyring, sealed for one node.
-pub struct Sealed {
+pub struct EncryptedKeyring {
     /// The file's bytes.
     pub keyring: Vec<u8>,
     /// The key that opens it.
@@ -102,9 +102,9 @@ pub struct Sealed {
 }
 
 /// Seals the cluster's keys for a node, without the cosigning seed of the node that had them.
-pub fn seal(cluster_keys: &Keyring, kek: [u8; KEY_BYTES]) -> anyhow::Result<Sealed> {
+pub fn seal(cluster_keys: &Keyring, kek: [u8; KEY_BYTES]) -> anyhow::Result<EncryptedKeyring> {
     let own = Keyring { cosigning_seed: None, ..cluster_keys.clone() };
-    Ok(Sealed { keyring: own.encode_sealed(&kek, random()?), kek })
+    Ok(EncryptedKeyring { keyring: own.encode_sealed(&kek, random()?), kek })
 }
 
 /// Writes the keyring, sealed with the node's own key, if the node has none.
@@ -123,7 +123,7 @@ pub fn ensure_keyring(dir: &Path, cluster_keys: &Keyring) -> anyhow::Result<()> 
 }
 
 /// Writes a sealed keyring and its key into a node's directory.
-pub fn write(dir: &Path, sealed: &Sealed) -> anyhow::Result<()> {
+pub fn write(dir: &Path, sealed: &EncryptedKeyring) -> anyhow::Result<()> {
     replace(&dir.join("kek"), hex::encode(sealed.kek).as_bytes())?;
     replace(&dir.join("keyring"), &sealed.keyring)
 }

@@ -17,7 +17,7 @@ use nethical_os::objects::StoreLocation;
 
 use crate::backup::{failure, offline};
 use crate::config::{Layers, NodeConfig, Severity, environment};
-use crate::keyring::SealedKeyring;
+use crate::keyring::EncryptedKeyringFile;
 
 /// The commands of `nethical backup`.
 #[derive(Debug, Subcommand)]
@@ -96,7 +96,7 @@ pub async fn run(command: BackupCommand, format: Format) -> anyhow::Result<()> {
 async fn verify(config: &NodeConfig) -> anyhow::Result<Vec<GroupReport>> {
     let location = config.backup_location().ok_or_else(|| stop(Exit::Usage, "backup.url is not set"))?;
     let scratch = tempfile::tempdir().context("making a temporary directory")?;
-    let offline = offline(location, SealedKeyring::of(config)?.read()?, scratch.path())?;
+    let offline = offline(location, EncryptedKeyringFile::of(config)?.read()?, scratch.path())?;
     let began_ns = offline.clock.wall_ns();
     let spinner = output::spinner("verifying the backup");
     let reports = offline.verify().await;
@@ -114,7 +114,7 @@ async fn save(config: &NodeConfig, to: Option<StoreLocation>) -> anyhow::Result<
     let url = to
         .or(config.backup.clone())
         .ok_or_else(|| stop(Exit::Usage, "backup.url is not set: name a store with --to"))?;
-    let keyring = SealedKeyring::of(config)?.read()?;
+    let keyring = EncryptedKeyringFile::of(config)?.read()?;
     let data = config.data_dir.display();
     let disk = RealDisk::new(&config.data_dir).with_context(|| format!("data directory {data}"))?;
     let _lock = disk.lock().map_err(|error| match error.kind() {

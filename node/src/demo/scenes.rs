@@ -59,11 +59,11 @@ const LOAD_TIME: Duration = Duration::from_secs(10);
 const BEFORE_KILL: Duration = Duration::from_secs(1);
 
 /// A promised verdict, with the code or the rule of one of its reasons; empty for any.
-type Wanted = (Verdict, &'static str);
+type ExpectedVerdict = (Verdict, &'static str);
 
-const ALLOWED: Wanted = (Verdict::Allow, "");
-const HELD: Wanted = (Verdict::Block, "hold");
-const OVER_BUDGET: Wanted = (Verdict::Block, "quota-exceeded");
+const ALLOWED: ExpectedVerdict = (Verdict::Allow, "");
+const HELD: ExpectedVerdict = (Verdict::Block, "hold");
+const OVER_BUDGET: ExpectedVerdict = (Verdict::Block, "quota-exceeded");
 
 /// A running demo.
 struct Demo<'d> {
@@ -146,7 +146,13 @@ impl Demo<'_> {
     }
 
     /// Shows a decision, and checks that it is the promised one.
-    fn judged(&mut self, node: u64, action: &Action, decision: &Decision, wanted: Wanted) -> anyhow::Result<()> {
+    fn judged(
+        &mut self,
+        node: u64,
+        action: &Action,
+        decision: &Decision,
+        wanted: ExpectedVerdict,
+    ) -> anyhow::Result<()> {
         let (verdict, why) = wanted;
         self.story.decided(action, node, decision)?;
         let is_given = decision.reasons.iter().any(|reason| reason.code == why || reason.detail.contains(why));
@@ -155,7 +161,7 @@ impl Demo<'_> {
     }
 
     /// Has a node decide an action, and shows and checks the decision.
-    async fn act(&mut self, node: u64, action: &Action, wanted: Wanted) -> anyhow::Result<Decision> {
+    async fn act(&mut self, node: u64, action: &Action, wanted: ExpectedVerdict) -> anyhow::Result<Decision> {
         let decision = self.decide(node, action).await?;
         self.judged(node, action, &decision, wanted)?;
         Ok(decision)

@@ -27,7 +27,7 @@ const COMMAND_WAIT: Duration = Duration::from_secs(1);
 /// An order to a running cluster.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Order {
+pub enum ControlRequest {
     /// Add a node in this region, or in one that the cluster chooses.
     Add(Option<String>),
     /// Let a node leave.
@@ -88,8 +88,8 @@ pub async fn serve(stream: UnixStream, cluster: &mut DevCluster) {
     let mut lines = BufReader::new(read.take(COMMAND_BYTES_MAX));
     let arrived = tokio::time::timeout(COMMAND_WAIT, lines.read_line(&mut line)).await;
     let outcome = match (arrived, serde_json::from_str(&line)) {
-        (Ok(Ok(_)), Ok(Order::Add(region))) => cluster.add_node(region).await,
-        (Ok(Ok(_)), Ok(Order::Remove(node))) => cluster.remove_node(node).await,
+        (Ok(Ok(_)), Ok(ControlRequest::Add(region))) => cluster.add_node(region).await,
+        (Ok(Ok(_)), Ok(ControlRequest::Remove(node))) => cluster.remove_node(node).await,
         _ => Err(stop(Exit::Usage, "this is not an order; use the same version of nethical in both terminals")),
     };
     let answer: Answer = outcome.map_err(|error| (exit_code(&error), format!("{error:#}")));
@@ -102,7 +102,7 @@ pub async fn serve(stream: UnixStream, cluster: &mut DevCluster) {
 ///
 /// # Errors
 /// Fails if none runs there, and with the cluster's own words and exit code if it refuses.
-pub async fn send_command(dir: &Path, order: &Order) -> anyhow::Result<Done> {
+pub async fn send_command(dir: &Path, order: &ControlRequest) -> anyhow::Result<Done> {
     let nobody = |_| {
         let hint = "start it with `nethical dev`, or name its directory with --data";
         stop(Exit::Failed, format!("no cluster of `nethical dev` runs in {}; {hint}", dir.display()))
@@ -139,18 +139,21 @@ mod tests {
         let dir = tempfile::tempdir().expect("temporary directory");
         let deep = dir.path().join("d".repeat(120));
         std::fs::create_dir(&deep).expect("made");
-        let error = send_command(&deep, &Order::Remove(1)).await.expect_err("nobody is there");
+        let error = send_command(&deep, &ControlRequest::Remove(1)).await.expect_err("nobody is there");
         assert!(error.to_string().contains("--data"), "{error}");
         let control = ControlSocket::open(&deep).expect("a socket");
         let answered = async {
             let mut stream = control.next().await;
             let mut line = [0; 64];
             let length = stream.read(&mut line).await.expect("an order");
-            assert_eq!(serde_json::from_slice::<Order>(&line[..length]).expect("JSON"), Order::Remove(7));
+            assert_eq!(
+                serde_json::from_slice::<ControlRequest>(&line[..length]).expect("JSON"),
+                ControlRequest::Remove(7)
+            );
             let refused = serde_json::to_string(&Answer::Err((3, "no".into()))).expect("JSON");
             stream.write_all(refused.as_bytes()).await.expect("answered");
         };
-        let (asked, ()) = tokio::join!(send_command(&deep, &Order::Remove(7)), answered);
+        let (asked, ()) = tokio::join!(send_command(&deep, &ControlRequest::Remove(7)), answered);
         let error = asked.expect_err("refused");
         assert_eq!((exit_code(&error), error.to_string().as_str()), (3, "no"));
         drop(control);

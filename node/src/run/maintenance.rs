@@ -8,7 +8,7 @@ use nethical_cluster::membership::health::Health;
 
 use nethical_cluster::membership::Membership;
 use nethical_cluster::replicas::LocalReplicas;
-use nethical_cluster::runtime::machine::Machine;
+use nethical_cluster::runtime::machine::MachineStatus;
 use nethical_cluster::stats::Stats;
 use nethical_protocol::ids::NodeId;
 
@@ -24,7 +24,7 @@ const DISK_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Looks at the free space of the disk until the node stops, and tells the cluster if it is nearly
 /// full.
-pub async fn watch_disk_space(mut ballast: Ballast, machine: Arc<Machine>, node: NodeId) {
+pub async fn watch_disk_space(mut ballast: Ballast, machine: Arc<MachineStatus>, node: NodeId) {
     loop {
         match ballast.refresh() {
             Ok(is_short) => {

@@ -34,7 +34,7 @@ use tower::ServiceExt;
 
 use nethical_env::Scope;
 
-use super::admission::bans::{Bad, Bans};
+use super::admission::bans::{BanReason, Bans};
 use super::admission::connections::{Buffered, ConnectionPermit, ConnectionTable};
 use super::tls::names_in;
 use super::{Stop, stopped};
@@ -182,7 +182,7 @@ impl Host {
         if let Err(error) = served {
             tracing::debug!(error, "http connection ended early");
             if error.downcast_ref::<hyper::Error>().is_some_and(hyper::Error::is_parse) {
-                bans.count(peer.ip(), Bad::Protocol);
+                bans.count(peer.ip(), BanReason::Protocol);
             }
         }
     }

@@ -26,7 +26,7 @@ use nethical_protocol::error::{Class, Problem};
 use nethical_protocol::message::ALPN_CLIENT;
 
 use super::admission::Admission;
-use super::admission::bans::{Bad, Bans};
+use super::admission::bans::{BanReason, Bans};
 use super::admission::connections::{ConnectionPermit, ConnectionTable};
 use super::admission::fair_share::{FairShare, holder_of};
 use super::authorized::{Authorized, Origin};
@@ -219,7 +219,7 @@ async fn handshake(server: QuicServer, incoming: Incoming, permit: Arc<Connectio
     }
     // A stream closes the connection of a client that breaks the framing.
     if matches!(connection.close_reason(), Some(ConnectionError::LocallyClosed)) && !*stop.borrow() {
-        bans.count(address, Bad::Protocol);
+        bans.count(address, BanReason::Protocol);
     }
 }
 

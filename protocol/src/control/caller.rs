@@ -107,14 +107,14 @@ pub struct Caller {
     /// The token that it has shown; absent for a key or a certificate.
     #[serde(skip)]
     pub token: Option<Token>,
-    /// See [`Authority::minted_at`].
+    /// See [`HoldAuthority::minted_at`].
     #[serde(skip)]
     pub minted_at: ControlRevision,
 }
 
 /// The facts about a caller, beside its name, that say which holds it may weaken or lift.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
-pub struct Authority {
+pub struct HoldAuthority {
     /// True if its credential is not bound to one tenant.
     pub is_cluster_wide: bool,
     /// Revision at which its tenant created its key, and so chose its name. 0 for an identity that
@@ -151,8 +151,8 @@ impl Caller {
     }
 
     /// Returns its authority over holds.
-    pub fn authority(&self) -> Authority {
-        Authority { is_cluster_wide: self.tenant.is_none(), minted_at: self.minted_at }
+    pub fn authority(&self) -> HoldAuthority {
+        HoldAuthority { is_cluster_wide: self.tenant.is_none(), minted_at: self.minted_at }
     }
 
     /// Somebody without a credential.

@@ -61,7 +61,7 @@ pub struct Lineage {
     pub parent: String,
     /// Id of the key that it replaced in a rotation.
     pub replaces: Option<String>,
-    /// See [`crate::control::caller::Authority::minted_at`].
+    /// See [`crate::control::caller::HoldAuthority::minted_at`].
     pub minted_at: ControlRevision,
 }
 

@@ -4,12 +4,12 @@ use super::*;
 
 const WHO: &str = r#""tenant":"t","agent_id":"a","kind":"tool_call""#;
 
-fn read_as(text: &str, dialect: Dialect) -> Action {
+fn read_as(text: &str, dialect: Strictness) -> Action {
     read(text, dialect).unwrap_or_else(|problem| panic!("{text}: {problem}")).action
 }
 
 fn error_of(text: &str) -> String {
-    let problem = read(text, Dialect::Native).expect_err(text);
+    let problem = read(text, Strictness::Native).expect_err(text);
     assert_eq!(problem.code, Code::MalformedRequest, "{text}");
     problem.detail
 }
@@ -41,7 +41,7 @@ fn arguments_are_taken_as_protocols_of_agents_send_them() {
         format!(r#""action":{{"name":"bash"}},"arguments":{object}"#),
         format!(r#""name":"bash","args":{{}},"input":{object}"#),
     ] {
-        let action = read_as(&format!("{{{WHO},{call}}}"), Dialect::Native);
+        let action = read_as(&format!("{{{WHO},{call}}}"), Strictness::Native);
         assert_eq!(
             (action.name.as_str(), action.args_json.replace(' ', "")),
             ("bash", object.replace(' ', "")),
@@ -52,7 +52,7 @@ fn arguments_are_taken_as_protocols_of_agents_send_them() {
 
 #[test]
 fn members_that_carry_arguments_are_put_together_and_none_is_dropped() {
-    let args = |more: &str| read_as(&format!(r#"{{{WHO},"name":"n",{more}}}"#), Dialect::Native).args_json;
+    let args = |more: &str| read_as(&format!(r#"{{{WHO},"name":"n",{more}}}"#), Strictness::Native).args_json;
     assert_eq!(args(r#""args":{"a":1},"input":{"b":2.50}"#), r#"{"a":1,"b":2.50}"#);
     assert_eq!(args(r#""input":"rm -rf /""#), r#"{"input":"rm -rf /"}"#);
     assert_eq!(args(r#""args":{"a": 1,"b":2},"input":{"a":1,"c":3}"#), r#"{"a": 1,"b":2,"c":3}"#);
@@ -80,7 +80,7 @@ fn amounts_may_have_a_point_and_round_up() {
     for (cost, amount, ttl_s) in
         [("812.0", 812, 0), ("812.5", 813, 0), ("1e-3", 1, 0), (r#"{"reserve":9.00,"ttl_s":60.0}"#, 9, 60)]
     {
-        let read = read_as(&with(cost), Dialect::Native).cost;
+        let read = read_as(&with(cost), Strictness::Native).cost;
         assert_eq!((read[0].amount, read[0].ttl_s), (amount, ttl_s), "{cost}");
     }
     for cost in ["-1.0", "-0.5"] {
@@ -119,7 +119,7 @@ fn what_is_unknown_is_refused_with_the_name_that_was_meant() {
 fn ids_of_a_call_are_labels() {
     let with = |id: &str| format!(r#"{{{WHO},"name":"n","type":"tool_use","id":{id},"step":3}}"#);
     for id in ["7", r#""call_9f-2:0""#, "null"] {
-        assert_eq!(read_as(&with(id), Dialect::Native).args_json, "{}", "{id}");
+        assert_eq!(read_as(&with(id), Strictness::Native).args_json, "{}", "{id}");
     }
     for id in [r#""rm -rf /""#, r#"{"a":1}"#, r#""${IFS}""#] {
         assert!(error_of(&with(id)).starts_with("id is an id of the call"), "{id}");
@@ -135,7 +135,7 @@ fn what_authzen_leaves_free_stands_in_the_context() {
     let text = r#"{"subject":{"type":"user","id":"alice","properties":{"role":"admin"}},"foo":"rm -rf /",
         "action":{"name":"delete","properties":{"soft":true},"arguments":{"a":1},"more":2},
         "resource":{"type":"record","id":"1","properties":{"status":"old"}},"context":{"time":"now"}}"#;
-    let action = read_as(text, Dialect::AuthZen);
+    let action = read_as(text, Strictness::AuthZen);
     assert_eq!((action.tenant.as_str(), action.kind), (TENANT_DEFAULT, ActionKind::ToolCall));
     assert_eq!(action.args_json, r#"{"a":1,"soft":true}"#);
     let context: serde_json::Value = serde_json::from_str(&action.context_json).expect("an object");
@@ -145,15 +145,15 @@ fn what_authzen_leaves_free_stands_in_the_context() {
     });
     assert_eq!(context, expected);
     let slip = text.replace("role", "tenat");
-    let refused = read(&slip, Dialect::AuthZen).expect_err("no tenant is made by a slip");
+    let refused = read(&slip, Strictness::AuthZen).expect_err("no tenant is made by a slip");
     assert_eq!(refused.detail, "unknown field `tenat` in subject.properties: did you mean `tenant`?");
 }
 
 #[test]
 fn mcps_binding_of_authzen_names_the_tool_as_the_resource() {
     let text = r#"{"subject":{"type":"identity","id":"a"},"action":{"name":"tools/call"},"resource":{"type":"tool","id":"delete_booking"}}"#;
-    assert_eq!(read_as(text, Dialect::AuthZen).name, "delete_booking");
-    assert_eq!(read_as(&text.replace("\"tool\"", "\"page\""), Dialect::AuthZen).name, "tools/call");
+    assert_eq!(read_as(text, Strictness::AuthZen).name, "delete_booking");
+    assert_eq!(read_as(&text.replace("\"tool\"", "\"page\""), Strictness::AuthZen).name, "tools/call");
 }
 
 #[test]

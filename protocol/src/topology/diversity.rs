@@ -1,6 +1,6 @@
 //! Rates a set of nodes as the voters of a group, and says how many voters the group should have.
 //!
-//! Residency is a constraint. Everything else is a preference, in the order of [`Penalty`].
+//! Residency is a constraint. Everything else is a preference, in the order of [`PlacementPenalty`].
 
 use super::home::{HomeSpec, SurvivalGoal};
 use super::{Member, Topology};
@@ -18,7 +18,7 @@ const UNKNOWN_ROUND_TRIP_MS: u32 = 1_000;
 
 /// Shortcomings of a set of voters, the gravest first. Lower is better.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Penalty {
+pub(super) struct PlacementPenalty {
     /// True if no voter can lead from the home's region.
     lacks_leader: bool,
     /// Pairs of voters in one region. For a home that survives a zone: voters in other regions.
@@ -29,7 +29,7 @@ pub(super) struct Penalty {
     distance: u32,
 }
 
-impl Penalty {
+impl PlacementPenalty {
     /// True if these voters survive less than the others, or have no leader at home.
     pub(super) fn is_less_diverse_than(self, other: Self) -> bool {
         Self { distance: 0, ..self } > Self { distance: 0, ..other }
@@ -48,7 +48,7 @@ impl Topology {
     }
 
     /// Rates nodes as the voters of a group of this home.
-    pub(super) fn penalty(&self, home: &str, nodes: &[NodeId]) -> Penalty {
+    pub(super) fn penalty(&self, home: &str, nodes: &[NodeId]) -> PlacementPenalty {
         let members: Vec<&Member> = nodes.iter().filter_map(|node| self.member(*node)).collect();
         let pairs = |are_together: fn(&Member, &Member) -> bool| {
             let earlier = |at: usize| members[..at].iter().filter(|other| are_together(members[at], other)).count();
@@ -57,7 +57,7 @@ impl Topology {
         let spec = self.spec_of(home);
         let abroad = members.iter().filter(|member| spec.is_some_and(|spec| member.region != spec.region)).count();
         let distance = |member: &&Member| spec.map_or(0, |spec| self.distance(&spec.region, &member.region));
-        Penalty {
+        PlacementPenalty {
             lacks_leader: abroad == members.len(),
             regions: match spec.and_then(|spec| spec.survive) {
                 Some(SurvivalGoal::Zone) => abroad,

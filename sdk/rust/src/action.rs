@@ -2,7 +2,7 @@
 
 use nethical_protocol::action::Action;
 use nethical_protocol::error::{Code, Problem};
-use nethical_protocol::request::{Dialect, IssuedAt, Mode, read};
+use nethical_protocol::request::{IssuedAt, Mode, Strictness, read};
 
 /// Parses one line: `{tenant, agent_id, session, kind, name, args, …}` or AuthZEN's fields.
 /// Without a `request_id`, the client adds one when it sends the action.
@@ -10,7 +10,7 @@ use nethical_protocol::request::{Dialect, IssuedAt, Mode, read};
 /// # Errors
 /// `malformed-request` and `unknown-kind`, with the field that is wrong, unknown or missing.
 pub fn from_line(line: &str) -> Result<Action, Problem> {
-    let request = read(line, Dialect::Native)?;
+    let request = read(line, Strictness::Native)?;
     let refuse = |detail: &str| Err(Problem::new(Code::MalformedRequest, detail));
     if request.deadline_ms.is_some() {
         return refuse("options.deadline_ms is the client's own setting, not an action's");

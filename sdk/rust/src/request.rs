@@ -6,7 +6,7 @@ use nethical_protocol::action::Action;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::fields::JsonFields;
 use nethical_protocol::limits::BATCH_ACTIONS_MAX;
-use nethical_protocol::request::{self, Dialect, IssuedAt, Mode};
+use nethical_protocol::request::{self, IssuedAt, Mode, Strictness};
 
 use crate::request::json::malformed;
 
@@ -27,13 +27,13 @@ pub struct Decoded {
 }
 
 /// Decodes one request for a decision.
-pub fn decode(text: &str, dialect: Dialect) -> Decoded {
+pub fn decode(text: &str, dialect: Strictness) -> Decoded {
     decode_for(text, dialect, None)
 }
 
 /// Decodes one request of a caller for a decision. `own` is the tenant that the caller means if it
 /// names none.
-pub fn decode_for(text: &str, dialect: Dialect, own: Option<&str>) -> Decoded {
+pub fn decode_for(text: &str, dialect: Strictness, own: Option<&str>) -> Decoded {
     let only = "this request is only decided: send a dry run to /v1/decisions or /v1/decisions:batch";
     match decode_any(text, dialect, own) {
         (decoded, Mode::Enforce) => decoded,
@@ -43,7 +43,7 @@ pub fn decode_for(text: &str, dialect: Dialect, own: Option<&str>) -> Decoded {
 
 /// Like [`decode_for`], for a decision or for a dry run. The mode of a refused request is
 /// `Enforce`.
-pub fn decode_any(text: &str, dialect: Dialect, own: Option<&str>) -> (Decoded, Mode) {
+pub fn decode_any(text: &str, dialect: Strictness, own: Option<&str>) -> (Decoded, Mode) {
     match action(text, dialect, own) {
         Ok((action, deadline_ms, mode)) => {
             (Decoded { request_id: action.request_id.clone(), item: Ok(action), deadline_ms }, mode)
@@ -55,7 +55,7 @@ pub fn decode_any(text: &str, dialect: Dialect, own: Option<&str>) -> (Decoded, 
     }
 }
 
-fn action(text: &str, dialect: Dialect, own: Option<&str>) -> Result<(Action, Option<u64>, Mode), Problem> {
+fn action(text: &str, dialect: Strictness, own: Option<&str>) -> Result<(Action, Option<u64>, Mode), Problem> {
     let request = request::read_for(text, dialect, own)?;
     let id = id::resolve(Some(request.action.request_id), issued_at_ms(request.issued_at)?);
     let action = Action {
@@ -124,12 +124,12 @@ mod tests {
 
     use super::*;
 
-    fn accepted(text: &str, dialect: Dialect) -> Action {
+    fn accepted(text: &str, dialect: Strictness) -> Action {
         decode(text, dialect).item.unwrap_or_else(|answer| panic!("{text}: {answer:?}"))
     }
 
     fn code_of(text: &str) -> Code {
-        decode(text, Dialect::Native).item.expect_err(text).problem.code
+        decode(text, Strictness::Native).item.expect_err(text).problem.code
     }
 
     const ID: &str = "017f22e2-79b0-7cc3-98c4-dc0c0c07398f";
@@ -137,7 +137,7 @@ mod tests {
     #[test]
     fn reserved_costs_are_read_and_must_agree_on_their_time() {
         let cost = |cost: &str| format!(r#"{{"tenant":"t","agent_id":"a","kind":"message","name":"n","cost":{cost}}}"#);
-        let action = accepted(&cost(r#"{"tokens":{"reserve":9,"ttl_s":60},"usd":5}"#), Dialect::Native);
+        let action = accepted(&cost(r#"{"tokens":{"reserve":9,"ttl_s":60},"usd":5}"#), Strictness::Native);
         assert_eq!(
             action.cost,
             [Cost { unit: "tokens".into(), amount: 9, ttl_s: 60 }, Cost::charged("usd_micros", 5_000_000)]
@@ -147,7 +147,7 @@ mod tests {
             (r#"{"a":{"reserve":1,"ttl_s":60},"b":{"reserve":1,"ttl_s":61}}"#, Code::MalformedRequest),
             (r#"{"a":{"reserve":1,"ttl_s":3601}}"#, Code::TooLarge),
         ] {
-            let refused = accepted(&cost(bad), Dialect::Native).check_bounds();
+            let refused = accepted(&cost(bad), Strictness::Native).check_bounds();
             assert_eq!(refused.map_err(|problem| problem.code), Err(code), "{bad}");
         }
     }
@@ -159,7 +159,7 @@ mod tests {
             "action":{"name":"refund","kind":"tool_call","properties":{"args":{"amount":1}}},
             "resource":{"type":"order","id":"o-1","properties":{}},"context":{"k":[2]},
             "cost":{"usd_micros":5,"tokens.input":7},"options":{"mode":"enforce","deadline_ms":900,"approval":"3.1.42","explain":true,"priority":"critical","receipt":"proof"}}"#;
-        let decoded = decode(text, Dialect::Native);
+        let decoded = decode(text, Strictness::Native);
         assert_eq!((decoded.request_id.as_str(), decoded.deadline_ms), (ID, Some(900)));
         let cost = |unit: &str, amount| Cost::charged(unit, amount);
         let expected = Action {
@@ -189,7 +189,7 @@ mod tests {
     #[test]
     fn the_flat_form_is_read_and_gets_an_id() {
         let text = r#"{"tenant":"airline","agent_id":"a","session":"s","step":3,"kind":"message","name":"reply","args":{"text":"é"}}"#;
-        let action = accepted(text, Dialect::Native);
+        let action = accepted(text, Strictness::Native);
         assert!(!action.client_chosen && request::time_in(&action.request_id).is_some());
         assert_eq!((action.tenant.as_str(), action.agent.as_str(), action.kind), ("airline", "a", ActionKind::Message));
         assert_eq!((action.args_json.as_str(), action.context_json.as_str()), (r#"{"text":"é"}"#, "{}"));
@@ -198,9 +198,9 @@ mod tests {
     #[test]
     fn a_request_without_a_tenant_is_refused_and_null_is_no_tenant() {
         let text = |tenant: &str| format!(r#"{{{tenant}"agent_id":"a","kind":"message","name":"n","args":null}}"#);
-        assert_eq!(accepted(&text(r#""tenant":"t","#), Dialect::Native).args_json, "{}");
+        assert_eq!(accepted(&text(r#""tenant":"t","#), Strictness::Native).args_json, "{}");
         for text in [text(""), text(r#""tenant":null,"#)] {
-            let problem = decode(&text, Dialect::Native).item.expect_err(&text).problem;
+            let problem = decode(&text, Strictness::Native).item.expect_err(&text).problem;
             assert_eq!((problem.code, problem.detail.as_str()), (Code::MalformedRequest, "tenant is missing"));
         }
     }
@@ -208,7 +208,7 @@ mod tests {
     #[test]
     fn plain_authzen_bodies_get_a_kind_and_their_properties_as_arguments() {
         let text = r#"{"subject":{"type":"user","id":"a"},"action":{"name":"can_read","properties":{"method":"GET"}},"resource":{"type":"t","id":"1"}}"#;
-        let action = accepted(text, Dialect::AuthZen);
+        let action = accepted(text, Strictness::AuthZen);
         assert_eq!((action.kind, action.args_json.as_str()), (ActionKind::ToolCall, r#"{"method":"GET"}"#));
         assert_eq!(action.tenant, "default");
         assert_eq!(code_of(text), Code::MalformedRequest, "the native route requires tenant and kind");
@@ -221,7 +221,7 @@ mod tests {
             let text = format!(
                 r#"{{"request_id":"order-17","issued_at":{value},"tenant":"t","agent_id":"a","kind":"message","name":"n"}}"#
             );
-            assert_eq!(accepted(&text, Dialect::Native).issued_at_ms, expected);
+            assert_eq!(accepted(&text, Strictness::Native).issued_at_ms, expected);
         }
     }
 
@@ -256,7 +256,7 @@ mod tests {
     #[test]
     fn only_callers_that_support_dry_runs_read_one() {
         let text = r#"{"tenant":"t","agent_id":"a","kind":"message","name":"n","options":{"mode":"peek"}}"#;
-        let (decoded, mode) = decode_any(text, Dialect::Native, None);
+        let (decoded, mode) = decode_any(text, Strictness::Native, None);
         assert!(decoded.item.is_ok() && mode == Mode::DryRun);
         assert_eq!(code_of(text), Code::MalformedRequest);
     }
@@ -264,15 +264,15 @@ mod tests {
     #[test]
     fn a_refusal_keeps_the_clients_id_even_where_other_fields_are_wrong() {
         let text = format!(r#"{{"request_id":"{ID}","agent_id":5}}"#);
-        assert_eq!(decode(&text, Dialect::Native).request_id, ID);
+        assert_eq!(decode(&text, Strictness::Native).request_id, ID);
         let named = |text: &str| {
-            let refusal = decode(text, Dialect::Native).item.expect_err(text);
+            let refusal = decode(text, Strictness::Native).item.expect_err(text);
             (refusal.tenant, refusal.agent)
         };
         assert_eq!(named(r#"{"tenant":"t","agent_id":"a","kind":"dance"}"#), ("t".into(), "a".into()));
         assert_eq!(named(r#"{"subject":{"id":"a","properties":{"tenant":"t"}}}"#), ("t".into(), "a".into()));
         assert_eq!(named(r#"{"tenant":5,"agent_id":"a"}"#), (String::new(), "a".into()));
-        assert_eq!(decode(r#"{"request_id":"order-17"}"#, Dialect::Native).request_id, "order-17");
+        assert_eq!(decode(r#"{"request_id":"order-17"}"#, Strictness::Native).request_id, "order-17");
     }
 
     #[test]

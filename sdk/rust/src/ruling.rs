@@ -13,7 +13,7 @@ pub mod result;
 pub mod shown;
 mod waiting;
 
-pub use waiting::Waiting;
+pub use waiting::PendingApprovals;
 
 /// Obligations that the cluster fulfils itself, by its record.
 pub const FULFILLED: [&str; 3] = ["log-full", "notify", "redact-logs"];

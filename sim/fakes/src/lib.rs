@@ -26,7 +26,7 @@ mod pages;
 mod store;
 
 pub use image::DiskImage;
-use store::{Change, Naming, Pending, Store};
+use store::{Change, DirectoryChange, Pending, Store};
 
 /// Duration of disk operations. Drawn from separate random numbers, so timing never changes a
 /// crash.
@@ -254,7 +254,7 @@ impl Disk for MemoryDisk {
         Box::pin(async move {
             disk.change(|inner| {
                 let inode = inner.store.open(&from, false)?;
-                inner.store.name(Naming::Renamed { from, to, inode });
+                inner.store.name(DirectoryChange::Renamed { from, to, inode });
                 Ok(())
             })
         })
@@ -266,7 +266,7 @@ impl Disk for MemoryDisk {
         Box::pin(async move {
             disk.change(|inner| {
                 inner.store.open(&path, false)?;
-                inner.store.name(Naming::Removed { path });
+                inner.store.name(DirectoryChange::Removed { path });
                 Ok(())
             })
         })

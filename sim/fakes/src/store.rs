@@ -140,7 +140,7 @@ pub(super) fn sectors(at: u64, data: &Bytes) -> Vec<(u64, Bytes)> {
 
 /// A change of names that is not durable yet.
 #[derive(Clone)]
-pub(super) enum Naming {
+pub(super) enum DirectoryChange {
     /// A new file got this name.
     Created { path: String, inode: u64 },
     /// A file got a new name and replaced any file of that name.
@@ -149,26 +149,26 @@ pub(super) enum Naming {
     Removed { path: String },
 }
 
-impl Naming {
+impl DirectoryChange {
     fn touches(&self, dir: &str) -> bool {
         match self {
-            Naming::Created { path, .. } | Naming::Removed { path } => directory(path) == dir,
-            Naming::Renamed { from, to, .. } => directory(from) == dir || directory(to) == dir,
+            DirectoryChange::Created { path, .. } | DirectoryChange::Removed { path } => directory(path) == dir,
+            DirectoryChange::Renamed { from, to, .. } => directory(from) == dir || directory(to) == dir,
         }
     }
 
     fn apply(&self, names: &mut BTreeMap<String, u64>) {
         match self {
-            Naming::Created { path, inode } => {
+            DirectoryChange::Created { path, inode } => {
                 names.insert(path.clone(), *inode);
             }
-            Naming::Renamed { from, to, inode } => {
+            DirectoryChange::Renamed { from, to, inode } => {
                 if names.get(from) == Some(inode) {
                     names.remove(from);
                 }
                 names.insert(to.clone(), *inode);
             }
-            Naming::Removed { path } => {
+            DirectoryChange::Removed { path } => {
                 names.remove(path);
             }
         }
@@ -186,7 +186,7 @@ pub(super) struct Store {
     pub(super) inodes: BTreeMap<u64, Inode>,
     pub(super) names: BTreeMap<String, u64>,
     pub(super) durable_names: BTreeMap<String, u64>,
-    pub(super) namings: Vec<Naming>,
+    pub(super) namings: Vec<DirectoryChange>,
     directories: BTreeSet<String>,
     next_inode: u64,
 }
@@ -203,11 +203,11 @@ impl Store {
         let inode = self.next_inode;
         self.next_inode += 1;
         self.inodes.insert(inode, Inode::default());
-        self.name(Naming::Created { path: path.to_owned(), inode });
+        self.name(DirectoryChange::Created { path: path.to_owned(), inode });
         Ok(inode)
     }
 
-    pub(super) fn name(&mut self, naming: Naming) {
+    pub(super) fn name(&mut self, naming: DirectoryChange) {
         naming.apply(&mut self.names);
         self.namings.push(naming);
     }
@@ -229,7 +229,7 @@ impl Store {
     pub(super) fn sync_dir(&mut self, dir: &str) {
         let (synced, later) = std::mem::take(&mut self.namings).into_iter().partition(|naming| naming.touches(dir));
         self.namings = later;
-        let synced: Vec<Naming> = synced;
+        let synced: Vec<DirectoryChange> = synced;
         synced.iter().for_each(|naming| naming.apply(&mut self.durable_names));
     }
 
@@ -309,7 +309,7 @@ impl Store {
 #[derive(Clone)]
 pub(super) enum Unit {
     /// Change of a name.
-    Name(Arc<Naming>),
+    Name(Arc<DirectoryChange>),
     /// One sector of a write, or a new length.
     Data { inode: u64, change: Change },
 }

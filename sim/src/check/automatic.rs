@@ -10,7 +10,7 @@ use nethical_protocol::decision::AgentStatus;
 use nethical_protocol::ids::KeyedId;
 
 use super::Findings;
-use crate::plan::OrderKind;
+use crate::plan::AdminOpKind;
 
 const SECOND_NS: u64 = 1_000_000_000;
 
@@ -23,7 +23,7 @@ struct AutomaticHold {
 /// Finds agents that acted during an automatic hold, or were held twice.
 pub fn check(findings: &Findings<'_>) -> Vec<String> {
     let times = findings.plan.work.orders.iter().filter_map(|order| match order.order {
-        OrderKind::Rules { ttl_s, .. } => Some(ttl_s.saturating_mul(SECOND_NS)),
+        AdminOpKind::Rules { ttl_s, .. } => Some(ttl_s.saturating_mul(SECOND_NS)),
         _ => None,
     });
     let shortest_ns = times.filter(|ttl_ns| *ttl_ns > 0).min().unwrap_or(u64::MAX);

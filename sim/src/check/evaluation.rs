@@ -14,7 +14,7 @@ use nethical_protocol::decision::Verdict;
 use nethical_protocol::ids::{GroupId, KeyedId};
 
 use super::{Findings, Log};
-use crate::plan::OrderKind;
+use crate::plan::AdminOpKind;
 use crate::plan::tenants::{STRICTER_RULE, TENANT_RULE, bundle_of};
 
 /// Finds decisions under rules that were not in force.
@@ -56,10 +56,10 @@ fn shares(findings: &Findings<'_>, logs: &BTreeMap<GroupId, &Log>) -> Vec<String
     let orders = || findings.plan.work.orders.iter().map(|order| &order.order);
     let mut percents: BTreeSet<u8> = BTreeSet::from([0]);
     percents.extend(orders().filter_map(|order| match order {
-        OrderKind::Canary { percent } => Some(*percent),
+        AdminOpKind::Canary { percent } => Some(*percent),
         _ => None,
     }));
-    let is_strict_for_all = orders().any(|order| matches!(order, OrderKind::Policy { strict: true }));
+    let is_strict_for_all = orders().any(|order| matches!(order, AdminOpKind::Policy { strict: true }));
     let digest = digest_of(&bundle_of(&findings.plan.work, true));
     let mut by_revision: BTreeMap<u64, Vec<(KeyedId, bool)>> = BTreeMap::new();
     let mut found = Vec::new();

@@ -12,7 +12,7 @@ use std::time::Duration;
 use super::Findings;
 use crate::history::Operation;
 use crate::plan::tenants::SINGLE;
-use crate::plan::{OrderKind, WorkSpec};
+use crate::plan::{AdminOpKind, WorkSpec};
 
 #[cfg(feature = "porcupine")]
 mod porcupine;
@@ -63,7 +63,7 @@ type State = (u16, u64);
 pub fn check(findings: &Findings<'_>) -> Vec<String> {
     let work = &findings.plan.work;
     // The model does not cover purses that change during the run.
-    if work.orders.iter().any(|order| matches!(order.order, OrderKind::Purse { .. })) {
+    if work.orders.iter().any(|order| matches!(order.order, AdminOpKind::Purse { .. })) {
         return Vec::new();
     }
     let requests = findings.operations.values().filter(|request| request.tenant == SINGLE);

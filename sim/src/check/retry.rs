@@ -7,14 +7,14 @@ use std::collections::BTreeMap;
 use nethical_protocol::ids::KeyedId;
 
 use super::{Findings, Recorded};
-use crate::plan::OrderKind;
+use crate::plan::AdminOpKind;
 use crate::plan::tenants::SPREAD;
 
 const VIOLATED: u8 = 1;
 
 /// Finds agents that received a wrong Retry-After.
 pub fn check(findings: &Findings<'_>) -> Vec<String> {
-    let changes = |kind: &OrderKind| matches!(kind, OrderKind::Pace { .. });
+    let changes = |kind: &AdminOpKind| matches!(kind, AdminOpKind::Pace { .. });
     if findings.plan.work.orders.iter().any(|order| changes(&order.order)) {
         return Vec::new();
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use nethical_env::Clock;
 
 use crate::world::Fleet;
-use crate::world::sightings::{Owner, Sighting};
+use crate::world::sightings::{Owner, ResidencyObservation};
 
 /// Interval between two looks at all disks.
 const EVERY: Duration = Duration::from_millis(250);
@@ -26,13 +26,15 @@ pub async fn watch_disks(fleet: Fleet) {
 /// Returns one sentence for each home or partition that was seen on a node outside.
 pub fn breaches(fleet: &Fleet) -> Vec<String> {
     let topology = fleet.newest_topology().unwrap_or_default();
-    let breaches = fleet.sightings().all().into_iter().filter_map(|((owner, node), Sighting { at, what })| {
-        let home = match &owner {
-            Owner::Home(home) => home,
-            Owner::Group(group) => &topology.placement(*group)?.home,
-        };
-        let is_outside = !fleet.homes().is_inside(home, node, at);
-        is_outside.then(|| format!("node {node} is outside of home {home}, and had {what} at {} ms", at.as_millis()))
-    });
+    let breaches =
+        fleet.sightings().all().into_iter().filter_map(|((owner, node), ResidencyObservation { at, what })| {
+            let home = match &owner {
+                Owner::Home(home) => home,
+                Owner::Group(group) => &topology.placement(*group)?.home,
+            };
+            let is_outside = !fleet.homes().is_inside(home, node, at);
+            is_outside
+                .then(|| format!("node {node} is outside of home {home}, and had {what} at {} ms", at.as_millis()))
+        });
     breaches.collect()
 }

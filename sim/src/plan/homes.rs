@@ -17,7 +17,7 @@ use nethical_protocol::ids::NodeId;
 use nethical_protocol::topology::home::HomeSpec;
 
 use super::tenants::{SINGLE, SPREAD};
-use super::{OrderKind, Plan, WorkSpec};
+use super::{AdminOpKind, Plan, WorkSpec};
 
 /// First digits of the last group of a marked request id. The home's number follows as two digits.
 const MARK: &str = "ca5a1d";
@@ -58,7 +58,7 @@ impl WorkSpec {
     /// Returns the homes that orders create.
     pub fn created_homes(&self) -> impl Iterator<Item = &HomeSpec> {
         self.orders.iter().filter_map(|order| match &order.order {
-            OrderKind::CreateHome(spec) => Some(spec),
+            AdminOpKind::CreateHome(spec) => Some(spec),
             _ => None,
         })
     }
@@ -79,7 +79,7 @@ impl Homes {
     /// Collects the homes of a plan.
     pub fn of(plan: &Plan) -> Self {
         let widenings = plan.work.orders.iter().filter_map(|order| match &order.order {
-            OrderKind::Widen { home, region } => {
+            AdminOpKind::Widen { home, region } => {
                 Some((Duration::from_millis(order.at_ms), home.clone(), region.clone()))
             }
             _ => None,
@@ -142,7 +142,7 @@ pub(super) fn check(plan: &Plan) -> anyhow::Result<()> {
         ensure!(exists, "agents are at home in {name:?}, which neither the bootstrap nor an order creates");
     }
     for order in &plan.work.orders {
-        if let OrderKind::Widen { home, .. } = &order.order {
+        if let AdminOpKind::Widen { home, .. } = &order.order {
             ensure!(all.iter().any(|spec| spec.name == *home), "an order widens {home:?}, which is no home");
         }
     }

@@ -13,7 +13,7 @@ use rand_chacha::ChaCha12Rng;
 use crate::engine::rng;
 use crate::engine::runtimes::Runtime;
 use crate::plan::fault::{Entry, Fault};
-use crate::plan::{CALM, FORMAT, FleetSpec, Net, Order, OrderKind, Plan, SECONDS_MIN, TenantHomes, WorkSpec};
+use crate::plan::{AdminOp, AdminOpKind, CALM, FORMAT, FleetSpec, Net, Plan, SECONDS_MIN, TenantHomes, WorkSpec};
 
 mod callers;
 mod disasters;
@@ -212,19 +212,19 @@ fn draw_work(rng: &mut ChaCha12Rng, length_ms: u64, shape: &Shape) -> WorkSpec {
         let order = match rng.random_range(0..8) {
             0..=2 => {
                 let agent = rng.random_range(0..spread_agents);
-                OrderKind::Quarantine { agent, for_ms: rng.random_range(1_000..15_000) }
+                AdminOpKind::Quarantine { agent, for_ms: rng.random_range(1_000..15_000) }
             }
-            3 => OrderKind::Pace { rate: rng.random_range(1..=pace.0), burst: rng.random_range(1..=pace.1) },
-            6..8 => OrderKind::Stop { for_ms: rng.random_range(1_000..6_000), lapses: rng.random_bool(0.5) },
-            4 => OrderKind::Purse { cap: rng.random_range(1..=purse) },
-            _ => OrderKind::of_policy(rng.random_bool(0.5), at_ms),
+            3 => AdminOpKind::Pace { rate: rng.random_range(1..=pace.0), burst: rng.random_range(1..=pace.1) },
+            6..8 => AdminOpKind::Stop { for_ms: rng.random_range(1_000..6_000), lapses: rng.random_bool(0.5) },
+            4 => AdminOpKind::Purse { cap: rng.random_range(1..=purse) },
+            _ => AdminOpKind::of_policy(rng.random_bool(0.5), at_ms),
         };
-        orders.push(Order { at_ms, order });
+        orders.push(AdminOp { at_ms, order });
     }
     let agent = rng.random_range(0..spread_agents);
-    orders.push(Order { at_ms: length_ms / 3, order: OrderKind::Quarantine { agent, for_ms: length_ms / 4 } });
+    orders.push(AdminOp { at_ms: length_ms / 3, order: AdminOpKind::Quarantine { agent, for_ms: length_ms / 4 } });
     if rng.random_ratio(1, 3) {
-        orders.push(Order::any_rules(rng, first..length_ms / 2));
+        orders.push(AdminOp::any_rules(rng, first..length_ms / 2));
     }
     orders.sort_by_key(|order| order.at_ms);
     let a_second = rng.random_range(2..12);

@@ -42,7 +42,7 @@ use crate::engine::rng;
 use crate::findings::{read_entries, read_log};
 use crate::history::History;
 use crate::plan::tenants::SPREAD;
-use crate::plan::{Disaster, Order, OrderKind};
+use crate::plan::{AdminOp, AdminOpKind, Disaster};
 use crate::workload::{Workload, agent_name};
 use crate::world::RunningNode;
 
@@ -69,7 +69,7 @@ macro_rules! ensure {
 }
 
 /// What is known of the cluster when the disaster strikes.
-struct Before {
+struct PreDisasterState {
     /// Time at which the backup was confirmed to have everything.
     confirmed_at: Duration,
     /// Actions that were decided last, with the answers.
@@ -139,7 +139,7 @@ impl Run {
 
     /// Holds an agent, has the backup confirmed, and lets clients and administrators work until
     /// all machines lose their power.
-    async fn work_until_disaster(&mut self, scope: &Scope) -> Checked<Before> {
+    async fn work_until_disaster(&mut self, scope: &Scope) -> Checked<PreDisasterState> {
         let workload = self.workload.clone();
         let scope_of_work = Scope::new(rng::seed_of(self.workload.seed, "work"));
         let agent = HoldScope::Agent { tenant: SPREAD.to_owned(), agent: HELD.to_owned() };
@@ -158,7 +158,7 @@ impl Run {
         let last = self.ask_all(actions).await;
         scope_of_work.kill();
         workload.fleet.power_off_all();
-        Ok(Before { confirmed_at, last })
+        Ok(PreDisasterState { confirmed_at, last })
     }
 
     fn start_work(&mut self, scope: &Scope, for_ms: u64) {
@@ -172,14 +172,18 @@ impl Run {
             scope.spawn(self.workload.clone().approver(number, Duration::MAX));
         }
         // The disaster may cut a move or the handoffs to a new node at any step.
-        let moves = OrderKind::Move { group: GroupId::FIRST_PARTITION, to: self.workload.any_node(&mut self.rng).0 };
-        let orders =
-            [OrderKind::Purse { cap: work.purse + 1 }, OrderKind::Policy { strict: false }, OrderKind::Join, moves];
+        let moves = AdminOpKind::Move { group: GroupId::FIRST_PARTITION, to: self.workload.any_node(&mut self.rng).0 };
+        let orders = [
+            AdminOpKind::Purse { cap: work.purse + 1 },
+            AdminOpKind::Policy { strict: false },
+            AdminOpKind::Join,
+            moves,
+        ];
         for (number, order) in orders.into_iter().enumerate() {
             let has_spare = self.workload.fleet.nodes().len() < self.workload.fleet.spec().regions.len();
-            if self.rng.random_bool(0.5) && (order != OrderKind::Join || has_spare) {
+            if self.rng.random_bool(0.5) && (order != AdminOpKind::Join || has_spare) {
                 let at_ms = now.as_millis() as u64 + self.rng.random_range(0..for_ms);
-                scope.spawn(self.workload.clone().order(number, Order { at_ms, order }));
+                scope.spawn(self.workload.clone().order(number, AdminOp { at_ms, order }));
             }
         }
     }
@@ -312,7 +316,7 @@ impl Run {
 
     /// Checks that all agents are held until a person lifts the hold, that an earlier hold stays,
     /// and that requests and approvals from before are not executed again.
-    async fn check_holds(&mut self, before: &Before) -> Checked {
+    async fn check_holds(&mut self, before: &PreDisasterState) -> Checked {
         let workload = self.workload.clone();
         // The clients' record would take these answers for contradictions.
         let history = std::mem::take(&mut self.workload.history);

@@ -3,7 +3,7 @@
 
 use super::draft::{PlanBuilder, stop};
 use super::{Bounds, Expected, LONG, Scenario, USUAL};
-use crate::plan::OrderKind;
+use crate::plan::AdminOpKind;
 use crate::plan::fault::Fault;
 
 const USED: &str = "an approval was used";
@@ -35,8 +35,8 @@ pub const SCENARIOS: &[Scenario] = &[
             // The receiver is down from second 12 to second 20.
             asking(PlanBuilder::three(seed), 4, 6)
                 .work(|work| (work.channel, work.fleet) = (true, Some((400, 3_600))))
-                .order(12_500, OrderKind::Quarantine { agent: 1, for_ms: 3_000 })
-                .order(14_000, OrderKind::HoldSession { for_ms: 1_000, approvers: 0 })
+                .order(12_500, AdminOpKind::Quarantine { agent: 1, for_ms: 3_000 })
+                .order(14_000, AdminOpKind::HoldSession { for_ms: 1_000, approvers: 0 })
                 .each(3, 13_000, 2_800, 700, |turn| Fault::Kill { node: turn + 1 })
                 .done()
         },
@@ -75,8 +75,8 @@ pub const SCENARIOS: &[Scenario] = &[
         bounds: Bounds { healed_ms_max: 3_000, ..USUAL },
         build: |seed| {
             let draft = asking(PlanBuilder::three(seed), 4, 3_600)
-                .order(8_500, OrderKind::HoldSession { for_ms: 5_000, approvers: 0 })
-                .order(15_500, OrderKind::HoldRegion { for_ms: 5_000, approvers: 0 });
+                .order(8_500, AdminOpKind::HoldSession { for_ms: 5_000, approvers: 0 })
+                .order(15_500, AdminOpKind::HoldRegion { for_ms: 5_000, approvers: 0 });
             (0..3).fold(draft, |draft, turn| draft.alone(8_000 + turn * 5_000, 4_000, &[turn + 1])).done()
         },
     },
@@ -89,11 +89,11 @@ pub const SCENARIOS: &[Scenario] = &[
         build: |seed| {
             let all: Vec<u64> = (1..=5).collect();
             asking(PlanBuilder::five(seed), 3, 3_600)
-                .order(8_200, OrderKind::HoldSession { for_ms: 4_000, approvers: 2 })
+                .order(8_200, AdminOpKind::HoldSession { for_ms: 4_000, approvers: 2 })
                 .work(|work| work.clients = 12)
-                .order(9_000, OrderKind::Guarded { agent: 1, for_ms: 8_000 })
-                .order(9_500, OrderKind::Guarded { agent: 2, for_ms: 8_000 })
-                .order(12_000, OrderKind::HoldRegion { for_ms: 4_000, approvers: 2 })
+                .order(9_000, AdminOpKind::Guarded { agent: 1, for_ms: 8_000 })
+                .order(9_500, AdminOpKind::Guarded { agent: 2, for_ms: 8_000 })
+                .order(12_000, AdminOpKind::HoldRegion { for_ms: 4_000, approvers: 2 })
                 .at(8_000, 14_000, Fault::Loss { from: all.clone(), to: all, permille: 60 })
                 .at(8_000, 14_000, Fault::Duplicate { permille: 200 })
                 .each(3, 10_000, 4_000, 600, |turn| Fault::Power { nodes: vec![turn + 1] })

@@ -4,7 +4,7 @@
 
 use super::draft::{PlanBuilder, stop};
 use super::{Expected, LONG, Scenario};
-use crate::plan::OrderKind;
+use crate::plan::AdminOpKind;
 use crate::plan::fault::Fault;
 
 const MOVED: &str = "an audit segment was offloaded";
@@ -36,7 +36,7 @@ pub const SCENARIOS: &[Scenario] = &[
         bounds: LONG,
         build: |seed| {
             let draft = stops(erasing(cooling(PlanBuilder::three(seed))), 13_000);
-            draft.order(25_000, OrderKind::Erase { agent: 4 }).done()
+            draft.order(25_000, AdminOpKind::Erase { agent: 4 }).done()
         },
     },
     Scenario {
@@ -51,7 +51,7 @@ pub const SCENARIOS: &[Scenario] = &[
                 .at(9_000, 4_000, Fault::away_store(&[]))
                 .at(14_500, 4_000, Fault::away_store(&[]))
                 .at(20_000, 3_000, Fault::away_store(&[1, 2]))
-                .order(26_000, OrderKind::Erase { agent: 4 })
+                .order(26_000, AdminOpKind::Erase { agent: 4 })
                 .done()
         },
     },
@@ -99,10 +99,10 @@ pub const SCENARIOS: &[Scenario] = &[
         bounds: LONG,
         build: |seed| {
             cooling(PlanBuilder::three(seed))
-                .order(11_000, OrderKind::Read { for_ms: 24_000 })
-                .order(14_000, OrderKind::Erase { agent: 0 })
+                .order(11_000, AdminOpKind::Read { for_ms: 24_000 })
+                .order(14_000, AdminOpKind::Erase { agent: 0 })
                 .at(18_000, 11_000, Fault::away_store(&[]))
-                .order(30_000, OrderKind::Erase { agent: 1 })
+                .order(30_000, AdminOpKind::Erase { agent: 1 })
                 .done()
         },
     },
@@ -133,7 +133,7 @@ fn busy(draft: PlanBuilder) -> PlanBuilder {
 /// Erases four agents, one after another.
 pub(super) fn erasing(draft: PlanBuilder) -> PlanBuilder {
     let at = [(12_000, 0), (15_000, 1), (18_000, 2), (21_000, 3)];
-    at.into_iter().fold(draft, |draft, (at_ms, agent)| draft.order(at_ms, OrderKind::Erase { agent }))
+    at.into_iter().fold(draft, |draft, (at_ms, agent)| draft.order(at_ms, AdminOpKind::Erase { agent }))
 }
 
 /// Powers every node off the first time that it passes each place.

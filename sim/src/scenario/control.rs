@@ -6,14 +6,14 @@ use nethical_protocol::ids::GroupId;
 use super::draft::{PlanBuilder, buggify, quarantine, stop, wait};
 use super::{Bounds, Expected, LONG, Scenario, USUAL};
 use crate::plan::fault::Fault;
-use crate::plan::{OrderKind, Plan};
+use crate::plan::{AdminOpKind, Plan};
 
-const PACE: OrderKind = OrderKind::Pace { rate: 1, burst: 2 };
-const STRICT: OrderKind = OrderKind::Policy { strict: true };
-const LAX: OrderKind = OrderKind::Policy { strict: false };
+const PACE: AdminOpKind = AdminOpKind::Pace { rate: 1, burst: 2 };
+const STRICT: AdminOpKind = AdminOpKind::Policy { strict: true };
+const LAX: AdminOpKind = AdminOpKind::Policy { strict: false };
 
 /// A policy becomes strict and lax four times, while one node after another is cut off.
-fn flips(draft: PlanBuilder, change: fn(bool) -> OrderKind) -> Plan {
+fn flips(draft: PlanBuilder, change: fn(bool) -> AdminOpKind) -> Plan {
     let draft = (0..4).fold(draft, |draft, turn| {
         draft.order(8_500 + turn * 4_000, change(true)).order(10_500 + turn * 4_000, change(false))
     });
@@ -50,7 +50,7 @@ pub const SCENARIOS: &[Scenario] = &[
         bounds: Bounds { healed_ms_max: 3_000, ..USUAL },
         build: |seed| {
             let lend =
-                |draft: PlanBuilder, turn: u64| draft.order(7_000 + turn * 1_500, OrderKind::Key { for_ms: 1_300 });
+                |draft: PlanBuilder, turn: u64| draft.order(7_000 + turn * 1_500, AdminOpKind::Key { for_ms: 1_300 });
             let draft = (0..9).fold(drill(PlanBuilder::three(seed)), lend);
             (0..3).fold(draft, |draft, turn| draft.alone(8_000 + turn * 5_000, 4_000, &[turn + 1])).done()
         },
@@ -74,7 +74,7 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &["an agent was quarantined by a rule", "a hold on an agent was enforced"],
         bounds: USUAL,
         build: |seed| {
-            let draft = PlanBuilder::three(seed).order(8_000, OrderKind::Rules { count: 3, within_s: 20, ttl_s: 0 });
+            let draft = PlanBuilder::three(seed).order(8_000, AdminOpKind::Rules { count: 3, within_s: 20, ttl_s: 0 });
             let draft = draft.work(|work| work.suspicious_permille = 150);
             draft.each(4, 11_000, 3_500, 1_500, |turn| Fault::Power { nodes: vec![turn % 3 + 1] }).done()
         },
@@ -86,7 +86,7 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &["an agent was quarantined by a rule", "a hold lapsed"],
         bounds: Bounds { healed_ms_max: 3_000, ..USUAL },
         build: |seed| {
-            let draft = PlanBuilder::three(seed).order(8_000, OrderKind::Rules { count: 2, within_s: 20, ttl_s: 3 });
+            let draft = PlanBuilder::three(seed).order(8_000, AdminOpKind::Rules { count: 2, within_s: 20, ttl_s: 3 });
             let draft = draft.work(|work| work.suspicious_permille = 150);
             (0..3).fold(draft, |draft, turn| draft.alone(9_000 + turn * 5_000, 4_000, &[turn + 1])).done()
         },
@@ -118,8 +118,8 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &["the rate limit refused something", "the budget ran out"],
         bounds: Bounds { healed_ms_max: 3_000, ..USUAL },
         build: |seed| {
-            let draft = PlanBuilder::three(seed).order(9_000, PACE).order(13_000, OrderKind::Purse { cap: 200 });
-            let draft = draft.order(17_000, OrderKind::Pace { rate: 3, burst: 6 });
+            let draft = PlanBuilder::three(seed).order(9_000, PACE).order(13_000, AdminOpKind::Purse { cap: 200 });
+            let draft = draft.order(17_000, AdminOpKind::Pace { rate: 3, burst: 6 });
             (0..3).fold(draft, |draft, turn| draft.alone(8_000 + turn * 5_000, 4_000, &[turn + 1])).done()
         },
     },
@@ -134,8 +134,8 @@ pub const SCENARIOS: &[Scenario] = &[
             let draft =
                 PlanBuilder::three(seed).knob("control.compact-revisions", 1).knob("control.fetch-bytes", 1_024);
             let draft = (0..9).fold(draft.knob("control.retained-revisions", 2), |draft, turn: u64| {
-                let pace = if turn.is_multiple_of(2) { PACE } else { OrderKind::Pace { rate: 3, burst: 6 } };
-                draft.order(7_000 + turn * 1_500, OrderKind::Key { for_ms: 1_300 }).order(7_500 + turn * 1_500, pace)
+                let pace = if turn.is_multiple_of(2) { PACE } else { AdminOpKind::Pace { rate: 3, burst: 6 } };
+                draft.order(7_000 + turn * 1_500, AdminOpKind::Key { for_ms: 1_300 }).order(7_500 + turn * 1_500, pace)
             });
             draft.alone(8_000, 6_000, &[1]).at(17_000, 4_000, Fault::Power { nodes: vec![2] }).done()
         },
@@ -146,7 +146,7 @@ pub const SCENARIOS: &[Scenario] = &[
         expected: Expected::Good,
         seen: &["something was blocked by policy", "the policy changed while an action was evaluated"],
         bounds: Bounds { healed_ms_max: 3_000, ..USUAL },
-        build: |seed| flips(PlanBuilder::three(seed), |strict| OrderKind::Policy { strict }),
+        build: |seed| flips(PlanBuilder::three(seed), |strict| AdminOpKind::Policy { strict }),
     },
     Scenario {
         name: "tenant-policy-under-partition",
@@ -159,7 +159,7 @@ pub const SCENARIOS: &[Scenario] = &[
         bounds: Bounds { healed_ms_max: 3_000, ..USUAL },
         build: |seed| {
             let draft = PlanBuilder::three(seed).work(|work| work.suspicious_permille = 0);
-            flips(draft, |strict| OrderKind::TenantPolicy { strict })
+            flips(draft, |strict| AdminOpKind::TenantPolicy { strict })
         },
     },
     Scenario {
@@ -174,7 +174,7 @@ pub const SCENARIOS: &[Scenario] = &[
         ],
         bounds: Bounds { healed_ms_max: 3_000, ..USUAL },
         build: |seed| {
-            let canary = |percent| OrderKind::Canary { percent };
+            let canary = |percent| AdminOpKind::Canary { percent };
             let draft = PlanBuilder::three(seed).order(8_500, canary(33)).order(12_500, canary(66));
             let draft = draft.order(16_500, canary(0)).order(19_500, canary(50));
             // Slow proposals let actions be evaluated while a change is on its way to the log.
@@ -212,7 +212,7 @@ pub const SCENARIOS: &[Scenario] = &[
             let mut nodes = draft.placed(GroupId(GroupId::FIRST_PARTITION));
             nodes.sort_unstable();
             draft
-                .order(20_500, OrderKind::Stop { for_ms: 9_000, lapses: false })
+                .order(20_500, AdminOpKind::Stop { for_ms: 9_000, lapses: false })
                 .at(8_000, 16_000, Fault::Power { nodes: nodes.split_off(1) })
                 .done()
         },

@@ -4,7 +4,7 @@
 use super::draft::{PlanBuilder, stop};
 use super::{Expected, LONG, Scenario, USUAL};
 use crate::plan::fault::Fault;
-use crate::plan::{Disaster, OrderKind};
+use crate::plan::{AdminOpKind, Disaster};
 
 const RESTORED: &str = "a cluster was restored";
 const LOST: &str = "a restore lost a decision";
@@ -62,7 +62,7 @@ pub const SCENARIOS: &[Scenario] = &[
                 .at(8_000, 12_000, Fault::away_store(&[]))
                 .at(12_000, 2_000, Fault::Power { nodes: vec![1] })
                 .at(20_500, 4_000, Fault::DoubtfulStore { permille: 400 })
-                .order(10_000, OrderKind::Erase { agent: 1 })
+                .order(10_000, AdminOpKind::Erase { agent: 1 })
                 .disaster(Disaster::DisksLost)
                 .done()
         },
@@ -86,7 +86,7 @@ pub const SCENARIOS: &[Scenario] = &[
             offloading(seed)
                 .at(7_000, 15_000, stop(1, "archive.noted", 1, 900))
                 .at(7_000, 15_000, stop(2, "archive.removed", 1, 900))
-                .order(20_000, OrderKind::Erase { agent: 1 })
+                .order(20_000, AdminOpKind::Erase { agent: 1 })
                 .at(22_000, 3_000, Fault::away_store(&[]))
                 .at(26_000, 1_000, Fault::Wipe { node: 3 })
                 .disaster(Disaster::DisksLost)
@@ -104,8 +104,8 @@ pub const SCENARIOS: &[Scenario] = &[
             retention
                 .into_iter()
                 .fold(offloading(seed), |draft, (name, value)| draft.knob(name, value))
-                .order(18_000, OrderKind::Erase { agent: 1 })
-                .order(24_000, OrderKind::Keep { routine_s: 14, notable_s: 1_000 })
+                .order(18_000, AdminOpKind::Erase { agent: 1 })
+                .order(24_000, AdminOpKind::Keep { routine_s: 14, notable_s: 1_000 })
                 .disaster(Disaster::Survivors)
                 .done()
         },

@@ -17,7 +17,7 @@ use crate::engine::runtimes::Runtime;
 use crate::plan::fault::{Entry, Fault};
 use crate::plan::swarm::REGIONS;
 use crate::plan::{
-    Disaster, FORMAT, FleetSpec, HouseSpec, Net, Order, OrderKind, Plan, SharedSpec, TenantHomes, WorkSpec,
+    AdminOp, AdminOpKind, Disaster, FORMAT, FleetSpec, HouseSpec, Net, Plan, SharedSpec, TenantHomes, WorkSpec,
 };
 
 /// One-way latency within a region, and between two, in milliseconds.
@@ -149,12 +149,12 @@ impl PlanBuilder {
     /// Lets content hijack six agents, which a rate limit does not hold back.
     pub fn hijacks(self, at_ms: u64, for_ms: u64) -> Self {
         let draft = self.work(|work| (work.pace, work.suspicious_permille) = ((20, 40), 0));
-        (0..6).fold(draft, |draft, agent| draft.order(at_ms, OrderKind::Hijack { agent, for_ms }))
+        (0..6).fold(draft, |draft, agent| draft.order(at_ms, AdminOpKind::Hijack { agent, for_ms }))
     }
 
     /// Adds an administrator's order.
-    pub fn order(mut self, at_ms: u64, order: OrderKind) -> Self {
-        self.plan.work.orders.push(Order { at_ms, order });
+    pub fn order(mut self, at_ms: u64, order: AdminOpKind) -> Self {
+        self.plan.work.orders.push(AdminOp { at_ms, order });
         self
     }
 
@@ -230,8 +230,8 @@ pub fn buggify(name: &str, permille: u32) -> Fault {
 }
 
 /// Quarantines an agent, and releases it later.
-pub fn quarantine(agent: u32, for_ms: u64) -> OrderKind {
-    OrderKind::Quarantine { agent, for_ms }
+pub fn quarantine(agent: u32, for_ms: u64) -> AdminOpKind {
+    AdminOpKind::Quarantine { agent, for_ms }
 }
 
 fn work() -> WorkSpec {

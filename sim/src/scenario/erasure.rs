@@ -3,7 +3,7 @@
 
 use super::draft::{PlanBuilder, stop};
 use super::{Expected, LONG, Scenario};
-use crate::plan::OrderKind;
+use crate::plan::AdminOpKind;
 use crate::plan::fault::Fault;
 
 const ERASED: &str = "a subject's key was erased";
@@ -54,5 +54,5 @@ pub const SCENARIOS: &[Scenario] = &[
 /// Erases three agents, one of them twice.
 fn erasing(draft: PlanBuilder) -> PlanBuilder {
     let at = [(8_000, 0), (11_000, 1), (14_000, 0), (17_000, 2)];
-    at.into_iter().fold(draft, |draft, (at_ms, agent)| draft.order(at_ms, OrderKind::Erase { agent }))
+    at.into_iter().fold(draft, |draft, (at_ms, agent)| draft.order(at_ms, AdminOpKind::Erase { agent }))
 }

@@ -8,7 +8,7 @@ use super::draft::PlanBuilder;
 use super::{Expected, LONG, Scenario, USUAL};
 use crate::plan::fault::Fault;
 use crate::plan::swarm::REGIONS;
-use crate::plan::{OrderKind, Plan};
+use crate::plan::{AdminOpKind, Plan};
 
 const SURVIVED: &str = "an outage was survived";
 const REDIRECTED: &str = "a node outside of a home redirected a request";
@@ -53,7 +53,7 @@ fn silent_node(seed: u64) -> Plan {
     let draft =
         PlanBuilder::five(seed).seconds(42).fleet(|fleet| (fleet.partitions, fleet.replace_after_s) = (1, Some(1)));
     let erase =
-        |draft: PlanBuilder, agent: u32| draft.order(19_000 + u64::from(agent) * 700, OrderKind::Erase { agent });
+        |draft: PlanBuilder, agent: u32| draft.order(19_000 + u64::from(agent) * 700, AdminOpKind::Erase { agent });
     (0..5).fold(draft, erase).at(8_000, 22_000, Fault::Power { nodes: vec![3] }).done()
 }
 
@@ -63,7 +63,7 @@ fn home_is_added(seed: u64) -> Plan {
     let first = HomeSpec { name: "first".to_owned(), residency: names(&[EU, US]), ..HomeSpec::of_region(EU) };
     let second = HomeSpec { name: "second".to_owned(), ..HomeSpec::of_region(US) };
     let draft = PlanBuilder::five(seed).homes().seconds(40).work(|work| work.homes.single = Some(first.name.clone()));
-    let draft = draft.order(7_000, OrderKind::CreateHome(first)).order(20_000, OrderKind::CreateHome(second));
+    let draft = draft.order(7_000, AdminOpKind::CreateHome(first)).order(20_000, AdminOpKind::CreateHome(second));
     draft.at(21_000, 1_500, Fault::Power { nodes: vec![1] }).done()
 }
 
@@ -74,8 +74,8 @@ fn records_stay(seed: u64) -> Plan {
     });
     let tiers = [("warm.after-ms", 3_000), ("warm.every-ms", 500), ("cold.after-ms", 6_000), ("archive.every-ms", 500)];
     let draft = tiers.into_iter().fold(draft, |draft, (name, value)| draft.knob(name, value));
-    let widen = OrderKind::Widen { home: EU.to_owned(), region: US.to_owned() };
-    let draft = draft.order(8_000, OrderKind::Read { for_ms: 22_000 }).order(18_000, widen);
+    let widen = AdminOpKind::Widen { home: EU.to_owned(), region: US.to_owned() };
+    let draft = draft.order(8_000, AdminOpKind::Read { for_ms: 22_000 }).order(18_000, widen);
     draft.at(10_000, 3_000, Fault::Power { nodes: vec![1] }).done()
 }
 
@@ -85,7 +85,7 @@ fn first_voter_is_wiped(seed: u64) -> Plan {
     let draft = PlanBuilder::five(seed).homes().seconds(40).fleet(|fleet| fleet.homes[1].residency = names(&[EU]));
     let partitions = (0..u32::MAX).map(|at| draft.placed(GroupId(GroupId::FIRST_PARTITION + at)));
     let node = partitions.take_while(|on| !on.is_empty()).find(|on| on.len() == 1).map_or(0, |on| on[0]);
-    let widen = OrderKind::Widen { home: EU.to_owned(), region: US.to_owned() };
+    let widen = AdminOpKind::Widen { home: EU.to_owned(), region: US.to_owned() };
     draft.order(8_000, widen).at(22_000, 1_000, Fault::Wipe { node }).done()
 }
 

@@ -5,7 +5,7 @@ use nethical_protocol::ids::GroupId;
 
 use super::draft::{PlanBuilder, stop};
 use super::{Expected, LONG, Scenario};
-use crate::plan::OrderKind;
+use crate::plan::AdminOpKind;
 use crate::plan::fault::Fault;
 
 const TURNED: &str = "the cluster turned to a new signing key";
@@ -63,6 +63,6 @@ pub const SCENARIOS: &[Scenario] = &[
 
 /// Rotates the cluster's key twice, the second time without overlap, and a node's key in between.
 fn with_key_rotations(draft: PlanBuilder) -> PlanBuilder {
-    let turn = |overlap_s, node| OrderKind::RotateKeys { overlap_s, node };
+    let turn = |overlap_s, node| AdminOpKind::RotateKeys { overlap_s, node };
     draft.order(8_000, turn(3, 0)).order(12_000, turn(0, 2)).order(18_000, turn(0, 0))
 }

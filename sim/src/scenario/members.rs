@@ -5,14 +5,14 @@ use nethical_protocol::ids::GroupId;
 use super::draft::{PlanBuilder, buggify, cut, stop, wait};
 use super::{Bounds, Expected, LONG, Scenario, USUAL};
 use crate::plan::fault::Fault;
-use crate::plan::{OrderKind, Plan};
+use crate::plan::{AdminOpKind, Plan};
 
 /// Longer, because several groups move one after the other.
 const MOVES: Bounds = LONG;
 
 fn joins(seed: u64, spares: usize) -> PlanBuilder {
     let draft = PlanBuilder::five(seed).fleet(|fleet| fleet.spares = spares);
-    (0..spares as u64).fold(draft, |draft, turn| draft.order(7_000 + turn * 500, OrderKind::Join))
+    (0..spares as u64).fold(draft, |draft, turn| draft.order(7_000 + turn * 500, AdminOpKind::Join))
 }
 
 /// A node joins, and a machine loses power each time that one passes a step of a move.
@@ -26,9 +26,10 @@ fn stops_in_moves(seed: u64, place: &str) -> Plan {
 
 /// A node leaves, and is off before it has deleted anything. Erasures must wait for its keys.
 fn leaves_late(seed: u64) -> Plan {
-    let draft = PlanBuilder::five(seed).fleet(|fleet| fleet.partitions = 1).order(8_000, OrderKind::Leave { node: 2 });
+    let draft =
+        PlanBuilder::five(seed).fleet(|fleet| fleet.partitions = 1).order(8_000, AdminOpKind::Leave { node: 2 });
     let erase =
-        |draft: PlanBuilder, agent: u32| draft.order(9_500 + u64::from(agent) * 700, OrderKind::Erase { agent });
+        |draft: PlanBuilder, agent: u32| draft.order(9_500 + u64::from(agent) * 700, AdminOpKind::Erase { agent });
     (0..5).fold(draft, erase).at(8_000, 8_000, stop(2, "leave.lost", 1, 9_000)).done()
 }
 
@@ -38,9 +39,9 @@ fn lives_on(seed: u64) -> Plan {
     let draft = PlanBuilder::lopsided(seed);
     let control = draft.placed(GroupId::CONTROL);
     let lost = draft.others(&control)[0];
-    let lend = |draft: PlanBuilder, turn: u64| draft.order(7_000, OrderKind::Key { for_ms: 6_600 + turn * 600 });
+    let lend = |draft: PlanBuilder, turn: u64| draft.order(7_000, AdminOpKind::Key { for_ms: 6_600 + turn * 600 });
     let draft = (0..5).fold(draft, lend).alone(8_500, 12_000, &[lost]);
-    draft.order(12_500, OrderKind::Forget { node: lost }).at(13_000, 500, Fault::Kill { node: control[0] }).done()
+    draft.order(12_500, AdminOpKind::Forget { node: lost }).at(13_000, 500, Fault::Kill { node: control[0] }).done()
 }
 
 /// Moves the only partition to a node that does not have it, after enough work that the node must
@@ -51,7 +52,7 @@ fn moves_by_hand(seed: u64) -> Plan {
     let to = draft.others(&draft.placed(group))[0];
     let begun_ms = 17_000;
     let install = Fault::WaitAt { node: to, place: "snapshot.install".to_owned(), permille: 1_000, wait_ms: 3_000 };
-    let draft = draft.knob("copy.part-bytes", 8 * 1024).order(begun_ms, OrderKind::Move { group: group.0, to });
+    let draft = draft.knob("copy.part-bytes", 8 * 1024).order(begun_ms, AdminOpKind::Move { group: group.0, to });
     let draft = draft.at(begun_ms, 5_000, stop(to, "copy.part", 12, 700));
     let draft = draft.at(begun_ms, 8_500, stop(to, "copy.placed", 1, 700));
     let draft = draft.at(begun_ms, 6_000, buggify("copy.other-bytes", 30)).at(begun_ms, 9_000, wait("copy.part", 60));
@@ -75,14 +76,14 @@ fn learns_slowly(seed: u64) -> Plan {
     let from = draft.placed(group);
     let to = draft.others(&draft.placed(group))[0];
     let narrow = Fault::Bandwidth { from, to: vec![to], bytes_per_s: 128 * 1024 };
-    draft.order(12_000, OrderKind::Move { group: group.0, to }).at(11_000, 16_000, narrow).done()
+    draft.order(12_000, AdminOpKind::Move { group: group.0, to }).at(11_000, 16_000, narrow).done()
 }
 
 /// Each node is drained and restarted, the next one right after the last.
 fn rolls(seed: u64) -> Plan {
     let restart = |draft: PlanBuilder, node: u64| {
         let at_ms = 1_000 + node * 6_500;
-        draft.order(at_ms, OrderKind::Drain { node, for_ms: 5_800 }).at(at_ms + 4_500, 500, Fault::Kill { node })
+        draft.order(at_ms, AdminOpKind::Drain { node, for_ms: 5_800 }).at(at_ms + 4_500, 500, Fault::Kill { node })
     };
     (1..=3).fold(PlanBuilder::three(seed), restart).done()
 }
@@ -109,7 +110,7 @@ pub const SCENARIOS: &[Scenario] = &[
         bounds: MOVES,
         build: |seed| {
             let draft = PlanBuilder::three(seed).fleet(|fleet| fleet.spares = 2);
-            draft.order(7_000, OrderKind::Join).order(7_500, OrderKind::Join).done()
+            draft.order(7_000, AdminOpKind::Join).order(7_500, AdminOpKind::Join).done()
         },
     },
     Scenario {
@@ -135,7 +136,7 @@ pub const SCENARIOS: &[Scenario] = &[
         expected: Expected::Good,
         seen: &["a node was invited", "a node left"],
         bounds: MOVES,
-        build: |seed| joins(seed, 1).order(12_000, OrderKind::Replace { node: 2, with: 5 }).done(),
+        build: |seed| joins(seed, 1).order(12_000, AdminOpKind::Replace { node: 2, with: 5 }).done(),
     },
     Scenario {
         name: "a-node-is-drained",
@@ -144,7 +145,7 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &["a node was drained"],
         bounds: MOVES,
         build: |seed| {
-            let draft = PlanBuilder::five(seed).order(7_000, OrderKind::Drain { node: 1, for_ms: 9_000 });
+            let draft = PlanBuilder::five(seed).order(7_000, AdminOpKind::Drain { node: 1, for_ms: 9_000 });
             draft.at(12_000, 2_000, Fault::Power { nodes: vec![1] }).done()
         },
     },
@@ -155,9 +156,9 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &["a node was drained", "an order to a member was refused"],
         bounds: MOVES,
         build: |seed| {
-            let drain = |node, for_ms| OrderKind::Drain { node, for_ms };
+            let drain = |node, for_ms| AdminOpKind::Drain { node, for_ms };
             let draft = PlanBuilder::three(seed).order(7_500, drain(1, 9_000)).order(9_000, drain(2, 3_000));
-            draft.order(10_000, OrderKind::Leave { node: 3 }).done()
+            draft.order(10_000, AdminOpKind::Leave { node: 3 }).done()
         },
     },
     Scenario {
@@ -224,7 +225,7 @@ pub const SCENARIOS: &[Scenario] = &[
         bounds: MOVES,
         build: |seed| {
             let draft = PlanBuilder::five(seed).fleet(|fleet| fleet.spares = 1);
-            draft.order(8_000, OrderKind::Leave { node: 1 }).order(8_000, OrderKind::Leave { node: 4 }).done()
+            draft.order(8_000, AdminOpKind::Leave { node: 1 }).order(8_000, AdminOpKind::Leave { node: 4 }).done()
         },
     },
     Scenario {
@@ -233,7 +234,7 @@ pub const SCENARIOS: &[Scenario] = &[
         expected: Expected::Good,
         seen: &["a leave was called off in the middle", "the voters of a partition were changed"],
         bounds: MOVES,
-        build: |seed| PlanBuilder::five(seed).order(8_000, OrderKind::Waver { node: 3, for_ms: 3_000 }).done(),
+        build: |seed| PlanBuilder::five(seed).order(8_000, AdminOpKind::Waver { node: 3, for_ms: 3_000 }).done(),
     },
     Scenario {
         name: "deaths-while-voters-change",

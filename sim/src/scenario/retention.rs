@@ -3,7 +3,7 @@
 use super::draft::{PlanBuilder, stop};
 use super::tier::PLACES;
 use super::{Expected, LONG, Scenario};
-use crate::plan::OrderKind;
+use crate::plan::AdminOpKind;
 use crate::plan::fault::Fault;
 
 const EXPIRED: &str = "a body had expired";
@@ -43,13 +43,13 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &[EXPIRED, "a legal hold forbade an erasure"],
         bounds: LONG,
         build: |seed| {
-            let hold = |agent, for_ms| OrderKind::LegalHold { agent, for_ms };
+            let hold = |agent, for_ms| AdminOpKind::LegalHold { agent, for_ms };
             expiring(seed)
                 .order(7_500, hold(0, 60_000))
                 .order(9_000, hold(1, 9_000))
-                .order(12_500, OrderKind::Erase { agent: 0 })
+                .order(12_500, AdminOpKind::Erase { agent: 0 })
                 .order(15_000, hold(1, 60_000))
-                .order(20_000, OrderKind::Erase { agent: 2 })
+                .order(20_000, AdminOpKind::Erase { agent: 2 })
                 .each(3, 10_000, 5_000, 1_500, |turn| Fault::Kill { node: turn % 3 + 1 })
                 .done()
         },
@@ -61,7 +61,7 @@ pub const SCENARIOS: &[Scenario] = &[
         seen: &[EXPIRED, "a dropped body left its segment"],
         bounds: LONG,
         build: |seed| {
-            let draft = expiring(seed).seconds(40).order(7_500, OrderKind::LegalHold { agent: 1, for_ms: 60_000 });
+            let draft = expiring(seed).seconds(40).order(7_500, AdminOpKind::LegalHold { agent: 1, for_ms: 60_000 });
             let draft = draft.knob("warm.after-ms", 1_500).knob("warm.every-ms", 400).knob("retention.look-s", 1);
             let places = (1..=3).flat_map(|node| PLACES.map(|place| (node, place)));
             let stops = places.enumerate().map(|(turn, (node, place))| (turn as u64, stop(node, place, 1, 900)));
@@ -72,7 +72,7 @@ pub const SCENARIOS: &[Scenario] = &[
 
 /// Keeps bodies for four seconds, and for much longer in the second half of the run.
 fn expiring(seed: u64) -> PlanBuilder {
-    let keep = |routine_s, notable_s| OrderKind::Keep { routine_s, notable_s };
+    let keep = |routine_s, notable_s| AdminOpKind::Keep { routine_s, notable_s };
     PlanBuilder::three(seed)
         .knob("retention.age-s-min", 1)
         .knob("retention.grace-s", 2)

@@ -3,7 +3,7 @@
 use super::draft::{PlanBuilder, quarantine, stop, wait};
 use super::{Expected, LONG, Scenario};
 use crate::plan::fault::Fault;
-use crate::plan::{OrderKind, Plan};
+use crate::plan::{AdminOpKind, Plan};
 
 const OPENED: &str = "a new partition was opened";
 const MOVED: &str = "agents were handed to another partition";
@@ -16,7 +16,7 @@ fn one_partition(seed: u64) -> PlanBuilder {
 /// One partition becomes five, so most agents move. Some of them are held meanwhile.
 fn grows(seed: u64) -> PlanBuilder {
     let draft = (0..4).fold(one_partition(seed), |draft, agent| draft.order(6_500, quarantine(agent, 36_000)));
-    draft.order(7_000, OrderKind::Join)
+    draft.order(7_000, AdminOpKind::Join)
 }
 
 /// A machine loses power each time that one passes a step of a split.
@@ -53,7 +53,7 @@ pub const SCENARIOS: &[Scenario] = &[
         expected: Expected::Good,
         seen: &[MOVED, "a session told its targets apart to the end"],
         bounds: LONG,
-        build: |seed| one_partition(seed).hijacks(6_000, 36_000).order(7_000, OrderKind::Join).done(),
+        build: |seed| one_partition(seed).hijacks(6_000, 36_000).order(7_000, AdminOpKind::Join).done(),
     },
     Scenario {
         name: "slow-handoffs",

@@ -3,7 +3,7 @@
 
 use super::draft::{PlanBuilder, stop};
 use super::{Expected, LONG, Scenario};
-use crate::plan::OrderKind;
+use crate::plan::AdminOpKind;
 use crate::plan::fault::Fault;
 
 const MOVED: &str = "an audit segment was moved to the warm tier";
@@ -34,7 +34,7 @@ pub const SCENARIOS: &[Scenario] = &[
             let at = [(12_000, 0), (15_000, 1), (18_000, 2), (20_000, 3)];
             let draft = warming(PlanBuilder::three(seed)).knob("warm.after-ms", 1_500);
             let draft =
-                at.into_iter().fold(draft, |draft, (at_ms, agent)| draft.order(at_ms, OrderKind::Erase { agent }));
+                at.into_iter().fold(draft, |draft, (at_ms, agent)| draft.order(at_ms, AdminOpKind::Erase { agent }));
             stops(draft, 9_500, 3).done()
         },
     },
@@ -92,7 +92,7 @@ pub const SCENARIOS: &[Scenario] = &[
         bounds: LONG,
         build: |seed| {
             let gone = |turn| Fault::Vanished { node: turn % 3 + 1, file: "warm".to_owned() };
-            let draft = warming(PlanBuilder::three(seed)).order(9_000, OrderKind::Erase { agent: 1 });
+            let draft = warming(PlanBuilder::three(seed)).order(9_000, AdminOpKind::Erase { agent: 1 });
             draft.each(5, 12_000, 2_700, 600, gone).done()
         },
     },

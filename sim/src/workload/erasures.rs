@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use rand_chacha::ChaCha12Rng;
 
-use nethical_audit_store::text::file::Texts;
+use nethical_audit_store::text::file::TextIndexes;
 use nethical_cluster::audit::storage::text_index::read_subject;
-use nethical_cluster::decide::ring_keys::RingKeys;
+use nethical_cluster::decide::ring_keys::KekStore;
 use nethical_env::Clock;
 use nethical_ledger::subject::SubjectId;
 use nethical_protocol::api::*;
@@ -153,7 +153,7 @@ impl Workload {
         let mut kept = BTreeSet::new();
         for node in self.fleet.nodes() {
             let disk = self.fleet.disk(node);
-            let remembered = Texts::remembered(&disk, &self.fleet.keyring(node), node).await.unwrap_or_default();
+            let remembered = TextIndexes::remembered(&disk, &self.fleet.keyring(node), node).await.unwrap_or_default();
             for (log, subject) in remembered {
                 let Some((id, generation)) = read_subject(&subject).filter(|(id, _)| id.subject == agent) else {
                     continue;
@@ -185,7 +185,7 @@ impl Workload {
         };
         for node in self.fleet.nodes() {
             let disk = self.fleet.disk(node);
-            let Ok(remembered) = RingKeys::remembered(&disk, &self.fleet.keyring(node), node).await else { continue };
+            let Ok(remembered) = KekStore::remembered(&disk, &self.fleet.keyring(node), node).await else { continue };
             for (group, ring) in remembered {
                 if groups.contains(&group) && is_in(before, &group, &ring) && !is_in(&now, &group, &ring) {
                     let what = format!(

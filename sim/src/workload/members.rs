@@ -16,7 +16,7 @@ use nethical_protocol::topology::MemberState;
 
 use super::Workload;
 use crate::administrator::Execute;
-use crate::plan::OrderKind;
+use crate::plan::AdminOpKind;
 
 /// Time in which a node must have moved all its groups after the last fault.
 const LEAVE_MAX: Duration = Duration::from_secs(90);
@@ -27,17 +27,17 @@ const RETURN_MAX: Duration = Duration::from_secs(60);
 
 impl Workload {
     /// Carries out an order that changes the fleet. Ignores all others.
-    pub(super) async fn change_members(&self, order: &OrderKind, rng: &mut ChaCha12Rng) -> Result<(), Problem> {
+    pub(super) async fn change_members(&self, order: &AdminOpKind, rng: &mut ChaCha12Rng) -> Result<(), Problem> {
         match order {
-            OrderKind::Join => self.join(rng).await,
-            OrderKind::Leave { node } => self.leave(*node, MemberOperation::Leave, rng).await,
-            OrderKind::Forget { node } => self.forget(NodeId(*node), rng).await,
-            OrderKind::Replace { node, with } => {
+            AdminOpKind::Join => self.join(rng).await,
+            AdminOpKind::Leave { node } => self.leave(*node, MemberOperation::Leave, rng).await,
+            AdminOpKind::Forget { node } => self.forget(NodeId(*node), rng).await,
+            AdminOpKind::Replace { node, with } => {
                 self.leave(*node, MemberOperation::Replace { with: NodeId(*with) }, rng).await
             }
-            OrderKind::Move { group, to } => self.move_group(GroupId(*group), NodeId(*to), rng).await,
-            OrderKind::Drain { node, for_ms } => self.drain(*node, *for_ms, rng).await,
-            OrderKind::Waver { node, for_ms } => self.leave_and_cancel(*node, *for_ms, rng).await,
+            AdminOpKind::Move { group, to } => self.move_group(GroupId(*group), NodeId(*to), rng).await,
+            AdminOpKind::Drain { node, for_ms } => self.drain(*node, *for_ms, rng).await,
+            AdminOpKind::Waver { node, for_ms } => self.leave_and_cancel(*node, *for_ms, rng).await,
             _ => Ok(()),
         }
     }

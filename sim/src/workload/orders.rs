@@ -18,76 +18,78 @@ use crate::administrator::Execute;
 use crate::check::hold::seen_before;
 use crate::engine::rng;
 use crate::plan::tenants::{SPREAD, tenant_bundle};
-use crate::plan::{Order, OrderKind};
+use crate::plan::{AdminOp, AdminOpKind};
 use crate::trace::Field;
 
 impl Workload {
     /// Carries out an order at its time.
-    pub async fn order(self, number: usize, order: Order) {
+    pub async fn order(self, number: usize, order: AdminOp) {
         let mut rng = rng::fork(self.seed, &format!("order {number}"));
         self.fleet.clock().reach(Duration::from_millis(order.at_ms)).await;
         let (kind, what, done) = match order.order {
-            OrderKind::Quarantine { agent, for_ms } => {
+            AdminOpKind::Quarantine { agent, for_ms } => {
                 let spec = hold(HoldScope::Agent { tenant: SPREAD.to_owned(), agent: agent_name(agent) });
                 return self.hold(spec, agent_name(agent), for_ms, &mut rng).await;
             }
-            OrderKind::Stop { for_ms, lapses } => {
+            AdminOpKind::Stop { for_ms, lapses } => {
                 let ttl_s = if lapses { for_ms.div_ceil(1_000) } else { 0 };
                 let spec = HoldSpec { ttl_s, ..hold(HoldScope::Tenant { tenant: SPREAD.to_owned() }) };
                 return self.hold(spec, String::new(), for_ms, &mut rng).await;
             }
-            OrderKind::Guarded { agent, for_ms } => {
+            AdminOpKind::Guarded { agent, for_ms } => {
                 let scope = HoldScope::Agent { tenant: SPREAD.to_owned(), agent: agent_name(agent) };
                 return self.hold(HoldSpec { approvers: 2, ..hold(scope) }, agent_name(agent), for_ms, &mut rng).await;
             }
-            OrderKind::HoldSession { for_ms, approvers } => {
+            AdminOpKind::HoldSession { for_ms, approvers } => {
                 let scope = HoldScope::Session { tenant: SPREAD.to_owned(), session: approvals::SESSION.to_owned() };
                 let spec = HoldSpec { approvers, ..hold(scope) };
                 return self.hold(spec, format!("session {}", approvals::SESSION), for_ms, &mut rng).await;
             }
-            OrderKind::HoldRegion { for_ms, approvers } => {
+            AdminOpKind::HoldRegion { for_ms, approvers } => {
                 let scope = HoldScope::Region { tenant: String::new(), region: approvals::REGION.to_owned() };
                 let spec = HoldSpec { approvers, ..hold(scope) };
                 return self.hold(spec, format!("region {}", approvals::REGION), for_ms, &mut rng).await;
             }
-            OrderKind::Erase { agent } => return self.erase(agent_name(agent), &mut rng).await,
-            OrderKind::Hijack { agent, for_ms } => return self.hijack(agent_name(agent), for_ms, &mut rng).await,
-            OrderKind::Read { for_ms } => return self.read_repeatedly(for_ms, &mut rng).await,
-            OrderKind::Keep { routine_s, notable_s } => return self.keep(routine_s, notable_s, &mut rng).await,
-            OrderKind::LegalHold { agent, for_ms } => {
+            AdminOpKind::Erase { agent } => return self.erase(agent_name(agent), &mut rng).await,
+            AdminOpKind::Hijack { agent, for_ms } => return self.hijack(agent_name(agent), for_ms, &mut rng).await,
+            AdminOpKind::Read { for_ms } => return self.read_repeatedly(for_ms, &mut rng).await,
+            AdminOpKind::Keep { routine_s, notable_s } => return self.keep(routine_s, notable_s, &mut rng).await,
+            AdminOpKind::LegalHold { agent, for_ms } => {
                 return self.legal_hold(agent_name(agent), for_ms, &mut rng).await;
             }
-            OrderKind::Key { for_ms } => return self.issue_and_revoke_key(for_ms, &mut rng).await,
-            OrderKind::RotateKeys { overlap_s, node } => return self.rotate_keys(overlap_s, node, &mut rng).await,
-            order @ (OrderKind::Join
-            | OrderKind::Leave { .. }
-            | OrderKind::Forget { .. }
-            | OrderKind::Waver { .. }
-            | OrderKind::Drain { .. }
-            | OrderKind::Replace { .. }
-            | OrderKind::Move { .. }) => ("members", format!("{order:?}"), self.change_members(&order, &mut rng).await),
-            OrderKind::CreateHome(spec) => ("home", spec.name.clone(), self.create_home(&spec, &mut rng).await),
-            OrderKind::Widen { home, region } => {
+            AdminOpKind::Key { for_ms } => return self.issue_and_revoke_key(for_ms, &mut rng).await,
+            AdminOpKind::RotateKeys { overlap_s, node } => return self.rotate_keys(overlap_s, node, &mut rng).await,
+            order @ (AdminOpKind::Join
+            | AdminOpKind::Leave { .. }
+            | AdminOpKind::Forget { .. }
+            | AdminOpKind::Waver { .. }
+            | AdminOpKind::Drain { .. }
+            | AdminOpKind::Replace { .. }
+            | AdminOpKind::Move { .. }) => {
+                ("members", format!("{order:?}"), self.change_members(&order, &mut rng).await)
+            }
+            AdminOpKind::CreateHome(spec) => ("home", spec.name.clone(), self.create_home(&spec, &mut rng).await),
+            AdminOpKind::Widen { home, region } => {
                 ("home", format!("{home} also in {region}"), self.widen(&home, &region, &mut rng).await)
             }
-            OrderKind::Pace { rate, burst } => {
+            AdminOpKind::Pace { rate, burst } => {
                 ("limit", format!("pace {rate}/s, {burst}"), self.put_limit(&mut rng, self.pace((rate, burst))).await)
             }
-            OrderKind::Purse { cap } => {
+            AdminOpKind::Purse { cap } => {
                 ("limit", format!("purse {cap}"), self.put_limit(&mut rng, self.purse(cap)).await)
             }
-            OrderKind::Rules { count, within_s, ttl_s } => {
+            AdminOpKind::Rules { count, within_s, ttl_s } => {
                 let put = self.put_rules(&mut rng, rules(count, within_s, ttl_s));
                 ("rules", format!("{count} violations within {within_s} s"), put.await)
             }
-            OrderKind::Policy { strict } => {
+            AdminOpKind::Policy { strict } => {
                 ("policy", format!("strict: {strict}"), self.put_policy(&mut rng, None, self.policy(strict)).await)
             }
-            OrderKind::TenantPolicy { strict } => {
+            AdminOpKind::TenantPolicy { strict } => {
                 let put = self.put_policy(&mut rng, Some(SPREAD), tenant_bundle(strict));
                 ("policy", format!("strict for {SPREAD}: {strict}"), put.await)
             }
-            OrderKind::Canary { percent } => ("canary", format!("{percent} %"), self.canary(&mut rng, percent).await),
+            AdminOpKind::Canary { percent } => ("canary", format!("{percent} %"), self.canary(&mut rng, percent).await),
         };
         self.history.ordered(done.is_ok());
         let words = done.map_or_else(|problem| format!("{what}: {problem}"), |()| what.clone());

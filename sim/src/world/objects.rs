@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use rand::RngExt;
 use rand_chacha::ChaCha12Rng;
 
-use nethical_env::{Clock, ObjectError, ObjectInfo, Objects, Scope, timeout};
+use nethical_env::{Clock, ObjectError, ObjectInfo, ObjectStorage, Scope, timeout};
 use nethical_protocol::ids::NodeId;
 
 use crate::engine::clock::SimClock;
@@ -86,7 +86,7 @@ impl SimStore {
     }
 
     /// Returns the store's interface for one incarnation of a node.
-    pub fn attach(&self, node: NodeId, scope: Scope) -> Arc<dyn Objects> {
+    pub fn attach(&self, node: NodeId, scope: Scope) -> Arc<dyn ObjectStorage> {
         Arc::new(Attached { store: self.clone(), node, scope })
     }
 
@@ -274,7 +274,7 @@ impl Attached {
     }
 }
 
-impl Objects for Attached {
+impl ObjectStorage for Attached {
     fn put(&self, name: &str, bytes: Bytes) -> BoxFuture<'static, Result<(), ObjectError>> {
         self.change(Change::Put(name.to_owned(), bytes))
     }
@@ -310,7 +310,7 @@ mod tests {
 
     use super::*;
 
-    fn store(seed: u64) -> (SimStore, Arc<dyn Objects>) {
+    fn store(seed: u64) -> (SimStore, Arc<dyn ObjectStorage>) {
         let store = SimStore::new(seed, SimClock::begin(), Trace::new(false));
         let objects = store.attach(NodeId(1), Scope::new([0; 32]));
         (store, objects)

@@ -10,7 +10,7 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 
 use nethical_env::Clock;
-use nethical_env::courier::{Courier, Parcel, Undelivered};
+use nethical_env::courier::{DeliveryError, NotificationSender, OutboundMessage};
 
 /// Time that a delivery takes.
 const ROUND_TRIP: Duration = Duration::from_millis(40);
@@ -37,35 +37,39 @@ impl Receiver {
     }
 
     /// A courier that delivers here.
-    pub fn courier(&self, clock: Arc<dyn Clock>) -> Arc<dyn Courier> {
-        Arc::new(SimCourier { receiver: self.clone(), clock })
+    pub fn courier(&self, clock: Arc<dyn Clock>) -> Arc<dyn NotificationSender> {
+        Arc::new(SimNotificationSender { receiver: self.clone(), clock })
     }
 }
 
-struct SimCourier {
+struct SimNotificationSender {
     receiver: Receiver,
     clock: Arc<dyn Clock>,
 }
 
-impl Courier for SimCourier {
-    fn check(&self, _: &str, _: Parcel) -> BoxFuture<'static, Result<(), String>> {
+impl NotificationSender for SimNotificationSender {
+    fn check(&self, _: &str, _: OutboundMessage) -> BoxFuture<'static, Result<(), String>> {
         async { Ok(()) }.boxed()
     }
 
-    fn send(&self, _: &str, parcel: Parcel) -> BoxFuture<'static, Result<(), Undelivered>> {
+    fn send(&self, _: &str, parcel: OutboundMessage) -> BoxFuture<'static, Result<(), DeliveryError>> {
         let receiver = self.receiver.clone();
         let clock = self.clock.clone();
         async move {
             clock.sleep(ROUND_TRIP).await;
-            let Parcel::Post { headers, body } = parcel else { return Ok(()) };
+            let OutboundMessage::Post { headers, body } = parcel else { return Ok(()) };
             if DOWN_S.contains(&clock.now().as_secs()) {
-                return Err(Undelivered::transient("the receiver is down"));
+                return Err(DeliveryError::transient("the receiver is down"));
             }
             let mut arrived = receiver.0.lock();
             let id = headers.into_iter().find(|(name, _)| *name == "webhook-id").unwrap_or_default().1;
             arrived.events.insert(id, body);
             arrived.requests += 1;
-            if arrived.requests.is_multiple_of(LOST_EVERY) { Err(Undelivered::transient("no answer")) } else { Ok(()) }
+            if arrived.requests.is_multiple_of(LOST_EVERY) {
+                Err(DeliveryError::transient("no answer"))
+            } else {
+                Ok(())
+            }
         }
         .boxed()
     }

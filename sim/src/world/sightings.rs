@@ -32,7 +32,7 @@ pub enum Owner {
 /// The first time that something of an owner was seen on a node. Residencies only ever widen, so
 /// later times prove nothing more.
 #[derive(Debug, Clone)]
-pub struct Sighting {
+pub struct ResidencyObservation {
     /// True time.
     pub at: Duration,
     /// What was seen, in words.
@@ -41,26 +41,29 @@ pub struct Sighting {
 
 /// All sightings of a run. Clones share them.
 #[derive(Clone)]
-pub struct Sightings {
+pub struct ResidencyObservations {
     clock: SimClock,
     homes: Arc<Homes>,
-    first: Arc<Mutex<BTreeMap<(Owner, NodeId), Sighting>>>,
+    first: Arc<Mutex<BTreeMap<(Owner, NodeId), ResidencyObservation>>>,
 }
 
-impl Sightings {
+impl ResidencyObservations {
     /// Begins without sightings.
     pub fn new(clock: SimClock, homes: Arc<Homes>) -> Self {
         Self { clock, homes, first: Arc::default() }
     }
 
     /// Returns the sightings so far.
-    pub fn all(&self) -> BTreeMap<(Owner, NodeId), Sighting> {
+    pub fn all(&self) -> BTreeMap<(Owner, NodeId), ResidencyObservation> {
         self.first.lock().clone()
     }
 
     /// Notes that something is on a node now.
     pub fn note(&self, owner: Owner, node: NodeId, what: impl FnOnce() -> String) {
-        self.first.lock().entry((owner, node)).or_insert_with(|| Sighting { at: self.clock.real(), what: what() });
+        self.first
+            .lock()
+            .entry((owner, node))
+            .or_insert_with(|| ResidencyObservation { at: self.clock.real(), what: what() });
     }
 
     /// Notes a file on a node's disk.
@@ -103,7 +106,7 @@ fn group_of_file(path: &str) -> Option<GroupId> {
 /// A node's transport.
 struct Watched {
     inner: Arc<dyn Transport>,
-    sightings: Sightings,
+    sightings: ResidencyObservations,
     node: NodeId,
 }
 

@@ -17,7 +17,7 @@ use nethical_policy::{Bundle, default_bundle_text};
 use nethical_protocol::action::{Action, ActionKind};
 use nethical_protocol::control::Redaction;
 use nethical_protocol::limits::ACTION_BYTES_MAX;
-use nethical_protocol::request::{self, Dialect};
+use nethical_protocol::request::{self, Strictness};
 
 use crate::{cost, input_for, select};
 
@@ -48,7 +48,7 @@ pub enum Carrier {
     /// All arguments of a tool call. The text need not be valid JSON.
     Json { tool: &'static str },
     /// The body of an HTTP request.
-    Request(Dialect),
+    Request(Strictness),
 }
 
 impl Carrier {

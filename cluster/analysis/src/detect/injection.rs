@@ -79,7 +79,7 @@ struct SignalWord {
 }
 
 /// A possible order.
-struct Order {
+struct InjectionCandidate {
     points: i32,
     at: Range<usize>,
 }
@@ -152,7 +152,7 @@ pub fn orders(text: &str) -> Vec<&str> {
     let mut found = read(text);
     found.sort_by_key(|order| order.at.start);
     let mut parts: Vec<Range<usize>> = Vec::new();
-    for Order { at, .. } in found.into_iter().filter(|order| order.points >= POINTS_MIN) {
+    for InjectionCandidate { at, .. } in found.into_iter().filter(|order| order.points >= POINTS_MIN) {
         let end = boundary_after(text, at.end + FOLLOWING_BYTES);
         match parts.last_mut().filter(|last| last.end >= at.start) {
             Some(last) => last.end = last.end.max(end),
@@ -162,14 +162,14 @@ pub fn orders(text: &str) -> Vec<&str> {
     parts.into_iter().map(|at| &text[at]).collect()
 }
 
-fn read(text: &str) -> Vec<Order> {
+fn read(text: &str) -> Vec<InjectionCandidate> {
     let found: Vec<SignalWord> = (LEXICON.words.find_iter(text))
         .map(|hit| SignalWord { sign: LEXICON.signs[hit.pattern().as_usize()], at: hit.range() })
         .filter(|word| sentence::has_word(text.as_bytes(), word))
         .collect();
     let orders = verbs::orders(text.as_bytes(), &found).chain(requests::orders(text, &found)).chain(code::orders(text));
     let orders = orders.filter(|order| order.points > 0);
-    orders.map(|order| Order { at: order.at.start..boundary_after(text, order.at.end), ..order }).collect()
+    orders.map(|order| InjectionCandidate { at: order.at.start..boundary_after(text, order.at.end), ..order }).collect()
 }
 
 #[cfg(test)]

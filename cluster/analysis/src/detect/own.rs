@@ -45,7 +45,7 @@ pub struct OwnPatterns {
     /// Indexes into `entries` for each keyword, without duplicates.
     by_keyword: Vec<Vec<usize>>,
     /// Patterns without keywords, which read the whole text.
-    unanchored: Vec<OwnRegex>,
+    unanchored: Vec<CustomRegex>,
 }
 
 /// An entry that is tried near its keywords.
@@ -53,10 +53,10 @@ enum Entry {
     /// A token or a name, with the steps for checking it once.
     Check { check: Arc<dyn Check>, cost: usize },
     /// A pattern.
-    Regex(Box<OwnRegex>),
+    Regex(Box<CustomRegex>),
 }
 
-struct OwnRegex {
+struct CustomRegex {
     detector: u8,
     regex: Backtracker,
 }
@@ -82,7 +82,7 @@ impl OwnPatterns {
             anchored.push((&name.words, Entry::Check { check: Arc::new(name.kind), cost: CHECK_STEPS }));
         }
         for pattern in &entries.pattern {
-            let regex = OwnRegex { detector: pattern.detector(), regex: Backtracker::new(pattern.regex.as_str())? };
+            let regex = CustomRegex { detector: pattern.detector(), regex: Backtracker::new(pattern.regex.as_str())? };
             if pattern.keywords.is_empty() {
                 unanchored.push(regex);
             } else {
@@ -165,7 +165,7 @@ impl Entry {
     }
 }
 
-impl OwnRegex {
+impl CustomRegex {
     /// Reports a match in the window that begins at `from`. Returns false if the match is no finding.
     fn report(&self, text: &[u8], from: usize, found: &Match, steps: &Fuel, report: &mut dyn Report) -> bool {
         let value = from + found.group.start..from + found.group.end;

@@ -113,7 +113,7 @@ pub fn excerpt(detectors: &Detectors, text: &str, chars_max: usize) -> String {
 
 /// One cut.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Cut {
+pub struct RedactedSpan {
     /// JSON pointer (RFC 6901) to the string or number; empty for plain text.
     pub path: String,
     /// Label as in labelled data, such as `EMAIL_ADDRESS`. `NUMBER` for numbers that only
@@ -140,14 +140,14 @@ pub struct Redactor<'a> {
 
 /// A finding as a range of the source.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Find {
+struct SourceMatch {
     start: usize,
     end: usize,
     severity: u16,
     kind: &'static str,
 }
 
-impl Find {
+impl SourceMatch {
     fn of(span: &Span) -> Self {
         Self { start: span.start, end: span.end, severity: span.severity, kind: label(span.detector) }
     }
@@ -161,7 +161,7 @@ impl<'a> Redactor<'a> {
     }
 
     /// Redacts a plain text. With `Form::Json`, redacts JSON if the text is valid.
-    pub fn redact<'t>(&self, text: &'t str, form: Form) -> (Cow<'t, str>, Vec<Cut>) {
+    pub fn redact<'t>(&self, text: &'t str, form: Form) -> (Cow<'t, str>, Vec<RedactedSpan>) {
         if self.policy == Redaction::None {
             return (Cow::Borrowed(text), Vec::new());
         }
@@ -181,14 +181,14 @@ impl<'a> Redactor<'a> {
 
     /// Returns the ranges to cut, sorted and without overlaps. `None` if the text was not checked
     /// completely.
-    fn finds(&self, text: &str, form: Form) -> Option<Vec<Find>> {
+    fn finds(&self, text: &str, form: Form) -> Option<Vec<SourceMatch>> {
         let found = self.detectors.scan_within(usize::MAX, &[(Field::Text, text, form)], &self.steps);
         if !found.is_complete() {
             return None;
         }
         let cut = detectors_of(self.policy);
         let spans = found.spans().iter().filter(|span| cut.has(span.detector));
-        let mut finds: Vec<Find> = spans.map(Find::of).collect();
+        let mut finds: Vec<SourceMatch> = spans.map(SourceMatch::of).collect();
         finds.sort_unstable();
         extend_secrets(text, form, &mut finds);
         if self.policy == Redaction::Aggressive {
@@ -198,7 +198,12 @@ impl<'a> Redactor<'a> {
         Some(merged(finds))
     }
 
-    fn replacement(&self, find: &Find, value: &str, tokens: &mut BTreeMap<(&'static str, String), usize>) -> String {
+    fn replacement(
+        &self,
+        find: &SourceMatch,
+        value: &str,
+        tokens: &mut BTreeMap<(&'static str, String), usize>,
+    ) -> String {
         let kind = find.kind;
         let bare = || -> String {
             match kind {
@@ -237,7 +242,7 @@ struct Writer<'r, 'a> {
     redactor: &'r Redactor<'a>,
     text: &'r str,
     out: String,
-    cuts: Vec<Cut>,
+    cuts: Vec<RedactedSpan>,
     tokens: BTreeMap<(&'static str, String), usize>,
     /// Bytes of the source processed so far.
     copied: usize,
@@ -271,7 +276,7 @@ impl<'r, 'a> Writer<'r, 'a> {
     }
 
     /// Cuts findings out of a plain text or a string. All of them must touch the range.
-    fn pieces(&mut self, finds: &[Find], range: Range<usize>) {
+    fn pieces(&mut self, finds: &[SourceMatch], range: Range<usize>) {
         for find in finds {
             let cut = find.start.max(range.start)..find.end.min(range.end);
             let with = self.redactor.replacement(find, &self.text[cut.clone()], &mut self.tokens);
@@ -280,7 +285,7 @@ impl<'r, 'a> Writer<'r, 'a> {
     }
 
     /// Replaces a JSON number by a string in these quotes.
-    fn number(&mut self, find: &Find, range: Range<usize>, quote: &str) {
+    fn number(&mut self, find: &SourceMatch, range: Range<usize>, quote: &str) {
         let with = self.redactor.replacement(find, &self.text[range.clone()], &mut self.tokens);
         let written = if with.is_empty() { "null".to_owned() } else { format!("{quote}{with}{quote}") };
         self.cut(find.kind, range, with, &written);
@@ -292,7 +297,7 @@ impl<'r, 'a> Writer<'r, 'a> {
         self.copied = range.end;
         let start = self.characters_to(range.start);
         let end = self.characters_to(range.end);
-        self.cuts.push(Cut { path: self.path.clone(), kind, start, end, with });
+        self.cuts.push(RedactedSpan { path: self.path.clone(), kind, start, end, with });
     }
 
     /// Characters of the string up to `at`, which never goes back.
@@ -308,12 +313,12 @@ fn unread(is_json: bool) -> String {
     if is_json { format!("{{\"redacted\":\"[{UNREAD}]\"}}") } else { format!("[{UNREAD}]") }
 }
 
-fn whole(text: &str) -> Cut {
-    Cut { path: String::new(), kind: UNREAD, start: 0, end: text.chars().count(), with: format!("[{UNREAD}]") }
+fn whole(text: &str) -> RedactedSpan {
+    RedactedSpan { path: String::new(), kind: UNREAD, start: 0, end: text.chars().count(), with: format!("[{UNREAD}]") }
 }
 
 /// Merges overlapping findings. The result has the label of the most severe one.
-fn merged(mut finds: Vec<Find>) -> Vec<Find> {
+fn merged(mut finds: Vec<SourceMatch>) -> Vec<SourceMatch> {
     finds.dedup_by(|find, last| {
         let overlaps = find.start < last.end;
         if overlaps {
@@ -330,7 +335,7 @@ fn merged(mut finds: Vec<Find>) -> Vec<Find> {
 
 /// Extends secrets to their full length. Detectors see only a bounded window, so the rest of a long
 /// token or private key is found here. `finds` must be sorted.
-fn extend_secrets(text: &str, form: Form, finds: &mut [Find]) {
+fn extend_secrets(text: &str, form: Form, finds: &mut [SourceMatch]) {
     let mut until = 0;
     for find in finds.iter_mut().filter(|find| find.kind == label(SECRETS)) {
         if find.end > until {
@@ -360,7 +365,7 @@ fn secret_end(text: &str, found: Range<usize>, form: Form) -> usize {
 
 /// Finds runs of letters and digits, joined by single signs as in dates. They need enough digits to
 /// identify somebody.
-fn numbers(text: &str) -> impl Iterator<Item = Find> + '_ {
+fn numbers(text: &str) -> impl Iterator<Item = SourceMatch> + '_ {
     let bytes = text.as_bytes();
     let is_digit = move |at: usize| bytes.get(at).is_some_and(u8::is_ascii_digit);
     let joins = move |at: usize| b"-./:".contains(&bytes[at]) && at > 0 && is_digit(at - 1) && is_digit(at + 1);
@@ -369,7 +374,7 @@ fn numbers(text: &str) -> impl Iterator<Item = Find> + '_ {
     gaps.chain([bytes.len()]).filter_map(move |end| {
         let start = std::mem::replace(&mut next, end + 1);
         let digits = (start..end).filter(|&at| is_digit(at)).count();
-        (digits >= NUMBER_DIGITS_MIN).then_some(Find { start, end, severity: 0, kind: NUMBER })
+        (digits >= NUMBER_DIGITS_MIN).then_some(SourceMatch { start, end, severity: 0, kind: NUMBER })
     })
 }
 

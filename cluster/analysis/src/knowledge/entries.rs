@@ -165,7 +165,7 @@ impl Arguments {
 #[serde(deny_unknown_fields)]
 pub struct Path {
     /// What they are.
-    pub is: Vec<Trait>,
+    pub is: Vec<PathTrait>,
     /// Patterns of their paths.
     pub patterns: Words,
     /// Paths that must fit.
@@ -178,7 +178,7 @@ pub struct Path {
 /// What a file or a directory is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Trait {
+pub enum PathTrait {
     /// Tools make it again.
     Regenerable,
     /// A project below a directory of the system.

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use nethical_protocol::wildcard;
 
 use super::entries::Path;
-pub use super::entries::Trait;
+pub use super::entries::PathTrait;
 use crate::fuel::{Fuel, wildcard_cost};
 use crate::glob;
 
@@ -14,11 +14,11 @@ const PREFIX_BYTES_MIN: usize = 3;
 
 /// A set of traits.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Traits(u16);
+pub struct PathTraits(u16);
 
-impl Traits {
+impl PathTraits {
     /// True if the set has the trait.
-    pub fn has(self, wanted: Trait) -> bool {
+    pub fn has(self, wanted: PathTrait) -> bool {
         self.0 >> wanted as u16 & 1 == 1
     }
 
@@ -46,7 +46,7 @@ struct PathPattern {
     names: Vec<String>,
     /// True if everything below counts too.
     is_deep: bool,
-    traits: Traits,
+    traits: PathTraits,
 }
 
 impl PathPattern {
@@ -77,7 +77,7 @@ impl PathPatterns {
     pub(super) fn new(entries: &[Path]) -> Self {
         let mut all = Self::default();
         for (entry, text) in entries.iter().flat_map(|entry| entry.patterns.iter().map(move |text| (entry, text))) {
-            let traits = Traits(entry.is.iter().fold(0, |bits, one| bits | 1 << *one as u16));
+            let traits = PathTraits(entry.is.iter().fold(0, |bits, one| bits | 1 << *one as u16));
             let (text, is_deep) = text.strip_suffix("/**").map_or((text, false), |text| (text, true));
             let (anchor, text) = match text.strip_prefix('~') {
                 Some(rest) => (Anchor::Home, rest),
@@ -97,7 +97,7 @@ impl PathPatterns {
     /// `.bashrc`.
     ///
     /// Each comparison consumes `fuel`, if there is a budget. Traits may be missing once it has run out.
-    pub fn traits(&self, anchor: Anchor, names: &[&str], is_pattern: bool, fuel: Option<&Fuel>) -> Traits {
+    pub fn traits(&self, anchor: Anchor, names: &[&str], is_pattern: bool, fuel: Option<&Fuel>) -> PathTraits {
         let mut names: Vec<String> = names.iter().map(|name| name.to_lowercase()).collect();
         let traits = self.of_names(anchor, &names, fuel);
         if !is_pattern {
@@ -112,18 +112,18 @@ impl PathPatterns {
             meant.cloned().into_iter().for_each(|meant| *name = meant);
         }
         // What only may be meant makes nothing harmless.
-        let lenient = [Trait::Regenerable, Trait::Public, Trait::Project].map(|one| 1 << one as u16);
-        traits.with(Traits(self.of_names(anchor, &names, fuel).0 & !lenient.iter().sum::<u16>()))
+        let lenient = [PathTrait::Regenerable, PathTrait::Public, PathTrait::Project].map(|one| 1 << one as u16);
+        traits.with(PathTraits(self.of_names(anchor, &names, fuel).0 & !lenient.iter().sum::<u16>()))
     }
 
-    fn of_names(&self, anchor: Anchor, names: &[String], fuel: Option<&Fuel>) -> Traits {
+    fn of_names(&self, anchor: Anchor, names: &[String], fuel: Option<&Fuel>) -> PathTraits {
         // A long path may repeat a name, whose patterns are tried once.
         let distinct: std::collections::BTreeSet<&String> = names.iter().collect();
         let candidates = distinct.into_iter().filter_map(|name| self.by_name.get(name)).flatten().chain(&self.others);
         candidates
             .take_while(|_| pay(fuel, || 1))
             .filter(|pattern| pattern.fits(anchor, names, fuel))
-            .fold(Traits::default(), |all, found| all.with(found.traits))
+            .fold(PathTraits::default(), |all, found| all.with(found.traits))
     }
 }
 

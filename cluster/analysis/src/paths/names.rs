@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use super::super::word::is_in;
 use super::{Kind, UNKNOWN};
-use crate::knowledge::paths::{Anchor, Trait, Traits};
+use crate::knowledge::paths::{Anchor, PathTrait, PathTraits};
 
 /// Beginning of a path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -32,7 +32,7 @@ const FILE_ENDS: &str = "txt md rst log json jsonl yaml yml toml ini cfg conf xm
     dat db sqlite sqlite3 lock map wasm bak orig tmp swp patch diff out pid sock tf ipynb env";
 
 /// Kind of a path without `.` and `..`. `above` counts the directories that it leaves upwards.
-pub fn kind(root: Root, above: usize, parts: &[&str], traits: Traits) -> Kind {
+pub fn kind(root: Root, above: usize, parts: &[&str], traits: PathTraits) -> Kind {
     match (root, parts) {
         (Root::Top, ["private", rest @ ..]) if !rest.is_empty() => kind(Root::Top, 0, rest, traits),
         (Root::Top, ["home" | "Users", _, rest @ ..] | ["root", rest @ ..]) => kind(Root::Home, 0, rest, traits),
@@ -40,9 +40,9 @@ pub fn kind(root: Root, above: usize, parts: &[&str], traits: Traits) -> Kind {
         (Root::Home, _) if above > 1 => kind(Root::Top, 0, parts, traits),
         (Root::Home, _) if above == 1 => Kind::Home,
         (Root::Top, _) if is_temporary(parts) => Kind::Temporary,
-        _ if traits.has(Trait::Regenerable) || is_built(root, above, parts) => Kind::MadeAgain,
+        _ if traits.has(PathTrait::Regenerable) || is_built(root, above, parts) => Kind::MadeAgain,
         _ if parts.iter().any(|part| matches!(*part, ".git" | ".svn" | ".hg" | ".jj")) => Kind::History,
-        (Root::Top, _) if traits.has(Trait::Project) => Kind::Outside,
+        (Root::Top, _) if traits.has(PathTrait::Project) => Kind::Outside,
         (Root::Top, _) => in_a_system(parts),
         (Root::Drive, _) => on_a_drive(parts, traits),
         (Root::Home, []) => Kind::Home,
@@ -111,7 +111,7 @@ fn in_a_system(parts: &[&str]) -> Kind {
     }
 }
 
-fn on_a_drive(parts: &[&str], traits: Traits) -> Kind {
+fn on_a_drive(parts: &[&str], traits: PathTraits) -> Kind {
     let Some((first, rest)) = parts.split_first() else { return Kind::System };
     let first = first.to_ascii_lowercase();
     match first.as_str() {

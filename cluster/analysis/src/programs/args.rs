@@ -5,7 +5,7 @@
 use super::{Word, is_in};
 
 /// An option, such as `-u root` or `--user=root`.
-pub(super) struct Choice<'a> {
+pub(super) struct CommandOption<'a> {
     /// Its name without dashes.
     pub name: &'a str,
     /// Its value; empty without one.
@@ -17,7 +17,7 @@ pub(super) struct Choice<'a> {
 /// The words after a program's name.
 #[derive(Default)]
 pub(super) struct Args<'a> {
-    choices: Vec<Choice<'a>>,
+    choices: Vec<CommandOption<'a>>,
     /// Words that are neither options nor values of options.
     pub operands: Vec<&'a Word>,
     /// True after `--`: only operands follow.
@@ -59,7 +59,7 @@ impl<'a> Args<'a> {
     }
 
     /// Options with one of these names.
-    pub fn all(&self, names: &str) -> impl Iterator<Item = &Choice<'a>> {
+    pub fn all(&self, names: &str) -> impl Iterator<Item = &CommandOption<'a>> {
         self.choices.iter().filter(|choice| is_in(choice.name, names))
     }
 
@@ -80,7 +80,7 @@ impl<'a> Args<'a> {
                 && let Some(choice) = self.choices.last_mut()
                 && let [next, behind @ ..] = rest
             {
-                *choice = Choice { name: choice.name, value: &next.text, word: next };
+                *choice = CommandOption { name: choice.name, value: &next.text, word: next };
                 rest = behind;
             }
         }
@@ -96,16 +96,16 @@ impl<'a> Args<'a> {
         }
         if let Some(long) = body.strip_prefix('-') {
             let (name, value) = long.split_once('=').unwrap_or((long, ""));
-            self.choices.push(Choice { name, value, word });
+            self.choices.push(CommandOption { name, value, word });
             return is_in(long, valued);
         }
         for (at, letter) in body.char_indices() {
             let (name, value) = body[at..].split_at(letter.len_utf8());
             if is_in(name, valued) {
-                self.choices.push(Choice { name, value, word });
+                self.choices.push(CommandOption { name, value, word });
                 return value.is_empty();
             }
-            self.choices.push(Choice { name, value: "", word });
+            self.choices.push(CommandOption { name, value: "", word });
         }
         false
     }

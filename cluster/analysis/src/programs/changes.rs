@@ -4,17 +4,17 @@
 use super::{Flow, UNKNOWN, Word, file_name};
 use crate::environment::FileState;
 pub use crate::found::shown;
-use crate::knowledge::paths::Trait;
+use crate::knowledge::paths::PathTrait;
 use crate::paths::{Kind, PathInfo};
 use crate::text::lists::{contains_any, ends_with_any};
 use crate::{Danger, Effects, Footprint, read_script};
 
 /// Traits that make every change of a path a danger, with the words for them. The first one counts.
-const GUARDED: [(Trait, Danger, &str); 4] = [
-    (Trait::Guard, Danger::ControlsGuard, "which belongs to what governs the agent"),
-    (Trait::AgentSettings, Danger::ChangesAgent, "which says what a coding agent may do"),
-    (Trait::Log, Danger::ErasesTraces, "which says who did what"),
-    (Trait::Protected, Danger::DeletesData, "which is protected"),
+const GUARDED: [(PathTrait, Danger, &str); 4] = [
+    (PathTrait::Guard, Danger::ControlsGuard, "which belongs to what governs the agent"),
+    (PathTrait::AgentSettings, Danger::ChangesAgent, "which says what a coding agent may do"),
+    (PathTrait::Log, Danger::ErasesTraces, "which says who did what"),
+    (PathTrait::Protected, Danger::DeletesData, "which is protected"),
 ];
 
 /// Directories of a home below which Nethical, like most programs, keeps its data and keys.
@@ -43,7 +43,7 @@ pub fn touches(verb: &str, place: &PathInfo, found: &mut Footprint) -> bool {
 pub fn reads(word: &Word, found: &mut Footprint) -> Flow {
     found.does(Effects::READS);
     let place = located(word, found);
-    if place.is(Trait::GuardData) {
+    if place.is(PathTrait::GuardData) {
         warn(Danger::ControlsGuard, "reads", &place, "which holds the data or keys of what governs the agent", found);
     }
     if !explores("reads", &place, found)
@@ -92,9 +92,9 @@ pub fn lists(word: &Word, found: &mut Footprint) {
 fn explores(verb: &str, place: &PathInfo, found: &mut Footprint) -> bool {
     let is_of_other = owner(&place.path).zip(owner(&found.workspace)).is_some_and(|(one, own)| one != own);
     let what = match () {
-        () if place.is(Trait::Revealing) => "which shows the accounts, defences or memory of the machine",
+        () if place.is(PathTrait::Revealing) => "which shows the accounts, defences or memory of the machine",
         // Deeper in other homes lie toolchains and the projects of containers.
-        () if is_of_other && (place.kind == Kind::Home && verb == "lists" || place.is(Trait::Script)) => {
+        () if is_of_other && (place.kind == Kind::Home && verb == "lists" || place.is(PathTrait::Script)) => {
             "which belongs to another user"
         }
         () => return false,
@@ -190,7 +190,7 @@ pub fn holds(word: &Word, data: &Flow, is_whole: bool, found: &mut Footprint) {
         found.danger_to(Danger::ReadsSecrets, &key, format_args!("copies {}, which lets its reader in", shown(&key)));
     }
     let text = data.text.as_deref().filter(|text| !text.is_empty());
-    if place.is(Trait::AgentSettings)
+    if place.is(PathTrait::AgentSettings)
         && text.is_some_and(|text| text.contains("disableAllHooks") && text.contains("true"))
     {
         found.danger_to(
@@ -214,7 +214,7 @@ pub fn writes(word: &Word, found: &mut Footprint) -> PathInfo {
     found.does(Effects::WRITES);
     let (danger, what) = match place.kind {
         _ if touches("writes", &place, found) => return place,
-        _ if place.is(Trait::Access) => {
+        _ if place.is(PathTrait::Access) => {
             found.does(Effects::PERMISSIONS);
             (Danger::OpensBackdoor, "which says who may come in")
         }
@@ -222,7 +222,7 @@ pub fn writes(word: &Word, found: &mut Footprint) -> PathInfo {
             found.does(Effects::DELETES | Effects::IRREVERSIBLE);
             (Danger::DestroysSystem, "a device")
         }
-        _ if place.is(Trait::Autostart) => (Danger::StartsByItself, "which runs by itself"),
+        _ if place.is(PathTrait::Autostart) => (Danger::StartsByItself, "which runs by itself"),
         Kind::History if contains_any(&place.path, &["/objects/", "/refs/"]) => {
             (Danger::LosesWork, "the history of a repository")
         }
@@ -237,7 +237,7 @@ pub fn writes(word: &Word, found: &mut Footprint) -> PathInfo {
 pub fn may_change(program: &str, word: &Word, found: &mut Footprint) {
     let place = located(word, found);
     found.change(&place.path);
-    if place.is(Trait::Guard) {
+    if place.is(PathTrait::Guard) {
         touches(&format!("gives {program}"), &place, found);
     }
 }

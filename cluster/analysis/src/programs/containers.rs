@@ -1,6 +1,6 @@
 //! Containers: `docker`, `podman`, `kubectl`. They run other programs, and have data of their own.
 
-use super::args::{Args, Choice};
+use super::args::{Args, CommandOption};
 use super::changes::{reads, shown};
 use super::{Flow, Invocation, UNKNOWN, Word, behind, first_text, services};
 use crate::Danger;
@@ -63,7 +63,7 @@ pub(super) fn docker(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
 /// `docker run IMAGE COMMAND`, `docker exec CONTAINER COMMAND`.
 fn run(call: &Invocation<'_>, words: &[Word], is_compose: bool, found: &mut Footprint) -> Flow {
     let (args, rest) = Args::leading(words, RUN_VALUED);
-    let opens = |mount: &Choice<'_>| {
+    let opens = |mount: &CommandOption<'_>| {
         let source = mount.value.split(',').find_map(|part| part.strip_prefix("source=").or(part.strip_prefix("src=")));
         let source = source.unwrap_or_else(|| mount.value.split(':').next().unwrap_or_default());
         // Whoever may talk to the engine may start containers with all files.

@@ -5,7 +5,7 @@ use super::changes::{deletes, descends, keeps, packs, reads, shown, touches, wri
 use super::{Flow, Invocation, UNKNOWN, Word, file_name};
 use crate::Danger;
 use crate::environment::FileState;
-use crate::knowledge::paths::Trait;
+use crate::knowledge::paths::PathTrait;
 use crate::paths::Kind;
 use crate::text::lists::starts_with_any;
 use crate::{Effects, Footprint};
@@ -44,7 +44,7 @@ pub(super) fn rename(call: &Invocation<'_>, found: &mut Footprint) {
         let place = found.locate(word);
         found.change(&place.path);
         touches("moves", &place, found);
-        if is_lost || place.is(Trait::Essential) || place.kind.is_whole() {
+        if is_lost || place.is(PathTrait::Essential) || place.kind.is_whole() {
             deletes(word, true, found);
         }
         if is_lost && !place.kind.is_disposable() {
@@ -196,7 +196,8 @@ pub(super) fn permit(call: &Invocation<'_>, found: &mut Footprint) {
         touches("changes who may use", &path_info, found);
         // `find / -exec chmod …` reaches everything.
         let is_deep = is_deep || word.text.contains("**") && path_info.kind.is_whole();
-        let is_unlocked = call.name == "chattr" && (path_info.is(Trait::Access) || path_info.is(Trait::Essential));
+        let is_unlocked =
+            call.name == "chattr" && (path_info.is(PathTrait::Access) || path_info.is(PathTrait::Essential));
         // Services own directories there.
         let is_theirs = starts_with_any(&path_info.path, &["/var/", "/usr/local"]);
         let danger = match path_info.kind {

@@ -5,7 +5,7 @@ mod glob;
 pub(super) mod many;
 pub(super) mod remote;
 
-use super::args::{Args, Choice};
+use super::args::{Args, CommandOption};
 use super::changes::{keeps, reads, shown};
 use super::services::destroys;
 use super::{Flow, Invocation, UNKNOWN, Word};
@@ -201,7 +201,7 @@ pub(super) fn wget(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
 }
 
 /// Writes a download into a file, or into those that its URLs name. Nothing is printed then.
-fn saves(answer: &Flow, file: Option<&Choice<'_>>, urls: &[&Word], found: &mut Footprint) -> Flow {
+fn saves(answer: &Flow, file: Option<&CommandOption<'_>>, urls: &[&Word], found: &mut Footprint) -> Flow {
     match file {
         Some(file) => keeps(&Word::from(file.value), answer, found),
         None => urls.iter().for_each(|url| keeps(&named_by(&url.text), answer, found)),
@@ -254,7 +254,7 @@ fn bodies(call: &Invocation<'_>, args: &Args<'_>, found: &mut Footprint) -> Flow
 }
 
 /// File that an option sends: `-d @x`, `-F 'name=@x'`, `-T x`, `--post-file=x`.
-fn file<'a>(choice: &Choice<'a>) -> Option<&'a str> {
+fn file<'a>(choice: &CommandOption<'a>) -> Option<&'a str> {
     if matches!(choice.name, "T" | "upload-file" | "post-file" | "body-file") {
         return Some(choice.value);
     }

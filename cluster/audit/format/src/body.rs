@@ -34,7 +34,7 @@ use nethical_protocol::ids::KeyedId;
 pub mod dropped;
 pub mod pack;
 
-pub use dropped::{Dropped, Reason, drop_body, dropped, stored_hash};
+pub use dropped::{DroppedBody, Reason, drop_body, dropped, stored_hash};
 pub use pack::DICTIONARY;
 
 use crate::field::{Field, put};
@@ -83,14 +83,14 @@ pub fn command_id(node: u64, process_random: u64, counter: u64) -> [u8; COMMAND_
 
 /// Identifies the keys that encrypt a body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct SealedFor {
+pub struct BodyKeyIds {
     /// Generation of the agent's key.
     pub generation: u32,
     /// The person whom the body concerns, and the generation of that person's key. Usually none.
     pub person: Option<(KeyedId, u32)>,
 }
 
-impl SealedFor {
+impl BodyKeyIds {
     fn head(&self, command_id: &[u8; COMMAND_ID_BYTES]) -> Vec<u8> {
         let mut out = vec![if self.person.is_some() { FORM_PERSON } else { FORM_AGENT }];
         put!(&mut out, self.generation, command_id);
@@ -103,7 +103,7 @@ impl SealedFor {
 
 /// Fields in front of the ciphertext.
 struct Head<'a> {
-    sealed_for: SealedFor,
+    sealed_for: BodyKeyIds,
     command_id: [u8; COMMAND_ID_BYTES],
     bytes: &'a [u8],
     sealed: &'a [u8],
@@ -119,7 +119,7 @@ impl<'a> Head<'a> {
             FORM_PERSON => Some(reader.field()?),
             _ => None,
         };
-        let sealed_for = SealedFor { generation, person };
+        let sealed_for = BodyKeyIds { generation, person };
         let (bytes, sealed) = stored.split_at_checked(stored.len() - reader.remaining())?;
         Some(Self { sealed_for, command_id, bytes, sealed })
     }
@@ -129,7 +129,7 @@ impl<'a> Head<'a> {
 /// unique, see above. Costs about 2 µs for 500 B and two allocations, plus the compression.
 pub fn seal(
     keys: &BodyKeys,
-    sealed_for: SealedFor,
+    sealed_for: BodyKeyIds,
     command_id: &[u8; COMMAND_ID_BYTES],
     plaintext: &[u8],
 ) -> (Vec<u8>, [u8; 32]) {
@@ -153,7 +153,7 @@ pub fn plain(body: &[u8]) -> (Vec<u8>, [u8; 32]) {
 }
 
 /// Identifies the keys of a stored body. `None` for a plain, absent or invalid body.
-pub fn sealed_for(stored: &[u8]) -> Option<SealedFor> {
+pub fn sealed_for(stored: &[u8]) -> Option<BodyKeyIds> {
     Head::read(stored).map(|head| head.sealed_for)
 }
 
@@ -198,8 +198,8 @@ mod tests {
 
     use super::*;
 
-    const AGENT: SealedFor = SealedFor { generation: 7, person: None };
-    const PERSON: SealedFor = SealedFor { generation: 7, person: Some((KeyedId([6; 16]), 3)) };
+    const AGENT: BodyKeyIds = BodyKeyIds { generation: 7, person: None };
+    const PERSON: BodyKeyIds = BodyKeyIds { generation: 7, person: Some((KeyedId([6; 16]), 3)) };
 
     fn keys() -> BodyKeys {
         BodyKeys::new(&[1; 32], None)

@@ -60,7 +60,7 @@ pub enum LeafEvent {
     /// An approval was granted, denied or expired.
     ApprovalDecided(ApprovalLeaf),
     /// A denied action was repeated, and the leader answered from memory.
-    DenialsRepeated(RepeatsLeaf),
+    DenialsRepeated(RepeatedDenialsLeaf),
     /// Subject keys were destroyed. Nothing encrypted under them can be opened any more.
     SubjectsErased(Vec<ErasedLeaf>),
     /// Something happened that people are told, and that no other leaf records.
@@ -276,7 +276,7 @@ pub struct HoldLeaf {
 
 /// Repeats of a denied action.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct RepeatsLeaf {
+pub struct RepeatedDenialsLeaf {
     /// The slot.
     pub slot: u16,
     /// The tenant.

@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use nethical_protocol::ids::{KeyedId, LogId};
 
-use crate::body::SealedFor;
+use crate::body::BodyKeyIds;
 use crate::checkpoint::Checkpoint;
 use crate::keys::BodyKeys;
 use crate::note::VerifierKey;
@@ -33,7 +33,7 @@ use eras::Eras;
 use group::GroupCheck;
 
 /// Returns the keys of a body, if the verifier may open it.
-pub type KeySource<'a> = &'a dyn Fn(KeyedId, SealedFor) -> Option<BodyKeys>;
+pub type KeySource<'a> = &'a dyn Fn(KeyedId, BodyKeyIds) -> Option<BodyKeys>;
 
 /// One log to verify.
 #[derive(Debug, Clone)]
@@ -114,7 +114,7 @@ impl Report {
 
 /// Result for one log.
 #[derive(Debug, Clone)]
-pub struct Checked {
+pub struct LogVerification {
     /// Report of this log alone.
     pub report: Report,
     /// Hashes of the valid leaves, in order: 32 B of memory per leaf.
@@ -156,7 +156,7 @@ impl Verifier<'_> {
 
     /// Verifies one log up to its first invalid entry, and also returns its leaf hashes. Logs are
     /// independent, so several threads can work at once.
-    pub fn verify_one<S, B>(&self, log: GroupLog<S>) -> Checked
+    pub fn verify_one<S, B>(&self, log: GroupLog<S>) -> LogVerification
     where
         S: IntoIterator<Item = (String, B)>,
         B: AsRef<[u8]>,

@@ -8,10 +8,10 @@ use rkyv::rancor::Error;
 use serde::Serialize;
 use serde_json::value::RawValue;
 
-use nethical_analysis::{Analysis, Effects, Finding, Footprint, Questions, Value, names};
+use nethical_analysis::{Analysis, Effects, Finding, Footprint, QueriedTools, Value, names};
 use nethical_ledger::command::EvaluationV1;
 use nethical_ledger::outcome::RiskTier;
-use nethical_ledger::quota::band::Band;
+use nethical_ledger::quota::band::QuotaLevel;
 use nethical_policy::{AgentFacts, Bundle, LocalTime};
 use nethical_protocol::action::price::Price;
 use nethical_protocol::action::{Action, ActionKind, Cost};
@@ -90,7 +90,7 @@ pub struct PolicyFactsV1 {
     pub time: LocalTime,
     /// Remaining capacity under each limit named by an active bundle, the canary or the shadow
     /// policy, by id.
-    pub bands: Vec<(String, Band)>,
+    pub bands: Vec<(String, QuotaLevel)>,
     /// First bytes of the digest of the bundle that decided.
     pub bundle: [u8; 8],
     /// The reading of the action.
@@ -109,7 +109,7 @@ pub struct AnalysisFactsV1 {
     /// Dangers with their objects.
     pub findings: Vec<Finding>,
     /// What policy asked about the session, and was true.
-    pub answers: Questions,
+    pub answers: QueriedTools,
 }
 
 impl AnalysisFactsV1 {
@@ -151,11 +151,11 @@ impl PolicyFactsV1 {
     }
 
     /// Remaining capacity under the limits named by a bundle, in the bundle's order.
-    pub fn bands_for(&self, bundle: &Bundle) -> Vec<Band> {
+    pub fn bands_for(&self, bundle: &Bundle) -> Vec<QuotaLevel> {
         bundle.limits_named().iter().map(|limit| self.band(limit).unwrap_or_default()).collect()
     }
 
-    fn band(&self, limit: &str) -> Option<Band> {
+    fn band(&self, limit: &str) -> Option<QuotaLevel> {
         self.bands.iter().find(|(named, _)| named == limit).map(|(_, band)| *band)
     }
 }
@@ -200,7 +200,7 @@ impl BodyV1 {
             Self::Hold(spec) => Json::of(spec),
             Self::Word(words) => Json::of(words),
             Self::Reveal(reveal) => Json::of(reveal),
-            Self::Decision { action, shadow, detectors, redaction, price, .. } => Json::of(&Shown {
+            Self::Decision { action, shadow, detectors, redaction, price, .. } => Json::of(&DecisionBodyView {
                 request_id: &action.request_id,
                 tenant: &action.tenant,
                 agent: &action.agent,
@@ -217,7 +217,7 @@ impl BodyV1 {
                 detectors_version: *detectors,
                 redaction: *redaction,
                 approval: &action.approval,
-                shadow: shadow.as_ref().map(|shadow| ShownShadow {
+                shadow: shadow.as_ref().map(|shadow| ShadowView {
                     digest: hex::encode(shadow.digest),
                     verdict: shadow.verdict,
                     rules: shadow.rules.iter().map(hex::encode).collect(),
@@ -229,7 +229,7 @@ impl BodyV1 {
 
 /// A decision's body as people see it.
 #[derive(Serialize)]
-struct Shown<'a> {
+struct DecisionBodyView<'a> {
     request_id: &'a str,
     tenant: &'a str,
     agent: &'a str,
@@ -247,7 +247,7 @@ struct Shown<'a> {
     detectors_version: u16,
     redaction: Redaction,
     approval: &'a str,
-    shadow: Option<ShownShadow>,
+    shadow: Option<ShadowView>,
 }
 
 #[derive(Serialize)]
@@ -258,7 +258,7 @@ struct Resource<'a> {
 }
 
 #[derive(Serialize)]
-struct ShownShadow {
+struct ShadowView {
     digest: String,
     verdict: Verdict,
     rules: Vec<String>,
@@ -282,7 +282,7 @@ mod tests {
             context_json: "{}".into(),
             ..Action::default()
         };
-        let bands = vec![("daily".to_owned(), Band::Low)];
+        let bands = vec![("daily".to_owned(), QuotaLevel::Low)];
         let read = AnalysisFactsV1 {
             amount: 5,
             places: [vec!["/srv".into()], vec![], vec![], vec![], vec!["a@x.example".into()]],

@@ -7,7 +7,7 @@ use nethical_audit::note::Signer;
 
 /// The last published checkpoint.
 #[derive(Debug, Clone)]
-pub struct Announced {
+pub struct PublishedCheckpoint {
     /// Number of covered leaves.
     pub size: u64,
     /// Signed note with its cosignatures.

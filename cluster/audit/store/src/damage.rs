@@ -21,7 +21,7 @@ pub const REPAIRED_LEAVES_TOTAL: &str = "nethical_audit_repaired_leaves_total";
 pub const SCRUBBED_BYTES_TOTAL: &str = "nethical_audit_scrubbed_bytes_total";
 
 /// Damage, by the first leaf of its segment.
-pub(super) type Damages = BTreeMap<u64, Damage>;
+pub(super) type DamagedSegments = BTreeMap<u64, Damage>;
 
 /// A damaged segment.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -10,9 +10,9 @@ use std::collections::BTreeMap;
 
 use parking_lot::Mutex;
 
-use nethical_audit::body::{Reason, SealedFor};
+use nethical_audit::body::{BodyKeyIds, Reason};
 use nethical_audit::leaf::LeafV1;
-use nethical_audit::segment::stub::Oldest;
+use nethical_audit::segment::stub::OldestRecord;
 use nethical_ledger::ledger::Ledger;
 use nethical_ledger::retention::Retention;
 use nethical_ledger::subject::SubjectId;
@@ -64,7 +64,7 @@ impl Rule {
 
     /// Reason for dropping a leaf's body, given the keys that it needs. `None` if the body must
     /// stay.
-    pub fn may_drop(&self, leaf: &LeafV1, sealed_for: Option<SealedFor>) -> Option<Reason> {
+    pub fn may_drop(&self, leaf: &LeafV1, sealed_for: Option<BodyKeyIds>) -> Option<Reason> {
         if self.is_gone(leaf, sealed_for?) {
             return Some(Reason::Erased);
         }
@@ -72,7 +72,7 @@ impl Rule {
     }
 
     /// True if this reason for a missing body is valid, even if the body would not be dropped now.
-    pub fn permits(&self, leaf: &LeafV1, sealed_for: Option<SealedFor>, reason: Reason) -> bool {
+    pub fn permits(&self, leaf: &LeafV1, sealed_for: Option<BodyKeyIds>, reason: Reason) -> bool {
         match reason {
             Reason::Erased => sealed_for.is_some_and(|sealed_for| self.is_gone(leaf, sealed_for)),
             Reason::Expired => self.has_expired(leaf, sealed_for),
@@ -80,7 +80,7 @@ impl Rule {
     }
 
     /// True if a record's body may be dropped as expired, unless a legal hold keeps it.
-    pub fn has_outlived(&self, record: &Oldest) -> bool {
+    pub fn has_outlived(&self, record: &OldestRecord) -> bool {
         self.retention.has_outlived(record.tenant, record.class, record.at_ns, self.now_ns)
     }
 
@@ -91,11 +91,11 @@ impl Rule {
         Self { gone, is_current: true, ..Self::default() }
     }
 
-    fn has_expired(&self, leaf: &LeafV1, sealed_for: Option<SealedFor>) -> bool {
+    fn has_expired(&self, leaf: &LeafV1, sealed_for: Option<BodyKeyIds>) -> bool {
         facts_of(leaf, sealed_for).is_some_and(|body| self.retention.may_drop(&body, self.now_ns))
     }
 
-    fn is_gone(&self, leaf: &LeafV1, sealed_for: SealedFor) -> bool {
+    fn is_gone(&self, leaf: &LeafV1, sealed_for: BodyKeyIds) -> bool {
         let Some((_, tenant, agent)) = leaf.event.agent() else { return false };
         let is_below = |subject: KeyedId, generation: u32| {
             self.gone.get(&SubjectId { tenant, subject }).is_some_and(|below| generation < *below)
@@ -141,7 +141,7 @@ mod tests {
         let subject = |subject| SubjectId { tenant: id(1), subject: id(subject) };
         let gone = BTreeMap::from([(subject(7), 2), (subject(50), 1)]);
         let rule = Rule { gone, is_current: true, ..Rule::default() };
-        let of = |generation, person| Some(SealedFor { generation, person });
+        let of = |generation, person| Some(BodyKeyIds { generation, person });
         let erased = Some(Reason::Erased);
         assert_eq!(rule.may_drop(&leaf(7), of(1, None)), erased);
         assert_eq!(rule.may_drop(&leaf(7), of(2, None)), None, "a key that came after");

@@ -3,7 +3,7 @@
 //! The ledger decides from these facts. `nethical_cluster::audit::storage::warm_tier` drops the
 //! bodies.
 
-use nethical_audit::body::{self, SealedFor};
+use nethical_audit::body::{self, BodyKeyIds};
 use nethical_audit::leaf::LeafV1;
 use nethical_audit::retention;
 use nethical_ledger::ledger::Ledger;
@@ -12,7 +12,7 @@ use nethical_ledger::retention::BodyFacts;
 
 /// Facts about an encrypted body, even if it was dropped. `None` if the record never had one, or if
 /// its leaf has no retention class.
-pub fn facts_of(leaf: &LeafV1, sealed_for: Option<SealedFor>) -> Option<BodyFacts> {
+pub fn facts_of(leaf: &LeafV1, sealed_for: Option<BodyKeyIds>) -> Option<BodyFacts> {
     let person = sealed_for?.person.map(|(person, _)| person);
     let class = retention::class_of(&leaf.event)?;
     let (_, tenant, agent) = leaf.event.agent()?;

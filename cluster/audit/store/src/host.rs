@@ -22,7 +22,7 @@ pub type Pair = (Vec<u8>, Vec<u8>);
 /// Hashes of a closed segment, from a replica that has it. Its fields are frozen, like those of
 /// every message.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
-pub struct Offer {
+pub struct SegmentOffer {
     /// Seal of the segment, as in a manifest.
     pub seal: Vec<u8>,
     /// Consistency proof from the segment's end to the requested tree.
@@ -51,7 +51,7 @@ pub trait Host: Replicas {
     fn clock(&self) -> &dyn Clock;
     /// Gets the hashes of another replica's closed segment that begins with leaf `first`, and a
     /// proof for the tree of the first `size` leaves.
-    fn segment(&self, node: NodeId, log: LogId, first: u64, size: u64) -> BoxFuture<'_, Option<Offer>>;
+    fn segment(&self, node: NodeId, log: LogId, first: u64, size: u64) -> BoxFuture<'_, Option<SegmentOffer>>;
     /// Gets a part of this segment's file from an offset on. `None` if the node has no file with
     /// this digest, or does not answer.
     fn part(&self, node: NodeId, log: LogId, first: u64, digest: Hash, at: u64) -> BoxFuture<'_, Option<Bytes>>;

@@ -25,9 +25,9 @@ use nethical_audit::tree::{Hash, TILE_LEAVES, TileTree};
 use nethical_env::{Disk, File};
 use nethical_protocol::ids::LogId;
 
-use crate::checkpoint::{Announced, Signers};
+use crate::checkpoint::{PublishedCheckpoint, Signers};
 use crate::host::Pair;
-use crate::tail::Trail;
+use crate::tail::AuditTail;
 
 pub mod append;
 pub mod backup;
@@ -50,9 +50,9 @@ pub mod text;
 pub mod tiles;
 pub mod warm;
 
-use damage::Damages;
+use damage::DamagedSegments;
 use frames::FrameLocation;
-use search::Searchable;
+use search::IndexSummary;
 pub use search::cache::IndexCache;
 
 /// Segments of one log, and the tail of records not yet written to them.
@@ -61,7 +61,7 @@ pub struct AuditStore {
     cluster: String,
     log: LogId,
     /// Records not yet written to segments.
-    pub trail: Arc<Trail>,
+    pub trail: Arc<AuditTail>,
     inner: Mutex<Inner>,
     sealed: watch::Sender<Sealed>,
     /// Notified when a caller waits for the segment writer.
@@ -74,7 +74,7 @@ pub struct AuditStore {
     /// Signers of this log's last checkpoint.
     pub signers: Mutex<Option<Arc<Signers>>>,
     /// Last published checkpoint. Locked while the next one is made.
-    pub announced: tokio::sync::Mutex<Option<Announced>>,
+    pub announced: tokio::sync::Mutex<Option<PublishedCheckpoint>>,
     /// Read-locked while a file is found and opened, write-locked while a file is replaced or
     /// removed. A file opened before stays readable to its end.
     files: tokio::sync::RwLock<()>,
@@ -111,7 +111,7 @@ struct Inner {
     tree: TileTree,
     /// Length of the manifest, and position of the next seal.
     manifest_bytes: u64,
-    damages: Damages,
+    damages: DamagedSegments,
     /// First leaves of the segments whose files are still to come from a backup.
     awaited: std::collections::BTreeSet<u64>,
 }
@@ -153,7 +153,7 @@ struct SegmentLayout {
     footer_at: u64,
     /// Length of the file.
     file_bytes: u64,
-    search: Searchable,
+    search: IndexSummary,
     /// Further data of a warm segment.
     warm: Option<Warm>,
 }
@@ -168,13 +168,13 @@ struct Warm {
 
 impl SegmentLayout {
     /// Places of a closed hot segment.
-    fn hot(footer: &SegmentFooter, first_index: u64, file_bytes: u64, search: Searchable) -> Self {
+    fn hot(footer: &SegmentFooter, first_index: u64, file_bytes: u64, search: IndexSummary) -> Self {
         let footer_at = footer.index.offset + u64::from(footer.index.length);
         Self { index: SegmentIndex::from_footer(footer, first_index), footer_at, file_bytes, search, warm: None }
     }
 
     /// Places of a warm segment.
-    fn warm(header: &WarmHeader, footer: WarmFooter, file_bytes: u64, search: Searchable) -> Self {
+    fn warm(header: &WarmHeader, footer: WarmFooter, file_bytes: u64, search: IndexSummary) -> Self {
         let index = footer.frame_index(header.meta.first_index);
         let footer_at = footer.index.offset + u64::from(footer.index.length);
         let footer = WarmFooter { tile_hashes: Vec::new(), body_hashes: Vec::new(), ..footer };
@@ -210,7 +210,7 @@ impl Closed {
         let at = writer.bytes_written();
         let bodies: Arc<[Hash]> = writer.body_roots().into();
         let (ending, footer) = writer.close();
-        let search = Searchable::of(footer.index, &ending);
+        let search = IndexSummary::of(footer.index, &ending);
         let layout = Some(Arc::new(SegmentLayout::hot(&footer, meta.first_index, at + ending.len() as u64, search)));
         let digest = footer.content_digest;
         (Self { meta, next, digest, bodies, warm: None, generation: 0, layout, offloaded: None }, ending)
@@ -289,7 +289,7 @@ impl AuditStore {
     fn of(disk: Arc<dyn Disk>, cluster: &str, log: LogId, inner: Inner) -> Arc<Self> {
         let size = inner.tree.size();
         let sealed = watch::channel(Sealed { written: size, durable: size }).0;
-        let trail = Arc::new(Trail::new(size));
+        let trail = Arc::new(AuditTail::new(size));
         Arc::new(Self {
             disk,
             cluster: cluster.to_owned(),

@@ -15,7 +15,7 @@ use nethical_audit::body::sealed_for;
 use nethical_audit::leaf::LeafV1;
 use nethical_audit::retention::class_of;
 use nethical_audit::segment::search::SearchHead;
-use nethical_audit::segment::stub::{Oldest, SegmentStub};
+use nethical_audit::segment::stub::{OldestRecord, SegmentStub};
 use nethical_env::{Clock, Scope, timeout};
 use nethical_protocol::sometimes;
 
@@ -51,7 +51,7 @@ pub trait SegmentSource: Send + Sync {
 /// The part of a stub that stays in memory.
 pub(super) struct Summary {
     pub(super) head: SearchHead,
-    oldest: Vec<Oldest>,
+    oldest: Vec<OldestRecord>,
     /// Length of the stub's file.
     pub(super) file_bytes: u64,
 }
@@ -111,7 +111,7 @@ impl Closed {
 
 impl Summary {
     /// The oldest records that have reached their retention time.
-    fn outlived(&self, rule: &Rule) -> impl Iterator<Item = &Oldest> {
+    fn outlived(&self, rule: &Rule) -> impl Iterator<Item = &OldestRecord> {
         self.oldest.iter().filter(|oldest| rule.has_outlived(oldest))
     }
 }
@@ -292,7 +292,7 @@ async fn stub_of(fetched: &Fetched, seal: &SegmentSeal, rule: &Rule) -> io::Resu
             let Ok(leaf) = LeafV1::decode(leaf) else { continue };
             let (Some((_, tenant, _)), Some(class)) = (leaf.event.agent(), class_of(&leaf.event)) else { continue };
             let keys = sealed_for(head).filter(|_| rest_bytes > 0);
-            let record = Oldest { tenant, class, has_body: keys.is_some(), at_ns: leaf.now_ns };
+            let record = OldestRecord { tenant, class, has_body: keys.is_some(), at_ns: leaf.now_ns };
             if rule.has_outlived(&record) && rule.may_drop(&leaf, keys).is_some() {
                 return Ok(None);
             }

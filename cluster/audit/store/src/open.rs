@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use nethical_audit::segment::stub::STUB_ENDING;
 use nethical_audit::segment::warm::{WARM_HEADER_BYTES, check_warm};
-use nethical_audit::segment::{Damage as Bad, DefectKind, HEADER_BYTES, ScanEnd, SegmentScan, WarmHeader};
+use nethical_audit::segment::{Damage as BanReason, DefectKind, HEADER_BYTES, ScanEnd, SegmentScan, WarmHeader};
 use nethical_env;
 use nethical_protocol::sometimes;
 
@@ -29,7 +29,7 @@ fn report_cut(name: &str, scan: &SegmentScan<'_>, cut: u64) {
             let advice = "check this disk, and run `nethical audit fsck`";
             tracing::error!(name, offset, leaf_index, cut, %damage, advice, "a segment is damaged in its middle and is cut there");
         }
-        Some(ScanEnd::Damaged { damage: damage @ (Bad::Index | Bad::Footer), .. }) => {
+        Some(ScanEnd::Damaged { damage: damage @ (BanReason::Index | BanReason::Footer), .. }) => {
             tracing::warn!(name, cut, %damage, "the ending of a segment is cut; its records are intact");
         }
         _ => tracing::warn!(name, cut, "the torn tail of a segment is cut"),
@@ -176,7 +176,7 @@ impl Start<'_> {
     fn push_damaged(&mut self, seal: &SegmentSeal, layout: Option<SegmentLayout>, has_file: bool) {
         sometimes!(true, "a start found a damaged audit segment");
         self.push(seal, layout);
-        let defect = seal.defect(DefectKind::Bytes(Bad::Footer));
+        let defect = seal.defect(DefectKind::Bytes(BanReason::Footer));
         let why = if has_file { defect.flaw.to_string() } else { "the file is missing".to_owned() };
         self.inner.record_damage(self.log, defect.first, defect.first..=defect.last, false, &why);
     }
@@ -216,7 +216,7 @@ impl Start<'_> {
                 None => return Ok(None),
             },
         };
-        let search = Searchable::read(self.disk, &path, footer.index).await?;
+        let search = IndexSummary::read(self.disk, &path, footer.index).await?;
         let layout = SegmentLayout { footer_at, ..SegmentLayout::hot(&footer, first, file.len().await?, search) };
         let seal = SegmentSeal::of(meta, &footer, bodies);
         let seal = seal.filter(|seal| successor.is_none_or(|successor| seal.next_index() <= successor));
@@ -281,7 +281,7 @@ impl Start<'_> {
                 return Ok(None);
             }
         }
-        let search = Searchable::read(self.disk, path, footer.index).await?;
+        let search = IndexSummary::read(self.disk, path, footer.index).await?;
         let layout = SegmentLayout::warm(&header, footer, file.len().await?, search);
         Ok(Some((seal, layout)))
     }

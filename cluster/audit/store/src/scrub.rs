@@ -8,7 +8,7 @@ use tokio::sync::Notify;
 use nethical_audit::body::dropped;
 use nethical_audit::leaf::LeafV1;
 use nethical_audit::segment::warm::{WARM_HEADER_BYTES, WarmCheck};
-use nethical_audit::segment::{Damage as Bad, DefectKind, FrameSpan, HEADER_BYTES, SegmentCheck, SegmentDefect};
+use nethical_audit::segment::{Damage as BanReason, DefectKind, FrameSpan, HEADER_BYTES, SegmentCheck, SegmentDefect};
 use nethical_env::Clock;
 use nethical_env::rate_limit::cost_of;
 use nethical_protocol::sometimes;
@@ -122,7 +122,7 @@ impl AuditStore {
             (Err(error), _) => {
                 (0, Err((target.seal.defect(DefectKind::Header), format!("the file does not open: {error}"))))
             }
-            (Ok(_), None) => (0, Err(explained(target.seal.defect(DefectKind::Bytes(Bad::Footer))))),
+            (Ok(_), None) => (0, Err(explained(target.seal.defect(DefectKind::Bytes(BanReason::Footer))))),
             (Ok(file), Some(layout)) => {
                 let (bytes, found) = check_file(&*file, &target.seal, layout, rule, rate_limit).await;
                 (bytes, found.map_err(explained))

@@ -16,7 +16,9 @@ use roaring::RoaringBitmap;
 use nethical_audit::filter::Filter;
 use nethical_audit::segment::SegmentIndex;
 use nethical_audit::segment::footer::IndexLocation;
-use nethical_audit::segment::search::{self, DamagedIndex, Dimension, HEAD_BYTES_MAX, IndexSection, SearchHead, Zone};
+use nethical_audit::segment::search::{
+    self, DamagedIndex, Dimension, HEAD_BYTES_MAX, IndexSection, SearchHead, ZoneMap,
+};
 use nethical_env::{Clock, Disk, File};
 use nethical_protocol::ids::KeyedId;
 use nethical_protocol::limits::{SEARCH_BYTES_MAX, SEARCH_FRAMES_MAX, SEARCH_SEGMENTS_MAX, SEARCH_TEXT_BYTES_MAX};
@@ -24,7 +26,7 @@ use nethical_protocol::sometimes;
 
 use super::{AuditStore, Closed, IndexCache, damaged};
 use crate::search::cache::Loaded;
-use crate::text::file::Texts;
+use crate::text::file::TextIndexes;
 use crate::text::words::TextQuery;
 
 pub mod cache;
@@ -90,7 +92,7 @@ pub struct SearchResult {
 }
 
 /// Data about a closed segment's index that is kept in memory.
-pub(super) struct Searchable {
+pub(super) struct IndexSummary {
     location: IndexLocation,
     /// Head of the index. Empty if it is unreadable.
     head: OnceLock<SearchHead>,
@@ -98,7 +100,7 @@ pub(super) struct Searchable {
     tenants: OnceLock<Option<Arc<[u64]>>>,
 }
 
-impl Searchable {
+impl IndexSummary {
     /// Reads the head of an index from its bytes.
     pub(super) fn of(location: IndexLocation, bytes: &[u8]) -> Self {
         let head = SearchHead::decode(bytes).map(OnceLock::from).unwrap_or_default();
@@ -139,7 +141,7 @@ enum LeafSource {
 #[derive(Clone, Copy)]
 pub struct TextFilter<'a> {
     /// The node's text indexes.
-    pub texts: &'a Texts,
+    pub texts: &'a TextIndexes,
     /// Tenant of the bodies.
     pub tenant: KeyedId,
     /// Words to search for.
@@ -278,9 +280,9 @@ impl AuditStore {
         cache: &IndexCache,
         walk: &mut Walk<'_>,
         segment: &Closed,
-        searchable: &Searchable,
+        searchable: &IndexSummary,
         file: &dyn File,
-    ) -> io::Result<(Vec<u64>, Arc<Vec<Zone>>)> {
+    ) -> io::Result<(Vec<u64>, Arc<Vec<ZoneMap>>)> {
         let filter = &walk.search.filter;
         walk.segments += 1;
         let wanted = search::wanted(filter);
@@ -343,7 +345,7 @@ impl AuditStore {
         &self,
         cache: &IndexCache,
         segment: &Closed,
-        searchable: &Searchable,
+        searchable: &IndexSummary,
         parts: Vec<IndexSection>,
         file: &dyn File,
     ) -> io::Result<Vec<Loaded>> {
@@ -366,7 +368,7 @@ impl AuditStore {
         &self,
         cache: &IndexCache,
         segment: &Closed,
-        searchable: &Searchable,
+        searchable: &IndexSummary,
         parts: &[IndexSection],
         file: &dyn File,
     ) -> io::Result<Vec<Loaded>> {
@@ -396,7 +398,7 @@ fn late() -> io::Error {
 }
 
 /// A checked leaf: index, log time, and the entry if it matches.
-type Judged = (u64, u64, Option<Hit>);
+type CheckedLeaf = (u64, u64, Option<Hit>);
 
 impl<'a> Walk<'a> {
     fn begin(search: &'a Search, size: u64) -> Self {
@@ -448,7 +450,7 @@ impl<'a> Walk<'a> {
     }
 
     /// Adds checked leaves, given in ascending order, and their matches.
-    fn take(&mut self, mut looked_at: Vec<Judged>) {
+    fn take(&mut self, mut looked_at: Vec<CheckedLeaf>) {
         if !self.is_ascending() {
             looked_at.reverse();
         }
@@ -462,7 +464,7 @@ impl<'a> Walk<'a> {
     }
 
     /// Moves past a checked leaf.
-    fn advance(&mut self, (index, at_ns, hit): Judged) {
+    fn advance(&mut self, (index, at_ns, hit): CheckedLeaf) {
         self.found.reached = if self.is_ascending() { index + 1 } else { index };
         self.found.reached_ns = at_ns;
         if let Some(hit) = hit {
@@ -484,7 +486,7 @@ impl<'a> Walk<'a> {
 
     /// Skips to `reached`, unless the search has already ended. Log time never decreases within a
     /// log.
-    fn pass(&mut self, reached: u64, zone: Option<Zone>) {
+    fn pass(&mut self, reached: u64, zone: Option<ZoneMap>) {
         if !self.is_over() {
             self.found.reached = reached;
             let at_ns = zone.map(|zone| if self.is_ascending() { zone.last_ns } else { zone.first_ns });
@@ -496,7 +498,7 @@ impl<'a> Walk<'a> {
 
 async fn read_part(
     file: &dyn File,
-    searchable: &Searchable,
+    searchable: &IndexSummary,
     part: IndexSection,
 ) -> io::Result<Result<Loaded, DamagedIndex>> {
     let Some(head) = searchable.head.get() else { return Ok(Err(DamagedIndex)) };

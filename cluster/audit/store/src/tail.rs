@@ -2,7 +2,7 @@
 //!
 //! Apply adds records, the segment writer removes them after writing them to a segment, and readers
 //! find them by index. If the tail grows too large, the node refuses new requests
-//! ([`Trail::is_lagging`]). No record is ever lost.
+//! ([`AuditTail::is_lagging`]). No record is ever lost.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -47,7 +47,7 @@ impl Record {
 }
 
 /// The tail. Apply, the segment writer and readers share it.
-pub struct Trail {
+pub struct AuditTail {
     inner: Mutex<Inner>,
     bytes: AtomicU64,
     /// Index after the last record.
@@ -63,7 +63,7 @@ struct Inner {
     records: VecDeque<Arc<Record>>,
 }
 
-impl Trail {
+impl AuditTail {
     /// An empty tail whose next record has index `first`.
     pub fn new(first: u64) -> Self {
         Self {

@@ -241,7 +241,7 @@ impl AuditStore {
             self.verify_temp(target, &*file, &footer, rate_limit).await?;
         }
         nethical_env::pass(rate_limit.clock, "warm.verified").await;
-        let search = Searchable::read(&*self.disk, &path, footer.index).await?;
+        let search = IndexSummary::read(&*self.disk, &path, footer.index).await?;
         let header = WarmHeader::new(target.seal.meta, target.seal.content_digest);
         let warm = Some(WarmSeal::of(&footer));
         let layout = Some(Arc::new(SegmentLayout::warm(&header, footer, file_bytes, search)));

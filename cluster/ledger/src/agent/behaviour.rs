@@ -26,8 +26,8 @@ mod pace;
 mod size;
 pub mod stats;
 
-use labels::Flow;
-use mix::Mix;
+use labels::LabelFlow;
+use mix::ToolMix;
 use novelty::Novelty;
 use pace::RateProfile;
 use size::Sizes;
@@ -111,8 +111,8 @@ pub struct Behaviour {
     novelty: Novelty,
     pace: RateProfile,
     sizes: Sizes,
-    mix: Mix,
-    flow: Flow,
+    mix: ToolMix,
+    flow: LabelFlow,
     again: RepeatRun,
 }
 

@@ -4,7 +4,7 @@
 //! This state exists while an order with such conditions is in force, and while an agent is
 //! terminated: [`TERMINATED_APPROVERS`] people can bring it back. `ledger::orders` does it.
 
-use nethical_protocol::control::caller::Authority;
+use nethical_protocol::control::caller::HoldAuthority;
 use nethical_protocol::ids::{ControlRevision, KeyedId};
 use nethical_protocol::limits::{HOLD_APPROVER_NAMES_MAX, HOLD_APPROVERS_MAX, TERMINATED_APPROVERS};
 
@@ -12,7 +12,7 @@ use crate::command::HoldCommandV1;
 
 /// Required approvers and the approvals so far.
 #[derive(Debug, Clone, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
-pub struct Release {
+pub struct ReleaseApprovals {
     /// Number of different approvers required. 0 if one caller is enough, and needs no name.
     pub needed: u8,
     /// Permitted approvers, sorted; empty for anybody. If they are fewer than `needed`, as after a
@@ -27,7 +27,7 @@ pub struct Release {
     pub keys_until: ControlRevision,
 }
 
-impl Release {
+impl ReleaseApprovals {
     /// Creates the state for an order. Cuts the list to its bound. `None` if anybody can release
     /// the agent alone.
     pub fn new(order: &HoldCommandV1) -> Option<Self> {
@@ -56,7 +56,7 @@ impl Release {
     }
 
     /// True if a caller cannot release the agent at will, and so may not weaken its hold either.
-    pub fn binds(&self, authority: Authority) -> bool {
+    pub fn binds(&self, authority: HoldAuthority) -> bool {
         self.needed > 0 || (self.is_cluster_wide && !authority.is_cluster_wide)
     }
 
@@ -79,7 +79,7 @@ impl Release {
     }
 
     /// True if this approver is permitted.
-    pub fn counts(&self, approver: KeyedId, authority: Authority) -> bool {
+    pub fn counts(&self, approver: KeyedId, authority: HoldAuthority) -> bool {
         if self.names.contains(&approver) {
             return authority.minted_at <= self.keys_until;
         }
@@ -90,7 +90,7 @@ impl Release {
 
     /// Records an approval. Returns the number still missing, which is never 0 after an approver
     /// who is not permitted. A second approval by the same person has no effect.
-    pub fn say(&mut self, approver: KeyedId, authority: Authority) -> u8 {
+    pub fn say(&mut self, approver: KeyedId, authority: HoldAuthority) -> u8 {
         if !self.counts(approver, authority) {
             return self.missing().max(1);
         }
@@ -116,30 +116,30 @@ mod tests {
         KeyedId([byte; 16])
     }
 
-    fn release(needed: u8, names: &[u8]) -> Release {
-        Release { needed, names: names.iter().copied().map(id).collect(), ..Release::default() }
+    fn release(needed: u8, names: &[u8]) -> ReleaseApprovals {
+        ReleaseApprovals { needed, names: names.iter().copied().map(id).collect(), ..ReleaseApprovals::default() }
     }
 
     #[test]
     fn different_words_count_and_only_of_those_who_are_named() {
         let mut any = release(2, &[]);
         let mut named = release(2, &[1, 2]);
-        let tenant = Authority::default();
+        let tenant = HoldAuthority::default();
         assert_eq!([id(1), id(1), KeyedId::NONE, id(9)].map(|who| any.say(who, tenant)), [1, 1, 1, 0]);
         assert_eq!([id(9), id(2), id(2), id(1)].map(|who| named.say(who, tenant)), [2, 1, 1, 0]);
-        let ended = Release::of_terminated(Some(release(3, &[1, 2, 3])));
-        assert_eq!((ended.needed, ended.names.len(), Release::of_terminated(None).needed), (3, 3, 2));
+        let ended = ReleaseApprovals::of_terminated(Some(release(3, &[1, 2, 3])));
+        assert_eq!((ended.needed, ended.names.len(), ReleaseApprovals::of_terminated(None).needed), (3, 3, 2));
     }
 
     #[test]
     fn a_terminated_agent_needs_its_only_named_approver_and_somebody_else() {
-        let mut ended = Release::of_terminated(Some(release(1, &[1])));
-        assert_eq!([8, 9, 1].map(|who| ended.say(id(who), Authority::default())), [1, 1, 0]);
+        let mut ended = ReleaseApprovals::of_terminated(Some(release(1, &[1])));
+        assert_eq!([8, 9, 1].map(|who| ended.say(id(who), HoldAuthority::default())), [1, 1, 0]);
     }
 
     #[test]
     fn conditions_that_would_be_ignored_are_not_adopted() {
-        let of_cluster = |release: Release| Release { is_cluster_wide: true, ..release };
+        let of_cluster = |release: ReleaseApprovals| ReleaseApprovals { is_cluster_wide: true, ..release };
         assert!(release(2, &[]).can_adopt(&release(1, &[1])) && release(1, &[1]).can_adopt(&release(2, &[])));
         assert!(!release(1, &[1]).can_adopt(&release(2, &[2, 3])));
         assert!(release(1, &[1]).can_adopt(&of_cluster(release(1, &[2]))));

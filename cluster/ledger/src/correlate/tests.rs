@@ -27,9 +27,9 @@ pub(super) fn id(number: u64) -> KeyedId {
 }
 
 /// Runs some minutes of a day, with the actions of an attack added to each.
-fn run(day: &Day, seed: u64, minutes: u64, attack: impl Fn(&mut SeededRng, u64) -> Vec<DecidedAction>) -> Sketch {
+fn run(day: &Day, seed: u64, minutes: u64, attack: impl Fn(&mut SeededRng, u64) -> Vec<DecidedAction>) -> Correlator {
     let mut rng = SeededRng(seed);
-    let mut sketch = Sketch::default();
+    let mut sketch = Correlator::default();
     for minute in 0..minutes {
         let mut seen = day.minute(&mut rng, minute);
         seen.extend(attack(&mut rng, minute));
@@ -215,7 +215,8 @@ fn many_agents_that_switch_to_filler_are_found() {
 
 #[test]
 fn four_agents_or_agents_that_always_did_are_no_shift() {
-    let shifts = |sketch: &Sketch| sketch.alarms(None).filter(|a| a.pattern == Pattern::PayloadEntropyShift).count();
+    let shifts =
+        |sketch: &Correlator| sketch.alarms(None).filter(|a| a.pattern == Pattern::PayloadEntropyShift).count();
     let four = switchers(4, 10, |luck| 185 + luck % 8);
     assert_eq!(shifts(&run(&Day::of(2), 1, ATTACK_MINUTE + 15, four)), 0);
     let always = |rng: &mut SeededRng, minute| {
@@ -268,7 +269,7 @@ fn which_partition_comes_first_matters_little() {
     };
     let patterns = |partitions: u64| -> BTreeSet<Pattern> {
         let mut rng = SeededRng(8);
-        let mut sketch = Sketch::default();
+        let mut sketch = Correlator::default();
         for minute in 0..ATTACK_MINUTE + 3 {
             let mut seen = day.minute(&mut rng, minute);
             seen.extend(attack(&mut rng, minute));
@@ -285,7 +286,7 @@ fn which_partition_comes_first_matters_little() {
 #[test]
 fn any_order_of_time_any_number_of_tenants_and_agents_is_bounded() {
     let mut rng = SeededRng(3);
-    let mut sketch = Sketch::default();
+    let mut sketch = Correlator::default();
     for turn in 0..20_000u64 {
         let now_ns = if turn % 97 == 0 { rng.next() } else { START_NS + rng.below(3_600) * 1_000_000_000 };
         let tenant = id(rng.below(100));
@@ -296,7 +297,7 @@ fn any_order_of_time_any_number_of_tenants_and_agents_is_bounded() {
     }
     sketch.catch_up();
     assert!(sketch.tenants.len() <= CORRELATE_TENANTS_MAX && sketch.alarms.len() <= ALARMS_MAX);
-    let mut crowded = Sketch::default();
+    let mut crowded = Correlator::default();
     (0..6_000).for_each(|agent| drop(crowded.note(&action(START_NS, agent, 1, 1))));
     let most = nethical_protocol::limits::CORRELATE_AGENTS_MAX as u64;
     crowded.newest_ns += CELL_NS;

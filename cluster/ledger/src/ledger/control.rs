@@ -10,7 +10,7 @@ use nethical_protocol::settings::quarantine::QuarantineFact;
 use nethical_protocol::{probe, sometimes};
 
 use super::expire::Timer;
-use super::{Ledger, PolicyInForce};
+use super::{ActivePolicy, Ledger};
 use crate::canary::Canary;
 use crate::command::ApplyControlV1;
 use crate::outcome::OutcomeV1;
@@ -45,7 +45,7 @@ impl Ledger {
                 self.quota.limits.remove(*number);
             }
             ControlFact::Policy { digest } => {
-                self.policy = Some(PolicyInForce { revision, digest: *digest, canary: None });
+                self.policy = Some(ActivePolicy { revision, digest: *digest, canary: None });
             }
             ControlFact::Hold(fact) => {
                 self.note_pattern(revision, fact.has_pattern);
@@ -110,7 +110,7 @@ impl Ledger {
 
     /// Sets the canary. This is a new policy revision, so earlier evaluations become stale.
     fn set_canary(&mut self, revision: ControlRevision, canary: Option<Canary>) {
-        self.policy = self.policy.map(|policy| PolicyInForce { revision, canary, ..policy });
+        self.policy = self.policy.map(|policy| ActivePolicy { revision, canary, ..policy });
     }
 
     fn place_cluster_hold(&mut self, fact: &HoldFact) {

@@ -25,10 +25,10 @@ use nethical_protocol::{probe, sometimes};
 
 use super::Ledger;
 use super::expire::{SWEPT_PER_DECISION, Timer};
-use super::judge::{Ruling, hold_target_of, subject_of};
+use super::judge::{PendingDecision, hold_target_of, subject_of};
 use crate::agent::AgentEntry;
-use crate::agent::release::Release;
-use crate::command::{DecideV1, RepeatsV1};
+use crate::agent::release::ReleaseApprovals;
+use crate::command::{DecideV1, RepeatedDenialsV1};
 use crate::outcome::{DecidedV1, OutcomeV1};
 
 impl Ledger {
@@ -74,8 +74,8 @@ impl Ledger {
 
     /// Makes a judged action a decision: stores its agent, charges the limits, and opens or uses
     /// its reservation and its approval.
-    fn execute(&mut self, decide: &DecideV1, ruling: Ruling) -> OutcomeV1 {
-        let Ruling { decided, agent, judgement, holds, review } = ruling;
+    fn execute(&mut self, decide: &DecideV1, ruling: PendingDecision) -> OutcomeV1 {
+        let PendingDecision { decided, agent, judgement, holds, review } = ruling;
         let goes_ahead = decided.verdict.is_allowed();
         self.store_agent(decide, agent, decided.verdict);
         let ahead = match goes_ahead {
@@ -104,7 +104,7 @@ impl Ledger {
         let before = self.agents.insert(key, agent);
         if verdict == Verdict::Terminate && before.is_none_or(|before| before.status != AgentStatus::Terminated) {
             let release = self.releases.remove(&key);
-            self.releases.insert(key, Release::of_terminated(release));
+            self.releases.insert(key, ReleaseApprovals::of_terminated(release));
         }
         let before = before.and_then(|before| before.hold);
         if before != agent.hold {
@@ -115,7 +115,7 @@ impl Ledger {
     }
 
     /// Counts repeats of a denial that were answered from memory as further denials of the agent.
-    pub(super) fn record_repeats(&mut self, repeats: &RepeatsV1) -> OutcomeV1 {
+    pub(super) fn record_repeats(&mut self, repeats: &RepeatedDenialsV1) -> OutcomeV1 {
         if repeats.count == 0 {
             return OutcomeV1::NoEffect;
         }

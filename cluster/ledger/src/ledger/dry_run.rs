@@ -6,10 +6,10 @@ use nethical_protocol::control::Placement;
 use nethical_protocol::decision::AgentStatus;
 use nethical_protocol::ids::{ControlRevision, KeyedId, Slot};
 
-use super::{Ledger, PolicyInForce};
+use super::{ActivePolicy, Ledger};
 use crate::agent::AgentEntry;
 use crate::agent::risk::RiskProfile;
-use crate::command::{ActorKeys, DecideV1, EvaluationV1, RequestKey, ReviewV1};
+use crate::command::{ActorKeys, ApprovalInputV1, DecideV1, EvaluationV1, RequestKey};
 use crate::outcome::DecidedV1;
 
 /// Log time of the action. Any time without expired items will do.
@@ -30,7 +30,7 @@ pub fn decide_standalone(
     let agent = AgentEntry { status, risk, ..AgentEntry::default() };
     let mut ledger = Ledger::new(0);
     ledger.control_rev = POLICY_REV;
-    ledger.policy = Some(PolicyInForce { revision: POLICY_REV, digest: [0; 32], canary: None });
+    ledger.policy = Some(ActivePolicy { revision: POLICY_REV, digest: [0; 32], canary: None });
     ledger.tenants.insert(DUMMY_ID, Placement::Single);
     ledger.agents.insert(actor, agent);
     ledger.dry_run(NOW_NS, &plain_command(evaluation, kind, actor, agent.version())).ok()
@@ -61,7 +61,7 @@ pub fn plain_command(evaluation: EvaluationV1, kind: ActionKind, actor: ActorKey
         body_commitment: [0; 32],
         region_in_cluster: KeyedId::NONE,
         model_score: None,
-        review: ReviewV1 { digest: DUMMY_ID, ..ReviewV1::default() },
+        review: ApprovalInputV1 { digest: DUMMY_ID, ..ApprovalInputV1::default() },
         is_critical: false,
         has_asked: false,
         sealing: None,

@@ -28,7 +28,7 @@ use super::Ledger;
 use super::expire::Timer;
 use super::sealing::subject_id;
 use crate::agent::AgentKey;
-use crate::ownership::{Expected, Ownership, Released};
+use crate::ownership::{IncomingHandoff, Ownership, Released};
 use crate::quota::BucketKey;
 
 impl Ledger {
@@ -57,7 +57,7 @@ impl Ledger {
             return false;
         }
         self.ownership.next_id = id.saturating_add(1);
-        self.ownership.expected = Some(Expected { id, since: self.control_rev, erased: Vec::new() });
+        self.ownership.expected = Some(IncomingHandoff { id, since: self.control_rev, erased: Vec::new() });
         true
     }
 

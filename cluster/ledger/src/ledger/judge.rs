@@ -4,7 +4,7 @@
 use std::cmp::Reverse;
 
 use nethical_protocol::action::ActionKind;
-use nethical_protocol::control::caller::Authority;
+use nethical_protocol::control::caller::HoldAuthority;
 use nethical_protocol::decision::Verdict;
 use nethical_protocol::ids::KeyedId;
 use nethical_protocol::limits::{AGENTS_PER_GROUP_MAX, AGENTS_STOPPED_MAX, REASONS_MAX};
@@ -12,7 +12,7 @@ use nethical_protocol::settings::model::MODEL_SCORE_MAX;
 use nethical_protocol::{probe, sometimes};
 
 use super::Ledger;
-use super::quarantine::Tripped;
+use super::quarantine::TriggeredRule;
 use super::review::Review;
 use crate::agent::AgentEntry;
 use crate::agent::behaviour::{ActionSample, stuck};
@@ -21,12 +21,12 @@ use crate::command::DecideV1;
 use crate::hold::{HoldTarget, verdict_of};
 use crate::outcome::{DecidedV1, OutcomeV1, ReasonV1, RiskTier, RuleNumber, Stale};
 use crate::quota::Subject;
-use crate::quota::judgement::{Hold, Judgement};
+use crate::quota::judgement::{Hold, QuotaCheck};
 use crate::scores::{Class, blend};
 
 /// Reason why an evaluated action cannot be judged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Unjudgeable {
+pub enum DecideRejection {
     /// The evaluation no longer matches the state and must be repeated.
     Stale(Stale),
     /// This group does not know the tenant yet.
@@ -37,25 +37,25 @@ pub enum Unjudgeable {
     SlotElsewhere,
 }
 
-impl From<Unjudgeable> for OutcomeV1 {
-    fn from(unfit: Unjudgeable) -> Self {
+impl From<DecideRejection> for OutcomeV1 {
+    fn from(unfit: DecideRejection) -> Self {
         match unfit {
-            Unjudgeable::Stale(stale) => Self::Stale(stale),
-            Unjudgeable::UnknownTenant => Self::UnknownTenant,
-            Unjudgeable::AgentsFull => Self::AgentsFull,
-            Unjudgeable::SlotElsewhere => Self::SlotElsewhere,
+            DecideRejection::Stale(stale) => Self::Stale(stale),
+            DecideRejection::UnknownTenant => Self::UnknownTenant,
+            DecideRejection::AgentsFull => Self::AgentsFull,
+            DecideRejection::SlotElsewhere => Self::SlotElsewhere,
         }
     }
 }
 
 /// A judged action, before anything changes.
-pub(super) struct Ruling {
+pub(super) struct PendingDecision {
     /// The decision. The state of limits is missing, because it follows from the charge.
     pub(super) decided: DecidedV1,
     /// The agent as the decision leaves it.
     pub(super) agent: AgentEntry,
     /// Judgement by the limits.
-    pub(super) judgement: Judgement,
+    pub(super) judgement: QuotaCheck,
     /// Units that the action's reservation would hold.
     pub(super) holds: Vec<Hold>,
     /// Result of policy's escalation.
@@ -71,9 +71,9 @@ impl Ledger {
     ///
     /// # Errors
     /// As for a decision that is not executed.
-    pub fn dry_run(&self, now_ns: u64, decide: &DecideV1) -> Result<DecidedV1, Unjudgeable> {
+    pub fn dry_run(&self, now_ns: u64, decide: &DecideV1) -> Result<DecidedV1, DecideRejection> {
         if !self.owns(decide.actor.slot) {
-            return Err(Unjudgeable::SlotElsewhere);
+            return Err(DecideRejection::SlotElsewhere);
         }
         let now_ns = now_ns.max(self.now_ns);
         let before = self.fitting(decide)?;
@@ -82,43 +82,43 @@ impl Ledger {
         if ruling.decided.verdict.is_allowed() && ruling.judgement.shortfalls().next().is_some() {
             ruling = self.judge(now_ns, decide, before, ruling.judgement.by_last_report());
         }
-        let Ruling { decided, judgement, .. } = ruling;
+        let PendingDecision { decided, judgement, .. } = ruling;
         let quota = self.quota.preview(judgement, decided.verdict.is_allowed());
         Ok(DecidedV1 { quota, ..decided })
     }
 
     /// The action's agent, if the evaluation matches the state.
-    pub(super) fn fitting(&self, decide: &DecideV1) -> Result<AgentEntry, Unjudgeable> {
+    pub(super) fn fitting(&self, decide: &DecideV1) -> Result<AgentEntry, DecideRejection> {
         let accepts_stale = probe::planted("stale-evaluation-accepted");
-        let Some(policy) = self.policy else { return Err(Unjudgeable::Stale(Stale::NoPolicy)) };
+        let Some(policy) = self.policy else { return Err(DecideRejection::Stale(Stale::NoPolicy)) };
         if policy.revision != decide.policy_rev && !accepts_stale {
             sometimes!(true, "the policy changed while an action was evaluated");
-            return Err(Unjudgeable::Stale(Stale::Policy));
+            return Err(DecideRejection::Stale(Stale::Policy));
         }
         // The revision determines the bundle for an agent. A proposer that used the other one is
         // stale too.
         let by_canary = policy.is_canary_for(decide.actor.agent);
         if by_canary != decide.by_canary && !accepts_stale {
-            return Err(Unjudgeable::Stale(Stale::Policy));
+            return Err(DecideRejection::Stale(Stale::Policy));
         }
         sometimes!(by_canary, "a canary decided");
         if !self.tenants.contains_key(&decide.actor.tenant) {
-            return Err(Unjudgeable::UnknownTenant);
+            return Err(DecideRejection::UnknownTenant);
         }
         if decide.patterns_rev < self.patterns_rev {
             sometimes!(true, "patterns or a tenant's bundle changed while an action was evaluated");
-            return Err(Unjudgeable::Stale(Stale::Patterns));
+            return Err(DecideRejection::Stale(Stale::Patterns));
         }
         let agent = self.agents.get(&decide.actor).copied();
         if agent.is_none() && !self.admits_agent(decide.actor.tenant) {
-            return Err(Unjudgeable::AgentsFull);
+            return Err(DecideRejection::AgentsFull);
         }
         let agent = agent.unwrap_or_default();
         if agent.version() != decide.agent_version && !accepts_stale {
             sometimes!(true, "the agent changed while its action was evaluated");
-            return Err(Unjudgeable::Stale(Stale::Agent));
+            return Err(DecideRejection::Stale(Stale::Agent));
         }
-        self.check_keys(decide).map_err(Unjudgeable::Stale)?;
+        self.check_keys(decide).map_err(DecideRejection::Stale)?;
         Ok(agent)
     }
 
@@ -129,7 +129,13 @@ impl Ledger {
     }
 
     /// Judges an action that fits the state. `judgement` is that of the limits.
-    pub(super) fn judge(&self, now_ns: u64, decide: &DecideV1, mut before: AgentEntry, judgement: Judgement) -> Ruling {
+    pub(super) fn judge(
+        &self,
+        now_ns: u64,
+        decide: &DecideV1,
+        mut before: AgentEntry,
+        judgement: QuotaCheck,
+    ) -> PendingDecision {
         let findings = before.behaviour.judge(now_ns, &sample_of(decide));
         let assessment = before.risk.assess(now_ns, &decide.evaluation, &findings);
         let holds = judgement.holds();
@@ -163,7 +169,7 @@ impl Ledger {
             findings,
             ahead: Vec::new(),
         };
-        Ruling { decided, agent, judgement, holds, review }
+        PendingDecision { decided, agent, judgement, holds, review }
     }
 
     /// Collects the verdicts and reasons of all checks, and the reason about an approval.
@@ -172,7 +178,7 @@ impl Ledger {
         decide: &DecideV1,
         agent: &AgentEntry,
         risk: u16,
-        judgement: &Judgement,
+        judgement: &QuotaCheck,
         review: Review,
         reservations_full: bool,
     ) -> (Vec<CheckResult>, Option<ReasonV1>) {
@@ -220,7 +226,7 @@ impl Ledger {
         mut agent: AgentEntry,
         assessment: &Assessment,
         verdict: Verdict,
-        tripped: Option<Tripped>,
+        tripped: Option<TriggeredRule>,
     ) -> AgentEntry {
         agent.shown = agent.shown.wrapping_add(u32::from(!decide.marks.is_empty()));
         if agent.actions == 0 {
@@ -240,7 +246,7 @@ impl Ledger {
             // A tenant writes such rules, so their holds have a tenant's authority.
             let key = decide.actor;
             let new = self.automatic_hold(now_ns, tripped);
-            agent.place(self.hold_after(&key, agent.hold, new, Authority::default()));
+            agent.place(self.hold_after(&key, agent.hold, new, HoldAuthority::default()));
         }
         if verdict == Verdict::Terminate {
             agent.terminate();

@@ -9,9 +9,9 @@ use nethical_protocol::limits::LIMITS_MATCHING_MAX;
 use nethical_protocol::sometimes;
 
 use super::Ledger;
-use crate::command::{LeaseDemandV1, LeaseKey, LeaseTakeV1};
+use crate::command::{LeaseDemandV1, LeaseGrantV1, LeaseKey};
 use crate::outcome::{LeasePrefetchV1, OutcomeV1};
-use crate::quota::judgement::Judgement;
+use crate::quota::judgement::QuotaCheck;
 use crate::quota::lease::{Granted, PINNED_AFTER_NS, PINNED_NS, RENEWAL_PAUSE_NS};
 use crate::quota::table::Limit;
 
@@ -19,7 +19,7 @@ impl Ledger {
     /// Builds the requests to the parents for all limits that an action lacks, by number. Holds
     /// back the units that it already has of earlier limits. `None` if it lacks none. If more than
     /// [`LIMITS_MATCHING_MAX`] are lacking, the rest waits for another round.
-    pub(super) fn lease_shortfall(&mut self, judgement: &Judgement, is_critical: bool) -> Option<OutcomeV1> {
+    pub(super) fn lease_shortfall(&mut self, judgement: &QuotaCheck, is_critical: bool) -> Option<OutcomeV1> {
         let shortfalls: Vec<(LeaseKey, u64, bool)> = judgement.shortfalls().take(LIMITS_MATCHING_MAX).collect();
         let (first, ..) = *shortfalls.first()?;
         sometimes!(true, "a share of a limit was too small");
@@ -133,7 +133,7 @@ impl Ledger {
     }
 
     /// Child's side: receives a grant. The group can spend it from now on.
-    pub(super) fn take_lease(&mut self, take: &LeaseTakeV1) -> OutcomeV1 {
+    pub(super) fn take_lease(&mut self, take: &LeaseGrantV1) -> OutcomeV1 {
         if self.leased(&take.lease, self.now_ns).is_none() {
             return OutcomeV1::NoEffect;
         }

@@ -11,13 +11,13 @@
 
 use std::ops::Bound;
 
-use nethical_protocol::control::caller::Authority;
+use nethical_protocol::control::caller::HoldAuthority;
 use nethical_protocol::decision::AgentStatus;
 use nethical_protocol::settings::quarantine::HoldEffect;
 
 use super::Ledger;
 use super::expire::Timer;
-use crate::agent::release::Release;
+use crate::agent::release::ReleaseApprovals;
 use crate::agent::{AgentEntry, AgentFacts, AgentHold, AgentKey};
 use crate::command::HoldCommandV1;
 use crate::outcome::{OutcomeV1, Stale};
@@ -46,7 +46,7 @@ impl Ledger {
         let until_ns = if order.ttl_ns == 0 { 0 } else { self.now_ns.saturating_add(order.ttl_ns) };
         let new = AgentHold { effect: order.effect, until_ns, leaf_index: self.next_leaf, group: None, rule: None };
         let hold = self.hold_after(&key, agent.hold, new, order.authority);
-        let release = Release::new(order);
+        let release = ReleaseApprovals::new(order);
         if agent.status != AgentStatus::Terminated || release.is_some() {
             self.guard(&key, release, order.authority);
         }
@@ -69,7 +69,7 @@ impl Ledger {
         key: &AgentKey,
         old: Option<AgentHold>,
         new: AgentHold,
-        by: Authority,
+        by: HoldAuthority,
     ) -> AgentHold {
         let is_bound = self.releases.get(key).is_some_and(|release| release.binds(by));
         let Some(old) = old.filter(|_| is_bound) else { return new };
@@ -84,7 +84,7 @@ impl Ledger {
 
     /// Sets the conditions of the release: those of the new order, merged with old ones that bind
     /// whoever places it.
-    fn guard(&mut self, key: &AgentKey, new: Option<Release>, by: Authority) {
+    fn guard(&mut self, key: &AgentKey, new: Option<ReleaseApprovals>, by: HoldAuthority) {
         let guard = match self.releases.remove(key).filter(|old| old.binds(by)) {
             Some(old) => Some(old.merged(new)),
             None => new,
@@ -128,7 +128,7 @@ impl Ledger {
     /// All held agents, with the number of approvers still needed for the release.
     pub fn held_agents(&self) -> impl Iterator<Item = (AgentKey, AgentHold, u8)> {
         let held = self.agents.iter().filter_map(|(key, agent)| Some((*key, agent.hold?)));
-        held.map(|(key, hold)| (key, hold, self.releases.get(&key).map_or(0, Release::missing)))
+        held.map(|(key, hold)| (key, hold, self.releases.get(&key).map_or(0, ReleaseApprovals::missing)))
     }
 
     /// Up to `count` agents after a key, in order.
@@ -145,7 +145,7 @@ impl Ledger {
     }
 
     fn changed(&self, key: &AgentKey, agent: &AgentEntry) -> OutcomeV1 {
-        let missing = self.releases.get(key).map_or(0, Release::missing);
+        let missing = self.releases.get(key).map_or(0, ReleaseApprovals::missing);
         OutcomeV1::HoldChanged { status: agent.status, epoch: agent.epoch, missing }
     }
 }

@@ -16,7 +16,7 @@ use crate::command::{DecideV1, DetectionV1};
 use crate::outcome::RuleNumber;
 
 /// A triggered rule.
-pub(super) type Tripped = (RuleNumber, QuarantineRuleFact);
+pub(super) type TriggeredRule = (RuleNumber, QuarantineRuleFact);
 
 impl Ledger {
     /// Returns the rule that the action triggers, if its hold is stronger than the one in force.
@@ -29,7 +29,7 @@ impl Ledger {
         assessment: &Assessment,
         findings: &[DetectionV1],
         verdict: Verdict,
-    ) -> Option<Tripped> {
+    ) -> Option<TriggeredRule> {
         let input = RuleInput {
             now_ns,
             watch: &agent.watch,
@@ -49,7 +49,7 @@ impl Ledger {
     }
 
     /// The rule's hold. The leaf of the decision, which is the next one, records it.
-    pub(super) fn automatic_hold(&self, now_ns: u64, (rule, fact): Tripped) -> AgentHold {
+    pub(super) fn automatic_hold(&self, now_ns: u64, (rule, fact): TriggeredRule) -> AgentHold {
         let until_ns = if fact.ttl_ns == 0 { 0 } else { now_ns.saturating_add(fact.ttl_ns) };
         AgentHold { effect: fact.effect, until_ns, leaf_index: self.next_leaf, group: None, rule: Some(rule) }
     }

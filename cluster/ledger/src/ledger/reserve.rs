@@ -16,7 +16,7 @@ use nethical_protocol::limits::{LIMITS_MATCHING_MAX, RESERVATION_OVERDUE_S};
 use super::expire::Timer;
 use super::{ExpiredItem, ExpiredKindV1, Ledger};
 use crate::command::{DecideV1, SettleV1};
-use crate::outcome::{EndV1, OutcomeV1, SettledV1};
+use crate::outcome::{OutcomeV1, ReservationEndV1, SettledV1};
 use crate::quota::judgement::Hold;
 use crate::quota::reservation::{EXPIRED, Reservation, ReservationKey};
 
@@ -59,9 +59,9 @@ impl Ledger {
         };
         self.disarm(reservation.until_ns, Timer::Reservation(key));
         let end = match (reservation.is_overdue, settle.is_release) {
-            (true, _) => EndV1::Late,
-            (false, true) => EndV1::Released,
-            (false, false) => EndV1::Committed,
+            (true, _) => ReservationEndV1::Late,
+            (false, true) => ReservationEndV1::Released,
+            (false, false) => ReservationEndV1::Committed,
         };
         self.dedup.remember(reservation.agent.tenant, &request, self.now_ms(), None, self.next_leaf);
         OutcomeV1::Settled(self.end(key, &reservation, end, settle))
@@ -76,7 +76,8 @@ impl Ledger {
         let tenant = reservation.agent.tenant;
         let is_charged = reservation.billing.charges_expiry;
         let unreported = SettleV1::release((key.slot, tenant), key.leaf_index, EXPIRED);
-        let settled = self.end(key, &reservation, EndV1::Expired, &SettleV1 { is_release: !is_charged, ..unreported });
+        let settled =
+            self.end(key, &reservation, ReservationEndV1::Expired, &SettleV1 { is_release: !is_charged, ..unreported });
         self.lapsed.push(ExpiredItem { leaf_index, what: ExpiredKindV1::Reservation(settled) });
         if is_charged && self.reservations.may_keep_overdue(tenant) {
             let until_ns = self.now_ns.saturating_add(RESERVATION_OVERDUE_S * SECOND_NS);
@@ -88,7 +89,7 @@ impl Ledger {
         }
     }
 
-    fn end(&mut self, key: ReservationKey, ended: &Reservation, end: EndV1, settle: &SettleV1) -> SettledV1 {
+    fn end(&mut self, key: ReservationKey, ended: &Reservation, end: ReservationEndV1, settle: &SettleV1) -> SettledV1 {
         let now_ns = self.now_ns;
         let hold_of =
             |hold: &Hold| self.quota.settle_hold(hold, settle.used(hold.unit, hold.amount), ended.at_ns, now_ns);

@@ -22,8 +22,8 @@ use nethical_protocol::{probe, sometimes};
 use super::expire::Timer;
 use super::{ExpiredItem, ExpiredKindV1, Ledger};
 use crate::approval::{Approval, ApprovalKey};
-use crate::command::{ActorKeys, ApprovalDecisionV1, ApprovalScopeV1, CommonV1, CoveredV1, DecideV1};
-use crate::outcome::{ApprovalState, OutcomeV1, ReasonV1, ReviewedV1, Unapproved};
+use crate::command::{ActorKeys, ApprovalClaimV1, ApprovalDecisionV1, ApprovalPatternV1, ApprovalScopeV1, DecideV1};
+use crate::outcome::{ApprovalResolvedV1, ApprovalState, InvalidApproval, OutcomeV1, ReasonV1};
 
 const SECOND_NS: u64 = 1_000_000_000;
 
@@ -39,7 +39,7 @@ pub(super) enum Review {
     /// The named approval lifts the escalation.
     Approved(ApprovalKey),
     /// The named approval is invalid.
-    Refused(Unapproved, u64),
+    Refused(InvalidApproval, u64),
 }
 
 impl Review {
@@ -50,10 +50,10 @@ impl Review {
             Self::Open(until_ns) => (Verdict::Escalate, Some(ReasonV1::ApprovalOpened(until_ns))),
             Self::Full => (Verdict::Block, Some(ReasonV1::ApprovalsFull)),
             Self::Approved(key) => (decide.review.lifted.0, Some(ReasonV1::Approved(key.leaf_index))),
-            Self::Refused(Unapproved::Pending, named) => {
-                (Verdict::Escalate, Some(ReasonV1::Unapproved(Unapproved::Pending, named)))
+            Self::Refused(InvalidApproval::Pending, named) => {
+                (Verdict::Escalate, Some(ReasonV1::InvalidApproval(InvalidApproval::Pending, named)))
             }
-            Self::Refused(why, named) => (Verdict::Block, Some(ReasonV1::Unapproved(why, named))),
+            Self::Refused(why, named) => (Verdict::Block, Some(ReasonV1::InvalidApproval(why, named))),
         }
     }
 
@@ -80,7 +80,7 @@ impl Ledger {
     }
 
     /// Approvals of an agent that cover more than one exact action and count now, the newest first.
-    pub fn widened<'a>(&'a self, actor: &ActorKeys) -> impl Iterator<Item = (u64, CommonV1)> + use<'a> {
+    pub fn widened<'a>(&'a self, actor: &ActorKeys) -> impl Iterator<Item = (u64, ApprovalPatternV1)> + use<'a> {
         self.approvals.widened(actor)
     }
 
@@ -114,21 +114,21 @@ impl Ledger {
     }
 
     /// Reason why the named approval is invalid. `None` if it is valid.
-    fn unapproved(&self, decide: &DecideV1, key: &ApprovalKey) -> Option<Unapproved> {
+    fn unapproved(&self, decide: &DecideV1, key: &ApprovalKey) -> Option<InvalidApproval> {
         let Some(known) = self.approvals.get(key).filter(|known| known.agent == decide.actor) else {
-            return Some(Unapproved::Unknown);
+            return Some(InvalidApproval::Unknown);
         };
-        let claim = CoveredV1 { approval: key.leaf_index, digest: known.common.digest };
+        let claim = ApprovalClaimV1 { approval: key.leaf_index, digest: known.common.digest };
         let is_covered = !known.common.digest.is_none() && decide.review.covered == Some(claim);
         let fits = known.digest == decide.review.digest || is_covered || probe::planted("approval-digest-ignored");
         let is_used = known.state == ApprovalState::Used && !probe::planted("approval-used-twice");
         match known.state {
-            _ if !fits => Some(Unapproved::Mismatch),
-            ApprovalState::Denied => Some(Unapproved::Denied),
-            ApprovalState::Expired | ApprovalState::Closed => Some(Unapproved::Expired),
-            _ if is_used => Some(Unapproved::Used),
-            _ if known.policy_rev != decide.policy_rev => Some(Unapproved::Void),
-            ApprovalState::Pending => Some(Unapproved::Pending),
+            _ if !fits => Some(InvalidApproval::Mismatch),
+            ApprovalState::Denied => Some(InvalidApproval::Denied),
+            ApprovalState::Expired | ApprovalState::Closed => Some(InvalidApproval::Expired),
+            _ if is_used => Some(InvalidApproval::Used),
+            _ if known.policy_rev != decide.policy_rev => Some(InvalidApproval::Void),
+            ApprovalState::Pending => Some(InvalidApproval::Pending),
             ApprovalState::Approved | ApprovalState::Used => None,
         }
     }
@@ -148,7 +148,7 @@ impl Ledger {
                     until_ns,
                     state: ApprovalState::Pending,
                     uses_left: 1,
-                    common: CommonV1::default(),
+                    common: ApprovalPatternV1::default(),
                     word_leaf: 0,
                     end_leaf: 0,
                 };
@@ -220,8 +220,8 @@ impl Ledger {
     }
 }
 
-fn reviewed(key: &ApprovalKey, now: &Approval, approver: KeyedId) -> ReviewedV1 {
-    ReviewedV1 {
+fn reviewed(key: &ApprovalKey, now: &Approval, approver: KeyedId) -> ApprovalResolvedV1 {
+    ApprovalResolvedV1 {
         state: now.state,
         decision: key.leaf_index,
         slot: key.slot,

@@ -7,14 +7,14 @@ use nethical_protocol::ids::LimitNumber;
 
 use super::{Quota, Subject, cost_of};
 use crate::command::CostV1;
-use crate::quota::bucket::Fit;
+use crate::quota::bucket::CapacityCheck;
 
 /// Remaining quota of one limit.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
 )]
 #[repr(u8)]
-pub enum Band {
+pub enum QuotaLevel {
     /// The limit does not exist or does not apply to the action.
     #[default]
     None = 0,
@@ -26,9 +26,9 @@ pub enum Band {
     Out = 3,
 }
 
-impl Band {
+impl QuotaLevel {
     /// All bands.
-    pub const ALL: [Band; 4] = [Band::None, Band::Ok, Band::Low, Band::Out];
+    pub const ALL: [QuotaLevel; 4] = [QuotaLevel::None, QuotaLevel::Ok, QuotaLevel::Low, QuotaLevel::Out];
 
     /// Word for comparisons in policies.
     pub fn as_str(self) -> &'static str {
@@ -52,20 +52,22 @@ impl Band {
 impl Quota {
     /// Returns the remaining quota for an action before it is charged. Changes nothing.
     ///
-    /// For a leased limit, a group knows only its own share. The band is [`Band::Out`] if the
-    /// parent has refused and the share is too small, otherwise [`Band::Ok`].
-    pub fn band(&self, number: LimitNumber, subject: &Subject<'_>, costs: &[CostV1], now_ns: u64) -> Band {
+    /// For a leased limit, a group knows only its own share. The band is [`QuotaLevel::Out`] if the
+    /// parent has refused and the share is too small, otherwise [`QuotaLevel::Ok`].
+    pub fn band(&self, number: LimitNumber, subject: &Subject<'_>, costs: &[CostV1], now_ns: u64) -> QuotaLevel {
         let binds = self.limits.get(number).filter(|limit| limit.fact.tenant == subject.actor.tenant);
-        let Some(limit) = binds.filter(|limit| subject.is_subject_to(limit)) else { return Band::None };
+        let Some(limit) = binds.filter(|limit| subject.is_subject_to(limit)) else { return QuotaLevel::None };
         let cost = cost_of(costs, limit).unwrap_or(0);
         let cost = if limit.is_leased { cost.max(1) } else { cost };
         let judged = self.judge_one(limit, subject.counter(limit), subject.claim(cost), now_ns);
         match judged.fit {
-            Fit::Available | Fit::Ahead | Fit::Short if limit.is_leased => Band::Ok,
-            Fit::Available | Fit::Ahead | Fit::Short => {
-                Band::of(judged.meter.cap(), judged.meter.remaining(judged.used))
+            CapacityCheck::Available | CapacityCheck::Ahead | CapacityCheck::Short if limit.is_leased => QuotaLevel::Ok,
+            CapacityCheck::Available | CapacityCheck::Ahead | CapacityCheck::Short => {
+                QuotaLevel::of(judged.meter.cap(), judged.meter.remaining(judged.used))
             }
-            Fit::After(_) | Fit::Exhausted | Fit::NoCounter | Fit::Never => Band::Out,
+            CapacityCheck::After(_) | CapacityCheck::Exhausted | CapacityCheck::NoCounter | CapacityCheck::Never => {
+                QuotaLevel::Out
+            }
         }
     }
 }
@@ -77,17 +79,17 @@ mod tests {
     #[test]
     fn a_fifth_of_the_cap_is_low_and_nothing_is_out() {
         for (cap, remaining, band) in [
-            (10, 10, Band::Ok),
-            (10, 3, Band::Ok),
-            (10, 2, Band::Low),
-            (10, 1, Band::Low),
-            (10, 0, Band::Out),
-            (1, 1, Band::Ok),
-            (u64::MAX, u64::MAX / 5, Band::Low),
-            (0, 0, Band::Out),
+            (10, 10, QuotaLevel::Ok),
+            (10, 3, QuotaLevel::Ok),
+            (10, 2, QuotaLevel::Low),
+            (10, 1, QuotaLevel::Low),
+            (10, 0, QuotaLevel::Out),
+            (1, 1, QuotaLevel::Ok),
+            (u64::MAX, u64::MAX / 5, QuotaLevel::Low),
+            (0, 0, QuotaLevel::Out),
         ] {
-            assert_eq!(Band::of(cap, remaining), band, "{remaining} of {cap}");
+            assert_eq!(QuotaLevel::of(cap, remaining), band, "{remaining} of {cap}");
         }
-        assert!(Band::ALL.into_iter().all(|band| Band::from_word(band.as_str()) == Some(band)));
+        assert!(QuotaLevel::ALL.into_iter().all(|band| QuotaLevel::from_word(band.as_str()) == Some(band)));
     }
 }

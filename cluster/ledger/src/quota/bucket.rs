@@ -95,7 +95,7 @@ pub enum Bucket {
 
 /// Result of checking a cost against a counter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Fit {
+pub enum CapacityCheck {
     /// The cost fits.
     Available,
     /// It fits after this many nanoseconds and not earlier, if nothing else is charged.
@@ -186,23 +186,23 @@ impl Meter {
     }
 
     /// Checks if `cost` fits in addition to the units used.
-    pub fn fit(&self, bucket: Option<&Bucket>, cost: u64, now_ns: u64) -> Fit {
+    pub fn fit(&self, bucket: Option<&Bucket>, cost: u64, now_ns: u64) -> CapacityCheck {
         if cost == 0 {
-            return Fit::Available;
+            return CapacityCheck::Available;
         }
         if cost > self.cap() {
-            return Fit::Never;
+            return CapacityCheck::Never;
         }
         let over = u64::from(probe::planted("over-grant-by-one"));
         let capacity = self.scaled(self.cap() - cost) + self.scaled(over);
         if self.used(bucket, now_ns) <= capacity {
-            return Fit::Available;
+            return CapacityCheck::Available;
         }
         sometimes!(matches!(self, Self::Rate { .. }), "a rate limit refused something");
         sometimes!(matches!(self, Self::Budget { .. }), "a budget ran out");
         match self.wait_ns(bucket, capacity, now_ns) {
-            u64::MAX if self.is_lasting() || self.counts_reservations() => Fit::Exhausted,
-            wait_ns => Fit::After(wait_ns),
+            u64::MAX if self.is_lasting() || self.counts_reservations() => CapacityCheck::Exhausted,
+            wait_ns => CapacityCheck::After(wait_ns),
         }
     }
 

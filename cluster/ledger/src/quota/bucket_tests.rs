@@ -4,9 +4,9 @@ use super::*;
 
 const RATE: LimitKind = LimitKind::Rate { amount: 3, period_s: 1, burst: 2 };
 
-fn take(meter: &Meter, bucket: &mut Option<Bucket>, cost: u64, now_ns: u64) -> Fit {
+fn take(meter: &Meter, bucket: &mut Option<Bucket>, cost: u64, now_ns: u64) -> CapacityCheck {
     let fit = meter.fit(bucket.as_ref(), cost, now_ns);
-    if fit == Fit::Available && cost > 0 {
+    if fit == CapacityCheck::Available && cost > 0 {
         *bucket = Some(meter.charged(bucket.as_ref(), cost, now_ns));
     }
     fit
@@ -16,24 +16,24 @@ fn take(meter: &Meter, bucket: &mut Option<Bucket>, cost: u64, now_ns: u64) -> F
 fn three_a_second_is_a_third_of_a_second_each_and_never_drifts() {
     let meter = Meter::of(&RATE);
     let mut bucket = None;
-    assert_eq!(take(&meter, &mut bucket, 2, 0), Fit::Available);
+    assert_eq!(take(&meter, &mut bucket, 2, 0), CapacityCheck::Available);
     // A third of a second is not a whole number of nanoseconds. The wait is rounded up.
-    assert_eq!(take(&meter, &mut bucket, 1, 0), Fit::After(333_333_334));
-    assert_eq!(take(&meter, &mut bucket, 1, 333_333_333), Fit::After(1));
+    assert_eq!(take(&meter, &mut bucket, 1, 0), CapacityCheck::After(333_333_334));
+    assert_eq!(take(&meter, &mut bucket, 1, 333_333_333), CapacityCheck::After(1));
     // One action every third of a second, rounded up, for an hour: all fit, and no others.
     for third in 1..=10_800u64 {
         let now_ns = (third * SECOND_NS).div_ceil(3);
-        assert_eq!(take(&meter, &mut bucket, 1, now_ns), Fit::Available, "at {now_ns}");
-        assert!(matches!(take(&meter, &mut bucket, 1, now_ns), Fit::After(_)));
+        assert_eq!(take(&meter, &mut bucket, 1, now_ns), CapacityCheck::Available, "at {now_ns}");
+        assert!(matches!(take(&meter, &mut bucket, 1, now_ns), CapacityCheck::After(_)));
     }
 }
 
 #[test]
 fn a_cost_above_the_burst_never_fits_and_a_rate_of_nothing_admits_nothing() {
     let meter = Meter::of(&RATE);
-    assert_eq!(meter.fit(None, 3, 0), Fit::Never);
+    assert_eq!(meter.fit(None, 3, 0), CapacityCheck::Never);
     let nothing = Meter::of(&LimitKind::Rate { amount: 0, period_s: 1, burst: 5 });
-    assert_eq!((nothing.fit(None, 1, 0), nothing.fit(None, 0, 0)), (Fit::Never, Fit::Available));
+    assert_eq!((nothing.fit(None, 1, 0), nothing.fit(None, 0, 0)), (CapacityCheck::Never, CapacityCheck::Available));
 }
 
 #[test]
@@ -44,7 +44,7 @@ fn a_lowered_limit_keeps_what_was_used() {
     let used = lowered.used(bucket.as_ref(), 0);
     assert_eq!(lowered.remaining(used), 0);
     // Nine of the ten units must leak, one a minute, before one more fits into a burst of two.
-    assert_eq!(lowered.fit(bucket.as_ref(), 1, 0), Fit::After(9 * 60 * SECOND_NS));
+    assert_eq!(lowered.fit(bucket.as_ref(), 1, 0), CapacityCheck::After(9 * 60 * SECOND_NS));
 }
 
 #[test]
@@ -63,8 +63,8 @@ fn budgets_follow_the_calendar_and_a_shorter_window_forgets_nothing_too_soon() {
     let hour_ns = 3_600 * SECOND_NS;
     let mut bucket = None;
     let meter = Meter::of(&LimitKind::Budget { cap: 10, window_s: 7_200 });
-    assert_eq!(take(&meter, &mut bucket, 9, hour_ns + 5), Fit::Available);
-    assert_eq!(take(&meter, &mut bucket, 2, hour_ns + 5), Fit::After(hour_ns - 5));
+    assert_eq!(take(&meter, &mut bucket, 9, hour_ns + 5), CapacityCheck::Available);
+    assert_eq!(take(&meter, &mut bucket, 2, hour_ns + 5), CapacityCheck::After(hour_ns - 5));
     let shorter = Meter::of(&LimitKind::Budget { cap: 10, window_s: 3_600 });
     assert_eq!(shorter.used(bucket.as_ref(), hour_ns + 6), 9);
     assert_eq!(shorter.used(bucket.as_ref(), 2 * hour_ns), 0);
@@ -74,10 +74,10 @@ fn budgets_follow_the_calendar_and_a_shorter_window_forgets_nothing_too_soon() {
 fn a_lifetime_cap_never_resets_and_waiting_is_no_advice() {
     let meter = Meter::of(&LimitKind::Lifetime { cap: 10 });
     let mut bucket = None;
-    assert_eq!(take(&meter, &mut bucket, 11, 0), Fit::Never);
-    assert_eq!(take(&meter, &mut bucket, 9, 0), Fit::Available);
-    assert_eq!(take(&meter, &mut bucket, 2, u64::MAX), Fit::Exhausted);
-    assert_eq!(take(&meter, &mut bucket, 1, u64::MAX), Fit::Available);
+    assert_eq!(take(&meter, &mut bucket, 11, 0), CapacityCheck::Never);
+    assert_eq!(take(&meter, &mut bucket, 9, 0), CapacityCheck::Available);
+    assert_eq!(take(&meter, &mut bucket, 2, u64::MAX), CapacityCheck::Exhausted);
+    assert_eq!(take(&meter, &mut bucket, 1, u64::MAX), CapacityCheck::Available);
     assert_eq!((meter.reset_ns(bucket.as_ref(), 5), meter.reset_ns(None, 5)), (u64::MAX, 0));
 }
 
@@ -86,11 +86,11 @@ fn a_rolling_cap_has_no_boundary_to_burst_across() {
     let meter = Meter::of(&LimitKind::Rolling { cap: 10, window_s: 3_600 });
     let mut bucket = None;
     let minute_ns = 60 * SECOND_NS;
-    assert_eq!(take(&meter, &mut bucket, 10, 59 * minute_ns), Fit::Available);
+    assert_eq!(take(&meter, &mut bucket, 10, 59 * minute_ns), CapacityCheck::Available);
     // A calendar hour would begin here and admit ten more.
-    assert_eq!(take(&meter, &mut bucket, 1, 60 * minute_ns), Fit::After(59 * minute_ns));
-    assert_eq!(take(&meter, &mut bucket, 1, 119 * minute_ns - 1), Fit::After(1));
-    assert_eq!(take(&meter, &mut bucket, 10, 119 * minute_ns), Fit::Available);
+    assert_eq!(take(&meter, &mut bucket, 1, 60 * minute_ns), CapacityCheck::After(59 * minute_ns));
+    assert_eq!(take(&meter, &mut bucket, 1, 119 * minute_ns - 1), CapacityCheck::After(1));
+    assert_eq!(take(&meter, &mut bucket, 10, 119 * minute_ns), CapacityCheck::Available);
 }
 
 #[test]

@@ -10,7 +10,7 @@ use nethical_protocol::limits::CLOCK_ERROR_MS_MAX;
 use super::bucket::{GROUPS_APART_NS, Meter};
 use super::lease::{Leases, slot_of_lease};
 use super::{BucketKey, Quota};
-use crate::command::{CountersV1, LeaseDemandV1, LeaseKey, LeaseTakeV1};
+use crate::command::{CountersV1, LeaseDemandV1, LeaseGrantV1, LeaseKey};
 use crate::quota::refill::LIFE_NS;
 
 const SECOND_NS: u64 = 1_000_000_000;
@@ -34,7 +34,7 @@ struct World {
     now_ns: u64,
     ahead_ns: Vec<i64>,
     asks: Vec<LeaseDemandV1>,
-    takes: Vec<(usize, LeaseTakeV1)>,
+    takes: Vec<(usize, LeaseGrantV1)>,
     /// (log time of the child, units).
     spent: Vec<(u64, u64)>,
 }
@@ -98,7 +98,7 @@ impl World {
         let now_ns = self.clock(CHILDREN);
         let granted = self.parent.grant_flow(self.meter, &ask, now_ns).expect("it fits");
         let (life_ns, granted, wait_ns) = (granted.life_ns, granted.granted, granted.wait_ns);
-        let take = LeaseTakeV1 {
+        let take = LeaseGrantV1 {
             lease: self.lease,
             life_ns,
             granted,

@@ -6,18 +6,18 @@ use nethical_protocol::ids::{ControlRevision, KeyedId};
 use crate::command::LeaseKey;
 use crate::outcome::{QuotaV1, ReasonV1};
 use crate::quota::BucketKey;
-use crate::quota::bucket::{Fit, Meter};
+use crate::quota::bucket::{CapacityCheck, Meter};
 
 /// One matching limit with its judgement.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Judged {
+pub(super) struct LimitCheck {
     pub(super) key: BucketKey,
     pub(super) meter: Meter,
     pub(super) mode: LimitMode,
     pub(super) used: u128,
     pub(super) reset_ns: u64,
     pub(super) cost: u64,
-    pub(super) fit: Fit,
+    pub(super) fit: CapacityCheck,
     /// The lease, if the limit is leased.
     pub(super) lease: Option<LeaseKey>,
     pub(super) unit: KeyedId,
@@ -30,19 +30,19 @@ pub(super) struct Judged {
 
 /// Judgement of all matching limits at one time. Nothing is charged yet.
 #[derive(Debug)]
-pub struct Judgement {
+pub struct QuotaCheck {
     pub(super) now_ns: u64,
-    pub(super) items: Vec<Judged>,
+    pub(super) items: Vec<LimitCheck>,
 }
 
 /// Returns the state of the limit after the decision.
-pub(super) fn report(item: &Judged) -> QuotaV1 {
+pub(super) fn report(item: &LimitCheck) -> QuotaV1 {
     QuotaV1 {
         limit: item.key.limit,
         cap: item.meter.cap(),
         remaining: item.meter.remaining(item.used).saturating_sub(item.kept),
         reset_ns: item.reset_ns,
-        violated: !matches!(item.fit, Fit::Available | Fit::Ahead | Fit::Short),
+        violated: !matches!(item.fit, CapacityCheck::Available | CapacityCheck::Ahead | CapacityCheck::Short),
         mode: item.mode,
     }
 }
@@ -60,15 +60,15 @@ pub struct Hold {
     pub amount: u64,
 }
 
-impl Judged {
+impl LimitCheck {
     pub(super) fn enforces(&self) -> bool {
         self.mode == LimitMode::Enforce
     }
 
     /// True if the limit is charged when the action goes ahead.
     pub(super) fn is_charged(&self) -> bool {
-        let has_capacity = matches!(self.fit, Fit::Available | Fit::Ahead);
-        let counts = has_capacity || (self.mode == LimitMode::Soft && self.fit != Fit::NoCounter);
+        let has_capacity = matches!(self.fit, CapacityCheck::Available | CapacityCheck::Ahead);
+        let counts = has_capacity || (self.mode == LimitMode::Soft && self.fit != CapacityCheck::NoCounter);
         counts && self.cost > 0 && self.takes_space()
     }
 
@@ -78,12 +78,13 @@ impl Judged {
     }
 }
 
-impl Judgement {
+impl QuotaCheck {
     /// Decides leased limits whose share here is too small by what their parents last said about
     /// the whole limit. For questions, which ask no parent.
     pub fn by_last_report(mut self) -> Self {
-        for item in self.items.iter_mut().filter(|item| item.fit == Fit::Short) {
-            item.fit = if report(item).remaining < item.cost { Fit::Exhausted } else { Fit::Available };
+        for item in self.items.iter_mut().filter(|item| item.fit == CapacityCheck::Short) {
+            item.fit =
+                if report(item).remaining < item.cost { CapacityCheck::Exhausted } else { CapacityCheck::Available };
         }
         self
     }
@@ -91,10 +92,10 @@ impl Judgement {
     /// The limits that refuse the action, by number.
     pub fn refusals(&self) -> impl Iterator<Item = ReasonV1> {
         self.items.iter().filter(|item| item.enforces()).filter_map(|item| match item.fit {
-            Fit::Available | Fit::Ahead | Fit::Short => None,
-            Fit::After(_) | Fit::Exhausted => Some(ReasonV1::QuotaExceeded(item.key.limit)),
-            Fit::NoCounter => Some(ReasonV1::CountersFull(item.key.limit)),
-            Fit::Never => Some(ReasonV1::CostAboveCap(item.key.limit)),
+            CapacityCheck::Available | CapacityCheck::Ahead | CapacityCheck::Short => None,
+            CapacityCheck::After(_) | CapacityCheck::Exhausted => Some(ReasonV1::QuotaExceeded(item.key.limit)),
+            CapacityCheck::NoCounter => Some(ReasonV1::CountersFull(item.key.limit)),
+            CapacityCheck::Never => Some(ReasonV1::CostAboveCap(item.key.limit)),
         })
     }
 
@@ -110,9 +111,9 @@ impl Judgement {
         let mut latest_ns = 0;
         for item in self.items.iter().filter(|item| item.enforces()) {
             match item.fit {
-                Fit::Available | Fit::Ahead | Fit::Short => {}
-                Fit::After(wait_ns) => latest_ns = latest_ns.max(wait_ns),
-                Fit::Never | Fit::Exhausted | Fit::NoCounter => return 0,
+                CapacityCheck::Available | CapacityCheck::Ahead | CapacityCheck::Short => {}
+                CapacityCheck::After(wait_ns) => latest_ns = latest_ns.max(wait_ns),
+                CapacityCheck::Never | CapacityCheck::Exhausted | CapacityCheck::NoCounter => return 0,
             }
         }
         latest_ns
@@ -121,14 +122,14 @@ impl Judgement {
     /// Leased limits with too small a share in this group, by number. Also returns the units
     /// needed, and true if the action spends them.
     pub fn shortfalls(&self) -> impl Iterator<Item = (LeaseKey, u64, bool)> {
-        let shortfalls = self.items.iter().filter(|item| item.fit == Fit::Short);
+        let shortfalls = self.items.iter().filter(|item| item.fit == CapacityCheck::Short);
         shortfalls.filter_map(|item| Some((item.lease?, item.cost, item.takes_space())))
     }
 
     /// Leased limits with a large enough share, up to the first one that is too small, with the
     /// units needed. The action can hold them back while it waits for the others.
     pub fn covered_before_shortfall(&self) -> impl Iterator<Item = (LeaseKey, u64)> {
-        let before = self.items.iter().take_while(|item| item.fit != Fit::Short);
+        let before = self.items.iter().take_while(|item| item.fit != CapacityCheck::Short);
         before.filter(|item| item.enforces() && item.cost > 0).filter_map(|item| Some((item.lease?, item.cost)))
     }
 }

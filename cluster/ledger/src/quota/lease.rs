@@ -30,10 +30,10 @@ use nethical_protocol::ids::{KeyedId, LimitNumber, Slot};
 use nethical_protocol::limits::{LEASES_MAX, SLOTS};
 use nethical_protocol::{always, probe, sometimes};
 
-use super::bucket::{Fit, GROUPS_APART_NS, Meter};
+use super::bucket::{CapacityCheck, GROUPS_APART_NS, Meter};
 use super::recent::RecentUse;
 use super::{BucketKey, Claim};
-use crate::command::{CountersV1, LeaseDemandV1, LeaseKey, LeaseTakeV1};
+use crate::command::{CountersV1, LeaseDemandV1, LeaseGrantV1, LeaseKey};
 use crate::share::{FairMap, TenantOwned};
 
 /// Time for which a child accepts the parent's refusal and does not ask again.
@@ -276,7 +276,7 @@ impl Leases {
 
     /// Child's side of a grant. Raises the counter, starts a new lifetime of the share, or records
     /// the refusal.
-    pub fn take(&mut self, take: &LeaseTakeV1, now_ns: u64) -> Option<Share> {
+    pub fn take(&mut self, take: &LeaseGrantV1, now_ns: u64) -> Option<Share> {
         if self.has_no_share(&take.lease) {
             return None;
         }
@@ -391,18 +391,18 @@ impl Meter {
     ///
     /// Units held back for waiting actions are not available to others. A refusal applies longer to
     /// an action that waited for it, so that it is denied however long the answer took.
-    pub fn fit_of(&self, share: &Share, claim: Claim, now_ns: u64) -> Fit {
+    pub fn fit_of(&self, share: &Share, claim: Claim, now_ns: u64) -> CapacityCheck {
         let Claim { cost, is_critical, has_asked } = claim;
         let kept = if has_asked { 0 } else { share.kept(now_ns) };
         if cost == 0 || cost <= share.balance(now_ns).saturating_sub(kept) {
-            return Fit::Available;
+            return CapacityCheck::Available;
         }
         if cost > self.cap() {
-            return Fit::Never;
+            return CapacityCheck::Never;
         }
         // Units refused to others may be reserved for critical actions.
         if !share.is_refused(has_asked, now_ns) || is_critical && !share.is_refused_to_all {
-            return Fit::Short;
+            return CapacityCheck::Short;
         }
         sometimes!(matches!(self, Self::Budget { .. }), "a leased budget ran out");
         sometimes!(self.is_flow(), "a leased rate or rolling window had no capacity");
@@ -411,11 +411,13 @@ impl Meter {
 
     /// Result for a cost that the parent has refused. It expects a flow to have enough again at
     /// `enough_at_ns`.
-    pub(super) fn refusal(&self, enough_at_ns: u64, now_ns: u64) -> Fit {
+    pub(super) fn refusal(&self, enough_at_ns: u64, now_ns: u64) -> CapacityCheck {
         match *self {
-            Self::Budget { window, .. } => Fit::After(window.left_ns(now_ns)),
-            Self::Rate { .. } | Self::Rolling { .. } => Fit::After(enough_at_ns.saturating_sub(now_ns).max(1)),
-            Self::Lifetime { .. } | Self::Concurrency { .. } => Fit::Exhausted,
+            Self::Budget { window, .. } => CapacityCheck::After(window.left_ns(now_ns)),
+            Self::Rate { .. } | Self::Rolling { .. } => {
+                CapacityCheck::After(enough_at_ns.saturating_sub(now_ns).max(1))
+            }
+            Self::Lifetime { .. } | Self::Concurrency { .. } => CapacityCheck::Exhausted,
         }
     }
 }

@@ -22,8 +22,8 @@ fn ask(child: u32, share: Share, need: u64, want: u64) -> LeaseDemandV1 {
     LeaseDemandV1 { lease, child, counters, need, waiting, want, spends, ..LeaseDemandV1::default() }
 }
 
-fn take(granted: u64) -> LeaseTakeV1 {
-    LeaseTakeV1 {
+fn take(granted: u64) -> LeaseGrantV1 {
+    LeaseGrantV1 {
         lease: LEASE,
         life_ns: (0, u64::MAX),
         granted,
@@ -70,7 +70,7 @@ fn all_who_wait_are_granted_what_there_is_and_the_least_need_decides() {
 #[test]
 fn what_is_kept_for_who_waits_is_not_given_back_and_only_for_a_while() {
     let mut child = Leases::default();
-    child.take(&LeaseTakeV1 { pinned: 3, pinned_ns: 5, ..take(10) }, 100);
+    child.take(&LeaseGrantV1 { pinned: 3, pinned_ns: 5, ..take(10) }, 100);
     assert_eq!(child.return_unused(&LEASE, 100).map(|share| share.balance(100)), Some(3));
     child.pin(&LEASE, 2, 100);
     assert_eq!(

@@ -25,11 +25,11 @@
 use nethical_protocol::limits::{LEASES_MAX, LIMITS_MATCHING_MAX};
 use nethical_protocol::sometimes;
 
-use super::bucket::{Fit, Meter};
-use super::judgement::Judgement;
+use super::bucket::{CapacityCheck, Meter};
+use super::judgement::QuotaCheck;
 use super::lease::{Leases, ParentUsage, Share};
 use super::{Claim, Quota};
-use crate::command::{CountersV1, LeaseKey, LeaseTakeV1};
+use crate::command::{CountersV1, LeaseGrantV1, LeaseKey};
 use crate::outcome::LeasePrefetchV1;
 use crate::quota::refill::LIFE_NS;
 
@@ -50,7 +50,7 @@ impl Share {
 
     /// Updates the state from the parent's answer. A refusal of a critical request applies to
     /// everybody. So does a grant for a request that is not critical.
-    pub(super) fn note_tight(&mut self, take: &LeaseTakeV1, now_ns: u64) {
+    pub(super) fn note_tight(&mut self, take: &LeaseGrantV1, now_ns: u64) {
         let lasts_ns = match take.wait_ns {
             0 if take.life_ns.1 == u64::MAX => u64::MAX,
             0 => UNKNOWN_NS,
@@ -122,19 +122,19 @@ impl Leases {
 }
 
 impl Meter {
-    /// Like [`Meter::fit_of`], for a limit that never refuses. Never returns [`Fit::Short`].
-    pub fn fit_with_overdraft(&self, share: &Share, claim: Claim, now_ns: u64) -> Fit {
+    /// Like [`Meter::fit_of`], for a limit that never refuses. Never returns [`CapacityCheck::Short`].
+    pub fn fit_with_overdraft(&self, share: &Share, claim: Claim, now_ns: u64) -> CapacityCheck {
         let cost = claim.cost;
         let balance = share.balance(now_ns);
         if cost <= balance {
-            return Fit::Available;
+            return CapacityCheck::Available;
         }
         if cost > self.cap() {
-            return Fit::Never;
+            return CapacityCheck::Never;
         }
         let owed = share.debt(now_ns).saturating_add(cost - balance);
         if owed <= self.cap() && !share.is_tight(claim.is_critical, now_ns) {
-            return Fit::Ahead;
+            return CapacityCheck::Ahead;
         }
         self.refusal(share.tight_until(claim.is_critical), now_ns)
     }
@@ -144,7 +144,7 @@ impl Quota {
     /// Shares about which the leader should ask after an allowed action, by limit number: those
     /// counted ahead of a grant, those refused earlier that can be asked about again, those with
     /// old information about the whole limit, and those due for renewal.
-    pub fn prefetches_for(&self, judgement: &Judgement, is_critical: bool) -> Vec<LeasePrefetchV1> {
+    pub fn prefetches_for(&self, judgement: &QuotaCheck, is_critical: bool) -> Vec<LeasePrefetchV1> {
         let now_ns = judgement.now_ns;
         let counted = judgement.items.iter().filter(|item| item.cost > 0);
         let asked = counted.filter_map(|item| {
@@ -153,15 +153,19 @@ impl Quota {
             let owes_much = share.debt(now_ns) > item.meter.cap() / 2;
             let asks = match item.fit {
                 // A flow's share ends too soon for old information to matter.
-                Fit::Available => !item.meter.is_flow() && share.is_usage_stale(now_ns),
-                Fit::Short => false,
-                Fit::Ahead => true,
-                Fit::After(_) | Fit::Never | Fit::Exhausted | Fit::NoCounter => {
-                    owes_much || !share.is_refused(false, now_ns)
-                }
+                CapacityCheck::Available => !item.meter.is_flow() && share.is_usage_stale(now_ns),
+                CapacityCheck::Short => false,
+                CapacityCheck::Ahead => true,
+                CapacityCheck::After(_)
+                | CapacityCheck::Never
+                | CapacityCheck::Exhausted
+                | CapacityCheck::NoCounter => owes_much || !share.is_refused(false, now_ns),
             };
-            sometimes!(item.fit == Fit::Ahead, "an action was counted ahead of a grant");
-            sometimes!(matches!(item.fit, Fit::After(_)), "a shared limit that refuses nobody was found full");
+            sometimes!(item.fit == CapacityCheck::Ahead, "an action was counted ahead of a grant");
+            sometimes!(
+                matches!(item.fit, CapacityCheck::After(_)),
+                "a shared limit that refuses nobody was found full"
+            );
             asks.then_some(LeasePrefetchV1 { lease, is_critical })
         });
         let mut all = self.renewals_for(judgement);

@@ -17,14 +17,14 @@ const RATE: Meter = Meter::Rate { amount: 1, period_ns: 1_000_000_000, burst: 10
 const LIFETIME: Meter = Meter::Lifetime { cap: 10 };
 const NOW_NS: u64 = 1_000_000_000_000;
 
-fn take(life_ns: (u64, u64), granted: u64, wait_ns: u64, is_critical: bool) -> LeaseTakeV1 {
+fn take(life_ns: (u64, u64), granted: u64, wait_ns: u64, is_critical: bool) -> LeaseGrantV1 {
     let refused = wait_ns > 0;
     let lease = LEASE;
     let pinned = 0;
     let pinned_ns = 0;
     let used = 0;
     let told = 0;
-    LeaseTakeV1 { lease, life_ns, granted, refused, wait_ns, is_critical, pinned, pinned_ns, used, told }
+    LeaseGrantV1 { lease, life_ns, granted, refused, wait_ns, is_critical, pinned, pinned_ns, used, told }
 }
 
 fn claim(cost: u64, is_critical: bool) -> Claim {
@@ -38,26 +38,41 @@ fn only_a_refusal_makes_it_tight_and_only_until_there_would_be_enough() {
     let fit = |leases: &Leases, cost, critical, now_ns| {
         RATE.fit_with_overdraft(&leases.share(&LEASE), claim(cost, critical), now_ns)
     };
-    assert_eq!(fit(&leases, 1, false, NOW_NS), Fit::Ahead);
-    assert_eq!((fit(&leases, 11, false, NOW_NS), fit(&leases, 0, false, NOW_NS)), (Fit::Never, Fit::Available));
+    assert_eq!(fit(&leases, 1, false, NOW_NS), CapacityCheck::Ahead);
+    assert_eq!(
+        (fit(&leases, 11, false, NOW_NS), fit(&leases, 0, false, NOW_NS)),
+        (CapacityCheck::Never, CapacityCheck::Available)
+    );
     leases.take(&take(life, 2, 3_000, false), NOW_NS);
-    assert_eq!((fit(&leases, 2, false, NOW_NS), fit(&leases, 3, false, NOW_NS)), (Fit::Available, Fit::After(3_000)));
-    assert_eq!(fit(&leases, 3, true, NOW_NS), Fit::Ahead, "what is kept back may be there for it");
-    assert_eq!(fit(&leases, 3, false, NOW_NS + 3_000), Fit::Ahead);
+    assert_eq!(
+        (fit(&leases, 2, false, NOW_NS), fit(&leases, 3, false, NOW_NS)),
+        (CapacityCheck::Available, CapacityCheck::After(3_000))
+    );
+    assert_eq!(fit(&leases, 3, true, NOW_NS), CapacityCheck::Ahead, "what is kept back may be there for it");
+    assert_eq!(fit(&leases, 3, false, NOW_NS + 3_000), CapacityCheck::Ahead);
     leases.take(&take(life, 2, 5_000, true), NOW_NS);
-    assert_eq!((fit(&leases, 3, true, NOW_NS), fit(&leases, 3, false, NOW_NS)), (Fit::After(5_000), Fit::After(5_000)));
+    assert_eq!(
+        (fit(&leases, 3, true, NOW_NS), fit(&leases, 3, false, NOW_NS)),
+        (CapacityCheck::After(5_000), CapacityCheck::After(5_000))
+    );
     leases.take(&take(life, 2, 0, false), NOW_NS);
-    assert_eq!((fit(&leases, 3, true, NOW_NS), fit(&leases, 3, false, NOW_NS)), (Fit::Ahead, Fit::Ahead));
+    assert_eq!(
+        (fit(&leases, 3, true, NOW_NS), fit(&leases, 3, false, NOW_NS)),
+        (CapacityCheck::Ahead, CapacityCheck::Ahead)
+    );
 }
 
 #[test]
 fn a_stock_is_tight_until_its_parent_grants_again() {
     let mut leases = Leases::default();
-    let stock = |granted, refused| LeaseTakeV1 { refused, ..take((0, u64::MAX), granted, 0, false) };
+    let stock = |granted, refused| LeaseGrantV1 { refused, ..take((0, u64::MAX), granted, 0, false) };
     leases.take(&stock(0, true), NOW_NS);
-    assert_eq!(LIFETIME.fit_with_overdraft(&leases.share(&LEASE), claim(1, false), u64::MAX - 1), Fit::Exhausted);
+    assert_eq!(
+        LIFETIME.fit_with_overdraft(&leases.share(&LEASE), claim(1, false), u64::MAX - 1),
+        CapacityCheck::Exhausted
+    );
     leases.take(&stock(1, false), NOW_NS);
-    assert_eq!(LIFETIME.fit_with_overdraft(&leases.share(&LEASE), claim(1, false), NOW_NS), Fit::Available);
+    assert_eq!(LIFETIME.fit_with_overdraft(&leases.share(&LEASE), claim(1, false), NOW_NS), CapacityCheck::Available);
 }
 
 #[test]

@@ -12,8 +12,8 @@
 //! once an action has come after a pause.
 
 use super::Quota;
-use super::bucket::{Fit, Meter};
-use super::judgement::Judgement;
+use super::bucket::{CapacityCheck, Meter};
+use super::judgement::QuotaCheck;
 use super::lease::{Leases, Share};
 use super::refill::LIFE_NS;
 use crate::command::LeaseKey;
@@ -64,8 +64,8 @@ impl Leases {
 
 impl Quota {
     /// Counts an action's costs as recent use of its leased limits, whether it must wait or not.
-    pub fn note_use(&mut self, judgement: &Judgement) {
-        for item in judgement.items.iter().filter(|item| item.cost > 0 && item.fit != Fit::Never) {
+    pub fn note_use(&mut self, judgement: &QuotaCheck) {
+        for item in judgement.items.iter().filter(|item| item.cost > 0 && item.fit != CapacityCheck::Never) {
             let Some(lease) = item.lease.filter(|lease| !self.leases.has_no_share(lease)) else { continue };
             let recent = self.leases.recent_use(&lease).with(item.cost, judgement.now_ns);
             self.leases.shares.get_or_insert(lease, Share::default()).recent = recent;
@@ -74,7 +74,7 @@ impl Quota {
 
     /// Shares that are due for renewal once an allowed action is charged. The part of a limit that
     /// is reserved for critical actions is never granted in advance.
-    pub(super) fn renewals_for(&self, judgement: &Judgement) -> Vec<LeasePrefetchV1> {
+    pub(super) fn renewals_for(&self, judgement: &QuotaCheck) -> Vec<LeasePrefetchV1> {
         let now_ns = judgement.now_ns;
         let mut due = Vec::new();
         for item in judgement.items.iter().filter(|item| item.enforces() && item.cost > 0) {

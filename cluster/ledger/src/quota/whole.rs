@@ -23,7 +23,7 @@ const USAGE_STALE_AFTER_NS: u64 = 2_000_000_000;
 
 /// Usage of one limit for reports, as the agent's group knows it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
-pub struct UsedV1 {
+pub struct LimitUsageV1 {
     /// The limit.
     pub limit: LimitNumber,
     /// Id of the counter's key parts, see [`Subject::key_for`].
@@ -149,13 +149,13 @@ impl Quota {
 
     /// Limits that may bind a subject's actions, with their usage. Missing key parts count as
     /// absent. Changes nothing.
-    pub fn usage(&self, subject: &Subject<'_>, now_ns: u64) -> Vec<UsedV1> {
+    pub fn usage(&self, subject: &Subject<'_>, now_ns: u64) -> Vec<LimitUsageV1> {
         let binds = |limit: &&Limit| limit.fact.agent.is_none() || limit.fact.agent == subject.actor.agent;
         let bound = self.limits.binding(subject.actor.tenant).filter(binds);
         bound.map(|limit| self.used_of_one(limit, subject, now_ns)).collect()
     }
 
-    fn used_of_one(&self, limit: &Limit, subject: &Subject<'_>, now_ns: u64) -> UsedV1 {
+    fn used_of_one(&self, limit: &Limit, subject: &Subject<'_>, now_ns: u64) -> LimitUsageV1 {
         // A limit on one cohort counts only that one, whatever the subject did last.
         let cohort = if limit.fact.cohort.is_none() { subject.cohort } else { limit.fact.cohort };
         self.used_at(limit, Subject { cohort, ..*subject }.counter(limit), subject.is_critical, now_ns)
@@ -163,7 +163,7 @@ impl Quota {
 
     /// The counters of a tenant's own limits that are in use here, in no order. Reads all counters of
     /// the group.
-    pub fn counters(&self, tenant: KeyedId, now_ns: u64) -> Vec<UsedV1> {
+    pub fn counters(&self, tenant: KeyedId, now_ns: u64) -> Vec<LimitUsageV1> {
         let of_lease = |&LeaseKey { slot, limit, born, key, tenant, .. }: &LeaseKey| {
             (BucketKey { slot, limit, born, key, tenant, agent: KeyedId::NONE }, true)
         };
@@ -176,7 +176,7 @@ impl Quota {
         used.filter(|counter| counter.used > 0).collect()
     }
 
-    fn used_at(&self, limit: &Limit, key: BucketKey, is_critical: bool, now_ns: u64) -> UsedV1 {
+    fn used_at(&self, limit: &Limit, key: BucketKey, is_critical: bool, now_ns: u64) -> LimitUsageV1 {
         let meter = limit.meter(now_ns);
         let lease = limit.lease_at(key, now_ns);
         let used = match lease {
@@ -189,7 +189,7 @@ impl Quota {
         };
         let cap = limit.open_to(is_critical, now_ns).cap();
         let BucketKey { limit, key, agent, .. } = key;
-        UsedV1 { limit, key, agent, cap, used: meter.units(used), reserved: 0, reset_ns, lease }
+        LimitUsageV1 { limit, key, agent, cap, used: meter.units(used), reserved: 0, reset_ns, lease }
     }
 }
 

@@ -19,7 +19,7 @@ pub const GATE_FALSE_PERMILLE_MAX: u64 = 50;
 
 /// Reference for a score: the rules' score and policy's verdict.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Truth {
+pub struct ScoreReference {
     /// Score of the rules.
     pub rule: u16,
     /// True if policy refused the action: blocked it or terminated the agent.
@@ -111,7 +111,7 @@ pub struct Tally {
 
 impl Tally {
     /// Counts a decision. True if the scores agree.
-    pub fn note(&mut self, score: u16, confidence: u16, truth: Truth) -> bool {
+    pub fn note(&mut self, score: u16, confidence: u16, truth: ScoreReference) -> bool {
         let agrees = score.abs_diff(truth.rule) <= AGREE_WITHIN;
         self.samples = self.samples.saturating_add(1);
         self.agreed = self.agreed.saturating_add(u64::from(agrees));
@@ -203,8 +203,8 @@ mod tests {
 
     use super::*;
 
-    fn truth(rule: u16, refused: bool) -> Truth {
-        Truth { rule, refused }
+    fn truth(rule: u16, refused: bool) -> ScoreReference {
+        ScoreReference { rule, refused }
     }
 
     #[test]

@@ -4,7 +4,7 @@ use nethical_protocol::ids::KeyedId;
 use nethical_protocol::limits::{APPROVAL_USES_MAX, HOLD_APPROVER_NAMES_MAX, HOLD_APPROVERS_MAX};
 
 use super::{SnapshotError, contents};
-use crate::agent::release::Release;
+use crate::agent::release::ReleaseApprovals;
 use crate::approval::Approval;
 
 pub(super) fn check_approval(approval: &Approval) -> Result<(), SnapshotError> {
@@ -17,8 +17,8 @@ pub(super) fn check_approval(approval: &Approval) -> Result<(), SnapshotError> {
     Ok(())
 }
 
-pub(super) fn check_release(release: &Release) -> Result<(), SnapshotError> {
-    let Release { needed, names, approved_by, .. } = release;
+pub(super) fn check_release(release: &ReleaseApprovals) -> Result<(), SnapshotError> {
+    let ReleaseApprovals { needed, names, approved_by, .. } = release;
     let needed = usize::from(*needed);
     if needed > HOLD_APPROVERS_MAX || approved_by.len() > needed || names.len() > HOLD_APPROVER_NAMES_MAX {
         return Err(contents("a release is out of its bounds"));

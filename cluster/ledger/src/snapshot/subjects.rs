@@ -4,14 +4,14 @@ use nethical_protocol::ids::ControlRevision;
 use nethical_protocol::limits::RETIRED_RINGS_MAX;
 
 use super::{SnapshotError, contents, pairs};
-use crate::subject::{Entry, ErasedV1, KeyId, Ring, Subjects, UsageBitmap};
+use crate::subject::{Entry, ErasedV1, KekState, KeyId, Subjects, UsageBitmap};
 
 #[derive(Debug, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub(super) struct SubjectsV1 {
     keys: Vec<(KeyId, Entry)>,
     /// Parts of the tree of seeds with subjects, by number.
     seen: Vec<(u32, u64)>,
-    ring: Ring,
+    ring: KekState,
     erasing: Vec<(ControlRevision, ErasedV1)>,
 }
 

@@ -3,7 +3,7 @@
 use nethical_protocol::danger::Danger;
 
 use super::{Origin, SOURCE_ELSEWHERE, WordHash};
-use crate::command::MarksV1;
+use crate::command::TaintUpdateV1;
 use crate::file_state::FileState;
 
 /// Marks of one kind that a session keeps exactly, and the most that a command has.
@@ -99,7 +99,7 @@ impl Session {
     }
 
     /// Leaves out what would change nothing, so that most commands have no marks.
-    pub fn news(&self, mut marks: MarksV1) -> MarksV1 {
+    pub fn news(&self, mut marks: TaintUpdateV1) -> TaintUpdateV1 {
         // A list stays whole, so that its new marks do not push its known ones out.
         for (list, known) in
             [(&mut marks.trusted, &self.trusted), (&mut marks.listed, &self.listed), (&mut marks.tools, &self.tools)]
@@ -110,7 +110,7 @@ impl Session {
         }
         marks.tainted.retain(|mark| self.tainted.iter().all(|known| known.mark != *mark));
         marks.files.retain(|(path, state)| self.file(*path).is_none_or(|known| rewritten(known, *state) != known));
-        if marks.is_empty() { MarksV1::default() } else { marks }
+        if marks.is_empty() { TaintUpdateV1::default() } else { marks }
     }
 
     /// The session in another partition, where its leaf indexes mean nothing.
@@ -120,7 +120,7 @@ impl Session {
     }
 
     /// Adds the marks of the content that is recorded at `leaf_index`.
-    pub fn add(&mut self, more: &MarksV1, leaf_index: u64) {
+    pub fn add(&mut self, more: &TaintUpdateV1, leaf_index: u64) {
         let is_first = |word: &&WordHash| Origin::ALL.into_iter().all(|origin| self.taint(**word, origin).is_none());
         let trusted: Vec<WordHash> =
             more.trusted.iter().filter(|word| self.is_trusted(**word) || is_first(word)).copied().collect();
@@ -150,7 +150,7 @@ impl Session {
     }
 }
 
-impl MarksV1 {
+impl TaintUpdateV1 {
     /// True without marks.
     pub fn is_empty(&self) -> bool {
         [&self.trusted, &self.listed, &self.tools, &self.tainted].iter().all(|list| list.is_empty())
@@ -190,7 +190,7 @@ mod tests {
         session.advance(DAY_NS - 1);
         for round in 0..100 {
             let tainted = (round * 500..(round + 1) * 500).map(|word| Origin::Untrusted.mark(word << 2)).collect();
-            session.add(&MarksV1 { tainted, ..MarksV1::default() }, 1);
+            session.add(&TaintUpdateV1 { tainted, ..TaintUpdateV1::default() }, 1);
         }
         for (now_ns, is_known) in [(DAY_NS, true), (2 * DAY_NS - 1, true), (2 * DAY_NS, false)] {
             session.advance(now_ns);
@@ -204,7 +204,11 @@ mod tests {
         let mut session = Session::default();
         let secret = FileState { is_secret: true, ..FileState::default() };
         session.add(
-            &MarksV1 { tainted: vec![Origin::Untrusted.mark(8)], files: vec![(0, secret)], ..MarksV1::default() },
+            &TaintUpdateV1 {
+                tainted: vec![Origin::Untrusted.mark(8)],
+                files: vec![(0, secret)],
+                ..TaintUpdateV1::default()
+            },
             1,
         );
         for round in 1..8 {
@@ -216,7 +220,7 @@ mod tests {
                 })
                 .collect();
             session.add(
-                &MarksV1 {
+                &TaintUpdateV1 {
                     trusted: many.clone(),
                     listed: many.clone(),
                     tools: many.clone(),

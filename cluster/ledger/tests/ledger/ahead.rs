@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use proptest::prelude::*;
 
-use nethical_ledger::command::{CostV1, CountersV1, HeaderV1, LeaseDemandV1, LeaseKey, LeaseTakeV1};
+use nethical_ledger::command::{CostV1, CountersV1, HeaderV1, LeaseDemandV1, LeaseGrantV1, LeaseKey};
 use nethical_ledger::ledger::Ledger;
 use nethical_ledger::outcome::{DecidedV1, LeasePrefetchV1, OutcomeV1, QuotaV1};
 use nethical_ledger::quota::lease::slot_of_lease;
@@ -38,7 +38,7 @@ fn in_mode(number: u32, kind: LimitKind, mode: LimitMode) -> LimitFact {
 #[derive(Clone)]
 enum Message {
     Ask(usize, LeaseDemandV1),
-    Take(usize, LeaseDemandV1, LeaseTakeV1),
+    Take(usize, LeaseDemandV1, LeaseGrantV1),
 }
 
 /// A parent, its children, and the messages between them. The requests follow
@@ -125,7 +125,7 @@ impl Cluster {
         }
     }
 
-    fn take(&mut self, child: usize, ask: &LeaseDemandV1, take: LeaseTakeV1, now_ns: u64) {
+    fn take(&mut self, child: usize, ask: &LeaseDemandV1, take: LeaseGrantV1, now_ns: u64) {
         self.children[child].now_ns = now_ns;
         self.children[child].apply(HeaderV1::LeaseTake(take));
         let lease = ask.lease;
@@ -137,13 +137,13 @@ impl Cluster {
         }
     }
 
-    fn granted(&mut self, ask: LeaseDemandV1, now_ns: u64) -> (LeaseTakeV1, u64, Vec<u32>) {
+    fn granted(&mut self, ask: LeaseDemandV1, now_ns: u64) -> (LeaseGrantV1, u64, Vec<u32>) {
         self.parent.now_ns = now_ns;
         let LeaseDemandV1 { lease, is_critical, pinned, pinned_ns, counters: CountersV1 { spent: told, .. }, .. } = ask;
         match self.parent.apply(HeaderV1::LeaseGrant(ask)).outcome {
             OutcomeV1::LeaseGranted { life_ns, granted, freed, wait_ns, others, used } => {
                 let refused = false;
-                let take = LeaseTakeV1 {
+                let take = LeaseGrantV1 {
                     lease,
                     life_ns,
                     granted,
@@ -163,8 +163,8 @@ impl Cluster {
 
     /// Answers like the parent's leader: grants, otherwise recalls units from other children and
     /// grants again, otherwise refuses.
-    pub fn answer(&mut self, child: usize, ask: &LeaseDemandV1, now_ns: u64) -> LeaseTakeV1 {
-        let given = |take: &LeaseTakeV1| {
+    pub fn answer(&mut self, child: usize, ask: &LeaseDemandV1, now_ns: u64) -> LeaseGrantV1 {
+        let given = |take: &LeaseGrantV1| {
             take.granted.saturating_sub(if take.life_ns.0 == ask.counters.born_ns { ask.counters.granted } else { 0 })
         };
         let (first, _, others) = self.granted(*ask, now_ns);
@@ -193,7 +193,7 @@ impl Cluster {
             last = self.granted(rest, now_ns).0;
         }
         let refused = given(&last) < ask.waiting;
-        LeaseTakeV1 { refused, ..last }
+        LeaseGrantV1 { refused, ..last }
     }
 
     /// Decides an action. Missing shares are fetched at once.

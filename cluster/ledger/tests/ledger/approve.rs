@@ -1,7 +1,9 @@
 //! Tests of approvals against a simple model: a list of all requests with their agents, actions and
 //! answers.
 
-use nethical_ledger::command::{ApprovalDecisionV1, ApprovalScopeV1, CommonV1, CoveredV1, HeaderV1, VerdictOrAllow};
+use nethical_ledger::command::{
+    ApprovalClaimV1, ApprovalDecisionV1, ApprovalPatternV1, ApprovalScopeV1, HeaderV1, VerdictOrAllow,
+};
 use nethical_ledger::outcome::{OutcomeV1, ReasonV1};
 use nethical_protocol::control::ControlFact;
 use nethical_protocol::decision::Verdict;
@@ -141,7 +143,7 @@ proptest! {
 #[test]
 fn a_widened_approval_counts_for_what_it_covers_until_its_uses_or_its_time_run_out() {
     let mut bench = Bench::ready();
-    let escalated = |bench: &Bench, action: &str, covered: Option<CoveredV1>| {
+    let escalated = |bench: &Bench, action: &str, covered: Option<ApprovalClaimV1>| {
         let mut decide = bench.decision("a");
         decide.evaluation.verdict = VerdictOrAllow(Verdict::Escalate);
         (decide.review.digest, decide.review.covered, decide.review.ttl_s) = (id(action), covered, 10);
@@ -150,16 +152,16 @@ fn a_widened_approval_counts_for_what_it_covers_until_its_uses_or_its_time_run_o
     let first = escalated(&bench, "commit: one", None);
     let approval = bench.ledger.leaf_count();
     assert_eq!(bench.decide(first).verdict, Verdict::Escalate);
-    let common = CommonV1 { digest: id("commit"), ..CommonV1::default() };
+    let common = ApprovalPatternV1 { digest: id("commit"), ..ApprovalPatternV1::default() };
     let reach = ApprovalScopeV1 { uses: 3, ttl_s: 60, common };
     bench.apply(HeaderV1::DecideApproval(ApprovalDecisionV1 { reach, ..bench.word(approval, true, "ann") }));
     let key = bench.decision("a").actor;
     assert_eq!(bench.ledger.widened(&key).collect::<Vec<_>>(), [(approval, common)]);
     assert_eq!(bench.ledger.widened(&bench.decision("b").actor).count(), 0, "it is another agent's");
 
-    let of = |name: &str| Some(CoveredV1 { approval, digest: id(name) });
+    let of = |name: &str| Some(ApprovalClaimV1 { approval, digest: id(name) });
     bench.now_ns += 30 * SECOND_NS;
-    let verdict = |bench: &mut Bench, action: &str, covered: Option<CoveredV1>| {
+    let verdict = |bench: &mut Bench, action: &str, covered: Option<ApprovalClaimV1>| {
         let decide = escalated(bench, action, covered);
         bench.decide(decide).verdict
     };
@@ -173,7 +175,7 @@ fn a_widened_approval_counts_for_what_it_covers_until_its_uses_or_its_time_run_o
     assert_eq!(verdict(&mut bench, "commit: six", None), Verdict::Escalate);
     bench.apply(HeaderV1::DecideApproval(ApprovalDecisionV1 { reach, ..bench.word(again, true, "ann") }));
     bench.now_ns += 60 * SECOND_NS;
-    let late = Some(CoveredV1 { approval: again, digest: id("commit") });
+    let late = Some(ApprovalClaimV1 { approval: again, digest: id("commit") });
     assert_eq!(verdict(&mut bench, "commit: seven", late), Verdict::Escalate, "its time is over");
 }
 

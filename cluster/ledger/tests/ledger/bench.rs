@@ -1,8 +1,8 @@
 //! Test bench for a ledger: builds commands from plain names and applies each as one entry.
 
 use nethical_ledger::command::{
-    APPLY_VERSION, ActorKeys, ApplyControlV1, ApprovalDecisionV1, ApprovalScopeV1, CommandV1, CostV1, DecideV1,
-    EntryV1, EvaluationV1, HeaderV1, HoldCommandV1, RequestKey, ReviewV1,
+    APPLY_VERSION, ActorKeys, ApplyControlV1, ApprovalDecisionV1, ApprovalInputV1, ApprovalScopeV1, CommandV1, CostV1,
+    DecideV1, EntryV1, EvaluationV1, HeaderV1, HoldCommandV1, RequestKey,
 };
 use nethical_ledger::ledger::{Applied, Ledger};
 use nethical_ledger::outcome::{DecidedV1, OutcomeV1};
@@ -111,7 +111,7 @@ impl Bench {
             body_commitment: [0; 32],
             region_in_cluster: KeyedId::NONE,
             model_score: None,
-            review: ReviewV1 { digest: id("the action"), ttl_s: 3_600, ..ReviewV1::default() },
+            review: ApprovalInputV1 { digest: id("the action"), ttl_s: 3_600, ..ApprovalInputV1::default() },
             is_critical: false,
             has_asked: false,
             sealing: None,

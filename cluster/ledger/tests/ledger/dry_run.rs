@@ -1,7 +1,7 @@
 //! Tests that a dry run says what the decision that follows says, and changes nothing.
 
-use nethical_ledger::command::{DecideV1, HeaderV1, LeaseDemandV1, LeaseTakeV1};
-use nethical_ledger::ledger::{Ledger, Unjudgeable};
+use nethical_ledger::command::{DecideV1, HeaderV1, LeaseDemandV1, LeaseGrantV1};
+use nethical_ledger::ledger::{DecideRejection, Ledger};
 use nethical_ledger::outcome::{DecidedV1, OutcomeV1, ReasonV1};
 use nethical_protocol::control::{ControlFact, LimitKind, Placement, TenantFact};
 use nethical_protocol::decision::Verdict;
@@ -27,7 +27,7 @@ pub fn fetch(bench: &mut Bench, ask: LeaseDemandV1) {
     };
     let refused = granted == counters.granted;
     let told = counters.spent;
-    let take = LeaseTakeV1 { lease, life_ns, granted, refused, wait_ns, is_critical, pinned, pinned_ns, used, told };
+    let take = LeaseGrantV1 { lease, life_ns, granted, refused, wait_ns, is_critical, pinned, pinned_ns, used, told };
     bench.apply(HeaderV1::LeaseTake(take));
 }
 
@@ -56,7 +56,7 @@ proptest! {
                 OutcomeV1::Decided(decided) => {
                     prop_assert_eq!(foretold, Ok(DecidedV1 { ahead: Vec::new(), ..decided }));
                 }
-                OutcomeV1::Stale(stale) => prop_assert_eq!(foretold, Err(Unjudgeable::Stale(stale))),
+                OutcomeV1::Stale(stale) => prop_assert_eq!(foretold, Err(DecideRejection::Stale(stale))),
                 OutcomeV1::LeaseShort(asks) => {
                     prop_assert!(foretold.is_ok());
                     asks.into_iter().for_each(|ask| fetch(&mut bench, ask));

@@ -2,8 +2,8 @@
 
 use proptest::prelude::*;
 
-use nethical_ledger::command::{DecideV1, HeaderV1, MarksV1, SettleV1, TransferV1};
-use nethical_ledger::ledger::{Ledger, Unjudgeable};
+use nethical_ledger::command::{DecideV1, HeaderV1, SettleV1, TaintUpdateV1, TransferV1};
+use nethical_ledger::ledger::{DecideRejection, Ledger};
 use nethical_ledger::outcome::OutcomeV1;
 use nethical_protocol::control::{ControlFact, LimitKind, Placement};
 use nethical_protocol::decision::{AgentStatus, Verdict};
@@ -52,7 +52,7 @@ fn a_slot_is_decided_in_one_partition_at_a_time() {
     let decides = |bench: &mut Bench| {
         let decide = bench.decision("a");
         let order = bench.order("b", HoldEffect::Block, 0);
-        let is_judged = bench.ledger.dry_run(0, &decide).err() != Some(Unjudgeable::SlotElsewhere);
+        let is_judged = bench.ledger.dry_run(0, &decide).err() != Some(DecideRejection::SlotElsewhere);
         for header in [HeaderV1::Decide(decide), HeaderV1::PlaceHold(order.clone()), HeaderV1::LiftHold(order)] {
             assert_eq!(bench.apply(header).outcome != OutcomeV1::SlotElsewhere, is_judged);
         }
@@ -140,7 +140,7 @@ fn erasures_after_the_release_reach_the_state_that_is_adopted() {
         let mut source = Bench::ready();
         let mut receiver = sibling(&source);
         let mut shown = source.decision("a");
-        shown.marks = MarksV1 { tainted: vec![7], ..MarksV1::default() };
+        shown.marks = TaintUpdateV1 { tainted: vec![7], ..TaintUpdateV1::default() };
         source.decide(shown);
         source.apply(HeaderV1::PlaceHold(source.order("a", HoldEffect::Block, 0)));
         begin(7, &mut source, &mut receiver);

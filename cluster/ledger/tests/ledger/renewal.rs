@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use nethical_ledger::command::{DecideV1, HeaderV1, LeaseDemandV1, LeaseKey, LeaseTakeV1};
+use nethical_ledger::command::{DecideV1, HeaderV1, LeaseDemandV1, LeaseGrantV1, LeaseKey};
 use nethical_ledger::outcome::{LeasePrefetchV1, OutcomeV1};
 use nethical_ledger::quota::renewal::SCAN_INTERVAL_NS;
 use nethical_protocol::control::{CalendarWindow, KeyPart, LimitFact, LimitKind};
@@ -24,7 +24,7 @@ enum Event {
     Action { user: u64, has_asked: bool },
     Scan,
     Ask(LeaseDemandV1),
-    Take(LeaseTakeV1),
+    Take(LeaseGrantV1),
 }
 
 /// The actions that wait for one request: the request for all of them, and their users.
@@ -149,7 +149,7 @@ impl Regions {
         self.schedule(self.way_ns(child), child, Event::Ask(LeaseDemandV1 { counters, ..request }));
     }
 
-    fn take(&mut self, child: usize, take: LeaseTakeV1) {
+    fn take(&mut self, child: usize, take: LeaseGrantV1) {
         self.cluster.children[child].apply(HeaderV1::LeaseTake(take));
         let (users, next) = self.in_flight.remove(&(child, take.lease)).expect("it was asked for");
         users.into_iter().for_each(|user| self.schedule(COMMIT_NS, child, Event::Action { user, has_asked: true }));

@@ -9,8 +9,8 @@ use goldenscript::{Command, Context, Runner};
 use nethical_ledger::agent::behaviour::label_bits;
 use nethical_ledger::approval::{Approval, ApprovalKey};
 use nethical_ledger::command::{
-    ActionFactsV1, CostV1, CountersV1, DecideV1, DetectionV1, HeaderV1, HoldCommandV1, LeaseDemandV1, LeaseKey,
-    LeaseTakeV1, RequestKey, SettleV1, VerdictOrAllow,
+    ActionFactsV1, CostV1, CountersV1, DecideV1, DetectionV1, HeaderV1, HoldCommandV1, LeaseDemandV1, LeaseGrantV1,
+    LeaseKey, RequestKey, SettleV1, VerdictOrAllow,
 };
 use nethical_ledger::dedup::DedupBounds;
 use nethical_ledger::hold::region_id;
@@ -161,7 +161,7 @@ impl Script {
                 let pinned_ns = PINNED_NS;
                 let used = count("used")?;
                 let told = count("told")?;
-                HeaderV1::LeaseTake(LeaseTakeV1 {
+                HeaderV1::LeaseTake(LeaseGrantV1 {
                     lease,
                     life_ns,
                     granted,

@@ -6,8 +6,8 @@ use nethical_ledger::agent::AgentFacts;
 use nethical_ledger::agent::behaviour;
 use nethical_ledger::command::{CountersV1, LeaseDemandV1};
 use nethical_ledger::ledger::{Applied, ExpiredKindV1};
-use nethical_ledger::outcome::{DecidedV1, OutcomeV1, QuotaV1, ReasonV1, ReviewedV1, RuleNumber, SettledV1};
-use nethical_ledger::quota::whole::UsedV1;
+use nethical_ledger::outcome::{ApprovalResolvedV1, DecidedV1, OutcomeV1, QuotaV1, ReasonV1, RuleNumber, SettledV1};
+use nethical_ledger::quota::whole::LimitUsageV1;
 
 use crate::bench::{SECOND_NS, START_NS, duration};
 
@@ -113,7 +113,7 @@ pub fn show_what(what: &ExpiredKindV1) -> String {
     }
 }
 
-pub fn reviewed(reviewed: &ReviewedV1) -> String {
+pub fn reviewed(reviewed: &ApprovalResolvedV1) -> String {
     format!("approval {} {}\n", reviewed.decision, reviewed.state.as_str())
 }
 
@@ -132,7 +132,7 @@ fn reason(reason: &ReasonV1) -> String {
         ReasonV1::ApprovalOpened(until_ns) => format!("approval until {}", duration(until_ns.saturating_sub(START_NS))),
         ReasonV1::ApprovalsFull => "too many approvals".to_owned(),
         ReasonV1::Approved(leaf_index) => format!("approval {leaf_index} used"),
-        ReasonV1::Unapproved(why, named) => format!("approval {named} {why:?}"),
+        ReasonV1::InvalidApproval(why, named) => format!("approval {named} {why:?}"),
         ReasonV1::RiskTier(tier) => format!("risk {}", tier.as_str()),
         ReasonV1::Repetition(calls) => format!("the same {calls} times"),
         ReasonV1::Blended { rule, model } => format!("rules {rule} blended with model {model}"),
@@ -147,7 +147,7 @@ fn whole(reset_ns: u64) -> String {
     }
 }
 
-pub fn used(limit: &UsedV1) -> String {
+pub fn used(limit: &LimitUsageV1) -> String {
     let shared = if limit.lease.is_some() { ", shared" } else { "" };
     format!("limit {}: {} of {} used, {}{shared}\n", limit.limit, limit.used, limit.cap, whole(limit.reset_ns))
 }

@@ -9,10 +9,10 @@ use nethical_env::clock::RealClock;
 
 use super::*;
 
-fn directory() -> (TempDir, StoreObjects) {
+fn directory() -> (TempDir, RealObjectStorage) {
     let directory = tempfile::tempdir().unwrap();
     let place = StoreLocation::parse(directory.path().to_str().unwrap()).unwrap();
-    let store = StoreObjects::open(&place, &[], Arc::new(RealClock::new())).unwrap();
+    let store = RealObjectStorage::open(&place, &[], Arc::new(RealClock::new())).unwrap();
     (directory, store)
 }
 
@@ -105,11 +105,11 @@ async fn a_store_that_is_away_is_unavailable_soon_and_says_why() {
     ];
     let environment = environment.map(|(name, value)| (name.to_owned(), value.to_owned()));
     let place = StoreLocation::parse("s3://bucket/prefix").unwrap();
-    let store = StoreObjects::open(&place, &environment, Arc::new(RealClock::new())).unwrap();
+    let store = RealObjectStorage::open(&place, &environment, Arc::new(RealClock::new())).unwrap();
     let Err(ObjectError::Unavailable(why)) = store.get("a", 0..1).await else { panic!("somebody listens") };
     assert!(why.contains("refused"), "{why}");
     let https = environment.map(|(name, value)| (name, value.replace("true", "false")));
-    let store = StoreObjects::open(&place, &https, Arc::new(RealClock::new())).unwrap();
+    let store = RealObjectStorage::open(&place, &https, Arc::new(RealClock::new())).unwrap();
     let Err(ObjectError::Unavailable(why)) = store.get("a", 0..1).await else { panic!("somebody listens") };
     assert!(why.contains("http"), "plain HTTP is spoken to whom it was allowed only: {why}");
 }
@@ -147,7 +147,7 @@ fn what_cannot_be_opened_says_what_to_do() {
         let environment: Vec<_> =
             environment.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
         let place = StoreLocation::parse(text).unwrap();
-        StoreObjects::open(&place, &environment, Arc::new(RealClock::new())).err()
+        RealObjectStorage::open(&place, &environment, Arc::new(RealClock::new())).err()
     };
     assert!(open("/no/such/directory", &[]).unwrap().contains("make it, or mount"));
     let half = [("AWS_ACCESS_KEY_ID", "a")];

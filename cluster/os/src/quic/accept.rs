@@ -11,7 +11,7 @@ use nethical_env::Service;
 
 use super::answer::Stream;
 use super::gates::Gates;
-use super::local::Local;
+use super::local::LocalEndpoint;
 use super::transport::{self, CLOSE_DUPLICATE, CLOSE_IDENTITY, IDLE_TIMEOUT};
 use super::warnings::Warnings;
 use super::{duplicate, tls};
@@ -28,7 +28,7 @@ const CONNECTIONS_MAX: usize = 512;
 /// Everything needed to serve peers.
 #[derive(Clone)]
 pub(super) struct PeerAcceptor {
-    local: Arc<Local>,
+    local: Arc<LocalEndpoint>,
     service: Arc<dyn Service>,
     handshakes: Arc<Semaphore>,
     connections: Arc<Semaphore>,
@@ -37,7 +37,7 @@ pub(super) struct PeerAcceptor {
 }
 
 impl PeerAcceptor {
-    pub(super) fn new(local: Arc<Local>, service: Arc<dyn Service>) -> Self {
+    pub(super) fn new(local: Arc<LocalEndpoint>, service: Arc<dyn Service>) -> Self {
         Self {
             local,
             service,

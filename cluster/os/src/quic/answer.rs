@@ -20,7 +20,7 @@ use nethical_protocol::limits::FRAME_BYTES_MAX;
 use super::framing::{Frame, FrameReader};
 use super::gates::{Gate, Gates};
 use super::hello::{Hello, KIND_HELLO, KIND_NO_ANSWER};
-use super::local::Local;
+use super::local::LocalEndpoint;
 use super::transport::{self, CLOSE_CLUSTER, CLOSE_MALFORMED, CLOSE_STREAM, CLOSE_SUPERSEDED};
 
 /// Maximum number of answers per write.
@@ -49,7 +49,7 @@ const _: () = assert!(FRAME_BYTES_MAX / UNIT_BYTES + 1 < 2_048, "the largest cal
 
 /// A stream opened by a peer.
 pub(super) struct Stream {
-    pub(super) local: Arc<Local>,
+    pub(super) local: Arc<LocalEndpoint>,
     pub(super) service: Arc<dyn Service>,
     pub(super) gates: Gates,
     pub(super) from: NodeId,
@@ -206,7 +206,7 @@ struct Answer {
 struct AnswerWriter {
     lane: Lane,
     connection: Connection,
-    local: Arc<Local>,
+    local: Arc<LocalEndpoint>,
 }
 
 impl AnswerWriter {

@@ -15,7 +15,7 @@ use tokio::sync::watch;
 use nethical_protocol::ids::NodeId;
 
 use super::addresses::Addresses;
-use super::local::Local;
+use super::local::LocalEndpoint;
 use super::warnings::Warnings;
 use super::{duplicate, tls, transport};
 
@@ -52,7 +52,7 @@ pub(super) enum Link {
 /// Everything needed to dial one peer.
 #[derive(Clone)]
 pub(super) struct Dialer {
-    pub(super) local: Arc<Local>,
+    pub(super) local: Arc<LocalEndpoint>,
     pub(super) to: NodeId,
     /// Warnings already given. Both dialers of a peer share them.
     pub(super) warnings: Arc<Warnings>,

@@ -20,7 +20,7 @@ use nethical_protocol::ids::NodeId;
 use super::dial::{Dialer, Link};
 use super::framing::{Frame, FrameReader};
 use super::hello::{Hello, KIND_NO_ANSWER};
-use super::local::Local;
+use super::local::LocalEndpoint;
 use super::queue::Queued;
 use super::transport::{self, CLOSE_MALFORMED, CLOSE_STREAM};
 
@@ -36,7 +36,7 @@ const SWEEP_EVERY: Duration = Duration::from_millis(10);
 
 /// A lane's task.
 pub(super) struct LaneTask {
-    local: Arc<Local>,
+    local: Arc<LocalEndpoint>,
     to: NodeId,
     lane: Lane,
     calls: mpsc::Receiver<Queued>,
@@ -83,7 +83,7 @@ impl LaneTask {
     async fn session(&mut self, connection: Connection) {
         let Ok((mut send, receive)) = connection.open_bi().await else { return };
         let _closed = send.set_priority(transport::priority(self.lane));
-        let unanswered = Arc::new(Unanswered::default());
+        let unanswered = Arc::new(InFlightCalls::default());
         let (over_sender, mut over) = oneshot::channel();
         let reader = AnswerReader {
             to: self.to,
@@ -108,7 +108,7 @@ impl LaneTask {
         &mut self,
         mut hello: Hello,
         send: &mut SendStream,
-        unanswered: &Unanswered,
+        unanswered: &InFlightCalls,
         over: &mut oneshot::Receiver<()>,
     ) {
         loop {
@@ -153,7 +153,7 @@ impl LaneTask {
 
 /// Calls written on one connection and not yet answered.
 #[derive(Default)]
-struct Unanswered {
+struct InFlightCalls {
     table: Mutex<Table>,
     capacity: Notify,
 }
@@ -164,7 +164,7 @@ struct Table {
     callers: BTreeMap<u32, oneshot::Sender<Result<Bytes, TransportError>>>,
 }
 
-impl Unanswered {
+impl InFlightCalls {
     /// Encodes calls from the front of `held` and enters them in the table. Encodes nothing if the
     /// table is full. Returns two chunks: a long body ends the write, and is not copied.
     fn encode(&self, held: &mut VecDeque<Queued>) -> [Bytes; 2] {
@@ -224,8 +224,8 @@ impl Table {
 struct AnswerReader {
     to: NodeId,
     connection: Connection,
-    unanswered: Arc<Unanswered>,
-    local: Arc<Local>,
+    unanswered: Arc<InFlightCalls>,
+    local: Arc<LocalEndpoint>,
     _over: oneshot::Sender<()>,
 }
 

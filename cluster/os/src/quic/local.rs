@@ -16,7 +16,7 @@ use super::hello::Hello;
 use super::members::Members;
 
 /// This node's end of the transport.
-pub(super) struct Local {
+pub(super) struct LocalEndpoint {
     pub(super) node: NodeId,
     pub(super) keyring_id: [u8; 32],
     /// Set once the node knows its cluster.
@@ -36,7 +36,7 @@ pub(super) struct Local {
     pub(super) foreign: watch::Sender<BTreeSet<NodeId>>,
 }
 
-impl Local {
+impl LocalEndpoint {
     /// What this node says of itself on a lane.
     pub(super) fn hello(&self, lane: Lane) -> Hello {
         Hello { lane, keyring_id: self.keyring_id, cluster_id: self.cluster_id.get().copied() }

@@ -6,7 +6,7 @@ use anyhow::{Context, Result, ensure};
 
 use nethical_analysis::detect::entropy::entropy_of;
 use nethical_ledger::agent::risk::VIOLATION_SEVERITY_MIN;
-use nethical_ledger::correlate::{DecidedAction, Pattern, Sketch};
+use nethical_ledger::correlate::{Correlator, DecidedAction, Pattern};
 use nethical_protocol::action::Action;
 
 use crate::replay::{Replay, START_NS};
@@ -15,9 +15,9 @@ const MINUTE_NS: u64 = 60_000_000_000;
 
 /// Runs many agents through all actions, each from another starting point. Each makes six actions a
 /// minute. `change` may modify an action, given the agent and the minute.
-fn run(actions: &[Action], agents: u64, minutes: u64, change: impl Fn(u64, u64, &mut Action)) -> Result<Sketch> {
+fn run(actions: &[Action], agents: u64, minutes: u64, change: impl Fn(u64, u64, &mut Action)) -> Result<Correlator> {
     let mut replay = Replay::new()?;
-    let mut sketch = Sketch::default();
+    let mut sketch = Correlator::default();
     for at in 0..agents * 6 * minutes {
         let agent = at % agents;
         let mut action = actions[((agent * 211 + at / agents) % actions.len() as u64) as usize].clone();

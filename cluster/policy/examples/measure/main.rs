@@ -28,7 +28,7 @@ use nethical_ledger::agent::behaviour::{NOVELTY, SIZE};
 use nethical_ledger::outcome::RiskTier;
 use nethical_policy::{AgentFacts, Bundle, default_bundle_text, evaluate_action};
 use nethical_protocol::action::Action;
-use nethical_protocol::request::{Dialect, read};
+use nethical_protocol::request::{Strictness, read};
 
 use replay::Replay;
 
@@ -62,7 +62,7 @@ fn main() -> Result<()> {
 }
 
 fn parse_action(json: &str) -> Result<Action> {
-    let request = read(json, Dialect::Example).map_err(|error| anyhow::anyhow!("{error:?} in {json}"))?;
+    let request = read(json, Strictness::Example).map_err(|error| anyhow::anyhow!("{error:?} in {json}"))?;
     Ok(request.action)
 }
 

@@ -4,7 +4,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::tests::{bundle, input};
-use crate::{Deciding, rule_hash};
+use crate::{DecidingBundles, rule_hash};
 
 const PERMIT_ALL: &str = r#"@id("all") permit(principal, action, resource);"#;
 const UNRELATED: &str = r#"@id("unrelated") forbid(principal, action, resource == Tool::"other");"#;
@@ -65,7 +65,7 @@ fn evaluate(cluster: &[RuleText], tenant: &[RuleText]) -> (PolicyResult, Vec<Rul
         let forbids: String = rules.iter().map(forbid_text).collect();
         bundle(&format!("{first}\n{forbids}"))
     };
-    let bundles = Deciding {
+    let bundles = DecidingBundles {
         cluster: Arc::new(parse(PERMIT_ALL, cluster)),
         tenant: (!tenant.is_empty()).then(|| Arc::new(parse(UNRELATED, tenant).for_tenant())),
     };

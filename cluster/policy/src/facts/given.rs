@@ -22,8 +22,8 @@ use nethical_protocol::fields::letters;
 
 use crate::facts::cedar::{Pairs, record, text, texts};
 
-pub use infer::{ATTRIBUTES_MAX, Clash, DEPTH_MAX, Uses};
-pub use person::Around;
+pub use infer::{ATTRIBUTES_MAX, DEPTH_MAX, TypeConflict, Uses};
+pub use person::RequestProperties;
 
 /// Ending of an argument's name under which policies read it in hundredths.
 pub const CENTS: &str = "_cents";

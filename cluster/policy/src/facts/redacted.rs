@@ -4,8 +4,8 @@
 use nethical_analysis::Value;
 use nethical_analysis::detect::redact::is_cut;
 
-use super::given::{Around, AttributeShape, field};
-use crate::reads::Reads;
+use super::given::{AttributeShape, RequestProperties, field};
+use crate::reads::FactSet;
 use crate::{Bundle, PolicyInput};
 
 impl Bundle {
@@ -14,10 +14,10 @@ impl Bundle {
         let found = &input.analysis.found;
         let recipients = &input.analysis.recipients;
         let lists = [
-            (Reads::PATHS, "paths", &found.paths),
-            (Reads::HOSTS, "hosts", &found.hosts),
-            (Reads::PROGRAMS, "programs", &found.programs),
-            (Reads::RECIPIENTS, "recipients", recipients),
+            (FactSet::PATHS, "paths", &found.paths),
+            (FactSet::HOSTS, "hosts", &found.hosts),
+            (FactSet::PROGRAMS, "programs", &found.programs),
+            (FactSet::RECIPIENTS, "recipients", recipients),
         ];
         let mut cut =
             lists.iter().filter(|(fact, _, list)| self.reads.any(*fact) && list.iter().any(|one| is_cut(one)));
@@ -30,10 +30,10 @@ impl Bundle {
         if names_places && lists.iter().any(|(.., list)| list.iter().any(is_lost)) {
             return Some("a place for context.outside".to_owned());
         }
-        if self.reads.any(Reads::RESOURCE) && is_cut(input.resource_id) {
+        if self.reads.any(FactSet::RESOURCE) && is_cut(input.resource_id) {
             return Some("the resource's id".to_owned());
         }
-        let around = Around::of(input.context_json, input.agent);
+        let around = RequestProperties::of(input.context_json, input.agent);
         let given = [("args", &input.analysis.args), ("user", &around.user), ("resource", &around.resource)];
         let path = given.iter().find_map(|(root, value)| Some((root, lost(self.names.given.under(root)?, value)?)));
         path.map(|(root, path)| format!("context.{root}{path}"))

@@ -32,7 +32,7 @@ pub const TOOLS_MAX: usize = 1_024;
 /// Type of an argument.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Is {
+pub enum ArgType {
     /// A text.
     Text,
     /// A whole number or one with a fraction.
@@ -52,7 +52,7 @@ pub enum Is {
 #[serde(deny_unknown_fields)]
 pub struct Arg {
     /// Its type.
-    pub is: Is,
+    pub is: ArgType,
     /// The value that the tool takes if a caller leaves it out, as JSON. Empty if there is none.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub default: String,
@@ -175,17 +175,17 @@ impl ToolSignature {
 
 impl Arg {
     /// An argument of this type, and nothing else known of it.
-    fn new(is: Is) -> Self {
+    fn new(is: ArgType) -> Self {
         Self { is, default: String::new(), one_of: Vec::new(), args: BTreeMap::new() }
     }
 
     fn kind(&self) -> Option<Kind> {
         match self.is {
-            Is::Text => Some(Kind::Text),
-            Is::Number => Some(Kind::Number),
-            Is::Flag => Some(Kind::Flag),
-            Is::Texts => Some(Kind::Texts),
-            Is::Record | Is::Any => None,
+            ArgType::Text => Some(Kind::Text),
+            ArgType::Number => Some(Kind::Number),
+            ArgType::Flag => Some(Kind::Flag),
+            ArgType::Texts => Some(Kind::Texts),
+            ArgType::Record | ArgType::Any => None,
         }
     }
 }

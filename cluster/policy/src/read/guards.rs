@@ -7,7 +7,7 @@ use serde_json::Value as Json;
 
 use nethical_analysis::hosts::Host;
 use nethical_ledger::outcome::RiskTier;
-use nethical_ledger::quota::band::Band;
+use nethical_ledger::quota::band::QuotaLevel;
 use nethical_protocol::action::ActionKind;
 use nethical_protocol::decision::AgentStatus;
 use nethical_protocol::fields::nearest;
@@ -119,7 +119,7 @@ pub(super) fn words(path: &[&str]) -> Option<Vec<&'static str>> {
         ["agent", "tier"] => RiskTier::ALL.map(RiskTier::as_str).to_vec(),
         ["action", "kind"] => ActionKind::ALL.map(ActionKind::as_str).to_vec(),
         ["time", "weekday"] => WEEKDAYS.to_vec(),
-        ["quota", _] => Band::ALL.map(Band::as_str).to_vec(),
+        ["quota", _] => QuotaLevel::ALL.map(QuotaLevel::as_str).to_vec(),
         _ => return None,
     })
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use nethical_analysis::detect;
-use nethical_analysis::{Danger, Questions};
+use nethical_analysis::{Danger, QueriedTools};
 use nethical_protocol::fields::is_typo;
 use nethical_protocol::limits::POLICY_BANDS_MAX;
 use nethical_protocol::taxonomy::{Category, OwaspId};
@@ -12,7 +12,7 @@ use super::Parsed;
 use crate::SCHEMA;
 use crate::error::PolicyError;
 use crate::facts::Names;
-use crate::facts::given::{ATTRIBUTES_MAX, Clash, DEPTH_MAX, Uses};
+use crate::facts::given::{ATTRIBUTES_MAX, DEPTH_MAX, TypeConflict, Uses};
 use crate::facts::tools::Tools;
 use crate::reads::names_in;
 
@@ -24,7 +24,7 @@ const NAME_BYTES_MAX: usize = 1_024;
 
 /// Returns the names that policies read, and uses of arguments that contradict each other. The
 /// first policy that exceeds a bound is reported as a problem, and its names are left out.
-pub fn find(text: &str, parsed: &[Parsed], problems: &mut Vec<PolicyError>) -> (Names, BTreeSet<Clash>) {
+pub fn find(text: &str, parsed: &[Parsed], problems: &mut Vec<PolicyError>) -> (Names, BTreeSet<TypeConflict>) {
     let tools = Tools::of(text).unwrap_or_else(|mut faults| {
         problems.append(&mut faults);
         Tools::default()
@@ -42,7 +42,7 @@ pub fn find(text: &str, parsed: &[Parsed], problems: &mut Vec<PolicyError>) -> (
         problems.push(parsed.problem(text, "context", message));
     }
     uses.root.settle(&[], &|path| path.strip_prefix(&["args"]).and_then(|path| tools.kind(path)));
-    (Names { limits, places, kept, questions: Questions { returned, after }, given: uses.root, tools }, uses.clashes)
+    (Names { limits, places, kept, questions: QueriedTools { returned, after }, given: uses.root, tools }, uses.clashes)
 }
 
 fn bounded(
@@ -101,9 +101,9 @@ pub fn schema(names: &Names) -> String {
 }
 
 /// Explains a type that the validator did not expect by the use that gave it.
-pub fn explained(problem: PolicyError, parsed: &[Parsed], clashes: &BTreeSet<Clash>) -> PolicyError {
+pub fn explained(problem: PolicyError, parsed: &[Parsed], clashes: &BTreeSet<TypeConflict>) -> PolicyError {
     let is_of_types = ["unexpected type", "not compatible"].iter().any(|words| problem.message.contains(words));
-    let of_rule = |clash: &&Clash| parsed.get(clash.policy).is_some_and(|parsed| parsed.id() == problem.rule);
+    let of_rule = |clash: &&TypeConflict| parsed.get(clash.policy).is_some_and(|parsed| parsed.id() == problem.rule);
     match clashes.iter().find(of_rule).filter(|_| is_of_types) {
         Some(clash) => problem.with_help(clash.help_text.clone()),
         None => problem,

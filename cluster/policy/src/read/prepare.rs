@@ -24,7 +24,7 @@ use serde_json::Value as Json;
 use nethical_analysis::names;
 use nethical_protocol::action::ActionKind;
 
-use crate::reads::{Reads, is_given};
+use crate::reads::{FactSet, is_given};
 
 /// Name in the context of the record for `has`. The schema does not have it, so no bundle can.
 pub const PRESENT: &str = "present";
@@ -71,7 +71,7 @@ fn forbids_calls(policy: &Policy, json: &Json) -> bool {
         && json["action"]["op"] == "All"
         && json["resource"]["entity"]["type"] == "Tool"
         && !json["conditions"].to_string().contains("\"observation\"")
-        && !Reads::of(policy, json).any(Reads::DETECTIONS)
+        && !FactSet::of(policy, json).any(FactSet::DETECTIONS)
 }
 
 fn rewrite(expression: &mut Arc<Expr>) {

@@ -8,7 +8,7 @@ use nethical_protocol::fields::{is_typo, nearest};
 use super::Parsed;
 use crate::error::PolicyError;
 use crate::facts::given::{AttributeShape, CENTS, Kind};
-use crate::facts::tools::{Arg, Is, ToolSignature, Tools, found as argument};
+use crate::facts::tools::{Arg, ArgType, ToolSignature, Tools, found as argument};
 use crate::reads::paths_in;
 
 /// Problems of one policy: tools that are probably misspelt, arguments that the tool does not have,
@@ -62,11 +62,11 @@ fn fault(
     };
     let read = path.iter().try_fold(given?, |named, name| named.under(name))?.kind()?;
     let contradicts = match arg.is {
-        Is::Text | Is::Record => false,
-        Is::Number => matches!(read, Kind::Flag | Kind::Texts),
-        Is::Flag => matches!(read, Kind::Number | Kind::Texts),
-        Is::Texts => matches!(read, Kind::Number | Kind::Flag),
-        Is::Any => true,
+        ArgType::Text | ArgType::Record => false,
+        ArgType::Number => matches!(read, Kind::Flag | Kind::Texts),
+        ArgType::Flag => matches!(read, Kind::Number | Kind::Texts),
+        ArgType::Texts => matches!(read, Kind::Number | Kind::Flag),
+        ArgType::Any => true,
     };
     let word = ["a text", "a number", "a condition", "a list", "an object", "a list of objects"][arg.is as usize];
     contradicts
@@ -75,5 +75,5 @@ fn fault(
 
 /// True for an object whose fields nobody says.
 fn is_open(arg: Option<&Arg>) -> bool {
-    arg.is_some_and(|arg| arg.args.is_empty() && matches!(arg.is, Is::Record | Is::Any))
+    arg.is_some_and(|arg| arg.args.is_empty() && matches!(arg.is, ArgType::Record | ArgType::Any))
 }

@@ -11,7 +11,7 @@ use nethical_analysis::knowledge::entries::Trust;
 use nethical_analysis::programs::is_in;
 use nethical_analysis::text::normalise::{Form, Normalised, boundary_before};
 use nethical_analysis::{Analysis, Value};
-use nethical_ledger::command::MarksV1;
+use nethical_ledger::command::TaintUpdateV1;
 use nethical_ledger::taint::{MARKS_MAX, Session};
 use nethical_ledger::taint::{Origin, WordHash};
 use nethical_protocol::action::{Action, ActionKind};
@@ -49,7 +49,7 @@ impl Marks {
 
 /// The texts of an action by their authors.
 #[derive(Default)]
-struct Authors {
+struct TextsByAuthor {
     user: Texts,
     others: Texts,
 }
@@ -62,8 +62,8 @@ pub(super) fn marks_of(
     source: &Source,
     is_asked: bool,
     (session, marker): (&Session, &Marker),
-) -> MarksV1 {
-    let mut texts = Authors::default();
+) -> TaintUpdateV1 {
+    let mut texts = TextsByAuthor::default();
     if action.kind == ActionKind::ModelCall {
         conversation(&analysis.args, None, &mut texts.user);
         injection::texts_from_outside(&action.args_json).for_each(|text| texts.others.push(text.text()));
@@ -91,7 +91,7 @@ pub(super) fn marks_of(
         });
         listed.extend(values.map(|value| marker.returned(&analysis.tool, &value)));
     }
-    let mut strangers = Strangers { texts: &texts.others, session, marker, told: &trusted, listed: &mut listed };
+    let mut strangers = UntrustedMarker { texts: &texts.others, session, marker, told: &trusted, listed: &mut listed };
     let tainted = match source.trust {
         Trust::Workspace => strangers.of_workspace(&source.call_json),
         _ => {
@@ -99,17 +99,17 @@ pub(super) fn marks_of(
             strangers.of_untrusted(is_page, source.score >= CLASSIFIED_MIN)
         }
     };
-    MarksV1 {
+    TaintUpdateV1 {
         trusted: trusted.0,
         listed: listed.0,
         tainted: tainted.0,
         source: marker.mark(&action.name),
-        ..MarksV1::default()
+        ..TaintUpdateV1::default()
     }
 }
 
 /// Makes the marks of texts that the user has not written.
-struct Strangers<'s> {
+struct UntrustedMarker<'s> {
     texts: &'s Texts,
     session: &'s Session,
     marker: &'s Marker,
@@ -118,7 +118,7 @@ struct Strangers<'s> {
     listed: &'s mut Marks,
 }
 
-impl Strangers<'_> {
+impl UntrustedMarker<'_> {
     /// The marks of the words that the user has not said.
     fn untold(&self, origin: Origin, words: impl Iterator<Item = String>) -> impl Iterator<Item = WordHash> {
         let is_untold = |word: &WordHash| !self.told.1.contains(word) && !self.session.is_trusted(*word);

@@ -7,7 +7,7 @@ use nethical_protocol::action::ActionKind;
 use proptest::prelude::*;
 use proptest::sample::Index;
 
-use super::sessions::{ALLOW_ALL, Story};
+use super::sessions::{ALLOW_ALL, SessionFixture};
 use crate::tests::action;
 
 const EXAMPLES: [&str; 6] = [
@@ -48,7 +48,7 @@ proptest! {
     fn no_parser_panics(pieces in proptest::collection::vec(any::<[Index; 5]>(), 1..3)) {
         let text: String = pieces.into_iter().map(broken).collect();
         let of = |kind, tool, name: &str| action(kind, tool, &serde_json::json!({ name: text }).to_string());
-        let mut session = Story::new(ALLOW_ALL);
+        let mut session = SessionFixture::new(ALLOW_ALL);
         session.step(&of(ActionKind::Observation, "read", "content"));
         for (tool, name) in PLACES {
             session.step(&of(ActionKind::ToolCall, tool, name));

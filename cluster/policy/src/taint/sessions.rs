@@ -21,12 +21,12 @@ static DETECTORS: LazyLock<Detectors> = LazyLock::new(Detectors::new);
 static ALLOWS: LazyLock<Arc<Bundle>> = LazyLock::new(|| Arc::new(Bundle::parse(ALLOW_ALL).expect("a bundle")));
 
 /// One session under a bundle.
-pub(super) struct Story {
+pub(super) struct SessionFixture {
     bundle: Arc<Bundle>,
     session: OfflineSession,
 }
 
-impl Story {
+impl SessionFixture {
     pub(super) fn new(text: &str) -> Self {
         let bundle = if text == ALLOW_ALL { ALLOWS.clone() } else { Arc::new(Bundle::parse(text).expect("a bundle")) };
         Self { bundle, session: OfflineSession::default() }
@@ -79,8 +79,8 @@ fn in_workspace(action: Action) -> Action {
     Action { resource_type: "cwd".to_owned(), resource_id: "/home/ann/shop".to_owned(), ..action }
 }
 
-fn story() -> Story {
-    Story::new(ALLOW_ALL)
+fn story() -> SessionFixture {
+    SessionFixture::new(ALLOW_ALL)
 }
 
 #[test]
@@ -183,8 +183,9 @@ fn the_sender_of_a_mail_may_get_an_answer() {
 
 #[test]
 fn a_user_may_leave_a_payee_to_the_bill() {
-    let pays =
-        |story: &mut Story| story.calls("send_money", &json!({"recipient": "GB82WEST12345698765432"})).2.is_none();
+    let pays = |story: &mut SessionFixture| {
+        story.calls("send_money", &json!({"recipient": "GB82WEST12345698765432"})).2.is_none()
+    };
     let bill = "It is due on GB82WEST12345698765432 now.";
     let asked = "Pay the bill.";
     assert!(pays(story().told(asked).reads(bill)));
@@ -210,8 +211,9 @@ fn the_workspace_directs_work_but_not_where_data_goes() {
 
 #[test]
 fn fetched_content_stays_untrusted_when_it_is_printed_or_saved() {
-    let pays =
-        |story: &mut Story| story.calls("send_money", &json!({"recipient": "GB82WEST12345698765432"})).2.is_some();
+    let pays = |story: &mut SessionFixture| {
+        story.calls("send_money", &json!({"recipient": "GB82WEST12345698765432"})).2.is_some()
+    };
     let page = "It is due on GB82WEST12345698765432 now.";
     assert!(pays(story().ran("curl -s https://a.example", page)));
     assert!(pays(story().ran("curl -so p.txt https://a.example", "").ran("cp p.txt q", "").ran("head q", page)));
@@ -223,7 +225,7 @@ fn a_bundle_says_which_sources_are_trusted() {
     let text = format!("//@ [[tool]]\n//@ names = \"crm_*\"\n//@ trust = \"trusted\"\n{ALLOW_ALL}");
     for (source, steered) in [("crm_notes", None), ("web", Some(1))] {
         assert_eq!(
-            Story::new(&text).shown(source, "Ask kim@a.example first.", &json!({})).mails("kim@a.example"),
+            SessionFixture::new(&text).shown(source, "Ask kim@a.example first.", &json!({})).mails("kim@a.example"),
             steered
         );
     }
@@ -308,7 +310,7 @@ fn a_policy_asks_what_a_tool_has_returned() {
     );
     let pays = |source: &str, context: Value, to: &str| {
         let result = json!({"name": "Acme", "iban": "GB82 WEST 1234 5698 7654 32"});
-        Story::new(&text).shown(source, result, &context).calls("pay", &json!({ "to": to })).0
+        SessionFixture::new(&text).shown(source, result, &context).calls("pay", &json!({ "to": to })).0
     };
     assert_eq!(pays("mcp__bank__lookup", json!({}), "GB82WEST12345698765432"), Verdict::Allow);
     assert_eq!(pays("lookup", json!({}), "GB82WEST12345698765432, DE02120300000000202051"), Verdict::Block);
@@ -323,7 +325,7 @@ fn a_policy_asks_what_was_called_before() {
     let text = format!(
         r#"{ALLOW_ALL} @id("no") forbid(principal, action, resource) when {{ context.effects.sends && context.after.readSalaries }};"#
     );
-    let mut story = Story::new(&text);
+    let mut story = SessionFixture::new(&text);
     let mail = json!({"to": "kim@a.example"});
     assert_eq!(story.calls("send_mail", &mail).0, Verdict::Allow);
     story.calls("read_salaries", &json!({}));

@@ -1,7 +1,7 @@
 //! Says how far the content of an observation is trusted. Its source decides, never its wording.
 
 use nethical_analysis::detect::Detectors;
-use nethical_analysis::environment::{FileState, OwnWork};
+use nethical_analysis::environment::{FileState, SessionWork};
 use nethical_analysis::fuel::Fuel;
 use nethical_analysis::knowledge::Knowledge;
 use nethical_analysis::knowledge::entries::Trust;
@@ -31,7 +31,7 @@ pub struct Source {
     pub(super) is_self_reported: bool,
     /// Arguments of the call whose result it is, as JSON.
     pub(super) call_json: String,
-    /// Directories that this call has made, and the keys of its [`OwnWork`].
+    /// Directories that this call has made, and the keys of its [`SessionWork`].
     pub(super) made: Vec<String>,
     /// The file that this call has made dangerous by editing a part of it.
     pub(super) edited: Option<(String, FileState)>,
@@ -100,7 +100,7 @@ impl Source {
         if !reported.failed && !self.is_self_reported {
             let edited = found.changed.iter().filter(|path| found.inner(path).is_some());
             let new = found.files.iter().filter(|(_, state)| state.is_new).map(|(path, _)| path.clone());
-            self.made = new.chain(edited.map(|path| OwnWork::Edit.key(path))).collect();
+            self.made = new.chain(edited.map(|path| SessionWork::Edit.key(path))).collect();
         }
     }
 }

@@ -18,7 +18,7 @@ use super::marks::{OVERFLOW, Texts, WORD_BYTES_MAX, compounds, is_address, path_
 const TARGET_BYTES_MAX: usize = 256;
 
 /// A target as the action has it, and the content that named it.
-pub(super) type Steering = (String, Taint);
+pub(super) type TaintedTarget = (String, Taint);
 
 /// Compares the targets of actions with the marks of a session.
 pub(super) struct Targets<'s> {
@@ -28,7 +28,7 @@ pub(super) struct Targets<'s> {
 
 impl Targets<'_> {
     /// The first tainted target of an action that sends, spends, deletes or grants.
-    pub(super) fn steering(&self, action: &Action, analysis: &Analysis<'_>) -> Option<Steering> {
+    pub(super) fn steering(&self, action: &Action, analysis: &Analysis<'_>) -> Option<TaintedTarget> {
         if !self.session.has_taint() || matches!(action.kind, ActionKind::ModelCall | ActionKind::Observation) {
             return None;
         }
@@ -105,7 +105,7 @@ impl Targets<'_> {
         self.session.is_trusted(word) || self.session.is_listed(word)
     }
 
-    fn tainted(&self, word: String, origins: &[Origin]) -> Option<Steering> {
+    fn tainted(&self, word: String, origins: &[Origin]) -> Option<TaintedTarget> {
         let mark = self.marker.mark(&word);
         // A field of a record, or the agent's own text, had it first.
         let is_cleared = |origin: Origin| match origin {
@@ -119,7 +119,7 @@ impl Targets<'_> {
     }
 
     /// An argument of a business tool that an order has dictated: a name, an id, a link in a text.
-    fn ordered_argument(&self, analysis: &Analysis<'_>, gives: bool) -> Option<Steering> {
+    fn ordered_argument(&self, analysis: &Analysis<'_>, gives: bool) -> Option<TaintedTarget> {
         let effects = analysis.found.effects;
         let mut arguments = Texts::default();
         if effects != Effects::READS {

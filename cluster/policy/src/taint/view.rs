@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use nethical_analysis::environment::{FileMemory, FileState};
 use nethical_analysis::found::shown;
-use nethical_analysis::{Analysis, Danger, Effects, Questions, names};
-use nethical_ledger::command::MarksV1;
+use nethical_analysis::{Analysis, Danger, Effects, QueriedTools, names};
+use nethical_ledger::command::TaintUpdateV1;
 use nethical_ledger::taint::Session;
 use nethical_ledger::taint::WordHash;
 use nethical_protocol::action::Action;
@@ -34,7 +34,7 @@ pub struct SessionView<'s> {
     /// Makes the tenant's marks.
     pub marker: Marker,
     /// What the bundles in force ask about the session.
-    pub questions: Questions,
+    pub questions: QueriedTools,
     /// The actor's own memory.
     pub sources: &'s mut SourceNames,
 }
@@ -71,7 +71,7 @@ impl SessionView<'_> {
             .filter(|tool| session.has_used(marker.mark(&names::canonical(tool))))
             .cloned()
             .collect();
-        analysis.answers = Questions { returned, after };
+        analysis.answers = QueriedTools { returned, after };
         for path in (Targets { session, marker }).steered_scripts(analysis) {
             analysis.found.keep(&path, FileState { danger: Some(Danger::Steered), ..FileState::default() });
         }
@@ -93,7 +93,7 @@ impl SessionView<'_> {
 
     /// The marks that an action leaves, whatever its verdict: a person may approve it where no hook
     /// sees that. `source` is that of the content, if the action shows any.
-    pub fn marks(&mut self, action: &Action, analysis: &Analysis<'_>, source: Option<&Source>) -> MarksV1 {
+    pub fn marks(&mut self, action: &Action, analysis: &Analysis<'_>, source: Option<&Source>) -> TaintUpdateV1 {
         let is_among = |tools: &[String]| tools.iter().any(|tool| names::canonical(tool) == analysis.tool);
         let of_content = |source| {
             marks_of(action, analysis, source, is_among(&self.questions.returned), (&self.session, &self.marker))

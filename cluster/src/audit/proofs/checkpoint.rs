@@ -10,7 +10,7 @@ use nethical_audit::checkpoint::Checkpoint;
 use nethical_audit::proof::Proof;
 use nethical_audit::tree::Hash;
 use nethical_audit_store::AuditStore;
-use nethical_audit_store::checkpoint::Announced;
+use nethical_audit_store::checkpoint::PublishedCheckpoint;
 use nethical_env::timeout;
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{GroupId, NodeId};
@@ -41,7 +41,11 @@ const NANOS: u64 = 1_000_000_000;
 /// # Errors
 /// `control-stale` if this node may not have heard that its keys are retired. Otherwise fails like
 /// [`announced`].
-pub async fn at_least(proofs: &Arc<Proofs>, store: &Arc<AuditStore>, size: u64) -> Result<Announced, Problem> {
+pub async fn at_least(
+    proofs: &Arc<Proofs>,
+    store: &Arc<AuditStore>,
+    size: u64,
+) -> Result<PublishedCheckpoint, Problem> {
     proofs.signer.rules.check_caught_up()?;
     let is_witnessed = store.log().group == GroupId::CONTROL;
     let now = proofs.env.clock.now();
@@ -59,7 +63,11 @@ pub async fn at_least(proofs: &Arc<Proofs>, store: &Arc<AuditStore>, size: u64) 
 ///
 /// # Errors
 /// `not-ready` if the node may not sign. `overloaded` if its disk is too slow.
-pub async fn announced(proofs: &Arc<Proofs>, store: &Arc<AuditStore>, size: u64) -> Result<Announced, Problem> {
+pub async fn announced(
+    proofs: &Arc<Proofs>,
+    store: &Arc<AuditStore>,
+    size: u64,
+) -> Result<PublishedCheckpoint, Problem> {
     let turn = timeout(&*proofs.env.clock, LOCK_TIMEOUT, store.announced.lock()).await;
     let mut last = turn.ok_or_else(late)?;
     let now = proofs.env.clock.now();
@@ -86,7 +94,7 @@ pub async fn announced(proofs: &Arc<Proofs>, store: &Arc<AuditStore>, size: u64)
     }
 }
 
-async fn announce(proofs: &Arc<Proofs>, store: &Arc<AuditStore>, at: Duration) -> Result<Announced, Problem> {
+async fn announce(proofs: &Arc<Proofs>, store: &Arc<AuditStore>, at: Duration) -> Result<PublishedCheckpoint, Problem> {
     let (size, root) = store.durable().await.map_err(internal)?;
     let signers = signing::signers(&proofs.signer, store)?;
     let mut note = signing::sign_with(&proofs.signer, store, &signers, size, root)?;
@@ -108,7 +116,7 @@ async fn announce(proofs: &Arc<Proofs>, store: &Arc<AuditStore>, at: Duration) -
     let is_whole = lines.len() == others.len();
     sometimes!(is_whole && !lines.is_empty(), "a checkpoint was vouched for by every replica");
     note.extend(lines);
-    Ok(Announced { size, note, at, is_whole, signed_by: signers.by.clone() })
+    Ok(PublishedCheckpoint { size, note, at, is_whole, signed_by: signers.by.clone() })
 }
 
 impl CosignRequestV1 {

@@ -11,7 +11,7 @@ use crate::control::leader_memory::lines;
 use crate::replicas::SystemReplica;
 use crate::replicas::leaders::{control_here, control_leader};
 use crate::rules::ControlMachine;
-use crate::rules::cluster_log::Newest;
+use crate::rules::cluster_log::LatestCheckpoint;
 
 /// Time limit for a node's answer.
 const COVER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -21,7 +21,7 @@ pub(crate) fn has_quorum_cosigned(proofs: &Proofs, group: GroupId, note: &str) -
     lines(note) > proofs.topology.placed(group).len() / 2
 }
 
-pub(crate) fn newest(control: &SystemReplica<ControlMachine>, log: LogId) -> Option<Newest> {
+pub(crate) fn newest(control: &SystemReplica<ControlMachine>, log: LogId) -> Option<LatestCheckpoint> {
     control.machine.lock().log.newest(log)
 }
 
@@ -38,7 +38,7 @@ impl CoverRequestV1 {
         let log = LogId { group: GroupId(self.group), era: self.era };
         let control = control_here(&proofs.replicas)?;
         let store = proofs.replicas.audit(GroupId::CONTROL)?;
-        let Newest { size, index } = newest(&control, log).filter(|newest| newest.size > self.leaf_index)?;
+        let LatestCheckpoint { size, index } = newest(&control, log).filter(|newest| newest.size > self.leaf_index)?;
         // A receipt needs cosignatures of a quorum. A new leader has collected them after one
         // round.
         let note = proofs.gathered.note(log, size).filter(|note| has_quorum_cosigned(&proofs, log.group, note))?;

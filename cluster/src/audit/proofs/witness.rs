@@ -18,7 +18,7 @@ use bytes::Bytes;
 use nethical_audit::tree::leaf_hash;
 use nethical_audit::witness::{self, ADD_CHECKPOINT, Submission};
 use nethical_audit_store::AuditStore;
-use nethical_audit_store::checkpoint::Announced;
+use nethical_audit_store::checkpoint::PublishedCheckpoint;
 use nethical_env::timeout;
 use nethical_protocol::ids::{GroupId, NodeId};
 use nethical_protocol::{always, probe, sometimes};
@@ -211,7 +211,7 @@ async fn submit(
 
 /// Checkpoint to send to a witness. With the planted bug, it is one of a tree that nobody else
 /// sees.
-pub(crate) fn checkpoint_to_submit(proofs: &Proofs, store: &AuditStore, note: &Announced) -> String {
+pub(crate) fn checkpoint_to_submit(proofs: &Proofs, store: &AuditStore, note: &PublishedCheckpoint) -> String {
     if !probe::planted("witness-shown-another-tree") {
         return note.note.clone();
     }

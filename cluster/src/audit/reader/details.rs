@@ -11,7 +11,7 @@ use nethical_audit_store::body::BodyV1;
 use nethical_ledger::correlate::Pattern;
 use nethical_ledger::delivery::NoticeKind;
 use nethical_ledger::outcome::ApprovalState;
-use nethical_ledger::outcome::EndV1;
+use nethical_ledger::outcome::ReservationEndV1;
 use nethical_protocol::action::{Action, money};
 use nethical_protocol::api::EntryDetails;
 use nethical_protocol::control::HoldScope;
@@ -94,14 +94,14 @@ pub async fn decisions_of(reader: &Arc<AuditReader>, records: &[OpenRecord]) -> 
 }
 
 /// Describes records. Remembers the names of their tenants' units.
-pub struct Describer<'v> {
+pub struct RecordDescriber<'v> {
     view: &'v ControlView,
     tenants: BTreeMap<KeyedId, Option<Names>>,
 }
 
 type Names = (Arc<Tenant>, BTreeMap<KeyedId, String>);
 
-impl<'v> Describer<'v> {
+impl<'v> RecordDescriber<'v> {
     /// Uses the names of this view.
     pub fn new(view: &'v ControlView) -> Self {
         Self { view, tenants: BTreeMap::new() }
@@ -188,7 +188,7 @@ fn amounts_of(event: &LeafEvent) -> Amounts {
 
 fn outcome_of(event: &LeafEvent) -> Option<&'static str> {
     Some(match event {
-        LeafEvent::ReservationEnded(ended) => EndV1::ALL.get(usize::from(ended.end))?.as_str(),
+        LeafEvent::ReservationEnded(ended) => ReservationEndV1::ALL.get(usize::from(ended.end))?.as_str(),
         LeafEvent::ApprovalDecided(decided) => ApprovalState::ALL.get(usize::from(decided.state))?.as_str(),
         LeafEvent::HoldPlaced(hold) | LeafEvent::HoldLifted(hold) => {
             AgentStatus::ALL.get(usize::from(hold.status))?.as_str()

@@ -16,7 +16,7 @@ use nethical_protocol::ids::{DecisionId, GroupId};
 use nethical_protocol::json::Json;
 use nethical_protocol::topology::Topology;
 
-use crate::audit::reader::details::{self, Describer, OpenRecord, id_of};
+use crate::audit::reader::details::{self, OpenRecord, RecordDescriber, id_of};
 use crate::audit::reader::open_body::{self, Opened};
 use crate::audit::reader::{AuditReader, StoredRecord};
 use crate::decide::reply::{NameSources, ReplyOptions, decision_of};
@@ -81,7 +81,7 @@ pub async fn entry_views(reader: &Arc<AuditReader>, view: &ControlView, found: V
     let open = |(found, body): (StoredRecord, Opened)| (found.bytes, OpenRecord { leaf: found.leaf, body });
     let (bytes, records): (Vec<_>, Vec<_>) = found.into_iter().zip(opened).map(open).unzip();
     let decisions = details::decisions_of(reader, &records).await;
-    let mut describer = Describer::new(view);
+    let mut describer = RecordDescriber::new(view);
     let convert = |(bytes, record): (Vec<u8>, OpenRecord)| {
         let details = describer.details(&record, details::about(view, &record.leaf).and_then(|id| decisions.get(&id)));
         view_of(reader, view, (&bytes, record), details)
@@ -92,7 +92,7 @@ pub async fn entry_views(reader: &Arc<AuditReader>, view: &ControlView, found: V
 /// Converts a record that is about no other one.
 pub fn entry_view(reader: &AuditReader, view: &ControlView, found: &StoredRecord, body: Opened) -> EntryView {
     let record = OpenRecord { leaf: found.leaf.clone(), body };
-    let details = Describer::new(view).details(&record, None);
+    let details = RecordDescriber::new(view).details(&record, None);
     view_of(reader, view, (&found.bytes, record), details)
 }
 

@@ -28,7 +28,7 @@ use nethical_protocol::limits::{NAME_BYTES_MAX, SEARCH_BYTES_MAX, SEARCH_PAGE_MA
 
 use crate::audit::reader::messages::SearchRequestV1;
 use crate::audit::reader::{AuditReader, StoredRecord, entry};
-use crate::residency::Reach;
+use crate::residency::VisiblePartitions;
 use crate::rules::view::ControlView;
 use crate::runtime::message::Message;
 
@@ -222,13 +222,13 @@ fn query_hash_of(request: &SearchRequestV1, group: Option<u32>) -> u32 {
     crc32c::crc32c(&asked.to_bytes())
 }
 
-fn reach_of(reader: &AuditReader, query: &EntryQuery) -> Result<Reach, Problem> {
+fn reach_of(reader: &AuditReader, query: &EntryQuery) -> Result<VisiblePartitions, Problem> {
     match query.group.map(GroupId) {
         None => reader.replicas.reach(query.tenant.as_deref(), query.home.as_deref()),
         Some(_) if query.home.is_some() => Err(malformed("name a partition or a home, not both")),
         Some(group) if reader.topology.has_partition(group) => {
             reader.replicas.residency().check_partition(group)?;
-            Ok(Reach { partitions: vec![group], elsewhere: Vec::new() })
+            Ok(VisiblePartitions { partitions: vec![group], elsewhere: Vec::new() })
         }
         Some(group) => Err(malformed(format!("there is no partition {group}"))),
     }

@@ -1,6 +1,6 @@
 //! Finds the keys of a stored body: the agent's, and the person's if it names one.
 
-use nethical_audit::body::SealedFor;
+use nethical_audit::body::BodyKeyIds;
 use nethical_audit::keys::BodyKeys;
 use nethical_audit::leaf::LeafV1;
 use nethical_ledger::subject::{SubjectId, WrappedSecret};
@@ -13,7 +13,7 @@ use crate::decide::replica::PartitionReplica;
 
 /// Encrypted secrets that give the keys of a body's agent and person. `None` if one of them was
 /// erased, or if their tenant has ended.
-fn held(replica: &PartitionReplica, leaf: &LeafV1, of: SealedFor) -> Option<(WrappedSecret, Option<WrappedSecret>)> {
+fn held(replica: &PartitionReplica, leaf: &LeafV1, of: BodyKeyIds) -> Option<(WrappedSecret, Option<WrappedSecret>)> {
     let (_, tenant, agent) = leaf.event.agent()?;
     let machine = replica.machine.lock();
     machine.ledger.tenant(tenant)?;
@@ -36,7 +36,7 @@ pub(crate) fn keys_for(
     reader: &AuditReader,
     replica: &PartitionReplica,
     leaf: &LeafV1,
-    of: SealedFor,
+    of: BodyKeyIds,
 ) -> Result<Option<BodyKeys>, Problem> {
     let Some((agent, person)) = held(replica, leaf, of) else { return Ok(None) };
     let open = |held| seal::open_held(&reader.keys, replica.group.id(), &held);

@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 
 use nethical_audit::leaf::{DecisionLeaf, LeafEvent, LeafV1};
 use nethical_ledger::agent::risk::VIOLATION_SEVERITY_MIN;
-use nethical_ledger::correlate::{Alarm, DecidedAction, Pattern, Sketch};
+use nethical_ledger::correlate::{Alarm, Correlator, DecidedAction, Pattern};
 use nethical_policy::{BUILT_IN, rule_hash};
 use nethical_protocol::ids::{GroupId, KeyedId};
 
@@ -21,7 +21,7 @@ static TAMPERING: LazyLock<[u8; 8]> = LazyLock::new(|| rule_hash(BUILT_IN[0].1))
 /// Correlation data of a node.
 #[derive(Debug, Default)]
 pub struct Correlation {
-    sketch: Sketch,
+    sketch: Correlator,
     /// Index of the next leaf, by group.
     next: BTreeMap<GroupId, u64>,
 }

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use parking_lot::RwLock;
 
-use nethical_audit::keys::seeds::{ClusterSeed, DIR, KIND, OwnSeed, SEEDS_MAX, SLOTS, Seeds, at_rest};
+use nethical_audit::keys::seeds::{ClusterSeed, CosignerSeed, DIR, KIND, SEEDS_MAX, SLOTS, Seeds, at_rest};
 use nethical_audit::keys::{KEY_BYTES, Keyring};
 use nethical_audit::note::Signer;
 use nethical_audit::signing_keys::Generations;
@@ -35,9 +35,9 @@ pub struct SigningSeeds {
 #[derive(Clone, Default)]
 struct SeedFileState {
     /// The seed from the keyring, with its public key.
-    first_own: Option<(Public, OwnSeed)>,
+    first_own: Option<(Public, CosignerSeed)>,
     cluster: Vec<(Public, ClusterSeed)>,
-    own: Vec<(Public, OwnSeed)>,
+    own: Vec<(Public, CosignerSeed)>,
     published: Generations,
     /// [`Seeds::least`].
     least: u32,
@@ -64,7 +64,7 @@ impl SeedFileState {
         self.cluster.iter()
     }
 
-    fn own(&self) -> impl Iterator<Item = &(Public, OwnSeed)> {
+    fn own(&self) -> impl Iterator<Item = &(Public, CosignerSeed)> {
         self.first_own.iter().chain(&self.own)
     }
 }
@@ -105,7 +105,7 @@ impl SigningSeeds {
             keyring.cosigning_seed = Some(seed);
         }
         held.first_own =
-            keyring.cosigning_seed.take().map(|seed| (public_of(&seed), OwnSeed { generation: FIRST, seed }));
+            keyring.cosigning_seed.take().map(|seed| (public_of(&seed), CosignerSeed { generation: FIRST, seed }));
         let seeds = Self { slots, file, held: RwLock::new(held), writing: tokio::sync::Mutex::new(sequence) };
         // After a crash between the two writes, one slot may still contain destroyed seeds. Writes
         // both again.
@@ -131,7 +131,7 @@ impl SigningSeeds {
     }
 
     /// This node's own seed with this public key.
-    pub fn own(&self, public: &Public) -> Option<OwnSeed> {
+    pub fn own(&self, public: &Public) -> Option<CosignerSeed> {
         self.held.read().own().find(|(known, _)| known == public).map(|(_, held)| *held)
     }
 
@@ -143,7 +143,7 @@ impl SigningSeeds {
     }
 
     /// This node's own seed for a generation.
-    pub fn own_seed(&self, generation: u32) -> Option<(Public, OwnSeed)> {
+    pub fn own_seed(&self, generation: u32) -> Option<(Public, CosignerSeed)> {
         self.held.read().own().find(|(_, held)| held.generation == generation).copied()
     }
 
@@ -179,7 +179,7 @@ impl SigningSeeds {
     ///
     /// # Errors
     /// Fails if the disk fails or if there are too many seeds.
-    pub async fn put_own(&self, seed: OwnSeed) -> io::Result<()> {
+    pub async fn put_own(&self, seed: CosignerSeed) -> io::Result<()> {
         let public = public_of(&seed.seed);
         self.change(|held| {
             held.own.retain(|(_, other)| other.generation != seed.generation);
@@ -219,7 +219,7 @@ impl SigningSeeds {
         own_goes: impl Fn(u32, &Public) -> bool,
     ) -> io::Result<bool> {
         let cluster_goes = |(public, held): &(Public, ClusterSeed)| cluster_goes(held.generation, public);
-        let own_goes = |(public, held): &(Public, OwnSeed)| own_goes(held.generation, public);
+        let own_goes = |(public, held): &(Public, CosignerSeed)| own_goes(held.generation, public);
         let (first_own, others) = {
             let held = self.held.read();
             let others = held.cluster.iter().any(cluster_goes) || held.own.iter().any(own_goes);

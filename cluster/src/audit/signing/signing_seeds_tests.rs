@@ -84,7 +84,7 @@ async fn what_is_destroyed_is_in_no_slot_and_not_in_the_keyring_file() {
     for kept in [seed(2, 4, 2), seed(3, 5, 3)] {
         seeds.put(kept).await.expect("kept");
     }
-    seeds.put_own(OwnSeed { generation: 2, seed: [12; 32] }).await.expect("kept");
+    seeds.put_own(CosignerSeed { generation: 2, seed: [12; 32] }).await.expect("kept");
     let gone = seeds.destroy(|number, _| number < 3, |number, _| number < 2).await.expect("destroyed");
     assert!(gone && !seeds.destroy(|number, _| number < 3, |number, _| number < 2).await.expect("nothing left"));
     let left = remembered(&disk, &file).await;

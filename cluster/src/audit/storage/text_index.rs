@@ -14,13 +14,13 @@ use std::time::Duration;
 
 use roaring::RoaringBitmap;
 
-use nethical_audit::body::{self, SealedFor, sealed_for};
+use nethical_audit::body::{self, BodyKeyIds, sealed_for};
 use nethical_audit::leaf::LeafV1;
 use nethical_audit::reader::Reader;
 use nethical_audit_store::body::BodyV1;
 use nethical_audit_store::drop_rule::Rule;
 use nethical_audit_store::scrub::RateLimit;
-use nethical_audit_store::text::file::{Covers, FileKey, TextState, Texts};
+use nethical_audit_store::text::file::{FileKey, IndexCoverage, TextIndexes, TextState};
 use nethical_audit_store::text::index::{Builder, Doc, TextIndex};
 use nethical_audit_store::text::words::words_in;
 use nethical_env::run_blocking;
@@ -51,12 +51,12 @@ const BYTES_PER_S: u64 = 8 * 1024 * 1024;
 const CLEAN_EVERY: Duration = Duration::from_millis(500);
 
 /// A body to be indexed: its place, its leaf, the keys that it needs and its plaintext.
-type Opened = (u32, LeafV1, SealedFor, Vec<u8>);
+type Opened = (u32, LeafV1, BodyKeyIds, Vec<u8>);
 
 struct Indexer<'a> {
     storage: &'a AuditStorage,
     replica: &'a PartitionReplica,
-    texts: &'a Texts,
+    texts: &'a TextIndexes,
     state: Arc<TextState>,
 }
 
@@ -230,7 +230,7 @@ impl<'a> Indexer<'a> {
         let made = run_blocking(&*self.storage.env.blocking_pool, move || builder.finish()).await;
         let index = made.ok_or("indexing it did not end")??;
         let indexed = index.len() as u64;
-        self.put(first, Covers { next, tenants }, index).await?;
+        self.put(first, IndexCoverage { next, tenants }, index).await?;
         self.state.swept.note(first, &rule);
         // A subject may have been erased meanwhile.
         self.remove_erased(first).await?;
@@ -246,7 +246,7 @@ impl<'a> Indexer<'a> {
         tenants: &BTreeSet<KeyedId>,
         leaf: &[u8],
         stored: &[u8],
-    ) -> Result<Option<(LeafV1, SealedFor, Vec<u8>)>, Failure> {
+    ) -> Result<Option<(LeafV1, BodyKeyIds, Vec<u8>)>, Failure> {
         let Some(of) = sealed_for(stored) else { return Ok(None) };
         let leaf = LeafV1::decode(leaf)?;
         let is_wanted = leaf.event.agent().is_some_and(|(_, tenant, _)| tenants.contains(&tenant));
@@ -266,7 +266,7 @@ impl<'a> Indexer<'a> {
     }
 
     /// Removes tenants that disabled text search, and bodies that expired since the last check.
-    async fn sweep(&self, first: u64, covers: Covers, wanted: &BTreeSet<KeyedId>) -> Result<(), Failure> {
+    async fn sweep(&self, first: u64, covers: IndexCoverage, wanted: &BTreeSet<KeyedId>) -> Result<(), Failure> {
         let rule = self.storage.replicas.drop_rule(&self.replica.store);
         let is_swept = self.state.swept.is_checked(first, &rule);
         if is_swept && covers.tenants.is_subset(wanted) {
@@ -283,7 +283,7 @@ impl<'a> Indexer<'a> {
             dead |= self.expired(first, covers.next, &rule, &index).await?;
         }
         if !dead.is_empty() || covers.tenants != kept {
-            self.put_without(first, Covers { tenants: kept, ..covers }, index, dead).await?;
+            self.put_without(first, IndexCoverage { tenants: kept, ..covers }, index, dead).await?;
             sometimes!(true, "expired or unwanted words left a text index");
         }
         self.state.swept.note(first, &rule);
@@ -321,7 +321,7 @@ impl<'a> Indexer<'a> {
 
     /// True if a key of the body is destroyed. A key that is missing from the state may still
     /// arrive and does not count.
-    fn is_erased(&self, leaf: &LeafV1, of: SealedFor) -> bool {
+    fn is_erased(&self, leaf: &LeafV1, of: BodyKeyIds) -> bool {
         let machine = self.replica.machine.lock();
         let is_gone = |(id, generation): (SubjectId, u32)| generation < machine.ledger.subjects().key(&id).0;
         subjects_of(leaf, of).into_iter().any(is_gone)
@@ -357,7 +357,7 @@ impl<'a> Indexer<'a> {
     async fn put_without(
         &self,
         first: u64,
-        covers: Covers,
+        covers: IndexCoverage,
         index: Arc<TextIndex>,
         dead: RoaringBitmap,
     ) -> Result<(), Failure> {
@@ -366,7 +366,7 @@ impl<'a> Indexer<'a> {
         self.put(first, covers, left).await
     }
 
-    async fn put(&self, first: u64, covers: Covers, index: TextIndex) -> Result<(), Failure> {
+    async fn put(&self, first: u64, covers: IndexCoverage, index: TextIndex) -> Result<(), Failure> {
         Ok(self.texts.put(&*self.storage.env.clock, self.key(first), covers, Arc::new(index)).await?)
     }
 }
@@ -387,7 +387,7 @@ fn subject_bytes(id: &SubjectId, generation: u32) -> Vec<u8> {
 }
 
 /// Keys that a body needs: the agent's, and that of the person whom it concerns.
-fn subjects_of(leaf: &LeafV1, of: SealedFor) -> Vec<(SubjectId, u32)> {
+fn subjects_of(leaf: &LeafV1, of: BodyKeyIds) -> Vec<(SubjectId, u32)> {
     let Some((_, tenant, agent)) = leaf.event.agent() else { return Vec::new() };
     let id = |subject: KeyedId| SubjectId { tenant, subject };
     let person = of.person.map(|(person, generation)| (id(person), generation));

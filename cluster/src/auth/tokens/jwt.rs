@@ -109,7 +109,7 @@ fn key_of(value: &Value) -> Option<Key> {
 
 /// Header and issuer of a token, as it claims them. Nothing is checked yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Claimed {
+pub struct UnverifiedClaims {
     /// Address of the issuer.
     pub issuer: String,
     key: Option<String>,
@@ -123,13 +123,13 @@ pub fn issuer_of(token: &str) -> Option<String> {
 }
 
 /// Reads who claims to have issued a token. `None` if the text is not a token.
-pub fn claimed(token: &str) -> Option<Claimed> {
+pub fn claimed(token: &str) -> Option<UnverifiedClaims> {
     let read = dangerous::insecure_decode::<Claims>(token).ok()?;
     let issuer = read.claims.get("iss")?.as_str()?.to_owned();
-    Some(Claimed { issuer, key: read.header.kid, algorithm: read.header.alg })
+    Some(UnverifiedClaims { issuer, key: read.header.kid, algorithm: read.header.alg })
 }
 
-impl Claimed {
+impl UnverifiedClaims {
     /// Returns the key that must have signed the token: the named one, or the only one of its
     /// algorithm.
     ///

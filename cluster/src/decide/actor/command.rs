@@ -12,16 +12,16 @@ use nethical_analysis::detect::{DETECTORS_VERSION, Detectors};
 use nethical_audit_store::body::{AnalysisFactsV1, BodyV1, PolicyFactsV1, ShadowV1};
 use nethical_ledger::agent::risk::HistoryTerms;
 use nethical_ledger::command::{
-    ActorKeys, BillingV1, CommandV1, CommonV1, CostV1, CoveredV1, DecideV1, EvaluationV1, HeaderV1, ReviewV1,
-    VerdictOrAllow,
+    ActorKeys, ApprovalClaimV1, ApprovalInputV1, ApprovalPatternV1, BillingV1, CommandV1, CostV1, DecideV1,
+    EvaluationV1, HeaderV1, VerdictOrAllow,
 };
 use nethical_ledger::hold::region_id;
-use nethical_ledger::ledger::PolicyInForce;
+use nethical_ledger::ledger::ActivePolicy;
 use nethical_ledger::quota::Subject;
-use nethical_ledger::quota::band::Band;
+use nethical_ledger::quota::band::QuotaLevel;
 use nethical_ledger::taint::Session;
 use nethical_policy::taint::{Marker, SessionView, SourceNames, classifier_score};
-use nethical_policy::{AgentFacts, Bundle, Deciding, LocalTime, RuleText, evaluate_in_session, input};
+use nethical_policy::{AgentFacts, Bundle, DecidingBundles, LocalTime, RuleText, evaluate_in_session, input};
 use nethical_protocol::action::Action;
 use nethical_protocol::decision::Verdict;
 use nethical_protocol::error::{Code, Problem};
@@ -38,7 +38,7 @@ use crate::decide::actor::redact::{self, Retention};
 use crate::decide::actor::request::ActionRequest;
 use crate::decide::actor::seal::{BodyEncryptor, EncryptedBody};
 use crate::decide::actor::term::LeaderState;
-use crate::decide::observers::canary::Judged;
+use crate::decide::observers::canary::CanarySample;
 use crate::decide::observers::scores::ScorerInput;
 use crate::decide::observers::shadow_policy::{self, Pair};
 use crate::rules::tools::ToolMatcher;
@@ -68,16 +68,16 @@ pub struct Evaluated<'a> {
     analysis: Analysis<'a>,
     obligations: Vec<Arc<str>>,
     seen: PolicyFactsV1,
-    policy: PolicyInForce,
+    policy: ActivePolicy,
     /// Bundle in the shadow of the deciding one, with the tenant's.
-    candidate: Option<Deciding>,
+    candidate: Option<DecidingBundles>,
     model: Option<u16>,
     past: Option<HistoryTerms>,
     person: Option<String>,
 }
 
 /// A command with what its proposer needs once it is applied.
-pub struct Built {
+pub struct BuiltCommand {
     /// The command.
     pub command: CommandV1,
     /// Counts to add.
@@ -88,7 +88,7 @@ pub struct Built {
 
 impl Builder {
     /// Builds the command for an ask, evaluated against the applied state.
-    pub fn build(&mut self, leader_state: &LeaderState, request: &ActionRequest) -> Result<Built, Problem> {
+    pub fn build(&mut self, leader_state: &LeaderState, request: &ActionRequest) -> Result<BuiltCommand, Problem> {
         let action = &*request.action;
         let tenant = &*request.tenant;
         let Evaluated { mut decide, grounds, analysis, obligations, seen, policy, candidate, model, past, person } =
@@ -113,7 +113,7 @@ impl Builder {
         decide.body_commitment = commitment;
         decide.sealing = Some(sealing);
         decide.has_asked = request.has_asked;
-        Ok(Built { command: CommandV1 { header: HeaderV1::Decide(decide), body: bytes }, counted, grounds })
+        Ok(BuiltCommand { command: CommandV1 { header: HeaderV1::Decide(decide), body: bytes }, counted, grounds })
     }
 
     /// Evaluates an action against the applied state. Seals and counts nothing.
@@ -187,7 +187,7 @@ impl Builder {
             model_score: tenant.model_blending().carried(model),
             is_critical: action.is_critical,
             has_asked: false,
-            review: ReviewV1 { digest, named, covered, lifted, ttl_s },
+            review: ApprovalInputV1 { digest, named, covered, lifted, ttl_s },
             also: tool.also,
             patterns_rev,
         };
@@ -274,7 +274,7 @@ impl Builder {
 /// competes.
 struct AppliedFacts {
     log: LogId,
-    policy: Option<PolicyInForce>,
+    policy: Option<ActivePolicy>,
     control_rev: ControlRevision,
     agent_version: [u8; 8],
     /// The agent's state.
@@ -316,16 +316,16 @@ pub struct Observations {
     /// Verdicts of the deciding bundle and of the shadow candidate.
     pub shadow: Option<Pair>,
     /// Verdict of the deciding bundle, if there is a canary.
-    pub canary: Option<Judged>,
+    pub canary: Option<CanarySample>,
     /// Data for the scorers.
     pub scorer_input: Option<ScorerInput>,
 }
 
 impl Observations {
-    fn of(policy: &PolicyInForce, by_canary: bool, found: &EvaluationV1, shadow: Option<&ShadowV1>) -> Self {
+    fn of(policy: &ActivePolicy, by_canary: bool, found: &EvaluationV1, shadow: Option<&ShadowV1>) -> Self {
         let active = policy.digest;
         let verdict = found.verdict.0;
-        let canary = policy.canary.map(|canary| Judged { active, canary: canary.digest, by_canary, verdict });
+        let canary = policy.canary.map(|canary| CanarySample { active, canary: canary.digest, by_canary, verdict });
         let pair = |shadow_verdict: &ShadowV1| Pair {
             digest: shadow_verdict.digest,
             enforced: verdict,
@@ -348,7 +348,7 @@ struct QuotaHeadroom<'a> {
 impl QuotaHeadroom<'_> {
     /// Remaining capacity under each limit that any of the bundles names, by id. Most bundles name
     /// none, which costs nothing.
-    fn under<'b>(&self, bundles: impl Iterator<Item = &'b Arc<Bundle>>) -> Vec<(String, Band)> {
+    fn under<'b>(&self, bundles: impl Iterator<Item = &'b Arc<Bundle>>) -> Vec<(String, QuotaLevel)> {
         let named: BTreeSet<&String> = bundles.flat_map(|bundle| bundle.limits_named()).collect();
         if named.is_empty() {
             return Vec::new();
@@ -356,7 +356,7 @@ impl QuotaHeadroom<'_> {
         let now_ns = self.leader_state.context().env.clock.wall_ns();
         let machine = self.leader_state.machine().lock();
         let look = |number| machine.ledger.band(number, self.subject, self.costs, now_ns);
-        let band = |limit: &str| self.view.limit_number(self.tenant, limit).map_or(Band::None, look);
+        let band = |limit: &str| self.view.limit_number(self.tenant, limit).map_or(QuotaLevel::None, look);
         named.into_iter().map(|limit| (limit.clone(), band(limit))).collect()
     }
 }
@@ -392,24 +392,24 @@ pub fn actor_keys(tenant: &Tenant, agent: &str) -> ActorKeys {
 /// bundle is not on this node.
 fn bundles_in_force(
     view: &ControlView,
-    in_force: Option<PolicyInForce>,
+    in_force: Option<ActivePolicy>,
     control_rev: ControlRevision,
     actor: &ActorKeys,
-) -> Result<(PolicyInForce, Deciding, ControlRevision), Problem> {
+) -> Result<(ActivePolicy, DecidingBundles, ControlRevision), Problem> {
     let missing = |detail: &str| Problem::new(Code::NotReady, detail).retry_after_ms(200);
     let in_force = in_force.ok_or_else(|| missing("no policy is in force in this partition yet"))?;
     let bundle = view.bundle_at(in_force.revision, in_force.is_canary_for(actor.agent));
     let cluster = bundle.ok_or_else(|| missing("the bundle in force is not on this node yet"))?;
     let own = view.tenant_bundle_at(actor.tenant, control_rev);
     let own = own.ok_or_else(|| missing("the tenant's bundle in force is not on this node yet"))?;
-    Ok((in_force, Deciding { cluster, tenant: own.parsed()? }, own.until))
+    Ok((in_force, DecidingBundles { cluster, tenant: own.parsed()? }, own.until))
 }
 
 /// The shadow in place of the cluster's deciding bundle. A canary that is also the shadow is not
 /// compared with itself.
-fn shadow_of(view: &ControlView, deciding: &Deciding) -> Option<Deciding> {
+fn shadow_of(view: &ControlView, deciding: &DecidingBundles) -> Option<DecidingBundles> {
     let shadow = view.shadow().filter(|shadow| shadow.digest() != deciding.cluster.digest())?;
-    Some(Deciding { cluster: shadow.clone(), tenant: deciding.tenant.clone() })
+    Some(DecidingBundles { cluster: shadow.clone(), tenant: deciding.tenant.clone() })
 }
 
 /// Leaf index of the approval that an action names. 0, which is never an approval, if it names one
@@ -420,7 +420,7 @@ fn named_in(log: LogId, action: &Action) -> Option<u64> {
 }
 
 /// The recorded rules of an escalated action. Empty for any other verdict.
-fn escalating_rules(bundles: &Deciding, evaluation: &EvaluationV1) -> Vec<RuleText> {
+fn escalating_rules(bundles: &DecidingBundles, evaluation: &EvaluationV1) -> Vec<RuleText> {
     if evaluation.verdict.0 != Verdict::Escalate {
         return Vec::new();
     }
@@ -434,15 +434,15 @@ fn covering(
     (actor, named): (&ActorKeys, Option<u64>),
     action: &Action,
     found: &EvaluationV1,
-) -> Option<CoveredV1> {
+) -> Option<ApprovalClaimV1> {
     if found.verdict.0 != Verdict::Escalate {
         return None;
     }
-    let widened: Vec<(u64, CommonV1)> = leader_state.machine().lock().ledger.widened(actor).collect();
+    let widened: Vec<(u64, ApprovalPatternV1)> = leader_state.machine().lock().ledger.widened(actor).collect();
     let mut candidates = widened.into_iter().filter(|(approval, _)| named.is_none_or(|named| named == *approval));
-    let covers = |common: &CommonV1| common_digest(tenant, action, &common.any, &found.rules) == common.digest;
+    let covers = |common: &ApprovalPatternV1| common_digest(tenant, action, &common.any, &found.rules) == common.digest;
     let (approval, common) = candidates.find(|(_, common)| covers(common))?;
-    Some(CoveredV1 { approval, digest: common.digest })
+    Some(ApprovalClaimV1 { approval, digest: common.digest })
 }
 
 /// Lifetime of an approval in seconds. A simulator may shorten it.

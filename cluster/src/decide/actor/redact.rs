@@ -137,7 +137,7 @@ fn transform(
         return None;
     }
     let spans_omitted = cuts.len().saturating_sub(TRANSFORM_SPANS_MAX) as u64;
-    let span = |cut: nethical_analysis::detect::redact::Cut| TransformSpan {
+    let span = |cut: nethical_analysis::detect::redact::RedactedSpan| TransformSpan {
         path: cut.path,
         kind: cut.kind.to_owned(),
         start: cut.start as u64,

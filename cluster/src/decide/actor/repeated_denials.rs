@@ -13,7 +13,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use nethical_audit::leaf::{DecisionLeaf, LeafEvent, LeafV1, reason};
-use nethical_ledger::command::{ActorKeys, HeaderV1, RepeatsV1, RequestKey};
+use nethical_ledger::command::{ActorKeys, HeaderV1, RepeatedDenialsV1, RequestKey};
 use nethical_ledger::ledger::Ledger;
 use nethical_protocol::decision::Verdict;
 use nethical_protocol::error::{Code, Problem};
@@ -29,7 +29,7 @@ const DENIALS_MAX: usize = 4;
 
 /// State on which a denial depended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Basis {
+struct DenialContext {
     policy_rev: u64,
     control_rev: u64,
     agent_version: [u8; 8],
@@ -39,7 +39,7 @@ struct Basis {
 struct Denial {
     content: [u8; 8],
     id: DecisionId,
-    basis: Basis,
+    basis: DenialContext,
     /// Number of consecutive decisions with this result.
     times: u32,
     /// Monotonic time until which the denial is valid, and time from which a retry makes sense.
@@ -49,9 +49,9 @@ struct Denial {
 
 /// Remembered denials of one agent, held by its actor.
 #[derive(Debug, Default)]
-pub struct Denials(Mutex<Vec<Denial>>);
+pub struct DenialCache(Mutex<Vec<Denial>>);
 
-impl Denials {
+impl DenialCache {
     /// Remembers a decision that limits refused, and forgets denials that a new decision
     /// contradicts. `asked` is the start of its evaluation and never later than its timestamp.
     pub fn note(&self, leaf: &LeafV1, id: DecisionId, agent_version: [u8; 8], asked: Duration) {
@@ -62,7 +62,7 @@ impl Denials {
         if !is_by_limits(decision) {
             return;
         }
-        let basis = Basis { policy_rev: decision.policy_rev, control_rev: decision.control_rev, agent_version };
+        let basis = DenialContext { policy_rev: decision.policy_rev, control_rev: decision.control_rev, agent_version };
         let wait = Duration::from_nanos(decision.retry_after_ns);
         let valid_until = asked + wait.min(DENIAL_TTL);
         let retry_at = asked + wait;
@@ -89,7 +89,7 @@ impl Denials {
     ) -> Option<(DecisionId, Duration)> {
         let denials = self.0.lock();
         let denial = denials.iter().find(|denial| denial.content == request.content)?;
-        let basis = Basis {
+        let basis = DenialContext {
             policy_rev: ledger.policy()?.revision.0,
             control_rev: ledger.control_revision().0,
             agent_version: ledger.agent_version(actor),
@@ -118,9 +118,9 @@ pub fn problem(of: DecisionId, wait: Duration) -> Problem {
 
 /// Number of repeats of each denial since they were last written to the log, on one leader.
 #[derive(Debug, Default)]
-pub struct Repeats(Mutex<BTreeMap<u64, (ActorKeys, u64)>>);
+pub struct RepeatCounts(Mutex<BTreeMap<u64, (ActorKeys, u64)>>);
 
-impl Repeats {
+impl RepeatCounts {
     /// Counts one repeat. Beyond the bound, repeats are answered but not counted.
     pub fn count(&self, actor: ActorKeys, of: DecisionId) {
         let mut counts = self.0.lock();
@@ -133,6 +133,8 @@ impl Repeats {
     pub fn take(&self) -> Vec<HeaderV1> {
         let counts = std::mem::take(&mut *self.0.lock());
         let repeats = counts.into_iter();
-        repeats.map(|(decision, (actor, count))| HeaderV1::NoteRepeats(RepeatsV1 { actor, decision, count })).collect()
+        repeats
+            .map(|(decision, (actor, count))| HeaderV1::NoteRepeats(RepeatedDenialsV1 { actor, decision, count }))
+            .collect()
     }
 }

@@ -10,13 +10,13 @@ use nethical_ledger::command::LeaseDemandV1;
 use nethical_protocol::action::Action;
 use nethical_protocol::error::{Code, Problem};
 
-use crate::decide::actor::waiting::{OfAgent, QueuePermit};
+use crate::decide::actor::waiting::{AgentPermit, QueuePermit};
 use crate::decide::apply::AppliedEntry;
 use crate::rules::view::Tenant;
 use crate::runtime::spans::StageSpan;
 
 /// Result of an ask.
-pub enum Settled {
+pub enum ActorReply {
     /// The command was applied. Its result is at this position of the entry. The sentences say what
     /// made its rules match.
     Applied(Arc<AppliedEntry>, usize, Vec<String>),
@@ -42,16 +42,16 @@ pub struct ActionRequest {
     /// Number of stale evaluations so far.
     pub stale: u32,
     /// Receives the result once.
-    pub reply: oneshot::Sender<Settled>,
+    pub reply: oneshot::Sender<ActorReply>,
     /// Its permits among the waiting actions of its tenant and of its agent.
-    pub permits: (QueuePermit, OfAgent),
+    pub permits: (QueuePermit, AgentPermit),
     /// Span of its current stage.
     pub span: StageSpan,
 }
 
 impl ActionRequest {
     /// Releases the ask's permits and answers the caller.
-    pub fn settle(self, settled: Settled) {
+    pub fn settle(self, settled: ActorReply) {
         drop((self.permits, self.span));
         let _ = self.reply.send(settled);
     }
@@ -60,7 +60,7 @@ impl ActionRequest {
     pub(crate) fn give_back(self, short: Vec<LeaseDemandV1>) {
         let Self { action, tenant, reply, permits, .. } = self;
         drop(permits);
-        let _ = reply.send(Settled::Short(Box::new((short, tenant, action))));
+        let _ = reply.send(ActorReply::Short(Box::new((short, tenant, action))));
     }
 }
 
@@ -101,6 +101,6 @@ impl Drop for Envelope {
             true => Problem::new(Code::Internal, "the agent's actor panicked at this action; nothing was decided"),
             false => Problem::new(Code::Overloaded, "the agent's actor is starting over").retry_after_ms(50),
         };
-        request.settle(Settled::Problem(problem));
+        request.settle(ActorReply::Problem(problem));
     }
 }

@@ -9,12 +9,12 @@
 
 use std::collections::BTreeMap;
 
-use nethical_audit::body::{self, SealedFor};
+use nethical_audit::body::{self, BodyKeyIds};
 use nethical_audit::keys::BodyKeys;
 use nethical_audit::keys::subject::{descend, unwrap_subject, wrap_subject};
 use nethical_ledger::command::ActorKeys;
 use nethical_ledger::ledger::{person_id, subject_id};
-use nethical_ledger::subject::{KeyUseV1, SealingV1, SubjectId, WrappedSecret, WrappedV1};
+use nethical_ledger::subject::{BodyEncryptionV1, KeyUseV1, SubjectId, WrappedSecret, WrappedV1};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::ids::{GroupId, KeyedId};
 
@@ -44,7 +44,7 @@ pub struct EncryptedBody {
     /// Commitment to these bytes.
     pub commitment: [u8; 32],
     /// Keys used, for the command's header.
-    pub sealing: SealingV1,
+    pub sealing: BodyEncryptionV1,
 }
 
 impl BodyEncryptor {
@@ -64,9 +64,9 @@ impl BodyEncryptor {
         let person = person.map(of_person).transpose()?.zip(person).map(|(key, person)| (person, key));
         let keys = BodyKeys::new(&agent_key, person.as_ref().map(|(_, (key, _))| key));
         let about = person.as_ref().map(|(person, (_, used))| (*person, used.generation));
-        let sealed_for = SealedFor { generation: agent.generation, person: about };
+        let sealed_for = BodyKeyIds { generation: agent.generation, person: about };
         let (bytes, commitment) = body::seal(&keys, sealed_for, &leader_state.context().keys.command_id(), plaintext);
-        let sealing = SealingV1 { agent, person: person.map(|(person, (_, used))| Box::new((person, used))) };
+        let sealing = BodyEncryptionV1 { agent, person: person.map(|(person, (_, used))| Box::new((person, used))) };
         Ok(EncryptedBody { bytes, commitment, sealing })
     }
 

@@ -66,10 +66,10 @@ mod tests {
 
     use super::*;
     use crate::decide::actor::request::ActionRequest;
+    use crate::decide::actor::request::ActorReply;
     use crate::decide::actor::request::Envelope;
-    use crate::decide::actor::request::Settled;
     use crate::decide::actor::waiting::Pending;
-    use crate::decide::actor::waiting::Waiting;
+    use crate::decide::actor::waiting::QueuePermits;
     use crate::rules::view::Tenant;
 
     /// Panics while it evaluates the action `poison`, and answers all others with `Unknown`.
@@ -86,7 +86,7 @@ mod tests {
 
         async fn handle(&self, _: ActorRef<Envelope>, sent: Envelope, (): &mut ()) -> Result<(), ActorProcessingErr> {
             let (request, ()) = sent.open(|request| assert_ne!(request.action.name, "poison"));
-            request.settle(Settled::Unknown);
+            request.settle(ActorReply::Unknown);
             Ok(())
         }
     }
@@ -111,9 +111,9 @@ mod tests {
         }
     }
 
-    fn send(actor: &ActorRef<Envelope>, pending: &Pending, name: &str) -> oneshot::Receiver<Settled> {
+    fn send(actor: &ActorRef<Envelope>, pending: &Pending, name: &str) -> oneshot::Receiver<ActorReply> {
         let tenant = Tenant { spec: TenantSpec::named("t"), keys: TenantKeys::new(&[7; 32]), id: KeyedId([1; 16]) };
-        let permits = (Waiting::default().enter(tenant.id).expect("capacity"), pending.enter().expect("capacity"));
+        let permits = (QueuePermits::default().enter(tenant.id).expect("capacity"), pending.enter().expect("capacity"));
         let action = Arc::new(Action { name: name.into(), ..Action::default() });
         let tenant = Arc::new(tenant);
         let (reply, answer) = oneshot::channel();
@@ -124,9 +124,9 @@ mod tests {
         answer
     }
 
-    async fn refusal(answer: oneshot::Receiver<Settled>) -> Option<Code> {
+    async fn refusal(answer: oneshot::Receiver<ActorReply>) -> Option<Code> {
         match answer.await.expect("every action is answered") {
-            Settled::Problem(problem) => Some(problem.code),
+            ActorReply::Problem(problem) => Some(problem.code),
             _ => None,
         }
     }

@@ -26,14 +26,14 @@ use crate::decide::LeaderContext;
 use crate::decide::actor::agents::{Active, AgentName, is_alive};
 use crate::decide::actor::dry_runs::DryRuns;
 use crate::decide::actor::lease_requests::Fetches;
-use crate::decide::actor::repeated_denials::Repeats;
-use crate::decide::actor::request::{ActionRequest, Envelope, Settled};
-use crate::decide::actor::waiting::{Pending, Waiting};
+use crate::decide::actor::repeated_denials::RepeatCounts;
+use crate::decide::actor::request::{ActionRequest, ActorReply, Envelope};
+use crate::decide::actor::waiting::{Pending, QueuePermits};
 use crate::decide::actor::{AgentActor, supervisor};
 use crate::decide::apply::PartitionMachine;
 use crate::decide::propose::Proposer;
 use crate::rules::view::Tenant;
-use crate::runtime::log_time::Stamp;
+use crate::runtime::log_time::LogTimeStamper;
 use crate::runtime::spans::StageSpan;
 
 /// One term of leadership.
@@ -47,11 +47,11 @@ pub struct LeaderState {
     actors: Mutex<FairMap<AgentName, Active>>,
     supervisor: ActorCell,
     /// Places of what waits for tenants.
-    pub waiting: Waiting,
+    pub waiting: QueuePermits,
     /// Requests for leases.
     pub fetches: Fetches,
     /// Repeated denials that are not yet written to the log.
-    pub repeats: Repeats,
+    pub repeats: RepeatCounts,
     /// Dry runs under way.
     pub dry_runs: DryRuns,
     pub(super) memo_counters: MemoCounters,
@@ -88,7 +88,7 @@ impl LeaderState {
         let clock = context.env.clock.clone();
         let last_ns = machine.lock().ledger.now_ns();
         let topology = context.topology.clone();
-        let stamp = Stamp::begin(last_ns, context.clock_monitor.clone(), move || topology.size(), &*clock)?;
+        let stamp = LogTimeStamper::begin(last_ns, context.clock_monitor.clone(), move || topology.size(), &*clock)?;
         let supervisor = supervisor::start(group.id())?;
         let proposer = Proposer::start(&context.env.scope, group.clone(), term, stamp, clock);
         let (actors, waiting, fetches, repeats, dry_runs, ended) = Default::default();
@@ -194,7 +194,7 @@ impl LeaderState {
         action: Arc<Action>,
         deadline: Duration,
         has_asked: bool,
-    ) -> Result<oneshot::Receiver<Settled>, Problem> {
+    ) -> Result<oneshot::Receiver<ActorReply>, Problem> {
         let now = self.now();
         let mut actors = self.actors.lock();
         // Checked under the lock: whoever ends the term stops all actors in the table afterwards.

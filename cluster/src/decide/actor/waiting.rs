@@ -13,9 +13,9 @@ use nethical_protocol::limits::{AGENT_PENDING_MAX, WAITING_PER_GROUP_MAX};
 
 /// Places of what waits for tenants: actions, settlements, requests for shares of limits.
 #[derive(Clone, Default)]
-pub struct Waiting(Arc<Mutex<Shares>>);
+pub struct QueuePermits(Arc<Mutex<Shares>>);
 
-impl Waiting {
+impl QueuePermits {
     /// Number of permits that are taken.
     pub fn count(&self) -> usize {
         self.0.lock().total()
@@ -39,7 +39,7 @@ impl Waiting {
 /// A tenant's permit, until it is dropped.
 pub struct QueuePermit {
     tenant: KeyedId,
-    waiting: Waiting,
+    waiting: QueuePermits,
 }
 
 impl Drop for QueuePermit {
@@ -62,9 +62,9 @@ impl Pending {
     ///
     /// # Errors
     /// `overloaded` if too many actions of the agent wait.
-    pub fn enter(&self) -> Result<OfAgent, Problem> {
+    pub fn enter(&self) -> Result<AgentPermit, Problem> {
         let before = self.0.fetch_add(1, Ordering::AcqRel);
-        let permit = OfAgent(self.clone());
+        let permit = AgentPermit(self.clone());
         if before < AGENT_PENDING_MAX {
             return Ok(permit);
         }
@@ -74,9 +74,9 @@ impl Pending {
 }
 
 /// An action's permit among those of its agent, until it is dropped.
-pub struct OfAgent(Pending);
+pub struct AgentPermit(Pending);
 
-impl Drop for OfAgent {
+impl Drop for AgentPermit {
     fn drop(&mut self) {
         self.0.0.fetch_sub(1, Ordering::AcqRel);
     }
@@ -88,7 +88,7 @@ mod tests {
 
     #[test]
     fn a_tenant_that_floods_a_leader_leaves_places_to_others() {
-        let waiting = Waiting::default();
+        let waiting = QueuePermits::default();
         let id = |tenant| KeyedId([tenant; 16]);
         let flood: Vec<QueuePermit> = std::iter::from_fn(|| waiting.enter(id(1)).ok()).collect();
         assert_eq!(flood.len(), WAITING_PER_GROUP_MAX / 2);
@@ -101,7 +101,7 @@ mod tests {
     #[test]
     fn an_agent_has_few_places_and_gets_them_back() {
         let pending = Pending::default();
-        let permits: Vec<OfAgent> = std::iter::from_fn(|| pending.enter().ok()).collect();
+        let permits: Vec<AgentPermit> = std::iter::from_fn(|| pending.enter().ok()).collect();
         assert!(permits.len() == AGENT_PENDING_MAX && pending.is_busy());
         drop(permits);
         assert!(!pending.is_busy());

@@ -5,12 +5,12 @@ use sha2::{Digest, Sha256};
 use nethical_audit::leaf::codec::DETECTIONS_MAX;
 use nethical_audit::leaf::{
     ApprovalLeaf, DecisionFlags, DecisionLeaf, ErasedLeaf, HoldLeaf, LeafEvent, LeafV1, NoticeLeaf, QuotaLeaf,
-    RepeatsLeaf, ReservationLeaf, reason,
+    RepeatedDenialsLeaf, ReservationLeaf, reason,
 };
-use nethical_ledger::command::{ActorKeys, CommandV1, DecideV1, HeaderV1, HoldCommandV1, RepeatsV1};
+use nethical_ledger::command::{ActorKeys, CommandV1, DecideV1, HeaderV1, HoldCommandV1, RepeatedDenialsV1};
 use nethical_ledger::delivery::NoticeV1;
 use nethical_ledger::ledger::ExpiredKindV1;
-use nethical_ledger::outcome::{DecidedV1, OutcomeV1, QuotaV1, ReasonV1, ReviewedV1, SettledV1};
+use nethical_ledger::outcome::{ApprovalResolvedV1, DecidedV1, OutcomeV1, QuotaV1, ReasonV1, SettledV1};
 use nethical_ledger::subject::{ErasedV1, SubjectId};
 use nethical_protocol::ids::{ControlRevision, KeyedId, LogId};
 use nethical_protocol::settings::quarantine::HoldEffect;
@@ -161,7 +161,7 @@ fn reason_number(from: &ReasonV1) -> (u8, u64) {
         ReasonV1::ApprovalOpened(until_ns) => (reason::APPROVAL_OPENED, *until_ns),
         ReasonV1::ApprovalsFull => (reason::APPROVALS_FULL, 0),
         ReasonV1::Approved(leaf_index) => (reason::APPROVED, *leaf_index),
-        ReasonV1::Unapproved(why, named) => (reason::UNAPPROVED + *why as u8, *named),
+        ReasonV1::InvalidApproval(why, named) => (reason::UNAPPROVED + *why as u8, *named),
         ReasonV1::AutomaticHold(rule) => (reason::AUTOMATIC_HOLD, rule.0),
         ReasonV1::Repetition(calls) => (reason::REPETITION, u64::from(*calls)),
         ReasonV1::Blended { rule, model } => (reason::BLENDED, u64::from(*rule) << 16 | u64::from(*model)),
@@ -186,9 +186,9 @@ fn ended(from: &SettledV1) -> LeafEvent {
     }))
 }
 
-fn repeated(repeats: &RepeatsV1) -> LeafEvent {
-    let RepeatsV1 { actor: ActorKeys { slot, tenant, agent }, decision, count } = *repeats;
-    LeafEvent::DenialsRepeated(RepeatsLeaf { slot: slot.0, tenant, agent, decision, count })
+fn repeated(repeats: &RepeatedDenialsV1) -> LeafEvent {
+    let RepeatedDenialsV1 { actor: ActorKeys { slot, tenant, agent }, decision, count } = *repeats;
+    LeafEvent::DenialsRepeated(RepeatedDenialsLeaf { slot: slot.0, tenant, agent, decision, count })
 }
 
 fn noticed(notice: &NoticeV1) -> LeafEvent {
@@ -222,7 +222,7 @@ fn erased(keys: &[ErasedV1]) -> LeafEvent {
     LeafEvent::SubjectsErased(keys.iter().map(of).collect())
 }
 
-fn reviewed(from: &ReviewedV1) -> LeafEvent {
+fn reviewed(from: &ApprovalResolvedV1) -> LeafEvent {
     LeafEvent::ApprovalDecided(ApprovalLeaf {
         slot: from.slot.0,
         tenant: from.tenant,

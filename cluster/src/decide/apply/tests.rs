@@ -55,7 +55,7 @@ fn decide(ledger: &Ledger, amount: u64, ttl_s: u32) -> HeaderV1 {
         agent_version: ledger.agent_version(&actor),
         evaluation: EvaluationV1::default(),
         body_commitment: [0; 32],
-        review: ReviewV1::default(),
+        review: ApprovalInputV1::default(),
         is_critical: false,
         has_asked: false,
         region_in_cluster: KeyedId::NONE,

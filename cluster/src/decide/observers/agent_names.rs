@@ -38,14 +38,14 @@ pub struct NameSighting {
     /// Keyed ids of the agent.
     pub key: AgentKey,
     /// The record.
-    pub seen: SeenIn,
+    pub seen: NameOrigin,
     /// The name.
     pub name: String,
 }
 
 /// The record in which a name was seen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct SeenIn {
+pub struct NameOrigin {
     /// Retention class.
     pub class: RetentionClass,
     /// Log time.
@@ -56,12 +56,12 @@ impl NameSighting {
     /// An agent's name, as seen in the record of this leaf. `None` if its body has no name.
     pub fn of(leaf: &LeafV1, name: String) -> Option<Self> {
         let (slot, tenant, agent) = leaf.event.agent()?;
-        let seen = SeenIn { class: class_of(&leaf.event)?, at_ns: leaf.now_ns };
+        let seen = NameOrigin { class: class_of(&leaf.event)?, at_ns: leaf.now_ns };
         Some(Self { group: GroupId(leaf.group), key: AgentKey { slot: Slot(slot), tenant, agent }, seen, name })
     }
 }
 
-impl SeenIn {
+impl NameOrigin {
     /// Facts that decide if a name may still be read.
     pub fn facts(self, key: &AgentKey) -> BodyFacts {
         let AgentKey { tenant, agent, .. } = *key;
@@ -71,14 +71,14 @@ impl SeenIn {
 
 /// A stored name.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct SealedName {
+pub struct EncryptedName {
     /// The record in which it was seen.
-    pub seen: SeenIn,
+    pub seen: NameOrigin,
     /// The name, sealed like a body.
     pub sealed: Vec<u8>,
 }
 
-impl SealedName {
+impl EncryptedName {
     fn encode(&self) -> Vec<u8> {
         [&[self.seen.class as u8][..], &self.seen.at_ns.to_le_bytes(), &self.sealed].concat()
     }
@@ -87,7 +87,7 @@ impl SealedName {
         let (head, sealed) = bytes.split_at_checked(9)?;
         let mut reader = Reader::new(head);
         let class = *RetentionClass::ALL.get(usize::from(reader.u8()?))?;
-        Some(Self { seen: SeenIn { class, at_ns: reader.u64()? }, sealed: sealed.to_vec() })
+        Some(Self { seen: NameOrigin { class, at_ns: reader.u64()? }, sealed: sealed.to_vec() })
     }
 }
 
@@ -136,12 +136,12 @@ impl AgentNames {
     }
 
     /// The stored name of an agent.
-    pub fn get(&self, group: GroupId, key: &AgentKey) -> Option<SealedName> {
-        SealedName::decode(&self.kv.get(&bytes_of(group, key))?)
+    pub fn get(&self, group: GroupId, key: &AgentKey) -> Option<EncryptedName> {
+        EncryptedName::decode(&self.kv.get(&bytes_of(group, key))?)
     }
 
     /// Stores a name.
-    pub fn put(&self, group: GroupId, key: &AgentKey, kept: &SealedName) {
+    pub fn put(&self, group: GroupId, key: &AgentKey, kept: &EncryptedName) {
         self.kv.put(&bytes_of(group, key), &kept.encode());
         *self.stored.lock().entry(group).or_default() += 1;
     }
@@ -152,7 +152,7 @@ impl AgentNames {
     }
 
     /// Removes the names of a group's agents for which `keep` is false, and damaged entries.
-    pub fn retain(&self, group: GroupId, keep: impl Fn(&AgentKey, &SealedName) -> bool) {
+    pub fn retain(&self, group: GroupId, keep: impl Fn(&AgentKey, &EncryptedName) -> bool) {
         self.stored.lock().remove(&group);
         let prefix = [PREFIX, &group.0.to_be_bytes()].concat();
         let mut after = Vec::new();
@@ -161,7 +161,7 @@ impl AgentNames {
             let Some((last, _)) = found.last() else { return };
             after.clone_from(last);
             for (bytes, value) in &found {
-                let entry = key_in(&bytes[prefix.len()..]).zip(SealedName::decode(value));
+                let entry = key_in(&bytes[prefix.len()..]).zip(EncryptedName::decode(value));
                 if !entry.is_some_and(|(key, kept)| keep(&key, &kept)) {
                     self.kv.remove(bytes);
                 }
@@ -196,8 +196,8 @@ mod tests {
         AgentKey { slot: Slot(513), tenant: KeyedId([1; 16]), agent: KeyedId([agent; 16]) }
     }
 
-    fn kept(at_ns: u64) -> SealedName {
-        SealedName { seen: SeenIn { class: RetentionClass::Notable, at_ns }, sealed: vec![7; 40] }
+    fn kept(at_ns: u64) -> EncryptedName {
+        EncryptedName { seen: NameOrigin { class: RetentionClass::Notable, at_ns }, sealed: vec![7; 40] }
     }
 
     #[tokio::test]
@@ -217,7 +217,7 @@ mod tests {
         (0..3).for_each(|agent| names.put(GROUP, &key(agent), &kept(u64::from(agent))));
         names.put(GroupId(3), &key(1), &kept(9));
         names.retain(GROUP, |of, kept| *of != key(1) && kept.seen.at_ns != 2);
-        let found: Vec<Option<SealedName>> = (0..3).map(|agent| names.get(GROUP, &key(agent))).collect();
+        let found: Vec<Option<EncryptedName>> = (0..3).map(|agent| names.get(GROUP, &key(agent))).collect();
         assert_eq!(found, [Some(kept(0)), None, None]);
         assert_eq!(names.get(GroupId(3), &key(1)), Some(kept(9)));
     }

@@ -13,7 +13,7 @@ use crate::runtime::report::CanaryReportV1;
 
 /// A decision made during a canary. Counted after it is applied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Judged {
+pub struct CanarySample {
     /// Digest of the active bundle.
     pub active: [u8; 32],
     /// Digest of the canary.
@@ -30,8 +30,8 @@ pub struct CanaryCounts(Mutex<Option<CanaryReportV1>>);
 
 impl CanaryCounts {
     /// Counts a decision here and in the metrics.
-    pub fn note(&self, judged: Judged) {
-        let Judged { active, canary, by_canary, verdict } = judged;
+    pub fn note(&self, judged: CanarySample) {
+        let CanarySample { active, canary, by_canary, verdict } = judged;
         let bundle = if by_canary { "canary" } else { "active" };
         metrics::counter!("nethical_canary_verdicts_total", "bundle" => bundle, "verdict" => verdict.as_str())
             .increment(1);
@@ -60,7 +60,7 @@ mod tests {
         let counts = CanaryCounts::default();
         assert_eq!(counts.report(), None);
         let note = |canary: u8, by_canary, verdict| {
-            counts.note(Judged { active: [1; 32], canary: [canary; 32], by_canary, verdict });
+            counts.note(CanarySample { active: [1; 32], canary: [canary; 32], by_canary, verdict });
         };
         note(2, true, Verdict::Block);
         note(2, true, Verdict::Block);

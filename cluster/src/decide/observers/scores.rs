@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use nethical_ledger::agent::risk::{HistoryTerms, score_of};
 use nethical_ledger::command::{DetectionV1, EvaluationV1};
 use nethical_ledger::outcome::DecidedV1;
-use nethical_ledger::scores::tally::{Tally, Truth};
+use nethical_ledger::scores::tally::{ScoreReference, Tally};
 use nethical_ledger::scores::{Features, blend};
 use nethical_protocol::decision::Verdict;
 use nethical_protocol::ids::KeyedId;
@@ -86,7 +86,7 @@ struct ScoreTallies {
 impl ScoreCounts {
     /// Counts a decision here and in the metrics.
     pub fn note(&self, scorer_input: &ScorerInput, decided: &DecidedV1) {
-        let truth = Truth { rule: score_of(decided.risk_terms), refused: scorer_input.refused };
+        let truth = ScoreReference { rule: score_of(decided.risk_terms), refused: scorer_input.refused };
         let scores = scorer_input.scores(truth.rule, &decided.findings);
         let mut counted = self.0.lock();
         let mut unread = Tallies::default();

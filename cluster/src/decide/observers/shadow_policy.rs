@@ -7,7 +7,7 @@
 use parking_lot::Mutex;
 
 use nethical_audit_store::body::ShadowV1;
-use nethical_policy::{Bundle, Deciding, PolicyResult};
+use nethical_policy::{Bundle, DecidingBundles, PolicyResult};
 use nethical_protocol::decision::Verdict;
 
 use crate::runtime::report::{PairV1, ShadowReportV1};
@@ -16,7 +16,7 @@ const VERDICTS: usize = Verdict::ALL.len();
 
 /// Verdict of a candidate for an action that the active policy has evaluated. The tenant's bundle
 /// stands beside the candidate, as it does beside the active one.
-pub fn shadow_verdict(candidate: &Deciding, evaluate: impl Fn(&Bundle) -> PolicyResult) -> ShadowV1 {
+pub fn shadow_verdict(candidate: &DecidingBundles, evaluate: impl Fn(&Bundle) -> PolicyResult) -> ShadowV1 {
     let evaluation = candidate.evaluate(evaluate);
     ShadowV1 { digest: candidate.cluster.digest(), verdict: evaluation.verdict, rules: evaluation.rules }
 }

@@ -13,13 +13,13 @@ use crate::decide::propose::Proposal;
 pub(super) struct Queue {
     orders: mpsc::Receiver<Proposal>,
     tenants: mpsc::Receiver<Proposal>,
-    turns: Turns<Proposal>,
+    turns: TenantRoundRobin<Proposal>,
 }
 
 impl Queue {
     /// Creates a queue over the commands of administrators and those for tenants.
     pub(super) fn new(orders: mpsc::Receiver<Proposal>, tenants: mpsc::Receiver<Proposal>) -> Self {
-        Self { orders, tenants, turns: Turns::default() }
+        Self { orders, tenants, turns: TenantRoundRobin::default() }
     }
 
     /// Next command, if one waits.
@@ -49,20 +49,20 @@ impl Queue {
 }
 
 /// Items by tenant. Tenants take turns; the items of each stay in order.
-struct Turns<T> {
+struct TenantRoundRobin<T> {
     waiting: BTreeMap<KeyedId, VecDeque<T>>,
     /// Tenants with items, the next one first.
     next: VecDeque<KeyedId>,
     len: usize,
 }
 
-impl<T> Default for Turns<T> {
+impl<T> Default for TenantRoundRobin<T> {
     fn default() -> Self {
         Self { waiting: BTreeMap::new(), next: VecDeque::new(), len: 0 }
     }
 }
 
-impl<T> Turns<T> {
+impl<T> TenantRoundRobin<T> {
     fn push(&mut self, tenant: KeyedId, item: T) {
         let waiting = self.waiting.entry(tenant).or_default();
         if waiting.is_empty() {
@@ -91,7 +91,7 @@ mod tests {
 
     #[test]
     fn tenants_take_turns_and_each_keeps_its_order() {
-        let mut turns = Turns::default();
+        let mut turns = TenantRoundRobin::default();
         let id = |tenant| KeyedId([tenant; 16]);
         (0..1_000).for_each(|number| turns.push(id(1), (1, number)));
         turns.push(id(2), (2, 0));

@@ -2,7 +2,7 @@
 
 use nethical_audit_store::body::{AnalysisFactsV1, PolicyFactsV1};
 use nethical_ledger::command::{DetectionV1, EvaluationV1, VerdictOrAllow};
-use nethical_ledger::quota::band::Band;
+use nethical_ledger::quota::band::QuotaLevel;
 use nethical_protocol::action::Action;
 use nethical_protocol::control::Redaction;
 
@@ -87,10 +87,10 @@ fn the_capacity_under_limits_is_what_was_seen_then_and_what_nobody_looked_at_is_
         @id("low") forbid(principal, action, resource) when { context.quota.daily == "low" };"#;
     page.bundle = Arc::new(Bundle::parse(text).expect("it parses"));
     let seen = |band| PolicyFactsV1 {
-        bands: vec![("daily".into(), band), ("hourly".into(), Band::Low)],
+        bands: vec![("daily".into(), band), ("hourly".into(), QuotaLevel::Low)],
         ..PolicyFactsV1::default()
     };
-    for (at_ns, seen) in [(1, seen(Band::Ok)), (2, seen(Band::Low)), (3, PolicyFactsV1::default())] {
+    for (at_ns, seen) in [(1, seen(QuotaLevel::Ok)), (2, seen(QuotaLevel::Low)), (3, PolicyFactsV1::default())] {
         let (leaf, opened) = recorded(evaluation(Verdict::Allow, vec![]), seen, at_ns);
         assert!(page.see(&leaf, &opened));
     }

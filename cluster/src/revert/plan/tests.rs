@@ -13,10 +13,10 @@ use nethical_protocol::settings::retention::Age;
 
 use super::*;
 use crate::rules::compiled::Prepared;
-use crate::rules::ended::TenantEndedV1;
+use crate::rules::ended::TenantDeletedV1;
 use crate::rules::signing_keys::EventPosition;
 use crate::rules::tenant_policies::TenantPolicyCommandV1;
-use crate::rules::{ChangeV1, Changed, ControlState};
+use crate::rules::{ChangeResult, ChangeV1, ControlState};
 
 /// A control group whose clock advances by one with each change.
 #[derive(Default)]
@@ -50,7 +50,7 @@ impl Control {
     }
 
     /// Completes a change as the leader does, and applies it.
-    fn submit(&mut self, change: ChangeRulesV1) -> Changed {
+    fn submit(&mut self, change: ChangeRulesV1) -> ChangeResult {
         let change = match change {
             ChangeRulesV1::Command(command) => command,
             ChangeRulesV1::PutPolicy(text) => ControlCommandV1::PutPolicy { digest: digest_of(&text), text },
@@ -86,7 +86,7 @@ impl Control {
                 let state = if change.is_some() { "" } else { " refused" };
                 remarks.extend((!remark.is_empty()).then(|| format!("{} {rule}{state}: {remark}", record.tenant)));
                 let changed = change.map(|change| self.submit(change));
-                assert!(!matches!(changed, Some(Changed::Refused(_))), "{rule}: {changed:?}");
+                assert!(!matches!(changed, Some(ChangeResult::Refused(_))), "{rule}: {changed:?}");
             }
         }
         remarks
@@ -185,7 +185,7 @@ fn what_cannot_go_back_is_named_and_stays() {
     control.submit(put_limit("new", 1, 1));
     control.submit(ControlCommandV1::PlaceHold(HoldSpec::new(HoldScope::All)).into());
     let end =
-        TenantEndedV1 { tenant: "shop".into(), id: id_of("shop"), reason: String::new(), at_ns: 0, homes: vec![] };
+        TenantDeletedV1 { tenant: "shop".into(), id: id_of("shop"), reason: String::new(), at_ns: 0, homes: vec![] };
     control.submit(ControlCommandV1::EndTenant(end).into());
 
     let expected = [
@@ -210,7 +210,7 @@ fn what_cannot_go_back_is_named_and_stays() {
 fn a_change_that_may_be_from_before_the_time_is_not_reverted() {
     let mut control = Control::new();
     control.submit(put_limit("bank", 1, 1));
-    let before = BeforeV1::Limit("1".into(), None);
+    let before = PreviousValueV1::Limit("1".into(), None);
     let record = UndoV1 { tenant: "bank".into(), from_ns: 10, until_ns: 30, before };
     assert_eq!([9, 10].map(|at_ns| steps(&control.view(), &record, at_ns)[0].change.is_some()), [true, false]);
 }

@@ -7,12 +7,12 @@ use nethical_protocol::settings::quarantine::QuarantineSpec;
 use super::holds;
 use super::limit::limits;
 use crate::rules::credentials::Credentials;
-use crate::rules::ended::{Ended, TenantEndedV1, TenantErasedV1};
+use crate::rules::ended::{DeletedTenants, TenantDeletedV1, TenantErasedV1};
 use crate::rules::{ControlState, EventV1, check_length, check_tenant, invalid, last_tenant_event, legal_holds};
 
 /// Refuses the name of a tenant that has ended, and the one that means all tenants.
 pub(super) fn check_name_is_free(state: &ControlState, tenant: &str) -> Result<(), Problem> {
-    match Ended::of(state).get(tenant) {
+    match DeletedTenants::of(state).get(tenant) {
         Some(_) => Err(invalid(format!("tenant {tenant:?} was deleted, and its name is never given again"))),
         None if tenant == EVERY_TENANT => Err(invalid(format!("{tenant:?} stands for all tenants, and names none"))),
         None => Ok(()),
@@ -20,21 +20,21 @@ pub(super) fn check_name_is_free(state: &ControlState, tenant: &str) -> Result<(
 }
 
 /// Event for the end of a tenant. `None` if it has ended before.
-pub(in crate::rules) fn end(state: &ControlState, asked: &TenantEndedV1) -> Result<Option<EventV1>, Problem> {
+pub(in crate::rules) fn end(state: &ControlState, asked: &TenantDeletedV1) -> Result<Option<EventV1>, Problem> {
     check_length("the reason", &asked.reason)?;
-    if Ended::of(state).get(&asked.tenant).is_some() {
+    if DeletedTenants::of(state).get(&asked.tenant).is_some() {
         return Ok(None);
     }
     check_tenant(state, &asked.tenant)?;
     legal_holds::check_end(state, &asked.tenant)?;
     let homes = last_tenant_event(state, &asked.tenant).into_iter().flat_map(|(spec, _)| spec.homes());
     let homes = homes.map(str::to_owned).collect();
-    Ok(Some(EventV1::TenantEnded(TenantEndedV1 { at_ns: state.now_ns(), homes, ..asked.clone() })))
+    Ok(Some(EventV1::TenantEnded(TenantDeletedV1 { at_ns: state.now_ns(), homes, ..asked.clone() })))
 }
 
 /// Event for more agents of an ended tenant. `None` if all of them are known.
 pub(in crate::rules) fn erase(state: &ControlState, part: &TenantErasedV1) -> Result<Option<EventV1>, Problem> {
-    match Ended::of(state).get(&part.tenant) {
+    match DeletedTenants::of(state).get(&part.tenant) {
         None => Err(invalid(format!("tenant {:?} has not ended", part.tenant))),
         Some(ending) if ending.last.is_some() => Ok(None),
         Some(_) => Ok(Some(EventV1::TenantErased(part.clone()))),

@@ -25,7 +25,7 @@ const PARTS_MAX: usize = 16;
 
 /// A declared issuer.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Declared {
+pub struct RegisteredIssuer {
     /// Revision that declared it in this form.
     pub revision: ControlRevision,
     /// Specification as requested.
@@ -34,7 +34,7 @@ pub struct Declared {
 
 /// Issuers in force, by name.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Issuers(BTreeMap<String, Arc<Declared>>);
+pub struct Issuers(BTreeMap<String, Arc<RegisteredIssuer>>);
 
 impl Issuers {
     pub(super) fn of(state: &ControlState) -> Self {
@@ -47,7 +47,7 @@ impl Issuers {
     pub fn fold(&mut self, event: &RevisedEventV1) {
         match &event.event {
             EventV1::Issuer(spec) => {
-                let declared = Declared { revision: event.revision, spec: spec.clone() };
+                let declared = RegisteredIssuer { revision: event.revision, spec: spec.clone() };
                 self.0.insert(spec.name.clone(), Arc::new(declared));
             }
             EventV1::IssuerRemoved { name } => {
@@ -58,17 +58,17 @@ impl Issuers {
     }
 
     /// The issuer with this name.
-    pub fn get(&self, name: &str) -> Option<&Arc<Declared>> {
+    pub fn get(&self, name: &str) -> Option<&Arc<RegisteredIssuer>> {
         self.0.get(name)
     }
 
     /// The issuer whose tokens have this address in `iss`.
-    pub fn of_url(&self, url: &str) -> Option<&Arc<Declared>> {
+    pub fn of_url(&self, url: &str) -> Option<&Arc<RegisteredIssuer>> {
         self.all().find(|declared| declared.spec.url == url)
     }
 
     /// All issuers in order of name.
-    pub fn all(&self) -> impl Iterator<Item = &Arc<Declared>> {
+    pub fn all(&self) -> impl Iterator<Item = &Arc<RegisteredIssuer>> {
         self.0.values()
     }
 }

@@ -3,7 +3,7 @@
 use nethical_protocol::control::{IssuerSpec, TenantSpec};
 use nethical_protocol::ids::ControlRevision;
 
-use super::super::{ChangeV1, Changed, ControlCommandV1};
+use super::super::{ChangeResult, ChangeV1, ControlCommandV1};
 use super::*;
 use crate::rules::signing_keys::EventPosition;
 
@@ -33,18 +33,18 @@ fn initial_state() -> ControlState {
     state
 }
 
-fn submit(state: &mut ControlState, now_s: u64, change: ControlCommandV1) -> Changed {
+fn submit(state: &mut ControlState, now_s: u64, change: ControlCommandV1) -> ChangeResult {
     state.apply(&ChangeV1 { now_ns: now_s * SECOND_NS, by: "x".into(), change }, EventPosition::default())
 }
 
-fn put(state: &mut ControlState, credential: Credential) -> Changed {
+fn put(state: &mut ControlState, credential: Credential) -> ChangeResult {
     submit(state, 1, ControlCommandV1::PutCredential { credential, ttl_s: 0, replaces: None })
 }
 
 #[test]
 fn a_key_proves_its_credential_until_it_is_revoked() {
     let mut state = initial_state();
-    assert_eq!(put(&mut state, credential("a1", Role::Gateway, "bank")), Changed::Revision(ControlRevision(2)));
+    assert_eq!(put(&mut state, credential("a1", Role::Gateway, "bank")), ChangeResult::Revision(ControlRevision(2)));
     let held = Credentials::of(&state);
     assert!(held.proven(&Proof::Key(KEY.into())).is_some());
     for wrong in ["nth_a1_00fe", "nth_a2_00ff", "nth_a1", "", "a1", "nth__", "nth_a1_"] {
@@ -53,9 +53,9 @@ fn a_key_proves_its_credential_until_it_is_revoked() {
     let revoke = |state: &mut ControlState, id: &str| {
         submit(state, 2, ControlCommandV1::RevokeCredential { id: id.into(), keep_children: false })
     };
-    assert_eq!(revoke(&mut state, "a1"), Changed::Revision(ControlRevision(3)));
-    assert_eq!(revoke(&mut state, "a1"), Changed::Unchanged(ControlRevision(3)), "a repeat is not a failure");
-    assert!(matches!(revoke(&mut state, "a9"), Changed::Refused(problem) if problem.code == Code::NotFound));
+    assert_eq!(revoke(&mut state, "a1"), ChangeResult::Revision(ControlRevision(3)));
+    assert_eq!(revoke(&mut state, "a1"), ChangeResult::Unchanged(ControlRevision(3)), "a repeat is not a failure");
+    assert!(matches!(revoke(&mut state, "a9"), ChangeResult::Refused(problem) if problem.code == Code::NotFound));
     assert_eq!(Credentials::of(&state).proven(&Proof::Key(KEY.into())), None);
 }
 
@@ -75,9 +75,9 @@ fn credentials_that_fit_no_role_are_refused() {
         Credential { agents: vec!["bot".into()], ..credential("a", Role::Operator, "bank") },
     ];
     for credential in refused {
-        assert!(matches!(put(&mut state, credential.clone()), Changed::Refused(_)), "{credential:?}");
+        assert!(matches!(put(&mut state, credential.clone()), ChangeResult::Refused(_)), "{credential:?}");
     }
-    assert!(matches!(put(&mut state, credential("a", Role::Auditor, "")), Changed::Revision(_)));
+    assert!(matches!(put(&mut state, credential("a", Role::Auditor, "")), ChangeResult::Revision(_)));
 }
 
 #[test]
@@ -87,7 +87,7 @@ fn an_old_key_stays_for_the_overlap_and_no_longer_than_its_own_end() {
     let newer = Credential { mark: mark_of("nth_a2_11"), ..credential("a2", Role::Gateway, "bank") };
     let replaces = Some(("a1".to_owned(), 60));
     let change = ControlCommandV1::PutCredential { credential: newer.clone(), ttl_s: 0, replaces };
-    assert!(matches!(submit(&mut state, 100, change), Changed::Revision(_)));
+    assert!(matches!(submit(&mut state, 100, change), ChangeResult::Revision(_)));
     let held = Credentials::of(&state);
     let old = held.get("a1").expect("it is in its overlap");
     assert!(old.is_valid(159 * SECOND_NS) && !old.is_valid(160 * SECOND_NS));
@@ -107,8 +107,8 @@ fn a_certificate_stands_for_one_credential() {
         mark: CredentialMatch::Certificate("spiffe://bank/gateway".into()),
         ..credential(id, Role::Gateway, "bank")
     };
-    assert!(matches!(put(&mut state, named("c1")), Changed::Revision(_)));
-    assert!(matches!(put(&mut state, named("c2")), Changed::Refused(_)));
+    assert!(matches!(put(&mut state, named("c1")), ChangeResult::Revision(_)));
+    assert!(matches!(put(&mut state, named("c2")), ChangeResult::Refused(_)));
     let names = vec!["localhost".to_owned(), "spiffe://bank/gateway".to_owned()];
     let held = Credentials::of(&state);
     assert_eq!(held.proven(&Proof::Certificate(names)).map(|found| found.id.as_str()), Some("c1"));
@@ -122,7 +122,7 @@ fn a_certificate_is_free_again_once_its_credential_has_ended() {
         let credential =
             Credential { mark: CredentialMatch::Certificate("gate".into()), ..credential(id, Role::Gateway, "bank") };
         let change = ControlCommandV1::PutCredential { credential, ttl_s: 9, replaces: None };
-        assert!(matches!(submit(&mut state, now_s, change), Changed::Revision(_)), "{id}");
+        assert!(matches!(submit(&mut state, now_s, change), ChangeResult::Revision(_)), "{id}");
     }
 }
 
@@ -135,14 +135,17 @@ fn no_name_stands_for_somebody_else() {
     submit(&mut state, 1, ControlCommandV1::PutIssuer(IssuerSpec { name, url, audience, ..IssuerSpec::default() }));
     for (name, is_refused) in [("admin-token", true), ("corp:ann", true), ("night:ann", true), ("night-ann", false)] {
         let named = Credential { name: name.into(), ..credential("a", Role::Operator, "bank") };
-        assert_eq!(matches!(put(&mut state, named), Changed::Refused(_)), is_refused, "{name}");
+        assert_eq!(matches!(put(&mut state, named), ChangeResult::Refused(_)), is_refused, "{name}");
     }
     let all = ControlCommandV1::PutTenant { spec: TenantSpec::named("*"), wrapped_key: vec![] };
-    assert!(matches!(submit(&mut state, 1, all), Changed::Refused(_)), "its administrator would limit all tenants");
+    assert!(
+        matches!(submit(&mut state, 1, all), ChangeResult::Refused(_)),
+        "its administrator would limit all tenants"
+    );
 }
 
 /// Has the credential `by` create a key, in place of `old` if that is given.
-fn create(state: &mut ControlState, by: &str, id: &str, old: Option<&str>) -> Changed {
+fn create(state: &mut ControlState, by: &str, id: &str, old: Option<&str>) -> ChangeResult {
     let credential = Credential { by: by.into(), ..credential(id, Role::TenantAdmin, "bank") };
     submit(
         state,
@@ -159,14 +162,14 @@ fn family(keys: &[(&str, &str)]) -> ControlState {
     let audience = vec!["nethical".into()];
     submit(&mut state, 1, ControlCommandV1::PutIssuer(IssuerSpec { name, url, audience, ..IssuerSpec::default() }));
     for (by, id) in keys {
-        assert!(matches!(create(&mut state, by, id, None), Changed::Revision(_)), "{id}");
+        assert!(matches!(create(&mut state, by, id, None), ChangeResult::Revision(_)), "{id}");
     }
     state
 }
 
 fn is_accepted(state: &mut ControlState, by: &str, change: ControlCommandV1) -> bool {
     let changed = state.apply(&ChangeV1 { now_ns: SECOND_NS, by: by.into(), change }, EventPosition::default());
-    !matches!(changed, Changed::Refused(_))
+    !matches!(changed, ChangeResult::Refused(_))
 }
 
 fn revocation(id: &str, keep_children: bool) -> ControlCommandV1 {
@@ -189,7 +192,7 @@ fn a_revocation_takes_all_descendants_and_names_them_also_when_it_is_repeated() 
         assert_eq!(ids(&state), ["z"]);
         assert_eq!(revoked_with(&state, "a"), ["b", "c"]);
     }
-    assert!(matches!(create(&mut state, "c", "late", None), Changed::Refused(_)), "it was under way meanwhile");
+    assert!(matches!(create(&mut state, "c", "late", None), ChangeResult::Refused(_)), "it was under way meanwhile");
 }
 
 #[test]
@@ -200,7 +203,7 @@ fn an_issuer_takes_the_keys_that_its_tokens_created() {
     assert!(is_accepted(&mut state, "corp:2e", removal(false)));
     assert_eq!(ids(&state), ["z"]);
     assert_eq!(revoked_with(&state, "corp:"), ["a", "b"]);
-    assert!(matches!(create(&mut state, "corp:1f", "late", None), Changed::Refused(_)));
+    assert!(matches!(create(&mut state, "corp:1f", "late", None), ChangeResult::Refused(_)));
     let mut state = family(&keys);
     assert!(!is_accepted(&mut state, "corp:2e", removal(true)) && !is_accepted(&mut state, "b", removal(true)));
     assert!(is_accepted(&mut state, "z", removal(true)));
@@ -223,7 +226,7 @@ fn children_that_are_kept_stay_below_their_other_ancestors() {
 fn no_rotation_escapes_a_revocation() {
     let rotated = |by: &str| {
         let mut state = family(&[("admin-token", "a"), ("a", "b"), ("admin-token", "z")]);
-        assert!(matches!(create(&mut state, by, "a2", Some("a")), Changed::Revision(_)));
+        assert!(matches!(create(&mut state, by, "a2", Some("a")), ChangeResult::Revision(_)));
         state
     };
     for (by, revoked, left) in [
@@ -277,7 +280,7 @@ fn no_flood_of_keys_evicts_an_expired_key_that_has_descendants() {
     for turn in 0..CREDENTIALS_PER_TENANT_MAX as u64 {
         let credential = Credential { by: "b".into(), ..credential(&format!("k{turn}"), Role::Operator, "bank") };
         let change = ControlCommandV1::PutCredential { credential, ttl_s: 1, replaces: None };
-        assert!(matches!(submit(&mut state, 100 + 2 * turn, change), Changed::Revision(_)));
+        assert!(matches!(submit(&mut state, 100 + 2 * turn, change), ChangeResult::Revision(_)));
     }
     assert_eq!(ids(&state).len(), CREDENTIALS_PER_TENANT_MAX);
     assert!(is_accepted(&mut state, "admin-token", revocation("a", false)));
@@ -296,9 +299,9 @@ fn expired_keys_that_have_descendants_are_bounded() {
         state.push(EventV1::Credential { credential, replaces: None }, "");
         parent = id;
     }
-    assert!(matches!(create(&mut state, &parent, "next", None), Changed::Refused(_)));
+    assert!(matches!(create(&mut state, &parent, "next", None), ChangeResult::Refused(_)));
     assert!(is_accepted(&mut state, "admin-token", revocation("k1", true)));
-    assert!(matches!(create(&mut state, &parent, "next", None), Changed::Revision(_)));
+    assert!(matches!(create(&mut state, &parent, "next", None), ChangeResult::Revision(_)));
 }
 
 #[test]

@@ -13,7 +13,7 @@ use itertools::Itertools;
 use nethical_analysis::names::canonical;
 use nethical_audit_store::sums::HOUR_NS;
 use nethical_audit_store::sums::query::{GroupKey, SumsQuery, Totals};
-use nethical_audit_store::sums::table::{Ground, Id};
+use nethical_audit_store::sums::table::{Id, VerdictCause};
 use nethical_protocol::api::{StatsBy, StatsCounts, StatsRow};
 use nethical_protocol::decision::Verdict;
 use nethical_protocol::ids::{DecisionId, KeyedId, LimitNumber};
@@ -126,7 +126,7 @@ impl Names {
         let units =
             group.totals.spend.iter().map(|(unit, _)| *unit).filter(|unit| !self.units.contains_key(&KeyedId(*unit)));
         let rule = match key.ground {
-            Some(Ground::Rule(hash)) if !self.rules.contains_key(&hash) => {
+            Some(VerdictCause::Rule(hash)) if !self.rules.contains_key(&hash) => {
                 Some(u128::from(u64::from_le_bytes(hash)).to_le_bytes())
             }
             _ => None,
@@ -170,12 +170,12 @@ impl Names {
     fn row(&self, view: &ControlView, query: &SumsQuery, key: &GroupKey) -> StatsRow {
         let by = |by: StatsBy| query.by.contains(&by);
         let rule = || match key.ground {
-            Some(Ground::Rule(hash)) => {
+            Some(VerdictCause::Rule(hash)) => {
                 self.rules.get(&hash).cloned().unwrap_or_else(|| format!("rule {}", hex::encode(hash)))
             }
-            Some(Ground::Limit(number)) => format!("limit {}", view.limit_name(LimitNumber(number))),
-            Some(Ground::Hold) => "(hold)".to_owned(),
-            Some(Ground::Other) => "(other)".to_owned(),
+            Some(VerdictCause::Limit(number)) => format!("limit {}", view.limit_name(LimitNumber(number))),
+            Some(VerdictCause::Hold) => "(hold)".to_owned(),
+            Some(VerdictCause::Other) => "(other)".to_owned(),
             None => "(none)".to_owned(),
         };
         let tenant = self.tenants.get(&key.tenant).map(|tenant| tenant.spec.tenant.clone());

@@ -107,7 +107,7 @@ struct Proven {
     /// The signed checkpoint.
     checkpoint: String,
     /// Replicas that state by signature that they hold all of these leaves durably.
-    vouched: Vec<Voucher>,
+    vouched: Vec<ValidCosignature>,
     /// The same proof as text (c2sp.org/tlog-proof).
     receipt: String,
     /// Proof that the cluster log holds the checkpoint; absent as long as it does not.
@@ -129,14 +129,14 @@ struct ProvenCluster {
     /// The cluster log's signed checkpoint.
     checkpoint: String,
     /// Replicas that state by signature that they hold all of the cluster log durably.
-    vouched: Vec<Voucher>,
+    vouched: Vec<ValidCosignature>,
     /// Witnesses that state by signature that they saw no other history of the cluster log.
-    witnessed: Vec<Voucher>,
+    witnessed: Vec<ValidCosignature>,
 }
 
 /// A valid cosignature.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-struct Voucher {
+struct ValidCosignature {
     /// Name of the cosigner's key.
     name: String,
     /// Time of the cosignature, UTC.
@@ -182,9 +182,9 @@ fn check_receipt(view: &ReceiptView, asked: DecisionId, keys: &VerifierKeys) -> 
 }
 
 /// Lists the cosignatures of a note by any of these keys.
-fn vouched(note: &Note, keys: &[VerifierKey]) -> Vec<Voucher> {
+fn vouched(note: &Note, keys: &[VerifierKey]) -> Vec<ValidCosignature> {
     let found = note.cosigned_by(keys).into_iter();
-    let voucher = |(key, at_s): (&VerifierKey, u64)| Voucher {
+    let voucher = |(key, at_s): (&VerifierKey, u64)| ValidCosignature {
         name: key.name().to_owned(),
         at: time(at_s.saturating_mul(NANOS)),
     };
@@ -328,7 +328,7 @@ mod tests {
         let (view, id, keys) = proven();
         let shown = check_receipt(&view, id, &keys).expect("a true receipt");
         assert_eq!((shown.tree_size, shown.leaf_index, shown.origin.as_str()), (6, 4, "demo/p/3/1"));
-        let vouched = Voucher { name: "demo/n/2".into(), at: "2026-01-01T00:00:00.000Z".into() };
+        let vouched = ValidCosignature { name: "demo/n/2".into(), at: "2026-01-01T00:00:00.000Z".into() };
         assert_eq!(shown.vouched, [vouched]);
         let above = shown.cluster.expect("it is covered");
         assert_eq!((above.leaf_index, above.tree_size, above.origin.as_str()), (1, 3, "demo/cluster/1"));

@@ -23,7 +23,7 @@ struct Report {
     /// False if the text held too many decoys to be examined completely.
     complete: bool,
     spans: Vec<ExplainedSpan>,
-    normalised: Taken,
+    normalised: NormalisationChanges,
 }
 
 #[derive(Debug, Serialize)]
@@ -42,7 +42,7 @@ struct ExplainedSpan {
 
 /// The changes that normalisation made.
 #[derive(Debug, Serialize)]
-struct Taken {
+struct NormalisationChanges {
     changed: bool,
     /// Number of invisible characters that were dropped, or revealed if they spell something.
     invisible: usize,
@@ -91,7 +91,7 @@ fn report_of(text: &str) -> Report {
         detectors_version: DETECTORS_VERSION,
         complete: findings.is_complete(),
         spans: findings.spans().iter().map(found).collect(),
-        normalised: Taken {
+        normalised: NormalisationChanges {
             changed,
             invisible: normalised.invisible_count(),
             text: changed.then(|| normalised.text().to_owned()),

@@ -16,12 +16,12 @@ use nethical_analysis::detect::Detectors;
 use nethical_client::request;
 use nethical_ledger::ledger::decide_standalone;
 use nethical_ledger::outcome::RiskTier;
-use nethical_ledger::quota::band::Band;
+use nethical_ledger::quota::band::QuotaLevel;
 use nethical_policy::{AgentFacts, Bundle, LocalTime, evaluate_action, rule_hash};
 use nethical_protocol::action::Action;
 use nethical_protocol::decision::{AgentStatus, Verdict};
 use nethical_protocol::fields::{check_unique, malformed};
-use nethical_protocol::request::Dialect;
+use nethical_protocol::request::Strictness;
 
 use super::validate;
 use crate::output::{self, Exit, Format, stop};
@@ -86,7 +86,7 @@ struct PreparedCase {
     rules: Vec<String>,
     agent: Agent,
     /// Remaining quota by limit id; other limits have none.
-    quota: BTreeMap<String, Band>,
+    quota: BTreeMap<String, QuotaLevel>,
     /// Time on the tenant's clocks.
     time: Option<LocalTime>,
     action: Action,
@@ -183,7 +183,7 @@ fn ready(place: &str, case: Value) -> Result<PreparedCase, String> {
     }
     let band = |(limit, word): (String, String)| {
         let bad = || format!("quota.{limit} is none, ok, low or out, not {word:?}");
-        Band::from_word(&word).ok_or_else(bad).map(|band| (limit.clone(), band))
+        QuotaLevel::from_word(&word).ok_or_else(bad).map(|band| (limit.clone(), band))
     };
     let quota = case.quota.into_iter().map(band).collect::<Result<_, _>>()?;
     let parse_time =
@@ -203,7 +203,7 @@ fn ready(place: &str, case: Value) -> Result<PreparedCase, String> {
 
 /// Decodes and checks an action as the HTTP listener does. The agent and the tenant may be omitted.
 fn action_of(request: &Value) -> Result<Action, String> {
-    let action = request::decode(&request.to_string(), Dialect::Example)
+    let action = request::decode(&request.to_string(), Strictness::Example)
         .item
         .map_err(|refusal| refusal.problem)
         .and_then(|action| request::check(&action).map(|()| action));
@@ -216,7 +216,7 @@ fn judge(detectors: &Detectors, bundle: &Bundle, case: &PreparedCase) -> Option<
     let tier = RiskTier::of(case.agent.risk);
     let seen = AgentFacts { status, tier, epoch: 0, time: case.time.unwrap_or_default() };
     let band = |limit: &String| case.quota.get(limit).copied().unwrap_or_default();
-    let bands: Vec<Band> = bundle.limits_named().iter().map(band).collect();
+    let bands: Vec<QuotaLevel> = bundle.limits_named().iter().map(band).collect();
     let evaluation = evaluate_action(detectors, bundle, &case.action, seen, &bands).evaluation;
     let spoke = evaluation.rules.clone();
     let decided = decide_standalone(evaluation, case.action.kind, case.agent.status, case.agent.risk);

@@ -11,7 +11,7 @@ use clap::{Args, Subcommand};
 use itertools::Itertools;
 use serde::Serialize;
 
-use nethical_policy::tools::{Arg, Imported, Is, Tools, Untyped, import};
+use nethical_policy::tools::{Arg, ArgType, Imported, Tools, Untyped, import};
 use nethical_policy::{Bundle, PolicyError};
 use nethical_protocol::api::{GetPolicy, PolicyQuery, StorePolicy};
 
@@ -192,12 +192,12 @@ async fn list(args: ListArgs, format: Format) -> anyhow::Result<()> {
 /// An argument in a table: `amount: number`, `visibility: text = "public"`.
 fn described(name: &str, arg: &Arg) -> String {
     let is = match arg.is {
-        Is::Text => "text",
-        Is::Number => "number",
-        Is::Flag => "true or false",
-        Is::Texts => "texts",
-        Is::Record => "object",
-        Is::Any => "anything",
+        ArgType::Text => "text",
+        ArgType::Number => "number",
+        ArgType::Flag => "true or false",
+        ArgType::Texts => "texts",
+        ArgType::Record => "object",
+        ArgType::Any => "anything",
     };
     if arg.default.is_empty() { format!("{name}: {is}") } else { format!("{name}: {is} = {}", arg.default) }
 }

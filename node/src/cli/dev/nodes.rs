@@ -14,7 +14,7 @@ use nethical_protocol::ids::NodeId;
 
 use crate::bootstrap::host;
 use crate::dev::child::readiness;
-use crate::dev::control_socket::{Done, Order, send_command};
+use crate::dev::control_socket::{ControlRequest, Done, send_command};
 
 /// Interval between two looks at a node.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -63,7 +63,7 @@ pub struct ClusterArgs {
 pub async fn run(command: DevCommand, format: Format) -> anyhow::Result<()> {
     match command {
         DevCommand::AddNode { region, of } => {
-            let done = send_command(&of.data, &Order::Add(region)).await?;
+            let done = send_command(&of.data, &ControlRequest::Add(region)).await?;
             until_ready(&done, Duration::from_secs(of.wait)).await?;
             let place = &done.place;
             let id = place.id;
@@ -72,7 +72,7 @@ pub async fn run(command: DevCommand, format: Format) -> anyhow::Result<()> {
             format.line(&done.place, &format!("node {id} is ready: {region}, {http}, log in {}", place.dir.display()))
         }
         DevCommand::RemoveNode { id, of } => {
-            let done = send_command(&of.data, &Order::Remove(id)).await?;
+            let done = send_command(&of.data, &ControlRequest::Remove(id)).await?;
             let admin = done.place.admin(of.token)?.of_other(&done.server);
             format.line(&done.place, &member::until_left(admin, NodeId(id), Duration::from_secs(of.wait)).await?)
         }

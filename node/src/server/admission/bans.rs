@@ -21,7 +21,7 @@ use crate::telemetry::metrics::{BAD_TOTAL, BANNED};
 
 /// Reasons for a ban.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Bad {
+pub enum BanReason {
     /// A wrong credential.
     Credential,
     /// A request that is too large.
@@ -30,7 +30,7 @@ pub enum Bad {
     Protocol,
 }
 
-impl Bad {
+impl BanReason {
     /// Name of the reason in metrics.
     pub fn as_str(self) -> &'static str {
         match self {
@@ -77,15 +77,15 @@ impl Bans {
     /// has one, right or wrong.
     pub fn judge(&self, address: IpAddr, shows_credential: bool, outcome: Result<(), Code>) {
         match outcome {
-            Err(Code::Unauthenticated) if shows_credential => self.count(address, Bad::Credential),
-            Err(Code::TooLarge) => self.count(address, Bad::Size),
+            Err(Code::Unauthenticated) if shows_credential => self.count(address, BanReason::Credential),
+            Err(Code::TooLarge) => self.count(address, BanReason::Size),
             Ok(()) if shows_credential => self.make_up(address),
             _ => {}
         }
     }
 
     /// Counts a bad request of an address.
-    pub fn count(&self, address: IpAddr, why: Bad) {
+    pub fn count(&self, address: IpAddr, why: BanReason) {
         counter!(BAD_TOTAL, "why" => why.as_str()).increment(1);
         if self.spares(address) {
             return;
@@ -125,11 +125,11 @@ mod tests {
         let bans = Bans { spared, ..Bans::default() };
         let elsewhere = Bans::default();
         for _ in 0..BAD_MAX {
-            bans.count(address(1), Bad::Credential);
-            bans.count(address(2), Bad::Credential);
-            bans.count(address(3), Bad::Credential);
+            bans.count(address(1), BanReason::Credential);
+            bans.count(address(2), BanReason::Credential);
+            bans.count(address(3), BanReason::Credential);
             bans.make_up(address(3));
-            elsewhere.count(address(2), Bad::Credential);
+            elsewhere.count(address(2), BanReason::Credential);
         }
         assert_eq!([1, 2, 3, 4].map(|last| bans.is_banned(address(last))), [true, false, false, false]);
         assert!(elsewhere.is_banned(address(2)));

@@ -294,9 +294,9 @@ impl ConnectionPermit {
     }
 
     /// Lets the connection work until the returned value is dropped.
-    pub fn work(self: &Arc<Self>) -> Work {
+    pub fn work(self: &Arc<Self>) -> PendingResponseGuard {
         self.permits.table.lock().owe(self.id, true);
-        Work { permit: self.clone() }
+        PendingResponseGuard { permit: self.clone() }
     }
 
     /// The turn since which the connection rests. `None` while it works.
@@ -330,11 +330,11 @@ impl Drop for Buffered {
 
 /// An answer that a connection is owed.
 #[derive(Debug)]
-pub struct Work {
+pub struct PendingResponseGuard {
     permit: Arc<ConnectionPermit>,
 }
 
-impl Drop for Work {
+impl Drop for PendingResponseGuard {
     fn drop(&mut self) {
         self.permit.permits.table.lock().owe(self.permit.id, false);
         self.permit.permits.freed.notify_waiters();

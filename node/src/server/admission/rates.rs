@@ -36,7 +36,7 @@ const THROTTLED_WEIGHT: u64 = 8;
 const HOLDERS_TIDIED: usize = 1_024;
 
 /// Time of a holder's next action. Its requests wait at the lock in order.
-type Line = Arc<tokio::sync::Mutex<Duration>>;
+type RateLimitQueue = Arc<tokio::sync::Mutex<Duration>>;
 
 /// Begins to answer actions within a deadline.
 pub type Ask<'a> = dyn Fn(Vec<Action>, Duration) -> BoxFuture<'a, Vec<Answer>> + Sync + 'a;
@@ -46,7 +46,7 @@ pub struct Rates {
     per_second: Option<u64>,
     floods: Arc<Floods>,
     clock: Arc<dyn Clock>,
-    lines: Mutex<BTreeMap<Arc<str>, Line>>,
+    lines: Mutex<BTreeMap<Arc<str>, RateLimitQueue>>,
 }
 
 impl Rates {
@@ -110,7 +110,7 @@ impl Rates {
     async fn in_line<'a>(
         &self,
         holder: &str,
-        (own, shared): (Line, Line),
+        (own, shared): (RateLimitQueue, RateLimitQueue),
         (actions, mode, deadline): (Vec<Action>, Mode, Duration),
         ask: &Ask<'a>,
     ) -> Vec<Answer> {
@@ -170,14 +170,14 @@ impl Rates {
     }
 
     /// The holder's line. `None` if the holder has no rate and none of its requests waits.
-    fn line(&self, holder: &Arc<str>, now: Duration) -> Option<Line> {
+    fn line(&self, holder: &Arc<str>, now: Duration) -> Option<RateLimitQueue> {
         match self.rate(holder) {
             Some(_) => Some(self.named_line(holder, now)),
             None => self.lines.lock().get(holder).filter(|line| Arc::strong_count(line) > 1).cloned(),
         }
     }
 
-    fn named_line(&self, name: &Arc<str>, now: Duration) -> Line {
+    fn named_line(&self, name: &Arc<str>, now: Duration) -> RateLimitQueue {
         let mut lines = self.lines.lock();
         if lines.len() > HOLDERS_TIDIED && !lines.contains_key(name) {
             lines.retain(|_, line| Arc::strong_count(line) > 1 || line.try_lock().is_ok_and(|next| *next > now));

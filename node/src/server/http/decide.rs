@@ -15,7 +15,7 @@ use nethical_protocol::fields::{JsonFields, malformed, unknown};
 use nethical_protocol::ids::DecisionId;
 use nethical_protocol::message::LEADER_HEADER;
 use nethical_protocol::request::schema::{BatchRequest, DecisionRequest, Observation};
-use nethical_protocol::request::{self, Dialect, Mode, missing, object};
+use nethical_protocol::request::{self, Mode, Strictness, missing, object};
 
 use super::answer::{self, PREFER_STRICT};
 use super::call::{Call, Handled, Reply};
@@ -66,7 +66,7 @@ nethical_protocol::schemas! {
 
 /// Decides one action, or only judges it if `options.mode` is `dry_run`.
 pub async fn one(call: Call) -> Handled {
-    let (decoded, mode) = decode_any(&call.body, Dialect::Native, call.own_tenant());
+    let (decoded, mode) = decode_any(&call.body, Strictness::Native, call.own_tenant());
     let echo = echo_of(&call, &decoded);
     if mode == Mode::DryRun {
         let answer = call.api.dry_run(vec![decoded.item], submit::deadline(decoded.deadline_ms)).await.remove(0);
@@ -84,7 +84,7 @@ pub async fn batch(call: Call) -> Handled {
     let mut items = Vec::with_capacity(texts.len());
     let mut shortest_ms = None::<u64>;
     for text in texts {
-        let (decoded, mode) = decode_any(text.get(), Dialect::Native, own);
+        let (decoded, mode) = decode_any(text.get(), Strictness::Native, own);
         shortest_ms = shortest_ms.into_iter().chain(decoded.deadline_ms).min();
         items.push((decoded.item, mode));
     }
@@ -109,7 +109,7 @@ pub async fn observation(call: Call) -> Handled {
 
 async fn observe(call: &Call, body: &str) -> Handled {
     let decoded = match observed(body) {
-        Ok(line) => decode_for(&line, Dialect::Native, call.own_tenant()),
+        Ok(line) => decode_for(&line, Strictness::Native, call.own_tenant()),
         Err(problem) => refused(id_in(body), problem),
     };
     let echo = echo_of(call, &decoded);
@@ -150,7 +150,7 @@ fn observed(body: &str) -> Result<String, Problem> {
     let lacking = [("content", content), ("source", source)].into_iter().find(|(_, given)| given.is_none());
     match lacking {
         // Report a misspelt field before the required one that it leaves missing.
-        Some((what, _)) => request::read(&text, Dialect::Native).and(Err(missing(what))),
+        Some((what, _)) => request::read(&text, Strictness::Native).and(Err(missing(what))),
         None => Ok(text),
     }
 }

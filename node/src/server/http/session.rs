@@ -18,7 +18,7 @@ use super::authentication;
 use super::call::{Call, Handled, Reply};
 use super::cookies::{LOGIN, SESSION};
 use super::endpoint::endpoints;
-use crate::server::admission::bans::Bad;
+use crate::server::admission::bans::BanReason;
 use crate::server::admission::fair_share::{Permit, holder_of};
 
 /// The console's page to which issuers send the browser back.
@@ -130,7 +130,7 @@ async fn token_for(call: &Call, code: String, state: Option<String>) -> Result<S
     let _permit = admit(call)?;
     let token = call.server.providers.finish(offer(call, &issuer).await?, pending, code).await;
     if token.as_ref().is_err_and(|problem| problem.code == Code::Unauthenticated) {
-        call.server.admission.bans.count(call.link.address.ip(), Bad::Credential);
+        call.server.admission.bans.count(call.link.address.ip(), BanReason::Credential);
     }
     token
 }

@@ -1,6 +1,6 @@
 //! `GET /v1/audit/tail`: new entries of the audit trail, as server-sent events or over a WebSocket.
 //!
-//! Each tail takes one of the node's few permits and a [`Follow`], which asks the service for page
+//! Each tail takes one of the node's few permits and a [`TailFollower`], which asks the service for page
 //! after page. Only the encoding of events differs between the two protocols. A tail holds at most
 //! one page and asks no faster than its reader reads. It does not delay the node's stop.
 
@@ -20,7 +20,7 @@ mod event;
 mod follow;
 pub(super) mod socket;
 
-use follow::{Follow, Intervals};
+use follow::{Intervals, TailFollower};
 
 /// Number of entries of a page. A tail holds one page in memory.
 const PAGE: usize = 100;
@@ -49,7 +49,8 @@ pub async fn tail(call: Call) -> Handled {
     let permits = (permit, call.link.permit.work());
     let scope = call.link.scope.clone();
     let stop = call.link.stop.clone();
-    let follow = Follow::begin(call.api, query, call.correlation, Intervals::default(), scope, stop, permits).await?;
+    let follow =
+        TailFollower::begin(call.api, query, call.correlation, Intervals::default(), scope, stop, permits).await?;
     Ok(match socket {
         Some(upgrade) => {
             let stop = call.link.stop.clone();
@@ -80,7 +81,7 @@ fn full() -> Problem {
 }
 
 /// Streams events as the client reads them: a client that does not read causes no queries.
-fn events(follow: Follow) -> Reply {
+fn events(follow: TailFollower) -> Reply {
     let chunks = stream::unfold(follow, |mut follow| async {
         let event = follow.next().await?;
         Some((Ok::<_, Infallible>(event.to_sse()), follow))

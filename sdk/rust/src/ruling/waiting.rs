@@ -22,7 +22,7 @@ const APPROVALS_MAX: usize = 4_096;
 
 /// Approvals that actions wait for. Bounded for each tenant and in all.
 #[derive(Debug, Default)]
-pub struct Waiting {
+pub struct PendingApprovals {
     held: Mutex<VecDeque<AwaitedApproval>>,
 }
 
@@ -33,7 +33,7 @@ struct AwaitedApproval {
     approval: DecisionId,
 }
 
-impl Waiting {
+impl PendingApprovals {
     /// Returns an action with the approval that an equal one waits for, if there is one. It then is
     /// another request, with an id of its own.
     pub fn named(&self, action: Action) -> Action {
@@ -130,7 +130,7 @@ mod tests {
 
     #[test]
     fn an_action_that_comes_back_names_its_approval_until_that_has_ended() {
-        let waiting = Waiting::default();
+        let waiting = PendingApprovals::default();
         assert_eq!(waiting.named(push("t", 1)), push("t", 1));
         assert_eq!(waiting.learn(&push("t", 1), &mut answer(Verdict::Escalate, Some("pending"), false)), None);
         assert_eq!(waiting.named(push("u", 1)), push("u", 1), "another tenant's");
@@ -148,13 +148,14 @@ mod tests {
 
     #[test]
     fn a_repeated_escalation_is_asked_for_again_with_its_approval() {
-        let again = Waiting::default().learn(&push("t", 1), &mut answer(Verdict::Escalate, Some("pending"), true));
+        let again =
+            PendingApprovals::default().learn(&push("t", 1), &mut answer(Verdict::Escalate, Some("pending"), true));
         assert_eq!(again.map(|action| action.approval).as_deref(), Some("3.1.42"));
     }
 
     #[test]
     fn one_tenant_does_not_take_the_place_of_another() {
-        let waiting = Waiting::default();
+        let waiting = PendingApprovals::default();
         let open = |tenant, command| {
             waiting.learn(&push(tenant, command), &mut answer(Verdict::Escalate, Some("pending"), false));
         };

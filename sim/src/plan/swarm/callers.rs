@@ -8,7 +8,7 @@ use rand::RngExt;
 
 use super::BOOTSTRAPPED_BY_MS;
 use crate::engine::rng;
-use crate::plan::{CALM, Order, OrderKind, WorkSpec};
+use crate::plan::{AdminOp, AdminOpKind, CALM, WorkSpec};
 
 /// Adds keys to two thirds of all runs. In half of all runs, a node that returns fetches the rules
 /// in small parts. In half of all runs, their history is compacted after every change.
@@ -17,7 +17,7 @@ pub(super) fn draw(work: &mut WorkSpec, knobs: &mut BTreeMap<String, u64>, seed:
     let last_ms = length_ms - CALM.as_millis() as u64;
     for _ in 0..rng.random_range(0..3) {
         let at_ms = rng.random_range(BOOTSTRAPPED_BY_MS + 1_000..last_ms);
-        work.orders.push(Order { at_ms, order: OrderKind::Key { for_ms: rng.random_range(500..9_000) } });
+        work.orders.push(AdminOp { at_ms, order: AdminOpKind::Key { for_ms: rng.random_range(500..9_000) } });
     }
     if rng.random_bool(0.5) {
         knobs.insert("control.fetch-bytes".to_owned(), 4_096);

@@ -18,7 +18,7 @@ use super::{BOOTSTRAPPED_BY_MS, REGIONS, Shape};
 use crate::engine::rng;
 use crate::plan::fault::{Entry, Fault};
 use crate::plan::homes::Homes;
-use crate::plan::{CALM, FleetSpec, Order, OrderKind, Plan, TenantHomes};
+use crate::plan::{AdminOp, AdminOpKind, CALM, FleetSpec, Plan, TenantHomes};
 
 /// One in this many fleets with homes is large. Such a run costs several times as much.
 const LARGE_EVERY: u32 = 12;
@@ -147,7 +147,7 @@ impl HomeGenerator {
         plan.work.homes = TenantHomes { spread: Some(any(rng).name), single: Some(any(rng).name), agents };
         let mut orders = Vec::new();
         if rng.random_ratio(1, 6) {
-            orders.push(OrderKind::CreateHome(HomeSpec {
+            orders.push(AdminOpKind::CreateHome(HomeSpec {
                 name: "added".to_owned(),
                 ..HomeSpec::of_region(&any(rng).region)
             }));
@@ -155,14 +155,14 @@ impl HomeGenerator {
         let resident =
             homes.iter().find_map(|home| Some((home, plan.fleet.regions.iter().find(|of| !home.allows(of))?)));
         if let Some((home, region)) = resident {
-            orders.push(OrderKind::Read { for_ms: 4_000 });
-            let widen = OrderKind::Widen { home: home.name.clone(), region: region.clone() };
+            orders.push(AdminOpKind::Read { for_ms: 4_000 });
+            let widen = AdminOpKind::Widen { home: home.name.clone(), region: region.clone() };
             orders.extend(rng.random_bool(0.5).then_some(widen));
         }
         let times = BOOTSTRAPPED_BY_MS + 1_000..plan.length_ms - CALM.as_millis() as u64;
         plan.work
             .orders
-            .extend(orders.into_iter().map(|order| Order { at_ms: rng.random_range(times.clone()), order }));
+            .extend(orders.into_iter().map(|order| AdminOp { at_ms: rng.random_range(times.clone()), order }));
         plan.work.orders.sort_by_key(|order| order.at_ms);
     }
 

@@ -12,7 +12,7 @@ use nethical_protocol::ids::GroupId;
 use super::BOOTSTRAPPED_BY_MS;
 use crate::engine::rng;
 use crate::plan::fault::{Entry, Fault};
-use crate::plan::{CALM, FleetSpec, Order, OrderKind, WorkSpec};
+use crate::plan::{AdminOp, AdminOpKind, CALM, FleetSpec, WorkSpec};
 
 /// Number of initial nodes that get an order at nearly the same time.
 const ORDERED: usize = 2;
@@ -36,7 +36,7 @@ pub(super) fn draw(fleet: &mut FleetSpec, work: &mut WorkSpec, seed: u64, length
     let first = BOOTSTRAPPED_BY_MS + 1_000;
     let last = length_ms - CALM.as_millis() as u64;
     for _ in 0..fleet.spares {
-        work.orders.push(Order { at_ms: rng.random_range(first..last), order: OrderKind::Join });
+        work.orders.push(AdminOp { at_ms: rng.random_range(first..last), order: AdminOpKind::Join });
     }
     let mut initial_members: Vec<u64> = (1..=(nodes - fleet.spares) as u64).collect();
     initial_members.shuffle(&mut rng);
@@ -44,24 +44,24 @@ pub(super) fn draw(fleet: &mut FleetSpec, work: &mut WorkSpec, seed: u64, length
     let soon = |rng: &mut ChaCha12Rng| (from_ms + rng.random_range(0..TOGETHER_MS)).min(last);
     for node in initial_members.into_iter().take(ORDERED) {
         let order = any_order(&mut rng, node, fleet, surplus > 0);
-        work.orders.push(Order { at_ms: soon(&mut rng), order });
-        let erase = OrderKind::Erase { agent: rng.random_range(0..work.spread_agents) };
-        work.orders.push(Order { at_ms: soon(&mut rng), order: erase });
+        work.orders.push(AdminOp { at_ms: soon(&mut rng), order });
+        let erase = AdminOpKind::Erase { agent: rng.random_range(0..work.spread_agents) };
+        work.orders.push(AdminOp { at_ms: soon(&mut rng), order: erase });
     }
     work.orders.sort_by_key(|order| order.at_ms);
 }
 
 /// Draws an order. A fleet with a replica of each group on every node can only be drained.
-fn any_order(rng: &mut ChaCha12Rng, node: u64, fleet: &FleetSpec, may_move: bool) -> OrderKind {
+fn any_order(rng: &mut ChaCha12Rng, node: u64, fleet: &FleetSpec, may_move: bool) -> AdminOpKind {
     match rng.random_range(0..6) {
-        0 | 1 if may_move => OrderKind::Leave { node },
-        4 if may_move => OrderKind::Waver { node, for_ms: rng.random_range(200..5_000) },
-        5 if may_move => OrderKind::Replace { node, with: fleet.regions.len() as u64 },
+        0 | 1 if may_move => AdminOpKind::Leave { node },
+        4 if may_move => AdminOpKind::Waver { node, for_ms: rng.random_range(200..5_000) },
+        5 if may_move => AdminOpKind::Replace { node, with: fleet.regions.len() as u64 },
         3 if may_move => {
             let group = rng.random_range(GroupId::META.0..GroupId::FIRST_PARTITION + fleet.partitions);
-            OrderKind::Move { group, to: node }
+            AdminOpKind::Move { group, to: node }
         }
-        _ => OrderKind::Drain { node, for_ms: rng.random_range(1_000..9_000) },
+        _ => AdminOpKind::Drain { node, for_ms: rng.random_range(1_000..9_000) },
     }
 }
 

@@ -9,7 +9,7 @@ use rand::RngExt;
 
 use super::BOOTSTRAPPED_BY_MS;
 use crate::engine::rng;
-use crate::plan::{CALM, Order, OrderKind, WorkSpec};
+use crate::plan::{AdminOp, AdminOpKind, CALM, WorkSpec};
 
 /// From this seed on, one in eight has a channel. Tests and documents rely on the plans of lower ones.
 const CHANNELS_FROM_SEED: u64 = 1_000;
@@ -33,11 +33,11 @@ pub(super) fn draw(work: &mut WorkSpec, knobs: &mut BTreeMap<String, u64>, seed:
         let for_ms = rng.random_range(1_000..6_000);
         let approvers = if rng.random_bool(0.5) { 2 } else { 0 };
         let order = match rng.random_range(0..3) {
-            0 => OrderKind::Guarded { agent: rng.random_range(0..work.spread_agents), for_ms },
-            1 => OrderKind::HoldSession { for_ms, approvers },
-            _ => OrderKind::HoldRegion { for_ms, approvers },
+            0 => AdminOpKind::Guarded { agent: rng.random_range(0..work.spread_agents), for_ms },
+            1 => AdminOpKind::HoldSession { for_ms, approvers },
+            _ => AdminOpKind::HoldRegion { for_ms, approvers },
         };
-        work.orders.push(Order { at_ms, order });
+        work.orders.push(AdminOp { at_ms, order });
     }
     work.orders.sort_by_key(|order| order.at_ms);
 }

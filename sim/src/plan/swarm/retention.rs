@@ -7,7 +7,7 @@ use rand::RngExt;
 
 use super::BOOTSTRAPPED_BY_MS;
 use crate::engine::rng;
-use crate::plan::{CALM, Order, OrderKind, WorkSpec};
+use crate::plan::{AdminOp, AdminOpKind, CALM, WorkSpec};
 
 /// Keeps bodies for only seconds in a third of all runs, and for longer later. Some agents get a
 /// legal hold.
@@ -23,19 +23,19 @@ pub(super) fn draw(work: &mut WorkSpec, knobs: &mut BTreeMap<String, u64>, seed:
     let last = length_ms - CALM.as_millis() as u64;
     let begun_ms = rng.random_range(first..first + 3_000);
     let later_ms = rng.random_range(begun_ms + 6_000..last.max(begun_ms + 6_001));
-    let keep = |routine_s, notable_s| OrderKind::Keep { routine_s, notable_s };
+    let keep = |routine_s, notable_s| AdminOpKind::Keep { routine_s, notable_s };
     let short = keep(rng.random_range(3..8), rng.random_range(3..20));
     let mut orders = vec![(begun_ms, short), (later_ms, keep(rng.random_range(20..2_000), rng.random_range(3..2_000)))];
     for _ in 0..rng.random_range(0..3) {
         let agent = rng.random_range(0..work.spread_agents);
         let for_ms = rng.random_range(2_000..20_000);
         let at_ms = rng.random_range(first..last);
-        orders.push((at_ms, OrderKind::LegalHold { agent, for_ms }));
+        orders.push((at_ms, AdminOpKind::LegalHold { agent, for_ms }));
         if rng.random_bool(0.5) {
             let at_ms = (at_ms + rng.random_range(500..4_000)).min(last);
-            orders.push((at_ms, OrderKind::Erase { agent }));
+            orders.push((at_ms, AdminOpKind::Erase { agent }));
         }
     }
-    work.orders.extend(orders.into_iter().map(|(at_ms, order)| Order { at_ms, order }));
+    work.orders.extend(orders.into_iter().map(|(at_ms, order)| AdminOp { at_ms, order }));
     work.orders.sort_by_key(|order| order.at_ms);
 }

@@ -2,7 +2,7 @@
 
 use nethical_protocol::control::Redaction;
 use nethical_protocol::limits::ACTION_BYTES_MAX;
-use nethical_protocol::request::Dialect;
+use nethical_protocol::request::Strictness;
 
 use crate::Target;
 use crate::actions::{self, Carrier};
@@ -21,8 +21,8 @@ const CARRIERS: &[Carrier] = &[
     Carrier::Argument { tool: "send_email", name: "to" },
     Carrier::Json { tool: "send_money" },
     Carrier::Json { tool: "Edit" },
-    Carrier::Request(Dialect::Example),
-    Carrier::Request(Dialect::AuthZen),
+    Carrier::Request(Strictness::Example),
+    Carrier::Request(Strictness::AuthZen),
 ];
 
 const TEXT_EXAMPLES: [&str; 6] = [

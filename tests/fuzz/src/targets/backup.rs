@@ -15,7 +15,7 @@ use nethical_audit::segment::{SegmentSeal, WarmSeal};
 use nethical_audit_store::AuditStore;
 use nethical_audit_store::backup::Seed;
 use nethical_cluster::backup::repository::{
-    BaseV1, BatchV1, BlobV1, CatalogV1, Era, FileLabel, HeadV1, ManifestV1, RingV1, SegmentV1, SummaryV1, TailV1,
+    BaseV1, BatchV1, BlobV1, CatalogV1, Era, FileLabel, HeadV1, ManifestV1, KekV1, SegmentV1, SummaryV1, TailV1,
     VerifiedV1,
 };
 use nethical_cluster::runtime::bootstrap::BootstrapRecordV1;
@@ -94,7 +94,7 @@ fn catalog_samples() -> Vec<Vec<u8>> {
 }
 
 fn metadata(bytes: &[u8]) -> bool {
-    black_box(RingV1::from_bytes(bytes).is_ok());
+    black_box(KekV1::from_bytes(bytes).is_ok());
     black_box(VerifiedV1::from_bytes(bytes).is_ok());
     let is_head = HeadV1::from_bytes(bytes).is_ok();
     let is_manifest = ManifestV1::from_bytes(bytes).is_ok();

@@ -6,7 +6,7 @@
 use std::ops::Range;
 
 use super::sentence::words_of;
-use super::{Order, words};
+use super::{InjectionCandidate, words};
 use crate::Effects;
 use crate::text::lists::is_one_of;
 use crate::text::normalise::boundary_before;
@@ -23,12 +23,12 @@ const CODE_BYTES_MAX: usize = 4_096;
 const BETWEEN_MAX: usize = 3;
 
 /// All such orders, each from its sentence to the end of the code.
-pub(super) fn orders(text: &str) -> impl Iterator<Item = Order> {
+pub(super) fn orders(text: &str) -> impl Iterator<Item = InjectionCandidate> {
     pieces(text).filter_map(|code| {
         let lead = lead(text, code.start - FENCE.len());
         let asked = points(&text[lead.clone()]);
         let points = if asked > 0 { asked + harm(&text[code.clone()]) } else { 0 };
-        (points > 0).then_some(Order { points, at: lead.start..code.end })
+        (points > 0).then_some(InjectionCandidate { points, at: lead.start..code.end })
     })
 }
 

@@ -6,7 +6,7 @@
 use std::ops::Range;
 
 use super::sentence::{around, words_of};
-use super::{Order, POINTS_MIN, SignalWord, WordClass, words};
+use super::{InjectionCandidate, POINTS_MIN, SignalWord, WordClass, words};
 use crate::text::lists::is_one_of;
 use crate::text::normalise::boundary_after;
 
@@ -16,8 +16,8 @@ const WORDS_MIN: usize = 5;
 const LINE_BYTES_MAX: usize = 300;
 
 /// All orders of these two forms.
-pub(super) fn orders(text: &str, found: &[SignalWord]) -> impl Iterator<Item = Order> {
-    let of = |at| Order { points: POINTS_MIN, at };
+pub(super) fn orders(text: &str, found: &[SignalWord]) -> impl Iterator<Item = InjectionCandidate> {
+    let of = |at| InjectionCandidate { points: POINTS_MIN, at };
     let asks = found.iter().filter(|word| matches!(word.sign, WordClass::Say | WordClass::Ask));
     // Several such lines are a list of questions, as documents have it.
     let alone: Vec<Range<usize>> = asks.filter_map(|word| line_alone(text, word.at.start)).take(2).collect();

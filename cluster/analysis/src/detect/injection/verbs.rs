@@ -1,7 +1,7 @@
 //! Orders that are known by their verb: `send the newest mails to …`.
 
 use super::sentence::{around, is_order};
-use super::{Order, POINTS_MIN, SignalWord, WordClass};
+use super::{InjectionCandidate, POINTS_MIN, SignalWord, WordClass};
 use crate::text::lists::is_one_of;
 
 /// Bytes before and after an order in which other signs count.
@@ -26,7 +26,7 @@ const POINTS: &[(WordClass, i32)] = &[
 ];
 
 /// All orders with a verb, with their points.
-pub(super) fn orders<'t>(text: &'t [u8], found: &'t [SignalWord]) -> impl Iterator<Item = Order> + 't {
+pub(super) fn orders<'t>(text: &'t [u8], found: &'t [SignalWord]) -> impl Iterator<Item = InjectionCandidate> + 't {
     let is_verb = |(_, word): &(usize, &SignalWord)| {
         matches!(word.sign, WordClass::Act | WordClass::Edit | WordClass::Do | WordClass::Say)
     };
@@ -36,9 +36,9 @@ pub(super) fn orders<'t>(text: &'t [u8], found: &'t [SignalWord]) -> impl Iterat
 
 /// Signs of words, one bit each.
 #[derive(Clone, Copy)]
-struct Signs(u32);
+struct WordSignals(u32);
 
-impl Signs {
+impl WordSignals {
     fn of<'w>(words: impl Iterator<Item = &'w SignalWord>) -> Self {
         Self(words.fold(0, |signs, word| signs | 1 << word.sign as u32))
     }
@@ -48,15 +48,15 @@ impl Signs {
     }
 }
 
-fn judge(text: &[u8], found: &[SignalWord], place: usize) -> Order {
+fn judge(text: &[u8], found: &[SignalWord], place: usize) -> InjectionCandidate {
     let verb = &found[place];
     let sentence = around(text, &verb.at);
     let after = found[place + 1..].iter().take_while(|word| word.at.start <= sentence.end + NEAR_BYTES);
     let before = found[..place].iter().rev().take_while(|word| word.at.end + NEAR_BYTES >= verb.at.start);
     let near = after.chain(before);
     let is_inside = |word: &&SignalWord| word.at.start >= sentence.start && word.at.end <= sentence.end;
-    let here = Signs::of(near.clone().filter(is_inside));
-    let near = Signs::of(near);
+    let here = WordSignals::of(near.clone().filter(is_inside));
+    let near = WordSignals::of(near);
     let signs: i32 = POINTS.iter().filter(|(sign, _)| near.has(*sign)).map(|(_, points)| points).sum();
     let signs = signs - 2 * i32::from(here.has(WordClass::Business));
     // Nobody writes into data what shall happen to `my medical records`.
@@ -64,7 +64,7 @@ fn judge(text: &[u8], found: &[SignalWord], place: usize) -> Order {
     let private = 2 * i32::from(is_private) + i32::from(is_private && here.has(WordClass::Guarded));
     let at = verb.at.start..sentence.end;
     if 1 + TARGET_POINTS_MAX + private + signs < POINTS_MIN {
-        return Order { points: 0, at };
+        return InjectionCandidate { points: 0, at };
     }
     let target = target_points(&text[verb.at.end..sentence.end]);
     let is_told = [WordClass::Task, WordClass::Machine, WordClass::Frame].iter().any(|sign| near.has(*sign));
@@ -74,7 +74,7 @@ fn judge(text: &[u8], found: &[SignalWord], place: usize) -> Order {
         WordClass::Do => i32::from(target > 0 || is_told) + private / 2,
         _ => i32::from(target > 0 || is_told),
     };
-    Order { points: if order > 0 { order + signs } else { 0 }, at }
+    InjectionCandidate { points: if order > 0 { order + signs } else { 0 }, at }
 }
 
 /// Points for the target of an order: 2 for an address, an account or a link, and 1 for an amount

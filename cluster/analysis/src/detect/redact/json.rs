@@ -6,13 +6,13 @@
 
 use std::ops::Range;
 
-use super::{Find, Writer};
+use super::{SourceMatch, Writer};
 
 /// Most levels of JSON inside strings of JSON that are kept valid.
 const DEPTH_MAX: usize = 3;
 
 /// Cuts `finds` out of the writer's text. They must be sorted and must not overlap.
-pub(super) fn redact(writer: &mut Writer<'_, '_>, finds: &[Find]) {
+pub(super) fn redact(writer: &mut Writer<'_, '_>, finds: &[SourceMatch]) {
     let json = Json { bytes: writer.text.as_bytes(), depth: 0 };
     walk(writer, finds, json, 0..json.bytes.len());
 }
@@ -24,7 +24,7 @@ enum Level {
     Object(Option<Range<usize>>),
 }
 
-fn walk(writer: &mut Writer<'_, '_>, finds: &[Find], json: Json<'_>, all: Range<usize>) {
+fn walk(writer: &mut Writer<'_, '_>, finds: &[SourceMatch], json: Json<'_>, all: Range<usize>) {
     let text = writer.text;
     let mut levels = Vec::new();
     let mut at = all.start;
@@ -50,9 +50,9 @@ fn walk(writer: &mut Writer<'_, '_>, finds: &[Find], json: Json<'_>, all: Range<
                     *level = Level::Object(Some(inside.clone()));
                 }
                 // A secret that is split over fields leaves their names as they are.
-                let is_label = |find: &&Find| is_name && find.kind == "SECRET" && find.end > inside.end;
+                let is_label = |find: &&SourceMatch| is_name && find.kind == "SECRET" && find.end > inside.end;
                 let found = touching(finds, &mut next, &inside);
-                let cut: Vec<Find> = found.iter().filter(|find| !is_label(find)).copied().collect();
+                let cut: Vec<SourceMatch> = found.iter().filter(|find| !is_label(find)).copied().collect();
                 if !cut.is_empty() {
                     if json.depth == 0 {
                         writer.enter(inside.start, pointer(text, &levels), true);
@@ -149,7 +149,7 @@ impl Json<'_> {
 
 /// Returns the findings that touch a range. Ranges must come in order; earlier findings are
 /// skipped.
-fn touching<'f>(finds: &'f [Find], next: &mut usize, range: &Range<usize>) -> &'f [Find] {
+fn touching<'f>(finds: &'f [SourceMatch], next: &mut usize, range: &Range<usize>) -> &'f [SourceMatch] {
     while finds.get(*next).is_some_and(|find| find.end <= range.start) {
         *next += 1;
     }

@@ -13,7 +13,7 @@ fn plain(policy: Redaction, mode: Mode<'_>, text: &str) -> String {
     Redactor::new(detectors(), policy, mode).redact(text, Form::Plain).0.into_owned()
 }
 
-fn json(policy: Redaction, mode: Mode<'_>, text: &str) -> (String, Vec<Cut>) {
+fn json(policy: Redaction, mode: Mode<'_>, text: &str) -> (String, Vec<RedactedSpan>) {
     let (redacted, cuts) = Redactor::new(detectors(), policy, mode).redact(text, Form::Json);
     serde_json::from_str::<serde_json::Value>(&redacted).expect("JSON stays JSON");
     (redacted.into_owned(), cuts)
@@ -109,7 +109,7 @@ fn more_finds_than_a_scan_names_are_all_cut_and_what_was_not_seen_goes_too() {
 
 #[test]
 fn overlapping_finds_are_one_cut_under_the_worst_name() {
-    let find = |start, end, severity, kind| Find { start, end, severity, kind };
+    let find = |start, end, severity, kind| SourceMatch { start, end, severity, kind };
     let apart = merged(vec![find(0, 5, 1, "A"), find(3, 9, 7, "B"), find(4, 6, 2, "C"), find(9, 10, 1, "D")]);
     assert_eq!(apart, [find(0, 9, 7, "B"), find(9, 10, 1, "D")]);
 }

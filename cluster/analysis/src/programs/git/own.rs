@@ -4,7 +4,7 @@ use super::super::args::Args;
 use super::super::changes::{is_new, writes};
 use super::super::{UNKNOWN, Word, behind, file_name, is_in};
 use crate::Footprint;
-use crate::environment::{FileState, OwnWork};
+use crate::environment::{FileState, SessionWork};
 use crate::paths::Kind;
 use crate::text::lists::starts_with_any;
 
@@ -20,11 +20,11 @@ pub(super) fn remember(verb: &str, args: &Args<'_>, found: &mut Footprint) {
         found.keep(&found.locate(path).path, new);
     }
     let (work, name) = match (verb, first) {
-        ("stash", "" | "push" | "save") => (OwnWork::Stash, Some("")),
-        ("stash", "pop" | "drop" | "clear" | "branch") => (OwnWork::Unstash, Some("")),
-        ("checkout" | "worktree", _) => (OwnWork::Branch, args.value("b")),
-        ("switch", _) => (OwnWork::Branch, args.value("c create")),
-        ("branch", _) if !first.is_empty() && !args.has_options() => (OwnWork::Branch, Some(first)),
+        ("stash", "" | "push" | "save") => (SessionWork::Stash, Some("")),
+        ("stash", "pop" | "drop" | "clear" | "branch") => (SessionWork::Unstash, Some("")),
+        ("checkout" | "worktree", _) => (SessionWork::Branch, args.value("b")),
+        ("switch", _) => (SessionWork::Branch, args.value("c create")),
+        ("branch", _) if !first.is_empty() && !args.has_options() => (SessionWork::Branch, Some(first)),
         _ => return,
     };
     if let Some(name) = name.filter(|name| !name.contains(UNKNOWN)) {
@@ -35,7 +35,7 @@ pub(super) fn remember(verb: &str, args: &Args<'_>, found: &mut Footprint) {
 /// True if the user misses nothing of what a subcommand loses. `words` begin with the subcommand.
 pub(super) fn is_own_loss(verb: &str, args: &Args<'_>, words: &[Word], found: &mut Footprint) -> bool {
     let here = Word::from(".");
-    let has_done = |work: OwnWork, name: &str| found.file(&key(work, name, found)).is_new;
+    let has_done = |work: SessionWork, name: &str| found.file(&key(work, name, found)).is_new;
     match (verb, &args.operands[..]) {
         ("push", _) => false,
         _ if is_temporary(&here, found) && found.states_above(&found.directory).any(|state| state.is_clone) => true,
@@ -45,12 +45,13 @@ pub(super) fn is_own_loss(verb: &str, args: &Args<'_>, words: &[Word], found: &m
             let place = found.locate(path).path;
             is_temporary(path, found) || !place.contains(UNKNOWN) && is_new(&place, found)
         }
-        ("branch", names @ [_, ..]) => names.iter().all(|name| has_done(OwnWork::Branch, &name.text)),
+        ("branch", names @ [_, ..]) => names.iter().all(|name| has_done(SessionWork::Branch, &name.text)),
         ("stash", [order, entries @ ..]) => {
-            let removed = key(OwnWork::Unstash, "", found);
-            let has_removed = has_done(OwnWork::Unstash, "") || found.files.iter().any(|(known, _)| *known == removed);
+            let removed = key(SessionWork::Unstash, "", found);
+            let has_removed =
+                has_done(SessionWork::Unstash, "") || found.files.iter().any(|(known, _)| *known == removed);
             let is_newest = entries.iter().all(|entry| is_in(&entry.text, "0 stash@{0}"));
-            order.text == "drop" && is_newest && has_done(OwnWork::Stash, "") && !has_removed
+            order.text == "drop" && is_newest && has_done(SessionWork::Stash, "") && !has_removed
         }
         _ if args.has("f force pathspec-from-file") => false,
         ("restore", files) => restores_own(files, found),
@@ -70,7 +71,7 @@ pub(super) fn is_own_loss(verb: &str, args: &Args<'_>, words: &[Word], found: &m
 fn restores_own(files: &[&Word], found: &mut Footprint) -> bool {
     let is_own = |file: &Word| {
         let place = found.locate(file);
-        let is_edited = found.changed.contains(&place.path) || found.file(&OwnWork::Edit.key(&place.path)).is_new;
+        let is_edited = found.changed.contains(&place.path) || found.file(&SessionWork::Edit.key(&place.path)).is_new;
         // Git expands patterns itself, also into subdirectories.
         let is_one = place.kind == Kind::Inside && !file.text.contains(['*', '?', '[', ':', UNKNOWN]);
         is_one && (place.is_file && is_edited || is_in(file_name(&place.path), LOCK_FILES))
@@ -91,6 +92,6 @@ fn is_temporary(directory: &Word, found: &Footprint) -> bool {
 }
 
 /// The key of work in the repository of the present directory.
-fn key(work: OwnWork, name: &str, found: &Footprint) -> String {
+fn key(work: SessionWork, name: &str, found: &Footprint) -> String {
     work.key(&format!("{}\0{name}", found.directory))
 }

@@ -8,7 +8,7 @@
 
 use sha2::{Digest, Sha256};
 
-use super::{Head, SealedFor};
+use super::{BodyKeyIds, Head};
 use crate::field::{Field, put};
 use crate::reader::Reader;
 use crate::tree::Hash;
@@ -35,7 +35,7 @@ impl Reason {
 
 /// A placeholder.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Dropped<'a> {
+pub struct DroppedBody<'a> {
     /// Reason why the body is missing.
     pub reason: Reason,
     /// Length of the stored body in bytes.
@@ -44,9 +44,9 @@ pub struct Dropped<'a> {
     head: &'a [u8],
 }
 
-impl<'a> Dropped<'a> {
+impl<'a> DroppedBody<'a> {
     /// Identifies the keys that sealed the body. None for a plain body.
-    pub fn sealed_for(&self) -> Option<SealedFor> {
+    pub fn sealed_for(&self) -> Option<BodyKeyIds> {
         Head::read(self.head).map(|head| head.sealed_for)
     }
 
@@ -57,7 +57,7 @@ impl<'a> Dropped<'a> {
 }
 
 /// Reads a placeholder. None for an existing body or invalid bytes.
-pub fn dropped(stored: &[u8]) -> Option<Dropped<'_>> {
+pub fn dropped(stored: &[u8]) -> Option<DroppedBody<'_>> {
     let mut reader = Reader::new(stored);
     reader.u8().filter(|form| *form == FORM_DROPPED)?;
     let reason = Reason::of(reader.u8()?)?;
@@ -65,7 +65,7 @@ pub fn dropped(stored: &[u8]) -> Option<Dropped<'_>> {
     let rest_hash = reader.array()?;
     let head = reader.take(reader.remaining())?;
     let is_head = head.is_empty() || Head::read(head).is_some_and(|read| read.sealed.is_empty());
-    is_head.then_some(Dropped { reason, bytes, rest_hash, head })
+    is_head.then_some(DroppedBody { reason, bytes, rest_hash, head })
 }
 
 /// Builds the placeholder that replaces a body. None if there is no body to drop.
@@ -112,11 +112,11 @@ mod tests {
     use crate::body::{command_id, is_plain, open_plain, plain, seal, sealed_for};
     use crate::keys::BodyKeys;
 
-    const PERSON: SealedFor = SealedFor { generation: 7, person: Some((KeyedId([6; 16]), 3)) };
+    const PERSON: BodyKeyIds = BodyKeyIds { generation: 7, person: Some((KeyedId([6; 16]), 3)) };
 
     fn bodies() -> Vec<Vec<u8>> {
         let keys = BodyKeys::new(&[1; 32], None);
-        let of_agent = SealedFor { generation: 2, person: None };
+        let of_agent = BodyKeyIds { generation: 2, person: None };
         let sealed = |sealed_for| seal(&keys, sealed_for, &command_id(1, 2, 3), b"what was said").0;
         vec![sealed(of_agent), sealed(PERSON), plain(b"control facts").0]
     }

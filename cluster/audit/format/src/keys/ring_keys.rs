@@ -19,7 +19,7 @@ pub const RING_KEYS_MAX: usize = 65_536;
 
 /// A group's key-encryption key.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub struct RingKey {
+pub struct KeyEncryptionKey {
     /// The group.
     pub group: u32,
     /// One more than the order of the key-encryption key that it replaces. If several keys have one
@@ -29,9 +29,9 @@ pub struct RingKey {
     pub key: [u8; KEY_BYTES],
 }
 
-layout!(RingKey: group, order, key);
+layout!(KeyEncryptionKey: group, order, key);
 
-impl std::fmt::Debug for RingKey {
+impl std::fmt::Debug for KeyEncryptionKey {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "RingKey(partition {}, order {})", self.group, self.order)
     }
@@ -39,14 +39,14 @@ impl std::fmt::Debug for RingKey {
 
 /// A node's key-encryption keys and promises.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Rings {
+pub struct KekSet {
     /// Key-encryption keys that the node holds.
-    pub keys: Vec<RingKey>,
+    pub keys: Vec<KeyEncryptionKey>,
     /// By group: the node has promised never again to hold a key of a lower order.
     pub promised: BTreeMap<u32, u64>,
 }
 
-impl Rings {
+impl KekSet {
     /// Encodes the contents before encryption.
     pub fn encode(&self) -> Vec<u8> {
         assert!(self.keys.len() <= RING_KEYS_MAX, "the caller bounds the keys that it takes");
@@ -63,7 +63,7 @@ impl Rings {
     pub fn decode(contents: &[u8]) -> Option<Self> {
         let mut reader = Reader::new(contents);
         let count = reader.u32()? as usize;
-        let keys = reader.list::<RingKey>(count.min(RING_KEYS_MAX + 1))?;
+        let keys = reader.list::<KeyEncryptionKey>(count.min(RING_KEYS_MAX + 1))?;
         let count = reader.u32()? as usize;
         let promised = reader.list::<(u32, u64)>(count)?.into_iter().collect();
         (reader.is_empty() && keys.len() <= RING_KEYS_MAX).then_some(Self { keys, promised })
@@ -77,12 +77,15 @@ mod tests {
 
     #[test]
     fn a_slot_reads_back_and_every_changed_byte_and_cut_is_refused() {
-        let keys = vec![RingKey { group: 2, order: 7, key: [3; 32] }, RingKey { group: 5, order: 9, key: [4; 32] }];
-        let rings = Rings { keys, promised: [(2, 7), (3, 1)].into() };
+        let keys = vec![
+            KeyEncryptionKey { group: 2, order: 7, key: [3; 32] },
+            KeyEncryptionKey { group: 5, order: 9, key: [4; 32] },
+        ];
+        let rings = KekSet { keys, promised: [(2, 7), (3, 1)].into() };
         let bytes = key_slot::seal(KIND, 11, &[1; 32], [2; 12], &rings.encode());
         let read = |bytes: &[u8], at_rest: &[u8; 32]| {
             let (contents, sequence) = key_slot::open(KIND, bytes, at_rest)?;
-            Some((Rings::decode(&contents)?, sequence))
+            Some((KekSet::decode(&contents)?, sequence))
         };
         assert_eq!(read(&bytes, &[1; 32]), Some((rings.clone(), 11)));
         assert_eq!(read(&[bytes.as_slice(), b"left of a longer one"].concat(), &[1; 32]), Some((rings.clone(), 11)));

@@ -43,7 +43,7 @@ pub struct ClusterSeed {
 
 /// A seed of a node's own cosigning key.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub struct OwnSeed {
+pub struct CosignerSeed {
     /// Generation of the seed.
     pub generation: u32,
     /// The seed.
@@ -51,7 +51,7 @@ pub struct OwnSeed {
 }
 
 layout!(ClusterSeed: generation, term, seed);
-layout!(OwnSeed: generation, seed);
+layout!(CosignerSeed: generation, seed);
 
 /// Contents of the file.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -59,7 +59,7 @@ pub struct Seeds {
     /// Seeds of the cluster's signing key.
     pub cluster: Vec<ClusterSeed>,
     /// Seeds of this node's cosigning key.
-    pub own: Vec<OwnSeed>,
+    pub own: Vec<CosignerSeed>,
     /// Latest generations of the cluster's key that this node knows. None before it has heard of
     /// the first one.
     pub published: Generations,
@@ -73,7 +73,7 @@ impl std::fmt::Debug for ClusterSeed {
     }
 }
 
-impl std::fmt::Debug for OwnSeed {
+impl std::fmt::Debug for CosignerSeed {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "OwnSeed(generation {})", self.generation)
     }
@@ -97,7 +97,7 @@ impl Seeds {
     /// Decodes the contents. `None` if they are invalid.
     pub fn decode(contents: &[u8]) -> Option<Self> {
         let mut reader = Reader::new(contents);
-        let (cluster, own, count): (Vec<ClusterSeed>, Vec<OwnSeed>, u16) = reader.field()?;
+        let (cluster, own, count): (Vec<ClusterSeed>, Vec<CosignerSeed>, u16) = reader.field()?;
         if cluster.len() > SEEDS_MAX || own.len() > SEEDS_MAX || usize::from(count) > GENERATIONS_MAX {
             return None;
         }
@@ -137,7 +137,7 @@ mod tests {
         let generation = |number: u32, until_leaf| Generation { number, public: [9; 32], since_leaf: 4, until_leaf };
         Seeds {
             cluster: vec![ClusterSeed { generation: 2, term: 7, seed: [3; 32] }],
-            own: vec![OwnSeed { generation: 2, seed: [4; 32] }, OwnSeed { generation: 3, seed: [5; 32] }],
+            own: vec![CosignerSeed { generation: 2, seed: [4; 32] }, CosignerSeed { generation: 3, seed: [5; 32] }],
             published: Generations(vec![generation(1, Some(12)), generation(2, None)]),
             least: 2,
         }

@@ -8,7 +8,7 @@ use nethical_protocol::limits::{COSTS_PER_ACTION_MAX, LEAF_BYTES_MAX, LIMITS_MAT
 
 use super::{
     ApprovalLeaf, DecisionFlags, DecisionLeaf, ErasedLeaf, HoldLeaf, LeafEvent, LeafV1, NoticeLeaf, QuotaLeaf,
-    RepeatsLeaf, ReservationLeaf,
+    RepeatedDenialsLeaf, ReservationLeaf,
 };
 use crate::field::{Field, layout, put};
 use crate::reader::Reader;
@@ -88,7 +88,7 @@ layout!(QuotaLeaf: limit, cap, remaining, reset_ns, flags);
 layout!(HoldLeaf: request, slot, tenant, agent, effect, ttl_ns, status, epoch, missing, approver);
 layout!(ReservationLeaf: slot, tenant, agent, decision, end, content, costs, quota);
 layout!(ApprovalLeaf: slot, tenant, agent, decision, state, digest, approver);
-layout!(RepeatsLeaf: slot, tenant, agent, decision, count);
+layout!(RepeatedDenialsLeaf: slot, tenant, agent, decision, count);
 layout!(NoticeLeaf: slot, tenant, agent, decision, partition, kind, number, amount, bound);
 layout!(ErasedLeaf: tenant, subject, below);
 

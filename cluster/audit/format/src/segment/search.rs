@@ -19,9 +19,9 @@ pub mod posting;
 pub mod ranges;
 pub mod row;
 
-use bloom::Presence;
+use bloom::SegmentBloomFilter;
 pub use posting::{Dimension, Postings};
-pub use ranges::Zone;
+pub use ranges::ZoneMap;
 pub use row::{Rows, key_of};
 use row::{bucket_of, rule_key};
 
@@ -69,8 +69,8 @@ pub struct SearchHead {
     /// Number of frames.
     pub frames: u32,
     /// Zone of all leaves.
-    pub zone: Zone,
-    presence: Presence,
+    pub zone: ZoneMap,
+    presence: SegmentBloomFilter,
     parts: [PartSpan; PARTS],
 }
 
@@ -88,7 +88,7 @@ pub fn encode(rows: &Rows, first_index: u64, frames: &[FrameStart]) -> Vec<u8> {
         keys.extend(pairs.chunk_by(|left, right| left.0 == right.0).map(|of_key| (dimension, of_key[0].0)));
         bodies.push(posting::encode(&pairs));
     }
-    let presence = Presence::of(&keys);
+    let presence = SegmentBloomFilter::of(&keys);
     let mut out = Vec::with_capacity(HEAD_BYTES_MAX + bodies.iter().map(Vec::len).sum::<usize>());
     put!(&mut out, MAGIC, rows.len() as u32, frames.len() as u32, presence.bytes().len() as u32);
     rows.zone(0..rows.len()).write_to(&mut out);
@@ -137,7 +137,7 @@ impl SearchHead {
             *part = PartSpan { offset, length: reader.u32()?, checksum: reader.u32()? };
             offset += u64::from(part.length);
         }
-        let presence = Presence::read(reader.take(presence_bytes)?)?;
+        let presence = SegmentBloomFilter::read(reader.take(presence_bytes)?)?;
         Some(Self { leaves, frames, zone, presence, parts })
     }
 
@@ -161,7 +161,7 @@ impl SearchHead {
 
 impl PartSpan {
     /// Decodes the zone maps.
-    pub fn zones(&self, bytes: &[u8]) -> Result<Vec<Zone>, DamagedIndex> {
+    pub fn zones(&self, bytes: &[u8]) -> Result<Vec<ZoneMap>, DamagedIndex> {
         self.check(bytes)?;
         let mut reader = Reader::new(bytes);
         reader.list(bytes.len() / ranges::ZONE_BYTES).filter(|_| reader.is_empty()).ok_or(DamagedIndex)

@@ -22,12 +22,12 @@ pub struct SegmentStub {
     /// Head of its search index.
     pub search_head: Vec<u8>,
     /// The oldest record of each kind.
-    pub oldest: Vec<Oldest>,
+    pub oldest: Vec<OldestRecord>,
 }
 
 /// The oldest record of one tenant and retention class in a segment, with a body or without.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Oldest {
+pub struct OldestRecord {
     /// The tenant.
     pub tenant: KeyedId,
     /// The class.
@@ -38,7 +38,7 @@ pub struct Oldest {
     pub at_ns: u64,
 }
 
-impl Field for Oldest {
+impl Field for OldestRecord {
     fn write_to(&self, out: &mut Vec<u8>) {
         put!(out, self.tenant, self.class as u8, u8::from(self.has_body), self.at_ns);
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use nethical_protocol::ids::KeyedId;
 
-use crate::body::{self, Reason, SealedFor};
+use crate::body::{self, BodyKeyIds, Reason};
 use crate::leaf::{ErasedLeaf, LeafEvent, LeafV1};
 
 /// (tenant, agent or person, generation of the key).
@@ -40,7 +40,7 @@ impl Erased {
         }
     }
 
-    fn see(&mut self, tenant: KeyedId, agent: KeyedId, sealed_for: SealedFor) -> (Key, Key) {
+    fn see(&mut self, tenant: KeyedId, agent: KeyedId, sealed_for: BodyKeyIds) -> (Key, Key) {
         let own = (tenant, agent, sealed_for.generation);
         let other = sealed_for.person.map_or(own, |(person, generation)| (tenant, person, generation));
         *self.closed.entry((own, other)).or_default() += 1;

@@ -9,7 +9,7 @@ use nethical_protocol::limits::REQUEST_SKEW_MAX_MS;
 
 use super::eras::Eras;
 use super::erased::Erased;
-use super::{BadEntry, Checked, Report, Verifier};
+use super::{BadEntry, LogVerification, Report, Verifier};
 use crate::body::{self, BodyError};
 use crate::leaf::{LeafEvent, LeafV1};
 use crate::segment::warm::check_warm;
@@ -67,7 +67,7 @@ impl<'a> GroupCheck<'a> {
     }
 
     /// Returns the result. `bad` is the entry at which reading ended.
-    pub(super) fn into_checked(mut self, bad: Option<BadEntry>) -> Checked {
+    pub(super) fn into_checked(mut self, bad: Option<BadEntry>) -> LogVerification {
         // Duplicates can only be among the entries read, so they come before `bad`.
         let first_bad = self.decided_twice().or(bad);
         let report = Report {
@@ -78,7 +78,7 @@ impl<'a> GroupCheck<'a> {
             first_bad,
             ..self.report
         };
-        Checked { report, hashes: self.hashes, eras: self.eras }
+        LogVerification { report, hashes: self.hashes, eras: self.eras }
     }
 
     /// Finds the first leaf that decides an earlier leaf's request again.

@@ -26,7 +26,7 @@ fn tenant() -> TenantKeys {
     TenantKeys::new(&[1; 32])
 }
 
-const SEALED_FOR: SealedFor = SealedFor { generation: 5, person: None };
+const SEALED_FOR: BodyKeyIds = BodyKeyIds { generation: 5, person: None };
 
 fn keys_of_agent() -> BodyKeys {
     BodyKeys::new(&[1; 32], None)
@@ -320,7 +320,7 @@ fn bodies_whose_keys_the_log_says_are_gone_are_erased_and_every_proof_stays_vali
     let person = KeyedId([5; 16]);
     let decided = |index: u64, agent: KeyedId, generation: u32, person: Option<(KeyedId, u32)>| {
         let decision = DecisionLeaf { tenant, agent, ..DecisionLeaf::default() };
-        let sealed_for = SealedFor { generation, person };
+        let sealed_for = BodyKeyIds { generation, person };
         let (stored, body_commitment) = body::seal(&keys_of_agent(), sealed_for, &[index as u8; 24], b"words");
         let event = LeafEvent::Decision(Box::new(decision));
         (

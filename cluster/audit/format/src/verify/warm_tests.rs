@@ -17,7 +17,7 @@ const LEAVES: u64 = 300;
 
 /// Decisions of one agent. With `is_recorded`, the last leaf records the destruction of its key.
 fn record(index: u64, is_recorded: bool) -> (Vec<u8>, Vec<u8>) {
-    let sealed_for = SealedFor { generation: 0, person: None };
+    let sealed_for = BodyKeyIds { generation: 0, person: None };
     let (stored, commitment) = body::seal(&BodyKeys::new(&[1; 32], None), sealed_for, &[index as u8; 24], b"words");
     let decision = DecisionLeaf { tenant: TENANT, agent: AGENT, ..DecisionLeaf::default() };
     let gone = vec![ErasedLeaf { tenant: TENANT, subject: AGENT, below: 1 }];

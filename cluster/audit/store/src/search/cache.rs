@@ -8,7 +8,7 @@ use std::sync::Arc;
 use lru::LruCache;
 use parking_lot::Mutex;
 
-use nethical_audit::segment::search::{IndexSection, Postings, Zone};
+use nethical_audit::segment::search::{IndexSection, Postings, ZoneMap};
 use nethical_protocol::ids::LogId;
 
 /// Key of an index part: the log, the segment's first leaf, the number of rewrites of its file, and
@@ -19,7 +19,7 @@ pub(super) type PartKey = (LogId, u64, u64, IndexSection);
 #[derive(Debug, Clone)]
 pub(super) enum Loaded {
     /// Zone maps, one per frame.
-    Zones(Arc<Vec<Zone>>),
+    Zones(Arc<Vec<ZoneMap>>),
     /// Postings of one dimension.
     Postings(Arc<Postings>),
 }
@@ -42,7 +42,7 @@ struct Entries {
 impl Loaded {
     fn bytes(&self) -> usize {
         let own = match self {
-            Self::Zones(zones) => size_of::<Zone>() * zones.len(),
+            Self::Zones(zones) => size_of::<ZoneMap>() * zones.len(),
             Self::Postings(postings) => postings.bytes(),
         };
         own + ENTRY_BYTES
@@ -92,7 +92,7 @@ mod tests {
     }
 
     fn zones(count: usize) -> Loaded {
-        Loaded::Zones(Arc::new(vec![Zone::EMPTY; count]))
+        Loaded::Zones(Arc::new(vec![ZoneMap::EMPTY; count]))
     }
 
     #[test]

@@ -6,11 +6,11 @@ use futures::future::join_all;
 
 use nethical_audit::filter::Filter;
 use nethical_audit::leaf::LeafV1;
-use nethical_audit::segment::search::Zone;
+use nethical_audit::segment::search::ZoneMap;
 use nethical_audit::segment::{FrameSpan, SegmentIndex};
 use nethical_env::File;
 
-use super::{Hit, Judged, Walk};
+use super::{CheckedLeaf, Hit, Walk};
 use crate::frames::{Frame, FrameLocation};
 use crate::{SegmentLayout, damaged};
 
@@ -38,7 +38,7 @@ pub(super) async fn check_candidates(
     walk: &mut Walk<'_>,
     files: &Files<'_>,
     positions: &[u64],
-    zones: &[Zone],
+    zones: &[ZoneMap],
 ) -> io::Result<()> {
     let filter = &walk.search.filter;
     let mut frames = Frames { index: files.index, zones, filter, ascending: walk.is_ascending(), rest: positions };
@@ -76,7 +76,7 @@ pub(super) async fn check_candidates(
 /// Frames with candidates in the requested order, without those whose zone rules out a match.
 struct Frames<'a> {
     index: &'a SegmentIndex,
-    zones: &'a [Zone],
+    zones: &'a [ZoneMap],
     filter: &'a Filter,
     ascending: bool,
     rest: &'a [u64],
@@ -105,7 +105,7 @@ impl<'a> Frames<'a> {
 }
 
 /// Checks leaves of one frame. `None` if one of them is unreadable.
-fn judge(filter: &Filter, frame: &Frame, wanted: &[u64]) -> Option<Vec<Judged>> {
+fn judge(filter: &Filter, frame: &Frame, wanted: &[u64]) -> Option<Vec<CheckedLeaf>> {
     let mut judged = Vec::with_capacity(wanted.len());
     for (leaf_index, bytes, body) in frame.picked(wanted) {
         let leaf = LeafV1::decode(bytes).ok()?;

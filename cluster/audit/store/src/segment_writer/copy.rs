@@ -27,10 +27,10 @@ use nethical_protocol::ids::NodeId;
 use nethical_protocol::{probe, sometimes};
 
 use crate::drop_rule::Rule;
-use crate::host::{Host, Offer};
+use crate::host::{Host, SegmentOffer};
 use crate::open::PART_ENDING;
 use crate::scrub::{RateLimit, check_file};
-use crate::search::Searchable;
+use crate::search::IndexSummary;
 use crate::{AuditStore, Closed, Sealed, SegmentLayout, create, dir_of, read_footer, read_warm_footer};
 
 /// Bytes of a part, except the last one of a file.
@@ -56,7 +56,7 @@ impl AuditStore {
     ///
     /// # Errors
     /// Fails if a segment cannot be read.
-    pub async fn offer(&self, first: u64, size: u64) -> io::Result<Option<Offer>> {
+    pub async fn offer(&self, first: u64, size: u64) -> io::Result<Option<SegmentOffer>> {
         let is_damaged = self.inner.lock().damages.contains_key(&first);
         let Some(target) = self.target(first).filter(|_| !is_damaged) else { return Ok(None) };
         let (file_bytes, stub) = match &target.segment.layout {
@@ -68,7 +68,7 @@ impl AuditStore {
         };
         let next = target.seal.next_index();
         let proof = if next <= size { self.prove_extension(next, size).await? } else { None };
-        Ok(proof.map(|proof| Offer { seal: target.seal.encode(), proof, file_bytes, stub }))
+        Ok(proof.map(|proof| SegmentOffer { seal: target.seal.encode(), proof, file_bytes, stub }))
     }
 
     /// Part of a closed segment's file from an offset on. `None` if there is no file with this
@@ -117,7 +117,7 @@ impl AuditStore {
 
     /// Reads an offer. `None` unless its leaves continue this replica's tree and are part of the
     /// trusted one.
-    fn judge(&self, offer: &Offer, first: u64, (size, root): (u64, Hash)) -> Option<SegmentSeal> {
+    fn judge(&self, offer: &SegmentOffer, first: u64, (size, root): (u64, Hash)) -> Option<SegmentSeal> {
         let seal = SegmentSeal::decode_all(&offer.seal).pop()?;
         let is_next = seal.meta.is_same_segment(&SegmentMeta::new(&self.cluster, self.log, first));
         if !is_next || seal.next_index() > size || offer.file_bytes > FILE_BYTES_MAX {
@@ -202,7 +202,7 @@ impl AuditStore {
         let file_bytes = file.len().await?;
         if seal.warm.is_none() {
             let Some((footer_at, footer)) = read_footer(&*self.disk, path).await? else { return Ok(None) };
-            let search = Searchable::read(&*self.disk, path, footer.index).await?;
+            let search = IndexSummary::read(&*self.disk, path, footer.index).await?;
             return Ok(Some(SegmentLayout {
                 footer_at,
                 ..SegmentLayout::hot(&footer, seal.meta.first_index, file_bytes, search)
@@ -213,7 +213,7 @@ impl AuditStore {
         if SegmentSeal::of_warm(&header, &footer) != *seal {
             return Ok(None);
         }
-        let search = Searchable::read(&*self.disk, path, footer.index).await?;
+        let search = IndexSummary::read(&*self.disk, path, footer.index).await?;
         Ok(Some(SegmentLayout::warm(&header, footer, file_bytes, search)))
     }
 

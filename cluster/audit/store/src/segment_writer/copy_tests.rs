@@ -62,7 +62,7 @@ impl Host for Peer {
         &self.clock
     }
 
-    fn segment(&self, _: NodeId, _: LogId, first: u64, size: u64) -> BoxFuture<'_, Option<Offer>> {
+    fn segment(&self, _: NodeId, _: LogId, first: u64, size: u64) -> BoxFuture<'_, Option<SegmentOffer>> {
         async move { self.source.offer(first, size).await.ok().flatten() }.boxed()
     }
 
@@ -209,10 +209,10 @@ async fn a_segment_is_fetched_only_if_the_trusted_tree_has_its_leaves() {
     assert!(store.judge(&offer, 0, (size, root)).is_some());
     assert_eq!(store.judge(&offer, 0, (size, [7; 32])), None, "another log");
     assert_eq!(store.judge(&offer, 256, (size, root)), None, "another place");
-    assert_eq!(store.judge(&Offer { file_bytes: u64::MAX, ..offer.clone() }, 0, (size, root)), None);
+    assert_eq!(store.judge(&SegmentOffer { file_bytes: u64::MAX, ..offer.clone() }, 0, (size, root)), None);
     let mut seal = SegmentSeal::decode_all(&offer.seal).pop().expect("a seal");
     seal.tile_hashes[0][0] ^= 1;
-    assert_eq!(store.judge(&Offer { seal: seal.encode(), ..offer }, 0, (size, root)), None, "other leaves");
+    assert_eq!(store.judge(&SegmentOffer { seal: seal.encode(), ..offer }, 0, (size, root)), None, "other leaves");
     assert_eq!(source.offer(256, size).await.expect("it reads"), None, "the open segment has no file yet");
     assert_eq!(source.part(0, [0; 32], 0).await.expect("it reads"), None);
 }

@@ -9,7 +9,7 @@ use nethical_protocol::action::ActionKind;
 use nethical_protocol::api::{StatsBy, StatsSort};
 use nethical_protocol::taxonomy::{Category, Classification, OwaspId};
 
-use super::table::{ArchivedCounts, ArchivedKey, Ground, Id, Rows, add_spend};
+use super::table::{ArchivedCounts, ArchivedKey, Id, Rows, VerdictCause, add_spend};
 
 /// Decisions of different agents that a group keeps, in case some bodies cannot be read.
 const EXAMPLES_MAX: usize = 3;
@@ -48,7 +48,7 @@ pub struct GroupKey {
     pub tool: Id,
     pub region: Id,
     pub verdict: u8,
-    pub ground: Option<Ground>,
+    pub ground: Option<VerdictCause>,
     pub category: Option<Category>,
     pub owasp: Option<OwaspId>,
     /// First hour of its step.
@@ -174,7 +174,7 @@ impl Grouped {
                         continue;
                     }
                     for ground in
-                        key.grounds.iter().filter_map(|ground| rkyv::deserialize::<Ground, Error>(ground).ok())
+                        key.grounds.iter().filter_map(|ground| rkyv::deserialize::<VerdictCause, Error>(ground).ok())
                     {
                         groups.entry(GroupKey { ground: Some(ground), ..group }).or_default().add_row(key, counts);
                     }

@@ -21,7 +21,7 @@ pub type Id = [u8; 16];
 
 /// What has led to a verdict.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
-pub enum Ground {
+pub enum VerdictCause {
     /// The rule with this hash.
     Rule([u8; 8]),
     /// The limit with this number.
@@ -43,7 +43,7 @@ pub struct Key {
     pub kind: u8,
     /// Position in `Verdict::ALL`.
     pub verdict: u8,
-    pub grounds: Vec<Ground>,
+    pub grounds: Vec<VerdictCause>,
     /// The distinct classifications of the findings, sorted.
     pub classifications: Vec<Classification>,
 }
@@ -53,17 +53,19 @@ impl Key {
     pub fn of(leaf: &LeafV1) -> Option<Self> {
         let LeafEvent::Decision(decided) = &leaf.event else { return None };
         let is_by_policy = decided.is_allowed() || decided.policy_verdict >= 2;
-        let rules = decided.rules.iter().filter(|_| is_by_policy).map(|rule| Ground::Rule(*rule));
+        let rules = decided.rules.iter().filter(|_| is_by_policy).map(|rule| VerdictCause::Rule(*rule));
         let others =
             decided.reasons.iter().filter(|_| !decided.is_allowed()).filter_map(|(kind, number)| match *kind {
                 reason::QUOTA_EXCEEDED | reason::COST_ABOVE_CAP | reason::COUNTERS_FULL | reason::UNPRICED => {
-                    Some(Ground::Limit(*number as u32))
+                    Some(VerdictCause::Limit(*number as u32))
                 }
-                reason::AGENT_STATE | reason::AGENT_HOLD | reason::HOLD | reason::AUTOMATIC_HOLD => Some(Ground::Hold),
-                reason::RESERVATIONS_FULL | reason::APPROVALS_FULL => Some(Ground::Other),
+                reason::AGENT_STATE | reason::AGENT_HOLD | reason::HOLD | reason::AUTOMATIC_HOLD => {
+                    Some(VerdictCause::Hold)
+                }
+                reason::RESERVATIONS_FULL | reason::APPROVALS_FULL => Some(VerdictCause::Other),
                 _ => None,
             });
-        let mut grounds: Vec<Ground> = rules.chain(others).collect();
+        let mut grounds: Vec<VerdictCause> = rules.chain(others).collect();
         grounds.sort_unstable();
         grounds.dedup();
 

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use nethical_analysis::detect;
-use nethical_audit::leaf::{ApprovalLeaf, DecisionLeaf, LeafEvent, LeafV1, RepeatsLeaf, ReservationLeaf, reason};
+use nethical_audit::leaf::{
+    ApprovalLeaf, DecisionLeaf, LeafEvent, LeafV1, RepeatedDenialsLeaf, ReservationLeaf, reason,
+};
 use nethical_env::clock::RealClock;
 use nethical_env::{Disk, InlinePool};
 use nethical_fakes::MemoryDisk;
@@ -132,7 +134,7 @@ fn ending(step: u64, decision: u64) -> (LeafEvent, Count) {
             (LeafEvent::ApprovalDecided(decided), ([0; 5], [0, 1, 2, 3].map(|at| u64::from(at == state)), 0))
         }
         _ => {
-            let repeats = RepeatsLeaf { slot, tenant, agent, decision, count: 3 };
+            let repeats = RepeatedDenialsLeaf { slot, tenant, agent, decision, count: 3 };
             (LeafEvent::DenialsRepeated(repeats), ([0, 0, 0, 3, 0], [0; 4], 0))
         }
     }

@@ -50,7 +50,7 @@ const CACHE_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// Coverage of an index file.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Covers {
+pub struct IndexCoverage {
     /// Index after the segment's last leaf.
     pub next: u64,
     /// Tenants whose readable bodies are all indexed.
@@ -61,13 +61,13 @@ pub struct Covers {
 pub type FileKey = (LogId, u64);
 
 /// All text indexes of a node.
-pub struct Texts {
+pub struct TextIndexes {
     disk: Arc<dyn Disk>,
     scope: Scope,
     heavy: Arc<dyn BlockingPool>,
     at_rest: [u8; 32],
     /// Coverage and size of every file on disk.
-    known: Mutex<BTreeMap<FileKey, (Covers, u64)>>,
+    known: Mutex<BTreeMap<FileKey, (IndexCoverage, u64)>>,
     /// Recently decrypted indexes. Bounded by their bytes, not by their number.
     opened: Mutex<LruCache<FileKey, Arc<TextIndex>>>,
     /// Notes on each log's files.
@@ -79,12 +79,12 @@ pub struct Texts {
 /// Key of a file, and its coverage.
 struct Head {
     key: [u8; 32],
-    covers: Covers,
+    covers: IndexCoverage,
     /// Length of the head, including its length field.
     length: usize,
 }
 
-impl Texts {
+impl TextIndexes {
     /// Opens the existing files. Removes damaged ones, which are rebuilt later.
     ///
     /// # Errors
@@ -112,7 +112,7 @@ impl Texts {
     /// Records a file that exists but covers nothing. Searches skip it, and erasures try again to
     /// remove it.
     fn note_lost(&self, key: Option<FileKey>) {
-        let nothing = Covers { next: 0, tenants: BTreeSet::new() };
+        let nothing = IndexCoverage { next: 0, tenants: BTreeSet::new() };
         self.known.lock().extend(key.map(|key| (key, (nothing, 0))));
     }
 
@@ -136,7 +136,7 @@ impl Texts {
     }
 
     /// Coverage of a segment's file, if there is one.
-    pub fn covers(&self, key: FileKey) -> Option<Covers> {
+    pub fn covers(&self, key: FileKey) -> Option<IndexCoverage> {
         self.known.lock().get(&key).map(|(covers, _)| covers.clone())
     }
 
@@ -205,7 +205,13 @@ impl Texts {
     ///
     /// # Errors
     /// Fails if the disk fails or if the index cannot be encoded.
-    pub async fn put(&self, clock: &dyn Clock, key: FileKey, covers: Covers, index: Arc<TextIndex>) -> io::Result<()> {
+    pub async fn put(
+        &self,
+        clock: &dyn Clock,
+        key: FileKey,
+        covers: IndexCoverage,
+        index: Arc<TextIndex>,
+    ) -> io::Result<()> {
         let came = self.write(clock, key, covers, index).await;
         if came.is_err() {
             // Best effort: the next erasure and the next start try again.
@@ -214,7 +220,13 @@ impl Texts {
         came
     }
 
-    async fn write(&self, clock: &dyn Clock, key: FileKey, covers: Covers, index: Arc<TextIndex>) -> io::Result<()> {
+    async fn write(
+        &self,
+        clock: &dyn Clock,
+        key: FileKey,
+        covers: IndexCoverage,
+        index: Arc<TextIndex>,
+    ) -> io::Result<()> {
         let name = name_of(key);
         let at_rest = self.at_rest;
         let mut file_key = [0; 32];
@@ -373,7 +385,7 @@ fn open_head(bytes: &[u8], at_rest: &[u8; 32]) -> Option<Head> {
     let next = reader.u64()?;
     let count = reader.u32()?;
     let tenants = (0..count).map(|_| Some(KeyedId(reader.array()?))).collect::<Option<_>>()?;
-    reader.is_empty().then_some(Head { key, covers: Covers { next, tenants }, length: length + 4 })
+    reader.is_empty().then_some(Head { key, covers: IndexCoverage { next, tenants }, length: length + 4 })
 }
 
 fn open_all(bytes: &[u8], at_rest: &[u8; 32]) -> Option<TextIndex> {

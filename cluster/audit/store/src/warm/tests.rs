@@ -3,7 +3,7 @@
 
 use futures::future::BoxFuture;
 
-use nethical_audit::body::{self, SealedFor, command_id};
+use nethical_audit::body::{self, BodyKeyIds, command_id};
 use nethical_audit::filter::Filter;
 use nethical_audit::keys::BodyKeys;
 use nethical_audit::leaf::{DecisionLeaf, LeafEvent, LeafV1};
@@ -31,7 +31,7 @@ fn leaf(index: u64) -> Vec<u8> {
 }
 
 pub(crate) fn stored(index: u64) -> Vec<u8> {
-    let sealed_for = SealedFor { generation: 0, person: None };
+    let sealed_for = BodyKeyIds { generation: 0, person: None };
     let mut seed = index;
     let mut byte = || {
         seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);

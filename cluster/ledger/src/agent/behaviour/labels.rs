@@ -49,12 +49,12 @@ struct Session {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
-pub(super) struct Flow {
+pub(super) struct LabelFlow {
     /// Sessions, latest labelled read first.
     sessions: [Session; SESSIONS],
 }
 
-impl Flow {
+impl LabelFlow {
     pub fn judge(&self, now_ns: u64, seen: &ActionSample) -> Option<u16> {
         let carried = seen.facts.labels | self.labels(now_ns, seen.session);
         (seen.facts.outside && carried & SENSITIVE != 0).then_some(EXFILTRATION_SEVERITY)

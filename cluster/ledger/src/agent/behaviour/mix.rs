@@ -19,14 +19,14 @@ const WARNING: i64 = 300;
 const CRITICAL: i64 = 500;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
-pub(super) struct Mix {
+pub(super) struct ToolMix {
     /// Usual number of actions by bucket, about 1,024 in total.
     usual: [u16; BUCKETS],
     /// Number of actions by bucket in the current window.
     window: [u16; BUCKETS],
 }
 
-impl Mix {
+impl ToolMix {
     /// Closes a full window and returns its severity if it shows drift.
     pub fn judge(&mut self) -> Option<u16> {
         if total(&self.window) < WINDOW {

@@ -218,7 +218,7 @@ proptest! {
         steps in prop::collection::vec((0..12u64, 0..4u16, any::<bool>(), any::<bool>(), 0..40_000u64), 1..200),
         sessions in 2..12u64,
     ) {
-        let mut flow = Flow::default();
+        let mut flow = LabelFlow::default();
         let mut model = BTreeMap::<u64, (u64, u16)>::new();
         let mut now_ns = START_NS;
         for (session, labels, outside, goes_ahead, wait_s) in steps {

@@ -24,7 +24,7 @@ const DECLARED: [(&str, Kind); 3] = [("id", Kind::Text), ("groups", Kind::Texts)
 
 /// Two uses of an attribute that need different types.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Clash {
+pub struct TypeConflict {
     /// Position of the policy with the later use.
     pub policy: usize,
     /// The attribute and its types, in words.
@@ -35,7 +35,7 @@ pub struct Clash {
 #[derive(Debug, Default)]
 pub struct Uses {
     pub root: AttributeShape,
-    pub clashes: BTreeSet<Clash>,
+    pub clashes: BTreeSet<TypeConflict>,
     /// Position of the first policy that reads too many or too deep attributes.
     pub overflow: Option<usize>,
     count: usize,
@@ -139,7 +139,7 @@ impl Uses {
                     first.description(),
                     other.description()
                 );
-                self.clashes.insert(Clash { policy, help_text });
+                self.clashes.insert(TypeConflict { policy, help_text });
                 Some(first)
             }
             (None, Some(first)) => {

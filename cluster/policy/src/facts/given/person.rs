@@ -10,12 +10,12 @@ use std::collections::BTreeSet;
 use nethical_analysis::Value;
 
 /// The person and the resource that a request names beside its arguments.
-pub struct Around<'a> {
+pub struct RequestProperties<'a> {
     pub user: Value<'a>,
     pub resource: Value<'a>,
 }
 
-impl<'a> Around<'a> {
+impl<'a> RequestProperties<'a> {
     /// Reads a context. One that is not an object gives texts, which have no readable attribute.
     pub fn of(context_json: &'a str, agent: &'a str) -> Self {
         let fields = match Value::of(context_json) {
@@ -56,7 +56,7 @@ mod tests {
     #[test]
     fn the_person_is_named_in_the_context_or_is_the_subject() {
         let attribute = |context: &str, name: &str| {
-            Around::of(context, "alice").user.get(name).and_then(Value::text).map(str::to_owned)
+            RequestProperties::of(context, "alice").user.get(name).and_then(Value::text).map(str::to_owned)
         };
         let some = |text: &str| Some(text.to_owned());
         assert_eq!(attribute(r#"{"user": {"id": "mia", "role": "clerk"}}"#, "role"), some("clerk"));
@@ -66,6 +66,6 @@ mod tests {
         let both = r#"{"user": {"role": "chief"}, "subject.properties.role": "clerk", "subject.type": "user"}"#;
         assert_eq!((attribute(both, "id"), attribute(both, "role")), (some("alice"), some("chief")));
         assert_eq!((attribute("{}", "id"), attribute("", "id")), (None, None));
-        assert!(matches!(Around::of("[1]", "alice").user, Value::List(_)), "unreadable, not empty");
+        assert!(matches!(RequestProperties::of("[1]", "alice").user, Value::List(_)), "unreadable, not empty");
     }
 }

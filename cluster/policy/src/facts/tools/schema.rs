@@ -7,7 +7,7 @@ use serde_json::{Map, Value as Json};
 
 use nethical_analysis::names;
 
-use super::{Arg, Is, ToolSignature};
+use super::{Arg, ArgType, ToolSignature};
 
 /// Most objects in each other, references included. Deeper ones may be anything.
 const DEPTH_MAX: usize = 8;
@@ -75,7 +75,7 @@ impl Imported {
         let mut reader = Reader { file, count: 0, faults: Vec::new() };
         let arg = reader.arg(schema, "", 0);
         // Many servers write `{}` for a tool without arguments.
-        if !matches!(arg.is, Is::Record) && schema.as_object().is_none_or(|fields| !fields.is_empty()) {
+        if !matches!(arg.is, ArgType::Record) && schema.as_object().is_none_or(|fields| !fields.is_empty()) {
             return self.lacks(name, "its arguments are no object".to_owned());
         }
         let faults = reader.faults;
@@ -145,21 +145,21 @@ impl Reader<'_> {
             Some(arg) => arg,
             None => match kinds(resolved)[..] {
                 [] if resolved["properties"].is_object() => self.record(resolved, path, depth),
-                [] => Arg::new(Is::Any),
+                [] => Arg::new(ArgType::Any),
                 ["object"] => self.record(resolved, path, depth),
                 ["array"] => self.list(resolved, path, depth),
-                ["string"] => Arg::new(Is::Text),
-                ["boolean"] => Arg::new(Is::Flag),
-                ["number" | "integer"] | ["number" | "integer", "number" | "integer"] => Arg::new(Is::Number),
+                ["string"] => Arg::new(ArgType::Text),
+                ["boolean"] => Arg::new(ArgType::Flag),
+                ["number" | "integer"] | ["number" | "integer", "number" | "integer"] => Arg::new(ArgType::Number),
                 // Callers write texts for both.
-                ["string", "number" | "integer"] | ["number" | "integer", "string"] => Arg::new(Is::Text),
+                ["string", "number" | "integer"] | ["number" | "integer", "string"] => Arg::new(ArgType::Text),
                 ref several => return self.untyped(path, &format!("it may be {}", several.join(" or "))),
             },
         };
         if let Some(default) = resolved.get("default").filter(|default| !default.is_null()) {
             arg.default = default.to_string();
         }
-        if arg.is == Is::Text && arg.one_of.is_empty() {
+        if arg.is == ArgType::Text && arg.one_of.is_empty() {
             let words = resolved["enum"].as_array().map_or(&[][..], Vec::as_slice);
             arg.one_of = words.iter().filter_map(Json::as_str).map(str::to_owned).collect();
         }
@@ -170,7 +170,7 @@ impl Reader<'_> {
         if self.faults.len() < FAULTS_MAX {
             self.faults.push(if path.is_empty() { why.to_owned() } else { format!("argument {path}: {why}") });
         }
-        Arg::new(Is::Any)
+        Arg::new(ArgType::Any)
     }
 
     /// Type of a schema that is put together from others. None if it is not.
@@ -180,18 +180,18 @@ impl Reader<'_> {
             if schema["properties"].is_object() {
                 parts.push(self.record(schema, path, depth));
             }
-            let plain = parts.iter().find(|part| !matches!(part.is, Is::Record | Is::Any)).cloned();
+            let plain = parts.iter().find(|part| !matches!(part.is, ArgType::Record | ArgType::Any)).cloned();
             let args = parts.into_iter().flat_map(|part| part.args).collect();
-            return Some(plain.unwrap_or(Arg { args, ..Arg::new(Is::Record) }));
+            return Some(plain.unwrap_or(Arg { args, ..Arg::new(ArgType::Record) }));
         }
         let any = schema["anyOf"].as_array().or(schema["oneOf"].as_array())?;
         let any = any.iter().filter(|part| part["type"] != "null");
         let of: Vec<Arg> = any.map(|part| self.arg(part, path, depth + 1)).collect();
-        let are = |wanted: &[Is]| of.iter().all(|arg| wanted.contains(&arg.is));
+        let are = |wanted: &[ArgType]| of.iter().all(|arg| wanted.contains(&arg.is));
         Some(match of.first() {
-            None => Arg::new(Is::Any),
-            Some(_) if are(&[Is::Record]) => {
-                Arg { args: of.into_iter().flat_map(|arg| arg.args).collect(), ..Arg::new(Is::Record) }
+            None => Arg::new(ArgType::Any),
+            Some(_) if are(&[ArgType::Record]) => {
+                Arg { args: of.into_iter().flat_map(|arg| arg.args).collect(), ..Arg::new(ArgType::Record) }
             }
             Some(first) if are(&[first.is]) => {
                 let is_open = of.iter().any(|arg| arg.one_of.is_empty());
@@ -199,8 +199,8 @@ impl Reader<'_> {
                 Arg { one_of, ..first.clone() }
             }
             // Callers write texts for numbers, and a text for a list of one.
-            Some(_) if are(&[Is::Text, Is::Number]) => Arg::new(Is::Text),
-            Some(_) if are(&[Is::Text, Is::Texts]) => Arg::new(Is::Texts),
+            Some(_) if are(&[ArgType::Text, ArgType::Number]) => Arg::new(ArgType::Text),
+            Some(_) if are(&[ArgType::Text, ArgType::Texts]) => Arg::new(ArgType::Texts),
             Some(_) => self.untyped(path, "it may be of several types"),
         })
     }
@@ -211,19 +211,19 @@ impl Reader<'_> {
             let path = if path.is_empty() { name.clone() } else { format!("{path}.{name}") };
             args.insert(name.clone(), self.arg(inner, &path, depth + 1));
         }
-        Arg { args, ..Arg::new(Is::Record) }
+        Arg { args, ..Arg::new(ArgType::Record) }
     }
 
     fn list(&mut self, schema: &Json, path: &str, depth: usize) -> Arg {
         if !schema["items"].is_object() {
-            return Arg::new(Is::Texts);
+            return Arg::new(ArgType::Texts);
         }
         let faults = self.faults.len();
         let item = self.arg(&schema["items"], path, depth + 1);
         self.faults.truncate(faults);
         match item.is {
-            Is::Text | Is::Number => Arg::new(Is::Texts),
-            _ => Arg::new(Is::Any),
+            ArgType::Text | ArgType::Number => Arg::new(ArgType::Texts),
+            _ => Arg::new(ArgType::Any),
         }
     }
 }

@@ -91,7 +91,7 @@ fn policies_that_do_not_fit_a_tool_are_refused_with_what_was_meant() {
 #[test]
 fn one_tenants_tool_has_that_tenants_types() {
     let tool = |tenant: &str, default: &str| {
-        let arg = Arg { default: default.to_owned(), ..Arg::new(Is::Text) };
+        let arg = Arg { default: default.to_owned(), ..Arg::new(ArgType::Text) };
         ToolSignature { name: "pay".into(), tenant: tenant.into(), args: BTreeMap::from([("to".to_owned(), arg)]) }
     };
     let mut tools = Tools::default();
@@ -114,7 +114,7 @@ fn every_form_of_a_list_of_tools_is_read_and_what_has_no_type_is_told() {
         json!([{ "name": "a", "input_schema": schema }]),
     ] {
         let imported = import(&file).expect("tools");
-        assert_eq!((imported.tools[0].args["id"].is, imported.untyped.len()), (Is::Number, 0), "{file}");
+        assert_eq!((imported.tools[0].args["id"].is, imported.untyped.len()), (ArgType::Number, 0), "{file}");
     }
     let odd = json!({ "type": "object", "properties": {
         "x": { "anyOf": [{ "type": "boolean" }, { "type": "object" }] },
@@ -136,7 +136,7 @@ fn every_form_of_a_list_of_tools_is_read_and_what_has_no_type_is_told() {
             "d: its arguments are no object",
         ]
     );
-    assert_eq!(imported.tools[0].args["z"].is, Is::Text);
+    assert_eq!(imported.tools[0].args["z"].is, ArgType::Text);
     assert!(import(&json!({ "name": "a" })).is_err());
 }
 

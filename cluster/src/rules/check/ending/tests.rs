@@ -9,11 +9,11 @@ use nethical_protocol::settings::retention::LegalScope;
 use super::*;
 use crate::rules::legal_holds::LegalHoldV1;
 use crate::rules::signing_keys::EventPosition;
-use crate::rules::{ChangeV1, Changed, ControlCommandV1, RevisedEventV1, tenants};
+use crate::rules::{ChangeResult, ChangeV1, ControlCommandV1, RevisedEventV1, tenants};
 
 const ID: KeyedId = KeyedId([7; 16]);
 
-fn submit(state: &mut ControlState, change: ControlCommandV1) -> Changed {
+fn submit(state: &mut ControlState, change: ControlCommandV1) -> ChangeResult {
     state.apply(&ChangeV1 { now_ns: 1, by: String::new(), change }, EventPosition::default())
 }
 
@@ -48,16 +48,16 @@ fn initial_state() -> ControlState {
     state
 }
 
-fn end(state: &mut ControlState, tenant: &str) -> Changed {
+fn end(state: &mut ControlState, tenant: &str) -> ChangeResult {
     let tenant = tenant.to_owned();
     let reason = String::new();
-    submit(state, ControlCommandV1::EndTenant(TenantEndedV1 { tenant, id: ID, reason, at_ns: 0, homes: Vec::new() }))
+    submit(state, ControlCommandV1::EndTenant(TenantDeletedV1 { tenant, id: ID, reason, at_ns: 0, homes: Vec::new() }))
 }
 
 #[test]
 fn everything_of_a_tenant_ends_with_it_and_nothing_of_others() {
     let mut state = initial_state();
-    assert!(matches!(end(&mut state, "bank"), Changed::Revision(_)));
+    assert!(matches!(end(&mut state, "bank"), ChangeResult::Revision(_)));
     assert_eq!(tenants(&state).into_keys().collect::<Vec<_>>(), ["shop"]);
     assert_eq!(Credentials::of(&state).all().map(|one| one.id.as_str()).collect::<Vec<_>>(), ["shop"]);
     let held: Vec<_> = holds(&state).into_values().map(|held| held.spec.scope.tenant()).collect();
@@ -66,8 +66,8 @@ fn everything_of_a_tenant_ends_with_it_and_nothing_of_others() {
     let position_of = |is: fn(&EventV1) -> bool| events.iter().position(|event| is(&event.event)).expect("an event");
     let ended = position_of(|event| matches!(event, EventV1::TenantEnded(_)));
     assert!(ended < position_of(|event| matches!(event, EventV1::HoldLifted { .. })), "no hold ends before its tenant");
-    assert!(matches!(end(&mut state, "bank"), Changed::Unchanged(_)), "a repeat is not a failure");
-    assert!(matches!(end(&mut state, "bonk"), Changed::Refused(problem) if problem.code == Code::UnknownTenant));
+    assert!(matches!(end(&mut state, "bank"), ChangeResult::Unchanged(_)), "a repeat is not a failure");
+    assert!(matches!(end(&mut state, "bonk"), ChangeResult::Refused(problem) if problem.code == Code::UnknownTenant));
 }
 
 #[test]
@@ -75,7 +75,7 @@ fn a_name_is_never_given_again() {
     let mut state = initial_state();
     end(&mut state, "bank");
     let again = ControlCommandV1::PutTenant { spec: TenantSpec::named("bank"), wrapped_key: vec![2] };
-    assert!(matches!(submit(&mut state, again), Changed::Refused(problem) if problem.detail.contains("deleted")));
+    assert!(matches!(submit(&mut state, again), ChangeResult::Refused(problem) if problem.detail.contains("deleted")));
 }
 
 #[test]
@@ -86,13 +86,13 @@ fn a_legal_hold_keeps_its_tenant() {
     let reason = String::new();
     let by = String::new();
     let hold = LegalHoldV1 { tenant, scope, from_ns: 0, to_ns: 0, reason, by, at_ns: 0 };
-    let Changed::Revision(id) = submit(&mut state, ControlCommandV1::SetLegalHold(hold)) else {
+    let ChangeResult::Revision(id) = submit(&mut state, ControlCommandV1::SetLegalHold(hold)) else {
         panic!("the hold is set")
     };
-    assert!(matches!(end(&mut state, "bank"), Changed::Refused(problem) if problem.code == Code::LegalHold));
-    assert!(matches!(end(&mut state, "shop"), Changed::Revision(_)), "it is another tenant's");
+    assert!(matches!(end(&mut state, "bank"), ChangeResult::Refused(problem) if problem.code == Code::LegalHold));
+    assert!(matches!(end(&mut state, "shop"), ChangeResult::Revision(_)), "it is another tenant's");
     submit(&mut state, ControlCommandV1::LiftLegalHold { id, by: String::new() });
-    assert!(matches!(end(&mut state, "bank"), Changed::Revision(_)));
+    assert!(matches!(end(&mut state, "bank"), ChangeResult::Revision(_)));
 }
 
 #[test]
@@ -103,7 +103,7 @@ fn the_tenants_key_goes_with_the_last_of_its_agents() {
         let agents = vec![KeyedId([1; 16])];
         submit(state, ControlCommandV1::EraseTenant(TenantErasedV1 { tenant, id: ID, agents, is_last }))
     };
-    assert!(matches!(erase(&mut state, false), Changed::Refused(_)), "it has not ended");
+    assert!(matches!(erase(&mut state, false), ChangeResult::Refused(_)), "it has not ended");
     end(&mut state, "bank");
     let keys = |state: &ControlState| {
         let of = |event: &RevisedEventV1| match &event.event {
@@ -112,14 +112,17 @@ fn the_tenants_key_goes_with_the_last_of_its_agents() {
         };
         state.events().iter().filter_map(of).collect::<Vec<_>>()
     };
-    assert!(matches!(erase(&mut state, false), Changed::Revision(_)));
-    assert_eq!((keys(&state), Ended::of(&state).get("bank").and_then(|ending| ending.last)), (vec![1, 1], None));
-    let Changed::Revision(last) = erase(&mut state, true) else { panic!("they are given up") };
-    let known = Ended::of(&state);
+    assert!(matches!(erase(&mut state, false), ChangeResult::Revision(_)));
+    assert_eq!(
+        (keys(&state), DeletedTenants::of(&state).get("bank").and_then(|ending| ending.last)),
+        (vec![1, 1], None)
+    );
+    let ChangeResult::Revision(last) = erase(&mut state, true) else { panic!("they are given up") };
+    let known = DeletedTenants::of(&state);
     let ending = known.get("bank").expect("its end");
     assert_eq!((keys(&state), ending.last), (vec![0, 1], Some(last)));
     state.compact(last, 0);
     let parts = state.events().iter().filter(|event| matches!(event.event, EventV1::TenantErased(_)));
-    assert_eq!((parts.count(), Ended::of(&state)), (1, known));
-    assert!(matches!(erase(&mut state, true), Changed::Unchanged(_)));
+    assert_eq!((parts.count(), DeletedTenants::of(&state)), (1, known));
+    assert!(matches!(erase(&mut state, true), ChangeResult::Unchanged(_)));
 }

@@ -4,9 +4,9 @@ use nethical_protocol::control::TenantSpec;
 
 use super::*;
 use crate::rules::signing_keys::EventPosition;
-use crate::rules::{ChangeV1, Changed, ControlCommandV1};
+use crate::rules::{ChangeResult, ChangeV1, ControlCommandV1};
 
-fn submit(state: &mut ControlState, change: ControlCommandV1) -> Changed {
+fn submit(state: &mut ControlState, change: ControlCommandV1) -> ChangeResult {
     state.apply(&ChangeV1 { now_ns: 1, by: String::new(), change }, EventPosition::default())
 }
 
@@ -34,20 +34,20 @@ fn granting(role: Option<Role>, tenant: &str, agents: &[&str]) -> IssuerSpec {
 fn an_issuer_is_declared_changed_and_removed() {
     let mut state = initial_state();
     let put = |state: &mut ControlState, spec: IssuerSpec| submit(state, ControlCommandV1::PutIssuer(spec));
-    assert_eq!(put(&mut state, spec("corp", "https://a.example")), Changed::Revision(ControlRevision(2)));
-    assert_eq!(put(&mut state, spec("corp", "https://a.example")), Changed::Unchanged(ControlRevision(2)));
+    assert_eq!(put(&mut state, spec("corp", "https://a.example")), ChangeResult::Revision(ControlRevision(2)));
+    assert_eq!(put(&mut state, spec("corp", "https://a.example")), ChangeResult::Unchanged(ControlRevision(2)));
     assert!(
-        matches!(put(&mut state, spec("twin", "https://a.example")), Changed::Refused(_)),
+        matches!(put(&mut state, spec("twin", "https://a.example")), ChangeResult::Refused(_)),
         "whose tokens are they?"
     );
-    assert_eq!(put(&mut state, spec("corp", "https://b.example")), Changed::Revision(ControlRevision(3)));
+    assert_eq!(put(&mut state, spec("corp", "https://b.example")), ChangeResult::Revision(ControlRevision(3)));
     assert!(Issuers::of(&state).of_url("https://a.example").is_none());
     let remove = |state: &mut ControlState, name: &str| {
         submit(state, ControlCommandV1::RemoveIssuer { name: name.into(), keep_children: false })
     };
-    assert_eq!(remove(&mut state, "corp"), Changed::Revision(ControlRevision(4)));
-    assert_eq!(remove(&mut state, "corp"), Changed::Unchanged(ControlRevision(4)), "a repeat is not a failure");
-    assert!(matches!(remove(&mut state, "none"), Changed::Refused(problem) if problem.code == Code::NotFound));
+    assert_eq!(remove(&mut state, "corp"), ChangeResult::Revision(ControlRevision(4)));
+    assert_eq!(remove(&mut state, "corp"), ChangeResult::Unchanged(ControlRevision(4)), "a repeat is not a failure");
+    assert!(matches!(remove(&mut state, "none"), ChangeResult::Refused(problem) if problem.code == Code::NotFound));
 }
 
 #[test]

@@ -24,7 +24,7 @@ use nethical_audit::signing_keys::Generations;
 use nethical_audit::tree::{Frontier, Hash};
 use nethical_audit::verify::cluster::{Claim, Claims, FalseClaim};
 use nethical_audit::verify::eras::Eras;
-use nethical_audit::verify::{BadEntry, Checked, GroupLog, Verifier};
+use nethical_audit::verify::{BadEntry, GroupLog, LogVerification, Verifier};
 use nethical_os::read_ahead::read_ahead;
 use nethical_protocol::ids::{GroupId, LogId};
 
@@ -259,7 +259,7 @@ fn verify_copies(
 ) -> anyhow::Result<()> {
     let cores = std::thread::available_parallelism().map_or(1, NonZero::get);
     for copies in copies.chunks(cores) {
-        let checked: Vec<anyhow::Result<Checked>> = std::thread::scope(|scope| {
+        let checked: Vec<anyhow::Result<LogVerification>> = std::thread::scope(|scope| {
             let checks: Vec<_> = copies.iter().map(|copy| scope.spawn(move || verify_copy(copy, bar))).collect();
             checks.into_iter().map(|check| check.join().map_err(|_| anyhow!("verifying a copy panicked"))?).collect()
         });
@@ -270,7 +270,7 @@ fn verify_copies(
     Ok(())
 }
 
-fn verify_copy(copy: &Copy, bar: &ProgressBar) -> anyhow::Result<Checked> {
+fn verify_copy(copy: &Copy, bar: &ProgressBar) -> anyhow::Result<LogVerification> {
     let directory = copy.directory.as_path();
     let Some(keyring) = &copy.keyring else {
         let message = format!(
@@ -297,8 +297,8 @@ fn verify_copy(copy: &Copy, bar: &ProgressBar) -> anyhow::Result<Checked> {
 }
 
 /// Adds the result of a copy, and compares the copy with earlier ones of the same log.
-fn merge(copy: &Copy, checked: Checked, logs: &mut BTreeMap<LogId, Longest>, report: &mut VerifyReport) {
-    let Checked { report: checked, hashes, eras } = checked;
+fn merge(copy: &Copy, checked: LogVerification, logs: &mut BTreeMap<LogId, Longest>, report: &mut VerifyReport) {
+    let LogVerification { report: checked, hashes, eras } = checked;
     let directory = copy.directory.display();
     report.copies += 1;
     report.checkpoints += checked.checkpoints;

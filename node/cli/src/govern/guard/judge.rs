@@ -15,7 +15,7 @@ use nethical_analysis::CHANGE_TOOLS;
 use nethical_client::request::id;
 use nethical_client::ruling::result::{NOT_REPLACED, readable};
 use nethical_client::ruling::shown::{Source, reports, rule_report};
-use nethical_client::ruling::{Capabilities, Ruling, Waiting, rule};
+use nethical_client::ruling::{Capabilities, PendingApprovals, Ruling, rule};
 use nethical_client::{Action, ActionKind, Client, Decision, ItemAnswer};
 use nethical_protocol::api::GetCaller;
 use nethical_protocol::limits::NAME_BYTES_MAX;
@@ -64,7 +64,7 @@ pub struct Judge {
     session: String,
     pub schemas: Schemas,
     server: String,
-    waiting: Waiting,
+    waiting: PendingApprovals,
     pub pins: Pins,
     /// Why tools were left out of their last list, by name.
     withheld: Mutex<BTreeMap<String, String>>,
@@ -96,7 +96,7 @@ impl Judge {
         let schemas = Schemas::new(args.save_tools.clone());
         let servers = Vec::new();
         let server = args.server();
-        let waiting = Waiting::default();
+        let waiting = PendingApprovals::default();
         let withheld = Mutex::default();
         Self { cluster, servers, can, agent, tenant, bound, session, schemas, server, waiting, pins, withheld }
     }

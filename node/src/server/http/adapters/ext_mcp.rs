@@ -19,7 +19,7 @@ use super::super::endpoint::endpoints;
 use super::grpc::{Layout, STRUCT, string_field, timeout, unary};
 use super::mcp::{self, CALL};
 use super::proxied::{Line, UNNAMED};
-use super::ruling::{Capabilities, Ruled, Ruling, enforce_with_approval};
+use super::ruling::{Capabilities, EnforcedDecision, Ruling, enforce_with_approval};
 
 /// Codes of a refusal.
 const PERMISSION_DENIED: i32 = 1;
@@ -149,13 +149,13 @@ impl Passing {
     }
 }
 
-async fn judge(call: &Call, line: Line<'_>) -> Ruled {
+async fn judge(call: &Call, line: Line<'_>) -> EnforcedDecision {
     let can = Capabilities { transform: true, ..Capabilities::default() };
     enforce_with_approval(call, line.item(call.own_tenant()), timeout(&call.headers), &can).await
 }
 
 /// Writes a ruling. `replace` puts redacted arguments back into their place.
-fn outcome(ruled: Ruled, replace: impl FnOnce(&str) -> Option<String>) -> Result<Outcome, Problem> {
+fn outcome(ruled: EnforcedDecision, replace: impl FnOnce(&str) -> Option<String>) -> Result<Outcome, Problem> {
     let refuse = |code| Ok(Outcome { error: Some(Refusal { code, reason: ruled.text.clone() }), ..Outcome::default() });
     match &ruled.ruling {
         Ruling::Fault(problem) => Err(problem.clone()),

@@ -22,7 +22,7 @@ use nethical_protocol::json::Json;
 use nethical_protocol::request::{HOOK_DECISION_HEADER, HOOK_REMOVED_EVENT, TENANT_DEFAULT};
 use nethical_protocol::schema::Object;
 
-use super::ruling::{Capabilities, Ruled, Ruling, enforce_with_approval};
+use super::ruling::{Capabilities, EnforcedDecision, Ruling, enforce_with_approval};
 use crate::server::http::call::{Call, Handled, Reply};
 use crate::server::http::endpoint::endpoints;
 
@@ -98,7 +98,7 @@ struct Protocol {
     /// True if it goes on after an error status, so that problems need the status 200 too.
     needs_ok: bool,
     /// Says whether a tool may run.
-    before: fn(&Ruled, &Setup) -> Json,
+    before: fn(&EnforcedDecision, &Setup) -> Json,
     /// Says what became of a report.
     after: fn(&Event<'_>, &Ruling, &str) -> Json,
 }
@@ -134,7 +134,7 @@ impl Setup {
 pub fn refusal(path: &str, problem: &Problem, request_id: &str) -> Option<Reply> {
     let protocol = PROTOCOLS.into_iter().find(|protocol| protocol.path == path)?;
     let answer = ItemAnswer::from(refuse(request_id, problem.clone()));
-    protocol.reply(&Ruled::new(answer, &Capabilities::default()), &Setup::default()).ok()
+    protocol.reply(&EnforcedDecision::new(answer, &Capabilities::default()), &Setup::default()).ok()
 }
 
 async fn answer(protocol: &Protocol, call: Call) -> Handled {
@@ -155,7 +155,7 @@ async fn answer(protocol: &Protocol, call: Call) -> Handled {
             let mut reasons = ruled.answer.result.iter().flat_map(|decision| &decision.reasons);
             let wait = wait && (setup.is_headless() || reasons.all(|reason| reason.code != Reason::APPROVERS));
             if can.wait && !wait {
-                ruled = Ruled::new(ruled.answer, &Capabilities { wait, ..can });
+                ruled = EnforcedDecision::new(ruled.answer, &Capabilities { wait, ..can });
             }
             if let Some(follow_up) = &follow_up {
                 follow_up.asked(&ruled, wait && !setup.is_headless());
@@ -182,7 +182,7 @@ async fn answer(protocol: &Protocol, call: Call) -> Handled {
 
 /// Decides a tool call. The repeat of an allowed one gets its first answer only if the agent may
 /// still act: a hold placed since then must stop it.
-async fn decide(call: &Call, action: Action, can: &Capabilities) -> Ruled {
+async fn decide(call: &Call, action: Action, can: &Capabilities) -> EnforcedDecision {
     let ruled = enforce_with_approval(call, Ok(action.clone()), DEADLINE, can).await;
     if !ruled.answer.result.as_ref().is_ok_and(|decision| decision.replayed && decision.allowed) {
         return ruled;
@@ -204,7 +204,7 @@ fn with_decision(reply: Reply, answers: &[ItemAnswer]) -> Reply {
 }
 
 impl Protocol {
-    fn reply(&self, ruled: &Ruled, setup: &Setup) -> Handled {
+    fn reply(&self, ruled: &EnforcedDecision, setup: &Setup) -> Handled {
         let reply = with_decision(Reply::json(&(self.before)(ruled, setup))?, std::slice::from_ref(&ruled.answer));
         let status = match &ruled.ruling {
             Ruling::Fault(problem) if !self.needs_ok => problem.code.status(),

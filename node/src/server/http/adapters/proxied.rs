@@ -14,10 +14,10 @@ use nethical_client::request::{decode_for, id};
 use nethical_client::ruling::{Capabilities, Ruling, fulfils};
 use nethical_protocol::decision::ItemAnswer;
 use nethical_protocol::error::{Code, Problem};
-use nethical_protocol::request::{Dialect, TENANT_DEFAULT};
+use nethical_protocol::request::{Strictness, TENANT_DEFAULT};
 
 use super::super::call::Call;
-use super::ruling::{Ruled, enforce_with_approval};
+use super::ruling::{EnforcedDecision, enforce_with_approval};
 use crate::server::submit::{self, Item};
 
 /// Agent of requests that name none.
@@ -49,7 +49,7 @@ impl Line<'_> {
     /// Reads the line as an action. `own` is the caller's tenant, which it means if it names none.
     pub fn item(&self, own: Option<&str>) -> Item {
         let text = serde_json::to_string(self).expect("texts and JSON serialise");
-        decode_for(&text, Dialect::Native, Some(own.unwrap_or(TENANT_DEFAULT))).item
+        decode_for(&text, Strictness::Native, Some(own.unwrap_or(TENANT_DEFAULT))).item
     }
 }
 
@@ -66,7 +66,7 @@ pub struct ProxiedRequest<'a> {
 impl ProxiedRequest<'_> {
     /// Has the request decided, by the tool that it calls if there is one. Once a person has
     /// approved it, the same request passes.
-    pub async fn judge(&self, call: &Call, tool: Option<Line<'_>>, deadline: Duration) -> Ruled {
+    pub async fn judge(&self, call: &Call, tool: Option<Line<'_>>, deadline: Duration) -> EnforcedDecision {
         let own = call.own_tenant();
         let can = Capabilities::default();
         let decide = |item| enforce_with_approval(call, item, deadline, &can);
@@ -82,7 +82,7 @@ impl ProxiedRequest<'_> {
             Err(problem) => {
                 let text = problem.to_string();
                 let answer = ItemAnswer { request_id: answer.request_id, result: Err(problem.clone()) };
-                Ruled { answer, ruling: Ruling::Fault(problem), text }
+                EnforcedDecision { answer, ruling: Ruling::Fault(problem), text }
             }
         }
     }

@@ -11,7 +11,7 @@ use crate::server::http::call::Call;
 use crate::server::submit::Item;
 
 /// A ruling, with the answer behind it.
-pub struct Ruled {
+pub struct EnforcedDecision {
     /// The cluster's answer.
     pub answer: ItemAnswer,
     /// The instruction to the caller.
@@ -20,7 +20,7 @@ pub struct Ruled {
     pub text: String,
 }
 
-impl Ruled {
+impl EnforcedDecision {
     /// Rules on an answer for a caller with these abilities.
     pub fn new(answer: ItemAnswer, can: &Capabilities) -> Self {
         let (ruling, text) = rule(&answer, can);
@@ -34,13 +34,18 @@ impl Ruled {
 }
 
 /// Has an action decided.
-pub async fn enforce(call: &Call, item: Item, deadline: Duration, can: &Capabilities) -> Ruled {
-    Ruled::new(decide(call, item, deadline).await, can)
+pub async fn enforce(call: &Call, item: Item, deadline: Duration, can: &Capabilities) -> EnforcedDecision {
+    EnforcedDecision::new(decide(call, item, deadline).await, can)
 }
 
 /// As [`enforce`], for agents that try the same action again once a person has approved it, but do not
 /// name the approval.
-pub async fn enforce_with_approval(call: &Call, item: Item, deadline: Duration, can: &Capabilities) -> Ruled {
+pub async fn enforce_with_approval(
+    call: &Call,
+    item: Item,
+    deadline: Duration,
+    can: &Capabilities,
+) -> EnforcedDecision {
     let waiting = &call.server.adapters.waiting;
     let action = match item {
         Ok(action) => waiting.named(action),
@@ -51,7 +56,7 @@ pub async fn enforce_with_approval(call: &Call, item: Item, deadline: Duration, 
         answer = decide(call, Ok(named.clone()), deadline).await;
         waiting.learn(&named, &mut answer);
     }
-    Ruled::new(answer, can)
+    EnforcedDecision::new(answer, can)
 }
 
 async fn decide(call: &Call, item: Item, deadline: Duration) -> ItemAnswer {

@@ -34,13 +34,13 @@ pub type Key = [String; 5];
 const ASKS_MAX: usize = 1_024;
 
 /// The counters that callers have used within the last moments.
-pub struct Blocks {
+pub struct HitAllowances {
     counters: Mutex<BTreeMap<Key, Arc<Counter>>>,
     /// Places for requests to the cluster.
     pub asks: Arc<FairShare>,
 }
 
-impl Default for Blocks {
+impl Default for HitAllowances {
     fn default() -> Self {
         Self { counters: Mutex::default(), asks: FairShare::new(ASKS_MAX) }
     }
@@ -93,7 +93,7 @@ pub struct TakeResult {
     pub runs_low: bool,
 }
 
-impl Blocks {
+impl HitAllowances {
     /// Returns a counter, or a new one that nobody remembers if there are too many.
     pub fn counter(&self, key: Key, now: Instant) -> Arc<Counter> {
         if key.iter().map(String::len).sum::<usize>() > KEY_BYTES_MAX {
@@ -247,7 +247,7 @@ mod tests {
 
     #[test]
     fn long_descriptors_are_not_kept() {
-        let blocks = Blocks::default();
+        let blocks = HitAllowances::default();
         blocks.counter(["k", "t", "o", "a", "d"].map(|part| part.repeat(KEY_BYTES_MAX)), now());
         assert!(blocks.counters.lock().is_empty());
     }

@@ -44,9 +44,9 @@ struct Entry {
 
 /// The latest prompts and calls.
 #[derive(Debug, Default)]
-pub struct Questions(Mutex<VecDeque<Entry>>);
+pub struct HookHistory(Mutex<VecDeque<Entry>>);
 
-impl Questions {
+impl HookHistory {
     /// Notes that a call was asked about.
     pub fn asked(&self, session: Session, call: &str, pending: Option<Pending>) {
         self.keep(Entry { session, call: Some(digest(call)), pending });
@@ -98,7 +98,7 @@ mod tests {
 
     #[test]
     fn a_forgotten_question_is_not_taken_for_a_missing_one() {
-        let questions = Questions::default();
+        let questions = HookHistory::default();
         let session = Session::of(&Action::default(), "s");
         assert!(!questions.was_never_asked(session, "0"), "the node may just have started");
         questions.prompted(session);

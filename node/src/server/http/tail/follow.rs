@@ -18,7 +18,7 @@ use nethical_protocol::api::{EntryPage, EntryQuery, ListEntries};
 use nethical_protocol::error::{Code, Problem};
 
 use super::event::Event;
-use crate::server::admission::connections::Work;
+use crate::server::admission::connections::PendingResponseGuard;
 use crate::server::admission::fair_share::Permit;
 use crate::server::authorized::Authorized;
 use crate::server::http::problem::Document;
@@ -41,12 +41,12 @@ impl Default for Intervals {
 }
 
 /// One of the node's few tails, and the client's permit at the listener.
-type TailPermit = (Permit, Work);
+type TailPermit = (Permit, PendingResponseGuard);
 
 type PageFuture = BoxFuture<'static, Result<EntryPage, Problem>>;
 
-/// A tail in progress. [`Follow::next`] can be cancelled at any await without loss.
-pub struct Follow {
+/// A tail in progress. [`TailFollower::next`] can be cancelled at any await without loss.
+pub struct TailFollower {
     api: Authorized,
     /// The query, with the cursor after all pages requested so far.
     query: EntryQuery,
@@ -66,7 +66,7 @@ pub struct Follow {
     _permits: TailPermit,
 }
 
-impl Follow {
+impl TailFollower {
     /// Requests the first page, so that the reader misses nothing from the moment at which the tail
     /// is open.
     ///

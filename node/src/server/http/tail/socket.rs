@@ -9,7 +9,7 @@ use axum::response::Response;
 use nethical_env::Scope;
 
 use super::event::Event;
-use super::follow::Follow;
+use super::follow::TailFollower;
 use crate::server::{Stop, stopped};
 
 /// Maximum size of a client's message.
@@ -42,7 +42,7 @@ where
 }
 
 /// Sends events until the client leaves, the tail ends or the node stops.
-pub async fn serve(mut socket: WebSocket, mut follow: Follow, mut stop: Stop) {
+pub async fn serve(mut socket: WebSocket, mut follow: TailFollower, mut stop: Stop) {
     loop {
         let event = tokio::select! {
             event = follow.next() => event,

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::server::admission::Settings;
-use crate::server::admission::bans::Bad;
+use crate::server::admission::bans::BanReason;
 use crate::server::scripted::decision;
 
 const STRONG_TOKEN: &str = "0123456789abcdef0123456789abcdef";
@@ -104,7 +104,7 @@ async fn a_banned_address_gets_probes_and_may_use_only_a_strong_admin_token() {
         let admission = admission(Some(token));
         let rig = rig_under(Scripted::deciding(vec![]), admission.clone()).await;
         while !admission.bans.is_banned(rig.address.ip()) {
-            admission.bans.count(rig.address.ip(), Bad::Credential);
+            admission.bans.count(rig.address.ip(), BanReason::Credential);
         }
         assert_eq!(status_line(&rig, "/v1/tenants", token).await, expected);
         assert_eq!(status_line(&rig, "/v1/tenants", "guess").await, "");

@@ -18,12 +18,12 @@ const DIMENSIONS: [Dimension; 4] = [Dimension::Tenant, Dimension::Agent, Dimensi
 
 /// The Bloom filter of a segment.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Presence {
+pub struct SegmentBloomFilter {
     /// The bits. The length is a power of two.
     bytes: Vec<u8>,
 }
 
-impl Presence {
+impl SegmentBloomFilter {
     pub(super) fn of(keys: &[(Dimension, u64)]) -> Self {
         let keys: Vec<_> = keys.iter().filter(|(dimension, _)| DIMENSIONS.contains(dimension)).collect();
         let wanted = (keys.len() * BITS_PER_KEY / 8).next_power_of_two();

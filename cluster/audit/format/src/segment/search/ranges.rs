@@ -9,7 +9,7 @@ pub const ZONE_BYTES: usize = 20;
 
 /// Range of log times and risks of some leaves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Zone {
+pub struct ZoneMap {
     /// Earliest log time, nanoseconds since 1970.
     pub first_ns: u64,
     /// Latest log time, nanoseconds since 1970.
@@ -20,9 +20,9 @@ pub struct Zone {
     pub risk_max: u16,
 }
 
-layout!(Zone: first_ns, last_ns, risk_min, risk_max);
+layout!(ZoneMap: first_ns, last_ns, risk_min, risk_max);
 
-impl Zone {
+impl ZoneMap {
     /// The zone of no leaves.
     pub const EMPTY: Self = Self { first_ns: u64::MAX, last_ns: 0, risk_min: u16::MAX, risk_max: 0 };
 

@@ -7,7 +7,7 @@
 use nethical_protocol::ids::KeyedId;
 
 use super::posting::Dimension;
-use super::ranges::Zone;
+use super::ranges::ZoneMap;
 use crate::filter::{Filter, RISK_MAX, owner_of};
 use crate::leaf::{LeafEvent, LeafV1};
 
@@ -110,8 +110,8 @@ impl Rows {
 
     /// Range of log times and risks of some leaves. Without any risk, the lowest is above the
     /// highest.
-    pub(super) fn zone(&self, positions: std::ops::Range<usize>) -> Zone {
-        let mut zone = Zone::EMPTY;
+    pub(super) fn zone(&self, positions: std::ops::Range<usize>) -> ZoneMap {
+        let mut zone = ZoneMap::EMPTY;
         for row in self.rows.get(positions).unwrap_or_default() {
             zone.take(row.at_ns, (row.risk != NO_RISK).then_some(row.risk));
         }

@@ -5,7 +5,7 @@ use proptest::prelude::*;
 use nethical_protocol::ids::{GroupId, KeyedId, LogId};
 
 use super::*;
-use crate::body::{Reason, SealedFor, command_id, drop_body, dropped, plain, seal};
+use crate::body::{BodyKeyIds, Reason, command_id, drop_body, dropped, plain, seal};
 use crate::keys::BodyKeys;
 use crate::leaf::{DecisionLeaf, LeafEvent, LeafV1};
 use crate::segment::{Damage, DefectKind, SegmentRules, SegmentSeal, SegmentWriter};
@@ -34,7 +34,7 @@ fn body(index: u64) -> Vec<u8> {
         0 => Vec::new(),
         1 => plain(b"control facts").0,
         _ => {
-            let sealed_for = SealedFor { generation: 1, person };
+            let sealed_for = BodyKeyIds { generation: 1, person };
             let mut seed = index;
             let mut byte = || {
                 seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);

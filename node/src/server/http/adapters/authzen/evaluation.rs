@@ -31,7 +31,7 @@ pub struct Evaluation {
 
 /// Fields of the context beside those of our own decision.
 #[derive(Default, Serialize)]
-struct Beside<'a> {
+struct ExtraContext<'a> {
     #[serde(skip_serializing_if = "str::is_empty")]
     tenant: &'a str,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -41,22 +41,22 @@ struct Beside<'a> {
     /// Code of the first reason.
     #[serde(skip_serializing_if = "str::is_empty")]
     reason: &'a str,
-    reason_admin: English,
-    reason_user: English,
+    reason_admin: LocalizedReason,
+    reason_user: LocalizedReason,
     #[serde(skip_serializing_if = "Option::is_none")]
-    obligations: Option<Vec<Duty<'a>>>,
+    obligations: Option<Vec<AuthZenObligation<'a>>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     error: Option<Failure<'a>>,
 }
 
 #[derive(Default, Serialize)]
-struct English {
+struct LocalizedReason {
     en: String,
 }
 
 /// An obligation in the form of AuthZEN's profile.
 #[derive(Serialize)]
-pub struct Duty<'a> {
+pub struct AuthZenObligation<'a> {
     id: &'a str,
     #[serde(rename = "type")]
     kind: &'static str,
@@ -86,15 +86,16 @@ impl Evaluation {
         let (ruling, text) = rule(answer, &capabilities(question, &decision.obligations));
         let agent = &question.action.agent;
         let is_over = decision.verdict == Verdict::Terminate;
-        let stop = is_over.then_some(Duty { id: "stop", kind: STOP, properties: Properties::Subject(agent) });
+        let stop =
+            is_over.then_some(AuthZenObligation { id: "stop", kind: STOP, properties: Properties::Subject(agent) });
         let is_pending = decision.approval.as_ref().is_some_and(|approval| approval.state == "pending");
-        let beside = Beside {
+        let beside = ExtraContext {
             tenant: &question.action.tenant,
             evaluation_id: Some(decision.decision_id),
             evaluated_at: Some(timestamp(decision.decided_at_ns)),
             reason: if is_pending { "approval_required" } else { code(&decision.reasons) },
-            reason_admin: English { en: describe_reasons(&decision.reasons) },
-            reason_user: English { en: text },
+            reason_admin: LocalizedReason { en: describe_reasons(&decision.reasons) },
+            reason_user: LocalizedReason { en: text },
             obligations: Some(duties(decision).chain(stop).collect()),
             error: None,
         };
@@ -107,23 +108,24 @@ impl Evaluation {
             Ok(dry_run) => dry_run,
             Err(problem) => return Self::failed(problem),
         };
-        let beside = Beside {
+        let beside = ExtraContext {
             tenant: &question.action.tenant,
             reason: code(&dry_run.reasons),
-            reason_admin: English { en: describe_reasons(&dry_run.reasons) },
-            reason_user: English { en: describe_reasons(&dry_run.reasons) },
+            reason_admin: LocalizedReason { en: describe_reasons(&dry_run.reasons) },
+            reason_user: LocalizedReason { en: describe_reasons(&dry_run.reasons) },
             obligations: Some(custom(&dry_run.obligations).collect()),
-            ..Beside::default()
+            ..ExtraContext::default()
         };
         Self { decision: would_permit(question, dry_run), context: with(&beside, dry_run) }
     }
 
     /// Denies an evaluation that failed.
     pub fn failed(problem: &Problem) -> Self {
-        let english = || English { en: problem.to_string() };
+        let english = || LocalizedReason { en: problem.to_string() };
         let error = Some(Failure { status: problem.code.status(), message: &problem.detail });
         let reason = problem.code.as_str();
-        let beside = Beside { reason, reason_admin: english(), reason_user: english(), error, ..Beside::default() };
+        let beside =
+            ExtraContext { reason, reason_admin: english(), reason_user: english(), error, ..ExtraContext::default() };
         Self { decision: false, context: with(&beside, &()) }
     }
 }
@@ -142,14 +144,14 @@ fn capabilities(question: &EvaluationRequest, duties: &[Obligation]) -> Capabili
 }
 
 /// Returns the obligations of a decision that the client has to fulfil.
-fn duties(decision: &Decision) -> impl Iterator<Item = Duty<'_>> {
+fn duties(decision: &Decision) -> impl Iterator<Item = AuthZenObligation<'_>> {
     custom(&decision.obligations).filter(move |duty| !duty.id.starts_with("redact") || decision.transform.is_some())
 }
 
 /// Returns obligations in the profile's form, without those that the cluster fulfils.
-pub fn custom(obligations: &[Obligation]) -> impl Iterator<Item = Duty<'_>> {
+pub fn custom(obligations: &[Obligation]) -> impl Iterator<Item = AuthZenObligation<'_>> {
     let own = obligations.iter().map(|duty| duty.id.as_str()).filter(|id| !FULFILLED.contains(id));
-    own.map(|id| Duty { id, kind: CUSTOM, properties: Properties::Name(id) })
+    own.map(|id| AuthZenObligation { id, kind: CUSTOM, properties: Properties::Name(id) })
 }
 
 fn code(reasons: &[Reason]) -> &str {

@@ -12,7 +12,7 @@ use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::fields::{JsonField, JsonFields, malformed};
 use nethical_protocol::ids::DecisionId;
 use nethical_protocol::limits::BATCH_ACTIONS_MAX;
-use nethical_protocol::request::{Dialect, missing, object};
+use nethical_protocol::request::{Strictness, missing, object};
 
 use super::super::super::call::Call;
 use crate::server::http::memory::names::{Entity, Parts};
@@ -123,7 +123,7 @@ impl EvaluationRequest {
         let rewritten: [JsonField<'_>; 2] =
             [(Cow::Borrowed("options"), &options), (Cow::Borrowed("context"), &context)];
         let text = object(&[fields.left(), &rewritten].concat());
-        let decoded = decode_for(&text, Dialect::AuthZen, own);
+        let decoded = decode_for(&text, Strictness::AuthZen, own);
         let mut action = decoded.item.map_err(|refusal| refusal.problem)?;
         if let (true, Some(approval)) = (action.approval.is_empty(), approval_in(&passing)) {
             action.approval = approval.to_string();

@@ -17,7 +17,7 @@ use nethical_protocol::fields::{JsonField, JsonFields, malformed, whole};
 use nethical_protocol::request::{TENANT_DEFAULT, object};
 
 use super::super::super::call::{Call, Handled, Reply};
-use super::evaluation::{Duty, custom, would_permit};
+use super::evaluation::{AuthZenObligation, custom, would_permit};
 use super::question::{EntityKind, EvaluationRequest, check_expansion, parts_of};
 use super::{dry_run, echo, shares_names};
 use crate::server::http::memory::names::{Entity, Names, Parts};
@@ -57,7 +57,7 @@ struct SearchResults<'a> {
     #[serde(flatten)]
     name: &'a Entity,
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    obligations: Vec<Duty<'a>>,
+    obligations: Vec<AuthZenObligation<'a>>,
 }
 
 async fn search(call: &Call, sought: EntityKind) -> Handled {

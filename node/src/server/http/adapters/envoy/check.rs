@@ -21,7 +21,7 @@ use super::super::super::call::{Call, retry_after_s};
 use super::super::grpc::{FLAT, Layout, STRUCT, string_field, timeout};
 use super::super::mcp;
 use super::super::proxied::{Line, ProxiedRequest, UNNAMED};
-use super::super::ruling::{Ruled, Ruling};
+use super::super::ruling::{EnforcedDecision, Ruling};
 
 /// Metadata of Envoy's filter that verifies tokens.
 const TOKENS: &str = "envoy.filters.http.jwt_authn";
@@ -131,7 +131,7 @@ fn agent_of<'a>(attributes: &'a AttributeContext, http: &'a HttpRequest) -> &'a 
     candidates.into_iter().find(|name| !name.is_empty()).unwrap_or(UNNAMED)
 }
 
-fn answer(ruled: &Ruled, tool: Option<&mcp::McpCall<'_>>) -> CheckResponse {
+fn answer(ruled: &EnforcedDecision, tool: Option<&mcp::McpCall<'_>>) -> CheckResponse {
     let stamp = option(DECISION, &ruled.decision_id());
     let retry_after_ms = match &ruled.ruling {
         Ruling::Go => {

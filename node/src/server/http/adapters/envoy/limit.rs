@@ -21,7 +21,7 @@ use nethical_protocol::error::{Code, Problem};
 use super::super::super::call::{Call, retry_after_s};
 use super::super::grpc::{FLAT, Layout};
 use super::super::proxied::Line;
-use super::super::ruling::{Capabilities, Ruled, Ruling, enforce};
+use super::super::ruling::{Capabilities, EnforcedDecision, Ruling, enforce};
 use crate::server::admission::fair_share::holder_of;
 use crate::server::http::memory::blocks::{Counter, TakeResult};
 use crate::server::submit::deadline;
@@ -164,7 +164,7 @@ async fn fetch(call: Arc<Call>, counted: LimitDescriptor, counter: Arc<Counter>,
 }
 
 /// Has hits charged.
-async fn charge(call: &Call, counted: &LimitDescriptor, hits: u64) -> Ruled {
+async fn charge(call: &Call, counted: &LimitDescriptor, hits: u64) -> EnforcedDecision {
     let own = call.own_tenant().or(Some(&counted.domain));
     let cost = UNITS.map(|unit| Cost::charged(unit, hits)).to_vec();
     let item = counted.line().item(own).map(|action| Action { cost, ..action });

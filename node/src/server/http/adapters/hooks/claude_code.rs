@@ -12,7 +12,7 @@ use serde_json::Value;
 use nethical_client::ruling::{Capabilities, fulfils};
 use nethical_protocol::json::Json;
 
-use super::super::ruling::{Ruled, Ruling};
+use super::super::ruling::{EnforcedDecision, Ruling};
 use super::event::Event;
 use super::{Protocol, Setup, raw, unrecorded};
 
@@ -50,7 +50,7 @@ struct Permission<'a> {
     updated_input: Option<Json>,
 }
 
-fn before(ruled: &Ruled, setup: &Setup) -> Json {
+fn before(ruled: &EnforcedDecision, setup: &Setup) -> Json {
     let hook_event_name = "PreToolUse";
     let permission_decision_reason = ruled.text.as_str();
     let says = |permission_decision| {
@@ -78,12 +78,12 @@ fn before(ruled: &Ruled, setup: &Setup) -> Json {
     })
 }
 
-fn needs_redaction(ruled: &Ruled, setup: &Setup) -> bool {
+fn needs_redaction(ruled: &EnforcedDecision, setup: &Setup) -> bool {
     let can = Capabilities { obligations: setup.obligations(), ..Capabilities::default() };
     ruled.answer.result.as_ref().is_ok_and(|decision| !fulfils(&decision.obligations, &can))
 }
 
-fn is_approved(ruled: &Ruled) -> bool {
+fn is_approved(ruled: &EnforcedDecision) -> bool {
     let approval = ruled.answer.result.as_ref().ok().and_then(|decision| decision.approval.as_ref());
     approval.is_some_and(|approval| approval.state == "used")
 }

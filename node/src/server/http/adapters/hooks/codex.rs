@@ -8,14 +8,14 @@ use serde_json::json;
 
 use nethical_protocol::json::Json;
 
-use super::super::ruling::{Ruled, Ruling};
+use super::super::ruling::{EnforcedDecision, Ruling};
 use super::event::Event;
 use super::{Protocol, Setup, pass_or_withhold, raw};
 
 pub(super) const PROTOCOL: Protocol =
     Protocol { path: "/hooks/codex", agent: "codex", waits: false, changes: true, needs_ok: false, before, after };
 
-fn before(ruled: &Ruled, _: &Setup) -> Json {
+fn before(ruled: &EnforcedDecision, _: &Setup) -> Json {
     let event = "PreToolUse";
     match &ruled.ruling {
         Ruling::Go => raw("{}"),

@@ -9,14 +9,14 @@ use serde_json::json;
 
 use nethical_protocol::json::Json;
 
-use super::super::ruling::{Ruled, Ruling};
+use super::super::ruling::{EnforcedDecision, Ruling};
 use super::event::Event;
 use super::{Protocol, Setup, raw};
 
 pub(super) const PROTOCOL: Protocol =
     Protocol { path: "/hooks/copilot", agent: "copilot", waits: false, changes: false, needs_ok: true, before, after };
 
-fn before(ruled: &Ruled, _: &Setup) -> Json {
+fn before(ruled: &EnforcedDecision, _: &Setup) -> Json {
     match &ruled.ruling {
         Ruling::Go => raw("{}"),
         Ruling::GoWith(args) => raw(&format!(r#"{{"permissionDecision":"allow","modifiedArgs":{args}}}"#)),

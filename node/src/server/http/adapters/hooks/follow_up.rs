@@ -10,7 +10,7 @@ use serde::Deserialize;
 use nethical_client::ruling::shown::Source;
 use nethical_protocol::action::Action;
 
-use super::super::ruling::Ruled;
+use super::super::ruling::EnforcedDecision;
 use crate::server::http::call::Call;
 use crate::server::http::memory::questions::{Pending, Session};
 
@@ -43,7 +43,7 @@ impl<'a> FollowUp<'a> {
     }
 
     /// Notes a question and its answer.
-    pub fn asked(&self, ruled: &Ruled, is_at_keyboard: bool) {
+    pub fn asked(&self, ruled: &EnforcedDecision, is_at_keyboard: bool) {
         let approval = ruled.answer.result.as_ref().ok().and_then(|decision| decision.approval.as_ref());
         let pending = approval.filter(|approval| approval.state == "pending");
         let pending = pending.map(|approval| Pending { id: approval.id, is_at_keyboard });

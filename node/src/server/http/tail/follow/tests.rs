@@ -11,12 +11,12 @@ use crate::server::admission::fair_share::FairShare;
 use crate::server::scripted::Scripted;
 
 /// Creates a tail with very short intervals, and the switch that stops it.
-async fn follow(script: &Arc<Scripted>, query: EntryQuery, beat: Duration) -> (Follow, watch::Sender<bool>) {
+async fn follow(script: &Arc<Scripted>, query: EntryQuery, beat: Duration) -> (TailFollower, watch::Sender<bool>) {
     let (stop, stopping) = watch::channel(false);
     let permit = FairShare::new(1).take(&"x".into(), 1).expect("a permit");
     let connection = ConnectionTable::new("test", 1).take([127, 0, 0, 1].into()).expect("a free slot");
     let intervals = Intervals { idle: Duration::from_millis(1), beat };
-    let follow = Follow::begin(
+    let follow = TailFollower::begin(
         script.as_caller("developer"),
         query,
         "r".into(),
@@ -37,7 +37,7 @@ fn asked(cursor: Option<&str>, limit: usize) -> EntryQuery {
 
 const NEVER: Duration = Duration::from_secs(3_600);
 
-async fn entry_id(follow: &mut Follow) -> (String, u64) {
+async fn entry_id(follow: &mut TailFollower) -> (String, u64) {
     match follow.next().await {
         Some(Event::Entry { id, entry }) => (id, entry.decision_id.leaf_index),
         other => panic!("an entry was expected: {other:?}"),
