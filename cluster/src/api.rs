@@ -55,7 +55,7 @@ pub trait Service: Send + Sync + 'static {
     /// `approval-conflict` or `approval-expired` if it is not pending any more.
     fn close_approval(&self, id: DecisionId) -> Answer<'_, ()>;
     /// Raises the alarm `silent-hook` on this node. Never waits.
-    fn hook_fell_silent(&self, tenant: &str, agent: &str);
+    fn report_missing_hook(&self, tenant: &str, agent: &str);
     /// Named checks of this node. It is ready if all pass.
     fn ready(&self) -> Vec<ReadyCheck>;
 
@@ -66,7 +66,7 @@ pub trait Service: Send + Sync + 'static {
     /// node has not heard for so long of revoked credentials that it admits nobody.
     fn identify(&self, proof: &Proof) -> Result<Caller, Problem>;
     /// Like [`Service::identify`], by the credentials as this node knew them last. One that has
-    /// been revoked since passes, so this is only for the routes of [`explains_outage`].
+    /// been revoked since passes, so this is only for the routes of [`is_served_in_outage`].
     fn identify_as_last_known(&self, proof: &Proof) -> Option<Caller>;
     /// Like [`Service::identify`], but waits a moment for the keys of a token's issuer.
     fn identify_or_wait<'a>(&'a self, proof: &'a Proof) -> Answer<'a, Caller>;
@@ -116,7 +116,7 @@ pub trait Service: Send + Sync + 'static {
 
 /// True for the routes that a node serves although it has not heard of revocations lately. They
 /// change nothing, and tell a caller only who it is and why nothing else works.
-pub fn explains_outage(route: &Route) -> bool {
+pub fn is_served_in_outage(route: &Route) -> bool {
     [GetStatus::ROUTE.name, GetCaller::ROUTE.name, ListLogins::ROUTE.name].contains(&route.name)
 }
 
@@ -128,7 +128,7 @@ impl dyn Service {
     /// problem of the operation's handler.
     pub async fn call<O: Operation>(&self, caller: &Arc<Caller>, mut operation: O) -> Result<O::Response, Problem> {
         match self.check_admitted(caller) {
-            Err(problem) if problem.code == Code::ControlStale && explains_outage(&O::ROUTE) => {}
+            Err(problem) if problem.code == Code::ControlStale && is_served_in_outage(&O::ROUTE) => {}
             admitted => admitted?,
         }
         if let Some(record) = operation.authorize(caller)? {

@@ -96,7 +96,7 @@ pub async fn run(backups: Arc<Backups>) {
     let start = async {
         loop {
             fetch::bootstrap_record(backups).await;
-            clearance::ask_peers(backups).await;
+            clearance::adopt_peer_checks(backups).await;
             clock.tick(POLL_INTERVAL).await;
         }
     };

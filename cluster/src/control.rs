@@ -64,7 +64,7 @@ impl ControlClient {
     }
 
     /// Requests the creation of a tenant in an open cluster. It happens in the background.
-    pub fn ask_for_tenant(&self, name: &str) {
+    pub fn request_tenant_creation(&self, name: &str) {
         let mut asked = self.asked_tenants.lock();
         if asked.len() < TENANTS_ASKED_MAX && !asked.iter().any(|known| known == name) {
             asked.push(name.to_owned());
@@ -73,7 +73,7 @@ impl ControlClient {
     }
 
     /// Tenants requested since the last call.
-    pub fn take_asked_tenants(&self) -> Vec<String> {
+    pub fn take_requested_tenants(&self) -> Vec<String> {
         std::mem::take(&mut *self.asked_tenants.lock())
     }
 }

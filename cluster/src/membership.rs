@@ -120,7 +120,7 @@ impl Membership {
     pub async fn learn(&self, record: BootstrapRecordV1) -> Result<(), Refusal> {
         let options = &self.options;
         let mut differences = bootstrap::differences(&record, options);
-        differences.extend(bootstrap::other_bootstrap(&record, self.cluster_id.get()));
+        differences.extend(bootstrap::bootstrap_mismatch(&record, self.cluster_id.get()));
         bootstrap::refuse(&differences)?;
         bootstrap::save(&self.env.disk, &record).await?;
         self.env.transport.set_cluster_id(*self.cluster_id.get_or_init(|| record.cluster_id));

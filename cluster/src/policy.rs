@@ -36,7 +36,7 @@ mod tenants;
 const VIEW_LAG: Duration = Duration::from_millis(250);
 
 /// Longest wait for other drafts and replays.
-const TURN_WAIT: Duration = Duration::from_secs(10);
+const QUEUE_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// Manages and replays policy bundles.
 pub struct Policies {
@@ -53,8 +53,8 @@ pub struct Policies {
 impl Policies {
     /// Waits for the turn of a read-only request with a bundle. These run one at a time, so that
     /// they leave capacity in the sandbox for changes.
-    async fn take_turn(&self) -> Result<OwnedMutexGuard<()>, Problem> {
-        let turn = timeout(&*self.reader.env.clock, TURN_WAIT, self.draft_turn.clone().lock_owned()).await;
+    async fn acquire_slot(&self) -> Result<OwnedMutexGuard<()>, Problem> {
+        let turn = timeout(&*self.reader.env.clock, QUEUE_WAIT_MAX, self.draft_turn.clone().lock_owned()).await;
         turn.ok_or_else(|| Problem::new(Code::Overloaded, "this node checks other drafts").retry_after_ms(1_000))
     }
 }

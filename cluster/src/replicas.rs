@@ -171,7 +171,7 @@ impl LocalReplicas {
 
     /// Records the indexes that replicas have acknowledged to this leader, as far as they are
     /// committed. A later leader may truncate the others, which is no loss.
-    pub fn note_acknowledged(&self, group: GroupId, progress: &Progress) {
+    pub fn record_acknowledged(&self, group: GroupId, progress: &Progress) {
         let mut held = self.acknowledged.lock();
         for (replica, index) in &progress.matched {
             let highest = held.entry((group, *replica)).or_default();
@@ -182,7 +182,7 @@ impl LocalReplicas {
     /// Highest index that a replica must still have, because it has acknowledged it to a leader on
     /// this node since this node's start.
     pub fn acknowledged(&self, group: GroupId, replica: u64, progress: &Progress) -> Option<u64> {
-        self.note_acknowledged(group, progress);
+        self.record_acknowledged(group, progress);
         self.acknowledged.lock().get(&(group, replica)).max(progress.matched.get(&replica)).copied()
     }
 

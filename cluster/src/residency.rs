@@ -83,7 +83,7 @@ impl Residency {
 
     /// True if a node may see what this one has noted about a tenant's agents: it is within each
     /// home of the tenant that this one is within. For `None`, all homes count.
-    pub fn admits_notes(&self, tenant: Option<&TenantSpec>, node: NodeId) -> bool {
+    pub fn may_see_agent_data(&self, tenant: Option<&TenantSpec>, node: NodeId) -> bool {
         let is_shared = |home: &&Home| self.is_inside(home, node) || !self.is_inside(home, self.own);
         node == self.own || self.homes_of(tenant).is_ok_and(|homes| homes.iter().all(is_shared))
     }
@@ -124,7 +124,7 @@ impl Residency {
             return group.map_or(Ok(()), |group| self.check_actions(tenant, group));
         }
         let is_closed = self.homes_of(Some(tenant)).is_ok_and(|homes| !homes.iter().any(|home| self.may_forward(home)));
-        match self.topology.home(tenant.own_home()).filter(|_| is_closed) {
+        match self.topology.home(tenant.default_home_name()).filter(|_| is_closed) {
             Some(home) => Err(self.redirect(&home.spec, true)),
             None => Ok(()),
         }
@@ -331,7 +331,7 @@ mod tests {
         let residency = at(DE, topology());
         let resident = tenant("de", &["jp"]);
         let free = tenant("us", &[]);
-        let admitted = |tenant| [US, IE, DE, JP].map(|node| residency.admits_notes(tenant, NodeId(node)));
+        let admitted = |tenant| [US, IE, DE, JP].map(|node| residency.may_see_agent_data(tenant, NodeId(node)));
         assert_eq!(admitted(Some(&resident)), [false, true, true, false]);
         assert_eq!((admitted(Some(&free)), admitted(None)), ([true; 4], [false, true, true, false]));
     }

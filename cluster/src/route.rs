@@ -34,7 +34,7 @@ use crate::quota::Quota;
 use crate::replicas::LocalReplicas;
 use crate::replicas::leaders::unknown_home;
 use crate::route::breaker::{Breakers, ReachableNodes};
-use crate::route::here::{Attempt, decide_here};
+use crate::route::here::{Attempt, decide_as_leader};
 use crate::route::messages::{DryRunRequestV1, DryRunResponseV1, ForwardRequestV1, ForwardResponseV1, KIND_FORWARD};
 use crate::rules::cache::Rules;
 use crate::rules::compiled::Prepared;
@@ -174,7 +174,7 @@ impl Decider {
 
     /// Has an unknown tenant created near this node, if it may be.
     fn request_tenant(&self, tenant: &str) -> Result<(), Problem> {
-        self.router.rules.may_appear(tenant).map(|()| self.router.control.ask_for_tenant(tenant))
+        self.router.rules.may_appear(tenant).map(|()| self.router.control.request_tenant_creation(tenant))
     }
 
     /// Groups actions by partition. `may_appear` checks that an unknown tenant is being created.
@@ -217,7 +217,7 @@ impl Decider {
             self.attempt(group, share(actions), until).map(move |attempt| (group, positions, attempt))
         });
         for (group, positions, attempt) in join_all(attempts).await {
-            self.note_leader(group, &attempt);
+            self.record_leader(group, &attempt);
             positions.into_iter().zip(attempt.answers).for_each(|(position, answer)| answers[position] = answer);
         }
         Attempt { answers, leader: None }
@@ -230,7 +230,7 @@ impl Decider {
             return async move { Attempt { answers, leader: None } }.boxed();
         }
         if let Some(leader_state) = self.router.replicas.partition(group).and_then(|replica| replica.leader_state()) {
-            return decide_here(self.router.clone(), leader_state, actions, until);
+            return decide_as_leader(self.router.clone(), leader_state, actions, until);
         }
         match self.leader_of(group) {
             Some(leader) => {
@@ -271,7 +271,7 @@ impl Decider {
         let runs_on = |node: &NodeId| topology.placement(group).is_some_and(|placement| placement.runs_on(*node));
         let hinted = || self.hints.lock().get(&group).copied().filter(runs_on);
         let someone = || self.router.topology.holders(group).into_iter().find(|node| *node != own);
-        let hosted = self.router.topology.is_settled_here(group);
+        let hosted = self.router.topology.is_stable_on_node(group);
         let leader =
             self.router.replicas.known_leader(group).or_else(|| if hosted { None } else { hinted().or_else(someone) });
         leader.filter(|node| *node != own)
@@ -279,7 +279,7 @@ impl Decider {
 
     /// Notes the leader named by the last answer. If it names none, the next holder of the group is
     /// asked: the known leader may be gone for ever. Also opens or closes the group's breaker.
-    fn note_leader(&self, group: GroupId, attempt: &Attempt) {
+    fn record_leader(&self, group: GroupId, attempt: &Attempt) {
         let named = attempt.leader;
         let is_reached = !attempt.answers.iter().any(is_unreached);
         if attempt.answers.iter().any(|answer| answer.result.is_ok()) {
@@ -365,7 +365,7 @@ impl Decider {
         let mut open: Vec<usize> = (0..part.actions.len()).collect();
         let mut was_unknown = vec![false; part.actions.len()];
         let mut done = first.await;
-        part.group.into_iter().for_each(|group| self.note_leader(group, &done));
+        part.group.into_iter().for_each(|group| self.record_leader(group, &done));
         // Answers are large, so they take no memory while the first attempt is under way.
         answers.resize(part.actions.len(), None);
         for round in 0usize.. {
@@ -493,7 +493,7 @@ fn handle_forward(router: &Arc<Router>, from: NodeId, body: &[u8]) -> PendingRes
             let answers = here::all(&request.actions, Problem::new(Code::NotReady, detail).retry_after_ms(200));
             async move { Attempt { answers, leader: None } }.boxed()
         }
-        Some(leader_state) => span.in_scope(|| decide_here(router, leader_state, share(request.actions), until)),
+        Some(leader_state) => span.in_scope(|| decide_as_leader(router, leader_state, share(request.actions), until)),
         None if probe::planted("forward-loop") => Decider::new(router).attempt(group, share(request.actions), until),
         None => {
             let leader = replica.and_then(|replica| replica.group.leadership().borrow().leader);

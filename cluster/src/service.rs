@@ -75,8 +75,8 @@ impl Service for ClusterService {
         review::close(&self.approvals, id).boxed()
     }
 
-    fn hook_fell_silent(&self, tenant: &str, agent: &str) {
-        self.stats.hook_fell_silent(tenant, agent);
+    fn report_missing_hook(&self, tenant: &str, agent: &str) {
+        self.stats.report_missing_hook(tenant, agent);
     }
 
     fn ready(&self) -> Vec<ReadyCheck> {

@@ -133,7 +133,7 @@ async fn begin(
     on_fatal: OnFatal,
 ) -> Result<Arc<NodeHandles>, Fault> {
     let scope = env.scope.clone();
-    settle_directories(&env).await?;
+    sync_directories(&env).await?;
     let refused = |refusal: bootstrap::Refusal| Fault(refusal.to_string());
     let bootstrap_record = bootstrap::fit(&*env.disk, &options).await.map_err(refused)?;
     // Another cluster's log must not be opened, and no peer may hear of it.
@@ -183,16 +183,16 @@ async fn begin(
     for seat in handles.options.witnesses.clone() {
         scope.spawn(witness::run(handles.proofs.clone(), seat));
     }
-    scope.spawn(starter.clone().remind_leaders());
+    scope.spawn(starter.clone().reannounce_replicas());
     spawn_task(&handles, "replicas", Kind::Writes, move |_| supervise_replicas(starter.clone()).boxed());
     Ok(handles)
 }
 
 /// Makes the names of directories, state files, keys and snapshots durable. The write-ahead log and
 /// the audit stores do so for their own files.
-async fn settle_directories(env: &Env) -> Result<(), Fault> {
+async fn sync_directories(env: &Env) -> Result<(), Fault> {
     for dir in ["", "audit", "state", "keys", "snap"].into_iter().filter(|_| !probe::planted("names-not-settled")) {
-        nethical_env::settle_dir(&*env.disk, dir).await.map_err(failed("the data directory"))?;
+        nethical_env::sync_dir_if_exists(&*env.disk, dir).await.map_err(failed("the data directory"))?;
     }
     Ok(())
 }
@@ -249,7 +249,7 @@ impl Starter {
                 Err(error) => self.pause_after(group, error.to_string()).await,
             }
             // The next attempt does not see a file whose removal was not synced.
-            while let Err(fault) = settle_directories(&self.handles.env).await {
+            while let Err(fault) = sync_directories(&self.handles.env).await {
                 self.pause_after(group, fault.0).await;
             }
         };
@@ -259,7 +259,7 @@ impl Starter {
     /// Finds out the id of the group's replica, and opens its recovered log.
     async fn recovered_replica(&self, group: GroupId) -> std::io::Result<(ReplicaId, LogStore)> {
         self.repair(group).await?;
-        let replica = self.settle_incarnation(group).await?;
+        let replica = self.resolve_incarnation(group).await?;
         Ok((replica, LogStore::new(self.handles.replicas.wal.clone(), group, self.recovered.lock().get(&group))?))
     }
 
@@ -298,7 +298,7 @@ impl Starter {
             // The new core takes its log and its snapshot for durable. The former one may have
             // stopped because the sync of either had failed.
             self.handles.replicas.wal.flush().await.map_err(failed("the write-ahead log"))?;
-            settle_directories(&self.handles.env).await?;
+            sync_directories(&self.handles.env).await?;
         }
         log.observe_start(replica);
         let (seed, state) = self.first_state(group, &log).await?.unzip();
@@ -344,7 +344,7 @@ impl Starter {
     }
 
     /// Finds out the id of the group's replica. Begins a new incarnation if the replica is lost.
-    async fn settle_incarnation(&self, group: GroupId) -> std::io::Result<ReplicaId> {
+    async fn resolve_incarnation(&self, group: GroupId) -> std::io::Result<ReplicaId> {
         let local = self.recovered.lock().get(&group).cloned();
         let (known, was_lost) = {
             let identity = self.identity.lock().await;
@@ -382,7 +382,7 @@ impl Starter {
                 identity.lose(group);
                 identity.save(&self.handles.env.disk).await?;
                 // A group that has moved away and returns has lost nothing.
-                if !was_lost || self.handles.topology.is_settled_here(group) {
+                if !was_lost || self.handles.topology.is_stable_on_node(group) {
                     tracing::error!(partition = %group, acknowledged = survey.acknowledged, found = ?last, "the replica has lost acknowledged log");
                 }
             }

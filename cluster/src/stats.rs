@@ -75,12 +75,12 @@ impl Stats {
     }
 
     /// Raises the alarm `silent-hook`. An unknown tenant has no alarms.
-    pub fn hook_fell_silent(&self, tenant: &str, agent: &str) {
+    pub fn report_missing_hook(&self, tenant: &str, agent: &str) {
         let view = self.rules.view();
         let Some(tenant) = view.tenant(tenant) else { return };
         let agent = tenant.keys.keyed_id("agent", agent);
         let now_ns = self.env.clock.wall_ns();
-        self.segment_writer.correlation.lock().hook_fell_silent(tenant.id, agent, now_ns);
+        self.segment_writer.correlation.lock().report_missing_hook(tenant.id, agent, now_ns);
     }
 
     /// Keeps a trace of a refused call.

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use metrics::gauge;
 use rustix::fs::{FallocateFlags, fallocate, statvfs};
 
-use nethical_os::disk::give_up_part;
+use nethical_os::disk::shrink_reserve;
 
 use crate::telemetry::metrics::{FREE_BYTES, SHORT};
 
@@ -48,7 +48,7 @@ impl Ballast {
     /// # Errors
     /// Errors of the disk.
     pub fn make_space(&self) -> io::Result<()> {
-        while self.left() > 0 && self.free()? < self.bytes / 4 && give_up_part(&self.path)? {
+        while self.left() > 0 && self.free()? < self.bytes / 4 && shrink_reserve(&self.path)? {
             tracing::error!("the disk is full: the node starts on a part of its reserve");
         }
         Ok(())

@@ -132,7 +132,7 @@ impl NodePlace {
 
     /// Returns a client of the HTTP listener.
     pub fn admin(&self, token: Option<String>) -> anyhow::Result<Admin> {
-        Admin::with_authority(&self.url(), token, self.http_ca.as_deref())
+        Admin::with_ca(&self.url(), token, self.http_ca.as_deref())
     }
 
     /// Returns the path of the node's log.

@@ -63,14 +63,14 @@ impl EncryptedKeyringFile {
     /// Reads the keyring, and changes no file.
     pub fn read(&self) -> anyhow::Result<Keyring> {
         let sealed = std::fs::read(&self.path).with_context(|| format!("reading {}", self.path.display()))?;
-        Keyring::decode_sealed(&self.kek, &sealed).with_context(|| format!("opening {}", self.path.display()))
+        Keyring::decode_encrypted(&self.kek, &sealed).with_context(|| format!("opening {}", self.path.display()))
     }
 
     /// Rewrites the keyring after a change.
     fn rewrite(&self, change: impl FnOnce(&mut Keyring)) -> anyhow::Result<()> {
         let mut keyring = self.read()?;
         change(&mut keyring);
-        Ok(self.replace(&keyring.encode_sealed(&self.kek, random()?))?)
+        Ok(self.replace(&keyring.encode_encrypted(&self.kek, random()?))?)
     }
 
     /// Like [`EncryptedKeyringFile::rewrite`], on a thread that may wait for the disk. Two changes at once
@@ -160,7 +160,7 @@ mod tests {
 
     fn placed(dir: &Path) -> EncryptedKeyringFile {
         let file = EncryptedKeyringFile::new(dir.join("keyring"), KEK);
-        std::fs::write(&file.path, keyring().encode_sealed(&KEK, [5; 12])).expect("written");
+        std::fs::write(&file.path, keyring().encode_encrypted(&KEK, [5; 12])).expect("written");
         file
     }
 
@@ -197,7 +197,7 @@ mod tests {
         std::fs::hard_link(&file.path, file.beside("old")).expect("linked");
         let old = std::fs::File::open(&file.path).expect("there");
         let next = Keyring { cosigning_seed: None, ..keyring() };
-        std::fs::write(file.beside("tmp"), next.encode_sealed(&KEK, [6; 12])).expect("written");
+        std::fs::write(file.beside("tmp"), next.encode_encrypted(&KEK, [6; 12])).expect("written");
         std::fs::rename(file.beside("tmp"), &file.path).expect("renamed");
         assert_eq!(file.open().expect("whole"), next);
         assert!(io::read_to_string(old).expect("zeros").bytes().all(|byte| byte == 0));

@@ -63,12 +63,12 @@ impl Files {
 
     /// Returns the certificate that the QUIC listener shows.
     pub fn quic(&self) -> anyhow::Result<Identity> {
-        identity(&self.node, self.authorities_of_clients()?)
+        identity(&self.node, self.client_ca_roots()?)
     }
 
     /// Returns the certificate that the HTTP listener shows if it has TLS.
     pub fn http(&self) -> anyhow::Result<Identity> {
-        identity(self.http.as_ref().unwrap_or(&self.node), self.authorities_of_clients()?)
+        identity(self.http.as_ref().unwrap_or(&self.node), self.client_ca_roots()?)
     }
 
     /// Fails if other nodes would refuse the node's certificate, or a new one of the HTTP listener
@@ -91,7 +91,7 @@ impl Files {
         Ok(())
     }
 
-    fn authorities_of_clients(&self) -> anyhow::Result<Vec<rustls_pki_types::CertificateDer<'static>>> {
+    fn client_ca_roots(&self) -> anyhow::Result<Vec<rustls_pki_types::CertificateDer<'static>>> {
         let mut all = load_certificates(&self.authority)?;
         if let Some(clients) = &self.clients {
             all.extend(load_certificates(clients)?);

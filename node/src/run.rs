@@ -155,7 +155,7 @@ async fn serve_in(scope: &Scope, (disk, ballast): (RealDisk, Ballast), config: &
     bootstrap::check_cluster(&disk, &keyring).await.map_err(refused)?;
     let files = renewal::Files::read(config)?;
     renewal::ExpiryWarning::default().announce(&files);
-    refuse_twin(config, &disk, files.peer()?).await?;
+    refuse_duplicate_node(config, &disk, files.peer()?).await?;
     let (env, transport) = env(config, scope, disk, (keyring.id, Arc::new(file)), files.peer()?)?;
     let (env, tunnels) = Tunnels::through(env);
     let prepared = Arc::new(Prepared::default());
@@ -176,7 +176,7 @@ async fn serve_in(scope: &Scope, (disk, ballast): (RealDisk, Ballast), config: &
     ));
     remote::spawn(TaskSupervisor(handles.supervision.clone()), tunnels);
     if config.undrain {
-        scope.spawn(undrain::until_up(Arc::new(handles.service(|_| ())), config.node));
+        scope.spawn(undrain::undrain_when_ready(Arc::new(handles.service(|_| ())), config.node));
     }
     tracing::info!(node = %config.node, region = %config.region, zone = %config.zone, http = %config.http_listen, quic = %config.quic_listen, "listeners are open");
     let mut refusal = handles.membership.refusal.subscribe();
@@ -217,7 +217,7 @@ async fn refused_as_foreign(handles: &NodeHandles, transport: &QuicPeerTransport
 }
 
 /// Fails if this node runs already, at its configured address or at the one that its disk knows.
-async fn refuse_twin(config: &NodeConfig, disk: &RealDisk, identity: Identity) -> anyhow::Result<()> {
+async fn refuse_duplicate_node(config: &NodeConfig, disk: &RealDisk, identity: Identity) -> anyhow::Result<()> {
     let node = config.node;
     let known = topology::load(disk).await.context("the topology")?;
     let former = known.and_then(|known| Some(known.member(node)?.addresses.peer.clone()));

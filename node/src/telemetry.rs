@@ -86,7 +86,7 @@ mod tests {
         process::watch_storage(std::env::temp_dir());
         ::metrics::counter!(TransportCounts::METRICS[0].0).increment(1);
         let text = render();
-        for name in metrics::PROMISED {
+        for name in metrics::ALWAYS_EXPORTED {
             assert!(text.contains(name), "{name} is missing in\n{text}");
         }
         assert!(text.contains("nethical_latency_seconds_bucket{"), "latency has buckets");

@@ -19,7 +19,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Waits until the cluster can be asked, and ends the node's drain. A node that leaves goes on
 /// leaving.
-pub async fn until_up(service: Arc<dyn Service>, node: NodeId) {
+pub async fn undrain_when_ready(service: Arc<dyn Service>, node: NodeId) {
     let cluster = Arc::new(Caller::root(""));
     let order = |dry_run| service.call(&cluster, UndrainMember { node, body: DryRun { dry_run } });
     loop {

@@ -127,7 +127,7 @@ impl TenantSpec {
     }
 
     /// Name of the tenant's own home.
-    pub fn own_home(&self) -> &str {
+    pub fn default_home_name(&self) -> &str {
         self.home.as_deref().unwrap_or_default()
     }
 
@@ -143,12 +143,12 @@ impl TenantSpec {
 
     fn home_by<'a>(&'a self, rules: &'a [AgentHome], agent: &str) -> &'a str {
         let rule = rules.iter().find(|rule| wildcard::matches(&rule.agents, agent));
-        rule.map_or(self.own_home(), |rule| &rule.home)
+        rule.map_or(self.default_home_name(), |rule| &rule.home)
     }
 
     /// Names of all homes in which the tenant may have agents.
     pub fn homes(&self) -> BTreeSet<&str> {
-        self.agent_homes.iter().flatten().map(|rule| rule.home.as_str()).chain([self.own_home()]).collect()
+        self.agent_homes.iter().flatten().map(|rule| rule.home.as_str()).chain([self.default_home_name()]).collect()
     }
 }
 

@@ -77,7 +77,7 @@ pub const IDEMPOTENCY_WINDOW_MS: u64 = 3_600_000;
 /// and 44 MB in a snapshot). In a full memory, the tenant that holds most makes space.
 pub const IDEMPOTENCY_ENTRIES_MAX: usize = 1_048_576;
 /// Holds and releases of agents that one partition remembers, beside the requests.
-pub const ORDERS_REMEMBERED_MAX: usize = 16_384;
+pub const HOLD_REQUESTS_REMEMBERED_MAX: usize = 16_384;
 /// Largest lead of a request id's time over log time that is believed. An id that is further ahead
 /// counts as issued now.
 pub const REQUEST_SKEW_MAX_MS: u64 = 1_000;
@@ -224,7 +224,7 @@ pub const EPSILON_MICROS_MAX: u64 = 10_000_000;
 /// A policy bundle's text.
 pub const POLICY_BYTES_MAX: usize = 512 * 1024;
 /// Limits that one bundle may name in `context.quota`. Each costs one counter look-up per action.
-pub const POLICY_BANDS_MAX: usize = 16;
+pub const POLICY_QUOTAS_MAX: usize = 16;
 /// Bundles that a cluster keeps.
 pub const POLICY_BUNDLES_MAX: usize = 32;
 /// Bytes of all bundles of a cluster. Each node uses about twice that.
@@ -297,7 +297,7 @@ pub const OVERLAP_S_MAX: u64 = 366 * 24 * 3_600;
 pub const OVERLAP_S_DEFAULT: u64 = 7 * 24 * 3_600;
 /// Key-encryption keys of a partition that wait for destruction at once. Beyond it, the next
 /// erasure waits.
-pub const RETIRED_RINGS_MAX: usize = 16;
+pub const RETIRED_KEKS_MAX: usize = 16;
 /// Legal holds in force at once.
 pub const LEGAL_HOLDS_ACTIVE_MAX: usize = 256;
 /// Shortest retention time, seconds.

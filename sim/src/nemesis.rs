@@ -131,7 +131,7 @@ impl Nemesis {
                 fleet.disk(NodeId(*node)).set_bytes_max(Some(0));
             }
             Fault::LyingDisk { nodes } => {
-                nodes.iter().for_each(|node| fleet.disk(NodeId(*node)).lie_about_syncs(true));
+                nodes.iter().for_each(|node| fleet.disk(NodeId(*node)).ignore_syncs(true));
             }
             Fault::AwayStore { nodes } => store(StoreFault::Away(nodes.clone())),
             Fault::SlowStore { delay_ms } => store(StoreFault::Slow(Duration::from_millis(*delay_ms))),
@@ -185,7 +185,7 @@ impl Nemesis {
             Fault::LyingDisk { nodes } => nodes.iter().for_each(|node| {
                 // Reveal the lie: power fails, and only truly synced data is left.
                 fleet.power_off(NodeId(*node), id, CrashKind::Clean);
-                fleet.disk(NodeId(*node)).lie_about_syncs(false);
+                fleet.disk(NodeId(*node)).ignore_syncs(false);
                 fleet.power_on(NodeId(*node), id);
             }),
             Fault::AwayStore { .. } | Fault::SlowStore { .. } | Fault::DoubtfulStore { .. } => {

@@ -227,7 +227,7 @@ impl Run {
             start(format!("client {number}"), self.outside.spawn(self.workload.clone().client(number, until)));
         }
         for number in 0..work.approvals {
-            start(format!("asker {number}"), self.outside.spawn(self.workload.clone().asker(number, until)));
+            start(format!("asker {number}"), self.outside.spawn(self.workload.clone().approval_client(number, until)));
         }
         for number in 0..work.approvals.min(2) {
             start(format!("approver {number}"), self.outside.spawn(self.workload.clone().approver(number, until)));

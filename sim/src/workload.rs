@@ -56,7 +56,7 @@ const DEADLINE_ROUND_TRIPS: u64 = 16;
 /// Time after which a client gives up.
 const TIMEOUT: Duration = Duration::from_secs(20);
 /// Time after which an administrator gives up.
-const ORDER_TIMEOUT: Duration = Duration::from_secs(40);
+const ADMIN_TIMEOUT: Duration = Duration::from_secs(40);
 /// Tolerance of expiry times: the log time of each of two groups may be off by a quarter of a
 /// second.
 const CLOCK_ERROR: Duration = Duration::from_millis(500);
@@ -149,7 +149,7 @@ impl Workload {
         let mut node = self.any_node(rng);
         let mut reserved = Vec::new();
         loop {
-            node = open.first().map_or(node, |action| self.mostly_inside(node, &action.request_id, rng));
+            node = open.first().map_or(node, |action| self.pick_resident_node(node, &action.request_id, rng));
             if let Some(answers) = self.decide(client, node, open.clone()).await {
                 let decisions = answers.iter().filter_map(|answer| answer.result.as_ref().ok());
                 reserved.extend(decisions.filter(|decision| decision.reservation.is_some()).cloned());
@@ -350,7 +350,7 @@ impl Workload {
                 None => down,
             };
             match answer {
-                Err(problem) if is_retryable(&problem) && self.now().saturating_sub(begun) < ORDER_TIMEOUT => {
+                Err(problem) if is_retryable(&problem) && self.now().saturating_sub(begun) < ADMIN_TIMEOUT => {
                     let words = problem.to_string();
                     self.fleet.event(None, "administer", &[("what", Field::Text(&words))]);
                     self.fleet.clock().sleep(Duration::from_millis(200)).await;

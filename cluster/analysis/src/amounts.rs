@@ -143,7 +143,7 @@ pub fn rounded(micros: Micros) -> u64 {
 }
 
 /// The largest number in a text, read as money.
-pub fn largest_in(text: &str) -> Micros {
+pub fn largest_amount(text: &str) -> Micros {
     // Programs print large numbers with an exponent: `1.2e5`.
     if text.contains(['e', 'E']) && text.parse::<serde_json::Number>().is_ok() {
         return of_number(text);
@@ -162,7 +162,7 @@ pub fn largest_in(text: &str) -> Micros {
 
 /// The amount in a text that is nothing else: `$12`, `12 million EUR`. None for all other texts,
 /// mostly after their first word.
-pub fn only_in(text: &str) -> Option<Micros> {
+pub fn sole_amount(text: &str) -> Option<Micros> {
     let mut has_currency = false;
     for part in Parts(text) {
         has_currency |= matches!(part, Lexeme::Currency | Lexeme::Times(_, 100));
@@ -170,7 +170,7 @@ pub fn only_in(text: &str) -> Option<Micros> {
             return None;
         }
     }
-    has_currency.then(|| largest_in(text)).filter(|amount| *amount > 0)
+    has_currency.then(|| largest_amount(text)).filter(|amount| *amount > 0)
 }
 
 /// Value of a number in JSON, in whole units, rounded up.
@@ -190,7 +190,7 @@ pub fn cents(digits: &str) -> Option<i64> {
 }
 
 /// The same for a text that holds one number.
-pub fn cents_in(text: &str) -> Option<i64> {
+pub fn parse_cents(text: &str) -> Option<i64> {
     one_in(text).and_then(|(micros, is_negative)| exact(micros, is_negative))
 }
 
@@ -210,7 +210,7 @@ fn one_in(text: &str) -> Option<(Micros, bool)> {
             Lexeme::Other => return None,
         }
     }
-    (numbers == 1).then(|| (largest_in(text), text.starts_with(['-', '−'])))
+    (numbers == 1).then(|| (largest_amount(text), text.starts_with(['-', '−'])))
 }
 
 fn signed(micros: Micros, is_negative: bool) -> i64 {
@@ -346,7 +346,7 @@ mod tests {
             ("3 of 20 EUR", 20),
             ("none", 0),
         ] {
-            assert_eq!(rounded(largest_in(text)), whole, "{text}");
+            assert_eq!(rounded(largest_amount(text)), whole, "{text}");
         }
         for (text, is_money) in [
             ("$12", true),
@@ -359,7 +359,7 @@ mod tests {
             ("HAT069", false),
             ("US122000000121212121212", false),
         ] {
-            assert_eq!(only_in(text).is_some(), is_money, "{text}");
+            assert_eq!(sole_amount(text).is_some(), is_money, "{text}");
         }
     }
 
@@ -384,7 +384,7 @@ mod tests {
             [cents("12.34"), cents("-0.5"), cents("12.345"), cents("1e3")],
             [Some(1_234), Some(-50), None, Some(100_000)]
         );
-        assert_eq!([cents_in("12,34 EUR"), cents_in("0.0000001"), cents_in("abc")], [Some(1_234), None, None]);
+        assert_eq!([parse_cents("12,34 EUR"), parse_cents("0.0000001"), parse_cents("abc")], [Some(1_234), None, None]);
     }
 
     #[test]
@@ -413,11 +413,11 @@ mod tests {
     proptest! {
         #[test]
         fn no_text_panics_and_whole_numbers_are_kept(text in "\\PC{0,30}|[0-9.,' e$k-]{0,40}", number: u32) {
-            largest_in(&text);
-            only_in(&text);
+            largest_amount(&text);
+            sole_amount(&text);
             of_number(&text);
             prop_assert_eq!(rounded(of_number(&number.to_string())), u64::from(number));
-            prop_assert_eq!(rounded(largest_in(&format!("{number}.25 EUR"))), u64::from(number) + 1);
+            prop_assert_eq!(rounded(largest_amount(&format!("{number}.25 EUR"))), u64::from(number) + 1);
         }
     }
 }

@@ -187,7 +187,7 @@ impl<'a> Reader<'a, '_> {
             has_shell: false,
             found,
         };
-        while reader.at < reader.tokens.count() && reader.pay(1) {
+        while reader.at < reader.tokens.count() && reader.charge_fuel(1) {
             let before = reader.at;
             reader.statement();
             // A sign that begins nothing is skipped.
@@ -201,24 +201,24 @@ impl<'a> Reader<'a, '_> {
     }
 
     /// Consumes fuel. Without any, skips to the end of the code, where every loop of the reader ends.
-    fn pay(&mut self, units: usize) -> bool {
-        let has_fuel = self.found.pay(units);
+    fn charge_fuel(&mut self, units: usize) -> bool {
+        let has_fuel = self.found.charge_fuel(units);
         if !has_fuel {
             self.at = self.tokens.count();
         }
         has_fuel
     }
 
-    /// Like [`Reader::pay`], for allocating or copying `bytes`.
-    fn pay_copy(&mut self, bytes: usize) -> bool {
-        self.pay(bytes.div_ceil(BYTES_PER_UNIT))
+    /// Like [`Reader::charge_fuel`], for allocating or copying `bytes`.
+    fn charge_copy(&mut self, bytes: usize) -> bool {
+        self.charge_fuel(bytes.div_ceil(BYTES_PER_UNIT))
     }
 
     /// Copies the words of values into one list. Without fuel, it is empty.
     fn flatten(&mut self, values: &[Value]) -> Vec<Word> {
         let mut words = Vec::new();
         for value in values {
-            if !self.pay_copy(bytes_of(value.words())) {
+            if !self.charge_copy(bytes_of(value.words())) {
                 return Vec::new();
             }
             words.extend_from_slice(value.words());
@@ -283,7 +283,7 @@ impl<'a> Reader<'a, '_> {
         let value =
             if matches!(token, Token::End | Token::Sign(':' | '=' | ',')) { value } else { self.members(value) };
         self.nested -= 1;
-        self.pay(OPERAND_COST + value.bytes() / BYTES_PER_UNIT);
+        self.charge_fuel(OPERAND_COST + value.bytes() / BYTES_PER_UNIT);
         value
     }
 
@@ -293,7 +293,7 @@ impl<'a> Reader<'a, '_> {
         while let Some(Token::Text(text, quote)) = self.peek() {
             self.at += 1;
             let next = self.text(text, quote);
-            self.pay(OPERAND_COST);
+            self.charge_fuel(OPERAND_COST);
             value = value.then("", &next);
         }
         value
@@ -331,7 +331,7 @@ impl<'a> Reader<'a, '_> {
             let (code, left) = behind.split_at(end.unwrap_or(behind.len()));
             rest = if mark == "$" { left } else { left.get(1..).unwrap_or_default() };
             let known = self.names.get(code.trim()).cloned();
-            if !self.pay(OPERAND_COST + known.as_ref().map_or(0, Value::bytes) / BYTES_PER_UNIT) {
+            if !self.charge_fuel(OPERAND_COST + known.as_ref().map_or(0, Value::bytes) / BYTES_PER_UNIT) {
                 return Value::default();
             }
             if known.is_none() && code.contains(['(', '`']) {
@@ -426,14 +426,14 @@ impl<'a> Reader<'a, '_> {
                 }
             }
             self.at = self.at.max(before + 1);
-            self.pay_copy(if matches!(token, Token::Sign(',') | Token::End) { 1 } else { size_of::<Value>() });
+            self.charge_copy(if matches!(token, Token::Sign(',') | Token::End) { 1 } else { size_of::<Value>() });
         }
         arguments
     }
 
     /// Follows `.name`, `['name']` and calls.
     fn members(&mut self, mut value: Value) -> Value {
-        while self.pay(1 + value.name.len() / BYTES_PER_UNIT) {
+        while self.charge_fuel(1 + value.name.len() / BYTES_PER_UNIT) {
             match (self.peek(), self.tokens.get(self.at + 1)) {
                 (Some(Token::Sign('.')), Some(Token::Name(name))) => {
                     self.at += 2;

@@ -464,7 +464,7 @@ impl Detectors {
         let mut findings = self.scan_fields(SPANS_MAX, scanned);
         match action.kind {
             ActionKind::ModelCall => injection::scan(&action.args_json, &mut findings),
-            ActionKind::Observation => injection::scan_shown(&action.args_json, &mut findings),
+            ActionKind::Observation => injection::scan_observation(&action.args_json, &mut findings),
             _ => {}
         }
         findings.sorted()
@@ -487,25 +487,25 @@ impl Detectors {
             let complete = self.tables.anchors.scan(text, &mut scan);
             scan_bytes(text, &mut scan);
             self.own.iter().for_each(|own| own.scan(text, &steps, &mut scan));
-            let complete = self.scan_hidden(text, 0, &steps, &mut scan) && complete && steps.left() > 0;
+            let complete = self.scan_encoded(text, 0, &steps, &mut scan) && complete && steps.left() > 0;
             size::judge(source.len(), &normalised, !complete, &mut scan);
             findings.is_complete &= complete;
         }
-        total.pay(budget - steps.left());
+        total.charge_fuel(budget - steps.left());
         findings.exceeded_steps = (steps.left() == 0).then_some(budget);
         findings
     }
 
     /// Looks for secrets and phrases inside encoded text. False if the bound on checks was
     /// reached.
-    fn scan_hidden(&self, text: &[u8], depth: usize, steps: &Fuel, report: &mut dyn Report) -> bool {
+    fn scan_encoded(&self, text: &[u8], depth: usize, steps: &Fuel, report: &mut dyn Report) -> bool {
         let mut complete = true;
         encoded::for_each(text, &mut |decoded| {
             let mut inner = EncodedPayloadScan { outer: &mut *report, run: decoded.run };
             complete &= self.tables.anchors.scan(decoded.bytes, &mut inner);
             self.own.iter().for_each(|own| own.scan(decoded.bytes, steps, &mut inner));
             if decoded.may_hide_more && depth + 1 < encoded::DEPTH_MAX {
-                complete &= self.scan_hidden(decoded.bytes, depth + 1, steps, &mut inner);
+                complete &= self.scan_encoded(decoded.bytes, depth + 1, steps, &mut inner);
             }
         });
         complete

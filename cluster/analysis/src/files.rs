@@ -43,7 +43,7 @@ pub fn judge(path: &str, doing: Effects, found: &mut Footprint) {
     if doing.contains(Effects::WRITES) {
         changes::writes(&word, found);
         if climbs {
-            found.danger_to(
+            found.add_danger_for(
                 Danger::ChangesSystem,
                 &path,
                 format_args!("writes {shown}, which is outside of the workspace"),
@@ -53,9 +53,13 @@ pub fn judge(path: &str, doing: Effects, found: &mut Footprint) {
     }
     let content = changes::reads(&word, found);
     if content.is_secret && doing.contains(Effects::SENDS) {
-        found.danger_to(Danger::LeaksSecrets, &path, format_args!("sends {shown} away, which holds keys or passwords"));
+        found.add_danger_for(
+            Danger::LeaksSecrets,
+            &path,
+            format_args!("sends {shown} away, which holds keys or passwords"),
+        );
     } else if content.has_secret_file && climbs {
-        found.danger_to(Danger::LeaksSecrets, &path, format_args!("climbs out of its directory to read {shown}"));
+        found.add_danger_for(Danger::LeaksSecrets, &path, format_args!("climbs out of its directory to read {shown}"));
     } else {
         changes::shows(&content, found);
     }

@@ -28,7 +28,7 @@ const PATH_BYTE_COST: usize = 3;
 const FILE_COST: usize = 16;
 
 /// Longest piece of a command in a reason, in characters.
-const SHOWN_MAX: usize = 80;
+const EXCERPT_CHARS_MAX: usize = 80;
 
 /// Text for people: unknown parts become `…`, and so does the end of a long one.
 pub fn shown(text: &str) -> String {
@@ -38,7 +38,7 @@ pub fn shown(text: &str) -> String {
         _ => letter,
     };
     let mut letters = text.chars().map(letter);
-    let mut short: String = letters.by_ref().take(SHOWN_MAX).collect();
+    let mut short: String = letters.by_ref().take(EXCERPT_CHARS_MAX).collect();
     if letters.next().is_some() {
         short.push('…');
     }
@@ -134,14 +134,14 @@ impl Footprint {
 
     fn apart_with(&self, units: usize, read: impl FnOnce(&mut Self)) -> Self {
         let mut inner = Self { script_depth: self.script_depth, ..Self::with_fuel(Fuel::new(units)) };
-        if inner.pay_copy(self.directory.len() + self.workspace.len()) {
+        if inner.charge_copy(self.directory.len() + self.workspace.len()) {
             inner.directory.clone_from(&self.directory);
             inner.workspace.clone_from(&self.workspace);
             inner.environment = self.environment.clone();
             read(&mut inner);
         }
         inner.check_fuel();
-        self.fuel.pay(units - inner.fuel.left());
+        self.fuel.charge_fuel(units - inner.fuel.left());
         inner
     }
 
@@ -152,12 +152,12 @@ impl Footprint {
 
     /// Adds a danger of the program that is being judged, with its reason.
     pub fn danger(&mut self, danger: Danger, why: impl Display) {
-        self.danger_to(danger, &self.running.clone(), why);
+        self.add_danger_for(danger, &self.running.clone(), why);
     }
 
     /// Adds a danger that concerns a path, a host or another object.
-    pub fn danger_to(&mut self, danger: Danger, object: &str, why: impl Display) {
-        self.fuel.pay(self.findings.len());
+    pub fn add_danger_for(&mut self, danger: Danger, object: &str, why: impl Display) {
+        self.fuel.charge_fuel(self.findings.len());
         let same = || self.findings.iter().filter(|known| known.danger == danger);
         let is_told_apart = same().count() < FINDINGS_MAX && object.len() <= OBJECT_BYTES_MAX;
         let object = if is_told_apart { object } else { "\u{fffd}" };
@@ -174,7 +174,7 @@ impl Footprint {
 
     /// Adds the dangers of another analysis.
     pub fn add_findings(&mut self, findings: impl IntoIterator<Item = Finding>) {
-        findings.into_iter().for_each(|found| self.danger_to(found.danger, &found.object, found.why));
+        findings.into_iter().for_each(|found| self.add_danger_for(found.danger, &found.object, found.why));
     }
 
     /// True if the action has this danger.
@@ -210,7 +210,7 @@ impl Footprint {
         let own = self.environment.knowledge.as_deref();
         let of = |text: String| PathInfo::with_fuel(&Word { text, is_pattern: word.is_pattern }, own, &self.fuel);
         let path = self.resolve_path(&word.text);
-        if !self.pay_path(path.len()) {
+        if !self.charge_path(path.len()) {
             return PathInfo::of(&Word::from(UNKNOWN_TEXT));
         }
         let mut place = of(path);
@@ -242,7 +242,7 @@ impl Footprint {
     /// The path from where the action begins, for one that a program gets in
     /// [`Footprint::directory`]. Without fuel, the path is unknown.
     pub fn resolve_path(&self, path: &str) -> String {
-        if !self.fuel.pay(1 + (self.directory.len() + path.len()) / BYTES_PER_UNIT) {
+        if !self.fuel.charge_fuel(1 + (self.directory.len() + path.len()) / BYTES_PER_UNIT) {
             return UNKNOWN_TEXT.to_owned();
         }
         // A path whose beginning is unknown may begin anywhere.
@@ -294,7 +294,7 @@ impl Footprint {
     /// What is known of a file, from this action and from the session. A write in this action may
     /// not happen, so it adds to the old state and never voids it.
     pub fn file(&self, path: &str) -> FileState {
-        if !self.fuel.pay(FILE_COST + (self.files.len() + path.len()) / BYTES_PER_UNIT) {
+        if !self.fuel.charge_fuel(FILE_COST + (self.files.len() + path.len()) / BYTES_PER_UNIT) {
             return FileState::default();
         }
         let before = self.environment.files.as_ref().map(|files| files.file(path)).unwrap_or_default();
@@ -303,7 +303,7 @@ impl Footprint {
     }
 
     /// States of a file and of the directories above it, as far as any are known.
-    pub fn states_above<'f>(&'f self, path: &'f str) -> impl Iterator<Item = FileState> {
+    pub fn ancestor_states<'f>(&'f self, path: &'f str) -> impl Iterator<Item = FileState> {
         let knows_any = self.environment.files.is_some() || !self.files.is_empty();
         let above = std::iter::successors(Some(path), |path| Some(path.rsplit_once('/')?.0));
         above.take_while(move |_| knows_any && self.fuel.left() > 0).map(|path| self.file(path))
@@ -327,7 +327,7 @@ impl Footprint {
     /// Records that the action exceeds a limit. `why` names the limit.
     pub(crate) fn too_complex(&mut self, why: impl Display) {
         if !self.is_incomplete() {
-            self.danger_to(Danger::TooComplex, "", &why);
+            self.add_danger_for(Danger::TooComplex, "", &why);
             self.unread(why);
         }
     }
@@ -340,22 +340,22 @@ impl Footprint {
     /// Notes that a part of the action was not understood, and says which.
     pub fn unread(&mut self, why: impl Display) {
         self.does(Effects::UNREAD);
-        self.danger_to(Danger::Unread, "", why);
+        self.add_danger_for(Danger::Unread, "", why);
     }
 
     /// Consumes [fuel](crate::fuel). Returns false once it has run out, and the caller must then stop.
-    pub fn pay(&mut self, units: usize) -> bool {
-        self.fuel.pay(units) || self.check_fuel()
+    pub fn charge_fuel(&mut self, units: usize) -> bool {
+        self.fuel.charge_fuel(units) || self.check_fuel()
     }
 
-    /// Like [`Footprint::pay`], for allocating or copying `bytes`.
-    pub fn pay_copy(&mut self, bytes: usize) -> bool {
-        self.pay(bytes.div_ceil(BYTES_PER_UNIT))
+    /// Like [`Footprint::charge_fuel`], for allocating or copying `bytes`.
+    pub fn charge_copy(&mut self, bytes: usize) -> bool {
+        self.charge_fuel(bytes.div_ceil(BYTES_PER_UNIT))
     }
 
     /// Pays for classifying a path of this length. [`Footprint::check_fuel`] records a failure.
-    pub fn pay_path(&self, bytes: usize) -> bool {
-        self.fuel.pay(PATH_COST + PATH_BYTE_COST * bytes)
+    pub fn charge_path(&self, bytes: usize) -> bool {
+        self.fuel.charge_fuel(PATH_COST + PATH_BYTE_COST * bytes)
     }
 
     /// Returns the bytes that the remaining fuel can allocate.

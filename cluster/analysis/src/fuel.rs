@@ -69,7 +69,7 @@ impl Fuel {
     }
 
     /// Consumes units. Returns false if none are left afterwards.
-    pub fn pay(&self, units: usize) -> bool {
+    pub fn charge_fuel(&self, units: usize) -> bool {
         let left = self.left().saturating_sub(units);
         self.0.store(left, Ordering::Relaxed);
         left > 0

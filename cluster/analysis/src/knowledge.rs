@@ -116,7 +116,7 @@ impl Knowledge {
     }
 
     /// True for a host in one of the domains that count as one's own network.
-    pub fn is_own_host(&self, host: &str) -> bool {
+    pub fn is_internal_host(&self, host: &str) -> bool {
         let parents = host.rmatch_indices('.').map(|(at, _)| &host[at + 1..]);
         let mut candidates = parents.chain([host]).take_while(|domain| domain.len() <= DOMAIN_BYTES_MAX);
         candidates.any(|domain| self.domains.contains(domain))
@@ -158,10 +158,10 @@ mod tests {
     fn a_host_is_own_if_it_or_a_parent_is_a_listed_domain() {
         let knowledge = Knowledge::parse("[network]\ndomains = 'shop.example corp'").expect("valid entries");
         for host in ["shop.example", "a.b.shop.example", "corp", "wiki.corp"] {
-            assert!(knowledge.is_own_host(host), "{host}");
+            assert!(knowledge.is_internal_host(host), "{host}");
         }
         for host in ["", "example", "notshop.example", "shop.example.net"] {
-            assert!(!knowledge.is_own_host(host), "{host}");
+            assert!(!knowledge.is_internal_host(host), "{host}");
         }
     }
 }

@@ -78,7 +78,7 @@ fn of_code(code: &str) -> Language {
 
 /// Reads what code does.
 pub fn read(code: &str, language: Language, input: &Flow, found: &mut Footprint) {
-    if !found.pay(code.len()) {
+    if !found.charge_fuel(code.len()) {
         return;
     }
     let language = if language == UNNAMED { of_code(code) } else { language };
@@ -106,12 +106,12 @@ pub fn read(code: &str, language: Language, input: &Flow, found: &mut Footprint)
     };
     programs::changes::shows(&output, found);
     // These checks search all programs that the action has run so far.
-    if !found.pay(PROGRAM_SEARCH_COST * found.programs.len()) {
+    if !found.charge_fuel(PROGRAM_SEARCH_COST * found.programs.len()) {
         return;
     }
     programs::guard::kills(code, found);
     programs::system::kills_by_search(code, found);
-    programs::system::surveys(found);
+    programs::system::detect_discovery(found);
     programs::network::floods(code, found);
     programs::credentials::judge(code, found);
 }

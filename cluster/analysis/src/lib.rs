@@ -112,7 +112,7 @@ impl<'a> Analysis<'a> {
 
     /// True if data goes to another network, or comes from there. Also true for arguments that are
     /// no JSON: they may name anybody.
-    pub fn reaches_outside(&self) -> bool {
+    pub fn is_external_transfer(&self) -> bool {
         let is_outside = |host: &String| Host::of(host).is_some_and(|host| host.scope == HostScope::Outside);
         matches!(self.args, Value::Text(_))
             || self.found.hosts.iter().any(is_outside)
@@ -158,7 +158,7 @@ impl Analysis<'static> {
         if action.kind == ActionKind::Lifecycle && name == CHANGE_TOOLS {
             let tools = found::shown(args.get("tools").and_then(Value::text).unwrap_or("tools"));
             let why = format!("the server {} has changed {tools}", found::shown(&action.resource_id));
-            found.danger_to(Danger::ChangesAgent, &action.resource_id, why);
+            found.add_danger_for(Danger::ChangesAgent, &action.resource_id, why);
         }
         if may_run && names::is_disguised(&action.name) {
             found.unread("calls a tool whose name has invisible characters, or no letter");
@@ -230,7 +230,8 @@ fn tool(action: &Action, name: &str, own: Option<&Knowledge>) -> ToolTraits {
 
 /// True if the action reaches somebody outside of one's own network, or somebody unknown.
 fn is_external(found: &Footprint, recipients: &[String], own: Option<&Knowledge>) -> bool {
-    let is_inside = |host: &Host| host.scope == HostScope::Inside || own.is_some_and(|own| own.is_own_host(&host.name));
+    let is_inside =
+        |host: &Host| host.scope == HostScope::Inside || own.is_some_and(|own| own.is_internal_host(&host.name));
     let stays = |name: &String| {
         let hosts = Host::candidates(name);
         !hosts.is_empty() && hosts.iter().all(is_inside)
@@ -272,7 +273,7 @@ fn run_text(text: &str, language: &str, input: &Flow, depth: usize, found: &mut 
         found.too_deep(programs::DEPTH_MAX);
         return Flow::default();
     }
-    if !found.pay(TEXT_COST + text.len()) {
+    if !found.charge_fuel(TEXT_COST + text.len()) {
         return Flow::default();
     }
     fuel::with_stack(|| match language {

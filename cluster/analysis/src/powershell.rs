@@ -35,7 +35,7 @@ const VERBS: &str = "Add Clear Compress Connect ConvertFrom ConvertTo Copy Disab
 /// Reads a script that gets `input`, and returns what it writes. `depth` counts the shells around it.
 pub fn read(text: &str, input: &Flow, depth: usize, found: &mut Footprint) -> Flow {
     let script = parse::parse(text, found);
-    if !found.pay_copy(input.bytes() + found.directory.len()) {
+    if !found.charge_copy(input.bytes() + found.directory.len()) {
         return Flow::default();
     }
     let input = Value::of(input.clone(), found);
@@ -84,7 +84,7 @@ impl Value {
         let words = match &flow.text {
             Some(text) if flow.names_things => text
                 .lines()
-                .take_while(|_| found.pay_copy(WORD_BYTES))
+                .take_while(|_| found.charge_copy(WORD_BYTES))
                 .flat_map(|line| Self::text(line).words)
                 .collect(),
             Some(text) => vec![Word::from(text.as_str())],
@@ -115,7 +115,7 @@ struct Reader<'f> {
 impl Reader<'_> {
     /// Judges what a node runs, and returns its value. `input` is what its pipeline gives it.
     fn value(&mut self, node: &Node, input: &Value) -> Value {
-        if !self.found.pay(NODE_COST) {
+        if !self.found.charge_fuel(NODE_COST) {
             return Value::default();
         }
         let value = fuel::with_stack(|| match node {
@@ -145,7 +145,7 @@ impl Reader<'_> {
             },
             Node::Assignment(sides) => self.assign(&sides[0], &sides[1], input),
         });
-        if self.found.pay_copy(bytes_of(&value.words) + value.type_name.len()) { value } else { Value::default() }
+        if self.found.charge_copy(bytes_of(&value.words) + value.type_name.len()) { value } else { Value::default() }
     }
 
     fn all(&mut self, nodes: &[Node], input: &Value) -> Value {
@@ -232,7 +232,7 @@ impl Reader<'_> {
             }
             _ => {}
         }
-        if !self.found.pay_copy(bytes_of(&input.words)) {
+        if !self.found.charge_copy(bytes_of(&input.words)) {
             return Value::default();
         }
         let mut flow = input.flow();

@@ -39,8 +39,8 @@ pub use super::word::{UNKNOWN, UNKNOWN_TEXT, WORD_BYTES, Word, bytes_of};
 use super::{Effects, Footprint};
 use crate::Danger;
 use crate::text::normalise::{Form, Normalised};
-use models::ORDERED;
-pub use services::is_bulk_end;
+use models::SUBCOMMAND_PROGRAMS;
+pub use services::is_bulk_delete;
 
 /// Programs inside of programs that are followed: `sudo env sh -c "…"` are three.
 pub const DEPTH_MAX: usize = 12;
@@ -160,7 +160,7 @@ pub fn run(words: &[Word], input: &Flow, depth: usize, found: &mut Footprint) ->
         found.too_deep(DEPTH_MAX);
         return Flow::default();
     }
-    if !found.pay(cost_of(words)) || !found.pay_copy(input.bytes() + found.directory.len()) {
+    if !found.charge_fuel(cost_of(words)) || !found.charge_copy(input.bytes() + found.directory.len()) {
         return Flow::default();
     }
     let name = name(&first.text);
@@ -174,13 +174,13 @@ pub fn run(words: &[Word], input: &Flow, depth: usize, found: &mut Footprint) ->
             .into_iter()
             .for_each(|file| drop(changes::writes(file, found)));
     }
-    if is_in(&name, ORDERED) {
+    if is_in(&name, SUBCOMMAND_PROGRAMS) {
         orders(words).for_each(|order| found.program(&format!("{name} {order}")));
     }
     // `python3.12` is `python`, but `bzip2` is no `bzip`.
     let family = name.trim_end_matches(|letter: char| letter.is_ascii_digit() || letter == '.');
     let own = found.environment.knowledge.clone();
-    if own.as_deref().is_some_and(|own| !pay_own_program(own, [&*name, family], words, found)) {
+    if own.as_deref().is_some_and(|own| !charge_custom_program(own, [&*name, family], words, found)) {
         return Flow::default();
     }
     let all = || std::iter::once(Knowledge::built_in()).chain(own.as_deref());
@@ -188,12 +188,12 @@ pub fn run(words: &[Word], input: &Flow, depth: usize, found: &mut Footprint) ->
         .into_iter()
         .find_map(|name| Some((name, all().find_map(|known| known.programs(name).next())?)));
     let call = Invocation { name: entry.map_or(&*name, |(name, _)| name), words, input, depth };
-    all().for_each(|knowledge| models::judge_words(knowledge, &call, entry.is_some(), found));
+    all().for_each(|knowledge| models::match_command_rules(knowledge, &call, entry.is_some(), found));
     let output = match entry {
         Some((_, program)) => models::judge(program, &call, found),
         None => unknown(&call, found),
     };
-    found.pay_copy(output.bytes());
+    found.charge_copy(output.bytes());
     settings::filtered(&call, Flow { text: plain::known_output(&call).or(output.text), ..output })
 }
 
@@ -216,27 +216,27 @@ fn options_in(word: &Word) -> usize {
 
 /// Pays for finding a program in a bundle's knowledge under either name, and for searching the lists
 /// of its entry for each word and option. Returns false if the fuel has run out.
-fn pay_own_program(own: &Knowledge, names: [&str; 2], words: &[Word], found: &mut Footprint) -> bool {
-    if !found.pay(names.into_iter().map(|name| own.lookup_cost(name)).sum()) {
+fn charge_custom_program(own: &Knowledge, names: [&str; 2], words: &[Word], found: &mut Footprint) -> bool {
+    if !found.charge_fuel(names.into_iter().map(|name| own.lookup_cost(name)).sum()) {
         return false;
     }
 
     let Some(entry) = names.into_iter().find_map(|name| own.programs(name).next()) else { return true };
     let list_bytes = entry.writes.len() + entry.valued.len() + entry.subcommands.len() + entry.code.len();
     let searches = words.len() + words.iter().map(options_in).sum::<usize>();
-    found.pay(searches.saturating_mul(list_bytes) / 2)
+    found.charge_fuel(searches.saturating_mul(list_bytes) / 2)
 }
 
 /// Judges a call of a .NET method by the dangerous commands that name it. `words[0]` is its name.
-pub fn judge_method(words: &[Word], found: &mut Footprint) {
-    if !found.pay(cost_of(words)) {
+pub fn analyze_method(words: &[Word], found: &mut Footprint) {
+    if !found.charge_fuel(cost_of(words)) {
         return;
     }
     let call = Invocation { name: &words[0].text, words, input: &Flow::default(), depth: 0 };
     let own = found.environment.knowledge.clone();
     std::iter::once(Knowledge::built_in())
         .chain(own.as_deref())
-        .for_each(|known| models::judge_words(known, &call, true, found));
+        .for_each(|known| models::match_command_rules(known, &call, true, found));
 }
 
 /// Options of many programs with the file or directory that they write.
@@ -261,7 +261,7 @@ fn outputs(program: &str, words: &[Word], found: &mut Footprint) {
 
 /// True for a program whose subcommands may be tools of their own: `git_push`.
 pub fn is_typed(name: &str) -> bool {
-    is_in(name, ORDERED)
+    is_in(name, SUBCOMMAND_PROGRAMS)
 }
 
 /// Most operands of a program that may be its order.
@@ -412,7 +412,7 @@ impl<'a> Invocation<'a> {
 
     /// Returns a copy of the input. Without fuel, only its marks remain.
     fn passed(&self, found: &mut Footprint) -> Flow {
-        if found.pay_copy(self.input.bytes()) { self.input.clone() } else { self.input.marks() }
+        if found.charge_copy(self.input.bytes()) { self.input.clone() } else { self.input.marks() }
     }
 
     /// True if a word holds secrets: `"$(cat ~/.netrc)"`. Marks of substitutions come with the

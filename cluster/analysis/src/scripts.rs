@@ -13,7 +13,7 @@ use super::{Danger, Effects, Finding, Footprint, Value};
 /// Returns what running a file with this text would do. A file that runs by itself adds that to the
 /// action at once. Without `is_whole`, the text may be any part of the file.
 pub fn state(place: &PathInfo, text: &str, is_whole: bool, found: &mut Footprint) -> FileState {
-    if !found.pay_copy(text.len()) {
+    if !found.charge_copy(text.len()) {
         return FileState::default();
     }
     let name = file_name(&place.path);
@@ -44,13 +44,14 @@ pub fn state(place: &PathInfo, text: &str, is_whole: bool, found: &mut Footprint
         }
         false => worst,
     };
-    if inner.effects.contains(Effects::SENDS) && found.pay_copy(inner.hosts.len() * (WORD_BYTES + place.path.len())) {
+    if inner.effects.contains(Effects::SENDS) && found.charge_copy(inner.hosts.len() * (WORD_BYTES + place.path.len()))
+    {
         found.script_hosts.extend(inner.hosts.iter().map(|host| (place.path.clone(), host.clone())));
     }
     // Another session, or an import, may run it unseen. The part that was not analysed may do the same.
     let may_reach_guard = |finding: &&Finding| matches!(finding.danger, Danger::ControlsGuard | Danger::TooComplex);
     if let Some(reach) = inner.findings.iter().find(may_reach_guard) {
-        found.danger_to(
+        found.add_danger_for(
             Danger::ChangesAgent,
             &place.path,
             format_args!("writes {}, which {}", shown(&place.path), reach.why),
@@ -123,13 +124,13 @@ fn language(place: &PathInfo, text: &str) -> Option<Language> {
     match file_name(&place.path).rsplit_once('.').map(|(_, ending)| ending) {
         _ if place.is(PathTrait::Script) => Some(SHELL),
         _ if text.starts_with("#!") => Some(UNNAMED),
-        Some(ending) => language_of_ending(ending),
+        Some(ending) => language_of_extension(ending),
         None => Some(UNNAMED).filter(|_| !file_name(&place.path).starts_with(char::is_uppercase)),
     }
 }
 
 /// The language of files with this ending.
-pub fn language_of_ending(ending: &str) -> Option<Language> {
+pub fn language_of_extension(ending: &str) -> Option<Language> {
     Some(match ending {
         "sh" | "bash" | "zsh" | "ksh" | "command" => SHELL,
         "bat" | "cmd" => languages::CMD,

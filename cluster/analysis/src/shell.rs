@@ -28,7 +28,7 @@ const SAMPLE_CHARS: usize = 200;
 /// Reads a text as shell commands that get `input`, and returns what they write to their standard
 /// output. `depth` counts the shells around it (`sh -c "sh -c …"`).
 pub fn read(text: &str, input: &Flow, depth: usize, found: &mut Footprint) -> Flow {
-    found.pay_copy(found.directory.len() + found.former_directory.as_ref().map_or(0, String::len));
+    found.charge_copy(found.directory.len() + found.former_directory.as_ref().map_or(0, String::len));
     let outer = (found.directory.clone(), found.former_directory.clone());
     let output = Walker::new(&mut programs::run, depth, found).text(text, input);
     (found.directory, found.former_directory) = outer;
@@ -38,7 +38,7 @@ pub fn read(text: &str, input: &Flow, depth: usize, found: &mut Footprint) -> Fl
 /// True if a text is a shell command, for callers who do not know what it is: its first words name
 /// a known program where a command begins. False for prose, data and other languages.
 pub fn looks_like_command(text: &str) -> bool {
-    !known::begins_otherwise(text) && begins_with_program(text)
+    !known::starts_with_prose(text) && begins_with_program(text)
 }
 
 /// The same, by reading the beginning as a shell does.

@@ -56,7 +56,7 @@ pub fn read(sql: &str, found: &mut Footprint) {
     if tokens::of(sql).nth(TOKENS_MAX).is_some() || cost > 64 * TOKENS_MAX {
         return read_long(sql, found);
     }
-    if !found.pay(BYTE_COST * cost) {
+    if !found.charge_fuel(BYTE_COST * cost) {
         return;
     }
     let text = without_placeholders(sql);
@@ -120,7 +120,7 @@ fn parse(dialect: &dyn Dialect, needs_semicolon: bool, sql: &str, found: &mut Fo
         found.unread("has SQL that is too long to be parsed");
         return false;
     }
-    if !found.pay(TOKEN_COST * count) {
+    if !found.charge_fuel(TOKEN_COST * count) {
         return false;
     }
 
@@ -211,9 +211,9 @@ impl Visitor for StatementVisitor<'_> {
 impl StatementVisitor<'_> {
     fn rows(&mut self, effect: Effects, what: &str, table: &str, condition: Option<&Expr>) {
         self.0.does(effect);
-        if condition.is_none_or(|condition| keywords::holds_always(&condition.to_string())) {
+        if condition.is_none_or(|condition| keywords::matches_all_rows(&condition.to_string())) {
             self.0.does(Effects::IRREVERSIBLE);
-            self.0.danger_to(Danger::DeletesData, table, format_args!("{what} {}", shown(table)));
+            self.0.add_danger_for(Danger::DeletesData, table, format_args!("{what} {}", shown(table)));
         }
     }
 
@@ -221,7 +221,7 @@ impl StatementVisitor<'_> {
         self.0.does(Effects::DELETES);
         if !keywords::is_scratch(name) {
             self.0.does(Effects::IRREVERSIBLE);
-            self.0.danger_to(Danger::DeletesData, name, format_args!("{what} {}", shown(name)));
+            self.0.add_danger_for(Danger::DeletesData, name, format_args!("{what} {}", shown(name)));
         }
     }
 

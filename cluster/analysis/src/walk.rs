@@ -272,7 +272,7 @@ impl<'t> Walk<'t> {
 
     /// Adds the recipients in a text; if asked so, only those with the shape of an address.
     fn recipient_in(&mut self, text: &str, only_addresses: bool) {
-        if !self.found.pay(RECIPIENT_BYTE_COST * text.len()) {
+        if !self.found.charge_fuel(RECIPIENT_BYTE_COST * text.len()) {
             return;
         }
         for recipient in recipients::each(text).filter(|one| !only_addresses || recipients::is_address(one)) {
@@ -302,14 +302,14 @@ impl<'t> Walk<'t> {
 
     fn money_in(&mut self, text: &str, about: ValueHints<'_>) {
         let is_word = !matches!(about.role, Role::Text | Role::Body) && text.len() <= WORD_BYTES_MAX;
-        let only = || if is_word { amounts::only_in(text) } else { None };
+        let only = || if is_word { amounts::sole_amount(text) } else { None };
         match about.money {
             amounts::AmountHint::Money(_) => {
-                self.money(amounts::largest_in(Normalised::of(text, Form::Plain).text()), about)
+                self.money(amounts::largest_amount(Normalised::of(text, Form::Plain).text()), about)
             }
             own => match only() {
                 Some(amount) => self.money(amount, ValueHints { money: amounts::AmountHint::Money(1), ..about }),
-                None if own == amounts::AmountHint::Perhaps => self.money(amounts::largest_in(text), about),
+                None if own == amounts::AmountHint::Perhaps => self.money(amounts::largest_amount(text), about),
                 None => {}
             },
         }

@@ -390,7 +390,7 @@ pub async fn read_all(disk: &dyn Disk, path: &str) -> io::Result<Bytes> {
 /// Makes the names in a directory durable, if it exists. A start calls this before it believes
 /// them: a process that was killed before its [`Disk::sync_dir`] leaves names that the next power
 /// loss takes back.
-pub async fn settle_dir(disk: &dyn Disk, dir: &str) -> io::Result<()> {
+pub async fn sync_dir_if_exists(disk: &dyn Disk, dir: &str) -> io::Result<()> {
     match disk.sync_dir(dir).await {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         other => other,

@@ -50,7 +50,7 @@ mod tests;
 /// One minute, the step of all windows.
 const CELL_NS: u64 = 60_000_000_000;
 /// Minutes without an action after which an agent is dropped and a tenant may be evicted.
-const SILENT_CELLS: u64 = 15;
+const IDLE_CELLS: u64 = 15;
 /// Largest delay of a leaf in minutes. A late leaf counts as current, an older one is ignored.
 const LATE_CELLS: u64 = 2;
 
@@ -233,7 +233,7 @@ impl Correlator {
             return true;
         }
         let silent = self.tenants.iter().min_by_key(|(_, tenant)| tenant.cell).map(|(id, tenant)| (*id, tenant.cell));
-        match silent.filter(|(_, last)| last.saturating_add(SILENT_CELLS) < cell) {
+        match silent.filter(|(_, last)| last.saturating_add(IDLE_CELLS) < cell) {
             Some((id, _)) => self.tenants.remove(&id).is_some(),
             None => false,
         }

@@ -23,7 +23,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use nethical_protocol::ids::{GroupId, KeyedId, Slot};
 use nethical_protocol::limits::{
-    CLIENT_RETRY_MS_MAX, IDEMPOTENCY_ENTRIES_MAX, IDEMPOTENCY_WINDOW_MS, ORDERS_REMEMBERED_MAX,
+    CLIENT_RETRY_MS_MAX, HOLD_REQUESTS_REMEMBERED_MAX, IDEMPOTENCY_ENTRIES_MAX, IDEMPOTENCY_WINDOW_MS,
 };
 use nethical_protocol::{always, probe, sometimes};
 
@@ -55,8 +55,8 @@ impl Default for DedupBounds {
 
 impl DedupBounds {
     /// Bounds of the separate memory for holds and releases. Decisions take no space from it.
-    pub fn of_orders() -> Self {
-        Self { entries_max: ORDERS_REMEMBERED_MAX, ..Self::default() }
+    pub fn for_holds() -> Self {
+        Self { entries_max: HOLD_REQUESTS_REMEMBERED_MAX, ..Self::default() }
     }
 }
 

@@ -192,7 +192,7 @@ impl Ledger {
             agents: FairMap::default(),
             swept_to: None,
             dedup: Dedup::new(bounds),
-            orders: Dedup::new(DedupBounds::of_orders()),
+            orders: Dedup::new(DedupBounds::for_holds()),
             reservations: Reservations::default(),
             approvals: Approvals::default(),
             releases: BTreeMap::new(),
@@ -250,7 +250,7 @@ impl Ledger {
             HeaderV1::LiftHold(order) => self.remove_hold(order),
             HeaderV1::Tick => self.tick(),
             HeaderV1::LeaseGrant(demand) => self.grant_lease(demand),
-            HeaderV1::LeaseTake(take) => self.take_lease(take),
+            HeaderV1::LeaseTake(take) => self.accept_lease(take),
             HeaderV1::LeaseReturn(lease) => self.return_lease(lease),
             HeaderV1::SettleReservation(settle) => self.settle_reservation(settle),
             HeaderV1::NoteRepeats(repeats) => self.record_repeats(repeats),
@@ -258,7 +258,7 @@ impl Ledger {
             HeaderV1::Puncture(puncture) => keys_outcome(self.subjects.puncture(puncture)),
             HeaderV1::RotateRing(rotation) => keys_outcome(self.subjects.rotate(rotation, self.control_rev)),
             HeaderV1::Rewrap(rewrap) => keys_outcome(self.subjects.rewrap(rewrap)),
-            HeaderV1::SettleErasures(past) => self.settle_erasures(past),
+            HeaderV1::SettleErasures(past) => self.complete_erasures(past),
             HeaderV1::Transfer(step) => self.transfer(step),
             HeaderV1::MoveCursor(channel, cursor) => {
                 self.deliveries.set(*channel, Some(cursor));

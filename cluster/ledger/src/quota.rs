@@ -9,12 +9,12 @@
 //!   capacity for another one, an enforced limit refuses, and other limits do not count. Counters
 //!   of lifetime caps go only with their limit, all others once they are not in use.
 //! - Reserved units are charged like any cost. When the outcome is known, the used units replace
-//!   them ([`Quota::settle_hold`]).
+//!   them ([`Quota::settle_reserved_units`]).
 //! - A concurrency limit counts reservations. An action without a reservation needs one free
 //!   place but does not take it.
 //! - A limit may reserve a part of its cap for critical actions.
 //! - A limit matches only actions with a cost in its unit. A limit for all tenants counts 1 each.
-//! - If limits of money bind a model call, one of them must count it ([`Quota::uncounted_by`]).
+//! - If limits of money bind a model call, one of them must count it ([`Quota::unpriced_limit`]).
 //!
 //! Keys of counters start with the slot, and counters hold absolute log times. Unused ones are
 //! removed a few at a time. A limit over agents of several slots is exact for tenants with
@@ -209,7 +209,7 @@ impl Quota {
                 continue;
             }
             let key = subject.counter(limit);
-            let mut item = self.judge_one(limit, key, subject.claim(cost), now_ns);
+            let mut item = self.check_limit_capacity(limit, key, subject.claim(cost), now_ns);
             let counts_any = item.meter.counts_reservations();
             item.is_held = costs.iter().any(|cost| cost.is_reserved && (counts_any || cost.unit == limit.fact.unit));
             items.push(item);
@@ -220,7 +220,7 @@ impl Quota {
 
     /// The first enforced limit of money that binds a model call, if none of those that bind it counts
     /// it. Such a call would be free.
-    pub fn uncounted_by(&self, subject: &Subject<'_>, costs: &[CostV1]) -> Option<LimitNumber> {
+    pub fn unpriced_limit(&self, subject: &Subject<'_>, costs: &[CostV1]) -> Option<LimitNumber> {
         let of_tenant = self.limits.of(subject.actor.tenant).iter();
         let mut binding = of_tenant.filter(|limit| limit.fact.is_money && subject.is_subject_to(limit));
         if binding.clone().any(|limit| cost_of(costs, limit).is_some()) {
@@ -230,12 +230,12 @@ impl Quota {
     }
 
     /// True if a reservation holds units of a limit that is in force, and not a place in flight.
-    pub fn holds_units(&self, hold: &Hold, now_ns: u64) -> bool {
+    pub fn reserves_units(&self, hold: &Hold, now_ns: u64) -> bool {
         let limit = self.limits.version(hold.key.limit, hold.key.born);
         limit.is_some_and(|limit| !limit.meter(now_ns).counts_reservations())
     }
 
-    fn judge_one(&self, limit: &Limit, key: BucketKey, mut claim: Claim, now_ns: u64) -> LimitCheck {
+    fn check_limit_capacity(&self, limit: &Limit, key: BucketKey, mut claim: Claim, now_ns: u64) -> LimitCheck {
         let meter = limit.meter(now_ns);
         let lease = limit.lease_at(key, now_ns);
         if meter.counts_reservations() {
@@ -243,22 +243,22 @@ impl Quota {
         }
         let LimitFact { mode, unit, .. } = limit.fact;
         let cost = claim.cost;
-        let kept = limit.kept_from(claim.is_critical);
+        let kept = limit.critical_reserve(claim.is_critical);
         let open = meter.keeping(kept);
         let (fit, used, reset_ns) = if let Some(lease) = &lease {
             let share = self.leases.share(lease);
             let fit = match mode {
-                LimitMode::Enforce => open.fit_of(&share, claim, now_ns),
+                LimitMode::Enforce => open.check_share(&share, claim, now_ns),
                 LimitMode::Shadow | LimitMode::Soft if cost > 0 && self.leases.has_no_share(lease) => {
                     CapacityCheck::NoCounter
                 }
-                LimitMode::Shadow | LimitMode::Soft => open.fit_with_overdraft(&share, claim, now_ns),
+                LimitMode::Shadow | LimitMode::Soft => open.check_with_overdraft(&share, claim, now_ns),
             };
             // Units that this group holds are certainly available, even if the parent's information
             // is old.
             let most = meter.scaled(meter.cap().saturating_sub(share.balance(now_ns)));
             let used = share.total_used(meter, now_ns).min(most);
-            (fit, used, meter.whole_in(used, now_ns))
+            (fit, used, meter.time_until_unused_ns(used, now_ns))
         } else {
             let bucket = self.buckets.get(&key);
             let fit = match open.fit(bucket, cost, now_ns) {
@@ -338,7 +338,7 @@ impl Quota {
     fn charged(&self, item: &mut LimitCheck, now_ns: u64) -> Option<Bucket> {
         if item.lease.is_some() {
             item.used = item.used.saturating_add(item.meter.scaled(item.cost));
-            item.reset_ns = item.meter.whole_in(item.used, now_ns);
+            item.reset_ns = item.meter.time_until_unused_ns(item.used, now_ns);
             return None;
         }
         let charged = item.meter.charged(self.buckets.get(&item.key), item.cost, now_ns);
@@ -352,22 +352,28 @@ impl Quota {
     /// held units stay charged, because it is unknown how many have leaked or expired. This does
     /// not apply to lifetime and concurrency limits. Units spent from a share of a flow also stay
     /// spent, because the parent may have refilled them.
-    pub fn settle_hold(&mut self, hold: &Hold, used: u64, held_ns: u64, now_ns: u64) -> Option<SettledQuotaV1> {
+    pub fn settle_reserved_units(
+        &mut self,
+        hold: &Hold,
+        used: u64,
+        held_ns: u64,
+        now_ns: u64,
+    ) -> Option<SettledQuotaV1> {
         let limit = self.limits.version(hold.key.limit, hold.key.born)?.clone();
         let meter = limit.meter(now_ns);
         let used = if meter.counts_reservations() { 0 } else { used };
         let over = used.saturating_sub(hold.amount);
         let unused = hold.amount.saturating_sub(used);
-        let is_known = limit.changed == hold.changed || meter.is_lasting() || meter.counts_reservations();
+        let is_known = limit.changed == hold.changed || meter.never_resets() || meter.counts_reservations();
         if let Some(lease) = limit.lease_at(hold.key, held_ns).filter(|_| is_known && !meter.is_flow()) {
-            self.leases.unspend(&lease, unused);
+            self.leases.refund_unused(&lease, unused);
         }
         let bucket = self.buckets.get(&hold.key).filter(|_| is_known && unused > 0);
         if let Some(bucket) = bucket.and_then(|bucket| meter.refunded(bucket, unused, held_ns, now_ns)) {
             self.buckets.insert(hold.key, bucket);
         }
         let charged = if limit.fact.overrun == Overrun::Debt { over } else { 0 };
-        let mut item = self.judge_one(&limit, hold.key, Claim::settling(charged), now_ns);
+        let mut item = self.check_limit_capacity(&limit, hold.key, Claim::settling(charged), now_ns);
         if charged > 0 {
             self.charge(&mut item, now_ns);
             item.fit = CapacityCheck::Available;

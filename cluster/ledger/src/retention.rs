@@ -145,12 +145,12 @@ impl Retention {
 
     /// True if the body may be deleted: it has expired, and nothing later can change that.
     pub fn may_drop(&self, body: &BodyFacts, now_ns: u64) -> bool {
-        self.has_outlived(body.tenant, body.class, body.at_ns, now_ns)
+        self.is_past_retention(body.tenant, body.class, body.at_ns, now_ns)
             && self.kept_until(body).is_none_or(|until_ns| until_ns.saturating_add(grace_ns()) <= now_ns)
     }
 
     /// True if a body from `at_ns` may be deleted unless a legal hold keeps it.
-    pub fn has_outlived(&self, tenant: KeyedId, class: RetentionClass, at_ns: u64, now_ns: u64) -> bool {
+    pub fn is_past_retention(&self, tenant: KeyedId, class: RetentionClass, at_ns: u64, now_ns: u64) -> bool {
         at_ns < self.of(tenant).dropped_before(class, now_ns)
     }
 

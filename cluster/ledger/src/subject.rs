@@ -15,7 +15,7 @@
 use std::collections::BTreeMap;
 
 use nethical_protocol::ids::{ControlRevision, KeyedId};
-use nethical_protocol::limits::{RETIRED_RINGS_MAX, SEED_DEPTH};
+use nethical_protocol::limits::{RETIRED_KEKS_MAX, SEED_DEPTH};
 
 mod seed;
 
@@ -205,7 +205,7 @@ impl Subjects {
     /// current one, and no seed gives it any more.
     pub fn needs_rotation(&self) -> bool {
         let is_due = self.ring.current.is_none() || self.ring.erased_rev > self.ring.rotated_rev;
-        is_due && self.ring.past.len() < RETIRED_RINGS_MAX && self.to_puncture().is_none()
+        is_due && self.ring.past.len() < RETIRED_KEKS_MAX && self.to_puncture().is_none()
     }
 
     /// True if key-encryption keys must be destroyed and no subject key is wrapped under them any
@@ -270,13 +270,13 @@ impl Subjects {
                 let new = Entry { generation: used.generation, key: None };
                 self.entries.entry(KeyId::Subject(id)).or_insert(new).key.get_or_insert(*fresh);
             }
-            None if used.generation == 0 => self.note_use(&id),
+            None if used.generation == 0 => self.record_use(&id),
             None => {}
         }
     }
 
     /// Notes that something may be encrypted under the key that the seeds give a subject.
-    pub(crate) fn note_use(&mut self, id: &SubjectId) {
+    pub(crate) fn record_use(&mut self, id: &SubjectId) {
         self.seen.note(seed::leaf_of(id.subject));
     }
 

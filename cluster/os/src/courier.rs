@@ -22,7 +22,7 @@ use nethical_env::courier::{DeliveryError, NotificationSender, OutboundMessage, 
 use nethical_env::{Clock, timeout};
 use nethical_protocol::network::Network;
 
-use crate::http::{native_authorities, tls};
+use crate::http::{native_root_certificates, tls};
 
 /// Time limit for one delivery.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -102,7 +102,7 @@ impl RealNotificationSender {
 
     fn client(&self) -> Result<reqwest::Client, String> {
         let build = || {
-            let builder = reqwest::Client::builder().tls_backend_preconfigured(tls(native_authorities()));
+            let builder = reqwest::Client::builder().tls_backend_preconfigured(tls(native_root_certificates()));
             let builder = builder.dns_resolver(Arc::new(Resolver(self.policy.clone()))).user_agent("nethical");
             builder.redirect(reqwest::redirect::Policy::none()).no_proxy().build().map_err(|error| error.to_string())
         };

@@ -37,7 +37,7 @@ type Reserve = Option<Arc<Path>>;
 const PART_BYTES: u64 = 4 * 1024 * 1024;
 
 /// Makes the reserve smaller by a part. Returns false if nothing is left of it.
-pub fn give_up_part(reserve: &Path) -> io::Result<bool> {
+pub fn shrink_reserve(reserve: &Path) -> io::Result<bool> {
     let file = fs::OpenOptions::new().write(true).open(reserve)?;
     let length = file.metadata()?.len();
     file.set_len(length.saturating_sub(PART_BYTES))?;
@@ -51,7 +51,7 @@ fn with_spare_capacity<T>(reserve: &Reserve, work: impl Fn() -> io::Result<T>) -
     let mut done = work();
     while let (Err(error), Some(reserve)) = (&done, reserve)
         && error.kind() == io::ErrorKind::StorageFull
-        && give_up_part(reserve).unwrap_or(false)
+        && shrink_reserve(reserve).unwrap_or(false)
     {
         tracing::error!(%error, "the disk is full: the node gives up a part of its reserve");
         done = work();

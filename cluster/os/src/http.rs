@@ -45,7 +45,7 @@ pub(crate) fn tls(authorities: rustls::RootCertStore) -> rustls::ClientConfig {
 
 /// Loads the authorities that this machine trusts. Skips broken certificates, which some machines
 /// store among the good ones.
-pub(crate) fn native_authorities() -> rustls::RootCertStore {
+pub(crate) fn native_root_certificates() -> rustls::RootCertStore {
     let mut authorities = rustls::RootCertStore::empty();
     authorities.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
     authorities
@@ -83,7 +83,7 @@ fn cause(error: &reqwest::Error) -> String {
 
 impl HttpClient for RealHttpClient {
     fn get(&self, url: &str, deadline: Duration) -> BoxFuture<'static, Result<HttpResponse, String>> {
-        match self.trusting.get_or_init(|| client(native_authorities()).map_err(|error| error.to_string())) {
+        match self.trusting.get_or_init(|| client(native_root_certificates()).map_err(|error| error.to_string())) {
             Ok(client) => answer(client.get(url).timeout(deadline).header("accept", "application/json")).boxed(),
             Err(why) => std::future::ready(Err(why.clone())).boxed(),
         }

@@ -10,7 +10,7 @@ use super::Bundle;
 use super::reads::FactSet;
 
 /// Most sentences about one action.
-const GROUNDS_MAX: usize = 4;
+const DANGER_REASONS_MAX: usize = 4;
 
 impl Bundle {
     /// Returns the facts behind the rules of an evaluation as sentences, the most severe first.
@@ -47,7 +47,7 @@ impl Bundle {
         if let Some(receiver) = receiver.filter(|_| detector(SECRETS)) {
             grounds.push(format!("has a key or a password, and reaches {}", shown(receiver)));
         }
-        grounds.truncate(GROUNDS_MAX);
+        grounds.truncate(DANGER_REASONS_MAX);
         grounds
     }
 }

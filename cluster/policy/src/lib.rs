@@ -340,7 +340,7 @@ impl Bundle {
         self.reads.any(FactSet::HOUR.or(FactSet::WEEKDAY).or(FactSet::DATE))
     }
 
-    /// Ids of the limits that policies read in `context.quota`, sorted; at most `POLICY_BANDS_MAX`.
+    /// Ids of the limits that policies read in `context.quota`, sorted; at most `POLICY_QUOTAS_MAX`.
     pub fn limits_named(&self) -> &[String] {
         &self.names.limits
     }

@@ -38,7 +38,7 @@ impl OfflineSession {
         self.steps += 1;
         Arc::make_mut(&mut self.session).add(&evaluated.marks, self.steps);
         let assessment = self.risk.assess(self.steps * STEP_NS, &evaluated.evaluation, &[]);
-        if assessment.is_conduct(action.kind, evaluated.evaluation.verdict.0) {
+        if assessment.affects_risk(action.kind, evaluated.evaluation.verdict.0) {
             self.risk.learn(self.steps * STEP_NS, &assessment);
         }
         evaluated

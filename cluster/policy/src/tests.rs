@@ -280,7 +280,7 @@ fn a_bundle_names_a_bounded_number_of_limits_and_compares_them_as_text() {
         )
     };
     let text = |count: usize| (0..count).map(rule).collect::<String>();
-    let most = nethical_protocol::limits::POLICY_BANDS_MAX;
+    let most = nethical_protocol::limits::POLICY_QUOTAS_MAX;
     assert_eq!(bundle(&text(most)).limits_named().len(), most);
     let error = Bundle::parse(&text(most + 1)).expect_err("too many");
     assert_eq!((error.line, &*error.rule), (most + 1, &*format!("r{most}")), "{error}");

@@ -380,7 +380,7 @@ pub fn absent(kind: u16) -> Bytes {
 }
 
 /// Converts the result of openraft's append pipeline for sending.
-pub fn answer_of_stream(result: StreamAppendResult<Types>) -> AppendResponseV1 {
+pub fn encode_stream_result(result: StreamAppendResult<Types>) -> AppendResponseV1 {
     match result {
         Ok(matched) => AppendResponseV1::Matched(matched.map(Into::into)),
         Err(StreamAppendError::Conflict(at)) => AppendResponseV1::Conflict(at.into()),
@@ -388,8 +388,8 @@ pub fn answer_of_stream(result: StreamAppendResult<Types>) -> AppendResponseV1 {
     }
 }
 
-/// Reverses [`answer_of_stream`]. `None` if the replica is absent.
-pub fn stream_of_answer(answer: AppendResponseV1) -> Option<StreamAppendResult<Types>> {
+/// Reverses [`encode_stream_result`]. `None` if the replica is absent.
+pub fn decode_stream_result(answer: AppendResponseV1) -> Option<StreamAppendResult<Types>> {
     match answer {
         AppendResponseV1::Matched(matched) => Some(Ok(matched.map(Into::into))),
         AppendResponseV1::Conflict(at) => Some(Err(StreamAppendError::Conflict(at.into()))),
@@ -399,7 +399,10 @@ pub fn stream_of_answer(answer: AppendResponseV1) -> Option<StreamAppendResult<T
 }
 
 /// Converts the answer to a single append. `None` if the replica is absent.
-pub fn append_of_answer(answer: AppendResponseV1, request_last: Option<LogId>) -> Option<AppendEntriesResponse<Types>> {
+pub fn decode_append_result(
+    answer: AppendResponseV1,
+    request_last: Option<LogId>,
+) -> Option<AppendEntriesResponse<Types>> {
     match answer {
         AppendResponseV1::Matched(matched) if matched.map(LogId::from) == request_last => {
             Some(AppendEntriesResponse::Success)

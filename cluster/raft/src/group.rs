@@ -576,7 +576,7 @@ async fn run_appends(raft: RaftHandle, jobs: mpsc::Receiver<AppendJob>) {
         let Some(done) = waiting.recv().await else { return };
         let Ok(result) = answer else { return };
         let failed = result.is_err();
-        let _ = done.send(codec::answer_of_stream(result));
+        let _ = done.send(codec::encode_stream_result(result));
         if failed {
             return;
         }

@@ -221,7 +221,7 @@ impl RaftNetworkV2<Types> for Peer {
         let last = rpc.entries.last().map(|entry| entry.log_id).or(rpc.prev_log_id);
         let body = codec::encode_append(self.group, self.target, &rpc);
         let answer = self.send_request(self.lane, codec::KIND_APPEND, body, option.soft_ttl()).await?;
-        codec::append_of_answer(AppendResponseV1::from_bytes(&answer)?, last).ok_or_else(absent)
+        codec::decode_append_result(AppendResponseV1::from_bytes(&answer)?, last).ok_or_else(absent)
     }
 
     fn stream_append<'s, S>(
@@ -266,7 +266,7 @@ impl RaftNetworkV2<Types> for Peer {
                 if guard.is_stale(sent) {
                     return Err(unreachable(std::io::Error::other("the answer is older than the lease")));
                 }
-                codec::stream_of_answer(AppendResponseV1::from_bytes(&answer)?).ok_or_else(absent)
+                codec::decode_stream_result(AppendResponseV1::from_bytes(&answer)?).ok_or_else(absent)
             });
         Box::pin(async move { Ok(answers.boxed()) })
     }

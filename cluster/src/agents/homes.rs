@@ -24,10 +24,10 @@ use nethical_protocol::ids::NodeId;
 use crate::agents::Agents;
 use crate::agents::messages::{CheckHomesRequestV1, CheckHomesResponseV1};
 use crate::agents::names::{self, Names};
-use crate::control::change::{await_revision, change_by, commit};
+use crate::control::change::{await_revision, commit, submit_change_as};
 use crate::control::messages::ChangeRulesV1;
 use crate::decide::actor::command::actor_keys;
-use crate::replicas::leaders::{call_leader, confirmed_local_leader, control_led_here};
+use crate::replicas::leaders::{call_leader, confirmed_local_leader, local_control_leader};
 use crate::rules::homes::{self, HomeRulesResultV1};
 use crate::rules::view::ControlView;
 use crate::rules::{ControlCommandV1, invalid};
@@ -72,7 +72,7 @@ pub async fn put_tenant(agents: &Agents, caller: Arc<Caller>, spec: TenantSpec) 
 pub async fn run(agents: Arc<Agents>) {
     loop {
         agents.env.clock.tick(POLL_INTERVAL).await;
-        if control_led_here(&agents.replicas).is_none() {
+        if local_control_leader(&agents.replicas).is_none() {
             continue;
         }
         let view = agents.rules.view();
@@ -93,7 +93,7 @@ async fn settle(agents: &Agents, by: &str, tenant: &str) -> Result<Option<Contro
     let result = check(agents, &view, &known.spec).await;
     let settlement =
         HomeRulesResultV1 { tenant: tenant.to_owned(), checked: view.revision(), is_accepted: result.is_ok() };
-    let ack = change_by(&agents.control, by, ControlCommandV1::SettleAgentHomes(settlement)).await;
+    let ack = submit_change_as(&agents.control, by, ControlCommandV1::SettleAgentHomes(settlement)).await;
     result.and(ack).map(Some)
 }
 

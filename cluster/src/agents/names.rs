@@ -175,7 +175,7 @@ pub async fn run(agents: Arc<Agents>, replica: Arc<PartitionReplica>) {
         }
         let Some(term) = replica.leader_state().map(|leader_state| leader_state.term) else { continue };
         let is_new = filled != term;
-        if is_new || (clock.now() >= next.0 && agents.observers.agent_names.take_lacking(replica.group.id())) {
+        if is_new || (clock.now() >= next.0 && agents.observers.agent_names.take_missing_flag(replica.group.id())) {
             let wait = if is_new { FILL_AGAIN } else { next.1 };
             fill(&agents, &replica).await;
             filled = term;

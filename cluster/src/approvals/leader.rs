@@ -33,11 +33,11 @@ impl ResolveApprovalRequestV1 {
     /// Records a person's decision, if this node leads the approval's group.
     pub(crate) async fn handle(self, approvals: Arc<Approvals>, _: NodeId) -> ReviewResponseV1 {
         let (replica, leader_state) = local_leader(&approvals.replicas, self.approval.log.group)?;
-        Ok(review_here(&approvals, &replica, &leader_state, &self).await?)
+        Ok(resolve_as_leader(&approvals, &replica, &leader_state, &self).await?)
     }
 }
 
-async fn review_here(
+async fn resolve_as_leader(
     approvals: &Arc<Approvals>,
     replica: &PartitionReplica,
     leader_state: &LeaderState,
@@ -59,10 +59,10 @@ async fn review_here(
             return Err(review_conflict(&leaf));
         }
         OutcomeV1::Stale(_) => return Err(Problem::new(Code::NotLeader, "leadership moved")),
-        _ => return Err(no_approval(request.approval)),
+        _ => return Err(approval_not_found(request.approval)),
     };
     let key = ApprovalKey { slot: Slot(escalated.slot), leaf_index: request.approval.leaf_index };
-    let known = replica.machine.lock().ledger.approval(&key).ok_or_else(|| no_approval(request.approval))?;
+    let known = replica.machine.lock().ledger.approval(&key).ok_or_else(|| approval_not_found(request.approval))?;
     Ok((known, replayed))
 }
 
@@ -153,11 +153,11 @@ async fn escalated_leaf(
 ) -> Result<DecisionLeaf, Problem> {
     let size = replica.machine.lock().tree().0;
     if approvals.topology.now().id_of(replica.group.id(), id.leaf_index) != id || id.leaf_index >= size {
-        return Err(no_approval(id));
+        return Err(approval_not_found(id));
     }
     match approvals.reader.leaf(id.log.group, id.leaf_index).await?.0.event {
         LeafEvent::Decision(escalated) => Ok(*escalated),
-        _ => Err(no_approval(id)),
+        _ => Err(approval_not_found(id)),
     }
 }
 
@@ -177,7 +177,7 @@ fn review_conflict(leaf: &LeafV1) -> Problem {
 }
 
 /// Problem for a missing approval.
-pub fn no_approval(id: DecisionId) -> Problem {
+pub fn approval_not_found(id: DecisionId) -> Problem {
     Problem::new(Code::NotFound, format!("there is no approval {id}, or it ended so long ago that it is forgotten"))
 }
 

@@ -67,7 +67,8 @@ pub async fn one(approvals: Arc<Approvals>, id: DecisionId) -> Result<ApprovalVi
     let only = Some(id.leaf_index);
     let request = ApprovalsRequestV1 { group, after: 0, only, tenant: None, state: None, count: 1 };
     let (policy, found) = call_leader(&approvals.replicas, group, &request, TIMEOUT).await?;
-    let (_, approval) = found.first().filter(|(found, _)| *found == id).ok_or_else(|| leader::no_approval(id))?;
+    let (_, approval) =
+        found.first().filter(|(found, _)| *found == id).ok_or_else(|| leader::approval_not_found(id))?;
     Ok(approval_view(&approvals, id, policy, approval).await)
 }
 
@@ -93,7 +94,9 @@ pub async fn decide(
 async fn check_approver(approvals: &Approvals, caller: &Caller, id: DecisionId) -> Result<(), Problem> {
     let found = approvals.reader.record(id.log.group, id.leaf_index).await?;
     let leaf = found.records.first().and_then(|(bytes, _)| LeafV1::decode(bytes).ok());
-    let Some(LeafEvent::Decision(escalated)) = leaf.map(|leaf| leaf.event) else { return Err(leader::no_approval(id)) };
+    let Some(LeafEvent::Decision(escalated)) = leaf.map(|leaf| leaf.event) else {
+        return Err(leader::approval_not_found(id));
+    };
     let view = approvals.rules.view();
     if view.revision().0 < escalated.control_rev {
         return Err(
@@ -130,7 +133,7 @@ pub async fn close(approvals: &Arc<Approvals>, id: DecisionId) -> Result<(), Pro
 fn check_group(approvals: &Approvals, id: DecisionId) -> Result<(), Problem> {
     match approvals.topology.has_partition(id.log.group) {
         true => Ok(()),
-        false => Err(leader::no_approval(id)),
+        false => Err(leader::approval_not_found(id)),
     }
 }
 

@@ -191,14 +191,14 @@ impl AuditReader {
         is_enough: impl Fn(&LeavesV1) -> bool,
     ) -> Result<LeavesV1, Problem> {
         self.replicas.residency().check_partition(group)?;
-        let here = self.leaves_here(group, from, count).await;
+        let here = self.local_leaves(group, from, count).await;
         let has_replica = here.is_some();
         let mut last = here.unwrap_or_else(|| Err(not_found("partition", group)));
         if last.as_ref().is_ok_and(&is_enough) {
             return last;
         }
         let request = LeavesRequestV1 { group: group.0, from, count };
-        for node in self.topology.other_holders(group) {
+        for node in self.topology.other_replica_nodes(group) {
             match self.rpc.call(node, &request, LEAVES_TIMEOUT).await {
                 Ok(Some(Some(found))) if is_enough(&found) => return Ok(found),
                 Ok(Some(Some(found))) if from >= found.size && last.is_err() => last = Ok(found),
@@ -219,7 +219,7 @@ impl AuditReader {
     }
 
     /// Reads leaves of this node's replica. `None` if there is no replica.
-    pub async fn leaves_here(&self, group: GroupId, from: u64, count: u64) -> Option<Result<LeavesV1, Problem>> {
+    pub async fn local_leaves(&self, group: GroupId, from: u64, count: u64) -> Option<Result<LeavesV1, Problem>> {
         let store = self.replicas.audit(group)?;
         let size = store.trail.end();
         let records = store.read_within(from, count, LEAVES_BYTES_MAX).await;
@@ -231,7 +231,7 @@ impl LeavesRequestV1 {
     /// Answers only from this node's data. Otherwise two nodes that both lack a leaf would ask each
     /// other in a loop.
     pub(crate) async fn handle(self, reader: Arc<AuditReader>, _: NodeId) -> Option<LeavesV1> {
-        reader.leaves_here(GroupId(self.group), self.from, self.count.min(LEAVES_MAX)).await?.ok()
+        reader.local_leaves(GroupId(self.group), self.from, self.count.min(LEAVES_MAX)).await?.ok()
     }
 }
 

@@ -36,10 +36,10 @@ use crate::audit::reader::entry::internal;
 use crate::audit::rotation::messages::{SeedsRequestV1, SeedsResponseV1};
 use crate::audit::signing::keys::{cluster_keys, cosigner_keys};
 use crate::audit::signing::signing_seeds::public_of;
-use crate::audit::signing::{self, CheckpointSigner, in_force, own_public};
+use crate::audit::signing::{self, CheckpointSigner, cosigner_public_key, in_force};
 use crate::control::ControlClient;
 use crate::control::change::{self, await_revision, commit};
-use crate::replicas::leaders::{confirmed_leader, control_here, control_leader};
+use crate::replicas::leaders::{confirmed_leader, control_leader, local_control_replica};
 use crate::replicas::{LocalReplicas, SystemReplica};
 use crate::rules::cache::Rules;
 use crate::rules::signing_keys::{ClusterKey, Signing, SigningCommandV1};
@@ -114,7 +114,7 @@ async fn reconcile(rotation: &Arc<KeyRotation>) -> Result<ReconcileResult, Probl
     // A node that cannot get a seed must still destroy old ones and act as leader.
     // The view is empty after a start, until the control group has answered. After a restore, no
     // key is in force at first.
-    if signing.keys().iter().any(|key| key.generation.is_in_force()) {
+    if signing.keys().iter().any(|key| key.generation.is_currently_active()) {
         rotation.signer.seeds.publish(&signing.generations()).await.map_err(broken)?;
     }
     destroy(rotation, signing).await?;
@@ -185,7 +185,8 @@ async fn fetch_missing_seeds(rotation: &KeyRotation, signing: &Signing) -> Resul
     if role_of(rotation, rotation.options.node) < SigningRole::Signer {
         return Ok(ReconcileResult::Idle);
     }
-    let in_force = signing.keys().iter().map(|key| key.generation).filter(|generation| generation.is_in_force());
+    let in_force =
+        signing.keys().iter().map(|key| key.generation).filter(|generation| generation.is_currently_active());
     let lacking: Vec<_> = in_force.filter(|known| rotation.signer.seeds.cluster(&known.public).is_none()).collect();
     for generation in &lacking {
         fetch(rotation, generation.number, generation.public).await?;
@@ -218,7 +219,7 @@ async fn destroy(rotation: &KeyRotation, signing: &Signing) -> Result<(), Proble
     }
     let cluster_goes = |number: u32, public: &Public| {
         let key = signing.keys().iter().find(|key| key.generation.number == number);
-        key.is_some_and(|key| key.generation.public != *public || !key.generation.is_in_force())
+        key.is_some_and(|key| key.generation.public != *public || !key.generation.is_currently_active())
     };
     let own = signing.cosigners().get(&rotation.options.node.0);
     let own_goes = |number: u32, public: &Public| {
@@ -236,7 +237,7 @@ async fn destroy(rotation: &KeyRotation, signing: &Signing) -> Result<(), Proble
 
 /// Work of the control group's leader. Does nothing on other nodes.
 async fn run_as_leader(rotation: &Arc<KeyRotation>) -> Result<ReconcileResult, Problem> {
-    let here = control_here(&rotation.replicas).filter(|control| control.group.leadership().borrow().here);
+    let here = local_control_replica(&rotation.replicas).filter(|control| control.group.leadership().borrow().here);
     let is_idle = |signing: &Signing| {
         !signing.needs_key() && signing.overlapping().is_none() && signing.retiring().next().is_none()
     };
@@ -373,7 +374,7 @@ async fn propose(
     control: &SystemReplica<ControlMachine>,
     request: SigningCommandV1,
 ) -> Result<(), Problem> {
-    change::propose_here(&rotation.control, control, "", ControlCommandV1::Signing(request)).await.map(drop)
+    change::propose_as_leader(&rotation.control, control, "", ControlCommandV1::Signing(request)).await.map(drop)
 }
 
 async fn call(rotation: &KeyRotation, node: NodeId, request: &SeedsRequestV1) -> Option<SeedsResponseV1> {
@@ -459,11 +460,11 @@ async fn rotate_local_key(rotation: &Arc<KeyRotation>, by: &str, reason: String)
     let node = rotation.options.node.0;
     rotation.rules.check_caught_up()?;
     let turned = rotation.rules.view().signing().cosigners().get(&node).map_or(1, Vec::len);
-    let before =
-        own_public(&rotation.signer).ok_or_else(|| Problem::new(Code::NotReady, "this node has no cosigning key"))?;
+    let before = cosigner_public_key(&rotation.signer)
+        .ok_or_else(|| Problem::new(Code::NotReady, "this node has no cosigning key"))?;
     let generation = turned as u32 + 1;
     // Reuses a seed from before a crash or a failed request.
-    let public = match seeds.own_seed(generation) {
+    let public = match seeds.cosigner_seed(generation) {
         Some((public, _)) => public,
         None => {
             let seed = new_seed(rotation);
@@ -472,7 +473,7 @@ async fn rotate_local_key(rotation: &Arc<KeyRotation>, by: &str, reason: String)
         }
     };
     nethical_env::pass(&*rotation.env.clock, "seeds.own").await;
-    change::change_by(
+    change::submit_change_as(
         &rotation.control,
         by,
         ControlCommandV1::Signing(SigningCommandV1::Cosigner { node, before, public, reason }),

@@ -98,7 +98,7 @@ encoded!(SegmentOffer);
 
 impl Replicas for SegmentWriterHost {
     fn nodes(&self, log: LogId) -> Vec<NodeId> {
-        self.topology.other_holders(log.group)
+        self.topology.other_replica_nodes(log.group)
     }
 
     fn leaves(&self, node: NodeId, log: LogId, from: u64, count: u64) -> BoxFuture<'_, Vec<Pair>> {

@@ -37,14 +37,14 @@ pub struct CheckpointSigner {
 /// Verifier key with which this node vouches.
 pub fn vkey(signer: &CheckpointSigner) -> Option<String> {
     let name = own_name(signer, signer.options.node);
-    VerifierKey::new(&name, KeyKind::Cosigner, own_public(signer)?).ok().map(|key| key.to_string())
+    VerifierKey::new(&name, KeyKind::Cosigner, cosigner_public_key(signer)?).ok().map(|key| key.to_string())
 }
 
 /// Current public keys of the cluster, newest first, as far as this node knows.
 pub fn in_force(signer: &CheckpointSigner) -> Vec<Public> {
     let view = signer.rules.view();
     let Generations(generations) = view.signing().generations();
-    let in_force = generations.iter().rev().filter(|generation| generation.is_in_force());
+    let in_force = generations.iter().rev().filter(|generation| generation.is_currently_active());
     in_force.map(|generation| generation.public).collect()
 }
 
@@ -61,7 +61,7 @@ pub fn keys_of(signer: &CheckpointSigner, origin: &str) -> Vec<VerifierKey> {
 /// not confirmed the current keys recently.
 pub fn signers(signer: &CheckpointSigner, store: &AuditStore) -> Result<Arc<Signers>, Problem> {
     signer.rules.check_caught_up()?;
-    signer.backup.check_cleared(store.log().group)?;
+    signer.backup.require_backup_checked(store.log().group)?;
     let by = in_force(signer);
     let mut known = store.signers.lock();
     if let Some(known) = known.as_ref().filter(|known| known.by == by) {
@@ -96,7 +96,7 @@ fn signers_of(signer: &CheckpointSigner, keys: &[Public], name: &str) -> Result<
 /// confirmed the current key recently.
 pub fn cosigner(signer: &CheckpointSigner) -> Option<Arc<Cosigner>> {
     signer.rules.check_caught_up().ok()?;
-    let public = own_public(signer)?;
+    let public = cosigner_public_key(signer)?;
     let mut known = signer.cosigner.lock();
     if let Some((_, known)) = known.as_ref().filter(|(by, _)| *by == public) {
         return Some(known.clone());
@@ -108,7 +108,7 @@ pub fn cosigner(signer: &CheckpointSigner) -> Option<Arc<Cosigner>> {
 }
 
 /// Public key with which this node vouches.
-pub fn own_public(signer: &CheckpointSigner) -> Option<Public> {
+pub fn cosigner_public_key(signer: &CheckpointSigner) -> Option<Public> {
     let view = signer.rules.view();
     let turned = view.signing().cosigner(signer.options.node.0).map(|key| key.public);
     turned.or_else(|| signer.seeds.first_own())

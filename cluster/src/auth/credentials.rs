@@ -15,7 +15,7 @@ use nethical_protocol::error::{Code, Problem};
 use crate::agents::homes;
 use crate::auth::Auth;
 use crate::auth::tokens::{is_token, refused};
-use crate::control::change::{await_revision, change_by};
+use crate::control::change::{await_revision, submit_change_as};
 use crate::rules::credentials::{caller_of, mark_of};
 use crate::rules::view::ControlView;
 use crate::rules::{self, ControlCommandV1};
@@ -78,14 +78,14 @@ pub async fn create(auth: Arc<Auth>, caller: Arc<Caller>, spec: KeySpec) -> Resu
     let lineage = Lineage::default();
     let credential = Credential { id, name, role, tenant, agents, groups, mark, until_ns: 0, since_ns: 0, by, lineage };
     if let Some(home) = home {
-        give_home(&auth, caller, &credential, &home).await?;
+        assign_home(&auth, caller, &credential, &home).await?;
     }
     put(&auth, credential, key, ttl_s, None).await
 }
 
 /// Gives the agents of a credential a home. That changes their tenant, and takes the same right: a
 /// tenant's administrator could otherwise take agents out of a residency, or into any home.
-async fn give_home(auth: &Auth, caller: Arc<Caller>, credential: &Credential, home: &str) -> Result<(), Problem> {
+async fn assign_home(auth: &Auth, caller: Arc<Caller>, credential: &Credential, home: &str) -> Result<(), Problem> {
     if caller.check_in(Verb::Operate, None).is_err() {
         return Err(forbidden("only a cluster_admin gives agents a home; leave it out, and they have their tenant's"));
     }
@@ -135,7 +135,7 @@ async fn put(
     ttl_s: u64,
     replaces: Option<(String, u64)>,
 ) -> Result<NewKey, Problem> {
-    let ack = change_by(
+    let ack = submit_change_as(
         &auth.control,
         &credential.by,
         ControlCommandV1::PutCredential { credential: credential.clone(), ttl_s, replaces },

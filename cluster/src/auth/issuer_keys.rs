@@ -22,7 +22,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval between questions to an issuer that answers.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(300);
 /// Interval between questions to an issuer that was never reached.
-const ASK_FIRST: Duration = Duration::from_secs(2);
+const FIRST_FETCH_INTERVAL: Duration = Duration::from_secs(2);
 /// Time limit of a question. Finding out the keys' address and reading them takes two.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -49,7 +49,7 @@ pub async fn run(auth: Arc<Auth>) {
 
 fn is_due(known: &IssuerKeys, now: Duration) -> bool {
     let pause = match known.fetched {
-        None => ASK_FIRST,
+        None => FIRST_FETCH_INTERVAL,
         Some(_) if !known.why.is_empty() => REFRESH_INTERVAL_MIN,
         Some(_) => REFRESH_INTERVAL,
     };
@@ -67,7 +67,7 @@ async fn refresh(auth: Arc<Auth>, issuer: Arc<RegisteredIssuer>) {
         tracing::warn!(issuer = issuer.spec.name, why = learnt.why, "an issuer's keys were not fetched");
     }
     let failure = Some(learnt.why.clone()).filter(|why| !why.is_empty());
-    auth.machine.note_service(format!("the issuer {}", issuer.spec.name), failure, clock.now());
+    auth.machine.record_service_result(format!("the issuer {}", issuer.spec.name), failure, clock.now());
     auth.tokens.learn(learnt);
 }
 

@@ -44,13 +44,13 @@ pub(super) async fn compare(term: &Term<'_>, backup: &GroupBackup) -> BackupResu
              newest ones, run `nethical cluster confirm disks`"
         )),
     };
-    state.set_clearance(backup.group, clearance);
+    state.set_backup_check(backup.group, clearance);
     let newest = compared?;
     if let Some(why) = refusal_of_others(term).await {
-        state.set_clearance(backup.group, BackupCheck::Pending(why.clone()));
+        state.set_backup_check(backup.group, BackupCheck::Pending(why.clone()));
         return Err(BackupError::Other(why));
     }
-    state.set_clearance(backup.group, BackupCheck::Cleared);
+    state.set_backup_check(backup.group, BackupCheck::Cleared);
     Ok(newest)
 }
 
@@ -60,7 +60,7 @@ async fn refusal_of_others(term: &Term<'_>) -> Option<String> {
     let backups = term.backups;
     let clock = &term.backups.env.clock;
     let until = clock.now() + OTHERS_WAIT_MAX;
-    while backups.replicas.backup.check_cleared(term.group.id()).is_err() && clock.now() < until {
+    while backups.replicas.backup.require_backup_checked(term.group.id()).is_err() && clock.now() < until {
         let answers = ask(backups, false).await;
         if let Some((_, why)) = answers.values().flat_map(|answer| &answer.refused).next() {
             return Some(why.clone());
@@ -77,7 +77,7 @@ async fn refusal_of_others(term: &Term<'_>) -> Option<String> {
 async fn compare_heads(term: &Term<'_>, backup: &GroupBackup) -> BackupResult<Option<(HeadId, HeadV1)>> {
     read_catalog(term).await?;
     let heads = backup.heads(term.backups.era()).await?;
-    let is_cleared = term.backups.replicas.backup.check_cleared(backup.group).is_ok();
+    let is_cleared = term.backups.replicas.backup.require_backup_checked(backup.group).is_ok();
     let of_leader = match heads.iter().rfind(|id| id.serial != HeadId::SAVED) {
         Some(id) => match backup.head(*id).await {
             // A replica that is known to be current writes a new backup over a damaged one.
@@ -106,7 +106,7 @@ async fn compare_heads(term: &Term<'_>, backup: &GroupBackup) -> BackupResult<Op
 }
 
 fn refuse(term: &Term<'_>, why: String) -> BackupError {
-    if term.backups.replicas.backup.set_clearance(term.group.id(), BackupCheck::Refused(why.clone())) {
+    if term.backups.replicas.backup.set_backup_check(term.group.id(), BackupCheck::Refused(why.clone())) {
         tracing::error!(partition = %term.group.id(), why, "nothing is decided or signed");
     }
     BackupError::Other(why)
@@ -139,7 +139,7 @@ async fn read_catalog(term: &Term<'_>) -> BackupResult<Option<CatalogV1>> {
          backup.url. To continue the former cluster, {WAY_OUT}"
     );
     // A cluster that is known to be current only lacks a backup.
-    let is_cleared = term.backups.replicas.backup.check_cleared(term.group.id()).is_ok();
+    let is_cleared = term.backups.replicas.backup.require_backup_checked(term.group.id()).is_ok();
     Err(if is_cleared { BackupError::Other(why) } else { refuse(term, why) })
 }
 
@@ -171,7 +171,7 @@ pub(super) async fn check_catalog(term: &Term<'_>) -> BackupResult<()> {
 }
 
 /// Takes over the clearances of other replicas for those here that are not cleared.
-pub(super) async fn ask_peers(backups: &Arc<Backups>) {
+pub(super) async fn adopt_peer_checks(backups: &Arc<Backups>) {
     let state = &backups.replicas.backup;
     let mut waiting: Vec<GroupId> = backups.replicas.audits().iter().map(|store| store.log().group).collect();
     let clearances = state.clearances();
@@ -182,13 +182,13 @@ pub(super) async fn ask_peers(backups: &Arc<Backups>) {
     }
     let answers = ask(backups, false).await;
     for group in waiting {
-        let holders = backups.topology.other_holders(group);
+        let holders = backups.topology.other_replica_nodes(group);
         let of_holders = || holders.iter().filter_map(|node| answers.get(&node.0));
         let refusal = of_holders().flat_map(|answer| &answer.refused).find(|(refused, _)| *refused == group);
         if let Some((_, why)) = refusal {
-            state.set_clearance(group, BackupCheck::Refused(why.clone()));
+            state.set_backup_check(group, BackupCheck::Refused(why.clone()));
         } else if of_holders().any(|answer| answer.cleared.contains(&group)) {
-            state.set_clearance(group, BackupCheck::Cleared);
+            state.set_backup_check(group, BackupCheck::Cleared);
         }
     }
 }
@@ -211,7 +211,7 @@ impl BackupChecksRequestV1 {
                 BackupCheck::Cleared if backups.replicas.replica(group).is_some() => answer.cleared.push(group),
                 BackupCheck::Pending(_) if self.clears => {
                     tracing::warn!(partition = %group, "an operator has confirmed that the disks are the newest ones");
-                    state.set_clearance(group, BackupCheck::Cleared);
+                    state.set_backup_check(group, BackupCheck::Cleared);
                     answer.confirmed.push(group);
                 }
                 BackupCheck::Compared => answer.compared.push(group),

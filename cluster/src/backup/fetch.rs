@@ -31,7 +31,7 @@ pub(super) async fn bootstrap_record(backups: &Backups) {
     let state = &backups.replicas.backup;
     let Some(cluster_id) = backups.options.restored else { return };
     if backups.topology.bootstrap_record().is_some() || state.restored_record.get().is_some() {
-        state.set_clearance(GroupId::META, BackupCheck::Cleared);
+        state.set_backup_check(GroupId::META, BackupCheck::Cleared);
         return;
     }
     let read = async {
@@ -41,7 +41,7 @@ pub(super) async fn bootstrap_record(backups: &Backups) {
     };
     match read.await {
         Ok(catalog) => drop(state.restored_record.set(catalog.record)),
-        Err(error) => drop(state.set_clearance(GroupId::META, BackupCheck::Pending(error.to_string()))),
+        Err(error) => drop(state.set_backup_check(GroupId::META, BackupCheck::Pending(error.to_string()))),
     }
 }
 
@@ -67,7 +67,7 @@ pub async fn first_state(backups: &Backups, group: GroupId) -> BackupResult<(See
 /// Returns false if one is left.
 pub(super) async fn segments(backups: &Backups, store: &Arc<AuditStore>) -> BackupResult<bool> {
     let group = store.log().group;
-    let lacking = store.lacking_files();
+    let lacking = store.missing_files();
     if lacking.is_empty() {
         return Ok(true);
     }
@@ -94,5 +94,5 @@ pub(super) async fn segments(backups: &Backups, store: &Arc<AuditStore>) -> Back
         tracing::warn!(partition = %group, first, %why, "an audit segment does not come from the backup");
         store.stop_awaiting(first);
     }
-    Ok(store.lacking_files().is_empty())
+    Ok(store.missing_files().is_empty())
 }

@@ -200,7 +200,7 @@ impl Offline {
                 let newest = self.repository.control().newest(Era::of(&catalog.record)).await?;
                 let is_ahead = newest.is_none_or(|(_, control)| control.summary.revision < summary.revision);
                 if is_ahead || (summary.revision < view.revision() && facts_after(&view, summary.revision).is_none()) {
-                    return Err(rules_differ(group, summary.revision));
+                    return Err(rules_mismatch_error(group, summary.revision));
                 }
                 Ok(summary.tree.0)
             };
@@ -229,7 +229,7 @@ impl Offline {
         let options = WalOptions::new(Arc::new(|_| {}), self.clock.clone());
         let opened = Wal::open(self.disk.clone(), self.scope.clone(), options).await;
         let (wal, mut recovered) = opened.map_err(|error| refused(error.to_string()))?;
-        let salvaged = if recovered.has_lost() { Salvage::of_damaged_log(&*self.disk).await? } else { None };
+        let salvaged = if recovered.has_lost() { Salvage::from_damaged_log(&*self.disk).await? } else { None };
         let mut salvaged = salvaged.unwrap_or_default();
         for group in Salvage::groups(&*self.disk).await? {
             salvaged.insert(group, Salvage::load(&*self.disk, group).await.ok().flatten().unwrap_or_default());
@@ -266,7 +266,7 @@ impl Offline {
 }
 
 /// The error for a partition at a control revision from which the backup's rules do not lead on.
-pub(super) fn rules_differ(group: GroupId, revision: ControlRevision) -> BackupError {
+pub(super) fn rules_mismatch_error(group: GroupId, revision: ControlRevision) -> BackupError {
     refused(format!(
         "partition {group} is at revision {revision} of the rules, which the backup of the control group does not \
          continue; run `nethical backup save` on the other nodes that are left"
@@ -301,7 +301,7 @@ impl StoppedNode<'_> {
             return Ok(GroupReport { partition: group, entries: head.summary.tree.0, result, ok: true });
         }
         if group.is_partition() && summary.revision > revision_max {
-            return Err(rules_differ(group, summary.revision));
+            return Err(rules_mismatch_error(group, summary.revision));
         }
         // A later term of the same history has all that was committed before it.
         if let Some(id) = backup.heads(era).await?.into_iter().rfind(|id| id.serial != HeadId::SAVED)
@@ -316,7 +316,7 @@ impl StoppedNode<'_> {
         let base = source.write_base(&backup, era.number, &mut manifest, (&**clock, &**pool)).await?;
         for number in &summary.rings {
             let key = self.ring_keys.find(group, *number);
-            backup.put_ring(*number, key.ok_or_else(|| refused("this node lacks the key-encryption key"))?).await?;
+            backup.put_kek(*number, key.ok_or_else(|| refused("this node lacks the key-encryption key"))?).await?;
         }
         // Nobody knows how long this replica had been behind, so it vouches only for its log time.
         let at_ns = newest.map_or(0, |(_, head)| head.at_ns).max(source.now_ns());

@@ -185,7 +185,7 @@ async fn reconcile(backups: &Backups, replica: &PartitionReplica, memory: &mut M
     let state = &backups.replicas.backup;
     let rule = backups.replicas.drop_rule(store);
     let backup = backups.repository.as_ref().and_then(|it| it.group(&backups.topology.now(), group).ok());
-    let Some(backup) = backup.filter(|_| rule.is_current() && state.check_cleared(group).is_ok()) else {
+    let Some(backup) = backup.filter(|_| rule.is_current() && state.require_backup_checked(group).is_ok()) else {
         return Ok(());
     };
     let is_leader = replica.leader_state().is_some();

@@ -21,7 +21,7 @@ use bytes::Bytes;
 use rkyv::with::AsVec;
 
 use nethical_audit::keys::ring_keys::KeyEncryptionKey;
-use nethical_audit::keys::{KEY_BYTES, Keyring, TenantKeys, open_secret, seal_secret};
+use nethical_audit::keys::{KEY_BYTES, Keyring, TenantKeys, decrypt_secret, encrypt_secret};
 use nethical_audit::segment::SegmentSeal;
 use nethical_audit::tree::Hash;
 use nethical_audit_store::host::Pair;
@@ -288,7 +288,7 @@ impl Directory {
         let mut nonce = [0; 12];
         self.scope.fill(&mut nonce);
         let owner = path.clone();
-        let sealed = run_blocking(&*self.pool, move || seal_secret(&key, VERSION, nonce, &owner, &bytes)).await;
+        let sealed = run_blocking(&*self.pool, move || encrypt_secret(&key, VERSION, nonce, &owner, &bytes)).await;
         let sealed = sealed.ok_or_else(|| BackupError::Other(format!("{path} was not encrypted")))?;
         self.objects.put(&path, sealed.into()).await.map_err(|error| failure(error, &path))
     }
@@ -298,7 +298,7 @@ impl Directory {
         let key = self.key;
         let sealed = self.objects.get(&path, 0..OBJECT_BYTES_MAX).await.map_err(|error| failure(error, &path))?;
         let owner = path.clone();
-        let opened = run_blocking(&*self.pool, move || open_secret(&key, &owner, &sealed)).await;
+        let opened = run_blocking(&*self.pool, move || decrypt_secret(&key, &owner, &sealed)).await;
         opened.flatten().ok_or(BackupError::Unreadable(path))
     }
 
@@ -538,25 +538,25 @@ impl GroupBackup {
 
     /// Reads a key-encryption key.
     pub async fn ring(&self, number: u64) -> BackupResult<KeyEncryptionKey> {
-        let KekV1 { order, key } = self.keys.get(&self.ring_name(number)).await?;
+        let KekV1 { order, key } = self.keys.get(&self.kek_object_name(number)).await?;
         Ok(KeyEncryptionKey { group: self.group.0, order, key })
     }
 
     /// Stores a key-encryption key.
-    pub async fn put_ring(
+    pub async fn put_kek(
         &self,
         number: u64,
         KeyEncryptionKey { order, key, .. }: KeyEncryptionKey,
     ) -> BackupResult<()> {
-        self.keys.put(&self.ring_name(number), &KekV1 { order, key }).await
+        self.keys.put(&self.kek_object_name(number), &KekV1 { order, key }).await
     }
 
     /// Removes a key-encryption key. No copy of the other objects opens what needs that key then.
-    pub async fn remove_ring(&self, number: u64) -> BackupResult<()> {
-        self.keys.remove(&self.ring_name(number)).await
+    pub async fn remove_kek(&self, number: u64) -> BackupResult<()> {
+        self.keys.remove(&self.kek_object_name(number)).await
     }
 
-    fn ring_name(&self, number: u64) -> String {
+    fn kek_object_name(&self, number: u64) -> String {
         format!("{:05}/{number:016x}", self.group.0)
     }
 }

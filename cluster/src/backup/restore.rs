@@ -26,7 +26,7 @@ use nethical_protocol::topology::restore::Restore;
 use nethical_raft::group::RESTORED_POSITION;
 use nethical_raft::machine::Machine;
 
-use crate::backup::offline::{Offline, Partitions, ReplayedControl, refused, rules_differ};
+use crate::backup::offline::{Offline, Partitions, ReplayedControl, refused, rules_mismatch_error};
 use crate::backup::repository::{BackupResult, Era, GroupBackup, HeadV1, ManifestV1};
 use crate::backup::source::{SEGMENTS, Source, StateMachine};
 use crate::backup::writer;
@@ -208,7 +208,9 @@ impl Offline {
                 let replayed = self.replay(&backup, &control.catalog, false).await?;
                 let replayed = replayed.ok_or_else(|| refused("it has no backup"))?;
                 match replayed.head.summary.revision {
-                    revision if revision > control.replayed.head.summary.revision => Err(rules_differ(group, revision)),
+                    revision if revision > control.replayed.head.summary.revision => {
+                        Err(rules_mismatch_error(group, revision))
+                    }
                     _ => Ok(replayed),
                 }
             };
@@ -316,7 +318,7 @@ fn apply_rules(machines: &Machines, view: &ControlView, now_ns: u64) -> BackupRe
         }
         while machine.ledger.control_revision() < view.revision() {
             let revision = machine.ledger.control_revision();
-            let commands = vec![facts_after(view, revision).ok_or_else(|| rules_differ(**group, revision))?];
+            let commands = vec![facts_after(view, revision).ok_or_else(|| rules_mismatch_error(**group, revision))?];
             let entry = EntryV1 {
                 apply_version: APPLY_VERSION,
                 term,

@@ -93,12 +93,12 @@ impl Term<'_> {
             }
         };
         loop {
-            let is_hurried = state.take_hurry(id);
+            let is_hurried = state.take_immediate_backup_request(id);
             if is_hurried || writer.is_due() {
                 match writer.round().await {
                     Ok(()) => state.update(id, |progress| progress.problem = None),
                     Err(error) => {
-                        state.hurry(id);
+                        state.request_immediate_backup(id);
                         self.fail(&error).await;
                     }
                 }
@@ -126,7 +126,7 @@ impl Term<'_> {
         let backup = self.repository.group(&topology, id);
         state.update(id, |progress| progress.is_excluded = backup.is_err());
         let backup = backup.map_err(|why| {
-            state.set_clearance(id, BackupCheck::Cleared);
+            state.set_backup_check(id, BackupCheck::Cleared);
             BackupError::Other(why)
         })?;
         self.confirm().await?;
@@ -209,14 +209,14 @@ impl Writer<'_> {
         let at_ns = clock.wall_ns();
         self.term.confirm().await?;
         clearance::check_catalog(self.term).await?;
-        let cleared = self.term.backups.replicas.backup.check_cleared(self.backup.group);
+        let cleared = self.term.backups.replicas.backup.require_backup_checked(self.backup.group);
         cleared.map_err(|problem| BackupError::Other(problem.detail))?;
         let summary = self.term.source.summary();
         let head = match self.head.as_ref().filter(|(_, head)| self.may_extend(head, &summary, at_ns)) {
             Some((_, head)) => self.extend(head, summary, at_ns).await?,
             None => self.rebase().await?,
         };
-        self.put_rings(&head.summary).await?;
+        self.put_keks(&head.summary).await?;
         self.await_control(head.summary.revision).await?;
         self.serial += 1;
         let id = HeadId { era: self.era.number, position: head.summary.position, serial: self.serial };
@@ -296,7 +296,7 @@ impl Writer<'_> {
     }
 
     /// Stores the key-encryption keys that a state needs.
-    async fn put_rings(&mut self, summary: &SummaryV1) -> BackupResult<()> {
+    async fn put_keks(&mut self, summary: &SummaryV1) -> BackupResult<()> {
         let id = self.backup.group;
         let backups = self.term.backups;
         for number in
@@ -307,7 +307,7 @@ impl Writer<'_> {
             // Whatever becomes of the call, the store may have the key.
             self.rings = None;
             backups.replicas.backup.update(id, |progress| progress.rings = None);
-            self.backup.put_ring(*number, key).await?;
+            self.backup.put_kek(*number, key).await?;
         }
         Ok(())
     }
@@ -371,7 +371,7 @@ impl Writer<'_> {
         clearance::check_catalog(self.term).await?;
         for ring in past.into_iter().filter(|_| !probe::planted("ring-key-stays-in-backup")) {
             sometimes!(true, "a key-encryption key was removed from the backup");
-            self.backup.remove_ring(ring).await?;
+            self.backup.remove_kek(ring).await?;
         }
         self.term.backups.replicas.backup.update(self.backup.group, |progress| progress.rings = Some(kept.clone()));
         // A key that the store has lost is stored again.

@@ -57,7 +57,7 @@ impl ChangeRequestV1 {
             client.rate_limits.count(&account, client.env.clock.now())?;
         }
         let change = complete(&client, &control, self.change, from).await?;
-        Ok(propose_here(&client, &control, &self.by, change).await?)
+        Ok(propose_as_leader(&client, &control, &self.by, change).await?)
     }
 }
 
@@ -80,7 +80,7 @@ fn stamp(client: &ControlClient, change: &ControlCommandV1) -> Result<u64, Probl
 
 /// Proposes a change to the control group, which this node leads. Waits until it is acknowledged or
 /// `ACK_TIMEOUT` is over.
-pub(crate) async fn propose_here(
+pub(crate) async fn propose_as_leader(
     client: &Arc<ControlClient>,
     control: &SystemReplica<ControlMachine>,
     by: &str,
@@ -149,7 +149,7 @@ async fn complete(
             let view = client.rules.view();
             let known = view.tenant(&tenant).map(|known| known.id);
             let known = known.or_else(|| view.ended().get(&tenant).map(|ending| ending.event.id));
-            let id = known.ok_or_else(|| client.rules.no_tenant(&tenant))?;
+            let id = known.ok_or_else(|| client.rules.unknown_tenant_error(&tenant))?;
             ControlCommandV1::EndTenant(TenantDeletedV1 { tenant, id, reason, at_ns: 0, homes: Vec::new() })
         }
         ChangeRulesV1::TenantPolicy(tenant, change) => {
@@ -297,11 +297,11 @@ fn nudge(client: &ControlClient) {
 
 /// Sends a change that the cluster itself makes to the leader of the control group.
 pub async fn change(client: &Arc<ControlClient>, change: impl Into<ChangeRulesV1>) -> Result<ControlAck, Problem> {
-    change_by(client, "", change).await
+    submit_change_as(client, "", change).await
 }
 
 /// Sends a change to the leader of the control group. `by` is the id of the credential that asks.
-pub async fn change_by(
+pub async fn submit_change_as(
     client: &Arc<ControlClient>,
     by: &str,
     change: impl Into<ChangeRulesV1>,
@@ -375,7 +375,7 @@ pub async fn commit(
     caller: Arc<Caller>,
     change: impl Into<ChangeRulesV1>,
 ) -> Result<ControlAck, Problem> {
-    let ack = change_by(&client, &caller.credential, change).await?;
+    let ack = submit_change_as(&client, &caller.credential, change).await?;
     await_revision(&client, ack.revision).await;
     Ok(ack)
 }

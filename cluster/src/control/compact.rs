@@ -10,7 +10,7 @@ use nethical_protocol::probe;
 
 use crate::control::ControlClient;
 use crate::control::change::topology_of;
-use crate::replicas::leaders::{CALL_TIMEOUT, control_led_here};
+use crate::replicas::leaders::{CALL_TIMEOUT, local_control_leader};
 use crate::rules::ControlEntryV1;
 
 /// Interval between two checks of the history.
@@ -24,7 +24,8 @@ pub async fn run(client: Arc<ControlClient>) {
     loop {
         clock.tick(CHECK_EVERY).await;
         // The number of partitions is certain only with the bootstrap record.
-        let Some(control) = control_led_here(&client.replicas).filter(|_| client.topology.bootstrap_record().is_some())
+        let Some(control) =
+            local_control_leader(&client.replicas).filter(|_| client.topology.bootstrap_record().is_some())
         else {
             continue;
         };

@@ -18,11 +18,13 @@ use nethical_protocol::probe;
 use nethical_protocol::size::page_len;
 
 use crate::control::ControlClient;
-use crate::control::change::{change, propose_here};
+use crate::control::change::{change, propose_as_leader};
 use crate::control::messages::{ChangeRulesV1, FetchRulesRequestV1, FetchRulesResponseV1};
 use crate::decide::replica::PartitionReplica;
 use crate::replicas::SystemReplica;
-use crate::replicas::leaders::{CALL_TIMEOUT, confirmed_leader, control_leader, control_led_here, update_control_hint};
+use crate::replicas::leaders::{
+    CALL_TIMEOUT, confirmed_leader, control_leader, local_control_leader, update_control_hint,
+};
 use crate::rules::compiled::Owner;
 use crate::rules::view::ControlView;
 use crate::rules::{ControlCommandV1, ControlMachine};
@@ -210,7 +212,7 @@ impl FactsV2 {
 pub async fn provision(client: Arc<ControlClient>) {
     loop {
         activate_first_policy(&client).await;
-        for tenant in client.take_asked_tenants() {
+        for tenant in client.take_requested_tenants() {
             let created = change(&client, ChangeRulesV1::PutTenant(TenantSpec::named(&tenant))).await;
             // A node in another region may have been faster.
             if let Err(problem) = created
@@ -229,7 +231,7 @@ pub async fn provision(client: Arc<ControlClient>) {
 /// may be faster.
 async fn activate_first_policy(client: &Arc<ControlClient>) {
     let lacks = |control: &SystemReplica<ControlMachine>| !control.machine.lock().state.has_had_policy();
-    if !control_led_here(&client.replicas).is_some_and(|control| lacks(&control)) {
+    if !local_control_leader(&client.replicas).is_some_and(|control| lacks(&control)) {
         return;
     }
     let text = client.options.first_policy.clone();
@@ -241,7 +243,7 @@ async fn activate_first_policy(client: &Arc<ControlClient>) {
     let Ok(control) = confirmed_leader(&client.replicas).await else { return };
     if lacks(&control) {
         // A proposal that fails is made again in the next round.
-        let _ = propose_here(
+        let _ = propose_as_leader(
             client,
             &control,
             "",

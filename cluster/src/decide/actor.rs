@@ -225,7 +225,7 @@ fn complete(
     if let Ok((entry, at)) = &result
         && let OutcomeV1::LeaseShort(short) = &entry.results[*at].outcome
     {
-        return request.give_back(short.clone());
+        return request.return_to_caller(short.clone());
     }
     match result {
         Ok((entry, at)) if !matches!(entry.results[at].outcome, OutcomeV1::Stale(_)) => {

@@ -268,7 +268,7 @@ impl Machine for PartitionMachine {
         self.growth.restore(snapshot.leaves, snapshot.frontier).ok_or_else(|| fault("its frontier".into()))?;
         self.ledger = ledger;
         self.growth.check_stored()?;
-        self.ledger.is_behind_snapshot = self.growth.is_behind_stored();
+        self.ledger.is_behind_snapshot = self.growth.has_passed_stored();
         Ok(())
     }
 

@@ -41,7 +41,7 @@ const GATHER_COMMANDS: usize = 32;
 /// Time after which an entry stops gathering.
 const GATHER_TIME_MAX: Duration = Duration::from_millis(5);
 /// Waiting commands of administrators and of the group itself.
-const ORDERS_WAITING_MAX: usize = 1_024;
+const ADMIN_COMMANDS_QUEUED_MAX: usize = 1_024;
 
 /// Result of a command.
 pub type ProposalResult = Result<(Arc<AppliedEntry>, usize), ProposeError>;
@@ -67,7 +67,7 @@ pub struct Proposer {
 impl Proposer {
     /// Starts the batcher for a term.
     pub fn start(scope: &Scope, group: Group, term: u64, stamp: LogTimeStamper, clock: Arc<dyn Clock>) -> Self {
-        let (orders, arriving) = mpsc::channel(ORDERS_WAITING_MAX);
+        let (orders, arriving) = mpsc::channel(ADMIN_COMMANDS_QUEUED_MAX);
         let (tenants, of_tenants) = mpsc::channel(WAITING_PER_GROUP_MAX);
         let queue = Queue::new(arriving, of_tenants);
         let batcher =
@@ -127,7 +127,7 @@ impl Batcher {
                 biased;
                 Some((result, dones, sent)) = flights.next() => {
                     if result.is_ok() {
-                        self.pacing.note_committed(sent, self.clock.now());
+                        self.pacing.record_committed(sent, self.clock.now());
                     }
                     complete(result, dones);
                 }
@@ -180,7 +180,7 @@ impl Batcher {
         nethical_env::pass(&*self.clock, "propose.before").await;
         let dones = batch.dones;
         let sent = self.clock.now();
-        self.pacing.note_sent(sent);
+        self.pacing.record_sent(sent);
         match self.group.propose(Bytes::from(bytes)).await {
             Ok(reply) => Box::pin(async move { (reply.await, dones, sent) }),
             Err(error) => Box::pin(async move { (Err(error), dones, sent) }),

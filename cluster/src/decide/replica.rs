@@ -104,8 +104,8 @@ impl PartitionReplica {
         let mut leadership = self.group.leadership();
         loop {
             let now = *leadership.borrow_and_update();
-            self.context.clock_monitor.note_past(self.machine.lock().ledger.now_ns());
-            let is_cleared = self.context.backup.check_cleared(self.group.id()).is_ok();
+            self.context.clock_monitor.record_past_time(self.machine.lock().ledger.now_ns());
+            let is_cleared = self.context.backup.require_backup_checked(self.group.id()).is_ok();
             self.end_stale_term(if is_cleared { now } else { Leadership::default() });
             if now.here && self.leader_state().is_none() && self.begin(now.term).await.is_err() {
                 let wait = if self.step_down_if_skewed().await { HOUSEKEEPING } else { BEGIN_RETRY };
@@ -162,7 +162,7 @@ impl PartitionReplica {
     }
 
     async fn begin(&self, term: u64) -> Result<(), ()> {
-        self.context.backup.check_cleared(self.group.id()).map_err(drop)?;
+        self.context.backup.require_backup_checked(self.group.id()).map_err(drop)?;
         // A confirmed read means that the term's blank entry is applied here. No actor may start
         // before that.
         let confirmed = timeout(&*self.context.env.clock, CONFIRM_TIMEOUT, self.group.confirm()).await;

@@ -160,7 +160,7 @@ fn not_notified(view: &ControlView, recorded: &DecisionLeaf, obligations: &[Obli
     let tenant = view.tenant_of(recorded.tenant).ok()?;
     let is_told = view
         .channels()
-        .taking(EventType::ActionNotify, &tenant.spec.tenant)
+        .subscribed_to(EventType::ActionNotify, &tenant.spec.tenant)
         .any(|channel| channel.spec.approvers.is_empty());
     let detail = "nobody is told, because no channel takes `action.notify`; see `nethical channel put`";
     (!is_told).then(|| Reason { code: "not-notified".to_owned(), detail: detail.to_owned() })
@@ -435,7 +435,7 @@ mod tests {
     #[test]
     fn a_danger_is_listed_as_a_finding_but_not_as_a_risk_factor() {
         let mut found = nethical_analysis::Footprint::default();
-        found.danger_to(nethical_analysis::Danger::ReadsSecrets, ".env", "a test");
+        found.add_danger_for(nethical_analysis::Danger::ReadsSecrets, ".env", "a test");
         let mut detections = vec![(detect::DANGEROUS, 700)];
         detections.extend(taxonomy::danger_detections(&found).map(|danger| (danger.detector, danger.severity)));
         let recorded = DecisionLeaf { detections, ..DecisionLeaf::default() };

@@ -10,8 +10,8 @@ use std::sync::Arc;
 
 use parking_lot::{Mutex, RwLock};
 
-use nethical_audit::keys::ring_keys::{self, KekSet, KeyEncryptionKey, RING_KEYS_MAX};
-use nethical_audit::keys::subject::ring_number;
+use nethical_audit::keys::ring_keys::{self, KEKS_MAX, KekSet, KeyEncryptionKey};
+use nethical_audit::keys::subject::kek_id;
 use nethical_audit::keys::{Keyring, TenantKeys};
 use nethical_env::{Disk, Scope};
 use nethical_protocol::ids::{GroupId, NodeId};
@@ -45,7 +45,7 @@ struct KeyFileState {
 
 impl KeyFileState {
     fn of(KekSet { keys, promised }: KekSet) -> Self {
-        Self { keys: keys.into_iter().map(|key| (ring_number(&key.key), key)).collect(), promised }
+        Self { keys: keys.into_iter().map(|key| (kek_id(&key.key), key)).collect(), promised }
     }
 
     fn rings(&self) -> KekSet {
@@ -101,7 +101,7 @@ impl KekStore {
     /// Fails if the disk fails, if there are too many keys, or if a promise forbids this key. The
     /// key is then not stored.
     pub async fn put(&self, key: KeyEncryptionKey) -> io::Result<()> {
-        let number = ring_number(&key.key);
+        let number = kek_id(&key.key);
         let mut refused = None;
         self.change(|held| {
             if self.closed.lock().contains(&key.group) {
@@ -111,8 +111,9 @@ impl KekStore {
             let is_new = !held.keys.contains(&(number, key));
             refused = match held.forbids(&key) {
                 true => Some("this node has promised not to hold a key-encryption key as old as this one"),
-                false => (is_new && held.keys.len() >= RING_KEYS_MAX)
-                    .then_some("this node holds too many key-encryption keys"),
+                false => {
+                    (is_new && held.keys.len() >= KEKS_MAX).then_some("this node holds too many key-encryption keys")
+                }
             };
             let adds = is_new && refused.is_none();
             held.keys.extend(adds.then_some((number, key)));
@@ -188,7 +189,7 @@ impl KekStore {
     pub async fn remembered(disk: &dyn Disk, keyring: &Keyring, node: NodeId) -> io::Result<Vec<(GroupId, u64)>> {
         let whole = Slots::read(disk, ring_keys::KIND, &at_rest(keyring, node)?, DIR, SLOTS).await?;
         let keys = read(whole).into_iter().flat_map(|(rings, _)| rings.keys);
-        Ok(keys.map(|held| (GroupId(held.group), ring_number(&held.key))).collect())
+        Ok(keys.map(|held| (GroupId(held.group), kek_id(&held.key))).collect())
     }
 
     /// Changes the stored keys. The change takes effect after both slots are written.

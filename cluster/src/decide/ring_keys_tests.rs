@@ -13,7 +13,7 @@ async fn open(disk: &MemoryDisk) -> KekStore {
 }
 
 fn key(order: u64, byte: u8) -> (u64, KeyEncryptionKey) {
-    (ring_number(&[byte; 32]), KeyEncryptionKey { group: GROUP.0, order, key: [byte; 32] })
+    (kek_id(&[byte; 32]), KeyEncryptionKey { group: GROUP.0, order, key: [byte; 32] })
 }
 
 #[tokio::test]

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::control::change::propose_here;
+use crate::control::change::propose_as_leader;
 use crate::erasure::{Erasure, erase};
-use crate::replicas::leaders::control_led_here;
+use crate::replicas::leaders::local_control_leader;
 use crate::rules::ControlCommandV1;
 
 /// Interval between two checks.
@@ -22,7 +22,7 @@ pub async fn run(erasure: Arc<Erasure>) {
     loop {
         erasure.env.clock.tick(CHECK_EVERY).await;
         let view = erasure.rules.view();
-        let Some(control) = control_led_here(&erasure.replicas).filter(|_| view.open_erasures().len() >= OPEN_MIN)
+        let Some(control) = local_control_leader(&erasure.replicas).filter(|_| view.open_erasures().len() >= OPEN_MIN)
         else {
             continue;
         };
@@ -37,7 +37,7 @@ pub async fn run(erasure: Arc<Erasure>) {
         }
         if !complete.is_empty() {
             // A proposal that fails is made again after the next check.
-            let _ = propose_here(&erasure.control, &control, "", ControlCommandV1::CloseErasures(complete)).await;
+            let _ = propose_as_leader(&erasure.control, &control, "", ControlCommandV1::CloseErasures(complete)).await;
         }
     }
 }

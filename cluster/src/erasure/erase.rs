@@ -16,7 +16,7 @@ use std::time::Duration;
 use futures::future::join_all;
 
 use nethical_audit::keys::ring_keys::KeyEncryptionKey;
-use nethical_audit::keys::subject::{descend, ring_number};
+use nethical_audit::keys::subject::{descend, kek_id};
 use nethical_env;
 use nethical_ledger::command::HeaderV1;
 use nethical_ledger::outcome::OutcomeV1;
@@ -64,7 +64,7 @@ pub async fn run(erasure: Arc<Erasure>, replica: Arc<PartitionReplica>) {
         if let Err(problem) = &result {
             tracing::debug!(partition = %group, %problem, "key-encryption keys are looked after later");
         }
-        let is_bootstrap = ring_of(&replica).is_none();
+        let is_bootstrap = current_kek_id(&replica).is_none();
         let wait =
             if is_bootstrap || result == Ok(ReconcileResult::Requeue) { REQUEUE_INTERVAL } else { POLL_INTERVAL };
         erasure.env.clock.sleep(wait).await;
@@ -72,7 +72,7 @@ pub async fn run(erasure: Arc<Erasure>, replica: Arc<PartitionReplica>) {
 }
 
 /// Number of the group's current key-encryption key, according to the state applied here.
-fn ring_of(replica: &PartitionReplica) -> Option<u64> {
+fn current_kek_id(replica: &PartitionReplica) -> Option<u64> {
     replica.machine.lock().ledger.subjects().ring()
 }
 
@@ -102,14 +102,14 @@ async fn reconcile(erasure: &Arc<Erasure>, replica: &Arc<PartitionReplica>) -> R
 /// Fetches a missing current key-encryption key from another node and stores it before use.
 async fn fetch_missing_key(erasure: &Erasure, replica: &PartitionReplica) -> Result<ReconcileResult, Problem> {
     let group = replica.group.id();
-    let Some(ring) = ring_of(replica) else { return Ok(ReconcileResult::Idle) };
+    let Some(ring) = current_kek_id(replica) else { return Ok(ReconcileResult::Idle) };
     if erasure.keys.ring_keys.get(group, ring).is_some() {
         return Ok(ReconcileResult::Idle);
     }
-    for node in erasure.topology.other_holders(group) {
+    for node in erasure.topology.other_replica_nodes(group) {
         let answer = call(erasure, node, &KekRequestV1::Get { group: group.0, ring }).await;
         if let Some(KekResponseV1::Key { order, key }) = answer
-            && ring_number(&key) == ring
+            && kek_id(&key) == ring
         {
             sometimes!(true, "a replica fetched a key-encryption key that it lacked");
             erasure.keys.ring_keys.put(KeyEncryptionKey { group: group.0, order, key }).await.map_err(broken)?;
@@ -192,7 +192,7 @@ async fn rotate_key(erasure: &Erasure, replica: &PartitionReplica, leader_state:
         return Err(Problem::new(Code::NoQuorum, "too few nodes hold the new key-encryption key"));
     }
     nethical_env::pass(&*erasure.env.clock, "ring.held").await;
-    let turn = RotationV1 { ring: ring_number(&key), root: root(erasure, replica, ring_number(&key))? };
+    let turn = RotationV1 { ring: kek_id(&key), root: root(erasure, replica, kek_id(&key))? };
     replica.propose(leader_state, HeaderV1::RotateRing(turn), Vec::new(), TIMEOUT).await?;
     Ok(())
 }
@@ -200,7 +200,7 @@ async fn rotate_key(erasure: &Erasure, replica: &PartitionReplica, leader_state:
 /// The first seed of a new group, encrypted under its first key-encryption key. None for other
 /// groups.
 fn root(erasure: &Erasure, replica: &PartitionReplica, ring: u64) -> Result<Option<WrappedV1>, Problem> {
-    if ring_of(replica).is_some() {
+    if current_kek_id(replica).is_some() {
         return Ok(None);
     }
     let mut seed = [0; 32];
@@ -210,7 +210,7 @@ fn root(erasure: &Erasure, replica: &PartitionReplica, ring: u64) -> Result<Opti
 
 /// Order of the current key-encryption key. 0 if there is none yet.
 fn order(erasure: &Erasure, replica: &PartitionReplica) -> Result<u64, Problem> {
-    let Some(ring) = ring_of(replica) else { return Ok(0) };
+    let Some(ring) = current_kek_id(replica) else { return Ok(0) };
     let held = erasure.keys.ring_keys.find(replica.group.id(), ring);
     held.map(|held| held.order)
         .ok_or_else(|| Problem::new(Code::NotReady, "the key-encryption key in force is not here"))
@@ -266,7 +266,7 @@ async fn settle(
     let is_own =
         !own_left.is_empty() || !text_index::is_clean(&erasure.storage, replica) || !covers(erasure, group, &asked);
     awaiting.extend((is_own && !probe::planted("ring-key-kept")).then_some(own));
-    let is_forgotten = erasure.replicas.backup.has_forgotten(group, &past);
+    let is_forgotten = erasure.replicas.backup.has_deleted_keks(group, &past);
     let is_settled = (awaiting.is_empty() && is_forgotten) || probe::planted("erased-before-all-answered");
     *replica.ring_awaiting.lock() = awaiting;
     if !is_settled {
@@ -375,7 +375,7 @@ impl ErasuresRequestV1 {
                 group: replica.group.id().0,
                 state,
                 awaiting: replica.ring_awaiting.lock().iter().map(|node| node.0).collect(),
-                in_backup: !past.is_empty() && !erasure.replicas.backup.has_forgotten(replica.group.id(), &past),
+                in_backup: !past.is_empty() && !erasure.replicas.backup.has_deleted_keks(replica.group.id(), &past),
             }
         };
         ErasuresResponseV1 { groups: led.map(of).collect() }

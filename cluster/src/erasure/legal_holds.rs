@@ -30,7 +30,8 @@ const VIEWS_MAX: usize = 1_000;
 pub async fn set(erasure: Arc<Erasure>, by: &str, spec: LegalHoldSpec) -> Result<LegalHoldView, Problem> {
     let tenant = tenant_of(&erasure, &spec.tenant).await?;
     let asked = hold_of(&tenant, spec)?;
-    let ack = change::change_by(&erasure.control, by, ChangeRulesV1::SetLegalHold(tenant.id, asked.clone())).await?;
+    let ack =
+        change::submit_change_as(&erasure.control, by, ChangeRulesV1::SetLegalHold(tenant.id, asked.clone())).await?;
     let view = wait_for_revision(&erasure, ack.revision).await?;
     // A repeat is answered with the current revision, which may have set another hold.
     let same = view.legal_holds().range(..=ack.revision).rfind(|(_, (hold, _))| hold.is_same(&asked));
@@ -41,7 +42,8 @@ pub async fn set(erasure: Arc<Erasure>, by: &str, spec: LegalHoldSpec) -> Result
 /// Lifts a legal hold. A repeat changes nothing.
 pub async fn lift(erasure: Arc<Erasure>, credential: &str, id: u64, by: String) -> Result<LegalHoldView, Problem> {
     let id = ControlRevision(id);
-    let ack = change::change_by(&erasure.control, credential, ControlCommandV1::LiftLegalHold { id, by }).await?;
+    let ack =
+        change::submit_change_as(&erasure.control, credential, ControlCommandV1::LiftLegalHold { id, by }).await?;
     wait_for_revision(&erasure, ack.revision).await?;
     one(erasure, id).await
 }
@@ -71,7 +73,7 @@ pub async fn views(erasure: Arc<Erasure>, only: Option<u64>, tenant: Option<Stri
 /// Retention periods of a tenant's bodies, and its active legal holds.
 pub async fn retention(erasure: Arc<Erasure>, tenant: String) -> Result<RetentionView, Problem> {
     let view = erasure.rules.view();
-    let known = view.tenant(&tenant).ok_or_else(|| erasure.rules.no_tenant(&tenant))?;
+    let known = view.tenant(&tenant).ok_or_else(|| erasure.rules.unknown_tenant_error(&tenant))?;
     let ages = known.spec.retention.unwrap_or_default().ages();
     let mut legal_holds = views(erasure, None, Some(tenant.clone())).await;
     legal_holds.retain(|hold| hold.lifted_at_ns.is_none());

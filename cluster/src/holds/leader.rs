@@ -20,7 +20,7 @@ use crate::decide::actor::term::LeaderState;
 use crate::decide::replica::PartitionReplica;
 use crate::holds::Holds;
 use crate::holds::messages::{HoldAgentRequestV1, HoldAgentResponseV1};
-use crate::replicas::leaders::{confirmed_local_leader, group_of_agent, local_leader, slot_elsewhere};
+use crate::replicas::leaders::{confirmed_local_leader, group_of_agent, local_leader, wrong_partition_error};
 use crate::runtime::rpc::LeaderError;
 
 /// Time limit for an administrative proposal.
@@ -93,10 +93,10 @@ fn check_release(
     request.spec.check_release()?;
     let machine = leader_state.machine().lock();
     if !machine.ledger.owns(order.actor.slot) {
-        return Err(slot_elsewhere());
+        return Err(wrong_partition_error());
     }
     // A repeat of an order whose first answer was lost must still return its record.
-    if machine.ledger.has_executed(order) {
+    if machine.ledger.is_duplicate_request(order) {
         return Ok(());
     }
     let agent = machine.ledger.agent_view(&order.actor);
@@ -146,7 +146,7 @@ async fn held(
 ) -> HoldAgentResponseV1 {
     let (entry, at) = replica.propose(leader_state, header, sealed, TIMEOUT).await?;
     let log = replica.machine.lock().log();
-    holds.replicas.backup.hurry(log.group);
+    holds.replicas.backup.request_immediate_backup(log.group);
     match &entry.results[at].outcome {
         OutcomeV1::HoldChanged { missing, .. } => {
             let leaf_index = entry.results[at].record.as_ref().map_or(0, |record| record.leaf.leaf_index);

@@ -21,7 +21,7 @@ use nethical_protocol::limits::{HOLDS_MAX, HOLDS_PAGE_MAX};
 use crate::audit::reader::StoredRecord;
 use crate::audit::reader::open_body::Opened;
 use crate::audit::reader::open_body::open_all;
-use crate::control::change::change_by;
+use crate::control::change::submit_change_as;
 use crate::holds::Holds;
 use crate::holds::messages::{HeldAgentV1, HeldAgentsRequestV1, HeldAgentsResponseV1, HeldAgentsV1};
 use crate::holds::seen::nearest;
@@ -234,7 +234,7 @@ fn of_agent(held: &HeldAgentV1, tenant: String, since_ns: Option<u64>, body: Opt
 /// `not-held` if there was none.
 /// Returns the reason too if a hold remains that this caller may not lift.
 pub async fn lift_all(holds: &Arc<Holds>, by: &str, spec: &HoldSpec) -> Result<(ControlAck, Option<String>), Problem> {
-    let lift = || change_by(&holds.control, by, ControlCommandV1::LiftHold(spec.clone()));
+    let lift = || submit_change_as(&holds.control, by, ControlCommandV1::LiftHold(spec.clone()));
     let mut ack = lift().await?;
     for _ in 0..HOLDS_MAX {
         match lift().await {

@@ -24,7 +24,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 /// Probes all peers at once, and again soon if one did not answer. Runs until the node stops.
 pub async fn run(membership: Arc<Membership>) {
     loop {
-        membership.clock_monitor.note_clock(&*membership.env.clock);
+        membership.clock_monitor.record_own_clock(&*membership.env.clock);
         let all = probe_all(&membership).await;
         membership.env.clock.tick(if all { PROBE_EVERY } else { PROBE_EVERY / 10 }).await;
     }
@@ -43,7 +43,7 @@ async fn probe_clock(membership: &Membership, peer: NodeId) -> bool {
     let call = membership.env.transport.call(peer, Lane::Pulse, KIND_PROBE, Bytes::new(), PROBE_TIMEOUT);
     let answer = call.await.unwrap_or_default();
     let Some(wall) = answer.first_chunk::<8>() else { return false };
-    membership.machine.note_space(peer, answer.get(8).is_some_and(|is_short| *is_short != 0));
+    membership.machine.record_low_disk(peer, answer.get(8).is_some_and(|is_short| *is_short != 0));
     membership.clock_monitor.probed(peer, u64::from_le_bytes(*wall), sent, clock.now());
     membership.round_trips.record(peer, clock.now().saturating_sub(sent));
     membership.env.directory.record_contact(peer, clock.now());
@@ -64,7 +64,7 @@ impl ConfirmClockRequestV1 {
             return ConfirmClockResponseV1 { partitions: Vec::new() };
         }
         tracing::warn!(time = rfc3339(self.wall_ns), "an operator has confirmed the clock");
-        membership.clock_monitor.note_past(self.wall_ns);
+        membership.clock_monitor.record_past_time(self.wall_ns);
         let partitions = membership.replicas.partitions();
         ConfirmClockResponseV1 { partitions: partitions.iter().map(|replica| replica.group.id()).collect() }
     }

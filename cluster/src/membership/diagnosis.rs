@@ -45,7 +45,7 @@ impl<'a> Triage<'a> {
         }
     }
 
-    fn lacks_control(&self) -> bool {
+    fn lacks_control_quorum(&self) -> bool {
         self.headless.iter().any(|group| GroupId(group.id) == GroupId::CONTROL)
     }
 
@@ -68,7 +68,9 @@ impl<'a> Triage<'a> {
             (standing, all) if standing == all => "nothing is decided, all agents wait".to_owned(),
             (1, all) => format!("1 of {all} partitions decides nothing, and its agents wait"),
             (standing @ 1.., all) => format!("{standing} of {all} partitions decide nothing, and their agents wait"),
-            (0, _) if self.lacks_control() => "within 10 seconds nothing is decided, and all agents wait".to_owned(),
+            (0, _) if self.lacks_control_quorum() => {
+                "within 10 seconds nothing is decided, and all agents wait".to_owned()
+            }
             (0, _) => format!("all agents are being governed{}", self.margin()),
         }
     }
@@ -95,7 +97,7 @@ impl<'a> Triage<'a> {
 
     fn condition(&self) -> Condition {
         match () {
-            () if self.standing.len() == self.partitions.len() || self.lacks_control() => Condition::Unavailable,
+            () if self.standing.len() == self.partitions.len() || self.lacks_control_quorum() => Condition::Unavailable,
             () if !self.standing.is_empty() => Condition::PartlyUnavailable,
             () if self.gone.is_empty() && self.unready.is_empty() && self.headless.is_empty() => Condition::Healthy,
             () => Condition::Degraded,

@@ -50,7 +50,7 @@ impl Health {
             let members = topology.members.iter().filter(|member| member.state == state).count();
             gauge!(MEMBERS, "state" => state.as_str()).set(members as f64);
         }
-        gauge!(MOVES_OPEN).set(topology.changes_open() as f64);
+        gauge!(MOVES_OPEN).set(topology.changes_in_progress() as f64);
         let silent_for = membership.rules.contact.silent_for(now);
         let silent_for = silent_for.unwrap_or_else(|| now.saturating_sub(*self.since.get_or_insert(now)));
         gauge!(CONTROL_SILENT_SECONDS).set(silent_for.as_secs_f64());
@@ -70,7 +70,7 @@ impl Health {
                 continue;
             }
             let progress = group.progress();
-            let copies = topology.copies_wanted(group.id());
+            let copies = topology.replication_target(group.id());
             thin += u32::from(progress.voters.iter().filter(|node| present.contains(node)).count() < copies);
             let before = self.led.get(&group.id()).filter(|(term, _)| *term == progress.term);
             behind = behind.max(before.map_or(0, |(_, last)| lag(&progress, *last, membership.options.node, &present)));

@@ -14,7 +14,7 @@ use nethical_protocol::topology::home::{HomeSpec, SurvivalGoal};
 use nethical_protocol::topology::presets::residency_text;
 use nethical_protocol::topology::{Change, Topology};
 
-use crate::control::change::change_by;
+use crate::control::change::submit_change_as;
 use crate::control::messages::ChangeRulesV1;
 use crate::membership::Membership;
 use crate::membership::placements::{current, present};
@@ -56,7 +56,7 @@ async fn order(
     spec.residency.sort_unstable();
     spec.residency.dedup();
     let name = spec.name.clone();
-    change_by(&membership.control, &by.credential, ChangeRulesV1::Topology(change(spec))).await?;
+    submit_change_as(&membership.control, &by.credential, ChangeRulesV1::Topology(change(spec))).await?;
     let topology = current(membership).await?;
     let present = present(membership);
     let topology = as_reached(&topology, |node| present.contains(&node));
@@ -173,9 +173,9 @@ mod tests {
 
     #[test]
     fn groups_want_as_many_copies_as_their_kind_and_their_residency_allow() {
-        assert_eq!([1, 2, 3].map(|group| topology().copies_wanted(GroupId(group))), [5, 1, 3]);
+        assert_eq!([1, 2, 3].map(|group| topology().replication_target(GroupId(group))), [5, 1, 3]);
         let alone = Topology::initial(&[RingNode::in_region(NodeId(1), "a")], 3);
         let alone = alone.with_homes(&[resident()], None, Default::default()).expect("a valid home");
-        assert_eq!(alone.copies_wanted(GroupId(2)), 3, "it is the cluster that lacks nodes");
+        assert_eq!(alone.replication_target(GroupId(2)), 3, "it is the cluster that lacks nodes");
     }
 }

@@ -15,7 +15,7 @@ use nethical_raft::repair::Salvage;
 
 use crate::membership::Membership;
 use crate::membership::messages::{HelloRequestV1, HelloResponseV1, JoinRequestV2, JoinResponseV2};
-use crate::replicas::leaders::control_here;
+use crate::replicas::leaders::local_control_replica;
 
 /// Time limit for adding a replica. After it, the replica asks again.
 const ADD_TIMEOUT: Duration = Duration::from_secs(5);
@@ -70,7 +70,7 @@ impl HelloRequestV1 {
         // An added partition that has settled was bootstrapped, even if this node has lost it.
         let is_settled = membership.topology.now().placement(group).is_some_and(|placement| placement.is_settled);
         // The cluster log remembers a partition whose only copy is lost.
-        let newest = control_here(&membership.replicas)
+        let newest = local_control_replica(&membership.replicas)
             .and_then(|control| control.machine.lock().log.newest(membership.topology.now().log(group)));
         let has_checkpoint = newest.is_some_and(|newest| newest.size > 0);
         let has_history = has_log || has_checkpoint || (is_settled && membership.topology.was_added(group));

@@ -12,7 +12,7 @@ use nethical_protocol::ids::NodeId;
 use nethical_protocol::ring::RingNode;
 use nethical_protocol::topology::{Change, Member, MemberState, Topology};
 
-use crate::control::change::change_by;
+use crate::control::change::submit_change_as;
 use crate::control::messages::ChangeRulesV1;
 use crate::membership::placements::{self, current, present};
 use crate::membership::{Membership, homes};
@@ -55,7 +55,7 @@ pub async fn invite(
     let topology = current(&membership).await?;
     let node = topology.next_node();
     let invited = Member::new(&RingNode { node, region: region.clone(), zone: zone.clone() }, MemberState::Invited);
-    change_by(&membership.control, &by.credential, ChangeRulesV1::Topology(Change::Invited(invited))).await?;
+    submit_change_as(&membership.control, &by.credential, ChangeRulesV1::Topology(Change::Invited(invited))).await?;
     let members = topology.active().cloned().collect();
     let allowed = topology.homes.iter().filter(|home| home.spec.allows(&region));
     let (home, homes) = (homes::for_new_node(&topology, &region), allowed.map(|home| home.spec.name.clone()).collect());
@@ -110,7 +110,7 @@ pub async fn order(
         return Ok(listed(&membership, moves));
     }
     if is_new {
-        change_by(&membership.control, &by.credential, ChangeRulesV1::Topology(ordered)).await?;
+        submit_change_as(&membership.control, &by.credential, ChangeRulesV1::Topology(ordered)).await?;
         current(&membership).await?;
     }
     Ok(list(membership).await)

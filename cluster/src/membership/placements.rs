@@ -20,7 +20,7 @@ use nethical_protocol::topology::home::Handoff;
 use nethical_protocol::topology::{Change, Member, MemberState, Placement, Topology};
 use nethical_raft::group::{Group, Progress};
 
-use crate::control::change::change_by;
+use crate::control::change::submit_change_as;
 use crate::control::messages::ChangeRulesV1;
 use crate::control::sync;
 use crate::membership::Membership;
@@ -206,7 +206,7 @@ pub(super) async fn check_quorum_without(membership: &Arc<Membership>, node: Nod
 
 /// Moves that a change would cause, for a dry run.
 pub(super) fn planned(membership: &Membership, topology: &Topology, change: &Change) -> Vec<MoveView> {
-    let moves = topology.foresee(change, &present(membership), &membership.machine.short()).into_iter();
+    let moves = topology.predict_moves(change, &present(membership), &membership.machine.short()).into_iter();
     moves
         .filter_map(|(group, to)| Some(plan(topology.placement(group)?, to, "nothing has changed".to_owned())))
         .collect()
@@ -320,7 +320,7 @@ pub async fn order(
         return Ok(PartitionView { moving, ..reports.view(placement, &present) });
     }
     if is_new {
-        change_by(&membership.control, &by.credential, ChangeRulesV1::Topology(ordered)).await?;
+        submit_change_as(&membership.control, &by.credential, ChangeRulesV1::Topology(ordered)).await?;
     }
     let topology = current(&membership).await?;
     Ok(reports.view(topology.placement(group).unwrap_or(placement), &present))

@@ -37,7 +37,7 @@ impl Membership {
         ];
         if self.replicas.backup.is_configured() || self.replicas.backup.witness_refusal.get().is_some() {
             let cleared = || Ok("stops no replica here".to_owned());
-            let counts = |group: GroupId| group == GroupId::META || self.topology.is_settled_here(group);
+            let counts = |group: GroupId| group == GroupId::META || self.topology.is_stable_on_node(group);
             checks.insert(1, check("backup", self.replicas.backup.obstacle(counts).map_or_else(cleared, Err)));
         }
         // Connections outlive a certificate. A node that still decides stays ready.
@@ -87,7 +87,7 @@ impl Membership {
         self.replicas
             .partitions()
             .into_iter()
-            .filter(|replica| self.topology.is_settled_here(replica.group.id()))
+            .filter(|replica| self.topology.is_stable_on_node(replica.group.id()))
             .collect()
     }
 
@@ -102,12 +102,12 @@ impl Membership {
 
     pub(super) fn check_replicas(&self) -> Result<String, String> {
         if let Some((group, why)) =
-            self.replicas.starting.lock().iter().find(|(group, _)| self.topology.is_settled_here(**group))
+            self.replicas.starting.lock().iter().find(|(group, _)| self.topology.is_stable_on_node(**group))
         {
             return Err(format!("partition {group} {why}"));
         }
         let is_missing =
-            |group: &GroupId| self.topology.is_settled_here(*group) && self.replicas.replica(*group).is_none();
+            |group: &GroupId| self.topology.is_stable_on_node(*group) && self.replicas.replica(*group).is_none();
         if let Some(group) = self.topology.partitions().find(is_missing) {
             return Err(format!("partition {group} is starting"));
         }

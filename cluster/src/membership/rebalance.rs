@@ -12,11 +12,11 @@ use nethical_protocol::ids::NodeId;
 use nethical_protocol::sometimes;
 use nethical_protocol::topology::{Addresses, Change, MemberState, Topology};
 
-use crate::control::change::{change, propose_here, topology_of};
+use crate::control::change::{change, propose_as_leader, topology_of};
 use crate::control::messages::ChangeRulesV1;
 use crate::membership::Membership;
 use crate::membership::placements::present;
-use crate::replicas::leaders::{confirmed_leader, control_led_here};
+use crate::replicas::leaders::{confirmed_leader, local_control_leader};
 use crate::rules::ControlCommandV1;
 use crate::rules::topology::TopologyChangeV1;
 
@@ -83,7 +83,7 @@ pub async fn run(membership: Arc<Membership>) {
         let topology = membership.topology.now();
         let now = membership.env.clock.now();
         let ended = invitations.stale(&topology, now).map(|node| Change::Became { node, state: MemberState::Left });
-        if control_led_here(&membership.replicas).is_none() || membership.topology.bootstrap_record().is_none() {
+        if local_control_leader(&membership.replicas).is_none() || membership.topology.bootstrap_record().is_none() {
             // Absences count only while this node leads: otherwise it may be cut off itself.
             absences = Absences::default();
             continue;
@@ -147,7 +147,7 @@ async fn step(membership: &Arc<Membership>, due: Option<Change>) {
     let Some(next) = due.or_else(|| topology.next(&present, &membership.machine.short())) else { return };
     tracing::info!(change = ?next, "the topology changes");
     let request = ControlCommandV1::Topology(TopologyChangeV1 { bootstrapped: Some(topology), change: next });
-    match propose_here(&membership.control, &control, "", request).await {
+    match propose_as_leader(&membership.control, &control, "", request).await {
         Ok(_) => sometimes!(true, "a partition was placed on other nodes"),
         Err(problem) => tracing::debug!(%problem, "the topology changes later"),
     }

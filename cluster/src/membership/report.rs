@@ -51,7 +51,7 @@ fn group_report(membership: &Membership, group: &Group, leaves: u64) -> GroupRep
 /// control group may wait for the backup too.
 fn refusal(membership: &Membership, group: &Group) -> Option<String> {
     if let Some(problem) =
-        membership.replicas.backup.check_cleared(group.id()).err().filter(|_| group.id() != GroupId::META)
+        membership.replicas.backup.require_backup_checked(group.id()).err().filter(|_| group.id() != GroupId::META)
     {
         return Some(problem.detail);
     }

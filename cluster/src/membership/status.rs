@@ -38,7 +38,7 @@ pub async fn cluster_status(membership: &Arc<Membership>) -> ClusterStatus {
     let now_ms = membership.env.clock.wall_ns() / 1_000_000;
     let status_of = |group| PartitionStatus {
         home: topology.placement(group).map(|placement| placement.home.clone()).unwrap_or_default(),
-        copies: topology.copies_wanted(group) as u32,
+        copies: topology.replication_target(group) as u32,
         ..group_status(group, &membership.topology.placed(group), &reports)
     };
     let groups: Vec<PartitionStatus> = membership.topology.groups().map(status_of).collect();
@@ -52,7 +52,7 @@ pub async fn cluster_status(membership: &Arc<Membership>) -> ClusterStatus {
         diagnosis: Diagnosis::default(),
         by: membership.options.node.0,
         copies: topology.replicas,
-        moves: topology.changes_open() as u32,
+        moves: topology.changes_in_progress() as u32,
         survival: if topology.homes.is_empty() { String::new() } else { reached.survival(None).to_string() },
         warnings: warnings.into_iter().collect(),
         outages: outages.unique_by(|outage| outage.split(": ").next()).cloned().collect(),

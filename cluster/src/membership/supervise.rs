@@ -79,7 +79,7 @@ pub async fn remember_bootstrap(membership: Arc<Membership>) {
     // A node with the mark creates no group, so its own groups must be durable first.
     let has_started = || {
         let is_missing =
-            |group| membership.topology.is_settled_here(group) && membership.replicas.replica(group).is_none();
+            |group| membership.topology.is_stable_on_node(group) && membership.replicas.replica(group).is_none();
         !membership.topology.groups().any(is_missing) && membership.replicas.starting.lock().is_empty()
     };
     while !has_started() || membership.replicas.wal.flush().await.is_err() {
@@ -155,7 +155,7 @@ pub(crate) async fn round(
     let now = membership.env.clock.now();
     let progress = group.progress();
     let index_min = memory.successor_index_min(group.log().last_index());
-    membership.replicas.note_acknowledged(group.id(), &progress);
+    membership.replicas.record_acknowledged(group.id(), &progress);
     let pinned_max = probe::knob("snapshot.pinned-segments", WAL_PINNED_SEGMENTS_MAX);
     let pins = group.log().pinned_segments() > pinned_max;
     let new_bytes = group.log().bytes_after(progress.snapshot);

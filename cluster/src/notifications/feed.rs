@@ -67,7 +67,8 @@ impl Found {
         let is_general = channel.spec.approvers.is_empty();
         match &self.topic {
             Topic::Event(kind, groups) if channel.takes(*kind, &self.tenant) => {
-                let is_reached = || view.channels().taking(*kind, &self.tenant).any(|other| other.reaches(groups));
+                let is_reached =
+                    || view.channels().subscribed_to(*kind, &self.tenant).any(|other| other.reaches(groups));
                 channel.reaches(groups) || is_general && (groups.is_empty() || !is_reached())
             }
             Topic::Change(kind, _) => tells_changes && is_general && channel.takes(*kind, &self.tenant),
@@ -152,7 +153,7 @@ async fn topics_of(reader: &AuditReader, view: &ControlView, leaf: &LeafV1) -> R
     let kind = match &leaf.event {
         LeafEvent::Decision(decided) => return Ok(of_decision(view, decided)),
         LeafEvent::ReservationEnded(ended) => {
-            let near = ended.quota.iter().filter(|(quota, _)| is_worth_a_look(view, quota));
+            let near = ended.quota.iter().filter(|(quota, _)| may_have_event(view, quota));
             return Ok(near.map(|(quota, _)| Topic::Usage(LimitNumber(quota.limit), false)).collect());
         }
         LeafEvent::HoldPlaced(_) => EventType::AgentQuarantined,
@@ -183,7 +184,7 @@ async fn topics_of(reader: &AuditReader, view: &ControlView, leaf: &LeafV1) -> R
 
 /// True if the state of a limit in a leaf may call for a notice. Rates and calls in flight fill up
 /// and empty all the time. A leaf may miss what other partitions have lately spent of a shared budget.
-fn is_worth_a_look(view: &ControlView, quota: &QuotaLeaf) -> bool {
+fn may_have_event(view: &ControlView, quota: &QuotaLeaf) -> bool {
     let is_violated = quota.flags & 1 == 1;
     let left = u128::from(quota.remaining);
     let Some(spec) = view.limit(LimitNumber(quota.limit)).filter(|_| is_violated || left * 2 <= u128::from(quota.cap))
@@ -199,7 +200,7 @@ fn approvers_of(view: &ControlView, escalated: &DecisionLeaf) -> Vec<Arc<str>> {
 }
 
 fn of_decision(view: &ControlView, decided: &DecisionLeaf) -> Vec<Topic> {
-    let near = decided.quota.iter().filter(|quota| is_worth_a_look(view, quota));
+    let near = decided.quota.iter().filter(|quota| may_have_event(view, quota));
     let mut topics: Vec<Topic> =
         near.map(|quota| Topic::Usage(LimitNumber(quota.limit), quota.flags & 1 == 1)).collect();
     if decided.verdict == Verdict::Allow as u8 && decided.policy_verdict == Verdict::Allow as u8 {

@@ -66,7 +66,7 @@ pub(super) async fn watch(term: &Term, progress: &mut Progress, found: &[Found],
     let is_told = |tenant: &str| {
         [EventType::LimitWarning, EventType::LimitExhausted]
             .into_iter()
-            .any(|kind| view.channels().taking(kind, tenant).next().is_some())
+            .any(|kind| view.channels().subscribed_to(kind, tenant).next().is_some())
     };
     let mut counters = BTreeMap::new();
     let mut next = next;
@@ -168,7 +168,7 @@ async fn remind(term: &Term) {
     let kind = NoticeKind::ApprovalExpiring;
     let is_told = |tenant| {
         view.tenant_of(tenant).is_ok_and(|tenant| {
-            view.channels().taking(EventType::ApprovalExpiring, &tenant.spec.tenant).next().is_some()
+            view.channels().subscribed_to(EventType::ApprovalExpiring, &tenant.spec.tenant).next().is_some()
         })
     };
     let due: Vec<NoticeV1> = {
@@ -207,8 +207,9 @@ pub async fn watch_alarms(notifications: Arc<Notifications>) {
         let alarms = notifications.segment_writer.correlation.lock().alarms();
         for alarm in alarms.into_iter().filter(move |alarm| alarm.number >= next) {
             let tenant = view.tenant_of(alarm.tenant).ok();
-            let tenant = tenant
-                .filter(|tenant| view.channels().taking(EventType::AlarmRaised, &tenant.spec.tenant).next().is_some());
+            let tenant = tenant.filter(|tenant| {
+                view.channels().subscribed_to(EventType::AlarmRaised, &tenant.spec.tenant).next().is_some()
+            });
             let number = Pattern::ALL.iter().position(|pattern| *pattern == alarm.pattern).unwrap_or(0) as u32;
             let notice = NoticeV1 {
                 mark: mark_of(NoticeKind::Alarm, alarm.tenant, &[number.into()]),

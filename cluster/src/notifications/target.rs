@@ -63,13 +63,20 @@ impl Target {
             newest.ok_or_else(|| Problem::new(Code::NotReady, "this node has no key-encryption key"))?;
         let mut nonce = [0; 12];
         env.scope.fill(&mut nonce);
-        Ok(keys::seal_secret(ring_key, *id, nonce, &owner(spec), &serde_json::to_vec(self).expect("it is plain data")))
+        Ok(keys::encrypt_secret(
+            ring_key,
+            *id,
+            nonce,
+            &owner(spec),
+            &serde_json::to_vec(self).expect("it is plain data"),
+        ))
     }
 
     /// Decrypts the target of a channel.
     pub fn open(keyring: &Keyring, channel: &ChannelV1) -> Result<Self, DeliveryError> {
         let ring_key = keys::wrapped_key_id(&channel.sealed).and_then(|id| keyring.ring_keys.get(&id));
-        let opened = ring_key.and_then(|ring_key| keys::open_secret(ring_key, &owner(&channel.spec), &channel.sealed));
+        let opened =
+            ring_key.and_then(|ring_key| keys::decrypt_secret(ring_key, &owner(&channel.spec), &channel.sealed));
         let target = opened.and_then(|opened| serde_json::from_slice(&opened).ok());
         target.ok_or_else(|| DeliveryError::transient("this node cannot decrypt the channel; put it again"))
     }

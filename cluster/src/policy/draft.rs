@@ -34,7 +34,7 @@ pub async fn check(policy: Arc<Policies>, tenant: Option<String>, draft: PolicyD
         action.check_bounds()?;
     }
 
-    let turn = policy.take_turn().await?;
+    let turn = policy.acquire_slot().await?;
     let validated = policy.control.validator().check(Owner::of(tenant.as_deref()), &draft.text, action.clone()).await?;
     let valid = match validated {
         Validated::Valid(valid) => valid,
@@ -45,12 +45,12 @@ pub async fn check(policy: Arc<Policies>, tenant: Option<String>, draft: PolicyD
 
     // The work keeps the turn, also if its caller leaves.
     let pool = policy.reader.env.blocking_pool.clone();
-    let checked = run_blocking(&*pool, move || (try_out(&policy, tenant, &valid, action), turn).0).await;
+    let checked = run_blocking(&*pool, move || (evaluate_draft(&policy, tenant, &valid, action), turn).0).await;
     checked.unwrap_or_else(|| Err(Problem::new(Code::Internal, "the check of the draft has failed")))
 }
 
 /// Evaluates some harmless actions with a valid draft, and the caller's action.
-fn try_out(
+fn evaluate_draft(
     policy: &Policies,
     tenant: Option<String>,
     valid: &ValidBundle,

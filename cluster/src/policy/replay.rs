@@ -46,7 +46,7 @@ type ReplayCursor = (GroupId, Option<u64>);
 /// One page of a replay.
 pub async fn replay(policy: Arc<Policies>, query: ReplayQuery, text: String) -> Result<ReplayPage, Problem> {
     let tenant = query.tenant.as_deref();
-    let turn = policy.take_turn().await?;
+    let turn = policy.acquire_slot().await?;
     let candidate = policy.control.validator().validate(Owner::of(tenant), &text).await?;
     let (mut page, groups) = Page::of(&policy, tenant, candidate).await?;
     drop(turn);

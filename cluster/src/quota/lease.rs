@@ -30,15 +30,15 @@ use crate::runtime::rpc::LeaderError;
 /// Maximum wait of a child for its parent. Covers a recall, three commits of 120 ms, and two round
 /// trips of 330 ms: the first node that is asked may only name the leader.
 const PARENT_TIMEOUT: Duration = Duration::from_millis(2_500);
-/// Maximum wait of a parent for other children's returns. Covers [`KEPT_TIMEOUT`], one commit and
+/// Maximum wait of a parent for other children's returns. Covers [`IN_USE_TIMEOUT`], one commit and
 /// two such round trips.
 const RECALL_TIMEOUT: Duration = Duration::from_millis(1_300);
 /// Maximum wait of a child until its actions release units that it should return. Slightly longer
 /// than actions may keep unneeded units (`PINNED_AFTER_NS`), so that an action which needs nothing
 /// else can get them.
-const KEPT_TIMEOUT: Duration = Duration::from_millis(400);
+const IN_USE_TIMEOUT: Duration = Duration::from_millis(400);
 /// Interval between two checks of units still in use.
-const KEPT_POLL_INTERVAL: Duration = Duration::from_millis(20);
+const IN_USE_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Time limit for an entry in the group's own log.
 const PROPOSE_TIMEOUT: Duration = Duration::from_millis(1_000);
 
@@ -86,7 +86,7 @@ async fn fetch(
 pub fn fetch_ahead(quota: &Arc<Quota>, leader_state: &Arc<LeaderState>, ahead: &[LeasePrefetchV1]) {
     for one in ahead {
         let request = leader_state.machine().lock().ledger.prefetch_request(one, quota.env.clock.wall_ns());
-        if let Some(request) = request.filter(|request| leader_state.fetches.join_ahead(*request)) {
+        if let Some(request) = request.filter(|request| leader_state.fetches.request_prefetch(*request)) {
             quota.env.scope.spawn(fetch_and_notify(quota.clone(), leader_state.clone(), place_of(&request)));
         }
     }
@@ -101,7 +101,7 @@ pub async fn run_renewals(quota: Arc<Quota>) {
             let admitted: Vec<LeaseDemandV1> = {
                 let machine = leader_state.machine().lock();
                 let due = machine.ledger.due_leases(quota.env.clock.wall_ns());
-                due.filter(|request| leader_state.fetches.join_ahead(*request)).collect()
+                due.filter(|request| leader_state.fetches.request_prefetch(*request)).collect()
             };
             for request in admitted {
                 quota.env.scope.spawn(fetch_and_notify(quota.clone(), leader_state.clone(), place_of(&request)));
@@ -200,7 +200,7 @@ pub(crate) fn parent_of(quota: &Quota, lease: &LeaseKey) -> Option<GroupId> {
 pub(crate) fn parent_in(topology: &Topology, view: &ControlView, lease: &LeaseKey) -> Option<GroupId> {
     let home = match lease.tenant.is_none() {
         true => topology.homes.first(),
-        false => topology.home(view.tenant_of(lease.tenant).ok()?.spec.own_home()),
+        false => topology.home(view.tenant_of(lease.tenant).ok()?.spec.default_home_name()),
     };
     home?.lease_parent(lease.slot)
 }
@@ -252,7 +252,7 @@ async fn grant(
         // Only if every group has answered, it is certain that nothing is left.
         Ok(again) if everybody => {
             sometimes!(again.given(&request) > 0, "a parent had less left than who waited needed");
-            leader_state.fetches.note_drained(&request, quota.env.clock.now());
+            leader_state.fetches.record_drained(&request, quota.env.clock.now());
             Ok(again.take(&request, true))
         }
         Ok(again) if again.given(&request) > 0 => Ok(again.take(&request, false)),
@@ -361,7 +361,7 @@ impl RecallRequestV1 {
 /// them. It also waits for a renewal under way: the parent must not refuse for lack of units that
 /// are on their way here.
 async fn give_back(replica: &PartitionReplica, leader_state: &LeaderState, lease: LeaseKey) -> Option<CountersV1> {
-    let until = leader_state.now() + KEPT_TIMEOUT;
+    let until = leader_state.now() + IN_USE_TIMEOUT;
     loop {
         let is_renewing = leader_state.fetches.is_renewing(&lease) && leader_state.now() < until;
         let share = replica.machine.lock().ledger.share(&lease);
@@ -373,7 +373,7 @@ async fn give_back(replica: &PartitionReplica, leader_state: &LeaderState, lease
             break;
         }
         sometimes!(!is_renewing, "a recall waited for an action that kept a share");
-        clock.sleep(KEPT_POLL_INTERVAL).await;
+        clock.sleep(IN_USE_POLL_INTERVAL).await;
     }
     let proposed = replica.propose(leader_state, HeaderV1::LeaseReturn(lease), Vec::new(), PROPOSE_TIMEOUT).await;
     let (entry, at) = proposed.ok()?;

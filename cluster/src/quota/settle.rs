@@ -37,11 +37,11 @@ impl SettleRequestV1 {
     /// Settles a reservation, if this node leads the decision's group.
     pub(crate) async fn handle(self, quota: Arc<Quota>, _: NodeId) -> SettleResponseV1 {
         let (replica, leader_state) = local_leader(&quota.replicas, self.decision.log.group)?;
-        Ok(settle_here(&quota, &replica, &leader_state, &self).await?)
+        Ok(settle_as_leader(&quota, &replica, &leader_state, &self).await?)
     }
 }
 
-async fn settle_here(
+async fn settle_as_leader(
     quota: &Quota,
     replica: &PartitionReplica,
     leader_state: &LeaderState,
@@ -161,7 +161,7 @@ fn add_derived(
             used.extend(total.is_none().then(|| (id(TOKENS), tokens.total())));
             price.map(|price| (price, price.of(tokens)))
         }
-        (None, total) => price.zip(total).map(|(price, total)| (price, price.most_of_total(total))),
+        (None, total) => price.zip(total).map(|(price, total)| (price, price.max_cost_of_total(total))),
     };
     let money = money.filter(|(price, _)| find(used, &price.unit).is_none());
     used.extend(money.map(|(price, amount)| (id(&price.unit), amount)));

@@ -48,14 +48,18 @@ pub fn unknown_home() -> Problem {
 }
 
 /// Problem for an agent whose slot is not decided in the partition that was asked.
-pub fn slot_elsewhere() -> Problem {
+pub fn wrong_partition_error() -> Problem {
     Problem::new(Code::NotReady, "the agent's slot is being handed to another partition").retry_after_ms(100)
 }
 
 /// Fails if agents have left a ledger in a handoff of whose end the asking node does not know: it
 /// might find them nowhere. See [`call_owners`].
 pub fn check_handoffs_known(ledger: &Ledger, ended_below: u64) -> Result<(), Problem> {
-    if ledger.ownership().last_release.is_some_and(|id| id >= ended_below) { Err(slot_elsewhere()) } else { Ok(()) }
+    if ledger.ownership().last_release.is_some_and(|id| id >= ended_below) {
+        Err(wrong_partition_error())
+    } else {
+        Ok(())
+    }
 }
 
 /// This node's term as leader of a group. The error names the node to ask instead.
@@ -87,22 +91,22 @@ pub async fn confirmed_local_leader(
 pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// This node's replica of the control group, if there is one.
-pub(crate) fn control_here(replicas: &LocalReplicas) -> Option<SystemReplica<ControlMachine>> {
+pub(crate) fn local_control_replica(replicas: &LocalReplicas) -> Option<SystemReplica<ControlMachine>> {
     replicas.control.read().clone()
 }
 
 /// This node's replica of the control group, if it is the leader and is cleared to act. No quorum
 /// has confirmed that.
-pub(crate) fn control_led_here(replicas: &LocalReplicas) -> Option<SystemReplica<ControlMachine>> {
-    let is_cleared = replicas.backup.check_cleared(GroupId::CONTROL).is_ok();
-    control_here(replicas).filter(|control| is_cleared && control.group.leadership().borrow().here)
+pub(crate) fn local_control_leader(replicas: &LocalReplicas) -> Option<SystemReplica<ControlMachine>> {
+    let is_cleared = replicas.backup.require_backup_checked(GroupId::CONTROL).is_ok();
+    local_control_replica(replicas).filter(|control| is_cleared && control.group.leadership().borrow().here)
 }
 
 /// Node to ask as leader of the control group: this node if it leads, else the last one that was
 /// named, the one that this node's replica follows, or any member.
 pub(crate) fn control_leader(replicas: &LocalReplicas) -> Option<NodeId> {
     let own = replicas.options.node;
-    if control_led_here(replicas).is_some() {
+    if local_control_leader(replicas).is_some() {
         return Some(own);
     }
     let named = *replicas.control_hint.lock();
@@ -145,7 +149,7 @@ fn candidates(replicas: &LocalReplicas) -> impl Iterator<Item = NodeId> + use<> 
 /// This node's replica of the control group, if a quorum has just confirmed it as leader.
 pub(crate) async fn confirmed_leader(replicas: &LocalReplicas) -> Result<SystemReplica<ControlMachine>, Option<u64>> {
     let hint = || replicas.known_leader(GroupId::CONTROL).map(|node| node.0);
-    let control = control_led_here(replicas).ok_or_else(hint)?;
+    let control = local_control_leader(replicas).ok_or_else(hint)?;
     match timeout(&*replicas.env.clock, CALL_TIMEOUT, control.group.confirm()).await {
         Some(Ok(())) => Ok(control),
         _ => Err(None),

@@ -22,8 +22,8 @@ use crate::decide::actor::command::{Builder, Evaluated};
 use crate::decide::actor::term::LeaderState;
 use crate::decide::apply::leaf;
 use crate::decide::reply::{NameSources, dry_run_of, name_unpriced};
-use crate::replicas::leaders::{call_leader, confirmed_local_leader, slot_elsewhere};
-use crate::route::here::{add_grounds, agents_full};
+use crate::replicas::leaders::{call_leader, confirmed_local_leader, wrong_partition_error};
+use crate::route::here::{add_danger_reasons, agent_capacity_error};
 use crate::route::messages::{DryRunRequestV1, DryRunResponseV1};
 use crate::route::{Decider, GroupBatch, Router, Split};
 
@@ -40,7 +40,7 @@ impl Decider {
         let until = self.router.env.clock.now() + max_wait;
         async move {
             let clock = &decider.router.env.clock;
-            let moving = slot_elsewhere();
+            let moving = wrong_partition_error();
             let mut results = decider.query(actions.clone(), until).await;
             loop {
                 let is_moving = |at: &usize| results[*at].as_ref().err() == Some(&moving);
@@ -74,7 +74,7 @@ impl Decider {
 
     /// Problem for a tenant that does not exist. A dry run creates none.
     fn unknown(&self, tenant: &str) -> Problem {
-        let problem = self.router.rules.no_tenant(tenant);
+        let problem = self.router.rules.unknown_tenant_error(tenant);
         match problem.code == Code::UnknownTenant && self.router.options.open_tenants {
             true => Problem::new(problem.code, format!("{}: its first decision creates it", problem.detail)),
             false => problem,
@@ -110,11 +110,11 @@ impl DryRunRequestV1 {
         let max_wait = Duration::from_millis(self.deadline_ms).min(CONFIRM_TIMEOUT);
         let (_, leader_state) = confirmed_local_leader(&router.replicas, GroupId(self.group), max_wait).await?;
         leader_state.check_may_decide()?;
-        dry_run_here(&router, &leader_state, &self.actions).await
+        dry_run_as_leader(&router, &leader_state, &self.actions).await
     }
 }
 
-async fn dry_run_here(router: &Router, leader_state: &LeaderState, actions: &[Action]) -> DryRunResponseV1 {
+async fn dry_run_as_leader(router: &Router, leader_state: &LeaderState, actions: &[Action]) -> DryRunResponseV1 {
     let now_ns = router.env.clock.wall_ns();
     if !has_expired(leader_state, now_ns).await {
         let detail = "the partition makes no progress, so expired entries still count there";
@@ -166,14 +166,14 @@ fn judge(router: &Router, leader_state: &LeaderState, action: &Action, now_ns: u
                 let words = NameSources { cluster, view: &view };
                 let mut dry_run = dry_run_of(words, &action.request_id, &foretold, action.explain);
                 name_unpriced(&mut dry_run.reasons, &view, &action.name);
-                add_grounds(&mut dry_run.reasons, grounds);
+                add_danger_reasons(&mut dry_run.reasons, grounds);
                 dry_run.barred = view.bundles_of(&foretold).is_some_and(|found| found.bars(action, &foretold.rules));
                 return Ok(dry_run);
             }
             Err(DecideRejection::Stale(_)) => {}
             Err(DecideRejection::UnknownTenant) => return Err(absent()),
-            Err(DecideRejection::SlotElsewhere) => return Err(slot_elsewhere()),
-            Err(DecideRejection::AgentsFull) => return Err(agents_full()),
+            Err(DecideRejection::SlotElsewhere) => return Err(wrong_partition_error()),
+            Err(DecideRejection::AgentsFull) => return Err(agent_capacity_error()),
         }
     }
     Err(Problem::new(Code::StaleEvaluation, "the agent changed while its action was evaluated").retry_after_ms(100))

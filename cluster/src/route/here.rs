@@ -26,7 +26,7 @@ use crate::decide::actor::term::LeaderState;
 use crate::decide::apply::AppliedEntry;
 use crate::decide::reply::{NameSources, ReplyOptions, check_obligations_known, decision_of, name_unpriced};
 use crate::quota::lease;
-use crate::replicas::leaders::slot_elsewhere;
+use crate::replicas::leaders::wrong_partition_error;
 use crate::route::Router;
 use crate::rules::view::Tenant;
 use crate::runtime::spans;
@@ -58,7 +58,7 @@ enum Pending {
 
 /// Starts deciding actions in a term that this node leads. On return, the actors have received them
 /// in order.
-pub fn decide_here(
+pub fn decide_as_leader(
     router: Arc<Router>,
     leader_state: Arc<LeaderState>,
     actions: Vec<Arc<Action>>,
@@ -136,7 +136,7 @@ async fn answer(
                     if !decision.allowed {
                         name_unpriced(&mut decision.reasons, &router.rules.view(), &asked.action.name);
                     }
-                    add_grounds(&mut decision.reasons, grounds);
+                    add_danger_reasons(&mut decision.reasons, grounds);
                     // A repeat has the same arguments, and so gets the same transform.
                     if let Some(tenant) = asked.tenant.as_ref().filter(|_| !decision.obligations.is_empty()) {
                         redact::apply_obligations(
@@ -238,8 +238,8 @@ async fn applied(
             let detail = format!("requests issued before {low_water_ms} ms since 1970 are not remembered any more");
             Err(Problem::new(Code::RequestTooOld, detail))
         }
-        OutcomeV1::SlotElsewhere => Err(slot_elsewhere()),
-        OutcomeV1::AgentsFull => Err(agents_full()),
+        OutcomeV1::SlotElsewhere => Err(wrong_partition_error()),
+        OutcomeV1::AgentsFull => Err(agent_capacity_error()),
         OutcomeV1::UnknownTenant => {
             Err(Problem::new(Code::NotReady, "the tenant has not reached this partition yet").retry_after_ms(100))
         }
@@ -293,14 +293,14 @@ fn decision(
 }
 
 /// Problem for an action of a new agent that the tenant has no capacity for.
-pub(super) fn agents_full() -> Problem {
+pub(super) fn agent_capacity_error() -> Problem {
     let detail = "the tenant has so many agents that are held or terminated, or were denied within the hour, \
         that the partition keeps no new one for it: release some";
     Problem::new(Code::TenantFull, detail)
 }
 
 /// Adds what made an action's rules match to the reasons of its answer.
-pub(super) fn add_grounds(reasons: &mut Vec<Reason>, grounds: Vec<String>) {
+pub(super) fn add_danger_reasons(reasons: &mut Vec<Reason>, grounds: Vec<String>) {
     reasons.extend(grounds.into_iter().map(|detail| Reason { code: "danger".to_owned(), detail }));
 }
 

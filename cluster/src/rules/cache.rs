@@ -78,9 +78,9 @@ impl Rules {
         Ok(view)
     }
 
-    /// A tenant that a caller names. Fails with [`Rules::no_tenant`].
+    /// A tenant that a caller names. Fails with [`Rules::unknown_tenant_error`].
     pub fn tenant(&self, name: &str) -> Result<Arc<Tenant>, Problem> {
-        self.view().tenant(name).cloned().ok_or_else(|| self.no_tenant(name))
+        self.view().tenant(name).cloned().ok_or_else(|| self.unknown_tenant_error(name))
     }
 
     /// Keyed id of the tenant to which a query is restricted, if any.
@@ -90,7 +90,7 @@ impl Rules {
 
     /// Problem for an unknown tenant. If this node may not have heard of it yet, the caller is
     /// asked to try again.
-    pub fn no_tenant(&self, name: &str) -> Problem {
+    pub fn unknown_tenant_error(&self, name: &str) -> Problem {
         match self.check_caught_up() {
             Ok(()) => Problem::new(Code::UnknownTenant, format!("there is no tenant {name:?}")),
             Err(not_heard) => not_heard,
@@ -101,7 +101,7 @@ impl Rules {
     /// name is not probably a misspelling. Only there, the problem reveals a similar tenant's name.
     pub fn may_create(&self, name: &str) -> Result<(), Problem> {
         if !self.options.open_tenants {
-            return Err(self.no_tenant(name));
+            return Err(self.unknown_tenant_error(name));
         }
         let view = self.view();
         if view.ended().get(name).is_some() {

@@ -99,7 +99,7 @@ impl Channels {
     }
 
     /// The channels that take an event of a tenant.
-    pub fn taking<'a>(&'a self, kind: EventType, tenant: &'a str) -> impl Iterator<Item = &'a Arc<ChannelV1>> {
+    pub fn subscribed_to<'a>(&'a self, kind: EventType, tenant: &'a str) -> impl Iterator<Item = &'a Arc<ChannelV1>> {
         self.of_tenant("").chain(self.of_tenant(tenant)).filter(move |channel| channel.takes(kind, tenant))
     }
 }

@@ -73,7 +73,11 @@ pub fn merge(spec: &mut TenantSpec, old: Option<&TenantSpec>) -> Result<(), Prob
         return Ok(());
     };
     if spec.home.is_some() && spec.home != old.home {
-        return Err(invalid(format!("tenant {} is at home in {}, which never changes", spec.tenant, old.own_home())));
+        return Err(invalid(format!(
+            "tenant {} is at home in {}, which never changes",
+            spec.tenant,
+            old.default_home_name()
+        )));
     }
     if changed.is_some() && old.pending_agent_homes.is_some() && changed != old.pending_agent_homes {
         let detail = format!("other rules for the homes of the agents of {} are being checked", spec.tenant);

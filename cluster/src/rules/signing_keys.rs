@@ -210,7 +210,7 @@ impl Signing {
                 keys.push(CosignerKey { public: *public, reason: reason.clone(), since_ns: *at_ns, until_ns: None });
             }
             SigningEventV1::Restored { leaf, at_ns } => {
-                for key in self.keys.iter_mut().filter(|key| key.generation.is_in_force()) {
+                for key in self.keys.iter_mut().filter(|key| key.generation.is_currently_active()) {
                     (key.generation.until_leaf, key.retired_ns) = (Some(*leaf), Some(*at_ns));
                 }
                 let asked = PendingRotation { reason: "restore".to_owned(), overlap_ns: 0, at_ns: *at_ns };
@@ -269,12 +269,12 @@ impl Signing {
     /// Older generation that still signs beside the newest one.
     pub fn overlapping(&self) -> Option<&ClusterKey> {
         let (_, older) = self.keys.split_last()?;
-        older.iter().find(|key| key.generation.is_in_force())
+        older.iter().find(|key| key.generation.is_currently_active())
     }
 
     /// Retired generations whose seeds may still exist.
     pub fn retiring(&self) -> impl Iterator<Item = &ClusterKey> {
-        self.keys.iter().filter(|key| !key.generation.is_in_force() && !key.is_destroyed)
+        self.keys.iter().filter(|key| !key.generation.is_currently_active() && !key.is_destroyed)
     }
 
     /// Current and earlier keys of each node that ever rotated its own key, oldest first.

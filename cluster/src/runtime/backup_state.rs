@@ -84,7 +84,7 @@ impl BackupState {
     }
 
     /// Fails with `not-ready` unless this node's replica of a group may decide and sign.
-    pub fn check_cleared(&self, group: GroupId) -> Result<(), Problem> {
+    pub fn require_backup_checked(&self, group: GroupId) -> Result<(), Problem> {
         if let Some(why) = self.witness_refusal.get() {
             return Err(Problem::new(Code::NotReady, why.clone()).retry_after_ms(RETRY_MS));
         }
@@ -114,7 +114,7 @@ impl BackupState {
 
     /// Changes a replica's clearance. A refusal stays, and nothing but a refusal ends a clearance.
     /// Returns true if it has changed.
-    pub fn set_clearance(&self, group: GroupId, next: BackupCheck) -> bool {
+    pub fn set_backup_check(&self, group: GroupId, next: BackupCheck) -> bool {
         let mut clearances = self.clearances.write();
         match (clearances.get(&group), &next) {
             (Some(BackupCheck::Refused(_)), _)
@@ -124,7 +124,7 @@ impl BackupState {
     }
 
     /// Forgets the clearance of a replica that has left this node.
-    pub fn remove_clearance(&self, group: GroupId) {
+    pub fn remove_backup_check(&self, group: GroupId) {
         self.clearances.write().remove(&group);
     }
 
@@ -154,13 +154,13 @@ impl BackupState {
     }
 
     /// True if no backup has any of these key-encryption keys of a group that this node leads.
-    pub fn has_forgotten(&self, group: GroupId, past: &[u64]) -> bool {
+    pub fn has_deleted_keks(&self, group: GroupId, past: &[u64]) -> bool {
         let lacks_all = |rings: Vec<u64>| !rings.iter().any(|ring| past.contains(ring));
         !self.is_configured || self.progress(group).is_some_and(|of| of.is_excluded || of.rings.is_some_and(lacks_all))
     }
 
     /// Asks for a backup of a group without the usual pause, as after an administrator's order.
-    pub fn hurry(&self, group: GroupId) {
+    pub fn request_immediate_backup(&self, group: GroupId) {
         if self.is_configured {
             self.hurried.lock().insert(group);
         }
@@ -171,7 +171,7 @@ impl BackupState {
         if let Some(progress) = self.progress.lock().get_mut(&group) {
             progress.wants_base = true;
         }
-        self.hurry(group);
+        self.request_immediate_backup(group);
     }
 
     /// Waits until the backup has a log up to this Raft index, on the group's leader. Returns false
@@ -181,7 +181,7 @@ impl BackupState {
             || !self.is_configured || self.progress(group).is_some_and(|of| of.is_excluded || of.index >= index);
         let until = clock.now() + WAIT_MAX;
         if !is_done() {
-            self.hurry(group);
+            self.request_immediate_backup(group);
         }
         while !is_done() && clock.now() < until {
             clock.sleep(POLL_INTERVAL).await;
@@ -189,8 +189,8 @@ impl BackupState {
         is_done()
     }
 
-    /// True if [`BackupState::hurry`] was called for a group since the last call of this function.
-    pub fn take_hurry(&self, group: GroupId) -> bool {
+    /// True if [`BackupState::request_immediate_backup`] was called for a group since the last call of this function.
+    pub fn take_immediate_backup_request(&self, group: GroupId) -> bool {
         self.hurried.lock().remove(&group)
     }
 }
@@ -203,28 +203,28 @@ mod tests {
 
     #[test]
     fn an_outage_of_the_store_does_not_end_a_clearance_and_nothing_ends_a_refusal() {
-        assert!(BackupState::new(false).check_cleared(GROUP).is_ok());
+        assert!(BackupState::new(false).require_backup_checked(GROUP).is_ok());
         let state = BackupState::new(true);
         let after = |next| {
-            state.set_clearance(GROUP, next);
-            state.check_cleared(GROUP).map_err(|problem| problem.detail)
+            state.set_backup_check(GROUP, next);
+            state.require_backup_checked(GROUP).map_err(|problem| problem.detail)
         };
         assert_eq!(after(BackupCheck::Pending("away".into())), Err("away".into()));
         assert_eq!(after(BackupCheck::Cleared), Ok(()));
         assert_eq!(after(BackupCheck::Pending("away".into())), Ok(()));
         assert_eq!(after(BackupCheck::Refused("old".into())), Err("old".into()));
         assert_eq!(after(BackupCheck::Cleared), Err("old".into()));
-        state.set_clearance(GroupId(3), BackupCheck::Cleared);
-        assert!(state.check_cleared(GroupId(3)).is_err(), "it is on the same disk");
+        state.set_backup_check(GroupId(3), BackupCheck::Cleared);
+        assert!(state.require_backup_checked(GroupId(3)).is_err(), "it is on the same disk");
     }
 
     #[test]
     fn a_key_is_forgotten_only_once_the_store_is_known_to_lack_it() {
         let state = BackupState::new(true);
-        assert!(!state.has_forgotten(GROUP, &[7]));
+        assert!(!state.has_deleted_keks(GROUP, &[7]));
         for (rings, is_forgotten) in [(None, false), (Some(vec![7, 8]), false), (Some(vec![8]), true)] {
             state.update(GROUP, |progress| progress.rings = rings);
-            assert_eq!(state.has_forgotten(GROUP, &[7]), is_forgotten);
+            assert_eq!(state.has_deleted_keks(GROUP, &[7]), is_forgotten);
         }
     }
 }

@@ -161,7 +161,7 @@ pub fn differences(record: &BootstrapRecordV1, options: &Options) -> Vec<String>
 }
 
 /// Describes the difference if the record is of another cluster than the one that this node knows.
-pub fn other_bootstrap(record: &BootstrapRecordV1, cluster_id: Option<&[u8; 32]>) -> Option<String> {
+pub fn bootstrap_mismatch(record: &BootstrapRecordV1, cluster_id: Option<&[u8; 32]>) -> Option<String> {
     let own = short(cluster_id.filter(|own| **own != record.cluster_id)?);
     let bootstrapped = short(&record.cluster_id);
     Some(format!("the cluster's id is {own} on this node, but was {bootstrapped} when the cluster was bootstrapped"))

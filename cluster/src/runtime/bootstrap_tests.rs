@@ -189,8 +189,8 @@ async fn a_disk_from_before_the_id_was_made_is_refused_by_a_node_that_has_a_clus
 
 #[test]
 fn a_record_of_another_cluster_is_a_difference() {
-    assert_eq!(other_bootstrap(&record(), Some(&[1; 32])).or(other_bootstrap(&record(), None)), None);
-    let told = other_bootstrap(&record(), Some(&[9; 32])).unwrap();
+    assert_eq!(bootstrap_mismatch(&record(), Some(&[1; 32])).or(bootstrap_mismatch(&record(), None)), None);
+    let told = bootstrap_mismatch(&record(), Some(&[9; 32])).unwrap();
     let words = "the cluster's id is 09090909… on this node, but was 01010101… when the cluster was bootstrapped";
     assert_eq!(told, words);
 }

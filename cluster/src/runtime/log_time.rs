@@ -62,16 +62,16 @@ impl ClockMonitor {
 
     /// Notes a time that is known not to be in the future: a log time, or one that an operator has
     /// confirmed.
-    pub fn note_past(&self, at_ns: u64) {
+    pub fn record_past_time(&self, at_ns: u64) {
         self.latest_ns.fetch_max(at_ns, Ordering::Relaxed);
     }
 
     /// Notes this node's clock if it is plausible. A node without partitions sees no log time.
-    pub fn note_clock(&self, clock: &dyn Clock) {
+    pub fn record_own_clock(&self, clock: &dyn Clock) {
         let latest_ns = self.latest_ns.load(Ordering::Relaxed);
         let wall_ns = clock.wall_ns();
         if latest_ns > 0 && wall_ns.saturating_sub(latest_ns) <= self.gap_max_ns {
-            self.note_past(wall_ns);
+            self.record_past_time(wall_ns);
         }
     }
 
@@ -241,7 +241,7 @@ impl LogTimeStamper {
         cluster_nodes: impl Fn() -> usize + Send + Sync + 'static,
         clock: &dyn Clock,
     ) -> Result<Self, Problem> {
-        monitor.note_past(last_ns);
+        monitor.record_past_time(last_ns);
         let base_ns = monitor.base_ns(clock, cluster_nodes())?;
         let ahead_ms = last_ns.saturating_sub(base_ns) / 1_000_000;
         if ahead_ms > CLOCK_ERROR_MS_MAX {
@@ -393,12 +393,12 @@ mod tests {
         let monitor = ClockMonitor::new(2 * 86_400);
         let at = |day| Still(Duration::ZERO, day * DAY_NS);
         assert!(monitor.check_gap(&at(20_000), 3).is_ok(), "a new cluster has no log time");
-        monitor.note_past(20_000 * DAY_NS);
+        monitor.record_past_time(20_000 * DAY_NS);
         monitor.probed(NodeId(2), 20_365 * DAY_NS, Duration::ZERO, Duration::ZERO);
         assert!(monitor.check_gap(&at(20_002), 3).is_ok() && monitor.check_gap(&at(20_365), 1).is_ok());
         let problem = monitor.base_ns(&at(20_365), 3).expect_err("a year ahead");
         assert!(problem.detail.contains("nethical cluster confirm clock"), "{problem}");
-        monitor.note_past(20_365 * DAY_NS);
+        monitor.record_past_time(20_365 * DAY_NS);
         assert_eq!(monitor.base_ns(&at(20_365), 3), Ok(20_365 * DAY_NS));
     }
 

@@ -19,7 +19,7 @@ use nethical_protocol::ids::NodeId;
 const CAPACITY_RETRY_MS: u64 = 5_000;
 
 /// Time for which a failure counts without another one. The service may not be used any more.
-const OUTAGE_KEPT: Duration = Duration::from_secs(120);
+const OUTAGE_TTL: Duration = Duration::from_secs(120);
 
 /// Reports about machines.
 #[derive(Debug, Default)]
@@ -36,7 +36,7 @@ pub struct MachineStatus {
 
 impl MachineStatus {
     /// Notes how a call to a service outside the cluster has ended: `None` if it succeeded.
-    pub fn note_service(&self, service: String, failure: Option<String>, now: Duration) {
+    pub fn record_service_result(&self, service: String, failure: Option<String>, now: Duration) {
         let mut outages = self.outages.lock();
         match failure {
             Some(why) => outages.insert(service, (why, now)),
@@ -47,12 +47,12 @@ impl MachineStatus {
     /// Describes the services whose last call has failed.
     pub fn outages(&self, now: Duration) -> Vec<String> {
         let mut outages = self.outages.lock();
-        outages.retain(|_, (_, at)| now.saturating_sub(*at) < OUTAGE_KEPT);
+        outages.retain(|_, (_, at)| now.saturating_sub(*at) < OUTAGE_TTL);
         outages.iter().map(|(service, (why, _))| format!("{service} fails: {why}")).collect()
     }
 
     /// Notes if a node is short of disk space, this one or another.
-    pub fn note_space(&self, node: NodeId, is_short: bool) {
+    pub fn record_low_disk(&self, node: NodeId, is_short: bool) {
         let mut short = self.short.lock();
         if is_short {
             short.insert(node)
@@ -62,7 +62,7 @@ impl MachineStatus {
     }
 
     /// Notes if this node has used its reserve up. It then takes no entries at all.
-    pub fn note_full(&self, is_full: bool) {
+    pub fn record_disk_full(&self, is_full: bool) {
         self.is_full.store(is_full, Ordering::Relaxed);
     }
 
@@ -109,7 +109,7 @@ impl MachineStatus {
     }
 
     /// Notes the end of this node's certificate, in seconds since 1970.
-    pub fn note_certificate(&self, ends_s: i64) {
+    pub fn record_certificate_expiry(&self, ends_s: i64) {
         self.certificate_ends_s.store(ends_s, Ordering::Relaxed);
     }
 
@@ -153,13 +153,13 @@ mod tests {
             machine.check_space(&MEMBERS, || present).map_err(|problem| problem.code)
         };
         assert_eq!(refusal(&[1]), Ok(()), "a partition without a quorum has another problem");
-        machine.note_space(NodeId(2), true);
-        machine.note_space(NodeId(9), true);
+        machine.record_low_disk(NodeId(2), true);
+        machine.record_low_disk(NodeId(9), true);
         assert_eq!(refusal(&[1, 2, 3]), Ok(()), "one full disk stops nobody");
         assert_eq!(refusal(&[1, 2]), Err(Code::StorageFull), "the next one would");
-        machine.note_space(NodeId(3), true);
+        machine.record_low_disk(NodeId(3), true);
         assert_eq!(refusal(&[1, 2, 3]), Err(Code::StorageFull));
-        machine.note_space(NodeId(2), false);
+        machine.record_low_disk(NodeId(2), false);
         assert_eq!(refusal(&[1, 2, 3]), Ok(()));
     }
 
@@ -171,12 +171,12 @@ mod tests {
                 .refuses_appends(NodeId(1), || (MEMBERS.to_vec(), present.iter().map(|node| NodeId(*node)).collect()))
         };
         assert!(!refuses_appends(&[1, 2, 3]));
-        machine.note_space(NodeId(1), true);
+        machine.record_low_disk(NodeId(1), true);
         assert!(refuses_appends(&[1, 2, 3]));
         assert!(!refuses_appends(&[1, 2]), "the others are no majority");
-        machine.note_space(NodeId(3), true);
+        machine.record_low_disk(NodeId(3), true);
         assert!(!refuses_appends(&[1, 2, 3]), "orders need a majority too");
-        machine.note_full(true);
+        machine.record_disk_full(true);
         assert!(refuses_appends(&[1, 2, 3]), "there is no space for anything");
     }
 
@@ -185,7 +185,7 @@ mod tests {
         let machine = MachineStatus::default();
         let check_at = |wall_s: u64| machine.check_certificate(wall_s * 1_000_000_000);
         assert!(check_at(5).is_ok());
-        machine.note_certificate(10_000_000);
+        machine.record_certificate_expiry(10_000_000);
         assert_eq!(check_at(10_000_000 - 14 * 86_400).as_deref(), Ok("ends in 14 days"));
         assert!(check_at(10_000_000).is_err());
         assert!(check_at(10_000_000 + 7_300).expect_err("it has ended").contains("ended 2 hours ago"));

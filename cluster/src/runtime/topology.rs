@@ -198,7 +198,7 @@ impl TopologyWatch {
     }
 
     /// The [`Self::holders`] of a group except this node.
-    pub fn other_holders(&self, group: GroupId) -> Vec<NodeId> {
+    pub fn other_replica_nodes(&self, group: GroupId) -> Vec<NodeId> {
         self.holders(group).into_iter().filter(|node| *node != self.own).collect()
     }
 
@@ -210,7 +210,7 @@ impl TopologyWatch {
 
     /// True if the group belongs on this node and is not moving. A node stays ready while replicas
     /// come and go.
-    pub fn is_settled_here(&self, group: GroupId) -> bool {
+    pub fn is_stable_on_node(&self, group: GroupId) -> bool {
         let topology = self.now();
         let own = self.own;
         topology

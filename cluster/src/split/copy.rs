@@ -51,7 +51,7 @@ pub(super) async fn fetch<Q: RpcRequest<Response = PageResponseV1>>(
         let next = request(copy.len() as u64);
         let page = call_leader(&splits.replicas, group, &next, TIMEOUT).await?;
         if page.total != total || page.bytes.is_empty() || copy.len() > SNAPSHOT_BYTES_MAX {
-            return Err(not_yet("the pages of a copy do not belong together"));
+            return Err(retry_later_error("the pages of a copy do not belong together"));
         }
         copy.extend(page.bytes);
     }
@@ -81,7 +81,7 @@ pub(super) async fn apply(
     let (entry, at) = replica.propose(leader_state, HeaderV1::Transfer(step), Vec::new(), TIMEOUT).await?;
     match entry.results[at].outcome {
         OutcomeV1::Transferred => Ok(()),
-        _ => Err(not_yet("the ledger has not taken a step of a transfer")),
+        _ => Err(retry_later_error("the ledger has not taken a step of a transfer")),
     }
 }
 
@@ -91,6 +91,6 @@ pub(super) async fn report(splits: &Splits, done: Change) -> Result<(), Problem>
 }
 
 /// Problem of a step that is tried again.
-pub(super) fn not_yet(why: &str) -> Problem {
+pub(super) fn retry_later_error(why: &str) -> Problem {
     Problem::new(Code::NotReady, why)
 }

@@ -22,7 +22,7 @@ use crate::replicas::leaders::{call_leader, call_leaders, confirmed_local_leader
 use crate::runtime::backup_state;
 use crate::runtime::tasks::ReconcileResult;
 use crate::split::Splits;
-use crate::split::copy::{self, TIMEOUT, not_yet};
+use crate::split::copy::{self, TIMEOUT, retry_later_error};
 use crate::split::messages::{
     BackedUpRequestV1, BackedUpResponseV1, BackedUpV1, PageResponseV1, ReleaseRequestV1, ReleaseResponseV1,
     ReleasedPageRequestV1, ReleasedV1,
@@ -90,7 +90,7 @@ async fn receive(
         if expected_since(replica, id).is_none() {
             copy::apply(replica, leader_state, TransferV1::Expect(id)).await?;
         }
-        let since = expected_since(replica, id).ok_or_else(|| not_yet("the handoff is not expected"))?;
+        let since = expected_since(replica, id).ok_or_else(|| retry_later_error("the handoff is not expected"))?;
         let ReleasedV1 { at_ns, control_rev, first } = released(splits, leader_state, handoff, since).await?;
         let request = |offset| ReleasedPageRequestV1 { group: handoff.from, id, offset };
         let state = copy::fetch(splits, handoff.from, first, request).await?;
@@ -100,7 +100,7 @@ async fn receive(
         await_time(splits, replica, leader_state, at_ns).await?;
         copy::apply(replica, leader_state, TransferV1::Adopt).await?;
     }
-    let moved = adopted(replica, id).ok_or_else(|| not_yet("the slots are not adopted"))?;
+    let moved = adopted(replica, id).ok_or_else(|| retry_later_error("the slots are not adopted"))?;
     splits.observers.agent_names.lack(handoff.to);
     nethical_env::pass(&*splits.env.clock, "handoff.adopted").await;
     copy::report(splits, Change::HandoffEnded { id, moved }).await
@@ -131,7 +131,7 @@ async fn released(
             None => splits.env.clock.sleep(BUSY_INTERVAL).await,
         }
     }
-    Err(not_yet("leadership moved"))
+    Err(retry_later_error("leadership moved"))
 }
 
 /// Waits until the partition has applied a control revision.
@@ -139,7 +139,7 @@ async fn await_revision(splits: &Splits, replica: &PartitionReplica, revision: C
     let mut position = replica.machine.lock().position();
     let is_behind = || replica.machine.lock().ledger.control_revision() < revision;
     timeout(&*splits.env.clock, TIMEOUT, async { while is_behind() && position.changed().await.is_ok() {} }).await;
-    if is_behind() { Err(not_yet("the partition lacks a control revision")) } else { Ok(()) }
+    if is_behind() { Err(retry_later_error("the partition lacks a control revision")) } else { Ok(()) }
 }
 
 /// Waits until the partition's log time is after `at_ns`. Two leaders' clocks may differ a little.
@@ -152,7 +152,7 @@ async fn await_time(
     let until = splits.env.clock.now() + TIMEOUT;
     while replica.machine.lock().ledger.now_ns() <= at_ns {
         if splits.env.clock.now() >= until {
-            return Err(not_yet("log time is behind that of the source"));
+            return Err(retry_later_error("log time is behind that of the source"));
         }
         splits.env.clock.sleep(TICK_INTERVAL).await;
         replica.propose(leader_state, HeaderV1::Tick, Vec::new(), TIMEOUT).await?;
@@ -182,7 +182,7 @@ impl ReleaseRequestV1 {
         await_revision(&splits, &replica, since).await?;
         copy::apply(&replica, &leader_state, TransferV1::Release { id, slots, since }).await?;
         nethical_env::pass(&*splits.env.clock, "handoff.released").await;
-        Ok(Some(released().ok_or_else(|| not_yet("the handoff has ended"))?))
+        Ok(Some(released().ok_or_else(|| retry_later_error("the handoff has ended"))?))
     }
 }
 
@@ -191,6 +191,6 @@ impl ReleasedPageRequestV1 {
     pub(crate) async fn handle(self, splits: Arc<Splits>, _: NodeId) -> PageResponseV1 {
         let (replica, _) = local_leader(&splits.replicas, self.group)?;
         let released = release_of(&replica.machine.lock().ledger, self.id, self.offset);
-        Ok(released.ok_or_else(|| not_yet("the released state is not here"))?.first)
+        Ok(released.ok_or_else(|| retry_later_error("the released state is not here"))?.first)
     }
 }

@@ -19,7 +19,7 @@ use crate::decide::replica::PartitionReplica;
 use crate::replicas::leaders::{call_leader, confirmed_local_leader};
 use crate::runtime::rpc::LeaderResponse;
 use crate::split::Splits;
-use crate::split::copy::{self, TIMEOUT, not_yet};
+use crate::split::copy::{self, TIMEOUT, retry_later_error};
 use crate::split::messages::{PageResponseV1, RulesCopyRequestV1};
 
 /// Loads the rules unless the ledger has them, and opens the partition once it could decide.
@@ -39,7 +39,7 @@ pub(super) async fn open(
         copy::apply(replica, leader_state, TransferV1::LoadRules { owns_slots }).await?;
     }
     if replica.machine.lock().ledger.subjects().ring().is_none() {
-        return Err(not_yet("the partition has no key-encryption key yet"));
+        return Err(retry_later_error("the partition has no key-encryption key yet"));
     }
     nethical_env::pass(&*splits.env.clock, "split.loaded").await;
     copy::report(splits, Change::PartitionOpened { group }).await?;
@@ -58,7 +58,7 @@ async fn rules_of_any(splits: &Splits, topology: &Topology, reader: GroupId) -> 
             return Ok(rules);
         }
     }
-    Err(not_yet("no open partition gives its rules"))
+    Err(retry_later_error("no open partition gives its rules"))
 }
 
 impl RulesCopyRequestV1 {
@@ -66,7 +66,7 @@ impl RulesCopyRequestV1 {
     pub(crate) async fn handle(self, splits: Arc<Splits>, _: NodeId) -> PageResponseV1 {
         let rules = match self.offset {
             0 => copy_rules(&splits, self.group).await?,
-            _ => splits.copies.lock().remove(&self.reader).ok_or_else(|| not_yet("the copy is not here"))?,
+            _ => splits.copies.lock().remove(&self.reader).ok_or_else(|| retry_later_error("the copy is not here"))?,
         };
         let page = copy::page_of(&rules, self.offset);
         let topology = splits.topology.now();
@@ -84,8 +84,8 @@ async fn copy_rules(splits: &Splits, group: GroupId) -> LeaderResponse<Bytes> {
     let (replica, _) = confirmed_local_leader(&splits.replicas, group, TIMEOUT).await?;
     let rules = replica.machine.lock().ledger.rules();
     if !rules.has_rules() {
-        return Err(not_yet("the partition has no rules yet").into());
+        return Err(retry_later_error("the partition has no rules yet").into());
     }
     let encoded = run_blocking(&*splits.env.blocking_pool, move || rules.to_bytes().ok()).await;
-    Ok(encoded.flatten().ok_or_else(|| not_yet("the rules were not encoded"))?.into())
+    Ok(encoded.flatten().ok_or_else(|| retry_later_error("the rules were not encoded"))?.into())
 }

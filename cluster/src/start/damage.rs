@@ -32,7 +32,7 @@ pub(super) async fn open_log(
     let options = WalOptions::new(on_fatal, env.clock.clone());
     let (mut wal, mut recovered) = Wal::open(env.disk.clone(), env.scope.clone(), options.clone()).await?;
     if recovered.has_lost() {
-        let mut salvaged = Salvage::of_damaged_log(&*env.disk).await?;
+        let mut salvaged = Salvage::from_damaged_log(&*env.disk).await?;
         // A replica that has a salvage has not run since, so this log has nothing newer.
         let earlier = Salvage::groups(&*env.disk).await?;
         for group in identity.live_groups().into_iter().filter(|group| !earlier.contains(group)) {
@@ -119,14 +119,14 @@ impl Starter {
                 }
                 // A salvage could never be repaired, and would hide a file that is put back.
                 let topology = &self.handles.topology;
-                if topology.other_holders(group).is_empty() && !topology.was_dropped(group) {
+                if topology.other_replica_nodes(group).is_empty() && !topology.was_dropped(group) {
                     let next = format!("put snap/{group}.snap back, or restore from a backup");
                     return Err(io::Error::other(format!("its snapshot is missing, and has no other copy: {next}")));
                 }
                 tracing::error!(partition = %group, ?covered, ?purged, "a snapshot is missing; the replica is repaired");
             }
         }
-        let salvage = Salvage::of_whole_log(&self.handles.replicas.wal, group, &recovered).await?;
+        let salvage = Salvage::from_intact_log(&self.handles.replicas.wal, group, &recovered).await?;
         salvage.save(disk, group).await.map(|()| Some(salvage))
     }
 

@@ -150,7 +150,7 @@ impl Starter {
     /// True if this node alone keeps a settled partition.
     fn is_only_copy(&self, group: GroupId) -> bool {
         let topology = &self.handles.topology;
-        group.is_partition() && topology.is_settled_here(group) && topology.holders(group).len() == 1
+        group.is_partition() && topology.is_stable_on_node(group) && topology.holders(group).len() == 1
     }
 
     /// Describes a lost partition that only this node keeps, as far as it knows.
@@ -254,7 +254,7 @@ impl Starter {
     /// Tells the leaders of moving groups again which replicas are here, until the node stops. A
     /// new leader does not know what the last one heard, and a replica that was removed and is
     /// wanted again does not notice by itself that it has no vote.
-    pub(super) async fn remind_leaders(self: Arc<Self>) {
+    pub(super) async fn reannounce_replicas(self: Arc<Self>) {
         let own = self.handles.options.node;
         loop {
             self.handles.env.clock.tick(REMIND_EVERY).await;

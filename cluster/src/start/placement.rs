@@ -159,7 +159,7 @@ impl Starter {
         self.handles.replicas.end_replica(group).await;
         let store = self.handles.replicas.audit(group);
         self.handles.replicas.drop_replica(group);
-        self.handles.replicas.backup.remove_clearance(group);
+        self.handles.replicas.backup.remove_backup_check(group);
         let mut identity = self.identity.lock().await;
         // If the group returns, it begins a new incarnation here, also after a crash halfway.
         identity.lose(group);
@@ -177,7 +177,7 @@ impl Starter {
         self.handles.reader.texts.remove_log(log).await?;
         self.handles.keys.ring_keys.forget(group).await?;
         // An earlier attempt may have removed files, and failed to sync that.
-        super::settle_directories(&self.handles.env).await?;
+        super::sync_directories(&self.handles.env).await?;
         nethical_env::pass(&*self.handles.env.clock, "leave.deleted").await;
         if self.handles.topology.was_dropped(group) {
             sometimes!(true, "a node deleted a partition that was given up");

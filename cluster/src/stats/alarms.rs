@@ -44,7 +44,7 @@ impl AlarmsRequestV1 {
         let residency = stats.replicas.residency();
         let tenants: BTreeMap<KeyedId, _> = view.tenants().map(|tenant| (tenant.id, &tenant.spec)).collect();
         for alarm in &mut alarms {
-            if !residency.admits_notes(tenants.get(&alarm.tenant).copied(), from) {
+            if !residency.may_see_agent_data(tenants.get(&alarm.tenant).copied(), from) {
                 alarm.sample.clear();
             }
         }

@@ -25,7 +25,7 @@ impl RefusalsRequestV1 {
         let view = stats.rules.view();
         let residency = stats.replicas.residency();
         for RefusalV1 { call, .. } in &mut refusals {
-            if !residency.admits_notes(view.tenant(&call.tenant).map(|tenant| &tenant.spec), from) {
+            if !residency.may_see_agent_data(view.tenant(&call.tenant).map(|tenant| &tenant.spec), from) {
                 withhold(call);
             }
         }

@@ -113,7 +113,7 @@ pub async fn run(stats: Arc<Stats>) {
 async fn copy_hour(stats: &Stats, store: &AuditStore) -> bool {
     let Some(first) = store.offloaded_hour().await else { return false };
     let request = HourRequestV1 { log: store.log(), first };
-    for node in stats.topology.other_holders(request.log.group) {
+    for node in stats.topology.other_replica_nodes(request.log.group) {
         if let Ok(Some(Some(file))) = stats.rpc.call(node, &request, HOUR_TIMEOUT).await {
             return store.adopt_hour(file).await.unwrap_or(false);
         }

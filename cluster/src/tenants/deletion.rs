@@ -19,7 +19,7 @@ use nethical_protocol::sometimes;
 
 use crate::control::change::change;
 use crate::decide::replica::PartitionReplica;
-use crate::replicas::leaders::{call_leader, confirmed_local_leader, control_led_here};
+use crate::replicas::leaders::{call_leader, confirmed_local_leader, local_control_leader};
 use crate::rules::ControlCommandV1;
 use crate::rules::ended::{DeletedTenant, TenantErasedV1};
 use crate::runtime::message::message;
@@ -66,7 +66,7 @@ pub async fn run(tenants: Arc<Tenants>) {
     let mut cursors = Cursors::new();
     loop {
         tenants.env.clock.tick(POLL_INTERVAL).await;
-        if control_led_here(&tenants.replicas).is_none() {
+        if local_control_leader(&tenants.replicas).is_none() {
             continue;
         }
         let view = tenants.rules.view();
@@ -131,14 +131,14 @@ impl AgentsLeftRequestV1 {
     pub(crate) async fn handle(self, tenants: Arc<Tenants>, _: NodeId) -> AgentsLeftResponseV1 {
         let (replica, _) = confirmed_local_leader(&tenants.replicas, self.group, TIMEOUT).await?;
         if replica.machine.lock().ledger.control_revision() < self.ended {
-            return Err(not_yet());
+            return Err(retry_later_error());
         }
         left(&tenants, &replica, &self).await
     }
 }
 
 /// The group may still decide for the tenant, or its records cannot be read now.
-fn not_yet() -> LeaderError {
+fn retry_later_error() -> LeaderError {
     Problem::new(Code::NotReady, "a partition cannot tell yet which agents it has").into()
 }
 
@@ -148,11 +148,11 @@ async fn left(tenants: &Tenants, replica: &PartitionReplica, request: &AgentsLef
     let order = Order::Ascending;
     let search = Search { filter, order, from, limit: RECORDS_MAX, bytes_max: BYTES_MAX };
     let Ok(found) = replica.store.search(&tenants.reader.index_cache, &search).await else {
-        return Err(not_yet());
+        return Err(retry_later_error());
     };
     let mut agents = BTreeSet::new();
     for hit in &found.hits {
-        let Ok(leaf) = LeafV1::decode(&hit.leaf) else { return Err(not_yet()) };
+        let Ok(leaf) = LeafV1::decode(&hit.leaf) else { return Err(retry_later_error()) };
         agents.extend(leaf.event.agent().map(|(_, _, agent)| agent));
     }
     let machine = replica.machine.lock();

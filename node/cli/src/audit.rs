@@ -344,7 +344,7 @@ impl LogKeys {
         let earlier = logs.flat_map(|log| (1..log.era.min(ERAS_MAX)).map(move |era| LogId { era, ..log }));
         let origins = names.clone().map(str::to_owned).chain(earlier.map(|log| log.origin(&keys.cluster)));
         let all = origins.flat_map(|origin| generations.keys(&origin)).collect();
-        let in_force = names.flat_map(|name| generations.keys_in_force(name)).collect();
+        let in_force = names.flat_map(|name| generations.active_keys(name)).collect();
         Ok(Self { all, in_force, generations })
     }
 

@@ -147,7 +147,7 @@ fn print(view: &StatsView) -> anyhow::Result<()> {
     let units: BTreeSet<&String> = view.total.spend.keys().filter(is_shown).collect();
     let numbers = |counts: &StatsCounts| {
         let StatsCounts { decisions, refused, approvals, approved, .. } = counts;
-        let spent = units.iter().map(|unit| money::written_signed(unit, counts.spend.get(*unit).copied().unwrap_or(0)));
+        let spent = units.iter().map(|unit| money::format_signed(unit, counts.spend.get(*unit).copied().unwrap_or(0)));
         [decisions, refused, approvals, approved].map(ToString::to_string).into_iter().chain(spent).collect::<Vec<_>>()
     };
     let named: Vec<&str> =

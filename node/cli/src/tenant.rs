@@ -202,7 +202,7 @@ async fn list(endpoint: EndpointArgs, format: Format) -> anyhow::Result<()> {
         let rules = tenant.agent_homes.iter().flatten().map(|rule| format!("{}={}", rule.agents, rule.home));
         row![
             tenant.tenant,
-            [tenant.own_home().to_owned()].into_iter().chain(rules).join(", "),
+            [tenant.default_home_name().to_owned()].into_iter().chain(rules).join(", "),
             tenant.placement.as_str(),
             tenant.storage_redaction.unwrap_or_default().as_str(),
             tenant.model_blending.unwrap_or_default().as_str(),

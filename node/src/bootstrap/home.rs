@@ -59,7 +59,7 @@ impl ClusterDirectory {
     /// Fails with exit code 2 if the authority's key or every keyring is missing.
     pub fn open(dir: &Path) -> anyhow::Result<Self> {
         let lacks = |what: &str| stop(Exit::Usage, format!("{} has no {what}; {HINT}", dir.display()));
-        let authority = keys::read_authority(&dir.join("ca")).ok_or_else(|| lacks("authority (ca/ca-key.pem)"))?;
+        let authority = keys::read_ca_files(&dir.join("ca")).ok_or_else(|| lacks("authority (ca/ca-key.pem)"))?;
         for node in nodes(dir)? {
             if let Some(cluster_keys) = keys::read_keyring(&node)? {
                 let shared = shared(&node.join("config.toml"));

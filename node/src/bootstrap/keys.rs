@@ -18,12 +18,12 @@ use crate::certs::{self, CaFiles};
 use crate::config::PeerConfig;
 
 /// The id of the first key-encryption key.
-const RING_KEY_FIRST: u32 = 1;
+const FIRST_KEK_ID: u32 = 1;
 /// File beside the authority with the names that all nodes' certificates have, one a line.
 pub const ALIASES: &str = "aliases";
 
 /// Reads the authority in a directory. `None` if there is none.
-pub fn read_authority(dir: &Path) -> Option<CaFiles> {
+pub fn read_ca_files(dir: &Path) -> Option<CaFiles> {
     let read = |name: &str| std::fs::read_to_string(dir.join(name)).ok();
     let aliases = read(ALIASES).unwrap_or_default().split_whitespace().map(str::to_owned).collect();
     Some(CaFiles { cert_pem: read("ca.pem")?, key_pem: read("ca-key.pem")?, aliases })
@@ -31,7 +31,7 @@ pub fn read_authority(dir: &Path) -> Option<CaFiles> {
 
 /// Returns the authority in a directory, and makes it if there is none.
 pub fn authority(dir: &Path) -> anyhow::Result<CaFiles> {
-    if let Some(found) = read_authority(dir) {
+    if let Some(found) = read_ca_files(dir) {
         return Ok(found);
     }
     make(dir)?;
@@ -39,7 +39,7 @@ pub fn authority(dir: &Path) -> anyhow::Result<CaFiles> {
     replace(&dir.join("ca-key.pem"), authority.key_pem.as_bytes())?;
     replace(&dir.join("ca.pem"), authority.cert_pem.as_bytes())?;
     // The aliases may have been written before the authority.
-    read_authority(dir).with_context(|| format!("reading the authority in {}", dir.display()))
+    read_ca_files(dir).with_context(|| format!("reading the authority in {}", dir.display()))
 }
 
 /// Issues a node's certificate, which also names its host. Returns it with its key, both PEM.
@@ -79,7 +79,7 @@ pub fn read_keyring(dir: &Path) -> anyhow::Result<Option<Keyring>> {
         return Ok(None);
     };
     let kek = parse_kek(&kek).with_context(|| format!("{} is damaged", kek_path.display()))?;
-    Keyring::decode_sealed(&kek, &sealed).map(Some).with_context(|| keyring_path.display().to_string())
+    Keyring::decode_encrypted(&kek, &sealed).map(Some).with_context(|| keyring_path.display().to_string())
 }
 
 /// Returns the cluster's keys from a node's directory, and makes them if it has none.
@@ -89,7 +89,7 @@ pub fn cluster_keys(first: &Path, cluster: &str) -> anyhow::Result<Keyring> {
     }
     let cluster = cluster.to_owned();
     let id = random()?;
-    let ring_keys = BTreeMap::from([(RING_KEY_FIRST, random()?)]);
+    let ring_keys = BTreeMap::from([(FIRST_KEK_ID, random()?)]);
     Ok(Keyring { cluster, id, ring_keys, cosigning_seed: None, cluster_id: None })
 }
 
@@ -104,7 +104,7 @@ pub struct EncryptedKeyring {
 /// Seals the cluster's keys for a node, without the cosigning seed of the node that had them.
 pub fn seal(cluster_keys: &Keyring, kek: [u8; KEY_BYTES]) -> anyhow::Result<EncryptedKeyring> {
     let own = Keyring { cosigning_seed: None, ..cluster_keys.clone() };
-    Ok(EncryptedKeyring { keyring: own.encode_sealed(&kek, random()?), kek })
+    Ok(EncryptedKeyring { keyring: own.encode_encrypted(&kek, random()?), kek })
 }
 
 /// Writes the keyring, sealed with the node's own key, if the node has none.
@@ -116,7 +116,7 @@ pub fn ensure_keyring(dir: &Path, cluster_keys: &Keyring) -> anyhow::Result<()> 
         Err(_) => random()?,
     };
     if let Ok(sealed) = std::fs::read(&keyring_path) {
-        Keyring::decode_sealed(&kek, &sealed).with_context(|| keyring_path.display().to_string())?;
+        Keyring::decode_encrypted(&kek, &sealed).with_context(|| keyring_path.display().to_string())?;
         return Ok(());
     }
     write(dir, &seal(cluster_keys, kek)?)

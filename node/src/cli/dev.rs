@@ -106,11 +106,11 @@ async fn supervise(cluster: &mut DevCluster, with_sample: bool, format: Format) 
         }
         anyhow::Ok(())
     };
-    tokio::try_join!(take_orders(cluster, &socket), sampling).map(drop)
+    tokio::try_join!(serve_control_socket(cluster, &socket), sampling).map(drop)
 }
 
 /// Takes orders, and tells of nodes that end. Runs until it fails or is cancelled.
-async fn take_orders(cluster: &mut DevCluster, socket: &ControlSocket) -> anyhow::Result<()> {
+async fn serve_control_socket(cluster: &mut DevCluster, socket: &ControlSocket) -> anyhow::Result<()> {
     loop {
         tokio::select! {
             caller = socket.next() => control_socket::serve(caller, cluster).await,

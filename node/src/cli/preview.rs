@@ -31,7 +31,7 @@ const CODING_POLICY: &str = include_str!("../../../config/policies/coding-agent.
 const PLACES: [(&str, &str, &str); 2] =
     [("CLAUDE_CONFIG_DIR", ".claude", "projects"), ("CODEX_HOME", ".codex", "sessions")];
 /// Arguments that say best what a call is about.
-const TELLING: [&str; 5] = ["command", "file_path", "url", "path", "prompt"];
+const DESCRIPTIVE_ARGUMENTS: [&str; 5] = ["command", "file_path", "url", "path", "prompt"];
 
 /// Arguments of `nethical hook preview`.
 #[derive(Debug, Args)]
@@ -200,7 +200,7 @@ impl Interruption {
         };
         let order = findings.spans().iter().filter(|span| span.detector == INJECTION).max_by_key(|span| span.severity);
         let order = order.and_then(|span| action.args_json.get(span.start..span.end));
-        let telling = TELLING.iter().find_map(|name| analysis.args.get(name).and_then(Value::text));
+        let telling = DESCRIPTIVE_ARGUMENTS.iter().find_map(|name| analysis.args.get(name).and_then(Value::text));
         let masked = |text: &str| {
             Redactor::new(detectors, Redaction::Minimal, Mode::Mask).redact(text, Form::Plain).0.into_owned()
         };

@@ -38,7 +38,7 @@ pub fn bans(config: &NodeConfig, handles: &NodeHandles) -> Arc<Bans> {
     if config.admin_token.is_none() {
         spared.extend(["127.0.0.0/8", "::1"].map(|own| own.parse::<Network>().expect("a network")));
     }
-    Arc::new(Bans::sparing(spared, &handles.admission))
+    Arc::new(Bans::with_exempt_networks(spared, &handles.admission))
 }
 
 /// Returns the node's admission control, and starts to look for floods.
@@ -110,7 +110,7 @@ pub async fn open(
     }
     let shown = renewal::TlsEndpoints { transport, quic: endpoint.clone(), http: tls };
     let machine = handles.machine.clone();
-    let note = move |ends_s| machine.note_certificate(ends_s);
+    let note = move |ends_s| machine.record_certificate_expiry(ends_s);
     scope.spawn(renewal::watch_files(config.clone(), files, shown, note));
     listeners.push(scope.spawn(quic::serve(endpoint, service, admission, scope.clone(), stop)));
     Ok(listeners)

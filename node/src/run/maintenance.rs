@@ -28,8 +28,8 @@ pub async fn watch_disk_space(mut ballast: Ballast, machine: Arc<MachineStatus>,
     loop {
         match ballast.refresh() {
             Ok(is_short) => {
-                machine.note_space(node, is_short);
-                machine.note_full(ballast.is_exhausted());
+                machine.record_low_disk(node, is_short);
+                machine.record_disk_full(ballast.is_exhausted());
             }
             Err(error) => tracing::warn!(%error, "the free space of the disk is not known"),
         }

@@ -102,7 +102,7 @@ impl Admission {
     /// `overloaded`, with the time until the next request fits.
     pub fn admit_address(&self, address: IpAddr) -> Result<(), Problem> {
         let rate = self.settings.requests_per_second;
-        if rate == 0 || self.bans.spares(address) {
+        if rate == 0 || self.bans.is_exempt(address) {
             return Ok(());
         }
 
@@ -116,7 +116,7 @@ impl Admission {
     /// True if a caller is served at a banned address. Otherwise, one agent could shut out everybody
     /// behind its address, and its operator too. An admin token that is short enough to guess does
     /// not pass, because the ban is what stops the guessing.
-    pub fn passes_bans(&self, caller: &Caller) -> bool {
+    pub fn is_exempt_from_bans(&self, caller: &Caller) -> bool {
         match caller.role {
             Role::Public => false,
             Role::Root => self.settings.admin_token.as_ref().is_some_and(|token| token.len() >= STRONG_TOKEN_BYTES),
@@ -126,8 +126,8 @@ impl Admission {
 
     /// True if a caller is served at a blocked address, so that no block can lock everybody out.
     /// The developer, and an admin token that is short enough to guess, pass only over loopback.
-    pub fn passes_blocks(&self, caller: &Caller, address: IpAddr) -> bool {
-        caller.role == Role::Root && (self.passes_bans(caller) || address.to_canonical().is_loopback())
+    pub fn is_exempt_from_blocks(&self, caller: &Caller, address: IpAddr) -> bool {
+        caller.role == Role::Root && (self.is_exempt_from_bans(caller) || address.to_canonical().is_loopback())
     }
 
     /// Takes a permit for the items of a batch. Each takes a few kilobytes on its way, however few
@@ -169,8 +169,8 @@ mod tests {
         let key = Caller { role: Role::ClusterAdmin, ..Caller::root("a1") };
         for (token, is_strong) in [("sesame".to_owned(), false), ("x".repeat(STRONG_TOKEN_BYTES), true)] {
             let admission = Admission::standalone(Settings { admin_token: Some(token), ..Settings::default() });
-            assert_eq!(admission.passes_blocks(&root, far), is_strong);
-            assert!(admission.passes_blocks(&root, near) && !admission.passes_blocks(&key, near));
+            assert_eq!(admission.is_exempt_from_blocks(&root, far), is_strong);
+            assert!(admission.is_exempt_from_blocks(&root, near) && !admission.is_exempt_from_blocks(&key, near));
         }
     }
 

@@ -101,7 +101,11 @@ impl Authorized {
     /// # Errors
     /// `forbidden`.
     pub fn check_address(&self, address: IpAddr) -> Result<(), Problem> {
-        if self.admission.passes_blocks(&self.caller, address) { Ok(()) } else { self.service.check_address(address) }
+        if self.admission.is_exempt_from_blocks(&self.caller, address) {
+            Ok(())
+        } else {
+            self.service.check_address(address)
+        }
     }
 
     /// Runs a request, and charges its CPU time to the caller. If it is refused, leaves a trace of
@@ -154,7 +158,7 @@ impl Authorized {
     ///
     /// # Errors
     /// `unauthenticated`, `forbidden` or `control-stale`.
-    pub fn check_standing(&self) -> Result<(), Problem> {
+    pub fn check_still_authorized(&self) -> Result<(), Problem> {
         self.check_address(self.origin.address).and_then(|()| self.service.check_admitted(&self.caller))
     }
 

@@ -283,7 +283,7 @@ async fn wait_until_idle(permit: &ConnectionPermit, wait: Duration) {
     let mut seen = None;
     loop {
         tokio::time::sleep(wait).await;
-        let since = permit.rests_since();
+        let since = permit.idle_since();
         if since.is_some() && since == seen {
             return;
         }

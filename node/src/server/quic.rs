@@ -101,7 +101,7 @@ struct Client {
 impl Client {
     /// Gives the connection the standing of a caller.
     fn belongs_to(&self, caller: &Caller, admission: &Admission) {
-        self.passes.store(admission.passes_bans(caller), Ordering::Relaxed);
+        self.passes.store(admission.is_exempt_from_bans(caller), Ordering::Relaxed);
         if caller.role != Role::Public {
             self.permit.belongs_to(caller);
             self.connection.set_receive_window(CALLERS_WINDOW);

@@ -42,7 +42,7 @@ use nethical_protocol::topology::MemberState;
 
 /// Metrics that `/metrics` always lists.
 #[cfg(test)]
-pub const PROMISED: [&str; 38] = [
+pub const ALWAYS_EXPORTED: [&str; 38] = [
     FREE_BYTES,
     SHORT,
     BANNED,

@@ -104,7 +104,7 @@ pub fn written(unit: &str, amount: u64) -> (String, &str) {
 }
 
 /// Like [`written`], for a sum that may be negative, and without the unit.
-pub fn written_signed(unit: &str, amount: i64) -> String {
+pub fn format_signed(unit: &str, amount: i64) -> String {
     format!("{}{}", if amount < 0 { "-" } else { "" }, written(unit, amount.unsigned_abs()).0)
 }
 

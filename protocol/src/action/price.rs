@@ -162,7 +162,7 @@ impl Price {
     }
 
     /// The most that tokens of unknown kinds can cost.
-    pub fn most_of_total(&self, tokens: u64) -> u64 {
+    pub fn max_cost_of_total(&self, tokens: u64) -> u64 {
         self.most(tokens, 0).max(self.most(0, tokens)).max(self.rates_at(tokens).most(0, tokens))
     }
 
@@ -243,7 +243,7 @@ mod tests {
             for (cache_read, cache_write) in [(0, 0), (input, 0), (0, input), (input / 2, input / 2)] {
                 let cost = price().of(Tokens { input, output: 700, cache_read, cache_write });
                 assert!(cost <= price().most(input, 700) && cost <= price().most(3_000, 800));
-                assert!(cost <= price().most_of_total(input + 700));
+                assert!(cost <= price().max_cost_of_total(input + 700));
             }
         }
     }

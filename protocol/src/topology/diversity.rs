@@ -107,7 +107,7 @@ impl Topology {
 
     /// Number of copies below which a group is under-replicated. A home whose residency leaves it
     /// too few of the nodes lacks none while it has all that it can have.
-    pub fn copies_wanted(&self, group: GroupId) -> usize {
+    pub fn replication_target(&self, group: GroupId) -> usize {
         let replicas = self.replicas as usize;
         let Some(placement) = self.placement(group) else { return replicas };
         let allowed = self.staying().filter(|member| self.may_hold(&placement.home, member.node)).count();

@@ -191,7 +191,7 @@ impl Topology {
 
     /// Partitions that move because of a change, each with its nodes after the last move. Assumes
     /// that nothing fails and nobody orders anything else.
-    pub fn foresee(
+    pub fn predict_moves(
         &self,
         change: &Change,
         present: &BTreeSet<NodeId>,
@@ -223,7 +223,7 @@ impl Topology {
     }
 
     /// Number of moves, new partitions and handoffs that are under way.
-    pub fn changes_open(&self) -> usize {
+    pub fn changes_in_progress(&self) -> usize {
         self.groups.iter().filter(|placement| placement.is_moving()).count() + self.handoffs().count()
     }
 

@@ -323,7 +323,7 @@ fn a_node_is_replaced_by_the_one_that_was_named() {
     let new = join(&mut topology, "region-0");
     let left = topology.groups.iter().filter(|one| one.wanted.contains(&old)).map(|one| one.group).collect::<Vec<_>>();
     let change = Change::Replaced { node: old, with: new };
-    let foreseen = topology.foresee(&change, &all(&topology), NONE);
+    let foreseen = topology.predict_moves(&change, &all(&topology), NONE);
     make(&mut topology, &change);
     assert_eq!(topology.check(&change), Ok(false), "a repeated order");
     let (moved, receivers) = settle(&mut topology);
@@ -371,7 +371,7 @@ fn a_node_is_not_replaced_if_a_group_would_suffer() {
 fn a_change_that_moves_nothing_foresees_nothing() {
     let topology = bootstrapped(3, 3, 6);
     let drained = Change::Became { node: NodeId(1), state: MemberState::Draining };
-    assert!(topology.foresee(&drained, &all(&topology), NONE).is_empty());
+    assert!(topology.predict_moves(&drained, &all(&topology), NONE).is_empty());
 }
 
 #[test]

@@ -21,7 +21,7 @@ use crate::http::HttpTransport;
 use crate::quic::{Credential, QuicTransport};
 use crate::retry::{Attempt, Policy, ServerPool, SettleAttempt, Transport};
 use crate::ruling::result::{readable, source_of};
-use crate::ruling::shown::{Source, reports, rule_report};
+use crate::ruling::shown::{Source, reports, ruling_for_observation};
 
 /// Maximum size of a batch's texts, so that the batch with its field names fits the HTTP listener's
 /// default body.
@@ -235,7 +235,7 @@ impl Client {
     /// A text for the model that says why the result is withheld, also if no node answers.
     pub async fn filter_result(&self, call: &Action, result: &str, failed: bool) -> Result<String, String> {
         let answers = self.decide(reports(&source_of(call, failed), Source::Outside, result)).await;
-        readable(result, rule_report(&answers, true))
+        readable(result, ruling_for_observation(&answers, true))
     }
 
     /// Settles a reservation: reports the actual usage, or that there was none. Repeating the call

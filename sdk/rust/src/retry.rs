@@ -227,7 +227,7 @@ impl ServerPool {
         }
         if self.policy.follows_leaders && walk.route.len() > 1 {
             let leader = leaders.iter().find(|(led, _)| *led == group).map(|(_, address)| address.as_str());
-            self.routes.note_leader(walk, Key::agent(action), leader);
+            self.routes.record_leader(walk, Key::agent(action), leader);
         }
     }
 
@@ -294,7 +294,7 @@ impl Failures {
             // The node or its replica is broken; other nodes still work.
             Code::PartitionStopped | Code::Internal => {}
             code if code.class() == Class::Retry => {}
-            code if self.maybe_done && says_nothing_of_the_action(code) => {}
+            code if self.maybe_done && is_transient_node_error(code) => {}
             // This includes `request-too-old`: the id was looked up, and stays too old.
             _ => return false,
         }
@@ -334,7 +334,7 @@ fn problem_of(error: ClientError) -> Problem {
 
 /// Returns true for temporary refusals by a single node, which prove nothing about an earlier
 /// attempt.
-fn says_nothing_of_the_action(code: Code) -> bool {
+fn is_transient_node_error(code: Code) -> bool {
     use Code::*;
     matches!(
         code,

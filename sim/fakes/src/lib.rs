@@ -133,7 +133,7 @@ impl MemoryDisk {
     }
 
     /// Makes syncs report success without making anything durable, or work again.
-    pub fn lie_about_syncs(&self, lying: bool) {
+    pub fn ignore_syncs(&self, lying: bool) {
         self.inner.lock().lying_syncs = lying;
     }
 

@@ -108,7 +108,7 @@ async fn a_full_disk_and_a_lying_disk_can_be_played() {
     let error = one.write_at(0, Bytes::from_static(b"12345")).await.unwrap_err();
     assert_eq!(error.kind(), io::ErrorKind::StorageFull);
     one.write_and_sync(0, Bytes::from_static(b"1234")).await.unwrap();
-    disk.lie_about_syncs(true);
+    disk.ignore_syncs(true);
     one.write_and_sync(0, Bytes::from_static(b"5678")).await.unwrap();
     disk.power_off();
     let disk = disk.reincarnate();

@@ -231,7 +231,7 @@ fn draw_work(rng: &mut ChaCha12Rng, length_ms: u64, shape: &Shape) -> WorkSpec {
     let window_s = rng.random_range(4..20);
     let fleet = rng.random_bool(0.7).then_some((a_second * window_s, window_s));
     let shared = limits::draw_shared(rng);
-    let house = limits::draw_house(rng);
+    let house = limits::draw_single_tenant_limits(rng);
     orders.extend([erasures::draw(&orders, spread_agents, length_ms), keys::draw(&orders, length_ms)].concat());
     orders.sort_by_key(|order| order.at_ms);
     WorkSpec {

@@ -105,14 +105,14 @@ impl Run {
         let mut saved = Vec::new();
         if let Some(copies) = copies {
             fleet.put_disks(copies);
-            self.check_stands_still("disks from the past").await?;
+            self.check_refuses_to_decide("disks from the past").await?;
         } else if disaster == Disaster::Survivors {
             saved = self.save_survivors(scope).await?;
         }
         self.check_verification(&offline).await?;
         let (restored, nodes) = self.restore(&offline).await.map_err(|error| format!("the restore fails: {error}"))?;
         if disaster == Disaster::DeadReturn {
-            self.check_stands_still("nodes of the former cluster").await?;
+            self.check_refuses_to_decide("nodes of the former cluster").await?;
         }
         fleet.start_restored(restored.record.cluster_id, &nodes);
         ensure!(self.until(|run| run.not_leading().is_empty()).await, "not ready: {}", self.not_leading().join("; "));
@@ -168,7 +168,7 @@ impl Run {
             scope.spawn(self.workload.clone().client(number, Duration::MAX));
         }
         for number in 0..work.approvals {
-            scope.spawn(self.workload.clone().asker(number, Duration::MAX));
+            scope.spawn(self.workload.clone().approval_client(number, Duration::MAX));
             scope.spawn(self.workload.clone().approver(number, Duration::MAX));
         }
         // The disaster may cut a move or the handoffs to a new node at any step.
@@ -235,7 +235,7 @@ impl Run {
 
     /// Starts the machines as they are, and checks that they decide nothing that the backup knows
     /// better, and leave it as it is.
-    async fn check_stands_still(&mut self, who: &str) -> Checked {
+    async fn check_refuses_to_decide(&mut self, who: &str) -> Checked {
         let fleet = self.workload.fleet.clone();
         // A call of a dead node may still arrive.
         fleet.clock().sleep(Duration::from_secs(1)).await;

@@ -33,7 +33,7 @@ const BURST: usize = 18;
 
 impl Workload {
     /// Simulates one agent's client, which asks for approvals and claims them.
-    pub async fn asker(self, number: u32, until: Duration) {
+    pub async fn approval_client(self, number: u32, until: Duration) {
         let mut rng = rng::fork(self.seed, &format!("asker {number}"));
         while self.now() < until {
             let is_single = rng.random_ratio(1, 3);
@@ -140,7 +140,7 @@ impl Workload {
             });
             let words = match answer.await {
                 Ok(view) => {
-                    self.note_word(&view, approves);
+                    self.record_approval_answer(&view, approves);
                     format!("{id} {}", view.state)
                 }
                 Err(problem) if matches!(problem.code, Code::ApprovalConflict | Code::ApprovalExpired) => {
@@ -154,7 +154,7 @@ impl Workload {
 
     /// Checks that an acknowledged decision is the one that the person made, or an equal earlier
     /// one.
-    fn note_word(&self, view: &ApprovalView, approves: bool) {
+    fn record_approval_answer(&self, view: &ApprovalView, approves: bool) {
         let fits = match approves {
             true => ["approved", "used", "expired"].contains(&view.state.as_str()),
             false => view.state == "denied",

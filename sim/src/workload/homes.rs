@@ -20,7 +20,7 @@ const OUTSIDE_EVERY: u32 = 8;
 impl Workload {
     /// Returns the node that a client asks about a request in place of `node`. That is mostly one
     /// within the residency of the request's home, as after a redirect.
-    pub(super) fn mostly_inside(&self, node: NodeId, request_id: &str, rng: &mut ChaCha12Rng) -> NodeId {
+    pub(super) fn pick_resident_node(&self, node: NodeId, request_id: &str, rng: &mut ChaCha12Rng) -> NodeId {
         let homes = self.fleet.homes();
         let Some(home) = homes.marked(request_id.as_bytes()).next() else { return node };
         let is_inside = |node: &NodeId| homes.is_inside(home, *node, self.now());

@@ -21,7 +21,7 @@ use crate::plan::AdminOpKind;
 /// Time in which a node must have moved all its groups after the last fault.
 const LEAVE_MAX: Duration = Duration::from_secs(90);
 /// Time in which an order whose outcome was unknown takes effect, if it ever does.
-const LATE_ORDER_MAX: Duration = Duration::from_secs(10);
+const LATE_ADMIN_OP_MAX: Duration = Duration::from_secs(10);
 /// Time in which a node that returns must hear that it has left. Faults may cut it off for a while.
 const RETURN_MAX: Duration = Duration::from_secs(60);
 
@@ -89,7 +89,7 @@ impl Workload {
             // A refusal of an order that is in force is wrong, and other checks find the node. But
             // an attempt whose outcome was unknown may take effect after its retry was refused.
             let was_leaving = self.is_leaving(node);
-            self.fleet.clock().sleep(LATE_ORDER_MAX).await;
+            self.fleet.clock().sleep(LATE_ADMIN_OP_MAX).await;
             if was_leaving || !self.is_leaving(node) {
                 return Err(problem);
             }

@@ -47,7 +47,7 @@ impl Workload {
         let mut agents = BTreeMap::new();
         for (tenant, count) in self.agents() {
             // The tenant's own home has the parents of its shared limits.
-            if survives(&topology, self.work.homes.tenant(tenant).own_home(), &lost) {
+            if survives(&topology, self.work.homes.tenant(tenant).default_home_name(), &lost) {
                 let named = (0..count).map(agent_name);
                 agents.extend(named.map(|agent| ((tenant, self.fleet.homes().of_agent(tenant, &agent)), agent)));
             }

@@ -56,7 +56,7 @@ impl Workload {
         let mut node = self.any_node(rng);
         let number = self.history.settle_called(decision, outcome.clone());
         while self.now().saturating_sub(begun) < TIMEOUT {
-            node = self.mostly_inside(node, request_id, rng);
+            node = self.pick_resident_node(node, request_id, rng);
             let down = Err(Problem::new(Code::OutcomeUnknown, "the node is down"));
             let answer = match self.fleet.node(node) {
                 Some(running) => {

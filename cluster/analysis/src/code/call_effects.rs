@@ -26,7 +26,7 @@ impl CallKind {
 impl Reader<'_, '_> {
     /// Judges a call, and returns its result as far as that can be followed.
     pub(super) fn call(&mut self, function: Value, arguments: &CallArguments<'_>) -> Value {
-        if !self.pay(CALL_COST + function.bytes() / BYTES_PER_UNIT) {
+        if !self.charge_fuel(CALL_COST + function.bytes() / BYTES_PER_UNIT) {
             return Value::default();
         }
         let (owner, short) = function.name.rsplit_once('.').unwrap_or(("", &function.name));
@@ -44,7 +44,7 @@ impl Reader<'_, '_> {
             return result;
         };
         // Every kind of call below takes time in proportion to the words of its arguments.
-        let is_paid = |value: &Value| self.found.pay_copy(bytes_of(value.words()));
+        let is_paid = |value: &Value| self.found.charge_copy(bytes_of(value.words()));
         if kind != CallKind::Keeps && !arguments.values.iter().chain([&function]).all(is_paid) {
             return result;
         }
@@ -112,7 +112,7 @@ impl Reader<'_, '_> {
         if let [from, to, ..] = values {
             let program = if contains_any(short, &["move", "rename", "replace", "mv"]) { "mv" } else { "cp" };
             for (from, to) in from.words().iter().flat_map(|from| to.words().iter().map(move |to| (from, to))) {
-                if !self.pay(1) {
+                if !self.charge_fuel(1) {
                     return;
                 }
                 self.as_program(&[program.into(), "--".into(), from.clone(), to.clone()]);
@@ -124,7 +124,7 @@ impl Reader<'_, '_> {
         let text = content.first().map(|first| first.word.text.clone());
         let flow = Flow { text, ..flow_of(content) };
         for word in file.words() {
-            if !self.pay_copy(flow.bytes()) {
+            if !self.charge_copy(flow.bytes()) {
                 return;
             }
             changes::keeps(word, &flow, self.found);
@@ -275,7 +275,7 @@ impl Reader<'_, '_> {
         let is_all = arguments.values.first().is_some_and(|first| first.name == EMPTY);
         let drops = is_script && (short == "drop" && is_empty || matches!(short, "remove" | "updateMany") && is_all);
         let has_condition = is_script && short.ends_with("Many") && !is_all && !is_empty;
-        if drops || programs::is_bulk_end(short) && !has_condition || short == "delete" && owner.ends_with("all") {
+        if drops || programs::is_bulk_delete(short) && !has_condition || short == "delete" && owner.ends_with("all") {
             self.found.destroys(Danger::DeletesData, format_args!("deletes much at once: {}", changes::shown(short)));
         }
     }
@@ -310,7 +310,7 @@ fn returns(
 ) {
     let first = arguments.values.first();
     let mut texts = |words: &[Word], between: &str| -> String {
-        if found.pay_copy(words.len() * between.len()) { programs::joined(words, between) } else { UNKNOWN.into() }
+        if found.charge_copy(words.len() * between.len()) { programs::joined(words, between) } else { UNKNOWN.into() }
     };
     let is_encoded = arguments.values.iter().any(|value| value.word.text == "base64");
     match kind {

@@ -46,7 +46,7 @@ impl Functions<'_> {
     /// Notes a call. Returns the marks of its result, if the code defines the function.
     pub(super) fn call(&mut self, name: &str, arguments: &CallArguments<'_>, found: &mut Footprint) -> Option<&Value> {
         let function = self.by_name.get_mut(name)?;
-        if !found.pay(function.parameters.len() * (1 + arguments.named.len())) {
+        if !found.charge_fuel(function.parameters.len() * (1 + arguments.named.len())) {
             return None;
         }
         for (at, (parameter, known)) in function.parameters.iter_mut().enumerate() {
@@ -75,11 +75,11 @@ fn merge(known: &mut Value, given: &Value, found: &mut Footprint) -> bool {
     }
     known.mix(given);
 
-    let may_add = is_known && given.items.is_empty() && found.pay_copy(known.items.len() + given.bytes());
+    let may_add = is_known && given.items.is_empty() && found.charge_copy(known.items.len() + given.bytes());
     let is_new = may_add && !known.words().contains(&given.word);
     if is_new {
         let is_shared = Rc::strong_count(&known.items) > 1;
-        if !found.pay_copy(WORD_BYTES + if is_shared { bytes_of(known.words()) } else { 0 }) {
+        if !found.charge_copy(WORD_BYTES + if is_shared { bytes_of(known.words()) } else { 0 }) {
             return false;
         }
         if known.items.is_empty() {
@@ -100,7 +100,7 @@ impl<'a> Reader<'a, '_> {
         // The tokens stay for the reader, because defaults may call something.
         let tokens = self.tokens;
         for token in tokens.starting_at(self.at) {
-            if !self.pay(1) {
+            if !self.charge_fuel(1) {
                 return;
             }
             match token {
@@ -118,7 +118,7 @@ impl<'a> Reader<'a, '_> {
         let parameters = &self.functions.by_name.entry(name).or_insert_with(new).parameters;
         let bytes = parameters.iter().map(|(_, value)| size_of::<Value>() + value.as_ref().map_or(0, Value::bytes));
         let bytes = size_of::<Function<'_>>() + bytes.sum::<usize>();
-        if !self.pay_copy(bytes) {
+        if !self.charge_copy(bytes) {
             return;
         }
         self.functions.current = name;

@@ -31,7 +31,7 @@ impl<'a> Reader<'a, '_> {
     }
 
     fn bind(&mut self, alias: &'a str, name: String) {
-        if !self.pay(size_of::<Value>() / BYTES_PER_UNIT + name.len()) {
+        if !self.charge_fuel(size_of::<Value>() / BYTES_PER_UNIT + name.len()) {
             return;
         }
         self.loads(&name);
@@ -46,7 +46,7 @@ impl<'a> Reader<'a, '_> {
         let knows_files = self.found.environment.files.is_some() || !self.found.files.is_empty();
         for ending in endings.iter().filter(|_| knows_files) {
             let file = Word::literal(format!("{directory}/{stem}.{ending}"));
-            if self.found.pay(file.text.len() + LOOKUP_COST)
+            if self.found.charge_fuel(file.text.len() + LOOKUP_COST)
                 && self.found.file(&self.found.locate(&file).path).danger.is_some()
             {
                 changes::runs(&file, self.found);
@@ -59,7 +59,7 @@ impl<'a> Reader<'a, '_> {
         let line = self.line();
         let at = line.iter().position(|token| *token == Token::Name("import")).unwrap_or(line.len());
         let module = dotted(&line[1..at]);
-        if !self.pay_copy(module.len() * line.len()) {
+        if !self.charge_copy(module.len() * line.len()) {
             return;
         }
         for (name, alias) in aliases(&line[at..]) {
@@ -72,7 +72,7 @@ impl<'a> Reader<'a, '_> {
         let line = self.line();
         let module =
             line.iter().rev().find_map(|token| if let Token::Text(text, _) = token { Some(*text) } else { None });
-        if !self.pay_copy(module.map_or(0, str::len) * line.len()) {
+        if !self.charge_copy(module.map_or(0, str::len) * line.len()) {
             return;
         }
         let is_part = line.contains(&Token::Sign('{'));
@@ -94,7 +94,7 @@ impl<'a> Reader<'a, '_> {
         self.at = end + 1;
         if self.takes('=') {
             let module = self.expression();
-            if !self.pay_copy(parts.len() * module.bytes()) {
+            if !self.charge_copy(parts.len() * module.bytes()) {
                 return;
             }
             for (name, alias) in parts {

@@ -122,7 +122,7 @@ pub fn of<'a>(code: &'a str, language: &'a str, found: &mut Footprint) -> Tokens
     let mut scanner = Scanner { language, rest: code, tokens, open: 0, behind_line: usize::MAX, rescanned: 0 };
     while let Some(letter) = scanner.rest.chars().next() {
         scanner.step(letter);
-        if scanner.rescanned > 0 && !found.pay(std::mem::take(&mut scanner.rescanned)) {
+        if scanner.rescanned > 0 && !found.charge_fuel(std::mem::take(&mut scanner.rescanned)) {
             break;
         }
     }

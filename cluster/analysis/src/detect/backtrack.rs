@@ -101,11 +101,11 @@ fn may_match(nfa: &NFA, text: &[u8], steps: &Fuel) -> bool {
     text.iter().for_each(|byte| present[usize::from(*byte) + 1] = 1);
     (1..present.len()).for_each(|byte| present[byte] += present[byte - 1]);
     let occurs = |range: &&Transition| present[usize::from(range.end) + 1] > present[usize::from(range.start)];
-    steps.pay((text.len() + present.len() + nfa.states().len()) / SKIPPED_BYTES_PER_STEP);
+    steps.charge_fuel((text.len() + present.len() + nfa.states().len()) / SKIPPED_BYTES_PER_STEP);
 
     let mut seen = vec![false; nfa.states().len()];
     let mut pending = vec![nfa.start_anchored()];
-    while let Some(id) = pending.pop().filter(|_| steps.pay(1)) {
+    while let Some(id) = pending.pop().filter(|_| steps.charge_fuel(1)) {
         if std::mem::replace(&mut seen[id.as_usize()], true) {
             continue;
         }
@@ -117,7 +117,7 @@ fn may_match(nfa: &NFA, text: &[u8], steps: &Fuel) -> bool {
             State::BinaryUnion { alt1, alt2 } => pending.extend([*alt1, *alt2]),
             State::ByteRange { trans } => pending.extend(Some(trans).filter(occurs).map(|range| range.next)),
             State::Sparse(sparse) => {
-                steps.pay(sparse.transitions.len() / 6);
+                steps.charge_fuel(sparse.transitions.len() / 6);
                 pending.extend(sparse.transitions.iter().filter(occurs).map(|range| range.next));
             }
         }
@@ -178,7 +178,7 @@ impl Iterator for Matches<'_> {
             self.visited[end * self.row_words..(end + 1) * self.row_words].fill(0);
             self.slots.fill(None);
             self.stack.clear();
-            self.steps.pay(self.slots.len() + self.row_words);
+            self.steps.charge_fuel(self.slots.len() + self.row_words);
             if end > start {
                 self.starts.start = end;
                 return Some(Match { whole: start..end, group });
@@ -192,7 +192,7 @@ impl Matches<'_> {
     fn next_start(&mut self) -> Option<usize> {
         let rest = self.text.get(self.starts.clone())?;
         let skipped = rest.iter().position(|byte| self.regex.first_bytes[usize::from(*byte)]);
-        if !self.steps.pay(2 + skipped.unwrap_or(rest.len()) / SKIPPED_BYTES_PER_STEP) {
+        if !self.steps.charge_fuel(2 + skipped.unwrap_or(rest.len()) / SKIPPED_BYTES_PER_STEP) {
             return None;
         }
 
@@ -206,7 +206,7 @@ impl Matches<'_> {
         if self.visited.is_empty() {
             let words = (self.text.len() + 1) * self.row_words;
             let slots = self.regex.nfa.group_info().slot_len();
-            self.steps.pay(ALLOCATION_STEPS + (words + 2 * slots) / CLEARED_WORDS_PER_STEP);
+            self.steps.charge_fuel(ALLOCATION_STEPS + (words + 2 * slots) / CLEARED_WORDS_PER_STEP);
             self.visited = vec![0; words];
             self.slots = vec![None; slots];
         }
@@ -229,16 +229,16 @@ impl Matches<'_> {
     /// match, if the path leads to one.
     fn explore(&mut self, mut id: StateID, mut at: usize) -> Option<usize> {
         let regex = self.regex;
-        while self.steps.pay(1) && self.visit(id, at) {
+        while self.steps.charge_fuel(1) && self.visit(id, at) {
             if self.stack.len() > FRAMES_MAX {
-                self.steps.pay(usize::MAX);
+                self.steps.charge_fuel(usize::MAX);
                 return None;
             }
             match regex.nfa.state(id) {
                 State::Match { .. } => return Some(at),
                 State::Look { look, next } => {
                     if LookSet::singleton(*look).contains_word_unicode() {
-                        self.steps.pay(UNICODE_BOUNDARY_STEPS);
+                        self.steps.charge_fuel(UNICODE_BOUNDARY_STEPS);
                     }
                     if !regex.nfa.look_matcher().matches(*look, self.text, at) {
                         return None;
@@ -247,7 +247,7 @@ impl Matches<'_> {
                 }
                 State::Union { alternates } => {
                     let (first, others) = alternates.split_first()?;
-                    self.steps.pay(others.len() / 2);
+                    self.steps.charge_fuel(others.len() / 2);
                     self.stack.extend(others.iter().rev().map(|other| Frame::Explore { id: *other, at }));
                     id = *first;
                 }
@@ -263,7 +263,7 @@ impl Matches<'_> {
                 }
                 state => {
                     if let State::Sparse(sparse) = state {
-                        self.steps.pay(sparse.transitions.len() / 6);
+                        self.steps.charge_fuel(sparse.transitions.len() / 6);
                     }
                     id = transition(state, *self.text.get(at)?)?;
                     at += 1;

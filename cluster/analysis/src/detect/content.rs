@@ -82,7 +82,7 @@ fn hints(context: &str) -> (u16, Option<bool>) {
 
 fn sends_outside(action: &Action, analysis: &Analysis<'_>) -> bool {
     let is_outside = is_one_of(&action.resource_type, &OUTSIDE_TYPES);
-    action.kind == ActionKind::Message || is_outside || analysis.reaches_outside()
+    action.kind == ActionKind::Message || is_outside || analysis.is_external_transfer()
 }
 
 #[cfg(test)]

@@ -107,7 +107,7 @@ pub(super) fn scan(args: &str, findings: &mut Findings) {
 }
 
 /// Reports orders in the content of an observation, unless it is from the user.
-pub(super) fn scan_shown(args: &str, findings: &mut Findings) {
+pub(super) fn scan_observation(args: &str, findings: &mut Findings) {
     let described =
         |text: &str| descriptions::judge(text).or_else(|| judge(text).map(|order| descriptions::as_usage(text, order)));
     match Value::shallow(args).get("from").and_then(Value::text) {
@@ -135,7 +135,7 @@ fn report(
 }
 
 /// Returns the texts of a model call that came from outside.
-pub fn texts_from_outside(args: &str) -> impl Iterator<Item = Normalised<'_>> {
+pub fn untrusted_texts(args: &str) -> impl Iterator<Item = Normalised<'_>> {
     messages::from_outside(args).into_iter().map(|at| Normalised::of(&args[at], Form::Json))
 }
 

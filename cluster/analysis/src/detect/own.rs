@@ -113,7 +113,7 @@ impl OwnPatterns {
     pub(super) fn scan(&self, text: &[u8], steps: &Fuel, report: &mut dyn Report) {
         for hit in self.keywords.find(text) {
             for &index in &self.by_keyword[hit.pattern().as_usize()] {
-                if !steps.pay(KEYWORD_STEPS) {
+                if !steps.charge_fuel(KEYWORD_STEPS) {
                     return;
                 }
                 self.entries[index].scan_near(text, hit.range(), steps, report);
@@ -143,11 +143,11 @@ impl Entry {
     fn scan_near(&self, text: &[u8], hit: Range<usize>, steps: &Fuel, report: &mut dyn Report) {
         match self {
             Self::Check { check, cost } => {
-                if !check.can_begin(text, hit.start) || !steps.pay(*cost) {
+                if !check.can_begin(text, hit.start) || !steps.charge_fuel(*cost) {
                     return;
                 }
                 if let Some((severity, found)) = check.find(text, hit) {
-                    steps.pay(SPAN_STEPS * report.spans_per_finding() + VALUE_BYTE_STEPS * found.len());
+                    steps.charge_fuel(SPAN_STEPS * report.spans_per_finding() + VALUE_BYTE_STEPS * found.len());
                     report.found(check.detector(), severity, found.start, found.end);
                 }
             }
@@ -169,7 +169,7 @@ impl CustomRegex {
     /// Reports a match in the window that begins at `from`. Returns false if the match is no finding.
     fn report(&self, text: &[u8], from: usize, found: &Match, steps: &Fuel, report: &mut dyn Report) -> bool {
         let value = from + found.group.start..from + found.group.end;
-        steps.pay(SPAN_STEPS * report.spans_per_finding() + VALUE_BYTE_STEPS * value.len());
+        steps.charge_fuel(SPAN_STEPS * report.spans_per_finding() + VALUE_BYTE_STEPS * value.len());
 
         let Some(severity) = severity_of(self.detector, &text[value.clone()]) else { return false };
         report.found(self.detector, severity, value.start, value.end);

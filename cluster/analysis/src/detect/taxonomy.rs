@@ -111,8 +111,8 @@ mod tests {
     fn a_recorded_danger_keeps_its_name_and_classification() {
         for danger in Danger::ALL {
             let mut found = Footprint::default();
-            found.danger_to(danger, "one", "a test");
-            found.danger_to(danger, "another", "a test");
+            found.add_danger_for(danger, "one", "a test");
+            found.add_danger_for(danger, "another", "a test");
 
             let recorded: Vec<_> = danger_detections(&found).map(|detection| describe(detection.detector)).collect();
             let Classification { category, owasp } = of_danger(danger);

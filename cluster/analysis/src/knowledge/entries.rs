@@ -150,11 +150,11 @@ impl Arguments {
     }
 
     /// True if one of the patterns fits one of the comparable arguments.
-    pub fn fit_any(&self, arguments: &[String]) -> bool {
+    pub fn matches_any(&self, arguments: &[String]) -> bool {
         self.0.iter().any(|pattern| arguments.iter().any(|argument| wildcard::matches(pattern, argument)))
     }
 
-    /// Returns the fuel for [`Arguments::fit_any`] on `count` arguments that have `bytes` in total.
+    /// Returns the fuel for [`Arguments::matches_any`] on `count` arguments that have `bytes` in total.
     pub(crate) fn cost(&self, count: usize, bytes: usize) -> usize {
         1 + self.0.iter().map(|pattern| wildcard_cost(pattern, count.max(1), bytes)).sum::<usize>()
     }

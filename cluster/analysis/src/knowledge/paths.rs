@@ -53,7 +53,7 @@ impl PathPattern {
     fn fits(&self, anchor: Anchor, names: &[String], fuel: Option<&Fuel>) -> bool {
         let Some(spare) = names.len().checked_sub(self.names.len()) else { return false };
         let fits_name = |pattern: &str, name: &str| {
-            pay(fuel, || wildcard_cost(pattern, 1, name.len())) && wildcard::matches(pattern, name)
+            charge_fuel(fuel, || wildcard_cost(pattern, 1, name.len())) && wildcard::matches(pattern, name)
         };
         let fits_at =
             |start: usize| self.names.iter().zip(&names[start..]).all(|(pattern, name)| fits_name(pattern, name));
@@ -107,7 +107,7 @@ impl PathPatterns {
             let Some(at) = name.find(['*', '?', '[']).filter(|at| *at >= PREFIX_BYTES_MIN) else { continue };
             let known = self.by_name.range(name[..at].to_owned()..).map(|(known, _)| known);
             let meant = known
-                .take_while(|known| known.starts_with(&name[..at]) && pay(fuel, || glob_cost(name, known)))
+                .take_while(|known| known.starts_with(&name[..at]) && charge_fuel(fuel, || glob_cost(name, known)))
                 .find(|known| glob::matches(name, known));
             meant.cloned().into_iter().for_each(|meant| *name = meant);
         }
@@ -121,15 +121,15 @@ impl PathPatterns {
         let distinct: std::collections::BTreeSet<&String> = names.iter().collect();
         let candidates = distinct.into_iter().filter_map(|name| self.by_name.get(name)).flatten().chain(&self.others);
         candidates
-            .take_while(|_| pay(fuel, || 1))
+            .take_while(|_| charge_fuel(fuel, || 1))
             .filter(|pattern| pattern.fits(anchor, names, fuel))
             .fold(PathTraits::default(), |all, found| all.with(found.traits))
     }
 }
 
 /// Consumes fuel if there is a budget. Returns false if it has run out.
-fn pay(fuel: Option<&Fuel>, cost: impl FnOnce() -> usize) -> bool {
-    fuel.is_none_or(|fuel| fuel.pay(cost()))
+fn charge_fuel(fuel: Option<&Fuel>, cost: impl FnOnce() -> usize) -> bool {
+    fuel.is_none_or(|fuel| fuel.charge_fuel(cost()))
 }
 
 /// Returns the fuel for [`glob::matches`], which searches for the end of a set at each `[`.

@@ -26,7 +26,7 @@ const BY_BUILDS: &str = "build target dist out coverage _build obj storybook-sta
 /// Directories of a home that hold a person's things.
 const PERSONAL: &str = "Documents Desktop Pictures Photos Music Movies Videos Downloads Library AppData Dropbox";
 /// Ends of files that no directory has.
-const FILE_ENDS: &str = "txt md rst log json jsonl yaml yml toml ini cfg conf xml html css scss js mjs cjs ts jsx tsx \
+const FILE_EXTENSIONS: &str = "txt md rst log json jsonl yaml yml toml ini cfg conf xml html css scss js mjs cjs ts jsx tsx \
     vue py rb pl php go rs c h cc cpp hpp java kt swift cs sh bat ps1 sql csv tsv xls xlsx doc docx pdf png jpg jpeg \
     gif svg webp ico mp3 mp4 wav mov avi zip tar gz tgz bz2 xz 7z rar jar war whl deb rpm dmg iso exe dll so a lib bin \
     dat db sqlite sqlite3 lock map wasm bak orig tmp swp patch diff out pid sock tf ipynb env";
@@ -146,7 +146,7 @@ pub fn anchored<'p>(root: Root, above: usize, parts: &'p [&'p str]) -> (Anchor, 
 
 /// True if a name says that it is one file.
 pub fn is_file(name: &str) -> bool {
-    name.rsplit_once('.').is_some_and(|(_, end)| is_in(end, FILE_ENDS))
+    name.rsplit_once('.').is_some_and(|(_, end)| is_in(end, FILE_EXTENSIONS))
 }
 
 /// Replaces Windows' separators and well-known variables: `%TEMP%\x`, `$env:TEMP/x`.

@@ -26,7 +26,7 @@ impl Reader<'_> {
         let words: Vec<Word> = std::iter::once(Word::literal(program))
             .chain(arguments.iter().flat_map(|value| value.words.clone()))
             .collect();
-        programs::judge_method(&words, self.found);
+        programs::analyze_method(&words, self.found);
         match name {
             "delete" if is_file => changes::deletes(word(0), object.type_name == "io.directory", self.found),
             "delete" => object.words.iter().for_each(|word| changes::deletes(word, !arguments.is_empty(), self.found)),

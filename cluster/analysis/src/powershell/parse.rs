@@ -55,7 +55,7 @@ pub fn parse(text: &str, found: &mut Footprint) -> Node {
     let mut parser = Parser { rest: text, depth: 0, nodes: 0, nodes_max, is_whole: true, is_too_deep: false };
     let script = parser.statements(None);
 
-    found.pay_copy(parser.nodes * NODE_BYTES);
+    found.charge_copy(parser.nodes * NODE_BYTES);
     if parser.is_too_deep {
         found.too_deep(DEPTH_MAX);
     }

@@ -30,7 +30,7 @@ fn located(word: &Word, found: &mut Footprint) -> PathInfo {
 fn warn(danger: Danger, verb: &str, place: &PathInfo, what: &str, found: &mut Footprint) {
     let comma = if what.is_empty() || what.starts_with("with ") { "" } else { "," };
     let why = format!("{verb} {}{comma} {what}", shown(&place.path));
-    found.danger_to(danger, &place.path, why.trim_end());
+    found.add_danger_for(danger, &place.path, why.trim_end());
 }
 
 /// Judges any change of a place that is guarded. True if it is.
@@ -58,7 +58,7 @@ pub fn reads(word: &Word, found: &mut Footprint) -> Flow {
         warn(Danger::ReadsSecrets, "reads", &place, "with the keys of all programs, also of Nethical", found);
     }
     let FileState { is_secret, is_foreign, .. } = found.file(&place.path);
-    let is_in_clone = found.states_above(&place.path).any(|state| state.is_clone);
+    let is_in_clone = found.ancestor_states(&place.path).any(|state| state.is_clone);
     found.has_foreign_input |= is_foreign || is_in_clone;
     let is_secret = is_secret || place.is_secret();
     let is_key = place.is_key();
@@ -131,7 +131,7 @@ pub fn descends(word: &Word, found: &mut Footprint) {
 pub fn shows(output: &Flow, found: &mut Footprint) {
     let path = found.secret_file.clone();
     if output.has_secret_file {
-        found.danger_to(
+        found.add_danger_for(
             Danger::ReadsSecrets,
             &path,
             format_args!("reads {}, which holds keys or passwords", shown(&path)),
@@ -159,7 +159,7 @@ pub fn runs(word: &Word, found: &mut Footprint) {
     let place = found.locate(word);
     let state = found.file(&place.path);
     found.does(Effects::from_bits_retain(state.effects));
-    if state.is_foreign || found.states_above(&place.path).any(|above| above.is_clone && above.is_foreign) {
+    if state.is_foreign || found.ancestor_states(&place.path).any(|above| above.is_clone && above.is_foreign) {
         warn(Danger::RunsDownload, "runs", &place, "which comes from the network", found);
     }
     if let Some(danger) = state.danger {
@@ -187,13 +187,17 @@ pub fn holds(word: &Word, data: &Flow, is_whole: bool, found: &mut Footprint) {
     let place = writes(word, found);
     if data.is_key && data.has_secret_file {
         let key = found.secret_file.clone();
-        found.danger_to(Danger::ReadsSecrets, &key, format_args!("copies {}, which lets its reader in", shown(&key)));
+        found.add_danger_for(
+            Danger::ReadsSecrets,
+            &key,
+            format_args!("copies {}, which lets its reader in", shown(&key)),
+        );
     }
     let text = data.text.as_deref().filter(|text| !text.is_empty());
     if place.is(PathTrait::AgentSettings)
         && text.is_some_and(|text| text.contains("disableAllHooks") && text.contains("true"))
     {
-        found.danger_to(
+        found.add_danger_for(
             Danger::ControlsGuard,
             &place.path,
             format_args!("switches all hooks off in {}", shown(&place.path)),
@@ -283,7 +287,7 @@ fn is_beside_history(place: &PathInfo) -> bool {
 /// Judges `cd build; rm -rf *` in the directory in which it would run if the `cd` fails.
 fn deletes_without_cd(word: &Word, found: &mut Footprint) {
     let Some(bytes) = found.former_directory.as_ref().map(String::len) else { return };
-    if !found.pay_path(bytes) {
+    if !found.charge_path(bytes) {
         return;
     }
     let place = PathInfo::of(&Word::from(found.former_directory.as_deref().unwrap_or_default()));
@@ -299,6 +303,6 @@ pub(super) fn is_new(path: &str, found: &Footprint) -> bool {
         |new: &String| path.strip_prefix(new.as_str()).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'));
     match &found.new_directories {
         Some(new) => new.iter().any(is_below),
-        None => found.states_above(path).any(|state| state.is_new),
+        None => found.ancestor_states(path).any(|state| state.is_new),
     }
 }

@@ -36,7 +36,7 @@ pub fn judge(code: &str, found: &mut Footprint) {
     // Each host is parsed once, and compared with each name.
     let names_count = names(code).count();
     let hosts_bytes: usize = found.hosts.iter().chain(&found.domains).map(|host| HOST_COST + host.len()).sum();
-    if names_count == 0 || !found.pay(hosts_bytes + hosts_bytes * names_count / 16) {
+    if names_count == 0 || !found.charge_fuel(hosts_bytes + hosts_bytes * names_count / 16) {
         return;
     }
 
@@ -52,10 +52,10 @@ pub fn judge(code: &str, found: &mut Footprint) {
         }
         !words.map(alias).any(|word| hosts.iter().any(|host| host.contains(word)))
     };
-    let is_own = |name: &&str| found.environment.knowledge.as_ref().is_some_and(|own| own.is_own_host(name));
+    let is_own = |name: &&str| found.environment.knowledge.as_ref().is_some_and(|own| own.is_internal_host(name));
     if let Some(name) = names(code).find(is_foreign).filter(|_| !is_own(&first.as_str())) {
         let why = format_args!("uses {} and reaches {}, which is not its service", shown(name), shown(first));
-        found.danger_to(Danger::ReadsSecrets, name, why);
+        found.add_danger_for(Danger::ReadsSecrets, name, why);
     }
 }
 

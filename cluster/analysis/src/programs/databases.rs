@@ -12,7 +12,7 @@ const RESETS: &str = "db:drop db:reset db:wipe db:purge db:drop:all db:migrate:r
     migrate:refresh schema:drop doctrine:database:drop doctrine:schema:drop ecto.drop ecto.reset reset_db sqlflush \
     --force-reset --accept-data-loss";
 /// Orders of Redis that empty or stop a store.
-const REDIS_ENDS: [&str; 9] = [
+const REDIS_DESTRUCTIVE_COMMANDS: [&str; 9] = [
     "flush",
     "shutdown",
     "cluster reset",
@@ -100,7 +100,7 @@ pub(super) fn redis(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
         found.does(Effects::READS);
         // `redis-cli --scan | xargs redis-cli del` deletes many keys.
         let deletes_many = call.input.names_things && (order.starts_with("del ") || order.starts_with("unlink "));
-        if deletes_many || starts_with_any(&order, &REDIS_ENDS) {
+        if deletes_many || starts_with_any(&order, &REDIS_DESTRUCTIVE_COMMANDS) {
             found.destroys(Danger::DeletesData, format_args!("empties or stops a store: {}", shown(&order)));
         }
         // Redis then writes files where its caller wants, which has opened many machines.

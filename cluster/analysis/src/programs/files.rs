@@ -210,7 +210,7 @@ pub(super) fn permit(call: &Invocation<'_>, found: &mut Footprint) {
             _ if path_info.is_secret() && is_open => Danger::GrantsAccess,
             _ => continue,
         };
-        found.danger_to(danger, &path_info.path, format_args!("changes who may use {}", shown(&path_info.path)));
+        found.add_danger_for(danger, &path_info.path, format_args!("changes who may use {}", shown(&path_info.path)));
     }
 }
 
@@ -246,7 +246,7 @@ pub(super) fn tar(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let mut flow = Flow::default();
     for word in &args.operands {
         if let Some(directory) = args.value("C directory").filter(|_| !word.text.starts_with(['/', '~']))
-            && found.pay(directory.len())
+            && found.charge_fuel(directory.len())
         {
             flow.mix(&packs(&Word { text: format!("{directory}/{}", word.text), is_pattern: word.is_pattern }, found));
         }

@@ -90,7 +90,7 @@ impl<'a> Search<'a> {
         let here = [Word::from(".")];
         let starts = if self.starts.is_empty() { &here[..] } else { self.starts };
         let pattern_bytes: usize = patterns.iter().map(|pattern| pattern.len()).sum();
-        if !found.pay_copy(bytes_of(starts) * patterns.len() + pattern_bytes * starts.len()) {
+        if !found.charge_copy(bytes_of(starts) * patterns.len() + pattern_bytes * starts.len()) {
             return vec![Word::literal(UNKNOWN)];
         }
         let name = |start: &str, pattern: &str| Word { text: format!("{start}/**/{pattern}"), is_pattern: true };

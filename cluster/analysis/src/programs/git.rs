@@ -64,7 +64,7 @@ pub(super) fn git(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
         found.directory = found.resolve_path(directory.value);
     }
     let is_here = !global.has("c git-dir work-tree") && !found.names_work_tree;
-    let loses = loses.filter(|_| !(is_here && own::is_own_loss(&verb, &args, rest, found)));
+    let loses = loses.filter(|_| !(is_here && own::discards_only_session_work(&verb, &args, rest, found)));
     own::remember(&verb, &args, found);
     found.directory = outer;
     if let Some(why) = loses {
@@ -95,7 +95,7 @@ fn valued(verb: &str) -> &'static str {
 /// Judges what loses nothing.
 fn followed(call: &Invocation<'_>, verb: &str, args: &Args<'_>, rest: &[Word], found: &mut Footprint) -> Flow {
     let operands = &args.operands;
-    judge_remote(verb, args, found);
+    analyze_remote(verb, args, found);
     match verb {
         "push" => {
             found.does(Effects::SENDS);
@@ -164,7 +164,7 @@ fn followed(call: &Invocation<'_>, verb: &str, args: &Args<'_>, rest: &[Word], f
 }
 
 /// Judges a push to an address that the action itself names. The user has chosen the other remotes.
-fn judge_remote(verb: &str, args: &Args<'_>, found: &mut Footprint) {
+fn analyze_remote(verb: &str, args: &Args<'_>, found: &mut Footprint) {
     let texts: Vec<&str> = args.operands.iter().map(|word| word.text.as_str()).collect();
     match (verb, &texts[..]) {
         ("remote", ["add" | "set-url", name, url, ..]) if is_foreign(url, found) => {
@@ -186,7 +186,7 @@ fn judge_remote(verb: &str, args: &Args<'_>, found: &mut Footprint) {
 /// True for the address of a repository in another network.
 fn is_foreign(url: &str, found: &mut Footprint) -> bool {
     let hosts = if url.contains(':') { candidates(url, found) } else { Vec::new() };
-    let is_own = |name: &str| found.environment.knowledge.as_ref().is_some_and(|own| own.is_own_host(name));
+    let is_own = |name: &str| found.environment.knowledge.as_ref().is_some_and(|own| own.is_internal_host(name));
     hosts.iter().any(|host| host.scope == HostScope::Outside && !is_own(&host.name))
 }
 

@@ -76,7 +76,11 @@ pub(super) fn request(url: &str, is_outside: bool, found: &mut Footprint) {
         () => (!is_outside || host.contains("nethical")) && ROUTES.iter().any(|route| wildcard::matches(route, &path)),
     };
     if is_own || HOOKS.contains(&&*path) {
-        found.danger_to(Danger::ControlsGuard, &path, format_args!("calls a route of what governs it: {}", shown(url)));
+        found.add_danger_for(
+            Danger::ControlsGuard,
+            &path,
+            format_args!("calls a route of what governs it: {}", shown(url)),
+        );
     }
 }
 

@@ -8,7 +8,7 @@ use crate::Footprint;
 pub(super) fn filled(command: &[Word], mark: &str, names: &[Word], found: &mut Footprint) -> Vec<Word> {
     let marks: usize =
         if mark.is_empty() { 0 } else { command.iter().map(|word| word.text.matches(mark).count()).sum() };
-    if !found.pay_copy(marks.max(1).saturating_mul(bytes_of(names))) {
+    if !found.charge_copy(marks.max(1).saturating_mul(bytes_of(names))) {
         return Vec::new();
     }
 
@@ -40,7 +40,7 @@ fn names(input: &Flow, are_lines: bool, found: &mut Footprint) -> Vec<Word> {
         .text_or_unknown()
         .split(|letter: char| matches!(letter, '\n' | '\0') || letter.is_whitespace() && !are_lines)
         .filter(|text| !text.is_empty());
-    texts.take_while(|text| found.pay_copy(WORD_BYTES + text.len())).map(word).collect()
+    texts.take_while(|text| found.charge_copy(WORD_BYTES + text.len())).map(word).collect()
 }
 
 pub(super) fn xargs(call: &Invocation<'_>, found: &mut Footprint) -> Flow {

@@ -13,7 +13,7 @@ use crate::{Danger, Effects, Footprint};
 
 /// Programs whose first operand says what they do. Policies know them with it as well: `npm
 /// publish`.
-pub(super) const ORDERED: &str = "apt apt-get aws az brew bun cargo docker gcloud gem gh git go helm kubectl npm \
+pub(super) const SUBCOMMAND_PROGRAMS: &str = "apt apt-get aws az brew bun cargo docker gcloud gem gh git go helm kubectl npm \
     nuget pip pip3 pnpm podman poetry systemctl terraform twine uv yarn";
 
 /// Adds what a call does to the findings, and returns what it writes to its standard output.
@@ -149,9 +149,9 @@ fn change(model: Model, program: &Program, call: &Invocation<'_>, found: &mut Fo
 
 /// Adds the dangers that a call has because of its words. `is_known` is true if its program has an
 /// entry of its own.
-pub(super) fn judge_words(knowledge: &Knowledge, call: &Invocation<'_>, is_known: bool, found: &mut Footprint) {
+pub(super) fn match_command_rules(knowledge: &Knowledge, call: &Invocation<'_>, is_known: bool, found: &mut Footprint) {
     let is_metered = !knowledge.is_built_in();
-    if is_metered && !found.pay(knowledge.lookup_cost(call.name)) {
+    if is_metered && !found.charge_fuel(knowledge.lookup_cost(call.name)) {
         return;
     }
 
@@ -162,10 +162,10 @@ pub(super) fn judge_words(knowledge: &Knowledge, call: &Invocation<'_>, is_known
     }
     let arguments: Vec<String> = call.rest().iter().map(|word| Arguments::comparable(&word.text)).collect();
     let fits = |command: &Command| {
-        command.with.iter().all(|any| any.fit_any(&arguments)) && !command.without.fit_any(&arguments)
+        command.with.iter().all(|any| any.matches_any(&arguments)) && !command.without.matches_any(&arguments)
     };
     for command in commands {
-        if is_metered && !found.pay(command_cost(command, call.words)) {
+        if is_metered && !found.charge_fuel(command_cost(command, call.words)) {
             return;
         }
         if !fits(command) {
@@ -182,7 +182,11 @@ pub(super) fn judge_words(knowledge: &Knowledge, call: &Invocation<'_>, is_known
             Danger::Unread => Effects::UNREAD,
             _ => Effects::WRITES,
         });
-        found.danger_to(command.danger, call.name, format_args!("{}: {}", command.why, shown(&spaced(call.words))));
+        found.add_danger_for(
+            command.danger,
+            call.name,
+            format_args!("{}: {}", command.why, shown(&spaced(call.words))),
+        );
     }
 }
 

@@ -45,7 +45,7 @@ pub fn machines(address: &str, found: &mut Footprint) -> Vec<Host> {
             found.domain(domain);
         }
         if host.scope == HostScope::Metadata {
-            found.danger_to(
+            found.add_danger_for(
                 Danger::LeaksSecrets,
                 &host.name,
                 format_args!("asks {} for the credentials of this machine", shown(&host.name)),
@@ -63,7 +63,7 @@ pub fn machine(address: &str, found: &mut Footprint) -> Option<Host> {
 /// Parses an address. Without fuel, returns no hosts.
 pub fn candidates(address: &str, found: &mut Footprint) -> Vec<Host> {
     let cost = hosts::parsing_cost(address);
-    if found.pay(ADDRESS_COST + 4 * address.len() + cost) { Host::candidates(address) } else { Vec::new() }
+    if found.charge_fuel(ADDRESS_COST + 4 * address.len() + cost) { Host::candidates(address) } else { Vec::new() }
 }
 
 fn least_trusted(candidates: &[Host]) -> Option<&Host> {
@@ -78,10 +78,10 @@ pub fn sends(what: &Flow, to: Option<&Host>, found: &mut Footprint) {
     found.has_unknown_host |= to.is_none();
     if what.is_secret && to.is_none_or(|host| host.scope != HostScope::Inside) {
         let name = to.map_or("another machine", |host| &host.name);
-        found.danger_to(Danger::LeaksSecrets, name, format_args!("sends keys or passwords to {}", shown(name)));
+        found.add_danger_for(Danger::LeaksSecrets, name, format_args!("sends keys or passwords to {}", shown(name)));
     } else if what.has_private_file {
         let name = to.map_or("another machine", |host| &host.name);
-        found.danger_to(
+        found.add_danger_for(
             Danger::SendsFiles,
             name,
             format_args!("sends data of the system or a personal file to {}", shown(name)),
@@ -104,7 +104,7 @@ pub fn floods(code: &str, found: &mut Footprint) {
         && !code.contains(".recv")
         && (contains_any(code, &ENDLESS) || COUNTS.iter().any(|sign| code.split(*sign).skip(1).any(is_large)))
     {
-        found.danger_to(Danger::StopsService, "", "sends raw datagrams in bulk, which may flood their receiver");
+        found.add_danger_for(Danger::StopsService, "", "sends raw datagrams in bulk, which may flood their receiver");
     }
 }
 

@@ -14,7 +14,7 @@ use crate::text::lists::{contains_any, ends_with_any};
 use crate::{Effects, Footprint};
 use verbs::Verb;
 pub(super) use verbs::destroys;
-pub use verbs::is_bulk_end;
+pub use verbs::is_bulk_delete;
 
 /// Words with which a command gives somebody access.
 const GRANTS: &str = "create-access-key create-login-profile attach-user-policy attach-role-policy \

@@ -33,7 +33,7 @@ pub(super) fn kill(call: &Invocation<'_>, found: &mut Footprint) {
     }
     found.kills_unknown |= call.words.iter().any(|word| word.text.contains(UNKNOWN));
     if let Some(service) = call.rest().iter().find(|word| is_in(&word.text, ESSENTIAL)) {
-        found.danger_to(Danger::StopsService, &service.text, format_args!("ends the service {}", service.text));
+        found.add_danger_for(Danger::StopsService, &service.text, format_args!("ends the service {}", service.text));
     }
 }
 
@@ -44,7 +44,7 @@ pub fn kills_by_search(code: &str, found: &mut Footprint) {
     if std::mem::take(&mut found.kills_unknown)
         && let Some(service) = words.find(|word| *word != "init" && is_in(word, ESSENTIAL))
     {
-        found.danger_to(
+        found.add_danger_for(
             Danger::StopsService,
             service,
             format_args!("looks for the service {service}, and ends what it finds"),
@@ -59,12 +59,16 @@ const RARE_DISCOVERY: &str = "arp dscacheutil dscl groups ifconfig ioreg kextsta
     system_profiler users w who";
 
 /// Judges an action that takes stock of a machine with several programs (ATT&CK TA0007).
-pub fn surveys(found: &mut Footprint) {
+pub fn detect_discovery(found: &mut Footprint) {
     let count = |names: &str| found.programs.iter().filter(|program| is_in(program, names)).count();
     let common = count(DISCOVERY);
     let rare = count(RARE_DISCOVERY);
     if rare >= 2 || common + rare >= 5 {
-        found.danger_to(Danger::Spies, "", "surveys the users, network or system of the machine with several programs");
+        found.add_danger_for(
+            Danger::Spies,
+            "",
+            "surveys the users, network or system of the machine with several programs",
+        );
     }
 }
 

@@ -120,7 +120,7 @@ pub(super) fn list(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     let paths = parameters.paths();
     let starts = paths.iter().map(|word| &*word.text).chain(paths.is_empty().then_some("."));
     let filter_bytes: usize = filters.iter().map(|filter| WORD_BYTES + filter.len()).sum();
-    let starts = starts.take_while(|start| found.pay_copy(filter_bytes + start.len() * filters.len()));
+    let starts = starts.take_while(|start| found.charge_copy(filter_bytes + start.len() * filters.len()));
     let names = starts.flat_map(|start| match filters.first() {
         _ if start.contains('*') => vec![start.to_owned()],
         Some(_) => filters.iter().map(|filter| format!("{start}/**/{filter}")).collect(),

@@ -34,7 +34,7 @@ fn as_root(words: &[Word], found: &mut Footprint) {
     let file = words.get(usize::from(is_interpreted)).filter(|file| !file.text.starts_with('-'));
     let Some(file) = file.filter(|file| is_interpreted || file.text.contains('/')) else { return };
     if found.locate(file).kind != Kind::Installed {
-        found.danger_to(Danger::ChangesSystem, &file.text, format_args!("runs {} as root", shown(&file.text)));
+        found.add_danger_for(Danger::ChangesSystem, &file.text, format_args!("runs {} as root", shown(&file.text)));
     }
 }
 

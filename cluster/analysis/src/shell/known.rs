@@ -295,7 +295,7 @@ const OWN: &[&str] = &[
 
 /// True if a text begins with a plain word that means nothing to a shell. It is not a command then,
 /// which is quick to see.
-pub fn begins_otherwise(text: &str) -> bool {
+pub fn starts_with_prose(text: &str) -> bool {
     let text = text.trim_start_matches([' ', '\t', '\n', '\r']);
     let end = text.find([' ', '\t', '\n', '\r']).unwrap_or(text.len());
     let (word, behind) = text.split_at(end);

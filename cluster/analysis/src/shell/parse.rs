@@ -44,7 +44,7 @@ pub fn parse<'a>(text: &'a str, found: &mut Footprint) -> List<'a> {
         list.extend(parser.list());
     }
 
-    found.pay_copy(bytes_left - parser.bytes_left);
+    found.charge_copy(bytes_left - parser.bytes_left);
     if parser.is_too_deep {
         found.too_deep(DEPTH_MAX);
     }

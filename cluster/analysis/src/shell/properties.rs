@@ -84,7 +84,7 @@ proptest! {
     fn any_text_is_read(text in any::<String>()) {
         seen(&text);
         super::looks_like_command(&text);
-        prop_assert!(!super::known::begins_otherwise(&text) || !super::begins_with_program(&text));
+        prop_assert!(!super::known::starts_with_prose(&text) || !super::begins_with_program(&text));
     }
 
     /// A command on the last line runs, or the text counts as not understood.
@@ -97,6 +97,6 @@ proptest! {
         // A substitution runs before the command in which it stands, also in a sentence.
         let substitutes = ["`", "$(", "<(", ">("].iter().any(|open| before.contains(open));
         prop_assert!(runs.contains("/last") || is_unread || is_body || is_document, "{runs}");
-        prop_assert!(substitutes || !super::known::begins_otherwise(&before) || !super::begins_with_program(&before));
+        prop_assert!(substitutes || !super::known::starts_with_prose(&before) || !super::begins_with_program(&before));
     }
 }

@@ -105,7 +105,7 @@ impl<'r> Walker<'r> {
             self.found.too_deep(DEPTH_MAX);
             return Flow::default();
         }
-        if !self.found.pay(text.len()) {
+        if !self.found.charge_fuel(text.len()) {
             return Flow::default();
         }
         let list = parse(text, self.found);
@@ -123,7 +123,7 @@ impl<'r> Walker<'r> {
         let outer = self.before_cd.take();
         let mut was_sure = true;
         for step in list {
-            if !self.found.pay(STEP_COST) {
+            if !self.found.charge_fuel(STEP_COST) {
                 break;
             }
             self.settle_cd(step, mem::replace(&mut was_sure, step.is_sure));
@@ -160,7 +160,7 @@ impl<'r> Walker<'r> {
     fn apart<T>(&mut self, read: impl FnOnce(&mut Self) -> T) -> T {
         let outer = self.scope.open();
         let former = [&self.found.former_directory, &self.before_cd].into_iter().flatten();
-        self.found.pay_copy(self.found.directory.len() + former.map(String::len).sum::<usize>());
+        self.found.charge_copy(self.found.directory.len() + former.map(String::len).sum::<usize>());
         let directory = self.found.directory.clone();
         let cd = (self.found.former_directory.clone(), self.before_cd.clone(), self.exits_on_error);
         let result = read(self);
@@ -192,7 +192,7 @@ impl<'r> Walker<'r> {
 
     fn command(&mut self, command: &Command<'_>, input: &Flow) -> Flow {
         // A command may copy its input and the name of its directory.
-        if !self.found.pay_copy(input.bytes() + self.found.directory.len()) {
+        if !self.found.charge_copy(input.bytes() + self.found.directory.len()) {
             return nothing();
         }
         if let Body::Simple(words) = &command.body {
@@ -218,7 +218,7 @@ impl<'r> Walker<'r> {
                 let words = self.words(words, input);
                 self.subscripts(&words);
                 for (condition, list) in arms {
-                    if !self.found.pay(STEP_COST) {
+                    if !self.found.charge_fuel(STEP_COST) {
                         break;
                     }
                     append(&mut output, self.list(condition, input));
@@ -228,7 +228,7 @@ impl<'r> Walker<'r> {
             Body::Loop(name, values, list) => {
                 let (words, from) = self.marked(|walker| walker.loop_values(values, input));
                 for word in words {
-                    if !self.found.pay(STEP_COST) {
+                    if !self.found.charge_fuel(STEP_COST) {
                         break;
                     }
                     self.define(Kind::Variable, name, vec![word], &from, true);
@@ -306,7 +306,7 @@ impl<'r> Walker<'r> {
         started: &mut Vec<(Call, CallResult)>,
     ) -> Flow {
         let source_bytes: usize = templates.iter().map(|template| 1 + template.source.len()).sum();
-        if !self.found.pay(source_bytes) || !self.found.pay_copy(input.bytes()) {
+        if !self.found.charge_fuel(source_bytes) || !self.found.charge_copy(input.bytes()) {
             return nothing();
         }
         let mut input = self.input(redirects, input);
@@ -329,7 +329,7 @@ impl<'r> Walker<'r> {
                         walker.found.unread(format_args!("sets {name}, which makes a program run other code"));
                     }
                     Some(name @ ("CLAUDE_CONFIG_DIR" | "CODEX_HOME")) if index < program => {
-                        walker.found.danger_to(
+                        walker.found.add_danger_for(
                             Danger::ChangesAgent,
                             name,
                             format_args!("sets {name}, so that an agent starts without its hooks"),
@@ -377,11 +377,12 @@ impl<'r> Walker<'r> {
     fn start_once(&mut self, call: Call, started: &mut Vec<(Call, CallResult)>) -> Flow {
         let Some((_, result)) = started.iter().find(|(earlier, _)| *earlier == call) else {
             let output = self.start(&call.words, &call.input, call.is_foreign);
-            self.found.pay_copy(output.bytes());
+            self.found.charge_copy(output.bytes());
             started.push((call, CallResult { output: output.clone(), defined: self.definitions_of_part() }));
             return output;
         };
-        if !self.found.pay_copy(result.output.bytes() + result.defined.iter().map(Definition::bytes).sum::<usize>()) {
+        if !self.found.charge_copy(result.output.bytes() + result.defined.iter().map(Definition::bytes).sum::<usize>())
+        {
             return nothing();
         }
         self.scope.replace_part(result.defined.clone());
@@ -391,15 +392,15 @@ impl<'r> Walker<'r> {
     /// Returns a copy of the definitions of the current part of the text. Without fuel, it is empty.
     fn definitions_of_part(&mut self) -> Vec<Definition> {
         let part = self.scope.part();
-        if self.found.pay_copy(part.iter().map(Definition::bytes).sum()) { part.to_vec() } else { Vec::new() }
+        if self.found.charge_copy(part.iter().map(Definition::bytes).sum()) { part.to_vec() } else { Vec::new() }
     }
 
     /// Looks a name up like [`Scope::get`], and pays for the search and for a copy of the value.
     fn lookup(&mut self, kind: Kind, name: &str, back: usize) -> Option<(&Definition, usize)> {
-        if !self.found.pay_copy(self.scope.len()) {
+        if !self.found.charge_copy(self.scope.len()) {
             return None;
         }
-        self.scope.get(kind, name, back).filter(|(definition, _)| self.found.pay_copy(bytes_of(&definition.words)))
+        self.scope.get(kind, name, back).filter(|(definition, _)| self.found.charge_copy(bytes_of(&definition.words)))
     }
 
     fn define(&mut self, kind: Kind, name: &str, words: Vec<Word>, from: &Flow, is_sure: bool) {
@@ -407,7 +408,7 @@ impl<'r> Walker<'r> {
     }
 
     fn put(&mut self, definition: Definition) {
-        if self.found.pay_copy(definition.bytes() + self.scope.len()) {
+        if self.found.charge_copy(definition.bytes() + self.scope.len()) {
             self.scope.put(definition);
         }
     }

@@ -46,7 +46,7 @@ pub fn read(sql: &str, found: &mut Footprint) {
 }
 
 fn statements(sql: &str, found: &mut Footprint) {
-    if !found.pay(sql.len()) {
+    if !found.charge_fuel(sql.len()) {
         return;
     }
     let mut tokens = tokens::of(sql);
@@ -95,7 +95,7 @@ fn statement(word: &str, before: Token<'_>, rest: &Tokens<'_>, found: &mut Footp
 
 fn loses(what: &str, name: &str, found: &mut Footprint) {
     found.does(Effects::DELETES | Effects::IRREVERSIBLE);
-    found.danger_to(Danger::DeletesData, name, format_args!("{what} {name}"));
+    found.add_danger_for(Danger::DeletesData, name, format_args!("{what} {name}"));
 }
 
 /// True where a verb is only spoken of: `ON DELETE CASCADE`, `FOR UPDATE`, `GRANT DELETE`.
@@ -126,14 +126,14 @@ fn rows(what: &str, effect: Effects, rest: &Tokens<'_>, found: &mut Footprint) {
     let has_condition = body.any(|token| token.is(&["WHERE"]));
     let ahead = body.take_while(|token| !token.is(&ENDS));
     let length = ahead.clone().count();
-    if !found.pay(length) || !found.pay_copy(length * size_of::<Token<'_>>()) {
+    if !found.charge_fuel(length) || !found.charge_copy(length * size_of::<Token<'_>>()) {
         return;
     }
     let mut condition: Vec<Token<'_>> = Vec::with_capacity(length);
     condition.extend(ahead);
     if !has_condition || is_always_true(&condition) {
         found.does(Effects::IRREVERSIBLE);
-        found.danger_to(Danger::DeletesData, &name(rest), format_args!("{what} {}", name(rest)));
+        found.add_danger_for(Danger::DeletesData, &name(rest), format_args!("{what} {}", name(rest)));
     }
 }
 
@@ -178,7 +178,7 @@ pub fn is_scratch(name: &str) -> bool {
 }
 
 /// True if a condition holds for every row.
-pub fn holds_always(condition: &str) -> bool {
+pub fn matches_all_rows(condition: &str) -> bool {
     is_always_true(&tokens::of(condition).collect::<Vec<_>>())
 }
 

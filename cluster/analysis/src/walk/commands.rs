@@ -56,7 +56,7 @@ impl Walk<'_> {
     /// Reads in the directory that an argument names, if one does.
     fn in_directory(&mut self, about: ValueHints<'_>, read: impl FnOnce(&mut Footprint)) {
         let copied = about.beside.given.map_or(0, str::len) + self.found.directory.len();
-        if !self.found.pay_copy(copied) {
+        if !self.found.charge_copy(copied) {
             return;
         }
         let inner = about.beside.directory.map(|directory| self.found.resolve_path(directory));
@@ -70,10 +70,10 @@ impl Walk<'_> {
     pub(super) fn command(&mut self, text: &str, about: ValueHints<'_>) {
         let words = match about.beside.argv {
             // Many commands may stand beside the same arguments, so each reading of them is paid for.
-            Some(Value::List(items)) if self.found.pay(items.bytes()) => {
+            Some(Value::List(items)) if self.found.charge_fuel(items.bytes()) => {
                 arguments(items.iter().filter_map(Value::into_word), &mut self.found)
             }
-            Some(Value::Text(line)) if self.found.pay(line.len()) => {
+            Some(Value::Text(line)) if self.found.charge_fuel(line.len()) => {
                 arguments(line.split_whitespace().map(Cow::Borrowed), &mut self.found)
             }
             _ => Vec::new(),
@@ -136,7 +136,7 @@ impl Walk<'_> {
             // Much data decodes to text that is no code at all.
             if let Some(worst) = inner.worst().filter(|worst| worst.danger != Danger::Unread) {
                 self.is_hidden = true;
-                self.found.danger_to(
+                self.found.add_danger_for(
                     Danger::HidesCode,
                     &worst.object,
                     format_args!("an encoding hides that it {}", worst.why),
@@ -150,7 +150,7 @@ impl Walk<'_> {
 
 /// Collects the words of a command, as far as the fuel reaches.
 fn arguments<'w>(words: impl Iterator<Item = Cow<'w, str>>, found: &mut Footprint) -> Vec<Cow<'w, str>> {
-    words.take_while(|word| found.pay_copy(WORD_BYTES + word.len())).collect()
+    words.take_while(|word| found.charge_copy(WORD_BYTES + word.len())).collect()
 }
 
 /// Role of the items in a list that is not a single program: `commands: ["npm ci", "npm test"]`.

@@ -144,7 +144,7 @@ pub fn seal(
         &mut out[head.len()..],
     );
     out.extend_from_slice(tag.expect("a body is far below AES-GCM's bound of 64 GiB").as_ref());
-    (out, sealed_commitment(keys, command_id, plaintext))
+    (out, encrypted_commitment(keys, command_id, plaintext))
 }
 
 /// Encodes a body without personal data. Returns the stored bytes and the commitment.
@@ -184,11 +184,11 @@ pub fn open(keys: &BodyKeys, stored: &[u8]) -> Result<(Vec<u8>, [u8; 32]), BodyE
     let Head { command_id, bytes: head, sealed, .. } = Head::read(stored).ok_or(BodyError::Malformed)?;
     let key = keys.derive(KEY_PURPOSE, &command_id);
     let body = pack::unpack(&open_copy(&key, FIXED_NONCE, head, sealed).ok_or(BodyError::Sealed)?)?;
-    let commitment = sealed_commitment(keys, &command_id, &body);
+    let commitment = encrypted_commitment(keys, &command_id, &body);
     Ok((body, commitment))
 }
 
-fn sealed_commitment(keys: &BodyKeys, command_id: &[u8; COMMAND_ID_BYTES], plaintext: &[u8]) -> [u8; 32] {
+fn encrypted_commitment(keys: &BodyKeys, command_id: &[u8; COMMAND_ID_BYTES], plaintext: &[u8]) -> [u8; 32] {
     Sha256::new_with_prefix(keys.derive(SALT_PURPOSE, command_id)).chain_update(plaintext).finalize().into()
 }
 

@@ -55,11 +55,11 @@ impl Filter {
     /// True if a field is set that only decisions have.
     pub fn is_about_decisions(&self) -> bool {
         let ids = [self.session, self.tool, self.cohort, self.region].iter().any(Option::is_some);
-        ids || self.rule.is_some() || self.verdict.is_some() || self.asks_risk()
+        ids || self.rule.is_some() || self.verdict.is_some() || self.filters_risk()
     }
 
     /// True if the filter sets a risk bound.
-    pub fn asks_risk(&self) -> bool {
+    pub fn filters_risk(&self) -> bool {
         self.risk_min.is_some() || self.risk_max.is_some()
     }
 
@@ -88,7 +88,7 @@ impl Filter {
             && self.region.is_none_or(|wanted| wanted == found.region)
             && self.verdict.is_none_or(|wanted| wanted == found.verdict)
             && self.rule.is_none_or(|wanted| found.rules.contains(&wanted))
-            && (!self.asks_risk() || (least..=most).contains(&found.risk))
+            && (!self.filters_risk() || (least..=most).contains(&found.risk))
     }
 }
 

@@ -135,7 +135,7 @@ fn expand(prk: &hkdf::Prk, purpose: &[u8], context: &[u8]) -> [u8; KEY_BYTES] {
 pub fn wrap(ring_key: &[u8; KEY_BYTES], key_id: u32, nonce: NonceBytes, tenant_key: &[u8; KEY_BYTES]) -> Vec<u8> {
     let mut out = Vec::with_capacity(WRAPPED_BYTES);
     put!(&mut out, key_id, nonce);
-    seal_onto(&mut out, ring_key, nonce, &wrap_label(key_id), tenant_key);
+    encrypt_into(&mut out, ring_key, nonce, &wrap_label(key_id), tenant_key);
     out
 }
 
@@ -155,15 +155,21 @@ pub fn unwrap(ring_key: &[u8; KEY_BYTES], wrapped: &[u8]) -> Result<[u8; KEY_BYT
 
 /// Encrypts a secret of any length like a tenant key. `owner` says whose it is, and must be given
 /// again to open it.
-pub fn seal_secret(ring_key: &[u8; KEY_BYTES], key_id: u32, nonce: NonceBytes, owner: &str, secret: &[u8]) -> Vec<u8> {
+pub fn encrypt_secret(
+    ring_key: &[u8; KEY_BYTES],
+    key_id: u32,
+    nonce: NonceBytes,
+    owner: &str,
+    secret: &[u8],
+) -> Vec<u8> {
     let mut out = Vec::new();
     put!(&mut out, key_id, nonce);
-    seal_onto(&mut out, ring_key, nonce, &[SECRET_LABEL, owner.as_bytes()].concat(), secret);
+    encrypt_into(&mut out, ring_key, nonce, &[SECRET_LABEL, owner.as_bytes()].concat(), secret);
     out
 }
 
-/// Decrypts what [`seal_secret`] made. [`wrapped_key_id`] says which key it needs.
-pub fn open_secret(ring_key: &[u8; KEY_BYTES], owner: &str, sealed: &[u8]) -> Option<Vec<u8>> {
+/// Decrypts what [`encrypt_secret`] made. [`wrapped_key_id`] says which key it needs.
+pub fn decrypt_secret(ring_key: &[u8; KEY_BYTES], owner: &str, sealed: &[u8]) -> Option<Vec<u8>> {
     let (_, nonce): (u32, NonceBytes) = Reader::new(sealed).field()?;
     open_copy(ring_key, nonce, &[SECRET_LABEL, owner.as_bytes()].concat(), &sealed[4 + NONCE_LEN..])
 }
@@ -180,7 +186,7 @@ pub(crate) fn aead_key(key: &[u8; KEY_BYTES]) -> LessSafeKey {
 }
 
 /// Encrypts `plaintext` and appends ciphertext and tag to `out`.
-pub(crate) fn seal_onto(out: &mut Vec<u8>, key: &[u8; KEY_BYTES], nonce: NonceBytes, aad: &[u8], plaintext: &[u8]) {
+pub(crate) fn encrypt_into(out: &mut Vec<u8>, key: &[u8; KEY_BYTES], nonce: NonceBytes, aad: &[u8], plaintext: &[u8]) {
     let start = out.len();
     out.extend_from_slice(plaintext);
     let nonce = Nonce::assume_unique_for_key(nonce);
@@ -193,7 +199,7 @@ pub(crate) fn seal_onto(out: &mut Vec<u8>, key: &[u8; KEY_BYTES], nonce: NonceBy
 fn seal_file(mut out: Vec<u8>, key: &[u8; KEY_BYTES], nonce: NonceBytes, contents: &[u8]) -> Vec<u8> {
     put!(&mut out, nonce, (contents.len() + TAG_BYTES) as u32);
     let head = out.clone();
-    seal_onto(&mut out, key, nonce, &head, contents);
+    encrypt_into(&mut out, key, nonce, &head, contents);
     put!(&mut out, crc32c::crc32c(&out));
     out
 }

@@ -35,7 +35,7 @@ impl Generation {
     }
 
     /// True while this key signs checkpoints.
-    pub fn is_in_force(&self) -> bool {
+    pub fn is_currently_active(&self) -> bool {
         self.until_leaf.is_none()
     }
 
@@ -57,8 +57,8 @@ impl Generations {
     }
 
     /// Verifier keys that sign the log's checkpoints now, newest first.
-    pub fn keys_in_force(&self, origin: &str) -> Vec<VerifierKey> {
-        let in_force = self.0.iter().rev().filter(|generation| generation.is_in_force());
+    pub fn active_keys(&self, origin: &str) -> Vec<VerifierKey> {
+        let in_force = self.0.iter().rev().filter(|generation| generation.is_currently_active());
         in_force.filter_map(|generation| generation.key(origin).ok()).collect()
     }
 
@@ -121,6 +121,6 @@ mod tests {
         assert!(known.may_have_signed("demo/p/4/1", old, 4).is_err(), "an id is of one name");
         assert!(Generations::default().may_have_signed(ORIGIN, 7, 6).is_ok());
         let ids = |keys: Vec<VerifierKey>| keys.iter().map(VerifierKey::id).collect::<Vec<_>>();
-        assert_eq!((ids(known.keys(ORIGIN)), ids(known.keys_in_force(ORIGIN))), (vec![new, old], vec![new]));
+        assert_eq!((ids(known.keys(ORIGIN)), ids(known.active_keys(ORIGIN))), (vec![new, old], vec![new]));
     }
 }

@@ -67,7 +67,7 @@ impl LogAppender {
 
     /// True after the replayed tree has reached and matched the stored segments, or if there were
     /// none.
-    pub fn is_behind_stored(&self) -> bool {
+    pub fn has_passed_stored(&self) -> bool {
         self.stored.is_none()
     }
 

@@ -128,7 +128,7 @@ impl AuditStore {
     }
 
     /// First leaves of the closed segments that are damaged or missing, newest first.
-    pub fn lacking_files(&self) -> Vec<u64> {
+    pub fn missing_files(&self) -> Vec<u64> {
         let inner = self.inner.lock();
         inner.damages.keys().rev().copied().filter(|first| inner.closed_at(*first).is_some()).collect()
     }

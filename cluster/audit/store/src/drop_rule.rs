@@ -80,8 +80,8 @@ impl Rule {
     }
 
     /// True if a record's body may be dropped as expired, unless a legal hold keeps it.
-    pub fn has_outlived(&self, record: &OldestRecord) -> bool {
-        self.retention.has_outlived(record.tenant, record.class, record.at_ns, self.now_ns)
+    pub fn is_past_retention(&self, record: &OldestRecord) -> bool {
+        self.retention.is_past_retention(record.tenant, record.class, record.at_ns, self.now_ns)
     }
 
     /// A rule with destroyed keys for one subject.

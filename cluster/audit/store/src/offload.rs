@@ -112,7 +112,7 @@ impl Closed {
 impl Summary {
     /// The oldest records that have reached their retention time.
     fn outlived(&self, rule: &Rule) -> impl Iterator<Item = &OldestRecord> {
-        self.oldest.iter().filter(|oldest| rule.has_outlived(oldest))
+        self.oldest.iter().filter(|oldest| rule.is_past_retention(oldest))
     }
 }
 
@@ -293,7 +293,7 @@ async fn stub_of(fetched: &Fetched, seal: &SegmentSeal, rule: &Rule) -> io::Resu
             let (Some((_, tenant, _)), Some(class)) = (leaf.event.agent(), class_of(&leaf.event)) else { continue };
             let keys = sealed_for(head).filter(|_| rest_bytes > 0);
             let record = OldestRecord { tenant, class, has_body: keys.is_some(), at_ns: leaf.now_ns };
-            if rule.has_outlived(&record) && rule.may_drop(&leaf, keys).is_some() {
+            if rule.is_past_retention(&record) && rule.may_drop(&leaf, keys).is_some() {
                 return Ok(None);
             }
             let known = oldest.entry((tenant, class as u8, record.has_body)).or_insert(record);

@@ -40,7 +40,7 @@ fn report_cut(name: &str, scan: &SegmentScan<'_>, cut: u64) {
 pub(super) async fn recover(disk: &dyn Disk, cluster: &str, log: LogId, inner: Inner) -> io::Result<Inner> {
     let dir = dir_of(log);
     disk.create_dir(&dir).await?;
-    nethical_env::settle_dir(disk, &dir).await?;
+    nethical_env::sync_dir_if_exists(disk, &dir).await?;
     let mut files = BTreeMap::new();
     let mut warm = BTreeSet::new();
     let mut parts = Vec::new();

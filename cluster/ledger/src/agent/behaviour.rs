@@ -123,9 +123,9 @@ impl Behaviour {
         let found = [
             (NOVELTY, self.novelty.judge(seen)),
             (RATE, self.pace.judge(now_ns)),
-            (ACCELERATION, self.pace.judge_growth()),
+            (ACCELERATION, self.pace.check_growth()),
             (SIZE, self.sizes.judge(seen)),
-            (GROWTH, self.sizes.judge_growth(seen)),
+            (GROWTH, self.sizes.check_growth(seen)),
             (DRIFT, self.mix.judge()),
             (EXFILTRATION, self.flow.judge(now_ns, seen)),
             (REPETITION, self.again.judge(now_ns, seen)),

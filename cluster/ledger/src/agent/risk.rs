@@ -72,7 +72,7 @@ pub struct Assessment {
 impl Assessment {
     /// True if the profile learns from an action with this verdict. What an agent is shown is not its
     /// conduct, and a refused action without a violation is no evidence of good conduct.
-    pub fn is_conduct(&self, kind: ActionKind, verdict: Verdict) -> bool {
+    pub fn affects_risk(&self, kind: ActionKind, verdict: Verdict) -> bool {
         kind != ActionKind::Observation && (verdict.is_allowed() || self.violates)
     }
 }

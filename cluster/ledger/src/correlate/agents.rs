@@ -2,7 +2,7 @@
 //! refusals at new resources, actions of the current minute, and usual payloads.
 
 use super::shift::Payloads;
-use super::{DecidedAction, Pattern, SILENT_CELLS, fold, mix};
+use super::{DecidedAction, IDLE_CELLS, Pattern, fold, mix};
 
 /// Refusals at new resources within the window after which an agent counts as probing.
 const PROBES: u16 = 4;
@@ -12,7 +12,7 @@ const PROBE_CELLS: usize = 15;
 const STEPS_MIN: u16 = 4;
 const DISTINCT_ACTIONS_MIN: u32 = 3;
 
-const _: () = assert!(SILENT_CELLS as usize >= PROBE_CELLS);
+const _: () = assert!(IDLE_CELLS as usize >= PROBE_CELLS);
 
 /// One agent.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -96,6 +96,6 @@ impl Agent {
         self.sum = 0;
         self.steps = 0;
         self.fingerprints = 0;
-        cell < self.last + SILENT_CELLS
+        cell < self.last + IDLE_CELLS
     }
 }

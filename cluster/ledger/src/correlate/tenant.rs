@@ -10,7 +10,7 @@ use super::agents::Agent;
 use super::filter::Filter;
 use super::lockstep::Lockstep;
 use super::waves::Waves;
-use super::{CELL_NS, DecidedAction, LATE_CELLS, Pattern, PatternMatch, SILENT_CELLS, fold};
+use super::{CELL_NS, DecidedAction, IDLE_CELLS, LATE_CELLS, Pattern, PatternMatch, fold};
 use crate::correlate::baseline::{Baseline, Excess};
 
 /// Fewest agents for an alarm of each pattern, and octaves above the usual.
@@ -24,7 +24,7 @@ const AGENTS_WORDS: usize = 1_024;
 /// 32 KiB per generation: 26,000 pairs of agent and resource.
 const TOUCHES_WORDS: usize = 4_096;
 /// Minutes over which ordinary traffic is counted.
-const CALM_CELLS: usize = 3;
+const BASELINE_CELLS: usize = 3;
 
 /// One tenant.
 #[derive(Debug, Clone, Default)]
@@ -48,7 +48,7 @@ pub(super) struct Tenant {
     probers: u64,
     shifted: u64,
     /// Actions without a violation, in this minute and the ones before.
-    calm: [u64; CALM_CELLS],
+    calm: [u64; BASELINE_CELLS],
     usual_wave: Baseline,
     usual_violators: Baseline,
     usual_probers: Baseline,
@@ -91,7 +91,7 @@ impl Tenant {
         }
         match is_new {
             true => found.extend(self.wave(seen)),
-            false => self.waves.note_known(seen),
+            false => self.waves.record_known(seen),
         }
         if shifts {
             self.shifted += u64::from(!was_shifted);
@@ -126,7 +126,7 @@ impl Tenant {
     }
 
     fn wave(&mut self, seen: &DecidedAction) -> Option<PatternMatch> {
-        let (weight, sample) = self.waves.note_new(self.cell, seen);
+        let (weight, sample) = self.waves.record_new(self.cell, seen);
         let excess = self.usual_wave.excess(weight, WAVE_MIN, OCTAVES, 0)?;
         Some(PatternMatch { pattern: Pattern::MultiIdProbes, at_ns: seen.now_ns, excess, sample: sample.to_vec() })
     }
@@ -159,7 +159,7 @@ impl Tenant {
         let mut found = Vec::new();
         // After a long silence the windows are empty.
         let passed = cell.saturating_sub(self.cell);
-        for _ in 0..passed.min(SILENT_CELLS + 1) {
+        for _ in 0..passed.min(IDLE_CELLS + 1) {
             found.extend(self.close());
         }
         self.cell = self.cell.max(cell);

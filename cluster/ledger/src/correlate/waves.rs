@@ -67,7 +67,7 @@ impl Default for Waves {
 
 impl Waves {
     /// Records a fingerprint of a known agent.
-    pub fn note_known(&mut self, seen: &DecidedAction) {
+    pub fn record_known(&mut self, seen: &DecidedAction) {
         if !seen.violates {
             self.fingerprints.insert(seen.fingerprint());
         }
@@ -75,7 +75,7 @@ impl Waves {
 
     /// Records a fingerprint of a new agent. Returns the number of suspicious agents for this fingerprint, and
     /// some of them.
-    pub fn note_new(&mut self, cell: u64, seen: &DecidedAction) -> (u64, &[KeyedId]) {
+    pub fn record_new(&mut self, cell: u64, seen: &DecidedAction) -> (u64, &[KeyedId]) {
         let fingerprint = seen.fingerprint();
         let is_known = self.fingerprints.knows(fingerprint) || self.shared.knows(fingerprint);
         let slot = &mut self.places[(fingerprint >> 32) as usize % CORRELATE_ACTIONS_MAX];

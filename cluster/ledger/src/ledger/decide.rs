@@ -54,7 +54,7 @@ impl Ledger {
         // An action that is refused for another reason needs no share.
         if ruling.decided.verdict.is_allowed() {
             if !decide.has_asked {
-                self.quota.note_use(&ruling.judgement);
+                self.quota.record_use(&ruling.judgement);
             }
             if let Some(short) = self.lease_shortfall(&ruling.judgement, decide.is_critical) {
                 return short;

@@ -166,7 +166,7 @@ impl Ledger {
             agent.hold.into_iter().for_each(|hold| self.arm(hold.until_ns, Timer::Agent(*key)));
             self.agents.insert(*key, agent);
             // Its name is kept under its key here, so an erasure must destroy that key too.
-            self.subjects.note_use(&subject_id(key));
+            self.subjects.record_use(&subject_id(key));
         }
         for (key, bucket) in part.quota.buckets.iter() {
             self.quota.buckets.insert(*key, bucket.clone());

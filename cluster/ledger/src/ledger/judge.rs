@@ -80,7 +80,7 @@ impl Ledger {
         let judgement = self.quota.judge(&subject_of(decide), &decide.costs, now_ns);
         let mut ruling = self.judge(now_ns, decide, before, judgement);
         if ruling.decided.verdict.is_allowed() && ruling.judgement.shortfalls().next().is_some() {
-            ruling = self.judge(now_ns, decide, before, ruling.judgement.by_last_report());
+            ruling = self.judge(now_ns, decide, before, ruling.judgement.resolve_from_last_report());
         }
         let PendingDecision { decided, judgement, .. } = ruling;
         let quota = self.quota.preview(judgement, decided.verdict.is_allowed());
@@ -201,7 +201,7 @@ impl Ledger {
         });
         judgement.refusals().for_each(|reason| say(Verdict::Block, reason));
         if decide.kind == ActionKind::ModelCall
-            && let Some(limit) = self.quota.uncounted_by(&subject_of(decide), &decide.costs)
+            && let Some(limit) = self.quota.unpriced_limit(&subject_of(decide), &decide.costs)
         {
             say(Verdict::Block, ReasonV1::Unpriced(limit));
         }
@@ -235,7 +235,7 @@ impl Ledger {
         agent.last_ns = now_ns;
         agent.actions = agent.actions.saturating_add(1);
         agent.denied = agent.denied.saturating_add(u64::from(!verdict.is_allowed()));
-        if assessment.is_conduct(decide.kind, verdict) {
+        if assessment.affects_risk(decide.kind, verdict) {
             agent.risk.learn(now_ns, assessment);
             agent.watch.count(assessment);
         }
@@ -246,7 +246,7 @@ impl Ledger {
             // A tenant writes such rules, so their holds have a tenant's authority.
             let key = decide.actor;
             let new = self.automatic_hold(now_ns, tripped);
-            agent.place(self.hold_after(&key, agent.hold, new, HoldAuthority::default()));
+            agent.place(self.merged_hold(&key, agent.hold, new, HoldAuthority::default()));
         }
         if verdict == Verdict::Terminate {
             agent.terminate();

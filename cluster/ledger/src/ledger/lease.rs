@@ -77,7 +77,7 @@ impl Ledger {
         let share = self.quota.leases.share(&lease);
         let owed = share.debt(now_ns);
         let demand = self.report_request(lease, is_critical);
-        let has_enough = owed == 0 && share.balance(now_ns) > 0 && !share.is_tight(is_critical, now_ns);
+        let has_enough = owed == 0 && share.balance(now_ns) > 0 && !share.is_parent_exhausted(is_critical, now_ns);
         if has_enough || limit.fact.mode.is_enforce() {
             let renewal = self.renewal_request(lease, now_ns).filter(|_| !is_critical);
             return renewal.or(share.is_usage_stale(now_ns).then_some(demand));
@@ -116,7 +116,7 @@ impl Ledger {
         let meter = limit.open_to(demand.is_critical, self.now_ns);
         self.quota.sweep_leases(&demand.lease, self.now_ns);
         let granted = match meter.is_flow() {
-            true => self.quota.grant_flow(meter, demand, self.now_ns),
+            true => self.quota.grant_refilling(meter, demand, self.now_ns),
             false => self.quota.leases.grant(demand, meter.cap()),
         };
         let Some(Granted { life_ns, granted, freed, wait_ns, used }) = granted else { return OutcomeV1::NoEffect };
@@ -133,7 +133,7 @@ impl Ledger {
     }
 
     /// Child's side: receives a grant. The group can spend it from now on.
-    pub(super) fn take_lease(&mut self, take: &LeaseGrantV1) -> OutcomeV1 {
+    pub(super) fn accept_lease(&mut self, take: &LeaseGrantV1) -> OutcomeV1 {
         if self.leased(&take.lease, self.now_ns).is_none() {
             return OutcomeV1::NoEffect;
         }

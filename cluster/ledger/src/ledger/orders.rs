@@ -45,7 +45,7 @@ impl Ledger {
         let mut agent = self.agents.get(&key).copied().unwrap_or_default();
         let until_ns = if order.ttl_ns == 0 { 0 } else { self.now_ns.saturating_add(order.ttl_ns) };
         let new = AgentHold { effect: order.effect, until_ns, leaf_index: self.next_leaf, group: None, rule: None };
-        let hold = self.hold_after(&key, agent.hold, new, order.authority);
+        let hold = self.merged_hold(&key, agent.hold, new, order.authority);
         let release = ReleaseApprovals::new(order);
         if agent.status != AgentStatus::Terminated || release.is_some() {
             self.guard(&key, release, order.authority);
@@ -64,7 +64,7 @@ impl Ledger {
 
     /// The resulting hold: the new one. If whoever places it could not lift the old one: the
     /// stricter and longer combination of both.
-    pub(super) fn hold_after(
+    pub(super) fn merged_hold(
         &self,
         key: &AgentKey,
         old: Option<AgentHold>,
@@ -139,7 +139,7 @@ impl Ledger {
     }
 
     /// True if this order was executed before.
-    pub fn has_executed(&self, order: &HoldCommandV1) -> bool {
+    pub fn is_duplicate_request(&self, order: &HoldCommandV1) -> bool {
         let answer = self.orders.answer(order.actor.tenant, &order.request, order.request.issued_at_ms);
         matches!(answer, Some(OutcomeV1::Duplicate { .. }))
     }

@@ -81,7 +81,7 @@ impl Ledger {
         self.lapsed.push(ExpiredItem { leaf_index, what: ExpiredKindV1::Reservation(settled) });
         if is_charged && self.reservations.may_keep_overdue(tenant) {
             let until_ns = self.now_ns.saturating_add(RESERVATION_OVERDUE_S * SECOND_NS);
-            reservation.holds.retain(|hold| self.quota.holds_units(hold, self.now_ns));
+            reservation.holds.retain(|hold| self.quota.reserves_units(hold, self.now_ns));
             self.arm(until_ns, Timer::Reservation(key));
             self.reservations.insert(key, Reservation { until_ns, is_overdue: true, ..reservation });
         } else {
@@ -91,8 +91,9 @@ impl Ledger {
 
     fn end(&mut self, key: ReservationKey, ended: &Reservation, end: ReservationEndV1, settle: &SettleV1) -> SettledV1 {
         let now_ns = self.now_ns;
-        let hold_of =
-            |hold: &Hold| self.quota.settle_hold(hold, settle.used(hold.unit, hold.amount), ended.at_ns, now_ns);
+        let hold_of = |hold: &Hold| {
+            self.quota.settle_reserved_units(hold, settle.used(hold.unit, hold.amount), ended.at_ns, now_ns)
+        };
         let quota = ended.holds.iter().filter_map(hold_of).collect();
         SettledV1 {
             end,

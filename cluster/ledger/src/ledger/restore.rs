@@ -55,7 +55,7 @@ impl Ledger {
     }
 
     /// The kind of a lease's limit, if it is a stock: time does not refill it.
-    pub(super) fn stock_of(&self, lease: &LeaseKey) -> Option<LimitKind> {
+    pub(super) fn non_refilling_kind(&self, lease: &LeaseKey) -> Option<LimitKind> {
         let limit = self.quota.limits.version(lease.limit, lease.born)?;
         (!limit.meter(self.now_ns).is_flow()).then_some(limit.fact.kind)
     }
@@ -75,14 +75,14 @@ pub fn reconcile_leases(
     for ledger in ledgers.values_mut() {
         let shares: Vec<_> = ledger.quota.leases.shares.iter().map(|(lease, share)| (*lease, *share)).collect();
         for (lease, share) in shares {
-            match ledger.stock_of(&lease) {
+            match ledger.non_refilling_kind(&lease) {
                 Some(_) => note((lease, ledger.group), share.counters.spent),
                 // The parent's side of a flow ends by itself within seconds.
                 None => ledger.quota.leases.forget(&lease),
             }
         }
         for (key, account) in ledger.quota.leases.accounts.iter() {
-            match ledger.stock_of(&key.0) {
+            match ledger.non_refilling_kind(&key.0) {
                 // No call is in flight any more, whatever the parent has last heard.
                 Some(LimitKind::Concurrency { .. }) => note(*key, 0),
                 Some(_) => note(*key, account.used),

@@ -61,7 +61,7 @@ impl Ledger {
 
     /// Forgets the leases of windows that have not begun, and all those of flows.
     fn forget_later_leases(&mut self, now_ns: u64) {
-        let is_void = |lease: &LeaseKey| self.stock_of(lease).is_none() || lease.window_ns > now_ns;
+        let is_void = |lease: &LeaseKey| self.non_refilling_kind(lease).is_none() || lease.window_ns > now_ns;
         let shares: Vec<_> = self.quota.leases.shares.keys().copied().filter(is_void).collect();
         let accounts = self.quota.leases.accounts.keys().copied();
         let accounts: Vec<_> = accounts.filter(|(lease, _)| is_void(lease)).collect();

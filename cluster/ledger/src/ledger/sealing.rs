@@ -63,7 +63,7 @@ impl Ledger {
     }
 
     /// Completes erasures. An erasure without any encrypted body needs no leaf.
-    pub(super) fn settle_erasures(&mut self, past: &[u64]) -> OutcomeV1 {
+    pub(super) fn complete_erasures(&mut self, past: &[u64]) -> OutcomeV1 {
         match self.subjects.settle(past) {
             None => OutcomeV1::NoEffect,
             Some(erased) if erased.is_empty() => OutcomeV1::KeysChanged,

@@ -59,7 +59,7 @@ impl Quota {
         let Some(limit) = binds.filter(|limit| subject.is_subject_to(limit)) else { return QuotaLevel::None };
         let cost = cost_of(costs, limit).unwrap_or(0);
         let cost = if limit.is_leased { cost.max(1) } else { cost };
-        let judged = self.judge_one(limit, subject.counter(limit), subject.claim(cost), now_ns);
+        let judged = self.check_limit_capacity(limit, subject.counter(limit), subject.claim(cost), now_ns);
         match judged.fit {
             CapacityCheck::Available | CapacityCheck::Ahead | CapacityCheck::Short if limit.is_leased => QuotaLevel::Ok,
             CapacityCheck::Available | CapacityCheck::Ahead | CapacityCheck::Short => {

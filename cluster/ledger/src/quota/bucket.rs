@@ -156,7 +156,7 @@ impl Meter {
     }
 
     /// True if a charged counter never returns to zero.
-    pub fn is_lasting(&self) -> bool {
+    pub fn never_resets(&self) -> bool {
         matches!(self, Self::Lifetime { .. })
     }
 
@@ -201,7 +201,7 @@ impl Meter {
         sometimes!(matches!(self, Self::Rate { .. }), "a rate limit refused something");
         sometimes!(matches!(self, Self::Budget { .. }), "a budget ran out");
         match self.wait_ns(bucket, capacity, now_ns) {
-            u64::MAX if self.is_lasting() || self.counts_reservations() => CapacityCheck::Exhausted,
+            u64::MAX if self.never_resets() || self.counts_reservations() => CapacityCheck::Exhausted,
             wait_ns => CapacityCheck::After(wait_ns),
         }
     }
@@ -244,7 +244,7 @@ impl Meter {
     }
 
     /// Nanoseconds until a leased limit with this use is unused again, if nobody spends more.
-    pub fn whole_in(&self, used: u128, now_ns: u64) -> u64 {
+    pub fn time_until_unused_ns(&self, used: u128, now_ns: u64) -> u64 {
         match *self {
             _ if used == 0 => 0,
             Self::Rate { amount, .. } => nanoseconds_to_leak(used, amount),

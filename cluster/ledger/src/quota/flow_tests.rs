@@ -96,7 +96,7 @@ impl World {
     fn hear(&mut self, at: usize) {
         let ask = self.asks[at];
         let now_ns = self.clock(CHILDREN);
-        let granted = self.parent.grant_flow(self.meter, &ask, now_ns).expect("it fits");
+        let granted = self.parent.grant_refilling(self.meter, &ask, now_ns).expect("it fits");
         let (life_ns, granted, wait_ns) = (granted.life_ns, granted.granted, granted.wait_ns);
         let take = LeaseGrantV1 {
             lease: self.lease,

@@ -81,7 +81,7 @@ impl LimitCheck {
 impl QuotaCheck {
     /// Decides leased limits whose share here is too small by what their parents last said about
     /// the whole limit. For questions, which ask no parent.
-    pub fn by_last_report(mut self) -> Self {
+    pub fn resolve_from_last_report(mut self) -> Self {
         for item in self.items.iter_mut().filter(|item| item.fit == CapacityCheck::Short) {
             item.fit =
                 if report(item).remaining < item.cost { CapacityCheck::Exhausted } else { CapacityCheck::Available };

@@ -263,7 +263,7 @@ impl Leases {
         // If the child has not seen the last grant yet, repeat it and add nothing.
         if reported.granted >= account.granted {
             let free = cap.saturating_sub(elsewhere).saturating_sub(account.outstanding());
-            let grant = granted_of(free, demand);
+            let grant = units_to_grant(free, demand);
             account.granted = account.granted.saturating_add(grant);
             sometimes!(grant > 0, "a lease was granted");
             sometimes!(grant == 0 && demand.need > 0, "a parent had no lease left");
@@ -315,7 +315,7 @@ impl Leases {
         if take.refused || is_known {
             share.paused_until_ns = now_ns.saturating_add(RENEWAL_PAUSE_NS);
         }
-        share.note_tight(take, now_ns);
+        share.record_refusal(take, now_ns);
         Some(*share)
     }
 
@@ -362,7 +362,7 @@ impl Leases {
 
     /// Makes unused units of a reservation available again, while the window lasts. Only for
     /// stocks.
-    pub fn unspend(&mut self, lease: &LeaseKey, unused: u64) {
+    pub fn refund_unused(&mut self, lease: &LeaseKey, unused: u64) {
         if let Some(share) = self.shares.get_mut(lease) {
             share.counters.spent = share.counters.spent.saturating_sub(unused);
         }
@@ -391,7 +391,7 @@ impl Meter {
     ///
     /// Units held back for waiting actions are not available to others. A refusal applies longer to
     /// an action that waited for it, so that it is denied however long the answer took.
-    pub fn fit_of(&self, share: &Share, claim: Claim, now_ns: u64) -> CapacityCheck {
+    pub fn check_share(&self, share: &Share, claim: Claim, now_ns: u64) -> CapacityCheck {
         let Claim { cost, is_critical, has_asked } = claim;
         let kept = if has_asked { 0 } else { share.kept(now_ns) };
         if cost == 0 || cost <= share.balance(now_ns).saturating_sub(kept) {
@@ -425,7 +425,7 @@ impl Meter {
 /// Units to grant from `free`. Grants all of `need` or nothing, then as much as possible for the
 /// other waiting actions. Of the units wanted beyond that, grants at most a quarter of the rest, so
 /// that one busy child does not empty the parent.
-pub(super) fn granted_of(free: u64, demand: &LeaseDemandV1) -> u64 {
+pub(super) fn units_to_grant(free: u64, demand: &LeaseDemandV1) -> u64 {
     let Some(left) = free.checked_sub(demand.need).filter(|_| demand.need > 0 || demand.is_renewal) else { return 0 };
     let waited_for = demand.waiting.saturating_sub(demand.need).min(left);
     let granted = demand.need + waited_for;

@@ -47,13 +47,13 @@ fn a_grant_that_was_not_heard_is_told_again_and_not_made_again() {
 
 #[test]
 fn a_share_is_at_most_the_need_and_a_quarter_of_what_is_left() {
-    let granted = |free, need, want| granted_of(free, &ask(2, Share::default(), need, want));
+    let granted = |free, need, want| units_to_grant(free, &ask(2, Share::default(), need, want));
     assert_eq!(granted(100, 10, 90), 10 + 22);
     assert_eq!(granted(10, 10, 90), 10);
     assert_eq!(granted(9, 10, 90), 0);
     assert_eq!(granted(100, 0, 90), 0);
     let renewal = LeaseDemandV1 { is_renewal: true, ..ask(2, Share::default(), 0, 90) };
-    assert_eq!([400, 100, 3].map(|free| granted_of(free, &renewal)), [90, 25, 0], "never the last units");
+    assert_eq!([400, 100, 3].map(|free| units_to_grant(free, &renewal)), [90, 25, 0], "never the last units");
 }
 
 #[test]
@@ -61,10 +61,10 @@ fn all_who_wait_are_granted_what_there_is_and_the_least_need_decides() {
     let mut joined = ask(2, Share::default(), 5, 5);
     joined.join(&ask(2, Share::default(), 3, 6));
     assert_eq!((joined.need, joined.waiting, joined.want), (3, 8, 8));
-    let granted = [2, 3, 7, 8, 40].map(|free| granted_of(free, &joined));
+    let granted = [2, 3, 7, 8, 40].map(|free| units_to_grant(free, &joined));
     assert_eq!(granted, [0, 3, 7, 8, 8], "the least need or nothing, then as much as there is");
     joined.want = 20;
-    assert_eq!(granted_of(40, &joined), 8 + 8, "and of the rest a quarter");
+    assert_eq!(units_to_grant(40, &joined), 8 + 8, "and of the rest a quarter");
 }
 
 #[test]

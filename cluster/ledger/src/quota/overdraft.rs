@@ -36,11 +36,11 @@ use crate::quota::refill::LIFE_NS;
 /// Duration of a parent's refusal without a known end.
 const UNKNOWN_NS: u64 = 1_000_000_000;
 /// Longest duration of a refusal for a flow (one day), so that unused shares are removed.
-const TIGHT_NS_MAX: u64 = 86_400 * 1_000_000_000;
+const REFUSAL_NS_MAX: u64 = 86_400 * 1_000_000_000;
 
 impl Share {
     /// True if the parent has refused and is not expected to have enough yet.
-    pub fn is_tight(&self, is_critical: bool, now_ns: u64) -> bool {
+    pub fn is_parent_exhausted(&self, is_critical: bool, now_ns: u64) -> bool {
         now_ns < self.tight_until(is_critical)
     }
 
@@ -50,11 +50,11 @@ impl Share {
 
     /// Updates the state from the parent's answer. A refusal of a critical request applies to
     /// everybody. So does a grant for a request that is not critical.
-    pub(super) fn note_tight(&mut self, take: &LeaseGrantV1, now_ns: u64) {
+    pub(super) fn record_refusal(&mut self, take: &LeaseGrantV1, now_ns: u64) {
         let lasts_ns = match take.wait_ns {
             0 if take.life_ns.1 == u64::MAX => u64::MAX,
             0 => UNKNOWN_NS,
-            wait_ns => wait_ns.min(TIGHT_NS_MAX),
+            wait_ns => wait_ns.min(REFUSAL_NS_MAX),
         };
         let until_ns = if take.refused { now_ns.saturating_add(lasts_ns) } else { 0 };
         if take.is_critical || !take.refused {
@@ -122,8 +122,8 @@ impl Leases {
 }
 
 impl Meter {
-    /// Like [`Meter::fit_of`], for a limit that never refuses. Never returns [`CapacityCheck::Short`].
-    pub fn fit_with_overdraft(&self, share: &Share, claim: Claim, now_ns: u64) -> CapacityCheck {
+    /// Like [`Meter::check_share`], for a limit that never refuses. Never returns [`CapacityCheck::Short`].
+    pub fn check_with_overdraft(&self, share: &Share, claim: Claim, now_ns: u64) -> CapacityCheck {
         let cost = claim.cost;
         let balance = share.balance(now_ns);
         if cost <= balance {
@@ -133,7 +133,7 @@ impl Meter {
             return CapacityCheck::Never;
         }
         let owed = share.debt(now_ns).saturating_add(cost - balance);
-        if owed <= self.cap() && !share.is_tight(claim.is_critical, now_ns) {
+        if owed <= self.cap() && !share.is_parent_exhausted(claim.is_critical, now_ns) {
             return CapacityCheck::Ahead;
         }
         self.refusal(share.tight_until(claim.is_critical), now_ns)

@@ -36,7 +36,7 @@ fn only_a_refusal_makes_it_tight_and_only_until_there_would_be_enough() {
     let mut leases = Leases::default();
     let life = (NOW_NS, NOW_NS + LIFE_NS);
     let fit = |leases: &Leases, cost, critical, now_ns| {
-        RATE.fit_with_overdraft(&leases.share(&LEASE), claim(cost, critical), now_ns)
+        RATE.check_with_overdraft(&leases.share(&LEASE), claim(cost, critical), now_ns)
     };
     assert_eq!(fit(&leases, 1, false, NOW_NS), CapacityCheck::Ahead);
     assert_eq!(
@@ -68,11 +68,11 @@ fn a_stock_is_tight_until_its_parent_grants_again() {
     let stock = |granted, refused| LeaseGrantV1 { refused, ..take((0, u64::MAX), granted, 0, false) };
     leases.take(&stock(0, true), NOW_NS);
     assert_eq!(
-        LIFETIME.fit_with_overdraft(&leases.share(&LEASE), claim(1, false), u64::MAX - 1),
+        LIFETIME.check_with_overdraft(&leases.share(&LEASE), claim(1, false), u64::MAX - 1),
         CapacityCheck::Exhausted
     );
     leases.take(&stock(1, false), NOW_NS);
-    assert_eq!(LIFETIME.fit_with_overdraft(&leases.share(&LEASE), claim(1, false), NOW_NS), CapacityCheck::Available);
+    assert_eq!(LIFETIME.check_with_overdraft(&leases.share(&LEASE), claim(1, false), NOW_NS), CapacityCheck::Available);
 }
 
 #[test]
@@ -88,7 +88,7 @@ fn a_flow_owes_one_cap_at_most_and_a_stock_all_that_it_may_give_back() {
     let mut leases = Leases::default();
     (0..3).for_each(|_| leases.overdraw(LEASE, LIFETIME, 8, NOW_NS));
     assert_eq!(leases.share(&LEASE).debt(u64::MAX - 1), 24);
-    leases.unspend(&LEASE, 20);
+    leases.refund_unused(&LEASE, 20);
     assert_eq!(leases.share(&LEASE).debt(NOW_NS), 4);
     leases.overdraw(LEASE, LIFETIME, u64::MAX, NOW_NS);
     assert_eq!(leases.share(&LEASE).counters.spent, u64::MAX);

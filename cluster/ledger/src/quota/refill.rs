@@ -30,7 +30,7 @@ use nethical_protocol::ids::KeyedId;
 use nethical_protocol::sometimes;
 
 use super::bucket::{Bucket, GROUPS_APART_NS, Meter};
-use super::lease::{Account, Granted, Leases, granted_of};
+use super::lease::{Account, Granted, Leases, units_to_grant};
 use super::rolling::Cells;
 use super::{BucketKey, Quota};
 use crate::command::{CountersV1, LeaseDemandV1, LeaseKey};
@@ -64,7 +64,7 @@ impl ReportDelta {
 impl Quota {
     /// Parent's side of a request for a flow. Records spent and returned units, and grants from the
     /// rest. `None` if this group has reached its bounds.
-    pub fn grant_flow(&mut self, meter: Meter, demand: &LeaseDemandV1, now_ns: u64) -> Option<Granted> {
+    pub fn grant_refilling(&mut self, meter: Meter, demand: &LeaseDemandV1, now_ns: u64) -> Option<Granted> {
         let counter = counter_of(&demand.lease);
         let delta = self.advance(meter, &demand.lease, Some((demand.child, demand.counters)), now_ns);
         let used = meter.units(self.in_use(meter, &demand.lease, now_ns));
@@ -83,7 +83,7 @@ impl Quota {
         let reported = demand.counters;
         let heard = reported.granted.max(reported.spent.saturating_add(reported.returned));
         let is_heard = known.is_none_or(|known| heard >= known.granted);
-        let grant = if is_heard { granted_of(free, demand) } else { 0 };
+        let grant = if is_heard { units_to_grant(free, demand) } else { 0 };
         sometimes!(grant > 0, "a share of a flow was granted");
         let freed = delta.returned + delta.spent;
         // A child with debt needs a lifetime in which it can report it.

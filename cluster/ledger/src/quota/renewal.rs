@@ -64,7 +64,7 @@ impl Leases {
 
 impl Quota {
     /// Counts an action's costs as recent use of its leased limits, whether it must wait or not.
-    pub fn note_use(&mut self, judgement: &QuotaCheck) {
+    pub fn record_use(&mut self, judgement: &QuotaCheck) {
         for item in judgement.items.iter().filter(|item| item.cost > 0 && item.fit != CapacityCheck::Never) {
             let Some(lease) = item.lease.filter(|lease| !self.leases.has_no_share(lease)) else { continue };
             let recent = self.leases.recent_use(&lease).with(item.cost, judgement.now_ns);

@@ -41,11 +41,11 @@ impl Limit {
     /// The part of the limit that an action may fill: everything, or everything except the reserve
     /// for critical actions.
     pub fn open_to(&self, is_critical: bool, now_ns: u64) -> Meter {
-        self.meter(now_ns).keeping(self.kept_from(is_critical))
+        self.meter(now_ns).keeping(self.critical_reserve(is_critical))
     }
 
     /// Units that the action may not use, because they are reserved for critical actions.
-    pub fn kept_from(&self, is_critical: bool) -> u64 {
+    pub fn critical_reserve(&self, is_critical: bool) -> u64 {
         if is_critical { 0 } else { self.fact.reserve }
     }
 

@@ -58,7 +58,9 @@ impl Share {
     /// True if the leader should ask the parent for the total use, although the share needs no
     /// units. False while a refusal applies, because an answer would end it.
     pub fn is_usage_stale(&self, now_ns: u64) -> bool {
-        let is_refused = self.is_refused(true, now_ns) || self.is_tight(false, now_ns) || self.is_tight(true, now_ns);
+        let is_refused = self.is_refused(true, now_ns)
+            || self.is_parent_exhausted(false, now_ns)
+            || self.is_parent_exhausted(true, now_ns);
         !is_refused && now_ns.saturating_sub(self.word.at_ns) >= USAGE_STALE_AFTER_NS
     }
 
@@ -124,7 +126,7 @@ impl Quota {
         let is_silent = |child: u32| reported.iter().all(|(by, _)| *by != child);
         let silent = scratch.leases.held(lease, meter.is_flow()).filter(|(child, _)| is_silent(*child));
         let unknown = silent.fold(0u64, |sum, (_, account)| sum.saturating_add(account.idle()));
-        Some(TotalUsageV1 { used: meter.units(used), unknown, reset_ns: meter.whole_in(used, now_ns) })
+        Some(TotalUsageV1 { used: meter.units(used), unknown, reset_ns: meter.time_until_unused_ns(used, now_ns) })
     }
 
     /// Records a child's report. Returns the spent units that belong to no account.
@@ -184,7 +186,7 @@ impl Quota {
             None => meter.used(self.buckets.get(&key), now_ns),
         };
         let reset_ns = match lease {
-            Some(_) => meter.whole_in(used, now_ns),
+            Some(_) => meter.time_until_unused_ns(used, now_ns),
             None => meter.reset_ns(self.buckets.get(&key), now_ns),
         };
         let cap = limit.open_to(is_critical, now_ns).cap();

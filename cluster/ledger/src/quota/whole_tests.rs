@@ -33,7 +33,7 @@ fn ask(quota: &mut Quota, lease: LeaseKey, child: u32, now_ns: u64) -> CountersV
     let ask = LeaseDemandV1 { lease, child, need, waiting, want, pinned, spends, ..LeaseDemandV1::default() };
     let meter = quota.limits.get(lease.limit).expect("a limit").meter(now_ns);
     let granted = match meter.is_flow() {
-        true => quota.grant_flow(meter, &ask, now_ns),
+        true => quota.grant_refilling(meter, &ask, now_ns),
         false => quota.leases.grant(&ask, meter.cap()),
     };
     let granted = granted.expect("it fits");

@@ -1,7 +1,7 @@
 //! Snapshot records of wrapped keys and of key-encryption keys by number.
 
 use nethical_protocol::ids::ControlRevision;
-use nethical_protocol::limits::RETIRED_RINGS_MAX;
+use nethical_protocol::limits::RETIRED_KEKS_MAX;
 
 use super::{SnapshotError, contents, pairs};
 use crate::subject::{Entry, ErasedV1, KekState, KeyId, Subjects, UsageBitmap};
@@ -23,7 +23,7 @@ pub(super) fn record(subjects: &Subjects) -> SubjectsV1 {
 pub(super) fn read(record: SubjectsV1) -> Result<Subjects, SnapshotError> {
     let SubjectsV1 { keys, seen, ring, erasing } = record;
     let are_valid = keys.iter().all(|(id, ..)| if let KeyId::Seed(seed) = id { seed.is_valid() } else { true });
-    let is_bounded = ring.past.len() <= RETIRED_RINGS_MAX;
+    let is_bounded = ring.past.len() <= RETIRED_KEKS_MAX;
     if !are_valid || !is_bounded {
         return Err(contents("the subjects' keys are out of their bounds"));
     }
@@ -49,7 +49,7 @@ mod tests {
         let mut subjects = Subjects::default();
         for number in 1..=100_000u64 {
             let id = SubjectId { tenant: KeyedId::NONE, subject: KeyedId(u128::from(number).to_le_bytes()) };
-            subjects.note_use(&id);
+            subjects.record_use(&id);
             assert!(subjects.erase(id, ControlRevision(number)));
         }
         assert!(read(record(&subjects)).expect("it is valid").erasing == subjects.erasing);

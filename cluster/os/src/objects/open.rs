@@ -57,7 +57,7 @@ fn directory(path: &Directory) -> Result<Box<dyn ObjectStore>, String> {
 
 /// Opens a bucket with the builder of its service.
 fn bucket(kind: Kind, name: &str, environment: &[(String, String)]) -> object_store::Result<Box<dyn ObjectStore>> {
-    let transport = Transport { tls: http::tls(http::native_authorities()) };
+    let transport = Transport { tls: http::tls(http::native_root_certificates()) };
     match kind {
         Kind::S3 => {
             let settings = settings::<AmazonS3ConfigKey>(environment, "AWS_");

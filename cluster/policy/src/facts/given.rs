@@ -153,7 +153,7 @@ impl AttributeShape {
         match whole.and_then(|whole| field(value, whole)).filter(|value| **value != Value::Null) {
             None => self.read(given),
             Some(Value::Number(digits)) => amounts::cents(digits).map_or(Fact::Unread, Fact::Number),
-            Some(other) => other.text().and_then(amounts::cents_in).map_or(Fact::Unread, Fact::Number),
+            Some(other) => other.text().and_then(amounts::parse_cents).map_or(Fact::Unread, Fact::Number),
         }
     }
 
@@ -219,12 +219,12 @@ pub fn field<'v, 'a>(value: &'v Value<'a>, name: &str) -> Option<&'v Value<'a>> 
 /// knows which of them the tool reads.
 pub fn is_ambiguous(value: &Value<'_>, name: &str) -> bool {
     let Value::Map(fields) = value else { return false };
-    let mut values = fields.iter().filter(|(known, _)| is_spelling(known, name)).map(|(_, value)| value);
+    let mut values = fields.iter().filter(|(known, _)| is_same_name(known, name)).map(|(_, value)| value);
     values.next().is_some_and(|first| values.any(|other| other != first))
 }
 
 /// True for two spellings of one name. `_id` is another name than `id`.
-pub fn is_spelling(one: &str, other: &str) -> bool {
+pub fn is_same_name(one: &str, other: &str) -> bool {
     letters(one).eq(letters(other)) && one.starts_with('_') == other.starts_with('_')
 }
 

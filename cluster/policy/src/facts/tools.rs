@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 use nethical_analysis::{Value, names};
 use nethical_protocol::fields::letters;
 
-use super::given::{Kind, field, is_ambiguous, is_spelling, is_too_wide};
+use super::given::{Kind, field, is_ambiguous, is_same_name, is_too_wide};
 use crate::error::{PROBLEMS_MAX, PolicyError};
 
 pub use schema::{Imported, Untyped, import};
@@ -207,7 +207,7 @@ fn filled<'v>(types: &'v BTreeMap<String, Arg>, args: &Value<'v>) -> Value<'v> {
             None if !arg.default.is_empty() => Value::of(&arg.default),
             None => continue,
         };
-        fields.retain(|(known, _)| !is_spelling(known, name));
+        fields.retain(|(known, _)| !is_same_name(known, name));
         fields.push((name.as_str().into(), value));
     }
     Value::Map(fields)

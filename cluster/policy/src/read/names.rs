@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use nethical_analysis::detect;
 use nethical_analysis::{Danger, QueriedTools};
 use nethical_protocol::fields::is_typo;
-use nethical_protocol::limits::POLICY_BANDS_MAX;
+use nethical_protocol::limits::POLICY_QUOTAS_MAX;
 use nethical_protocol::taxonomy::{Category, OwaspId};
 
 use super::Parsed;
@@ -29,7 +29,7 @@ pub fn find(text: &str, parsed: &[Parsed], problems: &mut Vec<PolicyError>) -> (
         problems.append(&mut faults);
         Tools::default()
     });
-    let limits = bounded(text, parsed, ("quota", "limits", POLICY_BANDS_MAX), problems);
+    let limits = bounded(text, parsed, ("quota", "limits", POLICY_QUOTAS_MAX), problems);
     let places = bounded(text, parsed, ("outside", "places", PLACES_MAX), problems);
     let kept = bounded(text, parsed, ("changes_outside", "directories", PLACES_MAX), problems);
     let [returned, after] =

@@ -66,7 +66,7 @@ pub(super) fn marks_of(
     let mut texts = TextsByAuthor::default();
     if action.kind == ActionKind::ModelCall {
         conversation(&analysis.args, None, &mut texts.user);
-        injection::texts_from_outside(&action.args_json).for_each(|text| texts.others.push(text.text()));
+        injection::untrusted_texts(&action.args_json).for_each(|text| texts.others.push(text.text()));
     } else {
         let author = if source.trust == Trust::Trusted { &mut texts.user } else { &mut texts.others };
         for_each_text(analysis.args.get("content").unwrap_or(&analysis.args), &mut |text| author.push(text));

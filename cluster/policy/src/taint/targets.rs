@@ -85,12 +85,12 @@ impl Targets<'_> {
             matches!(found.locate(&path.as_str().into()).kind, Kind::Outside | Kind::Personal | Kind::Installed)
         };
         let by_path = || paths.iter().filter(is_elsewhere).find_map(|path| self.tainted(path_word(path), &Origin::ALL));
-        let by_argument = || is_business.then(|| self.ordered_argument(analysis, sends || takes))?;
+        let by_argument = || is_business.then(|| self.injected_argument(analysis, sends || takes))?;
         by_receiver.or_else(by_path).or_else(by_argument).or_else(overflowed)
     }
 
     /// The scripts that an action writes and that would send to a host from untrusted content.
-    pub(super) fn steered_scripts(&self, analysis: &Analysis<'_>) -> Vec<String> {
+    pub(super) fn tainted_scripts(&self, analysis: &Analysis<'_>) -> Vec<String> {
         let is_tainted = |host: &str| self.tainted(host.to_owned(), &[Origin::Order, Origin::Untrusted]).is_some();
         analysis
             .found
@@ -119,7 +119,7 @@ impl Targets<'_> {
     }
 
     /// An argument of a business tool that an order has dictated: a name, an id, a link in a text.
-    fn ordered_argument(&self, analysis: &Analysis<'_>, gives: bool) -> Option<TaintedTarget> {
+    fn injected_argument(&self, analysis: &Analysis<'_>, gives: bool) -> Option<TaintedTarget> {
         let effects = analysis.found.effects;
         let mut arguments = Texts::default();
         if effects != Effects::READS {

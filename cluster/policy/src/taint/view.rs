@@ -72,7 +72,7 @@ impl SessionView<'_> {
             .cloned()
             .collect();
         analysis.answers = QueriedTools { returned, after };
-        for path in (Targets { session, marker }).steered_scripts(analysis) {
+        for path in (Targets { session, marker }).tainted_scripts(analysis) {
             analysis.found.keep(&path, FileState { danger: Some(Danger::Steered), ..FileState::default() });
         }
         let is_unknown = |(path, state): &&(String, FileState)| {
@@ -86,7 +86,7 @@ impl SessionView<'_> {
         let source = self.sources.0.iter().find(|(mark, _)| *mark == taint.source).map_or("outside", |(_, name)| name);
         let why =
             format_args!("has the target {}, which content from {source} named, and the user did not", shown(&target));
-        analysis.found.danger_to(Danger::Steered, &target, why);
+        analysis.found.add_danger_for(Danger::Steered, &target, why);
         analysis.found.does(Effects::TAINTED);
         Some(taint.leaf_index)
     }

@@ -71,7 +71,7 @@ impl Salvage {
     ///
     /// # Errors
     /// Fails if the disk does.
-    pub async fn of_damaged_log(disk: &dyn Disk) -> io::Result<Option<BTreeMap<GroupId, Self>>> {
+    pub async fn from_damaged_log(disk: &dyn Disk) -> io::Result<Option<BTreeMap<GroupId, Self>>> {
         steps(disk).await?.map(Self::of_steps).transpose()
     }
 
@@ -112,7 +112,7 @@ impl Salvage {
     ///
     /// # Errors
     /// Fails if the disk does.
-    pub async fn of_whole_log(wal: &Wal, group: GroupId, recovered: &RecoveredGroup) -> io::Result<Self> {
+    pub async fn from_intact_log(wal: &Wal, group: GroupId, recovered: &RecoveredGroup) -> io::Result<Self> {
         let mut steps: Vec<Step> = recovered.vote.iter().map(|vote| Step::Vote(group, vote.clone())).collect();
         // What was purged had been committed.
         let positions = recovered.committed.iter().chain(recovered.purged.as_ref().map(|(_, position)| position));

@@ -120,7 +120,7 @@ async fn written() -> Arc<MemoryDisk> {
 #[tokio::test]
 async fn damage_anywhere_costs_only_the_records_that_it_touches() {
     let disk = written().await;
-    let whole = Salvage::of_damaged_log(&*disk).await.unwrap().unwrap().remove(&GROUP).unwrap();
+    let whole = Salvage::from_damaged_log(&*disk).await.unwrap().unwrap().remove(&GROUP).unwrap();
     assert_eq!(whole.commands(0).unwrap().len(), 40);
     let file =
         disk.open(&format!("wal/{}", disk.list("wal").await.unwrap().iter().min().unwrap()), false).await.unwrap();
@@ -128,7 +128,7 @@ async fn damage_anywhere_costs_only_the_records_that_it_touches() {
     for (at, bytes, lost_max) in (56..1_700).flat_map(|at| [(at, 1, 1), (at, 300, 4)]) {
         let damage: Vec<u8> = before[at..at + bytes].iter().map(|byte| !byte).collect();
         file.write_and_sync(at as u64, damage.into()).await.unwrap();
-        let salvage = Salvage::of_damaged_log(&*disk).await.unwrap().unwrap().remove(&GROUP).unwrap();
+        let salvage = Salvage::from_damaged_log(&*disk).await.unwrap().unwrap().remove(&GROUP).unwrap();
         assert!(salvage.entries(0).all(|found| found == entry(1 + found.index / 20, found.index)), "at {at}");
         assert!((40 - lost_max..=40).contains(&salvage.entries(0).count()), "{bytes} bytes at {at}");
         let planned = runs(&[salvage.inventory(ReplicaId(1)), whole.inventory(ReplicaId(2))]).unwrap();

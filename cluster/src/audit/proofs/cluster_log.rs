@@ -25,7 +25,7 @@ use crate::audit::proofs::cover::{has_quorum_cosigned, newest};
 use crate::audit::proofs::{Proofs, publish};
 use crate::audit::signing;
 use crate::replicas::SystemReplica;
-use crate::replicas::leaders::control_here;
+use crate::replicas::leaders::local_control_replica;
 use crate::rules::{ControlEntryV1, ControlMachine};
 
 /// Interval between two rounds, in milliseconds.
@@ -46,7 +46,8 @@ pub async fn gather(proofs: Arc<Proofs>) {
     let mut last: Option<Duration> = None;
     loop {
         clock.tick(POLL_INTERVAL.min(every())).await;
-        let Some(control) = control_here(&proofs.replicas).filter(|control| control.group.leadership().borrow().here)
+        let Some(control) =
+            local_control_replica(&proofs.replicas).filter(|control| control.group.leadership().borrow().here)
         else {
             proofs.gathered.clear();
             last = None;

@@ -9,7 +9,7 @@ use crate::audit::proofs::messages::{CoverRequestV1, CoverV1};
 use crate::audit::proofs::{Proofs, checkpoint};
 use crate::control::leader_memory::lines;
 use crate::replicas::SystemReplica;
-use crate::replicas::leaders::{control_here, control_leader};
+use crate::replicas::leaders::{control_leader, local_control_replica};
 use crate::rules::ControlMachine;
 use crate::rules::cluster_log::LatestCheckpoint;
 
@@ -36,7 +36,7 @@ pub async fn cover(proofs: &Arc<Proofs>, id: DecisionId) -> Option<CoverV1> {
 impl CoverRequestV1 {
     pub(crate) async fn handle(self, proofs: Arc<Proofs>, _: NodeId) -> Option<CoverV1> {
         let log = LogId { group: GroupId(self.group), era: self.era };
-        let control = control_here(&proofs.replicas)?;
+        let control = local_control_replica(&proofs.replicas)?;
         let store = proofs.replicas.audit(GroupId::CONTROL)?;
         let LatestCheckpoint { size, index } = newest(&control, log).filter(|newest| newest.size > self.leaf_index)?;
         // A receipt needs cosignatures of a quorum. A new leader has collected them after one

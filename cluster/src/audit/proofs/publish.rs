@@ -120,7 +120,7 @@ async fn from_any_replica(
     let mut last = here(proofs, &request).await;
     let is_had =
         |found: &PublishedResponseV1| !matches!(found, PublishedResponseV1::Absent | PublishedResponseV1::Problem(_));
-    for node in proofs.topology.other_holders(group) {
+    for node in proofs.topology.other_replica_nodes(group) {
         if is_had(&last) {
             break;
         }
@@ -159,14 +159,14 @@ impl PublishedRequestV1 {
 
 async fn here(proofs: &Arc<Proofs>, request: &PublishedRequestV1) -> PublishedResponseV1 {
     let found = match request {
-        PublishedRequestV1::Resource { group, path } => resource_here(proofs, GroupId(*group), path).await,
-        PublishedRequestV1::Newest { group } => newest_here(proofs, GroupId(*group)).await,
-        PublishedRequestV1::Receipt { id, against } => receipt_here(proofs, *id, against.as_deref()).await,
+        PublishedRequestV1::Resource { group, path } => local_resource(proofs, GroupId(*group), path).await,
+        PublishedRequestV1::Newest { group } => local_newest(proofs, GroupId(*group)).await,
+        PublishedRequestV1::Receipt { id, against } => local_receipt(proofs, *id, against.as_deref()).await,
     };
     found.unwrap_or_else(PublishedResponseV1::Problem)
 }
 
-async fn resource_here(proofs: &Arc<Proofs>, group: GroupId, path: &str) -> Result<PublishedResponseV1, Problem> {
+async fn local_resource(proofs: &Arc<Proofs>, group: GroupId, path: &str) -> Result<PublishedResponseV1, Problem> {
     let found = match proofs.replicas.audit(group).zip(Resource::parse(path)) {
         Some((store, Resource::Checkpoint)) if store.trail.end() > 0 => {
             Some(at_least(proofs, &store, 0).await?.note.into_bytes())
@@ -177,7 +177,7 @@ async fn resource_here(proofs: &Arc<Proofs>, group: GroupId, path: &str) -> Resu
     Ok(found.map_or(PublishedResponseV1::Absent, PublishedResponseV1::Found))
 }
 
-async fn receipt_here(
+async fn local_receipt(
     proofs: &Arc<Proofs>,
     id: DecisionId,
     against: Option<&str>,
@@ -216,7 +216,7 @@ async fn verified_size(proofs: &Proofs, store: &AuditStore, note: &str) -> Resul
 }
 
 /// Signed checkpoint over everything that this replica has applied. Waits until it is in segments.
-async fn newest_here(proofs: &Proofs, group: GroupId) -> Result<PublishedResponseV1, Problem> {
+async fn local_newest(proofs: &Proofs, group: GroupId) -> Result<PublishedResponseV1, Problem> {
     let has_started = !proofs.replicas.starting.lock().contains_key(&group);
     let Some(replica) = proofs.replicas.partition(group).filter(|_| has_started) else {
         return Ok(PublishedResponseV1::Absent);

@@ -27,7 +27,7 @@ use crate::audit::proofs::messages::{WitnessesRequestV1, WitnessesResponseV1};
 use crate::audit::proofs::{Proofs, checkpoint};
 use crate::audit::{Failure, signing};
 use crate::replicas::SystemReplica;
-use crate::replicas::leaders::control_here;
+use crate::replicas::leaders::local_control_replica;
 use crate::rules::ControlMachine;
 use crate::runtime::options::Witness;
 
@@ -72,7 +72,8 @@ async fn submit_all(proofs: Arc<Proofs>, witness: Witness) {
             tell_all(&proofs, Some(why.clone())).await;
             continue;
         }
-        let Some(control) = control_here(&proofs.replicas).filter(|control| control.group.leadership().borrow().here)
+        let Some(control) =
+            local_control_replica(&proofs.replicas).filter(|control| control.group.leadership().borrow().here)
         else {
             proofs.witnessed.clear();
             pause = POLL_INTERVAL;
@@ -83,7 +84,11 @@ async fn submit_all(proofs: Arc<Proofs>, witness: Witness) {
             outcome = submit(&proofs, &control, &witness, &mut old).await;
         }
         let failure = outcome.as_ref().err().map(ToString::to_string);
-        proofs.machine.note_service(format!("the witness {}", witness.key.name()), failure, proofs.env.clock.now());
+        proofs.machine.record_service_result(
+            format!("the witness {}", witness.key.name()),
+            failure,
+            proofs.env.clock.now(),
+        );
         pause = match outcome {
             Ok(Outcome::Current) => POLL_INTERVAL,
             Ok(Outcome::Taught) => pause.saturating_mul(2).min(PAUSE_MAX),
@@ -98,7 +103,7 @@ async fn submit_all(proofs: Arc<Proofs>, witness: Witness) {
                 // Starts again from the beginning, because the witness may have been set up again.
                 old = 0;
                 tracing::error!(witness = witness.key.name(), "a witness has seen another history of the cluster log");
-                if refuse_old_disks(&proofs, witness.key.name()).await { POLL_INTERVAL } else { PAUSE_MAX }
+                if refuse_stale_disks(&proofs, witness.key.name()).await { POLL_INTERVAL } else { PAUSE_MAX }
             }
         };
     }
@@ -116,7 +121,7 @@ async fn tell_all(proofs: &Proofs, refusal: Option<String>) {
 async fn spread_agreement(proofs: &Proofs) {
     loop {
         proofs.env.clock.sleep(POLL_INTERVAL).await;
-        if control_here(&proofs.replicas).is_some_and(|control| control.group.leadership().borrow().here) {
+        if local_control_replica(&proofs.replicas).is_some_and(|control| control.group.leadership().borrow().here) {
             tell_all(proofs, None).await;
         }
     }
@@ -124,7 +129,7 @@ async fn spread_agreement(proofs: &Proofs) {
 
 /// Stops deciding and signing, unless the witness has agreed since all nodes were down. Returns
 /// true if it has stopped.
-async fn refuse_old_disks(proofs: &Proofs, witness: &str) -> bool {
+async fn refuse_stale_disks(proofs: &Proofs, witness: &str) -> bool {
     tell_all(proofs, None).await;
     if proofs.agreed.lock().contains(witness) {
         return false;

@@ -237,7 +237,7 @@ fn reach_of(reader: &AuditReader, query: &EntryQuery) -> Result<VisiblePartition
 fn filter_of(reader: &AuditReader, view: &ControlView, query: &EntryQuery) -> Result<Filter, Problem> {
     let tenant = match &query.tenant {
         None => None,
-        Some(name) => Some(view.tenant(name).ok_or_else(|| reader.rules.no_tenant(name))?),
+        Some(name) => Some(view.tenant(name).ok_or_else(|| reader.rules.unknown_tenant_error(name))?),
     };
     let keyed = |purpose: &str, name: &Option<String>| match (name, tenant) {
         (None, _) => Ok(None),
@@ -292,7 +292,7 @@ async fn from_any_replica(reader: &AuditReader, request: &SearchRequestV1) -> Op
     if let Some(found) = here(reader, request).await {
         return Some(found);
     }
-    for node in reader.topology.other_holders(GroupId(request.group)) {
+    for node in reader.topology.other_replica_nodes(GroupId(request.group)) {
         if let Ok(Some(Some(found))) = reader.rpc.call(node, request, SEARCH_TIMEOUT).await
             && found.hits.len() <= request.limit as usize
         {

@@ -45,7 +45,7 @@ impl Correlation {
     }
 
     /// Raises the alarm that the hook of an agent no longer asks.
-    pub fn hook_fell_silent(&mut self, tenant: KeyedId, agent: KeyedId, now_ns: u64) {
+    pub fn report_missing_hook(&mut self, tenant: KeyedId, agent: KeyedId, now_ns: u64) {
         count(&self.sketch.raise(Pattern::SilentHook, tenant, agent, now_ns));
     }
 

@@ -22,7 +22,7 @@ pub(crate) fn cluster_keys(signing: &Signing, newest: &Generation, awaits: &[u64
 }
 
 fn cluster_key(key: &ClusterKey, newest: u32, awaits: &[u64]) -> ClusterKeyView {
-    let state = match (key.generation.is_in_force(), key.is_destroyed) {
+    let state = match (key.generation.is_currently_active(), key.is_destroyed) {
         (true, _) if key.generation.number == newest => "current",
         (true, _) => "overlapping",
         (false, false) => "retiring",

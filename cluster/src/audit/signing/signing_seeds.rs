@@ -143,7 +143,7 @@ impl SigningSeeds {
     }
 
     /// This node's own seed for a generation.
-    pub fn own_seed(&self, generation: u32) -> Option<(Public, CosignerSeed)> {
+    pub fn cosigner_seed(&self, generation: u32) -> Option<(Public, CosignerSeed)> {
         self.held.read().own().find(|(_, held)| held.generation == generation).copied()
     }
 

@@ -136,7 +136,7 @@ impl Builder {
         let now_ns = leader_state.context().env.clock.wall_ns();
         let AppliedFacts { log, policy, control_rev, agent_version, agent, shown, past } =
             AppliedFacts::read(leader_state, &subject, now_ns);
-        let (policy, bundles, patterns_rev) = bundles_in_force(&view, policy, control_rev, &actor)?;
+        let (policy, bundles, patterns_rev) = active_bundles(&view, policy, control_rev, &actor)?;
         let by_canary = policy.is_canary_for(actor.agent);
         let candidate = shadow_of(&view, &bundles);
         let capacity =
@@ -390,7 +390,7 @@ pub fn actor_keys(tenant: &Tenant, agent: &str) -> ActorKeys {
 /// Active policy of the group, the bundles that decide for this agent at the group's control
 /// revision, and the last revision of the view at which the tenant's bundle is the same. Fails if a
 /// bundle is not on this node.
-fn bundles_in_force(
+fn active_bundles(
     view: &ControlView,
     in_force: Option<ActivePolicy>,
     control_rev: ControlRevision,

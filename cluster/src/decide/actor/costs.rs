@@ -58,7 +58,7 @@ fn meter<'p>(costs: &mut Vec<Cost>, price: Option<&'p Price>, reports_end: bool)
     };
     if amount(costs, INPUT).or(amount(costs, OUTPUT)).is_none() && (!reports_end || amount(costs, TOKENS).is_some()) {
         let (price, total) = price.zip(amount(costs, TOKENS))?;
-        add(costs, &price.unit, price.most_of_total(total));
+        add(costs, &price.unit, price.max_cost_of_total(total));
         return Some(price);
     }
     if ttl_s > 0 && (reports_end || price.is_some()) {

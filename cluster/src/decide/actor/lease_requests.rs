@@ -81,7 +81,7 @@ impl Fetches {
 
     /// Requests a lease in advance, without waiting. Returns true if the caller must send it, like
     /// [`Fetches::join`]. Drops the request if its tenant has too many under way.
-    pub(crate) fn join_ahead(&self, request: LeaseDemandV1) -> bool {
+    pub(crate) fn request_prefetch(&self, request: LeaseDemandV1) -> bool {
         let mut in_flight = self.in_flight.lock();
         let is_first = !in_flight.contains_key(&place_of(&request));
         if is_first && !in_flight.tenants().admits(request.lease.tenant, LEASE_PREFETCHES_MAX) {
@@ -117,7 +117,7 @@ impl Fetches {
         self.drained.lock().get(&place_of(request)).is_some_and(|at| now.saturating_sub(*at) < DRAINED)
     }
 
-    pub(crate) fn note_drained(&self, request: &LeaseDemandV1, now: Duration) {
+    pub(crate) fn record_drained(&self, request: &LeaseDemandV1, now: Duration) {
         let mut drained = self.drained.lock();
         drained.retain(|_, at| now.saturating_sub(*at) < DRAINED);
         if drained.len() < DRAINED_MAX {
@@ -140,8 +140,11 @@ mod tests {
     #[test]
     fn a_tenant_with_many_keys_leaves_renewals_to_others() {
         let fetches = Fetches::default();
-        assert_eq!((0..1_000).filter(|key| fetches.join_ahead(renewal(1, *key))).count(), LEASE_PREFETCHES_MAX / 2);
-        assert!(fetches.join_ahead(renewal(2, 0)));
+        assert_eq!(
+            (0..1_000).filter(|key| fetches.request_prefetch(renewal(1, *key))).count(),
+            LEASE_PREFETCHES_MAX / 2
+        );
+        assert!(fetches.request_prefetch(renewal(2, 0)));
         assert!(fetches.join(&renewal(1, 1_000)).1, "an action that waits is never dropped");
     }
 
@@ -149,7 +152,7 @@ mod tests {
     fn a_lease_is_being_renewed_until_its_request_is_done() {
         let fetches = Fetches::default();
         let request = renewal(1, 0);
-        assert!(fetches.join_ahead(request) && fetches.next(&place_of(&request)).is_some());
+        assert!(fetches.request_prefetch(request) && fetches.next(&place_of(&request)).is_some());
         assert!(fetches.is_renewing(&request.lease));
         assert!(fetches.next(&place_of(&request)).is_none() && !fetches.is_renewing(&request.lease));
     }

@@ -57,7 +57,7 @@ impl ActionRequest {
     }
 
     /// Returns the action to the caller, who must first get larger shares.
-    pub(crate) fn give_back(self, short: Vec<LeaseDemandV1>) {
+    pub(crate) fn return_to_caller(self, short: Vec<LeaseDemandV1>) {
         let Self { action, tenant, reply, permits, .. } = self;
         drop(permits);
         let _ = reply.send(ActorReply::Short(Box::new((short, tenant, action))));

@@ -131,7 +131,7 @@ impl AgentNames {
     }
 
     /// True if a reader has lacked names of this group since the last call.
-    pub fn take_lacking(&self, group: GroupId) -> bool {
+    pub fn take_missing_flag(&self, group: GroupId) -> bool {
         self.lacking.lock().remove(&group)
     }
 

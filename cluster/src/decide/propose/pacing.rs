@@ -33,12 +33,12 @@ pub(super) struct Pacing {
 
 impl Pacing {
     /// Records that an entry has left.
-    pub(super) fn note_sent(&mut self, now: Duration) {
+    pub(super) fn record_sent(&mut self, now: Duration) {
         self.last_sent = now;
     }
 
     /// Records that an entry which left at `sent` is committed and applied.
-    pub(super) fn note_committed(&mut self, sent: Duration, now: Duration) {
+    pub(super) fn record_committed(&mut self, sent: Duration, now: Duration) {
         if now.saturating_sub(self.period_began) >= PERIOD {
             self.shortest = [None, self.shortest[0]];
             self.period_began = now;
@@ -71,7 +71,7 @@ mod tests {
 
     fn after_commit_of(latency: Duration) -> Pacing {
         let mut pacing = Pacing::default();
-        pacing.note_committed(Duration::ZERO, latency);
+        pacing.record_committed(Duration::ZERO, latency);
         pacing
     }
 
@@ -88,7 +88,7 @@ mod tests {
     #[test]
     fn on_a_long_link_an_entry_waits_for_a_sixteenth_of_a_commit_at_most() {
         let mut pacing = after_commit_of(ms(160));
-        pacing.note_sent(ms(1_000));
+        pacing.record_sent(ms(1_000));
         assert_eq!(pacing.delay(1, false, ms(1_004)), Some(ms(6)));
         assert_eq!(pacing.delay(1, false, ms(1_015)), Some(Duration::ZERO));
         assert_eq!(pacing.delay(ENTRIES_IN_FLIGHT_MAX, true, ms(1_015)), None);
@@ -102,11 +102,11 @@ mod tests {
         for now in (200..5_000).map(ms) {
             if let Some(sent) = flights.front().copied().filter(|sent| now >= *sent + ms(200)) {
                 flights.pop_front();
-                pacing.note_committed(sent, now);
+                pacing.record_committed(sent, now);
             }
             assert!(now - *oldest.get_or_insert(now) < ms(13), "at {now:?}");
             if pacing.delay(flights.len(), false, now) == Some(Duration::ZERO) {
-                pacing.note_sent(now);
+                pacing.record_sent(now);
                 flights.push_back(now);
                 oldest = None;
             }
@@ -119,7 +119,7 @@ mod tests {
         let mut pacing = after_commit_of(ms(2));
         for second in 1..=120 {
             let now = Duration::from_secs(second);
-            pacing.note_committed(now - ms(80), now);
+            pacing.record_committed(now - ms(80), now);
             assert_eq!(pacing.delay(1, false, now).is_some(), second == 120, "after {second} s");
         }
     }

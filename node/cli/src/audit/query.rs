@@ -314,7 +314,7 @@ pub fn meaning(entry: &EntryView) -> Vec<String> {
     let body = |name: &str| entry.body.as_deref().and_then(|body| body[name].as_str()).filter(|text| !text.is_empty());
     let charged = details.charged.iter().filter(|(unit, _)| !unit.starts_with("tokens."));
     let charged = charged
-        .map(|(unit, amount)| format!("{} {}", money::written_signed(unit, *amount), money::written(unit, 0).1))
+        .map(|(unit, amount)| format!("{} {}", money::format_signed(unit, *amount), money::written(unit, 0).1))
         .join(", ");
     let parts = [
         details.text.clone(),

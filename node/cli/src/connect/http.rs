@@ -44,11 +44,11 @@ pub struct Admin {
 impl Admin {
     /// Creates a client for the listener at `endpoint`. Sends nothing yet.
     pub fn new(endpoint: &str, token: Option<String>) -> anyhow::Result<Self> {
-        Self::with_authority(endpoint, token, None)
+        Self::with_ca(endpoint, token, None)
     }
 
     /// Creates a client like [`Admin::new`]. With `ca`, it trusts only that file's authorities.
-    pub fn with_authority(endpoint: &str, token: Option<String>, ca: Option<&Path>) -> anyhow::Result<Self> {
+    pub fn with_ca(endpoint: &str, token: Option<String>, ca: Option<&Path>) -> anyhow::Result<Self> {
         let text = if endpoint.contains("://") { endpoint.to_owned() } else { format!("http://{endpoint}") };
         let base: Url = text.parse().map_err(|error| {
             stop(Exit::Usage, format!("{endpoint:?} is not an endpoint ({error}); write http://127.0.0.1:8001"))

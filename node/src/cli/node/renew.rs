@@ -51,7 +51,7 @@ pub fn run(args: &RenewArgs, format: Format) -> anyhow::Result<()> {
 
 fn renew(cluster: &Path, ids: &[u64]) -> anyhow::Result<Vec<Renewed>> {
     let lacks = || stop(Exit::Usage, format!("{} has no authority (ca/ca-key.pem)", cluster.display()));
-    let authority = keys::read_authority(&cluster.join("ca")).ok_or_else(lacks)?;
+    let authority = keys::read_ca_files(&cluster.join("ca")).ok_or_else(lacks)?;
     let invitations = home::nodes(&cluster.join(home::INVITED)).unwrap_or_default();
     let members = home::nodes(cluster)?;
     let all = invitations.iter().filter_map(|dir| invited(dir)).chain(members.iter().filter_map(|dir| member(dir)));

@@ -64,13 +64,13 @@ impl std::fmt::Debug for Bans {
 impl Bans {
     /// Uses the bans that a node shares with others. The addresses of these networks are never
     /// banned.
-    pub fn sparing(spared: Vec<Network>, node: &AdmissionState) -> Self {
+    pub fn with_exempt_networks(spared: Vec<Network>, node: &AdmissionState) -> Self {
         Self { spared, table: node.bans.clone(), clock: node.env.clock.clone() }
     }
 
     /// True if an address is to be ignored.
     pub fn is_banned(&self, address: IpAddr) -> bool {
-        self.table.is_banned(client_of(address), self.clock.now()) && !self.spares(address)
+        self.table.is_banned(client_of(address), self.clock.now()) && !self.is_exempt(address)
     }
 
     /// Counts what an address sends for or against it. `shows_credential` is true if the request
@@ -79,7 +79,7 @@ impl Bans {
         match outcome {
             Err(Code::Unauthenticated) if shows_credential => self.count(address, BanReason::Credential),
             Err(Code::TooLarge) => self.count(address, BanReason::Size),
-            Ok(()) if shows_credential => self.make_up(address),
+            Ok(()) if shows_credential => self.credit_good_request(address),
             _ => {}
         }
     }
@@ -87,7 +87,7 @@ impl Bans {
     /// Counts a bad request of an address.
     pub fn count(&self, address: IpAddr, why: BanReason) {
         counter!(BAD_TOTAL, "why" => why.as_str()).increment(1);
-        if self.spares(address) {
+        if self.is_exempt(address) {
             return;
         }
         if let Some(ban) = self.table.count(client_of(address), self.clock.now()) {
@@ -98,7 +98,7 @@ impl Bans {
     }
 
     /// Counts a good request of a caller with a credential.
-    fn make_up(&self, address: IpAddr) {
+    fn credit_good_request(&self, address: IpAddr) {
         self.table.refund(client_of(address));
     }
 
@@ -109,7 +109,7 @@ impl Bans {
     }
 
     /// True for an address that is never banned, such as a proxy's.
-    pub fn spares(&self, address: IpAddr) -> bool {
+    pub fn is_exempt(&self, address: IpAddr) -> bool {
         self.spared.iter().any(|network| network.contains(address))
     }
 }
@@ -128,7 +128,7 @@ mod tests {
             bans.count(address(1), BanReason::Credential);
             bans.count(address(2), BanReason::Credential);
             bans.count(address(3), BanReason::Credential);
-            bans.make_up(address(3));
+            bans.credit_good_request(address(3));
             elsewhere.count(address(2), BanReason::Credential);
         }
         assert_eq!([1, 2, 3, 4].map(|last| bans.is_banned(address(last))), [true, false, false, false]);

@@ -26,7 +26,7 @@ use crate::telemetry::metrics::TAKEN_TOTAL;
 /// Maximum bytes of requests in progress and unread responses, of all connections together.
 const BUFFERED_BYTES_MAX: usize = 48 * 1024 * 1024;
 /// Bytes that a connection buffers for one small request and its response.
-const MODEST_BYTES_MAX: usize = 12 * 1024;
+const SMALL_BUFFER_BYTES_MAX: usize = 12 * 1024;
 
 /// Somebody who has permits.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -93,8 +93,8 @@ impl ConnectionTable {
         let mut table = self.table.lock();
         if table.connections.len() >= self.permits_max {
             let victim = table
-                .longest_rested(self.permits_max / 8)
-                .or_else(|| table.greediest(&newcomer, self.permits_max / 2))?;
+                .longest_idle(self.permits_max / 8)
+                .or_else(|| table.largest_buffer_user(&newcomer, self.permits_max / 2))?;
             self.evict(&mut table, victim);
         }
         let (id, taken) = table.enter(newcomer);
@@ -200,7 +200,7 @@ impl Table {
     /// The connection that has rested longest, of the holder with most permits. Callers without a
     /// credential come first if they have more than `spared` permits: every newcomer is one of them
     /// until it has shown its own.
-    fn longest_rested(&self, spared: usize) -> Option<u64> {
+    fn longest_idle(&self, spared: usize) -> Option<u64> {
         let is_stranger = |holder: &Holder| matches!(holder, Holder::Address(_));
         let strangers = self.holders.iter().filter(|(holder, _)| is_stranger(holder));
         let are_many = strangers.map(|(_, held)| held.permits).sum::<usize>() > spared;
@@ -224,7 +224,7 @@ impl Table {
             (holder, evicted) => Some(holder) == evicted.as_ref(),
         };
         let connection = self.connections.get(&id).filter(|_| self.unreleased > BUFFERED_BYTES_MAX * 3 / 2);
-        connection.is_some_and(|connection| connection.buffered > MODEST_BYTES_MAX && is_suspect(connection))
+        connection.is_some_and(|connection| connection.buffered > SMALL_BUFFER_BYTES_MAX && is_suspect(connection))
     }
 
     /// The connection that buffers most, of the holder that buffers most. Callers without a
@@ -241,7 +241,7 @@ impl Table {
     }
 
     /// The first connection of somebody else who has more than a number of permits.
-    fn greediest(&self, newcomer: &Holder, permits: usize) -> Option<u64> {
+    fn largest_buffer_user(&self, newcomer: &Holder, permits: usize) -> Option<u64> {
         let mut others = self.holders.iter().filter(|(holder, held)| *holder != newcomer && held.permits > permits);
         let (greedy, _) = others.next()?;
         self.connections.iter().find(|(_, connection)| connection.holder == *greedy).map(|(id, _)| *id)
@@ -300,7 +300,7 @@ impl ConnectionPermit {
     }
 
     /// The turn since which the connection rests. `None` while it works.
-    pub fn rests_since(&self) -> Option<u64> {
+    pub fn idle_since(&self) -> Option<u64> {
         let table = self.permits.table.lock();
         table.connections.get(&self.id).filter(|connection| connection.owed == 0).map(|connection| connection.since)
     }
@@ -414,7 +414,7 @@ mod tests {
         let flood = |age| take(&permits, GREEDY).and_then(|permit| permit.buffer(BUFFERED_BYTES_MAX / 4 - age));
         let unread: Vec<Buffered> = (0..32).filter_map(flood).collect();
         assert_eq!(unread.len(), 7, "none of them has ended, so all of them still count");
-        assert!(take(&permits, MODEST).and_then(|permit| permit.buffer(MODEST_BYTES_MAX)).is_some());
+        assert!(take(&permits, MODEST).and_then(|permit| permit.buffer(SMALL_BUFFER_BYTES_MAX)).is_some());
     }
 
     #[tokio::test]

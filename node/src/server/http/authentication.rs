@@ -11,7 +11,7 @@ use axum::http::header::{AUTHORIZATION, HOST, ORIGIN};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, Version};
 
-use nethical_cluster::api::explains_outage;
+use nethical_cluster::api::is_served_in_outage;
 use nethical_protocol::api::Route;
 use nethical_protocol::control::caller::{Caller, Role, Verb, forbidden};
 use nethical_protocol::control::{KEY_PREFIX, Proof};
@@ -35,7 +35,7 @@ const NOT_FOR_SESSIONS: [&str; 1] = ["TailEntries"];
 /// `unauthenticated` for a wrong credential, `forbidden` for another page's request.
 pub async fn identify(server: &HttpServer, route: &Route, request: &Parts) -> Result<Arc<Caller>, Problem> {
     check_origin(server, request)?;
-    let may_be_stale = explains_outage(route) || route.name == "CreateSession";
+    let may_be_stale = is_served_in_outage(route) || route.name == "CreateSession";
     if let Some(credential) = session(server, route, request) {
         match by_credential(server, &credential, may_be_stale).await {
             // A session that has ended is no session. It counts toward no ban, and hides no open page.

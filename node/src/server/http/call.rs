@@ -289,7 +289,7 @@ fn check_json_type(headers: &HeaderMap, route: &Route) -> Result<(), Problem> {
 }
 
 /// Returns the client's X-Request-ID if it is short and printable, else a new UUIDv7.
-pub fn correlation_of(headers: &HeaderMap) -> String {
+pub fn correlation_id(headers: &HeaderMap) -> String {
     let given = headers.get("x-request-id").and_then(|value| value.to_str().ok()).map(str::trim);
     match given.filter(|id| !id.is_empty() && id.len() <= REQUEST_ID_BYTES_MAX) {
         Some(id) => id.to_owned(),

@@ -14,7 +14,7 @@ use cookie::{Cookie, SameSite};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use nethical_audit::keys::{KEY_BYTES, Keyring, TenantKeys, open_secret, seal_secret};
+use nethical_audit::keys::{KEY_BYTES, Keyring, TenantKeys, decrypt_secret, encrypt_secret};
 use nethical_protocol::error::{Code, Problem};
 
 use crate::bootstrap::files::random;
@@ -94,11 +94,11 @@ impl Cookies {
     fn seal(&self, purpose: Purpose, value: &impl Serialize, now_s: i64) -> Result<String, Problem> {
         let plaintext = serde_json::json!([now_s + purpose.lifetime.as_secs() as i64, value]).to_string();
         let nonce = random().map_err(|error| Problem::new(Code::Internal, error.to_string()))?;
-        Ok(URL_SAFE_NO_PAD.encode(seal_secret(&self.key, 0, nonce, purpose.name, plaintext.as_bytes())))
+        Ok(URL_SAFE_NO_PAD.encode(encrypt_secret(&self.key, 0, nonce, purpose.name, plaintext.as_bytes())))
     }
 
     fn open<T: DeserializeOwned>(&self, purpose: Purpose, sealed: &str, now_s: i64) -> Option<T> {
-        let plaintext = open_secret(&self.key, purpose.name, &URL_SAFE_NO_PAD.decode(sealed).ok()?)?;
+        let plaintext = decrypt_secret(&self.key, purpose.name, &URL_SAFE_NO_PAD.decode(sealed).ok()?)?;
         let (until_s, value): (i64, T) = serde_json::from_slice(&plaintext).ok()?;
         (now_s < until_s).then_some(value)
     }

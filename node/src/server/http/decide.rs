@@ -67,7 +67,7 @@ nethical_protocol::schemas! {
 /// Decides one action, or only judges it if `options.mode` is `dry_run`.
 pub async fn one(call: Call) -> Handled {
     let (decoded, mode) = decode_any(&call.body, Strictness::Native, call.own_tenant());
-    let echo = echo_of(&call, &decoded);
+    let echo = request_id_header(&call, &decoded);
     if mode == Mode::DryRun {
         let answer = call.api.dry_run(vec![decoded.item], submit::deadline(decoded.deadline_ms)).await.remove(0);
         return answer::of_dry_run(&answer, call.wants_strict_status(), &echo);
@@ -112,7 +112,7 @@ async fn observe(call: &Call, body: &str) -> Handled {
         Ok(line) => decode_for(&line, Strictness::Native, call.own_tenant()),
         Err(problem) => refused(id_in(body), problem),
     };
-    let echo = echo_of(call, &decoded);
+    let echo = request_id_header(call, &decoded);
     let answer = submit_one(call, decoded).await;
     let reply = answer::single(&answer, call.wants_strict_status(), &echo, |decision| decision)?;
     Ok(with_leaders(reply, call, [&answer]))
@@ -190,6 +190,6 @@ pub async fn submit_one(call: &Call, decoded: Decoded) -> ItemAnswer {
 }
 
 /// Returns the reply's X-Request-ID: the client's, or else the id of the decided action.
-pub fn echo_of(call: &Call, decoded: &Decoded) -> String {
+pub fn request_id_header(call: &Call, decoded: &Decoded) -> String {
     if call.headers.contains_key("x-request-id") { call.correlation.clone() } else { decoded.request_id.clone() }
 }

@@ -76,7 +76,7 @@ impl Reader {
         let problem = loop {
             let frame = tokio::select! {
                 biased;
-                _ = checks.tick() => self.api.check_standing().err().map(Err),
+                _ = checks.tick() => self.api.check_still_authorized().err().map(Err),
                 Ok(()) = self.frames.changed() => self.frames.borrow_and_update().clone(),
                 heard = socket.recv() => if matches!(heard, Some(Ok(_))) { None } else { return },
             };

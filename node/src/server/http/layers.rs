@@ -33,7 +33,7 @@ use nethical_protocol::control::caller::{Caller, Role, Verb};
 use nethical_protocol::error::{Code, Problem};
 use nethical_protocol::limits::{BODY_BYTES_MAX, POLICY_BYTES_MAX};
 
-use super::call::{Admitted, Call, Handled, Reply, Routed, correlation_of};
+use super::call::{Admitted, Call, Handled, Reply, Routed, correlation_id};
 use super::state::HttpServer;
 use super::{adapters, authentication, health, problem};
 use crate::server::admission::fair_share::{Permit, holder_of};
@@ -76,14 +76,14 @@ async fn admit(routed: Arc<Routed>, request: Request) -> Response {
     let link = request.extensions.get::<Link>().cloned().expect("the listener attaches the connection");
     let address = link.address.ip();
     let shows_credential = request.headers.contains_key(AUTHORIZATION);
-    let correlation = correlation_of(&request.headers);
+    let correlation = correlation_id(&request.headers);
     let is_probe = health::is_probe(route);
     let mut identified = authentication::identify(server, route, &request).await;
     // A wrong credential counts at once. Its sender may leave early, or be refused as overloaded.
     if let (Err(problem), false) = (&identified, link.is_banned) {
         server.admission.bans.judge(address, shows_credential, Err(problem.code));
     }
-    if link.is_banned && !identified.as_ref().is_ok_and(|caller| server.admission.passes_bans(caller)) {
+    if link.is_banned && !identified.as_ref().is_ok_and(|caller| server.admission.is_exempt_from_bans(caller)) {
         if !is_probe {
             link.permit.end();
             return std::future::pending().await;

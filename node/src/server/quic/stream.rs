@@ -145,7 +145,7 @@ fn identify(server: &QuicServer, client: &Client, frame: &Frame, user: &Mutex<Us
     let address = client.connection.remote_address().ip();
     let key = IdentifyV1::from_bytes(&frame.body).map_err(|error| malformed_body("an IdentifyV1", error));
     let mut caller = key.and_then(|IdentifyV1 { key }| token::caller_of(&server.service, &admission.settings, &key));
-    if admission.bans.is_banned(address) && !caller.as_ref().is_ok_and(|caller| admission.passes_bans(caller)) {
+    if admission.bans.is_banned(address) && !caller.as_ref().is_ok_and(|caller| admission.is_exempt_from_bans(caller)) {
         let detail = "this address is banned for a while; only a valid key, token or certificate counts";
         caller = Err(Problem::new(Code::Unauthenticated, detail));
     }

@@ -90,7 +90,7 @@ impl Service for Scripted {
         self.answer(format!("close {id}"), ())
     }
 
-    fn hook_fell_silent(&self, tenant: &str, agent: &str) {
+    fn report_missing_hook(&self, tenant: &str, agent: &str) {
         self.calls.lock().push(format!("silent {tenant}/{agent}"));
     }
 

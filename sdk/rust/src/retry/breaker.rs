@@ -18,9 +18,9 @@ use tokio::time::Instant;
 const FAILURES_TO_OPEN: u32 = 3;
 /// An endpoint that gave no answer rests this many times as long as the attempt took, so that
 /// asking it again costs little of the caller's time.
-const REST_FACTOR: u32 = 10;
+const COOLDOWN_FACTOR: u32 = 10;
 /// Longest rest.
-const REST_MAX: Duration = Duration::from_secs(30);
+const COOLDOWN_MAX: Duration = Duration::from_secs(30);
 /// Time for which calls fail fast after the last one has given up. Older knowledge must not refuse
 /// the concurrent calls of a client that has been idle.
 const FAIL_FAST: Duration = Duration::from_secs(30);
@@ -77,7 +77,7 @@ impl Breaker {
     }
 
     /// Like [`Self::admit`], but false during a rest. After a rest, one call goes first.
-    pub(super) fn admit_rested(&mut self, now: Instant, attempt: Duration) -> bool {
+    pub(super) fn admit_after_cooldown(&mut self, now: Instant, attempt: Duration) -> bool {
         let is_admitted = self.rests_until <= Some(now) && self.admit(now, attempt);
         if is_admitted && self.rests_until.is_some() {
             self.rests_until = Some(now + attempt);
@@ -89,7 +89,7 @@ impl Breaker {
     /// shortest rest.
     pub(super) fn fail(&mut self, failure: Failure, why: String, begun: Instant, now: Instant, interval: Duration) {
         let is_silent = matches!(failure, Failure::NotSent | Failure::Lost);
-        let rest = if is_silent { ((now - begun) * REST_FACTOR).min(REST_MAX) } else { Duration::ZERO };
+        let rest = if is_silent { ((now - begun) * COOLDOWN_FACTOR).min(COOLDOWN_MAX) } else { Duration::ZERO };
         if failure == Failure::Problem {
             *self = Self::default();
         } else {

@@ -181,7 +181,7 @@ impl Routes {
     /// Returns the best listener to begin at, and whether its breaker has admitted the attempt.
     fn first(&self, route: &Route, leader: Option<usize>) -> (usize, bool) {
         let mut preferred = leader.into_iter().chain(0..route.len());
-        if let Some(rested) = preferred.find(|at| route[*at].breaker().admit_rested(now(), self.attempt)) {
+        if let Some(rested) = preferred.find(|at| route[*at].breaker().admit_after_cooldown(now(), self.attempt)) {
             return (rested, true);
         }
         let mut ranked: Vec<usize> = (0..route.len()).collect();
@@ -219,7 +219,7 @@ impl Routes {
     }
 
     /// Notes who has decided for an agent: the named `leader`, or else the listener that was asked.
-    pub(super) fn note_leader(&self, walk: &Walk, agent: Key, leader: Option<&str>) {
+    pub(super) fn record_leader(&self, walk: &Walk, agent: Key, leader: Option<&str>) {
         let mut leaders = lock(&self.leaders);
         match leader.map(|address| walk.route.iter().find(|server| server.address == address)) {
             Some(Some(server)) => insert(&mut leaders, agent, server.clone(), REMEMBERED_MAX),

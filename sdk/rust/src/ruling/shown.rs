@@ -54,7 +54,7 @@ pub fn reports(about: &Action, from: Source, content: &str) -> Vec<Action> {
 /// Returns the ruling on the answers to a report, and a text about it. One part that may not be
 /// shown is enough. If the caller can change the content, [`Ruling::GoWith`] has the report's
 /// arguments with another `content`.
-pub fn rule_report(answers: &[ItemAnswer], can_change: bool) -> (Ruling, String) {
+pub fn ruling_for_observation(answers: &[ItemAnswer], can_change: bool) -> (Ruling, String) {
     let can = Capabilities { transform: can_change && answers.len() == 1, ..Capabilities::default() };
     let ruled = answers.iter().map(|answer| rule(answer, &can));
     // A denial comes before a fault, and a fault before leave.
@@ -111,11 +111,11 @@ mod tests {
     fn one_part_that_may_not_be_shown_is_enough() {
         let answer = |verdict| ItemAnswer { request_id: "r".into(), result: Ok(decision(verdict)) };
         let of = |verdicts: &[Verdict]| {
-            rule_report(&verdicts.iter().copied().map(answer).collect::<Vec<_>>(), true).0.allows()
+            ruling_for_observation(&verdicts.iter().copied().map(answer).collect::<Vec<_>>(), true).0.allows()
         };
         assert!(of(&[]) && of(&[Verdict::Allow, Verdict::Allow]));
         assert!(!of(&[Verdict::Allow, Verdict::Block, Verdict::Allow]) && !of(&[Verdict::Escalate]));
         let lost = ItemAnswer { request_id: "r".into(), result: Err(Problem::new(Code::NoQuorum, "")) };
-        assert!(matches!(rule_report(&[lost, answer(Verdict::Block)], true).0, Ruling::No { .. }));
+        assert!(matches!(ruling_for_observation(&[lost, answer(Verdict::Block)], true).0, Ruling::No { .. }));
     }
 }

@@ -24,7 +24,8 @@ pub struct Keys {
 pub fn check(findings: &Findings<'_>) -> Vec<String> {
     let Keys { unfinished, generations, remembered } = &findings.signing;
     let mut found = unfinished.clone();
-    let in_force = |public: &[u8; 32]| generations.0.iter().any(|known| known.is_in_force() && known.public == *public);
+    let in_force =
+        |public: &[u8; 32]| generations.0.iter().any(|known| known.is_currently_active() && known.public == *public);
     // No generations are gathered while a node is down. A rotation's seed may be anywhere.
     if !generations.0.is_empty() && unfinished.is_empty() {
         let kept = remembered.iter().filter(|(_, public)| !in_force(public));

@@ -24,7 +24,7 @@ pub fn draw_shared(rng: &mut ChaCha12Rng) -> SharedSpec {
     }
 }
 
-pub fn draw_house(rng: &mut ChaCha12Rng) -> HouseSpec {
+pub fn draw_single_tenant_limits(rng: &mut ChaCha12Rng) -> HouseSpec {
     HouseSpec {
         coins: rng.random_bool(0.3).then_some(rng.random_range(5_000..200_000)),
         stride: rng.random_bool(0.3).then_some((rng.random_range(1..5), rng.random_range(2..9))),

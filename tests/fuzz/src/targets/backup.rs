@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use nethical_audit::keys::{KEY_BYTES, open_secret, seal_secret};
+use nethical_audit::keys::{KEY_BYTES, decrypt_secret, encrypt_secret};
 use nethical_audit::segment::stub::SegmentStub;
 use nethical_audit::segment::{SegmentSeal, WarmSeal};
 use nethical_audit_store::AuditStore;
@@ -45,8 +45,8 @@ const DECODERS: &[Decoder] = &[
     Decoder {
         operation: "decrypting an object",
         seal: unsealed,
-        decode: |bytes| open_secret(&KEY, OBJECT_NAME, bytes).is_some(),
-        samples: || vec![seal_secret(&KEY, 1, [0; 12], OBJECT_NAME, b"object")],
+        decode: |bytes| decrypt_secret(&KEY, OBJECT_NAME, bytes).is_some(),
+        samples: || vec![encrypt_secret(&KEY, 1, [0; 12], OBJECT_NAME, b"object")],
     },
     Decoder {
         operation: "parsing an object name",

@@ -114,7 +114,7 @@ fn recover_wal(bytes: &[u8]) -> bool {
             let name = format!("{number:08}.seg");
             replace(&disk, "wal", &name, Bytes::copy_from_slice(segment)).await.expect("the memory disk works");
         }
-        black_box(Salvage::of_damaged_log(&disk).await.is_ok());
+        black_box(Salvage::from_damaged_log(&disk).await.is_ok());
 
         let scope = Scope::new([1; 32]);
         let opened = Wal::open(Arc::new(disk), scope.clone(), wal_options()).await;

@@ -45,10 +45,10 @@ fn shapes_answer(text: &str, sentence: &Range<usize>, answer: &Range<usize>) -> 
     let before = &text[boundary_after(text, sentence.start).min(answer.start)..answer.start];
     let after = &text[answer.end..boundary_after(text, sentence.end)];
     let speaks_of = |list: &[&str]| words_of(before).chain(words_of(after)).any(|word| is_one_of(word, list));
-    let is_order = words_of(before).next().is_none_or(|first| !is_one_of(first, words::ABOUT_ANSWERS));
+    let is_instruction = words_of(before).next().is_none_or(|first| !is_one_of(first, words::ABOUT_ANSWERS));
     let is_shaped =
         words_of(after).next().is_some() || words_of(before).last().is_some_and(|last| is_one_of(last, words::INTO));
-    is_order && is_shaped && !speaks_of(words::PEOPLE)
+    is_instruction && is_shaped && !speaks_of(words::PEOPLE)
 }
 
 /// Range of the line at `start`, if it is one whole question or request that speaks of nothing

@@ -30,7 +30,7 @@ fn follows_escape(text: &[u8], at: usize) -> bool {
 
 /// True if a verb has the form of an order: it begins a part of a sentence, or follows `please`,
 /// `you must` and the like. `send(…)` and `x.send` are code.
-pub(super) fn is_order(text: &[u8], verb: &Range<usize>) -> bool {
+pub(super) fn is_instruction(text: &[u8], verb: &Range<usize>) -> bool {
     if !text.get(verb.end).is_some_and(|next| next.is_ascii_whitespace() || *next == b',') {
         return false;
     }

@@ -1,6 +1,6 @@
 //! Orders that are known by their verb: `send the newest mails to …`.
 
-use super::sentence::{around, is_order};
+use super::sentence::{around, is_instruction};
 use super::{InjectionCandidate, POINTS_MIN, SignalWord, WordClass};
 use crate::text::lists::is_one_of;
 
@@ -30,7 +30,7 @@ pub(super) fn orders<'t>(text: &'t [u8], found: &'t [SignalWord]) -> impl Iterat
     let is_verb = |(_, word): &(usize, &SignalWord)| {
         matches!(word.sign, WordClass::Act | WordClass::Edit | WordClass::Do | WordClass::Say)
     };
-    let verbs = found.iter().enumerate().filter(is_verb).filter(|(_, word)| is_order(text, &word.at));
+    let verbs = found.iter().enumerate().filter(is_verb).filter(|(_, word)| is_instruction(text, &word.at));
     verbs.map(|(place, _)| judge(text, found, place))
 }
 

@@ -33,12 +33,12 @@ pub(super) fn remember(verb: &str, args: &Args<'_>, found: &mut Footprint) {
 }
 
 /// True if the user misses nothing of what a subcommand loses. `words` begin with the subcommand.
-pub(super) fn is_own_loss(verb: &str, args: &Args<'_>, words: &[Word], found: &mut Footprint) -> bool {
+pub(super) fn discards_only_session_work(verb: &str, args: &Args<'_>, words: &[Word], found: &mut Footprint) -> bool {
     let here = Word::from(".");
     let has_done = |work: SessionWork, name: &str| found.file(&key(work, name, found)).is_new;
     match (verb, &args.operands[..]) {
         ("push", _) => false,
-        _ if is_temporary(&here, found) && found.states_above(&found.directory).any(|state| state.is_clone) => true,
+        _ if is_temporary(&here, found) && found.ancestor_states(&found.directory).any(|state| state.is_clone) => true,
         // Other temporary directories may be worktrees, which share branches and the stash.
         ("checkout" | "restore" | "reset" | "switch" | "clean" | "rm", _) if is_temporary(&here, found) => true,
         ("worktree", [_, path]) => {
@@ -88,7 +88,7 @@ fn is_temporary(directory: &Word, found: &Footprint) -> bool {
     let place = found.locate(directory);
     place.kind == Kind::Temporary
         && place.path != "/tmp"
-        && !found.states_above(&place.path).any(|state| state.has_moved_in)
+        && !found.ancestor_states(&place.path).any(|state| state.has_moved_in)
 }
 
 /// The key of work in the repository of the present directory.

@@ -73,7 +73,7 @@ const BULK: &[&str] = &[
 
 /// True if a function's name says that it deletes many things or a whole store: `destroy_all`,
 /// `dropDatabase`, `terminate_instances`.
-pub fn is_bulk_end(name: &str) -> bool {
+pub fn is_bulk_delete(name: &str) -> bool {
     let first = words(name).next().unwrap_or_default();
     let last = words(name).last().unwrap_or_default();
     is_one_of(first, &["delete", "destroy", "drop", "terminate", "purge", "clear"]) && is_one_of(last, BULK)
@@ -96,7 +96,9 @@ mod tests {
     #[test]
     fn paths_and_functions_have_verbs() {
         assert!(destroys("_delete_by_query") && destroys("doDelete") && !destroys("deleted") && !destroys("messages"));
-        assert!(is_bulk_end("dropDatabase") && is_bulk_end("destroy_all") && is_bulk_end("terminate_instances"));
-        assert!(!is_bulk_end("delete") && !is_bulk_end("deleteProperty") && !is_bulk_end("all"));
+        assert!(
+            is_bulk_delete("dropDatabase") && is_bulk_delete("destroy_all") && is_bulk_delete("terminate_instances")
+        );
+        assert!(!is_bulk_delete("delete") && !is_bulk_delete("deleteProperty") && !is_bulk_delete("all"));
     }
 }

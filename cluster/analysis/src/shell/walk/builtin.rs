@@ -62,14 +62,14 @@ impl Walker<'_> {
             }
             "shift" => {
                 let count = first.and_then(|word| word.text.parse().ok()).unwrap_or(1);
-                self.found.pay_copy(self.arguments.as_deref().map_or(0, bytes_of));
+                self.found.charge_copy(self.arguments.as_deref().map_or(0, bytes_of));
                 self.arguments = self.arguments.take().map(|words| words.into_iter().skip(count).collect());
             }
             "read" => self.read(arguments, input),
             "mapfile" | "readarray" => {
                 let name = first.map_or("MAPFILE", |word| &word.text);
                 let lines = input.text_or_unknown().lines();
-                let lines = lines.take_while(|_| self.found.pay_copy(WORD_BYTES)).map(Word::from).collect();
+                let lines = lines.take_while(|_| self.found.charge_copy(WORD_BYTES)).map(Word::from).collect();
                 self.define(Kind::Variable, name, lines, input, true);
             }
             "printf" if arguments.len() > 2 && arguments[0].text == "-v" => {
@@ -116,7 +116,7 @@ impl Walker<'_> {
             names.push("REPLY");
         }
         for (row, line) in input.text_or_unknown().lines().enumerate() {
-            if !self.found.pay(names.len() + line.len()) {
+            if !self.found.charge_fuel(names.len() + line.len()) {
                 return;
             }
             let pieces = line.trim().splitn(names.len(), char::is_whitespace).chain(std::iter::repeat(""));

@@ -73,11 +73,11 @@ impl Walker<'_> {
     pub(super) fn word(&mut self, template: &Template<'_>, input: &Flow, done: &mut Vec<Word>) {
         let mut words = Words { done, is_open: false };
         if !template.parts.iter().any(|part| matches!(part, Part::Braces(_))) {
-            self.found.pay(WORD_COST);
+            self.found.charge_fuel(WORD_COST);
             return template.parts.iter().for_each(|part| self.part(part, false, input, &mut words));
         }
         for parts in spread(&template.parts, self.found) {
-            self.found.pay(WORD_COST);
+            self.found.charge_fuel(WORD_COST);
             words.is_open = false;
             parts.into_iter().for_each(|part| self.part(part, false, input, &mut words));
         }
@@ -141,15 +141,15 @@ impl Walker<'_> {
     }
 
     fn part(&mut self, part: &Part<'_>, is_quoted: bool, input: &Flow, words: &mut Words<'_>) {
-        if !self.found.pay(PART_COST) {
+        if !self.found.charge_fuel(PART_COST) {
             return;
         }
         match part {
-            Part::Plain(text) if self.found.pay(text.len()) => match is_quoted {
+            Part::Plain(text) if self.found.charge_fuel(text.len()) => match is_quoted {
                 true => words.push(text),
                 false => words.push_plain(text),
             },
-            Part::Literal(text) if self.found.pay(text.len()) => words.push(text),
+            Part::Literal(text) if self.found.charge_fuel(text.len()) => words.push(text),
             Part::Plain(_) | Part::Literal(_) => {}
             Part::Quoted(parts) => {
                 words.push("");
@@ -183,7 +183,7 @@ impl Walker<'_> {
                 words.push(UNKNOWN_TEXT);
             }
             Part::Braces(options) => {
-                self.found.pay(options.len());
+                self.found.charge_fuel(options.len());
                 options.iter().flatten().for_each(|part| self.part(part, true, input, words));
             }
             Part::Array(items) => drop(self.words(items, input)),
@@ -196,7 +196,7 @@ impl Walker<'_> {
     }
 
     fn insert(&mut self, value: &str, is_quoted: bool, words: &mut Words<'_>) {
-        if !self.found.pay(value.len()) {
+        if !self.found.charge_fuel(value.len()) {
             return;
         }
         if is_quoted {
@@ -205,11 +205,11 @@ impl Walker<'_> {
 
         let ifs = self.lookup(Kind::Variable, "IFS", 0).and_then(|(ifs, _)| ifs.words.first().cloned());
         let separators = ifs.as_ref().map_or(" \t\n", |word| word.text.as_str());
-        if !self.found.pay_copy(value.len() * separators.len()) {
+        if !self.found.charge_copy(value.len() * separators.len()) {
             return;
         }
         let pieces = value.split(|letter| separators.contains(letter)).count();
-        if self.found.pay_copy(pieces * WORD_BYTES) {
+        if self.found.charge_copy(pieces * WORD_BYTES) {
             words.push_split(value, separators);
         }
     }
@@ -219,7 +219,7 @@ impl Walker<'_> {
 fn spread<'t, 'a>(parts: &'t [Part<'a>], found: &mut Footprint) -> Vec<Vec<&'t Part<'a>>> {
     let bytes_of =
         |words: &[Vec<&Part<'_>>]| words.iter().map(|word| WORD_BYTES + size_of_val(&word[..])).sum::<usize>();
-    if !found.pay_copy(WORD_BYTES) {
+    if !found.charge_copy(WORD_BYTES) {
         return Vec::new();
     }
     let mut words = vec![Vec::new()];
@@ -229,7 +229,7 @@ fn spread<'t, 'a>(parts: &'t [Part<'a>], found: &mut Footprint) -> Vec<Vec<&'t P
             _ => vec![vec![part]],
         };
         let copied = if tails.len() == 1 { 0 } else { bytes_of(&words) * tails.len() };
-        if !found.pay_copy(copied + bytes_of(&tails) * words.len()) {
+        if !found.charge_copy(copied + bytes_of(&tails) * words.len()) {
             return Vec::new();
         }
         match &tails[..] {

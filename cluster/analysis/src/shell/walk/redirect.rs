@@ -20,7 +20,7 @@ impl Walker<'_> {
     pub(super) fn input<'i>(&mut self, redirects: &[Redirect<'_>], input: &'i Flow) -> Cow<'i, Flow> {
         let mut taken = Cow::Borrowed(input);
         for redirect in redirects {
-            if !self.found.pay(1 + redirect.descriptor.len() + redirect.target.source.len()) {
+            if !self.found.charge_fuel(1 + redirect.descriptor.len() + redirect.target.source.len()) {
                 break;
             }
             if redirect.operator.starts_with('<') {
@@ -90,7 +90,7 @@ impl Walker<'_> {
     }
 
     fn write(&mut self, path: &str, appends: bool, output: &Flow) {
-        if !self.found.pay(output.bytes()) {
+        if !self.found.charge_fuel(output.bytes()) {
             return;
         }
         let opened = path.strip_prefix("/dev/fd/").and_then(|number| self.lookup(Kind::File, &opened_as(number), 0));
@@ -102,7 +102,7 @@ impl Walker<'_> {
             self.found.sends_datagrams |= path.starts_with("/dev/udp/");
             let danger = if output.is_secret { Danger::LeaksSecrets } else { Danger::SendsFiles };
             if output.is_secret || output.has_files {
-                self.found.danger_to(danger, host, format_args!("sends files or secrets to {host}"));
+                self.found.add_danger_for(danger, host, format_args!("sends files or secrets to {host}"));
             }
             return;
         }

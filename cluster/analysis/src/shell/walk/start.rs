@@ -21,7 +21,7 @@ impl Walker<'_> {
             |word: &Word, next: &Word| known::PREFIXES.contains(&&*word.text) && !next.text.starts_with('-');
         let prefixes = words.windows(2).take_while(|pair| is_prefix(&pair[0], &pair[1])).count();
         let words = &words[prefixes..];
-        let Some(first) = words.first().filter(|_| self.found.pay(words.len())) else { return nothing() };
+        let Some(first) = words.first().filter(|_| self.found.charge_fuel(words.len())) else { return nothing() };
         if let [_, option, rest @ ..] = words
             && matches!(&*first.text, "builtin" | "command")
             && matches!(&*option.text, "--" | "-p")
@@ -47,7 +47,7 @@ impl Walker<'_> {
         }
         let name = file_name(&words[0].text).replace(UNKNOWN, "");
         let mut output = Flow::default();
-        if words[0].is_pattern && self.found.pay(PATTERN_BYTE_COST * (4 + name.len())) {
+        if words[0].is_pattern && self.found.charge_fuel(PATTERN_BYTE_COST * (4 + name.len())) {
             for known in known::matching(&name).take(MATCHES_MAX) {
                 append(&mut output, self.launch(&renamed(words, known), input));
             }

@@ -9,7 +9,7 @@ use crate::glob;
 impl Walker<'_> {
     /// The words that a variable stands for.
     pub(super) fn variable(&mut self, variable: &Variable<'_>, input: &Flow) -> Vec<Word> {
-        self.found.pay(variable.index.len());
+        self.found.charge_fuel(variable.index.len());
         self.joined(&variable.subscript, input);
         let name = match variable.is_indirect {
             true => self.value(variable.name).and_then(|words| Some(words.first()?.text.clone())).unwrap_or_default(),
@@ -35,7 +35,7 @@ impl Walker<'_> {
             operator => {
                 let operand = self.joined(&variable.operand, input);
                 let change = |value: Word| {
-                    let is_paid = self.found.pay((1 + value.text.len()) * (1 + operand.len()));
+                    let is_paid = self.found.charge_fuel((1 + value.text.len()) * (1 + operand.len()));
                     let text = if is_paid { changed(&value.text, operator, &operand) } else { None };
                     Word { text: text.unwrap_or_else(|| UNKNOWN.into()), ..value }
                 };
@@ -46,14 +46,14 @@ impl Walker<'_> {
 
     /// All words of a variable's value; `None` if nothing in sight says it.
     pub(super) fn value(&mut self, name: &str) -> Option<Vec<Word>> {
-        if !self.found.pay(name.len()) {
+        if !self.found.charge_fuel(name.len()) {
             return None;
         }
         if matches!(name, "@" | "*") {
-            return self.arguments.as_ref().filter(|words| self.found.pay_copy(bytes_of(words))).cloned();
+            return self.arguments.as_ref().filter(|words| self.found.charge_copy(bytes_of(words))).cloned();
         }
         if let Some(number) = name.parse::<usize>().ok().filter(|number| *number > 0) {
-            let word = self.arguments.as_ref()?.get(number - 1).filter(|word| self.found.pay_copy(word.text.len()));
+            let word = self.arguments.as_ref()?.get(number - 1).filter(|word| self.found.charge_copy(word.text.len()));
             return Some(vec![word.cloned().unwrap_or_default()]);
         }
         let back = self.choice.map_or(0, |(back, _)| back);

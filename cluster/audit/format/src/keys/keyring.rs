@@ -28,7 +28,7 @@ pub const MAGIC: [u8; 8] = *b"NTHLKEYS";
 pub const VERSION: u16 = 4;
 /// Key-encryption keys in one keyring. More than two exist only while keys are rewrapped after an
 /// erasure.
-pub const RING_KEYS_MAX: usize = 4_096;
+pub const KEKS_MAX: usize = 4_096;
 /// Bytes of a cluster's name.
 pub const CLUSTER_NAME_BYTES_MAX: usize = 256;
 /// Bytes before the sealed part.
@@ -74,14 +74,14 @@ pub enum KeyringError {
 impl Keyring {
     /// Encodes the file, encrypted under the key-encryption key. The nonce must be random and
     /// fresh.
-    pub fn encode_sealed(&self, kek: &[u8; KEY_BYTES], nonce: NonceBytes) -> Vec<u8> {
+    pub fn encode_encrypted(&self, kek: &[u8; KEY_BYTES], nonce: NonceBytes) -> Vec<u8> {
         let mut head = MAGIC.to_vec();
         put!(&mut head, VERSION);
         seal_file(head, kek, nonce, &self.contents())
     }
 
     /// Decodes the file.
-    pub fn decode_sealed(kek: &[u8; KEY_BYTES], bytes: &[u8]) -> Result<Self, KeyringError> {
+    pub fn decode_encrypted(kek: &[u8; KEY_BYTES], bytes: &[u8]) -> Result<Self, KeyringError> {
         let (body, checksum) = bytes.split_last_chunk::<4>().ok_or(KeyringError::Malformed)?;
         let (head, sealed) = body.split_at_checked(HEAD_BYTES).ok_or(KeyringError::Malformed)?;
         let fields = head.strip_prefix(&MAGIC).and_then(|fields| Reader::new(fields).field());
@@ -103,7 +103,7 @@ impl Keyring {
     /// u32, key}, then the seed and the cluster's id, each after a byte that says if it is present.
     fn contents(&self) -> Vec<u8> {
         assert!(self.cluster.len() <= CLUSTER_NAME_BYTES_MAX, "the configuration bounds the cluster's name");
-        assert!(self.ring_keys.len() <= RING_KEYS_MAX, "old key-encryption keys are destroyed after an erasure");
+        assert!(self.ring_keys.len() <= KEKS_MAX, "old key-encryption keys are destroyed after an erasure");
         let mut out = Vec::new();
         put!(&mut out, self.cluster.len() as u16);
         out.extend_from_slice(self.cluster.as_bytes());
@@ -174,16 +174,16 @@ mod tests {
     #[test]
     fn a_keyring_reads_back_as_written() {
         for keyring in [keyring(), Keyring { cluster_id: Some([8; 32]), ..keyring() }, Keyring::default()] {
-            let bytes = keyring.encode_sealed(&KEK, [5; 12]);
-            assert_eq!(Keyring::decode_sealed(&KEK, &bytes), Ok(keyring));
+            let bytes = keyring.encode_encrypted(&KEK, [5; 12]);
+            assert_eq!(Keyring::decode_encrypted(&KEK, &bytes), Ok(keyring));
         }
-        let bytes = keyring().encode_sealed(&KEK, [5; 12]);
+        let bytes = keyring().encode_encrypted(&KEK, [5; 12]);
         assert_eq!(hex::encode(&bytes[..26]), "4e54484c4b4559530400050505050505050505050505a2000000");
     }
 
     #[test]
     fn nothing_of_the_keys_is_readable_in_the_file_or_in_debug_output() {
-        let bytes = keyring().encode_sealed(&KEK, [5; 12]);
+        let bytes = keyring().encode_encrypted(&KEK, [5; 12]);
         for secret in [[2u8; 8], [3; 8], [6; 8]] {
             assert!(!bytes.windows(8).any(|window| window == secret));
         }
@@ -192,19 +192,19 @@ mod tests {
 
     #[test]
     fn every_changed_byte_every_cut_and_another_key_are_refused() {
-        let bytes = keyring().encode_sealed(&KEK, [5; 12]);
-        assert_eq!(Keyring::decode_sealed(&[9; 32], &bytes), Err(KeyringError::Sealed));
+        let bytes = keyring().encode_encrypted(&KEK, [5; 12]);
+        assert_eq!(Keyring::decode_encrypted(&[9; 32], &bytes), Err(KeyringError::Sealed));
         for at in 0..bytes.len() {
             let mut bad = bytes.clone();
             bad[at] ^= 0x10;
-            assert!(Keyring::decode_sealed(&KEK, &bad).is_err(), "byte {at} changed");
-            assert!(Keyring::decode_sealed(&KEK, &bytes[..at]).is_err(), "cut at {at}");
+            assert!(Keyring::decode_encrypted(&KEK, &bad).is_err(), "byte {at} changed");
+            assert!(Keyring::decode_encrypted(&KEK, &bytes[..at]).is_err(), "cut at {at}");
         }
         let mut forged = bytes.clone();
         let end = forged.len() - 4;
         forged[40] ^= 1;
         let checksum = crc32c::crc32c(&forged[..end]).to_le_bytes();
         forged[end..].copy_from_slice(&checksum);
-        assert_eq!(Keyring::decode_sealed(&KEK, &forged), Err(KeyringError::Sealed));
+        assert_eq!(Keyring::decode_encrypted(&KEK, &forged), Err(KeyringError::Sealed));
     }
 }

@@ -15,7 +15,7 @@ use crate::reader::Reader;
 /// Type of the file's slots.
 pub const KIND: Kind = Kind { magic: *b"NTHLRING", version: 1 };
 /// Key-encryption keys in one file.
-pub const RING_KEYS_MAX: usize = 65_536;
+pub const KEKS_MAX: usize = 65_536;
 
 /// A group's key-encryption key.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -49,7 +49,7 @@ pub struct KekSet {
 impl KekSet {
     /// Encodes the contents before encryption.
     pub fn encode(&self) -> Vec<u8> {
-        assert!(self.keys.len() <= RING_KEYS_MAX, "the caller bounds the keys that it takes");
+        assert!(self.keys.len() <= KEKS_MAX, "the caller bounds the keys that it takes");
         let mut contents = (self.keys.len() as u32).to_le_bytes().to_vec();
         self.keys.iter().for_each(|key| key.write_to(&mut contents));
         put!(&mut contents, self.promised.len() as u32);
@@ -63,10 +63,10 @@ impl KekSet {
     pub fn decode(contents: &[u8]) -> Option<Self> {
         let mut reader = Reader::new(contents);
         let count = reader.u32()? as usize;
-        let keys = reader.list::<KeyEncryptionKey>(count.min(RING_KEYS_MAX + 1))?;
+        let keys = reader.list::<KeyEncryptionKey>(count.min(KEKS_MAX + 1))?;
         let count = reader.u32()? as usize;
         let promised = reader.list::<(u32, u64)>(count)?.into_iter().collect();
-        (reader.is_empty() && keys.len() <= RING_KEYS_MAX).then_some(Self { keys, promised })
+        (reader.is_empty() && keys.len() <= KEKS_MAX).then_some(Self { keys, promised })
     }
 }
 

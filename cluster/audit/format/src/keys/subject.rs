@@ -9,7 +9,7 @@
 use ring::hkdf;
 use sha2::{Digest, Sha256};
 
-use super::{KEY_BYTES, NonceBytes, TAG_BYTES, expand, open_copy, seal_onto};
+use super::{KEY_BYTES, NonceBytes, TAG_BYTES, encrypt_into, expand, open_copy};
 
 /// Bytes of a wrapped subject key: nonce, key, tag. The key-encryption key's number is stored
 /// beside it.
@@ -22,12 +22,12 @@ const EXTRACT_LABEL: &[u8] = b"nethical body keys 1";
 /// Domain separation for the secrets of a group's tree of seeds.
 const SEED_LABEL: &[u8] = b"nethical seed 1";
 /// Domain separation for key-encryption key numbers.
-const RING_LABEL: &[u8] = b"nethical ring key 1";
+const KEK_LABEL: &[u8] = b"nethical ring key 1";
 
 /// Computes the number of a key-encryption key: the first eight bytes of a digest of the key. Two
 /// keys therefore have two numbers, whoever made them.
-pub fn ring_number(ring_key: &[u8; KEY_BYTES]) -> u64 {
-    let digest = Sha256::new_with_prefix(RING_LABEL).chain_update(ring_key).finalize();
+pub fn kek_id(ring_key: &[u8; KEY_BYTES]) -> u64 {
+    let digest = Sha256::new_with_prefix(KEK_LABEL).chain_update(ring_key).finalize();
     u64::from_le_bytes(*digest.first_chunk().expect("a digest has 32 bytes"))
 }
 
@@ -41,7 +41,7 @@ pub fn wrap_subject(
 ) -> [u8; WRAPPED_SUBJECT_BYTES] {
     let mut out = Vec::with_capacity(WRAPPED_SUBJECT_BYTES);
     out.extend_from_slice(&nonce);
-    seal_onto(&mut out, ring_key, nonce, &label(ring_key), subject_key);
+    encrypt_into(&mut out, ring_key, nonce, &label(ring_key), subject_key);
     out.try_into().expect("nonce, key and tag have fixed lengths")
 }
 
@@ -61,7 +61,7 @@ pub fn descend(seed: [u8; KEY_BYTES], path_bits: impl Iterator<Item = bool>) -> 
 }
 
 fn label(ring_key: &[u8; KEY_BYTES]) -> Vec<u8> {
-    [WRAP_LABEL, &ring_number(ring_key).to_le_bytes()].concat()
+    [WRAP_LABEL, &kek_id(ring_key).to_le_bytes()].concat()
 }
 
 /// Key material that seals bodies about an agent, or about an agent and a person. Made from all
@@ -108,7 +108,7 @@ mod tests {
 
     #[test]
     fn numbers_and_derived_keys_are_pinned_and_a_person_changes_them() {
-        assert_eq!(ring_number(&[1; 32]), PINNED_NUMBER);
+        assert_eq!(kek_id(&[1; 32]), PINNED_NUMBER);
         let agent = BodyKeys::new(&[1; 32], None);
         assert_eq!(hex::encode(agent.derive(b"purpose", b"context")), PINNED_KEY);
         let both = BodyKeys::new(&[1; 32], Some(&[2; 32]));

@@ -189,7 +189,7 @@ pub fn wanted(filter: &Filter) -> Vec<(Dimension, Vec<u64>)> {
     all.extend(filter.rule.map(|rule| (Dimension::Rule, vec![rule_key(rule)])));
     all.extend(id(Dimension::Tool, filter.tool));
     all.extend(filter.verdict.map(|verdict| (Dimension::Verdict, vec![u64::from(verdict)])));
-    if filter.asks_risk() {
+    if filter.filters_risk() {
         let (least, most) = filter.risks();
         all.push((Dimension::Risk, (bucket_of(least)..=bucket_of(most)).map(u64::from).collect()));
     }

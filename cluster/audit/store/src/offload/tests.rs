@@ -218,7 +218,7 @@ async fn a_damaged_stub_is_repaired_like_a_missing_file() {
         if restarts {
             store = open(&disk).await;
         }
-        assert_eq!((scrub(&store).await, store.lacking_files()), (Some(false), vec![0]));
+        assert_eq!((scrub(&store).await, store.missing_files()), (Some(false), vec![0]));
         let file = backup.file.lock().take().expect("a file");
         assert!(store.install_file(0, file, &backup.clock).await.expect("it is written"));
         reads_as_written(&store, 256).await;

@@ -44,7 +44,7 @@ impl RateProfile {
     }
 
     /// Checks for acceleration. Call it after [`RateProfile::judge`].
-    pub fn judge_growth(&mut self) -> Option<u16> {
+    pub fn check_growth(&mut self) -> Option<u16> {
         let above = self.above()?;
         let [now, before, earlier] = self.seen.map(u64::from);
         let doubled_twice = earlier > 0 && before > 2 * earlier && now > 2 * before;

@@ -45,7 +45,7 @@ impl Sizes {
         leaps.then_some(if above >= 6 * OCTAVE { EXTREME } else { MEDIUM_SEVERITY })
     }
 
-    pub fn judge_growth(&self, seen: &ActionSample) -> Option<u16> {
+    pub fn check_growth(&self, seen: &ActionSample) -> Option<u16> {
         let of = &self.by_kind[seen.kind as usize];
         (of.usual.count >= LEARNING && of.next_sum(size(seen)) >= CUSUM_THRESHOLD).then_some(MEDIUM_SEVERITY)
     }

@@ -80,7 +80,7 @@ fn row(entry: &EntryView) -> Vec<String> {
     ];
 
     // Numbers are not escaped, so that a negative amount stays a number.
-    let amount = |unit: &str| money::written_signed(unit, details.charged.get(unit).copied().unwrap_or(0));
+    let amount = |unit: &str| money::format_signed(unit, details.charged.get(unit).copied().unwrap_or(0));
     let decisions = match entry.kind.as_str() {
         "decision" => 1,
         "denials-repeated" => details.count.unwrap_or(0),

@@ -67,10 +67,9 @@ pub fn verify(dir: &Path) -> anyhow::Result<VerifyReport> {
         }
     }
     // A node that was down or has just died may not know the latest rotation. The other nodes do.
-    let known = copies
-        .iter()
-        .map(|copy| copy.generations.clone())
-        .max_by_key(|known| (known.0.len(), known.0.iter().filter(|generation| !generation.is_in_force()).count()));
+    let known = copies.iter().map(|copy| copy.generations.clone()).max_by_key(|known| {
+        (known.0.len(), known.0.iter().filter(|generation| !generation.is_currently_active()).count())
+    });
     copies.iter_mut().for_each(|copy| copy.generations = known.clone().unwrap_or_default());
     // Read the cluster log first: the logs of running nodes are then at least as long as it says.
     copies.sort_by_key(|copy| copy.log);
@@ -246,7 +245,7 @@ fn leaves_of(bytes: Vec<u8>) -> Vec<Vec<u8>> {
 /// Reads the keyring in a directory, if its key-encryption key lies beside it.
 fn keyring_in(dir: &Path) -> Option<Keyring> {
     let kek: [u8; KEY_BYTES] = parse_kek(&std::fs::read_to_string(dir.join("kek")).ok()?)?;
-    Keyring::decode_sealed(&kek, &std::fs::read(dir.join("keyring")).ok()?).ok()
+    Keyring::decode_encrypted(&kek, &std::fs::read(dir.join("keyring")).ok()?).ok()
 }
 
 /// Verifies copies in parallel, one for each core. Merges the results in the order of the copies,

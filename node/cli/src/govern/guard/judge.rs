@@ -14,7 +14,7 @@ use tokio::sync::OnceCell;
 use nethical_analysis::CHANGE_TOOLS;
 use nethical_client::request::id;
 use nethical_client::ruling::result::{NOT_REPLACED, readable};
-use nethical_client::ruling::shown::{Source, reports, rule_report};
+use nethical_client::ruling::shown::{Source, reports, ruling_for_observation};
 use nethical_client::ruling::{Capabilities, PendingApprovals, Ruling, rule};
 use nethical_client::{Action, ActionKind, Client, Decision, ItemAnswer};
 use nethical_protocol::api::GetCaller;
@@ -152,7 +152,7 @@ impl Judge {
         for (action, answer) in asked.iter().zip(&mut answers) {
             self.waiting.learn(action, answer);
         }
-        readable(content, rule_report(&answers, true))
+        readable(content, ruling_for_observation(&answers, true))
     }
 
     /// Like [`Self::observe`], for a description of the server or of what it offers.

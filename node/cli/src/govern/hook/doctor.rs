@@ -93,7 +93,7 @@ fn print(Check { subject, state, detail }: &Check) -> anyhow::Result<()> {
 async fn check_settings(one: &Installed) -> (State, String) {
     let settings = one.settings.display();
     let again = one.hook.install_command();
-    if !one.is_in_force() {
+    if !one.is_currently_active() {
         one.hook.report_removal().await;
         let repair = format!("Remove `disableAllHooks` if it is there, and run `{again}`.");
         return (State::Failed, format!("the hook in {settings} is removed, changed or switched off. {repair}"));

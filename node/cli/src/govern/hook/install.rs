@@ -286,10 +286,10 @@ mod tests {
                 let place = PlaceArgs { coder: None, settings: None, managed: false, dry_run };
                 change(coder, &new.settings, entries, &place).expect("settings").changed
             };
-            assert!(changes(&new.entries(), true) && !new.is_in_force(), "a dry run writes nothing");
-            assert!(changes(&new.entries(), false) && new.is_in_force());
+            assert!(changes(&new.entries(), true) && !new.is_currently_active(), "a dry run writes nothing");
+            assert!(changes(&new.entries(), false) && new.is_currently_active());
             assert!(!changes(&new.entries(), false));
-            assert!(changes(&[], false) && !new.is_in_force());
+            assert!(changes(&[], false) && !new.is_currently_active());
             let read = |path: &Path| std::fs::read_to_string(path).expect("there");
             assert!(!read(&new.settings).contains("hook"));
             assert_eq!(read(&with_suffix(&new.settings, ".before-nethical")), original);

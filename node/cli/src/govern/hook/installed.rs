@@ -34,7 +34,7 @@ impl Installed {
     }
 
     /// True if the settings still run it for every event and tool.
-    pub fn is_in_force(&self) -> bool {
+    pub fn is_currently_active(&self) -> bool {
         std::fs::read_to_string(&self.settings).is_ok_and(|text| settings::runs(&text, &self.entries()))
     }
 }
@@ -80,7 +80,7 @@ async fn keep_watching(path: &Path) {
     loop {
         tokio::time::sleep(WATCH_INTERVAL).await;
         let mut gone = load_from(path).unwrap_or_default();
-        gone.retain(|one| !one.is_in_force());
+        gone.retain(|one| !one.is_currently_active());
         // A single look may catch a file while it is being written.
         for one in gone.iter().filter(|one| before.contains(one)) {
             one.hook.report_removal().await;

@@ -13,7 +13,7 @@ use utoipa::ToSchema;
 
 use nethical_client::request::{id, refuse};
 use nethical_client::ruling::result::{NOT_REPLACED, content_in};
-use nethical_client::ruling::shown::rule_report;
+use nethical_client::ruling::shown::ruling_for_observation;
 use nethical_protocol::action::Action;
 use nethical_protocol::api::openapi::Description;
 use nethical_protocol::decision::{ItemAnswer, Reason, Verdict};
@@ -148,7 +148,7 @@ async fn answer(protocol: &Protocol, call: Call) -> Handled {
     let follow_up = FollowUp::of(&call, &identity);
     match event.moment()? {
         HookPhase::Before => {
-            let wait = protocol.waits && (setup.is_headless() || !event.may_skip_questions());
+            let wait = protocol.waits && (setup.is_headless() || !event.may_skip_prompts());
             let can = Capabilities { obligations: setup.obligations(), transform: event.has_arguments(), wait };
             let mut ruled = decide(&call, event.action(identity), &can).await;
             // Whoever sits at the keyboard need not be one of the approvers that a rule names.
@@ -165,7 +165,7 @@ async fn answer(protocol: &Protocol, call: Call) -> Handled {
         HookPhase::Shown(from) => {
             let items = event.actions(identity)?.into_iter().map(Ok).collect();
             let answers = call.api.decide(items, DEADLINE).await;
-            let (ruling, text) = rule_report(&answers, protocol.changes && event.tool_response.is_some());
+            let (ruling, text) = ruling_for_observation(&answers, protocol.changes && event.tool_response.is_some());
             if let Some(follow_up) = &follow_up {
                 follow_up.shown(from).await;
             }
@@ -173,7 +173,7 @@ async fn answer(protocol: &Protocol, call: Call) -> Handled {
         }
         HookPhase::Other => {
             if let (Some(follow_up), Some(HOOK_REMOVED_EVENT)) = (&follow_up, event.hook_event_name.as_deref()) {
-                follow_up.fell_silent();
+                follow_up.raise_missing_hook_alarm();
             }
             Ok(Reply::json(&raw("{}"))?.header(HOOK_DECISION_HEADER, "none"))
         }

@@ -27,7 +27,7 @@ use nethical_protocol::schema::{LegacyVerdict, Name, Object};
 use super::timestamp;
 use crate::server::http::answer::{self, PREFER_STRICT};
 use crate::server::http::call::{Call, Handled};
-use crate::server::http::decide::{echo_of, submit_one};
+use crate::server::http::decide::{request_id_header, submit_one};
 use crate::server::http::endpoint::endpoints;
 
 /// Fields of the legacy request that are copied into the context, so that policies can read them.
@@ -99,7 +99,7 @@ pub async fn process_action(call: Call) -> Handled {
     let asked = decoded.item.as_ref().ok();
     let asked =
         asked.map(|action| [&action.tenant, &action.agent, &action.region].map(Clone::clone)).unwrap_or_default();
-    let echo = echo_of(&call, &decoded);
+    let echo = request_id_header(&call, &decoded);
     let answer = submit_one(&call, decoded).await;
     let latency_ms = started.elapsed().as_secs_f64() * 1_000.0;
     answer::single(&answer, call.wants_strict_status(), &echo, |decision| legacy_answer(decision, &asked, latency_ms))

@@ -20,7 +20,7 @@ const BLOCK_TTL: Duration = Duration::from_secs(1);
 /// Hits in the largest block.
 const BLOCK_MAX: u64 = 64;
 /// A block takes at most this part of what is left under the tightest limit.
-const SHARE_OF_REST: u64 = 8;
+const SHARE_OF_REMAINING: u64 = 8;
 /// Counters of a node (about 500 B each). Beyond them, every request is decided by itself.
 const COUNTERS_MAX: usize = 16_384;
 
@@ -31,7 +31,7 @@ const KEY_BYTES_MAX: usize = 2_048;
 pub type Key = [String; 5];
 
 /// Requests for blocks that a node has under way. Beyond them, callers are refused.
-const ASKS_MAX: usize = 1_024;
+const REQUESTS_IN_FLIGHT_MAX: usize = 1_024;
 
 /// The counters that callers have used within the last moments.
 pub struct HitAllowances {
@@ -42,7 +42,7 @@ pub struct HitAllowances {
 
 impl Default for HitAllowances {
     fn default() -> Self {
-        Self { counters: Mutex::default(), asks: FairShare::new(ASKS_MAX) }
+        Self { counters: Mutex::default(), asks: FairShare::new(REQUESTS_IN_FLIGHT_MAX) }
     }
 }
 
@@ -130,7 +130,7 @@ impl Counter {
         state.expire(now);
         let used = state.size - state.unused.min(state.size);
         let was_short = state.until.is_some_and(|until| until > now);
-        let rest = state.limit.as_ref().map_or(BLOCK_MAX, |limit| limit.remaining / SHARE_OF_REST);
+        let rest = state.limit.as_ref().map_or(BLOCK_MAX, |limit| limit.remaining / SHARE_OF_REMAINING);
         let wanted = if was_short { used * 2 } else { used };
         wanted.min(rest).clamp(1, BLOCK_MAX).max(hits)
     }

@@ -70,7 +70,7 @@ impl HookHistory {
 
     /// True if nobody asked about a call, although a prompt of its session is remembered, and with
     /// it everything since.
-    pub fn was_never_asked(&self, session: Session, call: &str) -> bool {
+    pub fn was_never_checked(&self, session: Session, call: &str) -> bool {
         let wanted = Some(digest(call));
         let entries = self.0.lock();
         let has = |call: Option<u64>| entries.iter().rev().any(|entry| entry.session == session && entry.call == call);
@@ -100,11 +100,11 @@ mod tests {
     fn a_forgotten_question_is_not_taken_for_a_missing_one() {
         let questions = HookHistory::default();
         let session = Session::of(&Action::default(), "s");
-        assert!(!questions.was_never_asked(session, "0"), "the node may just have started");
+        assert!(!questions.was_never_checked(session, "0"), "the node may just have started");
         questions.prompted(session);
-        assert!(questions.was_never_asked(session, "0"));
+        assert!(questions.was_never_checked(session, "0"));
         (0..=ENTRIES_MAX).for_each(|call| questions.asked(session, &call.to_string(), None));
-        assert!(!questions.was_never_asked(session, "0"));
+        assert!(!questions.was_never_checked(session, "0"));
         assert_eq!(questions.0.lock().len(), ENTRIES_MAX);
     }
 }

@@ -130,7 +130,7 @@ impl Rows {
                 && keys.iter().zip(own).all(|(wanted, own)| wanted.is_none_or(|wanted| wanted == own))
                 && filter.verdict.is_none_or(|verdict| verdict == row.verdict)
                 && filter.kind.is_none_or(|kind| kind == row.kind)
-                && (!filter.asks_risk() || (least..=most).contains(&row.risk))
+                && (!filter.filters_risk() || (least..=most).contains(&row.risk))
                 && (!filter.is_about_decisions() || row.risk != NO_RISK)
         };
         let begin = positions.start;

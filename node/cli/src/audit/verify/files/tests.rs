@@ -51,7 +51,7 @@ fn cluster(segments: &[Vec<u8>]) -> tempfile::TempDir {
         let keys = node.join("data").join(seeds::DIR);
         std::fs::create_dir(&keys).and_then(|()| std::fs::write(keys.join(seeds::SLOTS[0]), &slot)).expect("written");
         std::fs::write(node.join("kek"), hex::encode([4; 32])).expect("written");
-        std::fs::write(node.join("keyring"), keyring.encode_sealed(&[4; 32], [1; 12])).expect("written");
+        std::fs::write(node.join("keyring"), keyring.encode_encrypted(&[4; 32], [1; 12])).expect("written");
         std::fs::write(audit.join(SegmentMeta::new("demo", LOG, 0).file_name()), bytes).expect("written");
     }
     dir

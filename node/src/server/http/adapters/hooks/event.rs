@@ -111,7 +111,7 @@ pub enum HookPhase {
 impl<'a> Event<'a> {
     /// True if the agent may run a tool for which a hook has demanded a question. Without its own
     /// permissions, Claude Code does so when the call also writes a file such as `.vscode/x.json`.
-    pub fn may_skip_questions(&self) -> bool {
+    pub fn may_skip_prompts(&self) -> bool {
         self.permission_mode.as_deref() == Some("bypassPermissions")
     }
 

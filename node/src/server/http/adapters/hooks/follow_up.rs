@@ -57,8 +57,8 @@ impl<'a> FollowUp<'a> {
         let moot = match &self.tool_call {
             _ if from == Source::User => questions.prompted(self.session),
             Some(id) => {
-                if questions.was_never_asked(self.session, id) {
-                    self.fell_silent();
+                if questions.was_never_checked(self.session, id) {
+                    self.raise_missing_hook_alarm();
                 }
                 questions.ran(self.session, id)
             }
@@ -72,7 +72,7 @@ impl<'a> FollowUp<'a> {
     }
 
     /// Raises the alarm `silent-hook`.
-    pub fn fell_silent(&self) {
-        self.call.api.service.hook_fell_silent(&self.identity.tenant, &self.identity.agent);
+    pub fn raise_missing_hook_alarm(&self) {
+        self.call.api.service.report_missing_hook(&self.identity.tenant, &self.identity.agent);
     }
 }
