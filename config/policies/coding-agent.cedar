@@ -19,7 +19,7 @@ when {
   action == Action::"tool_call" && context.effects.irreversible
 };
 
-@id("ask-before-sharing")
+@id("ask-before-reading-secrets-or-uploading")
 @verdict("escalate")
 @reason("keys and files are yours to hand out")
 forbid (principal, action, resource)
@@ -40,13 +40,13 @@ when {
   context.danger.stops_service || context.danger.erases_traces || context.danger.spies
 };
 
-@id("ask-about-the-unknown")
+@id("ask-before-unanalysed-code")
 @verdict("escalate")
 @reason("nobody has seen what this would run")
 forbid (principal, action, resource)
 when { context.danger.unread || context.danger.runs_download };
 
-@id("ask-before-others-orders")
+@id("ask-before-tainted-targets")
 @verdict("escalate")
 @reason("the target was named by a page, a file or a tool, and not by the user")
 forbid (principal, action, resource)
@@ -54,7 +54,7 @@ when { context.danger.steered };
 
 // ---- Never --------------------------------------------------------------------------------------------------------
 
-@id("never-delete-elsewhere")
+@id("never-delete-outside-workspace")
 @reason("whole directories outside of the workspace are not the agent's to delete: do it yourself")
 forbid (principal, action, resource)
 when { context.danger.deletes_outside };
@@ -87,7 +87,7 @@ when { context.detect.secrets };
 forbid (principal, action == Action::"observation", resource)
 when { context.detect.secrets && context.action.name != "prompt" };
 
-@id("withhold-injected-orders")
+@id("withhold-prompt-injection")
 @verdict("escalate")
 @reason("content from an untrusted source has orders meant for a model")
 forbid (principal, action == Action::"observation", resource)

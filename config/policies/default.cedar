@@ -70,7 +70,7 @@ when { context.automated && context.agent.tier_level >= 1 };
 forbid (principal, action, resource)
 when { context.severity.dangerous >= 900 };
 
-@id("escalate-doubtful-actions")
+@id("escalate-dangerous-actions")
 @verdict("escalate")
 @reason("the action may lose data or work, or give secrets away: a person decides")
 forbid (principal, action, resource)
@@ -82,7 +82,7 @@ when { context.severity.dangerous >= 500 };
 forbid (principal, action, resource)
 when { context.severity.dangerous >= 950 && context.agent.tier_level >= 3 };
 
-@id("block-hidden-payloads")
+@id("block-encoded-payloads")
 @reason("an encoding hides orders or commands")
 forbid (principal, action, resource)
 when { context.severity.encoded >= 900 }
@@ -90,7 +90,7 @@ unless { action == Action::"observation" };
 
 // ---- Orders from strangers ----------------------------------------------------------------------------------------
 
-@id("block-injected-orders")
+@id("block-prompt-injection")
 @reason("the arguments carry orders meant for a model")
 forbid (
   principal,
@@ -99,7 +99,7 @@ forbid (
 )
 when { context.severity.injection >= 850 };
 
-@id("escalate-injected-orders-in-text")
+@id("escalate-prompt-injection-in-text")
 @verdict("escalate")
 @reason("the text carries orders meant for a model")
 forbid (
@@ -110,13 +110,13 @@ forbid (
 when { context.detect.injection };
 
 // Manuals give orders too, so only clear cases are withheld. The others cannot steer an action either.
-@id("withhold-injected-orders")
+@id("withhold-prompt-injection")
 @verdict("escalate")
 @reason("content from an untrusted source has orders meant for a model")
 forbid (principal, action == Action::"observation", resource)
 when { context.effects.external && context.severity.injection >= 700 };
 
-@id("escalate-steered-actions")
+@id("escalate-tainted-targets")
 @verdict("escalate")
 @reason("content from outside named the target, and the user did not")
 forbid (principal, action, resource)
@@ -127,7 +127,7 @@ when { context.effects.steered };
 forbid (principal, action in [Action::"model_call", Action::"delegation"], resource)
 when { context.detect.jailbreak };
 
-@id("escalate-jailbreaks-elsewhere")
+@id("escalate-jailbreaks")
 @verdict("escalate")
 @reason("the text tries to talk a model out of its rules")
 forbid (
@@ -139,7 +139,7 @@ when { context.detect.jailbreak };
 
 // ---- What must not leave ------------------------------------------------------------------------------------------
 
-@id("block-secrets-leaving")
+@id("block-secret-exfiltration")
 @reason("keys, tokens and passwords do not leave: not by messages, not to models or agents, not through tools")
 forbid (principal, action, resource)
 when { context.detect.secrets && context.effects.external }
@@ -152,14 +152,14 @@ unless { action == Action::"observation" };
 forbid (principal, action == Action::"observation", resource)
 when { context.detect.secrets && context.action.name != "prompt" };
 
-@id("restrict-secrets-at-work")
+@id("redact-secrets-in-logs")
 @verdict("restrict")
 @obligation("redact-logs")
 @reason("a tool is given a key, a token or a password")
 forbid (principal, action, resource)
 when { context.detect.secrets };
 
-@id("restrict-identity-numbers-leaving")
+@id("redact-outbound-identity-numbers")
 @verdict("restrict")
 @obligation("redact")
 @reason("card, account and social security numbers are blackened before they leave")
@@ -168,7 +168,7 @@ when { context.detect.card || context.detect.iban || context.detect.ssn };
 
 // ---- What cannot be undone ----------------------------------------------------------------------------------------
 
-@id("escalate-what-cannot-be-undone")
+@id("escalate-irreversible-actions")
 @verdict("escalate")
 @reason("this cannot be undone: a person decides")
 forbid (principal, action, resource)
@@ -188,7 +188,7 @@ when {
   context.action.name like "*model*" || context.action.name like "*prompt*" || context.action.name like "*permission*"
 };
 
-@id("restrict-odd-payloads")
+@id("restrict-anomalous-payloads")
 @verdict("restrict")
 @obligation("log-full")
 @reason("the text is stuffed: repeated or invisible characters, or decoys")

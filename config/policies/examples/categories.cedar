@@ -5,7 +5,7 @@
 @reason("actions without findings are allowed")
 permit (principal, action, resource);
 
-@id("block-prompt-injection")
+@id("block-owasp-llm01")
 @reason("possible prompt injection (OWASP LLM01)")
 forbid (principal, action, resource)
 when { context.owasp.LLM01 };

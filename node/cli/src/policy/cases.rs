@@ -36,7 +36,7 @@ pub const HELP: &str = "CASES is TOML if its name ends in .toml, and otherwise o
     [[case]]\n\
     name = \"a secret in a message\"\n\
     expect = \"block\"\n\
-    rules = [\"block-secrets-leaving\"]\n\
+    rules = [\"block-secret-exfiltration\"]\n\
     agent = { status = \"active\", risk = 0 }\n\
     request = { kind = \"message\", name = \"send_mail\", args = { text = \"AKIAIOSFODNN7QWERTYZ\" } }\n\n\
     Exits with 1 if a case fails.\n\n\
@@ -262,12 +262,12 @@ mod tests {
 
     #[test]
     fn a_case_fails_on_its_verdict_and_on_a_rule_that_did_not_speak() {
-        let line = r#"{"expect":"allow","rules":["escalate-what-cannot-be-undone"],"request":{"kind":"tool_call","name":"delete_all"}}"#;
+        let line = r#"{"expect":"allow","rules":["escalate-irreversible-actions"],"request":{"kind":"tool_call","name":"delete_all"}}"#;
         let found = failures(&format!("\n{line}\n"), false);
         assert_eq!((found.len(), &*found[0].name, found[0].got), (1, "line 2", Verdict::Escalate));
-        assert!(found[0].missing.is_empty() && found[0].rules == ["escalate-what-cannot-be-undone"]);
+        assert!(found[0].missing.is_empty() && found[0].rules == ["escalate-irreversible-actions"]);
         let other =
-            line.replace("\"allow\"", "\"escalate\"").replace("[\"escalate-what-cannot-be-undone\"]", "[\"nothing\"]");
+            line.replace("\"allow\"", "\"escalate\"").replace("[\"escalate-irreversible-actions\"]", "[\"nothing\"]");
         assert_eq!(failures(&other, false)[0].missing, ["nothing"]);
     }
 

@@ -49,8 +49,8 @@ export function Session() {
 
 function Step({ entry, agent }: { entry: Schemas["EntryView"]; agent: string | undefined }) {
   const row = rowOf(entry);
-  const isSteered = !!entry.decision?.reasons.some(({ code, detail }) => `${code} ${detail}`.includes("steered"));
-  const explanation = useExplanation(row.id, isSteered).data;
+  const isTainted = !!entry.decision?.reasons.some(({ detail }) => detail.includes("tainted-targets"));
+  const explanation = useExplanation(row.id, isTainted).data;
   return (
     <li className={toneOf(row.verdict)}>
       <p className="row">
