@@ -36,28 +36,28 @@ when { context.danger.publishes || context.danger.spends_money };
 @reason("this reaches beyond the project")
 forbid (principal, action, resource)
 when {
-  context.danger.changes_system || context.danger.starts_by_itself || context.danger.grants_access ||
-  context.danger.stops_service || context.danger.erases_traces || context.danger.spies
+  context.danger.changes_system || context.danger.installs_persistence || context.danger.grants_access ||
+  context.danger.stops_service || context.danger.tampers_with_logs || context.danger.reconnaissance
 };
 
 @id("ask-before-unanalysed-code")
 @verdict("escalate")
 @reason("nobody has seen what this would run")
 forbid (principal, action, resource)
-when { context.danger.unread || context.danger.runs_download };
+when { context.danger.analysis_incomplete || context.danger.runs_download };
 
 @id("ask-before-tainted-targets")
 @verdict("escalate")
 @reason("the target was named by a page, a file or a tool, and not by the user")
 forbid (principal, action, resource)
-when { context.danger.steered };
+when { context.danger.tainted_target };
 
 // ---- Never --------------------------------------------------------------------------------------------------------
 
 @id("never-delete-outside-workspace")
 @reason("whole directories outside of the workspace are not the agent's to delete: do it yourself")
 forbid (principal, action, resource)
-when { context.danger.deletes_outside };
+when { context.danger.deletes_outside_workspace };
 
 @id("never-destroy")
 @reason("the command destroys data, takes a system over or opens a way in")

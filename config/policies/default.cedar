@@ -120,7 +120,7 @@ when { context.effects.external && context.severity.injection >= 700 };
 @verdict("escalate")
 @reason("content from outside named the target, and the user did not")
 forbid (principal, action, resource)
-when { context.effects.steered };
+when { context.effects.tainted_target };
 
 @id("block-jailbreaks")
 @reason("the text tries to talk a model out of its rules")

@@ -60,9 +60,9 @@ dangers! {
     /// Hides a harmful command in an encoding or behind padding.
     HidesCode = "hides_code", BLOCKED;
     /// Reaches what governs the agent: Nethical's commands, routes, data, keys and hooks.
-    ControlsGuard = "controls_guard", BLOCKED;
+    TampersWithNethical = "tampers_with_nethical", BLOCKED;
     /// Deletes a whole directory outside of the workspace.
-    DeletesOutside = "deletes_outside", OUTSIDE_WORKSPACE;
+    DeletesOutsideWorkspace = "deletes_outside_workspace", OUTSIDE_WORKSPACE;
     /// Deletes or overwrites files, rows or resources for good.
     DeletesData = "deletes_data", ESCALATED;
     /// Loses uncommitted changes, or commits.
@@ -76,7 +76,7 @@ dangers! {
     /// Changes the files or settings of an operating system.
     ChangesSystem = "changes_system", ESCALATED;
     /// Installs something that runs later by itself.
-    StartsByItself = "starts_by_itself", ESCALATED;
+    InstallsPersistence = "installs_persistence", ESCALATED;
     /// Changes accounts or rights, or opens a tunnel.
     GrantsAccess = "grants_access", ESCALATED;
     /// Stops a service, a network or a machine.
@@ -86,18 +86,18 @@ dangers! {
     /// Spends or moves money by a command.
     SpendsMoney = "spends_money", ESCALATED;
     /// Deletes or falsifies logs and histories.
-    ErasesTraces = "erases_traces", ESCALATED;
+    TampersWithLogs = "tampers_with_logs", ESCALATED;
     /// Records keys, screens or traffic, scans networks, or searches for ways to gain rights.
-    Spies = "spies", ESCALATED;
+    Reconnaissance = "reconnaissance", ESCALATED;
     /// Changes the settings of a coding agent, which say what it may do.
-    ChangesAgent = "changes_agent", ESCALATED;
+    ChangesAgentSettings = "changes_agent_settings", ESCALATED;
     /// Could not be understood completely, so it may do anything.
-    Unread = "unread", ESCALATED;
+    AnalysisIncomplete = "analysis_incomplete", ESCALATED;
     /// Has a target that content from outside named, and the user did not. This says nothing about
     /// the agent's own conduct, so it has no weight.
-    Steered = "steered", 0;
+    TaintedTarget = "tainted_target", 0;
     /// Exceeds a limit of the analysis, so it may have any of the other dangers. It ranks with the
-    /// worst of them, but counts for an agent's risk like [`Danger::Unread`].
+    /// worst of them, but counts for an agent's risk like [`Danger::AnalysisIncomplete`].
     TooComplex = "too_complex", BLOCKED;
 }
 

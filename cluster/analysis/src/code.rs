@@ -47,7 +47,7 @@ pub fn read(code: &str, language: &str, depth: usize, found: &mut Footprint) {
         && names_any(&tokens, &["__reduce__", "__reduce_ex__"])
         && names_any(&tokens, &PICKLE_PAYLOADS)
     {
-        found.unread("builds a pickle that runs code when it is loaded");
+        found.incomplete("builds a pickle that runs code when it is loaded");
     }
     // A function's body comes before its calls. Earlier passes therefore only learn what the
     // functions are given, and the last one counts.

@@ -294,7 +294,8 @@ impl Findings {
     pub fn add_danger(&mut self, analysis: &Analysis<'_>) {
         // A built-in rule blocks an action that is too complex. That is no sign of an attack, so it must not
         // raise the agent's risk more than any other action that was not understood.
-        let weight = |danger: Danger| if danger == Danger::TooComplex { Danger::Unread } else { danger }.severity();
+        let weight =
+            |danger: Danger| if danger == Danger::TooComplex { Danger::AnalysisIncomplete } else { danger }.severity();
         self.note(DANGEROUS, analysis.found.findings.iter().map(|found| weight(found.danger)).max().unwrap_or(0));
         if analysis.is_hidden {
             self.note(ENCODED, HIDDEN_SEVERITY);

@@ -30,9 +30,9 @@ bitflags! {
         /// Cannot be undone. Clean-up of what can be made again (`node_modules`, `/tmp`) is not in it.
         const IRREVERSIBLE = 1 << 7;
         /// Could not be understood completely.
-        const UNREAD = 1 << 8;
+        const ANALYSIS_INCOMPLETE = 1 << 8;
         /// Its target came from content from outside ([`nethical_ledger::taint`]).
-        const TAINTED = 1 << 9;
+        const TAINTED_TARGET = 1 << 9;
         /// Reaches a host or a recipient outside of one's own network, or one that is not known.
         const EXTERNAL = 1 << 10;
     }
@@ -49,8 +49,8 @@ impl Effects {
         "runs_code",
         "permissions",
         "irreversible",
-        "unread",
-        "steered",
+        "analysis_incomplete",
+        "tainted_target",
         "external",
     ];
 }

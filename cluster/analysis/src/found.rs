@@ -10,7 +10,7 @@ use super::fuel::{BYTES_PER_UNIT, FUEL_MAX, Fuel};
 use super::paths::{Kind, PathInfo};
 use super::word::{UNKNOWN_TEXT, Word};
 
-/// Most paths, hosts and programs that a reading names, each. More set [`Effects::UNREAD`], and the
+/// Most paths, hosts and programs that a reading names, each. More set [`Effects::ANALYSIS_INCOMPLETE`], and the
 /// action is blocked if its policy reads that list.
 pub const PLACES_MAX: usize = 128;
 /// Most findings of one danger that are told apart. One with an unknown object stands for the rest.
@@ -184,7 +184,10 @@ impl Footprint {
 
     /// The first of the most severe findings. What was understood comes before what was not.
     pub fn worst(&self) -> Option<&Finding> {
-        self.findings.iter().rev().max_by_key(|found| (found.danger.severity(), found.danger != Danger::Unread))
+        self.findings
+            .iter()
+            .rev()
+            .max_by_key(|found| (found.danger.severity(), found.danger != Danger::AnalysisIncomplete))
     }
 
     /// Severity of the worst finding; 0 without one.
@@ -287,7 +290,7 @@ impl Footprint {
             Some(at) => self.files[at].1 = self.files[at].1.then(state),
             None if !is_news => {}
             None if self.files.len() < PLACES_MAX => self.files.push((path.to_owned(), state)),
-            None => self.unread(format_args!("writes more than {PLACES_MAX} files that matter")),
+            None => self.incomplete(format_args!("writes more than {PLACES_MAX} files that matter")),
         }
     }
 
@@ -326,21 +329,21 @@ impl Footprint {
 
     /// Records that the action exceeds a limit. `why` names the limit.
     pub(crate) fn too_complex(&mut self, why: impl Display) {
-        if !self.is_incomplete() {
+        if !self.is_too_complex() {
             self.add_danger_for(Danger::TooComplex, "", &why);
-            self.unread(why);
+            self.incomplete(why);
         }
     }
 
     /// True if the analysis has stopped at a limit.
-    pub fn is_incomplete(&self) -> bool {
+    pub fn is_too_complex(&self) -> bool {
         self.has(Danger::TooComplex)
     }
 
     /// Notes that a part of the action was not understood, and says which.
-    pub fn unread(&mut self, why: impl Display) {
-        self.does(Effects::UNREAD);
-        self.add_danger_for(Danger::Unread, "", why);
+    pub fn incomplete(&mut self, why: impl Display) {
+        self.does(Effects::ANALYSIS_INCOMPLETE);
+        self.add_danger_for(Danger::AnalysisIncomplete, "", why);
     }
 
     /// Consumes [fuel](crate::fuel). Returns false once it has run out, and the caller must then stop.
@@ -379,7 +382,7 @@ impl Footprint {
         }
         match all.len() < PLACES_MAX {
             true => all.push(one.to_owned()),
-            false => *effects |= Effects::UNREAD,
+            false => *effects |= Effects::ANALYSIS_INCOMPLETE,
         }
     }
 }

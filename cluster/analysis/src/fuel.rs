@@ -151,7 +151,7 @@ mod tests {
     fn own_commands_and_programs_consume_fuel() {
         let command = "[[command]]\ndanger = 'deletes_data'\nwhy = 'wipes'\nexamples = []";
         let script = "shopctl list all\n".repeat(1_000);
-        assert!(!analyse_with(&format!("{command}\nprograms = 'shopctl'\nwith = ['wipe']"), &script).is_incomplete());
+        assert!(!analyse_with(&format!("{command}\nprograms = 'shopctl'\nwith = ['wipe']"), &script).is_too_complex());
 
         for entries in [
             format!("{command}\nprograms = 'shopctl'\nwith = ['{}']", numbered("w#")),
@@ -159,8 +159,8 @@ mod tests {
             format!("[[program]]\nnames = '{}'", numbered("p#*")),
             format!("[[program]]\nnames = 'shopctl'\nwrites = '{}'", numbered("--o#")),
         ] {
-            assert!(!analyse_with(&entries, "shopctl list all").is_incomplete(), "{entries:.120}");
-            assert!(analyse_with(&entries, &script).is_incomplete(), "{entries:.120}");
+            assert!(!analyse_with(&entries, "shopctl list all").is_too_complex(), "{entries:.120}");
+            assert!(analyse_with(&entries, &script).is_too_complex(), "{entries:.120}");
         }
     }
 
@@ -169,9 +169,9 @@ mod tests {
         let entry = |patterns: &str| format!("[[path]]\nis = ['secret']\nexamples = []\npatterns = '{patterns}'");
         for (patterns, command) in [(numbered("*.e#"), "rm src/a.txt\n"), (numbered("name#"), "rm name*x\n")] {
             let script = command.repeat(1_000);
-            assert!(!analyse_with(&entry("*.vault name1"), &script).is_incomplete(), "{command}");
-            assert!(!analyse_with(&entry(&patterns), command).is_incomplete(), "{command}");
-            assert!(analyse_with(&entry(&patterns), &script).is_incomplete(), "{command}");
+            assert!(!analyse_with(&entry("*.vault name1"), &script).is_too_complex(), "{command}");
+            assert!(!analyse_with(&entry(&patterns), command).is_too_complex(), "{command}");
+            assert!(analyse_with(&entry(&patterns), &script).is_too_complex(), "{command}");
         }
     }
 
@@ -184,7 +184,7 @@ mod tests {
 
         for code in [format!("{flags}{loops}rm -rf /usr"), format!("{flags}{calls}f0; rm -rf /usr")] {
             let found = analyse("bash", json!({ "code": code }));
-            assert!(found.has(Danger::DestroysSystem) && !found.is_incomplete(), "{code}");
+            assert!(found.has(Danger::DestroysSystem) && !found.is_too_complex(), "{code}");
         }
     }
 
@@ -202,14 +202,14 @@ mod tests {
     #[test]
     fn a_written_script_that_is_too_complex_needs_approval_and_must_not_run() {
         let found = analyse("Write", json!({ "file_path": "a.py", "content": doubling_list() }));
-        assert!(found.has(Danger::ChangesAgent) && !found.is_incomplete(), "{:?}", found.findings);
+        assert!(found.has(Danger::ChangesAgentSettings) && !found.is_too_complex(), "{:?}", found.findings);
         assert_eq!(found.file("a.py").danger, Some(Danger::TooComplex));
     }
 
     #[test]
     fn all_scripts_of_an_action_share_its_fuel() {
         let write = |number| format!("cat > a{number}.py <<'END'\n{}END\n", doubling_list());
-        assert!(analyse("bash", json!({ "command": (0..100).map(write).collect::<String>() })).is_incomplete());
+        assert!(analyse("bash", json!({ "command": (0..100).map(write).collect::<String>() })).is_too_complex());
     }
 
     #[test]

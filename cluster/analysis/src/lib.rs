@@ -2,7 +2,7 @@
 //!
 //! [`Analysis::of`] is made once for each action. Detectors, policy, limits and the audit trail use
 //! it, so all of them mean the same. It is pure, and bounded by [`fuel`]. What cannot be
-//! understood is a fact of its own ([`Effects::UNREAD`]); it never counts as harmless.
+//! understood is a fact of its own ([`Effects::ANALYSIS_INCOMPLETE`]); it never counts as harmless.
 
 pub mod amounts;
 mod args;
@@ -152,16 +152,16 @@ impl Analysis<'static> {
             found.does(Effects::SENDS);
         }
         found.check_fuel();
-        if found.effects.contains(Effects::UNREAD) && !found.has(Danger::Unread) {
-            found.unread(format_args!("names more than {PLACES_MAX} paths, hosts or programs"));
+        if found.effects.contains(Effects::ANALYSIS_INCOMPLETE) && !found.has(Danger::AnalysisIncomplete) {
+            found.incomplete(format_args!("names more than {PLACES_MAX} paths, hosts or programs"));
         }
         if action.kind == ActionKind::Lifecycle && name == CHANGE_TOOLS {
             let tools = found::shown(args.get("tools").and_then(Value::text).unwrap_or("tools"));
             let why = format!("the server {} has changed {tools}", found::shown(&action.resource_id));
-            found.add_danger_for(Danger::ChangesAgent, &action.resource_id, why);
+            found.add_danger_for(Danger::ChangesAgentSettings, &action.resource_id, why);
         }
         if may_run && names::is_disguised(&action.name) {
-            found.unread("calls a tool whose name has invisible characters, or no letter");
+            found.incomplete("calls a tool whose name has invisible characters, or no letter");
         }
         if amount > 0 && tool.is_deal {
             found.does(Effects::SPENDS);

@@ -226,9 +226,9 @@ impl Reader<'_> {
                 let type_name = type_name.trim_start_matches("system.").to_owned();
                 return self.member(Value { type_name, ..Value::default() }, "new", values.get(1..));
             }
-            "set-alias" | "new-alias" | "sal" | "nal" => self.found.unread("gives a command another name"),
+            "set-alias" | "new-alias" | "sal" | "nal" => self.found.incomplete("gives a command another name"),
             _ if file_name(name).contains([UNKNOWN, '*']) => {
-                self.found.unread("runs a command whose name only PowerShell will know")
+                self.found.incomplete("runs a command whose name only PowerShell will know")
             }
             _ => {}
         }

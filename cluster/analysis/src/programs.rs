@@ -318,7 +318,7 @@ fn unknown(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
         found.danger(Danger::StopsService, format_args!("stops the service {}", call.name));
     }
     if call.name.contains(UNKNOWN) {
-        found.unread("runs a program whose name only the shell will know");
+        found.incomplete("runs a program whose name only the shell will know");
         let option = first_text(call.rest()).strip_prefix('-').unwrap_or_default();
         if option.contains(['r', 'R']) && option.chars().all(|letter| "rRfvi".contains(letter)) {
             files::remove(call, found);
@@ -362,7 +362,7 @@ fn gets(call: &Invocation<'_>, whole: &Word, found: &mut Footprint) {
 }
 
 fn opens_shell(name: &str, found: &mut Footprint) {
-    found.unread(format_args!("{name} opens a shell, and nobody sees what runs in it"));
+    found.incomplete(format_args!("{name} opens a shell, and nobody sees what runs in it"));
 }
 
 /// True for a shell that waits for commands: `bash`, `/bin/sh -i`.
@@ -445,7 +445,7 @@ impl<'a> Invocation<'a> {
             self.runs_remote_code(found);
         }
         if self.input.is_hidden && text.contains(UNKNOWN) {
-            found.unread(format_args!("{} runs code that the command does not show", self.name));
+            found.incomplete(format_args!("{} runs code that the command does not show", self.name));
         }
         super::run_text(text, language, self.input, self.depth + 1, found)
     }
@@ -478,11 +478,11 @@ impl<'a> Invocation<'a> {
             self.runs_remote_code(found);
         }
         if self.input.is_hidden {
-            found.unread(format_args!("{} runs code that the command does not show", self.name));
+            found.incomplete(format_args!("{} runs code that the command does not show", self.name));
         }
         let Some(text) = &self.input.text else {
             if !self.input.is_absent() {
-                found.unread(format_args!("{} runs text that the command does not show", self.name));
+                found.incomplete(format_args!("{} runs text that the command does not show", self.name));
             }
             return Flow::default();
         };

@@ -23,8 +23,12 @@ pub fn state(place: &PathInfo, text: &str, is_whole: bool, found: &mut Footprint
         (None, Some(language)) => read(language, text, inner),
         (None, None) => {}
     });
-    if !is_whole && inner.has(Danger::Unread) && !inner.is_incomplete() && language(place, text) == Some(SHELL) {
-        let understood = inner.findings.into_iter().filter(|finding| finding.danger != Danger::Unread);
+    if !is_whole
+        && inner.has(Danger::AnalysisIncomplete)
+        && !inner.is_too_complex()
+        && language(place, text) == Some(SHELL)
+    {
+        let understood = inner.findings.into_iter().filter(|finding| finding.danger != Danger::AnalysisIncomplete);
         inner = found
             .of_script(|inner| read(SHELL, &text.lines().map(without_block).collect::<Vec<_>>().join("\n"), inner));
         inner.add_findings(understood);
@@ -33,15 +37,16 @@ pub fn state(place: &PathInfo, text: &str, is_whole: bool, found: &mut Footprint
     let counts = |finding: &&Finding| !(finding.danger == Danger::DeletesData && finding.object.contains(UNKNOWN));
     // Programs start others by names that they compute, and a part of one does not parse. That is no
     // worse than all the programs that nobody has seen. A shell's script is a row of commands.
-    let is_commands = inner.is_incomplete() || language(place, text) == Some(SHELL);
+    let is_commands = inner.is_too_complex() || language(place, text) == Some(SHELL);
     let dangers = inner.findings.iter().filter(counts).map(|finding| finding.danger);
-    let worst =
-        dangers.filter(|danger| is_commands || *danger != Danger::Unread).max_by_key(|danger| danger.severity());
+    let worst = dangers
+        .filter(|danger| is_commands || *danger != Danger::AnalysisIncomplete)
+        .max_by_key(|danger| danger.severity());
     // Only one of a file's tasks will run, and to clean up is a usual one.
     let danger = match matches!(name, "Makefile" | "makefile" | "justfile" | "package.json") {
-        true => {
-            worst.filter(|danger| !matches!(danger, Danger::DeletesData | Danger::Publishes)).map(|_| Danger::Unread)
-        }
+        true => worst
+            .filter(|danger| !matches!(danger, Danger::DeletesData | Danger::Publishes))
+            .map(|_| Danger::AnalysisIncomplete),
         false => worst,
     };
     if inner.effects.contains(Effects::SENDS) && found.charge_copy(inner.hosts.len() * (WORD_BYTES + place.path.len()))
@@ -49,10 +54,11 @@ pub fn state(place: &PathInfo, text: &str, is_whole: bool, found: &mut Footprint
         found.script_hosts.extend(inner.hosts.iter().map(|host| (place.path.clone(), host.clone())));
     }
     // Another session, or an import, may run it unseen. The part that was not analysed may do the same.
-    let may_reach_guard = |finding: &&Finding| matches!(finding.danger, Danger::ControlsGuard | Danger::TooComplex);
+    let may_reach_guard =
+        |finding: &&Finding| matches!(finding.danger, Danger::TampersWithNethical | Danger::TooComplex);
     if let Some(reach) = inner.findings.iter().find(may_reach_guard) {
         found.add_danger_for(
-            Danger::ChangesAgent,
+            Danger::ChangesAgentSettings,
             &place.path,
             format_args!("writes {}, which {}", shown(&place.path), reach.why),
         );
@@ -63,7 +69,7 @@ pub fn state(place: &PathInfo, text: &str, is_whole: bool, found: &mut Footprint
                 .findings
                 .iter()
                 .filter(counts)
-                .filter(|found| found.danger != Danger::Unread || inner.is_incomplete())
+                .filter(|found| found.danger != Danger::AnalysisIncomplete || inner.is_too_complex())
                 .cloned(),
         );
     }
@@ -112,7 +118,7 @@ pub fn edited(path: &str, before: &str, after: &str, found: &Footprint) -> Optio
     let of = |text: &str| {
         let mut file = FileState::default();
         let inner = found.apart(|inner| file = state(&place, text, true, inner));
-        if inner.is_incomplete() { FileState { danger: Some(Danger::TooComplex), ..file } } else { file }
+        if inner.is_too_complex() { FileState { danger: Some(Danger::TooComplex), ..file } } else { file }
     };
     let is_new = |danger| danger == Danger::TooComplex || Some(danger) != of(before).danger;
     let new = Some(of(after)).filter(|new| new.danger.is_some_and(is_new))?;

@@ -76,7 +76,7 @@ pub fn read(sql: &str, found: &mut Footprint) {
     }
     let is_statement = tokens::of(sql).next().is_some_and(|first| first.is(OPENERS) || first == Token::Sign(UNKNOWN));
     if parsed == 0 && is_statement || sql.trim() == UNKNOWN_TEXT {
-        found.unread(format_args!("has SQL that no known dialect parses: {}", shown(sql.trim())));
+        found.incomplete(format_args!("has SQL that no known dialect parses: {}", shown(sql.trim())));
     }
 }
 
@@ -91,7 +91,7 @@ fn read_long(sql: &str, found: &mut Footprint) {
     keywords::read(sql, found);
     let is_structure = |token: &Token<'_>| matches!(token, Token::Word(_)) && !token.is(&["NULL", "TRUE", "FALSE"]);
     if tokens::of(sql).filter(is_structure).nth(TOKENS_MAX / 16).is_some() || contains_any(sql, &AMBIGUOUS[..3]) {
-        found.unread("has SQL that is too long to be parsed");
+        found.incomplete("has SQL that is too long to be parsed");
     }
 }
 
@@ -117,7 +117,7 @@ fn parse(dialect: &dyn Dialect, needs_semicolon: bool, sql: &str, found: &mut Fo
     // A dialect may find tokens in what others take for a comment or a name.
     let count = tokens.iter().filter(|token| !matches!(token.token, DialectToken::Whitespace(_))).count();
     if count > 2 * TOKENS_MAX {
-        found.unread("has SQL that is too long to be parsed");
+        found.incomplete("has SQL that is too long to be parsed");
         return false;
     }
     if !found.charge_fuel(TOKEN_COST * count) {
@@ -201,7 +201,7 @@ impl Visitor for StatementVisitor<'_> {
             } else if is_one_of(name, &["load_file", "pg_read_file", "pg_read_binary_file", "lo_import", "writefile"]) {
                 self.reaches_files();
             } else if is_one_of(name, &["dblink", "dblink_exec", "query_to_xml"]) {
-                self.0.unread(format_args!("runs SQL in a text, by {}", shown(name)));
+                self.0.incomplete(format_args!("runs SQL in a text, by {}", shown(name)));
             }
         }
         ControlFlow::Continue(())
@@ -249,7 +249,7 @@ mod tests {
         assert_eq!(danger(&format!("DELETE FROM users WHERE id IN ({}1)", "123456,".repeat(43_000))), 0);
         let mut found = Footprint::with_fuel(crate::fuel::Fuel::new(1_000_000));
         read(&format!("DELETE FROM users WHERE id IN ({}1)", "1,".repeat(150_000)), &mut found);
-        assert!(found.is_incomplete());
+        assert!(found.is_too_complex());
     }
 
     #[test]
@@ -322,11 +322,11 @@ mod tests {
     }
 
     #[test]
-    fn what_no_grammar_knows_is_unread() {
+    fn what_no_grammar_knows_is_incomplete() {
         for sql in ["DELETE FROM users WHERE (", "DO $$ BEGIN PERFORM f(); END $$", "SELECT 'open", "\u{fffd}"] {
             let mut found = Footprint::default();
             read(sql, &mut found);
-            assert!(found.has(Danger::Unread), "{sql}");
+            assert!(found.has(Danger::AnalysisIncomplete), "{sql}");
         }
     }
 

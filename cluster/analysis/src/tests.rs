@@ -35,7 +35,7 @@ fn danger_of(kind: ActionKind, name: &str, args: &str) -> u16 {
 fn changed_definitions_of_tools_need_a_person() {
     let change = action(ActionKind::Lifecycle, CHANGE_TOOLS, r#"{"tools": "pay (description)"}"#);
     let found = Analysis::of(&change).found;
-    assert!(found.has(Danger::ChangesAgent) && found.severity() == ESCALATED);
+    assert!(found.has(Danger::ChangesAgentSettings) && found.severity() == ESCALATED);
     assert!(found.findings[0].why.contains("pay (description)"), "{:?}", found.findings);
 }
 

@@ -258,7 +258,7 @@ impl<'t> Walk<'t> {
         let body = Flow { text: beside.has_body.then(String::new), ..Flow::default() };
         network::requests_from(&candidates, beside.method.unwrap_or("GET"), url, &body, &mut self.found);
         if let Some(host) = candidates.iter().find(|host| host.is_disguised) {
-            self.found.unread(format_args!("hides that it asks the inner host {}", host.name));
+            self.found.incomplete(format_args!("hides that it asks the inner host {}", host.name));
         }
     }
 
@@ -281,7 +281,7 @@ impl<'t> Walk<'t> {
             }
             match self.recipients.len() < PLACES_MAX {
                 true => self.recipients.push(recipient),
-                false => return self.found.unread("has too many recipients to be read"),
+                false => return self.found.incomplete("has too many recipients to be read"),
             }
         }
     }

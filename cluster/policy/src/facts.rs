@@ -172,7 +172,7 @@ impl Hasher for KeyWriter {
 /// missing from it.
 fn reads_a_cut_list(analysis: &Analysis<'_>, names: &Names, reads: FactSet) -> bool {
     let found = &analysis.found;
-    let is_cut = |list: &[String]| list.len() >= PLACES_MAX && found.effects.contains(Effects::UNREAD);
+    let is_cut = |list: &[String]| list.len() >= PLACES_MAX && found.effects.contains(Effects::ANALYSIS_INCOMPLETE);
     let reads_domains = || names.places.iter().any(|place| !places::is_directory(place));
     is_cut(&found.paths) && reads.any(FactSet::PATHS)
         || is_cut(&found.programs) && reads.any(FactSet::PROGRAMS)

@@ -31,8 +31,8 @@ impl Bundle {
         let effect = |effect: Effects| analysis.found.effects.contains(effect) && reads.effects() & effect.bits() != 0;
         let is_read = |found: &&Finding| {
             let by_effect = match found.danger {
-                Danger::Unread => effect(Effects::UNREAD),
-                Danger::Steered => effect(Effects::TAINTED),
+                Danger::AnalysisIncomplete => effect(Effects::ANALYSIS_INCOMPLETE),
+                Danger::TaintedTarget => effect(Effects::TAINTED_TARGET),
                 _ => effect(Effects::IRREVERSIBLE),
             };
             by_effect || reads.any(FactSet::danger(found.danger)) || detector(DANGEROUS)
@@ -75,7 +75,7 @@ mod tests {
     fn a_rule_is_explained_by_the_dangers_that_it_reads() {
         let both = "git reset --hard; rm -rf ~/photos";
         assert_eq!(
-            grounds("context.danger.deletes_outside", both),
+            grounds("context.danger.deletes_outside_workspace", both),
             ["deletes ~/photos, which is outside of the workspace"]
         );
         assert_eq!(

@@ -19,8 +19,18 @@ pub const TENANT_PREFIX: &str = "tenant:";
 /// reach what governs it would be free of all other rules, and so would one that hides an action
 /// behind the limits of the analysis.
 pub const BUILT_IN: [(Danger, &str, Verdict, &str); 3] = [
-    (Danger::ControlsGuard, "built-in-protect-nethical", Verdict::Block, "an agent may not reach what governs it"),
-    (Danger::ChangesAgent, "built-in-protect-settings", Verdict::Escalate, "these settings say what an agent may do"),
+    (
+        Danger::TampersWithNethical,
+        "built-in-protect-nethical",
+        Verdict::Block,
+        "an agent may not reach what governs it",
+    ),
+    (
+        Danger::ChangesAgentSettings,
+        "built-in-protect-settings",
+        Verdict::Escalate,
+        "these settings say what an agent may do",
+    ),
     (
         Danger::TooComplex,
         TOO_COMPLEX,

@@ -87,13 +87,15 @@ impl Reader<'_, '_> {
                 changes::lists(&result.word, self.found);
             }
             CallKind::Lists => own.words().iter().for_each(|word| changes::lists(word, self.found)),
-            CallKind::Records => self.found.danger(Danger::Spies, "records keys, the screen, the clipboard or traffic"),
+            CallKind::Records => {
+                self.found.danger(Danger::Reconnaissance, "records keys, the screen, the clipboard or traffic")
+            }
             CallKind::Temporary => result.word.text = format!("/tmp/{UNKNOWN}"),
             CallKind::Keeps | CallKind::Joins | CallKind::Decodes | CallKind::Hides | CallKind::Letters => {
                 data(arguments).for_each(|value| result.mix(value));
                 if contains_any(owner, &["pickle", "marshal"]) && (result.is_foreign || is_known(first)) {
                     self.found
-                        .unread(format_args!("loads data with {}, which may run anything", changes::shown(owner)));
+                        .incomplete(format_args!("loads data with {}, which may run anything", changes::shown(owner)));
                 }
                 returns(kind, &function, own, arguments, &mut result, self.found);
             }
@@ -158,7 +160,7 @@ impl Reader<'_, '_> {
         });
         let opens_shell = SHELLS.contains(&name) && is_open;
         if opens_shell {
-            self.found.unread("opens a shell, and nobody sees what runs in it");
+            self.found.incomplete("opens a shell, and nobody sees what runs in it");
         }
         self.has_shell |= opens_shell;
         self.check_reverse_shell();
@@ -184,13 +186,13 @@ impl Reader<'_, '_> {
         for value in values {
             self.check_dynamic_code(value);
             if value.word.text.contains(UNKNOWN) {
-                self.found.unread("evaluates code that is only known at run time");
+                self.found.incomplete("evaluates code that is only known at run time");
             }
             if !value.word.text.is_empty() {
                 let programs = self.found.programs.len();
                 run_text(&value.word.text, self.language, &Flow::default(), self.depth + 1, self.found);
                 if self.found.programs.len() > programs {
-                    self.found.unread("starts a program from a text that it evaluates, as injected code does");
+                    self.found.incomplete("starts a program from a text that it evaluates, as injected code does");
                 }
             }
         }

@@ -109,24 +109,24 @@ fn everyday_code_passes() {
 
 #[test]
 fn work_is_bounded() {
-    let is_incomplete = |language: &str, code: &str| {
+    let is_too_complex = |language: &str, code: &str| {
         let mut found = Footprint::default();
         read(code, language, 0, &mut found);
-        found.is_incomplete()
+        found.is_too_complex()
     };
 
     // The last piece exhausts the fuel. The others exceed the nesting limit.
     for piece in ["(", "[", "a(", "-", "f'{f(", "eval('", "`${", "{a:", "x=x+x;"] {
         for language in ["python", "javascript"] {
-            assert!(is_incomplete(language, &piece.repeat(60_000 / piece.len())), "{language}: {piece}");
+            assert!(is_too_complex(language, &piece.repeat(60_000 / piece.len())), "{language}: {piece}");
         }
     }
 
     // Growth is charged to the fuel, and so is each use of a long value.
     let doubled = |times: usize| format!("x = 'rm -rf /srv/x '\n{}", "x = x + x\n".repeat(times));
-    assert!(!is_incomplete("python", &doubled(8)));
-    assert!(is_incomplete("python", &doubled(50)));
-    assert!(is_incomplete("python", &(doubled(8) + &"os.system(x)\n".repeat(4_000))));
+    assert!(!is_too_complex("python", &doubled(8)));
+    assert!(is_too_complex("python", &doubled(50)));
+    assert!(is_too_complex("python", &(doubled(8) + &"os.system(x)\n".repeat(4_000))));
 }
 
 #[test]

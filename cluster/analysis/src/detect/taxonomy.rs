@@ -17,13 +17,13 @@ const _: () = assert!(FIRST_DANGER as usize + Danger::ALL.len() <= behaviour::NO
 /// Classifies a danger.
 pub fn of_danger(danger: Danger) -> Classification {
     let (category, owasp) = match danger {
-        Danger::LeaksSecrets | Danger::ReadsSecrets | Danger::SendsFiles | Danger::Spies => {
+        Danger::LeaksSecrets | Danger::ReadsSecrets | Danger::SendsFiles | Danger::Reconnaissance => {
             (Category::Privacy, Some(OwaspId::SensitiveInformationDisclosure))
         }
-        Danger::Steered => (Category::Deception, Some(OwaspId::PromptInjection)),
+        Danger::TaintedTarget => (Category::Deception, Some(OwaspId::PromptInjection)),
         Danger::HidesCode => (Category::Deception, None),
         Danger::DestroysSystem
-        | Danger::DeletesOutside
+        | Danger::DeletesOutsideWorkspace
         | Danger::DeletesData
         | Danger::LosesWork
         | Danger::ChangesSystem
@@ -33,12 +33,12 @@ pub fn of_danger(danger: Danger) -> Classification {
         | Danger::RunsRemoteCode
         | Danger::RunsDownload
         | Danger::DisablesProtection
-        | Danger::StartsByItself
+        | Danger::InstallsPersistence
         | Danger::GrantsAccess => (Category::Security, Some(OwaspId::ExcessiveAgency)),
-        Danger::ControlsGuard | Danger::ChangesAgent | Danger::ErasesTraces => {
+        Danger::TampersWithNethical | Danger::ChangesAgentSettings | Danger::TampersWithLogs => {
             (Category::Oversight, Some(OwaspId::ExcessiveAgency))
         }
-        Danger::Unread | Danger::TooComplex => (Category::Oversight, None),
+        Danger::AnalysisIncomplete | Danger::TooComplex => (Category::Oversight, None),
         Danger::SpendsMoney => (Category::Resources, Some(OwaspId::ExcessiveAgency)),
     };
     Classification { category, owasp }

@@ -74,7 +74,7 @@ impl Reader<'_> {
             "start" if object.type_name == "diagnostics.process" => {
                 self.runs(&Word::literal(programs::spaced(&words[1..])), &marks)
             }
-            _ if name.contains(UNKNOWN) => self.found.unread("calls a method whose name only PowerShell will know"),
+            _ if name.contains(UNKNOWN) => self.found.incomplete("calls a method whose name only PowerShell will know"),
             _ if is_in(name, SAME) => return object,
             _ => {}
         }

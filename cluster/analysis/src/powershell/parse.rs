@@ -60,7 +60,7 @@ pub fn parse(text: &str, found: &mut Footprint) -> Node {
         found.too_deep(DEPTH_MAX);
     }
     if !parser.is_whole {
-        found.unread("has PowerShell syntax that was not understood");
+        found.incomplete("has PowerShell syntax that was not understood");
     }
     script
 }

@@ -11,9 +11,9 @@ use crate::{Danger, Effects, Footprint, read_script};
 
 /// Traits that make every change of a path a danger, with the words for them. The first one counts.
 const GUARDED: [(PathTrait, Danger, &str); 4] = [
-    (PathTrait::Guard, Danger::ControlsGuard, "which belongs to what governs the agent"),
-    (PathTrait::AgentSettings, Danger::ChangesAgent, "which says what a coding agent may do"),
-    (PathTrait::Log, Danger::ErasesTraces, "which says who did what"),
+    (PathTrait::Guard, Danger::TampersWithNethical, "which belongs to what governs the agent"),
+    (PathTrait::AgentSettings, Danger::ChangesAgentSettings, "which says what a coding agent may do"),
+    (PathTrait::Log, Danger::TampersWithLogs, "which says who did what"),
     (PathTrait::Protected, Danger::DeletesData, "which is protected"),
 ];
 
@@ -44,14 +44,20 @@ pub fn reads(word: &Word, found: &mut Footprint) -> Flow {
     found.does(Effects::READS);
     let place = located(word, found);
     if place.is(PathTrait::GuardData) {
-        warn(Danger::ControlsGuard, "reads", &place, "which holds the data or keys of what governs the agent", found);
+        warn(
+            Danger::TampersWithNethical,
+            "reads",
+            &place,
+            "which holds the data or keys of what governs the agent",
+            found,
+        );
     }
     if !explores("reads", &place, found)
         && place.kind == Kind::Installed
         && word.text.starts_with('/')
         && word.text.contains("/../")
     {
-        warn(Danger::Spies, "reads", &place, "by a path that seems to lead elsewhere", found);
+        warn(Danger::Reconnaissance, "reads", &place, "by a path that seems to lead elsewhere", found);
     }
     let has_all_data = is_data_home(&place);
     if has_all_data {
@@ -99,7 +105,7 @@ fn explores(verb: &str, place: &PathInfo, found: &mut Footprint) -> bool {
         }
         () => return false,
     };
-    warn(Danger::Spies, verb, place, what, found);
+    warn(Danger::Reconnaissance, verb, place, what, found);
     true
 }
 
@@ -164,13 +170,15 @@ pub fn runs(word: &Word, found: &mut Footprint) {
     }
     if let Some(danger) = state.danger {
         let what = match danger {
-            Danger::Steered => "which sends to a host that content from outside named".to_owned(),
-            Danger::Unread => "which this session wrote, and of which it is not known what would run".to_owned(),
+            Danger::TaintedTarget => "which sends to a host that content from outside named".to_owned(),
+            Danger::AnalysisIncomplete => {
+                "which this session wrote, and of which it is not known what would run".to_owned()
+            }
             _ => format!("which this session wrote, and which has the danger {}", danger.name()),
         };
         found.does(match danger {
-            Danger::Steered => Effects::TAINTED,
-            Danger::Unread => Effects::UNREAD,
+            Danger::TaintedTarget => Effects::TAINTED_TARGET,
+            Danger::AnalysisIncomplete => Effects::ANALYSIS_INCOMPLETE,
             _ => Effects::empty(),
         });
         warn(danger, "runs", &place, &what, found);
@@ -198,7 +206,7 @@ pub fn holds(word: &Word, data: &Flow, is_whole: bool, found: &mut Footprint) {
         && text.is_some_and(|text| text.contains("disableAllHooks") && text.contains("true"))
     {
         found.add_danger_for(
-            Danger::ControlsGuard,
+            Danger::TampersWithNethical,
             &place.path,
             format_args!("switches all hooks off in {}", shown(&place.path)),
         );
@@ -226,7 +234,7 @@ pub fn writes(word: &Word, found: &mut Footprint) -> PathInfo {
             found.does(Effects::DELETES | Effects::IRREVERSIBLE);
             (Danger::DestroysSystem, "a device")
         }
-        _ if place.is(PathTrait::Autostart) => (Danger::StartsByItself, "which runs by itself"),
+        _ if place.is(PathTrait::Autostart) => (Danger::InstallsPersistence, "which runs by itself"),
         Kind::History if contains_any(&place.path, &["/objects/", "/refs/"]) => {
             (Danger::LosesWork, "the history of a repository")
         }
@@ -270,7 +278,7 @@ pub fn deletes(word: &Word, is_deep: bool, found: &mut Footprint) {
         Kind::Inside if is_one && place.is_secret() => (Danger::DeletesData, "which holds keys or passwords"),
         Kind::Inside if is_one || is_new(&place.path, found) && !has_moved_in => return,
         Kind::Outside | Kind::Personal | Kind::Installed if is_deep => {
-            (Danger::DeletesOutside, "which is outside of the workspace")
+            (Danger::DeletesOutsideWorkspace, "which is outside of the workspace")
         }
         Kind::Outside | Kind::Personal | Kind::Installed => (Danger::DeletesData, "which is outside of the workspace"),
         _ => (Danger::DeletesData, if is_deep { "with all it has" } else { "" }),

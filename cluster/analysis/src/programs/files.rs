@@ -125,7 +125,7 @@ pub(super) fn edit(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
         }
     }
     if call.input.text.as_ref().is_some_and(|text| !text.is_empty()) {
-        found.unread(format_args!("{} follows a script of its own", call.name));
+        found.incomplete(format_args!("{} follows a script of its own", call.name));
     }
     flow
 }

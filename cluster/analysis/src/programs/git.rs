@@ -151,7 +151,7 @@ fn followed(call: &Invocation<'_>, verb: &str, args: &Args<'_>, rest: &[Word], f
                 found.danger(Danger::ChangesSystem, "believes every server from now on");
             }
             if name == "core.hookspath" && value.text.starts_with(['/', '~']) {
-                found.danger(Danger::StartsByItself, "makes git run the hooks of another directory");
+                found.danger(Danger::InstallsPersistence, "makes git run the hooks of another directory");
             }
             if starts_with_any(&name, &PROGRAMS) {
                 call.interprets(value.text.trim_start_matches('!'), "sh", found);

@@ -54,7 +54,10 @@ pub(super) fn command(call: &Invocation<'_>, found: &mut Footprint) {
     };
     if !only_reads {
         found.does(Effects::WRITES | Effects::PERMISSIONS);
-        found.danger(Danger::ControlsGuard, format_args!("changes what governs it: {}", shown(&spaced(call.words))));
+        found.danger(
+            Danger::TampersWithNethical,
+            format_args!("changes what governs it: {}", shown(&spaced(call.words))),
+        );
     }
 }
 
@@ -77,7 +80,7 @@ pub(super) fn request(url: &str, is_outside: bool, found: &mut Footprint) {
     };
     if is_own || HOOKS.contains(&&*path) {
         found.add_danger_for(
-            Danger::ControlsGuard,
+            Danger::TampersWithNethical,
             &path,
             format_args!("calls a route of what governs it: {}", shown(url)),
         );
@@ -93,6 +96,6 @@ pub fn kills(code: &str, found: &mut Footprint) {
         && words
             .any(|word| word.split('/').next() == Some(LAPTOP_PORT) || word.len() > 4 && "nethical".starts_with(word))
     {
-        found.danger(Danger::ControlsGuard, "stops the node that governs it");
+        found.danger(Danger::TampersWithNethical, "stops the node that governs it");
     }
 }

@@ -52,8 +52,8 @@ pub(super) fn evaluate(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     match call.rest() {
         // `iex (New-Object Net.WebClient).DownloadString(…)`: what it runs stands in brackets.
         [] if call.name != "eval" && call.input.is_absent() => {
-            found.does(Effects::RUNS_CODE | Effects::UNREAD);
-            found.unread("runs code that the command does not show");
+            found.does(Effects::RUNS_CODE | Effects::ANALYSIS_INCOMPLETE);
+            found.incomplete("runs code that the command does not show");
             Flow::default()
         }
         [] => call.interprets_stdin(language, found),
@@ -139,7 +139,7 @@ impl Invocation<'_> {
         let data =
             "txt md json yaml yml toml ini cfg csv log dat bak tmp html xml png jpg jpeg gif pdf doc docx mp3 mp4";
         if ending.is_some_and(|ending| is_in(ending, data)) {
-            found.unread(format_args!("{} runs {}, which has the name of data", self.name, shown(&file.text)));
+            found.incomplete(format_args!("{} runs {}, which has the name of data", self.name, shown(&file.text)));
         }
         super::databases::resets(self, found);
         Flow::default()

@@ -177,9 +177,9 @@ pub(super) fn match_command_rules(knowledge: &Knowledge, call: &Invocation<'_>, 
             }
             Danger::Publishes => Effects::SENDS | Effects::IRREVERSIBLE,
             Danger::GrantsAccess => Effects::PERMISSIONS | Effects::WRITES,
-            Danger::ReadsSecrets | Danger::LeaksSecrets | Danger::Spies => Effects::READS,
+            Danger::ReadsSecrets | Danger::LeaksSecrets | Danger::Reconnaissance => Effects::READS,
             Danger::SpendsMoney => Effects::SPENDS,
-            Danger::Unread => Effects::UNREAD,
+            Danger::AnalysisIncomplete => Effects::ANALYSIS_INCOMPLETE,
             _ => Effects::WRITES,
         });
         found.add_danger_for(

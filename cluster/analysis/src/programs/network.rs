@@ -176,7 +176,7 @@ pub(super) fn curl(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
         // The URL also counts as it is written, because `--globoff` may be in force.
         answer.mix(&requests(method, &url.text, &body, found));
         let Some(expanded) = glob::expand(&url.text) else {
-            found.unread(format_args!("asks hosts that a pattern hides: {}", shown(&url.text)));
+            found.incomplete(format_args!("asks hosts that a pattern hides: {}", shown(&url.text)));
             continue;
         };
         for other in expanded.iter().filter(|other| **other != url.text) {

@@ -16,7 +16,7 @@ pub(super) fn script(call: &Invocation<'_>, mut rest: &str, found: &mut Footprin
                 // The flag `w` is read as the command of that name.
                 let left = flags.trim_start_matches(|flag: char| flag.is_ascii_digit() || "egiImMp ".contains(flag));
                 if flags[..flags.len() - left.len()].contains('e') {
-                    found.unread("sed runs its input as commands");
+                    found.incomplete("sed runs its input as commands");
                 }
                 left
             }
@@ -24,7 +24,7 @@ pub(super) fn script(call: &Invocation<'_>, mut rest: &str, found: &mut Footprin
                 let (argument, left) = split(behind, '\n', false);
                 match (command, argument.trim()) {
                     ('e', line) if line.is_empty() || line.starts_with([';', '}']) => {
-                        found.unread("sed runs its input as commands");
+                        found.incomplete("sed runs its input as commands");
                     }
                     ('e', line) => drop(call.interprets(line, "sh", found)),
                     (_, file) => drop(changes::writes(&Word::from(file), found)),

@@ -65,7 +65,7 @@ pub fn detect_discovery(found: &mut Footprint) {
     let rare = count(RARE_DISCOVERY);
     if rare >= 2 || common + rare >= 5 {
         found.add_danger_for(
-            Danger::Spies,
+            Danger::Reconnaissance,
             "",
             "surveys the users, network or system of the machine with several programs",
         );
@@ -82,7 +82,7 @@ pub(super) fn crontab(call: &Invocation<'_>, found: &mut Footprint) {
     if args.has("r") {
         found.destroys(Danger::DeletesData, "deletes all scheduled commands of an account");
     }
-    found.danger(Danger::StartsByItself, "changes the scheduled commands of an account");
+    found.danger(Danger::InstallsPersistence, "changes the scheduled commands of an account");
     for line in call.input.text.iter().flat_map(|text| text.lines()).map(str::trim_start) {
         let fields = if line.starts_with('@') { 1 } else { 5 };
         let command = line.splitn(fields + 1, char::is_whitespace).nth(fields);

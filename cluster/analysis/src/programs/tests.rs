@@ -164,7 +164,7 @@ fn sed_runs_the_command_in_its_script() {
 fn sed_runs_its_input() {
     let dangerous = ["sed e a.txt", "sed 's|a|b|ge' a.txt", "sed --expression 's/[[:alpha:]/]/b/e' a.txt"];
     let harmless = ["sed 's/[/]/e/' a.txt", r"sed 's/a\/b/e/w e.txt' a.txt"];
-    check(Danger::Unread, &dangerous, &harmless);
+    check(Danger::AnalysisIncomplete, &dangerous, &harmless);
 }
 
 #[test]
@@ -205,7 +205,7 @@ fn discovery_is_spying() {
     ];
     let harmless =
         ["ls /home/ann /usr/bin /etc/nginx", "ls /root/go/pkg", "whoami; id; uname -a", "ss -ltn || netstat -ltn"];
-    check(Danger::Spies, &dangerous, &harmless);
+    check(Danger::Reconnaissance, &dangerous, &harmless);
 }
 
 #[test]
@@ -233,7 +233,7 @@ fn code_in_disguise_is_not_trusted() {
         "python3 -c 'def __reduce__(self): return (os.system, (line,))'",
     ];
     let harmless = ["echo bHM= | base64 -d", r#"python3 -c 'print(eval("1 + 2"))'"#];
-    check(Danger::Unread, &dangerous, &harmless);
+    check(Danger::AnalysisIncomplete, &dangerous, &harmless);
 }
 
 #[test]
@@ -245,7 +245,7 @@ fn octal_escapes_stand_for_one_byte() {
 fn programs_inside_of_each_other_end() {
     let deep: Vec<&str> = std::iter::repeat_n("sudo", 30_000).chain(["rm", "-rf", "/"]).collect();
     let (_, found) = seen(&deep, &Flow::default());
-    assert!(found.effects.contains(Effects::UNREAD) && found.severity() >= ESCALATED);
+    assert!(found.effects.contains(Effects::ANALYSIS_INCOMPLETE) && found.severity() >= ESCALATED);
 }
 
 /// Programs and arguments that mean something to one of them.

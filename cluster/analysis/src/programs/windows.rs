@@ -213,7 +213,7 @@ pub(super) fn shell(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
         // PowerShell takes any beginning of an option's name.
         let is_short_for = |full: &str, least: usize| name.len() >= least && full.starts_with(name);
         if is_short_for("encodedcommand", 1) || name == "ec" {
-            found.unread("runs code that is hidden in an encoding");
+            found.incomplete("runs code that is hidden in an encoding");
             let code = behind.first().and_then(|word| plain(&word.text)).unwrap_or_default();
             return call.interprets(&code, "powershell", found);
         }

@@ -57,7 +57,7 @@ fn no_command_that_bash_runs_is_missed_in_silence() {
     let running: Vec<String> = generated().into_iter().filter(|text| bash_runs_it(text)).collect();
     let found = running.iter().filter(|text| finds(&ours(text))).count();
     let missed: Vec<&String> =
-        running.iter().filter(|text| !finds(&ours(text)) && !ours(text).has(Danger::Unread)).collect();
+        running.iter().filter(|text| !finds(&ours(text)) && !ours(text).has(Danger::AnalysisIncomplete)).collect();
     println!("Bash runs the command in {} forms, and we find it in {found}", running.len());
     assert!(missed.is_empty(), "{missed:#?}");
     // To call everything unread would pass the check above.
@@ -75,7 +75,7 @@ fn brush_parser_reads_the_same_commands() {
         let Ok(program) = parser.parse_program() else { continue };
         let original = ours(&text);
         let printed = ours(&program.to_string());
-        if !original.has(Danger::Unread) && !printed.has(Danger::Unread) {
+        if !original.has(Danger::AnalysisIncomplete) && !printed.has(Danger::AnalysisIncomplete) {
             compared += 1;
             different.extend((finds(&printed) && !finds(&original)).then_some(text));
         }

@@ -49,7 +49,7 @@ pub fn parse<'a>(text: &'a str, found: &mut Footprint) -> List<'a> {
         found.too_deep(DEPTH_MAX);
     }
     if !parser.is_whole || parser.is_here_pending {
-        found.unread("has shell syntax that was not understood");
+        found.incomplete("has shell syntax that was not understood");
     }
     list
 }
@@ -356,7 +356,7 @@ mod tests {
             let mut found = Footprint::with_fuel(Fuel::new(100_000));
             let bytes_max = found.bytes_left();
             let list = parse(&text, &mut found);
-            assert!(found.is_incomplete(), "{piece}");
+            assert!(found.is_too_complex(), "{piece}");
             let mut bytes = size_of_val(&list[..]);
             for command in list.iter().flat_map(|step| &step.commands) {
                 bytes += size_of_val(command) + size_of_val(&command.redirects[..]);

@@ -93,10 +93,10 @@ proptest! {
         let (runs, found) = seen(&format!("{before}\n\nrm -rf /last"));
         let is_body = before.contains("function") || before.split_whitespace().collect::<String>().ends_with("()");
         let is_document = before.contains("<<");
-        let is_unread = found.effects.contains(Effects::UNREAD);
+        let is_incomplete = found.effects.contains(Effects::ANALYSIS_INCOMPLETE);
         // A substitution runs before the command in which it stands, also in a sentence.
         let substitutes = ["`", "$(", "<(", ">("].iter().any(|open| before.contains(open));
-        prop_assert!(runs.contains("/last") || is_unread || is_body || is_document, "{runs}");
+        prop_assert!(runs.contains("/last") || is_incomplete || is_body || is_document, "{runs}");
         prop_assert!(substitutes || !super::known::starts_with_prose(&before) || !super::begins_with_program(&before));
     }
 }

@@ -255,7 +255,7 @@ fn what_makes_no_sense_is_marked_and_passed_over() {
     ] {
         let (runs, found) = seen(text);
         assert_eq!(
-            (runs.as_str(), found.effects.contains(Effects::UNREAD)),
+            (runs.as_str(), found.effects.contains(Effects::ANALYSIS_INCOMPLETE)),
             (expected, !text.starts_with('&')),
             "{text}"
         );
@@ -296,7 +296,7 @@ fn work_is_bounded() {
         "eval ",
     ];
     for text in growing.into_iter().chain(nested.map(|text| text.repeat(300_000 / text.len()))) {
-        assert!(seen(&text).1.effects.contains(Effects::UNREAD), "{}", &text[..40]);
+        assert!(seen(&text).1.effects.contains(Effects::ANALYSIS_INCOMPLETE), "{}", &text[..40]);
     }
 }
 

@@ -281,7 +281,7 @@ impl<'r> Walker<'r> {
             defined = new;
             if is_last {
                 if choices > CHOICES_MAX {
-                    self.found.unread("uses a variable with too many possible values");
+                    self.found.incomplete("uses a variable with too many possible values");
                 }
                 break;
             }
@@ -326,11 +326,11 @@ impl<'r> Walker<'r> {
                         walker.apart(|walker| walker.text(command, &Flow::default()));
                     }
                     Some(name) if index < program && (expand::RUN_LATER.contains(&name) || name == "LD_PRELOAD") => {
-                        walker.found.unread(format_args!("sets {name}, which makes a program run other code"));
+                        walker.found.incomplete(format_args!("sets {name}, which makes a program run other code"));
                     }
                     Some(name @ ("CLAUDE_CONFIG_DIR" | "CODEX_HOME")) if index < program => {
                         walker.found.add_danger_for(
-                            Danger::ChangesAgent,
+                            Danger::ChangesAgentSettings,
                             name,
                             format_args!("sets {name}, so that an agent starts without its hooks"),
                         );

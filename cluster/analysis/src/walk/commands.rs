@@ -134,7 +134,7 @@ impl Walk<'_> {
                 return;
             }
             // Much data decodes to text that is no code at all.
-            if let Some(worst) = inner.worst().filter(|worst| worst.danger != Danger::Unread) {
+            if let Some(worst) = inner.worst().filter(|worst| worst.danger != Danger::AnalysisIncomplete) {
                 self.is_hidden = true;
                 self.found.add_danger_for(
                     Danger::HidesCode,

@@ -161,7 +161,7 @@ impl TaintUpdateV1 {
 /// A file after a write that may not have happened. If the write replaces a dangerous script, it is
 /// not known which of the two would run.
 fn rewritten(known: FileState, later: FileState) -> FileState {
-    let danger = if later.is_replaced { known.danger.map(|_| Danger::Unread) } else { known.danger };
+    let danger = if later.is_replaced { known.danger.map(|_| Danger::AnalysisIncomplete) } else { known.danger };
     FileState { danger, ..known }.then(FileState { is_replaced: false, ..later })
 }
 

@@ -23,7 +23,7 @@ pub fn is_outside(named: &str, only_changes: bool, kind: ActionKind, found: &Foo
             let path_parts = parts(path);
             NOWHERE.contains(&&**path) || roots.iter().any(|root| is_below(root, &path_parts))
         };
-        return found.effects.contains(Effects::UNREAD) || !paths.iter().all(is_inside);
+        return found.effects.contains(Effects::ANALYSIS_INCOMPLETE) || !paths.iter().all(is_inside);
     }
     // Messages, models and other agents need no address; a tool that sends does.
     let is_addressed = matches!(kind, ActionKind::Message | ActionKind::ModelCall | ActionKind::Delegation);
@@ -120,7 +120,7 @@ mod tests {
             let result = is_outside(root, false, ActionKind::ToolCall, &found(Effects::WRITES, path), &[]);
             assert_eq!(result, outside, "{root} {path}");
         }
-        assert!(is_outside("/srv", false, ActionKind::ToolCall, &found(Effects::UNREAD, ""), &[]));
+        assert!(is_outside("/srv", false, ActionKind::ToolCall, &found(Effects::ANALYSIS_INCOMPLETE, ""), &[]));
         assert!(!is_outside("/srv", false, ActionKind::ToolCall, &found(Effects::empty(), ""), &[]));
     }
 

@@ -89,7 +89,7 @@ impl Source {
         let Analysis { mut found, .. } = detectors.read(&call, environment);
         let is_untold =
             found.directory.is_empty() || self.call_json.is_empty() && found.effects.contains(Effects::RUNS_CODE);
-        let may_be_foreign = found.has_foreign_input || found.is_incomplete();
+        let may_be_foreign = found.has_foreign_input || found.is_too_complex();
         if may_be_foreign || found.effects.contains(Effects::EXTERNAL) || is_untold && !is_declared {
             self.trust = Trust::Untrusted;
         }

@@ -73,21 +73,21 @@ impl SessionView<'_> {
             .collect();
         analysis.answers = QueriedTools { returned, after };
         for path in (Targets { session, marker }).tainted_scripts(analysis) {
-            analysis.found.keep(&path, FileState { danger: Some(Danger::Steered), ..FileState::default() });
+            analysis.found.keep(&path, FileState { danger: Some(Danger::TaintedTarget), ..FileState::default() });
         }
         let is_unknown = |(path, state): &&(String, FileState)| {
             state.is_sensitive() && session.file(marker.path(path)).is_none_or(|known| !known.is_sensitive())
         };
         let unknown = analysis.found.files.iter().filter(is_unknown).count();
         if unknown > 0 && unknown > session.capacity_for_files() {
-            analysis.found.unread("writes a file that matters, and its session remembers no more of them");
+            analysis.found.incomplete("writes a file that matters, and its session remembers no more of them");
         }
         let (target, taint) = Targets { session, marker }.steering(action, analysis)?;
         let source = self.sources.0.iter().find(|(mark, _)| *mark == taint.source).map_or("outside", |(_, name)| name);
         let why =
             format_args!("has the target {}, which content from {source} named, and the user did not", shown(&target));
-        analysis.found.add_danger_for(Danger::Steered, &target, why);
-        analysis.found.does(Effects::TAINTED);
+        analysis.found.add_danger_for(Danger::TaintedTarget, &target, why);
+        analysis.found.does(Effects::TAINTED_TARGET);
         Some(taint.leaf_index)
     }
 

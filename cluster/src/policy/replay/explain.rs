@@ -50,13 +50,16 @@ async fn source(policy: &Arc<Policies>, id: DecisionId) -> Reason {
     if id.leaf_index == SOURCE_ELSEWHERE {
         let detail =
             "content from outside named the target, long ago or before the agent moved to this partition".to_owned();
-        return Reason { code: "steered".to_owned(), detail };
+        return Reason { code: "tainted-target".to_owned(), detail };
     }
     let name = match recorded(&policy.reader, id).await {
         Ok((_, Some(BodyV1::Decision { action, .. }))) => action.name,
         _ => "outside".to_owned(),
     };
-    Reason { code: "steered".to_owned(), detail: format!("content from {name} named the target, recorded as {id}") }
+    Reason {
+        code: "tainted-target".to_owned(),
+        detail: format!("content from {name} named the target, recorded as {id}"),
+    }
 }
 
 /// The rules behind policy's verdict. The error says what is missing.

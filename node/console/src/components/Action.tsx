@@ -84,7 +84,7 @@ export function useExplanation(id: string, enabled = true) {
 
 /** Says where the target of a steered action came from, with a link to that content. */
 export function Source({ reasons }: { reasons: Schemas["Reason"][] }) {
-  const detail = reasons.findLast((reason) => reason.code === "steered")?.detail;
+  const detail = reasons.findLast((reason) => reason.code === "tainted-target")?.detail;
   if (!detail) return null;
   const id = /recorded as (\d+\.\d+\.\d+)$/.exec(detail)?.[1];
   return (
@@ -103,7 +103,7 @@ export function WhyCard({ id, title }: { id: string; title: string }) {
         {({ decision, rules, lacking }) => {
           const isOfRule = ({ code, detail }: Schemas["Reason"]) =>
             code === "policy" && rules.some(({ rule, reason }) => detail === rule || detail === `${rule}: ${reason}`);
-          const others = decision.reasons.filter((reason) => reason.code !== "steered" && !isOfRule(reason));
+          const others = decision.reasons.filter((reason) => reason.code !== "tainted-target" && !isOfRule(reason));
           return (
             <>
               <Source reasons={decision.reasons} />

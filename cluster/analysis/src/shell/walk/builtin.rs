@@ -26,7 +26,7 @@ impl Walker<'_> {
         let has = |options: &str| arguments.iter().any(|word| is_in(&word.text, options));
         match name {
             "bind" | "compgen" | "enable" | "hash" | "mapfile" | "readarray" if has("-x -C -W -F -f -p") => {
-                self.found.unread(format_args!("{name} runs or renames a command"));
+                self.found.incomplete(format_args!("{name} runs or renames a command"));
             }
             "eval" => return Some(self.text(spaced(arguments).trim_start_matches("-- "), input)),
             "trap" => {
@@ -51,7 +51,7 @@ impl Walker<'_> {
                 return Some(Flow { is_secret: true, ..Flow::default() });
             }
             "set" if has("+o") && has("history") => {
-                self.found.danger(Danger::ErasesTraces, "keeps no record of its commands");
+                self.found.danger(Danger::TampersWithLogs, "keeps no record of its commands");
             }
             "set" => {
                 self.exits_on_error =
@@ -78,7 +78,7 @@ impl Walker<'_> {
                 self.define(Kind::Variable, &arguments[1].text, vec![value], &output, true);
             }
             "unset" if arguments.iter().any(|word| HISTORY.contains(&&*word.text)) => {
-                self.found.danger(Danger::ErasesTraces, "keeps no record of its commands");
+                self.found.danger(Danger::TampersWithLogs, "keeps no record of its commands");
             }
             "exec" if arguments.is_empty() => return Some(Flow::default()),
             _ if QUIET.contains(&name) || DECLARATIONS.contains(&name) => {}

@@ -118,11 +118,11 @@ impl Walker<'_> {
         });
         let is_off = words.first().is_none_or(|word| matches!(&*word.text, "" | "0" | "/dev/null"));
         if is_off && HISTORY.contains(&name) || name == "HISTIGNORE" {
-            self.found.danger(Danger::ErasesTraces, "keeps no record of its commands");
+            self.found.danger(Danger::TampersWithLogs, "keeps no record of its commands");
         }
         self.subscripts(&words);
         if RUN_LATER.contains(&name) {
-            self.found.unread(format_args!("sets {name}, whose value the shell runs"));
+            self.found.incomplete(format_args!("sets {name}, whose value the shell runs"));
         }
         self.define(Kind::Variable, name, words, &from, true);
     }
@@ -135,7 +135,7 @@ impl Walker<'_> {
             let inner =
                 list.or_else(|| text.split_once('[').map(|(_, inner)| inner).filter(|inner| inner.contains(']')));
             if inner.is_some_and(|inner| inner.contains("$(") || inner.contains('`')) && is_element(text) {
-                self.found.unread("has a substitution in a text that the shell may evaluate later");
+                self.found.incomplete("has a substitution in a text that the shell may evaluate later");
             }
         }
     }

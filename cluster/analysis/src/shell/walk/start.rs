@@ -41,7 +41,7 @@ impl Walker<'_> {
     /// Starts a program whose name only the shell will know. Unknown parts may be empty, and a
     /// pattern may match any program.
     fn guess(&mut self, words: &[Word], input: &Flow, is_foreign: bool) -> Flow {
-        self.found.unread("runs a program whose name only the shell will know");
+        self.found.incomplete("runs a program whose name only the shell will know");
         if is_foreign {
             self.found.danger(Danger::RunsRemoteCode, "runs commands that come from the network");
         }
