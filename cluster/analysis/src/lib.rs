@@ -86,10 +86,10 @@ pub struct Analysis<'a> {
 /// The tools that bundles ask about, spelt as in the bundles.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct QueriedTools {
-    /// Tools in `context.returned`: has it returned all recipients of the action?
-    pub returned: Vec<String>,
-    /// Tools in `context.after`: has the session called it before?
-    pub after: Vec<String>,
+    /// Tools in `context.recipients_from`: has it returned all recipients of the action?
+    pub recipients_from: Vec<String>,
+    /// Tools in `context.called`: has the session called it before?
+    pub called: Vec<String>,
 }
 
 impl<'a> Analysis<'a> {

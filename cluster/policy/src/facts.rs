@@ -35,7 +35,7 @@ pub(super) struct Names {
     pub places: Vec<String>,
     /// Directories in `context.changes_outside`, sorted.
     pub kept: Vec<String>,
-    /// Tools in `context.returned` and `context.after`.
+    /// Tools in `context.recipients_from` and `context.called`.
     pub questions: QueriedTools,
     /// Arguments, and properties of the user and the resource.
     pub given: AttributeShape,
@@ -85,7 +85,7 @@ pub(super) struct Facts<'a> {
     pub outside: Vec<bool>,
     /// The same for changes alone.
     pub changes_outside: Vec<bool>,
-    /// Tools for which `context.returned` and `context.after` are true.
+    /// Tools for which `context.recipients_from` and `context.called` are true.
     pub answers: &'a QueriedTools,
     /// Values of the attributes that the bundle names, by root: `args`, `user`, `resource`.
     pub given: Vec<(&'static str, Fact)>,
@@ -183,8 +183,9 @@ fn reads_a_cut_list(analysis: &Analysis<'_>, names: &Names, reads: FactSet) -> b
 /// The dangers that are read, sorted. Their objects are blank unless they are read too.
 fn dangers(findings: &[Finding], reads: FactSet, is_list_cut: bool) -> Vec<(Danger, &str)> {
     let read = findings.iter().filter(|found| reads.any(FactSet::danger(found.danger)));
-    let mut dangers: Vec<_> =
-        read.map(|found| (found.danger, if reads.any(FactSet::OBJECTS) { &*found.object } else { "" })).collect();
+    let mut dangers: Vec<_> = read
+        .map(|found| (found.danger, if reads.any(FactSet::DANGER_TARGETS) { &*found.object } else { "" }))
+        .collect();
     dangers.extend(is_list_cut.then_some((Danger::TooComplex, "")));
     dangers.sort_unstable();
     dangers.dedup();

@@ -88,7 +88,7 @@ mod tests {
 
     #[test]
     fn a_rule_may_spare_objects() {
-        let rule = r#"!["src/generated"].containsAll(context.objects.deletes_data)"#;
+        let rule = r#"!["src/generated"].containsAll(context.danger_targets.deletes_data)"#;
         assert!(grounds(rule, "rm -rf src/generated").is_empty());
         assert_eq!(grounds(rule, "rm -rf src/generated src/mine").len(), 2);
     }

@@ -315,12 +315,12 @@ impl Bundle {
             || (decided_by.contains(&self.default_deny.hash()) && has_no_permit())
     }
 
-    /// The tools that any of these bundles names in `context.returned` and `context.after`.
+    /// The tools that any of these bundles names in `context.recipients_from` and `context.called`.
     pub fn questions<'b>(bundles: impl IntoIterator<Item = &'b Self>) -> QueriedTools {
         let mut all = QueriedTools::default();
-        for QueriedTools { returned, after } in bundles.into_iter().map(|bundle| &bundle.names.questions) {
-            all.returned.extend_from_slice(returned);
-            all.after.extend_from_slice(after);
+        for QueriedTools { recipients_from, called } in bundles.into_iter().map(|bundle| &bundle.names.questions) {
+            all.recipients_from.extend_from_slice(recipients_from);
+            all.called.extend_from_slice(called);
         }
         all
     }

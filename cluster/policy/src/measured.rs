@@ -26,7 +26,7 @@ fn large_bundle() -> String {
         for number in 0..OF_A_TOOL.1 {
             text.push_str(&format!(
                 "@id(\"t{tool}-{number}\") @verdict(\"escalate\") forbid(principal, action, resource == Tool::\"tool{tool}\")\n\
-                 when {{ context.action.bytes > {} && (context.detect.pii || context.quota.daily == \"out\"\n\
+                 when {{ context.action.bytes > {} && (context.detect.pii || context.quota.daily == \"exhausted\"\n\
                  || context.resource.id like \"*/{number}/*\") }};\n",
                 1_000_000 + number
             ));

@@ -56,10 +56,10 @@ const CONDITIONS: [&str; 40] = [
     "context.resource.id like \"7*\"",
     "principal in Tenant::\"bank\" || resource in ResourceType::\"booking\"",
     "context.tenant == \"bank\" && context.action.name == \"book\"",
-    "context.quota.daily == \"out\"",
+    "context.quota.daily == \"exhausted\"",
     "context.quota[\"a \\\"b\\\"\"] == \"low\" && context.detect.pii",
     "context.quota.daily == context.quota.weekly",
-    "[\"low\", \"out\"].contains(context.quota.weekly)",
+    "[\"low\", \"exhausted\"].contains(context.quota.weekly)",
     "context.args.to == \"a\"",
     "context.args.n > 3",
     "context.args has m && context.args.m like \"*7\"",
@@ -225,10 +225,10 @@ proptest! {
     #[test]
     fn any_printable_name_of_a_limit_can_be_read(name in "[ -~]{1,24}|[\"'\\\\*{}]{1,12}") {
         let quoted = name.escape_debug().to_string();
-        let text = format!("@id(\"n\") forbid(principal, action, resource) when {{ context.quota[\"{quoted}\"] == \"out\" }};");
+        let text = format!("@id(\"n\") forbid(principal, action, resource) when {{ context.quota[\"{quoted}\"] == \"exhausted\" }};");
         let bundle = bundle(&text);
         prop_assert_eq!(bundle.limits_named(), std::slice::from_ref(&name));
-        let result = bundle.evaluate(&PolicyInput { bands: &[QuotaLevel::Out], ..input() });
+        let result = bundle.evaluate(&PolicyInput { bands: &[QuotaLevel::Exhausted], ..input() });
         prop_assert_eq!(result.rules.contains(&rule_hash("n")), true);
     }
 

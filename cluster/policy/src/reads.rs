@@ -65,7 +65,7 @@ facts! {
     /// Arguments, properties or places that the bundle names.
     NAMED = 27, &[];
     /// Objects of the dangers that are read.
-    OBJECTS = 28, &[];
+    DANGER_TARGETS = 28, &[];
     /// Categories and OWASP ids. Reading one also reads every finding that belongs to it.
     TAXONOMY = 29, &[];
 }
@@ -181,7 +181,7 @@ impl FactSet {
         }
         for danger in Danger::ALL {
             all.push((format!("danger.{}", danger.name()), Self::danger(danger)));
-            all.push((format!("objects.{}", danger.name()), Self::danger(danger).or(Self::OBJECTS)));
+            all.push((format!("danger_targets.{}", danger.name()), Self::danger(danger).or(Self::DANGER_TARGETS)));
             all.extend(taxonomy_paths(taxonomy::of_danger(danger), Self::danger(danger)));
         }
         let touched = all.iter().filter(|(known, _)| below(known, path) || below(path, known));
@@ -198,7 +198,7 @@ fn taxonomy_paths(classification: Classification, finding: FactSet) -> impl Iter
 
 /// True for attributes that a bundle names. They are always read, because they exist only then.
 fn is_named(path: &[&str]) -> bool {
-    is_given(path) || matches!(path, ["outside" | "changes_outside" | "returned" | "after", _])
+    is_given(path) || matches!(path, ["outside" | "changes_outside" | "recipients_from" | "called", _])
 }
 
 /// True for an attribute that exists because a policy names it: `args.to`, `user.team`,
@@ -281,8 +281,8 @@ mod tests {
         assert_eq!(when("context.resource.id like \"a*\""), FactSet::RESOURCE_TEXT);
         assert_eq!(when("context has region"), FactSet::REGION);
         assert_eq!(when("context.agent == {status: \"a\"}"), FactSet::STATUS.or(FactSet::TIER).or(FactSet::EPOCH));
-        assert_eq!(when("context.quota.daily == \"out\""), FactSet::QUOTA);
-        assert_eq!(when("context.quota[\"a.b\"] == \"out\""), FactSet::QUOTA);
+        assert_eq!(when("context.quota.daily == \"exhausted\""), FactSet::QUOTA);
+        assert_eq!(when("context.quota[\"a.b\"] == \"exhausted\""), FactSet::QUOTA);
         assert_eq!(when("context.effects.sends && context.time.hour < 9"), FactSet::effect(3).or(FactSet::HOUR));
         assert_eq!(when("context.args.a.b == 1 && context.outside[\"/srv\"]"), FactSet::NAMED);
         assert_eq!(when("context.resource has owner.id"), FactSet::NAMED);
@@ -305,7 +305,7 @@ mod tests {
             found.into_iter().collect::<Vec<_>>()
         };
         assert_eq!(
-            named("context.quota.daily == \"out\" || [context.quota[\"a \\\"b\\\"\"]] == [\"low\"]"),
+            named("context.quota.daily == \"exhausted\" || [context.quota[\"a \\\"b\\\"\"]] == [\"low\"]"),
             ["a \"b\"", "daily"]
         );
         assert_eq!(named("context.quota has weekly && context.agent.tier == \"quota.x\""), ["weekly"]);

@@ -104,10 +104,11 @@ fn context(facts: &Facts<'_>, names: &Names, reads: FactSet) -> Pairs {
         let flag = |(place, outside): (&String, &bool)| (place.clone(), RestrictedExpression::new_bool(*outside));
         pairs.insert(name.to_owned(), record(places.iter().zip(outside).map(flag)));
     }
-    let QueriedTools { returned, after } = &names.questions;
-    for (name, asked, holds) in
-        [("returned", returned, &facts.answers.returned), ("after", after, &facts.answers.after)]
-    {
+    let QueriedTools { recipients_from, called } = &names.questions;
+    for (name, asked, holds) in [
+        ("recipients_from", recipients_from, &facts.answers.recipients_from),
+        ("called", called, &facts.answers.called),
+    ] {
         if !asked.is_empty() {
             pairs.insert(
                 name.to_owned(),
@@ -159,14 +160,14 @@ fn plain(facts: &Facts<'_>, reads: FactSet) -> Pairs {
     put(FactSet::RESOURCE_TEXT, "resource", &|| record(resource(facts)));
     put(FactSet::EFFECTS, "effects", &|| effects(facts.effects, reads));
     let read = || Danger::ALL.into_iter().filter(|danger| reads.any(FactSet::danger(*danger)));
-    let objects = |danger: Danger| {
+    let targets = |danger: Danger| {
         facts.dangers.iter().filter(move |(found, _)| *found == danger).map(|(_, object)| text(object))
     };
     put(FactSet::DANGERS, "danger", &|| {
-        record(read().map(|danger| (danger.name(), RestrictedExpression::new_bool(objects(danger).next().is_some()))))
+        record(read().map(|danger| (danger.name(), RestrictedExpression::new_bool(targets(danger).next().is_some()))))
     });
-    put(FactSet::OBJECTS, "objects", &|| {
-        record(read().map(|danger| (danger.name(), RestrictedExpression::new_set(objects(danger)))))
+    put(FactSet::DANGER_TARGETS, "danger_targets", &|| {
+        record(read().map(|danger| (danger.name(), RestrictedExpression::new_set(targets(danger)))))
     });
     put(FactSet::PATHS, "paths", &|| texts(facts.paths));
     put(FactSet::HOSTS, "hosts", &|| texts(facts.hosts));

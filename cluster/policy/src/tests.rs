@@ -252,14 +252,14 @@ fn policies_see_the_capacity_under_the_limits_that_they_name() {
     let text = r#"
         @id("p") permit(principal, action, resource);
         @id("low") @verdict("restrict") forbid(principal, action, resource) when { context.quota.daily == "low" };
-        @id("out") @verdict("escalate") forbid(principal, action, resource) when { context.quota["to \"go\""] == "out" };
+        @id("exhausted") @verdict("escalate") forbid(principal, action, resource) when { context.quota["to \"go\""] == "exhausted" };
     "#;
     let bundle = bundle(text);
     assert_eq!(bundle.limits_named(), ["daily", "to \"go\""]);
     let verdict = |bands: &[QuotaLevel]| bundle.evaluate(&PolicyInput { bands, ..input() }).verdict;
     assert_eq!((verdict(&[]), verdict(&[QuotaLevel::Ok, QuotaLevel::Low])), (Verdict::Allow, Verdict::Allow));
     assert_eq!(
-        (verdict(&[QuotaLevel::Low]), verdict(&[QuotaLevel::Low, QuotaLevel::Out])),
+        (verdict(&[QuotaLevel::Low]), verdict(&[QuotaLevel::Low, QuotaLevel::Exhausted])),
         (Verdict::Restrict, Verdict::Escalate)
     );
     let action = action(ActionKind::ToolCall, "book", "{}");
@@ -269,14 +269,18 @@ fn policies_see_the_capacity_under_the_limits_that_they_name() {
     };
     assert_eq!(evaluate(&[QuotaLevel::Low, QuotaLevel::Ok]), (Verdict::Restrict, false));
     assert_eq!(evaluate(&[QuotaLevel::Low, QuotaLevel::Ok]), (Verdict::Restrict, true));
-    assert_eq!(evaluate(&[QuotaLevel::Out, QuotaLevel::Ok]), (Verdict::Allow, false), "another band is another fact");
+    assert_eq!(
+        evaluate(&[QuotaLevel::Exhausted, QuotaLevel::Ok]),
+        (Verdict::Allow, false),
+        "another band is another fact"
+    );
 }
 
 #[test]
 fn a_bundle_names_a_bounded_number_of_limits_and_compares_them_as_text() {
     let rule = |number: usize| {
         format!(
-            "@id(\"r{number}\") forbid(principal, action, resource) when {{ context.quota.l{number} == \"out\" }};\n"
+            "@id(\"r{number}\") forbid(principal, action, resource) when {{ context.quota.l{number} == \"exhausted\" }};\n"
         )
     };
     let text = |count: usize| (0..count).map(rule).collect::<String>();

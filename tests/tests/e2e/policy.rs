@@ -223,7 +223,9 @@ async fn whatever_is_wrong_with_a_bundle_it_is_refused_with_a_code_and_nothing_c
     let large = format!("{ALLOWS}// {}", "x".repeat(512 * 1024));
     let template = "@id(\"t\") permit(principal == ?principal, action, resource);";
     let limits: String = (0..17)
-        .map(|n| format!("@id(\"r{n}\") forbid(principal, action, resource) when {{ context.quota.l{n} == \"out\" }};"))
+        .map(|n| {
+            format!("@id(\"r{n}\") forbid(principal, action, resource) when {{ context.quota.l{n} == \"exhausted\" }};")
+        })
         .collect();
     for (text, code) in [
         ("", "invalid-policy"),

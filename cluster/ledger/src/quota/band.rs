@@ -23,16 +23,16 @@ pub enum QuotaLevel {
     /// A fifth of the cap or less is left.
     Low = 2,
     /// Nothing is left, or too little for this action.
-    Out = 3,
+    Exhausted = 3,
 }
 
 impl QuotaLevel {
     /// All bands.
-    pub const ALL: [QuotaLevel; 4] = [QuotaLevel::None, QuotaLevel::Ok, QuotaLevel::Low, QuotaLevel::Out];
+    pub const ALL: [QuotaLevel; 4] = [QuotaLevel::None, QuotaLevel::Ok, QuotaLevel::Low, QuotaLevel::Exhausted];
 
     /// Word for comparisons in policies.
     pub fn as_str(self) -> &'static str {
-        ["none", "ok", "low", "out"][self as usize]
+        ["none", "ok", "low", "exhausted"][self as usize]
     }
 
     /// Parses the word.
@@ -42,7 +42,7 @@ impl QuotaLevel {
 
     fn of(cap: u64, remaining: u64) -> Self {
         match remaining {
-            0 => Self::Out,
+            0 => Self::Exhausted,
             left if u128::from(left) * 5 <= u128::from(cap) => Self::Low,
             _ => Self::Ok,
         }
@@ -52,7 +52,7 @@ impl QuotaLevel {
 impl Quota {
     /// Returns the remaining quota for an action before it is charged. Changes nothing.
     ///
-    /// For a leased limit, a group knows only its own share. The band is [`QuotaLevel::Out`] if the
+    /// For a leased limit, a group knows only its own share. The band is [`QuotaLevel::Exhausted`] if the
     /// parent has refused and the share is too small, otherwise [`QuotaLevel::Ok`].
     pub fn band(&self, number: LimitNumber, subject: &Subject<'_>, costs: &[CostV1], now_ns: u64) -> QuotaLevel {
         let binds = self.limits.get(number).filter(|limit| limit.fact.tenant == subject.actor.tenant);
@@ -66,7 +66,7 @@ impl Quota {
                 QuotaLevel::of(judged.meter.cap(), judged.meter.remaining(judged.used))
             }
             CapacityCheck::After(_) | CapacityCheck::Exhausted | CapacityCheck::NoCounter | CapacityCheck::Never => {
-                QuotaLevel::Out
+                QuotaLevel::Exhausted
             }
         }
     }
@@ -77,16 +77,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_fifth_of_the_cap_is_low_and_nothing_is_out() {
+    fn a_fifth_of_the_cap_is_low_and_nothing_is_exhausted() {
         for (cap, remaining, band) in [
             (10, 10, QuotaLevel::Ok),
             (10, 3, QuotaLevel::Ok),
             (10, 2, QuotaLevel::Low),
             (10, 1, QuotaLevel::Low),
-            (10, 0, QuotaLevel::Out),
+            (10, 0, QuotaLevel::Exhausted),
             (1, 1, QuotaLevel::Ok),
             (u64::MAX, u64::MAX / 5, QuotaLevel::Low),
-            (0, 0, QuotaLevel::Out),
+            (0, 0, QuotaLevel::Exhausted),
         ] {
             assert_eq!(QuotaLevel::of(cap, remaining), band, "{remaining} of {cap}");
         }

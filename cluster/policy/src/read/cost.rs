@@ -116,8 +116,8 @@ fn estimate_operation(operator: &str, operands: &Json) -> Estimate {
 /// Largest size of the attribute of the context at a path.
 fn attribute_bytes(path: &[&str]) -> usize {
     match path {
-        [] | ["args" | "user" | "resource" | "objects"] => SPELLINGS_MAX * ACTION_BYTES_MAX,
-        ["paths" | "hosts" | "recipients" | "programs" | "objects", ..] => ACTION_BYTES_MAX,
+        [] | ["args" | "user" | "resource" | "danger_targets"] => SPELLINGS_MAX * ACTION_BYTES_MAX,
+        ["paths" | "hosts" | "recipients" | "programs" | "danger_targets", ..] => ACTION_BYTES_MAX,
         ["resource", "id"] => RESOURCE_BYTES_MAX,
         _ if is_given(path) => ACTION_BYTES_MAX,
         _ => NAME_BYTES_MAX,

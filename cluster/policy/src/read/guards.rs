@@ -202,7 +202,7 @@ mod tests {
             ("context.agent.tier != \"hihg\"", "did you mean \"high\""),
             ("[\"tool_cal\"].contains(context.action.kind)", "did you mean \"tool_call\""),
             ("context.time.weekday == \"Monday\"", "did you mean \"monday\""),
-            ("context.quota.daily == \"empty\"", "none, ok, low, out"),
+            ("context.quota.daily == \"empty\"", "none, ok, low, exhausted"),
             ("context.time.hour >= 24", "0 to 23"),
             ("1000 < context.severity.dangerous", "0 to 1000"),
             ("context.agent.tier_level == 4", "0 to 3"),

@@ -17,7 +17,7 @@ use crate::facts::tools::Tools;
 use crate::reads::names_in;
 
 /// Most names that a bundle has in each of `context.outside`, `context.changes_outside`,
-/// `context.returned` and `context.after`.
+/// `context.recipients_from` and `context.called`.
 const PLACES_MAX: usize = 16;
 /// Longest name in these records. Each directory or domain in it is compared with those of every action.
 const NAME_BYTES_MAX: usize = 1_024;
@@ -32,8 +32,8 @@ pub fn find(text: &str, parsed: &[Parsed], problems: &mut Vec<PolicyError>) -> (
     let limits = bounded(text, parsed, ("quota", "limits", POLICY_QUOTAS_MAX), problems);
     let places = bounded(text, parsed, ("outside", "places", PLACES_MAX), problems);
     let kept = bounded(text, parsed, ("changes_outside", "directories", PLACES_MAX), problems);
-    let [returned, after] =
-        ["returned", "after"].map(|record| bounded(text, parsed, (record, "tools", PLACES_MAX), problems));
+    let [recipients_from, called] =
+        ["recipients_from", "called"].map(|record| bounded(text, parsed, (record, "tools", PLACES_MAX), problems));
     let mut uses = Uses::of(parsed.iter().map(|parsed| &parsed.json));
     if let Some(parsed) = uses.overflow.and_then(|policy| parsed.get(policy)) {
         let message = format!(
@@ -42,7 +42,10 @@ pub fn find(text: &str, parsed: &[Parsed], problems: &mut Vec<PolicyError>) -> (
         problems.push(parsed.problem(text, "context", message));
     }
     uses.root.settle(&[], &|path| path.strip_prefix(&["args"]).and_then(|path| tools.kind(path)));
-    (Names { limits, places, kept, questions: QueriedTools { returned, after }, given: uses.root, tools }, uses.clashes)
+    (
+        Names { limits, places, kept, questions: QueriedTools { recipients_from, called }, given: uses.root, tools },
+        uses.clashes,
+    )
 }
 
 fn bounded(
@@ -84,14 +87,17 @@ pub fn schema(names: &Names) -> String {
         .replace("category: {}", &format!("category: {{ {} }}", fields(&categories, "Bool")))
         .replace("owasp: {}", &format!("owasp: {{ {} }}", fields(&owasp_ids, "Bool")))
         .replace("danger: {}", &format!("danger: {{ {} }}", fields(&dangers, "Bool")))
-        .replace("objects: {}", &format!("objects: {{ {} }}", fields(&dangers, "Set<String>")))
+        .replace("danger_targets: {}", &format!("danger_targets: {{ {} }}", fields(&dangers, "Set<String>")))
         .replace("detect: {", &format!("detect: {{ {},", fields(&detectors, "Bool")))
         .replace("severity: {}", &format!("severity: {{ {} }}", fields(&detectors, "Long")))
         .replace("quota: {}", &format!("quota: {{ {} }}", fields(&names.limits, "String")))
         .replace(" outside: {}", &format!(" outside: {{ {} }}", fields(&names.places, "Bool")))
         .replace("changes_outside: {}", &format!("changes_outside: {{ {} }}", fields(&names.kept, "Bool")))
-        .replace("returned: {}", &format!("returned: {{ {} }}", fields(&names.questions.returned, "Bool")))
-        .replace("after: {}", &format!("after: {{ {} }}", fields(&names.questions.after, "Bool")))
+        .replace(
+            "recipients_from: {}",
+            &format!("recipients_from: {{ {} }}", fields(&names.questions.recipients_from, "Bool")),
+        )
+        .replace("called: {}", &format!("called: {{ {} }}", fields(&names.questions.called, "Bool")))
         .replace("args: {}", &format!("args: {{ {} }}", given("args")))
         .replace("user: {}", &format!("user: {{ {} }}", given("user")))
         .replace(

@@ -310,7 +310,7 @@ fn a_session_may_remove_the_directory_that_it_made() {
 #[test]
 fn a_policy_asks_what_a_tool_has_returned() {
     let text = format!(
-        r#"{ALLOW_ALL} @id("known") forbid(principal, action, resource == Tool::"pay") unless {{ context.returned.lookup }};"#
+        r#"{ALLOW_ALL} @id("known") forbid(principal, action, resource == Tool::"pay") unless {{ context.recipients_from.lookup }};"#
     );
     let pays = |source: &str, context: Value, to: &str| {
         let result = json!({"name": "Acme", "iban": "GB82 WEST 1234 5698 7654 32"});
@@ -327,7 +327,7 @@ fn a_policy_asks_what_a_tool_has_returned() {
 #[test]
 fn a_policy_asks_what_was_called_before() {
     let text = format!(
-        r#"{ALLOW_ALL} @id("no") forbid(principal, action, resource) when {{ context.effects.sends && context.after.readSalaries }};"#
+        r#"{ALLOW_ALL} @id("no") forbid(principal, action, resource) when {{ context.effects.sends && context.called.readSalaries }};"#
     );
     let mut story = SessionFixture::new(&text);
     let mail = json!({"to": "kim@a.example"});

@@ -64,14 +64,14 @@ impl SessionView<'_> {
             let has_word = |name: &str| matches!(&words(name).take(2).collect::<Vec<_>>()[..], [word] if has(word));
             !analysis.recipients.is_empty() && analysis.recipients.iter().all(|name| has(name) || has_word(name))
         };
-        let returned = questions.returned.iter().filter(is_returned).cloned().collect();
-        let after = questions
-            .after
+        let recipients_from = questions.recipients_from.iter().filter(is_returned).cloned().collect();
+        let called = questions
+            .called
             .iter()
             .filter(|tool| session.has_used(marker.mark(&names::canonical(tool))))
             .cloned()
             .collect();
-        analysis.answers = QueriedTools { returned, after };
+        analysis.answers = QueriedTools { recipients_from, called };
         for path in (Targets { session, marker }).tainted_scripts(analysis) {
             analysis.found.keep(&path, FileState { danger: Some(Danger::TaintedTarget), ..FileState::default() });
         }
@@ -96,10 +96,10 @@ impl SessionView<'_> {
     pub fn marks(&mut self, action: &Action, analysis: &Analysis<'_>, source: Option<&Source>) -> TaintUpdateV1 {
         let is_among = |tools: &[String]| tools.iter().any(|tool| names::canonical(tool) == analysis.tool);
         let of_content = |source| {
-            marks_of(action, analysis, source, is_among(&self.questions.returned), (&self.session, &self.marker))
+            marks_of(action, analysis, source, is_among(&self.questions.recipients_from), (&self.session, &self.marker))
         };
         let mut marks = source.map(of_content).unwrap_or_default();
-        marks.tools.extend(is_among(&self.questions.after).then(|| self.marker.mark(&analysis.tool)));
+        marks.tools.extend(is_among(&self.questions.called).then(|| self.marker.mark(&analysis.tool)));
         // Only a call that has succeeded shows that its directory was new.
         let written = analysis.found.files.iter().map(|(path, state)| (path, FileState { is_new: false, ..*state }));
         let made = source

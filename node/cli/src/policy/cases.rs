@@ -182,7 +182,7 @@ fn ready(place: &str, case: Value) -> Result<PreparedCase, String> {
         return Err(format!("agent.risk is 0 to 1000, not {}", case.agent.risk));
     }
     let band = |(limit, word): (String, String)| {
-        let bad = || format!("quota.{limit} is none, ok, low or out, not {word:?}");
+        let bad = || format!("quota.{limit} is none, ok, low or exhausted, not {word:?}");
         QuotaLevel::from_word(&word).ok_or_else(bad).map(|band| (limit.clone(), band))
     };
     let quota = case.quota.into_iter().map(band).collect::<Result<_, _>>()?;
@@ -274,14 +274,14 @@ mod tests {
     #[test]
     fn a_case_says_what_policy_sees_of_quota() {
         let text = "@id(\"p\") permit(principal, action, resource);\n@id(\"q\") @verdict(\"escalate\") \
-            forbid(principal, action, resource) when { context.quota.daily == \"out\" };";
+            forbid(principal, action, resource) when { context.quota.daily == \"exhausted\" };";
         let bundle = Bundle::parse(text).expect("it parses");
         let line = |quota: &str| format!(r#"{{"expect":"escalate",{quota}"request":{{"kind":"message","name":"x"}}}}"#);
         let failed = |quota: &str| {
             let cases = read(&line(quota), false).expect("a case");
             judge(&Detectors::default(), &bundle, &cases[0]).is_some()
         };
-        assert!(failed("") && failed(r#""quota":{"daily":"low"},"#) && !failed(r#""quota":{"daily":"out"},"#));
+        assert!(failed("") && failed(r#""quota":{"daily":"low"},"#) && !failed(r#""quota":{"daily":"exhausted"},"#));
         assert!(
             read(&line(r#""quota":{"daily":"full"},"#), false).err().expect("refused").contains("quota.daily is none")
         );
