@@ -102,7 +102,7 @@ detectors! {
     /// Actions that destroy data or open a way in ([`Analysis`]).
     DANGEROUS = 10, "dangerous", "DANGEROUS_COMMAND", Threat;
     /// Unusually dense or bulky texts.
-    PAYLOAD = 11, "payload", "ODD_PAYLOAD", Threat;
+    PAYLOAD = 11, "payload", "ANOMALOUS_PAYLOAD", Threat;
     /// Encoded text with a finding of another detector inside.
     ENCODED = 12, "encoded", "ENCODED_PAYLOAD", Threat;
 }

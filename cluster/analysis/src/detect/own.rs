@@ -213,7 +213,7 @@ mod tests {
         ] {
             let detectors = detectors(&entries);
             let redactor = Redactor::new(&detectors, Redaction::Minimal, Mode::Mask);
-            assert_eq!(redactor.redact(&text, Form::Plain).0, "[UNREAD]", "{entries:.60}");
+            assert_eq!(redactor.redact(&text, Form::Plain).0, "[UNSCANNED]", "{entries:.60}");
         }
     }
 
@@ -227,7 +227,7 @@ mod tests {
 
         let redacted: Vec<_> = (0..20).map(|_| redactor.redact(&text, Form::Plain).0).collect();
         assert_eq!(redacted[0], text.as_str());
-        assert_eq!(redacted[19], "[UNREAD]");
+        assert_eq!(redacted[19], "[UNSCANNED]");
     }
 
     #[test]

@@ -23,7 +23,7 @@ const NUMBER_DIGITS_MIN: usize = 5;
 /// Label for such a number.
 const NUMBER: &str = "NUMBER";
 /// Label for a text that could not be checked completely.
-const UNREAD: &str = "UNREAD";
+const UNSCANNED: &str = "UNSCANNED";
 /// Label for content that the audit trail does not keep.
 pub const OMITTED: &str = "OMITTED";
 
@@ -58,7 +58,7 @@ pub enum ModeName {
 
 /// True if a redacted text lacks something: it has a label in brackets, such as `[US_SSN]`.
 pub fn is_cut(text: &str) -> bool {
-    let labels = LABELS.iter().chain([&NUMBER, &UNREAD, &OMITTED]);
+    let labels = LABELS.iter().chain([&NUMBER, &UNSCANNED, &OMITTED]);
     let begins = |rest: &str, label: &str| rest.strip_prefix(label).is_some_and(|rest| rest.starts_with([']', ':']));
     text.split('[').skip(1).any(|rest| labels.clone().any(|label| begins(rest, label)))
 }
@@ -166,7 +166,7 @@ impl<'a> Redactor<'a> {
             return (Cow::Borrowed(text), Vec::new());
         }
         let is_json = form == Form::Json && serde_json::from_str::<serde::de::IgnoredAny>(text).is_ok();
-        let Some(finds) = self.finds(text, form) else { return (Cow::Owned(unread(is_json)), vec![whole(text)]) };
+        let Some(finds) = self.finds(text, form) else { return (Cow::Owned(unscanned(is_json)), vec![whole(text)]) };
         if finds.is_empty() {
             return (Cow::Borrowed(text), Vec::new());
         }
@@ -309,12 +309,18 @@ impl<'r, 'a> Writer<'r, 'a> {
     }
 }
 
-fn unread(is_json: bool) -> String {
-    if is_json { format!("{{\"redacted\":\"[{UNREAD}]\"}}") } else { format!("[{UNREAD}]") }
+fn unscanned(is_json: bool) -> String {
+    if is_json { format!("{{\"redacted\":\"[{UNSCANNED}]\"}}") } else { format!("[{UNSCANNED}]") }
 }
 
 fn whole(text: &str) -> RedactedSpan {
-    RedactedSpan { path: String::new(), kind: UNREAD, start: 0, end: text.chars().count(), with: format!("[{UNREAD}]") }
+    RedactedSpan {
+        path: String::new(),
+        kind: UNSCANNED,
+        start: 0,
+        end: text.chars().count(),
+        with: format!("[{UNSCANNED}]"),
+    }
 }
 
 /// Merges overlapping findings. The result has the label of the most severe one.

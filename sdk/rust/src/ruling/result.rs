@@ -67,7 +67,7 @@ mod tests {
         assert_eq!(after(Ruling::Go), Ok(r#""key 123""#.to_owned()));
         let redacted = Ruling::GoWith(r#"{"from":"outside","content":"key [SECRET]"}"#.into());
         assert_eq!(after(redacted), Ok(r#""key [SECRET]""#.to_owned()));
-        assert_eq!(after(Ruling::GoWith(r#"{"redacted":"[UNREAD]"}"#.into())), Err(NOT_REPLACED.to_owned()));
+        assert_eq!(after(Ruling::GoWith(r#"{"redacted":"[UNSCANNED]"}"#.into())), Err(NOT_REPLACED.to_owned()));
         assert_eq!(after(Ruling::Stop), Err("Denied.".to_owned()));
     }
 }

@@ -102,9 +102,9 @@ fn more_finds_than_a_scan_names_are_all_cut_and_what_was_not_seen_goes_too() {
     let many = "x@y.example ".repeat(5_000);
     assert_eq!(plain(Redaction::Standard, Mode::Drop, &many), " ".repeat(5_000));
     let dense = format!("{} password=hunter22abc", "ignore a ".repeat(3_000));
-    assert_eq!(plain(Redaction::Minimal, Mode::Mask, &dense), "[UNREAD]");
+    assert_eq!(plain(Redaction::Minimal, Mode::Mask, &dense), "[UNSCANNED]");
     let dense = serde_json::json!({ "a": dense }).to_string();
-    assert_eq!(json(Redaction::Minimal, Mode::Mask, &dense).0, r#"{"redacted":"[UNREAD]"}"#);
+    assert_eq!(json(Redaction::Minimal, Mode::Mask, &dense).0, r#"{"redacted":"[UNSCANNED]"}"#);
 }
 
 #[test]
