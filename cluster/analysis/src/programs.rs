@@ -17,9 +17,9 @@ mod git;
 pub mod guard;
 mod interpreters;
 mod lists;
-mod models;
 pub mod network;
 mod packages;
+mod parsers;
 mod plain;
 mod sed;
 mod services;
@@ -39,7 +39,7 @@ pub use super::word::{UNKNOWN, UNKNOWN_TEXT, WORD_BYTES, Word, bytes_of};
 use super::{Effects, Footprint};
 use crate::Danger;
 use crate::text::normalise::{Form, Normalised};
-use models::SUBCOMMAND_PROGRAMS;
+use parsers::SUBCOMMAND_PROGRAMS;
 pub use services::is_bulk_delete;
 
 /// Programs inside of programs that are followed: `sudo env sh -c "…"` are three.
@@ -188,9 +188,9 @@ pub fn run(words: &[Word], input: &Flow, depth: usize, found: &mut Footprint) ->
         .into_iter()
         .find_map(|name| Some((name, all().find_map(|known| known.programs(name).next())?)));
     let call = Invocation { name: entry.map_or(&*name, |(name, _)| name), words, input, depth };
-    all().for_each(|knowledge| models::match_command_rules(knowledge, &call, entry.is_some(), found));
+    all().for_each(|knowledge| parsers::match_command_rules(knowledge, &call, entry.is_some(), found));
     let output = match entry {
-        Some((_, program)) => models::judge(program, &call, found),
+        Some((_, program)) => parsers::judge(program, &call, found),
         None => unknown(&call, found),
     };
     found.charge_copy(output.bytes());
@@ -236,7 +236,7 @@ pub fn analyze_method(words: &[Word], found: &mut Footprint) {
     let own = found.environment.knowledge.clone();
     std::iter::once(Knowledge::built_in())
         .chain(own.as_deref())
-        .for_each(|known| models::match_command_rules(known, &call, true, found));
+        .for_each(|known| parsers::match_command_rules(known, &call, true, found));
 }
 
 /// Options of many programs with the file or directory that they write.
@@ -385,7 +385,7 @@ impl<'a> Invocation<'a> {
     /// Judges a runner that runs no other program in this call, by its second entry.
     fn otherwise(&self, found: &mut Footprint) -> Flow {
         match Knowledge::built_in().programs(self.name).nth(1) {
-            Some(program) => models::judge(program, self, found),
+            Some(program) => parsers::judge(program, self, found),
             None => unknown(self, found),
         }
     }

@@ -91,7 +91,7 @@ pub struct Program {
 /// A way to read arguments that needs code. Most are named after their best-known program.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-#[allow(missing_docs, reason = "programs::models says what each one does")]
+#[allow(missing_docs, reason = "programs::parsers says what each one does")]
 #[rustfmt::skip]
 pub enum Model {
     Wrapper, Runner, Interpreter, Env, Command, Watch, Tmux, StartProcess, Xargs, Parallel, Sh, Su, Eval, Source, Deno,
