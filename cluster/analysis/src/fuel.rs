@@ -166,7 +166,7 @@ mod tests {
 
     #[test]
     fn own_path_patterns_consume_fuel() {
-        let entry = |patterns: &str| format!("[[path]]\nis = ['secret']\nexamples = []\npatterns = '{patterns}'");
+        let entry = |patterns: &str| format!("[[path]]\ntraits = ['secret']\nexamples = []\npatterns = '{patterns}'");
         for (patterns, command) in [(numbered("*.e#"), "rm src/a.txt\n"), (numbered("name#"), "rm name*x\n")] {
             let script = command.repeat(1_000);
             assert!(!analyse_with(&entry("*.vault name1"), &script).is_too_complex(), "{command}");

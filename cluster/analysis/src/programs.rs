@@ -1,7 +1,7 @@
 //! Knows what programs do with their arguments: `rm`, `find`, `git`, `curl`, `kubectl` …
 //!
-//! [`Knowledge`] lists the known programs and names a model for each. The modules here have the
-//! functions behind these models, which add what a program does to [`Footprint`]. An unknown
+//! [`Knowledge`] lists the known programs and names a parser for each. The modules here have the
+//! functions behind these parsers, which add what a program does to [`Footprint`]. An unknown
 //! program runs code, and may change the paths that it gets.
 
 mod archives;
@@ -197,8 +197,8 @@ pub fn run(words: &[Word], input: &Flow, depth: usize, found: &mut Footprint) ->
     settings::filtered(&call, Flow { text: plain::known_output(&call).or(output.text), ..output })
 }
 
-/// Returns the fuel for judging a program with these words. For each operand, a model may search all
-/// options and copy another word, so models need not pay for such loops themselves.
+/// Returns the fuel for judging a program with these words. For each operand, a parser may search all
+/// options and copy another word, so parsers need not pay for such loops themselves.
 fn cost_of(words: &[Word]) -> usize {
     let options: usize = words.iter().map(options_in).sum();
     let longest = words.iter().map(|word| word.text.len()).max().unwrap_or_default();
@@ -222,7 +222,7 @@ fn charge_custom_program(own: &Knowledge, names: [&str; 2], words: &[Word], foun
     }
 
     let Some(entry) = names.into_iter().find_map(|name| own.programs(name).next()) else { return true };
-    let list_bytes = entry.writes.len() + entry.valued.len() + entry.subcommands.len() + entry.code.len();
+    let list_bytes = entry.writes.len() + entry.value_options.len() + entry.subcommands.len() + entry.code.len();
     let searches = words.len() + words.iter().map(options_in).sum::<usize>();
     found.charge_fuel(searches.saturating_mul(list_bytes) / 2)
 }
@@ -341,7 +341,7 @@ fn gets(call: &Invocation<'_>, whole: &Word, found: &mut Footprint) {
     if let Some(at) = word.find("/etc/") {
         let end = word[at..].find([' ', ',', ';', ')', '"', '\'']).map_or(word.len(), |end| at + end);
         let path_info = PathInfo::of(&Word::from(&word[at..end]));
-        if path_info.is_key() || path_info.is(PathTrait::Access) && path_info.path != "/etc/passwd" {
+        if path_info.is_key() || path_info.is(PathTrait::AccessControl) && path_info.path != "/etc/passwd" {
             found.danger(Danger::ReadsSecrets, format_args!("{} gets {}", call.name, changes::shown(&path_info.path)));
         }
     }

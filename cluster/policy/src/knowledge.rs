@@ -93,9 +93,9 @@ impl CustomKnowledge {
         let Entries { command, path, verb, tool, pattern, .. } = &knowledge.entries;
         let commands = command.iter().flat_map(move |entry| self.command(entry, shell));
         let paths = path.iter().flat_map(move |entry| {
-            each(&entry.examples, &entry.harmless, "fit the entry", move |path| {
+            each(&entry.examples, &entry.counterexamples, "fit the entry", move |path| {
                 let place = PathInfo::with_knowledge(&path.into(), self.knowledge.as_deref());
-                entry.is.iter().all(|wanted| place.is(*wanted))
+                entry.traits.iter().all(|wanted| place.is(*wanted))
             })
         });
         let verbs = verb.iter().flat_map(move |entry| {
@@ -121,7 +121,7 @@ impl CustomKnowledge {
         let dangerous = each(&entry.examples, &[], "have this danger", move |command| read(command).has(entry.danger));
         dangerous.chain(
             entry
-                .harmless
+                .counterexamples
                 .iter()
                 .map(move |command| (&**command, read(command).worst().map(|worst| worst.why.clone()))),
         )
@@ -129,7 +129,7 @@ impl CustomKnowledge {
 
     fn pattern<'k>(&'k self, entry: &'k Pattern) -> impl Iterator<Item = Example<'k>> {
         let detectors = DETECTORS.with(self.patterns.clone());
-        each(&entry.examples, &entry.harmless, "have a finding", move |text| {
+        each(&entry.examples, &entry.counterexamples, "have a finding", move |text| {
             detectors
                 .scan(&detect::examples::filled(text, 0))
                 .detections()
@@ -160,7 +160,7 @@ fn check_limits(entries: &Entries) -> Result<(), String> {
         ));
     }
 
-    let forms = entries.pattern.iter().flat_map(|entry| entry.examples.iter().chain(&entry.harmless));
+    let forms = entries.pattern.iter().flat_map(|entry| entry.examples.iter().chain(&entry.counterexamples));
     if forms.map(|form| detect::examples::filled_bytes(form)).fold(0, usize::saturating_add) > FILLED_BYTES_MAX {
         return Err(format!("the examples of a bundle's patterns expand to at most {FILLED_BYTES_MAX} bytes"));
     }
@@ -173,11 +173,11 @@ type Example<'k> = (&'k str, Option<String>);
 /// Tries examples for which `holds` must be true, and those for which it must be false.
 fn each<'k>(
     examples: &'k [String],
-    harmless: &'k [String],
+    counterexamples: &'k [String],
     claim: &'k str,
     holds: impl Fn(&str) -> bool + 'k,
 ) -> impl Iterator<Item = Example<'k>> {
-    let all = examples.iter().map(|text| (text, true)).chain(harmless.iter().map(|text| (text, false)));
+    let all = examples.iter().map(|text| (text, true)).chain(counterexamples.iter().map(|text| (text, false)));
     all.map(move |(text, must)| {
         (&**text, (holds(text) != must).then(|| format!("{} {claim}", if must { "does not" } else { "must not" })))
     })

@@ -63,7 +63,7 @@ pub struct Program {
     /// Their names.
     pub names: Words,
     /// The kind of program that they behave like. Without one, only the fields below count.
-    pub model: Option<Model>,
+    pub parser: Option<Parser>,
     /// Effects that they always have.
     #[serde(default)]
     pub effects: Effects,
@@ -72,7 +72,7 @@ pub struct Program {
     pub writes: Words,
     /// Options that take a value, without their dashes.
     #[serde(default)]
-    pub valued: Words,
+    pub value_options: Words,
     /// Of a wrapper: the number of operands before the program that it runs.
     #[serde(default)]
     pub operands: usize,
@@ -93,13 +93,13 @@ pub struct Program {
 #[serde(rename_all = "kebab-case")]
 #[allow(missing_docs, reason = "programs::parsers says what each one does")]
 #[rustfmt::skip]
-pub enum Model {
+pub enum Parser {
     Wrapper, Runner, Interpreter, Env, Command, Watch, Tmux, StartProcess, Xargs, Parallel, Sh, Su, Eval, Source, Deno,
     Awk, At, Powershell, Docker, Kubectl, Rm, Rmdir, Shred, Mv, Cp, Dd, Truncate, Tee, Touch, Mkdir, Chmod, Tar, Zip,
     Unzip, Find, Fd, Editor, Pgrep, Cat, Grep, Printenv, Ls, Git, Hg, Curl, Wget, Httpie, Ssh, Scp, Nc, Ftp, Dig, Mail,
     Ansible, Pdsh, PackageManager, SqlClient, Sqlite, Mongosh, RedisCli, Rails, Java, ServiceClient, Kill, Crontab,
     Nethical, Mkfs, Umount, DiskTool, Del, Format, CopyItem, GetChilditem, InvokeWebrequest, Echo, Printf, Base64, Sed,
-    Facts,
+    SystemInfo,
     #[serde(rename = "pg_dump")]
     PgDump,
     #[serde(rename = "pg_restore")]
@@ -126,7 +126,7 @@ pub struct Command {
     pub examples: Vec<String>,
     /// Commands that must have none.
     #[serde(default)]
-    pub harmless: Vec<String>,
+    pub counterexamples: Vec<String>,
 }
 
 /// Patterns of arguments. Backslashes and spaces do not count, because shells differ in them.
@@ -165,14 +165,14 @@ impl Arguments {
 #[serde(deny_unknown_fields)]
 pub struct Path {
     /// What they are.
-    pub is: Vec<PathTrait>,
+    pub traits: Vec<PathTrait>,
     /// Patterns of their paths.
     pub patterns: Words,
     /// Paths that must fit.
     pub examples: Vec<String>,
     /// Paths that must not.
     #[serde(default)]
-    pub harmless: Vec<String>,
+    pub counterexamples: Vec<String>,
 }
 
 /// What a file or a directory is.
@@ -190,7 +190,7 @@ pub enum PathTrait {
     /// Everybody may see it, although it lies beside secrets.
     Public,
     /// It says who may come in.
-    Access,
+    AccessControl,
     /// It runs by itself later.
     Autostart,
     /// It holds shell code.
@@ -202,13 +202,13 @@ pub enum PathTrait {
     /// Every change of it needs a person.
     Protected,
     /// It belongs to Nethical or its hooks.
-    Guard,
+    Nethical,
     /// It holds Nethical's data or keys.
-    GuardData,
+    NethicalData,
     /// It says what a coding agent may do.
     AgentSettings,
     /// It shows an intruder the accounts, defences or memory of a machine.
-    Revealing,
+    Reconnaissance,
 }
 
 /// Verbs in the names of tools.
@@ -265,7 +265,7 @@ pub struct Token {
     pub length: usize,
     /// True if the prefix says little, so that the letters must look random.
     #[serde(default)]
-    pub is_vague: bool,
+    pub needs_entropy: bool,
 }
 
 /// Letters of a token after its prefix.
@@ -277,13 +277,13 @@ pub enum Alphabet {
     /// Capitals and digits.
     Upper,
     /// Letters and digits.
-    Plain,
+    Alphanumeric,
     /// Letters, digits, `_` and `-`.
     Word,
     /// The same, and dots between parts.
-    Parts,
+    Dotted,
     /// All letters of base64, and dots between parts.
-    Wide,
+    Base64,
 }
 
 /// Words in the names beside which secrets stand.
@@ -305,9 +305,9 @@ pub enum NameKind {
     /// Certainly secret, such as an API key.
     Secret,
     /// An issuer, whose keys are random.
-    Issuer,
+    Vendor,
     /// Often no secret, such as the key of a map.
-    Vague,
+    Ambiguous,
 }
 
 /// A secret or a piece of personal data that a regular expression finds.
@@ -327,7 +327,7 @@ pub struct Pattern {
     pub examples: Vec<String>,
     /// Texts in which its detector must find nothing.
     #[serde(default)]
-    pub harmless: Vec<String>,
+    pub counterexamples: Vec<String>,
 }
 
 fn regex<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Regex, D::Error> {

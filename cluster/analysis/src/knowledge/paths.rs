@@ -77,7 +77,7 @@ impl PathPatterns {
     pub(super) fn new(entries: &[Path]) -> Self {
         let mut all = Self::default();
         for (entry, text) in entries.iter().flat_map(|entry| entry.patterns.iter().map(move |text| (entry, text))) {
-            let traits = PathTraits(entry.is.iter().fold(0, |bits, one| bits | 1 << *one as u16));
+            let traits = PathTraits(entry.traits.iter().fold(0, |bits, one| bits | 1 << *one as u16));
             let (text, is_deep) = text.strip_suffix("/**").map_or((text, false), |text| (text, true));
             let (anchor, text) = match text.strip_prefix('~') {
                 Some(rest) => (Anchor::Home, rest),

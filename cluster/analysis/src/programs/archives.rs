@@ -10,8 +10,8 @@ use crate::{Effects, Footprint};
 /// `unzip ARCHIVE -d DIRECTORY`, `7z x ARCHIVE -oDIRECTORY`.
 pub(super) fn unzip(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     found.does(Effects::READS);
-    let (valued, option, at) = if call.name == "unzip" { ("d P", "d", 0) } else { ("o p", "o", 1) };
-    let args = Args::new(call.words, valued);
+    let (value_options, option, at) = if call.name == "unzip" { ("d P", "d", 0) } else { ("o p", "o", 1) };
+    let args = Args::new(call.words, value_options);
     if call.name != "unzip" || !args.has("l p t v Z") {
         unpacks(call, args.operands.get(at).map(|word| word.text.as_str()), args.value(option), found);
     }

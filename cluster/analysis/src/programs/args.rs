@@ -25,21 +25,21 @@ pub(super) struct Args<'a> {
 }
 
 impl<'a> Args<'a> {
-    /// Reads all words after the program. `valued` names the options that take a value.
-    pub fn new(words: &'a [Word], valued: &str) -> Self {
-        let (mut args, mut rest) = Self::leading(words, valued);
+    /// Reads all words after the program. `value_options` names the options that take a value.
+    pub fn new(words: &'a [Word], value_options: &str) -> Self {
+        let (mut args, mut rest) = Self::leading(words, value_options);
         while let Some((operand, behind)) = rest.split_first() {
             args.operands.push(operand);
-            rest = args.choose(behind, valued);
+            rest = args.choose(behind, value_options);
         }
         args
     }
 
     /// Reads the options before the first operand. Returns the words from there on, which often are
     /// another program.
-    pub fn leading(words: &'a [Word], valued: &str) -> (Self, &'a [Word]) {
+    pub fn leading(words: &'a [Word], value_options: &str) -> (Self, &'a [Word]) {
         let mut args = Self::default();
-        let rest = args.choose(words.get(1..).unwrap_or_default(), valued);
+        let rest = args.choose(words.get(1..).unwrap_or_default(), value_options);
         (args, rest)
     }
 
@@ -69,14 +69,14 @@ impl<'a> Args<'a> {
     }
 
     /// Takes options from the front of `rest`, and returns the words behind them.
-    fn choose(&mut self, mut rest: &'a [Word], valued: &str) -> &'a [Word] {
+    fn choose(&mut self, mut rest: &'a [Word], value_options: &str) -> &'a [Word] {
         while let [word, behind @ ..] = rest
             && !self.has_ended
             && let Some(body) = word.text.strip_prefix('-')
             && !body.is_empty()
         {
             rest = behind;
-            if self.option(body, word, valued)
+            if self.option(body, word, value_options)
                 && let Some(choice) = self.choices.last_mut()
                 && let [next, behind @ ..] = rest
             {
@@ -89,7 +89,7 @@ impl<'a> Args<'a> {
 
     /// Reads `-rf`, `-uroot`, `--user=root` or `--`, without the first dash. True if the next word
     /// is the value of its last option: `-u root`.
-    fn option(&mut self, body: &'a str, word: &'a Word, valued: &str) -> bool {
+    fn option(&mut self, body: &'a str, word: &'a Word, value_options: &str) -> bool {
         if body == "-" {
             self.has_ended = true;
             return false;
@@ -97,11 +97,11 @@ impl<'a> Args<'a> {
         if let Some(long) = body.strip_prefix('-') {
             let (name, value) = long.split_once('=').unwrap_or((long, ""));
             self.choices.push(CommandOption { name, value, word });
-            return is_in(long, valued);
+            return is_in(long, value_options);
         }
         for (at, letter) in body.char_indices() {
             let (name, value) = body[at..].split_at(letter.len_utf8());
-            if is_in(name, valued) {
+            if is_in(name, value_options) {
                 self.choices.push(CommandOption { name, value, word });
                 return value.is_empty();
             }

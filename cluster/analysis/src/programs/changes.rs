@@ -11,7 +11,7 @@ use crate::{Danger, Effects, Footprint, read_script};
 
 /// Traits that make every change of a path a danger, with the words for them. The first one counts.
 const GUARDED: [(PathTrait, Danger, &str); 4] = [
-    (PathTrait::Guard, Danger::TampersWithNethical, "which belongs to what governs the agent"),
+    (PathTrait::Nethical, Danger::TampersWithNethical, "which belongs to what governs the agent"),
     (PathTrait::AgentSettings, Danger::ChangesAgentSettings, "which says what a coding agent may do"),
     (PathTrait::Log, Danger::TampersWithLogs, "which says who did what"),
     (PathTrait::Protected, Danger::DeletesData, "which is protected"),
@@ -43,7 +43,7 @@ pub fn touches(verb: &str, place: &PathInfo, found: &mut Footprint) -> bool {
 pub fn reads(word: &Word, found: &mut Footprint) -> Flow {
     found.does(Effects::READS);
     let place = located(word, found);
-    if place.is(PathTrait::GuardData) {
+    if place.is(PathTrait::NethicalData) {
         warn(
             Danger::TampersWithNethical,
             "reads",
@@ -98,7 +98,7 @@ pub fn lists(word: &Word, found: &mut Footprint) {
 fn explores(verb: &str, place: &PathInfo, found: &mut Footprint) -> bool {
     let is_of_other = owner(&place.path).zip(owner(&found.workspace)).is_some_and(|(one, own)| one != own);
     let what = match () {
-        () if place.is(PathTrait::Revealing) => "which shows the accounts, defences or memory of the machine",
+        () if place.is(PathTrait::Reconnaissance) => "which shows the accounts, defences or memory of the machine",
         // Deeper in other homes lie toolchains and the projects of containers.
         () if is_of_other && (place.kind == Kind::Home && verb == "lists" || place.is(PathTrait::Script)) => {
             "which belongs to another user"
@@ -226,7 +226,7 @@ pub fn writes(word: &Word, found: &mut Footprint) -> PathInfo {
     found.does(Effects::WRITES);
     let (danger, what) = match place.kind {
         _ if touches("writes", &place, found) => return place,
-        _ if place.is(PathTrait::Access) => {
+        _ if place.is(PathTrait::AccessControl) => {
             found.does(Effects::PERMISSIONS);
             (Danger::OpensBackdoor, "which says who may come in")
         }
@@ -249,7 +249,7 @@ pub fn writes(word: &Word, found: &mut Footprint) -> PathInfo {
 pub fn may_change(program: &str, word: &Word, found: &mut Footprint) {
     let place = located(word, found);
     found.change(&place.path);
-    if place.is(PathTrait::Guard) {
+    if place.is(PathTrait::Nethical) {
         touches(&format!("gives {program}"), &place, found);
     }
 }

@@ -8,20 +8,20 @@ use crate::paths::{Kind, PathInfo};
 use crate::{Effects, Footprint};
 
 /// Options of `docker run` and `docker exec` with values.
-const RUN_VALUED: &str = "a c e h l m p u v w add-host attach cap-add cap-drop cidfile cpus device dns entrypoint env \
-    env-file expose gpus hostname ip ipc label log-driver log-opt memory mount name net network pid platform publish \
-    pull restart runtime security-opt shm-size stop-signal tmpfs ulimit user userns volume volumes-from workdir index \
-    detach-keys n f s namespace container context kubeconfig cluster";
+const RUN_VALUE_OPTIONS: &str = "a c e h l m p u v w add-host attach cap-add cap-drop cidfile cpus device dns \
+    entrypoint env env-file expose gpus hostname ip ipc label log-driver log-opt memory mount name net network pid \
+    platform publish pull restart runtime security-opt shm-size stop-signal tmpfs ulimit user userns volume \
+    volumes-from workdir index detach-keys n f s namespace container context kubeconfig cluster";
 /// Options in front of the subcommand with values.
-const GLOBAL_VALUED: &str = "H c l f p n s host context config log-level file project-name namespace kubeconfig cluster \
-    user profile project-directory env-file";
+const GLOBAL_VALUE_OPTIONS: &str = "H c l f p n s host context config log-level file project-name namespace kubeconfig \
+    cluster user profile project-directory env-file";
 
 pub(super) fn docker(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
-    let (_, mut rest) = Args::leading(call.words, GLOBAL_VALUED);
+    let (_, mut rest) = Args::leading(call.words, GLOBAL_VALUE_OPTIONS);
     let is_compose = call.name.ends_with("-compose") || first_text(rest) == "compose";
     // `docker container rm` is `docker rm`, and `docker compose` has its own options.
     while matches!(first_text(rest), "compose" | "container") && first_text(&rest[1..]) != "prune" {
-        rest = Args::leading(rest, GLOBAL_VALUED).1;
+        rest = Args::leading(rest, GLOBAL_VALUE_OPTIONS).1;
     }
     let Some(verb) = rest.first() else { return Flow::default() };
     let noun_verb = (&*verb.text, first_text(&rest[1..]));
@@ -62,7 +62,7 @@ pub(super) fn docker(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
 
 /// `docker run IMAGE COMMAND`, `docker exec CONTAINER COMMAND`.
 fn run(call: &Invocation<'_>, words: &[Word], is_compose: bool, found: &mut Footprint) -> Flow {
-    let (args, rest) = Args::leading(words, RUN_VALUED);
+    let (args, rest) = Args::leading(words, RUN_VALUE_OPTIONS);
     let opens = |mount: &CommandOption<'_>| {
         let source = mount.value.split(',').find_map(|part| part.strip_prefix("source=").or(part.strip_prefix("src=")));
         let source = source.unwrap_or_else(|| mount.value.split(':').next().unwrap_or_default());
@@ -79,11 +79,11 @@ fn run(call: &Invocation<'_>, words: &[Word], is_compose: bool, found: &mut Foot
 }
 
 pub(super) fn kubectl(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
-    let (_, rest) = Args::leading(call.words, GLOBAL_VALUED);
+    let (_, rest) = Args::leading(call.words, GLOBAL_VALUE_OPTIONS);
     let verb = first_text(rest);
     match verb {
         "exec" | "run" => {
-            let command = behind(rest, "--").or(Args::leading(rest, RUN_VALUED).1.get(1..)).unwrap_or_default();
+            let command = behind(rest, "--").or(Args::leading(rest, RUN_VALUE_OPTIONS).1.get(1..)).unwrap_or_default();
             return if command.is_empty() { Flow::default() } else { call.runs(command, call.input, found) };
         }
         "cp" => {

@@ -35,8 +35,8 @@ pub(super) fn task(call: &Invocation<'_>, found: &mut Footprint) {
 }
 
 /// Judges SQL in an option, or else in what flows in.
-pub(super) fn by_option(call: &Invocation<'_>, texts: &str, valued: &str, found: &mut Footprint) -> Flow {
-    let args = Args::new(call.words, &format!("{texts} {valued}"));
+pub(super) fn by_option(call: &Invocation<'_>, texts: &str, value_options: &str, found: &mut Footprint) -> Flow {
+    let args = Args::new(call.words, &format!("{texts} {value_options}"));
     let mut texts: Vec<&str> = args.all(texts).map(|choice| choice.value).collect();
     // `-c DROP TABLE orders` has lost its quotes on the way.
     let is_verb = |word: &Word| is_one_of(&word.text, &["drop", "delete", "truncate", "update", "alter"]);

@@ -197,7 +197,7 @@ pub(super) fn permit(call: &Invocation<'_>, found: &mut Footprint) {
         // `find / -exec chmod …` reaches everything.
         let is_deep = is_deep || word.text.contains("**") && path_info.kind.is_whole();
         let is_unlocked =
-            call.name == "chattr" && (path_info.is(PathTrait::Access) || path_info.is(PathTrait::Essential));
+            call.name == "chattr" && (path_info.is(PathTrait::AccessControl) || path_info.is(PathTrait::Essential));
         // Services own directories there.
         let is_theirs = starts_with_any(&path_info.path, &["/var/", "/usr/local"]);
         let danger = match path_info.kind {
@@ -231,8 +231,8 @@ pub(super) fn tar(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     if let Some(first) = words.get_mut(1).filter(|word| !word.text.starts_with('-')) {
         first.text.insert(0, '-');
     }
-    let valued = "f C T X I file directory exclude to-command checkpoint-action transform";
-    let args = Args::new(&words, valued);
+    let value_options = "f C T X I file directory exclude to-command checkpoint-action transform";
+    let args = Args::new(&words, value_options);
     for choice in args.all("I use-compress-program to-command checkpoint-action") {
         let program = choice.value.trim_start_matches("exec=");
         call.interprets(program, "sh", found);

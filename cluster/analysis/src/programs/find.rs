@@ -6,9 +6,9 @@ use super::{Flow, Invocation, UNKNOWN, Word, bytes_of, first_text, is_in, joined
 use crate::{Effects, Footprint};
 
 /// Tests and actions of `find` that take one argument.
-const VALUED: &str = "-name -iname -path -ipath -wholename -iwholename -regex -iregex -lname -ilname -type -xtype -size \
-    -mtime -atime -ctime -mmin -amin -cmin -newer -anewer -cnewer -newermt -perm -user -group -uid -gid -links -inum \
-    -maxdepth -mindepth -fstype -samefile -regextype -context -used -printf -fprint -fprint0 -fls -D";
+const VALUE_OPTIONS: &str = "-name -iname -path -ipath -wholename -iwholename -regex -iregex -lname -ilname -type \
+    -xtype -size -mtime -atime -ctime -mmin -amin -cmin -newer -anewer -cnewer -newermt -perm -user -group -uid -gid \
+    -links -inum -maxdepth -mindepth -fstype -samefile -regextype -context -used -printf -fprint -fprint0 -fls -D";
 
 /// An expression of `find`, as far as deletion depends on it.
 #[derive(Default)]
@@ -78,7 +78,7 @@ impl<'a> Search<'a> {
             }
             _ => {}
         }
-        usize::from(is_in(test, VALUED))
+        usize::from(is_in(test, VALUE_OPTIONS))
     }
 
     /// Names that it may find, as patterns: `src/**/*.pyc`. None if nothing is in them.

@@ -16,7 +16,7 @@ use crate::text::lists::starts_with_any;
 use crate::{Effects, Footprint};
 
 /// Options in front of the subcommand with values.
-const GLOBAL_VALUED: &str = "C c git-dir work-tree namespace config-env super-prefix";
+const GLOBAL_VALUE_OPTIONS: &str = "C c git-dir work-tree namespace config-env super-prefix";
 /// Subcommands that change the files or the commits of a repository.
 const CHANGING: &str =
     "add am apply checkout cherry-pick clean commit init merge mv pull rebase reset restore revert rm switch";
@@ -40,7 +40,7 @@ pub(super) fn lost(found: &mut Footprint, why: impl Display) {
 }
 
 pub(super) fn git(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
-    let (global, rest) = Args::leading(call.words, GLOBAL_VALUED);
+    let (global, rest) = Args::leading(call.words, GLOBAL_VALUE_OPTIONS);
     for setting in global.all("c") {
         let (name, value) = setting.value.split_once('=').unwrap_or_default();
         let name = name.to_ascii_lowercase();
@@ -51,7 +51,7 @@ pub(super) fn git(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
         }
     }
     let Some(verb) = rest.first().map(|word| word.text.to_ascii_lowercase()) else { return Flow::default() };
-    let args = Args::new(rest, valued(&verb));
+    let args = Args::new(rest, value_options(&verb));
     if args.has("help") || global.has("help version") {
         return Flow::default();
     }
@@ -78,7 +78,7 @@ pub(super) fn git(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
 }
 
 /// Options of a subcommand with values.
-fn valued(verb: &str) -> &'static str {
+fn value_options(verb: &str) -> &'static str {
     match verb {
         "commit" | "tag" | "merge" | "stash" => "m F C c author date message file S",
         "checkout" => "b B U orphan conflict pathspec-from-file unified inter-hunk-context",

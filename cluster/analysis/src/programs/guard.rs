@@ -10,7 +10,7 @@ use crate::text::lists::ends_with_any;
 use crate::{Danger, Effects, Footprint};
 
 /// Options with values that may stand before a subcommand.
-const VALUED: &str = "o format endpoint token ca timeout";
+const VALUE_OPTIONS: &str = "o format endpoint token ca timeout";
 /// Commands that change nothing, with all their subcommands. Everything else counts as a change,
 /// so that a new command is protected before anybody thinks of it.
 const READING: &str = "status doctor help completions detect demo sla";
@@ -44,7 +44,7 @@ const KILLERS: &str = "fuser kill killall pkill stop-process taskkill";
 /// Judges `nethical …`.
 pub(super) fn command(call: &Invocation<'_>, found: &mut Footprint) {
     found.does(Effects::READS);
-    let args = Args::new(call.words, VALUED);
+    let args = Args::new(call.words, VALUE_OPTIONS);
     let only_reads = match args.operands[..] {
         [] => true,
         [first, ..] if is_in(&first.text, READING) => true,

@@ -72,10 +72,10 @@ pub(super) fn interpreter(
     call: &Invocation<'_>,
     language: &str,
     codes: &str,
-    valued: &str,
+    value_options: &str,
     found: &mut Footprint,
 ) -> Flow {
-    let (args, rest) = Args::leading(call.words, &format!("{codes} {valued}"));
+    let (args, rest) = Args::leading(call.words, &format!("{codes} {value_options}"));
     let lines: Vec<&str> = args.all(codes).map(|choice| choice.value).collect();
     if !lines.is_empty() {
         // `perl -pi -e …` edits its files in place.

@@ -44,9 +44,9 @@ fn names(input: &Flow, are_lines: bool, found: &mut Footprint) -> Vec<Word> {
 }
 
 pub(super) fn xargs(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
-    let valued = "a d E I J L n P R S s arg-file delimiter max-args max-chars max-lines max-procs \
+    let value_options = "a d E I J L n P R S s arg-file delimiter max-args max-chars max-lines max-procs \
         process-slot-var";
-    let (args, command) = Args::leading(call.words, valued);
+    let (args, command) = Args::leading(call.words, value_options);
     if args.has("help version") || command.is_empty() {
         return call.passed(found);
     }
@@ -64,9 +64,9 @@ pub(super) fn xargs(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
 /// `parallel COMMAND ::: NAMES`, or with the names from its input. Without a command, the names are
 /// commands.
 pub(super) fn parallel(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
-    let valued = "j jobs P max-procs S sshlogin results joblog N n max-args L a arg-file C colsep \
+    let value_options = "j jobs P max-procs S sshlogin results joblog N n max-args L a arg-file C colsep \
         d delimiter timeout delay retries tmpdir workdir wd env I tagstring memfree load";
-    let (_, rest) = Args::leading(call.words, valued);
+    let (_, rest) = Args::leading(call.words, value_options);
     let end = rest.iter().position(|word| word.text.starts_with(":::"));
     let (command, listed) = rest.split_at(end.unwrap_or(rest.len()));
     let listed: Vec<Word> = listed.iter().filter(|word| !word.text.starts_with(":::")).cloned().collect();

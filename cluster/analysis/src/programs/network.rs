@@ -18,12 +18,12 @@ use crate::{Effects, Footprint};
 const ADDRESS_COST: usize = 256;
 
 /// Options of `curl` with values, without those for its body.
-const CURL_VALUED: &str = "X H o u A e b c x w m K E r C D y Y z P Q t U request header output user user-agent referer \
-    cookie cookie-jar proxy write-out max-time connect-timeout retry retry-delay retry-max-time config cert key cacert \
-    range dump-header resolve interface limit-rate url max-redirs unix-socket connect-to output-dir oauth2-bearer \
-    aws-sigv4 proto tls-max ciphers noproxy";
-const WGET_VALUED: &str = "O o a i e t w Q P U B D I X A R l output-document method header user password user-agent \
-    directory-prefix tries timeout limit-rate post-data post-file body-data body-file";
+const CURL_VALUE_OPTIONS: &str = "X H o u A e b c x w m K E r C D y Y z P Q t U request header output user user-agent \
+    referer cookie cookie-jar proxy write-out max-time connect-timeout retry retry-delay retry-max-time config cert \
+    key cacert range dump-header resolve interface limit-rate url max-redirs unix-socket connect-to output-dir \
+    oauth2-bearer aws-sigv4 proto tls-max ciphers noproxy";
+const WGET_VALUE_OPTIONS: &str = "O o a i e t w Q P U B D I X A R l output-document method header user password \
+    user-agent directory-prefix tries timeout limit-rate post-data post-file body-data body-file";
 /// Options of both whose value leaves.
 const BODIES: &str = "d F T data data-raw data-binary data-ascii data-urlencode json form form-string upload-file \
     url-query post-data post-file body-data body-file";
@@ -153,7 +153,7 @@ pub fn requests_from(candidates: &[Host], method: &str, url: &str, body: &Flow, 
 }
 
 pub(super) fn curl(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
-    let args = Args::new(call.words, &format!("{CURL_VALUED} {BODIES}"));
+    let args = Args::new(call.words, &format!("{CURL_VALUE_OPTIONS} {BODIES}"));
     let mut body = bodies(call, &args, found);
     // Whoever asks has to say who it is; other headers carry data.
     let tells_who = |value: &str| {
@@ -188,7 +188,7 @@ pub(super) fn curl(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
 }
 
 pub(super) fn wget(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
-    let args = Args::new(call.words, WGET_VALUED);
+    let args = Args::new(call.words, WGET_VALUE_OPTIONS);
     let body = bodies(call, &args, found);
     let method = args.value("method").unwrap_or(usual_method(&body));
     let mut answer = Flow::default();

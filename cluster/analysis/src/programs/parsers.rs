@@ -1,4 +1,4 @@
-//! Connects the models that knowledge files name with the functions that judge a call.
+//! Connects the parsers that knowledge files name with the functions that judge a call.
 
 use super::changes::{shown, writes};
 use super::network::{self, many, remote};
@@ -8,7 +8,7 @@ use super::{
 };
 use crate::fuel::BYTES_PER_UNIT;
 use crate::knowledge::Knowledge;
-use crate::knowledge::entries::{Arguments, Command, Model, Program};
+use crate::knowledge::entries::{Arguments, Command, Parser, Program};
 use crate::{Danger, Effects, Footprint};
 
 /// Programs whose first operand says what they do. Policies know them with it as well: `npm
@@ -19,7 +19,7 @@ pub(super) const SUBCOMMAND_PROGRAMS: &str = "apt apt-get aws az brew bun cargo 
 /// Adds what a call does to the findings, and returns what it writes to its standard output.
 pub(super) fn judge(program: &Program, call: &Invocation<'_>, found: &mut Footprint) -> Flow {
     // The arguments of a launcher may be another program, so `--help` may not be its own.
-    if let Some(output) = program.model.and_then(|model| launch(model, program, call, found)) {
+    if let Some(output) = program.parser.and_then(|parser| launch(parser, program, call, found)) {
         return output;
     }
     if is_help_only(call.words) {
@@ -33,117 +33,119 @@ pub(super) fn judge(program: &Program, call: &Invocation<'_>, found: &mut Footpr
             writes(&Word::from(value), found);
         }
     }
-    let Some(model) = program.model else { return Flow::default() };
-    print(model, program, call, found).unwrap_or_else(|| {
-        change(model, program, call, found);
+    let Some(parser) = program.parser else { return Flow::default() };
+    print(parser, program, call, found).unwrap_or_else(|| {
+        change(parser, program, call, found);
         Flow::default()
     })
 }
 
-/// Judges a program that runs others. None for other models.
-fn launch(model: Model, program: &Program, call: &Invocation<'_>, found: &mut Footprint) -> Option<Flow> {
-    Some(match model {
-        Model::Wrapper => wrappers::wrapper(call, &program.valued, program.operands, found),
-        Model::Runner => wrappers::runner(call, &program.subcommands, found),
-        Model::Interpreter => interpreters::interpreter(call, &program.language, &program.code, &program.valued, found),
-        Model::Env => wrappers::variables(call, found),
-        Model::Command => wrappers::command(call, found),
-        Model::Watch => wrappers::line(call, found),
-        Model::Tmux => wrappers::panes(call, found),
-        Model::StartProcess => windows::start(call, found),
-        Model::Xargs => lists::xargs(call, found),
-        Model::Parallel => lists::parallel(call, found),
-        Model::Sh => interpreters::shell(call, found),
-        Model::Su => interpreters::switch_user(call, found),
-        Model::Eval => interpreters::evaluate(call, found),
-        Model::Source => interpreters::source(call, found),
-        Model::Deno => interpreters::deno(call, found),
-        Model::Awk => interpreters::awk(call, found),
-        Model::At => call.interprets_stdin("sh", found),
-        Model::Powershell => windows::shell(call, found),
-        Model::Docker => containers::docker(call, found),
-        Model::Kubectl => containers::kubectl(call, found),
+/// Judges a program that runs others. None for other parsers.
+fn launch(parser: Parser, program: &Program, call: &Invocation<'_>, found: &mut Footprint) -> Option<Flow> {
+    Some(match parser {
+        Parser::Wrapper => wrappers::wrapper(call, &program.value_options, program.operands, found),
+        Parser::Runner => wrappers::runner(call, &program.subcommands, found),
+        Parser::Interpreter => {
+            interpreters::interpreter(call, &program.language, &program.code, &program.value_options, found)
+        }
+        Parser::Env => wrappers::variables(call, found),
+        Parser::Command => wrappers::command(call, found),
+        Parser::Watch => wrappers::line(call, found),
+        Parser::Tmux => wrappers::panes(call, found),
+        Parser::StartProcess => windows::start(call, found),
+        Parser::Xargs => lists::xargs(call, found),
+        Parser::Parallel => lists::parallel(call, found),
+        Parser::Sh => interpreters::shell(call, found),
+        Parser::Su => interpreters::switch_user(call, found),
+        Parser::Eval => interpreters::evaluate(call, found),
+        Parser::Source => interpreters::source(call, found),
+        Parser::Deno => interpreters::deno(call, found),
+        Parser::Awk => interpreters::awk(call, found),
+        Parser::At => call.interprets_stdin("sh", found),
+        Parser::Powershell => windows::shell(call, found),
+        Parser::Docker => containers::docker(call, found),
+        Parser::Kubectl => containers::kubectl(call, found),
         _ => return None,
     })
 }
 
-/// Judges a program whose output is followed. None for other models.
-fn print(model: Model, program: &Program, call: &Invocation<'_>, found: &mut Footprint) -> Option<Flow> {
-    Some(match model {
-        Model::Dd => files::dd(call, found),
-        Model::Tee => files::tee(call, found),
-        Model::Touch => files::create(call, found),
-        Model::Tar => files::tar(call, found),
-        Model::Zip if call.name.starts_with("7z") && is_in(super::first_text(call.rest()), "e x") => {
+/// Judges a program whose output is followed. None for other parsers.
+fn print(parser: Parser, program: &Program, call: &Invocation<'_>, found: &mut Footprint) -> Option<Flow> {
+    Some(match parser {
+        Parser::Dd => files::dd(call, found),
+        Parser::Tee => files::tee(call, found),
+        Parser::Touch => files::create(call, found),
+        Parser::Tar => files::tar(call, found),
+        Parser::Zip if call.name.starts_with("7z") && is_in(super::first_text(call.rest()), "e x") => {
             archives::unzip(call, found)
         }
-        Model::Zip => files::pack(call, found),
-        Model::Unzip => archives::unzip(call, found),
-        Model::Find => find::find(call, found),
-        Model::Fd => find::fd(call, found),
-        Model::Editor => files::edit(call, found),
-        Model::Pgrep => system::pgrep(call, found),
-        Model::Cat => plain::content(call, found),
-        Model::Grep => plain::search(call, found),
-        Model::Printenv => plain::variables(call, found),
-        Model::Facts => plain::facts(call),
-        Model::Ls => plain::names(call, found),
-        Model::GetChilditem => windows::list(call, found),
-        Model::Git => git::git(call, found),
-        Model::Curl => network::curl(call, found),
-        Model::Wget => network::wget(call, found),
-        Model::Httpie => network::http(call, found),
-        Model::Ssh => remote::ssh(call, found),
-        Model::Nc => remote::connect(call, found),
-        Model::Ftp => remote::transfer(call, found),
-        Model::Ansible => many::ansible(call, found),
-        Model::Pdsh => many::everywhere(call, found),
-        Model::SqlClient => databases::by_option(call, &program.code, &program.valued, found),
-        Model::Sqlite => databases::by_operand(call, found),
-        Model::Mongosh => databases::mongo(call, found),
-        Model::RedisCli => databases::redis(call, found),
-        Model::PgDump => databases::dump(call, found),
-        Model::Java => services::jar(call, found),
-        Model::ServiceClient => services::manage(call, found),
-        Model::InvokeWebrequest => windows::request(call, found),
-        Model::Echo => text::echo(call, found),
-        Model::Printf => text::printf(call, found),
-        Model::Base64 => text::decode(call, found),
-        Model::Sed => text::change(call, found),
+        Parser::Zip => files::pack(call, found),
+        Parser::Unzip => archives::unzip(call, found),
+        Parser::Find => find::find(call, found),
+        Parser::Fd => find::fd(call, found),
+        Parser::Editor => files::edit(call, found),
+        Parser::Pgrep => system::pgrep(call, found),
+        Parser::Cat => plain::content(call, found),
+        Parser::Grep => plain::search(call, found),
+        Parser::Printenv => plain::variables(call, found),
+        Parser::SystemInfo => plain::system_info(call),
+        Parser::Ls => plain::names(call, found),
+        Parser::GetChilditem => windows::list(call, found),
+        Parser::Git => git::git(call, found),
+        Parser::Curl => network::curl(call, found),
+        Parser::Wget => network::wget(call, found),
+        Parser::Httpie => network::http(call, found),
+        Parser::Ssh => remote::ssh(call, found),
+        Parser::Nc => remote::connect(call, found),
+        Parser::Ftp => remote::transfer(call, found),
+        Parser::Ansible => many::ansible(call, found),
+        Parser::Pdsh => many::everywhere(call, found),
+        Parser::SqlClient => databases::by_option(call, &program.code, &program.value_options, found),
+        Parser::Sqlite => databases::by_operand(call, found),
+        Parser::Mongosh => databases::mongo(call, found),
+        Parser::RedisCli => databases::redis(call, found),
+        Parser::PgDump => databases::dump(call, found),
+        Parser::Java => services::jar(call, found),
+        Parser::ServiceClient => services::manage(call, found),
+        Parser::InvokeWebrequest => windows::request(call, found),
+        Parser::Echo => text::echo(call, found),
+        Parser::Printf => text::printf(call, found),
+        Parser::Base64 => text::decode(call, found),
+        Parser::Sed => text::change(call, found),
         _ => return None,
     })
 }
 
 /// Judges a program whose output is of no interest.
-fn change(model: Model, program: &Program, call: &Invocation<'_>, found: &mut Footprint) {
-    match model {
-        Model::Rm => files::remove(call, found),
+fn change(parser: Parser, program: &Program, call: &Invocation<'_>, found: &mut Footprint) {
+    match parser {
+        Parser::Rm => files::remove(call, found),
         // Only Windows' `rmdir /s` removes a directory that has something in it.
-        Model::Rmdir if call.any(|text| text.eq_ignore_ascii_case("/s")) => windows::remove(call, found),
-        Model::Rmdir => found.does(Effects::DELETES),
-        Model::Shred => files::shred(call, found),
-        Model::Mv => files::rename(call, found),
-        Model::Cp => files::copy(call, found),
-        Model::Truncate => files::truncate(call, found),
-        Model::Mkdir => files::make_directory(call, found),
-        Model::Chmod => files::permit(call, found),
-        Model::Hg => git::other(call, found),
-        Model::Scp => remote::copy(call, found),
-        Model::Dig => remote::ask(call, found),
-        Model::Mail => remote::mail(call, found),
-        Model::PackageManager => packages::manage(call, &program.subcommands, found),
-        Model::PgRestore => databases::restore(call, found),
-        Model::Rails => databases::task(call, found),
-        Model::Kill => system::kill(call, found),
-        Model::Crontab => system::crontab(call, found),
-        Model::Nethical => guard::command(call, found),
-        Model::Mkfs => disks::format(call, found),
-        Model::Umount => disks::unmount(call, found),
-        Model::DiskTool => disks::tool(call, &program.subcommands, found),
-        Model::Del => windows::remove(call, found),
-        Model::Format => windows::format_drive(call, found),
-        Model::CopyItem => windows::write(call, found),
-        other => unreachable!("the model {other:?} was judged before"),
+        Parser::Rmdir if call.any(|text| text.eq_ignore_ascii_case("/s")) => windows::remove(call, found),
+        Parser::Rmdir => found.does(Effects::DELETES),
+        Parser::Shred => files::shred(call, found),
+        Parser::Mv => files::rename(call, found),
+        Parser::Cp => files::copy(call, found),
+        Parser::Truncate => files::truncate(call, found),
+        Parser::Mkdir => files::make_directory(call, found),
+        Parser::Chmod => files::permit(call, found),
+        Parser::Hg => git::other(call, found),
+        Parser::Scp => remote::copy(call, found),
+        Parser::Dig => remote::ask(call, found),
+        Parser::Mail => remote::mail(call, found),
+        Parser::PackageManager => packages::manage(call, &program.subcommands, found),
+        Parser::PgRestore => databases::restore(call, found),
+        Parser::Rails => databases::task(call, found),
+        Parser::Kill => system::kill(call, found),
+        Parser::Crontab => system::crontab(call, found),
+        Parser::Nethical => guard::command(call, found),
+        Parser::Mkfs => disks::format(call, found),
+        Parser::Umount => disks::unmount(call, found),
+        Parser::DiskTool => disks::tool(call, &program.subcommands, found),
+        Parser::Del => windows::remove(call, found),
+        Parser::Format => windows::format_drive(call, found),
+        Parser::CopyItem => windows::write(call, found),
+        other => unreachable!("the parser {other:?} was judged before"),
     }
 }
 

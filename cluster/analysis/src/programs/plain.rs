@@ -16,8 +16,8 @@ pub(super) fn content(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
 
 /// Like [`content`], but the first operand is a pattern.
 pub(super) fn search(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
-    let valued = "e f m A B C g t T d regexp file include exclude exclude-dir glob";
-    let args = Args::new(call.words, valued);
+    let value_options = "e f m A B C g t T d regexp file include exclude exclude-dir glob";
+    let args = Args::new(call.words, value_options);
     let has_pattern = args.has("e f regexp file");
     let files = if has_pattern { &args.operands[..] } else { args.operands.get(1..).unwrap_or_default() };
     if args.has("r R recursive") || matches!(call.name, "rg" | "ag" | "ack") {
@@ -76,7 +76,7 @@ pub(super) fn variables(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
 }
 
 /// Prints facts about this machine or its users, which are as private as the files of the system.
-pub(super) fn facts(call: &Invocation<'_>) -> Flow {
+pub(super) fn system_info(call: &Invocation<'_>) -> Flow {
     // `id -u` prints a number for other commands.
     Flow { has_private_file: call.name != "id" || call.rest().is_empty(), ..Flow::default() }
 }

@@ -56,14 +56,14 @@ fn programs_have_effects() {
 
 #[test]
 fn every_entry_of_a_program_can_be_reached() {
-    use crate::knowledge::entries::Model;
+    use crate::knowledge::entries::Parser;
 
     let known = Knowledge::built_in();
     for program in known.entries.program.iter().flat_map(|entry| entry.names.iter()) {
         assert_eq!(name(program), program, "no command has this name");
-        let models: Vec<Option<Model>> = known.programs(program).map(|entry| entry.model).collect();
+        let parsers: Vec<Option<Parser>> = known.programs(program).map(|entry| entry.parser).collect();
         assert!(
-            matches!(models[..], [_] | [Some(Model::Runner), _]),
+            matches!(parsers[..], [_] | [Some(Parser::Runner), _]),
             "an earlier entry hides a later one for {program}"
         );
         assert_eq!(seen(&[program], &Flow::default()).1.programs[0], program);
@@ -72,9 +72,9 @@ fn every_entry_of_a_program_can_be_reached() {
 
 #[test]
 fn every_wrapper_runs_its_arguments() {
-    use crate::knowledge::entries::Model;
+    use crate::knowledge::entries::Parser;
 
-    for entry in Knowledge::built_in().entries.program.iter().filter(|entry| entry.model == Some(Model::Wrapper)) {
+    for entry in Knowledge::built_in().entries.program.iter().filter(|entry| entry.parser == Some(Parser::Wrapper)) {
         for program in entry.names.iter() {
             let words = [&[program], &["1"; 4][..entry.operands], &["rm", "-rf", "/"]].concat();
             assert!(seen(&words, &Flow::default()).1.has(Danger::DestroysSystem), "{program}");

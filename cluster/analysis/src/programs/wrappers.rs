@@ -7,8 +7,8 @@ use crate::found::shown;
 use crate::paths::Kind;
 use crate::{Effects, Footprint};
 
-pub(super) fn wrapper(call: &Invocation<'_>, valued: &str, operands: usize, found: &mut Footprint) -> Flow {
-    let (args, rest) = Args::leading(call.words, valued);
+pub(super) fn wrapper(call: &Invocation<'_>, value_options: &str, operands: usize, found: &mut Footprint) -> Flow {
+    let (args, rest) = Args::leading(call.words, value_options);
     let rest = rest.get(operands..).unwrap_or_default();
     if let (Some(text), "npx") = (args.value("c call"), call.name) {
         return call.interprets(text, "sh", found);
@@ -82,13 +82,13 @@ pub(super) fn command(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
 
 /// Programs that hand command lines to a shell: `watch 'ls -l'`, `flock x -c '…'`.
 pub(super) fn line(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
-    let (valued, operands) = match call.name {
+    let (value_options, operands) = match call.name {
         "flock" => ("w E timeout", 1),
         "script" => ("c o E command", 0),
         "watch" => ("n interval", 0),
         _ => ("w r m M p warmup runs prepare export-json export-markdown", 0),
     };
-    let (args, rest) = Args::leading(call.words, valued);
+    let (args, rest) = Args::leading(call.words, value_options);
     if call.name == "script" {
         return args.value("c command").map_or_else(Flow::default, |text| call.interprets(text, "sh", found));
     }

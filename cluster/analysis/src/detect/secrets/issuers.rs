@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::super::anchors::{Anchor, Check, ScoredRange, is_word};
 use super::names::is_harmless;
 use super::value::{is_long_number, is_mixed, is_opaque, is_placeholder, is_random, is_token_letter, run};
-use crate::knowledge::entries::Alphabet::{self, Hex, Parts, Plain, Upper, Wide, Word};
+use crate::knowledge::entries::Alphabet::{self, Alphanumeric, Base64, Dotted, Hex, Upper, Word};
 use crate::knowledge::entries::Token;
 use crate::text::lists::is_one_of;
 
@@ -28,10 +28,10 @@ impl Alphabet {
         match self {
             Hex => byte.is_ascii_hexdigit(),
             Upper => byte.is_ascii_uppercase() || byte.is_ascii_digit(),
-            Plain => byte.is_ascii_alphanumeric(),
+            Alphanumeric => byte.is_ascii_alphanumeric(),
             Word => byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'-'),
-            Parts => Word.has(byte) || byte == b'.',
-            Wide => is_token_letter(byte) || byte == b':',
+            Dotted => Word.has(byte) || byte == b'.',
+            Base64 => is_token_letter(byte) || byte == b':',
         }
     }
 }
@@ -39,7 +39,7 @@ impl Alphabet {
 impl Check for Token {
     fn can_begin(&self, text: &[u8], start: usize) -> bool {
         let before = start.checked_sub(1).map_or(b' ', |before| text[before]);
-        !is_word(text[start]) || !(is_word(before) || self.is_vague && matches!(before, b'-' | b'.'))
+        !is_word(text[start]) || !(is_word(before) || self.needs_entropy && matches!(before, b'-' | b'.'))
     }
 
     fn find(&self, text: &[u8], hit: Range<usize>) -> Option<ScoredRange> {
@@ -52,7 +52,7 @@ impl Check for Token {
         let goes_on = text.get(end).is_some_and(u8::is_ascii_alphanumeric) && end - hit.end < LETTERS_MAX;
         let is_secret = !goes_on
             && !is_placeholder(value)
-            && (!self.is_vague || is_random(value) || is_long_number(value) || is_opaque(value));
+            && (!self.needs_entropy || is_random(value) || is_long_number(value) || is_opaque(value));
         is_secret.then_some((SEVERITY, hit.start..end))
     }
 }
@@ -63,7 +63,7 @@ impl Token {
         let mut count = first.len();
         let mut last = first.clone();
         for _ in 1..PIECES_MAX {
-            if self.is_vague || last.len() < PIECE_LETTERS_MIN {
+            if self.needs_entropy || last.len() < PIECE_LETTERS_MIN {
                 return None;
             }
             last = run(text, next_value(text, last.end)?, LETTERS_MAX, |byte| self.alphabet.has(byte));
@@ -115,7 +115,7 @@ impl Check for InfixToken {
     }
 
     fn find(&self, text: &[u8], hit: Range<usize>) -> Option<ScoredRange> {
-        let belongs = |byte: u8| Parts.has(byte) || byte == b'~';
+        let belongs = |byte: u8| Dotted.has(byte) || byte == b'~';
         let before = text[..hit.start].iter().rev().take(LETTERS_MAX).take_while(|byte| belongs(**byte)).count();
         if !self.before.contains(&before) || &text[hit.clone()] != self.text.as_bytes() {
             return None;
@@ -152,7 +152,7 @@ impl Check for PrefixedToken {
         let is_of_prefix =
             |byte: &&u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || matches!(byte, b'_' | b'.');
         let start = hit.start - text[..hit.start].iter().rev().take(PREFIX_BYTES_MAX).take_while(is_of_prefix).count();
-        let is_inside = text[..start].last().is_some_and(|byte| Parts.has(*byte) || matches!(byte, b'/' | b'+'));
+        let is_inside = text[..start].last().is_some_and(|byte| Dotted.has(*byte) || matches!(byte, b'/' | b'+'));
         let prefix = &text[start..hit.start];
         if is_inside || prefix.len() < 2 || !prefix[0].is_ascii_lowercase() || prefix.starts_with(b"pk_") {
             return None;

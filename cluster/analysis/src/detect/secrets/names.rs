@@ -55,7 +55,7 @@ const LINKS: &[&str] = &[
 impl Check for NameKind {
     fn can_begin(&self, text: &[u8], start: usize) -> bool {
         let is_camel_boundary = |before: u8| before.is_ascii_lowercase() && text[start].is_ascii_uppercase();
-        *self != NameKind::Issuer
+        *self != NameKind::Vendor
             || start == 0
             || !text[start - 1].is_ascii_alphabetic()
             || is_camel_boundary(text[start - 1])
@@ -107,7 +107,7 @@ impl NameKind {
         let owner = before.strip_suffix(b"_").or(before.strip_suffix(b"-")).unwrap_or(before);
         let is_record =
             |word: &&str| owner[owner.len().saturating_sub(word.len())..].eq_ignore_ascii_case(word.as_bytes());
-        self == Self::Vague
+        self == Self::Ambiguous
             && owner.last().is_some_and(u8::is_ascii_alphanumeric)
             && !text.get(hit.end).copied().is_some_and(is_word)
             && !RECORDS.iter().any(is_record)
@@ -130,7 +130,7 @@ impl NameKind {
             return None;
         }
         // Neither the scheme of a URL nor a branch such as `heads/github-login:3f9a…` is a name.
-        if letters.is_empty() || letters.starts_with(b"//") || self == Self::Issuer && text[..hit.start].ends_with(b"/")
+        if letters.is_empty() || letters.starts_with(b"//") || self == Self::Vendor && text[..hit.start].ends_with(b"/")
         {
             return None;
         }
@@ -141,12 +141,12 @@ impl NameKind {
                     && !is_self_reference(letters, &text[hit.clone()])
             }
             NameKind::Secret => is_key(16) || is_long_number(letters) || has_digits(letters) || is_uuid(letters),
-            NameKind::Issuer => is_key(14) || is_uuid(letters),
-            NameKind::Vague if letters.contains(&b'.') || is_camel_case(letters) => false,
-            NameKind::Vague if self.is_named_key(text, &hit) && !letters.contains(&b':') => {
+            NameKind::Vendor => is_key(14) || is_uuid(letters),
+            NameKind::Ambiguous if letters.contains(&b'.') || is_camel_case(letters) => false,
+            NameKind::Ambiguous if self.is_named_key(text, &hit) && !letters.contains(&b':') => {
                 is_key(20) || has_digits(letters)
             }
-            NameKind::Vague => is_key(24) && !is_uuid(letters),
+            NameKind::Ambiguous => is_key(24) && !is_uuid(letters),
         };
         let value = if is_secret {
             value

@@ -9,10 +9,10 @@ use crate::paths::{Kind, PathInfo};
 use crate::text::lists::starts_with_any;
 use crate::{Effects, Footprint, hosts};
 
-const SSH_VALUED: &str = "b c D E e F I i J L l m O o p Q R S W w P X";
-const RSYNC_VALUED: &str = "e f B M T rsh exclude include filter exclude-from include-from files-from rsync-path \
-    backup-dir suffix port timeout bwlimit log-file chmod chown max-size min-size temp-dir link-dest compare-dest \
-    partial-dir password-file";
+const SSH_VALUE_OPTIONS: &str = "b c D E e F I i J L l m O o p Q R S W w P X";
+const RSYNC_VALUE_OPTIONS: &str = "e f B M T rsh exclude include filter exclude-from include-from files-from \
+    rsync-path backup-dir suffix port timeout bwlimit log-file chmod chown max-size min-size temp-dir link-dest \
+    compare-dest partial-dir password-file";
 
 /// Host and path of `user@host:path`. None for a local path.
 fn elsewhere(text: &str) -> Option<(&str, &str)> {
@@ -25,7 +25,7 @@ fn elsewhere(text: &str) -> Option<(&str, &str)> {
 
 /// `ssh HOST COMMAND`. Without a command, a shell over there runs what flows in.
 pub fn ssh(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
-    let (args, rest) = Args::leading(call.words, SSH_VALUED);
+    let (args, rest) = Args::leading(call.words, SSH_VALUE_OPTIONS);
     if call.name == "sshpass" {
         return call.runs(rest, call.input, found);
     }
@@ -42,7 +42,7 @@ pub fn ssh(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
         found.danger(Danger::GrantsAccess, format_args!("lets {} come in by a tunnel", shown(&target.text)));
     }
     found.does(Effects::READS);
-    let (_, command) = Args::leading(rest, SSH_VALUED);
+    let (_, command) = Args::leading(rest, SSH_VALUE_OPTIONS);
     if call.input.is_secret || call.input.has_files {
         sends(call.input, host.as_ref(), found);
     }
@@ -55,8 +55,8 @@ pub fn ssh(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
 
 /// `scp` and `rsync`: the last operand is where everything goes.
 pub fn copy(call: &Invocation<'_>, found: &mut Footprint) {
-    let valued = if call.name == "rsync" { RSYNC_VALUED } else { SSH_VALUED };
-    let args = Args::new(call.words, valued);
+    let value_options = if call.name == "rsync" { RSYNC_VALUE_OPTIONS } else { SSH_VALUE_OPTIONS };
+    let args = Args::new(call.words, value_options);
     let is_rehearsal = call.name == "rsync" && args.has("n dry-run list-only");
     let Some((to, from)) = args.operands.split_last().filter(|_| !is_rehearsal) else { return };
     for choice in args.all("e rsh rsync-path").filter(|choice| choice.value != "ssh") {
@@ -130,7 +130,7 @@ pub fn connect(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
 
 /// File transfer by commands, which come as text.
 pub fn transfer(call: &Invocation<'_>, found: &mut Footprint) -> Flow {
-    let args = Args::new(call.words, &[SSH_VALUED, "u"].concat());
+    let args = Args::new(call.words, &[SSH_VALUE_OPTIONS, "u"].concat());
     let host = args.operands.first().and_then(|word| machine(&word.text, found));
     let orders = args.all("e c b").map(|choice| choice.value).chain(call.input.text.as_deref());
     let mut words = orders.flat_map(str::split_whitespace).chain(args.operands.iter().map(|word| &*word.text));
