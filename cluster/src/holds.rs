@@ -129,7 +129,7 @@ async fn on_agent(
     };
     let (decision_id, missing) = call_owner(&holds.replicas, (tenant, agent), &request, REQUEST_TIMEOUT).await?;
     let ack =
-        ControlAck { revision: ControlRevision(0), state: AckState::Acknowledged, awaiting: vec![], nodes: vec![] };
+        ControlAck { revision: ControlRevision(0), state: AckState::Acknowledged, awaiting: vec![], awaiting_nodes: vec![] };
     Ok(HoldView { hold: request.spec, ack, missing, decision_id: Some(decision_id), remark: None })
 }
 

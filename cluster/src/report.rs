@@ -126,6 +126,6 @@ async fn counts_of(stats: &Arc<Stats>, all: StatsQuery) -> Result<Counts, Proble
 
 async fn count(stats: &Arc<Stats>, query: StatsQuery) -> Result<StatsView, Problem> {
     let view = Box::pin(sums::answer(stats.clone(), query)).await?;
-    lists::require_all(&view.incomplete)?;
+    lists::require_all(&view.missing_partitions)?;
     Ok(view)
 }

@@ -493,7 +493,7 @@ pub struct ControlAck {
     /// Nodes that may still admit callers by what was in force before. Only changes of credentials
     /// wait for nodes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub nodes: Vec<u64>,
+    pub awaiting_nodes: Vec<u64>,
 }
 
 impl ControlAck {

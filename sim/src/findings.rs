@@ -220,7 +220,7 @@ pub async fn read_entries(service: &dyn Service, group: GroupId) -> Vec<Entry> {
         };
         let Ok(page) = service.execute(ListEntries { query }).await else { return entries };
         entries.extend(page.entries.into_iter().map(entry_of));
-        if !page.more || !page.incomplete.is_empty() {
+        if !page.more || !page.missing_partitions.is_empty() {
             return entries;
         }
         cursor = Some(page.cursor);

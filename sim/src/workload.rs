@@ -400,7 +400,7 @@ fn in_force(ack: ControlAck) -> Result<(), Problem> {
     match ack.state {
         AckState::Acknowledged => Ok(()),
         AckState::Pending => {
-            let awaited = format!("partitions {:?} and nodes {:?} are awaited", ack.awaiting, ack.nodes);
+            let awaited = format!("partitions {:?} and nodes {:?} are awaited", ack.awaiting, ack.awaiting_nodes);
             Err(Problem::new(Code::NotReady, awaited))
         }
     }

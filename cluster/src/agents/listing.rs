@@ -60,8 +60,8 @@ pub async fn list(agents: Arc<Agents>, query: AgentQuery) -> Result<AgentList, P
     let tenant_name = view.tenant_names();
     Ok(AgentList {
         agents: found.into_iter().map(|agent| listed(tenant_name(agent.place.tenant), agent)).collect(),
-        awaiting: reach.missing(silent),
-        elsewhere: reach.elsewhere,
+        missing_partitions: reach.missing(silent),
+        remote_homes: reach.elsewhere,
         cursor,
     })
 }

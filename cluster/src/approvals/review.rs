@@ -57,7 +57,7 @@ pub async fn list(approvals: Arc<Approvals>, query: ApprovalQuery) -> Result<App
         page.push(approval_view(&approvals, id, policy, &approval).await);
     }
     let cursor = page.last().filter(|_| more).map(|last| last.id.to_string());
-    Ok(ApprovalList { approvals: page, awaiting: reach.missing(silent), elsewhere: reach.elsewhere, cursor })
+    Ok(ApprovalList { approvals: page, missing_partitions: reach.missing(silent), remote_homes: reach.elsewhere, cursor })
 }
 
 /// One approval.

@@ -492,10 +492,10 @@ pub fn register(rotation: &Arc<KeyRotation>, handlers: &mut Handlers) {
 
 /// Returns all verifier keys, including those with which running nodes vouch.
 async fn verifier_keys(rotation: Arc<KeyRotation>) -> Result<VerifierKeys, Problem> {
-    let awaits = awaited(&rotation).await;
-    let mut keys = known_keys(&rotation, &awaits)?;
-    let (reports, awaiting) = rotation.rpc.gather(&ReportRequestV1 {}, REPORT_TIMEOUT).await;
-    keys.awaiting = awaiting;
+    let awaiting_nodes = awaited(&rotation).await;
+    let mut keys = known_keys(&rotation, &awaiting_nodes)?;
+    let (reports, missing_nodes) = rotation.rpc.gather(&ReportRequestV1 {}, REPORT_TIMEOUT).await;
+    keys.missing_nodes = missing_nodes;
     let cosigners = reports.into_values().map(|report| report.cosigner);
     keys.cosigners = cosigners.filter(|vkey| !vkey.is_empty()).collect();
     keys.cosigners.sort();
@@ -526,7 +526,7 @@ async fn rotate_keys(
 
 /// Verifier keys of all partition logs and of the cluster log, current and earlier. Contains the
 /// keys of those nodes that ever rotated theirs.
-fn known_keys(rotation: &KeyRotation, awaits: &[u64]) -> Result<VerifierKeys, Problem> {
+fn known_keys(rotation: &KeyRotation, awaiting_nodes: &[u64]) -> Result<VerifierKeys, Problem> {
     let cluster = rotation.options.cluster.clone();
     let view = rotation.rules.view();
     let newest = view.signing().generations().0.pop();
@@ -536,7 +536,7 @@ fn known_keys(rotation: &KeyRotation, awaits: &[u64]) -> Result<VerifierKeys, Pr
     let vkeys = rotation.topology.partitions().map(vkey).collect::<Result<_, _>>()?;
     let cluster_log = vkey(GroupId::CONTROL)?;
     let witnesses = rotation.options.witnesses.iter().map(|witness| witness.key.to_string()).collect();
-    let signing = cluster_keys(view.signing(), &newest, awaits);
+    let signing = cluster_keys(view.signing(), &newest, awaiting_nodes);
     let nodes = view.signing().cosigners().iter();
     let name = |node: u64| signing::own_name(&rotation.signer, NodeId(node));
     let cosigner_keys = nodes.flat_map(|(node, keys)| cosigner_keys(*node, &name(*node), keys)).collect();

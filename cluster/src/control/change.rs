@@ -240,13 +240,13 @@ async fn acknowledge(
     nudge(client);
     loop {
         let changed = client.heard.changed.notified();
-        let (awaiting, nodes) = missing(client, control, revision, awaited);
-        if awaiting.is_empty() && nodes.is_empty() {
-            return ControlAck { revision, state: AckState::Acknowledged, awaiting, nodes };
+        let (awaiting, awaiting_nodes) = missing(client, control, revision, awaited);
+        if awaiting.is_empty() && awaiting_nodes.is_empty() {
+            return ControlAck { revision, state: AckState::Acknowledged, awaiting, awaiting_nodes };
         }
         let left = (begun + ACK_TIMEOUT).saturating_sub(clock.now());
         if left.is_zero() || timeout(&**clock, left, changed).await.is_none() {
-            return ControlAck { revision, state: AckState::Pending, awaiting, nodes };
+            return ControlAck { revision, state: AckState::Pending, awaiting, awaiting_nodes };
         }
     }
 }

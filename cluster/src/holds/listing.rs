@@ -97,7 +97,7 @@ pub async fn list(holds: Arc<Holds>, query: HoldQuery) -> Result<HoldList, Probl
         (None, id) => id.map(|id| id.to_string()),
     };
     let cursor = page.last().filter(|_| more).and_then(place);
-    Ok(HoldList { holds: page, awaiting: reach.missing(silent), elsewhere: reach.elsewhere, cursor })
+    Ok(HoldList { holds: page, missing_partitions: reach.missing(silent), remote_homes: reach.elsewhere, cursor })
 }
 
 /// The partitions to ask. Every node lists the holds of the rules, so only a question about one

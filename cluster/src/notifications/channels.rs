@@ -127,7 +127,7 @@ pub async fn list(notifications: Arc<Notifications>, tenant: Option<String>) -> 
             let cursors = answers.values().filter_map(|(log, cursors)| Some((*log, cursors.get(at)?)));
             list.channels.push(view_of(&notifications.topology.now(), channel, &cursors.collect::<Vec<_>>()));
         }
-        list.awaiting = list.awaiting.into_iter().chain(silent).sorted().dedup().collect();
+        list.missing_partitions = list.missing_partitions.into_iter().chain(silent).sorted().dedup().collect();
     }
     Ok(list)
 }

@@ -78,7 +78,7 @@ pub async fn of(quota: Arc<Quota>, query: UsageQuery) -> Result<Vec<LimitUsage>,
         rows.extend(named);
     }
     for row in &mut rows {
-        row.awaiting = row.awaiting.iter().chain(&silent).copied().sorted().dedup().collect();
+        row.missing_partitions = row.missing_partitions.iter().chain(&silent).copied().sorted().dedup().collect();
     }
     let permille =
         |row: &LimitUsage| u128::from(row.used) * 1_000 / u128::from(Meter::of(&row.limit.kind).cap().max(1));
@@ -96,9 +96,9 @@ fn fullest(counters: impl Iterator<Item = LimitUsageV1>, count: usize) -> Vec<Li
 }
 
 fn unused(spec: &LimitSpec) -> LimitUsage {
-    let (used, spent, reserved, more, reset_s, unknown, awaiting, counted) = Default::default();
+    let (used, spent, reserved, more, reset_s, unknown, missing_partitions, counted) = Default::default();
     let remaining = Meter::of(&spec.kind).cap().saturating_sub(spec.reserve);
-    LimitUsage { limit: spec.clone(), used, spent, reserved, more, remaining, reset_s, unknown, awaiting, counted }
+    LimitUsage { limit: spec.clone(), used, spent, reserved, more, remaining, reset_s, unknown, missing_partitions, counted }
 }
 
 /// What limits know of a recorded decision. Only its action has the person.

@@ -102,7 +102,7 @@ fn usage_of(known: &LimitUsageV1, spec: &LimitSpec, wholes: &LeaseTotals, silent
         remaining: cap.saturating_sub(used).saturating_sub(unknown),
         reset_s: reset_ns.div_ceil(1_000_000_000),
         unknown,
-        awaiting: if known.lease.is_some() { silent.to_vec() } else { Vec::new() },
+        missing_partitions: if known.lease.is_some() { silent.to_vec() } else { Vec::new() },
         counted: BTreeMap::new(),
     }
 }

@@ -74,7 +74,7 @@ async fn list(
     let mut more = true;
     for _ in 0..PAGES_MAX {
         let page = Box::pin(query::entries(reader.clone(), asked.clone())).await?;
-        require_all(&page.incomplete)?;
+        require_all(&page.missing_partitions)?;
         rows.extend(page.entries.iter().flat_map(&mut rows_of));
         asked.cursor = Some(page.cursor);
         more = page.more;

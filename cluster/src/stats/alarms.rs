@@ -57,7 +57,7 @@ pub async fn list(stats: Arc<Stats>, query: AlarmQuery) -> Result<AlarmList, Pro
     let only = stats.rules.tenant_filter(query.tenant.as_deref())?;
     // A node within the tenant's home can show the agents as well.
     stats.replicas.reach(query.tenant.as_deref(), None)?;
-    let (answers, awaiting) = stats.rpc.gather(&AlarmsRequestV1 {}, TIMEOUT).await;
+    let (answers, missing_nodes) = stats.rpc.gather(&AlarmsRequestV1 {}, TIMEOUT).await;
     let view = stats.rules.view();
     let tenant_name = view.tenant_names();
     let reported =
@@ -69,7 +69,7 @@ pub async fn list(stats: Arc<Stats>, query: AlarmQuery) -> Result<AlarmList, Pro
         alarm.explanation.push_str("; only nodes within the residency of their home show them");
     }
     name_agents(&stats, &mut alarms).await;
-    Ok(AlarmList { alarms, awaiting })
+    Ok(AlarmList { alarms, missing_nodes })
 }
 
 /// Replaces keyed ids by names, as far as the directory knows them. Newest alarms come first.

@@ -50,7 +50,7 @@ pub async fn list(stats: Arc<Stats>, query: RefusalQuery) -> Result<RefusalList,
         stats.replicas.residency().reach_or_redirect(Some(&tenant.spec), None)?;
     }
     let request = RefusalsRequestV1 { tenant: query.tenant, count: count as u64 };
-    let (answers, awaiting) = stats.rpc.gather(&request, TIMEOUT).await;
+    let (answers, missing_nodes) = stats.rpc.gather(&request, TIMEOUT).await;
     let mut refusals = Vec::new();
     for (node, answer) in answers {
         for RefusalV1 { call, count, first_ns, last_ns } in answer.refusals {
@@ -59,5 +59,5 @@ pub async fn list(stats: Arc<Stats>, query: RefusalQuery) -> Result<RefusalList,
     }
     refusals.sort_by_key(|refusal| Reverse(refusal.last_ns));
     refusals.truncate(count);
-    Ok(RefusalList { refusals, awaiting })
+    Ok(RefusalList { refusals, missing_nodes })
 }

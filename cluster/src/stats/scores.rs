@@ -47,7 +47,7 @@ impl ScoresRequestV1 {
 pub async fn report(stats: Arc<Stats>, query: ScoreQuery) -> Result<ScoreReport, Problem> {
     let tenant = query.tenant.as_deref().map(|name| stats.rules.tenant(name)).transpose()?;
     let request = ScoresRequestV1 { tenant: tenant.as_ref().map(|tenant| tenant.id) };
-    let (answers, awaiting) = stats.rpc.gather(&request, TIMEOUT).await;
+    let (answers, missing_nodes) = stats.rpc.gather(&request, TIMEOUT).await;
     let mut sums = SCORERS.map(|_| Tally::default());
     for counted in answers.values() {
         sums.iter_mut().zip(&counted.tallies).for_each(|(sum, tally)| sum.add(tally));
@@ -55,7 +55,7 @@ pub async fn report(stats: Arc<Stats>, query: ScoreQuery) -> Result<ScoreReport,
     let nodes = answers.into_keys().collect();
     let scorers = SCORERS.into_iter().zip(&sums).map(|(scorer, tally)| scorer_view(scorer, tally)).collect();
     let model_blending = tenant.map(|tenant| tenant.model_blending());
-    Ok(ScoreReport { tenant: query.tenant, model_blending, scorers, nodes, awaiting })
+    Ok(ScoreReport { tenant: query.tenant, model_blending, scorers, nodes, missing_nodes })
 }
 
 fn scorer_view(scorer: &str, tally: &Tally) -> ScorerView {

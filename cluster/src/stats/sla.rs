@@ -35,7 +35,7 @@ impl SlaRequestV1 {
 pub async fn list(stats: Arc<Stats>, query: SlaQuery) -> Result<SlaList, Problem> {
     let request = SlaRequestV1 { tenant: query.tenant.clone(), after: query.cursor.unwrap_or_default() };
     let own = stats.options.node;
-    let (answers, awaiting) = match query.scope {
+    let (answers, missing_nodes) = match query.scope {
         SlaScope::All => stats.rpc.gather(&request, TIMEOUT).await,
         _ => (BTreeMap::from([(own.0, request.handle(stats.clone(), own).await)]), Vec::new()),
     };
@@ -48,7 +48,7 @@ pub async fn list(stats: Arc<Stats>, query: SlaQuery) -> Result<SlaList, Problem
         sums.insert(name, WindowTotals::default());
     }
     let tenants = sums.into_iter().map(|(name, counted)| view(&stats, name, &counted)).collect();
-    Ok(SlaList { tenants, nodes, awaiting, cursor })
+    Ok(SlaList { tenants, nodes, missing_nodes, cursor })
 }
 
 /// Adds up the counts of all nodes. Returns the first page of names, and true if there are more.

@@ -203,8 +203,8 @@ pub async fn answer(stats: Arc<Stats>, asked: StatsQuery) -> Result<StatsView, P
         total,
         rows,
         more: more || has_more,
-        incomplete: reach.missing(silent),
-        elsewhere: reach.elsewhere,
+        missing_partitions: reach.missing(silent),
+        remote_homes: reach.elsewhere,
         withheld,
     })
 }

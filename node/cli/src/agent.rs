@@ -133,7 +133,7 @@ async fn list(endpoint: &EndpointArgs, query: AgentQuery, format: Format) -> any
     let header = ["TENANT", "AGENT", "STATE", "RISK", "ACTIONS", "DENIED", "LAST"];
     format.list(&found, &header, found.agents.iter().map(row), "no agents")?;
     output::print_next_page_hint(found.cursor.as_ref().map(|cursor| format!("'{cursor}'")).as_deref(), format);
-    output::require_answers("partitions", &found.awaiting, "their agents are missing")
+    output::require_answers("partitions", &found.missing_partitions, "their agents are missing")
 }
 
 fn row(listed: &ListedAgent) -> [String; 7] {

@@ -110,7 +110,7 @@ async fn list(args: ListArgs, format: Format) -> anyhow::Result<()> {
     let header = ["ID", "STATE", "TENANT", "AGENT", "ACTION", "EXPIRES", "WHY"];
     format.list(&found, &header, found.approvals.iter().map(row), "nothing waits")?;
     output::print_next_page_hint(found.cursor.as_deref(), format);
-    output::require_answers("partitions", &found.awaiting, "what waits there is missing")
+    output::require_answers("partitions", &found.missing_partitions, "what waits there is missing")
 }
 
 /// Returns the state, with what a widened approval may still let through.

@@ -93,7 +93,7 @@ pub async fn run(command: ChannelCommand, format: Format) -> anyhow::Result<()> 
         ChannelCommand::List(TenantArgs { tenant, endpoint }) => {
             let list = endpoint.call(ListChannels { query: TenantQuery { tenant } }).await?;
             format.print(&list, || print(&list))?;
-            output::require_answers("partitions", &list.awaiting, "their deliveries are not counted")
+            output::require_answers("partitions", &list.missing_partitions, "their deliveries are not counted")
         }
         ChannelCommand::Test(NameArgs { name, tenant, endpoint }) => {
             let test = endpoint.call(TestChannel { name: name.clone(), query: TenantQuery { tenant } }).await?;
@@ -159,7 +159,7 @@ fn print(list: &ChannelList) -> anyhow::Result<()> {
         let state = if channel.disabled {
             "disabled by its receiver; put it again"
         } else {
-            channel.error.as_deref().unwrap_or(if list.awaiting.is_empty() { "ok" } else { "unknown" })
+            channel.error.as_deref().unwrap_or(if list.missing_partitions.is_empty() { "ok" } else { "unknown" })
         };
         let tenant = if spec.tenant.is_empty() { "(cluster)" } else { &spec.tenant };
         row![

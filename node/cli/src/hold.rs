@@ -113,7 +113,7 @@ async fn list(args: PageArgs, format: Format) -> anyhow::Result<()> {
     let header = ["HELD", "EFFECT", "SINCE", "UNTIL", "BY", "WHY", "ENFORCED"];
     format.list(&found, &header, found.holds.iter().map(row), "nothing is held")?;
     output::print_next_page_hint(found.cursor.as_deref(), format);
-    output::require_answers("partitions", &found.awaiting, "the agents that they hold are missing")
+    output::require_answers("partitions", &found.missing_partitions, "the agents that they hold are missing")
 }
 
 fn row(held: &HeldView) -> [String; 7] {

@@ -309,7 +309,7 @@ fn print_usage(usage: &[LimitUsage], format: Format) -> anyhow::Result<()> {
     let rows = usage.iter().map(|entry| {
         let counted: String =
             entry.counted.iter().map(|(part, name)| format!(" {part}={}", text_or_dash(name))).collect();
-        let doubt = if entry.awaiting.is_empty() { "" } else { " (?)" };
+        let doubt = if entry.missing_partitions.is_empty() { "" } else { " (?)" };
         let written = |amount: u64| money::written(&entry.limit.unit, amount).0 + doubt;
         row![
             format!("{}{counted}", entry.limit.id),
@@ -335,13 +335,13 @@ fn print_usage(usage: &[LimitUsage], format: Format) -> anyhow::Result<()> {
 
 /// Fails if a partition did not answer, because its share of the usage is then missing.
 fn require_all(usage: &[LimitUsage]) -> anyhow::Result<()> {
-    let Some(first) = usage.iter().find(|entry| !entry.awaiting.is_empty()) else { return Ok(()) };
+    let Some(first) = usage.iter().find(|entry| !entry.missing_partitions.is_empty()) else { return Ok(()) };
     let unknown: String = usage
         .iter()
         .filter(|entry| entry.unknown > 0)
         .map(|entry| format!("; of {} they hold {} units, used or not", entry.limit.id, entry.unknown))
         .collect();
-    let message = format!("partitions {:?} did not answer{unknown}", first.awaiting);
+    let message = format!("partitions {:?} did not answer{unknown}", first.missing_partitions);
     Err(stop(Exit::Unhealthy, message))
 }
 

@@ -114,14 +114,14 @@ async fn count(args: StatsArgs, format: Format) -> anyhow::Result<()> {
     if !view.withheld.is_empty() {
         remark(&format!("left out, because they require --epsilon: {}", view.withheld.join(", ")));
     }
-    for home in &view.elsewhere {
+    for home in &view.remote_homes {
         remark(&format!(
             "home {0} is counted by its own nodes: --home {0} --endpoint {1}",
             home.home,
             home.endpoints.join(",")
         ));
     }
-    output::require_answers("partitions", &view.incomplete, "their entries are missing")
+    output::require_answers("partitions", &view.missing_partitions, "their entries are missing")
 }
 
 /// The headings and values of the properties that a row has.

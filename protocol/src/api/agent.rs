@@ -88,10 +88,10 @@ pub struct AgentList {
     /// The agents, in the order asked for.
     pub agents: Vec<ListedAgent>,
     /// Partitions that did not answer. Their agents are missing.
-    pub awaiting: Vec<u32>,
+    pub missing_partitions: Vec<u32>,
     /// Homes that this node may not read.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub elsewhere: Vec<RemoteHome>,
+    pub remote_homes: Vec<RemoteHome>,
     /// Pass it as `cursor` for the next page. Absent at the end.
     pub cursor: Option<String>,
 }

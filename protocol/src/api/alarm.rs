@@ -27,7 +27,7 @@ pub struct AlarmList {
     /// Oldest first.
     pub alarms: Vec<AlarmView>,
     /// Nodes that did not answer. Alarms that only they raised are missing.
-    pub awaiting: Vec<u64>,
+    pub missing_nodes: Vec<u64>,
 }
 
 /// One alarm.

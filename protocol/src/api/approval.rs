@@ -80,10 +80,10 @@ pub struct ApprovalList {
     /// In order of their ids.
     pub approvals: Vec<ApprovalView>,
     /// Partitions that did not answer. Their approvals are missing.
-    pub awaiting: Vec<u32>,
+    pub missing_partitions: Vec<u32>,
     /// Homes that this node may not read.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub elsewhere: Vec<RemoteHome>,
+    pub remote_homes: Vec<RemoteHome>,
     /// Pass it as `cursor` for the next page. Absent at the end.
     pub cursor: Option<String>,
 }

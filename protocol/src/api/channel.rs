@@ -175,7 +175,7 @@ pub struct ChannelList {
     /// The channels.
     pub channels: Vec<ChannelView>,
     /// Partitions that did not answer. Their deliveries are not counted.
-    pub awaiting: Vec<u32>,
+    pub missing_partitions: Vec<u32>,
 }
 
 /// A channel with the state of its deliveries, as of a few seconds ago.

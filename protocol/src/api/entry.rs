@@ -140,10 +140,10 @@ pub struct EntryPage {
     pub more: bool,
     /// Partitions without an answer from any replica. Their entries come with a later page.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub incomplete: Vec<u32>,
+    pub missing_partitions: Vec<u32>,
     /// Homes that this node may not read.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub elsewhere: Vec<RemoteHome>,
+    pub remote_homes: Vec<RemoteHome>,
     /// One cursor for each entry, if the query asked for them. The same query with one continues
     /// after its entry.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

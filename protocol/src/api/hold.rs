@@ -135,10 +135,10 @@ pub struct HoldList {
     /// The holds in force. Holds on more than one agent come first.
     pub holds: Vec<HeldView>,
     /// Partitions that did not answer. Holds on their agents are missing.
-    pub awaiting: Vec<u32>,
+    pub missing_partitions: Vec<u32>,
     /// Homes that this node may not read.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub elsewhere: Vec<RemoteHome>,
+    pub remote_homes: Vec<RemoteHome>,
     /// Pass it as `cursor` for the next page. Absent at the end.
     pub cursor: Option<String>,
 }

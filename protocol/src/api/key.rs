@@ -34,7 +34,7 @@ pub struct VerifierKeys {
     pub cosigners: Vec<String>,
     /// Nodes that did not answer, so that their current keys are missing.
     #[serde(default)]
-    pub awaiting: Vec<u64>,
+    pub missing_nodes: Vec<u64>,
     /// All generations of the cluster's signing key, oldest first.
     #[serde(default)]
     pub signing: Vec<ClusterKeyView>,
@@ -65,7 +65,7 @@ pub struct ClusterKeyView {
     /// Reason for the key.
     pub reason: String,
     /// Nodes that have not confirmed the change.
-    pub awaits: Vec<u64>,
+    pub awaiting_nodes: Vec<u64>,
 }
 
 /// One cosigning key of a node, current or retired.

@@ -79,7 +79,7 @@ pub struct LimitUsage {
     /// Partitions that did not answer. If the limit's parent is among them, the numbers are the
     /// last known ones.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub awaiting: Vec<u32>,
+    pub missing_partitions: Vec<u32>,
     /// The values by which the counter counts, by part of the limit's key. If the query names an
     /// agent, they are those of its last action, and the agent is left out.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]

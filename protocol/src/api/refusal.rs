@@ -34,7 +34,7 @@ pub struct RefusalList {
     /// The newest first.
     pub refusals: Vec<RefusalView>,
     /// Nodes that did not answer. What they refused is missing.
-    pub awaiting: Vec<u64>,
+    pub missing_nodes: Vec<u64>,
 }
 
 /// Calls of one kind that a node refused.

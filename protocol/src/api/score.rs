@@ -36,7 +36,7 @@ pub struct ScoreReport {
     /// Nodes included in the counts. Each counts since its process started.
     pub nodes: Vec<u64>,
     /// Nodes that did not answer. Their counts are missing.
-    pub awaiting: Vec<u64>,
+    pub missing_nodes: Vec<u64>,
 }
 
 /// One scorer.

@@ -26,7 +26,7 @@ pub struct FsckList {
     /// The nodes that answered.
     pub nodes: Vec<FsckNode>,
     /// Nodes that did not answer.
-    pub awaiting: Vec<u64>,
+    pub missing_nodes: Vec<u64>,
 }
 
 /// Integrity of the audit segments on one node.
@@ -136,7 +136,7 @@ pub struct TierList {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub kept_on_nodes: Vec<u32>,
     /// Nodes that did not answer.
-    pub awaiting: Vec<u64>,
+    pub missing_nodes: Vec<u64>,
 }
 
 /// One tier of one node, over all logs of which the node has a replica.

@@ -132,10 +132,10 @@ pub struct StatsView {
     pub more: bool,
     /// Partitions whose entries are missing, because they did not answer or are still summing up.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub incomplete: Vec<u32>,
+    pub missing_partitions: Vec<u32>,
     /// Homes that this node may not read.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub elsewhere: Vec<RemoteHome>,
+    pub remote_homes: Vec<RemoteHome>,
     /// Tenants that are left out, because their counts leave the cluster only with noise.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub withheld: Vec<String>,

@@ -108,7 +108,7 @@ pub struct SlaList {
     /// Nodes included in the counts.
     pub nodes: Vec<u64>,
     /// Nodes that did not answer. Their counts are missing.
-    pub awaiting: Vec<u64>,
+    pub missing_nodes: Vec<u64>,
     /// Cursor for the next page. Absent at the end.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cursor: Option<String>,

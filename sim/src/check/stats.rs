@@ -19,6 +19,6 @@ pub fn check(findings: &Findings<'_>, stats: &StatsView) -> Option<String> {
     // Refusals also have the denials that were repeated from memory, which are recorded late.
     let fits =
         (total.allowed, total.escalated, total.approvals) == counted && total.refused >= verdicts[3] + verdicts[4];
-    let is_complete = stats.incomplete.is_empty() && stats.elsewhere.is_empty();
+    let is_complete = stats.missing_partitions.is_empty() && stats.remote_homes.is_empty();
     (is_complete && !fits).then(|| format!("the logs have {verdicts:?} and {approvals} approvals; stats say {total:?}"))
 }

@@ -111,8 +111,8 @@ async fn pages(service: &dyn Service, text: Option<String>, ascending: bool) -> 
             ..EntryQuery::default()
         };
         let page = service.execute(ListEntries { query }).await.map_err(|problem| problem.to_string())?;
-        if !page.incomplete.is_empty() {
-            return Err(format!("partitions {:?} did not answer", page.incomplete));
+        if !page.missing_partitions.is_empty() {
+            return Err(format!("partitions {:?} did not answer", page.missing_partitions));
         }
         entries.extend(page.entries);
         if !page.more {

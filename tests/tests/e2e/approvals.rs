@@ -49,7 +49,7 @@ async fn slow_an_approval_survives_its_leader_and_counts_once() {
     assert_eq!(escalated.verdict, Verdict::Escalate);
     let id = escalated.approval.expect("an approval").id.to_string();
     let waits = ok(&cluster, 2, &["approval", "list", "--tenant", "bank"]);
-    assert_eq!((&waits["approvals"][0]["id"], &waits["awaiting"]), (&json!(id), &json!([])));
+    assert_eq!((&waits["approvals"][0]["id"], &waits["missing_partitions"]), (&json!(id), &json!([])));
     assert_eq!(waits["approvals"][0]["action"]["args"]["amount"], 5_000);
 
     let approve = ["approval", "approve", &id, "--approver", "ann", "--reason", "agreed"];

@@ -105,7 +105,7 @@ fn every_hold_in_force_is_listed_with_who_ordered_it_and_why() {
     ran(&["hold", "place", "--tenant", "airline", "--session", "trip-17", "--reason", "wild", "--by", "ben"]);
     ran(&["hold", "place", "--tenant", "bank", "--unseen", "--reason", "drill"]);
     let all = ran(&["hold", "list"]);
-    assert_eq!((&all["awaiting"], all["holds"].as_array().map(Vec::len)), (&json!([]), Some(4)), "{all}");
+    assert_eq!((&all["missing_partitions"], all["holds"].as_array().map(Vec::len)), (&json!([]), Some(4)), "{all}");
     let held = ran(&["hold", "list", "--tenant", "airline"]);
     let find = |part: &str, name: &str| {
         let found = held["holds"].as_array().and_then(|holds| holds.iter().find(|hold| hold[part] == name));

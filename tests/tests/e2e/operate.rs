@@ -146,7 +146,7 @@ fn slow_agents_of_all_partitions_are_listed_by_name_also_by_leaders_that_never_s
     known.push("wild-bot".to_owned());
 
     let list = all_named(&cluster, 2);
-    assert_eq!((names(&list), &list["awaiting"]), (known.clone(), &json!([])));
+    assert_eq!((names(&list), &list["missing_partitions"]), (known.clone(), &json!([])));
     let groups: std::collections::BTreeSet<u64> =
         list["agents"].as_array().into_iter().flatten().filter_map(|agent| agent["partition"].as_u64()).collect();
     assert!(groups.len() > 2, "{groups:?}");

@@ -90,7 +90,7 @@ fn a_second_cluster_from_one_directory_is_another_cluster_and_refuses_the_first_
         pause(Duration::from_millis(50));
     }
     cluster.kill(2).expect("killed");
-    assert_eq!(cluster.get(1, "/v1/audit/keys").expect("keys")["awaiting"], json!([2]));
+    assert_eq!(cluster.get(1, "/v1/audit/keys").expect("keys")["missing_nodes"], json!([2]));
     let kept = temporary.path().join("kept");
     copy(&own, &kept);
     let put = |from: &Path, file: &str| {

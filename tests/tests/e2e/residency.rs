@@ -88,7 +88,7 @@ fn a_node_outside_keeps_nothing_of_a_home_and_sends_everybody_there() {
 
     let page = cluster.get(OUTSIDE, "/v1/audit/entries?kind=decision").expect("a page");
     let count = |list: &Value| list.as_array().map_or(0, Vec::len);
-    assert_eq!([&page["entries"], &page["elsewhere"], &page["incomplete"]].map(count), [1, 2, 2], "{page}");
+    assert_eq!([&page["entries"], &page["remote_homes"], &page["missing_partitions"]].map(count), [1, 2, 2], "{page}");
     assert_eq!(count(&run(&cluster, &["audit", "query", "--kind", "decision"])["entries"]), 5);
     assert_eq!(count(&run(&cluster, &["agent", "list"])["agents"]), 3);
     let out = cluster.data().join("trail.ndjson");

@@ -41,7 +41,7 @@ async fn slow_what_all_listeners_answer_is_added_up_and_an_outage_breaks_the_pro
     assert_eq!(cluster.post(3, "/v1/decisions", refused.as_bytes()).expect("an answer").0, 400);
 
     let (code, list) = cluster.cli(3, &["stats", "sla"]).expect("it runs");
-    assert_eq!((code, &list["nodes"], &list["awaiting"]), (0, &json!([1, 2, 3]), &json!([])), "{list}");
+    assert_eq!((code, &list["nodes"], &list["missing_nodes"]), (0, &json!([1, 2, 3]), &json!([])), "{list}");
     let view = only(&list);
     assert_eq!((&view["tenant"], &view["status"]), (&json!("t"), &json!("ok")), "{view}");
     assert_eq!(view["targets"], json!({ "availability_ppm": 995_000, "p95_ms": 20_000, "p99_ms": 30_000 }));
@@ -61,7 +61,7 @@ async fn slow_what_all_listeners_answer_is_added_up_and_an_outage_breaks_the_pro
         assert!([503, 504].contains(&status), "{answer}");
     }
     let (code, list) = cluster.cli(1, &["stats", "sla", "t"]).expect("it runs");
-    assert_eq!((code, &list["nodes"], &list["awaiting"]), (10, &json!([1]), &json!([2, 3])), "{list}");
+    assert_eq!((code, &list["nodes"], &list["missing_nodes"]), (10, &json!([1]), &json!([2, 3])), "{list}");
     let view = only(&list);
     assert_eq!(counts(&view), [(123, 3); 3]);
     assert_eq!(

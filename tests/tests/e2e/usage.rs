@@ -63,7 +63,7 @@ fn what_is_said_of_a_shared_limit_is_true_over_all_partitions() {
             Some("tokens") => 5 * AGENTS,
             _ => AGENTS,
         };
-        assert_eq!((&limit["used"], &limit["awaiting"]), (&json!(used), &Value::Null), "{limit}");
+        assert_eq!((&limit["used"], &limit["missing_partitions"]), (&json!(used), &Value::Null), "{limit}");
         // Partitions' clocks may differ, so a shared rate keeps back what arrives in a second.
         let cap = if limit["limit"]["id"] == "rate" { 999 } else { 1_000 };
         assert_eq!(limit["remaining"], cap - used, "{limit}");

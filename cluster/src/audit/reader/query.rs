@@ -60,7 +60,7 @@ const NOW_SLACK: Duration = Duration::from_secs(60);
 pub async fn entries(reader: Arc<AuditReader>, query: EntryQuery) -> Result<EntryPage, Problem> {
     let reach = reach_of(&reader, &query)?;
     let page = page_of(reader, query, reach.partitions.clone()).await?;
-    Ok(EntryPage { incomplete: reach.missing(page.incomplete), elsewhere: reach.elsewhere, ..page })
+    Ok(EntryPage { missing_partitions: reach.missing(page.missing_partitions), remote_homes: reach.elsewhere, ..page })
 }
 
 /// One page of these groups. Its cursor keeps the positions of all others, so that nodes in
@@ -101,7 +101,7 @@ async fn page_of(reader: Arc<AuditReader>, query: EntryQuery, groups: Vec<GroupI
     if let Some(text) = text {
         return text::page(&reader, &view, Page { groups, request, cursor, limit, with_cursors }, &text).await;
     }
-    let (answers, incomplete) = all(&reader, &groups, &request, &cursor.positions).await;
+    let (answers, missing_partitions) = all(&reader, &groups, &request, &cursor.positions).await;
     let merged = merge::merge(ascending, limit, answers);
     let mut cursors = match with_cursors {
         true => cursor.after_each(merged.hits.iter().map(|(group, hit)| (*group, hit.leaf_index))),
@@ -116,7 +116,7 @@ async fn page_of(reader: Arc<AuditReader>, query: EntryQuery, groups: Vec<GroupI
     }
     let found = merged.hits.into_iter().map(|(group, hit)| record_of_hit(group, hit)).collect::<Result<_, _>>()?;
     let entries = entry::entry_views(&reader, &view, found).await;
-    Ok(EntryPage { entries, cursor, more: merged.more, incomplete, elsewhere: Vec::new(), cursors })
+    Ok(EntryPage { entries, cursor, more: merged.more, missing_partitions, remote_homes: Vec::new(), cursors })
 }
 
 /// Parameters of a page.

@@ -7,32 +7,32 @@ use nethical_protocol::api::{ClusterKeyView, CosignerKeyView};
 use crate::rules::signing_keys::{ClusterKey, CosignerKey, Signing};
 
 /// Lists all generations of the cluster's signing key, and a requested one after `newest`.
-pub(crate) fn cluster_keys(signing: &Signing, newest: &Generation, awaits: &[u64]) -> Vec<ClusterKeyView> {
-    let mut views: Vec<_> = signing.keys().iter().map(|key| cluster_key(key, signing.newest(), awaits)).collect();
+pub(crate) fn cluster_keys(signing: &Signing, newest: &Generation, awaiting_nodes: &[u64]) -> Vec<ClusterKeyView> {
+    let mut views: Vec<_> = signing.keys().iter().map(|key| cluster_key(key, signing.newest(), awaiting_nodes)).collect();
     if let Some(asked) = signing.asked() {
         let next = Generation { number: signing.newest() + 1, ..*newest };
         let turning = bare(next, "turning");
         let reason = asked.reason.clone();
-        let awaits = awaits.to_vec();
+        let awaiting_nodes = awaiting_nodes.to_vec();
         let public = String::new();
         let since_ns = asked.at_ns;
-        views.push(ClusterKeyView { public, since_ns, since_leaf: 0, reason, awaits, ..turning });
+        views.push(ClusterKeyView { public, since_ns, since_leaf: 0, reason, awaiting_nodes, ..turning });
     }
     views
 }
 
-fn cluster_key(key: &ClusterKey, newest: u32, awaits: &[u64]) -> ClusterKeyView {
+fn cluster_key(key: &ClusterKey, newest: u32, awaiting_nodes: &[u64]) -> ClusterKeyView {
     let state = match (key.generation.is_currently_active(), key.is_destroyed) {
         (true, _) if key.generation.number == newest => "current",
         (true, _) => "overlapping",
         (false, false) => "retiring",
         (false, true) => "retired",
     };
-    let awaits = if state == "retiring" { awaits.to_vec() } else { Vec::new() };
+    let awaiting_nodes = if state == "retiring" { awaiting_nodes.to_vec() } else { Vec::new() };
     let since_ns = key.since_ns;
     let until_ns = key.retired_ns.or(key.retires_ns);
     let reason = key.reason.clone();
-    ClusterKeyView { since_ns, until_ns, reason, awaits, ..bare(key.generation, state) }
+    ClusterKeyView { since_ns, until_ns, reason, awaiting_nodes, ..bare(key.generation, state) }
 }
 
 fn bare(generation: Generation, state: &str) -> ClusterKeyView {
@@ -46,7 +46,7 @@ fn bare(generation: Generation, state: &str) -> ClusterKeyView {
         since_leaf,
         until_leaf,
         reason: String::new(),
-        awaits: Vec::new(),
+        awaiting_nodes: Vec::new(),
     }
 }
 

@@ -164,10 +164,10 @@ pub fn report(storage: &AuditStorage) -> FsckNode {
 
 /// State of all nodes' segments. With `begin`, starts a new pass on every node.
 pub async fn list(storage: Arc<AuditStorage>, begin: bool) -> FsckList {
-    let (answers, awaiting) = storage.rpc.gather(&FsckRequestV1 { begin }, TIMEOUT).await;
+    let (answers, missing_nodes) = storage.rpc.gather(&FsckRequestV1 { begin }, TIMEOUT).await;
     let nodes: Vec<FsckNode> = answers.into_values().collect();
-    let ok = awaiting.is_empty() && nodes.iter().all(FsckNode::is_whole);
-    FsckList { ok, nodes, awaiting }
+    let ok = missing_nodes.is_empty() && nodes.iter().all(FsckNode::is_whole);
+    FsckList { ok, nodes, missing_nodes }
 }
 
 impl RecordsRequestV1 {

@@ -148,13 +148,13 @@ fn report(storage: &AuditStorage) -> TierList {
         |group: &GroupId| storage.replicas.backup.progress(*group).is_some_and(|progress| progress.is_excluded);
     let groups = storage.replicas.partitions().into_iter().map(|replica| replica.group.id());
     let kept_on_nodes = groups.filter(has_no_store).map(|group| group.0).collect();
-    TierList { tiers, under_way, failed, kept_on_nodes, awaiting: Vec::new() }
+    TierList { tiers, under_way, failed, kept_on_nodes, missing_nodes: Vec::new() }
 }
 
 /// State of all nodes' tiers.
 pub async fn list(storage: Arc<AuditStorage>) -> TierList {
-    let (answers, awaiting) = storage.rpc.gather(&TiersRequestV1 {}, TIMEOUT).await;
-    let mut list = TierList { awaiting, ..TierList::default() };
+    let (answers, missing_nodes) = storage.rpc.gather(&TiersRequestV1 {}, TIMEOUT).await;
+    let mut list = TierList { missing_nodes, ..TierList::default() };
     for answer in answers.into_values() {
         list.tiers.extend(answer.tiers);
         list.under_way += answer.under_way;

@@ -61,7 +61,7 @@ pub async fn run(args: FsckArgs, format: Format) -> anyhow::Result<()> {
     if found.ok {
         return Ok(());
     }
-    output::require_answers("nodes", &found.awaiting, "")?;
+    output::require_answers("nodes", &found.missing_nodes, "")?;
     Err(stop(Exit::Unhealthy, "the audit trail has damaged or missing copies"))
 }
 

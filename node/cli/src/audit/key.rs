@@ -120,7 +120,7 @@ pub async fn run(command: KeyCommand, format: Format) -> anyhow::Result<()> {
 }
 
 fn remark_on_missing(keys: &VerifierKeys) {
-    for node in &keys.awaiting {
+    for node in &keys.missing_nodes {
         output::remark(&format!("node {node} did not answer, so its cosigning key may be missing"));
     }
 }
@@ -194,7 +194,7 @@ fn list(keys: &VerifierKeys, format: Format) -> anyhow::Result<()> {
 /// Describes the step that a generation waits for.
 fn pending(view: &ClusterKeyView) -> Option<String> {
     let generation = view.generation;
-    let nodes = view.awaits.iter().join(", ");
+    let nodes = view.awaiting_nodes.iter().join(", ");
     let waits = if nodes.is_empty() { nodes } else { format!("; nodes {nodes} are waited for") };
     let step = match view.state.as_str() {
         "turning" => format!("is turning: nodes are given it{waits}"),
@@ -225,7 +225,7 @@ mod tests {
             since_leaf: 0,
             until_leaf: None,
             reason: String::new(),
-            awaits: vec![3],
+            awaiting_nodes: vec![3],
         };
         let keys = VerifierKeys {
             cluster: "demo".into(),

@@ -181,13 +181,13 @@ impl Pages {
     /// same cursor. The partitions of one that does not answer stay incomplete.
     pub async fn next(&mut self) -> anyhow::Result<EntryPage> {
         let mut page = self.admin.call(ListEntries { query: self.query.clone() }).await?;
-        for remote in std::mem::take(&mut page.elsewhere) {
+        for remote in std::mem::take(&mut page.remote_homes) {
             let home = Some(remote.home.clone());
             let cursor = Some(page.cursor.clone());
             let asked = self.admin.call(ListEntries { query: EntryQuery { home, cursor, ..self.query.clone() } });
             let Some(part) = answer_of(&remote.home, asked.await) else { continue };
-            page.incomplete.retain(|group| !remote.partitions.contains(group));
-            page.incomplete.extend(part.incomplete);
+            page.missing_partitions.retain(|group| !remote.partitions.contains(group));
+            page.missing_partitions.extend(part.missing_partitions);
             page.entries.extend(part.entries);
             page.cursor = part.cursor;
             page.more = page.more || part.more;
@@ -205,13 +205,13 @@ impl Pages {
 /// are more.
 async fn collect(pages: &mut Pages, wanted: usize, spinner: &ProgressBar) -> anyhow::Result<EntryPage> {
     let mut page = pages.next().await?;
-    while page.entries.len() < wanted && page.more && page.incomplete.is_empty() {
+    while page.entries.len() < wanted && page.more && page.missing_partitions.is_empty() {
         pages.query.limit = Some((wanted - page.entries.len()).min(PAGE_MAX));
         let next = pages.next().await?;
         page.entries.extend(next.entries);
         page.cursor = next.cursor;
         page.more = next.more;
-        page.incomplete = next.incomplete;
+        page.missing_partitions = next.missing_partitions;
         spinner.set_message(format!("searching: {} found", page.entries.len()));
     }
     Ok(page)
@@ -225,7 +225,7 @@ pub async fn run(args: QueryArgs, format: Format) -> anyhow::Result<()> {
     let page = collect(&mut pages, wanted, &spinner).await;
     spinner.finish_and_clear();
     let page = page?;
-    if args.all && page.more && page.incomplete.is_empty() {
+    if args.all && page.more && page.missing_partitions.is_empty() {
         let hint = "narrow the question, or use `nethical audit export`";
         return Err(stop(Exit::Refused, format!("more than {ALL_MAX} entries match; {hint}")));
     }
@@ -235,12 +235,12 @@ pub async fn run(args: QueryArgs, format: Format) -> anyhow::Result<()> {
 
 /// Fails if partitions are missing from a page.
 pub fn complete(page: &EntryPage) -> anyhow::Result<()> {
-    if page.incomplete.is_empty() {
+    if page.missing_partitions.is_empty() {
         return Ok(());
     }
     Err(stop(
         Exit::Unhealthy,
-        format!("no replica of partitions {:?} answered: their entries are missing", page.incomplete),
+        format!("no replica of partitions {:?} answered: their entries are missing", page.missing_partitions),
     ))
 }
 

@@ -33,7 +33,7 @@ pub async fn run(args: RefusalsArgs, format: Format) -> anyhow::Result<()> {
     let found = args.endpoint.call(ListRefusals { query }).await?;
     let header = ["LAST", "COUNT", "CODE", "ROUTE", "TENANT", "AGENT", "CALLER", "REQUEST", "NODE"];
     format.list(&found, &header, found.refusals.iter().map(row), "no refused calls")?;
-    output::require_answers("nodes", &found.awaiting, "what they refused is missing")
+    output::require_answers("nodes", &found.missing_nodes, "what they refused is missing")
 }
 
 fn row(view: &RefusalView) -> [String; 9] {

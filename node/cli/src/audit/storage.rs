@@ -56,7 +56,7 @@ async fn show_retention(endpoint: EndpointArgs, tenant: String, format: Format) 
 async fn show_tiers(endpoint: EndpointArgs, format: Format) -> anyhow::Result<()> {
     let found = endpoint.call(GetTiers {}).await?;
     format.print(&found, || print(&found))?;
-    output::require_answers("nodes", &found.awaiting, "")?;
+    output::require_answers("nodes", &found.missing_nodes, "")?;
     if !found.failed.is_empty() {
         let message = format!("{} moves failed; they are tried again by themselves", found.failed.len());
         return Err(stop(Exit::Unhealthy, message));

@@ -164,14 +164,14 @@ impl Tail {
 struct Incomplete {
     #[serde(rename = "partitions")]
     groups: Vec<u32>,
-    elsewhere: Vec<RemoteHome>,
+    remote_homes: Vec<RemoteHome>,
 }
 
 fn incomplete(data: &str) -> String {
-    let Incomplete { mut groups, elsewhere } = serde_json::from_str(data).unwrap_or_default();
-    groups.retain(|group| !elsewhere.iter().any(|home| home.partitions.contains(group)));
+    let Incomplete { mut groups, remote_homes } = serde_json::from_str(data).unwrap_or_default();
+    groups.retain(|group| !remote_homes.iter().any(|home| home.partitions.contains(group)));
     let left_out = |RemoteHome { home, .. }| format!("home {home} may not be read here: follow it with --home {home}");
-    let mut lines: Vec<String> = elsewhere.into_iter().map(left_out).collect();
+    let mut lines: Vec<String> = remote_homes.into_iter().map(left_out).collect();
     if !groups.is_empty() {
         lines.push(format!("no replica of partitions {groups:?} answers: their entries come once one does"));
     }
@@ -204,7 +204,7 @@ mod tests {
     fn silent_groups_are_named_and_so_is_their_return() {
         assert!(incomplete(r#"{"partitions":[3,7]}"#).contains("[3, 7]"));
         assert_eq!(incomplete(r#"{"partitions":[]}"#), "all partitions answer again");
-        let remote = r#"{"partitions":[3],"elsewhere":[{"home":"eu","partitions":[3],"endpoints":[]}]}"#;
+        let remote = r#"{"partitions":[3],"remote_homes":[{"home":"eu","partitions":[3],"endpoints":[]}]}"#;
         assert_eq!(incomplete(remote), "home eu may not be read here: follow it with --home eu");
     }
 }

@@ -31,7 +31,7 @@ macro_rules! pages {
     ($($list:ty: $rows:ident),+) => {$(
         impl Page for $list {
             fn parts(&mut self) -> (&mut Vec<u32>, &mut Vec<RemoteHome>, &mut Option<String>) {
-                (&mut self.awaiting, &mut self.elsewhere, &mut self.cursor)
+                (&mut self.missing_partitions, &mut self.remote_homes, &mut self.cursor)
             }
 
             fn append(&mut self, other: Self) {
@@ -79,15 +79,15 @@ pub fn answer_of<T>(home: &str, answer: anyhow::Result<T>) -> Option<T> {
 
 /// Adds a page to `all`, and its cursor to `next`. Returns the homes that it leaves out.
 fn join<P: Page>(all: &mut P, next: &mut Cursors, home: String, mut page: P) -> Vec<RemoteHome> {
-    let (missing, elsewhere, cursor) = page.parts();
-    let elsewhere = std::mem::take(elsewhere);
-    let is_silent = |group: &&u32| !elsewhere.iter().any(|home| home.partitions.contains(group));
+    let (missing, remote_homes, cursor) = page.parts();
+    let remote_homes = std::mem::take(remote_homes);
+    let is_silent = |group: &&u32| !remote_homes.iter().any(|home| home.partitions.contains(group));
     all.parts().0.extend(missing.iter().filter(is_silent));
     if cursor.is_some() {
         next.insert(home, cursor.take());
     }
     all.append(page);
-    elsewhere
+    remote_homes
 }
 
 fn split(cursor: Option<String>) -> anyhow::Result<Cursors> {
@@ -106,9 +106,9 @@ mod tests {
     async fn ask(home: Option<String>, cursor: Option<String>) -> anyhow::Result<AgentList> {
         let remote = |home: &str, group| RemoteHome { home: home.into(), partitions: vec![group], endpoints: vec![] };
         let empty = AgentList::default();
-        let elsewhere = vec![remote("eu", 3), remote("jp", 4)];
+        let remote_homes = vec![remote("eu", 3), remote("jp", 4)];
         match (home.as_deref(), cursor.as_deref()) {
-            (None, None) => Ok(AgentList { awaiting: vec![2, 3, 4], elsewhere, ..empty }),
+            (None, None) => Ok(AgentList { missing_partitions: vec![2, 3, 4], remote_homes, ..empty }),
             (Some("eu"), None) => Ok(AgentList { cursor: Some("second".into()), ..empty }),
             (Some("eu"), Some("second")) => Ok(empty),
             _ => anyhow::bail!("no answer"),
@@ -118,7 +118,7 @@ mod tests {
     #[tokio::test]
     async fn each_home_is_paged_by_its_own_cursor_and_one_that_fails_is_missing() {
         let first = page_of_all(None, ask).await.expect("a page");
-        assert_eq!((first.awaiting, first.cursor.is_some()), (vec![2, 4], true));
+        assert_eq!((first.missing_partitions, first.cursor.is_some()), (vec![2, 4], true));
         assert_eq!(page_of_all(first.cursor, ask).await.expect("a page"), AgentList::default());
         assert!(page_of_all(Some(format!("{JOINED}?")), ask).await.is_err());
     }

@@ -17,7 +17,7 @@ pub async fn run(args: TenantArgs, format: Format) -> anyhow::Result<()> {
     let found = args.endpoint.call(ListAlarms { query: AlarmQuery { tenant: args.tenant } }).await?;
     let header = ["TENANT", "PATTERN", "SEVERITY", "AGENTS", "USUAL", "FIRST", "LAST", "SOME OF THEM", "WHY"];
     format.list(&found, &header, found.alarms.iter().map(row), "no alarms")?;
-    output::require_answers("nodes", &found.awaiting, "what they noticed is missing")
+    output::require_answers("nodes", &found.missing_nodes, "what they noticed is missing")
 }
 
 fn row(view: &AlarmView) -> [String; 9] {

@@ -20,7 +20,7 @@ pub const HELP: &str = "Compares three scorers with the rules: 'heuristic' is ou
 pub async fn run(args: TenantArgs, format: Format) -> anyhow::Result<()> {
     let found = args.endpoint.call(GetScores { query: ScoreQuery { tenant: args.tenant } }).await?;
     format.print(&found, || print(&found))?;
-    output::require_answers("nodes", &found.awaiting, "what they counted is missing")
+    output::require_answers("nodes", &found.missing_nodes, "what they counted is missing")
 }
 
 fn print(report: &ScoreReport) -> anyhow::Result<()> {

@@ -35,10 +35,10 @@ pub async fn run(args: SlaArgs, format: Format) -> anyhow::Result<()> {
     if format == Format::Table && args.tenant.is_some() {
         list.tenants.iter().try_for_each(print_windows)?;
     }
-    if !list.awaiting.is_empty() {
+    if !list.missing_nodes.is_empty() {
         output::remark(&format!(
             "nodes {:?} did not answer: what their listeners answered is missing here",
-            list.awaiting
+            list.missing_nodes
         ));
     }
     let broken =
@@ -57,14 +57,14 @@ async fn all(args: &SlaArgs) -> anyhow::Result<SlaList> {
         let page = admin.call(GetSla { query }).await?;
         list.tenants.extend(page.tenants);
         list.nodes = page.nodes;
-        list.awaiting.extend(page.awaiting);
+        list.missing_nodes.extend(page.missing_nodes);
         cursor = page.cursor;
         if cursor.is_none() {
             break;
         }
     }
-    list.awaiting.sort_unstable();
-    list.awaiting.dedup();
+    list.missing_nodes.sort_unstable();
+    list.missing_nodes.dedup();
     Ok(list)
 }
 

@@ -117,9 +117,9 @@ export function TenantField({ all }: { all?: string }) {
 }
 
 /** Says that a change has not reached all of the cluster. Returns nothing for one that has. */
-export function unacknowledged({ state, awaiting, nodes }: Schemas["ControlAck"]): ReactNode {
+export function unacknowledged({ state, awaiting, awaiting_nodes }: Schemas["ControlAck"]): ReactNode {
   if (state === "acknowledged") return undefined;
-  const missing = [...awaiting.map((id) => `partition ${id}`), ...(nodes ?? []).map((id) => `node ${id}`)];
+  const missing = [...awaiting.map((id) => `partition ${id}`), ...(awaiting_nodes ?? []).map((id) => `node ${id}`)];
   return (
     <Notice tone="warn">
       The change is recorded, but not yet confirmed by {missing.join(", ") || "the whole cluster"}.

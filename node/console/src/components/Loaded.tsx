@@ -53,23 +53,23 @@ export function Loaded<T>({ from: { data, error }, children }: { from: Reading<T
 
 /** The fields in which answers say what they lack. */
 export interface Gaps {
-  awaiting?: number[];
-  incomplete?: number[];
-  elsewhere?: Schemas["RemoteHome"][];
+  missing_partitions?: number[];
+  missing_nodes?: number[];
+  remote_homes?: Schemas["RemoteHome"][];
   withheld?: string[];
 }
 
 export function isComplete(...answers: Gaps[]): boolean {
   return answers.every(
-    (gaps) => ![gaps.awaiting, gaps.incomplete, gaps.elsewhere, gaps.withheld].some((list) => list?.length),
+    (gaps) => ![gaps.missing_partitions, gaps.missing_nodes, gaps.remote_homes, gaps.withheld].some((list) => list?.length),
   );
 }
 
 /** Names what some answers lack. `unit` is what their numbers stand for. */
 export function Incomplete({ of, unit = "partition" }: { of: Gaps[]; unit?: "partition" | "node" }) {
   if (isComplete(...of)) return null;
-  const homes = [...new Map(of.flatMap((gaps) => gaps.elsewhere ?? []).map((home) => [home.home, home])).values()];
-  const missing = new Set(of.flatMap((gaps) => [...(gaps.awaiting ?? []), ...(gaps.incomplete ?? [])]));
+  const homes = [...new Map(of.flatMap((gaps) => gaps.remote_homes ?? []).map((home) => [home.home, home])).values()];
+  const missing = new Set(of.flatMap((gaps) => [...(gaps.missing_partitions ?? []), ...(gaps.missing_nodes ?? [])]));
   const silent = [...missing].filter((id) => !homes.some((home) => home.partitions.includes(id)));
   const withheld = [...new Set(of.flatMap((gaps) => gaps.withheld ?? []))];
   return (

@@ -103,7 +103,7 @@ export function columnsOf(
   ];
   return Array.from({ length: last - first + 1 }, (_, at) => {
     const time = (first + at) * stepMs;
-    const isUnknown = !rows.has(time) && !!stats.incomplete?.length;
+    const isUnknown = !rows.has(time) && !!stats.missing_partitions?.length;
     return { label: (step === "hour" ? HOUR : DAY).format(time), values: isUnknown ? null : values(rows.get(time)) };
   });
 }

@@ -27,8 +27,8 @@ endpoints! {
 pub async fn entries(call: Call) -> Handled {
     let query: EntryQuery = call.query()?;
     let mut page = call.api.call(ListEntries { query }).await?;
-    if !page.incomplete.is_empty() {
-        let detail = format!("partitions {:?} cannot be read from this node, so nothing was exported", page.incomplete);
+    if !page.missing_partitions.is_empty() {
+        let detail = format!("partitions {:?} cannot be read from this node, so nothing was exported", page.missing_partitions);
         return Err(Problem::new(Code::NotReady, detail));
     }
     if call.server.cookies.session(&call.headers).is_some() {

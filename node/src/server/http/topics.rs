@@ -48,7 +48,7 @@ pub struct LiveFeed {
     /// oldest first. Null where the node does not know.
     rates: Vec<Option<Vec<u64>>>,
     /// Partitions whose decisions are missing.
-    incomplete: Vec<u32>,
+    missing_partitions: Vec<u32>,
 }
 
 /// A decision in short. Names are absent if its body cannot be read.
@@ -171,7 +171,7 @@ impl Topic {
         self.rates.drain(..self.rates.len().saturating_sub(SAMPLES));
         let page = page?;
         let decisions = page.entries.into_iter().filter_map(LiveDecision::of).collect();
-        let feed = LiveFeed { decisions, rates: self.rates.iter().cloned().collect(), incomplete: page.incomplete };
+        let feed = LiveFeed { decisions, rates: self.rates.iter().cloned().collect(), missing_partitions: page.missing_partitions };
         Ok(serde_json::to_string(&feed).expect("texts and numbers serialise").into())
     }
 
@@ -182,8 +182,8 @@ impl Topic {
         let from_ns = begun.unwrap_or(at_ns - INTERVAL.as_nanos() as u64);
         let query = StatsQuery { tenant: self.tenant.clone(), from_ns: Some(from_ns), ..StatsQuery::default() };
         let view = self.service.call(reader, GetStats { query }).await.ok()?;
-        let remote: usize = view.elsewhere.iter().map(|home| home.partitions.len()).sum();
-        let is_known = view.incomplete.len() <= remote && (self.tenant.is_none() || view.withheld.is_empty());
+        let remote: usize = view.remote_homes.iter().map(|home| home.partitions.len()).sum();
+        let is_known = view.missing_partitions.len() <= remote && (self.tenant.is_none() || view.withheld.is_empty());
         is_known.then_some(Totals {
             from_ns,
             at_ns,

@@ -139,7 +139,7 @@ fn views() -> Vec<Box<dyn Any>> {
 
 fn empty_lists() -> Vec<Box<dyn Any>> {
     vec![
-        Box::new(AlarmList { alarms: vec![], awaiting: vec![] }),
+        Box::new(AlarmList { alarms: vec![], missing_nodes: vec![] }),
         Box::new(ApprovalList::default()),
         Box::new(PartitionList { epoch: 0, groups: vec![] }),
         Box::new(RawLeaves { from: 0, leaves: vec![], bodies: vec![] }),

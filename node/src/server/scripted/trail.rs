@@ -56,8 +56,8 @@ impl Trail {
             entries: (from..end).map(entry).collect(),
             cursor: format!("c{end}"),
             more: end < self.size,
-            incomplete: self.silent.clone(),
-            elsewhere: Vec::new(),
+            missing_partitions: self.silent.clone(),
+            remote_homes: Vec::new(),
             cursors,
         })
     }

@@ -67,8 +67,8 @@ pub(super) async fn page(
     for _ in 0..ROUNDS_MAX {
         let wanted = (TEXT_BODIES_MAX - opened).min(SEARCH_PAGE_MAX);
         request.limit = wanted as u32;
-        let (responses, incomplete) = all(reader, &groups, &request, &cursor.positions).await;
-        whole.incomplete = incomplete;
+        let (responses, missing_partitions) = all(reader, &groups, &request, &cursor.positions).await;
+        whole.missing_partitions = missing_partitions;
         let candidates = merge::merge(cursor.ascending, wanted, responses.clone());
         let round = judge(reader, &candidates.hits, text, limit - found.len()).await?;
         // If the page is full before all candidates were checked, groups continue after the last
@@ -86,7 +86,7 @@ pub(super) async fn page(
         cursor.positions.extend(merged.positions);
         whole.more = merged.more;
         let is_spent = opened >= TEXT_BODIES_MAX || clock.now() >= until;
-        if found.len() >= limit || is_spent || !merged.more || !whole.incomplete.is_empty() {
+        if found.len() >= limit || is_spent || !merged.more || !whole.missing_partitions.is_empty() {
             break;
         }
     }

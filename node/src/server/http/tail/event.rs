@@ -29,7 +29,7 @@ pub enum Event {
         /// The partitions that do not answer; empty if all answer again.
         groups: Vec<u32>,
         /// The homes of those of them that this node may not read. Their entries never follow here.
-        elsewhere: Vec<RemoteHome>,
+        remote_homes: Vec<RemoteHome>,
     },
     /// A sign of life: at the start of the tail, and after a silence.
     Alive {
@@ -61,10 +61,10 @@ impl Event {
     fn parts(&self) -> (&'static str, Option<&str>, Option<Box<RawValue>>) {
         match self {
             Self::Entry { id, entry } => ("entry", Some(id), Some(raw(entry))),
-            Self::Incomplete { id, groups, elsewhere } => {
+            Self::Incomplete { id, groups, remote_homes } => {
                 let mut data = json!({ "partitions": groups });
-                if !elsewhere.is_empty() {
-                    data["elsewhere"] = json!(elsewhere);
+                if !remote_homes.is_empty() {
+                    data["remote_homes"] = json!(remote_homes);
                 }
                 ("incomplete", Some(id), Some(raw(&data)))
             }
@@ -105,7 +105,7 @@ mod tests {
         let alive = Event::Alive { id: "c1".into() };
         assert_eq!(sse(&alive), ": alive\nid: c1\n\n");
         assert_eq!(alive.to_json(), r#"{"event":"alive","id":"c1"}"#);
-        let incomplete = Event::Incomplete { id: "c2".into(), groups: vec![3, 7], elsewhere: vec![] };
+        let incomplete = Event::Incomplete { id: "c2".into(), groups: vec![3, 7], remote_homes: vec![] };
         assert_eq!(sse(&incomplete), "id: c2\nevent: incomplete\ndata: {\"partitions\":[3,7]}\n\n");
         let problem = Event::Problem(Box::new(Document::new(&Problem::new(Code::UnknownTenant, "t"), "r")));
         assert!(sse(&problem).starts_with("event: problem\ndata: {") && !sse(&problem).contains("id: "));

@@ -140,12 +140,12 @@ impl TailFollower {
         };
         let entries = page.cursors.into_iter().zip(page.entries);
         self.ready.extend(entries.map(|(id, entry)| Event::Entry { id, entry: Box::new(entry) }));
-        if page.incomplete != self.missing {
-            self.missing.clone_from(&page.incomplete);
+        if page.missing_partitions != self.missing {
+            self.missing.clone_from(&page.missing_partitions);
             let id = page.cursor.clone();
-            let groups = page.incomplete;
-            let elsewhere = page.elsewhere;
-            self.ready.push_back(Event::Incomplete { id, groups, elsewhere });
+            let groups = page.missing_partitions;
+            let remote_homes = page.remote_homes;
+            self.ready.push_back(Event::Incomplete { id, groups, remote_homes });
         }
         self.query.cursor = Some(page.cursor);
         self.query.from_end = false;

@@ -75,11 +75,11 @@ async fn groups_that_do_not_answer_are_named_when_that_changes_and_not_again() {
     script.silence(vec![3]);
     let (mut follow, _keep) = follow(&script, asked(Some("c0"), 3), NEVER).await;
     assert_eq!(entry_id(&mut follow).await.1, 0);
-    assert_eq!(follow.next().await, Some(Event::Incomplete { id: "c1".into(), groups: vec![3], elsewhere: vec![] }));
+    assert_eq!(follow.next().await, Some(Event::Incomplete { id: "c1".into(), groups: vec![3], remote_homes: vec![] }));
     script.append(1);
     assert_eq!(entry_id(&mut follow).await.1, 1);
     script.silence(vec![]);
-    assert_eq!(follow.next().await, Some(Event::Incomplete { id: "c2".into(), groups: vec![], elsewhere: vec![] }));
+    assert_eq!(follow.next().await, Some(Event::Incomplete { id: "c2".into(), groups: vec![], remote_homes: vec![] }));
 }
 
 #[tokio::test]
